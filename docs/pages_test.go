@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/program"
 )
 
 // A step is one command of a page, with the output that the page shows for it.
@@ -56,6 +57,7 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	program.HideProfiles()
 	isolated := exec.Command("unshare", "-rn", "true").Run() == nil
 	tested := 0
 	for _, page := range append(glob(t, "*/*.md"), glob(t, "../README*.md")...) {

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -16,6 +17,7 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
+	program.HideProfiles()
 	os.Exit(m.Run())
 }
 

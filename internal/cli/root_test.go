@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/program"
 )
 
 // If this environment variable is set, the test binary runs as muster instead of running tests.
@@ -21,6 +23,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(asProgram) != "" {
 		os.Exit(Run(os.Args))
 	}
+	program.HideProfiles()
 	os.Exit(m.Run())
 }
 

@@ -26,8 +26,10 @@ const (
 	// SystemDir holds the profile of a packaged member's administrator. It stands in for a missing
 	// default profile.
 	SystemDir = "/var/lib/muster/profile"
-	// systemVariable names the environment variable by which tests replace SystemDir.
+	// These environment variables keep tests away from the developer's profiles. The first replaces
+	// SystemDir, and the second names a configuration directory to treat as unavailable.
 	systemVariable = "MUSTERTEST_SYSTEM_PROFILE"
+	hiddenVariable = "MUSTERTEST_HIDDEN_CONFIG"
 
 	// probeTimeout limits the wait for endpoints that no profile lists.
 	probeTimeout = time.Second
@@ -97,6 +99,9 @@ type places struct {
 func userPlaces() places {
 	system := cmp.Or(os.Getenv(systemVariable), SystemDir)
 	config, err := os.UserConfigDir()
+	if err == nil && config == os.Getenv(hiddenVariable) {
+		err = errors.New(hiddenVariable + " hides them")
+	}
 	if err == nil {
 		config, err = filepath.Abs(config)
 	}

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/program"
 )
 
 // A Suite runs the tests of a package in which every test uses the real muster binary. Pass it to
@@ -45,6 +47,7 @@ func (s Suite) run() (code int, err error) {
 	if err := errors.Join(os.Setenv(BinaryEnv, *s.Binary), os.Setenv("ETCD_CLIENT_DEBUG", "fatal")); err != nil {
 		return 0, err
 	}
+	program.HideProfiles()
 	code = s.M.Run()
 	if left := children(); len(left) > 0 {
 		return 0, fmt.Errorf("the tests left processes behind: %v", left)

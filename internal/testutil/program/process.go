@@ -79,7 +79,7 @@ type Process struct {
 func Start(out *Output, dir string, env []string, program string, args ...string) (*Process, error) {
 	p := &Process{Cmd: exec.Command(program, args...), out: out, from: out.Len(), Done: make(chan struct{})}
 	p.Cmd.Dir = dir
-	p.Cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), noSystemProfile + "=" + os.DevNull}, env...)
+	p.Cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), systemProfile + "=" + os.DevNull}, env...)
 	p.Cmd.Stdout, p.Cmd.Stderr = out, out
 	p.Cmd.SysProcAttr = WithParent()
 	p.Cmd.WaitDelay = time.Second // the program's own children may keep its output pipe open

@@ -2,13 +2,18 @@ package program
 
 import "os"
 
-// noSystemProfile names the variable that replaces /var/lib/muster/profile.
-const noSystemProfile = "MUSTERTEST_SYSTEM_PROFILE"
+// Package profile reads these variables. The first replaces /var/lib/muster/profile. The second
+// names a configuration directory whose profiles are neither read nor written.
+const (
+	systemProfile = "MUSTERTEST_SYSTEM_PROFILE"
+	hiddenConfig  = "MUSTERTEST_HIDDEN_CONFIG"
+)
 
-// HideProfiles keeps this process, and children that inherit its environment, from using the
-// developer's profiles. Call it in the TestMain of a package that runs ctl or sdk.ConfigFromEnv
-// without [Start]. A test can still choose a profile with --profile.
+// HideProfiles keeps this process, and children that inherit its environment, away from the
+// developer's profiles. Call it before tests that run ctl or sdk.ConfigFromEnv without [Start]. A
+// test can still use profiles by path, or in a home directory of its own.
 func HideProfiles() {
-	_ = os.Setenv("MUSTERCTL_PROFILE", "none") // fails only for an invalid name
-	_ = os.Setenv(noSystemProfile, os.DevNull)
+	config, _ := os.UserConfigDir()     // empty if there is none to hide
+	_ = os.Setenv(hiddenConfig, config) // fails only for an invalid name
+	_ = os.Setenv(systemProfile, os.DevNull)
 }

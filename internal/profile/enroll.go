@@ -64,8 +64,7 @@ func (p *Profile) needsToken(ctx context.Context, t enroll.Token, log *slog.Logg
 	chain, err := p.renew(ctx, p.current())
 	if chain.DescendsFrom(t.Pin) || p.Trusts(t.Pin) {
 		p.tokenPin = t.Pin
-		var refusal *enroll.Refusal
-		return errors.As(err, &refusal) && (refusal.Code == enroll.IdentityRevoked || refusal.Code == enroll.IdentityUnknown)
+		return isDisowned(err)
 	}
 	p.via = nil
 	log.Warn("ignoring the enrollment token, which seems to be of another cluster; to join that cluster, remove the identity's directory",

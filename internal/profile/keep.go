@@ -26,8 +26,8 @@ type pace struct {
 	// spread is the longest wait before a renewal for a new generation, which all machines learn of
 	// at once.
 	spread time.Duration
-	// firstRetry and lastRetry bound the delay after a failure. refused is the delay after a final
-	// refusal, which only a restore can undo.
+	// firstRetry and lastRetry bound the delay after a failure. refused is the delay after a
+	// revocation, which only a restore can undo.
 	firstRetry, lastRetry, refused time.Duration
 }
 
@@ -99,7 +99,11 @@ func (p *Profile) Maintain(ctx context.Context) error {
 			return err
 		}
 	}
-	return p.report(ctx)
+	err := p.report(ctx)
+	if isFinal(err) && !isDisowned(err) { // the cluster was restored
+		err = p.Renew(ctx)
+	}
+	return err
 }
 
 // Keep renews the certificate around half of its lifetime, and when the cluster's generation
@@ -162,11 +166,11 @@ func (k *keeper) step(ctx context.Context) time.Duration {
 		k.notBefore, k.warned = time.Time{}, time.Time{}
 		return wait
 	}
-	if wait = k.backoff.Next(); isFinal(err) {
+	if wait = k.backoff.Next(); isDisowned(err) {
 		wait = k.pace.refused - rand.N(k.pace.refused/2)
 	}
 	k.notBefore, k.failedFor = time.Now().Add(wait), k.current()
-	if problem := k.Problem(); problem != nil && (isFinal(err) || time.Since(k.warned) > k.pace.refused) {
+	if problem := k.Problem(); problem != nil && (isDisowned(err) || time.Since(k.warned) > k.pace.refused) {
 		k.warned = time.Now()
 		k.log.Warn("cannot keep the certificate renewed", "error", problem)
 	}

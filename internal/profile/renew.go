@@ -77,7 +77,7 @@ func (p *Profile) fail(ctx context.Context, err error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.failures++
-	if isFinal(err) || !isFinal(p.failed) { // an outage does not undo a revocation
+	if isDisowned(err) || !isDisowned(p.failed) { // an outage does not undo a revocation
 		p.failed = err
 	}
 	return err
@@ -86,6 +86,12 @@ func (p *Profile) fail(ctx context.Context, err error) error {
 func isFinal(err error) bool {
 	var refusal *enroll.Refusal
 	return errors.As(err, &refusal) && refusal.Final()
+}
+
+// isDisowned reports whether err says that the cluster has revoked or forgotten the identity.
+func isDisowned(err error) bool {
+	var refusal *enroll.Refusal
+	return errors.As(err, &refusal) && (refusal.Code == enroll.IdentityRevoked || refusal.Code == enroll.IdentityUnknown)
 }
 
 // store saves s if possible, and makes it or a newer saved state the current one. The caller must
@@ -168,9 +174,13 @@ func (p *Profile) report(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	err := p.machine(s).Report(limited, enroll.Stored{Generation: s.Generation, NotAfter: s.issued.Certificate.NotAfter.UnixNano()})
-	if isFinal(err) {
+	switch {
+	case isDisowned(err):
 		return p.fail(ctx, err)
-	} else if err != nil {
+	case isFinal(err): // a restored cluster does not know this generation
+		p.Doubt()
+		return err
+	case err != nil:
 		return err
 	}
 	reported := *s
@@ -199,7 +209,7 @@ func (p *Profile) Problem() error {
 	cert, now := s.issued.Certificate, certclock.Now()
 	format := func(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 	switch expired := now.After(cert.NotAfter); {
-	case isFinal(failed):
+	case isDisowned(failed):
 		return failed
 	case failed != nil && expired:
 		return fmt.Errorf("%w (the certificate expired at %s, and can still be renewed)", failed, format(cert.NotAfter))

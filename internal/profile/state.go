@@ -95,8 +95,9 @@ func (r record) with(resp *exchange.Result, key *ecdsa.PrivateKey) (*state, erro
 	r.Version, r.Name, r.Rights = formatVersion, resp.Name, resp.Rights
 	r.Generation, r.Certificate, r.CAs = resp.Generation, resp.Certificate, resp.CAs
 	r.Obtained, r.Reported = certclock.Now().UTC(), false
-	if len(resp.Endpoints) > 0 {
-		r.Endpoints = resp.Endpoints
+	// A request to a plaintext endpoint would have no identity and no protection.
+	if secure := slices.DeleteFunc(slices.Clone(resp.Endpoints), isPlaintext); len(secure) > 0 {
+		r.Endpoints = secure
 	}
 	if len(resp.Chain) > 0 {
 		r.Lineage = nil

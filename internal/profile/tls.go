@@ -63,8 +63,8 @@ func (p *Profile) verifyMember(conn tls.ConnectionState) error {
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired: // a renewal cannot help
 	case err != nil:
 		_, err = p.verify(p.heal(context.Background(), s), &conn)
-	case !ca.Equal(s.issued.Issuer) && !ca.NotBefore.Before(s.issued.Issuer.NotBefore):
-		// The cluster issues from a newer CA, and may have retired the one that signed our certificate.
+	case !ca.Equal(s.issued.Issuer):
+		// After a rotation or a restore, the cluster may not trust the CA of our certificate.
 		p.heal(context.Background(), s)
 	}
 	if err == nil {
@@ -116,7 +116,7 @@ func (p *Profile) heal(ctx context.Context, s *state) *state {
 	}
 	p.mu.Lock()
 	interval := healInterval
-	if isFinal(p.failed) {
+	if isDisowned(p.failed) {
 		interval = defaultPace.lastRetry
 	}
 	p.mu.Unlock()

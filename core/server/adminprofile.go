@@ -31,7 +31,7 @@ func (c *Config) adminProfileDir() (string, error) {
 		dir, err = filepath.Abs(dir)
 	}
 	if err != nil {
-		return "", fmt.Errorf("cannot place the admin profile: %w: set --admin-profile to a directory, such as ./admin", err)
+		return "", fmt.Errorf("--admin-profile: %w", err)
 	}
 	return dir, nil
 }

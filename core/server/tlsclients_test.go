@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +20,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/enroll/exchange"
 	"github.com/musterhq/muster/internal/profile"
@@ -163,4 +166,61 @@ func TestWaitingRequestWithoutCertificateIsRefused(t *testing.T) {
 	defer conn.Close()
 	_, err = pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: []byte("x")})
 	requireText(t, "gRPC", fmt.Sprint(err), "user name is empty")
+}
+
+type closeRecorder struct {
+	net.Conn
+	closed bool
+}
+
+func (c *closeRecorder) Close() error         { c.closed = true; return nil }
+func (c *closeRecorder) RemoteAddr() net.Addr { return &net.TCPAddr{} }
+
+func TestSweepClosesOnlyRevokedAndReplacedIdentities(t *testing.T) {
+	t.Parallel()
+	cfg, _ := initConfig(t)
+	s := openReady(t, cfg)
+	clients := &tlsClients{log: s.log, open: map[*tlsClient]struct{}{}}
+	clients.node.Store(&s.node)
+	change := func(c auth.Change) {
+		t.Helper()
+		if _, err := s.node.Propose(t.Context(), machine.Enrollment, c.Encode(), auth.Root, s.node.View().Auth.Revision); err != nil {
+			t.Fatal(err)
+		}
+	}
+	list := func(name, key string) {
+		t.Helper()
+		change(auth.Change{Add: &enroll.Identity{Kind: enroll.Client, Name: name, Key: enroll.Sum([]byte(key))}})
+	}
+	connect := func(name, key string) *closeRecorder {
+		c := new(closeRecorder)
+		client := access.Client{CommonName: enroll.User(enroll.Client, name), Key: enroll.Sum([]byte(key))}
+		if _, err := clients.add(c, c, client, [][]*x509.Certificate{{{}}}); err != nil {
+			t.Fatal(err)
+		}
+		return c
+	}
+	for _, name := range []string{"kept", "revoked", "replaced"} {
+		list(name, name)
+	}
+	const kept = 10_000
+	for range kept {
+		connect("kept", "kept")
+	}
+	revoked, replaced := connect("revoked", "revoked"), connect("replaced", "replaced")
+	// This member has not applied these identities yet, and skips the time in which one was valid.
+	unknown, skipped := connect("unknown", "unknown"), connect("skipped", "skipped")
+	list("skipped", "skipped")
+	list("replaced", "another key")
+	change(auth.Change{Revoke: "client:skipped"})
+	change(auth.Change{Revoke: "client:revoked"})
+	late := connect("revoked", "revoked") // its calls must get an explanation
+
+	began := time.Now()
+	clients.sweep(nil)
+	t.Logf("the sweep took %v", time.Since(began))
+	got := fmt.Sprint(revoked.closed, replaced.closed, skipped.closed, unknown.closed, late.closed, len(clients.leaves())-kept)
+	if want := "true true true false false 2"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
 }

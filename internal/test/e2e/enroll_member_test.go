@@ -1,0 +1,214 @@
+package e2e
+
+import (
+	"bufio"
+	"crypto/tls"
+	"errors"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/core/issuer/keyring"
+	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/certclock"
+	"github.com/musterhq/muster/internal/profile"
+	"github.com/musterhq/muster/internal/testutil/cluster"
+)
+
+// failedStart runs a member that must refuse to start, and requires its error to contain want.
+func (c *managedCluster) failedStart(t *testing.T, env []string, m *Member, want string, args ...string) {
+	t.Helper()
+	r := runProgram(t, env, "", muster, c.serverArgs(m, slices.Concat(m.listenFlags(), args)...)...)
+	if r.code == 0 || !strings.Contains(r.stderr, want) {
+		t.Fatalf("%s %v: exit code %d, want an error with %q:\n%s", m.Name, args, r.code, want, r.stderr)
+	}
+}
+
+func requireMissing(t *testing.T, path string) {
+	t.Helper()
+	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+		t.Fatalf("%s exists: %v", path, err)
+	}
+}
+
+// openTo returns an idle HTTP connection that m has already served.
+func openTo(t *testing.T, m *Member, config *tls.Config) *tls.Conn {
+	t.Helper()
+	conn := must[*tls.Conn](t)(tls.Dial("tcp", m.Client, config))
+	t.Cleanup(func() { conn.Close() })
+	if !serves(conn) {
+		t.Fatalf("%s does not serve a new connection", m.Name)
+	}
+	return conn
+}
+
+// serves reports whether an HTTP connection is still open.
+func serves(conn net.Conn) bool {
+	conn.SetDeadline(time.Now().Add(waitTimeout))
+	io.WriteString(conn, "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n")
+	r, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	return err == nil && r.Body.Close() == nil
+}
+
+func TestInitServesCertificateAndPasswordUsers(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 1)
+	m, admin := c.Members[0], c.Profile("default")
+	ca, cert, key := filepath.Join(admin, "ca.crt"), filepath.Join(admin, "client.crt"), filepath.Join(admin, "client.key")
+	c.Ctl(t, "user", "add", "anne:secret")
+	c.Ctl(t, "user", "grant-role", "anne", "root")
+
+	etcd := buildEtcdctl(t)
+	for _, login := range [][]string{{"--cert", cert, "--key", key}, {"--user", "anne:secret"}} {
+		if r := runProgram(t, nil, "", etcd, slices.Concat([]string{"--endpoints", m.URL(m.Client), "--cacert", ca, "put", "k", "v"}, login)...); r.code != 0 {
+			t.Errorf("etcdctl %v: %+v", login, r)
+		}
+	}
+	curl := requireTool(t, "curl", "curl")
+	for _, login := range []struct {
+		args []string
+		want string
+	}{
+		{[]string{"--cert", cert, "--key", key}, `"count":"1"`},
+		{[]string{"--user", "anne:secret"}, `"count":"1"`},
+		{nil, "user name is empty"},
+		{[]string{"--user", "root:"}, "password"},
+	} {
+		r := runProgram(t, nil, "", curl, append([]string{"-sS", "--cacert", ca, m.URL(m.Client) + "/v3/kv/range", "-d", `{"key":"aw=="}`}, login.args...)...)
+		if !strings.Contains(r.stdout, login.want) {
+			t.Errorf("curl %v: %+v, want %s", login.args, r, login.want)
+		}
+	}
+
+	// Revoking the administrator closes its connections, and repeating --init does not undo that.
+	conn := openTo(t, m, profileTLS(t, admin))
+	c.Ctl(t, "--profile=none", "--endpoints", m.URL(m.Client), "--cacert", ca, "--user", "anne:secret", "identity", "revoke", "client:admin", "--force")
+	cluster.Eventually(t, 2*time.Second, 20*time.Millisecond, "the revoked connection to close", func() bool { return !serves(conn) })
+	m.Stop(t)
+	c.Launch(t, m, "--init="+m.Client)
+	m.AwaitReady(t)
+	if r := c.TryCtl(t, "get", "k"); r.code == 0 || !strings.Contains(r.stderr, "revoked") {
+		t.Errorf("the revoked administrator: %+v", r)
+	}
+	m.Stop(t)
+	c.Launch(t, m, "--new-admin-profile")
+	m.AwaitReady(t)
+	c.Ctl(t, "get", "k")
+	if n := strings.Count(m.out.String(), "Created a secure cluster"); n != 1 {
+		t.Errorf("the next steps were printed %d times", n)
+	}
+}
+
+func TestManagedClusterReturnsAfter400Days(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 3)
+	c.Ctl(t, "put", "k", "v")
+	for _, m := range c.Members {
+		m.Kill()
+	}
+	c.Env = []string{certclock.Variable + "=9600h"}
+	for _, m := range c.Members {
+		c.Launch(t, m)
+	}
+	for _, m := range c.Members {
+		m.AwaitReady(t)
+		if got := c.Ctl(t, "--endpoints", m.URL(m.Client), "get", "k", "--print-value-only"); got != "v\n" {
+			t.Errorf("%s returns %q", m.Name, got)
+		}
+	}
+
+	// The last member's saved peers must not keep it from continuing alone.
+	for _, m := range c.Members {
+		m.Kill()
+	}
+	last := c.Members[2]
+	c.Launch(t, last, "--force-new-cluster")
+	last.AwaitReady(t)
+	c.Ctl(t, "--endpoints", last.URL(last.Client), "put", "k", "w")
+}
+
+func TestFounderThatLostItsDiskReturnsWithAToken(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 3)
+	m := c.Members[0]
+	c.Ctl(t, "put", "k", "v")
+	eventually(t, "the admin profile to list all members", func() bool {
+		return len(must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints()) == 3
+	})
+	unnamed, named := c.TokenFile(t, "--for=member"), c.TokenFile(t, "--for=member", "--name=m0")
+	m.Kill()
+	os.RemoveAll(m.Dir)
+
+	c.failedStart(t, c.Environ(), m, "which answers", "--init="+m.Client)
+	c.failedStart(t, homeEnv(t.TempDir()), m, "connects to the peer port", "--init="+m.Client)
+	c.failedStart(t, nil, m, "--name m0", "--enroll-file="+unnamed)
+	taken := must[net.Listener](t)(net.Listen("tcp", m.Client))
+	c.failedStart(t, nil, m, "address already in use", "--enroll-file="+named, "--listen-client-urls="+m.URL(m.Client))
+	taken.Close()
+	requireMissing(t, m.Dir)
+
+	c.Launch(t, m, slices.Concat(m.listenFlags(), []string{"--enroll-file=" + named})...)
+	m.AwaitReady(t)
+	if got := c.Ctl(t, "--endpoints", m.URL(m.Client), "get", "k", "--print-value-only"); got != "v\n" {
+		t.Errorf("the member returns %q", got)
+	}
+	if token := strings.TrimSpace(string(read(t, named))); strings.Contains(m.out.String(), token) {
+		t.Error("the token was logged")
+	}
+	fourth := newMember(t, "m0")
+	fourth.Scheme = "https"
+	c.failedStart(t, nil, fourth, "used", "--enroll-file="+named)
+	requireMissing(t, fourth.Dir)
+}
+
+func TestRetiringACAClosesOnlyItsManualCertificates(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 2)
+	m := c.Members[0]
+	config := profileTLS(t, c.Profile("default"))
+	enrolled := openTo(t, m, config)
+
+	ring := must[*keyring.Keyring](t)(keyring.Open(keyring.Dir(m.Dir)))
+	issued := must[*pki.Issued](t)(ring.ClientCA().Issue(pki.Request{CommonName: "anne", Valid: time.Hour}))
+	cert, key := filepath.Join(t.TempDir(), "crt"), filepath.Join(t.TempDir(), "key")
+	if err := issued.Save(cert, key); err != nil {
+		t.Fatal(err)
+	}
+	config = config.Clone()
+	config.Certificates = []tls.Certificate{must[tls.Certificate](t)(tls.LoadX509KeyPair(cert, key))}
+	manual := openTo(t, m, config)
+
+	c.Ctl(t, "pki", "rotate", "--skip-lagging", "--grace=0s")
+	eventually(t, "the connection with a manual certificate to close", func() bool { return !serves(manual) })
+	eventually(t, "the old peer connections to close", func() bool { return strings.Contains(m.Log()+c.Members[1].Log(), "closed a peer connection") })
+	if !serves(enrolled) {
+		t.Error("the connection of an enrolled identity was closed")
+	}
+	c.Ctl(t, "put", "k", "v")
+}
+
+func TestSnapshotIsRestoredBesideAKeyring(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 1)
+	m, snapshot := c.Members[0], filepath.Join(t.TempDir(), "snapshot")
+	c.Ctl(t, "put", "k", "v")
+	c.Ctl(t, "snapshot", "save", snapshot)
+	m.Kill()
+	ring := must[*keyring.Keyring](t)(keyring.Open(keyring.Dir(m.Dir)))
+	os.RemoveAll(m.Dir)
+	must[*keyring.Keyring](t)(keyring.Install(keyring.Dir(m.Dir), ring.Export()))
+	c.Ctl(t, "snapshot", "restore", snapshot, "--data-dir", m.Dir)
+
+	c.Launch(t, m, slices.Concat(m.listenFlags(), []string{"--init=" + m.Client})...)
+	m.AwaitReady(t)
+	if got := c.Ctl(t, "get", "k", "--print-value-only"); got != "v\n" || strings.Contains(m.Log(), "Created a secure cluster") {
+		t.Errorf("the restored member returns %q, or reports a new cluster", got)
+	}
+}

@@ -86,7 +86,7 @@ func newKey() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P25
 
 // Serve answers the one request on a connection that uses [Issuer.TLSConfig], and closes it.
 func (i *Issuer) Serve(ctx context.Context, conn *tls.Conn) {
-	defer conn.Close()
+	defer conn.Close() //nolint:errcheck // the client detects a lost response
 	defer context.AfterFunc(ctx, func() { conn.NetConn().Close() })()
 	from := conn.RemoteAddr().String()
 	if host, _, err := net.SplitHostPort(from); err == nil {

@@ -167,8 +167,8 @@ func TestRestoreUsesTheLaterKeysAndDeletesNone(t *testing.T) {
 			c := restored(t, newSnapshot, keys)
 			m := c.members[0]
 			eventually(t, func() error {
-				if s, err := m.Status(soon(t)); !errors.Is(m.Problem(), ErrKeysMissing) || !strings.Contains(lagging(s, "member:m1"), "muster pki import") {
-					return fmt.Errorf("got %v, and these lag: %+v", err, s.Lagging)
+				if s := must(m.Status(soon(t))); !errors.Is(m.Problem(), ErrKeysMissing) || !strings.Contains(lagging(s, "member:m1"), "muster pki import") {
+					return fmt.Errorf("these lag: %+v", s.Lagging)
 				}
 				return nil
 			})

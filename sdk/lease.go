@@ -41,6 +41,11 @@ func (c *Client) Grant(ctx context.Context, ttl time.Duration, opts ...Option) (
 	if r.lease == 0 && errors.Is(err, ErrUnknownOutcome) {
 		c.revoker.add(revocation{id: id, unconfirmed: true})
 	}
+	if r.lease == 0 && errors.Is(err, ErrPermissionDenied) {
+		// Members choose the IDs of an enrolled agent's leases. If this reply is lost, the lease
+		// is left to expire.
+		resp, err = pb.NewLeaseClient(c.conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: seconds(ttl)})
+	}
 	if err != nil {
 		return Lease{}, err
 	}

@@ -3,6 +3,7 @@ package v3rpc
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"sync/atomic"
@@ -67,6 +68,10 @@ func (l *leaseServer) grantToHost(ctx context.Context, h *hostrule.Host, r *pb.L
 	const maxAttempts = 8
 	reserved := reserve.OfLease(r.ID) != reserve.None
 	choose := r.ID == 0 || reserved
+	if err := h.CheckGrant(r.ID); err != nil && !choose {
+		// The SDK tries an ID of its own first. Refusing it here saves a log entry for each lease.
+		return nil, toStatus(fmt.Errorf("%w: %w", machine.ErrHostRule, err))
+	}
 	for attempt := 1; ; attempt++ {
 		if choose {
 			r.ID = h.LeaseID(uint64(l.nextID()), reserved)

@@ -105,7 +105,7 @@ var layers = []rule{
 		internal/cli/connect internal/config internal/daemonid internal/runtimetune internal/systemd internal/trustedexec` + clientLibraries, "the agent reaches members only as a client"},
 	{"internal/bench/...", "core/pki internal/bench/... internal/config" + clientLibraries, "benchmarks measure from outside"},
 	{"internal/cli/server", "core/server core/node core/node/etcddata internal/member internal/config internal/runtimetune internal/systemd", "the command only configures and runs a member"},
-	{"internal/cli/ctl internal/cli/ctlv2/...", `core/... internal/cli/connect internal/cli/ctl internal/cli/ctlv2/client internal/config
+	{"internal/cli/ctl internal/cli/ctlv2/...", `core/... internal/cli/connect internal/cli/ctl internal/cli/ctlv2/client internal/config internal/console
 		internal/inspect/...` + clientLibraries, "ctl is a client, except for offline work on data directories"},
 	{"internal/cli/pki", "core/pki core/issuer/... sdk internal/cli/connect internal/config", "the command manages certificates and CAs"},
 	{"internal/cli/link", "sdk discovery discovery/link internal/agent internal/cli/connect internal/config internal/daemonid internal/linkstate internal/systemd", "the command only configures and runs links"},

@@ -90,8 +90,13 @@ func (k *LastKnown) LogIn(ctx context.Context, a Attempt) (string, error) {
 	} else if err != nil {
 		return "", err
 	}
+	return k.issue(state, a.Name), nil
+}
+
+// issue returns a read-only token for a user that exists in state.
+func (k *LastKnown) issue(state *auth.State, user string) string {
 	random := newToken()
-	s := &session{user: a.Name, password: string(state.User(a.Name).Password), revision: state.Revision}
+	s := &session{user: user, password: string(state.User(user).Password), revision: state.Revision}
 	k.readOnly.put(Digest(random), s, k.users.cfg.Now())
-	return random + ".0", nil
+	return random + ".0"
 }

@@ -147,7 +147,8 @@ func (s *session) isValid(state *auth.State) bool {
 	if simbug.On(simbug.OldToken) {
 		return user != nil
 	}
-	return user != nil && string(user.Password) == s.password
+	// A salted hash distinguishes users of the same name, but the lack of a password does not.
+	return user != nil && string(user.Password) == s.password && (s.password != "" || state.Added(s.user) <= s.revision)
 }
 
 // Issue returns a token for a user whose password, or a client identity whose key, was verified

@@ -17,6 +17,9 @@ import (
 // Path is where the console is served on the client port.
 const Path = "/console/"
 
+// Disabled is the error text of a member that serves no console.
+const Disabled = "the web console is disabled on this member: see --console and --enable-grpc-gateway"
+
 // policy is the Content-Security-Policy. The page may only load its own files and send requests to
 // the member that served it.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; " +
@@ -67,7 +70,7 @@ func Handler(mode Mode) http.Handler {
 		h.Set("Cache-Control", "no-store")
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		if mode == Off {
-			http.Error(w, "the web console is disabled on this member: see --console and --enable-grpc-gateway", http.StatusNotFound)
+			http.Error(w, Disabled, http.StatusNotFound)
 			return
 		}
 		mux.ServeHTTP(w, q)

@@ -48,6 +48,10 @@ func routes() map[string]route {
 		"/console/": {"oooo", "/console/", ""},
 		"/{$}":      {"oooo", "/", ""},
 
+		// These requests carry a token, which cannot create a code. console_login_test.go has the rest.
+		"POST /v1/console/codes": {"-xxx", "/v1/console/codes", ""},
+		"POST /v1/console/login": {"oooo", "/v1/console/login", `{"code": "unknown"}`},
+
 		"/debug/vars":          {"-xxo", "/debug/vars", ""},
 		"/debug/pprof/":        {"-xxo", "/debug/pprof/", ""},
 		"/debug/pprof/cmdline": {"-xxo", "/debug/pprof/cmdline", ""},

@@ -34,7 +34,9 @@ func (c *consolePart) mount(cfg *server.Config) error {
 	cfg.Logged = append(cfg.Logged, "console", c.mode.String())
 	cfg.Background = append(cfg.Background, func(_ context.Context, local server.InProcess) error {
 		// The console's static files need no login. The page logs in when it calls the APIs.
+		login := &consoleLogin{member: local.Insight(), off: c.mode == console.Off}
 		return errors.Join(
+			login.mount(local),
 			local.Handle(console.Path, httpx.Route{Handler: console.Handler(c.mode), Access: httpx.Public}),
 			local.Handle("/{$}", httpx.Route{Handler: http.HandlerFunc(c.serveRoot), Access: httpx.Public}))
 	})

@@ -205,33 +205,45 @@ func (a *authServer) RoleList(ctx context.Context, _ *pb.AuthRoleListRequest) (*
 // Authenticate issues a token for a password. If users or roles change during verification, it
 // verifies the password again, because the password may have changed.
 func (a *authServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
+	token, err := a.logIn(ctx, r.Name, func(s *auth.State) error {
+		return a.passwords.Check(ctx, s, authn.Attempt{Name: r.Name, Password: r.Password, From: a.remote(ctx)})
+	})
+	if errors.Is(err, access.ErrThrottled) {
+		return nil, rpctypes.ErrGRPCRequestTooManyRequests
+	} else if err != nil {
+		return nil, toStatus(err)
+	}
+	return &pb.AuthenticateResponse{Header: a.header(), Token: token}, nil
+}
+
+// RedeemPass returns a login token for the user of p, as Authenticate does for a password.
+func (s *Server) RedeemPass(ctx context.Context, p *authn.Pass) (string, error) {
+	return s.logins.logIn(ctx, p.User(), p.Check)
+}
+
+// logIn returns a token for a user if verify accepts the latest auth state.
+func (a *authServer) logIn(ctx context.Context, name string, verify func(*auth.State) error) (string, error) {
 	for {
 		if err := a.node.ReadBarrier(ctx); err != nil {
-			return nil, toStatus(err)
+			return "", err
 		}
 		s := a.node.View().Auth
 		if !s.Enabled {
-			return nil, toStatus(auth.ErrNotEnabled)
+			return "", auth.ErrNotEnabled
 		}
-		if err := a.passwords.Check(ctx, s, authn.Attempt{Name: r.Name, Password: r.Password, From: a.remote(ctx)}); errors.Is(err, access.ErrThrottled) {
-			return nil, rpctypes.ErrGRPCRequestTooManyRequests
-		} else if err != nil {
-			return nil, toStatus(err)
+		if err := verify(s); err != nil {
+			return "", err
 		}
-		token, err := a.users.Issue(r.Name, s, func(digest []byte) (uint64, error) {
-			res, err := a.submit(ctx, machine.Authenticate, digest, access.Caller{User: r.Name, Revision: s.Revision})
+		token, err := a.users.Issue(name, s, func(digest []byte) (uint64, error) {
+			res, err := a.submit(ctx, machine.Authenticate, digest, access.Caller{User: name, Revision: s.Revision})
 			if err != nil {
 				return 0, err
 			}
 			f, _, err := pbwire.Next(res.Body)
 			return f.Uint, err
 		})
-		if errors.Is(err, auth.ErrOldRevision) {
-			continue
+		if !errors.Is(err, auth.ErrOldRevision) {
+			return token, err
 		}
-		if err != nil {
-			return nil, toStatus(err)
-		}
-		return &pb.AuthenticateResponse{Header: a.header(), Token: token}, nil
 	}
 }

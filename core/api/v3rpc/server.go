@@ -139,6 +139,7 @@ type Server struct {
 	health *health.Server
 	guard  *guard
 	limits *limits
+	logins *authServer
 	intake int64 // how many requests are read concurrently from one connection
 
 	probers keyProbers
@@ -252,7 +253,8 @@ func (s *Server) register(cfg Config, g *guard) error {
 	pb.RegisterMaintenanceServer(into, &maintenanceServer{
 		member: base, limits: s.limits, version: cfg.Version, storageVersion: cfg.StorageVersion, log: cfg.Logger,
 	})
-	pb.RegisterAuthServer(into, &authServer{member: base, users: cfg.Users, passwords: cfg.Passwords, log: cfg.Logger, remote: g.carrier.remote})
+	s.logins = &authServer{member: base, users: cfg.Users, passwords: cfg.Passwords, log: cfg.Logger, remote: g.carrier.remote}
+	pb.RegisterAuthServer(into, s.logins)
 	if err := registerQuotas(into, base, cfg.Registerer); err != nil {
 		return err
 	}

@@ -74,11 +74,7 @@ func (in *inspector) getFrom(ctx context.Context, endpoint, path string, answer 
 	if err != nil {
 		return err
 	}
-	if in.g.token != "" {
-		q.Header.Set("Authorization", in.g.token)
-	} else if in.cfg.Username != "" {
-		q.SetBasicAuth(in.cfg.Username, in.cfg.Password)
-	}
+	in.authorize(q)
 	r, err := transport.RoundTrip(q)
 	if err != nil {
 		return err
@@ -103,4 +99,13 @@ func (in *inspector) getFrom(ctx context.Context, endpoint, path string, answer 
 		return &failure{code: exitArgs, text: refusal.Text}
 	}
 	return &failure{code: exitError, text: refusal.Text}
+}
+
+// authorize adds the user's token or password to q.
+func (in *inspector) authorize(q *http.Request) {
+	if in.g.token != "" {
+		q.Header.Set("Authorization", in.g.token)
+	} else if in.cfg.Username != "" {
+		q.SetBasicAuth(in.cfg.Username, in.cfg.Password)
+	}
 }

@@ -93,6 +93,8 @@ func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
 		{"", "DELETE", one, "", ""},
 		{"/v1/leases/{lease}", "DELETE", "/v1/leases/LEASE", "", ""},
 		{"", "GET", "/v1/datacenters", "", `"datacenters"`},
+		{"", "POST", "/v1/console/codes", "", `{}`},
+		{"", "POST", "/v1/console/login", `{"code":"unknown"}`, `{"error":"the login URL has expired`},
 		{"", "POST", "/v1/locks/{name}", "", `"token"`},
 		{"", "POST", "/v1/locks/{name}/renew?lease=LEASE", "", `"ttl":30`},
 		{"", "GET", "/v1/locks/{name}", "", `"token"`},
@@ -131,7 +133,7 @@ func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
 			args = append(args, "--no-buffer", "--max-time", "1") // the stream never ends
 		}
 		out, err := exec.CommandContext(t.Context(), curl, args...).CombinedOutput()
-		if err != nil && !stream || !strings.Contains(string(out), c.want) {
+		if refused := strings.HasPrefix(c.want, `{"error"`); err != nil && !stream && !refused || !strings.Contains(string(out), c.want) {
 			t.Errorf("%s %s: %v, %s\n\twant …%s…", c.method, c.path, err, out, c.want)
 		}
 		if m := regexp.MustCompile(`"lease":"(\w+)".*"rev":(\d+)`).FindSubmatch(out); m != nil {

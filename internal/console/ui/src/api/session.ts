@@ -4,7 +4,7 @@ import { t } from '../lib/i18n'
 import { closeDialog, dialog } from '../lib/overlays'
 import { limitedLogin, quorum, reachable } from './connection'
 import { call, expired, get, hasStatus, refusal } from './http'
-import { getToken, setToken } from './token'
+import { byUrl, getToken, setToken } from './token'
 
 export type KeyRange = { key: string; end?: string }
 
@@ -46,8 +46,8 @@ let ordinaryToken: string | undefined
 export async function identify() {
   const token = getToken()
   const [identity, { mode, local }] = await Promise.all([whoami(), get<Settings>('/console/settings.json', {})])
-  if (identity.users_on && !identity.user) throw refusal('', 401)
   if (token !== getToken()) return
+  if (identity.users_on && !identity.user) throw refusal('', 401)
   if (!identity.read_only) ordinaryToken = token
   // Ask for the password at once if the user did not choose a limited login, or if a dialog covers the banner that offers a new one.
   else if (identity.quorum && (token === ordinaryToken || dialog.value)) throw refusal('', 401)
@@ -88,12 +88,14 @@ async function authenticate(credentials: { name: string; password: string }) {
 export async function logIn(name: string, password: string) {
   setToken('')
   setToken(await authenticate({ name, password }))
+  byUrl.value = false
   await identify()
 }
 
 /** Reloading discards all that was read with the token. */
 export function logOut() {
   setToken('')
+  byUrl.value = false
   location.reload()
 }
 

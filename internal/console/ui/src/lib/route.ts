@@ -3,7 +3,22 @@ import { signal } from '@preact/signals'
 
 export type Params = Record<string, string | number | undefined>
 
+/** The code of the login URL that was opened, until it is spent. */
+export const loginCode = signal('')
+
+let lastHash = '#/'
+
+/** Moves the code of a login URL out of the address bar and the tab's history, and returns to the previous view. */
+function takeLoginCode(previous: string) {
+  const code = /^#login=(.+)/.exec(location.hash)?.[1]
+  if (!code) return
+  history.replaceState(null, '', previous)
+  loginCode.value = code
+}
+
 function current(): { page: string; params: Record<string, string | undefined> } {
+  takeLoginCode(lastHash)
+  lastHash = location.hash || '#/'
   const [, page, query] = /^#?\/?([^?]*)(.*)$/s.exec(location.hash)!
   const params: Record<string, string | undefined> = Object.fromEntries(new URLSearchParams(query))
   if (page === 'services' && params.view === 'nodes' && !params.service) {

@@ -1,7 +1,9 @@
 import { useEffect, useState } from 'preact/hooks'
 import { expired } from '../api/http'
+import { logInByUrl } from '../api/loginUrl'
 import { identify, session } from '../api/session'
 import { t } from '../lib/i18n'
+import { loginCode } from '../lib/route'
 import { Failure } from '../parts/Failure'
 import { Banner } from './Banner'
 import { Brand } from './Brand'
@@ -13,15 +15,19 @@ import { useHeartbeat } from './useHeartbeat'
 /** Finds out who the user is, and asks for a login if the member wants one. */
 export function App() {
   const [error, setError] = useState<Error>()
+  const code = loginCode.value
   useHeartbeat()
   useEffect(() => {
-    if (expired.value) return
+    if (code) void logInByUrl(code)
+  }, [code])
+  useEffect(() => {
+    if (code || expired.value) return
     const timer = setTimeout(() => identify().catch(setError), error ? 2000 : 0)
     return () => clearTimeout(timer)
-  }, [error])
+  }, [error, code])
 
   if (session.value) return <Shell />
-  if (!error) return null
+  if (code || !error) return null
   return (
     <main class="login stack">
       <Brand />

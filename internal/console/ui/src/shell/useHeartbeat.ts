@@ -1,12 +1,20 @@
 import { useEffect } from 'preact/hooks'
 import { checkSession } from '../api/session'
+import { byUrl } from '../api/token'
 import { hidden, pause } from '../lib/activity'
+import { loginCode } from '../lib/route'
 
-const interval = 1500
+const visibleInterval = 1500
+/** A token expires after five idle minutes by default, and a user without a password cannot simply log in again. */
+const hiddenInterval = 60_000
 
-/** Checks the member and the login regularly while the tab is visible, even if updates are paused. */
+/**
+ * Checks the member and the login regularly while the tab is visible, even if updates are paused. A login by URL is also kept
+ * alive while the tab is hidden.
+ */
 export function useHeartbeat() {
-  const on = !hidden.value
+  const on = !loginCode.value && (!hidden.value || byUrl.value)
+  const interval = hidden.value ? hiddenInterval : visibleInterval
   useEffect(() => {
     const abort = new AbortController()
     async function beat() {
@@ -17,5 +25,5 @@ export function useHeartbeat() {
     }
     if (on) void beat()
     return () => abort.abort()
-  }, [on])
+  }, [on, interval])
 }

@@ -6,10 +6,8 @@ import { keyFromBase64, visible } from '../../lib/text'
 import { Badge } from '../../parts/Badge'
 import { Icon, type IconName } from '../../parts/Icon'
 import { Since } from '../../parts/Since'
+import { withCommands } from '../../parts/WithCommands'
 import { ProblemActions } from './ProblemActions'
-
-/** Formats the commands in a remedy, which are between backticks. */
-const withCommands = (text: string) => text.split('`').map((part, i) => (i % 2 ? <code key={i}>{part}</code> : part))
 
 type Subject = { icon: IconName; name: string; href: string }
 

@@ -1,0 +1,45 @@
+package authn
+
+import (
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/auth"
+)
+
+// A Pass records that a user has authenticated, so that a token can be issued later without the
+// user's credentials. Like a token, it ends with the user's password or the identity's key.
+type Pass struct{ session }
+
+// NewPass returns a Pass for a caller. It returns auth.ErrOldRevision if the caller was not
+// authenticated against s, and auth.ErrFailed if the caller may not hold a token.
+func NewPass(s *auth.State, c access.Caller) (*Pass, error) {
+	switch {
+	case c.ReadOnly || !s.MayLogIn(c.User):
+		return nil, auth.ErrFailed
+	case c.Revision != s.Revision:
+		return nil, auth.ErrOldRevision
+	}
+	return &Pass{session{user: c.User, password: string(s.User(c.User).Password), revision: s.Revision}}, nil
+}
+
+// User returns the name of the user that p was created for.
+func (p *Pass) User() string { return p.user }
+
+// Check returns an error unless p is still valid in s.
+func (p *Pass) Check(s *auth.State) error {
+	switch {
+	case !s.Enabled:
+		return auth.ErrNotEnabled
+	case !p.isValid(s):
+		return auth.ErrFailed
+	}
+	return nil
+}
+
+// Redeem returns a read-only token for the user of p.
+func (k *LastKnown) Redeem(p *Pass) (string, error) {
+	state := k.users.cfg.State()
+	if err := p.Check(state); err != nil {
+		return "", err
+	}
+	return k.issue(state, p.user), nil
+}

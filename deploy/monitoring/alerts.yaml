@@ -185,6 +185,31 @@ groups:
           summary: "The agent at {{ $labels.instance }} has a problem in the component {{ $labels.part }}"
           description: "Run muster agent status on that host to see the problem and the fix."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musteragentproblem
+      - alert: MusterCertificateExpiring
+        # Fire in the last fifth of the lifetime, but at most 14 days ahead, or 30 days for a CA. An
+        # enrolled machine renews at half of the lifetime, so its certificate never gets that old.
+        expr: |
+          muster_certificate_expiry_timestamp_seconds - time()
+            < (muster_certificate_expiry_timestamp_seconds - muster_certificate_start_timestamp_seconds) / 5
+          and (
+            muster_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+              or muster_certificate_expiry_timestamp_seconds{use=~"ca|.+-ca"} - time() < 30 * 86400
+          )
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} expires soon or has expired (time left: {{ $value | humanizeDuration }})"
+          description: "New connections fail once it has expired. Issue it again, or find out why it was not renewed."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#mustercertificateexpiring
+      - alert: MusterRenewalFailing
+        # A failed renewal is retried at least every five minutes.
+        expr: increase(muster_certificate_renewal_failures_total[10m]) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot renew its certificate"
+          description: "Its log gives the reason. The current certificate works until it expires."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterrenewalfailing
       # The next two alerts ignore members without a leader, whose view is out of date. They omit the
       # kinds cluster, quota and link_stale, which have alerts of their own.
       - alert: MusterServiceDown
@@ -204,7 +229,7 @@ groups:
         expr: |
           max by (job, kind) (
             (
-              muster_problems{kind=~"service_degraded|service_failed_over|host_lost|dead_letters", severity="warning"}
+              muster_problems{kind=~"service_degraded|service_failed_over|host_lost|dead_letters|certificate", severity="warning"}
                 or (muster_problems{kind="agent_stuck"} unless on () muster_agent_problems)
             ) and on (job, instance) etcd_server_has_leader == 1
           ) > 0

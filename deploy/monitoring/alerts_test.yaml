@@ -306,3 +306,64 @@ tests:
       - expr: count by (alertname, kind) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{alertname="MusterProblemPersists",kind="host_lost"}', value: 1}, {labels: '{alertname="MusterProblemPersists",kind="agent_stuck"}', value: 1}]
+  # The tests begin at the Unix epoch, so a certificate that is already valid has a negative start.
+  - name: certificates and renewals in normal life
+    interval: 1m
+    input_series:
+      # manual, with 15 of 365 days left
+      - {series: 'muster_certificate_start_timestamp_seconds{job="any",instance="a",use="server"}', values: '-30240000x90'}
+      - {series: 'muster_certificate_expiry_timestamp_seconds{job="any",instance="a",use="server"}', values: '1296000x90'}
+      # managed, with 13 of 30 days left, which is the least before a renewal
+      - {series: 'muster_certificate_start_timestamp_seconds{job="any",instance="b",use="client"}', values: '-1468800x90'}
+      - {series: 'muster_certificate_expiry_timestamp_seconds{job="any",instance="b",use="client"}', values: '1123200x90'}
+      # managed, with 25 of 60 minutes left at the evaluation
+      - {series: 'muster_certificate_start_timestamp_seconds{job="any",instance="c",use="client"}', values: '1500x90'}
+      - {series: 'muster_certificate_expiry_timestamp_seconds{job="any",instance="c",use="client"}', values: '5100x90'}
+      # a CA with 31 days of ten years left
+      - {series: 'muster_certificate_start_timestamp_seconds{job="any",instance="a",use="ca"}', values: '-312681600x90'}
+      - {series: 'muster_certificate_expiry_timestamp_seconds{job="any",instance="a",use="ca"}', values: '2678400x90'}
+      # renewals that failed during a short outage
+      - {series: 'muster_certificate_renewal_failures_total{job="any",instance="b"}', values: 0x30 0+2x10 20x50}
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[1h])
+        eval_time: 60m
+        exp_samples: []
+  - name: MusterCertificateExpiring
+    interval: 1m
+    input_series:
+      # manual, with 13 of 365 days left
+      - {series: 'muster_certificate_start_timestamp_seconds{job="any",instance="a",use="server"}', values: '-30412800x90'}
+      - {series: 'muster_certificate_expiry_timestamp_seconds{job="any",instance="a",use="server"}', values: '1123200x90'}
+      # managed, with 5 of 30 days left
+      - {series: 'muster_certificate_start_timestamp_seconds{job="any",instance="b",use="client"}', values: '-2160000x90'}
+      - {series: 'muster_certificate_expiry_timestamp_seconds{job="any",instance="b",use="client"}', values: '432000x90'}
+      # managed, with 5 of 60 minutes left at the evaluation
+      - {series: 'muster_certificate_start_timestamp_seconds{job="any",instance="c",use="client"}', values: '300x90'}
+      - {series: 'muster_certificate_expiry_timestamp_seconds{job="any",instance="c",use="client"}', values: '3900x90'}
+      # expired
+      - {series: 'muster_certificate_start_timestamp_seconds{job="any",instance="d",use="peer"}', values: '-31622400x90'}
+      - {series: 'muster_certificate_expiry_timestamp_seconds{job="any",instance="d",use="peer"}', values: '-86400x90'}
+      # a CA with 29 days of ten years left
+      - {series: 'muster_certificate_start_timestamp_seconds{job="any",instance="e",use="peer-ca"}', values: '-312854400x90'}
+      - {series: 'muster_certificate_expiry_timestamp_seconds{job="any",instance="e",use="peer-ca"}', values: '2505600x90'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 60m
+        exp_samples: [{labels: '{alertname="MusterCertificateExpiring"}', value: 5}]
+  - name: MusterRenewalFailing, with an attempt every five minutes
+    interval: 1m
+    input_series:
+      - {series: 'muster_certificate_renewal_failures_total{job="agents",instance="h1"}', values: 0x4 1x4 2x4 3x4 4x4 5x4 6x4 7x4 8x4}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{alertname="MusterRenewalFailing"}', value: 1}]
+  - name: MusterProblemPersists for an unfinished rotation
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="muster",instance="m1"}', values: 1x40}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="certificate",severity="warning"}', values: 1x40}
+    promql_expr_test:
+      - expr: count by (alertname, kind) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="MusterProblemPersists",kind="certificate"}', value: 1}]

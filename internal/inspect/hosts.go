@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/inspect/explain"
 	"github.com/musterhq/muster/internal/inspect/hosts"
@@ -41,7 +42,7 @@ func (a *API) listHosts(ctx context.Context, q *query) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	src := a.hostSource(r)
+	src := a.hostSource(r, a.registry.Snapshot())
 	list := hostList{Head: r.Head, Counts: map[hostrecord.State]int{}, Missing: r.hostGaps(src, "")}
 	for _, state := range states {
 		list.Counts[hostrecord.State(state)] = 0
@@ -72,7 +73,7 @@ func (a *API) showHost(ctx context.Context, q *query) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	src := a.hostSource(r)
+	src := a.hostSource(r, a.registry.Snapshot())
 	h, ok := src.Get(name)
 	switch key := hostrecord.HostKey(name); {
 	case ok:
@@ -94,7 +95,7 @@ func (a *API) explainNode(ctx context.Context, q *query) (any, error) {
 	// Leases and the catalog have no history, so they say nothing about an earlier revision.
 	var now *hosts.Source
 	if r.Rev == r.NewestRev {
-		now = new(a.hostSource(r))
+		now = new(a.hostSource(r, a.registry.Snapshot()))
 	}
 	t := explain.Node(explain.Source{
 		Store: r.view.KV, At: r.at, Limit: limit, Readable: r.readable,
@@ -106,8 +107,12 @@ func (a *API) explainNode(ctx context.Context, q *query) (any, error) {
 	return Explanation{r.Head, t}, nil
 }
 
-func (a *API) hostSource(r *reader) hosts.Source {
-	return a.hosts.Source(r.view, a.registry.Snapshot(), r.readable)
+func (a *API) hostSource(r *reader, registry *catalog.Snapshot) hosts.Source {
+	src := a.hosts.Source(r.view, registry, r.readable)
+	if r.root {
+		src.Identity = r.view.Auth.Identity
+	}
+	return src
 }
 
 // hostGaps returns the reasons why the description of the named host may be incomplete. An empty

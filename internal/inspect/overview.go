@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/certmetric"
 	"github.com/musterhq/muster/internal/inspect/doctor"
 	"github.com/musterhq/muster/internal/inspect/explain"
 	"github.com/musterhq/muster/internal/inspect/phrase"
@@ -79,6 +80,8 @@ type health struct {
 	Errors       []string             `json:"errors"`
 	Vitals       doctor.Vitals        `json:"vitals"`
 	Certificates []doctor.Certificate `json:"certificates"`
+	// TrustProblem says why the member cannot obtain the CA keys or renew its certificates.
+	TrustProblem string `json:"trust_problem,omitempty"`
 }
 
 var ownRelease = sync.OnceValue(release.Version)
@@ -99,7 +102,15 @@ func (a *API) localHealth() *health {
 	h.Vitals.History, h.Vitals.Retention = v.KV.HistoryBytes(), a.member.Retention()
 	h.Vitals.DiskFree, h.Vitals.DiskSize = a.member.Disk()
 	for url, c := range a.member.Certificates() {
-		h.Certificates = append(h.Certificates, doctor.Certificate{URL: url, NotBefore: c.NotBefore, NotAfter: c.NotAfter})
+		h.Certificates = append(h.Certificates, doctor.DescribeCertificate(url, c))
+	}
+	for _, c := range a.member.Validities() {
+		if c.Use == certmetric.CA || c.Use == certmetric.PeerCA {
+			h.Vitals.CAs = append(h.Vitals.CAs, doctor.Validity{NotBefore: c.NotBefore, NotAfter: c.NotAfter})
+		}
+	}
+	if err := a.member.TrustProblem(); err != nil {
+		h.TrustProblem = err.Error()
 	}
 	slices.SortFunc(h.Certificates, func(a, b doctor.Certificate) int { return cmp.Compare(a.URL, b.URL) })
 	return h
@@ -132,7 +143,7 @@ func (a *API) overview(ctx context.Context, _ *query) (any, error) {
 	if err != nil {
 		return nil, newError(http.StatusUnauthorized, "login")
 	}
-	list := a.listProblems(a.diagnose(v, permit, s), "", overviewProblems)
+	list := a.listProblems(a.diagnose(v, permit, isRoot(ctx, v), s), "", overviewProblems)
 	o := overview{
 		Summary: list.Summary, Troubles: s.troubles, ProblemCount: list.Count, Problems: list.Problems, Stale: list.Stale, Missing: list.Missing,
 		ClusterID: membership.FormatID(st.ClusterID), Member: explain.MemberName(s.members, st.ID), Leader: explain.MemberName(s.members, st.Leader),

@@ -9,8 +9,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/inspect/doctor"
 	"github.com/musterhq/muster/internal/inspect/phrase"
 	"github.com/musterhq/muster/internal/inspect/problem"
 	"github.com/musterhq/muster/internal/linkstate"
@@ -27,6 +29,8 @@ type Problems struct {
 	// omit problems of services, hosts or links.
 	Restricted bool            `json:"restricted,omitempty"`
 	Missing    []phrase.Phrase `json:"missing"`
+	// Advice says what the caller should do although nothing is broken. Count does not include it.
+	Advice []doctor.Trouble `json:"advice,omitempty"`
 }
 
 // problems serves the list of problems. It reads the member's own state, and does not wait for a
@@ -51,7 +55,7 @@ func (a *API) problems(ctx context.Context, q *query) (any, error) {
 	if err != nil {
 		return nil, newError(http.StatusUnauthorized, "login")
 	}
-	d := a.diagnose(v, permit, s)
+	d := a.diagnose(v, permit, isRoot(ctx, v), s)
 	if kind != "all" {
 		d.found = slices.DeleteFunc(d.found, func(f problem.Finding) bool { return string(f.Kind) != kind })
 	}
@@ -64,14 +68,21 @@ type diagnosis struct {
 	found    []problem.Finding
 }
 
-// diagnose applies the rules to the keys of v that the permit allows. The survey may be nil.
-func (a *API) diagnose(v *machine.View, permit machine.Permit, s *survey) diagnosis {
-	r := &reader{view: v, permit: permit}
+// isRoot reports whether the caller has the root role, as all do while authentication is disabled.
+func isRoot(ctx context.Context, v *machine.View) bool {
+	return v.Auth.CheckAdmin(access.From(ctx).User) == nil
+}
+
+// diagnose applies the rules to the keys of v that the permit allows and, for root, to enrollment.
+// The survey may be nil.
+func (a *API) diagnose(v *machine.View, permit machine.Permit, root bool, s *survey) diagnosis {
+	r := &reader{view: v, permit: permit, root: root}
 	r.at, _ = v.KV.At(0) // the current revision always exists
 	state, notes := a.problemState(r, s)
 	d := diagnosis{found: problem.Find(state)}
 	d.Head = Head{Rev: v.KV.Rev(), NewestRev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Stale: a.lacksQuorum(s)}
 	d.Restricted, d.Missing = !r.readable(prefix(linkstate.Reserved)), notes
+	d.Advice = problem.Advice(state)
 	switch {
 	case d.Stale:
 		d.Summary = phrase.New("cluster.troubled_stale", "count", len(d.found))
@@ -85,7 +96,7 @@ func (a *API) diagnose(v *machine.View, permit machine.Permit, s *survey) diagno
 	if s != nil {
 		d.Missing = append(d.Missing, s.missing...)
 	}
-	a.sightings.note(d.found, time.Now(), s != nil && r.readable(prefix("")))
+	a.sightings.note(d.found, time.Now(), s != nil && root)
 	return d
 }
 
@@ -122,8 +133,8 @@ type sightings struct {
 
 type sighting struct{ first, last time.Time }
 
-// note records the problems that were found at the given time. If the caller may read every key,
-// the list is complete, and all other problems have cleared.
+// note records the problems that were found at the given time. If the list is complete, all other
+// problems have cleared.
 func (s *sightings) note(found []problem.Finding, now time.Time, complete bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

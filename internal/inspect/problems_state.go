@@ -38,7 +38,10 @@ func (a *API) problemState(r *reader, s *survey) (*problem.State, []phrase.Phras
 		notes = append(notes, phrase.New("missing.registry"))
 	}
 	state.Unwell = a.unwell.Unwell(state.Registry)
-	state.Hosts, state.Vanished = a.hosts.Source(r.view, state.Registry, r.readable), a.hosts.Vanished(r.view)
+	state.Hosts, state.Vanished = a.hostSource(r, state.Registry), a.hosts.Vanished(r.view)
+	if r.root {
+		state.Enrollment = enrollmentFacts(r.view, s)
+	}
 	state.Links, state.Quotas, state.Queues = replicas(r.at), r.view.Quotas, a.queuesWithDeadLetters(r, h)
 	malformed := slices.Concat(malformedKeys(r, hostrecord.HostPrefix, state.Hosts.Records), malformedKeys(r, hostrecord.VanishedPrefix, state.Vanished))
 	if len(malformed) > 0 {
@@ -208,7 +211,7 @@ func (h history) troubleStart(t doctor.Trouble, s *survey) problem.Start {
 		for rec := range h.at.Live(prefix(discovery.SuspectMark)) {
 			return problem.Start{Since: h.when(rec.CreateRevision()).Since, AtLeast: true}
 		}
-	case "trouble.certificate_expired":
+	case "trouble.certificate_expired", "trouble.managed_expired":
 		expiry, _ := time.Parse(time.RFC3339, t.Problem.Args["time"]) // zero if it is malformed
 		return problem.Start{Since: expiry}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/inspect/doctor"
 	"github.com/musterhq/muster/internal/inspect/explain"
 	"github.com/musterhq/muster/internal/inspect/phrase"
@@ -29,6 +30,7 @@ type survey struct {
 	missing     []phrase.Phrase
 	summary     phrase.Phrase
 	troubles    []doctor.Trouble
+	rotation    enroll.Status        // zero unless the CAs are being rotated
 	absentSince map[string]time.Time // by name, for the members that the leader does not hear from
 }
 
@@ -36,7 +38,10 @@ type survey struct {
 func (a *API) takeSurvey(ctx context.Context) *survey {
 	members := slices.SortedFunc(slices.Values(a.node.View().Members), func(a, b membership.Member) int { return cmp.Compare(a.Name, b.Name) })
 	s := &survey{members: members, absentSince: map[string]time.Time{}}
+	var rotation sync.WaitGroup
+	rotation.Go(func() { s.rotation = a.surveyRotation(ctx) })
 	s.replies, s.missing = a.queryAll(ctx, members, peerQuery{Health: true})
+	rotation.Wait()
 	s.ended = time.Now()
 	exam := doctor.Exam{Now: s.ended, Inside: true}
 	for i, r := range s.replies {

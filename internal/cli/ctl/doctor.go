@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/common/model"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/certmetric"
 	"github.com/musterhq/muster/internal/inspect/doctor"
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
@@ -103,7 +104,7 @@ func (v *invocation) examineMember(ctx context.Context, client *sdk.Client, web 
 	}
 	for _, u := range slices.Concat(p.ClientURLs, p.PeerURLs) {
 		if leaf := fetchCertificate(ctx, u); leaf != nil {
-			p.Certificates = append(p.Certificates, doctor.Certificate{URL: u, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter})
+			p.Certificates = append(p.Certificates, doctor.DescribeCertificate(u, leaf))
 		}
 	}
 }
@@ -196,6 +197,24 @@ func (m metrics) memberIDs(name, label string) (ids []uint64) {
 	return ids
 }
 
+// authorities returns the validity of the member's CAs.
+func (m metrics) authorities() (all []doctor.Validity) {
+	timeOf := func(name string, use certmetric.Use) time.Time {
+		for _, metric := range m[name].GetMetric() {
+			if slices.ContainsFunc(metric.GetLabel(), func(l *dto.LabelPair) bool { return l.GetName() == "use" && l.GetValue() == string(use) }) {
+				return time.Unix(int64(metric.GetGauge().GetValue()), 0)
+			}
+		}
+		return time.Time{}
+	}
+	for _, use := range []certmetric.Use{certmetric.CA, certmetric.PeerCA} {
+		if end := timeOf("muster_certificate_expiry_timestamp_seconds", use); !end.IsZero() {
+			all = append(all, doctor.Validity{NotBefore: timeOf("muster_certificate_start_timestamp_seconds", use), NotAfter: end})
+		}
+	}
+	return all
+}
+
 // syncs returns the number of log syncs and their total duration in seconds.
 func (m metrics) syncs() (n uint64, took float64) {
 	for _, metric := range m["etcd_disk_wal_fsync_duration_seconds"].GetMetric() {
@@ -225,5 +244,6 @@ func computeVitals(before, after metrics) *doctor.Vitals {
 		History:   int64(after.value("muster_mvcc_history_bytes")),
 		Retention: after.label("muster_server_auto_compaction", "retention"),
 		Release:   after.label("muster_server_release", "release"),
+		CAs:       after.authorities(),
 	}
 }

@@ -17,7 +17,7 @@ func doctorCommand(g *globals) *cobra.Command {
 		Long: `Diagnose problems of the cluster, services and hosts, and suggest remedies. The command queries
 every member of the cluster, reads its metrics twice, 1.5 seconds apart, and checks its
 certificates. It also lists the problems of services, hosts, queues and quotas that you may read.
-It changes no data.
+For root, it adds the problems of enrolled machines and the CA. It changes no data.
 
 The exit code is 1 if the cluster or a link to another data centre has a problem. With --services,
 it is also 1 if there is any other problem, or if the services could not be checked.`,
@@ -54,6 +54,6 @@ it is also 1 if there is any other problem, or if the services could not be chec
 			return nil
 		}),
 	}
-	cmd.Flags().BoolVar(&services, "services", false, "also exit with code 1 for problems of services, hosts, queues and prefix quotas")
+	cmd.Flags().BoolVar(&services, "services", false, "also exit with code 1 for problems of services, hosts, queues, prefix quotas and enrollment")
 	return cmd
 }

@@ -29,6 +29,8 @@ type diagnosis struct {
 	Problems []problem.Problem `json:"problems,omitzero"`
 	// ProblemsStale is set if the list comes from a member without a quorum.
 	ProblemsStale bool `json:"problems_stale,omitempty"`
+	// Advice says what to do although nothing is broken. It never affects the exit code.
+	Advice []finding `json:"advice,omitempty"`
 
 	summary  string
 	releases string   // set if the members run different releases
@@ -79,6 +81,9 @@ func (d diagnosis) simple(t *text) {
 	if f := d.QuotaHistory; f != nil {
 		t.printf("%s\n  %s\n", f.Problem, f.Remedy)
 	}
+	for _, f := range d.Advice {
+		t.printf("%s\n  %s\n", f.Problem, f.Remedy)
+	}
 }
 
 func (d diagnosis) fields(t *text) {
@@ -96,6 +101,9 @@ func (d diagnosis) fields(t *text) {
 	for _, p := range d.unprinted() {
 		t.printf("\"Warning\" : %q\n\"Kind\" : %q\n\"Severity\" : %q\n\"Since\" : %q\n\"Cause\" : %q\n\"Remedy\" : %q\n\n",
 			p.Problem.Text, p.Kind, p.Severity, p.Since.Format(time.RFC3339), p.Cause.Text, p.Remedy.Text)
+	}
+	for _, f := range d.Advice {
+		t.printf("\"Advice\" : %q\n\"Remedy\" : %q\n\n", f.Problem, f.Remedy)
 	}
 }
 

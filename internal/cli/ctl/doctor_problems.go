@@ -71,6 +71,9 @@ func (d *diagnosis) addProblems(list inspect.Problems, err error) {
 			d.Problems = append(d.Problems, p)
 		}
 	}
+	for _, a := range list.Advice {
+		d.Advice = append(d.Advice, finding{Problem: a.Problem.Text, Remedy: a.Remedy.Text})
+	}
 	if list.Stale {
 		d.gaps = append(d.gaps, "Services, hosts and queues were checked against the last known state of a member without a quorum.")
 	}

@@ -62,13 +62,8 @@ type Vitals struct {
 	Retention string `json:"retention,omitempty"`
 	// Release is the member's release of Muster. Releases up to 0.3.0 and etcd do not report it.
 	Release string `json:"release,omitempty"`
-}
-
-// A Certificate is the validity period of the certificate served at a URL.
-type Certificate struct {
-	URL       string    `json:"url"`
-	NotBefore time.Time `json:"not_before"`
-	NotAfter  time.Time `json:"not_after"`
+	// CAs holds the validity of the CAs with which the member verifies clients and peers.
+	CAs []Validity `json:"cas,omitempty"`
 }
 
 // A Stray is an endpoint that does not belong to any member of the cluster.
@@ -87,7 +82,7 @@ type Trouble struct {
 // Diagnose returns a summary and the problems found, most severe first.
 func (e *Exam) Diagnose() (phrase.Phrase, []Trouble) {
 	troubles := []Trouble{}
-	for _, rule := range []func(report){e.checkQuorum, e.checkAbsent, e.checkURLs, e.checkCorruption, e.checkSpace, e.checkSuspects, e.checkDisks, e.checkClocks, e.checkCertificates, e.checkVersions} {
+	for _, rule := range []func(report){e.checkQuorum, e.checkAbsent, e.checkURLs, e.checkCorruption, e.checkSpace, e.checkSuspects, e.checkDisks, e.checkClocks, e.checkCertificates, e.checkAuthorities, e.checkVersions} {
 		rule(func(kind string, args ...any) {
 			troubles = append(troubles, Trouble{phrase.New("trouble."+kind, args...), phrase.New("remedy."+kind, args...)})
 		})

@@ -20,9 +20,8 @@ const (
 	// maxClockSkew is the largest clock difference that is not reported. It is larger than the
 	// measurement error, which is the one-second resolution of the HTTP Date header plus a round
 	// trip.
-	maxClockSkew  = 3 * time.Second
-	expiryWarning = 14 * 24 * time.Hour
-	minDiskFree   = 0.05 // minimum free fraction of the file system
+	maxClockSkew = 3 * time.Second
+	minDiskFree  = 0.05 // minimum free fraction of the file system
 )
 
 // A report function adds a problem of the given kind to the result. The problem's description and
@@ -180,18 +179,6 @@ func (e *Exam) checkClocks(add report) {
 	}
 	if middle.Abs() >= maxClockSkew && !e.Inside {
 		add("own_clock", "duration", middle.Abs())
-	}
-}
-
-func (e *Exam) checkCertificates(add report) {
-	for _, m := range e.Members {
-		for _, c := range m.Certificates {
-			if left := c.NotAfter.Sub(e.Now); left <= 0 {
-				add("certificate_expired", "member", m.name(), "url", c.URL, "time", c.NotAfter)
-			} else if left <= min(expiryWarning, c.NotAfter.Sub(c.NotBefore)/5) {
-				add("certificate_expires", "member", m.name(), "url", c.URL, "time", c.NotAfter, "hours", int(math.Ceil(left.Hours())))
-			}
-		}
 	}
 }
 

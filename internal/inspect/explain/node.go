@@ -107,6 +107,9 @@ func (s *nodeBuilder) lastDeletion() *Event {
 func (s *nodeBuilder) summarizePresent(now *hosts.Source) {
 	h, found := now.Get(s.name)
 	seesInstances := now.Registry != nil && s.Readable(prefix(hosts.InstancePrefix))
+	if !h.Revoked.IsZero() {
+		s.addFinding(nil, "node.is_revoked", "node", s.name, "time", h.Revoked)
+	}
 	switch {
 	case found && h.Record != nil:
 		s.summarizeRecord(h.Record, h.State)

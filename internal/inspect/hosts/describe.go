@@ -25,6 +25,7 @@ type Summary struct {
 	LastContact time.Time `json:"last_contact,omitzero"`
 	Started     time.Time `json:"started,omitzero"` // when the agent's process started
 	Stopped     time.Time `json:"stopped,omitzero"`
+	Revoked     time.Time `json:"revoked,omitzero"` // when the host's identity was revoked
 	Services    []string  `json:"services"`
 	// MoreServices counts the services that the record omits and that have no instance now.
 	MoreServices int                  `json:"more_services,omitempty"`
@@ -75,7 +76,7 @@ func (h *Host) Summarize(override []byte) Summary {
 	if r == nil {
 		return s
 	}
-	s.Recorded, s.Release, s.Started, s.Stopped = true, r.Release, r.Started, r.Stopped
+	s.Recorded, s.Release, s.Started, s.Stopped, s.Revoked = true, r.Release, r.Started, r.Stopped, h.Revoked
 	s.Problems, s.MoreServices = append(s.Problems, r.Problems...), max(0, len(r.Services)+r.MoreServices-len(s.Services))
 	switch h.State {
 	case hostrecord.Up:

@@ -8,10 +8,12 @@ package hosts
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/interval"
 )
@@ -34,6 +36,8 @@ type Host struct {
 	Err    error // why the stored record cannot be decoded
 	// Lease is the lease that State was derived from, or 0.
 	Lease int64
+	// Revoked is when the host's identity was revoked. It is zero if the caller may not know that.
+	Revoked time.Time
 	// Instances includes the workers. It must not be modified.
 	Instances []*catalog.InstanceView
 }
@@ -46,6 +50,8 @@ type Source struct {
 	Lease func(id int64) (exists, suspect bool)
 	// Readable reports whether the caller may read a key range. If it is nil, all keys are readable.
 	Readable func(interval.Range) bool
+	// Identity looks up an enrolled identity by its user name. It is nil unless the caller is root.
+	Identity func(user string) *enroll.Identity
 }
 
 // Source returns the Source for a member's view. Both registry and readable may be nil.
@@ -115,6 +121,7 @@ func (s Source) derive(name string, a *access) (Host, bool) {
 	default:
 		return Host{}, false
 	}
+	h.Revoked = s.revokedAt(&h)
 	return h, true
 }
 

@@ -11,7 +11,7 @@ import (
 
 // The troubles, as named by package doctor, that are not warnings about the cluster.
 var (
-	criticalTroubles = []string{"no_quorum", "no_leader", "corrupt", "diverged", "two_clusters", "no_space", "no_space_auto", "full_disk", "certificate_expired"}
+	criticalTroubles = []string{"no_quorum", "no_leader", "corrupt", "diverged", "two_clusters", "no_space", "no_space_auto", "full_disk", "certificate_expired", "managed_expired"}
 	quotaTroubles    = []string{"no_space", "no_space_auto", "quota", "quota_live", "quota_history"}
 )
 

@@ -27,6 +27,7 @@ const (
 type host struct {
 	name string
 	*hostrecord.Host
+	revoked time.Time // zero unless the caller knows that the host's identity was revoked
 }
 
 func (e *evaluation) checkHosts() {
@@ -40,9 +41,9 @@ func (e *evaluation) checkHosts() {
 		switch h, _ := e.Hosts.Get(entry.Name); {
 		case h.Record == nil:
 		case h.State == hostrecord.Lost && e.plannedAbsence(h.Name) == nil:
-			lost = append(lost, host{h.Name, h.Record})
-		case h.State == hostrecord.Up:
-			stuck = append(stuck, host{h.Name, h.Record})
+			lost = append(lost, host{h.Name, h.Record, h.Revoked})
+		case h.State == hostrecord.Up && h.Revoked.IsZero():
+			stuck = append(stuck, host{h.Name, h.Record, h.Revoked})
 		}
 	}
 	e.checkLost(lost)
@@ -75,6 +76,13 @@ func (e *evaluation) checkLost(lost []host) {
 		ns, svc, _ := strings.Cut(entry.Name, "/")
 		vanishedOn[entry.Record.Node] = append(vanishedOn[entry.Record.Node], catalog.ServiceName{NS: ns, Name: svc})
 	}
+	// A revoked host shares no failure with others.
+	lost = slices.DeleteFunc(lost, func(h host) bool {
+		if !h.revoked.IsZero() {
+			e.addLoss([]host{h}, vanishedOn)
+		}
+		return !h.revoked.IsZero()
+	})
 	for len(lost) > 0 {
 		n := 1
 		for n < len(lost) && e.lostAt(lost[n]).Sub(e.lostAt(lost[n-1])) <= lossGap {
@@ -124,7 +132,7 @@ func (e *evaluation) addLoss(group []host, vanishedOn map[string][]catalog.Servi
 			l.gone, e.explained[n] = append(l.gone, name), true
 		}
 	}
-	if len(l.gone)+len(l.remote) == 0 && e.duringMassExpiry(group[0]) && e.duringMassExpiry(group[len(group)-1]) {
+	if len(l.gone)+len(l.remote) == 0 && group[0].revoked.IsZero() && e.duringMassExpiry(group[0]) && e.duringMassExpiry(group[len(group)-1]) {
 		e.expiredHosts = append(e.expiredHosts, group...)
 		return
 	}
@@ -190,10 +198,14 @@ func (e *evaluation) describeLoss(l loss) Problem {
 		p.Start = p.later(e.firstOutage(l))
 	}
 	kind, args := "problem.host_lost", []any{"services", p.Services, "gone", l.gone, "remote", l.remote}
-	if len(l.hosts) == 1 {
+	switch {
+	case !first.revoked.IsZero():
+		p.Node, kind, args = first.name, "problem.host_revoked", append(args, "node", first.name)
+		p.Cause, p.Remedy = phrase.New("cause.host_revoked", "time", first.revoked), phrase.New("remedy.host_revoked", "node", first.name)
+	case len(l.hosts) == 1:
 		p.Node, args = first.name, append(args, "node", first.name)
 		p.Cause, p.Remedy = lossCause(first), phrase.New("remedy.host_lost", "node", first.name)
-	} else {
+	default:
 		p.Nodes = hostNames(l.hosts)
 		kind, args = "problem.hosts_lost", append(args, "count", len(l.hosts), "nodes", p.Nodes)
 		p.Cause, p.Remedy = phrase.New("cause.hosts_lost"), phrase.New("remedy.hosts_lost")

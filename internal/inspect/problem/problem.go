@@ -1,5 +1,6 @@
 // Package problem contains the rules that find what is broken: in services, hosts, links, queues,
-// quotas and the cluster itself. The console, "muster ctl doctor" and the metrics show their result.
+// quotas, certificates and the cluster itself. The console, "muster ctl doctor" and the metrics show
+// their result.
 //
 // [Find] is a pure function of a [State]. It groups by cause, so a lost host is one problem however
 // many services it ran. It uses only the keys that the caller may read, so neither a problem's
@@ -41,10 +42,11 @@ const (
 	ServiceDegraded   Kind = "service_degraded"
 	AgentStuck        Kind = "agent_stuck"
 	DeadLetters       Kind = "dead_letters"
+	Certificate       Kind = "certificate"
 )
 
 // Kinds lists all kinds, in the order in which problems of equal severity are listed.
-var Kinds = []Kind{Cluster, ServiceDown, HostLost, ServiceVanished, ServiceFailedOver, LinkStale, Quota, ServiceDegraded, AgentStuck, DeadLetters}
+var Kinds = []Kind{Cluster, ServiceDown, HostLost, ServiceVanished, ServiceFailedOver, LinkStale, Quota, ServiceDegraded, AgentStuck, DeadLetters, Certificate}
 
 // A Severity says how urgent a problem is.
 type Severity string
@@ -151,6 +153,8 @@ type State struct {
 	Links    []linkstate.Copy
 	Quotas   []machine.PrefixQuota
 	Queues   []Queue // the queues with dead letters that the caller may read
+	// Enrollment is nil unless the cluster has CAs and the caller is root.
+	Enrollment *Enrollment
 }
 
 // A History reads keys and says when they changed. A time that is unknown is the zero Start.
@@ -183,6 +187,7 @@ func Find(s *State) []Finding {
 	e.checkLinks()
 	e.checkQuotas()
 	e.checkQueues()
+	e.checkCertificates()
 	slices.SortFunc(e.found, func(a, b Finding) int { return strings.Compare(a.Position, b.Position) })
 	return e.found
 }

@@ -204,6 +204,15 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		c.Members[0].Kill()
 		return []string{"MusterAgentProblem"}
 	},
+	"an agent that cannot renew": func(t *testing.T, watch func(...*Member)) []string {
+		c, addr := startManaged(t, 1), freePort(t)
+		c.Ctl(t, "pki", "lifetime", "20s")
+		start(t, program.NewOutput(), t.TempDir(), nil, muster, "agent", "--enroll-file="+c.TokenFile(t, "--for=agent"),
+			"--data-dir=agent", "--node-name=h1", "--node-addr=127.0.0.1", "--http-listen="+addr)
+		watch(&Member{Member: cluster.Member{Client: addr}})
+		c.Members[0].Kill()
+		return []string{"MusterCertificateExpiring", "MusterRenewalFailing"}
+	},
 	"failing services": func(t *testing.T, watch func(...*Member)) []string {
 		c := startStableCluster(t, 1)
 		watch(c.Members...)

@@ -13,6 +13,7 @@ import './actions.js'
 import './datacenters.js'
 import './streams.js'
 import './security.js'
+import './loginUrl.js'
 import './text.js'
 import './libraries.js'
 

@@ -38,6 +38,7 @@ export type ProblemKind =
   | 'dead_letters'
   | 'quota'
   | 'cluster'
+  | 'certificate'
 
 export type Problem = {
   id: string
@@ -72,6 +73,7 @@ export type Host = {
   since?: string
   last_contact?: string
   stopped?: string
+  revoked?: string
   services?: string[]
   instances: number
   serving: number
@@ -148,7 +150,7 @@ export type Subject = 'service' | 'node' | 'key' | 'lock'
 
 type Answers = Record<`explain/${Subject}`, Explanation> & {
   overview: Cluster
-  problems: Paged & { summary: Phrase; problems: Problem[]; restricted?: boolean }
+  problems: Paged & { summary: Phrase; problems: Problem[]; restricted?: boolean; advice?: { problem: Phrase; remedy: Phrase }[] }
   hosts: Paged & { counts: Record<HostState, number>; hosts: Host[] }
   host: Head & { host: Host; instances: HostInstance[] }
   samples: Samples

@@ -42,7 +42,7 @@ export class Tab {
   requests = []
   streams = new Set()
 
-  static async open(cluster, { at = '', user, ...options } = {}) {
+  static async open(cluster, { at = '', url = `${cluster.url}/console/#/${at}`, user, ...options } = {}) {
     const tab = new Tab()
     const page = await browser.newPage({
       locale: 'en',
@@ -59,7 +59,7 @@ export class Tab {
       if (request.url().includes('/watch')) tab.streams.add(request)
     })
     for (const end of ['requestfinished', 'requestfailed']) page.on(end, (request) => tab.streams.delete(request))
-    await page.goto(`${cluster.url}/console/#/${at}`)
+    await page.goto(url)
     if (user) await tab.logIn(user)
     await tab.settled()
     return tab

@@ -15,11 +15,12 @@ export const stateNames = (): Record<HostState, string> => ({
 })
 
 /** Shows a host's state, an operator's override, and whether the agent has stopped or reports problems. */
-export function HostStatus({ host: { state, override, problems = [], stopped } }: { host: Host }) {
+export function HostStatus({ host: { state, override, problems = [], stopped, revoked } }: { host: Host }) {
   const running = state === 'up' || state === 'suspect'
   return (
     <span class="row">
       <Badge tone={tones[state]}>{stateNames()[state]}</Badge>
+      {revoked && <Badge tone="info">{t('Revoked')}</Badge>}
       {override?.admin && <Badge tone="info">{override.admin === 'maintenance' ? t('Maintenance') : t('Draining')}</Badge>}
       {running && stopped && <Badge tone="warn">{t('Agent stopped')}</Badge>}
       {running && problems.length > 0 && <Badge tone="warn">{t('Agent problems')}</Badge>}

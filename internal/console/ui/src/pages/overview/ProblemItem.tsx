@@ -23,7 +23,7 @@ function subjectsOf({ kind, service, services = [], node, nodes = [], member, dc
   if (queue) add('queues', keyFromBase64(queue), { prefix: keyFromBase64(queue) })
   if (prefix) add('keys', keyFromBase64(prefix), { folder: keyFromBase64(prefix) })
   if (member) add('members', visible(member))
-  else if (kind === 'cluster' || (kind === 'quota' && !prefix)) add('members', t('Members'))
+  else if (kind === 'cluster' || (['quota', 'certificate'].includes(kind) && subjects.length === 0)) add('members', t('Members'))
   return subjects
 }
 

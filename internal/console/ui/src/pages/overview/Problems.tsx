@@ -6,7 +6,9 @@ import { useCursor } from '../../lib/useCursor'
 import { Failure } from '../../parts/Failure'
 import { Gaps } from '../../parts/Gaps'
 import { Icon } from '../../parts/Icon'
+import { Notice } from '../../parts/Notice'
 import { Pager } from '../../parts/Pager'
+import { withCommands } from '../../parts/WithCommands'
 import { ProblemItem } from './ProblemItem'
 import { useProblems } from './useProblems'
 
@@ -21,6 +23,7 @@ const kindNames = (): Record<ProblemKind, string> => ({
   dead_letters: t('Dead letters'),
   quota: t('Quota'),
   cluster: t('Cluster'),
+  certificate: t('Certificates'),
 })
 
 type Verdict = { state: 'loading' | 'unknown' | 'problems' | 'well'; tone: 'plain' | 'good' | 'warn' | 'bad'; headline: string }
@@ -81,6 +84,13 @@ export function Problems() {
             </ol>
           )}
           <Gaps of={data} />
+          {data.advice?.map(({ problem, remedy }) => (
+            <div key={problem.kind} class="failure" data-advice={problem.kind}>
+              <Notice>
+                {say(problem)} {withCommands(say(remedy))}
+              </Notice>
+            </div>
+          ))}
           <Pager {...cursor.steps(data.next)}>{t('{n} in all', { n: data.count })}</Pager>
         </>
       )}

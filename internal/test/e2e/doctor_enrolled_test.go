@@ -1,0 +1,45 @@
+package e2e
+
+import (
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/profile"
+)
+
+func TestDoctorTellsOnlyRootAboutTheCAAndRevokedHosts(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 2)
+	const advice = "The CA keys have not been exported"
+	eventually(t, "a new cluster is well, with advice", func() bool {
+		r := c.TryCtl(t, "doctor", "--services")
+		return r.code == 0 && strings.Contains(r.stdout, "All is well") && strings.Contains(r.stdout, advice)
+	})
+
+	token := must[enroll.Token](t)(enroll.ParseToken(c.Token(t, "--for=agent")))
+	must[*profile.Profile](t)(profile.Enroll(within(t, waitTimeout), filepath.Join(t.TempDir(), "identity"), token, "h1", nil))
+	c.Ctl(t, "put", hostrecord.HostKey("h1"), string(hostrecord.Encode(hostrecord.Host{Lost: time.Now()})))
+	c.Ctl(t, "identity", "revoke", "agent:h1")
+	if said := c.Ctl(t, "explain", "node", "h1"); !strings.Contains(said, "The identity of h1 was revoked") {
+		t.Errorf("explain node: %s", said)
+	}
+	c.Ctl(t, "role", "add", "reader")
+	c.Ctl(t, "role", "grant-permission", "reader", "read", "", "--prefix")
+	c.Ctl(t, "user", "add", "ann:pw")
+	c.Ctl(t, "user", "grant-role", "ann", "reader")
+	c.Ctl(t, "member", "remove", regexp.MustCompile(`(\w+), started, m1,`).FindStringSubmatch(c.Ctl(t, "member", "list"))[1])
+
+	first := "--endpoints=" + c.Members[0].URL(c.Members[0].Client)
+	secrets := []string{advice, "Removed members may still have the CA keys: m1.", "The host h1 was revoked."}
+	root, ann := c.TryCtl(t, "doctor", first), c.TryCtl(t, "doctor", first, "--user=ann:pw")
+	for _, text := range secrets {
+		if !strings.Contains(root.stdout, text) || strings.Contains(ann.stdout, text) || !strings.Contains(ann.stdout, "The host h1 is lost.") {
+			t.Errorf("only root must see %q, but root got\n%s%s\nand ann got\n%s%s", text, root.stdout, root.stderr, ann.stdout, ann.stderr)
+		}
+	}
+}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/core/api/v3json"
@@ -120,8 +119,8 @@ type Config struct {
 	EnableDistributedTracing bool
 	Traces                   ops.TracesConfig
 
-	flags   *pflag.FlagSet // set by Flags.Resolve
-	managed managedState
+	setFlags []string // those of savedFlags that were set explicitly
+	managed  managedState
 
 	ignoredFlagErrs []error // invalid values of ignored flags
 

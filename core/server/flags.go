@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -113,7 +114,7 @@ func (f *Flags) Resolve(environ []string) (warnings []string, err error) {
 		errs = append(errs, f.readFile(given))
 		warnings = append(warnings, f.useLegacyDataDir(given)...)
 	}
-	f.cfg.flags = f.set
+	f.cfg.setFlags = slices.DeleteFunc(slices.Clone(savedFlags), func(name string) bool { return !f.Given(name) })
 	f.cfg.retentionSet = f.Given("auto-compaction-retention")
 	f.cfg.Logged = f.ignoredFlagAttrs()
 	return append(warnings, f.ignoredFlagWarnings()...), errors.Join(errs...)

@@ -51,8 +51,11 @@ const enrollTokenFlag = "enroll-token"
 
 var errTokenAsFlag = errors.New("--" + enrollTokenFlag + ": other users can read a command line: use --enroll-file or " + exchange.TokenVariable)
 
-// isSet reports whether a flag, an environment variable or the configuration file set a setting.
-func (c *Config) isSet(flag string) bool { return c.flags != nil && c.flags.Changed(flag) }
+// savedFlags lists the flags that override a saved setting even if they are set to their default.
+var savedFlags = []string{"name", "listen-client-urls", "listen-client-http-urls", "listen-peer-urls", "client-cert-auth", "client-cert-optional"}
+
+// isSet reports whether the command line, the environment or the file set one of savedFlags.
+func (c *Config) isSet(flag string) bool { return slices.Contains(c.setFlags, flag) }
 
 // dataDir returns the data directory, which may be the default.
 func (c *Config) dataDir() string { return filepath.Clean(cmp.Or(c.DataDir, c.Name+".muster")) }

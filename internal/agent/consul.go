@@ -77,7 +77,7 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 		return a.callers.withToken(q.Context(), token)
 	}
 	api, err := consul.Open(ctx, consul.Config{
-		Catalog: services, Registrar: a.registrar, Client: a.callers.client, MayRead: a.callers.mayRead, MayWrite: a.callers.mayWrite,
+		Catalog: services, Registrar: a.registrar, Client: a.callers.client, MayRead: a.callers.mayRead, MayWrite: a.mayRegister,
 		File: a.cfg.path("consul-services.json"), Hosts: a.cfg.callers.hosts, MaxStale: a.cfg.maxStale, Logger: a.log,
 		Identify: identify,
 		Revision: func(ctx context.Context) (int64, error) {

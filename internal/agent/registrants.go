@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -12,6 +14,8 @@ import (
 	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/agent/authcache"
+	"github.com/musterhq/muster/internal/hostrule"
+	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -36,6 +40,23 @@ func (c *callers) registrant(ctx context.Context) string {
 	}
 	c.registrants.Add(user, user, callerOf(ctx))
 	return user
+}
+
+// mayRegister is like callers.mayWrite, but also refuses a new instance of a service that an enrolled
+// host may not register. The caller then gets the error, which the cluster would report only to the
+// registrar. An instance that the registrar already has can still be changed or removed.
+func (a *agent) mayRegister(ctx context.Context, key string) error {
+	if err := a.callers.mayWrite(ctx, key); err != nil || a.identity == nil {
+		return err
+	}
+	host := hostrule.Host{Node: a.identity.Name(), Services: a.identity.Rights().Services}
+	err := host.CheckKey([]byte(key))
+	if err == nil || slices.ContainsFunc(a.registrar.Services(), func(s registrar.Service) bool {
+		return key == s.Instance.Ref().InstanceKey() || key == s.Instance.Ref().HealthKey()
+	}) {
+		return nil
+	}
+	return fmt.Errorf("%w: %w", sdk.ErrPermissionDenied, err)
 }
 
 // mayFollow returns nil if the user may read the service. It is called when the user has registered

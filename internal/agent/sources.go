@@ -253,7 +253,7 @@ func (p *serviceAPIPart) start(ctx context.Context, a *agent) error {
 		return a.registrar.Set(source.APIName, nil)
 	}
 	api, err := source.OpenAPI(source.APIConfig{
-		Registrar: a.registrar, Logger: a.log, File: a.cfg.path("api-services.json"), MayRead: a.callers.mayRead, MayWrite: a.callers.mayWrite,
+		Registrar: a.registrar, Logger: a.log, File: a.cfg.path("api-services.json"), MayRead: a.callers.mayRead, MayWrite: a.mayRegister,
 	})
 	if err != nil {
 		return err

@@ -59,7 +59,7 @@ func (id *Identity) Endpoints() []string {
 	if len(id.fixed) > 0 {
 		return id.fixed
 	}
-	return id.Profile.Endpoints()
+	return slices.Sorted(slices.Values(id.Profile.Endpoints())) // each member lists itself first
 }
 
 // AddTo reports the identity's certificate, CAs and failed renewals.

@@ -144,6 +144,7 @@ func (s *Stored) Open(ctx context.Context, name string, endpoints []string, log 
 	if err != nil {
 		return nil, fmt.Errorf("cannot enroll as %s: %w", enroll.User(s.Kind, name), err)
 	}
+	log.Info("enrolled", "user", p.User(), "directory", p.Dir())
 	return newIdentity(p, endpoints, log), nil
 }
 

@@ -1,0 +1,77 @@
+package e2e
+
+import (
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/program"
+)
+
+func TestALinkNeedsOnlyTwoTokens(t *testing.T) {
+	t.Parallel()
+	us, eu := startManaged(t, 1), startManaged(t, 1)
+	if r := us.TryCtl(t, "token", "create", "--for=link", "--dc=eu", "--writer"); r.code == 0 || !strings.Contains(r.stderr, "--own-dc") {
+		t.Errorf("a writer's token in an unnamed cluster: %+v", r)
+	}
+	source := eu.TokenFile(t, "--for=link", "--dc=us", "--keys=/config/", "--uses=2")
+	local := us.TokenFile(t, "--for=link", "--dc=eu", "--writer", "--own-dc=us", "--keys=/eu/", "--uses=2")
+	first, second, metrics := t.TempDir(), t.TempDir(), freePort(t)
+	launch := func(env []string, args ...string) *process {
+		p := start(t, program.NewOutput(), "", env, muster, slices.Concat([]string{"link", "eu"}, args)...)
+		t.Cleanup(func() {
+			if t.Failed() {
+				t.Logf("log of the link:\n%s", tail(p.Log()))
+			}
+		})
+		return p
+	}
+	stop := func(p *process) {
+		p.signal(t, syscall.SIGTERM)
+		p.wait(t, waitTimeout)
+	}
+	replicates := func(value string) {
+		t.Helper()
+		eu.Ctl(t, "put", "/config/limit", value)
+		eventually(t, value+" is replicated", func() bool { return us.Ctl(t, "get", "/eu/limit", "--print-value-only") == value+"\n" })
+	}
+	flags := []string{"--data-dir", first, "--keys=/config/=/eu/", "--link-name=a"}
+
+	swapped := launch(nil, append(flags, "--enroll-file", source, "--from-enroll-file", local)...)
+	swapped.wait(t, waitTimeout)
+	wantText(t, swapped.Log(), "the tokens are swapped")
+
+	active := launch(nil, append(flags, "--enroll-file", local, "--from-enroll-file", source, "--metrics-listen", metrics)...)
+	replicates("1")
+	eventually(t, "both replicas are current", func() bool { return strings.Count(us.Ctl(t, "dc", "list"), "eu, current") == 2 })
+	wantText(t, us.Ctl(t, "dc", "list"), "(certificates valid until 2")
+	wantText(t, mustRequest(t, "", "GET", metrics+"/metrics", ""), expiryMetric("client"), expiryMetric("ca"), expiryMetric("source"), expiryMetric("source-ca"))
+
+	standby := launch([]string{
+		"MUSTER_DATA_DIR=" + second, "MUSTER_KEYS=/config/=/eu/", "MUSTER_LINK_NAME=b",
+		"MUSTER_ENROLL_FILE=" + local, "MUSTER_FROM_ENROLL_TOKEN=" + string(read(t, source)),
+	})
+	awaitOutput(t, standby, "standing by")
+	stop(active)
+	replicates("2")
+	stop(standby)
+
+	us.Ctl(t, "identity", "revoke", "link:copy-eu.a")
+	eu.Ctl(t, "identity", "revoke", "link:link-us.a")
+	revoked := launch(nil, append(flags, "--enroll-file", local, "--from-enroll-file", source)...)
+	revoked.wait(t, waitTimeout)
+	wantText(t, revoked.Log(), "the local cluster refuses the link", "link:copy-eu.a was revoked")
+	active = launch(nil, append(flags,
+		"--enroll-file", us.TokenFile(t, "--for=link", "--dc=eu", "--writer", "--name=copy-eu.a"),
+		"--from-enroll-file", eu.TokenFile(t, "--for=link", "--dc=us", "--name=link-us.a"))...)
+	replicates("3")
+	stop(active)
+
+	active = launch(nil, flags...)
+	replicates("4")
+	wantText(t, us.Ctl(t, "dc", "forget", "eu"), "identity revoke link:copy-eu.a", "identity revoke link:copy-eu.b")
+	if state := active.wait(t, waitTimeout); !state.Success() {
+		t.Errorf("the forgotten link ended with %v", state)
+	}
+}

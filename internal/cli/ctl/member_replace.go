@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -104,12 +105,12 @@ func (v *invocation) replace(ctx context.Context, p Printer, which, name, peerUR
 	}
 	if enrolled {
 		v.noteMemberEnrollment(settings)
+		v.notef("It is promoted once it has caught up.\n")
 	} else {
-		fmt.Fprint(v.err, "Start the new member with these settings and an empty data directory. ")
+		fmt.Fprintf(v.err, "Start the new member with these settings and an empty data directory. It is promoted once it has caught up. "+
+			"If this command exits before then, run 'member promote %x'.\n", added.GetMember().GetID())
 	}
-	id := added.GetMember().GetID()
-	fmt.Fprintf(v.err, "It is promoted once it has caught up. If this command exits before then, run 'member promote %x'.\n", id)
-	err = v.promoteWhenReady(ctx, cluster, id)
+	id, err := v.promoteWhenReady(ctx, cluster, added.GetMember())
 	if err == nil && stays {
 		err = remove()
 	}
@@ -119,27 +120,41 @@ func (v *invocation) replace(ctx context.Context, p Printer, which, name, peerUR
 	return err
 }
 
-// promoteWhenReady promotes a learner once it has caught up, and waits until it has started.
-func (v *invocation) promoteWhenReady(ctx context.Context, cluster pb.ClusterClient, id uint64) error {
-	err := v.retryStep(ctx, "promote the new member", func() error {
-		_, err := call(ctx, v, cluster.MemberPromote, &pb.MemberPromoteRequest{ID: id})
-		if err != nil && strings.HasSuffix(message(err), "can only promote a learner member") {
-			return nil // already a voter: a member started with --join promotes itself
+// promoteWhenReady promotes a learner once it has caught up, waits until it has started, and returns
+// its ID. It follows the learner's peer URLs, because a member that starts with --join or with a
+// token takes the learner's place under a new ID.
+func (v *invocation) promoteWhenReady(ctx context.Context, cluster pb.ClusterClient, learner *pb.Member) (id uint64, err error) {
+	const maxAbsences = 10 // the old ID is removed before the new one is added
+	absences := 0
+	err = v.retryStep(ctx, "promote the new member", func() error {
+		list, err := call(ctx, v, cluster.MemberList, &pb.MemberListRequest{Linearizable: true})
+		if err != nil {
+			return err
+		}
+		i := slices.IndexFunc(list.GetMembers(), func(m *pb.Member) bool {
+			return m.GetID() == learner.GetID() || slices.Equal(m.GetPeerURLs(), learner.GetPeerURLs())
+		})
+		if i < 0 {
+			if absences++; absences > maxAbsences {
+				return rpctypes.ErrGRPCMemberNotFound
+			}
+			return status.Error(codes.FailedPrecondition, "it is not in the member list")
+		}
+		m := list.GetMembers()[i]
+		id, absences = m.GetID(), 0
+		if m.GetIsLearner() {
+			// A member that promotes itself makes this fail with FailedPrecondition, which is retried.
+			if _, err = call(ctx, v, cluster.MemberPromote, &pb.MemberPromoteRequest{ID: id}); isEtcdError(err, rpctypes.ErrGRPCMemberNotFound) {
+				return status.Error(codes.FailedPrecondition, "it is not in the member list")
+			}
+		}
+		// A member can catch up with the log before it has published its name and client URLs.
+		if err == nil && m.GetName() == "" {
+			return status.Error(codes.FailedPrecondition, "it has not published its name to the cluster yet")
 		}
 		return err
 	})
-	if err == nil {
-		// A member can catch up with the log before it has published its name and client URLs, so
-		// wait for the name to appear.
-		err = v.retryStep(ctx, "confirm that the new member has started", func() error {
-			m, err := v.findMember(ctx, cluster, strconv.FormatUint(id, 16))
-			if err == nil && m.GetName() == "" {
-				return status.Error(codes.FailedPrecondition, "the new member has not published its name to the cluster yet")
-			}
-			return err
-		})
-	}
-	return err
+	return id, err
 }
 
 // findMember returns the member with the given name or, failing that, hexadecimal ID.

@@ -129,7 +129,7 @@ func TestAStoppedRotationSaysHowToGoOn(t *testing.T) {
 		c := newScriptedCluster(t)
 		c.lagging = func() []enroll.Laggard { return []enroll.Laggard{{User: "agent:off"}} }
 		ctx, cancel := context.WithCancelCause(t.Context())
-		time.AfterFunc(time.Hour, func() { cancel(signaled{syscall.SIGINT}) })
+		time.AfterFunc(time.Minute, func() { cancel(signaled{syscall.SIGINT}) })
 		err := c.rotation(rotateFlags{}).run(ctx)
 		if notes := c.notes.String(); !errors.As(err, new(signaled)) || !strings.Contains(notes, "pki rotate --resume") || strings.Count(notes, "agent:off") != 1 {
 			t.Errorf("%v: %s", err, notes)

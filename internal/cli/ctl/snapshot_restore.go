@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/server"
@@ -65,7 +66,12 @@ is restored twice. --bump-revision adds a fixed amount instead; 0 keeps the revi
 			if v.cmd.Flags().Changed("bump-revision") || bump != machine.FallbackBump {
 				opts, bound = restore.Options{BumpRevision: int64(bump), MarkCompacted: compacted, SkipHashCheck: skipHash}, ""
 			}
-			opts.Advise = v.advise
+			opts.Advise = func(text string) {
+				v.advise(text)
+				if !keyring.Exists(keyring.Dir(nc.Dir)) {
+					v.notef("A snapshot holds no CA keys. Before you start the member, import the file from 'pki export':\n  muster pki import FILE --data-dir %s\n", nc.Dir)
+				}
+			}
 			rev, err := restore.Snapshot(ctx, nc, args[0], opts)
 			if err != nil {
 				return err

@@ -3,6 +3,7 @@ package ctl
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -42,10 +43,10 @@ func enrollmentError(err error) error {
 	}
 }
 
-// statusMessage returns the text that the server sent, without the status code.
+// statusMessage returns the text that the server sent, without the status code and the prefix.
 func statusMessage(err error) string {
 	if s := interface{ GRPCStatus() *status.Status }(nil); errors.As(err, &s) {
-		return s.GRPCStatus().Message()
+		return strings.TrimPrefix(s.GRPCStatus().Message(), "muster: ")
 	}
 	return err.Error()
 }

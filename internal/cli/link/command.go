@@ -65,7 +65,7 @@ Create a token in each cluster with 'muster ctl token create --for link'. The fi
 certificates renew themselves. For clusters without tokens, name this cluster with 'muster ctl dc name', and run 'muster ctl dc admit' in the other one.
 
 Run the link on two hosts: one replicates and the other is a standby. 'muster ctl dc list' shows the replica's state, and
-'muster ctl dc forget' ends the link. Every flag but --accept-source can also be set as an environment variable, such as MUSTER_FROM_ENROLL_FILE.`,
+'muster ctl dc forget' ends the link. Every flag but --accept-source can also be set as an environment variable, such as MUSTER_LINK_FROM_ENROLL_FILE.`,
 		Example: `  muster link eu --enroll-file us.token --from-enroll-file eu.token
   muster link eu --from https://10.2.0.1:2379,https://10.2.0.2:2379 --from-tls link-us/
   muster link eu --from 10.2.0.1:2379 --keys /config/=/eu/config/`,
@@ -73,7 +73,7 @@ Run the link on two hosts: one replicates and the other is a standby. 'muster ct
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
-			if err := cmp.Or(bindVariables(cmd.Flags(), config.Getenv), logs.Validate()); err != nil {
+			if err := cmp.Or(bindVariables(cmd.Flags(), config.Getenv), config.BindLog(cmd.Flags()), logs.Validate()); err != nil {
 				return config.Usage(err)
 			}
 			log, err := logs.Open(cmd.ErrOrStderr(), new(slog.LevelVar))
@@ -97,7 +97,7 @@ Run the link on two hosts: one replicates and the other is a standby. 'muster ct
 	f.StringVar(&o.local.tokenFile, "enroll-file", "", "file with the local cluster's token, created with --writer; needed only for the first start (default: $"+exchange.TokenVariable+")")
 	f.StringVar(&o.from.tokenFile, "from-enroll-file", "", "file with the source cluster's token; needed only for the first start (default: $"+fromTokenVariable+")")
 	f.StringVar(&o.dataDir, "data-dir", "", "directory for the identities, with a subdirectory for each data centre (default "+systemDataDir+" for root, else ~/.local/state/muster-link)")
-	f.StringVar(&o.linkName, "link-name", "", "name that distinguishes this link's identities from a standby's (default: the host name)")
+	f.StringVar(&o.linkName, "name", "", "name that distinguishes this link's identities from a standby's (default: the host name)")
 	f.StringVar(&o.metricsListen, "metrics-listen", "", "address on which to serve /metrics and /livez (default: none)")
 	f.StringArrayVar(&o.keys, "keys", nil, "also replicate a key prefix, in the form `FROM=TO`, where FROM is the prefix in the source cluster and TO is an unused local prefix; may be repeated")
 	f.BoolVar(&o.keysOnly, "keys-only", false, "replicate only the prefixes in --keys, not the service registry")

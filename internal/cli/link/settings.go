@@ -24,9 +24,12 @@ const (
 	systemDataDir = "/var/lib/muster-link"
 	// fromTokenVariable may hold the token for the source cluster.
 	fromTokenVariable = "MUSTER_FROM_ENROLL_TOKEN"
+	// variablePrefix starts the variables for the link's flags. With the prefix MUSTER_, a link would
+	// pick up the credentials and the data directory of an agent or a member on its host.
+	variablePrefix = "MUSTER_LINK_"
 )
 
-// credentialFlags are the flags for the local cluster that an agent on the same host has too.
+// credentialFlags are the flags that select the credentials for the local cluster.
 var credentialFlags = []string{"cacert", "cert", "key", "user", "password-file", "enroll-file"}
 
 // bindVariables sets the flags that were not given from their environment variables.
@@ -36,7 +39,7 @@ func bindVariables(f *pflag.FlagSet, getenv func(string) string) error {
 	if slices.ContainsFunc(credentialFlags, f.Changed) {
 		skipped = append(skipped, credentialFlags...) // never mix two sets of credentials
 	}
-	lookup := config.Prefixed(getenv, config.Prefix)
+	lookup := config.Prefixed(getenv, variablePrefix)
 	if _, pairs := lookup("keys"); !f.Changed("keys") {
 		for pair := range strings.FieldsSeq(pairs) {
 			_ = f.Set("keys", pair) // any string is accepted

@@ -34,10 +34,11 @@ func TestTokensForAnotherUseAreRefused(t *testing.T) {
 
 func TestVariablesSetFlags(t *testing.T) {
 	env := config.Env{
-		"MUSTER_FROM": "a:1,b:1", "MUSTER_KEYS": "/a/=/x/ /b/=/y/", "MUSTER_USER": "agent", "MUSTER_ACCEPT_SOURCE": "true", "MUSTER_LOG_LEVEL": "debug",
+		"MUSTER_LINK_FROM": "a:1,b:1", "MUSTER_LINK_KEYS": "/a/=/x/ /b/=/y/", "MUSTER_LINK_USER": "copy", "MUSTER_LINK_ACCEPT_SOURCE": "true",
+		"MUSTER_LINK_LOG_LEVEL": "debug", "MUSTER_CERT": "agent.crt", "MUSTER_DATA_DIR": "member",
 	}
 	for args, want := range map[string]map[string]string{
-		"":                   {"from": "[a:1,b:1]", "keys": "[/a/=/x/,/b/=/y/]", "user": "agent", "accept-source": "false", "log-level": "debug"},
+		"":                   {"from": "[a:1,b:1]", "keys": "[/a/=/x/,/b/=/y/]", "user": "copy", "accept-source": "false", "log-level": "debug", "cert": "", "data-dir": ""},
 		"--keys /c/=/z/":     {"keys": "[/c/=/z/]"},
 		"--cert c --from=:2": {"user": "", "from": "[:2]"},
 	} {

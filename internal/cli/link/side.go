@@ -75,12 +75,12 @@ func (s *side) identityName(host, dc string) (string, error) {
 	if host == "" {
 		var err error
 		if host, err = os.Hostname(); err != nil {
-			return "", fmt.Errorf("cannot determine the host name: %w: set --link-name", err)
+			return "", fmt.Errorf("cannot determine the host name: %w: set --name", err)
 		}
 	}
 	name := cmp.Or(s.token().Purpose, dc) + "." + strings.ToLower(host)
 	if err := enroll.CheckName(enroll.Link, name); err != nil {
-		return "", fmt.Errorf("--link-name: %w", err)
+		return "", fmt.Errorf("--name: %w", err)
 	}
 	return name, nil
 }

@@ -36,7 +36,7 @@ func TestALinkNeedsOnlyTwoTokens(t *testing.T) {
 		eu.Ctl(t, "put", "/config/limit", value)
 		eventually(t, value+" is replicated", func() bool { return us.Ctl(t, "get", "/eu/limit", "--print-value-only") == value+"\n" })
 	}
-	flags := []string{"--data-dir", first, "--keys=/config/=/eu/", "--link-name=a"}
+	flags := []string{"--data-dir", first, "--keys=/config/=/eu/", "--name=a"}
 
 	swapped := launch(nil, append(flags, "--enroll-file", source, "--from-enroll-file", local)...)
 	swapped.wait(t, waitTimeout)
@@ -49,8 +49,8 @@ func TestALinkNeedsOnlyTwoTokens(t *testing.T) {
 	wantText(t, mustRequest(t, "", "GET", metrics+"/metrics", ""), expiryMetric("client"), expiryMetric("ca"), expiryMetric("source"), expiryMetric("source-ca"))
 
 	standby := launch([]string{
-		"MUSTER_DATA_DIR=" + second, "MUSTER_KEYS=/config/=/eu/", "MUSTER_LINK_NAME=b",
-		"MUSTER_ENROLL_FILE=" + local, "MUSTER_FROM_ENROLL_TOKEN=" + string(read(t, source)),
+		"MUSTER_LINK_DATA_DIR=" + second, "MUSTER_LINK_KEYS=/config/=/eu/", "MUSTER_LINK_NAME=b",
+		"MUSTER_LINK_ENROLL_FILE=" + local, "MUSTER_FROM_ENROLL_TOKEN=" + string(read(t, source)),
 	})
 	awaitOutput(t, standby, "standing by")
 	stop(active)

@@ -11,10 +11,13 @@ import (
 
 	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/enroll/adminclient"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/internal/termescape"
+	"github.com/musterhq/muster/sdk"
 )
 
-// callEnrollment calls a method of the enrollment service within --command-timeout.
+// callEnrollment calls a method of the enrollment service within --command-timeout. It repeats a
+// request whose reply was lost, which is safe for every method but TokenCreate.
 func callEnrollment[Req, Resp any](ctx context.Context, v *invocation, m enroll.Method[Req, Resp], req Req) (resp Resp, _ error) {
 	conn, err := v.conn(ctx)
 	if err != nil {
@@ -22,8 +25,13 @@ func callEnrollment[Req, Resp any](ctx context.Context, v *invocation, m enroll.
 	}
 	ctx, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
 	defer cancel()
-	resp, err = adminclient.Call(ctx, conn, m, req)
-	return resp, enrollmentError(err)
+	repeatable := string(m) != string(enroll.TokenCreate)
+	for backoff := retry.Jittered(50*time.Millisecond, time.Second); ; {
+		resp, err = adminclient.Call(ctx, conn, m, req)
+		if !repeatable || !errors.Is(err, sdk.ErrUnknownOutcome) || !backoff.Wait(ctx) {
+			return resp, enrollmentError(err)
+		}
+	}
 }
 
 // enrollmentError rewords an error of the enrollment service. The result wraps err.

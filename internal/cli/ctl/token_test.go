@@ -3,7 +3,12 @@ package ctl
 import (
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/enroll"
@@ -76,5 +81,20 @@ func TestBadEnrollmentArgumentsAreRejectedBeforeConnecting(t *testing.T) {
 func TestAServerWithoutEnrollmentIsRecognized(t *testing.T) {
 	if o := runToEnd(t, "", "token", "list", "--endpoints", echo(t)); o.code != exitError || !strings.Contains(o.stderr, "does not support enrollment") {
 		t.Errorf("%+v", o)
+	}
+}
+
+func TestOnlyTokenCreationIsNotRepeatedAfterALostReply(t *testing.T) {
+	for line, want := range map[string]int32{"pki lifetime": 2, "token create --for agent": 1} {
+		var calls atomic.Int32
+		addr := echo(t, grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
+			if method, _ := grpc.MethodFromServerStream(s); !strings.Contains(method, enroll.Service) || calls.Add(1) == 1 {
+				return rpctypes.ErrGRPCStopped
+			}
+			return s.SendMsg(wrapperspb.Bytes([]byte("{}")))
+		}))
+		if o := runToEnd(t, "", append(strings.Fields(line), "--endpoints", addr)...); calls.Load() != want || (o.code == 0) != (want == 2) {
+			t.Errorf("%s: %d calls, %+v", line, calls.Load(), o)
+		}
 	}
 }

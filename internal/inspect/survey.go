@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/internal/certclock"
 	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/inspect/doctor"
 	"github.com/musterhq/muster/internal/inspect/explain"
@@ -43,7 +44,7 @@ func (a *API) takeSurvey(ctx context.Context) *survey {
 	s.replies, s.missing = a.queryAll(ctx, members, peerQuery{Health: true})
 	rotation.Wait()
 	s.ended = time.Now()
-	exam := doctor.Exam{Now: s.ended, Inside: true}
+	exam := doctor.Exam{Now: certclock.Now(), Inside: true}
 	for i, r := range s.replies {
 		exam.Members = append(exam.Members, toDoctorMember(members[i], r))
 		for _, absence := range r.Absences {

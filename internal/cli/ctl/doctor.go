@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/common/model"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/certclock"
 	"github.com/musterhq/muster/internal/certmetric"
 	"github.com/musterhq/muster/internal/inspect/doctor"
 	"github.com/musterhq/muster/internal/retry"
@@ -34,7 +35,7 @@ func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 		return nil, err
 	}
 	slices.SortFunc(list.GetMembers(), func(a, b *pb.Member) int { return strings.Compare(a.GetName(), b.GetName()) })
-	e := &doctor.Exam{Now: time.Now()}
+	e := &doctor.Exam{Now: certclock.Now()}
 	web, err := v.httpClient()
 	if err != nil {
 		return nil, err

@@ -21,7 +21,7 @@ import (
 type Exam struct {
 	Members []*Member
 	Strays  []Stray
-	Now     time.Time
+	Now     time.Time // by the clock that certificates use
 	// Inside is set if a member collected the facts from its peers. In that case the client URLs
 	// were not tested.
 	Inside bool

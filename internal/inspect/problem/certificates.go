@@ -16,7 +16,7 @@ import (
 const (
 	// renewalWarning is the longest time before its expiry at which a host's certificate is reported.
 	// It is the threshold for the default lifetime, so that raising the lifetime does not make the
-	// existing certificates look overdue.
+	// existing certificates look overdue until the hosts have replaced them.
 	renewalWarning = 6 * 24 * time.Hour
 	// rotationGrace is how long a rotation may take, counted from the start of the new CA's validity,
 	// which is five minutes before its creation.
@@ -87,7 +87,8 @@ func (e *evaluation) checkRenewals() {
 		first := slices.MinFunc(late, func(a, b *enroll.Identity) int { return cmp.Compare(a.NotAfter, b.NotAfter) })
 		expiry := time.Unix(0, first.NotAfter)
 		p := Problem{
-			Start: e.recorded(expiry.Add(-margin)),
+			// The certificate may have had another lifetime, so only a past expiry dates the problem.
+			Start: Start{e.recorded(expiry).Since, true},
 			Cause: phrase.New("cause.not_renewed", "node", first.Name, "time", expiry), Remedy: phrase.New("remedy.not_renewed", "node", first.Name),
 		}
 		if len(late) == 1 {

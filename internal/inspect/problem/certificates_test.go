@@ -46,11 +46,11 @@ func TestOnlyRunningHostsThatMissedTheirRenewalAreProblems(t *testing.T) {
 		"just before a renewal":     {stage: one(30*day, 13*day)},
 		"the same, with one hour":   {stage: one(time.Hour, 26*time.Minute)},
 		"after raising to one year": {stage: one(365*day, 13*day)},
-		"overdue":                   {stage: one(30*day, 5*day), ids: "certificate/hosts", has: []string{`"node":"a"`, "until 2026-03-06T12:00:00Z", `"since":"2026-02-28T12:00:00Z"`}},
+		"overdue":                   {stage: one(30*day, 5*day), ids: "certificate/hosts", has: []string{`"node":"a"`, "until 2026-03-06T12:00:00Z"}},
 		"overdue, with one hour":    {stage: one(time.Hour, 11*time.Minute), ids: "certificate/hosts"},
 		"several": {
 			stage: func(w *world) { one(30*day, day)(w); w.enrolled("b", up, -day) },
-			ids:   "certificate/hosts", has: []string{`"nodes":["a","b"]`, "that b reported"},
+			ids:   "certificate/hosts", has: []string{`"nodes":["a","b"]`, "that b reported", `"since":"2026-02-28T12:00:00Z"`},
 		},
 		"off, revoked or yet to report": {stage: func(w *world) {
 			w.managed(30 * day)

@@ -36,7 +36,7 @@ func (g *globals) findProfile(endpoints []string) ([]string, error) {
 	}
 	g.profile, g.profileSought = p, true
 	if len(found) > 0 {
-		g.endpoints = found
+		g.endpoints, g.profileEndpoints = found, true
 	}
 	return g.endpoints, nil
 }

@@ -43,6 +43,8 @@ type globals struct {
 	// profile is the profile in use, or nil. It is set by config.
 	profile       *profile.Profile
 	profileSought bool
+	// profileEndpoints is set if the endpoints come from a profile.
+	profileEndpoints bool
 
 	flags *pflag.FlagSet
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/atomicfile"
 	"github.com/musterhq/muster/internal/inspect/phrase"
 	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/sdk"
 )
 
 func snapshotCommand(g *globals) *cobra.Command {
@@ -34,7 +36,9 @@ func snapshotSaveCommand(g *globals) *cobra.Command {
 		Short: "Save a snapshot of one member to a file",
 		Long: `Save a snapshot of one member to a file that muster, etcd and etcdutl can restore. The file gets its
 final name only after it is complete, verified and synced to disk. If --command-timeout is given, it
-limits the whole transfer.`,
+limits the whole transfer.
+
+With a profile and no --endpoints, the command chooses the reachable member with the newest data.`,
 		Example: `  muster ctl --endpoints a:2379 snapshot save backup-$(date +%Y%m%d-%H%M%S).db`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
@@ -43,6 +47,13 @@ limits the whole transfer.`,
 			client, endpoints, err := v.targets(ctx, false)
 			if err != nil {
 				return err
+			}
+			if len(endpoints) > 1 && g.profileEndpoints {
+				newest, err := v.mostAdvancedEndpoint(ctx, client, endpoints)
+				if err != nil {
+					return err
+				}
+				endpoints = []string{newest}
 			}
 			if len(endpoints) != 1 {
 				return &failure{
@@ -77,6 +88,28 @@ limits the whole transfer.`,
 			return nil
 		}),
 	}
+}
+
+// mostAdvancedEndpoint returns the endpoint of the reachable member with the highest applied index.
+// A member that is cut off from the others would otherwise yield old backups without any error.
+func (v *invocation) mostAdvancedEndpoint(ctx context.Context, client *sdk.Client, endpoints []string) (string, error) {
+	applied, errs := make([]uint64, len(endpoints)), make([]error, len(endpoints))
+	var wg sync.WaitGroup
+	for i, e := range endpoints {
+		wg.Go(func() {
+			var s *pb.StatusResponse
+			s, errs[i] = v.status(ctx, client, e)
+			applied[i] = s.GetRaftAppliedIndex()
+		})
+	}
+	wg.Wait()
+	best := 0
+	for i := range endpoints {
+		if errs[i] == nil && (errs[best] != nil || applied[i] > applied[best]) {
+			best = i
+		}
+	}
+	return endpoints[best], errs[best]
 }
 
 func fetchSnapshot(ctx context.Context, c pb.MaintenanceClient, name string, progress *transfer) (version string, err error) {

@@ -1,0 +1,32 @@
+package e2e
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/profile"
+)
+
+func TestSnapshotSaveChoosesOneOfAProfilesMembers(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 2)
+	eventually(t, "the admin profile to list both members", func() bool {
+		return len(must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints()) == 2
+	})
+	file := filepath.Join(t.TempDir(), "backup.db")
+	both := c.Members[0].URL(c.Members[0].Client) + "," + c.Members[1].URL(c.Members[1].Client)
+	if r := c.TryCtl(t, "--endpoints", both, "snapshot", "save", file); !strings.Contains(r.stderr, "one selected node") {
+		t.Errorf("with two explicit endpoints: %+v", r)
+	}
+
+	// Stop the member that the profile lists first. A backup needs no quorum.
+	first := must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints()[0]
+	for _, m := range c.Members {
+		if m.URL(m.Client) == first {
+			m.Kill()
+		}
+	}
+	c.Ctl(t, "snapshot", "save", file)
+	c.Ctl(t, "snapshot", "status", file)
+}

@@ -75,6 +75,9 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 				unpackEtcdData(t, filepath.Join(dir, "hosts/m1/var/lib"))
 			}
 			setup := attachHooks(t, page, steps)
+			if page == productionGuide {
+				onSeparateHosts(t, steps)
+			}
 			checkOutput(t, steps, runScript(t, bin, dir, page, isolated, buildScript(dir, setup, steps)))
 			if t.Failed() {
 				for _, name := range glob(t, filepath.Join(dir, "*.log")) {

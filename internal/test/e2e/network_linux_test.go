@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// This test follows docs/operate/tls.md and docs/guides/network.md in order, on three hosts and an
+// This test follows docs/operate/tls.md and docs/guides/network.md in order, on four hosts and an
 // operator's machine. Each has its own network namespace and directory.
 func TestNetworkGuidesProduceSecuredCluster(t *testing.T) {
 	t.Parallel()
@@ -44,11 +44,12 @@ func TestNetworkGuidesProduceSecuredCluster(t *testing.T) {
 	write("issue", commands("muster pki "))
 	write("connect", commands("export MUSTERCTL_"))
 	extract(tls, "(?s)```ini\n(.*?)```", "settings")
-	extract(string(read(t, "../../../docs/guides/network.md")), "(?s)```sh\n(.*?)```", "password", "users", "agent", "registrar")
-	r := runProgram(t, nil, "", "unshare", "-rnm", "--kill-child", "--pid", "--fork", "bash", "-c", hosts, dir)
+	extract(string(read(t, "../../../docs/guides/network.md")), "(?s)```sh\n(.*?)```", "password", "users", "role", "agent")
+	write("network.sh", string(read(t, "../../../docs/testdata/network.sh")))
+	r := runProgram(t, nil, "", "unshare", "-rnm", "--kill-child", "--pid", "--fork", "--mount-proc", "bash", "-c", hosts, dir)
 	for _, want := range []string{
 		"https://10.0.0.1:2379 is healthy", "https://10.0.0.2:2379 is healthy", "https://10.0.0.3:2379 is healthy",
-		"anne reads hello", "anne may not read /theirs", "default, web, 1, 1",
+		"anne reads hello", "anne may not read /theirs", "default, web, 1, 1", "h1 has a host record", "h1 may not register db",
 	} {
 		if !strings.Contains(r.stdout, want) {
 			t.Errorf("output lacks %q:\n%s%s", want, r.stdout, r.stderr)
@@ -59,30 +60,33 @@ func TestNetworkGuidesProduceSecuredCluster(t *testing.T) {
 // hosts is the shell script that sets up the hosts and acts as the operator. It supplies the
 // password when `--user root` prompts for it.
 const hosts = `cd $0; export PATH=$0:$PATH
-mount -t tmpfs none /run; mkdir /run/netns; ip link set lo up
-ip link add br0 type bridge; ip addr add 10.0.0.100/24 dev br0; ip link set br0 up
-for i in 1 2 3; do
-  ip netns add h$i; ip link add v$i type veth peer name eth0 netns h$i; ip link set v$i master br0 up
-  ip -n h$i addr add 10.0.0.$i/24 dev eth0; ip -n h$i link set eth0 up; ip -n h$i link set lo up
-done
+work=$0/work; . ./network.sh; add_network
+for i in 1 2 3; do add_host m$i 10.0.0.$i; done
+add_host h1 10.0.0.11
 muster() { command muster "$@" <<< 'open sesame'; }
 
 . ./issue > /dev/null
 for i in 1 2 3; do
-  mkdir host$i; cp -r pki/m$i host$i/tls; echo 'open sesame' > host$i/root-password
-  sed "s/=m1$/=m$i/; /LISTEN/s/10.0.0.1/10.0.0.$i/; s|/etc/muster|$0/host$i|" settings password > host$i/server.env
-  (cd host$i; set -a; . ./server.env; ip netns exec h$i muster server > log 2>&1 &)
+  home=work/hosts/m$i/home; cp -r pki/m$i $home/tls; echo 'open sesame' > $home/root-password
+  sed "s/=m1$/=m$i/; /LISTEN/s/10.0.0.1/10.0.0.$i/; s|/etc/muster/||" settings password > $home/server.env
+  exec_on m$i 'set -a; . ./server.env; muster server' > m$i.log 2>&1 &
 done
 for i in 1 2 3; do
-  for n in $(seq 400); do grep -q 'ready to serve client requests' host$i/log && break; sleep 0.1; done
+  for n in $(seq 400); do grep -q 'ready to serve client requests' m$i.log && break; sleep 0.1; done
 done
 . ./connect
 muster ctl endpoint health
 . ./users
 [ "$(muster ctl get --print-value-only /app/greeting)" = hello ] && echo anne reads hello
 muster ctl get /theirs 2>&1 | grep -q 'permission denied' && echo anne may not read /theirs
-. ./agent
-cp -r pki/agent host3
-(cd host3; ip netns exec h3 bash ../registrar > registrar.log 2>&1 &)
-for n in $(seq 400); do muster ctl --user root service list 2> /dev/null | grep web && break; sleep 0.1; done
-tail -n 3 host?/log host3/registrar.log >&2`
+. ./role
+cp -r pki/h1 work/hosts/h1/home
+# Any server on port 8080 passes the service's check.
+exec_on h1 'muster gateway start --listen-addr 0.0.0.0:8080 --endpoints 10.0.0.1:2379' > web.log 2>&1 &
+for n in $(seq 400); do (: > /dev/tcp/10.0.0.11/8080) 2> /dev/null && break; sleep 0.1; done
+exec_on h1 "$(cat agent)" > h1.log 2>&1 &
+for n in $(seq 400); do muster ctl --user root service list 2> /dev/null | grep 'web, 1' && break; sleep 0.1; done
+muster ctl --user root get /muster/hosts/h1 2> /dev/null | grep -q 10.0.0.11 && echo h1 has a host record
+MUSTERCTL_CERT=pki/h1/client.crt MUSTERCTL_KEY=pki/h1/client.key muster ctl put /muster/v1/inst/default/db/x x 2>&1 |
+  grep -q 'permission denied' && echo h1 may not register db
+tail -n 3 *.log >&2`

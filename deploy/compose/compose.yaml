@@ -5,7 +5,7 @@
 #   muster ctl --endpoints 127.0.0.1:12379,127.0.0.1:22379,127.0.0.1:32379 endpoint health
 #
 # Any client on the containers' network can read and write all data. In production, run one member
-# per host, with TLS: docs/operate/tls.md.
+# per host, with TLS: docs/operate/production.md.
 name: muster
 
 x-environment: &environment

@@ -85,9 +85,14 @@ set -x
 install_ "/root/${old##*/}"
 test "$(chroot "$root" stat -c '%a %U' /var/lib/muster)" = '700 muster'
 test "$(chroot "$root" stat -c '%a %G' /etc/muster/server.env)" = '640 muster'
+test "$(chroot "$root" stat -c '%a %G' /etc/muster/agent.yaml)" = '640 muster'
+cmp ../systemd/agent.yaml "$root/etc/muster/agent.yaml"
+cmp ../systemd/link.env "$root/usr/share/muster/link.env"
+test -e "$root/usr/lib/systemd/system/muster-link@.service"
 serve
 test "$(chroot "$root" muster ctl put k v)" = OK
 echo '# mine' >> "$root/etc/muster/server.env"
+rm "$root/etc/muster/agent.yaml"
 
 upgrade "/root/${new##*/}"
 test "$(chroot "$root" muster ctl get k --print-value-only)" = v # the old program still serves
@@ -95,11 +100,22 @@ kill "$server"; wait "$server" || true
 serve
 test "$(chroot "$root" muster ctl get k --print-value-only)" = v
 grep -q '# mine' "$root/etc/muster/server.env"
+test ! -e "$root/etc/muster/agent.yaml" # the file would let the agent's unit start
 kill "$server"; wait "$server" || true
 
 remove
 test ! -e "$root/usr/bin/muster"
 test -d "$root/var/lib/muster/data"
+`
+
+// ownAgentFileScript checks that a first installation and an upgrade keep an operator's agent.yaml.
+// The standard input is empty, so a prompt would fail.
+const ownAgentFileScript = `
+mkdir -p "$root/etc/muster"
+echo '# mine' > "$root/etc/muster/agent.yaml"
+install_ "/root/${old##*/}"
+upgrade "/root/${new##*/}"
+test "$(cat "$root"/etc/muster/agent.yaml*)" = '# mine'
 `
 
 // packages returns the packages of an older release and of this one.
@@ -131,6 +147,9 @@ remove() { chroot "$root" dpkg -r muster; }`+lifecycleScript+`
 chroot "$root" dpkg -P muster
 test ! -e "$root/var/lib/muster"
 test ! -e "$root/etc/muster"
+`+ownAgentFileScript+`
+chroot "$root" dpkg -P muster
+test ! -e "$root/etc/muster"
 `, packages(t, "muster_*_"+runtime.GOARCH+".deb")...)
 }
 
@@ -142,7 +161,7 @@ func TestTheRPMInstallsStartsUpgradesWithDataAndIsErased(t *testing.T) {
 rpm_() { rpm --root "$root" --dbpath /var/lib/rpm "$@"; }
 install_() { rpm_ --initdb; rpm_ -i "$root$1"; }
 upgrade() { rpm_ -U "$root$1"; }
-remove() { rpm_ -e muster; }`+lifecycleScript, packages(t, "*."+map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH]+".rpm")...)
+remove() { rpm_ -e muster; }`+lifecycleScript+ownAgentFileScript, packages(t, "*."+map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH]+".rpm")...)
 }
 
 func TestBuildIsReproducible(t *testing.T) {

@@ -30,6 +30,8 @@ contents:
     dst: /etc/muster/dns.env
     type: config|noreplace
     file_info: {mode: 0640, group: muster}
+  # /etc/muster/agent.yaml is not listed, because dpkg would prompt about an operator's own file.
+  # scripts/postinstall creates it.
   - dst: /etc/muster
     type: dir
     file_info: {mode: 0750, group: muster}

@@ -109,7 +109,7 @@ func (s supervised) awaitNotify(t *testing.T, want string) {
 		if got == want {
 			return
 		}
-		if err != nil || got != "WATCHDOG=1" {
+		if err != nil || got != "WATCHDOG=1" && !strings.HasPrefix(got, "FDSTORE=1\n") {
 			t.Fatalf("got notification %q, %v; want %q; process output:\n%s", got, err, want, tail(s.Log()))
 		}
 	}
@@ -197,10 +197,15 @@ func TestCommandUnderRegistrarNotifiesSystemd(t *testing.T) {
 }
 
 func TestSystemdUnitsAndSettingsAreValid(t *testing.T) {
-	help := runProgram(t, nil, "", muster, "server", "--help").stdout
-	for _, v := range regexp.MustCompile(`(?m)^(?:#|Environment=)?MUSTER_([A-Z_]+)=`).FindAllStringSubmatch(readFile(t, unitDir+"/server.env")+readFile(t, unitDir+"/muster.service"), -1) {
-		if flag := "--" + strings.ToLower(strings.ReplaceAll(v[1], "_", "-")) + " "; !strings.Contains(help, flag) {
-			t.Errorf("MUSTER_%s does not correspond to a flag", v[1])
+	for command, files := range map[string][]string{"server": {"server.env", "muster.service"}, "link": {"link.env"}} {
+		help := runProgram(t, nil, "", muster, command, "--help").stdout
+		for _, file := range files {
+			for _, v := range regexp.MustCompile(`(?m)^(?:#|Environment=)?MUSTER_([A-Z_]+)=`).FindAllStringSubmatch(readFile(t, unitDir+"/"+file), -1) {
+				// Tokens have variables, but no flags.
+				if flag := "--" + strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(v[1], "LINK_"), "_", "-")) + " "; !strings.Contains(help, flag) && !strings.Contains(help, "$MUSTER_"+v[1]) {
+					t.Errorf("%s: MUSTER_%s does not correspond to a flag", file, v[1])
+				}
+			}
 		}
 	}
 	analyze, err := exec.LookPath("systemd-analyze")
@@ -208,11 +213,15 @@ func TestSystemdUnitsAndSettingsAreValid(t *testing.T) {
 		t.Skip("verifying the units requires systemd")
 	}
 	units, err := filepath.Glob(unitDir + "/*.service")
-	if err != nil || len(units) != 5 {
+	if err != nil || len(units) != 6 {
 		t.Fatalf("units: %v, %v", units, err)
 	}
 	for _, path := range units {
-		verifyUnit(t, analyze, filepath.Base(path), readFile(t, path))
+		name, text := strings.Replace(filepath.Base(path), "@", "@us", 1), readFile(t, path)
+		verifyUnit(t, analyze, name, text)
+		if hidden := strings.Contains(text, "\nInaccessiblePaths=-/var/lib/muster "); hidden == (name == "muster.service") {
+			t.Errorf("%s: the member's directory is inaccessible = %t", name, hidden)
+		}
 	}
 	verifyUnit(t, analyze, "web.service", registrarGuideUnit(t))
 }

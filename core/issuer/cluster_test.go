@@ -5,6 +5,7 @@ import (
 	"crypto"
 	"crypto/tls"
 	"errors"
+	"flag"
 	"fmt"
 	"log/slog"
 	"net"
@@ -33,6 +34,11 @@ import (
 )
 
 const patience = time.Minute
+
+func TestMain(m *testing.M) {
+	flag.Set("test.parallel", "8") // the tests mostly wait for elections and timers
+	m.Run()
+}
 
 func must[T any](v T, err error) T {
 	if err != nil {
@@ -81,7 +87,8 @@ type member struct {
 	name    string
 	dataDir string
 	tune    func(*Config)
-	idle    bool // do not call Run
+	idle    bool          // do not call Run
+	speaks  machine.Level // if set, the member acts as an earlier release
 
 	address string // of the exchange
 	service *grpc.ServiceDesc
@@ -123,15 +130,21 @@ func newCluster(t *testing.T, n int) *cluster {
 // newManualCluster starts n members that have no keyring, and whose peer certificate is from ca.
 func newManualCluster(t *testing.T, n int, ca *pki.Authority) *cluster {
 	t.Helper()
-	dir := t.TempDir()
-	c := &cluster{t: t, manual: &pki.Config{Cert: dir + "/peer.crt", Key: dir + "/peer.key", CA: dir + "/ca.crt"}}
-	check(t, ca.Save(c.manual.CA, dir+"/ca.key"))
-	check(t, must(ca.Issue(pki.Request{CommonName: "peer", Hosts: []string{"127.0.0.1"}, Valid: time.Hour})).Save(c.manual.Cert, c.manual.Key))
+	c := &cluster{t: t, manual: manualFiles(t, ca)}
 	for range n {
 		c.add()
 	}
 	c.start()
 	return c
+}
+
+func manualFiles(t *testing.T, ca *pki.Authority) *pki.Config {
+	t.Helper()
+	dir := t.TempDir()
+	files := &pki.Config{Cert: dir + "/peer.crt", Key: dir + "/peer.key", CA: dir + "/ca.crt"}
+	check(t, ca.Save(files.CA, dir+"/ca.key"))
+	check(t, must(ca.Issue(pki.Request{CommonName: "peer", Hosts: []string{"127.0.0.1"}, Valid: time.Hour})).Save(files.Cert, files.Key))
+	return files
 }
 
 func (c *cluster) add() *member {
@@ -248,6 +261,7 @@ func (m *member) start(join bool) {
 		Name: m.name, Dir: m.dataDir, InitialCluster: m.c.initial(), Join: join, NoSync: true, SegmentBytes: 1 << 20,
 		PeerListeners: []net.Listener{tls.NewListener(peers, id.Server())}, Dial: dial, ClientURLs: []string{"https://" + m.address},
 		Tick: 20 * time.Millisecond, ElectionTicks: 50, HealthInterval: time.Millisecond, Logger: slog.New(slog.DiscardHandler),
+		Machine: machine.Config{Speaks: m.speaks},
 		Answer: func(q []byte) (reply []byte) {
 			if i := answering.Load(); i != nil {
 				reply, _ = i.Answer(q)

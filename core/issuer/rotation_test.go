@@ -105,6 +105,27 @@ func checkKeysAreOnlyInKeyrings(t *testing.T, m *member, keys [][]byte) {
 	}
 }
 
+func TestLineageDropsItsOldestCA(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	m := c.members[0]
+	forgotten := m.enrollHost("forgotten")
+	c.advanceTo(enroll.Steady)
+	oldest := m.enrollHost("oldest")
+	for range maxLineage - 1 {
+		c.advanceTo(enroll.Steady)
+	}
+	if n := len(c.settle().Trust.Lineage); n != maxLineage {
+		t.Errorf("the lineage has %d certificates, want %d", n, maxLineage)
+	}
+	oldest.renew()
+	if _, err := forgotten.Renew(soon(t)); err == nil || !strings.Contains(err.Error(), "CA is different") {
+		t.Errorf("after %d missed rotations, renewing returned %v", maxLineage, err)
+	}
+	m.restart() // the shortened lineage must load
+	c.settle()
+}
+
 func TestConcurrentOperatorsAdvanceOnce(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 2)

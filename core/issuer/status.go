@@ -25,15 +25,19 @@ func (i *Issuer) status(ctx context.Context, v *machine.View) (enroll.Status, er
 		return enroll.Status{}, ErrNotSetUp
 	}
 	var q question
-	if t.Phase == enroll.Issuing {
-		ca, err := x509.ParseCertificate(t.Current.Client)
+	if t.Phase != enroll.Steady {
+		newest := t.Current
+		if t.Phase == enroll.Trusting {
+			newest = *t.Other
+		}
+		ca, err := x509.ParseCertificate(newest.Client)
 		if err != nil {
 			return enroll.Status{}, err
 		}
 		q.Issuer = ca.RawSubject
 	}
 	answers := i.askAll(ctx, v, q)
-	lagging := slices.Concat(laggingMembers(v, answers), laggingIdentities(v), laggingConnections(answers))
+	lagging := slices.Concat(laggingMembers(v, answers), laggingIdentities(v), laggingConnections(t.Phase, answers))
 	return enroll.Status{
 		Trust: *t, Lagging: lagging[:min(len(lagging), maxLagging)], LaggingTotal: len(lagging), Exposed: Exposed(v),
 	}, nil
@@ -109,15 +113,20 @@ func laggingIdentities(v *machine.View) (lagging []enroll.Laggard) {
 	return lagging
 }
 
-func laggingConnections(answers []*answer) (lagging []enroll.Laggard) {
+// laggingConnections returns the clients with manually issued certificates. They hold up both
+// steps: members present the new CA after the first, and reject the old one after the second.
+func laggingConnections(phase enroll.Phase, answers []*answer) (lagging []enroll.Laggard) {
+	reason := "is connected with a manually issued certificate of the old CA: enroll it, or disconnect it"
+	if phase == enroll.Trusting {
+		reason = "is connected with a manually issued certificate, and cannot reconnect after this step without the new CA: " +
+			"enroll it, or give it the new CA and pass --skip-lagging (its certificate works only until the rotation ends)"
+	}
 	var names []string
 	for _, a := range answers {
 		names = append(names, a.ManualClients...)
 	}
 	for _, name := range sortedSet(names) {
-		lagging = append(lagging, enroll.Laggard{
-			User: name, Reason: "is connected with a manually issued certificate of the old CA: enroll it, or disconnect it",
-		})
+		lagging = append(lagging, enroll.Laggard{User: name, Reason: reason})
 	}
 	return lagging
 }

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/issuer/keyring"
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/enroll"
@@ -109,8 +110,17 @@ func TestClusterAdoptsAnIntermediateAndRotatesAwayFromIt(t *testing.T) {
 		m.restart()
 		c.settle()
 	}
-	c.advanceTo(enroll.Issuing)
+	if s = c.settle(); lagging(s, "billing") != "" {
+		t.Errorf("a manual client lags without a rotation: %+v", s.Lagging)
+	}
+	c.advanceTo(enroll.Trusting)
 	h.Addresses = []string{m.address}
+	h.renew()
+	s = admin(m, enroll.TrustAdvance, enroll.AdvanceRequest{Generation: h.Generation})
+	if s.Trust.Phase != enroll.Trusting || s.LaggingTotal != 1 || !strings.Contains(lagging(s, "billing"), "give it the new CA") {
+		t.Fatalf("with a manual client, the phase is %q, and these lag: %+v", s.Trust.Phase, s.Lagging)
+	}
+	c.advanceTo(enroll.Issuing)
 	h.renew()
 	next := enroll.AdvanceRequest{Generation: h.Generation}
 	if s = admin(m, enroll.TrustAdvance, next); s.Trust.Phase != enroll.Issuing || s.LaggingTotal != 1 || lagging(s, "billing") == "" {
@@ -120,6 +130,28 @@ func TestClusterAdoptsAnIntermediateAndRotatesAwayFromIt(t *testing.T) {
 	if s = admin(m, enroll.TrustAdvance, next); s.Trust.Phase != enroll.Steady {
 		t.Errorf("without it, these lag: %+v", s.Lagging)
 	}
+}
+
+func TestAdoptionWaitsForTheLastUpgrade(t *testing.T) {
+	t.Parallel()
+	ca := must(pki.NewAuthority("manual", time.Hour))
+	c := &cluster{t: t, manual: manualFiles(t, ca)}
+	m, old := c.add(), c.add()
+	old.speaks = machine.Latest - 1
+	c.start()
+	c.enableAuth()
+	_, err := try(m, enroll.TrustAdopt, adopting(ca))
+	wantStatus(t, err, codes.FailedPrecondition, "all members have to run this release")
+	if _, err := os.Stat(m.keyDir()); !errors.Is(err, os.ErrNotExist) || old.node.Err() != nil {
+		t.Fatalf("the refused request left a keyring (%v), or stopped the older member (%v)", err, old.node.Err())
+	}
+	old.speaks = machine.Latest
+	old.restart()
+	eventually(t, func() error {
+		_, err := try(m, enroll.TrustAdopt, adopting(ca))
+		return err
+	})
+	c.settle()
 }
 
 // restored starts a one-member cluster from a snapshot, with the given keyring if it is not nil.

@@ -164,6 +164,9 @@ platform-mutants: ## Check that the platform test finds each known bug
 	$(GO) test -c -o $(BIN)/platform ./internal/test/platform
 	@MUSTER_E2E_BINARY=$(BIN)/muster-simbugs $(BIN)/platform -test.run '^TestKnownBugs' -test.v -test.timeout 0 -mutants $(CHAOS_SEED) $(ARGS)
 
+enrollment: ## Check that 1,000 hosts enroll within a minute while no other request fails
+	$(GO) test ./internal/test/e2e -run TestManyHostsEnroll -v -count=1 -args -enroll-hosts=1000
+
 agent-outage: ## Run agents through a 5-minute outage and 20 rounds of lost registrations
 	$(GO) test ./internal/test/agent -count 1 -v -timeout 20m -run 'ThroughAnOutage|NeverGivesUp' -outage 5m -cycles 20
 

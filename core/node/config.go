@@ -62,6 +62,8 @@ type Config struct {
 	// peer's URLs. See transport.Config for both. By default TLS is not used.
 	Dial  func(ctx context.Context, peerURL string) (net.Conn, error)
 	Vouch func(conn net.Conn, urls []string) error
+	// Outdated, if not nil, says when to replace a connection to a peer; see transport.Config.
+	Outdated func() <-chan struct{}
 
 	Tick          time.Duration // heartbeat interval, default 100 ms
 	ElectionTicks int           // default 10

@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"time"
 	"weak"
 
 	"github.com/musterhq/muster/core/node"
@@ -18,7 +19,8 @@ import (
 
 // tlsPeers tracks the TLS connections between this member and others, in both directions. When a
 // peer CA is retired, it closes the connections that the CA vouched for, because a removed member
-// may have that CA's key. The remaining members reconnect at once.
+// may have that CA's key. The remaining members replace their connections first, so that no message
+// is lost.
 type tlsPeers struct {
 	id  *pki.Identity
 	log *slog.Logger
@@ -27,6 +29,21 @@ type tlsPeers struct {
 	// The pointers are weak because the transport needs the connections unwrapped, and so cannot
 	// report when it closes them.
 	open map[weak.Pointer[tls.Conn]]struct{}
+	// retirement is closed and reset when a CA is retired.
+	retirement chan struct{}
+}
+
+// retirementGrace is how long members have to learn of a retirement and to replace their streams.
+const retirementGrace = 3 * time.Second
+
+// nextRetirement returns a channel that is closed when the next CA is retired.
+func (p *tlsPeers) nextRetirement() <-chan struct{} {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.retirement == nil {
+		p.retirement = make(chan struct{})
+	}
+	return p.retirement
 }
 
 // track adds the connections that nc's listeners accept and that nc.Dial opens.
@@ -37,6 +54,7 @@ func (p *tlsPeers) track(nc *node.Config) {
 			nc.PeerListeners[i] = l
 		}
 	}
+	nc.Outdated = p.nextRetirement
 	dial := nc.Dial
 	nc.Dial = func(ctx context.Context, url string) (net.Conn, error) {
 		conn, err := dial(ctx, url)
@@ -81,11 +99,20 @@ func (p *tlsPeers) sweepPeers(ctx context.Context) {
 		if slices.Equal(roots, swept) {
 			continue
 		}
+		retired := slices.ContainsFunc(swept, func(ca *x509.Certificate) bool { return !slices.ContainsFunc(roots, ca.Equal) })
 		swept = roots
 		p.mu.Lock()
+		if retired && p.retirement != nil {
+			close(p.retirement)
+			p.retirement = nil
+		}
 		for ref := range p.open {
 			if t := ref.Value(); t != nil {
-				wg.Go(func() { p.closeIfRetired(t) }) // a stalled handshake must not delay the others
+				wg.Go(func() { // a stalled handshake must not delay the others
+					if retry.Sleep(ctx, retirementGrace) {
+						p.closeIfRetired(t)
+					}
+				})
 			}
 		}
 		p.mu.Unlock()

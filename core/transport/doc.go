@@ -19,6 +19,9 @@
 // redialled after 50 ms, backing off to five times a second, or to once a second if the peer
 // refuses. A peer that has dialled this member is redialled at once.
 //
+// Config.Outdated replaces a working stream, as a CA rotation must. The peer reads the old stream
+// to its end, and new frames wait in the queue, so the peer never counts as unreachable.
+//
 // # Protocol
 //
 // A connection starts with a hello: magic, protocol version, kind, cluster id, sender, receiver,

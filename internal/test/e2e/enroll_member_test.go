@@ -187,7 +187,7 @@ func TestRetiringACAClosesOnlyItsManualCertificates(t *testing.T) {
 
 	c.Ctl(t, "pki", "rotate", "--skip-lagging", "--grace=0s")
 	eventually(t, "the connection with a manual certificate to close", func() bool { return !serves(manual) })
-	eventually(t, "the old peer connections to close", func() bool { return strings.Contains(m.Log()+c.Members[1].Log(), "closed a peer connection") })
+	eventually(t, "the old peer connections to close", func() bool { return strings.Contains(m.Log(), replacedPeer) })
 	if !serves(enrolled) {
 		t.Error("the connection of an enrolled identity was closed")
 	}

@@ -57,7 +57,7 @@ linters:
       - path: _test\.go$
         linters: [errcheck, unparam, bodyclose, contextcheck]
       # The goroutines of a node, a server and an announcement outlive the call and stop on Close.
-      - path: ^(core/(node/node|server/server)|discovery/announce)\.go$
+      - path: ^(core/(node/node|server/open)|discovery/announce)\.go$
         linters: [contextcheck]
       # Recipe handles deliberately use their own context, which ends with the lease.
       - path: ^(recipes|examples)/
@@ -77,6 +77,12 @@ linters:
       - path: ^internal/agent/
         linters: [unparam]
         text: \)\.(prepare|reload) - result
+      # Opening a profile and verifying a TLS handshake take no context, and have their own timeouts.
+      - linters: [contextcheck]
+        text: (TLSConfig->TLSConfig\$1|(OpenClient|Load)->Open)` should pass the context parameter
+      - path: ^(core/server/adminprofile|internal/cli/ctl/enroll|internal/profile/enroll)\.go$
+        linters: [contextcheck]
+        text: Open` should pass the context parameter
       # The findings of contextcheck across packages vary between runs.
       - linters: [nolintlint]
         text: is unused for linter "contextcheck"

@@ -1,7 +1,6 @@
 package server
 
 import (
-
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/core/pki"

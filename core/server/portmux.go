@@ -129,7 +129,7 @@ func (m *portMux) route(c *clientConn, protos protocols) {
 	conn, isHTTP2, err := m.detectProtocol(c, protos)
 	if e, ok := conn.(enrollConn); ok {
 		e.server.Serve(m.tls.ctx, e.Conn) // c is still tracked, so portMux.close interrupts this
-		e.Close()
+		_ = e.Close()
 		m.untrack(c)
 		return
 	}

@@ -191,7 +191,7 @@ func ReadFile(path string, keys Keys) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close() //nolint:errcheck // it was only read
+	defer f.Close()
 	var content []byte
 	r, err := Decrypt(f, keys)
 	if err == nil {

@@ -177,7 +177,7 @@ func TestAnSDKClientFollowsARotation(t *testing.T) {
 	c, l := startManaged(t, 1), newLaptop(t)
 	l.withToken(c.Token(t, "--for=client", "--role=root")).expect(t, 0, "Enrolled", "enroll")
 	// No other test runs until the call of Parallel, which Setenv would forbid.
-	os.Setenv("MUSTERCTL_PROFILE", l.profile("default"))
+	os.Setenv("MUSTERCTL_PROFILE", l.profile("default")) //nolint:usetesting // see above
 	cfg, err := sdk.ConfigFromEnv()
 	os.Unsetenv("MUSTERCTL_PROFILE")
 	if err != nil {

@@ -148,7 +148,14 @@ func memberIdentities(v *machine.View) (live []*enroll.Identity) {
 // member reports only after joining, and enrolling again under its name resets the report. A member
 // that is still joining, for the first time or with a new disk, therefore does not count.
 func wasRemoved(v *machine.View, id *enroll.Identity) bool {
-	return id.Generation > 0 && !inCluster(v, id.Name)
+	return id.Generation > 0 && !inCluster(v, id.Name) && !mayBeStarting(v, id)
+}
+
+// mayBeStarting reports whether id may belong to a restored member, which has no name until it
+// starts. A restore forgets the removed members, so a cluster without any has removed no one.
+func mayBeStarting(v *machine.View, id *enroll.Identity) bool {
+	return id.Generation > 0 && len(v.RemovedMembers) == 0 &&
+		slices.ContainsFunc(v.Members, func(m membership.Member) bool { return !m.Started() && !m.IsLearner })
 }
 
 // removedMembers returns the identities of removed members that are not revoked yet.

@@ -76,7 +76,7 @@ func laggingMembers(v *machine.View, answers []*answer) (lagging []enroll.Laggar
 	for _, id := range memberIdentities(v) {
 		if wasRemoved(v, id) {
 			add(id.Name, "was removed, and is about to be revoked")
-		} else if !inCluster(v, id.Name) {
+		} else if !inCluster(v, id.Name) && !mayBeStarting(v, id) {
 			add(id.Name, fmt.Sprintf("has enrolled but not joined: start it, or run 'muster ctl identity revoke %s'", id.User()))
 		}
 	}

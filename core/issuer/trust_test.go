@@ -272,3 +272,27 @@ func TestAdministration(t *testing.T) {
 		t.Errorf("the added client is no administrator (%v), or lags", err)
 	}
 }
+
+func TestRestoredMemberThatStartsLateIsNotRemoved(t *testing.T) {
+	t.Parallel()
+	old := newCluster(t, 4).members[0]
+	keys, file := admin(old, enroll.TrustExport, enroll.Empty{}), t.TempDir()+"/snapshot"
+	check(t, os.WriteFile(file, old.snapshot(), 0o600))
+	c := &cluster{t: t}
+	m1, m2, late := c.add(), c.add(), c.add() // m4 is left out
+	for _, m := range c.members {
+		must(restore.Snapshot(soon(t), restore.Config{Dir: m.dataDir, Name: m.name, InitialCluster: c.initial(), SegmentBytes: 1 << 20}, file, restore.Options{}))
+		must(keyring.Install(m.keyDir(), keys))
+	}
+	m1.start(false)
+	m2.start(false)
+	check(t, errors.Join(m1.Bootstrap(soon(t)), m2.Bootstrap(soon(t))))
+	s := admin(m1, enroll.TrustStatus, enroll.Empty{})
+	if len(s.Exposed) > 0 || lagging(s, "member:m3") != "" || m1.node.View().Auth.Identity("member:m3").Revoked != 0 {
+		t.Errorf("before m3 starts, %v are exposed, and these lag: %+v", s.Exposed, s.Lagging)
+	}
+	late.start(false)
+	if s := c.settle(); !slices.Equal(s.Exposed, []string{"m4"}) {
+		t.Errorf("%v are exposed, want only the member that was not restored", s.Exposed)
+	}
+}

@@ -57,6 +57,9 @@ type Report struct {
 type TrustChange struct {
 	Previous uint64       `json:"previous"`
 	Trust    enroll.Trust `json:"trust"`
+	// Reset also revokes all identities and drops all tokens. Otherwise the holders of the old keys
+	// could obtain certificates from the new CAs, because a renewal needs only a listed key.
+	Reset bool `json:"reset,omitempty"`
 }
 
 // Encode returns the body of the command that applies c.
@@ -150,10 +153,10 @@ func (s *State) ApplyChange(body []byte, user string, now int64) (*State, error)
 	case c.Report != nil:
 		return s.report(c.Report)
 	}
-	return s.setTrust(c.SetTrust)
+	return s.setTrust(c.SetTrust, now)
 }
 
-func (s *State) setTrust(c *TrustChange) (*State, error) {
+func (s *State) setTrust(c *TrustChange, now int64) (*State, error) {
 	if err := checkTrust(&c.Trust); err != nil {
 		return nil, err
 	}
@@ -170,6 +173,9 @@ func (s *State) setTrust(c *TrustChange) (*State, error) {
 		return nil, refuse(enroll.Malformed, "the generation of the CAs cannot go back from %d to %d", generation, c.Trust.Generation)
 	}
 	n := s.amend()
+	if c.Reset {
+		n = s.withAllRevoked(now)
+	}
 	n.enrolled.trust = &c.Trust
 	n.enrolled.sum += trustDigest(&c.Trust) - trustDigest(old)
 	return n, nil

@@ -94,6 +94,22 @@ func (s *State) revokeIdentity(user string, now int64) (*State, error) {
 	return n, nil
 }
 
+// withAllRevoked returns a copy of s that has no tokens and admits no identity.
+func (s *State) withAllRevoked(now int64) *State {
+	n := s.next() // invalidates the clients' login tokens
+	e := &n.enrolled
+	e.dropGrants(func(*enroll.Grant) bool { return true })
+	e.identities = editRows(&e.sum, e.identities, identityDigest, func(old *enroll.Identity) *enroll.Identity {
+		if old.Revoked != 0 {
+			return old
+		}
+		id := *old
+		id.Revoked, id.Fence = now, e.lastSerial
+		return &id
+	})
+	return n
+}
+
 func (s *State) report(r *Report) (*State, error) {
 	if refusal := s.Refuse(r.User, r.Key); refusal != nil {
 		return nil, refusal

@@ -52,6 +52,9 @@ func trustFields(t *enroll.Trust) []byte {
 	for _, a := range t.Trusted() {
 		b = appendStrings(appendStrings(b, a.Client, a.Peer), a.Exposed...)
 	}
+	if len(t.Replaced) > 0 {
+		b = appendStrings(append(b, "replaced"...), t.Replaced...)
+	}
 	return b
 }
 

@@ -40,4 +40,10 @@
 //
 // A rotation makes a copy of the old keys worthless once it is complete. Until then, whoever holds
 // that copy can pose as a member or as root, and can obtain the new keys in the same way.
+//
+// # Reset
+//
+// "muster pki reset" writes a keyring whose trust lists the old CAs as replaced, which makes it the
+// later one. The command that replicates it also revokes all identities and drops all tokens. The
+// members then list themselves with new keys.
 package issuer

@@ -17,7 +17,8 @@ import (
 // ErrKeysMissing is the [Issuer.Problem] of a member that cannot obtain the keys of a trusted CA.
 var ErrKeysMissing = errors.New("this member lacks the private keys of the cluster's CAs")
 
-const importRemedy = "stop a member, run 'muster pki import FILE --data-dir DIR' with the file from 'muster pki export', and start it again"
+const importRemedy = "stop a member, run 'muster pki import FILE --data-dir DIR' with the file from 'muster pki export', and start it again; " +
+	"without such a file, see 'muster pki reset'"
 
 // syncTimeout bounds one attempt to follow the trust.
 const syncTimeout = 10 * time.Second
@@ -78,7 +79,7 @@ func (i *Issuer) sync(ctx context.Context) error {
 }
 
 // publishKeyring replicates the keyring's trust if t is missing or earlier. That is the case in a
-// new cluster, and after a restore from a snapshot that is older than the imported keys.
+// new cluster, after a restore from a snapshot that is older than the imported keys, and after a reset.
 func (i *Issuer) publishKeyring(ctx context.Context, t *enroll.Trust) error {
 	ring := i.ring.Load()
 	if ring == nil {
@@ -98,6 +99,9 @@ func (i *Issuer) publishKeyring(ctx context.Context, t *enroll.Trust) error {
 	}
 	if err := i.replaceTrust(ctx, self, previous, next); err != nil {
 		return err
+	}
+	if t != nil && keyring.Replaces(&next, t) {
+		i.log.Warn("replaced the cluster's CAs as 'muster pki reset' requested; all agents, links and clients must enroll again with new tokens")
 	}
 	i.log.Info("replicated the CA certificates of this member's keyring", "generation", next.Generation, "previous-generation", previous)
 	return nil
@@ -223,10 +227,8 @@ func (i *Issuer) awaitKeyring(ctx context.Context, v *machine.View) *keyring.Key
 
 // completeKeyring returns the keyring if it has the keys of all CAs that v trusts.
 func (i *Issuer) completeKeyring(ctx context.Context, v *machine.View) (*keyring.Keyring, error) {
-	if ring := i.awaitKeyring(ctx, v); ring != nil && v.Auth.Trust() != nil {
-		if t := ring.Trust(); t.Generation >= generation(v) && keyring.Compare(&t, v.Auth.Trust()) != keyring.Unrelated {
-			return ring, nil
-		}
+	if ring := i.awaitKeyring(ctx, v); isRelated(ring, v) && ring.Trust().Generation >= generation(v) {
+		return ring, nil
 	}
 	if err := i.Problem(); err != nil {
 		return nil, refuse(enroll.Unavailable, "member %s: %v", i.cfg.Name, err)

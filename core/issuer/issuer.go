@@ -222,7 +222,10 @@ func (i *Issuer) propose(ctx context.Context, by access.Caller, c *auth.Change) 
 // replaceTrust replicates next if the trust is still at the generation previous. Otherwise it
 // returns errConflict.
 func (i *Issuer) replaceTrust(ctx context.Context, by access.Caller, previous uint64, next enroll.Trust) error {
-	err := i.propose(ctx, by, &auth.Change{SetTrust: &auth.TrustChange{Previous: previous, Trust: next}})
+	// The view is at least as new as previous. If it is newer, the change is refused.
+	t := i.node.View().Auth.Trust()
+	reset := t != nil && keyring.Replaces(&next, t)
+	err := i.propose(ctx, by, &auth.Change{SetTrust: &auth.TrustChange{Previous: previous, Trust: next, Reset: reset}})
 	if _, refused := errors.AsType[*enroll.Refusal](err); refused && generation(i.node.View()) != previous {
 		return errConflict
 	}

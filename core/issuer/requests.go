@@ -103,9 +103,15 @@ func (i *Issuer) catchUp(ctx context.Context) error {
 	return i.node.ReadBarrier(ctx)
 }
 
-// isRelated reports whether ring belongs to the cluster that v describes.
+// isRelated reports whether ring belongs to the cluster that v describes. The keys from a reset do
+// so only once the reset has revoked the old identities.
 func isRelated(ring *keyring.Keyring, v *machine.View) bool {
-	return ring != nil && v.Auth.Trust() != nil && keyring.Compare(new(ring.Trust()), v.Auth.Trust()) != keyring.Unrelated
+	t := v.Auth.Trust()
+	if ring == nil || t == nil {
+		return false
+	}
+	own := ring.Trust()
+	return keyring.Compare(&own, t) != keyring.Unrelated && !keyring.Replaces(&own, t) && !keyring.Replaces(t, &own)
 }
 
 // redeem enrolls the sender with its token.

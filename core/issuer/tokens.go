@@ -21,6 +21,10 @@ import (
 const maxAddresses = 16
 
 func (i *Issuer) createToken(ctx context.Context, v *machine.View, r enroll.TokenRequest) (enroll.TokenResponse, error) {
+	// A token is useless if no member can sign its certificate.
+	if _, err := i.completeKeyring(ctx, v); err != nil {
+		return enroll.TokenResponse{}, err
+	}
 	var addresses []string
 	for _, u := range i.endpoints(v) {
 		addresses = append(addresses, net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "443")))

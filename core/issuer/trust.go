@@ -38,7 +38,7 @@ func (i *Issuer) adopt(ctx context.Context, v *machine.View, r enroll.AdoptReque
 	if !slices.ContainsFunc(t.Trusted(), func(a enroll.Authority) bool {
 		return keyring.Pin(a.Client) == keyring.Pin(r.Authority.Client) && keyring.Pin(a.Peer) == keyring.Pin(r.Authority.Peer)
 	}) {
-		return enroll.Status{}, fail(codes.AlreadyExists, "the cluster already has other CAs: see 'muster ctl pki status'")
+		return enroll.Status{}, fail(codes.AlreadyExists, "the cluster already has other CAs: see 'muster ctl pki status'; if their keys are lost, see 'muster pki import' and 'muster pki reset'")
 	}
 	i.addSpare(t.Generation, r.Keys)
 	i.audit(ctx, "adopted CAs", "pin", keyring.Pin(r.Authority.Client))

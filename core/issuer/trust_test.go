@@ -206,6 +206,8 @@ func TestRestoreUsesTheLaterKeysAndDeletesNone(t *testing.T) {
 			})
 			_, err := try(m, enroll.TrustExport, enroll.Empty{})
 			wantStatus(t, err, codes.Unavailable, "muster pki import")
+			_, err = try(m, enroll.TokenCreate, enroll.TokenRequest{Kind: enroll.Agent, Uses: 1, TTL: time.Hour})
+			wantStatus(t, err, codes.Unavailable, "muster pki reset")
 			m.stop()
 			if keys != nil && !hasKeysOf(keys.Trust.Current, must(keyring.Open(m.keyDir())).Export().Keys) {
 				t.Error("the member deleted its keys")

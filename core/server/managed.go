@@ -83,7 +83,7 @@ func (c *Config) Prepare() error {
 	case c.Init != "" && hasToken:
 		return errors.New("--init creates a cluster, and an enrollment token joins one: remove --init, or remove --enroll-file and " + exchange.TokenVariable)
 	case !hasKeyring && hasData && (c.Init != "" || hasToken || saved != nil):
-		return fmt.Errorf("%s holds a member without CA keys: if it was restored from a snapshot, run 'muster pki import FILE --data-dir %[1]s'; "+
+		return fmt.Errorf("%s holds a member without CA keys: if it was restored from a snapshot, run 'muster pki import FILE --data-dir %[1]s', or, without an export, see 'muster pki reset'; "+
 			"to keep a cluster that was set up by hand, start it without --init or a token, and see 'muster pki adopt'; to start afresh, use another --data-dir", c.dataDir())
 	case !hasKeyring && c.Init == "" && !hasToken:
 		if c.NewAdminProfile {

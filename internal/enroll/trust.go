@@ -29,6 +29,9 @@ type Trust struct {
 	// Lineage holds the first client CA, followed by each later one as signed by its predecessor,
 	// up to Current. It lets a machine that was off during a rotation verify the new CA.
 	Lineage [][]byte `json:"lineage"`
+	// Replaced holds the pins of the client CAs that "muster pki reset" has replaced. They have not
+	// signed the lineage, so a machine that trusts only them must enroll again.
+	Replaced []Digest `json:"replaced,omitempty"`
 	// Lifetime is how long a new certificate is valid, in nanoseconds.
 	Lifetime int64 `json:"lifetime"`
 	// Exported is when the keys of Current were last exported, or zero.

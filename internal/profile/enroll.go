@@ -67,7 +67,7 @@ func (p *Profile) needsToken(ctx context.Context, t enroll.Token, log *slog.Logg
 		return isDisowned(err)
 	}
 	p.via = nil
-	log.Warn("ignoring the enrollment token, which seems to be of another cluster; to join that cluster, remove the identity's directory",
+	log.Warn("ignoring the enrollment token, which seems to be of another cluster, or from after a reset of the CAs; to use the token, remove the identity's directory",
 		"user", p.User(), "directory", p.dir, "token", t.ID)
 	return false
 }

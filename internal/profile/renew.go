@@ -66,7 +66,7 @@ func (p *Profile) fail(ctx context.Context, err error) error {
 	var unanswered *exchange.UnansweredError
 	switch {
 	case errors.As(err, &unanswered) && unanswered.Strangers:
-		err = fmt.Errorf("%w; if the cluster was replaced, remove %s and enroll again", err, p.dir)
+		err = fmt.Errorf("%w; if the cluster was replaced or its CAs were reset, remove %s and enroll again", err, p.dir)
 	case unanswered != nil:
 		err = fmt.Errorf("%w; check that a member is running and reachable", err)
 	}

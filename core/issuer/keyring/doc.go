@@ -15,7 +15,7 @@
 //
 //   - keyring.json holds exactly the keys of the CAs that its trust lists, and each key matches its
 //     certificate. The file is replaced atomically, so retiring a CA deletes its key.
-//   - [Install] never replaces a keyring with an earlier or an unrelated one.
+//   - [Install] never replaces a keyring with an earlier or an unrelated one. Only [Reset] does.
 //   - The last four files derive from the first two, and [Keyring.IssueMember] repairs them. Each is
 //     replaced atomically and the key stays the same, so core/pki can load them at any moment.
 //

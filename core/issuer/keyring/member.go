@@ -143,6 +143,9 @@ func (d disk) refreshLeaf(file string, ca *pki.Authority, want pki.Leaf) (c *x50
 		}
 	}
 	if c, err = ca.Sign(want); err != nil {
+		if certclock.Now().After(ca.Certificate().NotAfter) {
+			err = fmt.Errorf("%w; if it is right, stop all members and create new CAs with 'muster pki reset'", err)
+		}
 		return nil, false, err
 	}
 	chain := [][]byte{c.Raw}

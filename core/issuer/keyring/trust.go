@@ -77,9 +77,9 @@ func Compare(a, b *enroll.Trust) Order {
 			return Later
 		}
 		return NotLater
-	case descends(a, b):
+	case descends(a, b), Replaces(a, b):
 		return Later
-	case descends(b, a):
+	case descends(b, a), Replaces(b, a):
 		return NotLater
 	}
 	return Unrelated

@@ -15,8 +15,8 @@ func pkiCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "pki",
 		Short: "Manage the CAs of a cluster that issues its own certificates",
-		Long: `Manage the CAs of a cluster that issues its own certificates. Except for import, these commands
-require the root role. For certificates that you distribute yourself, see 'muster pki'.`,
+		Long: `Manage the CAs of a cluster that issues its own certificates. Except for import and reset, these
+commands require the root role. For certificates that you distribute yourself, see 'muster pki'.`,
 		Example: `  muster ctl pki status
   muster ctl pki export ca.age
   muster ctl pki rotate`,
@@ -26,7 +26,7 @@ require the root role. For certificates that you distribute yourself, see 'muste
 }
 
 func pkiSubcommands(g *globals) []*cobra.Command {
-	return []*cobra.Command{pkiStatusCommand(g), pkiRotateCommand(g), pkiLifetimeCommand(g), pkiAdoptCommand(g), pkiExportCommand(g), pkiImportCommand(g)}
+	return []*cobra.Command{pkiStatusCommand(g), pkiRotateCommand(g), pkiLifetimeCommand(g), pkiAdoptCommand(g), pkiExportCommand(g), pkiImportCommand(g), pkiResetCommand(g)}
 }
 
 // PKICommands returns the subcommands of "muster ctl pki", for use as subcommands of "muster pki".
@@ -36,7 +36,7 @@ func PKICommands() []*cobra.Command {
 	g.register(holder)
 	commands := pkiSubcommands(g)
 	for _, cmd := range commands {
-		if cmd.Name() != "import" {
+		if cmd.Name() != "import" && cmd.Name() != "reset" {
 			cmd.Flags().AddFlagSet(g.flags)
 		}
 	}

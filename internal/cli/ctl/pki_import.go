@@ -22,6 +22,7 @@ import (
 func pkiImportCommand(g *globals) *cobra.Command {
 	var dir, passphraseFile string
 	var identities []string
+	var reset bool
 	cmd := &cobra.Command{
 		Use:   "import FILE --data-dir DIR",
 		Short: "Put exported CA keys into a stopped member's data directory",
@@ -54,6 +55,9 @@ for, unless --passphrase-file is set.`,
 			if err != nil {
 				return err
 			}
+			if trust != nil && keyring.Replaces(&ring.Trust, trust) && !reset {
+				return &failure{code: exitError, text: "the file holds CAs from 'pki reset', which revoke all identities and tokens in " + dir, hint: "nothing was changed; to accept that, add --reset"}
+			}
 			if err := checkExportFits(&ring, trust); err != nil {
 				return err
 			}
@@ -61,6 +65,7 @@ for, unless --passphrase-file is set.`,
 		}),
 	}
 	cmd.Flags().StringVar(&dir, "data-dir", "", "the stopped member's data directory")
+	cmd.Flags().BoolVar(&reset, "reset", false, "accept CAs from 'pki reset' that replace the member's, after which all machines must enroll again")
 	cmd.Flags().StringArrayVar(&identities, "identity", nil, "file with an age private key, as written by age-keygen; may be repeated")
 	cmd.Flags().StringVar(&passphraseFile, "passphrase-file", "", "file whose first line is the passphrase")
 	return cmd
@@ -130,10 +135,10 @@ func checkExportFits(ring *enroll.Keyring, trust *enroll.Trust) error {
 	}
 	switch keyring.Compare(&ring.Trust, trust) {
 	case keyring.Unrelated:
-		return &failure{code: exitError, text: "the file holds the CA keys of another cluster than the data directory's", hint: "nothing was changed; use an export from the cluster that the snapshot was taken of"}
+		return &failure{code: exitError, text: "the file holds the CA keys of another cluster than the data directory's", hint: "nothing was changed; use an export from the cluster that the snapshot was taken of, or, if there is none, see 'muster pki reset'"}
 	case keyring.NotLater:
 		if keyring.Verify(enroll.Keyring{Trust: keyring.FirstTrust(trust.Current), Keys: ring.Keys}) != nil {
-			return &failure{code: exitError, text: "the file was exported before a rotation, and lacks the CA keys that the data directory needs", hint: "nothing was changed; use a later export"}
+			return &failure{code: exitError, text: "the file was exported before a rotation or a reset, and lacks the CA keys that the data directory needs", hint: "nothing was changed; use a later export, or, if there is none, see 'muster pki reset'"}
 		}
 	case keyring.Later:
 	}

@@ -69,7 +69,7 @@ is restored twice. --bump-revision adds a fixed amount instead; 0 keeps the revi
 			opts.Advise = func(text string) {
 				v.advise(text)
 				if !keyring.Exists(keyring.Dir(nc.Dir)) {
-					v.notef("A snapshot holds no CA keys. Before you start the member, import the file from 'pki export':\n  muster pki import FILE --data-dir %s\n", nc.Dir)
+					v.notef("A snapshot holds no CA keys. Before you start the member, import the file from 'pki export':\n  muster pki import FILE --data-dir %s\nWithout that file, see 'muster pki reset'.\n", nc.Dir)
 				}
 			}
 			rev, err := restore.Snapshot(ctx, nc, args[0], opts)

@@ -267,3 +267,33 @@ func TestExportAndSnapshotBringBackALostCluster(t *testing.T) {
 	c.awaitNoLaggards(t)
 	h.awaitUp(t, c)
 }
+
+func TestResetGivesASnapshotWithoutAnExportNewCAs(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 1)
+	m, dir := c.Members[0], t.TempDir()
+	snapshot, export, keyFile := filepath.Join(dir, "backup.db"), filepath.Join(dir, "ca.age"), filepath.Join(dir, "key")
+	key := must[*age.X25519Identity](t)(age.GenerateX25519Identity())
+	if err := os.WriteFile(keyFile, []byte(key.String()), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	reset := []string{"reset", export, "--data-dir=" + m.Dir, "--recipient=" + key.Recipient().String()}
+	c.Ctl(t, "put", "greeting", "hello")
+	c.Ctl(t, "snapshot", "save", snapshot)
+	c.pki(t, reset...).says(t, 1, "stop the member")
+	m.Kill()
+	if err := os.RemoveAll(m.Dir); err != nil {
+		t.Fatal(err)
+	}
+	c.TryCtl(t, "snapshot", "restore", snapshot, "--data-dir="+m.Dir, "--name="+m.Name, "--initial-advertise-peer-urls="+m.URL(m.Peer)).says(t, 0, "muster pki reset")
+	c.pki(t, reset...).says(t, 0, "--new-admin-profile")
+	c.pki(t, reset...).says(t, 1, "already exists")
+	c.pki(t, "import", export, "--data-dir="+m.Dir, "--identity="+keyFile).says(t, 1, "add --reset")
+	c.pki(t, "import", export, "--data-dir="+m.Dir, "--identity="+keyFile, "--reset").says(t, 0)
+
+	c.Launch(t, m, append(m.listenFlags(), "--init="+m.Client, "--new-admin-profile")...)
+	m.AwaitReady(t)
+	c.awaitOutput(t, func(out string) bool { return strings.Contains(out, "hello") }, "get", "greeting")
+	startWebHost(t, c, "h1", "--enroll-file="+c.TokenFile(t, "--for=agent"))
+	c.awaitNoLaggards(t)
+}

@@ -76,9 +76,9 @@ func sameAddresses(x, y *discovery.Instance) bool {
 	return x.Addr == y.Addr && endpoints(x) == endpoints(y)
 }
 
-// removeEarlier removes the records that failed or drained instances still have under earlier
-// leases, and returns those instances. If a record's endpoints differ from the instance's, the
-// record belongs to a clone or predecessor of this host, and is kept.
+// removeEarlier removes the records that failed, drained or forbidden instances still have under
+// earlier leases, and returns those instances. If a record's endpoints differ from the instance's,
+// the record belongs to a clone or predecessor of this host, and is kept.
 func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]desiredRecord) (removed []discovery.Ref, err error) {
 	if a.file.path == "" {
 		return nil, nil // without the file lock, the earlier registrar may still be running
@@ -86,7 +86,8 @@ func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]des
 	for ref, w := range desired {
 		_, stored := a.stored[ref]
 		blocked := a.conflicts[ref] == discovery.StateStarting || a.rejected[ref] != nil
-		if stored || !blocked || !w.failed && !a.draining {
+		forbidden := a.rejected[ref] != nil && a.rejected[ref].forbidden
+		if stored || !blocked || !w.failed && !a.draining && !forbidden {
 			continue
 		}
 		rec, ok, err := a.earlierRecord(ctx, ref)
@@ -104,7 +105,7 @@ func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]des
 		if err != nil {
 			return nil, err
 		}
-		a.logger.Warn("removed the previous process's registration of an instance that is now failing or drained", "instance", ref.String())
+		a.logger.Warn("removed the previous process's registration of an instance that is now failing, drained or forbidden", "instance", ref.String())
 		a.removedEarlier.Store(a.draining)
 		delete(a.conflicts, ref)
 		removed = append(removed, ref)

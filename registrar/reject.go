@@ -29,10 +29,12 @@ type rejection struct {
 	problem   string // names the instance, the cause and the remedy
 	// offered is the record that was rejected. If the desired record changes, the new one is
 	// written without waiting for the backoff.
-	offered  desiredRecord
-	noSpace  bool
-	failures int
-	retryAt  time.Time
+	offered desiredRecord
+	noSpace bool
+	// forbidden is set if the cause is a rule for enrolled agents, such as the allowed services.
+	forbidden bool
+	failures  int
+	retryAt   time.Time
 }
 
 // isRejection reports whether the store refused a request because of its content. If so, a request
@@ -163,6 +165,7 @@ func (a *agent) reject(ref discovery.Ref, w desiredRecord, err error, now time.T
 		a.logger.Error("the store rejected an instance; the others are not affected", "problem", problem)
 	}
 	r.problem, r.overQuota = problem, overQuota
+	r.forbidden = errors.Is(err, sdk.ErrPermissionDenied) && strings.Contains(err.Error(), reasonedDenial)
 	r.failures++
 	r.offered, r.noSpace = w, errors.Is(err, sdk.ErrNoSpace)
 	r.retryAt = now.Add(a.backoff(r.failures))

@@ -123,7 +123,7 @@ func (p Permit) expiryEnd(key []byte) []byte {
 }
 
 func (p Permit) checkPut(r *putRequest) error {
-	if err := p.checkTarget(r.key, dirEnd(r.key, r.origin)); err != nil {
+	if err := p.checkTarget(r.key, dirEnd(r.key, r.origin), false); err != nil {
 		return err
 	}
 	if err := p.checkMarkPut(r); err != nil {
@@ -150,7 +150,7 @@ func (p Permit) checkDelete(r *deleteRequest) error {
 			return err
 		}
 	}
-	return p.checkTarget(r.key, r.end)
+	return p.checkTarget(r.key, r.end, true)
 }
 
 func (p Permit) checkTxn(r *txnRequest) error {

@@ -26,8 +26,11 @@ func denied(err error) error {
 
 // checkTarget is checkWrite for the target of a put or a delete. For a key that the host rule
 // governs, checkHostWrites completes the check when the command is applied.
-func (p Permit) checkTarget(key, end []byte) error {
+func (p Permit) checkTarget(key, end []byte, deletes bool) error {
 	if h := p.access.Host(); h != nil && len(end) == 0 && h.Governs(key) {
+		if deletes {
+			return denied(h.CheckDelete(p.stored, key))
+		}
 		return denied(h.CheckKey(key))
 	}
 	return p.checkWrite(key, end)

@@ -137,6 +137,14 @@ func TestHostRuleGivesItsReasons(t *testing.T) {
 		{a, txnOfWrites(del("inst/default/web/x"), del("health/default/web/x")), ""},
 		{a, put("inst/default/web/x", recordOn("a"), before), "request a new lease"},
 
+		{"operator", put("inst/default/db/x", recordOn("a"), before), ""},
+		{"operator", put("inst/default/db/y", recordOn("b"), before), ""},
+		{a, put("health/default/db/x", nil, leaseA), "may register only web"},
+		{a, del("inst/default/db/y"), "may register only web"},
+		{a, txnOfWrites(del("inst/default/db/x"), del("health/default/db/x")), ""},
+		{a, del("health/default/db/x"), "may register only web"},
+		{"operator", del("inst/default/db/y"), ""},
+
 		{a, put("ovr-node/a", nil, leaseA), ""},
 		{a, del("ovr-node/a"), ""},
 		{"operator", put("ovr-node/a", nil, before), ""},

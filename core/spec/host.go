@@ -72,6 +72,13 @@ func (s *State) isOthers(h Host, record string) bool {
 	return s.keys[record] != nil && node != h.Node
 }
 
+// isOfOwnInstance reports whether key belongs to an existing instance of the host, of any service.
+func (s *State) isOfOwnInstance(h Host, key []byte) bool {
+	h.Services = []string{"*/*"}
+	_, record := h.instanceOf(key)
+	return s.keys[record] != nil && !s.isOthers(h, record)
+}
+
 // HostMay reports whether the host rule lets h make a valid request that writes.
 func (s *State) HostMay(h Host, req proto.Message) bool {
 	var op pb.RequestOp
@@ -112,7 +119,7 @@ func (s *State) hostMayName(h Host, op *pb.RequestOp) bool {
 		return (h.isOpen(r.Key, nil) || h.isLeased(r.Key)) && s.HostMayUse(h, r.Lease)
 	}
 	if r := op.GetRequestDeleteRange(); r != nil {
-		return h.isOpen(r.Key, r.RangeEnd) || len(r.RangeEnd) == 0 && h.isLeased(r.Key)
+		return h.isOpen(r.Key, r.RangeEnd) || len(r.RangeEnd) == 0 && (h.isLeased(r.Key) || s.isOfOwnInstance(h, r.Key))
 	}
 	nested := slices.Concat(op.GetRequestTxn().GetSuccess(), op.GetRequestTxn().GetFailure())
 	return !slices.ContainsFunc(nested, func(op *pb.RequestOp) bool { return !s.hostMayName(h, op) })

@@ -11,9 +11,10 @@
 //	/muster/v1/ovr-node/NODE                   its own maintenance, unless an operator set the key
 //	/muster/v1/note-node/NODE                  the note on the end of that maintenance
 //
-// The service must be one that the host's token allows. Except for the host's own two records, each
-// put needs a lease and a value. Nothing else that a host writes therefore outlives its leases, and
-// the rules need not predict what a put would inherit from the stored key.
+// The service must be one that the host's token allows, unless the host deletes a key of its own
+// existing instance. Except for the host's own two records, each put needs a lease and a value.
+// Nothing else that a host writes therefore outlives its leases, and the rules need not predict what
+// a put would inherit from the stored key.
 //
 // The ID of a host's lease contains the number of its identity, so the lease has an owner even
 // while it has no keys.

@@ -130,8 +130,21 @@ func (h *Host) CheckKey(key []byte) error {
 	if len(names) > 0 {
 		allowed = "only " + strings.Join(names, ", ")
 	}
-	return refuse("node %s may register %s: to add %s, run 'muster ctl token create --for agent --name %s --services %s', then 'muster ctl node revoke %s', and restart the agent with the new token",
-		h.Node, allowed, serviceName(string(service)), h.Node, strings.Join(append(names, serviceName(string(service))), ","), h.Node)
+	return refuse("node %s may register %s: to add %s, restart the agent with a token from 'muster ctl token create --for agent --name %s --services %s'",
+		h.Node, allowed, serviceName(string(service)), h.Node, strings.Join(append(names, serviceName(string(service))), ","))
+}
+
+// CheckDelete is CheckKey for a delete. A host may remove its own instances of any service, so that
+// they do not stay in traffic after it has lost the right to update them.
+func (h *Host) CheckDelete(store Store, key []byte) error {
+	refusal := h.CheckKey(key)
+	if refusal != nil {
+		_, ref := h.classify(key)
+		if exists, err := h.checkStored(store, ref); exists && err == nil {
+			return nil
+		}
+	}
+	return refusal
 }
 
 // serviceName converts NS/SVC to the form that the flag --services takes.

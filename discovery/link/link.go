@@ -35,6 +35,8 @@ type replicator struct {
 	log   *slog.Logger
 	local linkstate.Identity // the identity of the local cluster when the cursor was last read
 
+	identities linkstate.Identities
+
 	// unstored is the source cluster that an operator accepted with --accept-source. It is set only
 	// if that decision could not be saved because the store was full.
 	unstored *linkstate.Identity
@@ -52,6 +54,7 @@ type replicator struct {
 	limits    txnLimits
 	nextWrite time.Time
 	reported  time.Time // when an error was last written to the cursor
+	denied    bool      // whether that error was a denial
 }
 
 // Run replicates the source until ctx is done, and then returns nil. It retries while either
@@ -66,7 +69,7 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	cfg.DC = strings.ToLower(cfg.DC)
 	cfg.MaxCount, cfg.MaxBytes = cmp.Or(cfg.MaxCount, DefaultMaxCount), cmp.Or(cfg.MaxBytes, DefaultMaxBytes)
-	c := &replicator{layout: cfg.layout(), cfg: cfg, limits: defaultLimits}
+	c := &replicator{layout: cfg.layout(), cfg: cfg, limits: defaultLimits, identities: linkstate.IdentitiesFrom(ctx)}
 	c.log = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)).With("dc", cfg.DC, "copy", c.to)
 	started, backoff := false, retry.Jittered(minRetry, maxRetry)
 	for {
@@ -86,6 +89,8 @@ func Run(ctx context.Context, cfg Config) error {
 			return nil
 		case errors.Is(err, ErrForgotten), !started && errors.As(err, new(permanentError)):
 			return err
+		case !started && isDenied(err) && c.identities.Local != "":
+			return fmt.Errorf("the local cluster refuses the link: %w%s", err, c.localTokenRemedy(err))
 		case !started && isDenied(err):
 			return fmt.Errorf("the local cluster refuses the link: %w; 'muster ctl dc admit %s --writer' creates a user for the link", err, cfg.DC)
 		}
@@ -178,10 +183,12 @@ func (c *replicator) report(ctx context.Context, cause error) {
 		}
 	}
 	recent := next.Error == c.cursor.Error || (c.cursor.Error != "" || c.full) && time.Since(c.reported) < linkstate.Heartbeat
+	// A denial is reported at once, because it explains the broken stream that preceded it.
+	recent = recent && (c.denied || !isDenied(cause))
 	if recent && next.Relist == c.cursor.Relist && next.Count == c.cursor.Count && !c.reported.IsZero() {
 		return
 	}
-	c.reported = time.Now()
+	c.reported, c.denied = time.Now(), isDenied(cause)
 	c.log.Warn("replication has stalled; retrying", "error", cause)
 	if err := c.commit(ctx, nil, next); err != nil {
 		c.log.Warn("cannot store the link's error in the cursor", "error", err)

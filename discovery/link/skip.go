@@ -91,6 +91,9 @@ func (c *replicator) skipReason(key string, ch change, cause error) string {
 	switch {
 	case errors.Is(cause, sdk.ErrPermissionDenied):
 		reason = "the link's user may not write it: run " + c.admitCommand()
+		if c.identities.Local != "" {
+			reason = "the link's identity may not write it" + c.localTokenRemedy(sdk.ErrPermissionDenied)
+		}
 	case errors.Is(cause, sdk.ErrNoSpace):
 		reason = fmt.Sprintf("this cluster has no space for its %d bytes: %s", len(ch.value), noSpaceRemedy)
 	}

@@ -30,6 +30,7 @@ type source struct {
 	layout
 	client      *sdk.Client
 	dc, localDC string // the names of the source and the local data centre
+	identity    string // the name under which the link is enrolled in the source, if it is
 
 	stopMonitor func()
 }
@@ -39,7 +40,7 @@ func (c *replicator) dial(ctx context.Context, endpoints []string) (*source, err
 	cfg.Endpoints = endpoints
 	cfg.MaxMsgSize = cmp.Or(cfg.MaxMsgSize, maxMessage)
 	client, err := sdk.Open(ctx, cfg)
-	return &source{c.layout, client, c.cfg.DC, c.local.Name, func() {}}, err
+	return &source{c.layout, client, c.cfg.DC, c.local.Name, c.identities.Source, func() {}}, err
 }
 
 func (s *source) close() {
@@ -77,10 +78,24 @@ func (s *source) explain(err error) error {
 		return err
 	case containsError(err, rpctypes.ErrGRPCAuthFailed):
 		return fmt.Errorf("%s refuses the link: %w; correct --from-user or its password file", s.dc, err)
+	case s.identity != "":
+		return fmt.Errorf("%s refuses the link: %w%s", s.dc, err, s.tokenRemedy(err, s.identity, "--dc "+s.localDC, s.from))
 	case s.registry:
 		return fmt.Errorf("%s refuses the link: %w; run 'muster ctl dc admit %s' there", s.dc, err, s.localDC)
 	}
 	return fmt.Errorf("%s refuses the link: %w; run 'muster ctl dc admit %s --keys %s' there", s.dc, err, s.localDC, s.from)
+}
+
+// tokenRemedy returns the text to append to a cluster's denial of an enrolled link. It is empty if
+// the cluster refuses the identity itself, because err then has the remedy.
+func (l layout) tokenRemedy(err error, identity, flags, prefix string) string {
+	if errors.Is(err, sdk.ErrUnauthenticated) {
+		return ""
+	}
+	if !l.registry {
+		flags += " --keys " + prefix
+	}
+	return fmt.Sprintf("; restart the link with a token from 'muster ctl token create --for link --name %s %s' in that cluster", identity, flags)
 }
 
 // compare identifies the source and reports whether it was restored or replaced since the cursor

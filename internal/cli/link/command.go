@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/internal/cli/connect"
 	"github.com/musterhq/muster/internal/config"
 	"github.com/musterhq/muster/internal/enroll/exchange"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/internal/parse"
 	"github.com/musterhq/muster/internal/profile"
 	"github.com/musterhq/muster/internal/systemd"
@@ -188,6 +189,7 @@ func (o *options) replicate(ctx context.Context, copies []link.Config) error {
 		case <-ctx.Done():
 		}
 	}
+	ctx = linkstate.WithIdentities(ctx, linkstate.Identities{Local: o.local.enrolledName(), Source: o.from.enrolledName()})
 	errs := make([]error, len(copies))
 	for i, cfg := range copies {
 		faults := cfg.Warnings

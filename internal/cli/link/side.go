@@ -107,6 +107,14 @@ func (s *side) open(ctx context.Context, host, dc string, certificates *certmetr
 	return nil
 }
 
+// enrolledName returns the name of the side's identity, or "" if it has none.
+func (s *side) enrolledName() string {
+	if s.identity == nil {
+		return ""
+	}
+	return s.identity.Name()
+}
+
 // problems returns one message for each fault of the side's credentials.
 func (s *side) problems() []string {
 	if s.identity == nil {

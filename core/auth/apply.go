@@ -16,7 +16,7 @@ import (
 // the request changes nothing.
 func (s *State) Apply(r *pb.InternalRaftRequest) (*State, error) {
 	if id := s.Identity(managedUser(r)); id != nil {
-		return nil, fmt.Errorf("%w: to remove it, run 'muster ctl identity revoke %s'; to change its roles, %s", ErrIdentity, id.User(), createNamedToken(id.Kind, id.Name))
+		return nil, fmt.Errorf("%w: to remove it, run 'muster ctl identity revoke %s'; to change its roles, give it a token from 'muster ctl token create --for %s --name %s --role ROLE'", ErrIdentity, id.User(), id.Kind, id.Name)
 	}
 	switch {
 	case r.AuthEnable != nil:

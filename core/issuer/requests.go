@@ -130,6 +130,9 @@ func (i *Issuer) redeem(ctx context.Context, v *machine.View, ring *keyring.Keyr
 		return none, err
 	}
 	if next != v.Auth {
+		if err := checkNewer(v.Auth, c); err != nil {
+			return none, err
+		}
 		if err := i.propose(ctx, self, change); err != nil {
 			return none, err
 		}
@@ -145,6 +148,23 @@ func (i *Issuer) redeem(ctx context.Context, v *machine.View, ring *keyring.Keyr
 	}
 	response, _, err := i.issue(v, ring, v.Auth.Identity(c.user()), c.key)
 	return response, err
+}
+
+// checkNewer returns an error if an enrolled sender would take the rights of a token that is older
+// than its own. The state machine bars older tokens only once an identity has been replaced.
+func checkNewer(s *auth.State, c *call) error {
+	if c.Kind == enroll.Member || !s.Admits(c.user(), c.digest) {
+		return nil
+	}
+	id, g := s.Identity(c.user()), s.Grant(c.Token)
+	older := g.Created < id.Enrolled
+	if own := s.Grant(id.Token); own != nil {
+		older = g.Serial < own.Serial
+	}
+	if older {
+		return refuse(enroll.NameTaken, "%s has enrolled with a newer token than %s: to change its rights, create a token with 'muster ctl token create --for %s --name %s'", c.user(), g.ID, c.Kind, c.Name)
+	}
+	return nil
 }
 
 // equipMember returns the response for an admitted member, which includes the CA keys.

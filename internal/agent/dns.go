@@ -84,6 +84,8 @@ func (p *dnsPart) address(a *agent) string {
 	}
 	if err := a.checkDNS(defaultDNS); err != nil {
 		a.log.Warn("not serving DNS; choose another --dns-listen, or set it to an empty string to disable DNS", "error", err)
+		s := partStatus{Name: "dns", Summary: "not served, because " + defaultDNS + " is not available; --dns-listen sets another address"}
+		a.report(func() partStatus { return s })
 		return ""
 	}
 	return defaultDNS

@@ -222,7 +222,8 @@ func etcdStatus(s etcdproxy.Status, maxStale time.Duration) partStatus {
 		cause := strings.TrimSuffix(": "+c.Error, ": ")
 		switch {
 		case c.Forbidden:
-			out.addProblem(false, "the agent's user may not read prefix %q, so its cache is not updated: grant read permission, or remove it from --etcd-prefixes", c.Prefix)
+			out.addProblem(false, "the agent's user may not read prefix %q, so its cache is not updated: grant read permission, or remove it from --etcd-prefixes; "+
+				"an enrolled agent gets a role from 'muster ctl token create --for agent --name NODE --role ROLE'", c.Prefix)
 		case c.Revision == 0:
 			out.addProblemFrom(causeConnection, false, "prefix %q has not been read yet%s", c.Prefix, cause)
 		case c.Obsolete:

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/certclock"
 	"github.com/musterhq/muster/internal/certmetric"
 	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/enroll/exchange"
 	"github.com/musterhq/muster/internal/profile"
 	"github.com/musterhq/muster/sdk"
 )
@@ -86,7 +87,8 @@ func isRevocation(err error) bool {
 	return ok && (refusal.Code == enroll.IdentityRevoked || refusal.Code == enroll.IdentityUnknown)
 }
 
-// Offer makes Run check the identity now. If it was revoked, Run enrolls again with the token of s.
+// Offer makes Run check the identity now. Run uses the token of s if the identity was revoked, or if
+// the token is for the identity's own name.
 func (id *Identity) Offer(s *Stored) {
 	if s.unusable != nil {
 		id.log.Warn("ignoring an unusable enrollment token; the existing identity needs none", "error", s.unusable)
@@ -183,8 +185,8 @@ func (id *Identity) noteMembers(members []*pb.Member) {
 	id.members = urls
 }
 
-// tryToken enrolls again if a token was offered and the identity is revoked, and reports whether it
-// did. Once the cluster has answered, it drops the token, which must not undo a later revocation.
+// tryToken passes an offered token to [profile.Enroll], and reports whether it was used. Once the
+// cluster has answered, it drops the token, which must not undo a later revocation.
 func (id *Identity) tryToken(ctx context.Context, answered bool) (enrolled bool) {
 	offer := id.offer.Swap(nil)
 	t := cmp.Or(offer, id.pending)
@@ -196,12 +198,13 @@ func (id *Identity) tryToken(ctx context.Context, answered bool) (enrolled bool)
 	switch {
 	case enrolled:
 		id.refusal.Store(nil)
+		id.log.Info("enrolled with the new token", "user", p.User(), "services", p.Rights().Services, "roles", p.Rights().Roles)
 	case err != nil && ctx.Err() == nil:
 		id.log.Warn("cannot use the enrollment token", "error", err)
 	case err == nil && isRevocation(p.Problem()):
 		id.refusal.Store(&RevokedError{p.Problem()}) // it also says why the token was refused
 	}
-	if enrolled || answered {
+	if enrolled || answered && !errors.As(err, new(*exchange.UnansweredError)) {
 		id.pending = nil
 	}
 	return enrolled

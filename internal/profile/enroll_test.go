@@ -212,6 +212,28 @@ func TestAnExistingProfileIsReplacedOnlyIfRevoked(t *testing.T) {
 	checkComplete(t, dir)
 }
 
+func TestARefusedTokenForTheOwnNameIsReportedOnce(t *testing.T) {
+	t.Parallel()
+	m, dir := startMember(t), newDir(t)
+	used := enrollAt(t, m, dir).TokenID()
+	m.SetAnswer(func(c enrolltest.Call, r *enroll.Response) bool {
+		return c.Token == "" || enrolltest.Refuse(enroll.TokenExpired)(c, r)
+	})
+	token := m.Token()
+	token.Name = "ann"
+	var log bytes.Buffer
+	for range 3 {
+		p, err := Enroll(t.Context(), dir, token, "", slog.New(slog.NewTextHandler(&log, nil)))
+		check(t, err)
+		if p.TokenID() != used || p.Refusal(token.ID) == nil || p.Problem() != nil {
+			t.Errorf("got the token %s, the refusal %v and the problem %v", p.TokenID(), p.Refusal(token.ID), p.Problem())
+		}
+	}
+	if text := log.String(); strings.Count(text, "\n") != 1 || !strings.Contains(text, "token-expired") {
+		t.Errorf("got the log %q, want one refusal", text)
+	}
+}
+
 func TestEnrollOverwritesNoOtherFiles(t *testing.T) {
 	t.Parallel()
 	m, dir := startMember(t), newDir(t)

@@ -33,6 +33,8 @@ type record struct {
 	Generation  uint64        `json:"generation"`
 	Certificate []byte        `json:"certificate"`
 	CAs         [][]byte      `json:"cas"`
+	// Refused is the last token for this name that the cluster has refused. It is not tried again.
+	Refused *refusedToken `json:"refused,omitempty"`
 	// Lineage holds the pins of the cluster's CAs, including retired ones. They are not trusted, and
 	// only serve to recognize the cluster's tokens.
 	Lineage []enroll.Digest `json:"lineage,omitempty"`

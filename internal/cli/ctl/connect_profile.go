@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/internal/profile"
@@ -108,6 +109,11 @@ func (g *globals) profileAdvice(err error) string {
 		_, statErr := os.Stat(filepath.Join(profile.SystemDir, "profile.json"))
 		if errors.Is(err, sdk.ErrUnavailable) && errors.Is(statErr, fs.ErrPermission) && g.profileChoice == "" && !g.flags.Changed("endpoints") {
 			return unavailableAdvice(err, g) + "; if this machine runs a member that was started with --init, run the command with sudo"
+		}
+		if errors.Is(err, sdk.ErrUnavailable) && !g.access().SetsTLS() {
+			if advice := unavailableAdvice(err, g); slices.Contains([]string{adviceUnknownCA, adviceNoPlaintext, adviceNeedsCertificate}, advice) {
+				return advice + "; if the cluster was started with --init, get a profile with 'muster ctl enroll'"
+			}
 		}
 		return ""
 	}

@@ -32,7 +32,8 @@ a certificate, and the cluster's CAs and endpoints. 'muster ctl' and Go programs
 sdk.ConfigFromEnv find the profile and renew its certificate. Other clients can use its PEM files.
 
 The token is read from --enroll-file, or else from MUSTER_ENROLL_TOKEN. --profile says where to save
-the profile. The command is safe to repeat. It replaces a profile only if its identity was revoked.`,
+the profile. The command is safe to repeat. It replaces a profile only if its identity was revoked.
+A token that was created with the identity's own --name changes its roles, and keeps its key.`,
 		Example: `  muster ctl enroll --enroll-file token
   muster ctl enroll --enroll-file token --name billing --profile /etc/billing/profile`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -140,6 +141,10 @@ func (v *invocation) enroll(ctx context.Context, dir string, t enroll.Token, nam
 	}
 	if problem := p.Problem(); errors.As(problem, &refusal) {
 		return nil, problem
+	}
+	// A spent token, which the cluster forgets in the end, only means that the command was repeated.
+	if r := p.Refusal(t.ID); r != nil && r.Code != enroll.TokenSpent && r.Code != enroll.TokenUnknown {
+		return nil, fmt.Errorf("%s keeps its roles: %w", p.User(), r)
 	}
 	v.notef("Already enrolled as %s; no token was used.\n", p.User())
 	return p, nil

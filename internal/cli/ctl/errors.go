@@ -258,14 +258,14 @@ func unavailableAdvice(err error, g *globals) string {
 		{"tls: expired certificate", "the client certificate (--cert) has expired: renew it"},
 		{"tls: unknown certificate authority", "the member does not trust the CA of the client certificate: set --cert to a certificate issued by a trusted CA"},
 		{"tls: bad certificate", "the member rejected the client certificate (--cert): it is revoked, or its name is not allowed; see the member's log"},
-		{"tls: certificate required", "the member requires a client certificate: specify --cert and --key"},
+		{"tls: certificate required", adviceNeedsCertificate},
 		{"certificate has expired", "the member's own certificate has expired, or this machine's clock is wrong"},
-		{"signed by unknown authority", "the member's certificate is signed by an unknown CA: specify the CA's certificate with --cacert"},
+		{"signed by unknown authority", adviceUnknownCA},
 		{"certificate is valid for", "the member's certificate is not valid for the host in --endpoints: use a name that the certificate lists"},
 		{"certificate is not valid for any", "the member's certificate is not valid for the host in --endpoints"},
 		{"first record does not look like a TLS handshake", "the endpoint does not use TLS: use http:// in --endpoints"},
 		{"looked like an HTTP/1.1 header", "the endpoint speaks only HTTP/1.1 and may be a member's peer port (usually 2380); specify a client URL (usually port 2379)"},
-		{"error reading server preface", "the endpoint does not accept plaintext gRPC: use https:// in --endpoints if the member uses TLS; otherwise check that the address is that of a member"},
+		{"error reading server preface", adviceNoPlaintext},
 	} {
 		if strings.Contains(text, a.match) {
 			return a.advice
@@ -288,3 +288,10 @@ func lastCause(text string) string {
 	}
 	return ""
 }
+
+// The advice for a client that lacks the TLS settings for a member.
+const (
+	adviceNeedsCertificate = "the member requires a client certificate: specify --cert and --key"
+	adviceUnknownCA        = "the member's certificate is signed by an unknown CA: specify the CA's certificate with --cacert"
+	adviceNoPlaintext      = "the endpoint does not accept plaintext gRPC: use https:// in --endpoints if the member uses TLS; otherwise check that the address is that of a member"
+)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -139,7 +140,7 @@ can enroll again only with a new token. The command requires the root role.`,
 			if len(args) != 1 || args[0] == "" {
 				return badArgs("node revoke needs one argument, the node's name")
 			}
-			id, err := v.findIdentity(ctx, enroll.User(enroll.Agent, args[0]))
+			id, err := v.findIdentity(ctx, enroll.User(enroll.Agent, strings.ToLower(args[0])))
 			if err != nil {
 				return err
 			} else if id == nil {

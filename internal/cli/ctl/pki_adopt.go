@@ -150,6 +150,7 @@ func (v *invocation) adviseAfterAdoption(dir string, cas ...adoptedCA) {
 	v.notef(`Existing certificates keep working. Next, at your own pace:
   1. Enroll yourself: 'muster ctl token create --for client --role root', then 'muster ctl enroll --enroll-file FILE'.
   2. Restart each agent and link with --enroll-file, and without its certificate, key, CA and password settings.
+     An agent's token must allow all of its services, and needs --role if templates or --etcd-prefixes read other keys.
   3. Restart one member at a time without --cert-file, --key-file, --trusted-ca-file and their --peer- counterparts.
   4. Save the CA keys with 'muster ctl pki export FILE'.
   5. Once nothing uses a manually issued certificate, 'muster ctl pki rotate' makes the files in %s worthless.

@@ -22,6 +22,7 @@ const (
 type tokenFlags struct {
 	kind, name      string
 	roles, services []string
+	noRoles         bool
 	uses            int
 	ttl             time.Duration
 	link            linkTokenFlags
@@ -40,7 +41,9 @@ such as an application or an operator's laptop, has the permissions of its roles
 the CA keys, and with them full control of the cluster.
 
 A token with --name enrolls only that name, and replaces an identity that already has it. Use one
-for a machine that was reinstalled.`,
+for a machine that was reinstalled or revoked, or to change the rights of an enrolled machine. The
+token keeps that identity's services unless --services is given, and its roles unless --role or
+--no-roles is given.`,
 		Example: `  muster ctl token create --for member --uses 2
   muster ctl token create --for agent --services 'web,db.shop,*.test' --uses 100 --ttl 1d
   muster ctl token create --for client --name anne --role root
@@ -50,6 +53,9 @@ for a machine that was reinstalled.`,
 		RunE: g.runWithPrinter(tokenCreated{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
 			req, err := t.request(v.cmd.Flags())
 			if err != nil {
+				return err
+			}
+			if err := t.inherit(ctx, v, &req); err != nil {
 				return err
 			}
 			command := enrollCommands[req.Kind]
@@ -74,6 +80,7 @@ for a machine that was reinstalled.`,
 	f.StringVar(&t.kind, "for", "", "what enrolls with the token: member, agent, link or client")
 	f.StringVar(&t.name, "name", "", "the only name that may enroll (default: any name that is not taken)")
 	f.StringSliceVar(&t.roles, "role", nil, "role to grant; may be repeated")
+	f.BoolVar(&t.noRoles, "no-roles", false, "do not keep the roles of the identity that --name replaces")
 	f.StringSliceVar(&t.services, "services", nil, "services that an agent may register: NAME, NAME.NAMESPACE, *.NAMESPACE, or NAMESPACE/NAME if the name has a dot (default: all)")
 	f.IntVar(&t.uses, "uses", 1, "number of machines that may enroll")
 	f.DurationVar(&t.ttl, "ttl", time.Hour, "time until the token expires")
@@ -107,6 +114,11 @@ func (t *tokenFlags) request(f *pflag.FlagSet) (req enroll.TokenRequest, err err
 	if err := t.link.check(f, req.Kind); err != nil {
 		return req, err
 	}
+	if t.name == "" { // otherwise the roles may be inherited
+		if err := t.checkRoles(req.Kind, t.roles); err != nil {
+			return req, err
+		}
+	}
 	if t.name != "" {
 		if err := enroll.CheckName(req.Kind, t.name); err != nil {
 			return req, badArgs("--name: %v", err)
@@ -137,10 +149,45 @@ func (t *tokenFlags) checkCombination(kind enroll.Kind) error {
 		return badArgs("--role cannot be used with --for member: a member has no roles")
 	case slices.Contains(t.roles, rootRole) && kind != enroll.Client:
 		return badArgs("--role root cannot be used with --for %s: only a client may have that role", kind)
-	case len(t.roles) == 0 && kind == enroll.Client:
-		return &failure{code: exitArgs, text: "a client token needs --role, because a client without a role may do nothing", hint: "'role list' shows the roles; an administrator needs --role root"}
+	case t.noRoles && len(t.roles) > 0:
+		return badArgs("--role and --no-roles cannot be used together")
+	case t.noRoles && t.name == "":
+		return badArgs("--no-roles needs --name: other tokens have only the roles of --role")
 	}
 	return nil
+}
+
+// checkRoles returns an error if a client or a link would unintentionally get no role.
+func (t *tokenFlags) checkRoles(kind enroll.Kind, roles []string) error {
+	switch {
+	case len(roles) > 0 || t.noRoles:
+	case kind == enroll.Client:
+		return &failure{code: exitArgs, text: "a client token needs --role, because a client without a role may do nothing", hint: "'role list' shows the roles; an administrator needs --role root"}
+	case kind == enroll.Link && t.link.dc == "":
+		return errLinkNeedsDC
+	}
+	return nil
+}
+
+// inherit completes req with the rights of the identity that it replaces, as far as the flags do
+// not specify them. That identity may be revoked.
+func (t *tokenFlags) inherit(ctx context.Context, v *invocation, req *enroll.TokenRequest) error {
+	if req.Name == "" || req.Kind == enroll.Member {
+		return nil
+	}
+	old, err := v.findIdentity(ctx, enroll.User(req.Kind, req.Name))
+	if err != nil {
+		return err
+	}
+	if old != nil && req.Kind == enroll.Agent && len(t.services) == 0 {
+		req.Services = old.Services
+		v.notef("The token keeps the services of %s; --services replaces them.\n", old.User())
+	}
+	if old != nil && len(old.Roles) > 0 && len(t.roles) == 0 && !t.noRoles {
+		req.Roles = old.Roles
+		v.notef("The token keeps the roles of %s; --role or --no-roles replaces them.\n", old.User())
+	}
+	return t.checkRoles(req.Kind, req.Roles)
 }
 
 // parseServicePatterns converts the values of --services to the form of Rights.Services.

@@ -30,6 +30,8 @@ func (l *linkTokenFlags) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&l.ownDC, "own-dc", "", "for a link: `name` of this cluster's data centre, if it has none yet; --writer needs a name")
 }
 
+var errLinkNeedsDC = badArgs("a link's token needs the other data centre's name: add --dc NAME in the source cluster, or --dc NAME --writer in the cluster that keeps the replica")
+
 // check rejects flags that do not suit a token of the given kind, and normalizes the names.
 func (l *linkTokenFlags) check(f *pflag.FlagSet, kind enroll.Kind) (err error) {
 	switch used := l.dc+l.ownDC != "" || l.writer || len(l.keys) > 0; {
@@ -37,10 +39,10 @@ func (l *linkTokenFlags) check(f *pflag.FlagSet, kind enroll.Kind) (err error) {
 		return badArgs("--dc, --own-dc, --writer and --keys need --for link")
 	case kind == enroll.Link && f.Changed("services"):
 		return badArgs("--services cannot be used with --for link: it limits what an agent may register")
-	case kind != enroll.Link, !used && f.Changed("role"):
+	case kind != enroll.Link, !used:
 		return nil
 	case l.dc == "":
-		return badArgs("a link's token needs the other data centre's name: add --dc NAME in the source cluster, or --dc NAME --writer in the cluster that keeps the replica")
+		return errLinkNeedsDC
 	}
 	if l.dc, err = discovery.ParseDC(l.dc); err != nil {
 		return badArgs("--dc: %v", err)

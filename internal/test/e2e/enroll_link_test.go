@@ -66,6 +66,19 @@ func TestALinkNeedsOnlyTwoTokens(t *testing.T) {
 		"--enroll-file", us.TokenFile(t, "--for=link", "--dc=eu", "--writer", "--name=copy-eu.a"),
 		"--from-enroll-file", eu.TokenFile(t, "--for=link", "--dc=us", "--name=link-us.a"))...)
 	replicates("3")
+
+	eu.Ctl(t, "identity", "revoke", "link:link-us.a")
+	var listed string
+	eventually(t, "both replicas name the revocation", func() bool {
+		listed = us.Ctl(t, "dc", "list")
+		return strings.Count(listed, "eu refuses the link") == 2
+	})
+	if strings.Count(listed, "token create --for link --name link-us.a'") != 2 || strings.Contains(listed+active.Log(), "dc admit") {
+		t.Errorf("each replica must have one remedy:\n%s", listed)
+	}
+	stop(active)
+	active = launch(nil, append(flags, "--from-enroll-file", eu.TokenFile(t, "--for=link", "--name=link-us.a"))...)
+	replicates("with the inherited role")
 	stop(active)
 
 	active = launch(nil, flags...)

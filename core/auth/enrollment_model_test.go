@@ -81,6 +81,9 @@ func (r *enrollmentRun) rollChange(d *dice) (c auth.Change) {
 			t := trust(roll[uint64](d, 0, 1, 2, 3))
 			t.Phase, t.Other = roll(d, "", "", enroll.Issuing, "x"), roll(d, nil, nil, &enroll.Authority{Client: []byte("c"), Peer: []byte("p"), Exposed: []string{name}})
 			c.SetTrust = &auth.TrustChange{Previous: roll[uint64](d, 0, 1, 2, 3), Trust: t}
+			if c.SetTrust.Reset = roll(d, false, false, true); c.SetTrust.Reset {
+				c.SetTrust.Trust.Replaced = []enroll.Digest{k}
+			}
 		}
 	}
 	return c

@@ -39,11 +39,11 @@ func memberToken(kind enroll.Kind, name string) string {
 
 func TestInitDerivesTheURLs(t *testing.T) {
 	for args, want := range map[string]string{
-		"--init=127.0.0.1":                                                       "[127.0.0.1:2379] [127.0.0.1:2379] [127.0.0.1:2380] [127.0.0.1:2380]",
-		"--init=https://127.0.0.1:4000/":                                         "[127.0.0.1:4000] [127.0.0.1:4000] [127.0.0.1:4001] [127.0.0.1:4001]",
-		"--init=localhost:4000":                                                  "[127.0.0.1:4000] [localhost:4000] [127.0.0.1:4001] [localhost:4001]",
-		"--init=127.0.0.1 --listen-client-urls=https://0.0.0.0:4000":             "[0.0.0.0:4000] [127.0.0.1:4000] [127.0.0.1:4001] [127.0.0.1:4001]",
-		"--init=127.0.0.1 --initial-advertise-peer-urls=https://m1.example:5000": "[127.0.0.1:2379] [127.0.0.1:2379] [127.0.0.1:5000] [m1.example:5000]",
+		"--init=127.0.0.1":               "[127.0.0.1:2379] [127.0.0.1:2379] [127.0.0.1:2380] [127.0.0.1:2380]",
+		"--init=https://127.0.0.1:4000/": "[127.0.0.1:4000] [127.0.0.1:4000] [127.0.0.1:4001] [127.0.0.1:4001]",
+		"--init=localhost:4000":          "[127.0.0.1:4000] [localhost:4000] [127.0.0.1:4001] [localhost:4001]",
+		"--init=127.0.0.1 --listen-client-urls=https://0.0.0.0:4000":                                           "[0.0.0.0:4000] [127.0.0.1:4000] [127.0.0.1:4001] [127.0.0.1:4001]",
+		"--init=127.0.0.1 --initial-advertise-peer-urls=https://m1.example:5000":                               "[127.0.0.1:2379] [127.0.0.1:2379] [127.0.0.1:5000] [m1.example:5000]",
 		"--init=[2001:db8::1]:443 --listen-client-urls=https://[::]:4000 --listen-peer-urls=https://[::]:5000": "[[::]:4000] [[2001:db8::1]:443] [[::]:5000] [[2001:db8::1]:5000]",
 	} {
 		cfg, err := prepared(t, t.TempDir(), nil, strings.Fields(args)...)
@@ -105,7 +105,7 @@ func TestBadFirstStartChangesNothing(t *testing.T) {
 		"--enroll-file=" + passwordFile(t, memberToken(enroll.Agent, "")):        "not for a member",
 		"--enroll-file=" + passwordFile(t, memberToken(enroll.Member, "")[:100]): "truncated",
 		"--enroll-file=" + filepath.Join(t.TempDir(), "missing"):                 "cannot read the enrollment token",
-		"--new-admin-profile": "holds no CA keys",
+		"--new-admin-profile":                                                    "holds no CA keys",
 	} {
 		dir := filepath.Join(t.TempDir(), "data")
 		if _, err := prepared(t, dir, nil, strings.Fields(args)...); err == nil || !strings.Contains(err.Error(), want) {

@@ -54,6 +54,7 @@ func (c *client) enrollmentOp(m *member, value string) {
 		change.Report = &auth.Report{User: user, Key: key, Stored: enroll.Stored{Generation: rng.Uint64N(3), NotAfter: m.wall()}}
 	case x < 17:
 		change.SetTrust = nextTrust(s.Trust(), []byte(value))
+		change.SetTrust.Reset = rng.IntN(4) == 0
 	default:
 		c.putAs(m, user, s.Revision, value)
 		return

@@ -71,7 +71,7 @@ type trust struct {
 	Phase              string
 	Current            authority
 	Other              *authority
-	Lineage            []string
+	Lineage, Replaced  []string
 	Lifetime, Exported int64
 }
 
@@ -98,6 +98,7 @@ type enrollmentChange struct {
 	SetTrust *struct {
 		Previous uint64
 		Trust    trust
+		Reset    bool
 	} `json:"set_trust"`
 }
 
@@ -132,7 +133,15 @@ func (e *Enrollment) Apply(a Accounts, body []byte, user string, now int64) Outc
 	case c.Report != nil:
 		return Outcome{Refusal: e.report(c.Report.User, c.Report.Key, c.Report.stored)}
 	}
-	return Outcome{Refusal: e.setTrust(c.SetTrust.Previous, &c.SetTrust.Trust)}
+	old := e.trust
+	if refusal := e.setTrust(c.SetTrust.Previous, &c.SetTrust.Trust); e.trust == old || !c.SetTrust.Reset {
+		return Outcome{Refusal: refusal}
+	}
+	clear(e.tokens)
+	for _, id := range e.identities {
+		id.Revoked = cmp.Or(id.Revoked, now)
+	}
+	return Outcome{RaisesRevision: true}
 }
 
 func (e *Enrollment) isRoot(a Accounts, user string) bool {

@@ -118,6 +118,13 @@ func (m *Member) probeMismatchedURLs(ctx context.Context, cfg *Config) error {
 	if len(m.View().Members) == 0 || len(stored) == 0 || len(flagURLs) == 0 {
 		return nil
 	}
+	// Peers includes former URLs until the log has been applied. A single member's whole log is
+	// committed, so only its last update counts.
+	for _, to := range m.tail.movesAfter(m.View().Index) {
+		if m.alone && to.id == m.ID {
+			stored = to.urls
+		}
+	}
 	var targets []join.Peer
 	if !slices.ContainsFunc(flagURLs, func(u string) bool { return slices.Contains(stored, u) }) {
 		m.movedTo = flagURLs

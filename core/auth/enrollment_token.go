@@ -86,9 +86,9 @@ func (s *State) redeem(r *Redemption, now int64) (*State, error) {
 	case admitted && old.Token == g.ID:
 		return s, nil
 	case g.Used >= g.Uses:
-		return nil, refuse(enroll.TokenSpent, "the enrollment token %s is spent (used %d of %d times): %s", g.ID, g.Used, g.Uses, replaceToken(g))
+		return nil, refuse(enroll.TokenSpent, "the enrollment token %s is spent (used %d of %d times): %s", g.ID, g.Used, g.Uses, replaceToken(g, old))
 	case now >= g.Expires:
-		return nil, refuse(enroll.TokenExpired, "the enrollment token %s expired at %s: %s", g.ID, formatTime(g.Expires), replaceToken(g))
+		return nil, refuse(enroll.TokenExpired, "the enrollment token %s expired at %s: %s", g.ID, formatTime(g.Expires), replaceToken(g, old))
 	case admitted && g.Name == "":
 		// The machine enrolled with another token, but failed to store its certificate.
 		return s, nil
@@ -119,7 +119,7 @@ func (s *State) grantFor(r *Redemption) (*enroll.Grant, error) {
 	case g == nil || subtle.ConstantTimeCompare([]byte(g.Secret), []byte(r.Secret)) != 1:
 		return nil, refuse(enroll.TokenUnknown, "the cluster does not know this enrollment token, which may have expired long ago or predate a restore: %s", createToken(r.Kind))
 	case g.Revoked != 0:
-		return nil, refuse(enroll.TokenRevoked, "the enrollment token %s was revoked at %s: %s", g.ID, formatTime(g.Revoked), replaceToken(g))
+		return nil, refuse(enroll.TokenRevoked, "the enrollment token %s was revoked at %s: %s", g.ID, formatTime(g.Revoked), replaceToken(g, s.Identity(enroll.User(r.Kind, r.Name))))
 	case g.Kind != r.Kind:
 		return nil, refuse(enroll.TokenMismatch, "the enrollment token %s is for %ss, not for %ss: %s", g.ID, g.Kind, r.Kind, createToken(r.Kind))
 	case g.Name != "" && g.Name != r.Name:
@@ -150,8 +150,12 @@ func checkTakeover(old *enroll.Identity, g *enroll.Grant) error {
 	return nil
 }
 
-// replaceToken returns the remedy for a token that can no longer be used.
-func replaceToken(g *enroll.Grant) string {
+// replaceToken returns the remedy for a token that can no longer be used. old is the identity that
+// has the requested name, or nil.
+func replaceToken(g *enroll.Grant, old *enroll.Identity) string {
+	if g.Name == "" && old != nil && old.Revoked == 0 && old.Kind == g.Kind {
+		return createToken(g.Kind) + " for another name, or, to replace " + old.User() + ", " + createNamedToken(old.Kind, old.Name)
+	}
 	if g.Name != "" {
 		return createNamedToken(g.Kind, g.Name)
 	}

@@ -68,7 +68,7 @@ func (s *Server) writeAdminProfile() error {
 	}
 	switch use {
 	case profileWorks:
-		s.log.Info("keeping the admin profile, which still works", "directory", dir)
+		s.log.Info("keeping the admin profile, whose identity is still valid; its endpoints are updated if necessary", "directory", dir)
 		return nil
 	case profileObsolete:
 		aside := dir + ".old-" + time.Now().UTC().Format("20060102T150405.000Z")
@@ -169,18 +169,18 @@ func (c *Config) survivorInProfile(ctx context.Context) string {
 }
 
 // refreshAdminProfile renews the admin profile in dir if it lacks one of the endpoints. The
-// administrator can then reach the cluster while this member is down.
-func (s *Server) refreshAdminProfile(dir string, endpoints []string) {
+// administrator can then reach the cluster while this member is down, or after it has moved.
+func (s *Server) refreshAdminProfile(dir string, endpoints []string) error {
 	if dir == "" || s.classifyProfile(dir) != profileWorks {
-		return
+		return nil
 	}
 	p, err := profile.Open(dir)
 	if err != nil || !slices.ContainsFunc(endpoints, func(u string) bool { return !slices.Contains(p.Endpoints(), u) }) {
-		return
+		return err
 	}
+	// None of the profile's endpoints may be in use any longer.
+	p.Via(slices.Concat(endpoints, reachableURLs(s.cfg.ListenClientURLs))...)
 	ctx, cancel := context.WithTimeout(s.ctx, profileTimeout)
 	defer cancel()
-	if err := p.Renew(ctx); err != nil {
-		s.log.Debug("cannot add the new members to the admin profile", "directory", dir, "error", err)
-	}
+	return p.Renew(ctx)
 }

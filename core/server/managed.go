@@ -29,8 +29,9 @@ type managedState struct {
 
 	founding bool          // --init has not finished yet
 	token    *enroll.Token // set if the member must enroll
-	// saved holds the settings to keep for later starts. It is nil for a member that was never
-	// started with --init or a token, because all settings of such a member come from its flags.
+	stale    bool          // the token takes the place of a keyring that does not know its CA
+	// saved holds the settings to keep for later starts. It is nil if all settings come from the
+	// flags; see Config.flagsSuffice.
 	saved    *savedSettings
 	given    memberURLs // the URLs that were set explicitly
 	warnings []string
@@ -77,6 +78,10 @@ func (c *Config) Prepare() error {
 	if !hasKeyring && !hasData {
 		saved, err = nil, nil // the first start was interrupted before it took effect
 	}
+	byFlags := c.flagsSuffice(saved, hasKeyring)
+	if saved != nil && saved.Provisional && (byFlags || !hasData) {
+		saved = nil
+	}
 	switch {
 	case err != nil:
 		return err
@@ -100,12 +105,23 @@ func (c *Config) Prepare() error {
 			return err
 		}
 	}
+	if c.managed.stale {
+		first, c.managed.founding = true, false
+		if saved != nil {
+			saved.Peers = nil
+		}
+	}
 	if first && (c.Init != "" || hasToken) {
 		if err := c.checkFirstStart(); err != nil {
 			return err
 		}
 	}
-	if saved != nil || c.Init != "" || c.managed.token != nil {
+	if !byFlags && hasData && (saved == nil || saved.Provisional) {
+		if saved, err = c.completeSettings(saved); err != nil {
+			return err
+		}
+	}
+	if saved != nil || !byFlags {
 		if err := c.applySettings(cmp.Or(saved, &savedSettings{})); err != nil {
 			return err
 		}
@@ -121,15 +137,19 @@ func (c *Config) Prepare() error {
 	return c.useManagedFiles()
 }
 
-// readToken reads the enrollment token. Only the first start needs one.
+// readToken reads the enrollment token. Only the first start needs one, and a member without data
+// whose keyring is outdated.
 func (c *Config) readToken(first bool) error {
 	t, found, err := exchange.ReadToken(c.EnrollFile, func(string) string { return c.EnrollToken })
+	k, openErr := keyring.Open(c.keyringDir())
+	unknown := found && openErr == nil && !hasPin(k.Trust(), t.Pin)
 	switch {
-	case !first:
-		if k, err := keyring.Open(c.keyringDir()); found && err == nil && !hasPin(k.Trust(), t.Pin) {
-			c.managed.warnings = append(c.managed.warnings, fmt.Sprintf(
-				"ignoring the enrollment token, which is for another cluster than the member in %s: to join that cluster, use another --data-dir", c.DataDir))
-		}
+	case unknown && c.hasData():
+		c.managed.warnings = append(c.managed.warnings, fmt.Sprintf("ignoring the enrollment token, because the member in %s does not know its CA: "+
+			"if this member was removed or has missed a rotation, stop it, erase that directory, and start it again with the token; "+
+			"to join a different cluster, use another --data-dir", c.DataDir))
+		return nil
+	case !first && !unknown:
 		return nil
 	case err != nil:
 		return err
@@ -138,7 +158,7 @@ func (c *Config) readToken(first bool) error {
 	case t.Kind != enroll.Member:
 		return fmt.Errorf("the enrollment token is for the kind %q, not for a member: create one with 'muster ctl token create --for member'", t.Kind)
 	}
-	c.managed.token = &t
+	c.managed.token, c.managed.stale = &t, unknown
 	return nil
 }
 
@@ -184,7 +204,7 @@ func (c *Config) applySettings(saved *savedSettings) error {
 	if !c.isSet("name") && c.Name == Default().Name {
 		c.Name = saved.Name
 		if t := c.managed.token; t != nil {
-			c.Name = t.Name
+			c.Name = cmp.Or(t.Name, c.Name)
 		}
 		if c.Name == "" {
 			c.Name, _ = os.Hostname() // an empty name is rejected below

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/node"
@@ -53,6 +54,8 @@ func (s *Server) provideCertificates(ctx context.Context) error {
 	}
 	var k *keyring.Keyring
 	switch {
+	case c.managed.stale:
+		k, err = c.enrollAgain(ctx)
 	case c.managed.token != nil:
 		k, err = c.enroll(ctx)
 	case creates:
@@ -121,9 +124,30 @@ func (c *Config) enroll(ctx context.Context) (*keyring.Keyring, error) {
 	return k, err
 }
 
+// enrollAgain moves an outdated keyring aside and enrolls with a new key. If the enrollment fails,
+// it moves the keyring back, unless the next start needs the new key to repeat the request.
+func (c *Config) enrollAgain(ctx context.Context) (*keyring.Keyring, error) {
+	dir := c.keyringDir()
+	aside := dir + ".old-" + time.Now().UTC().Format("20060102T150405.000Z")
+	if err := os.Rename(dir, aside); err != nil {
+		return nil, fmt.Errorf("cannot move the outdated CA keys aside: %w", err)
+	}
+	c.Logger.Warn("moved the CA keys aside, because they do not include the enrollment token's CA; erase them once this member has enrolled", "from", dir, "to", aside)
+	k, err := c.enroll(ctx)
+	if refusal := new(enroll.Refusal); errors.As(err, &refusal) && refusal.Final() {
+		return nil, errors.Join(err, os.RemoveAll(dir), os.Rename(aside, dir))
+	}
+	return k, err
+}
+
 // issueCertificates updates the saved settings and the certificates. A member that has data starts
 // even if that fails, because its disk may be full and its old certificates may still be valid.
 func (c *Config) issueCertificates(k *keyring.Keyring) error {
+	if c.managed.client || c.managed.peer {
+		if _, err := keyring.MemberKey(c.keyringDir()); err != nil {
+			return err // the old certificates are useless without the key
+		}
+	}
 	err := errors.Join(c.saveSettings(), k.IssueMember(c.Name, c.certificateHosts()))
 	if err != nil && c.hasData() {
 		c.Logger.Warn("cannot update the member's certificates or saved settings; continuing with the old ones", "error", err)

@@ -27,6 +27,8 @@ const (
 type savedSettings struct {
 	Version int    `json:"version"`
 	Name    string `json:"name"`
+	// Provisional is set for a restored or adopted member; see managed_provisional.go.
+	Provisional bool `json:"provisional,omitempty"`
 	// Init is the value of --init that the URLs derive from. Host is the host in that value, or the
 	// address from which the member enrolled.
 	Init string `json:"init,omitempty"`
@@ -57,7 +59,7 @@ func loadSettings(dir string) (*savedSettings, error) {
 	switch {
 	case s.Version > settingsVersion:
 		return nil, fmt.Errorf("%s has format version %d, from a newer release: upgrade Muster", path, s.Version)
-	case err != nil || s.Version < 1 || s.Name == "" || len(s.Client.Listen) == 0 || len(s.Peer.Listen) == 0:
+	case err != nil || s.Version < 1 || !s.Provisional && (s.Name == "" || len(s.Client.Listen) == 0 || len(s.Peer.Listen) == 0):
 		return nil, fmt.Errorf("%s is damaged: delete it, and start the member once with --name and --init ADDRESS, which keep its data", path)
 	}
 	return s, nil
@@ -88,7 +90,10 @@ func (s *savedSettings) save(dir string) error {
 func (c *Config) saveSettings() error {
 	s := c.managed.saved
 	if s == nil {
-		return nil
+		if !c.managed.client || !c.managed.peer {
+			return nil
+		}
+		s = &savedSettings{Provisional: true}
 	}
 	s.Name, s.memberURLs, s.ClientCertAuth, s.Founding = c.Name, c.urls(), c.TLS.ClientAuth, c.managed.founding
 	return s.save(c.keyringDir())
@@ -117,8 +122,11 @@ func (s *Server) keepPeers() {
 			}
 		}
 		if !slices.Equal(clients, endpoints) {
+			if err := s.refreshAdminProfile(saved.AdminProfile, clients); err != nil {
+				s.log.Debug("cannot update the endpoints in the admin profile; retrying", "directory", saved.AdminProfile, "error", err)
+				continue
+			}
 			endpoints = clients
-			s.refreshAdminProfile(saved.AdminProfile, endpoints)
 		}
 	}
 }

@@ -162,7 +162,7 @@ func TestSavedSettingsYieldToExplicitOnes(t *testing.T) {
 		}
 	}
 	cfg, err := prepared(t, dir, []string{"MUSTER_ENROLL_TOKEN=" + memberToken(enroll.Member, "")})
-	if err != nil || cfg.managed.token != nil || len(cfg.managed.warnings) != 1 {
+	if err != nil || cfg.managed.token != nil || len(cfg.managed.warnings) != 1 || !strings.Contains(cfg.managed.warnings[0], "missed a rotation") {
 		t.Errorf("another cluster's token: %v, warnings %v", err, cfg.managed.warnings)
 	}
 	if _, err := prepared(t, dir, nil, "--trusted-ca-file=ca.crt"); err == nil || !strings.Contains(err.Error(), "remove --trusted-ca-file") {
@@ -181,6 +181,84 @@ func TestSavedSettingsYieldToExplicitOnes(t *testing.T) {
 		if _, err := prepared(t, dir, nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", content, err, want)
 		}
+	}
+}
+
+// restoredMember returns a data directory as "snapshot restore" and "pki import" leave it.
+func restoredMember(t *testing.T, name string, peerURLs ...string) string {
+	t.Helper()
+	cfg := Default()
+	cfg.Name, cfg.DataDir, cfg.InitialAdvertisePeerURLs = name, t.TempDir(), peerURLs
+	makeDirs(t, cfg.DataDir, "checkpoints/1.db")
+	if err := cfg.SaveRestored(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := prepared(t, cfg.DataDir, nil); err == nil || !strings.Contains(err.Error(), "muster pki import") {
+		t.Errorf("before the import: %v", err)
+	}
+	if _, err := keyring.Create(cfg.keyringDir()); err != nil {
+		t.Fatal(err)
+	}
+	return cfg.DataDir
+}
+
+func TestRestoredMemberKeepsItsNameAndTLS(t *testing.T) {
+	dir := restoredMember(t, "m2", "https://localhost:4001")
+	const peer = " [127.0.0.1:4001] [localhost:4001]"
+	const flags = "--listen-client-urls=https://127.0.0.1:5000 --listen-peer-urls=https://127.0.0.1:6000"
+	const explicit = "[127.0.0.1:5000] [127.0.0.1:5000] [127.0.0.1:6000] [127.0.0.1:6000]"
+	for args, want := range map[string]string{
+		"":                       "[127.0.0.1:4000] [localhost:4000]" + peer,
+		"--name=m2":              "[127.0.0.1:4000] [localhost:4000]" + peer,
+		"--enroll-file=/missing": "[127.0.0.1:4000] [localhost:4000]" + peer,
+		"--init=localhost":       "[127.0.0.1:2379] [localhost:2379]" + peer,
+		"--init=127.0.0.1:7000":  "[127.0.0.1:7000] [127.0.0.1:7000] [127.0.0.1:7001] [127.0.0.1:7001]",
+		"--name=m2 --listen-client-urls=https://0.0.0.0:5000": "[0.0.0.0:5000] [localhost:5000]" + peer,
+		flags: explicit,
+	} {
+		cfg, err := prepared(t, dir, nil, strings.Fields(args)...)
+		if got := describeURLs(cfg); err != nil || got != want || cfg.Name != "m2" || cfg.managed.founding {
+			t.Errorf("%s: %s named %s, %v; want %s", args, got, cfg.Name, err, want)
+		}
+	}
+
+	// As in an adopted cluster, complete flags ignore the last start. Other starts repeat it.
+	complete := strings.Fields("--name=m2 " + flags)
+	cfg, err := prepared(t, dir, nil, append(complete, "--client-cert-auth")...)
+	cfg.applyDefaults()
+	if err := errors.Join(err, cfg.saveSettings()); err != nil {
+		t.Fatal(err)
+	}
+	if cfg, err := prepared(t, dir, nil, complete...); err != nil || cfg.TLS.Demands() || cfg.managed.saved != nil {
+		t.Errorf("complete flags: settings %+v, %v", cfg.managed.saved, err)
+	}
+	if cfg, err := prepared(t, dir, nil); err != nil || !cfg.TLS.Demands() || describeURLs(cfg) != explicit {
+		t.Errorf("no flags: %s, %v", describeURLs(cfg), err)
+	}
+}
+
+func TestMemberWithCAKeysNeverDefaultsToPlaintext(t *testing.T) {
+	dir := restoredMember(t, "default")
+	for _, step := range []struct{ remove, want string }{
+		{"nothing", "no record of its https URLs"}, {"pki/" + settingsFile, "no record of its https URLs"}, {"checkpoints", "CA keys but no data"},
+	} {
+		if err := os.RemoveAll(filepath.Join(dir, step.remove)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := prepared(t, dir, nil); err == nil || !strings.Contains(err.Error(), step.want) {
+			t.Errorf("without %s: %v, want %q", step.remove, err, step.want)
+		}
+	}
+}
+
+func TestDamagedMemberKeyIsNamed(t *testing.T) {
+	cfg, err := prepared(t, savedMember(t, "--init=127.0.0.1"), nil)
+	k, openErr := keyring.Open(cfg.keyringDir())
+	if err := errors.Join(err, openErr, os.WriteFile(cfg.TLS.Key, nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if err := cfg.issueCertificates(k); err == nil || !strings.Contains(err.Error(), "member.key is damaged") {
+		t.Error(err)
 	}
 }
 

@@ -48,9 +48,8 @@ type ownAddress struct {
 
 const defaultClientPort = "2379"
 
-// chooseURLs derives the URLs from --init or the saved settings. A member that has yet to enroll
-// gets provisional URLs, so that its flags can be validated; see Config.findAddress.
-func (c *Config) chooseURLs(saved *savedSettings) error {
+// givenURLs returns the URLs that were set explicitly. Call it before chooseURLs changes them.
+func (c *Config) givenURLs() memberURLs {
 	given := c.urls()
 	if !c.isSet("listen-client-urls") && slices.Equal(given.Client.Listen, []string{defaultClientURL}) {
 		given.Client.Listen = nil
@@ -58,6 +57,13 @@ func (c *Config) chooseURLs(saved *savedSettings) error {
 	if !c.isSet("listen-peer-urls") && slices.Equal(given.Peer.Listen, []string{defaultPeerURL}) {
 		given.Peer.Listen = nil
 	}
+	return given
+}
+
+// chooseURLs derives the URLs from --init or the saved settings. A member that has yet to enroll
+// gets provisional URLs, so that its flags can be validated; see Config.findAddress.
+func (c *Config) chooseURLs(saved *savedSettings) error {
+	given := c.givenURLs()
 	if len(given.HTTP) == 0 && !c.isSet("listen-client-http-urls") {
 		given.HTTP = saved.HTTP
 	}

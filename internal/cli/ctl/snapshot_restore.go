@@ -27,7 +27,8 @@ func snapshotRestoreCommand(g *globals) *cobra.Command {
 command once per member, with the same file and options except for --name,
 --initial-advertise-peer-urls and --data-dir. Then start each member with the --name,
 --initial-cluster and --initial-advertise-peer-urls that it was restored with. The defaults are
-those of muster server: a single member at the default peer URL.
+those of muster server: a single member at the default peer URL. A member of a cluster that uses
+enrollment needs an https peer URL and 'muster pki import', and then starts with its usual command.
 
 Members restored from different data reject each other. If a restore is interrupted, the member does
 not start; restore into the same directory again.
@@ -66,13 +67,18 @@ is restored twice. --bump-revision adds a fixed amount instead; 0 keeps the revi
 			if v.cmd.Flags().Changed("bump-revision") || bump != machine.FallbackBump {
 				opts, bound = restore.Options{BumpRevision: int64(bump), MarkCompacted: compacted, SkipHashCheck: skipHash}, ""
 			}
+			hasCAs := false
 			opts.Advise = func(text string) {
+				hasCAs = true
 				v.advise(text)
 				if !keyring.Exists(keyring.Dir(nc.Dir)) {
 					v.notef("A snapshot holds no CA keys. Before you start the member, import the file from 'pki export':\n  muster pki import FILE --data-dir %s\nWithout that file, see 'muster pki reset'.\n", nc.Dir)
 				}
 			}
 			rev, err := restore.Snapshot(ctx, nc, args[0], opts)
+			if err == nil && hasCAs {
+				err = cfg.SaveRestored()
+			}
 			if err != nil {
 				return err
 			}

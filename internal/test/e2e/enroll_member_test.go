@@ -194,6 +194,77 @@ func TestRetiringACAClosesOnlyItsManualCertificates(t *testing.T) {
 	c.Ctl(t, "put", "k", "v")
 }
 
+func TestRestoredMembersStartWithTheirUsualCommands(t *testing.T) {
+	t.Parallel()
+	c, dir := startManaged(t, 3), t.TempDir()
+	snapshot, token := filepath.Join(dir, "snapshot"), c.TokenFile(t, "--for=member")
+	c.Ctl(t, "put", "k", "v")
+	c.Ctl(t, "--endpoints", c.Members[0].URL(c.Members[0].Client), "snapshot", "save", snapshot)
+	ring := must[*keyring.Keyring](t)(keyring.Open(keyring.Dir(c.Members[0].Dir)))
+	var initial []string
+	for _, m := range c.Members {
+		m.Kill()
+		os.RemoveAll(m.Dir)
+		initial = append(initial, m.Name+"="+m.URL(m.Peer))
+	}
+	usual := [][]string{{"--init=" + c.Members[0].Client}, {"--enroll-file=" + token}, nil}
+	for i, m := range c.Members {
+		c.Ctl(t, "snapshot", "restore", snapshot, "--data-dir", m.Dir, "--name", m.Name, "--initial-advertise-peer-urls", m.URL(m.Peer), "--initial-cluster", strings.Join(initial, ","))
+		must[*keyring.Keyring](t)(keyring.Install(keyring.Dir(m.Dir), ring.Export()))
+		// The ports of a test are not adjacent.
+		c.Launch(t, m, append(usual[i], "--listen-client-urls="+m.URL(m.Client))...)
+	}
+	for _, m := range c.Members {
+		m.AwaitReady(t)
+		if out := c.Ctl(t, "--endpoints", m.URL(m.Client), "member", "list"); !strings.Contains(out, m.Name+", "+m.URL(m.Peer)+", "+m.URL(m.Client)) {
+			t.Errorf("%s is not listed as before:\n%s", m.Name, out)
+		}
+	}
+	for _, m := range c.Members {
+		m.Kill()
+	}
+	last := c.Members[2]
+	c.Launch(t, last, "--force-new-cluster")
+	last.AwaitReady(t)
+	c.Ctl(t, "--endpoints", last.URL(last.Client), "put", "k", "w")
+}
+
+func TestSingleMemberMovesAndMovesBack(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 1)
+	m, other := c.Members[0], newMember(t, "m0")
+	other.Scheme = "https"
+	for _, to := range []*Member{other, m} {
+		m.Kill()
+		c.Launch(t, m, append(to.listenFlags(), "--init="+to.Client)...)
+		m.AwaitReady(t)
+		eventually(t, "the admin profile to follow", func() bool {
+			return slices.Contains(must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints(), to.URL(to.Client))
+		})
+		if out := c.Ctl(t, "member", "list"); !strings.Contains(out, to.URL(to.Peer)) {
+			t.Errorf("the peer URL is not %s: %s", to.Peer, out)
+		}
+	}
+}
+
+func TestOutdatedKeyringWithoutDataYieldsToAToken(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 1)
+	m, old := c.NewMember(t), must[*keyring.Keyring](t)(keyring.Open(keyring.Dir(c.Members[0].Dir)))
+	must[*keyring.Keyring](t)(keyring.Install(keyring.Dir(m.Dir), old.Export()))
+	c.Ctl(t, "pki", "rotate", "--skip-lagging", "--grace=0s")
+
+	c.failedStart(t, nil, m, "is for the name m9", "--enroll-file="+c.TokenFile(t, "--for=member", "--name=m9"))
+	must[*keyring.Keyring](t)(keyring.Open(keyring.Dir(m.Dir)))
+	token := "--enroll-file=" + c.TokenFile(t, "--for=member")
+	c.Launch(t, m, append(m.listenFlags(), token)...)
+	m.AwaitReady(t)
+
+	wiped := newMember(t, m.Name)
+	wiped.Scheme = "https"
+	c.failedStart(t, nil, wiped, "--for member --name m1", token)
+}
+
 func TestSnapshotIsRestoredBesideAKeyring(t *testing.T) {
 	t.Parallel()
 	c := startManaged(t, 1)

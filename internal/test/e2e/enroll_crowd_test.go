@@ -4,8 +4,11 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -22,6 +25,7 @@ import (
 	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/profile"
+	"github.com/musterhq/muster/internal/testutil/program"
 )
 
 var enrollHosts = flag.Int("enroll-hosts", 0, "how many hosts must enroll within a minute; 0: 50 hosts, without the time limit")
@@ -30,20 +34,15 @@ func TestManyHostsEnrollWhileNoOtherRequestFails(t *testing.T) {
 	t.Parallel()
 	hosts := cmp.Or(*enrollHosts, 50)
 	c := startWithDefaultTimeouts(t)
-	token := must[enroll.Token](t)(enroll.ParseToken(c.Token(t, "--for=agent", "--uses="+strconv.Itoa(hosts))))
-	ctx := within(t, 5*time.Minute)
-	stop := startBystanders(ctx, t, c)
-	var enrolling sync.WaitGroup
-	dir, began := t.TempDir(), time.Now()
-	for n := range hosts {
-		enrolling.Go(func() {
-			name := fmt.Sprintf("host-%04d", n)
-			if err := enrollAndRead(ctx, filepath.Join(dir, name), token, name, c.Members[n%len(c.Members)]); err != nil {
-				t.Errorf("%s: %v", name, err)
-			}
-		})
+	spec := must[[]byte](t)(json.Marshal(crowdSpec{
+		Token: c.Token(t, "--for=agent", "--uses="+strconv.Itoa(hosts)), Dir: t.TempDir(), Hosts: hosts,
+		Members: []string{c.Members[0].Client, c.Members[1].Client, c.Members[2].Client},
+	}))
+	stop, began := startBystanders(within(t, 2*crowdTimeout), t, c), time.Now()
+	crowd := start(t, program.NewOutput(), "", []string{crowdEnv + "=" + string(spec)}, must[string](t)(os.Executable()))
+	if state := crowd.wait(t, 2*crowdTimeout); !state.Success() {
+		t.Errorf("the hosts: %v:\n%s", state, tail(crowd.Log()))
 	}
-	enrolling.Wait()
 	took := time.Since(began)
 	stop()
 
@@ -108,8 +107,46 @@ func startBystanders(ctx context.Context, t *testing.T, c *managedCluster) (stop
 	return stop
 }
 
-// enrollAndRead enrolls a host, and reads its record from m with the new certificate.
-func enrollAndRead(ctx context.Context, dir string, token enroll.Token, name string, m *Member) error {
+// crowdEnv makes the test binary act as the hosts of a crowdSpec. In the test's own process, their
+// goroutines would keep the bystanders from running.
+const crowdEnv = "MUSTER_E2E_CROWD"
+
+const crowdTimeout = 3 * time.Minute
+
+type crowdSpec struct {
+	Token, Dir string
+	Hosts      int
+	Members    []string
+}
+
+// crowdWorker enrolls all hosts at once, and returns the exit code.
+func crowdWorker(encoded string) int {
+	var spec crowdSpec
+	err := json.Unmarshal([]byte(encoded), &spec)
+	token, tokenErr := enroll.ParseToken(spec.Token)
+	if err = cmp.Or(err, tokenErr); err == nil {
+		ctx, cancel := context.WithTimeout(context.Background(), crowdTimeout)
+		defer cancel()
+		var wg sync.WaitGroup
+		errs := make([]error, spec.Hosts)
+		for n := range errs {
+			wg.Go(func() {
+				name := fmt.Sprintf("host-%04d", n)
+				errs[n] = enrollAndRead(ctx, filepath.Join(spec.Dir, name), token, name, spec.Members[n%len(spec.Members)])
+			})
+		}
+		wg.Wait()
+		err = errors.Join(errs...)
+	}
+	if err != nil {
+		fmt.Println(err)
+		return 1
+	}
+	return 0
+}
+
+// enrollAndRead enrolls a host, and reads its record from a member with the new certificate.
+func enrollAndRead(ctx context.Context, dir string, token enroll.Token, name, member string) error {
 	p, err := profile.Enroll(ctx, dir, token, name, nil)
 	if err != nil {
 		return err
@@ -118,17 +155,19 @@ func enrollAndRead(ctx context.Context, dir string, token enroll.Token, name str
 	if err != nil {
 		return err
 	}
-	conn, err := dialWithoutRetries(m, config)
+	conn, err := dialWithoutRetries(member, config)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	_, err = pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte(hostrecord.HostKey(name))})
+	// The hosts share a process, which on a busy machine can be too slow for a connection's first
+	// attempt. The call itself is sent once.
+	_, err = pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte(hostrecord.HostKey(name))}, grpc.WaitForReady(true))
 	return err
 }
 
-func dialWithoutRetries(m *Member, config *tls.Config) (*grpc.ClientConn, error) {
-	return grpc.NewClient("passthrough:///"+m.Client, grpc.WithTransportCredentials(credentials.NewTLS(config)), grpc.WithDisableRetry())
+func dialWithoutRetries(address string, config *tls.Config) (*grpc.ClientConn, error) {
+	return grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(credentials.NewTLS(config)), grpc.WithDisableRetry())
 }
 
 // A bystander uses one member through plain gRPC. It never repeats a request, logs in again or
@@ -145,7 +184,7 @@ type bystander struct {
 // newBystander logs in unless login is nil, and opens the streams.
 func newBystander(ctx context.Context, t *testing.T, m *Member, name string, config *tls.Config, login *pb.AuthenticateRequest) *bystander {
 	t.Helper()
-	conn := must[*grpc.ClientConn](t)(dialWithoutRetries(m, config))
+	conn := must[*grpc.ClientConn](t)(dialWithoutRetries(m.Client, config))
 	t.Cleanup(func() { conn.Close() })
 	if login != nil {
 		r := must[*pb.AuthenticateResponse](t)(pb.NewAuthClient(conn).Authenticate(ctx, login))
@@ -190,16 +229,16 @@ func (b *bystander) round(value string) error {
 		return fmt.Errorf("put: %w", err)
 	}
 	if r, err := b.kv.Range(b.ctx, &pb.RangeRequest{Key: b.key}); err != nil || len(r.Kvs) != 1 || string(r.Kvs[0].Value) != value {
-		return fmt.Errorf("get: %v, %w", r, err)
+		return fmt.Errorf("get: %w", cmp.Or(err, fmt.Errorf("got %v", r)))
 	}
 	if r, err := b.watch.Recv(); err != nil || len(r.Events) != 1 || string(r.Events[0].Kv.Value) != value {
-		return fmt.Errorf("watch: %v, %w", r, err)
+		return fmt.Errorf("watch: %w", cmp.Or(err, fmt.Errorf("got %v", r)))
 	}
 	if err := b.renewal.Send(&pb.LeaseKeepAliveRequest{ID: b.lease}); err != nil {
 		return fmt.Errorf("renew: %w", err)
 	}
 	if r, err := b.renewal.Recv(); err != nil || r.TTL <= 0 {
-		return fmt.Errorf("renew: %v, %w", r, err)
+		return fmt.Errorf("renew: %w", cmp.Or(err, fmt.Errorf("got %v", r)))
 	}
 	return nil
 }

@@ -24,6 +24,9 @@ func TestMain(m *testing.M) {
 	if spec := os.Getenv(heavyEnv); spec != "" {
 		os.Exit(heavyWorker(spec)) // the heavy user of the fairness test
 	}
+	if spec := os.Getenv(crowdEnv); spec != "" {
+		os.Exit(crowdWorker(spec)) // the hosts that enroll at once
+	}
 	flag.Set("test.parallel", "3") // the parallel tests mostly wait for timers
 	flag.Parse()
 	goleak.VerifyTestMain(cluster.Suite{M: m, Binary: &muster})

@@ -4,6 +4,7 @@ package platform
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net/http"
@@ -37,27 +38,44 @@ type cluster struct {
 	w       *world
 	name    string
 	members []*member
-	next    int // the member that gets the next administrative request
+	next    int          // the member that gets the next administrative request
+	root    *http.Client // has the root role
+	// managed means that the cluster is created with --init, and issues its own certificates.
+	managed bool
+	export  string // the file with the latest CA keys of a managed cluster
 }
 
-func (w *world) newCluster(name string, size int) *cluster {
-	c := &cluster{w: w, name: name}
+func (w *world) newCluster(name string, size int, managed bool) *cluster {
+	c := &cluster{w: w, name: name, managed: managed}
 	for i := range size {
 		m := &member{process: w.newProcess(name + strconv.Itoa(i+1))}
 		m.url, m.peerURL, m.dns = "https://"+w.listenAddress(), "https://"+w.listenAddress(), w.listenAddress()
-		m.admin = w.etcdClient(clientv3.Config{Endpoints: []string{m.url}, TLS: w.tlsOf("root")})
+		m.args = []string{
+			"server", "--listen-client-urls=" + m.url, "--listen-peer-urls=" + m.peerURL, "--dns-listen=" + m.dns,
+			"--bcrypt-cost=4", "--quota-backend-bytes=" + strconv.Itoa(quota), "--suspect-time=3s", "--unsafe-no-fsync",
+		}
 		c.members = append(c.members, m)
 	}
+	if managed {
+		return c // see cluster.found
+	}
 	for _, m := range c.members {
-		m.args = slices.Concat([]string{
-			"server", "--listen-client-urls=" + m.url, "--listen-peer-urls=" + m.peerURL, "--dns-listen=" + m.dns,
+		m.args = slices.Concat(m.args, []string{
 			"--cert-file=tls/member.crt", "--key-file=tls/member.key", "--trusted-ca-file=tls/ca.crt", "--client-cert-auth",
 			"--peer-cert-file=tls/member.crt", "--peer-key-file=tls/member.key", "--peer-trusted-ca-file=tls/ca.crt", "--peer-client-cert-auth",
-			"--initial-root-password-file=password", "--bcrypt-cost=4", "--quota-backend-bytes=" + strconv.Itoa(quota),
-			"--suspect-time=3s", "--unsafe-no-fsync",
+			"--initial-root-password-file=password",
 		}, c.identity(m))
 	}
+	c.connect(w.tlsOf("root"))
 	return c
+}
+
+// connect creates the clients that act as root.
+func (c *cluster) connect(config *tls.Config) {
+	c.root = c.w.httpClient(config.Clone())
+	for _, m := range c.members {
+		m.admin = c.w.etcdClient(clientv3.Config{Endpoints: []string{m.url}, TLS: config.Clone()})
+	}
 }
 
 func (w *world) etcdClient(config clientv3.Config) *clientv3.Client {
@@ -97,7 +115,7 @@ func (c *cluster) start() {
 	}
 	for _, m := range c.members {
 		c.w.retry(m.name+" becomes healthy", func() error {
-			_, err := call(c.w.ctx, c.w.root, http.MethodGet, m.url+"/health", "")
+			_, err := call(c.w.ctx, c.root, http.MethodGet, m.url+"/health", "")
 			return err
 		})
 	}
@@ -146,7 +164,7 @@ func (c *cluster) do(what string, request func(context.Context, *clientv3.Client
 // call is like cluster.do, but sends a request to the HTTP API.
 func (c *cluster) call(method, path, body string) (r response) {
 	c.w.retry(method+" "+path+" in "+c.name, func() (err error) {
-		r, err = call(c.w.ctx, c.w.root, method, c.anyMember().url+path, body)
+		r, err = call(c.w.ctx, c.root, method, c.anyMember().url+path, body)
 		if method == http.MethodDelete && r.code == http.StatusNotFound {
 			return nil // an earlier attempt succeeded
 		}
@@ -155,16 +173,24 @@ func (c *cluster) call(method, path, body string) (r response) {
 	return r
 }
 
-func (c *cluster) tryCtl(args ...string) (string, error) {
-	return c.w.command(slices.Concat([]string{"ctl", "--endpoints=" + c.anyMember().url}, tlsFlags("", "root"), args)...)
+// ctlArgs returns the arguments that run `muster ctl` as root.
+func (c *cluster) ctlArgs(args ...string) []string {
+	login := tlsFlags("", "root")
+	if c.managed {
+		login = []string{"--profile=" + c.adminProfile()}
+	}
+	return slices.Concat([]string{"ctl", "--endpoints=" + c.anyMember().url}, login, args)
 }
 
-// ctl is like cluster.do, but runs `muster ctl`.
-func (c *cluster) ctl(args ...string) {
-	c.w.retry("ctl in "+c.name, func() error {
-		_, err := c.tryCtl(args...)
+func (c *cluster) tryCtl(args ...string) (string, error) { return c.w.command(c.ctlArgs(args...)...) }
+
+// ctl is like cluster.do, but runs `muster ctl` and returns its output.
+func (c *cluster) ctl(args ...string) (out string) {
+	c.w.retry("ctl in "+c.name, func() (err error) {
+		out, err = c.tryCtl(args...)
 		return err
 	})
+	return out
 }
 
 // put writes a key and returns the revision of the write.
@@ -213,11 +239,19 @@ func except(err, harmless error) error {
 
 // addUser creates a user with a role of the same name that may read the prefixes.
 func (c *cluster) addUser(name, password string, prefixes ...string) {
+	c.addRole(name, prefixes...)
 	c.do("add the user "+name, func(ctx context.Context, admin *clientv3.Client) error {
-		_, roleErr := admin.RoleAdd(ctx, name)
 		_, userErr := admin.UserAdd(ctx, name, password)
 		_, grantErr := admin.UserGrantRole(ctx, name, name)
-		return errors.Join(except(roleErr, rpctypes.ErrRoleAlreadyExist), except(userErr, rpctypes.ErrUserAlreadyExist), grantErr)
+		return errors.Join(except(userErr, rpctypes.ErrUserAlreadyExist), grantErr)
+	})
+}
+
+// addRole creates a role that may read the prefixes.
+func (c *cluster) addRole(name string, prefixes ...string) {
+	c.do("add the role "+name, func(ctx context.Context, admin *clientv3.Client) error {
+		_, err := admin.RoleAdd(ctx, name)
+		return except(err, rpctypes.ErrRoleAlreadyExist)
 	})
 	c.grant(name, clientv3.PermissionType(clientv3.PermRead), prefixes...)
 }
@@ -243,13 +277,22 @@ func servicePrefixes(service string) []string {
 func (c *cluster) addUsers() {
 	c.addUser("reader", password, "/muster/v1/", "/muster/far/", "config/")
 	c.grant("reader", readWrite, "job-")
+	if c.managed {
+		c.addRole(agentRole, "config/")
+	}
 	for _, h := range c.w.hosts {
-		c.addAgentUser(h)
+		c.admit(h)
 	}
 }
 
-func (c *cluster) addAgentUser(h *host) {
-	c.addUser(h.name, h.password, "/muster/", "/skydns/", "config/")
+// admit creates the user of a host's agent, or a token for it.
+func (c *cluster) admit(h *host) {
+	if c.managed {
+		// The service "batch" is for the event many-instances.
+		c.createToken(h.tokenFile(), "--for=agent", "--name="+h.name, "--role="+agentRole, "--services=batch,"+strings.Join(h.services, ","))
+		return
+	}
+	c.addRole(h.name, "/muster/", "/skydns/", "config/")
 	for _, service := range h.services {
 		c.grant(h.name, readWrite, servicePrefixes(service)...)
 	}
@@ -259,6 +302,19 @@ func (c *cluster) addAgentUser(h *host) {
 			return err
 		})
 	}
+	// The user comes last, because a running agent whose host record is refused waits ten minutes.
+	c.addUser(h.name, h.password)
+}
+
+// admitLink names the cluster, and creates the user of the link to another data centre, or a token
+// for it.
+func (c *cluster) admitLink(other string, rights ...string) {
+	if c.managed {
+		c.createToken(c.linkTokenFile(), append([]string{"--for=link", "--dc=" + other, "--own-dc=" + c.name}, rights...)...)
+		return
+	}
+	c.ctl("dc", "name", c.name)
+	c.ctl(append([]string{"dc", "admit", other}, rights...)...)
 }
 
 // provisionLocal performs an operator's initial setup of the local cluster.
@@ -266,14 +322,12 @@ func (w *world) provisionLocal() {
 	w.local.addUsers()
 	w.local.put(localKey, w.keys[localKey])
 	w.register(w.anchor)
-	w.local.ctl("dc", "name", "us")
-	w.local.ctl("dc", "admit", "eu", "--writer", "--keys=/eu/config/")
+	w.local.admitLink("eu", "--writer", "--keys=/eu/config/")
 	w.local.ctl("service", "set", "api", "--failover=eu")
 }
 
 func (w *world) provisionRemote() {
-	w.remote.ctl("dc", "name", "eu")
-	w.remote.ctl("dc", "admit", "us", "--keys=/config/")
+	w.remote.admitLink("us", "--keys=/config/")
 	w.remote.put(remoteKey, w.keys[remoteKey])
 	for _, i := range w.instancesIn(w.remote) {
 		w.register(i)
@@ -304,6 +358,9 @@ func (c *cluster) backUp() (restore func()) {
 		for _, m := range c.members {
 			_, err := w.command(append([]string{"ctl", "snapshot", "restore", file}, c.identity(m)...)...)
 			w.must(err)
+			if c.managed {
+				c.importKeys(m)
+			}
 		}
 		c.start()
 		revert()

@@ -38,11 +38,26 @@
 //
 // A check returns as soon as all readers are correct, so a slow machine only lengthens the test.
 //
+// # Enrolled scenarios
+//
+// If the first event is enroll or enroll-short, the clusters are created with --init, and the other
+// members, the agents, the link and the readers enroll with tokens. With enroll-short, certificates
+// last 10 s, so that they expire during most faults. All events run in such a scenario, except
+// those about passwords and manual certificates, and those that replace a cluster and its CAs.
+//
+// Renewal and CA rotation are not faults, so they get no time to settle:
+//
+//   - While they run, the test keeps querying all readers and the members' problems. One error, or
+//     one stale or wrong answer, fails the scenario. Only a query that times out is repeated.
+//   - Afterwards, the members restart and the link reconnects, so that all connections use the new
+//     certificates. Every instance and the link must still have the same lease.
+//
 // # Running it
 //
 //	make test                                  each short event once, with fixed seeds
 //	make platform TIME=20m [SEED=n]            fresh seeds with all events
 //	make platform SEED=n EVENTS=restore,clone  one scenario
+//	make platform EVENTS=enroll,rotation       one enrolled scenario
 //	make platform-mutants                      each bug in simbug.Platform must be found
 //
 // ARGS=-keep keeps the logs of a successful run, and ARGS=-scenarios=4 runs more seeds at once. A

@@ -15,9 +15,9 @@ import (
 func accessEvents() []event {
 	return []event{
 		{name: "missing-grant", run: missingGrant},
-		{name: "changed-password", run: changedPassword},
-		{name: "revoked-role", run: revokedRole, slow: true},
-		{name: "expired-certificate", run: expiredCertificate, long: true},
+		{name: "changed-password", run: changedPassword, manual: true},
+		{name: "revoked-role", run: revokedRole, slow: true, manual: true},
+		{name: "expired-certificate", run: expiredCertificate, long: true, manual: true},
 	}
 }
 

@@ -22,8 +22,8 @@ func clusterEvents() []event {
 		{name: "full-quota", run: fullQuota},
 		{name: "restore", run: func(w *world) { restores(w, 1) }, long: true},
 		{name: "second-restore", run: func(w *world) { restores(w, 2) }, slow: true},
-		{name: "new-bootstrap", run: newBootstrap},
-		{name: "upgrade", run: upgrade, long: true, upgrade: true},
+		{name: "new-bootstrap", run: newBootstrap, manual: true},
+		{name: "upgrade", run: upgrade, long: true, upgrade: true, manual: true},
 	}
 }
 
@@ -97,10 +97,13 @@ func fullQuota(w *world) {
 	failed, drained := w.webOn(w.hosts[first]), w.webOn(w.hosts[(first+1)%len(w.hosts)])
 	w.serve(failed, drained)
 	w.logf("fill the store")
-	filler := strings.Repeat("x", quota/32)
+	key, filler := "filler", strings.Repeat("x", quota/32)
 	w.local.do("fill the store", func(ctx context.Context, admin *clientv3.Client) (err error) {
 		for err == nil {
-			_, err = admin.Put(ctx, "filler", filler)
+			if w.enrolled() {
+				key += "+" // automatic compaction would discard the earlier values of one key
+			}
+			_, err = admin.Put(ctx, key, filler)
 		}
 		return except(err, rpctypes.ErrNoSpace)
 	})
@@ -112,7 +115,10 @@ func fullQuota(w *world) {
 		w.check()
 	})
 	w.storeFull = false
-	w.local.delete("filler")
+	w.local.do("empty the store", func(ctx context.Context, admin *clientv3.Client) error {
+		_, err := admin.Delete(ctx, "filler", clientv3.WithPrefix())
+		return err
+	})
 	w.local.compact()
 	w.local.do("end the alarm", func(ctx context.Context, admin *clientv3.Client) error {
 		_, disarmErr := admin.AlarmDisarm(ctx, &clientv3.AlarmMember{})

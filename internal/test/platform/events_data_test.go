@@ -91,7 +91,9 @@ func manyInstances(w *world) {
 	const count = 500
 	h := pick(w, w.hosts)
 	w.logf("%s gets %d more instances", h.name, count)
-	w.local.grant(h.name, readWrite, servicePrefixes("batch")...)
+	if !w.enrolled() {
+		w.local.grant(h.name, readWrite, servicePrefixes("batch")...)
+	}
 	file := []string{"services:"}
 	for n := range count {
 		file = append(file, fmt.Sprintf("- {name: batch, id: batch-%d, ports: {http: 80}, meta: {notes: %s}}", n, strings.Repeat("x", 200)))

@@ -162,6 +162,9 @@ func clone(w *world) {
 			w.write(twin.name+"/data/"+filepath.Base(file), string(data))
 		}
 	}
+	if w.enrolled() {
+		w.copyIdentity(h, twin)
+	}
 	w.logf("%s is a copy of %s", twin.name, h.name)
 	twin.configure(h)
 	twin.process.start()
@@ -186,6 +189,7 @@ func clone(w *world) {
 // cluster, because that cluster would grant a lock that is already held.
 func foreignEndpoint(w *world) {
 	h := pick(w, w.hosts)
+	own := h.endpoints
 	h.endpoints = slices.Concat(w.local.endpoints(), w.foreign.endpoints())
 	h.reload()
 	w.check()
@@ -232,6 +236,6 @@ func foreignEndpoint(w *world) {
 	})
 	h.stuck = 0
 	w.foreign.destroy()
-	h.endpoints = w.local.endpoints()
+	h.endpoints = own
 	h.reload()
 }

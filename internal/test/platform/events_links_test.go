@@ -14,7 +14,7 @@ func linkEvents() []event {
 		{name: "link-stale", run: linkStale, long: true},
 		{name: "link-kill", run: linkKill, long: true},
 		{name: "source-restored", run: sourceRestored},
-		{name: "source-replaced", run: sourceReplaced, long: true},
+		{name: "source-replaced", run: sourceReplaced, long: true, manual: true},
 		{name: "failover", run: failover},
 	}
 }

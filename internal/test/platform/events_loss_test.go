@@ -26,10 +26,10 @@ func lossEvents() []event {
 func (w *world) loseGuest() *host {
 	h := w.newHost("guest"+strconv.Itoa(len(w.processes)), "mail")
 	h.leaseTTL, w.guest = 3*time.Second, h
-	w.local.addAgentUser(h)
+	w.local.admit(h)
 	h.start()
 	w.expect("mail is registered", func() error {
-		if got := w.readHTTP(w.root, w.local.anyMember().url+"/v1/services/mail"); got.value != h.addr {
+		if got := w.readHTTP(w.local.root, w.local.anyMember().url+"/v1/services/mail"); got.value != h.addr {
 			return fmt.Errorf("got %v", got)
 		}
 		return w.askDiagnosis()

@@ -57,7 +57,11 @@ func (w *world) newHost(name string, services ...string) *host {
 		return new(net.Dialer).DialContext(ctx, "unix", w.path(name+"/data/agent.sock"))
 	}}}
 	w.onClose(h.control.CloseIdleConnections)
-	w.issue(name, certificateTime)
+	if w.enrolled() {
+		h.endpoints, h.usesPassword = nil, false // the token and the identity list the members
+	} else {
+		w.issue(name, certificateTime)
+	}
 	return h
 }
 
@@ -73,10 +77,12 @@ func (h *host) previous() bool { return h.binary == *previousFlag }
 func (h *host) configure(as *host) {
 	w := h.w
 	config := map[string]any{
-		"endpoints": h.endpoints, "data-dir": w.path(h.name + "/data"), "services-dir": w.path(h.name + "/services"),
+		"data-dir": w.path(h.name + "/data"), "services-dir": w.path(h.name + "/services"),
 		"node-name": as.name, "node-addr": h.addr, "lease-ttl": h.leaseTTL.String(),
 		"dns-listen": h.dns, "http-listen": h.http, "consul-listen": h.consul, "etcd-listen": h.etcd, "etcd-prefixes": "config/",
-		"cacert": w.path("tls/ca.crt"),
+	}
+	if h.endpoints != nil {
+		config["endpoints"] = h.endpoints
 	}
 	certificate := as.name
 	if as.usesPassword {
@@ -84,7 +90,11 @@ func (h *host) configure(as *host) {
 		config["user"], config["password-file"] = as.name, w.path(h.name+"/password")
 		w.write(h.name+"/password", as.password)
 	}
-	config["cert"], config["key"] = w.path("tls/"+certificate+".crt"), w.path("tls/"+certificate+".key")
+	if w.enrolled() {
+		config["enroll-file"] = w.path(as.tokenFile())
+	} else {
+		config["cacert"], config["cert"], config["key"] = w.path("tls/ca.crt"), w.path("tls/"+certificate+".crt"), w.path("tls/"+certificate+".key")
+	}
 	var templates []map[string]any
 	for _, q := range queries {
 		t := map[string]any{"contents": q.template(), "dest": h.rendered(q), "on_empty": "render"}

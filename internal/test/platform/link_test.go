@@ -36,10 +36,13 @@ func (w *world) newLink() *link {
 	proxy, err := net.Listen("tcp", w.listenAddress())
 	w.must(err)
 	w.onClose(func() { _ = proxy.Close() })
-	l := &link{process: w.newProcess("link", slices.Concat([]string{
-		"link", "eu", "--endpoints=" + strings.Join(w.local.endpoints(), ","),
-		"--from=https://" + proxy.Addr().String(), "--keys=/config/=/eu/config/",
-	}, tlsFlags("", "copy-eu"), tlsFlags("from-", "link-us"))...)}
+	access := slices.Concat([]string{"--endpoints=" + strings.Join(w.local.endpoints(), ",")}, tlsFlags("", "copy-eu"), tlsFlags("from-", "link-us"))
+	if w.enrolled() {
+		access = []string{"--data-dir=link", "--name=link", "--enroll-file=" + w.local.linkTokenFile(), "--from-enroll-file=" + w.remote.linkTokenFile()}
+	}
+	l := &link{process: w.newProcess("link", append([]string{
+		"link", "eu", "--from=https://" + proxy.Addr().String(), "--keys=/config/=/eu/config/",
+	}, access...)...)}
 	l.connect()
 	w.background.Go(func() {
 		for {

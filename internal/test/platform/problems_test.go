@@ -42,6 +42,9 @@ func (p wireProblem) reduce() problem {
 		subject = []string{strings.Replace(p.trouble(), "silent", "down", 1), p.Member}
 	case "host_lost":
 		subject = append([]string{p.Node}, slices.Sorted(slices.Values(p.Services))...)
+	case "certificate":
+		// The phrase is the same for one host and for several.
+		subject = []string{strings.Replace(strings.TrimPrefix(p.Problem.Kind, "problem."), "hosts_", "host_", 1)}
 	case "agent_stuck":
 		subject = []string{p.Node}
 	}
@@ -79,7 +82,7 @@ func (w *world) onEachMember(ask func(*member) error) error {
 }
 
 func (w *world) inspect(m *member, route string, into any) error {
-	r, err := call(w.ctx, w.root, http.MethodGet, m.url+"/v1/inspect/"+route, "")
+	r, err := call(w.ctx, w.local.root, http.MethodGet, m.url+"/v1/inspect/"+route, "")
 	if err != nil {
 		return fmt.Errorf("%s: %w", route, err)
 	}
@@ -126,7 +129,7 @@ var problemsSeries = regexp.MustCompile(`(?m)^muster_problems\{kind="(\w+)",seve
 
 // compareMetric compares muster_problems with the counts of a list that is known to be correct.
 func (w *world) compareMetric(m *member, want map[problem]int) error {
-	r, err := call(w.ctx, w.root, http.MethodGet, m.url+"/metrics", "")
+	r, err := call(w.ctx, w.local.root, http.MethodGet, m.url+"/metrics", "")
 	if err != nil {
 		return err
 	}

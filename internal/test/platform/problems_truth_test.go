@@ -89,6 +89,10 @@ func (w *world) registryProblems() problemSet {
 			want[warning("agent_stuck", h.name)] = h.stuck
 		}
 	}
+	if w.shortLived && len(w.excuses) > 0 {
+		// A delay of a few seconds makes such a certificate overdue.
+		want[warning("certificate", "host_not_renewed")] = allowed
+	}
 	for _, service := range w.vanished {
 		want[critical("service_vanished", service)] = required
 	}

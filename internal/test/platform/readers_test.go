@@ -266,7 +266,7 @@ func (w *world) openSDK(config sdk.Config) *sdk.Client {
 }
 
 func (w *world) openBalancer() (*sdk.Client, *balance.Balancer) {
-	client := w.openSDK(sdk.Config{Endpoints: w.local.endpoints(), TLS: w.tlsOf("reader")})
+	client := w.openSDK(sdk.Config{Endpoints: w.local.endpoints(), TLS: w.readerTLS})
 	balancer, err := balance.Open(w.ctx, balance.Config{Client: client, Policy: "rr"})
 	w.must(err)
 	w.onClose(balancer.Close)

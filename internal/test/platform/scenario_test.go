@@ -33,10 +33,23 @@ type event struct {
 	// upgrade means that the event needs a scenario whose processes started on the previous
 	// release.
 	upgrade bool
+	// lifetime, if set, makes a scenario that begins with this event an enrolled one, whose
+	// certificates last that long.
+	lifetime time.Duration
+	// enrolled and manual mean that the event needs, or cannot run in, an enrolled scenario.
+	enrolled, manual bool
+}
+
+// first reports whether the event determines how the processes start, and so must come first.
+func (e event) first() bool { return e.upgrade || e.lifetime > 0 }
+
+// fits reports whether the event may follow others in an enrolled scenario, or in a manual one.
+func (e event) fits(enrolled bool) bool {
+	return !e.first() && (enrolled && !e.manual || !enrolled && !e.enrolled)
 }
 
 func allEvents() []event {
-	return slices.Concat(clusterEvents(), hostEvents(), accessEvents(), dataEvents(), clientEvents(), linkEvents(), lossEvents())
+	return slices.Concat(clusterEvents(), hostEvents(), accessEvents(), dataEvents(), clientEvents(), linkEvents(), lossEvents(), enrollmentEvents())
 }
 
 func eventsWhere(keep func(event) bool) []event {
@@ -54,6 +67,9 @@ func eventsNamed(names ...string) ([]event, error) {
 			return nil, fmt.Errorf("the event %s must come first, and needs -previous", name)
 		}
 		plan = append(plan, found[0])
+		if e := found[0]; !e.fits(plan[0].lifetime > 0) && (i > 0 || !e.first()) {
+			return nil, fmt.Errorf("the event %s cannot run here: only the first event may be enroll or enroll-short, which some events need and others exclude", name)
+		}
 	}
 	return plan, nil
 }
@@ -72,10 +88,11 @@ func shuffled(seed uint64, events []event) []event {
 }
 
 // shortRun distributes all events that are not marked long over a few scenarios with fixed seeds.
+// One more scenario is enrolled.
 func shortRun() []scenario {
 	scenarios := []scenario{{seed: 1}, {seed: 2}, {seed: 3}, {seed: 4}, {seed: 5}}
 	slow := eventsWhere(func(e event) bool { return e.slow })
-	quick := eventsWhere(func(e event) bool { return !e.slow && !e.long })
+	quick := eventsWhere(func(e event) bool { return !e.slow && !e.long && e.fits(false) })
 	for i, e := range append(slow, shuffled(1, quick)...) {
 		s := &scenarios[i%len(scenarios)]
 		s.plan = append(s.plan, e)
@@ -83,13 +100,19 @@ func shortRun() []scenario {
 	for _, s := range scenarios {
 		shuffled(s.seed, s.plan)
 	}
-	return scenarios
+	return append(scenarios, scenario{seed: 6, plan: eventsWhere(func(e event) bool { return !e.long && !e.fits(false) })})
 }
 
 // randomPlan returns the events that a long run applies for the given seed. For every third seed,
-// the first event is an upgrade.
+// the first event is an upgrade. Another third of the seeds are enrolled.
 func randomPlan(seed uint64) []event {
-	plan := shuffled(seed, eventsWhere(func(e event) bool { return !e.upgrade }))[:12]
+	if seed%3 == 1 {
+		start := shuffled(seed, eventsWhere(func(e event) bool { return e.lifetime > 0 }))[:1]
+		own := shuffled(seed, eventsWhere(func(e event) bool { return e.enrolled }))[:3]
+		common := shuffled(seed, eventsWhere(func(e event) bool { return e.fits(true) && e.fits(false) }))[:8]
+		return slices.Concat(start, shuffled(seed, slices.Concat(own, common)))
+	}
+	plan := shuffled(seed, eventsWhere(func(e event) bool { return e.fits(false) }))[:12]
 	if seed%3 == 0 && *previousFlag != "" {
 		return append(eventsWhere(func(e event) bool { return e.upgrade }), plan...)
 	}
@@ -103,6 +126,9 @@ type scenario struct {
 	bug  simbug.Bug
 	end  time.Time // if set, no event starts after this time
 }
+
+// enrolled reports whether the machines enroll with tokens. Otherwise the test issues certificates.
+func (s scenario) enrolled() bool { return s.plan[0].lifetime > 0 }
 
 // A failure ends a scenario.
 type failure struct {

@@ -66,6 +66,7 @@ type truth struct {
 	recentProblems []problemSet
 	vanished       []string // the services whose last instance expired, and had no host
 	storeFull      bool
+	shortLived     bool  // certificates last only for shortLifetime
 	token          int64 // the highest fencing token so far
 	locks          int
 }
@@ -73,6 +74,7 @@ type truth struct {
 func (w *world) initTruth() {
 	w.keys = map[string]string{localKey: "v0", remoteKey: "v0"}
 	w.recent = map[query][]string{}
+	w.shortLived = w.plan[0].lifetime == shortLifetime
 	w.anchor = &instance{service: "db", id: "db-1", in: w.local, addr: w.instanceAddress()}
 	for _, h := range w.hosts {
 		for _, service := range h.services {

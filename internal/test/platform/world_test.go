@@ -44,9 +44,9 @@ type world struct {
 	ports     int
 	addresses int
 	ca        *pki.Authority
-	// root and reader are HTTPS clients with the certificates of those users. plain is a client for
-	// plain HTTP.
-	root, reader, plain *http.Client
+	// reader is an HTTPS client with readerTLS, and plain is a client for plain HTTP.
+	reader, plain *http.Client
+	readerTLS     *tls.Config
 
 	local, remote *cluster
 	foreign       *cluster // a third, unrelated cluster that runs only during one event
@@ -72,7 +72,7 @@ func (w *world) start() {
 	w.serveHealth()
 	w.createCertificates()
 	w.write("password", password)
-	w.local, w.remote, w.foreign = w.newCluster("us", 3), w.newCluster("eu", 1), w.newCluster("foreign", 1)
+	w.local, w.remote, w.foreign = w.newCluster("us", 3, w.enrolled()), w.newCluster("eu", 1, w.enrolled()), w.newCluster("foreign", 1, false)
 	w.hosts = []*host{w.newHost("h1", "web", "api"), w.newHost("h2", "web", "api"), w.newHost("h3", "web")}
 	w.link = w.newLink()
 	w.initTruth()
@@ -82,11 +82,20 @@ func (w *world) start() {
 		}
 		w.hosts[0].binary, w.link.binary = *previousFlag, *previousFlag
 	}
+	if w.enrolled() {
+		w.local.found()
+		w.remote.found()
+		w.local.awaitVoters()
+	}
 	w.local.start()
 	w.remote.start()
 	w.provisionRemote()
 	w.provisionLocal()
 	w.link.start()
+	if w.enrolled() {
+		w.enrollReader()
+	}
+	w.reader, w.plain = w.httpClient(w.readerTLS.Clone()), w.httpClient(nil)
 	w.addProbes()
 	for _, h := range w.hosts {
 		h.start()
@@ -173,7 +182,7 @@ func (w *world) createCertificates() {
 	for _, user := range []string{"root", "reader", "nobody", "link-us", "copy-eu"} {
 		w.issue(user, certificateTime)
 	}
-	w.root, w.reader, w.plain = w.httpClient(w.tlsOf("root")), w.httpClient(w.tlsOf("reader")), w.httpClient(nil)
+	w.readerTLS = w.tlsOf("reader")
 }
 
 const certificateTime = 365 * 24 * time.Hour

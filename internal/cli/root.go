@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/cli/pki"
 	"github.com/musterhq/muster/internal/cli/server"
 	"github.com/musterhq/muster/internal/config"
+	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/release"
 	"github.com/musterhq/muster/internal/termescape"
 )
@@ -45,7 +46,7 @@ func Run(argv []string) int {
 	}
 	var reported interface{ Reported() bool }
 	if !errors.As(err, &reported) || !reported.Reported() {
-		termescape.Fprintf(os.Stderr, "%s: %s\n", root.Name(), oneLine(err.Error()))
+		termescape.Fprintf(os.Stderr, "%s: %s\n", root.Name(), enroll.HideTokens(oneLine(err.Error())))
 	}
 	var coded interface{ ExitCode() int }
 	if errors.As(err, &coded) {

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -102,6 +103,16 @@ func TestExitCodesAndMessages(t *testing.T) {
 		}
 		if c.stage != "" && strings.Count(errs.String(), "\n") != 1 {
 			t.Errorf("%s %v: stderr has more than one line: %q", c.name, c.args, errs.String())
+		}
+	}
+}
+
+func TestErrorsDoNotRepeatAToken(t *testing.T) {
+	token := enroll.NewToken(enroll.Sum(nil), enroll.Member, "", []string{"127.0.0.1:1"}).Encode()
+	for _, line := range []string{"", "server", "agent", "pki", "server --heartbeat-interval", "ctl", "ctl token", "ctl token list", "ctl --dial-timeout", "ctl --api=2"} {
+		out, err := command(t, "muster", nil, append(strings.Fields(line), token)...).CombinedOutput()
+		if err == nil || bytes.Contains(out, []byte(token[60:70])) {
+			t.Errorf("muster %s TOKEN: %v, %s", line, err, out)
 		}
 	}
 }

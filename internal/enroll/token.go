@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"net"
+	"regexp"
 	"strings"
 )
 
@@ -121,4 +122,12 @@ func prefixError(text string) error {
 		return ErrNewerToken
 	}
 	return ErrNotToken
+}
+
+// tokenText matches a token of any version, or enough of one to reach its secret.
+var tokenText = regexp.MustCompile(tokenFamily + `\d+\.[\w-]{50,}`)
+
+// HideTokens replaces the tokens in a message, which may quote a misplaced argument.
+func HideTokens(message string) string {
+	return tokenText.ReplaceAllLiteralString(message, "[enrollment token]")
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/checkpoint"
+	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/termescape"
 	"github.com/musterhq/muster/recipes/semaphore"
 	"github.com/musterhq/muster/sdk"
@@ -114,7 +115,7 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 	w := cmd.ErrOrStderr()
 	termescape.Fprintf(w, "Error: %s\n", message(err))
 	if hint != "" {
-		termescape.Fprintf(w, "  %s: %s\n", cmd.CommandPath(), hint)
+		termescape.Fprintf(w, "  %s: %s\n", cmd.CommandPath(), enroll.HideTokens(hint))
 	}
 	return reported{err, code}
 }
@@ -122,7 +123,7 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 // message formats err on one line, as etcd's client does. If the error came from a server, only the
 // server's text is used.
 func message(err error) string {
-	return termescape.Text(strings.ReplaceAll(strings.TrimSpace(errorText(err)), "\n", "; "))
+	return termescape.Text(strings.ReplaceAll(strings.TrimSpace(enroll.HideTokens(errorText(err))), "\n", "; "))
 }
 
 func errorText(err error) string {
@@ -136,6 +137,8 @@ func errorText(err error) string {
 		switch text := e.Status.Message(); {
 		case strings.HasPrefix(text, "etcdserver: "):
 			return text
+		case e.Status.Code() == codes.Unauthenticated && strings.HasPrefix(text, "muster: "):
+			return strings.TrimPrefix(text, "muster: ")
 		case e.Status.Code() == codes.DeadlineExceeded:
 			return context.DeadlineExceeded.Error()
 		case e.Status.Code() == codes.Canceled:

@@ -24,3 +24,10 @@ func TestAdviceFollowsTheStatusAndNotTheText(t *testing.T) {
 		t.Errorf("got %q for a file name", got)
 	}
 }
+
+func TestARefusedCertificateIsReportedWithoutTheStatusCode(t *testing.T) {
+	const text = "the client certificate is refused: client:anne was revoked"
+	if got := message(&sdk.Error{Status: status.New(codes.Unauthenticated, "muster: "+text)}); got != text {
+		t.Errorf("got %q, want %q", got, text)
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/cli/ctlv2/client"
+	"github.com/musterhq/muster/internal/enroll"
 )
 
 // The exit codes, which are the same as in etcdctl.
@@ -59,7 +60,7 @@ func report(cmd *cobra.Command, err error) error {
 		f = &failure{exitError, err.Error()}
 	}
 	if f.text != "" {
-		fmt.Fprintln(cmd.ErrOrStderr(), f.text)
+		fmt.Fprintln(cmd.ErrOrStderr(), enroll.HideTokens(f.text))
 	}
 	return f
 }

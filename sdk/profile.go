@@ -32,12 +32,16 @@ func (cfg *Config) useProfile(e envProfile) {
 	cfg.profile, cfg.TLSFrom = &e, e.tlsConfig
 }
 
+func (cfg *Config) logsInWithoutTLS() bool {
+	return (cfg.Username != "" || cfg.Tokens != nil) && !cfg.usesTLS()
+}
+
 // profileFromEnv completes cfg from a profile, if one applies.
 func profileFromEnv(cfg *Config) error {
 	choice, transport := lookupEnv("profile"), lookupEnv("insecure-transport")
 	plain, _ := transport.boolean(false) // tlsFromEnv has checked the values
 	skipVerify, _ := lookupEnv("insecure-skip-tls-verify").boolean(false)
-	want := profile.Query{Choice: choice.value, OwnTLS: plain || skipVerify}
+	want := profile.Query{Choice: choice.value, OwnTLS: plain || skipVerify, Login: cfg.logsInWithoutTLS()}
 	for _, flag := range []string{"cacert", "cert", "key"} {
 		want.OwnTLS = want.OwnTLS || lookupEnv(flag).value != "" || agentEnv(flag).value != ""
 	}
@@ -80,7 +84,8 @@ func (cfg *Config) settleProfile() error {
 		if err != nil {
 			return err
 		}
-		if e.profile, err = profile.Find(e.choice, endpoints); err != nil {
+		want := profile.Query{Choice: e.choice, Endpoints: endpoints, Login: cfg.logsInWithoutTLS()}
+		if e.profile, _, err = want.Resolve(); err != nil {
 			return fmt.Errorf("%w: %w", ErrInvalid, err)
 		}
 		e.follow = false

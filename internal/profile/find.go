@@ -58,6 +58,9 @@ type Query struct {
 	Choice    string   // as for Find
 	Endpoints []string // as for Find
 	OwnTLS    bool     // the user has specified CAs or a certificate, or asked for no verification or no TLS
+	// Login is set if, without a profile, a password or a login token would be sent in plain text to
+	// an endpoint that has no scheme. It is then an error if no endpoint reveals its cluster.
+	Login bool
 }
 
 // Resolve returns the profile that supplies TLS, if any. It also returns the endpoints to use, if
@@ -69,7 +72,9 @@ func (q Query) Resolve() (p *Profile, endpoints []string, err error) {
 	if q.OwnTLS && (q.Choice == "" || len(q.Endpoints) > 0) {
 		return nil, nil, nil
 	}
-	if p, err = Find(q.Choice, q.Endpoints); p != nil && len(q.Endpoints) == 0 {
+	in := userPlaces()
+	in.login = q.Login
+	if p, err = in.find(q.Choice, q.Endpoints); p != nil && len(q.Endpoints) == 0 {
 		endpoints = p.Endpoints()
 	}
 	if q.OwnTLS {
@@ -94,6 +99,7 @@ type places struct {
 	user    string // holds the user's profiles; empty if unknown
 	userErr error  // why user is empty
 	system  string
+	login   bool // see Query.Login
 }
 
 func userPlaces() places {
@@ -213,6 +219,9 @@ func (in places) findFor(endpoints []string) (*Profile, error) {
 		// Profiles of several clusters list the same endpoint if one cluster has replaced another.
 		answers := probe(endpoints)
 		found = slices.DeleteFunc(all, func(c candidate) bool { return !c.fits(endpoints, answers) })
+		if e := undecided(endpoints, answers); in.login && len(found) == 0 && e != "" {
+			return nil, fmt.Errorf("%s does not answer, so it is unknown whether it belongs to a profile's cluster and needs TLS: try again, choose a profile, or write http://%[1]s to log in without TLS", e)
+		}
 	}
 	if len(found) == 0 {
 		return nil, nil
@@ -226,6 +235,19 @@ func (in places) findFor(endpoints []string) (*Profile, error) {
 		p.Via(endpoints...)
 	}
 	return p, err
+}
+
+// undecided returns an endpoint without a scheme if all endpoints are down, and otherwise "".
+func undecided(endpoints []string, answers map[string]answer) (bare string) {
+	for _, e := range endpoints {
+		if a := answers[e]; a.chain != nil || a.stranger || a.hungUp {
+			return ""
+		}
+		if !strings.Contains(e, "://") {
+			bare = e
+		}
+	}
+	return bare
 }
 
 func readRecord(dir string) (record, error) {
@@ -263,6 +285,7 @@ func (r *record) fits(endpoints []string, answers map[string]answer) (fits bool)
 type answer struct {
 	chain    exchange.Chain
 	stranger bool
+	hungUp   bool // it closed the connection without a TLS alert, as etcd does if it has no TLS
 }
 
 func (a answer) excludes(r *record) bool {
@@ -281,7 +304,7 @@ func probe(endpoints []string) map[string]answer {
 			a := answer{stranger: isPlaintext(e)}
 			for _, address := range exchange.Addresses([]string{e}) {
 				chain, err := exchange.Probe(ctx, address)
-				a = answer{chain, exchange.IsStranger(err)}
+				a = answer{chain, exchange.IsStranger(err), exchange.HungUp(err)}
 			}
 			mu.Lock()
 			defer mu.Unlock()

@@ -1,6 +1,7 @@
 package profile
 
 import (
+	"crypto/tls"
 	"io"
 	"net"
 	"os"
@@ -76,6 +77,19 @@ func TestFindUsesAProfileOnlyForItsCluster(t *testing.T) {
 	if calls := added.Calls(); len(calls) > 0 {
 		t.Errorf("looking for a profile sent %v", calls)
 	}
+
+	// A login must not fall back to plain text because a member is still starting.
+	starting := enrolltest.Listen(t, func(c net.Conn) {
+		tls.Server(c, &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return nil, io.ErrNoProgress }}).Handshake()
+	})
+	expect("", starting, "nothing")
+	in.login = true
+	expect("", starting, "unknown whether it belongs to a profile's cluster")
+	expect("", starting+" "+added.Address, "use default")
+	for _, other := range []string{"http://" + starting, "https://" + starting, plain, down, foreign.Address} {
+		expect("", other, "nothing")
+	}
+	in.login = false
 
 	// Damage matters only where the profile would be used.
 	standard := filepath.Join(in.user, Default)

@@ -20,6 +20,7 @@ func (g *globals) findProfile(endpoints []string) ([]string, error) {
 		return endpoints, nil
 	}
 	want := profile.Query{Choice: g.profileChoice, OwnTLS: g.access().SetsTLS() || g.insecureTransport && g.flags.Changed("insecure-transport")}
+	want.Login = g.insecureTransport && (g.user != "" || g.token != "")
 	if g.flags.Changed("endpoints") || g.discoveryDomain != "" {
 		want.Endpoints = endpoints
 	}

@@ -91,14 +91,24 @@ func explainDial(err error) error {
 	case errors.Is(err, context.DeadlineExceeded):
 		return errNoAnswer
 	case errors.Is(err, io.EOF):
-		return errors.New("the server closed the connection: check that this is a member's client port, and that it uses TLS")
+		return errHungUp
 	case isOp && op.Op == "dial":
 		return op.Err // without the address, which the caller adds
 	}
 	return err
 }
 
-var errNoAnswer = errors.New("no answer in time")
+var (
+	errNoAnswer = errors.New("no answer in time")
+	errHungUp   = errors.New("the server closed the connection: check that this is a member's client port, and that it uses TLS")
+)
+
+// HungUp reports whether an error of [Probe] means that the server accepted the connection and then
+// closed or reset it, without a TLS alert.
+func HungUp(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return errors.Is(err, errHungUp) || ok && op.Op == "read" && !op.Timeout()
+}
 
 // selfSigned returns a certificate whose only purpose is to carry key through a handshake.
 func selfSigned(key crypto.Signer) (*tls.Certificate, error) {

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -27,13 +28,18 @@ func denied(err error) error {
 // checkTarget is checkWrite for the target of a put or a delete. For a key that the host rule
 // governs, checkHostWrites completes the check when the command is applied.
 func (p Permit) checkTarget(key, end []byte, deletes bool) error {
-	if h := p.access.Host(); h != nil && len(end) == 0 && h.Governs(key) {
+	h := p.access.Host()
+	if h != nil && len(end) == 0 && h.Governs(key) {
 		if deletes {
 			return denied(h.CheckDelete(p.stored, key))
 		}
 		return denied(h.CheckKey(key))
 	}
-	return p.checkWrite(key, end)
+	err := p.checkWrite(key, end)
+	if h != nil && errors.Is(err, auth.ErrPermissionDenied) {
+		return cmp.Or(denied(h.ExplainClosed(key)), err)
+	}
+	return err
 }
 
 func (p Permit) stored(key []byte) (value []byte, lease int64, ok bool) {

@@ -66,7 +66,7 @@ func (a *API) forgetVanished(w http.ResponseWriter, q *http.Request) error {
 // explainDenial replaces a permission error with one that names the prefixes to grant. The usual
 // remedy names the registry's prefix, which does not include these records.
 func explainDenial(err error, prefixes ...string) error {
-	if !errors.Is(err, sdk.ErrPermissionDenied) {
+	if !errors.Is(err, sdk.ErrPermissionDenied) || reasonedDenial(err) != "" {
 		return err
 	}
 	grants := make([]string, len(prefixes))

@@ -60,6 +60,15 @@ func (h *Host) Writes(granted interval.Set) []interval.Range {
 	return append(ranges, granted.Within(interval.From([]byte(from)))...)
 }
 
+// ExplainClosed explains why a write of key was denied. It returns a Refusal if no role could allow
+// the write, and otherwise nil.
+func (h *Host) ExplainClosed(key []byte) error {
+	if !slices.ContainsFunc(closedPrefixes[:], func(prefix string) bool { return bytes.HasPrefix(key, []byte(prefix)) }) {
+		return nil
+	}
+	return refuse("node %s may change only its own record and instances, whatever its roles: use a user or a client's profile", h.Node)
+}
+
 // A class says which conditions apply to a key.
 type class uint8
 

@@ -74,8 +74,13 @@ func (h *Host) checkStored(store Store, ref []byte) (exists bool, err error) {
 // checkRecord returns a Refusal unless a new instance record names the host. The owner matters too,
 // because registrars take a record with their name for one that they have left behind.
 func (h *Host) checkRecord(ref, value []byte) error {
-	if node, owner := Claims(value); node != h.Node || owner != "" && owner != h.Node {
-		return refuse("instance %s has the node %.63q and the owner %.63q, but this agent is enrolled as %s: use that node name", ref, node, owner, h.Node)
+	switch node, owner := Claims(value); {
+	case node != h.Node:
+		return refuse("instance %s has the node %.63q, but this agent is enrolled as %s: use that node name", ref, node, h.Node)
+	case owner != "" && owner != h.Node:
+		// The registry's HTTP API and discovery.Announce have owners of their own.
+		return refuse("instance %s would have the owner %.63q, but the identity of host %s is only for its agent's own registrations: "+
+			"add the service to the agent, or use a user or a client's profile", ref, owner, h.Node)
 	}
 	return nil
 }

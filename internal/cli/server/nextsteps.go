@@ -12,6 +12,9 @@ import (
 // printNextSteps tells the operator what to do after --init has created a cluster.
 func printNextSteps(w io.Writer, adminProfile string) {
 	ctl := "muster ctl"
+	if adminProfile == profile.SystemDir {
+		ctl = "sudo " + ctl // the profile belongs to the service's user
+	}
 	if strings.ContainsAny(adminProfile, " \t'\"") {
 		adminProfile = strconv.Quote(adminProfile)
 	}

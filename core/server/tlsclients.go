@@ -147,9 +147,13 @@ func (c *tlsClient) retired(roots []*x509.Certificate) bool {
 }
 
 // unchecked reports whether c's calls would be served although the client has proved nothing: it
-// has no certificate or a revoked one, and authentication is disabled.
+// has no certificate, a revoked one or a member's, and authentication is disabled.
 func (c *tlsClient) unchecked(state *auth.State) bool {
-	return state != nil && !state.Enabled && (len(c.chains) == 0 || c.Key != "" && !state.Admits(c.CommonName, c.Key))
+	if state == nil || state.Enabled {
+		return false
+	}
+	kind, _, _ := enroll.ParseUser(c.CommonName)
+	return len(c.chains) == 0 || c.Key != "" && (kind == enroll.Member || !state.Admits(c.CommonName, c.Key))
 }
 
 // Read discards data that arrives after authentication was disabled. The next sweep would be too

@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/enroll/exchange"
@@ -223,4 +225,15 @@ func TestSweepClosesOnlyRevokedAndReplacedIdentities(t *testing.T) {
 	if want := "true true true false false 2"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
+}
+
+func TestAMembersCertificateIsNoClientWithoutAuthentication(t *testing.T) {
+	t.Parallel()
+	cfg, _ := initConfig(t)
+	s := openReady(t, cfg)
+	admin := dialTLS(t, s, filepath.Join(cfg.AdminProfile, "client.crt"), filepath.Join(cfg.AdminProfile, "client.key"))
+	requireText(t, "auth disable", admin.post("/v3/auth/disable", "", "{}"), "200 ")
+	requireText(t, "a client's certificate", admin.put(""), "200 ")
+	own, _ := keyring.MemberFiles(keyring.Dir(cfg.DataDir))
+	requireText(t, "a member's certificate", dialTLS(t, s, own.Cert, own.Key).put(""), "closed: ")
 }

@@ -32,6 +32,7 @@ func enrollmentFacts(v *machine.View, s *survey) *problem.Enrollment {
 	}
 	n := &problem.Enrollment{
 		Status: enroll.Status{Trust: *t, Exposed: issuer.Exposed(v)}, Identities: v.Auth.Identities(), Failures: map[string]string{}, Now: certclock.Now(),
+		Unconfined: !v.Auth.Enabled,
 	}
 	if s == nil {
 		return n

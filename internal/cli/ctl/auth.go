@@ -69,16 +69,30 @@ func grantRootRole(ctx context.Context, v *invocation) error {
 	return err
 }
 
+const warningUnconfined = `Warning: without authentication, enrolled hosts are not confined. Every enrolled machine, and every
+program that reaches an agent's APIs, can change all keys. Clients without a certificate are refused,
+and no machine can enroll. To undo this, run
+  muster ctl auth enable
+`
+
 func authDisableCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "disable",
 		Short: "Disable authentication",
 		Long: `Disable authentication, which gives full access to any client that can reach a member. Users and
-roles are kept.`,
+roles are kept. A cluster that issues its own certificates still requires one, but every enrolled
+machine gets full access.`,
 		Example: `  muster ctl --user root auth disable`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 0 {
 				return badArgs("auth disable command does not accept any arguments")
+			}
+			if _, err := v.open(ctx); err != nil {
+				return err
+			}
+			// The warning comes first, because a client without a certificate loses its connection.
+			if v.issuesCertificates(ctx) {
+				v.notef(warningUnconfined)
 			}
 			if _, err := callAuth(ctx, v, pb.AuthClient.AuthDisable, &pb.AuthDisableRequest{}); err != nil {
 				return err

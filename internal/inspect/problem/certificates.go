@@ -28,6 +28,8 @@ type Enrollment struct {
 	// Status is the zero value if the cluster has no CAs. Its laggards may be missing.
 	enroll.Status
 	Identities []*enroll.Identity
+	// Unconfined is set if authentication is disabled, which gives each identity full access.
+	Unconfined bool
 	// Failures holds, by member name, why a member cannot obtain the CA keys or renew its certificates.
 	Failures map[string]string
 	// Now is the time by the clock that certificates use. Unlike State.Now, it never stops.
@@ -55,6 +57,11 @@ func (e *evaluation) checkCertificates() {
 				Member: member, Problem: phrase.New("problem.member_cannot_issue", "member", member),
 				Cause: phrase.New("cause.member_cannot_issue", "error", quote(failure)), Remedy: phrase.New("remedy.member_cannot_issue"),
 			}
+		})
+	}
+	if n.Unconfined {
+		e.add(Certificate, Warning, "unconfined", func() Problem {
+			return Problem{Problem: phrase.New("problem.unconfined"), Cause: phrase.New("cause.unconfined"), Remedy: phrase.New("remedy.unconfined")}
 		})
 	}
 	e.checkRenewals()

@@ -117,7 +117,8 @@ func TestProblemsOfTheCA(t *testing.T) {
 			stage: rotating(enroll.Trusting, 9999, 11, enroll.Laggard{User: "member:m2"}, enroll.Laggard{User: "agent:h1"}),
 			ids:   "certificate/rotation", has: []string{"2, including member:m2, agent:h1", `"nodes":["h1"]`},
 		},
-		"a removed member": {stage: func(w *world) { w.managed(day).Exposed = []string{"m3"} }, ids: "certificate/exposed", has: []string{"keys: m3."}},
+		"no authentication": {stage: func(w *world) { w.managed(day).Unconfined = true }, ids: "certificate/unconfined", has: []string{"auth enable"}},
+		"a removed member":  {stage: func(w *world) { w.managed(day).Exposed = []string{"m3"} }, ids: "certificate/exposed", has: []string{"keys: m3."}},
 		"a member without keys": {
 			stage: func(w *world) { w.managed(day).Failures = map[string]string{"m2": "no\nkeys"} },
 			ids:   "certificate/member/m2", has: []string{`"member":"m2"`, "reports: no keys"},

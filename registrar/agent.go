@@ -40,7 +40,11 @@ type agent struct {
 
 	history   historyid.ID // the cluster's history ID when the lease was granted
 	inherited bool         // the lease comes from the lease file
-	rebooted  bool         // the lease was reclaimed after a reboot
+	// key, if set, names the enrolled host's current key. leaseKey is its result from when the lease
+	// was granted or adopted.
+	key      func() string
+	leaseKey string
+	rebooted bool // the lease was reclaimed after a reboot
 	// Set once this pass has hit a permission error and rechecked the lease.
 	leaseChecked bool
 	former       formerLease
@@ -207,7 +211,7 @@ func (a *agent) runPass(ctx context.Context, desired func() map[discovery.Ref]de
 		if err = a.ensureLease(ctx, now); err == nil {
 			err = a.reconcile(ctx, desired, now)
 		}
-		if err == nil && a.hasOldTTL() && a.replaceLease(ctx, desired(), now) == nil {
+		if err == nil && (a.hasOldTTL() || a.hasOldKey()) && a.replaceLease(ctx, desired(), now) == nil {
 			err = a.reconcile(ctx, desired, now)
 		}
 		switch {
@@ -380,7 +384,8 @@ func (a *agent) register(
 		reg := discovery.Registration{Instance: desired[ref].instance, Health: desired[ref].health}
 		if rec, ok := records[ref]; ok {
 			reg.Prev = &rec
-			takenOver[ref] = rec.Lease != 0 && rec.Lease != a.lease && rec.Instance.Owner == a.owner
+			replaced := a.former.revoke && rec.Lease == a.former.id
+			takenOver[ref] = rec.Lease != 0 && rec.Lease != a.lease && !replaced && rec.Instance.Owner == a.owner
 		}
 		takenOver[ref] = takenOver[ref] || a.conflicts[ref] == discovery.StateStarting
 		delete(a.conflicts, ref)

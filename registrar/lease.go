@@ -37,7 +37,7 @@ type formerLease struct {
 func (a *agent) adoptLease(m leaseState) {
 	if id := m.id(); id != 0 {
 		a.lease, a.grantedTTL, a.history, a.inherited = id, a.ttl, m.History, true
-		a.spare, a.renewAt = false, time.Time{}
+		a.spare, a.renewAt, a.leaseKey = false, time.Time{}, a.currentKey()
 		for lease := range strings.FieldsSeq(m.Stranded) {
 			if id := (leaseState{Lease: lease}).id(); id != 0 {
 				a.stranded = append(a.stranded, id)
@@ -101,6 +101,7 @@ func (a *agent) grant(ctx context.Context, now func() time.Time) error {
 		return err
 	}
 	a.lease, a.grantedTTL, a.history, a.inherited = l.ID, l.TTL, a.storeHistory(), false
+	a.leaseKey = a.currentKey()
 	a.stored, a.synced = map[discovery.Ref]storedRecord{}, false
 	if !a.spare { // otherwise the previous process's lease may still be reclaimed
 		a.file.unverified = nil
@@ -198,6 +199,16 @@ func (a *agent) dropLease() { a.lease, a.stored = 0, map[discovery.Ref]storedRec
 
 // hasOldTTL reports whether the lease was adopted from a process with another TTL setting.
 func (a *agent) hasOldTTL() bool { return a.inherited && (a.grantedTTL-a.ttl).Abs() >= time.Second }
+
+// hasOldKey reports whether the host has enrolled again since it obtained the lease.
+func (a *agent) hasOldKey() bool { return a.leaseKey != a.currentKey() }
+
+func (a *agent) currentKey() string {
+	if a.key == nil {
+		return ""
+	}
+	return a.key()
+}
 
 // replaceLease obtains a new lease. It moves only those instances to the new lease whose desired
 // state is not known yet. The method reconcile moves the others later. If the grant fails, the

@@ -140,7 +140,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		stored: map[discovery.Ref]storedRecord{}, conflicts: map[discovery.Ref]discovery.State{}, logged: map[discovery.Ref]string{},
 		adopted: map[discovery.Ref]bool{}, trackers: map[discovery.Ref]*healthTracker{}, rejected: map[discovery.Ref]*rejection{},
 		draining: opts.ResumeDrain && mem.Draining, nodeAddr: r.nodeAddr,
-		awaits: r.Awaits, keepLease: r.observe != nil, holders: map[discovery.Ref]string{},
+		awaits: r.Awaits, keepLease: r.observe != nil, holders: map[discovery.Ref]string{}, key: hostrecord.Key(ctx),
 	}
 	r.mu.draining = r.agent.draining
 	r.reports = openReportFile(file, opts.Logger, r.checksToSave, r.wakeAgent)
@@ -218,7 +218,7 @@ const (
 )
 
 // wait blocks until the time "next". It returns earlier if the agent is woken, or shortly after the
-// cluster's history ID changes.
+// cluster's history ID or the host's key changes.
 func (r *Registrar) wait(ctx context.Context, next time.Time) {
 	a := r.agent
 	timer := time.NewTimer(time.Until(next))
@@ -229,7 +229,7 @@ func (r *Registrar) wait(ctx context.Context, next time.Time) {
 		defer ticker.Stop()
 		poll = ticker.C
 	}
-	for before := a.storeHistory(); ; {
+	for before, key := a.storeHistory(), a.currentKey(); ; {
 		select {
 		case <-ctx.Done():
 			return
@@ -238,7 +238,7 @@ func (r *Registrar) wait(ctx context.Context, next time.Time) {
 		case <-timer.C:
 			return
 		case <-poll:
-			if a.historyChanged() || a.storeHistory() != before {
+			if a.historyChanged() || a.storeHistory() != before || a.currentKey() != key {
 				poll, a.retryAt, a.renewAt = nil, time.Time{}, time.Time{}
 				timer.Reset(time.Duration(a.random() * float64(historyJitter)))
 			}

@@ -122,10 +122,11 @@ func decodeStrictly(b []byte, into any) error {
 }
 
 // ApplyChange returns the state after the encoded Change, without modifying s. It returns s itself
-// if nothing changes. The arguments user and now are the user and the time of the command.
+// if nothing changes. The arguments user and now are the user and the time of the command, and rev
+// is the store's revision.
 //
 // The error is ErrUnknownFormat, an error of CheckAdmin, or an *enroll.Refusal.
-func (s *State) ApplyChange(body []byte, user string, now int64) (*State, error) {
+func (s *State) ApplyChange(body []byte, user string, now, rev int64) (*State, error) {
 	c, err := DecodeChange(body)
 	if err != nil {
 		return nil, err
@@ -135,7 +136,7 @@ func (s *State) ApplyChange(body []byte, user string, now int64) (*State, error)
 			return nil, err
 		}
 	}
-	if !s.Enabled && (c.CreateToken != nil || c.RevokeToken != "" || c.Redeem != nil) {
+	if !s.Enabled && (c.CreateToken != nil || c.Redeem != nil) {
 		return nil, refuse(enroll.Malformed, "enrollment tokens need authentication, which is disabled in this cluster: run 'muster ctl auth enable'")
 	}
 	now = max(now, 1) // in a record, the time 0 means "never"
@@ -145,11 +146,11 @@ func (s *State) ApplyChange(body []byte, user string, now int64) (*State, error)
 	case c.RevokeToken != "":
 		return s.revokeToken(c.RevokeToken, now)
 	case c.Redeem != nil:
-		return s.redeem(c.Redeem, now)
+		return s.redeem(c.Redeem, now, rev)
 	case c.Add != nil:
-		return s.addIdentity(c.Add, now)
+		return s.addIdentity(c.Add, now, rev)
 	case c.Revoke != "":
-		return s.revokeIdentity(c.Revoke, now)
+		return s.revokeIdentity(c.Revoke, now, rev)
 	case c.Report != nil:
 		return s.report(c.Report)
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/musterhq/muster/internal/enroll"
 )
 
-func (s *State) addIdentity(id *enroll.Identity, now int64) (*State, error) {
+func (s *State) addIdentity(id *enroll.Identity, now, rev int64) (*State, error) {
 	if err := checkIdentity(id.Kind, id.Name, id.Key); err != nil {
 		return nil, err
 	}
@@ -20,7 +20,7 @@ func (s *State) addIdentity(id *enroll.Identity, now int64) (*State, error) {
 	if err := s.checkNewKey(id.Kind, id.Name, id.Key); err != nil {
 		return nil, err
 	}
-	return s.withIdentity(enroll.Identity{Kind: id.Kind, Name: id.Name, Key: id.Key, Rights: rights}, now)
+	return s.withIdentity(enroll.Identity{Kind: id.Kind, Name: id.Name, Key: id.Key, Rights: rights}, now, rev)
 }
 
 // checkNotUser returns an error if an ordinary user has the user name of an identity.
@@ -42,7 +42,7 @@ func (s *State) checkNewKey(kind enroll.Kind, name string, key enroll.Digest) er
 }
 
 // withIdentity returns the state in which id has enrolled, in place of any identity of its name.
-func (s *State) withIdentity(id enroll.Identity, now int64) (*State, error) {
+func (s *State) withIdentity(id enroll.Identity, now, rev int64) (*State, error) {
 	old := s.Identity(id.User())
 	n := s.without(old)
 	e := &n.enrolled
@@ -54,9 +54,12 @@ func (s *State) withIdentity(id enroll.Identity, now int64) (*State, error) {
 		e.lastNumber++
 		id.Number = e.lastNumber
 	} else {
-		id.Number, id.Fence, id.Former = old.Number, old.Fence, old.Former
+		id.Number, id.Fence, id.Cutoff, id.Former = old.Number, old.Fence, old.Cutoff, old.Former
 		if old.Revoked == 0 {
 			id.Fence = e.lastSerial
+		}
+		if old.Revoked == 0 && old.Key != id.Key {
+			cutOff(&id, rev)
 		}
 		if old.Key != id.Key {
 			id.Former = slices.Concat(old.Former[max(0, len(old.Former)+1-maxFormerKeys):], []enroll.Digest{old.Key})
@@ -64,6 +67,13 @@ func (s *State) withIdentity(id enroll.Identity, now int64) (*State, error) {
 	}
 	e.putIdentity(&id)
 	return n, nil
+}
+
+// cutOff records in id that a key of its name loses its access at the store's revision rev.
+func cutOff(id *enroll.Identity, rev int64) {
+	if id.Kind == enroll.Agent {
+		id.Cutoff = rev
+	}
 }
 
 // without returns a copy of s in which the caller will revoke or replace old, which may be nil. For
@@ -79,7 +89,7 @@ func (s *State) without(old *enroll.Identity) *State {
 	return s.amend()
 }
 
-func (s *State) revokeIdentity(user string, now int64) (*State, error) {
+func (s *State) revokeIdentity(user string, now, rev int64) (*State, error) {
 	old := s.Identity(user)
 	if old == nil {
 		return nil, refuse(enroll.IdentityUnknown, "no identity is called %.300q: run 'muster ctl identity list'", user)
@@ -89,6 +99,7 @@ func (s *State) revokeIdentity(user string, now int64) (*State, error) {
 	}
 	n, id := s.without(old), *old
 	id.Revoked, id.Fence = now, n.enrolled.lastSerial
+	cutOff(&id, rev)
 	n.enrolled.prune(now)
 	n.enrolled.putIdentity(&id)
 	return n, nil

@@ -106,7 +106,7 @@ func (r *enrollmentRun) change(d *dice) error {
 	r.h.Logf("%s by %q: %+v", c.Encode()[1:], user, want)
 	r.seen[want.Refusal] = true
 	before := records(r.state)
-	next, err := r.state.ApplyChange(c.Encode(), user, r.now)
+	next, err := r.state.ApplyChange(c.Encode(), user, r.now, 1)
 	next = cmp.Or(next, r.state)
 	got := spec.Outcome{Refusal: string(codeOf(err)), RaisesRevision: next.Revision != r.state.Revision}
 	if err != nil && got.Refusal == "" && errors.Is(err, r.state.CheckAdmin(user)) {
@@ -239,7 +239,7 @@ func FuzzChange(f *testing.F) {
 	}
 	before := records(c.State)
 	f.Fuzz(func(t *testing.T, body []byte, user string, now int64) {
-		next, err := c.ApplyChange(body, user, now)
+		next, err := c.ApplyChange(body, user, now, 1)
 		if records(c.State) != before {
 			t.Fatal("the previous state was modified")
 		}

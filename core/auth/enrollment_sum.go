@@ -25,6 +25,9 @@ func identityDigest(id *enroll.Identity) uint64 {
 	b = appendStrings(appendStrings(b, id.Roles...), id.Services...)
 	b = appendStrings(b, id.Former...)
 	b = appendNumbers(b, uint64(id.Number), id.Generation, id.Fence)
+	if id.Cutoff != 0 {
+		b = appendNumbers(b, id.Cutoff)
+	}
 	return xxhash.Sum64(appendNumbers(b, id.Enrolled, id.Revoked, id.NotAfter))
 }
 

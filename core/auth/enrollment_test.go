@@ -57,7 +57,7 @@ func newCluster(t testing.TB) *cluster {
 }
 
 func (c *cluster) try(change auth.Change) error {
-	next, err := c.ApplyChange(change.Encode(), auth.Root, c.now)
+	next, err := c.ApplyChange(change.Encode(), auth.Root, c.now, 1)
 	if err == nil {
 		c.State = next
 	}
@@ -207,6 +207,9 @@ func TestUnusableTokensAreRefusedWithTheReason(t *testing.T) {
 	c.refuses(redemption(g, "a", "1"), enroll.TokenExpired, "expired at 2027-01-01T00:00:00Z: create a token with 'muster ctl token create --for agent --name a'")
 	c.manage(&pb.InternalRaftRequest{AuthDisable: &pb.AuthDisableRequest{}})
 	c.refuses(redemption(g, "a", "1"), enroll.Malformed, "'muster ctl auth enable'")
+	if c.must(auth.Change{RevokeToken: g.ID}); c.Grant(g.ID).Revoked == 0 {
+		t.Error("a token cannot be revoked while authentication is disabled")
+	}
 }
 
 const takeName = "'muster ctl token create --for agent --name a'"
@@ -275,7 +278,7 @@ func TestMalformedChangesAreRefused(t *testing.T) {
 		"", "\x01", "\x01null", "\x01{}", "\x01[]", "\x01" + `{"revoke":1}`, "\x01" + `{"revoke":"agent:a"} `, "\x01" + `{"revoke":"agent:a","new":1}`,
 		"\x01" + `{"revoke":"agent:a","revoke_token":"ab"}`, "\x01" + `{"add":{}}`, "\x01" + `{"redeem":{}}`, "\x01" + `{"set_trust":{}}`, "\x01" + `{"create_token":{}}`,
 	} {
-		if _, err := c.ApplyChange([]byte(body), auth.Root, start); codeOf(err) != enroll.Malformed {
+		if _, err := c.ApplyChange([]byte(body), auth.Root, start, 1); codeOf(err) != enroll.Malformed {
 			t.Errorf("%q: %v", body, err)
 		}
 	}
@@ -354,7 +357,7 @@ func BenchmarkRedeem(b *testing.B) {
 			body := change.Encode()
 			b.ReportAllocs()
 			for b.Loop() {
-				if _, err := c.ApplyChange(body, "", start); err != nil {
+				if _, err := c.ApplyChange(body, "", start, 1); err != nil {
 					b.Fatal(err)
 				}
 			}

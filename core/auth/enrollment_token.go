@@ -75,7 +75,7 @@ func (s *State) revokeToken(id string, now int64) (*State, error) {
 	return n, nil
 }
 
-func (s *State) redeem(r *Redemption, now int64) (*State, error) {
+func (s *State) redeem(r *Redemption, now, rev int64) (*State, error) {
 	g, err := s.grantFor(r)
 	if err != nil {
 		return nil, err
@@ -99,7 +99,7 @@ func (s *State) redeem(r *Redemption, now int64) (*State, error) {
 	if err := checkTakeover(old, g); err != nil {
 		return nil, err
 	}
-	n, err := s.withIdentity(enroll.Identity{Kind: r.Kind, Name: r.Name, Key: r.Key, Rights: g.Rights, Token: g.ID}, now)
+	n, err := s.withIdentity(enroll.Identity{Kind: r.Kind, Name: r.Name, Key: r.Key, Rights: g.Rights, Token: g.ID}, now, rev)
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@ import (
 
 func (m *member) enrollment(c auth.Change) {
 	m.t.Helper()
-	next, err := m.state.ApplyChange(c.Encode(), "ann", m.now.UnixNano())
+	next, err := m.state.ApplyChange(c.Encode(), "ann", m.now.UnixNano(), 1)
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -148,7 +148,7 @@ func TestIdentitiesHaveNoPasswordAndOnlyClientsHaveTokens(t *testing.T) {
 	m.enroll("client:c", "1")
 	m.enroll("agent:a", "2")
 	standIn := Attempt{Name: "client:c", Password: string(m.state.User("client:c").Password)}
-	if err := cheapGuard().Check(t.Context(), m.state, standIn); !errors.Is(err, ErrNoPassword) {
+	if err := cheapGuard().Check(t.Context(), m.state, standIn); !errors.Is(err, auth.ErrFailed) {
 		t.Errorf("a password login: %v", err)
 	}
 	if _, err := m.Issue("agent:a", m.state, nil); !errors.Is(err, auth.ErrFailed) {

@@ -235,6 +235,9 @@ func (g *Guard) check(ctx context.Context, s *auth.State, a Attempt) error {
 	}
 	defer release(m.turns)
 	if u.GetOptions().GetNoPassword() {
+		if s.Identity(a.Name) != nil {
+			return g.delayFailure(ctx, m, auth.ErrFailed) // ErrNoPassword is HTTP 500, as in etcd
+		}
 		return g.delayFailure(ctx, m, ErrNoPassword)
 	}
 	queue := g.guessing

@@ -125,7 +125,7 @@ func (i *Issuer) redeem(ctx context.Context, v *machine.View, ring *keyring.Keyr
 	change := &auth.Change{Redeem: &auth.Redemption{Token: c.Token, Secret: enroll.Sum(c.Secret), Kind: c.Kind, Name: c.Name, Key: c.digest}}
 	// The trial uses a time that the command's cannot precede, so that this member's clock refuses
 	// no valid token.
-	next, err := v.Auth.ApplyChange(change.Encode(), "", min(v.MaxTime, time.Now().UnixNano()))
+	next, err := v.Auth.ApplyChange(change.Encode(), "", min(v.MaxTime, time.Now().UnixNano()), v.KV.Rev())
 	if err != nil {
 		return none, err
 	}

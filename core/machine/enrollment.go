@@ -14,7 +14,7 @@ const EnrollmentSince Level = 3
 // applyEnrollment changes the enrollment tables. No alarm blocks it: the tables count against no
 // quota, and a full or disputed cluster must still be able to revoke an identity.
 func (m *Machine) applyEnrollment(c *Encoded, want bool) ([]byte, error) {
-	next, err := m.auth.ApplyChange(c.body(), string(c.User()), c.Time)
+	next, err := m.auth.ApplyChange(c.body(), string(c.User()), c.Time, m.kv.Rev())
 	if errors.Is(err, auth.ErrUnknownFormat) {
 		return nil, fmt.Errorf("%w: %w", ErrUnknownCommand, err)
 	}

@@ -81,7 +81,7 @@ func (t *oracle) changeEnrollment(w *World, c machine.Command) answer {
 		accounts.Users[string(u.Name)] = u.Roles
 	}
 	want := t.enrollment.Apply(accounts, c.Body, c.User, c.Time)
-	if next, err := t.users.ApplyChange(c.Body, c.User, c.Time); err == nil {
+	if next, err := t.users.ApplyChange(c.Body, c.User, c.Time, 0); err == nil {
 		if raised := next.Revision != t.users.Revision; raised != want.RaisesRevision {
 			w.fail("%s raised the auth revision: %t, want %t", c.Body[1:], raised, want.RaisesRevision)
 		}

@@ -113,7 +113,7 @@ func (e *Enrollment) Apply(a Accounts, body []byte, user string, now int64) Outc
 		return Outcome{Refusal: Denied}
 	}
 	switch {
-	case !a.Enabled && (c.CreateToken != nil || c.RevokeToken != "" || c.Redeem != nil):
+	case !a.Enabled && (c.CreateToken != nil || c.Redeem != nil):
 		return Outcome{Refusal: "malformed"}
 	case c.CreateToken != nil:
 		return Outcome{Refusal: e.createToken(a, c.CreateToken.Grant, c.CreateToken.TTL, user, now)}

@@ -186,6 +186,8 @@ func (a *agent) permissionStatus() partStatus {
 	case cache.ConfirmErr != nil:
 		s.Summary = "stale"
 		s.addProblemFrom(causeConnection, false, "cannot verify users and roles with the cluster: cached permissions apply, and callers without cached permissions get HTTP 503")
+	case a.revocation() != "":
+		s.Summary = "confirmed for callers only: the agent's identity was revoked"
 	}
 	if cache.DefaultRefused {
 		s.addProblem(true, "the cluster refuses the login of --default-user %q: write the current password to %s", a.cfg.callers.user, a.cfg.callers.passwordFile)

@@ -62,7 +62,11 @@ func (p *hostPart) prepare(_ context.Context, a *agent) error {
 	p.wake = make(chan struct{}, 1)
 	p.lease.Store(&hostrecord.Lease{})
 	a.observeLease = func(l hostrecord.Lease) {
-		if *p.lease.Swap(&l) != l {
+		old := *p.lease.Swap(&l)
+		if l.Failing && !old.Failing && a.identity != nil {
+			a.identity.Recheck() // the cause may be a revocation
+		}
+		if old != l {
 			select {
 			case p.wake <- struct{}{}:
 			default:
@@ -92,7 +96,13 @@ func (p *hostPart) start(ctx context.Context, a *agent) error {
 		p.podIP, _ = netip.ParseAddr(os.Getenv("POD_IP")) // podPart has validated it
 		p.writer.cloneRemedy = podNameRemedy
 	}
-	a.report(p.writer.status)
+	a.report(func() partStatus {
+		s := p.writer.status()
+		if a.revocation() != "" {
+			s.Summary = "not updated: the identity was revoked"
+		}
+		return s
+	})
 	a.serving = append(a.serving, func() {
 		a.onStop(func() error { p.stop(ctx); return nil })
 		a.spawn(ctx, p.run)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/daemonid"
 	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/sdk"
 )
 
 const (
@@ -146,13 +147,29 @@ func (a *agent) identityStatus() partStatus {
 	s := partStatus{Name: "identity", Details: d}
 	s.Summary = fmt.Sprintf("%s; services: %s; certificate until %s", d.User, describeServices(d.Services), d.NotAfter.UTC().Format(time.RFC3339))
 	// An expired or revoked agent still answers lookups from its cache, so it stays ready.
-	switch err := a.identity.Problem(); {
-	case errors.As(err, new(*daemonid.RevokedError)):
-		s.addProblem(false, "service registrations will expire and lookups will return stale data: %v", err)
-	case err != nil:
+	if reason := a.revocation(); reason != "" {
+		s.addProblem(false, "service registrations will expire and lookups will return stale data: %s", reason)
+	} else if err := a.identity.Problem(); err != nil {
 		s.addProblemFrom(causeConnection, false, "%v", err)
 	}
 	return s
+}
+
+// revocation returns why the cluster refuses the agent's identity, or "". The registry's watch learns
+// of a revocation seconds before the identity's own check does.
+func (a *agent) revocation() string {
+	if a.identity == nil {
+		return ""
+	}
+	if err := a.identity.Problem(); errors.As(err, new(*daemonid.RevokedError)) {
+		return err.Error()
+	}
+	if services := a.cache.catalog.Load(); services != nil {
+		if e, ok := errors.AsType[*sdk.Error](services.Err()); ok && errors.Is(e, sdk.ErrUnauthenticated) {
+			return e.Status.Message()
+		}
+	}
+	return ""
 }
 
 // describeServices lists the allowed services in the form of the flag --services.

@@ -104,7 +104,11 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 	// Resume an earlier drain only if there is a data directory. Without one there is no control
 	// socket through which to cancel the drain.
 	options.ResumeDrain = a.cfg.dataDir != ""
-	if a.registrar, err = registrar.Open(hostrecord.WithLeaseObserver(ctx, a.observeLease), p.cfg, options); err != nil {
+	openCtx := hostrecord.WithLeaseObserver(ctx, a.observeLease)
+	if id := a.identity; id != nil {
+		openCtx = hostrecord.WithKey(openCtx, func() string { return string(id.Certificate().RawSubjectPublicKeyInfo) })
+	}
+	if a.registrar, err = registrar.Open(openCtx, p.cfg, options); err != nil {
 		return err
 	}
 	// Postpone removals until all parts have started, because a service may have moved to another

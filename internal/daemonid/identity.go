@@ -96,6 +96,11 @@ func (id *Identity) Offer(s *Stored) {
 	if s.Token != nil && s.Token.ID != id.TokenID() {
 		id.offer.Store(new(withEndpoints(*s.Token, id.fixed)))
 	}
+	id.Recheck()
+}
+
+// Recheck makes Run ask now whether the cluster accepts the identity. It does not block.
+func (id *Identity) Recheck() {
 	select {
 	case id.wake <- struct{}{}:
 	default:

@@ -79,6 +79,9 @@ type Identity struct {
 	// Fence is the Serial of the newest token when the identity was last revoked or replaced. Tokens
 	// up to that one cannot take the name, because the previous holder may have them.
 	Fence uint64 `json:"fence,omitempty"`
+	// Cutoff is the store's revision when an agent was last revoked or replaced. The instances of its
+	// node that were written up to then must not outlast that.
+	Cutoff int64 `json:"cutoff,omitempty"`
 	// Former holds the most recent keys that this name had before Key, oldest first.
 	Former []Digest `json:"former,omitempty"`
 }

@@ -29,3 +29,17 @@ func LeaseObserver(ctx context.Context) func(Lease) {
 	observe, _ := ctx.Value(observerKey{}).(func(Lease))
 	return observe
 }
+
+type keyKey struct{}
+
+// WithKey returns a context for registrar.Open. That registrar moves its instances to a new lease
+// when the result of key changes, because the cluster removes what a host's former key registered.
+func WithKey(ctx context.Context, key func() string) context.Context {
+	return context.WithValue(ctx, keyKey{}, key)
+}
+
+// Key returns the function that was passed to [WithKey], or nil.
+func Key(ctx context.Context) func() string {
+	key, _ := ctx.Value(keyKey{}).(func() string)
+	return key
+}

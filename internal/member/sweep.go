@@ -14,7 +14,8 @@ import (
 )
 
 // The leader's sweep maintains the records of package hostrecord that no agent can write: it marks
-// hosts as lost, records vanished services, and deletes old records.
+// hosts as lost, records vanished services, and deletes old records. It also removes the instances
+// of revoked hosts; see sweep_revoked.go.
 //
 // The sweep reads the store's events since its last round, and then compares what it has learnt
 // with the current view. Each write is conditional on the revision of the key that it replaces, so
@@ -103,7 +104,8 @@ func (s *sweeper) sweep(ctx context.Context, now time.Time) {
 		s.term, s.state = term, newSweepState(v, from, s.limits, s.suspectTime, now)
 	}
 	v := s.node.View()
-	if s.state.follow(v, s.journal.Lookup, now); !s.state.isDue(now) {
+	s.state.follow(v, s.journal.Lookup, now)
+	if s.evictRevoked(ctx, v, now); !s.state.isDue(now) {
 		return
 	}
 	registry, err := s.registry(ctx, s.state.instancesRev)

@@ -24,9 +24,10 @@ import (
 // sweepState holds the records and pending losses that the leader has read from the store. Its
 // methods do no I/O and read no clock.
 type sweepState struct {
-	hosts    hostSweep
-	services serviceSweep
-	departed departures
+	hosts     hostSweep
+	services  serviceSweep
+	departed  departures
+	evictions evictions
 
 	rev          int64 // the last revision whose events were read
 	instancesRev int64 // the last revision that changed an instance

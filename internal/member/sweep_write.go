@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/hostrecord"
 )
 
-// sweptPrefixes lists the only prefixes under which the sweep may write.
+// sweptPrefixes lists the only prefixes under which a sweepChange may write.
 var sweptPrefixes = []string{hostrecord.HostPrefix, hostrecord.AddressPrefix, hostrecord.VanishedPrefix}
 
 const (
@@ -113,7 +113,12 @@ func (s *sweeper) commit(ctx context.Context, changes []sweepChange) error {
 		}
 		all.Success = append(all.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: txn}})
 	}
-	body, err := proto.Marshal(&all)
+	return s.propose(ctx, machine.Txn, &all)
+}
+
+// propose replicates a request as root.
+func (s *sweeper) propose(ctx context.Context, kind machine.Kind, request proto.Message) error {
+	body, err := proto.Marshal(request)
 	if err != nil {
 		return err
 	}
@@ -121,7 +126,7 @@ func (s *sweeper) commit(ctx context.Context, changes []sweepChange) error {
 	if users.Enabled {
 		user = auth.Root
 	}
-	result, err := s.node.Propose(ctx, machine.Txn, body, user, users.Revision)
+	result, err := s.node.Propose(ctx, kind, body, user, users.Revision)
 	if err == nil {
 		s.journal.Attribute(result.Rev, s.node.ID(), result.ID, access.Part{Name: "sweep"}.String())
 	}

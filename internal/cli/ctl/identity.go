@@ -133,8 +133,8 @@ func nodeRevokeCommand(g *globals) *cobra.Command {
 		Use:   "revoke NODE",
 		Short: "End the access of an enrolled host",
 		Long: `End the access of an enrolled host. Its agent's requests are rejected and its streams end. Its
-instances stay registered until its lease expires; 'node drain' stops their traffic at once. The host
-can enroll again only with a new token. The command requires the root role.`,
+instances are removed within a minute, whatever the TTL of their lease; 'node drain' stops their
+traffic at once. The host can enroll again only with a new token. The command requires the root role.`,
 		Example: `  muster ctl node revoke h12`,
 		RunE: g.runWithPrinter(identitiesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 || args[0] == "" {
@@ -191,7 +191,7 @@ func (v *invocation) revokeIdentity(ctx context.Context, p Printer, id *enroll.I
 	}
 	err = p.Print(identitiesResult{Identities: []identityRow{newIdentityRow(&resp.Identity)}, revoked: true})
 	if id.Kind == enroll.Agent {
-		v.notef("The instances of %[1]s stay registered until its lease expires. To stop their traffic now, run\n  muster ctl node drain %[1]s\n", id.Name)
+		v.notef("The instances of %[1]s will be removed within a minute. To stop their traffic now, run\n  muster ctl node drain %[1]s\n", id.Name)
 	}
 	if id.Kind == enroll.Member {
 		v.notef(adviceRemovedMember)

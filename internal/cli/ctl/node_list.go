@@ -3,12 +3,15 @@ package ctl
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/inspect/hosts"
 )
 
 func nodeListCommand(g *globals) *cobra.Command {
@@ -17,9 +20,10 @@ func nodeListCommand(g *globals) *cobra.Command {
 		Use:   "list",
 		Short: "List the hosts, including lost ones and those without services",
 		Long: `List the hosts: name, number of serving instances, total number of instances, state, address and
-release. The state is up, suspect, lost or left, or unknown if the host's record is malformed. The
-simple format omits the last three columns for a host that has instances; -w table shows them.
-Instances without a port are not counted.`,
+release. The state is up, suspect, lost or left, or unknown if the host's record is malformed. Root
+sees the state revoked for a host that is lost because its identity was revoked. The simple format
+omits the last three columns for a host that has instances; -w table shows them. Instances without
+a port are not counted.`,
 		Example: `  muster ctl node list -w table
   muster ctl node list --all`,
 		Args: noArgs(g),
@@ -41,11 +45,38 @@ Instances without a port are not counted.`,
 			if err := cmp.Or(err, r.instancesErr); err != nil {
 				return err
 			}
+			if slices.ContainsFunc(r.List(), func(h hosts.Host) bool { return h.State == hostrecord.Lost }) {
+				r.Identity = v.agentIdentities(ctx)
+			}
 			return p.Print(newNodesResult(r, all))
 		}),
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "include the hosts that have left")
 	return cmd
+}
+
+// agentIdentities returns a value for hosts.Source.Identity. It returns nil if the identities cannot
+// be read, as by a user without the root role.
+func (v *invocation) agentIdentities(ctx context.Context) func(user string) *enroll.Identity {
+	ctx, cancel := context.WithTimeout(ctx, optionalQueryTimeout)
+	defer cancel()
+	ids, err := v.identities(ctx, enroll.User(enroll.Agent, ""))
+	if err != nil {
+		return nil
+	}
+	byUser := make(map[string]*enroll.Identity, len(ids))
+	for i := range ids {
+		byUser[ids[i].User()] = &ids[i]
+	}
+	return func(user string) *enroll.Identity { return byUser[user] }
+}
+
+// shownState returns a host's state, or "revoked" if that is why the host is lost.
+func shownState(h *hosts.Host) hostrecord.State {
+	if h.State == hostrecord.Lost && !h.Revoked.IsZero() {
+		return "revoked"
+	}
+	return h.State
 }
 
 type nodeLine struct {
@@ -88,7 +119,7 @@ func newNodesResult(in hostReading, withLeft bool) nodesResult {
 			continue
 		}
 		n := line(h.Name)
-		if n.State, n.Address, n.Recorded = h.State, h.Address(), h.Record != nil; n.Recorded {
+		if n.State, n.Address, n.Recorded = shownState(&h), h.Address(), h.Record != nil; n.Recorded {
 			n.Release = h.Record.Release
 		}
 	}

@@ -36,11 +36,9 @@ A user with the root role also sees the identity of an enrolled host.`,
 			}
 			limited, cancel := context.WithTimeout(ctx, g.commandTimeout)
 			defer cancel()
-			r, err := showNode(limited, client, args[0])
+			r, err := v.showNode(limited, client, args[0])
 			if in := v.withoutQuorum(ctx, err); in != nil {
 				r, err = v.lastKnownNode(ctx, in, args[0])
-			} else if err == nil {
-				r.Identity = v.hostIdentity(ctx, args[0])
 			}
 			if err != nil {
 				return err
@@ -52,17 +50,17 @@ A user with the root role also sees the identity of an enrolled host.`,
 
 // hostIdentity returns the identity of a host. It returns nil if the host is not enrolled, or if the
 // identity cannot be read, as by a user without the root role.
-func (v *invocation) hostIdentity(ctx context.Context, node string) *identityRow {
+func (v *invocation) hostIdentity(ctx context.Context, node string) *enroll.Identity {
 	ctx, cancel := context.WithTimeout(ctx, optionalQueryTimeout)
 	defer cancel()
 	id, err := v.findIdentity(ctx, enroll.User(enroll.Agent, node))
-	if err != nil || id == nil {
+	if err != nil {
 		return nil
 	}
-	return new(newIdentityRow(id))
+	return id
 }
 
-func showNode(ctx context.Context, c *sdk.Client, name string) (nodeResult, error) {
+func (v *invocation) showNode(ctx context.Context, c *sdk.Client, name string) (nodeResult, error) {
 	in, err := readHosts(ctx, c, name)
 	if err != nil {
 		return nodeResult{}, err
@@ -73,6 +71,9 @@ func showNode(ctx context.Context, c *sdk.Client, name string) (nodeResult, erro
 	}
 	if in.instancesErr != nil {
 		r.Missing = append(r.Missing, "listing the instances with their health and overrides needs read permission for the whole prefix "+discovery.Prefix)
+	}
+	if id := v.hostIdentity(ctx, name); id != nil {
+		r.Identity, in.Identity = new(newIdentityRow(id)), func(string) *enroll.Identity { return id }
 	}
 	h, ok := in.Get(name)
 	if !ok && len(r.Missing) > 0 {
@@ -86,6 +87,7 @@ func showNode(ctx context.Context, c *sdk.Client, name string) (nodeResult, erro
 	}
 	stored, _ := override.First()
 	r.Host, r.Instances = h.Summarize(stored.Value), in.Describe(&h)
+	r.Host.State = shownState(&h)
 	if h.State == hostrecord.Up && h.Lease != 0 {
 		// The last contact is optional, so a failed query only leaves it out.
 		if lease, err := c.TimeToLive(ctx, h.Lease, false); err == nil {

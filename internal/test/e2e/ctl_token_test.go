@@ -106,7 +106,7 @@ func TestTokensAndIdentitiesFromCreationToRevocation(t *testing.T) {
 		t.Errorf("node show lacks the identity:\n%s", out)
 	}
 	c.TryCtl(t, "node", "revoke", "h").says(t, 1, "is not enrolled")
-	c.TryCtl(t, "node", "revoke", "H1").says(t, 0, "until its lease expires", "muster ctl token revoke "+tokens[0].ID)
+	c.TryCtl(t, "node", "revoke", "H1").says(t, 0, "removed within a minute", "muster ctl token revoke "+tokens[0].ID)
 	c.TryCtl(t, "token", "revoke", made.stdout).says(t, 0, "identity list --token "+tokens[0].ID)
 	c.TryCtl(t, "token", "revoke", "0123456789ab").says(t, 1, "Error: the cluster has no token with this ID")
 	if left, all := list(), list("--all"); len(left) != 0 || len(all) != 1 || all[0].State != "revoked" {

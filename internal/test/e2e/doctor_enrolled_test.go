@@ -28,11 +28,16 @@ func TestDoctorTellsOnlyRootAboutTheCAAndRevokedHosts(t *testing.T) {
 	if said := c.Ctl(t, "explain", "node", "h1"); !strings.Contains(said, "The identity of h1 was revoked") {
 		t.Errorf("explain node: %s", said)
 	}
+	if list, show := c.Ctl(t, "node", "list"), c.Ctl(t, "node", "show", "h1"); !strings.Contains(list, "h1, 0, 0, revoked") || !strings.Contains(show, "State:         revoked") {
+		t.Errorf("node list and node show do not say revoked:\n%s%s", list, show)
+	}
 	c.Ctl(t, "role", "add", "reader")
 	c.Ctl(t, "role", "grant-permission", "reader", "read", "", "--prefix")
 	c.Ctl(t, "user", "add", "ann:pw")
 	c.Ctl(t, "user", "grant-role", "ann", "reader")
-	c.Ctl(t, "member", "remove", regexp.MustCompile(`(\w+), started, m1,`).FindStringSubmatch(c.Ctl(t, "member", "list"))[1])
+	m1 := regexp.MustCompile(`(\w+), started, m1,`).FindStringSubmatch(c.Ctl(t, "member", "list"))[1]
+	// The leader refuses until the members have been connected for five seconds.
+	eventually(t, "m1 is removed", func() bool { return c.TryCtl(t, "member", "remove", m1).code == 0 })
 
 	first := "--endpoints=" + c.Members[0].URL(c.Members[0].Client)
 	secrets := []string{advice, "Removed members may still have the CA keys: m1.", "The host h1 was revoked."}
@@ -42,4 +47,9 @@ func TestDoctorTellsOnlyRootAboutTheCAAndRevokedHosts(t *testing.T) {
 			t.Errorf("only root must see %q, but root got\n%s%s\nand ann got\n%s%s", text, root.stdout, root.stderr, ann.stdout, ann.stderr)
 		}
 	}
+
+	c.TryCtl(t, "auth", "disable", first).says(t, 0, "Warning: without authentication, enrolled hosts are not confined")
+	eventually(t, "doctor reports that authentication is disabled", func() bool {
+		return strings.Contains(c.TryCtl(t, "doctor", first).stdout, "Authentication is disabled, so enrolled hosts are not confined.")
+	})
 }

@@ -195,6 +195,7 @@ func TestARevokedAgentServesItsCopyUntilItGetsANewToken(t *testing.T) {
 		if took := time.Since(revoked); took > 2*time.Second {
 			t.Errorf("the agent kept its access for %v", took)
 		}
+		h.awaitStatus(t, "not updated: the identity was revoked")
 		address := fmt.Sprintf("10.0.1.%d", i)
 		h.write(t, "agent.yaml", strings.Replace(hostWithWeb, "10.0.0.7", address, 1)+"node-name: web-1\nenroll-file: token\n")
 		h.control(t, "reload") // the token in the file must not undo the revocation
@@ -287,5 +288,27 @@ func TestStandaloneDaemonsReportManualCertificates(t *testing.T) {
 		p := start(t, program.NewOutput(), "", nil, muster, append(command, metrics, "--endpoints", c.Members[0].Client, "--cacert", ca, "--cert", cert, "--key", key)...)
 		awaitOutput(t, p, "client until 2")
 		wantText(t, mustRequest(t, "", "GET", metrics+"/metrics", ""), expiry, expiryMetric("ca"))
+	}
+}
+
+// The leader removes the instances that were last written with a revoked key.
+func TestAHostThatEnrollsAgainRewritesItsInstances(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 1)
+	h := newEnrolledHost(t, hostWithWeb+"node-name: web-1\nenroll-file: token\nlease-ttl: 1h\n")
+	h.write(t, "token", c.Token(t, "--for=agent"))
+	h.run(t, nil)
+	awaitAddresses(t, h.dns, webName, "10.0.0.7")
+	revision := func() string {
+		_, rest, _ := strings.Cut(c.Ctl(t, "get", "/muster/v1/inst/", "--prefix", "-w", "fields"), `"ModRevision" : `)
+		rev, _, _ := strings.Cut(rest, "\n")
+		return rev
+	}
+	for _, resume := range []func(){func() { h.control(t, "reload") }, func() { h.stop(t); h.run(t, nil) }} {
+		before := revision()
+		c.Ctl(t, "node", "revoke", "web-1")
+		h.write(t, "token", c.Token(t, "--for=agent", "--name=web-1"))
+		resume()
+		eventually(t, "the instance was written again", func() bool { now := revision(); return now != "" && now != before })
 	}
 }

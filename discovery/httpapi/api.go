@@ -8,10 +8,7 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
-
-	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
@@ -188,19 +185,9 @@ func clientMessage(err error) string {
 	case errors.Is(err, sdk.ErrUnauthenticated):
 		return "authentication required: send a user name and password, a token or a client certificate"
 	case errors.Is(err, sdk.ErrPermissionDenied):
-		return cmp.Or(reasonedDenial(err), "permission denied: "+remedy)
+		return cmp.Or(httpstatus.ReasonedDenial(err), "permission denied: "+remedy)
 	}
 	return err.Error()
-}
-
-// reasonedDenial returns the member's message if it explains a permission error, and otherwise "".
-// Members explain the refusals of an enrolled agent, which no grant would help.
-func reasonedDenial(err error) string {
-	var s interface{ GRPCStatus() *status.Status }
-	if errors.As(err, &s) && strings.HasPrefix(s.GRPCStatus().Message(), "etcdserver: permission denied: ") {
-		return strings.TrimPrefix(s.GRPCStatus().Message(), "etcdserver: ")
-	}
-	return ""
 }
 
 var statuses = []httpstatus.Rule{

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/forget"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/httpx/httpstatus"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -66,7 +67,7 @@ func (a *API) forgetVanished(w http.ResponseWriter, q *http.Request) error {
 // explainDenial replaces a permission error with one that names the prefixes to grant. The usual
 // remedy names the registry's prefix, which does not include these records.
 func explainDenial(err error, prefixes ...string) error {
-	if !errors.Is(err, sdk.ErrPermissionDenied) || reasonedDenial(err) != "" {
+	if !errors.Is(err, sdk.ErrPermissionDenied) || httpstatus.ReasonedDenial(err) != "" {
 		return err
 	}
 	grants := make([]string, len(prefixes))

@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/hostrule"
 	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/internal/httpx/httpstatus"
 	"github.com/musterhq/muster/internal/parse"
@@ -187,6 +188,13 @@ func describe(err error) (int, string) {
 	case code == http.StatusUnauthorized:
 		return http.StatusForbidden, "ACL not found: send NAME:PASSWORD of a Muster user as the token, or start the agent with --default-user"
 	case code == http.StatusForbidden:
+		// Consul's clients match the prefix "Permission denied".
+		if reason, ok := errors.AsType[hostrule.Refusal](err); ok {
+			return code, "Permission denied: " + string(reason)
+		}
+		if reason, ok := strings.CutPrefix(httpstatus.ReasonedDenial(err), "permission denied: "); ok {
+			return code, "Permission denied: " + reason
+		}
 		return code, "Permission denied: the user's roles do not grant access to these keys; services are stored under " + discovery.Prefix
 	case code == http.StatusBadRequest, code == http.StatusRequestEntityTooLarge, code == http.StatusTooManyRequests, errors.Is(err, sdk.ErrQuotaExceeded):
 		return code, err.Error()

@@ -13,7 +13,11 @@ import (
 	"testing/iotest"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/hostrule"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
@@ -27,6 +31,22 @@ func TestErrorsHaveTheStatusesThatClientsExpect(t *testing.T) {
 		if got, text := describe(fmt.Errorf("call: %w", err)); got != want || text == "" {
 			t.Errorf("%v: got %d %q, want %d", err, got, text, want)
 		}
+	}
+}
+
+func TestADenialKeepsTheMembersReason(t *testing.T) {
+	for reason, want := range map[string]string{
+		"":                                "Permission denied: the user's roles",
+		": node h1 may register only web": "Permission denied: node h1 may register only web",
+	} {
+		err := errors.Join(sdk.ErrPermissionDenied, status.Error(codes.PermissionDenied, "etcdserver: permission denied"+reason))
+		if code, got := describe(err); code != http.StatusForbidden || !strings.HasPrefix(got, want) {
+			t.Errorf("got %d %q, want 403 %q", code, got, want)
+		}
+	}
+	// The agent also applies the host rule itself.
+	if _, got := describe(errors.Join(sdk.ErrPermissionDenied, hostrule.Refusal("only web"))); got != "Permission denied: only web" {
+		t.Errorf("got %q, want the host rule's reason", got)
 	}
 }
 

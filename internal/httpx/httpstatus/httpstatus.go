@@ -67,3 +67,13 @@ func Of(err error, own ...Rule) int {
 	}
 	return http.StatusServiceUnavailable
 }
+
+// ReasonedDenial returns the member's message if it explains a permission error, and otherwise "".
+// Members explain the refusals of an enrolled agent, which no grant would help.
+func ReasonedDenial(err error) string {
+	var s interface{ GRPCStatus() *status.Status }
+	if errors.As(err, &s) && strings.HasPrefix(s.GRPCStatus().Message(), "etcdserver: permission denied: ") {
+		return strings.TrimPrefix(s.GRPCStatus().Message(), "etcdserver: ")
+	}
+	return ""
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/hostrule"
 )
 
@@ -61,7 +62,11 @@ func (s *sweeper) evictRevoked(ctx context.Context, v *machine.View, now time.Ti
 			continue
 		}
 		if id := v.Auth.Identity(user); id != nil {
-			if err := s.evict(ctx, id); err != nil {
+			err := s.evict(ctx, id)
+			if err == nil && id.Revoked != 0 {
+				err = s.markLost(ctx, id, now)
+			}
+			if err != nil {
 				s.log.Warn("cannot remove the instances of a revoked host; retrying", "node", id.Name, "error", err)
 				e.due[user] = now.Add(sweepRetryAfter)
 				return
@@ -103,6 +108,27 @@ func (s *sweeper) evict(ctx context.Context, id *enroll.Identity) error {
 		s.log.Info("removed the instances that a revoked or replaced host left behind", "node", id.Name)
 	}
 	return nil
+}
+
+// markLost records a revoked host as lost if the lease that its record names has survived evict. It
+// leaves the lease alone, because a host may name any lease, even an empty one of another host.
+func (s *sweeper) markLost(ctx context.Context, id *enroll.Identity, now time.Time) error {
+	v, key := s.node.View(), hostrecord.HostKey(id.Name)
+	r, ok := v.KV.Get([]byte(key))
+	if !ok || r.ModRevision() > id.Cutoff {
+		return nil
+	}
+	h, err := hostrecord.Decode[hostrecord.Host](r.Value())
+	l, leased := v.Leases.Lookup(h.Lease)
+	isUp := err == nil && h.State(leased, false) == hostrecord.Up
+	if !isUp || l.TTL <= shortTTL && l.Suspect == 0 {
+		return nil
+	}
+	value, err := hostrecord.StampLost(r.Value(), hostrecord.Time(now), time.Time{})
+	if err != nil {
+		return err
+	}
+	return s.commit(ctx, []sweepChange{{key: key, rev: r.ModRevision(), value: value}})
 }
 
 // isAbandoned reports whether a lease was granted to the host, and has no key from after its cutoff.

@@ -68,3 +68,20 @@ func TestSweepRemovesTheInstancesOfRevokedAndReplacedHosts(t *testing.T) {
 		f.wantKeys(instancePrefix, rest)
 	})
 }
+
+func TestSweepMarksARevokedHostAsLostWithoutEndingALeaseThatItOnlyNames(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		shared := f.endlessLease(7)
+		for _, node := range []string{"h1", "h2"} {
+			f.record(node, hostrecord.Host{Lease: shared})
+			f.register("web", node, shared)
+			f.enroll(node, node)
+		}
+		f.change(auth.Change{Revoke: "agent:h1"})
+		f.run(evictAfter + outdatedGrace + 5*time.Second)
+		f.wantKeys(instancePrefix, "web/h2")
+		if h1, h2 := f.host("h1"), f.host("h2"); h1.Lost.IsZero() || !h2.Lost.IsZero() {
+			f.Errorf("got the losses %v and %v, want only the first", h1.Lost, h2.Lost)
+		}
+	})
+}

@@ -152,6 +152,9 @@ func (a *agent) identityStatus() partStatus {
 	} else if err := a.identity.Problem(); err != nil {
 		s.addProblemFrom(causeConnection, false, "%v", err)
 	}
+	if err := a.identity.TokenProblem(); err != nil {
+		s.addProblem(false, "%v", err)
+	}
 	return s
 }
 

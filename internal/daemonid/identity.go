@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
@@ -44,10 +45,18 @@ type Identity struct {
 	wake    chan struct{}
 	checked chan struct{} // closed after the first round of Run
 	refusal atomic.Pointer[RevokedError]
+	given   atomic.Pointer[enroll.Token] // the token of the last Offer, if any
+	ignored atomic.Pointer[ignoredToken]
 
 	// Only the goroutine of Run uses these.
 	pending *enroll.Token // the offered token, until the cluster has answered
 	members []string      // the client URLs that the cluster last listed
+}
+
+// An ignoredToken is a token for a change of rights that the cluster has refused.
+type ignoredToken struct {
+	id     string
+	reason *enroll.Refusal
 }
 
 func newIdentity(p *profile.Profile, endpoints []string, log *slog.Logger) *Identity {
@@ -82,6 +91,19 @@ func (id *Identity) Problem() error {
 	return err
 }
 
+// TokenProblem returns why the configured token has not changed the identity's rights, or nil.
+func (id *Identity) TokenProblem() error {
+	given, ignored := id.given.Load(), id.ignored.Load()
+	if given == nil || ignored == nil || given.ID != ignored.id {
+		return nil
+	}
+	// A token that was used long ago may stay on the disk.
+	if code := ignored.reason.Code; code == enroll.TokenSpent || code == enroll.TokenUnknown {
+		return nil
+	}
+	return fmt.Errorf("the rights of %s have not changed: %w; set the new rights on that token, or remove the refused token to keep the present rights", id.User(), ignored.reason)
+}
+
 func isRevocation(err error) bool {
 	refusal, ok := errors.AsType[*enroll.Refusal](err)
 	return ok && (refusal.Code == enroll.IdentityRevoked || refusal.Code == enroll.IdentityUnknown)
@@ -93,6 +115,7 @@ func (id *Identity) Offer(s *Stored) {
 	if s.unusable != nil {
 		id.log.Warn("ignoring an unusable enrollment token; the existing identity needs none", "error", s.unusable)
 	}
+	id.given.Store(s.Token)
 	if s.Token != nil && s.Token.ID != id.TokenID() {
 		id.offer.Store(new(withEndpoints(*s.Token, id.fixed)))
 	}
@@ -203,11 +226,14 @@ func (id *Identity) tryToken(ctx context.Context, answered bool) (enrolled bool)
 	switch {
 	case enrolled:
 		id.refusal.Store(nil)
+		id.ignored.Store(nil)
 		id.log.Info("enrolled with the new token", "user", p.User(), "services", p.Rights().Services, "roles", p.Rights().Roles)
 	case err != nil && ctx.Err() == nil:
 		id.log.Warn("cannot use the enrollment token", "error", err)
 	case err == nil && isRevocation(p.Problem()):
 		id.refusal.Store(&RevokedError{p.Problem()}) // it also says why the token was refused
+	case err == nil && p.Refusal(t.ID) != nil:
+		id.ignored.Store(&ignoredToken{t.ID, p.Refusal(t.ID)})
 	}
 	if enrolled || answered && !errors.As(err, new(*exchange.UnansweredError)) {
 		id.pending = nil

@@ -120,7 +120,7 @@ func (s *side) problems() []string {
 	if s.identity == nil {
 		return s.access.Problems(certclock.Now())
 	}
-	if err := s.identity.Problem(); err != nil {
+	if err := cmp.Or(s.identity.Problem(), s.identity.TokenProblem()); err != nil {
 		return []string{fmt.Sprintf("in the %s cluster, %v", s.name, err)}
 	}
 	return nil

@@ -88,7 +88,7 @@ func (i *Issuer) publishKeyring(ctx context.Context, t *enroll.Trust) error {
 	next, previous := ring.Trust(), uint64(0)
 	if t != nil {
 		if keyring.Compare(&next, t) != keyring.Later {
-			return nil
+			return i.publishExport(ctx, &next, t)
 		}
 		// The snapshot lacks the hosts' reports of the keyring's generation. A new generation makes
 		// them report again.
@@ -105,6 +105,17 @@ func (i *Issuer) publishKeyring(ctx context.Context, t *enroll.Trust) error {
 	}
 	i.log.Info("replicated the CA certificates of this member's keyring", "generation", next.Generation, "previous-generation", previous)
 	return nil
+}
+
+// publishExport marks t as exported if the member imported its keys from an export. The snapshot
+// that the member was restored from may be older than that export.
+func (i *Issuer) publishExport(ctx context.Context, stored, t *enroll.Trust) error {
+	if t.Exported != 0 || stored.Exported == 0 || keyring.Pin(stored.Current.Client) != keyring.Pin(t.Current.Client) {
+		return nil
+	}
+	next := *t
+	next.Exported = stored.Exported
+	return i.replaceTrust(ctx, self, t.Generation, next)
 }
 
 // followTrust stores the replicated trust with its keys, which it fetches if necessary. The caller

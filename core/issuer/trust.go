@@ -79,11 +79,16 @@ func checkAdoptable(t enroll.Trust, keys [][]byte) error {
 
 func (i *Issuer) export(ctx context.Context, v *machine.View, _ enroll.Empty) (enroll.Keyring, error) {
 	ring, err := i.completeKeyring(ctx, v)
+	if err != nil && i.Problem() != nil {
+		return enroll.Keyring{}, fail(codes.FailedPrecondition, "%v: correct that, or use another member with --endpoints", err)
+	}
 	if err != nil {
 		return enroll.Keyring{}, err
 	}
 	i.audit(ctx, "exported the CA keys", "generation", ring.Trust().Generation)
-	return ring.Export(), nil
+	export := ring.Export()
+	export.Trust.Exported = certclock.Now().UnixNano() // for a cluster that imports the file
+	return export, nil
 }
 
 // markExported records that an export with the given client CA was saved. It changes nothing if

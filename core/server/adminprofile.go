@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/internal/atomicfile"
 	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/enroll/exchange"
 	"github.com/musterhq/muster/internal/profile"
@@ -87,6 +88,9 @@ func (s *Server) writeAdminProfile() error {
 	if err != nil {
 		return fmt.Errorf("cannot write the admin profile: %w: correct that, or set --admin-profile to another directory, and start again", err)
 	}
+	if err := atomicfile.WriteFile(filepath.Join(dir, writerFile), atomicfile.Options{Mode: 0o600}, []byte(strings.Join(s.cfg.AdvertiseClientURLs, "\n")+"\n")); err != nil {
+		s.log.Warn("cannot record this member's address in the admin profile", "error", err)
+	}
 	s.log.Info("wrote the admin profile", "directory", dir)
 	return nil
 }
@@ -132,6 +136,16 @@ func (c *Config) isListedIn(p *profile.Profile) bool {
 	return slices.ContainsFunc(p.Endpoints(), func(u string) bool { return slices.Contains(c.AdvertiseClientURLs, u) })
 }
 
+// writerFile, in an admin profile, lists the client URLs of the member that wrote the profile. The
+// profile's endpoints lose those URLs once the member has left the cluster, as after a recovery.
+const writerFile = "written-by"
+
+// wroteProfile reports whether a member at one of this member's URLs wrote the profile in dir.
+func (c *Config) wroteProfile(dir string) bool {
+	urls, _ := os.ReadFile(filepath.Join(dir, writerFile)) // other profiles lack the file
+	return slices.ContainsFunc(strings.Fields(string(urls)), func(u string) bool { return slices.Contains(c.AdvertiseClientURLs, u) })
+}
+
 // pinsOf returns the pins of the CAs that p trusts.
 func pinsOf(p *profile.Profile) (pins []enroll.Digest) {
 	for _, ca := range p.CAs() {
@@ -143,12 +157,12 @@ func pinsOf(p *profile.Profile) (pins []enroll.Digest) {
 // profileTimeout bounds the member's own connections to the endpoints of a profile.
 const profileTimeout = 2 * time.Second
 
-// survivorInProfile describes a running member that the existing admin profile lists together with
-// this member's address. It returns "" if there is none.
+// survivorInProfile describes a running member that the existing admin profile lists, if that
+// profile also knows this member's address. It returns "" if there is none.
 func (c *Config) survivorInProfile(ctx context.Context) string {
 	dir, _ := c.adminProfileDir() // Prepare has checked it
 	p, err := profile.Open(dir)
-	if err != nil || !c.isListedIn(p) {
+	if err != nil || !c.isListedIn(p) && !c.wroteProfile(dir) {
 		return ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, profileTimeout)

@@ -76,9 +76,9 @@ func (s *Server) checkNoSurvivors(ctx context.Context) error {
 	if evidence == "" {
 		return ctx.Err()
 	}
-	return fmt.Errorf("--init: this address belongs to a member of a running cluster (%s), but %s holds no data: if that is the wrong directory, set --data-dir; "+
+	return fmt.Errorf("--init: this address belongs or belonged to a member of a running cluster (%s), but %s holds no data: if that is the wrong directory, set --data-dir; "+
 		"if the data is lost, run 'muster ctl token create --for member --name %s' and start with --enroll-file instead of --init; "+
-		"to create a new cluster, first stop the old members, or remove this member from them", evidence, s.cfg.DataDir, s.cfg.Name)
+		"to create a new cluster, first stop the old members, or remove this member from them and set --admin-profile to another name", evidence, s.cfg.DataDir, s.cfg.Name)
 }
 
 // awaitPeer describes the first machine that begins a TLS handshake on a peer listener within

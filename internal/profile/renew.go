@@ -117,7 +117,7 @@ func (p *Profile) store(ctx context.Context, s *state) {
 		p.onDisk = s.Certificate
 		return
 	}
-	p.unsaved = fmt.Errorf("the renewed certificate of %s is only in memory, because it cannot be saved in %s (%w): make the directory writable", enroll.User(s.Kind, s.Name), p.dir, err)
+	p.unsaved = fmt.Errorf("the renewed certificate of %s is only in memory, because it cannot be saved in %s (%w): make the directory writable, or free some disk space", enroll.User(s.Kind, s.Name), p.dir, err)
 }
 
 // update saves the state that change derives from the saved one, unless that is nil.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/recovery"
 	"github.com/musterhq/muster/core/node/restore"
@@ -67,6 +68,9 @@ before-recovery.db.`,
 Start it as usual. Delete the data directories of %[4]s before they start again: with their old data
 they would continue as the old cluster. With empty data directories they can join the new cluster.
 `, s.Name, revision, filepath.Join(dir, datadir.BeforeRecovery), others)
+			if keyring.Exists(keyring.Dir(dir)) {
+				v.notef("Note: each of them needs a token from 'muster ctl token create --for member --name NAME'. On the member that created the cluster, the token replaces --init.\n")
+			}
 			return err
 		}),
 	}

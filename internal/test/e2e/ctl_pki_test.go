@@ -229,12 +229,12 @@ func TestExportAndSnapshotBringBackALostCluster(t *testing.T) {
 	if s := c.pkiStatus(t); !s.Exported.IsZero() {
 		t.Fatalf("a failed export was recorded: %+v", s)
 	}
+	c.Ctl(t, "snapshot", "save", snapshot) // which therefore does not know of the export
 	c.pki(t, "export", export, recipient).says(t, 0)
 	c.pki(t, "export", export, recipient).says(t, 1, "already exists")
 	if s := c.pkiStatus(t); s.Exported.IsZero() || bytes.Contains(read(t, export), []byte("keys")) {
 		t.Fatalf("the export was not recorded, or is not encrypted: %+v", s)
 	}
-	c.Ctl(t, "snapshot", "save", snapshot)
 	startManaged(t, 1).pki(t, "export", foreign, recipient).says(t, 0)
 
 	into := "--data-dir=" + m.Dir
@@ -260,6 +260,7 @@ func TestExportAndSnapshotBringBackALostCluster(t *testing.T) {
 	if out := c.Ctl(t, "token", "list"); out != "" {
 		t.Errorf("tokens survived the restore: %s", out)
 	}
+	eventually(t, "the imported file to count as an export", func() bool { return !c.pkiStatus(t).Exported.IsZero() })
 	// The agent was never restarted. It shows that it is back by renewing for a new lifetime.
 	if out := c.Ctl(t, "pki", "lifetime", "7d"); out != "7d\n" {
 		t.Errorf("lifetime: %q", out)

@@ -166,6 +166,22 @@ func TestFounderThatLostItsDiskReturnsWithAToken(t *testing.T) {
 	fourth.Scheme = "https"
 	c.failedStart(t, nil, fourth, "used", "--enroll-file="+named)
 	requireMissing(t, fourth.Dir)
+
+	// The profile stops listing a founder that was removed, but still remembers it.
+	m.Kill()
+	os.RemoveAll(m.Dir)
+	other := c.Members[1]
+	eventually(t, "the founder's removal", func() bool {
+		client := []string{"ctl", "--endpoints=" + other.URL(other.Client), "--profile=" + c.Profile("default")}
+		for line := range strings.Lines(runProgram(t, nil, "", muster, append(client, "member", "list")...).stdout) {
+			if id, _, _ := strings.Cut(line, ","); strings.Contains(line, m.URL(m.Client)) {
+				runProgram(t, nil, "", muster, append(client, "member", "remove", id)...)
+			}
+		}
+		runProgram(t, nil, "", muster, append(client, "profile", "renew")...)
+		return !slices.Contains(must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints(), m.URL(m.Client))
+	})
+	c.failedStart(t, nil, m, "which answers", "--init="+m.Client, "--admin-profile="+c.Profile("default"))
 }
 
 func TestRetiringACAClosesOnlyItsManualCertificates(t *testing.T) {

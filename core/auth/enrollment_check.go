@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -34,8 +35,18 @@ func createToken(kind enroll.Kind) string {
 	return fmt.Sprintf("create a token with 'muster ctl token create --for %s'", kind)
 }
 
-func createNamedToken(kind enroll.Kind, name string) string {
-	return fmt.Sprintf("create a token with 'muster ctl token create --for %s --name %s'", kind, name)
+func createNamedToken(kind enroll.Kind, name string, flags ...string) string {
+	return fmt.Sprintf("create a token with 'muster ctl token create --for %s --name %s'", kind, strings.Join(append([]string{name}, flags...), " "))
+}
+
+// listArgument returns the value of a list flag, in double quotes if a shell needs them.
+func listArgument(values []string) string {
+	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-,:@"
+	list := strings.Join(values, ",")
+	if strings.Trim(list, plain) == "" {
+		return list
+	}
+	return strings.NewReplacer("$", `\$`, "`", "\\`").Replace(strconv.Quote(list))
 }
 
 func formatTime(t int64) string { return time.Unix(0, t).UTC().Format(time.RFC3339) }

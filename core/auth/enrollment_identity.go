@@ -55,7 +55,9 @@ func (s *State) withIdentity(id enroll.Identity, now, rev int64) (*State, error)
 		id.Number = e.lastNumber
 	} else {
 		id.Number, id.Fence, id.Cutoff, id.Former = old.Number, old.Fence, old.Cutoff, old.Former
-		if old.Revoked == 0 {
+		if g := s.Grant(id.Token); g != nil && old.Key == id.Key {
+			id.Fence = max(id.Fence, g.Serial) // no machine lost the name, so newer tokens stay valid
+		} else if old.Revoked == 0 {
 			id.Fence = e.lastSerial
 		}
 		if old.Revoked == 0 && old.Key != id.Key {
@@ -115,7 +117,7 @@ func (s *State) withAllRevoked(now int64) *State {
 			return old
 		}
 		id := *old
-		id.Revoked, id.Fence = now, e.lastSerial
+		id.Revoked, id.Fence, id.Reset = now, e.lastSerial, true
 		return &id
 	})
 	return n

@@ -16,13 +16,14 @@ const (
 // is revoked, and not for each enrollment.
 func (e *enrollment) prune(now int64) {
 	e.dropGrants(func(g *enroll.Grant) bool { return g.Expires <= now-int64(keepTokens) })
-	e.dropRevoked(now - int64(keepRevoked))
+	e.dropRevoked(now-int64(keepRevoked), true)
 }
 
-// makeRoom drops every record that is kept only to explain a refusal.
+// makeRoom drops every record that is kept only to explain a refusal, or to reserve a revoked name
+// against newer tokens.
 func (e *enrollment) makeRoom(now int64) {
 	e.dropGrants(func(g *enroll.Grant) bool { return g.Expires <= now || !hasUses(g) })
-	e.dropRevoked(now)
+	e.dropRevoked(now, false)
 }
 
 // checkRoom returns an error unless another name can enroll. It drops records to that end.
@@ -50,8 +51,9 @@ func (e *enrollment) dropGrants(drop func(*enroll.Grant) bool) {
 
 // dropRevoked drops the identities that were revoked up to the given time. It keeps those whose
 // record stops an older token from enrolling the name again. An expired token still counts, because
-// the next leader's clock may be behind.
-func (e *enrollment) dropRevoked(upTo int64) {
+// the next leader's clock may be behind. If reserve is set, it also keeps those that stop a newer
+// token without a name.
+func (e *enrollment) dropRevoked(upTo int64, reserve bool) {
 	type scope struct {
 		kind enroll.Kind
 		name string
@@ -67,7 +69,8 @@ func (e *enrollment) dropRevoked(upTo int64) {
 		return ok && serial <= id.Fence
 	}
 	e.identities = editRows(&e.sum, e.identities, identityDigest, func(id *enroll.Identity) *enroll.Identity {
-		if id.Revoked == 0 || id.Revoked > upTo || fences(id, "") || fences(id, id.Name) {
+		_, unnamed := oldest[scope{id.Kind, ""}]
+		if id.Revoked == 0 || id.Revoked > upTo || reserve && unnamed && needsNamedToken(id) || fences(id, "") || fences(id, id.Name) {
 			return id
 		}
 		return nil

@@ -28,6 +28,9 @@ func identityDigest(id *enroll.Identity) uint64 {
 	if id.Cutoff != 0 {
 		b = appendNumbers(b, id.Cutoff)
 	}
+	if id.Reset {
+		b = append(b, "reset"...)
+	}
 	return xxhash.Sum64(appendNumbers(b, id.Enrolled, id.Revoked, id.NotAfter))
 }
 

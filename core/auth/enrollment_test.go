@@ -204,7 +204,7 @@ func TestUnusableTokensAreRefusedWithTheReason(t *testing.T) {
 		t.Errorf("a wrong secret gives %q, and a wrong ID gives %q", a, b)
 	}
 	c.now += int64(365 * day)
-	c.refuses(redemption(g, "a", "1"), enroll.TokenExpired, "expired at 2027-01-01T00:00:00Z: create a token with 'muster ctl token create --for agent --name a'")
+	c.refuses(redemption(g, "a", "1"), enroll.TokenExpired, "expired at 2027-01-01T00:00:00Z: create a token with 'muster ctl token create --for agent --name a --no-roles'")
 	c.manage(&pb.InternalRaftRequest{AuthDisable: &pb.AuthDisableRequest{}})
 	c.refuses(redemption(g, "a", "1"), enroll.Malformed, "'muster ctl auth enable'")
 	if c.must(auth.Change{RevokeToken: g.ID}); c.Grant(g.ID).Revoked == 0 {
@@ -212,7 +212,7 @@ func TestUnusableTokensAreRefusedWithTheReason(t *testing.T) {
 	}
 }
 
-const takeName = "'muster ctl token create --for agent --name a'"
+const takeName = "'muster ctl token create --for agent --name a"
 
 func TestTakingANameNeedsATokenMadeForIt(t *testing.T) {
 	c := newCluster(t)
@@ -241,11 +241,64 @@ func TestARevokedHostCannotReturnWithTheTokenOnItsDisk(t *testing.T) {
 		c.refuses(redemption(onDisk, "a", "1"), enroll.IdentityRevoked, "agent:a was revoked at 2025-12-31T23:00:00Z")
 
 		c.now += int64(300 * day)
-		fresh := c.token(enroll.Grant{Kind: enroll.Agent}) // prunes
+		fresh := c.token(enroll.Grant{Kind: enroll.Agent, Name: "a"}) // prunes
 		c.refuses(redemption(onDisk, "a", "2"), enroll.NameTaken, takeName)
 		c.refuses(redemption(fresh, "a", "1"), enroll.IdentityRevoked, takeName)
 		c.must(redemption(fresh, "a", "2"))
 		c.refuses(redemption(onDisk, "a", "3"), enroll.NameTaken, takeName)
+	}
+}
+
+func TestARevokedNameNeedsATokenMadeForIt(t *testing.T) {
+	c := newCluster(t)
+	for _, kind := range []enroll.Kind{enroll.Agent, enroll.Member} {
+		c.must(redemption(c.token(enroll.Grant{Kind: kind}), "a", "1"))
+		c.must(auth.Change{Revoke: enroll.User(kind, "a")})
+	}
+	c.must(redemption(c.token(enroll.Grant{Kind: enroll.Member}), "a", "2"))
+	fleet := c.token(enroll.Grant{Kind: enroll.Agent, Uses: 9})
+	c.now += int64(100 * day)
+	c.token(enroll.Grant{Kind: enroll.Link}) // prunes
+	c.refuses(redemption(fleet, "a", "2"), enroll.NameTaken, takeName+"'")
+	c.must(redemption(fleet, "b", "3"))
+
+	reset := trust(1)
+	reset.Replaced = []enroll.Digest{key("ca")}
+	c.must(auth.Change{SetTrust: &auth.TrustChange{Trust: reset, Reset: true}})
+	fleet = c.token(enroll.Grant{Kind: enroll.Agent, Uses: 9})
+	c.must(redemption(fleet, "b", "4"))
+	c.must(auth.Change{Revoke: "agent:b"})
+	c.refuses(redemption(c.token(enroll.Grant{Kind: enroll.Agent}), "b", "5"), enroll.NameTaken, "not made for that name")
+}
+
+func TestTheNewerTokenSetsTheRights(t *testing.T) {
+	c := newCluster(t)
+	named := func(roles ...string) enroll.Grant {
+		return c.token(enroll.Grant{Kind: enroll.Client, Name: "a", Rights: enroll.Rights{Roles: roles}})
+	}
+	c.must(redemption(named("r"), "a", "1"))
+	unused, wide, narrow := named(auth.Root), named(auth.Root), named("r")
+	c.must(redemption(wide, "a", "1"))
+	c.must(redemption(narrow, "a", "1"))
+	c.refuses(redemption(unused, "a", "1"), enroll.NameTaken, "--name a'")
+	if roles := c.Identity("client:a").Roles; !slices.Equal(roles, []string{"r"}) {
+		t.Errorf("the roles are %q", roles)
+	}
+}
+
+func TestTheRemedyRepeatsTheRightsOfANamedToken(t *testing.T) {
+	for want, g := range map[string]enroll.Grant{
+		`--name a --services default/web --no-roles'`: {Kind: enroll.Agent, Rights: enroll.Rights{Services: []string{"default/web"}}},
+		`--name a --services "a/*,b/c" --role r'`:     {Kind: enroll.Agent, Rights: enroll.Rights{Services: []string{"a/*", "b/c"}, Roles: []string{"r"}}},
+		`--for client --name a --role r,root'`:        {Kind: enroll.Client, Rights: enroll.Rights{Roles: []string{"r", auth.Root}}},
+		`--for link --name a'`:                        {Kind: enroll.Link, Rights: enroll.Rights{Roles: []string{"r"}}},
+		`--for member --name a'`:                      {Kind: enroll.Member},
+	} {
+		c := newCluster(t)
+		g.Name = "a"
+		g = c.token(g)
+		c.now += int64(365 * day)
+		c.refuses(redemption(g, "a", "1"), enroll.TokenExpired, want)
 	}
 }
 
@@ -303,6 +356,9 @@ func fillFields(v reflect.Value, path string, changed func(path string)) {
 		fillFields(v.Elem(), path, changed)
 	case reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+		changed(path)
+	case reflect.Bool:
+		v.SetBool(true)
 		changed(path)
 	case reflect.String:
 		v.SetString("x")

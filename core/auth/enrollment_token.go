@@ -86,9 +86,9 @@ func (s *State) redeem(r *Redemption, now, rev int64) (*State, error) {
 	case admitted && old.Token == g.ID:
 		return s, nil
 	case g.Used >= g.Uses:
-		return nil, refuse(enroll.TokenSpent, "the enrollment token %s is spent (used %d of %d times): %s", g.ID, g.Used, g.Uses, replaceToken(g, old))
+		return nil, refuse(enroll.TokenSpent, "the enrollment token %s is spent (used %d of %d times): %s", g.ID, g.Used, g.Uses, s.replaceToken(g, old))
 	case now >= g.Expires:
-		return nil, refuse(enroll.TokenExpired, "the enrollment token %s expired at %s: %s", g.ID, formatTime(g.Expires), replaceToken(g, old))
+		return nil, refuse(enroll.TokenExpired, "the enrollment token %s expired at %s: %s", g.ID, formatTime(g.Expires), s.replaceToken(g, old))
 	case admitted && g.Name == "":
 		// The machine enrolled with another token, but failed to store its certificate.
 		return s, nil
@@ -96,7 +96,7 @@ func (s *State) redeem(r *Redemption, now, rev int64) (*State, error) {
 	if err := s.checkNewKey(r.Kind, r.Name, r.Key); err != nil {
 		return nil, err
 	}
-	if err := checkTakeover(old, g); err != nil {
+	if err := s.checkTakeover(old, g); err != nil {
 		return nil, err
 	}
 	n, err := s.withIdentity(enroll.Identity{Kind: r.Kind, Name: r.Name, Key: r.Key, Rights: g.Rights, Token: g.ID}, now, rev)
@@ -119,7 +119,7 @@ func (s *State) grantFor(r *Redemption) (*enroll.Grant, error) {
 	case g == nil || subtle.ConstantTimeCompare([]byte(g.Secret), []byte(r.Secret)) != 1:
 		return nil, refuse(enroll.TokenUnknown, "the cluster does not know this enrollment token, which may have expired long ago or predate a restore: %s", createToken(r.Kind))
 	case g.Revoked != 0:
-		return nil, refuse(enroll.TokenRevoked, "the enrollment token %s was revoked at %s: %s", g.ID, formatTime(g.Revoked), replaceToken(g, s.Identity(enroll.User(r.Kind, r.Name))))
+		return nil, refuse(enroll.TokenRevoked, "the enrollment token %s was revoked at %s: %s", g.ID, formatTime(g.Revoked), s.replaceToken(g, s.Identity(enroll.User(r.Kind, r.Name))))
 	case g.Kind != r.Kind:
 		return nil, refuse(enroll.TokenMismatch, "the enrollment token %s is for %ss, not for %ss: %s", g.ID, g.Kind, r.Kind, createToken(r.Kind))
 	case g.Name != "" && g.Name != r.Name:
@@ -134,32 +134,69 @@ func (s *State) grantFor(r *Redemption) (*enroll.Grant, error) {
 // A machine that lost the name may still have any token from before that moment, so those tokens are
 // refused. The exception is the token that the current holder enrolled with. A token with a name and
 // several uses exists so that one machine can be reinstalled several times.
-func checkTakeover(old *enroll.Identity, g *enroll.Grant) error {
-	switch {
-	case old == nil:
+func (s *State) checkTakeover(old *enroll.Identity, g *enroll.Grant) error {
+	if old == nil {
 		return nil
+	}
+	remedy := createNamedToken(old.Kind, old.Name)
+	if g.Name != "" {
+		remedy = s.repeatToken(g)
+	}
+	switch {
 	case old.Revoked != 0 && g.Serial <= old.Fence:
-		return refuse(enroll.NameTaken, "%s was revoked at %s, after this token was created: to enroll it again, %s", old.User(), formatTime(old.Revoked), createNamedToken(old.Kind, old.Name))
+		return refuse(enroll.NameTaken, "%s was revoked at %s, after this token was created: to enroll it again, %s", old.User(), formatTime(old.Revoked), remedy)
+	case g.Name == "" && needsNamedToken(old):
+		return refuse(enroll.NameTaken, "%s was revoked at %s, and this token was not made for that name: to enroll it again, %s", old.User(), formatTime(old.Revoked), remedy)
 	case old.Revoked != 0:
 		return nil
 	case g.Name == "":
-		return refuse(enroll.NameTaken, "%s is already enrolled with another key: choose another name, or, to replace it, %s", old.User(), createNamedToken(old.Kind, old.Name))
+		return refuse(enroll.NameTaken, "%s is already enrolled with another key: choose another name, or, to replace it, %s", old.User(), remedy)
 	case g.Serial <= old.Fence && g.ID != old.Token:
-		return refuse(enroll.NameTaken, "%s was revoked or replaced after this token was created: to replace it again, %s", old.User(), createNamedToken(old.Kind, old.Name))
+		return refuse(enroll.NameTaken, "%s was revoked or replaced after this token was created: to replace it again, %s", old.User(), remedy)
 	}
 	return nil
 }
 
+// needsNamedToken reports whether id is revoked, and only a token made for its name may enroll the
+// name again. A removed member and a fleet whose CAs were reset need no such token.
+func needsNamedToken(id *enroll.Identity) bool {
+	return id.Revoked != 0 && !id.Reset && id.Kind != enroll.Member
+}
+
 // replaceToken returns the remedy for a token that can no longer be used. old is the identity that
 // has the requested name, or nil.
-func replaceToken(g *enroll.Grant, old *enroll.Identity) string {
-	if g.Name == "" && old != nil && old.Revoked == 0 && old.Kind == g.Kind {
+func (s *State) replaceToken(g *enroll.Grant, old *enroll.Identity) string {
+	if g.Name == "" && old != nil && (old.Revoked == 0 || needsNamedToken(old)) && old.Kind == g.Kind {
 		return createToken(g.Kind) + " for another name, or, to replace " + old.User() + ", " + createNamedToken(old.Kind, old.Name)
 	}
 	if g.Name != "" {
-		return createNamedToken(g.Kind, g.Name)
+		return s.repeatToken(g)
 	}
 	return createToken(g.Kind)
+}
+
+// repeatToken returns the remedy for a refused token that has a name. It repeats the token's rights,
+// because the new token would otherwise inherit those of the identity, which may be wider. It omits
+// them if a newer token has set the identity's rights, and for a link, whose role comes from --dc.
+func (s *State) repeatToken(g *enroll.Grant) string {
+	if g.Kind == enroll.Member || g.Kind == enroll.Link {
+		return createNamedToken(g.Kind, g.Name)
+	}
+	if id := s.Identity(enroll.User(g.Kind, g.Name)); id != nil {
+		if last := s.Grant(id.Token); last != nil && last.Serial > g.Serial {
+			return createNamedToken(g.Kind, g.Name)
+		}
+	}
+	var flags []string
+	if len(g.Services) > 0 {
+		flags = append(flags, "--services", listArgument(g.Services))
+	}
+	if len(g.Roles) > 0 {
+		flags = append(flags, "--role", listArgument(g.Roles))
+	} else {
+		flags = append(flags, "--no-roles")
+	}
+	return createNamedToken(g.Kind, g.Name, flags...)
 }
 
 // hasUses reports whether g can enroll another identity before it expires.

@@ -47,9 +47,11 @@ type identity struct {
 	Roles, Services        []string
 	Number                 int
 	Enrolled, Revoked      int64
+	Reset                  bool // revoked by a reset of the CAs
 	stored
 
-	// barred holds the tokens that existed when the name was last revoked or replaced.
+	// barred holds the tokens that existed when the name was last revoked or replaced, and those up
+	// to the last one that changed its rights.
 	barred  []*token
 	oldKeys []string
 }
@@ -64,6 +66,8 @@ type token struct {
 	Roles, Services            []string
 	Uses, Used                 int
 	Created, Expires, Revoked  int64
+
+	earlier []*token // the tokens that existed when this one was created
 }
 
 type trust struct {
@@ -139,7 +143,9 @@ func (e *Enrollment) Apply(a Accounts, body []byte, user string, now int64) Outc
 	}
 	clear(e.tokens)
 	for _, id := range e.identities {
-		id.Revoked = cmp.Or(id.Revoked, now)
+		if id.Revoked == 0 {
+			id.Revoked, id.Reset = now, true
+		}
 	}
 	return Outcome{RaisesRevision: true}
 }

@@ -55,6 +55,7 @@ func (e *Enrollment) createToken(a Accounts, t token, ttl int64, user string, no
 	e.prune(now)
 	t.Roles, t.Services = sortedSet(t.Roles), sortedSet(t.Services)
 	t.Used, t.By, t.Created, t.Expires, t.Revoked = 0, user, now, now+ttl, 0
+	t.earlier = sortedValues(e.tokens)
 	e.tokens[t.ID] = &t
 	return ""
 }
@@ -82,7 +83,7 @@ func (e *Enrollment) redeem(a Accounts, r *redemption, now int64) Outcome {
 	case keyRefusal == "" && t.Name == "": // a repetition with another token
 	case keyRefusal == "identity-revoked":
 		refusal = keyRefusal
-	case isUser, live && t.Name == "", old != nil && slices.Contains(old.barred, t) && (!live || old.Token != t.ID):
+	case isUser, t.Name == "" && (live || old != nil && old.isReserved()), old != nil && slices.Contains(old.barred, t) && (!live || old.Token != t.ID):
 		refusal = "name-taken"
 	default:
 		t.Used++
@@ -120,11 +121,17 @@ func (e *Enrollment) enroll(id *identity) (o Outcome) {
 	if old.Key != id.Key {
 		id.oldKeys = append(id.oldKeys, old.Key)
 	}
-	if old.Revoked == 0 {
-		id.barred, o.RaisesRevision = sortedValues(e.tokens), id.Kind == "client"
+	if t := e.tokens[id.Token]; t != nil && old.Key == id.Key {
+		id.barred = slices.Concat(old.barred, t.earlier, []*token{t})
+	} else if old.Revoked == 0 {
+		id.barred = sortedValues(e.tokens)
 	}
+	o.RaisesRevision = old.Revoked == 0 && id.Kind == "client"
 	return o
 }
+
+// isReserved reports whether id is revoked, and only a token made for its name may take the name.
+func (id *identity) isReserved() bool { return id.Revoked != 0 && !id.Reset && id.Kind != "member" }
 
 func (e *Enrollment) revoke(user string, now int64) Outcome {
 	id := e.identities[user]
@@ -140,12 +147,13 @@ func (e *Enrollment) revoke(user string, now int64) Outcome {
 }
 
 // prune forgets tokens 30 days after they expire. It forgets revoked identities after 90 days,
-// unless a barred token could then take the name.
+// unless a token that is refused now could then take the name.
 func (e *Enrollment) prune(now int64) {
 	maps.DeleteFunc(e.tokens, func(_ string, t *token) bool { return now >= t.Expires+30*oneDay })
 	maps.DeleteFunc(e.identities, func(_ string, id *identity) bool {
-		return id.Revoked != 0 && now >= id.Revoked+90*oneDay && !slices.ContainsFunc(id.barred, func(t *token) bool {
-			return e.tokens[t.ID] == t && t.hasUses() && t.Kind == id.Kind && (t.Name == "" || t.Name == id.Name)
+		return id.Revoked != 0 && now >= id.Revoked+90*oneDay && !slices.ContainsFunc(sortedValues(e.tokens), func(t *token) bool {
+			refused := slices.Contains(id.barred, t) || t.Name == "" && id.isReserved()
+			return refused && t.hasUses() && t.Kind == id.Kind && (t.Name == "" || t.Name == id.Name)
 		})
 	})
 }

@@ -77,8 +77,11 @@ type Identity struct {
 	Generation uint64 `json:"generation,omitempty"`
 	NotAfter   int64  `json:"not_after,omitempty"`
 	// Fence is the Serial of the newest token when the identity was last revoked or replaced. Tokens
-	// up to that one cannot take the name, because the previous holder may have them.
+	// up to that one cannot take the name, because the previous holder may have them. If a token
+	// changed only the rights, Fence is that token's Serial.
 	Fence uint64 `json:"fence,omitempty"`
+	// Reset is set if a reset of the CAs revoked the identity. Any new token may then take the name.
+	Reset bool `json:"reset,omitempty"`
 	// Cutoff is the store's revision when an agent was last revoked or replaced. The instances of its
 	// node that were written up to then must not outlast that.
 	Cutoff int64 `json:"cutoff,omitempty"`

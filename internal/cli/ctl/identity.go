@@ -101,7 +101,7 @@ func identityRevokeCommand(g *globals) *cobra.Command {
 		Use:   "revoke KIND:NAME",
 		Short: "End the access of an identity",
 		Long: `End the access of an identity. Its requests are rejected and its streams end, although its
-certificate has not expired. The machine can enroll again only with a new token.`,
+certificate has not expired. The machine can enroll again only with a new token made for its name.`,
 		Example: `  muster ctl identity revoke client:anne`,
 		RunE: g.runWithPrinter(identitiesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 {
@@ -134,7 +134,8 @@ func nodeRevokeCommand(g *globals) *cobra.Command {
 		Short: "End the access of an enrolled host",
 		Long: `End the access of an enrolled host. Its agent's requests are rejected and its streams end. Its
 instances are removed within a minute, whatever the TTL of their lease; 'node drain' stops their
-traffic at once. The host can enroll again only with a new token. The command requires the root role.`,
+traffic at once. The host can enroll again only with a new token made for its name. The command
+requires the root role.`,
 		Example: `  muster ctl node revoke h12`,
 		RunE: g.runWithPrinter(identitiesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 || args[0] == "" {
@@ -158,13 +159,22 @@ func isAdministrator(id *enroll.Identity) bool {
 	return id.Revoked == 0 && slices.Contains(id.Roles, rootRole)
 }
 
+// isLastAdministrator reports whether no identity other than id has the root role.
+func (v *invocation) isLastAdministrator(ctx context.Context, id *enroll.Identity) (bool, error) {
+	clients, err := v.identities(ctx, enroll.User(enroll.Client, ""))
+	if err != nil {
+		return false, err
+	}
+	return !slices.ContainsFunc(clients, func(other enroll.Identity) bool { return other.Name != id.Name && isAdministrator(&other) }), nil
+}
+
 // guardAdministrator returns an error if revoking id could lock the operator out.
 func (v *invocation) guardAdministrator(ctx context.Context, id *enroll.Identity) error {
-	clients, err := v.identities(ctx, enroll.User(enroll.Client, ""))
+	last, err := v.isLastAdministrator(ctx, id)
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(clients, func(other enroll.Identity) bool { return other.Name != id.Name && isAdministrator(&other) }) {
+	if last {
 		return &failure{
 			code: exitError, text: id.User() + " is the last identity with the root role",
 			hint: "enroll another first, with 'token create --for client --role root', or add --force",

@@ -187,6 +187,16 @@ func (t *tokenFlags) inherit(ctx context.Context, v *invocation, req *enroll.Tok
 		req.Roles = old.Roles
 		v.notef("The token keeps the roles of %s; --role or --no-roles replaces them.\n", old.User())
 	}
+	if old != nil && isAdministrator(old) && !slices.Contains(req.Roles, rootRole) {
+		last, err := v.isLastAdministrator(ctx, old)
+		if err != nil {
+			return err
+		}
+		if last {
+			v.notef("Warning: %s is the last identity with the root role, and loses that role when this token is used. "+
+				"Enroll another first, with 'token create --for client --role root', or you may have to restart a member with --new-admin-profile.\n", old.User())
+		}
+	}
 	return t.checkRoles(req.Kind, req.Roles)
 }
 

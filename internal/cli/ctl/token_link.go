@@ -5,13 +5,16 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/pflag"
+	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/termescape"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -81,13 +84,15 @@ func (l *linkTokenFlags) prepare(ctx context.Context, v *invocation, q *enroll.T
 		return "", err
 	}
 	account := l.account()
-	grants, err := account.createRole(ctx, pb.NewAuthClient(client.Conn()))
+	auth := pb.NewAuthClient(client.Conn())
+	if _, err := account.createRole(ctx, auth); err != nil {
+		return "", err
+	}
+	role, err := auth.RoleGet(ctx, &pb.AuthRoleGetRequest{Role: account.name})
 	if err != nil {
 		return "", err
 	}
-	for _, grant := range grants {
-		v.notef("Role %s may %s\n", account.name, grant)
-	}
+	v.notef("%s", account.describeRole(role.Perm))
 	if !slices.Contains(q.Roles, account.name) {
 		q.Roles = append(q.Roles, account.name)
 	}
@@ -95,6 +100,35 @@ func (l *linkTokenFlags) prepare(ctx context.Context, v *invocation, q *enroll.T
 		return "muster link " + l.dc + " --enroll-file FILE --from-enroll-file SOURCE-FILE", nil
 	}
 	return "muster link " + cmp.Or(own, "DC") + " --enroll-file LOCAL-FILE --from-enroll-file FILE", nil
+}
+
+// describeRole lists all permissions of the account's role, which the tokens of a data centre share.
+// A permission that the account did not ask for comes with the command that removes it.
+func (a dcAccount) describeRole(perms []*authpb.Permission) string {
+	var b strings.Builder
+	for _, p := range perms {
+		key, end, verb := string(p.Key), string(p.RangeEnd), "write"
+		if p.PermType == authpb.Permission_READ {
+			verb = "read"
+		}
+		keys, args, isPrefix := termescape.Text(key), termescape.ShellWord(key), end == sdk.PrefixEnd(key)
+		switch {
+		case isPrefix:
+			args += " --prefix"
+		case end == "":
+			keys = "the key " + keys
+		case end == "\x00":
+			keys, args = "all keys from "+keys, args+" --from-key"
+		default:
+			keys, args = "the keys from "+keys+" to "+termescape.Text(end), args+" "+termescape.ShellWord(end)
+		}
+		fmt.Fprintf(&b, "Role %s may %s %s", a.name, verb, keys)
+		if !isPrefix || !slices.Contains(a.read, key) && !slices.Contains(a.write, key) {
+			fmt.Fprintf(&b, ", from an earlier grant. To remove it for all links with this role, run\n  muster ctl role revoke-permission %s %s", a.name, args)
+		}
+		b.WriteByte('\n')
+	}
+	return b.String()
 }
 
 // nameCluster applies --own-dc, and returns the cluster's name. A source may remain unnamed.

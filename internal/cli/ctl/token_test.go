@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -13,6 +14,19 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/enroll"
 )
+
+func TestALinksRoleIsShownWithItsEarlierGrants(t *testing.T) {
+	got := linkAccount("us", false, []string{"/config/"}).describeRole([]*authpb.Permission{
+		{Key: []byte("/config/"), RangeEnd: []byte("/config0")},
+		{Key: []byte("/sec/"), RangeEnd: []byte("/sec0")},
+		{Key: []byte("a b"), PermType: authpb.Permission_READWRITE},
+	})
+	for _, want := range []string{"may read /config/\n", "may read /sec/, from", "revoke-permission link-us /sec/ --prefix\n", "may write the key a b", "link-us 'a b'\n"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("%q is missing from\n%s", want, got)
+		}
+	}
+}
 
 func TestServicesAreNamedAsUsersWriteThem(t *testing.T) {
 	for given, want := range map[string]string{

@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/internal/inspect/phrase"
 	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/termescape"
 )
 
 func (e *evaluation) checkLinks() {
@@ -41,7 +42,7 @@ func Link(c linkstate.Copy, now time.Time, services []string) (Finding, bool) {
 		if len(services) > 0 {
 			severity = Critical
 		}
-		p.Remedy = phrase.New("remedy.link_stale", "dc", shellWord(c.DC))
+		p.Remedy = phrase.New("remedy.link_stale", "dc", termescape.ShellWord(c.DC))
 	case c.Error != "" || c.Skipped > 0 || len(c.Warnings) > 0:
 		kind, p.Remedy = "problem.link_faulty", phrase.New("remedy.link_faulty")
 		p.Cause = phrase.New("cause.link_reports", "error", quote(strings.Join(reports, "; ")))

@@ -232,15 +232,3 @@ func quote(text string) string {
 	}
 	return termescape.Text(strings.Join(strings.Fields(text), " "))
 }
-
-// shellWord returns a name in a form that can be pasted into a shell as one argument.
-func shellWord(name string) string {
-	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-"
-	switch escaped := termescape.Text(name); {
-	case escaped != name:
-		return "$'" + strings.ReplaceAll(termescape.Text(strings.ReplaceAll(name, `\`, `\\`)), "'", `\'`) + "'"
-	case name == "" || strings.Trim(name, plain) != "":
-		return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
-	}
-	return name
-}

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/inspect/phrase"
 	"github.com/musterhq/muster/internal/interval"
 	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/termescape"
 )
 
 var noon = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
@@ -191,8 +192,8 @@ func TestLinksQuotasAndQueues(t *testing.T) {
 
 func TestShellWord(t *testing.T) {
 	for name, want := range map[string]string{"/jobs/a-1": "/jobs/a-1", "": "''", "a $b c": "'a $b c'", "a\n'\\": `$'a\n\'\\'`} {
-		if got := shellWord(name); got != want {
-			t.Errorf("shellWord(%q) = %s, want %s", name, got, want)
+		if got := termescape.ShellWord(name); got != want {
+			t.Errorf("termescape.ShellWord(%q) = %s, want %s", name, got, want)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"net/url"
 
 	"github.com/musterhq/muster/internal/inspect/phrase"
+	"github.com/musterhq/muster/internal/termescape"
 )
 
 // A Queue is a work queue that has dead letters.
@@ -21,7 +22,7 @@ func (e *evaluation) checkQueues() {
 			oldest, reason := q.Sample()
 			p := Problem{
 				Queue: []byte(q.Name), Start: oldest, Problem: phrase.New("problem.dead_letters", "queue", quote(q.Name), "count", q.Dead),
-				Cause: phrase.New("cause.dead_letters"), Remedy: phrase.New("remedy.dead_letters", "queue", shellWord(q.Name)),
+				Cause: phrase.New("cause.dead_letters"), Remedy: phrase.New("remedy.dead_letters", "queue", termescape.ShellWord(q.Name)),
 			}
 			if reason != "" {
 				p.Cause = phrase.New("cause.dead_letters_reason", "reason", quote(reason))

@@ -127,6 +127,7 @@ func TestTokensAndIdentitiesFromCreationToRevocation(t *testing.T) {
 	}
 
 	c.TryCtl(t, "identity", "revoke", "client:admin").says(t, 1, "the last identity with the root role")
+	c.TryCtl(t, "token", "create", "--for=client", "--name=admin", "--role=reader").says(t, 0, "the last identity with the root role", "--new-admin-profile")
 	c.Ctl(t, "enroll", "--profile=anne", save(c.Token(t, "--for=client", "--name=anne", "--role=root")))
 	c.TryCtl(t, "identity", "revoke", "client:admin").says(t, 1, "the identity that this command uses")
 	c.TryCtl(t, "identity", "revoke", "member:m0").says(t, 1, "member remove")

@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/hostrule"
 )
 
 // Lease is a granted lease. TTL is in whole seconds and may be longer than requested.
@@ -41,7 +44,7 @@ func (c *Client) Grant(ctx context.Context, ttl time.Duration, opts ...Option) (
 	if r.lease == 0 && errors.Is(err, ErrUnknownOutcome) {
 		c.revoker.add(revocation{id: id, unconfirmed: true})
 	}
-	if r.lease == 0 && errors.Is(err, ErrPermissionDenied) {
+	if r.lease == 0 && errors.Is(err, ErrPermissionDenied) && strings.Contains(err.Error(), string(hostrule.ErrChosenID)) {
 		// Members choose the IDs of an enrolled agent's leases. If this reply is lost, the lease
 		// is left to expire.
 		resp, err = pb.NewLeaseClient(c.conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: seconds(ttl)})

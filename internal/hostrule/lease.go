@@ -32,10 +32,14 @@ func (h *Host) Owns(id int64) bool {
 // IsReserved reports whether a host's lease may be granted from the space above the quota.
 func IsReserved(id int64) bool { return uint16(id) >= firstReserved }
 
+// ErrChosenID is the result of CheckGrant for another ID. The SDK matches its text, which therefore
+// must not change.
+const ErrChosenID Refusal = "an enrolled agent cannot choose the ID of a lease: request the ID 0"
+
 // CheckGrant returns a Refusal unless the host may be granted a lease with the given ID.
 func (h *Host) CheckGrant(id int64) error {
 	if !h.Owns(id) {
-		return refuse("an enrolled agent cannot choose the ID of a lease: request the ID 0")
+		return ErrChosenID
 	}
 	return nil
 }

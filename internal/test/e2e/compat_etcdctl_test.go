@@ -161,8 +161,8 @@ func (e etcdctl) testLease(t *testing.T) {
 	if id == nil {
 		t.Fatalf("lease grant prints %q", granted)
 	}
+	alive := e.start(t, "lease", "keep-alive", id[1]) // first, because the lease is short
 	e.want(t, "OK\n", "put", "lease/a", "1", "--lease="+id[1])
-	alive := e.start(t, "lease", "keep-alive", id[1])
 	if err := alive.AwaitLine(within(t, waitTimeout), "lease "+id[1]+" keepalived with TTL(2)\n"); err != nil {
 		t.Fatal(err)
 	}

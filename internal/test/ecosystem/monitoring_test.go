@@ -137,11 +137,11 @@ func TestMonitoredMetricsChange(t *testing.T) {
 	for _, q := range dashboardQueries(t) {
 		wanted = append(wanted, metricsOf(q)...)
 	}
-	// These series exist only for certain members, links, agents or quotas. internal/test/e2e
-	// covers them.
+	// These series exist only for certain members, links, agents, quotas or certificates.
+	// internal/test/e2e covers them.
 	wanted = slices.DeleteFunc(wanted, func(name string) bool {
 		return name == "muster_server_diverged" || strings.HasPrefix(name, "muster_link_") || strings.HasPrefix(name, "muster_agent_") ||
-			strings.HasPrefix(name, "muster_quota_")
+			strings.HasPrefix(name, "muster_quota_") || strings.HasPrefix(name, "muster_certificate_")
 	})
 	slices.Sort(wanted)
 	wanted = slices.Compact(wanted)

@@ -140,18 +140,28 @@ func (c *Config) enrollAgain(ctx context.Context) (*keyring.Keyring, error) {
 	return k, err
 }
 
-// issueCertificates updates the saved settings and the certificates. A member that has data starts
-// even if that fails, because its disk may be full and its old certificates may still be valid.
+// issueCertificates updates the certificates. A member that has data starts even if that fails,
+// because its disk may be full and its old certificates may still be valid. A member without data
+// also saves its settings; for the others, see saveAcceptedSettings.
 func (c *Config) issueCertificates(k *keyring.Keyring) error {
 	if c.managed.client || c.managed.peer {
 		if _, err := keyring.MemberKey(c.keyringDir()); err != nil {
 			return err // the old certificates are useless without the key
 		}
 	}
-	err := errors.Join(c.saveSettings(), k.IssueMember(c.Name, c.certificateHosts()))
-	if err != nil && c.hasData() {
-		c.Logger.Warn("cannot update the member's certificates or saved settings; continuing with the old ones", "error", err)
-		return nil
+	if !c.hasData() {
+		return errors.Join(c.saveSettings(), k.IssueMember(c.Name, c.certificateHosts()))
 	}
-	return err
+	if err := k.IssueMember(c.Name, c.certificateHosts()); err != nil {
+		c.Logger.Warn("cannot update the member's certificates; continuing with the old ones", "error", err)
+	}
+	return nil
+}
+
+// saveAcceptedSettings saves the settings once the node has opened. Flags that the node refuses
+// must not become the defaults of the next start.
+func (c *Config) saveAcceptedSettings() {
+	if err := c.saveSettings(); err != nil {
+		c.Logger.Warn("cannot update the member's saved settings; the next start uses the old ones", "error", err)
+	}
 }

@@ -34,6 +34,10 @@ type savedSettings struct {
 	Init string `json:"init,omitempty"`
 	Host string `json:"host"`
 	memberURLs
+	// ClientResolved and PeerResolved are set if that side's listen URL was derived from the host
+	// name in Init. Each start then resolves the name again.
+	ClientResolved bool `json:"client_resolved,omitempty"`
+	PeerResolved   bool `json:"peer_resolved,omitempty"`
 	ClientCertAuth bool `json:"client_cert_auth,omitempty"`
 	// Peers lists the peer URLs of the other members.
 	Peers []string `json:"peers,omitempty"`

@@ -184,6 +184,42 @@ func TestSavedSettingsYieldToExplicitOnes(t *testing.T) {
 	}
 }
 
+func TestInitResolvesItsHostNameAtEachStart(t *testing.T) {
+	dir := savedMember(t, "--init=localhost:4000", "--listen-peer-urls=https://127.0.0.2:5000")
+	saved, err := loadSettings(keyring.Dir(dir))
+	if err != nil {
+		t.Fatal(err)
+	}
+	saved.Client.Listen = []string{"https://192.0.2.1:4000"} // the name's former address
+	if err := saved.save(keyring.Dir(dir)); err != nil {
+		t.Fatal(err)
+	}
+	const want = "[127.0.0.1:4000] [localhost:4000] [127.0.0.2:5000] [localhost:5000]"
+	for _, args := range []string{"", "--init=localhost:4000"} {
+		if cfg, err := prepared(t, dir, nil, strings.Fields(args)...); err != nil || describeURLs(cfg) != want {
+			t.Errorf("%s: %s, %v; want %s", args, describeURLs(cfg), err, want)
+		}
+	}
+}
+
+func TestSettingsAreSavedOnlyOnceAccepted(t *testing.T) {
+	cfg, err := prepared(t, savedMember(t, "--init=127.0.0.1", "--name=m1"), nil, "--name=m2")
+	k, openErr := keyring.Open(cfg.keyringDir())
+	if err := errors.Join(err, openErr); err != nil {
+		t.Fatal(err)
+	}
+	if err := cfg.issueCertificates(k); err != nil {
+		t.Fatal(err)
+	}
+	if saved, err := loadSettings(cfg.keyringDir()); err != nil || saved.Name != "m1" {
+		t.Errorf("before the node has opened: %+v, %v", saved, err)
+	}
+	cfg.saveAcceptedSettings()
+	if saved, err := loadSettings(cfg.keyringDir()); err != nil || saved.Name != "m2" {
+		t.Errorf("after the node has opened: %+v, %v", saved, err)
+	}
+}
+
 // restoredMember returns a data directory as "snapshot restore" and "pki import" leave it.
 func restoredMember(t *testing.T, name string, peerURLs ...string) string {
 	t.Helper()

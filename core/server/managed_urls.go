@@ -119,6 +119,8 @@ func parseInit(value string) (ownAddress, error) {
 func (c *Config) deriveURLs(own ownAddress) error {
 	given, saved := c.managed.given, c.managed.saved
 	saved.Host = own.host
+	saved.ClientResolved = c.resolveAgain(own, given.Client, &saved.Client, saved.ClientResolved)
+	saved.PeerResolved = c.resolveAgain(own, given.Peer, &saved.Peer, saved.PeerResolved)
 	client, err := own.complete(given.Client, saved.Client, cmp.Or(own.port, portOf(given.Client.Advertise), defaultClientPort))
 	if err != nil {
 		return err
@@ -138,6 +140,27 @@ func (c *Config) deriveURLs(own ownAddress) error {
 	c.ListenClientURLs, c.AdvertiseClientURLs, c.ListenClientHTTPURLs = client.Listen, client.Advertise, given.HTTP
 	c.ListenPeerURLs, c.InitialAdvertisePeerURLs = peer.Listen, peer.Advertise
 	return nil
+}
+
+// resolveAgain reports whether a side's listen URL derives from the host name in --init. If it did
+// at the last start, as wasResolved says, the saved URL moves to the name's present address.
+func (c *Config) resolveAgain(own ownAddress, given sideURLs, saved *sideURLs, wasResolved bool) bool {
+	if _, err := netip.ParseAddr(own.host); err == nil || !own.chosen || len(given.Listen) > 0 {
+		return false
+	}
+	if len(saved.Listen) == 0 {
+		return true
+	}
+	if !wasResolved {
+		return false
+	}
+	// An outage of DNS must not keep the member from starting.
+	if ip, err := localIP(own.host); err != nil {
+		c.managed.warnings = append(c.managed.warnings, fmt.Sprintf("listening on %s, as at the last start: --init: %v", saved.Listen[0], err))
+	} else {
+		saved.Listen = []string{httpsURL(ip, portOf(saved.Listen))}
+	}
+	return true
 }
 
 // complete returns the URLs of one side. port is the port to listen on if no URL names one.

@@ -144,6 +144,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	if err := s.awaitReplay(ctx); err != nil {
 		return nil, err
 	}
+	s.cfg.saveAcceptedSettings()
 
 	// Create the services for clients and operators.
 	s.passwords = authn.NewGuard(s.cfg.BcryptCost, s.log)

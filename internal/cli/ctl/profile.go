@@ -20,7 +20,8 @@ endpoints. 'muster ctl enroll' and 'muster server --init' create profiles.
 
 --profile or MUSTERCTL_PROFILE chooses one by name or by path, and "none" disables profiles.
 Otherwise commands use the profile "default", or ` + profile.SystemDir + ` if there is no such
-profile. With --endpoints, they use a profile only if the endpoints belong to its cluster.
+profile. With --endpoints, ctl and the SDK use whichever of your profiles belongs to that cluster,
+unless you choose one; --profile none disables that.
 --cacert, --cert and --key take precedence over a profile. With --user, a profile supplies only the
 endpoints and the CAs.
 

@@ -47,6 +47,7 @@ func (s *State) withIdentity(id enroll.Identity, now, rev int64) (*State, error)
 	n := s.without(old)
 	e := &n.enrolled
 	id.Enrolled = now
+	g := s.Grant(id.Token)
 	if old == nil {
 		if err := e.checkRoom(now); err != nil {
 			return nil, err
@@ -55,9 +56,8 @@ func (s *State) withIdentity(id enroll.Identity, now, rev int64) (*State, error)
 		id.Number = e.lastNumber
 	} else {
 		id.Number, id.Fence, id.Cutoff, id.Former = old.Number, old.Fence, old.Cutoff, old.Former
-		if g := s.Grant(id.Token); g != nil && old.Key == id.Key {
-			id.Fence = max(id.Fence, g.Serial) // no machine lost the name, so newer tokens stay valid
-		} else if old.Revoked == 0 {
+		// If a token only changes the rights, no machine loses the name, so newer tokens stay valid.
+		if old.Revoked == 0 && (g == nil || old.Key != id.Key) {
 			id.Fence = e.lastSerial
 		}
 		if old.Revoked == 0 && old.Key != id.Key {
@@ -66,6 +66,9 @@ func (s *State) withIdentity(id enroll.Identity, now, rev int64) (*State, error)
 		if old.Key != id.Key {
 			id.Former = slices.Concat(old.Former[max(0, len(old.Former)+1-maxFormerKeys):], []enroll.Digest{old.Key})
 		}
+	}
+	if g != nil {
+		id.Fence = max(id.Fence, g.Serial) // an older token must not undo a newer one
 	}
 	e.putIdentity(&id)
 	return n, nil

@@ -286,6 +286,20 @@ func TestTheNewerTokenSetsTheRights(t *testing.T) {
 	}
 }
 
+func TestAnOlderTokenCannotTakeTheName(t *testing.T) {
+	c := newCluster(t)
+	wide := c.token(enroll.Grant{Kind: enroll.Client, Name: "a", Rights: enroll.Rights{Roles: []string{auth.Root}}})
+	c.must(redemption(c.token(enroll.Grant{Kind: enroll.Client, Name: "a"}), "a", "1"))
+	c.refuses(redemption(wide, "a", "2"), enroll.NameTaken, "--name a'")
+}
+
+func TestTheRemedyOmitsTheRightsOfARevokedToken(t *testing.T) {
+	c := newCluster(t)
+	wide := c.token(enroll.Grant{Kind: enroll.Client, Name: "a", Rights: enroll.Rights{Roles: []string{auth.Root}}})
+	c.must(auth.Change{RevokeToken: wide.ID})
+	c.refuses(redemption(wide, "a", "1"), enroll.TokenRevoked, "--name a'")
+}
+
 func TestTheRemedyRepeatsTheRightsOfANamedToken(t *testing.T) {
 	for want, g := range map[string]enroll.Grant{
 		`--name a --services default/web --no-roles'`: {Kind: enroll.Agent, Rights: enroll.Rights{Services: []string{"default/web"}}},

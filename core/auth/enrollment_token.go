@@ -177,9 +177,10 @@ func (s *State) replaceToken(g *enroll.Grant, old *enroll.Identity) string {
 
 // repeatToken returns the remedy for a refused token that has a name. It repeats the token's rights,
 // because the new token would otherwise inherit those of the identity, which may be wider. It omits
-// them if a newer token has set the identity's rights, and for a link, whose role comes from --dc.
+// them if the token was revoked, if a newer token has set the identity's rights, and for a link,
+// whose role comes from --dc.
 func (s *State) repeatToken(g *enroll.Grant) string {
-	if g.Kind == enroll.Member || g.Kind == enroll.Link {
+	if g.Revoked != 0 || g.Kind == enroll.Member || g.Kind == enroll.Link {
 		return createNamedToken(g.Kind, g.Name)
 	}
 	if id := s.Identity(enroll.User(g.Kind, g.Name)); id != nil {

@@ -51,7 +51,7 @@ type identity struct {
 	stored
 
 	// barred holds the tokens that existed when the name was last revoked or replaced, and those up
-	// to the last one that changed its rights.
+	// to the last one that it redeemed.
 	barred  []*token
 	oldKeys []string
 }

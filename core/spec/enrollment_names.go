@@ -112,18 +112,20 @@ func (e *Enrollment) enroll(id *identity) (o Outcome) {
 	user := id.Kind + ":" + id.Name
 	old := e.identities[user]
 	e.identities[user] = id
+	t := e.tokens[id.Token]
+	if t != nil {
+		id.barred = slices.Concat(t.earlier, []*token{t})
+	}
 	if old == nil {
 		e.numbers++
 		id.Number = e.numbers
 		return o
 	}
-	id.Number, id.barred, id.oldKeys = old.Number, old.barred, old.oldKeys
+	id.Number, id.barred, id.oldKeys = old.Number, slices.Concat(old.barred, id.barred), old.oldKeys
 	if old.Key != id.Key {
 		id.oldKeys = append(id.oldKeys, old.Key)
 	}
-	if t := e.tokens[id.Token]; t != nil && old.Key == id.Key {
-		id.barred = slices.Concat(old.barred, t.earlier, []*token{t})
-	} else if old.Revoked == 0 {
+	if old.Revoked == 0 && (t == nil || old.Key != id.Key) {
 		id.barred = sortedValues(e.tokens)
 	}
 	o.RaisesRevision = old.Revoked == 0 && id.Kind == "client"

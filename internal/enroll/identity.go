@@ -78,7 +78,7 @@ type Identity struct {
 	NotAfter   int64  `json:"not_after,omitempty"`
 	// Fence is the Serial of the newest token when the identity was last revoked or replaced. Tokens
 	// up to that one cannot take the name, because the previous holder may have them. If a token
-	// changed only the rights, Fence is that token's Serial.
+	// was redeemed since, Fence is at least that token's Serial.
 	Fence uint64 `json:"fence,omitempty"`
 	// Reset is set if a reset of the CAs revoked the identity. Any new token may then take the name.
 	Reset bool `json:"reset,omitempty"`

@@ -39,6 +39,7 @@ type sweepNode interface {
 	Term() uint64
 	View() *machine.View
 	ReadBarrier(ctx context.Context) error
+	LeaseRemaining(ctx context.Context, id int64) (remaining, granted int64, err error)
 	Propose(ctx context.Context, kind machine.Kind, body []byte, user string, authRevision uint64) (machine.Result, error)
 }
 

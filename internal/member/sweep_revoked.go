@@ -27,6 +27,9 @@ const (
 	// A lease with at most shortTTL seconds expires before evictAfter, unless a client that still has
 	// access renews it. Such a lease is left alone.
 	shortTTL = 30
+	// A lease that was renewed in the last renewedWithin seconds has a client that still has access.
+	// The margin to evictAfter covers the time that an election adds to every lease.
+	renewedWithin = 30
 )
 
 // evictions tracks the hosts whose instances must be removed.
@@ -94,6 +97,13 @@ func (s *sweeper) evict(ctx context.Context, id *enroll.Identity) error {
 		if !leased || l.TTL <= shortTTL && (l.Suspect == 0 || id.Revoked == 0) {
 			continue
 		}
+		inUse, err := s.isRenewedByOthers(ctx, id, l)
+		if err != nil {
+			return err
+		}
+		if inUse {
+			continue
+		}
 		if isAbandoned(v, id, l.ID) {
 			err = s.propose(ctx, machine.LeaseRevoke, &pb.LeaseRevokeRequest{ID: l.ID})
 		} else {
@@ -108,6 +118,19 @@ func (s *sweeper) evict(ctx context.Context, id *enroll.Identity) error {
 		s.log.Info("removed the instances that a revoked or replaced host left behind", "node", id.Name)
 	}
 	return nil
+}
+
+// isRenewedByOthers reports whether a lease is not the host's, and was renewed after the host had
+// lost its access.
+func (s *sweeper) isRenewedByOthers(ctx context.Context, id *enroll.Identity, l lease.Lease) (bool, error) {
+	if number, ok := hostrule.LeaseOwner(l.ID); ok && number == id.Number || l.Suspect != 0 {
+		return false, nil
+	}
+	remaining, granted, err := s.node.LeaseRemaining(ctx, l.ID)
+	if errors.Is(err, lease.ErrNotFound) {
+		return false, nil
+	}
+	return err == nil && granted-remaining <= renewedWithin, err
 }
 
 // markLost records a revoked host as lost if the lease that its record names has survived evict. It

@@ -69,6 +69,19 @@ func TestSweepRemovesTheInstancesOfRevokedAndReplacedHosts(t *testing.T) {
 	})
 }
 
+func TestSweepSparesAForeignLeaseThatIsStillRenewed(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		f.done(f.client.Grant(f.Context(), time.Minute, sdk.WithLeaseID(7)))
+		f.kept = append(f.kept, 7)
+		f.register("live", "h1", 7)
+		f.register("stale", "h1", f.endlessLease(8))
+		f.enroll("h1", "h1")
+		f.change(auth.Change{Revoke: "agent:h1"})
+		f.run(evictAfter + 2*time.Second)
+		f.wantKeys(instancePrefix, "live/h1")
+	})
+}
+
 func TestSweepMarksARevokedHostAsLostWithoutEndingALeaseThatItOnlyNames(t *testing.T) {
 	testSweep(t, func(f *sweepFixture) {
 		shared := f.endlessLease(7)

@@ -101,7 +101,11 @@ func identityRevokeCommand(g *globals) *cobra.Command {
 		Use:   "revoke KIND:NAME",
 		Short: "End the access of an identity",
 		Long: `End the access of an identity. Its requests are rejected and its streams end, although its
-certificate has not expired. The machine can enroll again only with a new token made for its name.`,
+certificate has not expired. The machine can enroll again only with a new token made for its name.
+
+A member that is cut off from the majority learns of the revocation only when it catches up. Until
+then, it still serves the identity: serializable reads, snapshots, certificate renewal and a
+read-only console login.`,
 		Example: `  muster ctl identity revoke client:anne`,
 		RunE: g.runWithPrinter(identitiesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 {
@@ -133,9 +137,13 @@ func nodeRevokeCommand(g *globals) *cobra.Command {
 		Use:   "revoke NODE",
 		Short: "End the access of an enrolled host",
 		Long: `End the access of an enrolled host. Its agent's requests are rejected and its streams end. Its
-instances are removed within a minute, whatever the TTL of their lease; 'node drain' stops their
-traffic at once. The host can enroll again only with a new token made for its name. The command
-requires the root role.`,
+instances are removed within a minute, whatever the TTL of their lease, unless another client renews
+it; 'node drain' stops their traffic at once. The host can enroll again only with a new token made
+for its name. The command requires the root role.
+
+A member that is cut off from the majority learns of the revocation only when it catches up. Until
+then, it still serves the identity: serializable reads, snapshots, certificate renewal and a
+read-only console login.`,
 		Example: `  muster ctl node revoke h12`,
 		RunE: g.runWithPrinter(identitiesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 1 || args[0] == "" {

@@ -92,7 +92,9 @@ func (l *linkTokenFlags) prepare(ctx context.Context, v *invocation, q *enroll.T
 	if err != nil {
 		return "", err
 	}
-	v.notef("%s", account.describeRole(role.Perm))
+	for line := range strings.Lines(account.describeRole(role.Perm)) {
+		v.notef("%s\n", strings.TrimSuffix(line, "\n"))
+	}
 	if !slices.Contains(q.Roles, account.name) {
 		q.Roles = append(q.Roles, account.name)
 	}

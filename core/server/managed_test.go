@@ -38,14 +38,15 @@ func memberToken(kind enroll.Kind, name string) string {
 }
 
 func TestInitDerivesTheURLs(t *testing.T) {
-	for args, want := range map[string]string{
-		"--init=127.0.0.1":               "[127.0.0.1:2379] [127.0.0.1:2379] [127.0.0.1:2380] [127.0.0.1:2380]",
-		"--init=https://127.0.0.1:4000/": "[127.0.0.1:4000] [127.0.0.1:4000] [127.0.0.1:4001] [127.0.0.1:4001]",
-		"--init=localhost:4000":          "[127.0.0.1:4000] [localhost:4000] [127.0.0.1:4001] [localhost:4001]",
-		"--init=127.0.0.1 --listen-client-urls=https://0.0.0.0:4000":                                           "[0.0.0.0:4000] [127.0.0.1:4000] [127.0.0.1:4001] [127.0.0.1:4001]",
-		"--init=127.0.0.1 --initial-advertise-peer-urls=https://m1.example:5000":                               "[127.0.0.1:2379] [127.0.0.1:2379] [127.0.0.1:5000] [m1.example:5000]",
-		"--init=[2001:db8::1]:443 --listen-client-urls=https://[::]:4000 --listen-peer-urls=https://[::]:5000": "[[::]:4000] [[2001:db8::1]:443] [[::]:5000] [[2001:db8::1]:5000]",
+	for _, c := range []struct{ args, want string }{
+		{"--init=127.0.0.1", "[127.0.0.1:2379] [127.0.0.1:2379] [127.0.0.1:2380] [127.0.0.1:2380]"},
+		{"--init=https://127.0.0.1:4000/", "[127.0.0.1:4000] [127.0.0.1:4000] [127.0.0.1:4001] [127.0.0.1:4001]"},
+		{"--init=localhost:4000", "[127.0.0.1:4000] [localhost:4000] [127.0.0.1:4001] [localhost:4001]"},
+		{"--init=127.0.0.1 --listen-client-urls=https://0.0.0.0:4000", "[0.0.0.0:4000] [127.0.0.1:4000] [127.0.0.1:4001] [127.0.0.1:4001]"},
+		{"--init=127.0.0.1 --initial-advertise-peer-urls=https://m1.example:5000", "[127.0.0.1:2379] [127.0.0.1:2379] [127.0.0.1:5000] [m1.example:5000]"},
+		{"--init=[2001:db8::1]:443 --listen-client-urls=https://[::]:4000 --listen-peer-urls=https://[::]:5000", "[[::]:4000] [[2001:db8::1]:443] [[::]:5000] [[2001:db8::1]:5000]"},
 	} {
+		args, want := c.args, c.want
 		cfg, err := prepared(t, t.TempDir(), nil, strings.Fields(args)...)
 		if got := describeURLs(cfg); err != nil || got != want {
 			t.Errorf("%s: %s, %v; want %s", args, got, err, want)
@@ -87,26 +88,27 @@ func TestTokenComesFromEverySourceButTheCommandLine(t *testing.T) {
 
 func TestBadFirstStartChangesNothing(t *testing.T) {
 	token := "--enroll-file=" + passwordFile(t, memberToken(enroll.Member, ""))
-	for args, want := range map[string]string{
-		"--init=0.0.0.0":               "not an address that other machines can connect to",
-		"--init=:2379":                 "not an address that other machines can connect to",
-		"--init=[::]":                  "not an address that other machines can connect to",
-		"--init=192.0.2.1":             "192.0.2.1 is not an address of this machine",
-		"--init=127.0.0.1:65535":       "not a port",
-		"--init=127.0.0.1,127.0.0.2":   "is not an address",
-		"--init=http://127.0.0.1:2379": "is not an address",
-		"--init=127.0.0.1 " + token:    "remove --init",
-		"--init=127.0.0.1 --name=a/b":  "--name",
-		"--init=127.0.0.1 --auto-tls --join=https://127.0.0.1:1":                 "--auto-tls, --join: cannot be combined with --init",
-		"--init=127.0.0.1 --listen-client-urls=http://127.0.0.1:2379":            "does not use TLS",
-		"--init=127.0.0.1 --listen-peer-urls=http://127.0.0.1:2380":              "does not use TLS",
-		token + " --cert-file=x":                                                 "--cert-file: cannot be combined with an enrollment token",
-		"--enroll-file=" + passwordFile(t, "\n"):                                 "holds no enrollment token",
-		"--enroll-file=" + passwordFile(t, memberToken(enroll.Agent, "")):        "not for a member",
-		"--enroll-file=" + passwordFile(t, memberToken(enroll.Member, "")[:100]): "truncated",
-		"--enroll-file=" + filepath.Join(t.TempDir(), "missing"):                 "cannot read the enrollment token",
-		"--new-admin-profile":                                                    "holds no CA keys",
+	for _, c := range []struct{ args, want string }{
+		{"--init=0.0.0.0", "not an address that other machines can connect to"},
+		{"--init=:2379", "not an address that other machines can connect to"},
+		{"--init=[::]", "not an address that other machines can connect to"},
+		{"--init=192.0.2.1", "192.0.2.1 is not an address of this machine"},
+		{"--init=127.0.0.1:65535", "not a port"},
+		{"--init=127.0.0.1,127.0.0.2", "is not an address"},
+		{"--init=http://127.0.0.1:2379", "is not an address"},
+		{"--init=127.0.0.1 " + token, "remove --init"},
+		{"--init=127.0.0.1 --name=a/b", "--name"},
+		{"--init=127.0.0.1 --auto-tls --join=https://127.0.0.1:1", "--auto-tls, --join: cannot be combined with --init"},
+		{"--init=127.0.0.1 --listen-client-urls=http://127.0.0.1:2379", "does not use TLS"},
+		{"--init=127.0.0.1 --listen-peer-urls=http://127.0.0.1:2380", "does not use TLS"},
+		{token + " --cert-file=x", "--cert-file: cannot be combined with an enrollment token"},
+		{"--enroll-file=" + passwordFile(t, "\n"), "holds no enrollment token"},
+		{"--enroll-file=" + passwordFile(t, memberToken(enroll.Agent, "")), "not for a member"},
+		{"--enroll-file=" + passwordFile(t, memberToken(enroll.Member, "")[:100]), "truncated"},
+		{"--enroll-file=" + filepath.Join(t.TempDir(), "missing"), "cannot read the enrollment token"},
+		{"--new-admin-profile", "holds no CA keys"},
 	} {
+		args, want := c.args, c.want
 		dir := filepath.Join(t.TempDir(), "data")
 		if _, err := prepared(t, dir, nil, strings.Fields(args)...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", args, err, want)

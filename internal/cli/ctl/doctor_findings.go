@@ -29,6 +29,8 @@ type diagnosis struct {
 	Problems []problem.Problem `json:"problems,omitzero"`
 	// ProblemsStale is set if the list comes from a member without a quorum.
 	ProblemsStale bool `json:"problems_stale,omitempty"`
+	// Certificates lists the validity of the certificates that the members present.
+	Certificates []doctor.Certificate `json:"certificates,omitempty"`
 	// Advice says what to do although nothing is broken. It never affects the exit code.
 	Advice []finding `json:"advice,omitempty"`
 
@@ -43,6 +45,9 @@ func diagnose(e *doctor.Exam) diagnosis {
 	d := diagnosis{Findings: []finding{}, Retention: e.Retentions(), summary: summary.Text, releases: e.MixedReleases()}
 	for _, t := range troubles {
 		d.Findings = append(d.Findings, finding{Problem: t.Problem.Text, Remedy: t.Remedy.Text})
+	}
+	for _, m := range e.Members {
+		d.Certificates = append(d.Certificates, m.Certificates...)
 	}
 	return d
 }

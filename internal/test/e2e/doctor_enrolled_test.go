@@ -21,6 +21,10 @@ func TestDoctorTellsOnlyRootAboutTheCAAndRevokedHosts(t *testing.T) {
 		return r.code == 0 && strings.Contains(r.stdout, "All is well") && strings.Contains(r.stdout, advice)
 	})
 
+	if out := c.TryCtl(t, "doctor", "-w=json").stdout; !strings.Contains(out, `"certificates":[{"url":"https://`) || !strings.Contains(out, `"not_after":"2`) {
+		t.Errorf("doctor does not list the members' certificates: %s", out)
+	}
+
 	token := must[enroll.Token](t)(enroll.ParseToken(c.Token(t, "--for=agent")))
 	must[*profile.Profile](t)(profile.Enroll(within(t, waitTimeout), filepath.Join(t.TempDir(), "identity"), token, "h1", nil))
 	c.Ctl(t, "put", hostrecord.HostKey("h1"), string(hostrecord.Encode(hostrecord.Host{Lost: time.Now()})))

@@ -152,7 +152,7 @@ func (s *State) checkTakeover(old *enroll.Identity, g *enroll.Grant) error {
 	case g.Name == "":
 		return refuse(enroll.NameTaken, "%s is already enrolled with another key: choose another name, or, to replace it, %s", old.User(), remedy)
 	case g.Serial <= old.Fence && g.ID != old.Token:
-		return refuse(enroll.NameTaken, "%s was revoked or replaced after this token was created: to replace it again, %s", old.User(), remedy)
+		return refuse(enroll.NameTaken, "%s has enrolled with a newer token, or was revoked or replaced after this token was created: to replace it again, %s", old.User(), remedy)
 	}
 	return nil
 }

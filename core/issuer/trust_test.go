@@ -205,7 +205,7 @@ func TestRestoreUsesTheLaterKeysAndDeletesNone(t *testing.T) {
 				return nil
 			})
 			_, err := try(m, enroll.TrustExport, enroll.Empty{})
-			wantStatus(t, err, codes.Unavailable, "muster pki import")
+			wantStatus(t, err, codes.FailedPrecondition, "muster pki import")
 			_, err = try(m, enroll.TokenCreate, enroll.TokenRequest{Kind: enroll.Agent, Uses: 1, TTL: time.Hour})
 			wantStatus(t, err, codes.Unavailable, "muster pki reset")
 			m.stop()

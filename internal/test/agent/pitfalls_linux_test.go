@@ -107,6 +107,7 @@ func TestAgentCrashKeepsDrainAndLeavesNoStaleInstances(t *testing.T) {
 	h.configure(service("web", "10.0.0.1"), service("new", "10.0.0.1"))
 	h.reboot()
 	h.awaitAddresses("new", "10.0.0.1")
+	h.awaitAddresses("ghost", "") // the agent registers before it deregisters
 	equal(t, "ghosts", lookup(h.http, "ghost?status=any").text, "")
 	equal(t, "drained", lookup(h.http, "web?status=draining").text, "10.0.0.1")
 	h.awaitAddresses("web", "")

@@ -50,8 +50,13 @@ func compatTests() []compatTest {
 	}
 }
 
-func TestCompatEtcdClientWithOneMember(t *testing.T)    { runCompat(t, startCluster(t, 1)) }
-func TestCompatEtcdClientWithThreeMembers(t *testing.T) { runCompat(t, startCluster(t, 3)) }
+func TestCompatEtcdClientWithOneMember(t *testing.T) { runCompat(t, startCluster(t, 1)) }
+
+// These tests need one leader throughout, which a short stall of a busy machine must not depose.
+func TestCompatEtcdClientWithThreeMembers(t *testing.T) {
+	runCompat(t, startCluster(t, 3, "--election-timeout=2000"))
+}
+
 func TestCompatEtcdClientOverTLSWithUsers(t *testing.T) {
 	t.Parallel()
 	runCompat(t, startSecured(t, "m1", "m2", "m3"))

@@ -44,11 +44,14 @@ QUICK_PKGS = $(shell $(GO) list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImp
 quick: ## Run the fast unit tests, without real processes or long simulations
 	@$(GO) test -vet=off -count=1 -short -timeout 5m -p $(AT_ONCE) $(QUICK_PKGS)
 
+# The end-to-end tests take longest and mostly wait, so they start first.
+E2E_FIRST = awk '/internal\/test\/e2e$$/ { print; next } { rest = rest $$0 "\n" } END { printf "%s", rest }'
+
 # The simulator runs separately so that its report is printed. Vet is left to lint. Results are not
 # cached, because go test does not notice changes to the binary.
 test race: export MUSTER_E2E_BINARY = $(CURDIR)/$(BIN)/muster
 test: deps build ## Run all tests, the fixed simulation seeds and the quick mutation tests
-	$(GO) test -vet=off -count=1 -timeout 20m -p $(AT_ONCE) $$($(GO) list $(PKGS) | grep -v /core/simtest)
+	$(GO) test -vet=off -count=1 -timeout 20m -p $(AT_ONCE) $$($(GO) list $(PKGS) | grep -v /core/simtest | $(E2E_FIRST))
 	set -o pipefail; $(GO) test -vet=off -count=1 -timeout 20m -v ./core/simtest | grep -vE '^ *(=== |--- PASS|PASS$$)|^time='
 	$(GO) test -vet=off -count=1 -timeout 20m -tags simbugs -short -run 'TestMutants|TheModel' ./core/simtest $(MODELS)
 

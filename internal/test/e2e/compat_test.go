@@ -54,7 +54,7 @@ func TestCompatEtcdClientWithOneMember(t *testing.T) { runCompat(t, startCluster
 
 // These tests need one leader throughout, which a short stall of a busy machine must not depose.
 func TestCompatEtcdClientWithThreeMembers(t *testing.T) {
-	runCompat(t, startCluster(t, 3, "--election-timeout=2000"))
+	runCompat(t, startCluster(t, 3, "--election-timeout=1000"))
 }
 
 func TestCompatEtcdClientOverTLSWithUsers(t *testing.T) {

@@ -116,6 +116,8 @@ func TestProblemPagesSurviveARepair(t *testing.T) {
 func TestFailoverReplacesDownAndJoinsItsCause(t *testing.T) {
 	m := startMember(t)
 	confirm := func(at time.Time) { m.put(linkstate.CursorKey("eu"), string(linkstate.Cursor{Heard: at}.Encode())) }
+	// The instance comes first, because a catalog without it would yield the same problem IDs.
+	m.commit(instanceWithStatus("web", "a", "h1", discovery.StatusCritical)...)
 	m.put(linkstate.NameKey, "us")
 	for _, svc := range []string{"web", "remote", "mail"} {
 		policy := discovery.Service{NS: "default", Name: svc, Failover: []string{"eu"}}
@@ -124,7 +126,6 @@ func TestFailoverReplacesDownAndJoinsItsCause(t *testing.T) {
 		m.put(linkstate.Key("eu", string(op.KeyBytes())), string(op.ValueBytes()))
 	}
 	confirm(time.Now())
-	m.commit(instanceWithStatus("web", "a", "h1", discovery.StatusCritical)...)
 	m.put(hostrecord.HostKey("h7"), string(hostrecord.Encode(hostrecord.Host{Lost: time.Now(), Services: []string{"mail"}})))
 	found := m.awaitProblems("host_lost/h7", "service_failed_over/remote", "service_failed_over/web")
 	if found[0].Problem.Args["remote"] != "mail" || found[2].DC != "eu" || !strings.Contains(found[2].Cause.Text, "no database") {

@@ -40,7 +40,7 @@ func (u *Users) byCertificate(ctx context.Context, c access.Credentials, catchUp
 	return access.Caller{User: c.CommonName, Revision: state.Revision}, nil
 }
 
-// A certificate is what authentication uses of a verified client certificate.
+// A certificate holds the fields of a verified client certificate that authentication needs.
 type certificate struct {
 	name string
 	key  enroll.Digest // empty unless the certificate was issued to an identity

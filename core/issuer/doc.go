@@ -38,8 +38,8 @@
 // then stores them, and the other members fetch them. Nothing has been issued from them yet, so if
 // no member turns out to have them, the leader generates new ones.
 //
-// A rotation makes a copy of the old keys worthless once it is complete. Until then, whoever holds
-// that copy can pose as a member or as root, and can obtain the new keys in the same way.
+// The old keys remain valid until the rotation is complete. Until then, anyone who has them can
+// impersonate a member or root, and can thereby obtain the new keys.
 //
 // # Reset
 //

@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/enroll"
 )
 
-// A call is a request of the exchange, with what the connection tells about its sender.
+// A call is a request of the exchange, together with the address and key of its sender.
 type call struct {
 	enroll.Request
 	from   string // IP address

@@ -54,7 +54,7 @@ type Config struct {
 	Read       TokenReader
 }
 
-// Stored is what Load found. At least one of Profile and Token is set.
+// Stored is the result of Load. At least one of Profile and Token is set.
 type Stored struct {
 	Config
 	Profile *profile.Profile // nil before the first enrollment

@@ -92,7 +92,7 @@ type Identity struct {
 // User returns the identity's user name.
 func (i *Identity) User() string { return User(i.Kind, i.Name) }
 
-// Rights are what a token passes on to the identities that enroll with it.
+// Rights are the permissions that a token grants to the identities that enroll with it.
 type Rights struct {
 	Roles []string `json:"roles,omitempty"` // sorted
 	// Services lists the services that an agent may register, sorted, as NAMESPACE/SERVICE.

@@ -46,7 +46,7 @@ func (l *consoleLogin) createCode(q *http.Request) (any, error) {
 	if !state.Enabled {
 		return console.Code{}, nil
 	}
-	// Otherwise whoever holds a token that expires could keep replacing it.
+	// Reject login tokens, because their holder could otherwise extend a login indefinitely.
 	if given := httpx.CredentialsOf(q); given.Token != "" && !given.Basic {
 		return nil, httpx.Errorf(http.StatusForbidden, "a login token cannot create another login: use a password or a client certificate")
 	}

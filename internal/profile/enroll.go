@@ -29,7 +29,7 @@ const checkTimeout = 3 * time.Second
 //
 // An existing profile is returned even if the token is zero, spent or of another cluster, or if no
 // member answers. It is replaced only if its cluster has revoked or forgotten it, and accepts the
-// token for a new key. [Profile.TokenID] tells whether the token was used.
+// token for a new key. Compare [Profile.TokenID] with the token's ID to see if it was used.
 //
 // The exception is a new token for the identity's own name, which changes its rights and keeps its
 // key. Enroll fails if no member answers that request. For a refusal, see [Profile.Refusal].

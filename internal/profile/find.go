@@ -281,7 +281,7 @@ func (r *record) fits(endpoints []string, answers map[string]answer) (fits bool)
 	return fits
 }
 
-// An answer is what an endpoint has revealed about its cluster. It is zero if the endpoint is down.
+// An answer is the result of probing an endpoint. It is zero if the endpoint is down.
 type answer struct {
 	chain    exchange.Chain
 	stranger bool

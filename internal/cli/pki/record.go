@@ -37,7 +37,7 @@ type entry struct {
 	serial *big.Int
 }
 
-// An inventory is what a PKI directory knows about its certificates.
+// An inventory lists the CAs and the issued certificates of a PKI directory.
 type inventory struct {
 	ca, peerCA *x509.Certificate // peerCA is nil if its file is missing
 	revoked    map[string]bool   // by serial number

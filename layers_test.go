@@ -24,7 +24,7 @@ const utilities = `
 	internal/agefile internal/atomicfile internal/binding internal/budget/... internal/certclock internal/certmetric internal/clientenv internal/clientinfo
 	internal/ctxutil internal/dialopt internal/enroll/... internal/fairshare internal/historyid
 	internal/hostrecord internal/hostrule internal/httpx internal/profile
-	internal/idleticker internal/interval internal/openapi internal/parse internal/pbwire
+	internal/idleticker internal/interval internal/moment internal/openapi internal/parse internal/pbwire
 	internal/redact internal/relayed internal/relaylimit internal/release internal/reserve internal/retry internal/signin
 	internal/simbug internal/socket internal/termescape internal/textfile internal/vfs
 	internal/waitkey internal/yamlfile`
@@ -45,6 +45,7 @@ var layers = []rule{
 	{"core/authn", "core/auth core/access", "authentication does not depend on the request"},
 	{"core/machine", "core/mvcc core/lease core/auth core/membership", "the state machine knows no log, disk or network"},
 	{"core/checkpoint", "core/mvcc core/lease core/membership core/machine", "a checkpoint is the state as a file"},
+	{"core/archive", "core/machine", "the archive format knows commands, but no storage"},
 	{"core/watch", "core/mvcc", "watches know events and history, but not raft"},
 	{"core/replica", "core/wal core/checkpoint", "the raft stepper does not know the state"},
 	{"core/transport", "core/pki core/checkpoint", "the transport only moves bytes between members"},

@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/moment"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/recipes/queue"
@@ -249,6 +250,6 @@ func TestParseTime(t *testing.T) {
 		"10m": "03-02 10:50", "2h ago": "03-02 09:00", "11:30": "03-02 10:30", "14:05:00": "03-01 13:05",
 		"2026-02-01": "01-31 23:00", "2026-02-01T08:00:00Z": "02-01 08:00",
 	} {
-		expect(t, want, must(ParseTime(typed, now)).UTC().Format("01-02 15:04"))
+		expect(t, want, must(moment.ParseTime(typed, now)).UTC().Format("01-02 15:04"))
 	}
 }

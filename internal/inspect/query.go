@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/parse"
@@ -96,25 +95,4 @@ func (q *query) service(name string) discovery.Ref {
 	ns, svc, err := discovery.ParseService(q.required(name))
 	q.check(name, err)
 	return discovery.Ref{NS: ns, Svc: svc}
-}
-
-// ParseTime parses a time in the past. It accepts an RFC 3339 timestamp, a date, a time of day, or
-// a duration. A date or time of day uses the time zone of the argument now. A duration is
-// subtracted from that argument.
-func ParseTime(s string, now time.Time) (time.Time, error) {
-	for _, layout := range []string{time.RFC3339, time.DateTime, "2006-01-02T15:04:05", "2006-01-02 15:04", "2006-01-02T15:04", time.DateOnly} {
-		if t, err := time.ParseInLocation(layout, s, now.Location()); err == nil {
-			return t, nil
-		}
-		if t, err := time.ParseInLocation(layout, now.Format(time.DateOnly)+" "+s, now.Location()); err == nil && strings.Contains(s, ":") {
-			if t.After(now) {
-				t = t.AddDate(0, 0, -1)
-			}
-			return t, nil
-		}
-	}
-	if ago, err := parse.Duration(strings.TrimPrefix(strings.TrimSuffix(s, " ago"), "-")); err == nil {
-		return now.Add(-ago), nil
-	}
-	return time.Time{}, fmt.Errorf("%q is not a time: write 14:05, 2026-03-01T14:05:00Z, or 10m for ten minutes ago", s)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/moment"
 )
 
 // These constants limit how long a request waits for the quorum or for other members. After that
@@ -57,7 +58,7 @@ func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 	rev := q.number("rev", 0, 0, math.MaxInt64)
 	var when time.Time
 	if q.Get("at") != "" {
-		when, err = ParseTime(q.Get("at"), time.Now().UTC())
+		when, err = moment.ParseTime(q.Get("at"), time.Now().UTC())
 		if q.check("at", err); rev != 0 {
 			q.reject("at", "give a time or a revision, not both")
 		}

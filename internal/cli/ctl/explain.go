@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/inspect"
 	"github.com/musterhq/muster/internal/inspect/explain"
+	"github.com/musterhq/muster/internal/moment"
 )
 
 func explainCommand(g *globals) *cobra.Command {
@@ -45,7 +46,7 @@ func explainSubject(g *globals, subject, argument, example, short string) *cobra
 			}
 			query := url.Values{"name": args, "rev": {strconv.FormatInt(rev, 10)}, "limit": {strconv.FormatInt(limit, 10)}}
 			if v.cmd.Flags().Changed("at") {
-				t, err := inspect.ParseTime(at, time.Now())
+				t, err := moment.ParseTime(at, time.Now())
 				if err != nil {
 					return badArgs("--at: %v", err)
 				}

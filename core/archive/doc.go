@@ -1,0 +1,2 @@
+// Package archive defines the format of continuous backups.
+package archive

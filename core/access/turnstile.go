@@ -20,6 +20,16 @@ const (
 	// turnBytes is the most that a throttled connection reads each time it gets a slot. It is
 	// enough for a few dozen requests.
 	turnBytes = 8 << 10
+	// throttledReads is how many reads wait for a slot after a rejection. One is not enough: many
+	// rejections come after the next read has begun, and an unthrottled read takes in hundreds of
+	// requests.
+	throttledReads = 16
+	// refusalTime is how long a slot stays taken for each rejected request. It bounds the rate of
+	// rejections, which would otherwise use all the time of the slot's processor.
+	refusalTime = 100 * time.Microsecond
+	// shortestRest is the shortest delay that a timer keeps accurately. Shorter rests are skipped,
+	// so that thousands of connections with one rejection each do not wait for each other.
+	shortestRest = time.Millisecond
 	// longestTurn limits how long a connection keeps its slot if the client does not read its
 	// responses.
 	longestTurn = 100 * time.Millisecond
@@ -28,6 +38,15 @@ const (
 // NewTurnstile returns a Turnstile that lets throttled connections use half of the processors.
 func NewTurnstile() *Turnstile {
 	return &Turnstile{turns: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))}
+}
+
+// release frees a slot after the given rest.
+func (t *Turnstile) release(rest time.Duration) {
+	if rest < shortestRest {
+		<-t.turns
+		return
+	}
+	time.AfterFunc(rest, func() { <-t.turns })
 }
 
 // Conn wraps a client connection so that the Turnstile can throttle it. Call it once the
@@ -53,28 +72,30 @@ type Conn struct {
 	net.Conn
 	Client
 	turnstile *Turnstile
-	refused   atomic.Bool // a request was rejected since the last Read
-	tookTurn  bool        // the last Read acquired a slot; used only by the reading goroutine
+	throttled atomic.Int32 // number of reads that must still wait for a slot
+	refusals  atomic.Int32 // number of rejections since the connection last released a slot
+	tookTurn  bool         // the last Read acquired a slot; used only by the reading goroutine
 
 	mu      sync.Mutex // guards the fields below
 	hasTurn bool       // the connection currently holds a slot
 	turn    int        // number of the current slot; stops an old timer from releasing a newer slot
+	began   time.Time  // when the current slot was acquired
 
 	once   sync.Once
 	closed chan struct{} // closed with the connection
 }
 
 // Read reads from the connection, after releasing the turnstile slot that the connection may hold.
-// If the previous request was rejected, Read waits for a new slot before it returns.
+// If a request was rejected recently, Read waits for a new slot before it returns.
 func (c *Conn) Read(b []byte) (int, error) {
 	if c.tookTurn {
 		c.tookTurn = false
 		c.endCurrentTurn()
 	}
-	if !c.refused.Load() {
+	if c.throttled.Load() <= 0 {
 		return c.Conn.Read(b)
 	}
-	c.refused.Store(false)
+	c.throttled.Add(-1)
 	n, err := c.Conn.Read(b[:min(len(b), turnBytes)])
 	if err == nil {
 		c.waitForTurn()
@@ -90,7 +111,7 @@ func (c *Conn) waitForTurn() {
 	}
 	c.tookTurn = true
 	c.mu.Lock()
-	c.hasTurn = true
+	c.hasTurn, c.began = true, time.Now()
 	c.turn++
 	turn := c.turn
 	c.mu.Unlock()
@@ -114,7 +135,8 @@ func (c *Conn) endTurn(turn int) {
 	defer c.mu.Unlock()
 	if c.hasTurn && c.turn == turn {
 		c.hasTurn = false
-		<-c.turnstile.turns
+		owed := min(time.Duration(c.refusals.Swap(0))*refusalTime, longestTurn)
+		c.turnstile.release(owed - time.Since(c.began))
 	}
 }
 
@@ -124,8 +146,11 @@ func (c *Conn) Close() error {
 	return c.Conn.Close()
 }
 
-// Refused records that a request was rejected, so that the next Read waits for a slot.
-func (c *Conn) Refused() { c.refused.Store(true) }
+// Refused records that a request was rejected, so that the next reads wait for a slot.
+func (c *Conn) Refused() {
+	c.refusals.Add(1)
+	c.throttled.Store(throttledReads)
+}
 
 // RemoteAddr returns an [Addr], which lets a gRPC handler find its connection.
 func (c *Conn) RemoteAddr() net.Addr { return Addr{c.Conn.RemoteAddr(), c} }

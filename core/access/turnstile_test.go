@@ -57,15 +57,51 @@ func TestRefusedConnectionsReadOneAfterAnotherAndOthersDoNotWait(t *testing.T) {
 		if got := reads(bystander)(); got != 2*turnBytes {
 			t.Fatalf("one that was not refused read %d bytes", got)
 		}
-		// This read is not throttled, because none of the connection's requests was rejected since
-		// its last read.
-		if got := reads(first)(); got != 2*turnBytes {
-			t.Fatalf("the first connection read %d bytes after releasing the slot", got)
-		}
+		again := reads(first) // releases the slot, and waits for it again
 		if got := waits(); got != turnBytes {
 			t.Fatalf("the second connection read %d bytes while holding the slot", got)
 		}
 		second.Close()
+		if got := again(); got != turnBytes {
+			t.Fatalf("the first connection read %d bytes in its second turn", got)
+		}
+		first.Close()
+	})
+}
+
+func TestThrottlingEndsSomeReadsAfterTheLastRefusal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := throttledConn(&Turnstile{turns: make(chan struct{}, 1)})
+		refuse(c)
+		for i := range throttledReads {
+			if got := reads(c)(); got != turnBytes {
+				t.Fatalf("read %d returned %d bytes, want %d", i, got, turnBytes)
+			}
+		}
+		if got := reads(c)(); got != 2*turnBytes {
+			t.Fatalf("read %d bytes, want an unthrottled read", got)
+		}
+	})
+}
+
+func TestRefusalsAreLimitedInRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const turns, perTurn = 100, 30
+		c := throttledConn(&Turnstile{turns: make(chan struct{}, 1)})
+		refuse(c)
+		began := time.Now()
+		for range turns + 1 {
+			if _, err := c.Read(make([]byte, turnBytes)); err != nil {
+				t.Fatal(err)
+			}
+			for range perTurn {
+				refuse(c)
+			}
+		}
+		if took, want := time.Since(began), (turns*perTurn+1)*refusalTime; took != want {
+			t.Errorf("%d refusals took %v, want %v", turns*perTurn+1, took, want)
+		}
+		c.Close()
 	})
 }
 

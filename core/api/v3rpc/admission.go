@@ -102,14 +102,17 @@ func chargeAddress(ctx context.Context, address string) context.Context {
 
 // refuse handles a write that the node has rejected. It records the rejection, so that the tap
 // method can reject the caller's next writes early. It then waits for a delay that the pacer
-// derives from the write's size, and returns the error for the client.
+// derives from the write's size, and returns the error for the client. If the pacer is full, it
+// throttles the connection instead.
 func (a *admission) refuse(ctx context.Context, size int) error {
 	if o, ok := originOf(ctx); ok {
 		method, _ := grpc.Method(ctx)
 		o.refusals.add(callOf(ctx, method), access.From(ctx).User, time.Now())
 	}
 	_, capacity := a.room()
-	a.pacer.delay(ctx, size, maxDelayed(capacity))
+	if !a.pacer.delay(ctx, size, maxDelayed(capacity)) {
+		noteRefusal(ctx)
+	}
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
 

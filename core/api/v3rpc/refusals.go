@@ -32,11 +32,11 @@ type pacer struct {
 	next time.Time
 }
 
-// delay waits until it is time to refuse a write of the given size in bytes. It returns at once if
-// the number of refusals being delayed has reached limit.
-func (p *pacer) delay(ctx context.Context, size int, limit int64) {
+// delay waits until it is time to refuse a write of the given size in bytes. It returns false at
+// once if the number of refusals being delayed has reached limit.
+func (p *pacer) delay(ctx context.Context, size int, limit int64) bool {
 	if p.held.Load() >= limit {
-		return
+		return false
 	}
 	weight := int64(1 + size/refusalBytes)
 	p.held.Add(weight)
@@ -52,6 +52,7 @@ func (p *pacer) delay(ctx context.Context, size int, limit int64) {
 		wait = min(wait, deadline.Sub(now)/2)
 	}
 	retry.Sleep(ctx, wait)
+	return true
 }
 
 const (

@@ -108,6 +108,8 @@ var layers = []rule{
 	{"internal/cli/server", "core/server core/node core/node/etcddata internal/member internal/config internal/runtimetune internal/systemd", "the command only configures and runs a member"},
 	{"internal/cli/ctl internal/cli/ctlv2/...", `core/... internal/cli/connect internal/cli/ctl internal/cli/ctlv2/client internal/config internal/console
 		internal/inspect/...` + clientLibraries, "ctl is a client, except for offline work on data directories"},
+	{"internal/cli/backup", `core/... sdk internal/agent internal/backup internal/backupstatus internal/blob internal/cli/archiveflags internal/cli/connect
+		internal/cli/restoreflags internal/config internal/daemonid internal/inspect/phrase internal/systemd`, "the commands only configure the runner and read archives"},
 	{"internal/cli/pki", "core/pki core/issuer/... sdk internal/cli/connect internal/config", "the command manages certificates and CAs"},
 	{"internal/cli/link", "sdk discovery discovery/link internal/agent internal/cli/connect internal/config internal/daemonid internal/linkstate internal/systemd", "the command only configures and runs links"},
 	{"internal/cli/registrar", "discovery registrar internal/agent internal/config internal/systemd internal/trustedexec", "the command runs a part of the agent"},

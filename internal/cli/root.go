@@ -15,6 +15,7 @@ import (
 	core "github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/agent"
 	"github.com/musterhq/muster/internal/bench"
+	"github.com/musterhq/muster/internal/cli/backup"
 	"github.com/musterhq/muster/internal/cli/ctl"
 	"github.com/musterhq/muster/internal/cli/link"
 	"github.com/musterhq/muster/internal/cli/pki"
@@ -138,7 +139,7 @@ func buildCommand(argv []string) (root *cobra.Command, args []string) {
 		return config.Usage(err)
 	})
 	serve := server.Command()
-	root.AddCommand(serve, server.Import(), bench.Command(), link.Command(), pkiCommand(), manCommand(), versionCommand())
+	root.AddCommand(serve, server.Import(), backup.Command(), bench.Command(), link.Command(), pkiCommand(), manCommand(), versionCommand())
 	root.AddCommand(agent.Command(), registrarCommand(), agent.DNSCommand(), agent.GatewayCommand(), agent.GRPCProxyCommand())
 	checkArgs(root)
 	if len(args) > 0 && args[0] == "ctl" {

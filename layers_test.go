@@ -21,7 +21,7 @@ type rule struct{ packages, imports, reason string }
 
 // utilities may be imported by any package. They may import only each other.
 const utilities = `
-	internal/agefile internal/atomicfile internal/binding internal/budget/... internal/certclock internal/certmetric internal/clientenv internal/clientinfo
+	internal/agefile internal/atomicfile internal/backupstatus internal/binding internal/blob internal/budget/... internal/certclock internal/certmetric internal/clientenv internal/clientinfo
 	internal/ctxutil internal/dialopt internal/enroll/... internal/fairshare internal/historyid
 	internal/hostrecord internal/hostrule internal/httpx internal/profile
 	internal/idleticker internal/interval internal/moment internal/openapi internal/parse internal/pbwire

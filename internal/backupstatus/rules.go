@@ -1,0 +1,66 @@
+package backupstatus
+
+import "time"
+
+// A Runner is what the cluster knows about the runner that a record names.
+type Runner struct {
+	Gone bool // the record's lease does not exist
+	// GoneSince is when the lease ended. The zero time means too long ago to be known.
+	GoneSince time.Time
+}
+
+// A Fault is a reason to report an archive.
+type Fault int
+
+// The faults. [Record.Late] returns the first two, and [Record.Unverified] the others.
+const (
+	None          Fault = iota
+	Stopped             // no runner is running
+	Failing             // the runner is failing or behind
+	VerifyFailed        // the last verification failed
+	NeverVerified       // no verification has succeeded
+	VerifyOverdue       // the last verification is older than VerifyWithin
+)
+
+func (r *Record) lateAfter() time.Duration {
+	if r.LateAfter <= 0 {
+		return DefaultLateAfter
+	}
+	return r.LateAfter
+}
+
+func (r *Record) hasStopped(now time.Time, runner Runner) bool {
+	return runner.Gone && (runner.GoneSince.IsZero() || now.Sub(runner.GoneSince) > r.lateAfter())
+}
+
+// Late reports why recent writes are not being backed up, and since when if that is known. A
+// restart, a takeover or an outage that is shorter than r.LateAfter is no fault.
+func (r *Record) Late(now time.Time, runner Runner) (fault Fault, since time.Time) {
+	failing := !r.FailingSince.IsZero()
+	switch {
+	case r.hasStopped(now, runner) && failing:
+		return Stopped, r.FailingSince
+	case r.hasStopped(now, runner):
+		return Stopped, runner.GoneSince
+	case failing && now.Sub(r.FailingSince).Abs() > r.lateAfter(): // the runner's clock may be ahead
+		return Failing, r.FailingSince
+	}
+	return None, time.Time{}
+}
+
+// Unverified reports why the archive is not known to be restorable, and since when.
+func (r *Record) Unverified(now time.Time, runner Runner) (fault Fault, since time.Time) {
+	switch {
+	case !r.VerifyFailed.IsZero() && !r.Verified.After(r.VerifyFailed):
+		return VerifyFailed, r.VerifyFailed
+	case r.VerifyWithin <= 0:
+	case !r.Verified.IsZero():
+		if now.Sub(r.Verified) > r.VerifyWithin {
+			return VerifyOverdue, r.Verified.Add(r.VerifyWithin)
+		}
+	case r.FirstBackup.IsZero():
+	case !r.Verifying || r.hasStopped(now, runner) || now.Sub(r.FirstBackup) > r.VerifyWithin:
+		return NeverVerified, r.FirstBackup
+	}
+	return None, time.Time{}
+}

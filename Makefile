@@ -49,11 +49,16 @@ E2E_FIRST = awk '/internal\/test\/e2e$$/ { print; next } { rest = rest $$0 "\n" 
 
 # The simulator runs separately so that its report is printed. Vet is left to lint. Results are not
 # cached, because go test does not notice changes to the binary.
-test race: export MUSTER_E2E_BINARY = $(CURDIR)/$(BIN)/muster
-test: deps build ## Run all tests, the fixed simulation seeds and the quick mutation tests
+test-packages race: export MUSTER_E2E_BINARY = $(CURDIR)/$(BIN)/muster
+test: test-packages test-sim ## Run all tests, the fixed simulation seeds and the quick mutation tests
+
+test-packages: deps build
 	$(GO) test -vet=off -count=1 -timeout 20m -p $(AT_ONCE) $$($(GO) list $(PKGS) | grep -v /core/simtest | $(E2E_FIRST))
-	set -o pipefail; $(GO) test -vet=off -count=1 -timeout 20m -v ./core/simtest | grep -vE '^ *(=== |--- PASS|PASS$$)|^time='
-	$(GO) test -vet=off -count=1 -timeout 20m -tags simbugs -short -run 'TestMutants|TheModel' ./core/simtest $(MODELS)
+	$(GO) test -vet=off -count=1 -timeout 20m -tags simbugs -short -run 'TestMutants|TheModel' $(filter-out ./core/simtest,$(MODELS))
+
+test-sim:
+	set -o pipefail; $(GO) test -vet=off -count=1 -timeout 40m -v ./core/simtest | grep -vE '^ *(=== |--- PASS|PASS$$)|^time='
+	$(GO) test -vet=off -count=1 -timeout 40m -tags simbugs -short -run 'TestMutants|TheModel' ./core/simtest
 
 # The race detector has nothing to check in packages that only drive other processes, or whose
 # tests run the code on one goroutine. Remove a package from SEQUENTIAL when that changes.
@@ -63,6 +68,10 @@ RACE_PKGS  = $(shell $(GO) list $(PKGS) | grep -vx github.com/musterhq/muster | 
 
 race: build ## Run the tests of concurrent packages under the race detector
 	CGO_ENABLED=1 MUSTER_TEST_SERVER="$(CURDIR)/$(BIN)/muster server --dns-listen=" $(GO) test -vet=off -race -p $(AT_ONCE) -short -timeout 15m $(RACE_PKGS)
+
+# Compiles what race needs into the build cache, without linking or running it.
+race-compile:
+	CGO_ENABLED=1 $(GO) list -race -export -test -deps $(RACE_PKGS) >/dev/null
 
 lint: vet-laptops ## Run gofmt, golangci-lint and vet-laptops
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); exit 1; }

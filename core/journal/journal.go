@@ -63,6 +63,8 @@ type Journal struct {
 	mu       sync.Mutex
 	pages    [pages]*page
 	absences []Absence
+	spans    []span // the time index, in order of revision
+	origin   int64  // the revision with which the cluster began, or 0 if it is unknown
 }
 
 // A page holds the entries of pageSize consecutive revisions. An entry stores each name as an index
@@ -107,6 +109,7 @@ func (j *Journal) Note(rev, unixNano int64, how How, member, command uint64, use
 		}
 	}
 	p.entries[rev-p.first] = e
+	j.indexLocked(rev, unixNano)
 }
 
 // pageLocked returns the page for a revision, or nil.
@@ -162,8 +165,8 @@ func (j *Journal) Lookup(rev int64) (Write, bool) {
 // Before returns the highest revision in the journal that was written at or before t, or 0 if there
 // is none.
 //
-// The journal may have gaps. The result is therefore certain to be the store's revision at t only
-// if it is the latest revision, or if the journal also has the revision after it.
+// The journal may have gaps, and clocks step backwards. Use [Journal.Locate] to find the store's
+// revision at t.
 func (j *Journal) Before(t time.Time) (rev int64) {
 	for i := range pages {
 		j.mu.Lock() // lock one page at a time, so that writes are not blocked for long

@@ -39,6 +39,7 @@ type Applier struct {
 	Journal *journal.Journal
 
 	rev     int64             // last revision recorded in the journal
+	initial bool              // the machine holds the cluster's initial state
 	conf    *raftpb.ConfState // configuration as of the last applied entry
 	results []machine.Result
 }
@@ -117,7 +118,7 @@ func (a *Applier) applyCommands(index, term uint64, data []byte) (txns uint64, _
 		if res.Err != nil && machine.IsFatal(res.Err) {
 			return txns, fmt.Errorf("entry %d: %w", index, res.Err)
 		}
-		if res.Rev > a.rev && a.Journal != nil {
+		if (res.Rev > a.rev || a.initial) && a.Journal != nil {
 			a.recordRevision(&c, res.Rev)
 		}
 		if c.Kind == machine.Txn {
@@ -156,7 +157,7 @@ func (a *Applier) restore(s *raftpb.Snapshot) error {
 	a.conf = nil
 	view := m.Publish()
 	a.Publish(view)
-	a.rev = view.KV.Rev()
+	a.resumeJournal(view)
 	a.Hub.Reset(view.KV.Rev())
 	return nil
 }

@@ -8,10 +8,28 @@ import (
 
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/node/datadir"
 )
 
-// recordRevision records in the journal the command that created rev.
+// resumeJournal prepares the journal for the commands that follow the checkpoint v.
+func (a *Applier) resumeJournal(v *machine.View) {
+	// The times in the initial state of a restored cluster belong to the cluster that was backed up.
+	a.rev, a.initial = v.KV.Rev(), v.Index <= datadir.FirstPosition.Index
+	if a.Journal != nil && !a.initial {
+		a.Journal.SkipTo(a.rev, v.MaxTime)
+	}
+}
+
+// recordRevision records in the journal the command that created rev, or the cluster's first
+// command.
 func (a *Applier) recordRevision(c *machine.Encoded, rev int64) {
+	if a.initial {
+		a.initial = false
+		a.Journal.Begin(a.rev, c.Time)
+	}
+	if rev <= a.rev {
+		return
+	}
 	a.rev = rev
 	how := journal.Unknown
 	switch c.Kind {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -24,6 +23,10 @@ type peerQuery struct {
 	Before time.Time `json:"before,omitzero"` // if set, asks the member to fill in reply.Rev
 	Depth  int       `json:"depth,omitempty"` // if not 0, asks the member to fill in reply.Load
 	Health bool      `json:"health,omitempty"`
+	// Now is the cluster's time. With Before, it asks the member to fill in reply.Place.
+	Now    time.Time `json:"now,omitzero"`
+	Oldest int64     `json:"oldest,omitempty"` // if not 0, asks the member to fill in reply.Reach
+	Clock  bool      `json:"clock,omitempty"`  // asks the member to fill in reply.Clock
 }
 
 type reply struct {
@@ -32,6 +35,9 @@ type reply struct {
 	Rev      int64             `json:"rev,omitempty"`
 	Load     memberLoad        `json:"load,omitzero"`
 	Health   *health           `json:"health,omitempty"`
+	Place    *journal.Place    `json:"place,omitempty"`
+	Reach    time.Time         `json:"reach,omitzero"`
+	Clock    time.Time         `json:"clock,omitzero"`
 
 	err      error // set if the query failed
 	received time.Time
@@ -54,8 +60,16 @@ func (a *API) localReply(q peerQuery) (r reply) {
 		// The leader extends a current absence at every tick.
 		r.Absences = slices.DeleteFunc(j.Absences(), func(a journal.Absence) bool { return time.Since(a.To) > time.Second })
 	}
-	if !q.Before.IsZero() {
-		r.Rev = j.Before(q.Before)
+	if !q.Now.IsZero() {
+		r.Place = new(j.Locate(q.Before, q.Now))
+	} else if !q.Before.IsZero() {
+		r.Rev = j.Before(q.Before) // for a member of an earlier release
+	}
+	if q.Oldest > 0 {
+		r.Reach = j.Reach(q.Oldest)
+	}
+	if q.Clock {
+		r.Clock = time.Now().UTC()
 	}
 	if q.Depth > 0 {
 		r.Load = a.localLoad(q.Depth)
@@ -140,26 +154,4 @@ func (a *API) readJournals(ctx context.Context, r *reader, revs []int64) *explai
 	}
 	slices.SortFunc(m.Absences, func(a, b journal.Absence) int { return a.From.Compare(b.From) })
 	return m
-}
-
-// revisionAt returns the store's revision at time t. It returns an error if a gap in the members'
-// journals makes the revision uncertain.
-func (a *API) revisionAt(ctx context.Context, r *reader, t time.Time) (int64, error) {
-	rev := int64(1) // the revision of an empty store
-	replies, _ := a.queryAll(ctx, r.view.Members, peerQuery{Before: t})
-	for _, reply := range replies {
-		rev = max(rev, reply.Rev)
-	}
-	// At any time after this member started, the revision was at least the one that it loaded from
-	// disk.
-	if t.After(a.started) {
-		rev = max(rev, a.startRev)
-	}
-	if rev >= r.NewestRev {
-		return r.NewestRev, nil
-	}
-	if a.readJournals(ctx, r, []int64{rev + 1}).Writer(rev+1) == nil {
-		return 0, newError(http.StatusGone, "time", "time", t)
-	}
-	return rev, nil
 }

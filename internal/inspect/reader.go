@@ -37,6 +37,9 @@ type Head struct {
 	NewestRev int64 `json:"newest_rev"`
 	OldestRev int64 `json:"oldest_rev"`
 	Stale     bool  `json:"stale,omitempty"`
+	// AsOf is set if the revision at the requested time is known only approximately. Rev was the
+	// store's revision at AsOf, which is slightly earlier.
+	AsOf time.Time `json:"as_of,omitzero"`
 }
 
 // A reader reads one state of the store on behalf of a caller, restricted by the caller's
@@ -56,9 +59,8 @@ type reader struct {
 // any parameter of q that has been parsed so far was invalid.
 func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 	rev := q.number("rev", 0, 0, math.MaxInt64)
-	var when time.Time
 	if q.Get("at") != "" {
-		when, err = moment.ParseTime(q.Get("at"), time.Now().UTC())
+		_, err = moment.ParseTime(q.Get("at"), time.Now().UTC())
 		if q.check("at", err); rev != 0 {
 			q.reject("at", "give a time or a revision, not both")
 		}
@@ -80,7 +82,9 @@ func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 	}
 	r.root = v.Auth.CheckAdmin(r.user) == nil
 	if q.Get("at") != "" {
-		if rev, err = a.revisionAt(ctx, r, when); err != nil {
+		now := a.clusterTime(ctx)
+		when, _ := moment.ParseTime(q.Get("at"), now)
+		if rev, err = a.browseAt(ctx, r, when, now); err != nil {
 			return nil, err
 		}
 	}

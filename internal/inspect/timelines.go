@@ -42,6 +42,9 @@ func (a *API) explainWith(ctx context.Context, r *reader, limit int, build func(
 	if r.Stale {
 		t.Bounds = append(t.Bounds, phrase.New("bound.stale"))
 	}
+	if !r.AsOf.IsZero() {
+		t.Bounds = append(t.Bounds, phrase.New("bound.coarse", "time", r.AsOf))
+	}
 	return Explanation{r.Head, t}, err
 }
 

@@ -11,10 +11,13 @@ import (
 	"github.com/musterhq/muster/internal/parse"
 )
 
-// A Moment is a revision or a time. At most one field is set; the zero Moment is the present.
+// A Moment is a revision or a time. At most one of Revision and Time is set; the zero Moment is
+// the present.
 type Moment struct {
 	Revision int64
 	Time     time.Time
+	// Age is set if Time was given as an age, so that it can be applied to another clock.
+	Age time.Duration
 }
 
 // IsZero reports whether m is the present.
@@ -48,7 +51,17 @@ func Parse(s string, now time.Time) (Moment, error) {
 	if t.After(now) {
 		return Moment{}, fmt.Errorf("%s is in the future: it is now %s", Format(t), Format(now))
 	}
-	return Moment{Time: t}, nil
+	age, _ := ParseAge(s)
+	return Moment{Time: t, Age: age}, nil
+}
+
+// ParseAge parses an age such as "10m", "-10m" or "10m ago", and reports whether s is one.
+func ParseAge(s string) (time.Duration, bool) {
+	age, err := parse.Duration(strings.TrimPrefix(strings.TrimSuffix(s, " ago"), "-"))
+	if err != nil {
+		return 0, false
+	}
+	return age, true
 }
 
 // ParseTime parses a time in the past. It accepts an RFC 3339 timestamp, a date, a time of day, or
@@ -66,8 +79,8 @@ func ParseTime(s string, now time.Time) (time.Time, error) {
 			return t, nil
 		}
 	}
-	if ago, err := parse.Duration(strings.TrimPrefix(strings.TrimSuffix(s, " ago"), "-")); err == nil {
-		return now.Add(-ago), nil
+	if age, ok := ParseAge(s); ok {
+		return now.Add(-age), nil
 	}
 	return time.Time{}, fmt.Errorf("%q is not a time: write 14:05, 2026-03-01T14:05:00Z, or 10m for ten minutes ago", s)
 }

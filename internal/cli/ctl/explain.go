@@ -50,7 +50,8 @@ func explainSubject(g *globals, subject, argument, example, short string) *cobra
 				if err != nil {
 					return badArgs("--at: %v", err)
 				}
-				query.Set("at", t.Format(time.RFC3339Nano))
+				age, _ := moment.ParseAge(at)
+				query.Set("at", timeParameter(moment.Moment{Time: t, Age: age}))
 			}
 			in, err := v.inspector(ctx)
 			if err != nil {

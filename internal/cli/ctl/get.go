@@ -47,6 +47,7 @@ func (o *getFlags) register(f *pflag.FlagSet) {
 func getCommand(g *globals) *cobra.Command {
 	var o getFlags
 	var failMissing, stream bool
+	var at string
 	cmd := &cobra.Command{
 		Use:   "get KEY [RANGE_END]",
 		Short: "Read a key or a range of keys",
@@ -64,7 +65,10 @@ Keys and values are written as raw bytes. On a terminal, control characters are 
   muster ctl get "" --prefix --sort-by MODIFY --order DESCEND --limit 5
 
   # the value at revision 42
-  muster ctl get greeting --rev 42`,
+  muster ctl get greeting --rev 42
+
+  # the keys as they were ten minutes ago
+  muster ctl get worker/ --prefix --at 10m`,
 		RunE: g.runWithPrinter(getResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			req, err := o.request(args)
 			if err != nil {
@@ -75,6 +79,18 @@ Keys and values are written as raw bytes. On a terminal, control characters are 
 			}
 			if o.valueOnly && g.format != "simple" {
 				return badArgs("print-value-only is only for `--write-out=simple`")
+			}
+			if v.cmd.Flags().Changed("at") {
+				if v.cmd.Flags().Changed("rev") {
+					return badArgs("--at and --rev cannot be used together")
+				}
+				m, err := parseMoment("--at", at)
+				if err != nil {
+					return err
+				}
+				if req.Revision, err = v.revisionAt(ctx, m); err != nil {
+					return err
+				}
 			}
 			conn, err := v.conn(ctx)
 			if err != nil {
@@ -97,6 +113,7 @@ Keys and values are written as raw bytes. On a terminal, control characters are 
 		}),
 	}
 	o.register(cmd.Flags())
+	cmd.Flags().StringVar(&at, "at", "", "read the keys as they were at this `time` or revision: 14:05, 2026-03-01T14:05:00Z, 10m for ten minutes ago, or 1234")
 	cmd.Flags().BoolVar(&failMissing, "fail-missing", false, "exit with status 1 if no key is found")
 	cmd.Flags().BoolVar(&stream, "stream", false, "stream the response in chunks to save memory on the member; applies only to results in key order")
 	complete(cmd, "consistency", "l", "s")

@@ -96,9 +96,9 @@ func (in *inspector) getFrom(ctx context.Context, endpoint, path string, answer 
 	case r.StatusCode == http.StatusUnauthorized:
 		return &failure{code: exitError, text: refusal.Text, hint: "specify --user with the correct password, or a client certificate with --cert and --key"}
 	case r.StatusCode == http.StatusBadRequest:
-		return &failure{code: exitArgs, text: refusal.Text}
+		return &failure{code: exitArgs, text: refusal.Text, cause: refusal}
 	}
-	return &failure{code: exitError, text: refusal.Text}
+	return &failure{code: exitError, text: refusal.Text, cause: refusal}
 }
 
 // authorize adds the user's token or password to q.

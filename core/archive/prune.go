@@ -1,0 +1,149 @@
+package archive
+
+import (
+	"slices"
+	"sort"
+	"time"
+)
+
+// A Pruning lists the steps that remove expired objects. If they are executed in order, they may be
+// interrupted anywhere, and the next pruning completes them.
+type Pruning struct {
+	Markers []Pruned // to be written first
+	Delete  []Object
+}
+
+// Prune returns the steps that remove what is not needed to restore the moments since cutoff.
+//
+// The argument current names the caller's timeline. Timelines of other histories are left alone.
+// Only whole chains are removed, and never the last chain of current, the newest chain of the
+// history or the newest verified chain.
+func (c *Catalog) Prune(current string, cutoff time.Time) Pruning {
+	_, history, ok := ParseTimelineName(current)
+	if !ok {
+		return Pruning{}
+	}
+	ours := func(timeline string) bool {
+		_, h, _ := ParseTimelineName(timeline)
+		return h == history
+	}
+	var newest *Timeline
+	for _, t := range c.Timelines {
+		if t.History == history && len(t.Bases) > 0 && (newest == nil || comparePositions(t.end(), newest.end()) >= 0) {
+			newest = t
+		}
+	}
+	verified, proof := c.newestVerifiedBase(ours)
+
+	var p Pruning
+	var markers []Object
+	for _, t := range c.Timelines {
+		if t.History != history {
+			continue
+		}
+		ended := t.Name != current && t != newest && t.Start.Before(cutoff) && time.Unix(0, t.end().Time).Before(cutoff)
+		ranges := t.expiredRanges(cutoff, ended, verified)
+		for _, r := range ranges {
+			objects := t.objectsIn(r, ended)
+			p.Delete = append(p.Delete, objects...)
+			gone := r.First == 0 && ended && r.Last >= t.end().Index
+			// Evidence of a lost object expires like the object would have.
+			needed := len(objects) > 0 || slices.ContainsFunc(t.Missing, func(m Missing) bool { return r.First <= m.First && m.First <= r.Last })
+			if !needed && !gone {
+				continue
+			}
+			if needed && !slices.Contains(t.Pruned, r) {
+				p.Markers = append(p.Markers, r)
+			}
+			for _, old := range t.Pruned {
+				if old != r && (gone || r.First <= old.First && old.Last <= r.Last) {
+					markers = append(markers, Object{Name: old.Name()})
+				}
+			}
+			if gone && (needed || slices.Contains(t.Pruned, r)) {
+				markers = append(markers, Object{Name: r.Name()})
+			}
+		}
+	}
+
+	// The last results stay, however old, because they are the archive's status.
+	lastOK, _ := c.LastVerification(true)
+	for i, v := range c.Verifications {
+		if ours(v.Timeline) && v.Time.Before(cutoff) && v != proof && v != lastOK && i != len(c.Verifications)-1 {
+			p.Delete = append(p.Delete, Object{Name: v.Name()})
+		}
+	}
+	p.Delete = append(p.Delete, markers...)
+	return p
+}
+
+// newestVerifiedBase returns the base of the newest chain that was verified, and the verification.
+func (c *Catalog) newestVerifiedBase(ours func(timeline string) bool) (base Base, proof Verification) {
+	for _, v := range c.Verifications {
+		t := c.Timeline(v.Timeline)
+		if !v.OK || t == nil || !ours(t.Name) {
+			continue
+		}
+		// A verification may span several chains.
+		i, _ := t.findBase(max(v.LastIndex, v.BaseIndex+1))
+		if i > 0 && t.Bases[i-1].Index >= v.BaseIndex && (!proof.OK || comparePositions(t.Bases[i-1].Position, base.Position) >= 0) {
+			base, proof = t.Bases[i-1], v
+		}
+	}
+	return base, proof
+}
+
+// expiredRanges returns the maximal ranges of chains that may be removed. A chain has expired if
+// the base that follows it is older than cutoff. The last chain expires only if ended is true.
+func (t *Timeline) expiredRanges(cutoff time.Time, ended bool, keep Base) []Pruned {
+	// Besides bases, the start of the log and of each pruned range delimit chains. Otherwise a kept
+	// chain would adopt the segments that an interrupted prune left behind it.
+	starts := []uint64{0}
+	for _, b := range t.Bases {
+		starts = append(starts, b.Index)
+	}
+	last := t.end().Index
+	for _, p := range t.Pruned {
+		starts, last = append(starts, p.First), max(last, p.Last)
+	}
+	slices.Sort(starts)
+	starts = slices.Compact(starts)
+
+	var ranges []Pruned
+	for i, start := range starts {
+		expired := ended
+		if next := sort.Search(len(t.Bases), func(j int) bool { return t.Bases[j].Index > start }); next < len(t.Bases) {
+			expired = time.Unix(0, t.Bases[next].Time).Before(cutoff)
+		}
+		if !expired || keep.Timeline == t.Name && keep.Index == start {
+			continue
+		}
+		r := Pruned{t.Name, start, last}
+		if i+1 < len(starts) {
+			r.Last = starts[i+1] - 1
+		}
+		if n := len(ranges); n > 0 && ranges[n-1].Last+1 == start {
+			ranges[n-1].Last = r.Last
+		} else {
+			ranges = append(ranges, r)
+		}
+	}
+	return ranges
+}
+
+// objectsIn returns the objects that only the range r needs. The bases come first, so that a
+// partly removed chain is not offered for restores. The tip stays unless the timeline has ended.
+func (t *Timeline) objectsIn(r Pruned, ended bool) []Object {
+	var objects []Object
+	for _, b := range t.Bases {
+		if r.First <= b.Index && b.Index <= r.Last {
+			objects = append(objects, Object{b.Name(), b.Size})
+		}
+	}
+	for _, s := range t.Segments {
+		if r.First < s.First && s.Last <= r.Last && (ended || s != t.tip) {
+			objects = append(objects, Object{s.Name(), s.Size})
+		}
+	}
+	return objects
+}

@@ -46,6 +46,7 @@ var layers = []rule{
 	{"core/machine", "core/mvcc core/lease core/auth core/membership", "the state machine knows no log, disk or network"},
 	{"core/checkpoint", "core/mvcc core/lease core/membership core/machine", "a checkpoint is the state as a file"},
 	{"core/archive", "core/machine", "the archive format knows commands, but no storage"},
+	{"core/archive/vault", "core/archive", "the vault stores objects and does not interpret entries"},
 	{"core/watch", "core/mvcc", "watches know events and history, but not raft"},
 	{"core/replica", "core/wal core/checkpoint", "the raft stepper does not know the state"},
 	{"core/transport", "core/pki core/checkpoint", "the transport only moves bytes between members"},

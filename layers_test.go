@@ -47,6 +47,7 @@ var layers = []rule{
 	{"core/checkpoint", "core/mvcc core/lease core/membership core/machine", "a checkpoint is the state as a file"},
 	{"core/archive", "core/machine", "the archive format knows commands, but no storage"},
 	{"core/archive/vault", "core/archive", "the vault stores objects and does not interpret entries"},
+	{"core/archive/source/...", "core/archive core/archive/source/wire core/auth", "the backup service's client knows no member and no storage"},
 	{"core/watch", "core/mvcc", "watches know events and history, but not raft"},
 	{"core/replica", "core/wal core/checkpoint", "the raft stepper does not know the state"},
 	{"core/transport", "core/pki core/checkpoint", "the transport only moves bytes between members"},
@@ -64,7 +65,7 @@ var layers = []rule{
 	{"core/node", `core/node/datadir core/node/snapshot core/node/join core/node/bootstrap core/pki core/wal core/mvcc core/lease core/auth
 		core/membership core/machine core/checkpoint core/watch core/replica core/transport core/journal`, "a node knows no client API"},
 	{"core/api/v3rpc", `core/access core/authn core/node core/node/snapshot core/machine core/watch core/checkpoint core/mvcc core/lease core/auth
-		core/membership core/journal core/reqstats`, "wire formats end here"},
+		core/membership core/journal core/reqstats core/wal core/archive core/archive/source/wire`, "wire formats end here"},
 	{"core/issuer/...", "core/issuer/... core/access core/auth core/machine core/membership core/node core/pki", "the issuer knows the replicated state, but no listener"},
 	{"core/api/v2http", "core/machine core/access", "the v2 API acts through the v3 services"},
 	{"core/server", "core/... internal/config", "the server assembles the core and knows no extension"},

@@ -50,6 +50,8 @@ type Users interface {
 	Authenticate(ctx context.Context, c Credentials) (Caller, error)
 	// CheckAdmin returns an error unless the caller has the root role.
 	CheckAdmin(c Caller) error
+	// CheckBackup returns an error unless the caller may take backups.
+	CheckBackup(c Caller) error
 }
 
 // An Authorizer authenticates calls and checks their access level.
@@ -110,7 +112,7 @@ func (d *Authorizer) checkAccess(a Access, c Caller) error {
 	switch a {
 	case Public, Mounted:
 		return nil
-	case Keys, User, Lease, Admin:
+	case Keys, User, Lease, Admin, Backup:
 		switch {
 		case c.IsAnonymous():
 			return ErrUnauthenticated
@@ -118,6 +120,8 @@ func (d *Authorizer) checkAccess(a Access, c Caller) error {
 			return ErrForbidden // internal components may only read keys
 		case a == Admin:
 			return d.users.CheckAdmin(c)
+		case a == Backup:
+			return d.users.CheckBackup(c)
 		}
 		return nil
 	}

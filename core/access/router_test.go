@@ -39,6 +39,8 @@ func (users) CheckAdmin(c Caller) error {
 	return nil
 }
 
+func (u users) CheckBackup(c Caller) error { return u.CheckAdmin(c) }
+
 // testRoutes returns etcd's routes, plus one additional route for each access level.
 func testRoutes() []Route {
 	routes := Routes()

@@ -24,10 +24,13 @@ const (
 	// Mounted marks a method of a service, such as the lock service, that does all its work by
 	// calling other methods. Those inner calls are authorized with the original caller's identity.
 	Mounted
+	// Backup marks a method that reveals the whole state. It requires the root role, or the backup
+	// role together with permission to read every key.
+	Backup
 )
 
 func (a Access) String() string {
-	return [...]string{"closed", "public", "user", "keys", "lease", "admin", "requests", "mounted"}[a]
+	return [...]string{"closed", "public", "user", "keys", "lease", "admin", "requests", "mounted", "backup"}[a]
 }
 
 // Request returns the access level for the individual requests on a stream whose level is
@@ -77,6 +80,7 @@ func Methods() []Method {
 		election    = "v3electionpb.Election"
 		quota       = "musterpb.Quota"
 		enrollment  = "musterpb.Enrollment"
+		backup      = "musterpb.Backup"
 	)
 	return []Method{
 		{kv, "Range", Keys, Unary, true},
@@ -105,7 +109,7 @@ func Methods() []Method {
 		{maintenance, "Defragment", Admin, Unary, false},
 		{maintenance, "Hash", Admin, Unary, false},
 		{maintenance, "HashKV", Admin, Unary, false},
-		{maintenance, "Snapshot", Admin, ServerStream, true},
+		{maintenance, "Snapshot", Backup, ServerStream, true},
 		{maintenance, "MoveLeader", Admin, Unary, false},
 		{maintenance, "Downgrade", Admin, Unary, false},
 
@@ -142,6 +146,9 @@ func Methods() []Method {
 		{enrollment, "TrustExport", Admin, Unary, false},
 		{enrollment, "TrustExported", Admin, Unary, false},
 		{enrollment, "TrustLifetime", Admin, Unary, false},
+
+		{backup, "Log", Backup, ServerStream, true},
+		{backup, "Base", Backup, ServerStream, true},
 
 		{health, "Check", Public, Unary, true},
 		{health, "List", Public, Unary, true},

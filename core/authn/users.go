@@ -93,7 +93,15 @@ func (u *Users) Authenticate(ctx context.Context, c access.Credentials) (access.
 
 // CheckAdmin returns an error unless the caller has the root role.
 func (u *Users) CheckAdmin(c access.Caller) error {
-	err := u.cfg.State().CheckAdmin(c.User)
+	return forbidden(u.cfg.State().CheckAdmin(c.User))
+}
+
+// CheckBackup returns an error unless the caller may take backups.
+func (u *Users) CheckBackup(c access.Caller) error {
+	return forbidden(u.cfg.State().CheckBackup(c.User))
+}
+
+func forbidden(err error) error {
 	if errors.Is(err, auth.ErrPermissionDenied) {
 		// Unlike ErrPermissionDenied, this becomes HTTP status 403, not 401.
 		return access.ErrForbidden

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/core/transport"
+	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/core/watch"
 )
 
@@ -25,6 +26,8 @@ type Node interface {
 	// Bootstrapping reports whether the member was opened as an initial member with an empty log.
 	Bootstrapping() bool
 	Hub() *watch.Hub
+	// ReadLog returns a reader of the log that starts at the index first.
+	ReadLog(first uint64) *wal.Reader
 	// Room returns how many more writes the member can accept now, and its limit on pending writes.
 	Room() (free, of int)
 	// Allow returns nil once the cluster has reached the given feature level. The argument "what"

@@ -47,6 +47,7 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) v3rpc.Config {
 		Traces:     traces,
 		Node:       s.node,
 		Journal:    &s.insight.Journal,
+		ReadLog:    s.node.ReadLog,
 		Budget:     s.budget,
 		Authorizer: s.accessControl,
 		Users:      s.users,

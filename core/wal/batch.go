@@ -69,10 +69,14 @@ func frameBatch(b []byte, seed uint32, off, watermark int64, kind uint32) []byte
 
 // parseBatchHeader decodes the batch header at offset off of seg.
 func parseBatchHeader(seg []byte, off int64, seed uint32) (batchHeader, error) {
-	if off+batchHeaderSize > int64(len(seg)) {
+	return decodeBatchHeader(seg[min(off, int64(len(seg))):], off, seed)
+}
+
+// decodeBatchHeader decodes the batch header at the start of b, which was read at offset off.
+func decodeBatchHeader(b []byte, off int64, seed uint32) (batchHeader, error) {
+	if len(b) < batchHeaderSize {
 		return batchHeader{}, errBatch
 	}
-	b := seg[off : off+batchHeaderSize]
 	le := binary.LittleEndian
 	h := batchHeader{le.Uint32(b), le.Uint32(b[4:]), int64(le.Uint64(b[8:])), le.Uint32(b[16:])}
 	switch {

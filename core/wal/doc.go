@@ -6,6 +6,7 @@
 //   - Log is an open log, from Create or Open. Append and Sync write to it, Reset restarts it after
 //     a checkpoint is installed, and ReleaseBefore deletes old segments.
 //   - Recovered holds the metadata, hard state and entries that Open read.
+//   - Reader reads committed entries from the files of an open Log, in another goroutine.
 //
 // A Log has a dedicated directory of segment files named
 //

@@ -194,6 +194,7 @@ func (r *recovery) replay(i int) error {
 			return r.corrupt(seg.name, off, "a batch has a valid checksum but contains invalid records: %v", err)
 		}
 		b.max = r.maxIndex
+		seg.marks = seg.marks.add(mark{off, b.before.last.Index})
 		seg.max = max(seg.max, b.max)
 		watermark = max(watermark, h.watermark)
 		if last {
@@ -322,12 +323,21 @@ func (r *recovery) resume() (*Log, error) {
 			top = max(top, b.max)
 		}
 	}
+	for _, s := range l.segs {
+		l.index.begin(s, 0) // the next segment sets the end
+	}
 	// If the disk is full, release the unused preallocated space of the old segment.
 	l.makeRoom = func() { r.trim(&old, r.end) }
 	if err := l.beginSegment(h, payloads, 0); err != nil {
 		return nil, err
 	}
 	l.makeRoom = nil
+	l.index.terms = []Position{r.start}
+	for _, e := range r.entries {
+		if e.GetTerm() != l.index.terms[len(l.index.terms)-1].Term {
+			l.index.noteTerm(Position{e.GetIndex(), e.GetTerm()})
+		}
+	}
 	l.segs[len(l.segs)-1].max = top
 	if !replace {
 		r.trim(&l.segs[len(l.segs)-2], h.prevEnd)

@@ -3,6 +3,7 @@ package wal
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -36,6 +37,7 @@ func (l *Log) ReleaseBefore(index uint64) error {
 		return err
 	}
 	for len(l.segs) > 1 && l.segs[0].max < index {
+		l.index.release(l.segs[0].seq)
 		// Make each removal durable before the next. A crash then never leaves a gap between
 		// segments, so Open can treat a gap as corruption.
 		if err := l.remove(l.segs[0].name); err != nil {
@@ -44,6 +46,19 @@ func (l *Log) ReleaseBefore(index uint64) error {
 		l.segs = l.segs[1:]
 	}
 	return nil
+}
+
+// RecentStart returns the highest argument for ReleaseBefore that keeps at least a quarter of a
+// segment of the newest data.
+func (l *Log) RecentStart() uint64 {
+	size, end := int64(0), l.off
+	for _, s := range slices.Backward(l.segs) {
+		if size += end - headerSize; size >= l.cfg.SegmentSize/4 {
+			return s.pos.Index + 1
+		}
+		end = s.prevEnd
+	}
+	return 0
 }
 
 func (l *Log) remove(name string) error {

@@ -231,6 +231,7 @@ func (l *Log) beginSegment(h header, payloads [][]byte, room int64) error {
 		return err
 	}
 	l.segs = append(l.segs, seg)
+	l.index.begin(seg, end)
 	l.file, l.crc = f, crcSeed(seg.salt, seg.seq)
 	l.off, l.synced = end, end
 	return nil

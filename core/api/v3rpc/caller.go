@@ -28,8 +28,12 @@ import (
 // authentication is disabled.
 func (g *guard) authorize(ctx context.Context, m *method) (context.Context, error) {
 	ctx, err := g.authorizeWith(ctx, m.Access, usesLastKnown(m.full))
-	if err != nil && m.Access == access.Admin && g.logged.spend(time.Now()) {
-		g.log.Warn("refused a call that requires the root role", "call", m.full, "by", access.From(ctx).User, "from", g.carrier.remote(ctx), "error", err)
+	if err != nil && (m.Access == access.Admin || m.Access == access.Backup) && g.logged.spend(time.Now()) {
+		message := "refused a call that requires the root role"
+		if m.Access == access.Backup {
+			message += " or the role " + auth.BackupRole
+		}
+		g.log.Warn(message, "call", m.full, "by", access.From(ctx).User, "from", g.carrier.remote(ctx), "error", err)
 	}
 	return ctx, err
 }

@@ -43,6 +43,8 @@ func (u *fakeUsers) CheckAdmin(c access.Caller) error {
 	return nil
 }
 
+func (u *fakeUsers) CheckBackup(c access.Caller) error { return u.CheckAdmin(c) }
+
 // byToken returns a context that sends token with each call.
 func byToken(ctx context.Context, token string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
@@ -71,6 +73,7 @@ func TestEveryMethodFollowsAccessTable(t *testing.T) {
 		access.User:     {nobody, badToken, codes.OK, codes.OK, denied},
 		access.Lease:    {nobody, badToken, codes.OK, codes.OK, denied},
 		access.Admin:    {nobody, badToken, denied, codes.OK, denied},
+		access.Backup:   {nobody, badToken, denied, codes.OK, denied},
 	} {
 		for service, info := range s.grpc.GetServiceInfo() {
 			for _, method := range info.Methods {

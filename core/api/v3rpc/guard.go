@@ -273,12 +273,17 @@ type guardedStream struct {
 
 func (s *guardedStream) Context() context.Context { return s.ctx }
 
-// SendMsg fails if the caller's credentials are no longer valid. On streams whose requests are
-// authorized individually, the handler checks the credentials instead.
+// SendMsg fails if the caller's credentials are no longer valid, or if the caller of a backup has
+// lost the right to take one. On streams whose requests are authorized individually, the handler
+// checks the credentials instead.
 func (s *guardedStream) SendMsg(m any) error {
 	if a := s.method.Access; a != access.Requests && a != access.Public {
 		if state := s.guard.node.View().Auth; state.Enabled {
-			if _, err := s.auth.check(state); err != nil {
+			caller, err := s.auth.check(state)
+			if err == nil && a == access.Backup {
+				err = toStatus(state.CheckBackup(caller.User))
+			}
+			if err != nil {
 				return err
 			}
 		}

@@ -28,6 +28,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/journal"
+	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
@@ -47,6 +48,8 @@ type Config struct {
 	ProbeKey string
 	// Journal is the node's journal, to which the server adds client addresses. It may be nil.
 	Journal *journal.Journal
+	// ReadLog returns a reader of the node's log. If nil, backups fail with Unimplemented.
+	ReadLog func(first uint64) *wal.Reader
 	// Users authenticates callers. The node's state machine must notify it of logins.
 	Users *authn.Users
 	// Authorizer authorizes calls. The default is built from Users.
@@ -258,6 +261,7 @@ func (s *Server) register(cfg Config, g *guard) error {
 	if err := registerQuotas(into, base, cfg.Registerer); err != nil {
 		return err
 	}
+	(&backupServer{member: base, limits: s.limits, readLog: cfg.ReadLog, log: cfg.Logger}).register(into)
 	healthpb.RegisterHealthServer(into, s.health)
 	for _, add := range cfg.Services {
 		add(into)

@@ -96,9 +96,10 @@ var layers = []rule{
 
 	// Programs.
 	{"internal/console", "", "the console is static files that call the HTTP APIs"},
+	{"internal/keysync", "sdk core/machine core/mvcc internal/inspect/valuediff", "commands and the console share how keys are undone, exported and imported"},
 	{"internal/inspect/...", "core/... internal/inspect/..." + clientLibraries, "inspection reads a member's state and knows no command"},
 	{
-		"internal/member", "core/... internal/console internal/inspect/... internal/dispatch internal/config" + clientLibraries,
+		"internal/member", "core/... internal/keysync internal/console internal/inspect/... internal/dispatch internal/config" + clientLibraries,
 		"a member mounts extensions on the core and knows neither the agent nor commands",
 	},
 	{"internal/cli/connect", "sdk internal/config", "it turns flags into the SDK's configuration"},
@@ -109,6 +110,7 @@ var layers = []rule{
 	{"internal/bench/...", "core/pki internal/bench/... internal/config" + clientLibraries, "benchmarks measure from outside"},
 	{"internal/cli/server", "core/server core/node core/node/etcddata internal/member internal/config internal/runtimetune internal/systemd", "the command only configures and runs a member"},
 	{"internal/cli/ctl internal/cli/ctlv2/...", `core/... internal/cli/connect internal/cli/ctl internal/cli/ctlv2/client internal/config internal/console
+		internal/cli/archiveflags internal/keysync
 		internal/inspect/...` + clientLibraries, "ctl is a client, except for offline work on data directories"},
 	{"internal/cli/backup", `core/... sdk internal/agent internal/backup internal/backupstatus internal/blob internal/cli/archiveflags internal/cli/connect
 		internal/cli/restoreflags internal/config internal/daemonid internal/inspect/phrase internal/systemd`, "the commands only configure the runner and read archives"},

@@ -1,0 +1,120 @@
+package keysync
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+)
+
+func opPut(key string, value []byte) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: value}}}
+}
+
+func opDelete(key, end []byte) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key, RangeEnd: end}}}
+}
+
+func modifiedAt(key string, revision int64) *pb.Compare {
+	return &pb.Compare{Key: []byte(key), Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: revision}}
+}
+
+// writesFlags reports whether the change also writes or deletes the key that stores its flags. A
+// put without flags need not, because the put invalidates the old flags.
+func (c *Change) writesFlags() bool { return c.NewFlags != 0 || c.Action == Delete && c.OldFlags != 0 }
+
+// ops returns the operations that make the change.
+func (c *Change) ops() []*pb.RequestOp {
+	switch {
+	case c.Action == Delete && c.writesFlags():
+		return []*pb.RequestOp{opDelete([]byte(c.Key), nil), opDelete([]byte(flagsPrefix+c.Key), nil)}
+	case c.Action == Delete:
+		return []*pb.RequestOp{opDelete([]byte(c.Key), nil)}
+	case c.writesFlags():
+		return []*pb.RequestOp{opPut(c.Key, c.New), opPut(flagsPrefix+c.Key, strconv.AppendUint(nil, c.NewFlags, 10))}
+	}
+	return []*pb.RequestOp{opPut(c.Key, c.New)}
+}
+
+// guarded returns the transaction that makes the changes unless one of their keys has changed.
+func guarded(changes ...*Change) *pb.TxnRequest {
+	t := new(pb.TxnRequest)
+	for _, c := range changes {
+		t.Compare = append(t.Compare, modifiedAt(c.Key, c.guard))
+		t.Success = append(t.Success, c.ops()...)
+	}
+	return t
+}
+
+// bare returns the smallest request that makes the change. It has no condition.
+func (c *Change) bare() proto.Message {
+	ops := c.ops()
+	switch {
+	case len(ops) > 1:
+		return &pb.TxnRequest{Success: ops}
+	case c.Action == Delete:
+		return ops[0].GetRequestDeleteRange()
+	}
+	return ops[0].GetRequestPut()
+}
+
+// growth returns what the change adds to the usage of a prefix quota.
+func (c *Change) growth() (keys, bytes int64) {
+	switch c.Action {
+	case Create:
+		return 1, int64(len(c.Key) + len(c.New))
+	case Delete:
+		return -1, -int64(len(c.Key) + len(c.Old))
+	}
+	return 0, int64(len(c.New) - len(c.Old))
+}
+
+// order returns the changes, which are sorted by key, in the order in which to make them. Changes
+// that free space come first, so that a quota that admits the result also admits the steps. The
+// marker of a v2 directory that gets new contents is deleted last, so that the directory never
+// disappears.
+func order(changes []Change) []*Change {
+	var shrink, grow, markers []*Change
+	nextCreated := ""
+	for i := len(changes) - 1; i >= 0; i-- {
+		c := &changes[i]
+		switch _, bytes := c.growth(); {
+		case c.Action == Delete && c.Key[0] == '/' && strings.HasSuffix(c.Key, "/") && strings.HasPrefix(nextCreated, c.Key):
+			markers = append(markers, c)
+		case bytes <= 0:
+			shrink = append(shrink, c)
+		default:
+			grow = append(grow, c)
+		}
+		if c.Action == Create {
+			nextCreated = c.Key
+		}
+	}
+	all := slices.Concat(markers, grow, shrink)
+	slices.Reverse(all)
+	return all
+}
+
+// split divides the changes into transactions within the limits. sizes holds the encoded size of
+// each change. A change that exceeds a limit gets a transaction of its own. split also returns the
+// size of the largest transaction with several changes.
+func split(changes []*Change, sizes []int, maxOps, maxBytes int) (batches [][]*Change, largest int) {
+	start, ops, size := 0, 0, 0
+	for i, c := range changes {
+		n := 1
+		if c.writesFlags() {
+			n++
+		}
+		if i > start && (ops+n > maxOps || size+sizes[i] > maxBytes) {
+			batches = append(batches, changes[start:i])
+			start, ops, size = i, 0, 0
+		}
+		ops, size = ops+n, size+sizes[i]
+		if i > start {
+			largest = max(largest, size)
+		}
+	}
+	return append(batches, changes[start:]), largest
+}

@@ -1,0 +1,44 @@
+// Package keysync brings the keys under a prefix to a wanted state. It implements undo, export and
+// import for both the command line and the console.
+//
+// The wanted state is an earlier revision ([Cluster.At]), a state replayed from a backup
+// ([FromView]) or a file ([Parse]). [Cluster.PlanUndo] and [Cluster.PlanImport] compare it with the
+// cluster and return a [Plan]. [Plan.Preview] describes the plan, and [Cluster.Apply] executes it.
+// Every request has the caller's permissions.
+//
+// # Guarantees
+//
+// Each state is read at one revision. Each write is conditional on the key's modification revision,
+// so Apply stops at the first key that changed after it was read. A plan that needs several
+// transactions is not atomic, but planning and applying again is always safe.
+//
+// A key that is leased in either state is left alone. The contents of a v2 directory with a TTL
+// count as leased, unless the directory has a TTL in both states. Consul's flags are read and
+// written together with their key.
+//
+// A value can be so close to the request size limit that no condition fits in the same request.
+// Such a key is checked before and after an unconditional write, and a version that the write
+// replaced by accident is put back.
+//
+// # File format
+//
+// An export is UTF-8 text with one entry for each key:
+//
+//	muster-export 1
+//	prefix "/shop/"
+//	# revision 42
+//
+//	"/shop/limit" = "5"
+//	"/shop/rules" = `{"sale": true}`
+//	"/shop/settings.yaml" =
+//	  | port: 8080
+//	  | debug: false
+//	  "a line that needs escapes\r\n"
+//	end
+//
+// Strings are quoted as in Go. A value may be split into indented parts, which are concatenated. A
+// part is a quoted string, or "| " and a line of text, which includes its newline. A key with
+// Consul flags is written as KEY flags N = VALUE. Blank lines and lines that begin with # are
+// ignored. The last line shows that the file is complete. The file's own line endings are not part
+// of any value.
+package keysync

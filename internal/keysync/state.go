@@ -1,0 +1,138 @@
+package keysync
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/mvcc"
+)
+
+// SystemPrefix holds Muster's own records, such as the service registry.
+const SystemPrefix = "/muster/"
+
+// flagsPrefix is where package registrar/consul stores a key's flags. They are valid only if they
+// were written at the same revision as the key.
+const flagsPrefix = "/muster/consul/flags/"
+
+// isConsulKey reports whether Consul's API can see the key, or keys with the prefix.
+func isConsulKey(key string) bool { return !strings.HasPrefix(key, "/") }
+
+// An entry is a key in one state.
+type entry struct {
+	key      string
+	value    []byte
+	flags    uint64 // Consul's flags
+	revision int64  // of the last modification; 0 in a file
+	leased   bool
+}
+
+// A State is the content of a store at one revision.
+type State struct {
+	revision int64
+	scan     func(ctx context.Context, key, end []byte, yield func(*mvccpb.KeyValue) bool) error
+}
+
+// At returns the cluster's state at a revision, which must be positive.
+func (c Cluster) At(revision int64) State {
+	return State{revision, func(ctx context.Context, key, end []byte, yield func(*mvccpb.KeyValue) bool) error {
+		return c.scan(ctx, revision, key, end, yield)
+	}}
+}
+
+// FromView returns the state in a view, at the given revision or, if that is 0, the view's own.
+func FromView(v *machine.View, revision int64) State {
+	if revision == 0 {
+		revision = v.KV.Rev()
+	}
+	return State{revision, func(_ context.Context, key, end []byte, yield func(*mvccpb.KeyValue) bool) error {
+		var decodeErr error
+		err := v.KV.RangeEach(mvcc.RangeOptions{Key: key, End: end, Rev: revision}, func(r mvcc.Record) bool {
+			kv := new(mvccpb.KeyValue)
+			decodeErr = proto.Unmarshal(r, kv)
+			return decodeErr == nil && yield(kv)
+		})
+		if decodeErr != nil {
+			return fmt.Errorf("cannot decode a stored key: %w", decodeErr)
+		}
+		return err
+	}}
+}
+
+// Revision returns the state's revision.
+func (s State) Revision() int64 { return s.revision }
+
+// A listing is the part of a state under one prefix.
+type listing struct {
+	// each calls yield for each entry in key order.
+	each func(yield func(entry) bool) error
+	// expiring holds the marker keys of the v2 directories with a TTL that enclose the prefix or
+	// that each has passed.
+	expiring    map[string]bool
+	flagsHidden bool // the caller may not read Consul's flags
+}
+
+// expiringDir returns the marker of the innermost v2 directory with a TTL that contains key, or "".
+func (l *listing) expiringDir(key string) string {
+	for i := len(key) - 2; i > 0 && len(l.expiring) > 0; i-- {
+		if key[i] == '/' && l.expiring[key[:i+1]] {
+			return key[:i+1]
+		}
+	}
+	return ""
+}
+
+func (l *listing) noteDir(kv *mvccpb.KeyValue) bool {
+	if kv.Lease != 0 && strings.HasSuffix(string(kv.Key), "/") && machine.OriginOf(kv) != 0 {
+		l.expiring[string(kv.Key)] = true
+	}
+	return true
+}
+
+// maxV2Depth is the greatest number of segments in a v2 path.
+const maxV2Depth = 128
+
+// list returns the keys under prefix, with their Consul flags.
+func (s State) list(ctx context.Context, prefix string) (*listing, error) {
+	l := &listing{expiring: map[string]bool{}}
+	for i, depth := 1, 0; i < len(prefix)-1 && prefix[0] == '/' && depth < maxV2Depth; i++ {
+		if prefix[i] != '/' {
+			continue
+		}
+		depth++
+		// A caller needs no permission for the directories above the prefix.
+		if err := s.scan(ctx, []byte(prefix[:i+1]), nil, l.noteDir); err != nil && !isDenied(err) {
+			return nil, err
+		}
+	}
+	flags := map[string]entry{}
+	if isConsulKey(prefix) {
+		key, end := prefixRange(flagsPrefix + prefix)
+		err := s.scan(ctx, key, end, func(kv *mvccpb.KeyValue) bool {
+			n, _ := strconv.ParseUint(string(kv.Value), 10, 64) // Consul's API ignores the error too
+			flags[string(kv.Key[len(flagsPrefix):])] = entry{flags: n, revision: kv.ModRevision}
+			return true
+		})
+		if l.flagsHidden = isDenied(err); err != nil && !l.flagsHidden {
+			return nil, err
+		}
+	}
+	l.each = func(yield func(entry) bool) error {
+		key, end := prefixRange(prefix)
+		return s.scan(ctx, key, end, func(kv *mvccpb.KeyValue) bool {
+			l.noteDir(kv)
+			e := entry{key: string(kv.Key), value: kv.Value, revision: kv.ModRevision, leased: kv.Lease != 0}
+			if f := flags[e.key]; f.revision == e.revision && isConsulKey(e.key) {
+				e.flags = f.flags
+			}
+			// Flags are part of their key's entry, if the prefix can contain that key.
+			return prefix == "" && strings.HasPrefix(e.key, flagsPrefix) || yield(e)
+		})
+	}
+	return l, nil
+}

@@ -1,0 +1,125 @@
+package keysync
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/internal/termescape"
+)
+
+// A WarningKind names an effect of a plan that the user may not expect.
+type WarningKind string
+
+// The kinds of warning.
+const (
+	// Siblings means that the prefix, such as /app, also matches other names, such as /apple. Count
+	// is the number of their changes, and Examples holds the names.
+	Siblings WarningKind = "siblings"
+	// QueueItems means that Count finished queue items come back. Examples holds the queues.
+	QueueItems WarningKind = "queue-items"
+	// FlagsHidden means that the caller may not read Consul's flags, so changed keys lose them.
+	FlagsHidden WarningKind = "flags-hidden"
+	// FlagsDropped means that Count keys lose their flags, because they move out of Consul's view.
+	FlagsDropped WarningKind = "flags-dropped"
+	// Unguarded means that Count values are too large for a conditional write.
+	Unguarded WarningKind = "unguarded"
+)
+
+// A Warning describes an effect of a plan that the user may not expect.
+type Warning struct {
+	Kind     WarningKind `json:"kind"`
+	Count    int         `json:"count"`
+	Examples []string    `json:"examples,omitempty"` // escaped for display
+}
+
+func (w Warning) String() string {
+	examples := strings.Join(w.Examples, ", ")
+	switch w.Kind {
+	case Siblings:
+		return fmt.Sprintf("the prefix does not end in a slash, so it also matches %s (%s); add a slash to select one folder", examples, Keys(w.Count))
+	case QueueItems:
+		return fmt.Sprintf("this restores queue items (%d in %s); items that were already finished will be delivered again", w.Count, examples)
+	case FlagsHidden:
+		return "this user may not read " + flagsPrefix + ", so any Consul flags of these keys are not preserved"
+	case FlagsDropped:
+		return fmt.Sprintf("Consul's API cannot see keys that begin with a slash, so the flags of %s are dropped", Keys(w.Count))
+	case Unguarded:
+		return fmt.Sprintf("a conditional write of %s would exceed the request size limit (%s); such a key is checked before and after it is written instead",
+			Keys(w.Count), examples)
+	}
+	return string(w.Kind)
+}
+
+// Keys formats a number of keys.
+func Keys(n int) string {
+	if n == 1 {
+		return "1 key"
+	}
+	return fmt.Sprint(n, " keys")
+}
+
+// Explain describes why the keys are left out.
+func (r Reason) Explain() string {
+	switch r {
+	case LeasedThen:
+		return "leased at that time"
+	case LeasedNow:
+		return "leased now"
+	case System:
+		return "Muster's own, under " + SystemPrefix
+	case FlagsKey:
+		return "Consul flags, which are copied with their own key"
+	}
+	return string(r)
+}
+
+// Display returns a key in a short form that is safe to print.
+func Display(key string) string {
+	const maxLen = 300
+	if len(key) > maxLen {
+		return termescape.Text(key[:maxLen]) + "..."
+	}
+	return termescape.Text(key)
+}
+
+func addExample(examples []string, key string) []string {
+	const maxExamples = 3
+	if len(examples) == maxExamples {
+		return examples
+	}
+	if key = Display(key); slices.Contains(examples, key) {
+		return examples
+	}
+	return append(examples, key)
+}
+
+// queueItem matches the part of a key that follows a queue's name, for the key that exists until
+// the item is finished. See package recipes/queue.
+var queueItem = regexp.MustCompile(`^/items/[0-9a-f]{2}-[0-9a-f]{13}-[0-9a-f]{12,}$`)
+
+// warn adds the warnings that follow from the plan's changes.
+func (p *Plan) warn(flagsHidden bool) {
+	siblings, items, hidden := Warning{Kind: Siblings}, Warning{Kind: QueueItems}, Warning{Kind: FlagsHidden}
+	for _, c := range p.Changes {
+		if rest := c.Key[len(p.Prefix):]; p.Prefix != "" && !strings.HasSuffix(p.Prefix, "/") && rest != "" && rest[0] != '/' {
+			name := c.Key
+			if i := strings.IndexByte(rest, '/'); i >= 0 {
+				name = c.Key[:len(p.Prefix)+i+1]
+			}
+			siblings.Count, siblings.Examples = siblings.Count+1, addExample(siblings.Examples, name)
+		}
+		if i := strings.LastIndex(c.Key, "/items/"); c.Action == Create && i >= 0 && queueItem.MatchString(c.Key[i:]) {
+			items.Count, items.Examples = items.Count+1, addExample(items.Examples, c.Key[:i])
+		}
+		if flagsHidden && c.Action != Delete {
+			hidden.Count++
+		}
+	}
+	for _, w := range []Warning{siblings, items, hidden} {
+		if w.Count > 0 {
+			p.Warnings = append(p.Warnings, w)
+		}
+	}
+}

@@ -39,7 +39,7 @@ except = grep -vE $(foreach dir,$(1),-e '^github.com/musterhq/muster/$(dir)$$')
 SLOW = core/(server|simtest) internal/agent(/etcdproxy)? internal/bench(/.*)? internal/cli/(registrar|server) \
        internal/(console|member) internal/test/.*
 QUICK_PKGS = $(shell $(GO) list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(PKGS) | \
-  grep -vE 'mustertest|recipetest|testutil/cluster| \[\] \[\]$$' | cut -d' ' -f1 | $(call except,$(SLOW)))
+  grep -vE 'mustertest|recipetest|testutil/cluster|s3test| \[\] \[\]$$' | cut -d' ' -f1 | $(call except,$(SLOW)))
 
 quick: ## Run the fast unit tests, without real processes or long simulations
 	@$(GO) test -vet=off -count=1 -short -timeout 5m -p $(AT_ONCE) $(QUICK_PKGS)
@@ -93,7 +93,7 @@ cluster: build ## Run three local members until Ctrl-C
 	    --listen-peer-urls http://127.0.0.1:$${i}2380 --initial-advertise-peer-urls http://127.0.0.1:$${i}2380 \
 	    --join http://127.0.0.1:12380,http://127.0.0.1:22380,http://127.0.0.1:32380 & done; wait
 
-deps: ## Install the tools that tests need: etcdctl, dig, strace, sqlite3, jq and curl
+deps: ## Install the tools that tests need: etcdctl, dig, strace, MinIO, sqlite3, jq and curl
 	@GO=$(GO) .ci/install
 
 # Needs Debian's protobuf-compiler. The generated files are committed.

@@ -53,13 +53,13 @@ type Options struct {
 	IAM bool
 	// StallTimeout is how long a call may make no progress.
 	StallTimeout time.Duration
-	// Getenv reads the variables that hold the keys. The default is the process's environment.
+	// Getenv reads the AWS_ variables. The default is the process's environment.
 	Getenv func(string) string
 }
 
 // AddFlags defines the --s3-* flags on flags and binds them to o.
 func (o *Options) AddFlags(flags *pflag.FlagSet) {
-	flags.StringVar(&o.Endpoint, "s3-endpoint", o.Endpoint, "`URL` of the S3 server (default: Amazon S3)")
+	flags.StringVar(&o.Endpoint, "s3-endpoint", o.Endpoint, "`URL` of the S3 server (default: AWS_ENDPOINT_URL, or Amazon S3)")
 	flags.StringVar(&o.Region, "s3-region", o.Region, "`region` of the S3 bucket (default: AWS_REGION, or ask the server)")
 	flags.StringVar(&o.CACert, "s3-cacert", o.CACert, "verify the S3 server with the CA certificates in this `file`")
 	flags.BoolVar(&o.IAM, "s3-iam", o.IAM, "get S3 keys from the cloud's metadata service or from a web identity token")
@@ -71,7 +71,13 @@ func Open(location string, o Options) (Store, error) {
 	if o.StallTimeout <= 0 {
 		o.StallTimeout = DefaultStallTimeout
 	}
-	switch _, _, isURL := strings.Cut(location, "://"); {
+	switch scheme, rest, isURL := strings.Cut(location, "://"); {
+	case isURL && strings.EqualFold(scheme, "s3"):
+		return openS3(rest, o)
+	case isURL && (scheme == "http" || scheme == "https"):
+		return nil, errors.New("the location is an HTTP URL: give s3://BUCKET/PREFIX, and the server's URL in --s3-endpoint")
+	case !isURL && strings.HasPrefix(strings.ToLower(location), "s3:"):
+		return nil, errors.New("malformed S3 location: write it as s3://BUCKET/PREFIX")
 	case location == "":
 		return nil, errors.New("the location is empty: give a folder or s3://BUCKET/PREFIX")
 	case isURL:

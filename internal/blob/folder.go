@@ -27,17 +27,14 @@ const (
 	// tempLifetime is how long a temporary file must be unchanged to count as abandoned. Another
 	// process may be writing to a younger one.
 	tempLifetime = time.Hour
-	// maxFolderCalls bounds the threads that a hanging file system can block.
-	maxFolderCalls = 32
 )
 
 // A folder stores each object as a file.
 type folder struct {
-	root    string
-	fs      vfs.FS
-	timeout time.Duration
-	calls   chan struct{} // holds a token for each running call
-	swept   atomic.Int64  // the Unix time of the last search for abandoned files
+	caller
+	root  string
+	fs    vfs.FS
+	swept atomic.Int64 // the Unix time of the last search for abandoned files
 }
 
 func openFolder(dir string, o Options) (Store, error) {
@@ -45,38 +42,12 @@ func openFolder(dir string, o Options) (Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &folder{root: root, fs: vfs.OS(), timeout: o.StallTimeout, calls: make(chan struct{}, maxFolderCalls)}, nil
+	return &folder{caller: newCaller(o.StallTimeout), root: root, fs: vfs.OS()}, nil
 }
 
 func (f *folder) String() string { return f.root }
 
 func (f *folder) path(name string) string { return filepath.Join(f.root, filepath.FromSlash(name)) }
-
-// call runs do in another goroutine, and abandons it if it stalls or ctx is done. A system call on
-// a network file system can block for ever, and cannot be interrupted.
-func (f *folder) call(ctx context.Context, do func(context.Context, *watchdog) error) error {
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	ctx, dog := startWatchdog(ctx, f.timeout)
-	defer dog.stop()
-	select {
-	case f.calls <- struct{}{}:
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-	done := make(chan error, 1)
-	go func() {
-		defer func() { <-f.calls }()
-		done <- do(ctx, dog)
-	}()
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
 
 // explain adds the operation and a remedy to err.
 func (f *folder) explain(verb, name string, err error) error {
@@ -167,7 +138,7 @@ func (f *folder) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 	}{bufio.NewReaderSize(r, len(r.buf)), r.file}, nil
 }
 
-// A fileReader reads a file through [folder.call].
+// A fileReader reads a file through [caller.call].
 type fileReader struct {
 	ctx    context.Context
 	folder *folder

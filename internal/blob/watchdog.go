@@ -43,6 +43,42 @@ func (w *watchdog) stop() {
 	w.cancel(nil)
 }
 
+// maxCalls bounds the threads that abandoned calls of one store can block.
+const maxCalls = 32
+
+// A caller runs functions that cannot be interrupted, such as system calls on a network file system.
+type caller struct {
+	timeout time.Duration
+	running chan struct{} // holds a token for each running function
+}
+
+func newCaller(timeout time.Duration) caller { return caller{timeout, make(chan struct{}, maxCalls)} }
+
+// call runs do in another goroutine, and abandons it if it stalls or ctx is done.
+func (c caller) call(ctx context.Context, do func(context.Context, *watchdog) error) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	ctx, dog := startWatchdog(ctx, c.timeout)
+	defer dog.stop()
+	select {
+	case c.running <- struct{}{}:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	done := make(chan error, 1)
+	go func() {
+		defer func() { <-c.running }()
+		done <- do(ctx, dog)
+	}()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
 // A loan lends the caller's reader to goroutines that may outlive a Put.
 type loan struct {
 	mu sync.Mutex

@@ -1,7 +1,6 @@
 package registrar
 
 import (
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -103,9 +102,20 @@ func diff(desired map[discovery.Ref]desiredRecord, stored map[discovery.Ref]stor
 }
 
 func sortedRefs[V any](m map[discovery.Ref]V) []discovery.Ref {
-	return slices.SortedFunc(maps.Keys(m), func(a, b discovery.Ref) int {
-		return strings.Compare(a.String(), b.String())
-	})
+	type named struct {
+		name string
+		ref  discovery.Ref
+	}
+	all := make([]named, 0, len(m))
+	for ref := range m {
+		all = append(all, named{ref.String(), ref})
+	}
+	slices.SortFunc(all, func(a, b named) int { return strings.Compare(a.name, b.name) })
+	refs := make([]discovery.Ref, len(all))
+	for i, n := range all {
+		refs[i] = n.ref
+	}
+	return refs
 }
 
 // fromRecord converts a record from the store. It returns false unless the record is attached to

@@ -64,7 +64,7 @@ func (d *clashDetector) check(ctx context.Context) {
 	if own == 0 {
 		return
 	}
-	records, err := d.nodeRecords(ctx, node)
+	records, err := d.nodeRecords(ctx, node, own)
 	if err != nil {
 		return
 	}
@@ -91,18 +91,20 @@ func (d *clashDetector) check(ctx context.Context) {
 	}
 }
 
-// nodeRecords returns the instances that are registered for the node. If the agent does not cache
-// the registry, the detector scans the registry only once, and afterwards tracks only the instances
-// that it found. If two hosts then have the same name, only the host that started later reports the
-// clash.
-func (d *clashDetector) nodeRecords(ctx context.Context, node string) (records []discovery.Record, err error) {
+// nodeRecords returns the instances that are registered for the node under leases other than own.
+// If the agent does not cache the registry, the detector scans the registry only once, and
+// afterwards tracks only the instances that it found. If two hosts then have the same name, only
+// the host that started later reports the clash.
+func (d *clashDetector) nodeRecords(ctx context.Context, node string, own int64) (records []discovery.Record, err error) {
 	if c := d.catalog.Load(); c != nil {
 		snapshot := c.Snapshot()
 		if snapshot == nil || c.Staleness() > 0 {
 			return nil, errNotSynced
 		}
 		for _, v := range slices.Concat(snapshot.Node(node), snapshot.NodeWorkers(node)) {
-			records = append(records, discovery.Record{Instance: v.Instance, Lease: v.Lease})
+			if v.Lease != own {
+				records = append(records, discovery.Record{Instance: v.Instance, Lease: v.Lease})
+			}
 		}
 		return records, nil
 	}
@@ -110,7 +112,6 @@ func (d *clashDetector) nodeRecords(ctx context.Context, node string) (records [
 	if d.mayScan && !time.Now().Before(d.scanAt) {
 		all, _, err := registry.List(ctx, "", "")
 		d.mayScan, d.scanAt = err != nil && !errors.Is(err, sdk.ErrPermissionDenied), time.Now().Add(rescanAfter)
-		own := d.registrar.Status().Lease
 		records = slices.DeleteFunc(all, func(r discovery.Record) bool { return r.Instance.Node != node || r.Lease == own })
 		for _, r := range records {
 			d.scanned = append(d.scanned, r.Ref)

@@ -22,10 +22,11 @@ import (
 
 // reportSource adds a source to `muster agent status`.
 func (a *agent) reportSource(name, from string, problems func() []string) {
-	a.report(func() partStatus {
+	summarize := func() string {
 		own := slices.DeleteFunc(a.registrar.Services(), func(s registrar.Service) bool { return s.Source != name })
-		return partStatus{Name: name, Summary: fmt.Sprintf("services from %s: %d", from, len(own)), Problems: problems()}
-	})
+		return fmt.Sprintf("services from %s: %d", from, len(own))
+	}
+	a.report(func() partStatus { return partStatus{Name: name, Problems: problems(), summarize: summarize} })
 }
 
 // flagsPart registers the services of the command line.

@@ -20,6 +20,9 @@ type partStatus struct {
 
 	// causes holds the cause of each problem that is not the agent's own.
 	causes map[string]cause
+	// summarize, if set, computes Summary. It is for summaries that are too costly for the host
+	// record's periodic survey, which needs only the problems.
+	summarize func() string
 }
 
 // A cause says where a problem comes from. It decides whether the host record lists the problem.
@@ -69,7 +72,11 @@ func (a *agent) report(status func() partStatus) { a.reporters = append(a.report
 // the parts have started.
 func (a *agent) partStatuses() (parts []partStatus) {
 	for _, report := range a.reporters {
-		parts = append(parts, report())
+		s := report()
+		if s.summarize != nil {
+			s.Summary = s.summarize()
+		}
+		parts = append(parts, s)
 	}
 	if failed := a.reloaded.Load(); failed != nil {
 		parts = append(parts, *failed)

@@ -41,8 +41,11 @@ func Echoes(text string, secrets []string, plain ...string) string {
 	if text == "" || len(secrets)+len(plain) == 0 {
 		return text
 	}
-	hidden, layers := make([]bool, len(text)), layersOf(text)
 	forms := formsOf(secrets)
+	if len(forms)+len(plain) == 0 {
+		return strings.ToValidUTF8(text, "")
+	}
+	hidden, layers := make([]bool, len(text)), layersOf(text)
 	for _, l := range layers {
 		l.hideRuns(forms, hidden)
 		for _, form := range forms {

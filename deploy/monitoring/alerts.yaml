@@ -211,7 +211,7 @@ groups:
           description: "Its log gives the reason. The current certificate works until it expires."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterrenewalfailing
       # The next two alerts ignore members without a leader, whose view is out of date. They omit the
-      # kinds cluster, quota and link_stale, which have alerts of their own.
+      # kinds cluster, quota, link_stale and backup_*, which have alerts of their own.
       - alert: MusterServiceDown
         expr: |
           max by (job) (
@@ -239,3 +239,20 @@ groups:
           summary: "{{ $labels.job }} has problems of the kind {{ $labels.kind }}: {{ $value }}"
           description: "Run muster ctl doctor to see the problems, the causes and the fixes."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterproblempersists
+      # The members report on backups, so these alerts also fire if the runner's host is gone.
+      - alert: MusterBackupLate
+        expr: max by (job) (muster_problems{kind="backup_late"} and on (job, instance) etcd_server_has_leader == 1) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has backups that lack recent writes: {{ $value }}"
+          description: "Run muster ctl doctor to see the archive, the cause and the fix."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterbackuplate
+      - alert: MusterBackupUnverified
+        expr: max by (job) (muster_problems{kind="backup_unverified"} and on (job, instance) etcd_server_has_leader == 1) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has backups that are not known to be restorable: {{ $value }}"
+          description: "A verification failed or is overdue. Run muster ctl doctor to see the archive, the cause and the fix."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterbackupunverified

@@ -306,6 +306,23 @@ tests:
       - expr: count by (alertname, kind) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{alertname="MusterProblemPersists",kind="host_lost"}', value: 1}, {labels: '{alertname="MusterProblemPersists",kind="agent_stuck"}', value: 1}]
+  - name: MusterBackupLate and MusterBackupUnverified
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="muster",instance="m1"}', values: 1x60}
+      - {series: 'etcd_server_has_leader{job="muster",instance="m2"}', values: 0x60}
+      # a short outage, and then a long one
+      - {series: 'muster_problems{job="muster",instance="m1",kind="backup_late",severity="warning"}', values: 1x3 0x15 1x40}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="backup_unverified",severity="warning"}', values: 1x60}
+      # the outdated view of a member without a leader
+      - {series: 'muster_problems{job="muster",instance="m2",kind="backup_late",severity="warning"}', values: 1x60}
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing",alertname!="MusterNoLeader"}[20m])
+        eval_time: 20m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname!="MusterNoLeader"})
+        eval_time: 40m
+        exp_samples: [{labels: '{alertname="MusterBackupLate"}', value: 1}, {labels: '{alertname="MusterBackupUnverified"}', value: 1}]
   # The tests begin at the Unix epoch, so a certificate that is already valid has a negative start.
   - name: certificates and renewals in normal life
     interval: 1m

@@ -41,6 +41,12 @@ const (
 	maxSize = 16 << 10
 )
 
+// IsID reports whether id has the form of an archive's ID, which is safe in a command or a URL.
+func IsID(id string) bool {
+	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-"
+	return id != "" && len(id) <= 64 && id[0] != '-' && strings.Trim(id, allowed) == ""
+}
+
 // Key returns the key of an archive's record.
 func Key(id string) string { return RecordPrefix + id }
 

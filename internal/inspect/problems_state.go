@@ -43,7 +43,9 @@ func (a *API) problemState(r *reader, s *survey) (*problem.State, []phrase.Phras
 		state.Enrollment = enrollmentFacts(r.view, s)
 	}
 	state.Links, state.Quotas, state.Queues = replicas(r.at), r.view.Quotas, a.queuesWithDeadLetters(r, h)
-	malformed := slices.Concat(malformedKeys(r, hostrecord.HostPrefix, state.Hosts.Records), malformedKeys(r, hostrecord.VanishedPrefix, state.Vanished))
+	backups, malformed, tooMany := r.backups()
+	state.Backups, notes = backups, append(notes, tooMany...)
+	malformed = slices.Concat(malformedKeys(r, hostrecord.HostPrefix, state.Hosts.Records), malformedKeys(r, hostrecord.VanishedPrefix, state.Vanished), malformed)
 	if len(malformed) > 0 {
 		notes = append(notes, phrase.New("missing.malformed", "count", len(malformed), "key", []byte(malformed[0])))
 	}

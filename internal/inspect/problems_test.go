@@ -79,7 +79,7 @@ func TestProblemsAppearInRoutesAndMetricsAndClear(t *testing.T) {
 			total += s.GetGauge().GetValue()
 		}
 	}
-	if series != 22 || total != 3 {
+	if series != 26 || total != 3 {
 		t.Errorf("muster_problems has %v series that add up to %v", series, total)
 	}
 

@@ -81,7 +81,7 @@ func (d *diagnosis) addProblems(list inspect.Problems, err error) {
 		d.gaps = append(d.gaps, "Only the services, hosts and queues that your roles may read were checked.")
 	}
 	for _, note := range list.Missing {
-		if note.Kind == "missing.registry" || note.Kind == "missing.malformed" {
+		if note.Kind == "missing.registry" || note.Kind == "missing.malformed" || note.Kind == "missing.backups" {
 			d.gaps, d.complete = append(d.gaps, note.Text), d.complete && note.Kind != "missing.registry"
 		}
 	}

@@ -1,6 +1,6 @@
 // Package problem contains the rules that find what is broken: in services, hosts, links, queues,
-// quotas, certificates and the cluster itself. The console, "muster ctl doctor" and the metrics show
-// their result.
+// quotas, certificates, backups and the cluster itself. The console, "muster ctl doctor" and the
+// metrics show their result.
 //
 // [Find] is a pure function of a [State]. It groups by cause, so a lost host is one problem however
 // many services it ran. It uses only the keys that the caller may read, so neither a problem's
@@ -43,10 +43,15 @@ const (
 	AgentStuck        Kind = "agent_stuck"
 	DeadLetters       Kind = "dead_letters"
 	Certificate       Kind = "certificate"
+	BackupLate        Kind = "backup_late"
+	BackupUnverified  Kind = "backup_unverified"
 )
 
 // Kinds lists all kinds, in the order in which problems of equal severity are listed.
-var Kinds = []Kind{Cluster, ServiceDown, HostLost, ServiceVanished, ServiceFailedOver, LinkStale, Quota, ServiceDegraded, AgentStuck, DeadLetters, Certificate}
+var Kinds = []Kind{
+	Cluster, ServiceDown, HostLost, ServiceVanished, ServiceFailedOver, LinkStale, Quota, ServiceDegraded, AgentStuck, DeadLetters, Certificate,
+	BackupLate, BackupUnverified,
+}
 
 // A Severity says how urgent a problem is.
 type Severity string
@@ -152,7 +157,8 @@ type State struct {
 	Vanished []*hosts.Entry[hostrecord.Vanished]
 	Links    []linkstate.Copy
 	Quotas   []machine.PrefixQuota
-	Queues   []Queue // the queues with dead letters that the caller may read
+	Queues   []Queue  // the queues with dead letters that the caller may read
+	Backups  []Backup // the archives whose records the caller may read
 	// Enrollment is nil unless the cluster has CAs and the caller is root.
 	Enrollment *Enrollment
 }
@@ -188,6 +194,7 @@ func Find(s *State) []Finding {
 	e.checkQuotas()
 	e.checkQueues()
 	e.checkCertificates()
+	e.checkBackups()
 	slices.SortFunc(e.found, func(a, b Finding) int { return strings.Compare(a.Position, b.Position) })
 	return e.found
 }

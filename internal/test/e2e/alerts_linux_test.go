@@ -20,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"filippo.io/age"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -224,6 +225,19 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 			put(t, client, in.Ref().HealthKey(), string(health.Encode()))
 		}
 		return []string{"MusterServiceDown", "MusterProblemPersists"}
+	},
+	"a backup runner that died": func(t *testing.T, watch func(...*Member)) []string {
+		c := startStableCluster(t, 1)
+		watch(c.Members...)
+		key := must[*age.X25519Identity](t)(age.GenerateX25519Identity())
+		runner := start(t, program.NewOutput(), t.TempDir(), nil, muster, "backup", "run", "--endpoints="+c.Members[0].Client,
+			"--to=archive", "--data-dir=runner", "--recipient="+key.Recipient().String(), "--late-after=1s")
+		eventually(t, "the runner has reported its first backup", func() bool {
+			out, _ := exec.Command(muster, "ctl", "--endpoints="+c.Members[0].Client, "doctor").Output()
+			return strings.Contains(string(out), "is not verified")
+		})
+		runner.Kill()
+		return []string{"MusterBackupLate", "MusterBackupUnverified"}
 	},
 	"a firewall": func(t *testing.T, watch func(...*Member)) []string {
 		c := newCluster(t, 3)

@@ -39,6 +39,8 @@ export type ProblemKind =
   | 'quota'
   | 'cluster'
   | 'certificate'
+  | 'backup_late'
+  | 'backup_unverified'
 
 export type Problem = {
   id: string

@@ -22,6 +22,7 @@ function subjectsOf({ kind, service, services = [], node, nodes = [], member, dc
   if (dc) add('services', t('Data centre {name}', { name: dc }), { dc, service })
   if (queue) add('queues', keyFromBase64(queue), { prefix: keyFromBase64(queue) })
   if (prefix) add('keys', keyFromBase64(prefix), { folder: keyFromBase64(prefix) })
+  if (kind.startsWith('backup_')) add('keys', t('Backup records'), { folder: '/muster/backup/archives/' })
   if (member) add('members', visible(member))
   else if (kind === 'cluster' || (['quota', 'certificate'].includes(kind) && subjects.length === 0)) add('members', t('Members'))
   return subjects

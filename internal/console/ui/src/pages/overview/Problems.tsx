@@ -24,6 +24,8 @@ const kindNames = (): Record<ProblemKind, string> => ({
   quota: t('Quota'),
   cluster: t('Cluster'),
   certificate: t('Certificates'),
+  backup_late: t('Late backups'),
+  backup_unverified: t('Unverified backups'),
 })
 
 type Verdict = { state: 'loading' | 'unknown' | 'problems' | 'well'; tone: 'plain' | 'good' | 'warn' | 'bad'; headline: string }

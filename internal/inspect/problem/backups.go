@@ -1,0 +1,80 @@
+package problem
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/musterhq/muster/internal/backupstatus"
+	"github.com/musterhq/muster/internal/inspect/phrase"
+	"github.com/musterhq/muster/internal/termescape"
+)
+
+// A Backup is the status of one archive.
+type Backup struct {
+	ID string // passes [backupstatus.IsID]
+	backupstatus.Record
+	LeaseExists bool
+}
+
+func (e *evaluation) checkBackups() {
+	for _, b := range e.Backups {
+		// The end of a lease leaves no trace, except that it deletes the runner's key in the lock.
+		var end Start
+		if !b.LeaseExists {
+			end = e.History.Deleted(fmt.Sprintf("%s/%x", backupstatus.LockName(b.ID), b.Lease))
+		}
+		runner := backupstatus.Runner{Gone: !b.LeaseExists, GoneSince: end.Since}
+		if fault, since := b.Late(e.Now, runner); fault != backupstatus.None {
+			e.add(BackupLate, Warning, b.ID, func() Problem {
+				p := b.describeLate(fault)
+				if p.Start = e.recorded(since); since.Equal(end.Since) {
+					p.Start = end
+				}
+				return p
+			})
+		}
+		if fault, since := b.Unverified(e.Now, runner); fault != backupstatus.None {
+			e.add(BackupUnverified, Warning, b.ID, func() Problem {
+				p := b.describeUnverified(fault)
+				p.Start = e.recorded(since)
+				return p
+			})
+		}
+	}
+}
+
+func (b *Backup) describeLate(fault backupstatus.Fault) Problem {
+	host, reason := quote(b.Host), quote(b.Reason)
+	p := Problem{
+		Problem: phrase.New("problem.backup_late", "destination", quote(b.Destination)),
+		Cause:   phrase.New("cause.backup_stopped", "host", host),
+		Remedy:  phrase.New("remedy.backup_stopped", "id", b.ID),
+	}
+	switch {
+	case fault == backupstatus.Failing:
+		p.Cause, p.Remedy = phrase.New("cause.backup_failing", "host", host, "reason", reason), phrase.New("remedy.backup_failing")
+	case reason != "":
+		p.Cause = phrase.New("cause.backup_stopped_failing", "host", host, "reason", reason)
+	}
+	return p
+}
+
+func (b *Backup) describeUnverified(fault backupstatus.Fault) Problem {
+	from := termescape.ShellWord(b.Destination)
+	if strings.Contains(from, "`") { // it would end the command in the text, and could start another
+		from = "URL"
+	}
+	p := Problem{
+		Problem: phrase.New("problem.backup_unverified", "destination", quote(b.Destination)),
+		Cause:   phrase.New("cause.backup_never_verified"),
+		Remedy:  phrase.New("remedy.backup_unverified", "from", from),
+	}
+	switch fault {
+	case backupstatus.VerifyFailed:
+		p.Problem = phrase.New("problem.backup_verify_failed", "destination", quote(b.Destination))
+		p.Cause, p.Remedy = phrase.New("cause.backup_verify_failed", "reason", quote(b.VerifyReason)), phrase.New("remedy.backup_verify_failed", "from", from)
+	case backupstatus.VerifyOverdue:
+		p.Cause = phrase.New("cause.backup_verify_overdue", "time", b.Verified)
+	}
+	return p
+}

@@ -73,7 +73,7 @@ func (x *index) wrote(m mark, end int64) {
 	e.end, e.marks = end, e.marks.add(m)
 }
 
-// noteTerm records an entry that starts a term or overwrites other entries.
+// noteTerm records an entry. Only one that starts a term or overwrites others has an effect.
 func (x *index) noteTerm(p Position) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -332,12 +332,7 @@ func (r *recovery) resume() (*Log, error) {
 		return nil, err
 	}
 	l.makeRoom = nil
-	l.index.terms = []Position{r.start}
-	for _, e := range r.entries {
-		if e.GetTerm() != l.index.terms[len(l.index.terms)-1].Term {
-			l.index.noteTerm(Position{e.GetIndex(), e.GetTerm()})
-		}
-	}
+	r.completeIndex(l, carried)
 	l.segs[len(l.segs)-1].max = top
 	if !replace {
 		r.trim(&l.segs[len(l.segs)-2], h.prevEnd)
@@ -348,6 +343,22 @@ func (r *recovery) resume() (*Log, error) {
 		}
 	}
 	return l, nil
+}
+
+// completeIndex adds the log's terms to its index, and the batches that were copied into its last
+// segment.
+func (r *recovery) completeIndex(l *Log, carried []batch) {
+	l.index.terms = []Position{r.start}
+	for _, e := range r.entries {
+		l.index.noteTerm(Position{e.GetIndex(), e.GetTerm()})
+	}
+	off := int64(headerSize)
+	for _, b := range carried {
+		if len(b.payload) > 0 {
+			l.index.wrote(mark{off, b.before.last.Index}, l.off)
+			off += padded(batchHeaderSize + len(b.payload))
+		}
+	}
 }
 
 // trim truncates a finished segment to its valid part. A failure only wastes space.

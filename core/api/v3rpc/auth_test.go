@@ -162,6 +162,9 @@ func accessRows() map[string]struct {
 		"Quota/QuotaRemove": {"-xxo", &emptypb.Empty{}},
 		"Quota/QuotaList":   {"-ooo", &emptypb.Empty{}},
 
+		"Backup/Log":  {"-xxo", &emptypb.Empty{}},
+		"Backup/Base": {"-xxo", &emptypb.Empty{}},
+
 		"Health/Check": {"oooo", &healthpb.HealthCheckRequest{}},
 		"Health/List":  {"oooo", &healthpb.HealthListRequest{}},
 		"Health/Watch": {"oooo", &healthpb.HealthCheckRequest{}},
@@ -172,8 +175,8 @@ func accessRows() map[string]struct {
 func (a *authFixture) outcome(ctx context.Context, full string, req proto.Message) byte {
 	a.Helper()
 	described := full
-	// The quota service has no descriptor, so borrow the descriptor of another unary method.
-	if strings.HasPrefix(full, "/"+quotaService+"/") {
+	// Muster's own services have no descriptors, so borrow that of another method with one request.
+	if strings.HasPrefix(full, "/musterpb.") {
 		described = pb.Auth_AuthDisable_FullMethodName
 	}
 	d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(strings.ReplaceAll(strings.TrimPrefix(described, "/"), "/", ".")))

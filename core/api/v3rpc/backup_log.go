@@ -38,14 +38,11 @@ func (b *backupServer) serveLog(s grpc.ServerStream, after archive.Anchor) error
 	ticker := time.NewTicker(logInterval)
 	defer ticker.Stop()
 	for idle := heartbeatTicks; ; idle++ {
-		switch view := b.describe(b.node.View()); {
-		case view.Applied > sent:
-			sent, idle, err = view.Applied, 0, sendEntries(s, r, view)
-		case idle >= heartbeatTicks:
-			idle, err = 0, sendBackup(s, &view)
-		}
-		if err != nil {
-			return err
+		if view := b.describe(b.node.View()); view.Applied > sent || idle >= heartbeatTicks {
+			if err := sendEntries(s, r, view); err != nil {
+				return err
+			}
+			sent, idle = view.Applied, 0
 		}
 		select {
 		case <-ctx.Done():
@@ -79,7 +76,9 @@ func (b *backupServer) openLog(ctx context.Context, after archive.Anchor) (_ *wa
 	return nil, 0, wal.ErrReleased
 }
 
-// sendEntries sends the entries up to view.Applied. Each message repeats the fields of view.
+// sendEntries sends the entries up to view.Applied, or a heartbeat if there are none. Each message
+// repeats the fields of view. Memory is reserved even for a heartbeat, because only a stream that
+// holds a reservation is ended when its client stops reading.
 func sendEntries(s grpc.ServerStream, r *wal.Reader, view wire.Response) error {
 	if sender := senderOf(s.Context()); sender != nil {
 		if err := sender.Reserve(s.Context(), logBuffers); err != nil {

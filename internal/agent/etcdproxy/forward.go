@@ -64,7 +64,10 @@ func (p *Proxy) dispatch(ctx context.Context, s grpc.ServerStream, c caller) err
 	case access.Unary:
 		return serveUnary(s, func(r *raw) (any, error) { return p.forward(ctx, c, method, r) })
 	case access.ServerStream:
-		return p.forwardStream(ctx, s, c, method)
+		// A backup must choose its member, because each member's log starts at another entry.
+		if !strings.HasPrefix(method, "/musterpb.Backup/") {
+			return p.forwardStream(ctx, s, c, method)
+		}
 	}
 	return status.Errorf(codes.Unimplemented, "muster: the agent does not serve %s", method)
 }

@@ -21,6 +21,7 @@ func TestHintDependsOnMemberResponse(t *testing.T) {
 	}{
 		{"lease list", "Error: etcdserver: rpc not supported for learner\n", "a voting member's endpoint", rpctypes.ErrGRPCNotSupportedForLearner},
 		{"lease grant 10", "Error: failed to grant lease (etcdserver: rpc not supported for learner)\n", "a voting member's endpoint", rpctypes.ErrGRPCNotSupportedForLearner},
+		{"snapshot save " + t.TempDir() + "/b.db", "Error: etcdserver: permission denied\n", "'muster backup create-role'", rpctypes.ErrGRPCPermissionDenied},
 		{"lease timetolive 1", "Error: context deadline exceeded\n", `was "etcdserver: request timed out"`, rpctypes.ErrGRPCTimeout},
 	} {
 		addr := echo(t, grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error { return c.answer }))

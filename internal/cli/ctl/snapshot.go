@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/node/snapshot"
 	"github.com/musterhq/muster/internal/atomicfile"
 	"github.com/musterhq/muster/internal/inspect/phrase"
@@ -37,6 +38,9 @@ func snapshotSaveCommand(g *globals) *cobra.Command {
 		Long: `Save a snapshot of one member to a file that muster, etcd and etcdutl can restore. The file gets its
 final name only after it is complete, verified and synced to disk. If --command-timeout is given, it
 limits the whole transfer.
+
+With authentication enabled, the user needs the root role or the role muster-backup, which
+'muster backup create-role' creates.
 
 With a profile and no --endpoints, the command chooses the reachable member with the newest data.`,
 		Example: `  muster ctl --endpoints a:2379 snapshot save backup-$(date +%Y%m%d-%H%M%S).db`,
@@ -78,6 +82,9 @@ With a profile and no --endpoints, the command chooses the reachable member with
 			if cause := context.Cause(ctx); err != nil && errors.As(cause, new(signaled)) {
 				return cause
 			}
+			if errors.Is(err, sdk.ErrPermissionDenied) {
+				return &failure{code: exitInterrupted, cause: err, text: message(err), hint: adviceBackupRole}
+			}
 			if err != nil {
 				return wrapFailure(exitInterrupted, "", err)
 			}
@@ -89,6 +96,10 @@ With a profile and no --endpoints, the command chooses the reachable member with
 		}),
 	}
 }
+
+const adviceBackupRole = "a snapshot requires the root role, or the role " + auth.BackupRole + " with permission to read every key; " +
+	"as root, run 'muster backup create-role' and 'muster ctl user grant-role USER " + auth.BackupRole + "', " +
+	"or enroll with a token from 'muster ctl token create --for backup'"
 
 // mostAdvancedEndpoint returns the endpoint of the reachable member with the highest applied index.
 // A member that is cut off from the others would otherwise yield old backups without any error.

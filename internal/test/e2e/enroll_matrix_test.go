@@ -199,7 +199,7 @@ func requireDenied(t *testing.T, conn grpc.ClientConnInterface, method string, r
 func requireNoAdminCalls(t *testing.T, user certUser) {
 	t.Helper()
 	for _, m := range access.Methods() {
-		if m.Access == access.Admin {
+		if m.Access == access.Admin || m.Access == access.Backup {
 			requireDenied(t, user, m.Service+"/"+m.Name, new(emptypb.Empty))
 		}
 	}
@@ -221,7 +221,7 @@ func (x *hostMatrix) checkGRPC(t *testing.T, calls []forbiddenCall) {
 	requireNoAdminCalls(t, x.self)
 	for _, m := range access.Methods() {
 		tried := slices.ContainsFunc(calls, func(c forbiddenCall) bool { return c.method == m.Service+"/"+m.Name })
-		if !tried && m.Access != access.Admin && m.Access != access.Public && !slices.Contains(harmlessMethods, m.Name) {
+		if !tried && m.Access != access.Admin && m.Access != access.Backup && m.Access != access.Public && !slices.Contains(harmlessMethods, m.Name) {
 			t.Errorf("add %s/%s to forbiddenCalls or to harmlessMethods", m.Service, m.Name)
 		}
 	}
@@ -322,6 +322,7 @@ func (x *hostMatrix) checkLocalCallers(t *testing.T, member string, calls []forb
 		forbiddenCall{method: "etcdserverpb.KV/Range", request: &pb.RangeRequest{Key: []byte(ownInstance), Serializable: true}},
 		forbiddenCall{method: "etcdserverpb.KV/DeleteRange", request: &pb.DeleteRangeRequest{Key: []byte(ownInstance)}},
 		forbiddenCall{method: "etcdserverpb.Lease/LeaseKeepAlive", request: &pb.LeaseKeepAliveRequest{ID: x.ownLease}},
+		forbiddenCall{method: "etcdserverpb.Maintenance/Snapshot", request: &pb.SnapshotRequest{}},
 	) {
 		if err := firstReply(within(t, waitTimeout), conn, call.method, call.request); err == nil || !strings.Contains(err.Error(), "user name is empty") {
 			t.Errorf("%s %v: got %v, want a refusal of an anonymous caller", call.method, call.request, err)

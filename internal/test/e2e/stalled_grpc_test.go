@@ -70,6 +70,8 @@ func largeCalls() []largeCall {
 		{method: "etcdserverpb.Lease/LeaseKeepAlive", request: &pb.LeaseKeepAliveRequest{ID: 2}, repeat: 2000},
 		{method: "etcdserverpb.Auth/RoleGet", request: &pb.AuthRoleGetRequest{Role: "heavy"}},
 		{method: "etcdserverpb.Maintenance/Snapshot", request: &pb.SnapshotRequest{}, root: true},
+		{method: "musterpb.Backup/Base", request: new(emptypb.Empty), root: true},
+		{method: "musterpb.Backup/Log", request: new(emptypb.Empty), root: true},
 		{method: "etcdserverpb.Maintenance/HashKV", request: &pb.HashKVRequest{}, root: true},
 		{method: "v3lockpb.Lock/Lock", request: namedRequest("/lock", 0, nil)},
 		{method: "v3electionpb.Election/Campaign", request: namedRequest("/election", 0, nil)},

@@ -24,6 +24,7 @@ import (
 	"github.com/musterhq/muster/core/node/nodetest"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/node/snapshot"
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/vfs"
 	"github.com/musterhq/muster/sdk"
 )
@@ -32,6 +33,8 @@ import (
 type Member struct {
 	*node.Node
 	Journal  *journal.Journal
+	Budget   *budget.Budget
+	disk     vfs.FS
 	listener atomic.Pointer[bufconn.Listener]
 	stop     func()
 	services []func(grpc.ServiceRegistrar)
@@ -71,11 +74,21 @@ func (m *Member) Replace(t *testing.T, backup *machine.View, opts restore.Option
 	m.start(t, disk)
 }
 
+// Restart stops the member cleanly and starts it again.
+func (m *Member) Restart(t *testing.T) {
+	t.Helper()
+	m.stop()
+	m.start(t, m.disk)
+	if err := m.WaitReady(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func (m *Member) start(t *testing.T, disk vfs.FS) {
 	t.Helper()
 	var users *authn.Users // set before the first client can log in
 	cfg := config(disk)
-	m.Journal = &journal.Journal{}
+	m.disk, m.Journal, m.Budget = disk, &journal.Journal{}, budget.New(64<<20)
 	cfg.Journal = m.Journal
 	cfg.Machine.LoggedIn = func(l machine.Login) { users.Learn(l.Auth, l.User, l.Digest, time.Unix(0, l.Time)) }
 	n, err := node.Open(t.Context(), cfg)
@@ -94,7 +107,7 @@ func (m *Member) start(t *testing.T, disk vfs.FS) {
 		t.Fatal(err)
 	}
 	server, err := v3rpc.NewServer(v3rpc.Config{
-		Node: n, Users: users, Passwords: authn.NewGuard(authn.MinCost, slog.New(slog.DiscardHandler)),
+		Node: n, ReadLog: n.ReadLog, Budget: m.Budget, Users: users, Passwords: authn.NewGuard(authn.MinCost, slog.New(slog.DiscardHandler)),
 		Watch: v3rpc.NewWatchServer(v3rpc.WatchConfig{Hub: n.Hub(), Term: n.Term, View: n.View}), Services: m.services,
 	})
 	if err != nil {

@@ -1,0 +1,199 @@
+package ctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/internal/keysync"
+	"github.com/musterhq/muster/internal/termescape"
+	"github.com/musterhq/muster/sdk"
+)
+
+// syncFlags holds the flags that undo and import share.
+type syncFlags struct {
+	yes, system bool
+	limit       int
+	// local and global hold the flags on the command line, for the commands that are suggested.
+	local, global []typedFlag
+}
+
+type typedFlag struct{ name, words string }
+
+const systemFlag = "include-system"
+
+func (o *syncFlags) register(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.BoolVarP(&o.yes, "yes", "y", false, "apply the changes instead of only showing them")
+	f.BoolVar(&o.system, systemFlag, false, "include Muster's own keys under "+keysync.SystemPrefix)
+	f.IntVar(&o.limit, "limit", 20, "list at most this many changes, or all if it is 0; -w json lists all unless this flag is given")
+	// The flags are recorded before variables set any, because the variables apply again anyway.
+	cmd.PreRun = func(cmd *cobra.Command, _ []string) {
+		o.local, o.global = typedFlags(cmd.LocalFlags()), typedFlags(cmd.InheritedFlags())
+	}
+}
+
+// typedFlags returns the flags that are set, as shell words. It leaves out secrets and the flags
+// that only affect the output.
+func typedFlags(flags *pflag.FlagSet) (typed []typedFlag) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		if !f.Changed || slices.Contains([]string{"password", "auth-jwt-token", "write-out", "limit", "yes"}, f.Name) {
+			return
+		}
+		value := f.Value.String()
+		if list, ok := f.Value.(pflag.SliceValue); ok {
+			value = strings.Join(list.GetSlice(), ",")
+		}
+		if f.Name == "user" && !flags.Changed("password") {
+			value, _, _ = strings.Cut(value, ":")
+		}
+		words := "--" + f.Name
+		switch {
+		case f.NoOptDefVal == "":
+			words += " " + shellWord(value)
+		case value != f.NoOptDefVal:
+			words += "=" + shellWord(value)
+		}
+		typed = append(typed, typedFlag{f.Name, words})
+	})
+	return typed
+}
+
+// shellWord is like termescape.ShellWord, but leaves addresses and lists unquoted.
+func shellWord(s string) string {
+	if plain := strings.NewReplacer(":", ".", ",", ".").Replace(s); termescape.ShellWord(plain) == plain {
+		return s
+	}
+	return termescape.ShellWord(s)
+}
+
+// commandLine returns a command with --yes that connects as the running one does.
+func (o *syncFlags) commandLine(v *invocation, name, argument string, flags []typedFlag) string {
+	var words []string
+	for _, f := range slices.Concat(flags, o.global, []typedFlag{{"yes", "--yes"}}) {
+		words = append(words, f.words)
+	}
+	if strings.HasPrefix(argument, "-") && argument != "-" {
+		words = append(words, "--", shellWord(argument))
+	} else {
+		words = slices.Insert(words, 0, shellWord(argument))
+	}
+	return strings.Join(append([]string{v.cmd.Parent().CommandPath(), name}, words...), " ")
+}
+
+func revisionFlag(rev int64) typedFlag { return typedFlag{"to", "--to " + strconv.FormatInt(rev, 10)} }
+
+func (o *syncFlags) check() error {
+	if o.limit < 0 {
+		return badArgs("--limit must not be negative")
+	}
+	return nil
+}
+
+// keysync connects to the cluster.
+func (v *invocation) keysync(ctx context.Context) (keysync.Cluster, error) {
+	conn, err := v.conn(ctx)
+	return keysync.Cluster{Conn: conn, Timeout: v.g.commandTimeout, Patience: 6 * v.g.commandTimeout}, err
+}
+
+// keyProgress returns a function that reports a number of keys in the given format, and a function
+// that clears the report.
+func (v *invocation) keyProgress(format string) (report func(keys int), done func()) {
+	t := newTransfer(v.err, "")
+	t.interval = min(t.interval, 2*time.Second)
+	return func(keys int) {
+		if now := t.now(); now.Sub(t.lastReport) >= t.interval {
+			fmt.Fprint(t.w, t.begin, fmt.Sprintf(format, keys), t.end)
+			t.lastReport, t.shown = now, true
+		}
+	}, t.done
+}
+
+// interruption returns the signal that ended ctx if there is one, and otherwise err.
+func interruption(ctx context.Context, err error) error {
+	if cause := context.Cause(ctx); err != nil && errors.As(cause, new(signaled)) {
+		return cause
+	}
+	return err
+}
+
+// sync makes a plan and prints it, and applies it if --yes is given. The caller sets r.Source and
+// r.Command.
+func (o *syncFlags) sync(
+	ctx context.Context, v *invocation, p Printer, c keysync.Cluster, r syncResult, makePlan func(keysync.Options) (*keysync.Plan, error),
+) error {
+	report, done := v.keyProgress("Compared %d keys")
+	plan, err := makePlan(keysync.Options{System: o.system, Progress: report})
+	done()
+	if err != nil {
+		return err
+	}
+	limit := o.limit
+	if v.g.format == "json" && !v.cmd.Flags().Changed("limit") {
+		limit = 0
+	}
+	r.Preview = plan.Preview(limit)
+	if plan.Refusal != nil {
+		r.Error = plan.Refusal.Error()
+	}
+	if plan.Refusal != nil || len(plan.Changes) == 0 {
+		r.Command = ""
+		return errors.Join(p.Print(r), refusalFailure(plan.Refusal))
+	}
+	if !o.yes {
+		return p.Print(r)
+	}
+	again := r.Command
+	if r.Command = ""; v.g.format == "simple" {
+		if err := p.Print(r); err != nil {
+			return err
+		}
+	}
+
+	ctx, stop := v.interruptible(ctx)
+	defer stop()
+	report, done = v.keyProgress(fmt.Sprintf("Applied %%d of %d changes", len(plan.Changes)))
+	result, err := c.Apply(ctx, plan, report)
+	done()
+	r.Result = &result
+	if result.Before != 0 {
+		flags := []typedFlag{revisionFlag(result.Before)}
+		if o.system {
+			flags = append(flags, typedFlag{systemFlag, "--" + systemFlag})
+		}
+		r.Reverse = o.commandLine(v, "undo", plan.Folder(), flags)
+	}
+	if err != nil {
+		r.Command, r.Error = again, message(err)
+	}
+	if conflict, ok := errors.AsType[*keysync.ConflictError](err); ok {
+		r.Conflict = keysync.Display(conflict.Key)
+		err = &failure{
+			code: exitError, text: err.Error(), cause: err,
+			hint: "that change was kept, but repeating the command would overwrite it; repeat it without --yes to see what remains",
+		}
+	}
+	return errors.Join(p.Print(r), interruption(ctx, err))
+}
+
+// refusalFailure reports that a plan was refused before its first write. It returns nil for nil.
+func refusalFailure(err error) error {
+	if err == nil {
+		return nil
+	}
+	hint := "nothing was changed"
+	switch {
+	case errors.Is(err, sdk.ErrPermissionDenied):
+		hint += "; grant the permission through a role, or use another --user"
+	case errors.Is(err, sdk.ErrNoSpace):
+		hint += "; raise --quota-backend-bytes, or save the old keys with 'export --at' before you free space with 'compaction'"
+	}
+	return &failure{code: exitError, text: err.Error(), hint: hint, cause: err}
+}

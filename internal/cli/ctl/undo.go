@@ -1,0 +1,82 @@
+package ctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/keysync"
+	"github.com/musterhq/muster/internal/moment"
+	"github.com/musterhq/muster/sdk"
+)
+
+type undoFlags struct {
+	syncFlags
+	to string
+}
+
+func undoCommand(g *globals) *cobra.Command {
+	var o undoFlags
+	cmd := &cobra.Command{
+		Use:   "undo PREFIX --to TIME|REVISION",
+		Short: "Return the keys under a prefix to an earlier state",
+		Long: `Return the keys under a prefix to their state at an earlier time or revision. Deleted keys are created
+again, changed keys get their old values, and newer keys are deleted.
+
+The command shows what would change; --yes applies it and prints how to reverse it. It stops if
+another client changes one of the keys meanwhile. A large undo takes several transactions and is not
+atomic, but it is safe to repeat.
+
+Keys that had or have a lease are left alone, and so are the keys under /muster/ unless PREFIX is
+inside it. If the revision has been compacted, --from reads it from a backup archive.`,
+		Example: `  muster ctl undo /shop/ --to 10m
+  muster ctl undo /shop/ --to 1234 --yes
+  muster ctl undo /shop/ --to '2026-03-01 14:05' --from s3://backups/prod --identity backup.key`,
+	}
+	o.register(cmd)
+	cmd.Flags().StringVar(&o.to, "to", "", "the `time` or revision to return to: 14:05, 2026-03-01T14:05:00Z, 10m for ten minutes ago, or 1234")
+	cmd.RunE = g.runWithPrinter(syncResult{}, o.run)
+	return cmd
+}
+
+func (o *undoFlags) run(ctx context.Context, v *invocation, p Printer, args []string) error {
+	switch {
+	case len(args) != 1:
+		return badArgs("undo needs one argument, the key prefix; use '' for all keys")
+	case o.to == "":
+		return badArgs("undo needs --to with a time or a revision, such as --to 10m")
+	}
+	m, err := parseMoment("--to", o.to)
+	if err = errors.Join(err, o.check()); err != nil {
+		return err
+	}
+	c, err := v.keysync(ctx)
+	if err != nil {
+		return err
+	}
+	rev, err := v.revisionAt(ctx, m)
+	if err != nil {
+		return err
+	}
+	past := c.At(rev)
+	r := syncResult{To: past.Revision(), Source: fmt.Sprint("revision ", past.Revision())}
+	if m.Revision == 0 {
+		if m.Age != 0 {
+			m.Time = m.Time.Truncate(time.Second)
+		}
+		r.Source += ", the state at " + moment.Format(m.Time)
+	}
+	flags := slices.DeleteFunc(o.local, func(f typedFlag) bool { return f.name == "to" })
+	r.Command = o.commandLine(v, "undo", args[0], append([]typedFlag{revisionFlag(r.To)}, flags...))
+	return o.sync(ctx, v, p, c, r, func(options keysync.Options) (*keysync.Plan, error) {
+		plan, err := c.PlanUndo(ctx, args[0], past, options)
+		if errors.Is(err, sdk.ErrCompacted) {
+			err = &failure{code: exitError, text: err.Error(), hint: "nothing was changed; " + archiveHint, cause: err}
+		}
+		return plan, err
+	})
+}

@@ -19,7 +19,7 @@ type consulEntry struct {
 	Partition string          `json:"partition"`
 }
 
-func parseConsul(text string) (*File, error) {
+func parseConsul(text string, maxKeys int) (*File, error) {
 	f := &File{Consul: true}
 	dec := json.NewDecoder(strings.NewReader(text))
 	// The decoder's messages are not passed on, because they can quote a value.
@@ -33,6 +33,9 @@ func parseConsul(text string) (*File, error) {
 		return nil, fail(err)
 	}
 	for dec.More() {
+		if len(f.entries) == maxKeys {
+			return nil, tooManyKeys(maxKeys)
+		}
 		var in consulEntry
 		if err := dec.Decode(&in); err != nil {
 			return nil, fail(err)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 
@@ -25,7 +26,15 @@ type File struct {
 var ErrTruncated = errors.New("the file is incomplete")
 
 // Parse reads a whole file in Muster's or Consul's format. Its errors never quote a value.
-func Parse(r io.Reader) (*File, error) {
+func Parse(r io.Reader) (*File, error) { return ParseAtMost(r, math.MaxInt) }
+
+// ErrTooManyKeys reports that a file exceeds the limit of [ParseAtMost].
+var ErrTooManyKeys = errors.New("the file has too many keys")
+
+func tooManyKeys(limit int) error { return fmt.Errorf("%w: the limit is %d", ErrTooManyKeys, limit) }
+
+// ParseAtMost is like [Parse], but stops as soon as the file has more than maxKeys keys.
+func ParseAtMost(r io.Reader, maxKeys int) (*File, error) {
 	data, err := io.ReadAll(r)
 	if err != nil {
 		return nil, err
@@ -39,9 +48,9 @@ func Parse(r io.Reader) (*File, error) {
 	case start == "":
 		return nil, fmt.Errorf("%w: it is empty", ErrTruncated)
 	case start[0] == '[':
-		f, err = parseConsul(text)
+		f, err = parseConsul(text, maxKeys)
 	default:
-		f, err = parseExport(text)
+		f, err = parseExport(text, maxKeys)
 	}
 	if err != nil {
 		return nil, err

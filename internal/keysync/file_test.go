@@ -125,6 +125,15 @@ func TestBadFilesAreRefusedWithoutQuotingAValue(t *testing.T) {
 	}
 }
 
+func TestTheNumberOfKeysCanBeLimited(t *testing.T) {
+	for text, keys := range map[string]int{sampleExport: 5, sampleConsul: 3} {
+		_, exact := ParseAtMost(strings.NewReader(text), keys)
+		if _, over := ParseAtMost(strings.NewReader(text), keys-1); exact != nil || !errors.Is(over, ErrTooManyKeys) {
+			t.Errorf("got %v at the limit, and %v above it", exact, over)
+		}
+	}
+}
+
 func FuzzParse(f *testing.F) {
 	for _, seed := range []string{sampleExport, edited(sampleExport), sampleConsul, "[]", "a \n\n\t\n|\n\u00a0\n`\""} {
 		f.Add([]byte(seed))

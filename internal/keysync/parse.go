@@ -15,7 +15,7 @@ type parser struct {
 	empty bool                    // no such line has followed yet
 }
 
-func parseExport(text string) (*File, error) {
+func parseExport(text string, maxKeys int) (*File, error) {
 	p := new(parser)
 	p.next = p.version
 	number := 0
@@ -29,6 +29,8 @@ func parseExport(text string) (*File, error) {
 			return nil, fmt.Errorf("line %d follows the line %q: move it before that line", number, endLine)
 		}
 		switch err := p.next(line); {
+		case len(p.file.entries) > maxKeys:
+			return nil, tooManyKeys(maxKeys)
 		case err != nil && !complete && number > 1:
 			return nil, fmt.Errorf("%w: it ends within line %d; export or copy it again", ErrTruncated, number)
 		case err != nil:

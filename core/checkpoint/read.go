@@ -187,6 +187,9 @@ func (r *Reader) Size() int64 { return r.size }
 // HasDigest reports whether the file has a digest.
 func (r *Reader) HasDigest() bool { return r.digest }
 
+// Verify checks the file against its digest, if it has one.
+func (r *Reader) Verify() error { return verifyDigest(r.src, r.size) }
+
 // HasPartialTail reports whether the file ends with neither a complete page nor a digest, because
 // it was truncated or appended to.
 func (r *Reader) HasPartialTail() bool { return !r.digest && r.size%sector != 0 }

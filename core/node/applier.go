@@ -57,34 +57,9 @@ func (a *Applier) Run(t *replica.ApplyTask) (ApplyDone, []machine.Result, error)
 		return done, nil, a.restore(t.Restore)
 	}
 	for _, e := range t.Entries {
-		index, term := e.GetIndex(), e.GetTerm()
-		switch e.GetType() {
-		case raftpb.EntryType_EntryNormal:
-			txns, err := a.applyCommands(index, term, e.GetData())
-			done.Txns += txns
-			if err != nil {
-				return done, nil, err
-			}
-		default:
-			cc, err := decodeConfChange(e)
-			if err != nil {
-				return done, nil, fmt.Errorf("entry %d: %w", index, err)
-			}
-			conf := a.conf
-			allowed := a.Machine.CheckConfChange(cc) == nil
-			if simbug.On(simbug.RefusedCounts) {
-				allowed = true
-			}
-			if allowed {
-				conf = a.nextConf(cc)
-				done.ConfChanges = append(done.ConfChanges, cc)
-			}
-			res := a.Machine.ApplyConfChange(index, term, cc, conf)
-			if member, id, ok := entryID(e); ok && member == a.Self && id >= a.FirstID {
-				a.results = append(a.results, res)
-			}
+		if err := a.applyEntry(e, &done, nil); err != nil {
+			return done, nil, err
 		}
-		a.Machine.EndEntry(index, term)
 	}
 	done.Leases, done.Checked = a.Machine.TakeLeaseEffects(), a.Machine.TakeChecks()
 	view := a.Machine.Publish()
@@ -101,8 +76,51 @@ func (a *Applier) Run(t *replica.ApplyTask) (ApplyDone, []machine.Result, error)
 	return done, a.results, nil
 }
 
+// applyEntry applies one entry and adds its effects to done. The observer may be nil.
+func (a *Applier) applyEntry(e *raftpb.Entry, done *ApplyDone, o Observer) error {
+	index, term := e.GetIndex(), e.GetTerm()
+	switch e.GetType() {
+	case raftpb.EntryType_EntryNormal:
+		txns, err := a.applyCommands(index, term, e.GetData(), o)
+		done.Txns += txns
+		if err != nil {
+			return err
+		}
+	default:
+		cc, err := decodeConfChange(e)
+		if err != nil {
+			return fmt.Errorf("entry %d: %w", index, err)
+		}
+		if o == nil {
+			a.applyConfChange(e, cc, done)
+		} else if err := observeConfChange(o, cc, func() machine.Result { return a.applyConfChange(e, cc, done) }); err != nil {
+			return err
+		}
+	}
+	a.Machine.EndEntry(index, term)
+	return nil
+}
+
+// applyConfChange applies cc, which is the content of e.
+func (a *Applier) applyConfChange(e *raftpb.Entry, cc *raftpb.ConfChangeV2, done *ApplyDone) machine.Result {
+	conf := a.conf
+	allowed := a.Machine.CheckConfChange(cc) == nil
+	if simbug.On(simbug.RefusedCounts) {
+		allowed = true
+	}
+	if allowed {
+		conf = a.nextConf(cc)
+		done.ConfChanges = append(done.ConfChanges, cc)
+	}
+	res := a.Machine.ApplyConfChange(e.GetIndex(), e.GetTerm(), cc, conf)
+	if member, id, ok := entryID(e); ok && member == a.Self && id >= a.FirstID {
+		a.results = append(a.results, res)
+	}
+	return res
+}
+
 // applyCommands applies the commands of one entry and returns the number of transactions.
-func (a *Applier) applyCommands(index, term uint64, data []byte) (txns uint64, _ error) {
+func (a *Applier) applyCommands(index, term uint64, data []byte, o Observer) (txns uint64, _ error) {
 	if len(data) == 0 {
 		return 0, nil // a new leader's first entry is empty
 	}
@@ -111,7 +129,17 @@ func (a *Applier) applyCommands(index, term uint64, data []byte) (txns uint64, _
 			return txns, fmt.Errorf("entry %d: %w", index, err)
 		}
 		want := c.Member == a.Self && c.ID >= a.FirstID
+		if o != nil {
+			if err := o.Before(c); err != nil {
+				return txns, err
+			}
+		}
 		res := a.Machine.Apply(index, term, c.Bytes, want)
+		if o != nil {
+			if err := o.After(c, res); err != nil {
+				return txns, err
+			}
+		}
 		if res.Err != nil && errors.Is(res.Err, machine.ErrDiverged) {
 			return txns, a.divergenceError(res.Err)
 		}

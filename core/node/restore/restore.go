@@ -92,19 +92,7 @@ const enrollmentAdvice = `Enrollment is as it was when this data was saved:
 // Snapshot returns the revision of the restored state. With AdvanceRevision, the cluster raises
 // that revision further when it starts.
 func Snapshot(ctx context.Context, cfg Config, file string, opts Options) (revision int64, err error) {
-	if err := cfg.setDefaults(); err != nil {
-		return 0, err
-	}
-	if opts.AdvanceRevision {
-		opts.BumpRevision, opts.MarkCompacted = 1, true
-	}
-	if (opts.BumpRevision > 0) != opts.MarkCompacted {
-		return 0, ErrBadBump
-	}
-	if len(cfg.InitialCluster) == 0 {
-		return 0, ErrNoMembers
-	}
-	members, self, clusterID, err := membership.InitialMembers(cfg.InitialCluster, cfg.Token, cfg.Name)
+	f, err := prepare(&cfg, &opts)
 	if err != nil {
 		return 0, err
 	}
@@ -113,10 +101,74 @@ func Snapshot(ctx context.Context, cfg Config, file string, opts Options) (revis
 		return 0, err
 	}
 	defer src.Close() //nolint:errcheck // it was only read
-	m, err := machine.RestoreAsNewCluster(cfg.Machine, src, opts.BumpRevision, opts.MarkCompacted, members...)
+	m, err := machine.RestoreAsNewCluster(cfg.Machine, src, opts.BumpRevision, opts.MarkCompacted, f.members...)
 	if err != nil {
 		return 0, fmt.Errorf("snapshot %s: %w", file, err)
 	}
+	return f.write(ctx, &cfg, m, opts)
+}
+
+// State is like [Snapshot] for a state in memory. It gives the same result as restoring a snapshot
+// of v.
+func State(ctx context.Context, cfg Config, v *machine.View, opts Options) (revision int64, err error) {
+	f, err := prepare(&cfg, &opts)
+	if err != nil {
+		return 0, err
+	}
+	buckets, err := v.Buckets()
+	if err != nil {
+		return 0, err
+	}
+	m, err := machine.RestoreAsNewCluster(cfg.Machine, bucketSource(buckets), opts.BumpRevision, opts.MarkCompacted, f.members...)
+	if err != nil {
+		return 0, err
+	}
+	return f.write(ctx, &cfg, m, opts)
+}
+
+// A bucketSource is a machine.Source in memory.
+type bucketSource []machine.Bucket
+
+func (s bucketSource) Each(bucket string, fn func(key, value []byte) error) error {
+	for _, b := range s {
+		if b.Name != bucket {
+			continue
+		}
+		for key, value := range b.Pairs {
+			if err := fn(key, value); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// A founding is the initial membership of a restored cluster.
+type founding struct {
+	members         []membership.Member
+	self, clusterID uint64
+}
+
+// prepare validates and completes its arguments.
+func prepare(cfg *Config, opts *Options) (f founding, err error) {
+	if err := cfg.setDefaults(); err != nil {
+		return f, err
+	}
+	if opts.AdvanceRevision {
+		opts.BumpRevision, opts.MarkCompacted = 1, true
+	}
+	if (opts.BumpRevision > 0) != opts.MarkCompacted {
+		return f, ErrBadBump
+	}
+	if len(cfg.InitialCluster) == 0 {
+		return f, ErrNoMembers
+	}
+	f.members, f.self, f.clusterID, err = membership.InitialMembers(cfg.InitialCluster, cfg.Token, cfg.Name)
+	return f, err
+}
+
+// write makes m the first state in the data directory, and returns its revision.
+func (f founding) write(ctx context.Context, cfg *Config, m *machine.Machine, opts Options) (revision int64, err error) {
 	if opts.AdvanceRevision {
 		m.AdvanceAtBegin()
 	}
@@ -130,7 +182,7 @@ func Snapshot(ctx context.Context, cfg Config, file string, opts Options) (revis
 	if err != nil {
 		return 0, err
 	}
-	err = loadDataDir(ctx, &cfg, v, wal.Metadata{NodeID: self, ClusterID: clusterIDOf(clusterID, written.Digest)})
+	err = loadDataDir(ctx, cfg, v, wal.Metadata{NodeID: f.self, ClusterID: clusterIDOf(f.clusterID, written.Digest)})
 	if err == nil && opts.Advise != nil && v.Auth.Trust() != nil {
 		opts.Advise(enrollmentAdvice)
 	}

@@ -47,6 +47,8 @@ var layers = []rule{
 	{"core/checkpoint", "core/mvcc core/lease core/membership core/machine", "a checkpoint is the state as a file"},
 	{"core/archive", "core/machine", "the archive format knows commands, but no storage"},
 	{"core/archive/vault", "core/archive", "the vault stores objects and does not interpret entries"},
+	{"core/archive/replay", `core/archive core/archive/vault core/auth core/checkpoint core/machine core/membership core/mvcc core/node
+		core/node/snapshot internal/blob`, "a replay applies entries as a member does, and knows no command"},
 	{"core/archive/source/...", "core/archive core/archive/source/wire core/auth", "the backup service's client knows no member and no storage"},
 	{"core/watch", "core/mvcc", "watches know events and history, but not raft"},
 	{"core/replica", "core/wal core/checkpoint", "the raft stepper does not know the state"},
@@ -110,8 +112,10 @@ var layers = []rule{
 	{"internal/bench/...", "core/pki internal/bench/... internal/config" + clientLibraries, "benchmarks measure from outside"},
 	{"internal/cli/server", "core/server core/node core/node/etcddata internal/member internal/config internal/runtimetune internal/systemd", "the command only configures and runs a member"},
 	{"internal/cli/ctl internal/cli/ctlv2/...", `core/... internal/cli/connect internal/cli/ctl internal/cli/ctlv2/client internal/config internal/console
-		internal/cli/archiveflags internal/keysync
+		internal/cli/archiveflags internal/keysync internal/cli/restoreflags
 		internal/inspect/...` + clientLibraries, "ctl is a client, except for offline work on data directories"},
+	{"internal/cli/restoreflags", "core/issuer/keyring core/machine core/node/restore core/server", "it turns flags into a restore's configuration"},
+	{"internal/cli/archiveflags", "core/archive/... internal/blob internal/config internal/inspect/phrase", "it turns flags into an open archive"},
 	{"internal/cli/backup", `core/... sdk internal/agent internal/backup internal/backupstatus internal/blob internal/cli/archiveflags internal/cli/connect
 		internal/cli/restoreflags internal/config internal/daemonid internal/inspect/phrase internal/systemd`, "the commands only configure the runner and read archives"},
 	{"internal/cli/pki", "core/pki core/issuer/... sdk internal/cli/connect internal/config", "the command manages certificates and CAs"},

@@ -138,6 +138,18 @@ func (s Segment) Check(entries []Entry) error {
 	return nil
 }
 
+// A Conflict names two segments that agree before Index and differ there. It wraps [ErrConflict].
+type Conflict struct {
+	Index uint64
+	A, B  string
+}
+
+func (c Conflict) Error() string {
+	return fmt.Sprintf("%v at entry %d: %s and %s; two clusters may have written to one timeline", ErrConflict, c.Index, c.A, c.B)
+}
+
+func (Conflict) Unwrap() error { return ErrConflict }
+
 // A Joiner turns segments that may overlap into one sequence of entries. Give it the segments in
 // the order of [Plan.Segments].
 type Joiner struct {
@@ -169,7 +181,7 @@ func (j *Joiner) Add(s Segment, entries []Entry) ([]Entry, error) {
 	}
 	for i := range min(len(j.recent), len(entries)) {
 		if a, b := j.recent[i], entries[i]; a.Term != b.Term || a.Type != b.Type || !bytes.Equal(a.Data, b.Data) {
-			return nil, fmt.Errorf("%w at entry %d: %s and %s; two clusters may have written to one timeline", ErrConflict, a.Index, j.source, s.Name())
+			return nil, Conflict{a.Index, j.source, s.Name()}
 		}
 	}
 	if len(entries) > len(j.recent) {

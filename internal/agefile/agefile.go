@@ -85,6 +85,17 @@ type Keys struct {
 	IdentityFiles []string
 	// Passphrase, if not nil, is called only for a file that is encrypted with a passphrase.
 	Passphrase func() (string, error)
+
+	loaded []age.Identity
+}
+
+// Load returns keys that do not read IdentityFiles again. Use it to decrypt several files, because
+// a key may come from a pipe.
+func (k Keys) Load() (_ Keys, err error) {
+	if len(k.IdentityFiles) > 0 {
+		k.loaded, err = k.identities()
+	}
+	return k, err
 }
 
 // Decrypt returns the plaintext of src. The content is authenticated as it is read, so the reader
@@ -149,6 +160,9 @@ func (k Keys) passphrase() ([]age.Identity, error) {
 }
 
 func (k Keys) identities() (all []age.Identity, _ error) {
+	if k.loaded != nil {
+		return k.loaded, nil
+	}
 	if len(k.IdentityFiles) == 0 {
 		return nil, ErrNeedsKey
 	}

@@ -50,8 +50,32 @@ func (v *Vault) PutSegment(ctx context.Context, s *SealedSegment) error {
 
 // ReadSegment downloads a segment and checks it against its name.
 func (v *Vault) ReadSegment(ctx context.Context, s archive.Segment) ([]archive.Entry, error) {
+	sealed, err := v.FetchSegment(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	return v.OpenSegment(ctx, sealed)
+}
+
+// FetchSegment downloads a segment. Until it is opened, it needs only its listed size in memory.
+func (v *Vault) FetchSegment(ctx context.Context, s archive.Segment) (*SealedSegment, error) {
+	body, err := v.store.Get(ctx, s.Name())
+	if err != nil {
+		return nil, v.storeError("read", s.Name(), err)
+	}
+	defer body.Close()
+	content := bytes.NewBuffer(make([]byte, 0, min(s.Size, archive.MaxSegmentSize)+bytes.MinRead))
+	// No valid segment is cut short, because sealing adds far less than this.
+	if _, err := content.ReadFrom(io.LimitReader(body, 2*archive.MaxSegmentSize)); err != nil {
+		return nil, v.storeError("read", s.Name(), err)
+	}
+	return &SealedSegment{s, content.Bytes()}, nil
+}
+
+// OpenSegment decrypts and decodes a segment, and checks it against its name.
+func (v *Vault) OpenSegment(ctx context.Context, s *SealedSegment) ([]archive.Entry, error) {
 	var plain bytes.Buffer
-	if err := v.unseal(ctx, s.Name(), &plain, archive.MaxSegmentSize, nil); err != nil {
+	if err := v.unsealFrom(ctx, bytes.NewReader(s.content), s.Name(), &plain, archive.MaxSegmentSize, nil); err != nil {
 		return nil, err
 	}
 	entries, err := archive.DecodeSegment(plain.Bytes())

@@ -61,6 +61,11 @@ func (v *Vault) unseal(ctx context.Context, name string, w io.Writer, limit int6
 		return v.storeError("read", name, err)
 	}
 	defer body.Close()
+	return v.unsealFrom(ctx, body, name, w, limit, progress)
+}
+
+// unsealFrom is like unseal for an object that is already open.
+func (v *Vault) unsealFrom(ctx context.Context, body io.Reader, name string, w io.Writer, limit int64, progress func(int64)) (err error) {
 	// Decoders report any failure of their input or output as their own, so both are watched: a
 	// broken connection or a full disk is not damage.
 	src, dst := &download{ctx: ctx, r: body, progress: progress}, &output{w: w}

@@ -73,8 +73,8 @@ func (j *Journal) SkipTo(rev, maxTime int64) {
 type Place struct {
 	Rev  int64 `json:"rev,omitempty"`  // a revision that had been written by then, or 0
 	Next int64 `json:"next,omitempty"` // a revision that had not, or 0
-	// AsOf is set if only the time index covers the time. Rev was then the store's revision at
-	// AsOf, which is at most [Resolution] earlier.
+	// AsOf is set if only the time index covers the time. Rev was the store's revision when
+	// the clock showed AsOf, which is at most [Resolution] earlier.
 	AsOf time.Time `json:"as_of,omitzero"`
 	// Began is set if the time is before the cluster was created or restored, which was at Began.
 	Began time.Time `json:"began,omitzero"`
@@ -88,7 +88,7 @@ type Place struct {
 // Timestamps that are well after now came from a wrong clock, and count as unknown. Otherwise one
 // such timestamp would hide all later revisions.
 func (j *Journal) Locate(t, now time.Time) (p Place) {
-	// The scan takes some tens of microseconds at most, so it may hold up the applier.
+	// Holding the lock is acceptable: a scan of a full index takes about 0.1 ms.
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	at, horizon := clampNano(t), clampNano(now.Add(maxSkew))

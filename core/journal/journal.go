@@ -6,8 +6,10 @@
 // a command. Only the receiving member knows the client's address, and adds it afterwards. To get
 // the complete information, a reader must therefore merge the journals of all members.
 //
-// A journal is in memory and holds about the last [Capacity] revisions. It is not replicated state,
-// and no decision depends on it. It reads no clock. All methods are safe for concurrent use.
+// A journal holds about the last [Capacity] revisions, and a coarse index from times to revisions
+// that reaches back at least a week (clock.go). A member saves it with each checkpoint (file.go). It
+// is not replicated state, and may have gaps or be lost. It reads no clock. All methods are safe for
+// concurrent use.
 package journal
 
 import (

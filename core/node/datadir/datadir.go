@@ -21,7 +21,7 @@ const (
 	Lock        = "lock"        // held by the running process
 	Starts      = "starts"      // start counter, which keeps IDs unique across restarts
 	Log         = "log"         // written by core/wal
-	Checkpoints = "checkpoints" // written by core/checkpoint
+	Checkpoints = "checkpoints" // written by core/checkpoint; also holds the saved journals
 	Keyring     = "pki"         // written by core/issuer/keyring
 
 	// Restoring is a marker file that exists while a restore is in progress. Without it, a member

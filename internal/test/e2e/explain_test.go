@@ -225,7 +225,14 @@ func TestExplainReportsMemberDowntime(t *testing.T) {
 	i.answers("top", "missing.unreachable")
 	holder.Kill()
 
-	m3.Start(t) // m3's event journal is empty, so m3 must query its peers
+	// Without its saved journal, m3 must query its peers.
+	saved, _ := filepath.Glob(filepath.Join(m3.Dir, "checkpoints", "*.journal"))
+	for _, file := range saved {
+		if err := os.Remove(file); err != nil {
+			t.Fatal(err)
+		}
+	}
+	m3.Start(t)
 	incident{t, m3, m3}.says("explain key k", "was created…by 127.0.0.1:")
 	m1.Stop(t)
 	m2.Stop(t)

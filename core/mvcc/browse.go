@@ -190,14 +190,34 @@ func (m *Moment) yieldBatch(batch []position, yield func(Record) bool) bool {
 func (m *Moment) Deleted(r interval.Range) iter.Seq[Record] {
 	return func(yield func(Record) bool) {
 		for ref := range m.items(r) {
-			if m.state(ref) != keyDeleted {
-				continue
-			}
-			if _, e, ok := m.v.h.versionAt(ref, m.rev); ok && e.main() >= m.v.compactRev && !yield(e.record()) {
+			if tomb := m.tombstone(ref); tomb != nil && !yield(tomb) {
 				return
 			}
 		}
 	}
+}
+
+// Tombstones is like Deleted, but also yields nil for each other key that it passes. This lets the
+// caller limit the cost of a search.
+func (m *Moment) Tombstones(r interval.Range) iter.Seq[Record] {
+	return func(yield func(Record) bool) {
+		for ref := range m.items(r) {
+			if !yield(m.tombstone(ref)) {
+				return
+			}
+		}
+	}
+}
+
+// tombstone returns the uncompacted tombstone of a deleted key, and otherwise nil.
+func (m *Moment) tombstone(ref uint64) Record {
+	if m.state(ref) != keyDeleted {
+		return nil
+	}
+	if _, e, ok := m.v.h.versionAt(ref, m.rev); ok && e.main() >= m.v.compactRev {
+		return e.record()
+	}
+	return nil
 }
 
 // Versions yields the uncompacted versions and tombstones of key, newest first and at most one per

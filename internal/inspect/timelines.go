@@ -32,7 +32,7 @@ func (a *API) explain(ctx context.Context, q *query, subject interval.Range, bui
 // explainWith builds an explanation. The caller must have checked read access to the subject.
 func (a *API) explainWith(ctx context.Context, r *reader, limit int, build func(explain.Source) (explain.Timeline, error)) (any, error) {
 	src := explain.Source{
-		Store: r.view.KV, At: r.at, Limit: limit, Readable: r.readable, Catalog: a.catalogFor(r),
+		Store: r.view.KV, At: r.at, Limit: limit, Readable: r.readable, ReadableParts: r.permit.Readable, Catalog: a.catalogFor(r),
 		Recall: func(revs []int64) *explain.Memory { return a.readJournals(ctx, r, revs) },
 	}
 	if server := a.dns(); server != nil {

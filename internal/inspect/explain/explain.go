@@ -30,6 +30,8 @@ type Source struct {
 	Limit int          // maximum number of revisions in the timeline
 	// Readable reports whether the user may read a whole key range.
 	Readable func(interval.Range) bool
+	// ReadableParts returns the parts of a key range that the user may read. Only Key calls it.
+	ReadableParts func(interval.Range) []interval.Range
 	// Recall looks up revisions in the members' journals. It is called once.
 	Recall func(revs []int64) *Memory
 	// Catalog is the member's catalog, which provides the replicas of other data centres and the

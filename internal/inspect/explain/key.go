@@ -3,13 +3,15 @@ package explain
 import (
 	"bytes"
 	"cmp"
+	"strings"
 
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/internal/inspect/valuediff"
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// Key returns the timeline of one key.
+// Key returns the timeline of one key. If the key ends with a slash or has no history, it may be
+// meant as a prefix, so the timeline also has the deletions of the keys that begin with it.
 func Key(src Source, key string) Timeline {
 	s := newBuilder(src)
 	// Remove the lower revision bound, so that the timeline includes the key's last version from
@@ -17,7 +19,16 @@ func Key(src Source, key string) Timeline {
 	// revision.
 	s.floor = 0
 	s.collect(s.At, interval.Point([]byte(key)), nil)
-	s.readJournals()
+	var below deletedBelow
+	if strings.HasSuffix(key, "/") {
+		below = s.findDeletedBelow(key)
+	} else if len(s.changes) == 0 {
+		// Prefer the folder, so that the suggested undo for /app does not cover /apple.
+		if below = s.findDeletedBelow(key + "/"); below.count == 0 {
+			below = s.findDeletedBelow(key)
+		}
+	}
+	s.readJournals(below.revisions()...)
 	var last *Event
 	for _, c := range s.changes {
 		e := s.keyEvent(c)
@@ -33,9 +44,10 @@ func Key(src Source, key string) Timeline {
 		s.addFinding(last, "key.exists", "key", key, "value", r.Value(), "version", r.Version())
 	case last != nil:
 		s.addFinding(last, "key.gone", "key", key)
-	default:
+	case below.count == 0:
 		s.addFinding(nil, "key.unknown", "key", key)
 	}
+	s.addDeletedBelow(&below)
 	s.cut = s.cut && s.floor >= s.Store.CompactRev()
 	return s.finish()
 }

@@ -1,0 +1,204 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/core/archive"
+	"github.com/musterhq/muster/core/archive/vault"
+	"github.com/musterhq/muster/internal/cli/archiveflags"
+	"github.com/musterhq/muster/internal/inspect/phrase"
+	"github.com/musterhq/muster/internal/moment"
+	"github.com/musterhq/muster/internal/termescape"
+)
+
+func statusCommand() *cobra.Command {
+	var (
+		from   archiveflags.Flags
+		format outputFormat
+	)
+	cmd := &cobra.Command{
+		Use:   "status --from URL",
+		Short: "Show what an archive can restore",
+		Long: `Show an archive's timelines, the periods that can be restored, gaps, missing objects and the last
+verification. The command reads only the names of the objects, so it needs no key; 'muster backup
+verify' checks their contents.
+
+An idle cluster adds nothing to its archive, so the newest restorable point may be old.`,
+		Example: "  muster backup status --from s3://backups/prod",
+		Args:    cobra.NoArgs,
+		RunE: interruptible(func(ctx context.Context, cmd *cobra.Command) error {
+			v, err := from.Open(ctx)
+			if err != nil {
+				return err
+			}
+			s, err := readStatus(ctx, v, from.Timeline)
+			if err != nil {
+				return err
+			}
+			if format.json {
+				return writeJSON(cmd.OutOrStdout(), s)
+			}
+			var text bytes.Buffer
+			s.print(&text)
+			_, err = text.WriteTo(cmd.OutOrStdout())
+			return err
+		}),
+	}
+	from.Add(cmd.Flags())
+	format.addFlag(cmd)
+	return cmd
+}
+
+// An archiveStatus is the output of `muster backup status`.
+type archiveStatus struct {
+	Location  string           `json:"location"`
+	ID        string           `json:"id"`
+	Size      int64            `json:"size"`
+	Timelines []timelineStatus `json:"timelines"`
+	Gaps      []gapStatus      `json:"gaps"`
+	Missing   []string         `json:"missing"`
+	Unknown   int              `json:"unknown_objects"`
+	// Verification is the last one, and Verified is the time of the last one that succeeded.
+	Verification *verificationStatus `json:"last_verification"`
+	Verified     time.Time           `json:"last_verified,omitzero"`
+}
+
+type timelineStatus struct {
+	Name       string `json:"name"`
+	Size       int64  `json:"size"`
+	Bases      int    `json:"bases"`
+	Segments   int    `json:"segments"`
+	Encrypted  int    `json:"encrypted"` // how many of the bases and segments
+	Restorable []span `json:"restorable"`
+}
+
+type span struct {
+	From point `json:"from"`
+	To   point `json:"to"`
+}
+
+type point struct {
+	Revision int64     `json:"revision"`
+	Time     time.Time `json:"time"`
+}
+
+func pointOf(p archive.Position) point { return point{p.Revision, time.Unix(0, p.Time)} }
+
+func (p point) String() string {
+	return archive.Position{Revision: p.Revision, Time: p.Time.UnixNano()}.String()
+}
+
+type gapStatus struct {
+	span
+	Cause archive.Cause `json:"cause"`
+}
+
+type verificationStatus struct {
+	Time   time.Time `json:"time"`
+	OK     bool      `json:"ok"`
+	Reason string    `json:"reason,omitempty"`
+}
+
+func readStatus(ctx context.Context, v *vault.Vault, timeline string) (*archiveStatus, error) {
+	c, err := v.Catalog(ctx)
+	if err != nil {
+		return nil, err
+	}
+	timelines := c.Timelines
+	if timeline != "" {
+		t, err := c.Select(timeline)
+		if err != nil {
+			return nil, err
+		}
+		timelines = []*archive.Timeline{t}
+	}
+	shown := func(name string) bool { return timeline == "" || name == timelines[0].Name }
+	s := &archiveStatus{
+		Location: v.String(), ID: v.ID(), Size: c.Size, Unknown: len(c.Unknown),
+		Timelines: []timelineStatus{}, Gaps: []gapStatus{}, Missing: []string{},
+	}
+	for _, t := range timelines {
+		s.Timelines = append(s.Timelines, statusOf(t))
+		for _, m := range t.Missing {
+			s.Missing = append(s.Missing, m.Error())
+		}
+	}
+	for _, g := range c.Gaps() {
+		if shown(g.Before.Timeline) || shown(g.After.Timeline) {
+			s.Gaps = append(s.Gaps, gapStatus{span{pointOf(g.Before.To), pointOf(g.After.From)}, g.Cause})
+		}
+	}
+	verifications, err := v.Verifications(ctx)
+	for _, r := range slices.DeleteFunc(verifications, func(r archive.Verification) bool { return !shown(r.Timeline) }) {
+		if s.Verification = (&verificationStatus{r.Time.Local(), r.OK, r.Reason}); r.OK {
+			s.Verified = r.Time.Local()
+		}
+	}
+	return s, err
+}
+
+func statusOf(t *archive.Timeline) timelineStatus {
+	s := timelineStatus{Name: t.Name, Size: t.Size, Bases: len(t.Bases), Segments: len(t.Segments), Restorable: []span{}}
+	for _, b := range t.Bases {
+		if b.Encrypted {
+			s.Encrypted++
+		}
+	}
+	for _, segment := range t.Segments {
+		if segment.Encrypted {
+			s.Encrypted++
+		}
+	}
+	for _, in := range t.Intervals {
+		s.Restorable = append(s.Restorable, span{pointOf(in.From), pointOf(in.To)})
+	}
+	return s
+}
+
+func (s *archiveStatus) print(w io.Writer) {
+	termescape.Fprintf(w, "Archive %s (ID %s): %s in %s\n", s.Location, s.ID, phrase.Bytes(s.Size), count(len(s.Timelines), "timeline"))
+	for _, t := range s.Timelines {
+		encryption := "partly encrypted"
+		switch t.Encrypted {
+		case 0:
+			encryption = "not encrypted"
+		case t.Bases + t.Segments:
+			encryption = "encrypted"
+		}
+		fmt.Fprintf(w, "\nTimeline %s\n  %s and %s, %s, %s\n", t.Name, count(t.Bases, "base"), count(t.Segments, "segment"), phrase.Bytes(t.Size), encryption)
+		for _, r := range t.Restorable {
+			fmt.Fprintf(w, "  restorable from %v\n               to %v\n", r.From, r.To)
+		}
+		if len(t.Restorable) == 0 {
+			fmt.Fprintln(w, "  not restorable, because it has no base")
+		}
+	}
+	fmt.Fprintln(w)
+	for _, g := range s.Gaps {
+		fmt.Fprintf(w, "Gap from %v to %v: %s\n", g.From, g.To, g.Cause.Describe())
+	}
+	for _, m := range s.Missing {
+		fmt.Fprintf(w, "Problem: %s\n", m)
+	}
+	if len(s.Gaps)+len(s.Missing) == 0 {
+		fmt.Fprintln(w, "No gaps and no missing objects")
+	}
+	if s.Unknown > 0 {
+		fmt.Fprintf(w, "Ignored %s with an unknown name\n", count(s.Unknown, "object"))
+	}
+	if v := s.Verification; v != nil && !v.OK {
+		termescape.Fprintf(w, "The last verification FAILED at %s: %s\n", moment.Format(v.Time.Truncate(time.Second)), v.Reason)
+	} else if v == nil {
+		fmt.Fprintln(w, "Never verified: run 'muster backup verify'")
+	}
+	if !s.Verified.IsZero() && s.Verification.OK {
+		fmt.Fprintf(w, "Last verified at %s\n", moment.Format(s.Verified.Truncate(time.Second)))
+	}
+}

@@ -116,6 +116,7 @@ var layers = []rule{
 		internal/inspect/...` + clientLibraries, "ctl is a client, except for offline work on data directories"},
 	{"internal/cli/restoreflags", "core/issuer/keyring core/machine core/node/restore core/server", "it turns flags into a restore's configuration"},
 	{"internal/cli/archiveflags", "core/archive/... internal/blob internal/config internal/inspect/phrase", "it turns flags into an open archive"},
+	{"internal/backup", "core/archive/... core/machine sdk recipes/lock", "the runner reaches members only as a client"},
 	{"internal/cli/backup", `core/... sdk internal/agent internal/backup internal/backupstatus internal/blob internal/cli/archiveflags internal/cli/connect
 		internal/cli/restoreflags internal/config internal/daemonid internal/inspect/phrase internal/systemd`, "the commands only configure the runner and read archives"},
 	{"internal/cli/pki", "core/pki core/issuer/... sdk internal/cli/connect internal/config", "the command manages certificates and CAs"},

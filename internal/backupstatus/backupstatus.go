@@ -71,6 +71,9 @@ type Record struct {
 	VerifyReason string    `json:"verify_reason,omitempty"`
 	// Verifying is set while the runner verifies the archive, or is about to.
 	Verifying bool `json:"verifying,omitempty"`
+	// Recipients is a digest of the keys for which the newest base is encrypted. A runner with other
+	// keys takes a new base.
+	Recipients string `json:"recipients,omitempty"`
 	// LateAfter is how long the runner may be gone or failing. Zero means [DefaultLateAfter].
 	LateAfter time.Duration `json:"late_after,omitempty,string"`
 	// VerifyWithin is the greatest age of the last successful verification. If it is zero, only a

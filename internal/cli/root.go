@@ -139,7 +139,7 @@ func buildCommand(argv []string) (root *cobra.Command, args []string) {
 		return config.Usage(err)
 	})
 	serve := server.Command()
-	root.AddCommand(serve, server.Import(), backup.Command(), bench.Command(), link.Command(), pkiCommand(), manCommand(), versionCommand())
+	root.AddCommand(serve, server.Import(), backupCommand(), bench.Command(), link.Command(), pkiCommand(), manCommand(), versionCommand())
 	root.AddCommand(agent.Command(), registrarCommand(), agent.DNSCommand(), agent.GatewayCommand(), agent.GRPCProxyCommand())
 	checkArgs(root)
 	if len(args) > 0 && args[0] == "ctl" {
@@ -170,6 +170,13 @@ func etcdArgs(args []string) []string {
 func pkiCommand() *cobra.Command {
 	cmd := pki.Command()
 	cmd.AddCommand(ctl.PKICommands()...)
+	return cmd
+}
+
+// backupCommand returns "muster backup", with the subcommands that connect as "muster ctl" does.
+func backupCommand() *cobra.Command {
+	cmd := backup.Command()
+	cmd.AddCommand(ctl.BackupCommands()...)
 	return cmd
 }
 

@@ -1,6 +1,7 @@
 package daemonid
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,6 +53,8 @@ type Config struct {
 	// File is the token's file, and Flag is the flag that sets it, such as "--enroll-file".
 	File, Flag string
 	Read       TokenReader
+	// For is the value of "token create --for" that messages suggest. The default is Kind.
+	For string
 }
 
 // Stored is the result of Load. At least one of Profile and Token is set.
@@ -66,11 +69,11 @@ type Stored struct {
 // Load reads the identity and the token. It returns nil if there is no identity and none was asked
 // for. An unusable token is an error only if there is no identity.
 func Load(cfg Config) (*Stored, error) {
-	s := &Stored{Config: cfg}
+	s, purpose := &Stored{Config: cfg}, cmp.Or(cfg.For, string(cfg.Kind))
 	t, found, err := cfg.Read(cfg.File)
 	switch {
 	case found && t.Kind != cfg.Kind:
-		err = fmt.Errorf("the token was created with --for %s: create one with 'muster ctl token create --for %s'", t.Kind, cfg.Kind)
+		err = fmt.Errorf("the token was created with --for %s: create one with 'muster ctl token create --for %s'", t.Kind, purpose)
 	case found:
 		s.Token = &t
 	}
@@ -93,7 +96,7 @@ func Load(cfg Config) (*Stored, error) {
 	case s.Token != nil:
 		return s, nil
 	case cfg.File != "":
-		return nil, fmt.Errorf("%s: %s is empty, and there is no identity in %s: save the output of 'muster ctl token create --for %s' in that file", cfg.Flag, cfg.File, cfg.Dir, cfg.Kind)
+		return nil, fmt.Errorf("%s: %s is empty, and there is no identity in %s: save the output of 'muster ctl token create --for %s' in that file", cfg.Flag, cfg.File, cfg.Dir, purpose)
 	}
 	return nil, nil
 }

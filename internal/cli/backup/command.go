@@ -14,6 +14,6 @@ func Command() *cobra.Command {
 'run' writes the archive. 'status', 'verify', 'restore' and 'log' read it, and need no cluster.
 To take back a change in a running cluster, use 'muster ctl undo'.`,
 	}
-	cmd.AddCommand(statusCommand(), verifyCommand(), restoreCommand(), logCommand())
+	cmd.AddCommand(runCommand(), statusCommand(), verifyCommand(), restoreCommand(), logCommand())
 	return cmd
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/core/archive/source"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/enroll"
 )
@@ -31,14 +32,15 @@ type tokenFlags struct {
 func tokenCreateCommand(g *globals) *cobra.Command {
 	var t tokenFlags
 	cmd := &cobra.Command{
-		Use:   "create --for member|agent|link|client",
+		Use:   "create --for member|agent|link|client|backup",
 		Short: "Create a token",
 		Long: `Create a token. Only the token is printed on standard output; its ID, its expiry and the command
 that uses it are printed on standard error. Keep the token secret until it is spent.
 
 An agent may read the registry, and register its own host's instances of the --services. A client,
 such as an application or an operator's laptop, has the permissions of its roles. A member receives
-the CA keys, and with them full control of the cluster.
+the CA keys, and with them full control of the cluster. A backup runner is a client with the role
+muster-backup, which --for backup creates: it may read everything, but write only its own status.
 
 A token with --name enrolls only that name, and replaces an identity that already has it. Use one
 for a machine that was reinstalled or revoked, or to change the rights of an enrolled machine. The
@@ -47,6 +49,7 @@ token keeps that identity's services unless --services is given, and its roles u
 		Example: `  muster ctl token create --for member --uses 2
   muster ctl token create --for agent --services 'web,db.shop,*.test' --uses 100 --ttl 1d
   muster ctl token create --for client --name anne --role root
+  muster ctl token create --for backup --uses 2
   muster ctl token create --for link --dc us                       # in eu, the source
   muster ctl token create --for link --dc eu --writer --own-dc us  # in us`,
 		Args: noArgs(g),
@@ -64,6 +67,11 @@ token keeps that identity's services unless --services is given, and its roles u
 					return err
 				}
 			}
+			if t.kind == forBackup {
+				if command, err = prepareBackupToken(ctx, v); err != nil {
+					return err
+				}
+			}
 			resp, err := callEnrollment(ctx, v, enroll.TokenCreate, req)
 			if err != nil {
 				return err
@@ -77,7 +85,7 @@ token keeps that identity's services unless --services is given, and its roles u
 		}),
 	}
 	f := cmd.Flags()
-	f.StringVar(&t.kind, "for", "", "what enrolls with the token: member, agent, link or client")
+	f.StringVar(&t.kind, "for", "", "what enrolls with the token: member, agent, link, client or backup")
 	f.StringVar(&t.name, "name", "", "the only name that may enroll (default: any name that is not taken)")
 	f.StringSliceVar(&t.roles, "role", nil, "role to grant; may be repeated")
 	f.BoolVar(&t.noRoles, "no-roles", false, "do not keep the roles of the identity that --name replaces")
@@ -85,7 +93,7 @@ token keeps that identity's services unless --services is given, and its roles u
 	f.IntVar(&t.uses, "uses", 1, "number of machines that may enroll")
 	f.DurationVar(&t.ttl, "ttl", time.Hour, "time until the token expires")
 	t.link.addFlags(f)
-	complete(cmd, "for", "member", "agent", "link", "client")
+	complete(cmd, "for", "member", "agent", "link", "client", forBackup)
 	return cmd
 }
 
@@ -99,6 +107,12 @@ var enrollCommands = map[enroll.Kind]string{
 // request validates the flags and returns the request that they describe.
 func (t *tokenFlags) request(f *pflag.FlagSet) (req enroll.TokenRequest, err error) {
 	req = enroll.TokenRequest{Kind: enroll.Kind(t.kind), Name: t.name, Uses: t.uses, TTL: t.ttl}
+	if t.kind == forBackup {
+		if f.Changed("role") || f.Changed("services") || t.noRoles {
+			return req, badArgs("--role, --no-roles and --services cannot be used with --for backup: the runner has only the role %s", source.Role)
+		}
+		req.Kind, t.roles = enroll.Client, []string{source.Role}
+	}
 	// An unset shell variable must not widen the token to every name or service.
 	for _, flag := range []struct {
 		name   string
@@ -134,9 +148,9 @@ func (t *tokenFlags) request(f *pflag.FlagSet) (req enroll.TokenRequest, err err
 func (t *tokenFlags) checkCombination(kind enroll.Kind) error {
 	switch {
 	case kind == "":
-		return badArgs("token create needs --for member, agent, link or client")
+		return badArgs("token create needs --for member, agent, link, client or backup")
 	case !kind.Valid():
-		return badArgs("invalid --for %.40q: specify member, agent, link or client", t.kind)
+		return badArgs("invalid --for %.40q: specify member, agent, link, client or backup", t.kind)
 	case t.uses < 1:
 		return badArgs("invalid --uses %d: it must be at least 1", t.uses)
 	case t.ttl <= 0:

@@ -156,7 +156,7 @@ func (d *download) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	n, err := d.r.Read(p)
-	if err != nil && err != io.EOF { //nolint:errorlint // a wrapped EOF is a broken connection
+	if err != nil && err != io.EOF { // a wrapped EOF is a broken connection
 		d.err = err
 	}
 	if d.n += int64(n); d.progress != nil {

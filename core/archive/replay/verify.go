@@ -23,6 +23,9 @@ type VerifyOptions struct {
 	// OnlyNew starts each timeline at its last verified base. It skips the timelines that were
 	// verified to their end, unless that leaves none.
 	OnlyNew bool
+	// OnlyNewest starts each timeline at its newest base, as is needed after a change of keys. It
+	// overrides OnlyNew.
+	OnlyNewest bool
 }
 
 // A Report is the result of a verification.
@@ -99,7 +102,9 @@ func (r *reader) verify(ctx context.Context, c *archive.Catalog, o VerifyOptions
 	var newest *audit
 	for _, t := range timelines {
 		a, verified := &audit{reader: r, report: report, timeline: t, bases: t.Bases}, false
-		if o.OnlyNew {
+		if b, ok := t.NewestBase(); ok && o.OnlyNewest {
+			a.bases, a.after = []archive.Base{b}, b.Index
+		} else if o.OnlyNew {
 			verified = a.skipVerified(c.Verifications)
 		}
 		if len(t.Bases) > 0 && (newest == nil || endOf(t).Time >= endOf(newest.timeline).Time) {

@@ -1,0 +1,137 @@
+package replay
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/musterhq/muster/core/archive"
+	"github.com/musterhq/muster/core/archive/replay/replaytest"
+	"github.com/musterhq/muster/core/archive/vault"
+	"github.com/musterhq/muster/internal/agefile"
+)
+
+// wantMarkers checks the recorded verifications, oldest first, in the form "ok:2-8 failed:2-14".
+func wantMarkers(t *testing.T, h *replaytest.History, want string) {
+	t.Helper()
+	list, err := h.Vault.Verifications(t.Context())
+	var got []string
+	for _, v := range list {
+		got = append(got, fmt.Sprintf("%s:%d-%d", filepath.Ext(v.Name())[1:], v.BaseIndex, v.LastIndex))
+	}
+	if err != nil || strings.Join(got, " ") != want {
+		t.Errorf("markers = %v, %v; want %s", got, err, want)
+	}
+}
+
+func TestVerifyReadsEverythingOrOnlyWhatIsNew(t *testing.T) {
+	h, _, _ := chains(t, 3)
+	verify := func(o VerifyOptions, bases, segments, compared int) {
+		t.Helper()
+		if r, err := Verify(t.Context(), h.Vault, o); err != nil || r.Bases != bases || r.Segments != segments || r.BasesCompared != compared {
+			t.Errorf("Verify(%+v) = %+v, %v", o, r, err)
+		}
+	}
+	verify(VerifyOptions{OnlyNew: true}, 3, 9, 2)
+	verify(VerifyOptions{OnlyNew: true}, 1, 3, 0)
+	h.Base()
+	h.Entry(put("c", ""))
+	h.Segment()
+	verify(VerifyOptions{OnlyNew: true}, 2, 4, 1)
+	verify(VerifyOptions{OnlyNewest: true}, 1, 1, 0)
+	verify(VerifyOptions{}, 4, 10, 3)
+	wantMarkers(t, h, "ok:2-20 ok:14-20 ok:14-21 ok:20-21 ok:2-21")
+}
+
+func TestVerifyNamesEveryDamagedAndMissingObject(t *testing.T) {
+	h, bases, segments := chains(t, 5)
+	h.Damage(segments[0].Name())
+	h.Damage(segments[2].Name())
+	h.Damage(bases[2].Name())
+	h.Remove(segments[10].Name())
+	r, err := Verify(t.Context(), h.Vault, VerifyOptions{})
+	wantError(t, err, ErrFailed, "4 problems")
+	wantText(t, errors.Join(r.Problems...).Error(), segments[0].Name(), segments[2].Name(), bases[2].Name(), "entries 23 to 24 are missing")
+	if len(r.Gaps) != 1 || r.Gaps[0].Cause != archive.Lost {
+		t.Errorf("gaps = %+v", r.Gaps)
+	}
+	wantMarkers(t, h, "ok:8-14 ok:26-32 failed:2-32")
+	if _, err := Verify(t.Context(), h.Vault, VerifyOptions{OnlyNew: true}); err != nil {
+		t.Errorf("the chain after the damage: %v", err)
+	}
+}
+
+func TestVerifyComparesTheReplayWithTheNextBase(t *testing.T) {
+	h, bases, _ := chains(t, 1)
+	bad := h.PutBase(divergedCopy(t, h))
+	_, err := Verify(t.Context(), h.Vault, VerifyOptions{})
+	wantError(t, err, ErrFailed, bases[0].Name()+" does not lead to "+bad.Name())
+	wantMarkers(t, h, "failed:2-8")
+}
+
+func TestVerifyReportsAGapWithoutFailing(t *testing.T) {
+	h, _, _ := chains(t, 1)
+	h.Entry(put("lost", ""), put("lost", ""))
+	h.NewTimeline()
+	h.Base()
+	if r, err := Verify(t.Context(), h.Vault, VerifyOptions{}); err != nil || r.Timelines != 2 || len(r.Gaps) != 1 {
+		t.Errorf("Verify = %+v, %v", r, err)
+	}
+	wantMarkers(t, h, "ok:2-8 ok:9-9")
+}
+
+func TestAWrongOrMissingKeyIsNotRecorded(t *testing.T) {
+	h, _, segments := chains(t, 2)
+	other, _ := replaytest.NewKey(t)
+	for want, files := range map[string][]string{"wrong key": {other}, "no key was given": nil} {
+		v := h.Vault.WithKeys(agefile.Keys{IdentityFiles: files})
+		_, err := Verify(t.Context(), v, VerifyOptions{})
+		wantError(t, err, vault.ErrKey, want)
+		_, err = StateAt(t.Context(), v, newest, Options{})
+		wantError(t, err, vault.ErrKey, want)
+	}
+	// One object for another key does not end the verification.
+	foreign := replaytest.New(t)
+	content, err := os.ReadFile(filepath.Join(foreign.Dir, foreign.Segment().Name()))
+	if err = errors.Join(err, os.WriteFile(filepath.Join(h.Dir, segments[1].Name()), content, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	r, err := Verify(t.Context(), h.Vault, VerifyOptions{})
+	if wantError(t, err, vault.ErrKey, segments[1].Name()); r.Segments != 5 {
+		t.Errorf("read %d segments, want 5", r.Segments)
+	}
+	wantMarkers(t, h, "")
+}
+
+func TestVerifyToleratesReadOnlyStorage(t *testing.T) {
+	h, _, _ := chains(t, 1)
+	v := hook(t, h, hookedStore{put: func(string) error { return fs.ErrPermission }})
+	if r, err := Verify(t.Context(), v, VerifyOptions{}); err != nil || !errors.Is(r.MarkErr, fs.ErrPermission) {
+		t.Errorf("Verify = %+v, %v", r, err)
+	}
+}
+
+func TestAPruneDuringAVerificationIsNoDamage(t *testing.T) {
+	h, _, _ := chains(t, 2)
+	var once sync.Once
+	v := hook(t, h, hookedStore{get: func(name string) (err error) {
+		if name != archive.ManifestName {
+			once.Do(func() {
+				var c *archive.Catalog
+				if c, err = h.Vault.Catalog(t.Context()); err == nil {
+					_, err = h.Vault.Prune(t.Context(), c.Prune(h.Timeline, h.Now))
+				}
+			})
+		}
+		return err
+	}})
+	if _, err := Verify(t.Context(), v, VerifyOptions{}); err != nil {
+		t.Error(err)
+	}
+	wantMarkers(t, h, "ok:8-14")
+}

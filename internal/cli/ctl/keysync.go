@@ -47,21 +47,25 @@ func typedFlags(flags *pflag.FlagSet) (typed []typedFlag) {
 		if !f.Changed || slices.Contains([]string{"password", "auth-jwt-token", "write-out", "limit", "yes"}, f.Name) {
 			return
 		}
-		value := f.Value.String()
-		if list, ok := f.Value.(pflag.SliceValue); ok {
-			value = strings.Join(list.GetSlice(), ",")
-		}
-		if f.Name == "user" && !flags.Changed("password") {
-			value, _, _ = strings.Cut(value, ":")
-		}
-		words := "--" + f.Name
+		values := []string{f.Value.String()}
 		switch {
-		case f.NoOptDefVal == "":
-			words += " " + shellWord(value)
-		case value != f.NoOptDefVal:
-			words += "=" + shellWord(value)
+		case f.Value.Type() == "stringSlice":
+			values[0] = values[0][1 : len(values[0])-1] // remove the brackets
+		case f.Value.Type() == "stringArray":
+			values, _ = flags.GetStringArray(f.Name)
+		case f.Name == "user" && !flags.Changed("password"):
+			values[0], _, _ = strings.Cut(values[0], ":")
 		}
-		typed = append(typed, typedFlag{f.Name, words})
+		for _, value := range values {
+			words := "--" + f.Name
+			switch {
+			case f.NoOptDefVal == "":
+				words += " " + shellWord(value)
+			case value != f.NoOptDefVal:
+				words += "=" + shellWord(value)
+			}
+			typed = append(typed, typedFlag{f.Name, words})
+		}
 	})
 	return typed
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/cli/archiveflags"
 	"github.com/musterhq/muster/internal/keysync"
 	"github.com/musterhq/muster/internal/moment"
 	"github.com/musterhq/muster/sdk"
@@ -16,7 +17,9 @@ import (
 
 type undoFlags struct {
 	syncFlags
-	to string
+	to           string
+	archive      archiveflags.Flags
+	otherCluster bool
 }
 
 func undoCommand(g *globals) *cobra.Command {
@@ -39,6 +42,8 @@ inside it. If the revision has been compacted, --from reads it from a backup arc
 	}
 	o.register(cmd)
 	cmd.Flags().StringVar(&o.to, "to", "", "the `time` or revision to return to: 14:05, 2026-03-01T14:05:00Z, 10m for ten minutes ago, or 1234")
+	o.archive.Add(cmd.Flags())
+	cmd.Flags().BoolVar(&o.otherCluster, otherClusterFlag, false, "accept an archive of an unrelated cluster for --from")
 	cmd.RunE = g.runWithPrinter(syncResult{}, o.run)
 	return cmd
 }
@@ -49,6 +54,8 @@ func (o *undoFlags) run(ctx context.Context, v *invocation, p Printer, args []st
 		return badArgs("undo needs one argument, the key prefix; use '' for all keys")
 	case o.to == "":
 		return badArgs("undo needs --to with a time or a revision, such as --to 10m")
+	case o.archive.From == "" && (o.archive.Given() || o.otherCluster || v.cmd.Flags().Changed("from")):
+		return badArgs("no archive: set --from to a directory or to s3://BUCKET/PREFIX")
 	}
 	m, err := parseMoment("--to", o.to)
 	if err = errors.Join(err, o.check()); err != nil {
@@ -58,12 +65,20 @@ func (o *undoFlags) run(ctx context.Context, v *invocation, p Printer, args []st
 	if err != nil {
 		return err
 	}
-	rev, err := v.revisionAt(ctx, m)
+	var past keysync.State
+	var timeline, origin string
+	if o.archive.Given() {
+		past, timeline, err = o.readArchive(ctx, v, args[0], m)
+		origin = " of the archive"
+	} else {
+		var rev int64
+		rev, err = v.revisionAt(ctx, m)
+		past = c.At(rev)
+	}
 	if err != nil {
 		return err
 	}
-	past := c.At(rev)
-	r := syncResult{To: past.Revision(), Source: fmt.Sprint("revision ", past.Revision())}
+	r := syncResult{To: past.Revision(), Source: fmt.Sprintf("revision %d%s", past.Revision(), origin)}
 	if m.Revision == 0 {
 		if m.Age != 0 {
 			m.Time = m.Time.Truncate(time.Second)
@@ -71,6 +86,9 @@ func (o *undoFlags) run(ctx context.Context, v *invocation, p Printer, args []st
 		r.Source += ", the state at " + moment.Format(m.Time)
 	}
 	flags := slices.DeleteFunc(o.local, func(f typedFlag) bool { return f.name == "to" })
+	if timeline != "" && o.archive.Timeline == "" {
+		flags = append(flags, typedFlag{"timeline", "--timeline " + timeline})
+	}
 	r.Command = o.commandLine(v, "undo", args[0], append([]typedFlag{revisionFlag(r.To)}, flags...))
 	return o.sync(ctx, v, p, c, r, func(options keysync.Options) (*keysync.Plan, error) {
 		plan, err := c.PlanUndo(ctx, args[0], past, options)

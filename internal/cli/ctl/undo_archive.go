@@ -1,0 +1,55 @@
+package ctl
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/musterhq/muster/core/archive/replay"
+	"github.com/musterhq/muster/internal/cli/archiveflags"
+	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/keysync"
+	"github.com/musterhq/muster/internal/moment"
+	"github.com/musterhq/muster/sdk"
+)
+
+const otherClusterFlag = "allow-other-cluster"
+
+// readArchive returns the state at m in the archive of --from. If the archive has several
+// timelines, it also returns the name of the one that it used, because a revision can be ambiguous
+// where a time is not.
+func (o *undoFlags) readArchive(ctx context.Context, v *invocation, prefix string, m moment.Moment) (past keysync.State, timeline string, _ error) {
+	archive, err := o.archive.Open(ctx)
+	if err != nil {
+		return past, "", err
+	}
+	// Fail before a long replay if the cluster is unusable. The response also has its history ID.
+	readCtx, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
+	defer cancel()
+	if _, err := v.client.Get(readCtx, prefix, sdk.WithPrefix(), sdk.WithCountOnly()); err != nil {
+		return past, "", err
+	}
+	catalog, err := archive.Catalog(ctx)
+	if err != nil {
+		return past, "", err
+	}
+	plan, err := catalog.Plan(m, o.archive.Timeline)
+	if err != nil {
+		return past, "", err
+	}
+	// A cluster keeps its lineage when it is restored from a backup.
+	if own, _ := historyid.Parse(v.client.History()); !o.otherCluster && (!own.Known() || own.Lineage != plan.Timeline.History.Lineage) {
+		text := fmt.Sprintf("%v is a backup of another cluster", archive)
+		if !own.Known() {
+			text = fmt.Sprintf("cannot tell whether %v is a backup of this cluster, which reports no history ID", archive)
+		}
+		return past, "", &failure{code: exitError, text: text, hint: "check --from and --endpoints; to copy the archive's keys anyway, add --" + otherClusterFlag}
+	}
+	view, err := replay.StateAt(ctx, archive, m, replay.Options{Timeline: plan.Timeline.Name, Progress: archiveflags.Progress(v.err)})
+	if err != nil {
+		return past, "", err
+	}
+	if len(catalog.Timelines) > 1 {
+		timeline = plan.Timeline.Name
+	}
+	return keysync.FromView(view, 0), timeline, nil
+}

@@ -268,6 +268,9 @@ bench-recipes: build ## Measure queues, topics and locks; takes about a minute
 bench-proxy: $(ETCD) ## Compare the agent's CPU time per put with etcd grpc-proxy; measure 1,000 watchers
 	$(GO) test ./internal/test/e2e -count=1 -v -run TestEtcdEndpointCosts -grpc-proxy $(abspath $(ETCD))
 
+bench-backup: ## Measure backup, restore and undo
+	$(GO) test ./internal/test/e2e -count=1 -v -run TestUndoRestoresManyKeys -undo-keys 100000
+
 agent-footprint: ## Measure an agent's memory and CPU time
 	$(GO) test ./internal/test/agent -count 1 -v -run Footprint -footprint 40s
 

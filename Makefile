@@ -269,6 +269,7 @@ bench-proxy: $(ETCD) ## Compare the agent's CPU time per put with etcd grpc-prox
 	$(GO) test ./internal/test/e2e -count=1 -v -run TestEtcdEndpointCosts -grpc-proxy $(abspath $(ETCD))
 
 bench-backup: ## Measure backup, restore and undo
+	$(GO) test ./internal/test/e2e -count=1 -v -timeout 0 -run TestBackupCost -backup-round 5s
 	$(GO) test ./internal/test/e2e -count=1 -v -run TestUndoRestoresManyKeys -undo-keys 100000
 
 agent-footprint: ## Measure an agent's memory and CPU time

@@ -89,6 +89,8 @@ test "$(chroot "$root" stat -c '%a %G' /etc/muster/agent.yaml)" = '640 muster'
 cmp ../systemd/agent.yaml "$root/etc/muster/agent.yaml"
 cmp ../systemd/link.env "$root/usr/share/muster/link.env"
 test -e "$root/usr/lib/systemd/system/muster-link@.service"
+cmp ../systemd/backup.env "$root/usr/share/muster/backup.env"
+test -e "$root/usr/lib/systemd/system/muster-backup.service"
 serve
 test "$(chroot "$root" muster ctl put k v)" = OK
 echo '# mine' >> "$root/etc/muster/server.env"

@@ -92,12 +92,14 @@ var services = map[string]string{
 	"lib/systemd/system/muster.service":             "../systemd/muster.service",
 	"lib/systemd/system/muster-agent.service":       "../systemd/muster-agent.service",
 	"lib/systemd/system/muster-agent-drain.service": "../systemd/muster-agent-drain.service",
+	"lib/systemd/system/muster-backup.service":      "../systemd/muster-backup.service",
 	"lib/systemd/system/muster-dns.service":         "../systemd/muster-dns.service",
 	"lib/systemd/system/muster-link@.service":       "../systemd/muster-link@.service",
 	"lib/systemd/system/muster-registrar.service":   "../systemd/muster-registrar.service",
 	"lib/sysusers.d/muster.conf":                    "../systemd/sysusers.d/muster.conf",
 	"lib/tmpfiles.d/muster.conf":                    "../systemd/tmpfiles.d/muster.conf",
 	"share/muster/agent.yaml":                       "../systemd/agent.yaml",
+	"share/muster/backup.env":                       "../systemd/backup.env",
 	"share/muster/link.env":                         "../systemd/link.env",
 }
 

@@ -156,6 +156,7 @@ func TestAnAPIServerAcceptsInstallationsAndUpgrades(t *testing.T) {
 		{"replicas: 1", "", `{replicas: 5, image: {tag: "1.2"}, resources: {requests: {memory: 1Gi}}}`, "replicas: 0"},
 		{secured, secured + "\nreplicas: 5"},
 		{thorough},
+		{"", backupToClaim, secured + "\n" + backupToS3, ""},
 	} {
 		space := &unstructured.Unstructured{Object: map[string]any{"apiVersion": "v1", "kind": "Namespace", "metadata": map[string]any{"name": fmt.Sprint("muster-", i)}}}
 		if _, err := client.Resource(corev1.SchemeGroupVersion.WithResource("namespaces")).Create(t.Context(), space, metav1.CreateOptions{}); err != nil {
@@ -311,7 +312,8 @@ func TestPodsSurviveLifecycleEvents(t *testing.T) {
 	}
 }
 
-const life = `
+// podNetwork prepares the files, certificates and networks of three pods.
+const podNetwork = `
 mkdir -p "$root"/{usr/bin,etc/muster/{join,tls,peer},var/lib/muster,tmp}
 cp "$muster" "$root/usr/bin/"
 echo 0123456789abcdef0123456789abcdef > "$root/etc/muster/join/token"
@@ -335,7 +337,9 @@ all() { for i in 0 1 2; do "$1" "$i"; done; }
 begin() { start "muster-$1"; }
 end() { stop "muster-$1"; }
 set -x
+`
 
+const life = podNetwork + `
 cp "$work"/1/*.env "$root/etc/"
 begin 0; ready 0
 test "$(ctl put k v)" = OK

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"filippo.io/age"
 	"go.yaml.in/yaml/v4"
 )
 
@@ -27,7 +28,7 @@ func newUnitHost(t *testing.T) unitHost {
 }
 
 func (h unitHost) paths() []string {
-	return []string{"/usr/bin/muster", muster, "/var/lib/", h.root + "/var/lib/", "/etc/muster/", h.root + "/etc/muster/", "%i", "us"}
+	return []string{"/usr/bin/muster", muster, "/var/lib/", h.root + "/var/lib/", "/var/backups/", h.root + "/var/backups/", "/etc/muster/", h.root + "/etc/muster/", "%i", "us"}
 }
 
 func (h unitHost) write(t *testing.T, path, text string) {
@@ -120,4 +121,23 @@ func TestSystemdUnitsEnrollWithTheSampleSettings(t *testing.T) {
 	metrics := freePort(t)
 	eu1.start(t, "muster-link@.service", replaceLineStart(t, link, "#MUSTER_LINK_METRICS_LISTEN=127.0.0.1:8523", "MUSTER_LINK_METRICS_LISTEN="+metrics))
 	must[net.Conn](t)(net.Dial("tcp", metrics)).Close()
+}
+
+func TestSystemdUnitBacksUpWithTheSampleSettings(t *testing.T) {
+	t.Parallel()
+	h, addr, key := newUnitHost(t), freePort(t), must[*age.X25519Identity](t)(age.GenerateX25519Identity())
+	h.startMember(t, "m1", addr, "MUSTER_INIT=10.0.0.1", "MUSTER_INIT="+addr)
+	if err := os.Mkdir(h.root+"/etc/muster/backup", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	h.write(t, "/etc/muster/backup/age.key", key.String())
+	sample := replaceLineStart(t, readFile(t, unitDir+"/backup.env"), "MUSTER_BACKUP_RECIPIENT=", "MUSTER_BACKUP_RECIPIENT="+key.Recipient().String())
+	sample = replaceLineStart(t, sample, "#MUSTER_BACKUP_IDENTITY=", "MUSTER_BACKUP_IDENTITY=")
+	running := h.start(t, "muster-backup.service", replaceLineStart(t, sample, "MUSTER_ENROLL_TOKEN=", "MUSTER_ENROLL_TOKEN="+h.token(t, "--for=backup")))
+	eventually(t, "the runner has verified its first backup", func() bool {
+		results, _ := filepath.Glob(h.root + "/var/backups/muster/verified/*.ok")
+		return len(results) > 0
+	})
+	running.stop(t)
+	h.start(t, "muster-backup.service", sample) // later starts need no token
 }

@@ -197,12 +197,12 @@ func TestCommandUnderRegistrarNotifiesSystemd(t *testing.T) {
 }
 
 func TestSystemdUnitsAndSettingsAreValid(t *testing.T) {
-	for command, files := range map[string][]string{"server": {"server.env", "muster.service"}, "link": {"link.env"}} {
-		help := runProgram(t, nil, "", muster, command, "--help").stdout
+	for command, files := range map[string][]string{"server": {"server.env", "muster.service"}, "link": {"link.env"}, "backup run": {"backup.env"}} {
+		help := runProgram(t, nil, "", muster, strings.Fields(command+" --help")...).stdout
 		for _, file := range files {
 			for _, v := range regexp.MustCompile(`(?m)^(?:#|Environment=)?MUSTER_([A-Z_]+)=`).FindAllStringSubmatch(readFile(t, unitDir+"/"+file), -1) {
 				// Tokens have variables, but no flags.
-				if flag := "--" + strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(v[1], "LINK_"), "_", "-")) + " "; !strings.Contains(help, flag) && !strings.Contains(help, "$MUSTER_"+v[1]) {
+				if flag := "--" + strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(strings.TrimPrefix(v[1], "LINK_"), "BACKUP_"), "_", "-")) + " "; !strings.Contains(help, flag) && !strings.Contains(help, "$MUSTER_"+v[1]) {
 					t.Errorf("%s: MUSTER_%s does not correspond to a flag", file, v[1])
 				}
 			}
@@ -213,7 +213,7 @@ func TestSystemdUnitsAndSettingsAreValid(t *testing.T) {
 		t.Skip("verifying the units requires systemd")
 	}
 	units, err := filepath.Glob(unitDir + "/*.service")
-	if err != nil || len(units) != 6 {
+	if err != nil || len(units) != 7 {
 		t.Fatalf("units: %v, %v", units, err)
 	}
 	for _, path := range units {
@@ -221,6 +221,9 @@ func TestSystemdUnitsAndSettingsAreValid(t *testing.T) {
 		verifyUnit(t, analyze, name, text)
 		if hidden := strings.Contains(text, "\nInaccessiblePaths=-/var/lib/muster "); hidden == (name == "muster.service") {
 			t.Errorf("%s: the member's directory is inaccessible = %t", name, hidden)
+		}
+		if hidden := strings.Contains(text, "\nInaccessiblePaths=-/var/lib/muster-backup "); hidden == (name == "muster.service" || name == "muster-backup.service") {
+			t.Errorf("%s: the backup runner's directory is inaccessible = %t", name, hidden)
 		}
 	}
 	verifyUnit(t, analyze, "web.service", registrarGuideUnit(t))

@@ -95,7 +95,7 @@ func (f *folder) Put(ctx context.Context, name string, r io.ReaderAt, size int64
 				})
 			}
 			// A concurrent Delete may have removed the directory while it was empty.
-			if !errors.Is(err, fs.ErrNotExist) || attempt == 10 {
+			if raced := errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist); !raced || attempt == 10 {
 				return err
 			}
 		}

@@ -13,7 +13,10 @@ const version1 = `{"v":1,"destination":"s3://b/p","host":"h1","lease":"900719925
 
 func TestStoredFormIsStable(t *testing.T) {
 	at := func(hour int) time.Time { return time.Date(2026, 3, 1, hour, 0, 0, 0, time.UTC) }
-	want := Record{"s3://b/p", "h1", 1<<53 + 1, at(12), "full", at(9), at(10), at(11), "gap", true, time.Minute, time.Hour}
+	want := Record{
+		Destination: "s3://b/p", Host: "h1", Lease: 1<<53 + 1, FailingSince: at(12), Reason: "full", FirstBackup: at(9), Verified: at(10),
+		VerifyFailed: at(11), VerifyReason: "gap", Verifying: true, LateAfter: time.Minute, VerifyWithin: time.Hour,
+	}
 	if got, err := Decode([]byte(version1)); got != want || err != nil || string(Encode(want)) != version1 {
 		t.Errorf("Decode = %+v, %v; Encode = %s", got, err, Encode(want))
 	}

@@ -325,4 +325,4 @@ chart-test: build ## Render and validate the Helm chart, and run its pods as pro
 	cd deploy/kubernetes/test && $(GO) test -count=1 -v . -args -muster=$(CURDIR)/$(BIN)/muster
 
 record-release: ## Record this commit's interfaces and data for the compatibility tests (NAME=v1.0.0)
-	$(GO) test -count=1 -run Released ./internal/test/compat ./internal/cli ./internal/test/e2e -args -record=$(NAME)
+	$(GO) test -count=1 -run Released ./internal/test/compat ./internal/cli ./internal/cli/backup ./internal/test/e2e -args -record=$(NAME)

@@ -113,13 +113,16 @@ func describeQuota(c machine.Command) (action, detail string) {
 	if c.Kind == machine.RemoveQuota {
 		return "quota remove", q.Prefix
 	}
-	detail = q.Prefix
-	if q.Limit.Bytes > 0 {
-		detail += fmt.Sprint(" bytes ", q.Limit.Bytes)
+	limit := func(unit string, n int64) string {
+		switch {
+		case n == machine.Unlimited:
+			return " " + unit + " unlimited"
+		case n < 0: // unchanged
+			return ""
+		}
+		return fmt.Sprintf(" %s %d", unit, n)
 	}
-	if q.Limit.Keys > 0 {
-		detail += fmt.Sprint(" keys ", q.Limit.Keys)
-	}
+	detail = q.Prefix + limit("bytes", q.Limit.Bytes) + limit("keys", q.Limit.Keys)
 	return "quota set", detail
 }
 

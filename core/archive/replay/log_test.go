@@ -35,7 +35,7 @@ func TestLogDescribesWhatEachCommandDid(t *testing.T) {
 	h.Entry(put("a", ""), txn(1), txn(2), deleteAll, deleteAll, put("", "rejected"))
 	h.Entry(command(machine.LeaseGrant, &pb.LeaseGrantRequest{ID: 7, TTL: 60}), command(machine.Put, &pb.PutRequest{Key: []byte("held"), Lease: 7}),
 		machine.Command{Kind: machine.LeaseExpire, Body: machine.EncodeLeaseExpire(1, []int64{7})})
-	h.Entry(machine.Command{Kind: machine.SetQuota, Body: machine.PrefixQuota{Prefix: "/q/", Limit: machine.Amount{Keys: 5}}.Encode()})
+	h.Entry(machine.Command{Kind: machine.SetQuota, Body: machine.PrefixQuota{Prefix: "/q/", Limit: machine.Amount{Bytes: -1, Keys: 5}}.Encode()})
 	for _, r := range []*pb.InternalRaftRequest{
 		{AuthUserAdd: &pb.AuthUserAddRequest{Name: "alice", HashedPassword: "c2VjcmV0"}},
 		{AuthUserChangePassword: &pb.AuthUserChangePasswordRequest{Name: "alice", HashedPassword: "c2VjcmV0"}},
@@ -63,7 +63,7 @@ func TestLogDescribesWhatEachCommandDid(t *testing.T) {
 5 lease grant|0000000000000007 ttl 60s|
 6 put||+held
 7 lease expire|0000000000000007|-held
-7 quota set|/q/ keys 5|
+7 quota set|/q/ bytes unlimited keys 5|
 7 user add|alice|
 7 user change-password|alice|
 7 role add|dev|

@@ -193,12 +193,12 @@ func (s *archiveStatus) print(w io.Writer) {
 	if s.Unknown > 0 {
 		fmt.Fprintf(w, "Ignored %s with an unknown name\n", count(s.Unknown, "object"))
 	}
-	if v := s.Verification; v != nil && !v.OK {
-		termescape.Fprintf(w, "The last verification FAILED at %s: %s\n", moment.Format(v.Time.Truncate(time.Second)), v.Reason)
-	} else if v == nil {
+	switch v := s.Verification; {
+	case v == nil:
 		fmt.Fprintln(w, "Never verified: run 'muster backup verify'")
-	}
-	if !s.Verified.IsZero() && s.Verification.OK {
-		fmt.Fprintf(w, "Last verified at %s\n", moment.Format(s.Verified.Truncate(time.Second)))
+	case v.OK:
+		fmt.Fprintf(w, "Last verified at %s\n", moment.Format(v.Time.Truncate(time.Second)))
+	default:
+		termescape.Fprintf(w, "The last verification FAILED at %s: %s\n", moment.Format(v.Time.Truncate(time.Second)), v.Reason)
 	}
 }

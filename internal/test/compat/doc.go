@@ -8,6 +8,7 @@
 //   - stored.tar.gz contains a member's data, a snapshot and a registrar's lease file, and
 //     stored.txt lists their contents. Package internal/test/e2e opens them.
 //   - agent.tar.gz, since 0.3.0, contains the data directories of an agent and two linked members.
+//   - Each release's backup archive is in internal/cli/backup/testdata/archives.
 //   - breaks.txt lists deliberate changes with their reasons. docs/operate/upgrade.md describes
 //     them for users.
 //

@@ -271,6 +271,7 @@ bench-proxy: $(ETCD) ## Compare the agent's CPU time per put with etcd grpc-prox
 bench-backup: ## Measure backup, restore and undo
 	$(GO) test ./internal/test/e2e -count=1 -v -timeout 0 -run TestBackupCost -backup-round 5s
 	$(GO) test ./internal/test/e2e -count=1 -v -run TestUndoRestoresManyKeys -undo-keys 100000
+	$(GO) test ./internal/cli/backup -run '^$$' -bench Restore -benchtime 1x -restore-keys 1000000
 
 agent-footprint: ## Measure an agent's memory and CPU time
 	$(GO) test ./internal/test/agent -count 1 -v -run Footprint -footprint 40s

@@ -1,6 +1,7 @@
 package keysync
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -132,14 +133,20 @@ func (c Cluster) scan(ctx context.Context, rev int64, key, end []byte, yield fun
 		}
 		return nil
 	}
-	err := c.persist(ctx, func() error {
+	read := func() error {
 		if end != nil {
 			if err := c.stream(ctx, r, deliver); statusOf(err).Code() != codes.Unimplemented {
 				return err
 			}
 		}
 		return c.page(ctx, r, deliver)
-	})
+	}
+	err := c.persist(ctx, read)
+	// A slow read gets new patience as long as it advances.
+	for from := key; err != nil && isTransient(err) && ctx.Err() == nil && !bytes.Equal(from, r.Key); {
+		from = r.Key
+		err = c.persist(ctx, read)
+	}
 	switch {
 	case errors.Is(err, errStopped):
 		return nil

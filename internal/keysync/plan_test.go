@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -128,8 +129,10 @@ func TestAReadStaysAtOneRevisionWhenItIsResumedOrPaged(t *testing.T) {
 			return file.String()
 		}
 		want, opened := export(Options{}), 0
+		r.Patience = time.Second
 		r.conn.onStream = func(open func() (grpc.ClientStream, error)) (grpc.ClientStream, error) {
 			r.put("/a/039", "changed during the read")
+			time.Sleep(2 * time.Second) // simulated, and longer than the patience
 			s, err := open()
 			if opened++; opened <= 2 {
 				s = &brokenStream{ClientStream: s}

@@ -96,12 +96,12 @@ func (v *vigil) compare(now time.Time, revision int64) {
 	}
 }
 
-// fault returns why the member should be left, given how long it may be in a bad state, or nil.
-func (v *vigil) fault(now time.Time, limit time.Duration) error {
+// fault returns why the member should be left, or nil.
+func (v *vigil) fault(now time.Time) error {
 	switch {
-	case !v.leaderless.IsZero() && now.Sub(v.leaderless) >= limit:
+	case !v.leaderless.IsZero() && now.Sub(v.leaderless) >= silenceLimit:
 		return errNoLeader
-	case v.ahead > v.revision && now.Sub(v.aheadAt) >= limit:
+	case v.ahead > v.revision && now.Sub(v.aheadAt) >= silenceLimit:
 		return errLagging
 	}
 	return nil

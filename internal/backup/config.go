@@ -34,8 +34,8 @@ type Config struct {
 	// Recipients are age public keys. Either they or Unencrypted must be set.
 	Recipients  []string
 	Unencrypted bool
-	// Identities are files of private keys, with which the runner verifies the archive.
-	Identities []string
+	// Keys are the private keys, if any, with which the runner verifies the archive.
+	Keys agefile.Keys
 
 	Interval     time.Duration // how long a segment stays open
 	Retain       time.Duration // 0 keeps everything
@@ -53,24 +53,21 @@ type Config struct {
 	// Ready, if set, is called once the first attempt to reach the storage and the cluster has found
 	// no misconfiguration.
 	Ready func()
-
-	pace pace // for tests; the zero value means defaultPace
 }
 
-// pace holds the runner's timeouts.
-type pace struct {
-	silence  time.Duration // how long a member may be silent, leaderless or behind
-	poll     time.Duration // the period of cheap checks
-	patience time.Duration // how long to wait for a member that may still have the anchor
-	review   time.Duration // the period of checks of the archive
-	lockTTL  time.Duration
-	shutdown time.Duration // how long the last uploads may take
-}
-
-var defaultPace = pace{
-	silence: 3 * time.Second, poll: 500 * time.Millisecond, patience: 15 * time.Second,
-	review: 20 * time.Second, lockTTL: 10 * time.Second, shutdown: 10 * time.Second,
-}
+const (
+	// silenceLimit is how long a member may be silent, leaderless or behind.
+	silenceLimit = 3 * time.Second
+	// patience is how long a new timeline waits for a member that may still have the anchor.
+	patience = 15 * time.Second
+	// pollInterval is the period of the checks of the lock, the record and the schedule.
+	pollInterval = 500 * time.Millisecond
+	// reviewInterval is the period of the checks of the archive.
+	reviewInterval = 20 * time.Second
+	lockTTL        = 10 * time.Second
+	// shutdownLimit is how long the last uploads may take.
+	shutdownLimit = 10 * time.Second
+)
 
 // Validate checks the settings that need neither the cluster nor the storage.
 func (c *Config) Validate() error {
@@ -97,14 +94,14 @@ func (c *Config) Validate() error {
 	if err != nil {
 		return fmt.Errorf("--recipient: %w", err)
 	}
-	if len(c.Identities) == 0 || c.Unencrypted {
+	if len(c.Keys.IdentityFiles) == 0 || c.Unencrypted {
 		return nil
 	}
 	var sample bytes.Buffer
 	if err = agefile.Encrypt(&sample, recipients, func(io.Writer) error { return nil }); err != nil {
 		return fmt.Errorf("--recipient: %w", err)
 	}
-	if _, err = agefile.Decrypt(&sample, c.keys()); errors.Is(err, agefile.ErrWrongKey) {
+	if _, err = agefile.Decrypt(&sample, c.Keys); errors.Is(err, agefile.ErrWrongKey) {
 		return errors.New("--identity matches no --recipient, so the backups could not be verified: 'age-keygen -y KEYFILE' prints its recipient")
 	} else if err != nil {
 		return fmt.Errorf("--identity: %w", err)
@@ -112,9 +109,7 @@ func (c *Config) Validate() error {
 	return nil
 }
 
-func (c *Config) keys() agefile.Keys { return agefile.Keys{IdentityFiles: c.Identities} }
-
-func (c *Config) canVerify() bool { return c.Unencrypted || len(c.Identities) > 0 }
+func (c *Config) canVerify() bool { return c.Unencrypted || len(c.Keys.IdentityFiles) > 0 }
 
 // recipientsDigest identifies the set of recipients. It is empty if there are none.
 func (c *Config) recipientsDigest() string {

@@ -126,10 +126,10 @@ const (
 // shouldWork reports whether a runner should work, given the state of the lock and how long no
 // runner has been seen to hold it. The argument stagger differs between runners, so that one of
 // them finds the timeline that the other has started.
-func shouldWork(state lockState, working bool, vacant, ttl, stagger time.Duration) bool {
+func shouldWork(state lockState, working bool, vacant, stagger time.Duration) bool {
 	switch state {
 	case lockUnknown:
-		return working || vacant >= ttl+stagger
+		return working || vacant >= lockTTL+stagger
 	case lockRefused:
 		return working || vacant >= stagger
 	default:

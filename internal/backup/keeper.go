@@ -27,7 +27,7 @@ type keeper struct {
 }
 
 func (k *keeper) run(ctx context.Context) {
-	stagger := rand.N(k.pace.lockTTL / 2)
+	stagger := rand.N(lockTTL / 2)
 	lastHeld, announced := time.Now(), false
 	for {
 		state := k.claim(ctx)
@@ -38,7 +38,7 @@ func (k *keeper) run(ctx context.Context) {
 			lastHeld = time.Now()
 		}
 		w := k.worker.Load()
-		switch work := shouldWork(state, w != nil, time.Since(lastHeld), k.pace.lockTTL, stagger); {
+		switch work := shouldWork(state, w != nil, time.Since(lastHeld), stagger); {
 		case work && w == nil:
 			if state == lockHeld {
 				_ = k.readRecord(ctx) // for the worker's sake; publish tries again and reports a failure
@@ -54,7 +54,7 @@ func (k *keeper) run(ctx context.Context) {
 		if state == lockHeld {
 			k.publish(ctx)
 		}
-		if !retry.Sleep(ctx, k.pace.poll) {
+		if !retry.Sleep(ctx, pollInterval) {
 			break
 		}
 	}
@@ -69,7 +69,7 @@ func (k *keeper) claim(parent context.Context) lockState {
 		return lockHeld
 	}
 	k.lock, k.storedAt = nil, time.Time{}
-	ctx, cancel := context.WithTimeout(parent, 2*k.pace.silence)
+	ctx, cancel := context.WithTimeout(parent, 2*silenceLimit)
 	defer cancel()
 	name := backupstatus.LockName(k.vault.ID())
 	holders, err := k.client.Get(ctx, name+"/", sdk.WithPrefix())
@@ -97,7 +97,7 @@ func (k *keeper) claim(parent context.Context) lockState {
 	case sdk.IsTransient(err):
 		return lockUnknown
 	}
-	k.notBefore = time.Now().Add(k.pace.review)
+	k.notBefore = time.Now().Add(reviewInterval)
 	return lockRefused
 }
 
@@ -113,7 +113,7 @@ func (k *keeper) acquire(ctx context.Context, name string, stale bool) error {
 	}
 	var err error
 	if k.session == nil {
-		if k.session, err = sdk.NewSession(ctx, k.client, sdk.WithTTL(k.pace.lockTTL)); err != nil {
+		if k.session, err = sdk.NewSession(ctx, k.client, sdk.WithTTL(lockTTL)); err != nil {
 			return err
 		}
 	}
@@ -126,7 +126,7 @@ func (k *keeper) release(ctx context.Context) {
 	if k.session == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), k.pace.silence)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), silenceLimit)
 	defer cancel()
 	if err := k.session.Close(ctx); err != nil {
 		k.log.Warn("cannot release the archive's lock; it will expire", "error", err)
@@ -176,7 +176,7 @@ func (k *keeper) publish(ctx context.Context) {
 	if time.Now().Before(k.notBefore) {
 		return
 	}
-	if time.Since(k.storedAt) >= k.pace.review {
+	if time.Since(k.storedAt) >= reviewInterval {
 		if err := k.readRecord(ctx); err != nil {
 			k.note(ctx, opRecord, err)
 			return
@@ -195,7 +195,7 @@ func (k *keeper) publish(ctx context.Context) {
 	case err == nil || sdk.IsTransient(err):
 		k.storedAt = time.Time{}
 	default:
-		k.notBefore = time.Now().Add(k.pace.review)
+		k.notBefore = time.Now().Add(reviewInterval)
 	}
 }
 
@@ -213,7 +213,7 @@ func (k *keeper) record(now time.Time) backupstatus.Record {
 	defer k.mu.Unlock()
 	_, unverifiable := k.faults[opVerify]
 	r.Verifying = k.cfg.canVerify() && !unverifiable && r.Verified.IsZero() && r.VerifyFailed.IsZero()
-	r.FailingSince, r.Reason = k.faults.lateness(now, standing, k.cfg.Interval, min(2*k.pace.silence, k.cfg.LateAfter/2))
+	r.FailingSince, r.Reason = k.faults.lateness(now, standing, k.cfg.Interval, min(2*silenceLimit, k.cfg.LateAfter/2))
 	switch {
 	case old.FailingSince.IsZero():
 	case !r.FailingSince.IsZero(): // one failure has led to another

@@ -33,7 +33,7 @@ func (w *worker) maintain(ctx context.Context) {
 	m := &maintainer{worker: w}
 	// A timeline's first segment comes before its first base, so that it can be resumed.
 	for w.await(ctx, func(p *progress) bool { return p.uploaded > 0 }) {
-		if !m.step(ctx) && !retry.Sleep(ctx, w.pace.poll) || ctx.Err() != nil {
+		if !m.step(ctx) && !retry.Sleep(ctx, pollInterval) || ctx.Err() != nil {
 			return
 		}
 	}
@@ -73,7 +73,7 @@ func (m *maintainer) step(ctx context.Context) bool {
 // list refreshes the listing. After a failure there is none, so that no task acts on an old one.
 func (m *maintainer) list(ctx context.Context) {
 	p := m.snapshot()
-	m.listing, m.relist = nil, time.Now().Add(m.pace.review/5)
+	m.listing, m.relist = nil, time.Now().Add(reviewInterval/5)
 	c, err := m.catalog(ctx)
 	if err != nil || p.timeline != m.listedAt.timeline {
 		return
@@ -82,7 +82,7 @@ func (m *maintainer) list(ctx context.Context) {
 	for _, t := range c.Timelines {
 		objects += len(t.Segments)
 	}
-	m.listing, m.listedAt, m.relist = c, p, time.Now().Add(listingInterval(m.pace.review, objects))
+	m.listing, m.listedAt, m.relist = c, p, time.Now().Add(listingInterval(objects))
 	m.known.Lock()
 	if intervals := c.Intervals(); len(intervals) > 0 && m.known.firstBackup.IsZero() {
 		m.known.firstBackup = time.Unix(0, intervals[0].From.Time)
@@ -141,7 +141,7 @@ func (m *maintainer) checkForFork(ctx context.Context, t *archive.Timeline) {
 			continue
 		}
 		for _, s := range pair {
-			v, a := m.survey(ctx, s.Anchor(), p.history, m.pace.silence, "")
+			v, a := m.survey(ctx, s.Anchor(), p.history, silenceLimit, "")
 			switch {
 			case v == resume:
 				a.feed.close()
@@ -173,7 +173,7 @@ func (m *maintainer) takeBase(ctx context.Context) error {
 			now.buffer.flush(base.Index)
 		}
 	})
-	flushing, cancel := context.WithTimeout(ctx, m.pace.silence)
+	flushing, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()
 	m.await(flushing, func(p *progress) bool {
 		return p.uploaded >= base.Index || p.buffer.last >= base.Index && p.isDrained()
@@ -200,7 +200,7 @@ func (m *maintainer) fetchBase(ctx context.Context, p *progress, w io.Writer) (a
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	limit := 10 * m.pace.silence
+	limit := 10 * silenceLimit
 	watchdog := time.AfterFunc(limit, func() { cancel(errSilent) })
 	defer watchdog.Stop()
 	info, err := source.Base(ctx, conn, p.buffer.anchor, writerFunc(func(b []byte) (int, error) {
@@ -229,7 +229,7 @@ func (m *maintainer) verify(ctx context.Context) error {
 	report, err := replay.Verify(ctx, m.vault, options)
 	if errors.Is(err, vault.ErrKey) {
 		m.log.Warn("older objects need another key, so only the newest base and its log are verified", "error", err)
-		options.OnlyNew = true
+		options.OnlyNewest = true
 		report, err = replay.Verify(ctx, m.vault, options)
 		// A base helps only if it is another process's, whose recipients may have been different.
 		m.staleKey = errors.Is(err, vault.ErrKey) && m.schedule.tasks[baseTask].done.IsZero()

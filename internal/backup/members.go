@@ -82,7 +82,7 @@ func (r *runner) survey(ctx context.Context, after archive.Anchor, history histo
 		wg.Go(func() {
 			a := r.ask(ctx, asking, endpoint, after, timeout)
 			if answers[i] = a; a.err == nil && a.hasLeader && a.history == history && endpoint != avoid {
-				time.AfterFunc(r.pace.silence/10, stop)
+				time.AfterFunc(silenceLimit/10, stop)
 			}
 		})
 	}
@@ -156,12 +156,12 @@ func (e rolledBack) Unwrap() []error { return []error{e.error, source.ErrDiverge
 // watchOthers sends the revisions of the cluster's members other than f's, until ctx ends.
 func (r *runner) watchOthers(ctx context.Context, f *feed, revisions chan<- int64) {
 	conn := r.client.Conn().(binding.Conn)
-	for turn := 0; retry.Sleep(ctx, 2*r.pace.poll); turn++ {
+	for turn := 0; retry.Sleep(ctx, 2*pollInterval); turn++ {
 		others := slices.DeleteFunc(conn.Endpoints(), func(e string) bool { return e == f.endpoint })
 		if len(others) == 0 {
 			continue
 		}
-		probing, cancel := context.WithTimeout(ctx, r.pace.poll)
+		probing, cancel := context.WithTimeout(ctx, pollInterval)
 		a := conn.Probe(probing, others[turn%len(others)])
 		cancel()
 		if a.History == f.history {

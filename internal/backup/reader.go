@@ -31,17 +31,20 @@ type reader struct {
 // read runs the worker's reader until ctx ends.
 func (w *worker) read(ctx context.Context) {
 	r := &reader{worker: w}
-	for backoff := w.backoff(); ; {
+	for backoff := newBackoff(); ; {
 		f, err := r.connect(ctx)
 		if f != nil {
 			r.doubted = time.Time{}
 			began := time.Now()
+			if r.avoid != "" && r.throttle.allows(began, "follow "+f.endpoint) {
+				r.log.Info("reading the log again", "endpoint", f.endpoint)
+			}
 			w.update(func(p *progress) { p.endpoint = f.endpoint })
 			err = r.consume(ctx, f)
 			f.close()
 			w.update(func(p *progress) { p.endpoint = ""; p.buffer.interrupt() })
 			r.avoid, err = f.endpoint, fmt.Errorf("%s: %w", f.endpoint, err)
-			if time.Since(began) > w.pace.silence {
+			if time.Since(began) > silenceLimit {
 				backoff.Reset()
 			}
 		}
@@ -58,7 +61,7 @@ func (w *worker) read(ctx context.Context) {
 }
 
 // timeout returns how long a member may be silent. It grows while all members are too slow.
-func (r *reader) timeout() time.Duration { return r.pace.silence << min(r.timeouts/2, 2) }
+func (r *reader) timeout() time.Duration { return silenceLimit << min(r.timeouts/2, 2) }
 
 // connect returns a feed that continues the buffer, and changes the timeline if necessary. It
 // returns neither a feed nor an error if the storage has failed, which has then been noted.
@@ -124,7 +127,7 @@ func (r *reader) continueAt(ctx context.Context, anchor archive.Anchor, history 
 		if r.doubted.IsZero() {
 			r.doubted = time.Now()
 		}
-		over = time.Since(r.doubted) >= r.pace.patience
+		over = time.Since(r.doubted) >= patience
 	case ended:
 		over = true
 	}
@@ -135,6 +138,10 @@ func (r *reader) startTimeline(ctx context.Context, catalog *archive.Catalog, hi
 	v, a := r.survey(ctx, archive.Anchor{}, history, r.timeout(), r.avoid)
 	if v != resume {
 		return nil, fmt.Errorf("%s: %w", a.endpoint, a.err)
+	}
+	if a.history != history { // a restored member gets its ID after its first election
+		a.feed.close()
+		return nil, errNoHistory
 	}
 	if !a.hasLeader && cause != nil && !errors.Is(cause, errRestored) {
 		// The members that are missing may be able to continue the old timeline.
@@ -220,7 +227,7 @@ func (r *reader) consume(ctx context.Context, f *feed) error {
 				r.note(ctx, opRead, nil)
 			}
 			v.observe(now, b)
-			if err := v.fault(now, r.pace.silence); err != nil {
+			if err := v.fault(now); err != nil {
 				return err
 			}
 		}

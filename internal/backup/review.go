@@ -41,7 +41,7 @@ func (r *runner) serve(ctx context.Context, v *vault.Vault) {
 	defer wg.Wait()
 	wg.Go(func() {
 		for {
-			delay := r.pace.review
+			delay := reviewInterval
 			if s.review(ctx) != nil {
 				delay /= 5
 			}

@@ -28,7 +28,6 @@ const startupPeriod = time.Minute
 // A runner holds what lasts as long as the process.
 type runner struct {
 	cfg      Config
-	pace     pace
 	log      *slog.Logger
 	metrics  *metrics
 	client   *sdk.Client
@@ -57,7 +56,7 @@ func Run(ctx context.Context, cfg Config) error {
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
 	r := &runner{
-		cfg: cfg, pace: cmp.Or(cfg.pace, defaultPace), log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)),
+		cfg: cfg, log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)),
 		started: time.Now(), abort: abort, faults: faults{}, logged: map[operation]bool{},
 	}
 	r.metrics = newMetrics(cfg.Metrics, r.lag)
@@ -94,14 +93,14 @@ func (r *runner) run(ctx context.Context) (err error) {
 	wg.Go(func() { b.Monitor(ctx, r.client.Conn().(binding.Conn)) })
 	if !r.checkAccess(ctx) {
 		wg.Go(func() {
-			for retry.Sleep(ctx, r.pace.silence) && !r.checkAccess(ctx) {
+			for retry.Sleep(ctx, silenceLimit) && !r.checkAccess(ctx) {
 			}
 		})
 	}
 	if r.cfg.Ready != nil && ctx.Err() == nil {
 		r.cfg.Ready()
 	}
-	for backoff := r.backoff(); ctx.Err() == nil; v = r.openArchive(ctx) {
+	for backoff := newBackoff(); ctx.Err() == nil; v = r.openArchive(ctx) {
 		if v != nil {
 			r.serve(ctx, v)
 			backoff.Reset()
@@ -113,7 +112,7 @@ func (r *runner) run(ctx context.Context) (err error) {
 	return nil
 }
 
-func (r *runner) backoff() retry.Backoff { return retry.Jittered(r.pace.poll/5, 6*r.pace.poll) }
+func newBackoff() retry.Backoff { return retry.Jittered(pollInterval/5, 6*pollInterval) }
 
 // openArchive opens or creates the archive. It returns nil after a failure.
 func (r *runner) openArchive(ctx context.Context) *vault.Vault {
@@ -128,7 +127,7 @@ func (r *runner) openArchive(ctx context.Context) *vault.Vault {
 	if n := len(c.Timelines); n > 0 {
 		r.newest.Store(&c.Timelines[n-1].History)
 	}
-	return v.WithKeys(r.cfg.keys())
+	return v.WithKeys(r.cfg.Keys)
 }
 
 // recognize compares the cluster at an endpoint with the one that was last archived.
@@ -151,7 +150,7 @@ func (r *runner) checkAccess(ctx context.Context) bool {
 	// After a linearizable read, at least one member knows of a role that was just granted.
 	_, err := r.client.Get(ctx, backupstatus.Prefix)
 	if err == nil {
-		_, a := r.survey(ctx, archive.Anchor{}, r.history(), r.pace.silence, "")
+		_, a := r.survey(ctx, archive.Anchor{}, r.history(), silenceLimit, "")
 		if err = a.err; err == nil {
 			a.feed.close()
 			return true

@@ -138,6 +138,6 @@ func (s *schedule) needsPrune(now time.Time, f facts) bool {
 
 // listingInterval returns the time between listings of an archive with the given number of objects.
 // It grows with the archive, because S3 charges for each thousand names.
-func listingInterval(shortest time.Duration, objects int) time.Duration {
-	return max(shortest, time.Duration(objects)*10*time.Millisecond)
+func listingInterval(objects int) time.Duration {
+	return max(reviewInterval, time.Duration(objects)*10*time.Millisecond)
 }

@@ -68,7 +68,7 @@ func (s *site) stopWorker(ctx context.Context) {
 	}
 	cause := context.Cause(ctx)
 	finish := !errors.Is(cause, errReplaced) && !errors.As(cause, new(fatalError))
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.pace.shutdown)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownLimit)
 	defer cancel()
 	w.stopMaintaining()
 	if finish {
@@ -95,7 +95,7 @@ func (w *worker) catchUp(ctx context.Context) {
 	if endpoint == "" {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, w.pace.silence)
+	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()
 	if status, err := w.client.Status(ctx, endpoint); err == nil {
 		w.await(ctx, func(p *progress) bool { return p.endpoint == "" || p.buffer.last >= status.RaftIndex })
@@ -151,7 +151,7 @@ func (w *worker) standing() standing {
 // lag returns the age of the oldest change that may not be in the archive.
 func (w *worker) lag(now time.Time) time.Duration {
 	p, lag := w.snapshot(), now.Sub(w.standing().archived)
-	if !p.uploading && p.buffer.opened.IsZero() && lag < w.pace.silence {
+	if !p.uploading && p.buffer.opened.IsZero() && lag < silenceLimit {
 		return 0 // it is only the time since the last heartbeat
 	}
 	return max(lag, 0)
@@ -186,7 +186,7 @@ func (w *worker) uploadSegment(ctx context.Context) bool {
 		p.uploading, p.before = true, c.before
 	})
 	var segment *vault.SealedSegment
-	for backoff := w.backoff(); ; {
+	for backoff := newBackoff(); ; {
 		var err error
 		if segment == nil {
 			segment, err = w.vault.SealSegment(timeline, c.entries, c.revision, c.maxTime)

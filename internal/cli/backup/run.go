@@ -77,7 +77,7 @@ AWS_SECRET_ACCESS_KEY, or from the AWS credentials file.`,
 	f.StringVar(&o.to, "to", "", "`destination` of the archive: a directory or s3://BUCKET/PREFIX")
 	f.StringSliceVar(&o.Recipients, "recipient", nil, "age public `key` to encrypt for; may be repeated")
 	f.BoolVar(&o.Unencrypted, "unencrypted", false, "store all keys, values and password hashes as plaintext")
-	f.StringSliceVar(&o.Identities, "identity", nil, "`file` with the age private key, with which the runner verifies the archive; may be repeated")
+	f.StringSliceVar(&o.Keys.IdentityFiles, "identity", nil, "`file` with the age private key, with which the runner verifies the archive; may be repeated")
 	f.DurationVar(&o.Retain, "retain", backup.DefaultRetain, "how far back the archive can be restored; 0 keeps everything")
 	f.DurationVar(&o.Interval, "interval", backup.DefaultInterval, "how long a change may wait for its upload")
 	f.DurationVar(&o.LateAfter, "late-after", backupstatus.DefaultLateAfter, "how long the runner may be stopped or failing before the cluster reports a problem")
@@ -108,6 +108,9 @@ func bindRunVariables(f *pflag.FlagSet, getenv func(string) string) error {
 func (o *runOptions) validate() (err error) {
 	if o.to == "" {
 		return errors.New("--to is required: specify a directory or s3://BUCKET/PREFIX")
+	}
+	if o.Keys, err = o.Keys.Load(); err != nil {
+		return fmt.Errorf("--identity: %w", err)
 	}
 	if err := o.Validate(); err != nil {
 		return err

@@ -61,6 +61,7 @@ func TestBadEnrollmentArgumentsAreRejectedBeforeConnecting(t *testing.T) {
 	for line, want := range map[string]string{
 		"token create":                                      "needs --for",
 		"token create --for host":                           "invalid --for",
+		"token create --for backup --role root":             "cannot be used with --for backup",
 		"token create --for client":                         "needs --role",
 		"token create --for client --role a --services web": "--services cannot be used with --for client",
 		"token create --for member --role a":                "a member has no roles",

@@ -1,0 +1,119 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"filippo.io/age"
+
+	"github.com/musterhq/muster/core/archive/vault"
+	"github.com/musterhq/muster/internal/agefile"
+	"github.com/musterhq/muster/internal/blob"
+	"github.com/musterhq/muster/internal/moment"
+	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/s3test"
+)
+
+// launchRunner starts `muster backup run` with a short interval.
+func launchRunner(t *testing.T, env []string, args ...string) *process {
+	t.Helper()
+	p := start(t, program.NewOutput(), "", env, muster, slices.Concat([]string{"backup", "run", "--interval=50ms", "--data-dir", t.TempDir()}, args)...)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("log of the runner:\n%s", tail(p.Log()))
+		}
+	})
+	return p
+}
+
+// awaitArchived waits until the archive can restore a revision, and requires a single timeline.
+func awaitArchived(t *testing.T, store blob.Store, revision int64) {
+	t.Helper()
+	eventually(t, fmt.Sprint("the archive has revision ", revision), func() bool {
+		v, err := vault.Open(t.Context(), store, agefile.Keys{})
+		if err != nil {
+			return false
+		}
+		c, err := v.Catalog(t.Context())
+		if err != nil {
+			return false
+		}
+		if len(c.Timelines) > 1 {
+			t.Fatalf("the archive has %d timelines", len(c.Timelines))
+		}
+		_, err = c.Plan(moment.Moment{Revision: revision}, "")
+		return err == nil
+	})
+}
+
+func TestRunnerLeavesAFrozenMember(t *testing.T) {
+	t.Parallel()
+	c, dir := startCluster(t, 3, "--unsafe-no-fsync"), t.TempDir()
+	store := must[blob.Store](t)(blob.Open(dir, blob.Options{}))
+	runner := launchRunner(t, nil, "--to", dir, "--unencrypted", "--endpoints", strings.Join(c.Endpoints(), ","))
+	awaitOutput(t, runner, "took a base")
+	i := slices.IndexFunc(c.Members, func(m *Member) bool { return strings.Contains(runner.Log(), "endpoint="+m.Client) })
+	others := slices.Delete(slices.Clone(c.Members), i, i+1)
+	c.MakeLeader(t, connect(t, c.Endpoints()...), others[0])
+	c.Members[i].Pause(t)
+	defer c.Members[i].Cont(t)
+	awaitArchived(t, store, put(t, connect(t, others[0].Client), "k", "v").Header.Revision)
+}
+
+func TestEnrolledRunnerReportsItsStateFromS3(t *testing.T) {
+	t.Parallel()
+	c, s3 := startManaged(t, 1, "--unsafe-no-fsync"), s3test.Start(t)
+	bucket, metrics, keyFile := s3.Bucket(t), freePort(t), filepath.Join(t.TempDir(), "key")
+	key := must[*age.X25519Identity](t)(age.GenerateX25519Identity())
+	if err := os.WriteFile(keyFile, []byte(key.String()), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	env := slices.Concat(c.Environ(), s3.Env())
+	backup := func(args ...string) result {
+		return runProgram(t, append(env, "MUSTERCTL_PROFILE=default"), "", muster, append([]string{"backup"}, args...)...)
+	}
+	awaitProblems := func(late, unverified bool) (text string) {
+		t.Helper()
+		eventually(t, fmt.Sprintf("late is %v and unverified is %v", late, unverified), func() bool {
+			text = c.TryCtl(t, "doctor").stdout
+			return strings.Contains(text, "is late") == late && strings.Contains(text, "is not verified") == unverified
+		})
+		return text
+	}
+	flags := slices.Concat(s3.Args(), []string{"--recipient", key.Recipient().String(), "--late-after=1s", "--name=a", "--data-dir", t.TempDir()})
+
+	token := c.TokenFile(t, "--for=backup")
+	backup(slices.Concat([]string{"run", "--to=s3://missing", "--enroll-file", token}, flags)...).says(t, 1, "bucket")
+	wantText(t, c.Ctl(t, "identity", "list"), "backup.a", "muster-backup")
+	runner := launchRunner(t, s3.Env(), append(flags, "--to", bucket, "--metrics-listen", metrics)...)
+	awaitProblems(false, true)
+	wantText(t, mustRequest(t, "", "GET", metrics+"/metrics", ""), "muster_backup_active 1", `muster_backup_uploaded_bytes_total{kind="base"}`, expiryMetric("client"))
+
+	s3.Stop()
+	c.Ctl(t, "put", "k", "written during the outage")
+	wantText(t, awaitProblems(true, true), "cannot upload the log")
+	s3.Restart()
+	awaitProblems(false, true)
+	backup(append([]string{"log", "--from", bucket, "--identity", keyFile, "--values"}, s3.Args()...)...).says(t, 0, "written during the outage")
+
+	backup("forget", bucket).says(t, 1, "stop its runners first")
+	stop := func() {
+		runner.signal(t, syscall.SIGTERM)
+		if state := runner.wait(t, waitTimeout); !state.Success() {
+			t.Errorf("the runner ended with %v", state)
+		}
+	}
+	stop()
+	runner = launchRunner(t, s3.Env(), append(flags, "--to", bucket, "--identity", keyFile)...)
+	awaitProblems(false, false)
+	stop()
+	wantText(t, awaitProblems(true, false), "has stopped")
+	backup("forget", "s3://other").says(t, 1, bucket)
+	backup("forget", bucket+"/").says(t, 0, "forgotten")
+	awaitProblems(false, false)
+}

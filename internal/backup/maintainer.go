@@ -137,7 +137,7 @@ func (m *maintainer) checkForFork(ctx context.Context, t *archive.Timeline) {
 	for i := len(t.Segments) - 1; i > 0; i-- {
 		pair := t.Segments[i-1 : i+1]
 		last := max(pair[0].Last, pair[1].Last)
-		if pair[1].First > pair[0].Last || last <= m.compared || last > p.buffer.last {
+		if pair[1].First > pair[0].Last || last <= m.compared {
 			continue
 		}
 		for _, s := range pair {

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -109,7 +110,7 @@ func (s *site) inherit(old backupstatus.Record) {
 func (s *site) describe(r *backupstatus.Record) {
 	s.known.Lock()
 	defer s.known.Unlock()
-	r.FirstBackup, r.Recipients = s.known.firstBackup, s.known.recipients
+	r.FirstBackup, r.Recipients = s.known.firstBackup, cmp.Or(s.known.recipients, s.cfg.recipientsDigest())
 	if !s.known.listed {
 		return
 	}

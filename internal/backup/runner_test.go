@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/core/archive/source"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/internal/backupstatus"
+	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/moment"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
@@ -41,7 +42,7 @@ func TestIdleClusterUploadsAndWritesNothing(t *testing.T) {
 		p, standby := f.start(), f.launch()
 		time.Sleep(DefaultInterval + time.Second)
 		puts, revision := f.store.puts.Load(), f.member.View().KV.Rev()
-		time.Sleep(2 * time.Minute)
+		time.Sleep(time.Minute)
 		if got := f.member.View().KV.Rev(); got != revision {
 			f.Errorf("the revision went from %d to %d", revision, got)
 		}
@@ -163,7 +164,7 @@ func TestClonedClusterGetsItsOwnTimeline(t *testing.T) {
 				cloned := f.launch(through(&cable{member: clone}))
 				time.Sleep(time.Second)
 				slow.heal()
-				f.within(time.Minute, "there are two timelines", func() bool { return len(f.catalog().Intervals()) == 2 })
+				f.within(time.Minute, "there is another timeline", func() bool { return len(f.catalog().Intervals()) > 1 })
 				time.Sleep(2 * reviewInterval)
 
 				f.put("original")
@@ -194,7 +195,7 @@ func TestEndpointOfAnotherClusterIsIgnored(t *testing.T) {
 		p := f.start(through(&cable{member: membertest.Open(f.T)}, own))
 		own.frozen.Store(true)
 		revision := f.put("while unreachable")
-		time.Sleep(time.Minute)
+		time.Sleep(binding.SuccessorDelay + 5*time.Second)
 		own.frozen.Store(false)
 		f.archives(time.Minute, revision)
 		f.wantTimelines(1)

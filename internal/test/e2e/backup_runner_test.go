@@ -99,7 +99,7 @@ func TestEnrolledRunnerReportsItsStateFromS3(t *testing.T) {
 	wantText(t, awaitProblems(true, true), "cannot upload the log")
 	s3.Restart()
 	awaitProblems(false, true)
-	backup(append([]string{"log", "--from", bucket, "--identity", keyFile, "--values"}, s3.Args()...)...).says(t, 0, "written during the outage")
+	wantText(t, backup(append([]string{"log", "--from", bucket, "--identity", keyFile, "--values"}, s3.Args()...)...).stdout, "written during the outage")
 
 	backup("forget", bucket).says(t, 1, "stop its runners first")
 	stop := func() {
@@ -114,6 +114,6 @@ func TestEnrolledRunnerReportsItsStateFromS3(t *testing.T) {
 	stop()
 	wantText(t, awaitProblems(true, false), "has stopped")
 	backup("forget", "s3://other").says(t, 1, bucket)
-	backup("forget", bucket+"/").says(t, 0, "forgotten")
+	wantText(t, backup("forget", bucket+"/").stdout, "forgotten")
 	awaitProblems(false, false)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"sync"
 	"time"
 )
 
@@ -121,6 +122,25 @@ func Keep(ctx context.Context, n int) {
 			x.settle()
 		}
 	}
+}
+
+// Retain charges n bytes that the handler holds across several calls. Unlike the charge of Keep, it
+// outlasts Yield, and ends when release is called or the handler returns.
+func Retain(ctx context.Context, n int) (release func()) {
+	x := exchangeOf(ctx)
+	if x == nil {
+		return func() {}
+	}
+	whileServing := func(change func(*Hold)) {
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		if !x.finished {
+			change(x.responseHold())
+			x.settle()
+		}
+	}
+	whileServing(func(h *Hold) { h.Charge(n) })
+	return sync.OnceFunc(func() { whileServing(func(h *Hold) { h.Release(n) }) })
 }
 
 // Convert waits for a concurrency slot. The handler needs the slot to encode the data that it has

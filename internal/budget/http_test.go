@@ -142,3 +142,28 @@ func TestADozenSlowReadersOfLargeAnswersAreAllServed(t *testing.T) {
 		})
 	}
 }
+
+func TestRetainedBytesOutlastYieldAndAreReleasedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := New(64 << 20)
+		expect := func(when string, want int64) {
+			if used := b.Stats().Used; used != want {
+				t.Errorf("%s: %d bytes are charged, want %d", when, used, want)
+			}
+		}
+		var late func()
+		request(t, b, Policy{}, get, func(_ http.ResponseWriter, q *http.Request) {
+			release := Retain(q.Context(), 3<<20)
+			late = Retain(q.Context(), 1<<20)
+			Yield(q.Context())
+			expect("after Yield", 4<<20)
+			release()
+			release()
+			expect("after a release", 1<<20)
+		})
+		synctest.Wait()
+		expect("after the handler", 0)
+		late()
+		expect("after a late release", 0)
+	})
+}

@@ -102,7 +102,11 @@ var layers = []rule{
 	{"internal/keysync", "sdk core/machine core/mvcc internal/inspect/valuediff", "commands and the console share how keys are undone, exported and imported"},
 	{"internal/inspect/...", "core/... internal/inspect/..." + clientLibraries, "inspection reads a member's state and knows no command"},
 	{
-		"internal/member", "core/... internal/keysync internal/console internal/inspect/... internal/dispatch internal/config" + clientLibraries,
+		"internal/member/folderapi", "core/access core/mvcc core/server sdk internal/httpx/httpstatus internal/inspect/... internal/keysync",
+		"the console's routes only run keysync as their caller",
+	},
+	{
+		"internal/member", "core/... internal/member/folderapi internal/console internal/inspect/... internal/dispatch internal/config" + clientLibraries,
 		"a member mounts extensions on the core and knows neither the agent nor commands",
 	},
 	{"internal/cli/connect", "sdk internal/config", "it turns flags into the SDK's configuration"},

@@ -52,6 +52,13 @@ func routes() map[string]route {
 		"POST /v1/console/codes": {"-xxx", "/v1/console/codes", ""},
 		"POST /v1/console/login": {"oooo", "/v1/console/login", `{"code": "unknown"}`},
 
+		// Revision 1 is the empty store, so these requests change nothing.
+		"GET /v1/console/export":          {"-xoo", "/v1/console/export?prefix=/app/", ""},
+		"POST /v1/console/undo/preview":   {"-xoo", "/v1/console/undo/preview?prefix=/app/&to=1", ""},
+		"POST /v1/console/undo":           {"-xoo", "/v1/console/undo?prefix=/app/&to=1&rev=1", ""},
+		"POST /v1/console/import/preview": {"-xoo", "/v1/console/import/preview?prefix=/app/", "[]"},
+		"POST /v1/console/import":         {"-xoo", "/v1/console/import?prefix=/app/&rev=1", "[]"},
+
 		"/debug/vars":          {"-xxo", "/debug/vars", ""},
 		"/debug/pprof/":        {"-xxo", "/debug/pprof/", ""},
 		"/debug/pprof/cmdline": {"-xxo", "/debug/pprof/cmdline", ""},
@@ -81,6 +88,7 @@ func routes() map[string]route {
 		"GET /v1/inspect/overview":        {"-ooo", "/v1/inspect/overview", ""},
 		"GET /v1/inspect/samples":         {"-ooo", "/v1/inspect/samples", ""},
 		"GET /v1/inspect/revision":        {"-ooo", "/v1/inspect/revision", ""},
+		"GET /v1/inspect/moment":          {"-ooo", "/v1/inspect/moment", ""},
 		"GET /v1/inspect/problems":        {"-ooo", "/v1/inspect/problems", ""},
 		// These routes succeed for any authenticated caller, but omit what the caller may not read.
 		"GET /v1/inspect/keys":    {"-ooo", "/v1/inspect/keys", ""},

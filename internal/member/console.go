@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/console"
 	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/member/folderapi"
 )
 
 // consolePart holds the settings of the web console.
@@ -39,6 +40,12 @@ func (c *consolePart) mount(cfg *server.Config) error {
 			login.mount(local),
 			local.Handle(console.Path, httpx.Route{Handler: console.Handler(c.mode), Access: httpx.Public}),
 			local.Handle("/{$}", httpx.Route{Handler: http.HandlerFunc(c.serveRoot), Access: httpx.Public}))
+	}, func(ctx context.Context, local server.InProcess) error {
+		var disabled error
+		if c.mode == console.Off {
+			disabled = httpx.Errorf(http.StatusConflict, "%s", console.Disabled)
+		}
+		return folderapi.Serve(ctx, local, disabled)
 	})
 	return nil
 }

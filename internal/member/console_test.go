@@ -120,6 +120,7 @@ func TestTheConsoleTranslatesEverySentenceOfAMember(t *testing.T) {
 	}
 	for file, translations := range map[string]string{
 		"en.json": "phrases.zh-CN.json", "hosts.en.json": "hosts.zh-CN.json", "problems.en.json": "problems.zh-CN.json",
+		"folder.en.json": "folder.zh-CN.json",
 	} {
 		chinese := read("../console/ui/src/locales/" + translations)
 		for kind, english := range read("../inspect/phrase/" + file) {

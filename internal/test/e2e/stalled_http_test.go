@@ -41,6 +41,9 @@ func largeRequests() []largeRequest {
 		{route: "GET /v1/inspect/service", query: "name=big"},
 		{route: "GET /v1/inspect/explain/key", query: "name=/big/0"},
 		{route: "GET /v1/inspect/explain/service", query: "name=big"},
+		{route: "GET /v1/console/export", query: "prefix=/long/"},
+		{route: "POST /v1/console/undo/preview", query: "prefix=/long/&to=1"},
+		{route: "POST /v1/console/import/preview", query: "prefix=/long/&prune=true", body: "[]"},
 		{route: "GET /v1/services/big"},
 		{route: "GET /v1/services/big", events: true, quick: true},
 		{route: "GET /v1/services/big/instances/i0"},
@@ -170,6 +173,7 @@ func stalledHTTPRoutes(t *testing.T, m *Member, user httpUser) (routes []stalled
 			add(route+" (upload)", route == "POST /v3/kv/put", stallHTTP(m.Client, method, path, upload, partial))
 		}
 	}
+	add("POST /v1/console/import (file)", false, stallHTTP(m.Client, "POST", "/v1/console/import?prefix=/big/&rev=1", upload, partial))
 	add("PUT /v2/keys/big (upload)", false, stallHTTP(m.Client, "PUT", "/v2/keys/big", upload, partial))
 	add("WebSocket /v3/watch (upload)", false, stallHTTP(m.Client, "GET", "/v3/watch", socket, socketFrame(len(partial)+1)+partial))
 	add("chunked upload", false, stallAfter(m.Client,

@@ -178,9 +178,11 @@ test('no action is offered that the roles forbid', async (t) => {
   assert.equal(await offered('keys', { key: '/bank/key' }), 'New key')
   assert.equal(await offered('keys', { key: '/bank/note' }), 'New key,Edit,Delete')
   assert.equal(await offered('keys', { key: '/bank/note2' }), 'New key')
-  assert.equal(await offered('keys', { folder: '/shop/' }), 'New key,Delete folder')
-  assert.equal(await offered('keys', { folder: '/split/' }), 'New key,Delete folder')
+  assert.equal(await offered('keys', { folder: '/shop/' }), 'New key,Delete folder,Undo changes,Import')
+  assert.equal(await offered('keys', { folder: '/split/' }), 'New key,Delete folder,Undo changes,Import')
   assert.equal(await offered('keys', { folder: '/' }), 'New key')
+  assert.equal(await offered('keys', { folder: '/bank/' }), 'New key')
+  await tab.sees('Export')
   assert.equal(await offered('queues', { queue: '/shop/queue', view: 'dead' }), 'Retry all,Retry')
   assert.equal(await offered('queues', { queue: '/bank/queue', view: 'dead' }), '')
   await tab.sees('failed')
@@ -220,6 +222,7 @@ test('no action is offered that the roles forbid', async (t) => {
   await tab.press('Log out viewer', tab.page)
   await tab.logIn('writer')
   assert.equal(await offered('keys', { folder: '/shop/' }), '')
+  await tab.gone('text=Export')
 })
 
 test('the command palette of a read-only console offers no new key', async (t) => {

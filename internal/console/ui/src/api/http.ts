@@ -63,8 +63,9 @@ export async function send(method: string, path: string, body: unknown, signal: 
     throw new Refusal(t('This is not available, because you logged in while the member had no quorum or before it restarted.'), 403)
   const headers = new Headers(token ? { Authorization: token } : {})
   if (body) headers.set('Content-Type', 'application/json')
+  const content = body instanceof Blob ? body : JSON.stringify(body)
   // The URL is relative, for proxies that serve the member below a path.
-  const answer = await fetch('..' + path, { method, headers, body: JSON.stringify(body), signal, cache: 'no-store' }).catch(() => {
+  const answer = await fetch('..' + path, { method, headers, body: content, signal, cache: 'no-store' }).catch(() => {
     throw noAnswer()
   })
   // A refusal of an earlier token must not end the present login.
@@ -73,8 +74,8 @@ export async function send(method: string, path: string, body: unknown, signal: 
   return answer
 }
 
-export async function call<T>(method: string, path: string, body?: unknown, signal?: AbortSignal): Promise<T> {
-  const timeout = AbortSignal.timeout(patience)
+export async function call<T>(method: string, path: string, body?: unknown, signal?: AbortSignal, wait = patience): Promise<T> {
+  const timeout = AbortSignal.timeout(wait)
   const answer = await send(method, path, body, signal ? AbortSignal.any([signal, timeout]) : timeout)
   const text = await answer.text().catch(() => {
     throw noAnswer()

@@ -1,5 +1,6 @@
 // Texts are written in English where they are used, and the build checks that each has a translation.
 import actionTexts from '../locales/actions.zh-CN.json'
+import folderPhrases from '../locales/folder.zh-CN.json'
 import hostPhrases from '../locales/hosts.zh-CN.json'
 import explainPhrases from '../locales/phrases.zh-CN.json'
 import problemPhrases from '../locales/problems.zh-CN.json'
@@ -9,7 +10,7 @@ import { language } from './preferences'
 import { visible } from './text'
 
 const chinese = { ...pageTexts, ...actionTexts }
-const phrases = { ...explainPhrases, ...hostPhrases, ...problemPhrases }
+const phrases = { ...explainPhrases, ...folderPhrases, ...hostPhrases, ...problemPhrases }
 
 type Args = Record<string, string | number>
 
@@ -42,7 +43,7 @@ export type Phrase = { kind: string; args?: Record<string, string>; text: string
 export function say({ kind, args = {}, text }: Phrase) {
   const template = language.value === 'zh-CN' && (phrases as Record<string, string>)[kind]
   let sentence = template ? fill(template, { ...args, status: statusWord(args.status) }) : visible(text)
-  for (const stamp of [args.time, args.until]) {
+  for (const stamp of [args.time, args.until, args.reach]) {
     if (Date.parse(stamp)) sentence = sentence.replace(stamp, time(stamp))
   }
   return sentence

@@ -52,3 +52,9 @@ export function mayWrite(target: Target) {
   if (target.reads && readable) ranges = readable.flatMap((range) => clip(ranges, decodeRange(range)))
   return 'within' in target ? ranges.length > 0 : cover(ranges, wanted)
 }
+
+/** Reports whether the user may read every key with the prefix. */
+export function mayRead(prefix: Key) {
+  const readable = session.value?.readable
+  return !readable || cover(readable.map(decodeRange), rangeOf({ prefix }))
+}

@@ -8,6 +8,7 @@ import { Empty } from '../../parts/Empty'
 import { Loaded } from '../../parts/Loaded'
 import { Pager } from '../../parts/Pager'
 import { pageSize } from '../../parts/Table'
+import { DeletedFolders } from './DeletedFolders'
 import { KeyNode } from './KeyNode'
 
 export function DeletedKeys({ prefix, rev }: { prefix: Key; rev: number }) {
@@ -23,6 +24,7 @@ export function DeletedKeys({ prefix, rev }: { prefix: Key; rev: number }) {
         <>
           {entries.length === 0 && <Empty>{t('The history has no deleted keys here.')}</Empty>}
           <ul>
+            <DeletedFolders prefix={prefix} keys={entries.map(({ key }) => keyFromBase64(key))} />
             {entries.map(({ key, deleted_rev, by }) => (
               <KeyNode
                 key={key}

@@ -9,6 +9,7 @@ import { Card } from '../../parts/Card'
 import { Facts } from '../../parts/Facts'
 import { Loaded } from '../../parts/Loaded'
 import { DeleteFolder } from './DeleteFolder'
+import { FolderTools } from './FolderTools'
 
 export function FolderCard({ folder, rev }: { folder: Key; rev: number }) {
   const listing = useLoad((signal) => inspect('keys', { prefix: keyBytes(folder), rev, flat: true, limit: 1 }, signal), [folder, rev])
@@ -37,6 +38,7 @@ export function FolderCard({ folder, rev }: { folder: Key; rev: number }) {
           </div>
         )}
       </Loaded>
+      {folder.endsWith('/') && <FolderTools key={`${rev} ${folder}`} folder={folder} rev={rev} />}
     </Card>
   )
 }

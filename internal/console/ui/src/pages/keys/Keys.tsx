@@ -23,6 +23,8 @@ export function Keys() {
   const { prefix = '', q = '', view = '' } = params
   const [key, folder] = [params.key, params.folder].map((typed) => typed && typedKey(typed))
   const rev = Number(params.rev) || 0
+  // A folder without keys is not in the tree, but it can be typed as the prefix.
+  const shownFolder = folder || (prefix.endsWith('/') && typedKey(prefix))
   useRefreshOnChange((key ?? prefix).startsWith(prefix) ? prefix : '')
   const command = key
     ? ctl('get', [keyBytes(key)], { rev })
@@ -61,8 +63,8 @@ export function Keys() {
         <div id="selection" class="stack" tabIndex={-1}>
           {key && <KeyCard key={`value ${key}`} name={key} rev={rev} />}
           {key && <History key={`history ${key}`} name={key} rev={rev} />}
-          {!key && folder && <FolderCard folder={folder} rev={rev} />}
-          {!key && !folder && (
+          {!key && shownFolder && <FolderCard folder={shownFolder} rev={rev} />}
+          {!key && !shownFolder && (
             <div class="card">
               <Empty icon="keys">{t('Choose a key to see its value and its history.')}</Empty>
             </div>

@@ -1,4 +1,5 @@
 import { useMemo, useState } from 'preact/hooks'
+import { download } from '../../lib/download'
 import { t } from '../../lib/i18n'
 import { type Bytes, folderOf, type Key } from '../../lib/text'
 import { type Format, formatsOf, show } from '../../lib/value'
@@ -7,15 +8,6 @@ import { FormatChoice } from './FormatChoice'
 import { highlight } from './highlight'
 
 const mostCharacters = 50_000
-
-/** Saves a value as an attachment of a type that no browser renders. */
-function download(name: Key, value: Bytes) {
-  const anchor = document.createElement('a')
-  anchor.href = URL.createObjectURL(new Blob([value], { type: 'application/octet-stream' }))
-  anchor.download = name.slice(folderOf(name).length) || 'value'
-  anchor.click()
-  URL.revokeObjectURL(anchor.href)
-}
 
 export function Value({ name, value }: { name: Key; value: Bytes }) {
   const [chosen, choose] = useState<Format>()
@@ -26,7 +18,7 @@ export function Value({ name, value }: { name: Key; value: Bytes }) {
     <>
       <div class="row apart">
         <FormatChoice formats={formats} value={format} onChange={choose} />
-        <button class="quiet" onClick={() => download(name, value)}>
+        <button class="quiet" onClick={() => download(name.slice(folderOf(name).length) || 'value', value)}>
           {t('Download')}
         </button>
       </div>

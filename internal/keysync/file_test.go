@@ -80,6 +80,22 @@ func TestFilesAreWrittenAndReadExactly(t *testing.T) {
 	}
 }
 
+func TestEveryShortStringOfAwkwardCharactersSurvives(t *testing.T) {
+	alphabet := []string{"\n", "\r", " ", "\t", "|", "#", "=", `"`, "`", `\`, "\x00", "\xff", "\ufeff", "\u00a0", "\ufffd", "end"}
+	texts := []string{""}
+	for i := 0; len(texts) < 1+16+16*16+16*16*16; i++ {
+		for _, next := range alphabet {
+			texts = append(texts, texts[i]+next)
+		}
+	}
+	slices.Sort(texts)
+	var entries []entry
+	for _, text := range texts {
+		entries = append(entries, entry{key: "k" + text, value: []byte(text)})
+	}
+	expectEntries(t, edited(format("k", entries)), entries)
+}
+
 func TestEveryTruncationIsDetected(t *testing.T) {
 	for _, text := range []string{strings.TrimSpace(sampleExport), sampleConsul} {
 		for n := range len(text) {

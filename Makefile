@@ -62,7 +62,7 @@ test-sim:
 
 # The race detector has nothing to check in packages that only drive other processes, or whose
 # tests run the code on one goroutine. Remove a package from SEQUENTIAL when that changes.
-EXTERNAL   = docs internal/cli/registrar internal/test/(e2e|chaos|platform|differential|ecosystem|agent)
+EXTERNAL   = docs internal/cli/registrar internal/test/(e2e|chaos|backupchaos|platform|differential|ecosystem|agent)
 SEQUENTIAL = core/(auth|lease|machine|membership|replica|simtest|spec|wal) internal/(console|interval|yamlfile)
 RACE_PKGS  = $(shell $(GO) list $(PKGS) | grep -vx github.com/musterhq/muster | $(call except,$(EXTERNAL) $(SEQUENTIAL)))
 
@@ -147,6 +147,9 @@ CHAOS_SEED = $(if $(filter-out file,$(origin SEED)),-seed=$(SEED))
 kills: ## Kill members of a loaded cluster at random (KILLS=200 SEED=n)
 	$(GO) test -c -o $(BIN)/chaos ./internal/test/chaos
 	@$(BIN)/chaos -test.run '^TestKills' -test.v -test.timeout 0 -kills=$(KILLS) $(CHAOS_SEED) $(ARGS)
+
+backup-chaos: ## Kill members and backup runners, then restore 1,000 revisions (KILLS=200 SEED=n)
+	$(GO) test ./internal/test/backupchaos -v -count=1 -timeout 0 -args -kills=$(KILLS) $(CHAOS_SEED)
 
 chaos: ## Inject all fault types; needs root or user namespaces (TIME=10m SEED=n ARGS=-faults=cut)
 	$(GO) test -c -o $(BIN)/chaos ./internal/test/chaos

@@ -31,6 +31,9 @@ type audit struct {
 
 func (a *audit) run(ctx context.Context) error {
 	a.ends, a.spoiled = make([]uint64, len(a.bases)), make([]bool, len(a.bases))
+	if len(a.bases) == 0 {
+		a.notef("timeline %s has no base, so its log cannot be replayed or restored", a.timeline.Name)
+	}
 	for _, m := range a.timeline.Missing {
 		if m.Last > a.after {
 			_ = a.fault(m, m.First-1, m.Last-1) // missing objects never end the audit

@@ -166,7 +166,7 @@ func (m *maintainer) takeBase(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer base.Close()
+	defer func() { _ = base.Close() }() // the file is only a copy
 	// A base that is ahead of the stored log would look like a gap.
 	m.update(func(now *progress) {
 		if now.timeline == p.timeline {

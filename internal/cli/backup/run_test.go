@@ -25,10 +25,10 @@ func TestRunVariablesDoNotMixCredentials(t *testing.T) {
 func TestRunRefusesBadUsage(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
-		"--unencrypted":                           "--to is required",
-		"--to=dir":                                "--unencrypted",
-		"--to=ftp://host --unencrypted":           "--to: ",
-		"--to=dir --unencrypted --identity=/none": "--identity: ",
+		"--unencrypted":                 "--to is required",
+		"--to=dir":                      "--unencrypted",
+		"--to=ftp://host --unencrypted": "--to: ",
+		"--to=dir --identity=/none":     "--identity: ",
 	} {
 		cmd := runCommand()
 		cmd.SilenceErrors, cmd.SilenceUsage = true, true

@@ -93,7 +93,7 @@ cluster: build ## Run three local members until Ctrl-C
 	    --listen-peer-urls http://127.0.0.1:$${i}2380 --initial-advertise-peer-urls http://127.0.0.1:$${i}2380 \
 	    --join http://127.0.0.1:12380,http://127.0.0.1:22380,http://127.0.0.1:32380 & done; wait
 
-deps: ## Install the tools that tests need: etcdctl, dig, strace, MinIO, sqlite3, jq and curl
+deps: ## Install the tools that tests need: etcdctl, dig, strace, MinIO, sqlite3, age, jq and curl
 	@GO=$(GO) .ci/install
 
 # Needs Debian's protobuf-compiler. The generated files are committed.

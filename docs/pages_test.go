@@ -75,7 +75,7 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 				unpackEtcdData(t, filepath.Join(dir, "hosts/m1/var/lib"))
 			}
 			setup := attachHooks(t, page, steps)
-			if page == productionGuide {
+			if page == productionGuide || page == backupGuide {
 				onSeparateHosts(t, steps)
 			}
 			checkOutput(t, steps, runScript(t, bin, dir, page, isolated, buildScript(dir, setup, steps)))

@@ -9,12 +9,15 @@ import (
 	"testing"
 )
 
-const productionGuide = "operate/production.md"
+const (
+	productionGuide = "operate/production.md"
+	backupGuide     = "operate/backup.md"
+)
 
 // tokenName matches the word that stands for a token, in a command's output or in a variable's value.
-var tokenName = regexp.MustCompile(`\b(MEMBER|AGENT|US|EU)_TOKEN\b`)
+var tokenName = regexp.MustCompile(`\b(MEMBER|AGENT|BACKUP|US|EU)_TOKEN\b`)
 
-// onSeparateHosts rewrites the production guide's steps to run on the hosts of testdata/network.sh,
+// onSeparateHosts rewrites a guide's steps to run on the hosts of testdata/network.sh,
 // which share no files or variables. Like a reader, the script pastes each printed token into the
 // commands that name it. Nothing else passes from one command to another host.
 func onSeparateHosts(t *testing.T, steps []step) {
@@ -28,12 +31,14 @@ func onSeparateHosts(t *testing.T, steps []step) {
 			}
 			return `'"$` + name + `"'`
 		})
+		// The word REVISION stands for a number that the page's script provides.
+		code = strings.ReplaceAll(code, "REVISION", `'"$REVISION"'`)
 		s.command = fmt.Sprintf("exec_on %s %s", s.host, code)
 		s.host = ""
 		if s.hooks["background"] != "" {
 			continue
 		}
-		s.command = fmt.Sprintf(`printed=$(%s 2>&1); echo "$printed"`, s.command)
+		s.command = fmt.Sprintf(`printed=$(%s 2>&1); printf %%s "${printed:+$printed$'\n'}"`, s.command)
 		if j := slices.IndexFunc(s.want, tokenName.MatchString); j >= 0 {
 			printed = append(printed, s.want[j])
 			s.command += fmt.Sprintf(`; %s=$(grep ^muster1 <<< "$printed")`, s.want[j])

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +18,9 @@ type Catalog struct {
 	Verifications []Verification // oldest first
 	Unknown       []Object       // objects that are not part of the format; they are never deleted
 	Size          int64          // of all objects except the unknown ones
+	// Vanished holds the absent timelines that a verification names, and that started after all
+	// the remaining ones. Older timelines may be deleted on purpose.
+	Vanished []Missing
 }
 
 // NewCatalog returns the catalog of a listing, which may be in any order.
@@ -67,6 +71,12 @@ func NewCatalog(objects []Object) *Catalog {
 		t.findIntervals()
 		t.findMissing(verified[t.Name])
 	}
+	for _, name := range slices.Sorted(maps.Keys(LastResults(c.Verifications))) {
+		start, _, _ := ParseTimelineName(name)
+		if n := len(c.Timelines); n == 0 || start.After(c.Timelines[n-1].Start) {
+			c.Vanished = append(c.Vanished, Missing{Timeline: name, Whole: true})
+		}
+	}
 	return c
 }
 
@@ -112,7 +122,48 @@ func (c *Catalog) Missing() []Missing {
 	for _, t := range c.Timelines {
 		list = append(list, t.Missing...)
 	}
+	return append(list, c.Vanished...)
+}
+
+// BaseGrace is how long the upload of a base may plausibly take.
+const BaseGrace = time.Hour
+
+// Baseless returns the timelines that hold the newest changes but have no base, and no evidence that
+// they had one. The base was either lost or is still being uploaded.
+func (c *Catalog) Baseless() []*Timeline {
+	var list []*Timeline
+	for _, t := range c.Timelines {
+		superseded := func(other *Timeline) bool {
+			return len(other.Bases) > 0 && cmp.Or(cmp.Compare(other.end().Time, t.end().Time), other.Start.Compare(t.Start)) > 0
+		}
+		if len(t.Bases)+len(t.Missing) == 0 && len(t.Segments) > 0 && !slices.ContainsFunc(c.Timelines, superseded) {
+			list = append(list, t)
+		}
+	}
 	return list
+}
+
+// Strays returns the names of the unknown objects among the bases and segments of the timelines
+// whose names start with prefix. They may be backups that were renamed.
+func (c *Catalog) Strays(prefix string) []string {
+	var names []string
+	for _, o := range c.Unknown {
+		timeline, rest, _ := strings.Cut(o.Name, "/")
+		kind, file, _ := strings.Cut(rest, "/")
+		if _, _, ok := ParseTimelineName(timeline); ok && strings.HasPrefix(timeline, prefix) && (kind == "base" || kind == "log") && file != "" {
+			names = append(names, o.Name)
+		}
+	}
+	return names
+}
+
+// LastResults returns the last verification of each timeline in a list that is ordered by time.
+func LastResults(list []Verification) map[string]Verification {
+	last := map[string]Verification{}
+	for _, v := range list {
+		last[v.Timeline] = v
+	}
+	return last
 }
 
 // LastVerification returns the newest verification that succeeded, if ok is true, or else the
@@ -132,11 +183,15 @@ var ErrMissing = errors.New("objects are missing from the archive")
 // Missing describes objects that were stored and have not expired, but are not in the listing.
 type Missing struct {
 	Timeline    string
+	Whole       bool   // the whole timeline is missing
 	Base        bool   // the base at index First is missing, rather than segments
 	First, Last uint64 // the indexes of the entries that no segment holds
 }
 
 func (m Missing) Error() string {
+	if m.Whole {
+		return fmt.Sprintf("the newer timeline %s is missing (if it was deleted on purpose, also delete %s%[1]s-*)", m.Timeline, VerifiedPrefix)
+	}
 	if m.Base {
 		return fmt.Sprintf("the base %s/base/%020d-* is missing", m.Timeline, m.First)
 	}

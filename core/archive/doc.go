@@ -45,10 +45,12 @@
 //	index of the first entry
 //	number of entries
 //	for each entry: term, type (one byte), length, data
+//	length, and the hash of a member's state after the last entry (see [Entry.Check]); 0 if unknown
 //
 // The last entry is never empty, because an empty entry does not identify a history.
 //
-// A failed verification holds its reason as text. The other markers are empty.
+// A successful verification leaves a marker for each chain, which later reveals the loss of its
+// base or segments. A failed one holds its reason as text. The other markers are empty.
 //
 // # Retention
 //

@@ -10,6 +10,10 @@ type Entry struct {
 	Index, Term uint64
 	Type        uint8 // a raftpb.EntryType
 	Data        []byte
+	// Check, if not empty, holds the hash that a member's state had after the entry, encoded like
+	// the body of a HashCheck command. It is not part of the log, and a segment stores only that of
+	// its last entry.
+	Check []byte
 }
 
 // A Digest identifies the contents and position of an entry.

@@ -53,8 +53,8 @@ func TestNamesKeepTheirFormat(t *testing.T) {
 }
 
 func TestSegmentsKeepTheirFormat(t *testing.T) {
-	list := []Entry{{Index: 300, Term: 2}, {Index: 301, Term: 3, Type: 2, Data: []byte("hi")}}
-	const want = "muster-log\n\x01\xac\x02\x02" + "\x02\x00\x00" + "\x03\x02\x02hi"
+	list := []Entry{{Index: 300, Term: 2}, {Index: 301, Term: 3, Type: 2, Data: []byte("hi"), Check: []byte("sum")}}
+	const want = "muster-log\n\x01\xac\x02\x02" + "\x02\x00\x00" + "\x03\x02\x02hi" + "\x03sum"
 	if got, err := EncodeSegment(list); string(got) != want {
 		t.Errorf("encoded %q, %v; want %q", got, err, want)
 	}
@@ -67,10 +67,10 @@ func TestSegmentsKeepTheirFormat(t *testing.T) {
 		}
 	}
 	for text, wantErr := range map[string]error{
-		want + "x":                              ErrDamaged,
-		"muster-log\n\x02":                      ErrVersion,
-		"muster-log\n\x01\x01\xff\xff\xff\x01x": ErrDamaged, // claims millions of entries
-		"muster-log\n\x01\x01\x01\x02\x00\x00":  ErrDamaged, // ends with an empty entry
+		want + "x":                                 ErrDamaged,
+		"muster-log\n\x02":                         ErrVersion,
+		"muster-log\n\x01\x01\xff\xff\xff\x01x":    ErrDamaged, // claims millions of entries
+		"muster-log\n\x01\x01\x01\x02\x00\x00\x00": ErrDamaged, // ends with an empty entry
 	} {
 		if _, err := DecodeSegment([]byte(text)); !errors.Is(err, wantErr) {
 			t.Errorf("%q: %v, want %v", text, err, wantErr)

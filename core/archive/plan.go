@@ -13,6 +13,7 @@ import (
 // The reasons why a restore cannot be planned. See also [ErrMissing].
 var (
 	ErrEmpty      = errors.New("the archive has no base yet, so nothing can be restored")
+	ErrNoBase     = errors.New("has no base")
 	ErrNoTimeline = errors.New("no such timeline")
 	ErrTooEarly   = errors.New("before the start of the archive")
 	ErrTooLate    = errors.New("after the end of the archive")
@@ -178,7 +179,11 @@ func (c *Catalog) locate(at moment.Moment, timeline string) (Interval, error) {
 		}
 		timelines, intervals = []*Timeline{t}, t.Intervals
 	}
+	vanished := timeline == "" && len(c.Vanished) > 0
 	if len(intervals) == 0 {
+		if vanished {
+			return Interval{}, fmt.Errorf("nothing can be restored: %w", c.Vanished[0])
+		}
 		for _, t := range timelines {
 			if len(t.Missing) > 0 {
 				return Interval{}, fmt.Errorf("nothing can be restored: %w", t.Missing[0])
@@ -190,7 +195,12 @@ func (c *Catalog) locate(at moment.Moment, timeline string) (Interval, error) {
 		return Interval{}, ErrEmpty
 	}
 	if at.IsZero() {
-		return c.locateNewest(timelines, intervals)
+		in, err := c.locateNewest(timelines, intervals)
+		if err == nil && vanished {
+			return Interval{}, &Refusal{Err: c.Vanished[0], Before: &in, text: fmt.Sprintf(
+				"cannot restore the newest state, because %v; the last restorable point is %v: choose it with --at, or with --timeline %s", c.Vanished[0], in.To, in.Timeline)}
+		}
+		return in, err
 	}
 	var found []Interval
 	var before, after *Interval

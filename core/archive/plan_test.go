@@ -154,7 +154,7 @@ func TestABaseAfterEmptyEntriesIsNoGap(t *testing.T) {
 func TestLostBasesAreMissing(t *testing.T) {
 	for _, evidence := range []Object{verified(first, 10, 20), {Name: Pruned{first, 0, 9}.Name()}} {
 		c := catalog(evidence, log(first, 9, 20), base(first, 20))
-		if want := []Missing{{first, true, 10, 10}}; !slices.Equal(c.Missing(), want) {
+		if want := []Missing{{Timeline: first, Base: true, First: 10, Last: 10}}; !slices.Equal(c.Missing(), want) {
 			t.Errorf("with %s, missing %v", evidence.Name, c.Missing())
 		}
 	}
@@ -217,5 +217,15 @@ func BenchmarkWeek(b *testing.B) {
 		if _, err := c.Plan(revision(30000), ""); err != nil || len(c.Prune(first, minute(30000)).Delete) == 0 {
 			b.Fatal(err)
 		}
+	}
+}
+
+func TestAPrunedTimelineHasNotVanished(t *testing.T) {
+	late := Object{Name: Verification{Timeline: second, BaseIndex: 10, LastIndex: 20, Time: minute(99), OK: true}.Name()}
+	objects := []Object{base(first, 60), log(first, 60, 70), verified(first, 60, 70), base(second, 10), log(second, 10, 20), late}
+	deleted := catalog(objects...).Prune(first, minute(50)).Delete
+	c := catalog(slices.DeleteFunc(objects, func(o Object) bool { return slices.Contains(deleted, o) })...)
+	if len(c.Timelines) != 1 || len(c.Missing()) > 0 {
+		t.Errorf("%d timelines remain, and %v are missing", len(c.Timelines), c.Missing())
 	}
 }

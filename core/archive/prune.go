@@ -37,6 +37,7 @@ func (c *Catalog) Prune(current string, cutoff time.Time) Pruning {
 
 	var p Pruning
 	var markers []Object
+	removed := map[string]bool{} // the timelines of which nothing remains
 	for _, t := range c.Timelines {
 		if t.History != history {
 			continue
@@ -47,6 +48,7 @@ func (c *Catalog) Prune(current string, cutoff time.Time) Pruning {
 			objects := t.objectsIn(r, ended)
 			p.Delete = append(p.Delete, objects...)
 			gone := r.First == 0 && ended && r.Last >= t.end().Index
+			removed[t.Name] = removed[t.Name] || gone
 			// Evidence of a lost object expires like the object would have.
 			needed := len(objects) > 0 || slices.ContainsFunc(t.Missing, func(m Missing) bool { return r.First <= m.First && m.First <= r.Last })
 			if !needed && !gone {
@@ -66,10 +68,13 @@ func (c *Catalog) Prune(current string, cutoff time.Time) Pruning {
 		}
 	}
 
-	// The last results stay, however old, because they are the archive's status.
+	// The last results stay, however old, because they are the status of their timelines. Those of
+	// a removed timeline go with it, or it would seem to have vanished.
 	lastOK, _ := c.LastVerification(true)
-	for i, v := range c.Verifications {
-		if ours(v.Timeline) && v.Time.Before(cutoff) && v != proof && v != lastOK && i != len(c.Verifications)-1 {
+	last := LastResults(c.Verifications)
+	for _, v := range c.Verifications {
+		isStatus := v == lastOK || v == last[v.Timeline] && (c.Timeline(v.Timeline) != nil || slices.Contains(c.Vanished, Missing{Timeline: v.Timeline, Whole: true}))
+		if removed[v.Timeline] || ours(v.Timeline) && v.Time.Before(cutoff) && v != proof && !isStatus {
 			p.Delete = append(p.Delete, Object{Name: v.Name()})
 		}
 	}

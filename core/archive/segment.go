@@ -49,6 +49,8 @@ func EncodeSegment(entries []Entry) ([]byte, error) {
 		b = binary.AppendUvarint(b, uint64(len(e.Data)))
 		b = append(b, e.Data...)
 	}
+	check := entries[len(entries)-1].Check
+	b = append(binary.AppendUvarint(b, uint64(len(check))), check...)
 	if len(b) > MaxSegmentSize {
 		return nil, fmt.Errorf("cannot encode a segment: it has %d bytes, and the limit is %d", len(b), MaxSegmentSize)
 	}
@@ -97,12 +99,14 @@ func DecodeSegment(b []byte) ([]Entry, error) {
 		}
 		entries[i] = Entry{Index: index, Term: term, Type: kind[0], Data: data}
 	}
-	if len(d.rest) > 0 {
-		return nil, fmt.Errorf("%w: data follows its last entry", ErrDamaged)
+	check := d.bytes(d.uvarint())
+	if d.failed || len(d.rest) > 0 {
+		return nil, fmt.Errorf("%w: what follows its last entry is invalid", ErrDamaged)
 	}
 	if err := checkEntries(entries); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
+	entries[count-1].Check = check
 	return entries, nil
 }
 

@@ -2,6 +2,7 @@ package archive
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"sort"
 	"time"
@@ -55,6 +56,11 @@ func (t *Timeline) NewestBase() (_ Base, ok bool) {
 // or because segments after the newest base are missing.
 func (t *Timeline) NeedsBase() bool {
 	return len(t.Intervals) == 0 || t.Intervals[len(t.Intervals)-1].To.Index < t.tip.Last
+}
+
+// NoBase returns the error for a timeline that has no base.
+func (t *Timeline) NoBase() error {
+	return fmt.Errorf("timeline %s, which reaches %v, %w: it was lost, or is still being uploaded", t.Name, t.end(), ErrNoBase)
 }
 
 // LogSince returns the stored size of the segments that hold entries after the given index.

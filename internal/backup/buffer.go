@@ -88,6 +88,9 @@ func (b *buffer) add(now time.Time, batch source.Batch) {
 	}
 	if batch.Applied == b.last {
 		b.revision, b.maxTime, b.marked = batch.Revision, max(b.maxTime, batch.MaxTime), true
+		if b.ready > 0 { // any later entries are empty, and those do not change the hash
+			b.entries[b.ready-1].Check = batch.Check
+		}
 	}
 	if !b.goalAt.IsZero() && b.last >= b.goal {
 		b.current, b.goalAt = b.goalAt, time.Time{}

@@ -108,17 +108,47 @@ func (s *site) inherit(old backupstatus.Record) {
 
 // describe updates a record with what is known about the archive's contents.
 func (s *site) describe(r *backupstatus.Record) {
+	var timeline string
+	if w := s.worker.Load(); w != nil {
+		timeline = w.snapshot().timeline
+	}
 	s.known.Lock()
 	defer s.known.Unlock()
 	r.FirstBackup, r.Recipients = s.known.firstBackup, cmp.Or(s.known.recipients, s.cfg.recipientsDigest())
-	if !s.known.listed {
-		return
+	if s.known.listed {
+		judge(r, timeline, s.known.verifications)
 	}
+}
+
+// judge sets the record's verifications to those of the timeline that is being written, or of the
+// newest verified one if timeline is empty.
+//
+// A timeline without results inherits the last success of the others, but with a time no later than
+// its own start, so that verifying only older timelines cannot keep it from becoming overdue.
+func judge(r *backupstatus.Record, timeline string, verifications []archive.Verification) {
 	r.Verified, r.VerifyFailed, r.VerifyReason = time.Time{}, time.Time{}, ""
-	for _, v := range s.known.verifications {
-		if v.OK {
+	last := archive.LastResults(verifications)
+	if timeline == "" {
+		for name := range last {
+			timeline = max(timeline, name)
+		}
+	}
+	if _, ok := last[timeline]; !ok {
+		for _, v := range last {
+			if v.OK && v.Time.After(r.Verified) {
+				r.Verified = v.Time
+			}
+		}
+		if start, _, _ := archive.ParseTimelineName(timeline); r.Verified.After(start) {
+			r.Verified = start
+		}
+	}
+	for _, v := range verifications {
+		switch {
+		case v.Timeline != timeline:
+		case v.OK:
 			r.Verified = v.Time
-		} else {
+		default:
 			r.VerifyFailed, r.VerifyReason = v.Time, v.Reason
 		}
 	}

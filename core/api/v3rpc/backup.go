@@ -77,7 +77,10 @@ func (b *backupServer) method(name string, serve func(grpc.ServerStream, archive
 }
 
 func (b *backupServer) describe(v *machine.View) wire.Response {
-	return wire.Response{Applied: v.Index, Revision: v.KV.Rev(), MaxTime: v.MaxTime, History: v.History, HasLeader: b.node.Leader() != 0}
+	return wire.Response{
+		Applied: v.Index, Revision: v.KV.Rev(), MaxTime: v.MaxTime, Check: machine.EncodeHashCheck(v.Index, v.Hash),
+		History: v.History, HasLeader: b.node.Leader() != 0,
+	}
 }
 
 func sendBackup(s grpc.ServerStream, r *wire.Response) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/archive/vault"
@@ -27,6 +28,7 @@ type audit struct {
 	ends     []uint64 // for each base, the index that the replay from it reached
 	spoiled  []bool   // for each base, whether its chain has a problem or a locked object
 	problems []error
+	attempts []attempt
 }
 
 func (a *audit) run(ctx context.Context) error {
@@ -40,6 +42,7 @@ func (a *audit) run(ctx context.Context) error {
 		}
 	}
 	for part := range a.readLog(ctx, a.segments) {
+		a.noteAttempt(attempt{index: part.Last, time: part.Time, err: part.err}, part.Encrypted)
 		if part.err == nil {
 			a.report.Segments++
 		} else if err := a.fault(part.err, part.First-1, part.Last-1); err != nil {
@@ -68,6 +71,7 @@ func (a *audit) run(ctx context.Context) error {
 	}
 	err := a.loadBases(ctx, ^uint64(0))
 	a.endReplay()
+	a.suspectHeaders(time.Now())
 	return err
 }
 
@@ -101,6 +105,7 @@ func (a *audit) loadBases(ctx context.Context, before uint64) error {
 	for ; a.loaded < len(a.bases) && a.bases[a.loaded].Index < before; a.loaded++ {
 		b := a.bases[a.loaded]
 		m, err := a.loadBase(ctx, b)
+		a.noteAttempt(attempt{index: b.Index, base: true, err: err}, b.Encrypted)
 		var next *player
 		if err == nil {
 			if next = newPlayer(b, m, moment.Moment{}); next.at != b.Position {
@@ -174,17 +179,13 @@ func (a *audit) endReplay() {
 	a.player = nil
 }
 
-// marks returns a successful marker for each run of sound chains, and a failed one if there were
-// problems. Recording the sound chains lets retention keep them, and lets a later verification of
-// only what is new start after the damage.
+// marks returns a successful marker for each sound chain, and a failed one if there were problems.
+// Recording the sound chains reveals a later loss of any of their bases, lets retention keep them,
+// and lets a later verification of only what is new start after the damage.
 func (a *audit) marks() (marks []archive.Verification) {
 	name := a.timeline.Name
 	for i, b := range a.bases {
-		switch {
-		case a.spoiled[i]:
-		case i > 0 && !a.spoiled[i-1]:
-			marks[len(marks)-1].LastIndex = a.ends[i]
-		default:
+		if !a.spoiled[i] {
 			marks = append(marks, archive.Verification{Timeline: name, BaseIndex: b.Index, LastIndex: a.ends[i], OK: true})
 		}
 	}

@@ -7,11 +7,15 @@ import (
 )
 
 // Checks counts the hash checks in the replayed log. The leader of a cluster with several members
-// logs its state's hash once a second.
+// logs its state's hash once a second, and most segments end with the hash of the member that the
+// runner followed.
 type Checks struct {
 	Matched int
-	// Outvoted counts the checks of leaders whose own state turned out to be wrong.
+	// Outvoted counts the checks of members whose own state turned out to be wrong.
 	Outvoted int
+	// Disputed counts the segments whose hash differs, in a cluster with several members. The
+	// followed member may have diverged, so the checks in the log decide.
+	Disputed int
 	// Skipped counts the checks that refer to an entry before the base, or whose hash an earlier
 	// release defined differently.
 	Skipped int
@@ -20,6 +24,7 @@ type Checks struct {
 func (c *Checks) add(other Checks) {
 	c.Matched += other.Matched
 	c.Outvoted += other.Outvoted
+	c.Disputed += other.Disputed
 	c.Skipped += other.Skipped
 }
 
@@ -41,7 +46,10 @@ type checker struct {
 }
 
 // A doubt is a hash check that differed.
-type doubt struct{ index, leader uint64 }
+type doubt struct {
+	index, leader uint64
+	mark          bool // it came from the end of a segment, not from the log
+}
 
 // record notes the hash after the entry at index. Indexes must be consecutive.
 func (c *checker) record(index, hash uint64) {
@@ -84,12 +92,34 @@ func (c *checker) compare(cmd machine.Command) (ok bool) {
 	case slices.Contains(c.outvoted, cmd.Member):
 		c.Outvoted++
 	case own != v.Hash:
-		c.doubts = append(c.doubts, doubt{v.Index, cmd.Member})
+		c.doubts = append(c.doubts, doubt{index: v.Index, leader: cmd.Member})
 	default:
 		c.Matched++
 		c.settle(func(d doubt) bool { return d.leader != cmd.Member })
 	}
 	return true
+}
+
+// compareMark handles the check at the end of a segment, which is the last recorded entry. The
+// argument sole is the cluster's only member, or 0 if it has several. The result reports a match.
+//
+// A match never settles a doubt from the log: the base usually comes from the followed member, so
+// the two agree even if that member has diverged.
+func (c *checker) compareMark(check []byte, sole uint64) (matched bool) {
+	own, _ := c.hashAt(c.last)
+	switch v, comparable, err := machine.ParseVerdict(check); {
+	case err != nil || !comparable:
+		c.Skipped++
+	case v.Hash == own:
+		c.Matched++
+		c.settle(func(d doubt) bool { return d.mark })
+		return true
+	case sole == 0:
+		c.Disputed++
+	default:
+		c.doubts = append(c.doubts, doubt{c.last, sole, true})
+	}
+	return false
 }
 
 // settle drops the doubts for which the leader was at fault.

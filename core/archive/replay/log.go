@@ -1,14 +1,18 @@
 package replay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/archive/vault"
+	"github.com/musterhq/muster/internal/agefile"
 	"github.com/musterhq/muster/internal/moment"
 )
 
@@ -30,7 +34,7 @@ type LogOptions struct {
 func Log(ctx context.Context, v *vault.Vault, o LogOptions) (Checks, error) {
 	l := &logger{reader: &reader{vault: v, progress: o.Progress}, LogOptions: o}
 	defer l.finish()
-	catalog, err := v.Catalog(ctx)
+	catalog, err := l.list(ctx, o.Timeline)
 	if err == nil {
 		err = l.run(ctx, catalog)
 	}
@@ -48,6 +52,7 @@ type logger struct {
 	LogOptions
 	checks   Checks
 	problems []error
+	listed   bool // a change was reported
 }
 
 // before reports whether the state at p precedes Since.
@@ -58,6 +63,12 @@ func (l *logger) before(p archive.Position) bool {
 // past reports whether no change after the state at p is wanted.
 func (l *logger) past(p archive.Position) bool {
 	return !l.Until.IsZero() && compare(p.Revision, time.Unix(0, p.Time), l.Until) >= 0
+}
+
+// beyond is like past, but allows for the changes of users and leases that follow the command that
+// created the revision Until, and share that revision.
+func (l *logger) beyond(p archive.Position) bool {
+	return l.past(p) && (l.Until.Revision == 0 || p.Revision > l.Until.Revision)
 }
 
 func (l *logger) breakf(format string, args ...any) error {
@@ -75,8 +86,10 @@ func (l *logger) run(ctx context.Context, c *archive.Catalog) error {
 		gaps = slices.DeleteFunc(gaps, func(g archive.Gap) bool { return g.Before.Timeline != t.Name || g.After.Timeline != t.Name })
 	}
 	if len(intervals) == 0 {
-		return archive.ErrEmpty
+		_, err := c.Plan(moment.Moment{}, l.Timeline) // it says why
+		return err
 	}
+	omissions := l.omissions(c)
 	if from := intervals[0].From; !l.before(from) && (!l.Since.IsZero() || l.past(from)) {
 		if err := l.breakf("the archive begins after %v", from); err != nil {
 			return err
@@ -84,8 +97,13 @@ func (l *logger) run(ctx context.Context, c *archive.Catalog) error {
 	}
 	var previous *archive.Interval
 	for _, in := range intervals {
+		for ; len(omissions) > 0 && omissions[0].end <= in.From.Time; omissions = omissions[1:] {
+			if err := l.omit(omissions[0]); err != nil {
+				return err
+			}
+		}
 		var err error
-		wanted := !l.past(in.From) && (!l.before(in.To) || l.Since.Revision != 0 && in == intervals[len(intervals)-1])
+		wanted := !l.beyond(in.From) && (!l.before(in.To) || l.Since.Revision != 0 && in == intervals[len(intervals)-1])
 		if i := slices.IndexFunc(gaps, func(g archive.Gap) bool { return g.After == in }); i >= 0 {
 			if g := gaps[i]; !l.past(g.Before.To) && !l.before(g.After.From) {
 				err = l.breakf("gap from %v to %v: %s", g.Before.To, g.After.From, g.Cause.Describe())
@@ -97,7 +115,9 @@ func (l *logger) run(ctx context.Context, c *archive.Catalog) error {
 		if err == nil && wanted {
 			previous, err = &in, l.replay(ctx, t, in)
 		}
-		if err != nil {
+		if errors.Is(err, vault.ErrKey) {
+			return l.suggestSince(c.Timeline(intervals[len(intervals)-1].Timeline), err)
+		} else if err != nil {
 			return err
 		}
 		for _, m := range t.Missing {
@@ -106,7 +126,80 @@ func (l *logger) run(ctx context.Context, c *archive.Catalog) error {
 			}
 		}
 	}
+	for _, o := range omissions {
+		if err := l.omit(o); err != nil {
+			return err
+		}
+	}
+	if !l.listed && len(omissions) == 0 && !slices.ContainsFunc(intervals, func(in archive.Interval) bool { return !l.before(in.To) }) {
+		return l.breakf("the archive ends at %v, which is before %v", intervals[len(intervals)-1].To, l.Since)
+	}
 	return nil
+}
+
+// suggestSince adds a remedy to the error for a lacking key, if the replay could start later.
+func (l *logger) suggestSince(newest *archive.Timeline, err error) error {
+	b, _ := newest.NewestBase()
+	if errors.Is(err, agefile.ErrNeedsKey) || l.before(b.Position) || l.beyond(b.Position) || strings.Contains(err.Error(), b.Name()) {
+		return err
+	}
+	return fmt.Errorf("%w; to skip the objects for older keys, start after a later base, such as the newest with --since %s", err, moment.Format(time.Unix(0, b.Time+1)))
+}
+
+// An omission is a part of the log that cannot be listed, because it has no base.
+type omission struct {
+	err    error
+	end    int64 // the time at which it ends
+	isLoss bool  // as opposed to a timeline that was abandoned before its first base
+}
+
+// omissions returns the omissions between Since and Until, oldest first.
+func (l *logger) omissions(c *archive.Catalog) (list []omission) {
+	baseless := c.Baseless()
+	for _, t := range c.Timelines {
+		tip, ok := t.Tip()
+		if !ok || !strings.HasPrefix(t.Name, l.Timeline) {
+			continue
+		}
+		add := func(err error, from, to archive.Position, isLoss bool) {
+			if !l.past(from) && !l.before(to) {
+				list = append(list, omission{err, to.Time, isLoss})
+			}
+		}
+		if len(t.Bases) == 0 && !slices.ContainsFunc(t.Missing, func(m archive.Missing) bool { return m.Base }) {
+			add(t.NoBase(), t.Segments[0].End(), tip.End(), slices.Contains(baseless, t))
+		}
+		for _, m := range t.Missing {
+			if !m.Base || slices.ContainsFunc(t.Intervals, func(in archive.Interval) bool { return in.From.Index <= m.First && m.First <= in.To.Index }) {
+				continue // an older base replaces it
+			}
+			var from archive.Position
+			for _, s := range t.Segments {
+				if s.Last <= m.First {
+					from = s.End()
+				}
+			}
+			to := tip.End()
+			if i := slices.IndexFunc(t.Bases, func(b archive.Base) bool { return b.Index > m.First }); i >= 0 {
+				to = t.Bases[i].Position
+			}
+			add(m, from, to, true)
+		}
+	}
+	for _, m := range c.Vanished {
+		if l.Timeline == "" && !slices.ContainsFunc(c.Intervals(), func(in archive.Interval) bool { return l.past(in.To) }) {
+			list = append(list, omission{m, math.MaxInt64, true})
+		}
+	}
+	slices.SortStableFunc(list, func(a, b omission) int { return cmp.Compare(a.end, b.end) })
+	return list
+}
+
+func (l *logger) omit(o omission) error {
+	if o.isLoss {
+		l.problems = append(l.problems, o.err)
+	}
+	return l.breakf("changes are omitted, because %v", o.err)
 }
 
 // endsBefore reports whether the log resumes after the missing segments before Since.
@@ -117,7 +210,7 @@ func (l *logger) endsBefore(t *archive.Timeline, m archive.Missing) bool {
 // replay reports the changes of one interval. After damage, it resumes at the next base.
 func (l *logger) replay(ctx context.Context, t *archive.Timeline, in archive.Interval) error {
 	bases := slices.DeleteFunc(slices.Clone(t.Bases), func(b archive.Base) bool {
-		return b.Index < in.From.Index || b.Index > in.To.Index || l.past(b.Position)
+		return b.Index < in.From.Index || b.Index > in.To.Index || l.beyond(b.Position)
 	})
 	for len(bases) > 1 && l.before(bases[1].Position) {
 		bases = bases[1:]
@@ -125,11 +218,14 @@ func (l *logger) replay(ctx context.Context, t *archive.Timeline, in archive.Int
 	// A replay that starts again from an older base must not repeat changes.
 	var reported, skip uint64
 	j := job{reader: l.reader, timeline: t, target: l.Until, end: in.To}
+	if j.target.Revision != 0 && j.target.Revision < math.MaxInt64 {
+		j.target.Revision++ // see beyond
+	}
 	j.changed = func(index uint64, c Change) error {
-		if index <= skip || !l.Since.IsZero() && compare(c.Revision, c.Time, l.Since) < 0 {
+		if index <= skip || !l.Since.IsZero() && compare(c.Revision, c.Time, l.Since) < 0 || l.Until.Revision != 0 && c.Revision > l.Until.Revision {
 			return nil
 		}
-		reported = index
+		reported, l.listed = index, true
 		return l.Change(c)
 	}
 	j.starting = func() { skip = reported }
@@ -138,12 +234,16 @@ func (l *logger) replay(ctx context.Context, t *archive.Timeline, in archive.Int
 		if err == nil {
 			l.checks.add(p.checker.Checks)
 			return nil
-		} else if !isDamage(err) {
-			return cause(err)
 		}
 		last := bases[0].Position
-		if o, ok := errors.AsType[*obstacle](err); ok && o.last.Index > last.Index {
+		o, ok := errors.AsType[*obstacle](err)
+		if ok && o.last.Index > last.Index {
 			last = o.last
+		}
+		if ok && l.past(last) && isUnusable(err) {
+			return l.breakf("changes of users and leases after %v may be omitted: %v", last, cause(err))
+		} else if !isDamage(err) {
+			return cause(err)
 		}
 		bases = slices.DeleteFunc(bases[1:], func(b archive.Base) bool { return b.Index < last.Index })
 		next := in.To

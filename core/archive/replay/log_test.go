@@ -119,6 +119,7 @@ func TestLogKeepsToItsLimitsAndNamesGaps(t *testing.T) {
 		{revision(12), revision(13), "12 13"},
 		{revision(13), revision(14), "13 gap"},
 		{revision(14), revision(16), "gap 16"},
+		{revision(99), newest, "the"},
 		{revision(16), revision(99), "16 17"},
 		{instant(bases[0].Time - int64(time.Hour)), revision(3), "the 2 3"},
 	} {
@@ -149,5 +150,25 @@ func TestLogEndsAtTheCallersError(t *testing.T) {
 	_, err := Log(t.Context(), h.Vault, LogOptions{Change: func(Change) error { calls++; return fs.ErrNotExist }})
 	if calls != 1 || !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("got %d calls and %v", calls, err)
+	}
+}
+
+func TestLogUntilARevisionIncludesAllThatSharesIt(t *testing.T) {
+	h, _, _ := chains(t, 1)
+	h.Entry(command(machine.AuthChange, &pb.InternalRaftRequest{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "dev"}}), put("c", ""))
+	h.Segment()
+	if got, _, err := outline(t, h, revision(7), revision(7)); got != "7 7" || err != nil {
+		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+func TestLogSuggestsHowToSkipAnOlderKey(t *testing.T) {
+	h, bases, _ := chains(t, 2)
+	lock(t, h, bases[0].Name())
+	since := instant(bases[1].Time + 1)
+	_, _, err := outline(t, h, newest, newest)
+	wantText(t, fmt.Sprint(err), "--since "+moment.Format(since.Time))
+	if got, _, err := outline(t, h, since, newest); got != "8 9 10 11 12 13" || err != nil {
+		t.Errorf("got %q, %v", got, err)
 	}
 }

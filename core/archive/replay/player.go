@@ -75,6 +75,16 @@ func (p *player) apply(ctx context.Context, e archive.Entry) error {
 	}
 	p.at.Index = e.Index
 	p.checker.record(e.Index, m.Hash())
+	if len(e.Check) > 0 && !p.reached { // the target may lie inside the entry
+		var sole uint64
+		// After a change of members, the hash may be that of the member that was removed.
+		if members := m.Members(); len(members) == 1 && kind == raftpb.EntryNormal {
+			sole = members[0].ID
+		}
+		if p.checker.compareMark(e.Check, sole) && sole != 0 && len(p.checker.doubts) == 0 {
+			p.agreed = p.at
+		}
+	}
 	for m.Background(1<<16) && ctx.Err() == nil { //nolint:revive // it frees the compacted versions
 	}
 	return nil

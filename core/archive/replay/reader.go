@@ -58,6 +58,26 @@ func (r *reader) notef(format string, args ...any) {
 	r.report(Progress{Note: fmt.Sprintf(format, args...)})
 }
 
+// list returns the archive's catalog, and warns of what a replay of the selected timelines ignores.
+func (r *reader) list(ctx context.Context, timeline string) (*archive.Catalog, error) {
+	c, err := r.vault.Catalog(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if warning := r.vault.Warning(); warning != nil {
+		r.notef("%v", warning)
+	}
+	const limit = 10
+	strays := c.Strays(timeline)
+	for _, name := range strays[:min(len(strays), limit)] {
+		r.notef("ignored %q, whose name is unknown; if it was renamed, give it its old name back", name)
+	}
+	if len(strays) > limit {
+		r.notef("ignored %d more with unknown names among the bases and segments", len(strays)-limit)
+	}
+	return c, nil
+}
+
 func (r *reader) finish() { r.report(Progress{Finished: true}) }
 
 // isDamage reports whether err is a fault of the archive's contents, as opposed to one of the

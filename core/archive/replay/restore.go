@@ -45,7 +45,7 @@ func StateAt(ctx context.Context, v *vault.Vault, at moment.Moment, o Options) (
 func Restore(ctx context.Context, v *vault.Vault, at moment.Moment, o Options) (Result, error) {
 	r := &reader{vault: v, progress: o.Progress}
 	defer r.finish()
-	catalog, err := v.Catalog(ctx)
+	catalog, err := r.list(ctx, o.Timeline)
 	if err != nil {
 		return Result{}, err
 	}

@@ -449,3 +449,37 @@ func TestReplayFreesCompactedVersions(t *testing.T) {
 		t.Errorf("replaying 48 MiB of overwrites grew the heap by %d bytes: %v", grown, err)
 	}
 }
+
+func TestTheHashAtTheEndOfASegmentIsCompared(t *testing.T) {
+	h, _, _ := chains(t, 1)
+	segment := func(wrong uint64, c machine.Command) archive.Segment {
+		h.Entry(c, put("c", ""))
+		h.Pending[len(h.Pending)-1].Check = machine.EncodeHashCheck(h.Machine.Index(), h.Machine.Hash()+wrong)
+		return h.Segment()
+	}
+	wantChecks := func(want Checks) {
+		t.Helper()
+		if res, _ := mustRestore(t, h, newest, h.Machine.Hash()); res.Checks != want {
+			t.Errorf("checks = %+v, want %+v", res.Checks, want)
+		}
+	}
+	good := segment(0, put("c", ""))
+	wantChecks(Checks{Matched: 1})
+	mustRestore(t, h, revision(good.Revision-1), hashAt(h, good.Revision-1))
+
+	segment(1, put("c", ""))
+	_, _, err := restore(t, h, newest)
+	wantError(t, err, ErrMismatch, good.End().String())
+	_, err = Verify(t.Context(), h.Vault, VerifyOptions{})
+	wantError(t, err, ErrFailed, ErrMismatch.Error())
+	segment(0, put("c", "")) // the member has recovered
+	wantChecks(Checks{Matched: 2, Outvoted: 1})
+
+	// Among several members, the followed one neither refutes the replay nor overrules the leader.
+	h.ChangeMembers(membership.Change{Op: membership.AddLearner, Member: membership.Member{ID: 2, PeerURLs: []string{"http://b:1"}}})
+	segment(1, put("c", ""))
+	wantChecks(Checks{Matched: 2, Outvoted: 1, Disputed: 1})
+	segment(0, hashCheck(1, h.Machine.Index(), h.Machine.Hash()+1))
+	_, _, err = restore(t, h, newest)
+	wantError(t, err, ErrMismatch)
+}

@@ -40,6 +40,9 @@ type Report struct {
 	Problems []error
 	// Locked names the objects that the keys do not decrypt.
 	Locked []error
+	// Baseless names the newest timelines if they have no base. That need not be damage, because the
+	// first base may be on its way, but no success is recorded.
+	Baseless []error
 	// Gaps are periods that cannot be restored. A gap as such is not a problem.
 	Gaps []archive.Gap
 	// MarkErr is why the result could not be recorded in the archive, as on read-only storage.
@@ -50,11 +53,12 @@ type Report struct {
 // check, and each base with the state that the replay has at the base's index.
 //
 // If there are problems, the error wraps [ErrFailed]. Any other error means that the verification
-// could not be completed, and nothing is recorded; it wraps [vault.ErrKey] if a key is lacking.
+// could not be completed, and nothing is recorded; it wraps [vault.ErrKey] if a key is lacking,
+// and [archive.ErrNoBase] if the newest timeline has no base.
 func Verify(ctx context.Context, v *vault.Vault, o VerifyOptions) (Report, error) {
 	r := &reader{vault: v, progress: o.Progress}
 	defer r.finish()
-	catalog, err := v.Catalog(ctx)
+	catalog, err := r.list(ctx, o.Timeline)
 	for err == nil {
 		var report Report
 		var marks []archive.Verification
@@ -92,7 +96,19 @@ func (r *reader) verify(ctx context.Context, c *archive.Catalog, o VerifyOptions
 		}
 		timelines = []*archive.Timeline{t}
 	}
+	if o.Timeline == "" {
+		for _, m := range c.Vanished {
+			report.Problems = append(report.Problems, m)
+			marks = append(marks, archive.Verification{Timeline: m.Timeline, Reason: m.Error()})
+		}
+		for _, t := range c.Baseless() {
+			report.Baseless = append(report.Baseless, t.NoBase())
+		}
+	}
 	if !slices.ContainsFunc(timelines, func(t *archive.Timeline) bool { return len(t.Bases)+len(t.Missing) > 0 }) {
+		if len(marks) > 0 {
+			return marks, nil
+		}
 		return nil, archive.ErrEmpty
 	}
 	report.Gaps = slices.DeleteFunc(c.Gaps(), func(g archive.Gap) bool {
@@ -169,7 +185,13 @@ func (r *Report) conclude(ctx context.Context, v *vault.Vault, marks []archive.V
 	if len(r.Problems) == 0 && len(r.Locked) > 0 {
 		return r.Locked[0]
 	}
-	// The newest marker is the archive's status, so failures come last.
+	if len(r.Baseless) > 0 {
+		if len(r.Problems) == 0 {
+			return fmt.Errorf("the newest changes cannot be verified or restored, so no result was recorded: %w", r.Baseless[0])
+		}
+		marks = slices.DeleteFunc(marks, func(m archive.Verification) bool { return m.OK })
+	}
+	// The newest marker of a timeline is its status, so failures come last.
 	for _, ok := range []bool{true, false} {
 		for _, m := range marks {
 			if m.OK == ok && r.MarkErr == nil {

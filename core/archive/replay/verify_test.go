@@ -45,7 +45,7 @@ func TestVerifyReadsEverythingOrOnlyWhatIsNew(t *testing.T) {
 	verify(VerifyOptions{OnlyNew: true}, 2, 4, 1)
 	verify(VerifyOptions{OnlyNewest: true}, 1, 1, 0)
 	verify(VerifyOptions{}, 4, 10, 3)
-	wantMarkers(t, h, "ok:2-20 ok:14-20 ok:14-21 ok:20-21 ok:2-21")
+	wantMarkers(t, h, "ok:2-8 ok:8-14 ok:14-20 ok:14-20 ok:14-20 ok:20-21 ok:20-21 ok:2-8 ok:8-14 ok:14-20 ok:20-21")
 }
 
 func TestVerifyNamesEveryDamagedAndMissingObject(t *testing.T) {
@@ -86,7 +86,7 @@ func TestVerifyReportsAGapWithoutFailing(t *testing.T) {
 }
 
 func TestAWrongOrMissingKeyIsNotRecorded(t *testing.T) {
-	h, _, segments := chains(t, 2)
+	h, _, _ := chains(t, 2)
 	other, _ := replaytest.NewKey(t)
 	for want, files := range map[string][]string{"wrong key": {other}, "no key was given": nil} {
 		v := h.Vault.WithKeys(agefile.Keys{IdentityFiles: files})
@@ -95,17 +95,51 @@ func TestAWrongOrMissingKeyIsNotRecorded(t *testing.T) {
 		_, err = StateAt(t.Context(), v, newest, Options{})
 		wantError(t, err, vault.ErrKey, want)
 	}
-	// One object for another key does not end the verification.
+	wantMarkers(t, h, "")
+}
+
+// lock replaces objects with one that is encrypted for another key.
+func lock(t *testing.T, h *replaytest.History, names ...string) {
 	foreign := replaytest.New(t)
 	content, err := os.ReadFile(filepath.Join(foreign.Dir, foreign.Segment().Name()))
-	if err = errors.Join(err, os.WriteFile(filepath.Join(h.Dir, segments[1].Name()), content, 0o600)); err != nil {
+	for _, name := range names {
+		err = errors.Join(err, os.WriteFile(filepath.Join(h.Dir, name), content, 0o600))
+	}
+	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := Verify(t.Context(), h.Vault, VerifyOptions{})
-	if wantError(t, err, vault.ErrKey, segments[1].Name()); r.Segments != 5 {
-		t.Errorf("read %d segments, want 5", r.Segments)
+}
+
+func TestALockedObjectIsAFailureUnlessTheRecipientsChanged(t *testing.T) {
+	for name, c := range map[string]struct {
+		bases, segments []int
+		want            error
+	}{
+		"one segment":   {nil, []int{1}, ErrFailed},
+		"one base":      {[]int{1}, nil, ErrFailed},
+		"an older key":  {[]int{0}, []int{0}, vault.ErrKey},
+		"a key between": {[]int{1}, []int{2, 3}, vault.ErrKey},
+		"a newer key":   {[]int{1}, []int{2, 3, 4, 5}, vault.ErrKey},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h, bases, segments := chains(t, 2)
+			var names []string
+			for _, i := range c.bases {
+				names = append(names, bases[i].Name())
+			}
+			for _, i := range c.segments {
+				names = append(names, segments[i].Name())
+			}
+			lock(t, h, names...)
+			_, err := Verify(t.Context(), h.Vault, VerifyOptions{})
+			wantError(t, err, c.want)
+			if errors.Is(c.want, ErrFailed) {
+				wantText(t, err.Error(), "may be damaged", names[0])
+			} else {
+				wantMarkers(t, h, "")
+			}
+		})
 	}
-	wantMarkers(t, h, "")
 }
 
 func TestVerifyToleratesReadOnlyStorage(t *testing.T) {
@@ -134,4 +168,22 @@ func TestAPruneDuringAVerificationIsNoDamage(t *testing.T) {
 		t.Error(err)
 	}
 	wantMarkers(t, h, "ok:8-14")
+}
+
+func TestTheLossOfAnyVerifiedBaseIsNoticed(t *testing.T) {
+	h, bases, _ := chains(t, 3)
+	if _, err := Verify(t.Context(), h.Vault, VerifyOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	h.Remove(bases[1].Name())
+	_, err := Verify(t.Context(), h.Vault, VerifyOptions{})
+	wantError(t, err, ErrFailed, fmt.Sprintf("base/%020d-* is missing", bases[1].Index))
+	if got, _, err := outline(t, h, revision(7), revision(9)); got != "7 8 9" || err != nil {
+		t.Errorf("the log from the older base: got %q, %v", got, err)
+	}
+	h.Remove(bases[0].Name())
+	got, _, err := outline(t, h, newest, revision(15))
+	if wantError(t, err, archive.ErrMissing); got != "changes changes 14 15" {
+		t.Errorf("the log without the first bases: got %q", got)
+	}
 }

@@ -18,8 +18,9 @@ type Batch struct {
 	// Applied is an index that the member has applied. It is above the last entry's index while the
 	// stream is catching up.
 	Applied uint64
-	// Revision and MaxTime describe the state after the entry at Applied.
+	// Revision, MaxTime and Check describe the state after the entry at Applied.
 	Revision, MaxTime int64
+	Check             []byte // see [archive.Entry.Check]
 	History           historyid.ID
 	HasLeader         bool
 }
@@ -74,7 +75,7 @@ func (s *Stream) receive() (_ Batch, err error) {
 	} else if r, err = s.call.receive(s.last + 1); err != nil {
 		return Batch{}, err
 	}
-	b := Batch{Applied: r.Applied, Revision: r.Revision, MaxTime: r.MaxTime, History: r.History, HasLeader: r.HasLeader}
+	b := Batch{Applied: r.Applied, Revision: r.Revision, MaxTime: r.MaxTime, Check: r.Check, History: r.History, HasLeader: r.HasLeader}
 	if len(s.partial) == 0 {
 		s.partial = r.Data
 	} else {

@@ -100,7 +100,7 @@ func (v *Vault) keyError(name string, err error) error {
 	case errors.Is(err, agefile.ErrNeedsKey):
 		return &missingKeyError{v.path(name)}
 	case errors.Is(err, agefile.ErrWrongKey):
-		remedy = "; give --identity for each key that the archive has used"
+		remedy = "; give --identity for each key that the archive has used, or else the object's header is damaged"
 	}
 	return fmt.Errorf("%w %s: %w%s", ErrKey, v.path(name), err, remedy)
 }

@@ -47,6 +47,7 @@ type Encryption struct {
 type Vault struct {
 	store      blob.Store
 	id         string
+	noManifest error // why id is empty
 	keys       agefile.Keys
 	encryption Encryption
 	recipients agefile.Recipients
@@ -60,15 +61,29 @@ type manifest struct {
 // validID keeps an ID from the storage safe for use in keys and on terminals.
 var validID = regexp.MustCompile(`^[0-9A-Za-z_-]{1,64}$`)
 
-// Open opens an existing archive. The result cannot add bases or segments.
+// Open opens an existing archive. The result cannot add bases or segments. If there are timelines,
+// a lost or damaged manifest is no error; see [Vault.Warning].
 func Open(ctx context.Context, store blob.Store, keys agefile.Keys) (*Vault, error) {
 	v := &Vault{store: store, keys: keys}
 	var err error
-	if v.id, err = v.readID(ctx); err != nil {
+	v.id, err = v.readID(ctx)
+	if lost := errors.Is(err, ErrNoArchive); lost || errors.Is(err, archive.ErrDamaged) {
+		if c, listErr := v.list(ctx, ""); listErr == nil && len(c.Timelines) > 0 {
+			state := "is damaged, so the archive is read without it; delete it, and a runner writes a new one"
+			if lost {
+				state = "is missing, so the archive is read without it; a runner writes a new one"
+			}
+			v.noManifest, err = fmt.Errorf("%s %s", v.path(archive.ManifestName), state), nil
+		}
+	}
+	if err != nil {
 		return nil, err
 	}
 	return v, nil
 }
+
+// Warning returns what is wrong with the manifest, or nil. If it is not nil, the ID is empty.
+func (v *Vault) Warning() error { return v.noManifest }
 
 // Create opens an archive for writing, and creates it if there is none. If two callers create an
 // archive at once, one of them may get an ID that does not last; [Vault.Check] reports that.
@@ -162,20 +177,21 @@ func (v *Vault) list(ctx context.Context, prefix string) (*archive.Catalog, erro
 }
 
 // Verifications returns the recorded verifications, oldest first, without listing the timelines. It
-// reads the reason of the newest failure only.
+// reads the reason of each timeline's newest failure only.
 func (v *Vault) Verifications(ctx context.Context) ([]archive.Verification, error) {
 	c, err := v.list(ctx, archive.VerifiedPrefix)
 	if err != nil {
 		return nil, err
 	}
+	read := map[string]bool{}
 	for i := len(c.Verifications) - 1; i >= 0; i-- {
-		if failed := &c.Verifications[i]; !failed.OK {
+		if failed := &c.Verifications[i]; !failed.OK && !read[failed.Timeline] {
 			reason, err := v.readSmall(ctx, failed.Name())
 			if err != nil && !errors.Is(err, fs.ErrNotExist) { // it may just have been pruned
 				return nil, err
 			}
 			failed.Reason = strings.ToValidUTF8(string(reason), "")
-			break
+			read[failed.Timeline] = true
 		}
 	}
 	return c.Verifications, nil

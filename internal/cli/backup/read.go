@@ -91,11 +91,14 @@ func count[N int | int64](n N, noun string) string {
 // describeChecks says how many of the hashes in the log a replay could compare.
 func describeChecks(c replay.Checks) string {
 	if c == (replay.Checks{}) {
-		return "no hash checks to compare (only a cluster with several members logs them)"
+		return "no hash checks to compare"
 	}
 	text := count(c.Matched, "hash check") + " matched"
 	if c.Outvoted > 0 {
-		text += fmt.Sprintf(", %d came from a leader whose own state was wrong", c.Outvoted)
+		text += fmt.Sprintf(", %d came from a member whose own state was wrong", c.Outvoted)
+	}
+	if c.Disputed > 0 {
+		text += fmt.Sprintf(", %d differed on the member that the runner followed, which may have diverged", c.Disputed)
 	}
 	if c.Skipped > 0 {
 		text += fmt.Sprintf(", %d could not be compared", c.Skipped)

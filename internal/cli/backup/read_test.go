@@ -80,7 +80,7 @@ func TestEveryWayToRestoreAMomentGivesTheSameCluster(t *testing.T) {
 		}
 	}
 	at := moment.Format(h.Now)
-	wantText(t, must(read(t, h, append(member("a"), "restore")...)), "Reached revision 4 at "+at+", with 3 keys", "other members with --at "+at, "Restored into")
+	wantText(t, must(read(t, h, append(member("a"), "restore")...)), "Reached revision 4 at "+at+", with 3 keys", "other members with --at "+at+" --timeline "+h.Timeline, "Restored into")
 
 	// The archive grows before the other hosts restore.
 	h.Base()
@@ -163,7 +163,11 @@ func TestAnInterruptedRestoreLeavesNothing(t *testing.T) {
 func TestStatusNeedsNoKeyAndShowsWhatVerifyFound(t *testing.T) {
 	h := smallHistory(t)
 	status := func(args ...string) string {
-		return must(execute(t.Context(), append(args, "status", "--from", h.Dir)...))
+		out, err := execute(t.Context(), append(args, "status", "--from", h.Dir)...)
+		if (err != nil) != strings.Contains(out, "are missing") {
+			t.Errorf("status returned %v after:\n%s", err, out)
+		}
+		return out
 	}
 	wantText(t, status(), h.Timeline, "1 base and 1 segment", ", encrypted", "from revision 1 (", "to revision 4 ("+moment.Format(h.Now), "No gaps", "Never verified")
 	_, err := execute(t.Context(), "verify", "--from", h.Dir)

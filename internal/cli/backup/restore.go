@@ -44,8 +44,8 @@ restores another moment than the one that you ask for.
 
 The flags that describe the member are those of 'muster ctl snapshot restore'. For several members,
 restore the same moment on each host, with the same --initial-cluster; the first restore prints the
---at to use for the others. A member of a cluster that uses enrollment needs an https peer URL and
-'muster pki import', and then starts with its usual command.
+--at and --timeline to use for the others. A member of a cluster that uses enrollment needs an https
+peer URL and 'muster pki import', and then starts with its usual command.
 
 With --snapshot, the command writes an ordinary snapshot file instead, which is not encrypted.`,
 		Example: `  muster backup restore --from /mnt/backup --identity backup.key --data-dir m1
@@ -120,7 +120,7 @@ func (o *restoreOptions) writeDataDir(ctx context.Context, cmd *cobra.Command) (
 	})
 	// An age, or the newest state, means another moment by the time that the next host restores it.
 	if err == nil && len(target.Config.InitialCluster) > 1 && o.at.Revision == 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "Restore the other members with --at %v, so that all have the same data.\n", reached)
+		fmt.Fprintf(cmd.ErrOrStderr(), "Restore the other members with --at %v --timeline %s, so that all have the same data.\n", reached, res.Base.Timeline)
 	}
 	return err
 }

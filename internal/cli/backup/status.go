@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -28,7 +29,7 @@ func statusCommand() *cobra.Command {
 		Short: "Show what an archive can restore",
 		Long: `Show an archive's timelines, the periods that can be restored, gaps, missing objects and the last
 verification. The command reads only the names of the objects, so it needs no key; 'muster backup
-verify' checks their contents.
+verify' checks their contents. The exit status is 1 if it reports a problem, such as a missing object.
 
 An idle cluster adds nothing to its archive, so the newest restorable point may be old.`,
 		Example: "  muster backup status --from s3://backups/prod",
@@ -43,11 +44,15 @@ An idle cluster adds nothing to its archive, so the newest restorable point may 
 				return err
 			}
 			if format.json {
-				return writeJSON(cmd.OutOrStdout(), s)
+				err = writeJSON(cmd.OutOrStdout(), s)
+			} else {
+				var text bytes.Buffer
+				s.print(&text)
+				_, err = text.WriteTo(cmd.OutOrStdout())
 			}
-			var text bytes.Buffer
-			s.print(&text)
-			_, err = text.WriteTo(cmd.OutOrStdout())
+			if err == nil && len(s.Missing) > 0 {
+				return fmt.Errorf("%s has %s", v, count(len(s.Missing), "problem"))
+			}
 			return err
 		}),
 	}
@@ -65,18 +70,23 @@ type archiveStatus struct {
 	Gaps      []gapStatus      `json:"gaps"`
 	Missing   []string         `json:"missing"`
 	Unknown   int              `json:"unknown_objects"`
-	// Verification is the last one, and Verified is the time of the last one that succeeded.
+	// UnknownNames holds a few of the unknown objects, preferably from among the bases and segments.
+	UnknownNames []string `json:"unknown_names,omitempty"`
+	Warnings     []string `json:"warnings,omitempty"`
+	// Verification is the newest of the timelines' last results that failed, or else the newest of
+	// all. Verified is the time of the last one that succeeded.
 	Verification *verificationStatus `json:"last_verification"`
 	Verified     time.Time           `json:"last_verified,omitzero"`
 }
 
 type timelineStatus struct {
-	Name       string `json:"name"`
-	Size       int64  `json:"size"`
-	Bases      int    `json:"bases"`
-	Segments   int    `json:"segments"`
-	Encrypted  int    `json:"encrypted"` // how many of the bases and segments
-	Restorable []span `json:"restorable"`
+	Name         string              `json:"name"`
+	Size         int64               `json:"size"`
+	Bases        int                 `json:"bases"`
+	Segments     int                 `json:"segments"`
+	Encrypted    int                 `json:"encrypted"` // how many of the bases and segments
+	Restorable   []span              `json:"restorable"`
+	Verification *verificationStatus `json:"last_verification"`
 }
 
 type span struct {
@@ -130,18 +140,57 @@ func readStatus(ctx context.Context, v *vault.Vault, timeline string) (*archiveS
 			s.Missing = append(s.Missing, m.Error())
 		}
 	}
+	for _, m := range c.Vanished {
+		if shown(m.Timeline) {
+			s.Missing = append(s.Missing, m.Error())
+		}
+	}
+	for _, t := range c.Baseless() {
+		switch {
+		case !shown(t.Name):
+		case time.Since(t.Start) > archive.BaseGrace:
+			s.Missing = append(s.Missing, t.NoBase().Error())
+		default:
+			s.Warnings = append(s.Warnings, t.NoBase().Error())
+		}
+	}
+	if warning := v.Warning(); warning != nil {
+		s.Warnings = append(s.Warnings, warning.Error())
+	}
+	if s.UnknownNames = c.Strays(""); len(s.UnknownNames) == 0 {
+		for _, o := range c.Unknown {
+			s.UnknownNames = append(s.UnknownNames, o.Name)
+		}
+	}
+	s.UnknownNames = s.UnknownNames[:min(len(s.UnknownNames), 5)]
 	for _, g := range c.Gaps() {
 		if shown(g.Before.Timeline) || shown(g.After.Timeline) {
 			s.Gaps = append(s.Gaps, gapStatus{span{pointOf(g.Before.To), pointOf(g.After.From)}, g.Cause})
 		}
 	}
 	verifications, err := v.Verifications(ctx)
-	for _, r := range slices.DeleteFunc(verifications, func(r archive.Verification) bool { return !shown(r.Timeline) }) {
-		if s.Verification = (&verificationStatus{r.Time.Local(), r.OK, r.Reason}); r.OK {
+	s.addResults(verifications)
+	return s, err
+}
+
+// addResults sets the results of the timelines that s lists.
+func (s *archiveStatus) addResults(verifications []archive.Verification) {
+	last := archive.LastResults(verifications)
+	for _, r := range verifications {
+		i := slices.IndexFunc(s.Timelines, func(t timelineStatus) bool { return t.Name == r.Timeline })
+		if i < 0 {
+			continue
+		}
+		if r.OK {
 			s.Verified = r.Time.Local()
 		}
+		if r == last[r.Timeline] {
+			s.Timelines[i].Verification = &verificationStatus{r.Time.Local(), r.OK, r.Reason}
+			if s.Verification == nil || s.Verification.OK || !r.OK {
+				s.Verification = s.Timelines[i].Verification
+			}
+		}
 	}
-	return s, err
 }
 
 func statusOf(t *archive.Timeline) timelineStatus {
@@ -163,7 +212,7 @@ func statusOf(t *archive.Timeline) timelineStatus {
 }
 
 func (s *archiveStatus) print(w io.Writer) {
-	termescape.Fprintf(w, "Archive %s (ID %s): %s in %s\n", s.Location, s.ID, phrase.Bytes(s.Size), count(len(s.Timelines), "timeline"))
+	termescape.Fprintf(w, "Archive %s (ID %s): %s in %s\n", s.Location, cmp.Or(s.ID, "unknown"), phrase.Bytes(s.Size), count(len(s.Timelines), "timeline"))
 	for _, t := range s.Timelines {
 		encryption := "partly encrypted"
 		switch t.Encrypted {
@@ -187,18 +236,38 @@ func (s *archiveStatus) print(w io.Writer) {
 	for _, m := range s.Missing {
 		fmt.Fprintf(w, "Problem: %s\n", m)
 	}
-	if len(s.Gaps)+len(s.Missing) == 0 {
+	for _, warning := range s.Warnings {
+		termescape.Fprintf(w, "Warning: %s\n", warning)
+	}
+	if len(s.Gaps)+len(s.Missing)+len(s.Warnings) == 0 {
 		fmt.Fprintln(w, "No gaps and no missing objects")
 	}
 	if s.Unknown > 0 {
-		fmt.Fprintf(w, "Ignored %s with an unknown name\n", count(s.Unknown, "object"))
+		fmt.Fprintf(w, "Ignored %s with an unknown name, including:\n", count(s.Unknown, "object"))
+		for _, name := range s.UnknownNames {
+			fmt.Fprintf(w, "  %s\n", word(name))
+		}
 	}
-	switch v := s.Verification; {
-	case v == nil:
+	s.printResults(w)
+}
+
+func (s *archiveStatus) printResults(w io.Writer) {
+	if s.Verification == nil {
 		fmt.Fprintln(w, "Never verified: run 'muster backup verify'")
-	case v.OK:
-		fmt.Fprintf(w, "Last verified at %s\n", moment.Format(v.Time.Truncate(time.Second)))
-	default:
-		termescape.Fprintf(w, "The last verification FAILED at %s: %s\n", moment.Format(v.Time.Truncate(time.Second)), v.Reason)
+		return
+	}
+	for _, t := range s.Timelines {
+		var which string
+		if len(s.Timelines) > 1 {
+			which = " (timeline " + t.Name + ")"
+		}
+		switch v := t.Verification; {
+		case v == nil:
+			fmt.Fprintf(w, "Never verified%s\n", which)
+		case v.OK:
+			fmt.Fprintf(w, "Last verified at %s%s\n", moment.Format(v.Time.Truncate(time.Second)), which)
+		default:
+			termescape.Fprintf(w, "The last verification FAILED at %s%s: %s\n", moment.Format(v.Time.Truncate(time.Second)), which, v.Reason)
+		}
 	}
 }

@@ -22,8 +22,9 @@ func verifyCommand() *cobra.Command {
 that the cluster logged, and with each base. The command names every damaged or missing object, and
 then exits with status 1. It also lists the gaps, which are not failures by themselves.
 
-The result is recorded in the archive, where 'muster backup status' and the runner find it. A wrong or
-missing key is not recorded.`,
+The result for each timeline is recorded in the archive, where 'muster backup status' and the runner
+find it. A wrong or missing key is not recorded, unless the key opens the neighboring objects, which
+suggests damage. While the newest timeline has no base, the command fails and records no success.`,
 		Example: "  muster backup verify --from s3://backups/prod --identity backup.key",
 		Args:    cobra.NoArgs,
 		RunE: interruptible(func(ctx context.Context, cmd *cobra.Command) error {
@@ -50,6 +51,11 @@ missing key is not recorded.`,
 func printReport(w io.Writer, r replay.Report, err error) {
 	for _, p := range r.Problems {
 		termescape.Fprintf(w, "Problem: %v\n", p)
+	}
+	if errors.Is(err, replay.ErrFailed) { // otherwise err names them
+		for _, p := range r.Baseless {
+			termescape.Fprintf(w, "Not verified: %v\n", p)
+		}
 	}
 	if r.Bases+r.Segments == 0 {
 		return

@@ -10,6 +10,7 @@
 //	message Response {
 //	  uint64 refusal = 1; uint64 applied = 2; int64 revision = 3; int64 max_time = 4;
 //	  uint64 lineage = 5; uint64 history = 6; bool has_leader = 7; int64 size = 8; bytes data = 9;
+//	  bytes check = 10;
 //	}
 //
 // The data fields of a stream's responses form one sequence of bytes, so that the size of a message
@@ -78,12 +79,13 @@ type Response struct {
 	HasLeader         bool
 	Size              int64 // of the whole snapshot, including its digest; only for Base
 	Data              []byte
+	Check             []byte // the hash of the view, as the body of a HashCheck command
 }
 
 // Encode returns the encoding of r, which shares no memory with r.
 func (r *Response) Encode() []byte {
-	const fields = 9 * (1 + binary.MaxVarintLen64)
-	b := make([]byte, 0, fields+len(r.Data))
+	const fields = 10 * (1 + binary.MaxVarintLen64)
+	b := make([]byte, 0, fields+len(r.Data)+len(r.Check))
 	b = pbwire.AppendInt(b, 1, uint64(r.Refusal))
 	b = pbwire.AppendInt(b, 2, r.Applied)
 	b = pbwire.AppendInt(b, 3, r.Revision)
@@ -95,10 +97,13 @@ func (r *Response) Encode() []byte {
 	if len(r.Data) > 0 {
 		b = pbwire.AppendBytes(b, 9, r.Data)
 	}
+	if len(r.Check) > 0 {
+		b = pbwire.AppendBytes(b, 10, r.Check)
+	}
 	return b
 }
 
-// DecodeResponse decodes a response. Its data aliases b.
+// DecodeResponse decodes a response. Its data and check alias b.
 func DecodeResponse(b []byte) (r Response, err error) {
 	for len(b) > 0 {
 		var f pbwire.Field
@@ -124,6 +129,8 @@ func DecodeResponse(b []byte) (r Response, err error) {
 			r.Size = int64(f.Uint)
 		case 9:
 			r.Data = f.Bytes
+		case 10:
+			r.Check = f.Bytes
 		}
 	}
 	return r, nil

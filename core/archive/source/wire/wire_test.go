@@ -11,12 +11,12 @@ import (
 
 // Members and runners of different releases exchange these bytes.
 func TestEncodingsAreStable(t *testing.T) {
-	r := Response{Diverged, 2, 3, 4, historyid.ID{Lineage: 5, History: 6}, true, 8, AppendEntryHeader(nil, 300, 2, 1, 0)}
-	const response = "\x08\x03\x10\x02\x18\x03\x20\x04\x28\x05\x30\x06\x38\x01\x40\x08\x4a\x05\xac\x02\x02\x01\x00"
+	r := Response{Diverged, 2, 3, 4, historyid.ID{Lineage: 5, History: 6}, true, 8, AppendEntryHeader(nil, 300, 2, 1, 0), []byte("h")}
+	const response = "\x08\x03\x10\x02\x18\x03\x20\x04\x28\x05\x30\x06\x38\x01\x40\x08\x4a\x05\xac\x02\x02\x01\x00\x52\x01h"
 	if got := r.Encode(); string(got) != response {
 		t.Errorf("response: got %q, want %q", got, response)
 	}
-	if got, err := DecodeResponse([]byte(response + "\x50\x01")); err != nil || !reflect.DeepEqual(got, r) {
+	if got, err := DecodeResponse([]byte(response + "\x58\x01")); err != nil || !reflect.DeepEqual(got, r) {
 		t.Errorf("a response with an unknown field: got %+v, %v", got, err)
 	}
 	a := archive.Anchor{Index: 7, Digest: archive.Digest([]byte("twelve bytes"))}

@@ -64,7 +64,8 @@ const (
 	pollInterval = 500 * time.Millisecond
 	// reviewInterval is the period of the checks of the archive.
 	reviewInterval = 20 * time.Second
-	lockTTL        = 10 * time.Second
+	// lockTTL need not be short, because a standby starts to work before the lock expires.
+	lockTTL = 6 * time.Second
 	// shutdownLimit is how long the last uploads may take.
 	shutdownLimit = 10 * time.Second
 )

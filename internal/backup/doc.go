@@ -4,7 +4,7 @@
 // parts, each of which runs in its own goroutine:
 //
 //   - The keeper holds the archive's lock and writes its status record. It starts a worker unless
-//     another runner holds the lock.
+//     another runner holds the lock and is well; see standby.go.
 //   - The reviewer notices verifications made elsewhere, and an archive that was replaced.
 //   - The worker's reader follows one member's log into a buffer, and chooses the timeline.
 //   - The worker's uploader turns the buffer into segments.

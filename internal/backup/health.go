@@ -10,14 +10,15 @@ import (
 type operation string
 
 const (
-	opUpload operation = "upload"
-	opList   operation = "list"
-	opRead   operation = "read"
-	opBase   operation = "base"
-	opVerify operation = "verify"
-	opPrune  operation = "prune"
-	opLock   operation = "lock"
-	opRecord operation = "record"
+	opUpload  operation = "upload"
+	opList    operation = "list"
+	opRead    operation = "read"
+	opBase    operation = "base"
+	opVerify  operation = "verify"
+	opPrune   operation = "prune"
+	opResults operation = "results"
+	opLock    operation = "lock"
+	opRecord  operation = "record"
 )
 
 // operations lists all operations. Of several failures, the first is reported as the reason.
@@ -31,6 +32,7 @@ var operations = []struct {
 	{opBase, "cannot take a base"},
 	{opVerify, "cannot verify the archive"},
 	{opPrune, "cannot delete expired objects"},
+	{opResults, "cannot read the results of verifications"},
 	{opLock, "cannot use the archive's lock"},
 	{opRecord, "cannot write the status record"},
 }

@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"strings"
 	"time"
 
 	"github.com/musterhq/muster/internal/backupstatus"
+	"github.com/musterhq/muster/internal/moment"
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
@@ -20,14 +22,20 @@ type keeper struct {
 	session *sdk.Session // the latest, which may have ended
 	lock    *lock.Lock
 
+	holder     sdk.KV    // the key of the other runner that last held the lock
+	soundSince time.Time // since when the worker has done better than that runner
+	evicted    time.Time // when this runner last took the lock from another
+	late       time.Time // since when the worker has been late, if that was logged
+
 	stored   []byte    // the record in the cluster
 	storedAt time.Time // when it was read; zero if it must be read again
+	replaced []string  // the keys of the records that the next write removes
 	// notBefore delays the next write after a refusal, which may have cost a log entry.
 	notBefore time.Time
 }
 
 func (k *keeper) run(ctx context.Context) {
-	stagger := rand.N(lockTTL / 2)
+	stagger := rand.N(patience / 3)
 	lastHeld, announced := time.Now(), false
 	for {
 		state := k.claim(ctx)
@@ -38,7 +46,9 @@ func (k *keeper) run(ctx context.Context) {
 			lastHeld = time.Now()
 		}
 		w := k.worker.Load()
-		switch work := shouldWork(state, w != nil, time.Since(lastHeld), stagger); {
+		k.standingIn.Store(state == lockTaken)
+		work := shouldWork(state, w != nil, time.Since(lastHeld), stagger) || state == lockTaken && k.standIn(ctx)
+		switch {
 		case work && w == nil:
 			if state == lockHeld {
 				_ = k.readRecord(ctx) // for the worker's sake; publish tries again and reports a failure
@@ -46,11 +56,12 @@ func (k *keeper) run(ctx context.Context) {
 			k.log.Info("backing up", "destination", k.vault.String(), "archive", k.vault.ID(), "locked", state == lockHeld)
 			k.startWorker(ctx)
 			announced = false
-		case state == lockTaken && !announced:
+		case !work && state == lockTaken && !announced:
 			k.log.Info("standing by, because another runner holds the archive's lock", "destination", k.vault.String(), "archive", k.vault.ID())
 			k.stopWorker(ctx)
 			announced = true
 		}
+		k.logLateness()
 		if state == lockHeld {
 			k.publish(ctx)
 		}
@@ -62,11 +73,33 @@ func (k *keeper) run(ctx context.Context) {
 	k.release(ctx)
 }
 
+// logLateness logs when the worker becomes late and when it catches up. Storage that is slow or
+// frozen causes no error that would be logged.
+func (k *keeper) logLateness() {
+	w, now := k.worker.Load(), time.Now()
+	if w == nil {
+		k.late = time.Time{}
+		return
+	}
+	switch since, _ := k.lateness(now, w.standing()); {
+	case !since.IsZero() && k.throttle.allows(now, "late"):
+		k.log.Warn("the backup is late, because the storage or the members are slow or failing",
+			"for", now.Sub(since).Round(time.Second), "upload_in_progress", w.snapshot().uploading)
+		k.late = since
+	case since.IsZero() && !k.late.IsZero():
+		k.log.Info("the backup has caught up", "after", now.Sub(k.late).Round(time.Second))
+		k.late = time.Time{}
+	}
+}
+
 // claim takes the lock if it is free, and returns its state. A standby only reads, so that it adds
 // nothing to the log.
 func (k *keeper) claim(parent context.Context) lockState {
 	if k.lock != nil && k.lock.Context().Err() == nil {
 		return lockHeld
+	}
+	if k.lock != nil && k.session.Err() == nil {
+		k.notBefore = time.Now().Add(silenceLimit) // a standby has removed the key to take over
 	}
 	k.lock, k.storedAt = nil, time.Time{}
 	ctx, cancel := context.WithTimeout(parent, 2*silenceLimit)
@@ -81,6 +114,7 @@ func (k *keeper) claim(parent context.Context) lockState {
 		// A key without a lease belongs to no runner, and would never expire.
 		if holder.Lease != 0 && (k.session == nil || holder.Lease != k.session.Lease()) {
 			k.note(parent, opLock, nil)
+			k.holder = holder
 			return lockTaken
 		}
 	}
@@ -133,14 +167,14 @@ func (k *keeper) release(ctx context.Context) {
 	}
 }
 
-// readRecord reads the archive's record. It also removes the records of the archives that this one
-// has replaced, which would be reported as late for ever.
+// readRecord reads the archive's record. It also finds the records of the archives that this one
+// has replaced, which would be reported as late for ever, and notes their loss.
 func (k *keeper) readRecord(ctx context.Context) error {
 	records, err := k.client.Get(ctx, backupstatus.RecordPrefix, sdk.WithPrefix())
 	if err != nil {
 		return err
 	}
-	k.stored = nil
+	k.stored, k.replaced = nil, nil
 	for _, kv := range records.KVs {
 		id := strings.TrimPrefix(kv.Key, backupstatus.RecordPrefix)
 		old, err := backupstatus.Decode(kv.Value)
@@ -148,27 +182,21 @@ func (k *keeper) readRecord(ctx context.Context) error {
 		case id == k.vault.ID():
 			k.stored = kv.Value
 			k.inherit(old)
-		// On another host, the same path may be another directory.
-		case err == nil && old.Destination == k.vault.String() && (old.Host == k.cfg.Host || strings.Contains(old.Destination, "://")):
-			if err := k.removeRecord(ctx, id); err != nil {
+		case err == nil && place(old) == k.place():
+			holders, err := k.client.Get(ctx, backupstatus.LockName(id)+"/", sdk.WithPrefix())
+			if err != nil {
 				return err
+			}
+			if len(holders.KVs) > 0 {
+				continue
+			}
+			if k.replaced = append(k.replaced, kv.Key); !old.FirstBackup.IsZero() {
+				k.noteLoss(fmt.Sprintf("the archive %s, begun at %s, is gone: the destination was emptied, replaced or unmounted", id, moment.Format(old.FirstBackup)))
 			}
 		}
 	}
 	k.storedAt = time.Now()
 	return nil
-}
-
-// removeRecord removes the record of another archive, unless that archive has a runner.
-func (k *keeper) removeRecord(ctx context.Context, id string) error {
-	holders, err := k.client.Get(ctx, backupstatus.LockName(id)+"/", sdk.WithPrefix())
-	if err != nil || len(holders.KVs) > 0 {
-		return err
-	}
-	if _, err = k.client.Delete(ctx, backupstatus.Key(id)); err == nil {
-		k.log.Info("removed the status record of an earlier archive at this destination", "archive", id)
-	}
-	return err
 }
 
 // publish writes the record if it has changed.
@@ -183,15 +211,18 @@ func (k *keeper) publish(ctx context.Context) {
 		}
 	}
 	value := backupstatus.Encode(k.record(time.Now()))
-	if bytes.Equal(value, k.stored) {
+	if bytes.Equal(value, k.stored) && len(k.replaced) == 0 {
 		k.note(ctx, opRecord, nil)
 		return
 	}
-	put := sdk.OpPut(backupstatus.Key(k.vault.ID()), value)
-	resp, err := k.client.Txn(ctx, sdk.Txn{If: k.lock.Guard(), Then: []sdk.Op{put}})
+	ops := []sdk.Op{sdk.OpPut(backupstatus.Key(k.vault.ID()), value)}
+	for _, key := range k.replaced {
+		ops = append(ops, sdk.OpDelete(key))
+	}
+	resp, err := k.client.Txn(ctx, sdk.Txn{If: k.lock.Guard(), Then: ops})
 	switch k.note(ctx, opRecord, err); {
 	case err == nil && resp.Succeeded:
-		k.stored = value
+		k.stored, k.replaced = value, nil
 	case err == nil || sdk.IsTransient(err):
 		k.storedAt = time.Time{}
 	default:
@@ -203,17 +234,25 @@ func (k *keeper) publish(ctx context.Context) {
 func (k *keeper) record(now time.Time) backupstatus.Record {
 	old, _ := backupstatus.Decode(k.stored) // a missing or unreadable record has nothing to keep
 	r := old
-	r.Destination, r.Host, r.Lease = k.vault.String(), k.cfg.Host, k.session.Lease()
-	r.LateAfter, r.VerifyWithin = k.cfg.LateAfter, k.cfg.VerifyWithin
+	k.sign(&r)
+	r.Lease = k.session.Lease()
 	k.describe(&r)
+	k.known.Lock()
+	r.Rekeyed = k.known.rekeyed
+	k.known.losses.describe(&r, now, k.known.verifications)
+	k.known.Unlock()
 	w := k.worker.Load()
 	standing := w.standing()
 
+	unverified := r.Verified.IsZero() && r.VerifyFailed.IsZero() || r.Verified.Before(r.Rekeyed)
+	r.Verifying = unverified && k.cfg.canVerify() && !k.isFailing(opVerify, opResults)
+	r.BaseFailingSince, r.BaseReason = time.Time{}, ""
 	k.mu.Lock()
-	defer k.mu.Unlock()
-	_, unverifiable := k.faults[opVerify]
-	r.Verifying = k.cfg.canVerify() && !unverifiable && r.Verified.IsZero() && r.VerifyFailed.IsZero()
-	r.FailingSince, r.Reason = k.faults.lateness(now, standing, k.cfg.Interval, min(2*silenceLimit, k.cfg.LateAfter/2))
+	if f, failing := k.faults[opBase]; failing && now.Sub(f.since) > k.cfg.LateAfter {
+		r.BaseFailingSince, r.BaseReason = f.since, f.reason
+	}
+	k.mu.Unlock()
+	r.FailingSince, r.Reason = k.lateness(now, standing)
 	switch {
 	case old.FailingSince.IsZero():
 	case !r.FailingSince.IsZero(): // one failure has led to another

@@ -26,6 +26,8 @@ type maintainer struct {
 	relist   time.Time // when the next listing is due
 	compared uint64    // the index up to which other writers' segments were checked
 	staleKey bool      // the newest base needs a key that the runner lacks
+	hadBase  bool      // the last listing had a base
+	lost     bool      // the last listing lacked objects that the end of the timeline needs
 }
 
 // maintain runs the worker's maintainer until ctx ends.
@@ -55,6 +57,9 @@ func (m *maintainer) step(ctx context.Context) bool {
 	var err error
 	switch t {
 	case noTask:
+		if m.isFailing(opBase) && !m.schedule.needsBase(time.Now(), m.facts()) {
+			m.note(ctx, opBase, nil) // another runner has taken it
+		}
 		return false
 	case baseTask:
 		err = m.takeBase(ctx)
@@ -87,12 +92,18 @@ func (m *maintainer) list(ctx context.Context) {
 	if intervals := c.Intervals(); len(intervals) > 0 && m.known.firstBackup.IsZero() {
 		m.known.firstBackup = time.Unix(0, intervals[0].From.Time)
 	}
+	m.known.losses.count(c.Missing())
 	m.known.Unlock()
 
 	t := c.Timeline(p.timeline)
-	if hasLostObjects(t, p.uploaded) && m.throttle.allows(time.Now(), "lost") {
+	lost := hasLostObjects(t, p.uploaded) || m.hadBase && len(t.Bases) == 0
+	if lost && !m.lost {
 		m.log.Warn("the archive has lost objects; taking a new base", "timeline", p.timeline)
+		if t == nil || len(t.Missing) == 0 {
+			m.noteLoss("the newest base or segments are missing from " + p.timeline)
+		}
 	}
+	m.lost, m.hadBase = lost, t != nil && len(t.Bases) > 0
 	unusable := m.facts().unusable
 	m.update(func(p *progress) { p.unusable = unusable })
 	if t != nil {
@@ -123,8 +134,9 @@ func (m *maintainer) facts() facts {
 
 	m.known.Lock()
 	defer m.known.Unlock()
-	rekeyed := m.staleKey || f.base.Encrypted == m.cfg.Unencrypted || m.known.recipients != "" && m.known.recipients != m.cfg.recipientsDigest()
-	f.unusable = t.NeedsBase() || hasLostObjects(t, m.listedAt.uploaded) || rekeyed
+	f.rekeyed = m.known.rekeyed
+	f.otherKeys = m.staleKey || f.base.Encrypted == m.cfg.Unencrypted || m.known.recipients != "" && m.known.recipients != m.cfg.recipientsDigest()
+	f.unusable = t.NeedsBase() || hasLostObjects(t, m.listedAt.uploaded) || f.otherKeys
 	f.verifications = slices.DeleteFunc(slices.Clone(m.known.verifications), func(v archive.Verification) bool { return v.Timeline != t.Name })
 	return f
 }
@@ -183,7 +195,12 @@ func (m *maintainer) takeBase(ctx context.Context) error {
 	}
 	m.metrics.uploaded("base", base.Size)
 	m.log.Info("took a base", "name", base.Name(), "revision", base.Revision, "bytes", base.Size, "duration", time.Since(began).Round(time.Millisecond))
+	f := m.facts()
 	m.known.Lock()
+	// On a new timeline, only the recorded digest shows a change.
+	if f.otherKeys && f.base.Index > 0 || m.known.recipients != "" && m.known.recipients != m.cfg.recipientsDigest() {
+		m.known.rekeyed = time.Now()
+	}
 	m.known.recipients, m.staleKey = m.cfg.recipientsDigest(), false
 	m.known.Unlock()
 	if m.list(ctx); m.listing != nil && m.facts().unusable {
@@ -256,6 +273,9 @@ func (m *maintainer) prune(ctx context.Context) error {
 	// The last verified chain may have changed since the listing.
 	if m.list(ctx); m.listing == nil {
 		return errors.New("the archive cannot be listed")
+	}
+	if m.isFailing(opResults) {
+		return errors.New("the last verified chain, which must be kept, is unknown")
 	}
 	deleted, err := m.vault.Prune(ctx, m.listing.Prune(m.listedAt.timeline, cutoff))
 	if deleted > 0 {

@@ -26,6 +26,7 @@ type reader struct {
 	avoid    string    // the endpoint that failed last
 	timeouts int       // consecutive timeouts, each of which makes the next one longer
 	doubted  time.Time // since when some, but not all, members have been unable to continue
+	deferred time.Time // since when a new timeline has been left to the lock's holder
 }
 
 // read runs the worker's reader until ctx ends.
@@ -34,7 +35,7 @@ func (w *worker) read(ctx context.Context) {
 	for backoff := newBackoff(); ; {
 		f, err := r.connect(ctx)
 		if f != nil {
-			r.doubted = time.Time{}
+			r.doubted, r.deferred = time.Time{}, time.Time{}
 			began := time.Now()
 			if r.avoid != "" && r.throttle.allows(began, "follow "+f.endpoint) {
 				r.log.Info("reading the log again", "endpoint", f.endpoint)
@@ -64,7 +65,8 @@ func (w *worker) read(ctx context.Context) {
 func (r *reader) timeout() time.Duration { return silenceLimit << min(r.timeouts/2, 2) }
 
 // connect returns a feed that continues the buffer, and changes the timeline if necessary. It
-// returns neither a feed nor an error if the storage has failed, which has then been noted.
+// returns neither a feed nor an error if the storage has failed, which has then been noted, or if
+// another runner should start the timeline.
 func (r *reader) connect(ctx context.Context) (*feed, error) {
 	history := r.history()
 	if !history.Known() {
@@ -91,6 +93,7 @@ func (r *reader) connect(ctx context.Context) (*feed, error) {
 	}
 	catalog, err := r.catalog(ctx)
 	if err != nil {
+		r.deferred = time.Time{}
 		return nil, nil //nolint:nilerr // see above
 	}
 	r.warnOfPlaintext(catalog)
@@ -109,6 +112,15 @@ func (r *reader) connect(ctx context.Context) (*feed, error) {
 		}
 		if cause = err; errors.Is(err, source.ErrReleased) {
 			break // so are the tips of the remaining timelines
+		}
+	}
+	// Two new timelines would overlap, and a restore would have to be told which one to use.
+	if r.standingIn.Load() {
+		if r.deferred.IsZero() {
+			r.deferred = time.Now()
+		}
+		if time.Since(r.deferred) < patience {
+			return nil, nil
 		}
 	}
 	return r.startTimeline(ctx, catalog, history, cause)
@@ -219,7 +231,13 @@ func (r *reader) consume(ctx context.Context, f *feed) error {
 				return errRestored
 			}
 			now := time.Now()
-			r.update(func(p *progress) { p.buffer.add(now, b) })
+			r.update(func(p *progress) {
+				if received == 0 && p.bytes == 0 && !p.uploading {
+					// The backlog has waited for another runner, so all of it is due.
+					p.buffer.flushAt = max(p.buffer.flushAt, b.Applied)
+				}
+				p.buffer.add(now, b)
+			})
 			if received++; received > 1 {
 				r.timeouts = 0
 			}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/core/archive"
@@ -22,6 +23,8 @@ type site struct {
 	vault *vault.Vault
 	end   context.CancelCauseFunc
 
+	standingIn atomic.Bool // another runner holds the lock
+
 	reviewing sync.Mutex // keeps an older listing from replacing a newer one
 	known     struct {
 		sync.Mutex
@@ -30,6 +33,8 @@ type site struct {
 		firstBackup   time.Time
 		// recipients is the digest of the newest base's recipients, or empty if they are unknown.
 		recipients string
+		rekeyed    time.Time // see backupstatus.Record
+		losses     losses
 	}
 }
 
@@ -70,9 +75,15 @@ func (s *site) review(ctx context.Context) error {
 	if err == nil {
 		verifications, err = s.vault.Verifications(ctx)
 	}
+	if errors.As(err, new(resultsError)) {
+		s.note(ctx, opResults, err)
+		s.note(ctx, opList, nil)
+		return nil
+	}
 	if s.note(ctx, opList, err); err != nil {
 		return err
 	}
+	s.note(ctx, opResults, nil)
 	s.known.Lock()
 	s.known.listed, s.known.verifications = true, verifications
 	s.known.Unlock()
@@ -100,6 +111,9 @@ func (s *site) inherit(old backupstatus.Record) {
 	defer s.known.Unlock()
 	if !old.FirstBackup.IsZero() {
 		s.known.firstBackup = old.FirstBackup
+	}
+	if old.Rekeyed.After(s.known.rekeyed) {
+		s.known.rekeyed = old.Rekeyed
 	}
 	if s.known.recipients == "" || s.worker.Load() == nil {
 		s.known.recipients = old.Recipients

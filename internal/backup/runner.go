@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,9 +36,10 @@ type runner struct {
 	abort    context.CancelCauseFunc // ends Run with a fatalError
 	throttle throttle
 
-	worker  atomic.Pointer[worker]       // nil on a standby
-	newest  atomic.Pointer[historyid.ID] // the history of the newest timeline at the start
-	written atomic.Bool                  // an upload has succeeded
+	worker   atomic.Pointer[worker]       // nil on a standby
+	newest   atomic.Pointer[historyid.ID] // the history of the newest timeline at the start
+	unopened atomic.Bool                  // the last attempt to open the archive failed
+	written  atomic.Bool                  // an upload has succeeded
 
 	mu     sync.Mutex
 	faults faults
@@ -100,8 +102,13 @@ func (r *runner) run(ctx context.Context) (err error) {
 	if r.cfg.Ready != nil && ctx.Err() == nil {
 		r.cfg.Ready()
 	}
+	h := herald{runner: r}
+	defer h.retire()
 	for backoff := newBackoff(); ctx.Err() == nil; v = r.openArchive(ctx) {
-		if v != nil {
+		if v == nil {
+			h.report(ctx)
+		} else {
+			h.retire()
 			r.serve(ctx, v)
 			backoff.Reset()
 		}
@@ -116,11 +123,12 @@ func newBackoff() retry.Backoff { return retry.Jittered(pollInterval/5, 6*pollIn
 
 // openArchive opens or creates the archive. It returns nil after a failure.
 func (r *runner) openArchive(ctx context.Context) *vault.Vault {
-	v, err := vault.Create(ctx, r.cfg.Store, vault.Encryption{Recipients: r.cfg.Recipients, None: r.cfg.Unencrypted})
+	v, err := vault.Create(ctx, tolerantStore{r.cfg.Store}, vault.Encryption{Recipients: r.cfg.Recipients, None: r.cfg.Unencrypted})
 	var c *archive.Catalog
 	if err == nil {
 		c, err = v.Catalog(ctx)
 	}
+	r.unopened.Store(err != nil)
 	if r.noteStorage(ctx, opList, err); err != nil {
 		return nil
 	}
@@ -207,10 +215,29 @@ func (r *runner) noteStorage(ctx context.Context, op operation, err error) {
 	r.note(ctx, op, err)
 }
 
+// isFailing reports whether the last attempt of any of the operations failed.
+func (r *runner) isFailing(ops ...operation) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.ContainsFunc(ops, func(op operation) bool { return !r.faults[op].since.IsZero() })
+}
+
+// lateness calls [faults.lateness] with the runner's limits.
+func (r *runner) lateness(now time.Time, s standing) (since time.Time, reason string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.faults.lateness(now, s, r.cfg.Interval, min(2*silenceLimit, r.cfg.LateAfter/2))
+}
+
 // lag returns the value of the metric of that name.
 func (r *runner) lag() float64 {
 	if w := r.worker.Load(); w != nil {
 		return w.lag(time.Now()).Seconds()
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if f, failing := r.faults[opList]; failing && r.unopened.Load() {
+		return time.Since(f.since).Seconds()
 	}
 	return 0
 }

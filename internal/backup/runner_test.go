@@ -70,8 +70,8 @@ func TestStandbyTakesOver(t *testing.T) {
 		f.archives(12*time.Second, f.put("for the second"))
 		wire.frozen.Store(true)
 		revision := f.put("for the third")
+		f.archives(4500*time.Millisecond, revision)
 		f.within(13*time.Second, "the third takes over from a silent one", func() bool { return f.record().Host == "third" })
-		f.archives(2*time.Second, revision)
 
 		wire.frozen.Store(false)
 		f.within(time.Minute, "the second yields", func() bool { return second.metric("active") == 0 })
@@ -79,6 +79,31 @@ func TestStandbyTakesOver(t *testing.T) {
 		if err := f.verify(); err != nil || third.metric("active") != 1 {
 			f.Errorf("verification: %v; the third runner is active: %v", err, third.metric("active"))
 		}
+	})
+}
+
+func TestStandbyReplacesAFailingRunner(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		first, other := f.start(), &store{memory: f.store.memory}
+		second := f.launch(func(cfg *Config) { cfg.Store, cfg.Host = other, "second" })
+		time.Sleep(30 * time.Second)
+		if second.logged("backing up") != 0 {
+			f.Fatal("the standby worked beside a healthy runner")
+		}
+		f.store.fail("put", errOutage)
+		other.fail("put", errOutage)
+		revision := f.put("stuck")
+		time.Sleep(time.Minute)
+		if writes := f.member.View().KV.Rev() - revision; writes != 1 {
+			f.Errorf("%d writes while neither runner could upload", writes)
+		}
+		other.heal()
+		f.archives(5*time.Second, revision)
+		f.within(30*time.Second, "the second runner has taken over", func() bool {
+			r := f.record()
+			return r.Host == "second" && r.FailingSince.IsZero() && first.metric("active") == 0
+		})
+		f.wantTimelines(1)
 	})
 }
 

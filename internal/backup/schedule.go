@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/core/archive"
@@ -27,10 +28,12 @@ const (
 
 // facts are what the schedule needs to know about the current timeline.
 type facts struct {
-	base     archive.Base // the newest
-	unusable bool         // the end of the timeline cannot be restored, or not with the current keys
-	logSize  int64        // of the segments after the base
-	changed  uint64       // the index of the last entry that was not bookkeeping
+	base      archive.Base // the newest
+	unusable  bool         // the end of the timeline cannot be restored, or not with the current keys
+	otherKeys bool         // the newest base is not for the current keys
+	rekeyed   time.Time    // when the first base for the current keys was taken, if they have changed
+	logSize   int64        // of the segments after the base
+	changed   uint64       // the index of the last entry that was not bookkeeping
 	// verifications are those of the timeline, oldest first.
 	verifications []archive.Verification
 }
@@ -100,14 +103,16 @@ func (s *schedule) baseTime(f facts) time.Time {
 	return s.started
 }
 
-// firstFailure returns the last verification if it failed and its predecessor did not. A new base
-// gets past a damaged object, but is no remedy for a failure that recurs.
-func (f facts) firstFailure() (_ archive.Verification, ok bool) {
-	n := len(f.verifications)
-	if n == 0 || f.verifications[n-1].OK || n > 1 && !f.verifications[n-2].OK {
-		return archive.Verification{}, false
+// firstFailure returns the first of the verifications that have failed since the last success. A
+// new base gets past a damaged object, but more of them are no remedy for a failure that recurs.
+func (f facts) firstFailure() (first archive.Verification, ok bool) {
+	for _, v := range slices.Backward(f.verifications) {
+		if v.OK {
+			break
+		}
+		first, ok = v, true
 	}
-	return f.verifications[n-1], true
+	return first, ok
 }
 
 func (s *schedule) needsBase(now time.Time, f facts) bool {
@@ -129,7 +134,7 @@ func (s *schedule) needsVerification(now time.Time, f facts) bool {
 			last = v.Time
 		}
 	}
-	return now.Sub(last) >= s.verifyEvery
+	return now.Sub(last) >= s.verifyEvery || last.Before(f.rekeyed) && !f.rekeyed.After(now)
 }
 
 func (s *schedule) needsPrune(now time.Time, f facts) bool {

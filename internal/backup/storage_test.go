@@ -1,10 +1,12 @@
 package backup
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -12,8 +14,11 @@ import (
 	"filippo.io/age"
 
 	"github.com/musterhq/muster/core/archive"
+	"github.com/musterhq/muster/core/archive/replay"
 	"github.com/musterhq/muster/internal/agefile"
 	"github.com/musterhq/muster/internal/backupstatus"
+	"github.com/musterhq/muster/internal/blob"
+	"github.com/musterhq/muster/internal/moment"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -42,6 +47,9 @@ func TestStorageOutageIsReportedAndSurvived(t *testing.T) {
 		f.archives(0, first)
 		f.within(10*time.Second, "the record is clear", func() bool { return f.record().FailingSince.IsZero() })
 		f.wantTimelines(1)
+		if p.logged("the backup is late") == 0 || p.logged("has caught up") != 1 {
+			f.Error("the delay and its end were not logged")
+		}
 	})
 }
 
@@ -120,6 +128,9 @@ func TestLostObjectsLeadToANewBase(t *testing.T) {
 				f.within(30*time.Second, "a second base", func() bool { return p.logged("took a base") == 2 })
 				f.archives(12*time.Second, f.put("afterwards"))
 				time.Sleep(2 * reviewInterval)
+				if r := f.record(); !r.HasLoss(time.Now()) || r.HasLoss(time.Now().Add(day)) {
+					f.Errorf("the loss is not reported for a day: %+v", r)
+				}
 				records, err := f.client.Get(f.Context(), backupstatus.RecordPrefix, sdk.WithPrefix())
 				if err != nil || len(records.KVs) != 1 || f.record().Lease == 0 || p.logged("took a base") != 2 {
 					f.Errorf("%d bases, records %v: %v", p.logged("took a base"), records.KVs, err)
@@ -134,13 +145,112 @@ func TestDamageIsReportedAndLeadsToANewBase(t *testing.T) {
 		p := f.start()
 		tip, _ := f.catalog().Timelines[0].Tip()
 		f.must(nil, f.direct.Put(f.Context(), tip.Name(), strings.NewReader("junk"), 4))
-		if f.verify() == nil {
-			f.Fatal("the verification missed the damage")
+		for range 2 {
+			if time.Sleep(time.Millisecond); f.verify() == nil {
+				f.Fatal("the verification missed the damage")
+			}
 		}
 		f.within(30*time.Second, "the record names the object", func() bool { return strings.Contains(f.record().VerifyReason, tip.Name()) })
 		f.within(5*time.Second, "a second base", func() bool { return p.logged("took a base") == 2 })
 		f.archives(12*time.Second, f.put("afterwards"))
+
+		// A verification that starts after the damage does not end the report.
+		v, err := f.open()
+		f.must(nil, err)
+		f.must(replay.Verify(f.Context(), v, replay.VerifyOptions{OnlyNewest: true}))
+		time.Sleep(reviewInterval + time.Second)
+		r := f.record()
+		if fault, _ := r.Unverified(time.Now(), backupstatus.Runner{}); fault == backupstatus.None || !strings.Contains(r.Loss, tip.Name()) {
+			f.Errorf("the record is %+v", r)
+		}
 	})
+}
+
+func TestDamagedBaseOfAnIdleClusterIsReplaced(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		p := f.start()
+		for bases := 2; bases <= 3; bases++ {
+			base, _ := f.catalog().Timelines[0].NewestBase()
+			f.must(nil, f.direct.Put(f.Context(), base.Name(), strings.NewReader("junk"), 4))
+			if f.verify() == nil {
+				f.Fatal("the verification missed the damage")
+			}
+			f.within(30*time.Second, "another base", func() bool { return p.logged("took a base") == bases })
+			f.restores(moment.Moment{}, "", "started")
+			v, err := f.open()
+			f.must(nil, err)
+			f.must(replay.Verify(f.Context(), v, replay.VerifyOptions{OnlyNewest: true}))
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+func TestBaseThatKeepsFailingIsReported(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.start()
+		f.store.fail("put .*/base/", errOutage)
+		v, err := f.open()
+		f.must(nil, err)
+		f.must(nil, v.MarkVerified(f.Context(), archive.Verification{Timeline: f.catalog().Timelines[0].Name, Time: time.Now()}))
+		f.within(2*time.Minute, "the record has the failure", func() bool { return f.record().BaseReason != "" })
+		f.store.heal()
+		f.within(2*time.Minute, "the record is clear", func() bool { return f.record().BaseReason == "" })
+	})
+}
+
+func TestUnreadableResultsDoNotStopTheBackup(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.start().stop()
+		p := f.start(func(cfg *Config) { cfg.Store = deniedResults{f.store} })
+		time.Sleep(2 * reviewInterval)
+		if r := f.record(); !r.FailingSince.IsZero() || p.logged("cannot read the results") == 0 {
+			f.Errorf("the record is %+v", r)
+		}
+	})
+}
+
+type deniedResults struct{ blob.Store }
+
+func (s deniedResults) List(ctx context.Context, prefix string) ([]blob.Object, error) {
+	objects, _ := s.Store.List(ctx, prefix)
+	objects = slices.DeleteFunc(objects, func(o blob.Object) bool { return isResult(o.Name) })
+	return objects, &blob.DeniedError{Prefixes: []string{archive.VerifiedPrefix}, Err: fs.ErrPermission}
+}
+
+func TestArchiveThatCannotBeOpenedIsReported(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		for _, state := range []string{"new", "existing"} {
+			records := func() []sdk.KV {
+				r, err := f.client.Get(f.Context(), backupstatus.RecordPrefix, sdk.WithPrefix())
+				f.must(nil, err)
+				return r.KVs
+			}
+			f.store.fail("", errOutage)
+			p := f.launch()
+			time.Sleep(15 * time.Second)
+			revision := f.member.View().KV.Rev()
+			time.Sleep(15 * time.Second)
+			if r := records(); len(r) != 1 || !strings.Contains(string(r[0].Value), errOutage.Error()) || r[0].ModRevision > revision || p.metric("lag_seconds") < 29 {
+				f.Fatalf("%s archive: records %v, lag %v", state, r, p.metric("lag_seconds"))
+			}
+			f.store.heal()
+			f.within(10*time.Second, "only a clear record is left", func() bool {
+				r := f.record()
+				return len(records()) == 1 && !r.FirstBackup.IsZero() && r.Reason+r.Loss == ""
+			})
+			p.stop()
+		}
+	})
+}
+
+func TestPlaceIncludesTheServer(t *testing.T) {
+	t.Parallel()
+	at := func(host, endpoint string) string {
+		return place(backupstatus.Record{Destination: "s3://b/p", Host: host, Endpoint: endpoint})
+	}
+	if at("a", "https://x") == at("a", "https://y") || at("a", "https://x") != at("b", "https://x") || at("a", "http://[::1]:1") == at("b", "http://[::1]:1") {
+		t.Error("destinations are confused")
+	}
 }
 
 // newKey makes the fixture read with a new key alone, and returns an option that encrypts for it.
@@ -166,6 +276,13 @@ func TestChangeOfKeysLeadsToANewBase(t *testing.T) {
 		second := f.start(f.newKey(), func(cfg *Config) { cfg.Keys = f.keys })
 		f.within(time.Second, "it verifies with the new key", func() bool { return !f.record().Verified.IsZero() })
 		second.stop()
+
+		// The verification with the previous key does not count.
+		third := f.start(f.newKey(), func(cfg *Config) { cfg.Keys = f.keys })
+		if r := f.record(); third.logged("verified the archive") != 1 || third.logged("need another key") != 1 || r.Rekeyed.IsZero() || r.Verified.Before(r.Rekeyed) {
+			f.Errorf("after another change, the record is %+v", r)
+		}
+		third.stop()
 		f.keys = agefile.Keys{}
 		if f.start().logged("stored as plaintext") != 1 {
 			f.Error("the change to plaintext was not logged")

@@ -46,6 +46,9 @@ func (p *progress) isDrained() bool { return p.buffer.ready == 0 && !p.uploading
 
 func (s *site) startWorker(ctx context.Context) {
 	w := &worker{site: s, began: time.Now()}
+	s.known.Lock()
+	s.known.losses.counted = false // another runner may have listed the archive since
+	s.known.Unlock()
 	w.state.changed, w.state.buffer.current = make(chan struct{}), w.began
 	start := func(wg *sync.WaitGroup, run func(context.Context)) context.CancelFunc {
 		ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))

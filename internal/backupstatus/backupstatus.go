@@ -36,9 +36,9 @@ const (
 	formatVersion = 1
 	// maxText is the most bytes in a text of a record.
 	maxText = 600
-	// maxSize is the size of the largest value that is decoded. It leaves room for four texts of
+	// maxSize is the size of the largest value that is decoded. It leaves room for seven texts of
 	// which JSON escapes every byte.
-	maxSize = 16 << 10
+	maxSize = 32 << 10
 )
 
 // IsID reports whether id has the form of an archive's ID, which is safe in a command or a URL.
@@ -56,12 +56,23 @@ func LockName(id string) string { return LockPrefix + id }
 // A Record is the state of one archive.
 type Record struct {
 	Destination string `json:"destination"` // without secrets
-	Host        string `json:"host,omitempty"`
+	// Endpoint is the URL of the S3 server, unless that is Amazon's.
+	Endpoint string `json:"endpoint,omitempty"`
+	Host     string `json:"host,omitempty"`
 	// Lease is the lease with which the runner holds the archive's lock.
 	Lease int64 `json:"lease,omitempty,string"`
 	// FailingSince is when the runner began to fail or to fall behind. It is zero while all is well.
 	FailingSince time.Time `json:"failing_since,omitzero"`
 	Reason       string    `json:"reason,omitempty"`
+	// BaseFailingSince and BaseReason are the same for a base without which the backup still works.
+	BaseFailingSince time.Time `json:"base_failing_since,omitzero"`
+	BaseReason       string    `json:"base_reason,omitempty"`
+	// Lost is when history was last found to be missing or damaged, and Loss names it. Loss is
+	// cleared when the operator dismisses the report.
+	Lost time.Time `json:"lost,omitzero"`
+	Loss string    `json:"loss,omitempty"`
+	// Missing is the number of entries and bases that the listing lacks. A rise is a new loss.
+	Missing uint64 `json:"missing,omitempty,string"`
 	// FirstBackup is when the archive first held a base. Until then there is nothing to verify.
 	FirstBackup time.Time `json:"first_backup,omitzero"`
 	// Verified and VerifyFailed are the times of the last successful and the last failed
@@ -74,11 +85,21 @@ type Record struct {
 	// Recipients is a digest of the keys for which the newest base is encrypted. A runner with other
 	// keys takes a new base.
 	Recipients string `json:"recipients,omitempty"`
+	// Rekeyed is when the recipients last changed. Earlier verifications say nothing about them.
+	Rekeyed time.Time `json:"rekeyed,omitzero"`
 	// LateAfter is how long the runner may be gone or failing. Zero means [DefaultLateAfter].
 	LateAfter time.Duration `json:"late_after,omitempty,string"`
 	// VerifyWithin is the greatest age of the last successful verification. If it is zero, only a
 	// failed verification is reported.
 	VerifyWithin time.Duration `json:"verify_within,omitempty,string"`
+}
+
+// Location returns the destination with its server.
+func (r *Record) Location() string {
+	if r.Endpoint == "" {
+		return r.Destination
+	}
+	return r.Destination + " on " + r.Endpoint
 }
 
 // stored is the JSON form of a Record.
@@ -89,12 +110,12 @@ type stored struct {
 
 // normalize shortens long texts, and converts times to whole seconds in UTC.
 func (r *Record) normalize() {
-	for _, text := range []*string{&r.Destination, &r.Host, &r.Reason, &r.VerifyReason} {
+	for _, text := range []*string{&r.Destination, &r.Host, &r.Reason, &r.VerifyReason, &r.Endpoint, &r.BaseReason, &r.Loss} {
 		if len(*text) > maxText {
 			*text = strings.ToValidUTF8((*text)[:maxText-len("…")], "") + "…"
 		}
 	}
-	for _, t := range []*time.Time{&r.FailingSince, &r.FirstBackup, &r.Verified, &r.VerifyFailed} {
+	for _, t := range []*time.Time{&r.FailingSince, &r.FirstBackup, &r.Verified, &r.VerifyFailed, &r.BaseFailingSince, &r.Lost, &r.Rekeyed} {
 		if *t = t.UTC().Truncate(time.Second); t.Year() < 1970 || t.Year() > 9999 {
 			*t = time.Time{}
 		}

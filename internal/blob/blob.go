@@ -27,7 +27,8 @@ type Store interface {
 	Put(ctx context.Context, name string, r io.ReaderAt, size int64) error
 	// Get opens an object, or fails with [fs.ErrNotExist]. Reading ends when ctx is done.
 	Get(ctx context.Context, name string) (io.ReadCloser, error)
-	// List returns all objects whose names start with prefix, at any depth, sorted by name.
+	// List returns all objects whose names start with prefix, at any depth, sorted by name. With
+	// a [DeniedError], it returns the objects that it could list.
 	List(ctx context.Context, prefix string) ([]Object, error)
 	// Delete removes an object. It succeeds if the object does not exist.
 	Delete(ctx context.Context, name string) error
@@ -39,6 +40,23 @@ type Store interface {
 type Object struct {
 	Name string
 	Size int64
+}
+
+// A DeniedError means that a listing lacks the contents of some folders.
+type DeniedError struct {
+	Prefixes []string // the folders, each with a final slash
+	Err      error
+}
+
+func (e *DeniedError) Error() string { return e.Err.Error() }
+func (e *DeniedError) Unwrap() error { return e.Err }
+
+// Endpoint returns the URL of a store's server. It is empty for a folder and for Amazon S3.
+func Endpoint(s Store) string {
+	if b, ok := s.(*bucket); ok && b.endpoint != amazonEndpoint {
+		return b.endpoint
+	}
+	return ""
 }
 
 // DefaultStallTimeout is the default of [Options.StallTimeout].

@@ -82,11 +82,16 @@ func (f *folder) Put(ctx context.Context, name string, r io.ReaderAt, size int64
 	defer source.end()
 	return f.explain("write", name, f.call(ctx, func(ctx context.Context, dog *watchdog) error {
 		f.sweep(ctx, dog) // first, because abandoned files may be what fills the disk
+		fsys, done, err := f.writeFS()
+		if err != nil {
+			return err
+		}
+		defer done()
 		file := f.path(name)
 		dir := filepath.Dir(file)
-		options := atomicfile.Options{FS: f.fs, Temp: filepath.Join(dir, tempPrefix+rand.Text()), BeforeRename: ctx.Err}
+		options := atomicfile.Options{FS: fsys, Temp: filepath.Join(dir, tempPrefix+rand.Text()), BeforeRename: ctx.Err}
 		for attempt := 1; ; attempt++ {
-			err := vfs.EnsureDir(f.fs, dir)
+			err := vfs.EnsureDir(fsys, dir)
 			if err == nil {
 				err = atomicfile.Write(file, options, func(w io.Writer) error {
 					defer dog.allowFlush(size)
@@ -109,7 +114,7 @@ func (f *folder) sweep(ctx context.Context, dog *watchdog) {
 	if now.Sub(time.Unix(last, 0)).Abs() < tempLifetime || !f.swept.CompareAndSwap(last, now.Unix()) {
 		return
 	}
-	_ = f.walk(ctx, dog, "", "", func(name string, entry fs.DirEntry) error {
+	_ = f.walk(ctx, dog, "", "", new([]string), func(name string, entry fs.DirEntry) error {
 		if strings.HasPrefix(entry.Name(), tempPrefix) {
 			if info, err := entry.Info(); err == nil && now.Sub(info.ModTime()) > tempLifetime {
 				_ = f.remove(name)
@@ -168,8 +173,9 @@ func (r *fileReader) Read(p []byte) (int, error) {
 
 func (f *folder) List(ctx context.Context, prefix string) ([]Object, error) {
 	var objects []Object
+	var denied []string
 	err := f.call(ctx, func(ctx context.Context, dog *watchdog) error {
-		return f.walk(ctx, dog, "", prefix, func(name string, _ fs.DirEntry) error {
+		return f.walk(ctx, dog, "", prefix, &denied, func(name string, _ fs.DirEntry) error {
 			if !validName(name) {
 				return nil
 			}
@@ -184,11 +190,15 @@ func (f *folder) List(ctx context.Context, prefix string) ([]Object, error) {
 		return nil, f.explain("list", prefix, err)
 	}
 	slices.SortFunc(objects, func(a, b Object) int { return strings.Compare(a.Name, b.Name) })
+	if len(denied) > 0 {
+		return objects, &DeniedError{denied, f.explain("list", denied[0], syscall.EACCES)}
+	}
 	return objects, nil
 }
 
 // walk visits the files below dir whose names start with prefix. dir is empty or ends in a slash.
-func (f *folder) walk(ctx context.Context, dog *watchdog, dir, prefix string, visit func(string, fs.DirEntry) error) error {
+// It adds the subfolders that it may not read to denied.
+func (f *folder) walk(ctx context.Context, dog *watchdog, dir, prefix string, denied *[]string, visit func(string, fs.DirEntry) error) error {
 	entries, err := os.ReadDir(f.path(dir))
 	if err != nil {
 		return ignoreMissing(err)
@@ -204,7 +214,9 @@ func (f *folder) walk(ctx context.Context, dog *watchdog, dir, prefix string, vi
 			}
 		case name == "lost+found" || !validName(name): // only root may read lost+found
 		case strings.HasPrefix(name, prefix) || strings.HasPrefix(prefix, name+"/"):
-			err = f.walk(ctx, dog, name+"/", prefix, visit)
+			if err = f.walk(ctx, dog, name+"/", prefix, denied, visit); errors.Is(err, fs.ErrPermission) {
+				*denied, err = append(*denied, name+"/"), nil
+			}
 		}
 		if err != nil {
 			return err

@@ -20,6 +20,7 @@ type bucket struct {
 	name     string
 	prefix   string // empty, or ends in a slash
 	partSize int64
+	endpoint string
 }
 
 func (b *bucket) String() string { return strings.TrimSuffix("s3://"+b.name+"/"+b.prefix, "/") }

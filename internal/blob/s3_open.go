@@ -47,6 +47,7 @@ func openS3(location string, o Options) (Store, error) {
 		return nil, err
 	}
 	b := &bucket{caller: newCaller(o.StallTimeout), keys: credentials.New(provider), keysHelp: help, name: name, prefix: prefix, partSize: defaultPartSize}
+	b.endpoint = endpoint.Scheme + "://" + strings.ToLower(endpoint.Host)
 	b.client, err = minio.NewCore(endpoint.Host, &minio.Options{
 		Creds: b.keys, Secure: endpoint.Scheme == "https", Transport: transport, MaxRetries: attempts,
 		Region: cmp.Or(o.Region, o.Getenv("AWS_REGION"), o.Getenv("AWS_DEFAULT_REGION")),

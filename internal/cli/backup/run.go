@@ -50,9 +50,9 @@ after its first base and then daily; otherwise run 'muster backup verify' where 
 The runner needs the role muster-backup. Enroll it with a token from 'muster ctl token create --for
 backup', or see 'muster backup create-role'. Without credentials, it uses the profile of 'muster ctl'.
 
-Run it on two hosts with the same --to: one works and the other stands by. Every flag can also be
-set as an environment variable, such as MUSTER_BACKUP_TO. S3 keys come from AWS_ACCESS_KEY_ID and
-AWS_SECRET_ACCESS_KEY, or from the AWS credentials file.`,
+Run it on two hosts with the same --to: one works, and the other takes over if the first stops or
+fails. Every flag can also be set as an environment variable, such as MUSTER_BACKUP_TO. S3 keys come
+from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from the AWS credentials file.`,
 		Example: `  age-keygen -o backup.key
   muster backup run --to s3://backups/prod --recipient "$(age-keygen -y backup.key)" --enroll-file token
   muster backup run --to /mnt/backups/muster --unencrypted --endpoints 10.0.0.1:2379,10.0.0.2:2379`,

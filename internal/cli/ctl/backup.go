@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -80,6 +81,8 @@ func backupForgetCommand(g *globals) *cobra.Command {
 		Long: `Remove the cluster's record of an archive that is no longer written, so that it is not reported as
 late or unverified. The archive itself is not touched. Stop its runners first.
 
+While a runner still writes the archive, the command only ends a report of lost history.
+
 The argument is the archive's ID or its destination, as 'muster ctl doctor' shows them.`,
 		Example: `  muster backup forget s3://backups/old-cluster
   muster backup forget /var/backups/muster`,
@@ -106,6 +109,9 @@ The argument is the archive's ID or its destination, as 'muster ctl doctor' show
 				return err
 			}
 			if !resp.Succeeded {
+				if r, err := backupstatus.Decode(kv.Value); err == nil && r.HasLoss(time.Now()) {
+					return dismissLoss(ctx, v, client, kv, r)
+				}
 				return &failure{
 					code: exitError, text: "a runner still writes the archive " + describeArchive(kv),
 					hint: "stop its runners first; the lock of a runner that was killed expires within 15 seconds",
@@ -117,6 +123,23 @@ The argument is the archive's ID or its destination, as 'muster ctl doctor' show
 	}
 }
 
+// dismissLoss removes the report of lost history from the record r, which was read as kv.
+func dismissLoss(ctx context.Context, v *invocation, client *sdk.Client, kv sdk.KV, r backupstatus.Record) error {
+	r.Loss = ""
+	resp, err := client.Txn(ctx, sdk.Txn{
+		If:   []sdk.Cmp{sdk.CmpMod(kv.Key, "=", kv.ModRevision)},
+		Then: []sdk.Op{sdk.OpPut(kv.Key, backupstatus.Encode(r))},
+	})
+	if err != nil {
+		return err
+	}
+	if !resp.Succeeded {
+		return &failure{code: exitError, text: "the archive's record has just changed", hint: "check 'muster ctl doctor', and try again"}
+	}
+	_, err = fmt.Fprintf(v.out, "The lost history of archive %s is no longer reported; its runner continues\n", describeArchive(kv))
+	return err
+}
+
 // findArchive returns the one status record that has the given ID or destination.
 func findArchive(records []sdk.KV, name string) (sdk.KV, error) {
 	path, _ := filepath.Abs(name) // runners record a directory by its absolute path
@@ -126,7 +149,7 @@ func findArchive(records []sdk.KV, name string) (sdk.KV, error) {
 			return kv, nil
 		}
 		r, err := backupstatus.Decode(kv.Value)
-		if err == nil && (r.Destination == path || strings.TrimRight(r.Destination, "/") == strings.TrimRight(name, "/")) {
+		if err == nil && (r.Destination == path || r.Location() == name || strings.TrimRight(r.Destination, "/") == strings.TrimRight(name, "/")) {
 			matches = append(matches, kv)
 		}
 	}
@@ -153,7 +176,7 @@ func describeArchives(records []sdk.KV) string {
 func describeArchive(kv sdk.KV) string {
 	text := strings.TrimPrefix(kv.Key, backupstatus.RecordPrefix)
 	if r, err := backupstatus.Decode(kv.Value); err == nil {
-		text += fmt.Sprintf(" (%s, written by %s)", r.Destination, r.Host)
+		text += fmt.Sprintf(" (%s, written by %s)", r.Location(), r.Host)
 	}
 	return termescape.Text(text)
 }

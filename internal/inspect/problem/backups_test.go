@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/backupstatus"
+	"github.com/musterhq/muster/internal/inspect/phrase"
 )
 
 func TestLateAndUnverifiedBackups(t *testing.T) {
@@ -56,6 +57,21 @@ func TestLateAndUnverifiedBackups(t *testing.T) {
 			ids:   unverified, has: []string{since(5), "a segment is missing"},
 		},
 		"repaired": {stage: stage(0, func(r *record) { r.VerifyFailed = ago(45) })},
+		"lost history": {
+			stage: stage(0, func(r *record) { r.Lost, r.Loss, r.Endpoint = ago(45), "a base is missing", "https://s3" }),
+			ids:   unverified, has: []string{since(45), "a base is missing", "--s3-endpoint 'https://s3'", "forget a1"},
+		},
+		"lost long ago": {stage: stage(0, func(r *record) { r.Lost, r.Loss = ago(25*60), "a base is missing" })},
+		"new keys":      {stage: stage(0, func(r *record) { r.Rekeyed = ago(5) }), ids: unverified, has: []string{since(5), "new key"}},
+		"no new base":   {stage: stage(0, func(r *record) { r.BaseFailingSince, r.BaseReason = ago(5), "too large" }), ids: late, has: []string{"too large"}},
+		"full store": {
+			stage: func(w *world) {
+				stage(3, nil)(w)
+				w.Troubles = []Trouble{{}}
+				w.Troubles[0].Problem = phrase.New("trouble.no_space")
+			},
+			ids: "!quota/store " + late, has: []string{"is unknown while"}, lacks: "has stopped",
+		},
 		"backquotes in the destination": {
 			stage: stage(0, func(r *record) { r.Destination, r.Verified = "a` or `b", time.Time{} }),
 			ids:   unverified, has: []string{"verify --from URL`"},

@@ -47,9 +47,9 @@ func TestStorageOutageIsReportedAndSurvived(t *testing.T) {
 		f.archives(0, first)
 		f.within(10*time.Second, "the record is clear", func() bool { return f.record().FailingSince.IsZero() })
 		f.wantTimelines(1)
-		if p.logged("the backup is late") == 0 || p.logged("has caught up") != 1 {
-			f.Error("the delay and its end were not logged")
-		}
+		f.within(time.Second, "the delay and its end are logged", func() bool {
+			return p.logged("the backup is late") > 0 && p.logged("has caught up") == 1
+		})
 	})
 }
 

@@ -63,6 +63,23 @@ func (t *Timeline) NoBase() error {
 	return fmt.Errorf("timeline %s, which reaches %v, %w: it was lost, or is still being uploaded", t.Name, t.end(), ErrNoBase)
 }
 
+// OpenFailure returns the timeline's newest failure in a list that is ordered by time, unless each
+// chain that it covers has since been verified or removed. A verification of only what is new starts
+// after the damage, so its success says nothing about the failure.
+func (t *Timeline) OpenFailure(list []Verification) (_ Verification, found bool) {
+	sound := map[uint64]bool{}
+	for _, v := range slices.Backward(list) {
+		switch {
+		case v.Timeline != t.Name:
+		case v.OK:
+			sound[v.BaseIndex] = true
+		default:
+			return v, slices.ContainsFunc(t.Bases, func(b Base) bool { return v.BaseIndex <= b.Index && b.Index <= v.LastIndex && !sound[b.Index] })
+		}
+	}
+	return Verification{}, false
+}
+
 // LogSince returns the stored size of the segments that hold entries after the given index.
 func (t *Timeline) LogSince(index uint64) (size int64) {
 	for _, s := range t.Segments {

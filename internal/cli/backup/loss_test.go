@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/archive"
+	"github.com/musterhq/muster/core/archive/replay"
 	"github.com/musterhq/muster/core/archive/replay/replaytest"
 )
 
@@ -82,5 +83,19 @@ func TestReadingWarnsOfRenamedObjectsAndALostManifest(t *testing.T) {
 	check(t, os.Remove(manifest))
 	for _, command := range []string{"status", "verify", "restore", "log"} {
 		wantRun(t, h, command, false, segment.Name()+".1", "archive.json is missing")
+	}
+}
+
+func TestStatusNamesAFailureUntilItsChainIsVerified(t *testing.T) {
+	h, _, _, segment := twoTimelines(t)
+	h.Damage(segment.Name())
+	wantRun(t, h, "verify", true)
+	h.Base()
+	must(replay.Verify(t.Context(), h.Vault, replay.VerifyOptions{OnlyNewest: true}))
+	wantRun(t, h, "status", false, "covered only newer backups", segment.Name())
+	h.Damage(segment.Name()) // this restores the byte
+	wantRun(t, h, "verify", false)
+	if out := must(read(t, h, "status")); strings.Contains(out, "FAILED") {
+		t.Errorf("after the repair:\n%s", out)
 	}
 }

@@ -170,6 +170,11 @@ func readStatus(ctx context.Context, v *vault.Vault, timeline string) (*archiveS
 	}
 	verifications, err := v.Verifications(ctx)
 	s.addResults(verifications)
+	for i, t := range timelines {
+		if f, ok := t.OpenFailure(verifications); ok && s.Timelines[i].Verification.OK {
+			s.Warnings = append(s.Warnings, fmt.Sprintf("a verification FAILED at %s, and later ones covered only newer backups: %s", moment.Format(f.Time.Local().Truncate(time.Second)), f.Reason))
+		}
+	}
 	return s, err
 }
 

@@ -73,7 +73,8 @@ func TestExplainKeyLeadsToDeletedKeysBelow(t *testing.T) {
 	for _, name := range []string{"/app/", "/app"} {
 		e := explain(root, name)
 		expect(t, found+"key.below_client key.below_client |", kinds(e))
-		expect(t, fmt.Sprint("4 /app/ ", wiped-1), e.Summary[0].Args["count"], e.Summary[1].Args["prefix"], e.Summary[1].Args["rev"])
+		undo := e.Summary[1].Args
+		expect(t, fmt.Sprint("4 4 /app/ ", wiped-2, wiped), e.Summary[0].Args["count"], undo["count"], undo["prefix"], undo["rev"], undo["until"])
 	}
 	if text := fmt.Sprint(explain(ann, "/app/")); strings.Contains(text, "secret") || !strings.Contains(text, "3 in the retained") {
 		t.Errorf("ann sees %s", text)
@@ -84,6 +85,21 @@ func TestExplainKeyLeadsToDeletedKeysBelow(t *testing.T) {
 	expect(t, "key.unknown | |", kinds(explain(root, "/other/")))
 	must(root.Compact(ctx, wiped))
 	expect(t, "key.below_deleted(key.below_client) | key.below_client | bound.compacted", kinds(explain(root, "/app/")))
+}
+
+func TestExplainKeyCountsWhatItsUndoBringsBack(t *testing.T) {
+	t.Parallel()
+	m := startMember(t)
+	del := func(key string) int64 { return must(m.Delete(t.Context(), key)).Header.Revision }
+	m.put("/k/early", "v")
+	del("/k/early") // before the other keys existed, so no undo brings back all four
+	for _, key := range []string{"/k/a", "/k/b", "/k/c"} {
+		m.put(key, "v")
+	}
+	first, _, last := del("/k/a"), del("/k/b"), del("/k/c")
+	e := get[Explanation](m, "explain/key?name=/k/&limit=1")
+	undo := e.Summary[1].Args
+	expect(t, fmt.Sprint("4 3 ", first-1, last), e.Summary[0].Args["count"], undo["count"], undo["rev"], undo["until"])
 }
 
 func TestExplainKeyLimitsItsSearch(t *testing.T) {

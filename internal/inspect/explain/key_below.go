@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"bytes"
 	"cmp"
 	"maps"
 	"slices"
@@ -18,6 +19,8 @@ const (
 	maxDeletedBelow = 50_000
 	// sampleKeys is the number of keys that the event of a deletion names.
 	sampleKeys = 5
+	// systemPrefix holds the keys that an undo of a shorter prefix leaves alone.
+	systemPrefix = "/muster/"
 )
 
 // A deletion is one revision's removal of keys below a prefix.
@@ -25,8 +28,9 @@ type deletion struct {
 	rev     int64
 	count   int
 	samples [][]byte
-	// undoable is set if a sample had no lease and can still be read.
-	undoable bool
+	// undoable holds the last versions that an undo would bring back. It leaves out leased keys,
+	// compacted versions, and Muster's own keys unless the prefix is among them.
+	undoable []mvcc.Record
 }
 
 // deletedBelow describes the keys below a prefix that were deleted and not written again.
@@ -36,6 +40,7 @@ type deletedBelow struct {
 	partial   bool        // the search reached a limit
 	deletions []*deletion // the newest ones and the largest, oldest first
 	omitted   int64       // the revision of the newest deletion that was left out, or 0
+	undoable  []*deletion // all that have an undoable key, oldest first
 	largest   *deletion   // the largest undoable deletion, or nil
 }
 
@@ -51,13 +56,16 @@ func (s *builder) findDeletedBelow(prefix string) deletedBelow {
 			}
 			if tomb != nil {
 				b.count++
-				s.addTombstone(byRev, tomb)
+				s.addTombstone(byRev, prefix, tomb)
 			}
 		}
 	}
 	all := slices.SortedFunc(maps.Values(byRev), func(a, b *deletion) int { return cmp.Compare(a.rev, b.rev) })
 	for _, d := range all {
-		if d.undoable && (b.largest == nil || d.count >= b.largest.count) {
+		if len(d.undoable) == 0 {
+			continue
+		}
+		if b.undoable = append(b.undoable, d); b.largest == nil || d.count >= b.largest.count {
 			b.largest = d
 		}
 	}
@@ -71,32 +79,37 @@ func (s *builder) findDeletedBelow(prefix string) deletedBelow {
 	return b
 }
 
-func (s *builder) addTombstone(byRev map[int64]*deletion, tomb mvcc.Record) {
+func (s *builder) addTombstone(byRev map[int64]*deletion, prefix string, tomb mvcc.Record) {
 	d := byRev[tomb.ModRevision()]
 	if d == nil {
 		d = &deletion{rev: tomb.ModRevision()}
 		byRev[d.rev] = d
 	}
-	if d.count++; len(d.samples) == sampleKeys {
+	if d.count++; len(d.samples) < sampleKeys {
+		d.samples = append(d.samples, tomb.Key())
+	}
+	if d.rev <= s.Store.CompactRev() || bytes.HasPrefix(tomb.Key(), []byte(systemPrefix)) && !strings.HasPrefix(prefix, systemPrefix) {
 		return
 	}
-	d.samples = append(d.samples, tomb.Key())
 	for r := range s.At.Versions(tomb.Key()) {
 		if r.Version() != 0 {
-			d.undoable = d.undoable || r.Lease() == 0 && d.rev > s.Store.CompactRev()
+			if r.Lease() == 0 {
+				d.undoable = append(d.undoable, r)
+			}
 			return
 		}
 	}
 }
 
 func (b *deletedBelow) revisions() (revs []int64) {
-	for _, d := range b.deletions {
+	for _, d := range slices.Concat(b.deletions, b.undoable[max(0, len(b.undoable)-timedDeletions):]) {
 		revs = append(revs, d.rev)
 	}
-	return revs
+	slices.Sort(revs)
+	return slices.Compact(revs)
 }
 
-// addDeletedBelow adds the deletions to the timeline, and suggests how to undo the largest.
+// addDeletedBelow adds the deletions to the timeline, and suggests how to undo the largest run.
 func (s *builder) addDeletedBelow(b *deletedBelow) {
 	if b.partial {
 		s.addBound("bound.below", "prefix", b.prefix)
@@ -104,17 +117,26 @@ func (s *builder) addDeletedBelow(b *deletedBelow) {
 	if b.count == 0 {
 		return
 	}
+	var undo undoSpan
+	if len(b.undoable) > 0 {
+		undo = s.chooseUndo(b.undoable)
+	}
+	// The cause is the largest deletion that the suggested command reverses, or else the newest.
 	var cause *Event
+	most := 0
 	for _, d := range b.deletions {
-		e := s.deletionEvent(d)
-		if s.Events = append(s.Events, e); b.largest == nil || d == b.largest {
-			cause = &e
+		e, n := s.deletionEvent(d), 0
+		if undo.contains(d.rev) {
+			n = len(d.undoable)
+		}
+		if s.Events = append(s.Events, e); n >= most {
+			cause, most = &e, n
 		}
 	}
 	slices.SortStableFunc(s.Events, func(a, b Event) int { return cmp.Compare(a.Rev, b.Rev) })
 	s.addFinding(cause, "key.below_deleted", "prefix", b.prefix, "count", b.count)
-	if b.largest != nil {
-		s.addFinding(nil, "key.below_undo", "prefix", shellWord(b.prefix), "rev", b.largest.rev-1)
+	if undo.count > 0 {
+		s.addFinding(nil, "key.below_undo", "prefix", shellWord(b.prefix), "rev", undo.to, "until", undo.until, "count", undo.count)
 	}
 	if b.omitted != 0 {
 		s.addBound("bound.limit", "rev", b.omitted)
@@ -133,7 +155,7 @@ func (s *builder) deletionEvent(d *deletion) Event {
 	switch how := s.memory.Writes[d.rev].How; {
 	case how == journal.Expire || how == journal.Revoke:
 		kind = "key.below_lease"
-	case how == journal.Delete || how == journal.Txn || d.undoable:
+	case how == journal.Delete || how == journal.Txn || len(d.undoable) > 0:
 		kind = "key.below_client"
 	}
 	return s.event(d.rev, warn, kind, "keys", names)

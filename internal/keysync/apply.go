@@ -21,9 +21,13 @@ type Result struct {
 	// Unknown is how many of the remaining changes were sent without a response, and so may have
 	// been made.
 	Unknown int `json:"unknown"`
-	// Before is a revision before the first write. Undoing to it reverses the changes. It is 0 if
-	// certainly nothing was written.
+	// Before is a revision before the first write. It is 0 if certainly nothing was written.
 	Before int64 `json:"reverse_revision"`
+	// Last is the revision of the last write, or 0 if that is unknown. Undoing the span from Before
+	// to Last reverses the changes; see [Cluster.PlanUndoSpan].
+	Last int64 `json:"reverse_until"`
+
+	transactions int // that were applied
 }
 
 // A ConflictError reports that a key changed after it was compared. That change was kept.
@@ -49,7 +53,7 @@ func (c Cluster) Apply(ctx context.Context, p *Plan, progress func(done int)) (R
 		err := c.persist(ctx, func() error { return w.try(context.WithoutCancel(ctx)) })
 		if err != nil {
 			if w.lost {
-				r.Unknown = len(batch)
+				r.Unknown, r.Last = len(batch), 0
 			}
 			if r.Before == 0 && (w.lost || w.revision != 0) {
 				r.Before = p.Revision
@@ -59,6 +63,7 @@ func (c Cluster) Apply(ctx context.Context, p *Plan, progress func(done int)) (R
 		if r.Before == 0 {
 			r.Before = max(p.Revision, w.revision-1)
 		}
+		r.Last, r.transactions = w.revision, r.transactions+1
 		for _, change := range batch {
 			r.add(change.Action)
 		}

@@ -59,12 +59,55 @@ func TestAnInterruptedApplyFinishesItsTransactionAndCanBeReversed(t *testing.T) 
 		ctx, cancel := context.WithCancel(t.Context())
 		r.onNthWrite(2, func(send func() error) error { cancel(); return send() })
 		res, err := r.Apply(ctx, p, nil)
-		if want := (Result{Counts: Counts{Created: 8}, Remaining: 2, Before: p.Revision + 1}); res != want || !errors.Is(err, context.Canceled) {
+		if want := (Result{Counts: Counts{Created: 8}, Remaining: 2, Before: p.Revision + 1, Last: p.Revision + 3, transactions: 2}); res != want || !errors.Is(err, context.Canceled) {
 			t.Fatalf("got %+v and %v, want %+v", res, err, want)
 		}
 		r.undo("/a/", res.Before)
 		r.expect("/a/", map[string]string{"/a/other": "written after the plan"})
 	})
+}
+
+func TestAReversalKeepsLaterWrites(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.fill("/a/", 5, "old")
+		res, err := r.Apply(t.Context(), r.planUndo("/a/00", 1), nil)
+		r.must(nil, err)
+		r.put("/a/001", "theirs")
+		r.put("/a/002", "old")
+		r.put("/a/new", "theirs")
+		p, err := r.PlanUndoSpan(t.Context(), "", r.At(res.Before), r.At(res.Last), Options{})
+		r.must(nil, err)
+		if len(p.Skipped) != 1 || p.Skipped[0].Reason != ChangedLater || !slices.Equal(p.Skipped[0].Examples, []string{"/a/001"}) || p.Unchanged != 1 {
+			t.Errorf("the plan skips %+v, and has %d unchanged keys", p.Skipped, p.Unchanged)
+		}
+		r.must(r.Apply(t.Context(), p, nil))
+		r.expect("/a/", map[string]string{"/a/000": "old", "/a/001": "theirs", "/a/002": "old", "/a/003": "old", "/a/004": "old", "/a/new": "theirs"})
+	})
+}
+
+func TestAWriteBetweenTransactionsMakesTheReversalInexact(t *testing.T) {
+	for name, c := range map[string]struct {
+		meanwhile func(*rig)
+		exact     bool
+	}{
+		"nothing":        {func(*rig) {}, true},
+		"another prefix": {func(r *rig) { r.put("/b/1", "") }, true},
+		"a leased key":   {func(r *rig) { r.put("/a/lock", "", sdk.WithLease(r.grant())) }, true},
+		"another key":    {func(r *rig) { r.put("/a/other", "") }, false},
+		"a restored key": {func(r *rig) { r.put("/a/000", "theirs") }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, func(t *testing.T, r *rig) {
+				p := r.planTen()
+				r.onNthWrite(2, func(send func() error) error { c.meanwhile(r); return send() })
+				res, err := r.Apply(t.Context(), p, nil)
+				r.must(nil, err)
+				if exact, err := r.ReversesExactly(t.Context(), p, res, Options{}); exact != c.exact || err != nil {
+					t.Errorf("got %t and %v, want %t", exact, err, c.exact)
+				}
+			})
+		})
+	}
 }
 
 func TestALostResponseIsResolved(t *testing.T) {
@@ -87,7 +130,7 @@ func TestALostResponseIsResolved(t *testing.T) {
 					if conflict == nil || conflict.Key != c.conflict || res != (Result{Remaining: 10}) {
 						t.Errorf("got %+v and %v, want a conflict at %s", res, err, c.conflict)
 					}
-				} else if err != nil || res != (Result{Counts: Counts{Created: 10}, Before: p.Revision}) {
+				} else if err != nil || res != (Result{Counts: Counts{Created: 10}, Before: p.Revision, Last: r.rev(), transactions: 3}) {
 					t.Errorf("got %+v and %v", res, err)
 				}
 			})

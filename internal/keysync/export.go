@@ -42,11 +42,15 @@ func (c Cluster) Export(ctx context.Context, w io.Writer, prefix string, o Optio
 	r.FlagsHidden = l.flagsHidden
 	out := bufio.NewWriterSize(w, 64<<10)
 	writeHeader(out, prefix, r.Revision)
+	leased := LeasedNow
+	if r.Revision < rev {
+		leased = LeasedThen
+	}
 	var writeErr error
 	err = l.each(func(e entry) bool {
 		reason := reservedReason(prefix, e.key, o.System)
 		if reason == "" && (e.leased || l.expiringDir(e.key) != "") {
-			reason = LeasedNow
+			reason = leased
 		}
 		if reason != "" {
 			r.Skipped = skip(r.Skipped, reason, e.key)

@@ -20,6 +20,7 @@ type File struct {
 
 	entries      []entry // in key order
 	droppedFlags int
+	doubled      Warning // about the slashes that Move doubled
 }
 
 // ErrTruncated reports that a file ends early.
@@ -100,9 +101,13 @@ func (f *File) Move(prefix string) error {
 	}
 	for i := range f.entries {
 		e := &f.entries[i]
-		if e.key = prefix + e.key[len(f.Prefix):]; e.flags != 0 && !isConsulKey(e.key) {
+		rest := e.key[len(f.Prefix):]
+		if e.key = prefix + rest; e.flags != 0 && !isConsulKey(e.key) {
 			e.flags = 0
 			f.droppedFlags++
+		}
+		if strings.HasSuffix(prefix, "/") && strings.HasPrefix(rest, "/") && !strings.HasSuffix(f.Prefix, "/") {
+			f.doubled = Warning{Kind: DoubleSlash, Count: f.doubled.Count + 1, Examples: addExample(f.doubled.Examples, e.key)}
 		}
 	}
 	f.Prefix = prefix

@@ -1,12 +1,10 @@
 package keysync
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"slices"
 	"strings"
 )
@@ -38,10 +36,11 @@ type Reason string
 
 // The reasons for leaving out a key.
 const (
-	LeasedThen Reason = "leased-then"  // it had a lease in the wanted state
-	LeasedNow  Reason = "leased-now"   // it has a lease in the cluster
-	System     Reason = "system"       // it is under [SystemPrefix]
-	FlagsKey   Reason = "consul-flags" // it stores another key's flags, which belong to that key
+	LeasedThen   Reason = "leased-then"   // it had a lease in the wanted state
+	LeasedNow    Reason = "leased-now"    // it has a lease in the cluster
+	System       Reason = "system"        // it is under [SystemPrefix]
+	FlagsKey     Reason = "consul-flags"  // it stores another key's flags, which belong to that key
+	ChangedLater Reason = "changed-later" // it changed after the span of revisions that is undone
 )
 
 // Skipped counts the keys that are left out for one reason.
@@ -93,14 +92,19 @@ func (p *Plan) Transactions() int { return len(p.batches) }
 type goal struct {
 	prefix     string
 	list       func() (*listing, error)
-	prune      bool // delete the keys that the state lacks
-	consulOnly bool // ignore the keys that Consul's API cannot see
+	prune      bool   // delete the keys that the state lacks
+	consulOnly bool   // ignore the keys that Consul's API cannot see
+	until      *State // if not nil, undo only the changes up to this state
+}
+
+func undoGoal(ctx context.Context, prefix string, past State) goal {
+	return goal{prefix: prefix, prune: true, list: func() (*listing, error) { return past.list(ctx, prefix) }}
 }
 
 // PlanUndo returns the plan that makes the keys under prefix what they are in the state past. It
 // changes no key.
 func (c Cluster) PlanUndo(ctx context.Context, prefix string, past State, o Options) (*Plan, error) {
-	return c.plan(ctx, goal{prefix: prefix, prune: true, list: func() (*listing, error) { return past.list(ctx, prefix) }}, o)
+	return c.plan(ctx, undoGoal(ctx, prefix, past), o)
 }
 
 // PlanImport returns the plan that writes the keys of f. With prune, the plan also deletes the
@@ -113,6 +117,9 @@ func (c Cluster) PlanImport(ctx context.Context, f *File, prune bool, o Options)
 	p, err := c.plan(ctx, g, o)
 	if err == nil && f.droppedFlags > 0 {
 		p.Warnings = append(p.Warnings, Warning{Kind: FlagsDropped, Count: f.droppedFlags})
+	}
+	if err == nil && f.doubled.Count > 0 {
+		p.Warnings = append(p.Warnings, f.doubled)
 	}
 	return p, err
 }
@@ -138,7 +145,7 @@ func (c Cluster) plan(ctx context.Context, g goal, o Options) (*Plan, error) {
 	}
 }
 
-// compare merges the two states in key order, so that only the differences are held in memory.
+// compare merges the states in key order, so that only the differences are held in memory.
 func (p *Plan) compare(ctx context.Context, current State, g goal, o Options) error {
 	wanted, err := g.list()
 	if err != nil {
@@ -148,37 +155,30 @@ func (p *Plan) compare(ctx context.Context, current State, g goal, o Options) er
 	if err != nil {
 		return err
 	}
-	var wantedErr, nowErr error
-	nextWanted, stopWanted := iter.Pull(func(yield func(entry) bool) { wantedErr = wanted.each(yield) })
-	defer stopWanted()
-	nextNow, stopNow := iter.Pull(func(yield func(entry) bool) { nowErr = now.each(yield) })
-	defer stopNow()
-
-	d := differ{plan: p, goal: g, system: o.System, wanted: wanted, now: now}
-	w, moreWanted := nextWanted()
-	n, moreNow := nextNow()
-	for keys := 1; wantedErr == nil && nowErr == nil && (moreWanted || moreNow); keys++ {
-		switch {
-		case !moreNow || moreWanted && w.key < n.key:
-			d.add(w.key, &w, nil)
-			w, moreWanted = nextWanted()
-		case !moreWanted || n.key < w.key:
-			d.add(n.key, nil, &n)
-			n, moreNow = nextNow()
-		default:
-			d.add(w.key, &w, &n)
-			w, moreWanted = nextWanted()
-			n, moreNow = nextNow()
+	listings := []*listing{wanted, now}
+	if g.until != nil {
+		until, err := g.until.list(ctx, g.prefix)
+		if err != nil {
+			return err
 		}
-		if o.MaxBytes > 0 && d.size > o.MaxBytes {
-			return fmt.Errorf("%w: they exceed %d bytes; choose a longer prefix", ErrPlanTooLarge, o.MaxBytes)
-		}
-		if keys%1024 == 0 && o.Progress != nil {
-			o.Progress(keys)
-		}
+		listings = append(listings, until)
 	}
-	if err := cmp.Or(wantedErr, nowErr); err != nil {
+	d := differ{plan: p, goal: g, system: o.System, wanted: wanted, now: now}
+	fits := func() bool { return o.MaxBytes <= 0 || d.size <= o.MaxBytes }
+	err = merge(listings, o.Progress, func(key string, e []*entry) bool {
+		switch {
+		case g.until == nil:
+			d.add(key, e[0], e[1], false)
+		case !sameContent(e[0], e[2]):
+			d.add(key, e[0], e[1], !sameVersion(e[1], e[2]))
+		}
+		return fits()
+	})
+	if err != nil {
 		return err
+	}
+	if !fits() {
+		return fmt.Errorf("%w: they exceed %d bytes; choose a longer prefix", ErrPlanTooLarge, o.MaxBytes)
 	}
 	p.warn(now.flagsHidden)
 	return nil
@@ -194,15 +194,19 @@ type differ struct {
 }
 
 // add plans one key. An entry is nil if the key does not exist in that state.
-func (d *differ) add(key string, wanted, now *entry) {
+func (d *differ) add(key string, wanted, now *entry, changedLater bool) {
 	switch {
 	case wanted == nil && (!d.goal.prune || d.goal.consulOnly && !isConsulKey(key)):
 		return
-	case wanted != nil && now != nil && wanted.leased == now.leased && wanted.flags == now.flags && bytes.Equal(wanted.value, now.value):
+	case sameContent(wanted, now):
 		d.plan.Unchanged++
 		return
 	}
-	if reason := d.reasonToSkip(key, wanted, now); reason != "" {
+	reason := d.reasonToSkip(key, wanted, now)
+	if reason == "" && changedLater {
+		reason = ChangedLater
+	}
+	if reason != "" {
 		d.plan.Skipped = skip(d.plan.Skipped, reason, key)
 		return
 	}
@@ -259,7 +263,7 @@ func skip(list []Skipped, reason Reason, key string) []Skipped {
 }
 
 // Folder returns the plan's prefix or, if that is empty, the innermost folder that holds all its
-// changes. Undoing that prefix reverses the plan.
+// changes. It is the prefix to undo in order to reverse the plan.
 func (p *Plan) Folder() string {
 	if p.Prefix != "" || len(p.Changes) == 0 {
 		return p.Prefix

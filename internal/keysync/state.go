@@ -1,8 +1,11 @@
 package keysync
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"fmt"
+	"iter"
 	"strconv"
 	"strings"
 
@@ -30,6 +33,20 @@ type entry struct {
 	flags    uint64 // Consul's flags
 	revision int64  // of the last modification; 0 in a file
 	leased   bool
+}
+
+// sameContent reports whether two entries differ at most in their revisions. A nil entry is a key
+// that does not exist.
+func sameContent(a, b *entry) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.leased == b.leased && a.flags == b.flags && bytes.Equal(a.value, b.value)
+}
+
+// sameVersion is like sameContent, but also compares the revisions.
+func sameVersion(a, b *entry) bool {
+	return sameContent(a, b) && (a == nil || a.revision == b.revision)
 }
 
 // A State is the content of a store at one revision.
@@ -75,6 +92,50 @@ type listing struct {
 	// that each has passed.
 	expiring    map[string]bool
 	flagsHidden bool // the caller may not read Consul's flags
+}
+
+// merge calls visit for each key of any listing, in key order, until it returns false. visit gets
+// each listing's entry, or nil where the key does not exist, and must not keep them. If progress is
+// not nil, it is called regularly with the number of keys.
+func merge(listings []*listing, progress func(keys int), visit func(key string, entries []*entry) bool) error {
+	type cursor struct {
+		next func() (entry, bool)
+		head entry
+		more bool
+	}
+	var err error
+	cursors, entries := make([]cursor, len(listings)), make([]*entry, len(listings))
+	for i, l := range listings {
+		next, stop := iter.Pull(func(yield func(entry) bool) { err = cmp.Or(l.each(yield), err) })
+		defer stop()
+		cursors[i].next, entries[i] = next, &cursors[i].head
+	}
+	for keys := 1; ; keys++ {
+		key, found := "", false
+		for i := range cursors {
+			c := &cursors[i]
+			if entries[i] != nil && err == nil {
+				c.head, c.more = c.next()
+			}
+			if c.more && (!found || c.head.key < key) {
+				key, found = c.head.key, true
+			}
+		}
+		if err != nil || !found {
+			return err
+		}
+		for i := range cursors {
+			if entries[i] = nil; cursors[i].more && cursors[i].head.key == key {
+				entries[i] = &cursors[i].head
+			}
+		}
+		if !visit(key, entries) {
+			return nil
+		}
+		if keys%1024 == 0 && progress != nil {
+			progress(keys)
+		}
+	}
 }
 
 // expiringDir returns the marker of the innermost v2 directory with a TTL that contains key, or "".

@@ -23,6 +23,9 @@ const (
 	FlagsHidden WarningKind = "flags-hidden"
 	// FlagsDropped means that Count keys lose their flags, because they move out of Consul's view.
 	FlagsDropped WarningKind = "flags-dropped"
+	// DoubleSlash means that Count keys get two slashes in a row, because they move into a folder
+	// from a prefix that does not end in a slash. Examples holds the new keys.
+	DoubleSlash WarningKind = "double-slash"
 	// Unguarded means that Count values are too large for a conditional write.
 	Unguarded WarningKind = "unguarded"
 )
@@ -45,6 +48,9 @@ func (w Warning) String() string {
 		return "this user may not read " + flagsPrefix + ", so any Consul flags of these keys are not preserved"
 	case FlagsDropped:
 		return fmt.Sprintf("Consul's API cannot see keys that begin with a slash, so the flags of %s are dropped", Keys(w.Count))
+	case DoubleSlash:
+		return fmt.Sprintf("the file's prefix does not end in a slash but the new one does, which doubles a slash in %s (%s); drop the new prefix's slash",
+			Keys(w.Count), examples)
 	case Unguarded:
 		return fmt.Sprintf("a conditional write of %s would exceed the request size limit (%s); such a key is checked before and after it is written instead",
 			Keys(w.Count), examples)
@@ -67,6 +73,8 @@ func (r Reason) Explain() string {
 		return "leased at that time"
 	case LeasedNow:
 		return "leased now"
+	case ChangedLater:
+		return "changed again later"
 	case System:
 		return "Muster's own, under " + SystemPrefix
 	case FlagsKey:

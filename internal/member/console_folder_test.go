@@ -18,6 +18,7 @@ type folderAnswer struct {
 	keysync.Preview
 	To, Remaining    int64
 	Reverse          int64 `json:"reverse_revision"`
+	Until            int64 `json:"reverse_until"`
 	Kind             string
 	Stopped, Refusal struct{ Kind, Error string }
 	body             string
@@ -115,9 +116,11 @@ func TestFolderUndoAppliesOnlyWhatWasPreviewedAndCanBeReversed(t *testing.T) {
 	w.putKey("/app/later", "kept")
 	a := w.folder(200, "", apply, "")
 	w.expectKeys("/app/", "a=1 b=2 later=kept")
-	_, apply = undo(a.Reverse)
+	w.putKey("/app/later", "changed")
+	span := fmt.Sprintf("prefix=/app/&to=%d&until=%d", a.Reverse, a.Until)
+	apply = fmt.Sprintf("undo?%s&rev=%d", span, w.folder(200, "", "undo/preview?"+span, "").Revision)
 	w.folder(200, "", apply, "")
-	w.expectKeys("/app/", "b=theirs later=kept")
+	w.expectKeys("/app/", "b=theirs later=changed")
 
 	if p := w.folder(200, "", "undo/preview?prefix=/app/&to=1ms", ""); p.To < before || !strings.Contains(p.body, `"time":`) {
 		t.Errorf("an age: %s", p.body)
@@ -174,6 +177,15 @@ func TestFolderImportStaysInsideItsFolder(t *testing.T) {
 	w.expectKeys("/copy/", "a=\xff\n extra=x")
 	apply("prefix=/copy/&move=true&prune=true", `[{"key": "web/port", "flags": 0, "value": "ODA="}]`)
 	w.expectKeys("/copy/", "web/port=80")
+	sub := w.folder(200, "", "export?prefix=/copy/web/", "").body
+	w.putKey("/copy/web/stale", "x")
+	w.putKey("/copy/sibling", "x")
+	apply("prefix=/copy/&prune=true", sub)
+	w.expectKeys("/copy/", "sibling=x web/port=80")
+	w.putKey("c/web/stale", "x")
+	w.putKey("c/sibling", "x")
+	apply("prefix=c/&prune=true", `[{"key": "c/web/port", "flags": 0, "value": "ODA="}]`)
+	w.expectKeys("c/", "sibling=x web/port=80")
 	w.expectKeys("/app/", "a=\xff\n held=")
 	if old := w.folder(200, "", fmt.Sprint("export?prefix=/copy/&rev=", past), ""); old.header.Get("Muster-Exported-Keys") != "0" {
 		t.Errorf("an export of the past: %s", old.body)
@@ -237,6 +249,8 @@ func TestFolderRoutesRefuseBadAndLargeInput(t *testing.T) {
 		{400, "export?prefix=/app/&rev=99", "", "does not exist yet"},
 		{400, "undo/preview?prefix=/app/&to=soon", "", "neither a revision nor a time"},
 		{410, "undo/preview?prefix=/app/&to=30d", "", "before the cluster was created"},
+		{400, "undo/preview?prefix=/app/&to=3&until=2", "", "until is invalid"},
+		{400, "undo/preview?prefix=/app/&to=3&until=99", "", "until is invalid"},
 		{400, "undo?prefix=/app/&to=1", "", "rev is invalid"},
 		{400, "undo?prefix=/app/&to=1ms&rev=2", "", "to is invalid"},
 		{400, "import?prefix=/app/&rev=2", strings.TrimSuffix(exportOf(2), "end\n"), "incomplete"},

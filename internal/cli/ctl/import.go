@@ -36,14 +36,14 @@ written. Other keys are kept unless --prune is given, and leased keys are never 
 	cmd.Flags().StringVar(&o.prefix, "prefix", "", "write the keys under this prefix instead of the file's own")
 	cmd.Flags().StringVar(&o.sourcePrefix, "source-prefix", "", "the `prefix` that was exported, which Consul's files do not record")
 	cmd.Flags().BoolVar(&o.prune, "prune", false, "also delete the keys under the prefix that the file lacks")
-	cmd.RunE = g.runWithPrinter(syncResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+	cmd.RunE = g.runSync(func(ctx context.Context, v *invocation, p Printer, args []string) error {
 		if len(args) != 1 || args[0] == "" {
 			return badArgs("import needs one argument: the file, or - for standard input")
 		}
 		if err := o.check(); err != nil {
 			return err
 		}
-		r := syncResult{Source: args[0], Command: o.commandLine(v, "import", args[0], o.local)}
+		r := syncResult{Source: args[0], Command: o.commandLine(v, "import", args[0], o.local, true)}
 		if args[0] == "-" {
 			r.Source = "standard input"
 		}

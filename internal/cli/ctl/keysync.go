@@ -78,11 +78,14 @@ func shellWord(s string) string {
 	return termescape.ShellWord(s)
 }
 
-// commandLine returns a command with --yes that connects as the running one does.
-func (o *syncFlags) commandLine(v *invocation, name, argument string, flags []typedFlag) string {
+// commandLine returns a command that connects as the running one does.
+func (o *syncFlags) commandLine(v *invocation, name, argument string, flags []typedFlag, yes bool) string {
 	var words []string
-	for _, f := range slices.Concat(flags, o.global, []typedFlag{{"yes", "--yes"}}) {
+	for _, f := range slices.Concat(flags, o.global) {
 		words = append(words, f.words)
+	}
+	if yes {
+		words = append(words, "--yes")
 	}
 	if strings.HasPrefix(argument, "-") && argument != "-" {
 		words = append(words, "--", shellWord(argument))
@@ -92,7 +95,33 @@ func (o *syncFlags) commandLine(v *invocation, name, argument string, flags []ty
 	return strings.Join(append([]string{v.cmd.Parent().CommandPath(), name}, words...), " ")
 }
 
-func revisionFlag(rev int64) typedFlag { return typedFlag{"to", "--to " + strconv.FormatInt(rev, 10)} }
+func revisionFlag(name string, rev int64) typedFlag {
+	return typedFlag{name, "--" + name + " " + strconv.FormatInt(rev, 10)}
+}
+
+// runSync is runWithPrinter for undo and import. With -w json, it prints an object even if fn fails
+// before it has a plan to print.
+func (g *globals) runSync(fn func(context.Context, *invocation, Printer, []string) error) func(*cobra.Command, []string) error {
+	return g.runWithPrinter(syncResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		tracked := &trackedPrinter{Printer: p}
+		err := fn(ctx, v, tracked, args)
+		if err != nil && !tracked.used && g.format == "json" {
+			return errors.Join(p.Print(syncFailure{syncResult{Error: message(err)}}), err)
+		}
+		return err
+	})
+}
+
+// A trackedPrinter records whether it has printed a result.
+type trackedPrinter struct {
+	Printer
+	used bool
+}
+
+func (p *trackedPrinter) Print(r result) error {
+	p.used = true
+	return p.Printer.Print(r)
+}
 
 func (o *syncFlags) check() error {
 	if o.limit < 0 {
@@ -168,11 +197,7 @@ func (o *syncFlags) sync(
 	done()
 	r.Result = &result
 	if result.Before != 0 {
-		flags := []typedFlag{revisionFlag(result.Before)}
-		if o.system {
-			flags = append(flags, typedFlag{systemFlag, "--" + systemFlag})
-		}
-		r.Reverse = o.commandLine(v, "undo", plan.Folder(), flags)
+		r.Reverse, r.ReverseWarning = o.reverseCommand(ctx, v, c, plan, result)
 	}
 	if err != nil {
 		r.Command, r.Error = again, message(err)
@@ -185,6 +210,32 @@ func (o *syncFlags) sync(
 		}
 	}
 	return errors.Join(p.Print(r), interruption(ctx, err))
+}
+
+// reverseCommand returns the command that reverses a result. If it might revert other clients'
+// writes too, it lacks --yes, and the warning says why.
+func (o *syncFlags) reverseCommand(
+	ctx context.Context, v *invocation, c keysync.Cluster, plan *keysync.Plan, result keysync.Result,
+) (command, warning string) {
+	report, done := v.keyProgress("Checked %d keys for other clients' writes")
+	exact, err := c.ReversesExactly(ctx, plan, result, keysync.Options{System: o.system, Progress: report})
+	done()
+	switch {
+	case result.Last == 0:
+		warning = "the revision of the last write is unknown, so the reverse also reverts later writes under the prefix"
+	case err != nil:
+		warning = "other clients wrote between the transactions, and the reverse also reverts any of their writes under the prefix"
+	case !exact:
+		warning = "other clients wrote under the prefix between the transactions, and the reverse also reverts their writes"
+	}
+	flags := []typedFlag{revisionFlag("to", result.Before)}
+	if result.Last != 0 {
+		flags = append(flags, revisionFlag("until", result.Last))
+	}
+	if o.system {
+		flags = append(flags, typedFlag{systemFlag, "--" + systemFlag})
+	}
+	return o.commandLine(v, "undo", plan.Folder(), flags, exact), warning
 }
 
 // refusalFailure reports that a plan was refused before its first write. It returns nil for nil.

@@ -13,15 +13,23 @@ type syncResult struct {
 	// Source describes the wanted state, and To is its revision if it has one.
 	Source string `json:"source"`
 	To     int64  `json:"to_revision,omitempty"`
+	Until  int64  `json:"until_revision,omitempty"` // of --until
 	// Result is set once the changes have been applied, in whole or in part.
-	Result   *keysync.Result `json:"applied,omitempty"`
-	Command  string          `json:"apply_command,omitempty"` // applies the remaining changes
-	Reverse  string          `json:"reverse_command,omitempty"`
-	Conflict string          `json:"conflict,omitempty"` // the key that another client changed
-	Error    string          `json:"error,omitempty"`
+	Result  *keysync.Result `json:"applied,omitempty"`
+	Command string          `json:"apply_command,omitempty"` // applies the remaining changes
+	Reverse string          `json:"reverse_command,omitempty"`
+	// ReverseWarning says why Reverse lacks --yes.
+	ReverseWarning string `json:"reverse_warning,omitempty"`
+	Conflict       string `json:"conflict,omitempty"` // the key that another client changed
+	Error          string `json:"error,omitempty"`
 }
 
 func (r syncResult) json(bool) any { return r }
+
+// syncFailure is the result of an undo or an import that failed before it had a plan.
+type syncFailure struct{ syncResult }
+
+func (r syncFailure) json(bool) any { return map[string]string{"error": r.Error} }
 
 func (r syncResult) simple(t *text) {
 	if r.Result != nil {
@@ -103,7 +111,9 @@ func (r syncResult) printOutcome(t *text) {
 	if r.Command != "" && r.Conflict == "" {
 		t.printf("To apply the rest, run:\n  %s\n", r.Command)
 	}
-	if r.Reverse != "" {
+	if r.ReverseWarning != "" {
+		t.printf("Warning: %s.\nTo preview the reverse, run:\n  %s\n", r.ReverseWarning, r.Reverse)
+	} else if r.Reverse != "" {
 		t.printf("To reverse this, run (without --yes for a preview):\n  %s\n", r.Reverse)
 	}
 }
@@ -118,7 +128,8 @@ func (r syncResult) fields(t *text) {
 		t.printf("\"Warning\" : %q\n", w.String())
 	}
 	if r.Result != nil {
-		t.printf("\"Applied\" : %d\n\"Remaining\" : %d\n\"ReverseRevision\" : %d\n", r.Result.Total(), r.Result.Remaining, r.Result.Before)
+		t.printf("\"Applied\" : %d\n\"Remaining\" : %d\n\"ReverseRevision\" : %d\n\"ReverseUntil\" : %d\n",
+			r.Result.Total(), r.Result.Remaining, r.Result.Before, r.Result.Last)
 	}
 }
 

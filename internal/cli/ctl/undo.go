@@ -17,7 +17,7 @@ import (
 
 type undoFlags struct {
 	syncFlags
-	to           string
+	to, until    string
 	archive      archiveflags.Flags
 	otherCluster bool
 }
@@ -34,17 +34,22 @@ The command shows what would change; --yes applies it and prints how to reverse 
 another client changes one of the keys meanwhile. A large undo takes several transactions and is not
 atomic, but it is safe to repeat.
 
+With --until, only the changes between --to and --until are undone. A key that changed again after
+--until is listed and left alone.
+
 Keys that had or have a lease are left alone, and so are the keys under /muster/ unless PREFIX is
 inside it. If the revision has been compacted, --from reads it from a backup archive.`,
 		Example: `  muster ctl undo /shop/ --to 10m
   muster ctl undo /shop/ --to 1234 --yes
+  muster ctl undo /shop/ --to 1234 --until 1240
   muster ctl undo /shop/ --to '2026-03-01 14:05' --from s3://backups/prod --identity backup.key`,
 	}
 	o.register(cmd)
 	cmd.Flags().StringVar(&o.to, "to", "", "the `time` or revision to return to: 14:05, 2026-03-01T14:05:00Z, 10m for ten minutes ago, or 1234")
+	cmd.Flags().StringVar(&o.until, "until", "", "undo only the changes up to this `time` or revision, and keep later ones")
 	o.archive.Add(cmd.Flags())
 	cmd.Flags().BoolVar(&o.otherCluster, otherClusterFlag, false, "accept an archive of an unrelated cluster for --from")
-	cmd.RunE = g.runWithPrinter(syncResult{}, o.run)
+	cmd.RunE = g.runSync(o.run)
 	return cmd
 }
 
@@ -61,22 +66,24 @@ func (o *undoFlags) run(ctx context.Context, v *invocation, p Printer, args []st
 	if err = errors.Join(err, o.check()); err != nil {
 		return err
 	}
+	var end moment.Moment
+	hasEnd := v.cmd.Flags().Changed("until")
+	if hasEnd {
+		if end, err = parseMoment("--until", o.until); err != nil {
+			return err
+		}
+	}
 	c, err := v.keysync(ctx)
 	if err != nil {
 		return err
 	}
-	var past keysync.State
-	var timeline, origin string
-	if o.archive.Given() {
-		past, timeline, err = o.readArchive(ctx, v, args[0], m)
-		origin = " of the archive"
-	} else {
-		var rev int64
-		rev, err = v.revisionAt(ctx, m)
-		past = c.At(rev)
-	}
+	past, timeline, err := o.stateAt(ctx, v, c, args[0], m)
 	if err != nil {
 		return err
+	}
+	origin := ""
+	if o.archive.Given() {
+		origin = " of the archive"
 	}
 	r := syncResult{To: past.Revision(), Source: fmt.Sprintf("revision %d%s", past.Revision(), origin)}
 	if m.Revision == 0 {
@@ -85,16 +92,45 @@ func (o *undoFlags) run(ctx context.Context, v *invocation, p Printer, args []st
 		}
 		r.Source += ", the state at " + moment.Format(m.Time)
 	}
-	flags := slices.DeleteFunc(o.local, func(f typedFlag) bool { return f.name == "to" })
+	flags := []typedFlag{revisionFlag("to", r.To)}
+	var until keysync.State
+	if hasEnd {
+		var endTimeline string
+		switch until, endTimeline, err = o.stateAt(ctx, v, c, args[0], end); {
+		case err != nil:
+			return err
+		case endTimeline != timeline:
+			return badArgs("--to and --until are in different timelines of the archive: choose two moments of one timeline")
+		case until.Revision() < r.To:
+			return badArgs("--until is revision %d, which is before revision %d of --to: swap them", until.Revision(), r.To)
+		}
+		r.Until = until.Revision()
+		r.Source += fmt.Sprintf(", for the keys that changed up to revision %d", r.Until)
+		flags = append(flags, revisionFlag("until", r.Until))
+	}
+	flags = append(flags, slices.DeleteFunc(o.local, func(f typedFlag) bool { return f.name == "to" || f.name == "until" })...)
 	if timeline != "" && o.archive.Timeline == "" {
 		flags = append(flags, typedFlag{"timeline", "--timeline " + timeline})
 	}
-	r.Command = o.commandLine(v, "undo", args[0], append([]typedFlag{revisionFlag(r.To)}, flags...))
-	return o.sync(ctx, v, p, c, r, func(options keysync.Options) (*keysync.Plan, error) {
-		plan, err := c.PlanUndo(ctx, args[0], past, options)
+	r.Command = o.commandLine(v, "undo", args[0], flags, true)
+	return o.sync(ctx, v, p, c, r, func(options keysync.Options) (plan *keysync.Plan, err error) {
+		if hasEnd {
+			plan, err = c.PlanUndoSpan(ctx, args[0], past, until, options)
+		} else {
+			plan, err = c.PlanUndo(ctx, args[0], past, options)
+		}
 		if errors.Is(err, sdk.ErrCompacted) {
 			err = &failure{code: exitError, text: err.Error(), hint: "nothing was changed; " + archiveHint, cause: err}
 		}
 		return plan, err
 	})
+}
+
+// stateAt returns the state at m, from the archive if there is one. See readArchive for timeline.
+func (o *undoFlags) stateAt(ctx context.Context, v *invocation, c keysync.Cluster, prefix string, m moment.Moment) (_ keysync.State, timeline string, _ error) {
+	if o.archive.Given() {
+		return o.readArchive(ctx, v, prefix, m)
+	}
+	rev, err := v.revisionAt(ctx, m)
+	return c.At(rev), "", err
 }

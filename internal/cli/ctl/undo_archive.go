@@ -2,8 +2,10 @@ package ctl
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
+	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/archive/replay"
 	"github.com/musterhq/muster/internal/cli/archiveflags"
 	"github.com/musterhq/muster/internal/historyid"
@@ -18,7 +20,7 @@ const otherClusterFlag = "allow-other-cluster"
 // timelines, it also returns the name of the one that it used, because a revision can be ambiguous
 // where a time is not.
 func (o *undoFlags) readArchive(ctx context.Context, v *invocation, prefix string, m moment.Moment) (past keysync.State, timeline string, _ error) {
-	archive, err := o.archive.Open(ctx)
+	backup, err := o.archive.Open(ctx)
 	if err != nil {
 		return past, "", err
 	}
@@ -28,28 +30,39 @@ func (o *undoFlags) readArchive(ctx context.Context, v *invocation, prefix strin
 	if _, err := v.client.Get(readCtx, prefix, sdk.WithPrefix(), sdk.WithCountOnly()); err != nil {
 		return past, "", err
 	}
-	catalog, err := archive.Catalog(ctx)
+	catalog, err := backup.Catalog(ctx)
 	if err != nil {
 		return past, "", err
 	}
 	plan, err := catalog.Plan(m, o.archive.Timeline)
 	if err != nil {
-		return past, "", err
+		return past, "", hintIfTooLate(err)
 	}
 	// A cluster keeps its lineage when it is restored from a backup.
 	if own, _ := historyid.Parse(v.client.History()); !o.otherCluster && (!own.Known() || own.Lineage != plan.Timeline.History.Lineage) {
-		text := fmt.Sprintf("%v is a backup of another cluster", archive)
+		text := fmt.Sprintf("%v is a backup of another cluster", backup)
 		if !own.Known() {
-			text = fmt.Sprintf("cannot tell whether %v is a backup of this cluster, which reports no history ID", archive)
+			text = fmt.Sprintf("cannot tell whether %v is a backup of this cluster, which reports no history ID", backup)
 		}
 		return past, "", &failure{code: exitError, text: text, hint: "check --from and --endpoints; to copy the archive's keys anyway, add --" + otherClusterFlag}
 	}
-	view, err := replay.StateAt(ctx, archive, m, replay.Options{Timeline: plan.Timeline.Name, Progress: archiveflags.Progress(v.err)})
+	view, err := replay.StateAt(ctx, backup, m, replay.Options{Timeline: plan.Timeline.Name, Progress: archiveflags.Progress(v.err)})
 	if err != nil {
-		return past, "", err
+		return past, "", hintIfTooLate(err)
 	}
 	if len(catalog.Timelines) > 1 {
 		timeline = plan.Timeline.Name
 	}
 	return keysync.FromView(view, 0), timeline, nil
+}
+
+// hintIfTooLate adds the remedies to an error about a moment after the end of the archive.
+func hintIfTooLate(err error) error {
+	if !errors.Is(err, archive.ErrTooLate) {
+		return err
+	}
+	return &failure{
+		code: exitError, text: err.Error(), cause: err,
+		hint: "drop --from to read that state from the cluster, or wait until the backup has stored a later change",
+	}
 }

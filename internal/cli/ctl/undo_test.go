@@ -117,11 +117,17 @@ func testUndoCommands(r *syncRig) {
 	r.expectKeys("/u/", "/u/1 old /u/2 old")
 	r.ok(r.suggested(preview), "Nothing to do.")
 
+	r.put("theirs", "/u/later")
 	var result syncResult
 	if err := json.Unmarshal([]byte(r.ok(r.suggested(applied)+" -w json")), &result); err != nil || result.Result.Total() != 3 || len(result.Changes) != 3 || result.Reverse == "" {
 		r.Errorf("got %+v and %v", result, err)
 	}
-	r.expectKeys("/u/", "/u/2 new /u/3 new")
+	r.expectKeys("/u/", "/u/2 new /u/3 new /u/later theirs")
+	r.put("theirs", "/u/2")
+	r.ok(strings.TrimPrefix(result.Reverse, "etcdctl "), "Skipped 1 key (changed again later): /u/2")
+	r.expectKeys("/u/", "/u/1 old /u/2 theirs /u/later theirs")
+	r.run(r.Context(), "undo /u/ --to 3 --until 2", exitArgs, "swap them")
+	r.run(r.Context(), "undo /u/ --to 99999 -w json", exitArgs, `{"error":"`)
 	r.run(r.Context(), "undo /u/", exitArgs, "needs --to")
 	r.run(r.Context(), "undo /u/ --to 1 --identity key", exitArgs, "set --from")
 }
@@ -166,6 +172,13 @@ func testExportFile(r *syncRig) {
 	if got, err := r.client.Get(r.Context(), "/e2/\xff\n"); err != nil || len(got.KVs) != 1 || string(got.KVs[0].Value) != value {
 		r.Errorf("got %+v and %v", got, err)
 	}
+	lease, err := r.client.Grant(r.Context(), time.Hour)
+	if err != nil {
+		r.Fatal(err)
+	}
+	r.ok(fmt.Sprintf("put /e/held v --lease %x", lease.ID))
+	r.ok("export /e/", "(leased now): /e/held")
+	r.ok(fmt.Sprint("export /e/ --at ", r.put("permanent", "/e/held")-1), "(leased at that time): /e/held")
 	r.run(r.Context(), "export /e/ -o "+dir, exitArgs, "not a regular file")
 }
 
@@ -175,6 +188,9 @@ func testImport(r *syncRig) {
 	r.put("new", "/i/1", "/i/3")
 	r.input = strings.TrimSuffix(file, "end\n")
 	r.run(r.Context(), "import - --prune --yes", exitInput, "standard input: the file is incomplete")
+	r.run(r.Context(), "import - -w json", exitInput, `{"error":"standard input: the file is incomplete`)
+	r.input = r.ok("export /i")
+	r.ok("import - --prefix /j/", "doubles a slash in 3 keys (/j//1, ")
 	r.input = file
 	r.ok("quota set /q/ --keys 1")
 	r.run(r.Context(), "import - --prefix /q/ --yes", exitError, "allows 1 key, but 2 are needed", "nothing was changed")
@@ -225,6 +241,10 @@ func testUndoFromArchive(r *syncRig) {
 	r.run(r.Context(), undo, exitError, "compacted", "--from")
 	r.run(r.Context(), undo+" --yes --from "+other, exitError, "backup of another cluster", "--allow-other-cluster")
 	r.ok(r.suggested(r.ok(undo+" --from "+own, "of the archive", "0 to create, 1 to change, 1 to delete")))
+	r.expectKeys("/f/", "/f/1 old")
+	late := r.put("new", "/f/1")
+	r.run(r.Context(), fmt.Sprintf("undo /f/ --to %d --from %s", late, own), exitError, "drop --from")
+	r.ok(r.suggested(r.ok(undo + " --allow-other-cluster --from " + other)))
 	r.expectKeys("/f/", "/f/1 old")
 }
 

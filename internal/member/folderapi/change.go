@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/internal/budget"
@@ -88,6 +90,15 @@ func (a *api) pin(ctx context.Context, r *request) error {
 }
 
 func (a *api) planUndo(ctx context.Context, r *request, to int64) (*keysync.Plan, error) {
+	if r.until != 0 {
+		if r.until < to || r.until > r.rev {
+			return nil, badParameter("until", fmt.Sprintf("give a revision from %d to %d", to, r.rev))
+		}
+		// This state is only compared, so it takes no memory in the plan.
+		if _, err := a.measure(ctx, r.prefix, r.until); err != nil {
+			return nil, err
+		}
+	}
 	wanted, err := a.measure(ctx, r.prefix, to)
 	if err != nil {
 		return nil, err
@@ -95,6 +106,9 @@ func (a *api) planUndo(ctx context.Context, r *request, to int64) (*keysync.Plan
 	o, err := a.preparePlan(ctx, r, wanted)
 	if err != nil {
 		return nil, err
+	}
+	if r.until != 0 {
+		return a.cluster.PlanUndoSpan(ctx, r.prefix, a.cluster.At(to), a.cluster.At(r.until), o)
 	}
 	return a.cluster.PlanUndo(ctx, r.prefix, a.cluster.At(to), o)
 }
@@ -137,7 +151,15 @@ func parseFile(ctx context.Context, r *request) (*keysync.File, error) {
 		return nil, newError(http.StatusBadRequest, "folder.bad_file", "problem", err)
 	}
 	if !r.move {
-		if f.Restrict(r.prefix) != nil {
+		// A file of a subfolder says nothing about the folder's other keys, so they are not pruned.
+		covered := f.Prefix
+		if f.Consul {
+			covered = f.Folder() // Consul's format records no prefix
+		}
+		if !strings.HasPrefix(covered, r.prefix) {
+			covered = r.prefix
+		}
+		if f.Restrict(covered) != nil {
 			return nil, newError(http.StatusBadRequest, "folder.outside", "folder", keysync.Display(r.prefix))
 		}
 		return f, nil

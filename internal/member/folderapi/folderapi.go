@@ -53,8 +53,8 @@ func Serve(ctx context.Context, local server.InProcess, disabled error) error {
 	// A preview is a write, because it tests the cluster's limits with transactions.
 	undo, upload := httpx.Route{Writes: true}, httpx.Route{Writes: true, Body: maxFileBytes}
 	for pattern, r := range map[string]route{
-		"POST /v1/console/undo/preview":   {declared: undo, required: "prefix to", work: a.previewUndo},
-		"POST /v1/console/undo":           {declared: undo, required: "prefix to rev", work: a.applyUndo},
+		"POST /v1/console/undo/preview":   {declared: undo, required: "prefix to", optional: "until", work: a.previewUndo},
+		"POST /v1/console/undo":           {declared: undo, required: "prefix to rev", optional: "until", work: a.applyUndo},
 		"POST /v1/console/import/preview": {declared: upload, required: "prefix", optional: "prune move", work: a.previewImport},
 		"POST /v1/console/import":         {declared: upload, required: "prefix rev", optional: "prune move", work: a.applyImport},
 		"GET /v1/console/export":          {declared: httpx.Route{Outage: httpx.ReadOnlyTokens}, required: "prefix", optional: "rev", work: a.export},

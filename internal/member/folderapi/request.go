@@ -20,6 +20,7 @@ import (
 type request struct {
 	prefix      string
 	to          moment.Moment
+	until       int64 // the last revision to undo; 0 is all
 	rev         int64 // the revision of the current state; 0 is the newest
 	prune, move bool
 	file        []byte
@@ -61,15 +62,23 @@ func (r *request) set(name, value string) (err error) {
 	case "to":
 		r.to, err = moment.Parse(value, time.Now().UTC())
 	case "rev":
-		if r.rev, err = strconv.ParseInt(value, 10, 64); err != nil || r.rev < 1 {
-			return fmt.Errorf("%.30q is not a revision", value)
-		}
+		r.rev, err = parseRevision(value)
+	case "until":
+		r.until, err = parseRevision(value)
 	case "prune":
 		r.prune, err = parse.Bool(value)
 	case "move":
 		r.move, err = parse.Bool(value)
 	}
 	return err
+}
+
+func parseRevision(value string) (int64, error) {
+	rev, err := strconv.ParseInt(value, 10, 64)
+	if err != nil || rev < 1 {
+		return 0, fmt.Errorf("%.30q is not a revision", value)
+	}
+	return rev, nil
 }
 
 // readFile reads an uploaded file. It refuses a declared length over the limit without reading.

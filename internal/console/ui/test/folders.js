@@ -42,9 +42,12 @@ test('a folder', async (t) => {
     await apply('All changes were made.')
     assert.equal(await contents('/shop/'), '/shop/db/host db1 /shop/limit 5')
 
+    await cluster.put('/shop/db/host', 'db2')
+    await cluster.put('/shop/new', '1')
     await tab.press('Reverse these changes')
+    await tab.sees('changed again later: 1 (/shop/db/host)')
     await apply('All changes were made.')
-    assert.equal(await contents('/shop/'), '/shop/limit 6')
+    assert.equal(await contents('/shop/'), '/shop/db/host db2 /shop/limit 6 /shop/new 1')
     await close()
   })
 

@@ -7,7 +7,9 @@ import { call, noAnswer, send, withQuery } from './http'
 import type { DiffLine } from './inspect'
 import { write } from './write'
 
-export type Job = { folder: Key } & ({ kind: 'undo'; to: string } | { kind: 'import'; file: File; prune: boolean; move: boolean })
+export type Job = { folder: Key } & (
+  { kind: 'undo'; to: string; until?: string } | { kind: 'import'; file: File; prune: boolean; move: boolean }
+)
 
 export type Counts = { created: number; changed: number; deleted: number }
 
@@ -41,7 +43,7 @@ export type Preview = Counts & {
   repeated?: boolean
 }
 
-export type Outcome = Counts & { remaining: number; unknown: number; reverse_revision: number; stopped?: Reason }
+export type Outcome = Counts & { remaining: number; unknown: number; reverse_revision: number; reverse_until: number; stopped?: Reason }
 
 /** Longer than the member lets an upload and its work take. */
 const patience = 120_000
@@ -50,6 +52,21 @@ const patience = 120_000
 const largestFile = 4 << 20
 
 export const totalOf = ({ created, changed, deleted }: Counts) => created + changed + deleted
+
+/** Returns the job that reverses an outcome. It keeps later changes, unless the revision of the last write is unknown. */
+export const reverseOf = (folder: Key, { reverse_revision, reverse_until }: Outcome): Job => ({
+  kind: 'undo',
+  folder,
+  to: String(reverse_revision),
+  until: reverse_until ? String(reverse_until) : undefined,
+})
+
+/** Returns a run's outcome with revisions that also cover an earlier, partial run. */
+export function including(earlier: Outcome | undefined, outcome: Outcome): Outcome {
+  if (!earlier?.reverse_revision) return outcome
+  const { reverse_until } = outcome.reverse_revision ? outcome : earlier
+  return { ...outcome, reverse_revision: earlier.reverse_revision, reverse_until }
+}
 
 /** Copies a chosen file into memory, so that saving it again cannot change what was previewed. */
 export async function holdFile(file: File) {
@@ -63,7 +80,7 @@ export async function holdFile(file: File) {
 
 const queryOf = (job: Job) => ({
   prefix: keyBytes(job.folder),
-  ...(job.kind === 'undo' ? { to: job.to } : { prune: job.prune, move: job.move }),
+  ...(job.kind === 'undo' ? { to: job.to, until: job.until } : { prune: job.prune, move: job.move }),
 })
 
 const bodyOf = (job: Job) => (job.kind === 'import' ? job.file : undefined)
@@ -77,8 +94,8 @@ export const applyJob = (job: Job, { revision }: Preview) =>
 
 /** Returns the command that previews the same job, if there is one. */
 export function commandOf(job: Job) {
-  if (job.kind === 'undo') return ctl('undo', [keyBytes(job.folder)], { to: job.to })
-  // Without --prefix, the command prunes the file's own prefix. A flag cannot hold a key's escapes.
+  if (job.kind === 'undo') return ctl('undo', [keyBytes(job.folder)], { to: job.to, until: job.until })
+  // Without --prefix, pruning may need --source-prefix, which depends on the file. A flag cannot hold a key's escapes.
   if (job.move ? job.folder.includes('\\') : job.prune) return undefined
   return ctl('import', [job.file.name], { prefix: job.move && job.folder, prune: job.prune })
 }

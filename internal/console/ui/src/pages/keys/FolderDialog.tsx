@@ -1,6 +1,6 @@
 import type { ComponentChildren } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
-import { applyJob, commandOf, type Job, type Outcome, type Preview, previewJob, totalOf } from '../../api/folder'
+import { applyJob, commandOf, including, type Job, type Outcome, type Preview, previewJob, reverseOf, totalOf } from '../../api/folder'
 import { t } from '../../lib/i18n'
 import { closeDialog, isWriting, writeInDialog } from '../../lib/overlays'
 import type { Key } from '../../lib/text'
@@ -22,20 +22,20 @@ type Props = {
 
 /** Leads through an undo or an import in three steps: the fields, the preview, and the outcome. The outcome can lead to a new preview. */
 export function FolderDialog({ kind, folder, getJob, children }: Props) {
-  const [review, setReview] = useState<{ job: Job; preview: Preview; since: number }>()
+  const [review, setReview] = useState<{ job: Job; preview: Preview; earlier?: Outcome }>()
   const [result, setResult] = useState<{ job: Job; outcome: Outcome }>()
 
-  /** A nonzero since is the revision before an earlier, partial run of the job. Reversing must cover that run too. */
-  async function showPreview(job: Job, since = 0) {
+  /** If the job has run in part, earlier is the outcome of that run. Reversing must cover it too. */
+  async function showPreview(job: Job, earlier?: Outcome) {
     const preview = await previewJob(job)
     // An age such as 10m would mean another revision in a later request.
-    setReview({ job: job.kind === 'undo' ? { ...job, to: String(preview.to) } : job, preview, since })
+    setReview({ job: job.kind === 'undo' ? { ...job, to: String(preview.to) } : job, preview, earlier })
   }
 
   const { submit, attempt, busy, error } = useSubmit(async () => {
     if (!review) return showPreview(await getJob())
     const { result: outcome } = await writeInDialog(() => applyJob(review.job, review.preview))
-    setResult({ job: review.job, outcome: { ...outcome, reverse_revision: review.since || outcome.reverse_revision } })
+    setResult({ job: review.job, outcome: including(review.earlier, outcome) })
     setReview(undefined)
   })
 
@@ -59,7 +59,7 @@ export function FolderDialog({ kind, folder, getJob, children }: Props) {
       const { job, preview } = review
       return (
         <>
-          <FolderPreview folder={folder} preview={preview} />
+          <FolderPreview folder={folder} preview={preview} until={job.kind === 'undo' ? job.until : undefined} />
           <Failure error={error} />
           <div class="buttons">
             <CopyCommand command={commandOf(job)} />
@@ -75,12 +75,11 @@ export function FolderDialog({ kind, folder, getJob, children }: Props) {
       const { job, outcome } = result
       return (
         <>
-          <FolderOutcome outcome={outcome} />
+          <FolderOutcome folder={folder} outcome={outcome} />
           <Failure error={error} />
           <div class="buttons">
-            {outcome.reverse_revision > 0 &&
-              button(t('Reverse these changes'), () => showPreview({ kind: 'undo', folder, to: String(outcome.reverse_revision) }))}
-            {outcome.stopped && button(t('Preview again'), () => showPreview(job, outcome.reverse_revision))}
+            {outcome.reverse_revision > 0 && button(t('Reverse these changes'), () => showPreview(reverseOf(folder, outcome)))}
+            {outcome.stopped && button(t('Preview again'), () => showPreview(job, outcome))}
             {button(t('Close'), closeDialog, 'primary')}
           </div>
         </>

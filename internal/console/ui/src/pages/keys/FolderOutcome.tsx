@@ -1,13 +1,15 @@
-import { type Outcome, totalOf } from '../../api/folder'
+import { commandOf, type Outcome, reverseOf, totalOf } from '../../api/folder'
 import { number } from '../../lib/format'
 import { say, t } from '../../lib/i18n'
+import type { Key } from '../../lib/text'
 import { Facts } from '../../parts/Facts'
 import { Notice } from '../../parts/Notice'
 
 /** Shows how much of an undo or an import was done, and why it stopped. */
-export function FolderOutcome({ outcome }: { outcome: Outcome }) {
+export function FolderOutcome({ folder, outcome }: { folder: Key; outcome: Outcome }) {
   const { created, changed, deleted, remaining, unknown, reverse_revision, stopped } = outcome
   const done = totalOf(outcome)
+  const reverse = reverse_revision > 0 && commandOf(reverseOf(folder, outcome))
   const counts = [
     [t('Created'), number(created)],
     [t('Changed'), number(changed)],
@@ -32,8 +34,10 @@ export function FolderOutcome({ outcome }: { outcome: Outcome }) {
         )}
       </div>
       {done > 0 && <Facts of={[...counts]} />}
-      {reverse_revision > 0 && (
-        <p>{t('To reverse the changes later, undo this folder to revision {rev}.', { rev: String(reverse_revision) })}</p>
+      {reverse && (
+        <p>
+          {t('To reverse the changes later, run:')} <code>{reverse}</code>
+        </p>
       )}
     </>
   )

@@ -15,6 +15,7 @@ function describeSkipped({ reason, count, examples }: Skipped) {
   const args = { count, keys: examples.join(', ') + (count > examples.length ? ', …' : '') }
   if (reason === 'leased-then') return t('Keys skipped because they had a lease at that time: {count} ({keys})', args)
   if (reason === 'leased-now') return t('Keys skipped because they have a lease: {count} ({keys})', args)
+  if (reason === 'changed-later') return t('Keys skipped because they changed again later: {count} ({keys})', args)
   return t('Keys skipped because they belong to Muster: {count} ({keys})', args)
 }
 
@@ -24,6 +25,8 @@ function describeWarning({ kind, count, examples = [] }: Warning) {
     'queue-items': t('Queue items that come back: {count} ({names}). Items that were already finished will be delivered again.', args),
     'flags-hidden': t('You may not read Consul flags, so any flags of these keys are not preserved.'),
     'flags-dropped': t('Keys that lose their Consul flags, because Consul cannot see keys that begin with a slash: {count}', args),
+    'double-slash': t('Keys that get a double slash, because the prefix of the file does not end in a slash: {count} ({names})', args),
+    siblings: t('The prefix of the file does not end in a slash, so it also matches {names}.', args),
     unguarded: t('Values too large for a conditional write: {count} ({names}). Each is checked before and after it is written.', args),
   }
   return texts[kind] ?? `${kind}: ${count} ${visible(args.names)}`
@@ -63,7 +66,7 @@ function Target({ to, time: asked, as_of, repeated }: Preview) {
 }
 
 /** Shows what an undo or an import would do. */
-export function FolderPreview({ folder, preview }: { folder: Key; preview: Preview }) {
+export function FolderPreview({ folder, preview, until }: { folder: Key; preview: Preview; until?: string }) {
   const { created, changed, deleted, unchanged, changes, omitted, skipped, warnings, transactions, refusal } = preview
   const counts = [
     [t('To create'), number(created)],
@@ -73,7 +76,15 @@ export function FolderPreview({ folder, preview }: { folder: Key; preview: Previ
   ] as const
   return (
     <>
-      {preview.to && <Target {...preview} />}
+      {until && (
+        <p>
+          {t('The changes after revision {rev} and up to revision {until} are undone. Later changes are kept.', {
+            rev: String(preview.to),
+            until,
+          })}
+        </p>
+      )}
+      {preview.to && !until && <Target {...preview} />}
       <Facts of={[...counts]} />
       {refusal && <Notice tone="bad">{say({ ...refusal, text: refusal.error })}</Notice>}
       {totalOf(preview) === 0 && <Notice>{t('There is nothing to change.')}</Notice>}

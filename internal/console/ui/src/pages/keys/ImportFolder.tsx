@@ -32,7 +32,7 @@ export function ImportFolder({ folder }: { folder: Key }) {
         <input type="file" onChange={(event) => (file.value = event.currentTarget.files?.[0])} />
       </label>
       <Checkbox label={t('Move the keys of the file into this folder, if they come from another')} value={move} />
-      <Checkbox label={t('Delete the keys in this folder that are not in the file')} value={prune} />
+      <Checkbox label={t('Delete the keys that are not in the file, within the folder that it covers')} value={prune} />
     </FolderDialog>
   )
 }

@@ -185,7 +185,7 @@ func (a *stalledAgent) port(path string) (name, addr string) {
 	switch {
 	case strings.HasPrefix(path, "/v3"):
 		return "etcd", a.etcd
-	case strings.HasPrefix(path, "/v1/") && !strings.HasPrefix(path, "/v1/inspect"):
+	case strings.HasPrefix(path, "/v1/") && !strings.HasPrefix(path, "/v1/inspect") && !strings.HasPrefix(path, "/v1/console/"):
 		return "http", a.http
 	}
 	return "", ""

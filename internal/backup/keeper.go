@@ -4,13 +4,11 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"strings"
 	"time"
 
 	"github.com/musterhq/muster/internal/backupstatus"
-	"github.com/musterhq/muster/internal/moment"
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
@@ -190,9 +188,8 @@ func (k *keeper) readRecord(ctx context.Context) error {
 			if len(holders.KVs) > 0 {
 				continue
 			}
-			if k.replaced = append(k.replaced, kv.Key); !old.FirstBackup.IsZero() {
-				k.noteLoss(fmt.Sprintf("the archive %s, begun at %s, is gone: the destination was emptied, replaced or unmounted", id, moment.Format(old.FirstBackup)))
-			}
+			k.replaced = append(k.replaced, kv.Key)
+			k.noteReplaced(ctx, id, old)
 		}
 	}
 	k.storedAt = time.Now()

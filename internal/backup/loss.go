@@ -1,12 +1,14 @@
 package backup
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/internal/backupstatus"
+	"github.com/musterhq/muster/internal/moment"
 )
 
 // losses holds what a runner knows about history that can no longer be restored. A new base makes
@@ -18,6 +20,8 @@ type losses struct {
 	counted     bool   // the next two fields are valid
 	missing     uint64 // see backupstatus.Record
 	missingText string
+
+	timelines []archive.Timeline // only their names and bases
 }
 
 // noteLoss records a loss of which the archive keeps no evidence.
@@ -28,8 +32,12 @@ func (s *site) noteLoss(text string) {
 }
 
 // count notes the missing objects of a listing.
-func (l *losses) count(missing []archive.Missing) {
-	l.counted, l.missing = true, 0
+func (l *losses) count(c *archive.Catalog) {
+	l.counted, l.missing, l.timelines = true, 0, nil
+	for _, t := range c.Timelines {
+		l.timelines = append(l.timelines, archive.Timeline{Name: t.Name, Bases: t.Bases})
+	}
+	missing := c.Missing()
 	for _, m := range missing {
 		l.missing += m.Last - m.First + 1
 		l.missingText = m.Error()
@@ -57,17 +65,29 @@ func (l *losses) describe(r *backupstatus.Record, now time.Time, verifications [
 	report(l.at, l.text)
 
 	// A verification that starts after some damage succeeds, but repairs nothing.
-	for i, failed := range slices.Backward(verifications) {
-		if failed.OK {
-			continue
-		}
-		if !slices.ContainsFunc(verifications[i:], func(v archive.Verification) bool {
-			return v.OK && v.Timeline == failed.Timeline && v.BaseIndex <= failed.BaseIndex && v.LastIndex >= failed.LastIndex
-		}) {
+	for _, t := range l.timelines {
+		if failed, open := t.OpenFailure(verifications); open {
 			report(failed.Time, failed.Reason)
-		} else if r.Lost.Equal(failed.Time.Truncate(time.Second)) {
+		} else if !failed.Time.IsZero() && r.Lost.Equal(failed.Time.Truncate(time.Second)) {
 			r.Loss = ""
 		}
-		break
 	}
+}
+
+// noteReplaced notes the loss of an earlier archive at the destination, unless only its manifest
+// was lost, which gave it a new ID.
+func (s *site) noteReplaced(ctx context.Context, id string, old backupstatus.Record) {
+	if old.FirstBackup.IsZero() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*silenceLimit)
+	defer cancel()
+	if c, err := s.vault.Catalog(ctx); err == nil {
+		start := func(i archive.Interval) bool { return time.Unix(0, i.From.Time).Unix() == old.FirstBackup.Unix() }
+		result := func(v archive.Verification) bool { return v.Time.Unix() == old.Verified.Unix() }
+		if slices.ContainsFunc(c.Intervals(), start) || slices.ContainsFunc(c.Verifications, result) {
+			return
+		}
+	}
+	s.noteLoss(fmt.Sprintf("the archive %s, begun at %s, is gone: the destination was emptied, replaced or unmounted", id, moment.Format(old.FirstBackup)))
 }

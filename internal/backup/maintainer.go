@@ -92,7 +92,7 @@ func (m *maintainer) list(ctx context.Context) {
 	if intervals := c.Intervals(); len(intervals) > 0 && m.known.firstBackup.IsZero() {
 		m.known.firstBackup = time.Unix(0, intervals[0].From.Time)
 	}
-	m.known.losses.count(c.Missing())
+	m.known.losses.count(c)
 	m.known.Unlock()
 
 	t := c.Timeline(p.timeline)

@@ -1,8 +1,10 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -144,6 +146,8 @@ func TestDamageIsReportedAndLeadsToANewBase(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		p := f.start()
 		tip, _ := f.catalog().Timelines[0].Tip()
+		intact, err := f.direct.Get(f.Context(), tip.Name())
+		f.must(nil, err)
 		f.must(nil, f.direct.Put(f.Context(), tip.Name(), strings.NewReader("junk"), 4))
 		for range 2 {
 			if time.Sleep(time.Millisecond); f.verify() == nil {
@@ -161,6 +165,22 @@ func TestDamageIsReportedAndLeadsToANewBase(t *testing.T) {
 		time.Sleep(reviewInterval + time.Second)
 		r := f.record()
 		if fault, _ := r.Unverified(time.Now(), backupstatus.Runner{}); fault == backupstatus.None || !strings.Contains(r.Loss, tip.Name()) {
+			f.Errorf("the record is %+v", r)
+		}
+
+		content, err := io.ReadAll(intact)
+		f.must(nil, errors.Join(err, f.direct.Put(f.Context(), tip.Name(), bytes.NewReader(content), tip.Size), f.verify()))
+		f.within(30*time.Second, "a repair ends it", func() bool { return f.record().Loss == "" })
+	})
+}
+
+func TestLostManifestIsNoLossOfHistory(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		p := f.start()
+		f.within(time.Second, "the record has the base", func() bool { return !f.record().FirstBackup.IsZero() })
+		f.must(nil, f.direct.Delete(f.Context(), archive.ManifestName))
+		time.Sleep(2 * reviewInterval)
+		if r := f.record(); r.Lease == 0 || r.Loss != "" || p.logged("backing up") != 2 {
 			f.Errorf("the record is %+v", r)
 		}
 	})

@@ -8,11 +8,13 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"filippo.io/age"
 
 	"github.com/musterhq/muster/core/archive/vault"
 	"github.com/musterhq/muster/internal/agefile"
+	"github.com/musterhq/muster/internal/backupstatus"
 	"github.com/musterhq/muster/internal/blob"
 	"github.com/musterhq/muster/internal/moment"
 	"github.com/musterhq/muster/internal/testutil/program"
@@ -111,6 +113,16 @@ func TestEnrolledRunnerReportsItsStateFromS3(t *testing.T) {
 	stop()
 	runner = launchRunner(t, s3.Env(), append(flags, "--to", bucket, "--identity", keyFile)...)
 	awaitProblems(false, false)
+	recordKey, _, _ := strings.Cut(c.Ctl(t, "get", backupstatus.RecordPrefix, "--prefix", "--keys-only"), "\n")
+	var record backupstatus.Record
+	eventually(t, "the runner has recorded its verification", func() bool {
+		record, _ = backupstatus.Decode([]byte(c.Ctl(t, "get", recordKey, "--print-value-only")))
+		return !record.Verified.IsZero()
+	})
+	record.Lost, record.Loss = time.Now(), "a base is missing"
+	c.Ctl(t, "put", recordKey, string(backupstatus.Encode(record)))
+	wantText(t, backup("forget", bucket).stdout, "no longer reported")
+	backup("forget", bucket).says(t, 1, "stop its runners first")
 	stop()
 	wantText(t, awaitProblems(true, false), "has stopped")
 	backup("forget", "s3://other").says(t, 1, bucket)

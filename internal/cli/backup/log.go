@@ -132,8 +132,9 @@ func (o *logOptions) selects(c *replay.Change) bool {
 	return len(c.Events) > 0
 }
 
-// logTime has a fixed width, so that the columns line up.
-const logTime = "2006-01-02T15:04:05.000Z07:00"
+// logTime has a fixed width, so that the columns line up. It keeps all digits, because a truncated
+// time would select the state before the change.
+const logTime = "2006-01-02T15:04:05.000000000Z07:00"
 
 // writeText prints a change. A put or a delete of one key takes one line; otherwise each key
 // follows on its own line.

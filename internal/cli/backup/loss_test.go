@@ -70,8 +70,9 @@ func TestASuccessDoesNotHideAnotherTimelinesFailure(t *testing.T) {
 	h.Damage(segment.Name())
 	wantRun(t, h, "verify", true)
 	wantRun(t, h, "verify --timeline "+old, false)
-	wantRun(t, h, "status", false, "FAILED", segment.Name())
-	wantRun(t, h, "status -w json", false, `"unknown_objects":0,"last_verification":{"time"`, `"ok":false,"reason"`)
+	wantRun(t, h, "status --timeline "+old, false)
+	wantRun(t, h, "status", true, "FAILED", segment.Name())
+	wantRun(t, h, "status -w json", true, `"unknown_objects":0,"last_verification":{"time"`, `"ok":false,"reason"`)
 }
 
 func TestReadingWarnsOfRenamedObjectsAndALostManifest(t *testing.T) {

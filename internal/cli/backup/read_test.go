@@ -218,7 +218,7 @@ func TestLogShowsWhoChangedWhat(t *testing.T) {
 	f := unpack(t, fixtures+"/format-1.zip")
 	log := func(args ...string) string {
 		out := must(execute(t.Context(), append([]string{"log", "--from", f.archive(), "--identity", f.key()}, args...)...))
-		return regexp.MustCompile(`(?m)^\d+  \d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}(Z|[-+]\d\d:\d\d)  `).ReplaceAllString(out, "")
+		return regexp.MustCompile(`(?m)^\d+  \d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}(Z|[-+]\d\d:\d\d)  `).ReplaceAllString(out, "")
 	}
 	all := log()
 	wantText(t, all, "root  user add alice\n", "root  quota set /app/ keys 100\n", "root  txn else\n    put /app/else\n    delete /app/a\n",
@@ -238,4 +238,14 @@ func TestLogShowsWhoChangedWhat(t *testing.T) {
 	if strings.Contains(log("-w", "json"), `"value`) {
 		t.Error("the log shows values without --values")
 	}
+}
+
+func TestATimeFromTheLogSelectsItsChange(t *testing.T) {
+	h := smallHistory(t)
+	h.Now = h.Now.Add(123456)
+	h.Entry(replaytest.Put("d", ""), replaytest.Put("e", ""))
+	h.Segment()
+	at := strings.Fields(must(read(t, h, "log", "--prefix", "d")))[1]
+	wantRun(t, h, "restore --at "+at, false, "Reached revision 5 ")
+	wantRun(t, h, "log --until "+at, false, "put d")
 }

@@ -29,7 +29,8 @@ func statusCommand() *cobra.Command {
 		Short: "Show what an archive can restore",
 		Long: `Show an archive's timelines, the periods that can be restored, gaps, missing objects and the last
 verification. The command reads only the names of the objects, so it needs no key; 'muster backup
-verify' checks their contents. The exit status is 1 if it reports a problem, such as a missing object.
+verify' checks their contents. The exit status is 1 if an object is missing, or if the last
+verification of a timeline failed.
 
 An idle cluster adds nothing to its archive, so the newest restorable point may be old.`,
 		Example: "  muster backup status --from s3://backups/prod",
@@ -50,10 +51,15 @@ An idle cluster adds nothing to its archive, so the newest restorable point may 
 				s.print(&text)
 				_, err = text.WriteTo(cmd.OutOrStdout())
 			}
-			if err == nil && len(s.Missing) > 0 {
+			switch {
+			case err != nil:
+				return err
+			case len(s.Missing) > 0:
 				return fmt.Errorf("%s has %s", v, count(len(s.Missing), "problem"))
+			case s.Verification != nil && !s.Verification.OK:
+				return fmt.Errorf("the last verification of %s failed: 'muster backup verify' checks it again", v)
 			}
-			return err
+			return nil
 		}),
 	}
 	from.Add(cmd.Flags())

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 
 	"github.com/spf13/cobra"
 
@@ -33,9 +34,7 @@ suggests damage. While the newest timeline has no base, the command fails and re
 				return err
 			}
 			r, err := replay.Verify(ctx, v, replay.VerifyOptions{Timeline: from.Timeline, Progress: archiveflags.Progress(cmd.ErrOrStderr())})
-			if r.MarkErr != nil {
-				termescape.Fprintf(cmd.ErrOrStderr(), "Warning: the result was not recorded in the archive, so the cluster does not learn of it: %v\n", r.MarkErr)
-			}
+			printMarkError(cmd.ErrOrStderr(), r.MarkErr)
 			printReport(cmd.OutOrStdout(), r, err)
 			if errors.Is(err, replay.ErrFailed) {
 				return fmt.Errorf("%w: %s has %s", replay.ErrFailed, v, count(len(r.Problems), "problem"))
@@ -45,6 +44,16 @@ suggests damage. While the newest timeline has no base, the command fails and re
 	}
 	from.Add(cmd.Flags())
 	return cmd
+}
+
+// printMarkError says why the result was not recorded. It suggests no remedy for read-only storage,
+// which is a reasonable way to verify an archive.
+func printMarkError(w io.Writer, err error) {
+	if errors.Is(err, fs.ErrPermission) {
+		fmt.Fprintln(w, "The result was not recorded, because the archive is read-only for this user")
+	} else if err != nil {
+		termescape.Fprintf(w, "Warning: the result was not recorded in the archive, so the cluster does not learn of it: %v\n", err)
+	}
 }
 
 // printReport prints what a verification found before it ended with err.

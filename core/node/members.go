@@ -20,6 +20,14 @@ var (
 	ErrTransferTimeout = errors.New("leadership transfer timed out")
 )
 
+type requesterKey struct{}
+
+// WithRequester returns a context whose membership changes are logged with the given user. The name
+// is only a record: no release reads it when it checks or applies a change.
+func WithRequester(ctx context.Context, user string) context.Context {
+	return context.WithValue(ctx, requesterKey{}, user)
+}
+
 // AddMember adds a member with the given peer URLs. It returns the new member and the new member
 // list. The new member must then be started with Config.Join.
 //
@@ -95,7 +103,8 @@ func (n *Node) changeOnce(ctx context.Context, c membership.Change) error {
 		n.inbox.pool.Put(w)
 		return err
 	}
-	cc, err := machine.ConfChangeContext(machine.Command{ID: id, Member: n.Member.ID}, c)
+	user, _ := ctx.Value(requesterKey{}).(string)
+	cc, err := machine.ConfChangeContext(machine.Command{ID: id, Member: n.Member.ID, User: user}, c)
 	if err != nil {
 		n.inbox.forget(id)
 		return err

@@ -10,7 +10,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/core/node"
 )
 
 // clusterServer implements etcd's Cluster service. Any member accepts a membership change, and the
@@ -37,7 +39,7 @@ func (c *clusterServer) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (
 	if err != nil {
 		return nil, err
 	}
-	added, all, err := c.node.AddMember(ctx, urls, r.IsLearner)
+	added, all, err := c.node.AddMember(withRequester(ctx), urls, r.IsLearner)
 	if err != nil {
 		return nil, toStatus(err)
 	}
@@ -45,7 +47,7 @@ func (c *clusterServer) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (
 }
 
 func (c *clusterServer) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
-	all, err := c.node.RemoveMember(ctx, r.ID)
+	all, err := c.node.RemoveMember(withRequester(ctx), r.ID)
 	if err != nil {
 		return nil, toStatus(err)
 	}
@@ -62,7 +64,7 @@ func (c *clusterServer) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequ
 	if err != nil {
 		return nil, err
 	}
-	all, err := c.node.UpdateMember(ctx, r.ID, urls)
+	all, err := c.node.UpdateMember(withRequester(ctx), r.ID, urls)
 	if err != nil {
 		return nil, toStatus(err)
 	}
@@ -70,11 +72,16 @@ func (c *clusterServer) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequ
 }
 
 func (c *clusterServer) MemberPromote(ctx context.Context, r *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error) {
-	all, err := c.node.PromoteMember(ctx, r.ID)
+	all, err := c.node.PromoteMember(withRequester(ctx), r.ID)
 	if err != nil {
 		return nil, toStatus(err)
 	}
 	return &pb.MemberPromoteResponse{Header: c.memberHeader(), Members: membersOf(all)}, nil
+}
+
+// withRequester attributes a membership change to the caller.
+func withRequester(ctx context.Context) context.Context {
+	return node.WithRequester(ctx, access.From(ctx).User)
 }
 
 func (c *clusterServer) memberHeader() *pb.ResponseHeader { return c.id.header(0, c.node.Term()) }

@@ -17,6 +17,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/musterhq/muster/internal/atomicfile"
+	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/internal/textfile"
 )
 
@@ -167,6 +168,10 @@ func (k Keys) identities() (all []age.Identity, _ error) {
 		return nil, ErrNeedsKey
 	}
 	for _, file := range k.IdentityFiles {
+		// A list flag keeps only the first line of a key file's content, which is a comment.
+		if redact.AgeKeys(file) != file || strings.HasPrefix(file, "# created: ") {
+			return nil, errors.New("a private key was given instead of a file name: give the path of the file that holds the key")
+		}
 		text, err := textfile.Read(file)
 		if err != nil {
 			return nil, err

@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/cli/server"
 	"github.com/musterhq/muster/internal/config"
 	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/internal/release"
 	"github.com/musterhq/muster/internal/termescape"
 )
@@ -47,7 +48,7 @@ func Run(argv []string) int {
 	}
 	var reported interface{ Reported() bool }
 	if !errors.As(err, &reported) || !reported.Reported() {
-		termescape.Fprintf(os.Stderr, "%s: %s\n", root.Name(), enroll.HideTokens(oneLine(err.Error())))
+		termescape.Fprintf(os.Stderr, "%s: %s\n", root.Name(), redact.AgeKeys(enroll.HideTokens(oneLine(err.Error()))))
 	}
 	var coded interface{ ExitCode() int }
 	if errors.As(err, &coded) {

@@ -117,6 +117,16 @@ func TestErrorsDoNotRepeatAToken(t *testing.T) {
 	}
 }
 
+func TestErrorsDoNotRepeatAPrivateKey(t *testing.T) {
+	secret := strings.Repeat("Q7", 29)
+	for _, line := range []string{"backup verify --from absent --identity", "backup verify", "backup status --from", "ctl", "ctl --dial-timeout", "ctl --api=2"} {
+		out, err := command(t, "muster", nil, append(strings.Fields(line), "AGE-SECRET-KEY-1"+secret)...).CombinedOutput()
+		if err == nil || bytes.Contains(out, []byte(secret[:10])) || strings.HasSuffix(line, "--identity") && !bytes.Contains(out, []byte("give the path")) {
+			t.Errorf("muster %s KEY: %v, %s", line, err, out)
+		}
+	}
+}
+
 func TestCtlSupportsV2AndV3Syntax(t *testing.T) {
 	for _, c := range []struct {
 		name, env, args, says string

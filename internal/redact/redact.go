@@ -89,3 +89,9 @@ func Secrets(u *url.URL) []string {
 	}
 	return secrets
 }
+
+// ageKey matches an age private key, or enough of one to matter.
+var ageKey = regexp.MustCompile(`(?i)AGE-SECRET-KEY-(PQ-)?1[0-9A-Z]{16,}`)
+
+// AgeKeys replaces the age private keys in a message, which may quote a misplaced argument.
+func AgeKeys(s string) string { return ageKey.ReplaceAllLiteralString(s, "[private key]") }

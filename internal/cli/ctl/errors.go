@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/internal/termescape"
 	"github.com/musterhq/muster/recipes/semaphore"
 	"github.com/musterhq/muster/sdk"
@@ -115,7 +116,7 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 	w := cmd.ErrOrStderr()
 	termescape.Fprintf(w, "Error: %s\n", message(err))
 	if hint != "" {
-		termescape.Fprintf(w, "  %s: %s\n", cmd.CommandPath(), enroll.HideTokens(hint))
+		termescape.Fprintf(w, "  %s: %s\n", cmd.CommandPath(), redact.AgeKeys(enroll.HideTokens(hint)))
 	}
 	return reported{err, code}
 }
@@ -123,7 +124,7 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 // message formats err on one line, as etcd's client does. If the error came from a server, only the
 // server's text is used.
 func message(err error) string {
-	return termescape.Text(strings.ReplaceAll(strings.TrimSpace(enroll.HideTokens(errorText(err))), "\n", "; "))
+	return termescape.Text(strings.ReplaceAll(strings.TrimSpace(redact.AgeKeys(enroll.HideTokens(errorText(err)))), "\n", "; "))
 }
 
 func errorText(err error) string {

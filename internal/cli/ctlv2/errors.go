@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/internal/cli/ctlv2/client"
 	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/redact"
 )
 
 // The exit codes, which are the same as in etcdctl.
@@ -60,7 +61,7 @@ func report(cmd *cobra.Command, err error) error {
 		f = &failure{exitError, err.Error()}
 	}
 	if f.text != "" {
-		fmt.Fprintln(cmd.ErrOrStderr(), enroll.HideTokens(f.text))
+		fmt.Fprintln(cmd.ErrOrStderr(), redact.AgeKeys(enroll.HideTokens(f.text)))
 	}
 	return f
 }

@@ -116,6 +116,23 @@ func comparePositions(a, b Position) int {
 	return cmp.Or(cmp.Compare(a.Time, b.Time), cmp.Compare(a.Index, b.Index))
 }
 
+// Overlaps returns the pairs of timelines that hold a common moment, which is therefore ambiguous.
+func (c *Catalog) Overlaps() (pairs [][2]string) {
+	intervals := c.Intervals()
+	for i, a := range intervals {
+		for _, b := range intervals[i+1:] {
+			if b.From.Time > a.To.Time {
+				break
+			}
+			pair := [2]string{min(a.Timeline, b.Timeline), max(a.Timeline, b.Timeline)}
+			if !c.continues(a, b) && !slices.Contains(pairs, pair) {
+				pairs = append(pairs, pair)
+			}
+		}
+	}
+	return pairs
+}
+
 // Missing returns what all timelines have lost.
 func (c *Catalog) Missing() []Missing {
 	var list []Missing

@@ -302,10 +302,10 @@ func (c *Catalog) refuseOutside(at moment.Moment, before, after *Interval) *Refu
 }
 
 func refuseAmbiguous(at moment.Moment, candidates []Interval) *Refusal {
-	var b strings.Builder
-	fmt.Fprintf(&b, "cannot restore %v: it is %v, as happens when a copy of the cluster writes to the same archive; choose one with --timeline:", at, ErrAmbiguous)
-	for _, in := range candidates {
-		fmt.Fprintf(&b, "\n  %s from %v to %v", in.Timeline, in.From, in.To)
+	choices := make([]string, len(candidates))
+	for i, in := range candidates {
+		choices[i] = fmt.Sprintf("--timeline %s, from %v to %v", in.Timeline, in.From, in.To)
 	}
-	return &Refusal{Err: ErrAmbiguous, Candidates: candidates, text: b.String()}
+	return &Refusal{Err: ErrAmbiguous, Candidates: candidates, text: fmt.Sprintf(
+		"cannot restore %v: it is %v, as happens when a copy of the cluster writes to the same archive; choose %s", at, ErrAmbiguous, strings.Join(choices, "; or "))}
 }

@@ -53,6 +53,9 @@ func Restore(ctx context.Context, v *vault.Vault, at moment.Moment, o Options) (
 	if err != nil {
 		return Result{}, err
 	}
+	if o.Timeline == "" && at.Revision == 0 {
+		r.noteOtherHistory(catalog, plan)
+	}
 	j := job{reader: r, timeline: plan.Timeline, target: at, end: plan.End}
 	p, err := j.runFrom(ctx, plan.Base)
 	if err != nil {
@@ -65,6 +68,21 @@ func Restore(ctx context.Context, v *vault.Vault, at moment.Moment, o Options) (
 		r.notef("%v was created before the base %s, so the state includes any changes of users and leases up to that base", at, p.base.Name())
 	}
 	return Result{View: p.machine.Publish(), Base: p.base, Commands: p.commands, Checks: p.checker.Checks}, nil
+}
+
+// noteOtherHistory names the plan's timeline if that of another history ended before it. The archive
+// cannot tell a cluster that was replaced from one that is idle while a copy of it writes.
+func (r *reader) noteOtherHistory(c *archive.Catalog, plan archive.Plan) {
+	var other *archive.Timeline
+	for _, t := range c.Timelines {
+		if t.History.Conflicts(plan.Timeline.History) && len(t.Intervals) > 0 && endOf(t).Time <= plan.End.Time && (other == nil || endOf(t).Time >= endOf(other).Time) {
+			other = t
+		}
+	}
+	if other != nil {
+		r.notef("the archive holds more than one history: chose timeline %s of history %v, which has the later changes; if a drill or another copy wrote it, use --timeline %s for history %v, which ends at %v",
+			plan.Timeline.Name, plan.Timeline.History, other.Name, other.History, endOf(other))
+	}
 }
 
 // A job replays a timeline up to a target.

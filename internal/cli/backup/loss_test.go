@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/archive/replay"
 	"github.com/musterhq/muster/core/archive/replay/replaytest"
+	"github.com/musterhq/muster/internal/historyid"
 )
 
 // twoTimelines returns an archive, the name of its older timeline, and the newer one's objects.
@@ -99,4 +100,22 @@ func TestStatusNamesAFailureUntilItsChainIsVerified(t *testing.T) {
 	if out := must(read(t, h, "status")); strings.Contains(out, "FAILED") {
 		t.Errorf("after the repair:\n%s", out)
 	}
+}
+
+func TestADrillInTheSameArchiveIsNamed(t *testing.T) {
+	h := smallHistory(t)
+	production := h.Timeline
+	h.Entry(replaytest.Put("d", ""))
+	drill := archive.TimelineName(h.Now.Add(time.Second), historyid.ID{Lineage: 1, History: 2}, 0)
+	h.Timeline = drill
+	h.Base()
+	wantRun(t, h, "restore", false, "chose timeline "+drill, "use --timeline "+production)
+	if out := must(read(t, h, "status")); strings.Contains(out, "overlap") {
+		t.Errorf("while production is idle:\n%s", out)
+	}
+	h.Timeline = production
+	h.Entry(replaytest.Put("e", ""))
+	h.Segment()
+	wantRun(t, h, "status", false, production+" and "+drill+" overlap")
+	wantRun(t, h, "restore", true, "choose --timeline "+production, "; or --timeline "+drill)
 }

@@ -40,7 +40,8 @@ func restoreCommand() *cobra.Command {
 		Short: "Restore a moment from an archive into a data directory or a snapshot file",
 		Long: `Rebuild the cluster's state at a moment, and create a data directory for a member of a new cluster.
 The command needs only the archive and its key. Without --at, it restores the newest state. It never
-restores another moment than the one that you ask for.
+restores another moment than the one that you ask for. If a copy of the cluster wrote to the same
+archive, the newest state may be the copy's: a warning then names the timelines to choose from.
 
 The flags that describe the member are those of 'muster ctl snapshot restore'. For several members,
 restore the same moment on each host, with the same --initial-cluster; the first restore prints the

@@ -160,6 +160,11 @@ func readStatus(ctx context.Context, v *vault.Vault, timeline string) (*archiveS
 			s.Warnings = append(s.Warnings, t.NoBase().Error())
 		}
 	}
+	for _, pair := range c.Overlaps() {
+		if shown(pair[0]) || shown(pair[1]) {
+			s.Warnings = append(s.Warnings, fmt.Sprintf("timelines %s and %s overlap, as happens when a copy of the cluster writes to the same archive; a restore may need --timeline", pair[0], pair[1]))
+		}
+	}
 	if warning := v.Warning(); warning != nil {
 		s.Warnings = append(s.Warnings, warning.Error())
 	}

@@ -32,11 +32,20 @@ type LogOptions struct {
 // Log replays the archive and reports the changes. It continues after gaps and damage; after
 // damage, it then returns an error.
 func Log(ctx context.Context, v *vault.Vault, o LogOptions) (Checks, error) {
-	l := &logger{reader: &reader{vault: v, progress: o.Progress}, LogOptions: o}
+	l := &logger{reader: &reader{vault: v, progress: o.Progress}, LogOptions: o, reported: map[string]uint64{}, breaks: map[string]bool{}}
 	defer l.finish()
-	catalog, err := l.list(ctx, o.Timeline)
-	if err == nil {
-		err = l.run(ctx, catalog)
+	var err error
+	if l.catalog, err = l.list(ctx, o.Timeline); err == nil {
+		err = l.run(ctx, l.catalog)
+	}
+	for errors.Is(err, errPruned) {
+		l.checks, err = Checks{}, nil
+		if len(l.reported) > 0 {
+			err = l.Break(fmt.Sprint("changes may be omitted here, because ", errPruned))
+		}
+		if err == nil {
+			err = l.run(ctx, l.catalog)
+		}
 	}
 	if stop, ok := errors.AsType[callerError](err); ok {
 		err = stop.error
@@ -52,7 +61,9 @@ type logger struct {
 	LogOptions
 	checks   Checks
 	problems []error
-	listed   bool // a change was reported
+	// A replay that starts again, from an older base or after a prune, must repeat nothing.
+	reported map[string]uint64 // the index of the last change that was reported, by timeline
+	breaks   map[string]bool
 }
 
 // before reports whether the state at p precedes Since.
@@ -72,7 +83,18 @@ func (l *logger) beyond(p archive.Position) bool {
 }
 
 func (l *logger) breakf(format string, args ...any) error {
-	return l.Break(fmt.Sprintf(format, args...))
+	text := fmt.Sprintf(format, args...)
+	if l.breaks[text] {
+		return nil
+	}
+	l.breaks[text] = true
+	return l.Break(text)
+}
+
+func (l *logger) addProblem(err error) {
+	if !slices.ContainsFunc(l.problems, func(p error) bool { return p.Error() == err.Error() }) {
+		l.problems = append(l.problems, err)
+	}
 }
 
 func (l *logger) run(ctx context.Context, c *archive.Catalog) error {
@@ -122,7 +144,7 @@ func (l *logger) run(ctx context.Context, c *archive.Catalog) error {
 		}
 		for _, m := range t.Missing {
 			if !m.Base && m.First <= in.To.Index+1 && in.To.Index < m.Last && !l.past(in.To) && !l.endsBefore(t, m) {
-				l.problems = append(l.problems, m)
+				l.addProblem(m)
 			}
 		}
 	}
@@ -131,7 +153,7 @@ func (l *logger) run(ctx context.Context, c *archive.Catalog) error {
 			return err
 		}
 	}
-	if !l.listed && len(omissions) == 0 && !slices.ContainsFunc(intervals, func(in archive.Interval) bool { return !l.before(in.To) }) {
+	if len(l.reported) == 0 && len(omissions) == 0 && !slices.ContainsFunc(intervals, func(in archive.Interval) bool { return !l.before(in.To) }) {
 		return l.breakf("the archive ends at %v, which is before %v", intervals[len(intervals)-1].To, l.Since)
 	}
 	return nil
@@ -197,7 +219,7 @@ func (l *logger) omissions(c *archive.Catalog) (list []omission) {
 
 func (l *logger) omit(o omission) error {
 	if o.isLoss {
-		l.problems = append(l.problems, o.err)
+		l.addProblem(o.err)
 	}
 	return l.breakf("changes are omitted, because %v", o.err)
 }
@@ -215,8 +237,7 @@ func (l *logger) replay(ctx context.Context, t *archive.Timeline, in archive.Int
 	for len(bases) > 1 && l.before(bases[1].Position) {
 		bases = bases[1:]
 	}
-	// A replay that starts again from an older base must not repeat changes.
-	var reported, skip uint64
+	var skip uint64
 	j := job{reader: l.reader, timeline: t, target: l.Until, end: in.To}
 	if j.target.Revision != 0 && j.target.Revision < math.MaxInt64 {
 		j.target.Revision++ // see beyond
@@ -225,10 +246,10 @@ func (l *logger) replay(ctx context.Context, t *archive.Timeline, in archive.Int
 		if index <= skip || !l.Since.IsZero() && compare(c.Revision, c.Time, l.Since) < 0 || l.Until.Revision != 0 && c.Revision > l.Until.Revision {
 			return nil
 		}
-		reported, l.listed = index, true
+		l.reported[t.Name] = index
 		return l.Change(c)
 	}
-	j.starting = func() { skip = reported }
+	j.starting = func() { skip = l.reported[t.Name] }
 	for len(bases) > 0 {
 		p, err := j.runFrom(ctx, bases[0])
 		if err == nil {
@@ -250,7 +271,7 @@ func (l *logger) replay(ctx context.Context, t *archive.Timeline, in archive.Int
 		if len(bases) > 0 {
 			next = bases[0].Position
 		}
-		l.problems = append(l.problems, cause(err))
+		l.addProblem(cause(err))
 		if err := l.breakf("gap from %v to %v: %v", last, next, cause(err)); err != nil {
 			return err
 		}

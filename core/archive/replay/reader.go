@@ -45,6 +45,26 @@ type reader struct {
 	vault       *vault.Vault
 	progress    func(Progress) // may be nil
 	done, total int64
+	// catalog, if not nil, is the listing that the operation works from. See checkPruned.
+	catalog *archive.Catalog
+}
+
+// errPruned means that the operation must start again from the reader's new catalog.
+var errPruned = errors.New("backups expired while they were being read")
+
+// checkPruned replaces the error for an absent object with errPruned, if a new listing shows a prune.
+func (r *reader) checkPruned(ctx context.Context, err error) error {
+	if r.catalog == nil || !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	now, listErr := r.vault.Catalog(ctx)
+	if listErr != nil {
+		return listErr
+	} else if !prunedSince(r.catalog, now) {
+		return err
+	}
+	r.catalog = now
+	return errPruned
 }
 
 func (r *reader) report(p Progress) {
@@ -116,7 +136,7 @@ func (r *reader) loadBase(ctx context.Context, b archive.Base) (*machine.Machine
 		})
 	})
 	if err != nil {
-		return nil, err
+		return nil, r.checkPruned(ctx, err)
 	}
 	m, err := file.restore()
 	switch {
@@ -201,7 +221,7 @@ func (r *reader) readLog(ctx context.Context, segments []archive.Segment) iter.S
 				yield(part{Segment: s, err: ctx.Err()})
 				return
 			}
-			if p.err == nil {
+			if p.err = r.checkPruned(ctx, p.err); p.err == nil {
 				if joiner == nil || p.First > last+1 {
 					joiner = archive.NewJoiner(p.First - 1)
 				}

@@ -45,16 +45,24 @@ func StateAt(ctx context.Context, v *vault.Vault, at moment.Moment, o Options) (
 func Restore(ctx context.Context, v *vault.Vault, at moment.Moment, o Options) (Result, error) {
 	r := &reader{vault: v, progress: o.Progress}
 	defer r.finish()
-	catalog, err := r.list(ctx, o.Timeline)
+	var err error
+	if r.catalog, err = r.list(ctx, o.Timeline); err != nil {
+		return Result{}, err
+	}
+	for {
+		if res, err := r.restore(ctx, at, o.Timeline); !errors.Is(err, errPruned) {
+			return res, err
+		}
+	}
+}
+
+func (r *reader) restore(ctx context.Context, at moment.Moment, timeline string) (Result, error) {
+	plan, err := r.catalog.Plan(at, timeline)
 	if err != nil {
 		return Result{}, err
 	}
-	plan, err := catalog.Plan(at, o.Timeline)
-	if err != nil {
-		return Result{}, err
-	}
-	if o.Timeline == "" && at.Revision == 0 {
-		r.noteOtherHistory(catalog, plan)
+	if timeline == "" && at.Revision == 0 {
+		r.noteOtherHistory(plan)
 	}
 	j := job{reader: r, timeline: plan.Timeline, target: at, end: plan.End}
 	p, err := j.runFrom(ctx, plan.Base)
@@ -72,9 +80,9 @@ func Restore(ctx context.Context, v *vault.Vault, at moment.Moment, o Options) (
 
 // noteOtherHistory names the plan's timeline if that of another history ended before it. The archive
 // cannot tell a cluster that was replaced from one that is idle while a copy of it writes.
-func (r *reader) noteOtherHistory(c *archive.Catalog, plan archive.Plan) {
+func (r *reader) noteOtherHistory(plan archive.Plan) {
 	var other *archive.Timeline
-	for _, t := range c.Timelines {
+	for _, t := range r.catalog.Timelines {
 		if t.History.Conflicts(plan.Timeline.History) && len(t.Intervals) > 0 && endOf(t).Time <= plan.End.Time && (other == nil || endOf(t).Time >= endOf(other).Time) {
 			other = t
 		}

@@ -187,3 +187,54 @@ func TestTheLossOfAnyVerifiedBaseIsNoticed(t *testing.T) {
 		t.Errorf("the log without the first bases: got %q", got)
 	}
 }
+
+// pruneAt returns a vault that prunes all but the last chain once the named object is requested.
+func pruneAt(t *testing.T, h *replaytest.History, object string) *vault.Vault {
+	return hook(t, h, hookedStore{get: func(name string) error {
+		if name != object {
+			return nil
+		}
+		c, err := h.Vault.Catalog(t.Context())
+		if err == nil {
+			_, err = h.Vault.Prune(t.Context(), c.Prune(h.Timeline, h.Now))
+		}
+		return err
+	}})
+}
+
+func TestAPruneDuringARestoreIsNoDamage(t *testing.T) {
+	h, _, segments := chains(t, 1)
+	v := pruneAt(t, h, segments[1].Name())
+	var once sync.Once
+	res, err := Restore(t.Context(), v, newest, Options{Progress: func(p Progress) {
+		once.Do(func() { // the first report follows the listing
+			h.Base()
+			h.Entry(put("c", ""))
+			h.Segment()
+		})
+		if p.Note != "" {
+			t.Error(p.Note)
+		}
+	}})
+	if err != nil || res.View.KV.Rev() != 8 {
+		t.Errorf("Restore = %+v, %v", res, err)
+	}
+}
+
+func TestAPruneDuringALogIsNoDamage(t *testing.T) {
+	h, _, _ := chains(t, 1)
+	h.Entry(put("lost", ""))
+	h.Segment()
+	h.Entry(put("lost", ""))
+	h.NewTimeline()
+	expiring := h.Base()
+	h.Entry(put("c", ""))
+	h.Segment()
+	h.Base()
+	h.Entry(put("d", ""))
+	h.Segment()
+	h.Vault = pruneAt(t, h, expiring.Name())
+	if got, breaks, err := outline(t, h, newest, newest); got != "2 3 4 5 6 7 8 gap changes 11" || err != nil {
+		t.Errorf("got %q, %v, with the breaks:\n%s", got, err, breaks)
+	}
+}

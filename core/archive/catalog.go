@@ -21,6 +21,15 @@ type Catalog struct {
 	// Vanished holds the absent timelines that a verification names, and that started after all
 	// the remaining ones. Older timelines may be deleted on purpose.
 	Vanished []Missing
+	BadLinks []BadLink // set by the caller of NewCatalog
+}
+
+// A BadLink is the name of a symbolic link that a listing did not follow. It may hide backups.
+type BadLink string
+
+// Warning describes the link and the remedy.
+func (l BadLink) Warning() string {
+	return fmt.Sprintf("ignored %q, which is a symbolic link to a folder or to nothing; if it stands for backups, move or mount them in its place", string(l))
 }
 
 // NewCatalog returns the catalog of a listing, which may be in any order.

@@ -40,6 +40,9 @@ type Store interface {
 type Object struct {
 	Name string
 	Size int64
+	// BadLink marks an entry that is no object, but a symbolic link to a folder or to nothing. Such
+	// links are not followed, because they could lead a prune out of the store.
+	BadLink bool
 }
 
 // A DeniedError means that a listing lacks the contents of some folders.

@@ -108,7 +108,7 @@ func testContract(t *testing.T, newStore func(*testing.T) blob.Store) {
 	})
 	run("listings are recursive and sorted", func(t *testing.T, s blob.Store) {
 		wantList(t, s, "")
-		all := []blob.Object{{"a-b", 1}, {"a/b/c", 1}, {"a/bc", 1}, {"a0", 1}, {"b", 1}}
+		all := []blob.Object{{Name: "a-b", Size: 1}, {Name: "a/b/c", Size: 1}, {Name: "a/bc", Size: 1}, {Name: "a0", Size: 1}, {Name: "b", Size: 1}}
 		for _, o := range slices.Backward(all) {
 			mustPut(t, s, o.Name, "x")
 		}

@@ -175,13 +175,15 @@ func (f *folder) List(ctx context.Context, prefix string) ([]Object, error) {
 	var objects []Object
 	var denied []string
 	err := f.call(ctx, func(ctx context.Context, dog *watchdog) error {
-		return f.walk(ctx, dog, "", prefix, &denied, func(name string, _ fs.DirEntry) error {
+		return f.walk(ctx, dog, "", prefix, &denied, func(name string, entry fs.DirEntry) error {
 			if !validName(name) {
 				return nil
 			}
 			info, err := os.Stat(f.path(name))
 			if err == nil && info.Mode().IsRegular() {
-				objects = append(objects, Object{name, info.Size()})
+				objects = append(objects, Object{Name: name, Size: info.Size()})
+			} else if entry.Type()&fs.ModeSymlink != 0 {
+				objects = append(objects, Object{Name: name, BadLink: true})
 			}
 			return ignoreMissing(err)
 		})

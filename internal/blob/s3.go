@@ -98,7 +98,7 @@ func (b *bucket) List(ctx context.Context, prefix string) ([]Object, error) {
 		dog.feed()
 		// Other tools create objects that stand for folders; their names end in a slash.
 		if name, ok := strings.CutPrefix(o.Key, b.prefix); ok && validName(name) {
-			objects = append(objects, Object{name, o.Size})
+			objects = append(objects, Object{Name: name, Size: o.Size})
 		}
 	}
 	// The iterator ends without an error if the context is done between two pages.

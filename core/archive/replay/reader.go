@@ -88,6 +88,9 @@ func (r *reader) list(ctx context.Context, timeline string) (*archive.Catalog, e
 		r.notef("%v", warning)
 	}
 	const limit = 10
+	for _, link := range c.BadLinks[:min(len(c.BadLinks), limit)] {
+		r.notef("%s", link.Warning())
+	}
 	strays := c.Strays(timeline)
 	for _, name := range strays[:min(len(strays), limit)] {
 		r.notef("ignored %q, whose name is unknown; if it was renamed, give it its old name back", name)

@@ -169,11 +169,18 @@ func (v *Vault) list(ctx context.Context, prefix string) (*archive.Catalog, erro
 	if err != nil {
 		return nil, err
 	}
-	objects := make([]archive.Object, len(listed))
-	for i, o := range listed {
-		objects[i] = archive.Object{Name: o.Name, Size: o.Size}
+	objects := make([]archive.Object, 0, len(listed))
+	var links []archive.BadLink
+	for _, o := range listed {
+		if o.BadLink {
+			links = append(links, archive.BadLink(o.Name))
+		} else {
+			objects = append(objects, archive.Object{Name: o.Name, Size: o.Size})
+		}
 	}
-	return archive.NewCatalog(objects), nil
+	c := archive.NewCatalog(objects)
+	c.BadLinks = links
+	return c, nil
 }
 
 // Verifications returns the recorded verifications, oldest first, without listing the timelines. It

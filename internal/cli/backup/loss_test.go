@@ -119,3 +119,18 @@ func TestADrillInTheSameArchiveIsNamed(t *testing.T) {
 	wantRun(t, h, "status", false, production+" and "+drill+" overlap")
 	wantRun(t, h, "restore", true, "choose --timeline "+production, "; or --timeline "+drill)
 }
+
+func TestALinkInPlaceOfATimelineIsNamed(t *testing.T) {
+	h, _, _, _ := twoTimelines(t)
+	folder, moved := filepath.Join(h.Dir, h.Timeline), filepath.Join(t.TempDir(), "moved")
+	check(t, os.Rename(folder, moved))
+	if err := os.Symlink(moved, folder); err != nil {
+		t.Skip(err)
+	}
+	for range 2 { // the second time, the link dangles
+		for _, command := range []string{"status", "verify", "restore", "log"} {
+			wantRun(t, h, command, false, h.Timeline+`", which is a symbolic link`)
+		}
+		check(t, os.RemoveAll(moved))
+	}
+}

@@ -165,6 +165,9 @@ func readStatus(ctx context.Context, v *vault.Vault, timeline string) (*archiveS
 			s.Warnings = append(s.Warnings, fmt.Sprintf("timelines %s and %s overlap, as happens when a copy of the cluster writes to the same archive; a restore may need --timeline", pair[0], pair[1]))
 		}
 	}
+	for _, link := range c.BadLinks {
+		s.Warnings = append(s.Warnings, link.Warning())
+	}
 	if warning := v.Warning(); warning != nil {
 		s.Warnings = append(s.Warnings, warning.Error())
 	}

@@ -96,12 +96,14 @@ func TestEnrolledRunnerReportsItsStateFromS3(t *testing.T) {
 	awaitProblems(false, true)
 	wantText(t, mustRequest(t, "", "GET", metrics+"/metrics", ""), "muster_backup_active 1", `muster_backup_uploaded_bytes_total{kind="base"}`, expiryMetric("client"))
 
+	id, _, _ := strings.Cut(c.Ctl(t, "member", "list"), ",")
+	c.Ctl(t, "member", "update", id, "--peer-urls", c.Members[0].Peer)
 	s3.Stop()
 	c.Ctl(t, "put", "k", "written during the outage")
 	wantText(t, awaitProblems(true, true), "cannot upload the log")
 	s3.Restart()
 	awaitProblems(false, true)
-	wantText(t, backup(append([]string{"log", "--from", bucket, "--identity", keyFile, "--values"}, s3.Args()...)...).stdout, "written during the outage")
+	wantText(t, backup(append([]string{"log", "--from", bucket, "--identity", keyFile, "--values"}, s3.Args()...)...).stdout, "written during the outage", "client:admin  member update")
 
 	backup("forget", bucket).says(t, 1, "stop its runners first")
 	stop := func() {

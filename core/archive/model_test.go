@@ -148,13 +148,16 @@ func (m *model) checkPlans() error {
 func (m *model) prune(cutoff time.Time, deletions int) error {
 	c, before := m.catalog(), m.spans()
 	var keep []uint64 // the states that must stay restorable
-	var newestBase, verifiedBase uint64
-	for _, s := range before {
-		newestBase = max(newestBase, s[0])
+	var newestBases []uint64
+	for _, t := range c.Timelines {
+		if b, ok := t.NewestBase(); ok {
+			newestBases = append(newestBases, b.Index)
+		}
 	}
+	verifiedBases := map[string]uint64{}
 	for _, v := range c.Verifications {
 		if v.OK && slices.ContainsFunc(before, func(s [2]uint64) bool { return s[0] == v.BaseIndex }) {
-			verifiedBase = max(verifiedBase, v.BaseIndex)
+			verifiedBases[v.Timeline] = max(verifiedBases[v.Timeline], v.BaseIndex)
 		}
 	}
 	for _, p := range m.states {
@@ -164,8 +167,10 @@ func (m *model) prune(cutoff time.Time, deletions int) error {
 				latestBase = max(latestBase, s[0])
 			}
 		}
-		inVerified := latestBase == verifiedBase && slices.ContainsFunc(c.Verifications, func(v Verification) bool { return v.OK && v.BaseIndex == verifiedBase && p.Index < v.LastIndex })
-		if covers(before, p.Index) && (p.Time >= cutoff.UnixNano() || latestBase == newestBase || inVerified) {
+		inVerified := slices.ContainsFunc(c.Verifications, func(v Verification) bool {
+			return v.OK && v.BaseIndex == latestBase && latestBase == verifiedBases[v.Timeline] && p.Index < v.LastIndex
+		})
+		if covers(before, p.Index) && (p.Time >= cutoff.UnixNano() || slices.Contains(newestBases, latestBase) || inVerified) {
 			keep = append(keep, p.Index)
 		}
 	}
@@ -195,7 +200,7 @@ func (m *model) prune(cutoff time.Time, deletions int) error {
 		return fmt.Errorf("a second prune is not empty: %v", again)
 	}
 	for _, t := range c.Timelines {
-		old := slices.DeleteFunc(slices.Clone(t.Bases), func(b Base) bool { return b.Time >= cutoff.UnixNano() || b.Index == verifiedBase })
+		old := slices.DeleteFunc(slices.Clone(t.Bases), func(b Base) bool { return b.Time >= cutoff.UnixNano() || b.Index == verifiedBases[t.Name] })
 		if len(old) > 1 {
 			return fmt.Errorf("several expired bases remain: %v", old)
 		}

@@ -81,6 +81,11 @@ func (s Segment) Name() string {
 	return fmt.Sprintf("%s/log/%020d-%020d-%d-%s-%x.gz%s", s.Timeline, s.First, s.Last, s.Revision, formatTime(s.Time), s.Digest[:], suffix(s.Encrypted))
 }
 
+// SegmentPrefix starts the names of a timeline's segments whose first entry has the given index.
+func SegmentPrefix(timeline string, first uint64) string {
+	return fmt.Sprintf("%s/log/%020d-", timeline, first)
+}
+
 // Anchor returns the anchor of the segment's last entry.
 func (s Segment) Anchor() Anchor { return Anchor{Index: s.Last, Digest: s.Digest} }
 

@@ -183,12 +183,16 @@ func TestRetention(t *testing.T) {
 		cutoff  uint64
 		want    []Object
 	}{
-		"an idle cluster":      {chains[:3], first, 9999, nil},
-		"the cutoff's chain":   {chains, first, 35, chains[:3]},
-		"the verified chain":   {append(chains[:8:8], verified(first, 10, 29)), first, 9999, []Object{chains[3], chains[5]}},
-		"all chains verified":  {append(chains[:8:8], verified(first, 10, 50)), first, 9999, chains[:6]},
-		"another history":      {append(chains[:8:8], base(restored, 60)), restored, 9999, nil},
-		"no base in the next":  {append(chains[:3:3], log(second, 60, 70)), second, 9999, nil},
+		"an idle cluster":     {chains[:3], first, 9999, nil},
+		"the cutoff's chain":  {chains, first, 35, chains[:3]},
+		"the verified chain":  {append(chains[:8:8], verified(first, 10, 29)), first, 9999, []Object{chains[3], chains[5]}},
+		"all chains verified": {append(chains[:8:8], verified(first, 10, 50)), first, 9999, chains[:6]},
+		"another history":     {append(chains[:8:8], base(restored, 60)), restored, 9999, nil},
+		"no base in the next": {append(chains[:3:3], log(second, 60, 70)), second, 9999, nil},
+		"a copy's timeline":   {append(chains[:8:8], base(second, 60), verified(second, 60, 60)), second, 9999, chains[:6]},
+		"a copy's verified chain": {
+			append(chains[:8:8], verified(first, 10, 29), base(second, 60), verified(second, 60, 60)), second, 9999, []Object{chains[3], chains[5]},
+		},
 		"never had a base":     {[]Object{log(first, 1, 5), base(second, 60)}, second, 6, []Object{log(first, 1, 5)}},
 		"may still get a base": {[]Object{log(first, 1, 5), base(second, 60)}, second, 5, nil},
 		"old verifications": {
@@ -222,7 +226,7 @@ func BenchmarkWeek(b *testing.B) {
 
 func TestAPrunedTimelineHasNotVanished(t *testing.T) {
 	late := Object{Name: Verification{Timeline: second, BaseIndex: 10, LastIndex: 20, Time: minute(99), OK: true}.Name()}
-	objects := []Object{base(first, 60), log(first, 60, 70), verified(first, 60, 70), base(second, 10), log(second, 10, 20), late}
+	objects := []Object{base(first, 60), log(first, 60, 70), verified(first, 60, 70), log(second, 10, 20), late}
 	deleted := catalog(objects...).Prune(first, minute(50)).Delete
 	c := catalog(slices.DeleteFunc(objects, func(o Object) bool { return slices.Contains(deleted, o) })...)
 	if len(c.Timelines) != 1 || len(c.Missing()) > 0 {

@@ -16,8 +16,9 @@ type Pruning struct {
 // Prune returns the steps that remove what is not needed to restore the moments since cutoff.
 //
 // The argument current names the caller's timeline. Timelines of other histories are left alone.
-// Only whole chains are removed, and never the last chain of current, the newest chain of the
-// history or the newest verified chain.
+// Only whole chains are removed, and never a timeline's newest chain or its newest verified chain:
+// a timeline that seems to have ended may be that of an idle copy of the cluster. Only a timeline
+// without a base is removed completely.
 func (c *Catalog) Prune(current string, cutoff time.Time) Pruning {
 	_, history, ok := ParseTimelineName(current)
 	if !ok {
@@ -27,22 +28,18 @@ func (c *Catalog) Prune(current string, cutoff time.Time) Pruning {
 		_, h, _ := ParseTimelineName(timeline)
 		return h == history
 	}
-	var newest *Timeline
-	for _, t := range c.Timelines {
-		if t.History == history && len(t.Bases) > 0 && (newest == nil || comparePositions(t.end(), newest.end()) >= 0) {
-			newest = t
-		}
-	}
-	verified, proof := c.newestVerifiedBase(ours)
 
 	var p Pruning
 	var markers []Object
+	proofs := map[string]Verification{}
 	removed := map[string]bool{} // the timelines of which nothing remains
 	for _, t := range c.Timelines {
 		if t.History != history {
 			continue
 		}
-		ended := t.Name != current && t != newest && t.Start.Before(cutoff) && time.Unix(0, t.end().Time).Before(cutoff)
+		verified, proof := t.newestVerifiedBase(c.Verifications)
+		proofs[t.Name] = proof
+		ended := t.Name != current && len(t.Bases) == 0 && t.Start.Before(cutoff) && time.Unix(0, t.end().Time).Before(cutoff)
 		ranges := t.expiredRanges(cutoff, ended, verified)
 		for _, r := range ranges {
 			objects := t.objectsIn(r, ended)
@@ -74,7 +71,7 @@ func (c *Catalog) Prune(current string, cutoff time.Time) Pruning {
 	last := LastResults(c.Verifications)
 	for _, v := range c.Verifications {
 		isStatus := v == lastOK || v == last[v.Timeline] && (c.Timeline(v.Timeline) != nil || slices.Contains(c.Vanished, Missing{Timeline: v.Timeline, Whole: true}))
-		if removed[v.Timeline] || ours(v.Timeline) && v.Time.Before(cutoff) && v != proof && !isStatus {
+		if removed[v.Timeline] || ours(v.Timeline) && v.Time.Before(cutoff) && v != proofs[v.Timeline] && !isStatus {
 			p.Delete = append(p.Delete, Object{Name: v.Name()})
 		}
 	}
@@ -83,15 +80,14 @@ func (c *Catalog) Prune(current string, cutoff time.Time) Pruning {
 }
 
 // newestVerifiedBase returns the base of the newest chain that was verified, and the verification.
-func (c *Catalog) newestVerifiedBase(ours func(timeline string) bool) (base Base, proof Verification) {
-	for _, v := range c.Verifications {
-		t := c.Timeline(v.Timeline)
-		if !v.OK || t == nil || !ours(t.Name) {
+func (t *Timeline) newestVerifiedBase(list []Verification) (base Base, proof Verification) {
+	for _, v := range list {
+		if !v.OK || v.Timeline != t.Name {
 			continue
 		}
 		// A verification may span several chains.
 		i, _ := t.findBase(max(v.LastIndex, v.BaseIndex+1))
-		if i > 0 && t.Bases[i-1].Index >= v.BaseIndex && (!proof.OK || comparePositions(t.Bases[i-1].Position, base.Position) >= 0) {
+		if i > 0 && t.Bases[i-1].Index >= v.BaseIndex && t.Bases[i-1].Index >= base.Index {
 			base, proof = t.Bases[i-1], v
 		}
 	}

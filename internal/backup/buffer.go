@@ -181,6 +181,9 @@ func isBookkeeping(c *machine.Encoded) bool {
 	switch c.Kind {
 	case machine.HashCheck, machine.HashVerdict, machine.Noop, machine.LeaseCheckpoint, machine.Authenticate:
 		return true
+	case machine.LeaseRevoke: // 'muster ctl doctor' revokes the lease 0, which never exists
+		var revoke pb.LeaseRevokeRequest
+		return proto.Unmarshal(c.Decode().Body, &revoke) == nil && revoke.ID == 0
 	case machine.Txn:
 		var txn pb.TxnRequest
 		return bytes.Contains(c.Bytes, ownPrefix) && proto.Unmarshal(c.Decode().Body, &txn) == nil &&

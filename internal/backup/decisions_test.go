@@ -44,6 +44,10 @@ func TestSegmentCloses(t *testing.T) {
 		body, _ := proto.Marshal(&r)
 		return command(machine.Txn, epoch, body)
 	}
+	revoke := func(id int64) []byte {
+		body, _ := proto.Marshal(&pb.LeaseRevokeRequest{ID: id})
+		return command(machine.LeaseRevoke, epoch, body)
+	}
 	put, check := command(machine.Put, epoch, nil), command(machine.HashCheck, epoch, nil)
 	const never, now = time.Duration(-1), time.Duration(0)
 	for name, c := range map[string]struct {
@@ -53,6 +57,8 @@ func TestSegmentCloses(t *testing.T) {
 		"a change":           {func(b *buffer) { feedBuffer(b, epoch, 0, put); feedBuffer(b, epoch.Add(time.Second), 0, put) }, DefaultInterval},
 		"without a mark":     {func(b *buffer) { feedBuffer(b, epoch, 1, put) }, DefaultInterval + markWait},
 		"bookkeeping":        {func(b *buffer) { feedBuffer(b, epoch, 0, nil, check, txn(backupstatus.Key("id"))) }, never},
+		"doctor's probe":     {func(b *buffer) { feedBuffer(b, epoch, 0, revoke(0)) }, never},
+		"a revocation":       {func(b *buffer) { feedBuffer(b, epoch, 0, revoke(7)) }, DefaultInterval},
 		"a mixed txn":        {func(b *buffer) { feedBuffer(b, epoch, 0, txn(backupstatus.Key("id"), "k")) }, DefaultInterval},
 		"an unknown format":  {func(b *buffer) { feedBuffer(b, epoch, 0, []byte{99}) }, DefaultInterval},
 		"much bookkeeping":   {func(b *buffer) { feedBuffer(b, epoch, 0, command(machine.Noop, epoch, make([]byte, bookkeepingSize))) }, now},

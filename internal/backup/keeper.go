@@ -237,6 +237,7 @@ func (k *keeper) record(now time.Time) backupstatus.Record {
 	k.known.Lock()
 	r.Rekeyed = k.known.rekeyed
 	k.known.losses.describe(&r, now, k.known.verifications)
+	k.known.sighting.describe(&r)
 	k.known.Unlock()
 	w := k.worker.Load()
 	standing := w.standing()

@@ -28,6 +28,8 @@ type maintainer struct {
 	staleKey bool      // the newest base needs a key that the runner lacks
 	hadBase  bool      // the last listing had a base
 	lost     bool      // the last listing lacked objects that the end of the timeline needs
+
+	leftChecked bool // the timeline that forked was checked for conflicts
 }
 
 // maintain runs the worker's maintainer until ctx ends.
@@ -50,7 +52,7 @@ func (m *maintainer) step(ctx context.Context) bool {
 	if !time.Now().Before(m.relist) {
 		m.list(ctx)
 	}
-	if m.listing == nil {
+	if p = m.snapshot(); m.listing == nil || p.isForked() {
 		return false
 	}
 	t := m.schedule.next(time.Now(), m.facts())
@@ -106,9 +108,7 @@ func (m *maintainer) list(ctx context.Context) {
 	m.lost, m.hadBase = lost, t != nil && len(t.Bases) > 0
 	unusable := m.facts().unusable
 	m.update(func(p *progress) { p.unusable = unusable })
-	if t != nil {
-		m.checkForFork(ctx, t)
-	}
+	m.checkForOthers(ctx, c)
 }
 
 // hasLostObjects reports whether a timeline that was uploaded up to the given index lacks objects
@@ -141,33 +141,6 @@ func (m *maintainer) facts() facts {
 	return f
 }
 
-// checkForFork makes the reader leave the timeline if a copy of the cluster writes it too. A copy
-// of the members' disks has the same history ID, and may have resumed from the same anchor. Its
-// segments then overlap this runner's, and end with entries that this cluster does not have.
-func (m *maintainer) checkForFork(ctx context.Context, t *archive.Timeline) {
-	p := m.snapshot()
-	for i := len(t.Segments) - 1; i > 0; i-- {
-		pair := t.Segments[i-1 : i+1]
-		last := max(pair[0].Last, pair[1].Last)
-		if pair[1].First > pair[0].Last || last <= m.compared {
-			continue
-		}
-		for _, s := range pair {
-			v, a := m.survey(ctx, s.Anchor(), p.history, silenceLimit, "")
-			switch {
-			case v == resume:
-				a.feed.close()
-			case errors.Is(a.err, source.ErrDiverged):
-				m.update(func(p *progress) { p.forked = t.Name })
-				return
-			case v == undecided:
-				return
-			}
-		}
-		m.compared = last // logs that agree here also agree before
-	}
-}
-
 // takeBase stores a base of the member that the reader follows.
 func (m *maintainer) takeBase(ctx context.Context) error {
 	began, p := time.Now(), m.snapshot()
@@ -190,6 +163,10 @@ func (m *maintainer) takeBase(ctx context.Context) error {
 	m.await(flushing, func(p *progress) bool {
 		return p.uploaded >= base.Index || p.buffer.last >= base.Index && p.isDrained()
 	})
+	// A replay would apply the copy's segments to this base.
+	if m.checkTip(ctx, p.buffer.anchor); m.snapshot().forked == p.timeline {
+		return errForked
+	}
 	if err := m.vault.PutBase(ctx, base); err != nil {
 		return err
 	}

@@ -17,7 +17,6 @@ import (
 var (
 	errNoHistory = errors.New("no member has reported the cluster's history ID: check that the members are reachable and upgraded")
 	errRestored  = errors.New("the cluster was restored or replaced")
-	errForked    = errors.New("a copy of the cluster writes the same timeline: give each cluster its own archive")
 )
 
 // A reader follows the members' log into the worker's buffer.
@@ -77,7 +76,7 @@ func (r *reader) connect(ctx context.Context) (*feed, error) {
 	case p.timeline == "" || p.buffer.anchor.Index == 0:
 	case p.history != history:
 		cause = errRestored
-	case p.forked == p.timeline:
+	case p.isForked():
 		cause = errForked
 	default:
 		f, over, err := r.continueAt(ctx, p.buffer.anchor, history)
@@ -97,9 +96,12 @@ func (r *reader) connect(ctx context.Context) (*feed, error) {
 		return nil, nil //nolint:nilerr // see above
 	}
 	r.warnOfPlaintext(catalog)
+	r.warnOfStrangers(catalog, history)
+	forked := catalog.Timeline(r.snapshot().forked)
 	for _, t := range catalog.Resumable(history) {
-		if t.Name == r.snapshot().forked {
-			break // the remaining timelines ended earlier
+		// Another runner of this cluster may have started a timeline since the fork.
+		if forked != nil && (t == forked || t.Start.Before(forked.Start)) {
+			continue
 		}
 		tip, _ := t.Tip()
 		f, over, err := r.continueAt(ctx, tip.Anchor(), history)
@@ -135,6 +137,9 @@ func (r *reader) continueAt(ctx context.Context, anchor archive.Anchor, history 
 		return a.feed, false, nil
 	case undecided:
 		r.doubted = time.Time{}
+		if len(r.client.Endpoints()) == 1 && !isRefused(a.err) && !a.history.Known() && !errors.Is(a.err, errOtherCluster) {
+			a.err = fmt.Errorf("%w; if the member was removed, list the current members in --endpoints", a.err)
+		}
 	case doubtful:
 		if r.doubted.IsZero() {
 			r.doubted = time.Now()
@@ -155,7 +160,7 @@ func (r *reader) startTimeline(ctx context.Context, catalog *archive.Catalog, hi
 		a.feed.close()
 		return nil, errNoHistory
 	}
-	if !a.hasLeader && cause != nil && !errors.Is(cause, errRestored) {
+	if !a.hasLeader && cause != nil && !errors.Is(cause, errRestored) && !errors.Is(cause, errForked) {
 		// The members that are missing may be able to continue the old timeline.
 		a.feed.close()
 		return nil, fmt.Errorf("%s: %w", a.endpoint, errNoLeader)
@@ -208,7 +213,7 @@ func (r *reader) consume(ctx context.Context, f *feed) error {
 	var v vigil
 	for received := 0; ; {
 		p, changed := r.watch()
-		if p.forked == p.timeline {
+		if p.isForked() {
 			return errForked
 		}
 		batches := f.batches

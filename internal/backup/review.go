@@ -35,6 +35,7 @@ type site struct {
 		recipients string
 		rekeyed    time.Time // see backupstatus.Record
 		losses     losses
+		sighting   sighting
 	}
 }
 

@@ -130,6 +130,9 @@ func TestFullClusterIsBackedUpWithoutTheLock(t *testing.T) {
 			return f.record().Lease != 0 && first.metric("active")+second.metric("active") == 1
 		})
 		f.archives(12*time.Second, f.put("after"))
+		if r := f.record(); r.Sharing != "" {
+			f.Errorf("a second runner of the cluster was reported: %s", r.Sharing)
+		}
 		f.wantTimelines(1)
 		f.must(nil, f.verify())
 	})

@@ -162,6 +162,8 @@ func (w *worker) lag(now time.Time) time.Duration {
 
 // upload stores each segment when it is due, in order, until ctx ends.
 func (w *worker) upload(ctx context.Context) {
+	review := time.NewTicker(reviewInterval)
+	defer review.Stop()
 	for {
 		p, changed := w.watch()
 		var due <-chan time.Time
@@ -172,6 +174,8 @@ func (w *worker) upload(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-changed:
+		case <-review.C:
+			w.checkTip(ctx, p.buffer.anchor)
 		case <-due:
 			if !w.uploadSegment(ctx) {
 				return
@@ -180,7 +184,8 @@ func (w *worker) upload(ctx context.Context) {
 	}
 }
 
-// uploadSegment closes the segment and stores it. It reports whether it did before ctx ended.
+// uploadSegment closes the segment and stores it, or drops it if the timeline has forked. It
+// reports whether it did before ctx ended.
 func (w *worker) uploadSegment(ctx context.Context) bool {
 	var c cut
 	var timeline string
@@ -196,6 +201,10 @@ func (w *worker) uploadSegment(ctx context.Context) bool {
 		}
 		if err == nil {
 			c.entries = nil
+			if w.checkTip(ctx, segment.Anchor()); w.snapshot().forked == timeline {
+				w.update(func(p *progress) { p.uploading = false })
+				return true // the base of the next timeline holds the changes
+			}
 			err = w.vault.PutSegment(ctx, segment)
 		}
 		if w.noteStorage(ctx, opUpload, err); err == nil {

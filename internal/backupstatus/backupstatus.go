@@ -36,7 +36,7 @@ const (
 	formatVersion = 1
 	// maxText is the most bytes in a text of a record.
 	maxText = 600
-	// maxSize is the size of the largest value that is decoded. It leaves room for seven texts of
+	// maxSize is the size of the largest value that is decoded. It leaves room for eight texts of
 	// which JSON escapes every byte.
 	maxSize = 32 << 10
 )
@@ -73,6 +73,10 @@ type Record struct {
 	Loss string    `json:"loss,omitempty"`
 	// Missing is the number of entries and bases that the listing lacks. A rise is a new loss.
 	Missing uint64 `json:"missing,omitempty,string"`
+	// Shared is when another cluster was last seen to write the archive, and Sharing says how.
+	// Sharing is cleared like Loss.
+	Shared  time.Time `json:"shared,omitzero"`
+	Sharing string    `json:"sharing,omitempty"`
 	// FirstBackup is when the archive first held a base. Until then there is nothing to verify.
 	FirstBackup time.Time `json:"first_backup,omitzero"`
 	// Verified and VerifyFailed are the times of the last successful and the last failed
@@ -110,12 +114,12 @@ type stored struct {
 
 // normalize shortens long texts, and converts times to whole seconds in UTC.
 func (r *Record) normalize() {
-	for _, text := range []*string{&r.Destination, &r.Host, &r.Reason, &r.VerifyReason, &r.Endpoint, &r.BaseReason, &r.Loss} {
+	for _, text := range []*string{&r.Destination, &r.Host, &r.Reason, &r.VerifyReason, &r.Endpoint, &r.BaseReason, &r.Loss, &r.Sharing} {
 		if len(*text) > maxText {
 			*text = strings.ToValidUTF8((*text)[:maxText-len("…")], "") + "…"
 		}
 	}
-	for _, t := range []*time.Time{&r.FailingSince, &r.FirstBackup, &r.Verified, &r.VerifyFailed, &r.BaseFailingSince, &r.Lost, &r.Rekeyed} {
+	for _, t := range []*time.Time{&r.FailingSince, &r.FirstBackup, &r.Verified, &r.VerifyFailed, &r.BaseFailingSince, &r.Lost, &r.Rekeyed, &r.Shared} {
 		if *t = t.UTC().Truncate(time.Second); t.Year() < 1970 || t.Year() > 9999 {
 			*t = time.Time{}
 		}

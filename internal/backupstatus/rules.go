@@ -24,7 +24,7 @@ const (
 	HistoryLost         // objects were recently found to be missing or damaged
 )
 
-// LossPeriod is how long a loss of history is reported.
+// LossPeriod is how long a loss of history, or a write of another cluster, is reported.
 const LossPeriod = 24 * time.Hour
 
 func (r *Record) lateAfter() time.Duration {
@@ -57,6 +57,11 @@ func (r *Record) Late(now time.Time, runner Runner) (fault Fault, since time.Tim
 
 // HasLoss reports whether a loss of history is still to be reported.
 func (r *Record) HasLoss(now time.Time) bool { return r.Loss != "" && now.Sub(r.Lost) < LossPeriod }
+
+// IsShared reports whether a write of another cluster is still to be reported.
+func (r *Record) IsShared(now time.Time) bool {
+	return r.Sharing != "" && now.Sub(r.Shared) < LossPeriod
+}
 
 // Unverified reports why the archive is not known to be restorable, and since when.
 func (r *Record) Unverified(now time.Time, runner Runner) (fault Fault, since time.Time) {

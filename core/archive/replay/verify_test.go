@@ -234,7 +234,8 @@ func TestAPruneDuringALogIsNoDamage(t *testing.T) {
 	h.Entry(put("d", ""))
 	h.Segment()
 	h.Vault = pruneAt(t, h, expiring.Name())
-	if got, breaks, err := outline(t, h, newest, newest); got != "2 3 4 5 6 7 8 gap changes 11" || err != nil {
+	// The first timeline keeps its last chain, so the second listing has a longer gap after it.
+	if got, breaks, err := outline(t, h, newest, newest); got != "2 3 4 5 6 7 8 gap changes gap 11" || err != nil {
 		t.Errorf("got %q, %v, with the breaks:\n%s", got, err, breaks)
 	}
 }

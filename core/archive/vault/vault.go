@@ -183,6 +183,15 @@ func (v *Vault) list(ctx context.Context, prefix string) (*archive.Catalog, erro
 	return c, nil
 }
 
+// SegmentsAfter lists only those segments of a timeline that start right after the given index.
+func (v *Vault) SegmentsAfter(ctx context.Context, timeline string, index uint64) ([]archive.Segment, error) {
+	c, err := v.list(ctx, archive.SegmentPrefix(timeline, index+1))
+	if err != nil || len(c.Timelines) == 0 {
+		return nil, err
+	}
+	return c.Timelines[0].Segments, nil
+}
+
 // Verifications returns the recorded verifications, oldest first, without listing the timelines. It
 // reads the reason of each timeline's newest failure only.
 func (v *Vault) Verifications(ctx context.Context) ([]archive.Verification, error) {

@@ -81,7 +81,8 @@ func backupForgetCommand(g *globals) *cobra.Command {
 		Long: `Remove the cluster's record of an archive that is no longer written, so that it is not reported as
 late or unverified. The archive itself is not touched. Stop its runners first.
 
-While a runner still writes the archive, the command only ends a report of lost history.
+While a runner still writes the archive, the command only ends a report of lost history, or of
+another cluster that wrote to the archive.
 
 The argument is the archive's ID or its destination, as 'muster ctl doctor' shows them.`,
 		Example: `  muster backup forget s3://backups/old-cluster
@@ -109,7 +110,7 @@ The argument is the archive's ID or its destination, as 'muster ctl doctor' show
 				return err
 			}
 			if !resp.Succeeded {
-				if r, err := backupstatus.Decode(kv.Value); err == nil && r.HasLoss(time.Now()) {
+				if r, err := backupstatus.Decode(kv.Value); err == nil && (r.HasLoss(time.Now()) || r.IsShared(time.Now())) {
 					return dismissLoss(ctx, v, client, kv, r)
 				}
 				return &failure{
@@ -123,9 +124,14 @@ The argument is the archive's ID or its destination, as 'muster ctl doctor' show
 	}
 }
 
-// dismissLoss removes the report of lost history from the record r, which was read as kv.
+// dismissLoss removes the reports of lost history and of another cluster from the record r, which
+// was read as kv.
 func dismissLoss(ctx context.Context, v *invocation, client *sdk.Client, kv sdk.KV, r backupstatus.Record) error {
-	r.Loss = ""
+	what := "lost history"
+	if !r.HasLoss(time.Now()) {
+		what = "other writer"
+	}
+	r.Loss, r.Sharing = "", ""
 	resp, err := client.Txn(ctx, sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpMod(kv.Key, "=", kv.ModRevision)},
 		Then: []sdk.Op{sdk.OpPut(kv.Key, backupstatus.Encode(r))},
@@ -136,7 +142,7 @@ func dismissLoss(ctx context.Context, v *invocation, client *sdk.Client, kv sdk.
 	if !resp.Succeeded {
 		return &failure{code: exitError, text: "the archive's record has just changed", hint: "check 'muster ctl doctor', and try again"}
 	}
-	_, err = fmt.Fprintf(v.out, "The lost history of archive %s is no longer reported; its runner continues\n", describeArchive(kv))
+	_, err = fmt.Fprintf(v.out, "The %s of archive %s is no longer reported; its runner continues\n", what, describeArchive(kv))
 	return err
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/url"
@@ -70,10 +69,11 @@ func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 }
 
 // generateLogWrites makes all members write to their logs until ctx is done, so that sync latency
-// can be measured on an idle cluster. It revokes nonexistent leases, which changes no data.
+// can be measured on an idle cluster. It revokes the lease 0, which never exists, so it changes no
+// data and causes no backup.
 func generateLogWrites(ctx context.Context, leases pb.LeaseClient) {
 	for ctx.Err() == nil {
-		_, _ = leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: rand.Int64()})
+		_, _ = leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{})
 		retry.Sleep(ctx, scrapeInterval/8)
 	}
 }

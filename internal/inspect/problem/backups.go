@@ -44,6 +44,15 @@ func (e *evaluation) checkBackups() {
 				return p
 			})
 		}
+		if b.IsShared(e.Now) {
+			e.add(BackupUnverified, Warning, b.ID+"/shared", func() Problem {
+				return Problem{
+					Problem: phrase.New("problem.backup_shared", "destination", quote(b.Location())),
+					Cause:   phrase.New("cause.backup_failing", "host", quote(b.Host), "reason", quote(b.Sharing)),
+					Remedy:  phrase.New("remedy.backup_shared", "from", b.from(), "id", b.ID),
+				}
+			})
+		}
 		if fault, since := b.Unverified(e.Now, runner); fault != backupstatus.None {
 			e.add(BackupUnverified, Warning, b.ID, func() Problem {
 				p := b.describeUnverified(fault)

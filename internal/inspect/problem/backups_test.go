@@ -61,9 +61,14 @@ func TestLateAndUnverifiedBackups(t *testing.T) {
 			stage: stage(0, func(r *record) { r.Lost, r.Loss, r.Endpoint = ago(45), "a base is missing", "https://s3" }),
 			ids:   unverified, has: []string{since(45), "a base is missing", "--s3-endpoint 'https://s3'", "forget a1"},
 		},
-		"lost long ago": {stage: stage(0, func(r *record) { r.Lost, r.Loss = ago(25*60), "a base is missing" })},
-		"new keys":      {stage: stage(0, func(r *record) { r.Rekeyed = ago(5) }), ids: unverified, has: []string{since(5), "new key"}},
-		"no new base":   {stage: stage(0, func(r *record) { r.BaseFailingSince, r.BaseReason = ago(5), "too large" }), ids: late, has: []string{"too large"}},
+		"lost long ago":   {stage: stage(0, func(r *record) { r.Lost, r.Loss = ago(25*60), "a base is missing" })},
+		"new keys":        {stage: stage(0, func(r *record) { r.Rekeyed = ago(5) }), ids: unverified, has: []string{since(5), "new key"}},
+		"no new base":     {stage: stage(0, func(r *record) { r.BaseFailingSince, r.BaseReason = ago(5), "too large" }), ids: late, has: []string{"too large"}},
+		"shared long ago": {stage: stage(0, func(r *record) { r.Shared, r.Sharing = ago(25*60), "a copy" })},
+		"shared": {
+			stage: stage(0, func(r *record) { r.Shared, r.Sharing = ago(5), "a copy" }),
+			ids:   unverified + "/shared", has: []string{"reports: a copy", "its own archive"},
+		},
 		"full store": {
 			stage: func(w *world) {
 				stage(3, nil)(w)

@@ -71,6 +71,17 @@ func (c *Change) growth() (keys, bytes int64) {
 	return 0, int64(len(c.New) - len(c.Old))
 }
 
+// flagsGrowth is like growth, for the key that stores the flags. The change must write that key.
+func (c *Change) flagsGrowth() (keys, bytes int64) {
+	if c.Action != Delete {
+		keys, bytes = 1, int64(len(flagsPrefix)+len(c.Key)+len(strconv.FormatUint(c.NewFlags, 10)))
+	}
+	if c.flagsSize > 0 {
+		keys, bytes = keys-1, bytes-c.flagsSize
+	}
+	return keys, bytes
+}
+
 // order returns the changes, which are sorted by key, in the order in which to make them. Changes
 // that free space come first, so that a quota that admits the result also admits the steps. The
 // marker of a v2 directory that gets new contents is deleted last, so that the directory never

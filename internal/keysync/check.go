@@ -240,7 +240,7 @@ func (k *checker) checkPrefixQuotas(ctx context.Context) error {
 		return err
 	}
 	for _, q := range quotas {
-		if !strings.HasPrefix(q.Prefix, k.plan.Prefix) && !strings.HasPrefix(k.plan.Prefix, q.Prefix) {
+		if !overlap(q.Prefix, k.plan.Prefix) && !overlap(q.Prefix, flagsPrefix+k.plan.Prefix) {
 			continue
 		}
 		switch need := peakUsage(q, k.plan.batches); {
@@ -255,6 +255,9 @@ func (k *checker) checkPrefixQuotas(ctx context.Context) error {
 	return nil
 }
 
+// overlap reports whether a key can have both prefixes.
+func overlap(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
+
 // peakUsage returns the highest usage of a quota after a transaction that adds to it.
 func peakUsage(q machine.PrefixQuota, batches [][]*Change) (peak machine.Amount) {
 	used := q.Used
@@ -263,6 +266,10 @@ func peakUsage(q machine.PrefixQuota, batches [][]*Change) (peak machine.Amount)
 		for _, c := range batch {
 			if strings.HasPrefix(c.Key, q.Prefix) {
 				keys, bytes := c.growth()
+				used.Keys, used.Bytes = used.Keys+keys, used.Bytes+bytes
+			}
+			if c.writesFlags() && strings.HasPrefix(flagsPrefix+c.Key, q.Prefix) {
+				keys, bytes := c.flagsGrowth()
 				used.Keys, used.Bytes = used.Keys+keys, used.Bytes+bytes
 			}
 		}
@@ -283,6 +290,10 @@ func (k *checker) checkSpace(ctx context.Context) error {
 	var need, puts int64
 	for _, c := range k.changes {
 		need += int64(len(c.Key) + len(c.New) + recordOverhead)
+		if c.NewFlags != 0 {
+			const maxDigits = 20
+			need += int64(len(flagsPrefix) + len(c.Key) + maxDigits + recordOverhead)
+		}
 		if c.Action != Delete {
 			puts++
 		}

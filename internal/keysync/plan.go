@@ -27,8 +27,10 @@ type Change struct {
 	// OldFlags and NewFlags are the key's flags in Consul's API.
 	OldFlags, NewFlags uint64
 
-	guard     int64 // the key's modification revision, or 0 if it does not exist
-	unguarded bool  // the change is too large for a conditional write
+	guard     int64  // the key's modification revision, or 0 if it does not exist
+	unguarded bool   // the change is too large for a conditional write
+	flagsSize int64  // of the key and value that store the flags now, or 0 if there are none
+	hides     string // a v2 file that a directory hides after the change
 }
 
 // A Reason says why a key is left out.
@@ -131,7 +133,7 @@ func (c Cluster) plan(ctx context.Context, g goal, o Options) (*Plan, error) {
 			return nil, err
 		}
 		p := &Plan{Prefix: g.prefix, Revision: cmp.Or(o.Revision, rev)}
-		err = p.compare(ctx, c.At(p.Revision), g, o)
+		err = p.compare(ctx, c, g, o)
 		if e, ok := errors.AsType[*CompactedError](err); ok && e.Revision == rev && o.Revision == 0 && attempt < 3 {
 			continue // a compaction overtook the read
 		}
@@ -146,12 +148,12 @@ func (c Cluster) plan(ctx context.Context, g goal, o Options) (*Plan, error) {
 }
 
 // compare merges the states in key order, so that only the differences are held in memory.
-func (p *Plan) compare(ctx context.Context, current State, g goal, o Options) error {
+func (p *Plan) compare(ctx context.Context, c Cluster, g goal, o Options) error {
 	wanted, err := g.list()
 	if err != nil {
 		return err
 	}
-	now, err := current.list(ctx, g.prefix)
+	now, err := c.At(p.Revision).list(ctx, g.prefix)
 	if err != nil {
 		return err
 	}
@@ -164,13 +166,23 @@ func (p *Plan) compare(ctx context.Context, current State, g goal, o Options) er
 		listings = append(listings, until)
 	}
 	d := differ{plan: p, goal: g, system: o.System, wanted: wanted, now: now}
+	var paths v2Paths
 	fits := func() bool { return o.MaxBytes <= 0 || d.size <= o.MaxBytes }
 	err = merge(listings, o.Progress, func(key string, e []*entry) bool {
+		planned := len(p.Changes)
 		switch {
 		case g.until == nil:
 			d.add(key, e[0], e[1], false)
-		case !sameContent(e[0], e[2]):
+		case sameContent(e[0], e[2]): // the span did not change the key
+		case g.until.unrelated:
+			d.add(key, e[0], e[1], !sameContent(e[1], e[2]))
+		default:
 			d.add(key, e[0], e[1], !sameVersion(e[1], e[2]))
+		}
+		if changed := len(p.Changes) > planned; changed && e[0] != nil {
+			paths.add(p, v2Path{key, planned, e[0].v2})
+		} else if !changed && e[0] == nil && e[1] != nil {
+			paths.add(p, v2Path{key, -1, e[1].v2})
 		}
 		return fits()
 	})
@@ -179,6 +191,11 @@ func (p *Plan) compare(ctx context.Context, current State, g goal, o Options) er
 	}
 	if !fits() {
 		return fmt.Errorf("%w: they exceed %d bytes; choose a longer prefix", ErrPlanTooLarge, o.MaxBytes)
+	}
+	if g.until != nil {
+		if err := p.skipDeletedAgain(ctx, c, *g.until); err != nil {
+			return err
+		}
 	}
 	p.warn(now.flagsHidden)
 	return nil
@@ -220,6 +237,9 @@ func (d *differ) add(key string, wanted, now *entry, changedLater bool) {
 		c.Action = Delete
 	} else {
 		c.New, c.NewFlags = wanted.value, wanted.flags
+	}
+	if f, ok := d.now.flags[key]; ok {
+		c.flagsSize = int64(len(flagsPrefix) + len(key) + len(f.value))
 	}
 	const overhead = 128
 	d.size += int64(overhead + len(key) + len(c.Old) + len(c.New))

@@ -206,3 +206,86 @@ func TestAConsulImportPrunesOnlyConsulsKeysAndMoves(t *testing.T) {
 		r.expect("/new/", map[string]string{"/new/": "", "/new/x": ""})
 	})
 }
+
+func TestASpanDoesNotReviveAKeyThatWasDeletedAgain(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.fill("/a/", 3, "old")
+		past := FromView(r.member.View(), 0)
+		r.clear("/a/")
+		until := FromView(r.member.View(), 0)
+		r.put("/a/001", "new")
+		r.clear("/a/001")
+		r.put("/b", "")
+		compared := r.rev()
+		plan := func(o Options) *Plan {
+			p, err := r.PlanUndoSpan(t.Context(), "/a/", past, until, o)
+			r.must(nil, err)
+			return p
+		}
+		first := plan(Options{})
+		if len(first.Changes) != 2 || !reflect.DeepEqual(first.Skipped, []Skipped{{ChangedLater, 1, []string{"/a/001"}}}) || len(first.Warnings) > 0 {
+			t.Errorf("the plan is %+v", first)
+		}
+		r.put("/a/002", "new")
+		r.clear("/a/002")
+		if p := plan(Options{Revision: compared}); !reflect.DeepEqual(p, first) {
+			t.Errorf("a deletion after the compared revision gives %+v", p)
+		}
+		r.compact()
+		if p := plan(Options{}); len(p.Changes) != 3 || len(p.Warnings) != 1 || p.Warnings[0].Kind != HistoryUnknown || p.Warnings[0].Count != 3 {
+			t.Errorf("without the history, the plan is %+v", p)
+		}
+	})
+}
+
+func TestASpanOfAnotherClusterComparesContents(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		other := newRig(t)
+		past, until := other.At(other.fill("/a/", 2, "good")), other.At(other.fill("/a/", 2, "bad"))
+		r.fill("/a/", 2, "bad")
+		r.put("/a/001", "theirs")
+		p, err := r.PlanUndoSpan(t.Context(), "/a/", past.Unrelated(), until.Unrelated(), Options{})
+		r.must(nil, err)
+		r.must(r.Apply(t.Context(), p, nil))
+		r.expect("/a/", map[string]string{"/a/000": "good", "/a/001": "theirs"})
+	})
+}
+
+func TestAV2FileThatADirectoryHidesIsNamed(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		for _, key := range []string{"/v/dir/k", "/v/file", "/v/freed"} {
+			r.putV2Dir(key, 0)
+		}
+		r.put("/v/v3", "")
+		rev, lease := r.rev(), r.grant()
+		r.clear("/v/")
+		for _, key := range []string{"/v/dir", "/v/file.bak", "/v/file/a", "/v/file/b", "/v/freed2"} {
+			r.putV2Dir(key, lease)
+		}
+		r.putV2Dir("/v/freed/k", 0)
+		r.put("/v/v3/k", "", sdk.WithLease(lease))
+		if got := r.planUndo("/v/", rev).Warnings; !reflect.DeepEqual(got, []Warning{{V2Hidden, 2, []string{"/v/dir", "/v/file"}}}) {
+			t.Errorf("the warnings are %+v", got)
+		}
+	})
+}
+
+func TestAQuotaOverConsulsFlagsIsChecked(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.load(r.parse(`[{"key": "a/1", "flags": 1, "value": null}]`), false)
+		r.put("a/1", "") // its flags are no longer valid, but still count
+		const size = int64(2 * len(flagsPrefix+"a/1"+"10"))
+		for _, c := range []struct {
+			limit   machine.Amount
+			refused bool
+		}{{machine.Amount{Keys: 1, Bytes: size}, true}, {machine.Amount{Keys: 2, Bytes: size - 1}, true}, {machine.Amount{Keys: 2, Bytes: size}, false}} {
+			r.propose(machine.SetQuota, machine.PrefixQuota{Prefix: SystemPrefix, Limit: c.limit}.Encode())
+			f := r.parse(`[{"key": "a/1", "flags": 10, "value": null}, {"key": "a/2", "flags": 10, "value": null}]`)
+			p, err := r.PlanImport(t.Context(), f, false, Options{})
+			r.must(nil, err)
+			if _, err = r.Apply(t.Context(), p, nil); (p.Refusal != nil) != c.refused || errors.Is(err, sdk.ErrQuotaExceeded) != c.refused {
+				t.Errorf("%+v: the refusal is %v, and the error is %v", c, p.Refusal, err)
+			}
+		}
+	})
+}

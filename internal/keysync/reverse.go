@@ -9,7 +9,7 @@ import (
 
 // PlanUndoSpan is like [Cluster.PlanUndo], but undoes only the changes between the states past and
 // until. A key that is the same in both is ignored. A key that changed after until is skipped, with
-// the reason [ChangedLater].
+// the reason [ChangedLater]. If until is [State.Unrelated], only a different content counts.
 func (c Cluster) PlanUndoSpan(ctx context.Context, prefix string, past, until State, o Options) (*Plan, error) {
 	g := undoGoal(ctx, prefix, past)
 	g.until = &until

@@ -33,6 +33,7 @@ type entry struct {
 	flags    uint64 // Consul's flags
 	revision int64  // of the last modification; 0 in a file
 	leased   bool
+	v2       bool // written through the v2 API
 }
 
 // sameContent reports whether two entries differ at most in their revisions. A nil entry is a key
@@ -51,13 +52,14 @@ func sameVersion(a, b *entry) bool {
 
 // A State is the content of a store at one revision.
 type State struct {
-	revision int64
-	scan     func(ctx context.Context, key, end []byte, yield func(*mvccpb.KeyValue) bool) error
+	revision  int64
+	unrelated bool // the revisions are those of another cluster
+	scan      func(ctx context.Context, key, end []byte, yield func(*mvccpb.KeyValue) bool) error
 }
 
 // At returns the cluster's state at a revision, which must be positive.
 func (c Cluster) At(revision int64) State {
-	return State{revision, func(ctx context.Context, key, end []byte, yield func(*mvccpb.KeyValue) bool) error {
+	return State{revision: revision, scan: func(ctx context.Context, key, end []byte, yield func(*mvccpb.KeyValue) bool) error {
 		return c.scan(ctx, revision, key, end, yield)
 	}}
 }
@@ -67,7 +69,7 @@ func FromView(v *machine.View, revision int64) State {
 	if revision == 0 {
 		revision = v.KV.Rev()
 	}
-	return State{revision, func(_ context.Context, key, end []byte, yield func(*mvccpb.KeyValue) bool) error {
+	return State{revision: revision, scan: func(_ context.Context, key, end []byte, yield func(*mvccpb.KeyValue) bool) error {
 		var decodeErr error
 		err := v.KV.RangeEach(mvcc.RangeOptions{Key: key, End: end, Rev: revision}, func(r mvcc.Record) bool {
 			kv := new(mvccpb.KeyValue)
@@ -84,13 +86,21 @@ func FromView(v *machine.View, revision int64) State {
 // Revision returns the state's revision.
 func (s State) Revision() int64 { return s.revision }
 
+// Unrelated returns s marked as the state of another cluster, whose revisions are not comparable.
+func (s State) Unrelated() State {
+	s.unrelated = true
+	return s
+}
+
 // A listing is the part of a state under one prefix.
 type listing struct {
 	// each calls yield for each entry in key order.
 	each func(yield func(entry) bool) error
 	// expiring holds the marker keys of the v2 directories with a TTL that enclose the prefix or
 	// that each has passed.
-	expiring    map[string]bool
+	expiring map[string]bool
+	// flags holds the stored flags of each key, including those that are no longer valid.
+	flags       map[string]entry
 	flagsHidden bool // the caller may not read Consul's flags
 }
 
@@ -160,7 +170,7 @@ const maxV2Depth = 128
 
 // list returns the keys under prefix, with their Consul flags.
 func (s State) list(ctx context.Context, prefix string) (*listing, error) {
-	l := &listing{expiring: map[string]bool{}}
+	l := &listing{expiring: map[string]bool{}, flags: map[string]entry{}}
 	for i, depth := 1, 0; i < len(prefix)-1 && prefix[0] == '/' && depth < maxV2Depth; i++ {
 		if prefix[i] != '/' {
 			continue
@@ -171,12 +181,11 @@ func (s State) list(ctx context.Context, prefix string) (*listing, error) {
 			return nil, err
 		}
 	}
-	flags := map[string]entry{}
 	if isConsulKey(prefix) {
 		key, end := prefixRange(flagsPrefix + prefix)
 		err := s.scan(ctx, key, end, func(kv *mvccpb.KeyValue) bool {
 			n, _ := strconv.ParseUint(string(kv.Value), 10, 64) // Consul's API ignores the error too
-			flags[string(kv.Key[len(flagsPrefix):])] = entry{flags: n, revision: kv.ModRevision}
+			l.flags[string(kv.Key[len(flagsPrefix):])] = entry{value: kv.Value, flags: n, revision: kv.ModRevision}
 			return true
 		})
 		if l.flagsHidden = isDenied(err); err != nil && !l.flagsHidden {
@@ -187,8 +196,8 @@ func (s State) list(ctx context.Context, prefix string) (*listing, error) {
 		key, end := prefixRange(prefix)
 		return s.scan(ctx, key, end, func(kv *mvccpb.KeyValue) bool {
 			l.noteDir(kv)
-			e := entry{key: string(kv.Key), value: kv.Value, revision: kv.ModRevision, leased: kv.Lease != 0}
-			if f := flags[e.key]; f.revision == e.revision && isConsulKey(e.key) {
+			e := entry{key: string(kv.Key), value: kv.Value, revision: kv.ModRevision, leased: kv.Lease != 0, v2: machine.OriginOf(kv) != 0}
+			if f := l.flags[e.key]; f.revision == e.revision && isConsulKey(e.key) {
 				e.flags = f.flags
 			}
 			// Flags are part of their key's entry, if the prefix can contain that key.

@@ -28,6 +28,12 @@ const (
 	DoubleSlash WarningKind = "double-slash"
 	// Unguarded means that Count values are too large for a conditional write.
 	Unguarded WarningKind = "unguarded"
+	// HistoryUnknown means that Count keys come back although they may have been created and deleted
+	// again after the span that is undone.
+	HistoryUnknown WarningKind = "history-unknown"
+	// V2Hidden means that Count keys become unreadable in the v2 API, because a directory has the
+	// same path. Either the key or the directory's content is left alone by the plan.
+	V2Hidden WarningKind = "v2-hidden"
 )
 
 // A Warning describes an effect of a plan that the user may not expect.
@@ -54,6 +60,11 @@ func (w Warning) String() string {
 	case Unguarded:
 		return fmt.Sprintf("a conditional write of %s would exceed the request size limit (%s); such a key is checked before and after it is written instead",
 			Keys(w.Count), examples)
+	case HistoryUnknown:
+		return fmt.Sprintf("the cluster lacks the history since the end of the span, so it cannot tell whether a client created and deleted %s again later (%s)",
+			Keys(w.Count), examples)
+	case V2Hidden:
+		return fmt.Sprintf("v2 clients will see a directory in place of %s (%s), until the keys below that path are gone", Keys(w.Count), examples)
 	}
 	return string(w.Kind)
 }
@@ -110,7 +121,12 @@ var queueItem = regexp.MustCompile(`^/items/[0-9a-f]{2}-[0-9a-f]{13}-[0-9a-f]{12
 // warn adds the warnings that follow from the plan's changes.
 func (p *Plan) warn(flagsHidden bool) {
 	siblings, items, hidden := Warning{Kind: Siblings}, Warning{Kind: QueueItems}, Warning{Kind: FlagsHidden}
+	files, seen := Warning{Kind: V2Hidden}, map[string]bool{}
 	for _, c := range p.Changes {
+		if c.hides != "" && !seen[c.hides] {
+			seen[c.hides] = true
+			files.Count, files.Examples = files.Count+1, addExample(files.Examples, c.hides)
+		}
 		if rest := c.Key[len(p.Prefix):]; p.Prefix != "" && !strings.HasSuffix(p.Prefix, "/") && rest != "" && rest[0] != '/' {
 			name := c.Key
 			if i := strings.IndexByte(rest, '/'); i >= 0 {
@@ -125,9 +141,33 @@ func (p *Plan) warn(flagsHidden bool) {
 			hidden.Count++
 		}
 	}
-	for _, w := range []Warning{siblings, items, hidden} {
+	for _, w := range []Warning{siblings, items, hidden, files} {
 		if w.Count > 0 {
 			p.Warnings = append(p.Warnings, w)
 		}
+	}
+}
+
+// A v2Path is a key that a plan writes, or that it leaves although the wanted state lacks it.
+type v2Path struct {
+	key    string
+	change int // index in the plan's changes, or -1 if the key is left
+	v2     bool
+}
+
+// v2Paths finds the files that a directory hides because a plan mixes two states. It holds the keys
+// that are prefixes of the latest one.
+type v2Paths []v2Path
+
+// add must be called in key order.
+func (s *v2Paths) add(p *Plan, next v2Path) {
+	*s = slices.DeleteFunc(*s, func(file v2Path) bool { return !strings.HasPrefix(next.key, file.key) })
+	for _, file := range *s {
+		if next.key[len(file.key)] == '/' && (file.v2 || next.v2) && (file.change < 0) != (next.change < 0) {
+			p.Changes[max(file.change, next.change)].hides = file.key
+		}
+	}
+	if strings.HasPrefix(next.key, "/") && !strings.HasSuffix(next.key, "/") {
+		*s = append(*s, next)
 	}
 }

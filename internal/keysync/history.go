@@ -1,0 +1,106 @@
+package keysync
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/sdk"
+)
+
+// skipDeletedAgain drops the creation of each key that was created and deleted again after until.
+// Such a key is absent from both states, so only the history shows it.
+func (p *Plan) skipDeletedAgain(ctx context.Context, c Cluster, until State) error {
+	creates := func(c Change) bool { return c.Action == Create }
+	if !slices.ContainsFunc(p.Changes, creates) || !until.unrelated && until.revision >= p.Revision {
+		return nil
+	}
+	deleted, known := map[string]bool{}, false
+	if !until.unrelated {
+		after := until.revision
+		err := c.persist(ctx, func() error {
+			return c.deletions(ctx, p.Prefix, &after, p.Revision, func(key string) {
+				i, found := slices.BinarySearchFunc(p.Changes, key, func(c Change, key string) int { return strings.Compare(c.Key, key) })
+				if found && creates(p.Changes[i]) {
+					deleted[key] = true
+				}
+			})
+		})
+		if known = err == nil; !known && !errors.Is(err, sdk.ErrCompacted) {
+			return err
+		}
+	}
+	unknown := Warning{Kind: HistoryUnknown}
+	for _, change := range p.Changes {
+		if deleted[change.Key] {
+			p.Skipped = skip(p.Skipped, ChangedLater, change.Key)
+		} else if !known && creates(change) {
+			unknown.Count, unknown.Examples = unknown.Count+1, addExample(unknown.Examples, change.Key)
+		}
+	}
+	p.Changes = slices.DeleteFunc(p.Changes, func(c Change) bool { return deleted[c.Key] })
+	if unknown.Count > 0 {
+		p.Warnings = append(p.Warnings, unknown)
+	}
+	return nil
+}
+
+// deletions calls yield for each deletion under prefix after the revision *after, up to and
+// including last. It advances *after, so that a call that fails can be resumed.
+func (c Cluster) deletions(ctx context.Context, prefix string, after *int64, last int64, yield func(key string)) (err error) {
+	var requester sync.WaitGroup
+	defer requester.Wait()
+	silent := status.Error(codes.DeadlineExceeded, "the member stopped sending the history")
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watchdog := time.AfterFunc(c.timeout(), func() { cancel(silent) })
+	defer watchdog.Stop()
+	defer func() {
+		if err != nil && errors.Is(context.Cause(ctx), silent) {
+			err = silent
+		}
+	}()
+	s, err := pb.NewWatchClient(c.Conn).Watch(ctx, anySize)
+	if err != nil {
+		return err
+	}
+	create := &pb.WatchCreateRequest{StartRevision: *after + 1, Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}}
+	create.Key, create.RangeEnd = prefixRange(prefix)
+	requester.Go(func() {
+		// Only a progress response shows that no more events follow, and a member ignores the
+		// request while the watcher is behind. If Send fails, Recv returns the reason.
+		r := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}
+		for s.Send(r) == nil && retry.Sleep(ctx, 20*time.Millisecond) {
+			r = &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
+		}
+	})
+	for *after < last {
+		resp, err := s.Recv()
+		switch {
+		case err != nil:
+			return err
+		case resp.Canceled && resp.CompactRevision != 0:
+			return &CompactedError{*after + 1}
+		case resp.Canceled:
+			return fmt.Errorf("cannot read the history of %s: %s", Display(prefix), resp.CancelReason)
+		case len(resp.Events) == 0 && !resp.Created:
+			*after = max(*after, resp.Header.GetRevision())
+		}
+		for _, e := range resp.Events {
+			if *after = e.Kv.ModRevision; *after <= last {
+				yield(string(e.Kv.Key))
+			}
+		}
+		watchdog.Reset(c.timeout())
+	}
+	return nil
+}

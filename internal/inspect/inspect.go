@@ -26,6 +26,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver"
@@ -186,18 +187,25 @@ func yieldIfSlow(ctx context.Context) (stop func() bool) {
 
 // Refuse implements access.Refuser.
 func (route) Refuse(w http.ResponseWriter, _ *http.Request, status int, err error) {
-	kind := "unavailable"
-	switch status {
-	case http.StatusUnauthorized:
-		kind = "login"
-	case http.StatusForbidden:
-		kind = "root"
-	}
 	body, ok := errors.AsType[*ErrorBody](err)
-	if !ok {
-		body = newErrorBody(kind, "error", err)
+	switch {
+	case ok:
+	case status == http.StatusUnauthorized:
+		body = Unauthorized(err)
+	case status == http.StatusForbidden:
+		body = newErrorBody("root", "error", err)
+	default:
+		body = newErrorBody("unavailable", "error", err)
 	}
 	send(w, status, body)
+}
+
+// Unauthorized returns the body of the response to a request whose authentication failed with err.
+func Unauthorized(err error) *ErrorBody {
+	if errors.Is(err, authn.ErrCertificate) {
+		return newErrorBody("certificate", "error", err)
+	}
+	return newErrorBody("login", "error", err)
 }
 
 func send(w http.ResponseWriter, status int, body any) {

@@ -76,12 +76,14 @@ func (a *API) revisionAt(ctx context.Context, r *reader, m moment.Moment) (Momen
 		if found.Time.After(now.Add(futureSlack)) {
 			return found, newError(http.StatusBadRequest, "past_future", "time", found.Time, "now", now)
 		}
-		p := a.locate(ctx, r, found.Time, now)
+		p, silent := a.locate(ctx, r, found.Time, now)
 		switch {
 		case !p.Began.IsZero():
 			return found, a.tooOld(ctx, r, "past_unborn", "time", found.Time)
 		case r.Stale && p.Next == 0 && p.Rev >= r.NewestRev:
 			return found, newError(http.StatusServiceUnavailable, "past_stale")
+		case !settled(p, r.NewestRev) && len(silent) > 0:
+			return found, newError(http.StatusGone, "past_unanswered", "time", found.Time, "members", silent)
 		case !settled(p, r.NewestRev):
 			return found, a.tooOld(ctx, r, "past_unknown", "time", found.Time)
 		}
@@ -104,12 +106,14 @@ func (a *API) revisionAt(ctx context.Context, r *reader, m moment.Moment) (Momen
 // browseAt returns the revision that the parameter "at" selects on the routes that show keys, and
 // sets r.AsOf. A new cluster appears empty before its creation.
 func (a *API) browseAt(ctx context.Context, r *reader, t, now time.Time) (int64, error) {
-	switch p := a.locate(ctx, r, t, now); {
+	switch p, silent := a.locate(ctx, r, t, now); {
 	case !p.Began.IsZero() && p.Next == 1:
 		return 1, nil
 	case p.Began.IsZero() && settled(p, r.NewestRev):
 		r.AsOf = p.AsOf
 		return min(p.Rev, r.NewestRev), nil
+	case p.Began.IsZero() && len(silent) > 0:
+		return 0, newError(http.StatusGone, "past_unanswered", "time", t, "members", silent)
 	}
 	return 0, newError(http.StatusGone, "time", "time", t)
 }
@@ -119,9 +123,15 @@ func settled(p journal.Place, newest int64) bool {
 	return p.Rev > 0 && (p.Next == p.Rev+1 || p.Rev >= newest || !p.AsOf.IsZero())
 }
 
-// locate combines what all members know about the revision at t.
-func (a *API) locate(ctx context.Context, r *reader, t, now time.Time) journal.Place {
-	replies, _ := a.queryAll(ctx, r.view.Members, peerQuery{Before: t, Now: now})
+// locate combines what all members know about the revision at t. It also returns the names of the
+// members that did not answer.
+func (a *API) locate(ctx context.Context, r *reader, t, now time.Time) (_ journal.Place, silent []string) {
+	replies, missing := a.queryAll(ctx, r.view.Members, peerQuery{Before: t, Now: now})
+	for _, m := range missing {
+		if m.Kind == "missing.unreachable" {
+			silent = append(silent, m.Args["member"])
+		}
+	}
 	var places []journal.Place
 	outdated := false
 	for _, reply := range replies {
@@ -138,7 +148,7 @@ func (a *API) locate(ctx context.Context, r *reader, t, now time.Time) journal.P
 			p.Next = p.Rev + 1
 		}
 	}
-	return p
+	return p, silent
 }
 
 // mergePlaces combines the places that several journals report for one time. They differ because

@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -9,6 +10,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/core/journal"
+	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/moment"
 )
 
 func TestMomentNeverSubstitutesAnotherRevision(t *testing.T) {
@@ -30,6 +34,29 @@ func TestMomentNeverSubstitutesAnotherRevision(t *testing.T) {
 	}
 	refusal := get[ErrorBody](ann, first)
 	expect(t, "3 true", refusal.Args["oldest"], get[Moment](ann, "moment?at="+refusal.Args["reach"]).Rev >= 3)
+}
+
+func TestAnUnknownTimeNamesTheMembersThatDidNotAnswer(t *testing.T) {
+	t.Parallel()
+	insight := make(chan *server.Insight, 1)
+	startMember(t, func(cfg *server.Config) {
+		cfg.Background = append(cfg.Background, func(_ context.Context, local server.InProcess) error {
+			insight <- local.Insight()
+			return nil
+		})
+	})
+	a := &API{member: <-insight}
+	a.node = a.member.Node()
+	view := *a.node.View()
+	view.Members = []membership.Member{{ID: a.node.ID() + 1, Name: "absent"}}
+	r, now := &reader{view: &view, Head: Head{NewestRev: 5}}, time.Now()
+	_, exact := a.revisionAt(t.Context(), r, moment.Moment{Time: now})
+	_, browsed := a.browseAt(t.Context(), r, now, now)
+	for _, err := range []error{exact, browsed} {
+		if err == nil || !strings.Contains(err.Error(), "absent, which did not answer. Try again") {
+			t.Errorf("got %v", err)
+		}
+	}
 }
 
 func TestPlacesOfSeveralMembersAreMerged(t *testing.T) {

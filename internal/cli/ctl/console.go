@@ -42,8 +42,11 @@ prints the console's plain address.`,
 				return err
 			}
 			var problems []string
-			for _, endpoint := range g.endpoints {
-				login, err := in.createLogin(ctx, endpoint)
+			for endpoint, err := range in.responding(ctx) {
+				var login consoleLogin
+				if err == nil {
+					login, err = in.createLogin(ctx, endpoint)
+				}
 				if _, final := errors.AsType[*failure](err); final {
 					return err
 				} else if err != nil {

@@ -74,10 +74,10 @@ Leased keys are left out, and so are the keys under /muster/ unless PREFIX is in
 			r.File, err = output, writePrivateFile(output, export)
 		}
 		if errors.Is(err, sdk.ErrCompacted) {
-			return &failure{code: exitError, text: err.Error(), cause: err, hint: "the export is incomplete; export the newest state, or a later revision"}
+			err = &failure{code: exitError, text: err.Error(), cause: err, hint: "the export is incomplete; export the newest state, or a later revision"}
 		}
 		if err != nil {
-			return interruption(ctx, err)
+			return interruption(ctx, v.explainRevision(ctx, err, options.Revision))
 		}
 		return p.Print(r)
 	})

@@ -102,7 +102,9 @@ Keys and values are written as raw bytes. On a terminal, control characters are 
 				rangeFunc = streamingRange(kv)
 			}
 			resp, err := call(ctx, v, rangeFunc, req)
-			if err != nil {
+			if err != nil && v.cmd.Flags().Changed("at") {
+				return v.explainRevision(ctx, err, req.Revision)
+			} else if err != nil {
 				return err
 			}
 			found := len(resp.GetKvs()) > 0 || o.countOnly && resp.GetCount() > 0

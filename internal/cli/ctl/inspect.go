@@ -6,9 +6,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/musterhq/muster/internal/cli/connect"
 	"github.com/musterhq/muster/internal/inspect"
@@ -39,16 +43,16 @@ var errNoRoute = errors.New("the server does not have this route")
 // endpoints in turn until one succeeds or returns a permanent error.
 func (in *inspector) get(ctx context.Context, route string, query url.Values, answer any) error {
 	var problems, outdated []string
-	for range in.g.endpoints {
-		endpoint := in.g.endpoints[in.next]
-		err := in.getFrom(ctx, endpoint, inspect.Path+route+"?"+query.Encode(), answer)
+	for endpoint, err := range in.responding(ctx) {
+		if err == nil {
+			err = in.getFrom(ctx, endpoint, inspect.Path+route+"?"+query.Encode(), answer)
+		}
 		if refused := (*failure)(nil); err == nil || errors.As(err, &refused) {
 			return err
 		}
 		if problems = append(problems, endpoint+": "+err.Error()); errors.Is(err, errNoRoute) {
 			outdated = append(outdated, endpoint)
 		}
-		in.next = (in.next + 1) % len(in.g.endpoints)
 	}
 	if len(outdated) > 0 {
 		return &failure{
@@ -62,6 +66,79 @@ func (in *inspector) get(ctx context.Context, route string, query url.Values, an
 		code: exitConnection, text: "no member responded: " + strings.Join(problems, "; "),
 		hint: "check --endpoints and the TLS flags; this command uses HTTP, so if the member sets --listen-client-http-urls, use one of those URLs",
 	}
+}
+
+// headStart is how long an endpoint may take to respond before the next one is probed too.
+const headStart = 250 * time.Millisecond
+
+// responding yields each endpoint once, with an error if it does not respond. It prefers the order
+// that begins at in.next, but does not wait for a frozen member while another one responds.
+func (in *inspector) responding(ctx context.Context) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		left := slices.Concat(in.g.endpoints[in.next:], in.g.endpoints[:in.next])
+		for len(left) > 0 {
+			first, errs := 0, []error(nil)
+			if len(left) > 1 {
+				first, errs = in.firstToRespond(ctx, left)
+			}
+			for i, err := range errs {
+				if !yield(left[i], err) {
+					return
+				}
+			}
+			if errs != nil {
+				return
+			}
+			if in.next = slices.Index(in.g.endpoints, left[first]); !yield(left[first], nil) {
+				return
+			}
+			left = slices.Delete(left, first, first+1)
+		}
+	}
+}
+
+// firstToRespond probes the endpoints, and returns the index of the first that responds. If none
+// does, it returns each one's error.
+func (in *inspector) firstToRespond(ctx context.Context, endpoints []string) (int, []error) {
+	var probes sync.WaitGroup
+	defer probes.Wait()
+	ctx, cancel := context.WithTimeout(ctx, in.g.commandTimeout+inspect.Wait)
+	defer cancel()
+	errs, done := make([]error, len(endpoints)), make(chan int, len(endpoints))
+	for started, failed := 0, 0; failed < len(endpoints); {
+		var next <-chan time.Time
+		if i := started; i < len(endpoints) {
+			probes.Go(func() {
+				errs[i] = in.probe(ctx, endpoints[i])
+				done <- i
+			})
+			started, next = started+1, time.After(headStart)
+		}
+		select {
+		case i := <-done:
+			if errs[i] == nil {
+				return i, nil
+			}
+			failed++
+		case <-next:
+		}
+	}
+	return 0, errs
+}
+
+// probe returns nil if the endpoint sends any response. The route waits for no other member, and
+// the request has no password, so it cannot count as a failed login.
+func (in *inspector) probe(ctx context.Context, endpoint string) error {
+	base, transport := connect.HTTP(endpoint, in.tls, in.g.dialTimeout)
+	q, err := http.NewRequestWithContext(ctx, http.MethodGet, base+inspect.Path+"whoami", http.NoBody)
+	if err != nil {
+		return err
+	}
+	r, err := transport.RoundTrip(q)
+	if err != nil {
+		return err
+	}
+	return r.Body.Close()
 }
 
 // getFrom queries one endpoint. It returns a *failure for a permanent error, which every other
@@ -93,12 +170,21 @@ func (in *inspector) getFrom(ctx context.Context, endpoint, path string, answer 
 		return refusal
 	case r.StatusCode == http.StatusUnauthorized && strings.Contains(r.Header.Get("Via"), "muster-agent"):
 		return &failure{code: exitError, text: refusal.Text, hint: "specify --user with the correct password; a client certificate does not authenticate a user through an agent"}
+	case refusal.Kind == refusedCertificate:
+		return certificateFailure(refusal)
 	case r.StatusCode == http.StatusUnauthorized:
 		return &failure{code: exitError, text: refusal.Text, hint: "specify --user with the correct password, or a client certificate with --cert and --key"}
 	case r.StatusCode == http.StatusBadRequest:
 		return &failure{code: exitArgs, text: refusal.Text, cause: refusal}
 	}
 	return &failure{code: exitError, text: refusal.Text, cause: refusal}
+}
+
+const refusedCertificate = "refused.certificate"
+
+// certificateFailure reports a refused client certificate as the commands that use gRPC do.
+func certificateFailure(refusal *inspect.ErrorBody) error {
+	return &failure{code: exitError, text: refusal.Args["error"], cause: sdk.ErrUnauthenticated}
 }
 
 // authorize adds the user's token or password to q.

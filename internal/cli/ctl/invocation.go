@@ -12,7 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/sdk"
 )
@@ -115,7 +118,16 @@ func call[Req, Resp any](
 ) (Resp, error) {
 	ctx, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
 	defer cancel()
-	return method(ctx, req, grpc.MaxCallSendMsgSize(cmp.Or(v.g.maxRequestBytes, 2<<20)))
+	limit := cmp.Or(v.g.maxRequestBytes, 2<<20)
+	resp, err := method(ctx, req, grpc.MaxCallSendMsgSize(limit))
+	// The status alone does not say whether the request or its response was too large.
+	if m, ok := any(req).(proto.Message); ok && status.Code(err) == codes.ResourceExhausted && proto.Size(m) > limit {
+		err = &failure{
+			code: exitError, text: message(err), cause: err,
+			hint: "the request is too large and was not sent; make it smaller, or raise --max-request-bytes here and on the members",
+		}
+	}
+	return resp, err
 }
 
 // invoke connects to the cluster, creates a gRPC service client with newClient, and calls the given

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/inspect"
 	"github.com/musterhq/muster/internal/moment"
+	"github.com/musterhq/muster/sdk"
 )
 
 // archiveHint is the remedy for a moment that the cluster no longer has.
@@ -32,37 +33,15 @@ func timeParameter(m moment.Moment) string {
 	return m.Time.UTC().Format(time.RFC3339Nano)
 }
 
-// revisionAt returns the store's revision at m, or 0 for the present. It fails if the revision is
-// unknown or compacted. If the revision is approximate or ambiguous, it prints a note.
+// revisionAt returns the store's revision at m, or 0 for the present. If the revision is
+// approximate or ambiguous, it prints a note. It fails for a time whose revision is unknown or
+// compacted, but does not check a plain revision; see explainRevision.
 func (v *invocation) revisionAt(ctx context.Context, m moment.Moment) (int64, error) {
-	if m.IsZero() {
-		return 0, nil
+	if m.IsZero() || m.Revision != 0 {
+		return m.Revision, nil
 	}
-	query := url.Values{"rev": {strconv.FormatInt(m.Revision, 10)}}
-	if m.Revision == 0 {
-		query = url.Values{"at": {timeParameter(m)}}
-	}
-	// Open the client first, so that its password is reused instead of being asked for twice.
-	if _, err := v.open(ctx); err != nil {
-		return 0, err
-	}
-	security, err := v.g.tlsConfig()
+	found, err := v.askMoment(ctx, url.Values{"at": {timeParameter(m)}})
 	if err != nil {
-		return 0, err
-	}
-	var found inspect.Moment
-	if err := (&inspector{g: v.g, cfg: v.cfg, tls: security}).get(ctx, "moment", query, &found); err != nil {
-		kind := ""
-		if refusal, ok := errors.AsType[*inspect.ErrorBody](err); ok {
-			kind = refusal.Kind
-		}
-		switch {
-		case kind == "refused.past_compacted" || kind == "refused.past_unknown" || kind == "refused.past_unborn":
-			return 0, &failure{code: exitError, text: err.Error(), hint: archiveHint, cause: err}
-		case m.Revision != 0 && kind != "refused.future":
-			// The route only improves the errors for a revision, and not every server has it.
-			return m.Revision, nil
-		}
 		return 0, err
 	}
 	if !found.AsOf.IsZero() {
@@ -74,4 +53,43 @@ func (v *invocation) revisionAt(ctx context.Context, m moment.Moment) (int64, er
 			moment.Format(found.Time), found.Rev)
 	}
 	return found.Rev, nil
+}
+
+// explainRevision is given the error of a read at some revisions. If one of them is compacted or
+// does not exist yet, it returns an error that says which revisions do exist. Otherwise, or if the
+// server lacks the route, it returns err.
+func (v *invocation) explainRevision(ctx context.Context, err error, revisions ...int64) error {
+	if !errors.Is(err, sdk.ErrCompacted) && !errors.Is(err, sdk.ErrFutureRevision) {
+		return err
+	}
+	for _, rev := range revisions {
+		if rev == 0 {
+			continue
+		}
+		_, better := v.askMoment(ctx, url.Values{"rev": {strconv.FormatInt(rev, 10)}})
+		if _, refused := errors.AsType[*inspect.ErrorBody](better); refused {
+			return better
+		}
+	}
+	return err
+}
+
+// askMoment calls the moment route.
+func (v *invocation) askMoment(ctx context.Context, query url.Values) (found inspect.Moment, _ error) {
+	// Open the client first, so that its password is reused instead of being asked for twice.
+	if _, err := v.open(ctx); err != nil {
+		return found, err
+	}
+	security, err := v.g.tlsConfig()
+	if err != nil {
+		return found, err
+	}
+	err = (&inspector{g: v.g, cfg: v.cfg, tls: security}).get(ctx, "moment", query, &found)
+	if refusal, ok := errors.AsType[*inspect.ErrorBody](err); ok {
+		switch refusal.Kind {
+		case "refused.past_compacted", "refused.past_unknown", "refused.past_unanswered", "refused.past_unborn":
+			err = &failure{code: exitError, text: err.Error(), hint: archiveHint, cause: err}
+		}
+	}
+	return found, err
 }

@@ -98,7 +98,7 @@ func (o *undoFlags) run(ctx context.Context, v *invocation, p Printer, args []st
 		var endTimeline string
 		switch until, endTimeline, err = o.stateAt(ctx, v, c, args[0], end); {
 		case err != nil:
-			return err
+			return hintIfUntilTooLate(err)
 		case endTimeline != timeline:
 			return badArgs("--to and --until are in different timelines of the archive: choose two moments of one timeline")
 		case until.Revision() < r.To:
@@ -121,6 +121,9 @@ func (o *undoFlags) run(ctx context.Context, v *invocation, p Printer, args []st
 		}
 		if errors.Is(err, sdk.ErrCompacted) {
 			err = &failure{code: exitError, text: err.Error(), hint: "nothing was changed; " + archiveHint, cause: err}
+		}
+		if !o.archive.Given() {
+			err = v.explainRevision(ctx, err, r.To, r.Until)
 		}
 		return plan, err
 	})

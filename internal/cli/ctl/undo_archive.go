@@ -39,7 +39,9 @@ func (o *undoFlags) readArchive(ctx context.Context, v *invocation, prefix strin
 		return past, "", hintIfTooLate(err)
 	}
 	// A cluster keeps its lineage when it is restored from a backup.
-	if own, _ := historyid.Parse(v.client.History()); !o.otherCluster && (!own.Known() || own.Lineage != plan.Timeline.History.Lineage) {
+	own, _ := historyid.Parse(v.client.History())
+	unrelated := !own.Known() || own.Lineage != plan.Timeline.History.Lineage
+	if unrelated && !o.otherCluster {
 		text := fmt.Sprintf("%v is a backup of another cluster", backup)
 		if !own.Known() {
 			text = fmt.Sprintf("cannot tell whether %v is a backup of this cluster, which reports no history ID", backup)
@@ -53,7 +55,10 @@ func (o *undoFlags) readArchive(ctx context.Context, v *invocation, prefix strin
 	if len(catalog.Timelines) > 1 {
 		timeline = plan.Timeline.Name
 	}
-	return keysync.FromView(view, 0), timeline, nil
+	if past = keysync.FromView(view, 0); unrelated {
+		past = past.Unrelated()
+	}
+	return past, timeline, nil
 }
 
 // hintIfTooLate adds the remedies to an error about a moment after the end of the archive.
@@ -64,5 +69,17 @@ func hintIfTooLate(err error) error {
 	return &failure{
 		code: exitError, text: err.Error(), cause: err,
 		hint: "drop --from to read that state from the cluster, or wait until the backup has stored a later change",
+	}
+}
+
+// hintIfUntilTooLate is like hintIfTooLate, for the moment of --until.
+func hintIfUntilTooLate(err error) error {
+	refusal, ok := errors.AsType[*archive.Refusal](err)
+	if !ok || !errors.Is(err, archive.ErrTooLate) {
+		return err
+	}
+	return &failure{
+		code: exitError, text: err.Error(), cause: err,
+		hint: fmt.Sprintf("use --until %d, the last archived revision, or wait until the backup has stored a later change", refusal.Before.To.Revision),
 	}
 }

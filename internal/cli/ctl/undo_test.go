@@ -128,6 +128,8 @@ func testUndoCommands(r *syncRig) {
 	r.expectKeys("/u/", "/u/1 old /u/2 theirs /u/later theirs")
 	r.run(r.Context(), "undo /u/ --to 3 --until 2", exitArgs, "swap them")
 	r.run(r.Context(), "undo /u/ --to 99999 -w json", exitArgs, `{"error":"`)
+	r.run(r.Context(), "export /u/ --at 99999", exitArgs, "does not exist yet")
+	r.run(r.Context(), "put /u/1 too-large --max-request-bytes 8", exitError, "was not sent")
 	r.run(r.Context(), "undo /u/", exitArgs, "needs --to")
 	r.run(r.Context(), "undo /u/ --to 1 --identity key", exitArgs, "set --from")
 }
@@ -239,11 +241,16 @@ func testUndoFromArchive(r *syncRig) {
 	own, other := r.archiveBase(0), r.archiveBase(1)
 	r.ok(fmt.Sprint("compaction ", r.put("new", "/f/1", "/f/2")))
 	r.run(r.Context(), undo, exitError, "compacted", "--from")
+	r.run(r.Context(), "get /f/1 --at 2", exitError, "Revision 2 is compacted", "--from")
+	if out := r.run(r.Context(), "export /f/ --at 2", exitError, "Revision 2 is compacted"); !strings.HasPrefix(out, "Error: ") {
+		r.Errorf("a failed export prints:\n%s", out)
+	}
 	r.run(r.Context(), undo+" --yes --from "+other, exitError, "backup of another cluster", "--allow-other-cluster")
 	r.ok(r.suggested(r.ok(undo+" --from "+own, "of the archive", "0 to create, 1 to change, 1 to delete")))
 	r.expectKeys("/f/", "/f/1 old")
 	late := r.put("new", "/f/1")
 	r.run(r.Context(), fmt.Sprintf("undo /f/ --to %d --from %s", late, own), exitError, "drop --from")
+	r.run(r.Context(), fmt.Sprintf("%s --until %d --from %s", undo, late, own), exitError, "use --until "+strings.Fields(undo)[3]+",")
 	r.ok(r.suggested(r.ok(undo + " --allow-other-cluster --from " + other)))
 	r.expectKeys("/f/", "/f/1 old")
 }

@@ -59,7 +59,7 @@ func errorBody(status int, err error) *inspect.ErrorBody {
 	}
 	switch status {
 	case http.StatusUnauthorized:
-		return newBody("refused.login")
+		return inspect.Unauthorized(err)
 	case http.StatusTooManyRequests, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		return newBody("refused.unavailable", "error", err)
 	}

@@ -1,0 +1,53 @@
+package ctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/core/authn"
+	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/inspect"
+	"github.com/musterhq/muster/sdk"
+)
+
+func serveHTTP(t *testing.T, h http.HandlerFunc) string {
+	s := httptest.NewServer(h)
+	t.Cleanup(s.Close)
+	return s.URL
+}
+
+func TestInspectorDoesNotWaitForAFrozenEndpoint(t *testing.T) {
+	t.Parallel()
+	frozen := serveHTTP(t, func(_ http.ResponseWriter, q *http.Request) { <-q.Context().Done() })
+	outdated := serveHTTP(t, http.NotFound)
+	healthy := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"rev": 7}`) })
+	in := &inspector{g: &globals{endpoints: []string{frozen, outdated, healthy}, commandTimeout: time.Hour}}
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	defer cancel()
+	var found inspect.Moment
+	if err := in.get(ctx, "moment", nil, &found); err != nil || found.Rev != 7 || in.next != 2 {
+		t.Errorf("got %+v and %v from endpoint %d", found, err, in.next)
+	}
+	cancel()
+	if err := in.get(ctx, "moment", nil, &found); err == nil || strings.Count(err.Error(), "canceled") != 3 {
+		t.Errorf("got %v, want an error for each endpoint", err)
+	}
+}
+
+func TestInspectorNamesARefusedCertificate(t *testing.T) {
+	t.Parallel()
+	reason := fmt.Errorf("%w: client:anne was revoked", authn.ErrCertificate)
+	endpoint := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) {
+		httpx.WriteJSON(w, http.StatusUnauthorized, inspect.Unauthorized(reason))
+	})
+	err := (&inspector{g: &globals{endpoints: []string{endpoint}}}).get(t.Context(), "moment", nil, nil)
+	if !errors.Is(err, sdk.ErrUnauthenticated) || message(err) != reason.Error() {
+		t.Errorf("got %v", err)
+	}
+}

@@ -218,7 +218,7 @@ func TestAnchorMustBeInTheLog(t *testing.T) {
 		f.Replace(t, backup, restore.Options{})
 		f.connect()
 		for f.View().Index < a.Index {
-			f.put("anchor", 1)
+			f.put("another key, because the fake clock may repeat the anchor's time", 1)
 		}
 		f.refuses(a, source.ErrDiverged)
 	})

@@ -24,19 +24,23 @@ func (p *Plan) skipDeletedAgain(ctx context.Context, c Cluster, until State) err
 	if !slices.ContainsFunc(p.Changes, creates) || !until.unrelated && until.revision >= p.Revision {
 		return nil
 	}
-	deleted, known := map[string]bool{}, false
+	deleted, known := map[string]bool{}, !until.unrelated
 	if !until.unrelated {
 		after := until.revision
-		err := c.persist(ctx, func() error {
+		read := func() error {
 			return c.deletions(ctx, p.Prefix, &after, p.Revision, func(key string) {
 				i, found := slices.BinarySearchFunc(p.Changes, key, func(c Change, key string) int { return strings.Compare(c.Key, key) })
 				if found && creates(p.Changes[i]) {
 					deleted[key] = true
 				}
 			})
-		})
-		if known = err == nil; !known && !errors.Is(err, sdk.ErrCompacted) {
-			return err
+		}
+		for after < p.Revision {
+			if err := c.persist(ctx, read); errors.Is(err, sdk.ErrCompacted) {
+				known = false // the rest of the history can still show a deletion
+			} else if err != nil {
+				return err
+			}
 		}
 	}
 	unknown := Warning{Kind: HistoryUnknown}
@@ -55,7 +59,8 @@ func (p *Plan) skipDeletedAgain(ctx context.Context, c Cluster, until State) err
 }
 
 // deletions calls yield for each deletion under prefix after the revision *after, up to and
-// including last. It advances *after, so that a call that fails can be resumed.
+// including last. It advances *after, so that a call that fails can be resumed. If it
+// meets compacted revisions, it advances *after past them and returns a [CompactedError].
 func (c Cluster) deletions(ctx context.Context, prefix string, after *int64, last int64, yield func(key string)) (err error) {
 	var requester sync.WaitGroup
 	defer requester.Wait()
@@ -89,7 +94,9 @@ func (c Cluster) deletions(ctx context.Context, prefix string, after *int64, las
 		case err != nil:
 			return err
 		case resp.Canceled && resp.CompactRevision != 0:
-			return &CompactedError{*after + 1}
+			missing := *after + 1
+			*after = max(missing, resp.CompactRevision-1)
+			return &CompactedError{missing}
 		case resp.Canceled:
 			return fmt.Errorf("cannot read the history of %s: %s", Display(prefix), resp.CancelReason)
 		case len(resp.Events) == 0 && !resp.Created:

@@ -235,6 +235,12 @@ func TestASpanDoesNotReviveAKeyThatWasDeletedAgain(t *testing.T) {
 		if p := plan(Options{}); len(p.Changes) != 3 || len(p.Warnings) != 1 || p.Warnings[0].Kind != HistoryUnknown || p.Warnings[0].Count != 3 {
 			t.Errorf("without the history, the plan is %+v", p)
 		}
+		r.put("/a/000", "new")
+		r.clear("/a/000")
+		if p := plan(Options{}); len(p.Changes) != 2 || len(p.Warnings) != 1 || p.Warnings[0].Count != 2 ||
+			!reflect.DeepEqual(p.Skipped, []Skipped{{ChangedLater, 1, []string{"/a/000"}}}) {
+			t.Errorf("with part of the history, the plan is %+v", p)
+		}
 	})
 }
 

@@ -68,11 +68,17 @@ func (in *inspector) get(ctx context.Context, route string, query url.Values, an
 	}
 }
 
-// headStart is how long an endpoint may take to respond before the next one is probed too.
-const headStart = 250 * time.Millisecond
+const (
+	// headStart is how long an endpoint may take to respond before the next one is probed too.
+	headStart = 250 * time.Millisecond
+	// A member that reports no quorum is used once the endpoints before it have had earlierWait to
+	// respond, and those after it laterWait.
+	earlierWait = 3 * time.Second
+	laterWait   = time.Second
+)
 
 // responding yields each endpoint once, with an error if it does not respond. It prefers the order
-// that begins at in.next, but does not wait for a frozen member while another one responds.
+// that begins at in.next, but does not wait for a frozen member while another one has a quorum.
 func (in *inspector) responding(ctx context.Context) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		left := slices.Concat(in.g.endpoints[in.next:], in.g.endpoints[:in.next])
@@ -97,48 +103,75 @@ func (in *inspector) responding(ctx context.Context) iter.Seq2[string, error] {
 	}
 }
 
-// firstToRespond probes the endpoints, and returns the index of the first that responds. If none
-// does, it returns each one's error.
+// firstToRespond probes the endpoints, and returns the index of the first that reports a quorum, or
+// else the lowest index of one that responds. If none responds, it returns each one's error.
 func (in *inspector) firstToRespond(ctx context.Context, endpoints []string) (int, []error) {
 	var probes sync.WaitGroup
 	defer probes.Wait()
 	ctx, cancel := context.WithTimeout(ctx, in.g.commandTimeout+inspect.Wait)
 	defer cancel()
-	errs, done := make([]error, len(endpoints)), make(chan int, len(endpoints))
-	for started, failed := 0, 0; failed < len(endpoints); {
-		var next <-chan time.Time
+	type result struct {
+		index  int
+		quorum bool
+		err    error
+	}
+	errs, done := make([]error, len(endpoints)), make(chan result, len(endpoints))
+	fallback := len(endpoints) // the lowest index that responded without a quorum
+	var lastStart time.Time
+wait:
+	for started, finished := 0, 0; finished < len(endpoints); {
+		var next, giveUp <-chan time.Time
 		if i := started; i < len(endpoints) {
 			probes.Go(func() {
-				errs[i] = in.probe(ctx, endpoints[i])
-				done <- i
+				quorum, err := in.probe(ctx, endpoints[i])
+				done <- result{i, quorum, err}
 			})
-			started, next = started+1, time.After(headStart)
+			started, lastStart = started+1, time.Now()
+		}
+		switch {
+		case started < len(endpoints):
+			next = time.After(headStart)
+		case fallback == len(endpoints):
+		case slices.Contains(errs[:fallback], nil):
+			giveUp = time.After(earlierWait - time.Since(lastStart))
+		default:
+			giveUp = time.After(laterWait - time.Since(lastStart))
 		}
 		select {
-		case i := <-done:
-			if errs[i] == nil {
-				return i, nil
+		case r := <-done:
+			if r.quorum {
+				return r.index, nil
 			}
-			failed++
+			if errs[r.index], finished = r.err, finished+1; r.err == nil {
+				fallback = min(fallback, r.index)
+			}
 		case <-next:
+		case <-giveUp:
+			break wait
 		}
+	}
+	if fallback < len(endpoints) {
+		return fallback, nil
 	}
 	return 0, errs
 }
 
-// probe returns nil if the endpoint sends any response. The route waits for no other member, and
-// the request has no password, so it cannot count as a failed login.
-func (in *inspector) probe(ctx context.Context, endpoint string) error {
+// probe reports whether the endpoint says that it has a quorum. It fails only if there is no
+// response. The route waits for no other member, and the request has no password, so it cannot count
+// as a failed login.
+func (in *inspector) probe(ctx context.Context, endpoint string) (quorum bool, _ error) {
 	base, transport := connect.HTTP(endpoint, in.tls, in.g.dialTimeout)
 	q, err := http.NewRequestWithContext(ctx, http.MethodGet, base+inspect.Path+"whoami", http.NoBody)
 	if err != nil {
-		return err
+		return false, err
 	}
 	r, err := transport.RoundTrip(q)
 	if err != nil {
-		return err
+		return false, err
 	}
-	return r.Body.Close()
+	defer r.Body.Close()
+	var answer struct{ Quorum bool }
+	return json.NewDecoder(r.Body).Decode(&answer) == nil && answer.Quorum, nil
 }
 
 // getFrom queries one endpoint. It returns a *failure for a permanent error, which every other

@@ -26,7 +26,7 @@ func TestInspectorDoesNotWaitForAFrozenEndpoint(t *testing.T) {
 	t.Parallel()
 	frozen := serveHTTP(t, func(_ http.ResponseWriter, q *http.Request) { <-q.Context().Done() })
 	outdated := serveHTTP(t, http.NotFound)
-	healthy := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"rev": 7}`) })
+	healthy := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"rev": 7, "quorum": true}`) })
 	in := &inspector{g: &globals{endpoints: []string{frozen, outdated, healthy}, commandTimeout: time.Hour}}
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -37,6 +37,30 @@ func TestInspectorDoesNotWaitForAFrozenEndpoint(t *testing.T) {
 	cancel()
 	if err := in.get(ctx, "moment", nil, &found); err == nil || strings.Count(err.Error(), "canceled") != 3 {
 		t.Errorf("got %v, want an error for each endpoint", err)
+	}
+}
+
+func TestInspectorPrefersAQuorum(t *testing.T) {
+	t.Parallel()
+	probed := make(chan struct{}, 8)
+	isolated := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `{"quorum": false}`)
+		probed <- struct{}{}
+	})
+	slow := serveHTTP(t, func(w http.ResponseWriter, q *http.Request) {
+		select {
+		case <-probed:
+			<-time.After(headStart) // network delay
+			fmt.Fprint(w, `{"quorum": true}`)
+		case <-q.Context().Done():
+		}
+	})
+	frozen := serveHTTP(t, func(_ http.ResponseWriter, q *http.Request) { <-q.Context().Done() })
+	in := &inspector{g: &globals{commandTimeout: testTimeout}}
+	for _, endpoints := range [][]string{{slow, isolated}, {isolated, frozen}} {
+		if i, errs := in.firstToRespond(t.Context(), endpoints); i != 0 || errs != nil {
+			t.Errorf("of %v, got endpoint %d and %v", endpoints, i, errs)
+		}
 	}
 }
 

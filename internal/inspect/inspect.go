@@ -95,7 +95,7 @@ func Serve(ctx context.Context, local server.InProcess, cfg Config) error {
 		"samples":         {a.charts, ""},
 		"top":             {a.top, "limit depth sort"},
 		"revision":        {a.revision, moment},
-		"moment":          {a.moment, moment},
+		"moment":          {a.moment, "cluster history" + moment},
 		"keys":            {a.keys, "prefix flat search" + page + moment},
 		"deleted":         {a.deleted, "prefix" + page + moment},
 		"history":         {a.history, "key limit" + moment},

@@ -3,8 +3,10 @@ package inspect
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
 	"net/http"
+	"strconv"
 	"time"
 
 	"github.com/musterhq/muster/core/journal"
@@ -25,8 +27,12 @@ type Moment struct {
 	Repeated bool `json:"repeated,omitempty"`
 }
 
+// errOtherCluster is not an ErrorBody, so that the client tries its next endpoint.
+var errOtherCluster = errors.New("the member belongs to another cluster or history than the one that the client reads from")
+
 // moment serves the revision that "at" or "rev" names, for callers that act on it. Unlike the routes
-// that only show the past, it never substitutes the nearest state.
+// that only show the past, it never substitutes the nearest state. It fails unless "cluster" (in
+// hexadecimal) and "history", if given, are the member's IDs.
 func (a *API) moment(ctx context.Context, q *query) (any, error) {
 	rev, at := q.number("rev", 0, 0, math.MaxInt64), q.Get("at")
 	if at != "" {
@@ -40,6 +46,10 @@ func (a *API) moment(ctx context.Context, q *query) (any, error) {
 	r, err := a.read(ctx, q)
 	if err != nil {
 		return nil, err
+	}
+	if cluster, history := q.Get("cluster"), q.Get("history"); history != "" && history != r.view.History.String() ||
+		cluster != "" && cluster != strconv.FormatUint(a.node.ClusterID(), 16) {
+		return nil, errOtherCluster
 	}
 	m := moment.Moment{Revision: rev}
 	if at != "" {

@@ -32,6 +32,9 @@ func TestMomentNeverSubstitutesAnotherRevision(t *testing.T) {
 	} {
 		expect(t, route+" refused."+want, route, get[ErrorBody](ann, route).Kind)
 	}
+	for _, other := range []string{"cluster=1", "history=1-1"} {
+		expect(t, "refused.unavailable", get[ErrorBody](ann, "moment?at=1h&"+other).Kind)
+	}
 	refusal := get[ErrorBody](ann, first)
 	expect(t, "3 true", refusal.Args["oldest"], get[Moment](ann, "moment?at="+refusal.Args["reach"]).Rev >= 3)
 }

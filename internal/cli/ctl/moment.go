@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/musterhq/muster/internal/inspect"
 	"github.com/musterhq/muster/internal/moment"
 	"github.com/musterhq/muster/sdk"
@@ -74,11 +76,20 @@ func (v *invocation) explainRevision(ctx context.Context, err error, revisions .
 	return err
 }
 
-// askMoment calls the moment route.
+// askMoment calls the moment route. Only a member of the cluster and history that the gRPC client
+// is bound to answers, because a revision means nothing in another.
 func (v *invocation) askMoment(ctx context.Context, query url.Values) (found inspect.Moment, _ error) {
-	// Open the client first, so that its password is reused instead of being asked for twice.
-	if _, err := v.open(ctx); err != nil {
+	// This call binds the client to a cluster, and needs no quorum and no permission. It also reads
+	// the password, which is then reused instead of being asked for twice.
+	list, err := invoke(ctx, v, pb.NewClusterClient, pb.ClusterClient.MemberList, &pb.MemberListRequest{})
+	if err != nil {
 		return found, err
+	}
+	if id := list.GetHeader().GetClusterId(); id != 0 {
+		query.Set("cluster", strconv.FormatUint(id, 16))
+	}
+	if id := v.client.History(); id != "" {
+		query.Set("history", id)
 	}
 	security, err := v.g.tlsConfig()
 	if err != nil {

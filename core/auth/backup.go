@@ -3,6 +3,7 @@ package auth
 import (
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/musterhq/muster/internal/enroll"
 )
@@ -10,6 +11,22 @@ import (
 // BackupRole is the name of the role that may copy the whole state and the log. It is an ordinary
 // role, which an administrator creates.
 const BackupRole = "muster-backup"
+
+// BackupNamePrefix begins the default name of an enrolled backup runner.
+const BackupNamePrefix = "backup."
+
+// enrollAgain returns the remedy for an identity that is no longer admitted. id is nil if the
+// cluster has no record of it, in which case only the name can show that it is a backup runner.
+func enrollAgain(kind enroll.Kind, name string, id *enroll.Identity) string {
+	isRunner := strings.HasPrefix(name, BackupNamePrefix)
+	if id != nil {
+		isRunner = slices.Equal(id.Roles, []string{BackupRole})
+	}
+	if kind == enroll.Client && isRunner {
+		kind = "backup"
+	}
+	return createNamedToken(kind, name)
+}
 
 // CheckBackup returns an error unless the user may take backups. Besides root, a user may do so who
 // has BackupRole and may read every key. The second condition keeps an older role that happens to

@@ -2,6 +2,7 @@ package auth_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -9,6 +10,17 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/internal/enroll"
 )
+
+func TestUnknownRunnerIsToldToUseABackupToken(t *testing.T) {
+	for _, c := range []struct{ user, want string }{
+		{"client:backup.b1", "--for backup --name backup.b1'"},
+		{"client:app", "--for client --name app'"},
+	} {
+		if got := auth.New().Refuse(c.user, "key"); !strings.HasSuffix(got.Message, c.want) {
+			t.Errorf("%s: got %q, want the remedy %s", c.user, got.Message, c.want)
+		}
+	}
+}
 
 func TestBackupNeedsTheRoleAndEveryKey(t *testing.T) {
 	read := func(key, end string) []*authpb.Permission {

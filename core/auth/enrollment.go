@@ -56,15 +56,15 @@ func (s *State) Refuse(user string, key enroll.Digest) *enroll.Refusal {
 	case s.Admits(user, key):
 		return nil
 	case id != nil && id.Revoked != 0 && id.Key == key:
-		return refuse(enroll.IdentityRevoked, "%s was revoked at %s: to enroll it again, %s", user, formatTime(id.Revoked), createNamedToken(id.Kind, id.Name))
+		return refuse(enroll.IdentityRevoked, "%s was revoked at %s: to enroll it again, %s", user, formatTime(id.Revoked), enrollAgain(id.Kind, id.Name, id))
 	case id != nil && slices.Contains(id.Former, key):
-		return refuse(enroll.IdentityRevoked, "this key of %s was revoked, and another key has enrolled under the name: to take the name back, %s", user, createNamedToken(id.Kind, id.Name))
+		return refuse(enroll.IdentityRevoked, "this key of %s was revoked, and another key has enrolled under the name: to take the name back, %s", user, enrollAgain(id.Kind, id.Name, id))
 	}
 	kind, name, ok := enroll.ParseUser(user)
 	if !ok || enroll.CheckName(kind, name) != nil {
 		return refuse(enroll.IdentityUnknown, "%.80q is not the name of an identity: enroll with a token from 'muster ctl token create'", user)
 	}
-	return refuse(enroll.IdentityUnknown, "%s is not enrolled with this key; it was revoked, or the cluster was restored from an older backup: to enroll it again, %s", user, createNamedToken(kind, name))
+	return refuse(enroll.IdentityUnknown, "%s is not enrolled with this key; it was revoked, or the cluster was restored from an older backup: to enroll it again, %s", user, enrollAgain(kind, name, s.Identity(user)))
 }
 
 // identityUser returns the user that stands for an identity, or nil if the identity is missing or

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/internal/certmetric"
 	"github.com/musterhq/muster/internal/cli/connect"
 	"github.com/musterhq/muster/internal/clientenv"
@@ -105,7 +106,7 @@ func (c *clusterAccess) load() (err error) {
 }
 
 func (c *clusterAccess) identityName() string {
-	return cmp.Or(c.stored.Name(), "backup."+strings.ToLower(c.host))
+	return cmp.Or(c.stored.Name(), auth.BackupNamePrefix+strings.ToLower(c.host))
 }
 
 // open enrolls if necessary, adds the certificates to the collector, and returns the configuration

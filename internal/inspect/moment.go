@@ -116,14 +116,12 @@ func (a *API) revisionAt(ctx context.Context, r *reader, m moment.Moment) (Momen
 // browseAt returns the revision that the parameter "at" selects on the routes that show keys, and
 // sets r.AsOf. A new cluster appears empty before its creation.
 func (a *API) browseAt(ctx context.Context, r *reader, t, now time.Time) (int64, error) {
-	switch p, silent := a.locate(ctx, r, t, now); {
+	switch p, _ := a.locate(ctx, r, t, now); {
 	case !p.Began.IsZero() && p.Next == 1:
 		return 1, nil
 	case p.Began.IsZero() && settled(p, r.NewestRev):
 		r.AsOf = p.AsOf
 		return min(p.Rev, r.NewestRev), nil
-	case p.Began.IsZero() && len(silent) > 0:
-		return 0, newError(http.StatusGone, "past_unanswered", "time", t, "members", silent)
 	}
 	return 0, newError(http.StatusGone, "time", "time", t)
 }

@@ -54,11 +54,8 @@ func TestAnUnknownTimeNamesTheMembersThatDidNotAnswer(t *testing.T) {
 	view.Members = []membership.Member{{ID: a.node.ID() + 1, Name: "absent"}}
 	r, now := &reader{view: &view, Head: Head{NewestRev: 5}}, time.Now()
 	_, exact := a.revisionAt(t.Context(), r, moment.Moment{Time: now})
-	_, browsed := a.browseAt(t.Context(), r, now, now)
-	for _, err := range []error{exact, browsed} {
-		if err == nil || !strings.Contains(err.Error(), "absent, which did not answer. Try again") {
-			t.Errorf("got %v", err)
-		}
+	if exact == nil || !strings.Contains(exact.Error(), "absent, which did not answer. Try again") {
+		t.Errorf("got %v", exact)
 	}
 }
 

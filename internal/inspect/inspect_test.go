@@ -183,7 +183,7 @@ func TestTheRecipesAndEtcdsLocksAreRecognised(t *testing.T) {
 		must(rwlock.New(s, "/b/rw").RLock(ctx))
 		must(semaphore.New(s, "/b/sem", 5).Acquire(ctx, 2))
 	}
-	waiters := m.Watch(ctx, "/", clientv3.WithPrefix())
+	waiters := m.watchPrefix("/")
 	go lock.NewMutex(s, "/a/lock").Lock(ctx)
 	go rwlock.New(s, "/b/rw").Lock(ctx)
 	go semaphore.New(s, "/b/sem", 5).Acquire(ctx, 2)
@@ -212,7 +212,7 @@ func TestTheRecipesAndEtcdsLocksAreRecognised(t *testing.T) {
 	mail := get[queueList](m, "queues").Queues[1]
 	expect(t, "/b/mail 2 1 1 1", string(mail.Name), mail.Ready, mail.Claimed, mail.Delayed, mail.Consumers)
 	expect(t, fmt.Sprintf("%s %d %016x", item.ID, item.Token().Revision, s.Lease()), mail.Holders[0].Item, mail.Holders[0].Token, mail.Holders[0].Lease)
-	seats := m.Watch(ctx, "/b/none/waiting/", clientv3.WithPrefix())
+	seats := m.watchPrefix("/b/none/waiting/")
 	go must(queue.New(c, "/b/none").Join(ctx, s)).Claim(ctx)
 	<-seats
 	expect(t, mail.Holders[0].By.Address, get[queueList](m, "queues?prefix=/b/none").Queues[0].Waiters[0].By.Address)

@@ -68,6 +68,18 @@ func (m *member) as(user string) *member {
 	return &member{m.tb, c, m.url, user}
 }
 
+// watchPrefix watches until the test ends. The watch ends before the client is closed, because
+// etcd's client can deadlock if both happen at once.
+func (m *member) watchPrefix(prefix string) clientv3.WatchChan {
+	events := m.Watch(m.tb.Context(), prefix, clientv3.WithPrefix())
+	m.tb.Cleanup(func() {
+		for open := true; open; {
+			_, open = <-events
+		}
+	})
+	return events
+}
+
 // enableUsers enables authentication with the users "root" and "ann". The user "ann" may read the
 // given prefixes.
 func (m *member) enableUsers(prefixes ...string) (root, ann *member) {

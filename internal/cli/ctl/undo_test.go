@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/core/archive/vault"
 	"github.com/musterhq/muster/internal/blob"
 	"github.com/musterhq/muster/internal/historyid"
+	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -92,6 +93,11 @@ func TestUndoExportAndImport(t *testing.T) {
 	t.Parallel()
 	cluster := mustertest.Start(t, 1, "--max-txn-ops=2", "--unsafe-no-fsync")
 	client := cluster.Client()
+	// The leader replicates its flags shortly after it starts to serve.
+	testcluster.Eventually(t, testTimeout, 10*time.Millisecond, "the limit of two operations applies", func() bool {
+		_, err := client.Txn(t.Context(), sdk.Txn{Then: []sdk.Op{sdk.OpGet("a"), sdk.OpGet("b"), sdk.OpGet("c")}})
+		return err != nil && strings.Contains(err.Error(), "too many operations")
+	})
 	for _, c := range []struct {
 		name string
 		test func(*syncRig)

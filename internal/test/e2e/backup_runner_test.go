@@ -97,7 +97,7 @@ func TestEnrolledRunnerReportsItsStateFromS3(t *testing.T) {
 	wantText(t, mustRequest(t, "", "GET", metrics+"/metrics", ""), "muster_backup_active 1", `muster_backup_uploaded_bytes_total{kind="base"}`, expiryMetric("client"))
 
 	id, _, _ := strings.Cut(c.Ctl(t, "member", "list"), ",")
-	c.Ctl(t, "member", "update", id, "--peer-urls", c.Members[0].Peer)
+	c.Ctl(t, "member", "update", id, "--peer-urls", c.Members[0].URL(c.Members[0].Peer))
 	s3.Stop()
 	c.Ctl(t, "put", "k", "written during the outage")
 	wantText(t, awaitProblems(true, true), "cannot upload the log")

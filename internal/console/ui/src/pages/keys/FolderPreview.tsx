@@ -27,7 +27,10 @@ function describeWarning({ kind, count, examples = [] }: Warning) {
     'flags-dropped': t('Keys that lose their Consul flags, because Consul cannot see keys that begin with a slash: {count}', args),
     'double-slash': t('Keys that get a double slash, because the prefix of the file does not end in a slash: {count} ({names})', args),
     'v2-hidden': t('Keys that v2 clients will see as directories, until the keys below them are gone: {count} ({names})', args),
-    'history-unknown': t('Keys that a client may have created and deleted again later, because that history is no longer kept: {count} ({names})', args),
+    'history-unknown': t(
+      'Keys that a client may have created and deleted again later, because that history is no longer kept: {count} ({names})',
+      args,
+    ),
     siblings: t('The prefix of the file does not end in a slash, so it also matches {names}.', args),
     unguarded: t('Values too large for a conditional write: {count} ({names}). Each is checked before and after it is written.', args),
   }

@@ -40,6 +40,9 @@ type Config struct {
 	// MaxAge is the age after which File, or the replica of another data centre, is no longer used.
 	// The default is 24 hours.
 	MaxAge time.Duration
+	// Follow says how much of the registry the catalog keeps. [FollowUsed] needs Client, and makes
+	// snapshots partial: see [Snapshot.Knows] and [Catalog.Require].
+	Follow Scope
 }
 
 // A Change describes the difference between two consecutive snapshots.

@@ -22,7 +22,7 @@ type rule struct{ packages, imports, reason string }
 // utilities may be imported by any package. They may import only each other.
 const utilities = `
 	internal/agefile internal/atomicfile internal/backupstatus internal/binding internal/blob internal/budget/... internal/certclock internal/certmetric internal/clientenv internal/clientinfo
-	internal/ctxutil internal/dialopt internal/enroll/... internal/fairshare internal/historyid
+	internal/ctxutil internal/dialopt internal/enroll/... internal/fairshare internal/follow internal/historyid
 	internal/hostrecord internal/hostrule internal/httpx internal/profile
 	internal/idleticker internal/interval internal/moment internal/openapi internal/parse internal/pbwire
 	internal/redact internal/relayed internal/relaylimit internal/release internal/reserve internal/retry internal/signin
@@ -88,6 +88,7 @@ var layers = []rule{
 	{"recipes/...", "sdk recipes/internal/... internal/dispatch", "recipes need only the SDK"},
 	{"discovery", "sdk", "the registry needs only the SDK"},
 	{"internal/linkstate", "sdk discovery", "links, readers and commands share how links are stored"},
+	{"internal/follow/hub", "discovery discovery/catalog internal/linkstate", "the hub serves a catalog and knows no member"},
 	{"internal/forget", "sdk discovery/catalog", "commands and the HTTP API share how records are forgotten"},
 	{"discovery/httpapi", "sdk discovery discovery/catalog internal/forget internal/linkstate internal/httpx/httpstatus", "a remote caller can do no more than an SDK client"},
 	{"discovery/balance", "sdk discovery discovery/catalog", "a balancer chooses from the catalog"},
@@ -106,7 +107,7 @@ var layers = []rule{
 		"the console's routes only run keysync as their caller",
 	},
 	{
-		"internal/member", "core/... internal/member/folderapi internal/console internal/inspect/... internal/dispatch internal/config" + clientLibraries,
+		"internal/member", "core/... internal/member/folderapi internal/console internal/inspect/... internal/dispatch internal/follow/hub internal/config" + clientLibraries,
 		"a member mounts extensions on the core and knows neither the agent nor commands",
 	},
 	{"internal/cli/connect", "sdk internal/config", "it turns flags into the SDK's configuration"},

@@ -20,7 +20,7 @@ func (a *agent) connect(ctx context.Context) error {
 	if a.identity != nil {
 		store.TLSFrom = a.identity.TLSConfig
 	}
-	store.Logger = a.log
+	store.Logger, store.Dial = a.log, a.cfg.dial
 	if simbug.On(simbug.AgentWanders) {
 		store.AnyCluster = true
 	}

@@ -2,9 +2,11 @@ package agent
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"time"
@@ -41,6 +43,9 @@ type settings struct {
 	untrusted error
 	level     slog.LevelVar             // the current log level
 	load      func() (*settings, error) // reads the configuration again
+
+	// dial, if set, opens the connections to members. See Embed.
+	dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
 // newConfig returns the defaults for an agent with these parts.

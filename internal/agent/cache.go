@@ -24,6 +24,7 @@ var (
 type registryCache struct {
 	catalog  atomic.Pointer[catalog.Catalog] // nil while no part needs it
 	maxStale time.Duration
+	follow   *followPart
 
 	mu        sync.Mutex
 	listeners []func(catalog.Change)
@@ -37,17 +38,27 @@ func (a *agent) catalog(ctx context.Context) (*catalog.Catalog, error) {
 	}
 	c, err := catalog.Open(ctx, catalog.Config{
 		Client: a.client, Logger: a.log, OnChange: a.cache.changed, File: a.cfg.path("registry.copy"), MaxAge: a.cfg.maxStale,
+		Follow: a.cache.follow.scope,
 	})
 	if err != nil {
 		return nil, err
 	}
 	c.FollowLinks()
+	a.cache.follow.attach(c, a.cfg.node)
 	a.cache.maxStale = a.cfg.maxStale
 	a.cache.catalog.Store(c)
 	a.onStop(c.Close)
 	a.report(a.cache.status)
 	a.gauge("copy_age_seconds", "Age of the cached registry; 0 while the cache is up to date.", func() float64 { return c.Staleness().Seconds() })
 	a.gauge("copy_revision", "Revision of the cached registry; 0 until the registry has been loaded.", func() float64 { return float64(a.cache.revision()) })
+	a.gauge("copy_services", "Services in the cached registry.", func() float64 { return float64(a.cache.size().services) })
+	a.gauge("copy_instances", "Instances in the cached registry.", func() float64 { return float64(a.cache.size().instances) })
+	a.gauge("copy_partial", "1 while the cache holds only the services in use (--follow=used), otherwise 0.", func() float64 {
+		if s := c.Snapshot(); s != nil && s.Partial() {
+			return 1
+		}
+		return 0
+	})
 	return c, nil
 }
 
@@ -78,6 +89,25 @@ func (c *registryCache) revision() int64 {
 	return 0
 }
 
+func (c *registryCache) size() (n struct{ services, instances int }) {
+	if snapshot := c.catalog.Load().Snapshot(); snapshot != nil {
+		n.services, n.instances = snapshot.Len()
+	}
+	return n
+}
+
+// knowingNode returns the latest snapshot of c if it has all instances of the node, and otherwise
+// nil. c may be nil.
+func knowingNode(c *catalog.Catalog, node string) *catalog.Snapshot {
+	if c == nil {
+		return nil
+	}
+	if s := c.Snapshot(); s != nil && s.Knows(catalog.NodeTopic("", node)) {
+		return s
+	}
+	return nil
+}
+
 // usable returns an error if the catalog is open but cannot answer lookups.
 func (c *registryCache) usable() error {
 	switch services := c.catalog.Load(); {
@@ -96,6 +126,7 @@ type copyStatus struct {
 	Services   int     `json:"services"`
 	Instances  int     `json:"instances"`
 	AgeSeconds float64 `json:"age_seconds"`
+	followStatus
 }
 
 func (c *registryCache) status() partStatus {
@@ -122,7 +153,9 @@ func (c *registryCache) status() partStatus {
 	}
 	d := copyStatus{Revision: snapshot.Rev(), History: snapshot.History(), AgeSeconds: age.Seconds()}
 	d.Services, d.Instances = snapshot.Len()
-	s.Summary, s.Details = fmt.Sprintf("revision %d, services: %d, instances: %d", d.Revision, d.Services, d.Instances), d
+	s.Summary = fmt.Sprintf("revision %d, services: %d, instances: %d", d.Revision, d.Services, d.Instances)
+	d.followStatus = c.follow.describe(&s, snapshot)
+	s.Details = d
 	own := len(s.Problems)
 	if names := retainedServices(snapshot); len(names) > 0 {
 		s.addProblem(false, "the cluster was restored or replaced, and these services have not been registered again: %s; "+

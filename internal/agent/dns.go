@@ -161,7 +161,7 @@ func (a *agent) listenDNS(address string) (*net.TCPListener, *net.UDPConn, error
 // DNSCommand returns the `muster dns` command, which runs the agent with only DNS enabled.
 func DNSCommand() *cobra.Command {
 	p := &dnsPart{standalone: true}
-	c := newConfig(p, new(metricsPart))
+	c := newConfig(new(followPart), p, new(metricsPart))
 	var verbose bool
 	cmd := &cobra.Command{
 		Use:   "dns",
@@ -187,8 +187,9 @@ docs/guides/dns.md lists all names and shows how to set up Unbound, BIND, dnsmas
 	f.StringVar(&p.server.Listen, "listen", defaultDNS, "address on which to serve DNS over UDP and TCP")
 	f.StringVar(&c.zone, "zone", discovery.DefaultZone, "DNS zone of the services")
 	p.addFlags(f)
-	f.AddFlag(c.schema.flags.Lookup("max-stale"))
-	f.AddFlag(c.schema.flags.Lookup("metrics-listen"))
+	for _, name := range []string{"follow", "pin", "max-stale", "metrics-listen"} {
+		f.AddFlag(c.schema.flags.Lookup(name))
+	}
 	c.log.AddFlags(f)
 	f.BoolVar(&verbose, "verbose", false, "log at debug level")
 	return cmd

@@ -90,6 +90,7 @@ func (p *hostPart) start(ctx context.Context, a *agent) error {
 	}
 	p.agent = a
 	p.record = hostrecord.Host{Release: release.Version(), Process: rand.Text()[:12], Started: hostrecord.Time(time.Now())}
+	p.record.Follow = a.cache.recordedScope()
 	p.writer = newHostWriter(a.client, a.log, node, a.registrar.Config().Lease.TTL)
 	p.writer.cloneRemedy = a.cloneRemedy()
 	if isSidecar(a.cfg) {

@@ -37,7 +37,7 @@ type reloader interface {
 // allParts returns new parts in starting order. They stop in reverse order.
 func allParts() []part {
 	return []part{
-		new(dnsPart), new(registrarPart), new(httpPart), new(metricsPart), new(gatewayPart), new(controlPart),
+		new(followPart), new(dnsPart), new(registrarPart), new(httpPart), new(metricsPart), new(gatewayPart), new(controlPart),
 		new(aliasPart), new(flagsPart), new(dirPart), new(podPart), new(serviceAPIPart), new(dockerPart),
 		new(etcdPart), new(recipesPart), new(consulPart), new(templatePart), new(hostPart),
 	}

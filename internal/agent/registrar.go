@@ -177,8 +177,8 @@ func (p *registrarPart) status() partStatus {
 			out.Problems = append(out.Problems, key.String()+" is failing: see 'muster agent checks'")
 		}
 	}
-	if services := p.agent.cache.catalog.Load(); services != nil && services.Snapshot() != nil {
-		for _, v := range services.Snapshot().Node(p.cfg.Node.Name) {
+	if snapshot := knowingNode(p.agent.cache.catalog.Load(), p.cfg.Node.Name); snapshot != nil {
+		for _, v := range snapshot.Node(p.cfg.Node.Name) {
 			if v.Override != nil && v.Override.Admin != "" {
 				out.Problems = append(out.Problems, v.Instance.Ref().String()+": "+describeOverride(v.Override))
 			}

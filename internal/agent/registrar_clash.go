@@ -97,7 +97,7 @@ func (d *clashDetector) check(ctx context.Context) {
 // the host that started later reports the clash.
 func (d *clashDetector) nodeRecords(ctx context.Context, node string, own int64) (records []discovery.Record, err error) {
 	if c := d.catalog.Load(); c != nil {
-		snapshot := c.Snapshot()
+		snapshot := knowingNode(c, node)
 		if snapshot == nil || c.Staleness() > 0 {
 			return nil, errNotSynced
 		}

@@ -18,13 +18,14 @@ import (
 // When a flag changes, a reload must either apply the change or report that a restart is needed.
 // Otherwise the change would be ignored silently.
 func TestEveryFlagIsEitherReloadedOrNeedsARestart(t *testing.T) {
-	// TestAReloadAppliesAllOrNothing checks that a reload applies these flags.
-	reloaded := []string{"log-level", "node-addr"}
+	// TestAReloadAppliesAllOrNothing and TestPinsChangeAtAReload check that a reload applies these
+	// flags.
+	reloaded := []string{"log-level", "node-addr", "pin"}
 	old := newConfig(allParts()...)
 	old.schema.flags.VisitAll(func(f *pflag.Flag) {
 		next := newConfig(allParts()...)
 		changed := next.schema.flags.Lookup(f.Name).Value
-		if !slices.ContainsFunc([]string{"7777", "true", "false"}, func(v string) bool { return changed.Set(v) == nil && changed.String() != f.Value.String() }) {
+		if !slices.ContainsFunc([]string{"7777", "true", "false", "used"}, func(v string) bool { return changed.Set(v) == nil && changed.String() != f.Value.String() }) {
 			t.Fatalf("no other value for --%s", f.Name)
 		}
 		if got := old.schema.needRestart(next.schema); slices.Contains(got, f.Name) == slices.Contains(reloaded, f.Name) {

@@ -59,7 +59,11 @@ func (p *aliasPart) lookUp(ctx context.Context, ns, svc string) (*catalog.Servic
 		if services.Staleness() > 0 {
 			return nil, errNotSynced
 		}
-		return services.Snapshot().Service(ns, svc), nil
+		snapshot, err := services.Require(ctx, catalog.ServiceTopic(ns, svc))
+		if err != nil {
+			return nil, err
+		}
+		return snapshot.Service(ns, svc), nil
 	}
 	records, rev, err := discovery.NewRegistry(discovery.RegistryConfig{Store: p.agent.client, Workers: true}).List(ctx, ns, svc)
 	return catalog.FromRecords(rev, records).Service(ns, svc), err

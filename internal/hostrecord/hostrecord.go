@@ -56,6 +56,9 @@ type Address struct {
 type Host struct {
 	Addr    string `json:"addr,omitempty"`
 	Release string `json:"release,omitempty"`
+	// Follow is the agent's --follow setting, or FollowsNothing. It is empty for agents of releases
+	// without that setting, which follow everything if they serve lookups.
+	Follow string `json:"follow,omitempty"`
 	// Lease is the ID of the lease that the agent renews. The host is up while that lease exists.
 	Lease int64 `json:"lease,omitempty,string"`
 	// Process is a random ID of the agent's process. It reveals two agents that use one node name.
@@ -86,6 +89,9 @@ type Host struct {
 	Lost        time.Time `json:"lost,omitzero"`
 	LastContact time.Time `json:"last_contact,omitzero"`
 }
+
+// FollowsNothing is the value of Host.Follow for an agent that does not cache the registry.
+const FollowsNothing = "none"
 
 // A Problem is a condition that keeps an agent from doing its work.
 type Problem struct {

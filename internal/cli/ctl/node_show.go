@@ -124,6 +124,7 @@ func (r nodeResult) rows() (rows [][]string) {
 	add("Since", localTime("", h.Since))
 	add("Address", h.Address)
 	add("Release", h.Release)
+	add("Follows", h.Follow)
 	add("Agent started", localTime("", h.Started))
 	add("Agent stopped", localTime("", h.Stopped))
 	add("Last contact", localTime("", h.LastContact))

@@ -21,6 +21,7 @@ type Summary struct {
 	Malformed   string    `json:"malformed,omitempty"`
 	Address     string    `json:"address,omitempty"`
 	Release     string    `json:"release,omitempty"`
+	Follow      string    `json:"follow,omitempty"` // as in hostrecord.Host
 	Since       time.Time `json:"since,omitzero"` // when the host entered its state
 	LastContact time.Time `json:"last_contact,omitzero"`
 	Started     time.Time `json:"started,omitzero"` // when the agent's process started
@@ -77,6 +78,7 @@ func (h *Host) Summarize(override []byte) Summary {
 		return s
 	}
 	s.Recorded, s.Release, s.Started, s.Stopped, s.Revoked = true, r.Release, r.Started, r.Stopped, h.Revoked
+	s.Follow = r.Follow
 	s.Problems, s.MoreServices = append(s.Problems, r.Problems...), max(0, len(r.Services)+r.MoreServices-len(s.Services))
 	switch h.State {
 	case hostrecord.Up:
@@ -147,6 +149,7 @@ func sanitize(record any) {
 		r.OriginalName, r.Addr, r.Tags = "", "", nil // only the console's search uses these
 	case *hostrecord.Host:
 		r.Addr, r.Release, r.Process = clip(r.Addr, maxName), clip(r.Release, maxName), clip(r.Process, maxName)
+		r.Follow = clip(r.Follow, maxName)
 		for _, t := range []*time.Time{&r.Joined, &r.Started, &r.Stopped, &r.Left, &r.Lost, &r.LastContact} {
 			*t = encodable(*t)
 		}

@@ -1,0 +1,165 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/sdk"
+)
+
+// followPart decides how much of the registry the agent's catalog follows. It has no effect unless
+// another part opens the catalog.
+type followPart struct {
+	scope catalog.Scope
+	names []string // the values of --pin
+
+	pins    atomic.Pointer[[]catalog.ServiceName] // sorted and distinct
+	catalog *catalog.Catalog                      // nil unless the catalog is open under --follow=used
+	unpin   func()
+	// loaded is set once no pinned service was awaited. From then on, a new pin cannot make the agent
+	// unready, which could take a working pod out of traffic.
+	loaded atomic.Bool
+}
+
+func (p *followPart) declare(s *schema) {
+	s.flags.Var(scopeFlag{&p.scope}, "follow", `what to cache: "all" services, or only those that are "used" on this host; with "used", other services cannot be looked up while the cluster is unreachable`)
+	s.flags.StringSliceVar(&p.names, "pin", nil, "services to cache under --follow=used even if nothing asks for them, as SERVICE or SERVICE.NAMESPACE")
+	s.reloadable("pin")
+}
+
+// scopeFlag is the value of --follow.
+type scopeFlag struct{ *catalog.Scope }
+
+func (f scopeFlag) Set(text string) error { return f.UnmarshalText([]byte(text)) }
+func (scopeFlag) Type() string            { return "string" }
+
+func (p *followPart) validate(*settings) error {
+	var pins []catalog.ServiceName
+	for _, name := range slices.Sorted(slices.Values(p.names)) {
+		ns, svc, err := discovery.ParseService(name)
+		if err != nil {
+			return fmt.Errorf("--pin %.80q: %w", name, err)
+		}
+		if pin := (catalog.ServiceName{NS: ns, Name: svc}); !slices.Contains(pins, pin) {
+			pins = append(pins, pin)
+		}
+	}
+	p.pins.Store(&pins)
+	return nil
+}
+
+func (p *followPart) prepare(_ context.Context, a *agent) error {
+	a.cache.follow = p
+	return nil
+}
+
+func (*followPart) start(context.Context, *agent) error { return nil }
+
+// attach pins the configured services and the agent's own node, which is empty in `muster dns`.
+func (p *followPart) attach(c *catalog.Catalog, node string) {
+	if p.scope != catalog.FollowUsed {
+		return
+	}
+	if node != "" {
+		c.Pin(catalog.NodeTopic("", node))
+	}
+	p.catalog, p.unpin = c, func() {}
+	p.repin()
+}
+
+// repin pins the services in p.pins. It releases the earlier pins only afterwards, so that a service
+// in both lists is followed without a gap.
+func (p *followPart) repin() {
+	var topics []catalog.Topic
+	for _, n := range *p.pins.Load() {
+		topics = append(topics, catalog.ServiceTopic(n.NS, n.Name))
+	}
+	defer p.unpin()
+	p.unpin = p.catalog.Pin(topics...)
+}
+
+func (p *followPart) reload(next part) (func(), error) {
+	return func() {
+		if p.pins.Store(next.(*followPart).pins.Load()); p.catalog != nil {
+			p.repin()
+		}
+	}, nil
+}
+
+// followStatus is the part of copyStatus that describes what the catalog follows.
+type followStatus struct {
+	Follow catalog.Scope `json:"follow"`
+	// Whole is false while the catalog holds only the services in use.
+	Whole bool `json:"whole"`
+	// Pinned and Followed are set only under --follow=used. Followed lists the existing services in
+	// a partial catalog.
+	Pinned   []string `json:"pinned,omitempty"`
+	Followed []string `json:"followed,omitempty"`
+}
+
+// describe adds the mode to the summary of s, and reports the pinned services that are not loaded.
+func (p *followPart) describe(s *partStatus, snapshot *catalog.Snapshot) followStatus {
+	d := followStatus{Follow: p.scope, Whole: !snapshot.Partial()}
+	if p.catalog == nil {
+		return d
+	}
+	var awaited, refused, absent []string
+	for _, n := range *p.pins.Load() {
+		name, topic := hostrecord.ServiceName(n.NS, n.Name), catalog.ServiceTopic(n.NS, n.Name)
+		switch d.Pinned = append(d.Pinned, name); {
+		case snapshot.Knows(topic):
+			if snapshot.Service(n.NS, n.Name) == nil {
+				absent = append(absent, name)
+			}
+		case p.isRefused(topic):
+			refused = append(refused, name)
+		default:
+			awaited = append(awaited, name)
+		}
+	}
+	if d.Whole {
+		s.Summary += "; --follow=used, but the whole registry is cached for now, because a client lists all of it or the members run an earlier release"
+	} else {
+		s.Summary += "; follows only what is used"
+		for v := range snapshot.Services("") {
+			d.Followed = append(d.Followed, hostrecord.ServiceName(v.NS, v.Name))
+		}
+	}
+	if len(d.Pinned) > 0 {
+		s.Summary += fmt.Sprintf("; pinned: %d", len(d.Pinned))
+	}
+	if len(absent) > 0 {
+		s.Summary += " (not registered: " + abbreviate(absent) + ")"
+	}
+	if len(refused) > 0 {
+		s.addProblem(false, "the agent's user may not read these pinned services: %s; grant it read permission for %s, or remove them from --pin", abbreviate(refused), discovery.Prefix)
+	}
+	if len(awaited) > 0 {
+		s.addProblemFrom(causeConnection, !p.loaded.Load(), "these pinned services have not been read from the cluster yet, so lookups of them fail: %s", abbreviate(awaited))
+	} else {
+		p.loaded.Store(true)
+	}
+	return d
+}
+
+// isRefused reports whether the cluster has refused to send a topic. It does not wait.
+func (p *followPart) isRefused(t catalog.Topic) bool {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	_, err := p.catalog.Require(ctx, t)
+	return errors.Is(err, sdk.ErrPermissionDenied)
+}
+
+// recordedScope returns the value for the field Follow of the host record.
+func (c *registryCache) recordedScope() string {
+	if c.catalog.Load() == nil {
+		return hostrecord.FollowsNothing
+	}
+	return c.follow.scope.String()
+}

@@ -18,7 +18,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Source provides the snapshots from which lookups are served. *catalog.Catalog implements it.
+// Source provides the snapshots from which lookups are served. *catalog.Catalog implements it. A
+// source of partial snapshots also needs the catalog's Require and Pin methods.
 type Source interface {
 	// Snapshot returns the latest state, or nil before the first sync.
 	Snapshot() *catalog.Snapshot
@@ -145,7 +146,8 @@ func (a *API) handler(r route) http.Handler {
 // Changed wakes the streams that watch any of the services listed in the change. Use it as
 // catalog.Config.OnChange.
 func (a *API) Changed(ch catalog.Change) {
-	all := ch.Old == nil || ch.Old.History() != ch.New.History() || ch.Old.LinksKnown() != ch.New.LinksKnown()
+	all := ch.Old == nil || ch.Old.History() != ch.New.History() || ch.Old.LinksKnown() != ch.New.LinksKnown() ||
+		ch.Old.Partial() != ch.New.Partial()
 	a.hub.wake(slices.Concat(ch.Services, ch.Far), all)
 }
 

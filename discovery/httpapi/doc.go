@@ -25,6 +25,13 @@
 // the last state is served for up to Config.MaxStale, with its age in the Age header and in each
 // event.
 //
+// # Partial catalogs
+//
+// If the source follows only some topics (catalog.FollowUsed), a request that names services needs
+// their topics, and a stream pins them. Any other list needs the whole registry. After checking the
+// caller's permissions, the API waits up to a second for a new topic and then fails with 503. It
+// never reports an unknown service as empty or missing.
+//
 // # Other data centres
 //
 // With ?dc=, a read is served from the replica of a linked data centre and needs permission for the

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"slices"
@@ -35,16 +36,29 @@ func (a *API) forgetNode(w http.ResponseWriter, q *http.Request) error {
 		return err
 	}
 	// The host's instances reveal a running agent that writes no host record.
-	var instances []*catalog.InstanceView
-	a.syncSource(q.Context())
-	if s := a.cfg.Source.Snapshot(); s != nil {
-		instances = slices.Concat(s.Node(node), s.NodeWorkers(node))
+	instances, err := a.instancesOn(q.Context(), store, node)
+	if err == nil {
+		_, err = forget.Host(q.Context(), store, node, instances...)
 	}
-	if _, err := forget.Host(q.Context(), store, node, instances...); err != nil {
+	if err != nil {
 		return explainDenial(err, hostrecord.HostPrefix, hostrecord.AddressPrefix, hostrecord.VanishedPrefix)
 	}
 	w.WriteHeader(http.StatusNoContent)
 	return nil
+}
+
+// instancesOn returns the instances and workers of a node that the caller wants to forget.
+func (a *API) instancesOn(ctx context.Context, store forget.Store, node string) ([]*catalog.InstanceView, error) {
+	// Forgetting begins with this read. A caller who may not make it must not cause a subscription.
+	if _, err := store.Txn(ctx, sdk.Txn{Then: []sdk.Op{sdk.OpGet(hostrecord.HostKey(node))}}); err != nil {
+		return nil, err
+	}
+	a.syncSource(ctx)
+	s, err := a.require(ctx, catalog.NodeTopic("", node))
+	if err != nil || s == nil {
+		return nil, err
+	}
+	return slices.Concat(s.Node(node), s.NodeWorkers(node)), nil
 }
 
 // forgetVanished deletes the record that a service has vanished.

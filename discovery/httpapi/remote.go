@@ -44,9 +44,20 @@ func (a *API) listDatacenters(w http.ResponseWriter, q *http.Request) error {
 	if s == nil || !s.LinksKnown() {
 		return errLinksUnread
 	}
+	permitted := func(l catalog.Link) bool { return a.cfg.Permit(q.Context(), linkstate.Root(l.Name)) == nil }
+	if s.Partial() && slices.ContainsFunc(s.Links(), permitted) {
+		// Only a whole copy can count the services and instances of a replica.
+		var err error
+		if s, err = a.require(q.Context(), catalog.AllTopic()); err != nil {
+			return err
+		}
+		if !s.LinksKnown() {
+			return errLinksUnread
+		}
+	}
 	out := Datacenters{Name: s.DC(), Datacenters: []Datacenter{}}
 	for _, l := range s.Links() {
-		if a.cfg.Permit(q.Context(), linkstate.Root(l.Name)) != nil {
+		if !permitted(l) {
 			continue
 		}
 		d := Datacenter{Name: l.Name, State: l.State(), Age: int64(time.Since(l.Heard) / time.Second), SourceRev: l.SourceRev, Error: l.Error, Problems: strings.Join(l.Problems(), "\n")}
@@ -92,6 +103,15 @@ func (a *API) withRequestedDC(q *http.Request) (*http.Request, error) {
 	return q.WithContext(withDC(q.Context(), dc)), nil
 }
 
+// checkDC returns an error if dc is a remote data centre that has no usable replica. dc must be a
+// result of dcOf.
+func (a *API) checkDC(dc string) (err error) {
+	if dc != "" {
+		_, err = a.cfg.Source.Snapshot().In(dc)
+	}
+	return err
+}
+
 func withDC(ctx context.Context, dc string) context.Context {
 	return context.WithValue(ctx, dcKey{}, dc)
 }
@@ -131,15 +151,15 @@ type site struct {
 	err error
 }
 
-// withLinks adds the data centre's name and the catalog's remote replicas to a snapshot that was
-// read from the store, so that failover also works for that snapshot.
-func (a *API) withLinks(ctx context.Context, s *catalog.Snapshot) (*catalog.Snapshot, error) {
+// withLinks adds the data centre's name and the remote replicas in cached, which may be nil, to a
+// snapshot that was read from the store, so that failover also works for that snapshot.
+func (a *API) withLinks(ctx context.Context, s, cached *catalog.Snapshot) (*catalog.Snapshot, error) {
 	r, err := a.cfg.Client.Get(asMember(ctx), linkstate.NameKey, sdk.WithRev(s.Rev()))
 	if err != nil {
 		return nil, err
 	}
 	name, _ := r.First()
-	return s.WithLinksOf(string(name.Value), a.cfg.Source.Snapshot()), nil
+	return s.WithLinksOf(string(name.Value), cached), nil
 }
 
 // route chooses the data centre that serves a service. The service fails over only to data centres

@@ -3,10 +3,12 @@ package httpapi
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/sdk"
 )
@@ -48,7 +50,7 @@ func (a *API) checkRegistrations(ctx context.Context, lease int64) error {
 	if err != nil || len(lost) == 0 {
 		return nil //nolint:nilerr // see above
 	}
-	return a.lossError(lease, lost)
+	return a.lossError(ctx, lease, lost)
 }
 
 func leaseEndedError(lease int64) error {
@@ -58,11 +60,11 @@ func leaseEndedError(lease int64) error {
 // lossError returns the error for lost registrations. Some may have been removed, and others taken
 // over by another program. If there are both kinds, the error lists the removed ones, because they
 // can be registered again without displacing anyone.
-func (a *API) lossError(lease int64, losses []discovery.Loss) error {
+func (a *API) lossError(ctx context.Context, lease int64, losses []discovery.Loss) error {
 	var gone, taken []string
 	var by string
 	for _, l := range losses {
-		if l.Now == nil || a.isSuspect(l.Ref) {
+		if l.Now == nil || a.isSuspect(ctx, l.Now) {
 			gone = append(gone, formatRef(l.Ref))
 			continue
 		}
@@ -87,10 +89,16 @@ func formatRef(ref discovery.Ref) string {
 }
 
 // isSuspect reports whether the lease of an instance is overdue.
-func (a *API) isSuspect(ref discovery.Ref) bool {
-	s := a.cfg.Source.Snapshot()
+func (a *API) isSuspect(ctx context.Context, rec *discovery.Record) bool {
+	s, ref := a.cfg.Source.Snapshot(), rec.Ref
 	if s == nil {
 		return false
+	}
+	if !s.Knows(catalog.ServiceTopic(ref.NS, ref.Svc)) {
+		// Read the one key instead of following the service. After an error, the next renewal
+		// checks again.
+		r, err := a.cfg.Client.Get(asMember(ctx), fmt.Sprintf("%s%016x", discovery.SuspectMark, uint64(rec.Lease)))
+		return err == nil && len(r.KVs) > 0
 	}
 	v := s.Instance(ref.NS, ref.Svc, ref.ID)
 	return v != nil && v.Suspect

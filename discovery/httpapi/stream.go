@@ -59,7 +59,10 @@ type follower struct {
 	events httpx.EventStream
 	q      *http.Request
 	names  []catalog.ServiceName
+	topics []catalog.Topic // the topics of names
 	filter filter
+	// synced is set once the source has known all of the topics.
+	synced bool
 
 	minRev int64 // the minimum revision of the first snapshot
 	rev    int64 // the revision sent to the client; 0 before the first snapshot
@@ -90,7 +93,7 @@ func (a *API) stream(w http.ResponseWriter, q *http.Request, names []catalog.Ser
 		return err
 	}
 	ctx := withDC(a.cfg.Stand(q.Context()), dcOf(q.Context()))
-	s := &follower{api: a, events: httpx.EventStream{W: w}, q: q, names: names, filter: f, minRev: least, known: make([][]*catalog.InstanceView, len(names))}
+	s := &follower{api: a, events: httpx.EventStream{W: w}, q: q, names: names, topics: topicsOf(names...), filter: f, minRev: least, known: make([][]*catalog.InstanceView, len(names))}
 	s.withheld, s.stale = make([]bool, len(names)), make([]bool, len(names))
 	if s.tagged, err = boolParam(q, "history_ids"); err != nil {
 		return err
@@ -98,12 +101,14 @@ func (a *API) stream(w http.ResponseWriter, q *http.Request, names []catalog.Ser
 	if err := s.authorize(ctx); err != nil {
 		return err
 	}
-	if dc := dcOf(ctx); dc != "" {
-		if _, err := a.cfg.Source.Snapshot().In(dc); err != nil {
-			return err
-		}
+	if err := a.checkDC(dcOf(ctx)); err != nil {
+		return err
 	}
 	if err := a.setAge(w, dcOf(ctx), freshness{}); err != nil {
+		return err
+	}
+	defer a.pin(s.topics)()
+	if _, err := a.require(ctx, s.topics...); err != nil {
 		return err
 	}
 	l, leave := a.hub.join(names, q.RemoteAddr)
@@ -142,6 +147,16 @@ func (s *follower) authorize(ctx context.Context) (err error) {
 	return err
 }
 
+// snapshot returns the latest snapshot, or nil if there is none or it lacks one of the services.
+func (s *follower) snapshot() *catalog.Snapshot {
+	snap := s.api.cfg.Source.Snapshot()
+	if snap == nil || snap.Partial() && checkKnown(snap, s.topics) != nil {
+		return nil
+	}
+	s.synced = true
+	return snap
+}
+
 // catchUp waits until the source includes all acknowledged writes. It then clears minRev, because a
 // minRev that is still ahead of the source must date from before the cluster was restored or
 // replaced.
@@ -161,7 +176,7 @@ func (s *follower) resume(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	rev, snap := from.rev, s.api.cfg.Source.Snapshot()
+	rev, snap := from.rev, s.snapshot()
 	if s.reset = from.history == 0 && s.api.issued.ambiguous(position{rev, s.api.storeHistory()}); s.reset {
 		return nil
 	}
@@ -196,15 +211,21 @@ func (s *follower) resume(ctx context.Context) error {
 // true, it sends a bookmark. All events of a revision are sent together, and only the last one has
 // an ID. A client that disconnects before that last event therefore receives all of them again.
 func (s *follower) sendUpdates(ctx context.Context, idle bool) error {
-	snap := s.api.cfg.Source.Snapshot()
+	snap := s.snapshot()
 	if idle && snap != nil && snap.Rev() < s.minRev {
 		s.catchUp(ctx)
-		snap = s.api.cfg.Source.Snapshot()
+		snap = s.snapshot()
 	}
 	// Check permissions only after taking the snapshot, so that the client never sees a change made
 	// after its permission was revoked.
 	if err := s.authorize(ctx); err != nil {
 		return err
+	}
+	if snap == nil && s.synced && s.api.cfg.Source.Snapshot() != nil {
+		// The source has lost a pinned topic, for example because its user lost the permission.
+		// End the stream, so that the client does not take its data to be current.
+		_ = s.events.Comment("the services are no longer followed by this host")
+		return catalog.ErrNotFollowed
 	}
 	if snap == nil || s.rev == 0 && snap.Rev() < s.minRev {
 		// Send a comment instead of an error, because browsers never reconnect after a status other

@@ -167,7 +167,7 @@ func (a *API) getOwned(ctx context.Context, r *discovery.Registry, ref discovery
 			if ok {
 				loss.Now = &rec
 			}
-			err = a.lossError(id, []discovery.Loss{loss})
+			err = a.lossError(ctx, id, []discovery.Loss{loss})
 		}
 		return rec, err
 	}

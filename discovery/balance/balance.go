@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
@@ -30,11 +31,18 @@ type Config struct {
 	// p2c.
 	Policy string
 	// Zone is the DNS zone of service names. The default is discovery.DefaultZone.
-	Zone   string
-	Logger *slog.Logger
+	Zone string
+	// Follow selects how much of the registry the balancer keeps. The default, catalog.FollowAll,
+	// can find any service while the store is unreachable. With catalog.FollowUsed, the balancer
+	// keeps only the services that it is asked for.
+	Follow catalog.Scope
+	// Services names services, such as "web" or "web.shop", that are followed from the start under
+	// catalog.FollowUsed. Their first request then works even if the store has become unreachable.
+	Services []string
+	Logger   *slog.Logger
 }
 
-// A Balancer tracks the instances of all services and distributes requests among them.
+// A Balancer tracks the instances of services and distributes requests among them.
 type Balancer struct {
 	cfg     Config
 	catalog *catalog.Catalog
@@ -55,11 +63,15 @@ func Open(ctx context.Context, cfg Config) (*Balancer, error) {
 	b := &Balancer{cfg: cfg}
 	b.cfg.Zone = cmp.Or(cfg.Zone, discovery.DefaultZone)
 	b.mu.targets = map[Target]*target{}
-	var err error
-	b.catalog, err = catalog.Open(ctx, catalog.Config{Client: cfg.Client, Logger: cfg.Logger, OnChange: b.onChange})
+	named, err := parseTopics(cfg.Services)
 	if err != nil {
 		return nil, err
 	}
+	b.catalog, err = catalog.Open(ctx, catalog.Config{Client: cfg.Client, Logger: cfg.Logger, OnChange: b.onChange, Follow: cfg.Follow})
+	if err != nil {
+		return nil, err
+	}
+	b.catalog.Pin(named...) // until Close
 	return b, nil
 }
 
@@ -72,19 +84,21 @@ func (b *Balancer) onChange(c catalog.Change) {
 	for _, s := range slices.Concat(slices.DeleteFunc(slices.Clone(c.Services), c.OutputOnly), c.Far) {
 		services[s] = true
 	}
-	all := c.Old == nil || c.Old.DC() != c.New.DC() || c.Old.LinksKnown() != c.New.LinksKnown()
+	all := c.Old == nil || c.Old.DC() != c.New.DC() || c.Old.LinksKnown() != c.New.LinksKnown() || c.Old.Partial() != c.New.Partial()
+	now := time.Now()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, t := range b.mu.targets {
-		if all || services[catalog.ServiceName{NS: t.NS, Name: t.Service}] {
+		if all || t.unfollowed.Load() || services[catalog.ServiceName{NS: t.NS, Name: t.Service}] {
 			b.updateLocked(t, c.New)
 		}
+		b.dropIfUnusedLocked(t, now)
 	}
 }
 
 // target returns the state of a target, creating it if needed. If the target has no instances, its
 // state is cached only if longLived is set. Otherwise untrusted input could fill the cache with
-// nonexistent names.
+// nonexistent names. A caller that sets longLived must call release.
 func (b *Balancer) target(of Target, longLived bool) *target {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -94,11 +108,18 @@ func (b *Balancer) target(of Target, longLived bool) *target {
 		t.mu.group, t.mu.next = &group{}, make(chan struct{})
 		if s := b.catalog.Snapshot(); s != nil {
 			b.updateLocked(t, s)
-			if g, _ := t.state(); !longLived && g.known && len(g.endpoints) == 0 {
+			if g, _ := t.state(); !longLived && (t.unfollowed.Load() || g.known && len(g.endpoints) == 0) {
 				return t
 			}
 		}
-		b.mu.targets[of] = t
+		b.mu.targets[of], t.unpin = t, b.catalog.Pin(of.topic())
+	} else if t.unfollowed.Load() {
+		b.updateLocked(t, b.catalog.Snapshot())
+	}
+	if longLived {
+		t.holders++
+	} else if b.cfg.Follow == catalog.FollowUsed {
+		t.used = time.Now()
 	}
 	return t
 }
@@ -106,6 +127,15 @@ func (b *Balancer) target(of Target, longLived bool) *target {
 // target holds the current endpoints of a Target.
 type target struct {
 	Target
+
+	// unfollowed is set if the snapshot of the last update did not know the service.
+	unfollowed atomic.Bool
+
+	// Balancer.mu guards the next three fields.
+	unpin   func()    // set if the target is cached
+	holders int       // the number of gRPC resolvers that use the target
+	used    time.Time // the time of the last HTTP request, under catalog.FollowUsed
+
 	mu struct {
 		sync.Mutex
 		group *group

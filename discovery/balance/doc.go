@@ -45,9 +45,13 @@
 //     been received is retried only if it has a safe method or an Idempotency-Key header. gRPC
 //     retries follow the client's service config.
 //   - If no instance is serving, the error is [ErrNoInstance].
+//   - Under catalog.FollowUsed, a request for a service that is not followed yet waits up to 5 s for
+//     it. If the service cannot be fetched, the error is catalog.ErrNotFollowed.
 //
 // # Cost
 //
-// A Balancer caches the whole registry, at about 2 KiB per instance, so use one per process.
-// Requests cause no calls to the store. A Balancer is safe for concurrent use.
+// By default, a Balancer caches the whole registry, at about 2 KiB per instance, so use one per
+// process. Requests cause no calls to the store. If Config.Follow is catalog.FollowUsed, it caches
+// only the services that it is asked for and those in Config.Services, and the first request for a
+// service subscribes to it. A Balancer is safe for concurrent use.
 package balance

@@ -56,7 +56,15 @@ func (u resolverBuilder) Build(t resolver.Target, cc resolver.ClientConn, _ reso
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &grpcResolver{cancel: cancel}
-	r.wg.Go(func() { pushAddresses(ctx, u.b.target(of, true), cc) })
+	r.wg.Go(func() {
+		target := u.b.target(of, true)
+		defer u.b.release(target)
+		if err := u.b.awaitService(ctx, target); err != nil && ctx.Err() == nil {
+			cc.ReportError(err)
+			target.awaitKnown(ctx) // the service is pinned, so it arrives when it can
+		}
+		pushAddresses(ctx, target, cc)
+	})
 	return r, nil
 }
 
@@ -74,7 +82,8 @@ func (f *grpcResolver) Close() {
 	f.wg.Wait()
 }
 
-// loadTimeout is how long calls wait for the first load of the registry before they fail.
+// loadTimeout is how long calls wait for the first load of the registry, or of a service, before
+// they fail.
 const loadTimeout = 5 * time.Second
 
 type targetKey struct{}

@@ -46,14 +46,16 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if !ok || r.URL.Port() != "" {
 		return t.base.RoundTrip(r)
 	}
-	target := t.b.target(of, false)
+	target, err := t.b.resolve(r.Context(), of)
+	if err != nil {
+		closeBody(r)
+		return nil, err
+	}
 	var tried []*endpoint
 	for {
 		e, err := target.next(r.Context(), func(e *endpoint) bool { return !slices.Contains(tried, e) })
 		if err != nil {
-			if r.Body != nil {
-				_ = r.Body.Close()
-			}
+			closeBody(r)
 			return nil, err
 		}
 		tried = append(tried, e)
@@ -69,6 +71,12 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 			r = r.Clone(r.Context())
 			r.Body = body
 		}
+	}
+}
+
+func closeBody(r *http.Request) {
+	if r.Body != nil {
+		_ = r.Body.Close()
 	}
 }
 

@@ -54,7 +54,7 @@ func (t Target) route(s *catalog.Snapshot) (catalog.Route, error) {
 // The balancer keeps using stale instances, however old they are.
 func (b *Balancer) Staleness(of Target) time.Duration {
 	age, s := b.catalog.Staleness(), b.catalog.Snapshot()
-	if s == nil {
+	if s == nil || !s.Knows(of.topic()) {
 		return max(age, 1)
 	}
 	route, err := of.route(s)
@@ -82,8 +82,12 @@ func (t Target) remoteDCs(s *catalog.Snapshot) []string {
 
 // updateLocked updates a target from the snapshot s. The first time that a target needs the
 // replicas of other data centres, updateLocked starts loading them. Requests wait up to loadTimeout
-// for the replicas to load.
+// for the replicas to load. If s does not know the service, the target keeps its endpoints.
 func (b *Balancer) updateLocked(t *target, s *catalog.Snapshot) {
+	known := s.Knows(t.topic())
+	if t.unfollowed.Store(!known); !known {
+		return
+	}
 	missing := !s.LinksKnown() && len(t.remoteDCs(s)) > 0
 	if missing && b.mu.linksWait == nil {
 		b.catalog.FollowLinks()

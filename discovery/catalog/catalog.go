@@ -43,6 +43,10 @@ type Config struct {
 	// Follow says how much of the registry the catalog keeps. [FollowUsed] needs Client, and makes
 	// snapshots partial: see [Snapshot.Knows] and [Catalog.Require].
 	Follow Scope
+	// AcceptPartial lets a catalog under [FollowAll] start from the file of an earlier run under
+	// FollowUsed, if that file is the more recent one. Snapshots are then partial until the registry
+	// has been read, so every consumer must call [Snapshot.Knows].
+	AcceptPartial bool
 }
 
 // A Change describes the difference between two consecutive snapshots.
@@ -59,7 +63,18 @@ type Change struct {
 	Far []ServiceName
 	// Hosts lists each host for which the result of [Snapshot.Host] has changed, in this data
 	// centre or a linked one. The services on those hosts do not count as changed.
+	// If New is partial, it also lists each followed node whose instances or workers have changed.
 	Hosts []HostName
+
+	// The remaining fields are set only under [FollowUsed].
+
+	// Names lists the data centres whose [NamesTopic] has changed, with "" for the local one.
+	Names []string
+	// Learned lists the topics that New knows and Old did not. The fields above list them too.
+	Learned []Topic
+	// Refused lists the topics that Old knew and New does not, because the member has refused them.
+	// Topics that are dropped for lack of use are not reported.
+	Refused []Topic
 }
 
 // Stats holds counters since Open.

@@ -14,6 +14,10 @@ type ServiceSummary struct {
 	HasPolicy, HasInstances, HasWorkers bool
 	// Tags is the sorted union of the tags of the instances and workers.
 	Tags []string
+	// Given maps the names under which the instances and workers were registered (see
+	// discovery.Instance.GivenName) to their sorted tags. It is empty if the service has only a
+	// policy.
+	Given map[string][]string
 	// PortKinds lists the distinct kinds of the named endpoints, sorted.
 	PortKinds []PortKind
 	// RetainedSince is as in [ServiceView].
@@ -33,18 +37,27 @@ func (s *Snapshot) Names(ns string) iter.Seq[ServiceSummary] {
 	}
 }
 
+// Named reports whether a service exists. A partial snapshot must know [NamesTopic], but need not
+// know the service. An empty ns means the default namespace.
+func (s *Snapshot) Named(ns, name string) bool { return s.Service(ns, name) != nil }
+
 // Summary returns the service's entry in [Snapshot.Names].
 func (s *ServiceView) Summary() ServiceSummary {
 	out := ServiceSummary{
 		NS: s.NS, Name: s.Name, RetainedSince: s.RetainedSince,
 		HasPolicy: s.HasPolicy, HasInstances: len(s.Instances) > 0, HasWorkers: len(s.Workers) > 0,
 	}
-	var last []string
+	var last []string // most instances have the same tags as the one before
+	var lastName string
 	for _, list := range [][]*InstanceView{s.Instances, s.Workers} {
 		for _, i := range list {
-			if !slices.Equal(i.Instance.Tags, last) {
-				last = i.Instance.Tags
-				out.Tags = append(out.Tags, last...)
+			if out.Given == nil {
+				out.Given = map[string][]string{}
+			}
+			name := i.Instance.GivenName()
+			if tags, ok := out.Given[name]; !ok || !slices.Equal(i.Instance.Tags, last) || name != lastName {
+				out.Given[name] = append(tags, i.Instance.Tags...)
+				last, lastName = i.Instance.Tags, name
 			}
 			for k := range i.Instance.Endpoints {
 				kind := portKind(&i.Instance.Endpoints[k])
@@ -53,6 +66,11 @@ func (s *ServiceView) Summary() ServiceSummary {
 				}
 			}
 		}
+	}
+	for name, tags := range out.Given {
+		slices.Sort(tags)
+		out.Given[name] = slices.Compact(tags)
+		out.Tags = append(out.Tags, out.Given[name]...)
 	}
 	slices.Sort(out.Tags)
 	slices.SortFunc(out.PortKinds, comparePortKinds)

@@ -123,6 +123,10 @@ func (t Topic) String() string {
 // from a partial snapshot: its methods report whatever it does not know as absent.
 func (s *Snapshot) Partial() bool { return false }
 
+// Filtered reports whether the snapshot may lack namespaces and aliases, because the catalog's user
+// may read only a part of the registry. Only a partial snapshot can be filtered.
+func (s *Snapshot) Filtered() bool { return false }
+
 // Knows reports whether the snapshot has complete information about t, which may be that its
 // subject does not exist. It is always true unless the snapshot is partial. It also records that t
 // is in use, which keeps the catalog following it. Knows does not allocate.
@@ -142,3 +146,18 @@ func (c *Catalog) Require(ctx context.Context, topics ...Topic) (*Snapshot, erro
 // Pin makes the catalog follow the topics at least until release is called. It does not block, and
 // has no effect under [FollowAll]. release may be called more than once.
 func (c *Catalog) Pin(topics ...Topic) (release func()) { return func() {} }
+
+// A FollowStatus describes what a catalog follows.
+type FollowStatus struct {
+	// Services counts the followed services that exist or have existed, Absent the other followed
+	// service names, and Others the nodes, addresses and lists of names.
+	Services, Absent, Others int
+	// AllInUse is set while [AllTopic] is in use, and Fallback while the members are too old to
+	// serve topics. In both cases the catalog copies the whole registry.
+	AllInUse, Fallback bool
+	// Refused holds the reason for each topic that the member has refused.
+	Refused map[Topic]error
+}
+
+// Following describes what the catalog follows. The result is zero under [FollowAll].
+func (c *Catalog) Following() FollowStatus { return FollowStatus{} }

@@ -147,7 +147,7 @@ func (a *API) handler(r route) http.Handler {
 // catalog.Config.OnChange.
 func (a *API) Changed(ch catalog.Change) {
 	all := ch.Old == nil || ch.Old.History() != ch.New.History() || ch.Old.LinksKnown() != ch.New.LinksKnown() ||
-		ch.Old.Partial() != ch.New.Partial()
+		ch.Old.Partial() != ch.New.Partial() || len(ch.Refused) > 0
 	a.hub.wake(slices.Concat(ch.Services, ch.Far), all)
 }
 

@@ -23,6 +23,7 @@ const (
 // An entry is a cached answer in wire format.
 type entry struct {
 	gen   uint64 // generation of the snapshot that the entry was last validated against
+	used  int64  // the Unix second in which the use of the entry's topics was last recorded
 	basis answer.Basis
 	rcode uint8
 	// The field outside is an external name that would complete the answer; see

@@ -17,7 +17,8 @@ import (
 	"github.com/musterhq/muster/dnsserver/records"
 )
 
-// A Source provides catalog snapshots. *catalog.Catalog implements it.
+// A Source provides catalog snapshots. *catalog.Catalog implements it. A source of partial
+// snapshots also needs the catalog's Require method.
 type Source interface {
 	// Snapshot returns the latest snapshot, or nil before the first sync.
 	Snapshot() *catalog.Snapshot

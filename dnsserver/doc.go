@@ -1,5 +1,5 @@
 // Package dnsserver answers DNS queries about services over UDP and TCP from a watched catalog.
-// Queries never reach the store.
+// Queries never reach the store, except to subscribe to a name that a partial catalog lacks.
 //
 // [Open] starts a [Server] that reads the catalog in Config.Source. Package answer decides the
 // content of each answer. This package handles the transports, caches packed answers and rejects
@@ -18,6 +18,16 @@
 // have a separate map, so that a flood of random names cannot evict the names in use. Both maps are
 // bounded, and are emptied when full.
 //
+// # Partial catalogs
+//
+// If the catalog follows only some topics (catalog.FollowUsed), a query for a new name waits up to a
+// second for its topics, outside the loop, and otherwise gets SERVFAIL (EDE 14). The number of
+// waiting queries is bounded. Serving a cached answer counts as a use of its topics.
+//
+// Subscriptions to names that may not exist are limited to 50 per second, after a burst of 256.
+// Past that rate, the server follows the list of services and subscribes only to names in it. Queries
+// for new nodes and addresses then get SERVFAIL.
+//
 // # Forwarding and rate limiting
 //
 // Config.Forward lists upstream resolvers, which resolve names outside the zone and the external
@@ -33,10 +43,10 @@
 // # Concurrency
 //
 // One goroutine serves each UDP socket. By default there are GOMAXPROCS sockets, which share the
-// port through SO_REUSEPORT. A UDP query gets its own goroutine only if it is forwarded. One
-// goroutine accepts TCP connections, whose number is bounded, and one serves each connection. Open
-// starts the goroutines, and Close stops them and waits. TCP connections share a few responders,
-// whose locks are never held during I/O.
+// port through SO_REUSEPORT. A UDP query gets its own goroutine only if it is forwarded or waits
+// for a topic. One goroutine accepts TCP connections, whose number is bounded, and one serves each
+// connection. Open starts the goroutines, and Close stops them and waits. TCP connections share a
+// few responders, whose locks are never held during I/O.
 //
 // # Invariants
 //

@@ -73,13 +73,9 @@ func (r *responder) completeUpstream(out []byte, e *entry) int {
 	return 0
 }
 
-// prepareForward stores the query to forward in r.forwarded. It copies the query's bytes, because
-// the receive buffer is reused.
+// prepareForward stores the query to forward in r.forwarded.
 func (r *responder) prepareForward(question forward.Question, partial []byte) {
-	e := &forwardedQuery{q: r.q, question: question, tcp: r.tcp, counters: r.counters, partial: slices.Clone(partial)}
-	e.q.msg = slices.Clone(r.q.msg)
-	e.q.name = e.q.msg[answer.HeaderSize : answer.HeaderSize+len(r.q.name)]
-	r.forwarded = e
+	r.forwarded = &forwardedQuery{q: r.q.clone(), question: question, tcp: r.tcp, counters: r.counters, partial: slices.Clone(partial)}
 }
 
 // replyBusy writes SERVFAIL for a query that exceeds the limit on forwarded queries.

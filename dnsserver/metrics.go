@@ -22,6 +22,7 @@ const maxRcode = dns.RcodeBadVers
 type counters struct {
 	replies                            [len(labelledTypes) + 1][maxRcode + 1]atomic.Uint64
 	dropped, truncated, built, limited atomic.Uint64
+	unfollowed                         atomic.Uint64
 	_                                  [64]byte
 }
 
@@ -55,6 +56,7 @@ type collector struct {
 	responses, truncated, dropped, built *prometheus.Desc
 	limited, forwarded, unanswered       *prometheus.Desc
 	revision, staleness, connections     *prometheus.Desc
+	unfollowed                           *prometheus.Desc
 }
 
 func newCollector(s *Server) *collector {
@@ -68,6 +70,7 @@ func newCollector(s *Server) *collector {
 		truncated:   desc("truncated_total", "Replies with the TC bit set, which make the client retry over TCP.", "proto"),
 		dropped:     desc("dropped_total", "Messages dropped because they are responses or are shorter than a header.", "proto"),
 		built:       desc("answers_built_total", "Answers built from the service index because they were not in the answer cache.", "proto"),
+		unfollowed:  desc("not_followed_total", "Queries that got SERVFAIL because the name is not followed and could not be fetched in time.", "proto"),
 		limited:     desc("limited_total", "Queries over the rate limit, which were dropped or redirected to TCP."),
 		forwarded:   desc("forwarded_total", "Queries forwarded to upstream resolvers."),
 		unanswered:  desc("forward_failures_total", "Forwarded queries that no upstream resolver answered."),
@@ -78,7 +81,7 @@ func newCollector(s *Server) *collector {
 }
 
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.responses, c.truncated, c.dropped, c.built, c.limited, c.forwarded, c.unanswered, c.revision, c.staleness, c.connections} {
+	for _, d := range []*prometheus.Desc{c.responses, c.truncated, c.dropped, c.built, c.unfollowed, c.limited, c.forwarded, c.unanswered, c.revision, c.staleness, c.connections} {
 		ch <- d
 	}
 }
@@ -106,15 +109,17 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 }
 
 func (c *collector) collectTransport(ch chan<- prometheus.Metric, proto string, all []*counters) {
-	var truncated, dropped, built uint64
+	var truncated, dropped, built, unfollowed uint64
 	for _, n := range all {
 		truncated += n.truncated.Load()
 		dropped += n.dropped.Load()
 		built += n.built.Load()
+		unfollowed += n.unfollowed.Load()
 	}
 	ch <- prometheus.MustNewConstMetric(c.truncated, prometheus.CounterValue, float64(truncated), proto)
 	ch <- prometheus.MustNewConstMetric(c.dropped, prometheus.CounterValue, float64(dropped), proto)
 	ch <- prometheus.MustNewConstMetric(c.built, prometheus.CounterValue, float64(built), proto)
+	ch <- prometheus.MustNewConstMetric(c.unfollowed, prometheus.CounterValue, float64(unfollowed), proto)
 	for t := range len(labelledTypes) + 1 {
 		label := "other"
 		if t < len(labelledTypes) {

@@ -50,8 +50,10 @@ type responder struct {
 	started          time.Time
 
 	now       time.Time
+	second    int64           // now, in Unix seconds
 	trusted   bool            // the client is in Config.Networks
 	forwarded *forwardedQuery // set if the current query must be forwarded
+	waiting   *waitingQuery   // set if the current query needs topics that the source lacks
 	slipped   bool
 
 	// The following buffers are reused for each query.
@@ -93,12 +95,14 @@ func (r *responder) sync() {
 		r.age, r.ageText = age, "age "+age.String()
 	}
 	r.now = time.Now()
+	r.second = r.now.Unix()
 }
 
 // serve writes the reply to msg into out, which holds maxUDP or maxTCP bytes, and returns its
 // length, or 0 for no reply. If the query must be forwarded, serve returns 0 and sets r.forwarded.
+// If it must wait for a topic, serve returns 0 and sets r.waiting.
 func (r *responder) serve(from netip.Addr, msg, out []byte) int {
-	r.forwarded = nil
+	r.forwarded, r.waiting = nil, nil
 	q := &r.q
 	v := q.read(msg)
 	if v == drop {
@@ -126,6 +130,12 @@ func (r *responder) serve(from netip.Addr, msg, out []byte) int {
 	case q.signed:
 		return r.replyEmpty(out, dns.RcodeRefused, dns.ExtendedErrorCodeNotSupported, "signed messages are not supported")
 	}
+	return r.lookUp(out)
+}
+
+// lookUp answers the query in r.q, which has passed all checks. Its results are those of serve.
+func (r *responder) lookUp(out []byte) int {
+	q := &r.q
 	r.key = appendLower(r.key[:0], q.name)
 	class := classPlain
 	switch {
@@ -158,6 +168,10 @@ func (r *responder) cachedEntry() *entry {
 		}
 		e.revalidate(r.gen, r.snap.Rev())
 	}
+	if e.used != r.second {
+		e.used = r.second
+		e.basis.Use(r.snap)
+	}
 	if e.uses == 0 {
 		return nil
 	}
@@ -189,6 +203,10 @@ func (r *responder) build(out []byte, class byte) int {
 		a = r.zone.Build(r.snap, question)
 	} else if a = r.zone.BuildReverse(r.snap, question); a == nil {
 		return r.serveExternal(out)
+	}
+	if a.Missing != nil {
+		r.prepareWait(a.Missing)
+		return 0
 	}
 	if a.Rcode == dns.RcodeServerFailure {
 		return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "no usable replica of the requested data centre")

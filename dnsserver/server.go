@@ -43,7 +43,10 @@ type Server struct {
 	pool        []*lockedResponder
 	unregister  func()
 	forward     *forward.Forwarder // nil if forwarding is disabled
+	subscriber  *subscriber
+	late        *lockedResponder // answers the UDP queries that have waited for a topic
 
+	waiters   sync.WaitGroup // the goroutines of those queries
 	wg        sync.WaitGroup
 	loops     sync.WaitGroup // the UDP loops
 	closeOnce sync.Once
@@ -63,10 +66,11 @@ func Open(ctx context.Context, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	cfg.setDefaults()
-	s := &Server{cfg: cfg, log: cfg.Logger, unregister: func() {}}
+	s := &Server{cfg: cfg, log: cfg.Logger, unregister: func() {}, subscriber: newSubscriber(ctx, cfg.Source)}
 	s.mu.conns = map[net.Conn]netip.Addr{}
 	s.mu.perIP = map[netip.Addr]int{}
 	if err := s.listen(ctx); err != nil {
+		s.subscriber.stop()
 		return nil, err
 	}
 	var err error
@@ -82,10 +86,13 @@ func Open(ctx context.Context, cfg Config) (*Server, error) {
 		loops[i] = newResponder(s.zone, &s.cfg, g, s.forward, false, s.newRand())
 		s.udpCounters = append(s.udpCounters, loops[i].counters)
 	}
+	s.late = newLockedResponder(newResponder(s.zone, &s.cfg, g, s.forward, false, s.newRand()))
+	s.late.cache.maxBytes = waitingCacheBytes
+	s.udpCounters = append(s.udpCounters, s.late.counters)
 	for range cfg.Loops {
 		r := newResponder(s.zone, &s.cfg, g, s.forward, true, s.newRand())
 		s.tcpCounters = append(s.tcpCounters, r.counters)
-		s.pool = append(s.pool, &lockedResponder{responder: r})
+		s.pool = append(s.pool, newLockedResponder(r))
 	}
 	if cfg.Registerer != nil {
 		c := newCollector(s)
@@ -157,6 +164,8 @@ func (s *Server) Close() error {
 			defer time.AfterFunc(time.Second, func() { _ = c.Close() }).Stop()
 		}
 		s.loops.Wait()
+		s.subscriber.stop() // the waiting queries get SERVFAIL
+		s.waiters.Wait()
 		var errs []error
 		for _, c := range s.udp {
 			if err := c.Close(); !errors.Is(err, net.ErrClosed) {
@@ -312,6 +321,8 @@ func (s *Server) serveUDP(c *mmsg.Conn, r *responder) {
 			size := r.serve(b.From(i).Addr().Unmap().WithZone(""), b.Packet(i), b.Out())
 			if r.forwarded != nil {
 				size = s.forwardUDP(c, b.Sender(i), r, b.Out())
+			} else if r.waiting != nil {
+				size = s.awaitUDP(c, b.Sender(i), r, b.Out())
 			}
 			if size > 0 {
 				b.Queue(i, size)
@@ -326,9 +337,13 @@ func (s *Server) serveUDP(c *mmsg.Conn, r *responder) {
 // forwardUDP forwards the current query in the background and returns 0. If too many queries are in
 // flight, it writes an error reply to out and returns its length.
 func (s *Server) forwardUDP(c *mmsg.Conn, to mmsg.Sender, r *responder, out []byte) int {
-	e := r.forwarded
-	if s.forward.Go(e.question, func(upstream *forward.Reply) { c.Send(e.reply(upstream), to) }) {
+	if s.forwardInBackground(c, to, r.forwarded) {
 		return 0
 	}
 	return r.replyBusy(out)
+}
+
+// forwardInBackground starts to forward a UDP query. It returns false if too many are in flight.
+func (s *Server) forwardInBackground(c *mmsg.Conn, to mmsg.Sender, e *forwardedQuery) bool {
+	return s.forward.Go(e.question, func(upstream *forward.Reply) { c.Send(e.reply(upstream), to) })
 }

@@ -11,21 +11,25 @@ import (
 	"time"
 )
 
-// A lockedResponder is a responder that TCP connections share. Its lock is never held during I/O.
+// A lockedResponder is a responder that goroutines share. Its lock is never held during I/O.
 type lockedResponder struct {
 	mu sync.Mutex
 	*responder
-	out [maxTCP]byte // guarded by mu
+	out []byte // guarded by mu
 }
 
-// serve answers the query in msg and appends the reply to dst. If the query must be forwarded,
-// serve returns the query instead.
-func (l *lockedResponder) serve(dst []byte, from netip.Addr, msg []byte) ([]byte, *forwardedQuery) {
+func newLockedResponder(r *responder) *lockedResponder {
+	return &lockedResponder{responder: r, out: make([]byte, len(r.pack))}
+}
+
+// serve answers the query in msg and appends the reply to dst. If the query must be forwarded or
+// must wait for a topic, serve returns the query instead.
+func (l *lockedResponder) serve(dst []byte, from netip.Addr, msg []byte) ([]byte, *forwardedQuery, *waitingQuery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.sync()
-	n := l.responder.serve(from, msg, l.out[:])
-	return appendMessage(dst, l.out[:n]), l.forwarded
+	n := l.responder.serve(from, msg, l.out)
+	return appendMessage(dst, l.out[:n]), l.forwarded, l.waiting
 }
 
 // appendMessage appends msg with its length prefix, unless msg is empty.
@@ -101,20 +105,20 @@ func (s *Server) connections() int {
 // flushAt is the number of bytes of pipelined replies that are buffered before a write.
 const flushAt = 32 << 10
 
-// serveTCP answers a connection's queries in order. Queries that arrive together are answered in
+// serveTCP answers a connection's queries in order, except that queries that wait for a topic are
+// answered when it arrives (RFC 7766 section 6.2.1.1). Queries that arrive together are answered in
 // one write. It returns when the client sends nothing, or reads nothing, for TCPIdle.
 func (s *Server) serveTCP(c net.Conn, r *lockedResponder) {
 	in := bufio.NewReaderSize(c, 4096)
 	from := peerAddr(c)
 	var msg, out []byte
+	var waiters sync.WaitGroup
+	defer waiters.Wait()
 	write := func() bool {
 		if len(out) == 0 {
 			return true
 		}
-		if err := c.SetWriteDeadline(time.Now().Add(s.cfg.TCPIdle)); err != nil {
-			return false
-		}
-		if _, err := c.Write(out); err != nil {
+		if !s.writeTCP(c, out) {
 			return false
 		}
 		if cap(out) > 2*flushAt {
@@ -143,11 +147,19 @@ func (s *Server) serveTCP(c net.Conn, r *lockedResponder) {
 			return
 		}
 		var e *forwardedQuery
-		if out, e = r.serve(out, from, msg); e != nil {
+		var w *waitingQuery
+		if out, e, w = r.serve(out, from, msg); e != nil {
 			if !write() { // send finished replies before waiting for the upstream
 				return
 			}
 			out = appendMessage(out, e.reply(s.forward.Ask(e.question)))
+		}
+		if w != nil && !s.answerInBackground(c, w, r, &waiters) {
+			// Too many queries are waiting, so this one holds up its connection.
+			if !write() {
+				return
+			}
+			out = append(out, s.awaitTCP(w, r)...)
 		}
 		if len(out) < flushAt && hasBufferedQuery(in) {
 			continue
@@ -156,6 +168,34 @@ func (s *Server) serveTCP(c net.Conn, r *lockedResponder) {
 			return
 		}
 	}
+}
+
+// writeTCP writes whole messages to c and reports whether it succeeded. After an error it closes c,
+// because a message may be incomplete. Concurrent writes do not interleave.
+func (s *Server) writeTCP(c net.Conn, messages []byte) bool {
+	err := c.SetWriteDeadline(time.Now().Add(s.cfg.TCPIdle))
+	if err == nil {
+		_, err = c.Write(messages)
+	}
+	if err != nil {
+		_ = c.Close()
+	}
+	return err == nil
+}
+
+// answerInBackground answers a waiting query in a goroutine of the group waiters. It returns false if
+// too many queries are waiting.
+func (s *Server) answerInBackground(c net.Conn, w *waitingQuery, r *lockedResponder, waiters *sync.WaitGroup) bool {
+	select {
+	case s.subscriber.tcp <- struct{}{}:
+	default:
+		return false
+	}
+	waiters.Go(func() {
+		defer func() { <-s.subscriber.tcp }()
+		s.writeTCP(c, s.awaitTCP(w, r))
+	})
+	return true
 }
 
 // hasBufferedQuery reports whether in holds a complete query, so that reading it will not block.

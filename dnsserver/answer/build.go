@@ -32,8 +32,11 @@ type Question struct {
 
 // An Answer holds all records that a snapshot has for a question.
 type Answer struct {
-	// Rcode is NOERROR, NXDOMAIN or, for a data centre without a usable replica, SERVFAIL.
+	// Rcode is NOERROR, NXDOMAIN or SERVFAIL. SERVFAIL means that a data centre has no usable
+	// replica, or that Missing is set.
 	Rcode int
+	// Missing is set if the snapshot is partial and does not know enough to answer.
+	Missing *Missing
 	// Chain holds the CNAMEs that lead to Records. They always come first in the message.
 	Chain []dns.RR
 	// Records is the complete record set. Max limits the size of the sample drawn from it; 0
@@ -78,7 +81,7 @@ func (z *Zone) Build(snap *catalog.Snapshot, q Question) *Answer {
 	if len(b.a.Records) == 0 && !b.leftZone {
 		b.a.Authority = []dns.RR{b.authority(b.last)}
 	}
-	return b.a
+	return b.finish()
 }
 
 type builder struct {

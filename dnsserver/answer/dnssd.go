@@ -61,7 +61,7 @@ func (b *builder) answerZone(name string, p parsedName) {
 			b.addPTR(name, b.z.cfg.TTL, b.suffix()[1:])
 		}
 	case portKinds:
-		if !b.answerANY(name) && b.q.Type == dns.TypePTR {
+		if !b.answerANY(name) && b.q.Type == dns.TypePTR && b.need(catalog.NamesTopic(b.dc)) {
 			for _, k := range b.snap.PortKinds() {
 				b.addPTR(name, b.z.cfg.TTL, "_"+k.Name+"._"+k.Proto+b.suffix())
 			}
@@ -76,8 +76,14 @@ func (b *builder) answerZone(name string, p parsedName) {
 
 // browseZone answers with up to MaxSRV instances, of any service, that have the requested port.
 func (b *builder) browseZone(name string, p parsedName) {
-	exists := false
-	for v := range b.snap.Offering(catalog.PortKind{Name: p.port, Proto: p.proto}) {
+	kind := catalog.PortKind{Name: p.port, Proto: p.proto}
+	services, exists := b.snap.Offering(kind), false
+	if b.root.Partial() {
+		var followed []*catalog.ServiceView
+		followed, exists = b.offering(kind)
+		services = slices.Values(followed)
+	}
+	for v := range services {
 		exists = true
 		b.noteRetained(v)
 		if b.q.Type != dns.TypePTR || len(b.a.Records) >= b.z.cfg.MaxSRV {

@@ -45,6 +45,14 @@
 // Question.Stored provides names that are not services. They are used inside Z when the registry
 // has no answer, and outside Z when [IsStored] returns true.
 //
+// # Partial snapshots
+//
+// A partial snapshot (see catalog.FollowUsed) gives the same answer as a whole one, or SERVFAIL with
+// Answer.Missing set to the topics that it lacks. A name below a service needs that service, a node's
+// name needs the node, and a reverse name needs the address. DNS-SD in Z needs the list of services
+// and enough services to fill the answer. Parent names, names that cannot be valid, and names in a
+// namespace that does not exist need no topic.
+//
 // # From snapshot to message
 //
 //   - [Zone.Build] returns an [Answer]: all records for the question in a fixed order, with their

@@ -12,6 +12,13 @@ import (
 // answerNode answers with a host's own address, even if the host is lost. If that address is
 // unknown, it answers with the addresses of all instances on the node, healthy or not.
 func (b *builder) answerNode(name, id string) {
+	if b.root.Partial() && !isLabel(id) {
+		b.a.Rcode = dns.RcodeNameError
+		return
+	}
+	if !b.needGuessed(catalog.NodeTopic(b.dc, id)) {
+		return
+	}
 	var ips []netip.Addr
 	host, known := b.lookupHost(id)
 	if known {

@@ -114,7 +114,11 @@ func (b *builder) linksKnown() bool {
 // isAlias reports whether name is a service's alias. Aliases take precedence over data centres.
 func (b *builder) isAlias(name string) bool {
 	alias := b.z.parseName(name).alias
-	return alias != "" && b.lookupAlias(alias) != nil
+	if alias == "" {
+		return false
+	}
+	_, ok := b.aliasTarget(alias)
+	return ok
 }
 
 // enter changes the scope from the local data centre to dc.

@@ -92,7 +92,7 @@ func (z *Zone) BuildReverse(snap *catalog.Snapshot, q Question) *Answer {
 	// override it.
 	b.table()
 	var names []string
-	if r.whole {
+	if r.whole && b.needGuessed(catalog.AddrTopic("", r.addr)) {
 		refs := b.refsAt(r)
 		if len(refs) != 1 {
 			names = b.hostsAt(r.addr, len(refs) > 0)
@@ -100,6 +100,9 @@ func (z *Zone) BuildReverse(snap *catalog.Snapshot, q Question) *Answer {
 		if len(names) == 0 {
 			names = b.namesOf(refs)
 		}
+	}
+	if b.a.Missing != nil {
+		return b.finish()
 	}
 	private := r.addr.IsPrivate() || r.addr.IsLoopback() || r.addr.IsLinkLocalUnicast()
 	switch {
@@ -149,7 +152,7 @@ func (b *builder) namesOf(refs []discovery.Ref) []string {
 			node = ""
 		}
 	}
-	if node == "" {
+	if node == "" || !b.need(catalog.NodeTopic("", node)) {
 		return names
 	}
 	if _, known := b.lookupHost(node); known {

@@ -10,17 +10,19 @@ import (
 	"github.com/musterhq/muster/internal/enroll"
 )
 
-// enrollment holds the enrolled identities, the tokens and the CAs. Changing it does not raise the
-// auth revision, because that would reject all writes in flight and all signed tokens. The exception
-// is a client that loses its key, because a client may hold a signed token.
+// enrollment holds the enrolled identities, the tokens, the CAs and the members' login keys.
+// Changing it does not raise the auth revision, because that would reject all writes in flight and
+// all signed tokens. The exception is a client that loses its key, because a client may hold a
+// signed token.
 type enrollment struct {
 	identities []*enroll.Identity // sorted by user name; includes revoked ones
 	grants     []*enroll.Grant    // sorted by ID
 	trust      *enroll.Trust      // nil until enrollment is set up
+	loginKeys  []LoginKey         // newest first
 
 	lastNumber uint32 // the highest Identity.Number so far
 	lastSerial uint64 // the highest Grant.Serial so far
-	sum        uint64 // sum of the digests of the identities, the grants and the trust
+	sum        uint64 // sum of the digests of the identities, the grants, the trust and the login keys
 }
 
 // Trust returns the cluster's CAs, or nil if enrollment is not set up.

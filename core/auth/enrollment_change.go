@@ -14,8 +14,8 @@ import (
 const changeVersion = 1
 
 // A Change is one change to the enrollment tables. Exactly one field is set. A member proposes
-// Redeem and Report on its own behalf. If the command has no user, the same holds for Add, SetTrust
-// and the Revoke of a member. The other changes need the root role.
+// Redeem and Report on its own behalf. If the command has no user, the same holds for Add, SetTrust,
+// AddLoginKey and the Revoke of a member. The other changes need the root role.
 type Change struct {
 	CreateToken *NewToken   `json:"create_token,omitempty"`
 	RevokeToken string      `json:"revoke_token,omitempty"` // the token's ID
@@ -26,6 +26,8 @@ type Change struct {
 	Revoke   string           `json:"revoke,omitempty"` // the identity's user name
 	Report   *Report          `json:"report,omitempty"`
 	SetTrust *TrustChange     `json:"set_trust,omitempty"`
+	// AddLoginKey makes a key the newest of State.LoginKeys.
+	AddLoginKey LoginKey `json:"add_login_key,omitempty"`
 }
 
 // A NewToken creates a token, which expires TTL after the time of its command. The fields Used, By,
@@ -91,7 +93,7 @@ func DecodeChange(body []byte) (*Change, error) {
 
 // count returns the number of fields that are set.
 func (c *Change) count() (n int) {
-	for _, set := range [...]bool{c.CreateToken != nil, c.RevokeToken != "", c.Redeem != nil, c.Add != nil, c.Revoke != "", c.Report != nil, c.SetTrust != nil} {
+	for _, set := range [...]bool{c.CreateToken != nil, c.RevokeToken != "", c.Redeem != nil, c.Add != nil, c.Revoke != "", c.Report != nil, c.SetTrust != nil, c.AddLoginKey != ""} {
 		if set {
 			n++
 		}
@@ -105,7 +107,7 @@ func (c *Change) needsRoot(user string) bool {
 		return false
 	}
 	revoked, _, _ := enroll.ParseUser(c.Revoke)
-	return user != "" || c.Add == nil && c.SetTrust == nil && revoked != enroll.Member
+	return user != "" || c.Add == nil && c.SetTrust == nil && c.AddLoginKey == "" && revoked != enroll.Member
 }
 
 // decodeStrictly decodes one JSON value, and rejects unknown fields and trailing data.
@@ -153,6 +155,8 @@ func (s *State) ApplyChange(body []byte, user string, now, rev int64) (*State, e
 		return s.revokeIdentity(c.Revoke, now, rev)
 	case c.Report != nil:
 		return s.report(c.Report)
+	case c.AddLoginKey != "":
+		return s.addLoginKey(c.AddLoginKey)
 	}
 	return s.setTrust(c.SetTrust, now)
 }

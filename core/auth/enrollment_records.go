@@ -21,10 +21,11 @@ const recordVersion = 1
 
 // The names of the records. The two prefixes are followed by a user name and by a token's ID.
 const (
-	recordCounters = "counters"
-	recordTrust    = "trust"
-	recordIdentity = "identity/"
-	recordToken    = "token/"
+	recordCounters  = "counters"
+	recordLoginKeys = "login-keys"
+	recordTrust     = "trust"
+	recordIdentity  = "identity/"
+	recordToken     = "token/"
 )
 
 type counters struct {
@@ -33,7 +34,7 @@ type counters struct {
 }
 
 // EnrollmentRecords returns the enrollment tables as records, sorted by name. A cluster that has
-// never used enrollment has none.
+// never used enrollment or login tickets has none.
 func (s *State) EnrollmentRecords() []Record {
 	var records []Record
 	add := func(name string, v any) {
@@ -46,6 +47,9 @@ func (s *State) EnrollmentRecords() []Record {
 	}
 	for _, id := range e.identities {
 		add(recordIdentity+id.User(), id)
+	}
+	if len(e.loginKeys) > 0 {
+		add(recordLoginKeys, e.loginKeys)
 	}
 	for _, g := range e.grants {
 		add(recordToken+g.ID, g)
@@ -87,6 +91,8 @@ func (s *State) restoreRecord(r Record) error {
 		err := decodeStrictly(text, &c)
 		e.lastNumber, e.lastSerial = c.Number, c.Serial
 		return err
+	case r.Name == recordLoginKeys:
+		return e.restoreLoginKeys(text)
 	case r.Name == recordTrust:
 		e.trust = new(enroll.Trust)
 		if err := decodeStrictly(text, e.trust); err != nil {

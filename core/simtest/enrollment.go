@@ -1,6 +1,7 @@
 package simtest
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"time"
@@ -31,7 +32,7 @@ func (c *client) enrollmentOp(m *member, value string) {
 		key = id.Key
 	}
 	var change auth.Change
-	switch x, grants := rng.IntN(20), s.Grants(); {
+	switch x, grants := rng.IntN(21), s.Grants(); {
 	case x < 4 || len(grants) == 0:
 		g := enroll.Grant{
 			ID: fmt.Sprintf("%04x%08x", c.ops, c.id), Secret: key, Kind: kind, Uses: 1 + rng.IntN(3),
@@ -55,6 +56,9 @@ func (c *client) enrollmentOp(m *member, value string) {
 	case x < 17:
 		change.SetTrust = nextTrust(s.Trust(), []byte(value))
 		change.SetTrust.Reset = rng.IntN(4) == 0
+	case x == 20:
+		public := sha256.Sum256([]byte{byte(rng.IntN(8))})
+		change.AddLoginKey = auth.NewLoginKey(public[:])
 	default:
 		c.putAs(m, user, s.Revision, value)
 		return
@@ -117,5 +121,8 @@ func (t *oracle) compareEnrollment(w *World, m *member) {
 	s := m.n.View().Auth
 	if err := t.enrollment.Compare(s.Identities(), s.Grants(), s.Trust()); err != nil {
 		w.fail("%s after index %d: %v", m.name, m.n.View().Index, err)
+	}
+	if got, want := fmt.Sprint(s.LoginKeys()), fmt.Sprint(t.enrollment.LoginKeys()); got != want {
+		w.fail("%s after index %d: the login keys are %s, want %s", m.name, m.n.View().Index, got, want)
 	}
 }

@@ -2,6 +2,7 @@ package spec
 
 import (
 	"cmp"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -10,13 +11,14 @@ import (
 	"strings"
 )
 
-// Enrollment specifies the tables of enrolled identities, tokens and CAs. It reads changes in the
-// format of the log. It leaves out the size limits of the tables.
+// Enrollment specifies the tables of enrolled identities, tokens, CAs and login keys. It reads
+// changes in the format of the log. It leaves out the limits on identities and tokens.
 type Enrollment struct {
 	identities map[string]*identity // by user name
 	tokens     map[string]*token    // by ID
 	trust      *trust
 	numbers    int
+	loginKeys  []string // every key that was added, newest first
 }
 
 // NewEnrollment returns the tables of a new cluster.
@@ -104,6 +106,7 @@ type enrollmentChange struct {
 		Trust    trust
 		Reset    bool
 	} `json:"set_trust"`
+	AddLoginKey string `json:"add_login_key"`
 }
 
 // Apply applies the body of a command, which must hold exactly one change.
@@ -112,7 +115,7 @@ func (e *Enrollment) Apply(a Accounts, body []byte, user string, now int64) Outc
 	if err := json.Unmarshal(body[1:], &c); err != nil || body[0] != 1 {
 		panic(fmt.Sprintf("spec: unreadable enrollment change %q", body))
 	}
-	byMember := user == "" && (c.Add != nil || c.SetTrust != nil || strings.HasPrefix(c.Revoke, "member:"))
+	byMember := user == "" && (c.Add != nil || c.SetTrust != nil || c.AddLoginKey != "" || strings.HasPrefix(c.Revoke, "member:"))
 	if a.Enabled && c.Redeem == nil && c.Report == nil && !byMember && !e.isRoot(a, user) {
 		return Outcome{Refusal: Denied}
 	}
@@ -136,6 +139,8 @@ func (e *Enrollment) Apply(a Accounts, body []byte, user string, now int64) Outc
 		return e.revoke(c.Revoke, now)
 	case c.Report != nil:
 		return Outcome{Refusal: e.report(c.Report.User, c.Report.Key, c.Report.stored)}
+	case c.AddLoginKey != "":
+		return Outcome{Refusal: e.addLoginKey(c.AddLoginKey)}
 	}
 	old := e.trust
 	if refusal := e.setTrust(c.SetTrust.Previous, &c.SetTrust.Trust); e.trust == old || !c.SetTrust.Reset {
@@ -149,6 +154,17 @@ func (e *Enrollment) Apply(a Accounts, body []byte, user string, now int64) Outc
 	}
 	return Outcome{RaisesRevision: true}
 }
+
+func (e *Enrollment) addLoginKey(key string) (refusal string) {
+	if b, _ := base64.RawURLEncoding.DecodeString(key); len(b) != 32 || base64.RawURLEncoding.EncodeToString(b) != key {
+		return "malformed"
+	}
+	e.loginKeys = append([]string{key}, without(e.loginKeys, key)...)
+	return ""
+}
+
+// LoginKeys returns the 64 login keys that were added last, newest first.
+func (e *Enrollment) LoginKeys() []string { return e.loginKeys[:min(len(e.loginKeys), 64)] }
 
 func (e *Enrollment) isRoot(a Accounts, user string) bool {
 	if id := e.identities[user]; id != nil {

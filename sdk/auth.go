@@ -88,7 +88,7 @@ func (a *authenticator) logIn(ctx context.Context, f *failover, m *member, name 
 		Password: password,
 		Done:     func() (ok bool) { token, ok = a.cachedToken(); return ok },
 		Authenticate: func(ctx context.Context, password string) error {
-			resp, err := pb.NewAuthClient(cc).Authenticate(ctx, &pb.AuthenticateRequest{Name: name, Password: password})
+			resp, err := a.account.Send(ctx, pb.NewAuthClient(cc), name, password)
 			if err != nil && status.Convert(err).Message() != rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthNotEnabled) {
 				return err
 			}
@@ -120,7 +120,7 @@ func (a *authenticator) logIn(ctx context.Context, f *failover, m *member, name 
 			refusal.Endpoint, refusal.subject = e.Endpoint, e.subject
 		}
 		return "", refusal
-	case errors.Is(err, signin.ErrDelayed):
+	case errors.Is(err, signin.ErrDelayed), errors.Is(err, signin.ErrBusy):
 		return "", newError(ctx, method, endpoint, err, ErrTooManyRequests)
 	case described:
 		return "", err

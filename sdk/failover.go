@@ -52,7 +52,7 @@ func newFailover(root context.Context, cfg Config, log *slog.Logger) (*failover,
 		return nil, err
 	}
 	f := &failover{cfg: cfg, tlsCreds: secured, log: log, root: root, binding: newBinding(root, &cfg)}
-	f.auth.account = signin.NewAccount()
+	f.auth.account = signin.AccountFrom(root)
 	f.mu.changed = make(chan struct{})
 	f.mu.side = make(map[string]*member)
 	if err := f.setEndpoints(cfg.Endpoints); err != nil {

@@ -5,6 +5,7 @@
 //
 //   - [Users] identifies the caller of a request, for core/access.
 //   - [Guard] verifies passwords, hashes new ones, and throttles failed attempts.
+//   - [Tickets] lets a client that has logged in before do so again without a hash.
 //   - [Basic] authenticates callers that send their password with each request.
 //   - [LastKnown] authenticates callers without a quorum, for calls that change nothing.
 //
@@ -17,6 +18,16 @@
 // to the Raft log. Every member records them (Users.Learn), so the client may present the token to
 // any member. The last part of the token is the index of that log entry, which tells a lagging
 // member that it must catch up first. A signed token needs no log entry.
+//
+// # Tickets
+//
+// Tokens end often: at a member's restart, at a member where they were not used, and, if signed, at
+// any change to users or roles. All clients then log in together, and a hash for each would outlast
+// their leases. A client may therefore ask for a ticket, and send it with its password next time.
+//
+// A ticket states only that a password matches a hash, so it needs no expiry and no revocation. It
+// grants nothing without the password, and proves nothing once the user has another hash. Members
+// store nothing per ticket. The replicated state holds only the public keys of the signers.
 //
 // # Certificates
 //
@@ -35,6 +46,8 @@
 //     invalid with any change to users or roles.
 //   - Hashing uses a bounded share of the CPU, which users share fairly, and never runs in the
 //     state machine.
+//   - Neither the replicated state nor a ticket allows passwords to be tested faster than by bcrypt.
+//     Both together do, so a ticket is saved only where the password is stored too.
 //   - For a client without earlier failures, rejecting an unknown user takes as long as rejecting a
 //     wrong password. All unknown names share one throttle, so repeated guessing can distinguish
 //     them from existing users.

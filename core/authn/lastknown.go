@@ -77,8 +77,8 @@ func (k *LastKnown) ByReadOnlyToken(token string) (access.Caller, bool) {
 	return access.Caller{User: s.user, Revision: state.Revision, ReadOnly: true}, true
 }
 
-// LogIn verifies a password and returns a read-only token. It bypasses the cache of verified
-// passwords, so that it issues tokens no faster than an ordinary login does.
+// LogIn verifies a password and returns a read-only token. It bypasses the cache of [Basic], so
+// that it waits in the same queues as an ordinary login.
 func (k *LastKnown) LogIn(ctx context.Context, a Attempt) (string, error) {
 	_ = k.tryCatchUp(ctx)
 	state := k.users.cfg.State()

@@ -3,6 +3,7 @@ package authn
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,8 +12,10 @@ import (
 	"net/netip"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"golang.org/x/crypto/bcrypt"
 
@@ -43,6 +46,13 @@ type Guard struct {
 	log   *slog.Logger
 	slots chan struct{} // semaphore for concurrent hashing
 	decoy func() []byte // the hash to compare with for an unknown user
+
+	correct *lru.Cache[string, []byte] // a keyed digest of each user's password; see compare
+	secret  []byte
+
+	comparing        atomic.Int64 // logins that hold a slot or compete for one
+	hashTime         atomic.Int64 // moving average of the duration of a comparison
+	hashes, deferred atomic.Uint64
 
 	// Shared queue for logins from sources that have failed more than freeFailures times.
 	guessing chan struct{}
@@ -101,7 +111,8 @@ func NewGuard(cost int, log *slog.Logger) *Guard {
 	// NewLRU fails only for a non-positive size.
 	known, _ := simplelru.NewLRU[source, *failures](maxSources, nil)
 	queues, _ := simplelru.NewLRU[string, chan struct{}](maxSources, nil)
-	return &Guard{
+	correct, _ := lru.New[string, []byte](maxSources)
+	g := &Guard{
 		cost:  cost,
 		log:   log,
 		slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
@@ -114,7 +125,11 @@ func NewGuard(cost int, log *slog.Logger) *Guard {
 		queues:    queues,
 		failures:  known,
 		pendingOf: map[source]int{},
+		correct:   correct,
+		secret:    []byte(rand.Text()),
 	}
+	g.hashTime.Store(int64(usualHashTime) >> DefaultCost << cost)
+	return g
 }
 
 // Hash returns the bcrypt hash of password.
@@ -123,6 +138,7 @@ func (g *Guard) Hash(ctx context.Context, password string) ([]byte, error) {
 		return nil, err
 	}
 	defer release(g.slots)
+	g.hashes.Add(1)
 	return bcrypt.GenerateFromPassword([]byte(password), g.cost)
 }
 
@@ -203,7 +219,8 @@ func (g *Guard) finish(src source) {
 }
 
 // Check returns nil if the password is correct. It returns access.ErrThrottled if too many attempts
-// are queued, or if this attempt is still queued shortly before the deadline of ctx.
+// are queued, or if this attempt is still queued shortly before the deadline of ctx. If the
+// other users' logins would take until then, it returns a [BusyError] at once.
 func (g *Guard) Check(ctx context.Context, s *auth.State, a Attempt) error {
 	err := g.check(ctx, s, a)
 	if errors.Is(err, auth.ErrFailed) || errors.Is(err, ErrNoPassword) {
@@ -247,14 +264,12 @@ func (g *Guard) check(ctx context.Context, s *auth.State, a Attempt) error {
 	if err := acquireBefore(ctx, queue, giveUp); err != nil {
 		return err
 	}
-	if err := acquire(ctx, g.slots); err != nil {
-		release(queue)
+	matches, err := g.compare(ctx, src.name, hash, a.Password)
+	release(queue)
+	if err != nil {
 		return err
 	}
-	err := bcrypt.CompareHashAndPassword(hash, []byte(a.Password))
-	release(g.slots)
-	release(queue)
-	if err == nil && u != nil {
+	if matches && u != nil {
 		g.resetFailures(src, m)
 		return nil
 	}

@@ -1,10 +1,12 @@
 package authn
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -49,8 +51,9 @@ type session struct {
 // sessions holds the simple tokens known to this member. As in etcd, each member expires tokens on
 // its own: it drops a token that has not been used there for the time in the ttl field.
 type sessions struct {
-	ttl time.Duration
-	now func() time.Time
+	ttl  time.Duration
+	now  func() time.Time
+	keep int // the most sessions that a sweep keeps; up to twice as many exist between sweeps
 
 	mu      sync.RWMutex // guards the fields below
 	known   map[string]*session
@@ -58,10 +61,14 @@ type sessions struct {
 }
 
 func newSessions(ttl time.Duration, now func() time.Time) *sessions {
-	return &sessions{ttl: ttl, now: now, known: map[string]*session{}, sweepAt: minSweep}
+	return &sessions{ttl: ttl, now: now, keep: maxKept, known: map[string]*session{}, sweepAt: minSweep}
 }
 
-const minSweep = 1024
+const (
+	minSweep = 1024
+	// maxKept bounds the sessions, because a login that needs no hash is as cheap as a write.
+	maxKept = 1 << 17
+)
 
 // add records a login made at the given time. It ignores a login that has already expired, as
 // happens when the log is replayed.
@@ -78,9 +85,36 @@ func (s *sessions) put(digest []byte, n *session, used time.Time) {
 	defer s.mu.Unlock()
 	if len(s.known) >= s.sweepAt {
 		maps.DeleteFunc(s.known, func(_ string, old *session) bool { return s.expired(old) })
+		s.trimLocked()
 		s.sweepAt = max(minSweep, 2*len(s.known))
 	}
 	s.known[string(digest)] = n
+}
+
+// trimLocked reduces the sessions to s.keep. It drops the least recently used sessions of the users
+// that have the most.
+func (s *sessions) trimLocked() {
+	if len(s.known) <= s.keep {
+		return
+	}
+	type use struct {
+		digest string
+		at     int64
+	}
+	byUser := map[string][]use{}
+	for digest, n := range s.known {
+		byUser[n.user] = append(byUser[n.user], use{digest, n.used.Load()})
+	}
+	users := slices.SortedFunc(maps.Values(byUser), func(a, b []use) int { return len(a) - len(b) })
+	room := s.keep
+	for i, uses := range users {
+		share := min(len(uses), room/(len(users)-i))
+		room -= share
+		slices.SortFunc(uses, func(a, b use) int { return cmp.Compare(b.at, a.at) })
+		for _, u := range uses[share:] {
+			delete(s.known, u.digest)
+		}
+	}
 }
 
 // unexpired returns the sessions that have not expired, by digest.

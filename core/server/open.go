@@ -148,6 +148,10 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 
 	// Create the services for clients and operators.
 	s.passwords = authn.NewGuard(s.cfg.BcryptCost, s.log)
+	s.tickets = authn.NewTickets()
+	if err := s.registerLoginMetrics(registry); err != nil {
+		return nil, err
+	}
 	s.basic = authn.NewBasic(s.users, s.passwords)
 	s.lastKnown = authn.NewLastKnown(s.basic, func() bool { return s.node.Leader() != 0 })
 	s.loadLogins()

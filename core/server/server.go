@@ -33,6 +33,7 @@ type Server struct {
 	log           *slog.Logger
 	node          Node
 	users         *authn.Users
+	tickets       *authn.Tickets
 	passwords     *authn.Guard
 	basic         *authn.Basic
 	lastKnown     *authn.LastKnown

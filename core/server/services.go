@@ -67,6 +67,7 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) v3rpc.Config {
 		KeepaliveInterval:    cmp.Or(s.cfg.KeepaliveInterval, math.MaxInt64),
 		KeepaliveTimeout:     cmp.Or(s.cfg.KeepaliveTimeout, math.MaxInt64),
 		Room:                 s.node.Room,
+		Tickets:              s.tickets,
 		Passwords:            s.passwords,
 		ElectionTimeout:      s.cfg.ElectionTimeout,
 		WarnAfter:            s.cfg.WarningUnaryRequestDuration,

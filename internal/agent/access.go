@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/cli/connect"
 	"github.com/musterhq/muster/internal/historyid"
 	"github.com/musterhq/muster/internal/profile"
+	"github.com/musterhq/muster/internal/signin"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -121,7 +122,7 @@ func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) 
 		a.credentials.failures.Store(0)
 		return r, nil
 	}
-	refused := errors.Is(err, sdk.ErrUnauthenticated)
+	refused, busy := errors.Is(err, sdk.ErrUnauthenticated), signin.IsBusy(err)
 	if refused {
 		a.credentials.failures.Store(refusedAfter)
 	}
@@ -129,7 +130,7 @@ func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) 
 	// first call must have failed at the login. This detects a wrong password even if members
 	// throttle the user's logins so much that they time out.
 	r, err = pb.NewAuthClient(a.callers.client.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{})
-	if err == nil && !refused && r.Enabled && a.access().User != "" {
+	if err == nil && !refused && !busy && r.Enabled && a.access().User != "" {
 		a.credentials.failures.Add(1)
 	}
 	return r, err

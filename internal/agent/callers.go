@@ -39,6 +39,11 @@ const (
 	// maxCredentials limits the size of a caller's credentials, in bytes. The limit is larger than
 	// any real token or password, and smaller than the limit that members apply.
 	maxCredentials = 16 << 10
+
+	// The files with the login tickets of --user and --default-user. Other callers' tickets stay in
+	// memory, because the host does not store their passwords.
+	ownTicketFile     = "user.ticket"
+	defaultTicketFile = "default-user.ticket"
 )
 
 // callerConfig holds the access settings of the agent's HTTP ports.
@@ -112,6 +117,7 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 	cfg := authcache.Config{File: a.cfg.path("permits"), Epoch: a.authEpoch, Version: a.cache.revision, History: a.history, Logger: a.log}
 	c.fallback = c.newCaller(authcache.Caller{Name: a.cfg.callers.user, Configured: true})
 	if c.fallback.Name != "" {
+		c.fallback.account = signin.OpenAccount(a.cfg.path(defaultTicketFile), a.log)
 		c.fallback.passwordFile = a.cfg.callers.passwordFile
 		if c.fallback.password, err = connect.ReadPassword(c.fallback.passwordFile); err != nil {
 			return nil, fmt.Errorf("--default-password-file: %w", err)
@@ -265,7 +271,7 @@ func (c *callers) logIn(ctx context.Context, cl *caller) (string, error) {
 		Authenticate: func(ctx context.Context, password string) error {
 			var r *pb.AuthenticateResponse
 			err := c.gate.Do(ctx, cl.Name, password, func() (err error) {
-				r, err = auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: cl.Name, Password: password})
+				r, err = cl.account.Send(ctx, auth, cl.Name, password)
 				return err
 			})
 			if err != nil && !isEtcdError(err, rpctypes.ErrGRPCAuthNotEnabled) {
@@ -287,7 +293,7 @@ func (c *callers) logIn(ctx context.Context, cl *caller) (string, error) {
 		return *token, nil
 	case signin.IsRefusal(err) && !errors.Is(err, sdk.ErrUnauthenticated):
 		return "", fmt.Errorf("%w: %w", sdk.ErrUnauthenticated, err)
-	case errors.Is(err, signin.ErrDelayed):
+	case errors.Is(err, signin.ErrDelayed), errors.Is(err, signin.ErrBusy):
 		return "", fmt.Errorf("%w: %w", sdk.ErrTooManyRequests, err)
 	case ctx.Err() != nil && !signin.IsRefusal(err) && !errors.Is(err, sdk.ErrUnavailable):
 		return "", fmt.Errorf("%w: %w", sdk.ErrUnavailable, err)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/cli/connect"
+	"github.com/musterhq/muster/internal/signin"
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/sdk"
 )
@@ -25,7 +26,8 @@ func (a *agent) connect(ctx context.Context) error {
 		store.AnyCluster = true
 	}
 	ctx = binding.NewContext(ctx, a.newBinding(store))
-	if a.client, err = sdk.Open(ctx, store); err != nil {
+	account := signin.OpenAccount(a.cfg.path(ownTicketFile), a.log)
+	if a.client, err = sdk.Open(signin.WithAccount(ctx, account), store); err != nil {
 		return err
 	}
 	a.onStop(a.client.Close)

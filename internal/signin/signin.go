@@ -5,6 +5,9 @@
 // them past the caller's deadline. An [Account] therefore does not send a rejected password again
 // until users or roles have changed. It also distinguishes a delayed login from an unreachable
 // cluster.
+//
+// An Account also spares the members their password hashes. It sends the ticket from its last login
+// (see core/authn), and it waits before it tries again at a member that has too many logins queued.
 package signin
 
 import (
@@ -49,7 +52,7 @@ type Login struct {
 	Done func() bool
 	// Password returns the current password.
 	Password func() string
-	// Authenticate sends the password and stores the resulting token.
+	// Authenticate sends the password with [Account.Send], and stores the resulting token.
 	Authenticate func(ctx context.Context, password string) error
 	// Status calls AuthStatus without credentials.
 	Status func(context.Context) (*pb.AuthStatusResponse, error)
@@ -61,6 +64,13 @@ type Account struct {
 	// The rejected field describes the last login if the cluster refused it, and is nil otherwise.
 	// Only the goroutine that holds the semaphore in the slot field may write it.
 	rejected atomic.Pointer[rejection]
+	// notBefore is the time before which no login is sent, or nil.
+	notBefore atomic.Pointer[time.Time]
+
+	// The semaphore in the slot field guards the fields below.
+	deferrals int // consecutive logins that a member was too busy for
+	ticket    string
+	file      *ticketFile // nil if the ticket is not saved
 }
 
 type rejection struct {
@@ -77,9 +87,20 @@ type authVersion struct{ cluster, revision uint64 }
 func NewAccount() *Account { return &Account{slot: make(chan struct{}, 1)} }
 
 // LogIn logs in, unless the result is already known from an earlier attempt. On failure it returns
-// [ErrDelayed], the context's error, or the error from Login.Authenticate. The last of these may
-// come from an earlier attempt.
+// [ErrDelayed], [ErrBusy], the context's error, or the error from Login.Authenticate. The last of
+// these may come from an earlier attempt.
 func (a *Account) LogIn(ctx context.Context, l Login) error {
+	for began := time.Now(); ; {
+		if err := a.awaitTurn(ctx, began); err != nil {
+			return err
+		}
+		if err := a.logInOnce(ctx, l); !errors.Is(err, ErrBusy) {
+			return err
+		}
+	}
+}
+
+func (a *Account) logInOnce(ctx context.Context, l Login) error {
 	began := time.Now()
 	var reachable atomic.Bool
 	if deadline, ok := ctx.Deadline(); ok {
@@ -113,6 +134,9 @@ func (a *Account) attempt(ctx context.Context, l Login, began time.Time) error {
 	if l.Done() {
 		return nil
 	}
+	if a.pause() > 0 {
+		return ErrBusy
+	}
 	next := rejection{password: l.Password(), at: time.Now()}
 	next.confirmed = next.at
 	switch r := a.rejected.Load(); {
@@ -134,6 +158,8 @@ func (a *Account) attempt(ctx context.Context, l Login, began time.Time) error {
 		a.rejected.Store(nil)
 	case IsRefusal(next.err):
 		a.rejected.Store(&next)
+	case a.pause() > 0:
+		return ErrBusy
 	}
 	return next.err
 }

@@ -3,14 +3,12 @@ package v3rpc
 import (
 	"context"
 	"encoding/base64"
-	"errors"
 	"log/slog"
 	"slices"
 	"strconv"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -22,7 +20,6 @@ import (
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/pbwire"
 )
 
 // authServer implements etcd's Auth service. Changes go through the raft log, and queries are
@@ -32,6 +29,7 @@ type authServer struct {
 	*member
 	users     *authn.Users
 	passwords *authn.Guard
+	tickets   *authn.Tickets
 	log       *slog.Logger
 	remote    func(context.Context) string // the client's address
 }
@@ -200,50 +198,4 @@ func (a *authServer) RoleList(ctx context.Context, _ *pb.AuthRoleListRequest) (*
 		resp.Roles = append(resp.Roles, string(r.Name))
 	}
 	return resp, nil
-}
-
-// Authenticate issues a token for a password. If users or roles change during verification, it
-// verifies the password again, because the password may have changed.
-func (a *authServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
-	token, err := a.logIn(ctx, r.Name, func(s *auth.State) error {
-		return a.passwords.Check(ctx, s, authn.Attempt{Name: r.Name, Password: r.Password, From: a.remote(ctx)})
-	})
-	if errors.Is(err, access.ErrThrottled) {
-		return nil, rpctypes.ErrGRPCRequestTooManyRequests
-	} else if err != nil {
-		return nil, toStatus(err)
-	}
-	return &pb.AuthenticateResponse{Header: a.header(), Token: token}, nil
-}
-
-// RedeemPass returns a login token for the user of p, as Authenticate does for a password.
-func (s *Server) RedeemPass(ctx context.Context, p *authn.Pass) (string, error) {
-	return s.logins.logIn(ctx, p.User(), p.Check)
-}
-
-// logIn returns a token for a user if verify accepts the latest auth state.
-func (a *authServer) logIn(ctx context.Context, name string, verify func(*auth.State) error) (string, error) {
-	for {
-		if err := a.node.ReadBarrier(ctx); err != nil {
-			return "", err
-		}
-		s := a.node.View().Auth
-		if !s.Enabled {
-			return "", auth.ErrNotEnabled
-		}
-		if err := verify(s); err != nil {
-			return "", err
-		}
-		token, err := a.users.Issue(name, s, func(digest []byte) (uint64, error) {
-			res, err := a.submit(ctx, machine.Authenticate, digest, access.Caller{User: name, Revision: s.Revision})
-			if err != nil {
-				return 0, err
-			}
-			f, _, err := pbwire.Next(res.Body)
-			return f.Uint, err
-		})
-		if !errors.Is(err, auth.ErrOldRevision) {
-			return token, err
-		}
-	}
 }

@@ -56,6 +56,8 @@ type Config struct {
 	Authorizer *access.Authorizer
 	// Passwords hashes and verifies passwords. The default uses authn.DefaultCost.
 	Passwords *authn.Guard
+	// Tickets issues and checks login tickets. The default has a new key.
+	Tickets *authn.Tickets
 
 	// Version is the etcd version that Maintenance.Status reports. The default is 3.7.3.
 	Version string
@@ -126,6 +128,9 @@ func (c *Config) defaults() error {
 	}
 	if c.Passwords == nil {
 		c.Passwords = authn.NewGuard(0, c.Logger)
+	}
+	if c.Tickets == nil {
+		c.Tickets = authn.NewTickets()
 	}
 	if c.Authorizer == nil {
 		c.Authorizer = access.New(c.Users)
@@ -256,7 +261,7 @@ func (s *Server) register(cfg Config, g *guard) error {
 	pb.RegisterMaintenanceServer(into, &maintenanceServer{
 		member: base, limits: s.limits, version: cfg.Version, storageVersion: cfg.StorageVersion, log: cfg.Logger,
 	})
-	s.logins = &authServer{member: base, users: cfg.Users, passwords: cfg.Passwords, log: cfg.Logger, remote: g.carrier.remote}
+	s.logins = &authServer{member: base, users: cfg.Users, passwords: cfg.Passwords, tickets: cfg.Tickets, log: cfg.Logger, remote: g.carrier.remote}
 	pb.RegisterAuthServer(into, s.logins)
 	if err := registerQuotas(into, base, cfg.Registerer); err != nil {
 		return err

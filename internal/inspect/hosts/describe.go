@@ -22,7 +22,7 @@ type Summary struct {
 	Address     string    `json:"address,omitempty"`
 	Release     string    `json:"release,omitempty"`
 	Follow      string    `json:"follow,omitempty"` // as in hostrecord.Host
-	Since       time.Time `json:"since,omitzero"` // when the host entered its state
+	Since       time.Time `json:"since,omitzero"`   // when the host entered its state
 	LastContact time.Time `json:"last_contact,omitzero"`
 	Started     time.Time `json:"started,omitzero"` // when the agent's process started
 	Stopped     time.Time `json:"stopped,omitzero"`

@@ -9,7 +9,6 @@ import (
 
 	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/hostrecord"
-	"github.com/musterhq/muster/internal/inspect/doctor"
 	"github.com/musterhq/muster/internal/inspect/phrase"
 )
 
@@ -34,16 +33,6 @@ type Enrollment struct {
 	Failures map[string]string
 	// Now is the time by the clock that certificates use. Unlike State.Now, it never stops.
 	Now time.Time
-}
-
-// Advice returns what the caller should do although nothing is broken. It is not part of the
-// problems, so that a new cluster has none.
-func Advice(s *State) []doctor.Trouble {
-	// A rotation replaces the CA, so an export would soon be out of date.
-	if n := s.Enrollment; n == nil || n.Trust.Generation == 0 || n.Trust.Phase != enroll.Steady || n.Trust.Exported != 0 {
-		return nil
-	}
-	return []doctor.Trouble{{Problem: phrase.New("advice.not_exported"), Remedy: phrase.New("remedy.not_exported")}}
 }
 
 func (e *evaluation) checkCertificates() {

@@ -170,9 +170,9 @@ $(PREVIOUS):
 	set -o pipefail; dir=$$(mktemp -d) && trap 'rm -rf '$$dir EXIT && git archive $$(cat .ci/last-release) | tar -x -C $$dir && \
 	  cd $$dir && $(GO) build -buildvcs=false -o $(CURDIR)/$@ ./cmd/muster
 
-platform: build $(PREVIOUS) ## Check lookups on members, agents and a link under random events (TIME=20m SEED=n EVENTS=restore,clone)
+platform: build $(PREVIOUS) ## Check lookups on members, agents and a link under random events (TIME=20m SEED=n EVENTS=restore,clone FOLLOW=used)
 	$(GO) test -c -o $(BIN)/platform ./internal/test/platform
-	@MUSTER_E2E_BINARY=$(BIN)/muster $(BIN)/platform -test.run '^TestLookups' -test.v -test.timeout 0 -time=$(TIME) -events=$(EVENTS) -previous=$(PREVIOUS) $(CHAOS_SEED) $(ARGS)
+	@MUSTER_E2E_BINARY=$(BIN)/muster $(BIN)/platform -test.run '^TestLookups' -test.v -test.timeout 0 -time=$(TIME) -events=$(EVENTS) -follow=$(or $(FOLLOW),mixed) -previous=$(PREVIOUS) $(CHAOS_SEED) $(ARGS)
 
 platform-mutants: ## Check that the platform test finds each known bug
 	$(GO) build -tags simbugs -o $(BIN)/muster-simbugs ./cmd/muster

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/musterhq/muster/discovery/catalog"
 )
 
 // A host runs an agent, which registers one instance of each of the host's services.
@@ -25,6 +27,8 @@ type host struct {
 	leaseTTL  time.Duration
 	// usesPassword means that the agent logs in with its password instead of its certificate.
 	usesPassword bool
+	// follow is the agent's --follow setting, once it runs the current release.
+	follow catalog.Scope
 
 	dns, http, consul, etcd string
 	control                 *http.Client
@@ -50,7 +54,7 @@ func (w *world) newHost(name string, services ...string) *host {
 	h := &host{
 		process:  w.newProcess(name, "agent", "--config="+name+"/agent.yaml"),
 		services: services, addr: w.instanceAddress(), endpoints: w.local.endpoints(),
-		leaseTTL: 15 * time.Second, password: password, usesPassword: name == "h2",
+		leaseTTL: 15 * time.Second, password: password, usesPassword: name == "h2", follow: w.scopeOf(len(w.processes)),
 		dns: w.listenAddress(), http: w.listenAddress(), consul: w.listenAddress(), etcd: w.listenAddress(),
 	}
 	h.control = &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -63,6 +67,15 @@ func (w *world) newHost(name string, services ...string) *host {
 		w.issue(name, certificateTime)
 	}
 	return h
+}
+
+// scopeOf returns the --follow setting of the nth process. In a mixed run, the hosts alternate, and
+// the next seed gives each host the other setting.
+func (s scenario) scopeOf(n int) catalog.Scope {
+	if *followFlag == "used" || *followFlag == "mixed" && (s.seed+uint64(n))%2 == 1 {
+		return catalog.FollowUsed
+	}
+	return catalog.FollowAll
 }
 
 // lost reports whether the cluster must consider the host lost. An agent that is locked out has a
@@ -83,6 +96,9 @@ func (h *host) configure(as *host) {
 	}
 	if h.endpoints != nil {
 		config["endpoints"] = h.endpoints
+	}
+	if !h.previous() {
+		config["follow"] = h.follow
 	}
 	certificate := as.name
 	if as.usesPassword {

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -29,11 +30,16 @@ var (
 	parallelFlag = flag.Int("scenarios", 2, "how many scenarios a long run has at once")
 	previousFlag = flag.String("previous", "", "the previous release's binary, for the event upgrade")
 	mutantsFlag  = flag.Bool("mutants", false, "switch on each known bug; the binary must have the tag simbugs")
+	followFlag   = flag.String("follow", "mixed", "the agents' --follow setting: all, used, or mixed for agents of both kinds")
 	keepFlag     = flag.Bool("keep", false, "keep logs and data after a success too")
 )
 
 func TestMain(m *testing.M) {
 	flag.Parse()
+	if !slices.Contains([]string{"all", "used", "mixed"}, *followFlag) {
+		fmt.Fprintln(os.Stderr, "-follow: use all, used or mixed")
+		os.Exit(1)
+	}
 	if *previousFlag != "" {
 		path, err := filepath.Abs(*previousFlag)
 		if err != nil {

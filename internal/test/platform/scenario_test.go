@@ -144,8 +144,8 @@ type failure struct {
 }
 
 func (f *failure) Error() string {
-	return fmt.Sprintf("seed %d failed in %s: %s\n\nsteps:\n  %s\n\nlogs and data: %s\nreplay: make platform SEED=%d EVENTS=%s",
-		f.seed, f.event, f.message, strings.Join(f.journal, "\n  "), f.dir, f.seed, eventNames(f.applied))
+	return fmt.Sprintf("seed %d failed in %s: %s\n\nsteps:\n  %s\n\nlogs and data: %s\nreplay: make platform SEED=%d EVENTS=%s FOLLOW=%s",
+		f.seed, f.event, f.message, strings.Join(f.journal, "\n  "), f.dir, f.seed, eventNames(f.applied), *followFlag)
 }
 
 func (s scenario) mustPass(t *testing.T) {

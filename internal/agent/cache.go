@@ -38,7 +38,7 @@ func (a *agent) catalog(ctx context.Context) (*catalog.Catalog, error) {
 	}
 	c, err := catalog.Open(ctx, catalog.Config{
 		Client: a.client, Logger: a.log, OnChange: a.cache.changed, File: a.cfg.path("registry.copy"), MaxAge: a.cfg.maxStale,
-		Follow: a.cache.follow.scope,
+		Follow: a.cache.follow.scope, AcceptPartial: true,
 	})
 	if err != nil {
 		return nil, err

@@ -97,18 +97,27 @@ type followStatus struct {
 	Follow catalog.Scope `json:"follow"`
 	// Whole is false while the catalog holds only the services in use.
 	Whole bool `json:"whole"`
-	// Pinned and Followed are set only under --follow=used. Followed lists the existing services in
-	// a partial catalog.
+	// The other fields are set only under --follow=used. Followed lists the existing services in a
+	// partial catalog.
 	Pinned   []string `json:"pinned,omitempty"`
 	Followed []string `json:"followed,omitempty"`
+	// AbsentNames counts the followed names that no service has, and OtherTopics the followed nodes,
+	// addresses and lists of names.
+	AbsentNames int `json:"absent_names,omitempty"`
+	OtherTopics int `json:"other_topics,omitempty"`
 }
 
 // describe adds the mode to the summary of s, and reports the pinned services that are not loaded.
 func (p *followPart) describe(s *partStatus, snapshot *catalog.Snapshot) followStatus {
 	d := followStatus{Follow: p.scope, Whole: !snapshot.Partial()}
 	if p.catalog == nil {
+		if !d.Whole {
+			s.Summary += "; has only the services of an earlier run with --follow=used"
+		}
 		return d
 	}
+	following := p.catalog.Following()
+	d.AbsentNames, d.OtherTopics = following.Absent, following.Others
 	var awaited, refused, absent []string
 	for _, n := range *p.pins.Load() {
 		name, topic := hostrecord.ServiceName(n.NS, n.Name), catalog.ServiceTopic(n.NS, n.Name)
@@ -117,15 +126,18 @@ func (p *followPart) describe(s *partStatus, snapshot *catalog.Snapshot) followS
 			if snapshot.Service(n.NS, n.Name) == nil {
 				absent = append(absent, name)
 			}
-		case p.isRefused(topic):
+		case errors.Is(following.Refused[topic], sdk.ErrPermissionDenied):
 			refused = append(refused, name)
 		default:
 			awaited = append(awaited, name)
 		}
 	}
-	if d.Whole {
-		s.Summary += "; --follow=used, but the whole registry is cached for now, because a client lists all of it or the members run an earlier release"
-	} else {
+	switch {
+	case following.Fallback:
+		s.Summary += "; follows everything despite --follow=used, until the members are upgraded"
+	case d.Whole:
+		s.Summary += "; follows everything despite --follow=used, while a client or template lists the whole registry"
+	default:
 		s.Summary += "; follows only what is used"
 		for v := range snapshot.Services("") {
 			d.Followed = append(d.Followed, hostrecord.ServiceName(v.NS, v.Name))
@@ -146,14 +158,6 @@ func (p *followPart) describe(s *partStatus, snapshot *catalog.Snapshot) followS
 		p.loaded.Store(true)
 	}
 	return d
-}
-
-// isRefused reports whether the cluster has refused to send a topic. It does not wait.
-func (p *followPart) isRefused(t catalog.Topic) bool {
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	_, err := p.catalog.Require(ctx, t)
-	return errors.Is(err, sdk.ErrPermissionDenied)
 }
 
 // recordedScope returns the value for the field Follow of the host record.

@@ -245,12 +245,18 @@ const storeTimeout = 2 * time.Second
 // awaitStored waits until the catalog shows a write, so that clients read their own writes as in
 // Consul. The registration is already saved on this host's disk, so a timeout is not an error.
 func (a *API) awaitStored(ctx context.Context, ref discovery.Ref, stored func(*catalog.InstanceView) bool) {
-	woken, leave := a.indexes.subscribe(topic{service: catalog.ServiceName{NS: ref.NS, Name: ref.Svc}})
+	woken, leave := a.indexes.subscribe(topic{kind: snapshots})
 	defer leave()
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
+	// A partial catalog shows the write through the node. A service that it follows changes in the
+	// same snapshot, and one that it fetches later is at least as recent.
+	node := a.cfg.Registrar.Config().Node.Name
+	if snap := a.cfg.Catalog.Snapshot(); snap != nil && snap.Partial() && a.fetch(ctx, unknownError{catalog.NodeTopic("", node)}) != nil {
+		return
+	}
 	for ctx.Err() == nil && a.cfg.Catalog.Staleness() == 0 {
-		if snap := a.indexes.latest(a.cfg.Catalog).snap; snap != nil && stored(snap.Instance(ref.NS, ref.Svc, ref.ID)) {
+		if snap := a.indexes.latest(a.cfg.Catalog).snap; snap != nil && stored(findInstance(snap, node, ref)) {
 			return
 		}
 		select {
@@ -258,6 +264,19 @@ func (a *API) awaitStored(ctx context.Context, ref discovery.Ref, stored func(*c
 		case <-ctx.Done():
 		}
 	}
+}
+
+// findInstance returns an instance of the node, or nil.
+func findInstance(snap *catalog.Snapshot, node string, ref discovery.Ref) *catalog.InstanceView {
+	if !snap.Partial() {
+		return snap.Instance(ref.NS, ref.Svc, ref.ID)
+	}
+	for _, i := range slices.Concat(snap.Node(node), snap.NodeWorkers(node)) {
+		if i.Instance.Ref() == ref {
+			return i
+		}
+	}
+	return nil
 }
 
 func (a *API) register(r *request) error {

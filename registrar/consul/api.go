@@ -116,6 +116,8 @@ type request struct {
 	w     http.ResponseWriter
 	query url.Values
 	name  string // the rest of the path: a service, a node, an id or a key
+	// pins holds the function that releases each pinned topic. It is nil unless the request blocks.
+	pins map[catalog.Topic]func()
 }
 
 func (a *API) ServeHTTP(w http.ResponseWriter, q *http.Request) {

@@ -16,8 +16,10 @@
 //     snapshot is taken, so that a blocked query reveals nothing that happened after a permission
 //     was revoked.
 //   - A result's index is never 0 and increases with every change. It is normally the revision of
-//     that change; see indexes.go and numbering.go.
+//     that change; see indexes.go, indexes_partial.go and numbering.go.
 //   - If a result is unknown, the response is an error, never an empty list.
+//   - A partial catalog fetches what a request needs only after the caller's permission is checked,
+//     and keeps it while the request blocks (follow.go).
 //   - A registration is on disk before it is acknowledged.
 //   - Requests from web pages are rejected.
 //

@@ -26,6 +26,8 @@ const (
 	// one service, in this data centre and in those that the service fails over to
 	routed
 	keys // the key-value store, which has its own indexes
+	// snapshots has no index. It only wakes its subscribers, after each new snapshot.
+	snapshots
 )
 
 // A state holds the newest snapshot together with the blocking-query index of one topic.
@@ -57,7 +59,9 @@ type indexes struct {
 	last [linked + 1]int64
 	// raised holds the blocking-query index of an existing service if that index is higher than the
 	// service's revision.
-	raised  map[topic]int64
+	raised map[topic]int64
+	// floor is the lowest index of an existing service. It is 0 unless a snapshot has been partial.
+	floor   int64
 	waiting map[topic]map[chan struct{}]bool
 }
 
@@ -84,8 +88,10 @@ func (x *indexes) indexLocked(t topic) int64 {
 		return x.last[t.kind]
 	case x.snap.Service(t.service.NS, t.service.Name) == nil:
 		return x.last[oneService]
+	case x.snap.Partial():
+		return max(x.raised[t], x.floor)
 	}
-	return max(x.snap.ServiceRev(t.service.NS, t.service.Name)+x.offset, x.raised[t])
+	return max(x.snap.ServiceRev(t.service.NS, t.service.Name)+x.offset, x.raised[t], x.floor)
 }
 
 // resetLocked discards the recorded indexes and starts again from snap, which does not continue the
@@ -97,6 +103,9 @@ func (x *indexes) resetLocked(snap *catalog.Snapshot) {
 		x.last[kind] = max(1, snap.Rev()+x.offset)
 	}
 	x.last[linked] = max(x.last[linked], x.replicaIndexLocked())
+	if x.floor = 0; snap.Partial() {
+		x.floor = x.last[oneService]
+	}
 	for v := range snap.Services("") {
 		if len(v.Policy.Failover) > 0 {
 			x.raised[topic{routed, catalog.ServiceName{NS: v.NS, Name: v.Name}}] = x.last[linked]
@@ -142,6 +151,7 @@ func (x *indexes) subscribe(t topic) (woken chan struct{}, leave func()) {
 func (x *indexes) advance(ch catalog.Change) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	defer x.wakeLocked(topic{kind: snapshots})
 	if x.snap == nil && ch.Old != nil {
 		x.resetLocked(ch.Old)
 	}
@@ -154,6 +164,8 @@ func (x *indexes) advance(ch catalog.Change) {
 	case ch.New.Rev() < ch.Old.Rev():
 		x.rewinds++
 		x.resetLocked(ch.New)
+	case ch.Old.Partial() || ch.New.Partial():
+		x.stampLocked(ch)
 	default:
 		x.applyLocked(ch)
 	}

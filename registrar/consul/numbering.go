@@ -44,6 +44,13 @@ func (n *numbering) reserve(index int64) {
 	n.highest = max(n.highest, index)
 }
 
+// latest returns the highest index that any client may have seen.
+func (n *numbering) latest() int64 {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.highest
+}
+
 // current returns the offset, and reports whether it is valid for the given history ID.
 func (n *numbering) current(history string) (offset int64, valid bool) {
 	id, _ := historyid.Parse(history) // an invalid ID counts as unknown

@@ -3,10 +3,12 @@ package consul
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 	"github.com/musterhq/muster/sdk"
@@ -30,20 +32,22 @@ func (s selection) allWithHosts() []consulview.Entry {
 	return s.narrow(s.WithHosts(s.All(s.request.namespace())))
 }
 
+// nodeInPath returns the topics of the node that the request's path names.
+func (r *request) nodeInPath(v consulview.View) []catalog.Topic { return v.NodeTopics(r.name) }
+
 // lookupService serves a lookup of the service in the path. kind is oneService or routed.
 func (a *API) lookupService(r *request, kind topicKind, build func([]consulview.Entry) (any, error)) error {
 	name := consulview.Name(r.namespace(), r.name)
-	return a.lookup(r, topic{kind, name}, func(s selection) (any, error) {
+	needs := func(consulview.View) []catalog.Topic {
+		return []catalog.Topic{catalog.ServiceTopic(name.NS, name.Name)}
+	}
+	return a.lookup(r, read{topic{kind, name}, needs, func(s selection) (any, error) {
 		entries := s.narrow(s.At(s.site))
 		if near := r.query.Get("near"); near != "" {
-			zone := a.cfg.Registrar.Config().Node.Locality.Zone
-			if there := s.Snapshot.Node(strings.ToLower(near)); len(there) > 0 && !s.Redacted {
-				zone = there[0].Instance.Locality.Zone
-			}
-			entries = zoneFirst(entries, zone)
+			entries = zoneFirst(entries, a.zoneOf(s, near))
 		}
 		return build(entries)
-	})
+	}})
 }
 
 // zoneFirst returns the entries in zone followed by the others. It shuffles both groups, because
@@ -99,18 +103,19 @@ func (a *API) checksOfService(r *request) error {
 }
 
 func (a *API) checksOfNode(r *request) error {
-	return a.lookup(r, topic{kind: allHealth}, func(s selection) (any, error) {
-		return filtered(r, checksOf(s.allWithHosts(), func(c consulview.Check) bool { return strings.EqualFold(c.Node, r.name) }))
-	})
+	return a.lookup(r, read{topic{kind: allHealth}, r.nodeInPath, func(s selection) (any, error) {
+		entries := s.narrow(s.Around(r.namespace(), r.name))
+		return filtered(r, checksOf(entries, func(c consulview.Check) bool { return strings.EqualFold(c.Node, r.name) }))
+	}})
 }
 
 func (a *API) checksInState(r *request) error {
 	if _, known := consulview.ParseStatus(r.name); !known && r.name != "any" {
 		return badRequest("%q is not a valid check state: use any, passing, warning or critical", r.name)
 	}
-	return a.lookup(r, topic{kind: allHealth}, func(s selection) (any, error) {
+	return a.lookup(r, read{topic{kind: allHealth}, everything, func(s selection) (any, error) {
 		return filtered(r, checksOf(s.allWithHosts(), func(c consulview.Check) bool { return r.name == "any" || c.Status == r.name }))
-	})
+	}})
 }
 
 // catalogEntry is an instance as /v1/catalog/service shows it.
@@ -153,31 +158,41 @@ func (a *API) services(r *request) error {
 	if r.query.Get("filter") != "" {
 		kind = allNodes // the filter may refer to a node's address
 	}
-	return a.lookup(r, topic{kind: kind}, func(s selection) (any, error) {
-		entries, err := filtered(r, flatten(s.all()))
+	needs := everything
+	if r.query.Get("filter") == "" && !r.query.Has("tag") && !r.query.Has("node-meta") {
+		needs = func(v consulview.View) []catalog.Topic { return []catalog.Topic{v.NamesTopic()} }
+	}
+	return a.lookup(r, read{topic{kind: kind}, needs, func(s selection) (any, error) {
 		tags := consulview.Tags{}
+		if s.Snapshot.Partial() {
+			for _, given := range s.Names(r.namespace()) {
+				maps.Copy(tags, given)
+			}
+			return tags, nil
+		}
+		entries, err := filtered(r, flatten(s.all()))
 		for _, e := range entries {
 			tags.Add(e.ServiceName, e.ServiceTags)
 		}
 		return tags, err
-	})
+	}})
 }
 
 func (a *API) nodes(r *request) error {
-	return a.lookup(r, topic{kind: allNodes}, func(s selection) (any, error) {
+	return a.lookup(r, read{topic{kind: allNodes}, everything, func(s selection) (any, error) {
 		return filtered(r, consulview.Nodes(s.narrow(s.WithHosts(s.All("")))))
-	})
+	}})
 }
 
 func (a *API) node(r *request) error {
-	return a.lookup(r, topic{kind: allNodes}, func(s selection) (any, error) {
+	return a.lookup(r, read{topic{kind: allNodes}, r.nodeInPath, func(s selection) (any, error) {
 		node, services := s.Node(r.namespace(), r.name)
 		if node == nil {
 			return node, nil
 		}
 		services, err := filtered(r, services)
 		return map[string]any{"Node": node, "Services": byID(services)}, err
-	})
+	}})
 }
 
 func byID(services []consulview.Service) map[string]consulview.Service {

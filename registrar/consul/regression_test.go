@@ -46,7 +46,7 @@ func TestWatchersShareOneEncodingAndLimitIsReported(t *testing.T) {
 		var built atomic.Int64
 		api := r.api.Load()
 		api.routes = append(api.routes, route{method: "GET", path: "counted", serve: func(a *API, q *request) error {
-			return a.lookup(q, topic{kind: allRecords}, func(selection) (any, error) { return built.Add(1), nil })
+			return a.lookup(q, read{topic{kind: allRecords}, everything, func(selection) (any, error) { return built.Add(1), nil }})
 		}})
 		index, done := r.do("GET counted").index(), make(chan answer, 1500)
 		for i := range cap(done) {

@@ -39,6 +39,7 @@ type rig struct {
 	// If noLinks is true, the next catalog that the rig opens does not read the replicas of other
 	// data centres.
 	noLinks bool
+	follow  catalog.Scope
 }
 
 type tokenKey struct{}
@@ -103,7 +104,7 @@ func (r *rig) permit(ctx context.Context, key string) error {
 }
 
 func (r *rig) start() {
-	r.cfg.Catalog = must(catalog.Open(r.Context(), catalog.Config{Client: r.cfg.Client, MaxAge: r.cfg.MaxStale, OnChange: func(ch catalog.Change) {
+	r.cfg.Catalog = must(catalog.Open(r.Context(), catalog.Config{Client: r.cfg.Client, MaxAge: r.cfg.MaxStale, Follow: r.follow, OnChange: func(ch catalog.Change) {
 		if a := r.api.Load(); a != nil {
 			a.Changed(ch)
 		}

@@ -8,6 +8,8 @@
 // # Invariants
 //
 //   - One rendering sees one snapshot of the registry, and all keys at one revision.
+//   - A template pins the topics that it reads in a partial catalog. Output that depends on a topic
+//     that the snapshot lacks is never installed (topics.go).
 //   - An existing file is left unchanged while the cluster is unreachable, a required key is
 //     missing, or the template or its check fails.
 //   - A list of instances becomes empty only on purpose: by deregistration, a drain or a change of

@@ -22,6 +22,9 @@ type pass struct {
 
 	read    map[catalog.ServiceName]bool
 	readAll bool
+	topics  map[catalog.Topic]bool // the topics that the template reads
+	// incomplete is set if the snapshot lacks one of the topics.
+	incomplete bool
 	// retainable is set if the rendered file would keep listing the instances of some query after
 	// they have expired. See pass.retain.
 	retainable bool
@@ -43,7 +46,7 @@ type pass struct {
 func newPass(ctx context.Context, w *worker, snap *catalog.Snapshot) *pass {
 	w.keys.begin()
 	return &pass{
-		ctx: ctx, w: w, snap: snap, heldKeys: w.keys.rev != 0, read: map[catalog.ServiceName]bool{},
+		ctx: ctx, w: w, snap: snap, heldKeys: w.keys.rev != 0, read: map[catalog.ServiceName]bool{}, topics: map[catalog.Topic]bool{},
 		lists: map[string][]instance{}, remote: map[string]json.RawMessage{}, keys: map[span][]sdk.KV{},
 	}
 }

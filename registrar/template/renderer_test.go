@@ -26,6 +26,7 @@ type rig struct {
 	client   *sdk.Client
 	reader   *sdk.Client // the renderer's client
 	catalog  *catalog.Catalog
+	follow   catalog.Scope
 	dir      string
 	file     File
 	renderer atomic.Pointer[Renderer]
@@ -52,7 +53,7 @@ func (r *rig) openCatalog() {
 		r.stop()
 		r.catalog.Close()
 	}
-	r.catalog = must(catalog.Open(r.Context(), catalog.Config{Client: r.reader, MaxAge: time.Hour, OnChange: func(ch catalog.Change) {
+	r.catalog = must(catalog.Open(r.Context(), catalog.Config{Client: r.reader, MaxAge: time.Hour, Follow: r.follow, OnChange: func(ch catalog.Change) {
 		if running := r.renderer.Load(); running != nil {
 			running.Changed(ch)
 		}

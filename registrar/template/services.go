@@ -111,7 +111,9 @@ func (p *pass) service(args ...string) ([]instance, error) {
 		return nil, err
 	}
 	key, name := "service "+strings.Join(args, "|"), consulview.Name(q.ns, q.name)
-	p.read[name] = true
+	if p.read[name] = true; !p.knows(catalog.ServiceTopic(name.NS, name.Name)) {
+		return nil, nil
+	}
 	if list, ok := p.lists[key]; ok && q.unavailable == nil {
 		return list, nil
 	}
@@ -178,6 +180,9 @@ func (p *pass) services(args ...string) ([]summary, error) {
 		return nil, err
 	}
 	p.readAll, q.statuses = true, []string{"any"}
+	if q.unavailable == nil && !p.knows(q.view.NamesTopic()) {
+		return nil, nil
+	}
 	prefix := fmt.Sprintf("services %q ", args)
 	return computeOrLast(p, prefix, q, func() []summary { return p.summarize(prefix, q) })
 }
@@ -192,12 +197,10 @@ func (p *pass) summarize(prefix string, q query) []summary {
 			lists[name] = nil
 		}
 	}
-	for s := range q.view.Snapshot.Services(q.ns) {
-		p.noteRetained(s)
-		for _, i := range consulview.Instances(s) {
-			in := &consulview.SingleLine(i).Instance
-			lists[s.Name] = append(lists[s.Name], instance{Instance: in.ID, Name: in.GivenName(), Tags: in.Tags})
-		}
+	if q.view.Snapshot.Partial() {
+		p.listSummaries(q, lists)
+	} else {
+		p.listInstances(q, lists)
 	}
 	union := consulview.Tags{}
 	for name, list := range lists {
@@ -214,10 +217,40 @@ func (p *pass) summarize(prefix string, q query) []summary {
 	return out
 }
 
+// listInstances adds the names and tags of the instances of each service to lists.
+func (p *pass) listInstances(q query, lists map[string][]instance) {
+	for s := range q.view.Snapshot.Services(q.ns) {
+		p.noteRetained(s)
+		for _, i := range consulview.Instances(s) {
+			in := &consulview.SingleLine(i).Instance
+			lists[s.Name] = append(lists[s.Name], instance{Instance: in.ID, Name: in.GivenName(), Tags: in.Tags})
+		}
+	}
+}
+
+// listSummaries is like listInstances for a snapshot without the instances. One element without an
+// ID stands for all instances that have the same name.
+func (p *pass) listSummaries(q query, lists map[string][]instance) {
+	for s, given := range q.view.Names(q.ns) {
+		p.noteRetained(&catalog.ServiceView{Name: s.Name, RetainedSince: s.RetainedSince})
+		for _, name := range slices.Sorted(maps.Keys(given)) {
+			lists[s.Name] = append(lists[s.Name], instance{Name: name, Tags: given[name]})
+		}
+	}
+}
+
 // A host is the result of the template function "node".
 type host struct {
 	Node     *consulview.Node
 	Services []consulview.Service
+}
+
+// nodeTopics returns the topics of the node that the query names, which by default is own.
+func (q *query) nodeTopics(own string) []catalog.Topic {
+	if q.name == "" {
+		return []catalog.Topic{q.view.NodeTopic(own)}
+	}
+	return q.view.NodeTopics(q.name)
 }
 
 func (p *pass) node(args ...string) (host, error) {
@@ -225,7 +258,9 @@ func (p *pass) node(args ...string) (host, error) {
 	if err != nil {
 		return host{}, err
 	}
-	p.readAll = true
+	if p.readAll = true; q.unavailable == nil && !p.knows(q.nodeTopics(p.w.cfg.Node)...) {
+		return host{}, nil
+	}
 	return computeOrLast(p, fmt.Sprintf("node %q", args), q, func() (h host) {
 		if h.Node, h.Services = q.view.Node(q.ns, cmp.Or(q.name, p.w.cfg.Node)); h.Node == nil && q.name == "" {
 			h.Node = &consulview.Node{ID: consulview.NodeID(p.w.cfg.Node), Node: p.w.cfg.Node, Datacenter: q.view.DC}
@@ -243,7 +278,9 @@ func (p *pass) nodes(args ...string) ([]consulview.Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.readAll = true
+	if p.readAll = true; q.unavailable == nil && !p.knows(catalog.AllTopic()) {
+		return nil, nil
+	}
 	return computeOrLast(p, fmt.Sprintf("nodes %q", args), q, func() []consulview.Node {
 		for s := range q.view.Snapshot.Services("") {
 			p.noteRetained(s)

@@ -20,6 +20,8 @@ type View struct {
 	// Redacted hides the reason why an instance gets no traffic, and the own address of its host. It
 	// is set for callers that may not read the whole registry.
 	Redacted bool
+
+	remote bool // Snapshot is the replica of another data centre
 }
 
 // Datacenter returns the cluster's name, or Consul's default if it has none. snap may be nil.
@@ -42,7 +44,7 @@ func Datacenters(snap *catalog.Snapshot) []string {
 // In returns the view of the data centre dc. An empty dc means the local data centre.
 func In(snap *catalog.Snapshot, dc string) (v View, err error) {
 	v = View{Snapshot: snap, DC: cmp.Or(strings.ToLower(dc), Datacenter(snap))}
-	if v.DC != Datacenter(snap) {
+	if v.remote = v.DC != Datacenter(snap); v.remote {
 		v.Snapshot, err = snap.In(v.DC)
 	}
 	return v, err
@@ -88,7 +90,7 @@ func (v View) Route(n catalog.ServiceName, match, accept func(*catalog.InstanceV
 // the same name, so a site's instances must be translated in that view.
 func (v View) Of(site catalog.Site) View {
 	if site.DC != "" {
-		v.DC = site.DC
+		v.DC, v.remote = site.DC, true
 		v.Snapshot, _ = v.Snapshot.In(site.DC) // cannot fail: Route returns only usable data centres
 	}
 	return v

@@ -64,17 +64,44 @@ func (v View) WithHosts(entries []Entry) []Entry {
 	start := len(entries)
 	for name, h := range v.Snapshot.Hosts() {
 		if !listed[name] && !HasInstances(v.Snapshot, name) {
-			entries = append(entries, Entry{Node: v.nodeOf(&discovery.Instance{Node: name}, h.Addr), Checks: []Check{nodeCheck(name, h.Lost)}})
+			entries = append(entries, v.hostEntry(name, h))
 		}
 	}
 	slices.SortFunc(entries[start:], func(a, b Entry) int { return strings.Compare(a.Node.Node, b.Node.Node) })
 	return entries
 }
 
+func (v View) hostEntry(name string, h catalog.Host) Entry {
+	return Entry{Node: v.nodeOf(&discovery.Instance{Node: name}, h.Addr), Checks: []Check{nodeCheck(name, h.Lost)}}
+}
+
+// Around returns a part of WithHosts(All(ns)) that includes the entries of the node with the given
+// name or ID. A partial snapshot must know the result of [View.NodeTopics].
+func (v View) Around(ns, name string) (entries []Entry) {
+	if !v.Snapshot.Partial() {
+		return v.WithHosts(v.All(ns))
+	}
+	name = strings.ToLower(name)
+	instances := slices.Concat(v.Snapshot.Node(name), v.Snapshot.NodeWorkers(name))
+	if h, ok := v.Snapshot.Host(name); ok && len(instances) == 0 {
+		return []Entry{v.hostEntry(name, h)}
+	}
+	slices.SortFunc(instances, func(a, b *catalog.InstanceView) int {
+		x, y := &a.Instance, &b.Instance
+		return cmp.Or(strings.Compare(x.NS, y.NS), strings.Compare(x.Svc, y.Svc), strings.Compare(x.ID, y.ID))
+	})
+	for _, i := range instances {
+		if ns == "" || i.Instance.NS == ns {
+			entries = append(entries, v.Entry(i))
+		}
+	}
+	return entries
+}
+
 // Node returns the node with the given name or ID, and its services in the namespace ns. The node
 // is nil if there is no match.
 func (v View) Node(ns, name string) (node *Node, services []Service) {
-	for _, e := range v.WithHosts(v.All("")) {
+	for _, e := range v.Around("", name) {
 		if strings.EqualFold(e.Node.Node, name) || e.Node.ID == name {
 			if node = cmp.Or(node, &e.Node); e.Service.ID != "" && cmp.Or(e.Service.Namespace, discovery.DefaultNamespace) == ns {
 				services = append(services, e.Service)

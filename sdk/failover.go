@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/pulse"
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/internal/signin"
 )
@@ -35,6 +36,7 @@ type failover struct {
 	root     context.Context // parent of the members' goroutines; never canceled
 	auth     authenticator
 	binding  *binding.Binding
+	pulse    pulse.Tracker
 
 	mu struct {
 		sync.Mutex
@@ -81,6 +83,9 @@ func (f *failover) close() error {
 	}
 	return errors.Join(errs...)
 }
+
+// Pulse serves [pulse.Of].
+func (f *failover) Pulse() *pulse.Tracker { return &f.pulse }
 
 // Endpoints implements [binding.Conn].
 func (f *failover) Endpoints() []string {

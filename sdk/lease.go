@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/hostrule"
+	"github.com/musterhq/muster/internal/pulse"
 )
 
 // Lease is a granted lease. TTL is in whole seconds and may be longer than requested.
@@ -87,7 +88,7 @@ func (c *Client) KeepAliveOnce(ctx context.Context, id int64) (Lease, error) {
 func (c *Client) keepAlive(ctx context.Context, id int64) (Lease, error) {
 	ctx, cancel := c.conn.withAttemptTimeout(ctx)
 	defer cancel()
-	stream, err := pb.NewLeaseClient(c.conn).LeaseKeepAlive(ctx)
+	stream, err := pb.NewLeaseClient(c.conn).LeaseKeepAlive(pulse.AskAudit(ctx))
 	if err != nil {
 		return Lease{}, err
 	}
@@ -103,6 +104,7 @@ func (c *Client) keepAlive(ctx context.Context, id int64) (Lease, error) {
 		return Lease{}, newError(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, "",
 			status.Error(codes.NotFound, "etcdserver: requested lease not found"))
 	}
+	pulse.ReceiveAudit(ctx, resp)
 	return Lease{ID: resp.GetID(), TTL: time.Duration(resp.GetTTL()) * time.Second}, nil
 }
 

@@ -154,7 +154,8 @@ func needsLeader(method string, args any) bool {
 		return false
 	}
 	return strings.HasPrefix(method, "/etcdserverpb.") || strings.HasPrefix(method, "/v3lockpb.") ||
-		strings.HasPrefix(method, "/v3electionpb.") || method == queueDispatchMethod || strings.HasPrefix(method, "/musterpb.Quota/")
+		strings.HasPrefix(method, "/v3electionpb.") || method == queueDispatchMethod || method == registryFollowMethod ||
+		strings.HasPrefix(method, "/musterpb.Quota/")
 }
 
 // withRequireLeader adds the metadata that makes a member without a leader reject the call.

@@ -19,6 +19,7 @@ import (
 
 	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/dialopt"
+	"github.com/musterhq/muster/internal/pulse"
 )
 
 // EventType distinguishes puts from deletes.
@@ -148,6 +149,8 @@ func (w *watcher) run(ctx context.Context, f *failover) error {
 		w.epoch = f.binding.Current()
 	}
 	defer context.AfterFunc(w.epoch.Context(), func() { cancel(nil) })()
+	ctx, stamps := pulse.NewReceiver(ctx, f)
+	defer stamps.Close()
 	s, err := pb.NewWatchClient(f).Watch(ctx)
 	if err != nil {
 		return err
@@ -190,6 +193,9 @@ func (w *watcher) run(ctx context.Context, f *failover) error {
 		}
 		if err != nil {
 			return err
+		}
+		if skip := stamps.Receive(resp); skip {
+			continue
 		}
 		// The watchdog sends the invalid request only while the member has not reached the start
 		// revision. The exception is a member that lags behind the position of a resumed watch.

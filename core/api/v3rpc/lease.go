@@ -32,6 +32,7 @@ type leaseServer struct {
 	queries    atomic.Int64 // queries to the leader, in flight or waiting; see beginQuery
 	queryTurns *budget.Turns
 	checkTurns *budget.Turns // limits concurrent permission checks; see mayRenew
+	gatherer   gatherer
 }
 
 func (l *leaseServer) register(s grpc.ServiceRegistrar) {

@@ -92,6 +92,8 @@ type renewals struct {
 	slow      atomic.Bool   // the last renewal took longer than slowRenewal
 	inFlight  chan struct{} // semaphore for concurrent renewals
 	ended     chan error
+	audited   bool     // the client asked for an audit of the first renewal
+	named     []string // the keys that it named for the audit
 
 	mu   sync.Mutex // guards the fields below
 	turn uint64     // sequence number of the next response
@@ -106,6 +108,7 @@ type renewals struct {
 func (l *leaseServer) keepAlive(ss grpc.ServerStream) error {
 	ctx := ss.Context()
 	r := &renewals{leaseServer: l, stream: ss, transport: statusWriterOf(ctx), ended: make(chan error, 1)}
+	r.named, r.audited = auditedKeys(ctx)
 	if r.transport != nil {
 		err := r.receive(ctx)
 		if len(r.ended) > 0 {
@@ -172,6 +175,9 @@ func (r *renewals) end(err error) {
 
 // serveRenewal renews one lease and responds. An expired or unknown lease gets TTL 0 and no error.
 func (r *renewals) serveRenewal(ctx context.Context, number uint64, id int64) error {
+	if r.audited && number == 0 {
+		r.gatherer.wait()
+	}
 	// Read the header's revision before the renewal, so that a client never sees a lease alive at a
 	// revision after its expiry.
 	view, term := r.node.View(), r.node.Term()
@@ -200,6 +206,11 @@ func (r *renewals) serveRenewal(ctx context.Context, number uint64, id int64) er
 	b := r.id.appendHeader(e.inline[:0], rev, term)
 	b = pbwire.AppendInt(b, 2, id)
 	b = pbwire.AppendInt(b, 3, ttl)
+	if r.audited && number == 0 && ttl > 0 {
+		if a, ok := audit(ctx, r.node.View(), id, r.named); ok {
+			b = a.Append(b)
+		}
+	}
 	if err := r.stream.SendMsg(e.setBytes(b)); err != nil {
 		return err
 	}

@@ -151,6 +151,7 @@ type Server struct {
 	intake int64 // how many requests are read concurrently from one connection
 
 	probers keyProbers
+	pulses  pulses
 	stop    context.CancelFunc
 	wg      sync.WaitGroup
 }
@@ -178,7 +179,7 @@ func NewServer(cfg Config) (*Server, error) {
 	l := newLimits(cfg, g)
 	s := &Server{grpc: grpc.NewServer(options(cfg, g, l)...), health: health.NewServer(), guard: g, limits: l}
 	s.intake = max(4, intakeBytes/int64(cfg.MaxMessageBytes))
-	s.probers.key = cfg.ProbeKey
+	s.probers.key, s.pulses.node = cfg.ProbeKey, cfg.Node
 	if err := s.register(cfg, g); err != nil {
 		s.grpc.Stop()
 		return nil, err
@@ -245,7 +246,7 @@ func (s *Server) register(cfg Config, g *guard) error {
 		journal: cfg.Journal, carrier: g.carrier, admission: g.admission,
 	}
 	if w, ok := cfg.Watch.(*WatchServer); ok {
-		w.guard = g
+		w.guard, w.pulses = g, &s.pulses
 	}
 	limited := limitedRegistrar{s.grpc, s.limits}
 	into := intakeRegistrar{limited}
@@ -319,6 +320,7 @@ func (s *Server) Shutdown(ctx context.Context) {
 	}
 	s.stop()
 	s.wg.Wait()
+	s.pulses.running.Wait()
 }
 
 // noWatch is the watch service if none is configured.

@@ -65,7 +65,9 @@ type WatchServer struct {
 	cfg WatchConfig
 	id  identity
 
-	guard *guard // records request statistics; set by NewServer
+	// NewServer sets these.
+	guard  *guard // records request statistics
+	pulses *pulses
 }
 
 // NewWatchServer returns a watch service. Its gRPC server must use this package's codec.
@@ -102,6 +104,11 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 
 	seen := s.cfg.View().Auth
 	checks := &watchChecks{state: seen}
+	var stamps *pulseSender
+	if s.wantsPulse(ctx) {
+		stamps = &pulseSender{server: s, stream: gs}
+		defer s.pulses.add(st)() //nolint:contextcheck // the pulse outlives the stream
+	}
 	// This goroutine ends with the stream, because gRPC makes Recv fail once the handler returns.
 	go func() {
 		if err := s.receive(ctx, gs, st, checks, progress); err != nil {
@@ -113,11 +120,18 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 		if err == nil && s.cfg.View().Auth != seen {
 			var revoked []int64
 			err = s.withCheckedView(ctx, st, checks, func(now *machine.View) { seen, revoked, checks.revoked = now.Auth, checks.revoked, nil })
+			if stamps != nil && len(revoked) > 0 {
+				stamps.lostEvents = true
+			}
 			if r.Events != nil && slices.Contains(revoked, r.WatchID) {
 				continue
 			}
 		}
-		if err == nil {
+		handled := false
+		if err == nil && stamps != nil {
+			handled, err = stamps.before(&r, s.cfg.View())
+		}
+		if err == nil && !handled {
 			if counted && s.guard.meter.On() {
 				s.guard.countEvents(ctx, st, &r)
 			}

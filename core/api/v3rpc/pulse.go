@@ -1,0 +1,191 @@
+package v3rpc
+
+import (
+	"context"
+	"fmt"
+	"hash/fnv"
+	"hash/maphash"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/core/watch"
+	"github.com/musterhq/muster/internal/pulse"
+)
+
+const (
+	// beatSlots is the number of groups into which the streams are divided. Each group gets its beats
+	// at another time, after one quorum read.
+	beatSlots = 20
+	// slotTime is also the longest delay of a notice to an idle stream.
+	slotTime = pulse.Interval / beatSlots
+	// beatTimeout limits the quorum read. A later beat would be overdue.
+	beatTimeout = pulse.Overdue - pulse.Interval
+)
+
+// pulses sends beats and notices to the watch streams that asked for them; see package pulse. Its
+// goroutine runs only while there are such streams.
+type pulses struct {
+	node    Node
+	members atomic.Pointer[membersDigest]
+
+	mu      sync.Mutex // guards the fields below
+	slots   [beatSlots]map[*watch.Stream]struct{}
+	streams int
+	stop    context.CancelFunc // ends the goroutine
+	running sync.WaitGroup
+}
+
+var slotSeed = maphash.MakeSeed()
+
+// add starts the pulse of a stream, and returns a function that ends it. The streams of one
+// connection share a slot, so that their beats can share a packet.
+func (p *pulses) add(st *watch.Stream) (remove func()) {
+	st.Signal(pulse.NoticeID)
+	slot := maphash.String(slotSeed, st.Client) % beatSlots
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.slots[slot] == nil {
+		p.slots[slot] = map[*watch.Stream]struct{}{}
+	}
+	p.slots[slot][st] = struct{}{}
+	if p.streams++; p.streams == 1 {
+		var ctx context.Context
+		ctx, p.stop = context.WithCancel(context.Background())
+		stamp := p.stamp(p.node.View())
+		p.running.Go(func() { p.run(ctx, stamp) })
+	}
+	return func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.slots[slot], st)
+		if p.streams--; p.streams == 0 {
+			p.stop()
+		}
+	}
+}
+
+// appendSlots appends the streams of the slots from first to last, which wrap around.
+func (p *pulses) appendSlots(streams []*watch.Stream, first, last int64) []*watch.Stream {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for slot := max(first, last-beatSlots+1); slot <= last; slot++ {
+		for st := range p.slots[slot%beatSlots] {
+			streams = append(streams, st)
+		}
+	}
+	return streams
+}
+
+func (p *pulses) run(ctx context.Context, announced pulse.Stamp) {
+	start, tick := time.Now(), time.NewTicker(slotTime)
+	defer tick.Stop()
+	var streams []*watch.Stream
+	for next := int64(0); ; clear(streams) {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		if stamp := p.stamp(p.node.View()); !stamp.Same(announced) {
+			announced, streams = stamp, p.appendSlots(streams[:0], 0, beatSlots-1)
+			for _, st := range streams {
+				st.Signal(pulse.NoticeID)
+			}
+			clear(streams)
+		}
+		// The slots of dropped ticks, and those whose quorum read failed, are served now.
+		due := int64((time.Since(start)+slotTime/2)/slotTime) - 1
+		if streams = p.appendSlots(streams[:0], next, due); len(streams) > 0 && !p.confirm(ctx) {
+			continue
+		}
+		for _, st := range streams {
+			st.SignalProgress(pulse.BeatID)
+		}
+		next = due + 1
+	}
+}
+
+// confirm reports whether the member could now serve a linearizable read.
+func (p *pulses) confirm(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, beatTimeout)
+	defer cancel()
+	return p.node.ReadBarrier(ctx) == nil && !p.node.View().HasAlarm(pb.AlarmType_CORRUPT)
+}
+
+// A membersDigest caches the digest of a member list.
+type membersDigest struct {
+	of  []membership.Member
+	sum uint64
+}
+
+func (p *pulses) stamp(v *machine.View) pulse.Stamp {
+	s := pulse.Stamp{Index: v.Index, AuthEnabled: v.Auth.Enabled, AuthRevision: v.Auth.Revision}
+	if trust := v.Auth.Trust(); trust != nil {
+		s.Generation = trust.Generation
+	}
+	d := p.members.Load()
+	if d == nil || !slices.EqualFunc(d.of, v.Members, sameAddresses) {
+		h := fnv.New64a()
+		for _, m := range v.Members {
+			fmt.Fprintf(h, "%x %t %q %q\n", m.ID, m.IsLearner, m.PeerURLs, m.ClientURLs)
+		}
+		d = &membersDigest{v.Members, h.Sum64()}
+		p.members.Store(d)
+	}
+	s.Members = d.sum
+	return s
+}
+
+func sameAddresses(a, b membership.Member) bool {
+	return a.ID == b.ID && a.IsLearner == b.IsLearner && slices.Equal(a.PeerURLs, b.PeerURLs) && slices.Equal(a.ClientURLs, b.ClientURLs)
+}
+
+// wantsPulse reports whether the stream of ctx asked for beats, and its caller is accepted. Clients
+// take a beat as proof of the latter.
+func (s *WatchServer) wantsPulse(ctx context.Context) bool {
+	if s.pulses == nil || !slices.Contains(metadata.ValueFromIncomingContext(ctx, pulse.Key), pulse.Version) {
+		return false
+	}
+	if !s.cfg.View().Auth.Enabled {
+		return true
+	}
+	awaitCaller(ctx)
+	_, err := permit(ctx, s.cfg.View())
+	return err == nil
+}
+
+// A pulseSender adds stamps to one stream. Only the stream's sending goroutine uses it.
+type pulseSender struct {
+	server *WatchServer
+	stream pb.Watch_WatchServer
+	sent   pulse.Stamp
+	// lostEvents is set once a watcher's events were dropped because it lost its permission. A beat
+	// that was already queued would claim that they had been delivered.
+	lostEvents bool
+}
+
+// before must be called with each response that was taken from the stream's queue, and with a view
+// that was read afterwards. It sends a notice if the stamp has changed. It reports whether r was a
+// beat or a notice, and so needs no further handling.
+func (p *pulseSender) before(r *watch.Response, v *machine.View) (handled bool, err error) {
+	stamp := p.server.pulses.stamp(v)
+	id, rev := r.WatchID, r.Rev
+	handled = (id == pulse.BeatID || id == pulse.NoticeID) && r.Events == nil && !r.Created && !r.Canceled
+	if !handled || id != pulse.BeatID || p.lostEvents {
+		if stamp.Same(p.sent) {
+			return handled, nil
+		}
+		id, rev = pulse.NoticeID, v.KV.Rev()
+	}
+	p.sent = stamp
+	reply := watchReply{id: &p.server.id, term: p.server.cfg.Term(), Response: &watch.Response{WatchID: id, Rev: rev}}
+	m := new(encoded)
+	return handled, p.stream.SendMsg(m.setBytes(stamp.Append(reply.appendFields(m.inline[:0]))))
+}

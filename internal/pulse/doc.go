@@ -1,0 +1,27 @@
+// Package pulse lets members tell clients what they would otherwise poll for. It extends two of
+// etcd's streams. A client opts in with metadata, and the member answers in a protobuf field that
+// etcd does not define. etcd, proxies and earlier releases ignore the metadata, so every user of
+// this package must keep polling while no answers arrive.
+//
+// # Beats and notices
+//
+// A Watch stream that has the metadata [Key] receives two more kinds of responses. Both carry a
+// [Stamp], which has the versions of the cluster's users, CAs and members.
+//
+//   - A beat is a progress response for the whole stream. The member sends one every [Interval],
+//     after a quorum has confirmed that the member is current.
+//   - A notice carries only a stamp. The member sends one first, and another soon after each
+//     change of the stamp. A change of the users is reported before any event that follows it.
+//
+// Each client has one [Tracker], which combines what its streams have received.
+//
+// # Audits
+//
+// A renewal that has the metadata [AuditKey] is answered with an [Audit], a summary of the lease's
+// keys. The client reads the keys only if the summary differs from what it expects.
+//
+// # Compatibility
+//
+// The value of [Key] and the first value of [AuditKey] are the protocol's [Version]. A member
+// ignores versions that it does not know, and a client ignores fields that it does not know.
+package pulse

@@ -1,0 +1,42 @@
+package pulse
+
+import (
+	"sync"
+	"time"
+)
+
+// memberListAge is the age at which a MemberCache fetches the list anyway. The member that returned
+// the list may have been behind the one that sent the stamp.
+const memberListAge = 10 * time.Minute
+
+// A MemberCache holds the result of listing the members, for as long as beats show that the members
+// are unchanged and that the cluster still accepts the client. It is safe for concurrent use, and
+// its zero value is ready.
+type MemberCache[T any] struct {
+	mu        sync.Mutex // guards the fields below, and is held while the list is fetched
+	list      T
+	state     State
+	fetchedAt time.Time // zero if there is no list
+}
+
+// Get returns the cached list, or else the result of fetch.
+func (c *MemberCache[T]) Get(t *Tracker, fetch func() (T, error)) (T, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s, current := t.Current()
+	if current && time.Since(c.fetchedAt) < memberListAge && s.Members == c.state.Members && s.Breaks == c.state.Breaks {
+		return c.list, nil
+	}
+	list, err := fetch()
+	if c.fetchedAt = (time.Time{}); err == nil && s.Epoch != nil {
+		c.list, c.state, c.fetchedAt = list, s, time.Now()
+	}
+	return list, err
+}
+
+// Forget makes the next Get fetch the list.
+func (c *MemberCache[T]) Forget() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.fetchedAt = time.Time{}
+}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/pulse"
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
@@ -67,6 +68,9 @@ type agent struct {
 	// rereads all records.
 	synced   bool
 	resyncAt time.Time
+	// audit is the result of the last renewal. readRev is a revision from before the last reread.
+	audit   pulse.Audit
+	readRev int64
 	// conflicts maps each instance that another registrar holds to the state that this agent tried
 	// to write.
 	conflicts map[discovery.Ref]discovery.State
@@ -371,6 +375,7 @@ func (a *agent) read(ctx context.Context, desired map[discovery.Ref]desiredRecor
 	// record is rewritten. Stop waiting if that record is no longer in the store.
 	maps.DeleteFunc(a.adopted, func(ref discovery.Ref, _ bool) bool { _, ok := stored[ref]; return !ok })
 	a.stored, a.synced, a.conflicts = stored, true, map[discovery.Ref]discovery.State{}
+	a.readRev = a.audit.Revision
 	clear(a.holders)
 	return records, nil
 }

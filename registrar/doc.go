@@ -18,8 +18,10 @@
 // its difference from the stored state (plan.go). One goroutine applies that difference after each
 // change, after a reconnect, and every 60 seconds (agent.go). It renews the lease at a third of its
 // TTL ±10 % and then lists the lease's keys, so a lost lease or a deleted key is repaired within
-// one renewal. It retries failures indefinitely, with a jittered backoff of at most a third of the
-// TTL. No lease is granted until there is a service, except in `muster agent` (host.go).
+// one renewal. It skips the listing and the periodic pass if the member's response to the renewal
+// shows that no key has changed (audit.go). It retries failures indefinitely, with a jittered
+// backoff of at most a third of the TTL. No lease is granted until there is a service, except
+// in `muster agent` (host.go).
 //
 // An instance with checks is STARTING until all of them have passed once; its health record gives
 // the reason. Health is written when a status changes, at most once per second.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/pulse"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -83,6 +84,10 @@ func (a *agent) ensureLease(ctx context.Context, now func() time.Time) error {
 	if !a.synced {
 		return nil // there is no need to verify the keys: all records are about to be read
 	}
+	if a.auditMatches() {
+		a.postponeResync(now())
+		return nil
+	}
 	return a.verify(ctx)
 }
 
@@ -101,7 +106,7 @@ func (a *agent) grant(ctx context.Context, now func() time.Time) error {
 		return err
 	}
 	a.lease, a.grantedTTL, a.history, a.inherited = l.ID, l.TTL, a.storeHistory(), false
-	a.leaseKey = a.currentKey()
+	a.leaseKey, a.audit, a.readRev = a.currentKey(), pulse.Audit{}, 0
 	a.stored, a.synced = map[discovery.Ref]storedRecord{}, false
 	if !a.spare { // otherwise the previous process's lease may still be reclaimed
 		a.file.unverified = nil
@@ -120,7 +125,7 @@ func (a *agent) grant(ctx context.Context, now func() time.Time) error {
 func (a *agent) renew(ctx context.Context, now func() time.Time) error {
 	sent := now()
 	err := a.call(ctx, func(ctx context.Context) error {
-		l, err := a.store.KeepAlive(ctx, a.lease)
+		l, err := a.store.KeepAlive(a.withAudit(ctx), a.lease)
 		if err == nil && l.TTL > 0 {
 			a.grantedTTL = l.TTL
 		}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/pulse"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -43,12 +44,13 @@ func memberURLs(ctx context.Context, s Store) ([]string, error) {
 
 // NewStore returns a Store that uses c. The registrar does not close c.
 func NewStore(c *sdk.Client) Store {
-	return clientStore{discovery.NewRegistry(discovery.RegistryConfig{Store: c}), c}
+	return clientStore{discovery.NewRegistry(discovery.RegistryConfig{Store: c}), c, new(pulse.MemberCache[[]sdk.Member])}
 }
 
 type clientStore struct {
 	*discovery.Registry
-	client *sdk.Client
+	client  *sdk.Client
+	members *pulse.MemberCache[[]sdk.Member]
 }
 
 func (s clientStore) Grant(ctx context.Context, ttl time.Duration) (sdk.Lease, error) {
@@ -65,7 +67,7 @@ func (s clientStore) Keys(ctx context.Context, lease int64) ([]string, error) {
 }
 
 func (s clientStore) Members(ctx context.Context) (urls []string, err error) {
-	members, err := s.client.MemberList(ctx)
+	members, err := s.members.Get(pulse.Of(s.client.Conn()), func() ([]sdk.Member, error) { return s.client.MemberList(ctx) })
 	if err != nil {
 		return nil, err
 	}

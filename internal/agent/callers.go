@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/internal/dialopt"
 	"github.com/musterhq/muster/internal/fairshare"
 	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/pulse"
 	"github.com/musterhq/muster/internal/relayed"
 	"github.com/musterhq/muster/internal/signin"
 	"github.com/musterhq/muster/sdk"
@@ -115,6 +116,7 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 		return nil, err
 	}
 	cfg := authcache.Config{File: a.cfg.path("permits"), Epoch: a.authEpoch, Version: a.cache.revision, History: a.history, Logger: a.log}
+	cfg.Pushed = authcache.Pushed(pulse.Of(a.client.Conn()))
 	c.fallback = c.newCaller(authcache.Caller{Name: a.cfg.callers.user, Configured: true})
 	if c.fallback.Name != "" {
 		c.fallback.account = signin.OpenAccount(a.cfg.path(defaultTicketFile), a.log)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/cli/connect"
+	"github.com/musterhq/muster/internal/pulse"
 	"github.com/musterhq/muster/internal/signin"
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/sdk"
@@ -31,6 +32,10 @@ func (a *agent) connect(ctx context.Context) error {
 		return err
 	}
 	a.onStop(a.client.Close)
+	pulse.Of(a.client.Conn()).SetPatient()
+	if a.cfg.dataDir != "" { // only then does an agent without a registry cache need to poll
+		a.spawn(ctx, func(ctx context.Context) error { pulse.Keep(ctx, a.client.Conn()); return nil })
+	}
 	a.monitorBinding(ctx)
 	a.callers, err = openCallers(ctx, a, store)
 	return err

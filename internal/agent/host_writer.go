@@ -35,7 +35,8 @@ const (
 )
 
 // A hostWriter writes a host's records when they differ from what it wrote or read last. It reads
-// them again after each renewal of the lease. Only its status method is safe for concurrent use.
+// them again after each renewal of the lease, unless the renewal shows that they are unchanged. Only
+// its status method is safe for concurrent use.
 type hostWriter struct {
 	client *sdk.Client
 	log    *slog.Logger
@@ -56,6 +57,7 @@ type hostWriter struct {
 	storedRev int64
 	ownLease  int64  // the lease in this process's last write; 0 before the first
 	addrKey   []byte // the value of the address key; nil if the key is missing
+	addrRev   int64
 	ownAddr   string // the address in this process's last write of the address key
 	// rival is the record of another running agent with this node name, or nil.
 	rival *hostrecord.Host
@@ -105,12 +107,13 @@ func (w *hostWriter) sync(ctx context.Context, want hostrecord.Host, lease hostr
 		return
 	}
 	w.tried = lease
-	reread := lease.Renewals != w.renewals || w.client.History() != w.history
+	renewed, restored := lease.Renewals != w.renewals, w.client.History() != w.history
+	reread := restored || renewed && !w.isConfirmed(want.Addr, lease.Revisions)
 	err := w.syncRecord(ctx, want, reread, draining, now)
 	if err == nil || isRefusal(err) {
 		err = errors.Join(err, w.syncAddress(ctx, want.Addr, reread, err == nil))
 	}
-	if err == nil && reread {
+	if err == nil && (renewed || restored) {
 		err = w.retireFormerName(ctx, lease, now)
 	}
 	note := "recorded"
@@ -136,6 +139,12 @@ func (w *hostWriter) sync(ctx context.Context, want hostrecord.Host, lease hostr
 	if old := w.note.Swap(&note); err != nil && *old != note {
 		w.log.Warn("cannot write the host record; services are not affected", "reason", note)
 	}
+}
+
+// isConfirmed reports whether the keys still have the revisions that the writer knows. A rival's
+// lease must be checked even then.
+func (w *hostWriter) isConfirmed(addr string, revs hostrecord.Revisions) bool {
+	return revs.Known && w.renewals != 0 && w.rival == nil && revs.Record == w.storedRev && (addr == "" || revs.Address == w.addrRev)
 }
 
 func isRefusal(err error) bool {
@@ -298,15 +307,16 @@ func (w *hostWriter) syncAddress(ctx context.Context, addr string, reread, recor
 		if err != nil {
 			return err
 		}
-		if w.addrKey = nil; len(r.KVs) > 0 {
-			w.addrKey = r.KVs[0].Value
+		if w.addrKey, w.addrRev = nil, 0; len(r.KVs) > 0 {
+			w.addrKey, w.addrRev = r.KVs[0].Value, r.KVs[0].ModRevision
 		}
 	}
 	if !bytes.Equal(w.addrKey, value) && (recorded || w.addrKey == nil || w.ownAddr != addr || bytes.Equal(w.addrKey, lostAddress(addr))) {
-		if _, err := w.client.Put(ctx, key, value); err != nil {
+		r, err := w.client.Put(ctx, key, value)
+		if err != nil {
 			return err
 		}
-		w.addrKey = value
+		w.addrKey, w.addrRev = value, r.Header.Revision
 	}
 	w.ownAddr = addr
 	return nil

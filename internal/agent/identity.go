@@ -127,7 +127,8 @@ func (a *agent) openIdentity(ctx context.Context) error {
 }
 
 // keepIdentity renews the certificate, and adds the identity to the status. The identity learns of
-// CA rotations from authStatus, which every agent with a data directory calls every few seconds.
+// CA rotations from the member's beats, or else from authStatus, which every agent with a data
+// directory then calls every few seconds.
 func (a *agent) keepIdentity(ctx context.Context) {
 	if a.identity == nil {
 		return

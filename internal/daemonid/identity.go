@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/enroll/exchange"
 	"github.com/musterhq/muster/internal/profile"
+	"github.com/musterhq/muster/internal/pulse"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -51,6 +52,8 @@ type Identity struct {
 	// Only the goroutine of Run uses these.
 	pending *enroll.Token // the offered token, until the cluster has answered
 	members []string      // the client URLs that the cluster last listed
+	// accepted holds the result of the last check for as long as the member's beats confirm it.
+	accepted pulse.MemberCache[*pb.MemberListResponse]
 }
 
 // An ignoredToken is a token for a change of rights that the cluster has refused.
@@ -142,8 +145,12 @@ func (id *Identity) Run(ctx context.Context, generation func(context.Context) (u
 	defer wg.Wait()
 	wg.Go(func() { id.Keep(ctx, id.log, generation) })
 	markChecked := sync.OnceFunc(func() { close(id.checked) })
+	tracker := pulse.Of(clients[0].Conn())
 	for endpoints := clients[0].Endpoints(); ctx.Err() == nil; {
-		changed := id.Changed()
+		changed, pushed := id.Changed(), tracker.Changed()
+		if s, ok := tracker.Current(); ok {
+			id.Observe(s.Generation)
+		}
 		if now := id.Endpoints(); len(id.fixed) == 0 && !slices.Equal(now, endpoints) {
 			endpoints = now
 			id.setEndpoints(clients, now)
@@ -154,12 +161,30 @@ func (id *Identity) Run(ctx context.Context, generation func(context.Context) (u
 			}
 		}
 		markChecked()
+		id.sleep(ctx, changed, pushed, tracker)
+	}
+}
+
+// sleep waits until the next round of Run. changed and pushed are the profile's and the tracker's
+// channels from the start of the last round.
+func (id *Identity) sleep(ctx context.Context, changed, pushed <-chan struct{}, tracker *pulse.Tracker) {
+	due := time.After(checkEvery - rand.N(checkEvery/4))
+	for {
 		select {
-		case <-time.After(checkEvery - rand.N(checkEvery/4)):
+		case <-pushed:
+			pushed = tracker.Changed()
+			if s, ok := tracker.Current(); ok {
+				id.Observe(s.Generation)
+			}
+			continue
+		case <-due:
 		case <-changed:
+			id.accepted.Forget()
 		case <-id.wake:
+			id.accepted.Forget()
 		case <-ctx.Done():
 		}
+		return
 	}
 }
 
@@ -173,11 +198,13 @@ func (id *Identity) setEndpoints(clients []*sdk.Client, endpoints []string) {
 }
 
 // check lists the members, which only an accepted identity may do. It reports whether the cluster
-// has said if it accepts the identity.
+// has said if it accepts the identity. It needs no request while beats show that nothing changed.
 func (id *Identity) check(ctx context.Context, client *sdk.Client) (answered bool) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	r, err := pb.NewClusterClient(client.Conn()).MemberList(ctx, &pb.MemberListRequest{})
+	r, err := id.accepted.Get(pulse.Of(client.Conn()), func() (*pb.MemberListResponse, error) {
+		return pb.NewClusterClient(client.Conn()).MemberList(ctx, &pb.MemberListRequest{})
+	})
 	switch {
 	case errors.Is(err, sdk.ErrUnauthenticated):
 		refusal := &RevokedError{errors.New(status.Convert(err).Message())}

@@ -14,6 +14,15 @@ type Lease struct {
 	// of that process.
 	FormerNode string
 	FormerID   int64
+	// Revisions is what the last renewal revealed about the host's keys.
+	Revisions Revisions
+}
+
+// Revisions holds the modification revisions of a host's keys. A revision is 0 if the key is
+// missing, and -1 if the agent may not read it.
+type Revisions struct {
+	Known           bool // false if the member does not report revisions
+	Record, Address int64
 }
 
 type observerKey struct{}

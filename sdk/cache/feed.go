@@ -29,7 +29,8 @@ type Config struct {
 	// Source, if set, supplies the keys in place of Client and Prefix, for example in a test.
 	Source Source
 	Logger *slog.Logger
-	// PingInterval is how often the feed checks that the store is reachable.
+	// PingInterval is how often the feed checks that the store is reachable. Unless it is below the
+	// default, the feed sends no requests while the member confirms that on its own.
 	PingInterval time.Duration
 	// MinBackoff and MaxBackoff bound the jittered wait after a failed attempt to load the keys.
 	MinBackoff, MaxBackoff time.Duration
@@ -160,7 +161,7 @@ func Follow(ctx context.Context, cfg Config, m Mirror) (*Feed, error) {
 		f.mirror = f.openFile(m)
 	}
 	ctx, f.cancel = context.WithCancel(context.WithoutCancel(ctx))
-	f.wg.Go(func() { f.run(ctx, m) })
+	f.wg.Go(func() { f.run(f.askForBeats(ctx), m) })
 	f.wg.Go(func() { f.ping(ctx) })
 	if f.file != nil {
 		f.wg.Go(func() { f.save(ctx) })

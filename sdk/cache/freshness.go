@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/pulse"
 )
 
 const (
@@ -40,6 +41,8 @@ type freshness struct {
 	target   int64
 	targetAt time.Time
 	behind   bool
+
+	beatAt time.Time // when the watch last received a beat; see package pulse
 }
 
 func (s *freshness) ok() bool {
@@ -130,34 +133,60 @@ func (f *Feed) rev() int64 {
 	return f.mu.rev
 }
 
-// ping reads the store's revision at intervals. A watch alone cannot distinguish an idle store from
-// an unreachable one.
+// askForBeats returns the context for the feed's watches. Beats replace pings, unless they would be
+// less frequent.
+func (f *Feed) askForBeats(ctx context.Context) context.Context {
+	if f.cfg.Client == nil || f.cfg.PingInterval < pulse.Interval {
+		return ctx
+	}
+	return pulse.WithBeats(ctx, f.recordBeat)
+}
+
+// recordBeat treats a beat as the result of a ping. The watch is about to report rev as progress.
+func (f *Feed) recordBeat(rev int64) {
+	f.mu.Lock()
+	before := f.mu.freshness
+	f.mu.beatAt = time.Now()
+	f.mu.Unlock()
+	f.recordPing(&before, time.Now(), max(rev, before.rev), nil, func() {})
+}
+
+// ping reads the store's revision at intervals, except while beats arrive. A watch alone cannot
+// distinguish an idle store from an unreachable one.
 func (f *Feed) ping(ctx context.Context) {
-	tick := time.NewTicker(f.cfg.PingInterval)
-	defer tick.Stop()
+	const grace = pulse.Overdue - pulse.Interval
+	timer := time.NewTimer(f.cfg.PingInterval)
+	defer timer.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-timer.C:
 		}
 		f.mu.Lock()
 		before := f.mu.freshness
 		f.mu.Unlock()
-		start := time.Now()
-		pingCtx, cancel := context.WithTimeout(ctx, f.cfg.PingInterval)
+		start, timeout := time.Now(), f.cfg.PingInterval
+		if sinceBeat := start.Sub(before.beatAt); sinceBeat < timeout+grace {
+			timer.Reset(timeout + grace - sinceBeat)
+			continue
+		} else if sinceBeat < 2*timeout {
+			timeout -= grace // still notice an outage within two intervals
+		}
+		timer.Reset(f.cfg.PingInterval)
+		pingCtx, cancel := context.WithTimeout(ctx, timeout)
 		rev, err := f.cfg.Source.Revision(pingCtx)
 		cancel()
 		if ctx.Err() != nil {
 			return
 		}
-		f.recordPing(&before, start, rev, err)
+		f.recordPing(&before, start, rev, err, f.Ask)
 	}
 }
 
 // recordPing records the result of a ping that began at the given time. The first argument is the
-// feed's state at that time.
-func (f *Feed) recordPing(before *freshness, start time.Time, rev int64, err error) {
+// feed's state at that time. recordPing calls ask if the watch has yet to reach rev.
+func (f *Feed) recordPing(before *freshness, start time.Time, rev int64, err error, ask func()) {
 	log := f.cfg.Logger
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -184,13 +213,13 @@ func (f *Feed) recordPing(before *freshness, start time.Time, rev int64, err err
 		s.confirm(start)
 	case s.target == 0:
 		s.target, s.targetAt = rev, start
-		f.Ask()
+		ask()
 	case start.Sub(s.targetAt) >= stuckAfter && start.Sub(s.advanced) >= stuckAfter:
 		log.Warn("the watch has stalled behind the store; listing the prefix again", "prefix", f.cfg.Prefix, "had_revision", s.rev, "revision", rev)
 		signal(f.resync)
 	default:
 		s.behind = s.behind || start.Sub(s.targetAt) >= minLag
-		f.Ask()
+		ask()
 	}
 	if f.binding.Current().ID != s.epoch.ID {
 		// the cluster was upgraded and now reports a history ID, which the mirror needs

@@ -68,6 +68,9 @@ type Config struct {
 	File string
 	// Epoch reads the current epoch from a quorum.
 	Epoch func(context.Context) (Epoch, error)
+	// Pushed, if set, returns the epoch that a member has pushed, and a revision of the store such
+	// that the epoch reflects all earlier changes. It returns false while no member pushes epochs.
+	Pushed func() (epoch Epoch, through int64, ok bool)
 	// Version returns a number that changes whenever the agent's cached registry changes.
 	Version func() int64
 	// History, if set, returns the history ID of the agent's cluster, which changes when the

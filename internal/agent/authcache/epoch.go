@@ -86,11 +86,12 @@ func (c *Cache) Run(ctx context.Context) {
 // registry has changed or the last read is too old.
 func (c *Cache) currentEpoch(ctx context.Context) (epoch *Epoch, cluster reachability) {
 	version := c.position()
+	pushed := c.confirmPushed(version)
 	c.mu.Lock()
 	epoch, cluster = c.epochLocked(version.history), c.cluster
 	round, due := c.round, version != c.version || cluster == reachable && time.Since(c.confirmedAt) >= maxEpochAge
 	c.mu.Unlock()
-	if !due {
+	if pushed || !due {
 		return epoch, cluster
 	}
 	limit := fallbackTimeout
@@ -134,7 +135,11 @@ func (c *Cache) confirmLoop(ctx context.Context) {
 			due = true
 		case <-tick.C:
 			version := c.position()
+			pushed := c.confirmPushed(version)
 			c.mu.Lock()
+			if pushed {
+				c.forgetIdleLocked()
+			}
 			due = c.cluster != reachable || version != c.version || time.Since(c.confirmedAt) >= maxIdleEpochAge
 			c.mu.Unlock()
 		}
@@ -166,8 +171,13 @@ func (c *Cache) confirmOnce(ctx context.Context) {
 	if needsRefresh {
 		wake(c.invalidated)
 	}
+	c.forgetIdleLocked()
+}
+
+// forgetIdleLocked drops expired tokens, and all callers if authentication is disabled.
+func (c *Cache) forgetIdleLocked() {
 	for id, r := range c.callers.All() {
-		if !epoch.Enabled || strings.HasPrefix(id, tokenID) && time.Since(r.used) > TokenIdle {
+		if !c.epoch.Enabled || strings.HasPrefix(id, tokenID) && time.Since(r.used) > TokenIdle {
 			c.forgetLocked(id)
 		}
 	}

@@ -8,7 +8,13 @@ import (
 
 // newClock returns a reader of CLOCK_BOOTTIME, which, unlike Go's monotonic clock, advances while
 // the machine is suspended.
+//
+// Under testing/synctest, it reads the fake clock instead, which the session's timers also follow.
+// Only that clock has no monotonic reading for Round to strip.
 func newClock() func() time.Duration {
+	if origin := time.Now(); origin == origin.Round(0) { //nolint:staticcheck // Equal ignores the difference
+		return func() time.Duration { return time.Since(origin) }
+	}
 	return func() time.Duration {
 		var ts unix.Timespec
 		if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {

@@ -260,9 +260,13 @@ bench-etcd: build $(ETCD) ## Compare with etcd 3.7; takes over an hour (PARTS=li
 bench-dns: build $(COREDNS) ## Compare DNS with CoreDNS
 	$(BIN)/muster bench compare-dns --coredns $(COREDNS) $(ARGS)
 
-CONSUL ?= consul
+CONSUL ?= $(or $(wildcard $(BIN)/consul/bin/consul),consul)
 bench-discovery: build ## Compare the registry with Consul, which conda-forge packages (CONSUL=path)
 	$(BIN)/muster bench compare-discovery --consul $(CONSUL) $(ARGS)
+
+bench-fleet: build ## Measure up to 10,000 simulated hosts (ARGS='--parts fleet --sizes 1000', or ARGS=--help)
+	$(GO) build -o $(BIN)/bench-fleet ./internal/bench/fleet
+	@$(BIN)/bench-fleet --muster $(BIN)/muster --consul $(CONSUL) $(ARGS)
 
 bench-recipes: build ## Measure queues, topics and locks; takes about a minute
 	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./internal/bench/etcdrecipes

@@ -115,6 +115,7 @@ var layers = []rule{
 	{"internal/agent/tcpproxy", "", "the TCP proxy only moves bytes"},
 	{"internal/agent/...", `core/access core/api/v3json core/api/v3rpc core/auth core/pki core/server internal/agent/... internal/cachefile
 		internal/cli/connect internal/config internal/daemonid internal/runtimetune internal/systemd internal/trustedexec` + clientLibraries, "the agent reaches members only as a client"},
+	{"internal/bench/fleet", "internal/agent internal/bench/... internal/testutil/cluster internal/testutil/program" + clientLibraries, "this separate program runs the agent's own code"},
 	{"internal/bench/...", "core/pki internal/bench/... internal/config" + clientLibraries, "benchmarks measure from outside"},
 	{"internal/cli/server", "core/server core/node core/node/etcddata internal/member internal/config internal/runtimetune internal/systemd", "the command only configures and runs a member"},
 	{"internal/cli/ctl internal/cli/ctlv2/...", `core/... internal/cli/connect internal/cli/ctl internal/cli/ctlv2/client internal/config internal/console

@@ -1,0 +1,150 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"syscall"
+	"time"
+)
+
+// withLeases runs an event, and reports the leases that it has cost beyond the expected number. A
+// lease that is marked as suspect counts as lost.
+func (f *fleet) withLeases(ctx context.Context, what string, expected int, event func() (*window, error)) error {
+	before, err := f.members.healthyLeases(ctx)
+	if err != nil {
+		return err
+	}
+	w, err := event()
+	if err != nil {
+		return err
+	}
+	after, err := f.members.healthyLeases(ctx)
+	if err != nil {
+		return err
+	}
+	lost := 0
+	for id := range before {
+		if !after[id] {
+			lost++
+		}
+	}
+	if lost < expected {
+		return fmt.Errorf("only %d of the %d vanished hosts have lost their leases: raise --lease-wait", lost, expected)
+	}
+	hosts := float64(f.agentCount())
+	f.report.describe(w)
+	f.report.note("requests per host: %s", w.counters.describeRequests(hosts))
+	f.report.add(
+		plain(what+": leases lost", float64(lost-expected), "").atMost(0),
+		plain(what+": password hashes", w.counters.hashes(), ""),
+		plain(what+": listings per host", w.counters.byMethod(callsMetric)["RangeStream"]/hosts, ""),
+		plain(what+": download per host", w.counters.sum(sentMetric)/hosts/1e3, "kB"),
+		plain(what+": CPU time of all members", w.serverCores()*w.length.Seconds(), "s"),
+	)
+	return nil
+}
+
+// killLeader kills the leader during the ordinary workload. A host counts as current once it has a
+// change of the common service that was made after the kill.
+func (f *fleet) killLeader(ctx context.Context) error {
+	const what = "leader killed"
+	leader, err := f.members.leader(ctx)
+	if err != nil {
+		return err
+	}
+	err = f.withLeases(ctx, what, 0, func() (*window, error) {
+		const delay = 300 * time.Millisecond // the leader must be dead before the change
+		marker := f.planSpecial(commonService, time.Second)
+		marker[0].At = delay
+		r, err := f.churn(ctx, f.leaseWait, append(f.plan(f.rate, f.leaseWait), marker...), func() error { return f.members.stop(ctx, leader, syscall.SIGKILL) })
+		if err != nil {
+			return nil, err
+		}
+		h, missing := r.latencies(commonService)
+		current := delay + h.Max()
+		if missing > 0 {
+			current = r.length + f.patience
+			f.report.note("%d hosts have not become current", missing)
+		}
+		f.report.add(plain(what+": time until all hosts are current", current.Seconds(), "s").atMost(15).during(r.window))
+		f.reportLatency(what+": change", r, ordinary, 0)
+		return r.window, nil
+	})
+	if err != nil {
+		return err
+	}
+	return f.members.revive(ctx)
+}
+
+// changeRole changes a role that no host has, during the ordinary workload.
+func (f *fleet) changeRole(ctx context.Context) error {
+	const what = "role changed"
+	return f.withLeases(ctx, what, 0, func() (*window, error) {
+		r, err := f.churn(ctx, f.leaseWait, f.plan(f.rate, f.leaseWait), func() error {
+			return f.members.run(ctx, "role add unrelated", "role grant-permission unrelated read /unrelated/ --prefix")
+		})
+		if err != nil {
+			return nil, err
+		}
+		f.reportLatency(what+": change", r, ordinary, 0)
+		return r.window, nil
+	})
+}
+
+// restartAgents restarts all real agents and light clients.
+func (f *fleet) restartAgents(ctx context.Context) error {
+	const what = "all agents restarted"
+	if err := f.pauseGC(ctx, 0); err != nil {
+		return err
+	}
+	return f.withLeases(ctx, what, 0, func() (*window, error) {
+		return f.measure(ctx, f.leaseWait, func() error {
+			began := time.Now()
+			// Spread the restarts over the generators, as each has only one thread.
+			hosts := slices.Clone(f.light)
+			f.random.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
+			err := together(ctx,
+				func() error {
+					return each(ctx, slices.Concat(f.real, f.probes), f.agents, func(a *realAgent) error { return a.restart(ctx) })
+				},
+				func() error {
+					return f.forLight(ctx, "restarted", hosts, f.restartAtOnce, "Restart", func(host int) any { return host })
+				})
+			if err != nil {
+				return err
+			}
+			if err := f.settle(ctx); err != nil {
+				return err
+			}
+			// Every host is registered again, so a lost lease has been replaced by now. The old
+			// one shows as lost once it has expired.
+			f.report.add(plain(what+": time until all hosts are current", time.Since(began).Seconds(), "s"))
+			return sleep(ctx, f.leaseWait)
+		})
+	})
+}
+
+// loseHosts cuts off a fifth of the hosts during the ordinary workload.
+func (f *fleet) loseHosts(ctx context.Context) error {
+	const what = "20 % of the hosts vanished"
+	var gone []int
+	for k := range min(f.hosts/5, len(f.light)) {
+		gone = append(gone, f.light[k*len(f.light)/min(f.hosts/5, len(f.light))])
+	}
+	return f.withLeases(ctx, what, len(gone), func() (*window, error) {
+		f.light = slices.DeleteFunc(f.light, func(host int) bool { _, found := slices.BinarySearch(gone, host); return found })
+		for _, host := range gone {
+			for _, i := range instancesOf(host, host+1) {
+				delete(f.truth, i)
+			}
+		}
+		f.changeable = slices.DeleteFunc(f.changeable, func(i instance) bool { _, exists := f.truth[i]; return !exists })
+		r, err := f.churn(ctx, f.leaseWait, f.plan(f.rate, f.leaseWait), func() error { return f.tellShards(ctx, "Vanish", gone) })
+		if err != nil {
+			return nil, err
+		}
+		f.reportLatency(what+": change", r, ordinary, 0)
+		return r.window, nil
+	})
+}

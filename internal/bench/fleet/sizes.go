@@ -1,0 +1,325 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+)
+
+// A growth is the part that grows one fleet through several sizes.
+type growth struct {
+	*fleet
+	used, whole *realAgent // probes in the two modes
+	baseline    float64    // an agent's memory with 1,000 instances, in MiB
+}
+
+func runFleet(ctx context.Context, o *options) error {
+	f, err := newFleet(o, "fleet")
+	if err != nil {
+		return err
+	}
+	defer f.close()
+	g, r := &growth{fleet: f}, o.report
+	r.beginTable(fmt.Sprintf("Simulated hosts, of which %d are real agents; --follow=%s, %s changes/s", o.agents, o.follow, number(o.rate)))
+	if !r.run(ctx, "baseline", "start", func() error { return g.start(ctx) }) {
+		return nil
+	}
+	if o.wants("baseline") {
+		r.run(ctx, "baseline", "memory", func() error { return g.measureBaseline(ctx) })
+	}
+	column := ""
+	for _, size := range o.sizes {
+		column = strconv.Itoa(size) + " hosts"
+		if !r.run(ctx, column, "grow", func() error { return g.grow(ctx, size) }) {
+			return nil
+		}
+		f.runPhases(ctx, column, []phase{
+			{"churn", g.measureChurn}, {"common", g.measureCommon}, {"large", g.measureLarge}, {"whole-disk", g.measureWholeDisk},
+			{"download", g.measureDownload}, {"idle", g.measureIdle},
+		})
+	}
+	f.runPhases(ctx, column, []phase{{"leader", f.killLeader}, {"role", f.changeRole}, {"restart", f.restartAgents}, {"vanish", f.loseHosts}})
+	return nil
+}
+
+type phase struct {
+	name string
+	run  func(context.Context) error
+}
+
+func (f *fleet) runPhases(ctx context.Context, column string, phases []phase) {
+	for _, p := range phases {
+		if f.wants(p.name) {
+			f.report.run(ctx, column, p.name, func() error {
+				if err := f.members.revive(ctx); err != nil { // an earlier phase may have failed
+					return err
+				}
+				return p.run(ctx)
+			})
+		}
+	}
+}
+
+// start starts a fleet with 1,000 instances.
+func (g *growth) start(ctx context.Context) (err error) {
+	if err := g.startEnrolling(ctx, slices.Max(g.sizes)); err != nil {
+		return err
+	}
+	if err := g.addExternal(ctx, slots(commonService, serviceSize)); err != nil {
+		return err
+	}
+	if err := g.addReal(ctx, nil); err != nil {
+		return err
+	}
+	if err := g.addLight(ctx, baselineHosts, g.atOnce); err != nil {
+		return err
+	}
+	for _, follow := range slices.Compact([]string{g.follow, followAll}) {
+		if g.whole, err = g.addProbe(ctx, follow, false); err != nil {
+			return err
+		}
+		if g.profiles != "" {
+			if _, err := g.addProbe(ctx, follow, true); err != nil {
+				return err
+			}
+		}
+	}
+	g.used = g.probes[0]
+	return g.settle(ctx)
+}
+
+// measureBaseline measures the agents' memory while their services change about as often as in the
+// largest fleet. A higher rate would inflate the baseline.
+func (g *growth) measureBaseline(ctx context.Context) error {
+	rate := g.rate * baselineHosts / float64(slices.Max(g.sizes))
+	if _, err := g.churn(ctx, g.churnTime, g.plan(rate, g.churnTime), nil); err != nil {
+		return err
+	}
+	median, largest, err := residentOf(g.real)
+	if err != nil {
+		return err
+	}
+	g.baseline = median
+	g.report.add(plain("agent's memory, median", median, "MiB"), plain("agent's memory, largest", largest, "MiB").atMost(45))
+	return nil
+}
+
+func residentOf(agents []*realAgent) (median, largest float64, err error) {
+	sizes := make([]float64, len(agents))
+	for i, a := range agents {
+		if sizes[i], err = a.resident(); err != nil {
+			return 0, 0, err
+		}
+	}
+	slices.Sort(sizes)
+	return sizes[len(sizes)/2], sizes[len(sizes)-1], nil
+}
+
+func (g *growth) grow(ctx context.Context, size int) error {
+	added := size - g.hosts
+	w, err := g.measure(ctx, time.Duration(min(added/200, 10))*time.Second, func() error { return g.addLight(ctx, size, g.atOnce) })
+	if err != nil {
+		return err
+	}
+	g.report.note("%v", w)
+	g.report.add(plain("instances", float64(firstInstance(size)), ""), plain("time to add the hosts", w.length.Seconds(), "s"))
+	if err := g.settle(ctx); err != nil {
+		return err
+	}
+	return sleep(ctx, g.settleTime)
+}
+
+// measureChurn measures the ordinary workload.
+func (g *growth) measureChurn(ctx context.Context) error {
+	disks, err := readDisks(slices.Concat(g.real, []*realAgent{g.whole}))
+	if err != nil {
+		return err
+	}
+	r, err := g.churn(ctx, g.churnTime, g.plan(g.rate, g.churnTime), nil)
+	if err != nil {
+		return err
+	}
+	g.report.describe(r.window)
+	g.report.note("requests/s per agent: %s", r.counters.describeRequests(float64(g.agentCount())*r.length.Seconds()))
+	g.report.add(
+		plain("churn: CPU of all members", r.serverCores(), "cores"),
+		plain("churn: CPU of the generators", r.generators, "cores"),
+	)
+	g.reportLatency("change", r, ordinary, 250*time.Millisecond)
+	median, largest, err := residentOf(g.real)
+	if err != nil {
+		return err
+	}
+	g.report.add(plain("agent's memory, median", median, "MiB"), plain("agent's memory, largest", largest, "MiB").atMost(45))
+	if g.baseline > 0 {
+		g.report.add(plain("agent's memory / that with 1,000 instances", median/g.baseline, "×").atMost(1.15))
+	}
+	whole, err := g.whole.resident()
+	if err != nil {
+		return err
+	}
+	g.report.add(plain("agent's memory under all", whole, "MiB").atMost(250))
+	daily, err := dailyWrites(disks[:len(g.real)], r.length)
+	if err != nil {
+		return err
+	}
+	// In a smaller fleet, the same rate changes each service more often.
+	writes := plain("agent's disk writes a day, mean", daily/1e6, "MB")
+	if g.hosts >= 10_000 {
+		writes = writes.atMost(100)
+	}
+	daily, err = dailyWrites(disks[len(g.real):], r.length)
+	g.report.add(writes, plain("agent's disk writes a day under all", daily/1e9, "GB"))
+	return err
+}
+
+// reportLatency reports the deliveries of one class of services. A limit of zero means no goal.
+func (f *fleet) reportLatency(what string, r *run, class service, limit time.Duration) {
+	all, missing := r.latencies(class)
+	onReal := histogramOf(r.real.Latencies[class])
+	f.report.note("%d deliveries, of which %d to real agents (p50 %s ms, p99 %s ms); slowest %s ms; writes began %s ms late (p99)",
+		all.Count(), onReal.Count(), number(millis(onReal.Quantile(0.5))), number(millis(onReal.Quantile(0.99))), number(millis(all.Max())), number(millis(r.late)))
+	p99 := plain(what+": p99", millis(all.Quantile(0.99)), "ms").during(r.window)
+	if all.Count() == 0 {
+		p99.value = millis(r.length + f.patience)
+	}
+	if limit > 0 {
+		p99 = p99.atMost(millis(limit))
+	}
+	f.report.add(
+		plain(what+": p50", millis(all.Quantile(0.5)), "ms").during(r.window), p99,
+		plain(what+": missing deliveries", float64(missing), "").atMost(0),
+		plain(what+": hosts that end up wrong", float64(r.wrong), "").atMost(0),
+	)
+}
+
+// measureSpecial changes a special service once a second, beside the ordinary workload.
+func (g *growth) measureSpecial(ctx context.Context, s service, what string, limit time.Duration) error {
+	r, err := g.churn(ctx, g.specialTime, append(g.plan(g.rate, g.specialTime), g.planSpecial(s, g.specialTime)...), nil)
+	if err != nil {
+		return err
+	}
+	g.report.describe(r.window)
+	g.reportLatency(what, r, s, limit)
+	return nil
+}
+
+func (g *growth) measureCommon(ctx context.Context) error {
+	return g.measureSpecial(ctx, commonService, "change of a service that every host follows", time.Second)
+}
+
+// measureLarge measures the large service. Only light clients follow it, because it fits in no DNS
+// answer.
+func (g *growth) measureLarge(ctx context.Context) error {
+	if _, exists := g.truth[instance{largeService, 0}]; !exists {
+		if err := g.addExternal(ctx, slots(largeService, largeSize)); err != nil {
+			return err
+		}
+		err := each(ctx, g.light[:min(len(g.light), g.largeFollowers)], 2, func(host int) error {
+			return g.shardOf(host).call(ctx, "Follow", hostSpec{Host: host, Used: []service{largeService}, Wait: g.patience}, &none{})
+		})
+		if err != nil {
+			return err
+		}
+		if err := g.settle(ctx); err != nil {
+			return err
+		}
+	}
+	return g.measureSpecial(ctx, largeService, "change of a service of 5,000 instances", 250*time.Millisecond)
+}
+
+func (g *growth) measureWholeDisk(ctx context.Context) error {
+	const rate = 20
+	disks, err := readDisks([]*realAgent{g.whole})
+	if err != nil {
+		return err
+	}
+	r, err := g.churn(ctx, g.diskTime, g.plan(rate, g.diskTime), nil)
+	if err != nil {
+		return err
+	}
+	daily, err := dailyWrites(disks, r.length)
+	if err == nil {
+		g.report.add(plain("agent's disk writes a day under all, 20 changes/s", daily/1e9, "GB").atMost(2))
+	}
+	return err
+}
+
+// measureDownload counts all bytes that an agent receives from its restart until it has been
+// answering for a while, including TLS.
+func (g *growth) measureDownload(ctx context.Context) error {
+	probes := slices.Compact([]*realAgent{g.used, g.whole})
+	err := each(ctx, probes, 2, func(a *realAgent) error {
+		a.downloaded.Store(0)
+		if err := a.restart(ctx); err != nil {
+			return err
+		}
+		// An agent answers from its file at once, so wait until its download has ended.
+		for before := int64(-1 << 20); a.downloaded.Load() == 0 || a.downloaded.Load()-before > 20_000; {
+			before = a.downloaded.Load()
+			if err := together(ctx, a.alive, func() error { return sleep(ctx, 3*time.Second) }); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	for _, a := range probes {
+		g.report.add(plain("download at an unchanged restart, "+a.name[len("agent-"):], float64(a.downloaded.Load())/1e3, "kB").atMost(100))
+	}
+	return nil
+}
+
+func (f *fleet) agentCount() int { return len(f.real) + len(f.probes) + len(f.light) }
+
+// measureIdle measures an idle fleet without history.
+func (g *growth) measureIdle(ctx context.Context) error {
+	if err := g.members.compact(ctx); err != nil {
+		return err
+	}
+	if err := g.pauseGC(ctx, g.garbage<<20); err != nil {
+		return err
+	}
+	if err := sleep(ctx, g.settleTime); err != nil {
+		return err
+	}
+	w, err := g.measure(ctx, g.idleTime, func() error { return sleep(ctx, g.idleTime) })
+	if err != nil {
+		return err
+	}
+	agentSeconds := float64(g.agentCount()) * w.length.Seconds()
+	g.report.describe(w)
+	g.report.note("requests/s per agent: %s", w.counters.describeRequests(agentSeconds))
+	g.report.add(
+		plain("idle: requests per agent", w.counters.sum(requestsMetric)/agentSeconds, "/s").atMost(0.15),
+		plain("idle: CPU of all members", w.serverCores(), "cores").atMost(0.6),
+		plain("idle: CPU of the generators", w.generators, "cores"),
+	)
+	var largest, generators float64
+	for _, m := range g.members.list {
+		resident, err := m.resident()
+		if err != nil {
+			return err
+		}
+		now, err := g.members.scrape(ctx, m)
+		if err != nil {
+			return err
+		}
+		g.report.note("%s: %.0f MiB resident, heap %.0f MiB, stacks %.0f MiB, %.0f goroutines, %.0f descriptors", m.name, resident,
+			now.sum("go_memstats_heap_alloc_bytes")/(1<<20), now.sum("go_memstats_stack_inuse_bytes")/(1<<20), now.sum("go_goroutines"), now.sum("process_open_fds"))
+		largest = max(largest, resident)
+	}
+	for _, s := range g.shards {
+		resident, err := s.resident()
+		if err != nil {
+			return err
+		}
+		generators += resident
+	}
+	g.report.add(plain("member's memory after compaction, largest", largest, "MiB").atMost(1280), plain("memory of the generators", generators, "MiB"))
+	return nil
+}

@@ -88,7 +88,7 @@ var layers = []rule{
 	{"recipes/...", "sdk recipes/internal/... internal/dispatch", "recipes need only the SDK"},
 	{"discovery", "sdk", "the registry needs only the SDK"},
 	{"internal/linkstate", "sdk discovery", "links, readers and commands share how links are stored"},
-	{"internal/follow/hub", "discovery discovery/catalog internal/linkstate", "the hub serves a catalog and knows no member"},
+	{"internal/follow/hub", "core/api/v3rpc core/machine discovery discovery/catalog internal/linkstate", "the hub serves a catalog and knows no listener"},
 	{"internal/forget", "sdk discovery/catalog", "commands and the HTTP API share how records are forgotten"},
 	{"discovery/httpapi", "sdk discovery discovery/catalog internal/forget internal/linkstate internal/httpx/httpstatus", "a remote caller can do no more than an SDK client"},
 	{"discovery/balance", "sdk discovery discovery/catalog", "a balancer chooses from the catalog"},
@@ -133,7 +133,7 @@ var layers = []rule{
 	{"cmd/muster", "internal/cli", "main only runs the root command"},
 
 	// Test support. No rule above lets the binary import it.
-	{"internal/testutil/...", "core/... internal/testutil/..." + clientLibraries, "test helpers know no command"},
+	{"internal/testutil/...", "core/... internal/follow/hub internal/testutil/..." + clientLibraries, "test helpers know no command"},
 	{"internal/test/... .", "", "these hold tests"},
 }
 

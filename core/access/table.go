@@ -162,5 +162,8 @@ func Methods() []Method {
 		{election, "Observe", Mounted, ServerStream, false},
 		{election, "Resign", Mounted, Unary, false},
 		{"musterpb.Queue", "Dispatch", Mounted, BidiStream, false},
+
+		// The handler checks the caller's permissions for each topic.
+		{"musterpb.Registry", "Follow", User, BidiStream, false},
 	}
 }

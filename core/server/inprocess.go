@@ -48,6 +48,9 @@ func (p InProcess) Stand(ctx context.Context) context.Context { return p.rpc.Str
 // caller's identity after users or roles change. See [v3rpc.Server.LongLivedContext].
 func (p InProcess) Lasting(ctx context.Context) context.Context { return p.rpc.LongLivedContext(ctx) }
 
+// Streams returns what a mounted gRPC stream needs to serve its caller from memory.
+func (p InProcess) Streams() v3rpc.Streams { return p.rpc.Streams() }
+
 // Owed returns the backlog of each watch stream on this member that watches prefix and has
 // undelivered events.
 func (p InProcess) Owed(prefix string) []watch.Backlog {

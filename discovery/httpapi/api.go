@@ -58,7 +58,8 @@ type Config struct {
 	// revisions than the source has are served from the store instead.
 	Await func(ctx context.Context, rev int64) error
 	// Owed, if not nil, returns one Debt for each client that has undelivered watch events. It
-	// covers the clients that watch the prefix directly on this member.
+	// covers the clients that watch the prefix directly on this member. It is called for the whole
+	// registry, and for the instance prefix of each awaited service.
 	Owed func(prefix string) []Debt
 	// Deaf, if not nil, returns the clients that do not notice when an instance is drained. These
 	// clients watch services on this member but do not read the override keys.

@@ -25,8 +25,18 @@ func hasOverrides(snap *catalog.Snapshot, names []catalog.ServiceName) bool {
 	})
 }
 
+// debts returns what is owed to the clients that watch the whole registry, and to those that follow
+// only some services, including one of the named ones.
+func (a *API) debts(names []catalog.ServiceName) []Debt {
+	debts := slices.Clone(a.cfg.Owed(discovery.Prefix))
+	for _, n := range names {
+		debts = append(debts, a.cfg.Owed(discovery.Ref{NS: n.NS, Svc: n.Name}.InstanceKey())...)
+	}
+	return debts
+}
+
 // awaitDelivery waits until all consumers of the services on this member (DNS, streams and direct
-// watchers) have been sent the changes up to a revision.
+// watchers) have been sent the changes up to a revision, and its followers have applied them.
 func (a *API) awaitDelivery(w http.ResponseWriter, q *http.Request) error {
 	names, err := parseServices(q.URL.Query()["service"])
 	if err != nil {
@@ -49,6 +59,10 @@ func (a *API) awaitDelivery(w http.ResponseWriter, q *http.Request) error {
 	if wait < 0 || wait > maxWait {
 		return httpx.Errorf(http.StatusBadRequest, "wait %q is out of range: use 0 to %d seconds", v.Get("wait"), maxWait)
 	}
+	defer a.pin(topicsOf(names...))()
+	if _, err := a.require(q.Context(), topicsOf(names...)...); err != nil {
+		return err
+	}
 	timeout := time.After(time.Duration(wait) * time.Second)
 	poll := time.NewTicker(deliveryPollInterval)
 	defer poll.Stop()
@@ -69,7 +83,7 @@ func (a *API) awaitDelivery(w http.ResponseWriter, q *http.Request) error {
 			if !notified { // the catalog has reached rev, but its consumers may still be behind
 				notified = true
 				a.hub.wake(names, false)
-				backlogs = a.cfg.Owed(discovery.Prefix)
+				backlogs = a.debts(names)
 			}
 			backlogs = slices.DeleteFunc(backlogs, Debt.Paid)
 			for _, d := range backlogs {

@@ -110,27 +110,3 @@ func (s *Stream) recv() (Frame, error) {
 	}
 	return f, nil
 }
-
-// SendFrame passes the messages of one frame to send. The frame is the concatenation of the parts.
-// Only one message is held in memory at a time, and send must not retain it.
-func SendFrame(send func(message []byte) error, parts ...[]byte) error {
-	buf := pieces.Get().(*[1 + MaxPieceBytes]byte)
-	defer pieces.Put(buf)
-	n := 1
-	for _, part := range parts {
-		for len(part) > 0 {
-			if n == len(buf) {
-				buf[0], n = 1, 1
-				if err := send(buf[:]); err != nil {
-					return err
-				}
-			}
-			copied := copy(buf[n:], part)
-			n, part = n+copied, part[copied:]
-		}
-	}
-	buf[0] = 0
-	return send(buf[:n])
-}
-
-var pieces = sync.Pool{New: func() any { return new([1 + MaxPieceBytes]byte) }}

@@ -26,7 +26,7 @@ const (
 	// Heartbeat is how often a member that has a quorum confirms that a stream is current.
 	Heartbeat = 5 * time.Second
 	// Silence is how long a client waits for a message before it gives up on the member.
-	Silence = 12 * time.Second
+	Silence = 10 * time.Second
 )
 
 // The limits of the protocol.
@@ -148,13 +148,14 @@ const (
 	// Delta changes the topic's state. A client must ignore it for a topic whose subscription has
 	// not been answered, because it then belongs to an earlier subscription.
 	Delta Mode = iota
-	// Complete replaces the topic's state. It may arrive at any time.
+	// Complete replaces the topic's state. The same frame may have deltas to that state.
 	Complete
 	// Unchanged confirms the state with the digest that the client offered. A client must ignore it
-	// if it no longer has the state with that digest.
+	// if it no longer has the state with that digest. If that state is slightly out of date, the
+	// same frame has the deltas that bring it up to date.
 	Unchanged
-	// Denied ends the subscription. It may arrive at any time. After a refusal for lack of
-	// permission, a client should subscribe again when Frame.Auth changes.
+	// Denied refuses the subscription. When the caller's permissions for the registry change, the
+	// member ends the stream, and the client should subscribe again on a new one.
 	Denied
 )
 
@@ -205,6 +206,9 @@ type Cluster struct {
 	// replicas yet, or the caller may not read them. Topics then have no records of other data
 	// centres.
 	LinksKnown bool
+	// Filtered is set if the caller may read only parts of the local registry. The base topic then
+	// lacks the namespaces and aliases of the other parts.
+	Filtered bool
 }
 
 // A Frame is a message from the member. It comes from one snapshot of the registry.

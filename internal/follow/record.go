@@ -2,7 +2,6 @@ package follow
 
 import (
 	"github.com/cespare/xxhash/v2"
-	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/internal/pbwire"
 )
@@ -25,7 +24,7 @@ const (
 	// Alias is one service's claim to an alias: NS, Svc, ID (the alias) and PolicyRev. The claim
 	// with the lowest PolicyRev holds the alias.
 	Alias
-	// Name is a service that exists: NS, Svc, Tags, Ports and HasInstances.
+	// Name is a service that exists: NS, Svc and Value (a catalog.ServiceSummary in JSON).
 	Name
 )
 
@@ -34,9 +33,6 @@ type Key struct {
 	Kind            RecordKind
 	DC, NS, Svc, ID string
 }
-
-// A Port is the name and protocol of a named endpoint.
-type Port struct{ Name, Proto string }
 
 // A Record is one element of a topic. The byte slices of a decoded record alias the input.
 type Record struct {
@@ -53,11 +49,6 @@ type Record struct {
 	Lost bool
 	// PolicyRev is the revision of the service's policy.
 	PolicyRev int64
-	// Tags and Ports hold the distinct tags and named endpoints of the service's instances, sorted.
-	// HasInstances is false for a service that has only a policy or workers.
-	Tags         []string
-	Ports        []Port
-	HasInstances bool
 	// Rev is the revision of the instance's last change. It may differ between members, so digests
 	// do not cover it.
 	Rev int64
@@ -80,9 +71,6 @@ const (
 	recordLost
 	recordPolicyRev
 	recordRev
-	recordTag
-	recordPort
-	recordHasInstances
 )
 
 // EmptyDigest is the digest of a topic without records. The digest of any other topic is the sum,
@@ -111,13 +99,6 @@ func (r *Record) Append(b []byte) (_ []byte, hash uint64) {
 	b = appendString(b, recordAddr, r.Addr)
 	b = pbwire.AppendBool(b, recordLost, r.Lost)
 	b = pbwire.AppendInt(b, recordPolicyRev, r.PolicyRev)
-	for _, tag := range r.Tags {
-		b = protowire.AppendString(protowire.AppendTag(b, recordTag, protowire.BytesType), tag)
-	}
-	for _, p := range r.Ports {
-		b = appendMessage(b, recordPort, func(b []byte) []byte { return appendString(appendString(b, 1, p.Name), 2, p.Proto) })
-	}
-	b = pbwire.AppendBool(b, recordHasInstances, r.HasInstances)
 	hash = xxhash.Sum64(b[start:])
 	return pbwire.AppendInt(b, recordRev, r.Rev), hash
 }
@@ -156,29 +137,8 @@ func DecodeRecord(b []byte) (r Record, err error) {
 			r.PolicyRev = int64(f.Uint)
 		case recordRev:
 			r.Rev = int64(f.Uint)
-		case recordTag:
-			r.Tags = append(r.Tags, string(f.Bytes))
-		case recordPort:
-			p, err := decodePort(f.Bytes)
-			r.Ports = append(r.Ports, p)
-			return err
-		case recordHasInstances:
-			r.HasInstances = f.Uint != 0
 		}
 		return nil
 	})
 	return r, err
-}
-
-func decodePort(b []byte) (p Port, err error) {
-	err = eachField(b, func(f pbwire.Field) error {
-		switch f.Num {
-		case 1:
-			p.Name = string(f.Bytes)
-		case 2:
-			p.Proto = string(f.Bytes)
-		}
-		return nil
-	})
-	return p, err
 }

@@ -56,6 +56,7 @@ const (
 	clusterDC
 	clusterLink
 	clusterLinksKnown
+	clusterFiltered
 )
 
 // The field numbers of links.
@@ -297,7 +298,7 @@ func (c *Cluster) append(b []byte) []byte {
 			return appendString(b, linkCursor, l.Cursor)
 		})
 	}
-	return pbwire.AppendBool(b, clusterLinksKnown, c.LinksKnown)
+	return pbwire.AppendBool(pbwire.AppendBool(b, clusterLinksKnown, c.LinksKnown), clusterFiltered, c.Filtered)
 }
 
 func decodeCluster(b []byte) (*Cluster, error) {
@@ -314,6 +315,8 @@ func decodeCluster(b []byte) (*Cluster, error) {
 			return err
 		case clusterLinksKnown:
 			c.LinksKnown = f.Uint != 0
+		case clusterFiltered:
+			c.Filtered = f.Uint != 0
 		}
 		return nil
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/httpapi"
 	"github.com/musterhq/muster/dnsserver"
+	"github.com/musterhq/muster/internal/follow/hub"
 	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/internal/linkstate"
 	recipeapi "github.com/musterhq/muster/recipes/httpapi"
@@ -22,12 +23,14 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// mountRegistry sets up the registry's HTTP API. It returns the catalog so that the DNS server can
-// use it too.
+// mountRegistry sets up the registry's HTTP API and its Follow stream. It returns the catalog so
+// that the DNS server can use it too.
 func mountRegistry(cfg *server.Config, zone string) *lazyCatalog {
 	cfg.SoughtKey = discovery.Prefix
 	index := &lazyCatalog{since: time.Now(), synced: make(chan struct{})}
 	log, metrics := cfg.Logger, cfg.Registry
+	followers := hub.New()
+	cfg.Services = append(cfg.Services, followers.Register)
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) (err error) {
 		client, err := openLocalClient(ctx, local, access.Part{Name: "registry", Reads: linkstate.Reserved})
 		if err != nil {
@@ -39,9 +42,13 @@ func mountRegistry(cfg *server.Config, zone string) *lazyCatalog {
 			return err
 		}
 		defer metrics.Unregister(links)
+		if err := metrics.Register(followers); err != nil {
+			return err
+		}
+		defer metrics.Unregister(followers)
 		api := httpapi.New(httpapi.Config{
 			Source: index, Client: client, Naming: discovery.Naming{Zone: zone}, Logger: log,
-			Permit: readAuthorizer(local), Stand: local.Stand, Await: index.await, Owed: watchBacklog(local), Deaf: legacyReaders(local), MaxStale: cache.DefaultMaxAge,
+			Permit: readAuthorizer(local), Stand: local.Stand, Await: index.await, Owed: undelivered(local, followers), Deaf: legacyReaders(local), MaxStale: cache.DefaultMaxAge,
 		})
 		if err := api.Include(recipeapi.OpenAPI()); err != nil {
 			return err
@@ -49,7 +56,10 @@ func mountRegistry(cfg *server.Config, zone string) *lazyCatalog {
 		if err := api.Mount(acceptReadOnlyTokens(local.Handle)); err != nil {
 			return err
 		}
-		return index.follow(ctx, local, catalog.Config{Client: client, Logger: log, OnChange: api.Changed})
+		return index.follow(ctx, local, followers, catalog.Config{Client: client, Logger: log, OnChange: func(ch catalog.Change) {
+			followers.Changed(ch)
+			api.Changed(ch)
+		}})
 	})
 	return index
 }
@@ -73,16 +83,6 @@ func suspectConfig(keep time.Duration) node.SuspectConfig {
 	return node.SuspectConfig{
 		Below: discovery.Leased(), Mark: discovery.SuspectMark, Keep: keep,
 		Breaker: lease.Breaker{Share: 0.15, Least: 20, Owners: 2},
-	}
-}
-
-func watchBacklog(local server.InProcess) func(string) []httpapi.Debt {
-	return func(prefix string) []httpapi.Debt {
-		var debts []httpapi.Debt
-		for _, d := range local.Owed(prefix) {
-			debts = append(debts, d)
-		}
-		return debts
 	}
 }
 
@@ -122,10 +122,10 @@ type lazyCatalog struct {
 	dns    atomic.Pointer[dnsserver.Server] // nil while DNS is not served
 }
 
-// follow keeps the catalog up to date until ctx is done. It first waits for the member to be ready.
-// Reading before that would fail for lack of a leader, and the retry backoff would then delay the
-// first sync.
-func (i *lazyCatalog) follow(ctx context.Context, local server.InProcess, cfg catalog.Config) error {
+// follow keeps the catalog up to date and serves it to followers until ctx is done. It first waits
+// for the member to be ready. Reading before that would fail for lack of a leader, and the retry
+// backoff would then delay the first sync.
+func (i *lazyCatalog) follow(ctx context.Context, local server.InProcess, followers *hub.Hub, cfg catalog.Config) error {
 	if local.WaitReady(ctx) != nil { // the member is stopping and logs the cause
 		<-ctx.Done()
 		return nil
@@ -139,6 +139,7 @@ func (i *lazyCatalog) follow(ctx context.Context, local server.InProcess, cfg ca
 	if _, err := services.WaitSynced(ctx); err == nil {
 		close(i.synced)
 		local.Serving()
+		followers.Run(ctx, services, hub.Local(local.Streams()))
 	}
 	<-ctx.Done()
 	return services.Close()

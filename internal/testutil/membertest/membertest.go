@@ -38,6 +38,19 @@ type Member struct {
 	listener atomic.Pointer[bufconn.Listener]
 	stop     func()
 	services []func(grpc.ServiceRegistrar)
+	mount    Mount
+}
+
+// A Mount is called at each start of a member. It returns a function that registers gRPC services,
+// and one that runs beside the member until its context ends.
+type Mount func() (register func(grpc.ServiceRegistrar), run func(context.Context, *v3rpc.Server))
+
+// OpenMounted is like Open, for services that need a background task.
+func OpenMounted(t *testing.T, mount Mount) *Member {
+	t.Helper()
+	m := &Member{mount: mount}
+	m.start(t, vfs.NewMem())
+	return m
 }
 
 // Open starts a member that stops when the test ends. The member serves the given gRPC services in
@@ -106,9 +119,14 @@ func (m *Member) start(t *testing.T, disk vfs.FS) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	services, run := m.services, func(context.Context, *v3rpc.Server) {}
+	if m.mount != nil {
+		services = make([]func(grpc.ServiceRegistrar), 1)
+		services[0], run = m.mount()
+	}
 	server, err := v3rpc.NewServer(v3rpc.Config{
 		Node: n, ReadLog: n.ReadLog, Budget: m.Budget, Users: users, Passwords: authn.NewGuard(authn.MinCost, slog.New(slog.DiscardHandler)),
-		Watch: v3rpc.NewWatchServer(v3rpc.WatchConfig{Hub: n.Hub(), Term: n.Term, View: n.View}), Services: m.services,
+		Watch: v3rpc.NewWatchServer(v3rpc.WatchConfig{Hub: n.Hub(), Term: n.Term, View: n.View}), Services: services,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -116,7 +134,11 @@ func (m *Member) start(t *testing.T, disk vfs.FS) {
 	listener := bufconn.Listen(1 << 20)
 	m.listener.Store(listener)
 	go func() { _ = server.Serve(listener) }()
+	running, stop := context.WithCancel(context.WithoutCancel(t.Context()))
+	var background sync.WaitGroup
 	m.stop = sync.OnceFunc(func() {
+		stop()
+		background.Wait()
 		server.Shutdown(context.WithoutCancel(t.Context()))
 		closeNode()
 	})
@@ -124,6 +146,7 @@ func (m *Member) start(t *testing.T, disk vfs.FS) {
 	for !n.View().History.Known() {
 		time.Sleep(time.Second)
 	}
+	background.Go(func() { run(running, server) })
 }
 
 // Dial connects to the member. It ignores the address.

@@ -1,0 +1,42 @@
+package v3rpc
+
+import (
+	"context"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/budget"
+)
+
+// Streams supports a stream of Config.Services that serves data from its own memory, and so must
+// itself check permissions and charge the memory budget. Except in ReadBarrier, each context must
+// be that of the stream.
+type Streams struct{ guard *guard }
+
+// Streams returns the support for mounted streams.
+func (s *Server) Streams() Streams { return Streams{s.guard} }
+
+// View returns the member's latest state.
+func (s Streams) View() *machine.View { return s.guard.node.View() }
+
+// ReadBarrier returns once View includes every write that was acknowledged before the call.
+func (s Streams) ReadBarrier(ctx context.Context) error { return s.guard.node.ReadBarrier(ctx) }
+
+// Permit returns the caller's permissions in v, or the status with which to end the stream. As for
+// a watch, the caller stays known after its token has expired, but not after its user has been
+// deleted or has a new password.
+func (Streams) Permit(ctx context.Context, v *machine.View) (machine.Permit, error) {
+	return permit(ctx, v)
+}
+
+// Tab returns the account of the memory that the stream holds for as long as its client wants.
+func (Streams) Tab(ctx context.Context) *budget.Tab { return tabOf(ctx) }
+
+// Reserve waits until the memory budget has room for n bytes that the stream is about to send, and
+// holds them until release is called. The stream is reset if its client stalls meanwhile.
+func (Streams) Reserve(ctx context.Context, n int) (release func(), err error) {
+	sender := senderOf(ctx)
+	if sender == nil {
+		return func() {}, nil
+	}
+	return sender.Release, budgetStatus(sender.Reserve(ctx, n))
+}

@@ -1,0 +1,46 @@
+package catalog
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/internal/follow"
+	"github.com/musterhq/muster/internal/retry"
+)
+
+func init() {
+	follow.Catalog.Settled = func(catalog any, fn func(any)) {
+		c := catalog.(*Catalog)
+		c.publishing.Lock()
+		defer c.publishing.Unlock()
+		fn(c.Snapshot())
+	}
+	follow.Catalog.AwaitLinks = func(ctx context.Context, c any, rev int64) error { return c.(*Catalog).awaitReplicas(ctx, rev) }
+	follow.Catalog.Replica = func(l any) (any, any) { return l.(Link).snap, l.(Link).cursor }
+	follow.Catalog.PolicyRev = func(v any) int64 { return v.(*ServiceView).policyRev }
+}
+
+// awaitReplicas blocks until the links are known and their replicas have reached revision rev. The
+// catalog must have a snapshot and follow links.
+func (c *Catalog) awaitReplicas(ctx context.Context, rev int64) error {
+	backoff := retry.Backoff{First: firstProgressDelay, Max: time.Second}
+	timer := time.NewTimer(backoff.Next())
+	defer timer.Stop()
+	for {
+		next, s := *c.next.Load(), c.Snapshot()
+		if s.LinksKnown() && !slices.ContainsFunc(s.Links(), func(l Link) bool { return l.snap.rev < rev }) {
+			return nil
+		}
+		select {
+		case <-next:
+		case <-timer.C:
+			if feed := c.linksFeed.Load(); feed != nil {
+				feed.Ask()
+			}
+			timer.Reset(backoff.Next())
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}

@@ -78,6 +78,7 @@ func (c counters) byMethod(name string) map[string]float64 {
 // describeRequests lists the most frequent requests, with their numbers divided by per.
 func (c counters) describeRequests(per float64) string {
 	sums := c.byMethod(requestsMetric)
+	maps.DeleteFunc(sums, func(_ string, n float64) bool { return n <= 0 })
 	methods := slices.SortedFunc(maps.Keys(sums), func(a, b string) int { return cmp.Or(cmp.Compare(sums[b], sums[a]), cmp.Compare(a, b)) })
 	var parts []string
 	for _, method := range methods[:min(len(methods), 7)] {

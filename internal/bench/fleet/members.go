@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -16,7 +17,10 @@ import (
 	"syscall"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/dialopt"
 	"github.com/musterhq/muster/internal/profile"
 	"github.com/musterhq/muster/sdk"
 )
@@ -27,6 +31,7 @@ type members struct {
 	list        []*member
 	admin       *sdk.Client
 	http        *http.Client
+	meter       meter
 	caFile      string
 	lease       int64 // of the instances that the driver registers
 }
@@ -40,7 +45,7 @@ type member struct {
 
 // startMembers starts the fleet's cluster. Each member gets the given flags.
 func (f *fleet) startMembers(ctx context.Context, flags ...string) error {
-	c := &members{binary: f.muster, dir: f.dir}
+	c := &members{binary: f.muster, dir: f.dir, meter: meter{requests: map[string]float64{}}}
 	f.members = c
 	for i := range 3 {
 		addrs, err := f.reserve(2)
@@ -102,8 +107,11 @@ func (c *members) connect(ctx context.Context) error {
 		return err
 	}
 	c.caFile, _, _ = p.Files()
-	c.http = &http.Client{Transport: &http.Transport{TLSClientConfig: config.Clone()}}
-	c.admin, err = sdk.Open(ctx, sdk.Config{Endpoints: c.endpoints(), TLS: config, Timeout: time.Minute})
+	c.http = &http.Client{Transport: &http.Transport{
+		TLSClientConfig: config.Clone(),
+		DialContext:     func(ctx context.Context, _, addr string) (net.Conn, error) { return c.meter.dial(ctx, addr) },
+	}}
+	c.admin, err = sdk.Open(dialopt.With(ctx, grpc.WithStatsHandler(&c.meter)), sdk.Config{Endpoints: c.endpoints(), TLS: config, Dial: c.meter.dial, Timeout: time.Minute})
 	return err
 }
 
@@ -214,9 +222,10 @@ func (c *members) scrape(ctx context.Context, m *member) (counters, error) {
 	return parseCounters(string(b)), err
 }
 
-// totals returns the sums of all members' counters, across restarts.
+// totals returns the sums of all members' counters, across restarts and without the driver's traffic.
 func (c *members) totals(ctx context.Context) (counters, error) {
-	sum := counters{}
+	// A page of metrics counts the request for it, but not its own bytes.
+	sum := counters{sentMetric: -float64(c.meter.received.Load())}
 	for _, m := range c.list {
 		sum.addTotals(m.earlier)
 		if m.pid() == 0 {
@@ -228,6 +237,8 @@ func (c *members) totals(ctx context.Context) (counters, error) {
 		}
 		sum.addTotals(now)
 	}
+	sum[receivedMetric] -= float64(c.meter.sent.Load())
+	c.meter.deductRequests(sum)
 	return sum, nil
 }
 

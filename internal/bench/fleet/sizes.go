@@ -161,7 +161,7 @@ func (g *growth) measureChurn(ctx context.Context) error {
 		return err
 	}
 	g.report.add(plain("agent's memory under all", whole, "MiB").atMost(250))
-	daily, err := dailyWrites(disks[:len(g.real)], r.length)
+	daily, err := dailyWrites(disks[:len(g.real)], g.churnTime)
 	if err != nil {
 		return err
 	}
@@ -170,7 +170,7 @@ func (g *growth) measureChurn(ctx context.Context) error {
 	if g.hosts >= 10_000 {
 		writes = writes.atMost(100)
 	}
-	daily, err = dailyWrites(disks[len(g.real):], r.length)
+	daily, err = dailyWrites(disks[len(g.real):], g.churnTime)
 	g.report.add(writes, plain("agent's disk writes a day under all", daily/1e9, "GB"))
 	return err
 }
@@ -236,11 +236,10 @@ func (g *growth) measureWholeDisk(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r, err := g.churn(ctx, g.diskTime, g.plan(rate, g.diskTime), nil)
-	if err != nil {
+	if _, err := g.churn(ctx, g.diskTime, g.plan(rate, g.diskTime), nil); err != nil {
 		return err
 	}
-	daily, err := dailyWrites(disks, r.length)
+	daily, err := dailyWrites(disks, g.diskTime)
 	if err == nil {
 		g.report.add(plain("agent's disk writes a day under all, 20 changes/s", daily/1e9, "GB").atMost(2))
 	}

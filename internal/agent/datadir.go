@@ -16,7 +16,7 @@ import (
 const lockFile = "lock"
 
 // stateFiles are patterns for the regular files in the data directory.
-var stateFiles = []string{"permits", "etcd-accounts", "*.ticket", "*.copy", "*.copy.far", "lease.json", "*-services.json"}
+var stateFiles = []string{"permits", "etcd-accounts", "*.ticket", "*.copy", "*.copy.far", "*.journal", "lease.json", "*-services.json"}
 
 // openDataDir creates and locks the data directory. If an entry has the name of a state file but
 // the wrong file type, openDataDir renames it.

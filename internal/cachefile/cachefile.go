@@ -1,27 +1,18 @@
-// Package cachefile reads and writes on-disk caches of store keys, for programs that start while
-// the store is unreachable. A file has three parts:
-//
-//	{"copy":1,"prefix":"/muster/v1/","revision":4711,"time":"2026-12-01T09:30:00Z","keys":2}
-//	<length><mvccpb.KeyValue> <length><mvccpb.KeyValue>
-//	<SHA-256 of the preceding bytes>
-//
-// The first line is the [Head], and the keys follow in order. Values are stored verbatim, so new
-// fields in them need no new file version. A file that differs in any way from the output of
-// [Write] is rejected entirely.
-//
-// All functions are safe for concurrent use.
 package cachefile
 
 import (
+	"bufio"
 	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash"
 	"io"
 	"iter"
 	"os"
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -37,6 +28,9 @@ const version = 1
 
 // maxSize limits the size of a readable file. It is enough for a million instances.
 const maxSize = 1 << 30
+
+// maxHead limits the length of the first line.
+const maxHead = 16 << 20
 
 // Head describes the contents of a cache file.
 type Head struct {
@@ -57,99 +51,222 @@ func unusable(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrUnusable, fmt.Sprintf(format, args...))
 }
 
-// Write atomically replaces the file at path and returns its size. It sets head.Version.
+// Write atomically replaces the copy at path and returns its size. It sets head.Version and
+// head.Keys. The keys must be sorted.
 func Write(path string, head Head, keys iter.Seq[sdk.KV]) (size int64, err error) {
-	head.Version = version
-	err = atomicfile.Replace(path, func(file io.Writer) error {
-		sum := sha256.New()
-		w := io.MultiWriter(file, sum)
-		put := func(b []byte) error {
-			n, err := w.Write(b)
-			size += int64(n)
-			return err
+	c, err := Create(path, head.Prefix, func(add func(sdk.KV) error) (Head, error) {
+		for kv := range keys {
+			if err := add(kv); err != nil {
+				return head, err
+			}
 		}
-		first, err := json.Marshal(head)
+		return head, nil
+	})
+	if err != nil {
+		return 0, err
+	}
+	return c.baseSize, nil
+}
+
+// Create atomically replaces the copy at path. The function fill adds the keys in order, and then
+// returns their revision, time and identity. If it fails, the previous copy stays.
+func Create(path, prefix string, fill func(add func(sdk.KV) error) (Head, error)) (*Copy, error) {
+	// The head is known last, so the file begins with room for the longest possible one.
+	quoted, err := json.Marshal(prefix)
+	if err != nil {
+		return nil, err
+	}
+	line := append(bytes.Repeat([]byte(" "), len(quoted)+240), '\n')
+	c := &Copy{path: path, baseSize: int64(len(line)) + sha256.Size}
+	seal := func() error {
+		first, err := json.Marshal(c.head)
 		if err != nil {
 			return err
 		}
-		if err := put(append(first, '\n')); err != nil {
+		copy(line, first)
+		c.sum, err = sealBase(path+".tmp", line)
+		return err
+	}
+	err = atomicfile.Write(path, atomicfile.Options{BeforeRename: seal}, func(w io.Writer) error {
+		if _, err := w.Write(line); err != nil {
 			return err
 		}
-		var record []byte
-		for kv := range keys {
-			m := mvccpb.KeyValue{
-				Key: []byte(kv.Key), Value: kv.Value, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version, Lease: kv.Lease,
-			}
-			record = binary.AppendUvarint(record[:0], uint64(proto.Size(&m)))
-			if record, err = (proto.MarshalOptions{UseCachedSize: true}).MarshalAppend(record, &m); err != nil {
-				return err
-			}
-			if err := put(record); err != nil {
-				return err
-			}
-		}
-		_, err = file.Write(sum.Sum(nil))
+		b := baseWriter{w: w}
+		c.head, err = fill(b.add)
+		c.head.Version, c.head.Prefix, c.head.Keys = version, prefix, b.keys
+		c.baseSize += b.size
 		return err
 	})
-	return size, err
+	if err != nil {
+		return nil, err
+	}
+	c.journal = NewJournal(path+JournalSuffix, c.sum)
+	return c, nil
 }
 
-// Read returns the contents of the file at path, which must cache the given prefix.
+// sealBase writes the first line of a base file and appends the checksum.
+func sealBase(path string, line []byte) (sum [sha256.Size]byte, err error) {
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err != nil {
+		return sum, err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	if _, err := f.WriteAt(line, 0); err != nil {
+		return sum, err
+	}
+	h := sha256.New()
+	size, err := io.Copy(h, io.NewSectionReader(f, 0, maxSize))
+	if err != nil {
+		return sum, err
+	}
+	if size > maxSize-sha256.Size {
+		return sum, fmt.Errorf("the keys take more than the %d bytes that a cache file can hold", maxSize)
+	}
+	if _, err := f.WriteAt(h.Sum(sum[:0]), size); err != nil {
+		return sum, err
+	}
+	return sum, f.Sync()
+}
+
+// A baseWriter encodes the keys of a base file.
+type baseWriter struct {
+	w      io.Writer
+	record []byte
+	last   string
+	keys   int
+	size   int64
+}
+
+func (b *baseWriter) add(kv sdk.KV) error {
+	if b.keys > 0 && kv.Key <= b.last {
+		return errors.New("the keys are not sorted")
+	}
+	m := toProto(kv)
+	m.Key = []byte(kv.Key)
+	var err error
+	b.record = binary.AppendUvarint(b.record[:0], uint64(proto.Size(m)))
+	if b.record, err = (proto.MarshalOptions{UseCachedSize: true}).MarshalAppend(b.record, m); err != nil {
+		return err
+	}
+	b.last, b.keys, b.size = kv.Key, b.keys+1, b.size+int64(len(b.record))
+	_, err = b.w.Write(b.record)
+	return err
+}
+
+// toProto converts all of kv but its key.
+func toProto(kv sdk.KV) *mvccpb.KeyValue {
+	return &mvccpb.KeyValue{Value: kv.Value, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
+}
+
+// FromProto converts a key of the etcd API.
+func FromProto(m *mvccpb.KeyValue) sdk.KV {
+	return sdk.KV{
+		Key: string(m.GetKey()), Value: m.GetValue(), CreateRevision: m.GetCreateRevision(), ModRevision: m.GetModRevision(), Version: m.GetVersion(), Lease: m.GetLease(),
+	}
+}
+
+// A baseReader reads a base file from start to end.
+type baseReader struct {
+	file   *os.File
+	size   int64
+	head   Head
+	r      *bufio.Reader // ends before the checksum
+	hash   hash.Hash
+	record []byte
+	m      mvccpb.KeyValue
+}
+
+// openBase reads the head of a base file. The caller must close the reader's file.
+func openBase(path string) (*baseReader, error) {
+	f, size, err := openRegular(path, maxSize)
+	if err != nil {
+		return nil, err
+	}
+	b := &baseReader{file: f, size: size, hash: sha256.New()}
+	b.r = bufio.NewReaderSize(io.TeeReader(io.LimitReader(f, size-sha256.Size), b.hash), int(min(size, 64<<10)))
+	if err := b.readHead(); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return b, nil
+}
+
+func (b *baseReader) readHead() error {
+	var first []byte
+	err := bufio.ErrBufferFull
+	for errors.Is(err, bufio.ErrBufferFull) && len(first) < maxHead {
+		var part []byte
+		part, err = b.r.ReadSlice('\n')
+		first = append(first, part...)
+	}
+	switch {
+	case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, bufio.ErrBufferFull):
+		return err
+	case err != nil || json.Unmarshal(first, &b.head) != nil || b.head.Version == 0:
+		return unusable("it is damaged, or not a cache file")
+	case b.head.Version != version:
+		return unusable("the file was written by another release, in format version %d", b.head.Version)
+	}
+	return nil
+}
+
+// next returns the next key. Its value is newly allocated.
+func (b *baseReader) next() (sdk.KV, error) {
+	size, err := binary.ReadUvarint(b.r)
+	if err != nil || size > uint64(b.size) { //nolint:gosec // a file's size is not negative
+		return sdk.KV{}, unusable("a key is truncated")
+	}
+	b.record = slices.Grow(b.record[:0], int(size))[:size] //nolint:gosec // checked above
+	if _, err := io.ReadFull(b.r, b.record); err != nil {
+		return sdk.KV{}, unusable("a key is truncated: %v", err)
+	}
+	if err := proto.Unmarshal(b.record, &b.m); err != nil {
+		return sdk.KV{}, unusable("a key can't be read: %v", err)
+	}
+	return FromProto(&b.m), nil
+}
+
+// verify reads the rest of the file and checks its checksum. It returns the checksum and the number
+// of bytes that it has skipped.
+func (b *baseReader) verify() (sum [sha256.Size]byte, skipped int64, err error) {
+	if skipped, err = io.Copy(io.Discard, b.r); err != nil {
+		return sum, 0, err
+	}
+	if _, err := io.ReadFull(b.file, sum[:]); err != nil || !bytes.Equal(sum[:], b.hash.Sum(nil)) {
+		return sum, 0, unusable("the file is damaged: its checksum is wrong")
+	}
+	return sum, skipped, nil
+}
+
+// Read returns the contents of the copy at path, which must cache the given prefix. To read a large
+// copy without holding it in memory, use [Open].
 func Read(path, prefix string) (Head, []sdk.KV, error) {
 	head, keys, err := ReadAny(path)
 	if err == nil && head.Prefix != prefix {
-		return head, nil, unusable("the file caches a different prefix, %q", head.Prefix)
+		return head, nil, OtherPrefix(head)
 	}
 	return head, keys, err
+}
+
+// OtherPrefix returns the error for a copy that caches another prefix than the expected one.
+func OtherPrefix(head Head) error {
+	return unusable("the file caches a different prefix, %q", head.Prefix)
 }
 
 // ReadAny is like Read but accepts any prefix.
 func ReadAny(path string) (Head, []sdk.KV, error) {
-	var head Head
-	info, err := os.Stat(path)
+	c, err := Open(path)
 	if err != nil {
-		return head, nil, err
+		return Head{}, nil, err
 	}
-	if !info.Mode().IsRegular() || info.Size() > maxSize {
-		return head, nil, unusable("it is not a cache file")
-	}
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return head, nil, err
-	}
-	first, _, found := bytes.Cut(data, []byte("\n"))
-	if !found || json.Unmarshal(first, &head) != nil || head.Version == 0 {
-		return head, nil, unusable("it is damaged, or not a cache file")
-	}
-	if head.Version != version {
-		return head, nil, unusable("the file was written by another release, in format version %d", head.Version)
-	}
-	end := len(data) - sha256.Size
-	if end <= len(first) || sha256.Sum256(data[:end]) != [sha256.Size]byte(data[end:]) {
-		return head, nil, unusable("the file is damaged: its checksum is wrong")
-	}
-	keys, err := decodeKeys(data[len(first)+1:end], head.Keys)
-	return head, keys, err
-}
-
-func decodeKeys(data []byte, n int) ([]sdk.KV, error) {
 	var keys []sdk.KV
-	for len(data) > 0 {
-		size, skip := binary.Uvarint(data)
-		if skip <= 0 || size > uint64(len(data)-skip) {
-			return nil, unusable("a key is truncated")
-		}
-		var m mvccpb.KeyValue
-		if err := proto.Unmarshal(data[skip:skip+int(size)], &m); err != nil {
-			return nil, unusable("a key can't be read: %v", err)
-		}
-		data = data[skip+int(size):]
-		keys = append(keys, sdk.KV{
-			Key: string(m.GetKey()), Value: m.GetValue(), CreateRevision: m.GetCreateRevision(), ModRevision: m.GetModRevision(), Version: m.GetVersion(), Lease: m.GetLease(),
-		})
+	err = c.Each(nil, func(kv sdk.KV) error {
+		keys = append(keys, kv)
+		return nil
+	})
+	if err != nil {
+		return Head{}, nil, err
 	}
-	if len(keys) != n {
-		return nil, unusable("the file has %d keys, expected %d", len(keys), n)
-	}
-	return keys, nil
+	head := c.Head()
+	head.Keys = len(keys)
+	return head, keys, nil
 }

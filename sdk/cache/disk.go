@@ -1,11 +1,15 @@
 package cache
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,160 +21,309 @@ import (
 const (
 	// saveEvery is how often the feed checks whether the file needs writing.
 	saveEvery = 2 * time.Second
-	// saveRate limits writes to the file, in bytes per second.
-	saveRate = 1 << 20
-	// confirmEvery is how often an unchanged cache is saved to update the file's timestamp.
-	confirmEvery = time.Minute
+	// retryRate limits the attempts to write a whole file after a failure, in bytes per second.
+	retryRate = 1 << 20
+	// The timestamp of an unchanged cache is updated 20 times within Config.MaxAge, at an interval
+	// within these bounds. After a crash, the data looks older than it is by at most that interval.
+	minConfirmEvery, maxConfirmEvery = time.Minute, 5 * time.Minute
+	// mergeOnClose is the size up to which Close folds the journal into the base file, which is all
+	// that earlier releases read.
+	mergeOnClose = 4 << 20
 	// asideSuffix is appended to the name of an unusable cache file to move it out of the way.
 	asideSuffix = ".unusable"
 )
 
-// diskCache saves a feed's keys to Config.File.
+// diskCache saves a feed's keys to Config.File. It keeps only the unsaved changes in memory, so a
+// file that has been lost can be replaced only by listing the prefix again.
 type diskCache struct {
 	path, prefix  string
 	maxAge        time.Duration
 	log           *slog.Logger
 	lastConfirmed func() time.Time
-	// The keys to save. This Cache is only a container and has no feed of its own.
-	keys *Cache
+	relist        func()        // asks the feed for a full listing
+	wake          chan struct{} // asks for a save before the next tick
 
-	readErr  error                 // why the file could not be used at startup and was moved aside
-	writeErr atomic.Pointer[error] // why the last write failed
+	readErr   error                 // why the file could not be used at startup and was moved aside
+	writeErr  atomic.Pointer[error] // why the last write failed
+	inListing atomic.Bool           // the feed is listing the prefix
 
-	mu struct { // held while the file is written
+	// busy is a channel used as a lock, so that the feed can give up on a disk that hangs. It guards
+	// the files and the next four fields.
+	busy      chan struct{}
+	copy      *cachefile.Copy // nil if there is no usable file
+	listing   int             // the listing from which copy descends; see unsaved.listing
+	retryAt   time.Time       // the earliest time of the next attempt to write a whole file
+	replacing int             // the listing that repair has asked for
+
+	mu struct {
 		sync.Mutex
-		view *View     // the last view written
-		at   time.Time // the timestamp in the file
-		next time.Time // the earliest time of the next write
+		unsaved
 	}
 }
 
 // openFile loads Config.File into m. It returns the mirror that the feed must update from then on.
-// That mirror applies each update both to m and to the set of keys that is saved to the file.
+// That mirror applies each update both to m and to the file.
 func (f *Feed) openFile(m Mirror) Mirror {
-	own, isCache := m.(mirror)
-	if !isCache {
-		own = mirror{newCache()}
+	d := &diskCache{
+		path: f.cfg.File, prefix: f.cfg.Prefix, maxAge: f.cfg.MaxAge, log: f.cfg.Logger, lastConfirmed: f.lastConfirmed,
+		relist: func() { signal(f.resync) }, wake: make(chan struct{}, 1), busy: make(chan struct{}, 1),
 	}
-	f.file = &diskCache{path: f.cfg.File, prefix: f.cfg.Prefix, maxAge: f.cfg.MaxAge, log: f.cfg.Logger, lastConfirmed: f.lastConfirmed, keys: own.Cache}
-	f.keys = own.Cache
-	if head, keys, ok := f.file.read(); ok {
+	f.file = d
+	if head, ok := d.load(m); ok {
 		f.mu.confirmed = head.Time
-		load(m, keys)
 		f.setIdentity(head.Identity)
-		remember(m, head)
-		if !isCache {
-			load(own, keys)
-			remember(own, head)
+		if r, ok := m.(Rememberer); ok {
+			r.Remember(head.Revision, head.Time)
+		} else {
+			m.Commit(head.Revision)
 		}
 	}
-	if isCache {
-		return m
+	return &recorder{next: m, feed: f, disk: d}
+}
+
+// load applies the keys of the file to m, without committing them.
+func (d *diskCache) load(m Mirror) (head cachefile.Head, ok bool) {
+	now, keys := time.Now(), 0
+	c, err := cachefile.Open(d.path)
+	if err == nil {
+		switch head = c.Head(); {
+		case head.Prefix != d.prefix:
+			err = cachefile.OtherPrefix(head)
+		case now.Sub(head.Time) > d.maxAge:
+			d.log.Warn("the cache file is too old to be used", "file", d.path, "time", head.Time, "limit", d.maxAge)
+			return head, false
+		default:
+			m.Begin(true)
+			err = c.Each(nil, func(kv sdk.KV) error {
+				keys++
+				m.Apply(sdk.Event{Type: sdk.Put, KV: kv})
+				return nil
+			})
+		}
 	}
-	return teeMirror{m, own}
-}
-
-func load(m Mirror, keys []sdk.KV) {
-	m.Begin(true)
-	for _, kv := range keys {
-		m.Apply(sdk.Event{Type: sdk.Put, KV: kv})
-	}
-}
-
-func remember(m Mirror, head cachefile.Head) {
-	if r, ok := m.(Rememberer); ok {
-		r.Remember(head.Revision, head.Time)
-		return
-	}
-	m.Commit(head.Revision)
-}
-
-type teeMirror struct{ first, second Mirror }
-
-func (b teeMirror) Begin(reset bool) {
-	b.first.Begin(reset)
-	b.second.Begin(reset)
-}
-
-func (b teeMirror) Apply(ev sdk.Event) {
-	b.first.Apply(ev)
-	b.second.Apply(ev)
-}
-
-func (b teeMirror) Commit(rev int64) {
-	b.first.Commit(rev)
-	b.second.Commit(rev)
-}
-
-func (k *diskCache) read() (cachefile.Head, []sdk.KV, bool) {
-	head, keys, err := cachefile.Read(k.path, k.prefix)
-	now := time.Now()
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return head, nil, false
+		return head, false
 	case errors.Is(err, cachefile.ErrUnusable):
-		aside := k.path + asideSuffix
-		k.readErr = err
-		k.log.Warn("the cache file is unusable; moving it aside", "file", k.path, "now", aside, "error", err)
-		if err := os.Rename(k.path, aside); err != nil {
-			k.log.Warn("cannot move the cache file aside; it will be overwritten", "file", k.path, "error", err)
+		d.readErr = err
+		d.log.Warn("the cache file is unusable; moving it aside", "file", d.path, "now", d.path+asideSuffix, "error", err)
+		if err := cachefile.SetAside(d.path, asideSuffix); err != nil {
+			d.log.Warn("cannot move the cache file aside; it will be overwritten", "file", d.path, "error", err)
 		}
-		return head, nil, false
+		return head, false
 	case err != nil:
-		k.log.Warn("cannot read the cache file", "file", k.path, "error", err)
-		k.writeErr.Store(&err) // report the error until a write replaces the file
-		return head, nil, false
-	case now.Sub(head.Time) > k.maxAge:
-		k.log.Warn("the cache file is too old to be used", "file", k.path, "time", head.Time, "limit", k.maxAge)
-		return head, nil, false
+		d.log.Warn("cannot read the cache file", "file", d.path, "error", err)
+		d.writeErr.Store(&err) // report the error until a write replaces the file
+		return head, false
 	case head.Time.After(now):
-		k.log.Warn("the cache file's timestamp is in the future; counting its age from now", "file", k.path, "time", head.Time)
+		d.log.Warn("the cache file's timestamp is in the future; counting its age from now", "file", d.path, "time", head.Time)
 		head.Time = now
 	}
-	k.log.Info("serving the cache file until the store has been read", "file", k.path, "keys", len(keys), "revision", head.Revision, "time", head.Time)
-	return head, keys, true
+	d.log.Info("serving the cache file until the store has been read", "file", d.path, "keys", keys, "revision", head.Revision, "time", head.Time)
+	d.copy, d.mu.listedSize = c, c.Size()
+	return head, true
 }
 
-// save writes the cache file if it is outdated. Writes are rate-limited, except when the feed is
-// closing, which the caller indicates by passing true.
-func (k *diskCache) save(end bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	// Read the confirmation time before taking the view, so that the view is at least as recent as
-	// that time.
-	at := k.lastConfirmed()
-	view := k.keys.View()
-	if view == nil || view.fromFile {
-		return // the keys have not been loaded from the store yet
+// maxDiskWait is how long the feed waits for the disk before it continues without the file.
+const maxDiskWait = 10 * time.Second
+
+// tryLock takes the lock d.busy, unless the disk seems to hang.
+func (d *diskCache) tryLock() bool {
+	select {
+	case d.busy <- struct{}{}:
+		return true
+	case <-time.After(maxDiskWait):
+		return false
 	}
-	changed := k.mu.view == nil || k.mu.view.keys != view.keys
-	due := changed || at.Sub(k.mu.at) >= confirmEvery || end && at.After(k.mu.at)
-	if !due || !end && time.Now().Before(k.mu.next) {
-		return
-	}
-	head := cachefile.Head{Prefix: k.prefix, Revision: view.Rev(), Time: at.Round(0).UTC(), Keys: view.Len(), Identity: view.identity}
-	size, err := cachefile.Write(k.path, head, view.List(""))
-	k.mu.next = time.Now().Add(time.Duration(size) * time.Second / saveRate)
-	if err != nil {
-		if k.writeErr.Swap(&err) == nil {
-			k.log.Warn("cannot write the cache file; after a restart during a store outage, cached data would be stale or missing", "file", k.path, "error", err)
+}
+
+func (d *diskCache) unlock() { <-d.busy }
+
+// run keeps the file up to date until ctx ends.
+func (d *diskCache) run(ctx context.Context) {
+	tick := time.NewTicker(saveEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		case <-d.wake:
 		}
+		d.save(false)
+	}
+}
+
+// save brings the file up to date. The argument is true if the feed is closing.
+func (d *diskCache) save(end bool) {
+	d.busy <- struct{}{}
+	defer d.unlock()
+	switch d.flush(end) {
+	case upToDate:
+		d.tidy(end)
+	case lost:
+		if !end {
+			d.repair()
+		}
+	case behind:
+	}
+}
+
+// A fileState says how the file relates to the mirror.
+type fileState int
+
+const (
+	upToDate fileState = iota
+	behind             // a later write can bring it up to date
+	lost               // only a listing can bring it up to date
+)
+
+// flush writes the unsaved changes. If force is set, it also writes any newer timestamp.
+func (d *diskCache) flush(force bool) fileState {
+	// Read the confirmation time before taking the changes, so that they are at least as recent as
+	// that time.
+	at := d.lastConfirmed()
+	d.mu.Lock()
+	u := d.mu.unsaved
+	d.mu.changes, d.mu.size = nil, 0
+	d.mu.Unlock()
+	if !u.live {
+		return behind // the keys have not been loaded from the store yet
+	}
+	if u.small != nil {
+		d.report(d.create(u.listing, func(add func(sdk.KV) error) (cachefile.Head, error) { return u.small.head, addAll(u.small.keys, add) }))
+	}
+	if d.copy == nil || d.listing != u.listing {
+		if u.small == nil {
+			return lost
+		}
+		d.putBack(u)
+		return behind
+	}
+	if len(u.changes) == 0 && !d.timestampDue(u.rev, at, force) {
+		return upToDate
+	}
+	if saved := d.copy.Head().Time; saved.After(at) && !saved.After(time.Now()) {
+		at = saved // a listing was committed after the confirmation time was read
+	}
+	err := d.copy.Append(u.rev, at, slices.SortedFunc(maps.Values(u.changes), compareEvents))
+	if d.report(err); d.copy == nil {
+		return lost
+	}
+	if err != nil {
+		d.putBack(u)
+		return behind
+	}
+	return upToDate
+}
+
+func compareEvents(a, b sdk.Event) int { return strings.Compare(a.KV.Key, b.KV.Key) }
+
+// timestampDue reports whether to record that the unchanged keys were current at the given time.
+func (d *diskCache) timestampDue(rev int64, at time.Time, force bool) bool {
+	head, now := d.copy.Head(), time.Now()
+	switch {
+	case head.Time.After(now): // the clock was set back
+		return true
+	case force:
+		return at.After(head.Time) || rev != head.Revision
+	}
+	every := min(max(d.maxAge/20, minConfirmEvery), maxConfirmEvery)
+	// After a failure, a write also shows whether the disk works again.
+	return at.After(head.Time) && (now.Sub(head.Time) >= every || d.writeErr.Load() != nil && !now.Before(d.retryAt))
+}
+
+func addAll(keys []sdk.KV, add func(sdk.KV) error) error {
+	for _, kv := range keys {
+		if err := add(kv); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// create replaces the file with the result of the given listing.
+func (d *diskCache) create(listing int, fill func(add func(sdk.KV) error) (cachefile.Head, error)) error {
+	c, err := cachefile.Create(d.path, d.prefix, fill)
+	if err != nil {
+		return err
+	}
+	d.copy, d.listing = c, listing
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.mu.listing == listing {
+		d.mu.small = nil
+	}
+	return nil
+}
+
+// tidy folds the journal into the base file if that is due.
+func (d *diskCache) tidy(end bool) {
+	switch {
+	case !end && d.copy.Outgrown() && !time.Now().Before(d.retryAt):
+		err := d.copy.Merge()
+		if err != nil {
+			d.delayRetry(d.copy.Size())
+		}
+		d.report(err)
+	case end && !d.copy.Merged():
+		if d.copy.Size() > mergeOnClose || d.copy.Merge() != nil {
+			d.report(d.copy.Sync())
+		}
+	}
+}
+
+func (d *diskCache) delayRetry(size int64) {
+	d.retryAt = time.Now().Add(time.Duration(size) * time.Second / retryRate)
+}
+
+// repair asks for a listing to replace a lost file. It first checks that the disk has room for the
+// file, so that a full disk causes no load on the store.
+func (d *diskCache) repair() {
+	d.mu.Lock()
+	size, listing := d.mu.listedSize, d.mu.listing
+	d.mu.Unlock()
+	if d.inListing.Load() || d.replacing > listing || time.Now().Before(d.retryAt) {
 		return
 	}
-	if k.writeErr.Swap(nil) != nil {
-		k.log.Info("the cache file is writable again", "file", k.path)
+	if err := cachefile.Probe(d.path, size); err != nil {
+		d.delayRetry(size)
+		d.report(err)
+		return
 	}
-	k.mu.view, k.mu.at = view, at
+	// Wait longer, in case the disk passes the probe but keeps failing otherwise.
+	d.delayRetry(4 * size)
+	d.log.Info("listing the prefix again to replace the cache file", "file", d.path)
+	d.replacing = listing + 1
+	d.relist()
+}
+
+// report records the result of a write, and forgets a file that turns out to be unusable.
+func (d *diskCache) report(err error) {
+	if errors.Is(err, cachefile.ErrChanged) || errors.Is(err, cachefile.ErrUnusable) {
+		d.copy = nil
+	}
+	d.setError(err)
+}
+
+func (d *diskCache) setError(err error) {
+	if err == nil {
+		if d.writeErr.Swap(nil) != nil {
+			d.log.Info("the cache file is writable again", "file", d.path)
+		}
+	} else if d.writeErr.Swap(&err) == nil {
+		d.log.Warn("cannot write the cache file; after a restart during a store outage, cached data would be stale or missing", "file", d.path, "error", err)
+	}
 }
 
 // problem implements [Feed.FileError]. A damaged file is reported until the operator deletes it.
-func (k *diskCache) problem() error {
-	if err := k.writeErr.Load(); err != nil {
-		return fmt.Errorf("%s is not up to date (%w), so after a restart during a store outage, cached data would be stale or missing: check the disk", k.path, *err)
+func (d *diskCache) problem() error {
+	if err := d.writeErr.Load(); err != nil {
+		return fmt.Errorf("%s is not up to date (%w), so after a restart during a store outage, cached data would be stale or missing: check the disk", d.path, *err)
 	}
-	if k.readErr != nil {
-		if _, err := os.Lstat(k.path + asideSuffix); err == nil {
-			return fmt.Errorf("%s was unusable at startup and has been renamed (%w): check the disk, then delete %s", k.path, k.readErr, k.path+asideSuffix)
+	if d.readErr != nil {
+		if _, err := os.Lstat(d.path + asideSuffix); err == nil {
+			return fmt.Errorf("%s was unusable at startup and has been renamed (%w): check the disk, then delete %s", d.path, d.readErr, d.path+asideSuffix)
 		}
 	}
 	return nil

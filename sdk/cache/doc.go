@@ -25,16 +25,20 @@
 //
 // # How it works
 //
-// The cache lists the prefix in pages at one revision and watches it from the next. While a broken
-// watch is being resumed, the data stays readable and Staleness grows. The cache lists the prefix
-// again if the watch's revision has been compacted, if the cluster was restored or
-// replaced, or if the watch stalls while the store advances.
+// The cache lists the prefix at one revision and watches it from the next. While a broken watch is
+// being resumed, the data stays readable and Staleness grows. The cache lists the prefix again if
+// the watch's revision has been compacted, if the cluster was restored or replaced, or if the watch
+// stalls while the store advances.
 //
 // # Starting without the store
 //
-// With [Config.File], the cache is also saved to disk: at most every few seconds when keys have
-// changed, and on Close. A program that starts while the store is unreachable uses the saved data,
-// and Staleness reports its age. The first listing replaces that data, regardless of its revision.
+// With [Config.File], the cache is also saved to disk. Changes are appended to a journal every few
+// seconds and on Close, and the file is rewritten when the journal has outgrown it. A program that
+// starts while the store is unreachable uses the saved data, and Staleness reports its age. The
+// first listing replaces that data, regardless of its revision.
+//
+// If the store still has the file's history ID, that listing downloads only the keys that differ,
+// even if the store was compacted in the meantime. So does the listing after a compacted watch.
 //
 // # Invariants
 //

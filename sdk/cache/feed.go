@@ -37,7 +37,7 @@ type Config struct {
 	// File, if set, is the path at which the cache is saved, readable only by its owner. A new
 	// cache serves the file's content until it has loaded the keys from the store. A file that is
 	// damaged or belongs to another prefix is moved aside. The directory must exist, and caches
-	// must not share a file.
+	// must not share a file. Changes are appended to a second file, named File + ".journal".
 	File string
 	// MaxAge is the age beyond which File is ignored at startup.
 	MaxAge time.Duration
@@ -117,12 +117,12 @@ type Feed struct {
 	// binding tracks which cluster the client is talking to. With Config.Source it never changes.
 	binding  *binding.Binding
 	observer HistoryObserver // nil if the mirror does not implement it
-	// keys is the Cache whose content is saved to the file. If the mirror is itself a Cache, keys
-	// is the mirror. Otherwise keys is a separate Cache, or nil if nothing is saved.
-	keys *Cache
+	keys     *Cache          // nil unless the mirror is a Cache
 	// identity identifies the cluster that the mirror's state came from. Only the goroutine that
 	// executes Feed.run uses it.
 	identity binding.Identity
+	// mustList is set while the mirror's state must not be resumed. The same goroutine uses it.
+	mustList bool
 
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
@@ -164,7 +164,7 @@ func Follow(ctx context.Context, cfg Config, m Mirror) (*Feed, error) {
 	f.wg.Go(func() { f.run(f.askForBeats(ctx), m) })
 	f.wg.Go(func() { f.ping(ctx) })
 	if f.file != nil {
-		f.wg.Go(func() { f.save(ctx) })
+		f.wg.Go(func() { f.file.run(ctx) })
 	}
 	return f, nil
 }
@@ -175,20 +175,6 @@ func (f *Feed) Close() {
 	f.wg.Wait()
 	if f.file != nil {
 		f.file.save(true)
-	}
-}
-
-// save keeps the file up to date until ctx ends.
-func (f *Feed) save(ctx context.Context) {
-	tick := time.NewTicker(saveEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			f.file.save(false)
-		}
 	}
 }
 
@@ -238,7 +224,7 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 	log := f.cfg.Logger
 	backoff := retry.Jittered(f.cfg.MinBackoff, f.cfg.MaxBackoff)
 	for ctx.Err() == nil {
-		epoch, err := f.list(ctx)
+		epoch, err := f.sync(ctx)
 		if err == nil {
 			refused = false
 			started := time.Now()
@@ -251,6 +237,9 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 			return
 		}
 		f.recordFailure(err)
+		if errors.Is(err, errResync) || errors.Is(err, sdk.ErrPermissionDenied) {
+			f.mustList = true
+		}
 		switch {
 		case errors.Is(err, errResync):
 			continue // no backoff is needed: resyncs occur at most once per ping interval

@@ -128,14 +128,7 @@ func TestWritesOutsidePrefixKeepCacheCurrent(t *testing.T) {
 // its writer were killed now.
 func ageAfterCrash(t *testing.T, file string) (age time.Duration, content string) {
 	t.Helper()
-	data, err := os.ReadFile(file)
-	if err == nil {
-		err = os.WriteFile(file+".crashed", data, 0o600)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := open(t, cache.Config{Source: &script{away: true}, File: file + ".crashed"})
+	c := open(t, cache.Config{Source: &script{away: true}, File: crashCopy(t, file)})
 	defer c.Close()
 	return c.Staleness(), value(c.View())
 }
@@ -157,7 +150,7 @@ func TestFileRecordsItsAge(t *testing.T) {
 		pass(40 * time.Second)
 		check("before a confirmation is due", 40*time.Second, time.Minute, "v")
 		pass(10 * time.Minute)
-		check("after quiet minutes", 0, 70*time.Second, "v")
+		check("after quiet minutes", 0, 5*time.Minute+10*time.Second, "v")
 		c.Close()
 		check("after Close", 0, cache.DefaultPingInterval, "v")
 

@@ -34,30 +34,6 @@ func (s clientSource) options(opts ...sdk.Option) []sdk.Option {
 	return append(opts, sdk.WithPrefix())
 }
 
-// pageSize is the number of keys per request when listing. It keeps responses small and lists
-// 100,000 keys in 50 calls.
-const pageSize = 2000
-
-func (s clientSource) List(ctx context.Context, fn func(sdk.KV)) (int64, error) {
-	r, err := s.client.Get(ctx, s.prefix, s.options(sdk.WithLimit(pageSize))...)
-	if err != nil {
-		return 0, err
-	}
-	rev := r.Header.Revision
-	for {
-		for _, kv := range r.KVs {
-			fn(kv)
-		}
-		if !r.More || len(r.KVs) == 0 {
-			return rev, nil
-		}
-		next := r.KVs[len(r.KVs)-1].Key + "\x00"
-		if r, err = s.client.Get(ctx, next, sdk.WithRange(sdk.PrefixEnd(s.prefix)), sdk.WithLimit(pageSize), sdk.WithRev(rev)); err != nil {
-			return 0, err
-		}
-	}
-}
-
 func (s clientSource) Watch(ctx context.Context, rev int64, ask <-chan struct{}) iter.Seq2[sdk.WatchBatch, error] {
 	return s.client.Watch(ctx, s.prefix,
 		s.options(sdk.WithRev(rev), sdk.WithProgressNotify(), sdk.WithProgressOn(ask), sdk.WithRequireLeader())...)

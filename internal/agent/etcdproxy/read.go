@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/cachefile"
 	"github.com/musterhq/muster/internal/interval"
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk/cache"
@@ -79,7 +80,8 @@ func RemoveUnused(dir string, prefixes []string) error {
 	}
 	for _, name := range names {
 		if !slices.ContainsFunc(prefixes, func(prefix string) bool { return copyName(prefix) == name }) {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
+			path := filepath.Join(dir, name)
+			err = errors.Join(err, os.RemoveAll(path+cachefile.JournalSuffix), os.RemoveAll(path))
 		}
 	}
 	return err

@@ -222,6 +222,8 @@ func (h *host) awaitStored(file string, texts ...string) {
 	h.t.Helper()
 	eventually(h.t, "missing in "+file, "", func() string {
 		data, _ := os.ReadFile(filepath.Join(h.dir, "data", file))
+		journal, _ := os.ReadFile(filepath.Join(h.dir, "data", file+".journal"))
+		data = append(data, journal...)
 		return sorted(slices.DeleteFunc(slices.Clone(texts), func(s string) bool { return strings.Contains(string(data), s) }))
 	})
 }

@@ -1,0 +1,153 @@
+package cachefile
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"io"
+	"os"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/atomicfile"
+	"github.com/musterhq/muster/sdk"
+)
+
+// maxRuns limits the number of journal records with changes, and thus the memory for a merge.
+const maxRuns = 1 << 14
+
+// ErrChanged means that something else has removed or replaced the files of a [Copy].
+var ErrChanged = errors.New("the file was removed or replaced by another program")
+
+// A Copy is the keys of a prefix on disk. It holds neither the keys nor an open file. It is not safe
+// for concurrent use.
+type Copy struct {
+	path     string
+	head     Head // includes the journal's revision and time
+	sum      [sha256.Size]byte
+	baseSize int64
+	journal  *Journal
+	runs     int // the number of journal records with changes
+}
+
+// Open verifies the checksums of the copy at path. It does not modify the files.
+func Open(path string) (*Copy, error) {
+	b, err := openBase(path)
+	if err != nil {
+		return nil, err
+	}
+	defer b.file.Close()
+	c := &Copy{path: path, head: b.head, baseSize: b.size}
+	if c.sum, _, err = b.verify(); err != nil {
+		return nil, err
+	}
+	c.journal, err = OpenJournal(path+JournalSuffix, c.sum, func(record []byte, _ int64) error {
+		if len(record) < batchHead {
+			return errBadChange
+		}
+		c.head.Revision = int64(binary.LittleEndian.Uint64(record))                     //nolint:gosec // written from an int64
+		c.head.Time = time.Unix(0, int64(binary.LittleEndian.Uint64(record[8:]))).UTC() //nolint:gosec // likewise
+		if len(record) > batchHead {
+			c.runs++
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// Head describes the copy at its latest revision. Only the field Keys refers to the base alone.
+func (c *Copy) Head() Head { return c.head }
+
+// Size returns the size of the base and the journal together.
+func (c *Copy) Size() int64 { return c.baseSize + c.journal.Size() }
+
+// Merged reports whether the journal is empty.
+func (c *Copy) Merged() bool { return c.journal.Size() == 0 }
+
+// Outgrown reports whether it is time to call [Copy.Merge].
+func (c *Copy) Outgrown() bool { return c.journal.Outgrown(c.baseSize) || c.runs >= maxRuns }
+
+// batchHead is the size of the revision and the time that begin a journal record.
+const batchHead = 16
+
+// Append records the changes that lead to revision rev, which was current at the given time. The
+// changes must be sorted by key, with one change for each key. See [Journal.Append] for durability.
+// Unless the error is [ErrChanged], Append may be retried.
+func (c *Copy) Append(rev int64, at time.Time, changes []sdk.Event) error {
+	if info, err := os.Stat(c.path); errors.Is(err, os.ErrNotExist) || err == nil && info.Size() != c.baseSize {
+		return ErrChanged
+	}
+	record := binary.LittleEndian.AppendUint64(nil, uint64(rev))             //nolint:gosec // read back as an int64
+	record = binary.LittleEndian.AppendUint64(record, uint64(at.UnixNano())) //nolint:gosec // likewise
+	var body []byte
+	for _, ev := range changes {
+		if body = body[:0]; ev.Type != sdk.Delete {
+			var err error
+			// The first byte distinguishes a key whose fields are all zero from a deletion.
+			if body, err = (proto.MarshalOptions{}).MarshalAppend(append(body, 0), toProto(ev.KV)); err != nil {
+				return err
+			}
+		}
+		record = binary.AppendUvarint(record, uint64(len(ev.KV.Key)))
+		record = binary.AppendUvarint(record, uint64(len(body)))
+		record = append(append(record, ev.KV.Key...), body...)
+	}
+	err := c.journal.Append(record)
+	if errors.Is(err, ErrJournalChanged) {
+		return ErrChanged
+	}
+	if err != nil {
+		return err
+	}
+	c.head.Revision, c.head.Time = rev, at.Round(0).UTC()
+	if len(changes) > 0 {
+		c.runs++
+	}
+	return nil
+}
+
+// Sync makes the appended changes durable.
+func (c *Copy) Sync() error { return c.journal.Sync() }
+
+// Merge folds the journal into the base. If it fails, the files still hold the same keys.
+func (c *Copy) Merge() error {
+	merged, err := Create(c.path, c.head.Prefix, func(add func(sdk.KV) error) (Head, error) {
+		return c.head, c.Each(nil, add)
+	})
+	if err == nil {
+		*c = *merged
+	}
+	return err
+}
+
+// SetAside appends suffix to the name of the base file at path, and removes its journal.
+func SetAside(path, suffix string) error {
+	err := os.Rename(path, path+suffix)
+	if removeErr := os.Remove(path + JournalSuffix); !errors.Is(removeErr, os.ErrNotExist) {
+		err = cmp.Or(err, removeErr)
+	}
+	return err
+}
+
+// Probe checks that a base file of the given size could be written at path.
+func Probe(path string, size int64) error {
+	errDone := errors.New("done")
+	err := atomicfile.Write(path, atomicfile.Options{BeforeRename: func() error { return errDone }}, func(w io.Writer) error {
+		block := make([]byte, 32<<10)
+		for ; size >= 0; size -= int64(len(block)) {
+			if _, err := w.Write(block); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if errors.Is(err, errDone) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,206 @@
+package cache
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/musterhq/muster/internal/cachefile"
+	"github.com/musterhq/muster/sdk"
+)
+
+const (
+	// maxDiffPages limits the pages of changed keys. Each costs the member a scan of the prefix.
+	maxDiffPages = 8
+	// blockKeys is the number of keys in the smallest range whose keys are counted.
+	blockKeys = 64
+	// splitInto is the number of parts into which a range with missing keys is divided.
+	splitInto = 16
+	// rangesPerTxn is the number of ranges that one request reads. Members allow 128 by default.
+	rangesPerTxn = 64
+)
+
+// A differ finds the differences between a copy and the store without reading the store's history,
+// which may be compacted, or long and about other keys.
+//
+// Within one history, a key that was not modified after the copy's revision is the same in the copy.
+// Once the modified keys have been added to the copy, the store's keys are therefore a subset of the
+// copy's. A range in which both have the same number of keys is equal, and in any other range keys
+// were deleted.
+type differ struct {
+	source clientSource
+	copy   *cachefile.Copy
+
+	rev     int64       // the revision that the changes lead to
+	count   int64       // the number of keys in the store at rev
+	changes []sdk.Event // sorted by key
+
+	// These fields describe the copy with the modified keys added.
+	keys   int64
+	fences []string // every blockKeys-th key
+	newest sdk.KV   // the latest of the keys that were not modified
+}
+
+func (d *differ) run(ctx context.Context) error {
+	if err := d.readModified(ctx); err != nil {
+		return err
+	}
+	since := d.copy.Head().Revision
+	err := d.copy.Each(d.changes, func(kv sdk.KV) error {
+		if d.keys%blockKeys == 0 {
+			d.fences = append(d.fences, kv.Key)
+		}
+		if d.keys++; kv.ModRevision <= since && kv.ModRevision > d.newest.ModRevision {
+			d.newest = kv
+		}
+		return ctx.Err()
+	})
+	switch {
+	case err != nil:
+		return err
+	case d.count > d.keys:
+		return errDiverged
+	case d.count < d.keys/2:
+		return fmt.Errorf("%w: most keys were deleted", errMustList)
+	}
+	if err := d.checkNewest(ctx); err != nil || d.count == d.keys {
+		return err
+	}
+	return d.findDeleted(ctx)
+}
+
+// errDiverged means that the store was rolled back without getting a new history ID.
+var errDiverged = fmt.Errorf("%w: the store's history differs", errMustList)
+
+// readModified reads the keys that were created or modified after the copy's revision.
+func (d *differ) readModified(ctx context.Context) error {
+	client, modified := d.source.client, sdk.WithMinModRev(d.copy.Head().Revision+1)
+	r, err := client.Get(ctx, d.source.prefix, sdk.WithPrefix(), modified, sdk.WithLimit(firstPage))
+	d.rev, d.count = r.Header.Revision, r.Count
+	for page := 1; err == nil; page++ {
+		for _, kv := range r.KVs {
+			d.changes = append(d.changes, sdk.Event{Type: sdk.Put, KV: kv})
+		}
+		if !r.More || len(r.KVs) == 0 {
+			return nil
+		}
+		if page == maxDiffPages {
+			return fmt.Errorf("%w: too many keys have changed", errMustList)
+		}
+		r, err = client.Get(ctx, r.KVs[len(r.KVs)-1].Key+"\x00", sdk.WithRange(sdk.PrefixEnd(d.source.prefix)),
+			modified, sdk.WithRev(d.rev), sdk.WithLimit(nextPage(r.KVs)))
+	}
+	return err
+}
+
+// checkNewest guards against a store that was rolled back behind Muster's back, for example with a
+// snapshot of its disk. The latest write that the copy has seen is the first to be lost that way.
+func (d *differ) checkNewest(ctx context.Context) error {
+	if d.newest.Key == "" {
+		return nil
+	}
+	r, err := d.source.client.Get(ctx, d.newest.Key, sdk.WithRev(d.rev), sdk.WithKeysOnly())
+	if kv, found := r.First(); found && (kv.ModRevision != d.newest.ModRevision || kv.CreateRevision != d.newest.CreateRevision) {
+		return errDiverged
+	}
+	return err
+}
+
+// A span is the range of keys between two indexes of differ.fences.
+type span struct{ from, to int }
+
+// findDeleted adds the deletions to d.changes. It narrows them down by counting the keys in ever
+// smaller ranges, and lists the names of the keys in the smallest ones.
+func (d *differ) findDeleted(ctx context.Context) error {
+	var blocks []span
+	for differing := []span{{0, len(d.fences)}}; len(differing) > 0; {
+		var parts []span
+		for _, s := range differing {
+			if s.to-s.from == 1 {
+				blocks = append(blocks, s)
+				continue
+			}
+			step := (s.to - s.from + splitInto - 1) / splitInto
+			for from := s.from; from < s.to; from += step {
+				parts = append(parts, span{from, min(from+step, s.to)})
+			}
+		}
+		differing = nil
+		err := d.read(ctx, parts, sdk.WithCountOnly(), func(s span, r *sdk.GetResult) {
+			if r.Count != min(int64(s.to)*blockKeys, d.keys)-int64(s.from)*blockKeys {
+				differing = append(differing, s)
+			}
+		})
+		if err != nil {
+			return err
+		}
+	}
+	// Keep the names of a block in one buffer: there may be nearly as many as in the whole copy.
+	names := make(map[int64][]byte, len(blocks))
+	err := d.read(ctx, blocks, sdk.WithKeysOnly(), func(s span, r *sdk.GetResult) {
+		var b []byte
+		for _, kv := range r.KVs {
+			b = appendName(b, kv.Key)
+		}
+		names[int64(s.from)] = slices.Clone(b)
+	})
+	if err != nil {
+		return err
+	}
+	return d.addDeletions(ctx, names)
+}
+
+func appendName(b []byte, key string) []byte { return fmt.Appendf(b, "%d:%s", len(key), key) }
+
+// addDeletions compares the copy with the names of the keys that remain in some of its blocks.
+func (d *differ) addDeletions(ctx context.Context, names map[int64][]byte) error {
+	var deleted []sdk.Event
+	var index int64
+	var name []byte
+	err := d.copy.Each(d.changes, func(kv sdk.KV) error {
+		if rest, differs := names[index/blockKeys]; differs {
+			name = appendName(name[:0], kv.Key)
+			rest, found := bytes.CutPrefix(rest, name)
+			if names[index/blockKeys] = rest; !found {
+				deleted = append(deleted, sdk.Event{Type: sdk.Delete, KV: sdk.KV{Key: kv.Key, ModRevision: d.rev}})
+			}
+		}
+		index++
+		return ctx.Err()
+	})
+	if err != nil {
+		return err
+	}
+	if d.keys-int64(len(deleted)) != d.count {
+		return errDiverged
+	}
+	d.changes = append(d.changes, deleted...)
+	slices.SortFunc(d.changes, compareEvents)
+	return nil
+}
+
+// read reads the spans at revision d.rev and calls fn with the result for each.
+func (d *differ) read(ctx context.Context, spans []span, what sdk.Option, fn func(span, *sdk.GetResult)) error {
+	for batch := range slices.Chunk(spans, rangesPerTxn) {
+		var txn sdk.Txn
+		for _, s := range batch {
+			end := sdk.PrefixEnd(d.source.prefix)
+			if s.to < len(d.fences) {
+				end = d.fences[s.to]
+			}
+			txn.Then = append(txn.Then, sdk.OpGet(d.fences[s.from], sdk.WithRange(end), sdk.WithRev(d.rev), what))
+		}
+		r, err := d.source.client.Txn(ctx, txn)
+		if err != nil {
+			return err
+		}
+		for i, s := range batch {
+			if i >= len(r.Results) || r.Results[i].Get == nil {
+				return fmt.Errorf("%w: the member's response is incomplete", errMustList)
+			}
+			fn(s, r.Results[i].Get)
+		}
+	}
+	return nil
+}

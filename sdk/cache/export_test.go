@@ -1,0 +1,3 @@
+package cache
+
+func (c *Cache) FileErrorForTest() error { return c.feed.FileError() }

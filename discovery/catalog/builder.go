@@ -84,6 +84,9 @@ func sameService(a, b *ServiceView) bool {
 	}
 	for i, x := range as {
 		y := bs[i]
+		if x == y {
+			continue
+		}
 		if x.Rev != y.Rev || x.Lease != y.Lease || x.Suspect != y.Suspect || !sameOverride(x.Override, y.Override) ||
 			!reflect.DeepEqual(x.Health, y.Health) || !reflect.DeepEqual(&x.Instance, &y.Instance) {
 			return false
@@ -237,30 +240,12 @@ func (b *builder) updateInstance(ref discovery.Ref, rev int64, update func(*Inst
 	return true
 }
 
-// markSuspects updates the Suspect field of the instances that are attached to the leases in marks.
-// Suspect means that the lease is overdue. The function scans all instances instead of using an
-// index by lease. That is acceptable because leases become suspect only in a mass expiry, which is
-// rare and affects most instances anyway.
-func (b *builder) markSuspects(marks map[int64]suspectMark) {
-	var found []*InstanceView
-	for _, v := range b.snap.services.all() {
-		for _, i := range v.WithWorkers() {
-			// Update the instance even if Suspect is unchanged, so that its revision advances.
-			if _, ok := marks[i.Lease]; ok {
-				found = append(found, i)
-			}
-		}
-	}
-	for _, i := range found {
-		m := marks[i.Lease]
-		b.updateInstance(i.Instance.Ref(), m.rev, func(n *InstanceView) { n.Suspect = m.suspect })
-	}
-}
-
 // place stores the instance view n in its service and in the indexes.
 func (b *builder) place(ref discovery.Ref, n *InstanceView, rev int64) {
-	n.Status = discovery.Effective(&n.Instance, n.Health, n.Override, n.Suspect)
-	n.Serving = n.Status.Serving()
+	// Write only if necessary, because an unchanged view may be shared with a published snapshot.
+	if status := discovery.Effective(&n.Instance, n.Health, n.Override, n.Suspect); n.Status != status || n.Serving != status.Serving() {
+		n.Status, n.Serving = status, status.Serving()
+	}
 	v := b.service(ref.NS, ref.Svc)
 	if n.Instance.Worker {
 		b.placeWorker(v, n)

@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -18,6 +19,9 @@ type mirror struct {
 	c      *Catalog
 	b      *builder
 	resync bool
+	// resumed is set if the snapshot being built is the previous one plus its differences from the
+	// store. It then counts as a listing.
+	resumed bool
 	// replaced is set if the cluster was restored or replaced since the last snapshot.
 	replaced bool
 	dc       string // the linked data centre; empty for the local registry
@@ -34,13 +38,12 @@ type mirror struct {
 	suspects map[int64]bool
 	marks    map[int64]suspectMark
 	logged   map[string]bool
-	// checks caches recent distinct check results. Most instances have the same results and share
-	// one map.
-	checks [8]map[string]discovery.Status
+	leases   leaseIndex
+	shared   sharer
 }
 
 type orphan struct {
-	health discovery.Health
+	health *discovery.Health
 	rev    int64
 }
 
@@ -59,31 +62,42 @@ func newMirror(c *Catalog) *mirror { return &mirror{c: c, logged: map[string]boo
 // Begin starts building a snapshot. If resync is true, the snapshot starts empty. Otherwise it
 // starts as a copy of the previous one.
 func (m *mirror) Begin(resync bool) {
-	m.resync, m.replaced = resync, false
+	m.resync, m.resumed, m.replaced = resync, false, false
 	if resync {
 		m.b, m.orphans, m.overrides = newBuilder(nil), map[discovery.Ref]orphan{}, map[discovery.Ref]override{}
-		m.suspects, m.nodes = map[int64]bool{}, map[string]override{}
+		m.suspects, m.marks, m.nodes, m.leases = map[int64]bool{}, nil, map[string]override{}, leaseIndex{}
 		m.b.snap.dc, m.b.snap.replica = m.dc, m.dc != ""
 	} else {
 		m.b = newBuilder(m.c.snap.Load())
 	}
 }
 
+// BeginResume implements cachefile.Resumer.
+func (m *mirror) BeginResume() {
+	m.Begin(false)
+	m.resumed = true
+}
+
 // Apply adds one event to the snapshot being built.
 func (m *mirror) Apply(ev sdk.Event) {
-	if m.apply(m.b, ev) && !m.resync {
+	if m.apply(m.b, ev) && !m.resync && !m.resumed {
 		m.c.events.Add(1)
 	}
 }
 
 // Commit publishes the snapshot.
 func (m *mirror) Commit(rev int64) {
-	m.applyMarks()
+	m.finishEvents()
 	old := m.c.snap.Load()
-	ch := Change{Old: old, Resync: m.resync}
+	ch := Change{Old: old, Resync: m.resync || m.resumed}
 	if m.resync {
 		m.retainFrom(old, rev)
 		ch.Services = m.b.reuse(old, rev, m.replaced)
+	} else {
+		ch.Services = m.b.changedServices()
+	}
+	if ch.Resync {
+		m.b.snap.fromFile = false
 		// Treat every service as changed at rev, unless the store has not changed at all. A service
 		// that looks unchanged may have changed and changed back while the watch was down, and a
 		// client of another member may have seen the intermediate state.
@@ -93,7 +107,6 @@ func (m *mirror) Commit(rev int64) {
 		ch.New = m.b.publish(rev, time.Now())
 		m.c.resyncs.Add(1)
 	} else {
-		ch.Services = m.b.changedServices()
 		ch.New = m.b.publish(rev, old.syncedAt)
 	}
 	ch.Hosts = m.b.changedHosts(old, m.resync)
@@ -102,18 +115,18 @@ func (m *mirror) Commit(rev int64) {
 
 // Remember publishes the snapshot that was loaded from the file named by Config.File.
 func (m *mirror) Remember(rev int64, at time.Time) {
-	m.applyMarks()
+	m.finishEvents()
 	m.loadRetained(rev)
 	m.b.snap.first, m.b.snap.fromFile = rev, true
 	m.c.publish(Change{New: m.b.publish(rev, at), Services: m.b.changedServices(), Hosts: m.b.changedHosts(nil, true), Resync: true})
 }
 
-// applyMarks updates the Suspect field of each instance whose lease has become overdue or is no
-// longer overdue.
-func (m *mirror) applyMarks() {
-	if len(m.marks) > 0 {
-		m.b.markSuspects(m.marks)
-		m.marks = nil
+// finishEvents completes the snapshot being built after its last event.
+func (m *mirror) finishEvents() {
+	m.applyMarks()
+	if m.resync {
+		// A listing has held nearly all health records as orphans, and a map never shrinks.
+		m.orphans = maps.Collect(maps.All(m.orphans))
 	}
 }
 
@@ -231,6 +244,7 @@ func (m *mirror) applyPolicy(b *builder, ref discovery.Ref, ev sdk.Event, rev in
 }
 
 func (m *mirror) applyInstance(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {
+	m.leases.remove(b.snap.Instance(ref.NS, ref.Svc, ref.ID))
 	if ev.Type != sdk.Delete {
 		in, err := discovery.DecodeInstance(ref, ev.KV.Value)
 		if err == nil {
@@ -241,12 +255,7 @@ func (m *mirror) applyInstance(b *builder, ref discovery.Ref, ev sdk.Event, rev 
 			if b.snap.retains(ref, !in.Worker) {
 				b.release(ref.NS, ref.Svc, rev)
 			}
-			b.putInstance(ref, &InstanceView{Instance: in, Rev: rev, Lease: ev.KV.Lease, Suspect: m.suspects[ev.KV.Lease]})
-			if o, ok := m.orphans[ref]; ok {
-				delete(m.orphans, ref)
-				b.putHealth(ref, &o.health, max(rev, o.rev))
-			}
-			m.updateOverride(b, ref, in.Node, rev)
+			m.putInstance(b, ref, &InstanceView{Instance: in, Rev: rev, Lease: ev.KV.Lease, Suspect: m.suspects[ev.KV.Lease]})
 			return
 		}
 		m.decodeError(ev.KV.Key, err)
@@ -255,8 +264,42 @@ func (m *mirror) applyInstance(b *builder, ref discovery.Ref, ev sdk.Event, rev 
 		return // an instance that is being retained stays until a valid record replaces it
 	}
 	if h := b.deleteInstance(ref, rev); h != nil {
-		m.orphans[ref] = orphan{*h, rev}
+		m.orphans[ref] = orphan{h, rev}
 	}
+}
+
+// putInstance stores a newly decoded instance together with its health and override.
+func (m *mirror) putInstance(b *builder, ref discovery.Ref, n *InstanceView) {
+	rev, previous := n.Rev, m.previous(ref)
+	m.shared.instance(&n.Instance, previous, b.snap.Service(ref.NS, ref.Svc))
+	if old := b.snap.Instance(ref.NS, ref.Svc, ref.ID); old != nil {
+		n.Health, n.Override = old.Health, old.Override
+	}
+	if o, ok := m.orphans[ref]; ok {
+		delete(m.orphans, ref)
+		n.Health, n.Rev = o.health, max(rev, o.rev)
+	}
+	if m.resync && sameView(previous, n) {
+		n = previous // otherwise a listing would double the memory in use
+	}
+	b.place(n.Instance.Ref(), n, n.Rev)
+	m.leases.add(n)
+	m.updateOverride(b, ref, n.Instance.Node, rev)
+}
+
+// previous returns an instance's view in the last published snapshot, or nil.
+func (m *mirror) previous(ref discovery.Ref) *InstanceView {
+	if s := m.c.snap.Load(); s != nil {
+		return s.Instance(ref.NS, ref.Svc, ref.ID)
+	}
+	return nil
+}
+
+// sameView reports whether old, which may be nil, can take the place of n. It must be a view that
+// builder.place does not need to modify.
+func sameView(old, n *InstanceView) bool {
+	return old != nil && old.Rev == n.Rev && old.Lease == n.Lease && old.Suspect == n.Suspect && old.Health == n.Health &&
+		old.Override == n.Override && old.Serving == old.Status.Serving() && reflect.DeepEqual(&old.Instance, &n.Instance)
 }
 
 func (m *mirror) applyHealth(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {
@@ -273,26 +316,10 @@ func (m *mirror) applyHealth(b *builder, ref discovery.Ref, ev sdk.Event, rev in
 		m.decodeError(ev.KV.Key, err)
 		h = discovery.Health{Status: discovery.StatusUnknown}
 	}
-	h.Checks = m.internChecks(h.Checks)
-	if b.snap.retains(ref, false) || !b.putHealth(ref, &h, rev) {
-		m.orphans[ref] = orphan{h, rev}
+	shared := m.shared.health(h, m.previous(ref))
+	if b.snap.retains(ref, false) || !b.putHealth(ref, shared, rev) {
+		m.orphans[ref] = orphan{shared, rev}
 	}
-}
-
-// internChecks returns a recently seen map that is equal to the argument, so that instances can
-// share it. If there is none, it returns the argument.
-func (m *mirror) internChecks(checks map[string]discovery.Status) map[string]discovery.Status {
-	if len(checks) == 0 {
-		return checks
-	}
-	for _, known := range m.checks {
-		if maps.Equal(known, checks) {
-			return known
-		}
-	}
-	copy(m.checks[1:], m.checks[:])
-	m.checks[0] = checks
-	return checks
 }
 
 func (m *mirror) applyOverride(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {

@@ -17,9 +17,14 @@ type edit struct{ _ byte }
 // A trie is a persistent (copy-on-write) map from string to V. To take a snapshot, copy the trie
 // struct.
 type trie[V any] struct {
-	root *branch[V]
-	n    int
+	root  *branch[V]
+	small *bucket[V] // holds all entries while root is nil
+	n     int
 }
+
+// maxSmall is the number of entries up to which a trie is a single bucket. Branches and nodes would
+// take several times the memory of so few entries.
+const maxSmall = 32
 
 type branch[V any] struct {
 	owner    *edit
@@ -56,15 +61,13 @@ func (b *bucket[V]) find(key string) (int, bool) {
 }
 
 func (t *trie[V]) get(key string) (v V, ok bool) {
-	h := hash(key)
-	if t.root == nil {
-		return v, false
+	b := t.small
+	if t.root != nil {
+		h := hash(key)
+		if n := t.root.children[h%fanout]; n != nil {
+			b = n.children[h/fanout%fanout]
+		}
 	}
-	n := t.root.children[h%fanout]
-	if n == nil {
-		return v, false
-	}
-	b := n.children[h/fanout%fanout]
 	if b == nil {
 		return v, false
 	}
@@ -77,10 +80,19 @@ func (t *trie[V]) get(key string) (v V, ok bool) {
 // bucketFor returns the bucket for key. It first copies every node on the path to the bucket that
 // the edit e is not allowed to modify in place.
 func (t *trie[V]) bucketFor(e *edit, key string) *bucket[V] {
-	h := hash(key)
+	if t.root == nil && t.n < maxSmall {
+		t.small = t.small.mutable(e)
+		return t.small
+	}
 	if t.root == nil {
-		t.root = &branch[V]{owner: e}
-	} else if t.root.owner != e {
+		entries := t.small.entries
+		*t = trie[V]{root: &branch[V]{owner: e}}
+		for _, old := range entries {
+			t.set(e, old.key, old.val)
+		}
+	}
+	h := hash(key)
+	if t.root.owner != e {
 		t.root = &branch[V]{owner: e, children: t.root.children}
 	}
 	n := t.root.children[h%fanout]
@@ -90,13 +102,19 @@ func (t *trie[V]) bucketFor(e *edit, key string) *bucket[V] {
 		n = &node[V]{owner: e, children: n.children}
 	}
 	t.root.children[h%fanout] = n
-	b := n.children[h/fanout%fanout]
-	if b == nil {
-		b = &bucket[V]{owner: e}
-	} else if b.owner != e {
-		b = &bucket[V]{owner: e, entries: append(make([]entry[V], 0, len(b.entries)+1), b.entries...)}
-	}
+	b := n.children[h/fanout%fanout].mutable(e)
 	n.children[h/fanout%fanout] = b
+	return b
+}
+
+// mutable returns b, which may be nil, or a copy of it that the edit e may modify in place.
+func (b *bucket[V]) mutable(e *edit) *bucket[V] {
+	switch {
+	case b == nil:
+		return &bucket[V]{owner: e}
+	case b.owner != e:
+		return &bucket[V]{owner: e, entries: append(make([]entry[V], 0, len(b.entries)+1), b.entries...)}
+	}
 	return b
 }
 
@@ -124,6 +142,7 @@ func (t *trie[V]) remove(e *edit, key string) {
 func (t *trie[V]) all() iter.Seq2[string, V] {
 	return func(yield func(string, V) bool) {
 		if t.root == nil {
+			t.small.inHashOrder(yield)
 			return
 		}
 		for _, n := range t.root.children {
@@ -140,6 +159,25 @@ func (t *trie[V]) all() iter.Seq2[string, V] {
 					}
 				}
 			}
+		}
+	}
+}
+
+// inHashOrder yields the entries of a small trie in the order that a large trie would have, so that
+// the order depends only on the keys. b may be nil.
+func (b *bucket[V]) inHashOrder(yield func(string, V) bool) {
+	if b == nil {
+		return
+	}
+	order := make([]int, 0, maxSmall)
+	for i, e := range b.entries {
+		h := int(hash(e.key) % (fanout * fanout))
+		order = append(order, (h%fanout*fanout+h/fanout)*maxSmall+i)
+	}
+	slices.Sort(order)
+	for _, o := range order {
+		if e := b.entries[o%maxSmall]; !yield(e.key, e.val) {
+			return
 		}
 	}
 }

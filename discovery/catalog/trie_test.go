@@ -36,3 +36,31 @@ func TestKeysThatShareABucketAreKeptApartInEveryVersion(t *testing.T) {
 		}
 	}
 }
+
+func TestOrderDoesNotDependOnFormerSize(t *testing.T) {
+	var small, shrunk trie[int]
+	e := new(edit)
+	for i := range 3 * maxSmall {
+		before := shrunk
+		shrunk.set(new(edit), strconv.Itoa(i), i)
+		if got := maps.Collect(before.all()); len(got) != i || len(maps.Collect(shrunk.all())) != i+1 {
+			t.Fatalf("adding key %d left the previous version with %v", i, got)
+		}
+	}
+	for i := range 3 * maxSmall {
+		if i < maxSmall {
+			small.set(e, strconv.Itoa(i), i)
+		} else {
+			shrunk.remove(e, strconv.Itoa(i))
+		}
+	}
+	order := func(t trie[int]) (values []int) {
+		for _, v := range t.all() {
+			values = append(values, v)
+		}
+		return values
+	}
+	if small.root != nil || !slices.Equal(order(small), order(shrunk)) {
+		t.Errorf("got %v and %v", order(small), order(shrunk))
+	}
+}

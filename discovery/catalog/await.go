@@ -27,11 +27,29 @@ func (c *Catalog) Await(ctx context.Context, rev int64) error {
 		select {
 		case <-next:
 		case <-timer.C:
-			c.feed.Ask()
+			c.ask()
 			timer.Reset(backoff.Next())
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+	}
+}
+
+// ask asks the store for its revision. It does not block.
+func (c *Catalog) ask() {
+	if c.follower == nil {
+		c.feed.Ask()
+		return
+	}
+	c.follower.askStream()
+	c.follower.askWhole()
+}
+
+// wake makes the callers of Await and Require check their conditions again.
+func (c *Catalog) wake() {
+	next := make(chan struct{})
+	if waited := c.next.Swap(&next); waited != nil {
+		close(*waited)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -75,6 +76,8 @@ type Change struct {
 	// Refused lists the topics that Old knew and New does not, because the member has refused them.
 	// Topics that are dropped for lack of use are not reported.
 	Refused []Topic
+
+	unlisted bool // something has changed that none of the lists covers, such as an alias
 }
 
 // Stats holds counters since Open.
@@ -109,6 +112,11 @@ type Catalog struct {
 	stopRetention func()
 	retainErr     atomic.Pointer[error] // the last error from saving the retained instances
 
+	// follower is set under FollowUsed, and then takes the place of the feeds and of retention.
+	follower *follower
+	// relay is set if the catalog is a follower's whole copy. It is called with every snapshot.
+	relay func(Change)
+
 	undecodable, resyncs, events, publishes atomic.Uint64
 }
 
@@ -123,36 +131,60 @@ func Open(ctx context.Context, cfg Config) (*Catalog, error) {
 		return nil, ErrNoSource
 	}
 	c := newCatalog(cfg)
+	switch {
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	case cfg.Follow != FollowAll && cfg.Follow != FollowUsed:
+		return nil, fmt.Errorf("catalog: Config.Follow is %v: use FollowAll or FollowUsed", cfg.Follow)
+	case cfg.Follow == FollowUsed && cfg.Source != nil:
+		return nil, errors.New("catalog: FollowUsed cannot read from Config.Source: set only Config.Client")
+	case cfg.Follow == FollowUsed, cfg.AcceptPartial && cfg.Source == nil && cfg.File != "" && modifiedAfter(cfg.File+usedSuffix, cfg.File):
+		c.openFollower(ctx)
+	default:
+		if err := c.openFeed(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return c, nil
+}
+
+// openFeed starts c under FollowAll.
+func (c *Catalog) openFeed(ctx context.Context) error {
+	cfg := c.cfg
 	source, err := toCacheSource(cfg.Source)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	next := make(chan struct{})
-	c.next.Store(&next)
 	c.feed, err = cache.Follow(ctx, cache.Config{
 		Client: cfg.Client, Prefix: discovery.Prefix, Source: source, Logger: c.logger,
 		PingInterval: cfg.PingInterval, MinBackoff: cfg.MinBackoff, MaxBackoff: cfg.MaxBackoff, File: cfg.File, MaxAge: cfg.MaxAge,
 	}, newMirror(c))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var retention sync.WaitGroup
 	retention.Go(func() { c.runRetention(ctx) })
 	c.stopRetention = func() { cancel(); retention.Wait() }
-	return c, nil
+	return nil
 }
 
 func newCatalog(cfg Config) *Catalog {
-	return &Catalog{
+	c := &Catalog{
 		cfg: cfg, logger: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)), synced: make(chan struct{}),
 		updates: make(chan struct{}, 1), named: make(chan struct{}, 1), retaining: make(chan struct{}, 1),
 	}
+	c.next.Store(new(make(chan struct{})))
+	return c
 }
 
 // Close stops the catalog and waits for its goroutines. The last snapshot stays readable. Close may
 // be called more than once.
 func (c *Catalog) Close() error {
+	if c.follower != nil {
+		c.follower.close()
+		return nil
+	}
 	c.feed.Close()
 	c.stopRetention()
 	c.linksOnce.Do(func() { c.stopLinks = func() {} })
@@ -180,14 +212,38 @@ func (c *Catalog) WaitSynced(ctx context.Context) (*Snapshot, error) {
 // Staleness returns 0 while the snapshot is known to be current. Otherwise it returns the time
 // since the snapshot was last current; see [cache.Feed.Staleness]. It does not cover instances
 // retained after a restore; see [ServiceView].
-func (c *Catalog) Staleness() time.Duration { return c.feed.Staleness() }
+func (c *Catalog) Staleness() time.Duration {
+	if c.follower == nil {
+		return c.feed.Staleness()
+	}
+	s := c.Snapshot()
+	if whole := c.follower.source(s); whole != nil {
+		return whole.Staleness()
+	}
+	return c.follower.staleness(s)
+}
 
 // Err returns the error that keeps the snapshot from being current, or nil if none is known.
-func (c *Catalog) Err() error { return c.feed.Err() }
+func (c *Catalog) Err() error {
+	if c.follower == nil {
+		return c.feed.Err()
+	}
+	s := c.Snapshot()
+	if whole := c.follower.source(s); whole != nil {
+		return whole.Err()
+	}
+	if err := c.follower.streamErr(); err != nil || c.follower.staleness(s) == 0 {
+		return err
+	}
+	return c.follower.wholeErr()
+}
 
 // FileError returns an error for the cache files that were found damaged or cannot be written, or
 // nil if there are none. The error has one line per file, with a remedy.
 func (c *Catalog) FileError() error {
+	if c.follower != nil {
+		return c.follower.fileError()
+	}
 	errs := []error{c.feed.FileError()}
 	if links := c.linksFeed.Load(); links != nil {
 		errs = append(errs, links.FileError())

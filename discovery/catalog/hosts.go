@@ -37,6 +37,9 @@ type HostName struct{ DC, Node string }
 // address counts as unknown. The host's own address is then presumably unreachable from here, and
 // callers should use the addresses of its instances.
 func (s *Snapshot) Host(node string) (Host, bool) {
+	if s.part != nil {
+		return s.followedHost(node)
+	}
 	h, ok := s.hosts.get(node)
 	if !ok {
 		return Host{}, false
@@ -55,7 +58,7 @@ func hasWAN(v *InstanceView) bool { return v.Instance.TaggedAddrs["wan"] != "" }
 // deterministic order.
 func (s *Snapshot) Hosts() iter.Seq2[string, Host] {
 	return func(yield func(string, Host) bool) {
-		for node := range s.hosts.all() {
+		for node := range s.hostNames() {
 			if h, ok := s.Host(node); ok && !yield(node, h) {
 				return
 			}
@@ -65,6 +68,9 @@ func (s *Snapshot) Hosts() iter.Seq2[string, Host] {
 
 // HostsAt returns the sorted names of the hosts that have recorded ip as their own address.
 func (s *Snapshot) HostsAt(ip netip.Addr) (nodes []string) {
+	if s.part != nil {
+		return slices.Clone(s.addrListing(ip).hosts)
+	}
 	l, _ := s.hostAddrs.get(addrKey(ip))
 	for ref := range l.All() {
 		nodes = append(nodes, ref.ID)

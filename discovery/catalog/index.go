@@ -12,6 +12,9 @@ import (
 
 // At returns the instances with an endpoint at the address, serving or not.
 func (s *Snapshot) At(ip netip.Addr) Listeners {
+	if s.part != nil {
+		return s.addrListing(ip).listeners
+	}
 	l, _ := s.addrs.get(addrKey(ip))
 	return l
 }
@@ -21,6 +24,9 @@ type PortKind struct{ Name, Proto string }
 
 // PortKinds returns the distinct name and protocol pairs of all named endpoints, sorted.
 func (s *Snapshot) PortKinds() []PortKind {
+	if s.part != nil {
+		return slices.Clone(s.listing(NamesTopic("")).kinds)
+	}
 	var out []PortKind
 	for _, key := range s.kinds.sortedKeys() {
 		name, proto, _ := strings.Cut(key, "/")
@@ -33,6 +39,14 @@ func (s *Snapshot) PortKinds() []PortKind {
 // deterministic order.
 func (s *Snapshot) Offering(k PortKind) iter.Seq[*ServiceView] {
 	return func(yield func(*ServiceView) bool) {
+		if s.part != nil {
+			for v := range s.views() {
+				if k.Name != "" && slices.ContainsFunc(v.Instances, func(i *InstanceView) bool { return i.hasPortKind(k) }) && !yield(v) {
+					return
+				}
+			}
+			return
+		}
 		services, _ := s.kinds.get(k.key())
 		for key := range services.all() {
 			if v, ok := s.services.get(key); ok && !yield(v) {

@@ -22,8 +22,14 @@ import (
 // set, the replicas are cached at that path with the suffix ".far". FollowLinks does not block. It
 // may be called repeatedly, including from OnChange.
 //
+// Under [FollowUsed], the replicas hold only the followed topics.
+//
 //nolint:contextcheck,nolintlint // the goroutine runs until Close; the directive is for its callers
 func (c *Catalog) FollowLinks() {
+	if c.follower != nil {
+		c.follower.followLinks()
+		return
+	}
 	c.linksOnce.Do(func() {
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan struct{})

@@ -151,10 +151,7 @@ func (c *Catalog) publish(ch Change) {
 // publishLocked makes ch.New the current snapshot and notifies the catalog's consumers.
 func (c *Catalog) publishLocked(ch Change) {
 	c.snap.Store(ch.New)
-	next := make(chan struct{})
-	if waited := c.next.Swap(&next); waited != nil {
-		close(*waited)
-	}
+	c.wake()
 	c.publishes.Add(1)
 	select {
 	case <-c.synced:
@@ -162,8 +159,12 @@ func (c *Catalog) publishLocked(ch Change) {
 		close(c.synced)
 	}
 	relinked := ch.Old != nil && (ch.Old.dc != ch.New.dc || ch.Old.LinksKnown() != ch.New.LinksKnown())
-	if c.cfg.OnChange != nil && (ch.Resync || len(ch.Services)+len(ch.Far)+len(ch.Hosts) > 0 || relinked) {
+	listed := len(ch.Services) + len(ch.Far) + len(ch.Hosts) + len(ch.Names) + len(ch.Learned) + len(ch.Refused)
+	if c.cfg.OnChange != nil && (ch.Resync || listed > 0 || relinked || ch.unlisted) {
 		c.cfg.OnChange(ch)
+	}
+	if c.relay != nil {
+		c.relay(ch)
 	}
 	signal(c.updates)
 }

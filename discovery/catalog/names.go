@@ -5,6 +5,9 @@ import (
 	"iter"
 	"slices"
 	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/follow"
 )
 
 // A ServiceSummary describes a service without its instances.
@@ -29,6 +32,14 @@ type ServiceSummary struct {
 // change the slices in a summary.
 func (s *Snapshot) Names(ns string) iter.Seq[ServiceSummary] {
 	return func(yield func(ServiceSummary) bool) {
+		if s.part != nil {
+			for _, it := range s.nameItems() {
+				if it.summary != nil && (ns == "" || it.NS == ns) && !yield(*it.summary) {
+					return
+				}
+			}
+			return
+		}
 		for v := range s.Services(ns) {
 			if !yield(v.Summary()) {
 				return
@@ -39,7 +50,16 @@ func (s *Snapshot) Names(ns string) iter.Seq[ServiceSummary] {
 
 // Named reports whether a service exists. A partial snapshot must know [NamesTopic], but need not
 // know the service. An empty ns means the default namespace.
-func (s *Snapshot) Named(ns, name string) bool { return s.Service(ns, name) != nil }
+func (s *Snapshot) Named(ns, name string) bool {
+	if s.Service(ns, name) != nil {
+		return true
+	}
+	if s.part == nil {
+		return false
+	}
+	_, ok := findItem(s.nameItems(), follow.Key{Kind: follow.Name, DC: s.site(), NS: cmp.Or(ns, discovery.DefaultNamespace), Svc: name})
+	return ok
+}
 
 // Summary returns the service's entry in [Snapshot.Names].
 func (s *ServiceView) Summary() ServiceSummary {

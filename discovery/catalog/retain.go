@@ -17,6 +17,8 @@ const (
 	maxRetention = 10 * time.Minute
 	// retentionTick is how often the file of retained instances is updated.
 	retentionTick = 2 * time.Second
+
+	retentionEnded = "dropping the instances retained since the cluster was restored, because their services were not registered again in time"
 )
 
 // retention returns how long instances are retained.
@@ -143,7 +145,7 @@ func (c *Catalog) expireRetained(ch *Change) {
 		}
 	}
 	if len(b.changed) > 0 {
-		c.logger.Warn("dropping the instances retained since the cluster was restored, because their services were not registered again in time", "services", len(b.changed))
+		c.logger.Warn(retentionEnded, "services", len(b.changed))
 	}
 	for _, name := range ch.Services {
 		b.changed[name] = true

@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"strings"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/follow"
 )
 
 // A Scope says how much of the registry a catalog follows.
@@ -70,6 +72,7 @@ const (
 	kindNode
 	kindAddr
 	kindNames
+	kindBase // the namespaces and aliases, which are always followed
 )
 
 // ServiceTopic returns the topic of a service, in this data centre and in all linked ones. It covers
@@ -104,6 +107,8 @@ func (t Topic) String() string {
 	switch t.kind {
 	case kindAll:
 		return "the whole registry"
+	case kindBase:
+		return "the namespaces and aliases"
 	case kindService:
 		return "service " + t.scope + "/" + t.name
 	case kindNode:
@@ -119,24 +124,92 @@ func (t Topic) String() string {
 	return s
 }
 
+// valid reports whether a member would accept t.
+func (t Topic) valid() bool {
+	if max(len(t.scope), len(t.name)) > follow.MaxName {
+		return false
+	}
+	switch t.kind { //nolint:exhaustive // the other kinds have no further fields
+	case kindService:
+		return t.name != "" && !strings.Contains(t.scope, "/") && !strings.Contains(t.name, "/")
+	case kindNode:
+		return t.name != ""
+	case kindAddr:
+		return t.ip.IsValid()
+	}
+	return true
+}
+
+// clone returns t with strings of its own.
+func (t Topic) clone() Topic {
+	return Topic{kind: t.kind, scope: strings.Clone(t.scope), name: strings.Clone(t.name), ip: t.ip}
+}
+
+func compareTopics(a, b *Topic) int {
+	if a.kind != b.kind {
+		return cmp.Compare(a.kind, b.kind)
+	}
+	if c := strings.Compare(a.name, b.name); c != 0 {
+		return c
+	}
+	return cmp.Or(strings.Compare(a.scope, b.scope), a.ip.Compare(b.ip))
+}
+
+// wire returns t as the member knows it. t must not be AllTopic.
+func (t Topic) wire() follow.Topic {
+	switch t.kind { //nolint:exhaustive // the base topic is left
+	case kindService:
+		return follow.Topic{Kind: follow.ServiceTopic, NS: t.scope, Name: t.name}
+	case kindNode:
+		return follow.Topic{Kind: follow.NodeTopic, DC: t.scope, Name: t.name}
+	case kindAddr:
+		return follow.Topic{Kind: follow.AddrTopic, DC: t.scope, Name: t.ip.String()}
+	case kindNames:
+		return follow.Topic{Kind: follow.NamesTopic, DC: t.scope}
+	}
+	return follow.Topic{Kind: follow.BaseTopic}
+}
+
+// topicOf is the inverse of Topic.wire. For an unknown kind it returns AllTopic, to which no stream
+// subscribes.
+func topicOf(t follow.Topic) Topic {
+	switch t.Kind {
+	case follow.BaseTopic:
+		return Topic{kind: kindBase}
+	case follow.ServiceTopic:
+		return ServiceTopic(t.NS, t.Name)
+	case follow.NodeTopic:
+		return NodeTopic(t.DC, t.Name)
+	case follow.AddrTopic:
+		ip, _ := netip.ParseAddr(t.Name)
+		return AddrTopic(t.DC, ip)
+	case follow.NamesTopic:
+		return NamesTopic(t.DC)
+	}
+	return AllTopic()
+}
+
 // Partial reports whether the snapshot holds only some topics. Call [Snapshot.Knows] before reading
 // from a partial snapshot: its methods report whatever it does not know as absent.
-func (s *Snapshot) Partial() bool { return false }
+func (s *Snapshot) Partial() bool { return s.part != nil }
 
 // Filtered reports whether the snapshot may lack namespaces and aliases, because the catalog's user
 // may read only a part of the registry. Only a partial snapshot can be filtered.
-func (s *Snapshot) Filtered() bool { return false }
+func (s *Snapshot) Filtered() bool { return s.part != nil && s.part.cluster.Filtered }
 
 // Knows reports whether the snapshot has complete information about t, which may be that its
 // subject does not exist. It is always true unless the snapshot is partial. It also records that t
 // is in use, which keeps the catalog following it. Knows does not allocate.
-func (s *Snapshot) Knows(t Topic) bool { return true }
+func (s *Snapshot) Knows(t Topic) bool { return s.follower == nil || s.knows(t) }
 
 // Require returns a snapshot that knows the topics. Under [FollowUsed], it starts to follow those
 // that are new and waits for them until ctx is done. If the cluster is unreachable, it fails at once
 // with an error that matches [ErrNotFollowed]. Under [FollowAll], it waits only for the first
 // snapshot.
 func (c *Catalog) Require(ctx context.Context, topics ...Topic) (*Snapshot, error) {
+	if c.follower != nil {
+		return c.follower.require(ctx, topics)
+	}
 	if s := c.Snapshot(); s != nil {
 		return s, nil
 	}
@@ -145,7 +218,12 @@ func (c *Catalog) Require(ctx context.Context, topics ...Topic) (*Snapshot, erro
 
 // Pin makes the catalog follow the topics at least until release is called. It does not block, and
 // has no effect under [FollowAll]. release may be called more than once.
-func (c *Catalog) Pin(topics ...Topic) (release func()) { return func() {} }
+func (c *Catalog) Pin(topics ...Topic) (release func()) {
+	if c.cfg.Follow == FollowAll {
+		return func() {}
+	}
+	return c.follower.pin(topics)
+}
 
 // A FollowStatus describes what a catalog follows.
 type FollowStatus struct {
@@ -160,4 +238,9 @@ type FollowStatus struct {
 }
 
 // Following describes what the catalog follows. The result is zero under [FollowAll].
-func (c *Catalog) Following() FollowStatus { return FollowStatus{} }
+func (c *Catalog) Following() FollowStatus {
+	if c.cfg.Follow == FollowAll {
+		return FollowStatus{}
+	}
+	return c.follower.status()
+}

@@ -19,6 +19,9 @@ func (s *ServiceView) WithWorkers() []*InstanceView {
 // NodeWorkers is like Node, but returns the node's workers, which are instances that have no
 // endpoints.
 func (s *Snapshot) NodeWorkers(node string) []*InstanceView {
+	if s.part != nil {
+		return s.nodeListing(node).workers
+	}
 	if l, ok := s.workers.get(node); ok {
 		return l.views
 	}

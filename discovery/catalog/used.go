@@ -1,0 +1,221 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/internal/follow"
+	"github.com/musterhq/muster/sdk/cache"
+)
+
+// A follower is the part of a catalog that implements FollowUsed. While it is idle, it costs one
+// goroutine, which receives frames, and the timer of the stream.
+//
+// Lock Catalog.publishing before mu. OnChange runs under the former and may call Pin.
+type follower struct {
+	c *Catalog
+	// ctx ends when the catalog is closed.
+	ctx    context.Context //nolint:containedctx // Pin starts goroutines and has no context
+	cancel context.CancelFunc
+	// running counts the follower's goroutines. Add to it only under mu, and only before ctx ends.
+	running sync.WaitGroup
+	file    *usedFile // nil if nothing is saved
+
+	all          subscription // records the use of AllTopic
+	followsLinks atomic.Bool
+	whole        atomic.Pointer[wholeCopy] // written under mu; nil unless the registry is copied
+	wholeFiles   sync.Mutex                // held by the whole copy that owns Config.File
+
+	// The fields below are guarded by Catalog.publishing.
+
+	part     *Snapshot // the latest partial snapshot, even while a whole copy is served
+	cluster  *follow.Cluster
+	links    []Link // decoded from cluster
+	rev      int64
+	floor    int64 // the lowest result of ServiceRev
+	syncedAt time.Time
+	fromFile bool
+	// staged lists the subscriptions whose states may differ from those in part.
+	staged []*subscription
+	swept  time.Time
+
+	mu struct {
+		sync.RWMutex
+		subs map[Topic]*subscription
+		// added counts the subscriptions that have been added since the last sweep.
+		added int
+
+		stream  *follow.Stream // nil while there is none
+		outbox  follow.Request
+		queued  bool // outbox is not empty
+		sending bool // a goroutine is sending outbox
+		// syncs is the last value of Request.Sync, and synced the last value that was answered.
+		syncs, synced uint64
+
+		usedFreshness
+		// fallback is set while the members cannot serve topics.
+		fallback bool
+
+		timer *time.Timer
+		due   time.Time // when timer fires; zero if it is stopped
+	}
+}
+
+// openFollower starts c under FollowUsed. Under FollowAll, it serves the file of an earlier run until
+// the whole registry has been read.
+func (c *Catalog) openFollower(ctx context.Context) {
+	u := &follower{c: c}
+	c.follower = u
+	u.ctx, u.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	base := &subscription{topic: Topic{kind: kindBase}, pins: 1}
+	u.mu.subs = map[Topic]*subscription{base.topic: base}
+	u.mu.confirmed, u.mu.fallback = time.Now(), c.cfg.Follow == FollowAll
+	needsWhole := u.mu.fallback
+	if c.cfg.File != "" {
+		u.file = &usedFile{u: u, path: c.cfg.File + usedSuffix, readOnly: c.cfg.Follow == FollowAll}
+		needsWhole = u.file.load() || needsWhole || modifiedAfter(c.cfg.File, u.file.path)
+	}
+	if needsWhole {
+		u.mu.Lock()
+		w := u.startWholeLocked()
+		u.mu.Unlock()
+		<-w.opened
+	}
+	c.publishing.Lock()
+	defer c.publishing.Unlock()
+	if u.cluster != nil {
+		u.commit(time.Now(), true)
+	}
+	if c.cfg.Follow == FollowUsed {
+		u.mu.Lock()
+		u.startLocked(u.run)
+		u.mu.Unlock()
+	}
+}
+
+// startLocked runs fn in a goroutine that close waits for, unless the follower is closed.
+func (u *follower) startLocked(fn func()) {
+	if u.ctx.Err() == nil {
+		u.running.Go(fn)
+	}
+}
+
+func (u *follower) close() {
+	u.mu.Lock()
+	u.cancel()
+	if u.mu.timer != nil {
+		u.mu.timer.Stop()
+	}
+	u.mu.Unlock()
+	u.running.Wait()
+	u.c.wake()
+	if u.file != nil {
+		u.file.save(true)
+	}
+}
+
+// fileError implements FileError.
+func (u *follower) fileError() (err error) {
+	if u.file != nil {
+		err = u.file.problem()
+	}
+	if c := u.wholeCatalog(); c != nil {
+		err = errors.Join(err, c.FileError())
+	}
+	return err
+}
+
+// pingInterval is how long a broken stream may take to recover before the catalog counts as stale.
+func (u *follower) pingInterval() time.Duration {
+	return cmp.Or(max(u.c.cfg.PingInterval, 0), cache.DefaultPingInterval)
+}
+
+// commit makes the staged states the content of the partial snapshot, and publishes it unless a
+// whole copy is served.
+func (u *follower) commit(now time.Time, resync bool) {
+	d := newDraft(u.part)
+	if d.cluster != u.cluster {
+		d.cluster, u.links = u.cluster, decodeLinks(u.cluster, u.links, now)
+	}
+	for _, sub := range u.staged {
+		if sub.state != nil {
+			d.put(sub.state)
+		} else if d.remove(&sub.topic) && !sub.evicted {
+			d.ch.Refused = append(d.ch.Refused, sub.topic)
+		}
+	}
+	u.staged, d.ch.Resync = nil, resync
+	u.publishDraft(d, now)
+}
+
+func (u *follower) publishDraft(d *draft, now time.Time) {
+	u.expireTopics(d, now)
+	old := u.part
+	if old != nil && !d.changed && d.cluster == old.part.cluster {
+		u.part = u.assemble(old.part, now)
+	} else {
+		u.part = u.assemble(new(d.partial), now)
+	}
+	if d.changed {
+		u.saveSoon(now)
+	}
+	u.serve(d.finish(old, u.part))
+}
+
+// saveSoon schedules a write of the file.
+func (u *follower) saveSoon(now time.Time) {
+	if u.file != nil {
+		u.schedule(now.Add(saveDelay))
+	}
+}
+
+// schedule makes tick run no later than at.
+func (u *follower) schedule(at time.Time) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.scheduleLocked(at)
+}
+
+func (u *follower) scheduleLocked(at time.Time) {
+	if !u.mu.due.IsZero() && !at.Before(u.mu.due) || u.ctx.Err() != nil {
+		return
+	}
+	if u.mu.due = at; u.mu.timer != nil {
+		u.mu.timer.Reset(time.Until(at))
+		return
+	}
+	u.mu.timer = time.AfterFunc(time.Until(at), func() {
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		u.mu.due = time.Time{}
+		u.startLocked(u.tick)
+	})
+}
+
+// tick does what depends only on time: it ages the links, ends retention and saves the file.
+func (u *follower) tick() {
+	u.c.publishing.Lock()
+	if s := u.part; s != nil && (s.part.retaining > 0 || u.followsLinks.Load() && s.dc != "") {
+		u.publishDraft(newDraft(s), time.Now())
+	}
+	u.c.publishing.Unlock()
+	if u.file != nil {
+		u.file.save(false)
+	}
+}
+
+// followLinks implements FollowLinks. The stream always includes the other data centres, so they only
+// have to be shown.
+func (u *follower) followLinks() {
+	if u.followsLinks.Swap(true) {
+		return
+	}
+	if w := u.whole.Load(); w != nil && w.catalog.Load() != nil {
+		w.catalog.Load().FollowLinks()
+	}
+	u.schedule(time.Now())
+}

@@ -1,0 +1,311 @@
+package catalog
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/internal/cachefile"
+	"github.com/musterhq/muster/internal/follow"
+	"github.com/musterhq/muster/sdk/cache"
+)
+
+// The followed topics are saved in a base file and a journal (see cachefile.Journal). The base file
+// consists of usedMagic, one entry and the SHA-256 of both. Each record of the journal is a further
+// entry. An entry is a usedEntry in JSON, a newline, and a follow.Frame with the changes since the
+// previous entry.
+
+const (
+	// usedSuffix is appended to Config.File to name the base file. Releases without FollowUsed never
+	// read it, so they cannot mistake it for the whole registry.
+	usedSuffix = ".used"
+	usedMagic  = "muster followed topics 1\n"
+	// usedAsideSuffix is appended to the name of an unusable file to move it out of the way.
+	usedAsideSuffix = ".unusable"
+	maxUsedFile     = 1 << 30
+
+	// saveDelay is how long changes are collected before they are appended.
+	saveDelay = 2 * time.Second
+	// confirmEvery is how often the file's time is updated while nothing changes.
+	confirmEvery = time.Minute
+	// A topic that is not lasting is saved once it is briefDelay old, so that a flood of random names
+	// does not reach the disk.
+	briefDelay = time.Minute
+	// useStep is by how much the saved time of a lasting topic's last use may lag.
+	useStep = 6 * time.Hour
+)
+
+type usedEntry struct {
+	// Time is when the topics were last known to be current.
+	Time time.Time `json:"time"`
+	// Whole is set while the whole registry is copied as well. AllUsed is the last use of AllTopic.
+	Whole   bool         `json:"whole,omitempty"`
+	AllUsed time.Time    `json:"all_used,omitzero"`
+	Topics  []topicEntry `json:"topics,omitempty"`
+}
+
+// A topicEntry replaces what is saved about a topic, except for its records.
+type topicEntry struct {
+	Topic    follow.Topic    `json:"topic"`
+	Dropped  bool            `json:"dropped,omitempty"`
+	Lasting  bool            `json:"lasting,omitempty"`
+	Used     time.Time       `json:"used,omitzero"`
+	Retained []retainedEntry `json:"retained,omitempty"`
+}
+
+type retainedEntry struct {
+	Record []byte    `json:"record"`
+	Since  time.Time `json:"since"`
+}
+
+// usedContent is what the file holds.
+type usedContent struct {
+	head    usedEntry // without Topics
+	rev     int64
+	cluster *follow.Cluster
+	topics  map[Topic]savedTopic
+}
+
+type savedTopic struct {
+	known           bool
+	digest          uint64
+	rev             int64
+	items, retained []*item
+	lasting         bool
+	used            time.Time
+}
+
+// encodeEntry returns the entry that turns old into c, and whether it has more than a newer time.
+func (c *usedContent) encodeEntry(old *usedContent) (_ []byte, changed bool) {
+	entry, frame := c.head, follow.Frame{Rev: c.rev}
+	if c.cluster != old.cluster {
+		frame.Cluster = c.cluster
+	}
+	for t := range old.topics {
+		if _, ok := c.topics[t]; !ok {
+			entry.Topics = append(entry.Topics, topicEntry{Topic: t.wire(), Dropped: true})
+		}
+	}
+	for t, is := range c.topics {
+		was, ok := old.topics[t]
+		if !ok || was.lasting != is.lasting || !was.used.Equal(is.used) || !slices.Equal(was.retained, is.retained) {
+			e := topicEntry{Topic: t.wire(), Lasting: is.lasting, Used: is.used}
+			for _, it := range is.retained {
+				e.Retained = append(e.Retained, retainedEntry{[]byte(it.raw), it.host.RetainedSince})
+			}
+			entry.Topics = append(entry.Topics, e)
+		}
+		u := follow.Update{Topic: t.wire(), Mode: follow.Delta, Digest: is.digest, Rev: is.rev}
+		for x, y := range pairItems(was.items, is.items) {
+			if y == nil {
+				u.Removed = append(u.Removed, x.Key)
+			} else if x != y {
+				u.Records = append(u.Records, y.record())
+			}
+		}
+		if !is.known {
+			u = follow.Update{Topic: u.Topic, Mode: follow.Denied}
+		}
+		if was.known != is.known || was.digest != is.digest || was.rev != is.rev || len(u.Records)+len(u.Removed) > 0 {
+			frame.Updates = append(frame.Updates, u)
+		}
+	}
+	head, _ := json.Marshal(entry) // cannot fail for these types and times
+	changed = len(entry.Topics)+len(frame.Updates) > 0 || c.head.Whole != old.head.Whole || !c.head.AllUsed.Equal(old.head.AllUsed) ||
+		!sameLinks(c.cluster, old.cluster)
+	return frame.Append(append(head, '\n')), changed
+}
+
+// sameLinks reports whether two clusters differ at most in the progress of their links.
+func sameLinks(a, b *follow.Cluster) bool {
+	return a == b || a != nil && b != nil && a.History == b.History && a.DC == b.DC && a.LinksKnown == b.LinksKnown && a.Filtered == b.Filtered &&
+		slices.EqualFunc(a.Links, b.Links, func(x, y follow.Link) bool { return x.Name == y.Name && x.Heard.IsZero() == y.Heard.IsZero() })
+}
+
+// applyEntry applies the result of encodeEntry to c.
+func (c *usedContent) applyEntry(data []byte) error {
+	head, body, _ := bytes.Cut(data, []byte("\n"))
+	var entry usedEntry
+	if err := json.Unmarshal(head, &entry); err != nil {
+		return err
+	}
+	frame, err := follow.DecodeFrame(body)
+	if err != nil {
+		return err
+	}
+	for _, e := range entry.Topics {
+		if err := c.applyTopic(&e); err != nil {
+			return err
+		}
+	}
+	for i := range frame.Updates {
+		u := &frame.Updates[i]
+		saved, ok := c.topics[topicOf(u.Topic)]
+		if !ok {
+			return fmt.Errorf("it has records of %.600v, which it does not list", u.Topic)
+		}
+		if saved.known, saved.digest, saved.rev = u.Mode == follow.Delta, u.Digest, u.Rev; saved.known {
+			saved.items = applyUpdate(saved.items, u)
+		} else {
+			saved.items = nil
+		}
+		c.topics[topicOf(u.Topic)] = saved
+	}
+	entry.Topics = nil
+	c.head, c.rev, c.cluster = entry, frame.Rev, cmp.Or(frame.Cluster, c.cluster)
+	return nil
+}
+
+func (c *usedContent) applyTopic(e *topicEntry) error {
+	if err := e.Topic.Validate(); err != nil {
+		return err
+	}
+	t := topicOf(e.Topic)
+	if e.Dropped {
+		delete(c.topics, t)
+		return nil
+	}
+	saved := c.topics[t]
+	saved.lasting, saved.used, saved.retained = e.Lasting, e.Used, nil
+	for _, kept := range e.Retained {
+		r, err := follow.DecodeRecord(kept.Record)
+		if err != nil {
+			return err
+		}
+		if now := time.Now(); kept.Since.After(now) { // the clock was set back
+			kept.Since = now
+		}
+		saved.retained = append(saved.retained, retainedItem(&r, kept.Since))
+	}
+	saved.retained = sortItems(saved.retained)
+	c.topics[t] = saved
+	return nil
+}
+
+// usedFile reads and writes the file of a follower.
+type usedFile struct {
+	u        *follower
+	path     string
+	readOnly bool
+
+	readErr  error                 // why the file was moved aside at the start
+	writeErr atomic.Pointer[error] // why the last write failed
+	savedAt  atomic.Int64          // the time in the file, in Unix seconds
+	touched  atomic.Bool           // the next save must write even if nothing has changed
+
+	mu struct { // held while the file is written
+		sync.Mutex
+		content  *usedContent
+		journal  *cachefile.Journal // nil if the base file must be written
+		baseSize int64
+	}
+}
+
+// read returns the content of the base file and its journal.
+func (f *usedFile) read() (*usedContent, error) {
+	info, err := os.Stat(f.path)
+	if err != nil {
+		return nil, err
+	}
+	if !info.Mode().IsRegular() || info.Size() > maxUsedFile {
+		return nil, fmt.Errorf("%w: it is not a cache file", cachefile.ErrUnusable)
+	}
+	data, err := os.ReadFile(f.path)
+	if err != nil {
+		return nil, err
+	}
+	end := len(data) - sha256.Size
+	if end < len(usedMagic) || !bytes.HasPrefix(data, []byte(usedMagic)) {
+		return nil, fmt.Errorf("%w: it is damaged, or was written by another release", cachefile.ErrUnusable)
+	}
+	sum := sha256.Sum256(data[:end])
+	if !bytes.Equal(sum[:], data[end:]) {
+		return nil, fmt.Errorf("%w: the file is damaged: its checksum is wrong", cachefile.ErrUnusable)
+	}
+	c := &usedContent{topics: map[Topic]savedTopic{}}
+	apply := func(entry []byte, _ int64) error {
+		if err := c.applyEntry(entry); err != nil {
+			return fmt.Errorf("%w: %w", cachefile.ErrUnusable, err)
+		}
+		return nil
+	}
+	if err := apply(data[len(usedMagic):end], 0); err != nil {
+		return nil, err
+	}
+	journal, err := cachefile.OpenJournal(f.path+cachefile.JournalSuffix, sum, apply)
+	if err != nil {
+		return nil, err
+	}
+	f.mu.content, f.mu.journal, f.mu.baseSize = c, journal, info.Size()
+	return c, nil
+}
+
+// load stages the file's topics in a new follower. It reports whether the whole registry was being
+// copied as well.
+func (f *usedFile) load() (whole bool) {
+	u, log, now := f.u, f.u.c.logger, time.Now()
+	c, err := f.read()
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return false
+	case errors.Is(err, cachefile.ErrUnusable):
+		f.readErr = err
+		log.Warn("the cache file is unusable; moving it aside", "file", f.path, "now", f.path+usedAsideSuffix, "error", err)
+		if err := os.Rename(f.path, f.path+usedAsideSuffix); err != nil {
+			log.Warn("cannot move the cache file aside; it will be overwritten", "file", f.path, "error", err)
+		}
+		return false
+	case err != nil:
+		log.Warn("cannot read the cache file", "file", f.path, "error", err)
+		f.writeErr.Store(&err) // report the error until a write replaces the file
+		return false
+	}
+	past := func(t time.Time) time.Time { return slices.MinFunc([]time.Time{t, now}, time.Time.Compare) }
+	usable := c.cluster != nil && c.topics[Topic{kind: kindBase}].known
+	if limit := cmp.Or(max(u.c.cfg.MaxAge, 0), cache.DefaultMaxAge); usable && now.Sub(c.head.Time) > limit {
+		// The file still says which topics to follow.
+		log.Warn("the cache file is too old to be used", "file", f.path, "time", c.head.Time, "limit", limit)
+		usable = false
+	}
+	for t, saved := range c.topics {
+		sub := u.addLocked(t)
+		if sub.lasting, sub.lastUsed, sub.added = saved.lasting, past(saved.used.Add(useStep)), (time.Time{}); usable && saved.known {
+			sub.state = &topicState{sub: sub, history: c.cluster.History, digest: saved.digest, rev: saved.rev, items: saved.items, retained: saved.retained}
+			sub.state.derive(nil)
+			u.staged = append(u.staged, sub)
+		}
+	}
+	u.mu.added, u.all.lastUsed = 0, past(c.head.AllUsed)
+	if usable {
+		log.Info("serving the cache file until the store has been read", "file", f.path, "topics", len(c.topics)-1, "revision", c.rev, "time", c.head.Time)
+		u.cluster, u.rev, u.fromFile = c.cluster, c.rev, true
+		u.syncedAt, u.mu.confirmed = past(c.head.Time), past(c.head.Time)
+	}
+	return c.head.Whole
+}
+
+// modifiedAfter reports whether the cache file a exists and was written after b.
+func modifiedAfter(a, b string) bool {
+	modified := func(path string) (t time.Time) {
+		for _, name := range []string{path, path + cachefile.JournalSuffix} {
+			info, err := os.Stat(name)
+			if err != nil {
+				break
+			}
+			if info.ModTime().After(t) {
+				t = info.ModTime()
+			}
+		}
+		return t
+	}
+	return modified(a).After(modified(b))
+}

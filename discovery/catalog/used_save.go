@@ -1,0 +1,126 @@
+package catalog
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/musterhq/muster/internal/atomicfile"
+	"github.com/musterhq/muster/internal/cachefile"
+)
+
+// outdated reports whether the file should record that the topics were current at the given time.
+func (f *usedFile) outdated(confirmed time.Time) bool {
+	return confirmed.Sub(time.Unix(f.savedAt.Load(), 0)) >= confirmEvery
+}
+
+// touch makes the next save write to the file.
+func (f *usedFile) touch() { f.touched.Store(true) }
+
+// capture returns what the file should hold, given that it holds old. It returns nil if the catalog
+// has nothing to serve.
+func (f *usedFile) capture(old *usedContent, end bool) *usedContent {
+	u, now := f.u, time.Now()
+	u.c.publishing.Lock()
+	defer u.c.publishing.Unlock()
+	if u.c.Snapshot() == nil {
+		return nil
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	c := &usedContent{head: usedEntry{Time: u.mu.confirmed.Round(0).UTC()}, topics: make(map[Topic]savedTopic, len(u.mu.subs))}
+	if c.head.Whole = u.whole.Load() != nil; c.head.Whole && u.all.idle(now) <= allIdle {
+		c.head.AllUsed = u.all.lastUsed.Truncate(confirmEvery).UTC()
+	}
+	p := new(partial)
+	if u.part != nil {
+		p, c.rev, c.cluster = u.part.part, u.part.rev, u.part.part.cluster
+	}
+	for t, sub := range u.mu.subs {
+		st := p.topic(t)
+		if !sub.lasting && t.kind != kindBase && (st == nil || !end && sub.pins == 0 && now.Sub(sub.added) < briefDelay) {
+			continue
+		}
+		sub.idle(now)
+		saved := savedTopic{lasting: sub.lasting, used: old.topics[t].used}
+		if sub.lastUsed.Sub(saved.used) > useStep {
+			saved.used = sub.lastUsed.Truncate(time.Second).UTC()
+		}
+		if st != nil {
+			saved.known, saved.digest, saved.rev, saved.items, saved.retained = true, st.digest, max(st.rev, u.floor), st.items, st.retained
+		}
+		c.topics[t] = saved
+	}
+	return c
+}
+
+// save brings the file up to date. It syncs only at the end, and when it rewrites the base file.
+func (f *usedFile) save(end bool) {
+	if f.readOnly {
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	old := f.mu.content
+	if old == nil {
+		old = new(usedContent)
+	}
+	c := f.capture(old, end)
+	if c == nil {
+		return
+	}
+	entry, changed := c.encodeEntry(old)
+	later := c.head.Time.Sub(old.head.Time)
+	if touched := f.touched.Swap(false); !changed && !touched && f.mu.journal != nil && later < confirmEvery && (!end || later <= 0) {
+		return
+	}
+	var err error
+	if j := f.mu.journal; j == nil || j.Outgrown(f.mu.baseSize) || !fileExists(f.path) || j.Append(entry) != nil {
+		err = f.rewrite(c)
+	} else if end {
+		err = j.Sync()
+	}
+	log := f.u.c.logger
+	if err != nil {
+		if f.mu.journal = nil; f.writeErr.Swap(&err) == nil {
+			log.Warn("cannot write the cache file; after a restart during a store outage, cached data would be stale or missing", "file", f.path, "error", err)
+		}
+		f.u.saveSoon(time.Now())
+		return
+	}
+	if f.writeErr.Swap(nil) != nil {
+		log.Info("the cache file is writable again", "file", f.path)
+	}
+	f.mu.content = c
+	f.savedAt.Store(c.head.Time.Unix())
+}
+
+func fileExists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+// rewrite replaces the base file and starts a new journal.
+func (f *usedFile) rewrite(c *usedContent) error {
+	entry, _ := c.encodeEntry(new(usedContent))
+	data := append([]byte(usedMagic), entry...)
+	sum := sha256.Sum256(data)
+	data = append(data, sum[:]...)
+	if err := atomicfile.WriteFile(f.path, atomicfile.Options{}, data); err != nil {
+		return err
+	}
+	f.mu.journal, f.mu.baseSize = cachefile.NewJournal(f.path+cachefile.JournalSuffix, sum), int64(len(data))
+	return nil
+}
+
+// problem returns the file's part of FileError. A damaged file is reported until it is deleted.
+func (f *usedFile) problem() error {
+	if err := f.writeErr.Load(); err != nil {
+		return fmt.Errorf("%s is not up to date (%w), so after a restart during a store outage, cached data would be stale or missing: check the disk", f.path, *err)
+	}
+	if aside := f.path + usedAsideSuffix; f.readErr != nil && fileExists(aside) {
+		return fmt.Errorf("%s was unusable at startup and has been renamed (%w): check the disk, then delete %s", f.path, f.readErr, aside)
+	}
+	return nil
+}

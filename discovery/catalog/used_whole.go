@@ -1,0 +1,319 @@
+package catalog
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/internal/retry"
+)
+
+// A follower also copies the whole registry in three cases: while AllTopic is in use, while the
+// members cannot serve topics, and after a start with only a whole copy's file. The stream stays
+// open meanwhile, so that the followed topics are current when the copy ends.
+
+// fileLead is by how much the file of followed topics may be more recent than that of the whole
+// copy for the latter to be preferred. Both files record the time about once a minute.
+const fileLead = 2 * time.Minute
+
+// A wholeCopy is a catalog under FollowAll that belongs to a follower.
+type wholeCopy struct {
+	catalog atomic.Pointer[Catalog] // nil until it is open
+	opened  chan struct{}
+	stop    context.CancelFunc
+
+	// The fields below are guarded by the follower's Catalog.publishing.
+
+	latest *Snapshot
+	served *Snapshot // the snapshot that the follower last served a copy of
+	floor  int64     // the lowest result of ServiceRev
+	// leaving is set while the follower waits for the stream to reach the served revision. Later
+	// snapshots are not served, or the stream might never catch up.
+	leaving bool
+	counted Stats
+}
+
+// startWholeLocked returns the whole copy, which it starts if necessary.
+func (u *follower) startWholeLocked() *wholeCopy {
+	if w := u.whole.Load(); w != nil {
+		return w
+	}
+	ctx, stop := context.WithCancel(u.ctx)
+	w := &wholeCopy{opened: make(chan struct{}), stop: stop}
+	u.whole.Store(w)
+	u.startLocked(func() { u.runWhole(ctx, w) })
+	return w
+}
+
+func (u *follower) runWhole(ctx context.Context, w *wholeCopy) {
+	u.wholeFiles.Lock()
+	defer u.wholeFiles.Unlock()
+	cfg := u.c.cfg
+	cfg.Follow, cfg.AcceptPartial, cfg.OnChange = FollowAll, false, nil
+	c := newCatalog(cfg)
+	c.relay = func(ch Change) { u.relay(w, c, ch) }
+	if err := c.openFeed(ctx); err != nil { // only if ctx has ended
+		close(w.opened)
+		return
+	}
+	if w.catalog.Store(c); u.followsLinks.Load() {
+		c.FollowLinks()
+	}
+	close(w.opened)
+	u.relay(w, c, Change{})
+	u.saveSoon(time.Now())
+	<-ctx.Done()
+	_ = c.Close() // never fails
+	if u.file != nil {
+		// The next start must find that the file of followed topics is the more recent one.
+		u.file.touch()
+		u.saveSoon(time.Now())
+	}
+}
+
+// relay is called with each snapshot of the whole copy, and once without a snapshot when it is open.
+func (u *follower) relay(w *wholeCopy, c *Catalog, ch Change) {
+	u.c.publishing.Lock()
+	defer u.c.publishing.Unlock()
+	stats := c.Stats()
+	u.c.undecodable.Add(stats.Undecodable - w.counted.Undecodable)
+	u.c.events.Add(stats.Events - w.counted.Events)
+	u.c.resyncs.Add(stats.Resyncs - w.counted.Resyncs)
+	if w.counted = stats; ch.New != nil {
+		w.latest = ch.New
+	}
+	// At the start, the file of followed topics is committed before anything is served.
+	if u.whole.Load() == w && (u.part != nil || !u.fromFile) {
+		u.serve(ch)
+	}
+}
+
+// fallBack starts the whole copy because the members lack the method Follow.
+func (u *follower) fallBack(spread time.Duration) {
+	u.mu.Lock()
+	first := !u.mu.fallback
+	u.mu.fallback, u.mu.failed, u.mu.err = true, false, nil
+	u.mu.Unlock()
+	if !first {
+		return
+	}
+	u.c.logger.Warn("the members are too old to serve single topics; copying the whole registry until they are upgraded")
+	// Hosts that find out together should not list together. One that has topics can wait longer.
+	if u.c.Snapshot() != nil {
+		spread = u.pingInterval()
+	}
+	if retry.Sleep(u.ctx, rand.N(spread)) {
+		u.mu.Lock()
+		u.startWholeLocked()
+		u.mu.Unlock()
+		u.c.wake()
+	}
+}
+
+// wholeCatalog returns the catalog of the whole copy, or nil.
+func (u *follower) wholeCatalog() *Catalog {
+	if w := u.whole.Load(); w != nil {
+		return w.catalog.Load()
+	}
+	return nil
+}
+
+// source returns the catalog of the whole copy if it determines the state of the served snapshot s.
+func (u *follower) source(s *Snapshot) *Catalog {
+	if s != nil && s.part != nil {
+		return nil
+	}
+	return u.wholeCatalog()
+}
+
+func (u *follower) wholeErr() error {
+	if c := u.wholeCatalog(); c != nil {
+		return c.Err()
+	}
+	return nil
+}
+
+// askWhole serves the whole copy if it has become fit for that, and helps it catch up otherwise.
+func (u *follower) askWhole() {
+	if c := u.wholeCatalog(); c != nil {
+		c.feed.Ask()
+		if u.c.publishing.TryLock() { // whoever holds the lock does the same
+			u.serve(Change{})
+			u.c.publishing.Unlock()
+		}
+	}
+}
+
+// reviewWhole ends the whole copy if it is no longer needed. The stream must be current.
+func (u *follower) reviewWhole(now time.Time) {
+	w := u.whole.Load()
+	if w == nil {
+		return
+	}
+	s := u.c.Snapshot()
+	u.mu.Lock()
+	unused := u.all.idle(now) > allIdle
+	if unused && (s == nil || s.part != nil) {
+		u.whole.Store(nil)
+		w.stop()
+	}
+	u.mu.Unlock()
+	if w.leaving = unused; unused && s != nil && s.rev > u.rev {
+		u.askStream()
+	}
+}
+
+// serve publishes the latest partial or whole snapshot, if it is not served yet. ch is the last
+// change of either, or zero.
+func (u *follower) serve(ch Change) {
+	served, w := u.c.Snapshot(), u.whole.Load()
+	if w != nil && u.prefersWhole(w, served, ch.Resync && ch.New == w.latest && !ch.New.fromFile) {
+		if !w.leaving || served == nil {
+			u.serveWhole(w, served, ch)
+		}
+		return
+	}
+	switch {
+	case u.part == served || u.part == nil:
+		return
+	case served != nil && served.part == nil:
+		if served.history == u.part.history {
+			u.floor = min(max(u.floor, served.rev), u.rev)
+		}
+		u.part = u.assemble(u.part.part, time.Now())
+		ch = switched(served, u.part)
+		defer u.reviewWhole(time.Now())
+	case ch.New != u.part || ch.Old != served:
+		ch = switched(served, u.part)
+	}
+	u.c.publishLocked(ch)
+}
+
+func (u *follower) serveWhole(w *wholeCopy, served *Snapshot, ch Change) {
+	continues := served != nil && served.part == nil
+	if continues && w.served == w.latest {
+		return
+	}
+	s := *w.latest
+	switch {
+	case served == nil || served.history != s.history || s.rev < served.rev:
+		w.floor = 0
+	case !continues:
+		w.floor = served.rev
+	}
+	if s.first = max(s.first, w.floor); u.c.cfg.Follow == FollowUsed {
+		s.follower = u
+	}
+	if continues && ch.New == w.latest && ch.Old == w.served {
+		ch.Old, ch.New = served, &s
+	} else {
+		ch = switched(served, &s)
+	}
+	w.served = w.latest
+	u.c.publishLocked(ch)
+}
+
+// prefersWhole reports whether to serve the whole copy rather than the followed topics. listed is set
+// if the copy has just been read from the store, which its Staleness does not show yet.
+func (u *follower) prefersWhole(w *wholeCopy, served *Snapshot, listed bool) bool {
+	c := w.catalog.Load()
+	switch {
+	case c == nil || w.latest == nil:
+		return false
+	case u.part == nil:
+		return true
+	case served == nil:
+		return !w.latest.fromFile || u.part.fromFile && w.latest.syncedAt.After(u.part.syncedAt.Add(-fileLead))
+	}
+	wholeCurrent, streamCurrent := listed || c.Staleness() == 0, u.staleness(u.part) == 0
+	if served.part == nil {
+		return wholeCurrent && !w.leaving || !streamCurrent || !u.c.succeeds(u.part, served) || !u.allAnswered()
+	}
+	if !streamCurrent && listed {
+		return true // even if the store was rolled back
+	}
+	return wholeCurrent && !w.leaving && u.c.succeeds(w.latest, served) && (w.latest.LinksKnown() || !served.LinksKnown() || !streamCurrent)
+}
+
+// succeeds reports whether serving s after old rolls nothing back.
+func (c *Catalog) succeeds(s, old *Snapshot) bool {
+	return !s.fromFile && !c.outdated(s) && (old.fromFile || s.history != old.history || s.rev >= old.rev)
+}
+
+// allAnswered reports whether the partial snapshot has every lasting or pinned topic that it can get.
+func (u *follower) allAnswered() bool {
+	u.mu.RLock()
+	defer u.mu.RUnlock()
+	for _, sub := range u.mu.subs {
+		if !sub.answered && (sub.lasting || sub.pins > 0) {
+			return false
+		}
+	}
+	return true
+}
+
+// switched returns the Change between snapshots from different sources. old may be nil. What only
+// the old snapshot knows is not reported.
+func switched(old, s *Snapshot) Change {
+	ch := Change{Old: old, New: s, Resync: true}
+	if old == nil {
+		old = &Snapshot{part: &partial{}}
+	}
+	switch {
+	case s.part != nil:
+		for st := range s.part.topics.all() {
+			ch.compareTopic(old, st.sub.topic)
+		}
+	case old.part != nil:
+		ch.Learned = append(ch.Learned, AllTopic())
+		for st := range old.part.topics.all() {
+			ch.compareTopic(old, st.sub.topic)
+		}
+		fallthrough
+	default:
+		for _, side := range []*Snapshot{old, s} {
+			for v := range side.views() {
+				ch.compareService(old, ServiceName{v.NS, v.Name})
+			}
+		}
+	}
+	hosts := slices.Collect(s.hostNames())
+	if s.part == nil {
+		hosts = slices.AppendSeq(hosts, old.hostNames())
+	}
+	for _, node := range hosts {
+		was, _ := old.Host(node)
+		if is, _ := s.Host(node); is != was {
+			ch.Hosts = append(ch.Hosts, HostName{Node: node})
+		}
+	}
+	for _, l := range s.Links() {
+		ch.addReplica(l)
+	}
+	ch.compact()
+	return ch
+}
+
+// compareTopic adds t to the change, unless it is a service that is the same in the old snapshot.
+func (c *Change) compareTopic(old *Snapshot, t Topic) {
+	learned := old.part != nil && old.part.topic(t) == nil && t.kind != kindBase
+	if learned {
+		c.Learned = append(c.Learned, t)
+	}
+	if t.kind == kindService && !learned {
+		c.compareService(old, ServiceName{t.scope, t.name})
+		return
+	}
+	d := draft{ch: *c}
+	d.report(&t)
+	*c = d.ch
+}
+
+func (c *Change) compareService(old *Snapshot, n ServiceName) {
+	was, is := old.Service(n.NS, n.Name), c.New.Service(n.NS, n.Name)
+	if was != is && (was == nil || is == nil || old.history != c.New.history || !sameService(was, is)) {
+		c.Services = append(c.Services, n)
+	}
+}

@@ -31,6 +31,25 @@
 // ([Snapshot.In]), and [Snapshot.Route] applies a service's failover policy. A change in a copy
 // publishes a new Snapshot with the same Rev.
 //
+// # Following only what is used
+//
+// Under [FollowUsed], the catalog subscribes to single topics, such as a service or a node, over one
+// stream. Its cost then depends on what the program uses, not on the size of the registry. Snapshots
+// are partial: a consumer calls [Snapshot.Knows] before it reads, and [Catalog.Require] if the
+// answer is no. It must never report an unknown topic as absent.
+//
+// A service that has existed stays followed for eight days after its last use, and so does a list
+// of names. Absent services, nodes and addresses stay for ten minutes. The two classes have separate
+// limits, of 10,240 and 2,048 topics. [Catalog.Pin] exempts a topic, and nothing is dropped during an
+// outage. The topics are saved at Config.File with the suffix ".used".
+//
+// The catalog also copies the whole registry for 20 minutes after each use of [AllTopic], and while
+// the members are too old to serve topics. Snapshots are not partial meanwhile.
+//
+// A partial snapshot differs from a whole one in two details. It lists no undecodable keys. And the
+// instances that it retains after a restore appear only in their service, not at their node or
+// address, and are not affected by later overrides.
+//
 // # Cost
 //
 // Services are stored in a persistent trie of depth two with 64 children per node. Publishing a

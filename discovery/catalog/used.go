@@ -39,6 +39,8 @@ type follower struct {
 	floor    int64 // the lowest result of ServiceRev
 	syncedAt time.Time
 	fromFile bool
+	// savedWhole is set if the whole registry was being copied when the file was last written.
+	savedWhole bool
 	// staged lists the subscriptions whose states may differ from those in part.
 	staged []*subscription
 	swept  time.Time
@@ -77,7 +79,8 @@ func (c *Catalog) openFollower(ctx context.Context) {
 	needsWhole := u.mu.fallback
 	if c.cfg.File != "" {
 		u.file = &usedFile{u: u, path: c.cfg.File + usedSuffix, readOnly: c.cfg.Follow == FollowAll}
-		needsWhole = u.file.load() || needsWhole || modifiedAfter(c.cfg.File, u.file.path)
+		u.savedWhole = u.file.load()
+		needsWhole = needsWhole || u.savedWhole || modifiedAfter(c.cfg.File, u.file.path)
 	}
 	if needsWhole {
 		u.mu.Lock()
@@ -89,6 +92,8 @@ func (c *Catalog) openFollower(ctx context.Context) {
 	defer c.publishing.Unlock()
 	if u.cluster != nil {
 		u.commit(time.Now(), true)
+	} else {
+		u.serve(Change{})
 	}
 	if c.cfg.Follow == FollowUsed {
 		u.mu.Lock()

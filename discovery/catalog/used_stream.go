@@ -87,10 +87,12 @@ func (u *follower) run() {
 	if limit < first {
 		limit = max(cache.DefaultMaxBackoff, first)
 	}
-	backoff := retry.Jittered(first, limit)
+	// New topics fail while there is no stream, so the wait is no longer than a ping interval.
+	backoff := retry.Jittered(first, max(first, min(limit, u.pingInterval())))
 	history := "" // as last reported by a member
 	for u.ctx.Err() == nil {
 		s := session{u: u, history: history}
+		began := time.Now()
 		err := s.follow()
 		history = s.history
 		if u.ctx.Err() != nil {
@@ -105,7 +107,11 @@ func (u *follower) run() {
 			continue
 		}
 		u.recordFailure(err, s.live)
-		backoff.Wait(u.ctx)
+		delay := backoff.Next()
+		if !s.live {
+			delay -= time.Since(began) // the client has already waited for a connection
+		}
+		retry.Sleep(u.ctx, max(delay, 0))
 	}
 }
 
@@ -133,7 +139,6 @@ type session struct {
 	history string
 	started time.Time
 	epoch   *binding.Epoch
-	auth    follow.Auth
 	// awaited counts the subscriptions that must be answered before anything is published. Until
 	// then, the topics are at different revisions.
 	awaited int
@@ -161,7 +166,7 @@ func (s *session) follow() error {
 			return err
 		}
 		if s.epoch == nil {
-			s.epoch, s.auth = binding.Of(conn).Current(), f.Auth
+			s.epoch = binding.Of(conn).Current()
 			defer context.AfterFunc(s.epoch.Context(), stream.Close)() //nolint:gocritic // runs once
 		}
 		pulse.Of(conn).Cover(s.epoch, f.Rev, f.Auth.Enabled, f.Auth.Revision)
@@ -275,13 +280,11 @@ func (s *session) apply(f *follow.Frame, now time.Time) error {
 			return err
 		}
 	}
-	u.mu.Lock()
-	if f.Auth != s.auth {
-		s.auth = f.Auth
-		u.retryLocked(true)
+	if f.Synced != 0 {
+		u.mu.Lock()
+		u.mu.synced = max(u.mu.synced, f.Synced)
+		u.mu.Unlock()
 	}
-	u.mu.synced = max(u.mu.synced, f.Synced)
-	u.mu.Unlock()
 	if s.ack = cmp.Or(f.Ack, s.ack); s.awaited > 0 || !s.live && !f.Current {
 		return nil
 	}

@@ -251,7 +251,7 @@ func (u *follower) sweep(now time.Time) {
 		return
 	}
 	if now.Sub(u.swept) >= sweepEvery {
-		u.retryLocked(false)
+		u.retryLocked()
 	}
 	u.swept, u.mu.added = now, 0
 	u.pinTwinsLocked(u.cluster.DC)
@@ -296,20 +296,14 @@ func (u *follower) evictLocked(sub *subscription) {
 	u.sendLocked(func(r *follow.Request) { r.Unsubscribe = append(r.Unsubscribe, sub.topic.wire()) })
 }
 
-// retryLocked subscribes again to the topics that were refused for lack of permission, or to those
-// that were refused for another reason.
-func (u *follower) retryLocked(forbidden bool) {
+// retryLocked subscribes again to the topics in use that the member has refused for lack of room. A
+// change of permissions needs no such step, because it ends the stream.
+func (u *follower) retryLocked() {
 	for t, sub := range u.mu.subs {
-		if sub.refusal == nil || errors.Is(sub.refusal, sdk.ErrPermissionDenied) != forbidden {
-			continue
+		if sub.answered && sub.refusal != nil && !errors.Is(sub.refusal, sdk.ErrPermissionDenied) && (sub.pins > 0 || sub.used.Load()) {
+			sub.answered = false
+			u.sendLocked(func(r *follow.Request) { r.Subscribe = append(r.Subscribe, follow.Subscription{Topic: t.wire()}) })
 		}
-		if forbidden {
-			sub.refusal = nil // Require waits for the new verdict
-		} else if sub.pins == 0 && !sub.used.Load() {
-			continue
-		}
-		sub.answered = false
-		u.sendLocked(func(r *follow.Request) { r.Subscribe = append(r.Subscribe, follow.Subscription{Topic: t.wire()}) })
 	}
 }
 

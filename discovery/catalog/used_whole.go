@@ -15,7 +15,8 @@ import (
 // open meanwhile, so that the followed topics are current when the copy ends.
 
 // fileLead is by how much the file of followed topics may be more recent than that of the whole
-// copy for the latter to be preferred. Both files record the time about once a minute.
+// copy for the latter to be preferred, if both were in use. Each records the time about once a
+// minute.
 const fileLead = 2 * time.Minute
 
 // A wholeCopy is a catalog under FollowAll that belongs to a follower.
@@ -225,7 +226,9 @@ func (u *follower) prefersWhole(w *wholeCopy, served *Snapshot, listed bool) boo
 	case u.part == nil:
 		return true
 	case served == nil:
-		return !w.latest.fromFile || u.part.fromFile && w.latest.syncedAt.After(u.part.syncedAt.Add(-fileLead))
+		lead := u.part.syncedAt.Sub(w.latest.syncedAt)
+		return !w.latest.fromFile || lead < 0 || u.savedWhole && lead < fileLead ||
+			w.latest.history == u.part.history && w.latest.rev >= u.part.rev
 	}
 	wholeCurrent, streamCurrent := listed || c.Staleness() == 0, u.staleness(u.part) == 0
 	if served.part == nil {

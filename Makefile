@@ -283,6 +283,9 @@ bench-backup: ## Measure backup, restore and undo
 agent-footprint: ## Measure an agent's memory and CPU time
 	$(GO) test ./internal/test/agent -count 1 -v -run Footprint -footprint 40s
 
+idle-agent: ## Count the requests that an idle agent sends
+	$(GO) test ./internal/test/e2e -count 1 -v -timeout 15m -run TestAnIdleAgent -idle 2m
+
 link-costs: ## Measure a link over TLS at 80 ms latency; needs user namespaces
 	$(GO) test ./internal/cli/link -run TestWhatALinkCosts -v -count=1 -args -costs
 

@@ -2,6 +2,7 @@ package auth
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"github.com/musterhq/muster/internal/enroll"
 )
@@ -10,6 +11,7 @@ import (
 // revision share it, so that an enrollment does not discard the permissions of other callers.
 type accessCache struct {
 	entries sync.Map // from user name to cachedAccess
+	agents  atomic.Pointer[numberIndex]
 }
 
 type cachedAccess struct {

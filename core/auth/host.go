@@ -22,5 +22,35 @@ func confine(id *enroll.Identity, roles *Access) *Access {
 // IsHostLease reports whether id is one of the lease IDs of an enrolled agent.
 func (s *State) IsHostLease(id int64) bool {
 	number, ok := hostrule.LeaseOwner(id)
-	return ok && slices.ContainsFunc(s.Identities(), func(i *enroll.Identity) bool { return i.Number == number && i.Kind == enroll.Agent })
+	if ok {
+		_, ok = slices.BinarySearch(s.agentNumbers(), number)
+	}
+	return ok
+}
+
+// A numberIndex holds the sorted numbers of the agents in a table of identities.
+type numberIndex struct {
+	of      []*enroll.Identity
+	numbers []uint32
+}
+
+// agentNumbers returns the sorted numbers of the enrolled agents. It caches them by the address of
+// the table, which is never modified.
+func (s *State) agentNumbers() []uint32 {
+	all := s.Identities()
+	if len(all) == 0 {
+		return nil
+	}
+	index := s.access.agents.Load()
+	if index == nil || len(index.of) != len(all) || &index.of[0] != &all[0] {
+		index = &numberIndex{of: all}
+		for _, id := range all {
+			if id.Kind == enroll.Agent {
+				index.numbers = append(index.numbers, id.Number)
+			}
+		}
+		slices.Sort(index.numbers)
+		s.access.agents.Store(index)
+	}
+	return index.numbers
 }

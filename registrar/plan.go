@@ -14,6 +14,7 @@ type storedRecord struct {
 	encoded string // the result of Instance.EncodeKnown
 	state   discovery.State
 	source  string
+	epoch   uint64
 	health  *discovery.Health
 	wrote   time.Time // when this process last wrote only the instance's health
 }
@@ -127,5 +128,8 @@ func fromRecord(rec discovery.Record, lease int64) (storedRecord, bool) {
 	if rec.Err != nil || rec.Health != nil && rec.HealthLease != lease {
 		return storedRecord{}, true // the zero value forces a rewrite
 	}
-	return storedRecord{encoded: string(rec.Instance.EncodeKnown()), state: rec.Instance.State, source: rec.Instance.Source, health: rec.Health}, true
+	return storedRecord{
+		encoded: string(rec.Instance.EncodeKnown()), state: rec.Instance.State, source: rec.Instance.Source, epoch: rec.Instance.Epoch,
+		health: rec.Health,
+	}, true
 }

@@ -285,6 +285,7 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 		in.State = discovery.StateDraining
 		out[ref] = desiredRecord{instance: in, health: h.health, pending: err != nil || !draining || h.state == discovery.StateStarting}
 	}
+	a.keepEpochs(out)
 	return out
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/agent/authcache"
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/pulse"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/registrar"
@@ -77,6 +79,35 @@ func TestARegistrarRepairsItsKeysAndOtherwiseOnlyRenews(t *testing.T) {
 		must[sdk.DeleteResult](t)(admin.Delete(t.Context(), key))
 		if time.Sleep(registrar.DefaultTTL * 2 / 5); len(stored()) != 1 {
 			t.Error("the deleted record was not repaired within one renewal")
+		}
+	})
+}
+
+func TestARestartedAgentRewritesOneUnchangedInstance(t *testing.T) {
+	bubble(t, func(t *testing.T, m *membertest.Member) {
+		c := m.Client(t)
+		var cfg registrar.Config
+		cfg.Node.Name, cfg.Store.Endpoints, cfg.Lease.File = "h", []string{"127.0.0.1:1"}, filepath.Join(t.TempDir(), "lease.json")
+		for _, name := range []string{"a", "b", "c", "d"} {
+			cfg.Services = append(cfg.Services, registrar.ServiceConfig{Name: name, Addr: "10.0.0.1"})
+		}
+		run := func() (written string) {
+			before := m.View().KV.Rev()
+			ctx := hostrecord.WithLeaseObserver(t.Context(), func(hostrecord.Lease) {})
+			r := must[*registrar.Registrar](t)(registrar.Open(ctx, cfg, registrar.Options{Store: registrar.NewStore(c)}))
+			defer r.Abandon()
+			time.Sleep(15 * time.Second)
+			for _, kv := range must[sdk.GetResult](t)(c.Get(t.Context(), discovery.Prefix, sdk.WithPrefix())).KVs {
+				if _, ref, _ := discovery.ParseKey(kv.Key); kv.ModRevision > before {
+					written += ref.Svc
+				}
+			}
+			return written
+		}
+		first, second := run(), run()
+		cfg.Services[2].Addr = "10.0.0.2"
+		if third := run(); first != "abcd" || second != "a" || third != "ac" {
+			t.Errorf("the three processes wrote %q, %q and %q", first, second, third)
 		}
 	})
 }

@@ -1,0 +1,33 @@
+package registrar
+
+import "github.com/musterhq/muster/discovery"
+
+// keepEpochs leaves the epoch of an earlier process in the records that need no other change.
+// Otherwise a restart of all agents would rewrite the whole registry, and send it to all followers.
+//
+// One record still gets this process's epoch. It tells a running predecessor, or the original of a
+// cloned host, that its lease was adopted. Only `muster agent` keeps epochs, because its host record
+// tells the leader which process holds the lease.
+func (a *agent) keepEpochs(desired map[discovery.Ref]desiredRecord) {
+	if !a.keepLease || !a.inherited {
+		return
+	}
+	announced := false
+	for _, h := range a.stored {
+		announced = announced || h.epoch == a.epoch
+	}
+	for _, ref := range sortedRefs(a.stored) {
+		h := a.stored[ref]
+		w, ok := desired[ref]
+		if !ok || w.pending || w.instance.Epoch != a.epoch || h.epoch >= a.epoch {
+			continue
+		}
+		if !announced {
+			announced = a.rejected[ref] == nil
+			continue
+		}
+		if w.instance.Epoch = h.epoch; h.encoded == string(w.instance.Encode()) && (w.health == nil) == (h.health == nil) {
+			desired[ref] = w
+		}
+	}
+}

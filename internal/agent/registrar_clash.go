@@ -33,8 +33,8 @@ type clashDetector struct {
 	client    *sdk.Client
 	catalog   *atomic.Pointer[catalog.Catalog]
 	log       *slog.Logger
-	// If mayScan is set, the detector may read the whole registry once. It needs to do so if the
-	// agent does not cache the registry.
+	// If mayScan is set, the detector may read the node's instances from the cluster once. It needs
+	// to do so if the agent does not cache the registry.
 	mayScan bool
 	remedy  string
 
@@ -101,28 +101,50 @@ func (d *clashDetector) nodeRecords(ctx context.Context, node string, own int64)
 		if snapshot == nil || c.Staleness() > 0 {
 			return nil, errNotSynced
 		}
-		for _, v := range slices.Concat(snapshot.Node(node), snapshot.NodeWorkers(node)) {
-			if v.Lease != own {
-				records = append(records, discovery.Record{Instance: v.Instance, Lease: v.Lease})
-			}
-		}
-		return records, nil
+		return foreignRecords(snapshot, node, own), nil
 	}
-	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: d.client, Workers: true})
 	if d.mayScan && !time.Now().Before(d.scanAt) {
-		all, _, err := registry.List(ctx, "", "")
+		records, err = d.scan(ctx, node, own)
 		d.mayScan, d.scanAt = err != nil && !errors.Is(err, sdk.ErrPermissionDenied), time.Now().Add(rescanAfter)
-		records = slices.DeleteFunc(all, func(r discovery.Record) bool { return r.Instance.Node != node || r.Lease == own })
 		for _, r := range records {
-			d.scanned = append(d.scanned, r.Ref)
+			d.scanned = append(d.scanned, r.Instance.Ref())
 		}
 		return records, err
 	}
 	if len(d.suspects) == 0 {
 		return nil, nil
 	}
-	found, err := registry.Fetch(ctx, d.scanned...)
+	found, err := discovery.NewRegistry(discovery.RegistryConfig{Store: d.client, Workers: true}).Fetch(ctx, d.scanned...)
 	return slices.Collect(maps.Values(found)), err
+}
+
+// scan reads the node's instances. It reads the whole registry only from members that are too old
+// to select them.
+func (d *clashDetector) scan(ctx context.Context, node string, own int64) ([]discovery.Record, error) {
+	c, err := catalog.Open(ctx, catalog.Config{Client: d.client, Follow: catalog.FollowUsed})
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	if _, err := c.WaitSynced(ctx); err != nil {
+		return nil, errors.Join(err, c.Err())
+	}
+	topic := catalog.NodeTopic("", node)
+	snapshot, err := c.Require(ctx, topic)
+	if err != nil {
+		return nil, errors.Join(err, c.Following().Refused[topic])
+	}
+	return foreignRecords(snapshot, node, own), nil
+}
+
+// foreignRecords returns the node's instances under leases other than own.
+func foreignRecords(snapshot *catalog.Snapshot, node string, own int64) (records []discovery.Record) {
+	for _, v := range slices.Concat(snapshot.Node(node), snapshot.NodeWorkers(node)) {
+		if v.Lease != own {
+			records = append(records, discovery.Record{Instance: v.Instance, Lease: v.Lease})
+		}
+	}
+	return records
 }
 
 // remoteLeases finds the leases that have no instance at an address of this host. It maps each such

@@ -35,7 +35,13 @@ type sweepState struct {
 	leases, earlier *lease.TableView
 	changed         bool      // an event or a planned change calls for another plan
 	due             time.Time // when to plan even without a change
+	restUntil       time.Time // no plan is made before this time; see restPerHost
 }
+
+// restPerHost is how long the sweep rests, for each host, after a plan that found nothing to do. A
+// plan visits every host, so this keeps the sweep's cost constant in a large fleet that always has
+// changes. It has no effect below 2,500 hosts, and delays a record by up to 2 s with 10,000.
+const restPerHost = 200 * time.Microsecond
 
 // newSweepState returns a state that knows the records in v, and will read the events after the
 // revision from.
@@ -208,7 +214,7 @@ func (s *sweepState) isDue(now time.Time) bool {
 		return false
 	}
 	s.changed = s.changed || s.leases != s.earlier
-	return s.changed || !now.Before(s.due)
+	return (s.changed || !now.Before(s.due)) && !now.Before(s.restUntil)
 }
 
 // plan returns the changes to make. A change that is not made is planned again in the next round.
@@ -217,6 +223,9 @@ func (s *sweepState) plan(v *machine.View, registry *catalog.Snapshot, now time.
 	s.services.plan(p, v, now)
 	waiting := s.hosts.plan(p, v, registry, now)
 	s.changed, s.due = waiting || !p.isEmpty(), now.Add(time.Minute)
+	if rest := time.Duration(len(s.hosts.records)) * restPerHost; !s.changed && rest > sweepEvery {
+		s.restUntil = now.Add(rest)
+	}
 	return p
 }
 

@@ -24,7 +24,8 @@
 //
 // If a member freezes, watches and keep-alives move to another member within about 3 s. To detect a
 // frozen member, a client with several endpoints sends a health check when the connection of such a
-// stream is silent for 2 s.
+// stream is silent for 2 s. A catalog that follows only the services in use receives a heartbeat
+// every 5 s instead, and moves within about 7 s.
 //
 // # Cluster identity
 //

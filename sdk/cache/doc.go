@@ -30,6 +30,9 @@
 // the watch's revision has been compacted, if the cluster was restored or replaced, or if the watch
 // stalls while the store advances.
 //
+// A Muster member confirms every five seconds that the watch is current, so an idle cache sends no
+// reads. With etcd, proxies and earlier releases, the cache reads the store's revision instead.
+//
 // # Starting without the store
 //
 // With [Config.File], the cache is also saved to disk. Changes are appended to a journal every few

@@ -63,6 +63,7 @@ func TestAnIdleAgentSendsLittleButRenewals(t *testing.T) {
 				c.Ctl(t, "role", "grant-permission", user, "readwrite", "/", "--prefix")
 			}
 			h := newEnrolledHost(t, "services: [{name: web, ports: {http: 80}}]\n")
+			h.etcd = ""
 			h.write(t, "password", "secret\n")
 			args := []string{"--enroll-file=" + c.TokenFile(t, "--for=agent", "--name=web-1", "--services=web")}
 			if login == "password" {
@@ -70,11 +71,11 @@ func TestAnIdleAgentSendsLittleButRenewals(t *testing.T) {
 			}
 			switch mode {
 			case "portless":
-				args = append(args, "--dns-listen=", "--http-listen=", "--consul-listen=")
+				h.dns, h.http, h.consul = "", "", ""
 			case "used":
 				args = append(args, "--follow=used")
 			}
-			h.run(t, nil, append(args, "--etcd-listen=", "--default-user=reader", "--default-password-file=password")...)
+			h.run(t, nil, append(args, "--default-user=reader", "--default-password-file=password")...)
 			admin := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: c.Endpoints(), TLS: profileTLS(t, c.Profile("default"))}))
 			defer admin.Close()
 			work := func(d time.Duration) (puts float64) {

@@ -87,7 +87,7 @@ func (s *Stream) recv() (Frame, error) {
 		}
 		piece := m.GetValue()
 		switch {
-		case len(piece) == 0 || piece[0] > 1:
+		case len(piece) == 0 || piece[0] > Continued:
 			return Frame{}, errors.New("follow: the member sent a malformed message")
 		case len(whole)+len(piece) > MaxFrameBytes:
 			return Frame{}, fmt.Errorf("follow: the member sent a frame of more than %d bytes", MaxFrameBytes)
@@ -96,7 +96,7 @@ func (s *Stream) recv() (Frame, error) {
 		default:
 			whole = append(whole, piece[1:]...)
 		}
-		more = piece[0] == 1
+		more = piece[0] == Continued
 	}
 	f, err := DecodeFrame(whole)
 	if err != nil {

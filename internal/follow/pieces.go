@@ -2,6 +2,10 @@ package follow
 
 import "sync"
 
+// Continued is the first byte of each message of a frame but the last, which begins with 0. Such a
+// message may have no other bytes.
+const Continued = 1
+
 // smallFrame is the size of the largest frame that gets a buffer of its own instead of a pooled one.
 // Thousands of streams may send such a frame at once.
 const smallFrame = 4 << 10
@@ -27,7 +31,7 @@ func SendFrame(send func(message []byte) error, parts ...[]byte) error {
 	for _, part := range parts {
 		for len(part) > 0 {
 			if n == len(buf) {
-				buf[0], n = 1, 1
+				buf[0], n = Continued, 1
 				if err := send(buf); err != nil {
 					return err
 				}

@@ -24,6 +24,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/follow"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
@@ -157,6 +158,8 @@ func calls(name string) map[string]struct {
 		req, resp proto.Message
 	}{
 		"musterpb.Queue/Dispatch": {"-xoo", wrapperspb.Bytes([]byte("/app/queue/")), new(wrapperspb.BytesValue)},
+
+		"musterpb.Registry/Follow": {"-xoo", wrapperspb.Bytes(new(follow.Request).Encode()[0]), new(wrapperspb.BytesValue)},
 
 		"v3lockpb.Lock/Lock":             {"-xoo", &v3lockpb.LockRequest{Name: own}, new(v3lockpb.LockResponse)},
 		"v3lockpb.Lock/Unlock":           {"-xoo", &v3lockpb.UnlockRequest{Key: own}, new(v3lockpb.UnlockResponse)},
@@ -339,7 +342,7 @@ func TestMountedRoutesEnforceCallerPermissions(t *testing.T) {
 				}
 			}
 			for _, m := range access.Methods() {
-				if m.Access != access.Mounted {
+				if m.Access != access.Mounted && m.Service != follow.ServiceName {
 					continue
 				}
 				method := m.Service + "/" + m.Name

@@ -122,7 +122,7 @@ func TestReconnectingClientGetsOnlyWhatItLacks(t *testing.T) {
 	withMember(t, func(r rig) {
 		r.register(fleet(200, 500)...) // needs several messages
 		f := r.follow(r.client, baseTopic, web)
-		r.follow(r.client, web) // keeps the topic and its log
+		other := r.follow(r.client, web) // keeps the topic and its log
 		if built := r.metric("states_built_total"); built != 2 {
 			r.Errorf("%d states were built for two topics", built)
 		}
@@ -133,6 +133,21 @@ func TestReconnectingClientGetsOnlyWhatItLacks(t *testing.T) {
 		must(r, f.sync())
 		if f.modes[follow.Complete] != 0 || f.modes[follow.Delta] != 1 || len(f.topics[web].records) != 201 {
 			r.Errorf("after one missed change: updates %v, %d instances", f.modes, len(f.topics[web].records))
+		}
+
+		// The log does not go back far.
+		f.stream.Close()
+		r.register(instance("default", "web", "newer"))
+		for began := time.Now(); time.Since(began) < 3*time.Minute; {
+			must(r, other.next())
+		}
+		if n := r.metric("cache_bytes"); n != 0 {
+			r.Errorf("an idle hub caches %d bytes", n)
+		}
+		clear(f.modes)
+		must(r, f.connect(r.Context(), r.client.Conn()))
+		if must(r, f.sync()); f.modes[follow.Complete] != 1 || len(f.topics[web].records) != 202 {
+			r.Errorf("after a long absence: updates %v, %d instances", f.modes, len(f.topics[web].records))
 		}
 
 		// A new hub has no log, but computes the same digests.

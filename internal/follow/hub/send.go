@@ -18,6 +18,8 @@ const (
 	sendSlots    = 16
 	smallAnswers = 8 << 10
 	slotTime     = 20 * time.Millisecond
+
+	keepAliveInterval = follow.Heartbeat / 2
 )
 
 // wake makes f send what it has. The caller holds hub.mu.
@@ -97,30 +99,66 @@ func (f *follower) checkAccess() error {
 }
 
 func (f *follower) send(fr *frame) error {
-	if fr.answered > budget.Small {
-		release, err := f.hub.member.Reserve(f.ctx, fr.answered)
+	if fr.answered > smallAnswers {
+		release, err := f.awaitTurn(fr.answered)
 		if err != nil {
 			return err
 		}
 		defer release()
 	}
-	if fr.answered > smallAnswers {
-		select {
-		case f.hub.slots <- struct{}{}:
-		case <-f.ctx.Done():
-			return f.ctx.Err()
-		}
-		leave := sync.OnceFunc(func() { <-f.hub.slots })
-		defer leave()
-		defer time.AfterFunc(slotTime, leave).Stop()
-	}
 	if fr.Current {
 		fr.Age = time.Since(fr.confirmed)
 	}
 	fr.parts[0] = fr.Append(make([]byte, 0, 32))
+	return follow.SendFrame(f.sendMessage, fr.parts...)
+}
+
+func (f *follower) sendMessage(b []byte) error {
+	f.blockedSince.Store(new(time.Now()))
 	defer f.blockedSince.Store(nil)
-	return follow.SendFrame(func(message []byte) error {
-		f.blockedSince.Store(new(time.Now()))
-		return f.conn.SendMsg(wrapperspb.Bytes(message))
-	}, fr.parts...)
+	return f.conn.SendMsg(wrapperspb.Bytes(b))
+}
+
+// awaitTurn waits for a slot and for the memory to send n bytes of answers.
+func (f *follower) awaitTurn(n int) (release func(), err error) {
+	defer f.keepAlive()()
+	select {
+	case f.hub.slots <- struct{}{}:
+	case <-f.ctx.Done():
+		return nil, f.ctx.Err()
+	}
+	leave := sync.OnceFunc(func() { <-f.hub.slots })
+	timer := time.AfterFunc(slotTime, leave)
+	free := func() {}
+	if n > budget.Small {
+		if free, err = f.hub.member.Reserve(f.ctx, n); err != nil {
+			return nil, err // the timer releases the slot
+		}
+	}
+	return func() {
+		timer.Stop()
+		leave()
+		free()
+	}, nil
+}
+
+// keepAlive sends empty pieces of the next frame until stop is called. Otherwise a client that waits
+// for its turn in a storm would give up on the member and join the queue of another one.
+func (f *follower) keepAlive() (stop func()) {
+	done, finished := make(chan struct{}), make(chan struct{})
+	timer := time.AfterFunc(keepAliveInterval, func() {
+		defer close(finished)
+		for f.sendMessage([]byte{follow.Continued}) == nil {
+			select {
+			case <-done:
+				return
+			case <-time.After(keepAliveInterval):
+			}
+		}
+	})
+	return func() {
+		if close(done); !timer.Stop() {
+			<-finished
+		}
+	}
 }

@@ -210,6 +210,7 @@ func (x *hostMatrix) checkGRPC(t *testing.T, calls []forbiddenCall) {
 		"etcdserverpb.KV/Put":               &pb.PutRequest{Key: []byte("/app/k"), Lease: x.ownLease},
 		"etcdserverpb.Lease/LeaseKeepAlive": &pb.LeaseKeepAliveRequest{ID: x.ownLease},
 		"v3lockpb.Lock/Lock":                &v3lockpb.LockRequest{Name: []byte("/app/own"), Lease: x.ownLease},
+		"musterpb.Registry/Follow":          followRequest("default", "web"),
 	} {
 		if err := firstReply(within(t, waitTimeout), x.self, method, request); err != nil {
 			t.Errorf("%s within the host's role: %v", method, err)

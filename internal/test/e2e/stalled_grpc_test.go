@@ -23,8 +23,11 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/follow"
 )
 
 func init() { stalledSuites = append(stalledSuites, stalledSuite{"member-grpc", startStalledGRPC}) }
@@ -90,6 +93,12 @@ func namedRequest(name string, lease uint64, value []byte) proto.Message {
 	return m
 }
 
+// followRequest returns a request that subscribes to a service.
+func followRequest(ns, name string) proto.Message {
+	r := follow.Request{Subscribe: []follow.Subscription{{Topic: follow.Topic{Kind: follow.ServiceTopic, NS: ns, Name: name}}}}
+	return wrapperspb.Bytes(r.Encode()[0])
+}
+
 func startStalledGRPC(t *testing.T) stalledTarget {
 	password := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(password, []byte("secret"), 0o600); err != nil {
@@ -125,6 +134,11 @@ func startStalledGRPC(t *testing.T) stalledTarget {
 	for _, call := range largeCalls() {
 		add(call)
 	}
+	for i := range 10 { // only members serve this call
+		in := discovery.Instance{NS: "default", Svc: "big", ID: fmt.Sprint("i", i), Worker: true, Version: strings.Repeat("v", 500_000)}
+		root.must(t, "etcdserverpb.KV/Put", &pb.PutRequest{Key: []byte(in.Ref().InstanceKey()), Value: in.Encode()})
+	}
+	add(largeCall{method: "musterpb.Registry/Follow", request: followRequest("default", "big")})
 	for _, row := range access.Methods() {
 		method := row.Service + "/" + row.Name
 		add(largeCall{method: method, variant: "generic", request: new(emptypb.Empty)})

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"net/netip"
 	"slices"
@@ -208,7 +209,7 @@ func (w *world) compare(ctx context.Context) error {
 				got[k] = describe(r)
 			}
 			if want := expect(snap, topic); !maps.Equal(got, want) {
-				return fmt.Errorf("follower %d has for %v:\n%.300v\nwant:\n%.300v", i, topic, got, want)
+				return fmt.Errorf("follower %d has for %v:\n%v\nwant:\n%v", i, topic, got, want)
 			}
 		}
 	}
@@ -216,7 +217,7 @@ func (w *world) compare(ctx context.Context) error {
 }
 
 func describe(r follow.Record) string {
-	return fmt.Sprintf("%s %s %d %t %t %s %t %s", r.Health, r.Override, r.Lease, r.Suspect, r.Serving, r.Addr, r.Lost, r.Value)
+	return fmt.Sprintf("%s %s %d %t %t %s %t %.200s %x", r.Health, r.Override, r.Lease, r.Suspect, r.Serving, r.Addr, r.Lost, r.Value, crc32.ChecksumIEEE(r.Value))
 }
 
 // expect returns the content of a topic, by scanning the whole snapshot.

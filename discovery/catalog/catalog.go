@@ -107,6 +107,7 @@ type Catalog struct {
 	linksOnce  sync.Once
 	stopLinks  func()                     // set inside linksOnce.Do
 	linksFeed  atomic.Pointer[cache.Feed] // nil until the links are followed
+	linksRev   int64                      // the revision of the links; guarded by publishing
 
 	retaining     chan struct{} // signalled when the retained instances may have changed
 	stopRetention func()

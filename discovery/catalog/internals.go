@@ -2,7 +2,6 @@ package catalog
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/musterhq/muster/internal/follow"
@@ -28,8 +27,10 @@ func (c *Catalog) awaitReplicas(ctx context.Context, rev int64) error {
 	timer := time.NewTimer(backoff.Next())
 	defer timer.Stop()
 	for {
-		next, s := *c.next.Load(), c.Snapshot()
-		if s.LinksKnown() && !slices.ContainsFunc(s.Links(), func(l Link) bool { return l.snap.rev < rev }) {
+		c.publishing.Lock()
+		next, reached := *c.next.Load(), c.Snapshot().dc == "" || c.linksRev >= rev
+		c.publishing.Unlock()
+		if reached {
 			return nil
 		}
 		select {

@@ -61,11 +61,14 @@ func (c *Catalog) followLinks(ctx context.Context) error {
 	ageing := time.NewTimer(time.Hour)
 	ageing.Stop()
 	defer ageing.Stop()
-	feed, err := cache.Follow(ctx, cfg, newLinksMirror(c.logger, func(links []Link, changed Change) {
+	var m *linksMirror
+	m = newLinksMirror(c.logger, func(links []Link, changed Change) {
 		c.publishing.Lock()
 		defer c.publishing.Unlock()
+		c.linksRev = m.rev
 		c.publishLinksLocked(links, changed, ageing)
-	}))
+	})
+	feed, err := cache.Follow(ctx, cfg, m)
 	if err != nil {
 		return err
 	}

@@ -25,6 +25,7 @@ type linksMirror struct {
 
 	copies  map[string]*replica
 	changed Change
+	rev     int64 // of the last commit
 }
 
 // A replica holds the state of one linked data centre.
@@ -95,7 +96,10 @@ func (c *replica) setCursor(cursor *linkstate.Cursor, now time.Time) {
 }
 
 // Commit implements cache.Mirror.
-func (m *linksMirror) Commit(rev int64) { m.finish(func(c *replica) { c.Commit(rev) }) }
+func (m *linksMirror) Commit(rev int64) {
+	m.rev = rev
+	m.finish(func(c *replica) { c.Commit(rev) })
+}
 
 // Remember implements cache.Rememberer.
 func (m *linksMirror) Remember(rev int64, at time.Time) {

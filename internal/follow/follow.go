@@ -122,10 +122,11 @@ func (t Topic) Validate() error {
 	return nil
 }
 
-// A Subscription asks for a topic. Subscribing to a topic again asks for a new answer.
+// A Subscription asks for a topic. Subscribing to a topic again asks for its complete state.
 type Subscription struct {
 	Topic Topic
-	// Digest is the digest of the state that the client has, or 0 if it has none.
+	// Digest is the digest of the state that the client has, or 0 if it has none. It must be 0 if
+	// the client has unsubscribed from the topic on this stream.
 	Digest uint64
 }
 

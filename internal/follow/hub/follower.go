@@ -178,7 +178,11 @@ func (f *follower) handle(r *follow.Request) error {
 		f.unsubscribe(f.subs[name])
 	}
 	for _, s := range r.Subscribe {
-		f.unsubscribe(f.subs[s.Topic])
+		if earlier := f.subs[s.Topic]; earlier != nil {
+			// Updates that are on their way may change the state that the client has offered.
+			s.Digest = 0
+			f.unsubscribe(earlier)
+		}
 		// Refusals that wait to be sent also take memory.
 		if len(f.subs) >= 2*follow.MaxTopics {
 			return errTopics

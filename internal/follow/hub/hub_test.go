@@ -164,6 +164,17 @@ func TestReconnectingClientGetsOnlyWhatItLacks(t *testing.T) {
 	})
 }
 
+func TestRepeatedSubscriptionGetsTheCompleteState(t *testing.T) {
+	withMember(t, func(r rig) {
+		r.register(fleet(10, 1)...)
+		f := r.follow(r.client, web)
+		must(r, f.subscribe(web))
+		if must(r, f.sync()); f.modes[follow.Complete] != 2 {
+			r.Errorf("updates %v", f.modes)
+		}
+	})
+}
+
 func TestHeartbeatsAreSpreadAndReportTheRevision(t *testing.T) {
 	withMember(t, func(r rig) {
 		a, b := r.follow(r.client, web), r.follow(r.client, web)

@@ -19,8 +19,10 @@ import (
 // EmbedConfig configures an [Embedded] agent.
 type EmbedConfig struct {
 	// Args are flags of `muster agent`. The environment supplies no settings.
-	Args   []string
-	Logger *slog.Logger
+	Args []string
+	// Services replaces the flag --service.
+	Services []registrar.ServiceConfig
+	Logger   *slog.Logger
 	// Dial opens the connections to members.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// OnChange is called after each change of the catalog. It must not block.
@@ -49,8 +51,11 @@ func Embed(ctx context.Context, cfg EmbedConfig) (*Embedded, error) {
 	}
 	c.parts = slices.DeleteFunc(c.parts, func(p part) bool { _, ok := p.(*controlPart); return ok })
 	for i, p := range c.parts {
-		if _, ok := p.(*dnsPart); ok {
+		switch p := p.(type) {
+		case *dnsPart:
 			c.parts[i] = unservedDNSPart{cfg.OnChange}
+		case *flagsPart:
+			p.services = cfg.Services
 		}
 	}
 	a, err := open(ctx, c, cfg.Logger)
@@ -66,7 +71,7 @@ func (e *Embedded) Catalog() *catalog.Catalog { return e.agent.cache.catalog.Loa
 // Registered reports whether all of the agent's services are stored in the cluster.
 func (e *Embedded) Registered() bool { return e.agent.registrar.Status().Ready }
 
-// SetServices replaces the services that --service has defined.
+// SetServices replaces EmbedConfig.Services.
 func (e *Embedded) SetServices(services []registrar.ServiceConfig) error {
 	return e.agent.registrar.Set(flagsSource, services)
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"time"
 )
 
 // addChangingInstances fills a fleet of agents up to 1,000 instances with instances that no agent
@@ -74,7 +73,7 @@ func runCheck(ctx context.Context, o *options) error {
 }
 
 func reportTraffic(r *report, ofReal, ofLight *window, agents int) {
-	per := func(w *window) float64 { return float64(agents) * max(w.length, time.Millisecond).Seconds() }
+	per := func(w *window) float64 { return float64(agents) * w.counted.Seconds() }
 	r.note("requests/s of a real agent:   %s", ofReal.counters.describeRequests(per(ofReal)))
 	r.note("requests/s of a light client: %s", ofLight.counters.describeRequests(per(ofLight)))
 	for _, m := range []struct{ name, metric string }{{"requests", requestsMetric}, {"bytes sent", receivedMetric}, {"bytes received", sentMetric}} {

@@ -34,6 +34,10 @@ func (f *fleet) churn(ctx context.Context, length time.Duration, changes []chang
 	if err := f.pauseGC(ctx, f.garbage<<20); err != nil {
 		return nil, err
 	}
+	var before reading
+	if err := f.readCounters(ctx, &before); err != nil {
+		return nil, err
+	}
 	// The lead lets generators prepare, and blocking queries begin.
 	start := time.Now().Add(500*time.Millisecond + time.Duration(f.hosts)*100*time.Microsecond)
 	if err := f.tellShards(ctx, "Begin", schedule{start, changes}); err != nil {
@@ -56,7 +60,7 @@ func (f *fleet) churn(ctx context.Context, length time.Duration, changes []chang
 	if err := sleep(ctx, time.Until(start)-100*time.Millisecond); err != nil {
 		return nil, err
 	}
-	w, err := f.measure(ctx, length, func() error {
+	w, err := f.measureFrom(ctx, before, length, func() error {
 		if err := sleep(ctx, time.Until(start)); err != nil {
 			return err
 		}

@@ -101,15 +101,12 @@ func (f *fleet) restartAgents(ctx context.Context) error {
 	return f.withLeases(ctx, what, 0, func() (*window, error) {
 		return f.measure(ctx, f.leaseWait, func() error {
 			began := time.Now()
-			// Spread the restarts over the generators, as each has only one thread.
-			hosts := slices.Clone(f.light)
-			f.random.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
 			err := together(ctx,
 				func() error {
 					return each(ctx, slices.Concat(f.real, f.probes), f.agents, func(a *realAgent) error { return a.restart(ctx) })
 				},
 				func() error {
-					return f.forLight(ctx, "restarted", hosts, f.restartAtOnce, "Restart", func(host int) any { return host })
+					return f.forLight(ctx, "restarted", f.light, f.restartAtOnce, "Restart", func(host int) any { return host })
 				})
 			if err != nil {
 				return err

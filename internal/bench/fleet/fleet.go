@@ -145,7 +145,7 @@ func (f *fleet) addReal(ctx context.Context, adjust func(*realAgent) error) erro
 		if err != nil {
 			return err
 		}
-		a.args = append(a.args, serviceFlags(host, nil, f.checks)...)
+		a.args = append(a.args, serviceFlags(host, f.checks)...)
 		f.real = append(f.real, a)
 	}
 	f.addHosts(f.agents)
@@ -280,14 +280,18 @@ func (f *fleet) forLight(ctx context.Context, verb string, hosts []int, atOnce i
 			f.report.note("%s %d of %d light clients", verb, done.Load(), len(hosts))
 		}
 	}()
+	// Spread the work over the generators, as each has only one thread.
+	hosts = slices.Clone(hosts)
+	rand.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
 	return each(ctx, hosts, atOnce, func(host int) error {
 		var ready bool
 		if err := f.shardOf(host).call(ctx, method, args(host), &ready); err != nil {
 			return err
 		}
-		if done.Add(1); !ready {
+		if !ready {
 			return fmt.Errorf("%s is not ready after %v: see %s", hostName(host), startTimeout, f.shardOf(host).logFile())
 		}
+		done.Add(1)
 		return nil
 	})
 }

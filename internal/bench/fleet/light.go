@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,7 +15,6 @@ import (
 	"github.com/musterhq/muster/internal/agent"
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/registrar"
-	"github.com/musterhq/muster/registrar/source"
 )
 
 // A lightClient is a simulated host.
@@ -28,37 +26,45 @@ type lightClient struct {
 	matched int // the last round in which the host matched the truth
 
 	mu       sync.Mutex
-	versions truth                     // of the instances that have changed
-	services []registrar.ServiceConfig // nil until the first change
+	versions truth // of the instances that have changed
 	conns    []net.Conn
 	isCut    bool
 }
 
-// serviceFlag returns the value of --service that registers an instance.
-func serviceFlag(i instance, version int, check bool) string {
-	checks := ""
-	if check {
-		checks = ", checks: [{ttl: 24h, initial: passing}]"
+// serviceFlags returns the flags with which a real agent registers a host's instances.
+func serviceFlags(host int, checks bool) (flags []string) {
+	check := ""
+	if checks {
+		check = ", checks: [{ttl: 24h, initial: passing}]"
 	}
-	return fmt.Sprintf("{name: %s, id: %s, ports: {http: %d}, tags: [v2]%s}", i.Service, i.id(), i.port(version), checks)
-}
-
-// serviceFlags returns the flags that register a host's instances.
-func serviceFlags(host int, versions truth, checks bool) (flags []string) {
 	for _, i := range instancesOf(host, host+1) {
-		flags = append(flags, "--service="+serviceFlag(i, versions[i], checks))
+		flags = append(flags, fmt.Sprintf("--service={name: %s, id: %s, ports: {http: %d}, tags: [v2]%s}", i.Service, i.id(), i.port(0), check))
 	}
 	return flags
+}
+
+// services is like serviceFlags for a light client, which saves the time for parsing.
+func (h *lightClient) services() (list []registrar.ServiceConfig) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, i := range instancesOf(h.spec.Host, h.spec.Host+1) {
+		s := registrar.ServiceConfig{
+			Name: i.Service.String(), ID: i.id(), Tags: []string{"v2"}, Trust: registrar.TrustLocal,
+			Ports: map[string]registrar.Port{"http": {Number: uint32(i.port(h.versions[i]))}},
+		}
+		if h.spec.Checks {
+			s.Checks = []registrar.CheckConfig{{TTL: 24 * time.Hour, Initial: "passing"}}
+		}
+		list = append(list, s)
+	}
+	return list
 }
 
 // start starts the agent, and reports whether it became ready within spec.Wait.
 func (h *lightClient) start() (ready bool, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), h.spec.Wait)
 	defer cancel()
-	h.mu.Lock()
-	args := slices.Concat(h.spec.Args, serviceFlags(h.spec.Host, h.versions, h.spec.Checks))
-	h.mu.Unlock()
-	a, err := agent.Embed(ctx, agent.EmbedConfig{Args: args, Logger: h.log, Dial: h.dial, OnChange: h.changed})
+	a, err := agent.Embed(ctx, agent.EmbedConfig{Args: h.spec.Args, Services: h.services(), Logger: h.log, Dial: h.dial, OnChange: h.changed})
 	if err != nil {
 		return false, err
 	}
@@ -118,26 +124,8 @@ func (h *lightClient) cut() {
 func (h *lightClient) apply(c change) error {
 	h.mu.Lock()
 	h.versions[c.Instance] = c.Version
-	own := instancesOf(h.spec.Host, h.spec.Host+1)
-	services := make([]registrar.ServiceConfig, len(own))
-	var err error
-	for k, i := range own {
-		if h.services == nil {
-			services[k], err = source.ParseFlag(serviceFlag(i, 0, h.spec.Checks))
-		} else {
-			services[k] = h.services[k]
-		}
-		if err != nil {
-			break
-		}
-		services[k].Ports = map[string]registrar.Port{"http": {Number: uint32(i.port(h.versions[i]))}}
-	}
-	h.services = services
 	h.mu.Unlock()
-	if err != nil {
-		return err
-	}
-	return h.agent.Load().SetServices(services)
+	return h.agent.Load().SetServices(h.services())
 }
 
 // changed passes the catalog's new answers to the tracker.

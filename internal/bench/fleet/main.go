@@ -74,8 +74,8 @@ func (o *options) declare(f *pflag.FlagSet) {
 	f.DurationVar(&o.leaseWait, "lease-wait", 35*time.Second, "how long an event is observed; a lost lease shows only after its 30 s")
 	f.DurationVar(&o.patience, "patience", 30*time.Second, "wait after a phase, beyond which a delivery counts as missing")
 	f.DurationVar(&o.tokenTTL, "token-ttl", 30*time.Second, "the members' --auth-token-ttl in the part passwords")
-	f.IntVar(&o.atOnce, "at-once", 64, "number of hosts that start at a time while the fleet grows")
-	f.IntVar(&o.restartAtOnce, "restart-at-once", 500, "number of light clients that restart at a time")
+	f.IntVar(&o.atOnce, "at-once", 24, "number of hosts that start at a time while the fleet grows")
+	f.IntVar(&o.restartAtOnce, "restart-at-once", 200, "number of light clients that restart at a time")
 	f.IntVar(&o.shardSize, "shard-size", 500, "number of hosts per generator process")
 	f.Int64Var(&o.garbage, "garbage", 5000, "MiB of garbage that the generators may accumulate together while latencies are measured")
 	f.StringVar(&o.profiles, "profiles", "", "directory for each phase's CPU and heap profiles of the members, agents and a generator")
@@ -157,6 +157,7 @@ func drive() (err error) {
 	o.report.note("logs and data are in %s", o.dir)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
+	signal.Ignore(syscall.SIGPIPE) // clean up even if nothing reads the output
 	for _, name := range o.parts {
 		if ctx.Err() == nil {
 			err = errors.Join(err, parts[name](ctx, o))

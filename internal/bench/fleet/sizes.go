@@ -119,7 +119,7 @@ func residentOf(agents []*realAgent) (median, largest float64, err error) {
 
 func (g *growth) grow(ctx context.Context, size int) error {
 	added := size - g.hosts
-	w, err := g.measure(ctx, time.Duration(min(added/200, 10))*time.Second, func() error { return g.addLight(ctx, size, g.atOnce) })
+	w, err := g.measure(ctx, time.Duration(min(added/10, 15))*time.Second, func() error { return g.addLight(ctx, size, g.atOnce) })
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func (g *growth) measureChurn(ctx context.Context) error {
 		return err
 	}
 	g.report.describe(r.window)
-	g.report.note("requests/s per agent: %s", r.counters.describeRequests(float64(g.agentCount())*r.length.Seconds()))
+	g.report.note("requests/s per agent: %s", r.counters.describeRequests(float64(g.agentCount())*r.counted.Seconds()))
 	g.report.add(
 		plain("churn: CPU of all members", r.serverCores(), "cores"),
 		plain("churn: CPU of the generators", r.generators, "cores"),
@@ -290,7 +290,7 @@ func (g *growth) measureIdle(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	agentSeconds := float64(g.agentCount()) * w.length.Seconds()
+	agentSeconds := float64(g.agentCount()) * w.counted.Seconds()
 	g.report.describe(w)
 	g.report.note("requests/s per agent: %s", w.counters.describeRequests(agentSeconds))
 	g.report.add(

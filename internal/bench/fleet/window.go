@@ -29,7 +29,8 @@ type window struct {
 	generators, agents, driver float64
 	busy, cores                float64 // of the whole machine
 	counters                   counters
-	collections                int // by the generators
+	counted                    time.Duration // the time that the counters cover, a little more than length
+	collections                int           // by the generators
 
 	timed bool // whether latencies were measured
 	late  time.Duration
@@ -37,7 +38,7 @@ type window struct {
 
 // A reading holds the cumulative values from which a window is computed.
 type reading struct {
-	at                         time.Time
+	at, countedAt              time.Time
 	servers                    []time.Duration
 	generators, agents, driver time.Duration
 	machine                    machineTimes
@@ -89,6 +90,7 @@ func (f *fleet) readTimes(r *reading) error {
 }
 
 func (f *fleet) readCounters(ctx context.Context, r *reading) (err error) {
+	r.countedAt = time.Now()
 	if f.members != nil {
 		if r.counters, err = f.members.totals(ctx); err != nil {
 			return err
@@ -100,10 +102,16 @@ func (f *fleet) readCounters(ctx context.Context, r *reading) (err error) {
 
 // measure returns what was used while do ran. CPU profiles cover the expected time.
 func (f *fleet) measure(ctx context.Context, expected time.Duration, do func() error) (*window, error) {
-	var before, after reading
+	var before reading
 	if err := f.readCounters(ctx, &before); err != nil {
 		return nil, err
 	}
+	return f.measureFrom(ctx, before, expected, do)
+}
+
+// measureFrom is like measure if the counters have been read already.
+func (f *fleet) measureFrom(ctx context.Context, before reading, expected time.Duration, do func() error) (*window, error) {
+	var after reading
 	defer f.profile(ctx, expected)()
 	if err := f.readTimes(&before); err != nil {
 		return nil, err
@@ -122,6 +130,7 @@ func (f *fleet) measure(ctx context.Context, expected time.Duration, do func() e
 
 func between(before, after reading) *window {
 	w := &window{length: after.at.Sub(before.at), cores: after.machine.cores, counters: after.counters.minus(before.counters), collections: after.collections - before.collections}
+	w.counted = after.countedAt.Sub(before.countedAt)
 	cores := func(before, after time.Duration) float64 { return (after - before).Seconds() / w.length.Seconds() }
 	for i := range before.servers {
 		w.servers = append(w.servers, cores(before.servers[i], after.servers[i]))

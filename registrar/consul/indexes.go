@@ -262,8 +262,16 @@ func (x *indexes) raiseLocked(t topic, minIndex, rev, replicas int64) {
 	}
 }
 
+// sameRecord reports whether two instances look the same apart from their checks.
 func sameRecord(a, b *catalog.InstanceView) bool {
-	return a == b || reflect.DeepEqual(&a.Instance, &b.Instance)
+	return a == b || overriddenWeight(a) == overriddenWeight(b) && reflect.DeepEqual(&a.Instance, &b.Instance)
+}
+
+func overriddenWeight(i *catalog.InstanceView) uint32 {
+	if i.Override == nil {
+		return 0
+	}
+	return i.Override.Weight
 }
 
 // wakeAll makes every blocked query check its result again.

@@ -2,6 +2,7 @@ package consul
 
 import (
 	"maps"
+	"slices"
 
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/registrar/internal/consulview"
@@ -14,8 +15,12 @@ import (
 // topic that changes or is fetched therefore gets the snapshot's own index, which is at least as high
 // as every earlier one.
 func (x *indexes) stampLocked(ch catalog.Change) {
-	changed, fetched := affectedTopics(ch)
+	var changed map[topic]bool
+	var fetched []topic
 	switched := ch.Old.Partial() != ch.New.Partial()
+	if !switched {
+		changed, fetched = affectedTopics(ch)
+	}
 	now := x.numbers.latest()
 	// Fetching at an unchanged revision needs no new index. Otherwise a stream of queries for new
 	// names would push the indexes ever further ahead of the cluster's revision.
@@ -90,25 +95,21 @@ func affectedTopics(ch catalog.Change) (changed map[topic]bool, fetched []topic)
 	for _, n := range ch.Services {
 		noteService(n, !ch.OutputOnly(n))
 	}
-	for _, n := range ch.Far {
+	local, far := consulview.AllReaddressed(ch)
+	for _, n := range local {
+		noteService(n, true)
+	}
+	for _, n := range slices.Concat(ch.Far, far) {
 		noteFar(n)
 	}
 	for _, host := range ch.Hosts {
-		cause := catalog.NodeTopic(host.DC, host.Node)
-		if host.DC == "" {
+		// Most hosts are listed only because a followed service runs there. Knows comes last, because
+		// it counts as a use of the node.
+		switch cause := catalog.NodeTopic(host.DC, host.Node); {
+		case host.DC == "" && (consulview.HasInstances(ch.New, host.Node) || ch.New.Knows(cause)):
 			note(cause, true, topic{kind: allNodes}, topic{kind: allHealth})
-		} else {
+		case host.DC != "" && ch.New.Knows(cause):
 			note(cause, true, topic{kind: linked})
-		}
-		if learned[cause] {
-			continue
-		}
-		for _, n := range consulview.Readdressed(ch, host) {
-			if host.DC == "" {
-				noteService(n, true)
-			} else {
-				noteFar(n)
-			}
 		}
 	}
 	for _, dc := range ch.Names {

@@ -29,6 +29,15 @@ func TestNodesHaveTheirOwnAddresses(t *testing.T) {
 	})
 }
 
+func TestANodeShowsAnOverriddenWeight(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.write("inst db/a 10.0.0.7:5432 node=h2")
+		node := r.watch("catalog/node/h2?")
+		r.write(`ovr db/a {"weight":7}`)
+		r.woken(node).is(200, `"Passing":7`)
+	})
+}
+
 func TestLostHostStaysListedWithACriticalCheck(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		health := r.watch("health/node/h2?")

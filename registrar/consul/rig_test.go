@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/testutil/followtest"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/registrar"
@@ -55,7 +56,7 @@ func inBubble(t *testing.T, test func(*rig)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := &rig{T: t, dir: t.TempDir()}
-		r.connect(membertest.Open(t))
+		r.connect(followtest.Open(t).Member)
 		client := must(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{memberAddress}, Dial: r.network.Dial}))
 		defer client.Close()
 		r.cfg = Config{
@@ -87,6 +88,9 @@ func (r *rig) write(steps ...string) {
 	r.Helper()
 	for _, step := range steps {
 		golden.Write(r.T, r.direct, step)
+		if r.follow == catalog.FollowUsed {
+			r.pass(200 * time.Millisecond) // the member combines changes that come in quick succession
+		}
 	}
 }
 

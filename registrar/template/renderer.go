@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/registrar/internal/consulview"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -140,11 +141,13 @@ const reloadGrace = 5 * time.Second
 // from catalog.Config.OnChange.
 func (r *Renderer) Changed(ch catalog.Change) {
 	relinked := ch.Old != nil && (ch.Old.DC() != ch.New.DC() || ch.Old.LinksKnown() != ch.New.LinksKnown())
+	local, far := consulview.AllReaddressed(ch)
+	readdressed := append(local, far...)
 	for _, w := range *r.workers.Load() {
 		if ch.Resync { // the store may have been restored or rolled back
 			w.keys.outdated.Store(true)
 		}
-		if relinked || w.dependsOn(ch) {
+		if relinked || w.dependsOn(ch, readdressed) {
 			w.notify()
 		}
 	}

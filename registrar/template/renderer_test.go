@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/testutil/followtest"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/registrytest"
 	"github.com/musterhq/muster/sdk"
@@ -35,7 +36,7 @@ type rig struct {
 func inBubble(t *testing.T, contents string, test func(*rig)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{T: t, member: membertest.Open(t), dir: t.TempDir()}
+		r := &rig{T: t, member: followtest.Open(t).Member, dir: t.TempDir()}
 		r.client = r.member.Client(t)
 		r.reader = r.client
 		r.file = File{Contents: contents, Dest: filepath.Join(r.dir, "out")}

@@ -121,7 +121,7 @@ func Nodes(entries []Entry) (nodes []Node) {
 }
 
 // Readdressed returns the services in whose entries the change ch has altered the address of the
-// given host. A service may be listed more than once.
+// given host. A service may be listed more than once. ch.New must not be partial.
 func Readdressed(ch catalog.Change, host catalog.HostName) (services []catalog.ServiceName) {
 	if ch.Old == nil {
 		return nil
@@ -134,9 +134,60 @@ func Readdressed(ch catalog.Change, host catalog.HostName) (services []catalog.S
 	was, _ := before.Host(host.Node)
 	is, _ := after.Host(host.Node)
 	for _, i := range slices.Concat(after.Node(host.Node), after.NodeWorkers(host.Node)) {
-		if own := serviceOf(i).Address; cmp.Or(was.Addr, own) != cmp.Or(is.Addr, own) {
+		if showsMove(i, was, is) {
 			services = append(services, catalog.ServiceName{NS: i.Instance.NS, Name: i.Instance.Svc})
 		}
 	}
 	return services
+}
+
+// showsMove reports whether the address of i's node depends on which of two hosts it has.
+func showsMove(i *catalog.InstanceView, was, is catalog.Host) bool {
+	own := serviceOf(i).Address
+	return cmp.Or(was.Addr, own) != cmp.Or(is.Addr, own)
+}
+
+// AllReaddressed is like [Readdressed] for all hosts in ch, and also works on partial snapshots. It
+// returns the services of the local data centre and those of the linked ones.
+func AllReaddressed(ch catalog.Change) (local, far []catalog.ServiceName) {
+	add := func(dc string, services ...catalog.ServiceName) {
+		if dc == "" {
+			local = append(local, services...)
+		} else {
+			far = append(far, services...)
+		}
+	}
+	nodes := map[string]map[string]bool{} // by data centre
+	for _, host := range ch.Hosts {
+		switch {
+		case ch.Old == nil || !ch.New.Partial():
+			add(host.DC, Readdressed(ch, host)...)
+		case nodes[host.DC] == nil:
+			nodes[host.DC] = map[string]bool{host.Node: true}
+		default:
+			nodes[host.DC][host.Node] = true
+		}
+	}
+	// A partial snapshot can list the instances of a node only if it follows that node.
+	for dc, changed := range nodes {
+		before, oldErr := ch.Old.In(dc)
+		after, newErr := ch.New.In(dc)
+		if oldErr != nil || newErr != nil {
+			continue
+		}
+		moved := func(i *catalog.InstanceView) bool {
+			if !changed[i.Instance.Node] {
+				return false
+			}
+			was, _ := before.Host(i.Instance.Node)
+			is, _ := after.Host(i.Instance.Node)
+			return was.Addr != is.Addr && showsMove(i, was, is)
+		}
+		for s := range after.Services("") {
+			if slices.ContainsFunc(s.Instances, moved) || slices.ContainsFunc(s.Workers, moved) {
+				add(dc, catalog.ServiceName{NS: s.NS, Name: s.Name})
+			}
+		}
+	}
+	return local, far
 }

@@ -58,10 +58,10 @@
 //	make platform TIME=20m [SEED=n]            fresh seeds with all events
 //	make platform SEED=n EVENTS=restore,clone  one scenario
 //	make platform EVENTS=enroll,rotation       one enrolled scenario
-//	make platform FOLLOW=used                  every agent runs with --follow=used; or FOLLOW=all
+//	make platform FOLLOW=used                  the agents and the balancer follow only what they use
 //	make platform-mutants                      each bug in simbug.Platform must be found
 //
-// Without FOLLOW, and in the short run, each scenario has agents of both kinds.
+// FOLLOW may also be "all". Without it, and in the short run, each scenario has agents of both kinds.
 //
 // ARGS=-keep keeps the logs of a successful run, and ARGS=-scenarios=4 runs more seeds at once. A
 // seed determines the events and their targets, but not the timing of the processes. A failure

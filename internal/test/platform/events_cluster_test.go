@@ -10,6 +10,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/discovery/catalog"
 )
 
 func clusterEvents() []event {
@@ -18,6 +20,7 @@ func clusterEvents() []event {
 		{name: "frozen-member", run: frozenMember, nests: true},
 		{name: "quorum-loss", run: func(w *world) { quorumLoss(w, 0) }, slow: true},
 		{name: "long-quorum-loss", run: func(w *world) { quorumLoss(w, 40*time.Second) }, long: true},
+		{name: "switch-follow", run: switchFollow, long: true},
 		{name: "compaction", run: compactionWhileAway},
 		{name: "full-quota", run: fullQuota},
 		{name: "restore", run: func(w *world) { restores(w, 1) }, long: true},
@@ -70,6 +73,28 @@ func quorumLoss(w *world, atLeast time.Duration) {
 		}
 	})
 	w.local.start()
+}
+
+// switchFollow restarts an agent with the other --follow setting during an outage, and switches back
+// once the cluster has returned. Either setting then starts from the other one's file.
+func switchFollow(w *world) {
+	h := pick(w, w.hosts)
+	own, other := h.follow, catalog.FollowAll
+	if own == catalog.FollowAll {
+		other = catalog.FollowUsed
+	}
+	w.local.kill()
+	w.during(everybody, func() {
+		w.logf("%s follows %v", h.name, other)
+		h.follow = other
+		h.restart()
+		w.expect(h.name+" answers from its cache", func() error { return w.readDNS(h.dns, anchorQuery).err })
+	})
+	w.local.start()
+	w.change()
+	w.check()
+	h.follow = own
+	h.restart()
 }
 
 // compactionWhileAway compacts the revisions that an agent and the link missed while they were

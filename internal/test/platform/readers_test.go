@@ -267,7 +267,7 @@ func (w *world) openSDK(config sdk.Config) *sdk.Client {
 
 func (w *world) openBalancer() (*sdk.Client, *balance.Balancer) {
 	client := w.openSDK(sdk.Config{Endpoints: w.local.endpoints(), TLS: w.readerTLS})
-	balancer, err := balance.Open(w.ctx, balance.Config{Client: client, Policy: "rr"})
+	balancer, err := balance.Open(w.ctx, balance.Config{Client: client, Policy: "rr", Follow: w.scopeOf(0)})
 	w.must(err)
 	w.onClose(balancer.Close)
 	return client, balancer

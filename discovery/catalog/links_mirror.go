@@ -114,7 +114,7 @@ func (m *linksMirror) finish(commit func(*replica)) {
 		snap := c.c.Snapshot()
 		if c.cursor != nil {
 			links = append(links, Link{Name: dc, Heard: c.heard, SourceRev: c.cursor.Source.Revision, Error: c.cursor.Error, snap: snap, cursor: c.cursor})
-		} else if services, _ := snap.Len(); services+snap.hosts.n == 0 {
+		} else if services, _ := snap.Len(); services+snap.hosts.n+len(c.orphans)+len(c.overrides)+len(c.nodes)+len(c.suspects) == 0 {
 			delete(m.copies, dc)
 		}
 	}

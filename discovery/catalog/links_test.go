@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
@@ -142,5 +143,24 @@ func TestACopyDoesNotExpireBeforeItIsStale(t *testing.T) {
 	now := time.Now()
 	if set, next := ageLinks([]Link{{Heard: now.Add(-time.Second)}}, now, time.Second); set.all[0].Expired || next.Sub(now) != linkstate.StaleAfter-time.Second {
 		t.Errorf("got %+v until %v", set.all, next.Sub(now))
+	}
+}
+
+func TestReplicaKeepsHealthThatPrecedesItsCursor(t *testing.T) {
+	var links []Link
+	m := newLinksMirror(quiet(), func(l []Link, _ Change) { links = l })
+	instanceKey, instance := inst("default", "web", "a", "h1")
+	healthKey, critical := health("default", "web", "a", discovery.StatusCritical)
+	for i, kv := range []sdk.KV{
+		{Key: linkstate.Key("eu", healthKey), Value: []byte(critical)},
+		{Key: linkstate.CursorKey("eu"), Value: linkstate.Cursor{Heard: time.Now()}.Encode()},
+		{Key: linkstate.Key("eu", instanceKey), Value: []byte(instance)},
+	} {
+		m.Begin(i == 0)
+		m.Apply(sdk.Event{KV: kv})
+		m.Commit(int64(i + 1))
+	}
+	if got := links[0].snap.Instance("", "web", "a").Status; got != discovery.StatusCritical {
+		t.Errorf("the instance is %v", got)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -67,7 +66,7 @@ func questions() (all []question) {
 		}
 		for _, addr := range usedAddrs {
 			ip := netip.MustParseAddr(addr)
-			all = append(all, question{catalog.AddrTopic(dc, ip), dc, func(s *catalog.Snapshot) (out any) {
+			all = append(all, question{catalog.AddrTopic(dc, ip), dc, func(s *catalog.Snapshot) any {
 				var found []any
 				for _, node := range s.HostsAt(ip) {
 					if host, known := s.Host(node); known {
@@ -108,8 +107,9 @@ func (q question) ask(s *catalog.Snapshot) string {
 	return fmt.Sprint(string(b), err)
 }
 
-// randomWrite returns a write to the registry of the local or the linked data centre.
-func randomWrite(s modeltest.Step) sdk.Op {
+// randomWrite returns a write to the registry of the local or the linked data centre. An empty
+// value deletes the key.
+func randomWrite(s modeltest.Step) (key, value string) {
 	choices := int(s[2])<<8 | int(s[3])
 	pick := func(of ...string) string {
 		defer func() { choices /= len(of) }()
@@ -117,7 +117,6 @@ func randomWrite(s modeltest.Step) sdk.Op {
 	}
 	n := usedServices[s[1]%3]
 	ref := discovery.Ref{NS: n.NS, Svc: n.Name, ID: pick("a", "b", "c")}
-	var key, value string
 	switch op := s[0] % 32; {
 	case op < 10:
 		key, value = ref.InstanceKey(), fmt.Sprintf(`{"node":%q,"tags":[%q],"tagged_addrs":{%s},"endpoints":%s}`,
@@ -138,17 +137,17 @@ func randomWrite(s modeltest.Step) sdk.Op {
 		value = string(hostrecord.Encode(hostrecord.Address{Addr: pick(usedAddrs...), Lost: pick("", "lost") != ""}))
 	default:
 		if key, value = linkstate.CursorKey("eu"), string(linkstate.Cursor{Heard: time.Now()}.Encode()); s[0]>>5 == 0 {
-			return sdk.OpDelete(key)
+			return key, ""
 		}
-		return sdk.OpPut(key, []byte(value))
+		return key, value
 	}
 	if s[1]>>6 == 0 {
 		key = linkstate.Key("eu", key)
 	}
 	if s[0]>>5 < 2 {
-		return sdk.OpDelete(key)
+		return key, ""
 	}
-	return sdk.OpPut(key, []byte(value))
+	return key, value
 }
 
 // playUsed applies a history to a member, and compares a follower with a whole copy.
@@ -161,15 +160,21 @@ func playUsed(h *followedCluster, history *modeltest.History) error {
 	whole.FollowLinks()
 	h.start()
 	old := h.await(rev)
+	write := func(step modeltest.Step) {
+		key, value := randomWrite(step)
+		history.Logf("write %s %s", key, value)
+		op := sdk.OpPut(key, []byte(value))
+		if value == "" {
+			op = sdk.OpDelete(key)
+		}
+		r, err := h.writer.Txn(h.t.Context(), sdk.Txn{Then: []sdk.Op{op}})
+		h.must(err)
+		rev = r.Header.Revision
+	}
 	for step, ok := history.Next(); ok; step, ok = history.Next() {
 		switch op := step[0] % 32; {
 		case op < 24:
-			write := randomWrite(step)
-			history.Logf("%v", write)
-			r, err := h.writer.Txn(h.t.Context(), sdk.Txn{Then: []sdk.Op{write}})
-			if rev = r.Header.Revision; err != nil {
-				return err
-			}
+			write(step)
 		case op < 29:
 			topic := all[int(step[1])%len(all)].topic
 			history.Logf("require %v", topic)
@@ -185,13 +190,10 @@ func playUsed(h *followedCluster, history *modeltest.History) error {
 			history.Logf("idle")
 			catalog.Idle(h.c, time.Hour)
 		default:
-			history.Logf("write while disconnected")
+			history.Logf("disconnected for the next write")
 			h.disconnect()
 			step[0] = step[0]&^31 | step[1]%23
-			r, err := h.writer.Txn(h.t.Context(), sdk.Txn{Then: []sdk.Op{randomWrite(step)}})
-			if rev = r.Header.Revision; err != nil {
-				return err
-			}
+			write(step)
 			h.connect()
 			h.pass(2 * time.Second)
 		}
@@ -236,7 +238,7 @@ func checkUsed(all []question, old, s, whole *catalog.Snapshot, changes []catalo
 		}
 		content := func(s *catalog.Snapshot) string {
 			b, _ := json.Marshal(describeService(catalog.NewSnapshot(0), s.Service(n.NS, n.Name)))
-			return strings.TrimSpace(string(b))
+			return string(b)
 		}
 		was, is := old.ServiceRev(n.NS, n.Name), s.ServiceRev(n.NS, n.Name)
 		if changed := content(old) != content(s); is < was || is > s.Rev() || changed && (is == was || !reported) {

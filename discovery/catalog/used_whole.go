@@ -37,6 +37,8 @@ type wholeCopy struct {
 }
 
 // startWholeLocked returns the whole copy, which it starts if necessary.
+//
+//nolint:contextcheck,nolintlint // the copy outlives the call that needs it; the directive is for the callers
 func (u *follower) startWholeLocked() *wholeCopy {
 	if w := u.whole.Load(); w != nil {
 		return w

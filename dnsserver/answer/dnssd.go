@@ -77,19 +77,28 @@ func (b *builder) answerZone(name string, p parsedName) {
 // browseZone answers with up to MaxSRV instances, of any service, that have the requested port.
 func (b *builder) browseZone(name string, p parsedName) {
 	kind := catalog.PortKind{Name: p.port, Proto: p.proto}
-	services, exists := b.snap.Offering(kind), false
-	if b.root.Partial() {
-		var followed []*catalog.ServiceView
-		followed, exists = b.offering(kind)
-		services = slices.Values(followed)
-	}
-	for v := range services {
-		exists = true
+	// add adds the records of v and reports whether more are wanted.
+	add := func(v *catalog.ServiceView) bool {
 		b.noteRetained(v)
 		if b.q.Type != dns.TypePTR || len(b.a.Records) >= b.z.cfg.MaxSRV {
-			break
+			return false
 		}
 		b.browsePort(name, b.z.cfg.TTL, v, v.Instances, p)
+		return true
+	}
+	exists := false
+	if b.root.Partial() {
+		var services []*catalog.ServiceView
+		services, exists = b.offering(kind)
+		for _, v := range services {
+			add(v)
+		}
+	} else {
+		for v := range b.snap.Offering(kind) {
+			if exists = true; !add(v) {
+				break
+			}
+		}
 	}
 	if !exists {
 		b.a.Rcode = dns.RcodeNameError

@@ -26,6 +26,11 @@ type Missing struct {
 // Use records that the topics behind the answer are still in use, which keeps a partial catalog
 // following them. It reports whether snap knows them all. Call it when serving a cached answer.
 func (b *Basis) Use(snap *catalog.Snapshot) bool {
+	for _, d := range b.services {
+		if !snap.Knows(catalog.ServiceTopic(d.ns, d.name)) {
+			return false
+		}
+	}
 	for i := range b.topics {
 		if !snap.Knows(b.topics[i]) {
 			return false
@@ -83,7 +88,8 @@ func (b *builder) finish() *Answer {
 // subscription, which matters for the names that search domains produce.
 func (b *builder) needService(ns, svc string) bool {
 	t := catalog.ServiceTopic(ns, svc)
-	if b.knows(t) {
+	// The common case needs no entry in Basis.topics, because the caller adds one to Basis.services.
+	if b.basis == &b.a.Basis && b.root.Knows(t) || b.knows(t) {
 		return true
 	}
 	names := catalog.NamesTopic(b.dc)
@@ -119,12 +125,9 @@ func (b *builder) offering(kind catalog.PortKind) (services []*catalog.ServiceVi
 	}
 	var missing []catalog.Topic
 	expected := 0 // records; an unknown service counts as one
-	for s := range b.snap.Names("") {
+	for _, s := range namesOffering(b.snap, kind) {
 		if expected >= b.z.cfg.MaxSRV {
 			break
-		}
-		if !slices.Contains(s.PortKinds, kind) {
-			continue
 		}
 		if t := catalog.ServiceTopic(s.NS, s.Name); !b.knows(t) {
 			missing, expected = append(missing, t), expected+1
@@ -136,6 +139,16 @@ func (b *builder) offering(kind catalog.PortKind) (services []*catalog.ServiceVi
 		b.miss(Missing{Topics: missing})
 	}
 	return services, true
+}
+
+// namesOffering returns the sorted names of the services that have a port of the given kind.
+func namesOffering(snap *catalog.Snapshot, kind catalog.PortKind) (names []catalog.ServiceName) {
+	for s := range snap.Names("") {
+		if slices.Contains(s.PortKinds, kind) {
+			names = append(names, catalog.ServiceName{NS: s.NS, Name: s.Name})
+		}
+	}
+	return names
 }
 
 // countServing returns the number of serving instances that have a port of the given kind.

@@ -45,7 +45,7 @@ func (a *API) listDatacenters(w http.ResponseWriter, q *http.Request) error {
 		return errLinksUnread
 	}
 	permitted := func(l catalog.Link) bool { return a.cfg.Permit(q.Context(), linkstate.Root(l.Name)) == nil }
-	if s.Partial() && slices.ContainsFunc(s.Links(), permitted) {
+	if slices.ContainsFunc(s.Links(), permitted) {
 		// Only a whole copy can count the services and instances of a replica.
 		var err error
 		if s, err = a.require(q.Context(), catalog.AllTopic()); err != nil {

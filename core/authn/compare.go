@@ -14,7 +14,8 @@ import (
 const (
 	// usualHashTime is the estimate for one hash of DefaultCost, until hashes have been timed.
 	usualHashTime = 80 * time.Millisecond
-	// shortQueue is the longest wait for which a login is queued regardless of its deadline.
+	// shortQueue is the expected wait up to which no login is refused at once, because the logins
+	// ahead of it may need no hash.
 	shortQueue = 500 * time.Millisecond
 )
 
@@ -44,15 +45,9 @@ func (g *Guard) Deferred() uint64 { return g.deferred.Load() }
 // only while it holds a slot, and always hashes after a miss. Otherwise a client could test
 // passwords quickly by abandoning each attempt that is not answered at once.
 func (g *Guard) compare(ctx context.Context, name string, hash []byte, password string) (bool, error) {
-	ahead := g.comparing.Add(1) - int64(cap(g.slots))
+	g.comparing.Add(1)
 	defer g.comparing.Add(-1)
-	each := time.Duration(g.hashTime.Load())
-	wait := time.Duration(ahead) * each / time.Duration(cap(g.slots))
-	if wait > shortQueue && wait+each > beforeDeadline(ctx, math.MaxInt64) {
-		g.deferred.Add(1)
-		return false, &BusyError{Wait: wait}
-	}
-	if err := acquire(ctx, g.slots); err != nil {
+	if err := g.awaitSlot(ctx); err != nil {
 		return false, err
 	}
 	defer release(g.slots)
@@ -69,4 +64,33 @@ func (g *Guard) compare(ctx context.Context, name string, hash []byte, password 
 		g.correct.Add(name, digest)
 	}
 	return err == nil, nil
+}
+
+// awaitSlot acquires a hashing slot. It returns a [BusyError] as soon as it appears that a hash
+// would end after the deadline of ctx, because the client would then repeat it at another member.
+func (g *Guard) awaitSlot(ctx context.Context) error {
+	wait := g.expectedWait()
+	if _, ok := ctx.Deadline(); !ok || wait <= 0 {
+		return acquire(ctx, g.slots)
+	}
+	limit := max(beforeDeadline(ctx, math.MaxInt64)-time.Duration(g.hashTime.Load()), responseMargin)
+	if wait <= max(limit, shortQueue) {
+		// The estimate is too low if the machine has become busier.
+		waiting, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		if acquire(waiting, g.slots) == nil {
+			return nil
+		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+	}
+	g.deferred.Add(1)
+	return &BusyError{Wait: wait}
+}
+
+// expectedWait estimates how long the newest login in compare has to wait for a slot.
+func (g *Guard) expectedWait() time.Duration {
+	slots := int64(cap(g.slots))
+	return time.Duration((g.comparing.Load() - slots) * g.hashTime.Load() / slots)
 }

@@ -82,8 +82,15 @@ func TestALoginThatWouldMissItsDeadlineIsRefusedAtOnce(t *testing.T) {
 				t.Fatalf("got %#v", err)
 			}
 		}
+		// The queue stalls. Only its first login and the patient one stay in it.
+		began := time.Now()
+		for range queued - 2 {
+			if err := <-results; !errors.As(err, new(*BusyError)) || time.Since(began) != 2900*time.Millisecond {
+				t.Fatalf("got %v after %v, want a refusal once a hash no longer fits", err, time.Since(began))
+			}
+		}
 		release(g.slots)
-		for range queued {
+		for range 2 {
 			if err := <-results; err != nil {
 				t.Error(err)
 			}

@@ -20,8 +20,6 @@ const (
 	firstPause = time.Second
 	// maxPause is short enough that the last hosts of a fleet do not leave the members idle for long.
 	maxPause = 8 * time.Second
-	// enoughTime is the time before its deadline that a call needs to be worth sending.
-	enoughTime = 2 * time.Second
 )
 
 // ErrBusy is the result of a login that the members had no time for before its deadline.
@@ -50,17 +48,19 @@ func (a *Account) pause() time.Duration {
 	return 0
 }
 
-// awaitTurn waits until logins are no longer paused, for a call that started at began. It returns
-// ErrBusy if too little of the call's time would be left. It waits even then, so that a caller that
-// retries at once does not spin.
-func (a *Account) awaitTurn(ctx context.Context, began time.Time) (err error) {
+// awaitTurn waits until logins are no longer paused. If the pause outlasts ctx, it returns ErrBusy
+// shortly before the deadline. It waits even then, so that a caller that retries does not spin.
+//
+// A login is sent however little time is left. Waiting for the next call instead would discard the
+// jitter, because hosts that started together have their deadlines together.
+func (a *Account) awaitTurn(ctx context.Context) (err error) {
 	wait := a.pause()
 	if wait <= 0 {
 		return nil
 	}
 	if deadline, ok := ctx.Deadline(); ok {
-		if left := time.Until(deadline); left-wait < min(deadline.Sub(began)/2, enoughTime) {
-			wait, err = min(wait, left-min(left/8, time.Second)), ErrBusy
+		if left := time.Until(deadline); wait >= left {
+			wait, err = left-min(left/8, time.Second), ErrBusy
 		}
 	}
 	if !retry.Sleep(ctx, wait) {

@@ -90,8 +90,8 @@ func NewAccount() *Account { return &Account{slot: make(chan struct{}, 1)} }
 // [ErrDelayed], [ErrBusy], the context's error, or the error from Login.Authenticate. The last of
 // these may come from an earlier attempt.
 func (a *Account) LogIn(ctx context.Context, l Login) error {
-	for began := time.Now(); ; {
-		if err := a.awaitTurn(ctx, began); err != nil {
+	for {
+		if err := a.awaitTurn(ctx); err != nil {
 			return err
 		}
 		if err := a.logInOnce(ctx, l); !errors.Is(err, ErrBusy) {

@@ -36,6 +36,10 @@ func (m *fakeMember) Authenticate(ctx context.Context, _ *pb.AuthenticateRequest
 func (m *fakeMember) logIn(t *testing.T, a *Account, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
+	return logInAt(ctx, m, a)
+}
+
+func logInAt(ctx context.Context, m pb.AuthClient, a *Account) error {
 	return a.LogIn(ctx, Login{
 		Done: func() bool { return false }, Password: func() string { return "right" },
 		Status: func(context.Context) (*pb.AuthStatusResponse, error) { return new(pb.AuthStatusResponse), nil },

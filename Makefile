@@ -182,6 +182,9 @@ platform-mutants: ## Check that the platform test finds each known bug
 enrollment: ## Check that 1,000 hosts enroll within a minute while no other request fails
 	$(GO) test ./internal/test/e2e -run TestManyHostsEnroll -v -count=1 -args -enroll-hosts=1000
 
+logins: ## Check that 1,000 hosts with passwords log in, and then need no hash after restarts
+	$(GO) test ./internal/test/e2e -run TestHostsHashTheirPasswords -v -count=1 -timeout 30m -args -login-hosts=1000
+
 agent-outage: ## Run agents through a 5-minute outage and 20 rounds of lost registrations
 	$(GO) test ./internal/test/agent -count 1 -v -timeout 20m -run 'ThroughAnOutage|NeverGivesUp' -outage 5m -cycles 20
 

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/ctxutil"
 	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/housekeeping"
 )
 
 // Options holds a Registrar's dependencies and optional settings. Only Store is required.
@@ -225,7 +226,7 @@ func (r *Registrar) wait(ctx context.Context, next time.Time) {
 	defer timer.Stop()
 	var poll <-chan time.Time
 	if _, ok := a.store.(historyReporter); ok && (a.lease != 0 || a.failures > 0) {
-		ticker := time.NewTicker(historyPoll)
+		ticker := time.NewTicker(housekeeping.Interval(historyPoll))
 		defer ticker.Stop()
 		poll = ticker.C
 	}

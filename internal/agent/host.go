@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/housekeeping"
 	"github.com/musterhq/muster/internal/release"
 )
 
@@ -120,15 +121,19 @@ func suggestNodeName(name string) string {
 func (p *hostPart) run(ctx context.Context) error {
 	timer := time.NewTimer(surveyEvery)
 	defer timer.Stop()
-	for reloads := int64(0); ; {
+	var surveyed hostrecord.Lease
+	for reloads, due := int64(0), true; ; {
 		now, lease := time.Now(), p.currentLease()
 		if n := p.agent.reloads.Load(); n != reloads {
 			reloads, p.writer.retryAt = n, time.Time{}
 		}
-		if unconfirmed := p.survey(lease, now); unconfirmed {
-			timer.Reset(confirmAfter)
-		} else {
-			timer.Reset(surveyEvery)
+		// A renewal alone changes nothing that a survey would find.
+		if surveyed.Renewals, surveyed.Revisions = lease.Renewals, lease.Revisions; due || lease != surveyed {
+			if surveyed = lease; p.survey(lease, now) {
+				timer.Reset(confirmAfter)
+			} else {
+				timer.Reset(housekeeping.Interval(surveyEvery))
+			}
 		}
 		if lease.ID != 0 && !lease.Failing {
 			round, cancel := context.WithTimeout(ctx, recordTimeout)
@@ -139,7 +144,9 @@ func (p *hostPart) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-p.wake:
+			due = false
 		case <-timer.C:
+			due = true
 		}
 	}
 }

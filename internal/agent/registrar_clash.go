@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/housekeeping"
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
@@ -50,7 +51,7 @@ type suspectLease struct {
 }
 
 func (d *clashDetector) run(ctx context.Context) error {
-	for retry.Sleep(ctx, clashPoll) {
+	for retry.Sleep(ctx, housekeeping.Interval(clashPoll)) {
 		d.check(ctx)
 	}
 	return nil

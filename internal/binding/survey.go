@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/housekeeping"
 )
 
 const (
@@ -112,6 +114,7 @@ func (b *Binding) Monitor(ctx context.Context, c Conn) {
 		if epoch = b.Current(); !epoch.Known() {
 			continue
 		}
+		tick.Reset(housekeeping.Interval(time.Second))
 		endpoints := slices.DeleteFunc(c.Endpoints(), func(e string) bool { return time.Now().Before(due[e]) })
 		s := takeSurvey(ctx, c, endpoints, nil)
 		for _, endpoint := range endpoints {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/internal/certclock"
 	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/housekeeping"
 	"github.com/musterhq/muster/internal/retry"
 )
 
@@ -122,7 +123,7 @@ func (p *Profile) keep(ctx context.Context, log *slog.Logger, generation func(co
 	k := keeper{Profile: p, pace: pace, log: orDiscard(log), backoff: retry.Jittered(pace.firstRetry, pace.lastRetry)}
 	for ctx.Err() == nil {
 		select {
-		case <-time.After(min(k.step(ctx), pace.look)):
+		case <-time.After(min(k.step(ctx), housekeeping.Interval(pace.look))):
 		case <-p.wake:
 		case <-ctx.Done():
 		}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/cachefile"
+	"github.com/musterhq/muster/internal/housekeeping"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -141,7 +142,7 @@ func (d *diskCache) unlock() { <-d.busy }
 
 // run keeps the file up to date until ctx ends.
 func (d *diskCache) run(ctx context.Context) {
-	tick := time.NewTicker(saveEvery)
+	tick := time.NewTicker(housekeeping.Interval(saveEvery))
 	defer tick.Stop()
 	for {
 		select {

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/housekeeping"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -123,7 +124,7 @@ func (c *Cache) confirmLoop(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
-	tick := time.NewTicker(maxEpochAge)
+	tick := time.NewTicker(housekeeping.Interval(maxEpochAge))
 	defer tick.Stop()
 	for due := true; ctx.Err() == nil; {
 		if due {

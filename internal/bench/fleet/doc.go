@@ -8,6 +8,10 @@
 // client has its own enrolled certificate, source address, TLS connections, lease and data
 // directory, which is in memory. Each host registers 17.2 instances and uses 20 services.
 //
+// A light client sends what an agent sends, but costs less CPU time and memory: it runs its local
+// checks only once a minute (see package housekeeping), and shares decoded instances with the other
+// clients in its process. Figures for an agent therefore come from the real agents alone.
+//
 // # Parts
 //
 //   - check runs real agents and light clients against twin clusters, and compares their traffic.

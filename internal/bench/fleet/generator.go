@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/housekeeping"
 	"github.com/musterhq/muster/internal/retry"
 )
 
@@ -54,6 +55,7 @@ type (
 
 // serveGenerator serves the driver on the inherited descriptor 3 until the driver closes it.
 func serveGenerator() error {
+	housekeeping.SlowDown(time.Minute)
 	g := &generator{hosts: map[int]*lightClient{}, log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))}
 	conn, err := net.FileConn(os.NewFile(3, "driver"))
 	if err != nil {

@@ -20,13 +20,13 @@
 //
 // # Partial catalogs
 //
-// If the catalog follows only some topics (catalog.FollowUsed), a query for a new name waits up to a
-// second for its topics, outside the loop, and otherwise gets SERVFAIL (EDE 14). The number of
+// If the catalog follows only some topics (catalog.FollowUsed), a query for a new name waits up to
+// a second for its topics, outside the loop, and otherwise gets SERVFAIL (EDE 14). The number of
 // waiting queries is bounded. Serving a cached answer counts as a use of its topics.
 //
 // Subscriptions to names that may not exist are limited to 50 per second, after a burst of 256.
-// Past that rate, the server follows the list of services and subscribes only to names in it. Queries
-// for new nodes and addresses then get SERVFAIL.
+// Past that rate, the server follows the list of services and subscribes only to names in it.
+// Queries for new nodes and addresses then get SERVFAIL.
 //
 // # Forwarding and rate limiting
 //

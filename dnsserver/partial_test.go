@@ -24,8 +24,8 @@ import (
 
 var seeds = flag.Int("partial-seeds", 1, "the number of seeds for TestPartialCatalogMatchesTheModel")
 
-// An offlineServer answers queries as a server does, without sockets, and records the topics that it
-// requires.
+// An offlineServer answers queries as a server does, without sockets, and records the topics that
+// it requires.
 type offlineServer struct {
 	*catalog.Catalog
 	t          *testing.T
@@ -109,8 +109,8 @@ func randomQuestion(rnd *rand.Rand) (name string, qtype uint16) {
 	return name, qtype
 }
 
-// A partial catalog must give the same answers as a whole one. During an outage it may give SERVFAIL
-// instead, except for a question that it has already answered.
+// A partial catalog must give the same answers as a whole one. During an outage it may give
+// SERVFAIL instead, except for a question that it has already answered.
 func TestPartialCatalogMatchesTheModel(t *testing.T) {
 	for seed := range uint64(*seeds) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {

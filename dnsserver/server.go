@@ -102,7 +102,7 @@ func Open(ctx context.Context, cfg Config) (*Server, error) {
 		s.unregister = func() { cfg.Registerer.Unregister(c) }
 	}
 	for i, c := range s.udp {
-		s.loops.Go(func() { s.serveUDP(c, loops[i]) })
+		s.loops.Go(func() { s.serveUDP(c, loops[i]) }) //nolint:contextcheck // queries outlive ctx
 	}
 	s.wg.Go(s.accept)
 	s.log.Info("dns server is answering", "address", s.addr, "zone", s.zone.Origin(), "udp_sockets", len(s.udp))

@@ -183,8 +183,8 @@ func (s *Server) writeTCP(c net.Conn, messages []byte) bool {
 	return err == nil
 }
 
-// answerInBackground answers a waiting query in a goroutine of the group waiters. It returns false if
-// too many queries are waiting.
+// answerInBackground answers a waiting query in a goroutine of the group waiters. It returns false
+// if too many queries are waiting.
 func (s *Server) answerInBackground(c net.Conn, w *waitingQuery, r *lockedResponder, waiters *sync.WaitGroup) bool {
 	select {
 	case s.subscriber.tcp <- struct{}{}:

@@ -18,8 +18,8 @@ const (
 	topicTimeout = time.Second
 	// maxWaitingUDP and maxWaitingTCP limit the queries that wait in goroutines of their own.
 	maxWaitingUDP, maxWaitingTCP = 1024, 128
-	// maxRounds limits how often one query waits. Each CNAME of a chain may need a topic, and so may
-	// the list of services.
+	// maxRounds limits how often one query waits. Each CNAME of a chain may need a topic, and so
+	// may the list of services.
 	maxRounds = 2*answer.MaxChain + 2
 	// The server subscribes to at most guessBurst names that may not exist at once, and then to one
 	// in each guessInterval.

@@ -92,9 +92,9 @@ func (b *Balancer) release(t *target) {
 	b.dropIfUnusedLocked(t, time.Now())
 }
 
-// dropIfUnusedLocked removes a target of a partial catalog from the cache and unpins its service, if
-// no resolver holds the target and it is idle or has no endpoints. A target whose requests may be
-// waiting for the replicas of other data centres is kept.
+// dropIfUnusedLocked removes a target of a partial catalog from the cache and unpins its service,
+// if no resolver holds the target and it is idle or has no endpoints. A target whose requests may
+// be waiting for the replicas of other data centres is kept.
 func (b *Balancer) dropIfUnusedLocked(t *target, now time.Time) {
 	if b.cfg.Follow != catalog.FollowUsed || t.holders > 0 {
 		return

@@ -124,7 +124,7 @@ func TestTargetsPinTheirServicesWhileInUse(t *testing.T) {
 		get := func(service, want string, wantErr error) {
 			t.Helper()
 			q := &http.Request{URL: &url.URL{Scheme: "http", Host: service + ".svc.muster.internal"}}
-			r, err := b.Transport(echoHost{}).RoundTrip(q.WithContext(t.Context())) //nolint:bodyclose // it has none
+			r, err := b.Transport(echoHost{}).RoundTrip(q.WithContext(t.Context()))
 			if !errors.Is(err, wantErr) || err == nil && r.Status != want {
 				t.Errorf("%s: got %v, %v; want %s, %v", service, r, err, want, wantErr)
 			}

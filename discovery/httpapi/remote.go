@@ -44,7 +44,8 @@ func (a *API) listDatacenters(w http.ResponseWriter, q *http.Request) error {
 	if s == nil || !s.LinksKnown() {
 		return errLinksUnread
 	}
-	permitted := func(l catalog.Link) bool { return a.cfg.Permit(q.Context(), linkstate.Root(l.Name)) == nil }
+	ctx := q.Context()
+	permitted := func(l catalog.Link) bool { return a.cfg.Permit(ctx, linkstate.Root(l.Name)) == nil }
 	if slices.ContainsFunc(s.Links(), permitted) {
 		// Only a whole copy can count the services and instances of a replica.
 		var err error

@@ -47,11 +47,11 @@
 //
 // # Partial snapshots
 //
-// A partial snapshot (see catalog.FollowUsed) gives the same answer as a whole one, or SERVFAIL with
-// Answer.Missing set to the topics that it lacks. A name below a service needs that service, a node's
-// name needs the node, and a reverse name needs the address. DNS-SD in Z needs the list of services
-// and enough services to fill the answer. Parent names, names that cannot be valid, and names in a
-// namespace that does not exist need no topic.
+// A partial snapshot (see catalog.FollowUsed) gives the same answer as a whole one, or SERVFAIL
+// with Answer.Missing set to the topics that it lacks. A name below a service needs that service, a
+// node's name needs the node, and a reverse name needs the address. DNS-SD in Z needs the list of
+// services and enough services to fill the answer. Parent names, names that cannot be valid, and
+// names in a namespace that does not exist need no topic.
 //
 // # From snapshot to message
 //

@@ -66,8 +66,8 @@ func (b *builder) needGuessed(t catalog.Topic) bool {
 	return false
 }
 
-// miss records m unless something else is already missing. What the builder looks up after the first
-// miss may be irrelevant to the real answer.
+// miss records m unless something else is already missing. What the builder looks up after the
+// first miss may be irrelevant to the real answer.
 func (b *builder) miss(m Missing) {
 	if b.a.Missing == nil {
 		b.a.Missing = &m
@@ -88,7 +88,8 @@ func (b *builder) finish() *Answer {
 // subscription, which matters for the names that search domains produce.
 func (b *builder) needService(ns, svc string) bool {
 	t := catalog.ServiceTopic(ns, svc)
-	// The common case needs no entry in Basis.topics, because the caller adds one to Basis.services.
+	// The common case needs no entry in Basis.topics, because the caller adds one to
+	// Basis.services.
 	if b.basis == &b.a.Basis && b.root.Knows(t) || b.knows(t) {
 		return true
 	}
@@ -113,8 +114,8 @@ func isLabel(s string) bool {
 	return s != "" && len(s) <= discovery.MaxLabel && s[0] != '-' && s[len(s)-1] != '-' && !strings.ContainsAny(s, "?_")
 }
 
-// offering returns the services from which to answer a question about a port kind in the whole zone,
-// and reports whether any service has that kind. On a partial snapshot, it needs only as many
+// offering returns the services from which to answer a question about a port kind in the whole
+// zone, and reports whether any service has that kind. On a partial snapshot, it needs only as many
 // services as it takes to fill an answer.
 func (b *builder) offering(kind catalog.PortKind) (services []*catalog.ServiceView, exists bool) {
 	if !b.need(catalog.NamesTopic(b.dc)) || !slices.Contains(b.snap.PortKinds(), kind) {

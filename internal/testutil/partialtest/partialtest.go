@@ -63,8 +63,8 @@ func (c *Cluster) Client() *sdk.Client {
 	return client
 }
 
-// OpenPartial opens a catalog that follows no topic yet, and that Disconnect affects. onChange may be
-// nil.
+// OpenPartial opens a catalog that follows no topic yet, and that Disconnect affects. onChange may
+// be nil.
 func (c *Cluster) OpenPartial(onChange func(catalog.Change)) *catalog.Catalog {
 	c.t.Helper()
 	return c.open(catalog.Config{Client: c.Client(), Follow: catalog.FollowUsed, OnChange: onChange})

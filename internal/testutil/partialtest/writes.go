@@ -8,8 +8,8 @@ import (
 // Pick returns a random element of choices.
 func Pick[T any](rnd *rand.Rand, choices ...T) T { return choices[rnd.IntN(len(choices))] }
 
-// RandomWrite returns a step for golden.Write that changes the registry of the local data centre, us,
-// or the replica of eu. It uses these names:
+// RandomWrite returns a step for golden.Write that changes the registry of the local data centre,
+// us, or the replica of eu. It uses these names:
 //
 //	services   web, api, db, web.shop, pay.shop
 //	instances  a, b, c

@@ -137,7 +137,8 @@ type Request struct {
 	// Ack reports that the client has applied the frame with this value in Frame.Ack.
 	Ack uint64
 	// Sync asks for a frame that is at least as recent as a linearizable read that begins now. That
-	// frame has this value, or that of a later request, in Frame.Synced. Values must increase.
+	// frame has this value, or that of a later request, in Frame.Synced. It does not precede the
+	// answers to earlier subscriptions. Values must increase.
 	Sync uint64
 }
 

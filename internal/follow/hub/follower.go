@@ -75,8 +75,11 @@ type follower struct {
 	shape   int
 }
 
-// tokens holds the values for Frame.Synced and Frame.Ack. The latter is the number of a round.
-type tokens struct{ sync, ack uint64 }
+// tokens holds the values for Frame.Synced and Frame.Ack.
+type tokens struct {
+	sync, syncRound uint64
+	ack             uint64 // the number of a round
+}
 
 type subscription struct {
 	follower *follower
@@ -194,8 +197,7 @@ func (f *follower) handle(r *follow.Request) error {
 		f.pending = slices.DeleteFunc(f.pending, func(s *subscription) bool { return s.ended })
 	}
 	if r.Sync > f.asked.sync {
-		f.asked.sync = r.Sync
-		h.enlist(f)
+		f.asked.sync, f.asked.syncRound = r.Sync, h.enlist(f)
 	}
 	f.acked = max(f.acked, min(r.Ack, f.sent.ack))
 	return nil

@@ -56,14 +56,15 @@ func (f *follower) nextFrame() *frame {
 	f.changed = f.changed[:0]
 	f.answerPending(fr)
 
-	if f.due.sync > f.sent.sync {
+	// Until a subscription is answered, the client may be using an older state of its topic.
+	answeredUpTo := func(round uint64) bool { return len(f.pending) == 0 || f.pending[0].round > round }
+	if f.due.sync > f.sent.sync && answeredUpTo(f.due.syncRound) {
 		fr.Synced, f.sent.sync = f.due.sync, f.due.sync
 	}
-	// A client that has just reconnected answers from its old state until its topics are answered.
-	if f.due.ack > f.sent.ack && (len(f.pending) == 0 || f.pending[0].round > f.due.ack) {
+	if f.due.ack > f.sent.ack && answeredUpTo(f.due.ack) {
 		fr.Ack, f.sent.ack = f.due.ack, f.due.ack
 	}
-	if fr.Current = f.heartbeat || fr.answered > 0; fr.Current {
+	if fr.Current = f.heartbeat || fr.answered > 0 || fr.Synced > 0; fr.Current {
 		fr.confirmed, f.heartbeat = h.confirmed, false
 	}
 	cluster := h.view.localCluster

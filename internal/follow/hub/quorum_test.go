@@ -166,6 +166,19 @@ func TestLargeAnswerWaitsForMemoryWithoutTimingOut(t *testing.T) {
 	})
 }
 
+func TestSyncIsAnsweredAfterEarlierSubscriptions(t *testing.T) {
+	withFaults(t, nil, func(r *faultyRig) {
+		f := r.follow(r.client)
+		must(r, f.stream.Send(follow.Request{Subscribe: []follow.Subscription{{Topic: web}}, Sync: 9}))
+		for f.last.Synced != 9 {
+			must(r, f.next())
+		}
+		if f.modes[follow.Complete] != 1 {
+			r.Error("Sync has overtaken a subscription")
+		}
+	})
+}
+
 func TestDrainWaitsForAClientThatIsReconnecting(t *testing.T) {
 	withFaults(t, nil, func(r *faultyRig) {
 		r.register(instance("default", "web", "a"))

@@ -264,6 +264,7 @@ func TestLimitsAndShutdownReachTheClient(t *testing.T) {
 	r.wantCode("a large request", err, codes.ResourceExhausted)
 	r.wantCode("an unknown method", r.through.conn.Invoke(r.ctx, "/a.B/C", &pb.PutRequest{}, &pb.PutResponse{}), codes.Unimplemented)
 	r.wantCode("a backup", r.through.conn.Invoke(r.ctx, "/musterpb.Backup/Base", &pb.PutRequest{}, &pb.PutResponse{}), codes.Unimplemented)
+	r.wantCode("a Follow stream", r.through.conn.Invoke(r.ctx, "/musterpb.Registry/Follow", &pb.PutRequest{}, &pb.PutResponse{}), codes.Unimplemented)
 	if got := must(pb.NewClusterClient(r.through.conn).MemberList(r.ctx, &pb.MemberListRequest{})).Members[0].ClientURLs; got[0] != r.cfg.AdvertiseURL {
 		t.Errorf("the member list has %q", got)
 	}

@@ -61,7 +61,7 @@ func serve(ctx context.Context, server *v3rpc.Server, h *hub.Hub) error {
 	if err != nil {
 		return err
 	}
-	defer c.Close()
+	defer func() { _ = c.Close() }()
 	c.FollowLinks()
 	if _, err := c.WaitSynced(ctx); err != nil {
 		return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -35,6 +36,10 @@ type limits struct {
 	guard  *guard
 	budget *budget.Budget
 	scans  *budget.Gate
+	// streamTurns limits how many streamed ranges build a part at once. Otherwise hundreds of them
+	// would be runnable, and a lease renewal would wait behind all of them at each of its steps. It
+	// is not a Gate, which waits for free memory, because the streams already hold theirs.
+	streamTurns chan struct{}
 	// Limits concurrent reads of elections with large values; see electionTurn.
 	elections  *budget.Gate
 	ledger     *budget.Ledger // counts the memory of open calls; see openTab
@@ -48,6 +53,7 @@ type limits struct {
 
 func newLimits(cfg Config, g *guard) *limits {
 	l := &limits{guard: g, budget: cfg.Budget, scans: cfg.Budget.NewGate(), elections: cfg.Budget.NewGate()}
+	l.streamTurns = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
 	l.ledger, l.slowWrites = cfg.Budget.NewLedger(ledgerBytes), newSlowWrites(cfg.Node)
 	l.receiver = grpcbudget.Receiver{
 		Budget: cfg.Budget, Codec: newCodec(), MaxBytes: cfg.MaxMessageBytes,

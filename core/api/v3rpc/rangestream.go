@@ -3,6 +3,7 @@ package v3rpc
 import (
 	"cmp"
 	"context"
+	"runtime"
 	"time"
 
 	"google.golang.org/grpc"
@@ -56,7 +57,8 @@ func (k *kvServer) rangeStream(_ any, s grpc.ServerStream) error {
 	if err != nil {
 		return err
 	}
-	out := &rangeParts{stream: s, node: k.node, rev: state.KV.Rev(), keysOnly: r.keysOnly}
+	out := &rangeParts{stream: s, node: k.node, rev: state.KV.Rev(), keysOnly: r.keysOnly, turns: k.limits.streamTurns}
+	defer out.endTurn()
 	total, err := k.streamRecords(s.Context(), state.KV, r, out)
 	if err != nil {
 		return toStatus(err)
@@ -105,6 +107,9 @@ type rangeParts struct {
 	records  []mvcc.Record // the next part to send; shares memory with the store
 	size     int           // encoded size of records
 	sent     int64
+
+	turns  chan struct{} // see limits.streamTurns
+	inTurn bool
 }
 
 func (p *rangeParts) add(r mvcc.Record) error {
@@ -114,6 +119,9 @@ func (p *rangeParts) add(r mvcc.Record) error {
 			return mvcc.ErrCompacted
 		}
 		if err := p.send(nil, nil); err != nil {
+			return err
+		}
+		if err := p.awaitTurn(); err != nil {
 			return err
 		}
 	}
@@ -130,6 +138,36 @@ func (p *rangeParts) add(r mvcc.Record) error {
 	// Reserve three times the size of a part. That covers the part being sent, the next part, and
 	// the list of records from which the next part is built.
 	return reserveForStream(p.stream.Context(), 3*streamedPart)
+}
+
+// awaitTurn waits until the client has read the previous part and the next one may be built. A turn
+// never includes waiting for a client.
+func (p *rangeParts) awaitTurn() error {
+	ctx := p.stream.Context()
+	sender := senderOf(ctx)
+	if sender == nil {
+		return nil
+	}
+	if err := sender.Wait(ctx); err != nil {
+		return err
+	}
+	select {
+	case p.turns <- struct{}{}:
+		p.inTurn = true
+		// A goroutine that is woken by a channel runs next, so streams that hand the turn to each
+		// other would keep all other goroutines waiting.
+		runtime.Gosched()
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (p *rangeParts) endTurn() {
+	if p.inTurn {
+		p.inTurn = false
+		<-p.turns
+	}
 }
 
 func (p *rangeParts) expired() bool {
@@ -160,5 +198,6 @@ func (p *rangeParts) send(before, after []byte) error {
 	}
 	clear(p.records)
 	p.records, p.size = p.records[:0], 0
+	p.endTurn()
 	return p.stream.SendMsg(e)
 }

@@ -27,7 +27,8 @@ type mirror struct {
 	dc       string // the linked data centre; empty for the local registry
 	// orphans holds health records without an instance. A listing returns health keys before
 	// instance keys, and a watch may deliver them in either order.
-	orphans map[discovery.Ref]orphan
+	orphans     map[discovery.Ref]orphan
+	mostOrphans int // the largest size of that map
 	// The overrides map holds the overrides of all instances, including deregistered ones. An
 	// override outlives its instance and applies again if the instance registers again.
 	overrides map[discovery.Ref]override
@@ -87,7 +88,7 @@ func (m *mirror) Apply(ev sdk.Event) {
 
 // Commit publishes the snapshot.
 func (m *mirror) Commit(rev int64) {
-	m.finishEvents()
+	m.applyMarks()
 	old := m.c.snap.Load()
 	ch := Change{Old: old, Resync: m.resync || m.resumed}
 	if m.resync {
@@ -115,18 +116,18 @@ func (m *mirror) Commit(rev int64) {
 
 // Remember publishes the snapshot that was loaded from the file named by Config.File.
 func (m *mirror) Remember(rev int64, at time.Time) {
-	m.finishEvents()
+	m.applyMarks()
 	m.loadRetained(rev)
 	m.b.snap.first, m.b.snap.fromFile = rev, true
 	m.c.publish(Change{New: m.b.publish(rev, at), Services: m.b.changedServices(), Hosts: m.b.changedHosts(nil, true), Resync: true})
 }
 
-// finishEvents completes the snapshot being built after its last event.
-func (m *mirror) finishEvents() {
-	m.applyMarks()
-	if m.resync {
-		// A listing has held nearly all health records as orphans, and a map never shrinks.
-		m.orphans = maps.Collect(maps.All(m.orphans))
+// dropOrphan forgets an orphan. In a listing nearly all health records are orphans at first, and a
+// map never shrinks, so the map is rebuilt whenever it has become mostly empty.
+func (m *mirror) dropOrphan(ref discovery.Ref) {
+	m.mostOrphans = max(m.mostOrphans, len(m.orphans))
+	if delete(m.orphans, ref); m.mostOrphans > 64 && len(m.orphans) < m.mostOrphans/4 {
+		m.orphans, m.mostOrphans = maps.Collect(maps.All(m.orphans)), 0
 	}
 }
 
@@ -277,7 +278,7 @@ func (m *mirror) putInstance(b *builder, ref discovery.Ref, n *InstanceView) {
 		n.Health, n.Override = old.Health, old.Override
 	}
 	if o, ok := m.orphans[ref]; ok {
-		delete(m.orphans, ref)
+		m.dropOrphan(ref)
 		n.Health, n.Rev = o.health, max(rev, o.rev)
 	}
 	if m.resync && sameView(previous, n) {
@@ -305,7 +306,7 @@ func sameView(old, n *InstanceView) bool {
 
 func (m *mirror) applyHealth(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {
 	if ev.Type == sdk.Delete {
-		delete(m.orphans, ref)
+		m.dropOrphan(ref)
 		if !b.snap.retains(ref, false) {
 			b.putHealth(ref, nil, rev)
 		}

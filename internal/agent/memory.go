@@ -17,6 +17,11 @@ const (
 	// maxHeadroom is the most garbage, in bytes, that may accumulate when GOGC is above
 	// thriftyGCPercent.
 	maxHeadroom = 12 << 20
+	// largeHeadroom is the most garbage that may accumulate in a large heap, such as that of a whole
+	// copy of a large registry. However, GOGC never falls below minGCPercent, because each collection
+	// scans the whole heap.
+	largeHeadroom = 20 << 20
+	minGCPercent  = 10
 	// minMemoryLimit is the lowest soft memory limit. Above the limit, the runtime returns free
 	// memory to the operating system immediately.
 	minMemoryLimit = 96 << 20
@@ -36,8 +41,9 @@ func tuneGC(c *settings) {
 	case os.Getenv("GOGC") != "":
 	case c.dataDir != "" && !proxies:
 		debug.SetGCPercent(thriftyGCPercent)
+		limitHeadroom(thriftyGCPercent, thriftyGCPercent)
 	default:
-		limitHeadroom(100)
+		limitHeadroom(100, 100)
 	}
 }
 
@@ -71,20 +77,21 @@ func memoryLimit(live, fixed int64, pressed bool) int64 {
 
 // limitHeadroom adjusts GOGC so that about maxHeadroom bytes of garbage can accumulate. It
 // schedules itself to run again after the next garbage collection. The argument "percent" is the
-// current GOGC value.
-func limitHeadroom(percent int) {
+// current GOGC value, and "most" is the highest allowed one.
+func limitHeadroom(percent, most int) {
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}}
 	metrics.Read(samples)
-	if want := gcPercent(samples[0].Value.Uint64() + samples[1].Value.Uint64()); want != percent {
+	if want := min(most, gcPercent(samples[0].Value.Uint64()+samples[1].Value.Uint64())); want != percent {
 		percent = want
 		debug.SetGCPercent(percent)
 	}
-	runtime.AddCleanup(new([16]byte), limitHeadroom, percent)
+	runtime.AddCleanup(new([16]byte), func(percent int) { limitHeadroom(percent, most) }, percent)
 }
 
 // gcPercent returns the GOGC value for a live heap size. The value changes in coarse steps, because
 // each change stops the world.
 func gcPercent(live uint64) int {
 	const step = 5
-	return max(thriftyGCPercent, int(min(100, maxHeadroom*100/max(live, 1)))/step*step)
+	percent := func(headroom uint64) int { return int(min(100, headroom*100/max(live, 1))) / step * step }
+	return max(percent(maxHeadroom), min(thriftyGCPercent, percent(largeHeadroom)), minGCPercent)
 }

@@ -14,9 +14,9 @@ const (
 	// maxDiffPages limits the pages of changed keys. Each costs the member a scan of the prefix.
 	maxDiffPages = 8
 	// blockKeys is the number of keys in the smallest range whose keys are counted.
-	blockKeys = 64
+	blockKeys = 16
 	// splitInto is the number of parts into which a range with missing keys is divided.
-	splitInto = 16
+	splitInto = 8
 	// rangesPerTxn is the number of ranges that one request reads. Members allow 128 by default.
 	rangesPerTxn = 64
 )

@@ -168,10 +168,18 @@ func (p *sharer) instance(in *discovery.Instance, previous *InstanceView, servic
 	}
 	in.OriginalID = strings.Clone(in.OriginalID)
 	for _, f := range [...]struct{ s, like *string }{
-		{&in.NS, &like.NS}, {&in.Svc, &like.Svc}, {&in.Node, &like.Node}, {&in.Version, &like.Version},
-		{&in.Owner, &like.Owner}, {&in.Hostname, &like.Hostname}, {&in.OriginalName, &like.OriginalName},
-		{&in.Source, &like.Source}, {&in.Addr, &like.Addr},
-		{&in.Locality.Region, &like.Locality.Region}, {&in.Locality.Zone, &like.Locality.Zone}, {&in.Locality.Host, &like.Locality.Host},
+		{&in.NS, &like.NS},
+		{&in.Svc, &like.Svc},
+		{&in.Node, &like.Node},
+		{&in.Version, &like.Version},
+		{&in.Owner, &like.Owner},
+		{&in.Hostname, &like.Hostname},
+		{&in.OriginalName, &like.OriginalName},
+		{&in.Source, &like.Source},
+		{&in.Addr, &like.Addr},
+		{&in.Locality.Region, &like.Locality.Region},
+		{&in.Locality.Zone, &like.Locality.Zone},
+		{&in.Locality.Host, &like.Locality.Host},
 	} {
 		*f.s = p.textLike(*f.s, *f.like)
 	}

@@ -15,9 +15,6 @@ import (
 	"slices"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/mvccpb"
-	"google.golang.org/protobuf/proto"
-
 	"github.com/musterhq/muster/internal/atomicfile"
 	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/sdk"
@@ -130,39 +127,22 @@ func sealBase(path string, line []byte) (sum [sha256.Size]byte, err error) {
 
 // A baseWriter encodes the keys of a base file.
 type baseWriter struct {
-	w      io.Writer
-	record []byte
-	last   string
-	keys   int
-	size   int64
+	w            io.Writer
+	body, record []byte
+	last         string
+	keys         int
+	size         int64
 }
 
 func (b *baseWriter) add(kv sdk.KV) error {
 	if b.keys > 0 && kv.Key <= b.last {
 		return errors.New("the keys are not sorted")
 	}
-	m := toProto(kv)
-	m.Key = []byte(kv.Key)
-	var err error
-	b.record = binary.AppendUvarint(b.record[:0], uint64(proto.Size(m)))
-	if b.record, err = (proto.MarshalOptions{UseCachedSize: true}).MarshalAppend(b.record, m); err != nil {
-		return err
-	}
+	b.body = appendFields(appendKey(b.body[:0], kv.Key), kv)
+	b.record = append(binary.AppendUvarint(b.record[:0], uint64(len(b.body))), b.body...)
 	b.last, b.keys, b.size = kv.Key, b.keys+1, b.size+int64(len(b.record))
-	_, err = b.w.Write(b.record)
+	_, err := b.w.Write(b.record)
 	return err
-}
-
-// toProto converts all of kv but its key.
-func toProto(kv sdk.KV) *mvccpb.KeyValue {
-	return &mvccpb.KeyValue{Value: kv.Value, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
-}
-
-// FromProto converts a key of the etcd API.
-func FromProto(m *mvccpb.KeyValue) sdk.KV {
-	return sdk.KV{
-		Key: string(m.GetKey()), Value: m.GetValue(), CreateRevision: m.GetCreateRevision(), ModRevision: m.GetModRevision(), Version: m.GetVersion(), Lease: m.GetLease(),
-	}
 }
 
 // A baseReader reads a base file from start to end.
@@ -173,7 +153,6 @@ type baseReader struct {
 	r      *bufio.Reader // ends before the checksum
 	hash   hash.Hash
 	record []byte
-	m      mvccpb.KeyValue
 }
 
 // openBase reads the head of a base file. The caller must close the reader's file.
@@ -209,7 +188,7 @@ func (b *baseReader) readHead() error {
 	return nil
 }
 
-// next returns the next key. Its value is newly allocated.
+// next returns the next key. Its value is valid until the next call.
 func (b *baseReader) next() (sdk.KV, error) {
 	size, err := binary.ReadUvarint(b.r)
 	if err != nil || size > uint64(b.size) { //nolint:gosec // a file's size is not negative
@@ -219,10 +198,11 @@ func (b *baseReader) next() (sdk.KV, error) {
 	if _, err := io.ReadFull(b.r, b.record); err != nil {
 		return sdk.KV{}, unusable("a key is truncated: %v", err)
 	}
-	if err := proto.Unmarshal(b.record, &b.m); err != nil {
-		return sdk.KV{}, unusable("a key can't be read: %v", err)
+	kv, ok := decodeKV(b.record)
+	if !ok {
+		return sdk.KV{}, unusable("a key can't be read")
 	}
-	return FromProto(&b.m), nil
+	return kv, nil
 }
 
 // verify reads the rest of the file and checks its checksum. It returns the checksum and the number

@@ -9,8 +9,6 @@ import (
 	"os"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/musterhq/muster/internal/atomicfile"
 	"github.com/musterhq/muster/sdk"
 )
@@ -87,11 +85,8 @@ func (c *Copy) Append(rev int64, at time.Time, changes []sdk.Event) error {
 	var body []byte
 	for _, ev := range changes {
 		if body = body[:0]; ev.Type != sdk.Delete {
-			var err error
 			// The first byte distinguishes a key whose fields are all zero from a deletion.
-			if body, err = (proto.MarshalOptions{}).MarshalAppend(append(body, 0), toProto(ev.KV)); err != nil {
-				return err
-			}
+			body = appendFields(append(body, 0), ev.KV)
 		}
 		record = binary.AppendUvarint(record, uint64(len(ev.KV.Key)))
 		record = binary.AppendUvarint(record, uint64(len(body)))
@@ -117,7 +112,7 @@ func (c *Copy) Sync() error { return c.journal.Sync() }
 // Merge folds the journal into the base. If it fails, the files still hold the same keys.
 func (c *Copy) Merge() error {
 	merged, err := Create(c.path, c.head.Prefix, func(add func(sdk.KV) error) (Head, error) {
-		return c.head, c.Each(nil, add)
+		return c.head, c.Scan(nil, add)
 	})
 	if err == nil {
 		*c = *merged

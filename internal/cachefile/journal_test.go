@@ -14,6 +14,9 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -162,6 +165,19 @@ func TestFileOfLastReleaseOpens(t *testing.T) {
 	t.Parallel()
 	if head, keys, err := Read("testdata/8d35abb.copy", "/muster/v1/"); err != nil || len(keys) == 0 || len(keys) != head.Keys {
 		t.Errorf("got %+v, %v, %v", head, keys, err)
+	}
+}
+
+func TestKeysAreEncodedAsEarlierReleasesReadThem(t *testing.T) {
+	t.Parallel()
+	kv := sdk.KV{Key: "k", Value: []byte("v"), CreateRevision: 1, ModRevision: 2, Version: 3, Lease: -4}
+	want, err := proto.Marshal(&mvccpb.KeyValue{Key: []byte("k"), Value: []byte("v"), CreateRevision: 1, ModRevision: 2, Version: 3, Lease: -4})
+	must(t, err)
+	if got := appendFields(appendKey(nil, kv.Key), kv); !bytes.Equal(got, want) {
+		t.Errorf("encoded as %x, want %x", got, want)
+	}
+	if got, ok := decodeKV(want); !ok || !reflect.DeepEqual(got, kv) {
+		t.Errorf("decoded as %+v", got)
 	}
 }
 

@@ -11,9 +11,6 @@ import (
 	"os"
 	"slices"
 
-	"go.etcd.io/etcd/api/v3/mvccpb"
-	"google.golang.org/protobuf/proto"
-
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -23,6 +20,15 @@ var errBadChange = unusable("a change in its journal can't be read")
 // must be sorted by key. Each verifies the files again, so it may fail after it has called fn, with
 // [ErrUnusable] or [ErrChanged]. It stops at the first error from fn.
 func (c *Copy) Each(changes []sdk.Event, fn func(sdk.KV) error) error {
+	return c.Scan(changes, func(kv sdk.KV) error {
+		kv.Value = bytes.Clone(kv.Value)
+		return fn(kv)
+	})
+}
+
+// Scan is like Each, but a value is valid only during the call. It makes little garbage, which
+// matters beside a large heap: the collector cannot keep up with a pass that copies every value.
+func (c *Copy) Scan(changes []sdk.Event, fn func(sdk.KV) error) error {
 	// overlay is called for each stored key, in order.
 	overlay := func(kv sdk.KV) error {
 		for len(changes) > 0 && changes[0].KV.Key <= kv.Key {
@@ -112,7 +118,7 @@ type merger struct {
 	file *os.File
 	runs runHeap
 	buf  []byte
-	m    mvccpb.KeyValue
+	body []byte // of the change being emitted
 }
 
 // load verifies the journal and positions a run at the first change of each record.
@@ -192,10 +198,12 @@ func (m *merger) emitFirst(fn func(sdk.KV) error) error {
 		if err != nil {
 			return err
 		}
-		if proto.Unmarshal(body[1:], &m.m) != nil {
+		m.body, m.buf = body, m.body
+		kv, ok := decodeKV(body[1:])
+		if !ok {
 			return errBadChange
 		}
-		ev = sdk.Event{Type: sdk.Put, KV: FromProto(&m.m)}
+		ev = sdk.Event{Type: sdk.Put, KV: kv}
 	}
 	ev.KV.Key = string(latest.key)
 	for len(m.runs) > 0 && string(m.runs[0].key) == ev.KV.Key {

@@ -39,7 +39,7 @@ type differ struct {
 	// These fields describe the copy with the modified keys added.
 	keys   int64
 	fences []string // every blockKeys-th key
-	newest sdk.KV   // the latest of the keys that were not modified
+	newest sdk.KV   // the latest of the keys that were not modified; its value is invalid
 }
 
 func (d *differ) run(ctx context.Context) error {
@@ -47,7 +47,7 @@ func (d *differ) run(ctx context.Context) error {
 		return err
 	}
 	since := d.copy.Head().Revision
-	err := d.copy.Each(d.changes, func(kv sdk.KV) error {
+	err := d.copy.Scan(d.changes, func(kv sdk.KV) error {
 		if d.keys%blockKeys == 0 {
 			d.fences = append(d.fences, kv.Key)
 		}
@@ -158,7 +158,7 @@ func (d *differ) addDeletions(ctx context.Context, names map[int64][]byte) error
 	var deleted []sdk.Event
 	var index int64
 	var name []byte
-	err := d.copy.Each(d.changes, func(kv sdk.KV) error {
+	err := d.copy.Scan(d.changes, func(kv sdk.KV) error {
 		if rest, differs := names[index/blockKeys]; differs {
 			name = appendName(name[:0], kv.Key)
 			rest, found := bytes.CutPrefix(rest, name)

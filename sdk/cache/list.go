@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/cachefile"
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
@@ -106,7 +105,10 @@ func (s clientSource) stream(ctx context.Context, req *pb.RangeRequest, fn func(
 			return err
 		}
 		for _, kv := range part.GetRangeResponse().GetKvs() {
-			fn(cachefile.FromProto(kv))
+			fn(sdk.KV{
+				Key: string(kv.GetKey()), Value: kv.GetValue(), CreateRevision: kv.GetCreateRevision(),
+				ModRevision: kv.GetModRevision(), Version: kv.GetVersion(), Lease: kv.GetLease(),
+			})
 		}
 	}
 }

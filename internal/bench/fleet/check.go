@@ -55,7 +55,7 @@ func runCheck(ctx context.Context, o *options) error {
 	for _, rate := range []float64{0, busyRate} {
 		column, length := "idle", 2*o.idleTime
 		if rate > 0 {
-			column, length = "with changes", o.churnTime
+			column, length = "with changes", 2*o.churnTime
 		}
 		r.run(ctx, column, "traffic", func() error {
 			var runs [2]*run

@@ -29,5 +29,5 @@
 //
 // A phase is disturbed if the machine was saturated, if writes began late, or if the generators
 // collected garbage while latencies were measured. A disturbance makes times longer, so a missed
-// goal for a time is then reported as inconclusive.
+// goal for a time or for lost leases is then reported as inconclusive.
 package main

@@ -36,7 +36,7 @@ func (f *fleet) withLeases(ctx context.Context, what string, expected int, event
 	f.report.describe(w)
 	f.report.note("requests per host: %s", w.counters.describeRequests(hosts))
 	f.report.add(
-		plain(what+": leases lost", float64(lost-expected), "").atMost(0),
+		plain(what+": leases lost", float64(lost-expected), "").atMost(0).during(w),
 		plain(what+": password hashes", w.counters.hashes(), ""),
 		plain(what+": listings per host", w.counters.byMethod(callsMetric)["RangeStream"]/hosts, ""),
 		plain(what+": download per host", w.counters.sum(sentMetric)/hosts/1e3, "kB"),

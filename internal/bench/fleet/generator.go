@@ -21,7 +21,8 @@ import (
 // A generator is the server in a process that runs light clients. Its exported methods are remote
 // procedures, which is why their arguments are aliases of unnamed types.
 type generator struct {
-	log *slog.Logger
+	log       *slog.Logger
+	admitting sync.Mutex
 
 	mu    sync.Mutex
 	hosts map[int]*lightClient
@@ -84,8 +85,21 @@ func (g *generator) all() (hosts []*lightClient) {
 	return hosts
 }
 
+// admit delays a host's start while the generator has a backlog. Real hosts have their own
+// processors, so their handshakes never time out by waiting for each other's.
+func (g *generator) admit() {
+	g.admitting.Lock()
+	defer g.admitting.Unlock()
+	for calm, deadline := 0, time.Now().Add(time.Second); calm < 3 && time.Now().Before(deadline); calm++ {
+		if time.Sleep(2 * time.Millisecond); readMetric("/sched/goroutines/runnable:goroutines") > 2 {
+			calm = -1
+		}
+	}
+}
+
 // Start starts a light client, and reports whether it became ready in time.
 func (g *generator) Start(spec hostSpec, ready *bool) (err error) {
+	g.admit()
 	h := &lightClient{spec: spec, log: g.log.With("host", spec.Host), versions: truth{}}
 	if *ready, err = h.start(); err != nil {
 		return fmt.Errorf("%s: %w", hostName(spec.Host), err)
@@ -102,6 +116,7 @@ func (g *generator) Restart(host int, ready *bool) (err error) {
 	if h == nil {
 		return fmt.Errorf("%s is not running", hostName(host))
 	}
+	g.admit()
 	if err := h.agent.Load().Close(); err != nil {
 		return err
 	}
@@ -227,7 +242,7 @@ func (g *generator) Pause(allowance int64, _ *none) error {
 }
 
 // generatorGCPercent applies while the fleet grows.
-const generatorGCPercent = 70
+const generatorGCPercent = 50
 
 // Collections returns the number of garbage collections so far.
 func (*generator) Collections(_ none, n *int) error {

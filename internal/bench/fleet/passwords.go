@@ -3,18 +3,15 @@ package main
 import (
 	"context"
 	"crypto/rand"
-	"encoding/base64"
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"golang.org/x/crypto/bcrypt"
 )
 
 // runPasswords measures hosts that each log in as their own user.
@@ -47,15 +44,14 @@ func (f *fleet) startWithUsers(ctx context.Context) error {
 	f.credentials = func(name string) []string {
 		return []string{"--endpoints=" + strings.Join(c.endpoints(), ","), "--cacert=" + c.caFile, "--user=" + name, "--password-file=" + passwordFile(name)}
 	}
-	// Hash here, because a member would use only half of the cores.
-	auth := pb.NewAuthClient(c.admin.Conn())
-	err := each(ctx, span(0, f.passwordHosts), 2*runtime.NumCPU(), func(host int) error {
-		name, password := hostName(host), rand.Text()
-		hash, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.DefaultCost)
+	err := each(ctx, span(0, f.passwordHosts), 2*len(c.list), func(host int) error {
+		// Each member hashes on only half of the cores, so use them all.
+		conn, err := c.admin.ConnTo(c.endpoints()[host%len(c.list)])
 		if err != nil {
 			return err
 		}
-		if _, err := auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: name, HashedPassword: base64.StdEncoding.EncodeToString(hash)}); err != nil {
+		auth, name, password := pb.NewAuthClient(conn), hostName(host), rand.Text()
+		if _, err := auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: name, Password: password}); err != nil {
 			return err
 		}
 		if _, err := auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: name, Role: "host"}); err != nil {
@@ -93,7 +89,7 @@ func (f *fleet) coldStart(ctx context.Context) error {
 	f.report.add(
 		plain("cold start: time until all hosts are current", w.length.Seconds(), "s"),
 		plain("cold start: password hashes", w.counters.hashes(), ""),
-		plain("cold start: leases lost", w.counters.sum("etcd_debugging_server_lease_expired_total")+float64(len(all)-len(leases)), "").atMost(0),
+		plain("cold start: leases lost", w.counters.sum("etcd_debugging_server_lease_expired_total")+float64(len(all)-len(leases)), "").atMost(0).during(w),
 	)
 	return err
 }

@@ -21,7 +21,7 @@ type figure struct {
 	// The figure has a goal if limited is set. Its value must then not exceed limit.
 	limited bool
 	limit   float64
-	// disturbed is set for a time that was measured in a disturbed phase.
+	// disturbed is set if a disturbance may have made the figure worse.
 	disturbed bool
 }
 

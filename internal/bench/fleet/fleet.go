@@ -85,7 +85,7 @@ func (f *fleet) close() {
 		do()
 	}
 	f.closers = nil
-	os.RemoveAll(f.lightDir)
+	_ = os.RemoveAll(f.lightDir) // it is removed again at the end
 }
 
 func (f *fleet) newChild(name string, args ...string) *child {
@@ -233,7 +233,7 @@ func (f *fleet) addShard(ctx context.Context) error {
 		return err
 	}
 	s.client = rpc.NewClient(conn)
-	f.onClose(func() { s.client.Close() })
+	f.onClose(func() { _ = s.client.Close() })
 	far, err := l.Accept()
 	if err != nil {
 		return err

@@ -151,7 +151,7 @@ func (g *generator) Follow(spec hostSpec, _ *none) error {
 }
 
 // Begin tracks the scheduled changes, and makes those that belong to this generator's hosts.
-func (g *generator) Begin(s schedule, _ *none) error {
+func (g *generator) Begin(s schedule, _ *none) error { //nolint:unparam // net/rpc needs the result
 	plan := byService(s.Changes)
 	for _, h := range g.all() {
 		h.tracker.Store(newTracker(s.Start, plan, h.spec.Used))
@@ -178,7 +178,7 @@ func (g *generator) Begin(s schedule, _ *none) error {
 }
 
 // Awaiting counts the hosts that some change has not reached yet.
-func (g *generator) Awaiting(_ none, hosts *int) error {
+func (g *generator) Awaiting(_ none, hosts *int) error { //nolint:unparam // net/rpc needs the result
 	for _, h := range g.all() {
 		if t := h.tracker.Load(); t != nil && !t.complete() {
 			*hosts++
@@ -202,7 +202,7 @@ func (g *generator) End(_ none, o *outcome) error {
 }
 
 // Expect sets the truth for Compare.
-func (g *generator) Expect(e expectation, _ *none) error {
+func (g *generator) Expect(e expectation, _ *none) error { //nolint:unparam // net/rpc needs the result
 	g.want = e.Digests
 	g.round++
 	return nil
@@ -226,7 +226,7 @@ func (g *generator) Compare(_ none, wrong *int) error {
 // Pause suspends garbage collection until the heap has grown by the given number of bytes for each
 // host. Zero resumes it. One collection delays hundreds of hosts at once, which no real fleet sees.
 // A collection is costly too, so Pause collects first only if half of the allowance is spent.
-func (g *generator) Pause(allowance int64, _ *none) error {
+func (g *generator) Pause(allowance int64, _ *none) error { //nolint:unparam // net/rpc needs the result
 	if allowance == 0 {
 		debug.SetGCPercent(generatorGCPercent)
 		return nil
@@ -245,7 +245,7 @@ func (g *generator) Pause(allowance int64, _ *none) error {
 const generatorGCPercent = 50
 
 // Collections returns the number of garbage collections so far.
-func (*generator) Collections(_ none, n *int) error {
+func (*generator) Collections(_ none, n *int) error { //nolint:unparam // net/rpc needs the result
 	*n = int(readMetric("/gc/cycles/total:gc-cycles"))
 	return nil
 }

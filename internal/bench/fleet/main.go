@@ -150,7 +150,7 @@ func drive() (err error) {
 	if o.lightDir, err = os.MkdirTemp(o.lightDir, "muster-fleet-"); err != nil {
 		return err
 	}
-	defer os.RemoveAll(o.lightDir)
+	defer func() { err = errors.Join(err, os.RemoveAll(o.lightDir)) }()
 	if o.dir, err = os.MkdirTemp(o.dir, "muster-fleet-"); err != nil {
 		return err
 	}

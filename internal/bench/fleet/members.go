@@ -98,7 +98,7 @@ func (f *fleet) startMembers(ctx context.Context, flags ...string) error {
 
 // connect opens the clients with the admin profile, which the first member writes.
 func (c *members) connect(ctx context.Context) error {
-	p, err := profile.Open(filepath.Join(c.dir, ".config", "muster", "profiles", profile.Default))
+	p, err := profile.Open(filepath.Join(c.dir, ".config", "muster", "profiles", profile.Default)) //nolint:contextcheck // it only reads files
 	if err != nil {
 		return err
 	}

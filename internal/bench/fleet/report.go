@@ -178,7 +178,7 @@ func (r *report) summarize() {
 			}
 			fmt.Fprintf(w, "%s\t%s\n", line, goal)
 		}
-		w.Flush()
+		_ = w.Flush() // like the other output
 	}
 	for _, failure := range r.failures {
 		fmt.Fprintf(r.out, "\nFAILED: %s\n", failure)

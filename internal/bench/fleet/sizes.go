@@ -36,8 +36,12 @@ func runFleet(ctx context.Context, o *options) error {
 			return nil
 		}
 		f.runPhases(ctx, column, []phase{
-			{"churn", g.measureChurn}, {"common", g.measureCommon}, {"large", g.measureLarge}, {"whole-disk", g.measureWholeDisk},
-			{"download", g.measureDownload}, {"idle", g.measureIdle},
+			{"churn", g.measureChurn},
+			{"common", g.measureCommon},
+			{"large", g.measureLarge},
+			{"whole-disk", g.measureWholeDisk},
+			{"download", g.measureDownload},
+			{"idle", g.measureIdle},
 		})
 	}
 	f.runPhases(ctx, column, []phase{{"leader", f.killLeader}, {"role", f.changeRole}, {"restart", f.restartAgents}, {"vanish", f.loseHosts}})

@@ -296,3 +296,24 @@ func TestUnwritableFileIsReportedAndRetried(t *testing.T) {
 		}
 	})
 }
+
+func TestMonitorBacksOffFromAMemberThatDoesNotRespond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &network{b: New(Config{Policy: Strict}), layout: "oo~"}
+		if err := n.call(t, "a"); err != nil {
+			t.Fatal(err)
+		}
+		go n.b.Monitor(t.Context(), n)
+		time.Sleep(3 * time.Minute)
+		synctest.Wait()
+		if n.probes > 15 {
+			t.Errorf("%d probes in three minutes", n.probes)
+		}
+		n.set("oon")
+		time.Sleep(slowInterval + 2*time.Second)
+		synctest.Wait()
+		if s := n.b.Status(n); s.Strangers["c"] == nil {
+			t.Errorf("the endpoint was not probed again: %+v", s)
+		}
+	})
+}

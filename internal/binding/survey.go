@@ -20,6 +20,8 @@ const (
 	unknownInterval  = 5 * time.Second
 	rejectedInterval = 15 * time.Second
 	knownInterval    = 5 * time.Minute
+	// slowInterval is the longest interval for an unknown endpoint whose probes time out.
+	slowInterval = time.Minute
 )
 
 // Answer is a member's response to a probe.
@@ -102,6 +104,7 @@ func (b *Binding) Monitor(ctx context.Context, c Conn) {
 	defer tick.Stop()
 	due := map[string]time.Time{}
 	epoch := b.Current()
+	var patience time.Duration // grows while probes time out
 	for {
 		select {
 		case <-ctx.Done():
@@ -116,13 +119,23 @@ func (b *Binding) Monitor(ctx context.Context, c Conn) {
 		}
 		tick.Reset(housekeeping.Interval(time.Second))
 		endpoints := slices.DeleteFunc(c.Endpoints(), func(e string) bool { return time.Now().Before(due[e]) })
+		began := time.Now()
 		s := takeSurvey(ctx, c, endpoints, nil)
+		// A member may be slow because it is overloaded, and each probe can cost it a handshake.
+		if time.Since(began) >= surveyTimeout {
+			patience = min(max(2*patience, unknownInterval), slowInterval)
+		} else if len(endpoints) > 0 {
+			patience = 0
+		}
 		for _, endpoint := range endpoints {
 			if a, ok := s.answers[endpoint]; ok && epoch.Replaced() == nil {
 				// If Check rejects the endpoint, the method Status reports that.
 				_, _ = b.Check(ctx, c, endpoint, a.Identity)
 			}
 			interval := b.probeInterval(endpoint, s.answers[endpoint].Known())
+			if !s.answers[endpoint].Known() {
+				interval = max(interval, patience)
+			}
 			due[endpoint] = time.Now().Add(interval - rand.N(interval/4))
 		}
 		b.mu.Lock()

@@ -175,6 +175,10 @@ func TestARevokedCallerSeesNoLaterWriteAlthoughNothingIsPolled(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
+		if c.mu.Lock(); len(c.sent) > 0 {
+			t.Errorf("the agent sent %v", c.sent)
+		}
+		c.mu.Unlock()
 		revoke := &pb.AuthRoleRevokePermissionRequest{Role: "app", Key: []byte("a/"), RangeEnd: []byte("a0")}
 		if _, err := pb.NewAuthClient(root.Conn()).RoleRevokePermission(t.Context(), revoke); err != nil {
 			t.Fatal(err)
@@ -182,10 +186,6 @@ func TestARevokedCallerSeesNoLaterWriteAlthoughNothingIsPolled(t *testing.T) {
 		if err := writeAndCheck(); !errors.Is(err, sdk.ErrPermissionDenied) {
 			t.Errorf("after the revocation: got %v", err)
 		}
-		if c.mu.Lock(); len(c.sent) > 0 {
-			t.Errorf("the agent sent %v", c.sent)
-		}
-		c.mu.Unlock()
 	})
 }
 

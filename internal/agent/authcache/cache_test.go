@@ -47,6 +47,7 @@ type world struct {
 	roles        roles
 	disconnected bool
 	written      int64
+	pushes       bool         // the member pushes its epoch, which stays readable in an outage
 	bound        historyid.ID // the history ID that the agent is bound to
 }
 
@@ -97,7 +98,12 @@ func (w *world) restart(t *testing.T) {
 	w.stop()
 	w.Cache = New(Config{
 		File: w.file, Logger: slog.New(slog.DiscardHandler), Default: w.caller("default"), Usual: Question{Key: "/"},
-		Epoch:   func(ctx context.Context) (Epoch, error) { r, err := w.connect(ctx); return r.Epoch, err },
+		Epoch: func(ctx context.Context) (Epoch, error) { r, err := w.connect(ctx); return r.Epoch, err },
+		Pushed: func() (Epoch, int64, bool) {
+			w.state.Lock()
+			defer w.state.Unlock()
+			return w.roles.Epoch, w.written, w.pushes
+		},
 		History: func() historyid.ID { w.state.Lock(); defer w.state.Unlock(); return w.bound },
 		Version: func() int64 { w.state.Lock(); defer w.state.Unlock(); return w.written },
 	})

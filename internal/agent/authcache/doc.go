@@ -15,8 +15,9 @@
 // Check first confirms the epoch by reading it from the cluster, if the cached registry has changed
 // since the last confirmation or if that confirmation is a second old. A caller that has lost a
 // permission therefore sees nothing that was written afterwards. Concurrent checks share one
-// confirmation. No request is needed while a member pushes the epoch ahead of the registry's changes
-// (see package pulse).
+// confirmation. No request is needed while a member pushes the same epoch ahead of the registry's
+// changes (see package pulse). A new epoch is always read from the cluster, and the verdicts are
+// then fetched again at once.
 //
 // If the cluster does not respond within a second, the stored verdicts apply, and a check that has
 // no stored verdict fails with [ErrUnknown]. Nothing is allowed by default: even the fact that

@@ -87,10 +87,10 @@ func (c *Cache) Run(ctx context.Context) {
 // registry has changed or the last read is too old.
 func (c *Cache) currentEpoch(ctx context.Context) (epoch *Epoch, cluster reachability) {
 	version := c.position()
-	pushed := c.confirmPushed(version)
+	pushed, outdated := c.confirmPushed(version)
 	c.mu.Lock()
 	epoch, cluster = c.epochLocked(version.history), c.cluster
-	round, due := c.round, version != c.version || cluster == reachable && time.Since(c.confirmedAt) >= maxEpochAge
+	round, due := c.round, outdated || version != c.version || cluster == reachable && time.Since(c.confirmedAt) >= maxEpochAge
 	c.mu.Unlock()
 	if pushed || !due {
 		return epoch, cluster
@@ -136,12 +136,12 @@ func (c *Cache) confirmLoop(ctx context.Context) {
 			due = true
 		case <-tick.C:
 			version := c.position()
-			pushed := c.confirmPushed(version)
+			pushed, outdated := c.confirmPushed(version)
 			c.mu.Lock()
 			if pushed {
 				c.forgetIdleLocked()
 			}
-			due = c.cluster != reachable || version != c.version || time.Since(c.confirmedAt) >= maxIdleEpochAge
+			due = outdated || c.cluster != reachable || version != c.version || time.Since(c.confirmedAt) >= maxIdleEpochAge
 			c.mu.Unlock()
 		}
 	}

@@ -1,7 +1,6 @@
 package authcache
 
 import (
-	"math/rand/v2"
 	"time"
 
 	"github.com/musterhq/muster/internal/pulse"
@@ -18,32 +17,30 @@ func Pushed(t *pulse.Tracker) func() (Epoch, int64, bool) {
 	}
 }
 
-// confirmPushed confirms or replaces the epoch without a request, if a member has pushed an epoch
-// that is at least as new as the given version of the registry. It reports whether it did.
-func (c *Cache) confirmPushed(version position) bool {
+// confirmPushed confirms the epoch without a request, if a member has pushed the same epoch and it
+// is at least as new as the given version of the registry.
+//
+// If the member has pushed a later epoch, confirmPushed reports outdated, and the caller must read
+// the epoch from the cluster. Adopting it here would discard all verdicts even if the cluster has
+// failed since, when none of them can be fetched again.
+func (c *Cache) confirmPushed(version position) (confirmed, outdated bool) {
 	if c.cfg.Pushed == nil {
-		return false
+		return false, false
 	}
 	epoch, through, ok := c.cfg.Pushed()
 	if !ok || through < version.revision || epoch.History != version.history {
-		return false
+		return false, false
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// Only a request ends an outage, because it also checks the agent's login.
 	if c.epoch == nil || c.cluster != reachable || c.confirmedAt.IsZero() {
-		return false
+		return false, false
 	}
-	if old := *c.epoch; old != epoch {
+	if *c.epoch != epoch {
 		// The pushed epoch may be older than one that was read from another member.
-		if old.Cluster != epoch.Cluster || old.History != epoch.History || old.Revision >= epoch.Revision {
-			return false
-		}
-		c.epoch = new(epoch)
-		wake(c.changed)
-		// All agents learn of the change at once, so they must not refresh their verdicts at once.
-		time.AfterFunc(rand.N(maxIdleEpochAge), func() { wake(c.invalidated) })
+		return false, epoch.Revision > c.epoch.Revision
 	}
 	c.confirmedAt, c.version = time.Now(), version
-	return true
+	return true, false
 }

@@ -88,3 +88,37 @@ func TestAFailedConfirmationIsRepeatedEverySecond(t *testing.T) {
 		}
 	})
 }
+
+func TestAnOutageSoonAfterAPushedEpoch(t *testing.T) {
+	for _, delay := range []time.Duration{0, maxEpochAge + time.Millisecond} {
+		inWorld(t, func(t *testing.T, w *world) {
+			w.do(func() { w.pushes, w.roles.reads["t1"] = true, "/b" })
+			w.expect(t, "t0", "/a", nil)
+			w.expect(t, "t1", "/b", nil)
+			w.do(func() { w.roles.Revision++; w.roles.reads["t1"] = "/c" })
+			<-time.After(delay)
+			w.do(func() { w.disconnected = true })
+			for range 2 {
+				<-time.After(2 * maxIdleEpochAge)
+				w.expect(t, "default", "/a", nil)
+				w.expect(t, "t0", "/a", nil)
+				if delay > 0 {
+					w.expect(t, "t1", "/b", sdk.ErrPermissionDenied)
+				}
+				w.restart(t)
+			}
+		})
+	}
+}
+
+func TestAPushedRevocationAppliesToTheNextCheck(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.do(func() { w.pushes = true })
+		w.expect(t, "t0", "/a", nil)
+		w.do(func() { w.roles.Revision++; w.roles.reads["t0"] = "/b" })
+		w.expect(t, "t0", "/a", sdk.ErrPermissionDenied)
+		w.do(func() { w.disconnected = true })
+		<-time.After(time.Minute)
+		w.expect(t, "t0", "/a", sdk.ErrPermissionDenied)
+	})
+}

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/partialtest"
 	watched "github.com/musterhq/muster/sdk/cache"
@@ -291,4 +292,52 @@ func TestUnreadableNamespaceIsNotDenied(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestHiddenAliasesAndNamespacesAreNotDenied(t *testing.T) {
+	t.Parallel()
+	for _, dc := range []string{"", "us"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := partialtest.Start(t)
+			c.Write("inst web/a 10.0.0.1:80", "inst pay.bank/a 10.0.0.2:80")
+			root := c.Member.EnableAuth(t, "app")
+			values := map[string][]byte{
+				discovery.ServiceKey("default", "web"): (&discovery.Service{Aliases: []string{"www", "www.eu1"}}).Encode(),
+				discovery.ServiceKey("bank", "pay"):    (&discovery.Service{Aliases: []string{"payments", "eu1", "a.b"}}).Encode(),
+			}
+			if dc != "" {
+				values[linkstate.NameKey] = []byte(dc)
+			}
+			for key, value := range values {
+				if _, err := root.Put(t.Context(), key, value); err != nil {
+					t.Fatal(err)
+				}
+			}
+			for _, prefix := range []string{"svc/default/", "inst/default/", "health/default/", "ovr/default/", "ovr-node/", "suspect/"} {
+				membertest.Grant(t, root, "app", authpb.READ, discovery.Prefix+prefix)
+			}
+			cat, err := catalog.Open(t.Context(), catalog.Config{Client: c.Member.Login(t, "app"), Follow: catalog.FollowUsed})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer cat.Close()
+			cat.FollowLinks()
+			if _, err := cat.WaitSynced(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			r := newOfflineServer(t, cat)
+			for want, names := range map[string]string{
+				"NOERROR 10.0.0.1": "www web.svc",
+				"NOERROR":          "default.svc",
+				"NXDOMAIN":         "none.default.svc none.service _x._tcp.www",
+				"SERVFAIL":         "payments _http._tcp.payments eu1 a.b b bank.svc",
+			} {
+				for name := range strings.FieldsSeq(names) {
+					if got := summary(r.ask(name, dns.TypeA)); !strings.HasPrefix(got, want) {
+						t.Errorf("%s in data centre %q: %s, want %s", name, dc, got, want)
+					}
+				}
+			}
+		})
+	}
 }

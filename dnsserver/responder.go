@@ -209,6 +209,9 @@ func (r *responder) build(out []byte, class byte) int {
 		return 0
 	}
 	if a.Rcode == dns.RcodeServerFailure {
+		if r.snap.Filtered() {
+			return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "this host may read only a part of the registry")
+		}
 		return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "no usable replica of the requested data centre")
 	}
 	if len(a.Records) == 0 && len(a.Chain) == 0 && r.records != nil && r.stored == nil && a.Basis.UsesStored() {

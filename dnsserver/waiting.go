@@ -58,6 +58,9 @@ func (q *query) clone() query {
 // replyNotFollowed writes SERVFAIL for a query whose topics cannot be fetched.
 func (r *responder) replyNotFollowed(out []byte) int {
 	r.counters.unfollowed.Add(1)
+	if r.snap != nil && r.snap.Filtered() {
+		return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "this host does not follow the name, or may not read it")
+	}
 	return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "this host does not follow the name yet")
 }
 

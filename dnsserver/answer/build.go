@@ -33,7 +33,7 @@ type Question struct {
 // An Answer holds all records that a snapshot has for a question.
 type Answer struct {
 	// Rcode is NOERROR, NXDOMAIN or SERVFAIL. SERVFAIL means that a data centre has no usable
-	// replica, or that Missing is set.
+	// replica, that a filtered snapshot may hide the name, or that Missing is set.
 	Rcode int
 	// Missing is set if the snapshot is partial and does not know enough to answer.
 	Missing *Missing
@@ -174,6 +174,10 @@ func (b *builder) answerService(name string, p parsedName) {
 		v = b.lookupService(p.ns, p.svc)
 	}
 	if v == nil {
+		if b.mayBeHidden(p) {
+			b.a.Rcode = dns.RcodeServerFailure
+			return
+		}
 		// A namespace that has services, or a parent domain of an alias, exists but has no records
 		// (an empty non-terminal).
 		if p.single && b.hasNamespace(p.svc) || p.alias != "" && p.kind == service && len(p.filters) == 0 && b.hasAliasBelow(p.alias) {

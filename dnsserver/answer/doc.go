@@ -51,7 +51,8 @@
 // with Answer.Missing set to the topics that it lacks. A name below a service needs that service, a
 // node's name needs the node, and a reverse name needs the address. DNS-SD in Z needs the list of
 // services and enough services to fill the answer. Parent names, names that cannot be valid, and
-// names in a namespace that does not exist need no topic.
+// names in a namespace that does not exist need no topic. A filtered snapshot cannot tell
+// that an alias or a namespace does not exist, so such names get SERVFAIL without Missing.
 //
 // # From snapshot to message
 //

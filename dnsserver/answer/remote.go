@@ -48,7 +48,7 @@ func (b *builder) parseName(name string) parsedName {
 		rest, dc = cutLast(rest)
 	case rest != "" && before != "service" && before != "node", cutOf(rel) != "":
 		return b.z.parseName(name)
-	case !b.isDC(dc) && b.linksKnown(), rest == "" && b.isAlias(name):
+	case !b.isDC(dc) && b.linksKnown(), rest == "" && (b.isAlias(name) || !b.isDC(dc) && b.filtered()):
 		return b.z.parseName(name)
 	case rest == "" && !b.isDC(dc):
 		// The linked data centres are not known yet, so the label may name one of them. Do not

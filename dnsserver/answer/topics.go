@@ -96,7 +96,7 @@ func (b *builder) needService(ns, svc string) bool {
 	names := catalog.NamesTopic(b.dc)
 	switch {
 	case !isLabel(ns) || !isLabel(svc):
-	case b.root.Filtered(): // the snapshot may hide the namespace or the name
+	case b.filtered(): // the snapshot may hide the namespace or the name
 		b.miss(Missing{Topics: []catalog.Topic{t}, Guessed: true})
 	case !b.hasNamespace(ns):
 	case !b.knows(names):
@@ -107,6 +107,23 @@ func (b *builder) needService(ns, svc string) bool {
 		b.depend(func(s *catalog.Snapshot) bool { return !s.Named(ns, svc) })
 	}
 	return false
+}
+
+// filtered reports whether the snapshot may hide namespaces and aliases. If it does not, filtered
+// records that the answer depends on that.
+func (b *builder) filtered() bool {
+	if b.root.Filtered() {
+		return true
+	}
+	b.depend(func(s *catalog.Snapshot) bool { return !s.Filtered() })
+	return false
+}
+
+// mayBeHidden reports whether a name for which no service was found could still exist, as an alias
+// or a namespace that the catalog's user may not read. Replicas are never filtered.
+func (b *builder) mayBeHidden(p parsedName) bool {
+	possible := p.alias != "" && !strings.Contains(p.alias, "?") || p.single && isLabel(p.svc) && !b.hasNamespace(p.svc)
+	return possible && b.dc == "" && b.filtered()
 }
 
 // isLabel reports whether s, which is in lower case, can name a namespace, a service or a node.

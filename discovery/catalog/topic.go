@@ -233,7 +233,8 @@ type FollowStatus struct {
 	// AllInUse is set while [AllTopic] is in use, and Fallback while the members are too old to
 	// serve topics. In both cases the catalog copies the whole registry.
 	AllInUse, Fallback bool
-	// Refused holds the reason for each topic that the member has refused.
+	// Refused holds the reason for each topic that the member has refused and that is pinned or was
+	// used in the last ten minutes.
 	Refused map[Topic]error
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/follow"
 	"github.com/musterhq/muster/internal/pulse"
 	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )
 
@@ -103,7 +104,7 @@ func (u *follower) run() {
 		}
 		if status.Code(err) == codes.Unimplemented {
 			u.fallBack(first)
-			retry.Sleep(u.ctx, (fallbackRetries*u.pingInterval()+rand.N(fallbackRetries*u.pingInterval()))/2)
+			u.awaitUpgrade()
 			continue
 		}
 		u.recordFailure(err, s.live)
@@ -112,6 +113,17 @@ func (u *follower) run() {
 			delay -= time.Since(began) // the client has already waited for a connection
 		}
 		retry.Sleep(u.ctx, max(delay, 0))
+	}
+}
+
+// awaitUpgrade waits until it is time to try leaving the fallback. That is soon if the user may not
+// read the whole registry, because the catalog then gets no data at all.
+func (u *follower) awaitUpgrade() {
+	step := (u.pingInterval() + rand.N(u.pingInterval())) / 2
+	for range fallbackRetries {
+		if !retry.Sleep(u.ctx, step) || errors.Is(u.wholeErr(), sdk.ErrPermissionDenied) {
+			return
+		}
 	}
 }
 
@@ -143,6 +155,7 @@ type session struct {
 	// then, the topics are at different revisions.
 	awaited int
 	live    bool   // the stream has confirmed a snapshot
+	warned  bool   // a refused service has been logged
 	ack     uint64 // the acknowledgement that is due with the next snapshot
 }
 
@@ -321,6 +334,13 @@ func (s *session) publish(f *follow.Frame, now time.Time) error {
 	} else if u.whole.Load() != nil {
 		u.serve(Change{})
 	}
+	if old != nil && old.Filtered() && !f.Cluster.Filtered {
+		u.mu.Lock()
+		if u.all.pins > 0 {
+			u.startWholeLocked()
+		}
+		u.mu.Unlock()
+	}
 	if s.ack != 0 {
 		u.mu.Lock()
 		u.sendLocked(func(r *follow.Request) { r.Ack = s.ack })
@@ -366,6 +386,11 @@ func (s *session) stage(update *follow.Update, f *follow.Frame, now time.Time) e
 		err := &refusal{update.Reason, update.Forbidden}
 		if sub.topic.kind == kindBase {
 			return fmt.Errorf("the member refuses to serve the registry: %w", err)
+		}
+		// Clients can ask for any number of names. A change of permissions starts a new stream.
+		if sub.topic.kind == kindService && !s.warned {
+			s.warned = true
+			u.c.logger.Warn("the member refuses to serve a service, so lookups of it fail; further refusals are not logged", "topic", sub.topic, "error", err)
 		}
 		u.mu.Lock()
 		sub.state, sub.refusal = nil, err

@@ -176,6 +176,14 @@ func TestRefusedTopicStaysUnknown(t *testing.T) {
 		if !h.c.Snapshot().Filtered() || h.c.Following().Refused[svc("db")] == nil {
 			t.Errorf("Filtered() = %t, Following() = %+v", h.c.Snapshot().Filtered(), h.c.Following())
 		}
+		defer h.c.Pin(catalog.AllTopic())()
+		if h.c.Following().AllInUse {
+			t.Error("the catalog tries to copy a registry that it may not read")
+		}
+		membertest.Grant(t, root, "app", authpb.Permission_READ, discovery.Prefix)
+		if h.pass(10 * time.Second); h.c.Snapshot().Partial() {
+			t.Error("the pinned registry is not copied after the grant")
+		}
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/follow"
 	"github.com/musterhq/muster/sdk"
 )
@@ -41,6 +42,7 @@ const (
 var (
 	errTooManyTopics = errors.New("too many new names are being looked up: try again later")
 	errClosed        = errors.New("the catalog is closed")
+	errFiltered      = &refusal{"permission denied: following it needs read permission for " + discovery.Prefix, true}
 )
 
 // A subscription is a topic that the follower wants.
@@ -95,7 +97,9 @@ func (r *refusal) Is(target error) bool { return r.forbidden && target == sdk.Er
 func (u *follower) addLocked(t Topic) *subscription {
 	if t.kind == kindAll {
 		u.all.markUsed()
-		u.startWholeLocked()
+		if s := u.c.Snapshot(); s == nil || !s.Filtered() {
+			u.startWholeLocked()
+		}
 		return &u.all
 	}
 	sub := u.mu.subs[t]
@@ -175,11 +179,15 @@ func (u *follower) want(t Topic) error {
 		return cmp.Or(u.outage(), errTooManyTopics)
 	}
 	err := u.addLocked(t).refusal
+	copying := u.whole.Load() != nil
 	u.mu.Unlock()
-	if t.kind == kindAll {
-		return u.wholeErr()
+	switch {
+	case t.kind != kindAll:
+		return err
+	case !copying:
+		return errFiltered
 	}
-	return err
+	return u.wholeErr()
 }
 
 // noteUse records the use of t in the whole snapshot s, so that t is known when the whole copy ends.
@@ -316,6 +324,7 @@ func (u *follower) status() (st FollowStatus) {
 	for t, sub := range u.mu.subs {
 		switch {
 		case t.kind == kindBase:
+		case sub.refusal != nil && sub.idle(time.Now()) > briefIdle:
 		case sub.refusal != nil:
 			if st.Refused == nil {
 				st.Refused = map[Topic]error{}

@@ -11,8 +11,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/sdk"
 )
 
 var (
@@ -138,6 +140,9 @@ func (c *registryCache) status() partStatus {
 		cause = fmt.Sprintf(" (%v)", err)
 	}
 	switch {
+	case services.Following().Fallback && errors.Is(services.Err(), sdk.ErrPermissionDenied):
+		s.addProblem(false, "the members are too old for --follow=used, and the agent's user may not read the whole registry: "+
+			"upgrade the members, or grant it read permission for %s", discovery.Prefix)
 	case snapshot == nil:
 		s.addProblemFrom(causeConnection, false, "the registry has not been read: check --endpoints and --user%s", cause)
 	case age > c.maxStale:

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/musterhq/muster/discovery"
@@ -128,6 +130,7 @@ func (p *followPart) describe(s *partStatus, snapshot *catalog.Snapshot) followS
 			}
 		case errors.Is(following.Refused[topic], sdk.ErrPermissionDenied):
 			refused = append(refused, name)
+			delete(following.Refused, topic)
 		default:
 			awaited = append(awaited, name)
 		}
@@ -152,12 +155,27 @@ func (p *followPart) describe(s *partStatus, snapshot *catalog.Snapshot) followS
 	if len(refused) > 0 {
 		s.addProblem(false, "the agent's user may not read these pinned services: %s; grant it read permission for %s, or remove them from --pin", abbreviate(refused), discovery.Prefix)
 	}
+	addRefusals(s, following.Refused)
 	if len(awaited) > 0 {
 		s.addProblemFrom(causeConnection, !p.loaded.Load(), "these pinned services have not been read from the cluster yet, so lookups of them fail: %s", abbreviate(awaited))
 	} else {
 		p.loaded.Store(true)
 	}
 	return d
+}
+
+// addRefusals reports the services that clients ask for and the agent's user may not read. It omits
+// other topics, because they are always refused to a user that may read only some namespaces.
+func addRefusals(s *partStatus, refused map[catalog.Topic]error) {
+	reasons := map[string]error{}
+	for topic, err := range refused {
+		if name, ok := strings.CutPrefix(topic.String(), "service "); ok && errors.Is(err, sdk.ErrPermissionDenied) {
+			reasons[name] = err
+		}
+	}
+	if names := slices.Sorted(maps.Keys(reasons)); len(names) > 0 {
+		s.addProblem(false, "the agent's user may not read these services, so lookups of them fail: %s (%.300v)", abbreviate(names), reasons[names[0]])
+	}
 }
 
 // recordedScope returns the value for the field Follow of the host record.

@@ -106,6 +106,20 @@ func TestARefusedPinIsAProblem(t *testing.T) {
 	f.awaitNoProblem("copy")
 }
 
+func TestARefusedLookupIsAProblem(t *testing.T) {
+	f := newFollowFixture(t)
+	f.enableAuth()
+	f.grant("nobody", authpb.Permission_READ, discovery.Ref{NS: "default", Svc: "other"}.InstanceKey())
+	f.start(withHTTP + followUsed + "user: nobody\npassword-file: $DIR/nobody.pw\n")
+	f.await("the catalog is loaded", func() bool { return f.agent.cache.usable() == nil })
+	if _, err := f.agent.cache.catalog.Load().Require(f.ctx, catalog.ServiceTopic("", "db")); err == nil {
+		t.Fatal("the service is followed")
+	}
+	f.awaitProblem("copy", "needs read permission for /muster/v1/inst/default/db/")
+	f.grant("nobody", authpb.Permission_READ, "/muster/")
+	f.awaitNoProblem("copy")
+}
+
 func TestAnAliasCheckFollowsItsTarget(t *testing.T) {
 	f := newFollowFixture(t)
 	f.registerElsewhere("db", "other")

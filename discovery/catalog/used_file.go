@@ -198,6 +198,7 @@ type usedFile struct {
 	readOnly bool
 
 	readErr  error                 // why the file was moved aside at the start
+	unusable string                // the former name of the file that was moved aside
 	writeErr atomic.Pointer[error] // why the last write failed
 	savedAt  atomic.Int64          // the time in the file, in Unix seconds
 	touched  atomic.Bool           // the next save must write even if nothing has changed
@@ -242,6 +243,12 @@ func (f *usedFile) read() (*usedContent, error) {
 		return nil, err
 	}
 	journal, err := cachefile.OpenJournal(f.path+cachefile.JournalSuffix, sum, apply)
+	if name := f.path + cachefile.JournalSuffix; errors.Is(err, cachefile.ErrUnusable) && os.Rename(name, name+usedAsideSuffix) == nil {
+		// The base alone is a complete earlier state, with its own time.
+		f.readErr, f.unusable = err, name
+		f.u.c.logger.Warn("the cache file's journal is unusable; moving it aside", "file", name, "now", name+usedAsideSuffix, "error", err)
+		return f.read()
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -258,7 +265,7 @@ func (f *usedFile) load() (whole bool) {
 	case errors.Is(err, fs.ErrNotExist):
 		return false
 	case errors.Is(err, cachefile.ErrUnusable):
-		f.readErr = err
+		f.readErr, f.unusable = err, f.path
 		log.Warn("the cache file is unusable; moving it aside", "file", f.path, "now", f.path+usedAsideSuffix, "error", err)
 		if err := os.Rename(f.path, f.path+usedAsideSuffix); err != nil {
 			log.Warn("cannot move the cache file aside; it will be overwritten", "file", f.path, "error", err)

@@ -66,7 +66,7 @@ func TestChangesAreAppendedAndDamageIsRejected(t *testing.T) {
 		}{
 			{"intact", firstBase, changes, "web[a b c]"},
 			{"torn tail", firstBase, changes[:len(changes)-5], "web[a b]"},
-			{"damaged journal", firstBase, flip(changes, 100), "web?"},
+			{"damaged journal", firstBase, flip(changes, 100), "web[a]"},
 			{"damaged base", flip(firstBase, 50), changes, "web?"},
 			{"short base", firstBase[:10], changes, "web?"},
 		} {
@@ -75,7 +75,7 @@ func TestChangesAreAppendedAndDamageIsRejected(t *testing.T) {
 			h.must(os.WriteFile(journal, c.journal, 0o600))
 			h.start()
 			h.want(c.name, c.want, "web")
-			if err := h.c.FileError(); (err != nil) != (c.want == "web?") {
+			if err := h.c.FileError(); (err != nil) != (c.name != "intact" && c.name != "torn tail") {
 				t.Errorf("%s: FileError() = %v", c.name, err)
 			}
 		}

@@ -107,7 +107,11 @@ func (f *usedFile) rewrite(c *usedContent) error {
 	data := append([]byte(usedMagic), entry...)
 	sum := sha256.Sum256(data)
 	data = append(data, sum[:]...)
-	if err := atomicfile.WriteFile(f.path, atomicfile.Options{}, data); err != nil {
+	err := atomicfile.WriteFile(f.path, atomicfile.Options{}, data)
+	if cachefile.IsFull(err) && cachefile.DropJournal(f.path, int64(len(data))) {
+		err = atomicfile.WriteFile(f.path, atomicfile.Options{}, data)
+	}
+	if err != nil {
 		return err
 	}
 	f.mu.journal, f.mu.baseSize = cachefile.NewJournal(f.path+cachefile.JournalSuffix, sum), int64(len(data))
@@ -119,8 +123,8 @@ func (f *usedFile) problem() error {
 	if err := f.writeErr.Load(); err != nil {
 		return fmt.Errorf("%s is not up to date (%w), so after a restart during a store outage, cached data would be stale or missing: check the disk", f.path, *err)
 	}
-	if aside := f.path + usedAsideSuffix; f.readErr != nil && fileExists(aside) {
-		return fmt.Errorf("%s was unusable at startup and has been renamed (%w): check the disk, then delete %s", f.path, f.readErr, aside)
+	if aside := f.unusable + usedAsideSuffix; f.readErr != nil && fileExists(aside) {
+		return fmt.Errorf("%s was unusable at startup and has been renamed (%w): check the disk, then delete %s", f.unusable, f.readErr, aside)
 	}
 	return nil
 }

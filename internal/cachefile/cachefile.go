@@ -97,6 +97,7 @@ func Create(path, prefix string, fill func(add func(sdk.KV) error) (Head, error)
 	if err != nil {
 		return nil, err
 	}
+	c.baseTime = c.head.Time
 	c.journal = NewJournal(path+JournalSuffix, c.sum)
 	return c, nil
 }

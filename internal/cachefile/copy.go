@@ -2,11 +2,13 @@ package cachefile
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"io"
 	"os"
+	"syscall"
 	"time"
 
 	"github.com/musterhq/muster/internal/atomicfile"
@@ -26,6 +28,8 @@ type Copy struct {
 	head     Head // includes the journal's revision and time
 	sum      [sha256.Size]byte
 	baseSize int64
+	baseTime time.Time // the time in the head of the base
+	modified time.Time // the modification time of the base when Append last verified it
 	journal  *Journal
 	runs     int // the number of journal records with changes
 }
@@ -37,7 +41,7 @@ func Open(path string) (*Copy, error) {
 		return nil, err
 	}
 	defer b.file.Close()
-	c := &Copy{path: path, head: b.head, baseSize: b.size}
+	c := &Copy{path: path, head: b.head, baseSize: b.size, baseTime: b.head.Time}
 	if c.sum, _, err = b.verify(); err != nil {
 		return nil, err
 	}
@@ -52,10 +56,46 @@ func Open(path string) (*Copy, error) {
 		}
 		return nil
 	})
+	if errors.Is(err, ErrUnusable) {
+		return nil, JournalError{err}
+	}
 	if err != nil {
 		return nil, err
 	}
 	return c, nil
+}
+
+// A JournalError is the error of [Open] if the base is intact but its journal is unusable.
+type JournalError struct{ error }
+
+func (e JournalError) Unwrap() error { return e.error }
+
+// Base returns the size of the base file and the time at which its keys were current.
+func (c *Copy) Base() (size int64, at time.Time) { return c.baseSize, c.baseTime }
+
+// checkBase verifies the base file if it has been written to since the last call.
+func (c *Copy) checkBase() error {
+	info, err := os.Stat(c.path)
+	if errors.Is(err, os.ErrNotExist) || err == nil && info.Size() != c.baseSize {
+		return ErrChanged
+	}
+	if err != nil || info.ModTime().Equal(c.modified) {
+		return err
+	}
+	b, err := openBase(c.path)
+	if err != nil {
+		return err
+	}
+	defer b.file.Close()
+	sum, _, err := b.verify()
+	if err != nil {
+		return err
+	}
+	if sum != c.sum {
+		return ErrChanged
+	}
+	c.modified = info.ModTime()
+	return nil
 }
 
 // Head describes the copy at its latest revision. Only the field Keys refers to the base alone.
@@ -75,10 +115,10 @@ const batchHead = 16
 
 // Append records the changes that lead to revision rev, which was current at the given time. The
 // changes must be sorted by key, with one change for each key. See [Journal.Append] for durability.
-// Unless the error is [ErrChanged], Append may be retried.
+// Unless the error is [ErrChanged] or [ErrUnusable], Append may be retried.
 func (c *Copy) Append(rev int64, at time.Time, changes []sdk.Event) error {
-	if info, err := os.Stat(c.path); errors.Is(err, os.ErrNotExist) || err == nil && info.Size() != c.baseSize {
-		return ErrChanged
+	if err := c.checkBase(); err != nil {
+		return err
 	}
 	record := binary.LittleEndian.AppendUint64(nil, uint64(rev))             //nolint:gosec // read back as an int64
 	record = binary.LittleEndian.AppendUint64(record, uint64(at.UnixNano())) //nolint:gosec // likewise
@@ -110,9 +150,12 @@ func (c *Copy) Append(rev int64, at time.Time, changes []sdk.Event) error {
 func (c *Copy) Sync() error { return c.journal.Sync() }
 
 // Merge folds the journal into the base. If it fails, the files still hold the same keys.
-func (c *Copy) Merge() error {
+func (c *Copy) Merge() error { return c.MergeContext(context.Background()) }
+
+// MergeContext is like Merge, but gives up if ctx ends before all keys have been written.
+func (c *Copy) MergeContext(ctx context.Context) error {
 	merged, err := Create(c.path, c.head.Prefix, func(add func(sdk.KV) error) (Head, error) {
-		return c.head, c.Scan(nil, add)
+		return c.head, c.Scan(nil, func(kv sdk.KV) error { return cmp.Or(ctx.Err(), add(kv)) })
 	})
 	if err == nil {
 		*c = *merged
@@ -120,13 +163,27 @@ func (c *Copy) Merge() error {
 	return err
 }
 
-// SetAside appends suffix to the name of the base file at path, and removes its journal.
+// SetAside appends suffix to the name of the base file at path, and removes its journal, which is of
+// no use without the base.
 func SetAside(path, suffix string) error {
 	err := os.Rename(path, path+suffix)
 	if removeErr := os.Remove(path + JournalSuffix); !errors.Is(removeErr, os.ErrNotExist) {
 		err = cmp.Or(err, removeErr)
 	}
 	return err
+}
+
+// IsFull reports whether err means that the disk has no room.
+func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
+
+// DropJournal removes the journal of the base file at path if that leaves room for a new base of the
+// given size. It reports whether it did. The old base remains valid, with its own revision and time.
+func DropJournal(path string, size int64) bool {
+	info, err := os.Stat(path + JournalSuffix)
+	if err != nil || size > info.Size() && Probe(path, size-info.Size()) != nil {
+		return false
+	}
+	return os.Remove(path+JournalSuffix) == nil
 }
 
 // Probe checks that a base file of the given size could be written at path.

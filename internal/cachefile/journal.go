@@ -220,6 +220,8 @@ func (j *Journal) Append(record []byte) error {
 		return f.Sync()
 	})
 	if err != nil {
+		// Free the space of a partial record. If this fails, the next Append tries again.
+		_ = j.withFile(func(*os.File) error { return nil })
 		return err
 	}
 	j.size += n

@@ -2,11 +2,17 @@ package cache
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
 	"github.com/musterhq/muster/internal/cachefile"
+	"github.com/musterhq/muster/internal/rangedigest"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -28,32 +34,35 @@ const (
 // Once the modified keys have been added to the copy, the store's keys are therefore a subset of the
 // copy's. A range in which both have the same number of keys is equal, and in any other range keys
 // were deleted.
+//
+// A store that was rolled back with a snapshot of its disk keeps its history ID and breaks that
+// assumption. The result is therefore accepted only if it has the same digest as the store.
 type differ struct {
 	source clientSource
 	copy   *cachefile.Copy
 
 	rev     int64       // the revision that the changes lead to
 	count   int64       // the number of keys in the store at rev
+	digest  string      // of the store's keys at rev
 	changes []sdk.Event // sorted by key
 
 	// These fields describe the copy with the modified keys added.
 	keys   int64
 	fences []string // every blockKeys-th key
-	newest sdk.KV   // the latest of the keys that were not modified; its value is invalid
 }
 
 func (d *differ) run(ctx context.Context) error {
+	if err := d.readDigest(ctx); err != nil {
+		return err
+	}
 	if err := d.readModified(ctx); err != nil {
 		return err
 	}
-	since := d.copy.Head().Revision
 	err := d.copy.Scan(d.changes, func(kv sdk.KV) error {
 		if d.keys%blockKeys == 0 {
 			d.fences = append(d.fences, kv.Key)
 		}
-		if d.keys++; kv.ModRevision <= since && kv.ModRevision > d.newest.ModRevision {
-			d.newest = kv
-		}
+		d.keys++
 		return ctx.Err()
 	})
 	switch {
@@ -63,21 +72,37 @@ func (d *differ) run(ctx context.Context) error {
 		return errDiverged
 	case d.count < d.keys/2:
 		return fmt.Errorf("%w: most keys were deleted", errMustList)
+	case d.count < d.keys:
+		if err := d.findDeleted(ctx); err != nil {
+			return err
+		}
 	}
-	if err := d.checkNewest(ctx); err != nil || d.count == d.keys {
-		return err
-	}
-	return d.findDeleted(ctx)
+	return d.verify(ctx)
 }
 
 // errDiverged means that the store was rolled back without getting a new history ID.
 var errDiverged = fmt.Errorf("%w: the store's history differs", errMustList)
 
+// readDigest reads the store's revision, and the number and the digest of its keys.
+func (d *differ) readDigest(ctx context.Context) error {
+	ctx = metadata.AppendToOutgoingContext(ctx, rangedigest.Key, rangedigest.Version)
+	req := &pb.RangeRequest{Key: []byte(cmp.Or(d.source.prefix, "\x00")), RangeEnd: []byte(sdk.PrefixEnd(d.source.prefix)), CountOnly: true}
+	var header metadata.MD
+	r, err := pb.NewKVClient(d.source.client.Conn()).Range(ctx, req, grpc.Header(&header))
+	if err != nil {
+		return err
+	}
+	if d.digest = cmp.Or(header[rangedigest.Key]...); d.digest == "" {
+		return fmt.Errorf("%w: the endpoint returns no digest", errMustList)
+	}
+	d.rev, d.count = r.GetHeader().GetRevision(), r.GetCount()
+	return nil
+}
+
 // readModified reads the keys that were created or modified after the copy's revision.
 func (d *differ) readModified(ctx context.Context) error {
 	client, modified := d.source.client, sdk.WithMinModRev(d.copy.Head().Revision+1)
-	r, err := client.Get(ctx, d.source.prefix, sdk.WithPrefix(), modified, sdk.WithLimit(firstPage))
-	d.rev, d.count = r.Header.Revision, r.Count
+	r, err := client.Get(ctx, d.source.prefix, sdk.WithPrefix(), modified, sdk.WithRev(d.rev), sdk.WithLimit(firstPage))
 	for page := 1; err == nil; page++ {
 		for _, kv := range r.KVs {
 			d.changes = append(d.changes, sdk.Event{Type: sdk.Put, KV: kv})
@@ -94,14 +119,16 @@ func (d *differ) readModified(ctx context.Context) error {
 	return err
 }
 
-// checkNewest guards against a store that was rolled back behind Muster's back, for example with a
-// snapshot of its disk. The latest write that the copy has seen is the first to be lost that way.
-func (d *differ) checkNewest(ctx context.Context) error {
-	if d.newest.Key == "" {
-		return nil
-	}
-	r, err := d.source.client.Get(ctx, d.newest.Key, sdk.WithRev(d.rev), sdk.WithKeysOnly())
-	if kv, found := r.First(); found && (kv.ModRevision != d.newest.ModRevision || kv.CreateRevision != d.newest.CreateRevision) {
+// verify checks that the changes make the copy equal to the store.
+func (d *differ) verify(ctx context.Context) error {
+	digest := rangedigest.New()
+	var key []byte
+	err := d.copy.Scan(d.changes, func(kv sdk.KV) error {
+		key = append(key[:0], kv.Key...)
+		digest.Add(key, kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease)
+		return ctx.Err()
+	})
+	if err == nil && digest.String() != d.digest {
 		return errDiverged
 	}
 	return err

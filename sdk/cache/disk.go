@@ -24,12 +24,9 @@ const (
 	saveEvery = 2 * time.Second
 	// retryRate limits the attempts to write a whole file after a failure, in bytes per second.
 	retryRate = 1 << 20
-	// The timestamp of an unchanged cache is updated 20 times within Config.MaxAge, at an interval
-	// within these bounds. After a crash, the data looks older than it is by at most that interval.
-	minConfirmEvery, maxConfirmEvery = time.Minute, 5 * time.Minute
-	// mergeOnClose is the size up to which Close folds the journal into the base file, which is all
-	// that earlier releases read.
-	mergeOnClose = 4 << 20
+	// confirmEvery is how often the timestamp of an unchanged cache is updated. After a crash, the
+	// data looks older than it is by at most that interval.
+	confirmEvery = time.Minute
 	// asideSuffix is appended to the name of an unusable cache file to move it out of the way.
 	asideSuffix = ".unusable"
 )
@@ -44,17 +41,21 @@ type diskCache struct {
 	relist        func()        // asks the feed for a full listing
 	wake          chan struct{} // asks for a save before the next tick
 
-	readErr   error                 // why the file could not be used at startup and was moved aside
+	readErr   error                 // why a file could not be used at startup and was moved aside
+	unusable  string                // the former name of that file
 	writeErr  atomic.Pointer[error] // why the last write failed
 	inListing atomic.Bool           // the feed is listing the prefix
 
 	// busy is a channel used as a lock, so that the feed can give up on a disk that hangs. It guards
-	// the files and the next four fields.
+	// the files and the fields below it.
 	busy      chan struct{}
 	copy      *cachefile.Copy // nil if there is no usable file
 	listing   int             // the listing from which copy descends; see unsaved.listing
 	retryAt   time.Time       // the earliest time of the next attempt to write a whole file
 	replacing int             // the listing that repair has asked for
+	roomAt    time.Time       // the earliest time of the next attempt to make room on a full disk
+	checkedAt time.Time       // when the files were last verified
+	tight     bool            // the disk has been too small for a journal of the usual size
 
 	mu struct {
 		sync.Mutex
@@ -82,10 +83,24 @@ func (f *Feed) openFile(m Mirror) Mirror {
 	return &recorder{next: m, feed: f, disk: d}
 }
 
+// open opens the file. If only its journal is damaged, open moves that aside: the base alone is a
+// complete copy of an earlier revision, with its own time.
+func (d *diskCache) open() (*cachefile.Copy, error) {
+	c, err := cachefile.Open(d.path)
+	journal := d.path + cachefile.JournalSuffix
+	if _, ok := errors.AsType[cachefile.JournalError](err); !ok || os.Rename(journal, journal+asideSuffix) != nil {
+		return c, err
+	}
+	d.readErr, d.unusable = err, journal
+	d.log.Warn("the cache file's journal is unusable; moving it aside", "file", journal, "now", journal+asideSuffix, "error", err)
+	return cachefile.Open(d.path)
+}
+
 // load applies the keys of the file to m, without committing them.
 func (d *diskCache) load(m Mirror) (head cachefile.Head, ok bool) {
-	now, keys := time.Now(), 0
-	c, err := cachefile.Open(d.path)
+	now, keys, size := time.Now(), 0, int64(0)
+	d.checkedAt = now
+	c, err := d.open()
 	if err == nil {
 		switch head = c.Head(); {
 		case head.Prefix != d.prefix:
@@ -96,7 +111,7 @@ func (d *diskCache) load(m Mirror) (head cachefile.Head, ok bool) {
 		default:
 			m.Begin(true)
 			err = c.Each(nil, func(kv sdk.KV) error {
-				keys++
+				keys, size = keys+1, size+diskSize(kv)
 				m.Apply(sdk.Event{Type: sdk.Put, KV: kv})
 				return nil
 			})
@@ -106,7 +121,7 @@ func (d *diskCache) load(m Mirror) (head cachefile.Head, ok bool) {
 	case errors.Is(err, fs.ErrNotExist):
 		return head, false
 	case errors.Is(err, cachefile.ErrUnusable):
-		d.readErr = err
+		d.readErr, d.unusable = err, d.path
 		d.log.Warn("the cache file is unusable; moving it aside", "file", d.path, "now", d.path+asideSuffix, "error", err)
 		if err := cachefile.SetAside(d.path, asideSuffix); err != nil {
 			d.log.Warn("cannot move the cache file aside; it will be overwritten", "file", d.path, "error", err)
@@ -121,7 +136,7 @@ func (d *diskCache) load(m Mirror) (head cachefile.Head, ok bool) {
 		head.Time = now
 	}
 	d.log.Info("serving the cache file until the store has been read", "file", d.path, "keys", keys, "revision", head.Revision, "time", head.Time)
-	d.copy, d.mu.listedSize = c, c.Size()
+	d.copy, d.mu.listedSize = c, size
 	return head, true
 }
 
@@ -159,14 +174,18 @@ func (d *diskCache) run(ctx context.Context) {
 func (d *diskCache) save(end bool) {
 	d.busy <- struct{}{}
 	defer d.unlock()
-	switch d.flush(end) {
-	case upToDate:
-		d.tidy(end)
-	case lost:
-		if !end {
-			d.repair()
-		}
-	case behind:
+	state := d.flush(end)
+	switch {
+	case end:
+		d.mergeAtClose()
+		return
+	case state == upToDate:
+		d.tidy()
+	case state == lost:
+		d.repair()
+	}
+	if err := d.writeErr.Load(); err != nil && cachefile.IsFull(*err) {
+		d.makeRoom()
 	}
 }
 
@@ -229,9 +248,8 @@ func (d *diskCache) timestampDue(rev int64, at time.Time, force bool) bool {
 	case force:
 		return at.After(head.Time) || rev != head.Revision
 	}
-	every := min(max(d.maxAge/20, minConfirmEvery), maxConfirmEvery)
 	// After a failure, a write also shows whether the disk works again.
-	return at.After(head.Time) && (now.Sub(head.Time) >= every || d.writeErr.Load() != nil && !now.Before(d.retryAt))
+	return at.After(head.Time) && (now.Sub(head.Time) >= confirmEvery || d.writeErr.Load() != nil && !now.Before(d.retryAt))
 }
 
 func addAll(keys []sdk.KV, add func(sdk.KV) error) error {
@@ -256,22 +274,6 @@ func (d *diskCache) create(listing int, fill func(add func(sdk.KV) error) (cache
 		d.mu.small = nil
 	}
 	return nil
-}
-
-// tidy folds the journal into the base file if that is due.
-func (d *diskCache) tidy(end bool) {
-	switch {
-	case !end && d.copy.Outgrown() && !time.Now().Before(d.retryAt):
-		err := d.copy.Merge()
-		if err != nil {
-			d.delayRetry(d.copy.Size())
-		}
-		d.report(err)
-	case end && !d.copy.Merged():
-		if d.copy.Size() > mergeOnClose || d.copy.Merge() != nil {
-			d.report(d.copy.Sync())
-		}
-	}
 }
 
 func (d *diskCache) delayRetry(size int64) {
@@ -323,8 +325,8 @@ func (d *diskCache) problem() error {
 		return fmt.Errorf("%s is not up to date (%w), so after a restart during a store outage, cached data would be stale or missing: check the disk", d.path, *err)
 	}
 	if d.readErr != nil {
-		if _, err := os.Lstat(d.path + asideSuffix); err == nil {
-			return fmt.Errorf("%s was unusable at startup and has been renamed (%w): check the disk, then delete %s", d.path, d.readErr, d.path+asideSuffix)
+		if _, err := os.Lstat(d.unusable + asideSuffix); err == nil {
+			return fmt.Errorf("%s was unusable at startup and has been renamed (%w): check the disk, then delete %s", d.unusable, d.readErr, d.unusable+asideSuffix)
 		}
 	}
 	return nil

@@ -36,12 +36,14 @@
 // # Starting without the store
 //
 // With [Config.File], the cache is also saved to disk. Changes are appended to a journal every few
-// seconds and on Close, and the file is rewritten when the journal has outgrown it. A program that
+// seconds and merged into the file on Close, or when the journal is large or old. A program that
 // starts while the store is unreachable uses the saved data, and Staleness reports its age. The
 // first listing replaces that data, regardless of its revision.
 //
 // If the store still has the file's history ID, that listing downloads only the keys that differ,
 // even if the store was compacted in the meantime. So does the listing after a compacted watch.
+// A digest from the member proves that the result equals the store. If the digest differs, or the
+// endpoint returns none, all keys are downloaded.
 //
 // # Invariants
 //

@@ -150,7 +150,7 @@ func TestFileRecordsItsAge(t *testing.T) {
 		pass(40 * time.Second)
 		check("before a confirmation is due", 40*time.Second, time.Minute, "v")
 		pass(10 * time.Minute)
-		check("after quiet minutes", 0, 5*time.Minute+10*time.Second, "v")
+		check("after quiet minutes", 0, 70*time.Second, "v")
 		c.Close()
 		check("after Close", 0, cache.DefaultPingInterval, "v")
 

@@ -265,7 +265,7 @@ func TestBaseIsRewrittenOnlyWhenOutgrown(t *testing.T) {
 		pass(3 * time.Second)
 		base := r.base()
 		pass(11 * time.Minute)
-		if journal, err := os.Stat(r.file + cachefile.JournalSuffix); err != nil || journal.Size() > 150 {
+		if journal, err := os.Stat(r.file + cachefile.JournalSuffix); err != nil || journal.Size() > 400 {
 			r.Errorf("the journal of an idle cache: %+v, %v", journal, err)
 		}
 		for i, letter := range []string{"a", "b", "c"} {

@@ -22,7 +22,7 @@ func (f *Feed) sync(ctx context.Context) (*binding.Epoch, error) {
 		return f.list(ctx)
 	}
 	defer r.discard()
-	if isClient && !f.mustList {
+	if isClient && !source.single && !f.mustList {
 		epoch, err := f.resume(ctx, source, r)
 		if err == nil || ctx.Err() != nil || errors.Is(err, sdk.ErrUnavailable) || errors.Is(err, sdk.ErrTooManyRequests) ||
 			errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrPermissionDenied) {

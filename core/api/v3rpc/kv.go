@@ -174,13 +174,22 @@ func (k *kvServer) executeRange(ctx context.Context, r *rangeRequest) (*encoded,
 		k.probers.note(ctx, r.key)
 		return k.recordsReply(&a, state.KV, nil, false, 0, false) //nolint:contextcheck // the reservation holds ctx
 	}
-	if keys := keysExamined(state.KV, r.options()); keys > fewKeys {
+	examined, digest := r.options(), wantsDigest(ctx, r)
+	if digest {
+		examined = mvcc.RangeOptions{Key: examined.Key, End: examined.End, Rev: examined.Rev}
+	}
+	if keys := keysExamined(state.KV, examined); keys > fewKeys {
 		// The view is loaded again after takeTurn, so that a call does not keep an old view in
 		// memory while it waits for its turn.
 		if err := a.takeTurn(keys); err != nil {
 			return nil, err
 		}
 		if state, err = k.authorizedView(ctx, r); err != nil {
+			return nil, err
+		}
+	}
+	if digest {
+		if err := sendDigest(ctx, state.KV, examined); err != nil {
 			return nil, err
 		}
 	}

@@ -117,6 +117,8 @@ type Catalog struct {
 	follower *follower
 	// relay is set if the catalog is a follower's whole copy. It is called with every snapshot.
 	relay func(Change)
+	// served is set with relay. It returns the snapshot that the follower serves.
+	served func() *Snapshot
 
 	undecodable, resyncs, events, publishes atomic.Uint64
 }

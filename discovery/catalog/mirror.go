@@ -91,8 +91,10 @@ func (m *mirror) Commit(rev int64) {
 	m.applyMarks()
 	old := m.c.snap.Load()
 	ch := Change{Old: old, Resync: m.resync || m.resumed}
+	if ch.Resync && !m.inherit(rev) && m.resync {
+		m.retainFrom(old, m.replaced, rev)
+	}
 	if m.resync {
-		m.retainFrom(old, rev)
 		ch.Services = m.b.reuse(old, rev, m.replaced)
 	} else {
 		ch.Services = m.b.changedServices()

@@ -189,8 +189,5 @@ func (s *Snapshot) claims(alias string) []*item {
 
 // nameItems returns the records of the names topic, which are sorted by namespace and name.
 func (s *Snapshot) nameItems() []*item {
-	if st := s.part.topic(NamesTopic(s.site())); st != nil {
-		return st.items
-	}
-	return nil
+	return s.listing(NamesTopic("")).names
 }

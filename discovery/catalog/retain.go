@@ -39,20 +39,20 @@ func (m *mirror) ObserveHistory(id string, replaced bool) {
 // cluster was restored or replaced, it considers all services. Otherwise it considers only the
 // services that already had retained instances. It treats the addresses of hosts in the same way,
 // but drops those of lost hosts.
-func (m *mirror) retainFrom(old *Snapshot, rev int64) {
-	if old == nil || !m.replaced && old.firstRetained.IsZero() {
+func (m *mirror) retainFrom(old *Snapshot, replaced bool, rev int64) {
+	if old == nil || !replaced && old.firstRetained.IsZero() {
 		return
 	}
 	now := time.Now()
 	for _, v := range old.services.all() {
 		if !v.RetainedSince.IsZero() {
 			m.retain(v, v.RetainedSince, rev)
-		} else if m.replaced {
+		} else if replaced {
 			m.retain(v, now, rev)
 		}
 	}
 	for node, h := range old.hosts.all() {
-		if h.RetainedSince.IsZero() && m.replaced && !h.Lost {
+		if h.RetainedSince.IsZero() && replaced && !h.Lost {
 			h.RetainedSince = now
 		}
 		m.retainHost(node, h)
@@ -78,7 +78,7 @@ func (m *mirror) retain(old *ServiceView, since time.Time, rev int64) {
 	}
 	for _, i := range old.Instances {
 		ref := discovery.Ref{NS: old.NS, Svc: old.Name, ID: i.Instance.ID}
-		if i.Status == discovery.StatusDraining || i.Status == discovery.StatusMaintenance || b.snap.Instance(ref.NS, ref.Svc, ref.ID) != nil {
+		if i.drained() || b.snap.Instance(ref.NS, ref.Svc, ref.ID) != nil {
 			continue
 		}
 		b.place(ref, &InstanceView{Instance: i.Instance, Health: i.Health, Suspect: i.Suspect, Rev: rev}, rev)
@@ -86,6 +86,10 @@ func (m *mirror) retain(old *ServiceView, since time.Time, rev int64) {
 		b.service(old.NS, old.Name).RetainedSince = since
 		b.snap.noteRetained(since)
 	}
+}
+
+func (v *InstanceView) drained() bool {
+	return v.Status == discovery.StatusDraining || v.Status == discovery.StatusMaintenance
 }
 
 func (s *Snapshot) noteRetained(since time.Time) {

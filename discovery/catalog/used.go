@@ -24,6 +24,10 @@ type follower struct {
 	// running counts the follower's goroutines. Add to it only under mu, and only before ctx ends.
 	running sync.WaitGroup
 	file    *usedFile // nil if nothing is saved
+	// opened is closed once the files have been loaded and the better one is served.
+	opened chan struct{}
+	// launchWhole starts a whole copy. Call it under mu.
+	launchWhole func() *wholeCopy
 
 	all          subscription // records the use of AllTopic
 	followsLinks atomic.Bool
@@ -39,8 +43,7 @@ type follower struct {
 	floor    int64 // the lowest result of ServiceRev
 	syncedAt time.Time
 	fromFile bool
-	// savedWhole is set if the whole registry was being copied when the file was last written.
-	savedWhole bool
+	saved    usedEntry // the head of the file at the start
 	// staged lists the subscriptions whose states may differ from those in part.
 	staged []*subscription
 	swept  time.Time
@@ -70,17 +73,18 @@ type follower struct {
 // openFollower starts c under FollowUsed. Under FollowAll, it serves the file of an earlier run until
 // the whole registry has been read.
 func (c *Catalog) openFollower(ctx context.Context) {
-	u := &follower{c: c}
-	c.follower = u
-	u.ctx, u.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	u := &follower{c: c, ctx: ctx, cancel: cancel, opened: make(chan struct{})}
+	defer close(u.opened)
+	c.follower, u.launchWhole = u, u.wholeLauncher(ctx)
 	base := &subscription{topic: Topic{kind: kindBase}, pins: 1}
 	u.mu.subs = map[Topic]*subscription{base.topic: base}
 	u.mu.confirmed, u.mu.fallback = time.Now(), c.cfg.Follow == FollowAll
 	needsWhole := u.mu.fallback
 	if c.cfg.File != "" {
 		u.file = &usedFile{u: u, path: c.cfg.File + usedSuffix, readOnly: c.cfg.Follow == FollowAll}
-		u.savedWhole = u.file.load()
-		needsWhole = needsWhole || u.savedWhole || modifiedAfter(c.cfg.File, u.file.path)
+		u.file.load()
+		needsWhole = needsWhole || u.saved.Whole || !u.saved.AllUsed.IsZero() || modifiedAfter(c.cfg.File, u.file.path)
 	}
 	if needsWhole {
 		u.mu.Lock()

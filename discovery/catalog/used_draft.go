@@ -180,6 +180,11 @@ func (s *Snapshot) addRetainedNamespaces() {
 			s.namespaces.set(e, v.NS, 1)
 		}
 	}
+	for _, it := range s.nameItems() {
+		if it.retained() && !s.HasNamespace(it.NS) {
+			s.namespaces.set(e, it.NS, 1)
+		}
+	}
 }
 
 // decodeLinks returns the links of a cluster, without their replicas and ages. As in

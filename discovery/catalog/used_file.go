@@ -47,8 +47,11 @@ const (
 type usedEntry struct {
 	// Time is when the topics were last known to be current.
 	Time time.Time `json:"time"`
-	// Whole is set while the whole registry is copied as well. AllUsed is the last use of AllTopic.
-	Whole   bool         `json:"whole,omitempty"`
+	// Whole is set while a whole copy is served instead of the topics. That copy is then at revision
+	// WholeFrom or later.
+	Whole     bool  `json:"whole,omitempty"`
+	WholeFrom int64 `json:"whole_from,omitempty"`
+	// AllUsed is the last use of AllTopic, if that is in use.
 	AllUsed time.Time    `json:"all_used,omitzero"`
 	Topics  []topicEntry `json:"topics,omitempty"`
 }
@@ -120,8 +123,8 @@ func (c *usedContent) encodeEntry(old *usedContent) (_ []byte, changed bool) {
 		}
 	}
 	head, _ := json.Marshal(entry) // cannot fail for these types and times
-	changed = len(entry.Topics)+len(frame.Updates) > 0 || c.head.Whole != old.head.Whole || !c.head.AllUsed.Equal(old.head.AllUsed) ||
-		!sameLinks(c.cluster, old.cluster)
+	changed = len(entry.Topics)+len(frame.Updates) > 0 || c.head.Whole != old.head.Whole || c.head.WholeFrom != old.head.WholeFrom ||
+		!c.head.AllUsed.Equal(old.head.AllUsed) || !sameLinks(c.cluster, old.cluster)
 	return frame.Append(append(head, '\n')), changed
 }
 
@@ -256,25 +259,24 @@ func (f *usedFile) read() (*usedContent, error) {
 	return c, nil
 }
 
-// load stages the file's topics in a new follower. It reports whether the whole registry was being
-// copied as well.
-func (f *usedFile) load() (whole bool) {
+// load stages the file's topics in a new follower.
+func (f *usedFile) load() {
 	u, log, now := f.u, f.u.c.logger, time.Now()
 	c, err := f.read()
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return false
+		return
 	case errors.Is(err, cachefile.ErrUnusable):
 		f.readErr, f.unusable = err, f.path
 		log.Warn("the cache file is unusable; moving it aside", "file", f.path, "now", f.path+usedAsideSuffix, "error", err)
 		if err := os.Rename(f.path, f.path+usedAsideSuffix); err != nil {
 			log.Warn("cannot move the cache file aside; it will be overwritten", "file", f.path, "error", err)
 		}
-		return false
+		return
 	case err != nil:
 		log.Warn("cannot read the cache file", "file", f.path, "error", err)
 		f.writeErr.Store(&err) // report the error until a write replaces the file
-		return false
+		return
 	}
 	past := func(t time.Time) time.Time { return slices.MinFunc([]time.Time{t, now}, time.Time.Compare) }
 	usable := c.cluster != nil && c.topics[Topic{kind: kindBase}].known
@@ -297,7 +299,7 @@ func (f *usedFile) load() (whole bool) {
 		u.cluster, u.rev, u.fromFile = c.cluster, c.rev, true
 		u.syncedAt, u.mu.confirmed = past(c.head.Time), past(c.head.Time)
 	}
-	return c.head.Whole
+	u.saved = c.head
 }
 
 // modifiedAfter reports whether the cache file a exists and was written after b.

@@ -154,7 +154,10 @@ func decodeInstanceRecord(r *follow.Record) (*InstanceView, error) {
 // retainedItem returns an item for r that has been retained since the given time.
 func retainedItem(r *follow.Record, since time.Time) *item {
 	it := *newItem(r)
-	it.host.RetainedSince = since
+	if it.host.RetainedSince = since; it.summary != nil {
+		it.summary = new(*it.summary)
+		it.summary.RetainedSince = since
+	}
 	return &it
 }
 

@@ -1,6 +1,9 @@
 package catalog
 
 import (
+	"cmp"
+	"encoding/json"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -8,51 +11,220 @@ import (
 	"github.com/musterhq/muster/internal/follow"
 )
 
-// A followed topic retains instances and the addresses of hosts by the rules of a whole copy; see
-// retain.go. Only service topics retain instances, because other topics do not show whether a
-// service has been registered again.
+// A follower retains instances and the addresses of hosts by the rules in retain.go. What it retains
+// always comes from the snapshot that it serves, whether that is partial or whole: a topic inherits
+// from it with its first state in a history, and the whole copy with each listing.
 
-// retainable returns the items of st that may be retained in n, the topic's first state after a
-// restore. Leases and overrides are dropped.
-func (st *topicState) retainable(n *topicState, now time.Time) []*item {
-	kept := slices.Clone(st.retained)
-	for _, it := range st.items {
-		if it.DC != "" {
-			continue
+// An estate is what a served snapshot leaves to its successor.
+type estate struct {
+	served *Snapshot
+	// whole has the local instances and hosts of served in the form of a whole copy.
+	whole *Snapshot
+	// replaced is set if the successor has another history. Otherwise, it inherits only what is
+	// retained already.
+	replaced bool
+}
+
+// estateOf returns what served, which may be nil, leaves to a successor in the given history. It
+// returns nil if that is nothing.
+func estateOf(served *Snapshot, history string) *estate {
+	if served == nil {
+		return nil
+	}
+	e := &estate{served: served, whole: served, replaced: served.history != history && served.history != "" && history != ""}
+	switch {
+	case !e.replaced && served.firstRetained.IsZero() && (served.part == nil || served.part.retaining == 0):
+		return nil
+	case served.part == nil:
+		return e
+	}
+	b := newBuilder(nil)
+	for st := range served.part.topics.all() {
+		for _, it := range st.retained {
+			b.addItem(it)
 		}
-		if it.host.Addr != "" && !it.host.Lost {
-			kept = append(kept, retainedItem(&follow.Record{Key: follow.Key{Kind: follow.Host, ID: it.node()}, Addr: it.host.Addr}, now))
+	}
+	for st := range served.part.topics.all() {
+		for _, it := range st.items {
+			if e.replaced && it.DC == "" {
+				b.addItem(it)
+			}
 		}
-		v := it.view
-		if n.sub.topic.kind == kindService && v != nil && !v.Instance.Worker &&
-			v.Status != discovery.StatusDraining && v.Status != discovery.StatusMaintenance {
-			r := it.record()
-			r.Override, r.Lease, r.Addr, r.Rev = nil, 0, "", n.rev
-			kept = append(kept, retainedItem(&r, now))
+	}
+	e.whole = b.publish(served.rev, served.syncedAt)
+	return e
+}
+
+// addItem adds an item's instance and host. Add the retained items first: others replace them.
+func (b *builder) addItem(it *item) {
+	if it.host.Addr != "" {
+		b.putHost(it.node(), it.host)
+	}
+	if it.view == nil || it.view.Instance.Worker {
+		return
+	}
+	ref := it.view.Instance.Ref()
+	if !it.retained() && b.snap.retains(ref, true) {
+		b.release(ref.NS, ref.Svc, 0)
+	}
+	b.place(ref, new(*it.view), 0)
+	if it.retained() {
+		b.service(ref.NS, ref.Svc).RetainedSince = it.host.RetainedSince
+		b.snap.noteRetained(it.host.RetainedSince)
+	}
+}
+
+// inherit replaces what the snapshot being built retains with the estate of a partial snapshot. It
+// reports false, and does nothing, unless the catalog belongs to a follower that serves one.
+func (m *mirror) inherit(rev int64) bool {
+	if m.c.served == nil {
+		return false
+	}
+	served := m.c.served()
+	if served == nil || served.part == nil {
+		return false
+	}
+	if old := m.c.snap.Load(); m.resumed {
+		for _, v := range old.services.all() {
+			if m.b.snap.retains(discovery.Ref{NS: v.NS, Svc: v.Name}, true) {
+				m.b.release(v.NS, v.Name, rev)
+			}
+		}
+		for node := range old.hosts.all() {
+			if h, _ := m.b.snap.hosts.get(node); !h.RetainedSince.IsZero() {
+				m.b.deleteHost(node)
+			}
+		}
+	}
+	if e := estateOf(served, m.b.snap.history); e != nil {
+		m.retainFrom(e.whole, e.replaced, rev)
+	}
+	return true
+}
+
+// items returns the items that a topic inherits at revision rev. Leases and overrides are dropped.
+func (e *estate) items(t Topic, rev int64, now time.Time) (kept []*item) {
+	keep := func(r *follow.Record, since time.Time) {
+		if e.replaced || !since.IsZero() {
+			kept = append(kept, retainedItem(r, cmp.Or(since, now)))
+		}
+	}
+	var (
+		instances []*InstanceView
+		nodes     []string
+	)
+	switch s := e.whole; {
+	case t.kind == kindService:
+		if v := s.Service(t.scope, t.name); v != nil {
+			instances = v.Instances
+		}
+	case t.scope != "":
+	case t.kind == kindNode:
+		instances, nodes = s.Node(t.name), []string{t.name}
+	case t.kind == kindAddr:
+		for ref := range s.At(t.ip).All() {
+			instances = append(instances, s.Instance(ref.NS, ref.Svc, ref.ID))
+		}
+		nodes = s.HostsAt(t.ip)
+	case t.kind == kindNames:
+		for _, n := range e.names() {
+			value, _ := json.Marshal(n) // plain values always marshal
+			keep(&follow.Record{Key: follow.Key{Kind: follow.Name, NS: n.NS, Svc: n.Name}, Value: value}, n.RetainedSince)
+		}
+	}
+	for _, v := range instances {
+		in := &v.Instance
+		if nodes = append(nodes, in.Node); !v.drained() {
+			keep(retainedRecordOf(v, nil, rev), e.whole.Service(in.NS, in.Svc).RetainedSince)
+		}
+	}
+	for _, node := range nodes {
+		if h, ok := e.whole.Host(node); ok && !h.Lost {
+			keep(&follow.Record{Key: follow.Key{Kind: follow.Host, ID: node}, Addr: h.Addr}, h.RetainedSince)
 		}
 	}
 	return sortItems(kept)
 }
 
-// dropReplaced removes the retained items for which the cluster has a replacement.
+// names returns the summaries of the services that have instances which are not drained. A partial
+// snapshot may have the summary of a service without its instances.
+func (e *estate) names() (names []ServiceSummary) {
+	seen := map[ServiceName]bool{}
+	for _, s := range []*Snapshot{e.served, e.whole} {
+		for n := range s.Names("") {
+			v := e.served.Service(n.NS, n.Name)
+			if name := (ServiceName{n.NS, n.Name}); n.HasInstances && !seen[name] &&
+				(v == nil || slices.ContainsFunc(v.Instances, func(i *InstanceView) bool { return !i.drained() })) {
+				seen[name], names = true, append(names, n)
+			}
+		}
+	}
+	return names
+}
+
+// retainedRecordOf returns the record of a retained instance with the given override, if any.
+func retainedRecordOf(v *InstanceView, o *discovery.Override, rev int64) *follow.Record {
+	in := &v.Instance
+	r := &follow.Record{
+		Key:   follow.Key{Kind: follow.Instance, NS: in.NS, Svc: in.Svc, ID: in.ID},
+		Value: in.Encode(), Suspect: v.Suspect, Serving: discovery.Effective(in, v.Health, o, v.Suspect).Serving(), Rev: rev,
+	}
+	if v.Health != nil {
+		r.Health = v.Health.Encode()
+	}
+	if o != nil {
+		r.Override = o.Encode()
+	}
+	return r
+}
+
+// withRetained returns a copy of st that retains the given items, unless they have been replaced.
+func (st *topicState) withRetained(items []*item, rev int64) *topicState {
+	n := &topicState{sub: st.sub, history: st.history, digest: st.digest, rev: rev, items: st.items, retained: items}
+	n.dropReplaced()
+	n.derive(st)
+	return n
+}
+
+// dropReplaced removes the retained items for which the topic has a replacement.
 func (st *topicState) dropReplaced() {
-	if len(st.retained) == 0 {
-		return
+	if len(st.retained) > 0 {
+		st.retained = slices.DeleteFunc(slices.Clone(st.retained), st.replacements().cover)
 	}
-	registered, recorded := false, map[string]bool{}
+}
+
+// replacements holds the keys that some topics show to be in the cluster. The key of a name stands
+// for all instances of that service.
+type replacements map[follow.Key]bool
+
+func (st *topicState) replacements() replacements {
+	r := replacements{}
 	for _, it := range st.items {
-		if it.DC == "" {
-			registered = registered || it.view != nil && !it.view.Instance.Worker
-			recorded[it.node()] = recorded[it.node()] || it.host.Addr != ""
+		if it.DC != "" {
+			continue
+		}
+		if it.host.Addr != "" {
+			r[follow.Key{Kind: follow.Host, ID: it.node()}] = true
+		}
+		if it.view != nil {
+			r[it.Key] = true
+		}
+		if it.view != nil && !it.view.Instance.Worker || it.summary != nil && it.summary.HasInstances {
+			r[follow.Key{Kind: follow.Name, NS: it.NS, Svc: it.Svc}] = true
 		}
 	}
-	st.retained = slices.DeleteFunc(slices.Clone(st.retained), func(it *item) bool {
-		if it.Kind == follow.Host {
-			return recorded[it.ID]
-		}
-		_, isWorker := findItem(st.items, it.Key)
-		return registered || isWorker
-	})
+	return r
+}
+
+// cover reports whether a retained item has been replaced.
+func (r replacements) cover(it *item) bool {
+	return r[it.Key] || r[follow.Key{Kind: follow.Name, NS: it.NS, Svc: it.Svc}]
+}
+
+// isAt reports whether the item's host has the given address.
+func (it *item) isAt(ip netip.Addr) bool {
+	own, err := netip.ParseAddr(it.host.Addr)
+	return err == nil && AddrTopic("", own).ip == ip
 }
 
 // addRetained adds the retained instances to the local service.
@@ -91,10 +263,7 @@ func (st *topicState) expire(limit time.Time) *topicState {
 	if !slices.ContainsFunc(st.retained, expired) {
 		return st
 	}
-	n := &topicState{sub: st.sub, history: st.history, digest: st.digest, rev: st.rev, items: st.items}
-	n.retained = slices.DeleteFunc(slices.Clone(st.retained), expired)
-	n.derive(st)
-	return n
+	return st.withRetained(slices.DeleteFunc(slices.Clone(st.retained), expired), st.rev)
 }
 
 // expireTopics removes the retained items whose time is up from the partial snapshot that d builds.

@@ -30,8 +30,13 @@ func (f *usedFile) capture(old *usedContent, end bool) *usedContent {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	c := &usedContent{head: usedEntry{Time: u.mu.confirmed.Round(0).UTC()}, topics: make(map[Topic]savedTopic, len(u.mu.subs))}
-	if c.head.Whole = u.whole.Load() != nil; c.head.Whole && u.all.idle(now) <= allIdle {
-		c.head.AllUsed = u.all.lastUsed.Truncate(confirmEvery).UTC()
+	if w := u.whole.Load(); w != nil {
+		if c.head.Whole = !u.c.Snapshot().Partial(); c.head.Whole {
+			c.head.WholeFrom = w.floor
+		}
+		if u.all.idle(now) <= allIdle {
+			c.head.AllUsed = u.all.lastUsed.Truncate(confirmEvery).UTC()
+		}
 	}
 	p := new(partial)
 	if u.part != nil {

@@ -1,8 +1,8 @@
 package catalog
 
 import (
+	"cmp"
 	"slices"
-	"time"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/follow"
@@ -17,7 +17,7 @@ type topicState struct {
 	// although members disagree about it.
 	rev   int64
 	items []*item // sorted by compareKeys
-	// retained holds the local instances and hosts from before a restore, sorted by compareKeys.
+	// retained holds the local instances, hosts and names from before a restore, sorted by compareKeys.
 	retained []*item
 
 	// The remaining fields are derived from the items.
@@ -37,6 +37,7 @@ type listing struct {
 	instances, workers []*InstanceView
 	listeners          Listeners
 	hosts              []string
+	names              []*item // sorted by compareKeys
 	kinds              []PortKind
 	bases              map[string]*base // by data centre
 }
@@ -62,14 +63,13 @@ func (st *topicState) service(dc string) *ServiceView {
 
 // next returns the topic's state after an update, other than a refusal, in the frame f. st is nil
 // for a new topic.
-func (st *topicState) next(sub *subscription, u *follow.Update, f *follow.Frame, now time.Time) *topicState {
+func (st *topicState) next(sub *subscription, u *follow.Update, f *follow.Frame) *topicState {
 	n := &topicState{sub: sub, history: f.Cluster.History, digest: u.Digest, rev: f.Rev}
 	switch {
 	case st == nil:
 		n.items = applyUpdate(nil, u)
 	case st.history != n.history:
 		n.items = applyUpdate(nil, u)
-		n.retained = st.retainable(n, now)
 		st = nil // its views have revisions of the other history
 	case u.Mode == follow.Delta:
 		n.items, n.retained = applyUpdate(st.items, u), st.retained
@@ -112,11 +112,14 @@ func (st *topicState) derive(old *topicState) {
 		st.bases = deriveBases(st.items)
 		return
 	}
-	for _, it := range slices.Concat(st.items, st.retained) {
-		switch {
+	for current, retained := range pairItems(st.items, st.retained) {
+		switch it := cmp.Or(retained, current); {
 		case it.Kind == follow.Host:
-			st.hosts = append(st.hosts, it.ID)
+			if it.isAt(st.sub.topic.ip) {
+				st.hosts = append(st.hosts, it.ID)
+			}
 		case it.summary != nil:
+			st.names = append(st.names, it)
 			st.kinds = append(st.kinds, it.summary.PortKinds...)
 		case it.view == nil:
 		case it.view.Instance.Worker:

@@ -157,6 +157,7 @@ type session struct {
 	live    bool   // the stream has confirmed a snapshot
 	warned  bool   // a refused service has been logged
 	ack     uint64 // the acknowledgement that is due with the next snapshot
+	upkeep
 }
 
 // follow opens a stream and applies its frames until it ends.
@@ -170,6 +171,7 @@ func (s *session) follow() error {
 	s.started = time.Now()
 	s.subscribe(stream)
 	defer u.detach(s)
+	defer s.stopWatching()
 	for {
 		f, err := stream.Recv()
 		if s.epoch != nil && s.epoch.Replaced() != nil {
@@ -301,6 +303,16 @@ func (s *session) apply(f *follow.Frame, now time.Time) error {
 	if s.ack = cmp.Or(f.Ack, s.ack); s.awaited > 0 || !s.live && !f.Current {
 		return nil
 	}
+	if states := s.retaining(); len(states) > 0 || s.unwatch != nil {
+		u.c.publishing.Unlock()
+		overrides, err := s.readOverrides(states, f, now)
+		u.c.publishing.Lock()
+		if err != nil {
+			return err
+		}
+		s.updateRetained(overrides, f.Rev)
+	}
+	s.estate = nil // it would keep a snapshot in memory
 	return s.publish(f, now)
 }
 
@@ -405,7 +417,9 @@ func (s *session) stage(update *follow.Update, f *follow.Frame, now time.Time) e
 		}
 		fallthrough
 	case follow.Complete:
-		sub.state = old.next(sub, update, f, now)
+		if sub.state = old.next(sub, update, f); old == nil || old.history != f.Cluster.History {
+			sub.state = s.inherit(sub.state, now)
+		}
 		u.countRecords(sub, update)
 		u.mu.Lock()
 		sub.refusal, sub.lasting = nil, sub.lasting || len(sub.state.sites) > 0

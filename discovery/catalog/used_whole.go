@@ -15,7 +15,7 @@ import (
 // open meanwhile, so that the followed topics are current when the copy ends.
 
 // fileLead is by how much the file of followed topics may be more recent than that of the whole
-// copy for the latter to be preferred, if both were in use. Each records the time about once a
+// copy for the latter to be preferred, if it was being served. Each records the time about once a
 // minute.
 const fileLead = 2 * time.Minute
 
@@ -37,17 +37,24 @@ type wholeCopy struct {
 }
 
 // startWholeLocked returns the whole copy, which it starts if necessary.
-//
-//nolint:contextcheck,nolintlint // the copy outlives the call that needs it; the directive is for the callers
 func (u *follower) startWholeLocked() *wholeCopy {
 	if w := u.whole.Load(); w != nil {
 		return w
 	}
-	ctx, stop := context.WithCancel(u.ctx)
-	w := &wholeCopy{opened: make(chan struct{}), stop: stop}
+	w := u.launchWhole()
 	u.whole.Store(w)
-	u.startLocked(func() { u.runWhole(ctx, w) })
 	return w
+}
+
+// wholeLauncher returns the value of launchWhole. A copy outlives the call that needs it, so it runs
+// under the follower's ctx.
+func (u *follower) wholeLauncher(ctx context.Context) func() *wholeCopy {
+	return func() *wholeCopy {
+		ctx, stop := context.WithCancel(ctx)
+		w := &wholeCopy{opened: make(chan struct{}), stop: stop}
+		u.startLocked(func() { u.runWhole(ctx, w) })
+		return w
+	}
 }
 
 func (u *follower) runWhole(ctx context.Context, w *wholeCopy) {
@@ -57,6 +64,10 @@ func (u *follower) runWhole(ctx context.Context, w *wholeCopy) {
 	cfg.Follow, cfg.AcceptPartial, cfg.OnChange = FollowAll, false, nil
 	c := newCatalog(cfg)
 	c.relay = func(ch Change) { u.relay(w, c, ch) }
+	c.served = func() *Snapshot {
+		<-u.opened
+		return u.c.Snapshot()
+	}
 	if err := c.openFeed(ctx); err != nil { // only if ctx has ended
 		close(w.opened)
 		return
@@ -187,6 +198,7 @@ func (u *follower) serve(ch Change) {
 		}
 		u.part = u.assemble(u.part.part, time.Now())
 		ch = switched(served, u.part)
+		u.saveSoon(time.Now())
 		defer u.reviewWhole(time.Now())
 	case ch.New != u.part || ch.Old != served:
 		ch = switched(served, u.part)
@@ -214,7 +226,9 @@ func (u *follower) serveWhole(w *wholeCopy, served *Snapshot, ch Change) {
 	} else {
 		ch = switched(served, &s)
 	}
-	w.served = w.latest
+	if w.served = w.latest; !continues {
+		u.saveSoon(time.Now())
+	}
 	u.c.publishLocked(ch)
 }
 
@@ -229,8 +243,12 @@ func (u *follower) prefersWhole(w *wholeCopy, served *Snapshot, listed bool) boo
 		return true
 	case served == nil:
 		lead := u.part.syncedAt.Sub(w.latest.syncedAt)
-		return !w.latest.fromFile || lead < 0 || u.savedWhole && lead < fileLead ||
-			w.latest.history == u.part.history && w.latest.rev >= u.part.rev
+		if !w.latest.fromFile || lead < 0 {
+			return true
+		}
+		// The copy's file may be left over from before the copy was last served.
+		return w.latest.history == u.part.history &&
+			(w.latest.rev >= u.part.rev || u.saved.Whole && w.latest.rev >= u.saved.WholeFrom && lead < fileLead)
 	}
 	wholeCurrent, streamCurrent := listed || c.Staleness() == 0, u.staleness(u.part) == 0
 	if served.part == nil {

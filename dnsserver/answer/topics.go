@@ -39,6 +39,16 @@ func (b *Basis) Use(snap *catalog.Snapshot) bool {
 	return true
 }
 
+// Topics returns the topics behind the answer, including those that are missing. It may list a topic
+// more than once.
+func (b *Basis) Topics() []catalog.Topic {
+	topics := slices.Clone(b.topics)
+	for _, d := range b.services {
+		topics = append(topics, catalog.ServiceTopic(d.ns, d.name))
+	}
+	return topics
+}
+
 // knows reports whether the snapshot knows t, and if so records that the answer depends on t.
 func (b *builder) knows(t catalog.Topic) bool {
 	if !b.root.Knows(t) {

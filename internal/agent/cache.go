@@ -46,10 +46,12 @@ func (a *agent) catalog(ctx context.Context) (*catalog.Catalog, error) {
 		return nil, err
 	}
 	c.FollowLinks()
-	a.cache.follow.attach(c, a.cfg.node)
+	a.onStop(c.Close)
+	if err := a.cache.follow.attach(ctx, a, c); err != nil {
+		return nil, err
+	}
 	a.cache.maxStale = a.cfg.maxStale
 	a.cache.catalog.Store(c)
-	a.onStop(c.Close)
 	a.report(a.cache.status)
 	a.gauge("copy_age_seconds", "Age of the cached registry; 0 while the cache is up to date.", func() float64 { return c.Staleness().Seconds() })
 	a.gauge("copy_revision", "Revision of the cached registry; 0 until the registry has been loaded.", func() float64 { return float64(a.cache.revision()) })

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/dnsserver/answer"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/sdk"
 )
@@ -24,6 +25,7 @@ type followPart struct {
 	pins    atomic.Pointer[[]catalog.ServiceName] // sorted and distinct
 	catalog *catalog.Catalog                      // nil unless the catalog is open under --follow=used
 	unpin   func()
+	review  chan struct{} // signalled when the implied topics may have changed
 	// loaded is set once no pinned service was awaited. From then on, a new pin cannot make the agent
 	// unready, which could take a working pod out of traffic.
 	loaded atomic.Bool
@@ -64,15 +66,23 @@ func (p *followPart) prepare(_ context.Context, a *agent) error {
 func (*followPart) start(context.Context, *agent) error { return nil }
 
 // attach pins the configured services and the agent's own node, which is empty in `muster dns`.
-func (p *followPart) attach(c *catalog.Catalog, node string) {
+func (p *followPart) attach(ctx context.Context, a *agent, c *catalog.Catalog) error {
 	if p.scope != catalog.FollowUsed {
-		return
+		return nil
 	}
+	zone, err := answer.NewZone(answer.Config{Zone: a.cfg.zone})
+	if err != nil {
+		return err
+	}
+	node := a.cfg.node
 	if node != "" {
 		c.Pin(catalog.NodeTopic("", node))
 	}
-	p.catalog, p.unpin = c, func() {}
+	p.catalog, p.unpin, p.review = c, func() {}, make(chan struct{}, 1)
 	p.repin()
+	a.onChange(func(catalog.Change) { p.reviewImplied() })
+	a.spawn(ctx, func(ctx context.Context) error { return p.pinImplied(ctx, zone, node) })
+	return nil
 }
 
 // repin pins the services in p.pins. It releases the earlier pins only afterwards, so that a service
@@ -84,6 +94,7 @@ func (p *followPart) repin() {
 	}
 	defer p.unpin()
 	p.unpin = p.catalog.Pin(topics...)
+	p.reviewImplied()
 }
 
 func (p *followPart) reload(next part) (func(), error) {
@@ -138,8 +149,10 @@ func (p *followPart) describe(s *partStatus, snapshot *catalog.Snapshot) followS
 	switch {
 	case following.Fallback:
 		s.Summary += "; follows everything despite --follow=used, until the members are upgraded"
-	case d.Whole:
+	case d.Whole && following.AllInUse:
 		s.Summary += "; follows everything despite --follow=used, while a client or template lists the whole registry"
+	case d.Whole:
+		s.Summary += "; keeps an earlier copy of everything despite --follow=used, until the services in use have been read from the cluster"
 	default:
 		s.Summary += "; follows only what is used"
 		for v := range snapshot.Services("") {

@@ -3,6 +3,7 @@ package agent
 import (
 	"log/slog"
 	"net/http"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -54,7 +55,7 @@ func TestPinsChangeAtAReload(t *testing.T) {
 	f.registerElsewhere("db", "mail.shop", "other")
 	f.start(withHTTP + withService + followUsed + "pin: [DB, typo]\n")
 	f.awaitReady()
-	f.awaitFollowed("db")
+	f.awaitFollowed("db web")
 	if status := f.status(); !strings.Contains(status, `follows only what is used; pinned: 2 (not registered: "typo")`) || f.gauge("muster_agent_copy_partial", "") != 1 {
 		t.Errorf("muster_agent_copy_partial is %v; status:\n%s", f.gauge("muster_agent_copy_partial", ""), status)
 	}
@@ -66,12 +67,28 @@ func TestPinsChangeAtAReload(t *testing.T) {
 	f.wantFailure(`--pin "db/a"`, "reload")
 	f.configure(withHTTP + withService + followUsed + "pin: [db, mail.shop]\n")
 	f.done(f.command("reload"))
-	f.awaitFollowed("db mail.shop")
+	f.awaitFollowed("db web mail.shop")
 
-	// The agent sees a drain of its own instance without following that service.
+	// The agent sees a drain of its own instance.
 	f.done(f.root.Put(f.ctx, discovery.NodeOverrideKey("h1"), (&discovery.Override{Admin: discovery.AdminDrain}).Encode()))
 	f.awaitProblem("services", "drain")
-	f.awaitFollowed("db mail.shop")
+}
+
+func TestTargetsOfPinsAndTheOwnAddressAreFollowed(t *testing.T) {
+	f := newFollowFixture(t)
+	f.registerElsewhere("pg", "other")
+	for name, target := range map[string]string{"db": "primary.svc.muster.internal", "primary": "pg.svc.muster.internal"} {
+		policy := discovery.Service{NS: "default", Name: name, ExternalName: target}
+		f.done(f.root.Put(f.ctx, discovery.ServiceKey("default", name), policy.Encode()))
+	}
+	f.start(withHTTP + withService + followUsed + "pin: [db]\n")
+	f.awaitFollowed("db pg primary web")
+	f.await("the agent follows its own address", func() bool {
+		s := f.agent.cache.catalog.Load().Snapshot()
+		host, _ := s.Host("h1")
+		ip, err := netip.ParseAddr(host.Addr)
+		return err == nil && s.Knows(catalog.AddrTopic("", ip))
+	})
 }
 
 func TestOnlyPinsFromTheStartDecideReadiness(t *testing.T) {
@@ -126,7 +143,7 @@ func TestAnAliasCheckFollowsItsTarget(t *testing.T) {
 	f.start(withHTTP + followUsed + "node-addr: 10.0.0.1\nservices: [{name: web, ports: {http: 80}, checks: [{alias: db, interval: 100ms}]}]\n")
 	f.await("the catalog is loaded", func() bool { return f.agent.cache.usable() == nil })
 	f.awaitReady()
-	f.awaitFollowed("db")
+	f.awaitFollowed("db web")
 }
 
 func TestFollowAndPinComeFromVariables(t *testing.T) {

@@ -126,7 +126,7 @@ func (d *clashDetector) scan(ctx context.Context, node string, own int64) ([]dis
 	if err != nil {
 		return nil, err
 	}
-	defer c.Close()
+	defer func() { _ = c.Close() }() // never fails
 	if _, err := c.WaitSynced(ctx); err != nil {
 		return nil, errors.Join(err, c.Err())
 	}

@@ -168,7 +168,7 @@ func (u *follower) reviewWhole(now time.Time) {
 	}
 	s := u.c.Snapshot()
 	u.mu.Lock()
-	unused := u.all.idle(now) > allIdle
+	unused := u.all.idle(now) > allIdle || u.cluster.Filtered // the user may not read a whole copy
 	if unused && (s == nil || s.part != nil) {
 		u.whole.Store(nil)
 		w.stop()

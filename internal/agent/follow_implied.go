@@ -41,8 +41,11 @@ func (p *followPart) reviewImplied() {
 }
 
 // impliedTopics returns the further topics that lookups of the pinned services and of the agent's
-// node need: the names in the zone that those services point to, and the node's address and
-// services. Once a topic is known, it may lead to others.
+// node need: the names in the zone that those services point to, and the node's address. Once a
+// topic is known, it may lead to others.
+//
+// The node's own services are left out. If a service ran on every host, each host would otherwise
+// copy one instance per host.
 func impliedTopics(s *catalog.Snapshot, zone *answer.Zone, node string, pins []catalog.ServiceName) (topics []catalog.Topic) {
 	seen := map[string]bool{}
 	pointsTo := func(host string) {
@@ -73,9 +76,6 @@ func impliedTopics(s *catalog.Snapshot, zone *answer.Zone, node string, pins []c
 				}
 			}
 		}
-	}
-	for _, i := range s.Node(node) {
-		topics = append(topics, catalog.ServiceTopic(i.Instance.NS, i.Instance.Svc))
 	}
 	host, _ := s.Host(node)
 	if ip, err := netip.ParseAddr(host.Addr); err == nil {

@@ -55,7 +55,7 @@ func TestPinsChangeAtAReload(t *testing.T) {
 	f.registerElsewhere("db", "mail.shop", "other")
 	f.start(withHTTP + withService + followUsed + "pin: [DB, typo]\n")
 	f.awaitReady()
-	f.awaitFollowed("db web")
+	f.awaitFollowed("db")
 	if status := f.status(); !strings.Contains(status, `follows only what is used; pinned: 2 (not registered: "typo")`) || f.gauge("muster_agent_copy_partial", "") != 1 {
 		t.Errorf("muster_agent_copy_partial is %v; status:\n%s", f.gauge("muster_agent_copy_partial", ""), status)
 	}
@@ -67,11 +67,12 @@ func TestPinsChangeAtAReload(t *testing.T) {
 	f.wantFailure(`--pin "db/a"`, "reload")
 	f.configure(withHTTP + withService + followUsed + "pin: [db, mail.shop]\n")
 	f.done(f.command("reload"))
-	f.awaitFollowed("db web mail.shop")
+	f.awaitFollowed("db mail.shop")
 
-	// The agent sees a drain of its own instance.
+	// The agent sees a drain of its own instance without following that service.
 	f.done(f.root.Put(f.ctx, discovery.NodeOverrideKey("h1"), (&discovery.Override{Admin: discovery.AdminDrain}).Encode()))
 	f.awaitProblem("services", "drain")
+	f.awaitFollowed("db mail.shop")
 }
 
 func TestTargetsOfPinsAndTheOwnAddressAreFollowed(t *testing.T) {
@@ -82,7 +83,7 @@ func TestTargetsOfPinsAndTheOwnAddressAreFollowed(t *testing.T) {
 		f.done(f.root.Put(f.ctx, discovery.ServiceKey("default", name), policy.Encode()))
 	}
 	f.start(withHTTP + withService + followUsed + "pin: [db]\n")
-	f.awaitFollowed("db pg primary web")
+	f.awaitFollowed("db pg primary")
 	f.await("the agent follows its own address", func() bool {
 		s := f.agent.cache.catalog.Load().Snapshot()
 		host, _ := s.Host("h1")
@@ -143,7 +144,7 @@ func TestAnAliasCheckFollowsItsTarget(t *testing.T) {
 	f.start(withHTTP + followUsed + "node-addr: 10.0.0.1\nservices: [{name: web, ports: {http: 80}, checks: [{alias: db, interval: 100ms}]}]\n")
 	f.await("the catalog is loaded", func() bool { return f.agent.cache.usable() == nil })
 	f.awaitReady()
-	f.awaitFollowed("db web")
+	f.awaitFollowed("db")
 }
 
 func TestFollowAndPinComeFromVariables(t *testing.T) {

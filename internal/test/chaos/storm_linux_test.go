@@ -67,9 +67,10 @@ func TestStormOfFaultsInNamespaces(t *testing.T) {
 			_, err := m.get(s.cluster.ctx, "/v1/services")
 			return err
 		})
-		u, err := m.usage(s.cluster.ctx)
-		s.must(err)
-		before[i] = u
+		s.cluster.await("the metrics are served", func() (err error) {
+			before[i], err = m.usage(s.cluster.ctx)
+			return err
+		})
 	}
 	s.startClients(rates{pace: 20 * time.Millisecond, ballast: 64 << 10, ballastPace: 25 * time.Millisecond})
 	s.wg.Go(func() { watch.watch(s.load.ctx) })

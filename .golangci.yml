@@ -93,7 +93,7 @@ linters:
       - path: ^examples/|example_test\.go$
         linters: [forbidigo]
       # These tests use testing/synctest, where sleeping advances the fake clock.
-      - path: ^(core/api/v2http|core/transport|sdk|sdk/cache|internal/backup|internal/binding|internal/follow/hub|internal/keysync|discovery|discovery/catalog|discovery/probe|registrar)/[a-z_]*_test\.go$
+      - path: ^(core/api/v2http|core/transport|sdk|sdk/cache|internal/backup|internal/binding|internal/follow/hub|internal/keysync|internal/pulse|discovery|discovery/catalog|discovery/probe|registrar)/[a-z_]*_test\.go$
         linters: [forbidigo]
       # System tests have to poll other processes.
       - path: ^internal/test/(chaos|platform|e2e|ecosystem)/.*_test\.go$

@@ -12,7 +12,7 @@ import (
 // Under testing/synctest, it reads the fake clock instead, which the session's timers also follow.
 // Only that clock has no monotonic reading for Round to strip.
 func newClock() func() time.Duration {
-	if origin := time.Now(); origin == origin.Round(0) { //nolint:staticcheck // Equal ignores the difference
+	if origin := time.Now(); origin == origin.Round(0) {
 		return func() time.Duration { return time.Since(origin) }
 	}
 	return func() time.Duration {

@@ -37,6 +37,8 @@ const (
 	saveDelay = 2 * time.Second
 	// confirmEvery is how often the file's time is updated while nothing changes.
 	confirmEvery = time.Minute
+	// checkRate limits the periodic reads that look for damage in the files, in bytes per second.
+	checkRate = 32 << 10
 	// A topic that is not lasting is saved once it is briefDelay old, so that a flood of random names
 	// does not reach the disk.
 	briefDelay = time.Minute
@@ -211,6 +213,11 @@ type usedFile struct {
 		content  *usedContent
 		journal  *cachefile.Journal // nil if the base file must be written
 		baseSize int64
+		baseSum  [sha256.Size]byte
+		ended    bool // the last save is done, so the file may belong to another catalog
+		// checked is when the files were last verified, and modified is the base file's modification
+		// time at that point.
+		checked, modified time.Time
 	}
 }
 
@@ -255,7 +262,7 @@ func (f *usedFile) read() (*usedContent, error) {
 	if err != nil {
 		return nil, err
 	}
-	f.mu.content, f.mu.journal, f.mu.baseSize = c, journal, info.Size()
+	f.mu.content, f.mu.journal, f.mu.baseSize, f.mu.baseSum = c, journal, info.Size(), sum
 	return c, nil
 }
 

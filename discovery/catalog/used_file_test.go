@@ -82,6 +82,39 @@ func TestChangesAreAppendedAndDamageIsRejected(t *testing.T) {
 	})
 }
 
+func TestFileDamagedWhileRunningIsWrittenAgain(t *testing.T) {
+	for _, suffix := range []string{".used", ".used.journal"} {
+		t.Run(suffix, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, h *followedCluster) {
+				h.start()
+				h.require(svc("web"))
+				// damage registers two instances, so that there is a journal, and then flips a bit.
+				damage := func(ids ...string) []byte {
+					for _, id := range ids {
+						h.write("inst web/" + id + " 10.0.0.1:80")
+						h.pass(3 * time.Second)
+					}
+					b, err := os.ReadFile(h.cfg.File + suffix)
+					h.must(err)
+					b[60] ^= 1
+					h.must(os.WriteFile(h.cfg.File+suffix, b, 0o600))
+					return b
+				}
+				damaged := damage("a", "b")
+				h.pass(150 * time.Second)
+				if b, _ := os.ReadFile(h.cfg.File + suffix); slices.Equal(b[:min(len(b), len(damaged))], damaged) {
+					t.Error("an idle catalog does not repair the file")
+				}
+				damage("c", "d")
+				h.disconnect()
+				h.start()
+				h.want("after damage just before the stop", "web[a b c d]", "web")
+				h.must(h.c.FileError())
+			})
+		})
+	}
+}
+
 func TestExpiredFileStillNamesTheServicesToFollow(t *testing.T) {
 	inCluster(t, func(t *testing.T, h *followedCluster) {
 		h.cfg.MaxAge = 10 * time.Second

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"fmt"
 	"os"
@@ -67,6 +68,10 @@ func (f *usedFile) save(end bool) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.mu.ended {
+		return
+	}
+	f.mu.ended = end
 	old := f.mu.content
 	if old == nil {
 		old = new(usedContent)
@@ -75,13 +80,17 @@ func (f *usedFile) save(end bool) {
 	if c == nil {
 		return
 	}
+	if f.mu.journal != nil && !f.intact(end) {
+		f.u.c.logger.Warn("the cache file was damaged or removed; writing it again", "file", f.path)
+		f.mu.journal = nil
+	}
 	entry, changed := c.encodeEntry(old)
 	later := c.head.Time.Sub(old.head.Time)
 	if touched := f.touched.Swap(false); !changed && !touched && f.mu.journal != nil && later < confirmEvery && (!end || later <= 0) {
 		return
 	}
 	var err error
-	if j := f.mu.journal; j == nil || j.Outgrown(f.mu.baseSize) || !fileExists(f.path) || j.Append(entry) != nil {
+	if j := f.mu.journal; j == nil || j.Outgrown(f.mu.baseSize) || j.Append(entry) != nil {
 		err = f.rewrite(c)
 	} else if end {
 		err = j.Sync()
@@ -99,6 +108,27 @@ func (f *usedFile) save(end bool) {
 	}
 	f.mu.content = c
 	f.savedAt.Store(c.head.Time.Unix())
+}
+
+// intact reports whether the base file and the journal hold what was written to them. It reads them
+// at the end, if the base file has been written to, and otherwise periodically. The caller must hold
+// f.mu.
+func (f *usedFile) intact(end bool) bool {
+	info, err := os.Stat(f.path)
+	if err != nil || !info.Mode().IsRegular() || info.Size() != f.mu.baseSize {
+		return false
+	}
+	every := max(confirmEvery, time.Duration((f.mu.baseSize+f.mu.journal.Size())/checkRate)*time.Second)
+	if !end && info.ModTime().Equal(f.mu.modified) && time.Since(f.mu.checked) < every {
+		return true
+	}
+	f.mu.checked, f.mu.modified = time.Now(), info.ModTime()
+	data, err := os.ReadFile(f.path)
+	if body, ok := bytes.CutSuffix(data, f.mu.baseSum[:]); err != nil || !ok || sha256.Sum256(body) != f.mu.baseSum {
+		return false
+	}
+	j, err := cachefile.OpenJournal(f.path+cachefile.JournalSuffix, f.mu.baseSum, func([]byte, int64) error { return nil })
+	return err == nil && j.Size() == f.mu.journal.Size()
 }
 
 func fileExists(path string) bool {
@@ -119,7 +149,7 @@ func (f *usedFile) rewrite(c *usedContent) error {
 	if err != nil {
 		return err
 	}
-	f.mu.journal, f.mu.baseSize = cachefile.NewJournal(f.path+cachefile.JournalSuffix, sum), int64(len(data))
+	f.mu.journal, f.mu.baseSize, f.mu.baseSum = cachefile.NewJournal(f.path+cachefile.JournalSuffix, sum), int64(len(data)), sum
 	return nil
 }
 

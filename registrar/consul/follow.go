@@ -71,7 +71,7 @@ func (a *API) load(r *request, q read, waitFor topic) (state, selection, error) 
 	defer cancel()
 	for ; lacks; unknown, lacks = errors.AsType[unknownError](err) {
 		if err := a.fetch(ctx, unknown); err != nil {
-			return s, sel, noLeader(err.Error())
+			return s, sel, readFailure(err)
 		}
 		s = a.indexes.stateOf(a.cfg.Catalog, waitFor)
 		sel, err = a.selection(r, q, s.snap)

@@ -11,8 +11,11 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/authpb"
+
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )
 
@@ -172,6 +175,17 @@ func TestACallerWithoutPermissionFollowsNothing(t *testing.T) {
 				p.Errorf("the catalog follows %v", topic)
 			}
 		}
+	})
+}
+
+func TestARefusalOfTheAgentIsNotReportedAsAnOutage(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		root := r.member.EnableAuth(r.T, "agent")
+		membertest.Grant(r.T, root, "agent", authpb.READ, discovery.Prefix+"inst/default/")
+		r.cfg.Client = r.member.Login(r.T, "agent")
+		p := r.startPartial()
+		defer p.stop()
+		p.do("GET health/service/web").is(403, "Permission denied", "health/default/web/", "!No cluster leader")
 	})
 }
 

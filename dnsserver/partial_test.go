@@ -274,7 +274,7 @@ func TestUnreadableNamespaceIsNotDenied(t *testing.T) {
 		c := partialtest.Start(t)
 		c.Write("inst web.shop/a 10.0.0.1:80", "inst pay.bank/a 10.0.0.2:80 node=h1")
 		root := c.Member.EnableAuth(t, "shop")
-		for _, prefix := range []string{"svc/shop/", "inst/shop/", "health/shop/", "ovr/shop/", "ovr-node/", "suspect/"} {
+		for _, prefix := range []string{"svc/shop/", "inst/shop/", "health/shop/", "ovr/shop/", "node/", "ovr-node/", "suspect/"} {
 			membertest.Grant(t, root, "shop", authpb.READ, discovery.Prefix+prefix)
 		}
 		cat, err := catalog.Open(t.Context(), catalog.Config{Client: c.Member.Login(t, "shop"), Follow: catalog.FollowUsed})
@@ -313,7 +313,7 @@ func TestHiddenAliasesAndNamespacesAreNotDenied(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			for _, prefix := range []string{"svc/default/", "inst/default/", "health/default/", "ovr/default/", "ovr-node/", "suspect/"} {
+			for _, prefix := range []string{"svc/default/", "inst/default/", "health/default/", "ovr/default/", "node/", "ovr-node/", "suspect/"} {
 				membertest.Grant(t, root, "app", authpb.READ, discovery.Prefix+prefix)
 			}
 			cat, err := catalog.Open(t.Context(), catalog.Config{Client: c.Member.Login(t, "app"), Follow: catalog.FollowUsed})

@@ -149,7 +149,7 @@ func TestRefusedTopicStaysUnknown(t *testing.T) {
 	inCluster(t, func(t *testing.T, h *followedCluster) {
 		h.write("inst web/a 10.0.0.1:80", "inst db/a 10.0.0.1:81")
 		root := h.member.EnableAuth(t, "app")
-		membertest.Grant(t, root, "app", authpb.Permission_READ, discovery.Prefix, discovery.NodeOverrideKey(""), discovery.SuspectMark)
+		membertest.Grant(t, root, "app", authpb.Permission_READ, discovery.Prefix, discovery.NodeOverrideKey(""), discovery.SuspectMark, discovery.Prefix+"node/")
 		web := discovery.Ref{NS: "default", Svc: "web"}
 		membertest.Grant(t, root, "app", authpb.Permission_READ, web.InstanceKey(), web.HealthKey(), web.OverrideKey(), discovery.ServiceKey("default", "web"))
 		h.user = "app"

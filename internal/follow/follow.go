@@ -50,7 +50,8 @@ type TopicKind uint8
 // The kinds of topics.
 const (
 	// BaseTopic holds the Namespace and Alias records of all data centres, limited to the services
-	// that the caller may read.
+	// that the caller may read. A caller that may not read the whole local registry gets only the
+	// winning claims to local aliases.
 	BaseTopic TopicKind = iota + 1
 	// ServiceTopic holds the Policy and Instance records of the service NS/Name in the local data
 	// centre and in every linked one. It has no records if the service does not exist.

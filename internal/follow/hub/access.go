@@ -21,7 +21,6 @@ type Permit interface {
 type access struct {
 	far   bool // all replicas of other data centres
 	whole bool // the whole local registry
-	hosts bool // the addresses of all hosts
 	// The readable parts of the local registry, as a list and as a set.
 	ranges []interval.Range
 	set    interval.Set
@@ -31,7 +30,7 @@ func accessOf(p Permit) *access {
 	replicas := interval.Prefix([]byte(linkstate.Prefix))
 	a := &access{far: interval.Union(p.Readable(replicas)...).Covers(replicas), ranges: p.Readable(interval.Prefix([]byte(discovery.Prefix)))}
 	a.set = interval.Union(a.ranges...)
-	a.whole, a.hosts = a.reads(discovery.Prefix), a.reads(hostrecord.AddressPrefix)
+	a.whole = a.reads(discovery.Prefix)
 	return a
 }
 
@@ -46,7 +45,7 @@ func (a *access) shares(b *access, t follow.Topic) bool {
 	if t.Kind == follow.BaseTopic {
 		return a.equal(b)
 	}
-	return a.far == b.far && a.hosts == b.hosts
+	return a.far == b.far
 }
 
 // check returns an error that names a missing permission, or nil if the caller may follow t.
@@ -67,13 +66,14 @@ func (a *access) check(t follow.Topic) error {
 }
 
 // missingFor returns a key or prefix that a service depends on and the caller may not read, or "".
-// A view without any of them could send traffic to an instance that is down or drained.
+// A view without any of them could send traffic to an instance that is down or drained, or
+// give a wrong address for its host.
 func (a *access) missingFor(ns, name string) string {
 	if a.whole {
 		return ""
 	}
 	of := discovery.Ref{NS: ns, Svc: name}
-	for _, prefix := range []string{of.InstanceKey(), of.HealthKey(), of.OverrideKey(), discovery.NodeOverrideKey(""), discovery.SuspectMark} {
+	for _, prefix := range []string{of.InstanceKey(), of.HealthKey(), of.OverrideKey(), discovery.NodeOverrideKey(""), discovery.SuspectMark, hostrecord.AddressPrefix} {
 		if !a.reads(prefix) {
 			return prefix
 		}
@@ -84,8 +84,8 @@ func (a *access) missingFor(ns, name string) string {
 	return ""
 }
 
-// filter returns r as the caller may see it, or nil. The argument may be nil, and is not modified.
-func (a *access) filter(r *follow.Record) *follow.Record {
+// filter returns r, a record of s, if the caller may see it, and otherwise nil. r may be nil.
+func (a *access) filter(s site, r *follow.Record) *follow.Record {
 	switch {
 	case r == nil || r.DC != "" && !a.far:
 		return nil
@@ -96,12 +96,11 @@ func (a *access) filter(r *follow.Record) *follow.Record {
 		if len(a.set.Within(instances)) == 0 {
 			return nil
 		}
-	case r.Kind == follow.Alias && a.missingFor(r.NS, r.Svc) != "":
-		return nil
-	case r.Kind == follow.Instance && !a.hosts:
-		withoutHost := *r
-		withoutHost.Addr = ""
-		return &withoutHost
+	case r.Kind == follow.Alias:
+		// A losing claim would appear to hold the alias if the winning one were hidden.
+		if holder, _, _ := s.AliasTarget(r.ID); holder.NS != r.NS || holder.Name != r.Svc || a.missingFor(r.NS, r.Svc) != "" {
+			return nil
+		}
 	}
 	return r
 }

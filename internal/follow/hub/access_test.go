@@ -30,6 +30,58 @@ func (r rig) withUsers(names ...string) rig {
 	return r
 }
 
+// shopPrefixes returns what following the namespace "shop" needs, except for the hosts' addresses.
+func shopPrefixes() []string {
+	return []string{
+		discovery.NodeOverrideKey(""), discovery.SuspectMark, discovery.Prefix + "inst/shop/",
+		discovery.Prefix + "health/shop/", discovery.Prefix + "ovr/shop/", discovery.Prefix + "svc/shop/",
+	}
+}
+
+func TestServiceIsRefusedWithoutTheAddressesOfHosts(t *testing.T) {
+	withMember(t, func(r rig) {
+		r = r.withUsers("shop")
+		r.grant("shop", shopPrefixes()...)
+		shop := service("shop", "web")
+		f := r.follow(r.member.Login(r.T, "shop"), shop)
+		if d := f.topics[shop].denied; d == nil || !d.Forbidden || !strings.Contains(d.Reason, hostrecord.AddressPrefix) {
+			r.Errorf("the refusal is %+v", d)
+		}
+	})
+}
+
+func TestAliasIsWithheldWhileItsHolderIsHidden(t *testing.T) {
+	withMember(t, func(r rig) {
+		r = r.withUsers("shop")
+		r.grant("shop", append(shopPrefixes(), hostrecord.AddressPrefix)...)
+		c := r.member.Login(r.T, "shop")
+		open := r.follow(c, baseTopic)
+		// Each write makes a claim the youngest.
+		for i, step := range []struct{ ns, name, want string }{
+			{"secret", "pay", ""},
+			{"shop", "a", ""},
+			{"shop", "b", ""},
+			{"secret", "pay", "a"},
+			{"shop", "a", "b"},
+			{"shop", "b", ""},
+		} {
+			r.put(discovery.ServiceKey(step.ns, step.name), (&discovery.Service{Aliases: []string{"payments"}}).Encode())
+			must(r, open.sync())
+			for _, f := range []*replica{open, r.follow(c, baseTopic)} {
+				var got string
+				for key := range f.topics[baseTopic].records {
+					if key.Kind == follow.Alias {
+						got += key.Svc
+					}
+				}
+				if got != step.want {
+					r.Errorf("step %d: the alias is claimed by %q, want %q", i, got, step.want)
+				}
+			}
+		}
+	})
+}
+
 func TestCallerSeesOnlyWhatItMayRead(t *testing.T) {
 	withMember(t, func(r rig) {
 		shop, in := service("shop", "web"), instance("shop", "web", "a")
@@ -43,8 +95,7 @@ func TestCallerSeesOnlyWhatItMayRead(t *testing.T) {
 		r.put(linkstate.Key("eu", in.Ref().InstanceKey()), in.Encode())
 		r = r.withUsers("local", "shop", "nobody")
 		r.grant("local", discovery.Prefix)
-		r.grant("shop", discovery.NodeOverrideKey(""), discovery.SuspectMark, discovery.Prefix+"inst/shop/",
-			discovery.Prefix+"health/shop/", discovery.Prefix+"ovr/shop/", discovery.Prefix+"svc/shop/")
+		r.grant("shop", append(shopPrefixes(), hostrecord.AddressPrefix)...)
 
 		node, farNames := follow.Topic{Kind: follow.NodeTopic, Name: in.Node}, follow.Topic{Kind: follow.NamesTopic, DC: "eu"}
 		topics := []follow.Topic{baseTopic, shop, web, node, farNames}
@@ -57,7 +108,7 @@ func TestCallerSeesOnlyWhatItMayRead(t *testing.T) {
 		}{
 			{name: "root", records: []int{5, 3, 2, 3, 1}, hostAddr: "192.0.2.9"},
 			{name: "local", records: []int{4, 2, 2, 3, denied}, hostAddr: "192.0.2.9"},
-			{name: "shop", records: []int{2, 2, denied, denied, denied}},
+			{name: "shop", records: []int{2, 2, denied, denied, denied}, hostAddr: "192.0.2.9"},
 		}
 		for i := range users {
 			users[i].f = r.follow(r.member.Login(r.T, users[i].name), topics...)

@@ -25,8 +25,9 @@ type differ struct {
 	byTopic  map[*topic]*delta
 	scratch  []byte
 
-	old, now site            // the data centre being compared
-	moved    map[string]bool // its nodes whose addresses have changed
+	old, now site                // the data centre being compared
+	moved    map[string]bool     // its nodes whose addresses have changed
+	claims   map[follow.Key]bool // its claims to aliases that have been compared
 }
 
 // diff returns the deltas of the topics that the function variants returns. Its cost does not
@@ -45,7 +46,7 @@ func diff(old, now *view, changed changeSet, variants func(follow.Topic) []*topi
 }
 
 func (d *differ) compareSites(old, now site, changed changeSet) {
-	d.old, d.now, d.moved = old, now, nil
+	d.old, d.now, d.moved, d.claims = old, now, nil, nil
 	services := changed.services
 	for node := range changed.nodes {
 		d.compare(old.topicsOfHost(node), now.topicsOfHost(node), func(s site) *follow.Record { return s.host(node) })
@@ -82,7 +83,13 @@ func (d *differ) compareService(n catalog.ServiceName) {
 		service := []follow.Topic{{Kind: follow.ServiceTopic, NS: n.NS, Name: n.Name}}
 		d.compare(service, service, func(s site) *follow.Record { return s.policy(s.Service(n.NS, n.Name)) })
 		for _, alias := range aliasesOf(old, now) {
-			d.compare(base, base, func(s site) *follow.Record { return s.alias(s.Service(n.NS, n.Name), alias) })
+			d.compareClaim(n, alias)
+			// Some callers see only the holder's claim, and the alias may have changed hands.
+			for _, s := range []site{d.old, d.now} {
+				if holder, _, ok := s.AliasTarget(alias); ok {
+					d.compareClaim(holder, alias)
+				}
+			}
 		}
 	}
 	for as, bs := membersOf(old), membersOf(now); len(as)+len(bs) > 0; {
@@ -104,6 +111,19 @@ func (d *differ) compareService(n catalog.ServiceName) {
 		names := []follow.Topic{{Kind: follow.NamesTopic, DC: d.now.dc}}
 		d.compare(names, names, func(s site) *follow.Record { return s.name(s.Service(n.NS, n.Name)) })
 	}
+}
+
+// compareClaim compares a service's claim to an alias, unless that has been done.
+func (d *differ) compareClaim(n catalog.ServiceName, alias string) {
+	key := follow.Key{NS: n.NS, Svc: n.Name, ID: alias}
+	if d.claims[key] {
+		return
+	}
+	if d.claims == nil {
+		d.claims = map[follow.Key]bool{}
+	}
+	d.claims[key] = true
+	d.compare(base, base, func(s site) *follow.Record { return s.alias(s.Service(n.NS, n.Name), alias) })
 }
 
 func (d *differ) compareInstances(a, b *catalog.InstanceView) {
@@ -153,7 +173,7 @@ func (d *differ) compareRecords(was, is []follow.Topic, old, now func() *follow.
 
 // replace adds the replacement of a record to the delta of t. Either record may be nil.
 func (d *differ) replace(t *topic, old, now *follow.Record) {
-	old, now = t.access.filter(old), t.access.filter(now)
+	old, now = t.access.filter(d.old, old), t.access.filter(d.now, now)
 	var oldHash, newHash uint64
 	b := d.scratch[:0]
 	if old != nil {

@@ -79,14 +79,13 @@ func (v *view) site(dc string) site {
 func (v *view) records(t *topic) iter.Seq[*follow.Record] {
 	return func(yield func(*follow.Record) bool) {
 		more := true
-		emit := func(r *follow.Record) {
-			if r = t.access.filter(r); more && r != nil {
-				more = yield(r)
-			}
-		}
 		for _, s := range v.sites {
 			if everywhere := t.name.Kind == follow.BaseTopic || t.name.Kind == follow.ServiceTopic; everywhere || s.dc == t.name.DC {
-				s.records(t.name, emit)
+				s.records(t.name, func(r *follow.Record) {
+					if r = t.access.filter(s, r); more && r != nil {
+						more = yield(r)
+					}
+				})
 			}
 		}
 	}

@@ -81,9 +81,13 @@ func (s *Stream) recv() (Frame, error) {
 	var whole []byte
 	for more := true; more; {
 		s.watchdog.Reset(Silence)
+		began := time.Now()
 		var m wrapperspb.BytesValue
 		if err := s.conn.RecvMsg(&m); err != nil {
 			return Frame{}, err
+		}
+		if time.Since(began) > Silence {
+			return Frame{}, ErrSilent // the process was suspended, so the message may be old
 		}
 		piece := m.GetValue()
 		switch {

@@ -84,10 +84,19 @@ func (f *Feed) Staleness() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	age := time.Since(f.mu.confirmed)
-	if f.mu.ok() && age <= max(3*f.cfg.PingInterval, minSilence) {
+	if f.mu.ok() && age <= f.maxSilence() {
 		return 0
 	}
 	return max(age, 1)
+}
+
+func (f *Feed) maxSilence() time.Duration { return max(3*f.cfg.PingInterval, minSilence) }
+
+// suspendedLocked reports whether the feed has had neither a confirmation nor an error for too
+// long, as after a suspension of the process. What the watch then receives may have waited in the
+// socket for any length of time, so only a ping can confirm the mirror.
+func (f *Feed) suspendedLocked() bool {
+	return f.mu.ok() && time.Since(f.mu.confirmed) > f.maxSilence()
 }
 
 // Err returns the error that keeps the mirror from being current, or nil if none is known.
@@ -116,7 +125,7 @@ func (f *Feed) lastConfirmed() time.Time {
 func (f *Feed) recordResponse() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.mu.target == 0 {
+	if f.mu.target == 0 && !f.suspendedLocked() {
 		f.mu.confirm(time.Now())
 	}
 }
@@ -145,6 +154,10 @@ func (f *Feed) askForBeats(ctx context.Context) context.Context {
 // recordBeat treats a beat as the result of a ping. The watch is about to report rev as progress.
 func (f *Feed) recordBeat(rev int64) {
 	f.mu.Lock()
+	if f.suspendedLocked() {
+		f.mu.Unlock()
+		return
+	}
 	before := f.mu.freshness
 	f.mu.beatAt = time.Now()
 	f.mu.Unlock()

@@ -46,6 +46,8 @@ func (d *diskCache) mergeDue() bool {
 }
 
 // mergeAtClose leaves all keys in the base file, which is all that earlier releases read.
+//
+//nolint:contextcheck // the feed's context has ended
 func (d *diskCache) mergeAtClose() {
 	if d.copy == nil || d.copy.Merged() {
 		return

@@ -13,8 +13,11 @@ import (
 
 const (
 	defaultTimeout = 5 * time.Second
-	// connectTimeout bounds one connection attempt, handshakes included.
-	connectTimeout = 3 * time.Second
+	// connectTimeout bounds the opening of a socket, and handshakeTimeout the whole connection
+	// attempt. A member that accepts connections but is slow to complete them may be overloaded.
+	// Starting again would waste its work, and calls try the other members meanwhile.
+	connectTimeout   = 3 * time.Second
+	handshakeTimeout = 20 * time.Second
 )
 
 // Config configures a [Client]. Only Endpoints is required.

@@ -1,11 +1,16 @@
 package sdk_test
 
 import (
+	"context"
+	"net"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/sdk"
 )
 
 // If a client misses the notification that its connection is ready, it waits until a timer fires.
@@ -24,6 +29,39 @@ func TestTheFirstCallStartsAsSoonAsTheConnectionIsReady(t *testing.T) {
 				t.Fatalf("the first call of client %d waited %v", i, waited)
 			}
 			c.Close()
+		}
+	})
+}
+
+// A slowConn delays its first read, like the connection to an overloaded member.
+type slowConn struct {
+	net.Conn
+	first sync.Once
+}
+
+func (c *slowConn) Read(p []byte) (int, error) {
+	c.first.Do(func() { time.Sleep(8 * time.Second) })
+	return c.Conn.Read(p)
+}
+
+func TestASlowHandshakeIsNotStartedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := membertest.Open(t)
+		var dials atomic.Int32
+		c, err := sdk.Open(t.Context(), sdk.Config{
+			Endpoints: []string{"member:1"}, Timeout: time.Minute,
+			Dial: func(ctx context.Context, addr string) (net.Conn, error) {
+				dials.Add(1)
+				conn, err := m.Dial(ctx, addr)
+				return &slowConn{Conn: conn}, err
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		if _, err := c.Get(t.Context(), "k"); err != nil || dials.Load() != 1 {
+			t.Errorf("got %v after %d connection attempts", err, dials.Load())
 		}
 	})
 }

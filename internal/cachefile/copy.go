@@ -150,6 +150,8 @@ func (c *Copy) Append(rev int64, at time.Time, changes []sdk.Event) error {
 func (c *Copy) Sync() error { return c.journal.Sync() }
 
 // Merge folds the journal into the base. If it fails, the files still hold the same keys.
+//
+//nolint:contextcheck // a merge in the background always finishes
 func (c *Copy) Merge() error { return c.MergeContext(context.Background()) }
 
 // MergeContext is like Merge, but gives up if ctx ends before all keys have been written.

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -167,7 +168,9 @@ func TestFailoverRequiresLocalPolicy(t *testing.T) {
 		us.fail("u")
 		eu.failover(1, "eu", "us") // a policy in "eu" must not affect the readers in "us"
 		answers := func() string {
-			return fmt.Sprint(r.a("web.svc"), r.get("/v1/services/web").Body, r.get("/v1/services").Body, r.get("/v1/sd/prometheus").Body, r.send("web.svc", 1), r.lookup("web"))
+			all := fmt.Sprint(r.a("web.svc"), r.get("/v1/services/web").Body, r.get("/v1/services").Body, r.get("/v1/sd/prometheus").Body, r.send("web.svc", 1), r.lookup("web"))
+			// The link's writes advance the store's revision, which the catalog may learn at any time.
+			return regexp.MustCompile(`"rev":\d+`).ReplaceAllString(all, "")
 		}
 		before, targets := answers(), r.get("/v1/sd/prometheus").Body
 		us.link(eu)

@@ -110,9 +110,10 @@ func TestStalledStreamsStayWithinTheBudgetAndSpareTheirConnection(t *testing.T) 
 				bystander := openWatch(t, c.conn)
 				bystander.create(&pb.WatchCreateRequest{Key: []byte("b")})
 				<-bystander.responses
-				ctx, leave := context.WithCancel(t.Context())
-				defer leave()
-				for range 30 {
+				leaves := make([]context.CancelFunc, 30)
+				for i := range leaves {
+					ctx, leave := context.WithCancel(t.Context())
+					leaves[i] = leave
 					c.stall(ctx, call.method, call.request)
 					synctest.Wait()
 				}
@@ -136,7 +137,13 @@ func TestStalledStreamsStayWithinTheBudgetAndSpareTheirConnection(t *testing.T) 
 				if r := <-bystander.responses; len(r.GetEvents()) != 1 {
 					t.Errorf("after the resets, another stream of the connection got %v", r)
 				}
-				leave()
+				// Leave one at a time, because each departure lets a waiting stream send. If gRPC gets
+				// a message while it resets that stream, it drops the message without freeing it,
+				// and the charge lasts until the message's deadline.
+				for _, leave := range leaves {
+					leave()
+					synctest.Wait()
+				}
 				c.expectEmpty()
 			})
 		})

@@ -26,6 +26,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // store is a small in-memory Source that keeps past revisions.
 type store struct {
+	lease    int64 // the lease of the keys that txn writes
 	mu       sync.Mutex
 	rev      int64
 	kvs      map[string]sdk.KV
@@ -52,7 +53,7 @@ func (s *store) txn(puts map[string]string, deletes ...string) {
 	}
 	sort.Strings(keys)
 	for _, k := range keys {
-		kv := sdk.KV{Key: k, Value: []byte(puts[k]), ModRevision: s.rev}
+		kv := sdk.KV{Key: k, Value: []byte(puts[k]), Lease: s.lease, ModRevision: s.rev}
 		s.kvs[k] = kv
 		b.Events = append(b.Events, sdk.Event{Type: sdk.Put, KV: kv})
 	}
@@ -388,12 +389,9 @@ func TestInstancesOfASuspectLeaseAreServedAndMarked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		held := func(id string, lease int64) {
+			s.set(func(s *store) { s.lease = lease })
 			s.txn(join(func() (string, string) { return inst("default", "web", id, "h1") }))
-			s.set(func(s *store) {
-				last := s.history[len(s.history)-1].Events
-				last[0].KV.Lease = lease
-				s.kvs[last[0].KV.Key] = last[0].KV
-			})
+			s.set(func(s *store) { s.lease = 0 })
 		}
 		held("a", 0xa)
 		held("b", 0xb)

@@ -182,6 +182,7 @@ func TestClonedClusterGetsItsOwnTimeline(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(f *fixture) {
 				f.start().stop()
+				time.Sleep(time.Second) // timelines of the same second sort by their random suffix
 				clone := f.member.Clone(f.T)
 				slow := &store{memory: f.store.memory}
 				if pause == 0 {

@@ -72,7 +72,7 @@ type retainedEntry struct {
 	Since  time.Time `json:"since"`
 }
 
-// usedContent is what the file holds.
+// usedContent is the decoded content of the file.
 type usedContent struct {
 	head    usedEntry // without Topics
 	rev     int64

@@ -19,7 +19,7 @@ import (
 // An item is a decoded record of a topic. It is immutable.
 type item struct {
 	follow.Key
-	raw string // the encoded record, which is what the file stores
+	raw string // the encoded record, as stored in the file
 	// content is a hash of the record without its revision and its host's address.
 	content uint64
 	// host describes the record's host, or the host of the record's instance. Its Addr is empty if

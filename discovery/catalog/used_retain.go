@@ -15,7 +15,7 @@ import (
 // always comes from the snapshot that it serves, whether that is partial or whole: a topic inherits
 // from it with its first state in a history, and the whole copy with each listing.
 
-// An estate is what a served snapshot leaves to its successor.
+// An estate is a served snapshot whose instances and hosts the next snapshot may retain.
 type estate struct {
 	served *Snapshot
 	// whole has the local instances and hosts of served in the form of a whole copy.
@@ -25,7 +25,7 @@ type estate struct {
 	replaced bool
 }
 
-// estateOf returns what served, which may be nil, leaves to a successor in the given history. It
+// estateOf returns the estate of served, which may be nil, for a snapshot of the given history. It
 // returns nil if that is nothing.
 func estateOf(served *Snapshot, history string) *estate {
 	if served == nil {

@@ -153,7 +153,7 @@ func (u *follower) wholeErr() error {
 func (u *follower) askWhole() {
 	if c := u.wholeCatalog(); c != nil {
 		c.feed.Ask()
-		if u.c.publishing.TryLock() { // whoever holds the lock does the same
+		if u.c.publishing.TryLock() { // otherwise the lock's holder calls serve
 			u.serve(Change{})
 			u.c.publishing.Unlock()
 		}

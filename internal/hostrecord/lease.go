@@ -14,7 +14,7 @@ type Lease struct {
 	// of that process.
 	FormerNode string
 	FormerID   int64
-	// Revisions is what the last renewal revealed about the host's keys.
+	// Revisions holds the revisions of the host's keys, as reported by the last renewal.
 	Revisions Revisions
 }
 

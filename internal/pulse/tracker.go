@@ -20,7 +20,7 @@ type Tracker struct {
 	changed chan struct{}
 }
 
-// State is what a Tracker knows.
+// State holds the latest stamp that a Tracker has received.
 type State struct {
 	Stamp
 	// Epoch identifies the cluster that sent the stamp.

@@ -17,7 +17,7 @@ type Permit interface {
 	Readable(r interval.Range) []interval.Range
 }
 
-// An access is what a caller may read of the registry. It is immutable.
+// An access lists the parts of the registry that a caller may read. It is immutable.
 type access struct {
 	far   bool // all replicas of other data centres
 	whole bool // the whole local registry

@@ -13,7 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/follow"
 )
 
-// Member is what a hub needs from its member. Except in Revision, each context is that of a stream.
+// Member provides a hub with revisions and permissions. Except in Revision, each context belongs to
+// a stream.
 type Member interface {
 	// Revision returns the store's revision from a linearizable read.
 	Revision(ctx context.Context) (int64, error)

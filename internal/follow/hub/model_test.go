@@ -26,7 +26,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// The model is a whole copy of the registry, listed anew for each comparison. Two followers must
+// The model is a whole copy of the registry, listed again for each comparison. Two followers must
 // have exactly its content after random writes, subscriptions, reconnects and restarts.
 func TestFollowersMatchTheModel(t *testing.T) {
 	t.Parallel()

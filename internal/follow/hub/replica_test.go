@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/follow/hub"
 )
 
-// A state is what a client knows of one topic.
+// A state is a client's copy of one topic.
 type state struct {
 	records map[follow.Key]follow.Record
 	digest  uint64

@@ -50,7 +50,7 @@
 //
 // # Cost
 //
-// By default, a Balancer caches the whole registry, at about 2 KiB per instance, so use one per
+// By default, a Balancer caches the whole registry, at about 1 KiB per instance, so use one per
 // process. Requests cause no calls to the store. If Config.Follow is catalog.FollowUsed, it caches
 // only the services that it is asked for and those in Config.Services, and the first request for a
 // service subscribes to it. A Balancer is safe for concurrent use.

@@ -26,7 +26,7 @@ type estate struct {
 }
 
 // estateOf returns the estate of served, which may be nil, for a snapshot of the given history. It
-// returns nil if that is nothing.
+// returns nil if there is nothing to retain.
 func estateOf(served *Snapshot, history string) *estate {
 	if served == nil {
 		return nil

@@ -126,6 +126,8 @@ func TestFailoverReplacesDownAndJoinsItsCause(t *testing.T) {
 		m.put(linkstate.Key("eu", string(op.KeyBytes())), string(op.ValueBytes()))
 	}
 	confirm(time.Now())
+	// The catalog receives policies and replicas on separate watches, so wait until it has both.
+	m.awaitProblems("service_failed_over/mail", "service_failed_over/remote", "service_failed_over/web")
 	m.put(hostrecord.HostKey("h7"), string(hostrecord.Encode(hostrecord.Host{Lost: time.Now(), Services: []string{"mail"}})))
 	found := m.awaitProblems("host_lost/h7", "service_failed_over/remote", "service_failed_over/web")
 	if found[0].Problem.Args["remote"] != "mail" || found[2].DC != "eu" || !strings.Contains(found[2].Cause.Text, "no database") {

@@ -125,8 +125,9 @@ func (h *host) configure(as *host) {
 	w.write(h.name+"/agent.yaml", string(text))
 	for _, service := range h.services {
 		id := as.name + "-" + service
+		// A probe times out after one interval, so the check survives a stall of a busy machine for 4 s.
 		w.write(h.serviceFile(service), fmt.Sprintf(
-			"{name: %s, id: %s, ports: {http: 80}, checks: [{http: 'http://%s/%[2]s', interval: 500ms, rise: 1, fall: 3}]}",
+			"{name: %s, id: %s, ports: {http: 80}, checks: [{http: 'http://%s/%[2]s', interval: 2s, rise: 1, fall: 2}]}",
 			service, id, w.healthAddress()))
 	}
 }

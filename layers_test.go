@@ -24,7 +24,7 @@ const utilities = `
 	internal/agefile internal/atomicfile internal/backupstatus internal/binding internal/blob internal/budget/... internal/certclock internal/certmetric internal/clientenv internal/clientinfo
 	internal/ctxutil internal/dialopt internal/enroll/... internal/fairshare internal/follow internal/historyid internal/rangedigest
 	internal/hostrecord internal/hostrule internal/housekeeping internal/httpx internal/profile internal/pulse
-	internal/idleticker internal/interval internal/moment internal/openapi internal/parse internal/pbwire
+	internal/idleticker internal/interval internal/logbudget internal/moment internal/openapi internal/parse internal/pbwire
 	internal/redact internal/relayed internal/relaylimit internal/release internal/reserve internal/retry internal/signin
 	internal/simbug internal/socket internal/termescape internal/textfile internal/vfs
 	internal/waitkey internal/yamlfile`

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/internal/idleticker"
+	"github.com/musterhq/muster/internal/logbudget"
 	"github.com/musterhq/muster/internal/retry"
 )
 
@@ -41,6 +42,8 @@ type portMux struct {
 	turns      *access.Turnstile
 	ticker     *idleticker.Ticker
 	slots      chan struct{} // semaphore with one slot per connection
+	handshakes chan struct{} // semaphore; see handshakeTurns
+	rejections logbudget.Budget
 	grpc, http *connQueue
 	// Closed once the gRPC server is ready; if nil, connections do not wait for it.
 	serving  chan struct{}
@@ -64,8 +67,8 @@ type portMux struct {
 func newPortMux(log *slog.Logger, maxConns int, addr net.Addr, received, sent prometheus.Counter) *portMux {
 	m := &portMux{
 		log: log, slots: make(chan struct{}, maxConns), timeout: sniffTimeout,
-		turns: access.NewTurnstile(),
-		grpc:  newConnQueue(addr), http: newConnQueue(addr), received: received, sent: sent,
+		turns: access.NewTurnstile(), handshakes: make(chan struct{}, handshakeTurns),
+		grpc: newConnQueue(addr), http: newConnQueue(addr), received: received, sent: sent,
 	}
 	m.mu.sniffing = map[net.Conn]struct{}{}
 	m.hosts.conns = map[netip.Addr]int{}
@@ -111,8 +114,10 @@ func (m *portMux) accept(lis net.Listener, protos protocols) {
 		backoff.Reset()
 		host := hostOf(conn)
 		if err := m.acquireSlot(host); err != nil {
-			m.log.Warn("rejected connection on client endpoint", "remote-addr", conn.RemoteAddr().String(),
-				"error", err, "limit", cap(m.slots))
+			if m.rejections.Spend(time.Now()) {
+				m.log.Warn("rejected connection on client endpoint", "remote-addr", conn.RemoteAddr().String(),
+					"error", err, "limit", cap(m.slots))
+			}
 			conn.Close()
 			continue
 		}
@@ -140,7 +145,7 @@ func (m *portMux) route(c *clientConn, protos protocols) {
 	m.untrack(c)
 	if err != nil {
 		logf := m.log.Debug // usually a health probe, a silent client or a port scanner
-		if errors.As(err, new(handshakeError)) {
+		if errors.As(err, new(handshakeError)) && m.rejections.Spend(time.Now()) {
 			logf = m.log.Warn
 		}
 		logf("rejected connection on client endpoint", "remote-addr", c.RemoteAddr().String(), "error", err)

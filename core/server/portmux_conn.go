@@ -16,6 +16,8 @@ type clientConn struct {
 	mux    *portMux
 	host   netip.Addr
 	closed sync.Once
+	// hasTurn is set only during the TLS handshake, when a single goroutine uses the connection.
+	hasTurn bool
 }
 
 func (c *clientConn) Read(b []byte) (int, error) {
@@ -28,6 +30,7 @@ func (c *clientConn) Read(b []byte) (int, error) {
 }
 
 func (c *clientConn) Write(b []byte) (int, error) {
+	c.endTurn()
 	n, err := c.Conn.Write(b)
 	if n > 0 {
 		c.mux.sent.Add(float64(n))

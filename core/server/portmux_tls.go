@@ -3,7 +3,7 @@ package server
 import (
 	"context"
 	"crypto/tls"
-	"net"
+	"errors"
 	"slices"
 	"time"
 
@@ -31,10 +31,14 @@ type enrollServer interface {
 
 // handshake performs the TLS handshake on c. If the client asks for enrollment, it also returns the
 // server that must receive the connection. Such a client's certificate has not been verified.
-func (m *muxTLS) handshake(c net.Conn, timeout time.Duration) (t *tls.Conn, enroller enrollServer, err error) {
+func (m *muxTLS) handshake(c *clientConn, timeout time.Duration) (t *tls.Conn, enroller enrollServer, err error) {
+	defer c.endTurn()
 	t = tls.Server(c, &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (_ *tls.Config, err error) {
+			if err := c.awaitTurn(); err != nil {
+				return nil, err
+			}
 			if slices.Contains(hello.SupportedProtos, enroll.Protocol) {
 				if enroller, err = m.enrollment(); err != nil {
 					return nil, err
@@ -49,7 +53,9 @@ func (m *muxTLS) handshake(c net.Conn, timeout time.Duration) (t *tls.Conn, enro
 	if err := t.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return nil, nil, err
 	}
-	if err := t.Handshake(); err != nil {
+	if err := t.Handshake(); errors.Is(err, errAbandoned) {
+		return nil, nil, err
+	} else if err != nil {
 		return nil, nil, handshakeError{pki.Explain(err)}
 	}
 	return t, enroller, t.SetDeadline(time.Time{})

@@ -1,3 +1,3 @@
 // Package socket reduces the cost of mostly idle connections. [Buffered] saves memory, and [Direct]
-// saves thread wake-ups.
+// saves thread wake-ups. [PeerClosed] avoids work for a client that has left.
 package socket

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/tap"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/logbudget"
 )
 
 func TestTapRejectsWritesWhenOverloaded(t *testing.T) {
@@ -120,15 +121,15 @@ func TestTapRejectionThrottlesConnection(t *testing.T) {
 }
 
 func TestSlowRequestsAreLoggedUpToABudget(t *testing.T) {
-	var b logBudget
+	var b logbudget.Budget
 	now := time.Unix(1000, 0)
 	n := 0
 	for i := range 1000 {
-		if b.spend(now.Add(time.Duration(i) * time.Millisecond)) {
+		if b.Spend(now.Add(time.Duration(i) * time.Millisecond)) {
 			n++
 		}
 	}
-	if n != logsPerSecond || !b.spend(now.Add(time.Second)) {
-		t.Errorf("%d lines in a second, want %d, and more in the next", n, logsPerSecond)
+	if n != logbudget.PerSecond || !b.Spend(now.Add(time.Second)) {
+		t.Errorf("%d lines in a second, want %d, and more in the next", n, logbudget.PerSecond)
 	}
 }

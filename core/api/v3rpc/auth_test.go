@@ -27,6 +27,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/logbudget"
 )
 
 // authFixture is a server with the users root, alice (who may read and write a/…) and bob (who has
@@ -407,11 +408,11 @@ func TestDeniedAdminCallLogIsRateLimited(t *testing.T) {
 		conn, _ := serve(t, newFakeNode(t, machine.Config{}), func(cfg *Config) {
 			cfg.Authorizer, cfg.Logger = access.New(&fakeUsers{}), slog.New(slog.NewTextHandler(log, nil))
 		})
-		for range logsPerSecond + 1 {
+		for range logbudget.PerSecond + 1 {
 			_, err := pb.NewMaintenanceClient(conn).Hash(t.Context(), &pb.HashRequest{})
 			sameStatus(t, err, rpctypes.ErrGRPCUserEmpty)
 		}
-		if n := strings.Count(log.String(), "refused a call"); n != logsPerSecond {
+		if n := strings.Count(log.String(), "refused a call"); n != logbudget.PerSecond {
 			t.Errorf("%d refusals are logged", n)
 		}
 	})

@@ -28,7 +28,7 @@ import (
 // authentication is disabled.
 func (g *guard) authorize(ctx context.Context, m *method) (context.Context, error) {
 	ctx, err := g.authorizeWith(ctx, m.Access, usesLastKnown(m.full))
-	if err != nil && (m.Access == access.Admin || m.Access == access.Backup) && g.logged.spend(time.Now()) {
+	if err != nil && (m.Access == access.Admin || m.Access == access.Backup) && g.logged.Spend(time.Now()) {
 		message := "refused a call that requires the root role"
 		if m.Access == access.Backup {
 			message += " or the role " + auth.BackupRole

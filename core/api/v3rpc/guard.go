@@ -6,7 +6,6 @@ import (
 	"context"
 	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
@@ -19,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/reqstats"
+	"github.com/musterhq/muster/internal/logbudget"
 )
 
 // A guard applies what is common to all calls: the access table, the rules for learners and for
@@ -34,7 +34,7 @@ type guard struct {
 	warnAfter  time.Duration
 	streams    streamSet
 	admission  *admission
-	logged     logBudget
+	logged     logbudget.Budget
 	traces     *traces // nil if tracing is disabled
 	meter      reqstats.Meter
 	watches    sync.Map // maps each open client *watch.Stream to its context
@@ -165,23 +165,10 @@ func (g *guard) finish(ctx context.Context, m *method, start time.Time, err erro
 	m.done(err, took)
 	if took > g.warnAfter && g.warnAfter > 0 {
 		g.metrics.slow.Inc()
-		if g.logged.spend(start.Add(took)) {
+		if g.logged.Spend(start.Add(took)) {
 			g.logSlow(ctx, m, start, took, err)
 		}
 	}
-}
-
-// A logBudget limits the rate of log messages that many requests could trigger at the same time.
-// Otherwise logging would slow an overloaded member further. Metrics still count every occurrence.
-type logBudget struct{ second, spent atomic.Int64 }
-
-const logsPerSecond = 20
-
-func (b *logBudget) spend(now time.Time) bool {
-	if s := now.Unix(); b.second.Swap(s) != s {
-		b.spent.Store(0)
-	}
-	return b.spent.Add(1) <= logsPerSecond
 }
 
 // logSlow logs etcd's "request stats" line. It omits the request's content, which may be secret and

@@ -1,0 +1,44 @@
+package server
+
+import (
+	"errors"
+	"runtime"
+	"time"
+
+	"github.com/musterhq/muster/internal/socket"
+)
+
+// handshakeTurns is the number of TLS handshakes that may compute their first reply at a time. If
+// thousands of hosts reconnect, unlimited handshakes would delay raft and the established
+// connections. Those would then time out and add to the handshakes.
+const handshakeTurns = 8
+
+var errAbandoned = errors.New("the client left while its handshake was waiting")
+
+// awaitTurn is called when a ClientHello has arrived. It waits until the member has time to answer.
+// The turn ends at the next write, so a slow client cannot hold it.
+func (c *clientConn) awaitTurn() error {
+	select {
+	case c.mux.handshakes <- struct{}{}:
+	case <-c.mux.grpc.done:
+		return errAbandoned
+	}
+	c.hasTurn = true
+	// A turn never blocks. Without yielding, each handshake would end its turn before the next one
+	// asked for it, and all of them would wait in the scheduler's queue ahead of other work.
+	runtime.Gosched()
+	if socket.PeerClosed(c.Conn) {
+		return errAbandoned
+	}
+	// The wait is not the client's fault. The new deadline is generous, because closing the
+	// connection now would waste the member's work.
+	return c.SetDeadline(time.Now().Add(2 * c.mux.timeout))
+}
+
+// endTurn ends the handshake's turn, if it has one.
+func (c *clientConn) endTurn() {
+	if c.hasTurn {
+		c.hasTurn = false
+		<-c.mux.handshakes
+	}
+}

@@ -1,0 +1,63 @@
+package server
+
+import (
+	"crypto/tls"
+	"io"
+	"net"
+	"testing"
+)
+
+// clientHello returns the first flight of a TLS handshake.
+func clientHello(t *testing.T) []byte {
+	t.Helper()
+	near, far := net.Pipe()
+	done := make(chan error)
+	go func() { done <- tls.Client(near, &tls.Config{ServerName: "localhost"}).HandshakeContext(t.Context()) }()
+	hello := make([]byte, 16<<10)
+	n, err := far.Read(hello)
+	far.Close()
+	if <-done; err != nil {
+		t.Fatal(err)
+	}
+	return hello[:n]
+}
+
+func TestHandshakesTakeTurns(t *testing.T) {
+	t.Parallel()
+	cfg, _ := testConfig(t)
+	cfg.ListenClientURLs, cfg.TLS = []string{"https://127.0.0.1:0"}, certificates(t)
+	s, hello := openReady(t, cfg), clientHello(t)
+	greet := func() *net.TCPConn {
+		c := dial(t, s.listeners.client[0].Addr().String())
+		if _, err := c.Write(hello); err != nil {
+			t.Fatal(err)
+		}
+		return c.(*net.TCPConn)
+	}
+	answered := func(c net.Conn) bool {
+		var first [1]byte
+		_, err := io.ReadFull(c, first[:])
+		return err == nil && first[0] == tlsRecord
+	}
+
+	for i := range 2 * handshakeTurns {
+		if !answered(greet()) {
+			t.Fatalf("no answer while %d clients stall in their handshakes", i)
+		}
+	}
+
+	for range handshakeTurns {
+		s.mux.handshakes <- struct{}{}
+	}
+	gone, patient := greet(), greet()
+	if err := gone.CloseWrite(); err != nil {
+		t.Fatal(err)
+	}
+	<-s.mux.handshakes
+	if answered(gone) {
+		t.Error("the member computed a handshake for a client that had left")
+	}
+	if !answered(patient) {
+		t.Error("a waiting client did not get the free turn")
+	}
+}

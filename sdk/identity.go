@@ -134,14 +134,27 @@ func (f *failover) rejectedHistory(ctx context.Context, m *member, e *binding.Ep
 // member. Without this check, a member that does not support history IDs would execute a call meant
 // for another cluster.
 func (f *failover) verifyMember(ctx context.Context, m *member, token string) error {
-	e := f.binding.Current()
-	if s := m.identity.Load(); s != nil && s.epoch == e || !e.Known() && !f.strict() {
+	needed := func(e *binding.Epoch) bool {
+		s := m.identity.Load()
+		return (s == nil || s.epoch != e) && (e.Known() || f.strict())
+	}
+	if !needed(f.binding.Current()) {
 		return nil
 	}
 	probing, cancelBound := f.withDefaultTimeout(ctx)
 	defer cancelBound()
 	probing, cancelShare := f.withAttemptTimeout(probing)
 	defer cancelShare()
+	select {
+	case m.verifying <- struct{}{}:
+		defer func() { <-m.verifying }()
+	case <-probing.Done():
+		return status.FromContextError(probing.Err()).Err()
+	}
+	e := f.binding.Current()
+	if !needed(e) {
+		return nil
+	}
 	a, err := m.probe(probing, token)
 	switch code := status.Code(err); {
 	case err == nil && a.Known():

@@ -24,8 +24,8 @@ const (
 	batchSize     = 64
 	batchInterval = time.Millisecond
 
-	// authInterval is the least time between two announcements of the authorization epoch, which
-	// changes whenever a host enrolls.
+	// authInterval is the least time between two announcements of the authorization epoch, so that
+	// a series of changes to users and roles does not wake every follower each time.
 	authInterval = time.Second
 )
 

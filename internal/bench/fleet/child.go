@@ -84,6 +84,15 @@ func (c *child) stop(signal syscall.Signal) {
 	<-exited
 }
 
+// signal sends a signal if the process is running.
+func (c *child) signal(signal syscall.Signal) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.cmd != nil {
+		_ = c.cmd.Process.Signal(signal) // this fails only if it has exited
+	}
+}
+
 // pid returns 0 if the process is not running.
 func (c *child) pid() int {
 	c.mu.Lock()

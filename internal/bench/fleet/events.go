@@ -77,6 +77,39 @@ func (f *fleet) killLeader(ctx context.Context) error {
 	return f.members.revive(ctx)
 }
 
+// freezeTime is longer than every timeout after which a host drops its connection.
+const freezeTime = 15 * time.Second
+
+// freezeMembers stops all members for a while, as a stall of their hypervisor or network would. All
+// hosts then reconnect at once.
+func (f *fleet) freezeMembers(ctx context.Context) error {
+	const what = "all members frozen for 15 s"
+	if err := f.pauseGC(ctx, f.garbage<<20); err != nil {
+		return err
+	}
+	signalAll := func(signal syscall.Signal) {
+		for _, m := range f.members.list {
+			m.signal(signal)
+		}
+	}
+	return f.withLeases(ctx, what, 0, func() (*window, error) {
+		return f.measure(ctx, freezeTime+f.leaseWait, func() error {
+			signalAll(syscall.SIGSTOP)
+			err := sleep(ctx, freezeTime)
+			signalAll(syscall.SIGCONT)
+			if err != nil {
+				return err
+			}
+			thawed := time.Now()
+			if err := f.settle(ctx); err != nil {
+				return err
+			}
+			f.report.add(plain(what+": time until all hosts are current", time.Since(thawed).Seconds(), "s"))
+			return sleep(ctx, time.Until(thawed.Add(f.leaseWait)))
+		})
+	})
+}
+
 // changeRole changes a role that no host has, during the ordinary workload.
 func (f *fleet) changeRole(ctx context.Context) error {
 	const what = "role changed"

@@ -222,6 +222,8 @@ func (f *fleet) addShard(ctx context.Context) error {
 	if err := f.runInCopy(s.child, roleGenerator); err != nil {
 		return err
 	}
+	// Real hosts have their own processors, so they cannot take CPU time away from the members.
+	s.args = append([]string{"nice", "-n", "10"}, s.args...)
 	path := filepath.Join(f.lightDir, s.name)
 	l, err := new(net.ListenConfig).Listen(ctx, "unix", path)
 	if err != nil {
@@ -250,8 +252,20 @@ func (f *fleet) addShard(ctx context.Context) error {
 
 func (f *fleet) shardOf(host int) *shard { return f.shards[host/f.shardSize] }
 
-// addLight starts light clients until the fleet has the given size.
+// addLight starts light clients until the fleet has the given size. They ask for their services only
+// once all have registered, which spares the machine a delivery for each instance and follower.
 func (f *fleet) addLight(ctx context.Context, size, atOnce int) error {
+	hosts := span(f.hosts, size)
+	if err := f.startLight(ctx, size, atOnce, func(int) []service { return nil }); err != nil {
+		return err
+	}
+	return each(ctx, hosts, atOnce, func(host int) error {
+		return f.shardOf(host).call(ctx, "Follow", hostSpec{Host: host, Used: servicesUsedBy(host, size), Wait: startTimeout}, &none{})
+	})
+}
+
+// startLight is like addLight, but each client asks for the services that used returns as it starts.
+func (f *fleet) startLight(ctx context.Context, size, atOnce int, used func(host int) []service) error {
 	for len(f.shards)*f.shardSize < size {
 		if err := f.addShard(ctx); err != nil {
 			return err
@@ -265,7 +279,7 @@ func (f *fleet) addLight(ctx context.Context, size, atOnce int) error {
 	return f.forLight(ctx, "started", hosts, atOnce, "Start", func(host int) any {
 		return hostSpec{
 			Host: host, Args: f.agentFlags(hostName(host), hostAddr(host), f.lightDir, f.follow), Checks: f.checks,
-			Used: servicesUsedBy(host, size), Wait: startTimeout,
+			Used: used(host), Wait: startTimeout,
 		}
 	})
 }

@@ -145,9 +145,8 @@ func (g *generator) Follow(spec hostSpec, _ *none) error {
 		return fmt.Errorf("%s is not running", hostName(spec.Host))
 	}
 	h.spec.Used = append(h.spec.Used, spec.Used...)
-	ctx, cancel := context.WithTimeout(context.Background(), spec.Wait)
-	defer cancel()
-	return h.require(ctx)
+	// A single request may fail while the host moves to another member.
+	return poll(context.Background(), spec.Wait, 100*time.Millisecond, h.require)
 }
 
 // Begin tracks the scheduled changes, and makes those that belong to this generator's hosts.
@@ -242,7 +241,7 @@ func (g *generator) Pause(allowance int64, _ *none) error { //nolint:unparam // 
 }
 
 // generatorGCPercent applies while the fleet grows.
-const generatorGCPercent = 50
+const generatorGCPercent = 150
 
 // Collections returns the number of garbage collections so far.
 func (*generator) Collections(_ none, n *int) error { //nolint:unparam // net/rpc needs the result

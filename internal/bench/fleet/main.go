@@ -31,7 +31,7 @@ const followAll = "all"
 var (
 	partNames  = []string{"check", "fleet", "passwords", "consul"}
 	parts      = map[string]func(context.Context, *options) error{"check": runCheck, "fleet": runFleet, "passwords": runPasswords, "consul": runConsul}
-	phaseNames = []string{"baseline", "churn", "common", "large", "whole-disk", "download", "idle", "leader", "role", "restart", "vanish", "members"}
+	phaseNames = []string{"baseline", "churn", "common", "large", "whole-disk", "download", "idle", "leader", "freeze", "role", "restart", "vanish", "members"}
 )
 
 type options struct {
@@ -45,6 +45,7 @@ type options struct {
 	checks                  bool
 
 	agents, passwordHosts, largeFollowers int
+	fill                                  int
 	shardSize, atOnce, restartAtOnce      int
 	garbage                               int64 // in MiB
 
@@ -58,6 +59,7 @@ func (o *options) declare(f *pflag.FlagSet) {
 	f.SortFlags = false
 	f.StringSliceVar(&o.parts, "parts", partNames, "parts to run")
 	f.IntSliceVar(&o.sizes, "sizes", []int{1000, 3000, 10_000}, "numbers of hosts through which the fleet grows")
+	f.IntVar(&o.fill, "fill", 10_000, "after the last size, register the instances of this many hosts in all, without running the rest")
 	f.StringSliceVar(&o.phases, "phases", phaseNames, "phases of the parts fleet and passwords to run")
 	f.StringVar(&o.follow, "follow", "used", "mode of the hosts: used, or all, which fits only a few hundred hosts")
 	f.Float64Var(&o.rate, "rate", 100, "changes per second")
@@ -74,9 +76,9 @@ func (o *options) declare(f *pflag.FlagSet) {
 	f.DurationVar(&o.leaseWait, "lease-wait", 35*time.Second, "how long an event is observed; a lost lease shows only after its 30 s")
 	f.DurationVar(&o.patience, "patience", 30*time.Second, "wait after a phase, beyond which a delivery counts as missing")
 	f.DurationVar(&o.tokenTTL, "token-ttl", 30*time.Second, "the members' --auth-token-ttl in the part passwords")
-	f.IntVar(&o.atOnce, "at-once", 24, "number of hosts that start at a time while the fleet grows")
+	f.IntVar(&o.atOnce, "at-once", 8, "number of hosts that start at a time while the fleet grows")
 	f.IntVar(&o.restartAtOnce, "restart-at-once", 200, "number of light clients that restart at a time")
-	f.IntVar(&o.shardSize, "shard-size", 500, "number of hosts per generator process")
+	f.IntVar(&o.shardSize, "shard-size", 125, "number of hosts per generator process")
 	f.Int64Var(&o.garbage, "garbage", 3500, "MiB of garbage that the generators may accumulate together while latencies are measured")
 	f.StringVar(&o.profiles, "profiles", "", "directory for each phase's CPU and heap profiles of the members, agents and a generator")
 	f.StringVar(&o.muster, "muster", "bin/muster", "path of the muster binary")
@@ -95,8 +97,8 @@ func (o *options) validate() error {
 		}
 	}
 	switch {
-	case len(o.sizes) == 0 || !slices.IsSorted(o.sizes) || min(o.sizes[0], o.passwordHosts) < baselineHosts || slices.Max(o.sizes) > 60_000:
-		return fmt.Errorf("--sizes must rise, and it and --password-hosts must be between %d and 60000", baselineHosts)
+	case len(o.sizes) == 0 || !slices.IsSorted(o.sizes) || min(o.sizes[0], o.passwordHosts) < baselineHosts || max(slices.Max(o.sizes), o.fill) > 60_000:
+		return fmt.Errorf("--sizes must rise, it and --password-hosts must be between %d and 60000, and --fill at most 60000", baselineHosts)
 	case o.agents < 1 || o.agents >= baselineHosts:
 		return fmt.Errorf("--agents must be between 1 and %d", baselineHosts-1)
 	case o.follow != followAll && o.follow != "used":

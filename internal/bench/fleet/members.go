@@ -33,7 +33,12 @@ type members struct {
 	http        *http.Client
 	meter       meter
 	caFile      string
-	lease       int64 // of the instances that the driver registers
+	started     time.Time
+	checks      bool  // the instances of hosts have health records
+	lease       int64 // of the special services' instances
+	// hostLeases holds the leases of the hosts whose instances the driver registers. It is written
+	// only between measurements.
+	hostLeases map[int]int64
 }
 
 type member struct {
@@ -45,7 +50,7 @@ type member struct {
 
 // startMembers starts the fleet's cluster. Each member gets the given flags.
 func (f *fleet) startMembers(ctx context.Context, flags ...string) error {
-	c := &members{binary: f.muster, dir: f.dir, meter: meter{requests: map[string]float64{}}}
+	c := &members{binary: f.muster, dir: f.dir, started: time.Now(), checks: f.checks, meter: meter{requests: map[string]float64{}}}
 	f.members = c
 	for i := range 3 {
 		addrs, err := f.reserve(2)
@@ -163,15 +168,28 @@ func (c *members) token(ctx context.Context, name string, flags ...string) (stri
 
 // register registers or changes instances that no agent maintains.
 func (c *members) register(ctx context.Context, versions truth) error {
-	var list []discovery.Registration
+	byLease := map[int64][]discovery.Registration{}
 	for i, version := range versions {
 		node, addr := externalHost(i)
-		list = append(list, discovery.Registration{Instance: discovery.Instance{
+		r := discovery.Registration{Instance: discovery.Instance{
 			Svc: i.Service.String(), ID: i.id(), Node: node, Tags: []string{"v2"},
 			Endpoints: []discovery.Endpoint{{Name: "http", Addr: addr, Port: uint32(i.port(version))}},
-		}})
+		}}
+		lease, isHost := c.hostLeases[i.host()]
+		if !isHost {
+			lease = c.lease
+		} else if c.checks {
+			r.Health = &discovery.Health{Status: discovery.StatusPassing, SinceUnixMS: c.started.UnixMilli()}
+		}
+		byLease[lease] = append(byLease[lease], r)
 	}
-	return discovery.NewRegistry(discovery.RegistryConfig{Store: c.admin}).Register(ctx, c.lease, list...)
+	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: c.admin})
+	for lease, list := range byLease {
+		if err := registry.Register(ctx, lease, list...); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // externalHost returns the node and address of an instance that no agent maintains.

@@ -71,7 +71,8 @@ func (f *fleet) coldStart(ctx context.Context) error {
 		if err := f.addReal(ctx, nil); err != nil {
 			return err
 		}
-		if err := f.addLight(ctx, f.passwordHosts, f.passwordHosts); err != nil {
+		used := func(host int) []service { return servicesUsedBy(host, f.passwordHosts) }
+		if err := f.startLight(ctx, f.passwordHosts, f.passwordHosts, used); err != nil {
 			return err
 		}
 		return f.settle(ctx)

@@ -29,22 +29,32 @@ func runFleet(ctx context.Context, o *options) error {
 	if o.wants("baseline") {
 		r.run(ctx, "baseline", "memory", func() error { return g.measureBaseline(ctx) })
 	}
+	measurements := []phase{
+		{"churn", g.measureChurn},
+		{"common", g.measureCommon},
+		{"large", g.measureLarge},
+		{"whole-disk", g.measureWholeDisk},
+		{"download", g.measureDownload},
+		{"idle", g.measureIdle},
+	}
 	column := ""
 	for _, size := range o.sizes {
 		column = strconv.Itoa(size) + " hosts"
 		if !r.run(ctx, column, "grow", func() error { return g.grow(ctx, size) }) {
 			return nil
 		}
-		f.runPhases(ctx, column, []phase{
-			{"churn", g.measureChurn},
-			{"common", g.measureCommon},
-			{"large", g.measureLarge},
-			{"whole-disk", g.measureWholeDisk},
-			{"download", g.measureDownload},
-			{"idle", g.measureIdle},
-		})
+		f.runPhases(ctx, column, measurements)
 	}
-	f.runPhases(ctx, column, []phase{{"leader", f.killLeader}, {"role", f.changeRole}, {"restart", f.restartAgents}, {"vanish", f.loseHosts}})
+	if o.fill > f.hosts {
+		column += ", filled"
+		if !r.run(ctx, column, "fill", func() error { return g.fillRegistry(ctx) }) {
+			return nil
+		}
+		f.runPhases(ctx, column, measurements)
+	}
+	f.runPhases(ctx, column, []phase{
+		{"leader", f.killLeader}, {"freeze", f.freezeMembers}, {"role", f.changeRole}, {"restart", f.restartAgents}, {"vanish", f.loseHosts},
+	})
 	return nil
 }
 
@@ -97,7 +107,7 @@ func (g *growth) start(ctx context.Context) (err error) {
 // measureBaseline measures the agents' memory while their services change about as often as in the
 // largest fleet. A higher rate would inflate the baseline.
 func (g *growth) measureBaseline(ctx context.Context) error {
-	rate := g.rate * baselineHosts / float64(slices.Max(g.sizes))
+	rate := g.rate * baselineHosts / float64(max(slices.Max(g.sizes), g.fill))
 	if _, err := g.churn(ctx, g.churnTime, g.plan(rate, g.churnTime), nil); err != nil {
 		return err
 	}
@@ -171,7 +181,7 @@ func (g *growth) measureChurn(ctx context.Context) error {
 	}
 	// In a smaller fleet, the same rate changes each service more often.
 	writes := plain("agent's disk writes a day, mean", daily/1e6, "MB")
-	if g.hosts >= 10_000 {
+	if len(g.truth) >= firstInstance(10_000) {
 		writes = writes.atMost(100)
 	}
 	daily, err = dailyWrites(disks[len(g.real):], g.churnTime)

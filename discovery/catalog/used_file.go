@@ -214,11 +214,17 @@ type usedFile struct {
 		journal  *cachefile.Journal // nil if the base file must be written
 		baseSize int64
 		baseSum  [sha256.Size]byte
-		ended    bool // the last save is done, so the file may belong to another catalog
+		baseTime time.Time // the time in the base file
+		ended    bool      // the last save is done, so the file may belong to another catalog
 		// checked is when the files were last verified, and modified is the base file's modification
 		// time at that point.
 		checked, modified time.Time
 	}
+}
+
+// maxAge returns the age after which the file is no longer used.
+func (f *usedFile) maxAge() time.Duration {
+	return cmp.Or(max(f.u.c.cfg.MaxAge, 0), cache.DefaultMaxAge)
 }
 
 // read returns the content of the base file and its journal.
@@ -252,6 +258,7 @@ func (f *usedFile) read() (*usedContent, error) {
 	if err := apply(data[len(usedMagic):end], 0); err != nil {
 		return nil, err
 	}
+	f.mu.baseTime = c.head.Time
 	journal, err := cachefile.OpenJournal(f.path+cachefile.JournalSuffix, sum, apply)
 	if name := f.path + cachefile.JournalSuffix; errors.Is(err, cachefile.ErrUnusable) && os.Rename(name, name+usedAsideSuffix) == nil {
 		// The base alone is a complete earlier state, with its own time.
@@ -287,7 +294,7 @@ func (f *usedFile) load() {
 	}
 	past := func(t time.Time) time.Time { return slices.MinFunc([]time.Time{t, now}, time.Time.Compare) }
 	usable := c.cluster != nil && c.topics[Topic{kind: kindBase}].known
-	if limit := cmp.Or(max(u.c.cfg.MaxAge, 0), cache.DefaultMaxAge); usable && now.Sub(c.head.Time) > limit {
+	if limit := f.maxAge(); usable && now.Sub(c.head.Time) > limit {
 		// The file still says which topics to follow.
 		log.Warn("the cache file is too old to be used", "file", f.path, "time", c.head.Time, "limit", limit)
 		usable = false

@@ -82,6 +82,32 @@ func TestChangesAreAppendedAndDamageIsRejected(t *testing.T) {
 	})
 }
 
+func TestBaseFileIsCurrentAfterAStopAndNeverExpires(t *testing.T) {
+	inCluster(t, func(t *testing.T, h *followedCluster) {
+		base := h.cfg.File + ".used"
+		h.cfg.MaxAge = 4 * time.Minute
+		h.write("inst web/a 10.0.0.1:80")
+		h.start()
+		h.require(svc("web"))
+		h.pass(5 * time.Minute)
+		whileRunning, err := os.ReadFile(base)
+		h.must(err)
+		h.write("inst web/b 10.0.0.1:80")
+		h.pass(3 * time.Second)
+		h.disconnect()
+		h.c.Close()
+		h.must(os.RemoveAll(base + ".journal"))
+		h.start()
+		h.want("without the journal of a clean stop", "web[a b]", "web")
+
+		h.c.Close()
+		h.must(os.WriteFile(base, whileRunning, 0o600))
+		h.must(os.RemoveAll(base + ".journal"))
+		h.start()
+		h.want("without the journal of a quiet catalog", "web[a]", "web")
+	})
+}
+
 func TestFileDamagedWhileRunningIsWrittenAgain(t *testing.T) {
 	for _, suffix := range []string{".used", ".used.journal"} {
 		t.Run(suffix, func(t *testing.T) {

@@ -86,11 +86,16 @@ func (f *usedFile) save(end bool) {
 	}
 	entry, changed := c.encodeEntry(old)
 	later := c.head.Time.Sub(old.head.Time)
+	if end {
+		defer f.merge()
+	}
 	if touched := f.touched.Swap(false); !changed && !touched && f.mu.journal != nil && later < confirmEvery && (!end || later <= 0) {
 		return
 	}
 	var err error
-	if j := f.mu.journal; j == nil || j.Outgrown(f.mu.baseSize) || j.Append(entry) != nil {
+	// The base file is all that remains if the journal is damaged, so it must not expire.
+	aged := c.head.Time.Sub(f.mu.baseTime) > f.maxAge()/2
+	if j := f.mu.journal; j == nil || aged || j.Outgrown(f.mu.baseSize) || j.Append(entry) != nil {
 		err = f.rewrite(c)
 	} else if end {
 		err = j.Sync()
@@ -108,6 +113,13 @@ func (f *usedFile) save(end bool) {
 	}
 	f.mu.content = c
 	f.savedAt.Store(c.head.Time.Unix())
+}
+
+// merge moves the journal's entries into the base file. The caller must hold f.mu.
+func (f *usedFile) merge() {
+	if f.mu.journal != nil && f.mu.journal.Size() > 0 {
+		_ = f.rewrite(f.mu.content) // after a failure, the journal still has the entries
+	}
 }
 
 // intact reports whether the base file and the journal hold what was written to them. It reads them
@@ -150,6 +162,7 @@ func (f *usedFile) rewrite(c *usedContent) error {
 		return err
 	}
 	f.mu.journal, f.mu.baseSize, f.mu.baseSum = cachefile.NewJournal(f.path+cachefile.JournalSuffix, sum), int64(len(data)), sum
+	f.mu.baseTime = c.head.Time
 	return nil
 }
 

@@ -87,5 +87,10 @@ func (c counters) describeRequests(per float64) string {
 	return strings.Join(parts, ", ")
 }
 
+// listings returns the number of large prefixes and complete topics that the members have sent.
+func (c counters) listings() float64 {
+	return c.byMethod(callsMetric)["RangeStream"] + c[`muster_follow_updates_total{kind="complete"}`]
+}
+
 // hashes returns the number of passwords that the members have hashed.
 func (c counters) hashes() float64 { return c.sum("muster_server_password_hashes_total") }

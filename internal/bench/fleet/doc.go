@@ -11,12 +11,15 @@
 // A light client sends what an agent sends, but costs less CPU time and memory: it runs its local
 // checks only once a minute (see package housekeeping), and shares decoded instances with the other
 // clients in its process. Figures for an agent therefore come from the real agents alone.
+// Generators run at a lower priority than the real processes.
 //
 // # Parts
 //
 //   - check runs real agents and light clients against twin clusters, and compares their traffic.
-//   - fleet grows one fleet through the given sizes, and measures it at each. At the largest size it
-//     also kills the leader, changes a role, restarts all agents and loses a fifth of the hosts.
+//   - fleet grows one fleet through the given sizes, and measures it at each. With --fill, it then
+//     adds the instances of hosts that the machine cannot run, and measures again. Finally it kills
+//     the leader, freezes all members, changes a role, restarts all agents and loses a fifth of the
+//     hosts.
 //   - passwords counts the password hashes and lost leases of hosts that log in with passwords.
 //   - consul runs the same workload on Consul and Muster, with real agents only.
 //

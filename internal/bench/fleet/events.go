@@ -9,9 +9,9 @@ import (
 )
 
 // withLeases runs an event, and reports the leases that it has cost beyond the expected number. A
-// lease that is marked as suspect counts as lost.
+// lease that was marked as suspect counts as lost, even if it was renewed later.
 func (f *fleet) withLeases(ctx context.Context, what string, expected int, event func() (*window, error)) error {
-	before, err := f.members.healthyLeases(ctx)
+	before, rev, err := f.members.healthyLeases(ctx, 0)
 	if err != nil {
 		return err
 	}
@@ -19,7 +19,7 @@ func (f *fleet) withLeases(ctx context.Context, what string, expected int, event
 	if err != nil {
 		return err
 	}
-	after, err := f.members.healthyLeases(ctx)
+	after, _, err := f.members.healthyLeases(ctx, rev)
 	if err != nil {
 		return err
 	}
@@ -38,75 +38,62 @@ func (f *fleet) withLeases(ctx context.Context, what string, expected int, event
 	f.report.add(
 		plain(what+": leases lost", float64(lost-expected), "").atMost(0).during(w),
 		plain(what+": password hashes", w.counters.hashes(), ""),
-		plain(what+": listings per host", w.counters.byMethod(callsMetric)["RangeStream"]/hosts, ""),
+		plain(what+": listings and whole topics per host", w.counters.listings()/hosts, ""),
 		plain(what+": download per host", w.counters.sum(sentMetric)/hosts/1e3, "kB"),
 		plain(what+": CPU time of all members", w.serverCores()*w.length.Seconds(), "s"),
 	)
 	return nil
 }
 
-// killLeader kills the leader during the ordinary workload. A host counts as current once it has a
-// change of the common service that was made after the kill.
-func (f *fleet) killLeader(ctx context.Context) error {
-	const what = "leader killed"
-	leader, err := f.members.leader(ctx)
-	if err != nil {
-		return err
-	}
-	err = f.withLeases(ctx, what, 0, func() (*window, error) {
-		const delay = 300 * time.Millisecond // the leader must be dead before the change
+// measureOutage runs an outage during the ordinary workload. A host counts as current once it has a
+// change of the common service, which is made shortly after the outage has lasted for the given
+// time. The result counts from that time too.
+func (f *fleet) measureOutage(ctx context.Context, what string, length time.Duration, outage func() error) error {
+	return f.withLeases(ctx, what, 0, func() (*window, error) {
+		const delay = 300 * time.Millisecond // a killed member must be dead before the change
 		marker := f.planSpecial(commonService, time.Second)
-		marker[0].At = delay
-		r, err := f.churn(ctx, f.leaseWait, append(f.plan(f.rate, f.leaseWait), marker...), func() error { return f.members.stop(ctx, leader, syscall.SIGKILL) })
+		marker[0].At = length + delay
+		r, err := f.churn(ctx, length+f.leaseWait, append(f.plan(f.rate, length+f.leaseWait), marker...), outage)
 		if err != nil {
 			return nil, err
 		}
 		h, missing := r.latencies(commonService)
 		current := delay + h.Max()
 		if missing > 0 {
-			current = r.length + f.patience
+			current = f.leaseWait + f.patience
 			f.report.note("%d hosts have not become current", missing)
 		}
 		f.report.add(plain(what+": time until all hosts are current", current.Seconds(), "s").atMost(15).during(r.window))
 		f.reportLatency(what+": change", r, ordinary, 0)
 		return r.window, nil
 	})
+}
+
+// killLeader kills the leader, and restarts it after the measurement.
+func (f *fleet) killLeader(ctx context.Context) error {
+	leader, err := f.members.leader(ctx)
 	if err != nil {
+		return err
+	}
+	if err := f.measureOutage(ctx, "leader killed", 0, func() error { return f.members.stop(ctx, leader, syscall.SIGKILL) }); err != nil {
 		return err
 	}
 	return f.members.revive(ctx)
 }
 
-// freezeTime is longer than every timeout after which a host drops its connection.
-const freezeTime = 15 * time.Second
-
 // freezeMembers stops all members for a while, as a stall of their hypervisor or network would. All
 // hosts then reconnect at once.
 func (f *fleet) freezeMembers(ctx context.Context) error {
-	const what = "all members frozen for 15 s"
-	if err := f.pauseGC(ctx, f.garbage<<20); err != nil {
-		return err
-	}
+	const length = 15 * time.Second // longer than the time after which a host drops its connection
 	signalAll := func(signal syscall.Signal) {
 		for _, m := range f.members.list {
 			m.signal(signal)
 		}
 	}
-	return f.withLeases(ctx, what, 0, func() (*window, error) {
-		return f.measure(ctx, freezeTime+f.leaseWait, func() error {
-			signalAll(syscall.SIGSTOP)
-			err := sleep(ctx, freezeTime)
-			signalAll(syscall.SIGCONT)
-			if err != nil {
-				return err
-			}
-			thawed := time.Now()
-			if err := f.settle(ctx); err != nil {
-				return err
-			}
-			f.report.add(plain(what+": time until all hosts are current", time.Since(thawed).Seconds(), "s"))
-			return sleep(ctx, time.Until(thawed.Add(f.leaseWait)))
-		})
+	return f.measureOutage(ctx, "all members frozen for 15 s", length, func() error {
+		signalAll(syscall.SIGSTOP)
+		defer signalAll(syscall.SIGCONT)
+		return sleep(ctx, length)
 	})
 }
 
@@ -127,7 +114,10 @@ func (f *fleet) changeRole(ctx context.Context) error {
 
 // restartAgents restarts all real agents and light clients.
 func (f *fleet) restartAgents(ctx context.Context) error {
-	const what = "all agents restarted"
+	what := "all agents restarted"
+	if f.restartAtOnce < len(f.light) {
+		what += fmt.Sprintf(", %d at a time", f.restartAtOnce)
+	}
 	if err := f.pauseGC(ctx, 0); err != nil {
 		return err
 	}

@@ -3,11 +3,14 @@ package main
 import (
 	"context"
 	"time"
+
+	"github.com/musterhq/muster/discovery"
 )
 
 // fillRegistry registers the instances of the hosts from the fleet's size up to --fill, each host's
 // under a lease of its own. These hosts do not run, and the driver makes their share of the changes.
-// An agent then sees the same registry and the same changes as in the complete fleet.
+// An agent then sees the instances and the changes of the complete fleet. The members lack those
+// hosts' connections, subscriptions, identities and host records.
 func (g *growth) fillRegistry(ctx context.Context) error {
 	c, hosts := g.members, span(g.hosts, g.fill)
 	leases := make([]int64, g.fill)
@@ -42,4 +45,14 @@ func (g *growth) fillRegistry(ctx context.Context) error {
 		return err
 	}
 	return sleep(ctx, g.settleTime)
+}
+
+// imitateAgent adds the fields that an agent would have set.
+func (c *members) imitateAgent(r *discovery.Registration) {
+	r.Instance.Owner, r.Instance.Epoch, r.Instance.Source = r.Instance.Node, uint64(c.started.UnixMilli()), "flags"
+	if c.checks {
+		r.Health = &discovery.Health{
+			Status: discovery.StatusPassing, SinceUnixMS: c.started.UnixMilli(), Checks: map[string]discovery.Status{"ttl": discovery.StatusPassing},
+		}
+	}
 }

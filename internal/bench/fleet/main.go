@@ -59,7 +59,7 @@ func (o *options) declare(f *pflag.FlagSet) {
 	f.SortFlags = false
 	f.StringSliceVar(&o.parts, "parts", partNames, "parts to run")
 	f.IntSliceVar(&o.sizes, "sizes", []int{1000, 3000, 10_000}, "numbers of hosts through which the fleet grows")
-	f.IntVar(&o.fill, "fill", 10_000, "after the last size, register the instances of this many hosts in all, without running the rest")
+	f.IntVar(&o.fill, "fill", 0, "after the last size, register the instances of this many hosts in all, without running the rest")
 	f.StringSliceVar(&o.phases, "phases", phaseNames, "phases of the parts fleet and passwords to run")
 	f.StringVar(&o.follow, "follow", "used", "mode of the hosts: used, or all, which fits only a few hundred hosts")
 	f.Float64Var(&o.rate, "rate", 100, "changes per second")

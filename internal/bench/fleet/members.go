@@ -178,8 +178,8 @@ func (c *members) register(ctx context.Context, versions truth) error {
 		lease, isHost := c.hostLeases[i.host()]
 		if !isHost {
 			lease = c.lease
-		} else if c.checks {
-			r.Health = &discovery.Health{Status: discovery.StatusPassing, SinceUnixMS: c.started.UnixMilli()}
+		} else {
+			c.imitateAgent(&r)
 		}
 		byLease[lease] = append(byLease[lease], r)
 	}
@@ -270,25 +270,6 @@ func (c *members) compact(ctx context.Context) error {
 		return nil
 	}
 	return err
-}
-
-// healthyLeases returns the leases that have neither ended nor been marked as suspect.
-func (c *members) healthyLeases(ctx context.Context) (map[int64]bool, error) {
-	ids, err := c.admin.Leases(ctx)
-	if err != nil {
-		return nil, err
-	}
-	healthy := map[int64]bool{}
-	for _, id := range ids {
-		healthy[id] = true
-	}
-	suspects, err := c.admin.Get(ctx, discovery.SuspectMark, sdk.WithPrefix())
-	for _, kv := range suspects.KVs {
-		if id, ok := discovery.ParseSuspect(kv.Key); ok {
-			delete(healthy, id)
-		}
-	}
-	return healthy, err
 }
 
 // fetch makes an HTTP request, and returns the body of a successful response.

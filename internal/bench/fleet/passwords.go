@@ -82,7 +82,7 @@ func (f *fleet) coldStart(ctx context.Context) error {
 	}
 	f.report.describe(w)
 	f.report.note("requests per host: %s", w.counters.describeRequests(float64(f.hosts)))
-	leases, err := f.members.healthyLeases(ctx)
+	leases, _, err := f.members.healthyLeases(ctx, 1)
 	if err != nil {
 		return err
 	}

@@ -60,7 +60,7 @@ func (p *tlsPeers) track(nc *node.Config) {
 		conn, err := dial(ctx, url)
 		if t, ok := conn.(*tls.Conn); ok && err == nil {
 			p.add(t)
-			p.closeIfRetired(t) // a sweep may have run during the handshake
+			p.closeIfRetired(t, nil) // a sweep may have run during the handshake
 		}
 		return conn, err
 	}
@@ -80,11 +80,11 @@ func (p *tlsPeers) remove(ref weak.Pointer[tls.Conn]) {
 	delete(p.open, ref)
 }
 
-// closeIfRetired waits for a handshake in progress. A handshake that has not begun will use the
-// current CAs.
-func (p *tlsPeers) closeIfRetired(t *tls.Conn) {
+// closeIfRetired closes t unless a current CA or one of spared vouches for it. It waits for a
+// handshake in progress. A handshake that has not begun will use the current CAs.
+func (p *tlsPeers) closeIfRetired(t *tls.Conn, spared []*x509.Certificate) {
 	chains := t.ConnectionState().VerifiedChains
-	if len(chains) > 0 && !pki.Anchored(chains, p.id.Authorities()) && t.NetConn().Close() == nil {
+	if len(chains) > 0 && !pki.Anchored(chains, slices.Concat(p.id.Authorities(), spared)) && t.NetConn().Close() == nil {
 		p.log.Info("closed a peer connection", "reason", errRetiredCA, "remote-addr", t.RemoteAddr().String())
 	}
 }
@@ -110,7 +110,7 @@ func (p *tlsPeers) sweepPeers(ctx context.Context) {
 			if t := ref.Value(); t != nil {
 				wg.Go(func() { // a stalled handshake must not delay the others
 					if retry.Sleep(ctx, retirementGrace) {
-						p.closeIfRetired(t)
+						p.closeIfRetired(t, roots) // a CA that was retired meanwhile has its own grace
 					}
 				})
 			}

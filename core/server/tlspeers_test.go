@@ -86,7 +86,13 @@ func TestPeerConnectionsEndWithTheirCA(t *testing.T) {
 	incoming, outgoing, current := connect(removed, ownURL), connect(own, removedURL), connect(own, ownURL)
 
 	runtime.GC()
+	time.Sleep(retirementGrace / 3) // the first sweep's grace has begun, and must not count
+	retired := time.Now()
 	trust(next)
+	ended := func() bool { return !echoes(incoming) || !echoes(outgoing) }
+	if waitFor(t, ended, "a connection of the retired CA to end"); time.Since(retired) < retirementGrace {
+		t.Errorf("a connection ended %v after the retirement, want at least %v", time.Since(retired), retirementGrace)
+	}
 	waitFor(t, func() bool { return !echoes(incoming) && !echoes(outgoing) }, "the connections of the retired CA to end")
 	if !echoes(current) {
 		t.Error("a connection of the current CA has ended")

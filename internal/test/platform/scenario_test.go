@@ -259,8 +259,9 @@ func (w *world) pause(d time.Duration) {
 
 // poll calls try until it succeeds. If settleTime passes first, poll returns the last error of try.
 func (w *world) poll(try func() error) error {
-	for end := time.Now().Add(settleTime); ; w.pause(pollInterval) {
-		late := time.Now().After(end)
+	// Long waits are polled less often, to save CPU time.
+	for began := time.Now(); ; w.pause(pollInterval + min(time.Since(began)/8, 3*pollInterval)) {
+		late := time.Since(began) > settleTime
 		if err := try(); err == nil || late {
 			return err
 		}

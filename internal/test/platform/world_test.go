@@ -210,6 +210,8 @@ func (w *world) httpClient(config *tls.Config) *http.Client {
 	client := &http.Client{Transport: &http.Transport{
 		TLSClientConfig: config, MaxIdleConnsPerHost: 8, TLSHandshakeTimeout: requestTime,
 		DialContext: (&net.Dialer{Timeout: requestTime}).DialContext,
+		// Compressing the metrics would be a large part of the members' work.
+		DisableCompression: true,
 	}}
 	w.onClose(client.CloseIdleConnections)
 	return client

@@ -7,20 +7,22 @@ import (
 	"time"
 )
 
-// Poll calls try at once and then at every interval, until it returns nil. If the timeout expires
+// maxPollInterval limits how far Poll slows down. During a long wait, fast polling would take CPU
+// time from the processes that are being waited for.
+const maxPollInterval = 250 * time.Millisecond
+
+// Poll calls try until it returns nil, with pauses that start at interval. If the timeout expires
 // or ctx ends first, Poll returns the last error of try.
 func Poll(ctx context.Context, timeout, interval time.Duration, try func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
-	for {
+	for began := time.Now(); ; {
 		err := try()
 		if err == nil {
 			return nil
 		}
 		select {
-		case <-tick.C:
+		case <-time.After(max(interval, min(time.Since(began)/10, maxPollInterval))):
 		case <-ctx.Done():
 			return err
 		}

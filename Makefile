@@ -65,13 +65,15 @@ test-sim:
 EXTERNAL   = docs internal/cli/registrar internal/test/(e2e|chaos|backupchaos|platform|differential|ecosystem|agent)
 SEQUENTIAL = core/(auth|lease|machine|membership|replica|simtest|spec|wal) internal/(console|interval|yamlfile)
 RACE_PKGS  = $(shell $(GO) list $(PKGS) | grep -vx github.com/musterhq/muster | $(call except,$(EXTERNAL) $(SEQUENTIAL)))
+# bcrypt's cipher shares no memory, and takes seconds for each password if it is instrumented.
+RACE       = -race -gcflags=golang.org/x/crypto/blowfish=-race=false
 
 race: build ## Run the tests of concurrent packages under the race detector
-	CGO_ENABLED=1 MUSTER_TEST_SERVER="$(CURDIR)/$(BIN)/muster server --dns-listen=" $(GO) test -vet=off -race -p $(AT_ONCE) -short -timeout 15m $(RACE_PKGS)
+	CGO_ENABLED=1 MUSTER_TEST_SERVER="$(CURDIR)/$(BIN)/muster server --dns-listen=" $(GO) test -vet=off $(RACE) -p $(AT_ONCE) -short -timeout 15m $(RACE_PKGS)
 
 # Compiles what race needs into the build cache, without linking or running it.
 race-compile:
-	CGO_ENABLED=1 $(GO) list -race -export -test -deps $(RACE_PKGS) >/dev/null
+	CGO_ENABLED=1 $(GO) list $(RACE) -export -test -deps $(RACE_PKGS) >/dev/null
 
 lint: vet-laptops ## Run gofmt, golangci-lint and vet-laptops
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); exit 1; }

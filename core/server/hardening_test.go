@@ -147,6 +147,9 @@ func TestOversizedRequestIsRejectedBeforeItIsRead(t *testing.T) {
 
 // A small compressed request must not expand without limit (as in CVE-2025-11374).
 func TestDecompressedRequestSizeIsLimited(t *testing.T) {
+	if testing.Short() {
+		t.Skip("skipped with -short: tests a size, and is slow under the race detector")
+	}
 	cfg, _ := testConfig(t)
 	s := open(t, cfg)
 	bomb := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 64<<20)}
@@ -185,6 +188,9 @@ func TestRapidResetDoesNotBlockOtherClients(t *testing.T) {
 // The member limits the number of watchers but not their memory, so each watcher must use little
 // memory.
 func TestMemoryPerWatcherIsSmall(t *testing.T) {
+	if testing.Short() {
+		t.Skip("skipped with -short: tests a size, and is slow under the race detector")
+	}
 	const watchers, each = 100_000, 1 << 10 // a million watchers, the maximum, then use 1 GB
 	cfg, _ := testConfig(t)
 	s := open(t, cfg)

@@ -423,6 +423,9 @@ func TestAnInterruptedReplayReportsNoDamage(t *testing.T) {
 
 // This test is not parallel, because it measures the heap.
 func TestReplayFreesCompactedVersions(t *testing.T) {
+	if testing.Short() {
+		t.Skip("skipped with -short: tests a size, and is slow under the race detector")
+	}
 	h, value := replaytest.New(t), strings.Repeat("x", 64<<10)
 	h.Base()
 	for range 48 {

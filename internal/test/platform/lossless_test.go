@@ -102,4 +102,4 @@ func (w *world) mustHold(check func() error) {
 }
 
 // timeoutLines matches the heading and the timeouts in an error of world.ask or world.askDiagnosis.
-var timeoutLines = regexp.MustCompile(`(?m)^.*(answers are wrong:|deadline exceeded|i/o timeout|handshake timeout).*$`)
+var timeoutLines = regexp.MustCompile(`(?m)^.*(answers are wrong:|deadline exceeded|i/o timeout|handshake timeout|timed out waiting for a connection).*$`)

@@ -44,8 +44,9 @@ QUICK_PKGS = $(shell $(GO) list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImp
 quick: ## Run the fast unit tests, without real processes or long simulations
 	@$(GO) test -vet=off -count=1 -short -timeout 5m -p $(AT_ONCE) $(QUICK_PKGS)
 
-# The end-to-end tests take longest and mostly wait, so they start first.
-E2E_FIRST = awk '/internal\/test\/e2e$$/ { print; next } { rest = rest $$0 "\n" } END { printf "%s", rest }'
+# The end-to-end and ecosystem tests take longest and often wait, so they start first. The platform
+# test keeps two cores busy, so it runs alone.
+LONGEST_FIRST = awk '/internal\/test\/(e2e|ecosystem)$$/ { print; next } { rest = rest $$0 "\n" } END { printf "%s", rest }'
 
 # The simulator runs separately so that its report is printed. Vet is left to lint. Results are not
 # cached, because go test does not notice changes to the binary.
@@ -53,7 +54,8 @@ test-packages race: export MUSTER_E2E_BINARY = $(CURDIR)/$(BIN)/muster
 test: test-packages test-sim ## Run all tests, the fixed simulation seeds and the quick mutation tests
 
 test-packages: deps build
-	$(GO) test -vet=off -count=1 -timeout 20m -p $(AT_ONCE) $$($(GO) list $(PKGS) | grep -v /core/simtest | $(E2E_FIRST))
+	$(GO) test -vet=off -count=1 -timeout 20m -p $(AT_ONCE) $$($(GO) list $(PKGS) | $(call except,core/simtest internal/test/platform) | $(LONGEST_FIRST))
+	$(GO) test -vet=off -count=1 -timeout 20m ./internal/test/platform
 	$(GO) test -vet=off -count=1 -timeout 20m -tags simbugs -short -run 'TestMutants|TheModel' $(filter-out ./core/simtest,$(MODELS))
 
 test-sim:

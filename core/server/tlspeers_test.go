@@ -86,7 +86,8 @@ func TestPeerConnectionsEndWithTheirCA(t *testing.T) {
 	incoming, outgoing, current := connect(removed, ownURL), connect(own, removedURL), connect(own, ownURL)
 
 	runtime.GC()
-	time.Sleep(retirementGrace / 3) // the first sweep's grace has begun, and must not count
+	// The grace of the first sweep must not count towards that of the retirement.
+	time.Sleep(retirementGrace / 3) //nolint:forbidigo // a sweep that closes nothing cannot be observed
 	retired := time.Now()
 	trust(next)
 	ended := func() bool { return !echoes(incoming) || !echoes(outgoing) }

@@ -45,7 +45,12 @@ func servesAll(t *testing.T, c *sdk.Client) {
 	w := join(t, q, recipetest.Session(t, c))
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	time.AfterFunc(moment, func() { put(t, q, text("a"), text("a"), text("a")) })
+	stored := make(chan struct{})
+	defer func() { <-stored }() // the items may arrive before Put has returned
+	time.AfterFunc(moment, func() {
+		defer close(stored)
+		put(t, q, text("a"), text("a"), text("a"))
+	})
 	for range 3 {
 		item, err := w.Claim(ctx)
 		if err != nil || item.Attempt != 1 {

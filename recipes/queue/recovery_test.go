@@ -23,7 +23,6 @@ func TestWorkContinuesAfterARestoreToLowerRevisions(t *testing.T) {
 		for range 50 {
 			put(t, q, text("old"))
 		}
-		time.AfterFunc(time.Minute, func() { put(t, q, text("new")) })
 		done := make(chan error)
 		go func() {
 			done <- queue.Work(ctx, q, 1, func(_ context.Context, item *queue.Item) error {
@@ -35,6 +34,8 @@ func TestWorkContinuesAfterARestoreToLowerRevisions(t *testing.T) {
 		}()
 		pass(time.Second)
 		m.Replace(t, backup, restore.Options{})
+		pass(time.Minute)
+		put(t, q, text("new"))
 		if err := <-done; err != nil || is("the end", ctx.Err(), context.Canceled) != nil {
 			t.Errorf("the new item was not handled: %v, %v", err, ctx.Err())
 		}

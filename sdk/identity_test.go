@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -130,6 +132,39 @@ func TestClientStaysWithSurvivingCluster(t *testing.T) {
 		}
 		if r, err := c.Get(t.Context(), "k"); err != nil || r.Header.ClusterID != 0xa1 {
 			t.Errorf("got %+v, %v; want the answer of the other member", r.Header, err)
+		}
+	})
+}
+
+func TestConcurrentCallsShareOneIdentityProbe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := uint64(0xa1)
+		m := memberOf(&cluster)
+		var probes atomic.Int32
+		status := m.status
+		m.status = func() (*pb.StatusResponse, error) {
+			probes.Add(1)
+			time.Sleep(time.Millisecond) // lets all calls reach the probe
+			return status()
+		}
+		c := openFake(t, Config{}, m)
+		if _, err := c.Get(t.Context(), "k"); err != nil {
+			t.Fatal(err)
+		}
+		m.stop()
+		synctest.Wait()
+		m.start()
+		probes.Store(0)
+		var calls sync.WaitGroup
+		for range 20 {
+			calls.Go(func() {
+				if _, err := c.Put(t.Context(), "k", nil); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		if calls.Wait(); probes.Load() != 1 {
+			t.Errorf("20 calls on a new connection sent %d probes; want 1", probes.Load())
 		}
 	})
 }

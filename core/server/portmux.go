@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/fairshare"
 	"github.com/musterhq/muster/internal/idleticker"
 	"github.com/musterhq/muster/internal/logbudget"
 	"github.com/musterhq/muster/internal/retry"
@@ -41,8 +42,8 @@ type portMux struct {
 	tls        *muxTLS // nil without TLS
 	turns      *access.Turnstile
 	ticker     *idleticker.Ticker
-	slots      chan struct{} // semaphore with one slot per connection
-	handshakes chan struct{} // semaphore; see handshakeTurns
+	slots      chan struct{}   // semaphore with one slot per connection
+	handshakes *fairshare.Gate // keyed by host; see handshakeTurns
 	rejections logbudget.Budget
 	grpc, http *connQueue
 	// Closed once the gRPC server is ready; if nil, connections do not wait for it.
@@ -67,7 +68,7 @@ type portMux struct {
 func newPortMux(log *slog.Logger, maxConns int, addr net.Addr, received, sent prometheus.Counter) *portMux {
 	m := &portMux{
 		log: log, slots: make(chan struct{}, maxConns), timeout: sniffTimeout,
-		turns: access.NewTurnstile(), handshakes: make(chan struct{}, handshakeTurns),
+		turns: access.NewTurnstile(), handshakes: fairshare.NewGate(handshakeTurns),
 		grpc: newConnQueue(addr), http: newConnQueue(addr), received: received, sent: sent,
 	}
 	m.mu.sniffing = map[net.Conn]struct{}{}

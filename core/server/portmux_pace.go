@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"runtime"
 	"time"
@@ -16,11 +17,10 @@ const handshakeTurns = 8
 var errAbandoned = errors.New("the client left while its handshake was waiting")
 
 // awaitTurn is called when a ClientHello has arrived. It waits until the member has time to answer.
-// The turn ends at the next write, so a slow client cannot hold it.
-func (c *clientConn) awaitTurn() error {
-	select {
-	case c.mux.handshakes <- struct{}{}:
-	case <-c.mux.grpc.done:
+// Hosts take turns, so one host's many handshakes do not delay another's. The turn ends at the next
+// write, so a slow client cannot hold it.
+func (c *clientConn) awaitTurn(ctx context.Context) error {
+	if c.mux.handshakes.Enter(ctx, c.host.String()) != nil {
 		return errAbandoned
 	}
 	c.hasTurn = true
@@ -39,6 +39,6 @@ func (c *clientConn) awaitTurn() error {
 func (c *clientConn) endTurn() {
 	if c.hasTurn {
 		c.hasTurn = false
-		<-c.mux.handshakes
+		c.mux.handshakes.Leave(c.host.String())
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"testing"
+	"time"
 )
 
 // clientHello returns the first flight of a TLS handshake.
@@ -27,8 +28,17 @@ func TestHandshakesTakeTurns(t *testing.T) {
 	cfg, _ := testConfig(t)
 	cfg.ListenClientURLs, cfg.TLS = []string{"https://127.0.0.1:0"}, certificates(t)
 	s, hello := openReady(t, cfg), clientHello(t)
-	greet := func() *net.TCPConn {
-		c := dial(t, s.listeners.client[0].Addr().String())
+	const busy, other = "127.0.0.1", "127.0.0.2"
+	greet := func(host string) *net.TCPConn {
+		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(host)}}
+		c, err := d.DialContext(t.Context(), "tcp", s.listeners.client[0].Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.Close() })
+		if err := c.SetDeadline(time.Now().Add(time.Minute)); err != nil {
+			t.Fatal(err)
+		}
 		if _, err := c.Write(hello); err != nil {
 			t.Fatal(err)
 		}
@@ -41,19 +51,24 @@ func TestHandshakesTakeTurns(t *testing.T) {
 	}
 
 	for i := range 2 * handshakeTurns {
-		if !answered(greet()) {
+		if !answered(greet(busy)) {
 			t.Fatalf("no answer while %d clients stall in their handshakes", i)
 		}
 	}
 
 	for range handshakeTurns {
-		s.mux.handshakes <- struct{}{}
+		if err := s.mux.handshakes.Enter(t.Context(), busy); err != nil {
+			t.Fatal(err)
+		}
 	}
-	gone, patient := greet(), greet()
+	gone, patient := greet(busy), greet(busy)
 	if err := gone.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	<-s.mux.handshakes
+	if !answered(greet(other)) {
+		t.Error("a host got no answer while another host held all turns")
+	}
+	s.mux.handshakes.Leave(busy)
 	if answered(gone) {
 		t.Error("the member computed a handshake for a client that had left")
 	}

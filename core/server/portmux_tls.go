@@ -36,7 +36,7 @@ func (m *muxTLS) handshake(c *clientConn, timeout time.Duration) (t *tls.Conn, e
 	t = tls.Server(c, &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (_ *tls.Config, err error) {
-			if err := c.awaitTurn(); err != nil {
+			if err := c.awaitTurn(m.ctx); err != nil {
 				return nil, err
 			}
 			if slices.Contains(hello.SupportedProtos, enroll.Protocol) {

@@ -3,6 +3,7 @@ package fairshare
 import (
 	"context"
 	"slices"
+	"strconv"
 	"testing"
 	"testing/synctest"
 )
@@ -66,6 +67,34 @@ func TestASecondUserEntersAFullGateUpToAnEqualShare(t *testing.T) {
 		cancel()
 		if synctest.Wait(); g.Held() != 12 || len(g.users["bob"].waiting) != 0 {
 			t.Errorf("after the waiters gave up, %d slots are held", g.Held())
+		}
+	})
+}
+
+func TestUsersEnterAGateInOrderOfArrival(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := NewGate(1)
+		_ = g.Enter(t.Context(), "first")
+		impatient, cancel := context.WithCancel(t.Context())
+		var got, want []int
+		for i := range 100 {
+			ctx, user := impatient, strconv.Itoa(i)
+			if i%3 != 0 {
+				ctx, want = t.Context(), append(want, i)
+			}
+			go func() {
+				if g.Enter(ctx, user) == nil {
+					got = append(got, i)
+					g.Leave(user)
+				}
+			}()
+			synctest.Wait()
+		}
+		cancel()
+		synctest.Wait()
+		g.Leave("first")
+		if synctest.Wait(); !slices.Equal(got, want) || len(g.users)+len(g.ready) != 0 {
+			t.Errorf("got the order %v; %d users are left, and %d wait", got, len(g.users), len(g.ready))
 		}
 	})
 }

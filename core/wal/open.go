@@ -2,7 +2,6 @@ package wal
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -234,10 +233,11 @@ func (r *recovery) checkTail(seg *segment, end, watermark int64, seed uint32) er
 	return nil
 }
 
-// trimZeros returns b without its trailing zeros, skipping eight bytes at a time where possible.
+// trimZeros returns b without its trailing zeros, skipping a block at a time where possible.
 func trimZeros(b []byte) []byte {
-	for len(b) >= 8 && binary.NativeEndian.Uint64(b[len(b)-8:]) == 0 {
-		b = b[:len(b)-8]
+	var zeros [4096]byte
+	for bytes.HasSuffix(b, zeros[:]) {
+		b = b[:len(b)-len(zeros)]
 	}
 	return bytes.TrimRight(b, "\x00")
 }

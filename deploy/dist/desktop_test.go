@@ -10,6 +10,7 @@ import (
 )
 
 func TestDesktopArchivesAreReproducible(t *testing.T) {
+	t.Parallel()
 	for system, file := range map[string]string{"darwin": "*.tar.gz", "windows": "*.zip"} {
 		r, err := readRelease(binary)
 		if err != nil {

@@ -142,6 +142,7 @@ func packages(t *testing.T, pattern string) []string {
 }
 
 func TestTheDebianPackageInstallsStartsUpgradesWithDataAndIsPurged(t *testing.T) {
+	t.Parallel()
 	runIsolated(t, `
 install_() { chroot "$root" dpkg -i "$1"; }
 upgrade() { install_ "$1"; }
@@ -156,6 +157,7 @@ test ! -e "$root/etc/muster"
 }
 
 func TestTheRPMInstallsStartsUpgradesWithDataAndIsErased(t *testing.T) {
+	t.Parallel()
 	if _, err := exec.LookPath("rpm"); err != nil {
 		t.Skip("rpm isn't here")
 	}
@@ -200,6 +202,7 @@ func TestBuildIsReproducible(t *testing.T) {
 }
 
 func TestTheImageRunsAsItsUser(t *testing.T) {
+	t.Parallel()
 	root, c := unpackedImage(t)
 	if c.User != user {
 		t.Errorf("the user is %q", c.User)
@@ -214,6 +217,7 @@ test "$(inside /usr/bin/muster ctl put k v)" = OK
 
 // The test copies the image with skopeo, which reads every layer and checks its digest.
 func TestSkopeoReadsTheImageInBothForms(t *testing.T) {
+	t.Parallel()
 	for _, form := range []string{"docker-archive:", "oci-archive:"} {
 		if out, err := exec.Command("skopeo", "copy", form+only(t, made, "*-image.tar"), "dir:"+t.TempDir()).CombinedOutput(); err != nil {
 			t.Errorf("%s %v: %s", form, err, out)

@@ -211,7 +211,7 @@ func TestEachCommandHasAManualPage(t *testing.T) {
 			}
 		}
 	}
-	man, err := exec.LookPath("man")
+	groff, err := exec.LookPath("groff")
 	if err != nil || testing.Short() {
 		return
 	}
@@ -219,13 +219,13 @@ func TestEachCommandHasAManualPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Check the output, because the man program prints roff errors as warnings and still exits
-	// successfully.
-	cmd := exec.Command(man, append([]string{"--warnings", "--local-file", "--encoding=UTF-8"}, pages...)...)
-	cmd.Env = append(os.Environ(), "MANWIDTH=100", "LC_ALL=C.UTF-8")
+	// These are the options of `man --warnings` at 100 columns, but one process formats all pages.
+	// Check the output, because groff exits successfully after a warning.
+	cmd := exec.Command(groff, append([]string{"-k", "-t", "-man", "-Tutf8", "-wmac", "-rLL=97n", "-z"}, pages...)...)
+	cmd.Env = append(os.Environ(), "LC_ALL=C.UTF-8")
 	var complaints bytes.Buffer
 	cmd.Stderr = &complaints
 	if err := cmd.Run(); err != nil || complaints.Len() > 0 {
-		t.Errorf("man: %v\n%s", err, complaints.String())
+		t.Errorf("groff: %v\n%s", err, complaints.String())
 	}
 }

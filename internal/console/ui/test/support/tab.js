@@ -9,10 +9,11 @@ const read = (path) => readFileSync(new URL(path, import.meta.url), 'utf8')
 const chinese = { ...JSON.parse(read('../../src/locales/zh-CN.json')), ...JSON.parse(read('../../src/locales/actions.zh-CN.json')) }
 const axe = read('../../node_modules/axe-core/axe.min.js')
 
+// The headless shell has the same engine as the full browser, and needs less CPU time.
 const executablePath =
   process.env.CHROMIUM ??
-  process.env.PATH.split(delimiter)
-    .map((folder) => join(folder, 'chromium'))
+  ['chromium-headless-shell', 'chromium']
+    .flatMap((program) => process.env.PATH.split(delimiter).map((folder) => join(folder, program)))
     .find(existsSync)
 assert(executablePath, 'install chromium, or name its program in the variable CHROMIUM')
 

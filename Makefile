@@ -51,27 +51,41 @@ LONGEST_FIRST = awk '/internal\/test\/(e2e|ecosystem)$$/ { print; next } { rest 
 # The simulator runs separately so that its report is printed. Vet is left to lint. Results are not
 # cached, because go test does not notice changes to the binary.
 test-packages race: export MUSTER_E2E_BINARY = $(CURDIR)/$(BIN)/muster
-test: test-packages test-sim ## Run all tests, the fixed simulation seeds and the quick mutation tests
+test: test-packages test-sim ## Run all tests and the fixed simulation seeds; SKIP leaves out directories
 
 test-packages: deps build
-	$(GO) test -vet=off -count=1 -timeout 20m -p $(AT_ONCE) $$($(GO) list $(PKGS) | $(call except,core/simtest internal/test/platform) | $(LONGEST_FIRST))
+	$(GO) test -vet=off -count=1 -timeout 20m -p $(AT_ONCE) $$($(GO) list $(PKGS) | $(call except,core/simtest internal/test/platform $(SKIP)) | $(LONGEST_FIRST))
 	$(GO) test -vet=off -count=1 -timeout 20m ./internal/test/platform
-	$(GO) test -vet=off -count=1 -timeout 20m -tags simbugs -short -run 'TestMutants|TheModel' $(filter-out ./core/simtest,$(MODELS))
 
 test-sim:
 	set -o pipefail; $(GO) test -vet=off -count=1 -timeout 40m -v ./core/simtest | grep -vE '^ *(=== |--- PASS|PASS$$)|^time='
-	$(GO) test -vet=off -count=1 -timeout 40m -tags simbugs -short -run 'TestMutants|TheModel' ./core/simtest
 
 # The race detector has nothing to check in packages that only drive other processes, or whose
 # tests run the code on one goroutine. Remove a package from SEQUENTIAL when that changes.
 EXTERNAL   = docs internal/cli/registrar internal/test/(e2e|chaos|backupchaos|platform|differential|ecosystem|agent)
 SEQUENTIAL = core/(auth|lease|machine|membership|replica|simtest|spec|wal) internal/(console|interval|yamlfile)
-RACE_PKGS  = $(shell $(GO) list $(PKGS) | grep -vx github.com/musterhq/muster | $(call except,$(EXTERNAL) $(SEQUENTIAL)))
+CONCURRENT = $(shell $(GO) list $(PKGS) | grep -vx github.com/musterhq/muster | $(call except,$(EXTERNAL) $(SEQUENTIAL)))
+# These packages take most of the race run's time, in descending order. PART=0, 1 or 2 runs only
+# every third of them.
+COSTLY     = discovery/link recipes/queue internal/agent/etcdproxy internal/member core/api/v3rpc internal/agent \
+             recipes/httpapi registrar/consul core/server core/node core/issuer internal/backup \
+             core/mvcc internal/cli/ctl core/archive/replay core/api/v2http dnsserver discovery/httpapi \
+             discovery/catalog internal/follow/hub internal/bench/h2load
+OTHER_PARTS = $(if $(PART),$(shell printf '%s\n' $(COSTLY) | awk '(NR - 1) % 3 != $(PART)'))
+RACE_PKGS  = $(filter-out $(OTHER_PARTS:%=github.com/musterhq/muster/%),$(CONCURRENT))
 # bcrypt's cipher shares no memory, and takes seconds for each password if it is instrumented.
 RACE       = -race -gcflags=golang.org/x/crypto/blowfish=-race=false
 
-race: build ## Run the tests of concurrent packages under the race detector
-	CGO_ENABLED=1 MUSTER_TEST_SERVER="$(CURDIR)/$(BIN)/muster server --dns-listen=" $(GO) test -vet=off $(RACE) -p $(AT_ONCE) -short -timeout 15m $(RACE_PKGS)
+# By default, the detector sleeps for a second at exit, and remaps memory for each large allocation.
+race: export GORACE ?= atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
+race: build ## Run the tests of concurrent packages under the race detector (PART=0)
+	CGO_ENABLED=1 MUSTER_TEST_SERVER="$(CURDIR)/$(BIN)/muster server --dns-listen=" $(GO) test -vet=off $(RACE) -count=1 -p $(AT_ONCE) -short -timeout 15m $(RACE_PKGS)
+
+# Prints the directories whose tests all run, at full size, in every part of race. CI does not run
+# them a second time.
+SHORTENED = $(shell git grep -lE 'testing\.Short|testutil/modeltest|cluster\.Suite|go:build .*race' -- '*.go' | xargs dirname | sort -u)
+raced-in-full:
+	@echo $(filter-out $(COSTLY) $(SHORTENED),$(CONCURRENT:github.com/musterhq/muster/%=%))
 
 # Compiles what race needs into the build cache, without linking or running it.
 race-compile:
@@ -87,7 +101,7 @@ PORTABLE = ./cmd/muster ./internal/cli/ctl ./sdk/... ./recipes/... ./discovery/.
 vet-laptops: ## Vet the portable packages for macOS and Windows
 	for os in darwin windows; do GOOS=$$os $(GO) vet -gcflags='all=-N -l -dwarf=false' $(PORTABLE) || exit; done
 
-check: lint build test race ## Run lint, test and race, as CI does
+check: lint build test race mutants ## Run lint, test, race and mutants
 
 cluster: build ## Run three local members until Ctrl-C
 	@$(BIN)/muster server --help >/dev/null
@@ -121,6 +135,9 @@ MODELS = $(shell grep -rl --include='*_test.go' muster/internal/testutil/modelte
 models: ## Check random histories against the sequential models (TIME=5m)
 	$(GO) test $(MODELS) -run TheModel -count=1 -timeout 0 -args -models=$(TIME)
 	$(GO) test ./internal/agent/etcdproxy -run RandomHistories -count=1 -timeout 0 -args -histories 200
+
+mutants: ## Check that the models and the simulator find the known bugs that show quickly
+	$(GO) test -vet=off -count=1 -timeout 40m -tags simbugs -short -run 'TestMutants|TheModel' $(sort ./core/simtest $(MODELS))
 
 sim: ## Replay one simulation (SEED=42 ARGS='-members=3 -without=pause')
 	$(GO) test ./core/simtest -run TestSeed -v -count=1 -args -seed=$(SEED) $(ARGS)

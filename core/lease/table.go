@@ -169,13 +169,23 @@ func (v *TableView) KeysExceed(id int64, limit int) bool {
 	return limit < 0
 }
 
-func attachedTo(all *btree.BTreeG[attachment], id int64) (keys [][]byte) {
+func attachedTo(all *btree.BTreeG[attachment], id int64) [][]byte {
+	// Every renewal reads its lease's keys, so the copies share one allocation.
+	names, size := make([]string, 0, 64), 0
 	all.Ascend(attachment{id: id}, func(a attachment) bool {
 		if a.id != id {
 			return false
 		}
-		keys = append(keys, []byte(a.key))
+		names, size = append(names, a.key), size+len(a.key)
 		return true
 	})
+	if len(names) == 0 {
+		return nil
+	}
+	keys, rest := make([][]byte, len(names)), make([]byte, size)
+	for i, name := range names {
+		n := copy(rest, name)
+		keys[i], rest = rest[:n:n], rest[n:]
+	}
 	return keys
 }

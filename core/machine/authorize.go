@@ -116,6 +116,9 @@ func (p Permit) checkAttached(keys [][]byte, allowed func(key, end []byte) error
 // expiryEnd returns the end of the range that is deleted when key expires. It is nil unless the key
 // is a v2 directory.
 func (p Permit) expiryEnd(key []byte) []byte {
+	if !hasDirName(key) {
+		return nil // saves a lookup for each key of a lease
+	}
 	if r, ok := p.state.Get(key); ok {
 		return dirEnd(key, Origin(r.Origin()))
 	}

@@ -81,11 +81,14 @@ func readOrigin(m proto.Message, num protowire.Number) (o Origin) {
 
 // dirEnd returns the range end of a v2 directory's contents, or nil if key is not a directory.
 func dirEnd(key []byte, o Origin) []byte {
-	if o == 0 || len(key) < 2 || !bytes.HasSuffix(key, []byte("/")) {
+	if o == 0 || !hasDirName(key) {
 		return nil
 	}
 	return append(bytes.Clone(key[:len(key)-1]), '/'+1)
 }
+
+// hasDirName reports whether key has the form of a v2 directory's key.
+func hasDirName(key []byte) bool { return len(key) >= 2 && key[len(key)-1] == '/' }
 
 // OriginsSince is the feature level that introduced origins. Lower levels ignore them, so senders
 // must check the level first.

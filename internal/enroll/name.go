@@ -10,8 +10,12 @@ const maxName = 63
 
 // IsNodeName reports whether s is a valid node name, which is a lower-case DNS label.
 func IsNodeName(s string) bool {
-	return s != "" && len(s) <= maxName && s[0] != '-' && s[len(s)-1] != '-' &&
-		strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
+	for i := range len(s) {
+		if c := s[i]; (c < 'a' || c > 'z') && (c < '0' || c > '9') && c != '-' {
+			return false
+		}
+	}
+	return s != "" && len(s) <= maxName && s[0] != '-' && s[len(s)-1] != '-'
 }
 
 // CheckName returns an error unless an identity of kind k may have the name. An agent's name is a

@@ -120,6 +120,11 @@ func (h *Host) Governs(key []byte) bool {
 // CheckKey returns a Refusal if key belongs to a service that the host may not register.
 func (h *Host) CheckKey(key []byte) error {
 	_, ref := h.classify(key)
+	return h.checkService(ref)
+}
+
+// checkService is CheckKey for a reference that classify has returned.
+func (h *Host) checkService(ref []byte) error {
 	if ref == nil {
 		return nil
 	}

@@ -52,8 +52,9 @@ func (h *Host) CheckGrant(id int64) error {
 func (h *Host) CheckLease(store Store, id int64, keys [][]byte, checkOther func(key []byte) error) error {
 	own, hasInstance := h.Owns(id), false
 	for _, key := range keys {
-		err := h.CheckKey(key)
-		switch c, ref := h.classify(key); {
+		c, ref := h.classify(key)
+		err := h.checkService(ref)
+		switch {
 		case err != nil:
 		case c == instanceKey:
 			hasInstance = true

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/cachefile"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )
@@ -141,7 +142,7 @@ func Open(ctx context.Context, cfg Config) (*Catalog, error) {
 		return nil, fmt.Errorf("catalog: Config.Follow is %v: use FollowAll or FollowUsed", cfg.Follow)
 	case cfg.Follow == FollowUsed && cfg.Source != nil:
 		return nil, errors.New("catalog: FollowUsed cannot read from Config.Source: set only Config.Client")
-	case cfg.Follow == FollowUsed, cfg.AcceptPartial && cfg.Source == nil && cfg.File != "" && modifiedAfter(cfg.File+usedSuffix, cfg.File):
+	case cfg.Follow == FollowUsed, cfg.AcceptPartial && cfg.Source == nil && cfg.File != "" && modifiedAfter(cfg.File+cachefile.TopicsSuffix, cfg.File):
 		c.openFollower(ctx)
 	default:
 		if err := c.openFeed(ctx); err != nil {

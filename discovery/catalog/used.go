@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/cachefile"
 	"github.com/musterhq/muster/internal/follow"
 	"github.com/musterhq/muster/sdk/cache"
 )
@@ -82,7 +83,7 @@ func (c *Catalog) openFollower(ctx context.Context) {
 	u.mu.confirmed, u.mu.fallback = time.Now(), c.cfg.Follow == FollowAll
 	needsWhole := u.mu.fallback
 	if c.cfg.File != "" {
-		u.file = &usedFile{u: u, path: c.cfg.File + usedSuffix, readOnly: c.cfg.Follow == FollowAll}
+		u.file = &usedFile{u: u, path: c.cfg.File + cachefile.TopicsSuffix, readOnly: c.cfg.Follow == FollowAll}
 		u.file.load()
 		needsWhole = needsWhole || u.saved.Whole || !u.saved.AllUsed.IsZero() || modifiedAfter(c.cfg.File, u.file.path)
 	}

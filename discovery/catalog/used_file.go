@@ -19,19 +19,12 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// The followed topics are saved in a base file and a journal (see cachefile.Journal). The base file
-// consists of usedMagic, one entry and the SHA-256 of both. Each record of the journal is a further
-// entry. An entry is a usedEntry in JSON, a newline, and a follow.Frame with the changes since the
-// previous entry.
+// The followed topics are saved in a base file and a journal (see cachefile.TopicsBase). An entry is
+// a usedEntry in JSON, a newline, and a follow.Frame with the changes since the previous entry.
 
 const (
-	// usedSuffix is appended to Config.File to name the base file. Releases without FollowUsed never
-	// read it, so they cannot mistake it for the whole registry.
-	usedSuffix = ".used"
-	usedMagic  = "muster followed topics 1\n"
 	// usedAsideSuffix is appended to the name of an unusable file to move it out of the way.
 	usedAsideSuffix = ".unusable"
-	maxUsedFile     = 1 << 30
 
 	// saveDelay is how long changes are collected before they are appended.
 	saveDelay = 2 * time.Second
@@ -229,24 +222,9 @@ func (f *usedFile) maxAge() time.Duration {
 
 // read returns the content of the base file and its journal.
 func (f *usedFile) read() (*usedContent, error) {
-	info, err := os.Stat(f.path)
+	base, err := cachefile.ReadTopicsBase(f.path)
 	if err != nil {
 		return nil, err
-	}
-	if !info.Mode().IsRegular() || info.Size() > maxUsedFile {
-		return nil, fmt.Errorf("%w: it is not a cache file", cachefile.ErrUnusable)
-	}
-	data, err := os.ReadFile(f.path)
-	if err != nil {
-		return nil, err
-	}
-	end := len(data) - sha256.Size
-	if end < len(usedMagic) || !bytes.HasPrefix(data, []byte(usedMagic)) {
-		return nil, fmt.Errorf("%w: it is damaged, or was written by another release", cachefile.ErrUnusable)
-	}
-	sum := sha256.Sum256(data[:end])
-	if !bytes.Equal(sum[:], data[end:]) {
-		return nil, fmt.Errorf("%w: the file is damaged: its checksum is wrong", cachefile.ErrUnusable)
 	}
 	c := &usedContent{topics: map[Topic]savedTopic{}}
 	apply := func(entry []byte, _ int64) error {
@@ -255,11 +233,11 @@ func (f *usedFile) read() (*usedContent, error) {
 		}
 		return nil
 	}
-	if err := apply(data[len(usedMagic):end], 0); err != nil {
+	if err := apply(base.Entry(), 0); err != nil {
 		return nil, err
 	}
 	f.mu.baseTime = c.head.Time
-	journal, err := cachefile.OpenJournal(f.path+cachefile.JournalSuffix, sum, apply)
+	journal, err := cachefile.OpenJournal(f.path+cachefile.JournalSuffix, base.Sum(), apply)
 	if name := f.path + cachefile.JournalSuffix; errors.Is(err, cachefile.ErrUnusable) && os.Rename(name, name+usedAsideSuffix) == nil {
 		// The base alone is a complete earlier state, with its own time.
 		f.readErr, f.unusable = err, name
@@ -269,7 +247,7 @@ func (f *usedFile) read() (*usedContent, error) {
 	if err != nil {
 		return nil, err
 	}
-	f.mu.content, f.mu.journal, f.mu.baseSize, f.mu.baseSum = c, journal, info.Size(), sum
+	f.mu.content, f.mu.journal, f.mu.baseSize, f.mu.baseSum = c, journal, int64(len(base)), base.Sum()
 	return c, nil
 }
 

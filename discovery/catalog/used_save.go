@@ -1,8 +1,6 @@
 package catalog
 
 import (
-	"bytes"
-	"crypto/sha256"
 	"fmt"
 	"os"
 	"time"
@@ -135,8 +133,7 @@ func (f *usedFile) intact(end bool) bool {
 		return true
 	}
 	f.mu.checked, f.mu.modified = time.Now(), info.ModTime()
-	data, err := os.ReadFile(f.path)
-	if body, ok := bytes.CutSuffix(data, f.mu.baseSum[:]); err != nil || !ok || sha256.Sum256(body) != f.mu.baseSum {
+	if base, err := cachefile.ReadTopicsBase(f.path); err != nil || base.Sum() != f.mu.baseSum {
 		return false
 	}
 	j, err := cachefile.OpenJournal(f.path+cachefile.JournalSuffix, f.mu.baseSum, func([]byte, int64) error { return nil })
@@ -151,9 +148,7 @@ func fileExists(path string) bool {
 // rewrite replaces the base file and starts a new journal.
 func (f *usedFile) rewrite(c *usedContent) error {
 	entry, _ := c.encodeEntry(new(usedContent))
-	data := append([]byte(usedMagic), entry...)
-	sum := sha256.Sum256(data)
-	data = append(data, sum[:]...)
+	data := cachefile.NewTopicsBase(entry)
 	err := atomicfile.WriteFile(f.path, atomicfile.Options{}, data)
 	if cachefile.IsFull(err) && cachefile.DropJournal(f.path, int64(len(data))) {
 		err = atomicfile.WriteFile(f.path, atomicfile.Options{}, data)
@@ -161,7 +156,7 @@ func (f *usedFile) rewrite(c *usedContent) error {
 	if err != nil {
 		return err
 	}
-	f.mu.journal, f.mu.baseSize, f.mu.baseSum = cachefile.NewJournal(f.path+cachefile.JournalSuffix, sum), int64(len(data)), sum
+	f.mu.journal, f.mu.baseSize, f.mu.baseSum = cachefile.NewJournal(f.path+cachefile.JournalSuffix, data.Sum()), int64(len(data)), data.Sum()
 	f.mu.baseTime = c.head.Time
 	return nil
 }

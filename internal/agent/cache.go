@@ -17,6 +17,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
+// registryFile is the name of the copy of the registry in the data directory.
+const registryFile = "registry.copy"
+
 var (
 	errNotSynced = errors.New("the service index is not synced yet")
 	errTooOld    = errors.New("the service index is too old")
@@ -39,7 +42,7 @@ func (a *agent) catalog(ctx context.Context) (*catalog.Catalog, error) {
 		return c, nil
 	}
 	c, err := catalog.Open(ctx, catalog.Config{
-		Client: a.client, Logger: a.log, OnChange: a.cache.changed, File: a.cfg.path("registry.copy"), MaxAge: a.cfg.maxStale,
+		Client: a.client, Logger: a.log, OnChange: a.cache.changed, File: a.cfg.path(registryFile), MaxAge: a.cfg.maxStale,
 		Follow: a.cache.follow.scope, AcceptPartial: true,
 	})
 	if err != nil {

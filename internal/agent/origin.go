@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/cachefile"
+	"github.com/musterhq/muster/internal/follow"
 	"github.com/musterhq/muster/internal/historyid"
 	"github.com/musterhq/muster/sdk"
 )
@@ -69,7 +70,26 @@ func readStoredData(dir string) (d storedData) {
 			d.identity.History = file.History
 		}
 	}
+	if !d.identity.History.Known() {
+		d.identity.History = historyOfTopics(filepath.Join(dir, registryFile+cachefile.TopicsSuffix))
+	}
 	return d
+}
+
+// historyOfTopics returns the history ID in the file of the followed topics, if that is usable.
+func historyOfTopics(path string) (id historyid.ID) {
+	note := func(entry []byte, _ int64) error {
+		_, body, _ := bytes.Cut(entry, []byte("\n"))
+		frame, err := follow.DecodeFrame(body)
+		if err == nil && frame.Cluster != nil {
+			id, _ = historyid.Parse(frame.Cluster.History) // an invalid ID counts as unknown
+		}
+		return err
+	}
+	if base, err := cachefile.ReadTopicsBase(path); err == nil && note(base.Entry(), 0) == nil {
+		_, _ = cachefile.OpenJournal(path+cachefile.JournalSuffix, base.Sum(), note) // the ID so far is still evidence
+	}
+	return id
 }
 
 func (d storedData) origin(store sdk.Config) binding.Origin {

@@ -52,6 +52,29 @@ func TestAgentWithoutABindingFindsItsClusterInStoredData(t *testing.T) {
 	}
 }
 
+func TestAgentWithoutABindingFindsItsClusterInItsTopics(t *testing.T) {
+	f := newFixture(t)
+	own := f.endpoint
+	wrong, stranger := startOtherCluster(f)
+	key := discovery.Ref{NS: "default", Svc: "db", ID: "1"}.InstanceKey()
+	f.done(f.root.Put(f.ctx, key, []byte(`{"endpoints":[{"addr":"10.0.0.9","port":80}]}`)))
+	f.start(withHTTP + followUsed)
+	f.awaitCode("/v1/services/db", "", http.StatusOK)
+	f.stop()
+	f.ok(os.Remove(f.path("data/" + bindingFile)))
+	f.ok(os.RemoveAll(f.path("data/lease.json")))
+	if got := readStoredData(f.path("data")).identity.History.String(); got != f.root.History() {
+		t.Fatalf("the stored data has the history %q; want %q", got, f.root.History())
+	}
+
+	f.endpoint = wrong + "," + own
+	f.start(withHTTP + followUsed)
+	f.done(f.agent.client.Put(f.ctx, "k", nil))
+	if countKeys(f, stranger) != 0 {
+		t.Error("the agent wrote to the other cluster")
+	}
+}
+
 func TestCompareStoredDataWithACluster(t *testing.T) {
 	f := newFixture(t)
 	f.done(f.root.Put(f.ctx, "k", []byte("production")))

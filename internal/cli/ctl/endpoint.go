@@ -119,7 +119,7 @@ func (v *invocation) health(ctx context.Context, client *sdk.Client, endpoint st
 		} else if errors.Is(err, sdk.ErrUnauthenticated) {
 			h.advice = []string{adviceLogin}
 		} else if errors.Is(err, sdk.ErrTooManyRequests) {
-			h.advice = []string{adviceThrottled}
+			h.advice = []string{throttledAdvice(err)}
 		} else if strings.Contains(h.Error, "corrupt cluster") {
 			h.advice = []string{adviceCorrupt}
 		}

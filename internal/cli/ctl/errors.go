@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/redact"
+	"github.com/musterhq/muster/internal/signin"
 	"github.com/musterhq/muster/internal/termescape"
 	"github.com/musterhq/muster/recipes/semaphore"
 	"github.com/musterhq/muster/sdk"
@@ -153,6 +154,14 @@ func errorText(err error) string {
 
 const adviceThrottled = "the member is overloaded, or is throttling this user after failed logins; check the password and retry more slowly"
 
+// throttledAdvice returns the remedy for an error that matches [sdk.ErrTooManyRequests].
+func throttledAdvice(err error) string {
+	if e, ok := errors.AsType[*sdk.Error](err); ok && signin.IsBusy(e.Status.Err()) {
+		return "the members are busy with other logins; retry, or use a longer --command-timeout"
+	}
+	return adviceThrottled
+}
+
 // advice returns a remedy for err, or "" if none is known.
 func advice(err error, g *globals) string {
 	if name, ok := strings.CutSuffix(g.user, ":"); ok && g.password == "" && (errors.Is(err, sdk.ErrUnauthenticated) || isLoginFailure(err)) {
@@ -175,7 +184,7 @@ func advice(err error, g *globals) string {
 		{sdk.ErrUnauthenticated, adviceLogin},
 		{sdk.ErrQuotaExceeded, ""}, // the error message already includes the remedy
 		{sdk.ErrNoSpace, adviceNoSpace},
-		{sdk.ErrTooManyRequests, adviceThrottled},
+		{sdk.ErrTooManyRequests, throttledAdvice(err)},
 		{sdk.ErrOtherCluster, "the cluster at --endpoints was restored or recreated while this command was running, so earlier locks and leases are lost"},
 		{sdk.ErrSessionLost, "the lease could not be renewed, so another client may now hold the lock; check the connection or use a longer --ttl"},
 	} {

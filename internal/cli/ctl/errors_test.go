@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -8,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/signin"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -22,6 +24,15 @@ func TestAdviceFollowsTheStatusAndNotTheText(t *testing.T) {
 	}
 	if got := advice(fmt.Errorf("open %s: no such file", "member not found"), &globals{}); got != "" {
 		t.Errorf("got %q for a file name", got)
+	}
+}
+
+func TestADeferredLoginDoesNotBlameThePassword(t *testing.T) {
+	for cause, blames := range map[error]bool{signin.ErrBusy: false, signin.ErrDelayed: true} {
+		err := errors.Join(&sdk.Error{Status: status.Convert(cause)}, sdk.ErrTooManyRequests)
+		if got := advice(err, &globals{}); got == "" || strings.Contains(got, "password") != blames {
+			t.Errorf("advice for %q: %q", cause, got)
+		}
 	}
 }
 

@@ -62,6 +62,7 @@ func TestRenewalReportsLostInstances(t *testing.T) {
 	last := a.register(t, "api/instances/api-1", at(1, `,"ttl":60`)).Lease
 	a.want(t, 204, "DELETE", "/v1/services/api/instances/api-1", "")
 	startSidecar(t, c, "api", "--port=http=8080")
-	awaitAnswer(t, c.Members[0].DNS, "api.default.svc.muster.internal.", 1)
+	// Wait for the registrar's address, because DNS may still show the deleted instance.
+	awaitAddresses(t, c.Members[0].DNS, "api.default.svc.muster.internal.", "127.0.0.1")
 	renew(409, last, "the registrar")
 }

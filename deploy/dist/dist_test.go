@@ -144,6 +144,7 @@ func packages(t *testing.T, pattern string) []string {
 func TestTheDebianPackageInstallsStartsUpgradesWithDataAndIsPurged(t *testing.T) {
 	t.Parallel()
 	runIsolated(t, `
+rm -f "$root/var/lib/man-db/auto-update" # indexing all manual pages takes 20 s
 install_() { chroot "$root" dpkg -i "$1"; }
 upgrade() { install_ "$1"; }
 remove() { chroot "$root" dpkg -r muster; }`+lifecycleScript+`

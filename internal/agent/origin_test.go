@@ -53,7 +53,7 @@ func TestAgentWithoutABindingFindsItsClusterInStoredData(t *testing.T) {
 }
 
 func TestAgentWithoutABindingFindsItsClusterInItsTopics(t *testing.T) {
-	f := newFixture(t)
+	f := newFollowFixture(t)
 	own := f.endpoint
 	wrong, stranger := startOtherCluster(f)
 	key := discovery.Ref{NS: "default", Svc: "db", ID: "1"}.InstanceKey()

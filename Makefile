@@ -65,13 +65,14 @@ test-sim:
 EXTERNAL   = docs internal/cli/registrar internal/test/(e2e|chaos|backupchaos|platform|differential|ecosystem|agent)
 SEQUENTIAL = core/(auth|lease|machine|membership|replica|simtest|spec|wal) internal/(console|interval|yamlfile)
 CONCURRENT = $(shell $(GO) list $(PKGS) | grep -vx github.com/musterhq/muster | $(call except,$(EXTERNAL) $(SEQUENTIAL)))
-# These packages take most of the race run's time, in descending order. PART=0, 1 or 2 runs only
-# every third of them.
-COSTLY     = discovery/link recipes/queue internal/agent/etcdproxy internal/member core/api/v3rpc internal/agent \
-             recipes/httpapi registrar/consul core/server core/node core/issuer internal/backup \
-             core/mvcc internal/cli/ctl core/archive/replay core/api/v2http dnsserver discovery/httpapi \
-             discovery/catalog internal/follow/hub internal/bench/h2load
-OTHER_PARTS = $(if $(PART),$(shell printf '%s\n' $(COSTLY) | awk '(NR - 1) % 3 != $(PART)'))
+# These packages take most of the race run's time. PART, from 0 to 4, selects one column of them.
+COSTLY     = discovery/link          recipes/queue        internal/agent/etcdproxy internal/member       core/api/v3rpc \
+             core/node               core/server          core/issuer              registrar/consul      internal/agent \
+             recipes/httpapi         internal/backup      internal/cli/ctl         sdk                   core/mvcc \
+             internal/cli            dnsserver            core/api/v2http          core/archive/replay   internal/inspect \
+             discovery/httpapi       discovery/catalog    internal/agent/authcache internal/keysync      registrar \
+             recipes/topic           internal/follow/hub  core/authn               internal/bench/h2load registrar/template
+OTHER_PARTS = $(if $(PART),$(shell printf '%s\n' $(COSTLY) | awk '(NR - 1) % 5 != $(PART)'))
 RACE_PKGS  = $(filter-out $(OTHER_PARTS:%=github.com/musterhq/muster/%),$(CONCURRENT))
 # bcrypt's cipher shares no memory, and takes seconds for each password if it is instrumented.
 RACE       = -race -gcflags=golang.org/x/crypto/blowfish=-race=false
@@ -81,11 +82,10 @@ race: export GORACE ?= atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 race: build ## Run the tests of concurrent packages under the race detector (PART=0)
 	CGO_ENABLED=1 MUSTER_TEST_SERVER="$(CURDIR)/$(BIN)/muster server --dns-listen=" $(GO) test -vet=off $(RACE) -count=1 -p $(AT_ONCE) -short -timeout 15m $(RACE_PKGS)
 
-# Prints the directories whose tests all run, at full size, in every part of race. CI does not run
-# them a second time.
+# Prints the directories whose tests all run at full size in race. CI does not run them a second time.
 SHORTENED = $(shell git grep -lE 'testing\.Short|testutil/modeltest|cluster\.Suite|go:build .*race' -- '*.go' | xargs dirname | sort -u)
 raced-in-full:
-	@echo $(filter-out $(COSTLY) $(SHORTENED),$(CONCURRENT:github.com/musterhq/muster/%=%))
+	@echo $(filter-out $(SHORTENED),$(RACE_PKGS:github.com/musterhq/muster/%=%))
 
 # Compiles what race needs into the build cache, without linking or running it.
 race-compile:

@@ -96,7 +96,7 @@ func buildExamples(t *testing.T) string {
 		{"mod", "init", "example.com/hello"},
 		{"mod", "edit", "-replace", "github.com/musterhq/muster=" + root},
 		{"mod", "tidy"},
-		{"build", "-o", bin + string(filepath.Separator), "./..."},
+		{"build", "-ldflags=-s -w", "-o", bin + string(filepath.Separator), "./..."},
 	} {
 		cmd := exec.CommandContext(t.Context(), "go", args...)
 		cmd.Dir = module

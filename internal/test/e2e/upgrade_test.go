@@ -45,7 +45,7 @@ func buildRelease(t *testing.T, commit, dir string) {
 	if err := os.CopyFS(filepath.Join(source, "cmd", "oldprogram"), os.DirFS(filepath.Join("testdata", "oldprogram"))); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-buildvcs=false", "-o", dir+string(filepath.Separator), "./cmd/muster", "./cmd/oldprogram")
+	cmd := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", dir+string(filepath.Separator), "./cmd/muster", "./cmd/oldprogram")
 	cmd.Dir, cmd.Env = source, append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build the release %s: %v\n%s", commit, err, out)

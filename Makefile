@@ -73,6 +73,7 @@ COSTLY     = discovery/link          recipes/queue        internal/agent/etcdpro
              discovery/httpapi       discovery/catalog    internal/agent/authcache internal/keysync      registrar \
              recipes/topic           internal/follow/hub  core/authn               internal/bench/h2load registrar/template
 OTHER_PARTS = $(if $(PART),$(shell printf '%s\n' $(COSTLY) | awk '(NR - 1) % 5 != $(PART)'))
+$(if $(filter-out 0 1 2 3 4,$(PART)),$(error PART must be between 0 and 4))
 RACE_PKGS  = $(filter-out $(OTHER_PARTS:%=github.com/musterhq/muster/%),$(CONCURRENT))
 # bcrypt's cipher shares no memory, and takes seconds for each password if it is instrumented.
 RACE       = -race -gcflags=golang.org/x/crypto/blowfish=-race=false
@@ -83,7 +84,7 @@ race: build ## Run the tests of concurrent packages under the race detector (PAR
 	CGO_ENABLED=1 MUSTER_TEST_SERVER="$(CURDIR)/$(BIN)/muster server --dns-listen=" $(GO) test -vet=off $(RACE) -count=1 -p $(AT_ONCE) -short -timeout 15m $(RACE_PKGS)
 
 # Prints the directories whose tests all run at full size in race. CI does not run them a second time.
-SHORTENED = $(shell git grep -lE 'testing\.Short|testutil/modeltest|cluster\.Suite|go:build .*race' -- '*.go' | xargs dirname | sort -u)
+SHORTENED = $(shell git grep -lE 'testing\.Short|testutil/modeltest|cluster\.Suite|go:build .*race|socket\.Direct' -- '*.go' | xargs dirname | sort -u)
 raced-in-full:
 	@echo $(filter-out $(SHORTENED),$(RACE_PKGS:github.com/musterhq/muster/%=%))
 

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/binding"
@@ -60,6 +61,11 @@ func readStoredData(dir string) (d storedData) {
 		}
 	}
 	d.identity = newest.Identity
+	// A whole copy may be left over from before the agent switched to --follow=used.
+	history, at := historyOfTopics(filepath.Join(dir, registryFile+cachefile.TopicsSuffix))
+	if history.Known() && history != newest.History && at.After(newest.Time) {
+		d.identity = binding.Identity{History: history}
+	}
 	var file struct {
 		Lease   string       `json:"lease"`
 		History historyid.ID `json:"history"`
@@ -70,26 +76,30 @@ func readStoredData(dir string) (d storedData) {
 			d.identity.History = file.History
 		}
 	}
-	if !d.identity.History.Known() {
-		d.identity.History = historyOfTopics(filepath.Join(dir, registryFile+cachefile.TopicsSuffix))
-	}
 	return d
 }
 
-// historyOfTopics returns the history ID in the file of the followed topics, if that is usable.
-func historyOfTopics(path string) (id historyid.ID) {
+// historyOfTopics returns the history ID in the file of the followed topics, and the time at
+// which those were last current. Both are zero if the file is unusable.
+func historyOfTopics(path string) (id historyid.ID, at time.Time) {
 	note := func(entry []byte, _ int64) error {
-		_, body, _ := bytes.Cut(entry, []byte("\n"))
+		line, body, _ := bytes.Cut(entry, []byte("\n"))
+		var head struct {
+			Time time.Time `json:"time"`
+		}
 		frame, err := follow.DecodeFrame(body)
-		if err == nil && frame.Cluster != nil {
+		if err := errors.Join(err, json.Unmarshal(line, &head)); err != nil {
+			return err
+		}
+		if at = head.Time; frame.Cluster != nil {
 			id, _ = historyid.Parse(frame.Cluster.History) // an invalid ID counts as unknown
 		}
-		return err
+		return nil
 	}
 	if base, err := cachefile.ReadTopicsBase(path); err == nil && note(base.Entry(), 0) == nil {
 		_, _ = cachefile.OpenJournal(path+cachefile.JournalSuffix, base.Sum(), note) // the ID so far is still evidence
 	}
-	return id
+	return id, at
 }
 
 func (d storedData) origin(store sdk.Config) binding.Origin {

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/cachefile"
+	"github.com/musterhq/muster/internal/historyid"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -63,9 +64,17 @@ func TestAgentWithoutABindingFindsItsClusterInItsTopics(t *testing.T) {
 	f.stop()
 	f.ok(os.Remove(f.path("data/" + bindingFile)))
 	f.ok(os.RemoveAll(f.path("data/lease.json")))
-	if got := readStoredData(f.path("data")).identity.History.String(); got != f.root.History() {
-		t.Fatalf("the stored data has the history %q; want %q", got, f.root.History())
+	expectOwnHistory := func(files string) {
+		if got := readStoredData(f.path("data")).identity.History.String(); got != f.root.History() {
+			t.Fatalf("%s: the stored data has the history %q; want %q", files, got, f.root.History())
+		}
 	}
+	expectOwnHistory("only topics")
+	former, err := historyid.Parse("0123456789abcdef-0123456789abcdef")
+	f.ok(err)
+	leftover := cachefile.Head{Prefix: discovery.Prefix, Revision: 1, Time: time.Now().Add(-time.Hour), Identity: binding.Identity{Cluster: 1, History: former}}
+	f.done(cachefile.Write(f.path("data/"+registryFile), leftover, slices.Values([]sdk.KV{})))
+	expectOwnHistory("with an older whole copy of another cluster")
 
 	f.endpoint = wrong + "," + own
 	f.start(withHTTP + followUsed)

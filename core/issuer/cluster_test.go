@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -179,6 +180,9 @@ func (c *cluster) enableAuth() {
 		_, err := c.members[0].node.Propose(soon(c.t), machine.AuthChange, must(proto.Marshal(r)), "", 0)
 		check(c.t, err)
 	}
+	for _, m := range c.members { // a connection reads its member's view
+		check(c.t, m.node.ReadBarrier(soon(c.t)))
+	}
 }
 
 func (c *cluster) initial() map[string][]string {
@@ -199,6 +203,17 @@ func (c *cluster) settle() (s enroll.Status) {
 		return err
 	})
 	return s
+}
+
+// advance asks m to advance a rotation while all members run. A member that is too slow to answer
+// holds the rotation up, so advance then asks again, as 'muster ctl pki rotate' does.
+func (m *member) advance(r enroll.AdvanceRequest) (enroll.Status, error) {
+	slow := func(l enroll.Laggard) bool { return strings.HasPrefix(l.Reason, "does not answer") }
+	for ctx := soon(m.c.t); ; {
+		if s, err := try(m, enroll.TrustAdvance, r); err != nil || ctx.Err() != nil || !slices.ContainsFunc(s.Lagging, slow) {
+			return s, err
+		}
+	}
 }
 
 // advanceTo advances a rotation until it reaches the phase, and skips the hosts that lag.

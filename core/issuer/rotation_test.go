@@ -45,7 +45,7 @@ func TestRotationWaitsForHostsAndLetsTheSkippedReturn(t *testing.T) {
 	s := c.advanceTo(enroll.Trusting)
 	keys := admin(m, enroll.TrustExport, enroll.Empty{}).Keys
 	awake.renew()
-	if s = admin(m, enroll.TrustAdvance, enroll.AdvanceRequest{Generation: s.Trust.Generation}); s.Trust.Phase != enroll.Trusting ||
+	if s = must(m.advance(enroll.AdvanceRequest{Generation: s.Trust.Generation})); s.Trust.Phase != enroll.Trusting ||
 		s.LaggingTotal != 1 || lagging(s, "agent:asleep") == "" || s.Trust.Exported == 0 {
 		t.Fatalf("with a lagging host, the phase is %q, the export time %d, and these lag: %+v", s.Trust.Phase, s.Trust.Exported, s.Lagging)
 	}
@@ -134,7 +134,7 @@ func TestConcurrentOperatorsAdvanceOnce(t *testing.T) {
 		var wg sync.WaitGroup
 		for _, m := range slices.Repeat(c.members, 2) {
 			wg.Go(func() {
-				if _, err := try(m, enroll.TrustAdvance, enroll.AdvanceRequest{Generation: from}); err != nil {
+				if _, err := m.advance(enroll.AdvanceRequest{Generation: from}); err != nil {
 					t.Error(err)
 				}
 			})
@@ -213,7 +213,7 @@ func TestMemberThatEnrollsDuringARotationHoldsItUpUntilItJoins(t *testing.T) {
 	m2.enrollMember(token)
 	key := absent.enrollMember(token)
 	check(t, m.sync(soon(t)))
-	s = admin(m, enroll.TrustAdvance, enroll.AdvanceRequest{Generation: s.Trust.Generation, SkipLagging: true})
+	s = must(m.advance(enroll.AdvanceRequest{Generation: s.Trust.Generation, SkipLagging: true}))
 	if s.Trust.Phase != enroll.Trusting || !strings.Contains(lagging(s, "member:m2"), "not joined") || len(s.Exposed) > 0 {
 		t.Fatalf("the phase is %q, %v are exposed, and these lag: %+v", s.Trust.Phase, s.Exposed, s.Lagging)
 	}

@@ -116,18 +116,18 @@ func TestClusterAdoptsAnIntermediateAndRotatesAwayFromIt(t *testing.T) {
 	c.advanceTo(enroll.Trusting)
 	h.Addresses = []string{m.address}
 	h.renew()
-	s = admin(m, enroll.TrustAdvance, enroll.AdvanceRequest{Generation: h.Generation})
+	s = must(m.advance(enroll.AdvanceRequest{Generation: h.Generation}))
 	if s.Trust.Phase != enroll.Trusting || s.LaggingTotal != 1 || !strings.Contains(lagging(s, "billing"), "give it the new CA") {
 		t.Fatalf("with a manual client, the phase is %q, and these lag: %+v", s.Trust.Phase, s.Lagging)
 	}
 	c.advanceTo(enroll.Issuing)
 	h.renew()
 	next := enroll.AdvanceRequest{Generation: h.Generation}
-	if s = admin(m, enroll.TrustAdvance, next); s.Trust.Phase != enroll.Issuing || s.LaggingTotal != 1 || lagging(s, "billing") == "" {
+	if s = must(m.advance(next)); s.Trust.Phase != enroll.Issuing || s.LaggingTotal != 1 || lagging(s, "billing") == "" {
 		t.Fatalf("with a manual client, the phase is %q, and these lag: %+v", s.Trust.Phase, s.Lagging)
 	}
 	closed.Store(true)
-	if s = admin(m, enroll.TrustAdvance, next); s.Trust.Phase != enroll.Steady {
+	if s = must(m.advance(next)); s.Trust.Phase != enroll.Steady {
 		t.Errorf("without it, these lag: %+v", s.Lagging)
 	}
 }

@@ -3,6 +3,8 @@ package sdk_test
 import (
 	"context"
 	"net"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -63,5 +65,53 @@ func TestASlowHandshakeIsNotStartedAgain(t *testing.T) {
 		if _, err := c.Get(t.Context(), "k"); err != nil || dials.Load() != 1 {
 			t.Errorf("got %v after %d connection attempts", err, dials.Load())
 		}
+	})
+}
+
+// A countedConn counts the open connections.
+type countedConn struct {
+	net.Conn
+	closed func()
+}
+
+func (c countedConn) Close() error {
+	c.closed()
+	return c.Conn.Close()
+}
+
+func TestOtherHandshakesEndWhenOneMemberHasAnswered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := membertest.Open(t)
+		var dials, open atomic.Int32
+		var first atomic.Pointer[string]
+		c, err := sdk.Open(t.Context(), sdk.Config{
+			Endpoints: []string{"a:1", "b:1", "c:1"}, Timeout: time.Minute,
+			Dial: func(ctx context.Context, addr string) (net.Conn, error) {
+				dials.Add(1)
+				first.CompareAndSwap(nil, &addr)
+				conn, err := m.Dial(ctx, addr)
+				open.Add(1)
+				return countedConn{&slowConn{Conn: conn}, sync.OnceFunc(func() { open.Add(-1) })}, err
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		if _, err := c.Get(t.Context(), "k"); err != nil {
+			t.Fatal(err)
+		}
+		if time.Sleep(time.Minute); dials.Load() != 3 || open.Load() != 1 {
+			t.Errorf("%d of %d connections are open; want 1 of 3", open.Load(), dials.Load())
+		}
+		// The members whose handshakes were canceled remain usable.
+		others := slices.DeleteFunc(c.Endpoints(), func(e string) bool { return strings.HasSuffix(e, *first.Load()) })
+		if err := c.SetEndpoints(others...); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.Get(t.Context(), "k"); err != nil || len(others) != 2 {
+			t.Errorf("with the endpoints %q: %v", others, err)
+		}
+		time.Sleep(time.Minute) // lets the canceled handshake's read end
 	})
 }

@@ -206,13 +206,30 @@ func (f *failover) membersExcept(m *member) []*member {
 // members, so that the call reports that connection's error.
 func (f *failover) pick(ctx context.Context) (*member, error) {
 	start := time.Now()
-	for {
+	for waited := false; ; waited = true {
 		m, changed, err := f.choose(time.Since(start))
+		if m != nil && waited {
+			f.cancelOtherDials(m)
+		}
 		if m != nil || err != nil {
 			return m, err
 		}
 		if err := wait(ctx, dialStagger, changed); err != nil {
 			return nil, err
+		}
+	}
+}
+
+// cancelOtherDials stops connecting to the other members if m is usable. When thousands of clients
+// reconnect, handshakes take longer than dialStagger, and each client would otherwise cost every
+// member a handshake.
+func (f *failover) cancelOtherDials(m *member) {
+	f.mu.Lock()
+	usable := m.ready() && !time.Now().Before(m.avoid)
+	f.mu.Unlock()
+	if usable {
+		for _, other := range f.membersExcept(m) {
+			other.cc.cancelDial()
 		}
 	}
 }

@@ -18,17 +18,30 @@ var errConnClosed = status.Error(codes.Canceled, "sdk: the connection is closed"
 type lazyConn struct {
 	create func() (*grpc.ClientConn, error)
 
-	once sync.Once
-	cc   atomic.Pointer[grpc.ClientConn]
-	err  error // set inside once.Do
+	cc   atomic.Pointer[grpc.ClientConn] // written under mu
+	used atomic.Bool                     // set under mu by the first call; cc is then final
+	mu   sync.Mutex
+	err  error
 }
 
+// get returns the connection for a call.
 func (l *lazyConn) get() (*grpc.ClientConn, error) {
-	l.once.Do(func() {
+	if l.used.Load() {
+		return l.cc.Load(), nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	cc, err := l.openLocked()
+	l.used.Store(err == nil)
+	return cc, err
+}
+
+func (l *lazyConn) openLocked() (*grpc.ClientConn, error) {
+	if l.cc.Load() == nil && l.err == nil {
 		var cc *grpc.ClientConn
 		cc, l.err = l.create()
 		l.cc.Store(cc)
-	})
+	}
 	return l.cc.Load(), l.err
 }
 
@@ -59,17 +72,39 @@ func (l *lazyConn) state() connectivity.State {
 
 // connect starts dialing, and reports false if the connection is unusable.
 func (l *lazyConn) connect() bool {
-	cc, err := l.get()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	cc, err := l.openLocked()
 	if err == nil {
 		cc.Connect()
 	}
 	return err == nil
 }
 
-func (l *lazyConn) close() error {
-	l.once.Do(func() { l.err = errConnClosed })
-	if cc := l.cc.Load(); cc != nil {
-		return cc.Close()
+// cancelDial stops dialing, unless a call has used the connection. The connection is then idle.
+func (l *lazyConn) cancelDial() {
+	l.mu.Lock()
+	cc := l.cc.Load()
+	unneeded := !l.used.Load() && l.state() == connectivity.Connecting
+	if unneeded {
+		l.cc.Store(nil)
 	}
-	return nil
+	l.mu.Unlock()
+	if unneeded {
+		_ = cc.Close() // nothing was written
+	}
+}
+
+func (l *lazyConn) close() error {
+	l.mu.Lock()
+	cc := l.cc.Load()
+	if cc == nil {
+		l.err = errConnClosed
+	}
+	l.used.Store(cc != nil) // keeps cancelDial from replacing it
+	l.mu.Unlock()
+	if cc == nil {
+		return nil
+	}
+	return cc.Close()
 }

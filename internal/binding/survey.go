@@ -16,10 +16,11 @@ import (
 const (
 	surveyTimeout = time.Second
 
-	// Monitor probes an endpoint at these intervals.
+	// Monitor probes an endpoint at these intervals. A probe of a member that the client does not use
+	// costs that member a TLS handshake.
 	unknownInterval  = 5 * time.Second
 	rejectedInterval = 15 * time.Second
-	knownInterval    = 5 * time.Minute
+	knownInterval    = 30 * time.Minute
 	// slowInterval is the longest interval for an unknown endpoint whose probes time out.
 	slowInterval = time.Minute
 )

@@ -53,7 +53,7 @@ func audit(ctx context.Context, v *machine.View, id int64, named []string) (a pu
 }
 
 // gatherTime is the shortest time between two batches of audited renewals.
-const gatherTime = 25 * time.Millisecond
+const gatherTime = 100 * time.Millisecond
 
 // A gatherer lets callers proceed in batches, so that their renewals share a quorum read and the
 // packets between members. Without it, a fast network completes a read for nearly every renewal. It

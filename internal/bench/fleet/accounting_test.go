@@ -168,3 +168,14 @@ func TestScanPortsFindsEachPortOnce(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+func TestServersGetTheFirstAllowedCores(t *testing.T) {
+	if first, others, err := splitCores("1,4-6", 2); first != "1,4" || others != "5,6" || err != nil {
+		t.Errorf("got %q, %q, %v", first, others, err)
+	}
+	for _, n := range []int{-1, 2} {
+		if _, _, err := splitCores("0-1", n); err == nil {
+			t.Errorf("%d of 2 cores were accepted", n)
+		}
+	}
+}

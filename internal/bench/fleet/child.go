@@ -26,6 +26,7 @@ type child struct {
 	dir   string // its home, which also holds its log
 	args  []string
 	env   []string
+	cores string // if set, the cores that it may use
 	files []*os.File
 	pprof string // the URL of its profiles, if it serves them
 
@@ -47,7 +48,11 @@ func (c *child) start() error {
 	if err != nil {
 		return err
 	}
-	cmd := exec.Command(c.args[0], c.args[1:]...) //nolint:noctx // stop ends it
+	args := c.args
+	if c.cores != "" {
+		args = append([]string{"taskset", "--cpu-list", c.cores}, args...)
+	}
+	cmd := exec.Command(args[0], args[1:]...) //nolint:noctx // stop ends it
 	// The log goes through a pipe, so that it does not count as the child's disk writes.
 	pipe := struct{ io.Writer }{log}
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = pipe, pipe, c.files

@@ -110,10 +110,11 @@ func (f *fleet) startConsul(ctx context.Context, client *http.Client) error {
 		if err != nil {
 			return err
 		}
+		f.addServer(a.child)
 		if err := a.start(); err != nil {
 			return err
 		}
-		join, servers, f.servers = append(join, gossip), append(servers, a.api), append(f.servers, a.child)
+		join, servers = append(join, gossip), append(servers, a.api)
 	}
 	err = f.servers[0].await(ctx, func(ctx context.Context) error {
 		_, err := fetch(ctx, client, http.MethodGet, servers[0]+"/v1/catalog/nodes", nil) // it needs a leader

@@ -11,7 +11,9 @@
 // A light client sends what an agent sends, but costs less CPU time and memory: it runs its local
 // checks only once a minute (see package housekeeping), and shares decoded instances with the other
 // clients in its process. Figures for an agent therefore come from the real agents alone.
-// Generators run at a lower priority than the real processes.
+//
+// Generators run at a lower priority than the real processes, so busy members can starve them. With
+// --server-cores, the servers and the hosts have separate cores instead. Use that to measure storms.
 //
 // # Parts
 //

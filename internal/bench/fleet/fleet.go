@@ -89,7 +89,7 @@ func (f *fleet) close() {
 }
 
 func (f *fleet) newChild(name string, args ...string) *child {
-	c := &child{name: name, dir: f.dir, args: args}
+	c := &child{name: name, dir: f.dir, args: args, cores: f.coresOfHosts}
 	f.onClose(func() { c.stop(syscall.SIGKILL) })
 	return c
 }
@@ -223,7 +223,9 @@ func (f *fleet) addShard(ctx context.Context) error {
 		return err
 	}
 	// Real hosts have their own processors, so they cannot take CPU time away from the members.
-	s.args = append([]string{"nice", "-n", "10"}, s.args...)
+	if f.serverCores == 0 {
+		s.args = append([]string{"nice", "-n", "10"}, s.args...)
+	}
 	path := filepath.Join(f.lightDir, s.name)
 	l, err := new(net.ListenConfig).Listen(ctx, "unix", path)
 	if err != nil {

@@ -47,7 +47,9 @@ type options struct {
 	agents, passwordHosts, largeFollowers int
 	fill                                  int
 	shardSize, atOnce, restartAtOnce      int
-	garbage                               int64 // in MiB
+	serverCores                           int
+	coresOfServers, coresOfHosts          string // lists for taskset, or empty
+	garbage                               int64  // in MiB
 
 	idleTime, churnTime, specialTime, diskTime time.Duration
 	settleTime, leaseWait, patience, tokenTTL  time.Duration
@@ -64,6 +66,7 @@ func (o *options) declare(f *pflag.FlagSet) {
 	f.StringVar(&o.follow, "follow", "used", "mode of the hosts: used, or all, which fits only a few hundred hosts")
 	f.Float64Var(&o.rate, "rate", 100, "changes per second")
 	f.BoolVar(&o.checks, "checks", true, "give each instance a ttl check, and so a health record")
+	f.IntVar(&o.serverCores, "server-cores", 0, "confine all servers together to this many cores, and the hosts to the others; 0 shares all cores")
 	f.IntVar(&o.agents, "agents", 30, "number of real agents")
 	f.IntVar(&o.largeFollowers, "large-followers", 30, "number of hosts that follow the service of 5,000 instances")
 	f.IntVar(&o.passwordHosts, "password-hosts", 1000, "number of hosts in the part passwords")
@@ -141,7 +144,7 @@ func drive() (err error) {
 	if pflag.Parse(); pflag.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q: see --help", pflag.Arg(0))
 	}
-	if err := o.validate(); err != nil {
+	if err := errors.Join(o.validate(), o.assignCores()); err != nil {
 		return err
 	}
 	if o.profiles != "" {

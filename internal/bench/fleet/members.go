@@ -72,7 +72,8 @@ func (f *fleet) startMembers(ctx context.Context, flags ...string) error {
 			}
 			m.args = append(m.args, "--enroll-file="+token)
 		}
-		c.list, f.servers = append(c.list, m), append(f.servers, m.child)
+		c.list = append(c.list, m)
+		f.addServer(m.child)
 		if err := m.start(); err != nil {
 			return err
 		}

@@ -28,6 +28,7 @@ type window struct {
 	servers                    []float64
 	generators, agents, driver float64
 	busy, cores                float64 // of the whole machine
+	reserved                   float64 // cores that only the servers use
 	counters                   counters
 	counted                    time.Duration // the time that the counters cover, a little more than length
 	collections                int           // by the generators
@@ -125,7 +126,9 @@ func (f *fleet) measureFrom(ctx context.Context, before reading, expected time.D
 	if err := f.readCounters(ctx, &after); err != nil {
 		return nil, err
 	}
-	return between(before, after), nil
+	w := between(before, after)
+	w.reserved = float64(f.serverCores)
+	return w, nil
 }
 
 func between(before, after reading) *window {
@@ -150,8 +153,11 @@ func (w *window) serverCores() (sum float64) {
 // disturbance returns why the window's times are too long, or "".
 func (w *window) disturbance() string {
 	var reasons []string
-	if w.busy >= saturation*w.cores {
+	// Servers that saturate their own cores are a result, not a disturbance.
+	if w.reserved == 0 && w.busy >= saturation*w.cores {
 		reasons = append(reasons, "the machine was saturated")
+	} else if w.reserved > 0 && w.generators+w.agents >= saturation*(w.cores-w.reserved) {
+		reasons = append(reasons, "the hosts' cores were saturated")
 	}
 	if w.late > maxLate {
 		reasons = append(reasons, fmt.Sprintf("writes began %v late", w.late.Round(time.Millisecond)))

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -147,15 +148,49 @@ func (f *failover) verifyMember(ctx context.Context, m *member, token string) er
 	defer cancelShare()
 	select {
 	case m.verifying <- struct{}{}:
-		defer func() { <-m.verifying }()
 	case <-probing.Done():
 		return status.FromContextError(probing.Err()).Err()
 	}
 	e := f.binding.Current()
 	if !needed(e) {
+		<-m.verifying
 		return nil
 	}
-	a, err := m.probe(probing, token)
+	// The probe outlives a caller that gives up. Otherwise a member that is slower than the
+	// caller's timeout would get a new probe with each attempt, and never a call.
+	results := make(chan probeResult)
+	go func() { //nolint:contextcheck // it outlives the call
+		deadline, _ := probing.Deadline()
+		detached, cancel := context.WithTimeout(f.root, max(time.Until(deadline), minProbeTime))
+		defer cancel()
+		var r probeResult
+		r.answer, r.err = m.probe(detached, token)
+		select {
+		case results <- r:
+		case <-probing.Done():
+			_ = f.finishProbe(detached, m, e, r) // after a failure, the next call probes again
+		}
+	}()
+	select {
+	case r := <-results:
+		return f.finishProbe(ctx, m, e, r)
+	case <-probing.Done():
+		return status.FromContextError(probing.Err()).Err()
+	}
+}
+
+// minProbeTime is the least time that a member has to answer the probe of verifyMember.
+const minProbeTime = 10 * time.Second
+
+type probeResult struct {
+	answer binding.Answer
+	err    error
+}
+
+// finishProbe applies the result of a probe that began in epoch e, and releases m.verifying.
+func (f *failover) finishProbe(ctx context.Context, m *member, e *binding.Epoch, r probeResult) error {
+	defer func() { <-m.verifying }()
+	a, err := r.answer, r.err
 	switch code := status.Code(err); {
 	case err == nil && a.Known():
 		return f.identify(ctx, m, e, a.Identity)

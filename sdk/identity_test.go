@@ -136,6 +136,35 @@ func TestClientStaysWithSurvivingCluster(t *testing.T) {
 	})
 }
 
+func TestASlowIdentityProbeServesALaterCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := uint64(0xa1)
+		m := memberOf(&cluster)
+		var probes atomic.Int32
+		status := m.status
+		m.status = func() (*pb.StatusResponse, error) {
+			probes.Add(1)
+			time.Sleep(2500 * time.Millisecond)
+			return status()
+		}
+		c := openFake(t, Config{Timeout: time.Second}, m)
+		if _, err := c.Get(t.Context(), "k"); err != nil {
+			t.Fatal(err)
+		}
+		m.stop()
+		synctest.Wait()
+		m.start()
+		var errs [3]error
+		for i := range errs {
+			_, errs[i] = c.Put(t.Context(), "k", nil)
+		}
+		if !errors.Is(errs[0], ErrUnavailable) || errs[2] != nil || probes.Load() != 1 {
+			t.Errorf("three calls sent %d probes and returned %v; want one probe, and the last call to succeed", probes.Load(), errs)
+		}
+		time.Sleep(time.Minute) // lets the handlers of any other probes return
+	})
+}
+
 func TestConcurrentCallsShareOneIdentityProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := uint64(0xa1)

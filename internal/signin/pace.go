@@ -48,6 +48,12 @@ func (a *Account) pause() time.Duration {
 	return 0
 }
 
+// recentlyDeferred reports whether logins are paused, or were within the last maxPause.
+func (a *Account) recentlyDeferred() bool {
+	t := a.notBefore.Load()
+	return t != nil && time.Since(*t) < maxPause
+}
+
 // awaitTurn waits until logins are no longer paused. If the pause outlasts ctx, it returns ErrBusy
 // shortly before the deadline. It waits even then, so that a caller that retries does not spin.
 //

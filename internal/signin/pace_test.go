@@ -2,8 +2,10 @@ package signin
 
 import (
 	"context"
+	"errors"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -64,6 +66,34 @@ func TestAColdFleetLogsInAtNearlyTheHashingRate(t *testing.T) {
 		took := time.Since(began)
 		if took > hosts*hashTime*13/10 || m.hashes > hosts*106/100 {
 			t.Errorf("%d hosts took %v and %d hashes", hosts, took, m.hashes)
+		}
+	})
+}
+
+func TestATimeoutAtABusyMemberIsNotBlamedOnThePassword(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := NewAccount()
+		var probes atomic.Int32
+		logIn := func() error {
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			defer cancel()
+			return a.LogIn(ctx, Login{
+				Done: func() bool { return false }, Password: func() string { return "right" },
+				Authenticate: func(ctx context.Context, _ string) error { <-ctx.Done(); return ctx.Err() },
+				Status: func(context.Context) (*pb.AuthStatusResponse, error) {
+					probes.Add(1)
+					return new(pb.AuthStatusResponse), nil
+				},
+			})
+		}
+		a.deferLogins("1000")
+		if err := logIn(); !errors.Is(err, context.DeadlineExceeded) || probes.Load() > 0 {
+			t.Errorf("after a deferral: got %v and %d probes; want a timeout and none", err, probes.Load())
+		}
+		time.Sleep(maxPause)
+		if err := logIn(); !errors.Is(err, ErrDelayed) {
+			t.Errorf("long after a deferral: got %v; want ErrDelayed", err)
 		}
 	})
 }

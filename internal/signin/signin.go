@@ -103,7 +103,8 @@ func (a *Account) LogIn(ctx context.Context, l Login) error {
 func (a *Account) logInOnce(ctx context.Context, l Login) error {
 	began := time.Now()
 	var reachable atomic.Bool
-	if deadline, ok := ctx.Deadline(); ok {
+	// If the members are known to be busy, a timeout says nothing about the password.
+	if deadline, ok := ctx.Deadline(); ok && !a.recentlyDeferred() {
 		probe, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer time.AfterFunc(deadline.Sub(began)*3/4, func() {
@@ -118,7 +119,7 @@ func (a *Account) logInOnce(ctx context.Context, l Login) error {
 	if r := a.rejected.Load(); r != nil {
 		return r.err
 	}
-	if time.Since(began) >= minDelay {
+	if time.Since(began) >= minDelay && !a.recentlyDeferred() {
 		return ErrDelayed
 	}
 	return err

@@ -20,7 +20,9 @@
 //
 // The headroom, which is the garbage allowed before a collection, is a fixed size rather than Go's
 // multiple of the live heap. A multiple would cause a collection every few milliseconds with a
-// small heap, and gigabytes of garbage with a large one.
+// small heap, and gigabytes of garbage with a large one. A collection need not trace the store, but
+// it does trace the registry and the connections. The headroom is therefore at least three quarters
+// of the objects that contain pointers.
 //
 // While clients hold much of the memory budget, a soft memory limit reduces garbage
 // (Governor.Squeeze).

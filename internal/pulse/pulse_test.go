@@ -59,6 +59,23 @@ func TestCachesStayCurrentAndNoticeAnOutageWithinTwoIntervals(t *testing.T) {
 	})
 }
 
+func TestAStaleCacheRarelyPollsAnOverloadedMember(t *testing.T) {
+	bubble(t, func(t *testing.T, m *membertest.Member) {
+		c := connect(t, m, "", false)
+		keys := c.cache(t, "a/")
+		time.Sleep(pulse.Overdue)
+		c.slow.Store(true)
+		time.Sleep(2*cache.DefaultPingInterval + time.Millisecond)
+		if sent := c.during(4 * cache.DefaultPingInterval); keys.Staleness() == 0 || sent["Range"] > 0 || !c.tracker.Patient() {
+			t.Errorf("with an age of %v, the client sent %v; patient: %t", keys.Staleness(), sent, c.tracker.Patient())
+		}
+		c.slow.Store(false)
+		if time.Sleep(pulse.Overdue); keys.Staleness() != 0 {
+			t.Errorf("after a beat, the age is %v", keys.Staleness())
+		}
+	})
+}
+
 func TestARegistrarRepairsItsKeysAndOtherwiseOnlyRenews(t *testing.T) {
 	withAndWithoutPulse(t, func(t *testing.T, m *membertest.Member, c *client) {
 		cfg := registrar.Config{Services: []registrar.ServiceConfig{{Name: "web", ID: "one", Addr: "10.0.0.1"}}}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
@@ -38,6 +39,8 @@ type client struct {
 	old bool
 	// cut makes the connections discard what they receive.
 	cut atomic.Bool
+	// slow delays beats and unary calls other than health checks, as an overloaded member does.
+	slow atomic.Bool
 
 	mu   sync.Mutex
 	sent map[string]int
@@ -81,6 +84,9 @@ func (c *client) count(method string) {
 
 func (c *client) unary(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	c.count(method)
+	if c.slow.Load() && path.Base(method) != "Check" {
+		<-ctx.Done()
+	}
 	return next(ctx, method, req, reply, cc, opts...)
 }
 
@@ -91,12 +97,22 @@ func (c *client) stream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.Cli
 		ctx = metadata.NewOutgoingContext(ctx, md)
 	}
 	s, err := next(ctx, desc, cc, method, opts...)
-	return countedStream{s, func() { c.count(method) }}, err
+	return countedStream{s, func() { c.count(method) }, &c.slow}, err
 }
 
 type countedStream struct {
 	grpc.ClientStream
 	count func()
+	slow  *atomic.Bool
+}
+
+func (s countedStream) RecvMsg(m any) error {
+	for {
+		err := s.ClientStream.RecvMsg(m)
+		if r, ok := m.(*pb.WatchResponse); err != nil || !ok || !s.slow.Load() || r.WatchId != pulse.BeatID {
+			return err
+		}
+	}
 }
 
 func (s countedStream) SendMsg(m any) error {

@@ -78,14 +78,12 @@ func (t *Tracker) Cover(epoch *binding.Epoch, rev int64, authEnabled bool, authR
 // receive beats.
 func (t *Tracker) SetPatient() { t.patient.Store(true) }
 
-// Patient reports whether SetPatient was called and beats are arriving.
-func (t *Tracker) Patient() bool {
-	if !t.patient.Load() {
-		return false
-	}
-	_, current := t.Current()
-	return current
-}
+// Patient reports whether SetPatient was called and the client is listening for beats.
+func (t *Tracker) Patient() bool { return t.patient.Load() && t.Listening() }
+
+// Listening reports whether the client has an open stream to a member that sends beats. If its beats
+// are late, that member may be overloaded, and it will catch up sooner if clients do not poll.
+func (t *Tracker) Listening() bool { return t.openStreams() > 0 }
 
 // record notes a stamp from a stream. A member that lags does not set the stamp back.
 func (t *Tracker) record(epoch *binding.Epoch, stamp Stamp, first, beat bool) {

@@ -20,6 +20,8 @@ const (
 	// minLag is how long a watch may take to reach the revision that a ping reported. After that
 	// time, the watch counts as lagging.
 	minLag = 2 * time.Second
+	// maxSkippedPings is how many consecutive pings are left out while a stale feed waits for a beat.
+	maxSkippedPings = 5
 )
 
 var errBehind = errors.New("the watch is behind the store")
@@ -170,7 +172,7 @@ func (f *Feed) ping(ctx context.Context) {
 	const grace = pulse.Overdue - pulse.Interval
 	timer := time.NewTimer(f.cfg.PingInterval)
 	defer timer.Stop()
-	for {
+	for skipped := 0; ; {
 		select {
 		case <-ctx.Done():
 			return
@@ -187,6 +189,11 @@ func (f *Feed) ping(ctx context.Context) {
 			timeout -= grace // still notice an outage within two intervals
 		}
 		timer.Reset(f.cfg.PingInterval)
+		if skipped < maxSkippedPings && f.awaitsBeat(&before) {
+			skipped++
+			continue
+		}
+		skipped = 0
 		pingCtx, cancel := context.WithTimeout(ctx, timeout)
 		rev, err := f.cfg.Source.Revision(pingCtx)
 		cancel()
@@ -195,6 +202,12 @@ func (f *Feed) ping(ctx context.Context) {
 		}
 		f.recordPing(&before, start, rev, err, f.Ask)
 	}
+}
+
+// awaitsBeat reports whether the feed already counts as stale, and a beat will tell it when that
+// ends. Further pings would only add to the load of members that are too slow to answer.
+func (f *Feed) awaitsBeat(s *freshness) bool {
+	return !s.pingOK && s.feedOK && !s.beatAt.IsZero() && pulse.Of(f.cfg.Client.Conn()).Listening()
 }
 
 // recordPing records the result of a ping that began at the given time. The first argument is the

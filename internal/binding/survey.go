@@ -17,10 +17,11 @@ const (
 	surveyTimeout = time.Second
 
 	// Monitor probes an endpoint at these intervals. A probe of a member that the client does not use
-	// costs that member a TLS handshake.
+	// costs that member a TLS handshake. But until an endpoint is probed again, a test restore at its
+	// address can pass for a restore of the bound cluster.
 	unknownInterval  = 5 * time.Second
 	rejectedInterval = 15 * time.Second
-	knownInterval    = 30 * time.Minute
+	knownInterval    = 5 * time.Minute
 	// slowInterval is the longest interval for an unknown endpoint whose probes time out.
 	slowInterval = time.Minute
 )

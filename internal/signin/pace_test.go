@@ -88,8 +88,8 @@ func TestATimeoutAtABusyMemberIsNotBlamedOnThePassword(t *testing.T) {
 			})
 		}
 		a.deferLogins("1000")
-		if err := logIn(); !errors.Is(err, context.DeadlineExceeded) || probes.Load() > 0 {
-			t.Errorf("after a deferral: got %v and %d probes; want a timeout and none", err, probes.Load())
+		if err := logIn(); !errors.Is(err, ErrBusy) || probes.Load() > 0 {
+			t.Errorf("after a deferral: got %v and %d probes; want ErrBusy and none", err, probes.Load())
 		}
 		time.Sleep(maxPause)
 		if err := logIn(); !errors.Is(err, ErrDelayed) {

@@ -94,7 +94,7 @@ func (a *Account) LogIn(ctx context.Context, l Login) error {
 		if err := a.awaitTurn(ctx); err != nil {
 			return err
 		}
-		if err := a.logInOnce(ctx, l); !errors.Is(err, ErrBusy) {
+		if err := a.logInOnce(ctx, l); !errors.Is(err, ErrBusy) || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -103,8 +103,9 @@ func (a *Account) LogIn(ctx context.Context, l Login) error {
 func (a *Account) logInOnce(ctx context.Context, l Login) error {
 	began := time.Now()
 	var reachable atomic.Bool
-	// If the members are known to be busy, a timeout says nothing about the password.
-	if deadline, ok := ctx.Deadline(); ok && !a.recentlyDeferred() {
+	// Members that are known to be busy explain a timeout, and need no further calls.
+	busy := a.recentlyDeferred()
+	if deadline, ok := ctx.Deadline(); ok && !busy {
 		probe, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer time.AfterFunc(deadline.Sub(began)*3/4, func() {
@@ -113,13 +114,17 @@ func (a *Account) logInOnce(ctx context.Context, l Login) error {
 		}).Stop()
 	}
 	err := a.attempt(ctx, l, began)
-	if !reachable.Load() || !errors.Is(err, context.DeadlineExceeded) && status.Code(err) != codes.DeadlineExceeded {
+	busy = busy || a.recentlyDeferred()
+	if !busy && !reachable.Load() || !errors.Is(err, context.DeadlineExceeded) && status.Code(err) != codes.DeadlineExceeded {
 		return err
 	}
 	if r := a.rejected.Load(); r != nil {
 		return r.err
 	}
-	if time.Since(began) >= minDelay && !a.recentlyDeferred() {
+	if busy {
+		return ErrBusy
+	}
+	if time.Since(began) >= minDelay {
 		return ErrDelayed
 	}
 	return err

@@ -66,12 +66,15 @@ func TestAStaleCacheRarelyPollsAnOverloadedMember(t *testing.T) {
 		time.Sleep(pulse.Overdue)
 		c.slow.Store(true)
 		time.Sleep(2*cache.DefaultPingInterval + time.Millisecond)
-		if sent := c.during(4 * cache.DefaultPingInterval); keys.Staleness() == 0 || sent["Range"] > 0 || !c.tracker.Patient() {
-			t.Errorf("with an age of %v, the client sent %v; patient: %t", keys.Staleness(), sent, c.tracker.Patient())
+		first := c.during(cache.DefaultPingInterval)["Range"] // the attempts of one ping
+		time.Sleep(2 * time.Minute)
+		later := c.during(12 * cache.DefaultPingInterval)["Range"]
+		if keys.Staleness() == 0 || first == 0 || later == 0 || later > 3*first || !c.tracker.Patient() {
+			t.Errorf("age %v, %d reads in one interval and later %d in twelve, patient: %t", keys.Staleness(), first, later, c.tracker.Patient())
 		}
 		c.slow.Store(false)
-		if time.Sleep(pulse.Overdue); keys.Staleness() != 0 {
-			t.Errorf("after a beat, the age is %v", keys.Staleness())
+		if time.Sleep(2 * pulse.Overdue); keys.Staleness() != 0 {
+			t.Errorf("after the overload, the age is %v", keys.Staleness())
 		}
 	})
 }

@@ -30,7 +30,8 @@ type Config struct {
 	Source Source
 	Logger *slog.Logger
 	// PingInterval is how often the feed checks that the store is reachable. Unless it is below the
-	// default, the feed sends no requests while the member confirms that on its own.
+	// default, the feed sends no requests while the member confirms that on its own. If such a
+	// member is connected but repeatedly too slow, the checks slow down to every sixth interval.
 	PingInterval time.Duration
 	// MinBackoff and MaxBackoff bound the jittered wait after a failed attempt to load the keys.
 	MinBackoff, MaxBackoff time.Duration

@@ -20,7 +20,8 @@ const (
 	// minLag is how long a watch may take to reach the revision that a ping reported. After that
 	// time, the watch counts as lagging.
 	minLag = 2 * time.Second
-	// maxSkippedPings is how many consecutive pings are left out while a stale feed waits for a beat.
+	// While a stale feed waits for a beat, it leaves out one more ping after each failure but the
+	// first, up to maxSkippedPings.
 	maxSkippedPings = 5
 )
 
@@ -172,7 +173,7 @@ func (f *Feed) ping(ctx context.Context) {
 	const grace = pulse.Overdue - pulse.Interval
 	timer := time.NewTimer(f.cfg.PingInterval)
 	defer timer.Stop()
-	for skipped := 0; ; {
+	for failures, skipped := 0, 0; ; {
 		select {
 		case <-ctx.Done():
 			return
@@ -189,9 +190,13 @@ func (f *Feed) ping(ctx context.Context) {
 			timeout -= grace // still notice an outage within two intervals
 		}
 		timer.Reset(f.cfg.PingInterval)
-		if skipped < maxSkippedPings && f.awaitsBeat(&before) {
+		if !f.awaitsBeat(&before) {
+			failures = 0
+		} else if skipped < min(failures, maxSkippedPings) {
 			skipped++
 			continue
+		} else {
+			failures++
 		}
 		skipped = 0
 		pingCtx, cancel := context.WithTimeout(ctx, timeout)
@@ -204,8 +209,8 @@ func (f *Feed) ping(ctx context.Context) {
 	}
 }
 
-// awaitsBeat reports whether the feed already counts as stale, and a beat will tell it when that
-// ends. Further pings would only add to the load of members that are too slow to answer.
+// awaitsBeat reports whether the feed already counts as stale, and a beat may tell it when that
+// ends. Frequent pings would add to the load of members that are too slow to answer.
 func (f *Feed) awaitsBeat(s *freshness) bool {
 	return !s.pingOK && s.feedOK && !s.beatAt.IsZero() && pulse.Of(f.cfg.Client.Conn()).Listening()
 }

@@ -220,9 +220,9 @@ func (f *failover) pick(ctx context.Context) (*member, error) {
 	}
 }
 
-// cancelOtherDials stops connecting to the other members if m is usable. When thousands of clients
-// reconnect, handshakes take longer than dialStagger, and each client would otherwise cost every
-// member a handshake.
+// cancelOtherDials stops connecting to the members that have never had a call, if m is usable. When
+// thousands of clients connect, handshakes take longer than dialStagger, and each client would
+// otherwise cost every member a handshake.
 func (f *failover) cancelOtherDials(m *member) {
 	f.mu.Lock()
 	usable := m.ready() && !time.Now().Before(m.avoid)

@@ -4,7 +4,9 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"io"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/musterhq/muster/core/access"
@@ -53,12 +55,18 @@ func (m *muxTLS) handshake(c *clientConn, timeout time.Duration) (t *tls.Conn, e
 	if err := t.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return nil, nil, err
 	}
-	if err := t.Handshake(); errors.Is(err, errAbandoned) {
+	if err := t.Handshake(); clientLeft(err) {
 		return nil, nil, err
 	} else if err != nil {
 		return nil, nil, handshakeError{pki.Explain(err)}
 	}
 	return t, enroller, t.SetDeadline(time.Time{})
+}
+
+// clientLeft reports whether a handshake failed because the client closed the connection without an
+// alert. The SDK does that when another member has answered first.
+func clientLeft(err error) bool {
+	return errors.Is(err, errAbandoned) || errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
 // ordinary returns the configuration for a gRPC or HTTP client. A client that offers only

@@ -63,7 +63,7 @@ func readStoredData(dir string) (d storedData) {
 	d.identity = newest.Identity
 	// A whole copy may be left over from before the agent switched to --follow=used.
 	history, at := historyOfTopics(filepath.Join(dir, registryFile+cachefile.TopicsSuffix))
-	if history.Known() && history != newest.History && at.After(newest.Time) {
+	if history.Conflicts(newest.History) && at.After(newest.Time) {
 		d.identity = binding.Identity{History: history}
 	}
 	var file struct {
@@ -75,6 +75,9 @@ func readStoredData(dir string) (d storedData) {
 		if !d.identity.History.Known() {
 			d.identity.History = file.History
 		}
+	}
+	if !d.identity.History.Known() {
+		d.identity.History = history
 	}
 	return d
 }

@@ -22,7 +22,7 @@ type heap struct {
 	mu      sync.Mutex
 	light   bool
 	percent int
-	// scanned is the size of the objects with pointers that the last collection found.
+	// scanned is the size of the objects with pointers, as of shortly after the last collection.
 	scanned uint64
 	// allocated is the runtime's count of allocated bytes at the last time that memory was returned
 	// to the system.
@@ -73,29 +73,24 @@ func (h *heap) returnGarbage() {
 
 func (h *heap) adjustLocked() {
 	// SetGCPercent briefly stops the world, so small changes are skipped.
-	live := readMetric("/gc/heap/live:bytes")
-	if want := max(gcPercent(live, h.light), tracingPercent(live, h.scanned)); want < h.percent*9/10 || want > h.percent*11/10 {
+	if want := gcPercent(readMetric("/gc/heap/live:bytes"), h.scanned, h.light); want < h.percent*9/10 || want > h.percent*11/10 {
 		h.percent = want
 		debug.SetGCPercent(want)
 	}
 }
 
 // gcPercent returns the GOGC value that lets the heap grow by the mode's headroom.
-func gcPercent(live uint64, light bool) int {
+func gcPercent(live, scanned uint64, light bool) int {
 	headroom := uint64(busyHeadroom)
 	if light {
 		headroom = min(max(lightHeadroom, live/8), busyHeadroom)
 	}
+	// With a fixed headroom, the cost of collections would grow with the product of the registry's
+	// size and the number of clients.
+	headroom = max(headroom, min(scanned, live)*3/4)
 	// The runtime's minimum heap size is this value multiplied by GOGC/100.
 	const smallest = 4 << 20
 	return int(max(1, headroom*100/max(live, smallest)))
-}
-
-// tracingPercent returns the least GOGC value for a heap of which the given size must be traced.
-// With a fixed headroom, the cost of collections would grow with the product of the registry's size
-// and the number of clients.
-func tracingPercent(live, scanned uint64) int {
-	return int(75 * min(scanned, live) / max(live, 1))
 }
 
 // reclaimable returns the resident heap memory that a collection could free.

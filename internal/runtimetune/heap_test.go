@@ -8,11 +8,10 @@ func TestHeadroomGrowsOnlyWithWhatIsTraced(t *testing.T) {
 		name                    string
 		live, scanned, headroom uint64
 	}{
-		{"before the first collection", 0, 1, 0},
 		{"a large store", 1600, 20, busyHeadroom / mib},
 		{"a large registry", 800, 400, 296},
 	} {
-		percent := max(gcPercent(c.live*mib, false), tracingPercent(c.live*mib, c.scanned*mib))
+		percent := gcPercent(c.live*mib, c.scanned*mib, false)
 		if got := c.live * uint64(percent) / 100; got != c.headroom {
 			t.Errorf("%s: the headroom is %d MiB; want %d", c.name, got, c.headroom)
 		}

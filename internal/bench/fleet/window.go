@@ -28,7 +28,7 @@ type window struct {
 	servers                    []float64
 	generators, agents, driver float64
 	busy, cores                float64 // of the whole machine
-	reserved                   float64 // cores that only the servers use
+	hostCores                  float64 // the number of cores that only the hosts use, or 0
 	counters                   counters
 	counted                    time.Duration // the time that the counters cover, a little more than length
 	collections                int           // by the generators
@@ -127,7 +127,9 @@ func (f *fleet) measureFrom(ctx context.Context, before reading, expected time.D
 		return nil, err
 	}
 	w := between(before, after)
-	w.reserved = float64(f.serverCores)
+	if f.coresOfHosts != "" {
+		w.hostCores = float64(1 + strings.Count(f.coresOfHosts, ","))
+	}
 	return w, nil
 }
 
@@ -153,10 +155,9 @@ func (w *window) serverCores() (sum float64) {
 // disturbance returns why the window's times are too long, or "".
 func (w *window) disturbance() string {
 	var reasons []string
-	// Servers that saturate their own cores are a result, not a disturbance.
-	if w.reserved == 0 && w.busy >= saturation*w.cores {
+	if w.busy >= saturation*w.cores {
 		reasons = append(reasons, "the machine was saturated")
-	} else if w.reserved > 0 && w.generators+w.agents >= saturation*(w.cores-w.reserved) {
+	} else if w.hostCores > 0 && w.generators+w.agents >= saturation*w.hostCores {
 		reasons = append(reasons, "the hosts' cores were saturated")
 	}
 	if w.late > maxLate {

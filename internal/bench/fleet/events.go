@@ -112,7 +112,8 @@ func (f *fleet) changeRole(ctx context.Context) error {
 	})
 }
 
-// restartAgents restarts all real agents and light clients.
+// restartAgents restarts all real agents and light clients. It leaves out the probes: an agent
+// without instances takes a new lease at each start, and the old one would count as lost.
 func (f *fleet) restartAgents(ctx context.Context) error {
 	what := "all agents restarted"
 	if f.restartAtOnce < len(f.light) {
@@ -126,7 +127,7 @@ func (f *fleet) restartAgents(ctx context.Context) error {
 			began := time.Now()
 			err := together(ctx,
 				func() error {
-					return each(ctx, slices.Concat(f.real, f.probes), f.agents, func(a *realAgent) error { return a.restart(ctx) })
+					return each(ctx, f.real, f.agents, func(a *realAgent) error { return a.restart(ctx) })
 				},
 				func() error {
 					return f.forLight(ctx, "restarted", f.light, f.restartAtOnce, "Restart", func(host int) any { return host })

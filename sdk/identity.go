@@ -156,21 +156,9 @@ func (f *failover) verifyMember(ctx context.Context, m *member, token string) er
 		<-m.verifying
 		return nil
 	}
-	// The probe outlives a caller that gives up. Otherwise a member that is slower than the
-	// caller's timeout would get a new probe with each attempt, and never a call.
 	results := make(chan probeResult)
-	go func() { //nolint:contextcheck // it outlives the call
-		deadline, _ := probing.Deadline()
-		detached, cancel := context.WithTimeout(f.root, max(time.Until(deadline), minProbeTime))
-		defer cancel()
-		var r probeResult
-		r.answer, r.err = m.probe(detached, token)
-		select {
-		case results <- r:
-		case <-probing.Done():
-			_ = f.finishProbe(detached, m, e, r) // after a failure, the next call probes again
-		}
-	}()
+	deadline, _ := probing.Deadline()
+	go f.runProbe(m, e, token, time.Until(deadline), results, probing.Done()) //nolint:contextcheck // it outlives the call
 	select {
 	case r := <-results:
 		return f.finishProbe(ctx, m, e, r)
@@ -185,6 +173,21 @@ const minProbeTime = 10 * time.Second
 type probeResult struct {
 	answer binding.Answer
 	err    error
+}
+
+// runProbe probes m and sends the result to the caller. If the caller gives up, the probe continues
+// and runProbe applies the result. Otherwise a member that is slower than the caller's timeout would
+// get a new probe with each attempt, and never a call.
+func (f *failover) runProbe(m *member, e *binding.Epoch, token string, timeout time.Duration, caller chan<- probeResult, gaveUp <-chan struct{}) {
+	ctx, cancel := context.WithTimeout(f.root, max(timeout, minProbeTime))
+	defer cancel()
+	var r probeResult
+	r.answer, r.err = m.probe(ctx, token)
+	select {
+	case caller <- r:
+	case <-gaveUp:
+		_ = f.finishProbe(ctx, m, e, r) // after a failure, the next call probes again
+	}
 }
 
 // finishProbe applies the result of a probe that began in epoch e, and releases m.verifying.

@@ -91,7 +91,7 @@ func TestATimeoutAtABusyMemberIsNotBlamedOnThePassword(t *testing.T) {
 		if err := logIn(); !errors.Is(err, ErrBusy) || probes.Load() > 0 {
 			t.Errorf("after a deferral: got %v and %d probes; want ErrBusy and none", err, probes.Load())
 		}
-		time.Sleep(maxPause)
+		retry.Sleep(t.Context(), maxPause)
 		if err := logIn(); !errors.Is(err, ErrDelayed) {
 			t.Errorf("long after a deferral: got %v; want ErrDelayed", err)
 		}

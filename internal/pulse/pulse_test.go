@@ -62,15 +62,19 @@ func TestCachesStayCurrentAndNoticeAnOutageWithinTwoIntervals(t *testing.T) {
 func TestAStaleCacheRarelyPollsAnOverloadedMember(t *testing.T) {
 	bubble(t, func(t *testing.T, m *membertest.Member) {
 		c := connect(t, m, "", false)
+		// With a second endpoint, a ping would make a random number of attempts.
+		if err := c.SetEndpoints("a:1"); err != nil {
+			t.Fatal(err)
+		}
 		keys := c.cache(t, "a/")
 		time.Sleep(pulse.Overdue)
 		c.slow.Store(true)
-		time.Sleep(2*cache.DefaultPingInterval + time.Millisecond)
-		first := c.during(cache.DefaultPingInterval)["Range"] // the attempts of one ping
+		// The first ping follows the overdue beat, and its failure does not delay the second.
+		first := c.during(3*cache.DefaultPingInterval + time.Millisecond)["Range"]
 		time.Sleep(2 * time.Minute)
 		later := c.during(12 * cache.DefaultPingInterval)["Range"]
-		if keys.Staleness() == 0 || first == 0 || later == 0 || later > 3*first || !c.tracker.Patient() {
-			t.Errorf("age %v, %d reads in one interval and later %d in twelve, patient: %t", keys.Staleness(), first, later, c.tracker.Patient())
+		if keys.Staleness() == 0 || first != 2 || later != 2 || !c.tracker.Patient() {
+			t.Errorf("age %v, %d reads in three intervals and later %d in twelve, patient: %t", keys.Staleness(), first, later, c.tracker.Patient())
 		}
 		c.slow.Store(false)
 		if time.Sleep(2 * pulse.Overdue); keys.Staleness() != 0 {

@@ -13,6 +13,8 @@ type Access struct {
 	all         bool
 	read, write interval.Set
 	host        *hostrule.Host // nil unless the user is an enrolled agent
+	// implied is the result of WithImplied, if that differs. Its field granted points back.
+	implied, granted *Access
 }
 
 // fullAccess is the access of root, and of all callers while authentication is disabled.
@@ -58,7 +60,7 @@ func (s *State) accessOf(u *authpb.User) *Access {
 	case id != nil && id.Kind == enroll.Agent:
 		return confine(id, Granted(granted...))
 	}
-	return Granted(granted...)
+	return Granted(granted...).imply(string(u.Name))
 }
 
 // liveIdentity returns the identity that u stands for, or nil for an ordinary user.

@@ -1,12 +1,20 @@
 package auth
 
-import "github.com/musterhq/muster/internal/interval"
+import (
+	"cmp"
 
-// Readable returns the parts of a range that ReadRange allows, in order.
-func (a *Access) Readable(r interval.Range) []interval.Range { return a.within(a.read, r) }
+	"github.com/musterhq/muster/internal/interval"
+)
 
-// Writable returns the parts of a range that Write allows, in order.
-func (a *Access) Writable(r interval.Range) []interval.Range { return a.within(a.write, r) }
+// Readable returns the parts of a range that the user was granted permission to read, in order.
+func (a *Access) Readable(r interval.Range) []interval.Range {
+	return a.within(cmp.Or(a.granted, a).read, r)
+}
+
+// Writable returns the parts of a range that the user was granted permission to write, in order.
+func (a *Access) Writable(r interval.Range) []interval.Range {
+	return a.within(cmp.Or(a.granted, a).write, r)
+}
 
 func (a *Access) within(allowed interval.Set, r interval.Range) []interval.Range {
 	if a.all {

@@ -48,8 +48,20 @@ func (b machineReader) RangeEach(o mvcc.RangeOptions, yield func(mvcc.Record) bo
 
 // Permit returns the permissions of a user who was authenticated at the given auth revision.
 func (v *View) Permit(user string, revision uint64) (Permit, error) {
-	a, err := v.Auth.Access(user, revision)
+	a, err := accessAt(v.Level, v.Auth, user, revision)
 	return Permit{access: a, users: v.Auth, leases: v.Leases, state: v.KV, user: user, level: v.Level}, err
+}
+
+// impliedSince is the level from which users have the permissions of [auth.Access.WithImplied].
+const impliedSince Level = 3
+
+// accessAt returns a user's permissions in a cluster at the given level.
+func accessAt(level Level, users *auth.State, user string, revision uint64) (*auth.Access, error) {
+	a, err := users.Access(user, revision)
+	if err == nil && level >= impliedSince {
+		a = a.WithImplied()
+	}
+	return a, err
 }
 
 // PermitReads returns a Permit that only allows reading keys with the given prefix. It is for
@@ -215,7 +227,7 @@ func (m *Machine) get(key []byte) (mvcc.Record, bool) {
 
 func (m *Machine) authorizeKeys(c *Encoded) error {
 	cmd := c.Decode()
-	access, err := m.auth.Access(cmd.User, cmd.AuthRevision)
+	access, err := accessAt(m.level, m.auth, cmd.User, cmd.AuthRevision)
 	if err != nil || access.All() {
 		return err
 	}

@@ -30,7 +30,7 @@ const utilities = `
 	internal/waitkey internal/yamlfile`
 
 // clientLibraries are the packages that users import.
-const clientLibraries = " sdk sdk/cache recipes/... discovery/... dnsserver/... registrar/... internal/forget internal/linkstate internal/httpx/httpstatus "
+const clientLibraries = " sdk sdk/cache recipes/... discovery/... dnsserver/... registrar/... internal/consulnode internal/forget internal/linkstate internal/httpx/httpstatus "
 
 // layers holds the import rules, from the lowest layer up. The first rule that matches a package
 // applies. Tests may import anything.
@@ -89,14 +89,15 @@ var layers = []rule{
 	{"discovery", "sdk", "the registry needs only the SDK"},
 	{"internal/linkstate", "sdk discovery", "links, readers and commands share how links are stored"},
 	{"internal/follow/hub", "core/api/v3rpc core/machine discovery discovery/catalog internal/linkstate", "the hub serves a catalog and knows no listener"},
+	{"internal/consulnode", "discovery discovery/catalog", "agents and the leader share how Consul's nodes and checks are found"},
 	{"internal/forget", "sdk discovery/catalog", "commands and the HTTP API share how records are forgotten"},
 	{"discovery/httpapi", "sdk discovery discovery/catalog internal/forget internal/linkstate internal/httpx/httpstatus", "a remote caller can do no more than an SDK client"},
 	{"discovery/balance", "sdk discovery discovery/catalog", "a balancer chooses from the catalog"},
 	{"discovery/link", "sdk discovery internal/linkstate recipes/lock", "a link is a client of two clusters"},
 	{"discovery/catalog", "sdk sdk/cache discovery internal/cachefile internal/linkstate", "the catalog is a client of the core, and saves the topics that it follows"},
 	{"discovery/...", "sdk sdk/cache discovery internal/linkstate internal/trustedexec", "the registry is a client of the core"},
-	{"dnsserver/...", "sdk sdk/cache discovery/... dnsserver/...", "the DNS server is a client of the core"},
-	{"registrar/...", "sdk sdk/cache discovery/... registrar/... internal/linkstate internal/trustedexec internal/httpx/httpstatus", "the registrar is a client of the core"},
+	{"dnsserver/...", "sdk sdk/cache discovery/... dnsserver/... internal/consulnode", "the DNS server is a client of the core"},
+	{"registrar/...", "sdk sdk/cache discovery/... registrar/... internal/consulnode internal/linkstate internal/trustedexec internal/httpx/httpstatus", "the registrar is a client of the core"},
 	{"examples/...", "sdk sdk/cache recipes/... discovery/...", "examples use only what users can"},
 
 	// Programs.

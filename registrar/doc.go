@@ -8,6 +8,7 @@
 //   - [Registrar] does the work. Reload replaces the configuration, and Set replaces the services
 //     of one source (see package source). Drain takes the instances out of traffic. Close
 //     deregisters them, and Abandon leaves them for the next process to adopt.
+//   - [NodeCheckConfig] describes a check that counts for all of the host's instances.
 //   - [Trust] limits a service's checks according to where the service was defined.
 //   - [Store] is the registrar's interface to the cluster. [NewStore] wraps an sdk.Client.
 //

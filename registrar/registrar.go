@@ -93,6 +93,8 @@ type Registrar struct {
 		sync.Mutex
 		cfg  Config
 		defs map[discovery.Ref]definition
+		// nodeDefs holds the node checks by ID.
+		nodeDefs map[string]nodeDefinition
 		// registrants maps each check to the user who defined it. The map is replaced before new
 		// checks start.
 		registrants map[probe.Key]string
@@ -271,6 +273,11 @@ func (r *Registrar) Checks() map[probe.Key]probe.State { return r.runner.States(
 
 // startsHealthy reports whether a check's initial status lets its instance receive traffic.
 func (r *Registrar) startsHealthy(k probe.Key) bool {
+	for _, d := range r.nodeDefinitions() {
+		if d.key() == k {
+			return d.checks[k.Check].Initial.Serving()
+		}
+	}
 	return r.definitions()[k.Instance].checks[k.Check].Initial.Serving()
 }
 

@@ -155,7 +155,10 @@ func (r *Registrar) definitions() map[discovery.Ref]definition {
 // rebuildDefinitions merges the instances from the configuration with those from the sources, and
 // updates the running checks. After a reload, the configuration and a source may define the same
 // instance. The configuration then wins. The caller holds r.defining.
-func (r *Registrar) rebuildDefinitions() error {
+func (r *Registrar) rebuildDefinitions() error { return r.rebuildWith(r.nodeDefinitions()) }
+
+// rebuildWith is like rebuildDefinitions, but also replaces the node checks.
+func (r *Registrar) rebuildWith(nodeDefs map[string]nodeDefinition) error {
 	cfg := r.Config()
 	defs := map[discovery.Ref]definition{}
 	var errs []error
@@ -177,7 +180,7 @@ func (r *Registrar) rebuildDefinitions() error {
 	if r.defining.batches > 0 {
 		maps.Copy(r.defining.leaving, r.definitions())
 	}
-	all := r.withLeaving(defs)
+	all := withNodeChecks(r.withLeaving(defs), nodeDefs)
 	r.setRegistrants(all)
 	if err := r.runner.Set(checksOf(all)); errors.Is(err, probe.ErrClosed) {
 		return ErrClosed
@@ -186,7 +189,7 @@ func (r *Registrar) rebuildDefinitions() error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.defs = defs
+	r.mu.defs, r.mu.nodeDefs = defs, nodeDefs
 	return errors.Join(errs...)
 }
 
@@ -273,6 +276,17 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 		if w := out[ref]; w.undecided {
 			out[ref] = w.overAdopted(h, a.rebooted)
 		}
+	}
+	nodeChecks := r.NodeChecks()
+	for ref, w := range out {
+		var stored *storedRecord
+		if h, ok := a.stored[ref]; ok {
+			stored = &h
+		}
+		w.addNodeChecks(nodeChecks, stored, r.defining.batches > 0)
+		out[ref] = w
+	}
+	for ref, h := range a.stored {
 		if w := out[ref]; w.health != nil {
 			w.health = keepSince(*w.health, h.health)
 			out[ref] = w

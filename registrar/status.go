@@ -100,7 +100,7 @@ func (r *Registrar) publish(drained bool, resolveErr error) {
 		if !ok && !refused && a.rejected[ref] == nil || unreported || h.state == discovery.StateStarting || offered == discovery.StateStarting {
 			s.Pending = append(s.Pending, ref.String())
 		}
-		ready = ready && ok && (len(d.checks) == 0 || h.health != nil && h.health.Status.Serving())
+		ready = ready && ok && (len(d.checks) == 0 && h.health == nil || h.health != nil && h.health.Status.Serving())
 	}
 	for _, names := range [][]string{s.Registered, s.Pending, s.Blocked, s.Problems} {
 		slices.Sort(names)

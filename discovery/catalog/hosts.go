@@ -26,6 +26,8 @@ type Host struct {
 	// replaced. Such an address is kept until the agent records it again, but for ten minutes at
 	// most. Callers must report it as stale.
 	RetainedSince time.Time
+
+	details *hostrecord.Details // a result of hostrecord.ShareDetails, so that hosts can be compared
 }
 
 // A HostName names a node. DC is empty for the local data centre.
@@ -98,7 +100,33 @@ func decodeHost(node string, value []byte) (Host, error) {
 	if err != nil {
 		return Host{}, err
 	}
-	return Host{Addr: a.Addr, Lost: a.Lost}, validateHost(node, a.Addr)
+	h := Host{Addr: a.Addr, Lost: a.Lost}
+	if d := a.Details; d != nil {
+		// A record must not make its node appear under the name of another one.
+		if d.Maintenance = nil; discovery.Label(d.Name) != node {
+			d.Name = ""
+		}
+		h.details = hostrecord.ShareDetails(d.Encode())
+	}
+	return h, validateHost(node, a.Addr)
+}
+
+// withOverride returns h with details that reflect the node's override, which may be nil.
+func (h Host) withOverride(o *discovery.Override) Host {
+	var d hostrecord.Details
+	if h.details != nil {
+		d = *h.details
+	}
+	switch {
+	case o != nil && o.Admin == discovery.AdminMaintenance:
+		d.Maintenance = &o.Reason
+	case d.Maintenance != nil:
+		d.Maintenance = nil
+	default:
+		return h
+	}
+	h.details = hostrecord.ShareDetails(d.Encode())
+	return h
 }
 
 // validateHost applies the rules for an instance's node name and address to a host.
@@ -118,7 +146,7 @@ func (m *mirror) applyHost(b *builder, node string, ev sdk.Event) {
 	if ev.Type != sdk.Delete {
 		h, err := decodeHost(node, ev.KV.Value)
 		if err == nil {
-			b.putHost(node, h)
+			b.putHost(node, h.withOverride(m.nodes[node].value))
 			return
 		}
 		m.decodeError(ev.KV.Key, err)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/follow"
+	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/retry"
 )
 
@@ -18,6 +19,7 @@ func init() {
 	follow.Catalog.AwaitLinks = func(ctx context.Context, c any, rev int64) error { return c.(*Catalog).awaitReplicas(ctx, rev) }
 	follow.Catalog.Replica = func(l any) (any, any) { return l.(Link).snap, l.(Link).cursor }
 	follow.Catalog.PolicyRev = func(v any) int64 { return v.(*ServiceView).policyRev }
+	hostrecord.DetailsOf = func(h any) *hostrecord.Details { return h.(Host).details }
 }
 
 // awaitReplicas blocks until the links are known and their replicas have reached revision rev. The

@@ -216,6 +216,9 @@ func (m *mirror) apply(b *builder, ev sdk.Event) bool {
 		m.applyOverride(b, ref, ev, rev)
 	case discovery.KindNodeOverride:
 		m.applyNodeOverride(b, ref.ID, ev, rev)
+		if h, ok := b.snap.hosts.get(ref.ID); ok {
+			b.putHost(ref.ID, h.withOverride(m.nodes[ref.ID].value))
+		}
 	}
 	return true
 }

@@ -14,13 +14,14 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/follow"
+	"github.com/musterhq/muster/internal/hostrecord"
 )
 
 // An item is a decoded record of a topic. It is immutable.
 type item struct {
 	follow.Key
 	raw string // the encoded record, as stored in the file
-	// content is a hash of the record without its revision and its host's address.
+	// content is a hash of the record without its revision and its host's address and details.
 	content uint64
 	// host describes the record's host, or the host of the record's instance. Its Addr is empty if
 	// there is none. Its RetainedSince is set in every item that is retained after a restore.
@@ -76,9 +77,9 @@ func newItem(r *follow.Record) *item {
 	if it != nil {
 		return it
 	}
-	it = &item{Key: r.Key, raw: string(raw), host: Host{Addr: r.Addr, Lost: r.Lost}, policyRev: r.PolicyRev}
+	it = &item{Key: r.Key, raw: string(raw), host: Host{Addr: r.Addr, Lost: r.Lost, details: hostrecord.ShareDetails(r.Details)}, policyRev: r.PolicyRev}
 	bare := *r
-	bare.Addr, bare.Rev = "", 0
+	bare.Addr, bare.Details, bare.Rev = "", nil, 0
 	raw, _ = bare.Append(raw[:0])
 	it.content = maphash.Bytes(contentSeed, raw)
 	it.err = it.decode(r)

@@ -140,7 +140,7 @@ func (e *estate) items(t Topic, rev int64, now time.Time) (kept []*item) {
 	}
 	for _, node := range nodes {
 		if h, ok := e.whole.Host(node); ok && !h.Lost {
-			keep(&follow.Record{Key: follow.Key{Kind: follow.Host, ID: node}, Addr: h.Addr}, h.RetainedSince)
+			keep(&follow.Record{Key: follow.Key{Kind: follow.Host, ID: node}, Addr: h.Addr, Details: h.details.Encode()}, h.RetainedSince)
 		}
 	}
 	return sortItems(kept)

@@ -14,10 +14,10 @@ const (
 	// Policy is a service's policy: NS, Svc, Value (for discovery.DecodeService) and PolicyRev.
 	Policy RecordKind = iota + 1
 	// Instance is an instance or a worker: NS, Svc, ID, Value (for discovery.DecodeInstance),
-	// Health, Override, Lease, Suspect, Serving, Addr and Rev. The endpoints of an instance in
-	// another data centre already have its "wan" address.
+	// Health, Override, Lease, Suspect, Serving, Addr, Details and Rev. The endpoints of an
+	// instance in another data centre already have its "wan" address.
 	Instance
-	// Host is the result of catalog.Snapshot.Host: ID (the node), Addr and Lost.
+	// Host is the result of catalog.Snapshot.Host: ID (the node), Addr, Lost and Details.
 	Host
 	// Namespace is a namespace that has services: NS.
 	Namespace
@@ -47,6 +47,8 @@ type Record struct {
 	// Addr is the address of the host, or of the instance's host. It is empty if it is unknown.
 	Addr string
 	Lost bool
+	// Details holds the hostrecord.Details of the same host as Addr, encoded. Earlier releases omit it.
+	Details []byte
 	// PolicyRev is the revision of the service's policy.
 	PolicyRev int64
 	// Rev is the revision of the instance's last change. It may differ between members, so digests
@@ -71,6 +73,7 @@ const (
 	recordLost
 	recordPolicyRev
 	recordRev
+	recordDetails
 )
 
 // EmptyDigest is the digest of a topic without records. The digest of any other topic is the sum,
@@ -99,6 +102,7 @@ func (r *Record) Append(b []byte) (_ []byte, hash uint64) {
 	b = appendString(b, recordAddr, r.Addr)
 	b = pbwire.AppendBool(b, recordLost, r.Lost)
 	b = pbwire.AppendInt(b, recordPolicyRev, r.PolicyRev)
+	b = appendString(b, recordDetails, r.Details)
 	hash = xxhash.Sum64(b[start:])
 	return pbwire.AppendInt(b, recordRev, r.Rev), hash
 }
@@ -135,6 +139,8 @@ func DecodeRecord(b []byte) (r Record, err error) {
 			r.Lost = f.Uint != 0
 		case recordPolicyRev:
 			r.PolicyRev = int64(f.Uint)
+		case recordDetails:
+			r.Details = f.Bytes
 		case recordRev:
 			r.Rev = int64(f.Uint)
 		}

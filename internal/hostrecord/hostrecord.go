@@ -1,7 +1,7 @@
 // Package hostrecord defines the records that keep a host or service visible after its lease has
 // expired.
 //
-//	/muster/v1/node/<node>        Address    the host's own address
+//	/muster/v1/node/<node>        Address    the host's own address, and its [Details]
 //	/muster/hosts/<node>          Host       the host's release, services and problems
 //	/muster/vanished/<ns>/<svc>   Vanished   a service whose last instance expired
 //
@@ -50,6 +50,8 @@ type Address struct {
 	Addr string `json:"addr"` // an IP address or a host name
 	// Lost is set by the leader after Host.Lost, for the catalogs, which do not read Host records.
 	Lost bool `json:"lost,omitempty"`
+	// Details is nil for a node that has none.
+	Details *Details `json:"details,omitempty"`
 }
 
 // A Host describes a host and its agent.

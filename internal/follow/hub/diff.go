@@ -26,7 +26,7 @@ type differ struct {
 	scratch  []byte
 
 	old, now site                // the data centre being compared
-	moved    map[string]bool     // its nodes whose addresses have changed
+	moved    map[string]bool     // its nodes whose addresses or details have changed
 	claims   map[follow.Key]bool // its claims to aliases that have been compared
 }
 
@@ -50,7 +50,7 @@ func (d *differ) compareSites(old, now site, changed changeSet) {
 	services := changed.services
 	for node := range changed.nodes {
 		d.compare(old.topicsOfHost(node), now.topicsOfHost(node), func(s site) *follow.Record { return s.host(node) })
-		if old.addrOf(node) == now.addrOf(node) {
+		if old.addrOf(node) == now.addrOf(node) && old.detailsOf(node) == now.detailsOf(node) {
 			continue
 		}
 		if d.moved == nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/follow"
+	"github.com/musterhq/muster/internal/hostrecord"
 )
 
 // The methods in this file return a site's record for their argument, or nil if there is none. A
@@ -30,6 +31,7 @@ func (s site) instance(v *catalog.InstanceView) *follow.Record {
 	r := &follow.Record{
 		Key:   follow.Key{Kind: follow.Instance, DC: s.dc, NS: in.NS, Svc: in.Svc, ID: in.ID},
 		Value: in.Encode(), Lease: v.Lease, Suspect: v.Suspect, Serving: v.Serving, Addr: s.addrOf(in.Node), Rev: v.Rev,
+		Details: s.detailsOf(in.Node).Encode(),
 	}
 	if v.Health != nil {
 		r.Health = v.Health.Encode()
@@ -45,7 +47,7 @@ func (s site) host(node string) *follow.Record {
 	if !ok {
 		return nil
 	}
-	return &follow.Record{Key: follow.Key{Kind: follow.Host, DC: s.dc, ID: node}, Addr: h.Addr, Lost: h.Lost}
+	return &follow.Record{Key: follow.Key{Kind: follow.Host, DC: s.dc, ID: node}, Addr: h.Addr, Lost: h.Lost, Details: hostrecord.DetailsOf(h).Encode()}
 }
 
 func (s site) namespace(ns string) *follow.Record {
@@ -77,6 +79,12 @@ func (s site) name(v *catalog.ServiceView) *follow.Record {
 func (s site) addrOf(node string) string {
 	h, _ := s.Host(node)
 	return h.Addr
+}
+
+// detailsOf returns the details of a host, or nil.
+func (s site) detailsOf(node string) *hostrecord.Details {
+	h, _ := s.Host(node)
+	return hostrecord.DetailsOf(h)
 }
 
 // membersOf returns the instances and workers of a service, which may be nil, sorted by ID.

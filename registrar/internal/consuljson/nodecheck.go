@@ -1,0 +1,19 @@
+package consuljson
+
+import (
+	"fmt"
+
+	"github.com/musterhq/muster/internal/redact"
+	"github.com/musterhq/muster/registrar"
+)
+
+// NodeCheck converts the definition of a check without a service. The registrar validates the
+// result.
+func (c Check) NodeCheck() (registrar.NodeCheckConfig, error) {
+	c.CheckID = c.OwnID()
+	check, err := c.config("")
+	if err != nil {
+		err = fmt.Errorf("check %q: %w", redact.Text(c.CheckID), err)
+	}
+	return registrar.NodeCheckConfig{ID: c.CheckID, Name: c.Name, Notes: c.Notes, Check: check}, err
+}

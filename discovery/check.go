@@ -85,6 +85,9 @@ type Check struct {
 	// to another address. It may not connect to link-local addresses, where cloud providers serve
 	// credentials. Its output does not include response bodies.
 	Confined bool
+	// Remote marks a check that was defined by a client on another host or in a container. Such a
+	// check may not connect to this host's loopback addresses, which that client cannot reach.
+	Remote bool `json:",omitempty"`
 	// Options holds the settings specific to Kind. It may be nil.
 	Options *CheckOptions
 }

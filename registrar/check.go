@@ -63,6 +63,9 @@ type CheckConfig struct {
 
 	// Registrant is the user who defined the check. The default is the service's registrant.
 	Registrant string `yaml:"-" json:",omitempty"`
+	// Remote is set if a client on another host or in a container chose the check's target. The
+	// check may then not connect to this host's loopback addresses.
+	Remote bool `yaml:"-" json:",omitempty"`
 }
 
 // ExpectConfig describes the response that makes a check pass.
@@ -77,6 +80,7 @@ type ExpectConfig struct {
 func (c *CheckConfig) toCheck(in *discovery.Instance) (ch discovery.Check, err error) {
 	ch = discovery.Check{
 		ID: c.ID, TTL: c.TTL, Interval: c.Interval, Timeout: c.Timeout, Rise: c.Rise, Fall: c.Fall, Damp: c.Damp, Options: c.options(),
+		Remote: c.Remote,
 	}
 	given := 0
 	for kind, yes := range map[discovery.CheckKind]bool{

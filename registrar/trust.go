@@ -60,6 +60,10 @@ func (c *Config) confine(s *ServiceConfig, d definition) error {
 		if given.HTTP+given.TCP+given.UDP+given.GRPC != "" && net.ParseIP(cmp.Or(host, s.Addr)).IsLinkLocalUnicast() {
 			return fmt.Errorf("checks[%d]: %w: only a check from a local file may reach a link-local address", k, ErrForbidden)
 		}
+		if given.Remote && given.HTTP+given.TCP+given.UDP+given.GRPC != "" && namesLoopback(cmp.Or(host, s.Addr, c.Node.Addr)) {
+			return fmt.Errorf("checks[%d]: %w: a check that is registered over the network may not reach the agent's loopback addresses: "+
+				"use an address of the service that other hosts can reach, or a ttl check", k, ErrForbidden)
+		}
 		if host == "" || sameHost(host, s.Addr) || (isAddrSpec(s.Addr) || c.isLocalHost(s.Addr)) && c.isLocalHost(host) {
 			continue
 		}
@@ -81,6 +85,13 @@ func explicitHost(given CheckConfig, ch discovery.Check) string {
 	addr, _, _ := strings.Cut(given.TCP+given.UDP+given.GRPC, "/")
 	host, _, _ := net.SplitHostPort(addr)
 	return host
+}
+
+// namesLoopback reports whether a connection to host would certainly go to a loopback address. The
+// probe rejects other names once it has resolved them.
+func namesLoopback(host string) bool {
+	ip := net.ParseIP(host)
+	return ip.IsLoopback() || ip.IsUnspecified() || strings.EqualFold(strings.TrimSuffix(host, "."), "localhost")
 }
 
 func sameHost(a, b string) bool {

@@ -28,6 +28,6 @@
 // # Validation
 //
 // Set rejects an invalid check before it changes anything. The caller decides who may define a
-// check, and marks untrusted ones as Confined. Container and alias checks need a Config.Probe that
-// implements them, such as the registrar's.
+// check, and marks untrusted ones as Confined, and those from the network also as Remote. Container
+// and alias checks need a Config.Probe that implements them, such as the registrar's.
 package probe

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/internal/redact"
 )
 
@@ -37,6 +38,9 @@ func (a *attempt) http(ctx context.Context) Result {
 	req.Header.Set("Accept", "*/*")
 	for name, value := range o.Headers {
 		req.Header.Set(name, value)
+	}
+	if a.Remote {
+		req.Header.Set(httpx.RemoteProbeHeader, "1")
 	}
 	req.Host = req.Header.Get("Host")
 	resp, err := (&http.Client{Transport: tr, CheckRedirect: a.checkRedirect}).Do(req)

@@ -88,11 +88,16 @@ func (p *Prober) Probe(ctx context.Context, c discovery.Check) Result {
 	}
 }
 
-// checkAddr rejects link-local addresses for confined checks. It runs after name resolution and
-// before connecting.
+// checkAddr rejects link-local addresses for confined checks, and loopback addresses for remote
+// ones. It runs after name resolution and before connecting.
 func (a *attempt) checkAddr(_, addr string, _ syscall.RawConn) error {
-	if to, _ := netip.ParseAddrPort(addr); a.Confined && to.Addr().IsLinkLocalUnicast() {
+	// An address without a host, such as ":80", does not parse. It means this host.
+	to, err := netip.ParseAddrPort(addr)
+	switch ip := to.Addr().WithZone("").Unmap(); {
+	case a.Confined && ip.IsLinkLocalUnicast():
 		return errors.New("only a check from a local file may reach a link-local address")
+	case a.Remote && (err != nil || ip.IsLoopback() || ip.IsUnspecified()):
+		return errors.New("a check that was registered over the network may not reach the agent's loopback addresses")
 	}
 	return nil
 }

@@ -196,6 +196,16 @@ func (c *callers) identify(q *http.Request) context.Context {
 	return c.withToken(q.Context(), credentials.Token)
 }
 
+// identifyWithoutDefault is like identify, but a request without credentials is anonymous even if
+// there is a default user.
+func (c *callers) identifyWithoutDefault(q *http.Request) context.Context {
+	ctx := c.identify(q)
+	if callerOf(ctx) == c.fallback {
+		return context.WithValue(ctx, callerKey{}, c.newCaller(authcache.Caller{}))
+	}
+	return ctx
+}
+
 // withToken returns a context that carries the caller identified by token, which is an auth token
 // or NAME:PASSWORD. An empty token means the default user.
 func (c *callers) withToken(ctx context.Context, token string) context.Context {

@@ -3,7 +3,9 @@ package agent
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"net/http"
+	"strings"
 	"sync"
 
 	"github.com/musterhq/muster/discovery"
@@ -15,6 +17,7 @@ import (
 // consulPart serves Consul's HTTP API.
 type consulPart struct {
 	listen  []string
+	remote  remoteAccess
 	changes changeQueue
 }
 
@@ -46,10 +49,12 @@ func (q *changeQueue) deliverTo(deliver func(catalog.Change)) {
 }
 
 func (p *consulPart) declare(s *schema) {
-	s.flags.StringSliceVar(&p.listen, "consul-listen", nil, "addresses on which to serve Consul's HTTP API: a loopback host:port (clients expect 127.0.0.1:8500) or unix:PATH")
+	s.flags.StringSliceVar(&p.listen, "consul-listen", nil, "addresses on which to serve Consul's HTTP API: host:port (clients expect 127.0.0.1:8500) or unix:PATH; "+
+		"an address other than loopback needs TLS and authentication, or --allow-insecure")
+	p.remote.declare(s.flags)
 }
 
-func (p *consulPart) validate(*settings) error { return checkLocal("consul-listen", p.listen...) }
+func (p *consulPart) validate(c *settings) error { return p.remote.validate(c, p.listen) }
 
 // prepare subscribes to changes before any part opens the catalog. The API must see the snapshot
 // loaded from disk, to detect that the cluster was restored or replaced while the agent was
@@ -71,15 +76,22 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 		return err
 	}
 	identify := func(q *http.Request, token string) context.Context {
-		if token == "" {
+		switch {
+		case token != "":
+			return a.callers.withToken(q.Context(), token)
+		case p.remote.getsDefaultUser(q):
 			return a.callers.identify(q)
 		}
-		return a.callers.withToken(q.Context(), token)
+		return a.callers.identifyWithoutDefault(q)
+	}
+	secure, err := p.remote.serverTLS(a)
+	if err != nil {
+		return err
 	}
 	api, err := consul.Open(ctx, consul.Config{
 		Catalog: services, Registrar: a.registrar, Client: a.callers.client, MayRead: a.callers.mayRead, MayWrite: a.mayRegister,
 		File: a.cfg.path("consul-services.json"), Hosts: a.cfg.callers.hosts, MaxStale: a.cfg.maxStale, Logger: a.log,
-		Identify: identify,
+		Identify: identify, Admit: p.remote.admitter(a.callers), Reload: a.reloadForCaller,
 		Revision: func(ctx context.Context) (int64, error) {
 			r, err := a.client.Get(ctx, discovery.Prefix, sdk.WithCountOnly())
 			return r.Header.Revision, err
@@ -91,12 +103,17 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 	a.onStop(func() error { api.Close(); return nil })
 	p.changes.deliverTo(api.Changed)
 	a.reportSource(consul.Source, "Consul's API", api.Problems)
+	p.remote.report(a, p.listen)
 	for _, address := range p.listen {
-		l, err := a.listen("consul-listen", address)
+		l, err := a.listen("consul-listen", strings.TrimPrefix(address, "https://"))
 		if err != nil {
 			return err
 		}
-		a.serveHTTP(ctx, l, identified{api, func(q *http.Request) context.Context {
+		var config *tls.Config
+		if p.remote.usesTLS(address) {
+			config = secure
+		}
+		a.serveHTTPS(ctx, l, config, identified{api, func(q *http.Request) context.Context {
 			return identify(q, cmp.Or(q.URL.Query().Get("token"), q.Header.Get("X-Consul-Token")))
 		}})
 	}

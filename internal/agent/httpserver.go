@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"log/slog"
 	"net"
@@ -35,6 +36,15 @@ type httpServer struct {
 // serveHTTP serves h on l within the memory budget. Serving begins after all parts have started and
 // ends before they stop.
 func (a *agent) serveHTTP(ctx context.Context, l net.Listener, h http.Handler) {
+	a.serveHTTPS(ctx, l, nil, h)
+}
+
+// serveHTTPS is like serveHTTP, but uses TLS unless secure is nil.
+func (a *agent) serveHTTPS(ctx context.Context, l net.Listener, secure *tls.Config, h http.Handler) {
+	metered := access.MeterHeaders(ctx, l, a.budget)
+	if secure != nil {
+		metered = tls.NewListener(metered, secure)
+	}
 	s := &httpServer{changed: make(chan struct{}, 1), busy: map[net.Conn]time.Time{}}
 	s.Server = http.Server{
 		Handler: a.withinBudget(h), ConnState: s.track, BaseContext: func(net.Listener) context.Context { return ctx },
@@ -47,7 +57,7 @@ func (a *agent) serveHTTP(ctx context.Context, l net.Listener, h http.Handler) {
 	a.serving = append(a.serving, func() {
 		var accepting sync.WaitGroup
 		accepting.Go(func() {
-			if err := s.Serve(access.MeterHeaders(ctx, l, a.budget)); !errors.Is(err, net.ErrClosed) {
+			if err := s.Serve(metered); !errors.Is(err, net.ErrClosed) {
 				a.fail(err)
 			}
 		})

@@ -38,6 +38,8 @@ func (a *agent) checkStart() error {
 			check("gateway-listen", p.listen)
 		case *consulPart:
 			check("consul-listen", p.listen...)
+			_, err := p.remote.loadTLS(a.log)
+			errs = append(errs, err)
 		case *etcdPart:
 			check("etcd-listen", p.listen...)
 			errs = append(errs, p.loadTLS())

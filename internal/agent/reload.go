@@ -1,14 +1,18 @@
 package agent
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/config"
+	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/httpx"
 )
 
 // reloadPart names the status entry of a failed reload.
@@ -38,6 +42,18 @@ func (a *agent) reloadAndLog() error {
 	}
 	a.reloaded.Store(&partStatus{Name: reloadPart, Summary: summary, Problems: strings.Split(err.Error(), "\n")})
 	return err
+}
+
+// reloadForCaller reloads the configuration if the caller in ctx may write this host's record. The
+// error reveals no more than that record does.
+func (a *agent) reloadForCaller(ctx context.Context) error {
+	if err := a.callers.mayWrite(ctx, hostrecord.HostKey(a.registrar.Config().Node.Name)); err != nil {
+		return err
+	}
+	if err := a.reloadAndLog(); err != nil {
+		return httpx.Errorf(http.StatusInternalServerError, "%s; 'muster agent status' has the details", publicText(err.Error()))
+	}
+	return nil
 }
 
 // notApplied makes the reload in progress fail with err. Only a reloader's apply may call it.

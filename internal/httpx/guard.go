@@ -95,3 +95,7 @@ func TrustedHost(r *http.Request, names []string) (host string, ok bool) {
 		return name == "*" || strings.EqualFold(strings.TrimSuffix(name, "."), host)
 	})
 }
+
+// RemoteProbeHeader is set in the requests of an HTTP check that a remote client has defined. Such
+// a request comes from an agent's address, but must not get the rights of that address.
+const RemoteProbeHeader = "Muster-Remote-Check"

@@ -152,6 +152,9 @@ func (a *API) edit(r *request, ns, id string, defined definitions, change func(o
 	for {
 		old := (*a.registrations.table.Load())[key]
 		next, err := change(old)
+		if err == nil && next != nil {
+			next.Remote = remotePartsAfter(old, next, defined, r.remote)
+		}
 		var ref discovery.Ref
 		for _, reg := range []*registration{old, next} {
 			if err == nil && reg != nil {

@@ -40,6 +40,12 @@ type Config struct {
 	Client   *sdk.Client
 	MayRead  func(ctx context.Context, prefix string) error
 	MayWrite func(ctx context.Context, key string) error
+	// Admit, if set, is called for each request after Identify. It returns an error to refuse the
+	// request, and reports whether the caller is on another host or in a container. The checks of
+	// such a caller may not reach this host's loopback addresses.
+	Admit func(q *http.Request) (remote bool, err error)
+	// Reload, if set, serves /v1/agent/reload. It must check the permissions of the caller in ctx.
+	Reload func(ctx context.Context) error
 	// File, if set, keeps the clients' registrations across restarts.
 	File string
 	// Hosts lists the accepted Host header names, in addition to localhost and IP addresses.
@@ -116,6 +122,8 @@ type request struct {
 	w     http.ResponseWriter
 	query url.Values
 	name  string // the rest of the path: a service, a node, an id or a key
+	// remote is set if the caller is on another host or in a container; see Config.Admit.
+	remote bool
 	// pins holds the function that releases each pinned topic. It is nil unless the request blocks.
 	pins map[catalog.Topic]func()
 }
@@ -149,17 +157,23 @@ func (a *API) serve(w http.ResponseWriter, q *http.Request) error {
 		w.Header().Set("Retry-After", "1")
 		return statusError(http.StatusTooManyRequests, "this agent has reached its limit of %d concurrent requests: try again, or watch fewer services", maxRequests)
 	}
+	if a.cfg.Admit != nil {
+		if r.remote, err = a.cfg.Admit(r.Request); err != nil {
+			return err
+		}
+	}
 	return serve(a, r)
 }
 
 // rejectWebPages rejects requests that a browser sends on behalf of a web page. It also rejects
-// requests for unknown host names, which could be DNS rebinding attacks.
+// requests for unknown host names, which could be DNS rebinding attacks. With TLS, the client has
+// already checked the name against the certificate.
 func (a *API) rejectWebPages(q *http.Request) error {
 	if httpx.NoPages.Check(q) != nil {
 		return errWebPage
 	}
 	host, trusted := httpx.TrustedHost(q, a.cfg.Hosts)
-	if trusted {
+	if trusted || q.TLS != nil {
 		return nil
 	}
 	return statusError(http.StatusMisdirectedRequest, "host name %q is not allowed: use the agent's IP address, or add the name to --host-whitelist", host)

@@ -34,6 +34,8 @@ type registration struct {
 	Registrant string `json:"registrant,omitempty"`
 	// Definers maps a CheckID to the user who defined the check, if that is not Registrant.
 	Definers map[string]string `json:"definers,omitempty"`
+	// Remote records which parts remote callers have defined.
+	Remote remoteParts `json:"remote,omitzero"`
 }
 
 func (r registration) config() (registrar.ServiceConfig, error) {
@@ -41,6 +43,7 @@ func (r registration) config() (registrar.ServiceConfig, error) {
 	cfg.Draining, cfg.Registrant = r.Maintenance, r.Registrant
 	for i := range cfg.Checks {
 		cfg.Checks[i].Registrant = r.Definers[r.Service.Checks[i].CheckID]
+		cfg.Checks[i].Remote = r.Remote.chose(r.Service.Checks[i].CheckID, &cfg.Checks[i])
 	}
 	return cfg, err
 }

@@ -40,6 +40,7 @@ func routes() []route {
 		{method: put, path: "kv/", serve: (*API).putKey},
 		{method: http.MethodDelete, path: "kv/", serve: (*API).deleteKeys},
 		{method: get, path: "agent/self", serve: (*API).self},
+		{method: put, path: "agent/reload", serve: (*API).reload},
 		{method: get, path: "agent/services", serve: withBudget((*API).localServices), filters: true},
 		{method: get, path: "agent/checks", serve: withBudget((*API).localChecks), filters: true},
 		{method: put, path: "agent/service/register", serve: (*API).register},
@@ -114,6 +115,9 @@ func (a *API) route(r *request) (handler, error) {
 	}
 	if strings.HasPrefix(path, "session/") {
 		return nil, statusError(http.StatusNotFound, noSessions)
+	}
+	if reason := whyUnsupported(path); reason != "" {
+		return nil, statusError(http.StatusNotImplemented, "Muster does not support %.200q: %s", r.URL.Path, reason)
 	}
 	return nil, statusError(http.StatusNotFound, "Muster does not serve %q: docs/reference/consul.md lists the supported part of Consul's API", r.URL.Path)
 }

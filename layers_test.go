@@ -22,7 +22,7 @@ type rule struct{ packages, imports, reason string }
 // utilities may be imported by any package. They may import only each other.
 const utilities = `
 	internal/agefile internal/atomicfile internal/backupstatus internal/binding internal/blob internal/budget/... internal/certclock internal/certmetric internal/clientenv internal/clientinfo
-	internal/consulkeys internal/consulstate internal/ctxutil internal/dialopt internal/enroll/... internal/fairshare internal/follow internal/historyid internal/rangedigest
+	internal/consuldef internal/consulkeys internal/consulstate internal/ctxutil internal/dialopt internal/enroll/... internal/fairshare internal/follow internal/historyid internal/rangedigest
 	internal/hostrecord internal/hostrule internal/housekeeping internal/httpx internal/profile internal/pulse
 	internal/idleticker internal/interval internal/logbudget internal/moment internal/openapi internal/parse internal/pbwire
 	internal/redact internal/relayed internal/relaylimit internal/release internal/reserve internal/retry internal/signin

@@ -88,6 +88,13 @@ type Check struct {
 	// Remote marks a check that was defined by a client on another host or in a container. Such a
 	// check may not connect to this host's loopback addresses, which that client cannot reach.
 	Remote bool `json:",omitempty"`
+	// Consul selects Consul's rules. Timeout may exceed Interval, and TTL may be as short as
+	// MinCheckInterval. Rise counts passing and warning results, from the first result on. Fall
+	// counts only critical results.
+	Consul bool `json:",omitempty"`
+	// WarnAfter applies if Consul is set. If it is positive, that many consecutive critical results
+	// turn a passing check into a warning.
+	WarnAfter int `json:",omitempty"`
 	// Options holds the settings specific to Kind. It may be nil.
 	Options *CheckOptions
 }
@@ -142,7 +149,7 @@ func (c *Check) Validate() error {
 			p.add(c.Kind.String(), fmt.Sprintf("%q is not an address", clip(c.Target)), "use the form host:port")
 		}
 	case CheckTTL:
-		if c.TTL < time.Second {
+		if c.TTL < time.Second && (!c.Consul || c.TTL < MinCheckInterval) {
 			p.add("ttl", fmt.Sprintf("%v is too short", c.TTL), "use at least 1s")
 		}
 	default:
@@ -158,7 +165,7 @@ func (c *Check) Validate() error {
 		if c.Interval < MinCheckInterval {
 			p.add("interval", fmt.Sprintf("%v is too short", c.Interval), fmt.Sprintf("use at least %v", MinCheckInterval))
 		}
-		if c.Timeout <= 0 || c.Timeout > c.Interval {
+		if c.Timeout <= 0 || c.Timeout > c.Interval && !c.Consul {
 			p.add("timeout", fmt.Sprintf("%v is out of range", c.Timeout), fmt.Sprintf("use a duration greater than 0 and no longer than the interval (%v)", c.Interval))
 		}
 	}

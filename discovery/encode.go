@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"sort"
 	"strconv"
+	"strings"
+	"unicode/utf8"
 )
 
 // encoder writes one JSON object, with members in schema order and zero values omitted.
@@ -174,8 +176,16 @@ func (i *Instance) Encode() []byte {
 	e.text("original_id", i.OriginalID)
 	e.text("agent_source", i.Source)
 	e.text("worker_addr", i.Addr)
+	if isObject(i.Consul) {
+		e.key("consul")
+		e.b = append(e.b, i.Consul...)
+	}
 	e.close(i.unknown)
 	return e.b
+}
+
+func isObject(s string) bool {
+	return strings.HasPrefix(s, "{") && utf8.ValidString(s) && json.Valid([]byte(s))
 }
 
 // EncodeKnown is like Encode but omits unknown fields. Use it to compare two records.
@@ -216,6 +226,7 @@ func (h *Health) Encode() []byte {
 		e.close("")
 	}
 	e.text("reason", h.Reason)
+	e.textMap("reports", h.Reports)
 	e.close(h.unknown)
 	return e.b
 }

@@ -139,6 +139,9 @@ type Instance struct {
 	// Source says where the agent found the instance's definition, such as "docker". It is empty
 	// for the configuration file.
 	Source string
+	// Consul is set if the instance was defined in Consul's terms. It is a JSON object that lets
+	// Consul's API show the definition as it was given. Its contents are private to Muster.
+	Consul string
 	// Worker is set for an instance without a port. A worker has no Endpoints, and is left out of
 	// instance lists unless the caller requests workers. Addr is the worker's address, if known.
 	Worker bool

@@ -348,6 +348,10 @@ func (i *Instance) decodeMember(key, val string) (err error) {
 		i.Source, err = parseString(val)
 	case "worker_addr", "workerAddr":
 		i.Addr, err = parseString(val)
+	case "consul":
+		if val[0] == '{' {
+			i.Consul = val
+		}
 	case "hostname":
 		i.Hostname, err = parseString(val)
 	default:
@@ -410,6 +414,8 @@ func (h *Health) decodeMember(key, val string) (err error) {
 		})
 	case "reason":
 		h.Reason, err = parseString(val)
+	case "reports":
+		h.Reports, err = parseStringMap(val)
 	default:
 		appendUnknown(&h.unknown, key, val)
 	}

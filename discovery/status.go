@@ -80,6 +80,9 @@ type Health struct {
 	// includes an HTTP response body or the instance is starting. The registrar keeps the full
 	// check output.
 	Reason string
+	// Reports holds the texts last reported to the ttl checks that were defined in Consul's terms,
+	// by check ID. A text may lag by minutes while the statuses stay the same.
+	Reports map[string]string
 
 	unknown string
 }

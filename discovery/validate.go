@@ -24,6 +24,14 @@ const (
 	maxWeight    = 65535 // SRV weight and priority are 16 bits
 )
 
+// These limits apply to an instance that was defined in Consul's terms. Routers such as Traefik
+// read whole rules from its tags.
+const (
+	maxConsulTags     = 1024
+	maxConsulTagBytes = 64 << 10 // for all tags together
+	maxConsulDetails  = 64 << 10
+)
+
 // ErrInvalid is wrapped by all validation errors.
 var ErrInvalid = errors.New("invalid registration")
 
@@ -133,13 +141,12 @@ func (i *Instance) Validate(n Naming) error {
 	p.text("version", i.Version, MaxText)
 	p.text("owner", i.Owner, MaxText)
 	p.text("hostname", i.Hostname, MaxText)
-	if len(i.Tags) > MaxTags {
-		p.add("tags", fmt.Sprintf("has %d tags", len(i.Tags)), fmt.Sprintf("use at most %d", MaxTags))
-	}
-	for k, t := range i.Tags {
-		if t == "" || len(t) > MaxTag || !utf8.ValidString(t) || strings.ContainsFunc(t, isControl) {
-			p.add(fmt.Sprintf("tags[%d]", k), fmt.Sprintf("%q is not a valid tag", clip(t)), fmt.Sprintf("use 1 to %d bytes of printable text", MaxTag))
-		}
+	consul := i.Consul != ""
+	p.tags(i.Tags, consul)
+	if len(i.Consul) > maxConsulDetails {
+		p.add("consul", fmt.Sprintf("has %d bytes", len(i.Consul)), fmt.Sprintf("shorten the IDs, names and notes of the checks to %d bytes in total", maxConsulDetails))
+	} else if consul && !isObject(i.Consul) {
+		p.add("consul", "is not a JSON object", "leave it empty")
 	}
 	p.meta("meta", i.Meta)
 	p.meta("tagged_addrs", i.TaggedAddrs)
@@ -153,11 +160,11 @@ func (i *Instance) Validate(n Naming) error {
 	p.text("original_name", i.OriginalName, MaxText)
 	p.text("original_id", i.OriginalID, MaxText)
 	p.text("agent_source", i.Source, MaxText)
-	if problem, remedy := checkAddr(i.Addr); i.Addr != "" && problem != "" {
+	if problem, remedy := checkHost(i.Addr, consul); i.Addr != "" && problem != "" {
 		p.add("addr", problem, remedy)
 	}
 	if !i.Worker {
-		p.endpoints(i.Endpoints)
+		p.endpoints(i.Endpoints, consul)
 	} else if len(i.Endpoints) > 0 {
 		p.add("endpoints", "a worker cannot have endpoints", "remove the endpoints, or do not declare the instance a worker")
 	}
@@ -167,13 +174,33 @@ func (i *Instance) Validate(n Naming) error {
 	return p.err()
 }
 
+func (p *problems) tags(tags []string, consul bool) {
+	maxCount, maxSize, total := MaxTags, MaxTag, 0
+	if consul {
+		maxCount, maxSize = maxConsulTags, maxConsulTagBytes
+	}
+	if len(tags) > maxCount {
+		p.add("tags", fmt.Sprintf("has %d tags", len(tags)), fmt.Sprintf("use at most %d", maxCount))
+		return
+	}
+	for k, t := range tags {
+		total += len(t)
+		if t == "" || len(t) > maxSize || !utf8.ValidString(t) || strings.ContainsFunc(t, isControl) {
+			p.add(fmt.Sprintf("tags[%d]", k), fmt.Sprintf("%q is not a valid tag", clip(t)), fmt.Sprintf("use 1 to %d bytes of printable text", maxSize))
+		}
+	}
+	if consul && total > maxConsulTagBytes {
+		p.add("tags", fmt.Sprintf("has %d bytes in total", total), fmt.Sprintf("use at most %d", maxConsulTagBytes))
+	}
+}
+
 func (p *problems) weight(field string, w uint32) {
 	if w > maxWeight {
 		p.add(field, fmt.Sprintf("%d is out of range", w), "use 0 to 65535")
 	}
 }
 
-func (p *problems) endpoints(es []Endpoint) {
+func (p *problems) endpoints(es []Endpoint, consul bool) {
 	if len(es) == 0 {
 		p.add("endpoints", "is empty", "specify at least one port")
 	}
@@ -196,7 +223,7 @@ func (p *problems) endpoints(es []Endpoint) {
 		if e.Port == 0 || e.Port > 65535 {
 			p.add(field+".port", fmt.Sprintf("%d is out of range", e.Port), "use 1 to 65535")
 		}
-		if problem, remedy := checkAddr(e.Addr); problem != "" {
+		if problem, remedy := checkHost(e.Addr, consul); problem != "" {
 			p.add(field+".addr", problem, remedy)
 		}
 		p.text(field+".app", e.App, MaxText)
@@ -208,6 +235,17 @@ func (p *problems) endpoints(es []Endpoint) {
 			}
 		}
 	}
+}
+
+// checkHost is like checkAddr, but optionally accepts underscores, which are common in the names of
+// containers.
+func checkHost(addr string, underscores bool) (problem, remedy string) {
+	if underscores && strings.Contains(addr, "_") && !strings.Contains(addr, ":") {
+		if problem, _ := checkAddr(strings.ReplaceAll(addr, "_", "x")); problem == "" {
+			return "", ""
+		}
+	}
+	return checkAddr(addr)
 }
 
 // checkAddr describes the problem with an endpoint address, or returns empty strings if it is

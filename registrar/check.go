@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/redact"
 )
 
@@ -66,6 +67,8 @@ type CheckConfig struct {
 	// Remote is set if a client on another host or in a container chose the check's target. The
 	// check may then not connect to this host's loopback addresses.
 	Remote bool `yaml:"-" json:",omitempty"`
+	// Consul is set by the sources that read Consul's definitions. Other programs leave it nil.
+	Consul *consuldef.Check `yaml:"-" json:",omitempty"`
 }
 
 // ExpectConfig describes the response that makes a check pass.
@@ -81,6 +84,9 @@ func (c *CheckConfig) toCheck(in *discovery.Instance) (ch discovery.Check, err e
 	ch = discovery.Check{
 		ID: c.ID, TTL: c.TTL, Interval: c.Interval, Timeout: c.Timeout, Rise: c.Rise, Fall: c.Fall, Damp: c.Damp, Options: c.options(),
 		Remote: c.Remote,
+	}
+	if c.Consul != nil {
+		ch.Consul, ch.WarnAfter = true, c.Consul.WarnAfter
 	}
 	given := 0
 	for kind, yes := range map[discovery.CheckKind]bool{

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -137,6 +138,8 @@ type ServiceConfig struct {
 	// Foreign, if set, gives Name and ID the meaning that they have in Consul. Both are then free
 	// text. ID defaults to Name and needs to be unique only on this host.
 	Foreign bool `yaml:"-"`
+	// Consul is set by the sources that read Consul's definitions. Other programs leave it nil.
+	Consul *consuldef.Service `yaml:"-" json:",omitempty"`
 	// Draining keeps the instance registered but out of traffic.
 	Draining bool `yaml:"-"`
 	// Trust limits the targets and kinds of the service's checks.

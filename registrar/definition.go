@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/consuldef"
 )
 
 // A definition is an instance to keep registered, with its checks by ID.
@@ -23,16 +24,27 @@ type definition struct {
 	spec            string   // the address as configured
 	order           []string // check IDs in configuration order
 	deregisterAfter time.Duration
-	registrant      string
-	definers        map[string]string // who registered each check, by check ID, if known
-	heldBack        string            // why the instance is not registered; see Registrar.HoldBack
+	// ownLimits replaces deregisterAfter for the checks that were defined in Consul's terms.
+	ownLimits  map[string]time.Duration
+	registrant string
+	definers   map[string]string // who registered each check, by check ID, if known
+	heldBack   string            // why the instance is not registered; see Registrar.HoldBack
 }
 
 func (d *definition) source() string { return cmp.Or(d.instance.Source, "config") }
 
-// lapsed reports whether a check in state s has been failing for at least d.deregisterAfter.
-func (d *definition) lapsed(s probe.State, now time.Time) bool {
-	return d.deregisterAfter > 0 && s.Decided && !s.Status.Serving() && now.Sub(s.Since) >= d.deregisterAfter
+// limit returns how long a check may fail before the instance is removed, or 0 for no limit.
+func (d *definition) limit(check string) time.Duration {
+	if own, ok := d.ownLimits[check]; ok {
+		return own
+	}
+	return d.deregisterAfter
+}
+
+// lapsed reports whether a check in state s has been failing for at least its limit.
+func (d *definition) lapsed(check string, s probe.State, now time.Time) bool {
+	limit := d.limit(check)
+	return limit > 0 && s.Decided && !s.Status.Serving() && now.Sub(s.Since) >= limit
 }
 
 // definitions returns the definitions of the configured services. The argument "resolve" is a
@@ -100,12 +112,13 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 	for _, name := range slices.Sorted(maps.Keys(s.Ports)) {
 		in.Endpoints = append(in.Endpoints, discovery.Endpoint{Name: strings.ToLower(name), Proto: s.Ports[name].Proto, Addr: addr, Port: s.Ports[name].Number})
 	}
+	in.Consul = s.consulDetails()
 	in.Normalize()
 	if err := in.Validate(discovery.Naming{}); err != nil {
 		return definition{}, err
 	}
 	d := definition{instance: in, checks: map[string]discovery.Check{}, spec: spec, deregisterAfter: s.DeregisterAfter, registrant: s.Registrant}
-	d.definers = map[string]string{}
+	d.definers, d.ownLimits = map[string]string{}, map[string]time.Duration{}
 	for k := range s.Checks {
 		ch, err := s.Checks[k].toCheck(&in)
 		if err == nil {
@@ -120,11 +133,31 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 			return definition{}, fmt.Errorf("checks[%d]: %w", k, err)
 		}
 		d.checks[ch.ID], d.order = ch, append(d.order, ch.ID)
+		if given := s.Checks[k].Consul; given != nil {
+			d.ownLimits[ch.ID] = given.DeregisterAfter
+		}
 		if user := cmp.Or(s.Checks[k].Registrant, s.Registrant); user != "" {
 			d.definers[ch.ID] = user
 		}
 	}
 	return d, nil
+}
+
+// consulDetails returns the value of Instance.Consul.
+func (s *ServiceConfig) consulDetails() string {
+	if s.Consul == nil {
+		return ""
+	}
+	details := *s.Consul
+	details.Checks = map[string]consuldef.Check{}
+	for _, c := range s.Checks {
+		if c.Consul != nil {
+			shown := *c.Consul
+			shown.WarnAfter, shown.DeregisterAfter = 0, 0 // only this host needs them
+			details.Checks[c.ID] = shown
+		}
+	}
+	return details.Encode()
 }
 
 // rejectPlaceholders rejects {{…}} and ${…}, which would otherwise be registered literally.

@@ -131,10 +131,11 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 		all, failed = all && st.Decided, failed || st.Decided && !st.Status.Serving()
 		if d.checks[id].Kind == discovery.CheckTTL {
 			v.unreported = v.unreported || !st.Decided
+			v.addReport(id, d.checks[id], st)
 		} else {
 			v.probing = v.probing || !st.Decided
 		}
-		v.lapsed = v.lapsed || d.lapsed(st, now)
+		v.lapsed = v.lapsed || d.lapsed(id, st, now)
 	}
 	v.decided = all || failed
 	return v
@@ -169,6 +170,9 @@ func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, no
 	h.Reason, h.SinceUnixMS, h.Transitions = probe.Clip(reason, v.maxReason), t.since.UnixMilli(), t.transitions
 	t.reason.follow(v.check)
 	h.Reason, w.reasonDue = t.reason.limit(h, !open, v.unsettled, now)
+	if t.reason.short {
+		h.Reports = nil
+	}
 	w.health = &h
 }
 

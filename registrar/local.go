@@ -73,7 +73,7 @@ func (r *Registrar) service(d definition) Service {
 			state.Status = discovery.StatusCritical
 		}
 		s.Checks = append(s.Checks, ServiceCheck{d.checks[id], state})
-		s.Lapsed = s.Lapsed || d.lapsed(state, time.Now())
+		s.Lapsed = s.Lapsed || d.lapsed(id, state, time.Now())
 	}
 	return s
 }

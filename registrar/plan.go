@@ -1,6 +1,7 @@
 package registrar
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -88,6 +89,12 @@ func diff(desired map[discovery.Ref]desiredRecord, stored map[discovery.Ref]stor
 			p.register = append(p.register, ref)
 		case !w.health.SameStatus(h.health) || w.health != nil && w.health.Reason != h.health.Reason:
 			if at := h.wrote.Add(healthGap); at.After(now) {
+				p.postpone(at)
+				continue
+			}
+			p.health = append(p.health, ref)
+		case w.health != nil && !maps.Equal(w.health.Reports, h.health.Reports):
+			if at := h.wrote.Add(reportsGap); at.After(now) {
 				p.postpone(at)
 				continue
 			}

@@ -36,6 +36,24 @@ func (v *checkSummary) describeFailure(id string, c discovery.Check, st probe.St
 	}
 }
 
+// maxReport is the size limit of a text in discovery.Health.Reports.
+const maxReport = 512
+
+// reportsGap is the minimum time between health writes that change only the texts of reports.
+// Consul delays such changes for as long.
+const reportsGap = 5 * time.Minute
+
+// addReport keeps the text that was reported to a ttl check, if Consul's API shows it.
+func (v *checkSummary) addReport(id string, c discovery.Check, st probe.State) {
+	if !c.Consul || st.Output == "" {
+		return
+	}
+	if v.health.Reports == nil {
+		v.health.Reports = map[string]string{}
+	}
+	v.health.Reports[id] = probe.Clip(st.Output, maxReport)
+}
+
 // The gap between two changes of a reason starts at firstReasonGap and grows to a maximum. The
 // maximum is higher for changes that affect only numbers, which are mostly times and counters.
 const (

@@ -42,7 +42,7 @@ func toSaved(s probe.State, host string) savedCheck {
 		return savedCheck{Status: s.Status.String()}
 	}
 	c := savedCheck{
-		Status: s.Status.String(), Served: s.Served, Decided: s.Decided, Output: probe.Clip(s.Output, discovery.MaxReason),
+		Status: s.Status.String(), Served: s.Served, Decided: s.Decided, Output: probe.Clip(s.Output, maxReport),
 		Since: s.Since.UnixMilli(), Deadline: s.Deadline.UnixMilli(), Host: host,
 	}
 	if !s.At.IsZero() {

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"maps"
 	"reflect"
 	"slices"
 
@@ -8,7 +9,7 @@ import (
 )
 
 // OutputOnly reports whether the only change to a service of the local data centre is new output of
-// checks that keep failing. Such a change does not affect where traffic goes.
+// checks that keep their status. Such a change does not affect where traffic goes.
 func (c Change) OutputOnly(n ServiceName) bool {
 	if c.Old == nil || c.Resync {
 		return false
@@ -25,7 +26,7 @@ func (c Change) OutputOnly(n ServiceName) bool {
 		if x.Health == nil || y.Health == nil || y.Status == discovery.StatusStarting {
 			return false
 		}
-		newOutput = newOutput || x.Health.Reason != y.Health.Reason
+		newOutput = newOutput || x.Health.Reason != y.Health.Reason || !maps.Equal(x.Health.Reports, y.Health.Reports)
 		return x.Health.SameStatus(y.Health) && x.Status == y.Status && x.Serving == y.Serving && x.Lease == y.Lease &&
 			x.Suspect == y.Suspect && sameOverride(x.Override, y.Override) && reflect.DeepEqual(&x.Instance, &y.Instance)
 	}

@@ -176,6 +176,7 @@ func (p *sharer) instance(in *discovery.Instance, previous *InstanceView, servic
 		{&in.Hostname, &like.Hostname},
 		{&in.OriginalName, &like.OriginalName},
 		{&in.Source, &like.Source},
+		{&in.Consul, &like.Consul},
 		{&in.Addr, &like.Addr},
 		{&in.Locality.Region, &like.Locality.Region},
 		{&in.Locality.Zone, &like.Locality.Zone},
@@ -207,6 +208,6 @@ func (p *sharer) health(h discovery.Health, previous *InstanceView) *discovery.H
 		like = previous.Health.Checks
 	}
 	h.Checks = shareMap(p, &p.checks, h.Checks, like, func(s discovery.Status) discovery.Status { return s })
-	h.Reason = p.text(h.Reason)
+	h.Reason, h.Reports = p.text(h.Reason), p.textMap(h.Reports, nil)
 	return &h
 }

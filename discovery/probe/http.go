@@ -36,6 +36,9 @@ func (a *attempt) http(ctx context.Context) Result {
 	}
 	req.Header.Set("User-Agent", "muster-probe")
 	req.Header.Set("Accept", "*/*")
+	if a.Consul { // services recognize this text, for example to keep probes out of their logs
+		req.Header.Set("User-Agent", "Consul Health Check")
+	}
 	for name, value := range o.Headers {
 		req.Header.Set(name, value)
 	}

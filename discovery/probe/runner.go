@@ -234,6 +234,7 @@ func (r *Runner) start(k Key, c discovery.Check, earlier State) *activeCheck {
 	ctx, cancel := context.WithCancel(r.ctx)
 	run := &activeCheck{key: k, check: c, cancel: cancel, done: make(chan struct{}), reports: make(chan Result), tracker: NewTracker(c.Rise, c.Fall)}
 	run.applied, run.damper.hold = make(chan struct{}), c.Damp
+	run.tracker.consul, run.tracker.warnAfter = c.Consul, c.WarnAfter
 	if c.Initial.Serving() && earlier.Status != discovery.StatusCritical {
 		run.tracker.status = c.Initial
 	}

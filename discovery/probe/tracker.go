@@ -19,6 +19,9 @@ type Tracker struct {
 	// worse[l] counts how many of the most recent results in a row were at health level l or worse.
 	// better[l] is the same count for level l or better.
 	worse, better [levels]int
+	// consul and warnAfter are the fields Consul and WarnAfter of the check.
+	consul    bool
+	warnAfter int
 }
 
 const (
@@ -71,6 +74,10 @@ func (t *Tracker) Observe(result discovery.Status) bool {
 		}
 	}
 	now := level(t.status)
+	if t.consul {
+		t.followConsul(got)
+		return level(t.status) != now
+	}
 	next := now
 	for l := critical; l > now; l-- {
 		if t.worse[l] >= t.fall {
@@ -89,4 +96,16 @@ func (t *Tracker) Observe(result discovery.Status) bool {
 	}
 	t.status = levelStatus[next]
 	return next != now
+}
+
+// followConsul sets the status by Consul's rules, in which a warning counts as a success.
+func (t *Tracker) followConsul(got int) {
+	switch {
+	case t.better[warning] >= t.rise:
+		t.served, t.status = true, levelStatus[got]
+	case t.Failing():
+		t.status = discovery.StatusCritical
+	case t.warnAfter > 0 && t.worse[critical] >= t.warnAfter && t.status == discovery.StatusPassing:
+		t.status = discovery.StatusWarning
+	}
 }

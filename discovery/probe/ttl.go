@@ -1,8 +1,10 @@
 package probe
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
@@ -27,7 +29,7 @@ func (run *activeCheck) initTTL(s State) {
 		if run.tracker.Observe(discovery.StatusCritical) {
 			s.Status, s.Since = run.tracker.Status(), now
 		}
-		s.Last, s.At, s.Output = discovery.StatusCritical, s.Deadline, expired(ttl).Output
+		s.Last, s.At, s.Output = discovery.StatusCritical, s.Deadline, run.expired(s.Output).Output
 		s.Decided, s.Deadline = s.Decided || run.tracker.Failing(), s.Deadline.Add(ttl)
 	}
 	// If the check started with a serving status, treat that status as if it had been reported. It
@@ -36,8 +38,19 @@ func (run *activeCheck) initTTL(s State) {
 	run.state = s
 }
 
-func expired(ttl time.Duration) Result {
-	return Result{Status: discovery.StatusCritical, Output: fmt.Sprintf("no status reported for %v", ttl)}
+// expired returns the result of a missed deadline. last is the check's output until then.
+func (run *activeCheck) expired(last string) Result {
+	const text = "TTL expired"
+	res := Result{Status: discovery.StatusCritical}
+	switch {
+	case !run.check.Consul:
+		res.Output = fmt.Sprintf("no status reported for %v", run.check.TTL)
+	case last == "" || strings.HasPrefix(last, text):
+		res.Output = cmp.Or(last, text)
+	default:
+		res.Output = text + " (last output before timeout follows): " + last
+	}
+	return res
 }
 
 // listen applies the status reports that a ttl check receives. Whenever the check's deadline passes
@@ -54,7 +67,7 @@ func (r *Runner) listen(ctx context.Context, run *activeCheck) {
 			r.observe(run, res)
 			run.applied <- struct{}{}
 		case <-timer.C:
-			r.observe(run, expired(run.check.TTL))
+			r.observe(run, run.expired(run.state.Output))
 		}
 		timer.Reset(run.check.TTL)
 	}

@@ -3,13 +3,16 @@ package consuljson
 import (
 	"cmp"
 	"crypto/sha256"
+	"encoding/base64"
 	"errors"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/registrar"
 )
@@ -24,6 +27,10 @@ type Check struct {
 	DisableRedirects, TLSSkipVerify, GRPCUseTLS, TCPUseTLS bool                `json:",omitempty"`
 	TTL, Interval, Timeout, DeregisterCriticalServiceAfter duration            `json:",omitempty"`
 	SuccessBeforePassing, FailuresBeforeCritical           uint16              `json:",omitempty"`
+	FailuresBeforeWarning                                  uint16              `json:",omitempty"`
+	OutputMaxSize                                          int                 `json:",omitempty"`
+	// Namespace selects the service of a check that is registered separately.
+	Namespace string `json:"-"`
 
 	// HideBody keeps the response body out of an HTTP check's output. Consul has no such field.
 	HideBody bool `json:",omitempty"`
@@ -31,7 +38,8 @@ type Check struct {
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (c *Check) UnmarshalJSON(data []byte) error {
-	return decodeFields(data, c, "token", "namespace", "outputmaxsize", "failuresbeforewarning")
+	// shell and h2ping_use_tls only modify kinds of checks that are refused.
+	return decodeFields(data, c, "token", "shell", "h2pingusetls")
 }
 
 // OwnID returns the CheckID of a check that is defined separately from its service.
@@ -65,7 +73,7 @@ func CheckID(serviceID, stored string) string {
 // single result changes the status, and redirects are followed.
 func (c Check) config(serviceID string) (registrar.CheckConfig, error) {
 	out := registrar.CheckConfig{
-		ID: StoredID(serviceID, c.CheckID), Initial: c.Status, Rise: max(1, int(c.SuccessBeforePassing)), Fall: max(1, int(c.FailuresBeforeCritical)),
+		ID: StoredID(serviceID, c.CheckID), Initial: c.Status, Rise: 1, Fall: 1, Consul: c.details(serviceID),
 		HTTP: c.HTTP, TCP: withHost(c.TCP), UDP: withHost(c.UDP), GRPC: withHost(c.GRPC), Alias: c.AliasService, TTL: time.Duration(c.TTL),
 	}
 	if c.Script != "" {
@@ -74,27 +82,89 @@ func (c Check) config(serviceID string) (registrar.CheckConfig, error) {
 	if c.CheckID == "" {
 		return out, errors.New("name: a check name is required")
 	}
+	if c.OutputMaxSize < 0 {
+		return out, errors.New("output_max_size: the size is negative: specify a number of bytes")
+	}
+	timeout := 10 * time.Second
 	if args := slices.Concat(c.Args, c.ScriptArgs); len(args) > 0 {
-		out.Exec = &args
+		out.Exec, timeout = &args, 30*time.Second
+	}
+	if c.TTL > 0 {
+		out.TTL = max(out.TTL, discovery.MinCheckInterval)
 	}
 	if c.TTL == 0 && c.AliasService == "" {
 		out.Interval = max(time.Second, cmp.Or(time.Duration(c.Interval), discovery.DefaultCheckInterval))
-		out.Timeout = min(out.Interval, cmp.Or(time.Duration(c.Timeout), 10*time.Second))
+		out.Timeout = cmp.Or(time.Duration(c.Timeout), timeout)
+		out.Rise, out.Fall = max(1, int(c.SuccessBeforePassing)), max(1, int(c.FailuresBeforeCritical))
+		out.Consul.WarnAfter = int(c.FailuresBeforeWarning)
 	}
 	if c.HTTP != "" {
 		out.Method, out.Send, out.Redirects, out.HideBody = c.Method, c.Body, !c.DisableRedirects, c.HideBody
-		if len(c.Header) > 0 {
-			headers := map[string]string{}
-			for name, values := range c.Header {
-				headers[name] = strings.Join(values, ", ")
-			}
+		var headers map[string]string
+		if out.HTTP, headers = c.request(); len(headers) > 0 {
 			out.Headers = &headers
 		}
 	}
-	if strings.HasPrefix(strings.ToLower(c.HTTP), "https:") || c.GRPC != "" && c.GRPCUseTLS || c.TCP != "" && c.TCPUseTLS {
+	scheme, _, _ := strings.Cut(strings.ToLower(c.HTTP), ":")
+	mayRedirect := scheme == "http" && (c.TLSSkipVerify || c.TLSServerName != "") // to https
+	if scheme == "https" || mayRedirect || c.GRPC != "" && c.GRPCUseTLS || c.TCP != "" && c.TCPUseTLS {
 		out.TLS = &discovery.CheckTLS{ServerName: c.TLSServerName, SkipVerify: c.TLSSkipVerify}
 	}
 	return out, nil
+}
+
+// request returns the URL and headers of an HTTP check. It moves a login from the URL to a header,
+// which keeps the login out of messages.
+func (c Check) request() (target string, headers map[string]string) {
+	headers = map[string]string{}
+	authorized := false
+	for name, values := range c.Header {
+		headers[name] = strings.Join(values, ", ")
+		authorized = authorized || strings.EqualFold(name, "Authorization")
+	}
+	u, err := url.Parse(c.HTTP)
+	if err != nil || u.User == nil {
+		return c.HTTP, headers
+	}
+	if !authorized {
+		password, _ := u.User.Password()
+		headers["Authorization"] = "Basic " + base64.StdEncoding.EncodeToString([]byte(u.User.Username()+":"+password))
+	}
+	u.User = nil
+	return u.String(), headers
+}
+
+// details returns the parts of the definition that the registry has no fields for. It redacts the
+// texts, because they are often a URL, which may contain credentials.
+func (c Check) details(serviceID string) *consuldef.Check {
+	d := &consuldef.Check{Name: redact.Text(c.Name), Notes: redact.Text(c.Notes), Type: c.kind(), MaxOutput: c.OutputMaxSize}
+	// A redacted ID might not be unique, so the stored ID is shown in its place.
+	if c.CheckID != CheckID(serviceID, StoredID(serviceID, c.CheckID)) && redact.Text(c.CheckID) == c.CheckID {
+		d.ID = c.CheckID
+	}
+	if c.DeregisterCriticalServiceAfter > 0 {
+		d.DeregisterAfter = max(time.Duration(c.DeregisterCriticalServiceAfter), time.Minute) // Consul's minimum
+	}
+	return d
+}
+
+// kind returns the check's type as Consul names it.
+func (c Check) kind() string {
+	switch {
+	case c.HTTP != "":
+		return "http"
+	case c.TCP != "":
+		return "tcp"
+	case c.UDP != "":
+		return "udp"
+	case c.GRPC != "":
+		return "grpc"
+	case c.AliasService != "":
+		return "alias"
+	case c.TTL != 0:
+		return "ttl"
+	}
+	return "script"
 }
 
 func withHost(address string) string {

@@ -136,8 +136,8 @@ func decodeFields(data []byte, into any, skip ...string) error {
 		if err := Unmarshal(fields[key], target); err != nil {
 			return fmt.Errorf("%.64s: %w", key, err)
 		}
-		if !isEmpty(other) && !slices.Contains(skip, name) {
-			return fmt.Errorf("%.64q is not supported: docs/reference/consul.md lists the fields of services and checks", key)
+		if !isEmpty(other) && !slices.Contains(skip, name) && !isDefault(name, other) {
+			return unsupported(key, name)
 		}
 	}
 	return nil

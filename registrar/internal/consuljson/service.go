@@ -8,9 +8,9 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
-	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/registrar"
 )
@@ -25,6 +25,8 @@ type Service struct {
 	Meta                         map[string]string  `json:",omitempty"`
 	TaggedAddresses              map[string]address `json:",omitempty"`
 	Weights                      weights            `json:",omitzero"`
+	EnableTagOverride            bool               `json:",omitempty"`
+	SocketPath                   string             `json:",omitempty"`
 	Check, Checks                many[Check]        `json:",omitempty"`
 }
 
@@ -48,7 +50,7 @@ const PortSuffix = ":port"
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (s *Service) UnmarshalJSON(data []byte) error {
-	if err := decodeFields(data, s, "token", "enabletagoverride"); err != nil {
+	if err := decodeFields(data, s, "token"); err != nil {
 		return err
 	}
 	s.ID = cmp.Or(s.ID, s.Name)
@@ -60,7 +62,33 @@ func (s *Service) UnmarshalJSON(data []byte) error {
 		}
 		c.CheckID = cmp.Or(c.CheckID, c.ID, id)
 	}
+	// As in Consul, the last of several checks with one ID counts.
+	last := map[string]int{}
+	for i, c := range s.Checks {
+		last[c.CheckID] = i
+	}
+	kept := s.Checks[:0]
+	for i, c := range s.Checks {
+		if last[c.CheckID] == i {
+			kept = append(kept, c)
+		}
+	}
+	s.Checks = kept
 	return nil
+}
+
+// details returns the parts of the definition that the registry has no fields for.
+func (s Service) details() *consuldef.Service {
+	d := &consuldef.Service{
+		NoAddress: s.Address == "", NoWeights: s.Weights == weights{}, NoTagged: len(s.TaggedAddresses) == 0,
+		TagOverride: s.EnableTagOverride, SocketPath: s.SocketPath,
+	}
+	for i, tag := range s.Tags {
+		if tag == "" {
+			d.EmptyTags = append(d.EmptyTags, i)
+		}
+	}
+	return d
 }
 
 // Has reports whether the service has a check with the given CheckID.
@@ -88,13 +116,15 @@ func (s Service) Config() (registrar.ServiceConfig, error) {
 	out := registrar.ServiceConfig{
 		Foreign: true, Name: s.Name, ID: s.ID, NS: s.Namespace, Addr: s.Address, Meta: s.Meta, Ports: map[string]registrar.Port{},
 		Tags:   slices.DeleteFunc(slices.Clone(s.Tags), func(tag string) bool { return tag == "" }),
-		Weight: uint32(s.Weights.Passing), WarnWeight: uint32(s.Weights.Warning),
+		Weight: uint32(s.Weights.Passing), WarnWeight: uint32(s.Weights.Warning), Consul: s.details(),
 	}
 	out.Zero.WarnWeight = s.Weights.Passing > 0 && s.Weights.Warning == 0
 	ports := s.Ports
 	switch {
 	case s.Name == "":
 		return out, errors.New("name: a service name is required")
+	case s.SocketPath != "" && (s.Address != "" || s.Port != 0 || len(ports) > 0):
+		return out, errors.New("socket_path excludes address and port: specify either the path or the others")
 	case s.Port != 0 && len(ports) > 0:
 		return out, errors.New("port and ports are mutually exclusive")
 	case s.Port != 0:
@@ -121,9 +151,7 @@ func (s Service) Config() (registrar.ServiceConfig, error) {
 			return out, fmt.Errorf("check %q: %w", redact.Text(c.CheckID), err)
 		}
 		out.Checks = append(out.Checks, check)
-		if c.DeregisterCriticalServiceAfter > 0 {
-			// One minute is Consul's minimum.
-			after := max(time.Duration(c.DeregisterCriticalServiceAfter), time.Minute)
+		if after := check.Consul.DeregisterAfter; after > 0 {
 			out.DeregisterAfter = min(after, cmp.Or(out.DeregisterAfter, after))
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
@@ -58,6 +59,8 @@ type Registrar struct {
 	wake    chan struct{}
 	cancel  context.CancelFunc
 	ended   chan struct{} // closed when the agent's goroutine has ended
+
+	textPending atomic.Bool // set while the agent is due to be woken for the new text of a report
 
 	mayFollow func(context.Context, string, discovery.Ref) error // Options.MayFollow; may be nil
 
@@ -307,6 +310,13 @@ func (r *Registrar) Report(k probe.Key, s discovery.Status, output string) error
 		return err
 	}
 	r.reports.save(before.Last != s)
+	// A new text alone is not urgent, and some services send one with every report.
+	if before.Output != output && s == discovery.StatusPassing && r.definitions()[k.Instance].checks[k.Check].Consul && !r.textPending.Swap(true) {
+		time.AfterFunc(healthGap, func() {
+			r.textPending.Store(false)
+			r.wakeAgent()
+		})
+	}
 	return nil
 }
 

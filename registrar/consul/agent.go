@@ -1,10 +1,10 @@
 package consul
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"net"
 	"net/http"
 	"reflect"
@@ -55,7 +55,11 @@ func (a *API) local(r *request) []registrar.Service {
 // readable returns the services that API.local returns, except those for which the caller may not
 // read all required keys. Each function in the argument keys returns one required key of a service.
 func (a *API) readable(r *request, keys ...func(discovery.Ref) string) ([]registrar.Service, error) {
-	services := a.local(r)
+	return a.readableOf(r, a.local(r), keys...)
+}
+
+// readableOf is like readable, but selects from the given services.
+func (a *API) readableOf(r *request, services []registrar.Service, keys ...func(discovery.Ref) string) ([]registrar.Service, error) {
 	if err := a.cfg.MayRead(r.Context(), discovery.Prefix); !errors.Is(err, sdk.ErrPermissionDenied) {
 		return services, err
 	}
@@ -70,25 +74,6 @@ func (a *API) readable(r *request, keys ...func(discovery.Ref) string) ([]regist
 		})
 	}
 	return services, failed
-}
-
-func entryOf(s *registrar.Service) consulview.Entry {
-	return consulview.View{}.Entry(&catalog.InstanceView{Instance: s.Instance})
-}
-
-func (a *API) localServices(r *request) error {
-	local, err := a.readable(r, discovery.Ref.InstanceKey)
-	if err != nil {
-		return err
-	}
-	var services []consulview.Service
-	for _, s := range local {
-		services = append(services, entryOf(&s).Service)
-	}
-	if services, err = filtered(r, services); err != nil {
-		return err
-	}
-	return r.reply(byID(services))
 }
 
 func (r *request) decode(into any) error {
@@ -169,7 +154,7 @@ func (a *API) edit(r *request, ns, id string, defined definitions, change func(o
 			err = a.registrations.swap(key, old, next)
 		}
 		if err == nil {
-			a.awaitStored(r.Context(), ref, func(i *catalog.InstanceView) bool { return reflects(i, next) })
+			a.awaitEdit(r.Context(), old, next, ref)
 		}
 		if !errors.Is(err, errRaced) {
 			return err
@@ -225,20 +210,31 @@ func (a *API) notFound(r *request, format, id string) error {
 	return statusError(http.StatusNotFound, format, id)
 }
 
-// reflects reports whether the stored instance matches a registration.
-func reflects(i *catalog.InstanceView, reg *registration) bool {
-	if i == nil || reg == nil {
-		return i == nil && reg == nil
+// awaitEdit waits until the catalog shows that the registration "old" was replaced with "next". ref
+// names the instance of next, or that of old if next is nil.
+func (a *API) awaitEdit(ctx context.Context, old, next *registration, ref discovery.Ref) {
+	a.awaitDefined(ctx, ref)
+	if old != nil && next != nil && discovery.Label(old.Service.Name) != ref.Svc {
+		ref.Svc = discovery.Label(old.Service.Name)
+		a.awaitDefined(ctx, ref)
 	}
-	want, _ := reg.config()
-	got, checks := consulview.View{}.Entry(i).Service, 0
-	if i.Health != nil {
-		checks = len(i.Health.Checks)
-	}
-	state := i.Instance.State
-	return slices.Equal(got.Tags, want.Tags) && maps.Equal(got.Meta, want.Meta) && checks == len(want.Checks) &&
-		(want.Addr == "" || got.Address == want.Addr) && (reg.Service.Port == 0 || got.Port == int(reg.Service.Port)) &&
-		(state == discovery.StateStarting || (state == discovery.StateDraining) == want.Draining)
+}
+
+// awaitDefined waits until the catalog shows the instance as the registrar defines it now, or no
+// longer shows an instance that the registrar does not define.
+func (a *API) awaitDefined(ctx context.Context, ref discovery.Ref) {
+	a.awaitStored(ctx, ref, func(stored *catalog.InstanceView) bool {
+		services := a.cfg.Registrar.Services()
+		k := slices.IndexFunc(services, func(s registrar.Service) bool { return s.Instance.Ref() == ref })
+		if k < 0 || stored == nil {
+			return k < 0 && stored == nil
+		}
+		want, got := services[k].Instance, &stored.Instance
+		if want.Epoch = got.Epoch; got.State == discovery.StateStarting {
+			want.State = got.State
+		}
+		return bytes.Equal(want.EncodeKnown(), got.EncodeKnown())
+	})
 }
 
 // storeTimeout limits how long awaitStored waits. It allows for the registrar, which writes an

@@ -33,7 +33,7 @@ func TestBadRequestsAreRefusedAndChangeNothing(t *testing.T) {
 				`PUT agent/check/register {"Name":"c","ServiceID":"web","ScriptArgs":["true"]}`,
 				register + `{"Name":"a","Port":1,"Check":{"TCP":"other.invalid:1"}}`,
 			},
-			404: {"PUT session/create", "PUT txn", "GET agent/service/web", "PUT agent/service/deregister/a", "PUT agent/check/pass/a"},
+			404: {"PUT session/create", "PUT txn", "GET agent/service/unknown", "PUT agent/service/deregister/a", "PUT agent/check/pass/a"},
 			405: {"POST kv/a", "GET agent/service/register"},
 			413: {"PUT kv/a " + strings.Repeat("x", maxBody+1)},
 			500: {"GET catalog/services?dc=mars", "PUT kv/a?dc=mars"},
@@ -118,7 +118,7 @@ func TestServicesAsClientsRegisterThem(t *testing.T) {
 		r.register("db", "")
 		r.do("GET health/service/db?passing").is(200, "=[]")
 		r.do("PUT agent/check/pass/My%20check").is(200)
-		r.do("GET health/service/db?passing").is(200, "my-check")
+		r.do("GET health/service/db?passing").is(200, `"CheckID":"My check"`)
 		r.do("PUT agent/check/deregister/service:db").is(200)
 		r.do("GET agent/checks").is(200, `"My check"`, "!service:db")
 		r.do(`PUT agent/service/register?replace-existing-checks {"Name":"db"}`).is(200)

@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/fairshare"
-	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/registrar/internal/consulview"
@@ -41,25 +41,8 @@ func (a *API) localChecks(r *request) error {
 		return err
 	}
 	var checks []consulview.Check
-	user := fairshare.User(r.Context())
 	for _, s := range local {
-		e, reg := entryOf(&s), a.registered(&s)
-		for _, running := range s.Checks {
-			c, given := e.Check(running.Check.ID, running.State.Status, running.State.Output), reg.definition(running.Check.ID)
-			c.CheckID, c.Name, c.Notes, c.Type = cmp.Or(given.CheckID, c.CheckID), cmp.Or(given.Name, c.Name), given.Notes, running.Check.Kind.String()
-			// If another user defined the check, redact its ID, name and notes. They may contain a
-			// URL with credentials.
-			if cmp.Or(reg.Definers[given.CheckID], s.Registrant) != user {
-				c.CheckID, c.Name, c.Notes = redact.Text(c.CheckID), redact.Text(c.Name), redact.Text(c.Notes)
-			}
-			if s.Source != Source {
-				c.Output = "" // only the agent's administrator may see a command's output
-			}
-			checks = append(checks, c)
-		}
-		if s.Status() == discovery.StatusDraining {
-			checks = append(checks, e.Maintenance(reg.Reason))
-		}
+		checks = append(checks, a.localEntry(r, &s).Checks...)
 	}
 	if checks, err = filtered(r, checks); err != nil {
 		return err
@@ -168,6 +151,8 @@ func (a *API) report(r *request, status discovery.Status, output string) error {
 		return err
 	}
 	ref := s.Instance.Ref()
+	given, _ := consuldef.Decode(s.Instance.Consul)
+	output = consulview.LimitOutput(output, given.Checks[c.Check.ID].MaxOutput)
 	err = a.cfg.Registrar.Report(probe.Key{Instance: ref, Check: c.Check.ID}, status, output)
 	if errors.Is(err, probe.ErrNotTTL) {
 		return badRequest("CheckID %q does not have associated TTL", r.name)
@@ -187,6 +172,10 @@ func (a *API) registerCheck(r *request) error {
 	}
 	if c.ServiceID == "" {
 		return badRequest("node-level checks are not supported: specify a ServiceID")
+	}
+	if c.Namespace != "" {
+		r.query.Set("ns", c.Namespace)
+		c.Namespace = ""
 	}
 	defined := definitions{checks: []string{c.OwnID()}}
 	return a.editKnown(r, c.ServiceID, defined, func(reg registration) *registration {

@@ -142,7 +142,7 @@ func flatten(entries []consulview.Entry) (out []catalogEntry) {
 		out = append(out, catalogEntry{
 			ID: n.ID, Node: n.Node, Address: n.Address, Datacenter: n.Datacenter, TaggedAddresses: n.TaggedAddresses, NodeMeta: n.Meta,
 			ServiceID: s.ID, ServiceName: s.Service, ServiceAddress: s.Address, ServiceTags: s.Tags, ServiceTaggedAddresses: s.TaggedAddresses,
-			ServiceWeights: s.Weights, ServiceMeta: s.Meta, ServicePort: s.Port, ServicePorts: s.Ports, Namespace: s.Namespace,
+			ServiceWeights: s.Weights, ServiceMeta: s.Meta, ServicePort: s.Port, ServicePorts: s.Ports, ServiceEnableTagOverride: s.EnableTagOverride, Namespace: s.Namespace,
 			CreateIndex: s.CreateIndex, ModifyIndex: s.ModifyIndex,
 		})
 	}

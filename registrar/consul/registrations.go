@@ -38,9 +38,15 @@ type registration struct {
 	Remote remoteParts `json:"remote,omitzero"`
 }
 
+// noReason is the text that Consul shows for maintenance without a reason.
+const noReason = "Maintenance mode is enabled for this service, but no reason was provided. This is a default message."
+
 func (r registration) config() (registrar.ServiceConfig, error) {
 	cfg, err := r.Service.Config()
 	cfg.Draining, cfg.Registrant = r.Maintenance, r.Registrant
+	if r.Maintenance {
+		cfg.Consul.Maintenance = cmp.Or(r.Reason, noReason)
+	}
 	for i := range cfg.Checks {
 		cfg.Checks[i].Registrant = r.Definers[r.Service.Checks[i].CheckID]
 		cfg.Checks[i].Remote = r.Remote.chose(r.Service.Checks[i].CheckID, &cfg.Checks[i])
@@ -67,9 +73,20 @@ type registrations struct {
 	file      string
 	logger    *slog.Logger
 
-	mu         sync.Mutex            // serializes changes and guards unrestored
+	mu         sync.Mutex            // serializes changes and guards unrestored and changed
 	table      atomic.Pointer[table] // each table is immutable
 	unrestored map[string]unrestored
+	changed    chan struct{} // closed at the next change of the table; nil if nobody waits
+}
+
+// nextChange returns a channel that is closed when a client next changes a registration.
+func (g *registrations) nextChange() <-chan struct{} {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.changed == nil {
+		g.changed = make(chan struct{})
+	}
+	return g.changed
 }
 
 // unrestored is a saved registration that is not valid at present.
@@ -187,6 +204,10 @@ func (g *registrations) change(edit func(table) error) error {
 	}
 	maps.DeleteFunc(g.unrestored, func(key string, _ unrestored) bool { return next[key] != nil })
 	g.table.Store(&next)
+	if g.changed != nil {
+		close(g.changed)
+		g.changed = nil
+	}
 	return nil
 }
 

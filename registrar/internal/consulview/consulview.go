@@ -126,7 +126,7 @@ func (t Tags) Add(service string, tags []string) {
 		t[service] = []string{}
 	}
 	for _, tag := range tags {
-		if i, found := slices.BinarySearch(t[service], tag); !found {
+		if i, found := slices.BinarySearch(t[service], tag); !found && tag != "" {
 			t[service] = slices.Insert(t[service], i, tag)
 		}
 	}

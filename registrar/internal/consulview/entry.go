@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 )
 
@@ -42,6 +43,7 @@ type Service struct {
 	ID, Service              string
 	Tags                     []string
 	Address                  string
+	SocketPath               string             `json:",omitempty"`
 	TaggedAddresses          map[string]Address `json:",omitempty"`
 	Meta                     map[string]string
 	Port                     int
@@ -75,6 +77,7 @@ type Check struct {
 	ServiceID, ServiceName                     string
 	ServiceTags                                []string
 	Type                                       string
+	Definition                                 struct{} // empty, as in Consul for the checks of an agent
 	CreateIndex, ModifyIndex                   int64
 }
 
@@ -119,9 +122,13 @@ func (v View) Entry(i *catalog.InstanceView) Entry {
 	i = SingleLine(i)
 	in, service := &i.Instance, serviceOf(i)
 	e := Entry{Service: service, Node: v.nodeOf(in, service.Address)}
+	given, defined := consuldef.Decode(in.Consul)
+	if defined {
+		e.restore(i, given)
+	}
 	e.Checks = []Check{nodeCheck(e.Node.Node, false)}
 	if !v.Redacted {
-		e.addChecks(i)
+		e.addChecks(i, given)
 	}
 	// The Fabio load balancer skips an instance that has no service-level check.
 	if len(e.Checks) == 1 && i.Serving {
@@ -179,15 +186,16 @@ func Drained(i *catalog.InstanceView) bool {
 	return i.Status == discovery.StatusDraining || i.Status == discovery.StatusMaintenance
 }
 
-func (e *Entry) addChecks(i *catalog.InstanceView) {
+func (e *Entry) addChecks(i *catalog.InstanceView, given consuldef.Service) {
+	first := len(e.Checks)
 	if h := i.Health; h != nil {
 		checks := h.Checks
 		if len(checks) == 0 {
 			checks = map[string]discovery.Status{consuljson.DefaultCheck: h.Status}
 		}
 		for _, id := range slices.Sorted(maps.Keys(checks)) {
-			c := e.Check(id, checks[id], "")
-			if c.Status != Passing {
+			c := e.Defined(given, id, checks[id], h.Reports[id])
+			if c.Status != Passing && c.Output == "" && c.Type != "ttl" {
 				c.Output = strings.TrimPrefix(h.Reason, id+": ")
 			}
 			// Report the check as passing, so that Consul clients select the same instances as DNS.
@@ -197,12 +205,18 @@ func (e *Entry) addChecks(i *catalog.InstanceView) {
 			e.Checks = append(e.Checks, c)
 		}
 	}
-	if Drained(i) {
-		reason := ""
+	// An instance that has never passed stays in the starting state during maintenance.
+	if Drained(i) || given.Maintenance != "" && !i.Serving {
+		reason := given.Maintenance
 		if i.Override != nil {
-			reason = i.Override.Reason
+			reason = cmp.Or(i.Override.Reason, reason)
 		}
 		e.Checks = append(e.Checks, e.Maintenance(reason))
+	}
+	if given.Checks != nil { // Consul's order
+		slices.SortStableFunc(e.Checks[first:], func(a, b Check) int {
+			return strings.Compare(strings.ToLower(a.CheckID), strings.ToLower(b.CheckID))
+		})
 	}
 }
 

@@ -1,0 +1,81 @@
+package consulview
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/consuldef"
+)
+
+// restore makes the entry's service look as it was defined. Weights that the definition omitted
+// keep the registry's defaults, because load balancers compare them with those of other instances.
+func (e *Entry) restore(i *catalog.InstanceView, given consuldef.Service) {
+	s, in := &e.Service, &i.Instance
+	s.Tags, s.EnableTagOverride, s.SocketPath = given.Tags(s.Tags), given.TagOverride, oneLine(given.SocketPath)
+	if !given.NoWeights && in.Weight > 0 && (i.Override == nil || i.Override.Weight == 0) {
+		s.Weights = Weights{int(in.Weight), int(in.WarnWeight)}
+	}
+	if !given.NoAddress {
+		s.tagAddress()
+	} else if s.Address == e.Node.Address { // clients fall back to the node's address
+		s.Address = ""
+	}
+}
+
+// tagAddress adds the tagged addresses that Consul derives from a service's IP address.
+func (s *Service) tagAddress() {
+	ip, err := netip.ParseAddr(s.Address)
+	if err != nil {
+		return
+	}
+	family := "_ipv6"
+	if ip.Unmap().Is4() {
+		family = "_ipv4"
+	}
+	if s.TaggedAddresses == nil {
+		s.TaggedAddresses = map[string]Address{}
+	}
+	for _, name := range []string{"lan" + family, "wan" + family} {
+		if _, ok := s.TaggedAddresses[name]; !ok {
+			s.TaggedAddresses[name] = Address{s.Address, s.Port}
+		}
+	}
+}
+
+// Local translates an instance for the agent routes, which show no defaults of the registry or the
+// host. The entry has no checks.
+func Local(in discovery.Instance) (Entry, consuldef.Service) {
+	given, _ := consuldef.Decode(in.Consul)
+	if given.NoTagged {
+		in.TaggedAddrs = nil
+	}
+	e := View{Redacted: true}.Entry(&catalog.InstanceView{Instance: in})
+	if e.Checks = nil; given.NoWeights {
+		e.Service.Weights = Weights{1, 1}
+	}
+	return e, given
+}
+
+// Defined is like [Entry.Check], but adds what the check's definition says.
+func (e *Entry) Defined(given consuldef.Service, id string, status discovery.Status, output string) Check {
+	c, d := e.Check(id, status, output), given.Checks[id]
+	c.CheckID, c.Name, c.Notes, c.Type = cmp.Or(oneLine(d.ID), c.CheckID), cmp.Or(oneLine(d.Name), c.Name), d.Notes, oneLine(d.Type)
+	return c
+}
+
+// LimitOutput shortens the text of a report as Consul does. A limit of 0 selects the default.
+func LimitOutput(text string, limit int) string {
+	const room = probe.MaxOutput - 64 // leaves room for the remark
+	if limit <= 0 || limit > probe.MaxOutput {
+		limit = probe.MaxOutput
+	}
+	if len(text) <= limit {
+		return text
+	}
+	limit = min(limit, room)
+	return fmt.Sprintf("%s ... (captured %d of %d bytes)", probe.Clip(text, limit), limit, len(text))
+}

@@ -67,7 +67,7 @@ func (w *Workload) Services() ([]registrar.ServiceConfig, error) {
 		return nil, err
 	}
 	if len(groups) == 0 {
-		return w.build(w.registrator())
+		return w.registrator()
 	}
 	if _, ok := groups[""]["enable"]; ok && len(groups[""]) == 1 && len(groups) > 1 {
 		delete(groups, "")
@@ -106,9 +106,15 @@ func enabled(keys map[string]string) (bool, error) {
 	return on, nil
 }
 
+func tooMany(services int) error {
+	return fmt.Errorf("the labels define %d services: at most %d are allowed", services, maxServices)
+}
+
+var errCommand = errors.New("labels cannot define exec or container checks: add a HEALTHCHECK to the container, and its result is used automatically")
+
 func (w *Workload) build(groups map[string]map[string]string) (services []registrar.ServiceConfig, err error) {
 	if len(groups) > maxServices {
-		return nil, fmt.Errorf("the labels define %d services: at most %d are allowed", len(groups), maxServices)
+		return nil, tooMany(len(groups))
 	}
 	for _, group := range slices.Sorted(maps.Keys(groups)) {
 		on, invalid := enabled(groups[group])
@@ -185,7 +191,7 @@ func readCheck(v yamlfile.Value) (c registrar.CheckConfig, err error) {
 	}
 	switch {
 	case c.Exec != nil || c.Container != "":
-		return c, errors.New("labels cannot define exec or container checks: add a HEALTHCHECK to the container, and its result is used automatically")
+		return c, errCommand
 	case c.HTTP != "" && c.HTTP[0] != '/', strings.Contains(c.TCP+c.UDP+c.GRPC, ":"):
 		return c, errors.New("a check defined in labels may only connect to the service's own ports: specify a path such as /healthz, a port's name, or true")
 	}

@@ -2,117 +2,143 @@ package labels
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/internal/parse"
+	"github.com/musterhq/muster/registrar"
 )
 
-// attributes maps the attributes of the Registrator tool to Muster's labels.
-var attributes = map[string]string{
-	"name": "name", "id": "id", "tags": "tags",
-	"check_http": "check.http", "check_https": "check.http", "check_http_method": "check.method", "check_https_method": "check.method",
-	"check_tcp": "check.tcp", "check_grpc": "check.grpc", "check_ttl": "check.ttl", "check_script": "check.exec", "check_cmd": "check.exec",
-	"check_interval": "check.interval", "check_timeout": "check.timeout", "check_initial_status": "check.initial",
-	"check_deregister_after": "deregister_after",
-	"ignore":                 "", "check_grpc_use_tls": "", "check_tls_skip_verify": "",
+// known lists the attributes that have a meaning to the Registrator tool.
+var known = []string{
+	"name", "id", "tags", "ignore",
+	"check_http", "check_https", "check_cmd", "check_script", "check_ttl", "check_tcp", "check_grpc",
+	"check_http_method", "check_https_method", "check_grpc_use_tls", "check_tls_skip_verify",
+	"check_interval", "check_timeout", "check_initial_status", "check_deregister_after",
 }
 
 // unknownCheck is the attribute that holds the name of an unknown SERVICE_CHECK_* variable.
 const unknownCheck = "check_?"
 
-// registrator translates the Registrator tool's SERVICE_* variables and labels to Muster's labels.
-// It yields one service per port, with the names and IDs that Registrator would use.
-func (w *Workload) registrator() map[string]map[string]string {
+// allPorts is the key of the attributes that name no port.
+const allPorts = ""
+
+// attributes are the SERVICE_* labels and variables, in lower case and without prefix and port.
+type attributes map[string]string
+
+// registrator returns the services that the Registrator tool would register in Consul: one for each
+// port, with the same name, ID, tags and check.
+func (w *Workload) registrator() (services []registrar.ServiceConfig, err error) {
 	byPort := w.attributesByPort()
-	groups := map[string]map[string]string{}
-	for _, p := range w.Ports {
-		own, attrs := byPort[p.Number], map[string]string{}
-		maps.Copy(attrs, byPort[0])
-		maps.Copy(attrs, own)
-		if attrs["ignore"] != "" || len(attrs) == 0 && !w.All {
+	ports := slices.DeleteFunc(slices.Clone(w.Ports), func(p registrar.Port) bool {
+		own, shared := byPort[number(p)], byPort[allPorts]
+		ignore, set := own["ignore"]
+		if !set {
+			ignore = shared["ignore"]
+		}
+		return ignore != "" || len(own)+len(shared) == 0 && !w.All
+	})
+	if len(ports) > maxServices {
+		return nil, tooMany(len(ports))
+	}
+	slices.SortFunc(ports, func(a, b registrar.Port) int {
+		return cmp.Or(cmp.Compare(a.Number, b.Number), strings.Compare(a.Proto, b.Proto))
+	})
+	for _, p := range ports {
+		s, invalid := w.portService(p, byPort[allPorts], byPort[number(p)])
+		if invalid != nil {
+			err = errors.Join(err, fmt.Errorf("service %.80q: %w", s.Name, invalid))
 			continue
 		}
-		keys := translate(attrs)
-		image, _, _ := strings.Cut(strings.ReplaceAll(path.Base(w.Image), "@", ":"), ":")
-		keys["name"] = cmp.Or(keys["name"], image)
-		if len(w.Ports) > 1 && own["name"] == "" {
-			keys["name"] += fmt.Sprintf("-%d", p.Number)
-		}
-		id := fmt.Sprintf("%s:%s:%d", w.Host, w.ID, p.Number)
-		if p.Proto == "udp" {
-			id, keys["tags"] = id+":udp", strings.TrimPrefix(keys["tags"]+",udp", ",")
-		}
-		keys["id"], keys["port"] = cmp.Or(keys["id"], id), fmt.Sprintf("%d/%s", p.Number, p.Proto)
-		groups[keys["port"]] = keys
+		services = append(services, s)
 	}
-	return groups
+	return services, err
 }
 
-// attributesByPort returns the attributes by port. The key 0 holds those that apply to all ports.
-// Labels override environment variables. Unlike Registrator, it ignores unknown variables, so that
-// SERVICE_PASSWORD stays out of DNS.
-func (w *Workload) attributesByPort() map[uint32]map[string]string {
-	byPort := map[uint32]map[string]string{}
+func number(p registrar.Port) string { return strconv.FormatUint(uint64(p.Number), 10) }
+
+// portService returns the service of the port p. Its own attributes override the shared ones, even
+// if they are empty.
+func (w *Workload) portService(p registrar.Port, shared, own attributes) (s registrar.ServiceConfig, err error) {
+	attrs := attributes{}
+	maps.Copy(attrs, shared)
+	maps.Copy(attrs, own)
+	image, _, _ := strings.Cut(strings.ReplaceAll(path.Base(w.Image), "@", ":"), ":")
+	name, id, tags := cmp.Or(attrs["name"], image, w.Name), w.Host+":"+w.ID+":"+number(p), splitTags(attrs["tags"])
+	if _, named := own["name"]; len(w.Ports) > 1 && !named {
+		name += "-" + number(p)
+	}
+	if p.Proto == "udp" {
+		id, tags = id+":udp", append(tags, "udp")
+	}
+	s, err = attrs.checkedService(name, cmp.Or(attrs["id"], id))
+	if s.Name, s.Tags = name, tags; err != nil {
+		return s, err
+	}
+	for key, value := range attrs {
+		if !slices.Contains(known, key) && key != unknownCheck {
+			if s.Meta == nil {
+				s.Meta = map[string]string{}
+			}
+			s.Meta[key] = value
+		}
+	}
+	s.Ports = map[string]registrar.Port{"": p}
+	if err := w.locate(&s, ""); err != nil {
+		return s, err
+	}
+	if p.Proto != "tcp" && len(s.Checks) > 0 && s.Checks[0].TTL == 0 {
+		err = w.checkOverTCP(&s, p)
+	}
+	return s, err
+}
+
+// splitTags splits a list at each comma that does not follow a backslash.
+func splitTags(list string) (tags []string) {
+	const comma = "\x00" // no valid tag contains it
+	for tag := range strings.SplitSeq(strings.ReplaceAll(list, `\,`, comma), ",") {
+		if tag = strings.TrimSpace(tag); tag != "" {
+			tags = append(tags, strings.ReplaceAll(tag, comma, ","))
+		}
+	}
+	return tags
+}
+
+// attributesByPort returns the attributes by port number. Labels override environment variables.
+// Unlike Registrator, it ignores unknown variables, so that SERVICE_PASSWORD stays out of DNS.
+func (w *Workload) attributesByPort() map[string]attributes {
+	byPort := map[string]attributes{}
 	add := func(name, value string, isLabel bool) {
 		name, ok := strings.CutPrefix(name, "SERVICE_")
-		name = strings.ToLower(name)
-		var port uint32
-		first, rest, _ := strings.Cut(name, "_")
-		if n, err := strconv.ParseUint(first, 10, 16); err == nil {
-			port, name = uint32(n), rest
+		name, port := strings.ToLower(name), allPorts
+		first, rest, nested := strings.Cut(name, "_")
+		if _, err := strconv.Atoi(first); err == nil && nested {
+			port, name = first, rest
 		}
-		if _, known := attributes[name]; !ok || !known && !isLabel && !strings.HasPrefix(name, "check_") {
+		hidden := !isLabel && !slices.Contains(known, name)
+		if !ok || name == "" || hidden && !strings.HasPrefix(name, "check_") {
 			return
 		}
 		if byPort[port] == nil {
-			byPort[port] = map[string]string{}
+			byPort[port] = attributes{}
 		}
-		if _, known := attributes[name]; !known && !isLabel {
+		if hidden {
 			name, value = unknownCheck, "SERVICE_"+strings.ToUpper(name)
 		}
 		byPort[port][name] = value
 	}
 	for _, v := range w.Env {
-		name, value, _ := strings.Cut(v, "=")
-		add(name, value, false)
+		if name, value, set := strings.Cut(v, "="); set {
+			add(name, value, false)
+		}
 	}
-	for name, value := range w.Labels {
-		add(name, value, true)
+	// Names that differ only in case must give the same result each time.
+	for _, name := range slices.Sorted(maps.Keys(w.Labels)) {
+		add(name, w.Labels[name], true)
 	}
 	return byPort
-}
-
-func translate(attrs map[string]string) map[string]string {
-	keys := map[string]string{}
-	for name, value := range attrs {
-		if key, known := attributes[name]; !known && name != unknownCheck {
-			keys["meta."+name] = value
-		} else if key != "" && value != "" {
-			keys[key] = value
-		}
-	}
-	if secure, _ := parse.Bool(attrs["check_grpc_use_tls"]); secure || attrs["check_https"] != "" {
-		keys["check.http"] = attrs["check_https"]
-		keys["check.tls.skip_verify"] = cmp.Or(attrs["check_tls_skip_verify"], "false")
-	}
-	// Check settings may have been given for all ports. If this port has only a TTL check, or no
-	// check at all, drop the settings that do not apply to it.
-	if keys["check.http"]+keys["check.tcp"]+keys["check.grpc"]+keys["check.exec"] == "" {
-		ttl := keys["check.ttl"] != ""
-		maps.DeleteFunc(keys, func(key, _ string) bool {
-			return strings.HasPrefix(key, "check.") && !(ttl && (key == "check.ttl" || key == "check.initial"))
-		})
-		// If the kind of check is unknown, pass the variable on as an unknown key. The service is
-		// then rejected, instead of being registered without its check.
-		for name := range attrs {
-			if _, known := attributes[name]; !ttl && !known && strings.HasPrefix(name, "check_") {
-				keys[cmp.Or(attrs[unknownCheck], "SERVICE_"+strings.ToUpper(name))] = ""
-			}
-		}
-	}
-	return keys
 }

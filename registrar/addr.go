@@ -1,6 +1,7 @@
 package registrar
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -115,4 +116,16 @@ func systemAddrs(iface string) ([]netip.Prefix, error) {
 		}
 	}
 	return out, err
+}
+
+// NodeAddr returns the address of the services that specify none. It is a host name if node.addr
+// is one. NodeAddr may ask the store for its members, so callers should keep the result.
+func (r *Registrar) NodeAddr(ctx context.Context) (string, error) {
+	cfg := r.Config()
+	if !isAddrSpec(cfg.Node.Addr) {
+		return cfg.Node.Addr, nil
+	}
+	// r.resolver keeps state that belongs to the agent's goroutine.
+	own := newResolver(cfg.Store.Endpoints, func() ([]string, error) { return memberURLs(ctx, r.store) })
+	return own.resolve(cfg.Node.Addr)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -51,8 +52,8 @@ func (c *runningContainer) isStopping(signalled map[signal]time.Time) bool {
 }
 
 // describe converts the engine's response to a container inspection into a runningContainer, and
-// reports whether the container is running.
-func (cfg *Config) describe(in *container.InspectResponse, node string) (runningContainer, bool) {
+// reports whether the container is running. See [reach] for the argument host.
+func (cfg *Config) describe(in *container.InspectResponse, node string, host ...netip.Addr) (runningContainer, bool) {
 	if in.State == nil || in.Config == nil {
 		return runningContainer{}, false
 	}
@@ -72,10 +73,13 @@ func (cfg *Config) describe(in *container.InspectResponse, node string) (running
 		ID: c.name, Name: cmp.Or(in.Config.Labels["com.docker.compose.service"], c.name), Labels: in.Config.Labels,
 		Host: node, Image: in.Config.Image, Env: in.Config.Env, All: cfg.All,
 	}
-	cfg.setPorts(in, &w)
-	var err error
-	if c.services, err = w.Services(); err != nil {
-		c.problem = probe.Clip(err.Error(), 1<<10)
+	// A container of "docker compose run" has its service's labels, but runs another command.
+	if !strings.EqualFold(in.Config.Labels["com.docker.compose.oneoff"], "true") {
+		cfg.setPorts(in, &w, host)
+		var err error
+		if c.services, err = w.Services(); err != nil {
+			c.problem = probe.Clip(err.Error(), 1<<10)
+		}
 	}
 	c.health = probe.Result{Status: discovery.StatusPassing, Output: "the container is running"}
 	if h := in.State.Health; h != nil && h.Status != "" && h.Status != container.NoHealthcheck {
@@ -97,11 +101,11 @@ func portOf(p network.Port) registrar.Port {
 }
 
 // setPorts sets w.Ports, and sets w.Locate to map those ports to the addresses that clients use.
-func (cfg *Config) setPorts(in *container.InspectResponse, w *labels.Workload) {
+func (cfg *Config) setPorts(in *container.InspectResponse, w *labels.Workload, host []netip.Addr) {
 	settings := cmp.Or(in.NetworkSettings, new(container.NetworkSettings))
 	onHost := in.HostConfig != nil && in.HostConfig.NetworkMode == "host"
 	if !onHost && cfg.Network == "" {
-		setPublishedPorts(settings.Ports, w)
+		setPublishedPorts(settings.Ports, w, host)
 		return
 	}
 	for p := range in.Config.ExposedPorts {
@@ -120,25 +124,13 @@ func (cfg *Config) setPorts(in *container.InspectResponse, w *labels.Workload) {
 	}
 }
 
-func setPublishedPorts(ports network.PortMap, w *labels.Workload) {
-	bound := map[registrar.Port]network.PortBinding{}
+func setPublishedPorts(ports network.PortMap, w *labels.Workload, host []netip.Addr) {
+	bound := map[registrar.Port][]network.PortBinding{}
 	for p, bindings := range ports {
 		if len(bindings) > 0 {
-			// Prefer a binding that is not on a loopback address, because other hosts cannot reach
-			// loopback.
-			bound[portOf(p)] = bindings[max(0, slices.IndexFunc(bindings, func(b network.PortBinding) bool { return !b.HostIP.IsLoopback() }))]
+			bound[portOf(p)] = bindings
 		}
 	}
 	w.Ports = slices.Collect(maps.Keys(bound))
-	w.Locate = func(p registrar.Port) (addr string, _ registrar.Port, _ error) {
-		b, ok := bound[p]
-		if !ok {
-			return "", p, fmt.Errorf("port %d/%s is not published: publish it with -p, or start the agent with --docker-network", p.Number, p.Proto)
-		}
-		if b.HostIP.IsValid() && !b.HostIP.IsUnspecified() {
-			addr = b.HostIP.String()
-		}
-		p, err := registrar.ParsePort(b.HostPort + "/" + p.Proto)
-		return addr, p, err
-	}
+	w.Locate = func(p registrar.Port) (string, registrar.Port, error) { return locatePublished(p, bound[p], host) }
 }

@@ -34,7 +34,11 @@ func (s *Source) publishLocked() {
 		problems = append(problems, fmt.Sprintf("container %s cannot be inspected: %v: restart or remove it", name, s.mu.failed[id].err))
 	}
 	if s.mu.err != nil {
-		problems = append(problems, fmt.Sprintf("engine at %s: %v", s.cfg.Host, s.mu.err))
+		problem := fmt.Sprintf("engine at %s: %v", s.cfg.Host, s.mu.err)
+		if strings.Contains(problem, "permission denied") { // Docker's library does not wrap the cause
+			problem += ": add the agent's user to the socket's group, and let that group enter the socket's directory"
+		}
+		problems = append(problems, problem)
 	}
 	if s.mu.synced {
 		if err := s.reg.Set(Name, services); err != nil {

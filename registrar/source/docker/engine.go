@@ -1,0 +1,162 @@
+package docker
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/docker/go-connections/sockets"
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/client"
+	"github.com/moby/moby/client/pkg/versions"
+)
+
+// newTransport returns a transport that connects to the engine at host.
+func newTransport(host string) (*http.Transport, error) {
+	u, err := client.ParseHostURL(host)
+	if err != nil {
+		return nil, err
+	}
+	t := &http.Transport{IdleConnTimeout: 30 * time.Second}
+	return t, sockets.ConfigureTransport(t, u.Scheme, u.Host)
+}
+
+// newClient returns a client that speaks the given version of the engine's API.
+func (s *Source) newClient(version string) (*client.Client, error) {
+	return client.New(client.WithHost(s.cfg.Host), client.WithAPIVersion(version),
+		client.WithHTTPClient(&http.Client{Transport: trimmer{s.transport}, CheckRedirect: client.CheckRedirect}))
+}
+
+// client returns the client for the API version that was agreed last.
+func (s *Source) client() *client.Client {
+	s.engineMu.Lock()
+	defer s.engineMu.Unlock()
+	return s.engine
+}
+
+// negotiate returns a client for the newest API version that both sides know. Docker's library
+// negotiates only once, but an upgraded engine may reject the old version. If the engine does not
+// answer, the version stays, and the caller's own request reports the failure.
+func (s *Source) negotiate(ctx context.Context) *client.Client {
+	current := s.client()
+	pong, _ := current.Ping(ctx, client.PingOptions{})
+	version := pong.APIVersion
+	if versions.GreaterThan(version, client.MaxAPIVersion) {
+		version = client.MaxAPIVersion
+	}
+	if version == "" || version == current.ClientVersion() {
+		return current
+	}
+	next, err := s.newClient(version)
+	if err != nil { // the version is malformed
+		return current
+	}
+	s.engineMu.Lock()
+	defer s.engineMu.Unlock()
+	s.engine = next
+	return next
+}
+
+// A trimmer reduces the engine's descriptions of containers to the fields that this package reads.
+// Docker's library rejects a whole description if it cannot parse one field, and engines report
+// some fields, such as ranges of ports, in whatever form the image or the user gave them.
+type trimmer struct{ base http.RoundTripper }
+
+// RoundTrip implements http.RoundTripper.
+func (t trimmer) RoundTrip(q *http.Request) (*http.Response, error) {
+	r, err := t.base.RoundTrip(q)
+	if err != nil || r.StatusCode != http.StatusOK || !strings.HasSuffix(q.URL.Path, "/json") {
+		return r, err
+	}
+	full := r.Body
+	defer func() { _ = full.Close() }()
+	body, err := io.ReadAll(full)
+	if err == nil {
+		body, err = trim(body, strings.HasSuffix(q.URL.Path, "/containers/json"))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("reading the engine's response: %w", err)
+	}
+	r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	return r, nil
+}
+
+// A description holds the fields of an inspection that describe needs.
+type description struct {
+	ID    string `json:"Id"`
+	Name  string
+	State *struct {
+		Status, StartedAt           string
+		Running, Paused, Restarting bool
+		Health                      *struct{ Status string }
+	}
+	Config *struct {
+		Image, StopSignal string
+		StopTimeout       *int
+		Env               []string
+		Labels            map[string]string
+		ExposedPorts      map[string]struct{}
+	}
+	HostConfig      struct{ NetworkMode string }
+	NetworkSettings struct {
+		Ports    map[string]json.RawMessage
+		Networks map[string]*struct{ IPAddress, GlobalIPv6Address string }
+	}
+}
+
+// trim trims a list of containers, or else the description of one container.
+func trim(body []byte, isList bool) ([]byte, error) {
+	if isList {
+		var list []struct {
+			ID string `json:"Id"`
+		}
+		if err := json.Unmarshal(body, &list); err != nil {
+			return nil, err
+		}
+		return json.Marshal(list)
+	}
+	var d description
+	if err := json.Unmarshal(body, &d); err != nil {
+		return nil, err
+	}
+	if d.Config != nil {
+		d.Config.ExposedPorts = expandRanges(d.Config.ExposedPorts)
+	}
+	// Engines list published ports one by one, so a range here has no binding.
+	maps.DeleteFunc(d.NetworkSettings.Ports, func(port string, _ json.RawMessage) bool {
+		_, err := network.ParsePort(port)
+		return err != nil
+	})
+	return json.Marshal(d)
+}
+
+// maxRangePorts bounds the ports that are taken from one container's ranges. It is far above the
+// number of services that a container may have.
+const maxRangePorts = 1 << 12
+
+// expandRanges replaces each range, such as 9000-9001/tcp, by its ports, and drops invalid entries.
+func expandRanges(exposed map[string]struct{}) map[string]struct{} {
+	ports, left := map[string]struct{}{}, maxRangePorts
+	for _, entry := range slices.Sorted(maps.Keys(exposed)) {
+		span, err := network.ParsePortRange(entry)
+		if err != nil {
+			continue
+		}
+		for p := range span.All() {
+			if p.Num() != 0 {
+				ports[p.String()] = struct{}{}
+			}
+			if left--; left <= 0 {
+				break
+			}
+		}
+	}
+	return ports
+}

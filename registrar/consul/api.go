@@ -66,9 +66,10 @@ type API struct {
 	// keyNumbers converts the revisions of keys to Consul indexes. It is separate from
 	// indexes.numbers, because Config.Client and Config.Catalog notice a restored cluster at
 	// different times.
-	keyNumbers numbering
-	freeSlots  atomic.Int64 // maxRequests minus the requests in flight
-	users      userRequests
+	keyNumbers   numbering
+	rangeIndexes rangeIndexes
+	freeSlots    atomic.Int64 // maxRequests minus the requests in flight
+	users        userRequests
 
 	registrations registrations
 	stop          context.CancelFunc

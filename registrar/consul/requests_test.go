@@ -146,7 +146,7 @@ func TestRoutesNameTheirAlternatives(t *testing.T) {
 		r.do("PUT session/create").is(404, "sessions are not supported")
 		r.do("GET catalog/services/x").is(404)
 		r.do("GET catalog/services?partition=default").is(200)
-		for _, line := range []string{"GET catalog/services?partition=a", "GET catalog/services?sameness-group=a", "PUT kv/a?release=s", "PUT catalog/deregister {}"} {
+		for _, line := range []string{"GET catalog/services?partition=a", "GET catalog/services?sameness-group=a", "PUT kv/a?release=s&acquire=s", "PUT catalog/deregister {}"} {
 			r.do(line).is(400)
 		}
 		// The query parameter takes precedence over the header.
@@ -164,7 +164,7 @@ func TestTheFirstWriteInANewHistoryRejectsAnOldIndex(t *testing.T) {
 		r.pass(noticed)
 		api := r.api.Load()
 		api.cfg.Revision = func(context.Context) (int64, error) { return 0, errors.New("no quorum") }
-		r.do("PUT kv/app/a?cas="+index+" lost").is(500, "no quorum")
+		r.do("DELETE kv/app/a?cas="+index).is(500, "no quorum")
 		api.cfg.Revision = r.cfg.Revision
 		r.do("PUT kv/app/a?cas="+index+" lost").is(200, "=false")
 		r.do("GET kv/app/a?raw").is(200, "=new")

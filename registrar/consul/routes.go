@@ -39,6 +39,7 @@ func routes() []route {
 		{method: get, path: "kv/", serve: (*API).getKeys},
 		{method: put, path: "kv/", serve: (*API).putKey},
 		{method: http.MethodDelete, path: "kv/", serve: (*API).deleteKeys},
+		{method: put, path: "txn", serve: (*API).transaction},
 		{method: get, path: "agent/self", serve: (*API).self},
 		{method: put, path: "agent/reload", serve: (*API).reload},
 		{method: get, path: "agent/services", serve: withBudget((*API).localServices), filters: true},

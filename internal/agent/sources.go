@@ -110,7 +110,7 @@ func neverLoaded(err error) (files []*fs.PathError) {
 }
 
 func (p *dirPart) declare(s *schema) {
-	s.flags.StringVar(&p.path, "services-dir", "", "register the services in this directory's *.yaml and Consul *.json files, such as /etc/muster/conf.d")
+	s.flags.StringVar(&p.path, "services-dir", "", "register the services in this directory's *.yaml files and Consul's *.json and *.hcl files, such as /etc/muster/conf.d")
 }
 
 func (p *dirPart) validate(*settings) error {

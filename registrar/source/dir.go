@@ -65,7 +65,7 @@ func ResumeDir(path, stateFile string, reg *registrar.Registrar, log *slog.Logge
 	trusted := err == nil && state.Untrusted == nil
 	for name, file := range saved {
 		if file.Trusted = file.Trusted && trusted; file.parse(name) != nil {
-			file.services, file.checks = nil, nil
+			file.services, file.checks, file.nodeChecks = nil, nil, nil
 		}
 		d.mu.good[filepath.Join(path, filepath.Base(name))] = file
 	}
@@ -131,7 +131,8 @@ func (d *Dir) Check() error {
 			errs[i] = &fs.PathError{Op: "load", Path: path, Err: errors.Unwrap(errs[i])}
 		}
 		_, more := d.merge(files)
-		errs = append(errs, more...)
+		_, ofNode := d.mergeNodeChecks(files)
+		errs = slices.Concat(errs, more, ofNode)
 	}
 	// Ignore ErrDuplicate. A service is briefly defined twice if this reload moves it from the
 	// configuration file to this directory.
@@ -145,10 +146,13 @@ func (d *Dir) Reload() {
 	files, errs := d.readLocked()
 	if files != nil {
 		services, more := d.merge(files)
-		if errs = append(errs, more...); !d.mu.unsaved {
+		nodeChecks, ofNode := d.mergeNodeChecks(files)
+		if errs = slices.Concat(errs, more, ofNode); !d.mu.unsaved {
 			d.mu.unsaved = !maps.EqualFunc(files.good, d.mu.good, func(a, b serviceFile) bool { return reflect.DeepEqual(a, b) })
 		}
-		if err := errors.Join(d.reg.HoldBack(DirName, files.strayChecks()), d.reg.Set(DirName, services)); err != nil {
+		d.logSettingsLocked(files)
+		// Set the node checks first, so that no new service gets traffic without them.
+		if err := errors.Join(d.reg.SetNodeChecks(DirName, nodeChecks), d.reg.HoldBack(DirName, files.strayChecks()), d.reg.Set(DirName, services)); err != nil {
 			errs = append(errs, err)
 		} else {
 			d.mu.good = files.good
@@ -296,6 +300,17 @@ func (d *Dir) readFile(path string) (serviceFile, error) {
 	file := serviceFile{Data: read.Data, Trusted: read.Untrusted == nil}
 	if err := file.parse(path); err != nil {
 		return file, err
+	}
+	if previous := d.mu.good[path]; file.blank && len(previous.services)+len(previous.checks)+len(previous.nodeChecks) > 0 {
+		return file, errEmptied
+	}
+	for _, c := range file.nodeChecks {
+		switch err := d.reg.VetNodeCheck(DirName, c); {
+		case errors.Is(err, registrar.ErrForbidden):
+			return file, fmt.Errorf("%w (%w)", err, read.Untrusted)
+		case err != nil && !errors.Is(err, registrar.ErrDuplicate): // mergeNodeChecks reports duplicates
+			return file, err
+		}
 	}
 	// Report a duplicate only if there is no other error, because a reload may resolve the
 	// duplicate.

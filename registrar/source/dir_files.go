@@ -1,7 +1,6 @@
 package source
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -29,18 +28,16 @@ type serviceFile struct {
 
 	services []registrar.ServiceConfig
 	checks   []consuljson.ExternalCheck
+	consulParts
 }
 
 // parse fills in the services and checks from Data.
 func (f *serviceFile) parse(path string) (err error) {
 	switch strings.ToLower(filepath.Ext(path)) {
 	case ".json":
-		f.services, f.checks, err = consuljson.ParseFile(f.Data)
-		if err == nil && len(f.services)+len(f.checks) == 0 && !bytes.Contains(bytes.ToLower(f.Data), []byte(`"services"`)) {
-			err = errors.New(`the file defines no service: use Consul's format {"service": …}, or rename the file to end in .yaml to use Muster's format`)
-		}
+		err = f.parseConsul(false)
 	case ".hcl":
-		err = errors.New("HCL is not supported: define the service in Consul's JSON or in YAML")
+		err = f.parseConsul(true)
 	default:
 		f.services, err = parseYAML(f.Data)
 	}

@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/parse"
-	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/registrar"
 )
@@ -32,7 +31,7 @@ type ExternalCheck struct {
 }
 
 // ParseFile reads the keys "service", "services", "check" and "checks" of a configuration file. It
-// skips all other keys, which configure Consul's agent.
+// skips all other keys, which configure Consul's agent, and the checks that [ParseNodeChecks] reads.
 func ParseFile(data []byte) ([]registrar.ServiceConfig, []ExternalCheck, error) {
 	var file struct {
 		Service, Services many[Service]
@@ -45,7 +44,7 @@ func ParseFile(data []byte) ([]registrar.ServiceConfig, []ExternalCheck, error) 
 	var external []ExternalCheck
 	for _, c := range append(file.Check, file.Checks...) {
 		if c.ServiceID == "" {
-			return nil, nil, fmt.Errorf("check %q: service_id must name a service; node-level checks are not supported", redact.Text(c.OwnID()))
+			continue
 		}
 		if i := slices.IndexFunc(services, func(s Service) bool { return s.ID == c.ServiceID }); i >= 0 {
 			services[i] = services[i].With(c)
@@ -65,6 +64,25 @@ func ParseFile(data []byte) ([]registrar.ServiceConfig, []ExternalCheck, error) 
 		}
 	}
 	return out, external, nil
+}
+
+// ParseNodeChecks reads the checks of a configuration file that name no service.
+func ParseNodeChecks(data []byte) (checks []registrar.NodeCheckConfig, err error) {
+	var file struct{ Check, Checks many[Check] }
+	if err := Unmarshal(data, &file); err != nil {
+		return nil, err
+	}
+	for _, c := range append(file.Check, file.Checks...) {
+		if c.ServiceID != "" {
+			continue
+		}
+		check, err := c.NodeCheck()
+		if err != nil {
+			return nil, err
+		}
+		checks = append(checks, check)
+	}
+	return checks, nil
 }
 
 const quoted = `"(?:[^"\\\n]|\\.)*"`

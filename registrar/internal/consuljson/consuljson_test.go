@@ -52,7 +52,6 @@ func TestParseErrors(t *testing.T) {
 		`{"service": {"check": {"docker_container_id": "c"}}}`:    `check: "docker_container_id" is not supported`,
 		`{"service": {"check": {"ttl": -1}}}`:                     "ttl: the duration is negative",
 		`{"service": {"name": "a", "check": {"script": "true"}}}`: "without a shell",
-		`{"check": {"name": "mem", "ttl": "5s"}}`:                 "node-level checks",
 	} {
 		if _, _, err := ParseFile([]byte(file)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", file, err, want)

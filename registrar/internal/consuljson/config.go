@@ -1,0 +1,128 @@
+package consuljson
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/internal/textfile"
+)
+
+// A ConfigFile is a file of Consul's configuration directory, split into its two kinds of content.
+type ConfigFile struct {
+	// Definitions holds the services and checks, as JSON for [ParseFile], or nil if the file has
+	// none. It holds none of the settings, which include secrets.
+	Definitions []byte
+	// Settings lists the names of the settings of Consul's agent in the file.
+	Settings []string
+	// Blank is set if the file has no content, not even a comment.
+	Blank bool
+}
+
+// ErrNoDefinition means that a file has neither definitions nor only the settings of Consul's agent.
+var ErrNoDefinition = errors.New(`the file defines no service: use Consul's format {"service": …}, or rename the file to end in .yaml to use Muster's format`)
+
+// SplitConfig decodes a configuration file. As in Consul, an HCL file may also contain JSON.
+func SplitConfig(data []byte, isHCL bool) (file ConfigFile, err error) {
+	text, err := textfile.Unmark(data)
+	if err != nil {
+		return file, err
+	}
+	var tree map[string]any
+	trimmed := bytes.TrimSpace(text)
+	if isHCL = isHCL && !bytes.HasPrefix(trimmed, []byte("{")); isHCL {
+		tree, err = decodeHCL(text)
+	} else {
+		err = Unmarshal(text, &tree)
+	}
+	if err != nil {
+		return file, err
+	}
+	file.Blank = len(trimmed) == 0 || !isHCL && len(tree) == 0
+	definitions := map[string]any{}
+	unknown, misplaced := false, false
+	for _, key := range slices.Sorted(maps.Keys(tree)) {
+		switch name := strings.ToLower(key); {
+		case name == "service" || name == "services" || name == "check" || name == "checks":
+			definitions[name] = flattenEach(tree[key])
+		case isSetting(name):
+			file.Settings = append(file.Settings, name)
+		default:
+			unknown, misplaced = true, misplaced || name == "name" || hasName(tree[key])
+		}
+	}
+	// An unknown key among known ones is probably a setting of a newer Consul.
+	if len(definitions) == 0 && (misplaced || unknown && len(file.Settings) == 0) {
+		return file, ErrNoDefinition
+	}
+	if len(definitions) == 0 {
+		return file, nil
+	}
+	var out bytes.Buffer
+	encoder := json.NewEncoder(&out)
+	encoder.SetEscapeHTML(false) // CheckedServices does not unescape
+	err = encoder.Encode(definitions)
+	file.Definitions = out.Bytes()
+	return file, err
+}
+
+// hasName reports whether v looks like a definition or a list of definitions.
+func hasName(v any) bool {
+	if list, ok := v.([]any); ok {
+		return slices.ContainsFunc(list, hasName)
+	}
+	object, _ := v.(map[string]any)
+	return object["name"] != nil || object["Name"] != nil
+}
+
+// flattenEach applies flattenFields to a definition or to each one in a list.
+func flattenEach(v any) any {
+	switch v := v.(type) {
+	case map[string]any:
+		flattenFields(v)
+	case []any:
+		for _, item := range v {
+			flattenEach(item)
+		}
+	}
+	return v
+}
+
+// flattenFields replaces each list of objects with one object, except in the fields that really
+// hold lists. HCL has no other form for an object, and Consul accepts that form in JSON too.
+func flattenFields(object map[string]any) {
+	for key, v := range object {
+		list, _ := v.([]any)
+		isOther := func(item any) bool { _, ok := item.(map[string]any); return !ok }
+		isList := slices.Contains([]string{"check", "checks", "ports"}, strings.ToLower(key))
+		if len(list) > 0 && !isList && !slices.ContainsFunc(list, isOther) {
+			merged := map[string]any{}
+			for _, item := range list {
+				maps.Copy(merged, item.(map[string]any))
+			}
+			v = merged
+		}
+		object[key] = flattenEach(v)
+	}
+}
+
+// isSetting reports whether name is a top-level setting in Consul's agent configuration reference.
+func isSetting(name string) bool {
+	for pattern := range strings.FieldsSeq(settings) {
+		if prefix, ok := strings.CutSuffix(pattern, "*"); name == pattern || ok && strings.HasPrefix(name, prefix) {
+			return true
+		}
+	}
+	return false
+}
+
+const settings = `
+	acl acl_* addresses advertise_* alt_domain audit auto_* autopilot bind_addr bootstrap bootstrap_expect ca_file ca_path cache cert_file
+	check_output_max_size check_update_interval client_addr cloud config_entries connect data_dir datacenter default_* disable_* discard_check_output
+	discovery_max_stale dns_config domain enable_* encrypt encrypt_* experiments gossip_* http_config key_file leave_on_terminate license_* limits
+	locality log_* max_query_time node_* non_voting_server partition peering performance pid_file ports primary_* protocol raft_* read_replica
+	reconnect_* recursors rejoin_after_leave reporting retry_* rpc segment segments serf_* server server_* session_ttl_min skip_leave_on_interrupt
+	start_join start_join_wan syslog_facility telemetry tls tls_* translate_wan_addrs ui ui_* unix_sockets use_streaming_backend verify_* watches xds`

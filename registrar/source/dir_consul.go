@@ -1,0 +1,116 @@
+package source
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registrar/internal/consuljson"
+)
+
+// maxNodeChecks is the maximum number of checks that Registrar.SetNodeChecks accepts from one
+// source.
+const maxNodeChecks = 32
+
+// errEmptied protects against a file that was truncated, for example on a full disk.
+var errEmptied = errors.New("the file defines no service, because it has become empty: delete the file to remove its definitions")
+
+// consulParts holds what only files in Consul's formats can contain.
+type consulParts struct {
+	nodeChecks []registrar.NodeCheckConfig
+	settings   []string // the names of settings for Consul's agent
+	blank      bool
+}
+
+// parseConsul parses a file in one of Consul's formats. On success, it reduces Data to the
+// definitions, so that Consul's gossip key and tokens are not copied to the state file.
+func (f *serviceFile) parseConsul(isHCL bool) error {
+	file, err := consuljson.SplitConfig(f.Data, isHCL)
+	if err == nil && file.Definitions != nil {
+		f.services, f.checks, err = consuljson.ParseFile(file.Definitions)
+		if err == nil {
+			f.nodeChecks, err = consuljson.ParseNodeChecks(file.Definitions)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	for i := range f.nodeChecks {
+		f.nodeChecks[i].Trust = f.trust()
+	}
+	f.Data, f.settings, f.blank = file.Definitions, file.Settings, file.Blank
+	return nil
+}
+
+// logSettingsLocked names the skipped settings of each file for which they have changed.
+func (d *Dir) logSettingsLocked(files *dirContents) {
+	for _, path := range slices.Sorted(maps.Keys(files.good)) {
+		settings := files.good[path].settings
+		if len(settings) == 0 || slices.Equal(settings, d.mu.good[path].settings) {
+			continue
+		}
+		d.log.Info("skipping the settings of Consul's agent", "file", path, "settings", strings.Join(settings, ","))
+		for _, name := range settings {
+			if remedy := lostFeature(name); remedy != "" {
+				d.log.Warn("a setting of Consul's agent has no effect", "file", path, "setting", name, "remedy", remedy)
+			}
+		}
+	}
+}
+
+// lostFeature returns advice for a setting on which applications may depend, or "" for a setting
+// that only concerns how Consul itself runs.
+func lostFeature(setting string) string {
+	switch setting {
+	case "connect", "config_entries":
+		return "there is no service mesh: connect to the addresses of services directly"
+	case "watches":
+		return "use a template with a command, or run 'consul watch' against --consul-listen"
+	case "node_meta":
+		return "set --node-meta"
+	}
+	return ""
+}
+
+// mergeNodeChecks returns the node checks of all files. The checks that already run take
+// precedence, so that a new file can neither replace them nor push them over the limit.
+func (d *Dir) mergeNodeChecks(files *dirContents) (checks []registrar.NodeCheckConfig, errs []error) {
+	type claim struct {
+		path  string
+		check registrar.NodeCheckConfig
+	}
+	running := map[string]registrar.NodeCheckConfig{}
+	for _, c := range d.reg.NodeChecks() {
+		running[c.ID] = c.NodeCheckConfig
+	}
+	var unchanged, changed, added []claim
+	for _, path := range slices.Sorted(maps.Keys(files.good)) {
+		for _, c := range files.good[path].nodeChecks {
+			switch old, ok := running[c.ID]; {
+			case !ok:
+				added = append(added, claim{path, c})
+			case reflect.DeepEqual(old, c):
+				unchanged = append(unchanged, claim{path, c})
+			default:
+				changed = append(changed, claim{path, c})
+			}
+		}
+	}
+	owners := map[string]string{}
+	for _, c := range slices.Concat(unchanged, changed, added) {
+		if owner, taken := owners[c.check.ID]; taken {
+			errs = append(errs, fmt.Errorf("%s: node check %q is also defined in %s: use a different id", c.path, c.check.ID, owner))
+		} else if len(checks) == maxNodeChecks {
+			return checks, append(errs, fmt.Errorf("%s: node check %q and those after it are ignored: at most %d are allowed in a directory", c.path, c.check.ID, maxNodeChecks))
+		} else if err := d.reg.VetNodeCheck(DirName, c.check); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", c.path, err))
+		} else {
+			owners[c.check.ID], checks = c.path, append(checks, c.check)
+		}
+	}
+	return checks, errs
+}

@@ -43,10 +43,12 @@ func (p *putRequest) reserveClass(m *Machine) reserve.Class {
 func (t *txnRequest) reserveClass(m *Machine, root, nested bool) reserve.Class {
 	class := reserve.Operator
 	for _, ops := range [...][]operation{t.success, t.failure} {
+		freeing := false
 		for i := 0; i < len(ops) && class != reserve.None; i++ {
 			switch o := &ops[i]; o.kind {
 			case opPut:
-				if root && nested && reserve.IsRecord(o.put.key, o.put.value) {
+				frees := reserve.IsFreeing(o.put.key, o.put.value) || freeing && o.put.ignoreValue
+				if freeing = frees; root && nested && (frees || reserve.IsRecord(o.put.key, o.put.value)) {
 					class = min(class, reserve.Record)
 				} else {
 					class = min(class, o.put.reserveClass(m))

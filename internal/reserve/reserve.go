@@ -1,12 +1,16 @@
 // Package reserve defines which writes may use the reserve, which is the space that members allow
 // above the store's quota. The reserve lets health failures, drains, lost hosts and vanished
-// services be recorded while the store is full.
+// services be recorded, and the locks of ended Consul sessions be freed, while the store is full.
 //
 // Members apply these rules to the replicated log from feature level 3 on. Changing a rule changes
 // the result of old log entries, and therefore needs a new feature level.
 package reserve
 
-import "bytes"
+import (
+	"bytes"
+
+	"github.com/musterhq/muster/internal/consulkeys"
+)
 
 // Class ranks writes by how much of the reserve they may use.
 type Class uint8
@@ -14,8 +18,8 @@ type Class uint8
 const (
 	// None is the class of ordinary writes, which stop at the quota.
 	None Class = iota
-	// Record is the class of the leader's records of lost hosts and vanished services. They may use
-	// half of the reserve, so that a large outage leaves space for health reports.
+	// Record is the class of the leader's records of lost hosts, vanished services and freed locks.
+	// They may use half of the reserve, so that a large outage leaves space for health reports.
 	Record
 	// Status is the class of health reports, changes to registered instances and hosts, and the
 	// cursors and locks of data centre links. These writes may use three quarters of the reserve,
@@ -87,6 +91,13 @@ const MaxRecord = 4 << 10
 func IsRecord(key, value []byte) bool {
 	return len(key)+len(value) <= MaxRecord && (bytes.HasPrefix(key, []byte("/muster/hosts/")) ||
 		bytes.HasPrefix(key, []byte("/muster/v1/node/")) || bytes.HasPrefix(key, []byte("/muster/vanished/")))
+}
+
+// IsFreeing reports whether a put is the lock record of a Consul key that has no holder. Under the
+// same conditions as for IsRecord, such a put has class Record. So have the puts that follow it in
+// its transaction and keep their keys' values, with which the leader wakes the key's watchers.
+func IsFreeing(key, value []byte) bool {
+	return len(key)+len(value) <= MaxRecord && bytes.HasPrefix(key, []byte(consulkeys.Locks)) && !bytes.Contains(value, []byte(`"session"`))
 }
 
 // ofCursor implements OfKey for the keys of data centre links. The argument depth is the number of

@@ -14,15 +14,14 @@ package consulstate
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
 // MaxLockDelay is the longest lock delay that takes effect.
 const MaxLockDelay = time.Minute
-
-// SerfHealth is the ID of the check that passes while a node's agent is running.
-const SerfHealth = "serfHealth"
 
 // A Session is the record of a session. The session exists while its record does, unless Ending is
 // set. If the session has a TTL, the record is attached to a lease of twice that time.
@@ -31,6 +30,8 @@ type Session struct {
 	// Node is the node's name in Consul's API, and Host is its name in the registry.
 	Node string `json:"node,omitempty"`
 	Host string `json:"host,omitempty"`
+	// External is set if the node has no agent. The session ends when such a node is removed.
+	External bool `json:"external,omitempty"`
 	// TTL is the text that the client sent.
 	TTL       string        `json:"ttl,omitempty"`
 	LockDelay time.Duration `json:"delay,omitempty"`
@@ -43,6 +44,15 @@ type Session struct {
 	ServiceChecks []ServiceCheck `json:"service_checks,omitzero"`
 	// Ending is set once the session has ended. The leader frees its keys and deletes the record.
 	Ending bool `json:"ending,omitempty"`
+}
+
+// CheckIDs returns the IDs of all checks that the session is bound to.
+func (s *Session) CheckIDs() []string {
+	ids := slices.Concat(s.Checks, s.NodeChecks)
+	for _, c := range s.ServiceChecks {
+		ids = append(ids, c.ID)
+	}
+	return ids
 }
 
 // A ServiceCheck names the check of a service.
@@ -103,6 +113,13 @@ func (l Lock) Release(id string) (Lock, bool) {
 
 const formatVersion = 1
 
+// MaxSize is the size in bytes of the largest valid record.
+const MaxSize = 16 << 10
+
+// ErrNewerFormat reports a record that a later release wrote. Any other record that cannot be
+// decoded is malformed, and the leader deletes it.
+var ErrNewerFormat = errors.New("a later release wrote the record: upgrade this program")
+
 // Encode returns the stored form of r.
 func Encode[R Session | Lock](r R) []byte {
 	fields, _ := json.Marshal(r) // these types always encode
@@ -130,11 +147,17 @@ func decode[R any](kind string, value []byte) (R, error) {
 	var head struct {
 		Version int `json:"v"`
 	}
+	if len(value) > MaxSize {
+		return zero, fmt.Errorf("malformed %s record: it is larger than %d bytes", kind, MaxSize)
+	}
 	if err := json.Unmarshal(value, &head); err != nil {
 		return zero, fmt.Errorf("malformed %s record: %w", kind, err)
 	}
+	if head.Version > formatVersion {
+		return zero, fmt.Errorf("%s record has format version %d: %w", kind, head.Version, ErrNewerFormat)
+	}
 	if head.Version != formatVersion {
-		return zero, fmt.Errorf("%s record has format version %d, but this release reads version %d", kind, head.Version, formatVersion)
+		return zero, fmt.Errorf("malformed %s record: it has no format version", kind)
 	}
 	if err := json.Unmarshal(value, &r); err != nil {
 		return zero, fmt.Errorf("malformed %s record: %w", kind, err)

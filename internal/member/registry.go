@@ -27,7 +27,7 @@ import (
 // that the DNS server can use it too.
 func mountRegistry(cfg *server.Config, zone string) *lazyCatalog {
 	cfg.SoughtKey = discovery.Prefix
-	index := &lazyCatalog{since: time.Now(), synced: make(chan struct{})}
+	index := &lazyCatalog{since: time.Now(), synced: make(chan struct{}), changed: make(chan struct{}, 1)}
 	log, metrics := cfg.Logger, cfg.Registry
 	followers := hub.New()
 	cfg.Services = append(cfg.Services, followers.Register)
@@ -59,6 +59,7 @@ func mountRegistry(cfg *server.Config, zone string) *lazyCatalog {
 		return index.follow(ctx, local, followers, catalog.Config{Client: client, Logger: log, OnChange: func(ch catalog.Change) {
 			followers.Changed(ch)
 			api.Changed(ch)
+			signal(index.changed)
 		}})
 	})
 	return index
@@ -117,9 +118,10 @@ func readAuthorizer(local server.InProcess) func(context.Context, string) error 
 // A lazyCatalog wraps a catalog that is opened only after the ports are bound.
 type lazyCatalog struct {
 	atomic.Pointer[catalog.Catalog]
-	since  time.Time
-	synced chan struct{}
-	dns    atomic.Pointer[dnsserver.Server] // nil while DNS is not served
+	since   time.Time
+	synced  chan struct{}
+	changed chan struct{}                    // wakes the sessionReaper
+	dns     atomic.Pointer[dnsserver.Server] // nil while DNS is not served
 }
 
 // follow keeps the catalog up to date and serves it to followers until ctx is done. It first waits

@@ -10,8 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/hostrecord"
 )
@@ -118,17 +118,22 @@ func (s *sweeper) commit(ctx context.Context, changes []sweepChange) error {
 
 // propose replicates a request as root.
 func (s *sweeper) propose(ctx context.Context, kind machine.Kind, request proto.Message) error {
+	return proposeAsRoot(ctx, s.node, s.journal, sweepAuthor, kind, request)
+}
+
+// proposeAsRoot replicates a request as root, and records its author in the journal.
+func proposeAsRoot(ctx context.Context, node sweepNode, j *journal.Journal, author string, kind machine.Kind, request proto.Message) error {
 	body, err := proto.Marshal(request)
 	if err != nil {
 		return err
 	}
-	user, users := "", s.node.View().Auth
+	user, users := "", node.View().Auth
 	if users.Enabled {
 		user = auth.Root
 	}
-	result, err := s.node.Propose(ctx, kind, body, user, users.Revision)
+	result, err := node.Propose(ctx, kind, body, user, users.Revision)
 	if err == nil {
-		s.journal.Attribute(result.Rev, s.node.ID(), result.ID, access.Part{Name: "sweep"}.String())
+		j.Attribute(result.Rev, node.ID(), result.ID, author)
 	}
 	return err
 }

@@ -33,7 +33,7 @@ func TestBadRequestsAreRefusedAndChangeNothing(t *testing.T) {
 				`PUT agent/check/register {"Name":"c","ServiceID":"web","ScriptArgs":["true"]}`,
 				register + `{"Name":"a","Port":1,"Check":{"TCP":"other.invalid:1"}}`,
 			},
-			404: {"PUT session/create", "GET agent/service/unknown", "PUT agent/service/deregister/a", "PUT agent/check/pass/a"},
+			404: {"GET agent/service/unknown", "PUT agent/service/deregister/a", "PUT agent/check/pass/a"},
 			405: {"POST kv/a", "GET agent/service/register"},
 			413: {"PUT kv/a " + strings.Repeat("x", maxBody+1)},
 			500: {"GET catalog/services?dc=mars", "PUT kv/a?dc=mars"},

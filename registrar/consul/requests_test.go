@@ -143,7 +143,6 @@ func TestRoutesNameTheirAlternatives(t *testing.T) {
 		if allow := r.do("POST kv/a").is(405).Header().Get("Allow"); allow != "GET, PUT, DELETE" {
 			r.Errorf("Allow is %q", allow)
 		}
-		r.do("PUT session/create").is(404, "sessions are not supported")
 		r.do("GET catalog/services/x").is(404)
 		r.do("GET catalog/services?partition=default").is(200)
 		for _, line := range []string{"GET catalog/services?partition=a", "GET catalog/services?sameness-group=a", "PUT kv/a?release=s&acquire=s", "PUT catalog/deregister {}"} {

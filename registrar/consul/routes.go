@@ -40,6 +40,12 @@ func routes() []route {
 		{method: put, path: "kv/", serve: (*API).putKey},
 		{method: http.MethodDelete, path: "kv/", serve: (*API).deleteKeys},
 		{method: put, path: "txn", serve: (*API).transaction},
+		{method: put, path: "session/create", serve: (*API).createSession},
+		{method: put, path: "session/destroy/", serve: (*API).destroySession},
+		{method: put, path: "session/renew/", serve: (*API).renewSession},
+		{method: get, path: "session/info/", serve: (*API).sessionInfo},
+		{method: get, path: "session/list", serve: (*API).listSessions},
+		{method: get, path: "session/node/", serve: (*API).listSessions},
 		{method: get, path: "agent/self", serve: (*API).self},
 		{method: put, path: "agent/reload", serve: (*API).reload},
 		{method: get, path: "agent/services", serve: withBudget((*API).localServices), filters: true},
@@ -117,16 +123,11 @@ func (a *API) route(r *request) (handler, error) {
 		r.w.Header().Set("Allow", strings.Join(allowed, ", "))
 		return nil, statusError(http.StatusMethodNotAllowed, "method %s not allowed: use %s", r.Method, strings.Join(allowed, " or "))
 	}
-	if strings.HasPrefix(path, "session/") {
-		return nil, statusError(http.StatusNotFound, noSessions)
-	}
 	if reason := whyUnsupported(path); reason != "" {
 		return nil, statusError(http.StatusNotImplemented, "Muster does not support %.200q: %s", r.URL.Path, reason)
 	}
 	return nil, statusError(http.StatusNotFound, "Muster does not serve %q: docs/reference/consul.md lists the supported part of Consul's API", r.URL.Path)
 }
-
-const noSessions = "Consul's sessions are not supported: use Muster's locks and elections, or configure your application to use its etcd backend"
 
 func rejectCatalogWrite(*API, *request) error {
 	return badRequest("direct writes to the catalog are not supported, because such entries would never expire: use /v1/agent/service/register and /v1/agent/service/deregister")

@@ -61,16 +61,6 @@ type keySpan struct{ key, end string }
 
 const noEnd = "\x00"
 
-func prefixSpan(prefix string) keySpan {
-	end := []byte(prefix)
-	for i := len(end) - 1; i >= 0; i-- {
-		if end[i]++; end[i] != 0 {
-			return keySpan{prefix, string(end[:i+1])}
-		}
-	}
-	return keySpan{prefix, noEnd}
-}
-
 func (k keyRange) spans() []keySpan {
 	switch {
 	case !k.prefix:
@@ -79,7 +69,7 @@ func (k keyRange) spans() []keySpan {
 		// In byte order, '0' comes directly after '/'.
 		return []keySpan{{"\x00", "/"}, {"0", noEnd}}
 	}
-	return []keySpan{prefixSpan(k.key)}
+	return []keySpan{{k.key, sdk.PrefixEnd(k.key)}}
 }
 
 // op returns a get or delete operation for the keys of s with prefix in front. The prefix is empty
@@ -89,7 +79,7 @@ func (s keySpan) op(op func(string, ...sdk.Option) sdk.Op, prefix string, opts .
 	case "":
 		return op(prefix+s.key, opts...)
 	case noEnd:
-		return op(prefix+s.key, append(opts, sdk.WithRange(prefixSpan(prefix).end))...)
+		return op(prefix+s.key, append(opts, sdk.WithRange(sdk.PrefixEnd(prefix)))...)
 	}
 	return op(prefix+s.key, append(opts, sdk.WithRange(prefix+s.end))...)
 }

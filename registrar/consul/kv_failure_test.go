@@ -3,6 +3,7 @@ package consul
 import (
 	"context"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 
@@ -22,10 +23,25 @@ type faultyMember struct {
 	// frozen is the response to the first serializable read, and is returned for all later ones.
 	frozen    atomic.Pointer[pb.TxnResponse]
 	failReads atomic.Bool
+	// beforeWrite, if set, is cleared and called before the next transaction that writes.
+	beforeWrite atomic.Pointer[func()]
+}
+
+func hasWrites(req *pb.TxnRequest) bool {
+	return slices.ContainsFunc(req.GetSuccess(), func(op *pb.RequestOp) bool {
+		return op.GetRequestPut() != nil || op.GetRequestDeleteRange() != nil || hasWrites(op.GetRequestTxn())
+	})
 }
 
 func (m *faultyMember) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
-	read := req.GetSuccess()[0].GetRequestRange()
+	var read *pb.RangeRequest
+	if hasWrites(req) {
+		if f := m.beforeWrite.Swap(nil); f != nil {
+			(*f)()
+		}
+	} else if len(req.GetSuccess()) > 0 {
+		read = req.GetSuccess()[0].GetRequestRange()
+	}
 	if read != nil && m.failReads.Load() {
 		return nil, status.Error(codes.Internal, "the read failed")
 	}

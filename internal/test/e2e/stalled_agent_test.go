@@ -240,6 +240,13 @@ func (a *stalledAgent) addConsulRoutes(t *testing.T) {
 		user.requireAccepted(t, "GET", target, a.header(a.consul), "")
 		a.add("consul GET "+target, target == "/v1/kv/big?recurse", get(target))
 	}
+	const readTree = `{"KV":{"Verb":"get-tree","Key":"big"}}`
+	for name, body := range map[string]string{
+		"reads": "[" + readTree + "]", "writes": "[" + readTree + `,{"KV":{"Verb":"delete","Key":"big/none"}}]`,
+	} {
+		user.requireAccepted(t, "PUT", "/v1/txn", a.header(a.consul), body)
+		a.add("consul txn that "+name, false, stallHTTP(a.consul, "PUT", "/v1/txn", a.header(a.consul), body))
+	}
 	for _, route := range a.loggedRoutes(t, "mounted Consul routes") {
 		a.addGeneric("consul", a.consul, route, 500_000)
 	}

@@ -76,6 +76,6 @@ func (r *Registrar) publishLease() {
 	r.observe(hostrecord.Lease{
 		ID: a.lease, Renewals: a.renewals, Failing: a.failures > 0 && !time.Now().Before(a.renewAt), Addr: r.hostAddr,
 		Draining: a.draining, Epoch: a.epoch, FormerNode: r.file.former.Owner, FormerID: r.file.former.id(),
-		Revisions: a.hostRevisions(),
+		Revisions: a.hostRevisions(), NodeChanges: r.nodeChanges.Load(),
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/redact"
 )
 
 // NodeCheckConfig describes a check of the host itself. Its status counts for each of the host's
@@ -42,6 +43,10 @@ type NodeCheck struct {
 // maxNodeNotes limits the notes of a node check, so that all checks fit in the host's record.
 const maxNodeNotes = 1024
 
+// nodeNamespace is the namespace in the keys of node checks. No instance has it, because it is a
+// reserved word.
+const nodeNamespace = "node"
+
 // A nodeDefinition is a node check in the form of an instance that is never registered. Node checks
 // thus follow the rules for other checks.
 type nodeDefinition struct {
@@ -55,7 +60,7 @@ func (d *nodeDefinition) key() probe.Key {
 
 // service returns a service whose only check is c.
 func (c NodeCheckConfig) service() ServiceConfig {
-	c.Check.ID = "check"
+	c.Check.ID = "result"
 	return ServiceConfig{Foreign: true, NS: discovery.DefaultNamespace, Name: "host", ID: "host", Checks: []CheckConfig{c.Check}, Trust: c.Trust}
 }
 
@@ -94,6 +99,7 @@ func (r *Registrar) SetNodeChecks(source string, checks []NodeCheckConfig) error
 		return nil
 	}
 	defer r.wakeAgent()
+	defer r.nodeChanges.Add(1)
 	return r.rebuildWith(next)
 }
 
@@ -123,11 +129,10 @@ func (r *Registrar) defineNodeCheck(source string, c NodeCheckConfig) (nodeDefin
 		d, err = r.defineService(&cfg, source, s)
 	}
 	if err != nil {
-		return nodeDefinition{}, invalid("node check %q: %w", probe.Clip(c.ID, discovery.MaxText), err)
+		return nodeDefinition{}, invalid("node check %q: %w", probe.Clip(redact.Text(c.ID), discovery.MaxText), err)
 	}
-	// No instance has this name, because "node" is a reserved word. The target does not depend on the
-	// host's address, because the service has no ports.
-	d.instance.NS, d.instance.Svc, d.instance.ID, d.unresolved = "node", "node", discovery.LocalID(cfg.Node.Name, c.ID), false
+	// The target does not depend on the host's address, because the service has no ports.
+	d.instance.NS, d.instance.Svc, d.instance.ID, d.unresolved = nodeNamespace, "check", discovery.LocalID(cfg.Node.Name, c.ID), false
 	return nodeDefinition{d, c}, nil
 }
 
@@ -141,6 +146,8 @@ func (c NodeCheckConfig) validate() error {
 		return fmt.Errorf("the ID or the name is too long: use at most %d bytes", discovery.MaxText)
 	case !utf8.ValidString(c.ID) || strings.ContainsFunc(c.ID, unicode.IsControl):
 		return errors.New("id: the ID has unprintable characters: remove them")
+	case redact.Text(c.ID) != c.ID:
+		return errors.New("id: the ID contains credentials, and would be stored in the cluster: specify another id")
 	case len(c.Notes) > maxNodeNotes:
 		return fmt.Errorf("notes: has %d bytes: use at most %d", len(c.Notes), maxNodeNotes)
 	}

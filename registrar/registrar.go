@@ -74,6 +74,7 @@ type Registrar struct {
 	observe            func(hostrecord.Lease)
 	hostAddr, hostSpec string
 	hostAddrAt         time.Time
+	nodeChanges        atomic.Int64 // see hostrecord.Lease.NodeChanges
 
 	closing sync.Mutex // serializes Close and Abandon; taken before mu
 
@@ -296,6 +297,9 @@ func (r *Registrar) checksToSave() map[probe.Key]probe.State {
 }
 
 func (r *Registrar) checkChanged(k probe.Key, s probe.State) {
+	if k.Instance.NS == nodeNamespace {
+		r.nodeChanges.Add(1)
+	}
 	r.wakeAgent()
 	if s.Deadline.IsZero() && s.Decided && r.startsHealthy(k) {
 		r.reports.save(true)

@@ -34,9 +34,11 @@ type settings struct {
 	store    registrar.StoreConfig // the file's "store" section, an alternative to the access flags
 	enroll   enrollConfig
 	node     string // the node name; set by the validation of registrarPart
-	callers  callerConfig
-	parts    []part
-	schema   *schema
+	// givenNode is the node name as it was configured, which may have capitals and dots.
+	givenNode string
+	callers   callerConfig
+	parts     []part
+	schema    *schema
 
 	// untrusted explains why the configuration file may not define commands to run. It is nil if
 	// only root can edit the file.

@@ -91,7 +91,7 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 	api, err := consul.Open(ctx, consul.Config{
 		Catalog: services, Registrar: a.registrar, Client: a.callers.client, MayRead: a.callers.mayRead, MayWrite: a.mayRegister,
 		File: a.cfg.path("consul-services.json"), Hosts: a.cfg.callers.hosts, MaxStale: a.cfg.maxStale, Logger: a.log,
-		Identify: identify, Admit: p.remote.admitter(a.callers), Reload: a.reloadForCaller,
+		Identify: identify, NodeName: a.cfg.givenNode, Admit: p.remote.admitter(a.callers), Reload: a.reloadForCaller,
 		Revision: func(ctx context.Context) (int64, error) {
 			r, err := a.client.Get(ctx, discovery.Prefix, sdk.WithCountOnly())
 			return r.Header.Revision, err

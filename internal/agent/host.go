@@ -137,6 +137,7 @@ func (p *hostPart) run(ctx context.Context) error {
 		}
 		if lease.ID != 0 && !lease.Failing {
 			round, cancel := context.WithTimeout(ctx, recordTimeout)
+			p.writer.facts = p.agent.nodeFacts()
 			p.writer.sync(round, p.record, lease, lease.Draining, now)
 			cancel()
 		}

@@ -44,6 +44,7 @@ type hostWriter struct {
 	ttl    time.Duration
 
 	cloneRemedy string
+	facts       nodeFacts // what the next call of sync stores with the address
 
 	// After a refusal, no calls are made before retryAt, unless the lease or the address differs
 	// from those in tried.
@@ -301,7 +302,7 @@ func (w *hostWriter) syncAddress(ctx context.Context, addr string, reread, recor
 	if addr == "" || recorded && w.heldByRival() {
 		return nil
 	}
-	key, value := hostrecord.AddressKey(w.node), hostrecord.Encode(hostrecord.Address{Addr: addr})
+	key := hostrecord.AddressKey(w.node)
 	if reread {
 		r, err := w.client.Get(ctx, key)
 		if err != nil {
@@ -311,7 +312,9 @@ func (w *hostWriter) syncAddress(ctx context.Context, addr string, reread, recor
 			w.addrKey, w.addrRev = r.KVs[0].Value, r.KVs[0].ModRevision
 		}
 	}
-	if !bytes.Equal(w.addrKey, value) && (recorded || w.addrKey == nil || w.ownAddr != addr || bytes.Equal(w.addrKey, lostAddress(addr))) {
+	stored, _ := hostrecord.Decode[hostrecord.Address](w.addrKey) // a malformed value is replaced
+	value := hostrecord.Encode(hostrecord.Address{Addr: addr, Details: w.facts.details(stored.Details)})
+	if !bytes.Equal(w.addrKey, value) && (recorded || w.addrKey == nil || w.ownAddr != addr || stored.Addr == addr) {
 		r, err := w.client.Put(ctx, key, value)
 		if err != nil {
 			return err
@@ -320,10 +323,6 @@ func (w *hostWriter) syncAddress(ctx context.Context, addr string, reread, recor
 	}
 	w.ownAddr = addr
 	return nil
-}
-
-func lostAddress(addr string) []byte {
-	return hostrecord.Encode(hostrecord.Address{Addr: addr, Lost: true})
 }
 
 // finish writes the process's last record. Errors are only logged, because the agent is stopping.
@@ -355,11 +354,25 @@ func (w *hostWriter) removeAfterLeaving(ctx context.Context, node string, rev in
 		}
 	}
 	key := hostrecord.AddressKey(node)
-	deleteIf := func(value []byte, otherwise ...sdk.Op) sdk.Txn {
-		return sdk.Txn{If: []sdk.Cmp{sdk.CmpValue(key, "=", value)}, Then: []sdk.Op{sdk.OpDelete(key)}, Else: otherwise}
+	holdsAddr := func(value []byte) bool {
+		a, err := hostrecord.Decode[hostrecord.Address](value)
+		return err == nil && a.Addr == addr && (a.Details == nil || !a.Details.External)
 	}
-	_, err := w.client.Txn(ctx, deleteIf(hostrecord.Encode(hostrecord.Address{Addr: addr}), sdk.OpTxn(deleteIf(lostAddress(addr)))))
-	return err
+	value := w.addrKey
+	if !holdsAddr(value) {
+		value = hostrecord.Encode(hostrecord.Address{Addr: addr})
+	}
+	// The leader may have marked the key as lost, and a former name's key has unknown details.
+	for {
+		r, err := w.client.Txn(ctx, sdk.Txn{If: []sdk.Cmp{sdk.CmpValue(key, "=", value)}, Then: []sdk.Op{sdk.OpDelete(key)}, Else: []sdk.Op{sdk.OpGet(key)}})
+		if err != nil || r.Succeeded {
+			return err
+		}
+		kv, _ := r.Results[0].Get.First()
+		if value = kv.Value; !holdsAddr(value) {
+			return nil
+		}
+	}
 }
 
 // retireFormerName marks the record of this host's previous node name as left. A copied disk looks

@@ -224,3 +224,7 @@ func TestHostWriterCopesWithAFullStore(t *testing.T) {
 		}
 	})
 }
+
+func lostAddress(addr string) []byte {
+	return hostrecord.Encode(hostrecord.Address{Addr: addr, Lost: true})
+}

@@ -26,6 +26,7 @@ const deregisterTimeout = 5 * time.Second
 // `muster registrar`.
 type registrarPart struct {
 	cfg   registrar.Config
+	meta  []string // the values of --node-meta
 	agent *agent
 	clash clashDetector
 	// beforeOpen, if set, runs once the API listens and before anything is registered.
@@ -39,19 +40,22 @@ func (p *registrarPart) declare(s *schema) {
 	f := s.flags
 	f.StringVar(&p.cfg.Node.Name, "node-name", "", "this host's name in the registry (default the first label of its host name, or the pod's name)")
 	f.StringVar(&p.cfg.Node.Addr, "node-addr", "", "address of this host's services: IP, host name, iface:NAME or cidr:PREFIX (default the local address used to reach the cluster)")
+	f.StringArrayVar(&p.meta, "node-meta", nil, "KEY:VALUE to add to this host's labels, which Consul's API shows as node metadata; may be repeated")
 	f.DurationVar(&p.cfg.Lease.TTL, "lease-ttl", registrar.DefaultTTL, "how long services stay registered after the agent stops")
 	f.StringVar(&p.cfg.Lease.File, "lease-file", "", "file in which the lease is saved so that a restarted agent can reuse it (default lease.json in --data-dir)")
 	f.StringVar(&p.cfg.API.HTTP, "api-http", "", "loopback host:port on which services send heartbeats for their ttl checks")
 	f.StringVar(&p.cfg.API.Unix, "api-unix", "", "socket file on which services send heartbeats for their ttl checks")
 	s.reloadable("node-addr")
+	s.reloadable("node-meta")
 }
 
 func (p *registrarPart) validate(c *settings) error {
 	if own := c.access; own.User != "" && own.PasswordFile == "" && !strings.Contains(own.User, ":") {
 		return fmt.Errorf("--user %s has no password: specify --password-file", own.User)
 	}
-	name, err := c.enroll.nodeName(p.cfg.Node.Name)
-	if err != nil {
+	given := p.cfg.Node.Name
+	name, err := c.enroll.nodeName(storedNodeName(given))
+	if err = cmp.Or(err, addNodeMeta(&p.cfg.Node.Locality, p.meta)); err != nil {
 		return err
 	}
 	p.cfg.Node.Name, p.cfg.Store.Endpoints = name, c.access.Endpoints
@@ -67,6 +71,7 @@ func (p *registrarPart) validate(c *settings) error {
 	if c.node = p.cfg.Node.Name; c.enroll.stored != nil && !enroll.IsNodeName(c.node) {
 		return fmt.Errorf("cannot enroll with the node name %q, which is not a DNS label: use a name such as --node-name %s", c.node, suggestNodeName(c.node))
 	}
+	c.givenNode = cmp.Or(given, c.node)
 	TrustFile(&p.cfg, c.untrusted)
 	err = p.cfg.Validate()
 	if errors.Is(err, registrar.ErrForbidden) {

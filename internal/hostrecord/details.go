@@ -20,6 +20,9 @@ const ExternalOwner = "consul:catalog"
 // MaxDetails is the maximum size of encoded Details. Readers ignore larger ones.
 const MaxDetails = 64 << 10
 
+// MaxChecks is the maximum number of checks in Details. Readers may ignore further ones.
+const MaxChecks = 128
+
 // Details holds what Consul's API shows of a node besides its address.
 type Details struct {
 	// Name is the node's name as it was given. It is set only if it differs from the stored name.
@@ -46,6 +49,14 @@ type Check struct {
 	Status string `json:"status"` // passing, warning or critical
 	// Output is the output of the result that last changed Status.
 	Output string `json:"output,omitempty"`
+}
+
+// CheckType returns the value of Check.Type for the name of a discovery.CheckKind.
+func CheckType(kind string) string {
+	if kind == "exec" {
+		return "script"
+	}
+	return kind
 }
 
 // Encode returns d in JSON, or nil if d is nil or empty.

@@ -10,6 +10,8 @@ type Lease struct {
 	Draining bool  // the registrar is draining
 	Addr     string
 	Epoch    uint64 // the epoch of the registrar's instances
+	// NodeChanges increases each time a node check is set or changes its status.
+	NodeChanges int64
 	// FormerNode is set if the host's previous process had another node name. FormerID is the lease
 	// of that process.
 	FormerNode string

@@ -55,7 +55,7 @@ type sweptHost struct {
 // left alone.
 func (s *hostSweep) reload(v *machine.View, node string, now time.Time) {
 	r, recorded := v.KV.Get([]byte(hostrecord.HostKey(node)))
-	if _, addressed := v.KV.Get([]byte(hostrecord.AddressKey(node))); addressed && !recorded {
+	if _, addressed := v.KV.Get([]byte(hostrecord.AddressKey(node))); addressed && !recorded && !isExternal(v, node) {
 		s.orphans[node] = now
 	} else {
 		delete(s.orphans, node)
@@ -257,7 +257,7 @@ func (s *hostSweep) planDeparture(p *sweepPlan, v *machine.View, node string, h 
 // on the registry must not keep the host record from being written.
 func (s *hostSweep) planMark(p *sweepPlan, v *machine.View, node string, h *sweptHost) {
 	a, ok := addressOf(v, node)
-	if h.marked = !ok || a.Lost; h.marked {
+	if h.marked = !ok || a.Lost || isExternal(v, node); h.marked {
 		return
 	}
 	a.Lost = true
@@ -279,8 +279,18 @@ func addressOf(v *machine.View, node string) (hostrecord.Address, bool) {
 	return a, err == nil && len(a.Addr) <= maxAddress
 }
 
+// isExternal reports whether a node was registered through Consul's catalog API. Such a node has no
+// agent, and stays until it is deregistered.
+func isExternal(v *machine.View, node string) bool {
+	a, ok := addressOf(v, node)
+	return ok && a.Details != nil && a.Details.External
+}
+
 // planRemoval deletes a host's record together with its address key.
 func (s *hostSweep) planRemoval(p *sweepPlan, v *machine.View, node string) {
-	address := changeOf(v, hostrecord.AddressKey(node))
-	p.add(deletes, sweepChange{key: hostrecord.HostKey(node), rev: s.records[node].rev, with: &address})
+	c := sweepChange{key: hostrecord.HostKey(node), rev: s.records[node].rev}
+	if !isExternal(v, node) { // an external node may have taken the name of a host that has left
+		c.with = new(changeOf(v, hostrecord.AddressKey(node)))
+	}
+	p.add(deletes, c)
 }

@@ -46,6 +46,8 @@ type Config struct {
 	Admit func(q *http.Request) (remote bool, err error)
 	// Reload, if set, serves /v1/agent/reload. It must check the permissions of the caller in ctx.
 	Reload func(ctx context.Context) error
+	// NodeName is the registrar's node name as it was given, if that differs from the stored one.
+	NodeName string
 	// File, if set, keeps the clients' registrations across restarts.
 	File string
 	// Hosts lists the accepted Host header names, in addition to localhost and IP addresses.
@@ -72,6 +74,8 @@ type API struct {
 	users        userRequests
 
 	registrations registrations
+	nodeChecks    nodeChecks
+	catalogWrites nodeLocks
 	stop          context.CancelFunc
 	wg            sync.WaitGroup
 }
@@ -92,11 +96,15 @@ func Open(ctx context.Context, cfg Config) (*API, error) {
 	a.routes = routes() //nolint:contextcheck // each request has its own context
 	cfg.Logger.Debug("mounted Consul routes", "patterns", patterns(a.routes))
 	a.freeSlots.Store(maxRequests)
+	if err := a.nodeChecks.load(cfg); err != nil {
+		return nil, err
+	}
 	if err := a.registrations.load(); err != nil {
 		return nil, err
 	}
 	ctx, a.stop = context.WithCancel(context.WithoutCancel(ctx))
 	a.wg.Go(func() { a.registrations.reap(ctx) })
+	a.wg.Go(func() { a.nodeChecks.retry(ctx) })
 	a.wg.Go(func() { a.watchStaleness(ctx) })
 	return a, nil
 }

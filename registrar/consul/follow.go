@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/consulnode"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )
 
@@ -101,7 +101,7 @@ func (a *API) fetch(ctx context.Context, topics unknownError) error {
 // zoneOf returns the zone of the node that the parameter "near" names. It falls back to the agent's
 // own zone, also if the node cannot be fetched, because the zone affects only the order.
 func (a *API) zoneOf(s selection, near string) string {
-	snap, node := s.Snapshot, strings.ToLower(near)
+	snap, node := s.Snapshot, consulnode.Label(near)
 	if !s.Redacted && near != "_agent" && !snap.Knows(catalog.NodeTopic("", node)) {
 		ctx, cancel := context.WithTimeout(s.request.Context(), fetchTimeout)
 		defer cancel()

@@ -1,11 +1,13 @@
 package consul
 
 import (
+	"maps"
 	"reflect"
 	"slices"
 	"sync"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/consulnode"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )
 
@@ -209,11 +211,15 @@ func (x *indexes) applyLocked(ch catalog.Change) {
 		is, exists := ch.New.Host(host.Node)
 		// A retained address that is recorded again makes the result current.
 		confirmed := !was.RetainedSince.Equal(is.RetainedSince)
-		if was.Addr != is.Addr || confirmed {
+		described := consulnode.Details(was) != consulnode.Details(is)
+		if was.Addr != is.Addr || confirmed || described {
 			note(topic{kind: allNodes})
 		}
+		if !maps.Equal(consulnode.Details(was).Meta, consulnode.Details(is).Meta) {
+			note(topic{kind: allRecords}) // the parameter node-meta selects among the services
+		}
 		// A host with instances has the same checks whether or not its address is known.
-		if existed != exists && !consulview.HasInstances(ch.New, host.Node) || was.Lost != is.Lost || confirmed {
+		if existed != exists && !consulview.HasInstances(ch.New, host.Node) || was.Lost != is.Lost || confirmed || described {
 			note(topic{kind: allHealth})
 		}
 	}

@@ -104,8 +104,9 @@ func (a *API) checksOfService(r *request) error {
 
 func (a *API) checksOfNode(r *request) error {
 	return a.lookup(r, read{topic{kind: allHealth}, r.nodeInPath, func(s selection) (any, error) {
-		entries := s.narrow(s.Around(r.namespace(), r.name))
-		return filtered(r, checksOf(entries, func(c consulview.Check) bool { return strings.EqualFold(c.Node, r.name) }))
+		entries, name := s.narrow(s.Around(r.namespace(), r.name)), s.NodeName(r.name)
+		entries = slices.DeleteFunc(entries, func(e consulview.Entry) bool { return !strings.EqualFold(e.Node.Node, name) })
+		return filtered(r, checksOf(s.WithAllNodeChecks(entries), func(consulview.Check) bool { return true }))
 	}})
 }
 
@@ -114,7 +115,7 @@ func (a *API) checksInState(r *request) error {
 		return badRequest("%q is not a valid check state: use any, passing, warning or critical", r.name)
 	}
 	return a.lookup(r, read{topic{kind: allHealth}, everything, func(s selection) (any, error) {
-		return filtered(r, checksOf(s.allWithHosts(), func(c consulview.Check) bool { return r.name == "any" || c.Status == r.name }))
+		return filtered(r, checksOf(s.WithAllNodeChecks(s.allWithHosts()), func(c consulview.Check) bool { return r.name == "any" || c.Status == r.name }))
 	}})
 }
 
@@ -192,6 +193,19 @@ func (a *API) node(r *request) error {
 		}
 		services, err := filtered(r, services)
 		return map[string]any{"Node": node, "Services": byID(services)}, err
+	}})
+}
+
+// servicesOfNode serves /v1/catalog/node-services. It is like node, but lists the services.
+func (a *API) servicesOfNode(r *request) error {
+	return a.lookup(r, read{topic{kind: allNodes}, r.nodeInPath, func(s selection) (any, error) {
+		node, services := s.Node(r.namespace(), r.name)
+		if node == nil {
+			return map[string]any{"Node": nil, "Services": nil}, nil
+		}
+		slices.SortFunc(services, func(a, b consulview.Service) int { return strings.Compare(a.ID, b.ID) })
+		services, err := filtered(r, services)
+		return map[string]any{"Node": node, "Services": services}, err
 	}})
 }
 

@@ -31,9 +31,10 @@ func routes() []route {
 		{method: get, path: "catalog/service/", serve: (*API).service, filters: true},
 		{method: get, path: "catalog/nodes", serve: (*API).nodes, filters: true},
 		{method: get, path: "catalog/node/", serve: (*API).node, filters: true},
+		{method: get, path: "catalog/node-services/", serve: (*API).servicesOfNode, filters: true},
 		{method: get, path: "catalog/datacenters", serve: (*API).datacenters},
-		{method: put, path: "catalog/register", serve: rejectCatalogWrite},
-		{method: put, path: "catalog/deregister", serve: rejectCatalogWrite},
+		{method: put, path: "catalog/register", serve: (*API).registerExternal},
+		{method: put, path: "catalog/deregister", serve: (*API).deregisterExternal},
 		{method: get, path: "status/leader", serve: (*API).leader},
 		{method: get, path: "status/peers", serve: (*API).peers},
 		{method: get, path: "kv/", serve: (*API).getKeys},
@@ -48,6 +49,8 @@ func routes() []route {
 		{method: get, path: "session/node/", serve: (*API).listSessions},
 		{method: get, path: "agent/self", serve: (*API).self},
 		{method: put, path: "agent/reload", serve: (*API).reload},
+		{method: get, path: "agent/members", serve: (*API).members, filters: true},
+		{method: put, path: "agent/maintenance", serve: (*API).nodeMaintenance},
 		{method: get, path: "agent/services", serve: withBudget((*API).localServices), filters: true},
 		{method: get, path: "agent/checks", serve: withBudget((*API).localChecks), filters: true},
 		{method: put, path: "agent/service/register", serve: (*API).register},
@@ -127,8 +130,4 @@ func (a *API) route(r *request) (handler, error) {
 		return nil, statusError(http.StatusNotImplemented, "Muster does not support %.200q: %s", r.URL.Path, reason)
 	}
 	return nil, statusError(http.StatusNotFound, "Muster does not serve %q: docs/reference/consul.md lists the supported part of Consul's API", r.URL.Path)
-}
-
-func rejectCatalogWrite(*API, *request) error {
-	return badRequest("direct writes to the catalog are not supported, because such entries would never expire: use /v1/agent/service/register and /v1/agent/service/deregister")
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/consulnode"
 )
 
 // host returns the host with the given node name, if its address is known and the caller may see
@@ -23,18 +24,25 @@ func (v View) host(name string) (catalog.Host, bool) {
 // is known.
 func (v View) nodeOf(in *discovery.Instance, fallback string) Node {
 	name, address := in.Node, fallback
+	h, known := v.host(name)
 	if name == "" {
 		name = "ip-" + strings.NewReplacer(".", "-", ":", "-").Replace(cmp.Or(fallback, "unknown"))
-	} else if h, ok := v.host(name); ok {
+	} else if known {
 		address = h.Addr
 	}
 	meta := map[string]string{"region": in.Locality.Region, "zone": in.Locality.Zone, "host": in.Locality.Host}
 	maps.DeleteFunc(meta, func(_, value string) bool { return value == "" })
 	maps.Copy(meta, in.Locality.Labels)
-	return Node{
-		ID: NodeID(name), Node: name, Address: address, Datacenter: v.DC, Meta: meta, CreateIndex: 1, ModifyIndex: 1,
+	details := consulnode.Details(h)
+	maps.Copy(meta, oneLineMap(details.Meta, oneLine))
+	n := Node{
+		ID: NodeID(name), Node: cmp.Or(oneLine(details.Name), name), Address: address, Datacenter: v.DC, Meta: meta, CreateIndex: 1, ModifyIndex: 1,
 		TaggedAddresses: map[string]string{"lan": address, "wan": cmp.Or(in.TaggedAddrs["wan"], address)},
 	}
+	if details.External {
+		n.ID, n.TaggedAddresses = oneLine(details.ID), oneLineMap(details.Tagged, oneLine)
+	}
+	return n
 }
 
 // nodeCheck returns the check by which Consul reports whether a node's agent is running.
@@ -72,7 +80,13 @@ func (v View) WithHosts(entries []Entry) []Entry {
 }
 
 func (v View) hostEntry(name string, h catalog.Host) Entry {
-	return Entry{Node: v.nodeOf(&discovery.Instance{Node: name}, h.Addr), Checks: []Check{nodeCheck(name, h.Lost)}}
+	node, details := v.nodeOf(&discovery.Instance{Node: name}, h.Addr), consulnode.Details(h)
+	e := Entry{Node: node}
+	if !details.External {
+		e.Checks = []Check{nodeCheck(node.Node, h.Lost)}
+	}
+	e.addMissingNodeChecks(details)
+	return e
 }
 
 // Around returns a part of WithHosts(All(ns)) that includes the entries of the node with the given
@@ -81,7 +95,7 @@ func (v View) Around(ns, name string) (entries []Entry) {
 	if !v.Snapshot.Partial() {
 		return v.WithHosts(v.All(ns))
 	}
-	name = strings.ToLower(name)
+	name = consulnode.Label(name)
 	instances := slices.Concat(v.Snapshot.Node(name), v.Snapshot.NodeWorkers(name))
 	if h, ok := v.Snapshot.Host(name); ok && len(instances) == 0 {
 		return []Entry{v.hostEntry(name, h)}
@@ -98,11 +112,18 @@ func (v View) Around(ns, name string) (entries []Entry) {
 	return entries
 }
 
+// NodeName returns the name that entries show for the node with the given or stored name.
+func (v View) NodeName(name string) string {
+	h, _ := v.host(consulnode.Label(name))
+	return cmp.Or(oneLine(consulnode.Details(h).Name), name)
+}
+
 // Node returns the node with the given name or ID, and its services in the namespace ns. The node
 // is nil if there is no match.
 func (v View) Node(ns, name string) (node *Node, services []Service) {
+	given := v.NodeName(name)
 	for _, e := range v.Around("", name) {
-		if strings.EqualFold(e.Node.Node, name) || e.Node.ID == name {
+		if strings.EqualFold(e.Node.Node, given) || e.Node.ID == name {
 			if node = cmp.Or(node, &e.Node); e.Service.ID != "" && cmp.Or(e.Service.Namespace, discovery.DefaultNamespace) == ns {
 				services = append(services, e.Service)
 			}
@@ -120,8 +141,8 @@ func Nodes(entries []Entry) (nodes []Node) {
 	return slices.CompactFunc(nodes, func(a, b Node) bool { return a.Node == b.Node })
 }
 
-// Readdressed returns the services in whose entries the change ch has altered the address of the
-// given host. A service may be listed more than once. ch.New must not be partial.
+// Readdressed returns the services in whose entries the change ch has altered the address or
+// details of the given host. A service may be listed more than once. ch.New must not be partial.
 func Readdressed(ch catalog.Change, host catalog.HostName) (services []catalog.ServiceName) {
 	if ch.Old == nil {
 		return nil
@@ -141,10 +162,10 @@ func Readdressed(ch catalog.Change, host catalog.HostName) (services []catalog.S
 	return services
 }
 
-// showsMove reports whether the address of i's node depends on which of two hosts it has.
+// showsMove reports whether the entry of i depends on which of two hosts it has.
 func showsMove(i *catalog.InstanceView, was, is catalog.Host) bool {
 	own := serviceOf(i).Address
-	return cmp.Or(was.Addr, own) != cmp.Or(is.Addr, own)
+	return cmp.Or(was.Addr, own) != cmp.Or(is.Addr, own) || consulnode.Details(was) != consulnode.Details(is)
 }
 
 // AllReaddressed is like [Readdressed] for all hosts in ch, and also works on partial snapshots. It
@@ -181,7 +202,7 @@ func AllReaddressed(ch catalog.Change) (local, far []catalog.ServiceName) {
 			}
 			was, _ := before.Host(i.Instance.Node)
 			is, _ := after.Host(i.Instance.Node)
-			return was.Addr != is.Addr && showsMove(i, was, is)
+			return was != is && showsMove(i, was, is)
 		}
 		for s := range after.Services("") {
 			if slices.ContainsFunc(s.Instances, moved) || slices.ContainsFunc(s.Workers, moved) {

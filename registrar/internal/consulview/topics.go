@@ -3,9 +3,9 @@ package consulview
 import (
 	"iter"
 	"regexp"
-	"strings"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/consulnode"
 )
 
 // topicDC returns the data centre for the topics of v, which is empty for the local one.
@@ -21,7 +21,7 @@ func (v View) NamesTopic() catalog.Topic { return catalog.NamesTopic(v.topicDC()
 
 // NodeTopic returns the topic of the node with the given name.
 func (v View) NodeTopic(name string) catalog.Topic {
-	return catalog.NodeTopic(v.topicDC(), strings.ToLower(name))
+	return catalog.NodeTopic(v.topicDC(), consulnode.Label(name))
 }
 
 // derivedName matches what may be a node's ID, or the name that is made up for the node of an
@@ -34,7 +34,7 @@ var derivedName = regexp.MustCompile(`^(?i:ip-)|^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0
 // The registry has no index of IDs or made-up names, so finding them takes the whole registry. A
 // real node takes precedence, because hosts in clouds often have names such as ip-10-0-0-7.
 func (v View) NodeTopics(name string) []catalog.Topic {
-	topics, node := []catalog.Topic{v.NodeTopic(name)}, strings.ToLower(name)
+	topics, node := []catalog.Topic{v.NodeTopic(name)}, consulnode.Label(name)
 	if !derivedName.MatchString(name) || !v.Snapshot.Knows(catalog.NodeTopic("", node)) {
 		return topics
 	}

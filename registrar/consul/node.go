@@ -1,0 +1,155 @@
+package consul
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/consulnode"
+	"github.com/musterhq/muster/internal/fairshare"
+	"github.com/musterhq/muster/internal/follow"
+	"github.com/musterhq/muster/registrar/internal/consulview"
+)
+
+// storedNode returns the name of this agent's node in the registry.
+func (a *API) storedNode() string { return a.cfg.Registrar.Config().Node.Name }
+
+// nodeName returns the name of this agent's node as Consul's clients know it.
+func (a *API) nodeName() string { return cmp.Or(a.cfg.NodeName, a.storedNode()) }
+
+// nodeMeta returns the metadata of this agent's node. It is empty for a caller that may not read the
+// node's record.
+func (a *API) nodeMeta(r *request) map[string]string {
+	l := a.cfg.Registrar.Config().Node.Locality
+	meta := map[string]string{"region": l.Region, "zone": l.Zone}
+	maps.DeleteFunc(meta, func(_, value string) bool { return value == "" })
+	if maps.Copy(meta, l.Labels); len(meta) > 0 && a.cfg.MayRead(r.Context(), a.nodeKey()) != nil {
+		clear(meta)
+	}
+	return meta
+}
+
+// A member is an agent as Consul's gossip shows it.
+type member struct {
+	Name, Addr                            string
+	Port                                  int // always 0, because agents do not gossip
+	Tags                                  map[string]string
+	Status                                int
+	ProtocolMin, ProtocolMax, ProtocolCur int
+	DelegateMin, DelegateMax, DelegateCur int
+}
+
+// The values of member.Status.
+const (
+	memberAlive  = 1
+	memberFailed = 4
+)
+
+// members lists the local data centre's nodes, except for external ones.
+func (a *API) members(r *request) error {
+	wan, err := r.flag("wan")
+	if err != nil {
+		return err
+	}
+	r.query.Del("dc") // as on Consul's other agent routes
+	return a.lookup(r, read{topic{kind: allHealth}, everything, func(s selection) (any, error) {
+		var members []member
+		for _, n := range consulview.Nodes(s.WithHosts(s.All(""))) {
+			status, hasAgent := consulnode.CheckStatus(s.Snapshot, n.Node, consulnode.Serf)
+			if !hasAgent || wan { // only Consul's servers join the WAN pool
+				continue
+			}
+			m := member{
+				Name: n.Node, Addr: n.Address, Status: memberAlive, ProtocolMin: 1, ProtocolMax: 5, ProtocolCur: 2, DelegateMin: 2, DelegateMax: 5, DelegateCur: 4,
+				Tags: map[string]string{"build": apiVersion + ":muster", "dc": s.DC, "id": n.ID, "role": "node", "segment": "", "vsn": "2", "vsn_min": "2", "vsn_max": "3"},
+			}
+			if status != discovery.StatusPassing {
+				m.Status = memberFailed
+			}
+			members = append(members, m)
+		}
+		return filtered(r, members)
+	}})
+}
+
+// nodeMaintenance serves /v1/agent/maintenance.
+func (a *API) nodeMaintenance(r *request) error {
+	enable, err := r.flag("enable")
+	if err != nil || r.query.Get("enable") == "" {
+		return badRequest("Missing value for enable: add ?enable=true or ?enable=false")
+	}
+	return a.setMaintenance(r, enable)
+}
+
+// setMaintenance begins or ends the maintenance that `muster ctl node` manages too. As in Consul, a
+// maintenance that has begun keeps its reason. An operator's drain does not count as maintenance.
+func (a *API) setMaintenance(r *request, enable bool) error {
+	node := a.storedNode()
+	ctx, cancel := context.WithTimeout(r.Context(), catalogWriteTimeout)
+	defer cancel()
+	if err := a.cfg.MayWrite(ctx, discovery.NodeOverrideKey(node)); err != nil {
+		return err
+	}
+	got, err := a.cfg.Client.Get(ctx, discovery.NodeOverrideKey(node))
+	if err != nil {
+		return err
+	}
+	kv, _ := got.First()
+	old, _ := discovery.DecodeOverride(discovery.Ref{ID: node}, kv.Value)
+	rev, by := got.Header.Revision, probe.Clip(cmp.Or(fairshare.User(ctx), "Consul's API"), discovery.MaxText)
+	switch {
+	case enable == (old.Admin == discovery.AdminMaintenance):
+	case enable:
+		reason := probe.Clip(strings.ToValidUTF8(r.query.Get("reason"), ""), discovery.MaxText)
+		var set discovery.Decision
+		set, err = discovery.SetNodeOverride(ctx, a.cfg.Client, node, discovery.Override{Admin: discovery.AdminMaintenance, By: by, Reason: reason}, discovery.MaxOverride)
+		rev = set.Rev
+	default:
+		rev, err = discovery.EndNodeOverride(ctx, a.cfg.Client, node, by, "")
+	}
+	if err == nil {
+		a.awaitRevision(ctx, rev)
+	}
+	return err
+}
+
+// localMaintenance returns the reason for the maintenance of this agent's node, and reports whether
+// the agent knows of one.
+func (a *API) localMaintenance(ctx context.Context) (reason string, ok bool) {
+	node, snap := a.storedNode(), a.cfg.Catalog.Snapshot()
+	if snap == nil {
+		return "", false
+	}
+	if topic := catalog.NodeTopic("", node); !snap.Knows(topic) {
+		ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+		defer cancel()
+		var err error
+		if snap, err = a.cfg.Catalog.Require(ctx, topic); err != nil {
+			return "", false
+		}
+	}
+	if h, _ := snap.Host(node); consulnode.Details(h).Maintenance != nil {
+		return *consulnode.Details(h).Maintenance, true
+	}
+	// The node may have no record, or a member of an earlier release may have sent it.
+	instances := consulnode.Instances(snap, node)
+	if k := slices.IndexFunc(instances, func(i *catalog.InstanceView) bool { _, ok := consulview.MaintenanceOf(i); return ok }); k >= 0 {
+		return consulview.MaintenanceOf(instances[k])
+	}
+	return "", false
+}
+
+// awaitRevision waits briefly until lookups show the store's revision rev, so that clients read
+// their own writes.
+func (a *API) awaitRevision(ctx context.Context, rev int64) {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	if a.cfg.Catalog.Await(ctx, rev) == nil {
+		follow.Catalog.Settled(a.cfg.Catalog, func(any) {}) // until the indexes have the snapshot too
+	}
+}

@@ -1,0 +1,94 @@
+package consuljson
+
+import (
+	"encoding/json"
+	"strings"
+)
+
+// CatalogRegistration is the body of a request to /v1/catalog/register.
+type CatalogRegistration struct {
+	ID, Node, Address, Datacenter string
+	TaggedAddresses, NodeMeta     map[string]string
+	SkipNodeUpdate                bool
+	Service                       *CatalogService
+	Check, Checks                 many[CatalogCheck]
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (r *CatalogRegistration) UnmarshalJSON(data []byte) error {
+	return decodeFields(data, r, "token", "namespace")
+}
+
+// CatalogService is a service in the form in which the catalog lists it. Clients send such a value
+// back with the fields that only Consul sets.
+type CatalogService struct{ Service }
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (s *CatalogService) UnmarshalJSON(data []byte) error {
+	var given map[string]json.RawMessage
+	if err := Unmarshal(data, &given); err != nil {
+		return err
+	}
+	fields := map[string]json.RawMessage{}
+	for key, value := range given {
+		switch strings.ToLower(key) {
+		case "createindex", "modifyindex", "contenthash", "datacenter":
+		case "service":
+			fields["Name"] = value
+		case "name", "check", "checks":
+			return unsupported(key, strings.ToLower(key))
+		case "proxy":
+			var proxy any
+			if json.Unmarshal(value, &proxy) != nil || !isBlank(proxy) {
+				fields[key] = value
+			}
+		default:
+			fields[key] = value
+		}
+	}
+	data, err := json.Marshal(fields)
+	if err != nil {
+		return err
+	}
+	return s.Service.UnmarshalJSON(data)
+}
+
+// isBlank is like isEmpty, but also accepts objects that hold only empty objects.
+func isBlank(v any) bool {
+	fields, ok := v.(map[string]any)
+	for _, field := range fields {
+		if !isBlank(field) {
+			return false
+		}
+	}
+	return ok || isEmpty(v)
+}
+
+// CatalogCheck is a stored status. Nothing runs its Definition.
+type CatalogCheck struct {
+	Node, CheckID, Name, Status, Notes, Output, ServiceID, Namespace, Type string
+	Definition                                                             map[string]any
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (c *CatalogCheck) UnmarshalJSON(data []byte) error {
+	if err := decodeFields(data, c, "servicename", "servicetags", "createindex", "modifyindex", "interval", "timeout", "exposedport"); err != nil {
+		return err
+	}
+	for _, kind := range []string{"http", "tcp", "udp", "grpc"} {
+		for key, value := range c.Definition {
+			if c.Type == "" && strings.EqualFold(key, kind) && !isEmpty(value) {
+				c.Type = kind
+			}
+		}
+	}
+	return nil
+}
+
+// CatalogDeregistration is the body of a request to /v1/catalog/deregister.
+type CatalogDeregistration struct{ Node, Datacenter, ServiceID, CheckID, Namespace string }
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (r *CatalogDeregistration) UnmarshalJSON(data []byte) error {
+	return decodeFields(data, r, "token", "address")
+}

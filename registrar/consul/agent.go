@@ -38,11 +38,11 @@ func (a *API) self(r *request) error {
 	type object = map[string]any
 	return r.reply(object{
 		"Config": object{
-			"Datacenter": a.datacenter(), "NodeName": node.Name, "NodeID": consulview.NodeID(node.Name),
+			"Datacenter": a.datacenter(), "NodeName": a.nodeName(), "NodeID": consulview.NodeID(node.Name),
 			"Server": false, "Version": apiVersion, "Revision": "muster",
 		},
-		"Member": object{"Name": node.Name, "Addr": address, "Port": 0, "Status": 1, "Tags": object{"dc": a.datacenter(), "role": "node"}},
-		"Meta":   object{},
+		"Member": object{"Name": a.nodeName(), "Addr": address, "Port": 0, "Status": 1, "Tags": object{"dc": a.datacenter(), "role": "node"}},
+		"Meta":   a.nodeMeta(r),
 	})
 }
 

@@ -40,7 +40,10 @@ func (a *API) localChecks(r *request) error {
 	if err != nil {
 		return err
 	}
-	var checks []consulview.Check
+	checks, err := a.localNodeChecks(r)
+	if err != nil {
+		return err
+	}
 	for _, s := range local {
 		checks = append(checks, a.localEntry(r, &s).Checks...)
 	}
@@ -54,7 +57,7 @@ func (a *API) localChecks(r *request) error {
 		// check ID of one of the services, that service's check keeps it. Otherwise the first check
 		// keeps it.
 		if other, taken := out[c.CheckID]; taken {
-			if isDefaultID(c.ServiceID, c.CheckID) {
+			if other.ServiceID != "" && isDefaultID(c.ServiceID, c.CheckID) {
 				out[c.CheckID], c = c, other
 			}
 			c.CheckID = consuljson.CheckID(c.ServiceID, consuljson.StoredID(c.ServiceID, c.CheckID))
@@ -146,6 +149,9 @@ func (a *API) updateCheck(r *request) error {
 }
 
 func (a *API) report(r *request, status discovery.Status, output string) error {
+	if handled, err := a.reportNodeCheck(r, status, output); handled {
+		return err
+	}
 	s, c, err := a.findCheck(r)
 	if err != nil {
 		return err
@@ -171,7 +177,7 @@ func (a *API) registerCheck(r *request) error {
 		return err
 	}
 	if c.ServiceID == "" {
-		return badRequest("node-level checks are not supported: specify a ServiceID")
+		return a.registerNodeCheck(r, c)
 	}
 	if c.Namespace != "" {
 		r.query.Set("ns", c.Namespace)
@@ -185,6 +191,9 @@ func (a *API) registerCheck(r *request) error {
 }
 
 func (a *API) deregisterCheck(r *request) error {
+	if handled, err := a.deregisterNodeCheck(r); handled {
+		return err
+	}
 	s, c, err := a.findCheck(r)
 	if err != nil {
 		return err

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/consulnode"
 	"github.com/musterhq/muster/internal/fairshare"
 	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/registrar"
@@ -52,6 +53,7 @@ func (a *API) localServices(r *request) error {
 // localEntry returns a service with the current state of its checks.
 func (a *API) localEntry(r *request, s *registrar.Service) consulview.Entry {
 	e, details := consulview.Local(s.Instance)
+	e.Node.Node = a.nodeName()
 	reg, user := a.registered(s), fairshare.User(r.Context())
 	for _, running := range s.Checks {
 		id, kind := running.Check.ID, running.Check.Kind
@@ -145,12 +147,17 @@ func worseOf(a, b string) string {
 // healthOf returns the health of those services that the caller may read.
 func (a *API) healthOf(r *request, services []registrar.Service) ([]localHealth, error) {
 	services, err := a.readableOf(r, services, discovery.Ref.InstanceKey, discovery.Ref.HealthKey)
+	var shared []consulview.Check
+	if err == nil && len(services) > 0 {
+		shared, err = a.localNodeChecks(r)
+	}
 	out := []localHealth{}
 	for _, s := range services {
 		e := a.localEntry(r, &s)
+		e.Checks = append(e.Checks, shared...)
 		h := localHealth{e.Status(), &agentService{Service: e.Service}, append([]consulview.Check{}, e.Checks...)}
 		switch status := s.Status(); {
-		case status == discovery.StatusDraining:
+		case status == discovery.StatusDraining, len(shared) > 0 && shared[0].CheckID == consulnode.Maintenance:
 			h.AggregatedStatus = inMaintenance
 		case !status.Serving():
 			h.AggregatedStatus = consulview.Critical

@@ -1,7 +1,6 @@
 package consul
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -206,6 +205,9 @@ func (a *API) reportNodeCheck(r *request, status discovery.Status, output string
 	if !runs {
 		return false, nil
 	}
+	if c.Check.Consul != nil {
+		output = consulview.LimitOutput(output, c.Check.Consul.MaxOutput)
+	}
 	err = a.cfg.Registrar.Report(c.Key, status, output)
 	if errors.Is(err, probe.ErrNotTTL) {
 		return true, badRequest("CheckID %q does not have associated TTL", r.name)
@@ -291,7 +293,7 @@ func (a *API) localNodeChecks(r *request) (checks []consulview.Check, err error)
 	}
 	for _, c := range a.cfg.Registrar.NodeChecks() {
 		shown := hostrecord.Check{
-			ID: c.ID, Name: redact.Text(cmp.Or(c.Name, c.ID)), Notes: redact.Text(c.Notes), Type: hostrecord.CheckType(c.Kind.String()),
+			ID: c.ID, Name: redact.Text(c.Name), Notes: redact.Text(c.Notes), Type: hostrecord.CheckType(c.Kind.String()),
 			Status: strings.ToLower(c.State.Status.String()),
 		}
 		if c.Source == Source || c.Kind == discovery.CheckTTL { // only the agent's administrator may see a command's output

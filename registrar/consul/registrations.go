@@ -163,7 +163,7 @@ func (a *API) Problems() []string {
 	for _, key := range slices.Sorted(maps.Keys(left)) {
 		problems = append(problems, fmt.Sprintf("%q was not restored: %v: register it again or deregister it", key, left[key].err))
 	}
-	return problems
+	return append(problems, a.nodeChecks.problems()...)
 }
 
 func (g *registrations) set(t table) error {

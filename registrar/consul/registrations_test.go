@@ -170,7 +170,7 @@ func TestCheckRoutesRejectWhatTheyCannotApply(t *testing.T) {
 			{`check/update/service:web {"Status":"fine"}`, 400, "Invalid check status"},
 			{`check/update/service:web {`, 400, "decode failed"},
 			{`check/register {`, 400, "decode failed"},
-			{`check/register {"Name":"c","TTL":"1h"}`, 400, "specify a ServiceID"},
+			{`check/register {"TTL":"1h"}`, 400, "name is required"},
 			{`check/register {"Name":"c","ServiceID":"nosuch","TTL":"1h"}`, 404, "Unknown service"},
 			{`check/register {"Name":"c","ServiceID":"web","Args":["true"]}`, 403, "not allowed"},
 			{`check/register {"Name":"c","ServiceID":"web"}`, 400, "exactly one"},

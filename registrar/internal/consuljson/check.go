@@ -2,7 +2,6 @@ package consuljson
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/consulnode"
 	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/registrar"
 )
@@ -46,20 +46,10 @@ func (c *Check) UnmarshalJSON(data []byte) error {
 func (c Check) OwnID() string { return cmp.Or(c.CheckID, c.ID, c.Name) }
 
 // DefaultCheck is the stored id of the check that Consul calls service:ID.
-const DefaultCheck = "service"
+const DefaultCheck = consulnode.DefaultCheck
 
 // StoredID converts Consul's ID of a service's check to the ID that Muster stores.
-func StoredID(serviceID, checkID string) string {
-	if checkID == "service:"+serviceID {
-		return DefaultCheck
-	}
-	id := strings.TrimPrefix(checkID, "service:"+serviceID+":")
-	if shown := redact.Text(id); shown != id { // true if the ID is a URL that contains credentials
-		sum := sha256.Sum256([]byte(id))
-		id = fmt.Sprintf("%s %x", shown, sum[:4])
-	}
-	return discovery.Label(id)
-}
+func StoredID(serviceID, checkID string) string { return consulnode.StoredID(serviceID, checkID) }
 
 // CheckID converts a stored check ID to a Consul check ID that is unique on the node.
 func CheckID(serviceID, stored string) string {

@@ -1,6 +1,7 @@
 package consuljson
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/musterhq/muster/internal/redact"
@@ -15,5 +16,5 @@ func (c Check) NodeCheck() (registrar.NodeCheckConfig, error) {
 	if err != nil {
 		err = fmt.Errorf("check %q: %w", redact.Text(c.CheckID), err)
 	}
-	return registrar.NodeCheckConfig{ID: c.CheckID, Name: c.Name, Notes: c.Notes, Check: check}, err
+	return registrar.NodeCheckConfig{ID: c.CheckID, Name: cmp.Or(c.Name, c.CheckID), Notes: c.Notes, Check: check}, err
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/consulnode"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 )
 
@@ -128,12 +129,13 @@ func (v View) Entry(i *catalog.InstanceView) Entry {
 	}
 	e.Checks = []Check{nodeCheck(e.Node.Node, false)}
 	if !v.Redacted {
-		e.addChecks(i, given)
+		e.addChecks(withoutNode(i), given)
 	}
 	// The Fabio load balancer skips an instance that has no service-level check.
-	if len(e.Checks) == 1 && i.Serving {
+	if len(e.Checks) == 1 && i.Serving && !consulnode.IsExternal(in) {
 		e.Checks = append(e.Checks, e.Check(consuljson.DefaultCheck, discovery.StatusPassing, ""))
 	}
+	v.addNodeChecks(&e, i)
 	if !i.Serving && e.Status() != Critical {
 		e.Checks = append(e.Checks, e.Check("_ready", discovery.StatusCritical, "the instance takes no traffic"))
 	}
@@ -186,6 +188,8 @@ func Drained(i *catalog.InstanceView) bool {
 	return i.Status == discovery.StatusDraining || i.Status == discovery.StatusMaintenance
 }
 
+const keptInTraffic = "critical, but kept in traffic by the service's policy or an operator"
+
 func (e *Entry) addChecks(i *catalog.InstanceView, given consuldef.Service) {
 	first := len(e.Checks)
 	if h := i.Health; h != nil {
@@ -195,12 +199,14 @@ func (e *Entry) addChecks(i *catalog.InstanceView, given consuldef.Service) {
 		}
 		for _, id := range slices.Sorted(maps.Keys(checks)) {
 			c := e.Defined(given, id, checks[id], h.Reports[id])
-			if c.Status != Passing && c.Output == "" && c.Type != "ttl" {
+			if consulnode.IsExternal(&i.Instance) { // a stored status has no defaults
+				c.Name = oneLine(given.Checks[id].Name)
+			} else if c.Status != Passing && c.Output == "" && c.Type != "ttl" {
 				c.Output = strings.TrimPrefix(h.Reason, id+": ")
 			}
 			// Report the check as passing, so that Consul clients select the same instances as DNS.
 			if c.Status == Critical && i.Serving {
-				c.Status, c.Notes = Passing, "critical, but kept in traffic by the service's policy or an operator"
+				c.Status, c.Notes = Passing, keptInTraffic
 			}
 			e.Checks = append(e.Checks, c)
 		}

@@ -3,7 +3,6 @@ package agent
 import (
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -14,19 +13,6 @@ import (
 	"github.com/musterhq/muster/internal/termescape"
 	"github.com/musterhq/muster/registrar"
 )
-
-// hostLikeName matches the node names that are stored under a derived label. Other names that are
-// not labels are more likely mistakes.
-var hostLikeName = regexp.MustCompile(`^[A-Za-z0-9]([\w.-]{0,251}[A-Za-z0-9])?$`)
-
-// storedNodeName returns the name under which a node is stored. A name such as web1.example.com
-// becomes a label.
-func storedNodeName(given string) string {
-	if strings.ContainsAny(given, "._") && hostLikeName.MatchString(given) {
-		return discovery.Label(given)
-	}
-	return given
-}
 
 // addNodeMeta adds the pairs of --node-meta to the node's labels.
 func addNodeMeta(l *registrar.LocalityConfig, pairs []string) error {

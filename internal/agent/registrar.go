@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/consulnode"
 	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/textfile"
@@ -54,7 +55,7 @@ func (p *registrarPart) validate(c *settings) error {
 		return fmt.Errorf("--user %s has no password: specify --password-file", own.User)
 	}
 	given := p.cfg.Node.Name
-	name, err := c.enroll.nodeName(storedNodeName(given))
+	name, err := c.enroll.nodeName(consulnode.StoredName(given))
 	if err = cmp.Or(err, addNodeMeta(&p.cfg.Node.Locality, p.meta)); err != nil {
 		return err
 	}

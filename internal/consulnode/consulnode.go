@@ -8,6 +8,7 @@ package consulnode
 import (
 	"crypto/sha256"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -28,6 +29,17 @@ const DefaultCheck = "service"
 
 // Label returns the name under which a node is stored.
 func Label(name string) string { return discovery.Label(name) }
+
+var hostLikeName = regexp.MustCompile(`^[A-Za-z0-9]([\w.-]{0,251}[A-Za-z0-9])?$`)
+
+// StoredName is like Label for a name such as web1.example.com or web_1. It returns any other name
+// unchanged, so that a mistake in a flag or an argument is still reported.
+func StoredName(name string) string {
+	if strings.ContainsAny(name, "._") && hostLikeName.MatchString(name) {
+		return Label(name)
+	}
+	return name
+}
 
 var noDetails hostrecord.Details
 

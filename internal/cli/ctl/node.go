@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/consulnode"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -38,7 +39,8 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 		}
 		changeCtx, cancel := context.WithTimeout(ctx, g.commandTimeout)
 		defer cancel()
-		c, err := do(changeCtx, client, args[0])
+		node := consulnode.StoredName(args[0])
+		c, err := do(changeCtx, client, node)
 		if err != nil {
 			return err
 		}
@@ -55,7 +57,7 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 		seen := map[string]bool{}
 		var services []string
 		for _, rec := range records {
-			if s := rec.Ref.Svc + "." + rec.Ref.NS; rec.Instance.Node == args[0] && !seen[s] {
+			if s := rec.Ref.Svc + "." + rec.Ref.NS; rec.Instance.Node == node && !seen[s] {
 				seen[s], services = true, append(services, s)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/consulnode"
 	"github.com/musterhq/muster/internal/forget"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/sdk"
@@ -31,7 +32,7 @@ record. A drain of the host is not affected.`,
 			}
 			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
 			defer cancel()
-			r, err := forgetNode(ctx, client, args[0])
+			r, err := forgetNode(ctx, client, consulnode.StoredName(args[0]))
 			if err != nil {
 				return withWriteHint(err, hostrecord.HostPrefix, hostrecord.AddressPrefix, hostrecord.VanishedPrefix)
 			}

@@ -46,7 +46,26 @@ func readHosts(ctx context.Context, c *sdk.Client, node string) (r hostReading, 
 	} else if err != nil {
 		return r, err
 	}
+	if err := r.readExternal(ctx, c, node); err != nil {
+		return r, err
+	}
 	return r, r.readLeases(ctx, c)
+}
+
+// readExternal adds the addresses to r.Registry, if the user may read them. An external node has no
+// other record.
+func (r *hostReading) readExternal(ctx context.Context, c *sdk.Client, node string) error {
+	from, end := hostrecord.AddressKey(node), sdk.PrefixEnd(hostrecord.AddressPrefix)
+	if node != "" {
+		end = from + "\x00"
+	}
+	var addresses []sdk.KV
+	err := r.scan(ctx, c, from, end, func(kv sdk.KV) { addresses = append(addresses, kv) })
+	if errors.Is(err, sdk.ErrPermissionDenied) {
+		return nil
+	}
+	r.Registry = r.Registry.WithHosts(addresses)
+	return err
 }
 
 // scan calls each for the keys in a range at r.rev. If that is 0, scan sets it.

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/consulnode"
 	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/inspect/hosts"
@@ -36,9 +37,10 @@ A user with the root role also sees the identity of an enrolled host.`,
 			}
 			limited, cancel := context.WithTimeout(ctx, g.commandTimeout)
 			defer cancel()
-			r, err := v.showNode(limited, client, args[0])
+			node := consulnode.StoredName(args[0])
+			r, err := v.showNode(limited, client, node)
 			if in := v.withoutQuorum(ctx, err); in != nil {
-				r, err = v.lastKnownNode(ctx, in, args[0])
+				r, err = v.lastKnownNode(ctx, in, node)
 			}
 			if err != nil {
 				return err

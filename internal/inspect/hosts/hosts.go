@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/consulnode"
 	"github.com/musterhq/muster/internal/enroll"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/interval"
@@ -40,6 +41,9 @@ type Host struct {
 	Revoked time.Time
 	// Instances includes the workers. It must not be modified.
 	Instances []*catalog.InstanceView
+	// ExternalAddr is the address of a node that was registered through Consul's catalog API, and is
+	// otherwise empty. Such a node has no agent, and counts as up.
+	ExternalAddr string
 }
 
 // A Source holds the inputs from which hosts are derived.
@@ -82,12 +86,18 @@ func (s Source) List() []Host {
 // Get returns one host, and reports whether it exists and the caller may see it.
 func (s Source) Get(name string) (Host, bool) { return s.derive(name, s.access()) }
 
-// registeredNodes returns the names of the nodes that have instances or workers, with duplicates.
+// registeredNodes returns the names of the nodes that have instances or workers or are external,
+// with duplicates.
 func (s Source) registeredNodes() []string {
 	if s.Registry == nil {
 		return nil
 	}
 	names := s.Registry.Nodes()
+	for name, h := range s.Registry.Hosts() {
+		if consulnode.Details(h).External {
+			names = append(names, name)
+		}
+	}
 	for svc := range s.Registry.Services("") {
 		for _, w := range svc.Workers {
 			if w.Instance.Node != "" {
@@ -105,7 +115,9 @@ func (s Source) derive(name string, a *access) (Host, bool) {
 			h.Record = &e.Record
 		}
 	}
-	switch {
+	switch h.ExternalAddr = s.externalAddr(name); {
+	case h.ExternalAddr != "":
+		h.State, h.Record = hostrecord.Up, nil // a record is from an earlier host with this name
 	case h.Record != nil:
 		h.State, h.Lease = h.Record.State(s.Lease(h.Record.Lease)), h.Record.Lease
 		if h.State == hostrecord.Up || h.State == hostrecord.Suspect {
@@ -123,6 +135,17 @@ func (s Source) derive(name string, a *access) (Host, bool) {
 	}
 	h.Revoked = s.revokedAt(&h)
 	return h, true
+}
+
+func (s Source) externalAddr(name string) string {
+	if s.Registry == nil {
+		return ""
+	}
+	h, _ := s.Registry.Host(name)
+	if !consulnode.Details(h).External || s.Readable != nil && !s.Readable(interval.Point([]byte(hostrecord.AddressKey(name)))) {
+		return ""
+	}
+	return h.Addr
 }
 
 // liveness returns the state that the leases of h's instances imply, and the lease that
@@ -175,6 +198,9 @@ func (h *Host) Services() []string {
 
 // Address returns the address in h's record or, without one, the address of its first instance.
 func (h *Host) Address() string {
+	if h.ExternalAddr != "" {
+		return h.ExternalAddr
+	}
 	if h.Record != nil && h.Record.Addr != "" {
 		return h.Record.Addr
 	}

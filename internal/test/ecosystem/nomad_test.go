@@ -80,7 +80,7 @@ job "shop" {
 // nomadScript deploys the job, which succeeds only if Nomad finds its checks passing. It restarts
 // the agent, and waits for two periodic comparisons, so that one of them has certainly finished.
 const nomadScript = `export PATH=$PWD:$PATH HOME=$PWD XDG_CONFIG_HOME=$PWD
-trap 'tail -n 15 *.log >&2' EXIT
+trap 'tail -n 15 *.log >&2; grep ERROR nomad.log >&2' EXIT
 await() { for i in $(seq 600); do eval "$1" > /dev/null 2>&1 && return; sleep 0.2; done; echo "timed out: $1"; exit 1; }
 start() { muster agent --data-dir agent --node-name h1 --node-addr 127.0.0.1 --consul-listen 127.0.0.1:8500 >> agent.log 2>&1 & agent=$!; await "curl -sf $api/catalog/services"; }
 api=127.0.0.1:8500/v1
@@ -89,7 +89,7 @@ muster server > server.log 2>&1 &
 start
 nomad agent -dev -config nomad.hcl > nomad.log 2>&1 &
 await 'nomad node status | grep ready'
-timeout 120 nomad job run job.hcl > job.log 2>&1 || exit 1
+timeout 60 nomad job run job.hcl > job.log 2>&1 || exit 1
 await "curl -s '$api/health/service/shop?passing' | grep '\"Output\":\"well'"
 kill -9 $agent; wait $agent; start
 from=$(wc -l < nomad.log)
@@ -118,7 +118,9 @@ func TestNomadRegistersItsServicesOnce(t *testing.T) {
 	}
 	write(t, dir, "nomad.hcl", nomadConfig)
 	write(t, dir, "job.hcl", nomadJob)
-	cmd := exec.CommandContext(t.Context(), "unshare", "-rn", "--kill-child", "--pid", "--fork", "--mount-proc", "bash", "-c", nomadScript)
+	// As root, Nomad would give its directories to a user that the namespace does not have.
+	cmd := exec.CommandContext(t.Context(), "unshare", "--map-user=1000", "--map-group=1000", "--keep-caps",
+		"--net", "--kill-child", "--pid", "--fork", "--mount-proc", "bash", "-c", nomadScript)
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), "TMPDIR="+dir)
 	var log strings.Builder
 	cmd.Stderr = &log

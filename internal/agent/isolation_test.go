@@ -96,6 +96,7 @@ func TestWrongCredentialsAreRefusedOnEveryPort(t *testing.T) {
 		}
 		for _, line := range []string{
 			"GET /v1/health/service/pay", "GET /v1/kv/a", "PUT /v1/kv/a x", "GET /v1/agent/checks", `PUT /v1/agent/service/register {"Name": "pay"}`,
+			"GET /v1/agent/service/pay", "GET /v1/agent/health/service/id/pay", "GET /v1/agent/health/service/name/pay",
 			"PUT /v1/agent/service/deregister/none", "PUT /v1/agent/check/pass/none",
 		} {
 			f.call("consul", wrong, line, http.StatusForbidden)

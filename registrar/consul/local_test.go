@@ -163,3 +163,23 @@ func TestLocalHealthHasConsulsStatusCodes(t *testing.T) {
 		r.do("GET agent/health/service/name/web", "X-Consul-Token", "/db/").is(404, "=[]")
 	})
 }
+
+func TestAServiceCannotPoseAsItsNodesHealth(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.do(`PUT agent/service/register {"Name":"web","Checks":[{"CheckID":"serfHealth","TTL":"1h"},
+			{"CheckID":"_node_maintenance","TTL":"1h"},{"CheckID":"_service_maintenance:db","TTL":"1h"}]}`).is(200)
+		r.do("GET health/state/critical").is(200, `"CheckID":"service:web:serfhealth"`, `!"CheckID":"serfHealth"`, `!"CheckID":"_`)
+	})
+}
+
+func TestACheckDoesNotShowAnothersOutput(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.write(`inst web/a 10.0.0.1:80 {"consul":{"v":1,"checks":{"x":{"type":"tcp"},"y":{"type":"tcp"}}}}`)
+		must(r.direct.Put(r.Context(), "/muster/v1/health/default/web/a", []byte(`{"status":"CRITICAL","checks":{"x":"CRITICAL","y":"CRITICAL"},"reason":"x: refused"}`)))
+		r.pass(time.Second)
+		body := r.do("GET health/checks/web").is(200, `"Output":"refused"`).Body.String()
+		if strings.Count(body, "refused") != 1 {
+			r.Errorf("got %s", body)
+		}
+	})
+}

@@ -199,9 +199,11 @@ func (e *Entry) addChecks(i *catalog.InstanceView, given consuldef.Service) {
 		}
 		for _, id := range slices.Sorted(maps.Keys(checks)) {
 			c := e.Defined(given, id, checks[id], h.Reports[id])
+			// The reason explains only the worst check, which it names if there are several.
+			explains := given.Checks == nil || len(checks) == 1 || strings.HasPrefix(h.Reason, id+": ") || strings.Contains(h.Reason, ": "+id+": ")
 			if consulnode.IsExternal(&i.Instance) { // a stored status has no defaults
 				c.Name = oneLine(given.Checks[id].Name)
-			} else if c.Status != Passing && c.Output == "" && c.Type != "ttl" {
+			} else if c.Status != Passing && c.Output == "" && c.Type != "ttl" && explains {
 				c.Output = strings.TrimPrefix(h.Reason, id+": ")
 			}
 			// Report the check as passing, so that Consul clients select the same instances as DNS.

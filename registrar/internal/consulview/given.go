@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
+	"strings"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
@@ -63,6 +64,10 @@ func Local(in discovery.Instance) (Entry, consuldef.Service) {
 // Defined is like [Entry.Check], but adds what the check's definition says.
 func (e *Entry) Defined(given consuldef.Service, id string, status discovery.Status, output string) Check {
 	c, d := e.Check(id, status, output), given.Checks[id]
+	// Clients apply these IDs to other services too, so a service must not be able to use them.
+	if d.ID == "serfHealth" || d.ID == "_node_maintenance" || strings.HasPrefix(d.ID, "_service_maintenance") {
+		d.ID = ""
+	}
 	c.CheckID, c.Name, c.Notes, c.Type = cmp.Or(oneLine(d.ID), c.CheckID), cmp.Or(oneLine(d.Name), c.Name), d.Notes, oneLine(d.Type)
 	return c
 }

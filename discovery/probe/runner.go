@@ -219,7 +219,8 @@ func (r *Runner) resume(k Key) State {
 // definition. It returns the zero State if there is nothing to carry over.
 func (run *activeCheck) stateFor(next discovery.Check) State {
 	s := run.state
-	if s.At.IsZero() && s.Status == cmp.Or(run.check.Initial, discovery.StatusCritical) {
+	// In Consul, Initial applies only to a new check ID.
+	if !next.Consul && s.At.IsZero() && s.Status == cmp.Or(run.check.Initial, discovery.StatusCritical) {
 		return State{} // the check has had no result and still has its initial status
 	}
 	if !s.Deadline.IsZero() {
@@ -237,6 +238,9 @@ func (r *Runner) start(k Key, c discovery.Check, earlier State) *activeCheck {
 	run.tracker.consul, run.tracker.warnAfter = c.Consul, c.WarnAfter
 	if c.Initial.Serving() && earlier.Status != discovery.StatusCritical {
 		run.tracker.status = c.Initial
+	}
+	if c.Consul && earlier.Status.Serving() && earlier.Deadline.IsZero() == (c.Kind != discovery.CheckTTL) {
+		run.tracker.status = earlier.Status
 	}
 	run.state = State{Status: run.tracker.Status(), Since: time.Now()}
 	if c.Kind == discovery.CheckTTL {

@@ -183,3 +183,13 @@ func TestACheckDoesNotShowAnothersOutput(t *testing.T) {
 		}
 	})
 }
+
+func TestACheckThatIsDefinedAgainKeepsItsStatus(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.do(`PUT agent/service/register {"Name":"web","Check":{"CheckID":"c","Status":"warning","TTL":"1h"}}`).is(200)
+		r.do(`PUT agent/check/register {"Name":"c","ServiceID":"web","TTL":"1h"}`).is(200)
+		r.do("GET agent/health/service/id/web").is(429)
+		r.pass(2 * time.Second)
+		r.do("GET health/checks/web").is(200, `"Name":"c","Status":"warning"`)
+	})
+}

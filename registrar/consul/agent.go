@@ -41,7 +41,7 @@ func (a *API) self(r *request) error {
 			"Datacenter": a.datacenter(), "NodeName": a.nodeName(), "NodeID": consulview.NodeID(node.Name),
 			"Server": false, "Version": apiVersion, "Revision": "muster",
 		},
-		"Member": object{"Name": a.nodeName(), "Addr": address, "Port": 0, "Status": 1, "Tags": object{"dc": a.datacenter(), "role": "node"}},
+		"Member": object{"Name": a.nodeName(), "Addr": address, "Port": 0, "Status": 1, "Tags": object{"dc": a.datacenter(), "role": "node", "build": apiVersion + ":muster"}},
 		"Meta":   a.nodeMeta(r),
 	})
 }

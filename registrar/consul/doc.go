@@ -21,6 +21,7 @@
 //   - A partial catalog fetches what a request needs only after the caller's permission is checked,
 //     and keeps it while the request blocks (follow.go).
 //   - A registration is on disk before it is acknowledged.
+//   - A check whose target a remote caller chose never reaches this host's loopback (remote.go).
 //   - Requests from web pages are rejected.
 //
 // An API is safe for concurrent use.

@@ -1,5 +1,5 @@
 // Package consuljson parses Consul's service and check definitions, from its configuration files
-// and its HTTP API, and translates them for the registrar.
+// and its HTTP API, and translates them for the registrar. [SplitConfig] converts HCL to JSON.
 //
 // Field names are case-insensitive and may contain underscores. A non-empty unsupported field is an
 // error. The results have the trust level registrar.TrustNone; a caller that read them from a file

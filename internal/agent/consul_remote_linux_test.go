@@ -159,8 +159,14 @@ func TestRemoteCallersChecksStayOffLoopback(t *testing.T) {
 		return fmt.Sprintf(`PUT agent/service/register {"Name": %q, "Address": %q, "Port": 8080, "Check": {%s}}`, name, address, check)
 	}
 	for _, c := range [][2]string{
-		{"", `"HTTP": "http://localhost:8080"`}, {"", `"HTTP": "http://:8080"`}, {"", `"TCP": ":8080"`}, {"", `"GRPC": "0.0.0.0:8080"`},
-		{"127.0.0.1", `"HTTP": "/"`}, {"127.0.0.2", `"UDP": "127.0.0.2:8080"`}, {"::1", `"TCP": "[::1]:8080"`}, {"", `"TCP": "[::ffff:127.0.0.1]:8080"`},
+		{"", `"HTTP": "http://localhost:8080"`},
+		{"", `"HTTP": "http://:8080"`},
+		{"", `"TCP": ":8080"`},
+		{"", `"GRPC": "0.0.0.0:8080"`},
+		{"127.0.0.1", `"HTTP": "/"`},
+		{"127.0.0.2", `"UDP": "127.0.0.2:8080"`},
+		{"::1", `"TCP": "[::1]:8080"`},
+		{"", `"TCP": "[::ffff:127.0.0.1]:8080"`},
 	} {
 		remote.want(register("bad", c[0], c[1]), "403")
 	}

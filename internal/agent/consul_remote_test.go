@@ -86,7 +86,7 @@ func TestGuessesAreThrottledByAddressAndUser(t *testing.T) {
 		if try("192.0.2.1", "a", nil) || !try("192.0.2.2", "a", nil) || !try("192.0.2.1", "b", nil) {
 			t.Error("the limit does not apply to exactly one address and user")
 		}
-		time.Sleep(guessInterval)
+		<-time.After(guessInterval)
 		if !try("192.0.2.1", "a", sdk.ErrUnauthenticated) || try("192.0.2.1", "a", nil) {
 			t.Error("one interval does not allow exactly one more guess")
 		}

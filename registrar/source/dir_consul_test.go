@@ -31,7 +31,9 @@ func TestConsulsDirectoryLoadsWithItsSettings(t *testing.T) {
 		}
 
 		for _, c := range [][2]string{
-			{"\n", "has become empty"}, {"{}", "has become empty"}, {`service { name = "web"`, "invalid HCL"},
+			{"\n", "has become empty"},
+			{"{}", "has become empty"},
+			{`service { name = "web"`, "invalid HCL"},
 			{`service { name = "web" id = "Web_1" port = 3 connect { sidecar_service {} } }`, `"connect"`},
 		} {
 			h.write("web.hcl", c[0])

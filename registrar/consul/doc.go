@@ -5,10 +5,13 @@
 //     queries (blocking.go).
 //   - /v1/agent registers services with this host's registrar and saves the registrations on disk
 //     (agent.go, registrations.go).
-//   - /v1/kv reads and writes the store's keys that do not begin with a slash (kv.go).
+//   - /v1/kv reads and writes the store's keys that do not begin with a slash (kv.go,
+//     kv_read.go).
+//   - /v1/txn, and PUT on /v1/kv, read a snapshot (kv_snapshot.go), apply Consul's rules to it in
+//     memory (txn_eval.go) and commit the net effect under guards (txn_commit.go).
 //
-// Sessions, transactions, the service mesh and other routes return an error that names them as
-// unsupported. routes.go has the routing table.
+// The service mesh and other routes return an error that names them as unsupported.
+// routes.go has the routing table.
 //
 // # Invariants
 //

@@ -144,7 +144,7 @@ func TestHostWithAnInvalidNameIsNotRecorded(t *testing.T) {
 	f.configure("")
 	settings, err := os.ReadFile(f.path("agent.yaml"))
 	f.ok(err)
-	for name, valid := range map[string]string{"web_01": "web-01", "db.example": "db-example", "-x-": "x", "__": "host-1"} {
+	for name, valid := range map[string]string{"web+01": "web-01", "db.example.": "db-example", "-x-": "x", "__": "host-1"} {
 		f.write("agent.yaml", strings.Replace(string(settings), "node-name: h1", "node-name: "+name, 1))
 		f.agent, err = f.open()
 		f.ok(err)

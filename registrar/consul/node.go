@@ -56,12 +56,15 @@ func (a *API) members(r *request) error {
 	if err != nil {
 		return err
 	}
+	if wan { // only Consul's servers join the WAN pool
+		return r.reply([]member{})
+	}
 	r.query.Del("dc") // as on Consul's other agent routes
 	return a.lookup(r, read{topic{kind: allHealth}, everything, func(s selection) (any, error) {
 		var members []member
 		for _, n := range consulview.Nodes(s.WithHosts(s.All(""))) {
 			status, hasAgent := consulnode.CheckStatus(s.Snapshot, n.Node, consulnode.Serf)
-			if !hasAgent || wan { // only Consul's servers join the WAN pool
+			if !hasAgent {
 				continue
 			}
 			m := member{

@@ -31,7 +31,7 @@ func (s *CatalogService) UnmarshalJSON(data []byte) error {
 	}
 	fields := map[string]json.RawMessage{}
 	for key, value := range given {
-		switch strings.ToLower(key) {
+		switch strings.ToLower(strings.ReplaceAll(key, "_", "")) {
 		case "createindex", "modifyindex", "contenthash", "datacenter":
 		case "service":
 			fields["Name"] = value

@@ -5,6 +5,8 @@
 //     queries (blocking.go).
 //   - /v1/agent registers services with this host's registrar and saves the registrations on disk
 //     (agent.go, registrations.go).
+//   - /v1/session stores sessions (session.go, session_create.go). The cluster's leader frees the
+//     keys of those that end; see package consulstate.
 //   - /v1/kv reads and writes the store's keys that do not begin with a slash (kv.go,
 //     kv_read.go).
 //   - /v1/txn, and PUT on /v1/kv, read a snapshot (kv_snapshot.go), apply Consul's rules to it in

@@ -207,13 +207,13 @@ func appendLower(dst, name []byte) []byte {
 
 // dottedName converts a lower-case wire name to the dotted form that package answer expects. Bytes
 // that cannot occur in a valid name become '?', so that a dot inside a label is not mistaken for a
-// separator.
+// separator. The bytes '+', ':' and '=' are kept because they are common in tags.
 func dottedName(name []byte) string {
 	buf := make([]byte, 0, maxName)
 	for i := 0; name[i] != 0; {
 		n := int(name[i])
 		for _, c := range name[i+1 : i+1+n] {
-			if !('a' <= c && c <= 'z' || '0' <= c && c <= '9' || c == '-' || c == '_') {
+			if !('a' <= c && c <= 'z' || '0' <= c && c <= '9' || c == '-' || c == '_' || c == '+' || c == ':' || c == '=') {
 				c = '?'
 			}
 			buf = append(buf, c)

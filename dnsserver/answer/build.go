@@ -16,8 +16,8 @@ import (
 // A Question is a DNS question of class IN.
 type Question struct {
 	// Name is absolute and in lower case. It is inside the zone, or [IsStored] reports true for it.
-	// The caller replaces label bytes other than letters, digits, '-' and '_' with a placeholder
-	// such as '?'. A name with a placeholder never exists.
+	// The caller replaces label bytes other than letters, digits and "-_+:=" with the placeholder
+	// '?'. A name with a placeholder never exists.
 	Name string
 	Type uint16
 	// Seed selects one of several host names when only one CNAME can be returned.
@@ -103,8 +103,13 @@ func (b *builder) build(name string) {
 	}
 	chain := len(b.a.Chain)
 	b.fromRegistry(name)
-	if len(b.a.Records) == 0 && len(b.a.Chain) == chain && cutOf(strings.TrimSuffix(name, b.z.suffix)) == "" {
-		b.answerStoredInZone(b.z.origin, name)
+	unanswered := func() bool { return len(b.a.Records) == 0 && len(b.a.Chain) == chain }
+	cut, stored := cutOf(strings.TrimSuffix(name, b.z.suffix)), false
+	if unanswered() && cut == "" {
+		stored = b.answerStoredInZone(b.z.origin, name)
+	}
+	if unanswered() && !stored && (cut == "" || cut == "dc") && name != b.z.origin {
+		b.answerShortForm(name)
 	}
 }
 
@@ -168,9 +173,12 @@ func (b *builder) answerApex() {
 // answerService answers a service's name or a name below it.
 func (b *builder) answerService(name string, p parsedName) {
 	var v *catalog.ServiceView
-	if p.alias != "" {
+	switch {
+	case p.alias != "":
 		v = b.lookupAlias(p.alias)
-	} else {
+	case p.consul:
+		v = b.lookupService(p.ns, storedLabel(p.svc))
+	default:
 		v = b.lookupService(p.ns, p.svc)
 	}
 	if v == nil {
@@ -187,19 +195,28 @@ func (b *builder) answerService(name string, p parsedName) {
 		b.a.Rcode = dns.RcodeNameError
 		return
 	}
+	p = withoutUnusedUDP(v, p)
 	if v = b.failover(v, p); v == nil {
 		b.a.Rcode = dns.RcodeServerFailure
 		return
 	}
 	b.noteRetained(v)
-	chosen, found := selectInstances(v.Instances, p)
+	all := v.Instances
+	if p.consul {
+		all = b.consulInstances(v)
+	}
+	chosen, found := selectInstances(all, p)
 	serving := slices.ContainsFunc(chosen, func(i *catalog.InstanceView) bool { return i.Serving })
 	external := v.Policy.ExternalName != "" && len(p.filters) == 0
 	switch {
+	case !found && hasTagBelow(all, p):
+		b.answerANY(name)
 	case !found:
 		b.a.Rcode = dns.RcodeNameError
 	case !serving && !(external && p.kind == service) && v.Policy.EmptyAnswer == discovery.EmptyAnswerNXDomain && (p.kind == service || p.kind == port):
 		b.a.Rcode = dns.RcodeNameError
+	case p.consul:
+		b.addressesForANY(name, func() { b.addInstances(name, p, v, chosen) })
 	case b.answerANY(name):
 	default:
 		b.addRecords(name, p, v, chosen)

@@ -12,7 +12,9 @@
 //	I.S.ns.svc.Z                 A AAAA TXT  one instance; TXT holds its metadata
 //	N.node.Z                     A AAAA      a host's own address, or else its instances'
 //	alias.Z                      as S        the service that has this alias
-//	S.service.Z T.S.service.Z    as S        Consul's forms, including _S._T.service.Z
+//	S.service.Z T.S.service.Z    as S        Consul's forms, which include instances without a port
+//	_S._T.service.Z _S._T.Z      as S        Consul's SRV forms; _tcp selects all instances
+//	HEX.addr.Z                   A AAAA      the address that HEX encodes
 //	_services._dns-sd._udp.D     PTR         DNS-SD in domain D, which is Z or a service's name
 //	_port._proto.D               PTR         instances with that port; the targets have SRV and TXT
 //	X.D.dc.Z                     as X        any name above, in data centre D only
@@ -23,6 +25,9 @@
 //	in-addr.arpa, ip6.arpa       PTR         the instances at an address
 //
 // The prefixes of S can be combined: _http._tcp.v2.tag.eu-1.zone.web.svc.Z.
+//
+// In Consul's forms, T and N may contain dots, and ANY returns addresses. _S._T.Z and HEX.addr.Z
+// apply only if no alias, DNS-SD answer or stored record has the name.
 //
 // Names such as svc.Z, ns.svc.Z, _proto.S.ns.svc.Z and dns.Z are empty non-terminals. They get
 // NODATA, because NXDOMAIN would deny the names below them (RFC 8020). A service without healthy
@@ -73,6 +78,6 @@
 // # Unsupported names
 //
 // The caller must not pass a name that is neither in the zone (see [Zone.Contains]) nor stored.
-// Labels that are not LDH match nothing. Prepared queries and names that encode addresses are not
-// supported, and get NXDOMAIN like any unknown name.
+// Labels with a placeholder match nothing. Consul's names for prepared queries, the service mesh,
+// namespaces and partitions are not supported, and get NXDOMAIN like any unknown name.
 package answer

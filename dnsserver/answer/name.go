@@ -43,6 +43,8 @@ type parsedName struct {
 	// single is set if the name has only one label for the service and no namespace label. The
 	// label stored in svc may then be the name of a namespace instead of a service.
 	single bool
+	// consul is set for a service's name in one of Consul's forms, and udp for the form _web._udp.
+	consul, udp bool
 }
 
 // A filter selects instances by tag or locality zone.
@@ -87,10 +89,7 @@ func (z *Zone) parseName(name string) parsedName {
 	last := len(labels) - 1
 	switch labels[last] {
 	case "node":
-		if last == 1 {
-			return parsedName{kind: node, id: labels[0]}
-		}
-		return parsedName{}
+		return parsedName{kind: node, id: storedLabel(strings.Join(labels[:last], "."))}
 	case "dns", "dns-version":
 		return parsedName{}
 	case "svc":
@@ -166,26 +165,7 @@ func parseSvcName(labels []string) parsedName {
 	return p
 }
 
-// parseConsulName parses the labels that precede "service.Z" in a name, where Z is the zone. It
-// accepts Consul's forms: web, v2.web and _web._v2.
-func parseConsulName(labels []string) parsedName {
-	p := parsedName{kind: service, ns: discovery.DefaultNamespace, svc: labels[len(labels)-1]}
-	switch {
-	case labels[0][0] == '_':
-		p, rest := parsePrefix(labels)
-		if len(rest) > 0 {
-			return parsedName{}
-		}
-		return parseRFC2782(p)
-	case len(labels) == 2:
-		p.filters = []filter{{"tag", labels[0]}}
-	case len(labels) > 2:
-		return parsedName{}
-	}
-	return p
-}
-
-// parseRFC2782 parses Consul's SRV names: _web._tcp selects the service web, and _web._v2 selects
+// parseRFC2782 parses SRV names below svc: _web._tcp selects the service web, and _web._v2 selects
 // the instances of web that have the tag v2.
 func parseRFC2782(p parsedName) parsedName {
 	switch {

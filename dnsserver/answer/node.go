@@ -31,14 +31,17 @@ func (b *builder) answerNode(name, id string) {
 		}
 		ips = addrsOf(views)
 	}
-	if b.answerANY(name) {
-		return
-	}
-	if ip, err := netip.ParseAddr(host.Addr); err == nil {
+	b.addressesForANY(name, func() { b.addNodeAddresses(name, host.Addr, ips) })
+}
+
+// addNodeAddresses adds the host's own address, or the fallback addresses if own is empty.
+func (b *builder) addNodeAddresses(name, own string, fallback []netip.Addr) {
+	ips := fallback
+	if ip, err := netip.ParseAddr(own); err == nil {
 		ips = []netip.Addr{ip.Unmap()}
-	} else if known {
+	} else if own != "" {
 		if slices.Contains([]uint16{dns.TypeA, dns.TypeAAAA, dns.TypeCNAME}, b.q.Type) {
-			b.followCNAME(name, host.Addr, b.z.cfg.TTL)
+			b.followCNAME(name, own, b.z.cfg.TTL)
 		}
 		return
 	}

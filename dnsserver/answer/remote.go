@@ -150,7 +150,7 @@ func (b *builder) enter(dc string) error {
 // If the choice depends on replicas that are not loaded yet, failover returns nil. The query must
 // then fail instead of returning an empty answer, which resolvers would cache.
 func (b *builder) failover(v *catalog.ServiceView, p parsedName) *catalog.ServiceView {
-	if len(v.Policy.Failover) == 0 || b.named || p.kind == instance || p.kind == portInstance {
+	if len(v.Policy.Failover) == 0 || b.named || p.kind == instance || p.kind == portInstance || servesWithoutPort(v, p) {
 		return v
 	}
 	b.linksKnown()

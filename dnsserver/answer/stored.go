@@ -76,20 +76,27 @@ func (b *builder) answerStored(name string) {
 	}
 }
 
-// answerStoredInZone answers a name inside zone from the stored records, if they have it.
-func (b *builder) answerStoredInZone(zone, name string) {
+// answerStoredInZone answers a name inside zone from the stored records, if they have it. It reports
+// whether the name has stored records of any type.
+func (b *builder) answerStoredInZone(zone, name string) bool {
 	t := b.table()
 	if t == nil {
-		return
+		return false
 	}
 	// A query for the zone apex does not return the records of subdomains. Queries for other names
 	// do.
+	var found []*records.Record
+	exists := true
 	if name == zone {
-		apex, _ := t.Lookup("apex.dns." + zone)
-		b.fromStored(name, append(apex, t.Owned(name)...))
-	} else if found, exists := t.Lookup(name); exists {
+		found, _ = t.Lookup("apex.dns." + zone)
+		found = append(found, t.Owned(name)...)
+	} else {
+		found, exists = t.Lookup(name)
+	}
+	if exists {
 		b.fromStored(name, found)
 	}
+	return len(found) > 0
 }
 
 func hasAddr(r *records.Record) bool { return r.Addr().IsValid() }
@@ -147,9 +154,11 @@ func (b *builder) fromStored(name string, found []*records.Record) {
 	if b.answerANY(name) {
 		return
 	}
-	// A record that has a host name and no Type yields a CNAME only in A, AAAA and CNAME queries.
-	// In SRV, MX and PTR queries, the host name is the target of the returned record instead.
-	wantsHost := slices.Contains([]uint16{dns.TypeA, dns.TypeAAAA, dns.TypeCNAME}, b.q.Type) && !slices.ContainsFunc(found, hasAddr) && !IsReverse(name)
+	// A record that has a host name and no Type yields a CNAME in A, AAAA and CNAME queries, and in
+	// TXT queries unless the name has text or records with a Type. In SRV, MX and PTR queries, the
+	// host name is the target of the returned record instead.
+	lacksText := b.q.Type == dns.TypeTXT && !slices.ContainsFunc(found, func(r *records.Record) bool { return r.Text != "" || r.Type != "" })
+	wantsHost := (lacksText || slices.Contains([]uint16{dns.TypeA, dns.TypeAAAA, dns.TypeCNAME}, b.q.Type)) && !slices.ContainsFunc(found, hasAddr) && !IsReverse(name)
 	for _, r := range found {
 		if servesType(r, "CNAME") && !hasAddr(r) && (r.Type != "" || wantsHost && !r.Mail) {
 			b.followCNAME(name, r.Host, cmp.Or(r.TTL, b.z.cfg.TTL))

@@ -132,13 +132,13 @@ func (b *builder) filtered() bool {
 // mayBeHidden reports whether a name for which no service was found could still exist, as an alias
 // or a namespace that the catalog's user may not read. Replicas are never filtered.
 func (b *builder) mayBeHidden(p parsedName) bool {
-	possible := p.alias != "" && !strings.Contains(p.alias, "?") || p.single && isLabel(p.svc) && !b.hasNamespace(p.svc)
+	possible := p.alias != "" && !strings.ContainsAny(p.alias, "?+:=") || p.single && isLabel(p.svc) && !b.hasNamespace(p.svc)
 	return possible && b.dc == "" && b.filtered()
 }
 
 // isLabel reports whether s, which is in lower case, can name a namespace, a service or a node.
 func isLabel(s string) bool {
-	return s != "" && len(s) <= discovery.MaxLabel && s[0] != '-' && s[len(s)-1] != '-' && !strings.ContainsAny(s, "?_")
+	return s != "" && len(s) <= discovery.MaxLabel && s[0] != '-' && s[len(s)-1] != '-' && !strings.ContainsAny(s, "?_+:=.")
 }
 
 // offering returns the services from which to answer a question about a port kind in the whole

@@ -57,12 +57,14 @@ func (m *mirror) Begin(reset bool) {
 func (m *mirror) Apply(ev sdk.Event) {
 	m.changed = true
 	m.next.remove(ev.KV.Key)
-	if ev.Type == sdk.Delete || !IsRecord(ev.KV.Key) {
+	if ev.Type == sdk.Delete {
 		return
 	}
 	r, err := Decode(ev.KV.Key, ev.KV.Value)
 	if err != nil {
-		m.log.Warn("ignoring an invalid DNS record", "key", ev.KV.Key, "error", err)
+		if IsRecord(ev.KV.Key) {
+			m.log.Warn("ignoring an invalid DNS record", "key", ev.KV.Key, "error", err)
+		}
 		return
 	}
 	r.CreateRevision = ev.KV.CreateRevision

@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/musterhq/muster/discovery"
 )
 
 // Prefix is the key prefix of all records.
@@ -46,13 +48,17 @@ type Record struct {
 	CreateRevision int64 `json:"-"`
 }
 
-// IsRecord reports whether a key below Prefix holds a DNS record. The other keys there hold
-// SkyDNS's settings or mark v2 directories.
+// IsRecord reports whether a key below Prefix is meant to hold a DNS record. The other keys there
+// hold SkyDNS's settings or mark v2 directories. As in CoreDNS, a key that ends in a slash still
+// holds a record if [Decode] accepts its value.
 func IsRecord(key string) bool { return key != Prefix+"config" && !strings.HasSuffix(key, "/") }
 
 // Decode parses and validates a stored record.
 func Decode(key string, value []byte) (*Record, error) {
 	r := &Record{Key: key}
+	if key == Prefix+"config" {
+		return nil, errors.New("the key is reserved for SkyDNS's settings")
+	}
 	if len(value) > maxValue || json.Unmarshal(value, r) != nil {
 		return nil, errors.New(`the value is not JSON such as {"host": "10.0.0.5", "port": 80}`)
 	}
@@ -61,7 +67,7 @@ func Decode(key string, value []byte) (*Record, error) {
 	}
 	switch {
 	case r.Owner() != strings.ToLower(r.Owner()):
-		return nil, errors.New("the key has capital letters, but names are looked up in lower case")
+		return nil, errors.New("the key's domain has capital letters, but names are looked up in lower case")
 	case r.Host == "" && r.Text == "":
 		return nil, errors.New("the JSON value has neither a host field nor a text field")
 	case len(r.Text) > maxText:
@@ -87,11 +93,42 @@ func (r *Record) Addr() netip.Addr {
 // Owner returns the absolute name that the record belongs to. The name is derived from the key. If
 // TargetStrip is set, the key's last segment is left out. At most one segment is left out, so that
 // users cannot create records for names outside the key prefixes that they may write.
+//
+// Below a domain of two labels, a key's segments are free text, as in CoreDNS. A segment that is
+// not valid in a DNS name is replaced with a label derived from it.
 func (r *Record) Owner() string {
+	name, _ := r.owner()
+	return name
+}
+
+// owner is like Owner, and also reports whether the key spells the name exactly.
+func (r *Record) owner() (name string, exact bool) {
 	labels := strings.Split(strings.TrimPrefix(r.Key, Prefix), "/")
-	labels = labels[:max(1, len(labels)-min(1, int(r.TargetStrip)))]
+	if r.TargetStrip > 0 || labels[len(labels)-1] == "" {
+		labels = labels[:max(1, len(labels)-1)]
+	}
+	exact = true
+	for i := 2; i < len(labels); i++ {
+		if label := labelOf(labels[i], i == len(labels)-1); label != labels[i] {
+			labels[i], exact = label, false
+		}
+	}
 	slices.Reverse(labels)
-	return strings.Join(labels, ".") + "."
+	return strings.Join(labels, ".") + ".", exact
+}
+
+// labelOf returns the part of a DNS name that stands for a key's segment. Only the last segment is
+// simply converted to lower case. Elsewhere, that would place the record below another key's name.
+func labelOf(segment string, last bool) string {
+	name, err := canonicalName(segment + ".")
+	if name = strings.TrimSuffix(name, "."); err == nil && (last || name == segment) {
+		return name
+	}
+	if segment == "*" {
+		return segment // for Decode to reject
+	}
+	// The slash makes Label add a hash in every case.
+	return discovery.Label(segment + "/")
 }
 
 // Zone returns ZONE if the record is a name server, stored at or below ns.dns.ZONE, or else "".

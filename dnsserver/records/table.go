@@ -13,7 +13,7 @@ const maxLookup = 2000
 // A Table is an immutable snapshot of all records. Callers must not modify its records.
 type Table struct {
 	byKey   *btree.Map[string, *Record]
-	byOwner *btree.Map[string, *Record] // keyed by owner name, a space and the record's key
+	byOwner *btree.Map[string, *Record] // keyed by ownerKey
 	byZone  *btree.Map[string, *Record] // name servers, keyed by zone, a space and the record's key
 }
 
@@ -21,9 +21,19 @@ func newTable() *Table {
 	return &Table{new(btree.Map[string, *Record]), new(btree.Map[string, *Record]), new(btree.Map[string, *Record])}
 }
 
+// ownerKey returns the record's owner name, a separator and its key. The separator is a space if the
+// key spells the name exactly, and a tab otherwise.
+func ownerKey(r *Record) string {
+	name, exact := r.owner()
+	if exact {
+		return name + " " + r.Key
+	}
+	return name + "\t" + r.Key
+}
+
 func (t *Table) add(r *Record) {
 	t.byKey.Set(r.Key, r)
-	t.byOwner.Set(r.Owner()+" "+r.Key, r)
+	t.byOwner.Set(ownerKey(r), r)
 	if zone := r.Zone(); zone != "" && r.Addr().IsValid() {
 		t.byZone.Set(zone+" "+r.Key, r)
 	}
@@ -31,7 +41,7 @@ func (t *Table) add(r *Record) {
 
 func (t *Table) remove(key string) {
 	if r, ok := t.byKey.Delete(key); ok {
-		t.byOwner.Delete(r.Owner() + " " + key)
+		t.byOwner.Delete(ownerKey(r))
 		t.byZone.Delete(r.Zone() + " " + key)
 	}
 }
@@ -50,7 +60,8 @@ func scan(index *btree.Map[string, *Record], prefix string) (found []*Record) {
 // Len returns the number of records.
 func (t *Table) Len() int { return t.byKey.Len() }
 
-// Owned returns the records whose owner is name, which must be absolute and in lower case.
+// Owned returns the records whose owner is name, which must be absolute and in lower case. It
+// omits records whose keys do not spell the name exactly.
 func (t *Table) Owned(name string) []*Record { return scan(t.byOwner, name+" ") }
 
 // NameServers returns the name servers of a zone. A name without name servers is not a zone.
@@ -60,7 +71,8 @@ func (t *Table) NameServers(zone string) []*Record { return scan(t.byZone, zone+
 //
 //   - The records that [Set] stored for the name.
 //   - As in SkyDNS, all records without a Type whose keys are below the name's key. If there are
-//     none, the record at the name's own key is used instead.
+//     none, the record at the name's own key is used instead. If that is missing too, the records
+//     whose owner is the name are used, so that the targets of SRV records resolve.
 //
 // The boolean result can be true for a name without records, if there are names below it.
 func (t *Table) Lookup(name string) (found []*Record, exists bool) {
@@ -69,6 +81,10 @@ func (t *Table) Lookup(name string) (found []*Record, exists bool) {
 	below = slices.DeleteFunc(below, func(r *Record) bool { return r.Type != "" })
 	if r, ok := t.byKey.Get(keyOf(name)); ok && len(below) == 0 {
 		below, exists = []*Record{r}, true
+	}
+	if !exists {
+		below = slices.DeleteFunc(append(t.Owned(name), scan(t.byOwner, name+"\t")...), func(r *Record) bool { return r.Type != "" })
+		exists = len(below) > 0
 	}
 	found = slices.DeleteFunc(t.Owned(name), func(r *Record) bool { return r.Type == "" })
 	return append(found, filterByGroup(below)...), exists

@@ -100,7 +100,7 @@ func dnsListCommand(g *globals) *cobra.Command {
 			}
 			for _, kv := range all.KVs {
 				switch r, err := records.Decode(kv.Key, kv.Value); {
-				case !records.IsRecord(kv.Key):
+				case err != nil && !records.IsRecord(kv.Key):
 				case err != nil:
 					termescape.Fprintf(v.err, "Warning: the record in key %s is invalid and is not served: %v\n", kv.Key, err)
 				case domain == "" || strings.HasSuffix("."+r.Owner(), "."+domain+"."):

@@ -1,0 +1,169 @@
+package answer
+
+import (
+	"encoding/hex"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/miekg/dns"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+)
+
+// parseConsulName parses the labels that precede "service.Z" in a name, where Z is the zone. It
+// accepts Consul's forms: web, TAG.web and _web._TAG. In the second form, the tag may contain dots.
+func parseConsulName(labels []string) parsedName {
+	last := len(labels) - 1
+	p := parsedName{kind: service, consul: true, ns: discovery.DefaultNamespace, svc: labels[last]}
+	switch {
+	case last == 0 && labels[0][0] == '_':
+		return parsedName{kind: branch}
+	case last == 1 && labels[0][0] == '_' && labels[1][0] == '_':
+		if p.svc = labels[0][1:]; labels[1] != "_tcp" {
+			p.filters = []filter{{"tag", labels[1][1:]}}
+		}
+		p.udp = labels[1] == "_udp"
+	case last > 0:
+		p.filters = []filter{{"tag", strings.Join(labels[:last], ".")}}
+	}
+	return p
+}
+
+// answerShortForm answers the names that Consul has directly below the zone or a data centre:
+// _web._TAG and HEX.addr. Aliases, DNS-SD and stored records share that part of the zone, so the
+// caller tries them first. answerShortForm leaves their negative answer in place unless it finds
+// the name.
+func (b *builder) answerShortForm(name string) {
+	labels := strings.Split(strings.TrimSuffix(name, b.z.suffix), ".")
+	n := 1 // the number of labels before the data centre
+	if len(labels) > 1 && (labels[1] == "addr" || strings.HasPrefix(labels[1], "_")) {
+		n = 2
+	}
+	form, dc := labels[:n], labels[n:]
+	isAddr := form[n-1] == "addr"
+	if !isAddr && (n == 1 || !strings.HasPrefix(form[0], "_")) || slices.Contains(form, "") {
+		return
+	}
+	b.scope = scope{snap: b.root, basis: &b.a.Basis}
+	if len(dc) > 2 || len(dc) == 2 && dc[1] != "dc" || len(dc) > 0 && !b.isDC(dc[0]) {
+		return
+	}
+	switch {
+	case n == 1: // an empty non-terminal
+		b.a.Rcode = dns.RcodeSuccess
+		b.answerANY(name)
+	case isAddr:
+		b.answerAddr(name, form[0])
+	default:
+		if len(dc) > 0 {
+			if b.enter(dc[0]) != nil {
+				b.a.Rcode = dns.RcodeServerFailure
+				return
+			}
+			b.named = true
+		}
+		before := b.a.Rcode
+		b.a.Rcode = dns.RcodeSuccess
+		if b.answerService(name, parseConsulName(form)); b.a.Rcode == dns.RcodeNameError {
+			b.a.Rcode = before
+		}
+	}
+}
+
+// answerAddr answers a name whose first label is an IP address in hexadecimal.
+func (b *builder) answerAddr(name, label string) {
+	raw, err := hex.DecodeString(label)
+	ip, ok := netip.AddrFromSlice(raw)
+	if err != nil || !ok {
+		return
+	}
+	b.a.Rcode = dns.RcodeSuccess
+	b.addressesForANY(name, func() {
+		if rr := address(name, b.q.Type, b.z.cfg.TTL, ip); rr != nil {
+			b.a.Records = []dns.RR{rr}
+		}
+	})
+}
+
+// addrName returns the name that answerAddr resolves to ip.
+func (b *builder) addrName(ip netip.Addr) string {
+	return hex.EncodeToString(ip.AsSlice()) + ".addr" + b.z.suffix
+}
+
+// addressesForANY calls add, which adds the records of the question's type. Consul answers ANY with
+// addresses, so for that type it returns the A records or else the AAAA records (RFC 8482 section
+// 4.1).
+func (b *builder) addressesForANY(name string, add func()) {
+	if b.q.Type != dns.TypeANY {
+		add()
+		return
+	}
+	chain := len(b.a.Chain)
+	for _, b.q.Type = range []uint16{dns.TypeA, dns.TypeAAAA} {
+		if add(); len(b.a.Records) > 0 || len(b.a.Chain) > chain {
+			return
+		}
+	}
+	b.q.Type = dns.TypeANY
+	b.answerANY(name)
+}
+
+// consulInstances returns the instances that Consul's names refer to. They include those without a
+// port, for which it returns copies that have one endpoint with port 0.
+func (b *builder) consulInstances(v *catalog.ServiceView) []*catalog.InstanceView {
+	if len(v.Workers) == 0 {
+		return v.Instances
+	}
+	all := slices.Clip(v.Instances)
+	for _, w := range v.Workers {
+		addr := w.Instance.Addr
+		if addr == "" && w.Instance.Node != "" {
+			host, _ := b.lookupHost(w.Instance.Node)
+			b.noteRetainedHost(host)
+			addr = host.Addr
+		}
+		if addr != "" {
+			i := *w
+			i.Instance.Endpoints = []discovery.Endpoint{{Addr: addr}}
+			all = append(all, &i)
+		}
+	}
+	return all
+}
+
+// servesWithoutPort reports whether p refers to a serving instance of v that has no port. Failover
+// policies do not count such instances.
+func servesWithoutPort(v *catalog.ServiceView, p parsedName) bool {
+	return p.consul && slices.ContainsFunc(v.Workers, func(w *catalog.InstanceView) bool { return w.Serving && matchesFilters(w, p) })
+}
+
+// hasTagBelow reports whether p's tag is the end of a longer tag with dots. The name then has to
+// exist, because resolvers may ask for 3.web.service before they ask for 1.2.3.web.service.
+func hasTagBelow(instances []*catalog.InstanceView, p parsedName) bool {
+	if !p.consul || len(p.filters) == 0 {
+		return false
+	}
+	below := func(tag string) bool { return strings.HasSuffix(strings.ToLower(tag), "."+p.filters[0].value) }
+	return slices.ContainsFunc(instances, func(i *catalog.InstanceView) bool { return slices.ContainsFunc(i.Instance.Tags, below) })
+}
+
+// withoutUnusedUDP drops the filter of _web._udp if no instance of v has the tag udp. Consul reads
+// that label as a tag, but it is also the protocol that RFC 2782 clients send.
+func withoutUnusedUDP(v *catalog.ServiceView, p parsedName) parsedName {
+	if p.udp && !slices.ContainsFunc(v.WithWorkers(), func(i *catalog.InstanceView) bool { return matchesFilters(i, p) }) {
+		p.filters = nil
+	}
+	return p
+}
+
+// storedLabel returns the label under which the registry stores a service or node that Consul
+// clients know by the given name. A name with a placeholder is returned unchanged, and so matches
+// nothing.
+func storedLabel(name string) string {
+	if strings.Contains(name, "?") {
+		return name
+	}
+	return discovery.Label(name)
+}

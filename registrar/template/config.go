@@ -29,6 +29,9 @@ type File struct {
 	Perms string `yaml:"perms"`
 	User  string `yaml:"user"`
 	Group string `yaml:"group"`
+	// InPlace overwrites an existing file instead of replacing it atomically. Use it for a file that
+	// is bind-mounted into a container, which would otherwise keep seeing the old file.
+	InPlace bool `yaml:"in_place"`
 	// Check is a command that must succeed before the output replaces Dest. {{.Path}} in its
 	// arguments is replaced with the path of the temporary file that holds the output.
 	Check Command `yaml:"check"`

@@ -18,6 +18,9 @@
 //   - An unusable replica of another data centre, or a key that the agent may no longer read, does
 //     not block the rest of the file. The template sees the last known result, and the status
 //     reports this (remote.go).
+//   - A file is overwritten only if it cannot be replaced, if replacing it would lock out its reader,
+//     or on request (inplace.go). It keeps its owner and group, or the loss is reported
+//     (ownership.go).
 //   - Each installed file is followed by a successful reload. A failed reload is retried, even
 //     after a restart.
 //

@@ -18,16 +18,16 @@ import (
 	"strings"
 	"text/template"
 
-	"go.yaml.in/yaml/v4"
-
-	"github.com/musterhq/muster/internal/yamlfile"
+	"golang.org/x/text/cases"
+	"golang.org/x/text/language"
 )
 
 // helpers returns the template functions that do not read from the cluster. Their names and
 // argument order follow consul-template: the piped value comes last.
 func helpers() template.FuncMap {
 	return template.FuncMap{
-		"byTag": byTag, "byKey": byKey, "explode": explode, "loop": loop, "indent": indent,
+		"byTag": byTag, "byKey": byKey, "byMeta": byMeta, "byPort": byPort, "explode": explode, "explodeMap": explodeMap,
+		"mergeMap": merger(false), "mergeMapWithOverride": merger(true), "splitToMap": splitToMap, "loop": loop, "indent": indent,
 		"in":             in,
 		"contains":       func(item, list any) bool { return in(list, item) },
 		"containsAll":    func(items, list any) bool { return !anyItem(items, func(i any) bool { return !in(list, i) }) },
@@ -38,7 +38,7 @@ func helpers() template.FuncMap {
 		"env": os.Getenv, "envOrDefault": envOrDefault, "mustEnv": mustEnv,
 
 		"toLower": strings.ToLower, "toUpper": strings.ToUpper, "trimSpace": strings.TrimSpace, "split": split,
-		"toTitle":    strings.Title, //nolint:staticcheck // its word boundaries are the ones that existing templates expect
+		"toTitle":    func(s string) string { return cases.Title(language.Und, cases.NoLower).String(s) },
 		"join":       func(sep string, items []string) string { return strings.Join(items, sep) },
 		"trim":       func(cutset, s string) string { return strings.Trim(s, cutset) },
 		"trimPrefix": func(prefix, s string) string { return strings.TrimPrefix(s, prefix) },
@@ -51,39 +51,23 @@ func helpers() template.FuncMap {
 		"parseInt":   hideInput("a 64-bit integer", func(s string) (int64, error) { return strconv.ParseInt(cmp.Or(s, "0"), 10, 64) }),
 		"parseUint":  hideInput("an unsigned 64-bit integer", func(s string) (uint64, error) { return strconv.ParseUint(cmp.Or(s, "0"), 10, 64) }),
 		"parseFloat": hideInput("a number", func(s string) (float64, error) { return strconv.ParseFloat(cmp.Or(s, "0"), 64) }),
-		"parseJSON":  hideInput("valid JSON", parser(json.Unmarshal)), "parseYAML": hideInput("valid YAML", parser(yamlfile.Unmarshal)),
+		"parseJSON":  hideInput("valid JSON", parser(json.Unmarshal)), "parseYAML": hideInput("valid YAML", parser(unmarshalYAML)),
 
 		"toJSON":       func(v any) (string, error) { return text(json.Marshal(v)) },
 		"toJSONPretty": func(v any) (string, error) { return text(json.MarshalIndent(v, "", "  ")) },
-		"toYAML":       toYAML,
+		"toYAML":       toYAML, "toUnescapedJSON": unescapedJSON(""), "toUnescapedJSONPretty": unescapedJSON("  "),
 
 		"base64Encode":    func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) },
 		"base64URLEncode": func(s string) string { return base64.URLEncoding.EncodeToString([]byte(s)) },
 		"base64Decode":    func(s string) (string, error) { return text(base64.StdEncoding.DecodeString(s)) },
 		"base64URLDecode": func(s string) (string, error) { return text(base64.URLEncoding.DecodeString(s)) },
 		"sha256Hex":       func(s string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(s))) },
+		"hmacSHA256Hex":   hmacSHA256Hex,
 		"md5sum":          func(s string) string { return fmt.Sprintf("%x", md5.Sum([]byte(s))) },
 
 		"add": arithmetic('+'), "subtract": arithmetic('-'), "multiply": arithmetic('*'), "divide": arithmetic('/'),
 		"modulo": arithmetic('%'), "minimum": arithmetic('<'), "maximum": arithmetic('>'),
 	}
-}
-
-func text(b []byte, err error) (string, error) { return string(b), err }
-
-func parser(unmarshal func([]byte, any) error) func(string) (any, error) {
-	return func(s string) (v any, err error) {
-		err = unmarshal([]byte(cmp.Or(s, "{}")), &v)
-		return v, err
-	}
-}
-
-func toYAML(v any) (string, error) {
-	var b strings.Builder
-	e := yaml.NewEncoder(&b)
-	e.SetIndent(2)
-	err := errors.Join(e.Encode(v), e.Close())
-	return strings.TrimSpace(b.String()), err
 }
 
 func envOrDefault(name, fallback string) string {
@@ -162,63 +146,6 @@ func in(list, item any) bool {
 	})
 }
 
-func byTag(list any) (map[string][]any, error) {
-	groups := map[string][]any{}
-	add := func(item any, tags []string) {
-		for _, tag := range tags {
-			groups[tag] = append(groups[tag], item)
-		}
-	}
-	switch list := list.(type) {
-	case []instance:
-		for _, i := range list {
-			add(i, i.Tags)
-		}
-	case []summary:
-		for _, s := range list {
-			add(s, s.Tags)
-		}
-	default:
-		return nil, errors.New("expected the result of the 'service' or 'services' function")
-	}
-	return groups, nil
-}
-
-// byKey groups pairs by the first segment of their keys.
-func byKey(pairs []pair) map[string]map[string]pair {
-	groups := map[string]map[string]pair{}
-	for _, p := range pairs {
-		if folder, rest, ok := strings.Cut(p.Key, "/"); ok {
-			if groups[folder] == nil {
-				groups[folder] = map[string]pair{}
-			}
-			p.Key = rest
-			groups[folder][rest] = p
-		}
-	}
-	return groups
-}
-
-// explode converts key-value pairs, sorted by key, to nested maps with one level for each path
-// segment of the keys.
-func explode(pairs []pair) (map[string]any, error) {
-	root := map[string]any{}
-	for _, p := range pairs {
-		at, parts := root, strings.Split(p.Key, "/")
-		for _, part := range parts[:len(parts)-1] {
-			if at[part] == nil {
-				at[part] = map[string]any{}
-			}
-			var ok bool
-			if at, ok = at[part].(map[string]any); !ok {
-				return nil, fmt.Errorf("%q in %q is both a key and a prefix of other keys", part, p.Path)
-			}
-		}
-		at[parts[len(parts)-1]] = p.Value
-	}
-	return root, nil
-}
-
 const maxLoop = 1 << 20
 
 // loop returns consecutive integers. Its arguments are (end) or (start, end). The result begins at
@@ -230,8 +157,8 @@ func loop(args ...any) ([]int64, error) {
 	if len(args) != 2 {
 		return nil, errors.New("expected one argument (end) or two arguments (start and end)")
 	}
-	from, badFrom := strconv.ParseInt(fmt.Sprint(args[0]), 10, 32)
-	to, badTo := strconv.ParseInt(fmt.Sprint(args[1]), 10, 32)
+	from, badFrom := strconv.ParseInt(cmp.Or(fmt.Sprint(args[0]), "0"), 10, 32)
+	to, badTo := strconv.ParseInt(cmp.Or(fmt.Sprint(args[1]), "0"), 10, 32)
 	if badFrom != nil || badTo != nil || to-from > maxLoop {
 		return nil, fmt.Errorf("start and end must be integers that differ by at most %d", maxLoop)
 	}

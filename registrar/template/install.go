@@ -9,8 +9,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/musterhq/muster/discovery/probe"
@@ -19,58 +19,91 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// install atomically replaces the destination file with data. It does nothing if the file already
-// has that content and the configured mode and owner. It calls beforeRename after the new content
-// has passed the configured check.
-func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, beforeRename func()) (changed bool, err error) {
-	mode, uid, gid := cmp.Or(j.mode, 0o644), j.uid, j.gid
-	switch info, err := os.Lstat(j.Dest); {
+// install makes data the content of the destination file. It does nothing if the file already has
+// that content and the configured mode and owner. It calls beforeChange after the new content has
+// passed the configured check.
+//
+// The file is replaced atomically, unless that is impossible, would lock out the file's reader, or
+// is disabled by File.InPlace. It is then overwritten.
+func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, beforeChange func()) (changed bool, err error) {
+	old, err := os.Lstat(j.Dest)
+	switch {
 	case errors.Is(err, fs.ErrNotExist):
+		old = nil
 	case err != nil:
 		return false, err
-	case !info.Mode().IsRegular():
+	case !old.Mode().IsRegular():
 		return false, fmt.Errorf("%s is not a regular file: if it is a link, set dest to its target", j.Dest)
-	default:
-		oldUID, oldGID := owner(info)
-		mode = cmp.Or(j.mode, info.Mode().Perm())
-		if mode == info.Mode().Perm() && ownedBy(info, uid, gid) && info.Size() == int64(len(data)) {
-			if old, err := os.ReadFile(j.Dest); err == nil && bytes.Equal(old, data) {
-				return false, nil
-			}
-		}
-		if uid < 0 && os.Geteuid() == 0 { // only root may change a file's owner
-			uid = oldUID
-		}
-		if gid < 0 && mayUseGroup(oldGID) {
-			gid = oldGID
+	case (j.mode == 0 || j.mode == old.Mode().Perm()) && ownedBy(old, j.uid, j.gid) && old.Size() == int64(len(data)):
+		if content, err := os.ReadFile(j.Dest); err == nil && bytes.Equal(content, data) {
+			return false, nil
 		}
 	}
-	// The temporary file is hidden and has a different extension, so a directive such as "include
-	// conf.d/*.conf" never matches it.
-	temp := filepath.Join(filepath.Dir(j.Dest), "."+filepath.Base(j.Dest)+".muster-new")
 	var checkErr error
-	err = atomicfile.WriteFile(j.Dest, atomicfile.Options{
-		Temp: temp,
-		SetOwner: func(f atomicfile.OSFile) error {
-			if err := setOwner(f, uid, gid); err != nil {
-				return err
-			}
-			return f.Chmod(mode) // set here, because Options.Mode cannot be 0
-		},
-		BeforeRename: func() error {
-			if checkErr = j.Check.run(ctx, j.Timeout, temp, redactor{j.parsed, read, data}); checkErr == nil {
-				beforeRename()
-			}
-			return checkErr
-		},
-	}, data)
+	approved := false
+	approve := func(path string) error {
+		if checkErr = j.Check.run(ctx, j.Timeout, path, redactor{j.parsed, read, data}); checkErr == nil {
+			approved = true
+			beforeChange()
+		}
+		return checkErr
+	}
+	inPlace := j.InPlace && old != nil
+	if !inPlace {
+		err = j.replace(old, data, approve)
+		inPlace = checkErr == nil && old != nil && (errors.Is(err, errLocksOut) || errors.Is(err, syscall.EBUSY) || readOnly(err) && writable(j.Dest, old))
+	}
+	if inPlace {
+		if err = nil; !approved {
+			err = j.withCandidate(data, approve)
+		}
+		if err == nil {
+			err = j.overwrite(old, data)
+		}
+	}
 	switch {
 	case checkErr != nil:
 		return false, fmt.Errorf("the output failed its check and was not installed: %w", checkErr)
+	case errors.Is(err, syscall.EROFS):
+		return false, fmt.Errorf("cannot write the file: %w: under systemd, add its directory to ReadWritePaths= in the agent's unit", err)
 	case err != nil:
 		return false, fmt.Errorf("cannot write the file: %w", err)
 	}
 	return true, nil
+}
+
+// tempPath returns the path of the temporary file. It is hidden and has a different extension, so a
+// directive such as "include conf.d/*.conf" never matches it.
+func (j *job) tempPath() string {
+	return filepath.Join(filepath.Dir(j.Dest), "."+filepath.Base(j.Dest)+".muster-new")
+}
+
+// errLocksOut means that the destination must be overwritten, because a new file would have an owner
+// or group that locks out its reader.
+var errLocksOut = errors.New("a new file cannot have the owner and group of the old one")
+
+// replace renames a new file over the destination, which old describes if it exists. It first calls
+// approve with the new file's path.
+func (j *job) replace(old fs.FileInfo, data []byte, approve func(path string) error) error {
+	setAttributes := func(f atomicfile.OSFile) error {
+		if err := setOwner(f, j.uid, j.gid); err != nil {
+			return err
+		}
+		if old == nil {
+			return f.Chmod(cmp.Or(j.mode, 0o644))
+		}
+		// Only root may change the owner, but a member of the group may change the group. The
+		// caller reports what could not be kept.
+		mode, want := cmp.Or(j.mode, old.Mode().Perm()), j.wantedOwner(idsOf(old))
+		_, _ = setOwner(f, -1, want.GID), setOwner(f, want.UID, -1)
+		if info, err := f.Stat(); err == nil && mode == old.Mode().Perm() && want == idsOf(old) &&
+			(ownerChange{want, idsOf(info)}).locksOut(mode) && writable(j.Dest, old) {
+			return errLocksOut
+		}
+		return f.Chmod(mode) // set here, because Options.Mode cannot be 0
+	}
+	temp := j.tempPath()
+	return atomicfile.WriteFile(j.Dest, atomicfile.Options{Temp: temp, SetOwner: setAttributes, BeforeRename: func() error { return approve(temp) }}, data)
 }
 
 // setOwner changes the owner only if it differs, because a sandbox may forbid the call.
@@ -79,17 +112,15 @@ func setOwner(f atomicfile.OSFile, uid, gid int) error {
 	if err != nil || ownedBy(info, uid, gid) {
 		return err
 	}
-	return f.Chown(uid, gid)
+	if err := f.Chown(uid, gid); err != nil {
+		return fmt.Errorf("%w: only root may set the user, and only root or a member of the group may set the group", err)
+	}
+	return nil
 }
 
 func ownedBy(info fs.FileInfo, uid, gid int) bool {
 	hasUID, hasGID := owner(info)
 	return (uid < 0 || uid == hasUID) && (gid < 0 || gid == hasGID)
-}
-
-func mayUseGroup(gid int) bool {
-	groups, _ := os.Getgroups()
-	return os.Geteuid() == 0 || slices.Contains(groups, gid)
 }
 
 // run runs the command, if there is one, for the file at path. If the command fails, the error

@@ -4,16 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 
 	"github.com/musterhq/muster/sdk"
 )
 
-// A span is one key or, if prefix is set, all keys that begin with it.
+// A span is one key. If prefix is set, it is all keys that begin with that key, and if end is set,
+// all keys from that key up to end.
 type span struct {
 	key    string
+	end    string
 	prefix bool
 }
 
@@ -54,8 +55,11 @@ var errReadAgain = errors.New("keys must be read again")
 
 func (k *keys) get(ctx context.Context, s span) ([]sdk.KV, error) {
 	at := func(rev int64) []sdk.Option {
-		if s.prefix {
+		switch {
+		case s.prefix:
 			return []sdk.Option{sdk.WithRev(rev), sdk.WithPrefix()}
+		case s.end != "":
+			return []sdk.Option{sdk.WithRev(rev), sdk.WithRange(s.end)}
 		}
 		return []sdk.Option{sdk.WithRev(rev)}
 	}
@@ -87,9 +91,6 @@ func (k *keys) get(ctx context.Context, s span) ([]sdk.KV, error) {
 }
 
 func (p *pass) get(s span) ([]sdk.KV, error) {
-	if s.key == "" {
-		return nil, errors.New("the key is empty")
-	}
 	if kvs, ok := p.keys[s]; ok {
 		return kvs, nil
 	}
@@ -110,56 +111,4 @@ func (p *pass) get(s span) ([]sdk.KV, error) {
 	}
 	p.keys[s] = kvs
 	return kvs, nil
-}
-
-func (p *pass) key(key string) (string, error) {
-	kvs, err := p.get(span{key: key})
-	if err != nil {
-		return "", err
-	}
-	if len(kvs) == 0 {
-		return "", unknownError(fmt.Sprintf("key %q does not exist: create it, or use keyOrDefault", key))
-	}
-	return string(kvs[0].Value), nil
-}
-
-func (p *pass) keyExists(key string) (bool, error) {
-	kvs, err := p.get(span{key: key})
-	return len(kvs) > 0, err
-}
-
-func (p *pass) keyOrDefault(key, fallback string) (string, error) {
-	kvs, err := p.get(span{key: key})
-	if len(kvs) == 0 || len(kvs[0].Value) == 0 {
-		return fallback, err
-	}
-	return string(kvs[0].Value), nil
-}
-
-// A pair is an item of the template functions "ls" and "tree". Key is relative to the listed
-// prefix.
-type pair struct {
-	Path, Key, Value         string
-	CreateIndex, ModifyIndex int64
-}
-
-// lister returns the template function "ls", or "tree" if the parameter "deep" is true. If "safe"
-// is true, an empty listing postpones the rendering until a key exists.
-func (p *pass) lister(deep, safe bool) func(string) ([]pair, error) {
-	return func(folder string) ([]pair, error) {
-		if folder != "" {
-			folder = strings.TrimSuffix(folder, "/") + "/"
-		}
-		kvs, err := p.get(span{key: folder, prefix: true})
-		pairs := []pair{}
-		for _, kv := range kvs {
-			if name := kv.Key[len(folder):]; !strings.HasSuffix(kv.Key, "/") && (deep || !strings.Contains(name, "/")) {
-				pairs = append(pairs, pair{kv.Key, name, string(kv.Value), kv.CreateRevision, kv.ModRevision})
-			}
-		}
-		if err == nil && safe && len(pairs) == 0 {
-			err = unknownError(fmt.Sprintf("there are no keys below %q", folder))
-		}
-		return pairs, err
-	}
 }

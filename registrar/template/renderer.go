@@ -37,7 +37,7 @@ type Status struct {
 	//   - "stale": the file is updated, but some of its input may be outdated.
 	//   - "kept": the file still lists instances that have expired or are failing.
 	//   - "waiting": some input of the template is not known yet.
-	//   - "failed": the template, its check or its command failed.
+	//   - "failed": the template, its check or its command failed, or the file lost its owner or group.
 	State string `json:"state"`
 	// Reason explains any state other than "current".
 	Reason string `json:"reason,omitempty"`

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -51,7 +50,7 @@ func instanceOf(v consulview.View, i *catalog.InstanceView) instance {
 		Status: e.Status(), Port: s.Port, Weights: s.Weights, Instance: i.Instance.ID, Version: i.Instance.Version, Ports: map[string]int{},
 	}
 	slices.Sort(out.Tags)
-	if consulview.Drained(i) {
+	if consulview.Drained(i) || slices.ContainsFunc(e.Checks, func(c consulview.Check) bool { return c.CheckID == "_node_maintenance" }) {
 		out.Status = "maintenance"
 	}
 	for _, p := range s.Ports {
@@ -60,55 +59,13 @@ func instanceOf(v consulview.View, i *catalog.InstanceView) instance {
 	return out
 }
 
-// query is the argument of a function that reads the registry.
-type query struct {
-	tag, name, ns string
-	statuses      []string
-	dc            string // empty unless the query names a data centre
-	view          consulview.View
-	remote        bool  // the field view is a replica of another data centre
-	unavailable   error // why there is no view
-}
-
-var queryForm = regexp.MustCompile(`^(?:([^?@~|]+)\.)?([^.?@~|]*)(?:\?ns=([\w-]+))?(?:@([\w-]+))?(?:\|([a-z, ]+))?$`)
-
-func (p *pass) query(args []string) (q query, err error) {
-	text := strings.Join(args, "|")
-	m := queryForm.FindStringSubmatch(text)
-	if m == nil {
-		return q, fmt.Errorf("%q is not of the form [TAG.]NAME[?ns=NAMESPACE][@DC][|STATUS,...]", text)
-	}
-	q = query{tag: m[1], name: m[2], ns: strings.ToLower(cmp.Or(m[3], discovery.DefaultNamespace))}
-	q.statuses = strings.Split(strings.ReplaceAll(cmp.Or(m[5], consulview.Passing), " ", ""), ",")
-	for _, s := range q.statuses {
-		if _, known := consulview.ParseStatus(s); !known && s != "any" && s != "maintenance" {
-			return q, fmt.Errorf("%q is not a status: use any, passing, warning, critical or maintenance", s)
-		}
-	}
-	q.dc = strings.ToLower(m[4])
-	q.view, q.unavailable = consulview.In(p.snap, q.dc)
-	q.remote = q.view.Snapshot != p.snap
-	return q, nil
-}
-
-func (q *query) wants(status string) bool {
-	return slices.Contains(q.statuses, status) || slices.Contains(q.statuses, "any")
-}
-
-// failsOver reports whether the query may follow a failover policy. It may do so if it selects only
-// serving instances and names no data centre.
-func (q *query) failsOver() bool {
-	return q.dc == "" && !slices.ContainsFunc(q.statuses, func(s string) bool { return s != consulview.Passing && s != consulview.Warning })
-}
-
-func (q *query) tagged(in *discovery.Instance) bool {
-	return q.tag == "" || consulview.HasTag(in.Tags, q.tag)
-}
-
 func (p *pass) service(args ...string) ([]instance, error) {
-	q, err := p.query(args)
+	q, err := p.query(strings.Join(args, "|"))
+	if dot := strings.LastIndexByte(q.name, '.'); dot >= 0 {
+		q.tag, q.name = q.name[:dot], q.name[dot+1:]
+	}
 	if err != nil || q.name == "" {
-		return nil, err
+		return []instance{}, err
 	}
 	key, name := "service "+strings.Join(args, "|"), consulview.Name(q.ns, q.name)
 	if p.read[name] = true; !p.knows(catalog.ServiceTopic(name.NS, name.Name)) {
@@ -145,7 +102,9 @@ func (p *pass) resolve(key string, q query, name catalog.ServiceName) []instance
 			list = append(list, item)
 		}
 	}
-	slices.SortStableFunc(list, func(a, b instance) int { return cmp.Or(strings.Compare(a.Node, b.Node), strings.Compare(a.ID, b.ID)) })
+	slices.SortStableFunc(list, func(a, b instance) int {
+		return cmp.Or(q.distance(a.Node)-q.distance(b.Node), strings.Compare(a.Node, b.Node), strings.Compare(a.ID, b.ID))
+	})
 	switch list = p.retain(key, q, list); {
 	case route.Err != nil && len(list) == 0:
 		p.noteMissing(route.Err, true)
@@ -175,7 +134,7 @@ func (p *pass) noteRetainedHost(h catalog.Host) {
 // service stays listed for as long as the template function "service" would keep listing those
 // instances.
 func (p *pass) services(args ...string) ([]summary, error) {
-	q, err := p.query(args)
+	q, err := p.listQuery(args)
 	if err != nil {
 		return nil, err
 	}
@@ -254,7 +213,7 @@ func (q *query) nodeTopics(own string) []catalog.Topic {
 }
 
 func (p *pass) node(args ...string) (host, error) {
-	q, err := p.query(args)
+	q, err := p.query(strings.Join(args, ""))
 	if err != nil {
 		return host{}, err
 	}
@@ -266,15 +225,22 @@ func (p *pass) node(args ...string) (host, error) {
 			h.Node = &consulview.Node{ID: consulview.NodeID(p.w.cfg.Node), Node: p.w.cfg.Node, Datacenter: q.view.DC}
 		}
 		if h.Node != nil {
-			recorded, _ := q.view.Snapshot.Host(h.Node.Node)
+			recorded, _ := q.view.Snapshot.Host(discovery.Label(h.Node.Node))
 			p.noteRetainedHost(recorded)
 		}
+		for i := range h.Services {
+			h.Services[i].Tags = slices.Clone(h.Services[i].Tags)
+			slices.Sort(h.Services[i].Tags)
+		}
+		slices.SortStableFunc(h.Services, func(a, b consulview.Service) int {
+			return cmp.Or(strings.Compare(a.Service, b.Service), strings.Compare(a.ID, b.ID))
+		})
 		return h
 	})
 }
 
 func (p *pass) nodes(args ...string) ([]consulview.Node, error) {
-	q, err := p.query(args)
+	q, err := p.listQuery(args)
 	if err != nil {
 		return nil, err
 	}
@@ -288,14 +254,29 @@ func (p *pass) nodes(args ...string) ([]consulview.Node, error) {
 		for _, h := range q.view.Snapshot.Hosts() {
 			p.noteRetainedHost(h)
 		}
-		return consulview.Nodes(q.view.WithHosts(q.view.All("")))
+		nodes := consulview.Nodes(q.view.WithHosts(q.view.All("")))
+		slices.SortStableFunc(nodes, func(a, b consulview.Node) int { return q.distance(a.Node) - q.distance(b.Node) })
+		return nodes
 	})
 }
 
-func (p *pass) datacenters() ([]string, error) {
+// datacenters lists the data centres. With the argument true, it omits those whose replicas are
+// stale or unusable.
+func (p *pass) datacenters(onlyReachable ...bool) ([]string, error) {
+	if len(onlyReachable) > 1 {
+		return nil, errors.New("expected at most one argument")
+	}
 	q := query{remote: true}
 	if p.readAll = true; !p.snap.LinksKnown() {
 		q.unavailable = errors.New("the agent has not loaded the list of linked data centres yet; the agent needs read permission for /muster/far/")
 	}
-	return computeOrLast(p, "datacenters", q, func() []string { return slices.Sorted(slices.Values(consulview.Datacenters(p.snap))) })
+	key, names := "datacenters", slices.Sorted(slices.Values(consulview.Datacenters(p.snap)))
+	if slices.Contains(onlyReachable, true) {
+		key, names = "datacenters true", slices.DeleteFunc(names, func(dc string) bool {
+			link, linked := p.snap.Link(dc)
+			_, err := p.snap.In(dc)
+			return linked && (link.Stale || err != nil)
+		})
+	}
+	return computeOrLast(p, key, q, func() []string { return names })
 }

@@ -44,6 +44,8 @@ type record struct {
 	// Remote holds the query results from other data centres that were used to render the file. It
 	// is keyed by query.
 	Remote map[string]json.RawMessage `json:"remote,omitempty"`
+	// LostOwner is set while the file has an owner or group that locks out its former reader.
+	LostOwner *ownerChange `json:"lost_owner,omitempty"`
 }
 
 func loadState(dir, dest string, logger *slog.Logger) *fileState {

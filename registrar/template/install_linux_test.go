@@ -1,0 +1,167 @@
+package template
+
+import (
+	"bytes"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// onOwnThread runs f on a thread that ends with it, so f may change the thread's credentials and
+// mounts.
+func onOwnThread(t *testing.T, f func()) {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		t.Skip("the test needs root")
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		runtime.LockOSThread()
+		f()
+	}()
+	<-done
+}
+
+const agentID, readerID = 61001, 61002
+
+// asAgent runs f with the file permissions of an unprivileged user that has the given groups.
+func asAgent(t *testing.T, groups []int, f func()) {
+	t.Helper()
+	onOwnThread(t, func() {
+		must(0, unix.Setgroups(groups))
+		must(0, unix.Setfsgid(agentID))
+		must(0, unix.Setfsuid(agentID))
+		f()
+	})
+}
+
+// existingFile returns a file in a directory that belongs to the unprivileged user.
+func existingFile(t *testing.T, own ids, mode fs.FileMode) string {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		t.Skip("the test needs root")
+	}
+	dir := t.TempDir()
+	dest := filepath.Join(dir, "out")
+	must(0, os.Chmod(filepath.Dir(dir), 0o755))
+	must(0, os.Chown(dir, agentID, agentID))
+	must(0, os.WriteFile(dest, []byte("old content"), mode))
+	must(0, os.Chown(dest, own.UID, own.GID))
+	must(0, os.Chmod(dest, mode))
+	return dest
+}
+
+// installAsAgent starts a worker for dest, as after a restart, and installs content with it.
+func installAsAgent(t *testing.T, dest, content string, groups ...int) (lost *ownerChange, log string) {
+	t.Helper()
+	var logged bytes.Buffer
+	cfg := &Config{StateDir: filepath.Dir(dest), Logger: slog.New(slog.NewTextHandler(&logged, nil))}
+	w := newWorker(cfg, must(prepare(File{Contents: "x", Dest: dest})), nil)
+	asAgent(t, groups, func() {
+		old := must(os.Lstat(dest))
+		if _, err := w.install(t.Context(), []byte(content), nil, func() {}); err != nil {
+			t.Error(err)
+		}
+		w.noteOwner(old)
+	})
+	w.state.save()
+	if got := string(must(os.ReadFile(dest))); got != content {
+		t.Errorf("got %q, want %q", got, content)
+	}
+	return w.state.LostOwner, logged.String()
+}
+
+func TestAnUnprivilegedAgentKeepsTheOwnerOrSaysSo(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		before, after  ids
+		mode           fs.FileMode
+		groups         []int
+		logged, listed bool
+	}{
+		"member of the group":   {ids{agentID, readerID}, ids{agentID, readerID}, 0o640, []int{readerID}, false, false},
+		"root's file":           {ids{0, readerID}, ids{agentID, readerID}, 0o640, []int{readerID}, true, false},
+		"readable by all":       {ids{0, readerID}, ids{agentID, agentID}, 0o644, nil, true, false},
+		"group locked out":      {ids{0, readerID}, ids{agentID, agentID}, 0o640, nil, true, true},
+		"owner locked out":      {ids{readerID, 0}, ids{agentID, agentID}, 0o600, nil, true, true},
+		"overwritten for group": {ids{agentID, readerID}, ids{agentID, readerID}, 0o640, nil, false, false},
+		"overwritten for owner": {ids{readerID, agentID}, ids{readerID, agentID}, 0o660, nil, false, false},
+	} {
+		dest := existingFile(t, c.before, c.mode)
+		lost, log := installAsAgent(t, dest, "new", c.groups...)
+		info := must(os.Stat(dest))
+		if idsOf(info) != c.after || info.Mode() != c.mode || (lost != nil) != c.listed || strings.Contains(log, "owner and group") != c.logged {
+			t.Errorf("%s: owner %v, mode %v, state %v, log %q", name, idsOf(info), info.Mode(), lost, log)
+		}
+	}
+}
+
+func TestALostGroupIsReportedUntilItIsRestored(t *testing.T) {
+	t.Parallel()
+	dest := existingFile(t, ids{0, readerID}, 0o640)
+	for _, content := range []string{"1", "1", "2"} {
+		if lost, _ := installAsAgent(t, dest, content); lost == nil || !strings.Contains(lost.problem().Error(), "0:61002 to 61001:61001") {
+			t.Fatalf("%s: the state has %v", content, lost)
+		}
+	}
+	if lost, _ := installAsAgent(t, dest, "2", readerID); lost != nil || idsOf(must(os.Stat(dest))).GID != readerID {
+		t.Errorf("the group was not restored: %v", lost)
+	}
+}
+
+func TestAFileInAReadOnlyDirectoryIsOverwritten(t *testing.T) {
+	t.Parallel()
+	dest := existingFile(t, ids{agentID, agentID}, 0o644)
+	must(0, os.Chown(filepath.Dir(dest), 0, 0))
+	installAsAgent(t, dest, "new")
+}
+
+func TestABindMountedDestinationIsOverwritten(t *testing.T) {
+	t.Parallel()
+	source, dest := existingFile(t, ids{7, 8}, 0o640), existingFile(t, ids{}, 0o644)
+	var refused error
+	onOwnThread(t, func() {
+		if refused = unix.Unshare(unix.CLONE_NEWNS); refused == nil {
+			refused = unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "")
+		}
+		if refused != nil {
+			return
+		}
+		must(0, unix.Mount(source, dest, "", unix.MS_BIND, ""))
+		defer func() { must(0, unix.Unmount(dest, 0)) }()
+		j, calls := must(prepare(File{Contents: "x", Dest: dest})), 0
+		if changed, err := j.install(t.Context(), []byte("new"), nil, func() { calls++ }); !changed || err != nil || calls != 1 {
+			t.Errorf("changed %v, error %v, %d calls", changed, err, calls)
+		}
+	})
+	if refused != nil {
+		t.Skipf("cannot mount: %v", refused)
+	}
+	if got := string(must(os.ReadFile(source))); got != "new" || len(must(os.ReadDir(filepath.Dir(dest)))) != 1 {
+		t.Errorf("the mounted file has %q, or a temporary file is left", got)
+	}
+}
+
+func TestInPlaceKeepsTheInodeAndRunsTheCheck(t *testing.T) {
+	t.Parallel()
+	dest := filepath.Join(t.TempDir(), "out")
+	j := must(prepare(File{Contents: "x", Dest: dest, InPlace: true, Check: Command{"grep", "-q", "good", pathMark}}))
+	must(j.install(t.Context(), []byte("good"), nil, func() {}))
+	first := must(os.Stat(dest))
+	for _, c := range [][2]string{{"good and longer", "good and longer"}, {"bad", "good and longer"}, {"good", "good"}} {
+		_, err := j.install(t.Context(), []byte(c[0]), nil, func() {})
+		if got := string(must(os.ReadFile(dest))); got != c[1] || (err == nil) != (c[0] == c[1]) || !os.SameFile(first, must(os.Stat(dest))) {
+			t.Errorf("%s: got %q, %v", c[0], got, err)
+		}
+	}
+	if files := must(os.ReadDir(filepath.Dir(dest))); len(files) != 1 {
+		t.Errorf("the directory has %v", files)
+	}
+}

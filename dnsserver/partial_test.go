@@ -187,7 +187,7 @@ func TestQuestionsRequireOnlyTheirTopics(t *testing.T) {
 		c.Write("inst web/a 10.0.0.1:80/http node=h1", "inst api/a 10.0.0.1:81/grpc node=h1", "inst pay.shop/a web.svc.muster.internal:80",
 			`svc pay.shop {"aliases":["x.pay"]}`, `svc db {"failover_dcs":["eu"]}`, "inst eu:db/a 10.2.0.1:80 node=e1")
 		for question, want := range map[string]string{
-			"A svc": "", "A pay": "", "A eu.dc": "", "A nothing": "", "A example.com.svc": "", "A www.example.com.svc": "", "A -.svc": "", "A h_1.node": "",
+			"A svc": "", "A pay": "", "A eu.dc": "", "A nothing": "", "A example.com.svc": "", "A www.example.com.svc": "", "A -.svc": "", "A h/1.node": "",
 			"A web.svc.asia.dc": "", "PTR 0.10.in-addr.arpa.": "", "PTR b._dns-sd._udp": "",
 			"SRV web.svc":                "service default/web",
 			"A db.svc":                   "service default/db",

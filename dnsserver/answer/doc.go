@@ -10,7 +10,7 @@
 //	_port._proto.S[.ns].svc.Z    SRV         the named port of those instances
 //	T.tag.S[.ns].svc.Z           as S        instances with tag T; A.zone. selects locality A
 //	I.S.ns.svc.Z                 A AAAA TXT  one instance; TXT holds its metadata
-//	N.node.Z                     A AAAA      a host's own address, or else its instances'
+//	N.node.Z                     A AAAA TXT  a host's own address, or else its instances'
 //	alias.Z                      as S        the service that has this alias
 //	S.service.Z T.S.service.Z    as S        Consul's forms, which include instances without a port
 //	_S._T.service.Z _S._T.Z      as S        Consul's SRV forms; _tcp selects all instances

@@ -1,12 +1,15 @@
 package answer
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/consulnode"
 )
 
 // answerNode answers with a host's own address, even if the host is lost. If that address is
@@ -31,7 +34,26 @@ func (b *builder) answerNode(name, id string) {
 		}
 		ips = addrsOf(views)
 	}
+	if b.q.Type == dns.TypeTXT {
+		b.a.Records = nodeMetadata(name, b.z.cfg.TTL, consulnode.Details(host).Meta)
+		return
+	}
 	b.addressesForANY(name, func() { b.addNodeAddresses(name, host.Addr, ips) })
+}
+
+// nodeMetadata returns a node's metadata as Consul does: one "key=value" record for each entry, or
+// only the value if the key begins with "rfc1035-".
+func nodeMetadata(name string, ttl uint32, meta map[string]string) (rrs []dns.RR) {
+	for _, key := range slices.Sorted(maps.Keys(meta)) {
+		text := meta[key]
+		if !strings.HasPrefix(strings.ToLower(key), "rfc1035-") {
+			text = key + "=" + text
+		}
+		if text != "" {
+			rrs = append(rrs, newTXT(header(name, dns.TypeTXT, ttl), text))
+		}
+	}
+	return rrs
 }
 
 // addNodeAddresses adds the host's own address, or the fallback addresses if own is empty.
@@ -85,10 +107,21 @@ func (b *builder) hostsAt(ip netip.Addr, inUse bool) (names []string) {
 	for i, h := range hosts {
 		if !h.Lost || !inUse {
 			b.noteRetainedHost(h)
-			names = append(names, b.nodeName(nodes[i]))
+			names = append(names, b.givenNodeName(nodes[i], h))
 		}
 	}
 	return names
+}
+
+// givenNodeName is like nodeName, but prefers the name that the host was given, if that is a host
+// name that resolves to the same node.
+func (b *builder) givenNodeName(node string, h catalog.Host) string {
+	given := strings.ToLower(consulnode.Details(h).Name)
+	name := b.nodeName(given)
+	if _, ok := dns.IsDomainName(name); !ok || storedLabel(given) != node || strings.Trim(given, "abcdefghijklmnopqrstuvwxyz0123456789-.") != "" {
+		return b.nodeName(node)
+	}
+	return name
 }
 
 func (b *builder) nodeName(node string) string { return node + ".node" + b.z.suffix }

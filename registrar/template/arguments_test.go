@@ -111,7 +111,7 @@ func TestQueriesAreReadAsInConsulTemplate(t *testing.T) {
 			`inst web/a 10.0.0.1:80 node=a1 tags=z,1.2 {"meta":{"rack":"r 1","n":"7"}}`,
 			`inst web/b 10.0.0.2:81 node=h1`,
 			`inst api/c 10.0.0.1:80 node=a1`,
-			`key node/` + discovery.Label("db.example.org") + ` {"v":1,"addr":"10.0.0.9"}`,
+			`key node/` + discovery.Label("db.example.org") + ` {"v":1,"addr":"10.0.0.9","details":{"name":"db.example.org"}}`,
 		} {
 			golden.Write(r.T, r.client, step)
 		}

@@ -72,7 +72,7 @@ func (j *job) withCandidate(data []byte, approve func(path string) error) error 
 			return err
 		}
 	}
-	defer os.Remove(f.Name())
+	defer func() { _ = os.Remove(f.Name()) }() // a leftover file is private and harmless
 	_, err = f.Write(data)
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err

@@ -91,6 +91,11 @@ func TestNodeDetailsAreRecordedAcrossARestart(t *testing.T) {
 	if after, now := stored(); now != rev {
 		t.Errorf("the restart has changed %s to %s", before, after)
 	}
+	settings, err = os.ReadFile(f.path("agent.yaml"))
+	f.ok(err)
+	f.write("agent.yaml", strings.Replace(string(settings), "rack:r7", "rack:r8", 1))
+	f.done(f.command("reload"))
+	f.await("the new metadata is recorded", func() bool { value, _ := stored(); return strings.Contains(value, `"rack":"r8"`) })
 	f.done(f.command("drain"))
 	if f.stop(); strings.Contains(f.registry(), key) {
 		t.Errorf("the address remains after a drain:\n%s", f.registry())

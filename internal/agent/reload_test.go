@@ -18,9 +18,9 @@ import (
 // When a flag changes, a reload must either apply the change or report that a restart is needed.
 // Otherwise the change would be ignored silently.
 func TestEveryFlagIsEitherReloadedOrNeedsARestart(t *testing.T) {
-	// TestAReloadAppliesAllOrNothing and TestPinsChangeAtAReload check that a reload applies these
-	// flags.
-	reloaded := []string{"log-level", "node-addr", "pin"}
+	// TestAReloadAppliesAllOrNothing, TestPinsChangeAtAReload and
+	// TestNodeDetailsAreRecordedAcrossARestart check that a reload applies these flags.
+	reloaded := []string{"log-level", "node-addr", "node-meta", "pin"}
 	old := newConfig(allParts()...)
 	old.schema.flags.VisitAll(func(f *pflag.Flag) {
 		next := newConfig(allParts()...)

@@ -301,5 +301,8 @@ func (a *API) localNodeChecks(r *request) (checks []consulview.Check, err error)
 		}
 		checks = append(checks, consulview.NodeCheck(a.nodeName(), shown))
 	}
+	for k := range checks {
+		checks[k].CreateIndex, checks[k].ModifyIndex = 0, 0 // the agent routes have no indexes
+	}
 	return checks, nil
 }

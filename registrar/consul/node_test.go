@@ -189,9 +189,12 @@ func TestExternalServicesAreStoredWithoutALease(t *testing.T) {
 			r.Error("an unchanged registration was written again")
 		}
 
-		r.do(register + `"Address":"192.0.2.1","Service":{"Service":"api"},"Check":{"CheckID":"up"}}`).is(200)
+		r.do(register + `"Address":"192.0.2.1","Service":{"Service":"api","Address":"192.0.2.7"},"Check":{"CheckID":"up"}}`).is(200)
 		r.do("GET health/node/ext.1").is(200, `"CheckID":"up","Name":"","Status":"critical"`, "Ping")
 		r.do("GET catalog/node/ext.1").is(200, `"pg":`, `"api":`, "!external-node", "!db.example.org")
+		if body := r.do("GET health/node/ext.1").Body.String(); strings.Index(body, `"Ping"`) > strings.Index(body, `"up"`) {
+			r.Errorf("the checks are not sorted by ID: %s", body)
+		}
 		if status := r.storedStatus("db", id); status != discovery.StatusCritical {
 			r.Errorf("with a critical node check, the service is %v", status)
 		}
@@ -208,7 +211,7 @@ func TestExternalServicesAreStoredWithoutALease(t *testing.T) {
 		r.do(deregister + `,"CheckID":"up"}`).is(200)
 		r.do(deregister + `,"ServiceID":"pg"}`).is(200)
 		r.do("GET health/node/ext.1").is(200, "=[]")
-		r.do("GET catalog/node/ext.1").is(200, `"api":`, "!pg")
+		r.do("GET catalog/node/ext.1").is(200, `"api":`, "!pg", "!lan_ipv4")
 		r.do(deregister+"}").is(200, "=true")
 		r.do(deregister+"}").is(200, "=true")
 		if left := must(r.direct.Get(r.Context(), discovery.Prefix, sdk.WithPrefix())).KVs; len(left) > 0 {

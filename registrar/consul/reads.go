@@ -96,6 +96,19 @@ func checksOf(entries []consulview.Entry, match func(consulview.Check) bool) (ou
 	return out
 }
 
+// allChecks returns the checks of the entries and of their nodes that are in the given state, which
+// may be "any". As in Consul, they are sorted by node and ID.
+func (s selection) allChecks(entries []consulview.Entry, state string) []consulview.Check {
+	checks := checksOf(s.WithAllNodeChecks(entries), func(c consulview.Check) bool { return state == "any" || c.Status == state })
+	slices.SortStableFunc(checks, func(a, b consulview.Check) int {
+		if a.Node != b.Node {
+			return strings.Compare(strings.ToLower(a.Node), strings.ToLower(b.Node))
+		}
+		return strings.Compare(strings.ToLower(a.CheckID), strings.ToLower(b.CheckID))
+	})
+	return checks
+}
+
 func (a *API) checksOfService(r *request) error {
 	return a.lookupService(r, oneService, func(entries []consulview.Entry) (any, error) {
 		return filtered(r, checksOf(entries, func(c consulview.Check) bool { return c.ServiceID != "" }))
@@ -106,7 +119,7 @@ func (a *API) checksOfNode(r *request) error {
 	return a.lookup(r, read{topic{kind: allHealth}, r.nodeInPath, func(s selection) (any, error) {
 		entries, name := s.narrow(s.Around(r.namespace(), r.name)), s.NodeName(r.name)
 		entries = slices.DeleteFunc(entries, func(e consulview.Entry) bool { return !strings.EqualFold(e.Node.Node, name) })
-		return filtered(r, checksOf(s.WithAllNodeChecks(entries), func(consulview.Check) bool { return true }))
+		return filtered(r, s.allChecks(entries, "any"))
 	}})
 }
 
@@ -115,7 +128,7 @@ func (a *API) checksInState(r *request) error {
 		return badRequest("%q is not a valid check state: use any, passing, warning or critical", r.name)
 	}
 	return a.lookup(r, read{topic{kind: allHealth}, everything, func(s selection) (any, error) {
-		return filtered(r, checksOf(s.WithAllNodeChecks(s.allWithHosts()), func(c consulview.Check) bool { return r.name == "any" || c.Status == r.name }))
+		return filtered(r, s.allChecks(s.allWithHosts(), r.name))
 	}})
 }
 

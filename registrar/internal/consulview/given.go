@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/consulnode"
 )
 
 // restore makes the entry's service look as it was defined. Weights that the definition omitted
@@ -20,9 +21,9 @@ func (e *Entry) restore(i *catalog.InstanceView, given consuldef.Service) {
 	if !given.NoWeights && in.Weight > 0 && (i.Override == nil || i.Override.Weight == 0) {
 		s.Weights = Weights{int(in.Weight), int(in.WarnWeight)}
 	}
-	if !given.NoAddress {
+	if !given.NoAddress && !consulnode.IsExternal(in) { // only Consul's agent derives addresses
 		s.tagAddress()
-	} else if s.Address == e.Node.Address { // clients fall back to the node's address
+	} else if given.NoAddress && s.Address == e.Node.Address { // clients fall back to the node's address
 		s.Address = ""
 	}
 }

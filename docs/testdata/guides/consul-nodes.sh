@@ -1,0 +1,6 @@
+#: background muster server
+#: background muster agent
+#: before "Name": "web"
+eventually curl -sf localhost:8500/v1/status/leader
+#: retry web.service.consul
+#: retry db.service.consul

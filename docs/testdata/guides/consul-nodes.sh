@@ -1,5 +1,6 @@
 #: background muster server
 #: background muster agent
+#: retry com.node.consul
 #: before "Name": "web"
 eventually curl -sf localhost:8500/v1/status/leader
 #: retry web.service.consul

@@ -85,6 +85,7 @@ await() { for i in $(seq 600); do eval "$1" > /dev/null 2>&1 && return; sleep 0.
 start() { muster agent --data-dir agent --node-name h1 --node-addr 127.0.0.1 --consul-listen 127.0.0.1:8500 >> agent.log 2>&1 & agent=$!; await "curl -sf $api/catalog/services"; }
 api=127.0.0.1:8500/v1
 ip link set lo up
+mount -t tmpfs none /sys/fs/cgroup || exit 1 # or Nomad would leave control groups on the host
 muster server > server.log 2>&1 &
 start
 nomad agent -dev -config nomad.hcl > nomad.log 2>&1 &

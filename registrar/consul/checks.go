@@ -81,6 +81,10 @@ func (a *API) matches(r *request) (found []match) {
 		id := consulview.ServiceID(&s.Instance)
 		for _, c := range s.Checks {
 			exact := a.registered(&s).definition(c.Check.ID).CheckID == r.name
+			if !exact && s.Source != Source && isDefaultID(id, r.name) { // as for a container's check
+				given, _ := consuldef.Decode(s.Instance.Consul)
+				exact = given.Checks[c.Check.ID].ID == r.name
+			}
 			if exact || consuljson.CheckID(id, c.Check.ID) == r.name || s.Source != Source && consuljson.StoredID(id, r.name) == c.Check.ID {
 				found = append(found, match{&s, c, exact})
 			}

@@ -137,3 +137,17 @@ func TestTwentyServicesAreRegisteredCheckedResolvedAndScraped(t *testing.T) {
 		})
 	}
 }
+
+func TestAContainerReportsItsTTLCheckUnderConsulsID(t *testing.T) {
+	requireAll(t)
+	engine, h := startPodman(t), newSourceHost(t)
+	labels := map[string]string{"SERVICE_NAME": "web", "SERVICE_ID": "w1", "SERVICE_CHECK_TTL": "10m"}
+	engine.simulate(engine.create("web", labels, map[int]int{80: 20080}), "start", "")
+	h.start(nil, engine.flag(), "--consul-listen=127.0.0.1:0")
+	port := consulPort{t: t, addr: h.address("consul-listen")}
+	port.expect(`GET agent/checks => 200 "CheckID":"service:w1"`)
+	port.expect("PUT agent/check/pass/service:w1 => 200")
+	h.awaitInstances("web:20080 PASSING")
+	port.expect("PUT agent/check/fail/service:w1:ttl => 200") // the ID in earlier releases
+	h.awaitInstances("web:20080 CRITICAL")
+}

@@ -58,12 +58,17 @@ func (a attributes) checkedService(name, id string) (s registrar.ServiceConfig, 
 	if err == nil {
 		s, err = service.Config()
 	}
-	if err == nil && kind == "https" {
+	if err != nil || kind == "" {
+		return s, err
+	}
+	// Consul's API shows the check as service:ID. Muster's own APIs name it after its kind.
+	s.Checks[0].ID, s.Checks[0].Consul.ID = strings.TrimSuffix(kind, "s"), "service:"+id
+	if kind == "https" {
 		// Registrator applies this attribute only to gRPC, and cannot skip the verification here.
 		skip, _ := parse.Bool(a["check_tls_skip_verify"])
 		s.Checks[0].TLS = &discovery.CheckTLS{SkipVerify: skip}
 	}
-	return s, err
+	return s, nil
 }
 
 // consulCheck returns the fields of Consul's check definition. Its target is a path or a protocol,

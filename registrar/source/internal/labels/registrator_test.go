@@ -75,7 +75,7 @@ func TestRegistratorChecksHaveConsulsMeaning(t *testing.T) {
 			if got += " " + c.Method + " " + c.Initial; c.TLS != nil {
 				got += fmt.Sprint(" tls skip=", c.TLS.SkipVerify)
 			}
-			if c.ID != "service" || c.Rise != 1 || c.Fall != 1 {
+			if c.ID != c.Consul.Type || c.Consul.ID != "service:h1:c1:80" || c.Rise != 1 || c.Fall != 1 {
 				t.Errorf("%s: got %+v, want Consul's ID and thresholds", labels, c)
 			}
 		}

@@ -65,6 +65,12 @@ func TestPatroniSwitchesOverAndFailsOver(t *testing.T) {
 
 func startDatabase(t *testing.T, name string, members []string) *database {
 	t.Helper()
+	return startDatabaseOn(t, name, fmt.Sprintf("etcd: {hosts: %q}", strings.ReplaceAll(strings.Join(members, ","), "http://", "")))
+}
+
+// startDatabaseOn starts a database whose Patroni has the given section for its store.
+func startDatabaseOn(t *testing.T, name, store string) *database {
+	t.Helper()
 	patroni := findProgram(t, "patroni")
 	servers, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
 	if len(servers) == 0 {
@@ -82,7 +88,7 @@ func startDatabase(t *testing.T, name string, members []string) *database {
 scope: tests
 name: %s
 restapi: {listen: "%s", connect_address: "%[2]s"}
-etcd: {hosts: "%s"}
+%s
 bootstrap:
   dcs: {ttl: 20, loop_wait: 1, retry_timeout: 3}
   initdb: [{encoding: UTF8}, {locale: C}, no-sync]
@@ -95,7 +101,7 @@ postgresql:
   pgpass: %s/pgpass
   authentication: {superuser: {username: postgres, password: x}, replication: {username: replicator, password: x}}
   parameters: {fsync: "off", shared_buffers: 16MB, unix_socket_directories: "%[7]s"}
-`, name, api, strings.ReplaceAll(strings.Join(members, ","), "http://", ""), d.port, d.data, filepath.Dir(servers[len(servers)-1]), dir)
+`, name, api, store, d.port, d.data, filepath.Dir(servers[len(servers)-1]), dir)
 	if err := os.WriteFile(d.config, []byte(config), 0o644); err != nil {
 		t.Fatal(err)
 	}

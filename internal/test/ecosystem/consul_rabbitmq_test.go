@@ -1,0 +1,13 @@
+package ecosystem
+
+import (
+	"path/filepath"
+	"testing"
+)
+
+// RabbitMQ boots unclustered and reports itself healthy if its peer discovery fails, so the
+// scenario asks each node for the cluster's members.
+func TestRabbitMQFormsAClusterThroughConsulsAPI(t *testing.T) {
+	requireAll(t)
+	runScenario(t, t.TempDir(), "rabbitmq.sh", "RABBIT="+filepath.Dir(installedIn(t, "rabbitmq/bin/rabbitmq-server")))
+}

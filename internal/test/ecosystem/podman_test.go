@@ -146,6 +146,7 @@ func TestAContainerReportsItsTTLCheckUnderConsulsID(t *testing.T) {
 	h.start(nil, engine.flag(), "--consul-listen=127.0.0.1:0")
 	port := consulPort{t: t, addr: h.address("consul-listen")}
 	port.expect(`GET agent/checks => 200 "CheckID":"service:w1"`)
+	port.expect(`GET agent/services => 200 "Address":"127.0.0.1"`)
 	port.expect("PUT agent/check/pass/service:w1 => 200")
 	h.awaitInstances("web:20080 PASSING")
 	port.expect("PUT agent/check/fail/service:w1:ttl => 200") // the ID in earlier releases

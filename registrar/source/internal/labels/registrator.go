@@ -87,6 +87,7 @@ func (w *Workload) portService(p registrar.Port, shared, own attributes) (s regi
 			s.Meta[key] = value
 		}
 	}
+	s.Consul.NoAddress = false // Registrator always sends an address
 	s.Ports = map[string]registrar.Port{"": p}
 	if err := w.locate(&s, ""); err != nil {
 		return s, err

@@ -25,6 +25,11 @@ func registrated(t *testing.T, ports, labels string) ([]registrar.ServiceConfig,
 		w.Labels["SERVICE_"+name] = value
 	}
 	services, err := w.Services()
+	for _, s := range services {
+		if s.Consul.NoAddress {
+			t.Errorf("%s: Consul's API would hide the address of %s", labels, s.Name)
+		}
+	}
 	cfg := registrar.Config{Node: registrar.NodeConfig{Name: "h1"}, Services: services}
 	if err := cfg.Normalize(); err != nil {
 		t.Fatal(err)

@@ -57,3 +57,18 @@ func (x *rangeIndexes) observe(k keyRange, content rangeContent, index int64) in
 	x.seen[id] = seenRange{content, index, index}
 	return index
 }
+
+// supersede records that k had changed to the given content by index, so that observe reports no
+// lower index from now on. It does not add k: a range that is not known gets a current index anyway.
+func (x *rangeIndexes) supersede(k keyRange, content rangeContent, index int64) {
+	id := maphash.Comparable(rangeSeed, k)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	switch old, known := x.seen[id]; {
+	case !known:
+	case old.content == content:
+		x.seen[id] = seenRange{content, max(old.first, index), max(old.last, index)}
+	case old.content.history != content.history || index >= old.last:
+		x.seen[id] = seenRange{content, index, index}
+	}
+}

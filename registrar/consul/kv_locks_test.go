@@ -113,6 +113,26 @@ func TestTheIndexOfAPrefixChangesOnlyWithItsKeys(t *testing.T) {
 	})
 }
 
+func TestTheIndexOfAMissingKeyNeverGoesBack(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.do("GET kv/a").is(404)
+		r.do("PUT kv/a 1").is(200)
+		present := r.do("GET kv/a")
+		r.do("DELETE kv/a").is(200)
+		absent := r.do("GET kv/a")
+		absent.after(present)
+
+		// The key comes and goes without being read. A query from the index of its write notices.
+		r.do("PUT kv/a 2").is(200)
+		r.do("DELETE kv/a").is(200)
+		woken := r.do("GET kv/a?index=" + strconv.Itoa(must(strconv.Atoi(absent.index()))+1))
+		woken.after(absent)
+		if index := r.do("GET kv/a").index(); index != woken.index() {
+			r.Errorf("the index went from %s to %s", woken.index(), index)
+		}
+	})
+}
+
 func TestALaggingReadDoesNotTakeTheIndexOfNewerContent(t *testing.T) {
 	var x rangeIndexes
 	k, older, newer := keyRange{"a", true}, rangeContent{count: 2, newest: 5}, rangeContent{count: 1, newest: 5}

@@ -33,6 +33,7 @@ type listing struct {
 	pairs      []pair
 	rev, index int64
 	offset     int64
+	content    rangeContent
 	age        time.Duration // 0 if the listing is known to be current
 }
 
@@ -69,8 +70,12 @@ func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listi
 			newest = max(newest, e.mod+s.offset)
 		}
 	}
-	if l.index = newest; k.prefix || len(l.pairs) == 0 {
-		l.index = a.rangeIndexes.observe(k, rangeContent{s.history, len(l.pairs), newest}, l.rev)
+	l.content = rangeContent{s.history, len(l.pairs), newest}
+	if k.prefix || len(l.pairs) == 0 {
+		l.index = a.rangeIndexes.observe(k, l.content, l.rev)
+	} else {
+		l.index = newest
+		a.rangeIndexes.supersede(k, l.content, l.rev) // its next absence needs a new index
 	}
 	return l, nil
 }
@@ -125,8 +130,9 @@ func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blo
 	case ctx.Err() != nil:
 		return l, ctx.Err()
 	case changed:
-		if l, err = a.list(ctx, k, keysOnly, false); l.index <= b.index {
+		if l, err = a.list(ctx, k, keysOnly, false); err == nil && l.index <= b.index {
 			l.index = l.rev // a key came and went, or another agent gave the client its index
+			a.rangeIndexes.supersede(k, l.content, l.rev)
 		}
 		return l, err
 	case wasStale || a.cfg.Catalog.Staleness() > 0:

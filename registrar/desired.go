@@ -22,6 +22,9 @@ type desiredRecord struct {
 	//   - The instance was adopted from an earlier process, and one of its checks has too few
 	//     results to determine its status.
 	pending bool
+	// amended is set if the record is pending, but the statuses of its node checks have changed.
+	// The fields instance and health then hold the stored record with the new statuses.
+	amended bool
 	failed  bool // the checks have decided that the instance is unhealthy
 	// undecided is set if the instance was adopted from an earlier process and its checks have too
 	// few results to determine its health.

@@ -217,6 +217,20 @@ func (w *desiredRecord) addNodeChecks(checks []NodeCheck, stored *storedRecord, 
 	w.health = withNodeStatuses(w.health, statuses, since)
 }
 
+// amend applies the node checks to the stored record h, which the pending record w otherwise leaves
+// unchanged. A record can be pending for as long as the TTL of one of its checks.
+func (w desiredRecord) amend(ref discovery.Ref, checks []NodeCheck, h storedRecord, keep bool) desiredRecord {
+	next := desiredRecord{health: h.health}
+	if next.addNodeChecks(checks, &h, keep); next.health.SameStatus(h.health) {
+		return w
+	}
+	in, err := discovery.DecodeInstance(ref, []byte(h.encoded))
+	if err == nil {
+		w.instance, w.health, w.amended = in, next.health, true
+	}
+	return w
+}
+
 func isNodeCheck(key string) bool { return strings.HasPrefix(key, hostrecord.NodeCheckPrefix) }
 
 // withNodeStatuses returns own, which may be nil, with its node checks replaced by the given ones.

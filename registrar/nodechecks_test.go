@@ -3,11 +3,13 @@ package registrar
 import (
 	"errors"
 	"fmt"
+	"os"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/probe"
 )
 
 const bothCritical = "[default/db/h1-db CRITICAL default/web/h1-web CRITICAL]"
@@ -55,6 +57,28 @@ func TestProbedNodeCheckMovesTrafficOnlyByItsResults(t *testing.T) {
 				t.Errorf("%s still has the health %+v", ref, rec.Health)
 			}
 		}
+	})
+}
+
+func TestNodeCheckCountsWhileAnAdoptedInstanceAwaitsItsReport(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, c := newFake(), new(checks)
+		cfg := config(t, `{node: {name: h1, addr: 10.0.0.1}, services: [{name: web, ports: {http: 80}, checks: [{id: beat, ttl: 1h}]}]}`)
+		cfg.Lease.File = leasePath(t)
+		const up, down = "[default/web/h1-web PASSING]", "[default/web/h1-web CRITICAL]"
+		r := start(t, f, c, cfg)
+		noError(t, r.Report(probe.Key{Instance: discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}, Check: "beat"}, discovery.StatusPassing, ""))
+		eventually(t, f, up, 2*time.Second)
+		r.Abandon()
+		noError(t, os.Remove(cfg.Lease.File+reportsSuffix)) // as after an upgrade from a release that saved no reports
+		r = start(t, f, c, cfg)
+		noError(t, r.SetNodeChecks("dir", []NodeCheckConfig{{ID: "disk", Check: CheckConfig{TTL: time.Minute}}}))
+		eventually(t, f, down, 2*time.Second)
+		noError(t, r.Report(r.NodeChecks()[0].Key, discovery.StatusPassing, ""))
+		eventually(t, f, up, 2*time.Second) // the instance's own check keeps its stored status
+		eventually(t, f, down, 2*time.Minute)
+		noError(t, r.SetNodeChecks("dir", nil))
+		eventually(t, f, up, 2*time.Second)
 	})
 }
 

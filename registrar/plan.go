@@ -84,7 +84,7 @@ func diff(desired map[discovery.Ref]desiredRecord, stored map[discovery.Ref]stor
 			p.postpone(w.reasonDue)
 		}
 		switch {
-		case w.pending || conflict && offered == w.instance.State:
+		case w.pending && !w.amended || conflict && offered == w.instance.State:
 		case !ok || h.encoded != string(w.instance.Encode()) || (w.health == nil) != (h.health == nil):
 			p.register = append(p.register, ref)
 		case !w.health.SameStatus(h.health) || w.health != nil && w.health.Reason != h.health.Reason:

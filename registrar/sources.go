@@ -299,6 +299,11 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 		in.State = discovery.StateDraining
 		out[ref] = desiredRecord{instance: in, health: h.health, pending: err != nil || !draining || h.state == discovery.StateStarting}
 	}
+	for ref, h := range a.stored {
+		if w := out[ref]; w.pending {
+			out[ref] = w.amend(ref, nodeChecks, h, r.defining.batches > 0)
+		}
+	}
 	a.keepEpochs(out)
 	return out
 }

@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	// ErrUp means that the host's lease still exists.
+	// ErrUp means that the host's lease still exists, or that the host is an external node.
 	ErrUp = errors.New("host is up")
 	// ErrNoRecord means that there is nothing to forget.
 	ErrNoRecord = errors.New("no record")
@@ -53,6 +53,9 @@ func Host(ctx context.Context, s Store, node string, instances ...*catalog.Insta
 		}
 		record, _ := read.Results[0].Get.First()
 		address, _ := read.Results[1].Get.First()
+		if a, err := hostrecord.Decode[hostrecord.Address](address.Value); err == nil && a.Details != nil && a.Details.External {
+			return r, fmt.Errorf("%w: %q is an external node, which never expires; remove it and its services with PUT /v1/catalog/deregister on an agent's Consul port", ErrUp, node)
+		}
 		if err := checkGone(ctx, s, node, record.Value, instances); err != nil {
 			return r, err
 		}

@@ -55,6 +55,14 @@ func TestHostIsForgottenOnlyIfItIsGone(t *testing.T) {
 	}
 }
 
+func TestExternalNodeIsNotForgotten(t *testing.T) {
+	ctx, c := t.Context(), membertest.Open(t).Client(t)
+	must(c.Put(ctx, hostrecord.AddressKey("rds"), hostrecord.Encode(hostrecord.Address{Addr: "10.0.0.1", Details: &hostrecord.Details{External: true}})))
+	if _, err := Host(ctx, c, "rds"); !errors.Is(err, ErrUp) || must(c.Get(ctx, hostrecord.AddressKey("rds"))).Count != 1 {
+		t.Errorf("got %v, want a refusal that keeps the node", err)
+	}
+}
+
 func TestHostTakesItsAddressAndVanishedServicesAlong(t *testing.T) {
 	ctx, c := t.Context(), membertest.Open(t).Client(t)
 	const services = 2*batch + 1

@@ -148,7 +148,7 @@ func (a *API) edit(r *request, ns, id string, defined definitions, change func(o
 			}
 		}
 		if err == nil && next != nil {
-			err = a.claim(r, old, next, defined)
+			err = cmp.Or(a.avoidNodeChecks(r, old, defined), a.claim(r, old, next, defined))
 		}
 		if err == nil {
 			err = a.registrations.swap(key, old, next)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
@@ -197,6 +198,12 @@ func (a *API) registerCheck(r *request) error {
 func (a *API) deregisterCheck(r *request) error {
 	if handled, err := a.deregisterNodeCheck(r); handled {
 		return err
+	}
+	if id, ok := strings.CutPrefix(r.name, "_service_maintenance:"); ok && len(a.matches(r)) == 0 {
+		return a.editKnown(r, id, definitions{}, func(reg registration) *registration {
+			reg.Maintenance, reg.Reason = false, ""
+			return &reg
+		})
 	}
 	s, c, err := a.findCheck(r)
 	if err != nil {

@@ -3,9 +3,11 @@ package consul
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
@@ -64,7 +66,8 @@ func (a *API) members(r *request) error {
 		var members []member
 		for _, n := range consulview.Nodes(s.WithHosts(s.All(""))) {
 			status, hasAgent := consulnode.CheckStatus(s.Snapshot, n.Node, consulnode.Serf)
-			if !hasAgent {
+			// An external node may have a stored check with that ID.
+			if h, _ := s.Snapshot.Host(consulnode.Label(n.Node)); !hasAgent || consulnode.Details(h).External {
 				continue
 			}
 			m := member{
@@ -90,7 +93,8 @@ func (a *API) nodeMaintenance(r *request) error {
 }
 
 // setMaintenance begins or ends the maintenance that `muster ctl node` manages too. As in Consul, a
-// maintenance that has begun keeps its reason. An operator's drain does not count as maintenance.
+// maintenance that has begun keeps its reason. An operator's drain does not count as maintenance,
+// and goes on after it.
 func (a *API) setMaintenance(r *request, enable bool) error {
 	node := a.storedNode()
 	ctx, cancel := context.WithTimeout(r.Context(), catalogWriteTimeout)
@@ -105,12 +109,15 @@ func (a *API) setMaintenance(r *request, enable bool) error {
 	kv, _ := got.First()
 	old, _ := discovery.DecodeOverride(discovery.Ref{ID: node}, kv.Value)
 	rev, by := got.Header.Revision, probe.Clip(cmp.Or(fairshare.User(ctx), "Consul's API"), discovery.MaxText)
-	switch {
+	var set discovery.Decision
+	switch drain, left := interruptedDrain(kv.Value); {
 	case enable == (old.Admin == discovery.AdminMaintenance):
 	case enable:
 		reason := probe.Clip(strings.ToValidUTF8(r.query.Get("reason"), ""), discovery.MaxText)
-		var set discovery.Decision
-		set, err = discovery.SetNodeOverride(ctx, a.cfg.Client, node, discovery.Override{Admin: discovery.AdminMaintenance, By: by, Reason: reason}, discovery.MaxOverride)
+		set, err = discovery.SetNodeOverride(ctx, a.cfg.Client, node, maintenanceOver(old, by, reason), discovery.MaxOverride)
+		rev = set.Rev
+	case left >= time.Second:
+		set, err = discovery.SetNodeOverride(ctx, a.cfg.Client, node, drain, left)
 		rev = set.Rev
 	default:
 		rev, err = discovery.EndNodeOverride(ctx, a.cfg.Client, node, by, "")
@@ -119,6 +126,34 @@ func (a *API) setMaintenance(r *request, enable bool) error {
 		a.awaitRevision(ctx, rev)
 	}
 	return err
+}
+
+// drainMember holds the drain that a maintenance has replaced, because a node has only one
+// override. Package discovery preserves the members of an override that it does not know.
+type drainMember struct {
+	Drain json.RawMessage `json:"interrupted_drain"`
+}
+
+// maintenanceOver returns the override for a maintenance that replaces old.
+func maintenanceOver(old discovery.Override, by, reason string) (o discovery.Override) {
+	if old.Admin == discovery.AdminDrain {
+		data, _ := json.Marshal(drainMember{old.Encode()}) // Encode returns valid JSON
+		o, _ = discovery.DecodeOverride(discovery.Ref{}, data)
+	}
+	o.Admin, o.By, o.Reason = discovery.AdminMaintenance, by, reason
+	return o
+}
+
+// interruptedDrain returns the drain that a stored maintenance has replaced, and the time until that
+// drain ends. The time is not positive if there is no such drain.
+func interruptedDrain(stored []byte) (discovery.Override, time.Duration) {
+	var m drainMember
+	if json.Unmarshal(stored, &m) == nil {
+		if drain, err := discovery.DecodeOverride(discovery.Ref{}, m.Drain); err == nil && drain.Admin == discovery.AdminDrain {
+			return drain, min(time.Until(time.Unix(drain.UntilUnix, 0)), discovery.MaxOverride)
+		}
+	}
+	return discovery.Override{}, 0
 }
 
 // localMaintenance returns the reason for the maintenance of this agent's node, and reports whether

@@ -176,6 +176,17 @@ func (a *API) registerNodeCheck(r *request, c consuljson.Check) error {
 	return nil
 }
 
+// avoidNodeChecks returns an error if a request adds a check to the service old, which may be nil,
+// and the caller's reports for that check would reach a node check instead.
+func (a *API) avoidNodeChecks(r *request, old *registration, defined definitions) error {
+	for _, c := range a.cfg.Registrar.NodeChecks() {
+		if slices.Contains(defined.checks, c.ID) && (old == nil || !old.Service.Has(c.ID)) && a.cfg.MayWrite(r.Context(), a.nodeKey()) == nil {
+			return badRequest("CheckID %q belongs to a check of the node: deregister that check, or give each check its own ID", c.ID)
+		}
+	}
+	return nil
+}
+
 // runningNodeCheck returns the node check with the given ID, from any source.
 func (a *API) runningNodeCheck(id string) (registrar.NodeCheck, bool) {
 	checks := a.cfg.Registrar.NodeChecks()

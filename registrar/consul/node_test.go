@@ -114,6 +114,8 @@ func TestNodeChecksAreGuarded(t *testing.T) {
 		r.do(register + `{"Name":"x","Args":["true"]}`).is(403)
 		r.do(register+`{"Name":"serfHealth","TTL":"1h"}`).is(400, "built-in")
 		r.do(register+`{"Name":"service:web","TTL":"1h"}`).is(400, "belongs to a service")
+		r.do(register+`{"ID":"c","Name":"c","ServiceID":"web","TTL":"1h"}`).is(400, "a check of the node")
+		r.do(`PUT agent/service/register {"Name":"db","Check":{"CheckID":"c","TTL":"1h"}}`).is(400, "a check of the node")
 		r.do(register+`{"Name":"http://u:secret@a/","TTL":"1h"}`).is(400, "!secret")
 
 		fromFile := registrar.NodeCheckConfig{ID: "file", Check: registrar.CheckConfig{TTL: time.Hour}}
@@ -146,6 +148,30 @@ func TestNodeMaintenanceIsTheHostsMaintenance(t *testing.T) {
 		must(discovery.SetNodeOverride(r.Context(), r.direct, "h1", discovery.Override{Admin: discovery.AdminDrain}, time.Hour))
 		r.do("PUT agent/maintenance?enable=false").is(200)
 		r.do("GET health/service/web?passing").is(200, "=[]") // the operator's drain goes on
+
+		// The drain outlasts a maintenance, and still ends on time.
+		r.do("PUT agent/maintenance?enable=true").is(200)
+		r.do("GET health/service/web").is(200, "_node_maintenance")
+		r.pass(30 * time.Minute)
+		r.do("PUT agent/maintenance?enable=false").is(200)
+		r.do("GET health/service/web?passing").is(200, "=[]")
+		r.do("PUT agent/maintenance?enable=true").is(200)
+		r.pass(31 * time.Minute)
+		r.do("PUT agent/maintenance?enable=false").is(200)
+		r.do("GET agent/checks").is(200, "!_node_maintenance")
+		if left := must(r.direct.Get(r.Context(), discovery.NodeOverrideKey("h1"))).KVs; len(left) > 0 {
+			r.Errorf("the override remains: %s", left[0].Value)
+		}
+	})
+}
+
+func TestDeregisteringItsCheckEndsAServicesMaintenance(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.register("web", "")
+		r.do("PUT agent/service/maintenance/web?enable=true").is(200)
+		r.do("PUT agent/check/deregister/_service_maintenance:web", "X-Consul-Token", "default/db").is(403)
+		r.do("PUT agent/check/deregister/_service_maintenance:web").is(200)
+		r.do("GET health/service/web?passing").is(200, `"ID":"web"`)
 	})
 }
 
@@ -168,7 +194,7 @@ func TestNodeDetailsReachEveryRoute(t *testing.T) {
 		}
 		r.do("GET catalog/node-services/none").is(200, `={"Node":null,"Services":null}`)
 		r.do("GET catalog/node-services/h3").is(200, `"Services":[]`)
-		r.do(`PUT catalog/register {"Node":"ext","Address":"192.0.2.1"}`).is(200)
+		r.do(`PUT catalog/register {"Node":"ext","Address":"192.0.2.1","Check":{"CheckID":"serfHealth","Status":"passing"}}`).is(200)
 		r.do("GET catalog/nodes?node-meta=rack:r2").is(200, "Web1", "!h3")
 		r.do("GET agent/members").is(200, `"Name":"Web1.example.com","Addr":"10.0.0.2"`, `"Status":1`, `"Name":"h3"`, `"Status":4`, "!h4", "!ext")
 		r.do("GET agent/members?wan=1").is(200, "=[]")

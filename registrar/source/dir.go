@@ -97,7 +97,8 @@ func (d *Dir) Run(ctx context.Context) error {
 }
 
 // conflictStamp returns a string that tracks the other sources whose instances conflict with one of
-// the directory's files. The string changes whenever such a source adds or removes an instance.
+// the directory's files. The string changes whenever such a source adds or removes an instance
+// or a node check.
 func (d *Dir) conflictStamp() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -116,7 +117,13 @@ func (d *Dir) conflictStamp() string {
 			refs = append(refs, s.Instance.Ref())
 		}
 	}
-	return fmt.Sprint(awaited, refs)
+	var nodeChecks []string
+	for _, c := range d.reg.NodeChecks() {
+		if _, ok := awaited[c.Source]; ok {
+			nodeChecks = append(nodeChecks, c.ID)
+		}
+	}
+	return fmt.Sprint(awaited, refs, nodeChecks)
 }
 
 // Check validates the directory's files without applying them, and returns all their errors joined.
@@ -225,7 +232,7 @@ func (d *Dir) readLocked() (files *dirContents, errs []error) {
 		file, err := d.readFile(path)
 		if other := d.mu.good[path].YieldedTo; err == nil && d.reg.Awaits(other) {
 			file.YieldedTo = other
-			err = fmt.Errorf("an instance was %w by the source %q before the restart", registrar.ErrDuplicate, other)
+			err = fmt.Errorf("an instance or node check was %w by the source %q before the restart", registrar.ErrDuplicate, other)
 		}
 		if file.Owns = d.mu.good[path].Owns; err != nil {
 			keepPrevious(path, file, err)
@@ -304,17 +311,21 @@ func (d *Dir) readFile(path string) (serviceFile, error) {
 	if previous := d.mu.good[path]; file.blank && len(previous.services)+len(previous.checks)+len(previous.nodeChecks) > 0 {
 		return file, errEmptied
 	}
+	// Report a duplicate only if there is no other error, because a reload may resolve the
+	// duplicate.
+	var duplicate error
 	for _, c := range file.nodeChecks {
 		switch err := d.reg.VetNodeCheck(DirName, c); {
 		case errors.Is(err, registrar.ErrForbidden):
 			return file, fmt.Errorf("%w (%w)", err, read.Untrusted)
-		case err != nil && !errors.Is(err, registrar.ErrDuplicate): // mergeNodeChecks reports duplicates
+		case errors.Is(err, registrar.ErrDuplicate):
+			if duplicate == nil {
+				file.YieldedTo, duplicate = d.sourceOfNodeCheck(c.ID), err
+			}
+		case err != nil:
 			return file, err
 		}
 	}
-	// Report a duplicate only if there is no other error, because a reload may resolve the
-	// duplicate.
-	var duplicate error
 	for _, s := range file.services {
 		switch ref, err := d.reg.Vet(DirName, s); {
 		case errors.Is(err, registrar.ErrForbidden):

@@ -23,6 +23,7 @@ var errEmptied = errors.New("the file defines no service, because it has become 
 type consulParts struct {
 	nodeChecks []registrar.NodeCheckConfig
 	settings   []string // the names of settings for Consul's agent
+	unknown    []string // the keys that are neither definitions nor known settings
 	blank      bool
 }
 
@@ -42,13 +43,17 @@ func (f *serviceFile) parseConsul(isHCL bool) error {
 	for i := range f.nodeChecks {
 		f.nodeChecks[i].Trust = f.trust()
 	}
-	f.Data, f.settings, f.blank = file.Definitions, file.Settings, file.Blank
+	f.Data, f.settings, f.unknown, f.blank = file.Definitions, file.Settings, file.Unknown, file.Blank
 	return nil
 }
 
-// logSettingsLocked names the skipped settings of each file for which they have changed.
+// logSettingsLocked names the skipped keys of each file for which they have changed.
 func (d *Dir) logSettingsLocked(files *dirContents) {
 	for _, path := range slices.Sorted(maps.Keys(files.good)) {
+		if unknown := files.good[path].unknown; len(unknown) > 0 && !slices.Equal(unknown, d.mu.good[path].unknown) {
+			d.log.Warn("skipping unknown keys in a service file", "file", path, "keys", strings.Join(unknown, ","),
+				"remedy", "if they define services or checks, correct them to service, services, check or checks")
+		}
 		settings := files.good[path].settings
 		if len(settings) == 0 || slices.Equal(settings, d.mu.good[path].settings) {
 			continue
@@ -72,6 +77,16 @@ func lostFeature(setting string) string {
 		return "use a template with a command, or run 'consul watch' against --consul-listen"
 	case "node_meta":
 		return "set --node-meta"
+	}
+	return ""
+}
+
+// sourceOfNodeCheck returns the source that defines a node check, or "" if none does.
+func (d *Dir) sourceOfNodeCheck(id string) string {
+	for _, c := range d.reg.NodeChecks() {
+		if c.ID == id {
+			return c.Source
+		}
 	}
 	return ""
 }

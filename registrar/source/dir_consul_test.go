@@ -2,21 +2,24 @@ package source
 
 import (
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/registrar"
 )
 
 func TestConsulsDirectoryLoadsWithItsSettings(t *testing.T) {
 	onHost(t, func(h *host) {
 		h.write("consul.hcl", "data_dir = \"/opt/consul\"\nencrypt = \"gossip-secret\"\nconnect { enabled = true }")
-		h.write("config.json", `{"acl": {"tokens": {"agent": "acl-secret"}}, "service": {"name": "db", "port": 2}}`)
+		h.write("config.json", `{"acl": {"tokens": {"agent": "acl-secret"}}, "service": {"name": "db", "port": 2, "Token": "service-secret"}}`)
 		h.write("comments.hcl", "# server = true")
 		h.write("empty.hcl", "\n")
 		h.write("empty.json", "{}")
 		h.write("web.hcl", `service { name = "web" id = "Web_1" port = 1 }`)
-		h.write("a-check.hcl", `check { name = "up" service_id = "Web_1" ttl = "5s" }`)
+		h.write("a-check.hcl", `check { name = "up" service_id = "Web_1" ttl = "5s" token = "check-secret" }`)
 		const all = "db:2/0 web:1/1"
 		h.keeps(all, "")
 		h.must(h.dir.Check())
@@ -79,6 +82,46 @@ func TestNodeChecksFromFiles(t *testing.T) {
 		h.has("web:1/0", "at most 32")
 		if checks := h.reg.NodeChecks(); len(checks) != maxNodeChecks || checks[0].ID != "Memory" {
 			t.Errorf("got %d node checks, beginning with %q", len(checks), checks[0].ID)
+		}
+	})
+}
+
+func TestMisspelledBlockIsLogged(t *testing.T) {
+	onHost(t, func(h *host) {
+		h.write("web.hcl", `service { name = "web" port = 1 } chek { name = "up" service_id = "web" ttl = "5s" }`)
+		var log strings.Builder
+		OpenDir(h.files, h.reg, slog.New(slog.NewTextHandler(&log, nil))).Reload()
+		if strings.Count(log.String(), "keys=chek") != 1 {
+			t.Errorf("want one warning, got %q", log.String())
+		}
+	})
+}
+
+func TestRestartKeepsWhichSourceHasANodeCheck(t *testing.T) {
+	onHost(t, func(h *host) {
+		const file = `check { id = "disk" ttl = "5s" }`
+		h.write("node.hcl", file)
+		checks := []registrar.NodeCheckConfig{h.reg.NodeChecks()[0].NodeCheckConfig}
+		h.write("node.hcl", "")
+		h.must(h.reg.SetNodeChecks("other", checks))
+		h.write("node.hcl", file)
+		h.has("", "already defined")
+
+		h.restart()
+		h.must(h.reg.SetNodeChecks("other", checks))
+		h.must(h.reg.Set("other", nil))
+		h.dir.Reload()
+		h.has("", "already defined")
+
+		before := h.dir.conflictStamp()
+		h.must(h.reg.SetNodeChecks("other", nil))
+		if h.dir.conflictStamp() == before {
+			h.Error("the directory does not notice that the conflict has ended")
+		}
+		h.dir.Reload()
+		h.has("", "")
+		if got := h.dir.sourceOfNodeCheck("disk"); got != DirName {
+			h.Errorf("the check's source is %q", got)
 		}
 	})
 }

@@ -22,8 +22,8 @@ type serviceFile struct {
 	// Owns lists the instances that belong to this file. If another file defines one of them too,
 	// this file's definition wins.
 	Owns []string `json:"owns,omitempty"`
-	// YieldedTo is the name of another source that already defines one of the instances in this
-	// file's current version. It is empty if there is no such conflict.
+	// YieldedTo is the name of another source that already defines one of the instances or node
+	// checks in this file's current version. It is empty if there is no such conflict.
 	YieldedTo string `json:"yielded_to,omitempty"`
 
 	services []registrar.ServiceConfig

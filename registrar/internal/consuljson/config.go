@@ -14,10 +14,12 @@ import (
 // A ConfigFile is a file of Consul's configuration directory, split into its two kinds of content.
 type ConfigFile struct {
 	// Definitions holds the services and checks, as JSON for [ParseFile], or nil if the file has
-	// none. It holds none of the settings, which include secrets.
+	// none. It holds neither tokens nor settings, which include secrets.
 	Definitions []byte
 	// Settings lists the names of the settings of Consul's agent in the file.
 	Settings []string
+	// Unknown lists the other keys. Each is misspelled, or is a setting of a newer Consul.
+	Unknown []string
 	// Blank is set if the file has no content, not even a comment.
 	Blank bool
 }
@@ -43,19 +45,21 @@ func SplitConfig(data []byte, isHCL bool) (file ConfigFile, err error) {
 	}
 	file.Blank = len(trimmed) == 0 || !isHCL && len(tree) == 0
 	definitions := map[string]any{}
-	unknown, misplaced := false, false
+	misplaced := false
 	for _, key := range slices.Sorted(maps.Keys(tree)) {
 		switch name := strings.ToLower(key); {
 		case name == "service" || name == "services" || name == "check" || name == "checks":
 			definitions[name] = flattenEach(tree[key])
+			dropTokens(definitions[name])
 		case isSetting(name):
 			file.Settings = append(file.Settings, name)
 		default:
-			unknown, misplaced = true, misplaced || name == "name" || hasName(tree[key])
+			file.Unknown = append(file.Unknown, key)
+			misplaced = misplaced || name == "name" || hasName(tree[key])
 		}
 	}
 	// An unknown key among known ones is probably a setting of a newer Consul.
-	if len(definitions) == 0 && (misplaced || unknown && len(file.Settings) == 0) {
+	if len(definitions) == 0 && (misplaced || len(file.Unknown) > 0 && len(file.Settings) == 0) {
 		return file, ErrNoDefinition
 	}
 	if len(definitions) == 0 {
@@ -67,6 +71,26 @@ func SplitConfig(data []byte, isHCL bool) (file ConfigFile, err error) {
 	err = encoder.Encode(definitions)
 	file.Definitions = out.Bytes()
 	return file, err
+}
+
+// dropTokens removes Consul's ACL tokens, which have no use here, from a definition or a list of
+// definitions.
+func dropTokens(v any) {
+	switch v := v.(type) {
+	case []any:
+		for _, item := range v {
+			dropTokens(item)
+		}
+	case map[string]any:
+		for key, field := range v {
+			switch strings.ToLower(key) {
+			case "token":
+				delete(v, key)
+			case "check", "checks":
+				dropTokens(field)
+			}
+		}
+	}
 }
 
 // hasName reports whether v looks like a definition or a list of definitions.

@@ -184,8 +184,8 @@ func (r *remoteAccess) admitter(c *callers) func(*http.Request) (bool, error) {
 				return true, cmp.Or(err, httpx.Errorf(http.StatusForbidden, "Permission denied: %s", noAuthentication))
 			}
 		}
-		// As in Consul, the status routes need no credentials: containers poll them at startup.
-		if strings.HasPrefix(q.URL.Path, "/v1/status/") {
+		// As in Consul, this route needs no credentials: containers poll it at startup.
+		if q.URL.Path == "/v1/status/leader" {
 			return true, nil
 		}
 		// Any user is admitted. The route checks that user's permissions.

@@ -53,7 +53,9 @@ func TestConsulReloadNeedsPermissionAndReportsInvalidFiles(t *testing.T) {
 	f.write("d/consul.hcl", `datacenter = "dc1"`)
 	f.start(asHostUser + asDefaultUser + "node-addr: 10.0.0.1\nconsul-listen: 127.0.0.1:0\nservices-dir: $DIR/d\n")
 	f.write("d/web.hcl", `service { name = "web" port = 80 }`)
-	f.call("consul", "", "PUT /v1/agent/reload", 403)
+	if got := f.call("consul", "", "PUT /v1/agent/reload", 403); !strings.Contains(got, "write permission on /muster/hosts/") {
+		t.Errorf("the refusal does not name the missing permission: %s", got)
+	}
 	if n := f.agent.reloads.Load(); n != 0 {
 		t.Errorf("a refused request caused %d reloads", n)
 	}

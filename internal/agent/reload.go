@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/config"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/sdk"
 )
 
 // reloadPart names the status entry of a failed reload.
@@ -47,7 +48,10 @@ func (a *agent) reloadAndLog() error {
 // reloadForCaller reloads the configuration if the caller in ctx may write this host's record. The
 // error reveals no more than that record does.
 func (a *agent) reloadForCaller(ctx context.Context) error {
-	if err := a.callers.mayWrite(ctx, hostrecord.HostKey(a.registrar.Config().Node.Name)); err != nil {
+	key := hostrecord.HostKey(a.registrar.Config().Node.Name)
+	if err := a.callers.mayWrite(ctx, key); errors.Is(err, sdk.ErrPermissionDenied) {
+		return httpx.Errorf(http.StatusForbidden, "Permission denied: a reload needs write permission on %s: grant it to the user, or run 'muster agent reload' on the host", key)
+	} else if err != nil {
 		return err
 	}
 	if err := a.reloadAndLog(); err != nil {

@@ -110,14 +110,18 @@ func (b *builder) addressesForANY(name string, add func()) {
 	b.answerANY(name)
 }
 
-// consulInstances returns the instances that Consul's names refer to. They include those without a
-// port, for which it returns copies that have one endpoint with port 0.
+// consulInstances returns the instances that Consul's names refer to. They include those that
+// were defined in Consul's terms without a port, for which it returns copies that have one endpoint
+// with port 0.
 func (b *builder) consulInstances(v *catalog.ServiceView) []*catalog.InstanceView {
 	if len(v.Workers) == 0 {
 		return v.Instances
 	}
 	all := slices.Clip(v.Instances)
 	for _, w := range v.Workers {
+		if !definedForConsul(w) {
+			continue
+		}
 		addr := w.Instance.Addr
 		if addr == "" && w.Instance.Node != "" {
 			host, _ := b.lookupHost(w.Instance.Node)
@@ -133,10 +137,16 @@ func (b *builder) consulInstances(v *catalog.ServiceView) []*catalog.InstanceVie
 	return all
 }
 
+// definedForConsul reports whether an instance without a port expects clients, as it may in Consul.
+// Muster's own workers accept no connections, so they must not get a share of the traffic.
+func definedForConsul(w *catalog.InstanceView) bool { return w.Instance.Consul != "" }
+
 // servesWithoutPort reports whether p refers to a serving instance of v that has no port. Failover
 // policies do not count such instances.
 func servesWithoutPort(v *catalog.ServiceView, p parsedName) bool {
-	return p.consul && slices.ContainsFunc(v.Workers, func(w *catalog.InstanceView) bool { return w.Serving && matchesFilters(w, p) })
+	return p.consul && slices.ContainsFunc(v.Workers, func(w *catalog.InstanceView) bool {
+		return w.Serving && definedForConsul(w) && matchesFilters(w, p)
+	})
 }
 
 // hasTagBelow reports whether p's tag is the end of a longer tag with dots. The name then has to

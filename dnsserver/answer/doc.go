@@ -12,7 +12,7 @@
 //	I.S.ns.svc.Z                 A AAAA TXT  one instance; TXT holds its metadata
 //	N.node.Z                     A AAAA TXT  a host's own address, or else its instances'
 //	alias.Z                      as S        the service that has this alias
-//	S.service.Z T.S.service.Z    as S        Consul's forms, which include instances without a port
+//	S.service.Z T.S.service.Z    as S        Consul's forms, which include its services without a port
 //	_S._T.service.Z _S._T.Z      as S        Consul's SRV forms; _tcp selects all instances
 //	HEX.addr.Z                   A AAAA      the address that HEX encodes
 //	_services._dns-sd._udp.D     PTR         DNS-SD in domain D, which is Z or a service's name

@@ -56,12 +56,21 @@ type pair struct {
 	Path, Key, Value         string
 	CreateIndex, ModifyIndex int64
 
-	// side reads the key's record below a prefix of package consulkeys. Those records are read only
-	// if the template uses them, because they may need further permissions.
-	side func(prefix string) (sdk.KV, error)
+	// Templates compare pairs, so these fields must be comparable too.
+	pass   *pass
+	folder string
 }
 
-// String keeps the unexported field out of the output when a template prints a whole pair.
+// side reads the key's record below a prefix of package consulkeys. Those records are read only if
+// the template uses them, because they may need further permissions.
+func (p pair) side(prefix string) (sdk.KV, error) {
+	if p.pass == nil { // the result of indexing a map with a missing key
+		return sdk.KV{}, nil
+	}
+	return p.pass.getIn(prefix+p.folder, prefix+p.Path)
+}
+
+// String keeps the unexported fields out of the output when a template prints a whole pair.
 func (p pair) String() string {
 	return fmt.Sprintf("{%s %s %s %d %d}", p.Path, p.Key, p.Value, p.CreateIndex, p.ModifyIndex)
 }
@@ -69,7 +78,7 @@ func (p pair) String() string {
 // Flags returns the key's Consul flags, which count only if they were written with its value.
 func (p pair) Flags() (uint64, error) {
 	kv, err := p.side(consulkeys.Flags)
-	if err != nil || kv.ModRevision != p.ModifyIndex {
+	if err != nil || kv.Key == "" || kv.ModRevision != p.ModifyIndex {
 		return 0, err
 	}
 	return strconv.ParseUint(string(kv.Value), 10, 64)
@@ -123,8 +132,7 @@ func (p *pass) list(folder string, deep bool) (pairs []pair, err error) {
 		}
 		for _, kv := range kvs {
 			if name := kv.Key[len(folder):]; !strings.HasSuffix(kv.Key, "/") && (deep || !strings.Contains(name, "/")) {
-				side := func(prefix string) (sdk.KV, error) { return p.getIn(prefix+folder, prefix+kv.Key) }
-				pairs = append(pairs, pair{kv.Key, name, string(kv.Value), kv.CreateRevision, kv.ModRevision, side})
+				pairs = append(pairs, pair{kv.Key, name, string(kv.Value), kv.CreateRevision, kv.ModRevision, p, folder})
 			}
 		}
 	}

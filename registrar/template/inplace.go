@@ -14,9 +14,31 @@ func readOnly(err error) bool {
 	return errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrPermission)
 }
 
-// openExisting opens the regular file that old describes for writing.
+// openExisting opens the regular file that old describes for writing. If the agent owns the file, it
+// does so even if the mode, such as 0444, forbids writing.
 func openExisting(path string, old fs.FileInfo) (*os.File, error) {
-	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	f, denied := openSame(path, old, os.O_WRONLY)
+	if !errors.Is(denied, fs.ErrPermission) || old.Mode()&0o200 != 0 {
+		return f, denied
+	}
+	handle, err := openSame(path, old, os.O_RDONLY)
+	if err != nil {
+		return nil, denied
+	}
+	defer func() { _ = handle.Close() }() // nothing was written to it
+	if handle.Chmod(old.Mode()|0o200) != nil {
+		return nil, denied
+	}
+	f, err = openSame(path, old, os.O_WRONLY)
+	if failed := handle.Chmod(old.Mode()); failed != nil && err == nil {
+		return nil, errors.Join(failed, f.Close())
+	}
+	return f, err
+}
+
+// openSame opens path if it is still the file that old describes.
+func openSame(path string, old fs.FileInfo, flag int) (*os.File, error) {
+	f, err := os.OpenFile(path, flag, 0)
 	if err != nil {
 		return nil, err
 	}

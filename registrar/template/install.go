@@ -64,6 +64,8 @@ func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, 
 	switch {
 	case checkErr != nil:
 		return false, fmt.Errorf("the output failed its check and was not installed: %w", checkErr)
+	case inPlace && readOnly(err):
+		return false, fmt.Errorf("cannot overwrite the file: %w: let the agent's user write to it, and do not mount it read-only (under systemd, see ReadWritePaths=)", err)
 	case errors.Is(err, syscall.EROFS):
 		return false, fmt.Errorf("cannot write the file: %w: under systemd, add its directory to ReadWritePaths= in the agent's unit", err)
 	case err != nil:

@@ -5,8 +5,10 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"os/user"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -92,6 +94,7 @@ func TestAnUnprivilegedAgentKeepsTheOwnerOrSaysSo(t *testing.T) {
 		"group locked out":      {ids{0, readerID}, ids{agentID, agentID}, 0o640, nil, true, true},
 		"owner locked out":      {ids{readerID, 0}, ids{agentID, agentID}, 0o600, nil, true, true},
 		"overwritten for group": {ids{agentID, readerID}, ids{agentID, readerID}, 0o640, nil, false, false},
+		"overwritten read-only": {ids{agentID, readerID}, ids{agentID, readerID}, 0o440, nil, false, false},
 		"overwritten for owner": {ids{readerID, agentID}, ids{readerID, agentID}, 0o660, nil, false, false},
 	} {
 		dest := existingFile(t, c.before, c.mode)
@@ -100,6 +103,22 @@ func TestAnUnprivilegedAgentKeepsTheOwnerOrSaysSo(t *testing.T) {
 		if idsOf(info) != c.after || info.Mode() != c.mode || (lost != nil) != c.listed || strings.Contains(log, "owner and group") != c.logged {
 			t.Errorf("%s: owner %v, mode %v, state %v, log %q", name, idsOf(info), info.Mode(), lost, log)
 		}
+	}
+}
+
+func TestAnOwnerThatReadsThroughTheGroupIsNotLockedOut(t *testing.T) {
+	t.Parallel()
+	u, err := user.Lookup("nobody")
+	if err != nil {
+		t.Skip(err)
+	}
+	uid, gid := must(strconv.Atoi(u.Uid)), must(strconv.Atoi(u.Gid))
+	if lost, _ := installAsAgent(t, existingFile(t, ids{uid, gid}, 0o640), "new", gid); lost != nil {
+		t.Errorf("a member of the group: %v", lost.problem())
+	}
+	lost, _ := installAsAgent(t, existingFile(t, ids{uid, readerID}, 0o640), "new", readerID)
+	if lost == nil || !strings.Contains(lost.problem().Error(), "restore the owner") {
+		t.Errorf("another user: the state has %v", lost)
 	}
 }
 

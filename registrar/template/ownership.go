@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/user"
+	"slices"
+	"strconv"
 )
 
 // ids are the numeric owner and group of a file.
@@ -31,7 +34,17 @@ type ownerChange struct {
 func (c ownerChange) locksOut(mode fs.FileMode) bool {
 	lostUser := c.Want.UID != c.Got.UID && c.Want.UID != 0
 	lostGroup := c.Want.GID != c.Got.GID && c.Want.GID != 0 && mode&0o040 != 0
-	return mode&0o004 == 0 && (lostUser || lostGroup)
+	return mode&0o004 == 0 && (lostGroup || lostUser && (mode&0o040 == 0 || !isMember(c.Want.UID, c.Got.GID)))
+}
+
+// isMember reports whether a user is known to belong to a group.
+func isMember(uid, gid int) bool {
+	u, err := user.LookupId(strconv.Itoa(uid))
+	if err != nil {
+		return false
+	}
+	groups, _ := u.GroupIds() // the primary group counts even if this fails
+	return slices.Contains(append(groups, u.Gid), strconv.Itoa(gid))
 }
 
 // wantedOwner returns the configured owner and group, which default to old.
@@ -74,6 +87,9 @@ func (w *worker) noteOwner(old fs.FileInfo) {
 
 // problem describes the change for the file's status.
 func (c ownerChange) problem() error {
-	return fmt.Errorf("the output file was updated, but its owner and group changed from %v to %v, so its reader may have lost access: "+
-		"add the agent's user to the group (SupplementaryGroups= in its unit), or set the template's user, group or perms", c.Want, c.Got)
+	remedy := "add the agent's user to the group (SupplementaryGroups= in its unit), or set the template's user, group or perms"
+	if c.Want.GID == c.Got.GID {
+		remedy = "restore the owner and let the agent's user write to the file, or set the template's user to the agent's user if the reader has access through the group"
+	}
+	return fmt.Errorf("the output file was updated, but its owner and group changed from %v to %v, so its reader may have lost access: %s", c.Want, c.Got, remedy)
 }

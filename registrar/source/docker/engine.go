@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -127,7 +128,7 @@ func trim(body []byte, isList bool) ([]byte, error) {
 		return nil, err
 	}
 	if d.Config != nil {
-		d.Config.ExposedPorts = expandRanges(d.Config.ExposedPorts)
+		d.Config.ExposedPorts = expandRanges(d.Config.ExposedPorts, namedPorts(slices.AppendSeq(slices.Clone(d.Config.Env), maps.Keys(d.Config.Labels))))
 	}
 	// Engines list published ports one by one, so a range here has no binding.
 	maps.DeleteFunc(d.NetworkSettings.Ports, func(port string, _ json.RawMessage) bool {
@@ -141,13 +142,33 @@ func trim(body []byte, isList bool) ([]byte, error) {
 // number of services that a container may have.
 const maxRangePorts = 1 << 12
 
+// namedPorts returns the ports that labels or variables such as SERVICE_80_NAME refer to.
+func namedPorts(names []string) (ports []uint16) {
+	for _, name := range names {
+		rest, ok := strings.CutPrefix(name, "SERVICE_")
+		number, _, _ := strings.Cut(rest, "_")
+		if n, err := strconv.ParseUint(number, 10, 16); ok && err == nil && n > 0 {
+			ports = append(ports, uint16(n))
+		}
+	}
+	slices.Sort(ports)
+	ports = slices.Compact(ports)
+	return ports[:min(len(ports), maxRangePorts)]
+}
+
 // expandRanges replaces each range, such as 9000-9001/tcp, by its ports, and drops invalid entries.
-func expandRanges(exposed map[string]struct{}) map[string]struct{} {
+// Beyond maxRangePorts, it keeps only the first port of each range and the named ports.
+func expandRanges(exposed map[string]struct{}, named []uint16) map[string]struct{} {
 	ports, left := map[string]struct{}{}, maxRangePorts
 	for _, entry := range slices.Sorted(maps.Keys(exposed)) {
 		span, err := network.ParsePortRange(entry)
 		if err != nil {
 			continue
+		}
+		for _, n := range named {
+			if span.Start() <= n && n <= span.End() {
+				ports[fmt.Sprintf("%d/%s", n, span.Proto())] = struct{}{}
+			}
 		}
 		for p := range span.All() {
 			if p.Num() != 0 {

@@ -87,6 +87,18 @@ func TestExposedRangesCountAsTheirPorts(t *testing.T) {
 	}
 }
 
+func TestANamedPortIsFoundInALargeRange(t *testing.T) {
+	t.Parallel()
+	in, err := trimmed([]byte(`{"Name": "/pbx", "State": {"Status": "running", "Running": true}, "HostConfig": {"NetworkMode": "host"},
+		"Config": {"ExposedPorts": {"10000-20000/tcp": {}}, "Labels": {"SERVICE_19000_NAME": "a"}, "Env": ["SERVICE_20000_NAME=b", "SERVICE_20001_NAME=c"]}}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := render(new(Config).describe(&in, "h1")), "a h1:pbx:19000 [:{19000 tcp}];b h1:pbx:20000 [:{20000 tcp}];"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 func TestComposesOneOffContainersAreNotRegistered(t *testing.T) {
 	withHost(t, func(h *host) {
 		h.change("up", func(b *box) { b.Config.Labels["com.docker.compose.oneoff"] = "False" })

@@ -15,6 +15,7 @@ func TestNodesHaveTheirOwnAddresses(t *testing.T) {
 		own := `"Node":"h2","Address":"10.0.0.2"`
 		r.do("GET catalog/nodes").is(200, own, `"lan":"10.0.0.2","wan":"10.0.0.2"`, `"Node":"h3","Address":"10.0.0.3"`, "!10.0.0.7", "!h4", "!null")
 		r.do("GET catalog/nodes?node-meta=zone:a").is(200, "=[]")
+		r.do("GET catalog/nodes?node-meta=zone").is(200, "=[]")
 		r.do("GET catalog/nodes?filter=Address==%2210.0.0.3%22").is(200, "h3", "!h2")
 		r.do("GET catalog/node/h2").is(200, own, `"Address":"10.0.0.7"`)
 		r.do("GET catalog/node/H3").is(200, `"Address":"10.0.0.3"`, `"Services":{}`)

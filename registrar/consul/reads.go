@@ -20,7 +20,8 @@ func (s selection) narrow(entries []consulview.Entry) []consulview.Entry {
 		return slices.ContainsFunc(s.request.query["tag"], func(tag string) bool { return !consulview.HasTag(e.Service.Tags, tag) }) ||
 			slices.ContainsFunc(s.request.query["node-meta"], func(pair string) bool {
 				key, value, _ := strings.Cut(pair, ":")
-				return e.Node.Meta[key] != value
+				got, ok := e.Node.Meta[key]
+				return !ok || got != value
 			})
 	})
 }

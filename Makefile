@@ -62,7 +62,7 @@ test-sim:
 
 # The race detector has nothing to check in packages that only drive other processes, or whose
 # tests run the code on one goroutine. Remove a package from SEQUENTIAL when that changes.
-EXTERNAL   = docs internal/cli/registrar internal/test/(e2e|chaos|backupchaos|platform|differential|ecosystem|agent)
+EXTERNAL   = docs internal/cli/registrar internal/test/(e2e|chaos|backupchaos|platform|differential|consuldiff|ecosystem|agent)
 SEQUENTIAL = core/(auth|lease|machine|membership|replica|simtest|spec|wal) internal/(console|interval|yamlfile)
 CONCURRENT = $(shell $(GO) list $(PKGS) | grep -vx github.com/musterhq/muster | $(call except,$(EXTERNAL) $(SEQUENTIAL)))
 # These packages take most of the race run's time. PART, from 0 to 4, selects one column of them.
@@ -242,7 +242,12 @@ upgrades: ## Upgrade from every release under load, with old clients (TIME=1m)
 ecosystem: deps $(BIN)/bench-coredns ## Run unmodified third-party programs against real members (ONLY=regexp)
 	.ci/install ecosystem all
 	$(GO) test ./internal/test/ecosystem -run '$(ONLY)' -v -count=1 -timeout 0 -args -all
+	$(if $(filter .,$(ONLY)),$(MAKE) consul-differential TIME=2m)
 	$(if $(filter .,$(ONLY)),$(MAKE) alerts)
+
+consul-differential: ## Compare with Consul on random requests (TIME=5m SEED=7 ARGS=-follow=used)
+	.ci/install ecosystem
+	$(GO) test ./internal/test/consuldiff -v -count=1 -timeout 0 -args -seed=$(SEED) -time=$(TIME) $(ARGS)
 
 $(ETCD): internal/bench/etcdserver/go.mod internal/bench/etcdserver/main.go
 	cd $(<D) && $(GO) build -o $(CURDIR)/$@ .

@@ -6,8 +6,8 @@
 //
 //	make consul-differential TIME=5m SEED=7
 //
-// ARGS=-control compares Consul with a second Consul and allows only their ports to differ, which
-// shows that the comparison itself is sound. ARGS=-replay=FILE runs the sequences in a file.
+// ARGS=-control compares Consul with a second Consul, which shows that the comparison itself is
+// sound. ARGS=-replay=FILE runs the sequences in a file.
 //
 // # Sequences
 //

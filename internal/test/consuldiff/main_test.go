@@ -35,9 +35,7 @@ func newRig(t *testing.T) *rig {
 	t.Helper()
 	g := &rig{consul: startConsul(t), needed: map[*rule]bool{}, reported: map[string]bool{}}
 	if *control {
-		g.muster = startConsul(t)
-		const port = `"?(127.0.0.1:)?\d{5}"?` // the ports that the servers listen on
-		g.rules = []*rule{{where: `GET status/.*|.*\.[Pp]ort`, consul: port, muster: port}}
+		g.muster, g.rules = startConsul(t), controlRules()
 	} else {
 		g.muster, g.rules = startMuster(t), rules()
 	}
@@ -109,7 +107,7 @@ func TestConsulAndMusterAnswerAlike(t *testing.T) {
 		}
 	}
 	t.Logf("%d seeds, %d requests and the state after each write", n, g.requests)
-	if *duration < time.Minute {
+	if *duration < time.Minute || *control {
 		return
 	}
 	for _, r := range g.rules {

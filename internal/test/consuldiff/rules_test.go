@@ -13,6 +13,17 @@ func rules() []*rule {
 	return slices.Concat(generalRules(), keyRules(), agentRules(), catalogRules())
 }
 
+// controlRules returns the differences between two instances of Consul.
+func controlRules() []*rule {
+	const port = `"?(127.0.0.1:)?\d{5}"?|absent`
+	return []*rule{
+		{where: `GET status/.*|.*\.[Pp]ort`, consul: port, muster: port},
+		// An agent rewrites its services in the catalog at random times.
+		{where: `GET (catalog|health)/.*[Ii]ndex`},
+		indexInError(),
+	}
+}
+
 // A condition decides about a difference, given the requests of the sequence so far.
 type condition func(d difference, sent []string) bool
 
@@ -54,11 +65,16 @@ func generalRules() []*rule {
 
 var number = regexp.MustCompile(`\d+`)
 
+// indexInError allows the index in the error of a transaction's failed index check to differ.
+func indexInError() *rule {
+	return &rule{row: "error messages", where: `PUT txn body.Errors\[\].What`, consul: `.*current modify index.*`, when: func(d difference, _ []string) bool {
+		return number.ReplaceAllString(d.consul, "N") == number.ReplaceAllString(d.muster, "N")
+	}}
+}
+
 func keyRules() []*rule {
 	return []*rule{
-		{row: "indexes of keys", where: `PUT txn body.Errors\[\].What`, consul: `.*current modify index.*`, when: func(d difference, _ []string) bool {
-			return number.ReplaceAllString(d.consul, "N") == number.ReplaceAllString(d.muster, "N")
-		}},
+		indexInError(),
 		{row: "indexes of keys", where: `PUT txn body.Results\[\].KV.(Create|Modify)Index`, when: request(`"Verb":"(set|cas|lock)".*"Verb":"delete`)},
 		{row: "indexes of keys", where: `(GET kv|PUT txn) .*CreateIndex`, when: after(`"Verb":"delete.*"Verb":"(set|cas|lock)"`)},
 		{row: "indexes of keys", where: `PUT txn body.Results\[\].KV.ModifyIndex`, consul: `\d+ > \d+`, muster: `\d+ [=<] \d+`, when: request(`"Verb":"(set|cas|lock)"`)},

@@ -166,7 +166,9 @@ func (r *run) exchange(m memory, variable, request string) []difference {
 // read repeats the requests until they show no new difference, or for the given time.
 func (r *run) read(requests []string, patience time.Duration) []difference {
 	deadline := time.Now().Add(patience)
-	for pause := time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
+	ticker := time.NewTicker(5 * time.Millisecond)
+	defer ticker.Stop()
+	for {
 		last := !time.Now().Before(deadline)
 		m := r.memory.clone()
 		var all []difference
@@ -177,7 +179,7 @@ func (r *run) read(requests []string, patience time.Duration) []difference {
 			r.memory = m
 			return r.judge(all)
 		}
-		time.Sleep(pause)
+		<-ticker.C
 	}
 }
 

@@ -61,12 +61,41 @@ func (t *txnRequest) reserveClass(m *Machine, root, nested bool) reserve.Class {
 	return class
 }
 
+// keptByPut returns the size of the value that a put with ignore_value stores again. As in etcd,
+// the quota admits a request by its own size. The reserve cannot, because a few kept values could
+// use up the shares of all classes.
+func (m *Machine) keptByPut(p *putRequest) int64 {
+	if p.ignoreValue {
+		if old, ok := m.get(p.key); ok {
+			return int64(len(old.Value()))
+		}
+	}
+	return 0
+}
+
+// keptByTxn is like keptByPut, for the branch of a txn that keeps more.
+func (m *Machine) keptByTxn(t *txnRequest) (most int64) {
+	for _, ops := range [...][]operation{t.success, t.failure} {
+		var n int64
+		for i := range ops {
+			switch o := &ops[i]; o.kind {
+			case opPut:
+				n += m.keptByPut(&o.put)
+			case opTxn:
+				n += m.keptByTxn(o.txn)
+			}
+		}
+		most = max(most, n)
+	}
+	return most
+}
+
 // admitPut, admitTxn and admitGrant accept a request if it fits in the quota, or else if it may use
 // the reserve.
 
 func (m *Machine) admitPut(p *putRequest, member uint64) error {
 	cost := costPut(len(p.key), len(p.value))
-	if err := m.admit(cost, member); err != nil && !m.drawReserve(cost, p.reserveClass(m)) {
+	if err := m.admit(cost, member); err != nil && !m.drawReserve(cost+m.keptByPut(p), p.reserveClass(m)) {
 		return err
 	}
 	return nil
@@ -81,7 +110,7 @@ func (m *Machine) admitTxn(t *txnRequest, c *Encoded) error {
 	if err == nil {
 		return nil
 	}
-	if root := m.auth.CheckAdmin(c.Decode().User) == nil; !m.drawReserve(cost, t.reserveClass(m, root, false)) {
+	if root := m.auth.CheckAdmin(c.Decode().User) == nil; !m.drawReserve(cost+m.keptByTxn(t), t.reserveClass(m, root, false)) {
 		return err
 	}
 	return nil

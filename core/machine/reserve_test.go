@@ -253,3 +253,35 @@ func TestRevisionReleasingFindsTheLeastCompactionThatFreesEnough(t *testing.T) {
 		t.Errorf("a full compaction freed %d of %d bytes", freed, v.KV.HistoryBytes())
 	}
 }
+
+// The leader frees a Consul key with a put that names no value, but stores the old one again.
+func TestKeptValuesCountAgainstTheReserve(t *testing.T) {
+	r := newRig(t, machine.Config{})
+	if err := errors.Join(
+		r.apply(machine.RaiseLevel, machine.EncodeRaiseLevel(3)).Err,
+		r.put("large", strings.Repeat("x", 300<<10), 0), r.put("small", "x", 0), r.put(healthKey, strings.Repeat("x", 500<<10), 0),
+		r.apply(machine.SetSettings, machine.Settings{Quota: 1}.Encode()).Err,
+	); err != nil {
+		t.Fatal(err)
+	}
+	free := func(keys ...string) error {
+		var all pb.TxnRequest
+		for _, key := range keys {
+			ops := putOps("/muster/consul/locks/"+key, key)
+			ops[1].GetRequestPut().IgnoreValue = true
+			all.Success = append(all.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Success: ops}}})
+		}
+		return r.apply(machine.Txn, marshal(t, &all)).Err
+	}
+	expect := func(what string, got, want error) {
+		t.Helper()
+		if !errors.Is(got, want) {
+			t.Errorf("%s: got %v, want %v", what, got, want)
+		}
+	}
+	expect("300 KiB of 512", free("large"), nil)
+	expect("600 KiB of 512", free("small", "large"), machine.ErrNoSpace)
+	expect("800 KiB of 768", r.apply(machine.Put, marshal(t, &pb.PutRequest{Key: []byte(healthKey), IgnoreValue: true})).Err, machine.ErrNoSpace)
+	expect("small key", free("small"), nil)
+	expect("override", r.put(overrideKey, "x", 0), nil)
+}

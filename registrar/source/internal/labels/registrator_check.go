@@ -3,12 +3,12 @@ package labels
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/parse"
@@ -85,10 +85,15 @@ func (a attributes) consulCheck(kind string) (map[string]any, error) {
 		if a[name] == "" {
 			continue
 		}
-		if d, err := time.ParseDuration(a[name]); err != nil || d < 0 {
+		// Consul refuses forms such as 15 and 1d, but earlier releases of Muster accepted them.
+		d, err := parse.Duration(a[name])
+		if err != nil || d < 0 {
 			return nil, fmt.Errorf("SERVICE_%s: %.80q is not a duration: use a form such as 15s", strings.ToUpper(name), a[name])
 		}
-		check[durations[name]] = a[name]
+		if d == 0 && name == "check_ttl" { // Consul's rules would drop the check as empty
+			return nil, errors.New("SERVICE_CHECK_TTL is zero: use a duration such as 15s, or an empty value for no TTL check")
+		}
+		check[durations[name]] = d.String()
 	}
 	switch kind {
 	case "cmd", "script":

@@ -60,7 +60,12 @@ func TestRegistratorChecksHaveConsulsMeaning(t *testing.T) {
 		"CHECK_INITIAL_STATUS=passing CHECK_DEREGISTER_AFTER=5m CHECK_TIMEOUT=x":  "",
 		"CHECK_SCRIPT=x CHECK_TCP=true":                                           "error: cannot define exec",
 		"CHECK_HTTP=http://localhost/":                                            "error: own ports",
-		"CHECK_HTTP=/ CHECK_INTERVAL=15":                                          "error: SERVICE_CHECK_INTERVAL",
+		"CHECK_TCP=1 CHECK_INTERVAL=15 CHECK_TIMEOUT=1.5":                         "tcp 15s/1.5s",
+		"CHECK_TTL=30 CHECK_DEREGISTER_AFTER=1d":                                  "ttl 30s gone after 24h0m0s",
+		"CHECK_TCP=1 CHECK_INTERVAL=0 CHECK_TIMEOUT=0":                            "tcp 10s/10s",
+		"CHECK_TTL=0": "error: SERVICE_CHECK_TTL is zero",
+		"CHECK_TTL=0s CHECK_INITIAL_STATUS=passing": "error: SERVICE_CHECK_TTL is zero",
+		"CHECK_HTTP=/ CHECK_INTERVAL=soon":          "error: SERVICE_CHECK_INTERVAL",
 	} {
 		services, err := registrated(t, "80", labels)
 		if problem, fails := strings.CutPrefix(want, "error: "); fails || err != nil {

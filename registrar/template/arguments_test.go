@@ -52,6 +52,7 @@ func TestKeysAreNamedAsInConsulTemplate(t *testing.T) {
 			`{{keyExists "/app/x"}} {{keyExists "/none@dc1"}} {{keyExists ""}} {{keyExists "/"}}`:       "true false false false",
 			`{{keyOrDefault "" "a"}}{{keyOrDefault "me@example.org" "b"}}{{len (safeLs "")}}`:           "ab0",
 			`{{$x := index (ls "app") 0}}{{eq $x $x}} {{ls "app" | contains $x}}`:                       "true true",
+			`{{key "app//x"}}{{key "/app/./x@dc1"}} {{keyExists "app/x//"}} {{len (ls "app//")}}`:       "11 false 0",
 			`{{key "getty@tty1"}}{{keyOrDefault "getty@tty2@dc1" "-"}}`:                                 "5-",
 			`{{range ls "/app"}}{{.Path}}{{end}} {{range safeTree "/app/@dc1"}}{{.Key}},{{end}}`:        "app/x d/y,x,",
 			`{{range ls "/"}}{{.Key}},{{end}} {{range tree "/@dc1"}}{{.Key}},{{end}}{{len (tree "/")}}`: "+,getty@tty1,top, +,app/d/y,app/x,getty@tty1,top,5",

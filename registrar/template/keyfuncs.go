@@ -14,7 +14,7 @@ import (
 
 // getKey returns the key that a template's argument names, if it exists.
 func (p *pass) getKey(name string) ([]sdk.KV, error) {
-	return lookUp(p, name, func(key string) ([]sdk.KV, error) {
+	return lookUp(p, name, false, func(key string) ([]sdk.KV, error) {
 		if key == "" {
 			return nil, nil
 		}
@@ -109,7 +109,7 @@ func (p pair) lock() (consulstate.Lock, error) {
 // is true, an empty listing postpones the rendering until a key exists.
 func (p *pass) lister(deep, safe bool) func(string) ([]pair, error) {
 	return func(name string) ([]pair, error) {
-		pairs, err := lookUp(p, name, func(folder string) ([]pair, error) { return p.list(folder, deep) })
+		pairs, err := lookUp(p, name, true, func(folder string) ([]pair, error) { return p.list(folder, deep) })
 		if err == nil && safe && len(pairs) == 0 && name != "" {
 			err = unknownError(fmt.Sprintf("there are no keys below %q", strings.TrimSuffix(name, "/")+"/"))
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"path"
 	"regexp"
 	"strings"
 
@@ -37,9 +38,20 @@ func (p *pass) consulKey(name string) (string, error) {
 	return m[1], nil
 }
 
+// cleanKey returns the key that Consul reads when it is asked for key. Consul redirects a request
+// whose path has an empty segment, "." or "..".
+func cleanKey(key string) string {
+	clean := path.Clean("/" + key)[1:]
+	if clean != "" && strings.HasSuffix(key, "/") {
+		clean += "/"
+	}
+	return clean
+}
+
 // lookUp calls read with name and, if that finds nothing, with the key that name means in
-// consul-template. It reports a missing permission only if it may read neither.
-func lookUp[T any](p *pass, name string, read func(key string) ([]T, error)) ([]T, error) {
+// consul-template. It reports a missing permission only if it may read neither. A folder's name is
+// not cleaned, because consul-template's listings do not work with such names.
+func lookUp[T any](p *pass, name string, isFolder bool, read func(key string) ([]T, error)) ([]T, error) {
 	if name == "" {
 		return nil, nil
 	}
@@ -49,6 +61,9 @@ func lookUp[T any](p *pass, name string, read func(key string) ([]T, error)) ([]
 		return found, err
 	}
 	key, badName := p.consulKey(name)
+	if !isFolder {
+		key = cleanKey(key)
+	}
 	if badName != nil || key == name {
 		return nil, cmp.Or(badName, err)
 	}

@@ -43,7 +43,7 @@ func (b *builder) answerShortForm(name string) {
 	}
 	form, dc := labels[:n], labels[n:]
 	isAddr := form[n-1] == "addr"
-	if !isAddr && (n == 1 || !strings.HasPrefix(form[0], "_")) || slices.Contains(form, "") {
+	if !isAddr && !strings.HasPrefix(form[0], "_") || slices.Contains(form, "") {
 		return
 	}
 	b.scope = scope{snap: b.root, basis: &b.a.Basis}
@@ -51,9 +51,14 @@ func (b *builder) answerShortForm(name string) {
 		return
 	}
 	switch {
-	case n == 1: // an empty non-terminal
-		b.a.Rcode = dns.RcodeSuccess
-		b.answerANY(name)
+	case n == 1:
+		// addr and _TAG are empty non-terminals. Every tag counts, as it does below "service",
+		// because only a scan of the whole registry could show that no service has it.
+		isTag := form[0] != "_" && !strings.Contains(form[0], "?")
+		if isAddr || isTag && b.a.Rcode == dns.RcodeNameError {
+			b.a.Rcode = dns.RcodeSuccess
+			b.answerANY(name)
+		}
 	case isAddr:
 		b.answerAddr(name, form[0])
 	default:

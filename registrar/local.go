@@ -49,13 +49,32 @@ func (s *Service) Status() discovery.Status {
 }
 
 // Services returns the configured services and those of all sources, sorted by namespace/name/ID.
+//
+// If the previous process did not save the state of a ttl check, the registry keeps that check's
+// status until its next report or its deadline. Services returns the same status.
 func (r *Registrar) Services() []Service {
 	defs := r.definitions()
 	out := make([]Service, 0, len(defs))
 	for _, ref := range sortedRefs(defs) {
-		out = append(out, r.service(defs[ref]))
+		s := r.service(defs[ref])
+		if inherited := r.inherited.Load(); inherited != nil {
+			s.inherit((*inherited)[ref])
+		}
+		out = append(out, s)
 	}
 	return out
+}
+
+// inherit gives the undecided ttl checks their statuses in stored, which may be nil.
+func (s *Service) inherit(stored *discovery.Health) {
+	if stored == nil {
+		return
+	}
+	for i, c := range s.Checks {
+		if status, ok := stored.Checks[c.Check.ID]; ok && c.Check.Kind == discovery.CheckTTL && !c.State.Decided {
+			s.Checks[i].State.Status = status
+		}
+	}
 }
 
 func (r *Registrar) service(d definition) Service {

@@ -62,6 +62,10 @@ type Registrar struct {
 
 	textPending atomic.Bool // set while the agent is due to be woken for the new text of a report
 
+	// inherited holds the stored health of the adopted instances whose checks have too few results
+	// to replace it. Each map is immutable.
+	inherited atomic.Pointer[map[discovery.Ref]*discovery.Health]
+
 	mayFollow func(context.Context, string, discovery.Ref) error // Options.MayFollow; may be nil
 
 	// The address resolver and its cache. Only the agent's goroutine uses them.

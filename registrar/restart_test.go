@@ -56,6 +56,29 @@ func TestTTLDeadlineSurvivesRestarts(t *testing.T) {
 	}
 }
 
+// Earlier releases save no reports, so this is the state after an upgrade.
+func TestServicesAgreeWithTheRegistryWithoutSavedReports(t *testing.T) {
+	const job = "{name: job, checks: [{ttl: 10m}]}"
+	synctest.Test(t, func(t *testing.T) {
+		s, file := newStrictStore(), leasePath(t)
+		r := s.open(t, file, "")
+		set(t, r, "a", job)
+		reportTo(t, r, "job", discovery.StatusWarning)
+		eventually(t, s.fake, shown("job WARNING"), time.Second)
+		r.Abandon()
+		noError(t, os.Remove(file+reportsSuffix))
+		r = s.open(t, file, "")
+		set(t, r, "a", job)
+		for _, want := range []discovery.Status{discovery.StatusWarning, discovery.StatusCritical} {
+			pass(6 * time.Minute)
+			eventually(t, s.fake, shown("job "+want.String()), 0)
+			if got := r.Services()[0].Status(); got != want {
+				t.Errorf("local status = %v, want %v", got, want)
+			}
+		}
+	})
+}
+
 func TestRestartRevivesNoTTLCheck(t *testing.T) {
 	const job = "{name: job, checks: [{ttl: 10s, initial: passing}]}"
 	for name, before := range map[string]func(*testing.T, *Registrar){

@@ -272,11 +272,15 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 		}
 	}
 	out := computeDesired(defs, states, a.adopted, a.trackers, draining, a.epoch, time.Now())
+	inherited := map[discovery.Ref]*discovery.Health{}
 	for ref, h := range a.stored {
 		if w := out[ref]; w.undecided {
-			out[ref] = w.overAdopted(h, a.rebooted)
+			if out[ref] = w.overAdopted(h, a.rebooted); out[ref].pending || out[ref].health == h.health {
+				inherited[ref] = h.health
+			}
 		}
 	}
+	r.inherited.Store(&inherited)
 	nodeChecks := r.NodeChecks()
 	for ref, w := range out {
 		var stored *storedRecord

@@ -60,11 +60,15 @@ func (a *API) deregisterExternal(r *request) error {
 	return a.editExternal(r, q.Node, q.Datacenter, "", func(n *externalNode, hasAgent bool) error {
 		// An agent may have taken the name of an external node. Its services can still be removed.
 		services := len(n.services)
-		if n.deregister(&q, r.namespace()); hasAgent && len(n.services) == services {
-			return badRequest("node %q belongs to an agent or another program: deregister its services there, or remove a dead node with 'muster ctl node forget %s'",
-				q.Node, n.name)
+		switch n.deregister(&q, r.namespace()); {
+		case !hasAgent || len(n.services) < services:
+			return nil
+		case services > 0:
+			return badRequest("node %q belongs to an agent or another program, so its external services can only be removed: "+
+				"specify the ServiceID of one of them, or only the Node to remove them all with their checks", q.Node)
 		}
-		return nil
+		return badRequest("node %q belongs to an agent or another program: deregister its services there, or remove a dead node with 'muster ctl node forget %s'",
+			q.Node, n.name)
 	})
 }
 

@@ -280,6 +280,7 @@ func TestCatalogWritesAreRefusedWithoutEffect(t *testing.T) {
 
 		// An agent takes the name of the external node.
 		r.write(`key node/a-b {"v":1,"addr":"10.0.0.9"}`)
+		r.do(`PUT catalog/deregister {"Node":"a-b","CheckID":"c"}`).is(400, "specify the ServiceID")
 		r.do(`PUT catalog/deregister {"Node":"a-b","ServiceID":"c"}`).is(200)
 		r.do("GET catalog/node/a-b").is(200, "10.0.0.9", `"Services":{}`)
 	})

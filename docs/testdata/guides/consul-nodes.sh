@@ -1,6 +1,7 @@
 #: background muster server
 #: background muster agent
 #: retry com.node.consul
+#: retry explain node
 #: before "Name": "web"
 eventually curl -sf localhost:8500/v1/status/leader
 #: retry web.service.consul

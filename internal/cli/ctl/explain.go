@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/consulnode"
 	"github.com/musterhq/muster/internal/inspect"
 	"github.com/musterhq/muster/internal/inspect/explain"
 	"github.com/musterhq/muster/internal/moment"
@@ -44,7 +45,11 @@ func explainSubject(g *globals, subject, argument, example, short string) *cobra
 			if len(args) != 1 || args[0] == "" {
 				return badArgs("explain %s needs one argument: %s", subject, argument)
 			}
-			query := url.Values{"name": args, "rev": {strconv.FormatInt(rev, 10)}, "limit": {strconv.FormatInt(limit, 10)}}
+			name := args[0]
+			if subject == "node" {
+				name = consulnode.StoredName(name)
+			}
+			query := url.Values{"name": {name}, "rev": {strconv.FormatInt(rev, 10)}, "limit": {strconv.FormatInt(limit, 10)}}
 			if v.cmd.Flags().Changed("at") {
 				t, err := moment.ParseTime(at, time.Now())
 				if err != nil {

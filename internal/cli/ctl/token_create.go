@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/archive/source"
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/consulnode"
 	"github.com/musterhq/muster/internal/enroll"
 )
 
@@ -107,6 +108,9 @@ var enrollCommands = map[enroll.Kind]string{
 // request validates the flags and returns the request that they describe.
 func (t *tokenFlags) request(f *pflag.FlagSet) (req enroll.TokenRequest, err error) {
 	req = enroll.TokenRequest{Kind: enroll.Kind(t.kind), Name: t.name, Uses: t.uses, TTL: t.ttl}
+	if req.Kind == enroll.Agent {
+		req.Name = consulnode.StoredName(t.name)
+	}
 	if t.kind == forBackup {
 		if f.Changed("role") || f.Changed("services") || t.noRoles {
 			return req, badArgs("--role, --no-roles and --services cannot be used with --for backup: the runner has only the role %s", source.Role)
@@ -134,7 +138,7 @@ func (t *tokenFlags) request(f *pflag.FlagSet) (req enroll.TokenRequest, err err
 		}
 	}
 	if t.name != "" {
-		if err := enroll.CheckName(req.Kind, t.name); err != nil {
+		if err := enroll.CheckName(req.Kind, req.Name); err != nil {
 			return req, badArgs("--name: %v", err)
 		}
 	}

@@ -5,11 +5,14 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/enroll"
@@ -68,7 +71,7 @@ func TestBadEnrollmentArgumentsAreRejectedBeforeConnecting(t *testing.T) {
 		"token create --for agent --role root":              "only a client",
 		"token create --for link --role root":               "only a client",
 		"token create --for agent --name h1 --uses 2":       "belongs to one machine",
-		"token create --for agent --name H_1":               "not a node name",
+		"token create --for agent --name h+1":               "not a node name",
 		"token create --for agent --name=":                  "--name is empty",
 		"token create --for agent --services=":              "--services is empty",
 		"token create --for agent --uses 0":                 "at least 1",
@@ -114,5 +117,13 @@ func TestOnlyTokenCreationIsNotRepeatedAfterALostReply(t *testing.T) {
 		if o := runToEnd(t, "", append(strings.Fields(line), "--endpoints", addr)...); calls.Load() != want || (o.code == 0) != (want == 2) {
 			t.Errorf("%s: %d calls, %+v", line, calls.Load(), o)
 		}
+	}
+}
+
+func TestAgentTokenIsBoundToTheStoredName(t *testing.T) {
+	flags := tokenFlags{kind: "agent", name: "Web1.example.com", uses: 1, ttl: time.Hour}
+	req, err := flags.request(pflag.NewFlagSet("", pflag.ContinueOnError))
+	if want := discovery.Label(flags.name); err != nil || req.Name != want {
+		t.Errorf("name = %q, %v; want %q", req.Name, err, want)
 	}
 }

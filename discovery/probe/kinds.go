@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"os/exec"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -80,13 +81,22 @@ func (a *attempt) grpc(ctx context.Context) Result {
 	if a.tls != nil {
 		creds = credentials.NewTLS(a.tls)
 	}
-	conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithTransportCredentials(creds), grpc.WithUserAgent("muster-probe"),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return a.dial(ctx, "tcp", addr) }))
+	// gRPC wraps a dial error in so much text that a health reason would have no room for the cause.
+	var dialErr atomic.Pointer[error]
+	dial := func(ctx context.Context, _ string) (net.Conn, error) {
+		conn, err := a.dial(ctx, "tcp", addr)
+		dialErr.Store(&err)
+		return conn, err
+	}
+	conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithTransportCredentials(creds), grpc.WithUserAgent("muster-probe"), grpc.WithContextDialer(dial))
 	if err != nil {
 		return failed(err)
 	}
 	defer conn.Close()
 	resp, err := health.NewHealthClient(conn).Check(ctx, &health.HealthCheckRequest{Service: service}, grpc.MaxCallRecvMsgSize(maxResponse))
+	if last := dialErr.Load(); err != nil && last != nil && *last != nil {
+		err = *last
+	}
 	switch {
 	case err != nil:
 		return failed(explainTimeout(ctx, err))

@@ -144,6 +144,13 @@ func TestGRPCCheckCallsHealthService(t *testing.T) {
 	}
 }
 
+func TestGRPCDialErrorFitsInReason(t *testing.T) {
+	got := new(Prober).Probe(t.Context(), discovery.Check{Kind: discovery.CheckGRPC, Target: "127.0.0.1:7000", Timeout: time.Minute, Remote: true})
+	if !strings.Contains(Clip(got.Output, discovery.MaxReason), "loopback") {
+		t.Errorf("got %q", got.Output)
+	}
+}
+
 func TestExecCheckUsesExitCode(t *testing.T) {
 	for code, want := range []string{"PASSING disk", "WARNING exit status 1: disk", "CRITICAL exit status 2: disk"} {
 		expectProbe(t, discovery.CheckExec, "", options{Command: []string{"sh", "-c", fmt.Sprint("echo disk; exit ", code)}}, want)

@@ -215,7 +215,7 @@ var matrix = map[string]bool{
 	"_udp.web.svc": true, "_dns-sd._udp.web.svc": true, "_services._dns-sd._udp.web.svc": true, "a._http._tcp.web.svc": true,
 	"b._http._tcp.web.svc": false, "a._grpc._tcp.web.svc": false, "_x._dns-sd._udp.web.svc": false, "a._dns-sd._udp.web.svc": false,
 	"_tcp": true, "_udp": true, "_http._tcp": true, "_dns-sd._udp": true, "_services._dns-sd._udp": true, "b._dns-sd._udp": true, "lb._dns-sd._udp": true,
-	"_grpc._tcp": false, "_sctp": true, "x._dns-sd._udp": false, "a._http._tcp": false,
+	"_grpc._tcp": false, "_sctp": false, "x._dns-sd._udp": false, "a._http._tcp": false,
 
 	// Consul's forms.
 	"web.service": true, "v2.web.service": true, "_web._tcp.service": true, "_web._v2.service": true, "_tcp.service": true,

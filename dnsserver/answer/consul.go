@@ -52,10 +52,10 @@ func (b *builder) answerShortForm(name string) {
 	}
 	switch {
 	case n == 1:
-		// addr and _TAG are empty non-terminals. Every tag counts, as it does below "service",
-		// because only a scan of the whole registry could show that no service has it.
-		isTag := form[0] != "_" && !strings.Contains(form[0], "?")
-		if isAddr || isTag && b.a.Rcode == dns.RcodeNameError {
+		// These are empty non-terminals. Other tags get NXDOMAIN, as in Consul: only a scan of the
+		// whole registry could show whether a service has them.
+		isProto := form[0] == "_tcp" || form[0] == "_udp"
+		if isAddr || isProto && b.a.Rcode == dns.RcodeNameError {
 			b.a.Rcode = dns.RcodeSuccess
 			b.answerANY(name)
 		}

@@ -78,6 +78,10 @@ type Lock struct {
 	Delayed bool `json:"delayed,omitempty"`
 }
 
+// UnknownHolder is the session that a listing shows for a key whose lock record cannot be decoded.
+// Whoever may write a key may write its record, so such a record must not fail the whole listing.
+const UnknownHolder = "00000000-0000-0000-0000-000000000000"
+
 // For returns the part of l that applies to a key with the create revision create, which is 0 if
 // the key does not exist.
 func (l Lock) For(create int64) Lock {

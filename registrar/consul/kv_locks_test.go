@@ -74,6 +74,20 @@ func TestADelayedOrUnreadableLockIsNotFree(t *testing.T) {
 	})
 }
 
+func TestAnUnreadableLockDoesNotFailAListing(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.do("PUT kv/a").is(200)
+		r.do("PUT kv/b").is(200)
+		for _, key := range []string{"b", "missing"} {
+			must(r.direct.Put(r.Context(), consulkeys.Locks+key, []byte(`{"v":2}`)))
+		}
+		r.do("GET kv/?recurse").is(200, `"Key":"a"`, consulstate.UnknownHolder, "!missing")
+		r.txn(keyOp{Verb: verbGetTree, Key: "b"}).is(200, consulstate.UnknownHolder, "!missing")
+		r.do("GET kv/a?recurse").is(200, "!Session")
+		r.txn(keyOp{Verb: verbGetTree, Key: "b"}, keyOp{Verb: verbCheckSession, Key: "b"}).is(500, "muster ctl del")
+	})
+}
+
 func TestWritingTheSameValueChangesNothing(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.do("PUT kv/a?flags=1 1").is(200)

@@ -123,9 +123,15 @@ func (s *keySnapshot) add(kv sdk.KV) error {
 	if key, ok := strings.CutPrefix(kv.Key, consulkeys.Locks); ok {
 		lock, err := consulstate.DecodeLock(kv.Value, kv.ModRevision)
 		k := s.keys[key]
+		if err != nil {
+			if s.query.needLocks || slices.Contains(s.query.ranges, keyRange{key: key}) {
+				return fmt.Errorf("%w; if no later release is in use, delete the record with `muster ctl del`", err)
+			}
+			lock = consulstate.Lock{Session: consulstate.UnknownHolder, Create: k.create}
+		}
 		k.lock, k.lockMod = lock.For(k.create), kv.ModRevision
 		s.keys[key] = k
-		return err
+		return nil
 	}
 	if id, ok := strings.CutPrefix(kv.Key, consulkeys.Sessions); ok {
 		session, err := consulstate.DecodeSession(kv.Value)

@@ -103,6 +103,8 @@ func TestPairsHaveFlagsAndLocks(t *testing.T) {
 		r.expect("7,s,2 0,,0 ", "current")
 		r.put("app/a", "")
 		r.expect("0,s,2 0,,0 ", "current")
+		r.put(consulkeys.Locks+"app/b", `{"v":2}`)
+		r.expect("0,s,2 0,"+consulstate.UnknownHolder+",0 ", "current")
 	})
 }
 

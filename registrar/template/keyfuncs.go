@@ -102,7 +102,10 @@ func (p pair) lock() (consulstate.Lock, error) {
 		return consulstate.Lock{}, err
 	}
 	l, err := consulstate.DecodeLock(kv.Value, kv.ModRevision)
-	return l.For(p.CreateIndex), err
+	if err != nil {
+		l = consulstate.Lock{Session: consulstate.UnknownHolder, Create: p.CreateIndex}
+	}
+	return l.For(p.CreateIndex), nil
 }
 
 // lister returns the template function "ls", or "tree" if the parameter "deep" is true. If "safe"

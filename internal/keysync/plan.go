@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/musterhq/muster/internal/consulkeys"
 )
 
 // An Action is what a plan does to a key.
@@ -42,6 +44,7 @@ const (
 	LeasedNow    Reason = "leased-now"    // it has a lease in the cluster
 	System       Reason = "system"        // it is under [SystemPrefix]
 	FlagsKey     Reason = "consul-flags"  // it stores another key's flags, which belong to that key
+	ConsulLock   Reason = "consul-lock"   // it is a session or a lock record, which clients rely on
 	ChangedLater Reason = "changed-later" // it changed after the span of revisions that is undone
 )
 
@@ -267,6 +270,8 @@ func reservedReason(prefix, key string, system bool) Reason {
 		return System
 	case strings.HasPrefix(key, flagsPrefix):
 		return FlagsKey
+	case strings.HasPrefix(key, consulkeys.Locks), strings.HasPrefix(key, consulkeys.Sessions):
+		return ConsulLock
 	}
 	return ""
 }

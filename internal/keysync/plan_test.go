@@ -48,6 +48,22 @@ func TestThePreviewNamesWhatIsSkippedAndUnexpected(t *testing.T) {
 	})
 }
 
+func TestConsulsSessionsAndLocksAreLeftAlone(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.put("/muster/consul/sessions/a", "{}")
+		r.put("/muster/consul/locks/k", "a")
+		rev := r.rev()
+		r.clear("/muster/consul/")
+		r.put("/muster/consul/sessions/b", "{}")
+		r.put("/muster/consul/locks/k", "b")
+
+		p := r.planUndo("/muster/consul/", rev)
+		if len(p.Changes) > 0 || len(p.Skipped) != 1 || p.Skipped[0].Reason != ConsulLock || p.Skipped[0].Count != 3 {
+			t.Errorf("the plan changes %+v and skips %+v; want it to skip all 3 records", p.Changes, p.Skipped)
+		}
+	})
+}
+
 func (r *rig) putV2Dir(key string, lease int64) {
 	op := opPut(key, nil)
 	machine.OriginSet.MarkPut(op.GetRequestPut()).Lease = lease

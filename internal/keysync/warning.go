@@ -88,6 +88,8 @@ func (r Reason) Explain() string {
 		return "changed again later"
 	case System:
 		return "Muster's own, under " + SystemPrefix
+	case ConsulLock:
+		return "Consul sessions and locks, which belong to running programs"
 	case FlagsKey:
 		return "Consul flags, which are copied with their own key"
 	}

@@ -71,9 +71,12 @@ func TestConsulReloadNeedsPermissionAndReportsInvalidFiles(t *testing.T) {
 
 func TestGuessesAreThrottledByAddressAndUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGuessLimit()
+		g, password := newGuessLimit(), loginKey{1}
 		try := func(ip, user string, result error) (ran bool) {
-			err := g.do(netip.MustParseAddr(ip), &caller{Caller: authcache.Caller{Name: user}, key: loginKey{1}}, func() error { ran = true; return result })
+			if errors.Is(result, context.Canceled) {
+				password[1]++ // only a new password is a guess
+			}
+			err := g.do(netip.MustParseAddr(ip), &caller{Caller: authcache.Caller{Name: user}, key: password}, func() error { ran = true; return result })
 			if ran && !errors.Is(err, result) || !ran && !errors.Is(err, sdk.ErrTooManyRequests) {
 				t.Errorf("got %v", err)
 			}

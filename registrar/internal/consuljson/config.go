@@ -133,7 +133,8 @@ func flattenFields(object map[string]any) {
 	}
 }
 
-// isSetting reports whether name is a top-level setting in Consul's agent configuration reference.
+// isSetting reports whether name is a top-level setting in Consul's agent configuration reference,
+// or one of the internal settings that Consul also accepts.
 func isSetting(name string) bool {
 	for pattern := range strings.FieldsSeq(settings) {
 		if prefix, ok := strings.CutSuffix(pattern, "*"); name == pattern || ok && strings.HasPrefix(name, prefix) {
@@ -144,6 +145,7 @@ func isSetting(name string) bool {
 }
 
 const settings = `
+	ae_interval check_deregister_interval_min check_reap_interval segment_* sync_coordinate_*
 	acl acl_* addresses advertise_* alt_domain audit auto_* autopilot bind_addr bootstrap bootstrap_expect ca_file ca_path cache cert_file
 	check_output_max_size check_update_interval client_addr cloud config_entries connect data_dir datacenter default_* disable_* discard_check_output
 	discovery_max_stale dns_config domain enable_* encrypt encrypt_* experiments gossip_* http_config key_file leave_on_terminate license_* limits

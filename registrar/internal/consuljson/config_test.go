@@ -86,7 +86,7 @@ func TestSettingsAloneDefineNothing(t *testing.T) {
 	for _, text := range []string{
 		"", "# data_dir = \"/opt/consul\"", "{}", `{"Datacenter": "dc1", "data_dir": "data"}`, `retry_join = ["a"] setting_of_a_newer_consul = 1`,
 		`acl { tokens { agent = "a" } } ports { grpc = 8502 }`, `watches = [{ type = "service", service = "web", name = "w" }]`,
-		`config_entries { bootstrap { kind = "proxy-defaults" name = "global" } }`,
+		`config_entries { bootstrap { kind = "proxy-defaults" name = "global" } }`, `ae_interval = "1m"`, `{"check_reap_interval": "30s"}`,
 	} {
 		if got, err := parseAll(text, true); got != nil || err != nil {
 			t.Errorf("%s: got %v, %v", text, got, err)
@@ -104,19 +104,21 @@ func TestConfigErrors(t *testing.T) {
 		`check { ttl = "1s" }`:                                  "name is required",
 		`name = "web" port = 80 ports = []`:                     "defines no service",
 		`servce { name = "a" } datacenter = "dc1"`:              "defines no service",
-		`other = 1`:                           "defines no service",
-		"\nservice {\nname = \"a\"":           "line 3: invalid HCL",
-		"service { name = \"a\" }\ncheck =":   "line 2: invalid HCL: expected a value",
-		`service { name = "a" port = } }`:     "expected a value",
-		"\n\nencrypt = secret":                "line 3: invalid HCL: expected a value",
-		`encrypt "secret"`:                    "expected = or {",
-		`encrypt = "secret`:                   "not terminated",
-		`encrypt = ["a" secret]`:              "invalid HCL",
-		`encrypt = "secret\777"`:              "invalid number or string",
-		"\nport = 99999999999999999999":       "line 2: invalid HCL: invalid number",
-		"a = " + strings.Repeat("[", 4<<20):   "levels of nesting",
-		strings.Repeat("a ", 1<<20) + "{}":    "levels of nesting",
-		"{\n\"service\": {\"name\": \"a\"},}": "line 2",
+		`other = 1`:                                        "defines no service",
+		"\nservice {\nname = \"a\"":                        "line 3: invalid HCL",
+		"service { name = \"a\" }\ncheck =":                "line 2: invalid HCL: expected a value",
+		`service { name = "a" port = } }`:                  "expected a value",
+		"\n\nencrypt = secret":                             "line 3: invalid HCL: expected a value",
+		`service { name = "a" checks = [{ ttl = "1s" }} }`: "expected ]",
+		`service { 80 }`:                                   "expected name = value",
+		`encrypt "secret"`:                                 "expected = or {",
+		`encrypt = "secret`:                                "not terminated",
+		`encrypt = ["a" secret]`:                           "invalid HCL",
+		`encrypt = "secret\777"`:                           "invalid number or string",
+		"\nport = 99999999999999999999":                    "line 2: invalid HCL: invalid number",
+		"a = " + strings.Repeat("[", 4<<20):                "levels of nesting",
+		strings.Repeat("a ", 1<<20) + "{}":                 "levels of nesting",
+		"{\n\"service\": {\"name\": \"a\"},}":              "line 2",
 	} {
 		if _, err := parseAll(text, true); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%.80s: got %v, want %q", text, err, want)

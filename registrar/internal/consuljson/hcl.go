@@ -41,6 +41,8 @@ func decodeHCL(data []byte) (tree map[string]any, err error) {
 			text = "expected = or { after a name"
 		} else if text == "Unknown token" {
 			text = "expected a value: put strings in double quotes"
+		} else if text == "expected" {
+			text = "expected name = value, or name { to start a block"
 		}
 		return nil, hclError(at, strings.TrimSuffix(text, " got"))
 	}
@@ -51,8 +53,9 @@ func hclError(at token.Pos, problem string) error {
 	return fmt.Errorf("line %d: invalid HCL: %s", at.Line, problem)
 }
 
-// scanHCL finds the errors that the parser mishandles: it drops an assignment without a value, and
-// has no limit on nesting. scanHCL keeps the position of the current token in at.
+// scanHCL finds the errors that the parser mishandles: it drops an assignment without a value and
+// a list that ends with a brace, and has no limit on nesting. scanHCL keeps the position of the
+// current token in at.
 func scanHCL(data []byte, at *token.Pos) (err error) {
 	s := scanner.New(data)
 	s.Error = func(pos token.Pos, problem string) {
@@ -61,7 +64,8 @@ func scanHCL(data []byte, at *token.Pos) (err error) {
 		}
 	}
 	var last token.Type
-	for depth, names := 0, 0; ; {
+	var open []token.Type // the unclosed braces and brackets
+	for names := 0; ; {
 		t := s.Scan()
 		if err != nil {
 			return err
@@ -70,9 +74,15 @@ func scanHCL(data []byte, at *token.Pos) (err error) {
 		case token.COMMENT:
 			continue
 		case token.LBRACE, token.LBRACK:
-			depth++
+			open = append(open, t.Type)
 		case token.RBRACE, token.RBRACK:
-			depth = max(depth-1, 0)
+			if len(open) == 0 {
+				break // the parser reports this
+			}
+			if t.Type == token.RBRACE && open[len(open)-1] == token.LBRACK {
+				return hclError(t.Pos, "expected ] to end the list before }")
+			}
+			open = open[:len(open)-1]
 		case token.NUMBER, token.FLOAT, token.STRING, token.HEREDOC:
 			*at = t.Pos
 			t.Value() // panics if the literal is invalid
@@ -83,7 +93,7 @@ func scanHCL(data []byte, at *token.Pos) (err error) {
 		switch {
 		case last == token.ASSIGN && (t.Type == token.EOF || t.Type == token.RBRACE):
 			return hclError(*at, "expected a value after =")
-		case depth > maxDepth || names > maxDepth:
+		case len(open) > maxDepth || names > maxDepth:
 			return hclError(t.Pos, fmt.Sprintf("more than %d levels of nesting", maxDepth))
 		case t.Type == token.EOF:
 			return nil

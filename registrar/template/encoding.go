@@ -58,7 +58,17 @@ func retag(n *yaml.Node) {
 	}
 }
 
+func toJSONPretty(v any) (string, error) {
+	if err := checkNesting(v); err != nil {
+		return "", err
+	}
+	return text(json.MarshalIndent(v, "", "  "))
+}
+
 func toYAML(v any) (string, error) {
+	if err := checkNesting(v); err != nil {
+		return "", err
+	}
 	var b strings.Builder
 	e := yaml.NewEncoder(&b)
 	e.SetIndent(2)
@@ -70,6 +80,9 @@ func toYAML(v any) (string, error) {
 // unescapedJSON returns a function that writes JSON without escaping '<', '>' and '&'.
 func unescapedJSON(indent string) func(any) (string, error) {
 	return func(v any) (string, error) {
+		if indent != "" && deeperThan(maxNesting, v) {
+			return "", errNesting
+		}
 		var b strings.Builder
 		e := json.NewEncoder(&b)
 		e.SetEscapeHTML(false)

@@ -54,7 +54,7 @@ func helpers() template.FuncMap {
 		"parseJSON":  hideInput("valid JSON", parser(json.Unmarshal)), "parseYAML": hideInput("valid YAML", parser(unmarshalYAML)),
 
 		"toJSON":       func(v any) (string, error) { return text(json.Marshal(v)) },
-		"toJSONPretty": func(v any) (string, error) { return text(json.MarshalIndent(v, "", "  ")) },
+		"toJSONPretty": toJSONPretty,
 		"toYAML":       toYAML, "toUnescapedJSON": unescapedJSON(""), "toUnescapedJSONPretty": unescapedJSON("  "),
 
 		"base64Encode":    func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) },
@@ -227,14 +227,14 @@ func (s scratch) Key(key string) bool {
 	return ok
 }
 
-func (s scratch) Set(key string, v any) string {
+func (s scratch) Set(key string, v any) (string, error) {
 	s[key] = v
-	return ""
+	return "", checkNesting(v)
 }
 
-func (s scratch) SetX(key string, v any) string {
+func (s scratch) SetX(key string, v any) (string, error) {
 	if s.Key(key) {
-		return ""
+		return "", nil
 	}
 	return s.Set(key, v)
 }
@@ -248,8 +248,13 @@ func (s scratch) inner(name string) scratch {
 	return m
 }
 
-func (s scratch) MapSet(name, key string, v any) string  { return s.inner(name).Set(key, v) }
-func (s scratch) MapSetX(name, key string, v any) string { return s.inner(name).SetX(key, v) }
+func (s scratch) MapSet(name, key string, v any) (string, error) {
+	return s.inner(name).Set(key, v)
+}
+
+func (s scratch) MapSetX(name, key string, v any) (string, error) {
+	return s.inner(name).SetX(key, v)
+}
 
 func (s scratch) MapValues(name string) (values []any) {
 	m, _ := s[name].(map[string]any)

@@ -106,7 +106,7 @@ func explodeMap(flat map[string]any) (map[string]any, error) {
 			return nil, fmt.Errorf("%q in %q is both a key and a prefix of other keys", part, key)
 		}
 	}
-	return root, nil
+	return root, checkNesting(root)
 }
 
 // nest stores value at a path in nested maps. If that fails, it returns the segment that has a value
@@ -150,7 +150,7 @@ func merger(override bool) func(dst, src map[string]any) (map[string]any, error)
 	}
 }
 
-// maxMergeDepth stops the merging of maps that contain themselves, which "scratch" can build.
+// maxMergeDepth bounds the recursion of merge.
 const maxMergeDepth = 100
 
 func merge(dst, src map[string]any, override bool, depth int) error {
@@ -165,6 +165,9 @@ func merge(dst, src map[string]any, override bool, depth int) error {
 			}
 		} else if override || value != nil && isEmpty(dst[key]) {
 			dst[key] = value
+			if err := checkNesting(value); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

@@ -36,6 +36,11 @@ func owner(user string) string {
 // SessionsOf returns the prefix of the keys of a user's sessions.
 func SessionsOf(user string) string { return Sessions + owner(user) }
 
+// OwnerPrefix returns the result of SessionsOf for the user who owns the session with the given key.
+func OwnerPrefix(key string) string {
+	return key[:min(len(key), len(Sessions)+len("xxxxxxxx-xxxx-"))]
+}
+
 // NewSessionID returns a random ID, in the form of a UUID, for a session that belongs to user. The
 // user is empty if authentication is disabled.
 func NewSessionID(user string) string {

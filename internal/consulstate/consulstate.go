@@ -117,8 +117,18 @@ func (l Lock) Release(id string) (Lock, bool) {
 
 const formatVersion = 1
 
-// MaxSize is the size in bytes of the largest valid record.
+// MaxSize is the size in bytes of the largest valid session record.
 const MaxSize = 16 << 10
+
+// maxLockSize is the limit for lock records. It is small because prefix quotas do not count them.
+const maxLockSize = 512
+
+// The limits on one user's sessions. Agents refuse sessions beyond MaxUserSessions, and the leader
+// deletes records beyond MaxUserBytes, which counts keys and values.
+const (
+	MaxUserSessions = 20_000
+	MaxUserBytes    = 8 << 20
+)
 
 // ErrNewerFormat reports a record that a later release wrote. Any other record that cannot be
 // decoded is malformed, and the leader deletes it.
@@ -134,25 +144,25 @@ func Encode[R Session | Lock](r R) []byte {
 }
 
 // DecodeSession parses a session's record.
-func DecodeSession(value []byte) (Session, error) { return decode[Session]("session", value) }
+func DecodeSession(value []byte) (Session, error) { return decode[Session]("session", value, MaxSize) }
 
 // DecodeLock parses a lock record whose modification revision is rev. A key whose record cannot be
 // parsed must not be treated as free.
 func DecodeLock(value []byte, rev int64) (Lock, error) {
-	l, err := decode[Lock]("lock", value)
+	l, err := decode[Lock]("lock", value, maxLockSize)
 	if l.Create == 0 {
 		l.Create = rev
 	}
 	return l, err
 }
 
-func decode[R any](kind string, value []byte) (R, error) {
+func decode[R any](kind string, value []byte, limit int) (R, error) {
 	var r, zero R
 	var head struct {
 		Version int `json:"v"`
 	}
-	if len(value) > MaxSize {
-		return zero, fmt.Errorf("malformed %s record: it is larger than %d bytes", kind, MaxSize)
+	if len(value) > limit {
+		return zero, fmt.Errorf("malformed %s record: it is larger than %d bytes", kind, limit)
 	}
 	if err := json.Unmarshal(value, &head); err != nil {
 		return zero, fmt.Errorf("malformed %s record: %w", kind, err)

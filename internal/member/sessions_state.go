@@ -27,6 +27,8 @@ type sessionState struct {
 	pending map[string]*pendingRecord
 	due     time.Time // when to plan even without an event; zero if there is no such time
 
+	usage sessionUsage
+
 	bound map[string]*boundSession // the sessions that have checks
 	// judged is the snapshot in which the checks were last examined. They are examined again at
 	// judgeAt, if that is set, or when there is another snapshot, but never before restUntil.
@@ -49,7 +51,7 @@ func newSessionState(v *machine.View) *sessionState {
 func (s *sessionState) load(v *machine.View) {
 	*s = sessionState{
 		rev: v.KV.Rev(), holders: map[string]string{}, held: map[string]map[string]bool{},
-		pending: map[string]*pendingRecord{}, bound: map[string]*boundSession{},
+		pending: map[string]*pendingRecord{}, bound: map[string]*boundSession{}, usage: newSessionUsage(),
 	}
 	for _, prefix := range []string{consulkeys.Sessions, consulkeys.Locks} {
 		key, end := prefixRange(prefix)
@@ -100,6 +102,7 @@ func (s *sessionState) postpone(record string, until time.Time) {
 func (s *sessionState) reload(v *machine.View, record string) {
 	s.pending[record] = &pendingRecord{}
 	if !strings.HasPrefix(record, consulkeys.Locks) {
+		s.usage.reload(v, record)
 		s.reloadChecks(v, record)
 		for lock := range s.held[record] {
 			s.examine(lock)
@@ -173,15 +176,15 @@ func (s *sessionState) planRecord(v *machine.View, record string, p *pendingReco
 	key, isLock := strings.CutPrefix(record, consulkeys.Locks)
 	if !isLock {
 		// The client that destroys a session takes the deletion as a sign that the keys are free.
-		return deleteRecord(record, rev), hasEnded(v, record) && len(s.held[record]) == 0
-	}
-	stored, err := consulstate.DecodeLock(r.Value(), rev)
-	if err != nil {
-		return deleteRecord(record, rev), !errors.Is(err, consulstate.ErrNewerFormat)
+		return deleteRecord(record, rev), s.usage.excess[record] || hasEnded(v, record) && len(s.held[record]) == 0
 	}
 	var create int64
 	if kv, ok := v.KV.Get([]byte(key)); ok {
 		create = kv.CreateRevision()
+	}
+	stored, err := consulstate.DecodeLock(r.Value(), rev)
+	if err != nil {
+		return deleteRecord(record, rev), create == 0 || !errors.Is(err, consulstate.ErrNewerFormat)
 	}
 	l := stored.For(create)
 	l.Delay = min(l.Delay, consulstate.MaxLockDelay)

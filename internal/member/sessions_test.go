@@ -234,10 +234,12 @@ func TestInvalidRecordsDoNoHarm(t *testing.T) {
 		f.hold("/protected", consulstate.Session{Delete: true, Ending: true})
 		f.hold("newer", consulstate.Session{})
 		f.hold("garbled", consulstate.Session{})
+		f.done(f.client.Put(f.Context(), "large", nil))
+		f.done(f.client.Put(f.Context(), "future", nil))
 		for key, value := range map[string]string{
 			consulkeys.Sessions + "newer": `{"v":2}`, consulkeys.Sessions + "garbled": `{`,
-			consulkeys.Locks + "future": `{"v":2}`, consulkeys.Locks + "junk": `{}`,
-			consulkeys.Locks + "large": `{"v":2}` + strings.Repeat(" ", consulstate.MaxSize),
+			consulkeys.Locks + "future": `{"v":2}`, consulkeys.Locks + "junk": `{}`, consulkeys.Locks + "keyless": `{"v":2}`,
+			consulkeys.Locks + "large": `{"v":2}` + strings.Repeat(" ", 512),
 		} {
 			f.done(f.client.Put(f.Context(), key, []byte(value)))
 		}
@@ -247,6 +249,37 @@ func TestInvalidRecordsDoNoHarm(t *testing.T) {
 		f.want("garbled", "v index=1 flags=7")
 		f.wantKeys(consulkeys.Sessions, "newer")
 		f.wantKeys(consulkeys.Locks, "/protected future garbled newer")
+	})
+}
+
+func TestAUsersSessionsAreLimited(t *testing.T) {
+	testSessions(t, func(f *sessionFixture) {
+		large := consulstate.Session{Name: strings.Repeat("n", 16_000)}
+		fit := consulstate.MaxUserBytes / (len(consulkeys.Sessions+consulkeys.NewSessionID("a")) + len(consulstate.Encode(large)))
+		add := func(user string) string {
+			id := consulkeys.NewSessionID(user)
+			f.session(id, large)
+			return consulkeys.Sessions + id
+		}
+		want := func(prefix string, n int) {
+			t.Helper()
+			f.pass(time.Second)
+			res, err := f.client.Get(f.Context(), prefix, sdk.WithPrefix(), sdk.WithCountOnly())
+			if f.ok(err); int(res.Count) != n {
+				t.Errorf("%d sessions under %s, want %d", res.Count, prefix, n)
+			}
+		}
+		first := add("a")
+		for range fit - 1 {
+			add("a")
+		}
+		want(consulkeys.SessionsOf("a"), fit)
+		want(add("a"), 0)
+		want(add("b"), 1)
+		f.elect()
+		want(consulkeys.SessionsOf("a"), fit)
+		f.done(f.client.Delete(f.Context(), first))
+		want(add("a"), 1)
 	})
 }
 

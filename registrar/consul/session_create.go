@@ -131,6 +131,9 @@ func (a *API) createSession(r *request) error {
 	if err != nil {
 		return err
 	}
+	if err := a.checkSessionCount(ctx, user); err != nil {
+		return err
+	}
 	if err := a.bindSession(ctx, &s, own, l.rev); err != nil {
 		return err
 	}
@@ -138,6 +141,18 @@ func (a *API) createSession(r *request) error {
 		return explainSessionDenial(err)
 	}
 	return r.reply(struct{ ID string }{id})
+}
+
+// checkSessionCount returns an error if the user may have no more sessions.
+func (a *API) checkSessionCount(ctx context.Context, user string) error {
+	if user == "" {
+		return nil
+	}
+	res, err := a.cfg.Client.Get(ctx, consulkeys.SessionsOf(user), sdk.WithPrefix(), sdk.WithCountOnly())
+	if err == nil && res.Count >= consulstate.MaxUserSessions {
+		return statusError(http.StatusTooManyRequests, "user %q has reached the limit of %d sessions: destroy unused sessions, and give new ones a TTL", user, consulstate.MaxUserSessions)
+	}
+	return err
 }
 
 func (a *API) catalogHasHistory() bool {

@@ -193,3 +193,12 @@ func TestACheckThatIsDefinedAgainKeepsItsStatus(t *testing.T) {
 		r.do("GET health/checks/web").is(200, `"Name":"c","Status":"warning"`)
 	})
 }
+
+func TestAgentRoutesShowNamesWithControlCharactersAsGiven(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.do(`PUT agent/service/register {"Name":"x\ty","ID":"a\tb","Check":{"TTL":"1h"}}`).is(200)
+		r.do("GET agent/services").is(200, `{"a\tb":{`, `"Service":"x\ty"`)
+		r.do("GET agent/checks").is(200, `"CheckID":"service:a\tb"`, `"ServiceID":"a\tb"`)
+		r.do("PUT agent/service/deregister/a%09b").is(200)
+	})
+}

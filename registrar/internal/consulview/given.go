@@ -56,6 +56,8 @@ func Local(in discovery.Instance) (Entry, consuldef.Service) {
 		in.TaggedAddrs = nil
 	}
 	e := View{Redacted: true}.Entry(&catalog.InstanceView{Instance: in})
+	// Clients send these names back to the agent, so they keep any control characters.
+	e.Service.ID, e.Service.Service = ServiceID(&in), in.GivenName()
 	if e.Checks = nil; given.NoWeights {
 		e.Service.Weights = Weights{1, 1}
 	}

@@ -1,9 +1,11 @@
 package registrar
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
@@ -34,6 +36,13 @@ func (r *Registrar) probeAlias(ctx context.Context, c discovery.Check) probe.Res
 			matches = append(matches, d)
 		default:
 			others = append(others, d)
+		}
+	}
+	// In Consul's definitions the target is an ID, and the default ID is the service's name.
+	otherID := func(d definition) bool { return cmp.Or(d.instance.OriginalID, d.instance.ID) != c.Target }
+	if c.Consul {
+		if exact := slices.DeleteFunc(slices.Clone(matches), otherID); len(exact) > 0 {
+			matches = exact
 		}
 	}
 	if len(matches) > 0 {
@@ -74,7 +83,8 @@ func (r *Registrar) bestOf(target string, defs []definition) probe.Result {
 		if status := s.Status(); status.Serving() && res.Status != discovery.StatusPassing {
 			res.Status = status
 		}
-		waiting, failed := false, false
+		// An instance that is out of traffic stays so, whatever its checks will find.
+		waiting, failed := false, s.heldBack || s.Instance.State == discovery.StateDraining
 		for _, c := range s.Checks {
 			waiting = waiting || !c.State.Decided
 			failed = failed || c.State.Decided && !c.State.Status.Serving()

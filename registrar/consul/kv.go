@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/consulkeys"
+	"github.com/musterhq/muster/internal/httpx/httpstatus"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -190,7 +191,7 @@ func putOps(key string, value []byte, flags uint64) []sdk.Op {
 
 // explainDenial replaces a denial of ops with an error that names the permissions they need.
 func explainDenial(err error, ops []keyOp) error {
-	if !errors.Is(err, sdk.ErrPermissionDenied) {
+	if !errors.Is(err, sdk.ErrPermissionDenied) || httpstatus.ReasonedDenial(err) != "" {
 		return err
 	}
 	var needs []string
@@ -201,7 +202,7 @@ func explainDenial(err error, ops []keyOp) error {
 		needs = append(needs, fmt.Sprintf("a lock needs permission to read and write %q, and a session of the same user", ops[i].Key))
 	}
 	if len(needs) == 0 {
-		return err
+		needs = append(needs, "the user's roles do not grant access to these keys; cas and transactions also need permission to read them")
 	}
 	return statusError(http.StatusForbidden, "Permission denied: %s", strings.Join(needs, "; "))
 }

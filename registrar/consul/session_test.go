@@ -1,7 +1,9 @@
 package consul
 
 import (
+	"context"
 	"encoding/json"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -9,7 +11,9 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/consulkeys"
 	"github.com/musterhq/muster/internal/consulstate"
+	"github.com/musterhq/muster/internal/fairshare"
 	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/sdk"
 )
 
 // The rig has no leader that frees keys. Package internal/member tests that part.
@@ -54,6 +58,30 @@ func TestSessionsReadBackAsInConsul(t *testing.T) {
 			r.do("GET session/node/H1").is(200, id)
 		}
 		r.do("GET session/node/h2").is(200, "=[]")
+	})
+}
+
+func TestAUserHasALimitedNumberOfSessions(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.stop()
+		identify, user := r.cfg.Identify, "a"
+		r.cfg.Identify = func(q *http.Request, token string) context.Context {
+			return fairshare.WithUser(identify(q, token), func(context.Context) string { return user })
+		}
+		r.start()
+		r.recordHost("h1", hostrecord.Address{})
+		var puts []sdk.Op
+		for n := consulstate.MaxUserSessions - 1; n > 0; n-- {
+			puts = append(puts, sdk.OpPut(consulkeys.Sessions+consulkeys.NewSessionID("a"), consulstate.Encode(consulstate.Session{})))
+			if n%100 == 1 {
+				must(r.direct.Txn(r.Context(), sdk.Txn{Then: puts}))
+				puts = nil
+			}
+		}
+		r.createSession("")
+		r.do("PUT session/create").is(429, "limit of 20000 sessions")
+		user = "b"
+		r.createSession("")
 	})
 }
 

@@ -77,10 +77,15 @@ func (f *sessionFixture) session(id string, s consulstate.Session, opts ...sdk.O
 
 // hold creates a session and its key, which has the same name, the value "v" and flags.
 func (f *sessionFixture) hold(id string, s consulstate.Session, opts ...sdk.Option) {
+	f.holdKey(id, id, s, opts...)
+}
+
+// holdKey is like hold, but the key has its own name.
+func (f *sessionFixture) holdKey(key, id string, s consulstate.Session, opts ...sdk.Option) {
 	f.session(id, s, opts...)
 	l, _ := consulstate.Lock{}.Acquire(id, s)
 	f.done(f.client.Txn(f.Context(), sdk.Txn{Then: []sdk.Op{
-		sdk.OpPut(id, []byte("v")), sdk.OpPut(consulkeys.Flags+id, []byte("7")), sdk.OpPut(consulkeys.Locks+id, consulstate.Encode(l)),
+		sdk.OpPut(key, []byte("v")), sdk.OpPut(consulkeys.Flags+key, []byte("7")), sdk.OpPut(consulkeys.Locks+key, consulstate.Encode(l)),
 	}}))
 }
 
@@ -292,7 +297,7 @@ func TestKeysAreFreedInAFullStore(t *testing.T) {
 		}
 		// The record of this key is too large for the reserve.
 		long := strings.Repeat("k", 5000)
-		f.hold(long, consulstate.Session{})
+		f.holdKey(long, "long", consulstate.Session{})
 		alarm := func(action pb.AlarmRequest_AlarmAction) {
 			f.done(pb.NewMaintenanceClient(f.client.Conn()).Alarm(f.Context(), &pb.AlarmRequest{Action: action, MemberID: f.member.ID(), Alarm: pb.AlarmType_NOSPACE}))
 		}

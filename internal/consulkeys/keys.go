@@ -7,8 +7,8 @@
 //
 // Lock records and sessions need no grant of their own. A user has the same permissions on the lock
 // record of a key as on the key, and may read and write the sessions whose IDs begin with a hash of
-// the user's name. One user therefore cannot end another's session, and whoever can read a key can
-// see that it is locked.
+// the user's name. One user therefore cannot end another's session, and any reader of a key can see
+// that it is locked.
 //
 // Members apply these rules to the replicated log from feature level 3 on. Changing a rule changes
 // the result of old log entries, and therefore needs a new feature level.

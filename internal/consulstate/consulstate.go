@@ -79,7 +79,7 @@ type Lock struct {
 }
 
 // UnknownHolder is the session that a listing shows for a key whose lock record cannot be decoded.
-// Whoever may write a key may write its record, so such a record must not fail the whole listing.
+// Any writer of a key can write its record, so a bad record must not fail the whole listing.
 const UnknownHolder = "00000000-0000-0000-0000-000000000000"
 
 // For returns the part of l that applies to a key with the create revision create, which is 0 if

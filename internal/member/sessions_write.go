@@ -15,7 +15,7 @@ type reapChange struct {
 	txn    *pb.TxnRequest
 }
 
-// maxChangeOps is what a reapChange counts against the limit on a transaction's operations.
+// maxChangeOps is the most operations that one reapChange adds to a transaction.
 const maxChangeOps = 6
 
 func deleteRecord(record string, rev int64) reapChange {

@@ -48,7 +48,7 @@ func (d difference) kind() string {
 // A pair holds the values of one index in Consul and in Muster.
 type pair [2]uint64
 
-// A reading is what a GET last returned.
+// A reading is the last response to a GET request.
 type reading struct {
 	index pair
 	body  string // Muster's

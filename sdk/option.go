@@ -141,7 +141,7 @@ func WithSerializable() Option {
 	return Option{"WithSerializable", onGet, func(r *request) { r.serializable = true }}
 }
 
-// WithKeysOnly omits the values from the result.
+// WithKeysOnly omits the values from the result. etcd 3.7 also omits the leases; Muster does not.
 func WithKeysOnly() Option {
 	return Option{"WithKeysOnly", onGet, func(r *request) { r.keysOnly = true }}
 }

@@ -130,7 +130,7 @@ func (s *Semaphore) readView(ctx context.Context, p *waitqueue.Waiter, n int) (v
 			sdk.OpGet(s.name),
 			sdk.OpGet(p.Key, sdk.WithKeysOnly()),
 			sdk.OpGet(s.prefix, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending), sdk.WithLimit(int64(window))),
-			sdk.OpGet(s.prefix, sdk.WithPrefix(), sdk.WithMaxCreateRev(p.Rev-1), sdk.WithKeysOnly(),
+			sdk.OpGet(s.prefix, sdk.WithPrefix(), sdk.WithMaxCreateRev(p.Rev-1),
 				sdk.WithSort(sdk.SortByCreate, sdk.Descending), sdk.WithLimit(1)),
 		}})
 		if err != nil {

@@ -121,7 +121,7 @@ func (t *Topic) plan(waiting []sdk.KV, own string) (r round, err error) {
 		return r, fmt.Errorf("encode the tail: %w", err)
 	}
 	r.txn.Then = slices.Concat(r.txn.Then, t.advance(r.tail, r.record),
-		[]sdk.Op{sdk.OpGet(t.inbox(), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithLimit(1))})
+		[]sdk.Op{sdk.OpGet(t.inbox(), sdk.WithPrefix(), sdk.WithLimit(1))})
 	return r, nil
 }
 

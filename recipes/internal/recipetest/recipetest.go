@@ -13,13 +13,13 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// OnEach runs a test against Muster and, if `make bench-etcd` has built it, against etcd.
+// OnEach runs a test against Muster and, if it has been built, against etcd. CI builds it.
 func OnEach(t *testing.T, test func(*testing.T, *mustertest.Cluster)) {
 	t.Run("muster", func(t *testing.T) { test(t, mustertest.Start(t, 1)) })
 	t.Run("etcd", func(t *testing.T) {
 		etcd := filepath.Join(root(t), "bin", "bench-etcd-server")
 		if _, err := os.Stat(etcd); err != nil {
-			t.Skip("etcd is not available; build it with make bench-etcd")
+			t.Skip("etcd is not available; build it with make bin/bench-etcd-server")
 		}
 		t.Setenv("MUSTER_TEST_SERVER", etcd)
 		test(t, mustertest.Start(t, 1))

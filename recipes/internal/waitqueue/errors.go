@@ -32,6 +32,8 @@ func (b *Blocked) Unwrap() error { return b.Err }
 
 // CheckLeased returns ErrUnrelated if kv has no lease. Every holder and waiter has one, so such a
 // key would block the queue forever. It cannot be skipped, because etcd's clients wait for it.
+//
+// kv must not come from a read with [sdk.WithKeysOnly].
 func CheckLeased(kv sdk.KV) error {
 	if kv.Lease != 0 {
 		return nil

@@ -16,7 +16,7 @@ func (p *Waiter) wait(ctx context.Context) error {
 	for checkHead := p.cfg.Strict; ; checkHead = false {
 		t := sdk.Txn{If: p.Guard(), Then: []sdk.Op{
 			sdk.OpGet(p.cfg.Prefix+p.cfg.WaitsFor, sdk.WithPrefix(), sdk.WithMaxCreateRev(p.Rev-1),
-				sdk.WithSort(sdk.SortByCreate, sdk.Descending), sdk.WithLimit(1), sdk.WithKeysOnly()),
+				sdk.WithSort(sdk.SortByCreate, sdk.Descending), sdk.WithLimit(1)),
 		}}
 		if checkHead {
 			t.Then = append(t.Then, p.getHead())

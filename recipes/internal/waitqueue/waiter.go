@@ -308,7 +308,7 @@ func (p *Waiter) create(ctx context.Context, when sdk.Cmp) error {
 
 // getHead returns an operation that reads the oldest of the keys that p waits for.
 func (p *Waiter) getHead() sdk.Op {
-	return sdk.OpGet(p.cfg.Prefix+p.cfg.WaitsFor, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending), sdk.WithLimit(1), sdk.WithKeysOnly())
+	return sdk.OpGet(p.cfg.Prefix+p.cfg.WaitsFor, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending), sdk.WithLimit(1))
 }
 
 // repeat calls the given idempotent function and retries it after transient errors. If

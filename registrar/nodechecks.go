@@ -67,8 +67,8 @@ func (c NodeCheckConfig) service() ServiceConfig {
 // SetNodeChecks replaces the node checks of a source. If any check is rejected, nothing changes.
 // Unchanged checks keep their state.
 //
-// After a restart, the instances keep the stored statuses of node checks while a [Registrar.Batch]
-// is open.
+// After a restart, the instances keep the stored statuses of node checks until the batch of
+// [Options.OnBatch] ends.
 func (r *Registrar) SetNodeChecks(source string, checks []NodeCheckConfig) error {
 	if source == "" {
 		return invalid("a source name is required")

@@ -14,7 +14,8 @@ import (
 
 const bothCritical = "[default/db/h1-db CRITICAL default/web/h1-web CRITICAL]"
 
-var gateway = []NodeCheckConfig{{ID: "gateway", Trust: TrustLocal, Check: CheckConfig{TCP: "10.0.0.254:1", Interval: time.Second, Fall: 3}}}
+// gateway takes more than 2 s to fail. Its second probe may follow the first at once.
+var gateway = []NodeCheckConfig{{ID: "gateway", Trust: TrustLocal, Check: CheckConfig{TCP: "10.0.0.254:1", Interval: time.Second, Fall: 4}}}
 
 func TestProbedNodeCheckMovesTrafficOnlyByItsResults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -34,8 +35,8 @@ func TestProbedNodeCheckMovesTrafficOnlyByItsResults(t *testing.T) {
 		restart := func(want string) {
 			t.Helper()
 			r.Abandon()
-			r = start(t, f, c, cfg)
-			done := r.Batch()
+			var done func()
+			r = startInBatch(t, f, c, cfg, func(end func()) { done = end })
 			stays(want) // while the source has not set its checks
 			noError(t, r.SetNodeChecks("dir", gateway))
 			done()

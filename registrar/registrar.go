@@ -39,6 +39,10 @@ type Options struct {
 	// sdk.ErrPermissionDenied if not. It is called before each probe of an alias check, with the
 	// user who registered that check, if there is one.
 	MayFollow func(ctx context.Context, registrant string, service discovery.Ref) error
+	// OnBatch, if set, makes Open begin a [Registrar.Batch] before anything is written. Open calls
+	// it with the function that ends the batch. A batch that the caller begins after Open may come
+	// too late to keep what the previous process stored.
+	OnBatch func(done func())
 }
 
 // ErrClosed is returned by methods of a Registrar that was closed.
@@ -177,6 +181,9 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	}
 	r.warnAboutCommaTags(cfg)
 	r.reports.save(true)
+	if opts.OnBatch != nil {
+		opts.OnBatch(r.Batch())
+	}
 	go r.run(actx)
 	return r, nil
 }

@@ -69,9 +69,14 @@ services:
 
 func start(t *testing.T, f *fake, c *checks, cfg Config) *Registrar {
 	t.Helper()
+	return startInBatch(t, f, c, cfg, nil)
+}
+
+func startInBatch(t *testing.T, f *fake, c *checks, cfg Config, onBatch func(done func())) *Registrar {
+	t.Helper()
 	var mu sync.Mutex
 	rnd := rand.New(rand.NewPCG(1, 2))
-	r, err := Open(t.Context(), cfg, Options{Store: f, Probe: c.probe, Random: func() float64 {
+	r, err := Open(t.Context(), cfg, Options{Store: f, Probe: c.probe, OnBatch: onBatch, Random: func() float64 {
 		mu.Lock()
 		defer mu.Unlock()
 		return rnd.Float64()

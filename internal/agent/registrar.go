@@ -110,6 +110,9 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 	// Resume an earlier drain only if there is a data directory. Without one there is no control
 	// socket through which to cancel the drain.
 	options.ResumeDrain = a.cfg.dataDir != ""
+	// Postpone removals until all parts have started, because a service may have moved to another
+	// source, such as from the file to --services-dir.
+	options.OnBatch = func(done func()) { a.serving = append(a.serving, done) }
 	openCtx := hostrecord.WithLeaseObserver(ctx, a.observeLease)
 	if id := a.identity; id != nil {
 		openCtx = hostrecord.WithKey(openCtx, func() string { return string(id.Certificate().RawSubjectPublicKeyInfo) })
@@ -117,9 +120,6 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 	if a.registrar, err = registrar.Open(openCtx, p.cfg, options); err != nil {
 		return err
 	}
-	// Postpone removals until all parts have started, because a service may have moved to another
-	// source, such as from the file to --services-dir.
-	a.serving = append(a.serving, a.registrar.Batch())
 	a.onStop(func() error { p.stop(ctx); return nil })
 	for _, l := range listeners {
 		a.serveHTTP(ctx, l, a.registrar.API())

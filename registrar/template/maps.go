@@ -91,6 +91,9 @@ func byMeta(keys string, list []instance) (map[string][]instance, error) {
 func explode(pairs []pair) (map[string]any, error) {
 	root := map[string]any{}
 	for _, p := range pairs {
+		if strings.Count(p.Key, "/") >= maxNesting {
+			return nil, fmt.Errorf("key %.80q: %w", p.Path, errNesting)
+		}
 		if part, ok := nest(root, p.Key, p.Value); !ok {
 			return nil, fmt.Errorf("%q in %q is both a key and a prefix of other keys", part, p.Path)
 		}

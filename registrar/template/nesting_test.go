@@ -32,3 +32,12 @@ func TestCyclicAndDeepValuesAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestExplodeRefusesAKeyWithTooManySegments(t *testing.T) {
+	for segments, want := range map[int]error{maxNesting: nil, maxNesting + 1: errNesting, 1 << 20: errNesting} {
+		tree, err := explode([]pair{{Key: strings.Repeat("/", segments-1) + "x", Value: "1"}})
+		if !errors.Is(err, want) || checkNesting(tree) != nil {
+			t.Errorf("%d segments: got %v, want %v and a result within the limit", segments, err, want)
+		}
+	}
+}

@@ -2,12 +2,12 @@ package agent
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/consulnode"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/internal/termescape"
@@ -29,14 +29,6 @@ func addNodeMeta(l *registrar.LocalityConfig, pairs []string) error {
 	return nil
 }
 
-// nodeMeta returns what Consul's API shows as the metadata of a node.
-func nodeMeta(l registrar.LocalityConfig) map[string]string {
-	meta := map[string]string{"region": l.Region, "zone": l.Zone}
-	maps.DeleteFunc(meta, func(_, value string) bool { return value == "" })
-	maps.Copy(meta, l.Labels)
-	return meta
-}
-
 // nodeFacts holds the current inputs of a host's details.
 type nodeFacts struct {
 	name   string // empty if the stored name is the given one
@@ -46,7 +38,8 @@ type nodeFacts struct {
 
 func (a *agent) nodeFacts() nodeFacts {
 	node := a.registrar.Config().Node
-	f := nodeFacts{meta: nodeMeta(node.Locality), checks: a.registrar.NodeChecks()}
+	l := node.Locality
+	f := nodeFacts{meta: consulnode.Meta(l.Region, l.Zone, l.Labels), checks: a.registrar.NodeChecks()}
 	if a.cfg.givenNode != node.Name {
 		f.name = a.cfg.givenNode
 	}

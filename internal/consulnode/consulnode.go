@@ -8,6 +8,7 @@ package consulnode
 import (
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -58,6 +59,14 @@ func Name(s *catalog.Snapshot, node string) string {
 		return Details(h).Name
 	}
 	return node
+}
+
+// Meta returns the metadata of a node with the given locality. The result is never nil.
+func Meta(region, zone string, labels map[string]string) map[string]string {
+	meta := map[string]string{"region": region, "zone": zone}
+	maps.DeleteFunc(meta, func(_, value string) bool { return value == "" })
+	maps.Copy(meta, labels)
+	return meta
 }
 
 // Instances returns a node's instances, with or without ports.

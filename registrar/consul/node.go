@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -28,9 +27,8 @@ func (a *API) nodeName() string { return cmp.Or(a.cfg.NodeName, a.storedNode()) 
 // node's record.
 func (a *API) nodeMeta(r *request) map[string]string {
 	l := a.cfg.Registrar.Config().Node.Locality
-	meta := map[string]string{"region": l.Region, "zone": l.Zone}
-	maps.DeleteFunc(meta, func(_, value string) bool { return value == "" })
-	if maps.Copy(meta, l.Labels); len(meta) > 0 && a.cfg.MayRead(r.Context(), a.nodeKey()) != nil {
+	meta := consulnode.Meta(l.Region, l.Zone, l.Labels)
+	if len(meta) > 0 && a.cfg.MayRead(r.Context(), a.nodeKey()) != nil {
 		clear(meta)
 	}
 	return meta

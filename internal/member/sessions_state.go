@@ -1,7 +1,9 @@
 package member
 
 import (
+	"cmp"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -55,11 +57,17 @@ func (s *sessionState) load(v *machine.View) {
 	}
 	for _, prefix := range []string{consulkeys.Sessions, consulkeys.Locks} {
 		key, end := prefixRange(prefix)
+		var records []mvcc.Record
 		// Reading the view's own revision cannot fail.
 		_ = v.KV.RangeEach(mvcc.RangeOptions{Key: key, End: end}, func(r mvcc.Record) bool {
-			s.reload(v, string(r.Key()))
+			records = append(records, r)
 			return true
 		})
+		// Load the oldest first, so that it is a user's newest sessions that exceed the limit.
+		slices.SortFunc(records, func(a, b mvcc.Record) int { return cmp.Compare(a.CreateRevision(), b.CreateRevision()) })
+		for _, r := range records {
+			s.reload(v, string(r.Key()))
+		}
 	}
 }
 

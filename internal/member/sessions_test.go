@@ -288,6 +288,26 @@ func TestAUsersSessionsAreLimited(t *testing.T) {
 	})
 }
 
+func TestANewLeaderEndsTheNewestSessionsBeyondTheLimit(t *testing.T) {
+	testSessions(t, func(f *sessionFixture) {
+		large := consulstate.Session{Name: strings.Repeat("n", 16_000)}
+		owner := strings.TrimPrefix(consulkeys.SessionsOf("a"), consulkeys.Sessions)
+		id := func(n int) string { return fmt.Sprintf("%s%04d", owner, n) }
+		fit := consulstate.MaxUserBytes / (len(consulkeys.Sessions+id(0)) + len(consulstate.Encode(large)))
+		f.stop()
+		for n := fit; n >= 0; n-- { // the newest session has the lowest ID
+			f.session(id(n), large)
+		}
+		f.elect()
+		f.pass(time.Second)
+		for n := range fit + 1 {
+			if ended := hasEnded(f.member.View(), consulkeys.Sessions+id(n)); ended != (n == 0) {
+				t.Errorf("session %d: ended = %t, want %t", n, ended, n == 0)
+			}
+		}
+	})
+}
+
 func TestKeysAreFreedInAFullStore(t *testing.T) {
 	testSessions(t, func(f *sessionFixture) {
 		var ids []string

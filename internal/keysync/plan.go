@@ -44,7 +44,7 @@ const (
 	LeasedNow    Reason = "leased-now"    // it has a lease in the cluster
 	System       Reason = "system"        // it is under [SystemPrefix]
 	FlagsKey     Reason = "consul-flags"  // it stores another key's flags, which belong to that key
-	ConsulLock   Reason = "consul-lock"   // it is a session or a lock record, which clients rely on
+	ConsulLock   Reason = "consul-lock"   // it is a Consul session or lock record, or a session holds it
 	ChangedLater Reason = "changed-later" // it changed after the span of revisions that is undone
 )
 
@@ -259,6 +259,8 @@ func (d *differ) reasonToSkip(key string, wanted, now *entry) Reason {
 		return LeasedNow
 	case wanted != nil && (wanted.leased || dirThen != dirNow):
 		return LeasedThen
+	case now != nil && now.held, wanted != nil && wanted.ephemeral:
+		return ConsulLock
 	}
 	return ""
 }

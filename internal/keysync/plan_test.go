@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -15,6 +16,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/consulkeys"
+	"github.com/musterhq/muster/internal/consulstate"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -60,6 +63,38 @@ func TestConsulsSessionsAndLocksAreLeftAlone(t *testing.T) {
 		p := r.planUndo("/muster/consul/", rev)
 		if len(p.Changes) > 0 || len(p.Skipped) != 1 || p.Skipped[0].Reason != ConsulLock || p.Skipped[0].Count != 3 {
 			t.Errorf("the plan changes %+v and skips %+v; want it to skip all 3 records", p.Changes, p.Skipped)
+		}
+	})
+}
+
+func TestKeysThatConsulsSessionsHoldAreLeftAlone(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		acquire := func(key, id string, s consulstate.Session) {
+			l, _ := consulstate.Lock{}.Acquire(id, s)
+			r.must(r.client.Txn(t.Context(), sdk.Txn{Then: []sdk.Op{
+				sdk.OpPut(key, []byte(id)), sdk.OpPut(consulkeys.Locks+key, consulstate.Encode(l)),
+			}}))
+		}
+		acquire("db/leader", "a", consulstate.Session{})
+		acquire("db/durable", "a", consulstate.Session{})
+		acquire("db/member", "a", consulstate.Session{Delete: true})
+		acquire("db/replaced", "a", consulstate.Session{})
+		rev := r.rev()
+		r.clear("db/")
+		acquire("db/leader", "b", consulstate.Session{})
+		acquire("db/job", "b", consulstate.Session{})
+		r.put("db/replaced", "free") // its record belongs to the deleted key
+
+		p := r.planUndo("db/", rev)
+		var changed []string
+		for _, c := range p.Changes {
+			changed = append(changed, c.Key)
+		}
+		if want := []string{"db/durable", "db/replaced"}; !slices.Equal(changed, want) {
+			t.Errorf("the plan changes %q, want %q", changed, want)
+		}
+		if want := []Skipped{{ConsulLock, 3, []string{"db/job", "db/leader", "db/member"}}}; !reflect.DeepEqual(p.Skipped, want) {
+			t.Errorf("the plan skips %+v, want %+v", p.Skipped, want)
 		}
 	})
 }

@@ -14,6 +14,8 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/consulkeys"
+	"github.com/musterhq/muster/internal/consulstate"
 )
 
 // SystemPrefix holds Muster's own records, such as the service registry.
@@ -34,6 +36,8 @@ type entry struct {
 	revision int64  // of the last modification; 0 in a file
 	leased   bool
 	v2       bool // written through the v2 API
+	// held is set if a Consul session holds the key, and ephemeral if the key ends with that session.
+	held, ephemeral bool
 }
 
 // sameContent reports whether two entries differ at most in their revisions. A nil entry is a key
@@ -168,7 +172,7 @@ func (l *listing) noteDir(kv *mvccpb.KeyValue) bool {
 // maxV2Depth is the greatest number of segments in a v2 path.
 const maxV2Depth = 128
 
-// list returns the keys under prefix, with their Consul flags.
+// list returns the keys under prefix, with their Consul flags and locks.
 func (s State) list(ctx context.Context, prefix string) (*listing, error) {
 	l := &listing{expiring: map[string]bool{}, flags: map[string]entry{}}
 	for i, depth := 1, 0; i < len(prefix)-1 && prefix[0] == '/' && depth < maxV2Depth; i++ {
@@ -192,6 +196,10 @@ func (s State) list(ctx context.Context, prefix string) (*listing, error) {
 			return nil, err
 		}
 	}
+	locks, err := s.heldLocks(ctx, prefix)
+	if err != nil {
+		return nil, err
+	}
 	l.each = func(yield func(entry) bool) error {
 		key, end := prefixRange(prefix)
 		return s.scan(ctx, key, end, func(kv *mvccpb.KeyValue) bool {
@@ -200,9 +208,30 @@ func (s State) list(ctx context.Context, prefix string) (*listing, error) {
 			if f := l.flags[e.key]; f.revision == e.revision && isConsulKey(e.key) {
 				e.flags = f.flags
 			}
+			lock := locks[e.key].For(kv.CreateRevision)
+			e.held, e.ephemeral = lock.Session != "", lock.Delete
 			// Flags are part of their key's entry, if the prefix can contain that key.
 			return prefix == "" && strings.HasPrefix(e.key, flagsPrefix) || yield(e)
 		})
 	}
 	return l, nil
+}
+
+// heldLocks returns the lock records that name a holder, for the Consul keys under prefix.
+func (s State) heldLocks(ctx context.Context, prefix string) (map[string]consulstate.Lock, error) {
+	locks := map[string]consulstate.Lock{}
+	if !isConsulKey(prefix) {
+		return locks, nil
+	}
+	key, end := prefixRange(consulkeys.Locks + prefix)
+	err := s.scan(ctx, key, end, func(kv *mvccpb.KeyValue) bool {
+		if l, err := consulstate.DecodeLock(kv.Value, kv.ModRevision); err == nil && l.Session != "" {
+			locks[string(kv.Key[len(consulkeys.Locks):])] = l
+		}
+		return true
+	})
+	if isDenied(err) { // a cluster that has locks lets the readers of a key read its record
+		return locks, nil
+	}
+	return locks, err
 }

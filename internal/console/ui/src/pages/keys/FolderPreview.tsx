@@ -16,6 +16,7 @@ function describeSkipped({ reason, count, examples }: Skipped) {
   if (reason === 'leased-then') return t('Keys skipped because they had a lease at that time: {count} ({keys})', args)
   if (reason === 'leased-now') return t('Keys skipped because they have a lease: {count} ({keys})', args)
   if (reason === 'changed-later') return t('Keys skipped because they changed again later: {count} ({keys})', args)
+  if (reason === 'consul-lock') return t('Keys skipped because they belong to Consul sessions: {count} ({keys})', args)
   return t('Keys skipped because they belong to Muster: {count} ({keys})', args)
 }
 

@@ -32,8 +32,36 @@ func unmarshalYAML(data []byte, out any) error {
 	if err := yamlfile.Unmarshal(data, &doc); err != nil || doc.IsZero() {
 		return err
 	}
+	if err := checkKeys(&doc); err != nil {
+		return err
+	}
 	retag(&doc)
-	return doc.Decode(out)
+	return doc.Load(out, yaml.WithUniqueKeys(false))
+}
+
+var errRepeatedKey = errors.New("a mapping has the same key twice")
+
+// checkKeys returns errRepeatedKey if a mapping below n repeats a key. It replaces the library's
+// check, which compares all pairs of keys and keeps an error for each equal pair.
+func checkKeys(n *yaml.Node) error {
+	type key struct {
+		kind yaml.Kind
+		text string
+	}
+	seen := map[key]bool{}
+	for i, child := range n.Content {
+		if n.Kind == yaml.MappingNode && i%2 == 0 {
+			k := key{child.Kind, child.Value}
+			if seen[k] {
+				return errRepeatedKey
+			}
+			seen[k] = true
+		}
+		if err := checkKeys(child); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 var oldBooleans = map[string]string{

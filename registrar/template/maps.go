@@ -105,6 +105,9 @@ func explode(pairs []pair) (map[string]any, error) {
 func explodeMap(flat map[string]any) (map[string]any, error) {
 	root := map[string]any{}
 	for _, key := range slices.Sorted(maps.Keys(flat)) {
+		if strings.Count(key, "/") > maxNesting {
+			return nil, errNesting
+		}
 		if part, ok := nest(root, key, flat[key]); !ok {
 			return nil, fmt.Errorf("%q in %q is both a key and a prefix of other keys", part, key)
 		}

@@ -41,3 +41,15 @@ func TestExplodeRefusesAKeyWithTooManySegments(t *testing.T) {
 		}
 	}
 }
+
+func TestExplodeMapRefusesALongKeyBeforeBuildingIt(t *testing.T) {
+	flat := map[string]any{strings.Repeat("/", 1<<16) + "x": 1}
+	allocations := testing.AllocsPerRun(1, func() {
+		if _, err := explodeMap(flat); !errors.Is(err, errNesting) {
+			t.Errorf("got %v, want %v", err, errNesting)
+		}
+	})
+	if allocations > 1<<15 {
+		t.Errorf("got %v allocations, want far fewer than one for each segment", allocations)
+	}
+}

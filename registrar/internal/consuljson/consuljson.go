@@ -34,13 +34,16 @@ type ExternalCheck struct {
 // skips all other keys, which configure Consul's agent, and the checks that [ParseNodeChecks] reads.
 func ParseFile(data []byte) ([]registrar.ServiceConfig, []ExternalCheck, error) {
 	var file struct {
-		Service, Services many[Service]
+		Service, Services many[fileService]
 		Check, Checks     many[Check]
 	}
 	if err := Unmarshal(data, &file); err != nil {
 		return nil, nil, err
 	}
-	services := append(file.Service, file.Services...)
+	var services []Service
+	for _, s := range append(file.Service, file.Services...) {
+		services = append(services, Service(s))
+	}
 	var external []ExternalCheck
 	for _, c := range append(file.Check, file.Checks...) {
 		if c.ServiceID == "" {

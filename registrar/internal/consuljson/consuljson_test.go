@@ -39,6 +39,24 @@ func TestAFileKeepsConsulsMeaning(t *testing.T) {
 	}
 }
 
+func TestUnnamedChecksAreNumberedAsInConsul(t *testing.T) {
+	const service = `{"name": "a", "check": {"ttl": "10s"}, "checks": [{"ttl": "20s"}]}`
+	inFile, _, err := ParseFile([]byte(`{"service": ` + service + `}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c := inFile[0].Checks[0]; c.ID != "1" || c.TTL != 20*time.Second {
+		t.Errorf("in a file, check %s has the TTL %v, want check 1 to come from checks", c.ID, c.TTL)
+	}
+	var inRequest Service
+	if err := Unmarshal([]byte(service), &inRequest); err != nil {
+		t.Fatal(err)
+	}
+	if c := inRequest.Checks[0]; c.CheckID != "service:a:1" || c.TTL != duration(10*time.Second) {
+		t.Errorf("in a request, check %s has the TTL %v, want check 1 to come from check", c.CheckID, time.Duration(c.TTL))
+	}
+}
+
 func TestParseErrors(t *testing.T) {
 	for file, want := range map[string]string{
 		``:                                       "line 1",

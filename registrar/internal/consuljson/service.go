@@ -53,6 +53,26 @@ func (s *Service) UnmarshalJSON(data []byte) error {
 	if err := decodeFields(data, s, "token"); err != nil {
 		return err
 	}
+	s.normalize()
+	return nil
+}
+
+// A fileService is a service in a configuration file. There Consul numbers the field "check" after
+// "checks", whereas its API numbers it first.
+type fileService Service
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (s *fileService) UnmarshalJSON(data []byte) error {
+	if err := decodeFields(data, s, "token"); err != nil {
+		return err
+	}
+	s.Check, s.Checks = nil, append(s.Checks, s.Check...)
+	(*Service)(s).normalize()
+	return nil
+}
+
+// normalize sets the default IDs and moves all checks to Checks.
+func (s *Service) normalize() {
 	s.ID = cmp.Or(s.ID, s.Name)
 	s.Check, s.Checks = nil, slices.DeleteFunc(append(s.Check, s.Checks...), func(c Check) bool { return reflect.ValueOf(c).IsZero() })
 	for i := range s.Checks {
@@ -74,7 +94,6 @@ func (s *Service) UnmarshalJSON(data []byte) error {
 		}
 	}
 	s.Checks = kept
-	return nil
 }
 
 // details returns the parts of the definition that the registry has no fields for.

@@ -63,7 +63,7 @@ func (m *mirror) Apply(ev sdk.Event) {
 	r, err := Decode(ev.KV.Key, ev.KV.Value)
 	if err != nil {
 		if IsRecord(ev.KV.Key) {
-			m.log.Warn("ignoring an invalid DNS record", "key", ev.KV.Key, "error", err)
+			m.log.Warn("ignoring an invalid DNS record", "key", ev.KV.Key[:min(len(ev.KV.Key), maxKey)], "error", err)
 		}
 		return
 	}

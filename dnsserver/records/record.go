@@ -20,6 +20,9 @@ const (
 	maxValue = 32 << 10
 )
 
+// maxKey bounds the part of a key that forms the owner name. Each answer derives that name again.
+const maxKey = 512
+
 // A Record is one stored DNS record.
 type Record struct {
 	// Key is the record's key in the store.
@@ -61,6 +64,13 @@ func Decode(key string, value []byte) (*Record, error) {
 	}
 	if len(value) > maxValue || json.Unmarshal(value, r) != nil {
 		return nil, errors.New(`the value is not JSON such as {"host": "10.0.0.5", "port": 80}`)
+	}
+	size := len(key)
+	if r.TargetStrip > 0 {
+		size = strings.LastIndexByte(key, '/')
+	}
+	if size > maxKey {
+		return nil, fmt.Errorf("the key is longer than %d bytes", maxKey)
 	}
 	if _, err := canonicalName(r.Owner()); err != nil {
 		return nil, err

@@ -28,8 +28,8 @@ func Unmarshal(data []byte, out any) error {
 	return doc.Decode(out)
 }
 
-// checkExpansion returns an error if aliases and merge keys add too much to a document. It expands
-// nothing, so its time is linear in the size of the text.
+// checkExpansion returns an error if aliases and merge keys add too much to a document, or if an
+// alias is recursive. It expands nothing, so its time is linear in the size of the text.
 func checkExpansion(doc *yaml.Node) error {
 	_, err := (&expansion{anchors: map[*yaml.Node]extent{}}).measure(doc)
 	return err
@@ -45,7 +45,10 @@ type expansion struct {
 
 func (e *expansion) measure(n *yaml.Node) (extent, error) {
 	if n.Kind == yaml.AliasNode {
-		size := e.anchors[n.Alias] // zero for a recursive alias, which decoding rejects
+		size, complete := e.anchors[n.Alias]
+		if !complete { // the library accepts such an alias in a merged field that is overridden
+			return size, &Error{Line: n.Alias.Line, Problem: "an anchor (&) contains itself", Remedy: "replace the alias with its value"}
+		}
 		return size, e.add(n, size)
 	}
 	size := extent{1, len(n.Value)}

@@ -44,3 +44,16 @@ func TestUnmarshalUsesYAMLsTypes(t *testing.T) {
 		t.Error("an anchor that contains itself was accepted")
 	}
 }
+
+func TestUnmarshalRefusesEveryRecursiveAlias(t *testing.T) {
+	for text, recursive := range map[string]bool{
+		// Decoding never meets this cycle, because the first k overrides the merged one.
+		`{x: &a {k: 1, <<: {k: &b [*a]}}, z: [*b, *b]}`: true,
+		`{x: &a {k: &b [1], l: *b}, z: [*a, *b]}`:       false,
+		`&a [&a [1], *a]`: false,
+	} {
+		if err := Unmarshal([]byte(text), new(any)); (err != nil) != recursive {
+			t.Errorf("%s: got %v, want an error: %t", text, err, recursive)
+		}
+	}
+}

@@ -93,7 +93,7 @@ func parseStrict(data []byte) (Value, error) {
 		data = []byte(text)
 	}
 	if doc, ok := parseJSON(data); ok {
-		return (&resolver{open: map[*yaml.Node]bool{}}).value(doc)
+		return resolve(doc)
 	}
 	var found Value
 	for d := yaml.NewDecoder(bytes.NewReader(data)); ; {
@@ -108,8 +108,7 @@ func parseStrict(data []byte) (Value, error) {
 		if err := checkExpansion(&doc); err != nil {
 			return Value{}, err
 		}
-		r := resolver{open: map[*yaml.Node]bool{}}
-		v, err := r.value(&doc)
+		v, err := resolve(&doc)
 		if err != nil {
 			return Value{}, err
 		}
@@ -150,27 +149,18 @@ func syntaxError(err error) error {
 	return e
 }
 
-// resolver turns the library's nodes into Values.
-type resolver struct {
-	open map[*yaml.Node]bool // nodes being resolved, to detect cycles
-}
-
-func (r *resolver) value(n *yaml.Node) (Value, error) {
-	if r.open[n] {
-		return Value{}, &Error{Line: n.Line, Problem: "an anchor (&) contains itself", Remedy: "replace the alias with its value"}
-	}
-	r.open[n] = true
-	defer delete(r.open, n)
+// resolve converts a node that has passed checkExpansion to a Value.
+func resolve(n *yaml.Node) (Value, error) {
 	v := Value{Line: n.Line}
 	switch n.Kind {
 	case yaml.DocumentNode:
-		return r.value(n.Content[0])
+		return resolve(n.Content[0])
 	case yaml.AliasNode:
-		return r.value(n.Alias)
+		return resolve(n.Alias)
 	case yaml.SequenceNode:
 		v.Kind = List
 		for _, c := range n.Content {
-			item, err := r.value(c)
+			item, err := resolve(c)
 			if err != nil {
 				return v, err
 			}
@@ -179,7 +169,7 @@ func (r *resolver) value(n *yaml.Node) (Value, error) {
 		return v, nil
 	case yaml.MappingNode:
 		v.Kind = Section
-		return v, r.section(n, &v)
+		return v, resolveSection(n, &v)
 	}
 	if n.Tag == "!!null" {
 		return v, nil
@@ -192,16 +182,16 @@ func (r *resolver) value(n *yaml.Node) (Value, error) {
 	return v, nil
 }
 
-// section resolves a mapping. Its own keys take precedence over merged keys (<<).
-func (r *resolver) section(n *yaml.Node, v *Value) error {
+// resolveSection resolves a mapping. Its own keys take precedence over merged keys (<<).
+func resolveSection(n *yaml.Node, v *Value) error {
 	var merged []Value
 	seen := map[string]int{} // line of each key
 	for i := 0; i+1 < len(n.Content); i += 2 {
-		key, err := r.value(n.Content[i])
+		key, err := resolve(n.Content[i])
 		if err != nil {
 			return err
 		}
-		value, err := r.value(n.Content[i+1])
+		value, err := resolve(n.Content[i+1])
 		if err != nil {
 			return err
 		}

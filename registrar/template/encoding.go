@@ -7,7 +7,6 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
-	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v4"
@@ -36,9 +35,6 @@ func unmarshalYAML(data []byte, out any) error {
 	if err := checkKeys(&doc); err != nil {
 		return err
 	}
-	if hasCycle(&doc, map[*yaml.Node]bool{}) {
-		return errRecursiveAlias
-	}
 	retag(&doc)
 	return doc.Load(out, yaml.WithUniqueKeys(false))
 }
@@ -66,22 +62,6 @@ func checkKeys(n *yaml.Node) error {
 		}
 	}
 	return nil
-}
-
-var errRecursiveAlias = errors.New("an anchor contains itself")
-
-// hasCycle reports whether an alias below n refers to a node that encloses it. The set "open" holds
-// the anchored nodes that enclose n. Such an alias escapes yamlfile's limits on expansion, and
-// decoding accepts it in a merged field that is overridden.
-func hasCycle(n *yaml.Node, open map[*yaml.Node]bool) bool {
-	if n.Kind == yaml.AliasNode {
-		return open[n.Alias]
-	}
-	if n.Anchor != "" {
-		open[n] = true
-		defer delete(open, n)
-	}
-	return slices.ContainsFunc(n.Content, func(child *yaml.Node) bool { return hasCycle(child, open) })
 }
 
 var oldBooleans = map[string]string{

@@ -34,17 +34,3 @@ func TestParseYAMLReadsAWideMapping(t *testing.T) {
 		t.Errorf("got %d keys and %v, want %d keys", len(m), err, keys)
 	}
 }
-
-func TestParseYAMLRefusesARecursiveAlias(t *testing.T) {
-	for text, want := range map[string]error{
-		`&a [*a]`: errRecursiveAlias,
-		// Decoding never meets this cycle, because the first k overrides the merged one.
-		`{x: &a {k: 1, <<: {k: &b [*a]}}, z: [*b, *b]}`: errRecursiveAlias,
-		`{x: &a {k: &b [1], l: *b}, z: [*a, *b]}`:       nil,
-		`&a [&a [1], *a]`: nil,
-	} {
-		if err := unmarshalYAML([]byte(text), new(any)); !errors.Is(err, want) {
-			t.Errorf("%s: got %v, want %v", text, err, want)
-		}
-	}
-}

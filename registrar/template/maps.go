@@ -91,11 +91,8 @@ func byMeta(keys string, list []instance) (map[string][]instance, error) {
 func explode(pairs []pair) (map[string]any, error) {
 	root := map[string]any{}
 	for _, p := range pairs {
-		if strings.Count(p.Key, "/") >= maxNesting {
-			return nil, fmt.Errorf("key %.80q: %w", p.Path, errNesting)
-		}
-		if part, ok := nest(root, p.Key, p.Value); !ok {
-			return nil, fmt.Errorf("%q in %q is both a key and a prefix of other keys", part, p.Path)
+		if err := nest(root, p.Key, p.Path, p.Value); err != nil {
+			return nil, err
 		}
 	}
 	return root, nil
@@ -105,32 +102,33 @@ func explode(pairs []pair) (map[string]any, error) {
 func explodeMap(flat map[string]any) (map[string]any, error) {
 	root := map[string]any{}
 	for _, key := range slices.Sorted(maps.Keys(flat)) {
-		if strings.Count(key, "/") > maxNesting {
-			return nil, errNesting
-		}
-		if part, ok := nest(root, key, flat[key]); !ok {
-			return nil, fmt.Errorf("%q in %q is both a key and a prefix of other keys", part, key)
+		if err := nest(root, key, key, flat[key]); err != nil {
+			return nil, err
 		}
 	}
 	return root, checkNesting(root)
 }
 
-// nest stores value at a path in nested maps. If that fails, it returns the segment that has a value
-// in place of a map.
-func nest(at map[string]any, path string, value any) (segment string, ok bool) {
+// nest stores value at a path in nested maps. Its errors refer to the path by the given name.
+func nest(at map[string]any, path, name string, value any) error {
+	if strings.Count(path, "/") >= maxNesting {
+		return fmt.Errorf("key %.80q: %w", name, errNesting)
+	}
 	parts := strings.Split(path, "/")
 	for _, part := range parts[:len(parts)-1] {
 		if at[part] == nil {
 			at[part] = map[string]any{}
 		}
-		if at, ok = at[part].(map[string]any); !ok {
-			return part, false
+		inner, ok := at[part].(map[string]any)
+		if !ok {
+			return fmt.Errorf("%q in %q is both a key and a prefix of other keys", part, name)
 		}
+		at = inner
 	}
-	if name := parts[len(parts)-1]; name != "" {
-		at[name] = value
+	if last := parts[len(parts)-1]; last != "" {
+		at[last] = value
 	}
-	return "", true
+	return nil
 }
 
 // splitToMap splits s into items at itemSep, and each item into a key and a value at valueSep. It

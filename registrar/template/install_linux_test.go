@@ -154,7 +154,8 @@ func TestABindMountedDestinationIsOverwritten(t *testing.T) {
 			return
 		}
 		must(0, unix.Mount(source, dest, "", unix.MS_BIND, ""))
-		defer func() { must(0, unix.Unmount(dest, 0)) }()
+		// Detach the mount, because a process that another test is starting may have the file open.
+		defer func() { must(0, unix.Unmount(dest, unix.MNT_DETACH)) }()
 		j, calls := must(prepare(File{Contents: "x", Dest: dest})), 0
 		if changed, err := j.install(t.Context(), []byte("new"), nil, func() { calls++ }); !changed || err != nil || calls != 1 {
 			t.Errorf("changed %v, error %v, %d calls", changed, err, calls)

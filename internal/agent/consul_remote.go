@@ -184,13 +184,15 @@ func (r *remoteAccess) admitter(c *callers) func(*http.Request) (bool, error) {
 				return true, cmp.Or(err, httpx.Errorf(http.StatusForbidden, "Permission denied: %s", noAuthentication))
 			}
 		}
-		// As in Consul, this route needs no credentials: containers poll it at startup.
-		if q.URL.Path == "/v1/status/leader" {
+		// As in Consul, this route needs no credentials: containers poll it at startup. Its answer
+		// shows whether a password is right, so the limit on guesses applies to it too.
+		cl, public := callerOf(ctx), q.URL.Path == "/v1/status/leader"
+		if public && cl.key == (loginKey{}) {
 			return true, nil
 		}
 		// Any user is admitted. The route checks that user's permissions.
-		cl := callerOf(ctx)
 		switch err := guesses.do(ip, cl, func() error { return c.mayRead(ctx, discovery.Prefix) }); {
+		case public && !errors.Is(err, errGuessing):
 		case errors.Is(err, sdk.ErrUnauthenticated) && cl.Name == "" && cl.Token == "":
 			return true, httpx.Errorf(http.StatusForbidden, "ACL not found: send NAME:PASSWORD of a Muster user as the token, "+
 				"or start the agent with --default-user and a --default-user-networks that includes %s", ip)

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -132,6 +133,36 @@ func TestRemoteCallersNeedTLSAndAuthentication(t *testing.T) {
 
 	f.done(f.auth.AuthDisable(f.ctx, &pb.AuthDisableRequest{}))
 	f.await("remote callers are refused", func() bool { return strings.Contains(container.do("GET catalog/services"), "refuses remote callers") })
+}
+
+func TestLeaderRouteObeysThePasswordLimit(t *testing.T) {
+	f := newIsolatedFixture(t)
+	if f == nil {
+		return
+	}
+	f.enableAuth()
+	f.start("consul-listen: 0.0.0.0:8500\nallow-insecure: true\n" + asHostUser)
+	stranger := consulClient{f, strangerIP, "", "", nil}
+	stranger.as("guest:guest-1").want("GET status/leader", "200")
+	stranger.as("nobody:wrong").want("GET status/leader", "200")
+	// The member delays wrong passwords, so the guesses are sent together.
+	guesser := &http.Client{Timeout: 100 * time.Millisecond, Transport: &http.Transport{
+		DialContext: (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(strangerIP)}}).DialContext, DisableKeepAlives: true,
+	}}
+	var guesses atomic.Int64
+	f.await("the right password is refused too", func() bool {
+		var wg sync.WaitGroup
+		for range 2 * freeGuesses {
+			wg.Go(func() {
+				if r, err := guesser.Get(fmt.Sprintf("http://%s:8500/v1/status/leader?token=guest:%d", bridgeIP, guesses.Add(1))); err == nil {
+					r.Body.Close()
+				}
+			})
+		}
+		wg.Wait()
+		return strings.HasPrefix(stranger.as("guest:guest-1").do("GET status/leader"), "429")
+	})
+	stranger.want("GET status/leader", "200")
 }
 
 func TestRemoteCallersChecksStayOffLoopback(t *testing.T) {

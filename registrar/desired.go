@@ -16,11 +16,12 @@ type desiredRecord struct {
 	instance discovery.Instance
 	health   *discovery.Health // nil if the instance has no checks
 	// pending is set while the desired state is unknown. An existing record is then left unchanged.
-	// The state is unknown in two cases:
+	// The state is unknown in three cases:
 	//
 	//   - The instance's address is not resolved yet.
 	//   - The instance was adopted from an earlier process, and one of its checks has too few
 	//     results to determine its status.
+	//   - The instance is not stored, and the batch of Options.OnBatch is still open.
 	pending bool
 	// amended is set if the record is pending, but the statuses of its node checks have changed.
 	// The fields instance and health then hold the stored record with the new statuses.

@@ -61,6 +61,20 @@ func TestProbedNodeCheckMovesTrafficOnlyByItsResults(t *testing.T) {
 	})
 }
 
+func TestNewInstancesAwaitTheNodeChecksAtStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake()
+		var done func()
+		r := startInBatch(t, f, new(checks), config(t, plainConfig), func(end func()) { done = end })
+		if pass(time.Second); len(f.snapshot()) > 0 {
+			t.Errorf("the store shows %s before the node checks are known", f.view())
+		}
+		noError(t, r.SetNodeChecks("dir", []NodeCheckConfig{{ID: "disk", Check: CheckConfig{TTL: time.Minute}}}))
+		done()
+		eventually(t, f, bothCritical, 100*time.Millisecond)
+	})
+}
+
 func TestNodeCheckCountsWhileAnAdoptedInstanceAwaitsItsReport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c := newFake(), new(checks)

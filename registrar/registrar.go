@@ -41,7 +41,8 @@ type Options struct {
 	MayFollow func(ctx context.Context, registrant string, service discovery.Ref) error
 	// OnBatch, if set, makes Open begin a [Registrar.Batch] before anything is written. Open calls
 	// it with the function that ends the batch. A batch that the caller begins after Open may come
-	// too late to keep what the previous process stored.
+	// too late to keep what the previous process stored. Until this batch ends, no new instance is
+	// registered, because its node checks may still be missing.
 	OnBatch func(done func())
 }
 
@@ -63,6 +64,9 @@ type Registrar struct {
 	wake    chan struct{}
 	cancel  context.CancelFunc
 	ended   chan struct{} // closed when the agent's goroutine has ended
+
+	// started is closed when the batch of Options.OnBatch ends, or by Open if there is none.
+	started chan struct{}
 
 	textPending atomic.Bool // set while the agent is due to be woken for the new text of a report
 
@@ -141,7 +145,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		return nil, err
 	}
 	r := &Registrar{store: opts.Store, logger: opts.Logger, file: file, wake: make(chan struct{}, 1), ended: make(chan struct{})}
-	r.mayFollow, r.observe = opts.MayFollow, hostrecord.LeaseObserver(ctx)
+	r.mayFollow, r.observe, r.started = opts.MayFollow, hostrecord.LeaseObserver(ctx), make(chan struct{})
 	r.opened, r.mu.cfg, r.mu.provided = time.Now(), cfg, map[discovery.CheckKind]probeFunc{}
 	r.defining.sources, r.defining.addrs = map[string]map[discovery.Ref]ServiceConfig{}, map[string]string{}
 	r.defining.holds, r.defining.leaving = map[string]map[string]string{}, map[discovery.Ref]definition{}
@@ -182,7 +186,14 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	r.warnAboutCommaTags(cfg)
 	r.reports.save(true)
 	if opts.OnBatch != nil {
-		opts.OnBatch(r.Batch())
+		done := r.Batch()
+		opts.OnBatch(sync.OnceFunc(func() {
+			close(r.started)
+			done()
+			r.wakeAgent() // another batch may still be open
+		}))
+	} else {
+		close(r.started)
 	}
 	go r.run(actx)
 	return r, nil

@@ -76,6 +76,16 @@ func (r *Registrar) Batch() (done func()) {
 	})
 }
 
+// starting reports whether the batch of Options.OnBatch is still open.
+func (r *Registrar) starting() bool {
+	select {
+	case <-r.started:
+		return false
+	default:
+		return true
+	}
+}
+
 // withLeaving returns defs plus the definitions that were removed during a batch of changes and are
 // kept until the batch ends. The caller holds r.defining.
 func (r *Registrar) withLeaving(defs map[discovery.Ref]definition) map[discovery.Ref]definition {
@@ -286,6 +296,8 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 		var stored *storedRecord
 		if h, ok := a.stored[ref]; ok {
 			stored = &h
+		} else if r.starting() {
+			w.pending = true // a source that starts later may have a failing node check
 		}
 		w.addNodeChecks(nodeChecks, stored, r.defining.batches > 0)
 		out[ref] = w

@@ -21,6 +21,11 @@ import (
 // The target may be a service's name or its ID. Users choose their IDs freely, so a match with the
 // ID of another user's service is used only if nothing else matches the target.
 func (r *Registrar) probeAlias(ctx context.Context, c discovery.Check) probe.Result {
+	select {
+	case <-r.started: // until then, the target's source may not have defined it
+	case <-ctx.Done():
+		return unconfirmed(c.Target, ctx.Err())
+	}
 	user := fairshare.User(ctx)
 	var matches, others []definition
 	for _, d := range r.definitions() {

@@ -1,6 +1,7 @@
 package registrar
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/probe"
 )
 
 func leasePath(t *testing.T) string { return filepath.Join(t.TempDir(), "lease.json") }
@@ -76,6 +78,32 @@ func TestServicesAgreeWithTheRegistryWithoutSavedReports(t *testing.T) {
 				t.Errorf("local status = %v, want %v", got, want)
 			}
 		}
+	})
+}
+
+func TestAliasAwaitsTheSourceOfItsTargetAfterARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, c := newFake(), new(checks)
+		cfg := config(t, `{node: {name: h1, addr: 10.0.0.1}, services: [{name: web, ports: {http: 80}, checks: [{alias: db}]}]}`)
+		cfg.Lease.File = leasePath(t)
+		const db = "{name: db, ports: {sql: 5432}}"
+		r := start(t, f, c, cfg)
+		set(t, r, "a", db)
+		eventually(t, f, bothUp, 5*time.Second)
+		r.Abandon()
+		var done func()
+		r = startInBatch(t, f, c, cfg, func(end func()) { done = end })
+		r.Provide(discovery.CheckAlias, func(context.Context, discovery.Check) probe.Result {
+			return probe.Result{Status: discovery.StatusCritical, NotFound: true}
+		})
+		pass(3 * time.Second)
+		eventually(t, f, bothUp, 0)
+		set(t, r, "a", db)
+		done()
+		pass(3 * time.Second)
+		eventually(t, f, bothUp, 0)
+		noError(t, r.Set("a", nil))
+		eventually(t, f, shown("web CRITICAL"), 3*time.Second)
 	})
 }
 

@@ -185,7 +185,14 @@ func (n *externalNode) addCheck(given consuljson.CatalogCheck, ns string) error 
 	} else {
 		// IDs that differ only in case are one ID, here and in Consul's catalog.
 		stored := consulnode.StoredID(given.ServiceID, c.ID)
-		maps.DeleteFunc(s.checks, func(id string, _ hostrecord.Check) bool { return consulnode.StoredID(given.ServiceID, id) == stored })
+		maps.DeleteFunc(s.checks, func(id string, _ hostrecord.Check) bool {
+			return strings.EqualFold(id, c.ID) && consulnode.StoredID(given.ServiceID, id) == stored
+		})
+		for id := range s.checks {
+			if consulnode.StoredID(given.ServiceID, id) == stored {
+				return badRequest("check ID %q is too similar to %q of the same service: choose another ID", c.ID, id)
+			}
+		}
 		s.checks[c.ID] = c
 		count = len(s.checks)
 	}

@@ -270,6 +270,7 @@ func TestCatalogWritesAreRefusedWithoutEffect(t *testing.T) {
 		} {
 			r.do("PUT catalog/register "+body).is(400, want)
 		}
+		r.do("PUT catalog/register "+node+`"Service":{"Service":"s"},"Checks":[{"Name":"service:s:disk","ServiceID":"s"},{"Name":"disk","ServiceID":"s"}]}`).is(400, "too similar")
 		r.do("PUT catalog/register "+node+`"Datacenter":"far"}`).is(500, "No path to datacenter")
 		r.do("PUT catalog/register "+node+`"ID":""}`, "X-Consul-Token", "node/b").is(403)
 		r.do(`PUT catalog/deregister {"Node":"h2"}`).is(400, "node forget h2")

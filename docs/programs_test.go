@@ -65,7 +65,8 @@ func TestTheGoProgramsRunInAnotherModule(t *testing.T) {
 	} {
 		cmd := exec.CommandContext(t.Context(), "go", args...)
 		cmd.Dir = module
-		cmd.Env = append(cmd.Environ(), "GOPROXY=off", "GOWORK=off")
+		// Tidy would ask the checksum database about a cached module that go.sum does not list.
+		cmd.Env = append(cmd.Environ(), "GOPROXY=off", "GOSUMDB=off", "GOWORK=off")
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("go %v: %v\n%s", args, err, out)
 		}

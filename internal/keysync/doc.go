@@ -12,6 +12,9 @@
 // so Apply stops at the first key that changed after it was read. A plan that needs several
 // transactions is not atomic, but planning and applying again is always safe.
 //
+// A key that a Consul session holds now is left alone, and so is one that would come back without
+// the session that should delete it.
+//
 // A key that is leased in either state is left alone. The contents of a v2 directory with a TTL
 // count as leased, unless the directory has a TTL in both states. Consul's flags are read and
 // written together with their key.

@@ -37,8 +37,9 @@ atomic, but it is safe to repeat.
 With --until, only the changes between --to and --until are undone. A key that changed again after
 --until is listed and left alone.
 
-Keys that had or have a lease are left alone, and so are the keys under /muster/ unless PREFIX is
-inside it. If the revision has been compacted, --from reads it from a backup archive.`,
+Keys that had or have a lease are left alone, and so are the keys that a Consul session holds, and
+the keys under /muster/ unless PREFIX is inside it. If the revision has been compacted, --from reads
+it from a backup archive.`,
 		Example: `  muster ctl undo /shop/ --to 10m
   muster ctl undo /shop/ --to 1234 --yes
   muster ctl undo /shop/ --to 1234 --until 1240

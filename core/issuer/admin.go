@@ -123,7 +123,7 @@ func (i *Issuer) toStatus(err error) error {
 		return fail(codeOf(r.Code), "%s", r.Message)
 	}
 	switch {
-	case errors.Is(err, ErrNotSetUp), errors.Is(err, machine.ErrMixedReleases):
+	case errors.Is(err, ErrNotSetUp), errors.Is(err, machine.ErrMixedReleases), errors.Is(err, machine.ErrLevelHeld):
 		return fail(codes.FailedPrecondition, "%v", err)
 	case errors.Is(err, errConflict):
 		return fail(codes.Unavailable, "%v", err)

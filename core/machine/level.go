@@ -17,7 +17,8 @@ type Level uint8
 const (
 	// FirstLevel is the level of a new cluster, regardless of what its members support.
 	FirstLevel Level = 1
-	// Latest is the highest level that this release supports.
+	// Latest is the highest level that this release supports. Level 3 is frozen, because release
+	// 0.4.0 has it: any change to what the state machine does with a command needs level 4.
 	Latest Level = 3
 )
 
@@ -78,7 +79,11 @@ func (k Kind) String() string {
 }
 
 // ErrMixedReleases rejects a request that a member of an earlier release could not apply.
-var ErrMixedReleases = errors.New("all members have to run this release first: upgrade, start or remove the outdated members (see the leader's log for their names)")
+var ErrMixedReleases = errors.New("all members have to run this release first: upgrade, start or remove the outdated members (see the leader's log for their names), " +
+	"and remove --max-feature-level from any member that has it")
+
+// ErrLevelHeld rejects a request that needs a higher level than the member's operator allows.
+var ErrLevelHeld = errors.New("--max-feature-level holds the cluster's feature level")
 
 // EncodeRaiseLevel returns the body of a RaiseLevel command.
 func EncodeRaiseLevel(to Level) []byte { return pbwire.AppendInt(nil, 1, int64(to)) }

@@ -71,6 +71,10 @@ type Config struct {
 	// nil, a ticker that never goes idle is used.
 	Ticker *idleticker.Ticker
 
+	// MaxLevel, if not 0, keeps the cluster's feature level from rising above it. It does not limit
+	// what the member reads or applies, so a cluster that is already higher keeps this member.
+	MaxLevel machine.Level
+
 	Machine machine.Config
 	Watch   watch.Config
 	Leases  lease.Config

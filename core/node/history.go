@@ -25,11 +25,12 @@ import (
 // awaitsHistory reports whether this member is the leader of a cluster that must not serve clients
 // until it has a history ID.
 func (b *base) awaitsHistory() bool {
-	if b.role != raft.StateLeader || b.cfg.Speaks < machine.HistorySince {
+	if b.role != raft.StateLeader {
 		return false
 	}
+	// A restored cluster can be above the level that its leader holds.
 	v := b.cfg.View()
-	if v.History.Known() {
+	if v.History.Known() || max(b.cfg.Speaks, v.Level) < machine.HistorySince {
 		return false
 	}
 	// The cluster is new if no member has a name yet, because every member publishes its name

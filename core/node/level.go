@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -23,6 +24,9 @@ import (
 // until its last host started. If such a member later starts with an older release, it is rejected
 // and must be upgraded. The leader assumes that a member has never served if the member has
 // published no name and has sent the leader no message.
+//
+// A member with Config.MaxLevel reports no more than that level, so every leader treats it like a
+// member of an earlier release. The hold is not stored, and ends when the member restarts without it.
 
 type levels struct {
 	*base
@@ -31,6 +35,12 @@ type levels struct {
 	reported map[uint64]machine.Level // level in each member's last response
 	raised   time.Duration            // when RaiseLevel was last proposed
 	behind   []uint64                 // members that prevent raising the level
+}
+
+// offeredLevel returns the highest level to which this member lets the cluster rise.
+func (c *Config) offeredLevel() machine.Level {
+	speaks := cmp.Or(c.Machine.Speaks, machine.Latest)
+	return min(speaks, cmp.Or(c.MaxLevel, speaks))
 }
 
 // reset forgets the levels reported in an earlier term.
@@ -112,8 +122,9 @@ func (l *levels) stuck() bool {
 func (s *Stepper) Behind() []uint64 { return s.levels.behind }
 
 // Allow waits until the cluster has reached the given feature level, which may take a moment after
-// an election. It returns ErrNoLeader if there is no leader, and machine.ErrMixedReleases if the
-// level is not raised in time. The argument "what" names the feature in the error.
+// an election. It returns ErrNoLeader if there is no leader. If the level is not raised in time, it
+// returns machine.ErrLevelHeld if this member holds a lower one, and otherwise
+// machine.ErrMixedReleases. The argument "what" names the feature in the error.
 //
 // Propose calls Allow for every command. Callers that set a new field in an existing command must
 // call Allow themselves.
@@ -134,7 +145,22 @@ func (n *Node) Allow(ctx context.Context, what string, since machine.Level) erro
 	if allowed() {
 		return nil
 	}
+	if held := n.cfg.MaxLevel; held != 0 && held < since {
+		return fmt.Errorf("%s needs feature level %d, but %w at %d: to finish the upgrade, restart each member without that flag and without MUSTER_MAX_FEATURE_LEVEL",
+			what, since, machine.ErrLevelHeld, n.View().Level)
+	}
 	return fmt.Errorf("%s is not available yet: %w", what, machine.ErrMixedReleases)
+}
+
+// logLateHold warns once if the cluster is above Config.MaxLevel. A member can learn that at any
+// time: from its own data, after it has joined, or while it catches up.
+func (n *Node) logLateHold() {
+	held := n.cfg.MaxLevel
+	if level := n.View().Level; held != 0 && held < level && !n.loggedLateHold {
+		n.loggedLateHold = true
+		n.cfg.Logger.Warn("--max-feature-level cannot hold a level that the cluster has already passed; a release that supports only that level can no longer open the data",
+			"max-feature-level", held, "feature-level", level)
+	}
 }
 
 // behindLogInterval is how often the leader logs the members that prevent raising the level.
@@ -159,6 +185,7 @@ func (n *Node) logBehind(s *Stepper) {
 			names[i] += " (" + m.Name + ")"
 		}
 	}
-	n.cfg.Logger.Warn("cannot raise the cluster's feature level: some members run an earlier release or are unreachable; new features are unavailable until they are upgraded, started or removed",
+	n.cfg.Logger.Warn("cannot raise the cluster's feature level: some members run an earlier release or are unreachable, or hold the level with --max-feature-level; "+
+		"new features are unavailable until they are upgraded, started without that flag, or removed",
 		"members", names, "feature-level", n.View().Level, "speaks", s.cfg.Speaks)
 }

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -124,7 +125,7 @@ func (s *Server) recordAutoCompaction(ctx context.Context) {
 	}
 	const followerAttempts = 10
 	var err error
-	for attempt := 0; attempt < followerAttempts || leads(); attempt++ {
+	for attempt := 0; (attempt < followerAttempts || leads()) && !errors.Is(err, machine.ErrLevelHeld); attempt++ {
 		if s.node.View().Settings.AutoCompaction > 0 {
 			return
 		}

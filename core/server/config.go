@@ -70,6 +70,9 @@ type Config struct {
 	// ForceNewCluster turns this member into a new single-member cluster, keeping the member's
 	// data. It takes effect only once, even if it is still set at later starts.
 	ForceNewCluster bool
+	// MaxFeatureLevel, if not 0, keeps the cluster's feature level from rising above it, so that the
+	// members can return to an earlier release. It is never saved.
+	MaxFeatureLevel uint8
 	// JoinTokenFile names a file with a shared secret that members use to authenticate each other.
 	JoinTokenFile string
 	// Founders configures discovery of the initial members, an alternative to InitialCluster.

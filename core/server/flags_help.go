@@ -17,7 +17,7 @@ func Subjects() []Subject {
 		}},
 		{"Cluster", []string{
 			"join", "join-token-file", "initial-cluster", "initial-cluster-state", "initial-cluster-token",
-			"heartbeat-interval", "election-timeout", "max-learners", "strict-reconfig-check", "force-new-cluster",
+			"heartbeat-interval", "election-timeout", "max-learners", "strict-reconfig-check", "force-new-cluster", "max-feature-level",
 		}},
 		{"Client TLS", []string{
 			"cert-file", "key-file", "trusted-ca-file", "client-cert-auth", "client-cert-optional", "client-cert-allowed-hostname", "client-crl-file", "auto-tls",

@@ -87,6 +87,7 @@ func nodeConfig(c *Config, peers []net.Listener, in *ops.Instruments) (node.Conf
 	}
 	nc.Watch = watch.Config{Logger: c.Logger}
 	nc.Suspects = c.Suspects
+	nc.MaxLevel = machine.Level(c.MaxFeatureLevel)
 	nc.NoSync = c.UnsafeNoFsync
 	nc.NoStrictReconfig = !c.StrictReconfigCheck
 	nc.MaxPending = int(c.MaxPendingRequests)

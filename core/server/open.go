@@ -149,7 +149,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	// Create the services for clients and operators.
 	s.passwords = authn.NewGuard(s.cfg.BcryptCost, s.log)
 	s.tickets = authn.NewTickets()
-	if err := s.registerLoginMetrics(registry); err != nil {
+	if err := errors.Join(s.registerLoginMetrics(registry), s.announceHold(registry)); err != nil {
 		return nil, err
 	}
 	s.basic = authn.NewBasic(s.users, s.passwords)

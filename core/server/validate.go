@@ -78,6 +78,7 @@ func (c *Config) Validate() error {
 	errs = append(errs, c.validateLimits()...)
 	errs = append(errs, c.logSettings().Validate())
 	errs = append(errs, c.validateJoin()...)
+	errs = append(errs, c.validateHold())
 	if c.FoundsNow() {
 		errs = append(errs, c.bootstrapErrors()...)
 	}

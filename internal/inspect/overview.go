@@ -99,6 +99,7 @@ func (a *API) localHealth() *health {
 		Vitals: doctor.Vitals{Connected: st.ConnectedPeers, Diverged: v.Diverged, Sync: syncTime, Level: int(machine.Latest), Suspects: v.Suspects},
 	}
 	h.Vitals.Release = h.Release
+	h.Vitals.ClusterLevel, h.Vitals.MaxLevel = int(v.Level), a.member.MaxFeatureLevel()
 	h.Vitals.History, h.Vitals.Retention = v.KV.HistoryBytes(), a.member.Retention()
 	h.Vitals.DiskFree, h.Vitals.DiskSize = a.member.Disk()
 	for url, c := range a.member.Certificates() {

@@ -98,8 +98,8 @@ func errorTable() []translation {
 }
 
 // detailedErrors lists the errors that are sent with their own text, because the text names a key
-// prefix or an identity. A ResourceExhausted message must begin with "etcdserver: ". Only then do
-// released SDKs conclude that the write was definitely not executed.
+// prefix, an identity or a feature. A ResourceExhausted message must begin with "etcdserver: ". Only
+// then do released SDKs conclude that the write was definitely not executed.
 var detailedErrors = [...]struct {
 	ours   error
 	code   codes.Code
@@ -109,6 +109,7 @@ var detailedErrors = [...]struct {
 	{machine.ErrQuotaInvalid, codes.InvalidArgument, "muster: "},
 	{machine.ErrQuotaNotFound, codes.NotFound, "muster: "},
 	{machine.ErrHostRule, codes.PermissionDenied, "etcdserver: "},
+	{machine.ErrLevelHeld, codes.FailedPrecondition, "muster: "},
 	{auth.ErrIdentity, codes.FailedPrecondition, "muster: "},
 	{authn.ErrCertificate, codes.Unauthenticated, "muster: "},
 }

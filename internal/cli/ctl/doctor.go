@@ -246,5 +246,8 @@ func computeVitals(before, after metrics) *doctor.Vitals {
 		Retention: after.label("muster_server_auto_compaction", "retention"),
 		Release:   after.label("muster_server_release", "release"),
 		CAs:       after.authorities(),
+
+		ClusterLevel: int(after.value("muster_cluster_feature_level")),
+		MaxLevel:     int(after.value("muster_server_max_feature_level")),
 	}
 }

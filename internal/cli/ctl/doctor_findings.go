@@ -46,6 +46,9 @@ func diagnose(e *doctor.Exam) diagnosis {
 	for _, t := range troubles {
 		d.Findings = append(d.Findings, finding{Problem: t.Problem.Text, Remedy: t.Remedy.Text})
 	}
+	for state, remedy := range e.Holds {
+		d.Advice = append(d.Advice, finding{Problem: state, Remedy: remedy})
+	}
 	for _, m := range e.Members {
 		d.Certificates = append(d.Certificates, m.Certificates...)
 	}

@@ -17,8 +17,9 @@ func downgradeCommand(g *globals) *cobra.Command {
 not need it and rejects 'downgrade enable'.
 
 To downgrade a Muster member, restart it with the earlier release. This works only while that
-release supports the cluster's feature level, which rises as soon as all members are upgraded. After
-the level has risen, use the earlier release to restore a backup from before the upgrade.`,
+release supports the cluster's feature level, which rises as soon as all members are upgraded,
+unless 'muster server --max-feature-level' holds it. After the level has risen, use the earlier
+release to restore a backup from before the upgrade.`,
 		Example: `  muster ctl downgrade validate 3.6`,
 	}
 	cmd.AddCommand(

@@ -55,6 +55,9 @@ type Vitals struct {
 	DiskSize  int64         `json:"disk_size"`
 	Level     int           `json:"level"` // highest supported feature level
 	Suspects  int           `json:"suspects"`
+	// ClusterLevel is the cluster's feature level. MaxLevel is the member's --max-feature-level.
+	ClusterLevel int `json:"cluster_level,omitempty"`
+	MaxLevel     int `json:"max_level,omitempty"`
 	// History is the number of bytes that a compaction would release. Retention is the effective
 	// --auto-compaction-retention. Retention is empty if the member runs an earlier release, which
 	// reports neither field.

@@ -36,6 +36,7 @@ type Member struct {
 	cluster.Member
 	DNS      string // host:port
 	Args     []string
+	Env      []string
 	Program  string // path of the binary; empty means the binary under test
 	*process        // nil before the first Start
 	out      *program.Output
@@ -75,7 +76,7 @@ func (m *Member) Flags() []string {
 // Launch starts the member without waiting for it to become ready.
 func (m *Member) Launch(t *testing.T) {
 	t.Helper()
-	m.process = start(t, m.out, "", nil, cmp.Or(m.Program, muster), m.Flags()...)
+	m.process = start(t, m.out, "", m.Env, cmp.Or(m.Program, muster), m.Flags()...)
 }
 
 // Start starts the member and waits until it is ready.

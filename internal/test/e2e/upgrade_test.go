@@ -101,7 +101,7 @@ func runInNamespace(t *testing.T, env string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), "unshare", "-rn", self, "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=0", fmt.Sprintf("-upgrades=%v", *upgradeTime))
+	cmd := exec.CommandContext(t.Context(), "unshare", "-rn", self, "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=0", fmt.Sprintf("-upgrades=%v", *upgradeTime), "-record="+compat.Recording())
 	cmd.Env = append(os.Environ(), cluster.BinaryEnv+"="+muster, env)
 	cmd.SysProcAttr = program.WithParent()
 	cmd.Stdout, cmd.Stderr = t.Output(), t.Output()

@@ -160,15 +160,13 @@ func (c *Consumer) choose(n int, fresh []sdk.KV) (p pick) {
 	return p
 }
 
-var errMarkerGone = errors.New("the consumer's key was deleted; join the queue again")
-
 // markerError returns the reason why the consumer's lease marker is missing.
 func (c *Consumer) markerError(ctx context.Context) error {
 	// The lease has probably expired before the session noticed.
 	if _, err := c.q.client.TimeToLive(ctx, c.session.Lease(), false); err != nil {
 		return err
 	}
-	return errMarkerGone
+	return ErrRemoved
 }
 
 // claimPick claims one item from each list of alternatives in p.lanes: the first one that is still

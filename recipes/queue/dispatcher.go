@@ -11,8 +11,8 @@ import (
 )
 
 // runDispatcher requeues items whose lease marker was deleted and assigns ready items to waiting
-// consumers. It always returns an error.
-func (q *Queue) runDispatcher(ctx context.Context) error {
+// consumers. It always returns an error, which is ErrRemoved if the caller's own marker is deleted.
+func (q *Queue) runDispatcher(ctx context.Context, own string) error {
 	rev, err := q.requeueOrphans(ctx, anyMarker)
 	if err != nil {
 		return err
@@ -31,6 +31,8 @@ func (q *Queue) runDispatcher(ctx context.Context) error {
 			case strings.HasPrefix(key, ready), strings.HasPrefix(key, waiting):
 				d.recordEvent(e)
 			case e.Type == sdk.Put:
+			case key == marks+own:
+				return ErrRemoved
 			case strings.HasPrefix(key, marks):
 				err = errors.Join(err, q.requeueMarker(ctx, key[len(marks):]))
 			case strings.HasPrefix(key, present):

@@ -47,6 +47,7 @@
 //     outcome.
 //   - If a consumer's session is lost, [Item.Context] ends before another consumer can claim the
 //     item, and Ack returns [ErrNotHeld] if one did.
+//   - If the queue's keys are deleted, Claim returns [ErrRemoved], and Work joins again.
 //   - During an outage, Work retries until its ctx ends, and Claim until its ctx or the session
 //     ends. Other calls return the error.
 //

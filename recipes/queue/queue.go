@@ -25,6 +25,8 @@ var (
 	ErrOverdue = errors.New("queue: work time exceeded")
 	// ErrClosed reports that the consumer is closed.
 	ErrClosed = errors.New("queue: consumer is closed")
+	// ErrRemoved reports that the consumer's keys were deleted, usually with the whole queue.
+	ErrRemoved = errors.New("the consumer's key was deleted; join the queue again")
 )
 
 // DefaultMaxAttempts is the default for [WithMaxAttempts].

@@ -45,6 +45,8 @@
 //     lost nor duplicated.
 //   - If a member or the connection is lost, a subscription continues on another member without
 //     gaps or duplicates.
+//   - If the topic is deleted, its numbers start again at 1. If `muster ctl undo` brings it back,
+//     they continue after the highest one, and subscribers receive the restored messages again.
 //   - If the store is restored or replaced, a running subscription yields a gap of unknown size and
 //     continues in the new store. So does one that starts with [FromMessage]. Sequence numbers, and
 //     possibly messages, repeat after that gap. Cursors are restored together with the messages;

@@ -82,7 +82,7 @@ func (t *queueWorker) run(ctx context.Context, v *invocation, p Printer) error {
 		if t.forever && ctx.Err() != nil {
 			return nil // interrupted
 		}
-		switch lost := errors.Is(err, sdk.ErrSessionLost); {
+		switch lost := errors.Is(err, sdk.ErrSessionLost) || errors.Is(err, queue.ErrRemoved); {
 		case t.noWait, t.taken && !t.forever, !lost && !sdk.IsTransient(err):
 			return err
 		case ctx.Err() != nil:

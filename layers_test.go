@@ -102,7 +102,7 @@ var layers = []rule{
 
 	// Programs.
 	{"internal/console", "", "the console is static files that call the HTTP APIs"},
-	{"internal/keysync", "sdk core/machine core/mvcc internal/inspect/valuediff", "commands and the console share how keys are undone, exported and imported"},
+	{"internal/keysync", "sdk discovery core/machine core/mvcc internal/inspect/valuediff", "commands and the console share how keys are undone, exported and imported"},
 	{"internal/inspect/...", "core/... internal/inspect/..." + clientLibraries, "inspection reads a member's state and knows no command"},
 	{
 		"internal/member/folderapi", "core/access core/mvcc core/server sdk internal/httpx/httpstatus internal/inspect/... internal/keysync",

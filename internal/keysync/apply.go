@@ -39,7 +39,7 @@ func (e *ConflictError) Error() string {
 
 // Apply executes a plan. The result is valid even if the error is not nil. If ctx ends, Apply first
 // finishes the current transaction. If progress is not nil, it is called after each transaction
-// with the number of changes made so far.
+// with the number of changes made so far. Apply sets p.Overtaken.
 func (c Cluster) Apply(ctx context.Context, p *Plan, progress func(done int)) (Result, error) {
 	r := Result{Remaining: len(p.Changes)}
 	if p.Refusal != nil {
@@ -50,24 +50,29 @@ func (c Cluster) Apply(ctx context.Context, p *Plan, progress func(done int)) (R
 			return r, context.Cause(ctx)
 		}
 		w := &write{Cluster: c, changes: batch, since: p.Revision}
-		err := c.persist(ctx, func() error { return w.try(context.WithoutCancel(ctx)) })
+		err := w.run(ctx, p)
+		r.Remaining -= len(batch) - len(w.changes)
 		if err != nil {
 			if w.lost {
-				r.Unknown, r.Last = len(batch), 0
+				r.Unknown, r.Last = len(w.changes), 0
 			}
 			if r.Before == 0 && (w.lost || w.revision != 0) {
 				r.Before = p.Revision
 			}
 			return r, err
 		}
+		if len(w.changes) == 0 {
+			continue
+		}
 		if r.Before == 0 {
 			r.Before = max(p.Revision, w.revision-1)
 		}
 		r.Last, r.transactions = w.revision, r.transactions+1
-		for _, change := range batch {
+		for _, change := range w.changes {
 			r.add(change.Action)
+			change.made = true
 		}
-		r.Remaining -= len(batch)
+		r.Remaining -= len(w.changes)
 		if progress != nil {
 			progress(r.Total())
 		}
@@ -87,6 +92,9 @@ type write struct {
 // try makes one attempt. Repeating it is safe, because the first attempt that succeeds invalidates
 // the guards.
 func (w *write) try(ctx context.Context) error {
+	if err := w.grantLeases(ctx); err != nil {
+		return err
+	}
 	if w.changes[0].unguarded {
 		return w.tryUnguarded(ctx)
 	}
@@ -189,7 +197,7 @@ func (w *write) madeAt(ctx context.Context, rev int64) (bool, error) {
 		if err != nil || (kv == nil) != (c.Action == Delete) {
 			return false, err
 		}
-		if kv != nil && (kv.ModRevision == c.guard || kv.Lease != 0 || !bytes.Equal(kv.Value, c.New)) {
+		if kv != nil && (kv.ModRevision == c.guard || kv.Lease != c.ops()[0].GetRequestPut().Lease || !bytes.Equal(kv.Value, c.New)) {
 			return false, nil
 		}
 	}

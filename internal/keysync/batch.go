@@ -1,6 +1,7 @@
 package keysync
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -9,8 +10,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-func opPut(key string, value []byte) *pb.RequestOp {
-	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: value}}}
+func opPut(key string, value []byte) *pb.RequestOp { return opPutLeased(key, value, 0) }
+
+func opPutLeased(key string, value []byte, lease int64) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: value, Lease: lease}}}
 }
 
 func opDelete(key, end []byte) *pb.RequestOp {
@@ -34,16 +37,37 @@ func (c *Change) ops() []*pb.RequestOp {
 		return []*pb.RequestOp{opDelete([]byte(c.Key), nil)}
 	case c.writesFlags():
 		return []*pb.RequestOp{opPut(c.Key, c.New), opPut(flagsPrefix+c.Key, strconv.AppendUint(nil, c.NewFlags, 10))}
+	case c.delayMarker() != "":
+		// Writing the marker fails if the delay is over, when nothing would release the item.
+		return []*pb.RequestOp{opPut(c.Key, c.New), opPutLeased(c.delayMarker(), nil, c.lease)}
 	}
-	return []*pb.RequestOp{opPut(c.Key, c.New)}
+	return []*pb.RequestOp{opPutLeased(c.Key, c.New, c.lease)}
+}
+
+// condition returns the comparison that holds while the change is still valid.
+func (c *Change) condition() *pb.Compare {
+	if c.kind != message {
+		return modifiedAt(c.Key, c.guard)
+	}
+	// No other message may have the same number, whatever its nonce.
+	key, end := prefixRange(c.Key[:strings.LastIndexByte(c.Key, '-')+1])
+	free := modifiedAt(string(key), 0)
+	free.RangeEnd = end
+	return free
 }
 
 // guarded returns the transaction that makes the changes unless one of their keys has changed.
 func guarded(changes ...*Change) *pb.TxnRequest {
 	t := new(pb.TxnRequest)
+	markers := map[string]bool{} // a transaction may write a key only once
 	for _, c := range changes {
-		t.Compare = append(t.Compare, modifiedAt(c.Key, c.guard))
-		t.Success = append(t.Success, c.ops()...)
+		ops := c.ops()
+		if marker := c.delayMarker(); markers[marker] {
+			ops = ops[:1]
+		} else if marker != "" {
+			markers[marker] = true
+		}
+		t.Compare, t.Success = append(t.Compare, c.condition()), append(t.Success, ops...)
 	}
 	return t
 }
@@ -85,7 +109,7 @@ func (c *Change) flagsGrowth() (keys, bytes int64) {
 // order returns the changes, which are sorted by key, in the order in which to make them. Changes
 // that free space come first, so that a quota that admits the result also admits the steps. The
 // marker of a v2 directory that gets new contents is deleted last, so that the directory never
-// disappears.
+// disappears. Live records have their own order; see liveKind.
 func order(changes []Change) []*Change {
 	var shrink, grow, markers []*Change
 	nextCreated := ""
@@ -105,6 +129,7 @@ func order(changes []Change) []*Change {
 	}
 	all := slices.Concat(markers, grow, shrink)
 	slices.Reverse(all)
+	slices.SortStableFunc(all, func(a, b *Change) int { return cmp.Compare(a.kind, b.kind) })
 	return all
 }
 
@@ -115,7 +140,7 @@ func split(changes []*Change, sizes []int, maxOps, maxBytes int) (batches [][]*C
 	start, ops, size := 0, 0, 0
 	for i, c := range changes {
 		n := 1
-		if c.writesFlags() {
+		if c.writesFlags() || c.delayMarker() != "" {
 			n++
 		}
 		if i > start && (ops+n > maxOps || size+sizes[i] > maxBytes) {

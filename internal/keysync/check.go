@@ -218,7 +218,7 @@ func (k *checker) checkValues(ctx context.Context) error {
 				Display(c.Key), len(c.New))
 		}
 		c.unguarded = true
-		unguarded.Count, unguarded.Examples = unguarded.Count+1, addExample(unguarded.Examples, c.Key)
+		unguarded.add(c.Key)
 	}
 	if unguarded.Count > 0 {
 		k.plan.Warnings = append(k.plan.Warnings, unguarded)

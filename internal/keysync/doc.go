@@ -15,9 +15,15 @@
 // A key that a Consul session holds now is left alone, and so is one that would come back without
 // the session that should delete it.
 //
-// A key that is leased in either state is left alone. The contents of a v2 directory with a TTL
-// count as leased, unless the directory has a TTL in both states. Consul's flags are read and
-// written together with their key.
+// A key that is leased in either state is left alone, unless it is missing and its lease is only a
+// deadline, like that of a drain. The contents of a v2 directory with a TTL count as leased, unless
+// the directory has a TTL in both states. Consul's flags are read and written together with their
+// key.
+//
+// Live records are the keys that the recipes and Muster's programs maintain, such as a queue's
+// items, a topic's log and a host's record. A plan brings back a live record that is missing, and
+// may raise a sequence number, but it changes or deletes no other. A program that writes such a
+// record before Apply does wins, and Apply continues.
 //
 // A value can be so close to the request size limit that no condition fits in the same request.
 // Such a key is checked before and after an unconditional write, and a version that the write

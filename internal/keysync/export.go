@@ -49,7 +49,7 @@ func (c Cluster) Export(ctx context.Context, w io.Writer, prefix string, o Optio
 	var writeErr error
 	err = l.each(func(e entry) bool {
 		reason := reservedReason(prefix, e.key, o.System)
-		if reason == "" && (e.leased || l.expiringDir(e.key) != "") {
+		if reason == "" && (e.leased() || l.expiringDir(e.key) != "") {
 			reason = leased
 		}
 		if reason != "" {

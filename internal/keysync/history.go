@@ -24,23 +24,17 @@ func (p *Plan) skipDeletedAgain(ctx context.Context, c Cluster, until State) err
 	if !slices.ContainsFunc(p.Changes, creates) || !until.unrelated && until.revision >= p.Revision {
 		return nil
 	}
-	deleted, known := map[string]bool{}, !until.unrelated
+	deleted, known := map[string]bool{}, false
 	if !until.unrelated {
-		after := until.revision
-		read := func() error {
-			return c.deletions(ctx, p.Prefix, &after, p.Revision, func(key string) {
-				i, found := slices.BinarySearchFunc(p.Changes, key, func(c Change, key string) int { return strings.Compare(c.Key, key) })
-				if found && creates(p.Changes[i]) {
-					deleted[key] = true
-				}
-			})
-		}
-		for after < p.Revision {
-			if err := c.persist(ctx, read); errors.Is(err, sdk.ErrCompacted) {
-				known = false // the rest of the history can still show a deletion
-			} else if err != nil {
-				return err
+		var err error
+		known, err = c.eachDeletion(ctx, p.Prefix, until.revision, p.Revision, func(key string, _ int64) {
+			i, found := slices.BinarySearchFunc(p.Changes, key, func(c Change, key string) int { return strings.Compare(c.Key, key) })
+			if found && creates(p.Changes[i]) {
+				deleted[key] = true
 			}
+		})
+		if err != nil {
+			return err
 		}
 	}
 	unknown := Warning{Kind: HistoryUnknown}
@@ -48,7 +42,7 @@ func (p *Plan) skipDeletedAgain(ctx context.Context, c Cluster, until State) err
 		if deleted[change.Key] {
 			p.Skipped = skip(p.Skipped, ChangedLater, change.Key)
 		} else if !known && creates(change) {
-			unknown.Count, unknown.Examples = unknown.Count+1, addExample(unknown.Examples, change.Key)
+			unknown.add(change.Key)
 		}
 	}
 	p.Changes = slices.DeleteFunc(p.Changes, func(c Change) bool { return deleted[c.Key] })
@@ -58,10 +52,24 @@ func (p *Plan) skipDeletedAgain(ctx context.Context, c Cluster, until State) err
 	return nil
 }
 
+// eachDeletion calls yield for each deletion under prefix after the revision after, up to and
+// including last. It reports whether all that history is still kept.
+func (c Cluster) eachDeletion(ctx context.Context, prefix string, after, last int64, yield func(key string, rev int64)) (complete bool, _ error) {
+	for complete = true; after < last; {
+		err := c.persist(ctx, func() error { return c.deletions(ctx, prefix, &after, last, yield) })
+		if errors.Is(err, sdk.ErrCompacted) {
+			complete = false // the rest of the history can still show a deletion
+		} else if err != nil {
+			return false, err
+		}
+	}
+	return complete, nil
+}
+
 // deletions calls yield for each deletion under prefix after the revision *after, up to and
 // including last. It advances *after, so that a call that fails can be resumed. If it
 // meets compacted revisions, it advances *after past them and returns a [CompactedError].
-func (c Cluster) deletions(ctx context.Context, prefix string, after *int64, last int64, yield func(key string)) (err error) {
+func (c Cluster) deletions(ctx context.Context, prefix string, after *int64, last int64, yield func(key string, rev int64)) (err error) {
 	var requester sync.WaitGroup
 	defer requester.Wait()
 	silent := status.Error(codes.DeadlineExceeded, "the member stopped sending the history")
@@ -104,7 +112,7 @@ func (c Cluster) deletions(ctx context.Context, prefix string, after *int64, las
 		}
 		for _, e := range resp.Events {
 			if *after = e.Kv.ModRevision; *after <= last {
-				yield(string(e.Kv.Key))
+				yield(string(e.Kv.Key), *after)
 			}
 		}
 		watchdog.Reset(c.timeout())

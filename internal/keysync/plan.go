@@ -31,8 +31,16 @@ type Change struct {
 
 	guard     int64  // the key's modification revision, or 0 if it does not exist
 	unguarded bool   // the change is too large for a conditional write
+	made      bool   // Apply has made the change
 	flagsSize int64  // of the key and value that store the flags now, or 0 if there are none
 	hides     string // a v2 file that a directory hides after the change
+
+	// These fields serve the rule for live records.
+	kind       liveKind
+	skip       Reason // why the change is dropped
+	created    int64  // the key's create revision, or 0 if it does not exist
+	lease      int64  // the deadline of the key or, for an itemState, of the item's delay
+	needsLease bool   // lease is unusable, so a new one must be granted
 }
 
 // A Reason says why a key is left out.
@@ -46,6 +54,12 @@ const (
 	FlagsKey     Reason = "consul-flags"  // it stores another key's flags, which belong to that key
 	ConsulLock   Reason = "consul-lock"   // it is a Consul session or lock record, or a session holds it
 	ChangedLater Reason = "changed-later" // it changed after the span of revisions that is undone
+	InUse        Reason = "in-use"        // it is a live record, and is not missing
+	Expired      Reason = "expired"       // its deadline has passed, or its topic has trimmed it
+	NumberTaken  Reason = "number-taken"  // it is a message whose sequence number a newer one has
+	Partial      Reason = "partial"       // it needs another key of its queue or topic, which stays missing
+
+	unchanged Reason = "unchanged" // it has the wanted content, and is not listed as skipped
 )
 
 // Skipped counts the keys that are left out for one reason.
@@ -85,6 +99,9 @@ type Plan struct {
 	// Refusal, if not nil, is why the cluster would refuse the plan: a missing permission, a quota
 	// or a value that is too large. Apply then writes nothing.
 	Refusal error
+	// Overtaken counts the changes that Apply dropped, because a program wrote their live records
+	// first or their deadlines passed.
+	Overtaken []Skipped
 
 	batches [][]*Change // the changes of each transaction
 }
@@ -99,11 +116,16 @@ type goal struct {
 	list       func() (*listing, error)
 	prune      bool   // delete the keys that the state lacks
 	consulOnly bool   // ignore the keys that Consul's API cannot see
+	since      int64  // the state's revision in this cluster, or 0 if it has none
 	until      *State // if not nil, undo only the changes up to this state
 }
 
 func undoGoal(ctx context.Context, prefix string, past State) goal {
-	return goal{prefix: prefix, prune: true, list: func() (*listing, error) { return past.list(ctx, prefix) }}
+	g := goal{prefix: prefix, prune: true, list: func() (*listing, error) { return past.list(ctx, prefix) }}
+	if !past.unrelated {
+		g.since = past.revision
+	}
+	return g
 }
 
 // PlanUndo returns the plan that makes the keys under prefix what they are in the state past. It
@@ -122,6 +144,9 @@ func (c Cluster) PlanImport(ctx context.Context, f *File, prune bool, o Options)
 	p, err := c.plan(ctx, g, o)
 	if err == nil && f.droppedFlags > 0 {
 		p.Warnings = append(p.Warnings, Warning{Kind: FlagsDropped, Count: f.droppedFlags})
+	}
+	if err == nil && f.Len() == 0 && len(p.Changes) > 0 {
+		p.Warnings = append(p.Warnings, Warning{Kind: EmptyFile, Count: len(p.Changes)})
 	}
 	if err == nil && f.doubled.Count > 0 {
 		p.Warnings = append(p.Warnings, f.doubled)
@@ -170,9 +195,12 @@ func (p *Plan) compare(ctx context.Context, c Cluster, g goal, o Options) error 
 	}
 	d := differ{plan: p, goal: g, system: o.System, wanted: wanted, now: now}
 	var paths v2Paths
+	used := usages{}
 	fits := func() bool { return o.MaxBytes <= 0 || d.size <= o.MaxBytes }
 	err = merge(listings, o.Progress, func(key string, e []*entry) bool {
 		planned := len(p.Changes)
+		used.note(e[0])
+		used.note(e[1])
 		switch {
 		case g.until == nil:
 			d.add(key, e[0], e[1], false)
@@ -200,6 +228,9 @@ func (p *Plan) compare(ctx context.Context, c Cluster, g goal, o Options) error 
 			return err
 		}
 	}
+	if err := c.protectLive(ctx, p, g.since, used); err != nil {
+		return err
+	}
 	p.warn(now.flagsHidden)
 	return nil
 }
@@ -215,31 +246,36 @@ type differ struct {
 
 // add plans one key. An entry is nil if the key does not exist in that state.
 func (d *differ) add(key string, wanted, now *entry, changedLater bool) {
-	switch {
-	case wanted == nil && (!d.goal.prune || d.goal.consulOnly && !isConsulKey(key)):
+	if wanted == nil && (!d.goal.prune || d.goal.consulOnly && !isConsulKey(key)) {
 		return
-	case sameContent(wanted, now):
+	}
+	same, restarted := sameContent(wanted, now), mayHaveRestarted(wanted, now, d.goal.since)
+	if same && !restarted {
 		d.plan.Unchanged++
 		return
 	}
 	reason := d.reasonToSkip(key, wanted, now)
-	if reason == "" && changedLater {
+	// Whether a sequence must be raised depends on its history, so protectLive decides that.
+	deferred := restarted && reason == ""
+	if same {
+		reason = unchanged
+	} else if reason == "" && changedLater {
 		reason = ChangedLater
 	}
-	if reason != "" {
-		d.plan.Skipped = skip(d.plan.Skipped, reason, key)
+	if reason != "" && !deferred {
+		d.plan.leaveOut(key, reason)
 		return
 	}
-	c := Change{Action: Update, Key: key}
+	c := Change{Action: Update, Key: key, skip: reason}
 	if now == nil {
 		c.Action = Create
 	} else {
-		c.Old, c.OldFlags, c.guard = now.value, now.flags, now.revision
+		c.Old, c.OldFlags, c.guard, c.created = now.value, now.flags, now.revision, now.created
 	}
 	if wanted == nil {
 		c.Action = Delete
 	} else {
-		c.New, c.NewFlags = wanted.value, wanted.flags
+		c.New, c.NewFlags, c.lease = wanted.value, wanted.flags, wanted.lease
 	}
 	if f, ok := d.now.flags[key]; ok {
 		c.flagsSize = int64(len(flagsPrefix) + len(key) + len(f.value))
@@ -255,9 +291,9 @@ func (d *differ) reasonToSkip(key string, wanted, now *entry) Reason {
 	}
 	dirThen, dirNow := d.wanted.expiringDir(key), d.now.expiringDir(key)
 	switch {
-	case now != nil && now.leased, dirNow != "" && dirNow != dirThen:
+	case now != nil && now.leased(), dirNow != "" && dirNow != dirThen:
 		return LeasedNow
-	case wanted != nil && (wanted.leased || dirThen != dirNow):
+	case wanted != nil && (wanted.leased() && (now != nil || !wanted.hasDeadline()) || dirThen != dirNow):
 		return LeasedThen
 	case now != nil && now.held, wanted != nil && wanted.ephemeral:
 		return ConsulLock
@@ -276,6 +312,15 @@ func reservedReason(prefix, key string, system bool) Reason {
 		return ConsulLock
 	}
 	return ""
+}
+
+// leaveOut counts a key that the plan does not change.
+func (p *Plan) leaveOut(key string, reason Reason) {
+	if reason == unchanged {
+		p.Unchanged++
+	} else {
+		p.Skipped = skip(p.Skipped, reason, key)
+	}
 }
 
 // skip counts a key in list.

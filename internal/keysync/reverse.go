@@ -34,7 +34,7 @@ func (c Cluster) ReversesExactly(ctx context.Context, p *Plan, r Result, o Optio
 	if err != nil {
 		return false, err
 	}
-	applied := slices.Concat(p.batches[:r.transactions]...)
+	applied := slices.DeleteFunc(slices.Concat(p.batches...), func(c *Change) bool { return !c.made })
 	slices.SortFunc(applied, func(a, b *Change) int { return strings.Compare(a.Key, b.Key) })
 	d, exact := differ{goal: goal{prefix: p.Folder()}, system: o.System, wanted: before, now: after}, true
 	err = merge([]*listing{before, after}, o.Progress, func(key string, e []*entry) bool {

@@ -34,11 +34,14 @@ type entry struct {
 	value    []byte
 	flags    uint64 // Consul's flags
 	revision int64  // of the last modification; 0 in a file
-	leased   bool
+	created  int64  // the revision of the creation; 0 in a file
+	lease    int64
 	v2       bool // written through the v2 API
 	// held is set if a Consul session holds the key, and ephemeral if the key ends with that session.
 	held, ephemeral bool
 }
+
+func (e *entry) leased() bool { return e.lease != 0 }
 
 // sameContent reports whether two entries differ at most in their revisions. A nil entry is a key
 // that does not exist.
@@ -46,7 +49,7 @@ func sameContent(a, b *entry) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
-	return a.leased == b.leased && a.flags == b.flags && bytes.Equal(a.value, b.value)
+	return a.leased() == b.leased() && a.flags == b.flags && bytes.Equal(a.value, b.value)
 }
 
 // sameVersion is like sameContent, but also compares the revisions.
@@ -204,7 +207,10 @@ func (s State) list(ctx context.Context, prefix string) (*listing, error) {
 		key, end := prefixRange(prefix)
 		return s.scan(ctx, key, end, func(kv *mvccpb.KeyValue) bool {
 			l.noteDir(kv)
-			e := entry{key: string(kv.Key), value: kv.Value, revision: kv.ModRevision, leased: kv.Lease != 0, v2: machine.OriginOf(kv) != 0}
+			e := entry{
+				key: string(kv.Key), value: kv.Value, revision: kv.ModRevision, created: kv.CreateRevision,
+				lease: kv.Lease, v2: machine.OriginOf(kv) != 0,
+			}
 			if f := l.flags[e.key]; f.revision == e.revision && isConsulKey(e.key) {
 				e.flags = f.flags
 			}

@@ -47,8 +47,7 @@ func (w *write) tryUnguarded(ctx context.Context) error {
 	// Another client wrote the key between the check and the write. Put its version back.
 	op := opDelete([]byte(c.Key), nil)
 	if replaced != nil {
-		op = opPut(c.Key, replaced.Value)
-		op.GetRequestPut().Lease = replaced.Lease
+		op = opPutLeased(c.Key, replaced.Value, replaced.Lease)
 	}
 	written := w.revision
 	if c.Action == Delete {

@@ -2,7 +2,6 @@ package keysync
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -19,6 +18,13 @@ const (
 	Siblings WarningKind = "siblings"
 	// QueueItems means that Count finished queue items come back. Examples holds the queues.
 	QueueItems WarningKind = "queue-items"
+	// TopicMessages means that Count messages come back. Examples holds the topics.
+	TopicMessages WarningKind = "topic-messages"
+	// NumbersUnknown means that Count topics or counters may have handed out higher numbers than the
+	// remaining history shows.
+	NumbersUnknown WarningKind = "numbers-unknown"
+	// EmptyFile means that a file has no keys, so that pruning deletes all Count keys.
+	EmptyFile WarningKind = "empty-file"
 	// FlagsHidden means that the caller may not read Consul's flags, so changed keys lose them.
 	FlagsHidden WarningKind = "flags-hidden"
 	// FlagsDropped means that Count keys lose their flags, because they move out of Consul's view.
@@ -43,13 +49,24 @@ type Warning struct {
 	Examples []string    `json:"examples,omitempty"` // escaped for display
 }
 
+func (w *Warning) add(example string) {
+	w.Count, w.Examples = w.Count+1, addExample(w.Examples, example)
+}
+
 func (w Warning) String() string {
 	examples := strings.Join(w.Examples, ", ")
 	switch w.Kind {
 	case Siblings:
 		return fmt.Sprintf("the prefix does not end in a slash, so it also matches %s (%s); add a slash to select one folder", examples, Keys(w.Count))
 	case QueueItems:
-		return fmt.Sprintf("this restores queue items (%d in %s); items that were already finished will be delivered again", w.Count, examples)
+		return fmt.Sprintf("this restores queue items (%d in %s); items that were already claimed or finished will be delivered again", w.Count, examples)
+	case TopicMessages:
+		return fmt.Sprintf("this restores messages (%d in %s); subscribers that already received them will receive them again", w.Count, examples)
+	case NumbersUnknown:
+		return fmt.Sprintf("the history is compacted, so if %s reached a higher number before a deletion, numbers will repeat (%s)",
+			Keys(w.Count), examples)
+	case EmptyFile:
+		return fmt.Sprintf("the file has no keys, so this only deletes (%s); check that the export named the right prefix", Keys(w.Count))
 	case FlagsHidden:
 		return "this user may not read " + flagsPrefix + ", so any Consul flags of these keys are not preserved"
 	case FlagsDropped:
@@ -90,6 +107,14 @@ func (r Reason) Explain() string {
 		return "Muster's own, under " + SystemPrefix
 	case ConsulLock:
 		return "Consul sessions and locks, which belong to running programs"
+	case InUse:
+		return "current state of a queue, topic or other recipe, or of a host, link or backup"
+	case Expired:
+		return "expired or trimmed since"
+	case NumberTaken:
+		return "messages whose sequence numbers newer ones have taken; 'get --at' reads them"
+	case Partial:
+		return "incomplete without other keys of their queue or topic"
 	case FlagsKey:
 		return "Consul flags, which are copied with their own key"
 	}
@@ -116,34 +141,33 @@ func addExample(examples []string, key string) []string {
 	return append(examples, key)
 }
 
-// queueItem matches the part of a key that follows a queue's name, for the key that exists until
-// the item is finished. See package recipes/queue.
-var queueItem = regexp.MustCompile(`^/items/[0-9a-f]{2}-[0-9a-f]{13}-[0-9a-f]{12,}$`)
-
 // warn adds the warnings that follow from the plan's changes.
 func (p *Plan) warn(flagsHidden bool) {
 	siblings, items, hidden := Warning{Kind: Siblings}, Warning{Kind: QueueItems}, Warning{Kind: FlagsHidden}
-	files, seen := Warning{Kind: V2Hidden}, map[string]bool{}
+	messages, files, seen := Warning{Kind: TopicMessages}, Warning{Kind: V2Hidden}, map[string]bool{}
 	for _, c := range p.Changes {
 		if c.hides != "" && !seen[c.hides] {
 			seen[c.hides] = true
-			files.Count, files.Examples = files.Count+1, addExample(files.Examples, c.hides)
+			files.add(c.hides)
 		}
 		if rest := c.Key[len(p.Prefix):]; p.Prefix != "" && !strings.HasSuffix(p.Prefix, "/") && rest != "" && rest[0] != '/' {
 			name := c.Key
 			if i := strings.IndexByte(rest, '/'); i >= 0 {
 				name = c.Key[:len(p.Prefix)+i+1]
 			}
-			siblings.Count, siblings.Examples = siblings.Count+1, addExample(siblings.Examples, name)
+			siblings.add(name)
 		}
-		if i := strings.LastIndex(c.Key, "/items/"); c.Action == Create && i >= 0 && queueItem.MatchString(c.Key[i:]) {
-			items.Count, items.Examples = items.Count+1, addExample(items.Examples, c.Key[:i])
+		if it, ok := parseItemKey(c.Key); ok && it.isState {
+			items.add(strings.TrimSuffix(it.queue, "/"))
+		}
+		if topic, _, ok := parseMessageKey(c.Key); ok {
+			messages.add(strings.TrimSuffix(topic, "/"))
 		}
 		if flagsHidden && c.Action != Delete {
 			hidden.Count++
 		}
 	}
-	for _, w := range []Warning{siblings, items, hidden, files} {
+	for _, w := range []Warning{siblings, items, messages, hidden, files} {
 		if w.Count > 0 {
 			p.Warnings = append(p.Warnings, w)
 		}

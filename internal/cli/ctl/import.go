@@ -27,7 +27,8 @@ func importCommand(g *globals) *cobra.Command {
 
 The command shows what would change; --yes applies it. The whole file is checked before anything is
 written. Other keys are kept unless --prune is given, and leased keys are never touched. As with
-'undo', a large import is not atomic, stops at a concurrent change, and is safe to repeat.`,
+'undo', a large import is not atomic, stops at a concurrent change, and is safe to repeat. Queues,
+topics and the other records of running programs only get what they lack, even with --prune.`,
 		Example: `  muster ctl import shop.keys
   muster ctl import shop.keys --prefix /staging/shop/ --prune --yes
   consul kv export | muster ctl import - --yes`,

@@ -34,10 +34,13 @@ func (o *syncFlags) register(cmd *cobra.Command) {
 	f.BoolVarP(&o.yes, "yes", "y", false, "apply the changes instead of only showing them")
 	f.BoolVar(&o.system, systemFlag, false, "include Muster's own keys under "+keysync.SystemPrefix)
 	f.IntVar(&o.limit, "limit", 20, "list at most this many changes, or all if it is 0; -w json lists all unless this flag is given")
-	// The flags are recorded before variables set any, because the variables apply again anyway.
-	cmd.PreRun = func(cmd *cobra.Command, _ []string) {
-		o.local, o.global = typedFlags(cmd.LocalFlags()), typedFlags(cmd.InheritedFlags())
-	}
+	cmd.PreRun = o.record
+}
+
+// record is a PreRun function. It records the flags before variables set any, because the variables
+// apply again anyway.
+func (o *syncFlags) record(cmd *cobra.Command, _ []string) {
+	o.local, o.global = typedFlags(cmd.LocalFlags()), typedFlags(cmd.InheritedFlags())
 }
 
 // typedFlags returns the flags that are set, as shell words. It leaves out secrets and the flags
@@ -195,7 +198,7 @@ func (o *syncFlags) sync(
 	report, done = v.keyProgress(fmt.Sprintf("Applied %%d of %d changes", len(plan.Changes)))
 	result, err := c.Apply(ctx, plan, report)
 	done()
-	r.Result = &result
+	r.Result, r.Overtaken = &result, plan.Overtaken
 	if result.Before != 0 {
 		r.Reverse, r.ReverseWarning = o.reverseCommand(ctx, v, c, plan, result)
 	}

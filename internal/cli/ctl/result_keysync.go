@@ -18,6 +18,8 @@ type syncResult struct {
 	Result  *keysync.Result `json:"applied,omitempty"`
 	Command string          `json:"apply_command,omitempty"` // applies the remaining changes
 	Reverse string          `json:"reverse_command,omitempty"`
+	// Overtaken counts the planned changes that were dropped while the others were applied.
+	Overtaken []keysync.Skipped `json:"overtaken,omitempty"`
 	// ReverseWarning says why Reverse lacks --yes.
 	ReverseWarning string `json:"reverse_warning,omitempty"`
 	Conflict       string `json:"conflict,omitempty"` // the key that another client changed
@@ -91,7 +93,7 @@ func printSkipped(t *text, skipped []keysync.Skipped) {
 		}
 		why := s.Reason.Explain()
 		if s.Reason == keysync.System {
-			why += "; see --" + systemFlag
+			why += "; to include them, add --" + systemFlag
 		}
 		t.printf("Skipped %s (%s): %s\n", keysync.Keys(s.Count), why, examples)
 	}
@@ -105,6 +107,7 @@ func (r syncResult) printOutcome(t *text) {
 	} else {
 		t.printf("Stopped after %d of %d changes: %s.\n", done.Total(), r.Total(), counts)
 	}
+	printSkipped(t, r.Overtaken)
 	if done.Unknown > 0 {
 		t.printf("The last transaction (%s) got no response, so it may have been applied too.\n", keysync.Keys(done.Unknown))
 	}

@@ -37,9 +37,14 @@ atomic, but it is safe to repeat.
 With --until, only the changes between --to and --until are undone. A key that changed again after
 --until is listed and left alone.
 
-Keys that had or have a lease are left alone, and so are the keys that a Consul session holds, and
-the keys under /muster/ unless PREFIX is inside it. If the revision has been compacted, --from reads
-it from a backup archive.`,
+Keys that had or have a lease are left alone, and so are the keys that a Consul session holds. The
+keys under /muster/ are left alone unless PREFIX is inside it or --include-system is given. Missing
+drains and maintenance then come back until their deadlines.
+
+Queues, topics, counters, barriers and the records of hosts only get back what they lack: no item or
+message is deleted, and no sequence number is lowered. The preview lists what is skipped, and why.
+
+If the revision has been compacted, --from reads it from a backup archive.`,
 		Example: `  muster ctl undo /shop/ --to 10m
   muster ctl undo /shop/ --to 1234 --yes
   muster ctl undo /shop/ --to 1234 --until 1240

@@ -31,6 +31,8 @@ type preview struct {
 // An outcome is the response of the routes that apply changes, once they have begun to write.
 type outcome struct {
 	keysync.Result
+	// Overtaken counts the planned changes that were dropped while the others were applied.
+	Overtaken []keysync.Skipped `json:"overtaken,omitempty"`
 	// Stopped says why changes remain.
 	Stopped *inspect.ErrorBody `json:"stopped,omitempty"`
 }
@@ -190,7 +192,7 @@ func (a *api) apply(ctx context.Context, plan *keysync.Plan) (any, error) {
 		return nil, err
 	}
 	result, err := a.cluster.Apply(ctx, plan, nil)
-	out := outcome{Result: result}
+	out := outcome{Result: result, Overtaken: plan.Overtaken}
 	if conflict, ok := errors.AsType[*keysync.ConflictError](err); ok {
 		out.Stopped = newBody("folder.conflict", "key", keysync.Display(conflict.Key))
 	} else if err != nil && result.Before == 0 {

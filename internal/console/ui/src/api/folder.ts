@@ -43,7 +43,14 @@ export type Preview = Counts & {
   repeated?: boolean
 }
 
-export type Outcome = Counts & { remaining: number; unknown: number; reverse_revision: number; reverse_until: number; stopped?: Reason }
+export type Outcome = Counts & {
+  remaining: number
+  unknown: number
+  reverse_revision: number
+  reverse_until: number
+  overtaken?: Skipped[]
+  stopped?: Reason
+}
 
 /** Longer than the member lets an upload and its work take. */
 const patience = 120_000

@@ -4,10 +4,11 @@ import { say, t } from '../../lib/i18n'
 import type { Key } from '../../lib/text'
 import { Facts } from '../../parts/Facts'
 import { Notice } from '../../parts/Notice'
+import { describeSkipped } from './FolderPreview'
 
 /** Shows how much of an undo or an import was done, and why it stopped. */
 export function FolderOutcome({ folder, outcome }: { folder: Key; outcome: Outcome }) {
-  const { created, changed, deleted, remaining, unknown, reverse_revision, stopped } = outcome
+  const { created, changed, deleted, remaining, unknown, reverse_revision, overtaken = [], stopped } = outcome
   const done = totalOf(outcome)
   const reverse = reverse_revision > 0 && commandOf(reverseOf(folder, outcome))
   const counts = [
@@ -32,6 +33,11 @@ export function FolderOutcome({ folder, outcome }: { folder: Key; outcome: Outco
         ) : (
           <Notice tone="good">{t('All changes were made.')}</Notice>
         )}
+        {overtaken.map((skipped) => (
+          <Notice tone="warn" key={skipped.reason}>
+            {describeSkipped(skipped)}
+          </Notice>
+        ))}
       </div>
       {done > 0 && <Facts of={[...counts]} />}
       {reverse && (

@@ -11,12 +11,17 @@ import { EventDiff } from '../explain/EventDiff'
 /** A preview with more changes than this starts with their diffs folded. */
 const mostUnfolded = 10
 
-function describeSkipped({ reason, count, examples }: Skipped) {
+export function describeSkipped({ reason, count, examples }: Skipped) {
   const args = { count, keys: examples.join(', ') + (count > examples.length ? ', …' : '') }
   if (reason === 'leased-then') return t('Keys skipped because they had a lease at that time: {count} ({keys})', args)
   if (reason === 'leased-now') return t('Keys skipped because they have a lease: {count} ({keys})', args)
   if (reason === 'changed-later') return t('Keys skipped because they changed again later: {count} ({keys})', args)
   if (reason === 'consul-lock') return t('Keys skipped because they belong to Consul sessions: {count} ({keys})', args)
+  if (reason === 'in-use') return t('Keys skipped because they are the current state of a recipe or a program: {count} ({keys})', args)
+  if (reason === 'expired') return t('Keys skipped because they have expired or were trimmed: {count} ({keys})', args)
+  if (reason === 'number-taken') return t('Messages skipped because newer ones have their numbers: {count} ({keys})', args)
+  if (reason === 'partial') return t('Keys skipped because they need other keys of their queue or topic: {count} ({keys})', args)
+  if (reason === 'system') return t('Keys skipped because they belong to Muster: {count} ({keys}). To include them, select /muster/.', args)
   return t('Keys skipped because they belong to Muster: {count} ({keys})', args)
 }
 
@@ -24,6 +29,9 @@ function describeWarning({ kind, count, examples = [] }: Warning) {
   const args = { count, names: examples.join(', ') }
   const texts: Record<string, string> = {
     'queue-items': t('Queue items that come back: {count} ({names}). Items that were already finished will be delivered again.', args),
+    'topic-messages': t('Messages that come back: {count} ({names}). Subscribers will receive them again.', args),
+    'numbers-unknown': t('Topics and counters whose numbers may repeat, because their history is no longer kept: {count} ({names})', args),
+    'empty-file': t('The file has no keys, so this only deletes.'),
     'flags-hidden': t('You may not read Consul flags, so any flags of these keys are not preserved.'),
     'flags-dropped': t('Keys that lose their Consul flags, because Consul cannot see keys that begin with a slash: {count}', args),
     'double-slash': t('Keys that get a double slash, because the prefix of the file does not end in a slash: {count} ({names})', args),

@@ -30,6 +30,7 @@ func (o *delFlags) register(f *pflag.FlagSet) {
 
 func delCommand(g *globals) *cobra.Command {
 	var o delFlags
+	var undo syncFlags
 	cmd := &cobra.Command{
 		Use:   "del KEY [RANGE_END]",
 		Short: "Delete a key or a range of keys",
@@ -37,10 +38,14 @@ func delCommand(g *globals) *cobra.Command {
 deleted keys.
 
 Two arguments mean a range, not two keys. To guard against that mistake, the command waits two
-seconds before it deletes a range, so that you can cancel with Ctrl-C. --range skips the delay.`,
+seconds before it deletes a range, so that you can cancel with Ctrl-C. --range skips the delay.
+
+If the range covers any of Muster's own keys under /muster/, the command deletes them too. It then
+warns on standard error, and names the 'undo' command that brings them back.`,
 		Example: `  muster ctl del greeting
   muster ctl del worker/ --prefix --prev-kv
   muster ctl del --range a c                        # a, ab, b, ..., not c`,
+		PreRun: undo.record,
 		RunE: g.runWithPrinter(delResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			req, err := o.request(args)
 			if err != nil {
@@ -57,6 +62,7 @@ seconds before it deletes a range, so that you can cancel with Ctrl-C. --range s
 			if err != nil {
 				return err
 			}
+			undo.warnIfSystem(v, req, resp.Deleted, resp.Header.GetRevision())
 			return p.Print(delResult{resp})
 		}),
 	}

@@ -14,6 +14,7 @@ import (
 
 func txnCommand(g *globals) *cobra.Command {
 	var interactive bool
+	var undo syncFlags
 	cmd := &cobra.Command{
 		Use:   "txn",
 		Short: "Run a conditional transaction",
@@ -36,6 +37,7 @@ has version "0". A request is a get, put or del command with its flags.`,
 
   # prompt for each section
   muster ctl txn -i`,
+		PreRun: undo.record,
 		RunE: g.runWithPrinter(txnResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) != 0 {
 				return badArgs("txn command does not accept argument")
@@ -52,6 +54,15 @@ has version "0". A request is a get, put or del command with its flags.`,
 			resp, err := invoke(ctx, v, pb.NewKVClient, pb.KVClient.Txn, req)
 			if err != nil {
 				return err
+			}
+			executed := req.Failure
+			if resp.Succeeded {
+				executed = req.Success
+			}
+			for i, op := range executed[:min(len(executed), len(resp.Responses))] {
+				if del := op.GetRequestDeleteRange(); del != nil {
+					undo.warnIfSystem(v, del, resp.Responses[i].GetResponseDeleteRange().GetDeleted(), resp.Header.GetRevision())
+				}
 			}
 			return p.Print(txnResult{resp})
 		}),

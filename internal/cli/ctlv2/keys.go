@@ -2,6 +2,8 @@ package ctlv2
 
 import (
 	"context"
+	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -20,8 +22,18 @@ func (g *globals) onKey(do func(context.Context, *client.Client, string) (*clien
 		if err != nil {
 			return err
 		}
+		v.warnIfSystem(r)
 		return v.showUnlessDir(r)
 	})
+}
+
+// warnIfSystem warns if r reports that Muster's own keys were deleted.
+func (v *invocation) warnIfSystem(r *client.Response) {
+	if r.Action != "delete" && r.Action != "compareAndDelete" || !strings.HasPrefix(r.Node.Key+"/", "/muster/") {
+		return
+	}
+	fmt.Fprintf(v.err, "Warning: this delete reaches into /muster/, where Muster keeps services, drains, maintenance and policies.\n"+
+		"To reverse it, run (without --yes for a preview):\n  muster ctl undo /muster/ --to %d --until %d --yes\n", r.Node.ModifiedIndex-1, r.Node.ModifiedIndex)
 }
 
 // onValue is like onKey for commands that also take a value, from args[1] or standard input.

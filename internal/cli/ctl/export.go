@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -27,7 +28,8 @@ func exportCommand(g *globals) *cobra.Command {
 you can compare, edit and give to 'import'. It preserves every byte of the keys and values.
 
 Leased keys are left out, and so are the keys under /muster/ unless PREFIX is inside it. The file of
---output is readable only by you, and appears only once it is complete.`,
+--output is readable only by you, and appears only once it is complete. An export without keys
+fails instead of replacing a file that has some.`,
 		Example: `  muster ctl export /shop/ -o shop.keys
   diff <(muster ctl export /shop/ --at 1h) <(muster ctl export /shop/)`,
 	}
@@ -71,7 +73,12 @@ Leased keys are left out, and so are the keys under /muster/ unless PREFIX is in
 		if output == "-" {
 			err, p = export(v.out), &simplePrinter{newText(v.err, false)}
 		} else {
-			r.File, err = output, writePrivateFile(output, export)
+			r.File, err = output, writePrivateFile(output, func(w io.Writer) error {
+				if err := export(w); err != nil || r.Keys > 0 {
+					return err
+				}
+				return refuseToEmpty(output, args[0], r.Skipped)
+			})
 		}
 		if errors.Is(err, sdk.ErrCompacted) {
 			err = &failure{code: exitError, text: err.Error(), cause: err, hint: "the export is incomplete; export the newest state, or a later revision"}
@@ -82,6 +89,27 @@ Leased keys are left out, and so are the keys under /muster/ unless PREFIX is in
 		return p.Print(r)
 	})
 	return cmd
+}
+
+// refuseToEmpty returns an error unless an export without keys may replace the named file. It may
+// if that loses nothing: the file is missing or empty, or is itself an export without keys.
+func refuseToEmpty(name, prefix string, skipped []keysync.Skipped) error {
+	const maxEmptyExport = 64 << 10
+	info, err := os.Stat(name)
+	if errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0 {
+		return nil
+	}
+	if err == nil && info.Size() <= maxEmptyExport {
+		data, _ := os.ReadFile(name) // a file that cannot be read is kept
+		if old, err := keysync.Parse(bytes.NewReader(data)); err == nil && old.Len() == 0 {
+			return nil
+		}
+	}
+	text := fmt.Sprintf("there are no keys to export under %q, so %s was not replaced", prefix, name)
+	for _, s := range skipped {
+		text += fmt.Sprintf("; skipped %s (%s)", keysync.Keys(s.Count), s.Reason.Explain())
+	}
+	return &failure{code: exitError, text: text, hint: "check the prefix and the cluster; to save an empty export, name a new file"}
 }
 
 // writePrivateFile replaces a file atomically with one that only its owner can read. It follows

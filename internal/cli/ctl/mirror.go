@@ -3,7 +3,9 @@ package ctl
 import (
 	"context"
 	"fmt"
+	"io"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -11,7 +13,7 @@ import (
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/internal/keysync"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -25,6 +27,8 @@ type mirror struct {
 
 	source, dest *sdk.Client
 	timeout      time.Duration // time limit of each request
+	notes        io.Writer
+	noted        sync.Once
 }
 
 const (
@@ -40,8 +44,11 @@ func makeMirrorCommand(g *globals) *cobra.Command {
 		Short: "Copy keys to another cluster and keep them up to date",
 		Long: `Copy keys to another cluster and replicate their changes until interrupted. Each revision is applied
 as one transaction, up to --max-txn-ops. Leases are not copied: a key is deleted at the destination
-when it is deleted at the source. Keys that exist only at the destination are kept. The markers of
-lock waiters, under _muster/waiting/, are not copied.
+when it is deleted at the source. Keys that exist only at the destination are kept.
+
+Keys that would do harm at the destination are not copied: those of queue consumers and delays,
+which would hold items forever, and the markers of lock waiters. Nor are the source's records of its
+hosts, links, backups and data centre, unless --prefix is inside /muster/.
 
 The number of changes applied is printed every 30 seconds. To resume after an interruption, set
 --rev to the revision after the last one copied.`,
@@ -68,7 +75,7 @@ The number of changes applied is printed every 30 seconds. To resume after an in
 			defer m.dest.Close()
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
-			m.timeout = g.commandTimeout
+			m.timeout, m.notes = g.commandTimeout, v.err
 			reporting := time.NewTicker(mirrorReportInterval)
 			defer reporting.Stop()
 			done := make(chan error, 1)
@@ -131,8 +138,8 @@ func (m *mirror) run(ctx context.Context) error {
 				}
 				ops, rev = nil, ev.KV.ModRevision
 			}
-			if strings.HasPrefix(ev.KV.Key, waitkey.MarksPrefix) {
-				continue // keys that record lock waiters are meaningless in another cluster
+			if m.skips(ev.KV.Key) {
+				continue
 			}
 			if ev.Type == sdk.Delete {
 				ops = append(ops, sdk.OpDelete(m.destKey(ev.KV.Key)))
@@ -165,7 +172,7 @@ func (m *mirror) copyAll(ctx context.Context) (rev int64, err error) {
 		}
 		var ops []sdk.Op
 		for _, kv := range page.KVs {
-			if !strings.HasPrefix(kv.Key, waitkey.MarksPrefix) {
+			if !m.skips(kv.Key) {
 				ops = append(ops, sdk.OpPut(m.destKey(kv.Key), kv.Value))
 			}
 			key = kv.Key + "\x00"
@@ -174,6 +181,19 @@ func (m *mirror) copyAll(ctx context.Context) (rev int64, err error) {
 			return rev, err
 		}
 	}
+}
+
+// skips reports whether key is left out, and says so for the first such key. One of Muster's own
+// records is copied if the prefix asks for it, or if it gets a name that means nothing to Muster.
+func (m *mirror) skips(key string) bool {
+	asked := strings.HasPrefix(m.prefix, keysync.SystemPrefix)
+	if !keysync.IsLocal(key) || strings.HasPrefix(key, keysync.SystemPrefix) && (asked || m.destKey(key) != key) {
+		return false
+	}
+	m.noted.Do(func() {
+		fmt.Fprintf(m.notes, "Skipping keys that belong to the source cluster or its clients, such as %s; see --help.\n", keysync.Display(key))
+	})
+	return true
 }
 
 // destKey returns the name of key at the destination.

@@ -6,14 +6,18 @@ import (
 	"cmp"
 	"compress/gzip"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -234,7 +238,7 @@ func unpack(file, dir string) error {
 	for from := tar.NewReader(z); ; {
 		h, err := from.Next()
 		if errors.Is(err, io.EOF) {
-			return nil
+			return filepath.WalkDir(dir, adoptLeaseFile)
 		} else if err != nil {
 			return err
 		}
@@ -252,4 +256,25 @@ func unpack(file, dir string) error {
 			return err
 		}
 	}
+}
+
+// adoptLeaseFile makes the lease file whose lock is at path look as if it had been written here.
+// Since 0.4.0 it names the boot and the lock's inode, so that a cloned host takes a new lease.
+func adoptLeaseFile(path string, entry fs.DirEntry, err error) error {
+	lease, isLock := strings.CutSuffix(path, ".lock")
+	if err != nil || !isLock {
+		return err
+	}
+	info, err := entry.Info()
+	if err != nil {
+		return err
+	}
+	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // Linux only
+	host := fmt.Appendf(nil, `"host":"%.8x"`, sha256.Sum256(fmt.Append(boot, info.Sys().(*syscall.Stat_t).Ino)))
+	for _, file := range []string{lease, lease + ".checks"} {
+		if text, readErr := os.ReadFile(file); readErr == nil {
+			err = errors.Join(err, os.WriteFile(file, regexp.MustCompile(`"host":"\w+"`).ReplaceAll(text, host), 0o600))
+		}
+	}
+	return err
 }

@@ -56,7 +56,9 @@ func TestOneMemberHoldsTheLevelUntilItRestartsWithoutTheHold(t *testing.T) {
 
 	m3.restartWith(t, holdAt(2))
 	put(t, connect(t, m3.Client), "/a/late", "1")
-	eventually(t, "the member warns of the late hold", func() bool { return strings.Contains(m3.Log(), "cannot hold a level that the cluster has already passed") })
+	eventually(t, "the member warns of the late hold", func() bool {
+		return strings.Contains(m3.Log(), "cannot hold a level that the cluster has already passed")
+	})
 	requireText(t, runProgram(t, nil, "", muster, "ctl", "--endpoints", m1.Client, "doctor").stdout, "--max-feature-level 2 on m3 holds nothing")
 }
 

@@ -1,0 +1,433 @@
+package e2e
+
+import (
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/core/archive/replay/replaytest"
+	"github.com/musterhq/muster/internal/backupstatus"
+	"github.com/musterhq/muster/internal/certclock"
+	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/test/compat"
+	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/recipes/topic"
+	"github.com/musterhq/muster/sdk"
+)
+
+// secureArchive holds the files of a secure cluster and of a restored one, with their hosts.
+const secureArchive = "secure.tar.gz"
+
+// secureSamples lists what a new recording must contain. Add each new kind of file here, and read
+// it in TestFilesOfEarlierSecureClustersOpen.
+var secureSamples = []string{
+	"m1/log/*.wal", "m1/checkpoints/*.db", "m1/checkpoints/*.journal", "m1/starts", "m1/founder", "running/claims", "m1/logins",
+	"m1/pki/keyring.json", "m1/pki/member.json", "m1/pki/member.key", "joining/joiner", "restored/checkpoints/*.db",
+	"admin/profile.json", "admin/written-by", "runner/identity/profile.json", "archive/*/base/*", "ca.age", "snapshot.db", "app.keys", "pki/*.crl",
+	"h1/agent/identity/profile.json", "h1/agent/cluster", "h1/agent/registry.copy.journal", "h1/agent/lease.json.checks",
+	"h1/agent/services-dir.json", "h1/agent/consul-checks.json", "h1/agent/consul-services.json",
+	"h2/agent/default-user.ticket", "h2/agent/registry.copy.used", "h2/agent/registry.copy.used.journal",
+	"h3/agent/registry.copy.retained",
+}
+
+// The samples' certificates are issued at this time, and their readers' clocks are set to an hour
+// later, so the samples never expire.
+var samplesIssued = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// The samples store these addresses, so their tests run in a network namespace.
+const (
+	secureMember  = "127.0.0.1:2379"
+	plainMember   = "127.0.0.1:3379"
+	plainIdentity = " --name=plain --initial-advertise-peer-urls=http://127.0.0.1:3380"
+	joiningFlags  = "--name=joining --data-dir=joining --listen-client-urls=http://127.0.0.1:5379 --listen-peer-urls=http://127.0.0.1:5380 " +
+		"--initial-cluster-state=existing --initial-cluster=plain=http://127.0.0.1:3380,joining=http://127.0.0.1:5380"
+	// A long max-stale keeps the agents' files usable however old they become.
+	secureAgentConfig = "max-stale: 800000h\nlease-ttl: 1h\nnode: {name: h%[1]d, addr: 10.0.0.%[1]d}\n" +
+		"dns-listen: 127.0.0.1:860%[1]d\nhttp-listen: [127.0.0.1:852%[1]d]\nconsul-listen: [127.0.0.1:850%[1]d]\n"
+)
+
+// isolated reruns the test in a network namespace, and reports whether this is that second run.
+func isolated(t *testing.T) bool {
+	t.Helper()
+	const variable = "MUSTER_E2E_ISOLATED"
+	if os.Getenv(variable) != "" {
+		if out, err := exec.Command("ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		return true
+	}
+	if err := exec.Command("unshare", "-rn", "true").Run(); err != nil {
+		t.Skip("cannot create a network namespace:", err)
+	}
+	runInNamespace(t, variable+"=1")
+	return false
+}
+
+// A secureSite runs programs on the samples. Paths in their arguments are relative to dir.
+type secureSite struct {
+	*testing.T
+	dir     string
+	now     time.Time // by the clock of certificates
+	started []*process
+}
+
+func (s *secureSite) start(dir, args string) *process {
+	s.Helper()
+	env := append(homeEnv(s.dir), fmt.Sprint(certclock.Variable, "=", time.Until(s.now)))
+	s.now = s.now.Add(time.Second) // no program may find a certificate from its future
+	p := start(s.T, program.NewOutput(), filepath.Join(s.dir, dir), env, muster, strings.Fields(args)...)
+	s.started = append(s.started, p)
+	s.Cleanup(func() {
+		if s.Failed() && strings.Contains(args, "--data-dir") && !p.Ended() {
+			s.Logf("muster %s:\n%s", args, tail(p.Log()))
+		}
+	})
+	return p
+}
+
+// run runs a command that must succeed and print each of wants.
+func (s *secureSite) run(args string, wants ...string) string {
+	s.Helper()
+	p := s.start("", args)
+	if !p.wait(s.T, time.Minute).Success() {
+		s.Fatalf("muster %s:\n%s", args, p.Log())
+	}
+	requireText(s.T, p.Log(), wants...)
+	return p.Log()
+}
+
+func (s *secureSite) admin(args string, wants ...string) string {
+	s.Helper()
+	return s.run("ctl --profile=./admin "+args, wants...)
+}
+
+func (s *secureSite) server(args string) *process {
+	s.Helper()
+	p := s.start("", "server --dns-listen= --bcrypt-cost=4 --auth-token-ttl=2000000000 "+strings.Join(cluster.FastElections, " ")+" "+args)
+	if err := p.AwaitLine(within(s.T, waitTimeout), cluster.ReadyLine); err != nil {
+		s.Fatal(err)
+	}
+	return p
+}
+
+func (s *secureSite) plainServer(dir string) *process {
+	return s.server("--listen-client-urls=http://" + plainMember + " --listen-peer-urls=http://127.0.0.1:3380 --data-dir=" + dir + plainIdentity)
+}
+
+func (s *secureSite) agent(name, args string) *process {
+	return s.start(name, "agent --config=agent.yaml --data-dir=agent "+args)
+}
+
+func (s *secureSite) stop(p *process) {
+	s.Helper()
+	p.signal(s.T, syscall.SIGTERM)
+	p.wait(s.T, waitTimeout)
+}
+
+func (s *secureSite) write(name, content string) {
+	s.Helper()
+	path := filepath.Join(s.dir, name)
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		s.Fatal(err)
+	}
+	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+		s.Fatal(err)
+	}
+}
+
+func (s *secureSite) read(name string) string { return string(read(s.T, filepath.Join(s.dir, name))) }
+
+func (s *secureSite) awaitFile(pattern string) {
+	s.Helper()
+	eventually(s.T, pattern+" exists", func() bool { return len(must[[]string](s.T)(filepath.Glob(filepath.Join(s.dir, pattern)))) > 0 })
+}
+
+func (s *secureSite) saveToken(file, args string) {
+	s.Helper()
+	s.write(file, regexp.MustCompile(`(?m)^\S{40,}$`).FindString(s.admin("token create "+args)))
+}
+
+func (s *secureSite) adminTLS() *tls.Config {
+	cfg := profileTLS(s.T, filepath.Join(s.dir, "admin"))
+	cfg.Time = func() time.Time { return samplesIssued.Add(time.Hour) }
+	return cfg
+}
+
+// publishInCrowd lets publishers compete, so that they use the inbox, until done returns true.
+func publishInCrowd(t *testing.T, name string, done func() bool) {
+	t.Helper()
+	client := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{plainMember}}))
+	defer client.Close()
+	eventually(t, "the publishers have used the inbox", func() bool {
+		var crowd sync.WaitGroup
+		for range 8 {
+			crowd.Go(func() {
+				if _, err := topic.New(client, name).Publish(t.Context(), []byte("from "+name)); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		crowd.Wait()
+		return done()
+	})
+}
+
+// TestRecordReleasedSecureData saves the files that the other recordings lack. It runs only as part
+// of `make record-release`.
+func TestRecordReleasedSecureData(t *testing.T) {
+	if compat.Recording() == "" {
+		t.Skip("for releases: make record-release")
+	}
+	if !isolated(t) {
+		return
+	}
+	s := &secureSite{T: t, dir: t.TempDir(), now: samplesIssued}
+	s.recordSecureCluster()
+	s.recordRestoredCluster()
+	for _, command := range []string{"pki init", "pki issue client ben", "pki revoke ben"} {
+		s.run(command)
+	}
+	for _, pattern := range secureSamples {
+		s.awaitFile(pattern)
+	}
+	for _, socket := range must[[]string](t)(filepath.Glob(filepath.Join(s.dir, "*", "agent", "agent.sock"))) {
+		os.Remove(socket)
+	}
+	if err := pack(filepath.Join(compat.Folder(t), compat.Recording(), secureArchive), s.dir); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (s *secureSite) recordSecureCluster() {
+	t := s.T
+	m1 := s.server("--name=m1 --data-dir=m1 --admin-profile=./admin --init=" + secureMember)
+	s.saveToken("token", "--for=member")
+	m2 := s.server("--name=m2 --data-dir=m2 --enroll-file=token --listen-client-urls=https://127.0.0.1:4379 --listen-peer-urls=https://127.0.0.1:4380")
+	id := regexp.MustCompile(`(\w+), started, m2`).FindStringSubmatch(s.admin("member list", "m2"))[1]
+	eventually(t, "m2 is removed", func() bool {
+		return s.start("", "ctl --profile=./admin member remove "+id).wait(t, waitTimeout).Success()
+	})
+	m2.Kill()
+	os.RemoveAll(filepath.Join(s.dir, "m2"))
+	s.admin("pki rotate --skip-lagging --grace=1s")
+	for _, command := range []string{
+		"role add all", "role grant-permission all readwrite / --prefix", "role grant-permission all readwrite jobs/ --prefix",
+		"user add " + readerLogin, "user grant-role anne all",
+		"quota set /app/ --keys=100", "put /app/a 1 --user=" + readerLogin,
+	} {
+		s.admin(command)
+	}
+
+	key, recipient := replaytest.NewKey(t)
+	s.write("age.key", string(read(t, key)))
+	s.saveToken("token", "--for=backup")
+	runner := s.start("", "backup run --data-dir=runner --enroll-file=token --name=b1 --to=archive --interval=200ms --recipient="+recipient)
+	s.saveToken("token", "--for=agent --services=* --uses=2")
+	s.write("h1/agent.yaml", fmt.Sprintf(secureAgentConfig, 1)+"services-dir: services\n")
+	s.write("h1/services/web.yaml", "name: web\nports: {http: 80}\nchecks: [{ttl: 800000h}]\n")
+	h1 := s.agent("h1", "--enroll-file=../token")
+	s.write("h2/password", "secret")
+	s.write("h2/agent.yaml", fmt.Sprintf(secureAgentConfig, 2)+"follow: used\npin: [web, late]\ndefault-user: anne\ndefault-password-file: password\n")
+	h2 := s.agent("h2", "--enroll-file=../token")
+	s.awaitFile("h1/agent/registry.copy")
+	s.awaitFile("h2/agent/registry.copy.used")
+	mustRequest(t, readerLogin, "PUT", "127.0.0.1:8521/v1/agent/services/h1-web/checks/ttl", `{"status": "passing"}`)
+	mustRequest(t, readerLogin, "PUT", "127.0.0.1:8501/v1/agent/check/register", `{"Name": "disk", "TTL": "800000h", "Status": "passing"}`)
+	// The agents have written their base files, so this service is only in their journals.
+	mustRequest(t, readerLogin, "PUT", "127.0.0.1:8501/v1/agent/service/register", `{"Name": "late", "Port": 81, "Meta": {"team": "shop"}}`)
+	var session struct{ ID string }
+	if err := json.Unmarshal([]byte(mustRequest(t, "", "PUT", "127.0.0.1:8502/v1/session/create", `{"Name": "leader", "TTL": "1h"}`)), &session); err != nil {
+		t.Fatal(err)
+	}
+	mustRequest(t, "", "PUT", "127.0.0.1:8502/v1/kv/jobs/leader?acquire="+session.ID, "mine")
+	for _, journal := range []string{"h1/agent/registry.copy.journal", "h2/agent/registry.copy.used.journal"} {
+		s.awaitFile(journal)
+		eventually(t, journal+" has the service", func() bool {
+			return strings.Contains(s.read(journal), "h1-late") || strings.Contains(s.read(journal), "/late/")
+		})
+	}
+	h1.Kill() // a clean stop would merge the journals
+	h2.Kill()
+
+	browser := s.adminTLS()
+	browser.Certificates = nil
+	s.write("login", askConsole(t, browser, "https://"+secureMember+"/v3/auth/authenticate", "", `{"name": "anne", "password": "secret"}`).Token)
+	s.admin("pki export ca.age --recipient=" + recipient)
+	s.admin("export /app/ -o app.keys")
+	s.admin("snapshot save snapshot.db")
+	s.awaitFile("archive/*/base/*")
+	s.stop(runner)
+	s.stop(m1)
+}
+
+// recordRestoredCluster leaves a restored member that has never started, an agent that has seen the
+// restore, and a member that is still joining.
+func (s *secureSite) recordRestoredCluster() {
+	t := s.T
+	m := s.plainServer("plain")
+	cl := connect(t, plainMember)
+	entries := cl.Watch(t.Context(), "crowd/inbox/", clientv3.WithPrefix(), clientv3.WithFilterDelete(), clientv3.WithRev(1))
+	publishInCrowd(t, "crowd", func() bool { return len(entries) > 0 })
+	// An entry lives for milliseconds, so a copy stands in for one whose publisher has died.
+	entry := (<-entries).Events[0].Kv
+	put(t, cl, strings.Replace(string(entry.Key), "crowd", "news", 1), string(entry.Value))
+	s.run("ctl --endpoints=" + plainMember + " snapshot save plain.db")
+
+	registerAt(t, "", &Member{Member: cluster.Member{Client: plainMember}}, "lost", "10.0.0.9", "1h")
+	s.write("h3/agent.yaml", fmt.Sprintf(secureAgentConfig, 3)+"endpoints: ["+plainMember+"]\n")
+	h3 := s.agent("h3", "")
+	awaitAddresses(t, "127.0.0.1:8603", "lost.svc.muster.internal", "10.0.0.9")
+	s.stop(m)
+	for _, dir := range []string{"restored", "running"} {
+		s.run("ctl snapshot restore plain.db --data-dir=" + dir + plainIdentity)
+	}
+	m = s.plainServer("running")
+	s.awaitFile("h3/agent/registry.copy.retained")
+	s.stop(h3)
+
+	// A broken link in place of the log stops this host just after it has claimed its member ID.
+	s.run("ctl --endpoints=" + plainMember + " member add joining --learner --peer-urls=http://127.0.0.1:5380")
+	if err := errors.Join(os.Mkdir(filepath.Join(s.dir, "joining"), 0o700), os.Symlink("missing", filepath.Join(s.dir, "joining", "log"))); err != nil {
+		t.Fatal(err)
+	}
+	s.start("", "server --dns-listen= "+joiningFlags).wait(t, waitTimeout)
+	s.stop(m)
+	for _, name := range []string{"plain", "plain.db", "token", "joining/log"} {
+		os.RemoveAll(filepath.Join(s.dir, name))
+	}
+}
+
+func TestFilesOfEarlierSecureClustersOpen(t *testing.T) {
+	t.Parallel()
+	if !isolated(t) {
+		return
+	}
+	archives := must[[]string](t)(filepath.Glob(filepath.Join(compat.Folder(t), "*", secureArchive)))
+	if len(archives) == 0 {
+		t.Fatal("no release has a " + secureArchive)
+	}
+	for _, archive := range archives {
+		t.Run(filepath.Base(filepath.Dir(archive)), func(t *testing.T) {
+			s := &secureSite{T: t, dir: t.TempDir(), now: samplesIssued.Add(time.Hour)}
+			if err := unpack(archive, s.dir); err != nil {
+				t.Fatal(err)
+			}
+			s.openOffline()
+			s.openSecureCluster()
+			s.openRestoredCluster()
+			s.requireNothingDiscarded()
+		})
+	}
+}
+
+// openOffline reads the files that need no running member.
+func (s *secureSite) openOffline() {
+	s.run("backup verify --from=archive --identity=age.key")
+	s.run("ctl snapshot restore snapshot.db --data-dir=drill --name=m1 --initial-advertise-peer-urls=https://127.0.0.1:2380")
+	s.run("pki import ca.age --data-dir=drill --identity=age.key")
+	s.run("pki list", "ben", "revoked")
+}
+
+func (s *secureSite) openSecureCluster() {
+	t := s.T
+	// No member runs yet, so these answers come from the agents' files.
+	s.agent("h1", "")
+	s.agent("h2", "")
+	for _, server := range []string{"127.0.0.1:8601", "127.0.0.1:8602"} {
+		awaitAddresses(t, server, "web.svc.muster.internal", "10.0.0.1")
+		awaitAddresses(t, server, "late.svc.muster.internal", "10.0.0.1")
+	}
+
+	s.server("--data-dir=m1")
+	s.admin("identity list", "h1", "b1", "admin")
+	s.admin("quota list", "/app/")
+	s.admin("explain key /app/a", "anne") // only the journal knows the writer
+	s.admin("import app.keys --prefix=/copy/ --yes")
+	s.admin("get /copy/a", "/copy/a\n1\n")
+	browser := s.adminTLS()
+	browser.Certificates = nil
+	if me := askConsole(t, browser, "https://"+secureMember+"/v1/inspect/whoami", s.read("login"), ""); me.User != "anne" {
+		t.Errorf("the saved login: got %+v", me)
+	}
+	if h := dialWithCert(t, &Member{Member: cluster.Member{Client: secureMember}}, s.adminTLS()).hostRecord(t, "h1"); !slices.Contains(h.Services, "web") {
+		t.Errorf("the record %s: got %+v", hostrecord.HostKey("h1"), h)
+	}
+	status := s.admin("get --prefix --print-value-only " + backupstatus.RecordPrefix)
+	if r, err := backupstatus.Decode([]byte(strings.TrimSpace(status))); err != nil || !strings.HasSuffix(r.Destination, "archive") {
+		t.Errorf("the backup's status %s: got %+v, %v", status, r, err)
+	}
+	for url, want := range map[string]string{
+		"127.0.0.1:8501/v1/agent/checks":                `"disk"`,
+		"127.0.0.1:8502/v1/health/service/late?passing": `"team":"shop"`,
+		"127.0.0.1:8502/v1/session/list":                `"leader"`,
+		"127.0.0.1:8502/v1/kv/jobs/leader":              `"Session"`,
+	} {
+		eventually(t, url+" has "+want, func() bool {
+			_, got := requestAs(t, readerLogin, "GET", url, "")
+			return strings.Contains(got, want)
+		})
+	}
+	for _, name := range []string{"h1", "h2"} {
+		eventually(t, name+" is ready", func() bool {
+			return s.start("", "agent status --ready --data-dir "+name+"/agent").wait(t, waitTimeout).Success()
+		})
+	}
+
+	revision := regexp.MustCompile(`"Revision" : (\d+)`).FindStringSubmatch(s.admin("put /app/b 2 -w fields", "Revision"))[1]
+	recipient := regexp.MustCompile(`(?m)^AGE-SECRET-KEY\S+`).FindString(s.read("age.key"))
+	s.start("", "backup run --data-dir=runner --name=b1 --to=archive --interval=200ms --recipient="+must[*age.X25519Identity](t)(age.ParseX25519Identity(recipient)).Recipient().String())
+	eventually(t, "the runner continues its archive", func() bool {
+		return s.start("", "backup restore --from=archive --identity=age.key --snapshot=continued.db --at="+revision).wait(t, waitTimeout).Success()
+	})
+}
+
+func (s *secureSite) openRestoredCluster() {
+	t := s.T
+	s.agent("h3", "")
+	m := s.plainServer("running")
+	// Retained instances expire by the real clock, so the agent need only accept their file.
+	awaitAddresses(t, "127.0.0.1:8603", "unknown.svc.muster.internal")
+	// The member admits only the host that has the name in its file of claims.
+	s.stop(s.server(joiningFlags))
+	s.stop(m)
+
+	s.plainServer("restored")
+	cl := connect(t, plainMember)
+	publishInCrowd(t, "news", func() bool { return get(t, cl, "news/inbox/", clientv3.WithPrefix()).Count == 0 })
+	s.run("ctl --endpoints="+plainMember+" topic subscribe news --from=oldest --count=9", "from crowd")
+}
+
+// requireNothingDiscarded fails if a program has carried on without one of its files.
+func (s *secureSite) requireNothingDiscarded() {
+	complaint := regexp.MustCompile(`.*(cannot (read|load|decode) |unusable|damaged|unknown (format )?version).*`)
+	for _, p := range s.started {
+		if line := complaint.FindString(p.Log()); line != "" {
+			s.Errorf("%v: %s", p.Cmd.Args[1:], line)
+		}
+	}
+	err := fs.WalkDir(os.DirFS(s.dir), ".", func(path string, _ fs.DirEntry, _ error) error {
+		if complaint.MatchString(path) {
+			s.Errorf("a file was set aside as %s", path)
+		}
+		return nil
+	})
+	if err != nil {
+		s.Error(err)
+	}
+}

@@ -178,7 +178,7 @@ func (i *Issuer) revokeRemoved(ctx context.Context) error {
 		if err := i.revokeMember(ctx, self, id); err != nil {
 			return err
 		}
-		i.log.Warn("revoked the identity of a removed member, which may still have the CA keys: erase its data directory, or run 'muster ctl pki rotate'", "user", id.User())
+		i.log.Warn("revoked the identity of a removed member, which may still have the CA keys: unless its disk was destroyed, run 'muster ctl pki rotate'", "user", id.User())
 	}
 	return nil
 }
@@ -186,21 +186,33 @@ func (i *Issuer) revokeRemoved(ctx context.Context) error {
 // revokeMember revokes the identity of a member that is not in the cluster. It first records in the
 // trust that the member had the keys, because a new member of that name replaces the identity.
 func (i *Issuer) revokeMember(ctx context.Context, by access.Caller, id *enroll.Identity) error {
-	v := i.node.View()
-	t := v.Auth.Trust()
-	recorded := !slices.ContainsFunc(t.Trusted(), func(a enroll.Authority) bool { return !slices.Contains(a.Exposed, id.Name) })
-	if !recorded && !wasRenamed(v, id) {
-		next := withExposed(*t, []string{id.Name}, func(enroll.Authority) bool { return true })
-		next.Generation++
-		if err := i.replaceTrust(ctx, by, t.Generation, next); err != nil {
+	if !wasRenamed(i.node.View(), id) {
+		if err := i.recordExposure(ctx, by, id.Name); err != nil {
 			return err
 		}
-		i.poke()
 	}
 	if !i.node.View().Auth.Admits(id.User(), id.Key) {
 		return nil
 	}
 	return i.propose(ctx, by, &auth.Change{Revoke: id.User()})
+}
+
+// Replacing records that the machine of the dead member with this name still has the CA keys. The
+// member's identity cannot show that later, because it passes to the replacement.
+func (i *Issuer) Replacing(ctx context.Context, name string) error {
+	return i.recordExposure(ctx, self, name)
+}
+
+// recordExposure records in the trust, if there is one, that a former member has the CA keys.
+func (i *Issuer) recordExposure(ctx context.Context, by access.Caller, name string) error {
+	t := i.node.View().Auth.Trust()
+	if t == nil || !slices.ContainsFunc(t.Trusted(), func(a enroll.Authority) bool { return !slices.Contains(a.Exposed, name) }) {
+		return nil
+	}
+	next := withExposed(*t, []string{name}, func(enroll.Authority) bool { return true })
+	next.Generation++
+	defer i.poke()
+	return i.replaceTrust(ctx, by, t.Generation, next)
 }
 
 // maxExposed bounds Authority.Exposed. One name is enough reason to rotate.

@@ -178,7 +178,7 @@ func (i *Issuer) equipMember(ctx context.Context, v *machine.View, c *call) (non
 	v = i.node.View()
 	id := v.Auth.Identity(c.user())
 	if !v.Auth.Admits(c.user(), c.digest) || wasRemoved(v, id) {
-		return none, refuse(enroll.IdentityRevoked, "%s was removed from the cluster: delete its data directory, and enroll it with a new token", c.user())
+		return none, refuse(enroll.IdentityRevoked, "%s was removed from the cluster: move its data directory aside, and enroll it with a new token", c.user())
 	}
 	response, _, err := i.issue(v, ring, id, c.key)
 	if err != nil {

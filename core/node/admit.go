@@ -52,6 +52,11 @@ func (n *Node) admit(ctx context.Context, urls []string, a join.Request) error {
 			return err
 		}
 		c, done, err := join.NextChange(n.View(), a.Name, urls, a.Visitor)
+		taken, replaces := errors.AsType[*join.NameTakenError](err)
+		if replaces {
+			c = membership.Change{Op: membership.Remove, Member: membership.Member{ID: taken.Member.ID}}
+			err = n.checkDead(ctx, taken.Member)
+		}
 		if done || err != nil {
 			return err
 		}
@@ -59,6 +64,11 @@ func (n *Node) admit(ctx context.Context, urls []string, a join.Request) error {
 		// could be removed; see join.NextChange.
 		if err := join.VerifyURLs(ctx, n.cfg.Ask, urls, a.Visitor); err != nil {
 			return err
+		}
+		if replaces && n.cfg.Replacing != nil {
+			if err := n.cfg.Replacing(ctx, a.Name); err != nil {
+				return err
+			}
 		}
 		_, err = n.changeMembers(ctx, c)
 		n.cfg.Logger.Info("admitting member", "name", a.Name, "peer-urls", urls, "change", string(c.Op), "member-id", formatID(c.Member.ID), "error", err)

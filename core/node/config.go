@@ -45,6 +45,9 @@ type Config struct {
 	// must then require authentication, either by certificate or by a token listed in Tokens.
 	Admits bool
 	Tokens transport.Tokens
+	// Replacing, if not nil, is called before a dead member is removed for a joiner of the same name
+	// at another address. An error postpones the replacement.
+	Replacing func(ctx context.Context, name string) error
 	// Introduce sends a join request. The default is transport.RequestJoin with this member's URLs.
 	Introduce func(ctx context.Context, peerURL string, request []byte) ([]byte, error)
 	// Visitor is a temporary name that identifies this member until it has joined; the default is

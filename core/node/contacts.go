@@ -68,6 +68,13 @@ func (c *contacts) inContact(id uint64) bool {
 	return ok
 }
 
+// isSilent reports whether this leader has listened for HealthInterval without receiving a message
+// from the member.
+func (c *contacts) isSilent(id uint64) bool {
+	listens := !c.justResumed && !c.isStalled()
+	return listens && c.now-max(c.lastHeard[id], c.leaderSince, c.resumedAt) >= c.cfg.HealthInterval
+}
+
 func (c *contacts) connectedFor(id uint64) bool {
 	if c.cfg.ConnectedSince == nil {
 		return true

@@ -73,8 +73,16 @@ func (m *Member) MayBeNeeded() bool { return len(m.View().ConfState.GetVoters())
 
 // Info returns the JSON-encoded join.Info for a prospective member.
 func (m *Member) Info() ([]byte, error) {
+	info, err := m.describe()
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(info)
+}
+
+func (m *Member) describe() (join.Info, error) {
 	if m.Step.restoring.Load() > 0 {
-		return nil, errors.New("this member is still loading a checkpoint from the leader")
+		return join.Info{}, errors.New("this member is still loading a checkpoint from the leader")
 	}
 	// Read tail.changed before reading the view, so that Settled is false if the membership changes
 	// concurrently.
@@ -95,7 +103,7 @@ func (m *Member) Info() ([]byte, error) {
 	if simbug.On(simbug.VouchEarly) {
 		info.Ran = nil
 	}
-	return json.Marshal(info)
+	return info, nil
 }
 
 // logTail tracks the membership information in log entries that are not yet applied.

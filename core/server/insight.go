@@ -42,6 +42,12 @@ func (p InProcess) Insight() *Insight { return p.insight }
 func (in *Insight) attach(s *Server, nc *node.Config, instruments *ops.Instruments) {
 	in.server, in.syncs = s, instruments.WALFsync
 	nc.Journal = &in.Journal
+	nc.Replacing = func(ctx context.Context, name string) error {
+		if i := in.issuer.Load(); i != nil {
+			return i.Replacing(ctx, name)
+		}
+		return errNoEnrollmentYet
+	}
 	nc.Answer = func(question []byte) []byte {
 		if i := in.issuer.Load(); i != nil {
 			if reply, mine := i.Answer(question); mine {

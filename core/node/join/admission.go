@@ -15,9 +15,18 @@ import (
 // seek.go has the joiner's side.
 
 // ErrNameTaken means that a member with the same name already exists at other URLs. That member is
-// not replaced, because it may still be running: the new member's command line may have been copied
-// from it by mistake.
-var ErrNameTaken = errors.New("the cluster already has a member with this name: if that member is permanently gone, remove it with `muster ctl member remove`; otherwise choose a different --name")
+// replaced only if it is dead, because the new member's command line may have been copied from it
+// by mistake.
+var ErrNameTaken = errors.New("the cluster already has a member with this name, which is running: to replace that member, stop it or remove it with `muster ctl member remove`; otherwise choose a different --name")
+
+// A NameTakenError is an [ErrNameTaken] that identifies the member.
+type NameTakenError struct{ Member membership.Member }
+
+func (e *NameTakenError) Error() string {
+	return fmt.Sprintf("%v (%s at %v)", ErrNameTaken, membership.FormatID(e.Member.ID), e.Member.PeerURLs)
+}
+
+func (e *NameTakenError) Unwrap() error { return ErrNameTaken }
 
 // ErrWrongURL means that a joiner cannot be reached at its advertised peer URLs.
 var ErrWrongURL = errors.New("this member does not answer at its advertised peer URL: correct --initial-advertise-peer-urls, or check firewalls and proxies")
@@ -52,7 +61,7 @@ func NextChange(v *machine.View, name string, urls []string, visitor string) (c 
 		case shares:
 			return c, false, fmt.Errorf("%v belongs to member %s, which runs under the name %q: %w", urls, membership.FormatID(p.ID), p.Name, ErrOtherName)
 		case p.Name == name:
-			return c, false, fmt.Errorf("%w (%s at %v)", ErrNameTaken, membership.FormatID(p.ID), p.PeerURLs)
+			return c, false, &NameTakenError{p}
 		}
 	}
 	c = membership.Change{Op: membership.AddLearner, Member: membership.Member{ID: id, PeerURLs: urls, IsLearner: true}}

@@ -37,6 +37,11 @@ type Info struct {
 	Admits bool `json:"admits,omitempty"`
 	// Claims is true if the responder records claims of member IDs; see claim.go.
 	Claims bool `json:"claims,omitempty"`
+	// Replaces is true if the responder lets a joiner replace a dead member at other URLs.
+	Replaces bool `json:"replaces,omitempty"`
+	// Heard is set by a leader. It lists the members that have not been silent for long enough to
+	// count as dead.
+	Heard []uint64 `json:"heard,omitempty"`
 	// Visitor and Founder are set by a responder that has not joined yet. Visitor is the
 	// responder's random name, and Founder is the first URL in its JoinPeers.
 	Visitor string `json:"visitor,omitempty"`

@@ -14,7 +14,7 @@
 // A member with Config.JoinPeers adds itself. With an empty directory it looks for the cluster,
 // requests to be added (Seek), joins as a learner (LookUp), and requests promotion once it has
 // caught up. With data it starts as usual. The same command line works for the first start, a
-// restart and a start with a new disk.
+// restart, a start with a new disk, and a new machine that takes the name of a dead member.
 //
 // All members may have the same JoinPeers. The first member in the list then bootstraps the cluster
 // alone, once all the others respond that they have no data either. Every member must respond,
@@ -74,7 +74,7 @@ func (c *Config) OtherURLs() []string {
 // Errors that prevent a join.
 var (
 	ErrNotAdded    = errors.New("no member with these peer URLs has been added to the cluster: run 'member add' first, or correct --initial-cluster")
-	ErrLostData    = errors.New("this member has already run, and its data directory is gone: remove it from the cluster, delete any remaining files and add it again")
+	ErrLostData    = errors.New("this member has already run, and its data directory is gone: check --data-dir and that its disk is mounted, or remove it from the cluster, move any remaining files aside and add it again")
 	ErrOtherName   = errors.New("correct --name or --initial-cluster")
 	ErrNoPeer      = errors.New("none of the peers in --initial-cluster responded")
 	ErrTooFewPeers = errors.New("too few members responded to confirm that this member belongs to the cluster: start the other members")

@@ -1,6 +1,7 @@
 package join
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/transport"
 )
 
@@ -72,6 +74,13 @@ func seekOnce(ctx context.Context, cfg *Config) (bootstraps bool, err error) {
 	if !errors.Is(err, ErrNotAdded) && !errors.Is(err, ErrLostData) {
 		return false, err
 	}
+	// A member of an earlier release would refuse for good what the others can do.
+	replaces := func(i Info) bool {
+		return i.Admits && i.Replaces && slices.ContainsFunc(i.Members, func(m membership.Member) bool { return m.Name == cfg.Name })
+	}
+	if slices.ContainsFunc(members, replaces) {
+		members = slices.DeleteFunc(members, func(i Info) bool { return !i.Replaces })
+	}
 	err = ErrNotAdmitted
 	for _, m := range members {
 		if !m.Admits {
@@ -82,10 +91,31 @@ func seekOnce(ctx context.Context, cfg *Config) (bootstraps bool, err error) {
 			return false, fmt.Errorf("%w (the join request was just accepted; retrying to get the new member ID)", ErrNotAdded)
 		}
 		if errors.Is(err, errDenied) {
-			break
+			return false, err
 		}
 	}
-	return false, err
+	if errors.Is(err, ErrNotAdmitted) {
+		return false, err
+	}
+	return false, errors.Join(err, adviseOnDown(cfg, all))
+}
+
+// adviseOnDown returns an error for each member that did not respond, except the one whose place
+// this member takes. A cluster may admit no further member until those are back or removed.
+func adviseOnDown(cfg *Config, infos []Info) error {
+	var errs []error
+	for _, m := range mostAdvanced(infos).Members {
+		if m.Name == cfg.Name || isSelf(cfg, m) || slices.ContainsFunc(infos, func(i Info) bool { return i.Self == m.ID }) {
+			continue
+		}
+		id := membership.FormatID(m.ID)
+		advice := fmt.Sprintf("member %s at %s does not respond: if it is gone for good, run `muster ctl member remove %s`", cmp.Or(m.Name, id), peerURLs([]membership.Member{m}), id)
+		if m.Started() {
+			advice += fmt.Sprintf(", or replace it by starting this member with an empty --data-dir and --name %s, or with a token for that name", m.Name)
+		}
+		errs = append(errs, errors.New(advice))
+	}
+	return errors.Join(errs...)
 }
 
 // mayBootstrap reports whether this member should bootstrap the cluster. It is called when no peer

@@ -197,7 +197,7 @@ func advice(err error, g *globals) string {
 		text string
 	}{
 		{rpctypes.ErrGRPCUnhealthy, "the leader must first be connected to enough members for five seconds; wait and retry, or restart any member " +
-			"that 'endpoint health --cluster' reports as unhealthy"},
+			"that 'endpoint health --cluster' reports as unhealthy; if it is gone for good, use 'member replace' or 'member remove' on it first"},
 		{rpctypes.ErrGRPCMemberNotEnoughStarted, "this change would leave too few running members for a quorum; start or remove the members that 'member list' shows as unstarted (the last voting member cannot be removed)"},
 		{rpctypes.ErrGRPCNotSupportedForLearner, "a learner serves only 'get --consistency s', 'endpoint status' and 'snapshot save'; use a voting member's endpoint"},
 		{rpctypes.ErrGRPCLearnerNotReady, "the learner has not caught up yet; start it if it is not running, and try again later"},

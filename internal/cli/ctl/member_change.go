@@ -88,7 +88,7 @@ func memberRemoveCommand(g *globals) *cobra.Command {
 		Use:   "remove <memberID>",
 		Short: "Remove a member permanently",
 		Long: `Remove a member permanently. The member shuts down, and its data directory can no longer be used. To
-reuse the machine, delete that directory and add the member again.`,
+reuse the machine, move that directory aside and add the member again.`,
 		Example: `  muster ctl member remove 8e9e05c52164694d`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			enrolled := false

@@ -31,7 +31,8 @@ learner, prints the settings to start it with, and promotes it once it has caugh
 is removed first, unless it is still running and the new one has different peer URLs; in that case
 it is removed after the promotion. The new member must start with an empty data directory.
 
-Members started with --join or --enroll-file replace themselves and do not need this command.`,
+Members started with --join or --enroll-file do not need this command: one that starts with an empty
+data directory replaces the dead member of the same name, at any address.`,
 		Example: `  # m2 lost its disk: print the settings to start it with, and wait until it votes
   muster ctl member replace m2
 
@@ -80,6 +81,9 @@ func (v *invocation) replace(ctx context.Context, p Printer, which, name, peerUR
 	remove := func() error {
 		return v.retryStep(ctx, "remove the old member", func() error {
 			_, err := call(ctx, v, cluster.MemberRemove, &pb.MemberRemoveRequest{ID: old.GetID()})
+			if isEtcdError(err, rpctypes.ErrGRPCMemberNotFound) {
+				err = nil // an earlier attempt or the new member has removed it
+			}
 			removed = err == nil
 			return err
 		})

@@ -61,8 +61,9 @@
 //   - A lease expires in [Stepper.Tick], which proposes a command that is valid only in the
 //     leader's term.
 //   - A linearizable read waits in [Node.ReadBarrier] for [Stepper.Read]. After a start, local
-//     reads wait in [Node.CatchUp].
-//   - Membership changes begin in members.go; admit.go adds self-joining members.
+//     reads wait in [Node.CatchUp], unless the member finds no leader (outage.go).
+//   - Membership changes begin in members.go; admit.go adds self-joining members, and replace.go
+//     decides whether they may take the place of a dead one.
 //   - Crash recovery is in open.go.
 //   - Packages join and bootstrap handle a member's first start. restore, etcddata and recovery
 //     create data directories.

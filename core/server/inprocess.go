@@ -64,6 +64,12 @@ func (p InProcess) Seekers(since time.Time) []string { return p.rpc.KeyProbers(s
 // WaitReady blocks until the member is serving or ctx is done.
 func (p InProcess) WaitReady(ctx context.Context) error { return p.ready(ctx) }
 
+// WaitReadable is like WaitReady, but returns early if the member has started without a quorum and
+// serves its own data. Only then is the result not zero: it says when that data was last current.
+func (p InProcess) WaitReadable(ctx context.Context) (current time.Time, _ error) {
+	return p.insight.server.node.WaitReadable(ctx)
+}
+
 // Serving signals that the mounted component is serving. Before the member reports readiness, it
 // waits for this signal, up to a time limit.
 func (p InProcess) Serving() { p.serving() }

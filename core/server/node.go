@@ -35,6 +35,9 @@ type Node interface {
 	Allow(ctx context.Context, what string, since machine.Level) error
 	// WaitReady blocks until the member knows a leader and has caught up.
 	WaitReady(ctx context.Context) error
+	// WaitReadable and InOutage concern a start without a quorum; see [node.Node.InOutage].
+	WaitReadable(ctx context.Context) (current time.Time, _ error)
+	InOutage() bool
 	// Alive returns nil once the member has shown that it is responsive.
 	Alive(ctx context.Context) error
 	// Query asks another member for state that is local to that member; see Insight.AnswerWith.

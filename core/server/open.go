@@ -155,7 +155,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	s.basic = authn.NewBasic(s.users, s.passwords)
 	s.lastKnown = authn.NewLastKnown(s.basic, func() bool { return s.node.Leader() != 0 })
 	s.loadLogins()
-	s.accessControl = access.New(s.users).WithFallback(s.lastKnown)
+	s.accessControl = access.New(outageUsers{s.users, s}).WithFallback(s.lastKnown)
 	if s.cfg.EnableDistributedTracing {
 		s.cfg.Traces.Logger = s.log
 		if s.traces, err = ops.NewTraces(ctx, s.cfg.Traces); err != nil {

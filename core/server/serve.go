@@ -17,7 +17,7 @@ import (
 // newRouter returns an HTTP router with the member's access control.
 func (s *Server) newRouter() *access.Router {
 	return access.NewRouter(access.RouterConfig{
-		Authorizer: s.accessControl, Room: s.node.Room, Carry: s.rpc.ForCaller, Basic: s.basic.Authenticate,
+		Authorizer: s.accessControl, Room: s.node.Room, Carry: s.rpc.ForCaller, Basic: s.authenticateBasic,
 		Hosts: s.cfg.knownHosts(), Known: s.isOwnHost,
 		Message: int64(s.maxRequestBytes()) + 512<<10,
 		Origins: s.cfg.CORS, Budget: s.budget,

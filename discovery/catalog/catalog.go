@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/cachefile"
+	"github.com/musterhq/muster/internal/pulse"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )
@@ -108,6 +109,7 @@ type Catalog struct {
 	linksOnce  sync.Once
 	stopLinks  func()                     // set inside linksOnce.Do
 	linksFeed  atomic.Pointer[cache.Feed] // nil until the links are followed
+	outage     *pulse.Outage              // from the context of Open; usually nil
 	linksRev   int64                      // the revision of the links; guarded by publishing
 
 	retaining     chan struct{} // signalled when the retained instances may have changed
@@ -135,6 +137,7 @@ func Open(ctx context.Context, cfg Config) (*Catalog, error) {
 		return nil, ErrNoSource
 	}
 	c := newCatalog(cfg)
+	c.outage = pulse.OutageOf(ctx)
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/pulse"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )
@@ -68,7 +69,7 @@ func (c *Catalog) followLinks(ctx context.Context) error {
 		c.linksRev = m.rev
 		c.publishLinksLocked(links, changed, ageing)
 	})
-	feed, err := cache.Follow(ctx, cfg, m)
+	feed, err := cache.Follow(pulse.WithOutage(ctx, c.outage), cfg, m)
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/dnsserver"
 	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/internal/pulse"
 	"github.com/musterhq/muster/sdk/cache"
 )
 
@@ -102,7 +103,8 @@ func serveDNS(ctx context.Context, local server.InProcess, cfg dnsserver.Config,
 	}
 	// The catalog already detects when the member is stale, so the feed of DNS records can use a
 	// long ping interval.
-	feed, err := cfg.Records.Follow(context.WithoutCancel(ctx), cache.Config{Client: client, Logger: cfg.Logger, PingInterval: time.Hour})
+	following := pulse.WithOutage(context.WithoutCancel(ctx), index.outage)
+	feed, err := cfg.Records.Follow(following, cache.Config{Client: client, Logger: cfg.Logger, PingInterval: time.Hour})
 	if err != nil {
 		return err
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/follow/hub"
 	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/pulse"
 	recipeapi "github.com/musterhq/muster/recipes/httpapi"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
@@ -120,19 +121,24 @@ type lazyCatalog struct {
 	atomic.Pointer[catalog.Catalog]
 	since   time.Time
 	synced  chan struct{}
+	outage  *pulse.Outage                    // set before synced is closed, if the member started without a quorum
 	changed chan struct{}                    // wakes the sessionReaper
 	dns     atomic.Pointer[dnsserver.Server] // nil while DNS is not served
 }
 
 // follow keeps the catalog up to date and serves it to followers until ctx is done. It first waits
-// for the member to be ready. Reading before that would fail for lack of a leader, and the retry
+// for the member to be readable. Reading before that would fail for lack of a leader, and the retry
 // backoff would then delay the first sync.
 func (i *lazyCatalog) follow(ctx context.Context, local server.InProcess, followers *hub.Hub, cfg catalog.Config) error {
-	if local.WaitReady(ctx) != nil { // the member is stopping and logs the cause
+	current, err := local.WaitReadable(ctx)
+	if err != nil {
 		<-ctx.Done()
-		return nil
+		return nil //nolint:nilerr // the member is stopping and logs the cause
 	}
-	services, err := catalog.Open(ctx, cfg)
+	if !current.IsZero() {
+		i.outage = &pulse.Outage{Current: current, Wait: local.WaitReady}
+	}
+	services, err := catalog.Open(pulse.WithOutage(ctx, i.outage), cfg)
 	if err != nil {
 		return err
 	}
@@ -140,6 +146,8 @@ func (i *lazyCatalog) follow(ctx context.Context, local server.InProcess, follow
 	i.Store(services)
 	if _, err := services.WaitSynced(ctx); err == nil {
 		close(i.synced)
+	}
+	if services.Await(ctx, 0) == nil { // waits for the end of an outage
 		local.Serving()
 		followers.Run(ctx, services, hub.Local(local.Streams()))
 	}

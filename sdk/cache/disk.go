@@ -72,13 +72,7 @@ func (f *Feed) openFile(m Mirror) Mirror {
 	}
 	f.file = d
 	if head, ok := d.load(m); ok {
-		f.mu.confirmed = head.Time
-		f.setIdentity(head.Identity)
-		if r, ok := m.(Rememberer); ok {
-			r.Remember(head.Revision, head.Time)
-		} else {
-			m.Commit(head.Revision)
-		}
+		f.remember(m, head.Identity, head.Revision, head.Time)
 	}
 	return &recorder{next: m, feed: f, disk: d}
 }

@@ -215,6 +215,19 @@ func (f *Feed) setIdentity(id binding.Identity) {
 	}
 }
 
+// remember publishes the keys that were applied to m as data that was current at the given time.
+func (f *Feed) remember(m Mirror, id binding.Identity, rev int64, at time.Time) {
+	f.mu.Lock()
+	f.mu.confirmed = at
+	f.mu.Unlock()
+	f.setIdentity(id)
+	if r, ok := m.(Rememberer); ok {
+		r.Remember(rev, at)
+	} else {
+		m.Commit(rev)
+	}
+}
+
 // replaced reports whether the cluster identified by id has since been restored or replaced.
 func (f *Feed) replaced(id binding.Identity) bool { return f.binding.Current().Conflicts(id) }
 
@@ -224,6 +237,7 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 	refused := false
 	log := f.cfg.Logger
 	backoff := retry.Jittered(f.cfg.MinBackoff, f.cfg.MaxBackoff)
+	f.bridgeOutage(ctx)
 	for ctx.Err() == nil {
 		epoch, err := f.sync(ctx)
 		if err == nil {

@@ -39,7 +39,7 @@ func nextPage(kvs []sdk.KV) int64 {
 // prefix. It streams the rest at the same revision, or reads it in pages if the member or a proxy
 // cannot stream.
 func (s clientSource) List(ctx context.Context, fn func(sdk.KV)) (int64, error) {
-	r, err := s.client.Get(ctx, s.prefix, s.options(sdk.WithLimit(firstPage))...)
+	r, err := s.get(ctx, s.prefix, s.options(sdk.WithLimit(firstPage))...)
 	rev, end := r.Header.Revision, sdk.PrefixEnd(s.prefix)
 	var last string
 	deliver := func(kv sdk.KV) {
@@ -68,7 +68,7 @@ func (s clientSource) List(ctx context.Context, fn func(sdk.KV)) (int64, error) 
 				failures++
 			}
 		}
-		r, err = s.client.Get(ctx, last+"\x00", sdk.WithRange(end), sdk.WithLimit(limit), sdk.WithRev(rev))
+		r, err = s.get(ctx, last+"\x00", sdk.WithRange(end), sdk.WithLimit(limit), sdk.WithRev(rev))
 	}
 	return 0, err
 }
@@ -78,7 +78,7 @@ func (s clientSource) List(ctx context.Context, fn func(sdk.KV)) (int64, error) 
 func (s clientSource) streamRest(ctx context.Context, rev int64, last *string, fn func(sdk.KV)) error {
 	backoff := retry.Jittered(DefaultMinBackoff, DefaultMaxBackoff)
 	for refusals := 0; ; refusals++ {
-		req := &pb.RangeRequest{Key: []byte(*last + "\x00"), RangeEnd: []byte(sdk.PrefixEnd(s.prefix)), Revision: rev}
+		req := &pb.RangeRequest{Key: []byte(*last + "\x00"), RangeEnd: []byte(sdk.PrefixEnd(s.prefix)), Revision: rev, Serializable: s.serializable}
 		err := s.stream(ctx, req, fn)
 		if !errors.Is(err, sdk.ErrTooManyRequests) || refusals == maxRefusals {
 			return err

@@ -25,6 +25,16 @@ type clientSource struct {
 	client *sdk.Client
 	prefix string
 	single bool // whether the prefix field names one exact key instead of a range
+
+	serializable bool // whether List reads without a quorum
+}
+
+// get reads one page of a listing.
+func (s clientSource) get(ctx context.Context, key string, opts ...sdk.Option) (sdk.GetResult, error) {
+	if s.serializable {
+		opts = append(opts, sdk.WithSerializable())
+	}
+	return s.client.Get(ctx, key, opts...)
 }
 
 func (s clientSource) options(opts ...sdk.Option) []sdk.Option {

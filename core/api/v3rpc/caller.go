@@ -222,8 +222,15 @@ func (c carrier) pack(ctx context.Context) context.Context {
 		return ctx
 	}
 	caller := access.From(ctx)
-	return metadata.AppendToOutgoingContext(ctx, c.header, strconv.FormatUint(caller.Revision, 10)+" "+caller.User)
+	packed := strconv.FormatUint(caller.Revision, 10) + " " + caller.User
+	if caller.ReadOnly {
+		packed = readOnlyMark + packed
+	}
+	return metadata.AppendToOutgoingContext(ctx, c.header, packed)
 }
+
+// readOnlyMark precedes the packed identity of a caller with a read-only token.
+const readOnlyMark = "r"
 
 // remote returns the address that a call came from. For an in-process call made on behalf of a
 // client, it returns the client's address.
@@ -283,9 +290,10 @@ func (c carrier) unpack(ctx context.Context) (caller access.Caller, ok bool) {
 		return caller, false
 	}
 	// Use the last value, because each nested in-process call appends another one.
-	revision, user, _ := strings.Cut(v[len(v)-1], " ")
+	packed, readOnly := strings.CutPrefix(v[len(v)-1], readOnlyMark)
+	revision, user, _ := strings.Cut(packed, " ")
 	n, err := strconv.ParseUint(revision, 10, 64)
-	return access.Caller{User: user, Revision: n}, err == nil
+	return access.Caller{User: user, Revision: n, ReadOnly: readOnly}, err == nil
 }
 
 // ForCaller returns a context for calls on an in-process connection. The calls use the identity of

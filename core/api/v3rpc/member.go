@@ -76,6 +76,9 @@ func (m *member) submit(ctx context.Context, kind machine.Kind, body []byte, cal
 	if err := m.checkSize(len(body)); err != nil {
 		return machine.Result{}, err
 	}
+	if caller.ReadOnly { // such a caller gets this far only while there is no leader
+		return machine.Result{}, node.ErrNoLeader
+	}
 	writer := m.carrier.journalAddress(ctx) // read now, while the context is in the CPU cache
 	if caller.User == "" {
 		ctx = chargeAddress(ctx, writer)

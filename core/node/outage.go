@@ -1,0 +1,121 @@
+package node
+
+import (
+	"context"
+	"encoding/binary"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/retry"
+)
+
+// A starting member answers no reads until it has caught up, because its data may be much older
+// than what clients have seen. If it finds no leader, however, the cluster is in an outage. The
+// member then answers from its own data, as it would if it had kept running.
+
+const (
+	// outageTimeouts is how many election timeouts without a leader make an outage.
+	outageTimeouts = 3
+	// slowElectionTimeouts replaces outageTimeouts while a quorum is connected.
+	slowElectionTimeouts = 10
+	// confirmInterval is how often a member records that its data is current.
+	confirmInterval = 5 * time.Second
+)
+
+// InOutage reports whether the member answers reads from the data that it started with, because it
+// has found no leader since.
+func (n *Node) InOutage() bool {
+	return isClosed(n.outage) && !isClosed(n.ready) && n.Leader() == 0 && n.mayServeAlone()
+}
+
+// WaitReadable waits until the member is ready, and returns the zero time. If the member finds an
+// outage first, WaitReadable returns when its data was last known to be current.
+func (n *Node) WaitReadable(ctx context.Context) (current time.Time, _ error) {
+	select {
+	case <-n.outage:
+		if !isClosed(n.ready) {
+			return n.lastConfirmed(), nil
+		}
+	case <-n.ready:
+	case <-n.done:
+	case <-ctx.Done():
+	}
+	return time.Time{}, n.WaitReady(ctx)
+}
+
+// watchQuorum detects an outage until the member is ready. From then on it records the times at
+// which a quorum confirms the member's data, so that a later start knows the age of that data.
+func (n *Node) watchQuorum() {
+	// Ticks are counted instead of time, because a stalled process cannot hear its leader.
+	for ticks := 0; !isClosed(n.ready) && retry.Sleep(n.ctx, n.cfg.Tick); {
+		if ticks++; n.Leader() != 0 {
+			ticks = 0
+		}
+		if n.isOutage(ticks/n.cfg.ElectionTicks) && !isClosed(n.outage) {
+			n.cfg.Logger.Warn("found no leader; answering serializable reads and lookups from this member's own data", "current-at", n.lastConfirmed())
+			close(n.outage)
+		}
+	}
+	for n.ctx.Err() == nil {
+		if began := n.cfg.Wall(); n.Leader() != 0 && !n.solo.Load() && n.ReadBarrier(n.ctx) == nil {
+			n.recordConfirmed(began)
+		}
+		retry.Sleep(n.ctx, confirmInterval)
+	}
+}
+
+// isOutage reports whether the given number of election timeouts without a leader is an outage.
+func (n *Node) isOutage(timeouts int) bool {
+	if timeouts < outageTimeouts || !n.mayServeAlone() {
+		return false
+	}
+	voters := n.View().ConfState.GetVoters()
+	connected := slices.DeleteFunc(slices.Clone(voters), func(id uint64) bool {
+		return id != n.Member.ID && n.peers.ActiveSince(id).IsZero()
+	})
+	return len(connected) <= len(voters)/2 || timeouts >= slowElectionTimeouts
+}
+
+// mayServeAlone reports whether the member's data is that of a cluster in which it has served
+// clients. A new or restored member has no name yet, and its cluster may lack a history ID.
+func (n *Node) mayServeAlone() bool {
+	v := n.View()
+	self, _ := n.findMember(n.Member.ID)
+	return self.Started() && (v.History.Known() || v.Level < machine.HistorySince) && n.Replayed() && !n.removalReported.Load()
+}
+
+// recordConfirmed stores t in the lock file, whose content earlier releases ignore. Their recovery
+// would fail on a file of its own. A write that fails or is lost only makes the data seem older.
+func (n *Node) recordConfirmed(t time.Time) {
+	if lock, ok := n.unlock.(io.WriterAt); ok {
+		_, _ = lock.WriteAt(binary.BigEndian.AppendUint64(nil, uint64(t.UnixNano())), 0)
+	}
+}
+
+// lastConfirmed returns the time that recordConfirmed stored, or else that of the last write.
+func (n *Node) lastConfirmed() time.Time {
+	at := n.View().MaxTime
+	if lock, ok := n.unlock.(io.ReaderAt); ok {
+		var b [8]byte
+		if _, err := lock.ReadAt(b[:], 0); err == nil {
+			at = int64(binary.BigEndian.Uint64(b[:]))
+		}
+	}
+	// Either time may come from a clock that was ahead.
+	return time.Unix(0, min(at, n.origin.UnixNano()))
+}
+
+// recordCommit writes the applied index to the log, so that a member that is killed still serves
+// all that it has applied. Only the disk goroutine may call it.
+func (n *Node) recordCommit() error { return n.log.Commit(n.View().Index) }
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}

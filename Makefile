@@ -236,8 +236,8 @@ alerts: ## Trigger every alert under a real Prometheus; takes 3 minutes
 compat: deps ## Run the end-to-end tests, including etcd's client and etcdctl
 	$(GO) test -count=1 -timeout 10m ./internal/test/e2e
 
-upgrades: ## Upgrade from every release under load, with old clients (TIME=1m)
-	$(GO) test ./internal/test/e2e -run TestClustersAreUpgraded -v -count=1 -timeout 0 -args -upgrades=$(if $(filter-out file,$(origin TIME)),$(TIME),20s)
+upgrades: $(PREVIOUS) ## Upgrade from every release and go back, under load and with old clients (TIME=1m)
+	$(GO) test ./internal/test/e2e -run 'TestClustersAreUpgraded|TestAProductionUpgrade' -v -count=1 -timeout 0 -args -previous=$(abspath $(PREVIOUS)) -upgrades=$(if $(filter-out file,$(origin TIME)),$(TIME),20s)
 
 ecosystem: deps $(BIN)/bench-coredns ## Run unmodified third-party programs against real members (ONLY=regexp)
 	.ci/install ecosystem all
@@ -365,5 +365,7 @@ dist-test: dist $(PREVIOUS) ## Install, upgrade and remove the packages in a cle
 chart-test: build ## Render and validate the Helm chart, and run its pods as processes; needs root
 	cd deploy/kubernetes/test && $(GO) test -count=1 -v . -args -muster=$(CURDIR)/$(BIN)/muster
 
-record-release: ## Record this commit's interfaces and data for the compatibility tests (NAME=v1.0.0)
+record-release: NAME = $(shell git rev-parse HEAD | cut -c1-7)
+record-release: ## Record this commit's interfaces and data as the last release, for the compatibility tests
 	$(GO) test -count=1 -run Released ./internal/test/compat ./internal/cli ./internal/cli/backup ./internal/test/e2e -args -record=$(NAME)
+	git rev-parse HEAD > .ci/last-release

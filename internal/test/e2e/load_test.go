@@ -31,7 +31,11 @@ type writer struct {
 
 func startLoad(t *testing.T, c *Cluster) *load {
 	t.Helper()
-	cl := connect(t, c.Endpoints()...)
+	return startLoadThrough(t, connect(t, c.Endpoints()...))
+}
+
+func startLoadThrough(t *testing.T, cl *clientv3.Client) *load {
+	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
 	l := &load{stop: stop, kept: make(chan error, 1)}
 	l.lease = must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, waitTimeout), 20)).ID
@@ -92,25 +96,36 @@ func (l *load) awaitProgress(t *testing.T) {
 // finish stops the load and checks that every member has all acknowledged writes.
 func (l *load) finish(t *testing.T, c *Cluster) {
 	t.Helper()
+	l.halt(t)
+	c.CatchUp(t)
+	for _, m := range c.Members {
+		l.requireStored(t, m.Name, connect(t, m.Client))
+	}
+	if all := hashes(t, c.Endpoints()); len(all) != 1 {
+		t.Errorf("the members have the hashes %v", all)
+	}
+}
+
+// halt stops the load and checks that its lease was never lost.
+func (l *load) halt(t *testing.T) {
+	t.Helper()
 	l.stop()
 	l.done.Wait()
 	if err := <-l.kept; err != nil {
 		t.Error(err)
 	}
-	c.CatchUp(t)
-	for _, m := range c.Members {
-		one := connect(t, m.Client)
-		for i := range l.writers {
-			written := l.writers[i].written.Load()
-			if n := get(t, one, loadKey(i, 0), clientv3.WithRange(loadKey(i, written)), clientv3.WithCountOnly()).Count; n != written {
-				t.Errorf("%s has %d keys of %d that were acknowledged", m.Name, n, written)
-			}
-		}
-		if len(get(t, one, "held").Kvs) != 1 {
-			t.Errorf("%s lacks the key of a lease that was kept alive", m.Name)
+}
+
+// requireStored checks that the member behind cl has all acknowledged writes.
+func (l *load) requireStored(t *testing.T, name string, cl *clientv3.Client) {
+	t.Helper()
+	for i := range l.writers {
+		written := l.writers[i].written.Load()
+		if n := get(t, cl, loadKey(i, 0), clientv3.WithRange(loadKey(i, written)), clientv3.WithCountOnly()).Count; n != written {
+			t.Errorf("%s has %d keys of %d that were acknowledged", name, n, written)
 		}
 	}
-	if all := hashes(t, c.Endpoints()); len(all) != 1 {
-		t.Errorf("the members have the hashes %v", all)
+	if len(get(t, cl, "held").Kvs) != 1 {
+		t.Errorf("%s lacks the key of a lease that was kept alive", name)
 	}
 }

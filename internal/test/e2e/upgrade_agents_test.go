@@ -23,12 +23,18 @@ services: [{name: api, ports: {http: 80}, checks: [{ttl: 1h}]}]
 templates: [{dest: out, contents: '{{range service "api"}}{{.Address}} {{end}}{{keyOrDefault "config/round" ""}}'}]
 `
 
+// hasAgent reports whether a release has the commands agent and link.
+func hasAgent(t *testing.T, binary string) bool {
+	t.Helper()
+	return strings.Contains(runProgram(t, nil, "", binary, "agent", "--help").stdout, "--consul-listen")
+}
+
 // startAgents starts an agent of the current version. If the earlier release has an agent command,
 // it also starts an agent of that release.
 func (u *upgrade) startAgents(t *testing.T) {
 	t.Helper()
 	binaries := []string{muster}
-	if strings.Contains(runProgram(t, nil, "", u.old, "agent", "--help").stdout, "--consul-listen") {
+	if hasAgent(t, u.old) {
 		binaries = append(binaries, u.old)
 	}
 	for i, binary := range binaries {
@@ -47,7 +53,7 @@ func (a *upgradeAgent) report(t *testing.T, status string) {
 }
 
 // checkAgents makes each agent's instance fail and then pass again, and checks that all agents
-// report the changes.
+// report the changes, and that the earlier release's DNS server resolves the result.
 func (u *upgrade) checkAgents(t *testing.T) {
 	t.Helper()
 	addrs := func(except *upgradeAgent) (addrs []string) {
@@ -65,6 +71,7 @@ func (u *upgrade) checkAgents(t *testing.T) {
 		}
 		failing.report(t, "passing")
 	}
+	awaitAddresses(t, u.dns, "api.svc.muster.internal", addrs(nil)...)
 	u.round++
 	round := fmt.Sprint(u.round)
 	eventually(t, "the round is written", func() bool { return second(u.cl.Put(within(t, waitTimeout), "config/round", round)) == nil })

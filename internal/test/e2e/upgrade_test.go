@@ -87,9 +87,15 @@ func TestClustersAreUpgradedUnderLoad(t *testing.T) {
 			}
 			t.Run(fmt.Sprintf("%s/%d", release.Name(), n), func(t *testing.T) {
 				u := startUpgrade(t, filepath.Join(dir, release.Name()), n)
+				if *upgradeTime != 0 {
+					u.takeBack(t)
+				}
 				u.steps(t)
 				u.finish(t)
 			})
+		}
+		if old := filepath.Join(dir, release.Name(), "muster"); *upgradeTime != 0 && hasAgent(t, old) {
+			t.Run(release.Name()+"/lookups", func(t *testing.T) { checkReleasedLookups(t, old) })
 		}
 	}
 }
@@ -191,6 +197,32 @@ func (u *upgrade) webRevision(t *testing.T) int64 {
 func (u *upgrade) oldLevelIsLower(t *testing.T) bool {
 	t.Helper()
 	return u.level < metric(t, u.Members[0], "muster_server_feature_level")
+}
+
+// takeBack upgrades all members while they hold the earlier release's level, and returns them to
+// that release. It leaves them without the hold.
+func (u *upgrade) takeBack(t *testing.T) {
+	t.Helper()
+	for _, m := range u.Members {
+		m.Env = []string{holdAt(int(u.level))}
+		u.change(t, m, muster)
+	}
+	u.checkAgents(t)
+	u.upgradeAgents(t)
+	first := u.Members[0]
+	if level := metric(t, first, "muster_cluster_feature_level"); level != u.level {
+		t.Fatalf("the level rose from %v to %v", u.level, level)
+	}
+	snapshot := filepath.Join(t.TempDir(), "held.db")
+	mustCtl(t, first.Client, "snapshot", "save", snapshot)
+	if r := runProgram(t, nil, "", u.old, "ctl", "snapshot", "restore", snapshot, "--data-dir=restored"); r.code != 0 {
+		t.Errorf("the earlier release cannot restore a snapshot: %s", r.stderr)
+	}
+	for _, m := range u.Members {
+		u.change(t, m, u.old) // with the variable still set, as an operator would leave it
+		m.Env = nil
+	}
+	u.checkAgents(t)
 }
 
 // steps upgrades the members, and tests rollback while some still run the old release.

@@ -126,7 +126,8 @@ func (a *API) createSession(r *request) error {
 	// a cluster whose members all support sessions has one.
 	l, err := a.readSessions(ctx, consulkeys.Sessions+id, false, false)
 	if a.cfg.Client.History() == "" && (err == nil || errors.Is(err, errSessionDenied) && !a.catalogHasHistory()) {
-		return refuseSession("sessions are not available until all members run this release: upgrade, start or remove the outdated members")
+		return refuseSession("sessions are not available until all members run this release: upgrade, start or remove the outdated members, " +
+			"and remove --max-feature-level from any member that has it")
 	}
 	if err != nil {
 		return err

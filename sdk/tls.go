@@ -64,7 +64,7 @@ func readPEM(file string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if b, err = textfile.Unmark(b); err != nil {
+	if b, err = textfile.PEM(b); err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
 	return b, nil

@@ -84,7 +84,7 @@ func (s *signer) readKeys(private, public string) error {
 	}
 	for i, file := range [...]string{private, public} {
 		var err error
-		if pem[i], err = textfile.Unmark(pem[i]); err != nil {
+		if pem[i], err = textfile.PEM(pem[i]); err != nil {
 			return fmt.Errorf("%s: %w", file, err)
 		}
 	}

@@ -42,7 +42,7 @@ type Recipients struct{ list []age.Recipient }
 func ParseRecipients(keys []string) (Recipients, error) {
 	var r Recipients
 	for i, key := range keys {
-		parsed, err := age.ParseRecipients(strings.NewReader(strings.TrimSpace(key)))
+		parsed, err := age.ParseRecipients(strings.NewReader(textfile.TrimLines(key)))
 		if err != nil {
 			return Recipients{}, fmt.Errorf("recipient %d is not an age public key, which starts with age1: 'age-keygen -y KEYFILE' prints it", i+1)
 		}
@@ -176,7 +176,7 @@ func (k Keys) identities() (all []age.Identity, _ error) {
 		if err != nil {
 			return nil, err
 		}
-		ids, err := age.ParseIdentities(strings.NewReader(text))
+		ids, err := age.ParseIdentities(strings.NewReader(textfile.TrimLines(text)))
 		if err != nil { // not wrapped, because it may quote a part of a key
 			return nil, fmt.Errorf("%s is not an age key file: it must contain only comments and keys that start with AGE-SECRET-KEY-", file)
 		}

@@ -100,7 +100,7 @@ func newTransport(endpoint *url.URL, caFile string) (*http.Transport, error) {
 	}
 	pem, err := os.ReadFile(caFile)
 	if err == nil {
-		pem, err = textfile.Unmark(pem)
+		pem, err = textfile.PEM(pem)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("--s3-cacert: %w", err)

@@ -77,7 +77,7 @@ func (f *file) read() []*x509.Certificate {
 	}
 	data, err := os.ReadFile(f.path)
 	if err == nil {
-		data, err = textfile.Unmark(data)
+		data, err = textfile.PEM(data)
 	}
 	if err != nil {
 		return f.certs

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 )
 
@@ -62,6 +63,22 @@ func Read(name string) (string, error) {
 		return "", fmt.Errorf("%s: %w", name, err)
 	}
 	return text, nil
+}
+
+// TrimLines removes the white space and byte order marks around each line. It suits keys and
+// certificates, in which they mean nothing, but not passwords.
+func TrimLines(text string) string {
+	lines := strings.Split(strings.ReplaceAll(strings.ReplaceAll(text, "\r\n", "\n"), "\r", "\n"), "\n")
+	for i, line := range lines {
+		lines[i] = strings.TrimFunc(line, func(r rune) bool { return unicode.IsSpace(r) || r == '\ufeff' || r == '\u200b' })
+	}
+	return strings.Join(lines, "\n")
+}
+
+// PEM is like [Unmark], but also trims the lines, because a decoder ignores an indented block.
+func PEM(b []byte) ([]byte, error) {
+	b, err := Unmark(b)
+	return []byte(TrimLines(string(b))), err
 }
 
 // FirstLine returns the first line of the named file, such as a password.

@@ -56,7 +56,7 @@ func checkAny(file string, certs []*x509.Certificate, now time.Time) (err error)
 func readCertificates(file string) (certs []*x509.Certificate) {
 	data, err := os.ReadFile(file)
 	if err == nil {
-		data, err = textfile.Unmark(data)
+		data, err = textfile.PEM(data)
 	}
 	if err != nil {
 		return nil

@@ -1,0 +1,13 @@
+package textfile
+
+import (
+	"encoding/pem"
+	"testing"
+)
+
+func TestAnIndentedPEMBlockIsFound(t *testing.T) {
+	b, err := PEM([]byte("\ufeff\r\n  -----BEGIN X----- \r\n  aGk= \r\n  -----END X----- \r\n"))
+	if block, _ := pem.Decode(b); err != nil || block == nil || string(block.Bytes) != "hi" {
+		t.Errorf("got %v, %v", block, err)
+	}
+}

@@ -188,13 +188,16 @@ link-chaos: ## Partition, freeze, restore and recreate three linked clusters
 
 # The last release's binary, for upgrade tests.
 PREVIOUS := $(BIN)/muster-$(shell cut -c1-7 .ci/last-release)
-$(PREVIOUS):
-	set -o pipefail; dir=$$(mktemp -d) && trap 'rm -rf '$$dir EXIT && git archive $$(cat .ci/last-release) | tar -x -C $$dir && \
+# The platform test upgrades from 0.3.0, whose members have no history ID and whose agents write no
+# host record.
+PLATFORM_FROM := $(BIN)/muster-8d35abb
+$(PREVIOUS) $(PLATFORM_FROM): $(BIN)/muster-%:
+	set -o pipefail; dir=$$(mktemp -d) && trap 'rm -rf '$$dir EXIT && git archive $* | tar -x -C $$dir && \
 	  cd $$dir && $(GO) build -buildvcs=false -o $(CURDIR)/$@ ./cmd/muster
 
-platform: build $(PREVIOUS) ## Check lookups on members, agents and a link under random events (TIME=20m SEED=n EVENTS=restore,clone FOLLOW=used)
+platform: build $(PLATFORM_FROM) ## Check lookups on members, agents and a link under random events (TIME=20m SEED=n EVENTS=restore,clone FOLLOW=used)
 	$(GO) test -c -o $(BIN)/platform ./internal/test/platform
-	@MUSTER_E2E_BINARY=$(BIN)/muster $(BIN)/platform -test.run '^TestLookups' -test.v -test.timeout 0 -time=$(TIME) -events=$(EVENTS) -follow=$(or $(FOLLOW),mixed) -previous=$(PREVIOUS) $(CHAOS_SEED) $(ARGS)
+	@MUSTER_E2E_BINARY=$(BIN)/muster $(BIN)/platform -test.run '^TestLookups' -test.v -test.timeout 0 -time=$(TIME) -events=$(EVENTS) -follow=$(or $(FOLLOW),mixed) -previous=$(PLATFORM_FROM) $(CHAOS_SEED) $(ARGS)
 
 platform-mutants: ## Check that the platform test finds each known bug
 	$(GO) build -tags simbugs -o $(BIN)/muster-simbugs ./cmd/muster

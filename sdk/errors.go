@@ -50,8 +50,8 @@ var (
 	// ErrKeyNotFound reports that a put used WithIgnoreValue or WithIgnoreLease on a key that does
 	// not exist.
 	ErrKeyNotFound = errors.New("sdk: key not found")
-	// ErrWatchCanceled reports that the member ended a watch permanently. The message gives the
-	// reason.
+	// ErrWatchCanceled reports that the member ended a watch permanently, or keeps refusing it
+	// because of a limit. The message gives the reason.
 	ErrWatchCanceled = errors.New("sdk: watch canceled by the member")
 	// ErrSessionLost is the cause that [Session.Context] reports once the session's lease can no
 	// longer be relied on.

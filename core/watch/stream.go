@@ -127,8 +127,11 @@ func (s *Stream) Watch(r Request) {
 	case r.ID != 0 && s.takenLocked(r.ID):
 		s.refuseLocked(ErrDuplicateID)
 		return
-	case !h.admitsLocked(r.Owner, len(r.Key)+len(r.End)), s.Room != nil && !s.Room.Take(watcherCost(len(r.Key)+len(r.End))):
+	case !h.admitsLocked(r.Owner, len(r.Key)+len(r.End)):
 		s.refuseLocked(ErrTooManyWatchers)
+		return
+	case s.Room != nil && !s.Room.Take(watcherCost(len(r.Key)+len(r.End))):
+		s.refuseLocked(ErrNoRoom)
 		return
 	}
 	if r.ID == 0 {

@@ -3,6 +3,7 @@ package budget
 import (
 	"errors"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -42,7 +43,6 @@ type Budget struct {
 	converting *Gate        // limits how many handlers encode a reply at once; see Convert
 	oversize   *Gate        // nil unless LimitOversize was called
 	serving    atomic.Int64 // number of requests in Serve
-	ledger     atomic.Pointer[Ledger]
 
 	mu   sync.Mutex // guards the fields below, and all accounts, holds and gates
 	used int64
@@ -57,6 +57,7 @@ type Budget struct {
 	sweeping  bool      // a call of the method sweep is scheduled
 	refused   uint64
 	reclaimed uint64
+	ledgers   []*Ledger
 }
 
 type account struct {
@@ -118,7 +119,9 @@ const manyRequests = 500
 // waiting, or many streams or HTTP requests are open.
 func (b *Budget) Pressed() bool {
 	s := b.Stats()
-	return s.Used > s.Limit/2 || s.Waiting > 0 || b.serving.Load() >= manyRequests || b.ledger.Load().underPressure()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return s.Used > s.Limit/2 || s.Waiting > 0 || b.serving.Load() >= manyRequests || slices.ContainsFunc(b.ledgers, (*Ledger).underPressure)
 }
 
 func (b *Budget) account(name string) *account {

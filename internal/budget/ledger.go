@@ -21,15 +21,19 @@ type Ledger struct {
 // Unbounded is an account that a Ledger neither limits nor counts.
 const Unbounded = "\x00\x00"
 
-// NewLedger returns a ledger whose limit is the given number of bytes. A budget has at most one
-// ledger.
+// pressingBytes is the memory in a ledger's Tabs that counts as pressure however large the ledger is.
+const pressingBytes = 16 << 20
+
+// NewLedger returns a ledger whose limit is the given number of bytes.
 //
 // The method b.Pressed returns true while the ledger's Tabs together hold more than a quarter of
-// the limit. Bytes taken from allowances and bytes charged to the Unbounded account count towards
-// that total.
+// the limit, or more than 16 MiB. Bytes taken from allowances and bytes charged to the Unbounded
+// account count towards that total.
 func (b *Budget) NewLedger(limit int64) *Ledger {
 	l := &Ledger{limit: limit, accounts: map[string]int64{}}
-	b.ledger.Store(l)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.ledgers = append(b.ledgers, l)
 	return l
 }
 
@@ -70,7 +74,7 @@ func (l *Ledger) add(account string, n int64) {
 	}
 }
 
-func (l *Ledger) underPressure() bool { return l != nil && l.held.Load() > l.limit/4 }
+func (l *Ledger) underPressure() bool { return l.held.Load() > min(l.limit/4, pressingBytes) }
 
 // Allowance is the number of bytes that one connection may use before it has to take bytes from a
 // Ledger. Ordinary clients stay within their allowance, so they never take the ledger's lock.

@@ -30,6 +30,7 @@ type keys struct {
 	cancels  []context.CancelFunc
 	watching sync.WaitGroup
 	outdated atomic.Bool
+	refused  sync.Map // for each span whose watch the cluster refuses, the error
 }
 
 // begin starts a rendering.
@@ -76,11 +77,18 @@ func (k *keys) get(ctx context.Context, s span) ([]sdk.KV, error) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	k.read[s], k.cancels = res.KVs, append(k.cancels, cancel)
-	changes := k.client.Watch(ctx, s.key, append(at(k.rev+1), sdk.WithRequireLeader())...)
+	changes := k.client.Watch(ctx, s.key, append(at(k.rev+1), sdk.WithRequireLeader(), sdk.WithCreatedNotify())...)
 	k.watching.Go(func() {
 		// Keep reporting changes after the first one, so that the worker can wait for a pause in
 		// the changes.
 		for batch, err := range changes {
+			if errors.Is(err, sdk.ErrWatchCanceled) {
+				k.refused.Store(s, err)
+			} else if batch.Created {
+				if _, was := k.refused.LoadAndDelete(s); was {
+					k.notify()
+				}
+			}
 			if ctx.Err() == nil && (err != nil || len(batch.Events) > 0) {
 				k.outdated.Store(true)
 				k.notify()
@@ -108,6 +116,9 @@ func (p *pass) get(s span) ([]sdk.KV, error) {
 			kvs = last
 			p.noteStale("%v; the output file keeps the last known value", err)
 		}
+	}
+	if err, refused := p.w.keys.refused.Load(s); refused {
+		p.noteStale("changes of key %q arrive late: %v", s.key, err)
 	}
 	p.keys[s] = kvs
 	return kvs, nil

@@ -111,8 +111,8 @@ const progressDelay = 20 * time.Millisecond
 // revision. With rev 0, any view qualifies, including one from [Config.File].
 //
 // Wait keeps waiting during an outage. However, it returns the errors [sdk.ErrUnauthenticated],
-// [sdk.ErrPermissionDenied] and [sdk.ErrClosed] at once. The cache keeps retrying in the
-// background, so a later call may succeed.
+// [sdk.ErrPermissionDenied], [sdk.ErrWatchCanceled] and [sdk.ErrClosed] at once. The cache keeps
+// retrying in the background, so a later call may succeed.
 func (c *Cache) Wait(ctx context.Context, rev int64) (*View, error) {
 	var v *View
 	err := c.feed.await(ctx, func() (done bool, next <-chan struct{}) {
@@ -139,7 +139,8 @@ func (f *Feed) await(ctx context.Context, check func() (done bool, next <-chan s
 		select {
 		case <-next:
 		case <-timer.C:
-			if err := f.Err(); errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrClosed) {
+			if err := f.Err(); errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrPermissionDenied) ||
+				errors.Is(err, sdk.ErrWatchCanceled) || errors.Is(err, sdk.ErrClosed) {
 				return fmt.Errorf("cache: read %q: %w", f.cfg.Prefix, err)
 			}
 			f.Ask()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/pulse"
+	"github.com/musterhq/muster/sdk"
 )
 
 const (
@@ -23,6 +24,9 @@ const (
 	// While a stale feed waits for a beat, it leaves out one more ping after each failure but the
 	// first, up to maxSkippedPings.
 	maxSkippedPings = 5
+	// refusalMemory is longer than the SDK retries a refused watch. A new watch that has not failed
+	// by then was accepted, although it may not respond while the store is idle.
+	refusalMemory = 20 * time.Second
 )
 
 var errBehind = errors.New("the watch is behind the store")
@@ -38,6 +42,10 @@ type freshness struct {
 	feedOK, pingOK   bool
 	feedErr, pingErr error
 	confirmed        time.Time // when the mirror was last known to be current
+	// refusal is set from when the server refuses the watch until the watch responds. Unlike
+	// feedErr, it outlasts the next listing, which does not show that the watch works.
+	refusal   error
+	refusedAt time.Time
 
 	// target is the revision that a ping reported at time targetAt, or 0 once the watch has reached
 	// that revision. The field behind is set if the watch takes too long to reach it.
@@ -111,6 +119,8 @@ func (f *Feed) Err() error {
 		return f.mu.feedErr
 	case f.mu.pingErr != nil:
 		return f.mu.pingErr
+	case f.mu.refusal != nil && time.Since(f.mu.refusedAt) < f.cfg.MaxBackoff+refusalMemory:
+		return f.mu.refusal
 	case f.mu.behind:
 		return errBehind
 	}
@@ -128,6 +138,7 @@ func (f *Feed) lastConfirmed() time.Time {
 func (f *Feed) recordResponse() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.mu.refusal = nil
 	if f.mu.target == 0 && !f.suspendedLocked() {
 		f.mu.confirm(time.Now())
 	}
@@ -137,6 +148,9 @@ func (f *Feed) recordFailure(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.mu.feedOK, f.mu.feedErr = false, err
+	if errors.Is(err, sdk.ErrWatchCanceled) {
+		f.mu.refusal, f.mu.refusedAt = err, time.Now()
+	}
 }
 
 func (f *Feed) rev() int64 {

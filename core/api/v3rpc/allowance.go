@@ -7,7 +7,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/musterhq/muster/core/watch"
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
 // Memory limits for open streams, waiting calls and watchers.
@@ -18,23 +20,32 @@ const (
 	// requestAllowance is the equivalent of connAllowance for an in-process stream that is opened
 	// on behalf of a client. Each such stream has its own allowance.
 	requestAllowance = 16 << 10
-	// ledgerBytes is the size of the shared memory pool that connections and streams draw on once
-	// they exceed their own allowances.
-	ledgerBytes = 64 << 20
+	// leastMemory is the memory that every member is assumed to have.
+	leastMemory = 256 << 20
 )
 
-// Estimated memory costs, in bytes.
+// Measured memory costs, in bytes. Goroutine stacks make up more than half of each.
 const (
-	streamCost = 20 << 10
+	streamCost    = 26 << 10
+	keepAliveCost = 14 << 10
 	// mountedCost is the cost of a call to a mounted service, such as a lock or an election. It
 	// includes the streams that the service opens for the call.
-	mountedCost = 64 << 10
+	mountedCost = 76 << 10
 	// waitingCost is the memory charged for a call or lease renewal that waits in its own
 	// goroutine.
 	waitingCost = 8 << 10
 )
 
-// allowanceListener gives each client connection its memory allowance.
+// poolSizes returns the sizes of the memory pools that connections and streams draw on once they
+// exceed their own allowances. The first is for calls that wait for events (see access.Waits), and
+// the second for all others. They grow with the member's memory, because no fixed size both protects
+// a small member and admits the programs that a large one can serve.
+func poolSizes(memory int64) (waits, others int64) {
+	waits = max(memory, leastMemory) / 3
+	return waits, waits / 4
+}
+
+// allowanceListener gives each client connection an allowance for each memory pool.
 type allowanceListener struct {
 	clientListener
 	limits *limits
@@ -43,7 +54,8 @@ type allowanceListener struct {
 func (l allowanceListener) Accept() (net.Conn, error) {
 	conn, err := l.clientListener.Accept()
 	if c, ok := conn.(clientConn); ok {
-		c.from.limits, c.from.allowance = l.limits, budget.NewAllowance(connAllowance)
+		c.from.limits = l.limits
+		c.from.waits, c.from.others = budget.NewAllowance(connAllowance), budget.NewAllowance(connAllowance)
 		return c, err
 	}
 	return conn, err
@@ -58,25 +70,43 @@ func (l *limits) bounded(account string) string {
 	return account
 }
 
-// openTab opens a budget.Tab, which counts a call's memory. The initial charge is the cost argument
-// plus the size of the call's headers, in bytes. An in-process call is not charged, because the
-// client request that caused it has already been charged.
-func (l *limits) openTab(ctx context.Context, cost int, account func() string) (*budget.Tab, error) {
-	o, ok := originOf(ctx)
-	if !ok {
-		return l.ledger.Open(budget.NewAllowance(requestAllowance), account), nil
+// openTab opens a budget.Tab, which counts a call's memory until release is called. The argument
+// waits selects the pool. The initial charge is the cost argument plus the size of the call's
+// headers, in bytes. An in-process call is not charged, because the client request that caused it
+// has already been charged.
+func (l *limits) openTab(ctx context.Context, waits bool, cost int, account func() string) (_ *budget.Tab, release func(), _ error) {
+	o, remote := originOf(ctx)
+	if remote {
+		cost += headerCost(ctx)
+	} else {
+		o.waits, cost = budget.NewAllowance(requestAllowance), 0
+		o.others = o.waits
 	}
-	tab := l.ledger.Open(o.allowance, account)
-	if !tab.Take(cost + headerCost(ctx)) {
-		noteRefusal(ctx)
-		return nil, rpctypes.ErrGRPCRequestTooManyRequests
+	if !waits {
+		tab := l.others.Open(o.others, account)
+		if !tab.Take(cost) {
+			noteRefusal(ctx)
+			return nil, nil, rpctypes.ErrGRPCRequestTooManyRequests
+		}
+		return tab, tab.Close, nil
 	}
-	return tab, nil
+	// These refusals do not throttle the connection, because that would delay its renewals.
+	reason := errNoStream
+	if leave, ok := grpcbudget.HoldStream(ctx, l.waitingStreams); ok {
+		if tab := l.ledger.Open(o.waits, account); tab.Take(cost) {
+			return tab, func() { tab.Close(); leave() }, nil
+		}
+		leave()
+		reason = watch.ErrNoRoom
+	}
+	l.guard.noteRefusedWatch(ctx, reason)
+	return nil, nil, waitError{reason}
 }
 
-// openCallTab is like openTab, for a unary call whose caller may not have been authenticated yet.
-func (l *limits) openCallTab(ctx context.Context, cost int) (*budget.Tab, error) {
-	return l.openTab(ctx, cost, func() string { return l.bounded(l.accountOfRequest(ctx)) })
+// chargeCall is like openTab, for a unary call whose caller may not have been authenticated yet.
+func (l *limits) chargeCall(ctx context.Context, waits bool, cost int) (release func(), err error) {
+	_, release, err = l.openTab(ctx, waits, cost, func() string { return l.bounded(l.accountOfRequest(ctx)) })
+	return release, err
 }
 
 func headerCost(ctx context.Context) (n int) {

@@ -45,11 +45,11 @@ func receive(ctx context.Context, decode func(any) error, r any) error {
 // waitForIntake waits until the connection has a free slot to read a request.
 func (o origin) waitForIntake(ctx context.Context) error {
 	if o.limits != nil {
-		tab, err := o.limits.openCallTab(ctx, waitingCost)
+		release, err := o.limits.chargeCall(ctx, false, waitingCost)
 		if err != nil {
 			return err
 		}
-		defer tab.Close()
+		defer release()
 	}
 	waitCtx, cancel := context.WithTimeout(ctx, intakeTimeout)
 	defer cancel()
@@ -65,11 +65,11 @@ func (o origin) waitForIntake(ctx context.Context) error {
 // An origin is a client connection's remote address, plus the state that its calls share.
 type origin struct {
 	access.Addr
-	intake    *semaphore.Weighted
-	refusals  *refusals
-	limits    *limits // allowanceListener sets this field together with the field allowance
-	allowance *budget.Allowance
-	text      string // the address as a string, cached because every write is journaled with it
+	intake        *semaphore.Weighted
+	refusals      *refusals
+	limits        *limits // allowanceListener sets this field together with the allowances
+	waits, others *budget.Allowance
+	text          string // the address as a string, cached because every write is journaled with it
 }
 
 func (o origin) String() string { return o.text }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
@@ -46,8 +47,10 @@ func (l *limits) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 	cost := streamCost
 	if m := l.guard.methods[info.FullMethod]; m != nil && m.Access == access.Mounted {
 		cost = mountedCost
+	} else if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
+		cost = keepAliveCost
 	}
-	tab, err := l.openTab(ctx, cost, func() string {
+	tab, release, err := l.openTab(ctx, access.Waits(info.FullMethod), cost, func() string {
 		if s.admitted == nil {
 			return l.bounded(l.accountOfRequest(ctx))
 		}
@@ -55,10 +58,15 @@ func (l *limits) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 	})
 	if err != nil {
 		// Pass the error through the guard, so that the metrics count the refused call.
-		return l.guard.stream(srv, ss, info, func(any, grpc.ServerStream) error { return err })
+		return l.guard.stream(srv, ss, info, func(_ any, ss grpc.ServerStream) error {
+			if refused, ok := errors.AsType[waitError](err); ok && info.FullMethod == pb.Watch_Watch_FullMethodName {
+				l.cancelFirstWatch(ss, refused)
+			}
+			return err
+		})
 	}
 	s.tab = tab
-	defer tab.Close()
+	defer release()
 	grpcbudget.DisableCompression(ctx)
 	s.ctx = context.WithValue(ctx, limitedKey{}, s)
 	s.sender = grpcbudget.NewSender(ctx, l.budget, func() string { return l.account(s.admitted) })

@@ -42,19 +42,26 @@ type limits struct {
 	streamTurns chan struct{}
 	// Limits concurrent reads of elections with large values; see electionTurn.
 	elections  *budget.Gate
-	ledger     *budget.Ledger // counts the memory of open calls; see openTab
+	ledger     *budget.Ledger // counts the memory of calls that wait for events; see openTab
+	others     *budget.Ledger // counts the memory of all other open calls
 	slowWrites *slowWrites
 	receiver   grpcbudget.Receiver
 	requests   sync.Pool // *unaryRequest
 	large      largeRequests
 	waiting    atomic.Int64 // bytes of stream messages that are built and waiting for a reservation
 	copied     atomic.Int64 // bytes of huge replies since the last forced garbage collection
+
+	waitingStreams      int64 // how many calls on one connection may wait for events
+	clusterID, memberID uint64
 }
 
 func newLimits(cfg Config, g *guard) *limits {
 	l := &limits{guard: g, budget: cfg.Budget, scans: cfg.Budget.NewGate(), elections: cfg.Budget.NewGate()}
 	l.streamTurns = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
-	l.ledger, l.slowWrites = cfg.Budget.NewLedger(ledgerBytes), newSlowWrites(cfg.Node)
+	waits, others := poolSizes(budget.ProcessMemory())
+	l.ledger, l.others = cfg.Budget.NewLedger(waits), cfg.Budget.NewLedger(others)
+	l.slowWrites, l.waitingStreams = newSlowWrites(cfg.Node), grpcbudget.WaitingStreams(cfg.MaxConcurrentStreams)
+	l.clusterID, l.memberID = cfg.ClusterID, cfg.MemberID
 	l.receiver = grpcbudget.Receiver{
 		Budget: cfg.Budget, Codec: newCodec(), MaxBytes: cfg.MaxMessageBytes,
 		Account: l.accountOfRequest, Exhausted: rpctypes.ErrGRPCRequestTooManyRequests,
@@ -114,8 +121,9 @@ func (r limitedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	own := *desc
 	own.Methods = slices.Clone(own.Methods)
 	for i, m := range own.Methods {
-		row := r.limits.guard.methods["/"+own.ServiceName+"/"+m.MethodName]
-		own.Methods[i].Handler = r.limits.chargeRequest(m.Handler, row != nil && row.Access == access.Mounted)
+		full := "/" + own.ServiceName + "/" + m.MethodName
+		row := r.limits.guard.methods[full]
+		own.Methods[i].Handler = r.limits.chargeRequest(m.Handler, row != nil && row.Access == access.Mounted, access.Waits(full))
 	}
 	r.ServiceRegistrar.RegisterService(&own, impl)
 }
@@ -124,17 +132,17 @@ func (r limitedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 // exception is a call to a mounted service, such as a lock or an election, which is charged only
 // while its request is read. That is because such a call may wait indefinitely, and the calls that
 // it makes are charged separately.
-func (l *limits) chargeRequest(serve grpc.MethodHandler, mounted bool) grpc.MethodHandler {
+func (l *limits) chargeRequest(serve grpc.MethodHandler, mounted, waits bool) grpc.MethodHandler {
 	return func(srv any, ctx context.Context, decode func(any) error, in grpc.UnaryServerInterceptor) (any, error) {
 		if l.exempt(ctx) {
 			return serve(srv, ctx, decode, in)
 		}
 		if mounted {
-			tab, err := l.openCallTab(ctx, mountedCost)
+			release, err := l.chargeCall(ctx, waits, mountedCost)
 			if err != nil {
 				return nil, err
 			}
-			defer tab.Close()
+			defer release()
 		}
 		r, _ := l.requests.Get().(*unaryRequest)
 		if r == nil {

@@ -43,6 +43,7 @@ type metrics struct {
 	ranges                           rangeSeconds
 	clients                          clientCounters
 	slow                             prometheus.Counter
+	refused                          *watchRefusals
 }
 
 func newMetrics(reg prometheus.Registerer, histogram bool) (*metrics, error) {
@@ -68,7 +69,8 @@ func newMetrics(reg prometheus.Registerer, histogram bool) (*metrics, error) {
 		Buckets: prometheus.ExponentialBuckets(0.0001, 2, 20),
 	}, []string{"success"})
 	m.ranges = rangeSeconds{ranges.WithLabelValues("true"), ranges.WithLabelValues("false")}
-	all := []prometheus.Collector{m.started, m.received, m.sent, m.handled, m.clients.vec, m.slow, ranges}
+	m.refused = newWatchRefusals()
+	all := []prometheus.Collector{m.started, m.received, m.sent, m.handled, m.clients.vec, m.slow, m.refused.vec, ranges}
 	if histogram {
 		m.seconds = prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "grpc_server_handling_seconds",

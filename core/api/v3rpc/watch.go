@@ -127,6 +127,9 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 				continue
 			}
 		}
+		if r.Err != nil && s.guard != nil {
+			s.guard.noteRefusedWatch(ctx, r.Err)
+		}
 		handled := false
 		if err == nil && stamps != nil {
 			handled, err = stamps.before(&r, s.cfg.View())

@@ -24,10 +24,6 @@ const (
 	backlog   = 1 << 20
 	// batchOverhead is the memory that a batch uses in addition to its bytes.
 	batchOverhead = 128
-	// maxFeeds bounds the number of feeds. It is half of a member's default limit on streams per
-	// connection, which leaves the other half for other calls.
-	maxFeeds    = 1 << 15
-	maxWatchers = 1 << 18
 	// createTimeout is how long a member may take to respond to a new watch.
 	createTimeout = 10 * time.Second
 	// maxConcurrentCreates limits the number of watch creation requests that are waiting for a
@@ -46,12 +42,13 @@ type watchHub struct {
 	budget         *budget.Budget
 	waitlist       *grpcbudget.Waitlist
 
-	// mu guards the map feeds. It also guards some fields of the types feed, watcher and
+	// mu guards the maps below. It also guards some fields of the types feed, watcher and
 	// watchStream, whose comments say so.
 	mu sync.Mutex
 	// feeds holds the feeds of each topic, oldest first. A watcher only ever moves to an older
 	// feed.
 	feeds map[topic][]*feed
+	owned map[string]int // the number of watchers of each account
 }
 
 // A topic is the key under which watches share a feed. Watches with equal topics receive the same

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/retry"
 )
 
@@ -32,6 +33,13 @@ func (p *Proxy) handle(_ any, s grpc.ServerStream) error {
 	defer c.call.close()
 	if s = c.call; strings.HasPrefix(method, "/grpc.health.v1.Health/") {
 		return p.serveHealth(s, method)
+	}
+	if access.Waits(method) {
+		release, ok := grpcbudget.HoldStream(s.Context(), grpcbudget.WaitingStreams(maxStreams))
+		if !ok {
+			return p.refuseStream(c.call, method)
+		}
+		defer release()
 	}
 	if c.history == "" {
 		return c.translateError(p.dispatch(s.Context(), s, c))

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/fairshare"
+	"github.com/musterhq/muster/internal/logbudget"
 	"github.com/musterhq/muster/internal/signin"
 	"github.com/musterhq/muster/sdk"
 )
@@ -75,7 +76,9 @@ type Proxy struct {
 	opening            *fairshare.Gate // limits concurrent calls of renewAlone
 	sizing             *budget.Turns   // per-account limit of invokeWithBudget
 
-	forwarded, answered prometheus.Counter
+	forwarded, answered, refused prometheus.Counter
+
+	refusalLog logbudget.Budget
 
 	ctx  context.Context // canceled by Close
 	stop context.CancelFunc
@@ -98,6 +101,7 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	p.watches.feeds, p.renewals.groups = map[topic][]*feed{}, map[groupKey]*renewalGroup{}
 	p.watches.budget, p.writing, p.receiving = cfg.Budget, fairshare.NewGate(maxConcurrentWrites), fairshare.NewGate(maxConcurrentReceives)
 	p.probing, p.creating, p.opening = fairshare.NewGate(maxConcurrentProbes), fairshare.NewGate(maxConcurrentCreates), fairshare.NewGate(maxOpeningUpstreams)
+	p.watches.owned = map[string]int{}
 	p.sizing = budget.NewTurns(maxConcurrentSizings)
 	p.binding, p.dropped = binding.Of(cfg.Client.Conn()), newDroppedWatches()
 	for _, m := range access.Methods() {
@@ -105,7 +109,7 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	}
 	p.grpc = grpc.NewServer(
 		grpc.ForceServerCodecV2(codec{}), grpc.UnknownServiceHandler(p.handle),
-		grpc.MaxRecvMsgSize(cfg.MaxRequestBytes), grpc.MaxHeaderListSize(64<<10), grpc.MaxConcurrentStreams(1<<14),
+		grpc.MaxRecvMsgSize(cfg.MaxRequestBytes), grpc.MaxHeaderListSize(64<<10), grpc.MaxConcurrentStreams(maxStreams),
 		// Use worker goroutines, so that calls do not each have to grow a new stack. Use static
 		// flow-control windows, so that gRPC sends no pings to estimate the window size.
 		grpc.NumStreamWorkers(64), grpc.StaticStreamWindowSize(64<<10), grpc.StaticConnWindowSize(1<<20),
@@ -199,6 +203,7 @@ func (p *Proxy) registerMetrics() {
 	}
 	p.forwarded = in.NewCounter(prometheus.CounterOpts{Name: prefix + "forwarded_calls_total", Help: "Unary calls forwarded to the cluster."})
 	p.answered = in.NewCounter(prometheus.CounterOpts{Name: prefix + "local_reads_total", Help: "Reads answered from the local cache."})
+	p.refused = in.NewCounter(prometheus.CounterOpts{Name: prefix + "refused_watches_total", Help: "Watches and waiting calls that a limit of the agent refused."})
 	gauge("watchers", "Open client watches on the etcd endpoint.", nil, func() float64 { return float64(p.watches.watchers.Load()) })
 	gauge("cluster_watches", "Open watches from the etcd endpoint to the cluster.", nil, func() float64 { return float64(p.watches.open.Load()) })
 	gauge("cluster_keepalive_streams", "Open keep-alive streams from the etcd endpoint to the cluster.", nil, func() float64 { return float64(p.renewals.open.Load()) })

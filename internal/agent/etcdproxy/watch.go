@@ -22,6 +22,7 @@ type watchStream struct {
 	client   grpc.ServerStream
 	caller   caller
 	identity identity
+	account  string
 	// The history field is a copy of Proxy.history, taken when the stream's current watchers were
 	// created.
 	history   context.Context
@@ -57,7 +58,7 @@ func (p *Proxy) serveWatch(ctx context.Context, client grpc.ServerStream, c call
 	ctx, cancel := p.streamContext(ctx)
 	defer cancel(nil)
 	s := &watchStream{Proxy: p, client: client, caller: c, identity: p.logins.identify(c), watchers: map[int64]*watcher{}, wake: make(chan struct{}, 1)}
-	s.history = p.history()
+	s.history, s.account = p.history(), p.account(ctx)
 	defer func() {
 		// If the proxy is closing, report that instead of the failure of a shared watch.
 		if p.ctx.Err() != nil {
@@ -108,8 +109,9 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 	if r.WatchId != 0 && s.idInUse(r.WatchId) {
 		return refuse("mvcc: duplicate watch ID provided on the WatchStream")
 	}
-	if s.watches.watchers.Load() >= maxWatchers || s.watches.open.Load() >= maxFeeds {
-		return refuse("muster: the agent has too many watches: cancel some, or connect to a member")
+	if !s.watches.admits(s.account) {
+		s.noteRefusal(s.caller.call, tooManyWatches)
+		return refuse(tooManyWatches)
 	}
 	w := &watcher{stream: s, id: r.WatchId, start: r.StartRevision, notify: r.ProgressNotify, topic: topic{
 		identity: s.identity, key: string(r.Key), end: string(r.RangeEnd), prevKV: r.PrevKv, fragment: r.Fragment,
@@ -125,7 +127,7 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 			w.id, free = s.nextID, !s.idInUse(s.nextID)
 		}
 		s.watchers[w.id], first.WatchId = w, w.id
-		s.watches.watchers.Add(1)
+		s.watches.count(s.account, 1)
 		s.restartProgress()
 	}
 	if err := s.send(first); err != nil || first.Canceled || s.caller.history != "" || !s.dropped.resumesLostHistory(w) {
@@ -190,7 +192,7 @@ func (s *watchStream) cancel(id int64) error {
 
 func (s *watchStream) remove(w *watcher) {
 	delete(s.watchers, w.id)
-	s.watches.watchers.Add(-1)
+	s.watches.count(s.account, -1)
 	s.watches.mu.Lock()
 	defer s.watches.mu.Unlock()
 	w.moveLocked(nil)

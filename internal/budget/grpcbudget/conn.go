@@ -47,6 +47,7 @@ type conn struct {
 	sampled    atomic.Int64
 	resetting  atomic.Bool  // whether the slice c.resets is non-empty
 	wasReset   atomic.Bool  // the method reset has been called, so a read may have been interrupted
+	waiting    atomic.Int64 // calls that wait for events; see HoldStream
 	inProgress atomic.Int32 // the number of entries in the map c.requests
 
 	credited time.Time // when creditSenders last ran; used only by the writing goroutine

@@ -1,0 +1,13 @@
+package access
+
+// Waits reports whether a call of the gRPC method with the given full name waits for events, and so
+// stays open for as long as its client wants. Servers limit such calls separately, so that they
+// cannot crowd out lease renewals or the calls that release a lock.
+func Waits(method string) bool {
+	switch method {
+	case "/etcdserverpb.Watch/Watch", "/grpc.health.v1.Health/Watch", "/musterpb.Registry/Follow", "/musterpb.Queue/Dispatch",
+		"/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign", "/v3electionpb.Election/Observe":
+		return true
+	}
+	return false
+}

@@ -1,0 +1,83 @@
+package v3rpc
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/watch"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
+)
+
+var errNoStream = errors.New("this member has reached its watcher limit for one connection: " +
+	"watch ranges instead of single keys, use more connections, or raise --max-concurrent-streams")
+
+// refusalLogInterval is the shortest time between two log lines about refused watches.
+const refusalLogInterval = 10 * time.Second
+
+// watchRefusals counts and logs the watches and waiting calls that a limit has refused.
+type watchRefusals struct {
+	vec     *prometheus.CounterVec
+	byLimit map[string]prometheus.Counter // by the text of the error
+	logged  atomic.Int64                  // the interval of the last log line
+}
+
+func newWatchRefusals() *watchRefusals {
+	vec := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "muster_server_watches_refused_total",
+		Help: "Watches and waiting calls that were refused, by the limit that they reached.",
+	}, []string{"limit"})
+	return &watchRefusals{vec: vec, byLimit: map[string]prometheus.Counter{
+		watch.ErrNoRoom.Error():          vec.WithLabelValues("memory"),
+		watch.ErrTooManyWatchers.Error(): vec.WithLabelValues("watchers"),
+		errNoStream.Error():              vec.WithLabelValues("streams"),
+	}}
+}
+
+// noteRefusedWatch counts and logs err if it reports a limit on watches.
+func (g *guard) noteRefusedWatch(ctx context.Context, err error) {
+	r := g.metrics.refused
+	counter := r.byLimit[err.Error()]
+	if counter == nil {
+		return
+	}
+	counter.Inc()
+	if now := time.Now().UnixNano() / int64(refusalLogInterval); r.logged.Swap(now) != now {
+		if entered, denied := g.authorizeFor(ctx, access.Keys); denied == nil {
+			ctx = entered
+		}
+		user, from := g.client(ctx)
+		g.log.Warn("refused a watch or a waiting call", "user", user, "from", from, "error", err)
+	}
+}
+
+// A waitError refuses a call that would wait for events. It holds the reason.
+type waitError struct{ error }
+
+func (e waitError) GRPCStatus() *status.Status {
+	return status.Newf(codes.ResourceExhausted, "%s: %v", rpctypes.ErrorDesc(rpctypes.ErrGRPCRequestTooManyRequests), e.error)
+}
+
+// cancelFirstWatch tells the client of a refused watch stream that its first watch is canceled. The
+// stream's status would not do: released SDKs retry it for ever, and an agent passes it on to all
+// the watches of its client's stream.
+func (l *limits) cancelFirstWatch(ss grpc.ServerStream, reason error) {
+	var reply any = &pb.WatchResponse{
+		Header:  &pb.ResponseHeader{ClusterId: l.clusterID, MemberId: l.memberID, Revision: l.guard.node.View().KV.Rev()},
+		WatchId: watch.InvalidID, Created: true, Canceled: true, CancelReason: reason.Error(),
+	}
+	// No Tab counts this stream, so its reply must count if the client leaves it unread.
+	if grpcbudget.Sampled() {
+		reply, _ = countUnread(ss.Context(), reply) // the message is valid
+	}
+	_ = ss.SendMsg(reply) // the stream ends anyway
+}

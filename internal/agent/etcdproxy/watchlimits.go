@@ -1,0 +1,66 @@
+package etcdproxy
+
+import (
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+const (
+	// maxStreams bounds the concurrent calls on one client connection, as a member does by default.
+	maxStreams = 1 << 16
+	// maxFeeds bounds the number of feeds. It is half of a member's default limit on streams per
+	// connection, which leaves the other half for other calls.
+	maxFeeds    = 1 << 15
+	maxWatchers = 1 << 18
+	// An account with fewer than fewWatchers may exceed maxFeeds and maxWatchers by a quarter, so
+	// that one account cannot shut out the others.
+	fewWatchers = 1 << 10
+)
+
+// The SDK recognizes a refusal by the words "too many watches".
+const (
+	tooManyWatches = "muster: the agent has too many watches: cancel some, or connect to a member"
+	tooManyStreams = "muster: this connection to the agent has too many watches: watch ranges instead of single keys, or use more connections"
+)
+
+// admits reports whether the account may create another watcher.
+func (h *watchHub) admits(account string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	feeds, watchers := int64(maxFeeds), int64(maxWatchers)
+	if h.owned[account] < fewWatchers {
+		feeds, watchers = feeds+feeds/4, watchers+watchers/4
+	}
+	return h.open.Load() < feeds && h.watchers.Load() < watchers
+}
+
+// count adds n to the account's number of watchers.
+func (h *watchHub) count(account string, n int) {
+	h.watchers.Add(int64(n))
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.owned[account] += n; h.owned[account] == 0 {
+		delete(h.owned, account)
+	}
+}
+
+// refuseStream ends a call that would take one of the streams that its connection needs for other
+// calls.
+func (p *Proxy) refuseStream(c *call, method string) error {
+	p.noteRefusal(c, tooManyStreams)
+	if method == pb.Watch_Watch_FullMethodName {
+		// Like a member, cancel the first watch, which all clients report. The stream ends anyway.
+		_ = c.SendMsg(&pb.WatchResponse{Header: new(pb.ResponseHeader), WatchId: noWatch, Created: true, Canceled: true, CancelReason: tooManyStreams})
+	}
+	return status.Error(codes.ResourceExhausted, tooManyStreams)
+}
+
+func (p *Proxy) noteRefusal(c *call, reason string) {
+	p.refused.Inc()
+	if p.refusalLog.Spend(time.Now()) {
+		p.cfg.Logger.Warn("refused a watch or a waiting call", "user", p.userOf(callerOf(c.Context())), "error", reason)
+	}
+}

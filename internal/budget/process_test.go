@@ -1,0 +1,35 @@
+package budget
+
+import (
+	"testing"
+	"testing/fstest"
+)
+
+func TestSystemMemoryIsTheSmallestLimit(t *testing.T) {
+	const host, groups = "MemTotal:        8388608 kB\nMemFree: 1 kB\n", "proc/self/cgroup"
+	for name, c := range map[string]struct {
+		files map[string]string
+		want  int64
+	}{
+		"no limit":     {map[string]string{groups: "0::/a\n", "sys/fs/cgroup/a/memory.max": "max\n"}, 8 << 30},
+		"container":    {map[string]string{groups: "0::/\n", "sys/fs/cgroup/memory.max": "1000\n"}, 1000},
+		"parent group": {map[string]string{groups: "0::/a/b\n", "sys/fs/cgroup/a/memory.max": "1000\n", "sys/fs/cgroup/a/b/memory.max": "2000\n"}, 1000},
+		"version 1":    {map[string]string{groups: "5:cpu:/\n4:memory:/docker/1\n", "sys/fs/cgroup/memory/memory.limit_in_bytes": "1000\n"}, 1000},
+		"no proc":      {map[string]string{"proc/meminfo": ""}, assumedMemory},
+	} {
+		root := fstest.MapFS{"proc/meminfo": {Data: []byte(host)}}
+		for file, text := range c.files {
+			root[file] = &fstest.MapFile{Data: []byte(text)}
+		}
+		if got := systemMemory(root); got != c.want {
+			t.Errorf("%s: got %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestALargeLedgerReportsPressureEarly(t *testing.T) {
+	b := New(3 << 20)
+	if tab := b.NewLedger(8<<30).Open(NewAllowance(0), func() string { return "a" }); !tab.Take(17<<20) || !b.Pressed() {
+		t.Error("17 MiB of streams do not count as pressure")
+	}
+}

@@ -45,6 +45,7 @@ type conn struct {
 	// sampled estimates the memory used by calls whose tiny replies are still queued; see
 	// CountUnread.
 	sampled    atomic.Int64
+	sampleRead atomic.Int64 // when the last of those replies was written, in Unix nanoseconds
 	resetting  atomic.Bool  // whether the slice c.resets is non-empty
 	wasReset   atomic.Bool  // the method reset has been called, so a read may have been interrupted
 	waiting    atomic.Int64 // calls that wait for events; see HoldStream

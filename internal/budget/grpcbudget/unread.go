@@ -3,6 +3,7 @@ package grpcbudget
 import (
 	"context"
 	"math/rand/v2"
+	"time"
 
 	"google.golang.org/grpc/mem"
 )
@@ -14,8 +15,11 @@ const (
 	// written.
 	callOverhead = 2 << 10
 	// A connection counts as clogged once its calls with unwritten replies use cloggedBytes of
-	// memory in total.
+	// memory in total, and its client has read none of those replies for cloggedTime. The replies to
+	// a burst of calls queue up even for a client that reads, so that one may have burstBytes.
 	cloggedBytes = 12 << 20
+	cloggedTime  = 2 * time.Second
+	burstBytes   = 160 << 20
 )
 
 // Sampled decides at random whether a unary reply should be passed to CountUnread. Tiny replies are
@@ -31,12 +35,18 @@ func CountUnread(ctx context.Context, reply mem.BufferSlice) mem.BufferSlice {
 	}
 	cost := int64(sampleRate * (size + callOverhead))
 	c.sampled.Add(cost)
-	return append(reply, newMarker(func() { c.sampled.Add(-cost) }))
+	return append(reply, newMarker(func() {
+		c.sampled.Add(-cost)
+		c.sampleRead.Store(time.Now().UnixNano())
+	}))
 }
 
 // Clogged reports whether the client has left thousands of replies unread on the connection of a
 // call. The server should refuse further calls on it.
 func Clogged(ctx context.Context) bool {
 	c := connOf(ctx)
-	return c != nil && c.sampled.Load() > cloggedBytes
+	if c == nil || c.sampled.Load() <= cloggedBytes {
+		return false
+	}
+	return c.sampled.Load() > burstBytes || time.Since(time.Unix(0, c.sampleRead.Load())) >= cloggedTime
 }

@@ -9,8 +9,6 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
-	"strings"
-	"sync"
 	"time"
 
 	dto "github.com/prometheus/client_model/go"
@@ -18,55 +16,13 @@ import (
 	"github.com/prometheus/common/model"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/certclock"
 	"github.com/musterhq/muster/internal/certmetric"
 	"github.com/musterhq/muster/internal/inspect/doctor"
 	"github.com/musterhq/muster/internal/retry"
-	"github.com/musterhq/muster/sdk"
 )
 
 // scrapeInterval is the time between the two scrapes of a member's metrics.
 const scrapeInterval = 1500 * time.Millisecond
-
-func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
-	client, list, err := v.localMembers(ctx)
-	if err != nil {
-		return nil, err
-	}
-	slices.SortFunc(list.GetMembers(), func(a, b *pb.Member) int { return strings.Compare(a.GetName(), b.GetName()) })
-	e := &doctor.Exam{Now: certclock.Now()}
-	web, err := v.httpClient()
-	if err != nil {
-		return nil, err
-	}
-	writing, stop := context.WithCancel(ctx)
-	var wg, writer sync.WaitGroup
-	writer.Go(func() { generateLogWrites(writing, pb.NewLeaseClient(v.client.Conn())) })
-	for _, m := range list.GetMembers() {
-		p := &doctor.Member{Member: m}
-		e.Members = append(e.Members, p)
-		wg.Go(func() { v.examineMember(ctx, client, web, p) })
-	}
-	strays := make([]doctor.Stray, len(v.g.endpoints))
-	for i, endpoint := range v.g.endpoints {
-		known := func(m *pb.Member) bool {
-			return slices.Contains(m.ClientURLs, "http://"+strings.TrimPrefix(endpoint, "http://")) || slices.Contains(m.ClientURLs, endpoint)
-		}
-		wg.Go(func() {
-			switch st, err := v.status(ctx, client, endpoint); {
-			case err == nil && st.GetHeader().GetClusterId() != list.GetHeader().GetClusterId():
-				strays[i] = doctor.Stray{Endpoint: endpoint}
-			case err != nil && !slices.ContainsFunc(list.GetMembers(), known):
-				strays[i] = doctor.Stray{Endpoint: endpoint, Error: rootCause(err), Waits: v.g.startupStatus(ctx, endpoint)}
-			}
-		})
-	}
-	wg.Wait()
-	stop()
-	writer.Wait()
-	e.Strays = slices.DeleteFunc(strays, func(s doctor.Stray) bool { return s.Endpoint == "" })
-	return e, nil
-}
 
 // generateLogWrites makes all members write to their logs until ctx is done, so that sync latency
 // can be measured on an idle cluster. It revokes the lease 0, which never exists, so it changes no
@@ -76,47 +32,6 @@ func generateLogWrites(ctx context.Context, leases pb.LeaseClient) {
 		_, _ = leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{})
 		retry.Sleep(ctx, scrapeInterval/8)
 	}
-}
-
-// examineMember fills in p by querying the member's client URLs.
-func (v *invocation) examineMember(ctx context.Context, client *sdk.Client, web *http.Client, p *doctor.Member) {
-	p.Error = "the member has not published a client URL"
-	for _, u := range p.ClientURLs {
-		st, err := v.status(ctx, client, u)
-		switch {
-		case client != v.client && isInvalidToken(err):
-			p.Error, p.Older = "the member's release requires a login, which needs a quorum", true
-			continue
-		case err != nil:
-			var probe sync.WaitGroup
-			probe.Go(func() { p.Waits = v.g.startupStatus(ctx, u) })
-			p.Error, p.Stalled = rootCause(err), isStalled(ctx, web, u)
-			probe.Wait()
-			continue
-		case st.GetHeader().GetMemberId() != p.ID:
-			p.Error, p.Elsewhere = "a different member responds at this member's client URL", st.GetHeader().GetMemberId()
-			continue
-		}
-		before, ahead := v.scrapeMetrics(ctx, web, u)
-		time.Sleep(scrapeInterval)
-		then, _ := v.scrapeMetrics(ctx, web, u)
-		p.Status, p.Error, p.Stalled, p.Ahead, p.Vitals = st, "", false, ahead, computeVitals(before, then)
-		break
-	}
-	for _, u := range slices.Concat(p.ClientURLs, p.PeerURLs) {
-		if leaf := fetchCertificate(ctx, u); leaf != nil {
-			p.Certificates = append(p.Certificates, doctor.DescribeCertificate(u, leaf))
-		}
-	}
-}
-
-// httpClient returns a client for the members' HTTP endpoints.
-func (v *invocation) httpClient() (*http.Client, error) {
-	config, err := v.g.tlsConfig()
-	if err != nil {
-		return nil, wrapFailure(exitArgs, "", err)
-	}
-	return &http.Client{Timeout: v.g.commandTimeout, Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}, nil
 }
 
 // scrapeMetrics returns a member's metrics, and how far the member's clock is ahead of the local

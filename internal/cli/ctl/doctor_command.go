@@ -19,6 +19,9 @@ every member of the cluster, reads its metrics twice, 1.5 seconds apart, and che
 certificates. It also lists the problems of services, hosts, queues and quotas that you may read.
 For root, it adds the problems of enrolled machines and the CA. It changes no data.
 
+If --endpoints is a tunnel or a proxy, the members that this machine cannot reach are judged by what
+the others report.
+
 The exit code is 1 if the cluster or a link to another data centre has a problem. With --services,
 it is also 1 if there is any other problem, or if the services could not be checked.`,
 		Example: `  muster ctl doctor
@@ -35,6 +38,9 @@ it is also 1 if there is any other problem, or if the services could not be chec
 			found.Quotas = v.quotaNotes(ctx)
 			found.QuotaHistory = quotaHistory(found.Quotas, found.Retention)
 			found.addProblems(v.fetchProblems(ctx, e))
+			if note := remoteNote(e); note != "" {
+				found.gaps = append(found.gaps, note)
+			}
 			if err := p.Print(found); err != nil {
 				return err
 			}

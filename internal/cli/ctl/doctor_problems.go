@@ -13,14 +13,16 @@ import (
 	"github.com/musterhq/muster/internal/inspect/problem"
 )
 
+// inspectorFor returns an inspector that first asks the best of the examined members. It uses the
+// open client's settings, so that the user is not asked for the password again.
+func (v *invocation) inspectorFor(e *doctor.Exam) *inspector {
+	security, _ := v.g.tlsConfig() // examine has checked it
+	return &inspector{g: v.g, cfg: v.cfg, tls: security, next: bestEndpoint(e, v.g.endpoints, security != nil)}
+}
+
 // fetchProblems returns all pages of a member's list of problems.
 func (v *invocation) fetchProblems(ctx context.Context, e *doctor.Exam) (all inspect.Problems, err error) {
-	security, err := v.g.tlsConfig()
-	if err != nil {
-		return all, err
-	}
-	// Use the open client's settings, so that the user is not asked for the password again.
-	in := &inspector{g: v.g, cfg: v.cfg, tls: security, next: bestEndpoint(e, v.g.endpoints, security != nil)}
+	in := v.inspectorFor(e)
 	query := url.Values{"limit": {strconv.Itoa(inspect.MaxLimit)}}
 	for {
 		var page inspect.Problems
@@ -40,7 +42,7 @@ func (v *invocation) fetchProblems(ctx context.Context, e *doctor.Exam) (all ins
 func bestEndpoint(e *doctor.Exam, endpoints []string, secure bool) (best int) {
 	for i, endpoint := range slices.Backward(endpoints) {
 		for _, m := range e.Members {
-			if m.Status == nil || !slices.Contains(m.ClientURLs, withScheme(endpoint, secure)) {
+			if m.Status == nil || m.Via != endpoint && !slices.Contains(m.ClientURLs, withScheme(endpoint, secure)) {
 				continue
 			}
 			if best = i; m.Status.GetLeader() != 0 {

@@ -206,11 +206,10 @@ func TestDoctorInspectsUntrustedCertificates(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewTLSServer(http.NotFoundHandler())
 	defer s.Close()
-	m := &doctor.Member{Member: &pb.Member{PeerURLs: []string{"http://" + s.Listener.Addr().String(), "%", s.URL}}}
-	new(invocation).examineMember(t.Context(), nil, nil, m)
+	got := fetchCertificates(t.Context(), []string{"http://" + s.Listener.Addr().String(), "%", s.URL})
 	want := []doctor.Certificate{{URL: s.URL, NotBefore: s.Certificate().NotBefore, NotAfter: s.Certificate().NotAfter}}
-	if !reflect.DeepEqual(m.Certificates, want) {
-		t.Errorf("got %+v, want %+v", m.Certificates, want)
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
 

@@ -7,6 +7,7 @@ package doctor
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"time"
 
@@ -33,6 +34,10 @@ type Member struct {
 	Status *pb.StatusResponse // nil if the member did not respond
 	Error  string             // the reason why Status is nil
 	Waits  string             // the startup status, if the member is starting
+	// Via is the endpoint at which the member responded, if it did not at its client URLs.
+	Via string
+	// AnswersPeers, if set, says whether a member without Status answered another member's query.
+	AnswersPeers *bool
 	// Stalled is set if the member accepts connections but sends nothing.
 	Stalled bool
 	// Elsewhere is the ID of a different member that responded at this member's URL, or 0.
@@ -98,12 +103,19 @@ func (e *Exam) Diagnose() (phrase.Phrase, []Trouble) {
 		kind = "cluster.well_alone"
 	}
 	for _, m := range e.Members {
-		if m.Status.GetLeader() == m.ID {
+		if m.Status.GetLeader() == m.ID || m.Status == nil && e.isLeader(m) {
 			leader = m.name()
 		}
 		rev = max(rev, m.Status.GetHeader().GetRevision())
 	}
 	return phrase.New(kind, "members", len(e.Members), "leader", leader, "rev", rev), troubles
+}
+
+// IsRemote reports whether members responded, but none at its client URLs, as through a tunnel. The
+// silence of the others then says nothing about them.
+func (e *Exam) IsRemote() bool {
+	return slices.ContainsFunc(e.Members, func(m *Member) bool { return m.Via != "" }) &&
+		!slices.ContainsFunc(e.Members, func(m *Member) bool { return m.Status != nil && m.Via == "" })
 }
 
 func (m *Member) name() string {

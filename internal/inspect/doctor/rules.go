@@ -38,13 +38,38 @@ func (e *Exam) hasLeader() bool {
 	return slices.ContainsFunc(e.Members, func(m *Member) bool { return m.Status.GetLeader() != 0 })
 }
 
-// isConnected reports whether other members' connections to m show that it is running.
-func (e *Exam) isConnected(m *Member) bool { return e.hasConnection(m) && !e.isFrozen(m) }
+// isLeader reports whether any member names m as its leader.
+func (e *Exam) isLeader(m *Member) bool {
+	return slices.ContainsFunc(e.Members, func(o *Member) bool { return o.Status.GetLeader() == m.ID })
+}
+
+// isConnected reports whether the other members show that m is running. If they are remote and
+// report only that they have a leader, m has the benefit of the doubt.
+func (e *Exam) isConnected(m *Member) bool {
+	vouched := e.IsRemote() && len(e.measured()) == 0 && e.hasLeader()
+	if m.AnswersPeers != nil {
+		vouched = *m.AnswersPeers
+	}
+	return (vouched || e.hasConnection(m)) && !e.isFrozen(m)
+}
+
+// ignoresPeers reports whether m has not answered another member's query.
+func (e *Exam) ignoresPeers(m *Member) bool {
+	return e.Inside && m.Status == nil && !m.Older || m.AnswersPeers != nil && !*m.AnswersPeers
+}
 
 // isFrozen reports whether m's process exists but does not run. Such a process keeps its connections
-// open. Inside the cluster, m counts as frozen if it ignored a query and there is no leader.
+// open, so m also counts as frozen if it ignored a peer's query and there is no leader.
 func (e *Exam) isFrozen(m *Member) bool {
-	return m.Stalled || e.Inside && m.Status == nil && !m.Older && !e.hasLeader() && e.hasConnection(m)
+	return m.Stalled || e.ignoresPeers(m) && !e.hasLeader() && e.hasConnection(m)
+}
+
+// trustsLeader reports whether there is a leader whose own connections are unknown, and which is
+// not known to be down. A leader without a quorum soon steps down, so there is then a quorum.
+func (e *Exam) trustsLeader() bool {
+	return slices.ContainsFunc(e.Members, func(m *Member) bool {
+		return e.isLeader(m) && m.Vitals == nil && (m.Status != nil || e.isConnected(m) || len(e.measured()) == 0)
+	})
 }
 
 // hasConnection reports whether another member has a connection to m.
@@ -67,7 +92,7 @@ func (e *Exam) checkQuorum(add report) {
 			missing = append(missing, name)
 		}
 	}
-	if need := voters/2 + 1; voters-len(missing) < need {
+	if need := voters/2 + 1; voters-len(missing) < need && !e.trustsLeader() {
 		add("no_quorum", "need", need, "voters", voters, "members", e.joinNames(missing))
 	} else if !e.hasLeader() {
 		add("no_leader")
@@ -86,7 +111,7 @@ func (e *Exam) joinNames(names []string) string {
 func (e *Exam) checkAbsent(add report) {
 	for _, m := range e.Members {
 		urls := m.ClientURLs
-		if e.Inside {
+		if e.Inside || m.AnswersPeers != nil && e.isFrozen(m) {
 			urls = m.PeerURLs
 		}
 		switch {
@@ -121,9 +146,9 @@ func (e *Exam) checkURLs(add report) {
 			add("two_clusters", "member", m.name(), "detail", text)
 		}
 		switch silent := m.Status == nil && e.isConnected(m) && !m.Older; {
-		case silent && e.Inside:
+		case silent && e.ignoresPeers(m):
 			add("silent", "member", m.name(), "error", m.Error)
-		case silent:
+		case (silent || m.Via != "") && (!e.IsRemote() || m.Elsewhere != 0):
 			other := "nobody"
 			if i := slices.IndexFunc(e.Members, func(o *Member) bool { return o.ID == m.Elsewhere }); i >= 0 {
 				other = e.Members[i].name()

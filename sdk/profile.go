@@ -104,31 +104,14 @@ func (c *Client) keepProfile(ctx context.Context) (stop func()) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
-	wg.Go(func() { e.profile.Keep(ctx, c.log, profile.Poll(c.conn)) })
+	wg.Go(func() { e.profile.Follow(ctx, c.conn) })
+	wg.Go(func() { e.profile.Keep(ctx, c.log, e.profile.PollMembers(c.conn)) })
 	if e.follow {
 		initial := c.Endpoints()
-		wg.Go(func() { c.followEndpoints(ctx, e.profile, initial) })
+		wg.Go(func() { e.profile.Steer(ctx, c.log, c, initial) })
 	}
 	return func() {
 		cancel()
 		wg.Wait()
-	}
-}
-
-// followEndpoints gives the client the endpoints of each renewal, until the program sets its own.
-func (c *Client) followEndpoints(ctx context.Context, p *profile.Profile, last []string) {
-	for slices.Equal(c.Endpoints(), last) {
-		changed := p.Changed()
-		if next := p.Endpoints(); !slices.Equal(next, last) {
-			if err := c.SetEndpoints(next...); err != nil {
-				c.log.Warn("sdk: cannot use the profile's new endpoints", "error", err)
-			}
-			last = c.Endpoints()
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return
-		}
 	}
 }

@@ -113,6 +113,7 @@ func (i *Issuer) Serve(ctx context.Context, conn *tls.Conn) {
 	if err != nil {
 		response = enroll.Response{Refusal: i.recordRefusal(&c, err)}
 	}
+	response.Cluster = i.node.ClusterID()
 	if conn.SetWriteDeadline(time.Now().Add(ioTimeout)) == nil && json.NewEncoder(conn).Encode(response) == nil && err != nil {
 		pki.Drain(conn) // the rest of an oversized request
 	}

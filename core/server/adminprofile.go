@@ -15,6 +15,8 @@ import (
 	"sync"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/internal/atomicfile"
 	"github.com/musterhq/muster/internal/enroll"
@@ -83,6 +85,7 @@ func (s *Server) writeAdminProfile() error {
 			resp, err = s.issuer.AddClient(ctx, adminName, []string{auth.Root}, key)
 			return err
 		})
+		resp.Cluster = s.node.ClusterID()
 		return resp, err
 	})
 	if err != nil {
@@ -120,15 +123,26 @@ func (s *Server) classifyProfile(dir string) profileUse {
 	users, admin := s.node.View().Auth, enroll.User(enroll.Client, adminName)
 	trust := users.Trust()
 	ours := trust != nil && slices.ContainsFunc(pinsOf(p), func(pin enroll.Digest) bool { return hasPin(*trust, pin) })
+	urls := slices.Concat(s.cfg.AdvertiseClientURLs, profile.ClientURLs(s.listMembers()))
 	switch {
+	case !p.LeadsTo(s.node.ClusterID(), urls):
+		// This may be a restored copy of the profile's cluster, with the same CAs and identities.
 	case users.Admits(admin, enroll.KeyOf(p.Certificate())):
 		return profileWorks
-	case ours && p.User() == admin:
+	case ours && p.User() == admin && p.ClusterID() == s.node.ClusterID():
 		return profileRevoked
-	case !ours && p.Kind() == enroll.Client && s.cfg.isListedIn(p):
+	case ours && p.User() == admin && answeringEndpoint(s.ctx, p, urls) == "", !ours && p.Kind() == enroll.Client && s.cfg.isListedIn(p):
 		return profileObsolete
 	}
 	return profileTaken
+}
+
+// listMembers returns the members, as far as a profile depends on them.
+func (s *Server) listMembers() (members []*pb.Member) {
+	for _, m := range s.node.View().Members {
+		members = append(members, &pb.Member{ClientURLs: m.ClientURLs, IsLearner: m.IsLearner})
+	}
+	return members
 }
 
 // isListedIn reports whether one of this member's URLs is among the endpoints of p.
@@ -165,15 +179,24 @@ func (c *Config) survivorInProfile(ctx context.Context) string {
 	if err != nil || !c.isListedIn(p) && !c.wroteProfile(dir) {
 		return ""
 	}
+	if address := answeringEndpoint(ctx, p, c.AdvertiseClientURLs); address != "" {
+		return fmt.Sprintf("the profile %s also lists %s, which answers", dir, address)
+	}
+	return ""
+}
+
+// answeringEndpoint returns the address of an endpoint of p, other than the given URLs, at which a
+// member with p's CAs answers. It returns "" if there is none.
+func answeringEndpoint(ctx context.Context, p *profile.Profile, except []string) string {
 	ctx, cancel := context.WithTimeout(ctx, profileTimeout)
 	defer cancel()
-	others := exchange.Addresses(slices.DeleteFunc(slices.Clone(p.Endpoints()), func(u string) bool { return slices.Contains(c.AdvertiseClientURLs, u) }))
+	others := exchange.Addresses(slices.DeleteFunc(p.Endpoints(), func(u string) bool { return slices.Contains(except, u) }))
 	found := make([]string, len(others))
 	var probes sync.WaitGroup
 	for i, address := range others {
 		probes.Go(func() {
 			if chain, err := exchange.Probe(ctx, address); err == nil && chain.DescendsFrom(pinsOf(p)...) {
-				found[i] = fmt.Sprintf("the profile %s also lists %s, which answers", dir, address)
+				found[i] = address
 				cancel()
 			}
 		})
@@ -182,14 +205,14 @@ func (c *Config) survivorInProfile(ctx context.Context) string {
 	return cmp.Or(found...)
 }
 
-// refreshAdminProfile renews the admin profile in dir if it lacks one of the endpoints. The
-// administrator can then reach the cluster while this member is down, or after it has moved.
+// refreshAdminProfile renews the admin profile in dir if the members have changed. The administrator
+// can then reach the cluster while this member is down, or after it has moved.
 func (s *Server) refreshAdminProfile(dir string, endpoints []string) error {
 	if dir == "" || s.classifyProfile(dir) != profileWorks {
 		return nil
 	}
 	p, err := profile.Open(dir)
-	if err != nil || !slices.ContainsFunc(endpoints, func(u string) bool { return !slices.Contains(p.Endpoints(), u) }) {
+	if err != nil || !p.Lags(s.node.ClusterID(), s.listMembers()) {
 		return err
 	}
 	// None of the profile's endpoints may be in use any longer.

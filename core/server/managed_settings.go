@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/atomicfile"
+	"github.com/musterhq/muster/internal/profile"
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/internal/vfs"
 )
@@ -113,9 +114,9 @@ func (s *Server) keepPeers() {
 	var endpoints []string
 	for retry.Sleep(s.ctx, peersInterval) {
 		members := s.node.View().Members
-		var peers, clients []string
+		var peers []string
 		for _, m := range members {
-			if clients = append(clients, m.ClientURLs...); m.ID != s.node.ID() {
+			if m.ID != s.node.ID() {
 				peers = append(peers, m.PeerURLs...)
 			}
 		}
@@ -125,7 +126,7 @@ func (s *Server) keepPeers() {
 				s.log.Warn("cannot record the other members; if this member loses its log, start it with --join", "error", err)
 			}
 		}
-		if !slices.Equal(clients, endpoints) {
+		if clients := profile.ClientURLs(s.listMembers()); !slices.Equal(clients, endpoints) {
 			if err := s.refreshAdminProfile(saved.AdminProfile, clients); err != nil {
 				s.log.Debug("cannot update the endpoints in the admin profile; retrying", "directory", saved.AdminProfile, "error", err)
 				continue

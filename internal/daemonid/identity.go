@@ -51,7 +51,6 @@ type Identity struct {
 
 	// Only the goroutine of Run uses these.
 	pending *enroll.Token // the offered token, until the cluster has answered
-	members []string      // the client URLs that the cluster last listed
 	// accepted holds the result of the last check for as long as the member's beats confirm it.
 	accepted pulse.MemberCache[*pb.MemberListResponse]
 }
@@ -63,7 +62,7 @@ type ignoredToken struct {
 }
 
 func newIdentity(p *profile.Profile, endpoints []string, log *slog.Logger) *Identity {
-	p.Via(endpoints...)
+	p.MayMoveTo(endpoints...)
 	return &Identity{Profile: p, fixed: endpoints, log: log, wake: make(chan struct{}, 1), checked: make(chan struct{})}
 }
 
@@ -218,26 +217,11 @@ func (id *Identity) check(ctx context.Context, client *sdk.Client) (answered boo
 	if id.refusal.Store(nil); isRevocation(id.Profile.Problem()) {
 		id.Doubt() // a restore has undone the revocation
 	}
-	id.noteMembers(r.Members)
-	return true
-}
-
-// noteMembers asks for a renewal, which also saves the endpoints, if the cluster has a new member.
-// Otherwise replacing the members one by one could leave the identity without an endpoint.
-func (id *Identity) noteMembers(members []*pb.Member) {
-	known := id.Profile.Endpoints()
-	var urls []string
-	unknown := false
-	for _, m := range members {
-		if !m.IsLearner && len(m.ClientURLs) > 0 {
-			urls = append(urls, m.ClientURLs...)
-			unknown = unknown || !slices.ContainsFunc(m.ClientURLs, func(url string) bool { return slices.Contains(known, url) })
-		}
-	}
-	if slices.Sort(urls); unknown && len(id.fixed) == 0 && !slices.Equal(urls, id.members) {
+	// Otherwise replacing the members one by one could leave the identity without an endpoint.
+	if len(id.fixed) == 0 && id.Lags(r.GetHeader().GetClusterId(), r.GetMembers()) {
 		id.Doubt()
 	}
-	id.members = urls
+	return true
 }
 
 // tryToken passes an offered token to [profile.Enroll], and reports whether it was used. Once the

@@ -36,13 +36,16 @@ type Stored struct {
 
 // A Response answers a Request. It is empty for a report that was recorded.
 type Response struct {
-	Refusal     *Refusal `json:"refusal,omitempty"` // if set, all other fields are empty
+	Refusal     *Refusal `json:"refusal,omitempty"` // if set, all other fields but Cluster are empty
 	Name        string   `json:"name,omitempty"`
 	Certificate []byte   `json:"certificate,omitempty"` // DER
 	CAs         [][]byte `json:"cas,omitempty"`         // the trusted client CAs, in DER form
 	Generation  uint64   `json:"generation,omitempty"`
 	Endpoints   []string `json:"endpoints,omitempty"` // the members' client URLs
 	Rights      Rights   `json:"rights,omitzero"`
+	// Cluster is the ID of the member's cluster, which a restore or a recovery changes. Releases up
+	// to 0.4.0 do not send it.
+	Cluster uint64 `json:"cluster,omitempty,string"`
 	// Confirmed means that Generation was current after a linearizable read. A machine goes back to
 	// a lower generation only if it is set.
 	Confirmed bool `json:"confirmed,omitempty"`

@@ -14,4 +14,11 @@
 //
 // Several processes may share a profile. Writers lock the directory, and readers need no lock. A
 // process that cannot write keeps its renewed certificate in memory.
+//
+// # Members
+//
+// A renewal also brings the members' client URLs, so a profile follows the members by renewing when
+// they differ. A restored copy has the same CAs and identities, but another cluster ID. A profile
+// takes the members of such a cluster only if its own does not answer, and the other advertises one
+// of the profile's endpoints or was named with [Profile.MayMoveTo].
 package profile

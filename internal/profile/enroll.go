@@ -71,14 +71,14 @@ func (p *Profile) needsToken(ctx context.Context, t enroll.Token, log *slog.Logg
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	// The members may all have moved. An address of another cluster fails verification.
-	p.Via(t.Addresses...)
+	p.MayMoveTo(t.Addresses...)
 	chain, err := p.renew(ctx, p.current())
 	if chain.DescendsFrom(t.Pin) || p.Trusts(t.Pin) {
 		p.tokenPin = t.Pin
 		return isDisowned(err)
 	}
-	p.via = nil
-	log.Warn("ignoring the enrollment token, which seems to be of another cluster, or from after a reset of the CAs; to use the token, remove the identity's directory",
+	p.via, p.moves = nil, nil
+	log.Warn("ignoring the enrollment token, which seems to be of another cluster, or from after a reset of the CAs; to use the token, move the identity's directory aside",
 		"user", p.User(), "directory", p.dir, "token", t.ID)
 	return false
 }

@@ -30,6 +30,7 @@ type Profile struct {
 	onDisk   []byte        // the certificate that was last seen in the directory
 	changed  chan struct{} // closed when the certificate changes
 	via      []string      // see Via
+	moves    []string      // see MayMoveTo
 	observed uint64        // see Observe
 	doubted  bool          // see Doubt
 	failed   error         // why the last renewal failed
@@ -158,6 +159,15 @@ func (p *Profile) Via(endpoints ...string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.via = exchange.Addresses(slices.Concat(p.via, endpoints))
+}
+
+// MayMoveTo is like Via. In addition, if the profile's cluster does not answer, a renewal makes a
+// restored cluster at one of the endpoints the profile's own.
+func (p *Profile) MayMoveTo(endpoints ...string) {
+	p.Via(endpoints...)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.moves = exchange.Addresses(slices.Concat(p.moves, endpoints))
 }
 
 // addresses returns the addresses of the profile's endpoints and of those given to Via.

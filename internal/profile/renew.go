@@ -34,7 +34,7 @@ func (p *Profile) Renew(ctx context.Context) error {
 func (p *Profile) Reported() bool { return p.current().Reported }
 
 func (p *Profile) machine(s *state) exchange.Machine {
-	return exchange.Machine{Kind: s.Kind, Name: s.Name, Key: s.key, Addresses: p.addresses(), Pins: s.pins(), Generation: s.Generation}
+	return exchange.Machine{Kind: s.Kind, Name: s.Name, Key: s.key, Addresses: p.addresses(), Pins: s.pins(), Generation: s.Generation, Prefers: s.isOwn}
 }
 
 // renew replaces the certificate of old, unless another goroutine has done so. It returns the chain
@@ -52,7 +52,10 @@ func (p *Profile) renew(ctx context.Context, old *state) (exchange.Chain, error)
 	result, err := p.machine(old).Renew(ctx)
 	var s *state
 	if err == nil {
-		s, err = old.with(&result, old.key)
+		p.mu.Lock()
+		moves := p.moves
+		p.mu.Unlock()
+		s, err = old.renewed(result, moves)
 	}
 	if err != nil {
 		return result.Chain, p.fail(ctx, err)
@@ -66,7 +69,7 @@ func (p *Profile) fail(ctx context.Context, err error) error {
 	var unanswered *exchange.UnansweredError
 	switch {
 	case errors.As(err, &unanswered) && unanswered.Strangers:
-		err = fmt.Errorf("%w; if the cluster was replaced or its CAs were reset, remove %s and enroll again", err, p.dir)
+		err = fmt.Errorf("%w; if the cluster was replaced or its CAs were reset, move %s aside and enroll again", err, p.dir)
 	case unanswered != nil:
 		err = fmt.Errorf("%w; check that a member is running and reachable", err)
 	}

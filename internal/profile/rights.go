@@ -40,7 +40,7 @@ func (p *Profile) changeRights(ctx context.Context, t enroll.Token, log *slog.Lo
 		s.Refused, err = &refusedToken{t.ID, *refusal}, nil
 	} else if err == nil {
 		s.Token, s.Refused = t.ID, nil
-		next, err = s.with(&result, s.key)
+		next, err = s.renewed(result, p.moves)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot change the rights of %s: %w", p.User(), err)

@@ -33,6 +33,10 @@ type record struct {
 	Generation  uint64        `json:"generation"`
 	Certificate []byte        `json:"certificate"`
 	CAs         [][]byte      `json:"cas"`
+	// Cluster is the ID of the cluster, or 0 if it is unknown.
+	Cluster uint64 `json:"cluster,omitempty,string"`
+	// Members holds the sorted client URLs that the cluster last listed. Endpoints may hold more.
+	Members []string `json:"members,omitempty"`
 	// Refused is the last token for this name that the cluster has refused. It is not tried again.
 	Refused *refusedToken `json:"refused,omitempty"`
 	// Lineage holds the pins of the cluster's CAs, including retired ones. They are not trusted, and
@@ -94,12 +98,12 @@ func newState(r record, key *ecdsa.PrivateKey) (*state, error) {
 
 // with returns the state that results if a machine with record r and key receives resp.
 func (r record) with(resp *exchange.Result, key *ecdsa.PrivateKey) (*state, error) {
-	r.Version, r.Name, r.Rights = formatVersion, resp.Name, resp.Rights
+	r.Version, r.Name, r.Rights, r.Cluster = formatVersion, resp.Name, resp.Rights, resp.Cluster
 	r.Generation, r.Certificate, r.CAs = resp.Generation, resp.Certificate, resp.CAs
 	r.Obtained, r.Reported = certclock.Now().UTC(), false
 	// A request to a plaintext endpoint would have no identity and no protection.
 	if secure := slices.DeleteFunc(slices.Clone(resp.Endpoints), isPlaintext); len(secure) > 0 {
-		r.Endpoints = secure
+		r.Endpoints, r.Members = secure, slices.Compact(slices.Sorted(slices.Values(secure)))
 	}
 	if len(resp.Chain) > 0 {
 		r.Lineage = nil

@@ -8,9 +8,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/profile"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -56,7 +59,7 @@ type upkeep struct {
 
 // startUpkeep starts renewing the profile, if there is one, beside the command's own requests.
 func (v *invocation) startUpkeep(ctx context.Context) {
-	p, conn := v.g.profile, v.client.Conn()
+	p, client := v.g.profile, v.client
 	if p == nil {
 		return
 	}
@@ -66,9 +69,27 @@ func (v *invocation) startUpkeep(ctx context.Context) {
 	go func() {
 		defer close(u.done)
 		_ = p.Maintain(ctx) // finishUpkeep prints the problem
+		p.Follow(ctx, client.Conn())
 		close(u.first)
-		p.Keep(ctx, v.cfg.Logger, profile.Poll(conn))
+		var steering sync.WaitGroup
+		defer steering.Wait()
+		steering.Go(func() {
+			if v.g.profileEndpoints && retry.Sleep(ctx, v.g.commandTimeout) { // a short command keeps its connections
+				p.Steer(ctx, v.cfg.Logger, client, client.Endpoints())
+			}
+		})
+		p.Keep(ctx, v.cfg.Logger, p.PollMembers(client.Conn()))
 	}()
+}
+
+// bindToProfile returns a context for sdk.Open. Its client avoids a restored copy at one of the
+// profile's endpoints for as long as the profile's cluster answers at another.
+func (g *globals) bindToProfile(ctx context.Context, cfg sdk.Config) context.Context {
+	if g.profile == nil || !g.profileEndpoints || len(cfg.Endpoints) == 1 {
+		return ctx
+	}
+	origin := binding.Origin{Identity: binding.Identity{Cluster: g.profile.ClusterID()}}
+	return binding.NewContext(ctx, binding.New(binding.Config{Logger: cfg.Logger, Origin: func() binding.Origin { return origin }}))
 }
 
 // finishUpkeep ends the renewal. After a successful command, which shows that the cluster is

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/musterhq/muster/internal/profile"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -22,6 +24,8 @@ func endpointCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "endpoint",
 		Short: "Show the health and status of each endpoint",
+		Long: `Show the health and status of each endpoint. With a profile and no --endpoints, these are the
+cluster's present voting members.`,
 		Example: `  muster ctl endpoint health --cluster
   muster ctl endpoint status --cluster -w table`,
 	}
@@ -31,22 +35,64 @@ func endpointCommand(g *globals) *cobra.Command {
 }
 
 // targets returns the client and the endpoints to query. By default these are the endpoints in
-// --endpoints. If the "cluster" argument is true, they are the client URLs of all members. The
-// member list is fetched with a serializable read, which works without a quorum.
+// --endpoints. With a profile's endpoints, they are those of the present voting members. If the
+// "cluster" argument is true, they are the client URLs of all members. It works without a quorum.
 func (v *invocation) targets(ctx context.Context, cluster bool) (*sdk.Client, []string, error) {
-	c, err := v.open(ctx)
-	if err != nil || !cluster {
-		return c, v.g.endpoints, err
+	c, endpoints, _, err := v.targetsAndUnstarted(ctx, cluster)
+	return c, endpoints, err
+}
+
+// targetsAndUnstarted is like targets. With a profile's endpoints, it also returns the peer URLs of
+// the voting members that have never started, and so have no client URL.
+func (v *invocation) targetsAndUnstarted(ctx context.Context, cluster bool) (c *sdk.Client, endpoints, unstarted []string, err error) {
+	if c, err = v.open(ctx); err != nil || !cluster && !v.g.profileEndpoints {
+		return c, v.g.endpoints, nil, err
 	}
-	_, resp, err := v.localMembers(ctx)
-	if err != nil {
-		return nil, nil, wrapFailure(exitError, "failed to fetch endpoints from etcd cluster member list: %s", err)
+	_, list, err := v.localMembers(ctx)
+	if cluster {
+		for _, m := range list.GetMembers() {
+			endpoints = append(endpoints, m.GetClientURLs()...)
+		}
+		return c, endpoints, nil, wrapFailure(exitError, "failed to fetch endpoints from etcd cluster member list: %s", err)
 	}
-	var out []string
-	for _, m := range resp.GetMembers() {
-		out = append(out, m.GetClientURLs()...)
+	if err == nil {
+		// The member that answered may be behind. The quorum knows better, if there is one.
+		brief, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		if current, err := pb.NewClusterClient(c.Conn()).MemberList(brief, &pb.MemberListRequest{Linearizable: true}); err == nil {
+			list = current
+		}
 	}
-	return c, out, nil
+	v.clusterID = list.GetHeader().GetClusterId()
+	for _, m := range list.GetMembers() {
+		if !m.GetIsLearner() && len(m.GetClientURLs()) == 0 {
+			unstarted = append(unstarted, strings.Join(m.GetPeerURLs(), ","))
+		}
+	}
+	if endpoints = profile.ClientURLs(list.GetMembers()); len(endpoints) == 0 {
+		endpoints = v.g.endpoints // each of them then shows why it does not answer
+	}
+	return c, endpoints, unstarted, nil
+}
+
+// checkCluster returns an error if a restored copy has answered in place of a member.
+func (v *invocation) checkCluster(h *pb.ResponseHeader) error {
+	if v.clusterID != 0 && h != nil && h.GetClusterId() != v.clusterID {
+		return errors.New("a member of another cluster answers at this address")
+	}
+	return nil
+}
+
+// routes is like targets, but for a command that needs only one member. It adds the profile's other
+// endpoints, because a tunnel may be the only way to a member.
+func (v *invocation) routes(ctx context.Context) (*sdk.Client, []string, error) {
+	c, endpoints, err := v.targets(ctx, false)
+	for _, e := range v.g.endpoints {
+		if !slices.Contains(endpoints, e) {
+			endpoints = append(endpoints, e)
+		}
+	}
+	return c, endpoints, err
 }
 
 func endpointHealthCommand(g *globals, cluster *bool) *cobra.Command {
@@ -59,7 +105,7 @@ code is 1 if any endpoint is unhealthy.`,
   muster ctl endpoint health --cluster -w table`,
 		Args: noArgs(g),
 		RunE: g.runWithPrinter(healthResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
-			client, endpoints, err := v.targets(ctx, *cluster)
+			client, endpoints, unstarted, err := v.targetsAndUnstarted(ctx, *cluster)
 			if err != nil {
 				return err
 			}
@@ -69,6 +115,9 @@ code is 1 if any endpoint is unhealthy.`,
 				wg.Go(func() { all[i] = v.health(ctx, client, e) })
 			}
 			wg.Wait()
+			for _, urls := range unstarted {
+				all = append(all, endpointHealth{Endpoint: urls, Error: "the member with this peer URL has not started", advice: []string{"start or remove the members that 'member list' shows as unstarted"}})
+			}
 			if err := p.Print(all); err != nil {
 				return err
 			}
@@ -126,7 +175,9 @@ func (v *invocation) health(ctx context.Context, client *sdk.Client, endpoint st
 		return h
 	}
 	alarms, err := call(ctx, v, pb.NewMaintenanceClient(conn).Alarm, &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
-	switch {
+	switch foreign := v.checkCluster(alarms.GetHeader()); {
+	case foreign != nil:
+		h.Error = foreign.Error()
 	case err != nil:
 		h.Error = "Unable to fetch the alarm list"
 	case len(alarms.GetAlarms()) > 0:
@@ -195,5 +246,6 @@ func (v *invocation) status(ctx context.Context, client *sdk.Client, endpoint st
 	if err != nil {
 		return nil, err
 	}
-	return call(ctx, v, pb.NewMaintenanceClient(conn).Status, &pb.StatusRequest{})
+	resp, err := call(ctx, v, pb.NewMaintenanceClient(conn).Status, &pb.StatusRequest{})
+	return resp, cmp.Or(err, v.checkCluster(resp.GetHeader()))
 }

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,5 +56,6 @@ func (v *invocation) hashKV(ctx context.Context, client *sdk.Client, endpoint st
 	if err != nil {
 		return nil, err
 	}
-	return call(ctx, v, pb.NewMaintenanceClient(conn).HashKV, &pb.HashKVRequest{Revision: rev})
+	resp, err := call(ctx, v, pb.NewMaintenanceClient(conn).HashKV, &pb.HashKVRequest{Revision: rev})
+	return resp, cmp.Or(err, v.checkCluster(resp.GetHeader()))
 }

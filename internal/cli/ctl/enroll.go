@@ -113,6 +113,16 @@ func (v *invocation) enroll(ctx context.Context, dir string, t enroll.Token, nam
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+	if before != nil && t.ID != "" && t.ID != before.TokenID() {
+		brief, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
+		defer cancel()
+		if before.IsCopyAt(brief, t.Addresses) {
+			return nil, &failure{
+				code: exitError, text: fmt.Sprintf("the token is for a restored cluster at other addresses than those of the profile in %s", dir),
+				hint: "the token was not used; choose another --profile NAME, or move that directory aside if its cluster is gone",
+			}
+		}
+	}
 	p, err := profile.Enroll(ctx, dir, t, name, slog.New(retryNotes{v}))
 	var unanswered *exchange.UnansweredError
 	var refusal *enroll.Refusal
@@ -131,7 +141,7 @@ func (v *invocation) enroll(ctx context.Context, dir string, t enroll.Token, nam
 	case !p.Trusts(t.Pin):
 		return nil, &failure{
 			code: exitError, text: fmt.Sprintf("the profile in %s belongs to another cluster (%s)", dir, strings.Join(p.Endpoints(), ",")),
-			hint: "the token was not used; choose another --profile NAME, or remove that directory",
+			hint: "the token was not used; choose another --profile NAME, or move that directory aside",
 		}
 	case p.Name() != name && !errors.As(p.Problem(), &refusal):
 		return nil, &failure{

@@ -34,6 +34,8 @@ type invocation struct {
 	// user and password are the client's credentials.
 	user, password string
 	upkeep         *upkeep // nil unless client uses a profile
+	// clusterID is set once the targets have been taken from a profile's cluster.
+	clusterID uint64
 }
 
 // run adapts fn to a RunE function. It resolves the flags before calling fn, and afterwards closes
@@ -105,7 +107,7 @@ func (v *invocation) open(ctx context.Context) (*sdk.Client, error) {
 		return nil, err
 	}
 	v.cfg, v.user, v.password = cfg, cfg.Username, cfg.Password
-	if v.client, err = sdk.Open(ctx, cfg); err != nil {
+	if v.client, err = sdk.Open(v.g.bindToProfile(ctx, cfg), cfg); err != nil {
 		return nil, wrapFailure(exitArgs, "", err)
 	}
 	v.startUpkeep(ctx)

@@ -25,7 +25,7 @@ func moveLeaderCommand(g *globals) *cobra.Command {
 			if err != nil {
 				return wrapFailure(exitArgs, "", err)
 			}
-			client, endpoints, err := v.targets(ctx, false)
+			client, endpoints, err := v.routes(ctx)
 			if err != nil {
 				return err
 			}

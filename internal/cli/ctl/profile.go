@@ -91,7 +91,10 @@ func profileRenewCommand(g *globals) *cobra.Command {
 		Long: `Renew the profile's certificate, CAs and endpoints now, even if the certificate has expired.
 
 Commands and Go programs renew a profile while they use it. If only other clients use its PEM files,
-run this command daily, and during a CA rotation.`,
+run this command daily, and during a CA rotation.
+
+If the cluster was rebuilt at new addresses, name one with --endpoints. The profile then moves to
+that cluster, unless its own still answers.`,
 		Example: `  muster ctl --profile /etc/billing/profile profile renew`,
 		Args:    noArgs(g),
 		RunE: g.runWithPrinter(profileResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
@@ -101,6 +104,9 @@ run this command daily, and during a CA rotation.`,
 			}
 			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
 			defer cancel()
+			if g.flags.Changed("endpoints") {
+				chosen.MayMoveTo(g.endpoints...)
+			}
 			if err := chosen.Renew(ctx); err != nil {
 				return err
 			}

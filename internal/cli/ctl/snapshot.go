@@ -48,7 +48,7 @@ With a profile and no --endpoints, the command chooses the reachable member with
 			if len(args) != 1 {
 				return badArgs("snapshot save expects one argument <filename>")
 			}
-			client, endpoints, err := v.targets(ctx, false)
+			client, endpoints, err := v.routes(ctx)
 			if err != nil {
 				return err
 			}

@@ -1,6 +1,7 @@
 package exchange
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/tls"
@@ -57,6 +58,7 @@ type round struct {
 	key       crypto.Signer
 	request   enroll.Request
 	check     func(*enroll.Response) error // rejects unusable responses
+	prefers   func(*Result) bool           // see Machine.Prefers
 }
 
 // An attempt is the outcome of a round's exchange with one address.
@@ -84,6 +86,7 @@ func (r *round) run(ctx context.Context) (Result, error) {
 	next := time.NewTimer(0)
 	defer next.Stop()
 	failed := &UnansweredError{Strangers: n > 0}
+	var fallback *attempt
 	for len(failed.causes) < n {
 		select {
 		case <-next.C:
@@ -98,7 +101,10 @@ func (r *round) run(ctx context.Context) (Result, error) {
 		case a := <-done:
 			var refusal *enroll.Refusal
 			if a.err == nil || errors.As(a.err, &refusal) && refusal.Final() {
-				return a.Result, a.err
+				if r.prefers == nil || r.prefers(&a.Result) {
+					return a.Result, a.err
+				}
+				fallback = cmp.Or(fallback, &a)
 			}
 			failed.Sent = failed.Sent || a.sent
 			failed.Strangers = failed.Strangers && IsStranger(a.err)
@@ -108,6 +114,9 @@ func (r *round) run(ctx context.Context) (Result, error) {
 			}
 			next.Reset(0)
 		}
+	}
+	if fallback != nil {
+		return fallback.Result, fallback.err
 	}
 	slices.Sort(failed.causes)
 	return Result{}, failed

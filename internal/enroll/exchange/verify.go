@@ -54,7 +54,7 @@ func parseResponse(line []byte) (enroll.Response, error) {
 		r.Refusal.Message = fmt.Sprintf("the member refused the request (%s)", r.Refusal.Code)
 	}
 	r.Refusal.Message = termescape.Lines(r.Refusal.Message)
-	return enroll.Response{}, r.Refusal
+	return enroll.Response{Cluster: r.Cluster}, r.Refusal
 }
 
 // Issued holds the parsed certificates of a response.

@@ -80,14 +80,14 @@ type Options struct {
 
 // AddFlags defines the --s3-* flags on flags and binds them to o.
 func (o *Options) AddFlags(flags *pflag.FlagSet) {
-	flags.StringVar(&o.Endpoint, "s3-endpoint", o.Endpoint, "`URL` of the S3 server (default: AWS_ENDPOINT_URL, or Amazon S3)")
+	flags.StringVar(&o.Endpoint, "s3-endpoint", o.Endpoint, "`URL` of the S3 server, which may have a path (default: AWS_ENDPOINT_URL, or Amazon S3)")
 	flags.StringVar(&o.Region, "s3-region", o.Region, "`region` of the S3 bucket (default: AWS_REGION, or ask the server)")
 	flags.StringVar(&o.CACert, "s3-cacert", o.CACert, "verify the S3 server with the CA certificates in this `file`")
 	flags.BoolVar(&o.IAM, "s3-iam", o.IAM, "get S3 keys from the cloud's metadata service or from a web identity token")
 }
 
-// Open returns the store at location, which is a folder's path or s3://BUCKET/PREFIX. It neither
-// creates the folder nor contacts a server.
+// Open returns the store at location, which is a folder's path, s3://BUCKET/PREFIX or the web address
+// of a bucket. It neither creates the folder nor contacts a server.
 func Open(location string, o Options) (Store, error) {
 	if o.StallTimeout <= 0 {
 		o.StallTimeout = DefaultStallTimeout
@@ -96,7 +96,7 @@ func Open(location string, o Options) (Store, error) {
 	case isURL && strings.EqualFold(scheme, "s3"):
 		return openS3(rest, o)
 	case isURL && (scheme == "http" || scheme == "https"):
-		return nil, errors.New("the location is an HTTP URL: give s3://BUCKET/PREFIX, and the server's URL in --s3-endpoint")
+		return openAddress(location, o)
 	case !isURL && strings.HasPrefix(strings.ToLower(location), "s3:"):
 		return nil, errors.New("malformed S3 location: write it as s3://BUCKET/PREFIX")
 	case location == "":

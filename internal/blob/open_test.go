@@ -26,7 +26,7 @@ func TestOpenRefusesBadSettingsWithoutQuotingSecrets(t *testing.T) {
 		{"s3://bucket/a?key=SECRET", server, "", "AWS_SECRET_ACCESS_KEY"},
 		{"s3://bucket/a/../b", server, "", "prefix"},
 		{"s3://bucket", "https://id:SECRET@127.0.0.1", "", "only a scheme"},
-		{"s3://bucket", server + "/bucket", "", "only a scheme"},
+		{"s3://bucket", server + "/bucket/folder", "", "s3://bucket/PREFIX"},
 		{"s3://bucket", "http://127.0.0.1:1", "open_test.go", "without TLS"},
 		{"s3://bucket", server, "open_test.go", "no certificate"},
 		{"s3://bucket", server, "", "no S3 keys"},

@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
@@ -14,7 +15,8 @@ import (
 // A bucket stores objects under a prefix of an S3 bucket.
 type bucket struct {
 	caller
-	client   *minio.Core
+	routes   []*minio.Core              // a client for each way in which the server may address the bucket
+	client   atomic.Pointer[minio.Core] // the one that works, once that is known
 	keys     *credentials.Credentials
 	keysHelp string // what to check if there are no keys, or the server rejects them
 	name     string
@@ -36,6 +38,9 @@ func (b *bucket) begin(ctx context.Context) (context.Context, *watchdog, error) 
 		err = keysError{err}
 	}
 	ctx, dog := startWatchdog(ctx, b.timeout)
+	if err == nil {
+		err = b.chooseRoute(ctx)
+	}
 	return ctx, dog, err
 }
 
@@ -46,7 +51,7 @@ func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 	ctx, dog, err := b.begin(ctx)
 	var body io.ReadCloser
 	if err == nil {
-		body, _, _, err = b.client.GetObject(ctx, b.name, b.prefix+name, minio.GetObjectOptions{})
+		body, _, _, err = b.client.Load().GetObject(ctx, b.name, b.prefix+name, minio.GetObjectOptions{})
 	}
 	if err != nil {
 		defer dog.stop()
@@ -91,7 +96,7 @@ func (b *bucket) List(ctx context.Context, prefix string) ([]Object, error) {
 	}
 	var objects []Object
 	options := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true, FetchOwner: new(false)}
-	for o := range b.client.ListObjectsIter(ctx, b.name, options) {
+	for o := range b.client.Load().ListObjectsIter(ctx, b.name, options) {
 		if o.Err != nil {
 			return nil, b.explain(ctx, "list", prefix, o.Err)
 		}
@@ -116,7 +121,7 @@ func (b *bucket) Delete(ctx context.Context, name string) error {
 	ctx, dog, err := b.begin(ctx)
 	defer dog.stop()
 	if err == nil {
-		err = b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{})
+		err = b.client.Load().RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{})
 	}
 	// Unlike Amazon, some providers report that the object is missing.
 	if minio.ToErrorResponse(err).Code == minio.NoSuchKey {

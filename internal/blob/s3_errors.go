@@ -66,7 +66,7 @@ func (b *bucket) diagnose(ctx context.Context, verb string, err error) error {
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return kindError{errors.New("the server does not use TLS; start --s3-endpoint with http://"), errMisconfigured}
 	}
-	return fmt.Errorf("%w; check that the S3 server at %s is running and reachable", err, b.client.EndpointURL())
+	return fmt.Errorf("%w; check that the S3 server at %s is running and reachable", err, b.endpoint)
 }
 
 // permissions names what a bucket policy must allow for each verb.
@@ -80,7 +80,7 @@ func (b *bucket) diagnoseResponse(verb string, r minio.ErrorResponse) error {
 	case code == minio.NoSuchKey:
 		return fs.ErrNotExist
 	case code == minio.NoSuchBucket:
-		return fail(errMisconfigured, "the bucket does not exist at %s; create it, or check its name and --s3-endpoint", b.client.EndpointURL())
+		return fail(errMisconfigured, "the bucket does not exist at %s; create it, or check its name and --s3-endpoint", b.endpoint)
 	case code == "RequestTimeTooSkewed":
 		return errors.New("the clocks of this host and the S3 server differ too much; correct the wrong one")
 	case code == "InvalidAccessKeyId", code == "SignatureDoesNotMatch", code == "ExpiredToken", code == "InvalidToken", code == "InvalidTokenId":
@@ -98,9 +98,9 @@ func (b *bucket) diagnoseResponse(verb string, r minio.ErrorResponse) error {
 		return fail(errMisconfigured, "the server requires TLS; start --s3-endpoint with https://")
 	case strings.HasPrefix(code, fmt.Sprint(r.StatusCode)):
 		// The body is not an S3 error. It could be any page, even one that repeats the request.
-		return errors.New(termescape.Sprintf("the server answered %s; check that %s is a working S3 server", code, b.client.EndpointURL()))
+		return errors.New(termescape.Sprintf("the server answered %s; check that %s is a working S3 server", code, b.endpoint))
 	default:
-		return errors.New(termescape.Sprintf("the server answered %s (%s); check the S3 server at %s", code, clip(r.Message), b.client.EndpointURL()))
+		return errors.New(termescape.Sprintf("the server answered %s (%s); check the S3 server at %s", code, clip(r.Message), b.endpoint))
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"regexp"
 	"strings"
 
 	"github.com/minio/minio-go/v7"
@@ -38,6 +39,9 @@ func openS3(location string, o Options) (Store, error) {
 	if err != nil {
 		return nil, err
 	}
+	if strings.HasPrefix(strings.TrimRight(endpoint.Path, "/"), "/"+name+"/"+prefix) || prefix != "" && strings.Trim(endpoint.Path, "/")+"/" == name+"/"+prefix {
+		return nil, fmt.Errorf("--s3-endpoint names a folder in the bucket: end it before /%s, and give the folder as in s3://%[1]s/PREFIX", name)
+	}
 	transport, err := newTransport(endpoint, o.CACert)
 	if err != nil {
 		return nil, err
@@ -47,15 +51,41 @@ func openS3(location string, o Options) (Store, error) {
 		return nil, err
 	}
 	b := &bucket{caller: newCaller(o.StallTimeout), keys: credentials.New(provider), keysHelp: help, name: name, prefix: prefix, partSize: defaultPartSize}
-	b.endpoint = endpoint.Scheme + "://" + strings.ToLower(endpoint.Host)
-	b.client, err = minio.NewCore(endpoint.Host, &minio.Options{
-		Creds: b.keys, Secure: endpoint.Scheme == "https", Transport: transport, MaxRetries: attempts,
-		Region: cmp.Or(o.Region, o.Getenv("AWS_REGION"), o.Getenv("AWS_DEFAULT_REGION")),
-	})
-	if err != nil {
-		return nil, fmt.Errorf("invalid --s3-endpoint: %w", err)
+	b.endpoint = endpoint.Scheme + "://" + strings.ToLower(endpoint.Host) + strings.TrimRight(endpoint.Path, "/")
+	for _, r := range routesTo(endpoint, name) {
+		client, err := minio.NewCore(r.host, &minio.Options{
+			Creds: b.keys, Secure: endpoint.Scheme == "https", Transport: routeTransport{transport, r.path, b.keys}, MaxRetries: attempts,
+			Region: cmp.Or(o.Region, o.Getenv("AWS_REGION"), o.Getenv("AWS_DEFAULT_REGION")), BucketLookup: r.style,
+		})
+		if err == nil {
+			b.routes = append(b.routes, client)
+		} else if len(b.routes) == 0 {
+			return nil, fmt.Errorf("invalid --s3-endpoint: %w", err)
+		}
+	}
+	if len(b.routes) == 1 {
+		b.client.Store(b.routes[0])
 	}
 	return b, nil
+}
+
+// s3Address matches SCHEME://BUCKET.s3.DOMAIN/PREFIX and SCHEME://s3.DOMAIN/BUCKET/PREFIX. Where the
+// bucket is in other addresses cannot be told.
+var s3Address = regexp.MustCompile(`^(https?://)(?:([a-z0-9.-]+)\.)?(s3[.-][a-z0-9.-]+(?::\d+)?)(/[^?#]*)?$`)
+
+// openAddress opens an archive by its web address, as a provider's console shows it.
+func openAddress(address string, o Options) (Store, error) {
+	const remedy = "give s3://BUCKET/PREFIX, and the server's URL in --s3-endpoint"
+	m := s3Address.FindStringSubmatch(address)
+	if m == nil || m[2] == "" && strings.Trim(m[4], "/") == "" {
+		return nil, errors.New("the location is an HTTP URL: " + remedy)
+	}
+	location, err := url.PathUnescape(strings.TrimPrefix(m[2]+m[4], "/"))
+	if err != nil || o.Endpoint != "" && strings.TrimRight(o.Endpoint, "/") != m[1]+m[3] {
+		return nil, errors.New("the location is an HTTP URL: " + remedy)
+	}
+	o.Endpoint = m[1] + m[3]
+	return openS3(location, o)
 }
 
 // splitLocation returns the bucket and the prefix, which is empty or ends in a slash.
@@ -76,12 +106,12 @@ func splitLocation(location string) (name, prefix string, err error) {
 
 // parseEndpoint parses a server's URL. A bare host means HTTPS.
 func parseEndpoint(text string) (*url.URL, error) {
-	if !strings.Contains(text, "://") {
+	if text = strings.TrimSpace(text); !strings.Contains(text, "://") {
 		text = "https://" + text
 	}
 	u, err := url.Parse(text)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
-		return nil, errors.New("invalid --s3-endpoint: give only a scheme, a host and a port, as in https://s3.example.com:9000")
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" {
+		return nil, errors.New("invalid --s3-endpoint: give only a scheme, a host, a port and a path, as in https://s3.example.com:9000")
 	}
 	return u, nil
 }

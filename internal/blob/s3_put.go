@@ -49,13 +49,13 @@ func (b *bucket) Put(ctx context.Context, name string, r io.ReaderAt, size int64
 func (b *bucket) putWhole(ctx context.Context, dog *watchdog, key string, r io.ReaderAt, size int64) error {
 	p, err := newPart(dog, io.NewSectionReader(r, 0, size))
 	if err == nil {
-		_, err = b.client.PutObject(ctx, b.name, key, p, size, p.md5, p.sha256, putOptions)
+		_, err = b.client.Load().PutObject(ctx, b.name, key, p, size, p.md5, p.sha256, putOptions)
 	}
 	return err
 }
 
 func (b *bucket) putParts(ctx context.Context, dog *watchdog, key string, r io.ReaderAt, size int64) (err error) {
-	id, err := b.client.NewMultipartUpload(ctx, b.name, key, putOptions)
+	id, err := b.client.Load().NewMultipartUpload(ctx, b.name, key, putOptions)
 	if err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func (b *bucket) putParts(ctx context.Context, dog *watchdog, key string, r io.R
 			dog.pause() // a slow abort must not replace the error
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(abortTimeout, b.timeout))
 			defer cancel()
-			_ = b.client.AbortMultipartUpload(ctx, b.name, key, id) // the first error is the one to report
+			_ = b.client.Load().AbortMultipartUpload(ctx, b.name, key, id) // the first error is the one to report
 		}
 	}()
 	var parts []minio.CompletePart
@@ -76,14 +76,14 @@ func (b *bucket) putParts(ctx context.Context, dog *watchdog, key string, r io.R
 			return err
 		}
 		options := minio.PutObjectPartOptions{Md5Base64: p.md5, Sha256Hex: p.sha256, DisableContentSha256: true}
-		stored, err := b.client.PutObjectPart(ctx, b.name, key, id, len(parts)+1, p, n, options)
+		stored, err := b.client.Load().PutObjectPart(ctx, b.name, key, id, len(parts)+1, p, n, options)
 		if err != nil {
 			return err
 		}
 		parts = append(parts, minio.CompletePart{PartNumber: len(parts) + 1, ETag: stored.ETag})
 	}
 	dog.allowFlush(size)
-	_, err = b.client.CompleteMultipartUpload(ctx, b.name, key, id, parts, minio.PutObjectOptions{})
+	_, err = b.client.Load().CompleteMultipartUpload(ctx, b.name, key, id, parts, minio.PutObjectOptions{})
 	return err
 }
 

@@ -20,6 +20,11 @@ type Pruning struct {
 // a timeline that seems to have ended may be that of an idle copy of the cluster. Only a timeline
 // without a base is removed completely.
 func (c *Catalog) Prune(current string, cutoff time.Time) Pruning {
+	return c.prune(current, cutoff, func(b Base) bool { return time.Unix(0, b.Time).Before(cutoff) })
+}
+
+// prune is like Prune. The function isOld reports whether a base was taken before cutoff.
+func (c *Catalog) prune(current string, cutoff time.Time, isOld func(Base) bool) Pruning {
 	_, history, ok := ParseTimelineName(current)
 	if !ok {
 		return Pruning{}
@@ -40,7 +45,7 @@ func (c *Catalog) Prune(current string, cutoff time.Time) Pruning {
 		verified, proof := t.newestVerifiedBase(c.Verifications)
 		proofs[t.Name] = proof
 		ended := t.Name != current && len(t.Bases) == 0 && t.Start.Before(cutoff) && time.Unix(0, t.end().Time).Before(cutoff)
-		ranges := t.expiredRanges(cutoff, ended, verified)
+		ranges := t.expiredRanges(isOld, ended, verified)
 		for _, r := range ranges {
 			objects := t.objectsIn(r, ended)
 			p.Delete = append(p.Delete, objects...)
@@ -95,8 +100,8 @@ func (t *Timeline) newestVerifiedBase(list []Verification) (base Base, proof Ver
 }
 
 // expiredRanges returns the maximal ranges of chains that may be removed. A chain has expired if
-// the base that follows it is older than cutoff. The last chain expires only if ended is true.
-func (t *Timeline) expiredRanges(cutoff time.Time, ended bool, keep Base) []Pruned {
+// the base that follows it is old. The last chain expires only if ended is true.
+func (t *Timeline) expiredRanges(isOld func(Base) bool, ended bool, keep Base) []Pruned {
 	// Besides bases, the start of the log and of each pruned range delimit chains. Otherwise a kept
 	// chain would adopt the segments that an interrupted prune left behind it.
 	starts := []uint64{0}
@@ -114,7 +119,7 @@ func (t *Timeline) expiredRanges(cutoff time.Time, ended bool, keep Base) []Prun
 	for i, start := range starts {
 		expired := ended
 		if next := sort.Search(len(t.Bases), func(j int) bool { return t.Bases[j].Index > start }); next < len(t.Bases) {
-			expired = time.Unix(0, t.Bases[next].Time).Before(cutoff)
+			expired = isOld(t.Bases[next])
 		}
 		if !expired || keep.Timeline == t.Name && keep.Index == start {
 			continue

@@ -37,6 +37,7 @@ type buffer struct {
 	last              uint64         // the index of the last entry that was read
 	revision, maxTime int64          // lower bounds for the state after that entry
 	marked            bool           // the bounds are exact
+	stamped           time.Time      // when maxTime was first seen
 
 	changed uint64    // the index of the last entry that was not bookkeeping
 	opened  time.Time // when the first such entry in the buffer arrived, or zero
@@ -66,7 +67,7 @@ func newBuffer(tip archive.Segment, current time.Time) buffer {
 }
 
 func (b *buffer) add(now time.Time, batch source.Batch) {
-	ready := b.ready
+	ready, latest := b.ready, b.maxTime
 	for _, e := range batch.Entries {
 		b.entries = append(b.entries, e)
 		b.size += len(e.Data) + entryOverhead
@@ -92,6 +93,9 @@ func (b *buffer) add(now time.Time, batch source.Batch) {
 			b.entries[b.ready-1].Check = batch.Check
 		}
 	}
+	if b.maxTime > latest || b.stamped.IsZero() {
+		b.stamped = now
+	}
 	if !b.goalAt.IsZero() && b.last >= b.goal {
 		b.current, b.goalAt = b.goalAt, time.Time{}
 	}
@@ -102,6 +106,19 @@ func (b *buffer) add(now time.Time, batch source.Batch) {
 	case b.goalAt.IsZero():
 		b.goal, b.goalAt = batch.Applied, now
 	}
+}
+
+// agreedTime returns the earlier of now and what the cluster's clock shows at least. Retention goes by
+// it, because a single clock that is ahead would expire everything.
+func (b *buffer) agreedTime(now time.Time) time.Time {
+	cluster := time.Unix(0, b.maxTime)
+	if !b.stamped.IsZero() {
+		cluster = cluster.Add(now.Sub(b.stamped))
+	}
+	if cluster.Before(now) {
+		return cluster
+	}
+	return now
 }
 
 // interrupt prepares for a new stream, which starts after the anchor, and closes the segment.

@@ -243,8 +243,11 @@ func (m *maintainer) verify(ctx context.Context) error {
 
 // prune deletes the chains that have expired.
 func (m *maintainer) prune(ctx context.Context) error {
-	cutoff := time.Now().Add(-m.cfg.Retain)
-	if len(m.listing.Prune(m.listedAt.timeline, cutoff).Delete) == 0 {
+	expire := func() archive.Pruning {
+		p := m.snapshot()
+		return m.listing.Expire(m.listedAt.timeline, p.buffer.agreedTime(time.Now()), m.cfg.Retain)
+	}
+	if len(expire().Delete) == 0 {
 		return nil
 	}
 	// The last verified chain may have changed since the listing.
@@ -254,7 +257,7 @@ func (m *maintainer) prune(ctx context.Context) error {
 	if m.isFailing(opResults) {
 		return errors.New("the last verified chain, which must be kept, is unknown")
 	}
-	deleted, err := m.vault.Prune(ctx, m.listing.Prune(m.listedAt.timeline, cutoff))
+	deleted, err := m.vault.Prune(ctx, expire())
 	if deleted > 0 {
 		m.log.Info("deleted expired objects", "count", deleted)
 		m.relist = time.Time{}

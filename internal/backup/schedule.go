@@ -100,6 +100,12 @@ func (s *schedule) baseTime(f facts) time.Time {
 	if t := time.Unix(0, f.base.Time); t.Before(s.started) {
 		return t
 	}
+	// Otherwise a runner that restarts daily would take no base while the name is in the future.
+	for _, v := range f.verifications {
+		if v.BaseIndex == f.base.Index && v.Time.Before(s.started) {
+			return v.Time
+		}
+	}
 	return s.started
 }
 

@@ -49,6 +49,9 @@
 //
 // The last entry is never empty, because an empty entry does not identify a history.
 //
+// After a clock was ahead, the times in the names stand still until the clocks catch up, which may
+// take years. The commands keep their own timestamps, so a search for a time also reads those.
+//
 // A successful verification leaves a marker for each chain, which later reveals the loss of its
 // base or segments. A failed one holds its reason as text. The other markers are empty.
 //

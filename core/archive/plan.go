@@ -224,7 +224,7 @@ func (c *Catalog) locate(at moment.Moment, timeline string) (Interval, error) {
 	last := found[len(found)-1]
 	for _, in := range found[:len(found)-1] {
 		if !c.continues(in, last) {
-			return Interval{}, refuseAmbiguous(at, found)
+			return Interval{}, RefuseAmbiguous(at, found)
 		}
 	}
 	return last, nil
@@ -257,7 +257,7 @@ func (c *Catalog) locateNewest(timelines []*Timeline, intervals []Interval) (Int
 		return in != newest && (in.To.Time < newest.From.Time || c.continues(in, newest))
 	})
 	if len(rivals) > 1 {
-		return Interval{}, refuseAmbiguous(moment.Moment{}, rivals)
+		return Interval{}, RefuseAmbiguous(moment.Moment{}, rivals)
 	}
 	refuse := func(err error, why string) error {
 		return &Refusal{Err: err, Before: &newest, text: fmt.Sprintf("cannot restore the newest state, because %s; the last restorable point is %v: choose it with --at", why, newest.To)}
@@ -301,7 +301,8 @@ func (c *Catalog) refuseOutside(at moment.Moment, before, after *Interval) *Refu
 	return r
 }
 
-func refuseAmbiguous(at moment.Moment, candidates []Interval) *Refusal {
+// RefuseAmbiguous returns the error for a moment that several timelines hold.
+func RefuseAmbiguous(at moment.Moment, candidates []Interval) *Refusal {
 	choices := make([]string, len(candidates))
 	for i, in := range candidates {
 		choices[i] = fmt.Sprintf("--timeline %s, from %v to %v", in.Timeline, in.From, in.To)

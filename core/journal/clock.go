@@ -1,10 +1,11 @@
 package journal
 
 import (
-	"math"
 	"slices"
 	"sort"
 	"time"
+
+	"github.com/musterhq/muster/internal/moment"
 )
 
 const (
@@ -91,7 +92,7 @@ func (j *Journal) Locate(t, now time.Time) (p Place) {
 	// Holding the lock is acceptable: a scan of a full index takes about 0.1 ms.
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	at, horizon := clampNano(t), clampNano(now.Add(maxSkew))
+	at, horizon := moment.Nanos(t), moment.Nanos(now.Add(maxSkew))
 	for i, s := range j.spans {
 		if s.end <= at {
 			p.Rev = s.last
@@ -151,13 +152,4 @@ func (j *Journal) Reach(oldest int64) time.Time {
 		return time.Unix(0, at).UTC()
 	}
 	return time.Unix(0, s.end).UTC()
-}
-
-// clampNano is like t.UnixNano, but is defined for all times.
-func clampNano(t time.Time) int64 {
-	const lastSecond = math.MaxInt64/int64(time.Second) - 1
-	if t.Unix() < 0 {
-		return -1
-	}
-	return min(t.Unix(), lastSecond)*int64(time.Second) + int64(t.Nanosecond())
 }

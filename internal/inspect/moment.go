@@ -23,7 +23,8 @@ const futureSlack = 5 * time.Second
 type Moment struct {
 	Head
 	Time time.Time `json:"time,omitzero"` // the requested time, on the cluster's clock
-	// Repeated is set if the cluster's clock showed Time more than once. Rev is from the first time.
+	// Repeated is set if the cluster's clock showed Time twice within [moment.Skew]. Rev is from
+	// the first time.
 	Repeated bool `json:"repeated,omitempty"`
 }
 
@@ -83,11 +84,12 @@ func (a *API) revisionAt(ctx context.Context, r *reader, m moment.Moment) (Momen
 		if found.Time = m.Time.UTC(); m.Age != 0 {
 			found.Time = now.Add(-m.Age)
 		}
-		if found.Time.After(now.Add(futureSlack)) {
-			return found, newError(http.StatusBadRequest, "past_future", "time", found.Time, "now", now)
-		}
-		p, silent := a.locate(ctx, r, found.Time, now)
+		p, silent, err := a.locate(ctx, r, moment.Moment{Time: found.Time, Age: m.Age}, now)
 		switch {
+		case err != nil:
+			return found, err
+		case found.Time.After(now.Add(futureSlack)):
+			return found, newError(http.StatusBadRequest, "past_future", "time", found.Time, "now", now)
 		case !p.Began.IsZero():
 			return found, a.tooOld(ctx, r, "past_unborn", "time", found.Time)
 		case r.Stale && p.Next == 0 && p.Rev >= r.NewestRev:
@@ -115,8 +117,13 @@ func (a *API) revisionAt(ctx context.Context, r *reader, m moment.Moment) (Momen
 
 // browseAt returns the revision that the parameter "at" selects on the routes that show keys, and
 // sets r.AsOf. A new cluster appears empty before its creation.
-func (a *API) browseAt(ctx context.Context, r *reader, t, now time.Time) (int64, error) {
-	switch p, _ := a.locate(ctx, r, t, now); {
+func (a *API) browseAt(ctx context.Context, r *reader, at string) (int64, error) {
+	now := a.clusterTime(ctx)
+	t, _ := moment.ParseTime(at, now) // the caller has checked it
+	age, _ := moment.ParseAge(at)
+	switch p, _, err := a.locate(ctx, r, moment.Moment{Time: t, Age: age}, now); {
+	case err != nil:
+		return 0, err
 	case !p.Began.IsZero() && p.Next == 1:
 		return 1, nil
 	case p.Began.IsZero() && settled(p, r.NewestRev):
@@ -131,10 +138,14 @@ func settled(p journal.Place, newest int64) bool {
 	return p.Rev > 0 && (p.Next == p.Rev+1 || p.Rev >= newest || !p.AsOf.IsZero())
 }
 
-// locate combines what all members know about the revision at t. It also returns the names of the
-// members that did not answer.
-func (a *API) locate(ctx context.Context, r *reader, t, now time.Time) (_ journal.Place, silent []string) {
-	replies, missing := a.queryAll(ctx, r.view.Members, peerQuery{Before: t, Now: now})
+// locate combines what all members know about the revision at a time. It also returns the names of
+// the members that did not answer. It fails if a wrong clock has left several revisions to choose from.
+func (a *API) locate(ctx context.Context, r *reader, at moment.Moment, now time.Time) (_ journal.Place, silent []string, _ error) {
+	t, q := at.Time, moment.Query{At: at.Time, Now: a.checkClock(ctx, r, now)}
+	if at.Age != 0 {
+		q.Clock = now
+	}
+	replies, missing := a.queryAll(ctx, r.view.Members, peerQuery{Before: t, Now: now, Query: q})
 	for _, m := range missing {
 		if m.Kind == "missing.unreachable" {
 			silent = append(silent, m.Args["member"])
@@ -156,7 +167,8 @@ func (a *API) locate(ctx context.Context, r *reader, t, now time.Time) (_ journa
 			p.Next = p.Rev + 1
 		}
 	}
-	return p, silent
+	p, err := allowForWrongClocks(p, t, replies)
+	return p, silent, err
 }
 
 // mergePlaces combines the places that several journals report for one time. They differ because

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/internal/inspect/explain"
 	"github.com/musterhq/muster/internal/inspect/phrase"
+	"github.com/musterhq/muster/internal/moment"
 )
 
 // A peerQuery and its reply are sent between members as JSON. Members ignore unknown fields, so
@@ -27,6 +28,8 @@ type peerQuery struct {
 	Now    time.Time `json:"now,omitzero"`
 	Oldest int64     `json:"oldest,omitempty"` // if not 0, asks the member to fill in reply.Reach
 	Clock  bool      `json:"clock,omitempty"`  // asks the member to fill in reply.Clock
+	// Query asks the member to fill in reply.Range.
+	Query moment.Query `json:"query,omitzero"`
 }
 
 type reply struct {
@@ -36,6 +39,7 @@ type reply struct {
 	Load     memberLoad        `json:"load,omitzero"`
 	Health   *health           `json:"health,omitempty"`
 	Place    *journal.Place    `json:"place,omitempty"`
+	Range    journal.Range     `json:"range,omitzero"`
 	Reach    time.Time         `json:"reach,omitzero"`
 	Clock    time.Time         `json:"clock,omitzero"`
 
@@ -64,6 +68,9 @@ func (a *API) localReply(q peerQuery) (r reply) {
 		r.Place = new(j.Locate(q.Before, q.Now))
 	} else if !q.Before.IsZero() {
 		r.Rev = j.Before(q.Before) // for a member of an earlier release
+	}
+	if !q.Query.Now.IsZero() {
+		r.Range = j.Bracket(q.Query)
 	}
 	if q.Oldest > 0 {
 		r.Reach = j.Reach(q.Oldest)

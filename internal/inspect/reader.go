@@ -82,9 +82,7 @@ func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 	}
 	r.root = v.Auth.CheckAdmin(r.user) == nil
 	if q.Get("at") != "" {
-		now := a.clusterTime(ctx)
-		when, _ := moment.ParseTime(q.Get("at"), now)
-		if rev, err = a.browseAt(ctx, r, when, now); err != nil {
+		if rev, err = a.browseAt(ctx, r, q.Get("at")); err != nil {
 			return nil, err
 		}
 	}

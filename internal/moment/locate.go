@@ -60,6 +60,10 @@ func Locate(spans []Span, q Query) (least, most int, stepped bool) {
 			raw[i] = Span{max(raw[i].Start, before), max(raw[i].End, before)}
 		}
 	}
+	if !stepped {
+		least, most = bracket(raw[:n], at)
+		return least, most, false
+	}
 	least, most = n, 0
 	for _, early := range []bool{true, false} {
 		times, repeated := correct(raw, at, early)
@@ -74,7 +78,7 @@ func Locate(spans []Span, q Query) (least, most int, stepped bool) {
 			least, most = min(least, repeated), max(most, repeated)
 		}
 	}
-	return least, most, stepped
+	return least, most, true
 }
 
 // bracket returns the number of spans before the first that ends after at, and the number up to the

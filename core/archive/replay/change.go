@@ -22,7 +22,8 @@ type Change struct {
 	Timeline string
 	// Revision is the store's revision after the change. Only a change of keys raises it.
 	Revision int64
-	// Time is the latest time of this command and all earlier ones, so it never decreases.
+	// Time is the leader's time. It decreases only by more than [moment.Skew], after a clock was
+	// wrong; smaller steps back are levelled.
 	Time time.Time
 	User string // empty without authentication, and for the cluster's own commands
 	// Action is a phrase such as "put", "lease expire" or "user grant-role".

@@ -36,6 +36,9 @@ func Log(ctx context.Context, v *vault.Vault, o LogOptions) (Checks, error) {
 	defer l.finish()
 	var err error
 	if l.catalog, err = l.list(ctx, o.Timeline); err == nil {
+		err = l.replaceTimes(ctx)
+	}
+	if err == nil {
 		err = l.run(ctx, l.catalog)
 	}
 	for errors.Is(err, errPruned) {
@@ -64,6 +67,39 @@ type logger struct {
 	// A replay that starts again, from an older base or after a prune, must repeat nothing.
 	reported map[string]uint64 // the index of the last change that was reported, by timeline
 	breaks   map[string]bool
+	// These refine Since and Until, if those are revisions that stand for times.
+	first, last *finding
+}
+
+// replaceTimes replaces Since and Until by revisions if a clock was wrong, because the changes cannot
+// then be selected by their timestamps.
+func (l *logger) replaceTimes(ctx context.Context) (err error) {
+	if l.first, err = l.allowForWrongClocks(ctx, l.Since, l.Timeline); err != nil {
+		return err
+	}
+	if f := l.first; f != nil {
+		l.Since, f.player = moment.Moment{Revision: f.revision}, nil
+	}
+	if l.last, err = l.allowForWrongClocks(ctx, l.Until, l.Timeline); err != nil {
+		return err
+	}
+	if f := l.last; f != nil && f.revision == 0 {
+		return f.outside
+	} else if f != nil {
+		l.Until, f.player = moment.Moment{Revision: f.revision}, nil
+	}
+	return nil
+}
+
+// selects reports whether a change, which is at the given place, lies between Since and Until.
+func (l *logger) selects(at cut, c Change) bool {
+	if f := l.first; f != nil && f.timeline == c.Timeline && at.before(f.cut) && !c.Time.Equal(f.time) {
+		return false
+	}
+	if f := l.last; f != nil && f.timeline == c.Timeline && !at.before(f.cut) {
+		return false
+	}
+	return (l.Since.IsZero() || compare(c.Revision, c.Time, l.Since) >= 0) && (l.Until.Revision == 0 || c.Revision <= l.Until.Revision)
 }
 
 // before reports whether the state at p precedes Since.
@@ -242,11 +278,11 @@ func (l *logger) replay(ctx context.Context, t *archive.Timeline, in archive.Int
 	if j.target.Revision != 0 && j.target.Revision < math.MaxInt64 {
 		j.target.Revision++ // see beyond
 	}
-	j.changed = func(index uint64, c Change) error {
-		if index <= skip || !l.Since.IsZero() && compare(c.Revision, c.Time, l.Since) < 0 || l.Until.Revision != 0 && c.Revision > l.Until.Revision {
+	j.changed = func(at cut, c Change) error {
+		if at.index <= skip || !l.selects(at, c) {
 			return nil
 		}
-		l.reported[t.Name] = index
+		l.reported[t.Name] = at.index
 		return l.Change(c)
 	}
 	j.starting = func() { skip = l.reported[t.Name] }

@@ -27,13 +27,16 @@ type player struct {
 	replayer *node.Replayer
 	checker  *checker
 	target   moment.Moment // zero for none
-	// changed, if not nil, is called for each change, with the index of its entry.
-	changed func(uint64, Change) error
+	stop     cut           // replaces a target time if the clock was wrong
+	// changed, if not nil, is called for each change, with the place before its command.
+	changed func(cut, Change) error
 
 	at       archive.Position // after the last command
 	agreed   archive.Position // at the last hash check that left no doubt, or else at the base
+	stamp    int64            // see [Change.Time]
 	reached  bool
 	commands int64
+	next     cut          // the place before the next command
 	entry    raftpb.Entry // reused
 }
 
@@ -41,6 +44,7 @@ func newPlayer(base archive.Base, m *machine.Machine, target moment.Moment) *pla
 	v := m.Publish()
 	p := &player{base: base, machine: m, replayer: node.NewReplayer(m), checker: new(checker), target: target}
 	p.at = archive.Position{Index: v.Index, Revision: v.KV.Rev(), Time: v.MaxTime}
+	p.stamp = p.at.Time
 	p.agreed, p.reached = p.at, target.Revision != 0 && p.at.Revision >= target.Revision
 	p.checker.record(v.Index, v.Hash)
 	return p
@@ -56,6 +60,7 @@ func (p *player) apply(ctx context.Context, e archive.Entry) error {
 		return fmt.Errorf("%w: entry %d cannot follow the entries before it", archive.ErrDamaged, e.Index)
 	}
 	p.entry.Index, p.entry.Term, p.entry.Type, p.entry.Data = &e.Index, &e.Term, &kind, e.Data
+	p.next = cut{index: e.Index}
 	err := p.replayer.Apply(&p.entry, p)
 	if stop, ok := errors.AsType[callerError](err); ok {
 		return stop
@@ -95,11 +100,12 @@ func (p *player) apply(ctx context.Context, e archive.Entry) error {
 type callerError struct{ error }
 
 // Before implements node.Observer. It compares the target with the running maximum of the
-// commands' times, because clocks step backwards.
+// commands' times, because the clocks of leaders differ a little.
 func (p *player) Before(c machine.Encoded) error {
-	if !p.target.Time.IsZero() && time.Unix(0, max(p.at.Time, c.Time)).After(p.target.Time) {
+	if p.stop.index != 0 && !p.next.before(p.stop) || !p.target.Time.IsZero() && time.Unix(0, max(p.at.Time, c.Time)).After(p.target.Time) {
 		return errReached
 	}
+	p.next.command++
 	return nil
 }
 
@@ -119,13 +125,16 @@ func (p *player) After(c machine.Encoded, res machine.Result) error {
 	}
 	p.commands++
 	p.at.Revision, p.at.Time = res.Rev, max(p.at.Time, c.Time)
+	if c.Time > p.stamp || p.stamp-c.Time > int64(moment.Skew) {
+		p.stamp = c.Time
+	}
 	events, leases := p.machine.TakeEvents(), p.machine.TakeLeaseEffects()
 	// A txn whose response was too large has an error, but was executed.
 	if p.changed != nil && (res.Err == nil || len(events) > 0) {
 		cmd := c.Decode()
-		change := Change{Timeline: p.base.Timeline, Revision: res.Rev, Time: time.Unix(0, p.at.Time), User: cmd.User, Events: events}
+		change := Change{Timeline: p.base.Timeline, Revision: res.Rev, Time: time.Unix(0, p.stamp), User: cmd.User, Events: events}
 		if change.Action, change.Detail = describe(cmd, p.machine, events, leases); change.Action != "" {
-			if err := p.changed(p.at.Index+1, change); err != nil {
+			if err := p.changed(cut{p.next.index, p.next.command - 1}, change); err != nil {
 				return callerError{err}
 			}
 		}

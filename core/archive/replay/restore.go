@@ -25,10 +25,13 @@ type Options struct {
 
 // A Result is a state that a replay has reached.
 type Result struct {
-	View     *machine.View
-	Base     archive.Base // where the replay started
-	Commands int64        // how many were applied
-	Checks   Checks
+	View *machine.View
+	Base archive.Base // where the replay started
+	Time time.Time    // of the last command; see [Change.Time]
+	// WrongClock is set if Time may not select this state again, because a clock was wrong.
+	WrongClock bool
+	Commands   int64 // how many were applied
+	Checks     Checks
 }
 
 // StateAt is like [Restore], but returns only the state.
@@ -57,17 +60,9 @@ func Restore(ctx context.Context, v *vault.Vault, at moment.Moment, o Options) (
 }
 
 func (r *reader) restore(ctx context.Context, at moment.Moment, timeline string) (Result, error) {
-	plan, err := r.catalog.Plan(at, timeline)
+	p, err := r.replayTo(ctx, at, timeline)
 	if err != nil {
 		return Result{}, err
-	}
-	if timeline == "" && at.Revision == 0 {
-		r.noteOtherHistory(plan)
-	}
-	j := job{reader: r, timeline: plan.Timeline, target: at, end: plan.End}
-	p, err := j.runFrom(ctx, plan.Base)
-	if err != nil {
-		return Result{}, fmt.Errorf("cannot restore %v: %w", at, err)
 	}
 	switch {
 	case at.Revision != 0 && p.at.Revision != at.Revision:
@@ -75,7 +70,34 @@ func (r *reader) restore(ctx context.Context, at moment.Moment, timeline string)
 	case at.Revision != 0 && p.commands == 0:
 		r.notef("%v was created before the base %s, so the state includes any changes of users and leases up to that base", at, p.base.Name())
 	}
-	return Result{View: p.machine.Publish(), Base: p.base, Commands: p.commands, Checks: p.checker.Checks}, nil
+	res := Result{View: p.machine.Publish(), Base: p.base, Time: time.Unix(0, p.stamp), Commands: p.commands, Checks: p.checker.Checks}
+	res.WrongClock = p.stop.index != 0 || p.stamp != p.at.Time || r.catalog.Timeline(p.base.Timeline).WrongClock(time.Now())
+	return res, nil
+}
+
+// replayTo returns a player that has reached the moment.
+func (r *reader) replayTo(ctx context.Context, at moment.Moment, timeline string) (*player, error) {
+	found, err := r.allowForWrongClocks(ctx, at, timeline)
+	switch {
+	case err != nil:
+		return nil, err
+	case found != nil && found.outside != nil:
+		return nil, found.outside
+	case found != nil:
+		return found.player, nil
+	}
+	plan, err := r.catalog.Plan(at, timeline)
+	if err != nil {
+		return nil, err
+	}
+	if timeline == "" && at.Revision == 0 {
+		r.noteOtherHistory(plan)
+	}
+	p, err := job{reader: r, timeline: plan.Timeline, target: at, end: plan.End}.runFrom(ctx, plan.Base)
+	if err != nil {
+		return nil, fmt.Errorf("cannot restore %v: %w", at, err)
+	}
+	return p, nil
 }
 
 // noteOtherHistory names the plan's timeline if that of another history ended before it. The archive
@@ -100,8 +122,9 @@ type job struct {
 	target   moment.Moment
 	end      archive.Position // the end of the objects that hold the target
 	// These are optional. The function starting is called before each attempt.
+	stop     cut // see player
 	starting func()
-	changed  func(uint64, Change) error
+	changed  func(cut, Change) error
 }
 
 // An obstacle is the reason why a replay did not reach its target.
@@ -200,7 +223,7 @@ func (j job) start(ctx context.Context, base archive.Base) (*player, error) {
 		return nil, err
 	}
 	p := newPlayer(base, m, j.target)
-	p.changed = j.changed
+	p.changed, p.stop = j.changed, j.stop
 	if p.at != base.Position {
 		if !j.target.IsZero() && compare(p.at.Revision, time.Unix(0, p.at.Time), j.target) > 0 {
 			return nil, misnamed(base, p.at)
@@ -299,7 +322,7 @@ func (j job) arrived(p *player) bool {
 // lookAhead reports whether the log after the target shows that the hash checks which p doubts came
 // from a leader with a wrong state. It replays again, because p may have ended an entry early.
 func (j job) lookAhead(ctx context.Context, p *player) (settled bool, _ error) {
-	j.target, j.changed, j.end.Index = moment.Moment{}, nil, math.MaxUint64
+	j.target, j.stop, j.changed, j.end.Index = moment.Moment{}, cut{}, nil, math.MaxUint64
 	ahead, err := j.start(ctx, p.base)
 	if err != nil {
 		return false, err

@@ -72,7 +72,7 @@ func Verify(ctx context.Context, v *vault.Vault, o VerifyOptions) (Report, error
 				continue
 			}
 		}
-		err = report.conclude(ctx, v, marks)
+		err = report.conclude(ctx, v, marks, catalog.Verifications)
 		return report, err
 	}
 	return Report{}, err
@@ -180,8 +180,10 @@ func (a *audit) skipVerified(history []archive.Verification) bool {
 }
 
 // conclude records the result, and returns the error for it.
-func (r *Report) conclude(ctx context.Context, v *vault.Vault, marks []archive.Verification) error {
+func (r *Report) conclude(ctx context.Context, v *vault.Vault, marks, earlier []archive.Verification) error {
 	r.Time = time.Now()
+	// Markers are ordered by time, and one from a clock that was ahead must not hide this result.
+	last := archive.LastResults(earlier)
 	if len(r.Problems) == 0 && len(r.Locked) > 0 {
 		return r.Locked[0]
 	}
@@ -196,7 +198,10 @@ func (r *Report) conclude(ctx context.Context, v *vault.Vault, marks []archive.V
 		for _, m := range marks {
 			if m.OK == ok && r.MarkErr == nil {
 				r.Time = r.Time.Add(time.Nanosecond)
-				m.Time = r.Time
+				if m.Time = r.Time; !m.Time.After(last[m.Timeline].Time) {
+					m.Time = last[m.Timeline].Time.Add(time.Nanosecond)
+				}
+				last[m.Timeline] = m
 				r.MarkErr = v.MarkVerified(ctx, m)
 			}
 		}

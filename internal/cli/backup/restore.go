@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -40,8 +39,9 @@ func restoreCommand() *cobra.Command {
 		Short: "Restore a moment from an archive into a data directory or a snapshot file",
 		Long: `Rebuild the cluster's state at a moment, and create a data directory for a member of a new cluster.
 The command needs only the archive and its key. Without --at, it restores the newest state. It never
-restores another moment than the one that you ask for. If a copy of the cluster wrote to the same
-archive, the newest state may be the copy's: a warning then names the timelines to choose from.
+restores another moment than the one that you ask for: if a wrong clock has made a time uncertain, it
+names the revisions to choose from. If a copy of the cluster wrote to the same archive, the newest
+state may be the copy's: a warning then names the timelines to choose from.
 
 The flags that describe the member are those of 'muster ctl snapshot restore'. For several members,
 restore the same moment on each host, with the same --initial-cluster; the first restore prints the
@@ -96,7 +96,7 @@ func (o *restoreOptions) replay(ctx context.Context, cmd *cobra.Command) (replay
 		return res, err
 	}
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "Reached revision %d at %s, with %s\nReplayed %s of timeline %s; %s\n",
-		res.View.KV.Rev(), moment.Format(time.Unix(0, res.View.MaxTime)), count(res.View.KV.Keys(), "key"),
+		res.View.KV.Rev(), moment.Format(res.Time), count(res.View.KV.Keys(), "key"),
 		count(res.Commands, "command"), res.Base.Timeline, describeChecks(res.Checks))
 	return res, err
 }
@@ -115,15 +115,26 @@ func (o *restoreOptions) writeDataDir(ctx context.Context, cmd *cobra.Command) (
 	if err != nil {
 		return err
 	}
-	reached := moment.Moment{Time: time.Unix(0, res.View.MaxTime)}
 	err = target.Restore(cmd.OutOrStdout(), cmd.ErrOrStderr(), func(cfg restore.Config, opts restore.Options) (int64, error) {
 		return restore.State(ctx, cfg, res.View, opts)
 	})
 	// An age, or the newest state, means another moment by the time that the next host restores it.
 	if err == nil && len(target.Config.InitialCluster) > 1 && o.at.Revision == 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "Restore the other members with --at %v --timeline %s, so that all have the same data.\n", reached, res.Base.Timeline)
+		fmt.Fprintf(cmd.ErrOrStderr(), "Restore the other members %s, so that all have the same data.\n", o.describeSameMoment(res))
 	}
 	return err
+}
+
+// describeSameMoment says how to restore the state of res again. A revision would not do, because it
+// omits the changes of users and leases that followed it.
+func (o *restoreOptions) describeSameMoment(res replay.Result) string {
+	at := res.Time
+	if res.WrongClock && o.at.IsZero() {
+		return fmt.Sprintf("with --timeline %s, while no runner adds to that timeline", res.Base.Timeline)
+	} else if res.WrongClock {
+		at = o.at.Time
+	}
+	return fmt.Sprintf("with --at %s --timeline %s", moment.Format(at), res.Base.Timeline)
 }
 
 func (o *restoreOptions) writeSnapshot(ctx context.Context, cmd *cobra.Command) error {

@@ -145,6 +145,9 @@ func readStatus(ctx context.Context, v *vault.Vault, timeline string) (*archiveS
 		for _, m := range t.Missing {
 			s.Missing = append(s.Missing, m.Error())
 		}
+		if t.WrongClock(time.Now()) {
+			s.Warnings = append(s.Warnings, fmt.Sprintf("a clock was wrong, so the times shown for timeline %s may be too late; 'muster backup log' shows the time of each change", t.Name))
+		}
 	}
 	for _, m := range c.Vanished {
 		if shown(m.Timeline) {
@@ -184,6 +187,9 @@ func readStatus(ctx context.Context, v *vault.Vault, timeline string) (*archiveS
 	}
 	verifications, err := v.Verifications(ctx)
 	s.addResults(verifications)
+	if time.Until(s.Verified) > moment.Drift {
+		s.Warnings = append(s.Warnings, "the last verification is dated in the future, because a clock was wrong")
+	}
 	for i, t := range timelines {
 		if f, ok := t.OpenFailure(verifications); ok && s.Timelines[i].Verification.OK {
 			s.Warnings = append(s.Warnings, fmt.Sprintf("a verification FAILED at %s, and later ones covered only newer backups: %s", moment.Format(f.Time.Local().Truncate(time.Second)), f.Reason))

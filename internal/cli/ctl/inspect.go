@@ -185,6 +185,7 @@ func (in *inspector) getFrom(ctx context.Context, endpoint, path string, answer 
 		return err
 	}
 	in.authorize(q)
+	q.Header.Set("Date", time.Now().UTC().Format(http.TimeFormat)) // a check on the cluster's clock
 	r, err := transport.RoundTrip(q)
 	if err != nil {
 		return err

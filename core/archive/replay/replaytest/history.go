@@ -50,7 +50,13 @@ type State struct {
 // New returns the history of a new cluster. Its archive has no base yet.
 func New(tb testing.TB) *History {
 	tb.Helper()
-	h := &History{tb: tb, Dir: tb.TempDir(), Now: time.Now().Add(-time.Hour).Round(time.Second)}
+	return NewAt(tb, time.Now().Add(-time.Hour).Round(time.Second))
+}
+
+// NewAt is like [New] for a cluster that is created at the given time.
+func NewAt(tb testing.TB, start time.Time) *History {
+	tb.Helper()
+	h := &History{tb: tb, Dir: tb.TempDir(), Now: start}
 	var recipient string
 	var err error
 	h.KeyFile, recipient = NewKey(tb)

@@ -33,6 +33,19 @@ REVISION=$(on m1 'muster ctl get /app/mode -w json' | jq .kvs[0].mod_revision)
 #: retry muster backup log
 #: after --snapshot before.db
 prints b1 'muster ctl snapshot status before.db' "*, $REVISION, *" || fail "the snapshot has another revision"
+#: before --name drill
+cp hosts/m1/home/{ca.age,passphrase} hosts/b1/home
+on m1 'muster ctl put greeting hello'
+eventually archived 'put greeting'
+#: background muster server --data-dir drill
+#: after muster server --data-dir drill
+drill=$!
+#: retry --profile drill/admin
+#: after --profile drill/admin
+on b1 'muster ctl --profile drill/admin put greeting drill' || fail "the copy takes no write"
+prints m1 'muster ctl get greeting --print-value-only' hello || fail "the drill changed production"
+kill $drill
+wait $drill
 #: before --data-dir default.muster
 on m1 'muster ctl put last write'
 eventually archived 'put last'

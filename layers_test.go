@@ -58,7 +58,7 @@ var layers = []rule{
 	{"core/node/snapshot", "core/lease core/machine core/checkpoint", "it converts between states and files"},
 	{"core/node/restore", "core/wal core/membership core/machine core/checkpoint core/node/datadir core/node/snapshot", "a restore needs no running member"},
 	{"core/node/etcddata", "core/membership core/machine core/node/datadir core/node/snapshot core/node/restore", "an import is a restore from etcd's data"},
-	{"core/node/recovery", "core/membership core/node core/node/datadir core/node/snapshot core/node/restore", "a recovery is a restore from a stopped member"},
+	{"core/node/recovery", "core/membership core/machine core/node core/node/datadir core/node/snapshot core/node/restore", "a recovery is a restore from a stopped member"},
 	{"core/node/join", "core/membership core/machine core/transport core/node/datadir", "a joining member has no state and no log"},
 	{
 		"core/node/bootstrap", "core/membership core/machine core/checkpoint core/transport core/node/datadir core/node/snapshot core/node/join",

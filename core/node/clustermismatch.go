@@ -38,7 +38,7 @@ func (s *clusterMismatch) record(cfg *Config, clusterID uint64, info *join.Info)
 	s.message.Store(&text)
 	cfg.Logger.Error("two clusters: this member's flags and its data directory refer to different clusters; staying in the cluster of the data directory",
 		"cluster-id", formatID(clusterID), "other-cluster-id", formatID(info.ClusterID), "other-at", info.At,
-		"remedy", "remove the other cluster's URL from --join or --initial-cluster or, to join that cluster, delete the data directory")
+		"remedy", "remove the other cluster's URL from --join or --initial-cluster or, to join that cluster, move the data directory aside")
 }
 
 // probeUnknownURLs queries the URLs that did not respond at startup, with exponential backoff.

@@ -29,10 +29,10 @@ import (
 // Errors for a data directory that must not be used by this member.
 var (
 	ErrDuplicateMember = errors.New("this member is already running elsewhere: the data directory is a copy of the running member's directory, and two processes must not vote under one ID; " +
-		"to add a member, delete the directory and run `muster ctl member add`, or start with --join")
+		"to add a member, move the directory aside and run `muster ctl member add`, or start with --join")
 	ErrOldData = errors.New("the log lacks entries that this member has acknowledged: the directory is an older copy, or its disk has lost writes; " +
-		"delete the directory and, unless the member is started with --join, run `muster ctl member replace`")
-	ErrOtherCluster = errors.New("the data directory holds a single-member cluster, but the flags refer to another cluster: to join that cluster, delete the data directory; to keep this data, remove the flags that name the other cluster's members")
+		"move the directory aside and, unless the member is started with --join, run `muster ctl member replace`")
+	ErrOtherCluster = errors.New("the data directory holds a single-member cluster, but the flags refer to another cluster: to join that cluster, move the data directory aside; to keep this data, remove the flags that name the other cluster's members")
 )
 
 // checkIdentity returns an error if the flags show that the data directory belongs to another

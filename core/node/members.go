@@ -13,7 +13,7 @@ import (
 
 var (
 	// ErrRemoved is the error with which a member stops after it was removed from its cluster.
-	ErrRemoved = errors.New("this member was removed from the cluster; delete its data directory before the host joins again")
+	ErrRemoved = errors.New("this member was removed from the cluster; move its data directory aside before the host joins again")
 	// ErrBadTransferee means that the target of a leadership transfer is not a voter.
 	ErrBadTransferee = errors.New("cannot transfer leadership to this member: it is unknown or a learner")
 	// ErrTransferTimeout means that a leadership transfer did not finish in time.

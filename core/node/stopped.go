@@ -1,14 +1,23 @@
 package node
 
 import (
-	"context"
+	"cmp"
 	"errors"
 	"fmt"
+	"io"
+	"math"
+	"os"
 	"path/filepath"
+	"slices"
 
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/core/node/bootstrap"
 	"github.com/musterhq/muster/core/node/datadir"
+	"github.com/musterhq/muster/core/node/snapshot"
 	"github.com/musterhq/muster/core/replica"
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/vfs"
@@ -17,20 +26,34 @@ import (
 // ErrNoMember means that no member has run in the directory.
 var ErrNoMember = errors.New("not a member's data directory: specify the server's --data-dir, which defaults to <name>.muster")
 
-// StoppedState returns the committed state in the directory of a stopped member. Like a normal
-// start, it repairs a log that ends in a partly written record.
+// StoppedState returns the committed state in the directory of a stopped member. It writes nothing,
+// so it works on a full disk, and leaves no file that the member's user could not read.
 //
 // Entries committed just before a crash may be missing if only other members knew of the commit. In
 // a cluster with one voter, the whole log counts as committed.
-func StoppedState(ctx context.Context, fs vfs.FS, dir string) (*machine.View, error) {
-	s, err := readStopped(ctx, fs, dir, false)
-	return s.View, err
+func StoppedState(fs vfs.FS, dir string) (v *machine.View, err error) {
+	lock, err := LockStopped(fs, dir)
+	if err != nil {
+		return nil, err
+	}
+	s, err := readStopped(fs, dir, false)
+	return s.View, errors.Join(err, lock.Close())
 }
 
-// Salvage is like StoppedState, but also applies the entries not known to be committed.
-func Salvage(ctx context.Context, fs vfs.FS, dir string) (Stopped, error) {
-	return readStopped(ctx, fs, dir, true)
+// LockStopped locks the directory of a stopped member. It does not touch any other directory.
+func LockStopped(fs vfs.FS, dir string) (io.Closer, error) {
+	if _, err := fs.ReadDir(dir); errors.Is(err, os.ErrPermission) {
+		return nil, fmt.Errorf("%w: run the command as the user that runs the member, for example with 'sudo -u muster'", err)
+	}
+	if !datadir.HasMember(fs, dir) {
+		return nil, cmp.Or(datadir.CheckFinished(fs, dir), fmt.Errorf("%s: %w", dir, ErrNoMember))
+	}
+	return datadir.Acquire(fs, dir)
 }
+
+// Salvage is like StoppedState, but also applies the entries not known to be committed. The caller
+// must hold the lock from LockStopped.
+func Salvage(fs vfs.FS, dir string) (Stopped, error) { return readStopped(fs, dir, true) }
 
 // Stopped is the state in the directory of a stopped member.
 type Stopped struct {
@@ -41,39 +64,61 @@ type Stopped struct {
 
 // readStopped returns a stopped member's state after applying the committed entries of its log. If
 // the parameter all is true, it applies the uncommitted entries too.
-func readStopped(ctx context.Context, fs vfs.FS, dir string, all bool) (s Stopped, err error) {
-	if names, err := fs.ReadDir(filepath.Join(dir, datadir.Checkpoints)); err != nil || len(names) == 0 {
-		if _, err := fs.Stat(filepath.Join(dir, datadir.Restoring)); err == nil {
-			return s, fmt.Errorf("%s: %w", dir, ErrPartialRestore)
-		}
-		return s, fmt.Errorf("%s: %w", dir, ErrNoMember)
-	}
-	cfg := Config{FS: fs, Dir: dir}
-	if err := cfg.setDefaults(); err != nil {
-		return s, err
-	}
-	r, err := recoverState(ctx, &cfg)
+func readStopped(fs vfs.FS, dir string, all bool) (Stopped, error) {
+	m, rec, err := loadStopped(fs, dir)
 	if err != nil {
+		return Stopped{}, err
+	}
+	v := m.Publish()
+	s := Stopped{View: v, ID: rec.Metadata.NodeID, Last: wal.Position{Index: v.Index, Term: v.Term}}
+	if slices.Contains(v.RemovedMembers, s.ID) {
+		return s, fmt.Errorf("%s: %w", dir, ErrRemoved)
+	}
+	if outdated, err := checkLog(rec, s.Last); err != nil || outdated {
 		return s, err
 	}
-	defer func() { err = errors.Join(err, r.log.Close(), r.unlock.Close()) }()
-	s = Stopped{View: r.machine.Publish(), ID: r.id, Last: wal.Position(r.start)}
-	if n := len(r.entries); n > 0 {
-		s.Last = wal.Position{Index: r.entries[n-1].GetIndex(), Term: r.entries[n-1].GetTerm()}
+	entries := rec.Entries[v.Index-rec.Start.Index:]
+	if n := len(entries); n > 0 {
+		s.Last = wal.Position{Index: entries[n-1].GetIndex(), Term: entries[n-1].GetTerm()}
 	}
-	commit := r.hard.GetCommit()
-	if conf := s.View.ConfState; all || len(conf.GetVoters()) == 1 && len(conf.GetVotersOutgoing()) == 0 && conf.GetVoters()[0] == r.id {
-		commit = max(commit, s.Last.Index)
+	alone := slices.Equal(v.ConfState.GetVoters(), []uint64{s.ID}) && len(v.ConfState.GetVotersOutgoing()) == 0
+	if !all && !alone {
+		entries = slices.DeleteFunc(entries, func(e *raftpb.Entry) bool { return e.GetIndex() > rec.HardState.GetCommit() })
 	}
-	rest := &replica.ApplyTask{}
-	for _, e := range r.entries {
-		if e.GetIndex() > s.View.Index && e.GetIndex() <= commit {
-			rest.Entries = append(rest.Entries, e)
-		}
-	}
-	a := &Applier{Machine: r.machine, Hub: nopHub{}, Self: r.id, FirstID: r.firstID, Publish: func(v *machine.View) { s.View = v }}
-	_, _, err = a.Run(rest)
+	a := &Applier{Machine: m, Hub: nopHub{}, Self: s.ID, FirstID: math.MaxUint64, Publish: func(v *machine.View) { s.View = v }}
+	_, _, err = a.Run(&replica.ApplyTask{Entries: entries})
 	return s, err
+}
+
+// loadStopped reads the newest checkpoint and the log.
+func loadStopped(fs vfs.FS, dir string) (*machine.Machine, *wal.Recovered, error) {
+	cfg := Config{FS: fs, Dir: dir}
+	if err := cmp.Or(datadir.CheckFinished(fs, dir), cfg.setDefaults()); err != nil {
+		return nil, nil, err
+	}
+	if _, err := bootstrap.Load(cfg.joinConfig()); err != nil {
+		return nil, nil, err
+	}
+	if names, _ := fs.ReadDir(filepath.Join(dir, datadir.Checkpoints)); len(names) == 0 {
+		return nil, nil, fmt.Errorf("%s: %w", dir, ErrNoMember)
+	}
+	ckpts, err := checkpoint.OpenDir(cfg.checkpointConfig())
+	if err != nil {
+		return nil, nil, err
+	}
+	info, err := ckpts.Newest()
+	if err != nil {
+		return nil, nil, fmt.Errorf("%s: %w", dir, err)
+	}
+	m, err := snapshot.Load(ckpts, cfg.Machine, info.Index)
+	if err != nil {
+		return nil, nil, err
+	}
+	rec, err := wal.Read(cfg.walConfig())
+	if errors.Is(err, wal.ErrNotExist) {
+		err = fmt.Errorf("%s: %w", dir, ErrNoLog)
+	}
+	return m, rec, err
 }
 
 // nopHub discards all notifications.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/internal/atomicfile"
 	"github.com/musterhq/muster/internal/retry"
 )
@@ -20,7 +21,6 @@ import (
 // a restart it accepts them as read-only tokens.
 
 const (
-	loginsFile = "logins"
 	// leaderCheckInterval is how often the member checks whether it must save the tokens.
 	leaderCheckInterval = 2 * time.Second
 	// loginSaveInterval is how often the tokens are saved again while there is no leader.
@@ -39,7 +39,7 @@ func (s *Server) awaitReplay(ctx context.Context) error {
 	return nil
 }
 
-func (s *Server) loginsPath() string { return filepath.Join(s.cfg.DataDir, loginsFile) }
+func (s *Server) loginsPath() string { return filepath.Join(s.cfg.DataDir, datadir.Logins) }
 
 func (s *Server) loadLogins() {
 	data, err := os.ReadFile(s.loginsPath())

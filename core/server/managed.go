@@ -146,7 +146,7 @@ func (c *Config) readToken(first bool) error {
 	switch {
 	case unknown && c.hasData():
 		c.managed.warnings = append(c.managed.warnings, fmt.Sprintf("ignoring the enrollment token, because the member in %s does not know its CA: "+
-			"if this member was removed or has missed a rotation, stop it, erase that directory, and start it again with the token; "+
+			"if this member was removed or has missed a rotation, stop it, move that directory aside, and start it again with the token; "+
 			"to join a different cluster, use another --data-dir", c.DataDir))
 		return nil
 	case !first && !unknown:

@@ -32,8 +32,8 @@ func (s *Server) provideCertificates(ctx context.Context) error {
 	if _, err := os.Stat(filepath.Join(c.DataDir, "member")); err == nil {
 		return fmt.Errorf("%s: %w", c.DataDir, node.ErrEtcdDir)
 	}
-	if _, err := os.Stat(filepath.Join(c.DataDir, datadir.Restoring)); err == nil {
-		return fmt.Errorf("%s: %w", c.DataDir, node.ErrPartialRestore)
+	if err := datadir.CheckFinished(vfs.OS(), c.DataDir); err != nil && (!c.ForceNewCluster || !datadir.Recovering(vfs.OS(), c.DataDir)) {
+		return err
 	}
 	dir := c.keyringDir()
 	creates := c.managed.founding && !keyring.Exists(dir)
@@ -84,14 +84,7 @@ func lockDataDir(dir string) (io.Closer, error) {
 	if err := vfs.EnsureDir(vfs.OS(), dir); err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
-	lock, err := vfs.OS().Lock(filepath.Join(dir, datadir.Lock))
-	if errors.Is(err, vfs.ErrLocked) {
-		return nil, fmt.Errorf("data directory %s is in use by another process: %w", dir, err)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("cannot lock data directory %s: %w", dir, err)
-	}
-	return lock, nil
+	return datadir.Acquire(vfs.OS(), dir)
 }
 
 // enroll trades the token for the keyring. If it is interrupted, the next start repeats the request
@@ -128,7 +121,7 @@ func (c *Config) enroll(ctx context.Context) (*keyring.Keyring, error) {
 // it moves the keyring back, unless the next start needs the new key to repeat the request.
 func (c *Config) enrollAgain(ctx context.Context) (*keyring.Keyring, error) {
 	dir := c.keyringDir()
-	aside := dir + ".old-" + time.Now().UTC().Format("20060102T150405.000Z")
+	aside := filepath.Join(c.DataDir, datadir.OldKeyring+time.Now().UTC().Format("20060102T150405.000Z"))
 	if err := os.Rename(dir, aside); err != nil {
 		return nil, fmt.Errorf("cannot move the outdated CA keys aside: %w", err)
 	}

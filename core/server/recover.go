@@ -24,9 +24,8 @@ func (c *Config) forceNewCluster(ctx context.Context) error {
 	}
 	const done = "--force-new-cluster: remove this flag from the member's configuration"
 	kept := filepath.Join(c.DataDir, datadir.BeforeRecovery)
-	_, err := os.Stat(kept)
-	if _, half := os.Stat(filepath.Join(c.DataDir, datadir.Restoring)); err == nil && half != nil {
-		c.Logger.Warn(done+"; the flag was already applied at an earlier start", "to-do-it-again-delete", kept)
+	if _, err := os.Stat(kept); err == nil && !datadir.Recovering(vfs.OS(), c.DataDir) {
+		c.Logger.Warn(done+"; the flag was already applied at an earlier start", "to-do-it-again-rename", kept)
 		return nil
 	}
 	advise := func(text string) { c.Logger.Warn("--force-new-cluster: check the enrolled identities", "advice", text) }

@@ -26,18 +26,12 @@ type Recovered struct {
 // Open reads the log in cfg.Dir, repairs the effects of a crash and prepares the log for appending.
 // See the package comment for the rules.
 func Open(cfg Config) (*Log, *Recovered, error) {
-	cfg, err := cfg.withDefaults()
+	r, err := read(cfg)
 	if err != nil {
 		return nil, nil, err
 	}
-	r := &recovery{cfg: cfg}
-	if err := r.findSegments(); err != nil {
-		return nil, nil, fmt.Errorf("wal: open %s: %w", cfg.Dir, err)
-	}
-	for i := range r.segs {
-		if err := r.replay(i); err != nil {
-			return nil, nil, fmt.Errorf("wal: open %s: %w", cfg.Dir, err)
-		}
+	if r.repaired != "" {
+		r.cfg.Logger.Warn("repaired the log: "+r.repaired, "dir", r.cfg.Dir, "last_index", r.state.last.Index)
 	}
 	l, err := r.resume()
 	if vfs.IsFull(err) {
@@ -46,10 +40,36 @@ func Open(cfg Config) (*Log, *Recovered, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("wal: open %s: %w", cfg.Dir, err)
 	}
-	return l, &Recovered{
-		Metadata: l.md, HardState: r.state.hard.proto(), Start: r.start,
-		Entries: r.entries, Repaired: r.repaired,
-	}, nil
+	return l, r.contents(), nil
+}
+
+// Read returns the contents that Open would return, and changes no file.
+func Read(cfg Config) (*Recovered, error) {
+	r, err := read(cfg)
+	if err != nil {
+		return nil, err
+	}
+	return r.contents(), nil
+}
+
+func read(cfg Config) (*recovery, error) {
+	cfg, err := cfg.withDefaults()
+	if err != nil {
+		return nil, err
+	}
+	r := &recovery{cfg: cfg}
+	err = r.findSegments()
+	for i := 0; err == nil && i < len(r.segs); i++ {
+		err = r.replay(i)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("wal: open %s: %w", cfg.Dir, err)
+	}
+	return r, nil
+}
+
+func (r *recovery) contents() *Recovered {
+	return &Recovered{Metadata: r.segs[0].md, HardState: r.state.hard.proto(), Start: r.start, Entries: r.entries, Repaired: r.repaired}
 }
 
 // recovery holds the state of Open while it reads the log.
@@ -80,7 +100,7 @@ type batch struct {
 }
 
 func (r *recovery) corrupt(name string, off int64, format string, args ...any) error {
-	return fmt.Errorf("%w: %s at offset %d: %s (don't edit the file; restore this member from a backup, or remove it from the cluster, clear its data directory and add it again)",
+	return fmt.Errorf("%w: %s at offset %d: %s (don't edit the file; restore this member from a backup, or remove it from the cluster, move its data directory aside and add it again)",
 		ErrCorrupt, filepath.Join(r.cfg.Dir, name), off, fmt.Sprintf(format, args...))
 }
 
@@ -221,7 +241,6 @@ func (r *recovery) checkTail(seg *segment, end, watermark int64, seed uint32) er
 	}
 	if tail > 0 {
 		r.repaired = fmt.Sprintf("discarded an incomplete write of %d bytes at offset %d of %s; that write was never acknowledged", tail, end, seg.name)
-		r.cfg.Logger.Warn("repaired the log: "+r.repaired, "dir", r.cfg.Dir, "last_index", r.state.last.Index)
 	}
 	r.end, r.numDurable = end, len(r.lastBatches)
 	for i, b := range r.lastBatches {

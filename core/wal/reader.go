@@ -200,7 +200,7 @@ func (r *Reader) readRecord() (h EntryHeader, err error) {
 }
 
 func (r *Reader) corrupt(off int64) error {
-	return fmt.Errorf("%w: %s at offset %d (remove this member from the cluster, clear its data directory and add it again)",
+	return fmt.Errorf("%w: %s at offset %d (remove this member from the cluster, move its data directory aside and add it again)",
 		ErrCorrupt, filepath.Join(r.dir, r.seg.name), off)
 }
 

@@ -16,44 +16,53 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// Names of the files and directories in a data directory.
-const (
-	Lock        = "lock"        // held by the running process
-	Starts      = "starts"      // start counter, which keeps IDs unique across restarts
-	Log         = "log"         // written by core/wal
-	Checkpoints = "checkpoints" // written by core/checkpoint; also holds the saved journals
-	Keyring     = "pki"         // written by core/issuer/keyring
-
-	// Restoring is a marker file that exists while a restore is in progress. Without it, a member
-	// started during the restore would bootstrap an empty cluster.
-	Restoring = "restoring"
-	// BeforeRecovery is a snapshot of the directory's state before a recovery.
-	BeforeRecovery = "before-recovery.db"
-
-	// Importing is the temporary snapshot that an import makes of etcd's data.
-	Importing = "import.tmp"
-
-	// Bootstrap is a marker file that exists if the member bootstrapped a single-member cluster. If
-	// the file is not empty, the bootstrap was a mistake, and the text says which other cluster the
-	// member belongs to.
-	Bootstrap = "founder"
-	Claims    = "claims" // the hosts that have claimed the IDs of added members
-	Joiner    = "joiner" // a joining member's random name; deleted once the member has a log
-)
-
 // FirstPosition is the log index and term of a cluster's initial state. That state holds the
 // initial membership and is identical on all initial members.
 var FirstPosition = wal.Position{Index: 1, Term: 1}
 
-// HasMember reports whether dir holds a member's log or checkpoints. Other contents, such as
-// lost+found in the root of a volume, are ignored.
+// HasMember reports whether dir holds a member's log or checkpoints, or an unfinished recovery.
+// Other contents, such as lost+found in the root of a volume, are ignored.
 func HasMember(fs vfs.FS, dir string) bool {
 	for _, part := range []string{Checkpoints, Log} {
 		if names, err := fs.ReadDir(filepath.Join(dir, part)); err == nil && len(names) > 0 {
 			return true
 		}
 	}
-	return false
+	return Recovering(fs, dir)
+}
+
+// ErrUnfinished means that the directory holds the marker file Restoring.
+var ErrUnfinished = errors.New("the data directory is not ready for use")
+
+// CheckFinished returns an error that wraps ErrUnfinished if a recovery, restore or import has
+// begun in dir and has not finished.
+func CheckFinished(fs vfs.FS, dir string) error {
+	if Recovering(fs, dir) {
+		return fmt.Errorf("%[1]s: %[2]w, because its recovery is unfinished: keep the directory, which holds all of the member's data, "+
+			"and run 'muster ctl cluster recover --data-dir %[1]s' again", dir, ErrUnfinished)
+	}
+	if _, err := fs.Stat(filepath.Join(dir, Restoring)); err == nil {
+		return fmt.Errorf("%s: %w, because it holds an interrupted restore or import: run that command again", dir, ErrUnfinished)
+	}
+	return nil
+}
+
+// Recovering reports whether dir holds an unfinished recovery.
+func Recovering(fs vfs.FS, dir string) bool {
+	info, err := fs.Stat(filepath.Join(dir, Restoring))
+	return err == nil && info.Size > 0
+}
+
+// Acquire locks dir, so that no other process uses it.
+func Acquire(fs vfs.FS, dir string) (io.Closer, error) {
+	lock, err := fs.Lock(filepath.Join(dir, Lock))
+	if errors.Is(err, vfs.ErrLocked) {
+		return nil, fmt.Errorf("data directory %s is in use by another process: %w", dir, err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot lock data directory %s: %w", dir, err)
+	}
+	return lock, nil
 }
 
 // CountStart increments the counter of how often the member has started. It returns the new count,

@@ -15,8 +15,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/node/snapshot"
 	"github.com/musterhq/muster/internal/vfs"
@@ -48,28 +46,7 @@ func Import(ctx context.Context, cfg restore.Config, dir string) (revision int64
 	if err != nil {
 		return 0, err
 	}
-	if _, _, _, err := membership.InitialMembers(cfg.InitialCluster, cfg.Token, cfg.Name); err != nil {
-		return 0, err
-	}
-	// Create the data directory first and put the temporary file inside it, because the parent
-	// directory may be on a full volume.
-	if err := restore.Begin(&cfg); err != nil {
-		return 0, err
-	}
-	temp := filepath.Join(cfg.Dir, datadir.Importing)
-	defer func() {
-		if gone := cfg.FS.Remove(temp); !errors.Is(gone, os.ErrNotExist) {
-			err = errors.Join(err, gone)
-		}
-	}()
-	f, err := cfg.FS.OpenFile(temp, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, vfs.FilePerm)
-	if err != nil {
-		return 0, err
-	}
-	if err := errors.Join(snapshot.Write(f, view), f.Close()); err != nil {
-		return 0, fmt.Errorf("cannot write a snapshot of the data in %s: %w", dir, err)
-	}
-	return restore.Snapshot(ctx, cfg, temp, restore.Options{})
+	return restore.State(ctx, cfg, view, restore.Options{})
 }
 
 func etcdState(cfg *restore.Config, dir, file string) (*machine.View, error) {

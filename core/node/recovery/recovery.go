@@ -9,11 +9,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/datadir"
@@ -45,14 +45,23 @@ type Survivor struct {
 // Survey reads the data directory of a stopped member and describes its contents. It includes log
 // entries that are not known to be committed, because the lost members may have acknowledged those
 // writes to clients.
-func Survey(ctx context.Context, fs vfs.FS, dir string) (Survivor, error) {
-	s, _, err := survey(ctx, fs, dir)
-	return s, err
+func Survey(fs vfs.FS, dir string) (Survivor, error) {
+	lock, err := node.LockStopped(fs, dir)
+	if err != nil {
+		return Survivor{}, err
+	}
+	s, _, err := survey(fs, dir)
+	return s, errors.Join(err, lock.Close())
 }
 
-func survey(ctx context.Context, fs vfs.FS, dir string) (s Survivor, st node.Stopped, err error) {
-	if st, err = node.Salvage(ctx, fs, dir); err != nil {
-		return s, st, err
+// survey describes the member in a locked directory, and returns its state.
+func survey(fs vfs.FS, dir string) (s Survivor, v *machine.View, err error) {
+	if datadir.Recovering(fs, dir) {
+		return resume(fs, dir)
+	}
+	st, err := node.Salvage(fs, dir)
+	if err != nil {
+		return s, nil, err
 	}
 	s = Survivor{ID: st.ID, Term: st.Last.Term, Index: st.Last.Index, Revision: st.View.KV.Rev(), LastHeard: time.Unix(0, st.View.MaxTime)}
 	for _, m := range st.View.Members {
@@ -68,56 +77,72 @@ func survey(ctx context.Context, fs vfs.FS, dir string) (s Survivor, st node.Sto
 	case len(s.Others) == 0:
 		err = fmt.Errorf("%s: %w", dir, ErrAlone)
 	}
-	return s, st, err
+	return s, st.View, err
+}
+
+// resume is like survey for a directory whose recovery was interrupted. It reads what save wrote.
+func resume(fs vfs.FS, dir string) (s Survivor, v *machine.View, err error) {
+	mark, err := datadir.ReadFile(fs, filepath.Join(dir, datadir.Restoring))
+	if err == nil {
+		err = json.Unmarshal(mark, &s)
+	}
+	if err == nil {
+		v, err = loadSaved(fs, dir)
+	}
+	if err != nil {
+		return s, nil, fmt.Errorf("cannot resume the recovery of %s, which is unchanged: %w", dir, err)
+	}
+	return s, v, nil
+}
+
+func loadSaved(fs vfs.FS, dir string) (*machine.View, error) {
+	src, err := snapshot.Open(fs, filepath.Join(dir, datadir.BeforeRecovery), false)
+	if err != nil {
+		return nil, err
+	}
+	defer src.Close() //nolint:errcheck // it was only read
+	m, err := machine.Restore(machine.Config{}, src)
+	if err != nil {
+		return nil, err
+	}
+	return m.Publish(), nil
 }
 
 // Recover turns a stopped member into a new single-member cluster with the same name, URLs and
-// data, and returns the starting revision. opts is as for restore.Snapshot. An interrupted recovery
-// can be rerun, and no member starts in the directory until it finishes.
+// data, and returns the starting revision. opts is as for restore.Snapshot. A refused recovery
+// changes nothing. An interrupted one can be rerun, and no member starts in the directory until it
+// finishes.
 func Recover(ctx context.Context, fs vfs.FS, dir string, opts restore.Options) (s Survivor, revision int64, err error) {
-	kept := filepath.Join(dir, datadir.BeforeRecovery)
-	// During a recovery, the marker file datadir.Restoring contains the encoded Survivor. During a
-	// plain restore it is empty.
-	mark, err := datadir.ReadFile(fs, filepath.Join(dir, datadir.Restoring))
-	switch {
-	case err == nil && len(mark) > 0:
-		err = json.Unmarshal(mark, &s)
-	case err == nil || errors.Is(err, os.ErrNotExist):
-		s, err = begin(ctx, fs, dir)
-	}
+	lock, err := node.LockStopped(fs, dir)
 	if err != nil {
 		return s, 0, err
 	}
-	// Remove the Bootstrap marker file. If it remained, this member would stop when a member of the
-	// old cluster connected to it. Also remove the Claims and Joiner files, which record how
-	// members joined the old cluster.
-	for _, name := range []string{datadir.Bootstrap, datadir.Claims, datadir.Joiner} {
-		if err := fs.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
-			return s, 0, fmt.Errorf("data directory: %w", err)
-		}
+	defer func() { err = errors.Join(err, lock.Close()) }()
+	s, v, err := survey(fs, dir)
+	if err != nil {
+		return s, 0, err
 	}
 	name := cmp.Or(s.Name, "default")
 	cfg := restore.Config{FS: fs, Dir: dir, Name: name, InitialCluster: map[string][]string{name: s.PeerURLs}}
-	revision, err = restore.Snapshot(ctx, cfg, kept, opts)
+	revision, err = restore.Replace(ctx, cfg, v, opts, func() error { return save(fs, dir, s, v) })
 	return s, revision, err
 }
 
-// begin saves the directory's state as a snapshot, and writes the marker file that shows that a
-// recovery is in progress.
-func begin(ctx context.Context, fs vfs.FS, dir string) (Survivor, error) {
-	s, st, err := survey(ctx, fs, dir)
-	if err != nil {
-		return s, err
+// save writes the member's state as a snapshot, and then its description as the marker file that
+// shows that a recovery is in progress.
+func save(fs vfs.FS, dir string, s Survivor, v *machine.View) error {
+	if datadir.Recovering(fs, dir) {
+		return fs.SyncDir(dir) // the interrupted recovery may not have done so
 	}
-	write := func(w io.Writer) error { return snapshot.Write(w, st.View) }
+	write := func(w io.Writer) error { return snapshot.Write(w, v) }
 	if err := atomicfile.Write(filepath.Join(dir, datadir.BeforeRecovery), atomicfile.Options{FS: fs}, write); err != nil {
-		return s, fmt.Errorf("cannot save a snapshot of %s before recovery: %w", dir, err)
+		return fmt.Errorf("cannot save a snapshot of %s before recovery: %w", dir, err)
 	}
 	mark, err := json.Marshal(s)
 	if err != nil {
-		return s, err
+		return err
 	}
-	return s, datadir.ReplaceFile(fs, dir, datadir.Restoring, mark)
+	return datadir.ReplaceFile(fs, dir, datadir.Restoring, mark)
 }
 
 // OthersNames returns the sorted names of the members that the recovery drops.

@@ -60,7 +60,7 @@ func TestInterruptedRecoveryLosesNothingAndCanBeRerun(t *testing.T) {
 		if err != nil && !errors.Is(err, errCut) {
 			t.Fatalf("cut at I/O %d: %v", cut, err)
 		}
-		switch v, err := node.StoppedState(t.Context(), disk, "/data"); {
+		switch v, err := node.StoppedState(disk, "/data"); {
 		case errors.Is(err, node.ErrPartialRestore):
 			marked++
 		case err != nil:
@@ -71,7 +71,7 @@ func TestInterruptedRecoveryLosesNothingAndCanBeRerun(t *testing.T) {
 		if _, _, err := recovery.Recover(t.Context(), disk, "/data", restore.Options{}); err != nil && !errors.Is(err, recovery.ErrAlone) {
 			t.Fatalf("cut at I/O %d: second recovery: %v", cut, err)
 		}
-		v, err := node.StoppedState(t.Context(), disk, "/data")
+		v, err := node.StoppedState(disk, "/data")
 		if err != nil || v.KV.Keys() != 4 || len(v.Members) != 1 {
 			t.Fatalf("cut at I/O %d, after a second recovery: %+v, %v", cut, v, err)
 		}

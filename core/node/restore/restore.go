@@ -1,8 +1,9 @@
 // Package restore creates the data directory of a new cluster's initial member from an etcd or
 // Muster snapshot file.
 //
-// Until the restore is complete, the directory contains the marker file datadir.Restoring. A member
-// refuses to start in such a directory, and the restore can be run again.
+// A restore checks everything before its first write. From then until it is complete, the directory
+// contains the marker file datadir.Restoring. A member refuses to start in such a directory, and
+// the restore can be run again. datadir.RuleFor says what happens to each file.
 package restore
 
 import (
@@ -13,9 +14,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
 	"path/filepath"
-	"slices"
 
 	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/core/machine"
@@ -28,7 +27,7 @@ import (
 
 // Errors that prevent a restore.
 var (
-	ErrDirInUse  = errors.New("data directory is not empty: restore into a new directory")
+	ErrDirInUse  = errors.New("data directory is not empty")
 	ErrBadBump   = errors.New("--bump-revision and --mark-compacted must be used together")
 	ErrNoMembers = errors.New("no members to restore: --initial-cluster is empty")
 )
@@ -76,6 +75,9 @@ type Options struct {
 	// Advise, if set, is called after a successful restore with anything that the operator must
 	// check, as lines of text.
 	Advise func(text string)
+	// Enrolled, if set, is called if the restored cluster uses enrollment. It is the last step of
+	// the restore, which is unfinished if the call fails.
+	Enrolled func() error
 }
 
 // enrollmentAdvice describes what a restore does to a cluster that uses enrollment.
@@ -92,38 +94,56 @@ const enrollmentAdvice = `Enrollment is as it was when this data was saved:
 // Snapshot returns the revision of the restored state. With AdvanceRevision, the cluster raises
 // that revision further when it starts.
 func Snapshot(ctx context.Context, cfg Config, file string, opts Options) (revision int64, err error) {
-	f, err := prepare(&cfg, &opts)
+	j, err := prepare(cfg, opts)
 	if err != nil {
 		return 0, err
 	}
-	src, err := snapshot.Open(cfg.FS, file, opts.SkipHashCheck)
+	src, err := snapshot.Open(j.FS, file, opts.SkipHashCheck)
 	if err != nil {
 		return 0, err
 	}
 	defer src.Close() //nolint:errcheck // it was only read
-	m, err := machine.RestoreAsNewCluster(cfg.Machine, src, opts.BumpRevision, opts.MarkCompacted, f.members...)
-	if err != nil {
+	if err := j.load(src); err != nil {
 		return 0, fmt.Errorf("snapshot %s: %w", file, err)
 	}
-	return f.write(ctx, &cfg, m, opts)
+	return j.restore(ctx)
 }
 
 // State is like [Snapshot] for a state in memory. It gives the same result as restoring a snapshot
 // of v.
 func State(ctx context.Context, cfg Config, v *machine.View, opts Options) (revision int64, err error) {
-	f, err := prepare(&cfg, &opts)
+	j, err := prepare(cfg, opts)
 	if err != nil {
 		return 0, err
 	}
-	buckets, err := v.Buckets()
+	if err := j.loadView(v); err != nil {
+		return 0, err
+	}
+	return j.restore(ctx)
+}
+
+// Replace is like [State] for a recovery: it replaces the member in cfg.Dir, which the caller has
+// locked. After all checks and before any change, it calls save, which must save the member's
+// state and write the marker file.
+func Replace(ctx context.Context, cfg Config, v *machine.View, opts Options, save func() error) (revision int64, err error) {
+	j, err := prepare(cfg, opts)
 	if err != nil {
 		return 0, err
 	}
-	m, err := machine.RestoreAsNewCluster(cfg.Machine, bucketSource(buckets), opts.BumpRevision, opts.MarkCompacted, f.members...)
-	if err != nil {
+	if err := j.loadView(v); err != nil {
 		return 0, err
 	}
-	return f.write(ctx, &cfg, m, opts)
+	copies := int64(2)
+	if datadir.Recovering(j.FS, j.Dir) {
+		copies = 1 // the state is already saved
+	}
+	if err := j.checkSpace(copies); err != nil {
+		return 0, err
+	}
+	if err := save(); err != nil {
+		return 0, err
+	}
+	return j.write(ctx, func(r datadir.Rule) datadir.Action { return r.Recovery })
 }
 
 // A bucketSource is a machine.Source in memory.
@@ -143,50 +163,109 @@ func (s bucketSource) Each(bucket string, fn func(key, value []byte) error) erro
 	return nil
 }
 
-// A founding is the initial membership of a restored cluster.
-type founding struct {
-	members         []membership.Member
-	self, clusterID uint64
+// A job is one restore.
+type job struct {
+	Config
+	opts    Options
+	members []membership.Member
+	ids     wal.Metadata
+	state   *machine.View // the first state of the new cluster
+	size    int64         // of that state as a checkpoint
 }
 
-// prepare validates and completes its arguments.
-func prepare(cfg *Config, opts *Options) (f founding, err error) {
+// prepare validates its arguments.
+func prepare(cfg Config, opts Options) (j *job, err error) {
 	if err := cfg.setDefaults(); err != nil {
-		return f, err
+		return nil, err
 	}
 	if opts.AdvanceRevision {
 		opts.BumpRevision, opts.MarkCompacted = 1, true
 	}
 	if (opts.BumpRevision > 0) != opts.MarkCompacted {
-		return f, ErrBadBump
+		return nil, ErrBadBump
 	}
 	if len(cfg.InitialCluster) == 0 {
-		return f, ErrNoMembers
+		return nil, ErrNoMembers
 	}
-	f.members, f.self, f.clusterID, err = membership.InitialMembers(cfg.InitialCluster, cfg.Token, cfg.Name)
-	return f, err
+	j = &job{Config: cfg, opts: opts}
+	j.members, j.ids.NodeID, j.ids.ClusterID, err = membership.InitialMembers(cfg.InitialCluster, cfg.Token, cfg.Name)
+	return j, err
 }
 
-// write makes m the first state in the data directory, and returns its revision.
-func (f founding) write(ctx context.Context, cfg *Config, m *machine.Machine, opts Options) (revision int64, err error) {
-	if opts.AdvanceRevision {
+func (j *job) loadView(v *machine.View) error {
+	buckets, err := v.Buckets()
+	if err != nil {
+		return err
+	}
+	return j.load(bucketSource(buckets))
+}
+
+// load builds the new cluster's first state in memory.
+func (j *job) load(src machine.Source) error {
+	m, err := machine.RestoreAsNewCluster(j.Machine, src, j.opts.BumpRevision, j.opts.MarkCompacted, j.members...)
+	if err != nil {
+		return err
+	}
+	if j.opts.AdvanceRevision {
 		m.AdvanceAtBegin()
 	}
 	m.EndEntry(datadir.FirstPosition.Index, datadir.FirstPosition.Term)
-	v := m.Publish()
-	plan, err := snapshot.Plan(v)
+	j.state = m.Publish()
+	plan, err := snapshot.Plan(j.state)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	written, err := plan.Write(io.Discard)
+	j.size, j.ids.ClusterID = plan.Size(), clusterIDOf(j.ids.ClusterID, written.Digest)
+	return err
+}
+
+// restore writes the state into a directory that holds no member.
+func (j *job) restore(ctx context.Context) (revision int64, err error) {
+	if err := j.checkSpace(1); err != nil {
+		return 0, err
+	}
+	lock, err := begin(&j.Config)
 	if err != nil {
 		return 0, err
 	}
-	err = loadDataDir(ctx, cfg, v, wal.Metadata{NodeID: f.self, ClusterID: clusterIDOf(f.clusterID, written.Digest)})
-	if err == nil && opts.Advise != nil && v.Auth.Trust() != nil {
-		opts.Advise(enrollmentAdvice)
+	defer func() { err = errors.Join(err, lock.Close()) }()
+	return j.write(ctx, func(r datadir.Rule) datadir.Action { return r.Restore })
+}
+
+// write replaces the contents of the locked and marked directory, and then removes the marker.
+func (j *job) write(ctx context.Context, column func(datadir.Rule) datadir.Action) (revision int64, err error) {
+	if err := clean(j.FS, j.Dir, column); err != nil {
+		return 0, fmt.Errorf("data directory: %w", err)
 	}
-	return v.KV.Rev(), err
+	// The checkpoint comes first, because the log preallocates less on a disk that is nearly full.
+	ckpts, err := checkpoint.OpenDir(checkpoint.Config{FS: j.FS, Dir: filepath.Join(j.Dir, datadir.Checkpoints), Logger: j.Logger})
+	if err != nil {
+		return 0, err
+	}
+	if err := snapshot.Save(ctx, ckpts, j.state, nil); err != nil {
+		return 0, err
+	}
+	log, err := wal.Create(wal.Config{FS: j.FS, Dir: filepath.Join(j.Dir, datadir.Log), Logger: j.Logger, SegmentSize: j.SegmentBytes}, j.ids, datadir.FirstPosition)
+	if err != nil {
+		return 0, err
+	}
+	if err := log.Close(); err != nil {
+		return 0, err
+	}
+	enrolled := j.state.Auth.Trust() != nil
+	if enrolled && j.opts.Enrolled != nil {
+		if err := j.opts.Enrolled(); err != nil {
+			return 0, err
+		}
+	}
+	if err := j.FS.Remove(filepath.Join(j.Dir, datadir.Restoring)); err != nil {
+		return 0, fmt.Errorf("data directory: %w", err)
+	}
+	if enrolled && j.opts.Advise != nil {
+		j.opts.Advise(enrollmentAdvice)
+	}
+	return j.state.KV.Rev(), j.FS.SyncDir(j.Dir)
 }
 
 // clusterIDOf derives the ID of a restored cluster. The ID differs from that of the original
@@ -194,95 +273,4 @@ func (f founding) write(ctx context.Context, cfg *Config, m *machine.Machine, op
 func clusterIDOf(clusterID uint64, digest [sha256.Size]byte) uint64 {
 	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, clusterID), digest[:]...))
 	return binary.BigEndian.Uint64(sum[:8])
-}
-
-// loadDataDir writes the log and the first checkpoint, and then removes the marker file
-// datadir.Restoring.
-func loadDataDir(ctx context.Context, cfg *Config, v *machine.View, md wal.Metadata) (err error) {
-	if err := Begin(cfg); err != nil {
-		return err
-	}
-	lock, err := cfg.FS.Lock(filepath.Join(cfg.Dir, datadir.Lock))
-	if err != nil {
-		return fmt.Errorf("cannot lock data directory %s: %w", cfg.Dir, err)
-	}
-	defer func() { err = errors.Join(err, lock.Close()) }()
-	// Remove any files left by an interrupted restore.
-	for _, dir := range []string{datadir.Log, datadir.Checkpoints} {
-		if err := removeFiles(cfg.FS, filepath.Join(cfg.Dir, dir)); err != nil {
-			return fmt.Errorf("data directory: %w", err)
-		}
-	}
-	ckpts, err := checkpoint.OpenDir(checkpoint.Config{FS: cfg.FS, Dir: filepath.Join(cfg.Dir, datadir.Checkpoints), Logger: cfg.Logger})
-	if err != nil {
-		return err
-	}
-	log, err := wal.Create(wal.Config{FS: cfg.FS, Dir: filepath.Join(cfg.Dir, datadir.Log), Logger: cfg.Logger, SegmentSize: cfg.SegmentBytes}, md, datadir.FirstPosition)
-	if err != nil {
-		return err
-	}
-	if err := log.Close(); err != nil {
-		return err
-	}
-	if err := snapshot.Save(ctx, ckpts, v, nil); err != nil {
-		return err
-	}
-	if err := cfg.FS.Remove(filepath.Join(cfg.Dir, datadir.Restoring)); err != nil {
-		return fmt.Errorf("data directory: %w", err)
-	}
-	return cfg.FS.SyncDir(cfg.Dir)
-}
-
-// Begin starts a restore by writing the marker file datadir.Restoring. The data directory must be
-// missing, empty, or left over from an interrupted restore. If it is missing, the directory and the
-// marker are created in one atomic step, so that a crash cannot leave an empty directory.
-func Begin(cfg *Config) error {
-	if err := cfg.setDefaults(); err != nil {
-		return err
-	}
-	names, err := cfg.FS.ReadDir(cfg.Dir)
-	if errors.Is(err, os.ErrNotExist) {
-		fresh := filepath.Clean(cfg.Dir) + "." + datadir.Restoring
-		if err = writeMarker(cfg.FS, fresh); err == nil {
-			err = cfg.FS.Rename(fresh, cfg.Dir)
-		}
-	}
-	if err != nil {
-		return fmt.Errorf("data directory: %w", err)
-	}
-	// The CA keys may have been imported first.
-	names = slices.DeleteFunc(names, func(name string) bool { return name == datadir.Keyring })
-	foreign := func(name string) bool {
-		return !slices.Contains([]string{datadir.Restoring, datadir.Lock, datadir.Log, datadir.Checkpoints, datadir.Starts, datadir.BeforeRecovery, datadir.Importing}, name)
-	}
-	if slices.ContainsFunc(names, foreign) || len(names) > 0 && !slices.Contains(names, datadir.Restoring) {
-		return fmt.Errorf("%s: %w", cfg.Dir, ErrDirInUse)
-	}
-	if err := writeMarker(cfg.FS, cfg.Dir); err != nil {
-		return fmt.Errorf("data directory: %w", err)
-	}
-	return nil
-}
-
-func writeMarker(fs vfs.FS, dir string) error {
-	if err := vfs.EnsureDir(fs, dir); err != nil {
-		return err
-	}
-	f, err := fs.OpenFile(filepath.Join(dir, datadir.Restoring), os.O_CREATE|os.O_WRONLY, vfs.FilePerm)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Close(), fs.SyncDir(dir))
-}
-
-// removeFiles empties dir if it exists.
-func removeFiles(fs vfs.FS, dir string) error {
-	names, err := fs.ReadDir(dir)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	for _, name := range names {
-		err = errors.Join(err, fs.Remove(filepath.Join(dir, name)))
-	}
-	return err
 }

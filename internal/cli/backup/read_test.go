@@ -102,7 +102,7 @@ func TestEveryWayToRestoreAMomentGivesTheSameCluster(t *testing.T) {
 			t.Errorf("members a and %s have different cluster IDs", name)
 		}
 	}
-	if v := must(node.StoppedState(t.Context(), vfs.OS(), filepath.Join(dir, "b"))); v.KV.Keys() != 3 || len(v.Members) != 3 {
+	if v := must(node.StoppedState(vfs.OS(), filepath.Join(dir, "b"))); v.KV.Keys() != 3 || len(v.Members) != 3 {
 		t.Errorf("restored %d keys and %d members", v.KV.Keys(), len(v.Members))
 	}
 }

@@ -33,8 +33,8 @@ func clusterRecoverCommand(g *globals) *cobra.Command {
 		Use:   "recover --data-dir DIR",
 		Short: "Turn a surviving member into a new single-member cluster",
 		Long: `Turn a surviving member into a new single-member cluster, after a majority of the members is
-permanently lost. Stop the member and run this command on its host, as the user that owns the data
-directory. The command reports which writes may be lost.
+permanently lost. Stop the member and run this command on its host, as root or as the user that owns
+the data directory. The command reports which writes may be lost. If it is interrupted, run it again.
 
 --dry-run only prints that report. Run it on every surviving member, and recover the one with the
 highest term and, among those, the highest index.
@@ -51,7 +51,7 @@ before-recovery.db.`,
 				return badArgs("--data-dir is required: specify the stopped member's data directory, which is <name>.muster by default")
 			}
 			if dry {
-				s, err := recovery.Survey(ctx, vfs.OS(), dir)
+				s, err := recovery.Survey(vfs.OS(), dir)
 				if err == nil {
 					v.printSurvivor(&s)
 				}
@@ -61,11 +61,14 @@ before-recovery.db.`,
 			if err != nil {
 				return err
 			}
+			if err := keepOwner(dir); err != nil {
+				v.notef("Warning: cannot give the new files to the member's user (%v). Do that with 'chown -R' before you start the member.\n", err)
+			}
 			v.printSurvivor(&s)
 			others := strings.Join(s.OthersNames(), " and ")
 			_, err = termescape.Fprintf(v.out, `
 %[1]s is now a new single-member cluster, which begins at revision %[2]d or higher. Its previous state is in %[3]s.
-Start it as usual. Delete the data directories of %[4]s before they start again: with their old data
+Start it as usual. Move the data directories of %[4]s aside before they start again: with their old data
 they would continue as the old cluster. With empty data directories they can join the new cluster.
 `, s.Name, revision, filepath.Join(dir, datadir.BeforeRecovery), others)
 			if keyring.Exists(keyring.Dir(dir)) {

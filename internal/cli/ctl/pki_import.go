@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 
 	"github.com/spf13/cobra"
 
@@ -34,7 +33,7 @@ A file that was exported with --recipient needs --identity. Otherwise the passph
 for, unless --passphrase-file is set.`,
 		Example: `  muster ctl snapshot restore backup.db --data-dir m1 --name m1 --initial-advertise-peer-urls https://10.0.0.1:2380
   muster pki import ca.age --data-dir m1`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
+		RunE: g.run(func(_ context.Context, v *invocation, args []string) error {
 			switch {
 			case len(args) != 1:
 				return badArgs("pki import needs one argument, the file from 'pki export'")
@@ -43,7 +42,7 @@ for, unless --passphrase-file is set.`,
 			case len(identities) > 0 && passphraseFile != "":
 				return badArgs("--identity and --passphrase-file cannot be used together")
 			}
-			trust, err := storedTrust(ctx, dir)
+			trust, err := storedTrust(dir)
 			if err != nil {
 				return err
 			}
@@ -72,7 +71,7 @@ for, unless --passphrase-file is set.`,
 }
 
 // storedTrust returns the trust in a stopped member's state, or nil if the state has none.
-func storedTrust(ctx context.Context, dir string) (*enroll.Trust, error) {
+func storedTrust(dir string) (*enroll.Trust, error) {
 	info, err := os.Stat(dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
@@ -84,9 +83,13 @@ func storedTrust(ctx context.Context, dir string) (*enroll.Trust, error) {
 	if !datadir.HasMember(vfs.OS(), dir) {
 		return nil, &failure{code: exitError, text: dir + " holds no member's data", hint: "run 'muster ctl snapshot restore' first, and then import into the same --data-dir"}
 	}
-	stopped, err := node.Salvage(ctx, vfs.OS(), dir)
+	lock, err := datadir.Acquire(vfs.OS(), dir)
 	if err != nil {
 		return nil, lockError(dir, err)
+	}
+	stopped, err := node.Salvage(vfs.OS(), dir)
+	if err := errors.Join(err, lock.Close()); err != nil {
+		return nil, err
 	}
 	return stopped.View.Auth.Trust(), nil
 }
@@ -146,7 +149,7 @@ func checkExportFits(ring *enroll.Keyring, trust *enroll.Trust) error {
 }
 
 func (v *invocation) installKeys(dir string, ring enroll.Keyring) (err error) {
-	lock, err := vfs.OS().Lock(filepath.Join(dir, datadir.Lock))
+	lock, err := datadir.Acquire(vfs.OS(), dir)
 	if err != nil {
 		return lockError(dir, err)
 	}

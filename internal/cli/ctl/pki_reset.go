@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 
 	"github.com/spf13/cobra"
 
@@ -36,7 +35,7 @@ every agent, link and client must enroll again. Data, users and roles stay.`,
 		Example: `  muster pki reset ca.age --data-dir m1
   muster pki import ca.age --data-dir m2 --reset
   muster server --data-dir m1 --new-admin-profile`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
+		RunE: g.run(func(_ context.Context, v *invocation, args []string) error {
 			switch {
 			case len(args) != 1 || args[0] == "" || args[0] == "-":
 				return badArgs("pki reset needs one argument, the name of a new file for the new CA keys")
@@ -52,7 +51,7 @@ every agent, link and client must enroll again. Data, users and roles stay.`,
 			if _, err := os.Lstat(args[0]); err == nil {
 				return &failure{code: exitError, text: args[0] + " already exists", hint: "choose another name; if the file is from a reset, use 'muster pki import --reset', because all members need the same CAs"}
 			}
-			trust, err := storedTrust(ctx, dir)
+			trust, err := storedTrust(dir)
 			if err != nil {
 				return err
 			}
@@ -75,7 +74,7 @@ every agent, link and client must enroll again. Data, users and roles stay.`,
 
 // resetKeys writes the file first, so that no member has keys that the others cannot get.
 func (v *invocation) resetKeys(dir string, old *enroll.Trust, file string, to agefile.Recipients) (err error) {
-	lock, err := vfs.OS().Lock(filepath.Join(dir, datadir.Lock))
+	lock, err := datadir.Acquire(vfs.OS(), dir)
 	if err != nil {
 		return lockError(dir, err)
 	}

@@ -3,15 +3,12 @@ package ctlv2
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os"
 	"path/filepath"
 
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/restore"
-	"github.com/musterhq/muster/core/node/snapshot"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/vfs"
 )
@@ -47,27 +44,18 @@ up from another host, use 'snapshot save' without --api 2.`,
 	return cmd
 }
 
-// backup writes the state in the source data directory to a temporary snapshot, and restores the
-// snapshot into the destination directory.
-func backup(ctx context.Context, from, to string) (err error) {
+// backup restores the state in the source data directory into the destination directory.
+func backup(ctx context.Context, from, to string) error {
 	parent := filepath.Dir(filepath.Clean(to))
 	if err := vfs.EnsureDir(vfs.OS(), parent); err != nil {
 		return err
 	}
-	state, err := node.StoppedState(ctx, vfs.OS(), from)
+	state, err := node.StoppedState(vfs.OS(), from)
 	if errors.Is(err, vfs.ErrLocked) {
 		state, err = runningState(ctx, from, parent)
 	}
 	if err != nil {
 		return err
-	}
-	file, err := os.CreateTemp(parent, "backup-*.db")
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.Remove(file.Name())) }()
-	if err := errors.Join(snapshot.Write(file, state), file.Close()); err != nil {
-		return fmt.Errorf("cannot write a snapshot of data directory %s: %w", from, err)
 	}
 	cfg := server.Default()
 	cfg.DataDir = to
@@ -75,6 +63,6 @@ func backup(ctx context.Context, from, to string) (err error) {
 	if err != nil {
 		return err
 	}
-	_, err = restore.Snapshot(ctx, nodeCfg, file.Name(), restore.Options{})
+	_, err = restore.State(ctx, nodeCfg, state, restore.Options{})
 	return err
 }

@@ -37,7 +37,7 @@ func TestBackupContainsAllAcknowledgedWrites(t *testing.T) {
 		if out, code := run(t, "", "backup", "--data-dir", data, "--backup-dir", to); code != 0 || out != "" {
 			t.Fatalf("exit %d, %s", code, out)
 		}
-		state, err := node.StoppedState(t.Context(), vfs.OS(), to)
+		state, err := node.StoppedState(vfs.OS(), to)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -25,14 +25,14 @@ const copyTries = 3
 // recovery on the copy, because the end of the log may be torn.
 func runningState(ctx context.Context, from, parent string) (state *machine.View, err error) {
 	for range copyTries {
-		if state, err = copiedState(ctx, from, parent); err == nil || ctx.Err() != nil {
+		if state, err = copiedState(from, parent); err == nil || ctx.Err() != nil {
 			return state, err
 		}
 	}
 	return nil, fmt.Errorf("cannot copy data directory %s while its member is running: %w", from, err)
 }
 
-func copiedState(ctx context.Context, from, parent string) (_ *machine.View, err error) {
+func copiedState(from, parent string) (_ *machine.View, err error) {
 	dir, err := os.MkdirTemp(parent, "backup-*.tmp")
 	if err != nil {
 		return nil, err
@@ -44,7 +44,7 @@ func copiedState(ctx context.Context, from, parent string) (_ *machine.View, err
 			return nil, err
 		}
 	}
-	return node.StoppedState(ctx, vfs.OS(), dir)
+	return node.StoppedState(vfs.OS(), dir)
 }
 
 // copyFiles copies the regular files of a directory, except the lock and temporary files. A file

@@ -67,18 +67,15 @@ func (f *Flags) Target() (*Target, error) {
 // Restore calls write to fill the data directory. It then prints the result on stdout, and on
 // stderr what the operator must do next.
 func (t *Target) Restore(stdout, stderr io.Writer, write func(restore.Config, restore.Options) (revision int64, err error)) error {
-	opts, dir, hasCAs := t.options, t.Config.Dir, false
+	opts, dir := t.options, t.Config.Dir
+	opts.Enrolled = t.member.SaveRestored
 	opts.Advise = func(text string) {
-		hasCAs = true
 		fmt.Fprint(stderr, text)
 		if !keyring.Exists(keyring.Dir(dir)) {
 			termescape.Fprintf(stderr, "A snapshot holds no CA keys. Before you start the member, import the file from 'pki export':\n  muster pki import FILE --data-dir %s\nWithout that file, see 'muster pki reset'.\n", dir)
 		}
 	}
 	rev, err := write(t.Config, opts)
-	if err == nil && hasCAs {
-		err = t.member.SaveRestored()
-	}
 	if err != nil {
 		return err
 	}

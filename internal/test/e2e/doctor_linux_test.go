@@ -127,7 +127,7 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 				}
 				m2.Start(t)
 			}
-		}, []string{"m2 has diverged", "Delete its data directory; if it is started with --join, start it"}},
+		}, []string{"m2 has diverged", "Move its data directory aside; if it is started with --join, start it"}},
 	} {
 		heal := c.ail(t)
 		awaitDoctorOutput(t, args, c.wants...)

@@ -203,7 +203,7 @@ func TestMemberWithOtherClusterDataRefusesToJoin(t *testing.T) {
 		{"--initial-cluster=m1=http://" + cluster.Peer + ",m2=http://" + own.Peer},
 	} {
 		own.Args = flags
-		requireStartFails(t, own, 1, "another cluster", own.Dir, "http://"+cluster.Peer, "delete the data directory")
+		requireStartFails(t, own, 1, "another cluster", own.Dir, "http://"+cluster.Peer, "move the data directory aside")
 	}
 	own.Args = nil
 	own.Start(t)

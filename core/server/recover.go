@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/recovery"
@@ -29,7 +30,11 @@ func (c *Config) forceNewCluster(ctx context.Context) error {
 		return nil
 	}
 	advise := func(text string) { c.Logger.Warn("--force-new-cluster: check the enrolled identities", "advice", text) }
-	s, revision, err := recovery.Recover(ctx, vfs.OS(), c.DataDir, restore.Options{AdvanceRevision: true, Advise: advise})
+	opts := restore.Options{AdvanceRevision: true, Advise: advise}
+	if c.holdsBelow(machine.HistorySince) { // advancing the revision by the clock would raise the level
+		opts.AdvanceRevision, opts.BumpRevision, opts.MarkCompacted = false, machine.FallbackBump, true
+	}
+	s, revision, err := recovery.Recover(ctx, vfs.OS(), c.DataDir, opts)
 	switch {
 	case errors.Is(err, node.ErrNoMember), errors.Is(err, recovery.ErrAlone):
 		c.Logger.Warn(done + "; there are no other members to drop")

@@ -1,0 +1,78 @@
+package e2e
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/core/node/datadir"
+	"github.com/musterhq/muster/internal/testutil/cluster"
+)
+
+const recoverCommand = "muster ctl cluster recover --data-dir " + cluster.DataDir
+
+// loseQuorum stops all members, and returns the one that survives. It checks that the recovery has
+// a rule for every file that a member has written.
+func loseQuorum(t *testing.T, p *cluster.Production) *cluster.Host {
+	t.Helper()
+	for _, m := range p.Members() {
+		m.Stop()
+		for name := range strings.FieldsSeq(m.Run("ls -A " + cluster.DataDir)) {
+			if _, known := datadir.RuleFor(name); !known {
+				t.Errorf("package datadir has no rule for the file %s of %s", name, m.Name)
+			}
+		}
+	}
+	return p.Host("m1")
+}
+
+func TestUsedClusterIsRecovered(t *testing.T) {
+	t.Parallel()
+	cluster.WithProduction(t, func(p *cluster.Production) {
+		m1 := loseQuorum(t, p)
+		const list = "find " + cluster.DataDir + " -type f -printf '%p %i %s %T@\\n' | sort"
+		before := m1.Run(list)
+		m1.Run(recoverCommand + " --dry-run")
+		if after := m1.Run(list); after != before {
+			t.Errorf("a dry run changed the directory from\n%sto\n%s", before, after)
+		}
+		m1.Run(recoverCommand)
+		m1.Start()
+		p.Host("laptop").Await(`[ "$(muster ctl get greeting --print-value-only)" = hello ]`)
+		p.AwaitService()
+	})
+}
+
+// Release 0.4.0 saved the state and marked the directory, and then failed on the saved logins.
+func TestRecoveryThatAnEarlierReleaseLeftUnfinishedIsFinished(t *testing.T) {
+	t.Parallel()
+	const marker = `{"ID":1,"Name":"m1","PeerURLs":["https://10.0.0.1:2380"],"Term":2,"Index":9,"Revision":5,` +
+		`"LastHeard":"2026-12-01T00:00:00Z","Others":[{"ID":2,"Name":"m2"},{"ID":3,"Name":"m3"}]}`
+	cluster.WithProduction(t, func(p *cluster.Production) {
+		p.Host("laptop").Run("muster ctl snapshot save /mnt/state.db")
+		m1 := loseQuorum(t, p)
+		m1.Run("cd " + cluster.DataDir + "; test -e logins; cp /mnt/state.db before-recovery.db; echo '" + marker + "' > restoring")
+		if _, err := m1.Try("muster server --data-dir " + cluster.DataDir); err == nil || !strings.Contains(err.Error(), recoverCommand) {
+			t.Errorf("the member does not say how to finish the recovery: %v", err)
+		}
+		m1.Configure("MUSTER_FORCE_NEW_CLUSTER=true")
+		m1.Start()
+		p.Host("laptop").Await(`[ "$(muster ctl get greeting --print-value-only)" = hello ]`)
+		p.AwaitService()
+	})
+}
+
+func TestRecoveryByRootKeepsTheOwner(t *testing.T) {
+	t.Parallel()
+	if os.Geteuid() != 0 {
+		t.Skip("needs root, to give files to another user")
+	}
+	c := startCluster(t, 2)
+	for _, m := range c.Members {
+		m.Kill()
+	}
+	r := runProgram(t, nil, "", "sh", "-ec", `chown -R 65534:65534 "$1"; "$0" ctl cluster recover --data-dir "$1" >&2; find "$1" ! -user 65534`, muster, c.Members[0].Dir)
+	if r.code != 0 || r.stdout != "" {
+		t.Errorf("exit code %d; files of another user: %s%s", r.code, r.stdout, r.stderr)
+	}
+}

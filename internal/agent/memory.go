@@ -72,6 +72,9 @@ func memoryLimit(live, fixed int64, pressed bool) int64 {
 	if pressed {
 		garbage = live / 12
 	}
+	// Each collection also scans the stacks. With those of many thousand watches and no more room,
+	// the collector would run all the time.
+	garbage += max(0, fixed-minMemoryLimit) / 4
 	return max(minMemoryLimit, (live+garbage+fixed+runtimeOwn)/step*step)
 }
 

@@ -18,7 +18,7 @@ var (
 	ErrNegativeRevision = errors.New("start revision is negative: use a positive revision, or 0 to start at the current revision")
 	ErrDuplicateID      = errors.New("watch id is in use on this stream: cancel the existing watch first, or let the server choose an ID")
 	ErrEmptyRange       = errors.New("watched range is empty: the range end must be greater than the start key")
-	ErrTooManyWatchers  = errors.New("this member has reached its watcher limit: watch ranges instead of single keys, or use another member")
+	ErrTooManyWatchers  = errors.New("this member has reached its watcher limit: watch ranges instead of single keys, or raise the limit")
 	ErrNoRoom           = errors.New("this member has reached its watcher limit: watches and waiting calls may use a third of its memory, and this user's share is used up: " +
 		"watch ranges instead of single keys, or give the member more memory")
 )

@@ -11,12 +11,12 @@ import (
 const (
 	// maxStreams bounds the concurrent calls on one client connection, as a member does by default.
 	maxStreams = 1 << 16
-	// maxFeeds bounds the number of feeds. It is half of a member's default limit on streams per
-	// connection, which leaves the other half for other calls.
-	maxFeeds    = 1 << 15
-	maxWatchers = 1 << 18
-	// An account with fewer than fewWatchers may exceed maxFeeds and maxWatchers by a quarter, so
-	// that one account cannot shut out the others.
+	// maxFeeds bounds the number of feeds. It is five eighths of a member's default limit on streams
+	// per connection, which leaves the rest for other calls.
+	maxFeeds    = 5 << 13
+	maxWatchers = 5 << 16
+	// The last fifth of both limits is reserved for accounts with fewer than fewWatchers, so that one
+	// account cannot shut out the others.
 	fewWatchers = 1 << 10
 )
 
@@ -31,8 +31,8 @@ func (h *watchHub) admits(account string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	feeds, watchers := int64(maxFeeds), int64(maxWatchers)
-	if h.owned[account] < fewWatchers {
-		feeds, watchers = feeds+feeds/4, watchers+watchers/4
+	if h.owned[account] >= fewWatchers {
+		feeds, watchers = feeds-feeds/5, watchers-watchers/5
 	}
 	return h.open.Load() < feeds && h.watchers.Load() < watchers
 }

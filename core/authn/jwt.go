@@ -88,14 +88,14 @@ func (s *signer) readKeys(private, public string) error {
 			return fmt.Errorf("%s: %w", file, err)
 		}
 	}
-	if pem[0] != nil {
+	if private != "" {
 		key, err := s.parsePrivate(pem[0])
 		if err != nil {
 			return fmt.Errorf("priv-key=%s: %w", private, err)
 		}
 		s.sign, s.verify = key, key.Public()
 	}
-	if pem[1] != nil {
+	if public != "" {
 		key, err := s.parsePublic(pem[1])
 		if err != nil {
 			return fmt.Errorf("pub-key=%s: %w", public, err)

@@ -62,7 +62,7 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 	tested := 0
 	for _, page := range append(glob(t, "*/*.md"), glob(t, "../README*.md")...) {
 		steps := readSteps(t, page)
-		if len(steps) == 0 {
+		if len(steps) == 0 || slices.Contains(runbookPages, page) {
 			continue
 		}
 		tested++
@@ -75,7 +75,7 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 				unpackEtcdData(t, filepath.Join(dir, "hosts/m1/var/lib"))
 			}
 			setup := attachHooks(t, page, steps)
-			if page == productionGuide || page == backupGuide {
+			if page == productionGuide {
 				onSeparateHosts(t, steps)
 			}
 			checkOutput(t, steps, runScript(t, bin, dir, page, isolated, buildScript(dir, setup, steps)))

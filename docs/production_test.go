@@ -9,10 +9,10 @@ import (
 	"testing"
 )
 
-const (
-	productionGuide = "operate/production.md"
-	backupGuide     = "operate/backup.md"
-)
+const productionGuide = "operate/production.md"
+
+// runbookPages run on the production fixture, and have no script in testdata.
+var runbookPages = []string{"operate/backup.md", "operate/members.md", "operate/recover.md", "operate/snapshots.md", "operate/upgrade.md"}
 
 // tokenName matches the word that stands for a token, in a command's output or in a variable's value.
 var tokenName = regexp.MustCompile(`\b(MEMBER|AGENT|BACKUP|US|EU)_TOKEN\b`)
@@ -31,8 +31,6 @@ func onSeparateHosts(t *testing.T, steps []step) {
 			}
 			return `'"$` + name + `"'`
 		})
-		// The word REVISION stands for a number that the page's script provides.
-		code = strings.ReplaceAll(code, "REVISION", `'"$REVISION"'`)
 		s.command = fmt.Sprintf("exec_on %s %s", s.host, code)
 		s.host = ""
 		if s.hooks["background"] != "" {

@@ -1,0 +1,202 @@
+package docs
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/program"
+)
+
+var previousRelease = flag.String("previous", "", "`binary` of the last release, from which the upgrade guide starts")
+
+// A reader follows a runbook on the production fixture.
+type reader struct {
+	*cluster.Production
+	t       *testing.T
+	pasted  map[string]string // the values of words such as MEMBER_TOKEN
+	running *program.Process  // the latest command that runs until it is stopped
+}
+
+// events maps a part of a command to what happens before the first command that contains it.
+type events map[string]func(*reader)
+
+var runbookEvents = map[string]events{
+	"operate/members.md": {
+		"m4$":       func(r *reader) { r.AddHost("m4", "10.0.0.4") },
+		"--name m1": func(r *reader) { r.loseDisk("m1") },
+		"--name m2": func(r *reader) {
+			r.Host("m2").Kill()
+			r.AddHost("m6", "10.0.0.6")
+		},
+	},
+	"operate/recover.md": {
+		"systemctl stop": func(r *reader) {
+			r.loseDisk("m2")
+			r.loseDisk("m3")
+		},
+	},
+	"operate/snapshots.md": {
+		"pki export":     func(r *reader) { r.Host("laptop").Run("echo 'open sesame' > passphrase") },
+		"systemctl stop": func(r *reader) { r.Ctl("del", "greeting") },
+	},
+	"operate/upgrade.md": {
+		"systemctl restart": func(r *reader) {
+			for _, name := range []string{"m1", "m2", "m3", "h1", "h2", "b1", "laptop"} {
+				r.Host(name).Install(os.Getenv(cluster.BinaryEnv))
+			}
+		},
+	},
+	"operate/backup.md": {
+		// The page sets up a backup and exports the keys, so both must be due again.
+		"age-keygen -o": func(r *reader) {
+			r.Host("b1").Stop()
+			r.Host("b1").Wipe()
+			r.Host("b1").Run("echo b2 > /proc/sys/kernel/hostname") // the earlier runner keeps its name
+			r.Host("laptop").Run(`muster backup forget /mnt/prod; rm -r /mnt/prod
+				muster ctl pki rotate --again --skip-lagging --grace 1s; echo 'open sesame' > passphrase`)
+		},
+		"del /app/mode": func(r *reader) {
+			r.pasted["REVISION"] = strings.TrimSpace(r.Host("laptop").Run("muster ctl get /app/mode -w json | jq .kvs[0].mod_revision"))
+		},
+		"--name drill": func(r *reader) {
+			r.Host("b1").Run(`[[ $(muster ctl snapshot status before.db) == *", ` + r.pasted["REVISION"] + `, "* ]]`)
+			r.Host("laptop").Run(r.standIns() + "scp ca.age passphrase b1:")
+		},
+		"--data-dir /var/lib/muster/data": func(r *reader) {
+			r.Host("b1").Run("muster ctl --profile drill/admin put greeting drill")
+			r.Host("laptop").Run(`[ "$(muster ctl get greeting --print-value-only)" = hello ]; muster ctl put last write`)
+			r.running.Kill()
+			r.Host("b1").Await("muster backup log --from /mnt/prod --identity backup.key | grep 'put last'")
+			for _, m := range r.Members() {
+				m.Wipe()
+			}
+			r.Host("b1").Run(r.standIns() + "scp backup.key ca.age passphrase m1:")
+		},
+		"member list": func(r *reader) { r.Host("m1").Run(`[ "$(muster ctl get last --print-value-only)" = write ]`) },
+	},
+}
+
+var (
+	systemctl = regexp.MustCompile(`^sudo systemctl (start|stop|restart|enable --now|disable --now) muster(-agent|-backup)?$`)
+	// foreground matches the commands that run until they are stopped.
+	foreground = regexp.MustCompile(`muster (server|backup run) `)
+	// delayed matches the commands that a reader may have to repeat: their result follows an upload
+	// or a program's start, or the page says to try again.
+	delayed = regexp.MustCompile(`backup (status|log) |--profile drill|member remove|^dig `)
+)
+
+func TestRunbooksWorkOnAUsedCluster(t *testing.T) {
+	t.Parallel()
+	for _, page := range runbookPages {
+		t.Run(filepath.Base(page), func(t *testing.T) {
+			t.Parallel()
+			var from string
+			if page == "operate/upgrade.md" {
+				from = *previousRelease
+			}
+			cluster.WithProductionOf(t, from, func(p *cluster.Production) {
+				r := &reader{Production: p, t: t, pasted: map[string]string{}}
+				due := maps.Clone(runbookEvents[page])
+				for _, s := range readSteps(t, page) {
+					for part, event := range due {
+						if strings.Contains(s.String(), part) {
+							delete(due, part)
+							event(r)
+						}
+					}
+					r.follow(s)
+				}
+				for part := range due {
+					t.Errorf("no command contains %q", part)
+				}
+				p.AwaitService()
+			})
+		})
+	}
+}
+
+func (r *reader) loseDisk(host string) {
+	r.Host(host).Kill()
+	r.Host(host).Run("find /var/lib/muster -mindepth 1 -delete")
+}
+
+// standIns returns shell functions for the commands that need other users or a login.
+func (r *reader) standIns() string {
+	return fmt.Sprintf(`sudo() { if [ "$1" = -u ]; then shift 2; fi; "$@"; }
+		chown() { ls "${@: -1}" > /dev/null; }
+		scp() { local to=${*: -1}; cp "${@:1:$#-1}" %s/"${to%%:}"/home; }
+		`, quote(r.Host("laptop").Path("..")))
+}
+
+// follow runs one command, and requires the output that the page shows.
+func (r *reader) follow(s step) {
+	r.t.Helper()
+	h := r.Host("laptop")
+	if s.host != "" {
+		h = r.Host(s.host)
+	}
+	code := s.command
+	for word, value := range r.pasted {
+		code = strings.ReplaceAll(code, word, value)
+	}
+	if m := systemctl.FindStringSubmatch(code); m != nil {
+		if m[1] != "start" && m[1] != "enable --now" {
+			h.Stop()
+		}
+		if m[1] != "stop" && m[1] != "disable --now" {
+			h.Start()
+		}
+		return
+	}
+	if foreground.MatchString(code) {
+		r.launch(h, code)
+		return
+	}
+
+	var token string
+	if i := slices.IndexFunc(s.want, tokenName.MatchString); i >= 0 {
+		token, s.want[i] = s.want[i], "muster1…"
+	}
+	var patience time.Duration
+	if delayed.MatchString(code) {
+		patience = time.Minute
+	}
+	var got string
+	err := cluster.Poll(r.t.Context(), patience, 200*time.Millisecond, func() (err error) {
+		got, err = h.Try(r.standIns() + "exec 2>&1\n" + code)
+		if err == nil && !regexp.MustCompile(outputPattern(s.want)).MatchString(got) {
+			err = fmt.Errorf("%s\nprinted\n%s\nbut the page says\n%s", s, got, strings.Join(s.want, "\n"))
+		}
+		return err
+	})
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	if token != "" {
+		r.pasted[token] = regexp.MustCompile(`(?m)^muster1.*`).FindString(got)
+	}
+}
+
+// launch starts a command that runs until it is stopped. Later commands show whether it works.
+func (r *reader) launch(h *cluster.Host, code string) {
+	p, err := program.Start(program.NewOutput(), "", nil, "sh", h.Shell(), "exec env MUSTER_BACKUP_INTERVAL=200ms "+code)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.running = p
+	r.t.Cleanup(func() {
+		p.Kill()
+		if r.t.Failed() {
+			r.t.Logf("output of %s:\n%s", code, program.Tail(p.Log()))
+		}
+	})
+}

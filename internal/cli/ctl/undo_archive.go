@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/archive/replay"
+	"github.com/musterhq/muster/core/archive/vault"
 	"github.com/musterhq/muster/internal/cli/archiveflags"
 	"github.com/musterhq/muster/internal/historyid"
 	"github.com/musterhq/muster/internal/keysync"
@@ -34,31 +36,37 @@ func (o *undoFlags) readArchive(ctx context.Context, v *invocation, prefix strin
 	if err != nil {
 		return past, "", err
 	}
-	plan, err := catalog.Plan(m, o.archive.Timeline)
-	if err != nil {
-		return past, "", hintIfTooLate(err)
-	}
 	// A cluster keeps its lineage when it is restored from a backup.
 	own, _ := historyid.Parse(v.client.History())
-	unrelated := !own.Known() || own.Lineage != plan.Timeline.History.Lineage
-	if unrelated && !o.otherCluster {
-		text := fmt.Sprintf("%v is a backup of another cluster", backup)
-		if !own.Known() {
-			text = fmt.Sprintf("cannot tell whether %v is a backup of this cluster, which reports no history ID", backup)
-		}
-		return past, "", &failure{code: exitError, text: text, hint: "check --from and --endpoints; to copy the archive's keys anyway, add --" + otherClusterFlag}
+	isOwn := func(h historyid.ID) bool { return own.Known() && own.Lineage == h.Lineage }
+	if !o.otherCluster && len(catalog.Timelines) > 0 && !slices.ContainsFunc(catalog.Timelines, func(t *archive.Timeline) bool { return isOwn(t.History) }) {
+		return past, "", refuseOtherCluster(backup, own)
 	}
-	view, err := replay.StateAt(ctx, backup, m, replay.Options{Timeline: plan.Timeline.Name, Progress: archiveflags.Progress(v.err)})
+	// Only the replay can choose the timeline, because a wrong clock misdates the catalog.
+	res, err := replay.Restore(ctx, backup, m, replay.Options{Timeline: o.archive.Timeline, Progress: archiveflags.Progress(v.err)})
 	if err != nil {
 		return past, "", hintIfTooLate(err)
 	}
-	if len(catalog.Timelines) > 1 {
-		timeline = plan.Timeline.Name
-	}
-	if past = keysync.FromView(view, 0); unrelated {
+	past = keysync.FromView(res.View, 0)
+	if _, history, _ := archive.ParseTimelineName(res.Base.Timeline); !isOwn(history) {
+		if !o.otherCluster {
+			return keysync.State{}, "", refuseOtherCluster(backup, own)
+		}
 		past = past.Unrelated()
 	}
+	if len(catalog.Timelines) > 1 {
+		timeline = res.Base.Timeline
+	}
 	return past, timeline, nil
+}
+
+// refuseOtherCluster returns the error for an archive that may not belong to the cluster.
+func refuseOtherCluster(backup *vault.Vault, own historyid.ID) error {
+	text := fmt.Sprintf("%v is a backup of another cluster", backup)
+	if !own.Known() {
+		text = fmt.Sprintf("cannot tell whether %v is a backup of this cluster, which reports no history ID", backup)
+	}
+	return &failure{code: exitError, text: text, hint: "check --from and --endpoints; to copy the archive's keys anyway, add --" + otherClusterFlag}
 }
 
 // hintIfTooLate adds the remedies to an error about a moment after the end of the archive.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/archive"
+	"github.com/musterhq/muster/core/archive/replay/replaytest"
 	"github.com/musterhq/muster/core/archive/source"
 	"github.com/musterhq/muster/core/archive/vault"
 	"github.com/musterhq/muster/internal/blob"
@@ -106,6 +107,7 @@ func TestUndoExportAndImport(t *testing.T) {
 		{"a partial undo says how to go on", testPartialUndo},
 		{"an export is private, and complete or absent", testExportFile},
 		{"an import checks everything first", testImport},
+		{"a wrong clock does not choose the timeline", testUndoFromMisdatedArchive},
 		{"an archive reaches past compaction", testUndoFromArchive}, // this one compacts
 		{"a printed command has no password", testUndoAsUser},       // this one enables authentication
 	} {
@@ -240,6 +242,27 @@ func (r *syncRig) archiveBase(shift uint64) string {
 	defer base.Close()
 	check(v.PutBase(r.Context(), base))
 	return dir
+}
+
+func testUndoFromMisdatedArchive(r *syncRig) {
+	h := replaytest.New(r)
+	h.Base()
+	now := h.Now
+	h.Now = now.AddDate(3, 0, 0)
+	h.Entry(replaytest.Put("/clock/k", "misdated"))
+	h.Now = now.Add(time.Second)
+	h.Entry(replaytest.Put("/clock/k", "corrected"))
+	h.Segment()
+	h.Now = now.Add(time.Minute)
+	h.Entry(replaytest.Put("/clock/k", "unarchived"))
+	h.NewTimeline()
+	h.Base()
+	h.Entry(replaytest.Put("/clock/k", "wanted"))
+	at := h.Now.Format(time.RFC3339Nano)
+	h.Entry(replaytest.Put("/clock/k", "later"))
+	h.Segment()
+	r.ok(fmt.Sprintf("undo /clock/ --yes --allow-other-cluster --from %s --identity %s --to %s", h.Dir, h.KeyFile, at))
+	r.expectKeys("/clock/", "/clock/k wanted")
 }
 
 func testUndoFromArchive(r *syncRig) {

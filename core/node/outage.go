@@ -107,10 +107,6 @@ func (n *Node) lastConfirmed() time.Time {
 	return time.Unix(0, min(at, n.origin.UnixNano()))
 }
 
-// recordCommit writes the applied index to the log, so that a member that is killed still serves
-// all that it has applied. Only the disk goroutine may call it.
-func (n *Node) recordCommit() error { return n.log.Commit(n.View().Index) }
-
 func isClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:

@@ -539,6 +539,12 @@ func (m *member) apply() {
 	if m.n.Removed() {
 		m.leave()
 	}
+	if m.up() && !m.writing {
+		if err := m.n.RecordCommit(); err != nil {
+			m.die(err)
+			return
+		}
+	}
 	m.n.Background(20)
 	if m.w.chance(m.w.shape.checkpoints) {
 		m.checkpoint()

@@ -25,6 +25,9 @@ const (
 	Bootstrap = "founder"
 	Claims    = "claims" // the hosts that have claimed the IDs of added members
 	Joiner    = "joiner" // a joining member's random name; deleted once the member has a log
+	// Namesake is a marker file that exists if a joining member was refused because a running member
+	// has its name. It is deleted with Joiner.
+	Namesake = "namesake"
 )
 
 // An Action is what happens to a file when its directory is given to a new cluster.
@@ -56,6 +59,7 @@ var rules = map[string]Rule{
 	Bootstrap:      {Remove, Remove}, // the member would stop when an old member connected
 	Claims:         {Remove, Remove},
 	Joiner:         {Remove, Remove},
+	Namesake:       {Remove, Remove},
 	Logins:         {Remove, Remove},
 	"import.tmp":   {Remove, Remove}, // left by an interrupted import of release 0.4.0 or earlier
 }

@@ -17,7 +17,7 @@ import (
 // ErrNameTaken means that a member with the same name already exists at other URLs. That member is
 // replaced only if it is dead, because the new member's command line may have been copied from it
 // by mistake.
-var ErrNameTaken = errors.New("the cluster already has a member with this name, which is running: to replace that member, stop it or remove it with `muster ctl member remove`; otherwise choose a different --name")
+var ErrNameTaken = errors.New("the cluster already has a member with this name, which is running: to replace that member, remove it with `muster ctl member remove`; otherwise choose a different --name")
 
 // A NameTakenError is an [ErrNameTaken] that identifies the member.
 type NameTakenError struct{ Member membership.Member }

@@ -172,12 +172,17 @@ func joinerName(cfg *Config) (string, error) {
 	return string(b), nil
 }
 
-// Joined deletes the file that holds the random name under which this host joined the cluster. If
-// the host later loses its log, it gets a new name and counts as a new host.
+// Joined deletes the files that only a joining host has. If the host later loses its log, it gets a
+// new random name and counts as a new host.
 func Joined(cfg *Config) error {
-	err := cfg.FS.Remove(filepath.Join(cfg.Dir, datadir.Joiner))
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
+	for _, name := range []string{datadir.Joiner, datadir.Namesake} {
+		err := cfg.FS.Remove(filepath.Join(cfg.Dir, name))
+		if errors.Is(err, os.ErrNotExist) {
+			continue
+		}
+		if err = errors.Join(err, cfg.FS.SyncDir(cfg.Dir)); err != nil {
+			return err
+		}
 	}
-	return errors.Join(err, cfg.FS.SyncDir(cfg.Dir))
+	return nil
 }

@@ -7,11 +7,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/transport"
 )
 
@@ -74,6 +76,10 @@ func seekOnce(ctx context.Context, cfg *Config) (bootstraps bool, err error) {
 	if !errors.Is(err, ErrNotAdded) && !errors.Is(err, ErrLostData) {
 		return false, err
 	}
+	namesake := slices.ContainsFunc(mostAdvanced(all).Members, func(m membership.Member) bool { return m.Name == cfg.Name && !isSelf(cfg, m) })
+	if _, err := datadir.ReadFile(cfg.FS, filepath.Join(cfg.Dir, datadir.Namesake)); namesake && err == nil {
+		return false, errStillNamesake
+	}
 	// A member of an earlier release would refuse for good what the others can do.
 	replaces := func(i Info) bool {
 		return i.Admits && i.Replaces && slices.ContainsFunc(i.Members, func(m membership.Member) bool { return m.Name == cfg.Name })
@@ -91,6 +97,9 @@ func seekOnce(ctx context.Context, cfg *Config) (bootstraps bool, err error) {
 			return false, fmt.Errorf("%w (the join request was just accepted; retrying to get the new member ID)", ErrNotAdded)
 		}
 		if errors.Is(err, errDenied) {
+			if namesake && strings.Contains(err.Error(), ErrNameTaken.Error()) {
+				err = errors.Join(err, datadir.ReplaceFile(cfg.FS, cfg.Dir, datadir.Namesake, nil))
+			}
 			return false, err
 		}
 	}
@@ -157,6 +166,10 @@ type response struct {
 }
 
 var errDenied = errors.New("the cluster rejected this member")
+
+// errStillNamesake keeps a refused member, which a supervisor may restart for months, from taking
+// the place of a healthy one that merely reboots.
+var errStillNamesake = fmt.Errorf("%w before, because a member with its name was running: remove that member with `muster ctl member remove`, or choose a different --name", errDenied)
 
 func requestJoin(ctx context.Context, cfg *Config, url string) error {
 	request, err := json.Marshal(Request{Name: cfg.Name, Visitor: cfg.Visitor})

@@ -108,6 +108,8 @@ func TestTokenReplacesOnlyADeadMemberAtANewAddress(t *testing.T) {
 	c.failedStart(t, c.Environ(), successor, "which is running", "--enroll-file="+c.TokenFile(t, "--for=member", "--name="+old.Name))
 
 	old.Kill()
+	// A supervisor restarts the refused machine, which must not evict a member that is rebooting.
+	c.failedStart(t, c.Environ(), successor, "a member with its name was running")
 	successor = c.NewMember(t)
 	successor.Name = old.Name
 	c.Launch(t, successor, append(successor.listenFlags(), "--enroll-file="+c.TokenFile(t, "--for=member", "--name="+old.Name))...)

@@ -40,6 +40,20 @@ func (r *record) isOwn(a *exchange.Result) bool {
 	return r.lists(a.Address) || r.leadsTo(0, a.Endpoints)
 }
 
+// rank orders the answers to a renewal. The profile's own cluster comes first, unless it has no
+// quorum while another has: its member may be left over from a recovery.
+func (r *record) rank(a *exchange.Result) int {
+	switch own := r.isOwn(a); {
+	case own && (a.Confirmed || a.Refusal != nil):
+		return 0
+	case a.Confirmed:
+		return 1
+	case own:
+		return 2
+	}
+	return 3
+}
+
 // renewed returns the state that results from a renewal. moves holds the addresses at which another
 // cluster may become the profile's.
 func (s *state) renewed(a exchange.Result, moves []string) (*state, error) {

@@ -69,6 +69,20 @@ func TestAProfileReturnsFromACopyAtOneOfItsEndpoints(t *testing.T) {
 	requireRenewal(t, p, 1, here, there)
 }
 
+func TestAProfileLeavesAMemberThatWasLeftOverFromARecovery(t *testing.T) {
+	ca := enrolltest.NewCA(nil)
+	leftover, recovered := enrolltest.Start(t, ca), enrolltest.Start(t, ca)
+	here, there := "https://"+leftover.Address, "https://"+recovered.Address
+	leftover.SetAnswer(func(_ enrolltest.Call, r *enroll.Response) bool {
+		r.Cluster, r.Endpoints, r.Confirmed = 1, []string{here, there}, false
+		return true
+	})
+	answerAs(recovered, 2, there)
+	for range 10 { // the addresses are tried in random order
+		requireRenewal(t, enrollAt(t, leftover, newDir(t)), 2, there, here)
+	}
+}
+
 func TestAProfileKeepsItsOnlyWorkingEndpoint(t *testing.T) {
 	m := startMember(t)
 	balancer, hidden := "https://"+m.Address, "https://"+enrolltest.Broken(t)

@@ -85,8 +85,9 @@ type Machine struct {
 	Addresses  []string        // host:port
 	Pins       []enroll.Digest // of the CAs that the machine trusts
 	Generation uint64          // of those CAs
-	// Prefers, if set, selects the answers to wait for. Another counts only if none of them arrives.
-	Prefers func(*Result) bool
+	// Rank, if set, orders the answers. One of rank 0 is used at once. Otherwise all members are
+	// asked, and the answer with the lowest rank is used.
+	Rank func(*Result) int
 }
 
 // Renew returns a new certificate and the current CAs.
@@ -112,5 +113,5 @@ func (m Machine) Report(ctx context.Context, stored enroll.Stored) error {
 
 func (m Machine) round(req enroll.Request) *round {
 	req.Kind, req.Name = m.Kind, m.Name
-	return &round{addresses: m.Addresses, pins: m.Pins, key: m.Key, request: req, prefers: m.Prefers}
+	return &round{addresses: m.Addresses, pins: m.Pins, key: m.Key, request: req, rank: m.Rank}
 }

@@ -1,7 +1,6 @@
 package exchange
 
 import (
-	"cmp"
 	"context"
 	"crypto"
 	"crypto/tls"
@@ -58,7 +57,7 @@ type round struct {
 	key       crypto.Signer
 	request   enroll.Request
 	check     func(*enroll.Response) error // rejects unusable responses
-	prefers   func(*Result) bool           // see Machine.Prefers
+	rank      func(*Result) int            // see Machine.Rank
 }
 
 // An attempt is the outcome of a round's exchange with one address.
@@ -101,10 +100,12 @@ func (r *round) run(ctx context.Context) (Result, error) {
 		case a := <-done:
 			var refusal *enroll.Refusal
 			if a.err == nil || errors.As(a.err, &refusal) && refusal.Final() {
-				if r.prefers == nil || r.prefers(&a.Result) {
+				if r.rank == nil || r.rank(&a.Result) == 0 {
 					return a.Result, a.err
 				}
-				fallback = cmp.Or(fallback, &a)
+				if fallback == nil || r.rank(&a.Result) < r.rank(&fallback.Result) {
+					fallback = &a
+				}
 			}
 			failed.Sent = failed.Sent || a.sent
 			failed.Strangers = failed.Strangers && IsStranger(a.err)

@@ -152,7 +152,7 @@ func (r route) declare(path string) httpx.Route {
 }
 
 func (r route) ServeHTTP(w http.ResponseWriter, request *http.Request) {
-	answer, err := r.respond(withClientClock(request), request.URL.RawQuery)
+	answer, err := r.respond(withClientClock(request.Context(), request.Header), request.URL.RawQuery)
 	if err == nil {
 		send(w, http.StatusOK, answer)
 		return

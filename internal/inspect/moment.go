@@ -142,6 +142,7 @@ func settled(p journal.Place, newest int64) bool {
 // the members that did not answer. It fails if a wrong clock has left several revisions to choose from.
 func (a *API) locate(ctx context.Context, r *reader, at moment.Moment, now time.Time) (_ journal.Place, silent []string, _ error) {
 	t, q := at.Time, moment.Query{At: at.Time, Now: a.checkClock(ctx, r, now)}
+	q.Behind = q.Now.Sub(now)
 	if at.Age != 0 {
 		q.Clock = now
 	}

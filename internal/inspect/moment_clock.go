@@ -12,13 +12,13 @@ import (
 // clientSkewKey is the context key of how far the client's clock is ahead of this member's.
 type clientSkewKey struct{}
 
-// withClientClock returns the context of a request, with the client's clock if it sent a Date.
-func withClientClock(r *http.Request) context.Context {
-	date, err := http.ParseTime(r.Header.Get("Date"))
+// withClientClock adds the client's clock to ctx, if the request has a Date.
+func withClientClock(ctx context.Context, request http.Header) context.Context {
+	date, err := http.ParseTime(request.Get("Date"))
 	if err != nil {
-		return r.Context()
+		return ctx
 	}
-	return context.WithValue(r.Context(), clientSkewKey{}, time.Until(date))
+	return context.WithValue(ctx, clientSkewKey{}, time.Until(date))
 }
 
 // checkClock returns the present on the client's clock, or else on this member's, if that contradicts

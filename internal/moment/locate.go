@@ -9,8 +9,7 @@ const (
 	// Skew is how far a timestamp may lie before an earlier one without being doubted. The clocks
 	// of two leaders always differ a little.
 	Skew = 5 * time.Second
-	// Drift is the largest step back that affects only the times which the clock then repeats. A
-	// larger step means that a clock was wrong for some time before or after it.
+	// Drift is like Skew for the clock of a reader, which is not expected to be as good as a member's.
 	Drift = time.Minute
 )
 
@@ -25,11 +24,13 @@ type Query struct {
 	Clock time.Time `json:"clock,omitzero"`
 	// Now is the present on a clock that is believed more than that of the log.
 	Now time.Time `json:"now"`
+	// Behind, if positive, is how far the clock that stamps the log is behind Now at present.
+	Behind time.Duration `json:"behind,omitempty"`
 }
 
 // Locate returns the least and the greatest number of spans that may have been written by the time
 // that q names. The time is certain only if they are equal. The caller should split the span that
-// contains q.At. The result stepped is false if the timestamps never go back by more than [Skew].
+// contains q.At. The result stepped is false if nothing shows that a clock was wrong.
 //
 // Time never goes back, so a step back of D shows that either the timestamps before it were ahead,
 // or those after it were behind. A wrong clock also jumps forward by at least D, when it goes wrong
@@ -39,9 +40,8 @@ type Query struct {
 //	10:00  10:01  02:02  02:03  10:04  10:05    behind from the step to the jump
 //
 // A pause of the writers looks like a jump, so both explanations may fit. Locate therefore works out
-// the earliest and the latest real time of each span, taking the nearest gap on each side as the
-// jump. It cannot notice a clock that was wrong throughout, nor the part of a wrong period that lies
-// beyond a pause longer than D.
+// the earliest and the latest real time of each span. The nearest gap on each side may be a jump of
+// its whole length, and any farther one a jump of up to 2D.
 func Locate(spans []Span, q Query) (least, most int, stepped bool) {
 	at, n := Nanos(q.At), len(spans)
 	raw := slices.Clone(spans)
@@ -51,7 +51,7 @@ func Locate(spans []Span, q Query) (least, most int, stepped bool) {
 	raw = append(raw, Span{Nanos(q.Now), Nanos(q.Now)})
 	for i := 1; i < len(raw); i++ {
 		tolerance := Skew
-		if i >= n { // a reader's clock is not expected to be as good as a member's
+		if i >= n {
 			tolerance = Drift
 		}
 		if before := raw[i-1].End; before-raw[i].Start > int64(tolerance) {
@@ -62,7 +62,11 @@ func Locate(spans []Span, q Query) (least, most int, stepped bool) {
 	}
 	if !stepped {
 		least, most = bracket(raw[:n], at)
-		return least, most, false
+		if q.Behind <= Drift || !q.Clock.IsZero() {
+			return least, most, false
+		}
+		least, _ = bracket(raw[:n], at-int64(q.Behind)) // it may have been behind throughout
+		return least, most, true
 	}
 	least, most = n, 0
 	for _, early := range []bool{true, false} {
@@ -113,7 +117,7 @@ func correct(raw []Span, at int64, early bool) (spans []Span, repeated int) {
 			i = present - k
 		}
 		step := -gap(i)
-		if step <= int64(Drift) {
+		if step <= int64(Skew) {
 			continue
 		}
 		before, after := i-1, i+1
@@ -127,13 +131,23 @@ func correct(raw []Span, at int64, early bool) (spans []Span, repeated int) {
 		behind := after < present || after == present && (before == 0 || gap(before)-step > int64(Drift))
 		switch {
 		case early && before > 0:
+			first := 1
+			for gap(first) < step {
+				first++
+			}
 			move(before, i, -gap(before))
+			move(first, before, -2*step)
 		case early && (!behind || after == present): // it was ahead from the start, by any amount
 			move(0, i, -max(step, spans[i-1].End-at))
 		case early:
 			move(i, after, step)
 		case behind:
+			last := max(present-1, after)
+			for last > after && gap(last) < step {
+				last--
+			}
 			move(i, after, gap(after))
+			move(after, last, 2*step)
 		case i < present && (before > 0 || spans[i-1].End > spans[present].Start):
 			move(before, i, -step)
 		}

@@ -37,6 +37,10 @@ func TestLocate(t *testing.T) {
 		{"skew between leaders", "1h 1h4s 1h1s 1h9s", "1h2s", "", "4h", 1, 1},
 		{"a repeated half minute", "1h 1h40s 1h10s 1h50s", "1h20s", "", "4h", 1, 3},
 		{"beside a repeated half minute", "1m 1h 1h40s 1h10s 1h50s 3h", "2h", "", "4h", 5, 5},
+		{"half a minute ahead", "1h 1h33s 1h36s 1h9s 1h12s", "1h4s", "", "1h15s", 1, 3},
+		{"half a minute behind", "1h 59m33s 59m36s 1h9s 1h12s", "1h1s", "", "1h15s", 1, 2},
+		{"a pause while it was ahead", "1h 1h72s 1h74s 1h154s 1h86s", "1h3s", "", "1h90s", 1, 3},
+		{"a pause while it was behind", "1h 58m52s 1h12s 1h14s 1h86s 1h88s", "1h83s", "", "1h90s", 2, 4},
 		{"before it was ahead", ahead, "10h30s", "", "11h", 1, 1},
 		{"while it was ahead", ahead, "10h2m30s", "", "11h", 2, 4},
 		{"after it was ahead", ahead, "10h5m30s", "", "11h", 6, 6},
@@ -57,9 +61,20 @@ func TestLocate(t *testing.T) {
 		for stamp := range strings.FieldsSeq(c.stamps) {
 			spans = append(spans, Span{Nanos(after(t, stamp)), Nanos(after(t, stamp))})
 		}
-		if least, most, _ := Locate(spans, Query{after(t, c.at), after(t, c.clock), after(t, c.now)}); least != c.least || most != c.most {
+		if least, most, _ := Locate(spans, Query{At: after(t, c.at), Clock: after(t, c.clock), Now: after(t, c.now)}); least != c.least || most != c.most {
 			t.Errorf("%s: got %d to %d, want %d to %d", c.name, least, most, c.least, c.most)
 		}
+	}
+}
+
+func TestLocateAllowsForAClockThatIsStillBehind(t *testing.T) {
+	var spans []Span
+	for _, stamp := range []string{"1h", "1h10s", "1h20s"} {
+		spans = append(spans, Span{Nanos(after(t, stamp)), Nanos(after(t, stamp))})
+	}
+	q := Query{At: after(t, "1h85s"), Now: after(t, "2h"), Behind: 70 * time.Second}
+	if least, most, stepped := Locate(spans, q); least != 2 || most != 3 || !stepped {
+		t.Errorf("got %d to %d, stepped %v; want 2 to 3", least, most, stepped)
 	}
 }
 

@@ -66,6 +66,10 @@ func ParseTime(s string, now time.Time) (time.Time, error) {
 		return now.Add(-age), nil
 	}
 	text := strings.ToUpper(strings.Join(strings.Fields(s), " "))
+	if text == "NOW" {
+		return now, nil
+	}
+	text = strings.NewReplacer("TODAY ", now.Format(time.DateOnly+" "), "YESTERDAY ", now.AddDate(0, 0, -1).Format(time.DateOnly+" ")).Replace(text)
 	if m := unixTime.FindStringSubmatch(text); m != nil {
 		seconds, _ := strconv.ParseInt(m[1], 10, 64) // the pattern ensures that both are numbers
 		nanos, _ := strconv.ParseInt((m[2] + "000000000")[:9], 10, 64)

@@ -27,7 +27,7 @@ func TestParseAcceptsWhatPeopleAndProgramsWrite(t *testing.T) {
 		"Sun Dec 27 20:39:30 UTC 2026", "Sun Dec 27 02:39:30 PM CST 2026", "Sun 27 Dec 2026 09:39:30 PM CET", "Sun 27 Dec 20:39:30 GMT 2026",
 		"Sun, 27 Dec 2026 20:39:30 +0000", "Sun Dec 27 20:39:30 2026 +0000", "Sun 2026-12-27 20:39:30 UTC", "December 27, 2026, 2:39:30\u202fPM",
 		"20261227T203930Z", "20261227T203930.000000000Z", "2026-12-27T20:39:30.000000Z", "14:39:30", "14:39:30 CST", "20:39:30 UTC", "05:39:30 JST",
-		"@1798403970", "@1798403970.000", "20 minutes ago", "20 Mins Ago", "20min", "20m ago", "19 minutes and 60 seconds ago",
+		"today 14:39:30", "@1798403970", "@1798403970.000", "20 minutes ago", "20 Mins Ago", "20min", "20m ago", "19 minutes and 60 seconds ago",
 	} {
 		if got, err := Parse(text, now); err != nil || !got.Time.Equal(want) {
 			t.Errorf("Parse(%q) = %v, %v; want %v", text, got.Time.UTC(), err, want)

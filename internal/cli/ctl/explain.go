@@ -56,6 +56,9 @@ func explainSubject(g *globals, subject, argument, example, short string) *cobra
 					return badArgs("--at: %v", err)
 				}
 				age, _ := moment.ParseAge(at)
+				if _, err := strconv.ParseUint(at, 10, 64); err == nil {
+					v.notef("Note: --at %s means %[1]s seconds ago. For a revision, use --rev; for Unix time, --at @%[1]s.\n", at)
+				}
 				query.Set("at", timeParameter(moment.Moment{Time: t, Age: age}))
 			}
 			in, err := v.inspector(ctx)

@@ -9,16 +9,19 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/node/snapshot"
+	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/atomicfile"
 	"github.com/musterhq/muster/internal/vfs"
 )
@@ -60,6 +63,9 @@ func survey(fs vfs.FS, dir string) (s Survivor, v *machine.View, err error) {
 		return resume(fs, dir)
 	}
 	st, err := node.Salvage(fs, dir)
+	if errors.Is(err, wal.ErrCorrupt) || errors.Is(err, checkpoint.ErrCorrupt) {
+		err = fmt.Errorf("%w; without a quorum, keep this directory, and recover another member or restore a backup", err)
+	}
 	if err != nil {
 		return s, nil, err
 	}
@@ -88,6 +94,9 @@ func resume(fs vfs.FS, dir string) (s Survivor, v *machine.View, err error) {
 	}
 	if err == nil {
 		v, err = loadSaved(fs, dir)
+	}
+	if errors.Is(err, os.ErrNotExist) {
+		err = fmt.Errorf("%w; that file holds the member's data, so move it back", err)
 	}
 	if err != nil {
 		return s, nil, fmt.Errorf("cannot resume the recovery of %s, which is unchanged: %w", dir, err)

@@ -110,7 +110,7 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 		return refuse("mvcc: duplicate watch ID provided on the WatchStream")
 	}
 	if !s.watches.admits(s.account) {
-		s.noteRefusal(s.caller.call, tooManyWatches)
+		s.noteRefusal(s.caller.call, tooManyWatches) //nolint:contextcheck // it reads the caller from the call
 		return refuse(tooManyWatches)
 	}
 	w := &watcher{stream: s, id: r.WatchId, start: r.StartRevision, notify: r.ProgressNotify, topic: topic{

@@ -48,7 +48,8 @@ when it is deleted at the source. Keys that exist only at the destination are ke
 
 Keys that would do harm at the destination are not copied: those of queue consumers and delays,
 which would hold items forever, and the markers of lock waiters. Nor are the source's records of its
-hosts, links, backups and data centre, unless --prefix is inside /muster/.
+hosts, links, backups and data centre, unless --prefix is inside /muster/. All other keys replace
+those of the destination, so give a --prefix if that is in use. To share services, use 'muster link'.
 
 The number of changes applied is printed every 30 seconds. To resume after an interruption, set
 --rev to the revision after the last one copied.`,

@@ -32,7 +32,7 @@ again, changed keys get their old values, and newer keys are deleted.
 
 The command shows what would change; --yes applies it and prints how to reverse it. It stops if
 another client changes one of the keys meanwhile. A large undo takes several transactions and is not
-atomic, but it is safe to repeat.
+atomic; repeat it to finish. Queue items that were completed in between then come back again.
 
 With --until, only the changes between --to and --until are undone. A key that changed again after
 --until is listed and left alone.

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/internal/dnsname"
 )
 
 // A Question is a DNS question of class IN.
@@ -104,7 +105,7 @@ func (b *builder) build(name string) {
 	chain := len(b.a.Chain)
 	b.fromRegistry(name)
 	unanswered := func() bool { return len(b.a.Records) == 0 && len(b.a.Chain) == chain }
-	cut, stored := cutOf(strings.TrimSuffix(name, b.z.suffix)), false
+	cut, stored := dnsname.CutOf(strings.TrimSuffix(name, b.z.suffix)), false
 	if unanswered() && cut == "" {
 		stored = b.answerStoredInZone(b.z.origin, name)
 	}
@@ -115,33 +116,33 @@ func (b *builder) build(name string) {
 
 func (b *builder) fromRegistry(name string) {
 	p := b.parseName(name)
-	switch p.kind {
-	case apex:
+	switch p.Kind {
+	case dnsname.Apex:
 		b.answerApex()
-	case cut:
+	case dnsname.Cut:
 		if !b.answerANY(name) && b.q.Type == dns.TypeSOA {
 			b.a.Records = []dns.RR{b.z.soaFor(name, b.snap.Rev())}
 			b.a.Basis.pin(b.snap)
 		}
-	case nsHost:
+	case dnsname.NSHost:
 		if !b.answerANY(name) {
 			b.a.Records = b.z.nsAddrs(b.q.Type)
 		}
-	case version:
+	case dnsname.Version:
 		if !b.answerANY(name) && b.q.Type == dns.TypeTXT {
 			b.a.Records = []dns.RR{&dns.TXT{Hdr: header(name, dns.TypeTXT, b.z.cfg.TTL), Txt: []string{schemaVersion}}}
 		}
-	case node:
-		b.answerNode(name, p.id)
-	case zonePort, browse, portKinds, branch:
-		if p.svc == "" && p.alias == "" {
+	case dnsname.Node:
+		b.answerNode(name, p.ID)
+	case dnsname.ZonePort, dnsname.Browse, dnsname.PortKinds, dnsname.Branch:
+		if p.Svc == "" && p.Alias == "" {
 			b.answerZone(name, p)
 			return
 		}
 		b.answerService(name, p)
-	case unavailable:
+	case dnsname.Unavailable:
 		b.a.Rcode = dns.RcodeServerFailure
-	case unknown:
+	case dnsname.Unknown:
 		b.a.Rcode = dns.RcodeNameError
 	default:
 		b.answerService(name, p)
@@ -171,15 +172,15 @@ func (b *builder) answerApex() {
 }
 
 // answerService answers a service's name or a name below it.
-func (b *builder) answerService(name string, p parsedName) {
+func (b *builder) answerService(name string, p dnsname.Name) {
 	var v *catalog.ServiceView
 	switch {
-	case p.alias != "":
-		v = b.lookupAlias(p.alias)
-	case p.consul:
-		v = b.lookupService(p.ns, storedLabel(p.svc))
+	case p.Alias != "":
+		v = b.lookupAlias(p.Alias)
+	case p.Consul:
+		v = b.lookupService(p.NS, dnsname.StoredLabel(p.Svc))
 	default:
-		v = b.lookupService(p.ns, p.svc)
+		v = b.lookupService(p.NS, p.Svc)
 	}
 	if v == nil {
 		if b.mayBeHidden(p) {
@@ -188,7 +189,7 @@ func (b *builder) answerService(name string, p parsedName) {
 		}
 		// A namespace that has services, or a parent domain of an alias, exists but has no records
 		// (an empty non-terminal).
-		if p.single && b.hasNamespace(p.svc) || p.alias != "" && p.kind == service && len(p.filters) == 0 && b.hasAliasBelow(p.alias) {
+		if p.Single && b.hasNamespace(p.Svc) || p.Alias != "" && p.Kind == dnsname.Service && len(p.Filters) == 0 && b.hasAliasBelow(p.Alias) {
 			b.answerANY(name)
 			return
 		}
@@ -202,20 +203,20 @@ func (b *builder) answerService(name string, p parsedName) {
 	}
 	b.noteRetained(v)
 	all := v.Instances
-	if p.consul {
+	if p.Consul {
 		all = b.consulInstances(v)
 	}
 	chosen, found := selectInstances(all, p)
 	serving := slices.ContainsFunc(chosen, func(i *catalog.InstanceView) bool { return i.Serving })
-	external := v.Policy.ExternalName != "" && len(p.filters) == 0
+	external := v.Policy.ExternalName != "" && len(p.Filters) == 0
 	switch {
 	case !found && hasTagBelow(all, p):
 		b.answerANY(name)
 	case !found:
 		b.a.Rcode = dns.RcodeNameError
-	case !serving && !(external && p.kind == service) && v.Policy.EmptyAnswer == discovery.EmptyAnswerNXDomain && (p.kind == service || p.kind == port):
+	case !serving && !(external && p.Kind == dnsname.Service) && v.Policy.EmptyAnswer == discovery.EmptyAnswerNXDomain && (p.Kind == dnsname.Service || p.Kind == dnsname.Port):
 		b.a.Rcode = dns.RcodeNameError
-	case p.consul:
+	case p.Consul:
 		b.addressesForANY(name, func() { b.addInstances(name, p, v, chosen) })
 	case b.answerANY(name):
 	default:
@@ -224,46 +225,46 @@ func (b *builder) answerService(name string, p parsedName) {
 }
 
 // addRecords adds the records of a name that exists.
-func (b *builder) addRecords(name string, p parsedName, v *catalog.ServiceView, chosen []*catalog.InstanceView) {
-	match := func(e *discovery.Endpoint) bool { return e.Name == p.port && proto(e) == p.proto }
-	switch p.kind {
-	case service, instance:
+func (b *builder) addRecords(name string, p dnsname.Name, v *catalog.ServiceView, chosen []*catalog.InstanceView) {
+	match := func(e *discovery.Endpoint) bool { return e.Name == p.Port && proto(e) == p.Proto }
+	switch p.Kind {
+	case dnsname.Service, dnsname.Instance:
 		b.addInstances(name, p, v, chosen)
-	case port:
+	case dnsname.Port:
 		switch b.q.Type {
 		case dns.TypeSRV:
 			b.addSRV(name, v, chosen, match)
 		case dns.TypePTR:
 			b.browsePort(name, b.ttl(v), v, chosen, p)
 		}
-	case portInstance:
+	case dnsname.PortInstance:
 		switch b.q.Type {
 		case dns.TypeSRV:
 			b.addSRV(name, v, chosen, match)
 		case dns.TypeTXT:
 			b.a.Records = []dns.RR{sdText(name, b.ttl(v), chosen[0].Instance.Meta)}
 		}
-	case portKinds:
+	case dnsname.PortKinds:
 		if b.q.Type == dns.TypePTR {
 			b.browseKinds(name, v)
 		}
 	}
 }
 
-func (b *builder) addInstances(name string, p parsedName, v *catalog.ServiceView, chosen []*catalog.InstanceView) {
+func (b *builder) addInstances(name string, p dnsname.Name, v *catalog.ServiceView, chosen []*catalog.InstanceView) {
 	switch b.q.Type {
 	case dns.TypeA, dns.TypeAAAA, dns.TypeCNAME:
 		external := ""
-		if p.kind == service && len(p.filters) == 0 {
+		if p.Kind == dnsname.Service && len(p.Filters) == 0 {
 			external = v.Policy.ExternalName
 		}
 		b.addAddresses(name, v, chosen, external)
 	case dns.TypeSRV:
-		if p.kind == service {
+		if p.Kind == dnsname.Service {
 			b.addSRV(name, v, chosen, func(*discovery.Endpoint) bool { return true })
 		}
 	case dns.TypeTXT:
-		if p.kind == instance && chosen[0].Serving {
+		if p.Kind == dnsname.Instance && chosen[0].Serving {
 			b.a.Records = metadata(name, b.ttl(v), chosen[0].Instance.Meta)
 		}
 	}
@@ -271,12 +272,12 @@ func (b *builder) addInstances(name string, p parsedName, v *catalog.ServiceView
 
 // selectInstances returns the instances that p refers to, whether or not they are healthy, and
 // reports whether the name exists. A name still exists when all of its instances are unhealthy.
-func selectInstances(all []*catalog.InstanceView, p parsedName) (chosen []*catalog.InstanceView, found bool) {
+func selectInstances(all []*catalog.InstanceView, p dnsname.Name) (chosen []*catalog.InstanceView, found bool) {
 	chosen = all
-	if len(p.filters) > 0 || p.kind == instance || p.kind == portInstance {
+	if len(p.Filters) > 0 || p.Kind == dnsname.Instance || p.Kind == dnsname.PortInstance {
 		chosen = nil
 		for _, i := range all {
-			if matchesFilters(i, p) {
+			if p.Matches(i) {
 				chosen = append(chosen, i)
 			}
 		}
@@ -285,47 +286,34 @@ func selectInstances(all []*catalog.InstanceView, p parsedName) (chosen []*catal
 		}
 	}
 	var has func(*catalog.InstanceView) bool
-	switch p.kind {
-	case port, portInstance:
-		if p.port == "" {
+	switch p.Kind {
+	case dnsname.Port, dnsname.PortInstance:
+		if p.Port == "" {
 			return nil, false
 		}
 		has = func(i *catalog.InstanceView) bool {
-			return hasPort(i, func(e *discovery.Endpoint) bool { return e.Name == p.port && proto(e) == p.proto })
+			return hasPort(i, func(e *discovery.Endpoint) bool { return e.Name == p.Port && proto(e) == p.Proto })
 		}
-	case protocol:
-		if p.proto == "udp" && len(p.filters) == 0 {
+	case dnsname.Protocol:
+		if p.Proto == "udp" && len(p.Filters) == 0 {
 			// The name _udp always exists, because _services._dns-sd._udp exists below it.
 			return chosen, true
 		}
 		has = func(i *catalog.InstanceView) bool {
-			return hasPort(i, func(e *discovery.Endpoint) bool { return e.Name != "" && proto(e) == p.proto })
+			return hasPort(i, func(e *discovery.Endpoint) bool { return e.Name != "" && proto(e) == p.Proto })
 		}
-	case filterBranch:
+	case dnsname.FilterBranch:
 		has = func(i *catalog.InstanceView) bool {
-			return p.id == "tag" && len(i.Instance.Tags) > 0 || p.id == "zone" && i.Instance.Locality.Zone != ""
+			return p.ID == "tag" && len(i.Instance.Tags) > 0 || p.ID == "zone" && i.Instance.Locality.Zone != ""
 		}
-	case browse:
+	case dnsname.Browse:
 		return nil, false
-	case branch, portKinds:
-		return chosen, len(p.filters) == 0
+	case dnsname.Branch, dnsname.PortKinds:
+		return chosen, len(p.Filters) == 0
 	default:
 		return chosen, true
 	}
 	return chosen, slices.ContainsFunc(chosen, has)
-}
-
-func matchesFilters(i *catalog.InstanceView, p parsedName) bool {
-	if p.id != "" && p.kind != filterBranch && i.Instance.ID != p.id {
-		return false
-	}
-	for _, f := range p.filters {
-		is := func(value string) bool { return strings.EqualFold(value, f.value) }
-		if strings.Contains(f.value, "?") || f.by == "zone" && !is(i.Instance.Locality.Zone) || f.by == "tag" && !slices.ContainsFunc(i.Instance.Tags, is) {
-			return false
-		}
-	}
-	return true
 }
 
 func hasPort(i *catalog.InstanceView, match func(*discovery.Endpoint) bool) bool {

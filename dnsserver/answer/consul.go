@@ -10,26 +10,8 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/dnsname"
 )
-
-// parseConsulName parses the labels that precede "service.Z" in a name, where Z is the zone. It
-// accepts Consul's forms: web, TAG.web and _web._TAG. In the second form, the tag may contain dots.
-func parseConsulName(labels []string) parsedName {
-	last := len(labels) - 1
-	p := parsedName{kind: service, consul: true, ns: discovery.DefaultNamespace, svc: labels[last]}
-	switch {
-	case last == 0 && labels[0][0] == '_':
-		return parsedName{kind: branch}
-	case last == 1 && labels[0][0] == '_' && labels[1][0] == '_':
-		if p.svc = labels[0][1:]; labels[1] != "_tcp" {
-			p.filters = []filter{{"tag", labels[1][1:]}}
-		}
-		p.udp = labels[1] == "_udp"
-	case last > 0:
-		p.filters = []filter{{"tag", strings.Join(labels[:last], ".")}}
-	}
-	return p
-}
 
 // answerShortForm answers the names that Consul has directly below the zone or a data centre:
 // _web._TAG and HEX.addr. Aliases, DNS-SD and stored records share that part of the zone, so the
@@ -71,7 +53,7 @@ func (b *builder) answerShortForm(name string) {
 		}
 		before := b.a.Rcode
 		b.a.Rcode = dns.RcodeSuccess
-		if b.answerService(name, parseConsulName(form)); b.a.Rcode == dns.RcodeNameError {
+		if b.answerService(name, dnsname.ParseConsul(form)); b.a.Rcode == dns.RcodeNameError {
 			b.a.Rcode = before
 		}
 	}
@@ -148,37 +130,27 @@ func definedForConsul(w *catalog.InstanceView) bool { return w.Instance.Consul !
 
 // servesWithoutPort reports whether p refers to a serving instance of v that has no port. Failover
 // policies do not count such instances.
-func servesWithoutPort(v *catalog.ServiceView, p parsedName) bool {
-	return p.consul && slices.ContainsFunc(v.Workers, func(w *catalog.InstanceView) bool {
-		return w.Serving && definedForConsul(w) && matchesFilters(w, p)
+func servesWithoutPort(v *catalog.ServiceView, p dnsname.Name) bool {
+	return p.Consul && slices.ContainsFunc(v.Workers, func(w *catalog.InstanceView) bool {
+		return w.Serving && definedForConsul(w) && p.Matches(w)
 	})
 }
 
 // hasTagBelow reports whether p's tag is the end of a longer tag with dots. The name then has to
 // exist, because resolvers may ask for 3.web.service before they ask for 1.2.3.web.service.
-func hasTagBelow(instances []*catalog.InstanceView, p parsedName) bool {
-	if !p.consul || len(p.filters) == 0 {
+func hasTagBelow(instances []*catalog.InstanceView, p dnsname.Name) bool {
+	if !p.Consul || len(p.Filters) == 0 {
 		return false
 	}
-	below := func(tag string) bool { return strings.HasSuffix(strings.ToLower(tag), "."+p.filters[0].value) }
+	below := func(tag string) bool { return strings.HasSuffix(strings.ToLower(tag), "."+p.Filters[0].Value) }
 	return slices.ContainsFunc(instances, func(i *catalog.InstanceView) bool { return slices.ContainsFunc(i.Instance.Tags, below) })
 }
 
 // withoutUnusedUDP drops the filter of _web._udp if no instance of v has the tag udp. Consul reads
 // that label as a tag, but it is also the protocol that RFC 2782 clients send.
-func withoutUnusedUDP(v *catalog.ServiceView, p parsedName) parsedName {
-	if p.udp && !slices.ContainsFunc(v.WithWorkers(), func(i *catalog.InstanceView) bool { return matchesFilters(i, p) }) {
-		p.filters = nil
+func withoutUnusedUDP(v *catalog.ServiceView, p dnsname.Name) dnsname.Name {
+	if p.UDP && !slices.ContainsFunc(v.WithWorkers(), func(i *catalog.InstanceView) bool { return p.Matches(i) }) {
+		p.Filters = nil
 	}
 	return p
-}
-
-// storedLabel returns the label under which the registry stores a service or node that Consul
-// clients know by the given name. A name with a placeholder is returned unchanged, and so matches
-// nothing.
-func storedLabel(name string) string {
-	if strings.Contains(name, "?") {
-		return name
-	}
-	return discovery.Label(name)
 }

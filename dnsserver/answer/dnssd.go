@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/dnsname"
 )
 
 // A DNS-SD (RFC 6763) client first lists the port kinds, such as _http._tcp. It then lists the
@@ -39,35 +40,35 @@ func (b *builder) browseKinds(name string, v *catalog.ServiceView) {
 }
 
 // browsePort adds a PTR record for each serving instance that has the port.
-func (b *builder) browsePort(name string, ttl uint32, v *catalog.ServiceView, chosen []*catalog.InstanceView, p parsedName) {
+func (b *builder) browsePort(name string, ttl uint32, v *catalog.ServiceView, chosen []*catalog.InstanceView, p dnsname.Name) {
 	for _, i := range chosen {
-		if i.Serving && hasPort(i, func(e *discovery.Endpoint) bool { return e.Name == p.port && proto(e) == p.proto }) {
-			b.addPTR(name, ttl, i.Instance.ID+"._"+p.port+"._"+p.proto+"."+v.Name+"."+v.NS+".svc"+b.suffix())
+		if i.Serving && hasPort(i, func(e *discovery.Endpoint) bool { return e.Name == p.Port && proto(e) == p.Proto }) {
+			b.addPTR(name, ttl, i.Instance.ID+"._"+p.Port+"._"+p.Proto+"."+v.Name+"."+v.NS+".svc"+b.suffix())
 		}
 	}
 	b.limitList(v)
 }
 
 // answerZone answers DNS-SD queries for the whole zone. The answer is valid for one revision only.
-func (b *builder) answerZone(name string, p parsedName) {
+func (b *builder) answerZone(name string, p dnsname.Name) {
 	b.basis.pin(b.snap)
-	switch p.kind {
-	case browse:
-		if p.id != "b" && p.id != "lb" {
+	switch p.Kind {
+	case dnsname.Browse:
+		if p.ID != "b" && p.ID != "lb" {
 			b.a.Rcode = dns.RcodeNameError
 			return
 		}
 		if !b.answerANY(name) && b.q.Type == dns.TypePTR {
 			b.addPTR(name, b.z.cfg.TTL, b.suffix()[1:])
 		}
-	case portKinds:
+	case dnsname.PortKinds:
 		if !b.answerANY(name) && b.q.Type == dns.TypePTR && b.need(catalog.NamesTopic(b.dc)) {
 			for _, k := range b.snap.PortKinds() {
 				b.addPTR(name, b.z.cfg.TTL, "_"+k.Name+"._"+k.Proto+b.suffix())
 			}
 			b.a.Max = b.z.cfg.MaxSRV
 		}
-	case zonePort:
+	case dnsname.ZonePort:
 		b.browseZone(name, p)
 	default:
 		b.answerANY(name)
@@ -75,8 +76,8 @@ func (b *builder) answerZone(name string, p parsedName) {
 }
 
 // browseZone answers with up to MaxSRV instances, of any service, that have the requested port.
-func (b *builder) browseZone(name string, p parsedName) {
-	kind := catalog.PortKind{Name: p.port, Proto: p.proto}
+func (b *builder) browseZone(name string, p dnsname.Name) {
+	kind := catalog.PortKind{Name: p.Port, Proto: p.Proto}
 	// add adds the records of v and reports whether more are wanted.
 	add := func(v *catalog.ServiceView) bool {
 		b.noteRetained(v)

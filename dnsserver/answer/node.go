@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/consulnode"
+	"github.com/musterhq/muster/internal/dnsname"
 )
 
 // answerNode answers with a host's own address, even if the host is lost. If that address is
@@ -118,7 +119,7 @@ func (b *builder) hostsAt(ip netip.Addr, inUse bool) (names []string) {
 func (b *builder) givenNodeName(node string, h catalog.Host) string {
 	given := strings.ToLower(consulnode.Details(h).Name)
 	name := b.nodeName(given)
-	if _, ok := dns.IsDomainName(name); !ok || storedLabel(given) != node || strings.Trim(given, "abcdefghijklmnopqrstuvwxyz0123456789-.") != "" {
+	if _, ok := dns.IsDomainName(name); !ok || dnsname.StoredLabel(given) != node || strings.Trim(given, "abcdefghijklmnopqrstuvwxyz0123456789-.") != "" {
 		return b.nodeName(node)
 	}
 	return name

@@ -9,10 +9,8 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/dnsname"
 )
-
-// consulDC is the data centre name that Consul clients use for an unnamed cluster.
-const consulDC = "dc1"
 
 // scope is the data centre in which a builder looks names up.
 type scope struct {
@@ -37,66 +35,47 @@ func (b *builder) suffix() string {
 
 // parseName parses name. If the name includes a data centre, as in X.eu.dc, X.service.eu or
 // X.node.eu, it changes the builder's scope to that data centre.
-func (b *builder) parseName(name string) parsedName {
+func (b *builder) parseName(name string) dnsname.Name {
 	b.scope = scope{snap: b.root, basis: &b.a.Basis}
 	rel := strings.TrimSuffix(name, b.z.suffix)
-	rest, dc := cutLast(rel)
-	switch _, before := cutLast(rest); {
+	rest, dc, certain := dnsname.CutDC(rel)
+	switch {
 	case rel == "dc":
-		return parsedName{kind: cut}
-	case dc == "dc":
-		rest, dc = cutLast(rest)
-	case rest != "" && before != "service" && before != "node", cutOf(rel) != "":
+		return dnsname.Name{Kind: dnsname.Cut}
+	case certain:
+	case dc == "":
 		return b.z.parseName(name)
 	case !b.isDC(dc) && b.linksKnown(), rest == "" && (b.isAlias(name) || !b.isDC(dc) && b.filtered()):
 		return b.z.parseName(name)
 	case rest == "" && !b.isDC(dc):
 		// The linked data centres are not known yet, so the label may name one of them. Do not
 		// return NXDOMAIN, which would tell resolvers that no name exists below the label.
-		return parsedName{kind: branch}
+		return dnsname.Name{Kind: dnsname.Branch}
 	}
 	if err := b.enter(dc); errors.Is(err, catalog.ErrUnknownDC) {
-		return parsedName{}
+		return dnsname.Name{}
 	} else if err != nil {
-		return parsedName{kind: unavailable}
+		return dnsname.Name{Kind: dnsname.Unavailable}
 	}
 	b.named = true
 	if rest == "" {
-		return parsedName{kind: branch}
+		return dnsname.Name{Kind: dnsname.Branch}
 	}
-	switch p := b.z.parseName(rest + b.z.suffix); p.kind {
-	case cut:
-		return parsedName{kind: branch}
-	case nsHost, version:
-		return parsedName{}
+	switch p := dnsname.Parse(rest); p.Kind {
+	case dnsname.Cut:
+		return dnsname.Name{Kind: dnsname.Branch}
+	case dnsname.NSHost, dnsname.Version:
+		return dnsname.Name{}
 	default:
 		return p
 	}
-}
-
-// cutLast splits off a name's last label.
-func cutLast(name string) (rest, label string) {
-	i := strings.LastIndexByte(name, '.')
-	return name[:max(i, 0)], name[i+1:]
-}
-
-// snapshotIn is like Snapshot.In. In addition, if the local cluster has no data centre name, the
-// name consulDC selects the local cluster.
-func snapshotIn(s *catalog.Snapshot, dc string) (*catalog.Snapshot, error) {
-	switch {
-	case dc == "":
-		return nil, catalog.ErrUnknownDC
-	case dc == consulDC && s.DC() == "":
-		return s, nil
-	}
-	return s.In(dc)
 }
 
 // isDC reports whether label names the local or a linked data centre.
 func (b *builder) isDC(label string) bool {
 	is := func(s *catalog.Snapshot) bool {
 		_, linked := s.Link(label)
-		return linked || label == cmp.Or(s.DC(), consulDC)
+		return linked || label == cmp.Or(s.DC(), dnsname.ConsulDC)
 	}
 	result := is(b.root)
 	b.depend(func(s *catalog.Snapshot) bool { return is(s) == result })
@@ -113,7 +92,7 @@ func (b *builder) linksKnown() bool {
 
 // isAlias reports whether name is a service's alias. Aliases take precedence over data centres.
 func (b *builder) isAlias(name string) bool {
-	alias := b.z.parseName(name).alias
+	alias := b.z.parseName(name).Alias
 	if alias == "" {
 		return false
 	}
@@ -123,17 +102,17 @@ func (b *builder) isAlias(name string) bool {
 
 // enter changes the scope from the local data centre to dc.
 func (b *builder) enter(dc string) error {
-	snap, err := snapshotIn(b.root, dc)
+	snap, err := dnsname.SnapshotIn(b.root, dc)
 	if err != nil {
 		b.depend(func(s *catalog.Snapshot) bool {
-			_, now := snapshotIn(s, dc)
+			_, now := dnsname.SnapshotIn(s, dc)
 			return errors.Is(err, catalog.ErrUnknownDC) && errors.Is(now, catalog.ErrUnknownDC)
 		})
 		return err
 	}
 	local, basis := snap == b.root, &Basis{pinned: -1}
 	b.depend(func(s *catalog.Snapshot) bool {
-		now, err := snapshotIn(s, dc)
+		now, err := dnsname.SnapshotIn(s, dc)
 		return err == nil && (now == s) == local && basis.Holds(now)
 	})
 	b.scope = scope{snap: snap, basis: basis}
@@ -149,8 +128,8 @@ func (b *builder) enter(dc string) error {
 //
 // If the choice depends on replicas that are not loaded yet, failover returns nil. The query must
 // then fail instead of returning an empty answer, which resolvers would cache.
-func (b *builder) failover(v *catalog.ServiceView, p parsedName) *catalog.ServiceView {
-	if len(v.Policy.Failover) == 0 || b.named || p.kind == instance || p.kind == portInstance || servesWithoutPort(v, p) {
+func (b *builder) failover(v *catalog.ServiceView, p dnsname.Name) *catalog.ServiceView {
+	if len(v.Policy.Failover) == 0 || b.named || p.Kind == dnsname.Instance || p.Kind == dnsname.PortInstance || servesWithoutPort(v, p) {
 		return v
 	}
 	b.linksKnown()
@@ -206,7 +185,7 @@ func routeInputOf(s *catalog.Snapshot, dc string, v *catalog.ServiceView) routeI
 func (b *builder) target(host string) string {
 	host = strings.ToLower(dns.Fqdn(host))
 	rel, inZone := strings.CutSuffix(host, b.z.suffix)
-	if b.dc != "" && inZone && (slices.Contains([]string{"svc", "service", "node"}, cutOf(rel)) || b.isAlias(host)) {
+	if b.dc != "" && inZone && (slices.Contains([]string{"svc", "service", "node"}, dnsname.CutOf(rel)) || b.isAlias(host)) {
 		return rel + b.suffix()
 	}
 	return host

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/dnsname"
 )
 
 // Missing describes what a partial snapshot lacks to answer a question.
@@ -131,8 +132,8 @@ func (b *builder) filtered() bool {
 
 // mayBeHidden reports whether a name for which no service was found could still exist, as an alias
 // or a namespace that the catalog's user may not read. Replicas are never filtered.
-func (b *builder) mayBeHidden(p parsedName) bool {
-	possible := p.alias != "" && !strings.ContainsAny(p.alias, "?+:=") || p.single && isLabel(p.svc) && !b.hasNamespace(p.svc)
+func (b *builder) mayBeHidden(p dnsname.Name) bool {
+	possible := p.Alias != "" && !strings.ContainsAny(p.Alias, "?+:=") || p.Single && isLabel(p.Svc) && !b.hasNamespace(p.Svc)
 	return possible && b.dc == "" && b.filtered()
 }
 

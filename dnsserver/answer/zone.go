@@ -9,6 +9,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/dnsname"
 )
 
 // Defaults of Config.
@@ -102,6 +103,14 @@ func (z *Zone) Contains(name string) bool {
 	return name == z.origin || strings.HasSuffix(name, z.suffix)
 }
 
+// parseName parses a name inside the zone.
+func (z *Zone) parseName(name string) dnsname.Name {
+	if name == z.origin {
+		return dnsname.Name{Kind: dnsname.Apex}
+	}
+	return dnsname.Parse(strings.TrimSuffix(name, z.suffix))
+}
+
 // SOA returns the zone's SOA record. Its serial is the revision rev, so that all nodes agree.
 func (z *Zone) SOA(rev int64) *dns.SOA {
 	return &dns.SOA{
@@ -112,11 +121,11 @@ func (z *Zone) SOA(rev int64) *dns.SOA {
 }
 
 // soaFor returns the SOA record for a name. The record belongs to the closest zone cut above the
-// name (see cutOf), or to the whole zone if there is no such cut.
+// name (see dnsname.CutOf), or to the whole zone if there is no such cut.
 func (z *Zone) soaFor(name string, rev int64) *dns.SOA {
 	soa := z.SOA(rev)
 	if name != z.origin {
-		if label := cutOf(strings.TrimSuffix(name, z.suffix)); label != "" {
+		if label := dnsname.CutOf(strings.TrimSuffix(name, z.suffix)); label != "" {
 			soa.Hdr.Name = label + z.suffix
 		}
 	}

@@ -250,6 +250,7 @@ func (s *Service) Encode() []byte {
 	e.texts("aliases", s.Aliases)
 	e.text("empty_answer", s.EmptyAnswer)
 	e.uint("max_answers", uint64(s.MaxAnswers))
+	e.uint("max_addresses", uint64(s.MaxAddresses))
 	e.texts("failover_dcs", s.Failover)
 	e.float("failover_below", s.FailoverBelow)
 	e.textMap("meta", s.Meta)

@@ -437,6 +437,8 @@ func (s *Service) decodeMember(key, val string) (err error) {
 		s.DNSTTL, err = u32(val)
 	case "max_answers", "maxAnswers":
 		s.MaxAnswers, err = u32(val)
+	case "max_addresses", "maxAddresses":
+		s.MaxAddresses, err = u32(val)
 	case "protect_threshold", "protectThreshold":
 		s.ProtectThreshold, err = parseFloat(val)
 	case "lb_policy", "lbPolicy":

@@ -32,8 +32,12 @@ type Service struct {
 	// EmptyAnswer selects the DNS response when no instance is serving: "nodata" (the default), or
 	// "nxdomain" as in Kubernetes and Consul.
 	EmptyAnswer string
-	// MaxAnswers bounds the addresses in one DNS answer; 0 takes the server's default (16).
+	// MaxAnswers bounds the address, SRV and PTR records in one DNS answer; 0 takes the server's
+	// defaults.
 	MaxAnswers uint32
+	// MaxAddresses, if not 0, replaces MaxAnswers for A and AAAA records. A value of 1 keeps
+	// clients that sort addresses, such as glibc, from overriding priorities and weights.
+	MaxAddresses uint32
 	// Failover lists, in order of preference, the linked data centres that take the service's
 	// traffic while too few local instances are healthy.
 	Failover []string

@@ -63,7 +63,7 @@
 //
 //   - [Zone.Build] returns an [Answer]: all records for the question in a fixed order, with their
 //     weights, the sample size and the services that they depend on.
-//   - A [Sampler] draws from the Answer: all records shuffled, or a weighted sample of Max records.
+//   - A [Sampler] draws from the Answer: up to Max records, by priority and then by weight.
 //   - [Answer.Pack] writes the drawn records within a size limit. It silently drops additional
 //     records first. If it must also drop answer records, the message is truncated.
 //

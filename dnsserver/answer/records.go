@@ -16,68 +16,6 @@ import (
 // maxTXTString is the longest character-string of a TXT record.
 const maxTXTString = 255
 
-// addAddresses adds the addresses of the serving instances. If none has an IP address, it adds a
-// CNAME instead. The target is one of their host names or the service's external name.
-func (b *builder) addAddresses(name string, v *catalog.ServiceView, instances []*catalog.InstanceView, external string) {
-	type weighted struct {
-		ip     netip.Addr
-		weight uint32
-	}
-	var ips []weighted
-	var hosts []string
-	for _, i := range instances {
-		if !i.Serving {
-			continue
-		}
-		first := len(ips)
-		for k := range i.Instance.Endpoints {
-			e := &i.Instance.Endpoints[k]
-			w := uint32(clamp16(i.Weight(e)))
-			ip, ok := e.IP()
-			if !ok {
-				hosts = append(hosts, e.Addr)
-				continue
-			}
-			// If several ports of an instance share an address, count the address once, with the
-			// highest weight.
-			at := slices.IndexFunc(ips[first:], func(o weighted) bool { return o.ip == ip })
-			if at < 0 {
-				ips = append(ips, weighted{ip, w})
-			} else {
-				ips[first+at].weight = max(ips[first+at].weight, w)
-			}
-		}
-	}
-	ttl := b.ttl(v)
-	if len(ips) == 0 {
-		if external != "" {
-			hosts = append(hosts, external)
-		}
-		slices.Sort(hosts)
-		hosts = slices.Compact(hosts)
-		if len(hosts) > 0 {
-			b.a.Seeded = b.a.Seeded || len(hosts) > 1
-			b.followCNAME(name, hosts[b.q.Seed%uint64(len(hosts))], ttl)
-		}
-		return
-	}
-	slices.SortStableFunc(ips, func(x, y weighted) int { return x.ip.Compare(y.ip) })
-	for k, w := range ips {
-		// Instances that have the same address share one record, whose weight is the sum of their
-		// weights.
-		rr := address(name, b.q.Type, ttl, w.ip)
-		switch {
-		case rr == nil: // the address belongs to the other IP family
-		case k > 0 && ips[k-1].ip == w.ip:
-			b.a.Weights[len(b.a.Weights)-1] += w.weight
-		default:
-			b.a.Records = append(b.a.Records, rr)
-			b.a.Weights = append(b.a.Weights, w.weight)
-		}
-	}
-	b.a.Max = cmp.Or(int(v.Policy.MaxAnswers), b.z.cfg.MaxAnswers)
-}
-
 // addSRV adds an SRV record for each matching endpoint of each serving instance.
 func (b *builder) addSRV(name string, v *catalog.ServiceView, instances []*catalog.InstanceView, match func(*discovery.Endpoint) bool) {
 	ttl := b.ttl(v)

@@ -2,19 +2,17 @@ package answer
 
 import (
 	"cmp"
-	"math"
 	"math/rand/v2"
 	"slices"
 	"sort"
 )
 
-// A Sampler draws records from a set. If the set does not exceed the maximum sample size, the
-// Sampler returns all records in random order. Otherwise it draws a sample without replacement.
-// Each draw picks one of the remaining records, with a probability proportional to the record's
-// weight.
+// A Sampler draws records from a set, without replacement, up to the maximum sample size. Each draw
+// picks one of the remaining records, with a probability proportional to the record's weight. The
+// weights thus decide the order too, which matters to clients that use only the first record.
 //
-// The cost of a draw depends on the size of the sample, not of the set. A draw does not allocate,
-// except in the rare case that very unequal weights make it pick the same records repeatedly.
+// The cost of a draw depends on the size of the sample, not of the set, unless very unequal weights
+// make it pick the same records repeatedly. A draw allocates only to grow a buffer that it reuses.
 type Sampler struct {
 	n, max int
 	// tiers holds the end index of each group of records. The last index is n. A draw takes all
@@ -26,6 +24,13 @@ type Sampler struct {
 	sums    []uint64 // sums[i] = weights[0] + … + weights[i]
 	drawn   []uint32 // drawn[i] == round if record i has been drawn in this round
 	round   uint32
+	keys    []keyedRecord // the buffer of drawRemaining
+}
+
+// A keyedRecord is a record's index and its sort key in one draw.
+type keyedRecord struct {
+	key float64
+	i   int32
 }
 
 // NewSampler returns a Sampler that draws at most maxDraw of n records, or all of them if maxDraw
@@ -43,7 +48,7 @@ func NewSampler(n, maxDraw int, weights []uint32, tiers []int) *Sampler {
 	for i := range s.order {
 		s.order[i] = int32(i)
 	}
-	if maxDraw < n && unequal(weights) {
+	if unequal(weights) {
 		s.weights, s.sums, s.drawn = weights, make([]uint64, n), make([]uint32, n)
 		var sum uint64
 		for i, w := range weights {
@@ -70,8 +75,7 @@ func (s *Sampler) Draw(dst []int32, limit int, rnd *rand.Rand) []int32 {
 			break
 		}
 		k := min(left, end-start)
-		// If the whole tier is drawn, weights are ignored and the tier is only shuffled.
-		if s.sums == nil || k == end-start {
+		if s.sums == nil {
 			dst = s.shuffle(dst, start, end, k, rnd)
 		} else {
 			dst = s.drawWeighted(dst, start, end, k, rnd)
@@ -93,13 +97,16 @@ func (s *Sampler) shuffle(dst []int32, start, end, k int, rnd *rand.Rand) []int3
 	return dst
 }
 
-// drawWeighted draws k indices from [start, end), where k < end-start. It rejects repeats, which
-// gives the same probabilities as drawing from the remaining records.
+// drawWeighted draws k indices from [start, end). It rejects repeats, which gives the same
+// probabilities as drawing from the remaining records.
 func (s *Sampler) drawWeighted(dst []int32, start, end, k int, rnd *rand.Rand) []int32 {
 	s.round++
 	if s.round == 0 { // the counter wrapped around
 		clear(s.drawn)
 		s.round = 1
+	}
+	if k == end-start { // most tries would be repeats
+		return s.drawRemaining(dst, start, end, k, rnd)
 	}
 	var base uint64
 	if start > 0 {
@@ -127,23 +134,17 @@ func (s *Sampler) drawWeighted(dst []int32, start, end, k int, rnd *rand.Rand) [
 // number and w is the record's weight. The k records with the smallest keys are drawn. Records of
 // weight 0 come last.
 func (s *Sampler) drawRemaining(dst []int32, start, end, k int, rnd *rand.Rand) []int32 {
-	type keyed struct {
-		key float64
-		i   int32
-	}
-	var keys []keyed
+	const nearZero = 1e-30 // replaces a weight of 0, so that such records are shuffled too
+	s.keys = s.keys[:0]
 	for i := start; i < end; i++ {
 		if s.drawn[i] == s.round {
 			continue
 		}
-		key := math.Inf(1)
-		if w := s.weights[i]; w > 0 {
-			key = rnd.ExpFloat64() / float64(w)
-		}
-		keys = append(keys, keyed{key, int32(i)})
+		key := rnd.ExpFloat64() / max(float64(s.weights[i]), nearZero)
+		s.keys = append(s.keys, keyedRecord{key, int32(i)})
 	}
-	slices.SortFunc(keys, func(a, b keyed) int { return cmp.Compare(a.key, b.key) })
-	for _, e := range keys[:k] {
+	slices.SortFunc(s.keys, func(a, b keyedRecord) int { return cmp.Compare(a.key, b.key) })
+	for _, e := range s.keys[:k] {
 		dst = append(dst, e.i)
 	}
 	return dst

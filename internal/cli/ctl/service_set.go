@@ -24,7 +24,7 @@ show -w json' shows the policy.`,
 		Example: `  muster ctl service set web --dns-ttl 30 --lb least --protect-threshold 0.3 --reason "checks flap"
   muster ctl service set web --failover eu,ap --failover-below 0.3
   muster ctl service set mail --external-name smtp.example.org
-  muster ctl service set db.prod --alias db,postgres --max-answers 4 --wait`,
+  muster ctl service set db.prod --alias db,postgres --max-addresses 1 --wait`,
 	}
 	fs := cmd.Flags()
 	set := map[string]func(to *discovery.Service){}
@@ -34,8 +34,10 @@ show -w json' shows the policy.`,
 	}
 	fs.Uint32Var(&s.DNSTTL, "dns-ttl", 0, "seconds for which resolvers may cache answers (0: the server's default)")
 	set["dns-ttl"] = func(to *discovery.Service) { to.DNSTTL = s.DNSTTL }
-	fs.Uint32Var(&s.MaxAnswers, "max-answers", 0, "maximum number of addresses in a DNS answer (0: the server's default)")
+	fs.Uint32Var(&s.MaxAnswers, "max-answers", 0, "maximum number of address, SRV or PTR records in a DNS answer (0: the server's default)")
 	set["max-answers"] = func(to *discovery.Service) { to.MaxAnswers = s.MaxAnswers }
+	fs.Uint32Var(&s.MaxAddresses, "max-addresses", 0, "maximum number of A or AAAA records in a DNS answer; 1 makes glibc's clients follow priorities and weights (0: as --max-answers)")
+	set["max-addresses"] = func(to *discovery.Service) { to.MaxAddresses = s.MaxAddresses }
 	fs.Float64Var(&s.ProtectThreshold, "protect-threshold", 0, "send traffic to unhealthy instances too when the fraction of healthy instances is at or below this value, from 0 to 1 (0: never)")
 	set["protect-threshold"] = func(to *discovery.Service) { to.ProtectThreshold = s.ProtectThreshold }
 	fs.StringSliceVar(&s.Failover, "failover", nil, "linked data centres to fail over to, in order of preference, when too few local instances are healthy")

@@ -130,6 +130,8 @@ type target struct {
 
 	// unfollowed is set if the snapshot of the last update did not know the service.
 	unfollowed atomic.Bool
+	// fastest is the duration in nanoseconds of the fastest successful request, or 0.
+	fastest atomic.Int64
 
 	// Balancer.mu guards the next three fields.
 	unpin   func()    // set if the target is cached
@@ -292,25 +294,6 @@ func (t *target) next(ctx context.Context, usable func(*endpoint) bool) (*endpoi
 		case <-ctx.Done():
 			return nil, fmt.Errorf("the registry has not been read yet: %w", context.Cause(ctx))
 		}
-	}
-}
-
-// recordResult records the outcome of a request. If the endpoint fails too often, it is ejected,
-// which means that it temporarily gets no requests. At most half of the endpoints are ejected.
-func (t *target) recordResult(e *endpoint, began time.Time, failed bool) {
-	now := time.Now()
-	if !e.end(now, now.Sub(began), failed) {
-		return
-	}
-	g, _ := t.state()
-	ejected := 0
-	for _, e := range g.endpoints {
-		if e.candidate(now).ejected {
-			ejected++
-		}
-	}
-	if 2*(ejected+1) <= len(g.endpoints) {
-		e.eject(now)
 	}
 }
 

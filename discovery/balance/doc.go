@@ -30,6 +30,11 @@
 // An instance that fails five times in a row is ejected for 10 s, and for longer each time, unless
 // half of the instances are already ejected. A new instance ramps up to its full share over 10 s.
 //
+// Failures are connection errors, time-outs, the HTTP statuses 502 to 504, and gRPC's Unavailable.
+// A request that the caller cancels is neither a failure nor a success, and neither is one whose
+// deadline was shorter than the fastest response so far. Time-outs eject no instance while all the
+// others are failing too.
+//
 // # Other data centres
 //
 // web.svc.eu.dc.muster.internal and muster:///web?dc=eu use only the linked data centre eu. Other

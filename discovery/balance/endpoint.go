@@ -72,11 +72,25 @@ func (e *endpoint) candidate(now time.Time) candidate {
 	return s
 }
 
-// begin counts an outstanding request. The caller must call end.
+// begin counts an outstanding request. The caller must call end or abandon.
 func (e *endpoint) begin() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.outstanding++
+}
+
+// abandon ends a request whose outcome says nothing about the endpoint.
+func (e *endpoint) abandon() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.outstanding--
+}
+
+// failing reports whether the endpoint's last request was recent and failed.
+func (e *endpoint) failing(now time.Time) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.failures > 0 && now.Sub(e.measured) < minEjection
 }
 
 // end records a request's outcome and reports whether the endpoint should be ejected.

@@ -153,6 +153,13 @@ func (p picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	e.begin()
 	began := time.Now()
 	return balancer.PickResult{SubConn: p.ready[e.addr], Done: func(d balancer.DoneInfo) {
-		p.target.recordResult(e, began, status.Code(d.Err) == codes.Unavailable)
+		switch code := status.Code(d.Err); {
+		case code == codes.DeadlineExceeded && !d.BytesReceived:
+			p.target.recordTimeout(e, began)
+		case code == codes.DeadlineExceeded, code == codes.Canceled: // the usual ends of a stream
+			e.abandon()
+		default:
+			p.target.recordResult(e, began, code == codes.Unavailable)
+		}
 	}}, nil
 }

@@ -12,6 +12,9 @@ import (
 // maxAttempts is the maximum number of instances to which a request is sent.
 const maxAttempts = 3
 
+// failureStatuses lists the response statuses that count as failures of an instance.
+var failureStatuses = []int{http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout}
+
 // Transport returns a RoundTripper that sends requests for URLs such as
 // http://web.svc.muster.internal/ to an instance of the service. All requests go through the
 // RoundTripper "base", which may be a wrapper such as a tracing transport. It defaults to
@@ -96,14 +99,18 @@ func (t *transport) send(target *target, e *endpoint, r *http.Request) (*http.Re
 	r, dialed := target.watchDial(e, r)
 	resp, err := rt.RoundTrip(r)
 	dialed(err)
-	failed := err != nil && r.Context().Err() == nil
-	if err == nil {
-		switch resp.StatusCode {
-		case http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-			failed = true
-		}
+	// http.Client's Timeout may end the request just before the context notices its deadline.
+	deadline, limited := r.Context().Deadline()
+	switch {
+	case err == nil:
+		target.recordResult(e, began, slices.Contains(failureStatuses, resp.StatusCode))
+	case limited && !time.Now().Before(deadline):
+		target.recordTimeout(e, began)
+	case r.Context().Err() != nil:
+		e.abandon()
+	default:
+		target.recordResult(e, began, true)
 	}
-	target.recordResult(e, began, failed)
 	return resp, t.explainHostnameError(err)
 }
 

@@ -58,7 +58,7 @@ type Balancer struct {
 }
 
 // Open returns a Balancer that watches the registry. It does not wait for the store; requests block
-// until the registry has been loaded.
+// until the registry has been loaded, or fail if the client is not allowed to read it.
 func Open(ctx context.Context, cfg Config) (*Balancer, error) {
 	b := &Balancer{cfg: cfg}
 	b.cfg.Zone = cmp.Or(cfg.Zone, discovery.DefaultZone)

@@ -50,6 +50,8 @@
 //     been received is retried only if it has a safe method or an Idempotency-Key header. gRPC
 //     retries follow the client's service config.
 //   - If no instance is serving, the error is [ErrNoInstance].
+//   - If the client may not read the registry, HTTP requests fail with sdk.ErrPermissionDenied or
+//     sdk.ErrUnauthenticated, and gRPC calls with that error's text. The balancer keeps trying.
 //   - Under catalog.FollowUsed, a request for a service that is not followed yet waits up to 5 s
 //     for it. If the service cannot be fetched, the error is catalog.ErrNotFollowed.
 //

@@ -2,7 +2,6 @@ package balance
 
 import (
 	"context"
-	"errors"
 	"strings"
 	"sync"
 	"time"
@@ -61,9 +60,8 @@ func (u resolverBuilder) Build(t resolver.Target, cc resolver.ClientConn, _ reso
 		defer u.b.release(target)
 		if err := u.b.awaitService(ctx, target); err != nil && ctx.Err() == nil {
 			cc.ReportError(err)
-			target.awaitKnown(ctx) // the service is pinned, so it arrives when it can
 		}
-		pushAddresses(ctx, target, cc)
+		pushAddresses(ctx, target, cc) // the service is pinned, so it arrives when it can
 	})
 	return r, nil
 }
@@ -92,25 +90,15 @@ type targetKey struct{}
 func pushAddresses(ctx context.Context, t *target, cc resolver.ClientConn) {
 	for {
 		g, next := t.state()
-		var late <-chan time.Time
 		if g.known {
 			var s resolver.State
 			for _, e := range g.endpoints {
 				s.Addresses = append(s.Addresses, resolver.Address{Addr: e.addr, Attributes: attributes.New(targetKey{}, t)})
 			}
 			_ = cc.UpdateState(s) // if s has no addresses, gRPC itself fails the calls
-		} else {
-			late = time.After(loadTimeout)
 		}
 		select {
 		case <-next:
-		case <-late:
-			cc.ReportError(errors.New("balance: the registry has not been read yet: no member of the cluster responds"))
-			select {
-			case <-next:
-			case <-ctx.Done():
-				return
-			}
 		case <-ctx.Done():
 			return
 		}

@@ -2,15 +2,25 @@ package balance
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/sdk"
 )
 
 // maxIdle is how long a target without requests keeps its service pinned. The catalog follows the
 // service for much longer after that.
 const maxIdle = time.Hour
+
+// maxPoll is the longest interval at which a waiting request checks the catalog, which does not
+// signal its errors.
+const maxPoll = 50 * time.Millisecond
+
+var errNoResponse = errors.New("no member of the cluster responds")
 
 // topic returns the topic that covers the target in every data centre.
 func (t Target) topic() catalog.Topic { return catalog.ServiceTopic(t.NS, t.Service) }
@@ -28,19 +38,14 @@ func parseTopics(services []string) ([]catalog.Topic, error) {
 	return topics, nil
 }
 
-// resolve returns the state of a target for one request. Under catalog.FollowUsed, it first
-// subscribes to the service if necessary.
+// resolve returns the state of a target for one request. It waits for the registry and, under
+// catalog.FollowUsed, subscribes to the service if necessary.
 func (b *Balancer) resolve(ctx context.Context, of Target) (*target, error) {
-	if b.cfg.Follow != catalog.FollowUsed {
-		return b.target(of, false), nil
-	}
-	if b.catalog.Snapshot() == nil {
-		if _, err := b.catalog.WaitSynced(ctx); err != nil {
-			return nil, fmt.Errorf("the registry has not been read yet: %w", context.Cause(ctx))
-		}
+	if err := b.awaitRegistry(ctx, nil); err != nil {
+		return nil, err
 	}
 	t := b.target(of, false)
-	if g, _ := t.state(); g.known {
+	if g, _ := t.state(); g.known || b.cfg.Follow != catalog.FollowUsed {
 		return t, nil
 	}
 	defer b.catalog.Pin(of.topic())() // until the target has read the service
@@ -54,34 +59,37 @@ func (b *Balancer) resolve(ctx context.Context, of Target) (*target, error) {
 	return t, nil
 }
 
-// awaitService waits up to loadTimeout until a partial catalog knows the target's service.
-func (b *Balancer) awaitService(ctx context.Context, t *target) error {
-	if b.cfg.Follow != catalog.FollowUsed {
-		return nil
+// awaitRegistry blocks until the registry has been read and ready, if not nil, returns true. It
+// waits through an outage, but not if the cluster refuses the client.
+func (b *Balancer) awaitRegistry(ctx context.Context, ready func() bool) error {
+	backoff := retry.Backoff{First: time.Millisecond, Max: maxPoll}
+	for b.catalog.Snapshot() == nil || ready != nil && !ready() {
+		switch err := b.catalog.Err(); {
+		case errors.Is(err, sdk.ErrPermissionDenied):
+			return fmt.Errorf("balance: cannot read the registry: %w: grant the user read permission for the prefix %s", err, discovery.Prefix)
+		case errors.Is(err, sdk.ErrUnauthenticated), errors.Is(err, sdk.ErrClosed):
+			return fmt.Errorf("balance: cannot read the registry: %w", err)
+		case !retry.Sleep(ctx, backoff.Next()):
+			return fmt.Errorf("balance: the registry has not been read yet: %w", context.Cause(ctx))
+		}
 	}
+	return nil
+}
+
+// awaitService waits up to loadTimeout until the catalog knows the target's service.
+func (b *Balancer) awaitService(ctx context.Context, t *target) error {
 	if g, _ := t.state(); g.known {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, loadTimeout, errNoResponse)
 	defer cancel()
-	if _, err := b.catalog.WaitSynced(ctx); err != nil {
-		return fmt.Errorf("balance: the registry has not been read yet: %w", err)
+	if err := b.awaitRegistry(ctx, nil); err != nil {
+		return err
 	}
 	if _, err := b.catalog.Require(ctx, t.topic()); err != nil {
 		return fmt.Errorf("balance: %w", err)
 	}
 	return nil
-}
-
-// awaitKnown blocks until the target's endpoints are known or ctx is done.
-func (t *target) awaitKnown(ctx context.Context) {
-	for g, next := t.state(); !g.known; g, next = t.state() {
-		select {
-		case <-next:
-		case <-ctx.Done():
-			return
-		}
-	}
 }
 
 // release ends a use of a target that was asked for as long-lived.

@@ -93,7 +93,7 @@ var layers = []rule{
 	{"internal/dnsname", "discovery discovery/catalog", "the DNS server and the balancer share what a name means"},
 	{"internal/forget", "sdk discovery/catalog", "commands and the HTTP API share how records are forgotten"},
 	{"discovery/httpapi", "sdk discovery discovery/catalog internal/forget internal/linkstate internal/httpx/httpstatus", "a remote caller can do no more than an SDK client"},
-	{"discovery/balance", "sdk discovery discovery/catalog", "a balancer chooses from the catalog"},
+	{"discovery/balance", "sdk sdk/cache discovery discovery/catalog internal/dnsname", "a balancer chooses from the catalog"},
 	{"discovery/link", "sdk discovery internal/linkstate recipes/lock", "a link is a client of two clusters"},
 	{"discovery/catalog", "sdk sdk/cache discovery internal/cachefile internal/linkstate", "the catalog is a client of the core, and saves the topics that it follows"},
 	{"discovery/...", "sdk sdk/cache discovery internal/linkstate internal/trustedexec", "the registry is a client of the core"},

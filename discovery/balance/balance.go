@@ -5,11 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"log/slog"
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -45,7 +45,9 @@ type Config struct {
 // A Balancer tracks the instances of services and distributes requests among them.
 type Balancer struct {
 	cfg     Config
+	suffix  string // the zone in lower case, with a dot before it and none after it
 	catalog *catalog.Catalog
+	records customRecords
 
 	mu struct {
 		sync.Mutex
@@ -62,6 +64,7 @@ type Balancer struct {
 func Open(ctx context.Context, cfg Config) (*Balancer, error) {
 	b := &Balancer{cfg: cfg}
 	b.cfg.Zone = cmp.Or(cfg.Zone, discovery.DefaultZone)
+	b.suffix = "." + strings.TrimSuffix(strings.ToLower(b.cfg.Zone), ".")
 	b.mu.targets = map[Target]*target{}
 	named, err := parseTopics(cfg.Services)
 	if err != nil {
@@ -76,7 +79,10 @@ func Open(ctx context.Context, cfg Config) (*Balancer, error) {
 }
 
 // Close stops watching the registry. Later requests use the last known instances.
-func (b *Balancer) Close() { _ = b.catalog.Close() }
+func (b *Balancer) Close() {
+	_ = b.catalog.Close()
+	b.records.close()
+}
 
 // onChange updates the targets affected by a catalog change.
 func (b *Balancer) onChange(c catalog.Change) {
@@ -169,25 +175,29 @@ func (t *target) update(s *catalog.Snapshot, cfg Config, pending bool) {
 	for _, e := range t.mu.group.endpoints {
 		old[e.addr] = e
 	}
-	route, err := t.route(s)
+	of := t.widen(s)
+	route, err := of.route(s)
 	service := route.Whole.Service
 	if route.Split != nil {
 		service = s.Service(t.NS, t.Service) // the local policy also applies to remote instances
 	}
-	g := &group{policy: cmp.Or(t.Policy, cfg.Policy), err: err}
+	g := &group{policy: cmp.Or(t.Policy, cfg.Policy)}
 	if service != nil {
 		g.policy = cmp.Or(t.Policy, service.Policy.LBPolicy, cfg.Policy)
 	}
 	if route.Split == nil {
-		t.fillLocked(g, service, cfg, old)
+		t.fillLocked(g, of.listeners(service), cfg, old)
 	}
 	for _, at := range route.Split {
 		part := &group{policy: g.policy}
-		t.fillLocked(part, at.Service, cfg, old)
+		t.fillLocked(part, of.listeners(at.Service), cfg, old)
 		g.sites = append(g.sites, site{part, at.DC, at.Share, t.mu.group.avoidUntilOf(at.DC)})
 		for _, e := range part.endpoints {
 			g.add(e)
 		}
+	}
+	if len(g.endpoints) == 0 {
+		g.err = of.explainEmpty(service, err)
 	}
 	g.known = !pending || len(g.endpoints) > 0
 	t.mu.group = g
@@ -203,9 +213,9 @@ func (g *group) add(e *endpoint) {
 	}
 }
 
-// fillLocked adds the endpoints of a service to a new group, reusing those in old.
-func (t *target) fillLocked(g *group, service *catalog.ServiceView, cfg Config, old map[string]*endpoint) {
-	for i, at := range t.listeners(service) {
+// fillLocked adds endpoints to a new group, reusing those in old.
+func (t *target) fillLocked(g *group, found listeners, cfg Config, old map[string]*endpoint) {
+	for i, at := range found {
 		o := placement{weight: max(float64(i.Weight(at)), leastWeight), priority: i.Instance.PriorityOrDefault(), distance: distance(&cfg.Locality, &i.Instance.Locality)}
 		if i.Serving || i.Status == discovery.StatusCritical {
 			g.totalWeight[o.distance] += o.weight
@@ -229,35 +239,8 @@ func (t *target) fillLocked(g *group, service *catalog.ServiceView, cfg Config, 
 	}
 }
 
-// listeners yields the instances that match t, serving or not, each with its matching endpoint.
-func (t Target) listeners(s *catalog.ServiceView) iter.Seq2[*catalog.InstanceView, *discovery.Endpoint] {
-	return func(yield func(*catalog.InstanceView, *discovery.Endpoint) bool) {
-		if s == nil {
-			return
-		}
-		for _, i := range s.Instances {
-			if at := t.listener(i); at != nil && !yield(i, at) {
-				return
-			}
-		}
-	}
-}
-
-// listener returns the endpoint of i that matches t, or nil.
-func (t Target) listener(i *catalog.InstanceView) *discovery.Endpoint {
-	if t.Tag != "" && !slices.Contains(i.Instance.Tags, t.Tag) {
-		return nil
-	}
-	for k := range i.Instance.Endpoints {
-		if e := &i.Instance.Endpoints[k]; (t.Port == "" || e.Name == t.Port) && cmp.Or(e.Proto, discovery.DefaultProto) == "tcp" {
-			return e
-		}
-	}
-	return nil
-}
-
 // noInstanceError returns the error for a target without instances. cause, if not nil, explains why
-// the target's data centre cannot be used.
+// there are none.
 func (t Target) noInstanceError(cause error) error {
 	if cause != nil {
 		return fmt.Errorf("%w: %s: %w", ErrNoInstance, t, cause)
@@ -305,6 +288,7 @@ func Lookup(ctx context.Context, c *sdk.Client, of string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	t.ports = namedPort
 	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: c})
 	policy, _, err := registry.GetService(ctx, t.NS, t.Service)
 	if err != nil {
@@ -336,7 +320,7 @@ func Lookup(ctx context.Context, c *sdk.Client, of string) ([]string, error) {
 		}
 	}
 	if len(addrs) == 0 {
-		return nil, t.noInstanceError(cmp.Or(denied, err))
+		return nil, t.noInstanceError(cmp.Or(denied, t.explainEmpty(route.Whole.Service, err)))
 	}
 	return addrs, nil
 }

@@ -8,11 +8,18 @@
 //
 //	conn, err := grpc.NewClient("muster:///web?port=grpc&tag=v2", append(b.GRPC(), credentials)...)
 //
-// Host names are the same as in DNS, but no resolver is queried. Use web.svc.muster.internal,
-// web.shop.svc… for the namespace shop, v2.tag.web.svc… for a tag, and _admin._tcp.web.svc… for a
-// port whose name differs from the URL scheme. Requests to other hosts pass through unchanged.
-//
 // [Lookup] returns the addresses of healthy instances once, without a Balancer.
+//
+// # Names and ports
+//
+// A URL's host is any DNS name of a service or an instance, but no resolver is queried. Examples
+// are web.shop.svc.muster.internal, v2.tag.web.svc…, eu-1.zone.web.svc…, v2.web.service… and
+// aliases. Other requests pass through unchanged: those for other hosts, custom DNS records and
+// external names, for Consul's names of services without ports, and URLs with a port number.
+//
+// A request goes to the instance's port that is named after the URL's scheme, or else to its
+// unnamed port. If no instance has either, it goes to the instance's only port, but never to one
+// named after the other scheme. _admin._tcp.web.svc… and web?port=admin select exactly that port.
 //
 // # Choosing an instance
 //

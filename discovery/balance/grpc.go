@@ -35,7 +35,9 @@ func parseURL(t resolver.Target) (Target, error) {
 	if t.URL.RawQuery != "" {
 		name += "?" + t.URL.RawQuery
 	}
-	return ParseTarget(name)
+	of, err := ParseTarget(name)
+	of.ports = namedPort
+	return of, err
 }
 
 // OverrideAuthority returns the service's DNS name, against which certificates are verified.

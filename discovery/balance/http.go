@@ -45,8 +45,11 @@ type transport struct {
 
 // RoundTrip implements http.RoundTripper.
 func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
-	of, ok := parseHost(r.URL.Hostname(), r.URL.Scheme, t.b.cfg.Zone)
-	if !ok || r.URL.Port() != "" {
+	if r.URL.Port() != "" {
+		return t.base.RoundTrip(r)
+	}
+	of, ok := t.b.parseHost(r.Context(), r.URL.Hostname(), r.URL.Scheme)
+	if !ok {
 		return t.base.RoundTrip(r)
 	}
 	target, err := t.b.resolve(r.Context(), of)
@@ -57,6 +60,9 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	var tried []*endpoint
 	for {
 		e, err := target.next(r.Context(), func(e *endpoint) bool { return !slices.Contains(tried, e) })
+		if errors.Is(err, errOnlyInDNS) {
+			return t.base.RoundTrip(r)
+		}
 		if err != nil {
 			closeBody(r)
 			return nil, err

@@ -24,7 +24,7 @@ type group struct {
 	known       bool // set once the registry has been loaded
 	// sites groups the endpoints by data centre. It is nil unless the service is failing over.
 	sites []site
-	err   error // why the target's data centre cannot be used
+	err   error // why there are no endpoints, if that needs an explanation
 }
 
 // choose returns an endpoint that usable accepts, or nil if there is none.

@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -13,6 +14,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/dnsname"
 )
 
 // avoidFor is how long a remote data centre has the lowest priority after a connection to it has
@@ -31,11 +33,11 @@ type site struct {
 
 // route returns the data centres to which the target's traffic goes.
 func (t Target) route(s *catalog.Snapshot) (catalog.Route, error) {
-	if t.DC == "" {
+	if t.DC == "" && dnsname.Parse(t.host).ID == "" { // an instance's name never fails over
 		route := s.Route(t.NS, t.Service, func(i *catalog.InstanceView) bool { return t.listener(i) != nil })
 		return route, route.Err
 	}
-	remote, err := s.In(t.DC)
+	remote, err := dnsname.SnapshotIn(s, cmp.Or(t.DC, s.DC(), dnsname.ConsulDC))
 	if err != nil {
 		return catalog.Route{}, err
 	}
@@ -57,7 +59,7 @@ func (b *Balancer) Staleness(of Target) time.Duration {
 	if s == nil || !s.Knows(of.topic()) {
 		return max(age, 1)
 	}
-	route, err := of.route(s)
+	route, err := of.widen(s).route(s)
 	if err != nil {
 		return max(age, 1)
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/dnsname"
 )
 
 // A Target selects the instances of a service.
@@ -21,12 +22,25 @@ type Target struct {
 	// DC, if set, names the only data centre to use. Otherwise the local data centre is used first,
 	// and then those in the service's failover policy.
 	DC string
+
+	// host is the target's DNS name, without the zone and the data centre. It is set only if the name
+	// says more than the fields above: if it has filters or an instance, or is in Consul's form.
+	host string
+	// ports says which endpoints may stand in for the one named Port.
+	ports portRule
 }
 
 func (t Target) String() string {
 	s := t.Service + "." + t.NS
 	if t.Tag != "" {
 		s = t.Tag + ".tag." + s
+	}
+	name := dnsname.Parse(t.host)
+	for _, f := range name.Filters {
+		s = f.Value + "." + f.By + "." + s
+	}
+	if name.ID != "" {
+		s = name.ID + "." + s
 	}
 	if t.DC != "" {
 		s += " in " + t.DC
@@ -63,29 +77,4 @@ func ParseTarget(s string) (Target, error) {
 		return Target{}, fmt.Errorf("target %q: %w", s, err)
 	}
 	return t, nil
-}
-
-// parseHost parses a URL's host as a service's DNS name in zone, and reports whether it is one.
-func parseHost(host, scheme, zone string) (t Target, ok bool) {
-	host = strings.TrimSuffix(strings.ToLower(host), ".")
-	host, ok = strings.CutSuffix(host, "."+strings.TrimSuffix(zone, "."))
-	if rest, hasDC := strings.CutSuffix(host, ".dc"); hasDC {
-		dot := strings.LastIndexByte(rest, '.')
-		host, t.DC = rest[:max(dot, 0)], rest[dot+1:]
-	}
-	host, service := strings.CutSuffix(host, ".svc")
-	if !ok || !service {
-		return t, false
-	}
-	t.Port = scheme
-	labels := strings.Split(host, ".")
-	if len(labels) > 2 && strings.HasPrefix(labels[0], "_") && labels[1] == "_tcp" {
-		t.Port, labels = labels[0][1:], labels[2:]
-	}
-	if len(labels) > 2 && labels[1] == "tag" {
-		t.Tag, labels = labels[0], labels[2:]
-	}
-	var err error
-	t.NS, t.Service, err = discovery.ParseService(strings.Join(labels, "."))
-	return t, err == nil
 }

@@ -174,13 +174,10 @@ func (b *builder) answerApex() {
 // answerService answers a service's name or a name below it.
 func (b *builder) answerService(name string, p dnsname.Name) {
 	var v *catalog.ServiceView
-	switch {
-	case p.Alias != "":
+	if p.Alias != "" {
 		v = b.lookupAlias(p.Alias)
-	case p.Consul:
-		v = b.lookupService(p.NS, dnsname.StoredLabel(p.Svc))
-	default:
-		v = b.lookupService(p.NS, p.Svc)
+	} else {
+		v = b.lookupService(p.NS, p.StoredService())
 	}
 	if v == nil {
 		if b.mayBeHidden(p) {

@@ -9,10 +9,11 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/dnsname"
 )
 
 // Prefix is the key prefix of all records.
-const Prefix = "/skydns/"
+const Prefix = dnsname.RecordPrefix
 
 // maxText bounds a TXT record's text, and maxValue a stored value.
 const (
@@ -148,13 +149,6 @@ func (r *Record) Zone() string {
 }
 
 const nameServers = "ns.dns."
-
-// keyOf returns the key of an absolute name.
-func keyOf(name string) string {
-	labels := strings.Split(strings.TrimSuffix(name, "."), ".")
-	slices.Reverse(labels)
-	return Prefix + strings.Join(labels, "/")
-}
 
 // canonicalName validates name and returns it in lower case with a trailing dot.
 func canonicalName(name string) (string, error) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/musterhq/muster/internal/dnsname"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -54,7 +55,7 @@ func newSet(name, rrtype string) (set, error) {
 
 // namePrefix returns the key prefix of all record sets for the name s.owner, whatever their type.
 // Labels cannot contain '@', so no other name has keys with this prefix.
-func (s set) namePrefix() string { return keyOf(s.owner) + "/@" }
+func (s set) namePrefix() string { return dnsname.RecordKey(s.owner) + "/@" }
 func (s set) prefix() string     { return s.namePrefix() + strings.ToLower(s.rrtype) + "-" }
 func (s set) key(i int) string   { return fmt.Sprintf("%s%02d", s.prefix(), i) }
 

@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/tidwall/btree"
+
+	"github.com/musterhq/muster/internal/dnsname"
 )
 
 // maxLookup bounds the records that one lookup visits.
@@ -76,10 +78,10 @@ func (t *Table) NameServers(zone string) []*Record { return scan(t.byZone, zone+
 //
 // The boolean result can be true for a name without records, if there are names below it.
 func (t *Table) Lookup(name string) (found []*Record, exists bool) {
-	below := scan(t.byKey, keyOf(name)+"/")
+	below := scan(t.byKey, dnsname.RecordKey(name)+"/")
 	exists = len(below) > 0
 	below = slices.DeleteFunc(below, func(r *Record) bool { return r.Type != "" })
-	if r, ok := t.byKey.Get(keyOf(name)); ok && len(below) == 0 {
+	if r, ok := t.byKey.Get(dnsname.RecordKey(name)); ok && len(below) == 0 {
 		below, exists = []*Record{r}, true
 	}
 	if !exists {

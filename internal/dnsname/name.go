@@ -57,6 +57,15 @@ type Filter struct {
 	Value string
 }
 
+// StoredService returns the label under which the registry stores the service Svc. A service such as
+// Web_1 is stored under a valid DNS label that is derived from its name.
+func (p Name) StoredService() string {
+	if p.Consul || strings.Contains(p.Svc, "_") {
+		return StoredLabel(p.Svc)
+	}
+	return p.Svc
+}
+
 // Matches reports whether an instance has the ID, tags and zones that the name asks for.
 func (p Name) Matches(i *catalog.InstanceView) bool {
 	if p.ID != "" && p.Kind != FilterBranch && i.Instance.ID != p.ID {
@@ -125,7 +134,7 @@ func Parse(rel string) Name {
 func parsePrefix(labels []string) (Name, []string) {
 	p := Name{Kind: Service}
 	under := 0
-	for under < len(labels) && labels[under][0] == '_' {
+	for under < len(labels) && labels[under][0] == '_' && !startsWithFilter(labels[under:]) {
 		under++
 	}
 	if under == 0 && len(labels) > 2 && labels[1][0] == '_' && labels[2][0] == '_' {
@@ -157,6 +166,12 @@ func parsePrefix(labels []string) (Name, []string) {
 		labels = labels[2:]
 	}
 	return p, labels
+}
+
+// startsWithFilter reports whether the first label is the value of a filter, such as the tag _x in
+// _x.tag.web.
+func startsWithFilter(labels []string) bool {
+	return len(labels) > 2 && isFilter(labels[1]) && !isFilter(labels[2])
 }
 
 func isFilter(label string) bool { return label == "tag" || label == "zone" }

@@ -1,0 +1,103 @@
+package balance
+
+import (
+	"cmp"
+	"errors"
+	"iter"
+	"slices"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/dnsname"
+)
+
+// A portRule says which endpoint to use if an instance has none with the target's port name.
+type portRule uint8
+
+const (
+	// unnamedPort allows an endpoint without a name. It applies if the name is a URL's scheme.
+	unnamedPort portRule = iota
+	// onlyPort also allows an instance's only endpoint, unless it is named after the other scheme.
+	onlyPort
+	// namedPort allows no other endpoint. It applies if the caller has named the port.
+	namedPort
+)
+
+var (
+	errNoPort = errors.New("the serving instances have no such port: name one of theirs, as in _admin._tcp.web.svc or web?port=admin")
+	// errOnlyInDNS marks a name that DNS may resolve although it has no endpoint.
+	errOnlyInDNS = errors.New("only DNS can resolve the name")
+)
+
+// listeners is a sequence of instances, each with one of its endpoints.
+type listeners iter.Seq2[*catalog.InstanceView, *discovery.Endpoint]
+
+// listeners yields the instances that match t, serving or not, each with its matching endpoint.
+func (t Target) listeners(s *catalog.ServiceView) listeners {
+	return func(yield func(*catalog.InstanceView, *discovery.Endpoint) bool) {
+		if s == nil {
+			return
+		}
+		for _, i := range s.Instances {
+			if at := t.listener(i); at != nil && !yield(i, at) {
+				return
+			}
+		}
+	}
+}
+
+// listener returns the endpoint of i that matches t, or nil.
+func (t Target) listener(i *catalog.InstanceView) *discovery.Endpoint {
+	if t.Tag != "" && !slices.Contains(i.Instance.Tags, t.Tag) || t.host != "" && !dnsname.Parse(t.host).Matches(i) {
+		return nil
+	}
+	var substitute *discovery.Endpoint
+	for k := range i.Instance.Endpoints {
+		switch e := &i.Instance.Endpoints[k]; {
+		case cmp.Or(e.Proto, discovery.DefaultProto) != "tcp":
+		case t.Port == "" || e.Name == t.Port:
+			return e
+		case t.ports != namedPort && e.Name == "":
+			substitute = cmp.Or(substitute, e)
+		case t.ports == onlyPort && len(i.Instance.Endpoints) == 1 && e.Name != "http" && e.Name != "https":
+			substitute = e
+		}
+	}
+	return substitute
+}
+
+// widen returns t with the rule onlyPort if t matches no instance in s. As long as it matches one,
+// healthy or not, instances with other port names are taken to serve something else.
+func (t Target) widen(s *catalog.Snapshot) Target {
+	if t.ports != unnamedPort {
+		return t
+	}
+	route, _ := t.route(s)
+	for range t.listeners(route.Whole.Service) {
+		return t
+	}
+	t.ports = onlyPort
+	return t
+}
+
+// explainEmpty returns the reason why t has no endpoint in the service v, which may be nil.
+// routeErr is the error from t.route. The result is nil if simply no instance is serving.
+func (t Target) explainEmpty(v *catalog.ServiceView, routeErr error) error {
+	name := dnsname.Parse(t.host)
+	if name.Consul && (v == nil || len(v.Instances) == 0) { // its instances may have no port
+		return errOnlyInDNS
+	}
+	if v == nil || routeErr != nil {
+		return routeErr
+	}
+	t.Port = ""
+	for i := range t.listeners(v) {
+		if i.Serving {
+			return errNoPort
+		}
+	}
+	if v.Policy.ExternalName != "" && t.ports != namedPort && len(name.Filters) == 0 && name.ID == "" {
+		return errOnlyInDNS
+	}
+	return nil
+}

@@ -1,0 +1,16 @@
+package dnsname
+
+import (
+	"slices"
+	"strings"
+)
+
+// RecordPrefix is the key prefix of the stored DNS records.
+const RecordPrefix = "/skydns/"
+
+// RecordKey returns the key of an absolute name. The name's records are at that key, or below it.
+func RecordKey(name string) string {
+	labels := strings.Split(strings.TrimSuffix(name, "."), ".")
+	slices.Reverse(labels)
+	return RecordPrefix + strings.Join(labels, "/")
+}

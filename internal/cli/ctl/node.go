@@ -62,6 +62,14 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 			}
 		}
 		if len(services) == 0 {
+			// A script goes on to stop the host after a drain with --wait, so a mistyped name must
+			// not look like an idle host.
+			if name == "drain" && wait.Duration != 0 {
+				if _, err := v.showNode(changeCtx, client, node); err != nil {
+					v.notef("The drain is stored, but affects no instance. To remove it, run\n  muster ctl node resume %s\n", node)
+					return err
+				}
+			}
 			c.summary, c.rev = c.summary+" (nothing runs there now)", 0
 		}
 		err = wait.await(ctx, v, client, services, c.rev)
@@ -78,7 +86,10 @@ func nodeDrainCommand(g *globals) *cobra.Command {
 		Use:   "drain",
 		Short: "Stop sending traffic to all service instances on a host",
 		Long: `Stop sending traffic to all instances on a host, including those that register later, until --for
-elapses or 'node resume' is run. Overrides on individual instances are not affected.`,
+elapses or 'node resume' is run. Overrides on individual instances are not affected.
+
+A host can be drained before it registers. With --wait, the command then stores the drain but fails,
+because the name may be mistyped.`,
 		Example: `  muster ctl node drain h12 --for 2h --reason "new kernel" --wait && reboot`,
 	}, func(ctx context.Context, c *sdk.Client, node string) (change, error) {
 		o := discovery.Override{Admin: discovery.AdminDrain}

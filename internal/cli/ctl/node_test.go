@@ -67,6 +67,10 @@ func TestHostsAreListedShownAndForgotten(t *testing.T) {
 	if out := expect("node show busy", 0, "State:         up\n", "Last contact:", "kernel", "Problem:       dns: in", "web/busy DRAINING"); strings.Contains(out, "\x1b") || strings.Contains(out, "\nuse") {
 		t.Errorf("control characters are not escaped: %q", out)
 	}
+	expect("node drain bsuy --wait", exitError, `there is no host "bsuy"`, "node resume bsuy")
+	expect("node resume bsuy --wait", 0, "resumed")
+	expect("node drain future", 0, "nothing runs there now")
+	expect("node drain idle --wait", 0, "nothing runs there now")
 	expect("node show old -w table", 0, "known only through its instances")
 	expect("node show dead -w json", 0, `"state":"lost"`, `"services":["mail.shop"]`)
 	expect("node show idle -w fields", 0, `"Release" : "v2"`, `"LastContact" : "`)
@@ -95,6 +99,8 @@ func TestHostsAreListedShownAndForgotten(t *testing.T) {
 	}
 	expect("--user ann:ann node show busy", 0, "web/busy", "you may not read the host records")
 	expect("--user ann:ann node show idle", exitError, "cannot tell")
+	expect("--user root:root role grant-permission ann readwrite "+discovery.NodeOverrideKey("")+" --prefix", 0)
+	expect("--user ann:ann node drain bsuy --wait", exitError, "cannot tell")
 	expect("--user ann:ann node forget pod", exitError, "permission denied", hostrecord.HostPrefix)
 
 	for _, args := range []string{

@@ -52,10 +52,13 @@ test('the front page', async (t) => {
     }
   })
 
-  await t.test('leads to the dead letters of a queue', async () => {
+  await t.test('advances the age of dead letters, and leads to them', async () => {
     await cluster.ctl('queue', 'put', 'mail', 'to ann')
     const { id, lease } = await cluster.call('/v1/queues/mail/claim', {})
     await cluster.call(`/v1/queues/mail/items/${id}/nack?lease=${lease}&max_attempts=1`, {})
+    const since = entry(tab, 'dead_letters').locator('[data-field=since] time')
+    const first = await since.innerText()
+    await until(async () => (await since.innerText()) !== first)
     await tab.press('View dead letters', entry(tab, 'dead_letters'))
     await tab.sees('to ann')
     await cluster.ctl('queue', 'replay', 'mail', '--drop')

@@ -1,9 +1,9 @@
 import type { Place } from '../../api/inspect'
-import { duration } from '../../lib/format'
 import { t } from '../../lib/i18n'
 import { writer } from '../../lib/writer'
 import { Badge } from '../../parts/Badge'
 import { LeaseLink } from '../../parts/LeaseLink'
+import { Age } from '../../parts/Since'
 import { type Column, Table } from '../../parts/Table'
 
 type Props = {
@@ -37,7 +37,7 @@ export function Places({ name, of: { holders, waiters }, total, holderIs, detail
           { title: t('Client'), cell: ({ by }) => writer(by) || '–' },
           { title: t('Lease'), cell: ({ lease }) => lease && <LeaseLink id={lease} /> },
           { title: t('Fencing token'), kind: 'number', cell: ({ token }) => token || '–' },
-          { title: t('Age'), kind: 'number', cell: ({ by }) => (by ? duration((Date.now() - Date.parse(by.time)) / 1000) : '–') },
+          { title: t('Age'), kind: 'number', cell: ({ by }) => (by ? <Age when={by.time} /> : '–') },
           actions,
         ]}
       />

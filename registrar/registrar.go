@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -174,6 +173,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	r.runner, err = probe.Open(ctx, probe.Config{
 		Logger: opts.Logger, Parallel: opts.Parallel, Probe: r.withLocalProbes(opts.Probe), Random: opts.Random,
 		OnChange: r.checkChanged, OnOutput: func(probe.Key) { r.wakeAgent() }, Resume: r.reports.resume, Owner: r.registrantOf,
+		OnHistory: func(probe.Key) { r.reports.save(false) },
 	})
 	if err == nil {
 		err = r.rebuildDefinitions()
@@ -309,12 +309,18 @@ func (r *Registrar) startsHealthy(k probe.Key) bool {
 
 // checksToSave returns the checks whose state must survive a restart. These are all ttl checks, and
 // all failing checks whose initial status is healthy. The latter would otherwise appear healthy
-// after the restart.
+// after the restart. Of any other check, only its history is saved, if it has one.
 func (r *Registrar) checksToSave() map[probe.Key]probe.State {
 	states := r.Checks()
-	maps.DeleteFunc(states, func(k probe.Key, s probe.State) bool {
-		return s.Deadline.IsZero() && (s.Status.Serving() || !r.startsHealthy(k))
-	})
+	for k, s := range states {
+		switch {
+		case !s.Deadline.IsZero(), !s.Status.Serving() && r.startsHealthy(k):
+		case s.History != "":
+			states[k] = probe.State{History: s.History}
+		default:
+			delete(states, k)
+		}
+	}
 	return states
 }
 

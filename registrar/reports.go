@@ -24,7 +24,8 @@ const (
 	reportRetry = 5 * time.Second
 )
 
-// savedCheck is a check's saved state. Times are Unix milliseconds. A probed check has only Status.
+// savedCheck is a check's saved state. Times are Unix milliseconds. A probed check has only Status,
+// History and Host.
 type savedCheck struct {
 	Status   string `json:"status"`
 	Served   bool   `json:"served,omitempty"`
@@ -33,17 +34,18 @@ type savedCheck struct {
 	At       int64  `json:"at,omitempty"`
 	Since    int64  `json:"since"`
 	Deadline int64  `json:"deadline"`
-	// Host is the fingerprint of the host on which the ttl check ran; see hostFingerprint.
+	History  string `json:"history,omitempty"`
+	// Host is the fingerprint of the host on which the check ran; see hostFingerprint.
 	Host string `json:"host,omitempty"`
 }
 
 func toSaved(s probe.State, host string) savedCheck {
 	if s.Deadline.IsZero() {
-		return savedCheck{Status: s.Status.String()}
+		return savedCheck{Status: s.Status.String(), History: s.History, Host: host}
 	}
 	c := savedCheck{
 		Status: s.Status.String(), Served: s.Served, Decided: s.Decided, Output: probe.Clip(s.Output, maxReport),
-		Since: s.Since.UnixMilli(), Deadline: s.Deadline.UnixMilli(), Host: host,
+		Since: s.Since.UnixMilli(), Deadline: s.Deadline.UnixMilli(), History: s.History, Host: host,
 	}
 	if !s.At.IsZero() {
 		c.At = s.At.UnixMilli()
@@ -54,12 +56,12 @@ func toSaved(s probe.State, host string) savedCheck {
 func (c savedCheck) state() probe.State {
 	s := probe.State{
 		Status: discovery.StatusCritical, Served: c.Served, Decided: c.Decided, Output: c.Output,
-		Since: time.UnixMilli(c.Since),
+		Since: time.UnixMilli(c.Since), History: c.History,
 	}
 	if c.Deadline != 0 {
 		s.Deadline = time.UnixMilli(c.Deadline)
 	}
-	for _, status := range []discovery.Status{discovery.StatusPassing, discovery.StatusWarning} {
+	for _, status := range []discovery.Status{discovery.StatusPassing, discovery.StatusWarning, discovery.StatusUnknown} {
 		if c.Status == status.String() {
 			s.Status = status
 		}
@@ -70,9 +72,7 @@ func (c savedCheck) state() probe.State {
 	return s
 }
 
-// A reportFile preserves check states across restarts. It saves the status and deadline of each ttl
-// check. For a probed check, it saves the status only if the check has failed and its initial
-// status is healthy. Such a check would otherwise count as healthy after a restart.
+// A reportFile preserves check states across restarts; see Registrar.checksToSave.
 type reportFile struct {
 	table  statefile.Table[savedCheck]
 	logger *slog.Logger
@@ -99,8 +99,8 @@ type reportFile struct {
 	}
 }
 
-// openReportFile loads the saved checks. It drops healthy reports that were saved before a reboot
-// or on another host, because the service process that sent them is not the one running here now.
+// openReportFile loads the saved checks. It drops healthy reports and histories that were saved
+// before a reboot or on another host, because they describe another process of the service.
 func openReportFile(lease *leaseFile, log *slog.Logger, states func() map[probe.Key]probe.State, changed func()) *reportFile {
 	f := &reportFile{logger: log, host: lease.host, opened: time.Now(), states: states, changed: changed}
 	if lease.path != "" {
@@ -109,6 +109,12 @@ func openReportFile(lease *leaseFile, log *slog.Logger, states func() map[probe.
 	f.mu.saved = f.table.Load(log)
 	f.unclaimed.checks = maps.Clone(f.mu.saved)
 	maps.DeleteFunc(f.unclaimed.checks, func(_ string, c savedCheck) bool { return c.Host != f.host && c.state().Status.Serving() })
+	for key, c := range f.unclaimed.checks {
+		if c.Host != f.host {
+			c.History = ""
+			f.unclaimed.checks[key] = c
+		}
+	}
 	return f
 }
 

@@ -53,6 +53,9 @@ type State struct {
 	Since time.Time
 	// Deadline is when a ttl check fails unless it gets a report. It is zero for other kinds.
 	Deadline time.Time
+	// History is an opaque record of recent failures and flapping, from which a check continues if
+	// Config.Resume returns it. It is empty if there were none.
+	History string
 }
 
 // Config configures a Runner; the zero Config works.
@@ -72,6 +75,8 @@ type Config struct {
 	// OnOutput is called when the output of a check that is not passing changes, and OnChange is
 	// not called. The same restrictions apply to it as to OnChange.
 	OnOutput func(Key)
+	// OnHistory is called when State.History changes, under the same restrictions as OnChange.
+	OnHistory func(Key)
 	// Probe, if set, replaces Prober.Probe.
 	Probe func(context.Context, discovery.Check) Result
 	// Random returns numbers in [0,1) for jitter. The default is math/rand. It must be safe for
@@ -79,7 +84,8 @@ type Config struct {
 	Random func() float64
 	// Resume, if set, is called when a check starts, and may return the check's state from an
 	// earlier process. A TTL check continues from that state. If the state was critical, a check of
-	// any kind ignores Check.Initial. Resume must not call the Runner.
+	// any kind ignores Check.Initial. Every check continues from State.History. Resume must not call
+	// the Runner.
 	Resume func(Key) (State, bool)
 }
 
@@ -155,9 +161,9 @@ func (r *Runner) Close() error {
 }
 
 // Set replaces the set of running checks. Unchanged checks keep their state, changed ones restart,
-// and omitted ones stop. A changed ttl check keeps its last report, and a changed check that was
-// failing ignores Check.Initial. Set normalizes the checks first, and changes nothing if any check
-// is invalid.
+// and omitted ones stop. A changed check keeps its history and, if it is a ttl check, its last
+// report. If it was failing, it ignores Check.Initial. Set normalizes the checks first, and changes
+// nothing if any check is invalid.
 //
 //nolint:contextcheck,nolintlint // checks end with the Runner, not with the call
 func (r *Runner) Set(checks map[Key]discovery.Check) error {
@@ -216,12 +222,12 @@ func (r *Runner) resume(k Key) State {
 }
 
 // stateFor returns the state to carry over when this stopped check is replaced by the given new
-// definition. It returns the zero State if there is nothing to carry over.
+// definition. Its status is unknown if there is none to carry over.
 func (run *activeCheck) stateFor(next discovery.Check) State {
 	s := run.state
 	// In Consul, Initial applies only to a new check ID.
 	if !next.Consul && s.At.IsZero() && s.Status == cmp.Or(run.check.Initial, discovery.StatusCritical) {
-		return State{} // the check has had no result and still has its initial status
+		return State{History: s.History} // the check has had no result and still has its initial status
 	}
 	if !s.Deadline.IsZero() {
 		s.Deadline = s.Deadline.Add(max(0, next.TTL-run.check.TTL))
@@ -242,7 +248,8 @@ func (r *Runner) start(k Key, c discovery.Check, earlier State) *activeCheck {
 	if c.Consul && earlier.Status.Serving() && earlier.Deadline.IsZero() == (c.Kind != discovery.CheckTTL) {
 		run.tracker.status = earlier.Status
 	}
-	run.state = State{Status: run.tracker.Status(), Since: time.Now()}
+	run.state = State{Status: run.tracker.Status(), Since: time.Now(), History: earlier.History}
+	run.restoreHistory(earlier.History, run.state.Since)
 	if c.Kind == discovery.CheckTTL {
 		run.initTTL(earlier)
 	}
@@ -306,7 +313,9 @@ func (r *Runner) observe(run *activeCheck, res Result) {
 	status := s.Status
 	if !res.Undecided {
 		run.tracker.Observe(res.Status)
-		if status = run.tracker.Status(); run.damper.suppress(status, now) {
+		status = run.tracker.Status()
+		starting := !status.Serving() && !run.tracker.Served() && !run.tracker.Failing() // which is no fall
+		if !starting && run.damper.suppress(status, now) {
 			status, res.Output = discovery.StatusCritical, fmt.Sprintf("flapping: kept critical until the check has been healthy for %v", run.check.Damp)
 		}
 		s.Last, s.At = res.Status, now
@@ -322,6 +331,8 @@ func (r *Runner) observe(run *activeCheck, res Result) {
 	if changed {
 		s.Status, s.Since = status, now
 	}
+	earlier := s.History
+	s.History = run.history(now)
 	state := *s
 	r.mu.Unlock()
 	if changed {
@@ -331,6 +342,9 @@ func (r *Runner) observe(run *activeCheck, res Result) {
 		r.cfg.OnChange(run.key, state)
 	} else if r.cfg.OnOutput != nil && outputChanged && state.Status != discovery.StatusPassing {
 		r.cfg.OnOutput(run.key)
+	}
+	if r.cfg.OnHistory != nil && state.History != earlier {
+		r.cfg.OnHistory(run.key)
 	}
 }
 

@@ -1,0 +1,80 @@
+package registrar
+
+import (
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+const webAddr = "10.0.0.1:8080"
+
+// probedWeb returns the configuration of a service whose check has the given settings.
+func probedWeb(t *testing.T, file, settings string) Config {
+	cfg := config(t, strings.Replace(checkedConfig, "interval: 1s", settings, 1))
+	cfg.Lease.File = file
+	return cfg
+}
+
+func TestFailuresAddUpAcrossCrashes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, c, file := newFake(), &checks{}, leasePath(t)
+		cfg := probedWeb(t, file, "interval: 1h, fall: 3")
+		c.set(webAddr, discovery.StatusPassing)
+		r := start(t, f, c, cfg)
+		eventually(t, f, shown("web PASSING"), 2*time.Second)
+		if _, err := os.Stat(file + reportsSuffix); err == nil {
+			t.Error("a healthy check was saved")
+		}
+		r.Abandon()
+
+		c.set(webAddr, discovery.StatusCritical)
+		for range 2 { // each process probes once
+			r = start(t, f, c, cfg)
+			throughout(t, f, shown("web PASSING"), 3*time.Second)
+			crash(t, r)
+		}
+		start(t, f, c, cfg)
+		eventually(t, f, shown("web CRITICAL"), 2*time.Second)
+	})
+}
+
+func TestDampingOutlastsARestartAndAReload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, c, file := newFake(), &checks{}, leasePath(t)
+		const damped = "interval: 1s, rise: 1, fall: 1, damp: 5m"
+		r := start(t, f, c, probedWeb(t, file, damped))
+		for range 3 {
+			for _, s := range []discovery.Status{discovery.StatusPassing, discovery.StatusCritical} {
+				c.set(webAddr, s)
+				pass(3 * time.Second)
+			}
+		}
+		c.set(webAddr, discovery.StatusPassing)
+		healed := time.Now().Add(5 * time.Minute)
+		pass(time.Minute)
+
+		r.Abandon()
+		r = start(t, f, c, probedWeb(t, file, damped))
+		throughout(t, f, shown("web CRITICAL"), time.Minute)
+		noError(t, r.Reload(probedWeb(t, file, damped+", timeout: 500ms")))
+		throughout(t, f, shown("web CRITICAL"), time.Until(healed))
+		eventually(t, f, shown("web PASSING"), 3*time.Second)
+	})
+}
+
+func TestHistoryLeavesTheInitialStatusAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, file := &checks{}, leasePath(t)
+		cfg := probedWeb(t, file, "interval: 1h, fall: 3, initial: passing")
+		r := start(t, newFake(), c, cfg)
+		pass(3 * time.Second)
+		crash(t, r)
+		f := newFake()
+		start(t, f, c, cfg)
+		eventually(t, f, shown("web PASSING"), 0)
+	})
+}

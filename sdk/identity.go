@@ -196,9 +196,6 @@ func (f *failover) finishProbe(ctx context.Context, m *member, e *binding.Epoch,
 	a, err := r.answer, r.err
 	switch code := status.Code(err); {
 	case err == nil && a.Known():
-		if !a.HasLeader {
-			f.binding.Reconsider(ctx, f)
-		}
 		return f.identify(ctx, m, e, a.Identity)
 	case err == nil, code == codes.Unimplemented:
 		m.identity.Store(&memberIdentity{epoch: e})

@@ -25,9 +25,6 @@ type Config struct {
 	// Origin, if set, identifies the cluster to bind to at first. It is called at most once, and
 	// only if File does not already name a cluster.
 	Origin func() Origin
-	// Yields lets a cluster with a leader replace the bound one although members of that still
-	// respond, provided that they have no leader. Such members may be left over from a recovery.
-	Yields bool
 }
 
 // Binding ties clients to one cluster. See the package comment.

@@ -8,8 +8,7 @@ import (
 )
 
 // Policy decides when another cluster replaces the bound one. A binding never leaves a cluster that
-// still responds at one of the endpoints, unless the policy is [Any], the choice was provisional or
-// [Config.Yields] applies.
+// still responds at one of the endpoints, unless the policy is [Any] or the choice was provisional.
 type Policy int
 
 const (
@@ -59,9 +58,6 @@ func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt 
 	bound := b.epoch.Load().Identity
 	if b.mu.provisional && s.hasMajority(seen) {
 		return true, "the earlier choice was provisional, and this cluster answers at a majority of the endpoints"
-	}
-	if b.cfg.Yields && s.hasLeader(seen) && !s.hasLeader(bound) {
-		return true, replaced
 	}
 	// Count the known endpoints, and how many of them now lead to the new cluster.
 	known, taken := 0, 0

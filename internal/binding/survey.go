@@ -80,16 +80,6 @@ func (s survey) count(id Identity) (n int) {
 
 func (s survey) hasMajority(id Identity) bool { return 2*s.count(id) > len(s.endpoints) }
 
-// hasLeader reports whether a member of the given cluster has a leader.
-func (s survey) hasLeader(id Identity) bool {
-	for _, a := range s.answers {
-		if a.HasLeader && a.proves(id) {
-			return true
-		}
-	}
-	return false
-}
-
 // largest returns the cluster to which the most endpoints belong. In a tie, it returns the cluster
 // whose endpoint is listed first.
 func (s survey) largest() (id Identity) {
@@ -173,22 +163,6 @@ func (b *Binding) probeInterval(endpoint string, answered bool) time.Duration {
 		return knownInterval
 	}
 	return unknownInterval
-}
-
-// Reconsider is called when a member has no leader. If [Config.Yields] is set, it looks for a cluster
-// that should replace the bound one.
-func (b *Binding) Reconsider(ctx context.Context, c Conn) {
-	if !b.cfg.Yields {
-		return
-	}
-	bound := b.Current().Identity
-	s := takeSurvey(ctx, c, c.Endpoints(), func(s survey) bool { return s.hasLeader(bound) })
-	for endpoint, a := range s.answers {
-		if a.HasLeader && !s.hasLeader(bound) {
-			_, _ = b.Check(ctx, c, endpoint, a.Identity) // after a rejection, the bound cluster stays
-			return
-		}
-	}
 }
 
 // Accept binds to the cluster that answers at the given endpoint, regardless of the policy. It is

@@ -40,13 +40,14 @@ func (r *record) isOwn(a *exchange.Result) bool {
 	return r.lists(a.Address) || r.leadsTo(0, a.Endpoints)
 }
 
-// rank orders the answers to a renewal. The profile's own cluster comes first, unless it has no
-// quorum while another has: its member may be left over from a recovery.
-func (r *record) rank(a *exchange.Result) int {
+// rank orders the answers to a renewal. The profile's own cluster comes first. A member of it without
+// a quorum may be left over from a recovery, but also in a brief outage beside a drill, so it gives
+// way only to a cluster at one of the addresses in moves, which the user has named.
+func (r *record) rank(a *exchange.Result, moves []string) int {
 	switch own := r.isOwn(a); {
-	case own && (a.Confirmed || a.Refusal != nil):
+	case own && (a.Confirmed || a.Refusal != nil || len(moves) == 0):
 		return 0
-	case a.Confirmed:
+	case a.Confirmed && slices.Contains(moves, a.Address):
 		return 1
 	case own:
 		return 2

@@ -69,7 +69,7 @@ func TestAProfileReturnsFromACopyAtOneOfItsEndpoints(t *testing.T) {
 	requireRenewal(t, p, 1, here, there)
 }
 
-func TestAProfileLeavesAMemberThatWasLeftOverFromARecovery(t *testing.T) {
+func TestAProfileLeavesAMemberWithoutAQuorumOnlyOnRequest(t *testing.T) {
 	ca := enrolltest.NewCA(nil)
 	leftover, recovered := enrolltest.Start(t, ca), enrolltest.Start(t, ca)
 	here, there := "https://"+leftover.Address, "https://"+recovered.Address
@@ -79,7 +79,10 @@ func TestAProfileLeavesAMemberThatWasLeftOverFromARecovery(t *testing.T) {
 	})
 	answerAs(recovered, 2, there)
 	for range 10 { // the addresses are tried in random order
-		requireRenewal(t, enrollAt(t, leftover, newDir(t)), 2, there, here)
+		p := enrollAt(t, leftover, newDir(t))
+		requireRenewal(t, p, 1, here, there)
+		p.MayMoveTo(there)
+		requireRenewal(t, p, 2, there, here)
 	}
 }
 

@@ -34,7 +34,13 @@ func (p *Profile) Renew(ctx context.Context) error {
 func (p *Profile) Reported() bool { return p.current().Reported }
 
 func (p *Profile) machine(s *state) exchange.Machine {
-	return exchange.Machine{Kind: s.Kind, Name: s.Name, Key: s.key, Addresses: p.addresses(), Pins: s.pins(), Generation: s.Generation, Rank: s.rank}
+	p.mu.Lock()
+	moves := p.moves
+	p.mu.Unlock()
+	return exchange.Machine{
+		Kind: s.Kind, Name: s.Name, Key: s.key, Addresses: p.addresses(), Pins: s.pins(), Generation: s.Generation,
+		Rank: func(a *exchange.Result) int { return s.rank(a, moves) },
+	}
 }
 
 // renew replaces the certificate of old, unless another goroutine has done so. It returns the chain

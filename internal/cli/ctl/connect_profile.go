@@ -83,13 +83,13 @@ func (v *invocation) startUpkeep(ctx context.Context) {
 }
 
 // bindToProfile returns a context for sdk.Open. Its client avoids a restored copy at one of the
-// profile's endpoints for as long as the profile's cluster has a leader at another.
+// profile's endpoints for as long as the profile's cluster answers at another.
 func (g *globals) bindToProfile(ctx context.Context, cfg sdk.Config) context.Context {
 	if g.profile == nil || !g.profileEndpoints || len(cfg.Endpoints) == 1 {
 		return ctx
 	}
 	origin := binding.Origin{Identity: binding.Identity{Cluster: g.profile.ClusterID()}}
-	return binding.NewContext(ctx, binding.New(binding.Config{Logger: cfg.Logger, Yields: true, Origin: func() binding.Origin { return origin }}))
+	return binding.NewContext(ctx, binding.New(binding.Config{Logger: cfg.Logger, Origin: func() binding.Origin { return origin }}))
 }
 
 // finishUpkeep ends the renewal. After a successful command, which shows that the cluster is
@@ -124,6 +124,9 @@ func (v *invocation) finishUpkeep(ctx context.Context, succeeded bool) {
 	}
 }
 
+const adviceLeftover = "if the cluster was recovered or restored, stop the members that still have the old data, " +
+	"or move the profile with 'muster ctl --endpoints NEW-MEMBER profile renew'"
+
 // profileAdvice returns a remedy for err that involves a profile, or "" if there is none.
 func (g *globals) profileAdvice(err error) string {
 	p := g.profile
@@ -145,7 +148,11 @@ func (g *globals) profileAdvice(err error) string {
 		return fmt.Sprintf("the command used the identity %s from the profile in %s; with a new token, 'muster ctl enroll' replaces a revoked identity", p.User(), p.Dir())
 	case errors.Is(err, sdk.ErrPermissionDenied) && !anonymous:
 		return fmt.Sprintf("the identity %s lacks this permission; grant it to one of the roles that 'profile show' lists, or use another --profile", p.User())
-	case !errors.Is(err, sdk.ErrUnavailable) || errors.Is(err, sdk.ErrNoLeader):
+	case errors.Is(err, sdk.ErrOtherCluster):
+		return adviceLeftover
+	case errors.Is(err, sdk.ErrNoLeader):
+		return advice(err, g) + "; " + adviceLeftover
+	case !errors.Is(err, sdk.ErrUnavailable):
 		return ""
 	case problem != nil:
 		return problem.Error()

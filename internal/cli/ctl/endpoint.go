@@ -78,10 +78,12 @@ func (v *invocation) targetsAndUnstarted(ctx context.Context, cluster bool) (c *
 // checkCluster returns an error if a restored copy has answered in place of a member.
 func (v *invocation) checkCluster(h *pb.ResponseHeader) error {
 	if v.clusterID != 0 && h != nil && h.GetClusterId() != v.clusterID {
-		return errors.New("a member of another cluster answers at this address")
+		return errOtherMember
 	}
 	return nil
 }
+
+var errOtherMember = errors.New("a member of another cluster answers at this address")
 
 // routes is like targets, but for a command that needs only one member. It adds the profile's other
 // endpoints, because a tunnel may be the only way to a member.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 
 	"github.com/spf13/cobra"
@@ -104,20 +105,27 @@ const adviceBackupRole = "a snapshot requires the root role, or the role " + aut
 // mostAdvancedEndpoint returns the endpoint of the reachable member with the highest applied index.
 // A member that is cut off from the others would otherwise yield old backups without any error.
 func (v *invocation) mostAdvancedEndpoint(ctx context.Context, client *sdk.Client, endpoints []string) (string, error) {
-	applied, errs := make([]uint64, len(endpoints)), make([]error, len(endpoints))
+	statuses, errs := make([]*pb.StatusResponse, len(endpoints)), make([]error, len(endpoints))
 	var wg sync.WaitGroup
 	for i, e := range endpoints {
 		wg.Go(func() {
-			var s *pb.StatusResponse
-			s, errs[i] = v.status(ctx, client, e)
-			applied[i] = s.GetRaftAppliedIndex()
+			if statuses[i], errs[i] = v.status(ctx, client, e); errs[i] == nil {
+				errs[i] = v.checkCluster(statuses[i].GetHeader())
+			}
 		})
 	}
 	wg.Wait()
 	best := 0
 	for i := range endpoints {
-		if errs[i] == nil && (errs[best] != nil || applied[i] > applied[best]) {
+		if errs[i] == nil && (errs[best] != nil || statuses[i].GetRaftAppliedIndex() > statuses[best].GetRaftAppliedIndex()) {
 			best = i
+		}
+	}
+	other := slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, errOtherMember) || errors.Is(err, sdk.ErrOtherCluster) })
+	if other >= 0 && statuses[best].GetLeader() == 0 {
+		return "", &failure{
+			code: exitInterrupted, hint: adviceLeftover,
+			text: "the profile's cluster has no leader, and another cluster answers at " + endpoints[other],
 		}
 	}
 	return endpoints[best], errs[best]

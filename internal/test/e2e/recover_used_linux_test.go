@@ -38,20 +38,19 @@ func TestUsedClusterIsRecovered(t *testing.T) {
 		}
 		m1.Run(recoverCommand)
 		m1.Start()
-		// A machine boots with its old disk. Each command gets a profile from before the recovery,
-		// which tries that machine first.
+		// A machine boots with its old disk. No command may take it for the recovered cluster.
 		laptop, m2 := p.Host("laptop"), p.Host("m2")
 		m2.Launch()
 		m2.Await("dig @127.0.0.1 -p 8600 +short web.svc.muster.internal | grep 10.0.0.11")
-		laptop.Run(`idle() {
-				rm -rf idle; cp -a .config/muster/profiles/default idle
-				jq '.endpoints |= sort_by(contains("10.0.0.2") | not)' .config/muster/profiles/default/profile.json > idle/profile.json
-				muster ctl --profile ./idle "$@"
-			}
-			idle put recovered yes
-			idle token create --for member --name m2
-			idle snapshot save recovered.db
-			[ "$(muster ctl snapshot status recovered.db -w json | jq '.revision > 1e12')" = true ]`)
+		laptop.Run(`cp -a .config/muster/profiles/default idle; export MUSTERCTL_PROFILE=./idle
+			is_new() { [ "$(muster ctl snapshot status saved.db -w json | jq '.revision > 1e12')" = true ]; }
+			for _ in 1 2 3 4; do
+				if muster ctl snapshot save saved.db 2> error; then is_new; else grep 'profile renew' error; fi
+			done
+			muster ctl --endpoints 10.0.0.1:2379 profile renew
+			muster ctl put recovered yes
+			muster ctl snapshot save saved.db
+			is_new`)
 		m2.Stop()
 		laptop.Await(`[ "$(muster ctl get greeting --print-value-only)" = hello ]`)
 		p.AwaitService()

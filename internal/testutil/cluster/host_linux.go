@@ -52,6 +52,7 @@ type Host struct {
 
 	t       *testing.T
 	root    string
+	unit    unit
 	out     *program.Output
 	process *program.Process // the latest process of the unit
 }
@@ -69,7 +70,7 @@ exec sleep infinity`
 func (p *Production) AddHost(name, addr string) *Host {
 	t := p.t
 	t.Helper()
-	h := &Host{Name: name, Addr: addr, t: t, root: filepath.Join(p.dir, name), out: program.NewLimitedOutput(16 * logLimit)}
+	h := &Host{Name: name, Addr: addr, t: t, root: filepath.Join(p.dir, name), unit: units[name[0]], out: program.NewLimitedOutput(16 * logLimit)}
 	h.makeDirs()
 	h.Install(p.binary)
 	holder, err := program.Start(program.NewOutput(), "", nil,
@@ -84,10 +85,9 @@ func (p *Production) AddHost(name, addr string) *Host {
 	})
 	check(t, holder.AwaitLine(t.Context(), "mounted"))
 	pid := holder.Cmd.Process.Pid
-	// Shorter elections are the only change to the defaults.
 	check(t, os.WriteFile(h.Shell(), fmt.Appendf(nil, "#!/bin/sh\nexec nsenter --target %d --net --mount --uts "+
-		"env -i --chdir=%[2]s HOME=%[2]s PATH=%s MUSTER_HEARTBEAT_INTERVAL=50 MUSTER_ELECTION_TIMEOUT=500 bash --norc -c \"$1\"\n",
-		pid, quote(h.Path("home")), quote(h.Path("bin")+":"+os.Getenv("PATH"))), 0o700))
+		"env -i --chdir=%[2]s HOME=%[2]s PATH=%s %s bash --norc -c \"$1\"\n",
+		pid, quote(h.Path("home")), quote(h.Path("bin")+":"+os.Getenv("PATH")), p.env), 0o700))
 	ip := netip.MustParseAddr(addr).As4()
 	mustRun(t, "sh", "-ec", fmt.Sprintf(`ip link add v%[1]s up master br0 type veth peer name eth0 address 02:00:0a:00:%02[3]x:%02[4]x netns %[2]d
 		nsenter --target %[2]d --net sh -ec 'ip address add %[5]s/16 dev eth0; ip link set eth0 up; ip link set lo up'`, name, pid, ip[2], ip[3], addr))
@@ -120,7 +120,13 @@ func (h *Host) Install(binary string) {
 // Configure appends settings, such as "MUSTER_NAME=m1", to the environment file of the host's unit.
 func (h *Host) Configure(settings ...string) {
 	h.t.Helper()
-	h.Run("echo " + quote(strings.Join(settings, "\n")) + " >> " + units[h.Name[0]].envFile)
+	h.Run("echo " + quote(strings.Join(settings, "\n")) + " >> " + h.unit.envFile)
+}
+
+// SetUnit makes the host run another program than its name says. Both arguments are shell code:
+// command must exec the program, and ready must succeed once the program is ready.
+func (h *Host) SetUnit(command, ready string) {
+	h.unit = unit{command: command, envFile: os.DevNull, ready: ready}
 }
 
 // Try runs shell code in the host's home directory, and returns its standard output. If the code
@@ -163,7 +169,7 @@ func (h *Host) Launch() {
 	if h.Running() {
 		return
 	}
-	u := units[h.Name[0]]
+	u := h.unit
 	var err error
 	h.process, err = program.Start(h.out, "", nil, "sh", h.Shell(), fmt.Sprintf("set -a; [ ! -e %[1]s ] || . %[1]s; %s", u.envFile, u.command))
 	check(h.t, err)
@@ -173,7 +179,7 @@ func (h *Host) Launch() {
 func (h *Host) Start() {
 	h.t.Helper()
 	h.Launch()
-	if ready := units[h.Name[0]].ready; ready != "" {
+	if ready := h.unit.ready; ready != "" {
 		h.Await(ready)
 		return
 	}
@@ -201,6 +207,12 @@ func (h *Host) Stop() {
 	if !h.process.ExitsWithin(hostTimeout) || h.process.Cmd.ProcessState.ExitCode() > 0 {
 		h.t.Fatalf("%s did not stop cleanly", h.Name)
 	}
+}
+
+// Signal sends a signal to the host's unit, which must be running.
+func (h *Host) Signal(sig syscall.Signal) {
+	h.t.Helper()
+	check(h.t, h.process.Cmd.Process.Signal(sig))
 }
 
 // Kill sends SIGKILL to the host's unit, if it is running, and waits for it to exit.

@@ -43,6 +43,7 @@ const testAddr = "10.0.0.100"
 type Production struct {
 	t           *testing.T
 	dir, binary string
+	env         string // variables for all programs on the hosts, as words of a shell command
 	hosts       map[string]*Host
 }
 
@@ -61,6 +62,19 @@ func WithProduction(t *testing.T, test func(*Production)) {
 // is installed on all its hosts.
 func WithProductionOf(t *testing.T, binary string, test func(*Production)) {
 	t.Helper()
+	WithNetwork(t, binary, func(p *Production) {
+		// Shorter elections are the only change to the defaults.
+		p.env = "MUSTER_HEARTBEAT_INTERVAL=50 MUSTER_ELECTION_TIMEOUT=500"
+		p.load()
+		p.start()
+		test(p)
+	})
+}
+
+// WithNetwork is like WithProductionOf, but the network is empty. The test adds hosts with
+// [Production.AddHost], and their programs run with the default settings.
+func WithNetwork(t *testing.T, binary string, test func(*Production)) {
+	t.Helper()
 	built, err := Build(t.TempDir())
 	check(t, err)
 	if !inSandbox(t) {
@@ -71,9 +85,8 @@ func WithProductionOf(t *testing.T, binary string, test func(*Production)) {
 		binary = built
 	}
 	p := &Production{t: t, dir: t.TempDir(), binary: binary, hosts: map[string]*Host{}}
+	check(t, os.Mkdir(filepath.Join(p.dir, "mnt"), 0o700))
 	p.addNetwork()
-	p.load()
-	p.start()
 	test(p)
 }
 
@@ -88,7 +101,6 @@ func (p *Production) addNetwork() {
 }
 
 func (p *Production) addHosts() {
-	check(p.t, os.MkdirAll(filepath.Join(p.dir, "mnt"), 0o700))
 	for name, n := range map[string]int{"m1": 1, "m2": 2, "m3": 3, "h1": 11, "h2": 12, "b1": 21, "laptop": 50} {
 		p.AddHost(name, fmt.Sprint("10.0.0.", n))
 	}

@@ -96,7 +96,7 @@ linters:
       - path: ^(core/api/v2http|core/transport|sdk|sdk/cache|internal/backup|internal/binding|internal/follow/hub|internal/keysync|internal/pulse|discovery|discovery/catalog|discovery/probe|registrar)/[a-z_]*_test\.go$
         linters: [forbidigo]
       # System tests have to poll other processes.
-      - path: ^internal/test/(chaos|platform|e2e|ecosystem)/.*_test\.go$
+      - path: ^internal/test/(chaos|platform|incidents|e2e|ecosystem)/.*_test\.go$
         linters: [forbidigo]
       # The simulator passes a fixed context to its members and ends waits with its own clock.
       - path: ^core/simtest/

@@ -62,7 +62,7 @@ test-sim:
 
 # The race detector has nothing to check in packages that only drive other processes, or whose
 # tests run the code on one goroutine. Remove a package from SEQUENTIAL when that changes.
-EXTERNAL   = docs internal/cli/registrar internal/test/(e2e|chaos|backupchaos|platform|differential|consuldiff|ecosystem|agent)
+EXTERNAL   = docs internal/cli/registrar internal/test/(e2e|chaos|backupchaos|platform|incidents|differential|consuldiff|ecosystem|agent)
 SEQUENTIAL = core/(auth|lease|machine|membership|replica|simtest|spec|wal) internal/(console|interval|yamlfile)
 CONCURRENT = $(shell $(GO) list $(PKGS) | grep -vx github.com/musterhq/muster | $(call except,$(EXTERNAL) $(SEQUENTIAL)))
 # These packages take most of the race run's time. PART, from 0 to 4, selects one column of them.
@@ -301,6 +301,13 @@ bench-discovery: build ## Compare the registry with Consul, which conda-forge pa
 bench-fleet: build ## Measure up to 10,000 simulated hosts (ARGS='--parts fleet --sizes 1000', or ARGS=--help)
 	$(GO) build -o $(BIN)/bench-fleet ./internal/bench/fleet
 	@$(BIN)/bench-fleet --muster $(BIN)/muster --consul $(CONSUL) $(ARGS)
+
+MUSTER ?= $(BIN)/muster
+bench-incidents: build ## Count the requests lost in incidents, beside Consul; needs root and takes hours (ONLY=app-crash SYSTEMS=muster RUNS=5 MUSTER=path SEED=n)
+	GO=$(GO) .ci/install incidents
+	$(GO) test -c -o $(BIN)/incidents ./internal/test/incidents
+	@PATH=$(abspath $(BIN)):$$PATH:/usr/sbin MUSTER_E2E_BINARY=$(MUSTER) $(BIN)/incidents -test.run '^TestIncidents$$' -test.timeout 0 \
+	  -incidents='$(ONLY)' -consul=$(CONSUL) $(SYSTEMS:%=-systems=%) $(RUNS:%=-runs=%) $(CHAOS_SEED) $(ARGS)
 
 bench-recipes: build ## Measure queues, topics and locks; takes about a minute
 	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./internal/bench/etcdrecipes

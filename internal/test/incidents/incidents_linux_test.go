@@ -1,0 +1,124 @@
+package incidents
+
+import (
+	"os/exec"
+	"slices"
+	"syscall"
+	"time"
+)
+
+// An incident is something that happens to a site.
+type incident struct {
+	list, name, title string
+	musterOnly        bool
+	// prepare, which may be nil, runs before the measurement, and happen at its start.
+	prepare, happen func(*site)
+}
+
+// The lists of incidents, and the headings of their tables.
+const (
+	compared = "compared"
+	lossless = "lossless"
+	reported = "reported"
+)
+
+var headings = map[string]string{
+	compared: "Compared with Consul",
+	lossless: "No request may be lost",
+	reported: "Reported without a goal",
+}
+
+// Nothing that fails is restarted or repaired, unless the incident says so.
+var incidents = []incident{
+	{list: compared, name: "app-crash", title: "An application crashes", happen: func(s *site) { s.hosts[0].app.Kill() }},
+	{list: compared, name: "host-killed", title: "A host's processes are killed", happen: func(s *site) { killHosts(s.hosts[:1]) }},
+	{list: compared, name: "host-silent", title: "A host falls silent", happen: func(s *site) {
+		s.check(exec.Command("ip", "link", "set", "v"+s.hosts[0].Name, "nomaster").Run()) // detach it from the bridge
+	}},
+	{list: compared, name: "third-killed", title: "Two of the six hosts die", happen: func(s *site) { killHosts(s.hosts[:2]) }},
+	{
+		list: compared, name: "replaced", title: "All instances are replaced without deregistration",
+		prepare: func(s *site) { s.addHosts(6) },
+		happen:  func(s *site) { killHosts(s.hosts[:6]) },
+	},
+	{list: compared, name: "agents-crash", title: "The six agents crash", happen: func(s *site) { killUnits(s.hosts) }},
+	{list: compared, name: "cut-off", title: "Four hosts are cut off from the servers for 45 s", happen: func(s *site) {
+		heal := s.cut(s.hosts[:4])
+		time.Sleep(45 * time.Second)
+		heal()
+	}},
+	{list: compared, name: "quorum-lost", title: "The quorum is lost", prepare: putLeaderFirst, happen: func(s *site) { killUnits(s.servers[:2]) }},
+	{list: compared, name: "servers-lost", title: "All servers are lost", happen: func(s *site) { killUnits(s.servers) }},
+
+	{list: lossless, name: "deployment", title: "A rolling deployment with drains", happen: func(s *site) {
+		for _, h := range s.hosts {
+			s.drain(h)
+			h.app.Kill()
+			time.Sleep(2 * time.Second)
+			s.startApp(h)
+			s.resume(h)
+		}
+	}},
+	{list: lossless, name: "reboot", title: "A drained reboot", happen: func(s *site) {
+		h := s.hosts[0]
+		s.shutDown(h)
+		h.app.Kill()
+		time.Sleep(20 * time.Second)
+		h.Launch()
+		time.Sleep(2 * time.Second) // applications usually start more slowly than the agent
+		s.startApp(h)
+		s.finishBoot(h)
+	}},
+	// The client host's agent runs on, because only systemd keeps its port open during a restart.
+	{list: lossless, name: "agents-restart", title: "The six agents restart in turn, as for an upgrade", happen: func(s *site) { restartInTurn(s, s.hosts, time.Second) }},
+	{list: lossless, name: "agent-crash", title: "One agent crashes", happen: func(s *site) { killUnits(s.hosts[:1]) }},
+	{list: lossless, name: "servers-restart", title: "The servers restart in turn", happen: func(s *site) { restartInTurn(s, s.servers, 5*time.Second) }},
+	{list: lossless, name: "leader-killed", title: "The leader is killed", prepare: putLeaderFirst, happen: func(s *site) { killUnits(s.servers[:1]) }},
+	{list: lossless, name: "leader-frozen", title: "The leader is frozen", prepare: putLeaderFirst, happen: func(s *site) { s.servers[0].Signal(syscall.SIGSTOP) }},
+	{list: lossless, name: "rotation", title: "A CA rotation", musterOnly: true, happen: func(s *site) { muster{s}.rotateCAs() }},
+	{list: lossless, name: "restore", title: "A restore", prepare: (*site).backUp, happen: (*site).restore},
+
+	{list: reported, name: "app-hang", title: "An application hangs", happen: func(s *site) { s.check(s.hosts[0].app.Cmd.Process.Signal(syscall.SIGSTOP)) }},
+	{list: reported, name: "app-flap", title: "An application is down for 15 s of every 30 s", happen: func(s *site) {
+		for range 3 {
+			s.hosts[0].app.Kill()
+			time.Sleep(15 * time.Second)
+			s.startApp(s.hosts[0])
+			time.Sleep(15 * time.Second)
+		}
+	}},
+	{list: reported, name: "most-killed", title: "Four of the six hosts die", happen: func(s *site) { killHosts(s.hosts[:4]) }},
+	{list: reported, name: "wrong-check", title: "A wrong check is deployed everywhere", happen: func(s *site) {
+		for _, h := range s.hosts {
+			s.deployCheck(h, "/missing")
+		}
+	}},
+}
+
+// killHosts kills the hosts' processes. Their kernels go on refusing connections.
+func killHosts(hosts []*host) {
+	for _, h := range hosts {
+		h.Kill()
+		h.app.Kill()
+	}
+}
+
+func killUnits(hosts []*host) {
+	for _, h := range hosts {
+		h.Kill()
+	}
+}
+
+func restartInTurn(s *site, hosts []*host, pause time.Duration) {
+	for _, h := range hosts {
+		s.stop(h)
+		h.Start()
+		time.Sleep(pause)
+	}
+}
+
+// putLeaderFirst reorders the servers, so that finding the leader does not delay the incident.
+func putLeaderFirst(s *site) {
+	i := slices.Index(s.servers, s.leader())
+	s.servers[0], s.servers[i] = s.servers[i], s.servers[0]
+}

@@ -53,7 +53,13 @@ func LockStopped(fs vfs.FS, dir string) (io.Closer, error) {
 
 // Salvage is like StoppedState, but also applies the entries not known to be committed. The caller
 // must hold the lock from LockStopped.
-func Salvage(fs vfs.FS, dir string) (Stopped, error) { return readStopped(fs, dir, true) }
+func Salvage(fs vfs.FS, dir string) (Stopped, error) {
+	s, err := readStopped(fs, dir, true)
+	if errors.Is(err, wal.ErrCorrupt) || errors.Is(err, checkpoint.ErrCorrupt) {
+		err = fmt.Errorf("%w; without a quorum, keep this directory, and recover another member or restore a backup", err)
+	}
+	return s, err
+}
 
 // Stopped is the state in the directory of a stopped member.
 type Stopped struct {

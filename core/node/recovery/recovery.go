@@ -14,14 +14,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/node/snapshot"
-	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/atomicfile"
 	"github.com/musterhq/muster/internal/vfs"
 )
@@ -63,9 +61,6 @@ func survey(fs vfs.FS, dir string) (s Survivor, v *machine.View, err error) {
 		return resume(fs, dir)
 	}
 	st, err := node.Salvage(fs, dir)
-	if errors.Is(err, wal.ErrCorrupt) || errors.Is(err, checkpoint.ErrCorrupt) {
-		err = fmt.Errorf("%w; without a quorum, keep this directory, and recover another member or restore a backup", err)
-	}
 	if err != nil {
 		return s, nil, err
 	}

@@ -121,6 +121,12 @@ func (v *invocation) mostAdvancedEndpoint(ctx context.Context, client *sdk.Clien
 			best = i
 		}
 	}
+	if own := v.g.profile.ClusterID(); errs[best] == nil && statuses[best].GetLeader() == 0 && own != 0 && own != statuses[best].GetHeader().GetClusterId() {
+		return "", &failure{
+			code: exitInterrupted, text: "the member at " + endpoints[best] + " has no leader, and belongs to another cluster than the profile",
+			hint: "start the members of the profile's cluster, or name this member with --endpoints to save its data anyway",
+		}
+	}
 	other := slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, errOtherMember) || errors.Is(err, sdk.ErrOtherCluster) })
 	if other >= 0 && statuses[best].GetLeader() == 0 {
 		return "", &failure{

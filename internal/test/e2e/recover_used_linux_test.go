@@ -51,6 +51,9 @@ func TestUsedClusterIsRecovered(t *testing.T) {
 			muster ctl put recovered yes
 			muster ctl snapshot save saved.db
 			is_new`)
+		m1.Stop()
+		laptop.Run("if muster ctl --profile ./idle --command-timeout 2s snapshot save saved.db; then exit 1; fi")
+		m1.Start()
 		m2.Stop()
 		laptop.Await(`[ "$(muster ctl get greeting --print-value-only)" = hello ]`)
 		p.AwaitService()

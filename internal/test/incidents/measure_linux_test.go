@@ -3,6 +3,7 @@ package incidents
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -22,6 +23,8 @@ const (
 	// are the slowest reactions.
 	settleTime = 50 * time.Second
 	quietTime  = 20 * time.Second
+	// With fewer idle cores than this on average, requests may time out for lack of CPU time.
+	minIdleCores = 0.1
 )
 
 // A result holds the scores of one run, by client.
@@ -68,6 +71,7 @@ func (s *site) measure(in incident, clients []string, phase time.Duration) resul
 		start = start.Add(checkInterval)
 	}
 	time.Sleep(time.Until(start))
+	idle := s.idleTime()
 	in.happen(s)
 	r := result{Scores: map[string]score{}, Steps: time.Since(start)}
 	for {
@@ -77,10 +81,22 @@ func (s *site) measure(in incident, clients []string, phase time.Duration) resul
 		}
 		time.Sleep(time.Second)
 	}
+	saturated := (s.idleTime()-idle)/time.Since(start).Seconds() < minIdleCores
 	for i, l := range loads {
-		r.Scores[clients[i]] = scoreRequests(l.requests, start, *rate)
+		score := scoreRequests(l.requests, start, *rate)
+		score.Stalled = score.Stalled || saturated
+		r.Scores[clients[i]] = score
 	}
 	return r
+}
+
+// idleTime returns the seconds for which the machine's cores have been idle, in total.
+func (s *site) idleTime() (idle float64) {
+	text, err := os.ReadFile("/proc/uptime")
+	s.check(err)
+	_, err = fmt.Sscan(string(text), new(float64), &idle)
+	s.check(err)
+	return idle
 }
 
 // update decodes the client's new output. It fails if the client has exited or hangs, because a

@@ -40,6 +40,9 @@ type settings struct {
 	parts     []part
 	schema    *schema
 
+	// EarlyDetection lets failures be noticed before a check's interval or a lease's TTL has passed.
+	EarlyDetection bool
+
 	// untrusted explains why the configuration file may not define commands to run. It is nil if
 	// only root can edit the file.
 	untrusted error
@@ -59,6 +62,7 @@ func newConfig(parts ...part) *settings {
 	c.log.AddFlags(f)
 	f.StringVar(&c.zone, "dns-zone", discovery.DefaultZone, "DNS zone of the services")
 	f.DurationVar(&c.maxStale, "max-stale", 24*time.Hour, "how long to answer from the cache while the cluster is unreachable")
+	f.BoolVar(&c.EarlyDetection, "early-detection", true, "take a crashed application or a dead host out of traffic within seconds; if false, only check intervals and --lease-ttl apply")
 	f.StringSliceVar(&c.access.Endpoints, "endpoints", nil, "members of the cluster, host:port or URL (default: those of the enrolled cluster, else "+registrar.DefaultEndpoint+")")
 	c.access.AddFlags(f)
 	c.access.Said = "--cacert, --cert and --key"

@@ -23,10 +23,10 @@ type rule struct{ packages, imports, reason string }
 const utilities = `
 	internal/agefile internal/atomicfile internal/backupstatus internal/binding internal/blob internal/budget/... internal/certclock internal/certmetric internal/clientenv internal/clientinfo
 	internal/consuldef internal/consulkeys internal/consulstate internal/ctxutil internal/dialopt internal/enroll/... internal/fairshare internal/follow internal/historyid internal/rangedigest
-	internal/hostrecord internal/hostrule internal/housekeeping internal/httpx internal/profile internal/pulse
+	internal/hostrecord internal/hostrule internal/housekeeping internal/httpx internal/presence internal/profile internal/pulse
 	internal/idleticker internal/interval internal/logbudget internal/moment internal/openapi internal/parse internal/pbwire
 	internal/redact internal/relayed internal/relaylimit internal/release internal/reserve internal/retry internal/signin
-	internal/simbug internal/socket internal/termescape internal/textfile internal/vfs
+	internal/simbug internal/socket internal/suspicion internal/termescape internal/textfile internal/vfs
 	internal/waitkey internal/yamlfile`
 
 // clientLibraries are the packages that users import.

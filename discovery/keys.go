@@ -27,8 +27,8 @@ const (
 // the leases that have only such keys.
 func Leased() []string { return []string{instancePrefix, healthPrefix, suspectPrefix, heldPrefix} }
 
-// SuspectMark is the prefix of the keys with which the cluster marks leases as suspect. A suspect
-// lease is overdue, but the cluster has not revoked it yet.
+// SuspectMark is the prefix of the keys with which the cluster marks leases as suspect. The holder
+// of a suspect lease has gone silent, but the cluster has not revoked the lease yet.
 const SuspectMark = suspectPrefix
 
 // ParseSuspect returns the lease that key marks as suspect, and reports whether key is such a

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/musterhq/muster/internal/suspicion"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -16,9 +17,12 @@ type Record struct {
 	Health *Health
 	// Override is the effective override of the instance or its node, or nil. Only List sets it.
 	Override *Override
-	// Suspect reports that the instance's lease is overdue but the cluster has not revoked it yet.
-	// Only List sets this field.
-	Suspect bool
+	// Suspect reports that the holder of the instance's lease has gone silent, and the cluster has
+	// not revoked the lease yet. SuspectEarly is then set unless the lease has expired. SuspectRev
+	// and CreateRev are the revisions at which the instance became suspect and was created. Only
+	// List sets these fields.
+	Suspect, SuspectEarly bool
+	SuspectRev, CreateRev int64
 	// Rev and Lease are the mod revision and lease of the instance key. HealthLease is the lease of
 	// the health key.
 	Rev, Lease, HealthLease int64
@@ -103,7 +107,7 @@ func (r *Registry) ListAt(ctx context.Context, ns, svc string, rev int64) ([]Rec
 	var out []Record
 	at := map[Ref]int{}
 	rev, err := r.scan(ctx, instancesPrefix(instancePrefix, ns, svc), rev, func(ref Ref, kv sdk.KV) {
-		rec := Record{Ref: ref, Rev: kv.ModRevision, Lease: kv.Lease}
+		rec := Record{Ref: ref, Rev: kv.ModRevision, CreateRev: kv.CreateRevision, Lease: kv.Lease}
 		rec.Instance, rec.Err = DecodeInstance(ref, kv.Value)
 		if rec.Instance.Worker && !r.cfg.Workers {
 			return
@@ -144,14 +148,16 @@ func (r *Registry) ListAt(ctx context.Context, ns, svc string, rev int64) ([]Rec
 	if err != nil {
 		return nil, 0, err
 	}
-	suspects := map[int64]bool{}
+	marks := map[int64]sdk.KV{}
 	err = r.readPages(ctx, suspectPrefix, &rev, func(kv sdk.KV) {
 		if lease, ok := ParseSuspect(kv.Key); ok {
-			suspects[lease] = true
+			marks[lease] = kv
 		}
 	})
 	for k := range out {
-		out[k].Suspect = suspects[out[k].Lease]
+		if mark, ok := marks[out[k].Lease]; ok {
+			out[k].Suspect, out[k].SuspectEarly, out[k].SuspectRev = true, suspicion.Decode(mark.Value).Early, mark.CreateRevision
+		}
 	}
 	return out, rev, err
 }

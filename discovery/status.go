@@ -21,8 +21,9 @@ const (
 	StatusStarting
 	StatusDraining
 	StatusMaintenance
-	// StatusSuspect means that the instance was last known to be healthy but its lease is overdue.
-	// The cluster delays the expiry because many leases became overdue at once.
+	// StatusSuspect means that the instance was last known to be healthy but its host has gone
+	// silent. Either its lease has not expired yet, or the cluster delays the expiry because many
+	// leases became overdue at once.
 	StatusSuspect
 )
 
@@ -35,7 +36,8 @@ func (s Status) String() string {
 	return fmt.Sprintf("STATUS_%d", uint8(s))
 }
 
-// Serving reports whether an instance of this status gets traffic: passing, warning or suspect.
+// Serving reports whether an instance of this status may get traffic: passing, warning or suspect.
+// A suspect instance gets traffic only while too few others remain; see package catalog.
 func (s Status) Serving() bool { return s == StatusPassing || s == StatusWarning || s == StatusSuspect }
 
 // severity orders check statuses. Unknown counts as critical.
@@ -106,7 +108,7 @@ func (h *Health) SameStatus(o *Health) bool {
 }
 
 // Effective returns the status of an instance, which is the first of these that applies: the status
-// forced by the override, draining, starting, suspect (the lease is overdue), or the worst check
+// forced by the override, draining, starting, suspect (the host is silent), or the worst check
 // status. An unhealthy instance does not become suspect. h is nil for an instance without checks,
 // which counts as passing, and o is nil if there is no override.
 func Effective(i *Instance, h *Health, o *Override, suspect bool) Status {

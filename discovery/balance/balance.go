@@ -16,8 +16,12 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/suspicion"
 	"github.com/musterhq/muster/sdk"
 )
+
+// usualLeaseTTL is the default TTL of the hosts' leases.
+const usualLeaseTTL = 30 * time.Second
 
 // ErrNoInstance is returned when no serving instance matches the target.
 var ErrNoInstance = errors.New("balance: no serving instance")
@@ -70,7 +74,7 @@ func Open(ctx context.Context, cfg Config) (*Balancer, error) {
 	if err != nil {
 		return nil, err
 	}
-	b.catalog, err = catalog.Open(ctx, catalog.Config{Client: cfg.Client, Logger: cfg.Logger, OnChange: b.onChange, Follow: cfg.Follow})
+	b.catalog, err = catalog.Open(suspicion.WithLeaseTTL(ctx, usualLeaseTTL), catalog.Config{Client: cfg.Client, Logger: cfg.Logger, OnChange: b.onChange, Follow: cfg.Follow})
 	if err != nil {
 		return nil, err
 	}
@@ -217,7 +221,7 @@ func (g *group) add(e *endpoint) {
 func (t *target) fillLocked(g *group, found listeners, cfg Config, old map[string]*endpoint) {
 	for i, at := range found {
 		o := placement{weight: max(float64(i.Weight(at)), leastWeight), priority: i.Instance.PriorityOrDefault(), distance: distance(&cfg.Locality, &i.Instance.Locality)}
-		if i.Serving || i.Status == discovery.StatusCritical {
+		if i.Serving || i.Status == discovery.StatusCritical || i.Status == discovery.StatusSuspect {
 			g.totalWeight[o.distance] += o.weight
 		}
 		if !i.Serving {

@@ -33,15 +33,16 @@ type site struct {
 
 // route returns the data centres to which the target's traffic goes.
 func (t Target) route(s *catalog.Snapshot) (catalog.Route, error) {
+	matches := func(i *catalog.InstanceView) bool { return t.listener(i) != nil }
 	if t.DC == "" && dnsname.Parse(t.host).ID == "" { // an instance's name never fails over
-		route := s.Route(t.NS, t.Service, func(i *catalog.InstanceView) bool { return t.listener(i) != nil })
+		route := s.Route(t.NS, t.Service, matches)
 		return route, route.Err
 	}
 	remote, err := dnsname.SnapshotIn(s, cmp.Or(t.DC, s.DC(), dnsname.ConsulDC))
 	if err != nil {
 		return catalog.Route{}, err
 	}
-	route := catalog.Route{Whole: catalog.Site{Service: remote.Service(t.NS, t.Service)}}
+	route := catalog.Route{Whole: catalog.Site{Service: remote.Service(t.NS, t.Service).Select(matches)}}
 	if link, _ := s.Link(t.DC); link.Stale {
 		route.StaleSince = link.Heard
 	} else if route.Whole.Service != nil {

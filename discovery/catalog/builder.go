@@ -24,12 +24,16 @@ func newBuilder(from *Snapshot) *builder {
 	b := &builder{e: new(edit), touched: map[*ServiceView]bool{}, changed: map[ServiceName]bool{}}
 	if from != nil {
 		b.snap = *from
+		b.snap.spared = nil
 	}
 	return b
 }
 
 // publish returns the finished snapshot. The builder must not modify it afterwards.
 func (b *builder) publish(rev int64, syncedAt time.Time) *Snapshot {
+	for v := range b.touched {
+		v.selectAll(b.addToNode)
+	}
 	b.snap.rev, b.snap.syncedAt = rev, syncedAt
 	out := b.snap
 	b.e, b.touched = nil, nil
@@ -87,7 +91,7 @@ func sameService(a, b *ServiceView) bool {
 		if x == y {
 			continue
 		}
-		if x.Rev != y.Rev || x.Lease != y.Lease || x.Suspect != y.Suspect || !sameOverride(x.Override, y.Override) ||
+		if x.Rev != y.Rev || x.Lease != y.Lease || x.Suspect != y.Suspect || x.contact != y.contact || !sameOverride(x.Override, y.Override) ||
 			!reflect.DeepEqual(x.Health, y.Health) || !reflect.DeepEqual(&x.Instance, &y.Instance) {
 			return false
 		}
@@ -119,11 +123,9 @@ func (b *builder) service(ns, name string) *ServiceView {
 	return n
 }
 
-// finishService updates the Rev and Protected fields of a modified service, and removes the service
-// if it is empty.
+// finishService updates the revision of a modified service, and removes the service if it is empty.
 func (b *builder) finishService(v *ServiceView, rev int64) {
 	v.Rev = max(v.Rev, rev)
-	b.applyProtection(v)
 	if v.HasPolicy || len(v.Instances)+len(v.Workers) > 0 {
 		return
 	}
@@ -133,35 +135,6 @@ func (b *builder) finishService(v *ServiceView, rev int64) {
 		b.snap.namespaces.set(b.e, v.NS, count-1)
 	} else {
 		b.snap.namespaces.remove(b.e, v.NS)
-	}
-}
-
-// applyProtection enforces the protect threshold of the service's policy. While the fraction of
-// healthy instances is at or below the threshold, critical instances are marked as serving too.
-func (b *builder) applyProtection(v *ServiceView) {
-	if v.Policy.ProtectThreshold == 0 && !v.Protected {
-		return
-	}
-	healthy, critical := 0, 0
-	for _, i := range v.Instances {
-		if i.Status.Serving() {
-			healthy++
-		} else if i.Status == discovery.StatusCritical {
-			critical++
-		}
-	}
-	v.Protected = critical > 0 && float64(healthy) <= v.Policy.ProtectThreshold*float64(healthy+critical) && v.Policy.ProtectThreshold > 0
-	v.Serving = healthy
-	if v.Protected {
-		v.Serving += critical
-	}
-	for k, i := range v.Instances {
-		if serving := i.Status.Serving() || v.Protected && i.Status == discovery.StatusCritical; serving != i.Serving {
-			n := *i
-			n.Serving = serving
-			v.Instances[k] = &n
-			b.addToNode(&n)
-		}
 	}
 }
 
@@ -257,7 +230,6 @@ func (b *builder) place(ref discovery.Ref, n *InstanceView, rev int64) {
 	var old *InstanceView
 	if ok {
 		old = v.Instances[i]
-		v.addServing(old, -1)
 		if old.Instance.Node != n.Instance.Node {
 			b.removeFromNode(old)
 		}
@@ -266,16 +238,9 @@ func (b *builder) place(ref discovery.Ref, n *InstanceView, rev int64) {
 		v.Instances = slices.Insert(v.Instances, i, n)
 		b.snap.instances++
 	}
-	v.addServing(n, 1)
 	b.addToNode(n)
 	b.index(v, old, n)
 	b.finishService(v, rev)
-}
-
-func (s *ServiceView) addServing(i *InstanceView, by int) {
-	if i.Serving {
-		s.Serving += by
-	}
 }
 
 // deleteInstance removes an instance and returns the health it had.
@@ -298,7 +263,6 @@ func (b *builder) remove(v *ServiceView, id string) {
 		return
 	}
 	old := v.Instances[i]
-	v.addServing(old, -1)
 	v.Instances = slices.Delete(v.Instances, i, i+1)
 	b.snap.instances--
 	b.removeFromNode(old)

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/cachefile"
 	"github.com/musterhq/muster/internal/pulse"
+	"github.com/musterhq/muster/internal/suspicion"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )
@@ -116,6 +117,9 @@ type Catalog struct {
 	stopRetention func()
 	retainErr     atomic.Pointer[error] // the last error from saving the retained instances
 
+	reprieve    reprieve // guarded by publishing
+	stopOutages func()   // nil unless the catalog grants reprieves
+
 	// follower is set under FollowUsed, and then takes the place of the feeds and of retention.
 	follower *follower
 	// relay is set if the catalog is a follower's whole copy. It is called with every snapshot.
@@ -151,6 +155,9 @@ func Open(ctx context.Context, cfg Config) (*Catalog, error) {
 		if err := c.openFeed(ctx); err != nil {
 			return nil, err
 		}
+	}
+	if ttl := suspicion.LeaseTTL(ctx); ttl > 0 {
+		c.stopOutages = c.watchOutages(ctx, ttl)
 	}
 	return c, nil
 }
@@ -188,6 +195,9 @@ func newCatalog(cfg Config) *Catalog {
 // Close stops the catalog and waits for its goroutines. The last snapshot stays readable. Close may
 // be called more than once.
 func (c *Catalog) Close() error {
+	if c.stopOutages != nil {
+		c.stopOutages()
+	}
 	if c.follower != nil {
 		c.follower.close()
 		return nil

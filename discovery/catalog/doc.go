@@ -11,6 +11,19 @@
 // the last snapshot and [Catalog.Staleness] grows. With Config.File, the snapshot also survives
 // restarts. An undecodable value is skipped, counted, and logged once per key.
 //
+// # Who gets traffic
+//
+// Every reader uses the field Serving of the instances that [Snapshot.Route] or [ServiceView.Select]
+// returns. Among the instances that match the reader's filter, these get traffic:
+//
+//  1. Confirmed instances, which are healthy and not suspect.
+//  2. Suspect instances that were healthy, with their last weight, while the confirmed ones of their
+//     priority are fewer than half of that priority's recent size. The recent size is the largest
+//     number of its healthy instances that were in contact at once, so replacements do not add to it.
+//     Suspect instances get no traffic if a preferred priority has a confirmed instance, or if all
+//     leases of their priority have expired and another priority has a healthy instance on time.
+//  3. Critical instances, while the service is protected. Rule 2 applies to the suspect ones.
+//
 // # Hosts
 //
 // An agent records its host's own address under /muster/v1/node/, and [Snapshot.Host] returns it. A

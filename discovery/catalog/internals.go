@@ -19,6 +19,10 @@ func init() {
 	follow.Catalog.AwaitLinks = func(ctx context.Context, c any, rev int64) error { return c.(*Catalog).awaitReplicas(ctx, rev) }
 	follow.Catalog.Replica = func(l any) (any, any) { return l.(Link).snap, l.(Link).cursor }
 	follow.Catalog.PolicyRev = func(v any) int64 { return v.(*ServiceView).policyRev }
+	follow.Catalog.Contact = func(v any) (int64, int64, bool) {
+		c := v.(*InstanceView).contact
+		return c.registered, c.suspected, c.early
+	}
 	hostrecord.DetailsOf = func(h any) *hostrecord.Details { return h.(Host).details }
 }
 

@@ -86,17 +86,3 @@ func (x *leaseIndex) find(s *Snapshot, marks map[int64]suspectMark) (found []*In
 	}
 	return found
 }
-
-// applyMarks updates the Suspect field of each instance whose lease has become overdue or is no
-// longer overdue.
-func (m *mirror) applyMarks() {
-	if len(m.marks) == 0 {
-		return
-	}
-	// Update an instance even if Suspect is unchanged, so that its revision advances.
-	for _, v := range m.leases.find(&m.b.snap, m.marks) {
-		mark := m.marks[v.Lease]
-		m.b.updateInstance(v.Instance.Ref(), mark.rev, func(n *InstanceView) { n.Suspect = mark.suspect })
-	}
-	m.marks = nil
-}

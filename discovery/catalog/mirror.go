@@ -34,9 +34,9 @@ type mirror struct {
 	overrides map[discovery.Ref]override
 	// nodes holds the node overrides, by node name.
 	nodes map[string]override
-	// The suspects map is the set of overdue leases. The marks map holds the changes to that set
-	// that belong to the snapshot being built.
-	suspects map[int64]bool
+	// The suspects map holds the marks of the suspect leases. The marks map holds the changes to
+	// those that belong to the snapshot being built.
+	suspects map[int64]suspectMark
 	marks    map[int64]suspectMark
 	logged   map[string]bool
 	leases   leaseIndex
@@ -46,11 +46,6 @@ type mirror struct {
 type orphan struct {
 	health *discovery.Health
 	rev    int64
-}
-
-type suspectMark struct {
-	suspect bool
-	rev     int64
 }
 
 type override struct {
@@ -66,7 +61,7 @@ func (m *mirror) Begin(resync bool) {
 	m.resync, m.resumed, m.replaced = resync, false, false
 	if resync {
 		m.b, m.orphans, m.overrides = newBuilder(nil), map[discovery.Ref]orphan{}, map[discovery.Ref]override{}
-		m.suspects, m.marks, m.nodes, m.leases = map[int64]bool{}, nil, map[string]override{}, leaseIndex{}
+		m.suspects, m.marks, m.nodes, m.leases = map[int64]suspectMark{}, nil, map[string]override{}, leaseIndex{}
 		m.b.snap.dc, m.b.snap.replica = m.dc, m.dc != ""
 	} else {
 		m.b = newBuilder(m.c.snap.Load())
@@ -153,6 +148,7 @@ func (c *Catalog) publish(ch Change) {
 
 // publishLocked makes ch.New the current snapshot and notifies the catalog's consumers.
 func (c *Catalog) publishLocked(ch Change) {
+	c.reprieve.apply(&ch)
 	c.snap.Store(ch.New)
 	c.wake()
 	c.publishes.Add(1)
@@ -182,7 +178,7 @@ func signal(c chan<- struct{}) {
 // apply applies one event to b and reports whether the event's key is relevant to the catalog.
 func (m *mirror) apply(b *builder, ev sdk.Event) bool {
 	if lease, ok := discovery.ParseSuspect(ev.KV.Key); ok {
-		m.applySuspect(lease, ev.Type != sdk.Delete, ev.KV.ModRevision)
+		m.applySuspect(lease, ev)
 		return true
 	}
 	if ev.KV.Key == linkstate.NameKey {
@@ -223,21 +219,6 @@ func (m *mirror) apply(b *builder, ev sdk.Event) bool {
 	return true
 }
 
-func (m *mirror) applySuspect(lease int64, suspect bool, rev int64) {
-	if suspect {
-		m.suspects[lease] = true
-	} else {
-		delete(m.suspects, lease)
-	}
-	if simbug.On(simbug.SuspectForGood) {
-		m.suspects[lease] = true
-	}
-	if m.marks == nil {
-		m.marks = map[int64]suspectMark{}
-	}
-	m.marks[lease] = suspectMark{suspect, rev}
-}
-
 func (m *mirror) applyPolicy(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {
 	if ev.Type != sdk.Delete {
 		p, err := discovery.DecodeService(ref.NS, ref.Svc, ev.KV.Value)
@@ -255,14 +236,16 @@ func (m *mirror) applyInstance(b *builder, ref discovery.Ref, ev sdk.Event, rev 
 	if ev.Type != sdk.Delete {
 		in, err := discovery.DecodeInstance(ref, ev.KV.Value)
 		if err == nil {
-			if m.dc != "" {
-				in.DC = m.dc
-				useWAN(&in)
+			n := &InstanceView{Instance: in, Rev: rev, Lease: ev.KV.Lease, contact: contact{registered: ev.KV.CreateRevision}}
+			if m.suspects[n.Lease].apply(n); m.dc != "" {
+				// A replica has no leases, so any write may be a new registration.
+				n.Instance.DC, n.contact.registered = m.dc, rev
+				useWAN(&n.Instance)
 			}
 			if b.snap.retains(ref, !in.Worker) {
 				b.release(ref.NS, ref.Svc, rev)
 			}
-			m.putInstance(b, ref, &InstanceView{Instance: in, Rev: rev, Lease: ev.KV.Lease, Suspect: m.suspects[ev.KV.Lease]})
+			m.putInstance(b, ref, n)
 			return
 		}
 		m.decodeError(ev.KV.Key, err)
@@ -305,7 +288,7 @@ func (m *mirror) previous(ref discovery.Ref) *InstanceView {
 // sameView reports whether old, which may be nil, can take the place of n. It must be a view that
 // builder.place does not need to modify.
 func sameView(old, n *InstanceView) bool {
-	return old != nil && old.Rev == n.Rev && old.Lease == n.Lease && old.Suspect == n.Suspect && old.Health == n.Health &&
+	return old != nil && old.Rev == n.Rev && old.Lease == n.Lease && old.Suspect == n.Suspect && old.contact == n.contact && old.Health == n.Health &&
 		old.Override == n.Override && old.Serving == old.Status.Serving() && reflect.DeepEqual(&old.Instance, &n.Instance)
 }
 

@@ -28,7 +28,7 @@ func (c Change) OutputOnly(n ServiceName) bool {
 		}
 		newOutput = newOutput || x.Health.Reason != y.Health.Reason || !maps.Equal(x.Health.Reports, y.Health.Reports)
 		return x.Health.SameStatus(y.Health) && x.Status == y.Status && x.Serving == y.Serving && x.Lease == y.Lease &&
-			x.Suspect == y.Suspect && sameOverride(x.Override, y.Override) && reflect.DeepEqual(&x.Instance, &y.Instance)
+			x.Suspect == y.Suspect && x.contact == y.contact && sameOverride(x.Override, y.Override) && reflect.DeepEqual(&x.Instance, &y.Instance)
 	}
 	return slices.EqualFunc(a.Instances, b.Instances, same) && slices.EqualFunc(a.Workers, b.Workers, same) && newOutput
 }

@@ -81,7 +81,7 @@ func (m *mirror) retain(old *ServiceView, since time.Time, rev int64) {
 		if i.drained() || b.snap.Instance(ref.NS, ref.Svc, ref.ID) != nil {
 			continue
 		}
-		b.place(ref, &InstanceView{Instance: i.Instance, Health: i.Health, Suspect: i.Suspect, Rev: rev}, rev)
+		b.place(ref, &InstanceView{Instance: i.Instance, Health: i.Health, Suspect: i.Suspect, Rev: rev, contact: contact{early: i.contact.early}}, rev)
 		m.updateOverride(b, ref, i.Instance.Node, rev)
 		b.service(old.NS, old.Name).RetainedSince = since
 		b.snap.noteRetained(since)

@@ -44,7 +44,8 @@ type Route struct {
 }
 
 // Route applies a service's failover policy (see discovery.Service.Failover). It considers only the
-// instances for which match returns true. It is a pure function of the snapshot.
+// instances for which match returns true, and passes each site's service through
+// [ServiceView.Select]. It is a pure function of the snapshot.
 //
 // If the healthy fraction h of a data centre is below the policy's threshold t, the data centre
 // takes h/t of the traffic and passes the rest down the failover list. Whole is the first data
@@ -53,7 +54,8 @@ type Route struct {
 // then gives half of the traffic to each data centre, and Whole is eu.
 //
 // Stale data centres get traffic only if no current one has a healthy instance. A protect threshold
-// applies only if no data centre in the list can take traffic.
+// applies only if no data centre in the list can take traffic. A suspect instance counts as healthy
+// until its lease has expired.
 func (s *Snapshot) Route(ns, name string, match func(*InstanceView) bool) Route {
 	r := s.chooseSites(ns, name, match)
 	v := r.Whole.Service
@@ -93,7 +95,7 @@ func (s *Snapshot) WithLinksOf(dc string, other *Snapshot) *Snapshot {
 
 // chooseSites returns a Route with only the fields Whole and Split set.
 func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool) Route {
-	local := Site{Service: s.Service(ns, name), Share: 1}
+	local := Site{Service: s.Service(ns, name).Select(match), Share: 1}
 	if local.Service == nil || len(local.Service.Policy.Failover) == 0 {
 		return Route{Whole: local}
 	}
@@ -108,7 +110,7 @@ func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool) 
 		if err != nil || remote == s || remote.Service(ns, name) == nil {
 			continue
 		}
-		site := Site{DC: dc, Service: remote.Service(ns, name)}
+		site := Site{DC: dc, Service: remote.Service(ns, name).Select(match)}
 		site.capacity = capacity(site.Service, policy.FailoverBelow, match)
 		switch link, _ := s.Link(dc); {
 		case site.capacity > 0 && link.Stale:
@@ -136,13 +138,14 @@ func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool) 
 }
 
 // capacity returns the fraction of the traffic that a service may take. It ignores instances that
-// are still starting, so that scaling up does not cause a failover.
+// are still starting, so that scaling up does not cause a failover. It also ignores those that have
+// expired and get no traffic, as it would if the cluster had removed them.
 func capacity(v *ServiceView, threshold float64, match func(*InstanceView) bool) float64 {
 	healthy, all := 0, 0
 	for _, i := range v.Instances {
-		if i.Status != discovery.StatusStarting && match(i) {
+		if i.Status != discovery.StatusStarting && (i.Serving || !i.overdue()) && match(i) {
 			all++
-			if i.Status.Serving() {
+			if i.Status.Serving() && !i.overdue() {
 				healthy++
 			}
 		}
@@ -173,6 +176,9 @@ func split(sites, fallbacks []Site) Route {
 	for i := range sites {
 		sites[i].Share /= 1 - left
 		sites[i].Service = unprotected(sites[i].Service)
+		if sites[i].capacity < 1 { // the other sites stand in for the expired instances
+			sites[i].Service = sites[i].Service.with(func(i *InstanceView) bool { return i.Serving && !i.overdue() })
+		}
 	}
 	return Route{Whole: sites[whole], Split: sites}
 }
@@ -182,15 +188,7 @@ func unprotected(v *ServiceView) *ServiceView {
 	if !v.Protected {
 		return v
 	}
-	n := *v
-	n.Protected, n.Instances = false, slices.Clone(v.Instances)
-	for k, i := range n.Instances {
-		if i.Serving && !i.Status.Serving() {
-			unhealthy := *i
-			unhealthy.Serving = false
-			n.Instances[k] = &unhealthy
-			n.Serving--
-		}
-	}
+	n := *v.with(func(i *InstanceView) bool { return i.Serving && i.Status.Serving() })
+	n.Protected = false
 	return &n
 }

@@ -137,6 +137,7 @@ func decodeInstanceRecord(r *follow.Record) (*InstanceView, error) {
 		in.DC = r.DC
 	}
 	v := &InstanceView{Instance: in, Lease: r.Lease, Suspect: r.Suspect, Serving: r.Serving, Rev: r.Rev}
+	v.contact = contact{r.Registered, r.Suspected, r.Early}
 	if len(r.Health) > 0 {
 		h, err := discovery.DecodeHealth(ref, r.Health)
 		if err != nil {

@@ -167,7 +167,7 @@ func retainedRecordOf(v *InstanceView, o *discovery.Override, rev int64) *follow
 	in := &v.Instance
 	r := &follow.Record{
 		Key:   follow.Key{Kind: follow.Instance, NS: in.NS, Svc: in.Svc, ID: in.ID},
-		Value: in.Encode(), Suspect: v.Suspect, Serving: discovery.Effective(in, v.Health, o, v.Suspect).Serving(), Rev: rev,
+		Value: in.Encode(), Suspect: v.Suspect, Early: v.contact.early, Serving: discovery.Effective(in, v.Health, o, v.Suspect).Serving(), Rev: rev,
 	}
 	if v.Health != nil {
 		r.Health = v.Health.Encode()
@@ -232,7 +232,6 @@ func (st *topicState) addRetained() {
 	if !slices.ContainsFunc(st.retained, func(it *item) bool { return it.view != nil }) {
 		return
 	}
-	// A builder applies the protect threshold, which the member has not done for these instances.
 	b, local := newBuilder(nil), st.service("")
 	if local != nil {
 		if local.HasPolicy {
@@ -253,6 +252,7 @@ func (st *topicState) addRetained() {
 	}
 	v := b.service(ns, name)
 	v.RetainedSince = since
+	v.selectAll(b.addToNode)
 	st.sites = slices.Insert(st.sites, 0, serviceSite{view: v})
 }
 

@@ -193,13 +193,12 @@ func (st *topicState) buildView(items []*item) *ServiceView {
 			v.Workers = append(v.Workers, it.view)
 		default:
 			v.Instances = append(slices.Grow(v.Instances, len(items)-i), it.view)
-			v.addServing(it.view, 1)
-			v.Protected = v.Protected || it.view.Serving && !it.view.Status.Serving()
 		}
 	}
 	if !v.HasPolicy && len(v.Instances)+len(v.Workers) == 0 {
 		return nil
 	}
+	v.selectAll(func(*InstanceView) {})
 	return v
 }
 

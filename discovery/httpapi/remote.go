@@ -167,7 +167,7 @@ func (a *API) withLinks(ctx context.Context, s, cached *catalog.Snapshot) (*cata
 // whose replicas the caller may read.
 func (a *API) route(ctx context.Context, s *catalog.Snapshot, n catalog.ServiceName, f filter, sees visibility) site {
 	own := s.Service(n.NS, n.Name)
-	at := site{Site: catalog.Site{DC: dcOf(ctx), Service: own}, visibility: sees, fresh: retained(own)}
+	at := site{Site: catalog.Site{DC: dcOf(ctx), Service: f.selectFrom(own)}, visibility: sees, fresh: retained(own)}
 	if own != nil && !own.RetainedSince.IsZero() {
 		// The ETag needs a suffix, because the revision does not change when retention ends.
 		at.etagSuffix = "-retained"

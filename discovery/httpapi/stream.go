@@ -198,7 +198,7 @@ func (s *follower) resume(ctx context.Context) error {
 				return err
 			}
 		}
-		s.known[i] = s.filter.choose(then.Service(n.NS, n.Name), s.visible[i])
+		s.known[i] = s.filter.choose(s.filter.selectFrom(then.Service(n.NS, n.Name)), s.visible[i])
 		if simbug.On(simbug.ResumedAsNew) {
 			s.known[i] = s.filter.choose(snap.Service(n.NS, n.Name), s.visible[i])
 		}

@@ -122,25 +122,26 @@ func (b *builder) enter(dc string) error {
 	return nil
 }
 
-// failover applies v's failover policy. It returns the service in the chosen data centre and
+// failover selects v's instances and applies its failover policy. It returns the service in the chosen data centre and
 // changes the builder's scope to that data centre. The returned service keeps the policy of the
 // local service.
 //
 // If the choice depends on replicas that are not loaded yet, failover returns nil. The query must
 // then fail instead of returning an empty answer, which resolvers would cache.
 func (b *builder) failover(v *catalog.ServiceView, p dnsname.Name) *catalog.ServiceView {
+	matches := func(i *catalog.InstanceView) bool {
+		_, found := selectInstances([]*catalog.InstanceView{i}, p)
+		return found
+	}
 	if len(v.Policy.Failover) == 0 || b.named || p.Kind == dnsname.Instance || p.Kind == dnsname.PortInstance || servesWithoutPort(v, p) {
-		return v
+		return v.Select(matches)
 	}
 	b.linksKnown()
 	for _, dc := range v.Policy.Failover {
 		input := routeInputOf(b.root, dc, v)
 		b.depend(func(s *catalog.Snapshot) bool { return routeInputOf(s, dc, v) == input })
 	}
-	route := b.root.Route(v.NS, v.Name, func(i *catalog.InstanceView) bool {
-		_, found := selectInstances([]*catalog.InstanceView{i}, p)
-		return found && len(i.Instance.Endpoints) > 0
-	})
+	route := b.root.Route(v.NS, v.Name, func(i *catalog.InstanceView) bool { return matches(i) && len(i.Instance.Endpoints) > 0 })
 	if v.Policy.ExternalName == "" {
 		if route.Err != nil {
 			return nil

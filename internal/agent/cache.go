@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/suspicion"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -41,7 +42,7 @@ func (a *agent) catalog(ctx context.Context) (*catalog.Catalog, error) {
 	if c := a.cache.catalog.Load(); c != nil {
 		return c, nil
 	}
-	c, err := catalog.Open(ctx, catalog.Config{
+	c, err := catalog.Open(suspicion.WithLeaseTTL(ctx, a.cfg.leaseTTL), catalog.Config{
 		Client: a.client, Logger: a.log, OnChange: a.cache.changed, File: a.cfg.path(registryFile), MaxAge: a.cfg.maxStale,
 		Follow: a.cache.follow.scope, AcceptPartial: true,
 	})

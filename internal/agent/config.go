@@ -40,6 +40,8 @@ type settings struct {
 	parts     []part
 	schema    *schema
 
+	// leaseTTL is the TTL of the registrar's lease.
+	leaseTTL time.Duration
 	// EarlyDetection lets failures be noticed before a check's interval or a lease's TTL has passed.
 	EarlyDetection bool
 

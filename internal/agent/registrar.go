@@ -72,7 +72,7 @@ func (p *registrarPart) validate(c *settings) error {
 	if c.node = p.cfg.Node.Name; c.enroll.stored != nil && !enroll.IsNodeName(c.node) {
 		return fmt.Errorf("cannot enroll with the node name %q, which is not a DNS label: use a name such as --node-name %s", c.node, suggestNodeName(c.node))
 	}
-	c.givenNode = cmp.Or(given, c.node)
+	c.givenNode, c.leaseTTL = cmp.Or(given, c.node), p.cfg.Lease.TTL
 	TrustFile(&p.cfg, c.untrusted)
 	err = p.cfg.Validate()
 	if errors.Is(err, registrar.ErrForbidden) {

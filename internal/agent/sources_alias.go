@@ -45,7 +45,7 @@ func (p *aliasPart) probe(ctx context.Context, c discovery.Check) probe.Result {
 	for _, v := range service.WithWorkers() {
 		if v.Status.Serving() && (!one || v.Instance.ID == id) && best != discovery.StatusPassing {
 			if best = v.Status; best == discovery.StatusSuspect {
-				best = discovery.StatusPassing
+				best = discovery.Effective(&v.Instance, v.Health, v.Override, false)
 			}
 		}
 	}

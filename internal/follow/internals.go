@@ -14,4 +14,6 @@ var Catalog struct {
 	Replica func(link any) (snapshot, cursor any)
 	// PolicyRev returns the revision of the policy of a *ServiceView.
 	PolicyRev func(service any) int64
+	// Contact returns the fields of the same names for the Record of an *InstanceView.
+	Contact func(instance any) (registered, suspected int64, early bool)
 }

@@ -14,8 +14,8 @@ const (
 	// Policy is a service's policy: NS, Svc, Value (for discovery.DecodeService) and PolicyRev.
 	Policy RecordKind = iota + 1
 	// Instance is an instance or a worker: NS, Svc, ID, Value (for discovery.DecodeInstance),
-	// Health, Override, Lease, Suspect, Serving, Addr, Details and Rev. The endpoints of an
-	// instance in another data centre already have its "wan" address.
+	// Health, Override, Lease, Suspect, Early, Registered, Suspected, Serving, Addr, Details and
+	// Rev. The endpoints of an instance in another data centre already have its "wan" address.
 	Instance
 	// Host is the result of catalog.Snapshot.Host: ID (the node), Addr, Lost and Details.
 	Host
@@ -42,7 +42,12 @@ type Record struct {
 	Value, Health, Override []byte
 	Lease                   int64
 	Suspect                 bool
-	// Serving takes the service's protect threshold into account.
+	// Early is set with Suspect while the lease has not expired. Registered and Suspected are the
+	// revisions at which the instance was created and became suspect. Earlier releases omit all
+	// three, so digests do not cover Registered, which every instance has.
+	Early                 bool
+	Registered, Suspected int64
+	// Serving takes the service's other instances and its protect threshold into account.
 	Serving bool
 	// Addr is the address of the host, or of the instance's host. It is empty if it is unknown.
 	Addr string
@@ -74,6 +79,9 @@ const (
 	recordPolicyRev
 	recordRev
 	recordDetails
+	recordEarly
+	recordRegistered
+	recordSuspected
 )
 
 // EmptyDigest is the digest of a topic without records. The digest of any other topic is the sum,
@@ -103,7 +111,10 @@ func (r *Record) Append(b []byte) (_ []byte, hash uint64) {
 	b = pbwire.AppendBool(b, recordLost, r.Lost)
 	b = pbwire.AppendInt(b, recordPolicyRev, r.PolicyRev)
 	b = appendString(b, recordDetails, r.Details)
+	b = pbwire.AppendBool(b, recordEarly, r.Early)
+	b = pbwire.AppendInt(b, recordSuspected, r.Suspected)
 	hash = xxhash.Sum64(b[start:])
+	b = pbwire.AppendInt(b, recordRegistered, r.Registered)
 	return pbwire.AppendInt(b, recordRev, r.Rev), hash
 }
 
@@ -141,6 +152,12 @@ func DecodeRecord(b []byte) (r Record, err error) {
 			r.PolicyRev = int64(f.Uint)
 		case recordDetails:
 			r.Details = f.Bytes
+		case recordEarly:
+			r.Early = f.Uint != 0
+		case recordRegistered:
+			r.Registered = int64(f.Uint)
+		case recordSuspected:
+			r.Suspected = int64(f.Uint)
 		case recordRev:
 			r.Rev = int64(f.Uint)
 		}

@@ -43,12 +43,34 @@ func (a *API) lookupService(r *request, kind topicKind, build func([]consulview.
 		return []catalog.Topic{catalog.ServiceTopic(name.NS, name.Name)}
 	}
 	return a.lookup(r, read{topic{kind, name}, needs, func(s selection) (any, error) {
-		entries := s.narrow(s.At(s.site))
+		entries := s.narrow(s.At(s.reselect()))
 		if near := r.query.Get("near"); near != "" {
 			entries = zoneFirst(entries, a.zoneOf(s, near))
 		}
 		return build(entries)
 	}})
+}
+
+// reselect returns the selection's site as it is after the filters that apply to entries. They
+// decide whether the site's suspect instances are needed.
+func (s selection) reselect() catalog.Site {
+	site, instances := s.site, consulview.Instances(s.site.Service)
+	if !s.request.query.Has("node-meta") && !s.request.query.Has("filter") || !slices.ContainsFunc(instances, func(i *catalog.InstanceView) bool { return i.Suspect }) {
+		return site
+	}
+	entries, err := filtered(s.request, s.narrow(s.At(site)))
+	if err != nil {
+		return site // the expression is invalid, or is for the catalog's form, which has no health
+	}
+	wanted := map[[2]string]bool{}
+	for _, e := range entries {
+		wanted[[2]string{e.Node.Node, e.Service.ID}] = true
+	}
+	site.Service = site.Service.Select(func(i *catalog.InstanceView) bool {
+		e := s.Of(s.site).Entry(i)
+		return wanted[[2]string{e.Node.Node, e.Service.ID}]
+	})
+	return site
 }
 
 // zoneFirst returns the entries in zone followed by the others. It shuffles both groups, because

@@ -84,11 +84,10 @@ func (p *pass) service(args ...string) ([]instance, error) {
 // resolve lists the instances that match a query. The query's data centre must be available.
 func (p *pass) resolve(key string, q query, name catalog.ServiceName) []instance {
 	p.followed = true
-	route := catalog.Route{Whole: catalog.Site{Service: q.view.Snapshot.Service(name.NS, name.Name)}}
+	tagged := func(i *catalog.InstanceView) bool { return q.tagged(&i.Instance) }
+	route := catalog.Route{Whole: catalog.Site{Service: q.view.Snapshot.Service(name.NS, name.Name).Select(tagged)}}
 	if p.w.Failover && q.failsOver() {
-		route = q.view.Route(name,
-			func(i *catalog.InstanceView) bool { return q.tagged(&i.Instance) },
-			func(i *catalog.InstanceView) bool { return q.wants(instanceOf(q.view, i).Status) })
+		route = q.view.Route(name, tagged, func(i *catalog.InstanceView) bool { return q.wants(instanceOf(q.view, i).Status) })
 	}
 	site, view, list := route.Whole, q.view.Of(route.Whole), []instance{}
 	p.noteLink(site.DC)

@@ -33,6 +33,7 @@ func (s site) instance(v *catalog.InstanceView) *follow.Record {
 		Value: in.Encode(), Lease: v.Lease, Suspect: v.Suspect, Serving: v.Serving, Addr: s.addrOf(in.Node), Rev: v.Rev,
 		Details: s.detailsOf(in.Node).Encode(),
 	}
+	r.Registered, r.Suspected, r.Early = follow.Catalog.Contact(v)
 	if v.Health != nil {
 		r.Health = v.Health.Encode()
 	}

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/interval"
 )
@@ -58,7 +57,7 @@ type Instance struct {
 func (h *Host) Summarize(override []byte) Summary {
 	s := Summary{Name: h.Name, State: h.State, Address: h.Address(), Services: h.Services(), Instances: len(h.Instances), Problems: []hostrecord.Problem{}}
 	for _, v := range h.Instances {
-		if isServing(v) {
+		if v.Serving {
 			s.Serving++
 		}
 	}
@@ -91,11 +90,6 @@ func (h *Host) Summarize(override []byte) Summary {
 	return s
 }
 
-// isServing reports whether an instance gets traffic or, if it is a worker, is healthy.
-func isServing(v *catalog.InstanceView) bool {
-	return v.Serving || v.Instance.Worker && v.Status.Serving()
-}
-
 // Describe returns h's instances. As in the registry's HTTP API, the status is derived from the
 // keys that the caller may read, and is unknown if the instance is out of traffic for another
 // reason.
@@ -114,7 +108,7 @@ func (s Source) Describe(h *Host) []Instance {
 		if status.Serving() && !v.Status.Serving() {
 			status = discovery.StatusUnknown
 		}
-		in := Instance{Service: hostrecord.ServiceName(ref.NS, ref.Svc), ID: ref.ID, Status: status.String(), Serving: isServing(v), Worker: v.Instance.Worker}
+		in := Instance{Service: hostrecord.ServiceName(ref.NS, ref.Svc), ID: ref.ID, Status: status.String(), Serving: v.Serving, Worker: v.Instance.Worker}
 		if health != nil {
 			in.Output = health.Reason
 		}

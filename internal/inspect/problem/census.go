@@ -51,7 +51,7 @@ func (sees visibility) condition(i *catalog.InstanceView) condition {
 		override = nil
 	}
 	switch status := discovery.Effective(&i.Instance, health, override, false); {
-	case status.Serving() && !i.Serving:
+	case status.Serving() && !i.Serving && i.Status != discovery.StatusSuspect:
 		return concealed
 	case status == discovery.StatusPassing:
 		return passing

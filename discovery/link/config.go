@@ -113,7 +113,7 @@ func (l layout) includes(kv sdk.KV) bool {
 		return node != "" && discovery.Label(node) == node
 	}
 	kind, _, err := discovery.ParseKey(kv.Key)
-	return kind != discovery.KindOther && err == nil
+	return kind != discovery.KindOther && err == nil || l.isMark(kv.Key)
 }
 
 // isAddress reports whether a key of the replica holds the address of a host.

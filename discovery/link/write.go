@@ -131,11 +131,12 @@ func containsError(err, target error) bool {
 
 // ordered sorts a batch's keys so that instances are put last and deleted first. A client that
 // reads between two transactions then never sees an instance without the health record or override
-// that takes it out of traffic.
+// that takes it out of traffic. Suspect marks follow the instances, because they apply only to
+// earlier ones.
 func (c *replicator) ordered(b batch) []string {
 	rank := func(key string) int {
 		switch instance, deleted := strings.HasPrefix(key, c.counted), b[key].deleted; {
-		case !instance && !deleted:
+		case !instance && !deleted && !c.isMark(c.sourceKey(key)):
 			return 0
 		case !deleted:
 			return 1

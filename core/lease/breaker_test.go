@@ -64,3 +64,19 @@ func TestSuspectExpiresImmediatelyWithoutKept(t *testing.T) {
 		t.Error("the suspect lease did not expire")
 	}
 }
+
+func TestBreakerTripsForThreeHostsOfASmallFleet(t *testing.T) {
+	for hosts, want := range map[string]bool{"abc": true, "aab": false, "ab": false} {
+		var atRisk []lease.Loss
+		for _, host := range hosts {
+			atRisk = append(atRisk, lease.Loss{Registrations: 1, Host: string(host)}, lease.Loss{Registrations: 1})
+		}
+		b := lease.Breaker{Share: 0.15, Least: 20, Owners: 2, Hosts: 3}
+		if got := b.Trips(0, atRisk, 10); got != want {
+			t.Errorf("hosts %s: trips %v, want %v", hosts, got, want)
+		}
+		if b.Trips(0, atRisk, 100) {
+			t.Errorf("hosts %s: trips for a small share", hosts)
+		}
+	}
+}

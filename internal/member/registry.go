@@ -79,12 +79,17 @@ func acceptReadOnlyTokens(handle func(string, http.Handler) error) func(string, 
 }
 
 // suspectConfig returns the policy for leases that expire in large numbers. The leases are kept
-// alive if more than 15% of the registrations, and at least 20, would expire at once. The loss of a
-// single host never triggers the policy, however many services the host has.
+// alive if more than 15% of the registrations would expire at once, and those are either on three
+// hosts, or number at least 20 and have two leases.
 func suspectConfig(keep time.Duration) node.SuspectConfig {
 	return node.SuspectConfig{
 		Below: discovery.Leased(), Mark: discovery.SuspectMark, Keep: keep,
-		Breaker: lease.Breaker{Share: 0.15, Least: 20, Owners: 2},
+		Breaker: lease.Breaker{Share: 0.15, Least: 20, Owners: 2, Hosts: 3},
+		HostOf: func(key, value []byte) string {
+			_, ref, _ := discovery.ParseKey(string(key))
+			in, _ := discovery.DecodeInstance(ref, value) // an invalid record has no node
+			return in.Node
+		},
 	}
 }
 

@@ -165,5 +165,7 @@ func Methods() []Method {
 
 		// The handler checks the caller's permissions for each topic.
 		{"musterpb.Registry", "Follow", User, BidiStream, false},
+		// The handler checks that the caller may renew the lease.
+		{"musterpb.Presence", "Hold", User, BidiStream, false},
 	}
 }

@@ -6,7 +6,7 @@ package access
 func Waits(method string) bool {
 	switch method {
 	case "/etcdserverpb.Watch/Watch", "/grpc.health.v1.Health/Watch", "/musterpb.Registry/Follow", "/musterpb.Queue/Dispatch",
-		"/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign", "/v3electionpb.Election/Observe":
+		"/musterpb.Presence/Hold", "/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign", "/v3electionpb.Election/Observe":
 		return true
 	}
 	return false

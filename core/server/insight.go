@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -28,10 +29,12 @@ import (
 type Insight struct {
 	Journal journal.Journal
 
-	server  *Server
-	syncs   prometheus.Observer
-	issuer  atomic.Pointer[issuer.Issuer]
-	answers atomic.Pointer[func([]byte) []byte]
+	server *Server
+	syncs  prometheus.Observer
+	issuer atomic.Pointer[issuer.Issuer]
+
+	mu      sync.Mutex // guards answers
+	answers []func([]byte) []byte
 }
 
 // Insight returns the member's Insight.
@@ -54,16 +57,25 @@ func (in *Insight) attach(s *Server, nc *node.Config, instruments *ops.Instrumen
 				return reply
 			}
 		}
-		if answer := in.answers.Load(); answer != nil {
-			return (*answer)(question)
+		in.mu.Lock()
+		answers := in.answers
+		in.mu.Unlock()
+		for _, answer := range answers {
+			if reply := answer(question); reply != nil {
+				return reply
+			}
 		}
 		return nil
 	}
 }
 
-// AnswerWith sets the handler for Node.Query calls from other members. Until a handler is set,
-// those calls receive an empty response.
-func (in *Insight) AnswerWith(answer func(question []byte) []byte) { in.answers.Store(&answer) }
+// AnswerWith adds a handler for Node.Query calls from other members. A handler returns nil for a
+// question that it does not know. If all do, the call receives an empty response.
+func (in *Insight) AnswerWith(answer func(question []byte) []byte) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.answers = append(in.answers, answer)
+}
 
 // Node returns the member's node.
 func (in *Insight) Node() Node { return in.server.node }

@@ -74,6 +74,9 @@ type sniffed struct {
 	seen []byte
 }
 
+// NetConn returns the underlying connection.
+func (c *sniffed) NetConn() net.Conn { return c.Conn }
+
 // sniff reads until the bytes either complete the HTTP/2 preface or differ from it.
 func (c *sniffed) sniff(timeout time.Duration) (isHTTP2 bool, err error) {
 	if err := c.SetReadDeadline(time.Now().Add(timeout)); err != nil {

@@ -72,6 +72,9 @@ func (a *tlsClients) add(conn, raw net.Conn, client access.Client, chains [][]*x
 	return c, nil
 }
 
+// NetConn returns the underlying connection.
+func (c *tlsClient) NetConn() net.Conn { return c.raw }
+
 func (a *tlsClients) remove(c *tlsClient) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

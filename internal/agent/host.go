@@ -122,6 +122,8 @@ func (p *hostPart) run(ctx context.Context) error {
 	timer := time.NewTimer(surveyEvery)
 	defer timer.Stop()
 	var surveyed hostrecord.Lease
+	var presence presenceKeeper
+	defer presence.follow(ctx, nil, 0)
 	for reloads, due := int64(0), true; ; {
 		now, lease := time.Now(), p.currentLease()
 		if n := p.agent.reloads.Load(); n != reloads {
@@ -134,6 +136,9 @@ func (p *hostPart) run(ctx context.Context) error {
 			} else {
 				timer.Reset(housekeeping.Interval(surveyEvery))
 			}
+		}
+		if p.agent.cfg.EarlyDetection && !lease.Failing {
+			presence.follow(ctx, p.agent.client.Conn(), lease.ID)
 		}
 		if lease.ID != 0 && !lease.Failing {
 			round, cancel := context.WithTimeout(ctx, recordTimeout)

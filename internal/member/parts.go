@@ -52,6 +52,7 @@ func (p *Parts) Mount(cfg *server.Config) error {
 	index := mountRegistry(cfg, p.dns.zone)
 	mountInspect(cfg, index)
 	mountSweep(cfg, index, p.suspectTime)
+	mountPresence(cfg)
 	mountSessions(cfg, index)
 	return errors.Join(p.console.mount(cfg), p.dns.mount(cfg, index))
 }

@@ -13,11 +13,12 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/hostrecord"
 )
 
 // sweptPrefixes lists the only prefixes under which a sweepChange may write.
-var sweptPrefixes = []string{hostrecord.HostPrefix, hostrecord.AddressPrefix, hostrecord.VanishedPrefix}
+var sweptPrefixes = []string{hostrecord.HostPrefix, hostrecord.AddressPrefix, hostrecord.VanishedPrefix, discovery.SuspectMark}
 
 const (
 	// maxSweepBatch is the number of changes in one transaction.
@@ -43,6 +44,7 @@ type sweepChange struct {
 	key   string
 	rev   int64  // 0 if the key must not exist
 	value []byte // nil deletes the key
+	lease int64  // the lease to attach the key to, if any
 	keep  bool   // only check the revision
 	// with is another change that is made together with this one, or not at all.
 	with *sweepChange
@@ -77,16 +79,11 @@ func (p *sweepPlan) isEmpty() bool {
 // write makes the planned changes. While the store is full, puts use the reserve above the quota.
 // Changes that are refused wait in the sweep's state.
 func (s *sweeper) write(ctx context.Context, v *machine.View, p *sweepPlan, now time.Time) {
-	// A nested transaction may have only the operations that its parent leaves over.
-	size := maxSweepBatch
-	if limit := int(v.Settings.MaxTxnOps); limit > 0 {
-		size = max(1, min(size, limit-2))
-	}
 	for kind, changes := range p {
 		if now.Before(s.retryAt[kind]) {
 			continue
 		}
-		for batch := range slices.Chunk(changes, size) {
+		for batch := range slices.Chunk(changes, sweepBatchSize(v)) {
 			err := s.commit(ctx, batch)
 			if err != nil && !s.failing[kind] && s.node.Leader() == s.node.ID() {
 				s.log.Warn("cannot update the records of lost hosts and vanished services; retrying", "error", err)
@@ -97,6 +94,15 @@ func (s *sweeper) write(ctx context.Context, v *machine.View, p *sweepPlan, now 
 			}
 		}
 	}
+}
+
+// sweepBatchSize returns the number of changes that fit in one transaction.
+func sweepBatchSize(v *machine.View) int {
+	// A nested transaction may have only the operations that its parent leaves over.
+	if limit := int(v.Settings.MaxTxnOps); limit > 0 {
+		return max(1, min(maxSweepBatch, limit-2))
+	}
+	return maxSweepBatch
 }
 
 // commit makes the changes in one transaction, each under its own conditions.
@@ -151,7 +157,7 @@ func (c *sweepChange) txn() (*pb.TxnRequest, error) {
 		key := []byte(c.key)
 		op := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}}
 		if c.value != nil {
-			op.Request = &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: c.value}}
+			op.Request = &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: c.value, Lease: c.lease}}
 		}
 		txn.Compare = append(txn.Compare, &pb.Compare{Key: key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: c.rev}})
 		if !c.keep {

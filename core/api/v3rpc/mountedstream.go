@@ -2,6 +2,9 @@ package v3rpc
 
 import (
 	"context"
+	"net"
+
+	"google.golang.org/grpc/peer"
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/budget"
@@ -26,6 +29,26 @@ func (s Streams) ReadBarrier(ctx context.Context) error { return s.guard.node.Re
 // deleted or has a new password.
 func (Streams) Permit(ctx context.Context, v *machine.View) (machine.Permit, error) {
 	return permit(ctx, v)
+}
+
+// MayRenew returns nil if the caller may renew a lease in v, or the status with which to end the
+// stream. It also works after the stream has ended.
+func (Streams) MayRenew(ctx context.Context, v *machine.View, lease int64) error {
+	p, err := permit(ctx, v)
+	if err != nil {
+		return err
+	}
+	return toStatus(p.WriteLease(lease))
+}
+
+// Conn returns the caller's connection, or nil if the caller is in this process.
+func (Streams) Conn(ctx context.Context) net.Conn {
+	if p, ok := peer.FromContext(ctx); ok {
+		if o, ok := p.Addr.(origin); ok {
+			return o.Conn.Conn
+		}
+	}
+	return nil
 }
 
 // Tab returns the account of the memory that the stream holds for as long as its client wants.

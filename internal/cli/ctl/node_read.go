@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/inspect/hosts"
+	"github.com/musterhq/muster/internal/suspicion"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -99,7 +100,7 @@ func (r *hostReading) readLeases(ctx context.Context, c *sdk.Client) error {
 	}
 	err := r.scan(ctx, c, discovery.SuspectMark, sdk.PrefixEnd(discovery.SuspectMark), func(kv sdk.KV) {
 		if id, ok := discovery.ParseSuspect(kv.Key); ok {
-			suspect[id] = true
+			suspect[id] = !suspicion.Decode(kv.Value).Early
 		}
 	})
 	if err != nil && !errors.Is(err, sdk.ErrPermissionDenied) {

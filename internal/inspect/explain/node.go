@@ -50,6 +50,10 @@ func Node(src Source, name string, now *hosts.Source) Timeline {
 			s.Events = append(s.Events, s.overrideEvent(c))
 		case strings.HasPrefix(c.key(), hostrecord.HostPrefix):
 			s.Events = append(s.Events, s.recordEvents(c)...)
+		case isEarly(c.now):
+			s.Events = append(s.Events, s.event(c.rev(), warn, "node.silent"))
+		case c.deleted() && isEarly(c.old):
+			s.Events = append(s.Events, s.event(c.rev(), info, "node.silence_ended"))
 		case c.deleted():
 			s.Events = append(s.Events, s.event(c.rev(), info, "node.suspicion_ended"))
 		default:

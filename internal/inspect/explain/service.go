@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/inspect/phrase"
 	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/suspicion"
 )
 
 // A serviceBuilder builds the timeline of a service, or of one instance if subject has an ID.
@@ -143,7 +144,10 @@ func (s *serviceBuilder) record(at *mvcc.Moment, ref discovery.Ref) (discovery.R
 	if err != nil {
 		return discovery.Record{}, false
 	}
-	r := discovery.Record{Ref: ref, Instance: in, Lease: stored.Lease(), Suspect: stored.Lease() != 0 && s.get(at, suspectKey(stored.Lease())) != nil}
+	r := discovery.Record{Ref: ref, Instance: in, Lease: stored.Lease(), CreateRev: stored.CreateRevision()}
+	if mark := s.get(at, suspectKey(r.Lease)); mark != nil && r.Lease != 0 {
+		r.Suspect, r.SuspectEarly, r.SuspectRev = true, isEarly(mark), mark.CreateRevision()
+	}
 	if stored := s.get(at, ref.HealthKey()); stored != nil {
 		r.Health = &discovery.Health{Status: discovery.StatusUnknown}
 		if h, err := discovery.DecodeHealth(ref, stored.Value()); err == nil {
@@ -162,6 +166,9 @@ func decodeInstance(r mvcc.Record) (discovery.Instance, error) {
 	}
 	return discovery.DecodeInstance(ref, r.Value())
 }
+
+// isEarly reports whether a suspect mark, which may be nil, precedes the expiry of its lease.
+func isEarly(mark mvcc.Record) bool { return mark != nil && suspicion.Decode(mark.Value()).Early }
 
 func suspectKey(lease int64) string { return discovery.SuspectMark + LeaseID(lease) }
 

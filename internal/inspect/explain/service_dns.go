@@ -42,7 +42,8 @@ func highestWeight(v *catalog.InstanceView) (w uint32) {
 // can replace them. It errs on the side of true.
 func mayFailOver(v *catalog.ServiceView) bool {
 	n := countInDNS(v)
-	return len(v.Policy.Failover) > 0 && (n == 0 || v.Protected || v.Policy.FailoverBelow > 0 && n < len(v.Instances))
+	suspects := slices.ContainsFunc(v.Instances, func(i *catalog.InstanceView) bool { return i.Suspect })
+	return len(v.Policy.Failover) > 0 && (n == 0 || suspects || v.Protected || v.Policy.FailoverBelow > 0 && n < len(v.Instances))
 }
 
 // getsTraffic reports whether a route sends any traffic to a local instance.

@@ -244,6 +244,9 @@ func (s *serviceBuilder) suspicion(c change, lease int64, after *catalog.Service
 			ids = append(ids, v.Instance.ID)
 		}
 	}
+	if isEarly(c.now) {
+		return s.event(c.rev(), warn, "instance.silent", "instance", ids), len(ids) > 0
+	}
 	if c.deleted() && s.how(c) != journal.Suspect {
 		return s.event(c.rev(), info, "instance.unsuspected", "instance", ids), len(ids) > 0
 	}

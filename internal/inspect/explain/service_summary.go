@@ -151,7 +151,7 @@ func (s *serviceBuilder) summariseServing(name string, visible *catalog.ServiceV
 	for _, v := range actual.Instances {
 		if id := v.Instance.ID; v.Serving {
 			serving++
-		} else if s.concerns(id) && visible.Instance(id).Status.Serving() && len(concealed) < s.Limit {
+		} else if s.concerns(id) && visible.Instance(id).Serving && len(concealed) < s.Limit {
 			concealed = append(concealed, id)
 		}
 	}

@@ -1,0 +1,98 @@
+package member
+
+import (
+	"testing"
+	"time"
+)
+
+// A rollRig has one attendee, whose connection the test controls.
+type rollRig struct {
+	*roll
+	a          *attendee
+	start, now time.Time
+	deadSince  time.Time // zero while the host answers
+	closed     bool
+	pokes      int
+}
+
+func newRollRig(ttl time.Duration, others int) *rollRig {
+	g := &rollRig{roll: newRoll(), start: time.Unix(1e9, 0)}
+	g.now = g.start
+	for i := range others {
+		g.join(&attendee{lease: int64(2 + i), silence: func() (time.Duration, bool) { return 0, true }}, ttl, g.now)
+	}
+	g.a = &attendee{lease: 1, poke: func() { g.pokes++ }, silence: func() (time.Duration, bool) {
+		if g.deadSince.IsZero() {
+			return 0, !g.closed
+		}
+		return g.now.Sub(g.deadSince), !g.closed
+	}}
+	g.join(g.a, ttl, g.now)
+	return g
+}
+
+// untilMissing returns how long it takes until the attendee is missing, or 0 if limit passes first.
+func (g *rollRig) untilMissing(limit time.Duration) time.Duration {
+	for began := g.now; g.now.Sub(began) < limit; {
+		g.now = g.now.Add(rollEvery)
+		if missing, _ := g.call(g.now); len(missing) > 0 {
+			g.settle(missing)
+			return g.now.Sub(began)
+		}
+	}
+	return 0
+}
+
+func TestRollFindsMissingHosts(t *testing.T) {
+	const s = time.Second
+	silence := func(g *rollRig) { g.deadSince = g.now }
+	crash := func(g *rollRig) { g.closed = true; g.leave(g.a, false, g.now) }
+	for _, c := range []struct {
+		name   string
+		ttl    time.Duration
+		others int
+		event  func(*rollRig)
+		want   time.Duration
+	}{
+		{"nothing happens", 30 * s, 0, func(*rollRig) {}, 0},
+		{"silence", 30 * s, 0, silence, 5250 * time.Millisecond},
+		{"a crash", 30 * s, 0, crash, 3 * s},
+		{"a short TTL does not hasten it", 5 * s, 0, crash, 3 * s},
+		{"silence with a long TTL", 120 * s, 0, silence, 17250 * time.Millisecond},
+		{"a crash with a long TTL", 120 * s, 0, crash, 12 * s},
+		{"silence in a crowd", 30 * s, crowd, silence, 9250 * time.Millisecond},
+		{"a crash in a crowd", 30 * s, crowd, crash, 7 * s},
+		{"a goodbye", 30 * s, 0, func(g *rollRig) { g.closed = true; g.leave(g.a, true, g.now) }, 0},
+		{"a move to another member", 30 * s, 0, func(g *rollRig) { g.leave(g.a, false, g.now) }, 0},
+		{"a return", 30 * s, 0, func(g *rollRig) {
+			crash(g)
+			g.join(&attendee{lease: 1, silence: func() (time.Duration, bool) { return 0, true }}, 30*s, g.now)
+		}, 0},
+		{"a short interruption", 30 * s, 0, func(g *rollRig) { silence(g); g.untilMissing(5 * s); g.deadSince = time.Time{} }, 0},
+		{"silence while the member is cut off", 30 * s, 0, func(g *rollRig) { silence(g); g.doubt(g.now.Add(4 * s)) }, 0},
+		{"a break that is found after a pause", 30 * s, 0, func(g *rollRig) { g.doubt(g.now.Add(-s / 2)); crash(g) }, 0},
+		{"the end of a silent connection", 30 * s, 0, func(g *rollRig) { silence(g); g.untilMissing(10 * s); crash(g) }, 0},
+	} {
+		g := newRollRig(c.ttl, c.others)
+		g.untilMissing(10 * s)
+		c.event(g)
+		if got := g.untilMissing(time.Minute); got != c.want {
+			t.Errorf("%s: missing after %v, want %v", c.name, got, c.want)
+		}
+		if again := g.untilMissing(time.Minute); again != 0 || g.pokes > 1 {
+			t.Errorf("%s: missing again after %v, with %d pokes", c.name, again, g.pokes)
+		}
+	}
+}
+
+func TestRollTellsOtherMembersWhomItHears(t *testing.T) {
+	g := newRollRig(30*time.Second, 1)
+	g.deadSince = g.now.Add(-time.Minute)
+	const ids = "\x00\x00\x00\x00\x00\x00\x00\x01" + "\x00\x00\x00\x00\x00\x00\x00\x02" + "\x00\x00\x00\x00\x00\x00\x00\x03"
+	if heard, ok := parseLeases(g.answer([]byte(rollQuestion + ids))); !ok || len(heard) != 1 || heard[0] != 2 {
+		t.Errorf("got %v, %t, want only lease 2", heard, ok)
+	}
+	if got := g.answer([]byte(`{"health":true}`)); got != nil {
+		t.Errorf("another question got the answer %q", got)
+	}
+}

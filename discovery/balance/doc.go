@@ -29,6 +29,7 @@
 // target, the service or Config, whichever is the first to set one:
 //
 //   - p2c, the default: the better of two random instances, by latency and outstanding requests.
+//     Latencies that differ by less than half, plus 2 ms, count as equal.
 //   - rr, wrr: round robin and weighted round robin.
 //   - random: weighted random choice.
 //   - least: the fewest outstanding requests.

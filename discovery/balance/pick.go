@@ -112,13 +112,26 @@ func pickRandom(all []candidate) candidate {
 // pickFaster returns the endpoint that is likely to respond first.
 func pickFaster(a, b candidate) *endpoint {
 	la, lb := a.latency, b.latency
-	if la == 0 || lb == 0 { // if either latency is unknown, compare only the load
+	if la == 0 || lb == 0 || areSimilar(la, lb) { // compare only the load
 		la, lb = 1, 1
 	}
 	if float64(lb)*float64(b.outstanding+1) < float64(la)*float64(a.outstanding+1) {
 		return b.endpoint
 	}
 	return a.endpoint
+}
+
+// An endpoint counts as slower than another only if its latency exceeds the other's, multiplied by
+// slowerFactor, by more than latencyNoise. A client that sends one request at a time has no load to
+// compare, so without this margin it would rank equal endpoints by the noise in their latencies.
+const (
+	slowerFactor = 1.5
+	latencyNoise = 2 * time.Millisecond
+)
+
+// areSimilar reports whether neither of two latencies counts as slower than the other.
+func areSimilar(a, b time.Duration) bool {
+	return float64(max(a, b)-latencyNoise) <= slowerFactor*float64(min(a, b))
 }
 
 // pickLeastLoaded returns an endpoint with the fewest outstanding requests relative to its share.

@@ -68,6 +68,36 @@ func TestFasterAndLessBusyEndpointGetsMore(t *testing.T) {
 	expect(t, "failing fast", sampleShares(g, now, noKey), map[string]float64{"a": 0.25, "b": 0.75})
 }
 
+// The test compares every pair of endpoints once in each order, so that it needs no randomness.
+func TestEndpointsOfSimilarSpeedShareASequentialClient(t *testing.T) {
+	for name, c := range map[string]struct {
+		micros []time.Duration
+		want   string // the picks of each endpoint, out of 36
+	}{
+		"noise on a fast network":   {[]time.Duration{300, 350, 420, 600, 900, 1800}, "[6 6 6 6 6 6]"},
+		"noise in a slow service":   {[]time.Duration{80_000, 85_000, 90_000, 95_000, 100_000, 115_000}, "[6 6 6 6 6 6]"},
+		"one clearly slow endpoint": {[]time.Duration{300, 350, 420, 600, 900, 20_000}, "[7 7 7 7 7 1]"},
+	} {
+		picks := make([]int, len(c.micros))
+		var all []candidate
+		for _, micros := range c.micros {
+			all = append(all, candidate{endpoint: new(endpoint), latency: micros * time.Microsecond})
+		}
+		for i, a := range all {
+			for j, b := range all {
+				if pickFaster(a, b) == a.endpoint {
+					picks[i]++
+				} else {
+					picks[j]++
+				}
+			}
+		}
+		if got := fmt.Sprint(picks); got != c.want {
+			t.Errorf("%s: got %s, want %s", name, got, c.want)
+		}
+	}
+}
+
 func TestKeyMovesOnlyWhenItsEndpointIsRemoved(t *testing.T) {
 	now := time.Now()
 	g := &group{policy: "ring"}

@@ -25,7 +25,7 @@ const utilities = `
 	internal/consuldef internal/consulkeys internal/consulstate internal/ctxutil internal/dialopt internal/enroll/... internal/fairshare internal/follow internal/historyid internal/rangedigest
 	internal/hostrecord internal/hostrule internal/housekeeping internal/httpx internal/presence internal/profile internal/pulse
 	internal/idleticker internal/interval internal/logbudget internal/moment internal/openapi internal/parse internal/pbwire
-	internal/redact internal/relayed internal/relaylimit internal/release internal/reserve internal/retry internal/signin
+	internal/redact internal/relayed internal/relaylimit internal/release internal/removal internal/reserve internal/retry internal/signin
 	internal/simbug internal/socket internal/suspicion internal/termescape internal/textfile internal/vfs
 	internal/waitkey internal/yamlfile`
 

@@ -55,6 +55,7 @@ type agent struct {
 	draining bool  // whether the lease file records a drain
 	saveErr  error // result of the last write of the lease file
 	rejected map[discovery.Ref]*rejection
+	lapses   map[discovery.Ref]time.Time // see noteLapses
 
 	keepLease bool // hold a lease even without services; see host.go
 	spare     bool // the lease, if there is one, has never had keys
@@ -262,7 +263,7 @@ func (a *agent) reconcile(ctx context.Context, getDesired func() map[discovery.R
 	p := diff(desired, a.stored, a.conflicts, now())
 	a.healthDue = p.healthDue
 	a.forgetRejections(p)
-	if err := a.write(ctx, desired, p.deregister, now, func(refs []discovery.Ref) error { return a.deregister(ctx, refs) }); err != nil {
+	if err := a.write(ctx, desired, p.deregister, now, func(refs []discovery.Ref) error { return a.deregisterWithCause(ctx, refs, now()) }); err != nil {
 		return err
 	}
 	if err := a.write(ctx, desired, p.health, now, func(refs []discovery.Ref) error { return a.setHealth(ctx, desired, refs, now) }); err != nil {

@@ -43,8 +43,15 @@ func (d *definition) limit(check string) time.Duration {
 
 // lapsed reports whether a check in state s has been failing for at least its limit.
 func (d *definition) lapsed(check string, s probe.State, now time.Time) bool {
+	at, failing := d.lapsesAt(check, s)
+	return failing && !now.Before(at)
+}
+
+// lapsesAt returns when a check in state s reaches its limit, and reports whether it is failing and
+// has a limit.
+func (d *definition) lapsesAt(check string, s probe.State) (time.Time, bool) {
 	limit := d.limit(check)
-	return limit > 0 && s.Decided && !s.Status.Serving() && now.Sub(s.Since) >= limit
+	return s.Since.Add(limit), limit > 0 && s.Decided && !s.Status.Serving()
 }
 
 // definitions returns the definitions of the configured services. The argument "resolve" is a

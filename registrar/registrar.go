@@ -157,7 +157,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		epoch:  max(mem.Epoch+1, uint64(max(0, time.Now().UnixMilli()))),
 		stored: map[discovery.Ref]storedRecord{}, conflicts: map[discovery.Ref]discovery.State{}, logged: map[discovery.Ref]string{},
 		adopted: map[discovery.Ref]bool{}, trackers: map[discovery.Ref]*healthTracker{}, rejected: map[discovery.Ref]*rejection{},
-		draining: opts.ResumeDrain && mem.Draining, nodeAddr: r.nodeAddr,
+		draining: opts.ResumeDrain && mem.Draining, nodeAddr: r.nodeAddr, lapses: map[discovery.Ref]time.Time{},
 		awaits: r.Awaits, keepLease: r.observe != nil, holders: map[discovery.Ref]string{}, key: hostrecord.Key(ctx),
 	}
 	r.mu.draining = r.agent.draining

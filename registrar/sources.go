@@ -281,6 +281,7 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 			t.reason.short = true
 		}
 	}
+	a.noteLapses(defs, states)
 	out := computeDesired(defs, states, a.adopted, a.trackers, draining, a.epoch, time.Now())
 	inherited := map[discovery.Ref]*discovery.Health{}
 	for ref, h := range a.stored {

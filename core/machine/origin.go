@@ -17,10 +17,12 @@ import (
 // record, so events carry it too. It is ignored below the feature level OriginsSince.
 //
 // The low four bits hold one of the constants below. If a whole directory was deleted, the higher
-// bits hold the length of the directory's path, which is a prefix of every deleted key.
+// bits hold the length of the directory's path, which is a prefix of every deleted key. The deletions
+// of the registry's instances use those bits for their cause; see package removal.
 type Origin int64
 
-// The v2 actions. Changes by v3 clients have no origin, except for OriginExpire.
+// The v2 actions. Changes by v3 clients have no origin, except for OriginExpire and the marks of
+// package removal.
 const (
 	OriginSet Origin = iota + 1 // resets the create revision of an existing key
 	OriginCreate

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/removal"
 )
 
 // kvServer implements etcd's KV service. It is registered without the generated code, so that it
@@ -217,6 +218,7 @@ func (k *kvServer) serveDeleteRange(ctx context.Context, decode func(any) error)
 	if err := machine.CheckDelete(r); err != nil {
 		return nil, toStatus(err)
 	}
+	removal.MarkDelete(k.node.View().KV, r)
 	a := k.limits.newReservation(ctx)
 	defer a.close()
 	if r.PrevKv || len(r.RangeEnd) > 0 {
@@ -240,6 +242,7 @@ func (k *kvServer) serveTxn(ctx context.Context, decode func(any) error) (any, e
 		return nil, toStatus(err)
 	}
 	if !machine.ReadOnly(r) {
+		removal.MarkTxn(k.node.View().KV, r)
 		return k.writeTxn(ctx, r)
 	}
 	a := k.limits.newReservation(ctx)

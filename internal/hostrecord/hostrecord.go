@@ -3,7 +3,7 @@
 //
 //	/muster/v1/node/<node>        Address    the host's own address, and its [Details]
 //	/muster/hosts/<node>          Host       the host's release, services and problems
-//	/muster/vanished/<ns>/<svc>   Vanished   a service whose last instance expired
+//	/muster/vanished/<ns>/<svc>   Vanished   a service that lost its last instance
 //
 // None of the keys has a lease. An agent writes its Address and Host when they change, never as a
 // heartbeat. The leader marks a Host as lost or left, writes Vanished, and deletes records after
@@ -134,7 +134,9 @@ type Vanished struct {
 	Since    time.Time `json:"since"`
 	Instance string    `json:"instance"`       // ID of the last instance
 	Node     string    `json:"node,omitempty"` // host of the last instance, if it named one
-	// Revoked is set if a client revoked the instance's lease. Otherwise the lease expired.
+	// Cause says what removed the instance. It is empty if the instance's lease ended.
+	Cause string `json:"cause,omitempty"`
+	// Revoked is set if a client revoked the instance's lease.
 	Revoked bool `json:"revoked,omitempty"`
 	// OriginalName, Addr and Tags are those of the last instance, so that a search still finds the
 	// service. Tags may be incomplete.
@@ -142,6 +144,13 @@ type Vanished struct {
 	Addr         string   `json:"addr,omitempty"`
 	Tags         []string `json:"tags,omitempty"`
 }
+
+// The values of Vanished.Cause.
+const (
+	CauseDeleted      = "deleted"       // a client deleted the instance's key
+	CauseChecksFailed = "checks_failed" // deregister_after removed the instance
+	CauseCrashed      = "crashed"       // the command of `muster registrar run` failed
+)
 
 // A Record is one of the stored types.
 type Record interface{ Address | Host | Vanished }

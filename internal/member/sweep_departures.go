@@ -48,10 +48,10 @@ func (d departures) follow(v *machine.View, node string, e mvcc.Event, bySweep b
 }
 
 // explains reports whether a departure accounts for a loss. It does not if a later process has
-// adopted the lease.
+// adopted the lease, or if something other than the lease's end caused the loss.
 func (d departures) explains(loss serviceLoss) bool {
 	left, ok := d[hostLease{loss.Node, loss.lease}]
-	return ok && loss.epoch <= left.epoch
+	return ok && loss.Cause == "" && loss.epoch <= left.epoch
 }
 
 // wasInMaintenance reports whether the host that left a lost instance behind was in maintenance.

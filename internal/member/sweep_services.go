@@ -8,14 +8,15 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/removal"
 )
 
 // serviceSweep maintains the records of vanished services. Its maps are keyed by "ns/svc".
 type serviceSweep struct {
 	limit   int
 	records map[string]*sweptService
-	// losses holds the services whose latest change was the end of an instance's lease. Changes of
-	// instances that were already draining do not count.
+	// losses holds the services whose latest change was the end of an instance's lease, or one of
+	// the accidents. Changes of instances that were already draining do not count.
 	losses map[string]serviceLoss
 }
 
@@ -32,6 +33,14 @@ type serviceLoss struct {
 	epoch uint64 // the instance's epoch, or 0 if the host's agent did not own it
 	// inMaintenance is set if the instance's host left during maintenance.
 	inMaintenance bool
+}
+
+// accidents maps the causes of a loss, other than the end of a lease, to their names in a record.
+var accidents = map[removal.Cause]string{
+	removal.KeyDeleted:   hostrecord.CauseDeleted,
+	removal.RangeDeleted: hostrecord.CauseDeleted,
+	removal.ChecksFailed: hostrecord.CauseChecksFailed,
+	removal.Crashed:      hostrecord.CauseCrashed,
 }
 
 // maxVanishedText bounds the original name and the address in a record of a vanished service, and

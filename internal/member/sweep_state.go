@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/interval"
 	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/removal"
 	"github.com/musterhq/muster/internal/simbug"
 )
 
@@ -93,7 +94,7 @@ func (s *sweepState) follow(v *machine.View, writeAt func(rev int64) (journal.Wr
 		case !hasPrefix(key, linkstate.Reserved):
 		case hasPrefix(key, instancePrefix):
 			s.changed, s.instancesRev = true, max(s.instancesRev, e.Rev)
-			s.followInstance(v, e, writeAt)
+			s.followInstance(v, e, writeAt, now)
 		case slices.ContainsFunc(sweptPrefixes, func(prefix string) bool { return hasPrefix(key, prefix) }):
 			s.changed = true
 			s.reload(v, string(key), now)
@@ -147,7 +148,7 @@ func hasPrefix(key []byte, prefix string) bool {
 	return len(key) >= len(prefix) && string(key[:len(prefix)]) == prefix
 }
 
-func (s *sweepState) followInstance(v *machine.View, e mvcc.Event, writeAt func(rev int64) (journal.Write, bool)) {
+func (s *sweepState) followInstance(v *machine.View, e mvcc.Event, writeAt func(rev int64) (journal.Write, bool), now time.Time) {
 	_, ref, err := discovery.ParseKey(string(e.KV.Key()))
 	if err != nil {
 		return
@@ -165,12 +166,21 @@ func (s *sweepState) followInstance(v *machine.View, e mvcc.Event, writeAt func(
 		delete(s.services.losses, name)
 	}
 	ended := write.How == journal.Expire || write.How == journal.Revoke
-	if record == nil || !ended && len(s.hosts.losses) == 0 {
+	cause := removal.Deregistered
+	if e.Delete && !ended {
+		cause = removal.OfOrigin(e.KV.Origin())
+	}
+	if record == nil || !ended && cause == removal.Deregistered && len(s.hosts.losses) == 0 {
 		return
 	}
 	in, err := discovery.DecodeInstance(ref, record.Value())
 	if err != nil {
 		return
+	}
+	if accident, ok := accidents[cause]; ok && cause.IsAccident(in.Epoch) && in.State != discovery.StateDraining {
+		loss := serviceLoss{Vanished: describeLastInstance(&in), rev: e.Rev}
+		loss.Since, loss.Cause = hostrecord.Time(cmp.Or(write.Time, now)), accident
+		s.services.losses[name] = loss
 	}
 	if !ended || isCleanExit(&in, write.How) {
 		delete(s.hosts.losses, in.Node)

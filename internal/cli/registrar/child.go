@@ -100,3 +100,11 @@ func (c *child) exitError() error {
 		return &ExitError{Code: ws.ExitStatus(), Why: fmt.Sprintf("command exited with status %d", ws.ExitStatus())}
 	}
 }
+
+// crashed reports whether the command failed. An end by SIGTERM or SIGINT is no failure, because
+// service managers and terminals send those signals to the command itself. Call it only after c.done
+// is closed.
+func (c *child) crashed() bool {
+	exit, failed := errors.AsType[*ExitError](c.exitError())
+	return failed && exit.Code != 128+int(syscall.SIGTERM) && exit.Code != 128+int(syscall.SIGINT)
+}

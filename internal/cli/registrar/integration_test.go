@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
@@ -141,6 +142,41 @@ func TestACommandThatEndsIsDeregisteredAtOnce(t *testing.T) {
 	w.await(t, "", waitTimeout)
 	if got := p.end(t); got != 5 {
 		t.Fatalf("exit code %d", got)
+	}
+}
+
+func TestOnlyACrashedCommandLeavesItsServiceVanished(t *testing.T) {
+	s := startServer(t)
+	w := watch(t, s)
+	// The crash comes last, so that the leader has judged the other exits when it records the crash.
+	for _, c := range []struct{ service, end string }{{"clean", "exit 0"}, {"stopped", "kill -TERM $$"}, {"crashed", "exit 1"}} {
+		script := "trap '" + c.end + "' USR1; echo up; while :; do sleep 0.05; done"
+		p := launch(t, "registrar", webArgs(s, "--name", c.service, "--", "sh", "-c", script)...)
+		p.await(t, "up")
+		for timeout := time.After(waitTimeout); w.Snapshot().Service("default", c.service) == nil; {
+			select {
+			case <-w.Updates():
+			case <-timeout:
+				t.Fatalf("%s is not registered", c.service)
+			}
+		}
+		p.signal(t, syscall.SIGUSR1)
+		p.end(t)
+	}
+	for timeout := time.After(waitTimeout); ; {
+		records, err := w.client.Get(t.Context(), hostrecord.VanishedPrefix, sdk.WithPrefix())
+		if first, ok := records.First(); ok {
+			record, _ := hostrecord.Decode[hostrecord.Vanished](first.Value)
+			if len(records.KVs) != 1 || record.Instance != "h1-crashed" || record.Cause != hostrecord.CauseCrashed {
+				t.Errorf("got %d records, and the first is %+v", len(records.KVs), record)
+			}
+			return
+		}
+		select {
+		case <-time.After(50 * time.Millisecond):
+		case <-timeout:
+			t.Fatalf("no service has vanished: %v", err)
+		}
 	}
 }
 

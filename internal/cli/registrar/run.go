@@ -38,6 +38,7 @@ func runCommand() *cobra.Command {
 		Short: "Register one service for as long as a command runs",
 		Long: `Start a command, register one service for it, forward signals, and deregister the service when the command exits.
 The exit code is that of the command. Without a command, the service stays registered until SIGTERM.
+If the command fails and was the service's last instance, 'muster ctl doctor' reports the service as vanished.
 
 SIGTERM and SIGINT drain the instance and are forwarded to the command after --drain-delay. A second signal
 is forwarded immediately, and a third kills the command. The registrar can run as PID 1 of a container. In a systemd unit

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/agent"
+	"github.com/musterhq/muster/internal/removal"
 	"github.com/musterhq/muster/internal/systemd"
 	lib "github.com/musterhq/muster/registrar"
 )
@@ -77,6 +78,9 @@ func serve(ctx context.Context, s service) error {
 			return l.run(context.WithoutCancel(ctx), syscall.SIGTERM)
 		case <-exited(cmd):
 			s.logger.Info("command ended; deregistering")
+			if cmd.crashed() {
+				ctx = removal.WithCause(ctx, removal.Crashed)
+			}
 			return l.finish(context.WithoutCancel(ctx), l.timeout)
 		}
 	}

@@ -313,7 +313,14 @@ func (e *evaluation) vanishedCause(r *hostrecord.Vanished) phrase.Phrase {
 		return phrase.New(kind, args...)
 	}
 	kind := "cause.instance_expired"
-	if r.Revoked {
+	switch {
+	case r.Cause == hostrecord.CauseDeleted:
+		kind = "cause.instance_deleted"
+	case r.Cause == hostrecord.CauseChecksFailed:
+		kind = "cause.instance_lapsed"
+	case r.Cause == hostrecord.CauseCrashed:
+		kind = "cause.instance_crashed"
+	case r.Revoked:
 		kind = "cause.instance_revoked"
 	}
 	if r.Node != "" {

@@ -17,7 +17,7 @@ export function VanishedNotice({ service }: { service: string }) {
       title={
         <>
           <Badge tone="bad">{t('Vanished')}</Badge>
-          {t('The last instance lost its lease without deregistering.')}
+          {t('The last instance left by accident.')}
         </>
       }
       actions={<ForgetServiceAction name={service} />}

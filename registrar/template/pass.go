@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"text/template"
+	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/sdk"
@@ -17,6 +18,7 @@ type pass struct {
 	ctx      context.Context
 	w        *worker
 	snap     *catalog.Snapshot
+	now      time.Time
 	heldKeys bool // whether the keys are reused from an earlier rendering
 	depth    int  // nesting depth of executeTemplate
 
@@ -29,6 +31,7 @@ type pass struct {
 	// they have expired. See pass.retain.
 	retainable bool
 	lists      map[string][]instance
+	dropped    map[string][]droppedInstance
 	remote     map[string]json.RawMessage
 	keys       map[span][]sdk.KV
 	kept       []string
@@ -48,6 +51,7 @@ func newPass(ctx context.Context, w *worker, snap *catalog.Snapshot) *pass {
 	return &pass{
 		ctx: ctx, w: w, snap: snap, heldKeys: w.keys.rev != 0, read: map[catalog.ServiceName]bool{}, topics: map[catalog.Topic]bool{},
 		lists: map[string][]instance{}, remote: map[string]json.RawMessage{}, keys: map[span][]sdk.KV{},
+		now: time.Now(), dropped: map[string][]droppedInstance{},
 	}
 }
 

@@ -93,3 +93,10 @@ func (q *query) distance(node string) int {
 	}
 	return 1
 }
+
+// sort puts instances into the order in which the file lists them.
+func (q *query) sort(list []instance) {
+	slices.SortStableFunc(list, func(a, b instance) int {
+		return cmp.Or(q.distance(a.Node)-q.distance(b.Node), strings.Compare(a.Node, b.Node), strings.Compare(a.ID, b.ID))
+	})
+}

@@ -4,14 +4,15 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/removal"
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 	"github.com/musterhq/muster/sdk"
@@ -20,49 +21,72 @@ import (
 func (j *job) retains() bool { return j.OnEmpty != "render" }
 
 // retain keeps a query from rendering an empty list. Normally it records list, the query's result,
-// under key and returns it. If list is empty, it returns the instances in the installed file
-// instead, except those that were removed on purpose.
+// under key and returns it. If list is empty, it returns the instances in the installed file and
+// those that failed shortly before them instead, except those that were removed on purpose.
 func (p *pass) retain(key string, q query, list []instance) []instance {
 	if !p.w.retains() || !q.wants(consulview.Passing) {
 		return list
 	}
-	if p.retainable = true; len(list) > 0 {
-		p.lists[key] = list
-		return list
-	}
-	name, before := consulview.Name(q.ns, q.name), p.w.state.Lists[key]
-	find := func(i instance) *catalog.InstanceView {
-		if there, err := q.view.Snapshot.In(i.DC); err == nil {
-			return there.Instance(name.NS, name.Name, i.Instance)
-		}
-		return nil
-	}
-	gone := func(i instance) bool { return i.DC == "" && find(i) == nil }
-	deregistered := false
-	// Find out why instances were removed. That is impossible for another data centre, because its
-	// local replica does not record the reason.
-	if slices.ContainsFunc(before, gone) && !q.remote {
-		var err error
-		if deregistered, err = p.lastRemovalWasDeliberate(q, discovery.Ref{NS: name.NS, Svc: name.Name}); err != nil {
-			deregistered, p.causeUnknown = false, true
-			p.noteStale("cannot determine yet why the instances of %s were removed: %v", q.name, err)
-		}
-	}
-	reason := "expired"
-	for _, old := range before {
-		switch now := find(old); {
-		case old.DC != "" && !p.mayFailOver(q, name, old.DC):
-		case now == nil && !deregistered:
-			list = append(list, old)
-		case now != nil && !consulview.Drained(now) && q.tagged(&now.Instance):
-			list, reason = append(list, old), "fail their checks"
-		}
+	p.retainable = true
+	if len(list) == 0 {
+		list = p.lastKnown(key, q)
+	} else if strings.HasPrefix(key, serviceKeyPrefix) {
+		p.noteDropped(key, list, func(i instance) bool { return q.withdrawn(q.find(i)) })
 	}
 	if len(list) > 0 {
 		p.lists[key] = list
-		p.kept = append(p.kept, fmt.Sprintf("all instances of %s %s, so the output file keeps the last known instances", list[0].Name, reason))
 	}
 	return list
+}
+
+// lastKnown returns the instances to keep for a query whose result is empty.
+func (p *pass) lastKnown(key string, q query) (list []instance) {
+	name, before, dropped := consulview.Name(q.ns, q.name), p.w.state.Lists[key], p.recentlyDropped(key)
+	removed := p.readRemovals(q, before, dropped)
+	reason := "expired"
+	if removed.last != removal.Deregistered && removed.last != removal.LeaseEnded {
+		reason = "were lost"
+	}
+	for _, old := range before {
+		accident, known := removed.byAccident[old.Instance]
+		switch now := q.find(old); {
+		case old.DC != "" && !p.mayFailOver(q, name, old.DC):
+		case now == nil && !removed.lastDeliberate && (accident || !known):
+			list = append(list, old)
+		case now != nil && !q.withdrawn(now):
+			list, reason = append(list, old), "fail their checks"
+		}
+	}
+	if len(list) == 0 {
+		return list
+	}
+	// An instance that has left the file returns only if it is known to have failed.
+	for _, d := range dropped {
+		old := d.Instance
+		now := q.find(old)
+		failed := now != nil && !q.withdrawn(now) || now == nil && old.DC == "" && removed.byAccident[old.Instance]
+		if failed && old.DC == list[0].DC {
+			list = append(list, old)
+		}
+	}
+	q.sort(list)
+	p.kept = append(p.kept, fmt.Sprintf("all instances of %s %s, so the output file keeps the last known instances", list[0].Name, reason))
+	return list
+}
+
+// find returns the current state of an instance that the query has listed, or nil if it is gone.
+func (q *query) find(i instance) *catalog.InstanceView {
+	there, err := q.view.Snapshot.In(i.DC)
+	if err != nil {
+		return nil
+	}
+	name := consulview.Name(q.ns, q.name)
+	return there.Instance(name.NS, name.Name, i.Instance)
+}
+
+// withdrawn reports whether a registered instance has left the query on purpose. i may be nil.
+func (q *query) withdrawn(i *catalog.InstanceView) bool {
+	return i != nil && (consulview.Drained(i) || !q.tagged(&i.Instance))
 }
 
 // mayFailOver reports whether the query follows a failover policy that lists dc.
@@ -71,46 +95,59 @@ func (p *pass) mayFailOver(q query, name catalog.ServiceName, dc string) bool {
 	return p.w.Failover && s != nil && slices.Contains(s.Policy.Failover, dc)
 }
 
-// lastRemovalWasDeliberate reports whether the service's most recently removed instance was
-// deregistered, as opposed to expired. It considers only removals after the installed file was
-// rendered. An instance whose lease ends while it is draining counts as deregistered.
-func (p *pass) lastRemovalWasDeliberate(q query, service discovery.Ref) (deliberate bool, err error) {
-	from := p.w.state.Rev + 1
+// removals describes how the instances that match a query were removed.
+type removals struct {
+	byAccident map[string]bool // by instance ID, for each removal that the history still holds
+	// last and lastDeliberate describe the latest removal since the installed file was rendered.
+	last           removal.Cause
+	lastDeliberate bool
+}
+
+// readRemovals finds out why listed or dropped instances are gone. That is impossible for another
+// data centre, because its local replica does not record the reason.
+func (p *pass) readRemovals(q query, listed []instance, dropped []droppedInstance) removals {
+	gone := func(i instance) bool { return i.DC == "" && q.find(i) == nil }
+	rendered := p.w.state.Rev
 	if otherHistory(p.w.state.History, p.snap.History()) {
 		// The cluster was restored or replaced, so the file's revision means nothing. Search all
 		// revisions.
-		from = 1
+		rendered = 0
 	}
-	err = forEachDeletion(p.ctx, p.w.cfg.Client, service.InstanceKey(), from, p.snap.Rev(), func(e *mvccpb.Event) {
+	after, needed := rendered, slices.ContainsFunc(listed, gone)
+	for _, d := range dropped {
+		if gone(d.Instance) {
+			after, needed = min(after, d.Rev), true
+		}
+	}
+	if !needed || q.remote {
+		return removals{}
+	}
+	name, r := consulview.Name(q.ns, q.name), removals{byAccident: map[string]bool{}}
+	prefix := discovery.Ref{NS: name.NS, Svc: name.Name}.InstanceKey()
+	err := forEachDeletion(p.ctx, p.w.cfg.Client, prefix, after+1, p.snap.Rev(), func(e *mvccpb.Event) {
 		_, ref, _ := discovery.ParseKey(string(e.GetKv().GetKey()))
-		if in, err := discovery.DecodeInstance(ref, e.GetPrevKv().GetValue()); err != nil || q.tagged(&in) {
-			deliberate = !leaseEnded(e.GetKv()) || in.State == discovery.StateDraining
+		in, err := discovery.DecodeInstance(ref, e.GetPrevKv().GetValue())
+		if err == nil && !q.tagged(&in) {
+			return
+		}
+		cause := removal.OfEvent(e.GetKv())
+		r.byAccident[ref.ID] = cause.IsAccident(in.Epoch) && in.State != discovery.StateDraining
+		if e.GetKv().GetModRevision() > rendered {
+			r.last, r.lastDeliberate = cause, !r.byAccident[ref.ID]
 		}
 	})
-	return deliberate, err
-}
-
-// leaseEnded reports whether the change in kv was caused by the end of a lease. It reads the origin
-// field that members add to etcd's KeyValue (core/machine.Origin).
-func leaseEnded(kv *mvccpb.KeyValue) bool {
-	const originField, kindBits, expired = 15, 0xf, 7
-	for rest := []byte(kv.ProtoReflect().GetUnknown()); ; {
-		number, _, length := protowire.ConsumeField(rest)
-		if length < 0 {
-			return false
-		}
-		if number == originField {
-			origin, _ := protowire.ConsumeVarint(rest[protowire.SizeTag(number):])
-			return origin&kindBits == expired
-		}
-		rest = rest[length:]
+	if err != nil {
+		p.causeUnknown = true
+		p.noteStale("cannot determine yet why the instances of %s were removed: %v", q.name, err)
+		return removals{}
 	}
+	return r
 }
 
 const historyTimeout = 10 * time.Second
 
 // forEachDeletion calls fn for each uncompacted deletion below prefix between two revisions. It
-// uses the gRPC API directly, because the SDK's events omit the origin field that leaseEnded reads.
+// uses the gRPC API directly, because the SDK's events omit the origin field, which holds the cause.
 func forEachDeletion(ctx context.Context, c *sdk.Client, prefix string, from, to int64, fn func(*mvccpb.Event)) error {
 	if from > to {
 		return nil

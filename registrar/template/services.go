@@ -59,6 +59,9 @@ func instanceOf(v consulview.View, i *catalog.InstanceView) instance {
 	return out
 }
 
+// serviceKeyPrefix begins the keys under which the state holds the results of the function "service".
+const serviceKeyPrefix = "service "
+
 func (p *pass) service(args ...string) ([]instance, error) {
 	q, err := p.query(strings.Join(args, "|"))
 	if dot := strings.LastIndexByte(q.name, '.'); dot >= 0 {
@@ -67,7 +70,7 @@ func (p *pass) service(args ...string) ([]instance, error) {
 	if err != nil || q.name == "" {
 		return []instance{}, err
 	}
-	key, name := "service "+strings.Join(args, "|"), consulview.Name(q.ns, q.name)
+	key, name := serviceKeyPrefix+strings.Join(args, "|"), consulview.Name(q.ns, q.name)
 	if p.read[name] = true; !p.knows(catalog.ServiceTopic(name.NS, name.Name)) {
 		return nil, nil
 	}
@@ -101,9 +104,7 @@ func (p *pass) resolve(key string, q query, name catalog.ServiceName) []instance
 			list = append(list, item)
 		}
 	}
-	slices.SortStableFunc(list, func(a, b instance) int {
-		return cmp.Or(q.distance(a.Node)-q.distance(b.Node), strings.Compare(a.Node, b.Node), strings.Compare(a.ID, b.ID))
-	})
+	q.sort(list)
 	switch list = p.retain(key, q, list); {
 	case route.Err != nil && len(list) == 0:
 		p.noteMissing(route.Err, true)

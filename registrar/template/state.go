@@ -39,6 +39,8 @@ type record struct {
 	// revision at which they were read.
 	Lists map[string][]instance `json:"lists"`
 	Rev   int64                 `json:"rev"`
+	// Dropped holds the instances that recent renderings have stopped listing, keyed by query.
+	Dropped map[string][]droppedInstance `json:"dropped,omitempty"`
 	// History is the history ID that Rev belongs to, or empty if it is unknown.
 	History string `json:"history,omitempty"`
 	// Remote holds the query results from other data centres that were used to render the file. It

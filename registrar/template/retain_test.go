@@ -1,0 +1,76 @@
+//go:build unix
+
+package template
+
+import (
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/removal"
+	"github.com/musterhq/muster/sdk"
+)
+
+// Each case begins with the instances web1, web2 and web3. Its steps are four seconds apart.
+func TestInstancesThatFailSecondsApartAreAllKept(t *testing.T) {
+	type step func(r *rig)
+	fail := func(id string) step {
+		return func(r *rig) { r.put(refOf(id).HealthKey(), `{"status":"CRITICAL"}`) }
+	}
+	remove := func(id string, c removal.Cause) step {
+		return func(r *rig) {
+			must(0, discovery.NewRegistry(discovery.RegistryConfig{Store: r.client}).Deregister(removal.WithCause(r.Context(), c), 0, refOf(id)))
+		}
+	}
+	drain := func(id string) step { return func(r *rig) { r.register(id, 0, discovery.StateDraining) } }
+	wait := func(d time.Duration) step { return func(*rig) { <-time.After(d) } }
+	var (
+		crash1, crash2, crash3 = remove("web1", removal.Crashed), remove("web2", removal.Crashed), remove("web3", removal.Crashed)
+		fail1, fail2, fail3    = fail("web1"), fail("web2"), fail("web3")
+		retire1                = remove("web1", removal.Deregistered)
+
+		restart step = (*rig).start
+		compact step = func(r *rig) { r.put("other", ""); must(0, r.client.Compact(r.Context(), r.put("other", ""))) }
+		wipe    step = func(r *rig) { must(r.client.Delete(r.Context(), discovery.Prefix, sdk.WithPrefix())) }
+		expire1 step = func(r *rig) { r.register("web1", r.lease(), up); <-time.After(12 * time.Second) }
+	)
+	const all = "[web1web2web3]"
+	for name, c := range map[string]struct {
+		steps []step
+		want  string
+	}{
+		"checks fail":             {[]step{fail2, fail3, fail1}, all},
+		"checks fail slowly":      {[]step{fail1, wait(20 * time.Second), fail2, wait(20 * time.Second), fail3}, all},
+		"the agent restarts":      {[]step{fail1, restart, fail2, fail3, restart, wait(2 * maxIncident)}, all},
+		"commands crash":          {[]step{crash1, crash2, crash3, restart}, all},
+		"each in its own way":     {[]step{expire1, crash2, fail3}, all},
+		"all keys are deleted":    {[]step{fail1, wipe, restart}, all},
+		"deregister_after passes": {[]step{fail1, fail2, fail3, remove("web1", removal.ChecksFailed), remove("web2", removal.ChecksFailed), remove("web3", removal.ChecksFailed)}, all},
+
+		"one failed long ago":             {[]step{fail1, wait(time.Minute), fail2, fail3}, "[web2web3]"},
+		"one was deregistered":            {[]step{retire1, fail2, fail3}, "[web2web3]"},
+		"one was deregistered, compacted": {[]step{retire1, compact, fail2, fail3}, "[web2web3]"},
+		"one failed and was drained":      {[]step{fail1, drain("web1"), fail2, fail3}, "[web2web3]"},
+		"one is deregistered afterwards":  {[]step{fail1, fail2, fail3, retire1}, "[web2web3]"},
+		"the last one is drained":         {[]step{fail1, fail2, drain("web3")}, "[]"},
+		"the last one is deregistered":    {[]step{crash2, crash3, retire1}, "[]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, listWeb, func(r *rig) {
+				for _, id := range []string{"web1", "web2", "web3"} {
+					r.register(id, 0, up)
+				}
+				r.start()
+				for _, step := range c.steps {
+					<-time.After(4 * time.Second)
+					step(r)
+				}
+				if c.want == "[]" {
+					r.expect(c.want, "current")
+				} else {
+					r.expect(c.want, "kept")
+				}
+			})
+		})
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/discovery"
 )
@@ -28,6 +29,10 @@ type serviceLine struct {
 	// Protected is set while the service's protection threshold keeps its critical instances in
 	// traffic. Serving does not count those instances.
 	Protected bool `json:"protected"`
+	// Suspect counts the instances whose hosts have gone silent. Serving counts them too.
+	Suspect int `json:"suspect,omitempty"`
+	// VanishedSince is when a service without instances lost its last one by accident.
+	VanishedSince time.Time `json:"vanished_since,omitzero"`
 }
 
 // healthNote describes the conditions that the fields Serving and Instances do not reveal, or
@@ -36,6 +41,12 @@ func (s serviceLine) healthNote() string {
 	var notes []string
 	if s.Warning > 0 {
 		notes = append(notes, fmt.Sprintf("%d warning", s.Warning))
+	}
+	if s.Suspect > 0 {
+		notes = append(notes, fmt.Sprintf("%d suspect", s.Suspect))
+	}
+	if !s.VanishedSince.IsZero() {
+		notes = append(notes, "vanished at "+s.VanishedSince.Format(time.RFC3339))
 	}
 	if s.Protected {
 		notes = append(notes, fmt.Sprintf("%d critical but kept in traffic by the protection threshold", s.Critical))

@@ -3,6 +3,7 @@ package ctl
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -11,6 +12,8 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -35,7 +38,11 @@ func serviceListCommand(g *globals) *cobra.Command {
 		Long: `List the services: namespace, name, number of serving instances and total number of instances. If an
 instance has never served, the reason is shown too. So are the number of instances with a warning, and
 the number of critical instances that the service's protection threshold keeps in traffic. Critical
-instances never count as serving.`,
+instances never count as serving.
+
+The number of suspect instances, whose hosts have gone silent, is shown as well; they count as serving.
+A service that has lost its last instance by accident is listed as vanished, with no instances, if you
+may read /muster/vanished/. 'service forget' removes such an entry.`,
 		Example: `  muster ctl service list
   muster ctl service list --namespace shop -w table`,
 		Args: noArgs(g),
@@ -74,6 +81,8 @@ func (s *serviceLine) count(l instanceLine) {
 		s.Warning++
 	case discovery.StatusCritical.String():
 		s.Critical++
+	case discovery.StatusSuspect.String():
+		s.Suspect++
 	}
 	if l.Serving {
 		s.Serving++
@@ -82,8 +91,8 @@ func (s *serviceLine) count(l instanceLine) {
 	}
 }
 
-// listServices returns the services with their instance counts. It includes services that have a
-// policy but no instances.
+// listServices returns the services with their instance counts. It includes services that have no
+// instances, but have a policy or have vanished.
 func listServices(ctx context.Context, client *sdk.Client, namespace string, workers bool) (servicesResult, error) {
 	records, rev, err := discovery.NewRegistry(discovery.RegistryConfig{Store: client, Workers: workers}).List(ctx, namespace, "")
 	if err != nil {
@@ -122,11 +131,42 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string, wor
 			line.Protected = err == nil && line.Critical > 0 && isProtected(policy, byService[line])
 		}
 	}
+	vanished, err := readVanished(ctx, client, namespace)
+	if err != nil {
+		return servicesResult{}, err
+	}
+	for n, since := range vanished {
+		if line := count(n.NS, n.Name); line.Instances == 0 {
+			line.VanishedSince = since
+		}
+	}
 	for _, s := range counts {
 		r.Services = append(r.Services, *s)
 	}
 	r.sort()
 	return r, nil
+}
+
+// readVanished returns when each vanished service of a namespace, or of all namespaces, lost its
+// last instance. The result is empty for a user who may not read these records.
+func readVanished(ctx context.Context, client *sdk.Client, namespace string) (map[catalog.ServiceName]time.Time, error) {
+	prefix := hostrecord.VanishedPrefix
+	if namespace != "" {
+		prefix = hostrecord.VanishedKey(namespace, "")
+	}
+	records, err := client.Get(ctx, prefix, sdk.WithPrefix())
+	if err != nil && !errors.Is(err, sdk.ErrPermissionDenied) {
+		return nil, err
+	}
+	vanished := map[catalog.ServiceName]time.Time{}
+	for _, kv := range records.KVs {
+		ns, name, _ := strings.Cut(strings.TrimPrefix(kv.Key, hostrecord.VanishedPrefix), "/")
+		record, err := hostrecord.Decode[hostrecord.Vanished](kv.Value)
+		if err == nil && enroll.IsNodeName(ns) && enroll.IsNodeName(name) { // services are named like nodes
+			vanished[catalog.ServiceName{NS: ns, Name: name}] = record.Since
+		}
+	}
+	return vanished, nil
 }
 
 // isProtected reports whether a service's protection threshold keeps its critical instances in

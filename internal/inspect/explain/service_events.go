@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/removal"
 )
 
 // describe returns the event for a change of a registry key. It returns false if the change is only
@@ -143,6 +144,9 @@ func (s *serviceBuilder) removal(c change, ref discovery.Ref) Event {
 	if n, ok := s.noteWith(c, ref.NoteKey()); ok {
 		return s.event(c.rev(), warn, "instance.removed_by_hand", "instance", ref.ID, "who", s.operator(c, n.By)).because(n.Reason).attributed(n.By)
 	}
+	if kind := accidentKind(c, ref); kind != "" {
+		return s.event(c.rev(), warn, kind, "instance", ref.ID)
+	}
 	byOwner := compareClients(s.memory.Writes[c.old.ModRevision()], s.memory.Writes[c.rev()]) == sameConnection
 	switch how := s.how(c); {
 	case how == journal.Expire:
@@ -153,6 +157,21 @@ func (s *serviceBuilder) removal(c change, ref discovery.Ref) Event {
 		return s.event(c.rev(), warn, "instance.removed", "instance", ref.ID)
 	}
 	return s.event(c.rev(), info, "instance.deregistered", "instance", ref.ID)
+}
+
+// accidentKind returns the phrase for an accident other than the end of a lease, or "" if c is none.
+func accidentKind(c change, ref discovery.Ref) string {
+	cause := removal.OfOrigin(c.now.Origin())
+	in, _ := discovery.DecodeInstance(ref, c.old.Value()) // an unreadable record has no epoch
+	switch {
+	case cause == removal.LeaseEnded || !cause.IsAccident(in.Epoch):
+		return ""
+	case cause == removal.ChecksFailed:
+		return "instance.lapsed"
+	case cause == removal.Crashed:
+		return "instance.crashed"
+	}
+	return "instance.deleted"
 }
 
 // isPending reports whether a health record stands for a check that has not run yet. A registrar

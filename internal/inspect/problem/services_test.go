@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/inspect/hosts"
 )
 
 const (
@@ -110,4 +112,22 @@ func TestServiceProblemsShowOnlyWhatTheCallerMayRead(t *testing.T) {
 		"degraded without health": {stage: func(w *world) { w.grants = instances; w.add("web/a", warn, 1); w.add("web/b", crit, 1) }},
 		"drain without overrides": {stage: func(w *world) { w.grants = health; w.drain(w.add("web/a", pass, 9), 1) }, ids: "!service_down/web", lacks: "ann"},
 	})
+}
+
+func TestAVanishedServiceNamesItsAccident(t *testing.T) {
+	scenarios := map[string]scenario{}
+	for cause, text := range map[string]string{
+		hostrecord.CauseDeleted:      "deleted the key of its last instance, last on the host h7,",
+		hostrecord.CauseChecksFailed: "failed its checks until",
+		hostrecord.CauseCrashed:      "The command of its last instance, last on the host h7, failed.",
+	} {
+		value := hostrecord.Encode(hostrecord.Vanished{Since: ago(5), Instance: "last", Node: "h7", Cause: cause})
+		scenarios[cause] = scenario{
+			stage: func(w *world) {
+				w.Vanished = append(w.Vanished, hosts.NewEntry[hostrecord.Vanished]("default/web", value, 1))
+			},
+			ids: "!service_vanished/web", has: []string{text},
+		}
+	}
+	run(t, scenarios)
 }

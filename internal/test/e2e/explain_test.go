@@ -163,6 +163,11 @@ var incidents = map[string]func(incident){
 		i.hold("cron", "4").signal(i.T, syscall.SIGSTOP)
 		i.says("explain lock cron", "cron is free.…its lease expired: the process died, hung…Timeline")
 	},
+	"a service deleted by mistake": func(i incident) {
+		i.ctl("put", "/muster/v1/inst/default/erased/e1", `{"endpoints":[{"addr":"10.0.0.1","port":80}]}`)
+		i.ctl("del", "/muster/v1/inst/default/erased/", "--prefix")
+		i.says("explain service erased", "deleted the key of e1 without deregistering it")
+	},
 	"a holder's lease revoked": func(i incident) {
 		i.hold("sync", "60")
 		i.ctl("lease", "revoke", path.Base(i.ctl("get", "sync/", "--prefix", "--keys-only")))

@@ -385,7 +385,7 @@ func TestAnOverrideOutlivesTheInstanceAndItsEndIsSeenAfterAGap(t *testing.T) {
 	})
 }
 
-func TestInstancesOfASuspectLeaseAreServedAndMarked(t *testing.T) {
+func TestInstancesOfASuspectLeaseAreMarkedAndServedIfNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		held := func(id string, lease int64) {
@@ -407,7 +407,7 @@ func TestInstancesOfASuspectLeaseAreServedAndMarked(t *testing.T) {
 		}
 		mark := discovery.SuspectMark + "000000000000000a"
 		s.txn(pairs(mark, `{"until_unix":1}`))
-		want("serving=2: a=SUSPECT b=PASSING ill=CRITICAL")
+		want("serving=1: a=SUSPECT b=PASSING ill=CRITICAL")
 		held("c", 0xa) // this instance is added while its lease is still marked as suspect
 		want("serving=3: a=SUSPECT b=PASSING c=SUSPECT ill=CRITICAL")
 		s.txn(nil, mark)

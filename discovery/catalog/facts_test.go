@@ -163,7 +163,23 @@ func serviceOfKeys(keys map[string]sdk.KV, n ServiceName) (v *ServiceView, all [
 			v.Workers = append(v.Workers, i)
 			continue
 		}
-		if v.Instances = append(v.Instances, i); i.Serving {
+		v.Instances = append(v.Instances, i)
+	}
+	// The model's instances have one priority and no creation revisions.
+	mostlySilent := func(list []*InstanceView, alsoIll bool) bool {
+		balance := 0
+		for _, i := range list {
+			if ill := i.Status == discovery.StatusCritical; i.Status.Serving() || ill && alsoIll {
+				balance += map[bool]int{true: 1, false: -1}[i.Status == discovery.StatusSuspect || ill && i.Suspect]
+			}
+		}
+		return balance > 0
+	}
+	for _, i := range v.Workers {
+		i.Serving = i.Serving && (i.Status != discovery.StatusSuspect || mostlySilent(v.Workers, false))
+	}
+	for _, i := range v.Instances {
+		if i.Serving = i.Serving && (i.Status != discovery.StatusSuspect || mostlySilent(v.Instances, false)); i.Serving {
 			v.Serving++
 		} else if i.Status == discovery.StatusCritical {
 			ill = append(ill, i)
@@ -171,7 +187,9 @@ func serviceOfKeys(keys map[string]sdk.KV, n ServiceName) (v *ServiceView, all [
 	}
 	if t := v.Policy.ProtectThreshold; t > 0 && float64(v.Serving) <= t*float64(v.Serving+len(ill)) {
 		for _, i := range ill {
-			i.Serving, v.Protected, v.Serving = true, true, v.Serving+1
+			if v.Protected = true; !i.Suspect || mostlySilent(v.Instances, true) {
+				i.Serving, v.Serving = true, v.Serving+1
+			}
 		}
 	}
 	return v, all

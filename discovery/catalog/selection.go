@@ -154,7 +154,7 @@ func recentSize(instances []*InstanceView) (size int) {
 	var came, went []int64
 	for _, i := range instances {
 		if came = append(came, i.contact.registered); i.unconfirmed() {
-			went = append(went, cmp.Or(i.contact.suspected, math.MaxInt64))
+			went = append(went, max(i.contact.registered, cmp.Or(i.contact.suspected, math.MaxInt64)))
 		}
 	}
 	slices.Sort(came)

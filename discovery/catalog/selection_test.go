@@ -63,6 +63,7 @@ func TestSilentInstancesGetTrafficOnlyWhileTooFewOthersRemain(t *testing.T) {
 		{name: "half", fleet: "p p ps po", want: "++--"},
 		{name: "most", fleet: "p ps ps po", want: "++++"},
 		{name: "the only one", fleet: "po", want: "+"},
+		{name: "registered while silent", fleet: "psn", want: "+"},
 		{name: "replaced", fleet: "po po po po pn pn", want: "----++"},
 		{name: "hardly replaced", fleet: "po po po po pn", want: "+++++"},
 		{name: "the old primary", fleet: "ps p c c", want: "-+--"},

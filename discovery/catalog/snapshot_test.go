@@ -94,7 +94,7 @@ func TestFromRecordsKeepsAllFields(t *testing.T) {
 	for _, c := range []struct {
 		suspect bool
 		weight  uint32
-	}{{false, 10}, {true, 100}} {
+	}{{false, 10}, {true, 10}} {
 		s := FromRecords(9, []discovery.Record{
 			{Ref: discovery.Ref{NS: in.NS, Svc: in.Svc, ID: "unreadable"}},
 			{Ref: in.Ref(), Instance: in, Rev: 3, Lease: 7, Suspect: c.suspect, Health: warned, Override: reason},

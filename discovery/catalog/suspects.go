@@ -29,7 +29,6 @@ func (m *mirror) applySuspect(lease int64, ev sdk.Event) {
 	if m.dc != "" {
 		m.markListed(old, suspectMark{rev: mark.rev})
 		m.markListed(mark, mark)
-		return
 	}
 	if m.marks == nil {
 		m.marks = map[int64]suspectMark{}

@@ -105,12 +105,13 @@ func newNodesResult(in hostReading, withLeft bool) nodesResult {
 		}
 		return &r.Nodes[at[name]]
 	}
-	for _, rec := range in.instances {
+	lines := newInstanceLines(in.instances)
+	for i, rec := range in.instances {
 		if rec.Instance.Node == "" || rec.Instance.Worker {
 			continue
 		}
 		n := line(rec.Instance.Node)
-		if n.Instances++; newInstanceLine(rec).Serving {
+		if n.Instances++; lines[i].Serving {
 			n.Serving++
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
 )
 
 type serviceLine struct {
@@ -29,7 +30,8 @@ type serviceLine struct {
 	// Protected is set while the service's protection threshold keeps its critical instances in
 	// traffic. Serving does not count those instances.
 	Protected bool `json:"protected"`
-	// Suspect counts the instances whose hosts have gone silent. Serving counts them too.
+	// Suspect counts the instances whose hosts have gone silent. Serving counts those that
+	// get traffic.
 	Suspect int `json:"suspect,omitempty"`
 	// VanishedSince is when a service without instances lost its last one by accident.
 	VanishedSince time.Time `json:"vanished_since,omitzero"`
@@ -134,15 +136,15 @@ type instanceLine struct {
 }
 
 // newInstanceLine describes a record. An unreadable record is shown as not serving, with the error
-// as its reason.
-func newInstanceLine(rec discovery.Record) instanceLine {
+// as the reason. selected, which may be nil, is the record's view in a catalog.
+func newInstanceLine(rec discovery.Record, selected *catalog.InstanceView) instanceLine {
 	l := instanceLine{ID: rec.Ref.ID, Lease: rec.Lease, Revision: rec.Rev, Endpoints: []string{}}
 	if rec.Err != nil {
 		l.Status, l.Reason = discovery.StatusUnknown.String(), rec.Err.Error()
 		return l
 	}
 	status := discovery.Effective(&rec.Instance, rec.Health, rec.Override, rec.Suspect)
-	l.Status, l.Serving, l.Node = status.String(), status.Serving(), rec.Instance.Node
+	l.Status, l.Serving, l.Node = status.String(), status.Serving() && selected != nil && selected.Serving, rec.Instance.Node
 	l.Record, l.Health, l.Override = &rec.Instance, rec.Health, rec.Override
 	if rec.Health != nil {
 		l.Reason = rec.Health.Reason
@@ -154,6 +156,15 @@ func newInstanceLine(rec discovery.Record) instanceLine {
 		l.Endpoints = append(l.Endpoints, e.String())
 	}
 	return l
+}
+
+// newInstanceLines describes the records, which must include all instances of their services.
+func newInstanceLines(records []discovery.Record) []instanceLine {
+	snap, lines := catalog.FromRecords(0, records), make([]instanceLine, len(records))
+	for i, rec := range records {
+		lines[i] = newInstanceLine(rec, snap.Instance(rec.Ref.NS, rec.Ref.Svc, rec.Ref.ID))
+	}
+	return lines
 }
 
 type serviceResult struct {

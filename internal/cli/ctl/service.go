@@ -40,7 +40,8 @@ instance has never served, the reason is shown too. So are the number of instanc
 the number of critical instances that the service's protection threshold keeps in traffic. Critical
 instances never count as serving.
 
-The number of suspect instances, whose hosts have gone silent, is shown as well; they count as serving.
+The number of suspect instances, whose hosts have gone silent, is shown as well. They count as serving
+only while so few others remain that they get traffic.
 A service that has lost its last instance by accident is listed as vanished, with no instances, if you
 may read /muster/vanished/. 'service forget' removes such an entry.`,
 		Example: `  muster ctl service list
@@ -108,12 +109,13 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string, wor
 		return counts[k]
 	}
 	byService := make(map[*serviceLine][]discovery.Record)
+	lines := newInstanceLines(records)
 	for start, i := 0, 0; i < len(records); i++ {
 		line := count(records[i].Ref.NS, records[i].Ref.Svc)
 		if line.Instances == 0 {
 			start = i // the records of a service are adjacent
 		}
-		line.count(newInstanceLine(records[i]))
+		line.count(lines[i])
 		byService[line] = records[start : i+1]
 	}
 	prefix := discovery.ServiceKey(namespace, "")
@@ -242,7 +244,7 @@ func showService(ctx context.Context, client *sdk.Client, namespace, name string
 	if err != nil {
 		return serviceResult{}, err
 	}
-	r := serviceResult{Revision: rev, Namespace: namespace, Name: name, Instances: []instanceLine{}}
+	r := serviceResult{Revision: rev, Namespace: namespace, Name: name, Instances: newInstanceLines(records)}
 	if r.Notes, err = registry.Notes(ctx, namespace, name); err != nil {
 		return serviceResult{}, err
 	}
@@ -258,9 +260,6 @@ func showService(ctx context.Context, client *sdk.Client, namespace, name string
 			code: exitError, text: fmt.Sprintf("service %q isn't registered in namespace %q", name, namespace),
 			hint: cmp.Or(lastDeregistration(r.Notes), "'service list' shows the registered services; --namespace selects another namespace, and --workers includes instances without a port"),
 		}
-	}
-	for _, rec := range records {
-		r.Instances = append(r.Instances, newInstanceLine(rec))
 	}
 	return r, nil
 }

@@ -42,7 +42,7 @@ func remoteInstances(s *catalog.ServiceView, workers bool) []instanceLine {
 	lines := []instanceLine{}
 	for _, i := range s.WithWorkers() {
 		if workers || !i.Instance.Worker {
-			lines = append(lines, newInstanceLine(discovery.Record{Ref: i.Instance.Ref(), Instance: i.Instance, Health: i.Health, Override: i.Override, Suspect: i.Suspect, Rev: i.Rev}))
+			lines = append(lines, newInstanceLine(discovery.Record{Ref: i.Instance.Ref(), Instance: i.Instance, Health: i.Health, Override: i.Override, Suspect: i.Suspect, Rev: i.Rev}, i))
 		}
 	}
 	return lines

@@ -409,7 +409,11 @@ func (a *agent) register(
 	taken := 0
 	for _, ref := range refs {
 		delete(a.rejected, ref)
-		if _, ok := a.conflicts[ref]; ok {
+		offered, conflict := a.conflicts[ref]
+		if t := a.trackers[ref]; t != nil {
+			t.displacing = conflict && offered == discovery.StateStarting
+		}
+		if conflict {
 			continue
 		}
 		w := desired[ref]

@@ -50,7 +50,10 @@ type healthTracker struct {
 	passedOnce bool
 	// wasHealthy is set once the instance has been healthy. It is set even if that was only the
 	// initial status of its checks.
-	wasHealthy  bool
+	wasHealthy bool
+	// displacing is set while the instance waits to replace the record of an earlier registrar. It
+	// does not lapse meanwhile, because that would leave the earlier record in traffic.
+	displacing  bool
 	status      discovery.Status
 	since       time.Time
 	transitions uint32
@@ -93,7 +96,7 @@ func computeDesired(
 		default:
 			v := summarizeChecks(&d, states, t, now)
 			w.unreported, w.probing = v.unreported, v.probing
-			if t.apply(&w, v, adopted[ref], now); v.lapsed {
+			if t.apply(&w, v, adopted[ref], now); v.lapsed && !t.displacing {
 				continue
 			}
 		}

@@ -77,12 +77,9 @@ func sameAddresses(x, y *discovery.Instance) bool {
 }
 
 // removeEarlier removes the records that failed, drained or forbidden instances still have under
-// earlier leases, and returns those instances. If a record's endpoints differ from the instance's,
-// the record belongs to a clone or predecessor of this host, and is kept.
+// earlier leases, and returns those instances. It keeps a record whose registrar may still be
+// running, such as that of a clone of this host.
 func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]desiredRecord) (removed []discovery.Ref, err error) {
-	if a.file.path == "" {
-		return nil, nil // without the file lock, the earlier registrar may still be running
-	}
 	for ref, w := range desired {
 		_, stored := a.stored[ref]
 		blocked := a.conflicts[ref] == discovery.StateStarting || a.rejected[ref] != nil
@@ -94,7 +91,9 @@ func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]des
 		if err != nil {
 			return nil, err
 		}
-		if !ok || !sameAddresses(&rec.Instance, &w.instance) {
+		// The lock on the lease file shows that an earlier registrar at this address has exited.
+		exited := a.file.path != "" && sameAddresses(&rec.Instance, &w.instance)
+		if !ok || !exited && !a.missedRenewal(ctx, rec.Lease) {
 			continue
 		}
 		err = a.call(ctx, func(ctx context.Context) error { return a.store.Deregister(ctx, rec.Lease, ref) })
@@ -111,6 +110,27 @@ func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]des
 		removed = append(removed, ref)
 	}
 	return removed, nil
+}
+
+// leaseTimer is implemented by the Store that NewStore returns.
+type leaseTimer interface {
+	TimeToLive(ctx context.Context, lease int64) (sdk.LeaseInfo, error)
+}
+
+// missedRenewal reports whether another registrar's lease is known to have used up half of its TTL.
+// A running registrar renews its lease after a third. The cluster may keep such a lease for minutes
+// after it has expired.
+func (a *agent) missedRenewal(ctx context.Context, lease int64) bool {
+	s, ok := a.store.(leaseTimer)
+	if !ok {
+		return false
+	}
+	var info sdk.LeaseInfo
+	err := a.call(ctx, func(ctx context.Context) (err error) {
+		info, err = s.TimeToLive(ctx, lease)
+		return err
+	})
+	return err == nil && info.Remaining+time.Second <= info.Granted/2 // Remaining is rounded down
 }
 
 // revokeStranded retries revoking the old leases that could not be revoked when they were replaced

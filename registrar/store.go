@@ -66,6 +66,10 @@ func (s clientStore) Keys(ctx context.Context, lease int64) ([]string, error) {
 	return info.Keys, err
 }
 
+func (s clientStore) TimeToLive(ctx context.Context, lease int64) (sdk.LeaseInfo, error) {
+	return s.client.TimeToLive(ctx, lease, false)
+}
+
 func (s clientStore) Members(ctx context.Context) (urls []string, err error) {
 	members, err := s.members.Get(pulse.Of(s.client.Conn()), func() ([]sdk.Member, error) { return s.client.MemberList(ctx) })
 	if err != nil {

@@ -18,6 +18,8 @@ import (
 type definition struct {
 	instance discovery.Instance
 	checks   map[string]discovery.Check
+	// thresholds holds each check's rise and fall as configured, without the defaults.
+	thresholds map[string]thresholds
 	// The field "unresolved" is set while the instance's address is unknown. The stored record is
 	// then left unchanged.
 	unresolved      bool
@@ -30,6 +32,8 @@ type definition struct {
 	definers   map[string]string // who registered each check, by check ID, if known
 	heldBack   string            // why the instance is not registered; see Registrar.HoldBack
 }
+
+type thresholds struct{ rise, fall int }
 
 func (d *definition) source() string { return cmp.Or(d.instance.Source, "config") }
 
@@ -51,6 +55,10 @@ func (d *definition) lapsed(check string, s probe.State, now time.Time) bool {
 // has a limit.
 func (d *definition) lapsesAt(check string, s probe.State) (time.Time, bool) {
 	limit := d.limit(check)
+	if c := d.checks[check]; limit > 0 && !s.Served && d.thresholds[check].fall == 0 {
+		// Early detection must not shorten the time that an application has to start.
+		limit = max(limit, time.Duration(c.Fall-1)*c.Interval)
+	}
 	return s.Since.Add(limit), limit > 0 && s.Decided && !s.Status.Serving()
 }
 
@@ -125,7 +133,7 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 		return definition{}, err
 	}
 	d := definition{instance: in, checks: map[string]discovery.Check{}, spec: spec, deregisterAfter: s.DeregisterAfter, registrant: s.Registrant}
-	d.definers, d.ownLimits = map[string]string{}, map[string]time.Duration{}
+	d.definers, d.ownLimits, d.thresholds = map[string]string{}, map[string]time.Duration{}, map[string]thresholds{}
 	for k := range s.Checks {
 		ch, err := s.Checks[k].toCheck(&in)
 		if err == nil {
@@ -140,6 +148,7 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 			return definition{}, fmt.Errorf("checks[%d]: %w", k, err)
 		}
 		d.checks[ch.ID], d.order = ch, append(d.order, ch.ID)
+		d.thresholds[ch.ID] = thresholds{s.Checks[k].Rise, s.Checks[k].Fall}
 		if given := s.Checks[k].Consul; given != nil {
 			d.ownLimits[ch.ID] = given.DeregisterAfter
 		}

@@ -43,6 +43,9 @@ type Options struct {
 	// too late to keep what the previous process stored. Until this batch ends, no new instance is
 	// registered, because its node checks may still be missing.
 	OnBatch func(done func())
+	// NoEarlyDetection makes checks probe only at their intervals, even if an application has
+	// stopped listening. See package probe.
+	NoEarlyDetection bool
 }
 
 // ErrClosed is returned by methods of a Registrar that was closed.
@@ -173,7 +176,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	r.runner, err = probe.Open(ctx, probe.Config{
 		Logger: opts.Logger, Parallel: opts.Parallel, Probe: r.withLocalProbes(opts.Probe), Random: opts.Random,
 		OnChange: r.checkChanged, OnOutput: func(probe.Key) { r.wakeAgent() }, Resume: r.reports.resume, Owner: r.registrantOf,
-		OnHistory: func(probe.Key) { r.reports.save(false) },
+		OnHistory: func(probe.Key) { r.reports.save(false) }, NoEarlyDetection: opts.NoEarlyDetection,
 	})
 	if err == nil {
 		err = r.rebuildDefinitions()
@@ -286,6 +289,8 @@ func checksOf(defs map[discovery.Ref]definition) map[probe.Key]discovery.Check {
 	out := map[probe.Key]discovery.Check{}
 	for ref, d := range defs {
 		for id, c := range d.checks {
+			// The runner distinguishes default thresholds from explicit ones.
+			c.Rise, c.Fall = d.thresholds[id].rise, d.thresholds[id].fall
 			if !d.unresolved || c.Kind == discovery.CheckTTL {
 				out[probe.Key{Instance: ref, Check: id}] = c
 			}

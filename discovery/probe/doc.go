@@ -18,10 +18,24 @@
 // which spreads checks that start together. Later probes keep the interval exactly. Time spent
 // waiting because of the Config.Parallel limit doesn't count towards the timeout.
 //
+// # Early detection
+//
+// An http, tcp or grpc check gets extra probes when its application stops listening, unless it
+// follows Consul's rules or Config.NoEarlyDetection is set. A healthy application gets none.
+//
+//   - On Linux, the Runner asks the kernel once a second whether a local target has a listener. It
+//     probes at once when the listener vanishes or returns.
+//   - If Check.Fall is 0 in the call of Set, a refused connection is confirmed in quick succession.
+//     If Check.Rise is 0, so is the recovery. Explicit thresholds count results an interval apart.
+//   - A check that is critical after a refusal is probed with a backoff that grows to its interval.
+//
+// Timeouts and bad responses count only at the check's interval.
+//
 // # Concurrency
 //
 // A Runner is safe for concurrent use. Each check has one goroutine, which Set starts and Set or
-// Close awaits. At most Config.Parallel ordinary checks probe at once, and confined checks have a
+// Close awaits. The checks share the goroutines that watch listeners.
+// At most Config.Parallel ordinary checks probe at once, and confined checks have a
 // separate limit of the same size. The goroutines call OnChange, which must not block or call Set,
 // Report or Close.
 //

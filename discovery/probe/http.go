@@ -26,7 +26,7 @@ func (a *attempt) http(ctx context.Context) Result {
 	tr := &http.Transport{
 		// Dial with the probe's context. The transport's context outlives the request, so a hanging
 		// dial would leak.
-		DialContext:     func(_ context.Context, network, addr string) (net.Conn, error) { return a.dial(ctx, network, addr) },
+		DialContext:     func(_ context.Context, _, addr string) (net.Conn, error) { return a.connect(ctx, addr) },
 		TLSClientConfig: a.tls, DisableKeepAlives: true, MaxResponseHeaderBytes: maxResponse,
 	}
 	defer tr.CloseIdleConnections()

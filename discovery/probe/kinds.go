@@ -26,7 +26,7 @@ func passed(output string) Result {
 }
 
 func (a *attempt) tcp(ctx context.Context) Result {
-	conn, err := a.dial(ctx, "tcp", a.Target)
+	conn, err := a.connect(ctx, a.Target)
 	if err != nil {
 		return failed(explainTimeout(ctx, err))
 	}
@@ -84,7 +84,7 @@ func (a *attempt) grpc(ctx context.Context) Result {
 	// gRPC wraps a dial error in so much text that a health reason would have no room for the cause.
 	var dialErr atomic.Pointer[error]
 	dial := func(ctx context.Context, _ string) (net.Conn, error) {
-		conn, err := a.dial(ctx, "tcp", addr)
+		conn, err := a.connect(ctx, addr)
 		dialErr.Store(&err)
 		return conn, err
 	}

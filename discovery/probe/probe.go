@@ -52,11 +52,13 @@ type attempt struct {
 	discovery.Check
 	dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	tls  *tls.Config // nil without TLS settings
+
+	evidence *evidence
 }
 
 // Probe makes one attempt of an http, tcp, udp, grpc or exec check, within ctx.
 func (p *Prober) Probe(ctx context.Context, c discovery.Check) Result {
-	a := attempt{Check: c, dial: p.Dial}
+	a := attempt{Check: c, dial: p.Dial, evidence: evidenceOf(ctx)}
 	if a.Options == nil {
 		a.Options = new(discovery.CheckOptions)
 	}

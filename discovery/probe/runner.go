@@ -87,6 +87,8 @@ type Config struct {
 	// any kind ignores Check.Initial. Every check continues from State.History. Resume must not call
 	// the Runner.
 	Resume func(Key) (State, bool)
+	// NoEarlyDetection makes checks probe only at their intervals. See the package documentation.
+	NoEarlyDetection bool
 }
 
 // A Runner schedules health checks and tracks their states.
@@ -97,6 +99,8 @@ type Runner struct {
 	ctx   context.Context          //nolint:containedctx // the owner's root, ended by Close
 	stop  context.CancelFunc
 	setMu sync.Mutex // serializes Set and Close; taken before mu
+
+	listeners listeners
 
 	mu struct { // guards the fields below and activeCheck.state
 		sync.Mutex
@@ -116,7 +120,12 @@ type activeCheck struct {
 
 	tracker *Tracker
 	damper  damper
+	pacer   pacer
 	state   State // guarded by Runner.mu
+
+	// backoff is the next gap between the extra probes of a critical check. It is 0 unless a
+	// connection was refused since the check was last healthy.
+	backoff time.Duration
 }
 
 // Open starts a runner without checks.
@@ -157,6 +166,7 @@ func (r *Runner) Close() error {
 	for _, c := range all {
 		<-c.done
 	}
+	r.listeners.wg.Wait()
 	return nil
 }
 
@@ -168,7 +178,11 @@ func (r *Runner) Close() error {
 //nolint:contextcheck,nolintlint // checks end with the Runner, not with the call
 func (r *Runner) Set(checks map[Key]discovery.Check) error {
 	want := make(map[Key]discovery.Check, len(checks))
+	pacers := make(map[Key]pacer, len(checks))
 	for k, c := range checks {
+		if !r.cfg.NoEarlyDetection {
+			pacers[k] = newPacer(c)
+		}
 		c.ID = k.Check
 		c.Normalize()
 		if err := c.Validate(); err != nil {
@@ -185,7 +199,7 @@ func (r *Runner) Set(checks map[Key]discovery.Check) error {
 		return ErrClosed
 	}
 	for k, c := range r.mu.checks {
-		if !reflect.DeepEqual(want[k], c.check) {
+		if !reflect.DeepEqual(want[k], c.check) || pacers[k] != c.pacer {
 			stopped = append(stopped, c)
 			c.cancel()
 		}
@@ -199,12 +213,12 @@ func (r *Runner) Set(checks map[Key]discovery.Check) error {
 	for _, old := range stopped {
 		delete(r.mu.checks, old.key)
 		if c, ok := want[old.key]; ok {
-			r.mu.checks[old.key] = r.start(old.key, c, old.stateFor(c))
+			r.mu.checks[old.key] = r.start(old.key, c, pacers[old.key], old.stateFor(c))
 		}
 	}
 	for k, c := range want {
 		if r.mu.checks[k] == nil {
-			r.mu.checks[k] = r.start(k, c, r.resume(k))
+			r.mu.checks[k] = r.start(k, c, pacers[k], r.resume(k))
 		}
 	}
 	return nil
@@ -237,10 +251,10 @@ func (run *activeCheck) stateFor(next discovery.Check) State {
 
 // start starts running a check. The last argument is the state to resume from, which comes from the
 // check's previous definition or from an earlier process. It is the zero State if there is none.
-func (r *Runner) start(k Key, c discovery.Check, earlier State) *activeCheck {
+func (r *Runner) start(k Key, c discovery.Check, p pacer, earlier State) *activeCheck {
 	ctx, cancel := context.WithCancel(r.ctx)
 	run := &activeCheck{key: k, check: c, cancel: cancel, done: make(chan struct{}), reports: make(chan Result), tracker: NewTracker(c.Rise, c.Fall)}
-	run.applied, run.damper.hold = make(chan struct{}), c.Damp
+	run.applied, run.damper.hold, run.pacer = make(chan struct{}), c.Damp, p
 	run.tracker.consul, run.tracker.warnAfter = c.Consul, c.WarnAfter
 	if c.Initial.Serving() && earlier.Status != discovery.StatusCritical {
 		run.tracker.status = c.Initial
@@ -263,46 +277,6 @@ func (r *Runner) start(k Key, c discovery.Check, earlier State) *activeCheck {
 		}
 	}()
 	return run
-}
-
-// poll probes at the check's interval.
-func (r *Runner) poll(ctx context.Context, run *activeCheck) {
-	c := run.check
-	// Run the first probe soon, so that the service gets traffic quickly. Run the later probes once
-	// per interval, at a random offset within the interval.
-	wait := time.Duration(r.cfg.Random() * float64(min(c.Interval, maxFirstDelay)))
-	phase := time.Duration(r.cfg.Random() * float64(c.Interval))
-	next := time.Now().Add(wait)
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-timer.C:
-		}
-		owner := r.cfg.Owner(run.key)
-		if r.slots[c.Confined].Enter(ctx, owner) != nil {
-			return
-		}
-		pctx, cancel := context.WithTimeout(ctx, c.Timeout)
-		res := r.cfg.Probe(fairshare.WithUser(pctx, func(context.Context) string { return owner }), c)
-		cancel()
-		r.slots[c.Confined].Leave(owner)
-		if ctx.Err() != nil {
-			return // the check was stopped, so the result is meaningless
-		}
-		r.observe(run, res)
-		if phase > 0 {
-			next, phase = r.align(next, phase, c.Interval), 0
-		} else {
-			next = next.Add(c.Interval)
-		}
-		if now := time.Now(); next.Before(now) { // skip missed probes after a delay
-			next = now
-		}
-		timer.Reset(time.Until(next))
-	}
 }
 
 func (r *Runner) observe(run *activeCheck, res Result) {
@@ -401,17 +375,4 @@ func (r *Runner) States() map[Key]State {
 		out[k] = run.state
 	}
 	return out
-}
-
-// phases is the number of time slots in each check interval. All checks run their probes in these
-// slots, so that the process wakes up less often. Waking an idle process costs more CPU than a
-// probe does.
-const phases = 5
-
-// align returns the time of a check's second probe, which is at most one interval after the first.
-// The phase argument is a random offset within the interval. align rounds it to a time grid that
-// all checks share.
-func (r *Runner) align(first time.Time, phase, interval time.Duration) time.Time {
-	step := interval / phases
-	return r.began.Add(first.Sub(r.began).Truncate(step) + phase.Truncate(step) + step)
 }

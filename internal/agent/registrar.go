@@ -106,7 +106,7 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 		p.cfg.Store.Endpoints = a.access().Endpoints // the route to a member determines the host's address
 	}
 	options := a.registrarOptions
-	options.MayFollow = a.mayFollow
+	options.MayFollow, options.NoEarlyDetection = a.mayFollow, !a.cfg.EarlyDetection
 	// Resume an earlier drain only if there is a data directory. Without one there is no control
 	// socket through which to cancel the drain.
 	options.ResumeDrain = a.cfg.dataDir != ""
@@ -233,11 +233,11 @@ func (p *registrarPart) reload(next part) (func(), error) {
 // OpenRegistrar starts the agent with only the registrar and its metrics enabled. It is for
 // `muster registrar`, which does its own signal handling. cfg must be valid. The callback runs after
 // the API has started to listen and before anything is registered.
-func OpenRegistrar(ctx context.Context, cfg registrar.Config, metricsListen string, log *slog.Logger, before func(apiURL string) error) (r *registrar.Registrar, stop func() error, err error) {
+func OpenRegistrar(ctx context.Context, cfg registrar.Config, metricsListen string, earlyDetection bool, log *slog.Logger, before func(apiURL string) error) (r *registrar.Registrar, stop func() error, err error) {
 	p := &registrarPart{beforeOpen: before}
 	metrics := new(metricsPart)
 	c := newConfig(metrics, p)
-	metrics.listen = metricsListen
+	metrics.listen, c.EarlyDetection = metricsListen, earlyDetection
 	p.cfg = cfg
 	c.useStore(cfg.Store)
 	c.access.Said = "store.tls"

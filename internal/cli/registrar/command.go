@@ -26,12 +26,14 @@ func (e *ExitError) Error() string { return e.Why }
 // ExitCode returns e.Code.
 func (e *ExitError) ExitCode() int { return e.Code }
 
-// storeFlags holds the flags for connecting to the cluster. They override the configuration file.
+// storeFlags holds the flags that both commands share. Those for connecting to the cluster override
+// the configuration file.
 type storeFlags struct {
 	endpoints          []string
 	cacert, cert, key  string
 	user, passwordFile string
 	metricsListen      string
+	earlyDetection     bool
 	log                config.Log
 }
 
@@ -44,6 +46,7 @@ func (f *storeFlags) add(cmd *cobra.Command) {
 	fs.StringVar(&f.user, "user", "", "user to authenticate as")
 	fs.StringVar(&f.passwordFile, "password-file", "", "file whose first line is the user's password")
 	fs.StringVar(&f.metricsListen, "metrics-listen", "", "address on which to serve /metrics, /livez and /readyz (default: none)")
+	fs.BoolVar(&f.earlyDetection, "early-detection", true, "take a crashed application out of traffic within seconds; if false, checks run only at their intervals")
 	f.log = config.DefaultLog()
 	f.log.AddFlags(fs)
 }
@@ -114,7 +117,7 @@ skips the wait. SIGHUP reloads the file; an invalid file changes nothing.`,
 			if err != nil {
 				return err
 			}
-			return serve(cmd.Context(), service{cfg: cfg, reload: read, metricsListen: store.metricsListen, logger: logger})
+			return serve(cmd.Context(), service{cfg: cfg, reload: read, metricsListen: store.metricsListen, earlyDetection: store.earlyDetection, logger: logger})
 		},
 	}
 	cmd.Flags().StringVar(&file, "config", "", "configuration file (YAML)")

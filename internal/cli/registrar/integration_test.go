@@ -470,3 +470,14 @@ func (p *proxy) cut() {
 }
 
 func (p *proxy) join() { p.open.Store(true) }
+
+func TestACrashedApplicationLeavesLongBeforeItsNextProbe(t *testing.T) {
+	app := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer app.Close()
+	s := startServer(t)
+	w := watch(t, s)
+	launch(t, "registrar", webArgs(s, "--check", app.URL, "--check-interval", "1h")...)
+	w.await(t, "h1-web=PASSING", waitTimeout)
+	app.Close()
+	t.Logf("time from the crash to the catalog: %v", w.await(t, "h1-web=CRITICAL", waitTimeout))
+}

@@ -23,7 +23,8 @@ type service struct {
 	command []string                   // empty if there is no wrapped command
 	logger  *slog.Logger
 	// metricsListen is empty if no metrics are served.
-	metricsListen string
+	metricsListen  string
+	earlyDetection bool
 }
 
 // hurryTimeout bounds deregistration after a second signal.
@@ -39,7 +40,7 @@ func serve(ctx context.Context, s service) error {
 		s.logger.Warn("no services to register; list them under the 'services' key in the configuration file")
 	}
 	var cmd *child
-	reg, closeAgent, err := agent.OpenRegistrar(ctx, s.cfg, s.metricsListen, s.logger, func(url string) (err error) {
+	reg, closeAgent, err := agent.OpenRegistrar(ctx, s.cfg, s.metricsListen, s.earlyDetection, s.logger, func(url string) (err error) {
 		// start the command first, so that nothing is registered if it fails
 		if len(s.command) > 0 {
 			cmd, err = startChild(s.command, childEnv(url, s.cfg.API.Unix))

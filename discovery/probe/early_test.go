@@ -1,0 +1,137 @@
+package probe
+
+import (
+	"context"
+	"net"
+	"os"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+var webCheck = Key{Instance: discovery.Ref{NS: "default", Svc: "web", ID: "a"}, Check: "c"}
+
+// A remoteApp is a check's target whose listener cannot be watched.
+type remoteApp struct {
+	*Runner
+	failure atomic.Pointer[error]
+	dials   atomic.Int32
+}
+
+func checkRemoteApp(t *testing.T, cfg Config, c discovery.Check, failure error) *remoteApp {
+	a := new(remoteApp)
+	a.fail(failure)
+	cfg.Random = func() float64 { return 0 } // probes at 0 s, 10 s, and so on
+	cfg.Probe = (&Prober{Dial: func(context.Context, string, string) (net.Conn, error) {
+		a.dials.Add(1)
+		if err := *a.failure.Load(); err != nil {
+			return nil, err
+		}
+		conn, _ := net.Pipe()
+		return conn, nil
+	}}).Probe
+	c.Kind, c.Target = discovery.CheckTCP, "app:80"
+	a.Runner = runCheck(t, cfg, c)
+	return a
+}
+
+func runCheck(t *testing.T, cfg Config, c discovery.Check) *Runner {
+	r, err := Open(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = r.Close() })
+	if err := r.Set(map[Key]discovery.Check{webCheck: c}); err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func (a *remoteApp) fail(err error) { a.failure.Store(&err) }
+
+// await returns the time until the check has the given status.
+func await(t *testing.T, r *Runner, want discovery.Status) time.Duration {
+	t.Helper()
+	for began := time.Now(); time.Since(began) < 90*time.Second; <-time.After(10 * time.Millisecond) {
+		if s, _ := r.State(webCheck); s.Status == want && s.Decided {
+			return time.Since(began)
+		}
+	}
+	t.Fatalf("the check did not become %v: %+v", want, r.States())
+	return 0
+}
+
+func TestOnlyRefusalsUnderDefaultThresholdsAreConfirmedEarly(t *testing.T) {
+	const s = time.Second
+	for name, c := range map[string]struct {
+		cfg        Config
+		check      discovery.Check
+		failure    error
+		fall, rise time.Duration // rounded
+	}{
+		"refusal":       {failure: syscall.ECONNREFUSED, fall: 1 * s, rise: 2 * s},
+		"timeout":       {failure: os.ErrDeadlineExceeded, fall: 21 * s, rise: 19 * s},
+		"explicit fall": {check: discovery.Check{Fall: 3}, failure: syscall.ECONNREFUSED, fall: 21 * s, rise: 1 * s},
+		"explicit rise": {check: discovery.Check{Rise: 2}, failure: syscall.ECONNREFUSED, fall: 1 * s, rise: 11 * s},
+		"Consul":        {check: discovery.Check{Consul: true}, failure: syscall.ECONNREFUSED, fall: 21 * s, rise: 19 * s},
+		"turned off":    {cfg: Config{NoEarlyDetection: true}, failure: syscall.ECONNREFUSED, fall: 21 * s, rise: 19 * s},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				app := checkRemoteApp(t, c.cfg, c.check, nil)
+				if <-time.After(59 * s); app.dials.Load() != 6 {
+					t.Errorf("a healthy application got %d connections in a minute, want 6", app.dials.Load())
+				}
+				app.fail(c.failure)
+				if got := await(t, app.Runner, discovery.StatusCritical); got.Round(s) != c.fall {
+					t.Errorf("critical after %v, want %v", got, c.fall)
+				}
+				<-time.After(700 * time.Millisecond)
+				app.fail(nil)
+				if got := await(t, app.Runner, discovery.StatusPassing); (got - c.rise).Abs() > 1500*time.Millisecond {
+					t.Errorf("passing after %v, want %v", got, c.rise)
+				}
+			})
+		})
+	}
+}
+
+func TestExtraProbesEndWhileAnApplicationStaysDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		app := checkRemoteApp(t, Config{}, discovery.Check{}, syscall.ECONNREFUSED)
+		<-time.After(time.Minute)
+		app.dials.Store(0)
+		if <-time.After(time.Minute); app.dials.Load() > 7 {
+			t.Errorf("got %d connections in a minute", app.dials.Load())
+		}
+	})
+}
+
+func TestEarlyRecoveryIsDamped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		app := checkRemoteApp(t, Config{}, discovery.Check{Damp: time.Minute}, nil)
+		took := await(t, app.Runner, discovery.StatusPassing)
+		for range flapFalls {
+			app.fail(syscall.ECONNREFUSED)
+			await(t, app.Runner, discovery.StatusCritical)
+			app.fail(nil)
+			took = await(t, app.Runner, discovery.StatusPassing)
+		}
+		if took < time.Minute {
+			t.Errorf("a flapping check recovered after %v", took)
+		}
+	})
+}
+
+func TestHealthyInitialStatusOutlastsEarlyRefusals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		app := checkRemoteApp(t, Config{}, discovery.Check{Initial: discovery.StatusPassing}, syscall.ECONNREFUSED)
+		if took := await(t, app.Runner, discovery.StatusCritical); took < 20*time.Second {
+			t.Errorf("critical after %v", took)
+		}
+	})
+}

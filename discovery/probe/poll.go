@@ -1,0 +1,94 @@
+package probe
+
+import (
+	"context"
+	"time"
+
+	"github.com/musterhq/muster/internal/fairshare"
+)
+
+// poll probes at the check's interval, and in between when the check's pacer asks for it.
+func (r *Runner) poll(ctx context.Context, run *activeCheck) {
+	c := run.check
+	// Run the first probe soon, so that the service gets traffic quickly. Run the later probes once
+	// per interval, at a random offset within the interval.
+	wait := time.Duration(r.cfg.Random() * float64(min(c.Interval, maxFirstDelay)))
+	phase := time.Duration(r.cfg.Random() * float64(c.Interval))
+	next := time.Now().Add(wait)
+	timer := time.NewTimer(wait)
+	defer timer.Stop()
+	watch := &listenerWatch{hints: make(chan bool, 1)}
+	defer r.listeners.forget(watch)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-timer.C:
+		case listening := <-watch.hints:
+			if !run.wantsProbe(listening) {
+				continue
+			}
+			run.backoff = confirmGap
+		}
+		extra := time.Now().Before(next)
+		res, dial := r.probe(ctx, run)
+		if ctx.Err() != nil {
+			return // the check was stopped, so the result is meaningless
+		}
+		switch {
+		case !extra && phase > 0:
+			r.observe(run, res)
+			next, phase = r.align(next, phase, c.Interval), 0
+		case !extra:
+			r.observe(run, res)
+			next = next.Add(c.Interval)
+		case run.counts(res, dial.refused):
+			r.observe(run, res)
+			if !run.pacer.quickFall || !run.pacer.quickRise { // the next result must be an interval later
+				next, phase = r.align(time.Now(), c.Interval, c.Interval), 0
+			}
+		}
+		if now := time.Now(); next.Before(now) { // skip missed probes after a delay
+			next = now
+		}
+		wait = time.Until(next)
+		if run.pacer.enabled {
+			r.listeners.follow(r.ctx, watch, dial)
+			if gap := run.nextExtra(res, dial.refused); gap > 0 {
+				wait = min(wait, gap)
+			}
+		}
+		timer.Reset(wait)
+	}
+}
+
+// probe runs one probe within the limit of concurrent probes. Its results are meaningless if ctx is
+// done.
+func (r *Runner) probe(ctx context.Context, run *activeCheck) (res Result, dial dialOutcome) {
+	owner, slots := r.cfg.Owner(run.key), r.slots[run.check.Confined]
+	if slots.Enter(ctx, owner) != nil {
+		return res, dial
+	}
+	defer slots.Leave(owner)
+	var e evidence
+	ctx, cancel := context.WithTimeout(context.WithValue(ctx, evidenceKey{}, &e), run.check.Timeout)
+	defer cancel()
+	res = r.cfg.Probe(fairshare.WithUser(ctx, func(context.Context) string { return owner }), run.check)
+	if d := e.dial.Load(); d != nil && !res.Undecided {
+		dial = *d
+	}
+	return res, dial
+}
+
+// phases is the number of time slots in each check interval. All checks run their probes in these
+// slots, so that the process wakes up less often. Waking an idle process costs more CPU than a
+// probe does.
+const phases = 5
+
+// align returns the time of a check's second probe, which is at most one interval after the first.
+// The phase argument is a random offset within the interval. align rounds it to a time grid that
+// all checks share.
+func (r *Runner) align(first time.Time, phase, interval time.Duration) time.Time {
+	step := interval / phases
+	return r.began.Add(first.Sub(r.began).Truncate(step) + phase.Truncate(step) + step)
+}

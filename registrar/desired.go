@@ -45,15 +45,17 @@ func (w desiredRecord) same(other desiredRecord) bool {
 // A healthTracker records how an instance's health has changed over time. The check states do not
 // include this information.
 type healthTracker struct {
-	// passedOnce is set once the checks have passed. Until then the instance is registered as
-	// starting.
+	// passedOnce is set once the checks have passed, or one of them is stuck. Until then the instance
+	// is registered as starting.
 	passedOnce bool
 	// wasHealthy is set once the instance has been healthy. It is set even if that was only the
 	// initial status of its checks.
 	wasHealthy bool
 	// displacing is set while the instance waits to replace the record of an earlier registrar. It
 	// does not lapse meanwhile, because that would leave the earlier record in traffic.
-	displacing  bool
+	displacing bool
+	// registered is set while the instance is known to be stored under this registrar's lease.
+	registered  bool
 	status      discovery.Status
 	since       time.Time
 	transitions uint32
@@ -117,6 +119,7 @@ type checkSummary struct {
 	// Whether the health is known: either all checks have enough results, or one has failed.
 	decided    bool
 	lapsed     bool
+	stuck      bool // a check has failed for longer than a slow start explains
 	unreported bool // a TTL check has too few reports to determine its status
 	probing    bool // a non-TTL check has too few results to determine its status
 }
@@ -142,6 +145,7 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 		} else {
 			v.probing = v.probing || !st.Decided
 		}
+		v.stuck = v.stuck || st.Stuck
 		v.lapsed = v.lapsed || d.lapsed(id, st, now)
 	}
 	v.decided = all || failed
@@ -155,6 +159,11 @@ func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, no
 	h, reason := v.health, ""
 	t.wasHealthy = t.wasHealthy || h.Status.Serving()
 	t.passedOnce = t.passedOnce || v.decided && (t.wasHealthy || adopted)
+	// A stuck instance becomes critical, so that its service's protect threshold counts it. It must
+	// be registered first, because a critical record would displace that of a running registrar.
+	if v.stuck && t.registered && !t.passedOnce {
+		t.passedOnce, t.status = true, h.Status // the failure keeps its start time
+	}
 	open := t.passedOnce || t.wasHealthy || adopted
 	w.undecided = !t.passedOnce && adopted
 	w.pending = w.undecided && w.instance.State != discovery.StateDraining

@@ -25,7 +25,8 @@
 // in `muster agent` (host.go).
 //
 // An instance with checks is STARTING until all of them have passed once; its health record gives
-// the reason. Health is written when a status changes, at most once per second.
+// the reason. It becomes CRITICAL instead if a check is stuck (see probe.State). Health is written
+// when a status changes, at most once per second.
 //
 // An instance that the store rejects is retried separately and listed in Status.Problems
 // (reject.go). If the rejected write was to record a failed check, a drain or a new address, the
@@ -38,7 +39,8 @@
 //
 // If two registrars have the same node name, the newer one takes over each instance once its own
 // checks of that instance pass. The older one logs this and checks every few seconds whether the
-// instances are free again.
+// instances are free again. If the newer one's checks fail, it takes over once the older one has
+// missed a renewal of its lease (previous.go).
 //
 // The default address is the local address of the route to the cluster. It is a loopback address
 // only if the whole cluster is on loopback (addr.go).

@@ -29,8 +29,8 @@ func TestFailureOutranksOnlyADeadPredecessor(t *testing.T) {
 		old, new string // the difference between the two configurations
 		want     string
 	}{
-		"same address":     {"", "", shown("web STARTING")},
-		"new address":      {"10.0.0.1", "10.0.0.2", shown("web STARTING")},
+		"same address":     {"", "", shown("web CRITICAL")},
+		"new address":      {"10.0.0.1", "10.0.0.2", shown("web CRITICAL")},
 		"deregister_after": {"name: web", "name: web\n    deregister_after: 1s", shown()},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -49,10 +49,8 @@ func TestFailureOutranksOnlyADeadPredecessor(t *testing.T) {
 						eventually(t, f, shown("web PASSING"), 0)
 					}
 					predecessor.Abandon()
-					pass(ttl/2 + 5*time.Second)
-					if got := f.view(); got != c.want && got != strings.Replace(c.want, "STARTING", "CRITICAL", 1) {
-						t.Fatalf("the store shows %s, want %s", got, c.want)
-					}
+					pass(ttl / 2)
+					eventually(t, f, c.want, DefaultTTL/2)
 				})
 			}
 		})

@@ -282,6 +282,9 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 		}
 	}
 	a.noteLapses(defs, states)
+	for ref, t := range a.trackers {
+		_, t.registered = a.stored[ref]
+	}
 	out := computeDesired(defs, states, a.adopted, a.trackers, draining, a.epoch, time.Now())
 	inherited := map[discovery.Ref]*discovery.Health{}
 	for ref, h := range a.stored {

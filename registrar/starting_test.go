@@ -1,8 +1,11 @@
 package registrar
 
 import (
+	"bufio"
 	"context"
+	"fmt"
 	"net"
+	"net/http"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -15,6 +18,19 @@ type dialFunc = func(context.Context, string, string) (net.Conn, error)
 
 func refuse(context.Context, string, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED }
 
+// answer returns a dialer whose connections respond with an HTTP status.
+func answer(code int) dialFunc {
+	return func(context.Context, string, string) (net.Conn, error) {
+		client, server := net.Pipe()
+		go func() {
+			defer server.Close()
+			_, _ = http.ReadRequest(bufio.NewReader(server))
+			_, _ = fmt.Fprintf(server, "HTTP/1.0 %d X\r\n\r\n", code)
+		}()
+		return client, nil
+	}
+}
+
 // startDialing starts a registrar whose checks use the real prober with the given dialer.
 func startDialing(t *testing.T, dial dialFunc, services string) *fake {
 	f := newFake()
@@ -22,6 +38,31 @@ func startDialing(t *testing.T, dial dialFunc, services string) *fake {
 	noError(t, err)
 	t.Cleanup(r.Abandon)
 	return f
+}
+
+func TestInstanceThatNeverPassesBecomesCritical(t *testing.T) {
+	for name, c := range map[string]struct {
+		dial     dialFunc
+		starting time.Duration
+	}{
+		"wrong path":    {answer(http.StatusNotFound), 9 * time.Second},
+		"not ready":     {answer(http.StatusServiceUnavailable), 2 * time.Minute},
+		"not listening": {refuse, 2 * time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				began := time.Now()
+				f := startDialing(t, c.dial, "{name: web, ports: {http: 80}, checks: [{http: /ok, interval: 1s}]}")
+				throughout(t, f, shown("web STARTING"), c.starting)
+				eventually(t, f, shown("web CRITICAL"), 4*time.Second)
+				for _, rec := range f.snapshot() {
+					if rec.Health.SinceUnixMS != began.UnixMilli() {
+						t.Errorf("got %+v, want a failure since the start", rec.Health)
+					}
+				}
+			})
+		})
+	}
 }
 
 func TestEarlyDetectionLeavesAnApplicationTimeToStart(t *testing.T) {

@@ -15,6 +15,8 @@ import (
 type evidence struct {
 	// dial describes the probe's first TCP connection. Later ones follow redirects.
 	dial atomic.Pointer[dialOutcome]
+	// wrongAnswer is set if the application failed the check with a response other than "not ready".
+	wrongAnswer atomic.Bool
 }
 
 type dialOutcome struct {

@@ -97,6 +97,8 @@ func (a *attempt) evaluate(ctx context.Context, resp *http.Response) Result {
 	case len(want) > 0:
 		out += ", expected " + strings.Join(want, " or ")
 	}
+	notReady := resp.StatusCode >= http.StatusBadGateway && resp.StatusCode <= http.StatusGatewayTimeout
+	a.evidence.wrongAnswer.Store(status == discovery.StatusCritical && !notReady)
 	if len(body) > 0 && !a.Confined && !a.Options.HideBody {
 		out += "\n" + redact.Text(a.conceal(string(body[:min(len(body), MaxOutput)]), resp.Request.URL))
 	}

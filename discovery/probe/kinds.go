@@ -13,9 +13,11 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	health "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/trustedexec"
@@ -94,6 +96,7 @@ func (a *attempt) grpc(ctx context.Context) Result {
 	}
 	defer conn.Close()
 	resp, err := health.NewHealthClient(conn).Check(ctx, &health.HealthCheckRequest{Service: service}, grpc.MaxCallRecvMsgSize(maxResponse))
+	a.evidence.wrongAnswer.Store(status.Code(err) == codes.NotFound || status.Code(err) == codes.Unimplemented)
 	if last := dialErr.Load(); err != nil && last != nil && *last != nil {
 		err = *last
 	}

@@ -31,9 +31,12 @@ func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 			run.backoff = confirmGap
 		}
 		extra := time.Now().Before(next)
-		res, dial := r.probe(ctx, run)
+		res, dial, wrongAnswer := r.probe(ctx, run)
 		if ctx.Err() != nil {
 			return // the check was stopped, so the result is meaningless
+		}
+		if !extra {
+			run.wrongAnswers.extend(wrongAnswer, time.Now())
 		}
 		switch {
 		case !extra && phase > 0:
@@ -64,10 +67,10 @@ func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 
 // probe runs one probe within the limit of concurrent probes. Its results are meaningless if ctx is
 // done.
-func (r *Runner) probe(ctx context.Context, run *activeCheck) (res Result, dial dialOutcome) {
+func (r *Runner) probe(ctx context.Context, run *activeCheck) (res Result, dial dialOutcome, wrongAnswer bool) {
 	owner, slots := r.cfg.Owner(run.key), r.slots[run.check.Confined]
 	if slots.Enter(ctx, owner) != nil {
-		return res, dial
+		return res, dial, false
 	}
 	defer slots.Leave(owner)
 	var e evidence
@@ -77,7 +80,7 @@ func (r *Runner) probe(ctx context.Context, run *activeCheck) (res Result, dial 
 	if d := e.dial.Load(); d != nil && !res.Undecided {
 		dial = *d
 	}
-	return res, dial
+	return res, dial, e.wrongAnswer.Load()
 }
 
 // phases is the number of time slots in each check interval. All checks run their probes in these

@@ -44,6 +44,10 @@ type State struct {
 	// Decided is set once there are enough results to determine Status. That takes one good result,
 	// or as many consecutive bad results as the check's Fall setting.
 	Decided bool
+	// Stuck is set while the check has been failing for longer than a slow start explains. That
+	// takes ten failures in a row and two minutes, or ten seconds if the application gives wrong
+	// answers such as HTTP's 404.
+	Stuck bool
 	// Output is the output of the last result.
 	Output string
 	// Last is the last raw result, or StatusUnknown if there is none yet. At is its time.
@@ -69,8 +73,8 @@ type Config struct {
 	// that share never waits for another user's probes.
 	Owner func(Key) string
 	// OnChange is called when a check's status changes, or when State.Decided becomes true. Until
-	// the check's first good result, OnChange is also called when State.Output changes. This lets
-	// users see why an instance is still starting.
+	// the check's first good result, OnChange is also called when State.Output or State.Stuck
+	// changes. This lets users see why an instance is still starting.
 	OnChange func(Key, State)
 	// OnOutput is called when the output of a check that is not passing changes, and OnChange is
 	// not called. The same restrictions apply to it as to OnChange.
@@ -126,6 +130,8 @@ type activeCheck struct {
 	// backoff is the next gap between the extra probes of a critical check. It is 0 unless a
 	// connection was refused since the check was last healthy.
 	backoff time.Duration
+
+	failures, wrongAnswers streak
 }
 
 // Open starts a runner without checks.
@@ -287,6 +293,7 @@ func (r *Runner) observe(run *activeCheck, res Result) {
 	status := s.Status
 	if !res.Undecided {
 		run.tracker.Observe(res.Status)
+		run.failures.extend(!res.Status.Serving(), now)
 		status = run.tracker.Status()
 		starting := !status.Serving() && !run.tracker.Served() && !run.tracker.Failing() // which is no fall
 		if !starting && run.damper.suppress(status, now) {
@@ -302,6 +309,8 @@ func (r *Runner) observe(run *activeCheck, res Result) {
 	s.Output, s.Served = res.Output, run.tracker.Served()
 	decided := !s.Decided && (s.Served || run.tracker.Failing())
 	s.Decided = s.Decided || decided
+	wasStuck := s.Stuck
+	s.Stuck = run.stuck(now)
 	if changed {
 		s.Status, s.Since = status, now
 	}
@@ -312,7 +321,7 @@ func (r *Runner) observe(run *activeCheck, res Result) {
 	if changed {
 		r.cfg.Logger.Info("check changed", "check", run.key.String(), "status", state.Status.String(), "output", Clip(state.Output, discovery.MaxReason))
 	}
-	if r.cfg.OnChange != nil && (changed || decided || outputChanged && !state.Served) {
+	if r.cfg.OnChange != nil && (changed || decided || !state.Served && (outputChanged || state.Stuck != wasStuck)) {
 		r.cfg.OnChange(run.key, state)
 	} else if r.cfg.OnOutput != nil && outputChanged && state.Status != discovery.StatusPassing {
 		r.cfg.OnOutput(run.key)

@@ -34,10 +34,9 @@
 // # Concurrency
 //
 // A Runner is safe for concurrent use. Each check has one goroutine, which Set starts and Set or
-// Close awaits. The checks share the goroutines that watch listeners.
-// At most Config.Parallel ordinary checks probe at once, and confined checks have a
-// separate limit of the same size. The goroutines call OnChange, which must not block or call Set,
-// Report or Close.
+// Close awaits. The checks share the goroutines that watch listeners. At most Config.Parallel
+// ordinary checks probe at once, and confined checks have a separate limit of the same size. The
+// checks' goroutines call OnChange, which must not block or call Set, Report or Close.
 //
 // # Validation
 //

@@ -47,7 +47,8 @@ func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 			next = next.Add(c.Interval)
 		case run.counts(res, dial.refused):
 			r.observe(run, res)
-			if !run.pacer.quickFall || !run.pacer.quickRise { // the next result must be an interval later
+			if !run.pacer.quickFall || !run.pacer.quickRise {
+				// An explicit threshold needs the next result to be at least an interval later.
 				next, phase = r.align(time.Now(), c.Interval, c.Interval), 0
 			}
 		}

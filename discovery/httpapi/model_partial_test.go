@@ -66,7 +66,7 @@ func (m *registryModel) restricted(t *testing.T, of discovery.Ref) error {
 			return fmt.Errorf("without %s: %d %s", closed, r.Code, r.Body)
 		}
 		for _, i := range s.Instances {
-			if strings.Contains(secret, i.Status) || i.Serving != (wanted{}).matches(m.all[of.Svc][i.ID]) {
+			if strings.Contains(secret, i.Status) || i.Serving != m.wants(wanted{service: of.Svc}, m.all[of.Svc][i.ID]) {
 				return fmt.Errorf("without %s, %s is shown as %s, serving: %t", closed, i.ID, i.Status, i.Serving)
 			}
 		}

@@ -21,7 +21,7 @@ export function HostCard({ host }: { host: Host }) {
           </Notice>
         )}
         {state === 'suspect' && (
-          <Notice tone="warn">{t('The lease of this host is overdue. Its instances keep their traffic for now.')}</Notice>
+          <Notice tone="warn">{t('The lease of this host is overdue. Its instances get traffic only where too few others remain.')}</Notice>
         )}
         {host.malformed && <Notice tone="warn">{t('The record of this host cannot be read: {error}', { error: host.malformed })}</Notice>}
         {override && (

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// redrawAfter is the minimum number of times that a cached random sample of records is served
+	// redrawAfter is how often a cached random sample of records is served within one second
 	// before a new one is drawn. Samples of large record sets are kept longer, because they cost
 	// more to draw.
 	redrawAfter = 256

@@ -85,3 +85,17 @@ func TestCacheReplacesEntriesAndNegativesEvictNoPositives(t *testing.T) {
 		t.Errorf("two answers were built %d times", n)
 	}
 }
+
+func TestRandomSelectionIsRedrawnEachSecond(t *testing.T) {
+	hosts := makeInstances("hosts", 2, false)
+	hosts[0].Endpoints[0].Addr, hosts[1].Endpoints[0].Addr = "a.example", "b.example"
+	r := newTestResponder(t, sourceOf(catalog.NewSnapshot(7, hosts...)), false)
+	msg, out, seen := packed(t, "hosts.svc"+zone, dns.TypeA), make([]byte, maxTCP), map[string]bool{}
+	for range 60 {
+		r.second++
+		seen[string(out[:r.serve(client, msg, out)])] = true
+	}
+	if len(seen) != 2 {
+		t.Errorf("a query each second got %d of the 2 host names", len(seen))
+	}
+}

@@ -169,6 +169,9 @@ func (r *responder) cachedEntry() *entry {
 		e.revalidate(r.gen, r.snap.Rev())
 	}
 	if e.used != r.second {
+		if e.used != 0 {
+			e.uses = min(e.uses, 0) // rare queries get a new random choice too
+		}
 		e.used = r.second
 		e.basis.Use(r.snap)
 	}

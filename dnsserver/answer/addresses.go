@@ -47,8 +47,9 @@ func addEndpoint[A comparable](all []destination[A], first int, d destination[A]
 	return append(all, d)
 }
 
-// addAddresses adds the addresses of the serving instances. If none has an IP address, it adds a
-// CNAME instead. The target is one of their host names or the service's external name.
+// addAddresses adds the addresses of the serving instances. If none of the first priority has an IP
+// address, it adds a CNAME instead. The target is one of their host names or the service's external
+// name.
 func (b *builder) addAddresses(name string, v *catalog.ServiceView, instances []*catalog.InstanceView, external string) {
 	ips := make([]destination[netip.Addr], 0, len(instances))
 	var hosts []destination[string]
@@ -68,17 +69,19 @@ func (b *builder) addAddresses(name string, v *catalog.ServiceView, instances []
 		}
 	}
 	ttl := b.ttl(v)
+	if len(ips) == 0 && external != "" {
+		hosts = append(hosts, destination[string]{external, discovery.DefaultPriority, discovery.DefaultWeight})
+	}
+	ips, hosts = rank(ips, netip.Addr.Compare), rank(hosts, cmp.Compare)
+	if len(hosts) > 0 && (len(ips) == 0 || hosts[0].priority < ips[0].priority) {
+		b.followCNAME(name, b.chooseHost(hosts), ttl)
+		return
+	}
 	if len(ips) == 0 {
-		if external != "" {
-			hosts = append(hosts, destination[string]{external, discovery.DefaultPriority, discovery.DefaultWeight})
-		}
-		if len(hosts) > 0 {
-			b.followCNAME(name, b.chooseHost(rank(hosts, cmp.Compare)), ttl)
-		}
 		return
 	}
 	var priority uint32 // of the last record
-	for _, d := range rank(ips, netip.Addr.Compare) {
+	for _, d := range ips {
 		rr := address(name, b.q.Type, ttl, d.addr)
 		if rr == nil { // the address belongs to the other IP family
 			continue

@@ -27,6 +27,9 @@ func TestFirstAddressFollowsPriorityAndWeight(t *testing.T) {
 			[]string{"[2001:db8::1]:80/http priority=1", "10.0.0.1:80/http priority=20", "10.0.0.2:80/http"},
 			map[string]float64{"10.0.0.2": 1},
 		},
+		"a primary with a host name": {
+			[]string{"a.example:80/http", "10.0.0.1:80/http priority=20"}, map[string]float64{"a.example.": 1},
+		},
 		"host names": {
 			[]string{"a.example:80/http priority=20", "b.example:80/http weight=300", "c.example:80/http"},
 			map[string]float64{"b.example.": 0.75, "c.example.": 0.25},

@@ -88,7 +88,7 @@ func (s *serviceSweep) reload(v *machine.View, name string, now time.Time) {
 func instancesOf(name string) (key, end []byte) {
 	prefix := instancePrefix + name + "/"
 	last, _ := interval.Prefix([]byte(prefix)).End()
-	return []byte(prefix), []byte(last)
+	return []byte(prefix + "\x00"), []byte(last) // the prefix itself is a directory of the v2 API
 }
 
 func hasInstances(v *machine.View, name string) bool {

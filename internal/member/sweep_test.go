@@ -176,6 +176,15 @@ func TestSweepRecordsHowToFindAVanishedService(t *testing.T) {
 	})
 }
 
+func TestSweepDoesNotTakeAV2DirectoryForAnInstance(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		f.done(f.client.Put(f.Context(), instancePrefix+"default/web/", nil))
+		f.register("web", "h1", f.lease())
+		f.expire()
+		f.wantKeys(hostrecord.VanishedPrefix, "web")
+	})
+}
+
 func TestSweepKeepsAVanishedServiceUntilAnInstanceHasStarted(t *testing.T) {
 	testSweep(t, func(f *sweepFixture) {
 		f.register("web", "h1", f.lease())

@@ -118,7 +118,7 @@ func (p *pass) resolve(key string, q query, name catalog.ServiceName) []instance
 // restored or replaced. s may be nil.
 func (p *pass) noteRetained(s *catalog.ServiceView) {
 	if s != nil && !s.RetainedSince.IsZero() {
-		p.noteStale("the cluster was restored or bootstrapped again, and the instances of %s have not registered again yet", s.Name)
+		p.noteStale("the cluster was restored, bootstrapped again or unreachable, and the instances of %s have not registered again yet", s.Name)
 	}
 }
 

@@ -19,7 +19,7 @@
 //  1. Confirmed instances, which are healthy and not suspect.
 //  2. Suspect instances that were healthy, with their last weight, while the confirmed ones of their
 //     priority are fewer than half of that priority's recent size. The recent size is the largest
-//     number of its healthy instances that were in contact at once, so replacements do not add to it.
+//     number of its healthy instances that were in contact at once, and replacements do not add to it.
 //     Suspect instances get no traffic if a preferred priority has a confirmed instance, or if all
 //     leases of their priority have expired and another priority has a healthy instance on time.
 //  3. Critical instances, while the service is protected. Rule 2 applies to the suspect ones.

@@ -3,6 +3,7 @@ package catalog
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"maps"
 	"slices"
@@ -145,7 +146,12 @@ func (s *Snapshot) ReadLinks(ctx context.Context, c *sdk.Client, svc ServiceName
 			return nil, err
 		}
 		rev = r.Header.Revision
-		for _, result := range r.Results {
+		// Roles from earlier releases may not cover the marks.
+		marks, err := c.Get(ctx, linkstate.Key(dc, discovery.SuspectMark), sdk.WithPrefix(), sdk.WithRev(rev))
+		if err != nil && !errors.Is(err, sdk.ErrPermissionDenied) {
+			return nil, err
+		}
+		for _, result := range append(r.Results, sdk.OpResult{Get: &marks}) {
 			for _, kv := range result.Get.KVs {
 				m.Apply(sdk.Event{KV: kv})
 			}

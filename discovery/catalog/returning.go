@@ -18,10 +18,22 @@ import (
 // reconnectTime is the longest time that a client waits between attempts to connect.
 const reconnectTime = 3 * time.Second
 
-// A reprieve is the time that other hosts get to return.
+// A reprieve is the time that other hosts get to return. The zero value means that there is none.
 type reprieve struct {
-	before       *Snapshot // the snapshot that was served during the outage; nil if there was none
-	since, until time.Time // since is when the outage was last seen
+	since    time.Time // when the outage was last seen
+	caughtUp time.Time // later changes did not happen during the outage
+	until    time.Time
+}
+
+// sparedServices holds the services that a snapshot returns in place of the stored ones. A nil
+// pointer holds none.
+type sparedServices struct{ views map[ServiceName]*ServiceView }
+
+func (s *sparedServices) service(n ServiceName) *ServiceView {
+	if s == nil {
+		return nil
+	}
+	return s.views[n]
 }
 
 // watchOutages grants reprieves until the returned function is called. ttl is the usual TTL of the
@@ -33,62 +45,69 @@ func (c *Catalog) watchOutages(ctx context.Context, ttl time.Duration) (stop fun
 		for retry.Sleep(ctx, ttl/6) {
 			// A lease outlasts any outage below two thirds of its TTL. A registrar tries again after
 			// at most a third.
-			c.updateReprieve(c.Staleness() >= ttl/2, ttl/6+ttl/3+reconnectTime)
+			if now := time.Now(); c.Staleness() >= ttl/2 {
+				c.setReprieve(reprieve{now, now.Add(ttl/6 + time.Second), now.Add(ttl/6 + ttl/3 + reconnectTime)})
+			} else if r := c.reprieve; r != (reprieve{}) && now.After(r.until) { // only this goroutine writes it
+				c.setReprieve(reprieve{})
+			}
 		}
 	})
 	return func() { cancel(); running.Wait() }
 }
 
-func (c *Catalog) updateReprieve(cutOff bool, length time.Duration) {
+func (c *Catalog) setReprieve(r reprieve) {
 	c.publishing.Lock()
 	defer c.publishing.Unlock()
-	switch s, r, now := c.snap.Load(), &c.reprieve, time.Now(); {
-	case cutOff && s != nil && !s.fromFile:
-		if r.since, r.until = now, now.Add(length); r.before == nil {
-			r.before = s
-		}
-	case r.before != nil && !now.Before(r.until):
-		if *r = (reprieve{}); len(s.spared) > 0 {
-			c.publishLocked(Change{Old: s, New: s})
-		}
+	c.reprieve = r
+	if s := c.snap.Load(); r == (reprieve{}) && s != nil && s.spared != nil {
+		c.publishLocked(Change{Old: s, New: s})
 	}
 }
 
 // apply replaces ch.New with a snapshot in which the changed services keep their expired instances,
 // or in which none does if the reprieve is over.
-func (r *reprieve) apply(ch *Change) {
-	if ch.Old == nil || r.before == nil && len(ch.Old.spared) == 0 {
+func (r reprieve) apply(ch *Change) {
+	if ch.Old == nil || r == (reprieve{}) && ch.Old.spared == nil {
 		return
 	}
-	var spared map[ServiceName]*ServiceView
-	stored := ch.New.withSpared(nil)
-	if r.before == nil || r.before.history != stored.history {
-		ch.Services = slices.DeleteFunc(slices.Clone(ch.Services), func(n ServiceName) bool { return ch.Old.spared[n] != nil })
-		ch.Services = slices.AppendSeq(ch.Services, maps.Keys(ch.Old.spared))
-	} else {
-		spared = maps.Collect(maps.All(ch.Old.spared))
-		for _, n := range ch.Services {
-			if spared[n] = r.spare(r.before.Service(n.NS, n.Name), stored.Service(n.NS, n.Name)); spared[n] == nil {
-				delete(spared, n)
-			}
+	views, stored := map[ServiceName]*ServiceView{}, ch.New.withSpared(nil)
+	if ch.Old.spared != nil {
+		maps.Copy(views, ch.Old.spared.views)
+	}
+	if r == (reprieve{}) || ch.Old.history != stored.history {
+		ch.Services = slices.DeleteFunc(slices.Clone(ch.Services), func(n ServiceName) bool { return views[n] != nil })
+		ch.Services, ch.New = slices.AppendSeq(ch.Services, maps.Keys(views)), stored
+		return
+	}
+	for _, n := range ch.Services {
+		if views[n] == nil && time.Now().After(r.caughtUp) {
+			continue
+		}
+		if views[n] = r.spare(ch.Old.Service(n.NS, n.Name), stored.Service(n.NS, n.Name)); views[n] == nil {
+			delete(views, n)
 		}
 	}
-	ch.New = stored.withSpared(spared)
+	ch.New = stored.withSpared(views)
 }
 
 // withSpared returns s with the given services in place of the stored ones.
-func (s *Snapshot) withSpared(spared map[ServiceName]*ServiceView) *Snapshot {
-	if len(spared)+len(s.spared) == 0 {
+func (s *Snapshot) withSpared(views map[ServiceName]*ServiceView) *Snapshot {
+	if len(views) == 0 && s.spared == nil {
 		return s
 	}
 	n := *s
-	n.spared = spared
+	if n.spared = nil; len(views) > 0 {
+		n.spared = &sparedServices{views}
+	}
 	return &n
 }
 
-// spare returns the service now, in which the instances that have expired since before are silent
-// instead. It returns nil if none of them would get traffic. Either argument may be nil.
-func (r *reprieve) spare(before, now *ServiceView) *ServiceView {
+// spare returns the service now, in which the instances that got traffic before and have expired are
+// silent instead. It returns nil if none of them would get traffic. Either argument may be nil.
+//
+// An instance that is no longer listed may have been deregistered. It is spared only if clients have
+// nowhere else to go.
+func (r reprieve) spare(before, now *ServiceView) *ServiceView {
 	if before == nil {
 		return nil
 	}
@@ -96,18 +115,19 @@ func (r *reprieve) spare(before, now *ServiceView) *ServiceView {
 	if now != nil {
 		v = *now
 	}
+	stranded := v.Serving == 0 && len(v.Policy.Failover) == 0
 	v.Instances, v.Workers, v.RetainedSince = slices.Clone(v.Instances), slices.Clone(v.Workers), r.since
 	var ids []string
 	for _, old := range before.Instances {
 		k, listed := v.find(old.Instance.ID)
-		if old.Lease == 0 || old.overdue() || listed && !v.Instances[k].overdue() {
+		if !old.Serving || old.Lease == 0 || old.overdue() || listed && !v.Instances[k].overdue() || !listed && !stranded {
 			continue
 		}
 		if !listed {
 			v.Instances = slices.Insert(v.Instances, k, old)
 		}
 		i := *v.Instances[k]
-		i.Suspect, i.contact.early, i.contact.suspected = true, true, r.before.rev+1
+		i.Suspect, i.contact.early = true, true
 		i.Status = discovery.Effective(&i.Instance, i.Health, i.Override, true)
 		v.Instances[k], ids = &i, append(ids, i.Instance.ID)
 	}

@@ -16,12 +16,16 @@ func TestReconnectedCatalogGivesOtherHostsTimeToReturn(t *testing.T) {
 		return FromRecords(5, records)
 	}
 	web := []ServiceName{{discovery.DefaultNamespace, "web"}}
-	for _, c := range []struct{ name, before, after, want, finally string }{
-		{"all have expired", "p p", "", "++", ""},
-		{"most have expired", "p p p", "p", "+++", "+"},
-		{"enough remain", "p p p", "p p", "++", "++"},
-		{"the standby waits", "p pb", "po pb", "++", "-+"},
-		{"a failure counts at once", "p p", "c c", "--", "--"},
+	for _, c := range []struct {
+		name, before, after, want, finally string
+		late                               bool // the change follows the outage
+	}{
+		{name: "all have expired", before: "p p", after: "", want: "++", finally: ""},
+		{name: "the standby waits", before: "p pb", after: "po pb", want: "++", finally: "-+"},
+		{name: "a primary that is gone may have been retired", before: "pb p", after: "pb", want: "+", finally: "+"},
+		{name: "an instance without traffic does not return", before: "c", after: "", want: "", finally: ""},
+		{name: "a failure counts at once", before: "p p", after: "c c", want: "--", finally: "--"},
+		{name: "so does a later removal", before: "p", after: "", want: "", finally: "", late: true},
 	} {
 		var reported []ServiceName
 		cat := newCatalog(Config{OnChange: func(ch Change) { reported = ch.Services }})
@@ -32,13 +36,17 @@ func TestReconnectedCatalogGivesOtherHostsTimeToReturn(t *testing.T) {
 			return ""
 		}
 		cat.publish(Change{New: leased(c.before), Services: web})
-		cat.updateReprieve(true, -time.Second)
+		r := reprieve{since: time.Now(), caughtUp: time.Now().Add(time.Hour)}
+		if c.late {
+			r.caughtUp = r.since.Add(-time.Second)
+		}
+		cat.setReprieve(r)
 		cat.publish(Change{Old: cat.Snapshot(), New: leased(c.after), Services: web})
 		if got := current(); got != c.want {
 			t.Errorf("%s: got %q after reconnecting, want %q", c.name, got, c.want)
 		}
 		reported = nil
-		cat.updateReprieve(false, 0)
+		cat.setReprieve(reprieve{})
 		if got := current(); got != c.finally || (c.want != c.finally) != (len(reported) == 1) {
 			t.Errorf("%s: got %q and the change %v in the end, want %q", c.name, got, reported, c.finally)
 		}

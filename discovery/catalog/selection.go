@@ -105,7 +105,7 @@ func (s *ServiceView) rule(match func(*InstanceView) bool, protected bool) (serv
 	for _, i := range s.Instances {
 		if i.Status == discovery.StatusCritical {
 			critical++
-		} else if serves(i) {
+		} else if serves(i) || i.Status.Serving() && !i.overdue() {
 			good++
 		}
 	}
@@ -148,13 +148,27 @@ func shortTiers(all []*InstanceView, candidate func(*InstanceView) bool) tiers {
 	return short
 }
 
+// generationGap is how much later than all silent instances another must have started to count as
+// their replacement, in milliseconds.
+const generationGap = 30_000
+
 // recentSize returns the largest number of the instances that were in contact at the same time. An
-// instance that was registered after another fell silent thus replaces that one.
+// instance that was registered after another fell silent thus replaces that one. So does an instance
+// of a later generation, because deployments often start the new instances first.
 func recentSize(instances []*InstanceView) (size int) {
 	var came, went []int64
+	var lastStart int64
 	for _, i := range instances {
-		if came = append(came, i.contact.registered); i.unconfirmed() {
-			went = append(went, max(i.contact.registered, cmp.Or(i.contact.suspected, math.MaxInt64)))
+		if i.unconfirmed() {
+			went = append(went, max(i.contact.registered, cmp.Or(i.contact.suspected, math.MaxInt64-1)))
+			lastStart = max(lastStart, i.Instance.StartUnixMS)
+		}
+	}
+	for _, i := range instances {
+		if lastStart > 0 && i.Instance.StartUnixMS-lastStart > generationGap {
+			came = append(came, math.MaxInt64)
+		} else {
+			came = append(came, i.contact.registered)
 		}
 	}
 	slices.Sort(came)

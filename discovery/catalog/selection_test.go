@@ -14,11 +14,12 @@ import (
 //	p  passing     w  warning     c  critical
 //	s  silent since revision 10   o  the same, and its lease has expired
 //	n  registered at revision 20, and otherwise at revision 1
+//	g  started a minute after the others
 //	b  a standby   t  has the tag t
 func fleet(words string) (records []discovery.Record) {
 	for k, word := range strings.Fields(words) {
 		has := func(letter string) bool { return strings.Contains(word, letter) }
-		in := discovery.Instance{NS: "default", Svc: "web", ID: fmt.Sprintf("i%02d", k), Node: fmt.Sprint("h", k), Priority: 10}
+		in := discovery.Instance{NS: "default", Svc: "web", ID: fmt.Sprintf("i%02d", k), Node: fmt.Sprint("h", k), Priority: 10, StartUnixMS: 1}
 		r := discovery.Record{Ref: in.Ref(), CreateRev: 1, Health: &discovery.Health{Status: discovery.StatusPassing}}
 		if has("w") {
 			r.Health.Status = discovery.StatusWarning
@@ -31,6 +32,9 @@ func fleet(words string) (records []discovery.Record) {
 		}
 		if has("n") {
 			r.CreateRev = 20
+		}
+		if has("g") {
+			in.StartUnixMS += 60_000
 		}
 		if has("b") {
 			in.Priority = 20
@@ -65,6 +69,7 @@ func TestSilentInstancesGetTrafficOnlyWhileTooFewOthersRemain(t *testing.T) {
 		{name: "the only one", fleet: "po", want: "+"},
 		{name: "registered while silent", fleet: "psn", want: "+"},
 		{name: "replaced", fleet: "po po po po pn pn", want: "----++"},
+		{name: "replaced beforehand", fleet: "po po po po pg pg pg", want: "----+++"},
 		{name: "hardly replaced", fleet: "po po po po pn", want: "+++++"},
 		{name: "the old primary", fleet: "ps p c c", want: "-+--"},
 		{name: "silent and failing", fleet: "cs cs ps", want: "--+"},
@@ -75,6 +80,7 @@ func TestSilentInstancesGetTrafficOnlyWhileTooFewOthersRemain(t *testing.T) {
 		{name: "all priorities have expired", fleet: "po pbo", want: "++"},
 		{name: "a wrong check after replacements", fleet: "po po pn cn cn pn", want: "--++++", protect: 0.5},
 		{name: "a dead host under protection", fleet: "c c c cs", want: "+++-", protect: 0.5},
+		{name: "silence does not trip the threshold", fleet: "ps p c c", want: "-+--", protect: 0.4},
 		{name: "silence is no failure", fleet: "c ps ps ps", want: "-+++", protect: 0.5},
 	} {
 		s := FromRecords(20, fleet(c.fleet)).WithPolicy(discovery.Service{NS: "default", Name: "web", ProtectThreshold: c.protect})

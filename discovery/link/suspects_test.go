@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/suspicion"
 	"github.com/musterhq/muster/sdk"
 )
@@ -26,8 +27,10 @@ func TestReplicasKnowWhichInstancesAreSuspect(t *testing.T) {
 			t.Helper()
 			late := us.readers()
 			pass(10 * time.Second)
-			for _, r := range []*readers{running, late} {
-				remote, err := r.Snapshot().In("eu")
+			once, err := catalog.NewSnapshot(0).ReadLinks(t.Context(), us.Client, catalog.ServiceName{NS: "default", Name: "web"}, "eu")
+			us.ok(once, err)
+			for _, s := range []*catalog.Snapshot{running.Snapshot(), late.Snapshot(), once} {
+				remote, err := s.In("eu")
 				us.ok(remote, err)
 				got := ""
 				for _, i := range remote.Service("", "web").Instances {

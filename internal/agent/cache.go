@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/internal/suspicion"
+	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -42,7 +44,7 @@ func (a *agent) catalog(ctx context.Context) (*catalog.Catalog, error) {
 	if c := a.cache.catalog.Load(); c != nil {
 		return c, nil
 	}
-	c, err := catalog.Open(suspicion.WithLeaseTTL(ctx, a.cfg.leaseTTL), catalog.Config{
+	c, err := catalog.Open(suspicion.WithLeaseTTL(ctx, cmp.Or(a.cfg.leaseTTL, registrar.DefaultTTL)), catalog.Config{
 		Client: a.client, Logger: a.log, OnChange: a.cache.changed, File: a.cfg.path(registryFile), MaxAge: a.cfg.maxStale,
 		Follow: a.cache.follow.scope, AcceptPartial: true,
 	})

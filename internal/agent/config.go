@@ -40,7 +40,7 @@ type settings struct {
 	parts     []part
 	schema    *schema
 
-	// leaseTTL is the TTL of the registrar's lease.
+	// leaseTTL is the TTL of the registrar's lease, or 0 without a registrar.
 	leaseTTL time.Duration
 	// EarlyDetection lets failures be noticed before a check's interval or a lease's TTL has passed.
 	EarlyDetection bool

@@ -137,7 +137,11 @@ func (v View) Entry(i *catalog.InstanceView) Entry {
 	}
 	v.addNodeChecks(&e, i)
 	if !i.Serving && e.Status() != Critical {
-		e.Checks = append(e.Checks, e.Check("_ready", discovery.StatusCritical, "the instance takes no traffic"))
+		output := "the instance takes no traffic"
+		if i.Status == discovery.StatusSuspect && !v.Redacted {
+			output += ", because its host has gone silent"
+		}
+		e.Checks = append(e.Checks, e.Check("_ready", discovery.StatusCritical, output))
 	}
 	return e
 }

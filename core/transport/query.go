@@ -16,9 +16,6 @@ const (
 	unknownKind = "unknown connection kind"
 )
 
-// ErrNotConnected means that a query was not sent, because there is no connection to the peer.
-var ErrNotConnected = errors.New("not connected")
-
 // ErrNoQueries means that the peer runs a release without Query.
 var ErrNoQueries = errors.New("the peer's release does not support queries")
 
@@ -28,7 +25,7 @@ func (t *Transport) Query(ctx context.Context, to uint64, question []byte) ([]by
 	p := t.peer(to)
 	since := t.ActiveSince(to)
 	if p == nil || since.IsZero() {
-		return nil, ErrNotConnected
+		return nil, errors.New("not connected")
 	}
 	// An older release logs every query that it rejects, so do not query that peer again until it
 	// has reconnected.

@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/core/machine"
@@ -57,13 +56,12 @@ func mountPresence(cfg *server.Config) {
 func (p *presenceServer) serve(stream grpc.ServerStream) error {
 	ctx := stream.Context()
 	// RecvMsg does not return when the member ends the stream, so it needs its own goroutine.
-	leases, ended := make(chan int64, 1), make(chan error, 1)
+	hellos, ended := make(chan presence.Hello, 1), make(chan error, 1)
 	go func() {
-		var id wrapperspb.Int64Value
-		err := stream.RecvMsg(&id)
+		hello, err := presence.ReceiveHello(stream)
 		if err == nil {
-			leases <- id.GetValue()
-			err = stream.RecvMsg(&id)
+			hellos <- hello
+			err = stream.RecvMsg(new(emptypb.Empty))
 		}
 		ended <- err
 	}()
@@ -71,12 +69,12 @@ func (p *presenceServer) serve(stream grpc.ServerStream) error {
 	pokes, goodbye := make(chan struct{}, 1), false
 	for {
 		select {
-		case lease := <-leases:
+		case hello := <-hellos:
 			var err error
-			if a, err = p.admit(ctx, lease, pokes); err != nil {
+			if a, err = p.admit(ctx, hello, pokes); err != nil {
 				return err
 			}
-			defer func() { p.roll.leave(a, goodbye, time.Now()) }() //nolint:revive // there is only one lease
+			defer func() { p.roll.leave(a, goodbye, time.Now()) }() //nolint:revive // there is only one hello
 			signal(pokes)
 		case <-pokes:
 			if err := stream.SendMsg(new(emptypb.Empty)); err != nil {
@@ -94,7 +92,7 @@ func (p *presenceServer) serve(stream grpc.ServerStream) error {
 }
 
 // admit adds the caller to the roll, provided that it may renew the lease.
-func (p *presenceServer) admit(ctx context.Context, id int64, pokes chan<- struct{}) (*attendee, error) {
+func (p *presenceServer) admit(ctx context.Context, hello presence.Hello, pokes chan<- struct{}) (*attendee, error) {
 	streams := p.streams.Load()
 	if streams == nil {
 		return nil, errPresenceStarting
@@ -103,14 +101,15 @@ func (p *presenceServer) admit(ctx context.Context, id int64, pokes chan<- struc
 	if _, ok := socket.Silence(conn); !ok {
 		return nil, errPresenceNoSocket
 	}
-	authorize := func(v *machine.View) error { return streams.MayRenew(ctx, v, id) }
+	authorize := func(v *machine.View) error { return streams.MayRenew(ctx, v, hello.Lease) }
 	v := streams.View()
-	l, ok := v.Leases.Lookup(id)
+	l, ok := v.Leases.Lookup(hello.Lease)
 	if err := authorize(v); err != nil || !ok {
 		return nil, cmp.Or(err, errPresenceNoLease)
 	}
 	a := &attendee{
-		lease: id, authorize: authorize, poke: func() { signal(pokes) },
+		lease: hello.Lease, authorize: authorize, proxied: hello.Port != presence.PortOf(conn.RemoteAddr()),
+		poke:    func() { signal(pokes) },
 		silence: func() (time.Duration, bool) { return socket.Silence(conn) },
 	}
 	p.roll.join(a, time.Duration(l.TTL)*time.Second, time.Now())

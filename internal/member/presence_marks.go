@@ -24,8 +24,8 @@ import (
 )
 
 const (
-	// confirmTimeout limits a member's check that it has a quorum, and its questions to the others.
-	confirmTimeout = 750 * time.Millisecond
+	// questionTimeout limits each question to another member.
+	questionTimeout = 400 * time.Millisecond
 	// markSlack is how many seconds an early mark outlives the lease that it marks.
 	markSlack = 5
 	// rollQuestion begins a question to another member, and its answer. The question continues with
@@ -73,10 +73,13 @@ func (m *marker) round(ctx context.Context) {
 	defer cancel()
 	if missing, poked := m.roll.call(time.Now()); poked || len(missing) > 0 {
 		missing = missing[:min(len(missing), maxSweepChanges)]
-		if leases, ok := m.confirm(ctx, missing); ok {
-			// A failed write is not repeated, because the evidence would be old by then.
-			if m.roll.settle(missing); len(leases) > 0 {
-				m.log.Info("marking the instances of silent hosts as suspect", "hosts", len(leases), "error", m.mark(ctx, leases))
+		// A failed write is not repeated, because the evidence would be old by then.
+		leases := m.confirm(ctx, missing)
+		if m.roll.settle(missing); len(leases) > 0 {
+			if err := m.mark(ctx, leases); err != nil {
+				m.log.Warn("cannot mark the instances of silent hosts as suspect; they get traffic until their leases expire", "hosts", len(leases), "error", err)
+			} else {
+				m.log.Info("marked the instances of silent hosts as suspect", "hosts", len(leases))
 			}
 		}
 	}
@@ -84,13 +87,13 @@ func (m *marker) round(ctx context.Context) {
 }
 
 // confirm returns the leases of the missing attendees that have instances and whose holders no member
-// hears. It reports false if this member cannot tell.
-func (m *marker) confirm(ctx context.Context, missing []*attendee) (leases []int64, ok bool) {
-	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+// hears. It returns none if this member has no quorum.
+func (m *marker) confirm(ctx context.Context, missing []*attendee) (leases []int64) {
+	barrier, cancel := context.WithTimeout(ctx, maxPause)
 	defer cancel()
-	if m.node.ReadBarrier(ctx) != nil {
+	if m.node.ReadBarrier(barrier) != nil {
 		m.roll.doubt(time.Now())
-		return nil, false
+		return nil
 	}
 	v, question := m.node.View(), []byte(rollQuestion)
 	for _, a := range missing {
@@ -102,18 +105,18 @@ func (m *marker) confirm(ctx context.Context, missing []*attendee) (leases []int
 		if other.ID == m.node.ID() || len(leases) == 0 {
 			continue
 		}
-		answer, err := m.node.Query(ctx, other.ID, question)
+		query, cancel := context.WithTimeout(ctx, questionTimeout)
+		answer, err := m.node.Query(query, other.ID, question)
+		cancel()
+		// A member that does not answer deletes the mark later if it hears the host. One of an earlier
+		// release would not.
 		heard, understood := parseLeases(answer)
-		switch {
-		case errors.Is(err, transport.ErrNotConnected): // if it hears a host, it deletes the mark
-		case err != nil && !errors.Is(err, transport.ErrNoQueries):
-			return nil, false
-		case !understood: // an agent may have moved to this member of an earlier release
-			return nil, true
+		if !understood && (err == nil || errors.Is(err, transport.ErrNoQueries)) {
+			return nil
 		}
 		leases = slices.DeleteFunc(leases, func(id int64) bool { return slices.Contains(heard, id) })
 	}
-	return slices.DeleteFunc(leases, m.roll.hears), true
+	return slices.DeleteFunc(leases, m.roll.hears)
 }
 
 func holdsInstances(v *machine.View, lease int64) bool {

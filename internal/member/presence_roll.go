@@ -25,6 +25,8 @@ const (
 type attendee struct {
 	lease     int64
 	authorize func(*machine.View) error
+	// proxied is set if the connection ends at a proxy. Its loss then says nothing about the host.
+	proxied bool
 	// silence returns how long the agent's kernel has been silent, or false if the connection is
 	// closed. poke sends a message, and does not block.
 	silence func() (time.Duration, bool)
@@ -71,7 +73,7 @@ func (r *roll) join(a *attendee, ttl time.Duration, now time.Time) {
 func (r *roll) leave(a *attendee, goodbye bool, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if a.broken = now; goodbye || a.judged {
+	if a.broken = now; goodbye || a.judged || a.proxied {
 		r.remove(a)
 	}
 }
@@ -116,7 +118,7 @@ func (r *roll) call(now time.Time) (missing []*attendee, poked bool) {
 		case !connected: // the stream is about to end
 		case silence < a.late:
 			a.heard, a.poked, a.judged = now.Add(-silence), time.Time{}, false
-		case a.judged || now.Add(-silence).Before(r.doubted):
+		case a.judged || a.proxied || now.Add(-silence).Before(r.doubted):
 		case a.poked.IsZero():
 			a.poke()
 			a.poked, poked = now, true

@@ -63,6 +63,7 @@ func TestRollFindsMissingHosts(t *testing.T) {
 		{"silence in a crowd", 30 * s, crowd, silence, 9250 * time.Millisecond},
 		{"a crash in a crowd", 30 * s, crowd, crash, 7 * s},
 		{"a goodbye", 30 * s, 0, func(g *rollRig) { g.closed = true; g.leave(g.a, true, g.now) }, 0},
+		{"the loss of a proxy", 30 * s, 0, func(g *rollRig) { g.a.proxied = true; crash(g) }, 0},
 		{"a move to another member", 30 * s, 0, func(g *rollRig) { g.leave(g.a, false, g.now) }, 0},
 		{"a return", 30 * s, 0, func(g *rollRig) {
 			crash(g)

@@ -1,8 +1,8 @@
 // Package presence defines the gRPC method musterpb.Presence/Hold, with which an agent lets a member
 // notice its death before its lease expires.
 //
-// The agent sends the ID of its lease, as a google.protobuf.Int64Value, and keeps the stream open.
-// The member sends an empty message once it has accepted the stream, and again whenever it wants the
+// The agent sends a [Hello], as a google.protobuf.BytesValue, and keeps the stream open. The member
+// sends an empty message once it has accepted the stream, and again whenever it wants the
 // agent's kernel to acknowledge something. An idle stream wakes neither program. The agent says
 // goodbye by closing its side of the stream, and the member then ends it.
 //
@@ -12,9 +12,14 @@ package presence
 
 import (
 	"context"
+	"encoding/binary"
+	"net"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
@@ -30,6 +35,41 @@ const (
 // StreamDesc describes the method. It has no handler.
 var StreamDesc = grpc.StreamDesc{StreamName: "Hold", ClientStreams: true, ServerStreams: true}
 
+// A Hello is the agent's only message.
+type Hello struct {
+	Lease int64
+	// Port is the local port of the agent's connection. A member that sees another port is behind a
+	// proxy, whereas address translation usually keeps the port.
+	Port uint16
+}
+
+// ReceiveHello reads the first message of a stream. It ignores the bytes after the fields that it
+// knows.
+func ReceiveHello(stream grpc.ServerStream) (h Hello, err error) {
+	var m wrapperspb.BytesValue
+	if err := stream.RecvMsg(&m); err != nil {
+		return h, err
+	}
+	if _, err := binary.Decode(m.GetValue(), binary.BigEndian, &h); err != nil {
+		return h, status.Error(codes.InvalidArgument, "muster: the message is too short")
+	}
+	return h, nil
+}
+
+// Message returns h in the form in which it is sent.
+func (h Hello) Message() *wrapperspb.BytesValue {
+	b, _ := binary.Append(nil, binary.BigEndian, h) // fails only for types without a fixed size
+	return wrapperspb.Bytes(b)
+}
+
+// PortOf returns the port of a TCP address, and 0 for any other.
+func PortOf(addr net.Addr) uint16 {
+	if tcp, ok := addr.(*net.TCPAddr); ok {
+		return tcp.AddrPort().Port()
+	}
+	return 0
+}
+
 // goodbyeTimeout limits how long an agent waits for the member to acknowledge its goodbye.
 const goodbyeTimeout = 250 * time.Millisecond
 
@@ -38,7 +78,8 @@ const goodbyeTimeout = 250 * time.Millisecond
 func Keep(ctx context.Context, conn grpc.ClientConnInterface, lease int64) {
 	backoff := retry.Jittered(50*time.Millisecond, time.Minute)
 	for ; ctx.Err() == nil; backoff.Wait(ctx) {
-		if hold(ctx, conn, lease) {
+		// Back off only from refusals, which come quickly. The SDK paces its own attempts to connect.
+		if began := time.Now(); hold(ctx, conn, lease) || time.Since(began) > time.Second {
 			backoff.Reset()
 		}
 	}
@@ -53,7 +94,11 @@ func hold(ctx context.Context, conn grpc.ClientConnInterface, lease int64) (welc
 	if stop(); err != nil {
 		return false
 	}
-	_ = stream.SendMsg(wrapperspb.Int64(lease)) // if SendMsg fails, RecvMsg does too
+	hello := Hello{Lease: lease}
+	if p, ok := peer.FromContext(stream.Context()); ok {
+		hello.Port = PortOf(p.LocalAddr)
+	}
+	_ = stream.SendMsg(hello.Message()) // if SendMsg fails, RecvMsg does too
 	defer context.AfterFunc(ctx, func() {
 		_ = stream.CloseSend() // never fails
 		time.AfterFunc(goodbyeTimeout, cancel)

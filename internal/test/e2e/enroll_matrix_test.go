@@ -24,10 +24,10 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/presence"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
@@ -147,7 +147,7 @@ func (x *hostMatrix) forbiddenCalls(t *testing.T) (calls []forbiddenCall) {
 		add("etcdserverpb.Lease/LeaseGrant", "lease/grant", &pb.LeaseGrantRequest{ID: id ^ 1, TTL: 60})
 		add("etcdserverpb.Lease/LeaseRevoke", "lease/revoke", &pb.LeaseRevokeRequest{ID: id})
 		add("etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", &pb.LeaseKeepAliveRequest{ID: id})
-		calls = append(calls, forbiddenCall{method: "musterpb.Presence/Hold", request: wrapperspb.Int64(id)})
+		calls = append(calls, forbiddenCall{method: "musterpb.Presence/Hold", request: presence.Hello{Lease: id}.Message()})
 		add("v3lockpb.Lock/Lock", "lock/lock", &v3lockpb.LockRequest{Name: []byte("/app/lock"), Lease: id})
 		add("v3electionpb.Election/Campaign", "election/campaign", &v3electionpb.CampaignRequest{Name: []byte("/app/election"), Lease: id})
 	}
@@ -212,7 +212,7 @@ func (x *hostMatrix) checkGRPC(t *testing.T, calls []forbiddenCall) {
 		"etcdserverpb.KV/Put":               &pb.PutRequest{Key: []byte("/app/k"), Lease: x.ownLease},
 		"etcdserverpb.Lease/LeaseKeepAlive": &pb.LeaseKeepAliveRequest{ID: x.ownLease},
 		"v3lockpb.Lock/Lock":                &v3lockpb.LockRequest{Name: []byte("/app/own"), Lease: x.ownLease},
-		"musterpb.Presence/Hold":            wrapperspb.Int64(x.ownLease),
+		"musterpb.Presence/Hold":            presence.Hello{Lease: x.ownLease}.Message(),
 		"musterpb.Registry/Follow":          followRequest("default", "web"),
 	} {
 		if err := firstReply(within(t, waitTimeout), x.self, method, request); err != nil {

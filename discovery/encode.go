@@ -227,6 +227,7 @@ func (h *Health) Encode() []byte {
 	}
 	e.text("reason", h.Reason)
 	e.textMap("reports", h.Reports)
+	e.texts("provisional", h.Provisional)
 	e.close(h.unknown)
 	return e.b
 }

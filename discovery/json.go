@@ -416,6 +416,8 @@ func (h *Health) decodeMember(key, val string) (err error) {
 		h.Reason, err = parseString(val)
 	case "reports":
 		h.Reports, err = parseStringMap(val)
+	case "provisional":
+		h.Provisional, err = parseStrings(val)
 	default:
 		appendUnknown(&h.unknown, key, val)
 	}

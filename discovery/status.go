@@ -85,6 +85,9 @@ type Health struct {
 	// Reports holds the texts last reported to the ttl checks that were defined in Consul's terms,
 	// by check ID. A text may lag by minutes while the statuses stay the same.
 	Reports map[string]string
+	// Provisional lists, in order, the IDs of the critical checks that have failed only by early
+	// detection. Such a failure takes the instance out of traffic, but ends no session.
+	Provisional []string
 
 	unknown string
 }

@@ -91,8 +91,8 @@ func (r *Registrar) bestOf(target string, defs []definition) probe.Result {
 		// An instance that is out of traffic stays so, whatever its checks will find.
 		waiting, failed := false, s.heldBack || s.Instance.State == discovery.StateDraining
 		for _, c := range s.Checks {
-			waiting = waiting || !c.State.Decided
-			failed = failed || c.State.Decided && !c.State.Status.Serving()
+			waiting = waiting || !c.State.Decided || c.State.Provisional
+			failed = failed || hasFailed(c.State)
 		}
 		res.Undecided = res.Undecided || waiting && !failed
 	}

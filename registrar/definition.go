@@ -55,11 +55,12 @@ func (d *definition) lapsed(check string, s probe.State, now time.Time) bool {
 // has a limit.
 func (d *definition) lapsesAt(check string, s probe.State) (time.Time, bool) {
 	limit := d.limit(check)
-	if c := d.checks[check]; limit > 0 && !s.Served && d.thresholds[check].fall == 0 {
-		// Early detection must not shorten the time that an application has to start.
-		limit = max(limit, time.Duration(c.Fall-1)*c.Interval)
-	}
-	return s.Since.Add(limit), limit > 0 && s.Decided && !s.Status.Serving()
+	return s.Since.Add(limit), limit > 0 && hasFailed(s)
+}
+
+// hasFailed reports whether a check in state s has failed on its regular schedule.
+func hasFailed(s probe.State) bool {
+	return s.Decided && !s.Status.Serving() && !s.Provisional
 }
 
 // definitions returns the definitions of the configured services. The argument "resolve" is a

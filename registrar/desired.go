@@ -39,7 +39,12 @@ type desiredRecord struct {
 
 // same reports whether w and other have the same record and the same statuses.
 func (w desiredRecord) same(other desiredRecord) bool {
-	return bytes.Equal(w.instance.Encode(), other.instance.Encode()) && w.health.SameStatus(other.health)
+	return bytes.Equal(w.instance.Encode(), other.instance.Encode()) && sameVerdict(w.health, other.health)
+}
+
+// sameVerdict reports whether a and b have the same statuses and the same provisional failures.
+func sameVerdict(a, b *discovery.Health) bool {
+	return a.SameStatus(b) && (a == nil || slices.Equal(a.Provisional, b.Provisional))
 }
 
 // A healthTracker records how an instance's health has changed over time. The check states do not
@@ -57,6 +62,7 @@ type healthTracker struct {
 	// registered is set while the instance is known to be stored under this registrar's lease.
 	registered  bool
 	status      discovery.Status
+	provisional bool // some check's failure is provisional
 	since       time.Time
 	transitions uint32
 	reason      reasonLimiter
@@ -131,7 +137,10 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 		st := states[probe.Key{Instance: d.instance.Ref(), Check: id}]
 		if t.passedOnce && st.At.IsZero() && d.checks[id].Kind != discovery.CheckTTL {
 			// a new or changed check has no effect before its first probe
-			st.Status = cmp.Or(t.status, discovery.StatusPassing)
+			st.Status, st.Provisional = cmp.Or(t.status, discovery.StatusPassing), t.provisional
+		}
+		if st.Provisional {
+			v.health.Provisional = append(v.health.Provisional, id)
 		}
 		st.Status = cmp.Or(st.Status, discovery.StatusCritical)
 		if discovery.Worst(v.health.Status, st.Status) != v.health.Status {
@@ -157,6 +166,7 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 // restart does not move instances into or out of traffic.
 func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, now time.Time) {
 	h, reason := v.health, ""
+	t.provisional = len(h.Provisional) > 0
 	t.wasHealthy = t.wasHealthy || h.Status.Serving()
 	t.passedOnce = t.passedOnce || v.decided && (t.wasHealthy || adopted)
 	// A stuck instance becomes critical, so that its service's protect threshold counts it. It must

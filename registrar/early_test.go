@@ -3,6 +3,7 @@ package registrar
 import (
 	"context"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -41,4 +42,34 @@ func TestCrashIsConfirmedEarlyUnlessConfiguredOtherwise(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestProvisionalFailureAffectsOnlyTraffic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var crashed atomic.Bool
+		f := startDialing(t, func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if crashed.Load() {
+				return refuse(ctx, network, addr)
+			}
+			conn, _ := net.Pipe()
+			return conn, nil
+		}, "{name: db, ports: {http: 80}, deregister_after: 15s, checks: [{tcp: http}]}, {name: web, ports: {http: 81}, checks: [{alias: db}]}")
+		expectProvisional := func(want ...string) {
+			t.Helper()
+			for _, rec := range f.snapshot() {
+				if rec.Instance.Svc == "db" && !slices.Equal(rec.Health.Provisional, want) {
+					t.Errorf("got %+v, want the provisional failures %q", rec.Health, want)
+				}
+			}
+		}
+		pass(time.Minute)
+		crashed.Store(true)
+		eventually(t, f, shown("db CRITICAL", "web PASSING"), 11*time.Second)
+		throughout(t, f, shown("db CRITICAL", "web PASSING"), 18*time.Second)
+		expectProvisional("tcp")
+		eventually(t, f, shown("db CRITICAL", "web CRITICAL"), 4*time.Second)
+		expectProvisional()
+		throughout(t, f, shown("db CRITICAL", "web CRITICAL"), 12*time.Second)
+		eventually(t, f, shown("web CRITICAL"), DefaultTTL/2)
+	})
 }

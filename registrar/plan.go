@@ -87,7 +87,7 @@ func diff(desired map[discovery.Ref]desiredRecord, stored map[discovery.Ref]stor
 		case w.pending && !w.amended || conflict && offered == w.instance.State:
 		case !ok || h.encoded != string(w.instance.Encode()) || (w.health == nil) != (h.health == nil):
 			p.register = append(p.register, ref)
-		case !w.health.SameStatus(h.health) || w.health != nil && w.health.Reason != h.health.Reason:
+		case !sameVerdict(w.health, h.health) || w.health != nil && w.health.Reason != h.health.Reason:
 			if at := h.wrote.Add(healthGap); at.After(now) {
 				p.postpone(at)
 				continue

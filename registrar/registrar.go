@@ -176,7 +176,9 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	r.runner, err = probe.Open(ctx, probe.Config{
 		Logger: opts.Logger, Parallel: opts.Parallel, Probe: r.withLocalProbes(opts.Probe), Random: opts.Random,
 		OnChange: r.checkChanged, OnOutput: func(probe.Key) { r.wakeAgent() }, Resume: r.reports.resume, Owner: r.registrantOf,
-		OnHistory: func(probe.Key) { r.reports.save(false) }, NoEarlyDetection: opts.NoEarlyDetection,
+		OnHistory: func(probe.Key) { r.reports.save(false) },
+		// The host's record cannot mark the failure of a node check as provisional.
+		NoEarlyDetection: func(k probe.Key) bool { return opts.NoEarlyDetection || k.Instance.NS == nodeNamespace },
 	})
 	if err == nil {
 		err = r.rebuildDefinitions()

@@ -20,13 +20,16 @@
 //
 // # Early detection
 //
-// An http, tcp or grpc check gets extra probes when its application stops listening, unless it
-// follows Consul's rules or Config.NoEarlyDetection is set. A healthy application gets none.
+// An http, tcp or grpc check gets extra probes when its application stops listening, unless
+// Config.NoEarlyDetection exempts it. A healthy application gets none.
 //
 //   - On Linux, the Runner asks the kernel once a second whether a local target has a listener. It
 //     probes at once when the listener vanishes or returns.
-//   - If Check.Fall is 0 in the call of Set, a refused connection is confirmed in quick succession.
-//     If Check.Rise is 0, so is the recovery. Explicit thresholds count results an interval apart.
+//   - If Check.Fall is 0 or 1 in the call of Set, refused connections make the check critical in
+//     quick succession. This failure is provisional (see State) until the scheduled probes confirm
+//     it. Until then it does not count as flapping, and one good result ends it.
+//   - If Check.Rise is 0 or 1, the recovery from a confirmed failure is as quick. Higher thresholds
+//     count only scheduled probes.
 //   - A check that is critical after a refusal is probed with a backoff that grows to its interval.
 //
 // Timeouts and bad responses count only at the check's interval.

@@ -73,12 +73,12 @@ func TestOnlyRefusalsUnderDefaultThresholdsAreConfirmedEarly(t *testing.T) {
 		failure    error
 		fall, rise time.Duration // rounded
 	}{
-		"refusal":       {failure: syscall.ECONNREFUSED, fall: 1 * s, rise: 2 * s},
+		"refusal":       {failure: syscall.ECONNREFUSED, fall: 1 * s, rise: 1 * s},
 		"timeout":       {failure: os.ErrDeadlineExceeded, fall: 21 * s, rise: 19 * s},
 		"explicit fall": {check: discovery.Check{Fall: 3}, failure: syscall.ECONNREFUSED, fall: 21 * s, rise: 1 * s},
-		"explicit rise": {check: discovery.Check{Rise: 2}, failure: syscall.ECONNREFUSED, fall: 1 * s, rise: 11 * s},
-		"Consul":        {check: discovery.Check{Consul: true}, failure: syscall.ECONNREFUSED, fall: 21 * s, rise: 19 * s},
-		"turned off":    {cfg: Config{NoEarlyDetection: true}, failure: syscall.ECONNREFUSED, fall: 21 * s, rise: 19 * s},
+		"explicit rise": {check: discovery.Check{Rise: 2}, failure: syscall.ECONNREFUSED, fall: 1 * s, rise: 1 * s},
+		"Consul":        {check: discovery.Check{Consul: true, Rise: 2, Fall: 3}, failure: syscall.ECONNREFUSED, fall: 21 * s, rise: 19 * s},
+		"turned off":    {cfg: Config{NoEarlyDetection: func(Key) bool { return true }}, failure: syscall.ECONNREFUSED, fall: 21 * s, rise: 19 * s},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -117,12 +117,51 @@ func TestEarlyRecoveryIsDamped(t *testing.T) {
 		took := await(t, app.Runner, discovery.StatusPassing)
 		for range flapFalls {
 			app.fail(syscall.ECONNREFUSED)
-			await(t, app.Runner, discovery.StatusCritical)
+			<-time.After(35 * time.Second) // the scheduled probes confirm the failure
 			app.fail(nil)
 			took = await(t, app.Runner, discovery.StatusPassing)
 		}
 		if took < time.Minute {
 			t.Errorf("a flapping check recovered after %v", took)
+		}
+	})
+}
+
+func TestShortRestartsAreProvisionalWhateverRiseAndDampSay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		app := checkRemoteApp(t, Config{}, discovery.Check{Rise: 3, Damp: time.Minute}, nil)
+		await(t, app.Runner, discovery.StatusPassing)
+		for range flapFalls + 1 {
+			<-time.After(15 * time.Second)
+			app.fail(syscall.ECONNREFUSED)
+			await(t, app.Runner, discovery.StatusCritical)
+			if s, _ := app.State(webCheck); !s.Provisional {
+				t.Errorf("got %+v, want a provisional failure", s)
+			}
+			app.fail(nil)
+			if took := await(t, app.Runner, discovery.StatusPassing); took > time.Second {
+				t.Errorf("passing after %v", took)
+			}
+		}
+	})
+}
+
+func TestScheduledProbesConfirmAFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		app := checkRemoteApp(t, Config{}, discovery.Check{Rise: 3}, nil)
+		<-time.After(5 * time.Second)
+		app.fail(syscall.ECONNREFUSED)
+		<-time.After(24 * time.Second)
+		if s, _ := app.State(webCheck); !s.Provisional {
+			t.Errorf("after two scheduled probes: got %+v", s)
+		}
+		<-time.After(2 * time.Second)
+		if s, _ := app.State(webCheck); s.Provisional || s.Status.Serving() || time.Since(s.Since) != time.Second {
+			t.Errorf("after three scheduled probes: got %+v", s)
+		}
+		app.fail(nil)
+		if took := await(t, app.Runner, discovery.StatusPassing); took < 20*time.Second {
+			t.Errorf("three successes took only %v", took)
 		}
 	})
 }

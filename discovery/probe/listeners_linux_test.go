@@ -103,6 +103,7 @@ func TestCrashAndRestartAreNoticedBetweenProbes(t *testing.T) {
 	apps := []*app{
 		{check: discovery.Check{Kind: discovery.CheckHTTP, Target: "http://localhost:"}, serve: serveHTTP},
 		{check: discovery.Check{Kind: discovery.CheckTCP, Target: "127.0.0.1:", Fall: 1}, serve: serveHTTP},
+		{check: discovery.Check{Kind: discovery.CheckTCP, Target: "127.0.0.1:", Consul: true, Rise: 1, Fall: 1}, serve: serveHTTP},
 		{check: discovery.Check{Kind: discovery.CheckGRPC, Target: "127.0.0.1:"}, serve: serveGRPC},
 		{check: discovery.Check{Kind: discovery.CheckTCP, Target: "127.0.0.1:"}, serve: serveHTTP},
 	}
@@ -120,12 +121,15 @@ func TestCrashAndRestartAreNoticedBetweenProbes(t *testing.T) {
 		}}, a.check)
 		await(t, a.runner, discovery.StatusPassing)
 	}
-	crashing, healthy := apps[:3], apps[3]
+	crashing, healthy := apps[:4], apps[4]
 	for _, a := range crashing {
 		_ = a.listener.Close()
 	}
 	for _, a := range crashing {
 		await(t, a.runner, discovery.StatusCritical)
+		if s, _ := a.runner.State(webCheck); !s.Provisional {
+			t.Errorf("%+v: got %+v, want a provisional failure", a.check, s)
+		}
 		start(a)
 	}
 	for _, a := range crashing {

@@ -15,75 +15,84 @@ const confirmGap = 200 * time.Millisecond
 // For example, with the default thresholds, for an application that crashes at 0 s and listens
 // again at 2.5 s:
 //
-//	seconds  0.5      0.7      0.9       1.1  1.5  2.3  2.5   2.7
-//	cause    hint     confirm  confirm   backoff        hint  confirm
-//	result   refused  refused  refused   refused        good  good
-//	status   passing  passing  critical  critical             passing
+//	seconds  0.5      0.7      0.9       1.1  1.5  2.3  2.5
+//	cause    hint     confirm  confirm   backoff        hint
+//	result   refused  refused  refused   refused        good
+//	status   passing  passing  critical  critical       passing
+//
+// Invariant: extra probes neither move the schedule nor make the check's Tracker fail. The Tracker
+// thus fails no sooner than it would without them, and until it does, a failure is provisional.
 type pacer struct {
 	enabled bool
-	// quickFall and quickRise are set if the check leaves the threshold to its default. An explicit
-	// threshold counts results that are an interval apart.
+	// quickFall and quickRise are set unless the check asks for several results, which must then be
+	// an interval apart.
 	quickFall, quickRise bool
 }
 
 // newPacer returns the pacer of a check that has not been normalized yet.
 func newPacer(c discovery.Check) pacer {
-	// Consul's checks get no extra probes, because their first failure can end sessions.
-	connects := c.Kind == discovery.CheckHTTP || c.Kind == discovery.CheckTCP || c.Kind == discovery.CheckGRPC
-	if c.Consul || !connects {
+	if c.Kind != discovery.CheckHTTP && c.Kind != discovery.CheckTCP && c.Kind != discovery.CheckGRPC {
 		return pacer{}
 	}
-	return pacer{enabled: true, quickFall: c.Fall == 0, quickRise: c.Rise == 0}
+	return pacer{enabled: true, quickFall: c.Fall <= 1, quickRise: c.Rise <= 1}
+}
+
+// crashed reports whether enough connections were refused to take the application out of traffic.
+func (run *activeCheck) crashed() bool { return run.refusals >= run.check.Fall }
+
+// serving reports whether the check's results allow traffic, regardless of flapping.
+func (run *activeCheck) serving() bool { return run.tracker.Status().Serving() && !run.crashed() }
+
+// countsRefusals reports whether a refusal would bring the check closer to an early failure. An
+// application that starts with a healthy initial status keeps the usual time to begin listening.
+func (run *activeCheck) countsRefusals() bool {
+	t := run.tracker
+	return run.pacer.quickFall && !run.crashed() && (t.Served() || !t.Status().Serving())
+}
+
+// noteRefusal updates the count of refusals. Only a good result ends an early failure.
+func (run *activeCheck) noteRefusal(res Result, refused bool) {
+	switch {
+	case refused && run.countsRefusals():
+		run.refusals++
+	case res.Status.Serving() || !run.crashed():
+		run.refusals = 0
+	}
 }
 
 // wantsProbe reports whether the news that the check's listener has appeared or vanished is worth
 // an extra probe.
 func (run *activeCheck) wantsProbe(listening bool) bool {
-	t := run.tracker
-	switch failures := t.worse[critical]; {
-	case failures == 0:
-		return !listening
-	case t.Failing():
-		return listening
-	default:
-		// A failure has been counted, so the next one may have to wait for the interval.
-		return listening || run.mayHurryFall()
+	if listening {
+		return !run.serving()
 	}
+	return run.countsRefusals()
 }
 
-// mayHurryFall reports whether refusals may be confirmed in quick succession. An application that
-// starts with a healthy initial status keeps the usual time to begin listening.
-func (run *activeCheck) mayHurryFall() bool {
-	t := run.tracker
-	running := t.Served() && t.Status().Serving()
-	starting := !t.Served() && !t.Status().Serving()
-	return run.pacer.quickFall && (running || starting)
-}
-
-// counts reports whether the result of an extra probe counts. Failures other than refusals count
-// only at the check's interval.
-func (run *activeCheck) counts(res Result, refused bool) bool {
-	t := run.tracker
-	return res.Status.Serving() || refused && (t.worse[critical] == 0 || t.Failing() || run.mayHurryFall())
+// tracksExtra reports whether the Tracker gets the result of an extra probe. It gets only those
+// that decide a recovery or the first success.
+func (run *activeCheck) tracksExtra(res Result) bool {
+	if t := run.tracker; t.Served() {
+		return run.pacer.quickRise && !t.Status().Serving()
+	}
+	// By Consul's rules, Rise applies to the first success too.
+	return res.Status.Serving() && (run.pacer.quickRise || !run.check.Consul)
 }
 
 // nextExtra returns the time until the next extra probe, or 0 if there is none.
 func (run *activeCheck) nextExtra(res Result, refused bool) time.Duration {
-	t := run.tracker
 	if refused && run.backoff == 0 {
 		run.backoff = confirmGap
 	}
-	switch {
+	switch good := res.Status.Serving(); {
 	case run.backoff == 0:
 		return 0
-	case res.Status.Serving() && t.Status().Serving():
+	case good && run.serving():
 		run.backoff = 0
 		return 0
-	case res.Status.Serving() && run.pacer.quickRise:
+	case good && run.pacer.quickRise, refused && run.countsRefusals():
 		return confirmGap
-	case refused && !t.Failing() && run.mayHurryFall():
-		return confirmGap
-	case !res.Status.Serving() && !t.Status().Serving() && run.backoff < run.check.Interval:
+	case !good && !run.serving() && run.backoff < run.check.Interval:
 		// An application that was taken out of traffic quickly must return quickly, even if its
 		// listener cannot be watched or it needs a moment to get ready.
 		run.backoff *= 2

@@ -38,19 +38,17 @@ func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 		if !extra {
 			run.wrongAnswers.extend(wrongAnswer, time.Now())
 		}
+		wasCrashed := run.crashed()
+		run.noteRefusal(res, dial.refused)
+		if track := !extra || run.tracksExtra(res); track || wasCrashed || run.crashed() {
+			r.observe(run, res, track)
+		}
 		switch {
-		case !extra && phase > 0:
-			r.observe(run, res)
+		case extra:
+		case phase > 0:
 			next, phase = r.align(next, phase, c.Interval), 0
-		case !extra:
-			r.observe(run, res)
+		default:
 			next = next.Add(c.Interval)
-		case run.counts(res, dial.refused):
-			r.observe(run, res)
-			if !run.pacer.quickFall || !run.pacer.quickRise {
-				// An explicit threshold needs the next result to be at least an interval later.
-				next, phase = r.align(time.Now(), c.Interval, c.Interval), 0
-			}
 		}
 		if now := time.Now(); next.Before(now) { // skip missed probes after a delay
 			next = now

@@ -44,6 +44,10 @@ type State struct {
 	// Decided is set once there are enough results to determine Status. That takes one good result,
 	// or as many consecutive bad results as the check's Fall setting.
 	Decided bool
+	// Provisional is set while Status is critical only because of early detection. Such a failure
+	// should affect nothing but traffic. It ends with the first good result, or is confirmed when
+	// the scheduled probes have failed Fall times.
+	Provisional bool
 	// Stuck is set while the check has been failing for longer than a slow start explains. That
 	// takes ten failures in a row and two minutes, or ten seconds if the application gives wrong
 	// answers such as HTTP's 404.
@@ -53,7 +57,8 @@ type State struct {
 	// Last is the last raw result, or StatusUnknown if there is none yet. At is its time.
 	Last discovery.Status
 	At   time.Time
-	// Since is the time of the last change of Status.
+	// Since is the time of the last change of Status. The confirmation of a provisional failure
+	// counts as a change if the check has served.
 	Since time.Time
 	// Deadline is when a ttl check fails unless it gets a report. It is zero for other kinds.
 	Deadline time.Time
@@ -72,9 +77,9 @@ type Config struct {
 	// limit fairly among users. Each user has an equal share of the limit, and a user who is below
 	// that share never waits for another user's probes.
 	Owner func(Key) string
-	// OnChange is called when a check's status changes, or when State.Decided becomes true. Until
-	// the check's first good result, OnChange is also called when State.Output or State.Stuck
-	// changes. This lets users see why an instance is still starting.
+	// OnChange is called when a check's status or State.Provisional changes, or when State.Decided
+	// becomes true. Until the check's first good result, OnChange is also called when State.Output
+	// or State.Stuck changes. This lets users see why an instance is still starting.
 	OnChange func(Key, State)
 	// OnOutput is called when the output of a check that is not passing changes, and OnChange is
 	// not called. The same restrictions apply to it as to OnChange.
@@ -91,8 +96,9 @@ type Config struct {
 	// any kind ignores Check.Initial. Every check continues from State.History. Resume must not call
 	// the Runner.
 	Resume func(Key) (State, bool)
-	// NoEarlyDetection makes checks probe only at their intervals. See the package documentation.
-	NoEarlyDetection bool
+	// NoEarlyDetection, if set, reports whether a check must probe only at its interval. See the
+	// package documentation.
+	NoEarlyDetection func(Key) bool
 }
 
 // A Runner schedules health checks and tracks their states.
@@ -130,6 +136,8 @@ type activeCheck struct {
 	// backoff is the next gap between the extra probes of a critical check. It is 0 unless a
 	// connection was refused since the check was last healthy.
 	backoff time.Duration
+	// refusals counts refused connections in a row, of scheduled and extra probes alike.
+	refusals int
 
 	failures, wrongAnswers streak
 }
@@ -186,7 +194,7 @@ func (r *Runner) Set(checks map[Key]discovery.Check) error {
 	want := make(map[Key]discovery.Check, len(checks))
 	pacers := make(map[Key]pacer, len(checks))
 	for k, c := range checks {
-		if !r.cfg.NoEarlyDetection {
+		if r.cfg.NoEarlyDetection == nil || !r.cfg.NoEarlyDetection(k) {
 			pacers[k] = newPacer(c)
 		}
 		c.ID = k.Check
@@ -285,19 +293,25 @@ func (r *Runner) start(k Key, c discovery.Check, p pacer, earlier State) *active
 	return run
 }
 
-func (r *Runner) observe(run *activeCheck, res Result) {
+// observe updates a check's state with a result. The Tracker gets the result only if track is set.
+func (r *Runner) observe(run *activeCheck, res Result, track bool) {
 	res.Output = Clip(res.Output, MaxOutput)
 	now := time.Now()
 	r.mu.Lock()
 	s := &run.state
-	status := s.Status
+	status, wasProvisional := s.Status, s.Provisional
 	if !res.Undecided {
-		run.tracker.Observe(res.Status)
-		run.failures.extend(!res.Status.Serving(), now)
+		if track {
+			run.tracker.Observe(res.Status)
+			run.failures.extend(!res.Status.Serving(), now)
+		}
 		status = run.tracker.Status()
 		starting := !status.Serving() && !run.tracker.Served() && !run.tracker.Failing() // which is no fall
 		if !starting && run.damper.suppress(status, now) {
 			status, res.Output = discovery.StatusCritical, fmt.Sprintf("flapping: kept critical until the check has been healthy for %v", run.check.Damp)
+		}
+		if s.Provisional = run.crashed() && (status.Serving() || starting); s.Provisional {
+			status = discovery.StatusCritical
 		}
 		s.Last, s.At = res.Status, now
 	}
@@ -307,11 +321,12 @@ func (r *Runner) observe(run *activeCheck, res Result) {
 	changed := status != s.Status
 	outputChanged := s.Output != res.Output
 	s.Output, s.Served = res.Output, run.tracker.Served()
-	decided := !s.Decided && (s.Served || run.tracker.Failing())
+	decided := !s.Decided && (s.Served || s.Provisional || run.tracker.Failing())
 	s.Decided = s.Decided || decided
 	wasStuck := s.Stuck
 	s.Stuck = run.stuck(now)
-	if changed {
+	confirmed := wasProvisional && !s.Provisional && !changed
+	if changed || confirmed && s.Served {
 		s.Status, s.Since = status, now
 	}
 	earlier := s.History
@@ -321,7 +336,7 @@ func (r *Runner) observe(run *activeCheck, res Result) {
 	if changed {
 		r.cfg.Logger.Info("check changed", "check", run.key.String(), "status", state.Status.String(), "output", Clip(state.Output, discovery.MaxReason))
 	}
-	if r.cfg.OnChange != nil && (changed || decided || !state.Served && (outputChanged || state.Stuck != wasStuck)) {
+	if r.cfg.OnChange != nil && (changed || confirmed || decided || !state.Served && (outputChanged || state.Stuck != wasStuck)) {
 		r.cfg.OnChange(run.key, state)
 	} else if r.cfg.OnOutput != nil && outputChanged && state.Status != discovery.StatusPassing {
 		r.cfg.OnOutput(run.key)

@@ -64,10 +64,10 @@ func (r *Runner) listen(ctx context.Context, run *activeCheck) {
 		case <-ctx.Done():
 			return
 		case res := <-run.reports:
-			r.observe(run, res)
+			r.observe(run, res, true)
 			run.applied <- struct{}{}
 		case <-timer.C:
-			r.observe(run, run.expired(run.state.Output))
+			r.observe(run, run.expired(run.state.Output), true)
 		}
 		timer.Reset(run.check.TTL)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
@@ -41,15 +42,33 @@ func (p *aliasPart) probe(ctx context.Context, c discovery.Check) probe.Result {
 	case service == nil:
 		return probe.Result{Status: discovery.StatusCritical, Output: c.Target + " is not registered", NotFound: true}
 	}
-	best := discovery.StatusCritical
+	best, provisional := discovery.StatusCritical, false
 	for _, v := range service.WithWorkers() {
-		if v.Status.Serving() && (!one || v.Instance.ID == id) && best != discovery.StatusPassing {
+		if one && v.Instance.ID != id {
+			continue
+		}
+		provisional = provisional || v.Status == discovery.StatusCritical && failsProvisionally(v.Health)
+		if v.Status.Serving() && best != discovery.StatusPassing {
 			if best = v.Status; best == discovery.StatusSuspect {
 				best = discovery.Effective(&v.Instance, v.Health, v.Override, false)
 			}
 		}
 	}
-	return probe.Result{Status: best, Output: fmt.Sprintf("%s is %s", c.Target, best)}
+	// An alias check can end sessions, so it waits until its target's failure is confirmed.
+	return probe.Result{Status: best, Undecided: provisional && !best.Serving(), Output: fmt.Sprintf("%s is %s", c.Target, best)}
+}
+
+// failsProvisionally reports whether h has failures, and all of them are provisional.
+func failsProvisionally(h *discovery.Health) bool {
+	if h == nil || len(h.Provisional) == 0 {
+		return false
+	}
+	for id, status := range h.Checks {
+		if !status.Serving() && !slices.Contains(h.Provisional, id) {
+			return false
+		}
+	}
+	return true
 }
 
 // lookUp reads a service from the agent's cached copy of the registry, if another part of the agent

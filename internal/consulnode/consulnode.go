@@ -110,7 +110,8 @@ func Status(c hostrecord.Check) discovery.Status {
 
 // CheckStatus returns the status of a check of a node or of one of its services, and reports
 // whether the check exists. The status is passing, warning or critical. If several services have
-// a check with this ID, it is the worst of them.
+// a check with this ID, it is the worst of them. A provisional failure counts as a warning, because
+// it must not affect sessions.
 //
 // Maintenance changes no status. The check Serf turns critical only once the leader has marked the
 // host as lost. External nodes do not have it.
@@ -143,6 +144,9 @@ func CheckStatus(s *catalog.Snapshot, node, id string) (status discovery.Status,
 		for _, stored := range []string{hostrecord.NodeCheckPrefix + id, StoredID(serviceID, id)} {
 			// The ID "service" is not that of a service's default check.
 			if st, ok := i.Health.Checks[stored]; ok && (stored != DefaultCheck || strings.HasPrefix(id, "service:")) {
+				if st == discovery.StatusCritical && slices.Contains(i.Health.Provisional, stored) {
+					st = discovery.StatusWarning
+				}
 				found = append(found, st)
 			}
 		}

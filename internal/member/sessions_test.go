@@ -234,6 +234,23 @@ func TestSessionsEndWithTheirChecks(t *testing.T) {
 	})
 }
 
+func TestSessionsOutlastProvisionalFailures(t *testing.T) {
+	testSessions(t, func(f *sessionFixture) {
+		f.register("web", "h1", f.keptLease(), func(in *discovery.Instance) { in.ID = "web" })
+		report := func(status discovery.Status, provisional ...string) {
+			health := discovery.Health{Status: status, Checks: map[string]discovery.Status{"service": status}, Provisional: provisional}
+			f.done(f.client.Put(f.Context(), discovery.Ref{NS: "default", Svc: "web", ID: "web"}.HealthKey(), health.Encode()))
+			f.pass(time.Second)
+		}
+		report(discovery.StatusPassing)
+		f.hold("leader", consulstate.Session{Host: "h1", ServiceChecks: []consulstate.ServiceCheck{{ID: "service:web"}}})
+		report(discovery.StatusCritical, "service")
+		f.wantKeys(consulkeys.Sessions, "leader")
+		report(discovery.StatusCritical)
+		f.wantKeys(consulkeys.Sessions, "")
+	})
+}
+
 func TestInvalidRecordsDoNoHarm(t *testing.T) {
 	testSessions(t, func(f *sessionFixture) {
 		f.hold("/protected", consulstate.Session{Delete: true, Ending: true})

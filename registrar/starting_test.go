@@ -43,18 +43,21 @@ func startDialing(t *testing.T, dial dialFunc, services string) *fake {
 func TestInstanceThatNeverPassesBecomesCritical(t *testing.T) {
 	for name, c := range map[string]struct {
 		dial     dialFunc
+		settings string
 		starting time.Duration
 	}{
-		"wrong path":    {answer(http.StatusNotFound), 9 * time.Second},
-		"not ready":     {answer(http.StatusServiceUnavailable), 2 * time.Minute},
-		"not listening": {refuse, 2 * time.Minute},
+		"wrong path":    {answer(http.StatusNotFound), "interval: 2s", 2 * time.Second},
+		"one wrong answer": {answer(http.StatusNotFound), "fall: 1", 0},
+		"long interval": {refuse, "interval: 30s", 4 * time.Minute},
+		"not ready":     {answer(http.StatusServiceUnavailable), "interval: 1s", 2 * time.Minute},
+		"not listening": {refuse, "interval: 1s", 2 * time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
-				f := startDialing(t, c.dial, "{name: web, ports: {http: 80}, checks: [{http: /ok, interval: 1s}]}")
+				f := startDialing(t, c.dial, "{name: web, ports: {http: 80}, checks: [{http: /ok, "+c.settings+"}]}")
 				throughout(t, f, shown("web STARTING"), c.starting)
-				eventually(t, f, shown("web CRITICAL"), 4*time.Second)
+				eventually(t, f, shown("web CRITICAL"), 4*time.Second+c.starting/8)
 				for _, rec := range f.snapshot() {
 					if rec.Health.SinceUnixMS != began.UnixMilli() {
 						t.Errorf("got %+v, want a failure since the start", rec.Health)

@@ -2,13 +2,11 @@ package probe
 
 import "time"
 
-// A check is stuck after stuckFailures consecutive failures, provided that they span enough time.
+// A check that gets no wrong answers is stuck after slowStartProbes scheduled probes in a row have
+// failed, provided that they span slowStartTime.
 const (
-	stuckFailures = 10
-	// wrongAnswerTime applies to an application that is up, but answers wrongly.
-	wrongAnswerTime = 10 * time.Second
-	// slowStartTime applies to all other failures, which a starting application causes too.
-	slowStartTime = 2 * time.Minute
+	slowStartProbes = 10
+	slowStartTime   = 2 * time.Minute
 )
 
 // A streak counts consecutive events.
@@ -29,11 +27,9 @@ func (s *streak) extend(happened bool, now time.Time) {
 	}
 }
 
-func (s *streak) outlasts(d time.Duration, now time.Time) bool {
-	return s.count >= stuckFailures && now.Sub(s.since) >= d
-}
-
-// stuck reports whether the check has failed for longer than a slow start explains.
+// stuck reports whether the check's failures are more than a slow start explains. An application
+// that answers wrongly has started, so it gets no more time than a running one.
 func (run *activeCheck) stuck(now time.Time) bool {
-	return run.tracker.Failing() && (run.wrongAnswers.outlasts(wrongAnswerTime, now) || run.failures.outlasts(slowStartTime, now))
+	tooSlow := run.failures.count >= slowStartProbes && now.Sub(run.failures.since) >= slowStartTime
+	return run.tracker.Failing() && (tooSlow || run.wrongAnswers.count >= run.check.Fall)
 }

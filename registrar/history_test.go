@@ -22,7 +22,7 @@ func probedWeb(t *testing.T, file, settings string) Config {
 func TestFailuresAddUpAcrossCrashes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c, file := newFake(), &checks{}, leasePath(t)
-		cfg := probedWeb(t, file, "interval: 1h, fall: 3")
+		cfg := probedWeb(t, file, "interval: 10s, fall: 3")
 		c.set(webAddr, discovery.StatusPassing)
 		r := start(t, f, c, cfg)
 		eventually(t, f, shown("web PASSING"), 2*time.Second)
@@ -32,13 +32,13 @@ func TestFailuresAddUpAcrossCrashes(t *testing.T) {
 		r.Abandon()
 
 		c.set(webAddr, discovery.StatusCritical)
-		for range 2 { // each process probes once
+		for range 6 { // each process probes at once, but failures count only an interval apart
 			r = start(t, f, c, cfg)
 			throughout(t, f, shown("web PASSING"), 3*time.Second)
 			crash(t, r)
 		}
 		start(t, f, c, cfg)
-		eventually(t, f, shown("web CRITICAL"), 2*time.Second)
+		eventually(t, f, shown("web CRITICAL"), 4*time.Second)
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 // history is the content of State.History. Times are Unix milliseconds, or 0.
 type history struct {
 	Failures  int              `json:"failures,omitempty"` // consecutive critical results
+	FailedAt  int64            `json:"failed_at,omitempty"` // the last of them, unless they reach Fall
 	Falls     [flapFalls]int64 `json:"falls,omitzero"`
 	GoodSince int64            `json:"good_since,omitempty"`
 	Flapping  bool             `json:"flapping,omitempty"`
@@ -17,6 +18,9 @@ type history struct {
 // has been healthy, so that such a check causes no writes.
 func (run *activeCheck) history(now time.Time) string {
 	h := history{Failures: min(run.tracker.worse[critical], run.tracker.fall)}
+	if h.Failures > 0 && !run.tracker.Failing() {
+		h.FailedAt = toMillis(run.failedAt)
+	}
 	if d := &run.damper; d.hold > 0 && (d.flapping || now.Sub(d.falls[flapFalls-1]) <= flapWindow) {
 		h.GoodSince, h.Flapping = toMillis(d.goodSince), d.flapping
 		for i, t := range d.falls {
@@ -39,6 +43,7 @@ func (run *activeCheck) restoreHistory(text string, now time.Time) {
 	}
 	failures := min(max(h.Failures, 0), run.tracker.fall-1)
 	run.tracker.worse[warning], run.tracker.worse[critical] = failures, failures
+	run.failedAt = fromMillis(h.FailedAt, now)
 	run.damper.goodSince, run.damper.flapping = fromMillis(h.GoodSince, now), h.Flapping
 	for i, ms := range h.Falls {
 		run.damper.falls[i] = fromMillis(ms, now)

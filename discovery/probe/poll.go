@@ -15,6 +15,10 @@ func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 	wait := time.Duration(r.cfg.Random() * float64(min(c.Interval, maxFirstDelay)))
 	phase := time.Duration(r.cfg.Random() * float64(c.Interval))
 	next := time.Now().Add(wait)
+	if due := run.failedAt.Add(c.Interval); due.After(next) {
+		// Failures count an interval apart, even across restarts, so the first probe is an extra one.
+		next, phase = due, 0
+	}
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
 	watch := &listenerWatch{hints: make(chan bool, 1)}

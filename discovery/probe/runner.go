@@ -138,6 +138,8 @@ type activeCheck struct {
 	backoff time.Duration
 	// refusals counts refused connections in a row, of scheduled and extra probes alike.
 	refusals int
+	// failedAt is the time of the last failure that the Tracker got, possibly in an earlier process.
+	failedAt time.Time
 
 	failures, wrongAnswers streak
 }
@@ -303,7 +305,9 @@ func (r *Runner) observe(run *activeCheck, res Result, track bool) {
 	if !res.Undecided {
 		if track {
 			run.tracker.Observe(res.Status)
-			run.failures.extend(!res.Status.Serving(), now)
+			if run.failures.extend(!res.Status.Serving(), now); !res.Status.Serving() {
+				run.failedAt = now
+			}
 		}
 		status = run.tracker.Status()
 		starting := !status.Serving() && !run.tracker.Served() && !run.tracker.Failing() // which is no fall

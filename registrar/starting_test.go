@@ -46,11 +46,11 @@ func TestInstanceThatNeverPassesBecomesCritical(t *testing.T) {
 		settings string
 		starting time.Duration
 	}{
-		"wrong path":    {answer(http.StatusNotFound), "interval: 2s", 2 * time.Second},
+		"wrong path":       {answer(http.StatusNotFound), "interval: 2s", 2 * time.Second},
 		"one wrong answer": {answer(http.StatusNotFound), "fall: 1", 0},
-		"long interval": {refuse, "interval: 30s", 4 * time.Minute},
-		"not ready":     {answer(http.StatusServiceUnavailable), "interval: 1s", 2 * time.Minute},
-		"not listening": {refuse, "interval: 1s", 2 * time.Minute},
+		"long interval":    {refuse, "interval: 30s", 4 * time.Minute},
+		"not ready":        {answer(http.StatusServiceUnavailable), "interval: 1s", 2 * time.Minute},
+		"not listening":    {refuse, "interval: 1s", 2 * time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -71,7 +71,8 @@ func TestInstanceThatNeverPassesBecomesCritical(t *testing.T) {
 func TestEarlyDetectionLeavesAnApplicationTimeToStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := startDialing(t, refuse, "{name: web, ports: {http: 80}, deregister_after: 1s, checks: [{tcp: http}]}")
-		throughout(t, f, shown("web STARTING"), 19*time.Second)
-		eventually(t, f, shown(), DefaultTTL/2)
+		// The third scheduled probe comes between one and two intervals after the first.
+		throughout(t, f, shown("web STARTING"), 10*time.Second)
+		eventually(t, f, shown(), 11*time.Second+DefaultTTL/2)
 	})
 }

@@ -7,7 +7,7 @@ import (
 
 // history is the content of State.History. Times are Unix milliseconds, or 0.
 type history struct {
-	Failures  int              `json:"failures,omitempty"` // consecutive critical results
+	Failures  int              `json:"failures,omitempty"`  // consecutive critical results
 	FailedAt  int64            `json:"failed_at,omitempty"` // the last of them, unless they reach Fall
 	Falls     [flapFalls]int64 `json:"falls,omitzero"`
 	GoodSince int64            `json:"good_since,omitempty"`

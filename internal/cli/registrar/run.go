@@ -93,7 +93,7 @@ listed as STARTING and gets no traffic until all of them have passed.`,
 	fs.DurationVar(&f.interval, "check-interval", 0, "time between health checks (default 10s)")
 	fs.DurationVar(&f.checkTimeout, "check-timeout", 0, "timeout of one health check (default 5s, at most the interval)")
 	fs.IntVar(&f.rise, "rise", 0, "consecutive successful checks needed to mark the service healthy (default 2; the first result applies immediately)")
-	fs.IntVar(&f.fall, "fall", 0, "consecutive failed checks needed to mark the service unhealthy (default 3; unless this flag is given, a refused connection is confirmed within a second)")
+	fs.IntVar(&f.fall, "fall", 0, "consecutive failed checks needed to mark the service unhealthy (default 3; unless this flag is set above 1, refused connections take the service out of traffic within seconds)")
 	fs.DurationVar(&f.ttl, "ttl", 0, "how long the service stays registered if this process crashes (default 30s)")
 	fs.DurationVar(&f.delay, "drain-delay", runDrainDelay, "time between draining the service and stopping the command")
 	fs.DurationVar(&f.timeout, "stop-timeout", 0, "time to wait for the command to stop before killing it (default 30s)")

@@ -56,31 +56,36 @@ func mountPresence(cfg *server.Config) {
 func (p *presenceServer) serve(stream grpc.ServerStream) error {
 	ctx := stream.Context()
 	// RecvMsg does not return when the member ends the stream, so it needs its own goroutine.
-	hellos, ended := make(chan presence.Hello, 1), make(chan error, 1)
+	var hello presence.Hello
+	received := make(chan error, 2)
 	go func() {
-		hello, err := presence.ReceiveHello(stream)
-		if err == nil {
-			hellos <- hello
-			err = stream.RecvMsg(new(emptypb.Empty))
+		var err error
+		hello, err = presence.ReceiveHello(stream)
+		if received <- err; err == nil {
+			received <- stream.RecvMsg(new(emptypb.Empty))
 		}
-		ended <- err
 	}()
-	var a *attendee
+	select {
+	case err := <-received:
+		if err != nil {
+			return err
+		}
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 	pokes, goodbye := make(chan struct{}, 1), false
+	a, err := p.admit(ctx, hello, pokes)
+	if err != nil {
+		return err
+	}
+	defer func() { p.roll.leave(a, goodbye, time.Now()) }()
 	for {
+		if err := stream.SendMsg(new(emptypb.Empty)); err != nil {
+			return err
+		}
 		select {
-		case hello := <-hellos:
-			var err error
-			if a, err = p.admit(ctx, hello, pokes); err != nil {
-				return err
-			}
-			defer func() { p.roll.leave(a, goodbye, time.Now()) }() //nolint:revive // there is only one hello
-			signal(pokes)
 		case <-pokes:
-			if err := stream.SendMsg(new(emptypb.Empty)); err != nil {
-				return err
-			}
-		case err := <-ended:
+		case err := <-received:
 			if goodbye = err == nil || errors.Is(err, io.EOF); goodbye {
 				return nil
 			}

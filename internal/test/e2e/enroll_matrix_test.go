@@ -147,7 +147,6 @@ func (x *hostMatrix) forbiddenCalls(t *testing.T) (calls []forbiddenCall) {
 		add("etcdserverpb.Lease/LeaseGrant", "lease/grant", &pb.LeaseGrantRequest{ID: id ^ 1, TTL: 60})
 		add("etcdserverpb.Lease/LeaseRevoke", "lease/revoke", &pb.LeaseRevokeRequest{ID: id})
 		add("etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", &pb.LeaseKeepAliveRequest{ID: id})
-		calls = append(calls, forbiddenCall{method: "musterpb.Presence/Hold", request: presence.Hello{Lease: id}.Message()})
 		add("v3lockpb.Lock/Lock", "lock/lock", &v3lockpb.LockRequest{Name: []byte("/app/lock"), Lease: id})
 		add("v3electionpb.Election/Campaign", "election/campaign", &v3electionpb.CampaignRequest{Name: []byte("/app/election"), Lease: id})
 	}
@@ -219,6 +218,8 @@ func (x *hostMatrix) checkGRPC(t *testing.T, calls []forbiddenCall) {
 			t.Errorf("%s within the host's role: %v", method, err)
 		}
 	}
+	// Only members serve this method, and only over gRPC.
+	calls = append(slices.Clip(calls), forbiddenCall{method: "musterpb.Presence/Hold", request: presence.Hello{Lease: x.othersLease}.Message()})
 	for _, call := range calls {
 		requireDenied(t, x.self, call.method, call.request)
 	}

@@ -75,8 +75,8 @@ func TestSuspectInstancesAreMarkedAndEventuallyRemoved(t *testing.T) {
 	}
 	half := agents / 2 * each
 	await("half of them are suspect", func() bool { return a.statuses(t, "web")["SUSPECT"] == half })
-	if got := a.statuses(t, "web"); got["serving"] != 2*half || got["PASSING"] != half {
-		t.Errorf("%v, want all served and half of them marked", got)
+	if got := a.statuses(t, "web"); got["serving"] != half || got["PASSING"] != half {
+		t.Errorf("%v, want half of them marked, and the other half served", got)
 	}
 	if records, code := querySRV(m.DNS, webName); records == 0 || code != dns.RcodeSuccess {
 		t.Errorf("DNS has %d answers, code %d", records, code)

@@ -419,7 +419,8 @@ func (a *agent) register(
 		w := desired[ref]
 		old, again := a.stored[ref]
 		a.stored[ref] = storedRecord{
-			encoded: string(w.instance.EncodeKnown()), state: w.instance.State, source: w.instance.Source, epoch: w.instance.Epoch, health: w.health,
+			encoded: string(w.instance.EncodeKnown()), state: w.instance.State, source: w.instance.Source, epoch: w.instance.Epoch,
+			start: w.instance.StartUnixMS, health: w.health,
 		}
 		delete(a.logged, ref)
 		if takenOver[ref] {

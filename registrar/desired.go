@@ -65,6 +65,7 @@ type healthTracker struct {
 	provisional bool // some check's failure is provisional
 	since       time.Time
 	transitions uint32
+	start       int64 // the value of Instance.StartUnixMS
 	reason      reasonLimiter
 }
 
@@ -89,7 +90,7 @@ func computeDesired(
 		}
 		t := trackers[ref]
 		if t == nil {
-			t = &healthTracker{since: now}
+			t = &healthTracker{since: now, start: now.UnixMilli()}
 			trackers[ref] = t
 		}
 		w := desiredRecord{instance: d.instance, pending: d.unresolved}
@@ -102,7 +103,7 @@ func computeDesired(
 		case len(d.checks) == 0:
 			t.passedOnce = true
 		default:
-			v := summarizeChecks(&d, states, t, now)
+			v := summarizeChecks(&d, states, t, adopted[ref], now)
 			w.unreported, w.probing = v.unreported, v.probing
 			if t.apply(&w, v, adopted[ref], now); v.lapsed && !t.displacing {
 				continue
@@ -130,14 +131,18 @@ type checkSummary struct {
 	probing    bool // a non-TTL check has too few results to determine its status
 }
 
-func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthTracker, now time.Time) checkSummary {
+func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthTracker, adopted bool, now time.Time) checkSummary {
 	v := checkSummary{health: discovery.Health{Status: discovery.StatusPassing, Checks: make(map[string]discovery.Status, len(d.checks))}}
 	all, failed := true, false
 	for _, id := range slices.Sorted(maps.Keys(d.checks)) {
 		st := states[probe.Key{Instance: d.instance.Ref(), Check: id}]
-		if t.passedOnce && st.At.IsZero() && d.checks[id].Kind != discovery.CheckTTL {
+		switch {
+		case d.checks[id].Kind == discovery.CheckTTL:
+		case t.passedOnce && st.At.IsZero():
 			// a new or changed check has no effect before its first probe
 			st.Status, st.Provisional = cmp.Or(t.status, discovery.StatusPassing), t.provisional
+		case (t.passedOnce || adopted) && !st.Decided && !st.Status.Serving():
+			st.Provisional = true // after a restart or reload, the check has not failed often enough yet
 		}
 		if st.Provisional {
 			v.health.Provisional = append(v.health.Provisional, id)

@@ -3,12 +3,14 @@ package registrar
 import (
 	"context"
 	"net"
+	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 )
 
@@ -71,5 +73,33 @@ func TestProvisionalFailureAffectsOnlyTraffic(t *testing.T) {
 		expectProvisional()
 		throughout(t, f, shown("db CRITICAL", "web CRITICAL"), 12*time.Second)
 		eventually(t, f, shown("web CRITICAL"), DefaultTTL/2)
+	})
+}
+
+func TestUndecidedChecksOfAnAdoptedInstanceFailProvisionally(t *testing.T) {
+	d := definition{checks: map[string]discovery.Check{"http": {Kind: discovery.CheckHTTP}, "tcp": {Kind: discovery.CheckTCP}}}
+	states := map[probe.Key]probe.State{{Check: "tcp"}: {Status: discovery.StatusCritical, Decided: true, Provisional: true}}
+	if got := summarizeChecks(&d, states, new(healthTracker), true, time.Now()).health.Provisional; !slices.Equal(got, []string{"http", "tcp"}) {
+		t.Errorf("got the provisional failures %q, want both checks", got)
+	}
+}
+
+func TestInstanceKeepsItsStartAcrossRestarts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, cfg, began := newFake(), probedWeb(t, filepath.Join(t.TempDir(), "lease"), "interval: 10s"), time.Now().UnixMilli()
+		for range 2 {
+			r, err := Open(t.Context(), cfg, Options{Store: f, Probe: func(context.Context, discovery.Check) probe.Result {
+				return probe.Result{Status: discovery.StatusPassing}
+			}})
+			noError(t, err)
+			pass(time.Minute)
+			r.Abandon()
+		}
+		eventually(t, f, shown("web PASSING"), 0)
+		for _, rec := range f.snapshot() {
+			if rec.Instance.StartUnixMS != began {
+				t.Errorf("the instance started at %d, want %d", rec.Instance.StartUnixMS, began)
+			}
+		}
 	})
 }

@@ -16,6 +16,7 @@ type storedRecord struct {
 	state   discovery.State
 	source  string
 	epoch   uint64
+	start   int64
 	health  *discovery.Health
 	wrote   time.Time // when this process last wrote only the instance's health
 }
@@ -137,6 +138,6 @@ func fromRecord(rec discovery.Record, lease int64) (storedRecord, bool) {
 	}
 	return storedRecord{
 		encoded: string(rec.Instance.EncodeKnown()), state: rec.Instance.State, source: rec.Instance.Source, epoch: rec.Instance.Epoch,
-		health: rec.Health,
+		start: rec.Instance.StartUnixMS, health: rec.Health,
 	}, true
 }

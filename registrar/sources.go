@@ -286,6 +286,15 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 		_, t.registered = a.stored[ref]
 	}
 	out := computeDesired(defs, states, a.adopted, a.trackers, draining, a.epoch, time.Now())
+	for ref, w := range out {
+		// The start outlasts the process, so that readers can tell a replacement from a restart.
+		t := a.trackers[ref]
+		if h, ok := a.stored[ref]; ok {
+			t.start = h.start
+		}
+		w.instance.StartUnixMS = t.start
+		out[ref] = w
+	}
 	inherited := map[discovery.Ref]*discovery.Health{}
 	for ref, h := range a.stored {
 		if w := out[ref]; w.undecided {

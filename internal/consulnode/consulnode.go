@@ -110,12 +110,21 @@ func Status(c hostrecord.Check) discovery.Status {
 
 // CheckStatus returns the status of a check of a node or of one of its services, and reports
 // whether the check exists. The status is passing, warning or critical. If several services have
-// a check with this ID, it is the worst of them. A provisional failure counts as a warning, because
-// it must not affect sessions.
+// a check with this ID, it is the worst of them.
 //
 // Maintenance changes no status. The check Serf turns critical only once the leader has marked the
 // host as lost. External nodes do not have it.
 func CheckStatus(s *catalog.Snapshot, node, id string) (status discovery.Status, exists bool) {
+	return checkStatus(s, node, id, discovery.StatusCritical)
+}
+
+// ConfirmedStatus is like CheckStatus, but counts a provisional failure as a warning, because it
+// must not end sessions.
+func ConfirmedStatus(s *catalog.Snapshot, node, id string) (status discovery.Status, exists bool) {
+	return checkStatus(s, node, id, discovery.StatusWarning)
+}
+
+func checkStatus(s *catalog.Snapshot, node, id string, provisional discovery.Status) (status discovery.Status, exists bool) {
 	host, known := s.Host(Label(node))
 	details, instances := Details(host), Instances(s, node)
 	if id == Serf {
@@ -145,7 +154,7 @@ func CheckStatus(s *catalog.Snapshot, node, id string) (status discovery.Status,
 			// The ID "service" is not that of a service's default check.
 			if st, ok := i.Health.Checks[stored]; ok && (stored != DefaultCheck || strings.HasPrefix(id, "service:")) {
 				if st == discovery.StatusCritical && slices.Contains(i.Health.Provisional, stored) {
-					st = discovery.StatusWarning
+					st = provisional
 				}
 				found = append(found, st)
 			}

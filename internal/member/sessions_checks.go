@@ -46,7 +46,7 @@ func (s *sessionState) reloadChecks(v *machine.View, record string) {
 func (b *boundSession) hasFailed(registry *catalog.Snapshot, now time.Time) bool {
 	missing := b.external && !consulnode.Exists(registry, b.host)
 	for _, id := range b.checks {
-		status, exists := consulnode.CheckStatus(registry, b.host, id)
+		status, exists := consulnode.ConfirmedStatus(registry, b.host, id)
 		if exists && status == discovery.StatusCritical {
 			return true
 		}

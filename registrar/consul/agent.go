@@ -230,7 +230,7 @@ func (a *API) awaitDefined(ctx context.Context, ref discovery.Ref) {
 			return k < 0 && stored == nil
 		}
 		want, got := services[k].Instance, &stored.Instance
-		if want.Epoch = got.Epoch; got.State == discovery.StateStarting {
+		if want.Epoch, want.StartUnixMS = got.Epoch, got.StartUnixMS; got.State == discovery.StateStarting {
 			want.State = got.State
 		}
 		return bytes.Equal(want.EncodeKnown(), got.EncodeKnown())

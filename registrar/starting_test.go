@@ -46,11 +46,11 @@ func TestInstanceThatNeverPassesBecomesCritical(t *testing.T) {
 		settings string
 		starting time.Duration
 	}{
-		"wrong path":       {answer(http.StatusNotFound), "interval: 2s", 2 * time.Second},
-		"one wrong answer": {answer(http.StatusNotFound), "fall: 1", 0},
-		"long interval":    {refuse, "interval: 30s", 4 * time.Minute},
-		"not ready":        {answer(http.StatusServiceUnavailable), "interval: 1s", 2 * time.Minute},
-		"not listening":    {refuse, "interval: 1s", 2 * time.Minute},
+		"wrong path":    {answer(http.StatusNotFound), "interval: 1s", 9 * time.Second},
+		"a fall of 1":   {answer(http.StatusNotFound), "interval: 1s, fall: 1", 9 * time.Second},
+		"long interval": {refuse, "interval: 30s", 4 * time.Minute},
+		"not ready":     {answer(http.StatusServiceUnavailable), "interval: 1s", 2 * time.Minute},
+		"not listening": {refuse, "interval: 1s", 2 * time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

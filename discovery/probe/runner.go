@@ -49,8 +49,8 @@ type State struct {
 	// the scheduled probes have failed Fall times.
 	Provisional bool
 	// Stuck is set while the check has been failing for longer than a slow start explains. That
-	// takes ten scheduled probes in a row and two minutes, or Fall probes if the application gives
-	// wrong answers such as HTTP's 404.
+	// takes ten scheduled probes in a row and two minutes, or three probes and ten seconds if the
+	// application gives wrong answers such as HTTP's 404.
 	Stuck bool
 	// Output is the output of the last result.
 	Output string

@@ -9,6 +9,13 @@ const (
 	slowStartTime   = 2 * time.Minute
 )
 
+// Some servers answer wrongly for a few seconds while they start. A check that gets wrong answers is
+// therefore stuck only after wrongAnswerProbes of them that span wrongAnswerTime.
+const (
+	wrongAnswerProbes = 3
+	wrongAnswerTime   = 10 * time.Second
+)
+
 // A streak counts consecutive events.
 type streak struct {
 	count int
@@ -27,9 +34,12 @@ func (s *streak) extend(happened bool, now time.Time) {
 	}
 }
 
-// stuck reports whether the check's failures are more than a slow start explains. An application
-// that answers wrongly has started, so it gets no more time than a running one.
+func (s *streak) outlasts(count int, d time.Duration, now time.Time) bool {
+	return s.count >= count && now.Sub(s.since) >= d
+}
+
+// stuck reports whether the check's failures are more than a slow start explains.
 func (run *activeCheck) stuck(now time.Time) bool {
-	tooSlow := run.failures.count >= slowStartProbes && now.Sub(run.failures.since) >= slowStartTime
-	return run.tracker.Failing() && (tooSlow || run.wrongAnswers.count >= run.check.Fall)
+	return run.tracker.Failing() &&
+		(run.failures.outlasts(slowStartProbes, slowStartTime, now) || run.wrongAnswers.outlasts(wrongAnswerProbes, wrongAnswerTime, now))
 }

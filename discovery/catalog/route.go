@@ -139,16 +139,26 @@ func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool) 
 
 // capacity returns the fraction of the traffic that a service may take. It ignores instances that
 // are still starting, so that scaling up does not cause a failover. It also ignores those that have
-// expired and get no traffic, as it would if the cluster had removed them.
+// expired, as it would if the cluster had removed them, unless too few others remain.
 func capacity(v *ServiceView, threshold float64, match func(*InstanceView) bool) float64 {
 	healthy, all := 0, 0
+	var candidates []*InstanceView
+	anyExpired := slices.ContainsFunc(v.Instances, (*InstanceView).overdue)
 	for _, i := range v.Instances {
-		if i.Status != discovery.StatusStarting && (i.Serving || !i.overdue()) && match(i) {
-			all++
-			if i.Status.Serving() && !i.overdue() {
+		if i.Status == discovery.StatusStarting || !match(i) {
+			continue
+		}
+		if anyExpired && i.Status.Serving() {
+			candidates = append(candidates, i)
+		}
+		if !i.overdue() {
+			if all++; i.Status.Serving() {
 				healthy++
 			}
 		}
+	}
+	if anyExpired && 2*healthy < recentSize(candidates) {
+		all += len(candidates) - healthy
 	}
 	if healthy == 0 {
 		return 0

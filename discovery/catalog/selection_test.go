@@ -117,7 +117,7 @@ func TestSilentInstanceKeepsItsWarningWeight(t *testing.T) {
 }
 
 func TestSilenceCountsAgainstFailoverOnlyOnceLeasesHaveExpired(t *testing.T) {
-	for words, want := range map[string]float64{"ps ps": 1, "po po": 0, "p po po po": 0.5, "p p po po": 1, "po po po pn pn": 1, "p c c c": 0.5} {
+	for words, want := range map[string]float64{"ps ps": 1, "po po": 0, "p po po po": 0.5, "p p po po": 1, "p p ps po po po": 1, "po po po pn pn": 1, "p c c c": 0.5} {
 		if got := capacity(FromRecords(20, fleet(words)).Service("", "web"), 0.5, everyInstance); got != want {
 			t.Errorf("%s: the data centre takes %v of the traffic, want %v", words, got, want)
 		}

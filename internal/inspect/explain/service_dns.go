@@ -72,7 +72,7 @@ func (s *serviceBuilder) summariseTraffic(name string, local *catalog.Snapshot) 
 	now := local.Service(s.subject.NS, s.subject.Svc)
 	healthy := 0
 	for _, v := range now.Instances {
-		if v.Status.Serving() {
+		if v.Status.Serving() && v.Status != discovery.StatusSuspect {
 			healthy++
 		}
 	}

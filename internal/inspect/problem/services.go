@@ -174,18 +174,27 @@ func (e *evaluation) describeDegraded(name string, c *census) Problem {
 
 func (e *evaluation) describeFailover(n catalog.ServiceName, c *census, dc string) Problem {
 	name := hostrecord.ServiceName(n.NS, n.Name)
+	suspects := 0
+	for _, i := range c.WithWorkers() {
+		if i.Status == discovery.StatusSuspect && c.sees.condition(i) <= warning {
+			suspects++
+		}
+	}
 	p := Problem{Service: name, DC: dc, Start: e.lastLoss(c), Problem: phrase.New("problem.service_failed_over",
-		"service", name, "dc", dc, "healthy", c.healthy(), "instances", c.total())}
+		"service", name, "dc", dc, "healthy", c.healthy()-suspects, "instances", c.total())}
 	// The failover may have begun before the last loss, or only when the policy was set.
 	p.AtLeast = p.AtLeast || c.healthy() > 0
 	if key := discovery.ServiceKey(n.NS, n.Name); !p.Since.IsZero() && e.mayReadKey(key) {
 		p.Start = p.later(Start{e.History.Written(key).Since, true})
 	}
-	if record := e.vanishedRecord(n); c.total() > 0 {
+	switch record := e.vanishedRecord(n); {
+	case suspects > 0 && suspects >= c.total()-c.healthy():
+		p.Cause, p.Remedy = phrase.New("cause.suspects"), phrase.New("remedy.suspects")
+	case c.total() > 0:
 		e.addCause(&p, c)
-	} else if record != nil {
+	case record != nil:
 		p.Cause, p.Remedy = e.vanishedCause(record), phrase.New("remedy.service_absent", "service", name)
-	} else {
+	default:
 		p.Cause, p.Remedy = phrase.New("cause.service_absent"), phrase.New("remedy.service_absent", "service", name)
 	}
 	return p

@@ -157,15 +157,15 @@ const generationGap = 30_000
 // of a later generation, because deployments often start the new instances first.
 func recentSize(instances []*InstanceView) (size int) {
 	var came, went []int64
-	var lastStart int64
+	var lastStart, lastCame int64 // lastStart is 0 if earlier releases registered all silent instances
 	for _, i := range instances {
 		if i.unconfirmed() {
 			went = append(went, max(i.contact.registered, cmp.Or(i.contact.suspected, math.MaxInt64-1)))
-			lastStart = max(lastStart, i.Instance.StartUnixMS)
+			lastStart, lastCame = max(lastStart, i.Instance.StartUnixMS), max(lastCame, i.contact.registered)
 		}
 	}
 	for _, i := range instances {
-		if lastStart > 0 && i.Instance.StartUnixMS-lastStart > generationGap {
+		if i.contact.registered > lastCame && i.Instance.StartUnixMS-lastStart > generationGap {
 			came = append(came, math.MaxInt64)
 		} else {
 			came = append(came, i.contact.registered)

@@ -14,7 +14,7 @@ import (
 //	p  passing     w  warning     c  critical
 //	s  silent since revision 10   o  the same, and its lease has expired
 //	n  registered at revision 20, and otherwise at revision 1
-//	g  started a minute after the others
+//	g  started a minute after the others   r  the same, but under an existing key
 //	b  a standby   t  has the tag t
 func fleet(words string) (records []discovery.Record) {
 	for k, word := range strings.Fields(words) {
@@ -34,7 +34,10 @@ func fleet(words string) (records []discovery.Record) {
 			r.CreateRev = 20
 		}
 		if has("g") {
-			in.StartUnixMS += 60_000
+			in.StartUnixMS, r.CreateRev = 60_001, 2
+		}
+		if has("r") {
+			in.StartUnixMS = 60_001
 		}
 		if has("b") {
 			in.Priority = 20
@@ -70,6 +73,7 @@ func TestSilentInstancesGetTrafficOnlyWhileTooFewOthersRemain(t *testing.T) {
 		{name: "registered while silent", fleet: "psn", want: "+"},
 		{name: "replaced", fleet: "po po po po pn pn", want: "----++"},
 		{name: "replaced beforehand", fleet: "po po po po pg pg pg", want: "----+++"},
+		{name: "returned with a new lease", fleet: "po po po po pr pr", want: "++++++"},
 		{name: "hardly replaced", fleet: "po po po po pn", want: "+++++"},
 		{name: "the old primary", fleet: "ps p c c", want: "-+--"},
 		{name: "silent and failing", fleet: "cs cs ps", want: "--+"},

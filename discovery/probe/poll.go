@@ -59,7 +59,7 @@ func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 		}
 		wait = time.Until(next)
 		if run.pacer.enabled {
-			r.listeners.follow(r.ctx, watch, dial)
+			r.listeners.follow(r.ctx, watch, dial) //nolint:contextcheck // all checks share its goroutine
 			if gap := run.nextExtra(res, dial.refused); gap > 0 {
 				wait = min(wait, gap)
 			}

@@ -95,7 +95,7 @@ func hold(ctx context.Context, conn grpc.ClientConnInterface, lease int64) (welc
 		return false
 	}
 	hello := Hello{Lease: lease}
-	if p, ok := peer.FromContext(stream.Context()); ok {
+	if p, ok := peer.FromContext(stream.Context()); ok { //nolint:contextcheck // only that context has the connection
 		hello.Port = PortOf(p.LocalAddr)
 	}
 	_ = stream.SendMsg(hello.Message()) // if SendMsg fails, RecvMsg does too

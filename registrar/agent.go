@@ -149,6 +149,7 @@ func (a *agent) step(ctx context.Context, desired func() map[discovery.Ref]desir
 	}
 	err := a.runPass(ctx, desired, now)
 	if ctx.Err() != nil {
+		a.synced = a.synced && err == nil // a canceled write may have been applied
 		return now(), false
 	}
 	if err != nil {

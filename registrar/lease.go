@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/internal/pulse"
 	"github.com/musterhq/muster/sdk"
 )
@@ -285,10 +286,16 @@ func (a *agent) leave(ctx context.Context) error {
 		return nil
 	}
 	defer a.save()
-	if len(a.stored) > 0 {
+	refs := sortedRefs(a.stored)
+	if !a.synced {
+		if keys, err := a.store.Keys(ctx, a.lease); err == nil {
+			refs = refsOf(slices.DeleteFunc(keys, func(key string) bool { return !strings.HasPrefix(key, linkstate.Instances) }))
+		}
+	}
+	if len(refs) > 0 {
 		// Deregister before revoking. Readers cannot distinguish a revoked lease from an expired
 		// one, so a revocation alone would look like a crash.
-		_ = a.store.Deregister(ctx, a.lease, sortedRefs(a.stored)...)
+		_ = a.store.Deregister(ctx, a.lease, refs...)
 	}
 	if err := a.store.Revoke(ctx, a.lease); err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) && !a.isRefusedAndEmpty(ctx, a.lease, err) {
 		return err

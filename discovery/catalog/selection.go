@@ -165,7 +165,7 @@ func recentSize(instances []*InstanceView) (size int) {
 		}
 	}
 	for _, i := range instances {
-		if i.contact.registered > lastCame && i.Instance.StartUnixMS-lastStart > generationGap {
+		if i.contact.registered >= lastCame && i.Instance.StartUnixMS-lastStart > generationGap {
 			came = append(came, math.MaxInt64)
 		} else {
 			came = append(came, i.contact.registered)

@@ -37,7 +37,7 @@ func fleet(words string) (records []discovery.Record) {
 			in.StartUnixMS, r.CreateRev = 60_001, 2
 		}
 		if has("r") {
-			in.StartUnixMS = 60_001
+			in.StartUnixMS, r.CreateRev = 60_001, 0
 		}
 		if has("b") {
 			in.Priority = 20

@@ -188,7 +188,7 @@ func (e *evaluation) describeFailover(n catalog.ServiceName, c *census, dc strin
 		p.Start = p.later(Start{e.History.Written(key).Since, true})
 	}
 	switch record := e.vanishedRecord(n); {
-	case suspects > 0 && c.count[failing]+c.count[withdrawn]+c.count[concealed] == 0:
+	case suspects > c.count[failing]+c.count[withdrawn]+c.count[concealed]:
 		p.Cause, p.Remedy = phrase.New("cause.suspects"), phrase.New("remedy.suspects")
 	case c.total() > 0:
 		e.addCause(&p, c)

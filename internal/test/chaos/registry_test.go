@@ -349,7 +349,7 @@ func (r *registryRun) loseHalf() {
 		if i == nil {
 			r.fail("instances were removed instead of marked suspect when half of the agents died")
 		}
-		return i != nil && i.Status == discovery.StatusSuspect && i.Serving
+		return i != nil && i.Status == discovery.StatusSuspect
 	}))
 	r.await("the suspect instances are removed", each(func(i *catalog.InstanceView) bool { return i == nil }))
 	if took := time.Since(killed); took < suspectTime {

@@ -23,8 +23,11 @@ func (m *mirror) applySuspect(lease int64, ev sdk.Event) {
 	if ev.Type != sdk.Delete {
 		mark = suspectMark{suspicion.Decode(ev.KV.Value), true, ev.KV.CreateRevision, ev.KV.ModRevision}
 		m.suspects[lease] = mark
-	} else if !simbug.On(simbug.SuspectForGood) {
+	} else {
 		delete(m.suspects, lease)
+	}
+	if simbug.On(simbug.SuspectForGood) {
+		m.suspects[lease] = suspectMark{suspect: true}
 	}
 	if m.dc != "" {
 		m.markListed(old, suspectMark{rev: mark.rev})

@@ -289,7 +289,7 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 	for ref, w := range out {
 		// The start outlasts the process, so that readers can tell a replacement from a restart.
 		t := a.trackers[ref]
-		if h, ok := a.stored[ref]; ok {
+		if h := a.stored[ref]; h.encoded != "" { // a damaged record has no start
 			t.start = h.start
 		}
 		w.instance.StartUnixMS = t.start

@@ -26,7 +26,7 @@
 //	/muster/v1/note-node/<node>         Note       the same, for a host's override
 //	/muster/v1/held/<ns>/<svc>/<id>/<lease>        the registrar's lease; see Registry.Lost
 //	/muster/v1/node/<node>                         no lease; the host's address, from its agent
-//	/muster/v1/suspect/<lease>                     written by members for an overdue lease
+//	/muster/v1/suspect/<lease>                     written by members if its holder is silent
 //
 // Health has its own key so that a flapping check rewrites about sixty bytes instead of the whole
 // record. An instance whose checks have not passed yet is stored as STARTING. It gets no traffic,

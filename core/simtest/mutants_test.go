@@ -83,7 +83,7 @@ var mutants = map[simbug.Bug]mutant{
 	simbug.SoloEarly:          {seeds: 200, narrow: comingAndGoing},
 	simbug.IndexAhead:         {seeds: 5},
 	simbug.IndexBehind:        {seeds: 5},
-	simbug.DropTombstone:      {seeds: 60},
+	simbug.DropTombstone:      {seeds: 20, narrow: mildRuns},
 	simbug.RevisionFalls:      {seeds: 20},
 	simbug.TxnRangeLocal:      {seeds: 20},
 	simbug.LeaseKeyOutlives:   {seeds: 5},

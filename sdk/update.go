@@ -9,8 +9,10 @@ import (
 	"slices"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 
+	"github.com/musterhq/muster/internal/pbwire"
 	"github.com/musterhq/muster/internal/retry"
 )
 
@@ -23,15 +25,15 @@ import (
 // passed to Update. Keys keep their leases. If the function returns an error, Update returns that
 // error and has applied nothing.
 //
-// A change is never applied twice. If the reply to the write is lost, Update looks up the outcome
-// in the keys' history. It returns [ErrUnknownOutcome] if ctx ends first, if the history was
-// compacted or replaced by a restore, or if the change only creates or only deletes keys, which
-// another client may have done as well. After any other error the change was not applied.
+// A change is never applied twice, and never reported as applied if it was not. If the reply to the
+// write is lost, Update looks for the write in the keys' history, where Muster keeps a random stamp
+// with it. Update returns [ErrUnknownOutcome] if it has no proof either way: if ctx ends first, if
+// the history was compacted or replaced by a restore, if the change only creates or only deletes
+// keys, or if it finds the same change without the stamp. etcd keeps no stamps, and keys that end
+// in a slash get none. After any other error the change was not applied.
 //
-// To tell its write from an identical one of a concurrent Update, Update first claims the keys by
-// rewriting them with their old values. Watchers see that as a put, and versions advance by two.
-// Update can mistake another client's write for its own only if its own request is lost and that
-// client, without using Update, makes the same changes in one transaction directly after the claim.
+// Update first claims the keys by rewriting them with their old values. Watchers see that as a put,
+// and versions advance by two.
 //
 // Update stores nothing else. It needs read access to keys and write access to those it changes.
 func Update(ctx context.Context, c *Client, keys []string, change func(values map[string][]byte) error) (revision int64, err error) {
@@ -43,7 +45,7 @@ func Update(ctx context.Context, c *Client, keys []string, change func(values ma
 	backoff := retry.Backoff{First: 4 * time.Millisecond, Max: time.Second, Jitter: 1}
 	for {
 		began := time.Now()
-		u := &update{client: c, keys: keys, caller: ctx}
+		u := &update{client: c, keys: keys, caller: ctx, stamp: newStamp()}
 		revision, err = u.attempt(change) //nolint:contextcheck // it derives one from u.caller
 		again, ok := errors.AsType[*notApplied](err)
 		if !ok {
@@ -108,8 +110,9 @@ type update struct {
 	client *Client
 	keys   []string // sorted
 	caller context.Context
+	stamp  int64 // identifies the commit
 
-	before map[string]KV // the keys that existed at revision rev
+	before map[string]stampedKV // the keys that existed at revision rev
 	// rev is the revision at which the keys were read. After the keys are claimed, it is the
 	// revision of the claim.
 	rev     int64
@@ -165,19 +168,23 @@ func startOver(ctx context.Context, err error) error {
 
 // read returns those of the update's keys that exist at revision rev, and the store's revision. If
 // rev is 0, it reads the current state.
-func (u *update) read(ctx context.Context, rev int64) (map[string]KV, int64, error) {
+func (u *update) read(ctx context.Context, rev int64) (map[string]stampedKV, int64, error) {
 	var t Txn
 	for _, key := range u.keys {
 		t.Then = append(t.Then, OpGet(key, WithRev(rev)))
 	}
-	r, err := u.client.Txn(ctx, t)
-	kvs := make(map[string]KV, len(u.keys))
-	for _, result := range r.Results {
-		if kv, ok := result.Get.First(); ok {
-			kvs[kv.Key] = kv
+	request, err := t.request()
+	if err != nil {
+		return nil, 0, err
+	}
+	r, err := pb.NewKVClient(u.client.conn).Txn(ctx, request)
+	kvs := make(map[string]stampedKV, len(u.keys))
+	for _, result := range r.GetResponses() {
+		for _, kv := range result.GetResponseRange().GetKvs() {
+			kvs[string(kv.GetKey())] = stampedKV{kvFrom(kv), pbwire.Origin(kv, pbwire.StoredOrigin)}
 		}
 	}
-	return kvs, r.Header.Revision, err
+	return kvs, r.GetHeader().GetRevision(), err
 }
 
 func (u *update) plan(change func(map[string][]byte) error) error {
@@ -239,7 +246,7 @@ func (u *update) claim(ctx context.Context) error {
 	if u.probeKey == "" || len(u.puts) == 0 {
 		return nil
 	}
-	var claimed []KV
+	var claimed []stampedKV
 	var ops []Op
 	for _, key := range slices.AppendSeq(slices.Clone(u.deletes), maps.Keys(u.puts)) {
 		if kv, ok := u.before[key]; ok {
@@ -264,9 +271,9 @@ func (u *update) commit(ctx context.Context) (int64, error) {
 		value, put := u.puts[key]
 		switch {
 		case put && u.before[key].Lease != 0:
-			ops = append(ops, OpPut(key, value, WithIgnoreLease()))
+			ops = append(ops, u.stampedPut(key, value, WithIgnoreLease()))
 		case put:
-			ops = append(ops, OpPut(key, value))
+			ops = append(ops, u.stampedPut(key, value))
 		case slices.Contains(u.deletes, key):
 			ops = append(ops, OpDelete(key))
 		}

@@ -5,8 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
+	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/pbwire"
 	"github.com/musterhq/muster/internal/retry"
 )
 
@@ -61,10 +64,7 @@ func (u *update) decide(ctx context.Context) (int64, error) {
 	if fence.Succeeded {
 		return 0, errConflict
 	}
-	if rev, err = u.findCommit(ctx); err == nil && len(u.puts) == 0 {
-		return 0, errors.New("the keys were deleted, but it is unknown whether this update, another client or a lease expiry deleted them")
-	}
-	return rev, err
+	return u.findCommit(ctx)
 }
 
 // findCommit checks whether this update's commit made the first change to u.probeKey after the
@@ -79,7 +79,7 @@ func (u *update) findCommit(ctx context.Context) (int64, error) {
 	}
 	now, was := kvs[u.probeKey], u.before[u.probeKey]
 	if len(u.deletes) == 0 && now.CreateRevision == was.CreateRevision && now.Version == was.Version+1 && u.isCommit(kvs, now.ModRevision) {
-		return now.ModRevision, nil
+		return now.ModRevision, u.checkStamp(kvs)
 	}
 	rev, err := u.nextChange(ctx)
 	if err != nil {
@@ -103,7 +103,7 @@ func (u *update) findCommit(ctx context.Context) (int64, error) {
 	if !u.isCommit(kvs, rev) {
 		return 0, errConflict
 	}
-	return rev, nil
+	return rev, u.checkStamp(kvs)
 }
 
 // nextChange returns the revision of the first change of u.probeKey after u.rev. The key must have
@@ -130,7 +130,7 @@ func (u *update) nextChange(ctx context.Context) (int64, error) {
 
 // isCommit reports whether kvs contains all the changes of this update's commit. The keys that the
 // commit puts must have the mod revision rev.
-func (u *update) isCommit(kvs map[string]KV, rev int64) bool {
+func (u *update) isCommit(kvs map[string]stampedKV, rev int64) bool {
 	for key, value := range u.puts {
 		if kv := kvs[key]; kv.ModRevision != rev || !bytes.Equal(kv.Value, value) || kv.Lease != u.before[key].Lease {
 			return false
@@ -142,4 +142,33 @@ func (u *update) isCommit(kvs map[string]KV, rev int64) bool {
 		}
 	}
 	return true
+}
+
+// A stampedKV is a key with the origin that members store for its last write; see
+// core/machine.Origin.
+type stampedKV struct {
+	KV
+	stamp int64
+}
+
+// newStamp returns a random origin. Its low four bits are zero, so it names no action of the v2 API.
+func newStamp() int64 { return (rand.Int64N(1<<58) + 1) << 4 }
+
+func (u *update) stampedPut(key string, value []byte, opts ...Option) Op {
+	op := OpPut(key, value, opts...)
+	// An origin would turn a key that ends in a slash into a directory of the v2 API.
+	if op.err == nil && !strings.HasSuffix(key, "/") {
+		pbwire.SetOrigin(op.req.GetRequestPut(), u.stamp)
+	}
+	return op
+}
+
+// checkStamp returns an error unless this update's commit wrote one of kvs.
+func (u *update) checkStamp(kvs map[string]stampedKV) error {
+	for key := range u.puts {
+		if kvs[key].stamp == u.stamp {
+			return nil
+		}
+	}
+	return errors.New("the keys were changed as intended, but possibly by another client or a lease expiry")
 }

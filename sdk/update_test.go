@@ -142,6 +142,8 @@ func TestUpdateResolvesALostCommit(t *testing.T) {
 		"applied, then deleted": {increment, func(s scene) { s.execute(); must(s.direct.Delete(s.Context(), "n")) }, "/", false},
 		"overtaken":             {increment, func(s scene) { put(s, "n", "7") }, "8/", false},
 		"identical update":      {increment, func(s scene) { must(sdk.Update(s.Context(), s.direct, []string{"n"}, increment)) }, "3/", false},
+		"identical put":         {increment, func(s scene) { put(s, "n", "2") }, "2/", true},
+		"identical, then other": {increment, func(s scene) { put(s, "n", "2"); put(s, "n", "7") }, "7/", true},
 		"compacted":             {increment, func(s scene) { s.execute(); compact(s) }, "2/", false},
 		"changed and compacted": {increment, func(s scene) { s.execute(); put(s, "n", "7"); compact(s) }, "7/", true},
 		"restored": {increment, func(s scene) {

@@ -5,7 +5,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/mvcc"
@@ -18,10 +17,11 @@ import (
 //
 // The low four bits hold one of the constants below. If a whole directory was deleted, the higher
 // bits hold the length of the directory's path, which is a prefix of every deleted key. The deletions
-// of the registry's instances use those bits for their cause; see package removal.
+// of the registry's instances use those bits for their cause; see package removal. sdk.Update
+// stamps a put with a random number in them, and no action.
 type Origin int64
 
-// The v2 actions. Changes by v3 clients have no origin, except for OriginExpire and the marks of
+// The v2 actions. Changes by v3 clients have no action, except for OriginExpire and the marks of
 // package removal.
 const (
 	OriginSet Origin = iota + 1 // resets the create revision of an existing key
@@ -46,10 +46,6 @@ func (o Origin) Kind() Origin { return o & (1<<originBits - 1) }
 // PathLen returns the path length of the deleted directory, or 0 if there is none.
 func (o Origin) PathLen() int { return int(o >> originBits) }
 
-// originField is the field number of the origin in PutRequest and DeleteRangeRequest. etcd has no
-// such field.
-const originField = 100
-
 // MarkPut sets the origin of a put in a txn, and returns r.
 func (o Origin) MarkPut(r *pb.PutRequest) *pb.PutRequest { return withOrigin(r, o) }
 
@@ -57,29 +53,12 @@ func (o Origin) MarkPut(r *pb.PutRequest) *pb.PutRequest { return withOrigin(r, 
 func (o Origin) MarkDelete(r *pb.DeleteRangeRequest) *pb.DeleteRangeRequest { return withOrigin(r, o) }
 
 func withOrigin[M proto.Message](r M, o Origin) M {
-	b := protowire.AppendTag(nil, originField, protowire.VarintType)
-	r.ProtoReflect().SetUnknown(protowire.AppendVarint(b, uint64(o)))
+	pbwire.SetOrigin(r, int64(o))
 	return r
 }
 
 // OriginOf returns the origin stored in an event's key-value pair.
-func OriginOf(kv *mvccpb.KeyValue) Origin { return readOrigin(kv, mvcc.OriginField) }
-
-// readOrigin decodes an origin from the unknown protobuf fields of m. The argument num is the field
-// number.
-func readOrigin(m proto.Message, num protowire.Number) (o Origin) {
-	for b := []byte(m.ProtoReflect().GetUnknown()); len(b) > 0; {
-		f, rest, err := pbwire.Next(b)
-		if err != nil {
-			return 0
-		}
-		if f.Num == num && f.Type == protowire.VarintType {
-			o = Origin(f.Uint)
-		}
-		b = rest
-	}
-	return o
-}
+func OriginOf(kv *mvccpb.KeyValue) Origin { return Origin(pbwire.Origin(kv, mvcc.OriginField)) }
 
 // dirEnd returns the range end of a v2 directory's contents, or nil if key is not a directory.
 func dirEnd(key []byte, o Origin) []byte {

@@ -288,7 +288,7 @@ func putOf(r *pb.PutRequest) putRequest {
 	return putRequest{
 		key: r.GetKey(), value: r.GetValue(), lease: r.GetLease(),
 		prevKV: r.GetPrevKv(), ignoreValue: r.GetIgnoreValue(), ignoreLease: r.GetIgnoreLease(),
-		origin: readOrigin(r, originField),
+		origin: Origin(pbwire.Origin(r, pbwire.RequestOrigin)),
 	}
 }
 

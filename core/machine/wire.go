@@ -41,7 +41,7 @@ func (p *putRequest) parse(b []byte) error {
 			p.ignoreValue = f.Uint != 0
 		case f.Num == 6:
 			p.ignoreLease = f.Uint != 0
-		case f.Num == originField:
+		case f.Num == pbwire.RequestOrigin:
 			p.origin = Origin(f.Uint)
 		}
 	}
@@ -69,7 +69,7 @@ func (d *deleteRequest) parse(b []byte) error {
 			d.end = f.Bytes
 		case f.Type == protowire.VarintType && f.Num == 3:
 			d.prevKV = f.Uint != 0
-		case f.Type == protowire.VarintType && f.Num == originField:
+		case f.Type == protowire.VarintType && f.Num == pbwire.RequestOrigin:
 			d.origin = Origin(f.Uint)
 		}
 	}

@@ -209,7 +209,7 @@ func (s State) list(ctx context.Context, prefix string) (*listing, error) {
 			l.noteDir(kv)
 			e := entry{
 				key: string(kv.Key), value: kv.Value, revision: kv.ModRevision, created: kv.CreateRevision,
-				lease: kv.Lease, v2: machine.OriginOf(kv) != 0,
+				lease: kv.Lease, v2: machine.OriginOf(kv).Kind() != 0,
 			}
 			if f := l.flags[e.key]; f.revision == e.revision && isConsulKey(e.key) {
 				e.flags = f.flags

@@ -10,7 +10,6 @@ package removal
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/internal/pbwire"
 )
@@ -38,9 +37,6 @@ func (c Cause) IsAccident(epoch uint64) bool {
 // The layout of an origin. A cause is stored as a v2 delete whose directory is longer than any key,
 // which every release reports to v2 watchers as the deletion of a single key.
 const (
-	requestField = 100 // in a DeleteRangeRequest
-	eventField   = 15  // in an event's KeyValue
-
 	kindMask       = 0xf
 	originDelete   = 5
 	originDeleteIf = 6
@@ -64,24 +60,11 @@ func OfOrigin(origin int64) Cause {
 }
 
 // OfEvent returns the cause of a deletion, given the key-value pair of its watch event.
-func OfEvent(kv *mvccpb.KeyValue) Cause {
-	for rest := []byte(kv.ProtoReflect().GetUnknown()); len(rest) > 0; {
-		f, next, err := pbwire.Next(rest)
-		if err != nil {
-			break
-		}
-		if f.Num == eventField {
-			return OfOrigin(int64(f.Uint)) //nolint:gosec // protobuf's encoding of an int64
-		}
-		rest = next
-	}
-	return Deregistered
-}
+func OfEvent(kv *mvccpb.KeyValue) Cause { return OfOrigin(pbwire.Origin(kv, pbwire.StoredOrigin)) }
 
 // mark stores c in a request, unless the request already has an origin.
 func (c Cause) mark(r *pb.DeleteRangeRequest) {
-	if m := r.ProtoReflect(); len(m.GetUnknown()) == 0 {
-		tag := protowire.AppendTag(nil, requestField, protowire.VarintType)
-		m.SetUnknown(protowire.AppendVarint(tag, uint64(c)<<causeShift|originDelete))
+	if len(r.ProtoReflect().GetUnknown()) == 0 {
+		pbwire.SetOrigin(r, int64(c)<<causeShift|originDelete)
 	}
 }

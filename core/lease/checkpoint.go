@@ -43,10 +43,21 @@ func (l *Lessor) CheckpointDone(id int64) {
 	}
 }
 
+// scheduleCheckpoint stores the state of a lease, with the time of its next checkpoint.
+func (l *Lessor) scheduleCheckpoint(id int64, c leaseState, now time.Duration) {
+	if c.checkpointAt = l.nextCheckpoint(c, now); c.checkpointAt != 0 {
+		heap.Push(&l.checks, heapItem{at: c.checkpointAt, id: id})
+	}
+	l.leases[id] = c
+}
+
 // nextCheckpoint returns the time of the lease's next checkpoint, or 0 if its TTL is too short to
 // be worth a log entry.
 func (l *Lessor) nextCheckpoint(c leaseState, now time.Duration) time.Duration {
 	every := l.cfg.CheckpointInterval
+	if c.timer && every > 0 {
+		return now + min(every, l.timerInterval(c))
+	}
 	if every < 0 || seconds(c.ttl) <= every {
 		return 0
 	}

@@ -62,6 +62,7 @@ type Lessor struct {
 	leases map[int64]leaseState
 	due    dueHeap
 	checks dueHeap // next checkpoint times
+	timers int     // number of leases that are timers
 
 	table      func() *TableView // returns the most recently applied leases
 	extend     time.Duration     // extra time that a new leader adds to each lease's TTL
@@ -79,6 +80,7 @@ type leaseState struct {
 	checkpointed  bool          // the replicated table holds a remaining time
 	checkpointing bool          // a checkpoint is pending
 	suspect       bool          // the lease has expired, but is kept until its deadline
+	timer         bool          // see timer.go
 }
 
 // NewLessor returns a lessor that isn't leading.
@@ -104,7 +106,7 @@ func (l *Lessor) Len() int { return len(l.leases) }
 //
 // The new leader does not know which renewals its predecessor acknowledged. Every lease therefore
 // restarts with its full TTL, or with its checkpointed remaining time if it has one. In both cases
-// the duration "extend" is added. That duration should be the election timeout.
+// the duration "extend" is added, except to timers. It should be the election timeout.
 func (l *Lessor) Promote(now time.Duration, term uint64, table func() *TableView, extend time.Duration) {
 	l.Demote()
 	l.term, l.table, l.extend = term, table, extend
@@ -153,23 +155,25 @@ func (l *Lessor) lookup(id int64, now time.Duration) (leaseState, bool) {
 
 // load starts tracking a lease that already existed when this member became the leader.
 func (l *Lessor) load(le Lease, now time.Duration) leaseState {
-	deadline := now + le.initialTTL() + l.extend
+	deadline, timer := now+le.initialTTL(), l.table().isTimer(le.ID)
+	if timer {
+		l.timers++
+	} else {
+		deadline += l.extend
+	}
 	if simbug.On(simbug.NoExtension) {
 		deadline = now + le.initialTTL()/2
 	}
 	if le.Suspect != 0 { // a suspect lease has already expired, so its TTL does not restart
 		deadline = now + l.gracePeriod(le.ID, le.Suspect)
 	}
-	c := leaseState{ttl: le.TTL, deadline: l.spread.place(deadline), checkpointed: le.Remaining > 0, suspect: le.Suspect != 0}
+	c := leaseState{ttl: le.TTL, deadline: l.spread.place(deadline), checkpointed: le.Remaining > 0, suspect: le.Suspect != 0, timer: timer}
 	l.add(le.ID, c, now)
 	return c
 }
 
 func (l *Lessor) add(id int64, c leaseState, now time.Duration) {
-	if c.checkpointAt = l.nextCheckpoint(c, now); c.checkpointAt != 0 {
-		heap.Push(&l.checks, heapItem{at: c.checkpointAt, id: id})
-	}
-	l.leases[id] = c
+	l.scheduleCheckpoint(id, c, now)
 	heap.Push(&l.due, heapItem{at: c.deadline, id: id})
 }
 
@@ -184,7 +188,7 @@ func (le Lease) initialTTL() time.Duration {
 // Demote stops leading and forgets all deadlines.
 func (l *Lessor) Demote() {
 	l.term, l.leases = 0, make(map[int64]leaseState)
-	l.due, l.checks, l.loading = nil, nil, false
+	l.due, l.checks, l.timers, l.loading = nil, nil, 0, false
 }
 
 // Granted records that a lease's grant was applied.
@@ -202,6 +206,9 @@ func (l *Lessor) Granted(id, ttl int64, now time.Duration) {
 // Revoked records that a lease's revocation or expiry was applied. The lease's heap items are
 // dropped later: when they reach the top of the heap, or when most items are stale.
 func (l *Lessor) Revoked(id int64) {
+	if l.leases[id].timer {
+		l.timers--
+	}
 	delete(l.leases, id)
 	l.due.sweep(l.leases)
 	if len(l.checks) >= 2*len(l.leases)+64 {

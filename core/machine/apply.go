@@ -353,6 +353,9 @@ func (w *writeTx) put(p *putRequest) (prev mvcc.Record) {
 		}
 		if leaseID != 0 {
 			w.m.leases.Attach(p.key, leaseID)
+			if len(value) == 0 && lease.IsTimerKey(string(p.key), leaseID) {
+				w.m.leaseEffects = append(w.m.leaseEffects, LeaseEffect{ID: leaseID, Timer: true})
+			}
 		}
 	}
 	return prev

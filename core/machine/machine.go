@@ -101,8 +101,7 @@ type Machine struct {
 // replaced since.
 func (m *Machine) SetReplayEnd(upTo uint64) { m.replayEnd = upTo }
 
-// A LeaseEffect reports a change of a lease to the leader's lessor. If none of Granted,
-// Checkpointed and Suspicion is set, the lease was revoked.
+// A LeaseEffect reports a change of a lease to the leader's lessor.
 type LeaseEffect struct {
 	ID      int64
 	Granted bool // the lease was granted, for the time in the TTL field
@@ -115,7 +114,11 @@ type LeaseEffect struct {
 	// back to normal.
 	Suspicion bool
 	Until     int64
+	Timer     bool // the lease has become a timer; see lease.IsTimerKey
 }
+
+// Ended reports whether the lease was revoked or has expired.
+func (e LeaseEffect) Ended() bool { return e == LeaseEffect{ID: e.ID} }
 
 // New returns the initial state of a new cluster: the given members and no data, at index 0.
 func New(cfg Config, members ...membership.Member) (*Machine, error) {

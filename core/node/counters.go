@@ -39,7 +39,7 @@ func (c *counters) applied(d *ApplyDone) {
 		switch {
 		case e.Granted:
 			c.granted.Add(1)
-		case !e.Checkpointed:
+		case e.Ended():
 			c.revoked.Add(1)
 		}
 	}

@@ -57,7 +57,7 @@ func (b *leaseChecker) checkNotEarly(w *World, id int64, f *leaseRecord) {
 // applied records the leases that a member deleted while applying entries.
 func (b *leaseChecker) applied(w *World, d node.ApplyDone) {
 	for _, e := range d.Leases {
-		if e.Granted || e.Checkpointed || e.Suspicion {
+		if !e.Ended() {
 			continue
 		}
 		f := b.of(e.ID)

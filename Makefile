@@ -241,7 +241,6 @@ compat: deps ## Run the end-to-end tests, including etcd's client and etcdctl
 
 upgrades: $(PREVIOUS) ## Upgrade from every release and go back, under load and with old clients (TIME=1m)
 	$(GO) test ./internal/test/e2e -run 'TestClustersAreUpgraded|TestAProductionUpgrade' -v -count=1 -timeout 0 -args -previous=$(abspath $(PREVIOUS)) -upgrades=$(if $(filter-out file,$(origin TIME)),$(TIME),20s)
-	$(GO) test ./docs -run TestRunbooks/upgrade.md -count=1 -args -previous=$(abspath $(PREVIOUS))
 
 ecosystem: deps $(BIN)/bench-coredns ## Run unmodified third-party programs against real members (ONLY=regexp)
 	.ci/install ecosystem all

@@ -1,10 +1,10 @@
 package docs
 
 import (
-	"flag"
 	"fmt"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -16,7 +16,23 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-var previousRelease = flag.String("previous", "", "`binary` of the last release, from which the upgrade guide starts")
+// lastRelease builds the last release, from which the upgrade guide starts, and returns its path.
+func lastRelease(t *testing.T) string {
+	t.Helper()
+	commit, err := os.ReadFile("../.ci/last-release")
+	if err != nil {
+		t.Fatal(err)
+	}
+	target := "bin/muster-" + string(commit[:7])
+	if out, err := exec.Command("make", "-C", "..", target).CombinedOutput(); err != nil {
+		t.Fatalf("make %s: %v\n%s", target, err, out)
+	}
+	binary, err := filepath.Abs("../" + target)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return binary
+}
 
 // A reader follows a runbook on the production fixture.
 type reader struct {
@@ -101,7 +117,7 @@ func TestRunbooksWorkOnAUsedCluster(t *testing.T) {
 			t.Parallel()
 			var from string
 			if page == "operate/upgrade.md" {
-				from = *previousRelease
+				from = lastRelease(t)
 			}
 			cluster.WithProductionOf(t, from, func(p *cluster.Production) {
 				r := &reader{Production: p, t: t, pasted: map[string]string{}}

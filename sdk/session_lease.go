@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/musterhq/muster/internal/reserve"
 	"github.com/musterhq/muster/internal/retry"
 )
 
@@ -45,6 +46,13 @@ func (s *Session) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 			l, err = s.leases.KeepAliveOnce(attempt, id)
 		}
 		cancel()
+		// Workers need a session to drain a queue that has filled the store, so use the reserve.
+		// Its IDs are few enough to collide.
+		full := errors.Is(err, ErrNoSpace) && reserve.OfLease(id) == reserve.None
+		if !uncertain && (full || errors.Is(err, ErrLeaseExists)) {
+			id = reserve.LeaseID(rand.Uint32())
+			continue
+		}
 		uncertain = uncertain || errors.Is(err, ErrUnknownOutcome)
 		again := IsTransient(err) || uncertain && (errors.Is(err, ErrLeaseNotFound) || errors.Is(err, context.DeadlineExceeded))
 		if again && retry.Sleep(ctx, 20*time.Millisecond+rand.N(80*time.Millisecond)) {

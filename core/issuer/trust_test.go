@@ -137,7 +137,7 @@ func TestAdoptionWaitsForTheLastUpgrade(t *testing.T) {
 	ca := must(pki.NewAuthority("manual", time.Hour))
 	c := &cluster{t: t, manual: manualFiles(t, ca)}
 	m, old := c.add(), c.add()
-	old.speaks = machine.Latest - 1
+	old.speaks = machine.EnrollmentSince - 1
 	c.start()
 	c.enableAuth()
 	_, err := try(m, enroll.TrustAdopt, adopting(ca))

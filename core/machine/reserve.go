@@ -13,6 +13,9 @@ import (
 // reserveLevel is the feature level that introduced the reserve.
 const reserveLevel Level = 3
 
+// consumerLevel is the feature level that opened the reserve to the consumers of queues.
+const consumerLevel Level = 4
+
 // reserveAccount tracks the use of the reserve.
 type reserveAccount struct {
 	// spent is the number of reserve bytes in use. It is replicated, and never exceeds the amount
@@ -38,6 +41,13 @@ func (p *putRequest) reserveClass(m *Machine) reserve.Class {
 	return class
 }
 
+func (p *putRequest) consumerClass(m *Machine) reserve.Class {
+	if m.level >= consumerLevel && reserve.IsConsumer(p.key, p.value, p.lease != 0 && len(p.value) == 0) {
+		return reserve.Consumer
+	}
+	return reserve.None
+}
+
 // reserveClass returns the lowest class of the puts in either branch. root reports whether the
 // user has the root role, and nested whether t is part of another txn.
 func (t *txnRequest) reserveClass(m *Machine, root, nested bool) reserve.Class {
@@ -51,7 +61,7 @@ func (t *txnRequest) reserveClass(m *Machine, root, nested bool) reserve.Class {
 				if freeing = frees; root && nested && (frees || reserve.IsRecord(o.put.key, o.put.value)) {
 					class = min(class, reserve.Record)
 				} else {
-					class = min(class, o.put.reserveClass(m))
+					class = min(class, max(o.put.reserveClass(m), o.put.consumerClass(m)))
 				}
 			case opTxn:
 				class = min(class, o.txn.reserveClass(m, root, true))

@@ -2,34 +2,13 @@ package link
 
 import (
 	"context"
-	"errors"
 	"maps"
-	"math/rand/v2"
 	"slices"
-	"time"
-
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/reserve"
-	"github.com/musterhq/muster/sdk"
 )
 
 const noSpaceRemedy = "compact the store's history, delete keys or raise --quota-backend-bytes"
-
-// newSession returns the session for the replicator's lock. If the store is full, it uses a special
-// lease ID. The store grants leases with such IDs from space that is reserved above the quota.
-func (c *replicator) newSession(ctx context.Context) (*sdk.Session, error) {
-	session, err := sdk.NewSession(ctx, c.cfg.Client, sdk.WithTTL(lockTTL))
-	if !errors.Is(err, sdk.ErrNoSpace) {
-		return session, err
-	}
-	grant := &pb.LeaseGrantRequest{ID: reserve.LeaseID(rand.Uint32()), TTL: int64(lockTTL / time.Second)}
-	if _, err := pb.NewLeaseClient(c.cfg.Client.Conn()).LeaseGrant(ctx, grant); err != nil {
-		return nil, c.explainLocal("locking", err)
-	}
-	return sdk.NewSession(ctx, c.cfg.Client, sdk.WithTTL(lockTTL), sdk.WithSessionLease(grant.GetID()))
-}
 
 // shed is used when the local store is full. A full store accepts no new records, so failures and
 // drains can be replicated only as deletes. shed therefore deletes the replicated instances that,

@@ -105,7 +105,10 @@ func isDenied(err error) bool {
 
 // runLocked acquires the lock and replicates until the lock is lost.
 func (c *replicator) runLocked(ctx context.Context) error {
-	session, err := c.newSession(ctx)
+	session, err := sdk.NewSession(ctx, c.cfg.Client, sdk.WithTTL(lockTTL))
+	if errors.Is(err, sdk.ErrNoSpace) {
+		return c.explainLocal("locking", err)
+	}
 	if err != nil {
 		return err
 	}

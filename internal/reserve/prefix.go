@@ -58,7 +58,7 @@ func (g Growth) Class(exists func(key []byte) bool) (c Class, moved bool) {
 	switch {
 	case c != None:
 		return c, false
-	case g.Token && containsAny(g.Key, "/marks/", "/present/", "/waiting/", "/keepers/"):
+	case g.Token && isQueueToken(g.Key):
 		return Operator, false
 	case containsAny(g.Key, "/held/work/"):
 		// Claiming a queue item gets a higher class than recording a failed attempt to process it.

@@ -1,6 +1,7 @@
 // Package reserve defines which writes may use the reserve, which is the space that members allow
 // above the store's quota. The reserve lets health failures, drains, lost hosts and vanished
-// services be recorded, and the locks of ended Consul sessions be freed, while the store is full.
+// services be recorded, the locks of ended Consul sessions be freed, and queues be drained, while
+// the store is full.
 //
 // Members apply these rules to the replicated log from feature level 3 on. Changing a rule changes
 // the result of old log entries, and therefore needs a new feature level.
@@ -8,6 +9,7 @@ package reserve
 
 import (
 	"bytes"
+	"regexp"
 
 	"github.com/musterhq/muster/internal/consulkeys"
 )
@@ -18,6 +20,9 @@ type Class uint8
 const (
 	// None is the class of ordinary writes, which stop at the quota.
 	None Class = iota
+	// Consumer is the class of the writes that drain a queue, from feature level 4 on. They may use
+	// three eighths of the reserve, which is more than the history that starts a compaction.
+	Consumer
 	// Record is the class of the leader's records of lost hosts, vanished services and freed locks.
 	// They may use half of the reserve, so that a large outage leaves space for health reports.
 	Record
@@ -39,6 +44,8 @@ func Size(quota int64) int64 { return max(quota/16, 1<<20) }
 // Limit returns how many bytes of the reserve may be in use after a write of class c.
 func (c Class) Limit(quota int64) int64 {
 	switch c {
+	case Consumer:
+		return Size(quota) / 8 * 3
 	case Record:
 		return Size(quota) / 2
 	case Status:
@@ -100,6 +107,24 @@ func IsFreeing(key, value []byte) bool {
 	return len(key)+len(value) <= MaxRecord && bytes.HasPrefix(key, []byte(consulkeys.Locks)) && !bytes.Contains(value, []byte(`"session"`))
 }
 
+// IsConsumer reports whether a put in a transaction has class Consumer. token reports whether the
+// put has a lease and no value. Producers also write below items/, which has no class.
+func IsConsumer(key, value []byte, token bool) bool {
+	if len(key)+len(value) > MaxPut {
+		return false
+	}
+	return token && isQueueToken(key) || itemKey.Match(key[max(0, len(key)-maxItemSuffix):])
+}
+
+// itemKey matches the key of a ready, dead, claimed or delayed item, after the queue's name.
+var itemKey = regexp.MustCompile(`/(ready/|dead/|held/(work|time)/[^/]+/[^/]*)[0-9a-f]{2}-[0-9a-f]{13}-[0-9a-f]{12}$`)
+
+const maxItemSuffix = 160
+
+func isQueueToken(key []byte) bool {
+	return containsAny(key, "/marks/", "/present/", "/waiting/", "/keepers/")
+}
+
 // ofCursor implements OfKey for the keys of data centre links. The argument depth is the number of
 // path segments that precede "/cursor" in the key of a cursor.
 func ofCursor(path []byte, depth int) (c Class, overwriteOnly bool) {
@@ -110,8 +135,8 @@ func ofCursor(path []byte, depth int) (c Class, overwriteOnly bool) {
 }
 
 // leaseTag is the upper 32 bits of the lease IDs that may be granted from the reserve. A request to
-// grant a lease names no key, so only the lease ID can distinguish an override's lease from any
-// other.
+// grant a lease names no key, so only the lease ID can distinguish the lease of an override or a
+// session from any other.
 const leaseTag = 0x6d757374
 
 // LeaseID returns the nth lease ID that may be granted from the reserve.

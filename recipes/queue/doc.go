@@ -20,7 +20,9 @@
 //
 // A delayed item is never delivered early. Delays use the server's lease clock, not the clients'
 // clocks. The item becomes ready within about two seconds after it is due, and no sooner than the
-// server's minimum lease TTL (2 s by default).
+// server's minimum lease TTL (2 s by default). A change of the cluster's leader adds the time
+// without a leader, and the time since the delay was last recorded. That happens every 2 s, but at
+// most 500 times for one delay and about 100 times a second in all, and at least every 5 minutes.
 //
 // Items are delivered by priority, and then first in, first out. By default, items of different
 // producers may be reordered by up to a second, and competing consumers take any of the first few.
@@ -48,6 +50,7 @@
 //   - If a consumer's session is lost, [Item.Context] ends before another consumer can claim the
 //     item, and Ack returns [ErrNotHeld] if one did.
 //   - If the queue's keys are deleted, Claim returns [ErrRemoved], and Work joins again.
+//   - If the store is full, Put fails, but consumers can still drain the queue.
 //   - During an outage, Work retries until its ctx ends, and Claim until its ctx or the session
 //     ends. Other calls return the error.
 //

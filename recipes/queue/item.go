@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/reserve"
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/recipes/internal/outcome"
@@ -273,10 +275,17 @@ func (i *Item) requeue(ctx context.Context, delay time.Duration, reason string, 
 		t := sdk.Txn{If: i.Guard(), Then: []sdk.Op{sdk.OpDelete(i.key)}}
 		switch place := nextPlace(s, limit); {
 		case delay > 0 && place == ready:
-			marker, op, err := q.delay(ctx, delay)
+			lease, err := q.leases.Lease(ctx, delay, delayGrain)
+			if errors.Is(err, sdk.ErrNoSpace) {
+				lease, err = q.leases.Lease(ctx, delay, delayGrain, sdk.WithLeaseID(reserve.LeaseID(rand.Uint32())))
+			}
+			if errors.Is(err, sdk.ErrLeaseExists) {
+				continue
+			}
 			if err != nil {
 				return err
 			}
+			marker, op := q.delayMarker(lease)
 			t.Then = append(t.Then, op, sdk.OpPut(q.key(held, marker, "/", i.ID), s.encode()))
 		default:
 			t.Then = append(t.Then, sdk.OpPut(q.key(place, i.ID), s.encode()))

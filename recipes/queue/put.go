@@ -176,10 +176,11 @@ func (q *Queue) prepare(ctx context.Context, ms []Message, known []string) (*bat
 		b.state = s.encode()
 		place := sdk.OpPut(q.key(ready, id), b.state)
 		if m.Delay > 0 {
-			marker, op, err := q.delay(ctx, m.Delay)
+			lease, err := q.leases.Lease(ctx, m.Delay, delayGrain)
 			if err != nil {
 				return nil, err
 			}
+			marker, op := q.delayMarker(lease)
 			if seen["\x00"+marker] == "" {
 				seen["\x00"+marker] = marker
 				b.txn.Then = append(b.txn.Then, op)
@@ -207,15 +208,14 @@ func (q *Queue) prepare(ctx context.Context, ms []Message, known []string) (*bat
 	return b, nil
 }
 
-// delay prepares a marker key whose lease expires after at least d. It returns the marker's name
-// and the operation that creates the key. That operation fails if the lease has already expired.
-func (q *Queue) delay(ctx context.Context, d time.Duration) (marker string, op sdk.Op, err error) {
-	lease, err := q.leases.Lease(ctx, d, time.Second)
-	if err != nil {
-		return "", sdk.Op{}, err
-	}
+// delayGrain is how much a delay may be lengthened so that items can share its lease.
+const delayGrain = time.Second
+
+// delayMarker returns the name of the marker that holds items until the lease expires, and the
+// operation that writes it. Members recognize the lease by that key; see package core/lease.
+func (q *Queue) delayMarker(lease int64) (marker string, op sdk.Op) {
 	marker = fmt.Sprintf("%s%x", delayed, lease)
-	return marker, sdk.OpPut(q.key(marks, marker), nil, sdk.WithLease(lease)), nil
+	return marker, sdk.OpPut(q.key(marks, marker), nil, sdk.WithLease(lease))
 }
 
 // newItems counts the messages that have no ID yet. Messages that share a DedupID count as one.

@@ -39,8 +39,8 @@ func New(c *sdk.Client) *Leases {
 }
 
 // Lease returns a lease whose remaining time is between d and about d + grain. It reuses a lease
-// only if the server reports a remaining time of at least d.
-func (l *Leases) Lease(ctx context.Context, d, grain time.Duration) (int64, error) {
+// only if the server reports a remaining time of at least d. The options apply to a new lease.
+func (l *Leases) Lease(ctx context.Context, d, grain time.Duration, opts ...sdk.Option) (int64, error) {
 	now := time.Since(l.begun)
 	s := slot{grain, (now+d)/grain*grain + grain}
 	l.mu.Lock()
@@ -56,7 +56,7 @@ func (l *Leases) Lease(ctx context.Context, d, grain time.Duration) (int64, erro
 		}
 	}
 	// If a response is lost, the lease granted by that attempt is never used and simply expires.
-	granted, _, err := outcome.Do(ctx, func() (sdk.Lease, error) { return l.client.Grant(ctx, s.end-now) })
+	granted, _, err := outcome.Do(ctx, func() (sdk.Lease, error) { return l.client.Grant(ctx, s.end-now, opts...) })
 	if err != nil {
 		return 0, err
 	}

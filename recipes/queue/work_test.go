@@ -128,6 +128,27 @@ func TestWork(t *testing.T) {
 		r.equal(handled, "a1a2")
 		r.is(reported, sdk.ErrSessionLost)
 	})
+	run(t, "continues beside a handler that ignores its context", func(r *rig) {
+		unblock := make(chan struct{})
+		p := r.work(2, func(_ context.Context, item *queue.Item) error {
+			if item.Attempt == 1 {
+				<-unblock
+			}
+			return nil
+		})
+		r.put("a")
+		pass(moment)
+		r.is(r.store.Revoke(r.Context(), r.keys("q/marks/")[0].Lease), nil)
+		pass(10 * time.Second)
+		r.put("bc")
+		pass(moment)
+		handled, _ := p.results()
+		r.equal(handled, "a1a2b1") // both workers are busy
+		close(unblock)
+		pass(moment)
+		handled, _ = p.results()
+		r.equal(handled, "a1a2b1c1")
+	})
 	run(t, "starts while members refuse all calls", func(r *rig) {
 		r.At("LeaseGrant", slices.Repeat([]recipetest.Fault{recipetest.Busy}, 30)...)
 		p := r.work(1, succeed)

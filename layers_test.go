@@ -36,7 +36,7 @@ const clientLibraries = " sdk sdk/cache recipes/... discovery/... dnsserver/... 
 // applies. Tests may import anything.
 var layers = []rule{
 	{utilities, "", "utilities know nothing of the product"},
-	{"internal/config internal/runtimetune internal/systemd internal/trustedexec", "", "process support knows nothing of the product"},
+	{"internal/config internal/proctree internal/runtimetune internal/systemd internal/trustedexec", "", "process support knows nothing of the product"},
 
 	// The core.
 	{"core/spec", "", "the specification shares no code with what it specifies"},
@@ -80,12 +80,13 @@ var layers = []rule{
 	{"sdk", "", "the SDK must not link the server"},
 	{"internal/httpx/httpstatus", "sdk", "it maps the SDK's errors to HTTP statuses"},
 	{"internal/cachefile internal/dispatch", "sdk", "these define formats for the client libraries"},
+	{"internal/hold", "sdk", "recipes and commands share how a session is replaced"},
 	{"sdk/cache", "sdk internal/cachefile", "the cache needs only the SDK"},
 	{"internal/testutil/program", "", "it only runs processes"},
 	{"sdk/mustertest internal/testutil/cluster", "sdk internal/testutil/cluster internal/testutil/program", "they start the real binary and link none of it"},
 	{"recipes/internal/recipetest", "sdk sdk/mustertest", "only tests import it"},
 	{"recipes/rpc/... recipes/httpapi", "sdk recipes/... internal/httpx/httpstatus", "a remote caller can do no more than an SDK client"},
-	{"recipes/...", "sdk recipes/internal/... internal/dispatch", "recipes need only the SDK"},
+	{"recipes/...", "sdk recipes/internal/... internal/dispatch internal/hold", "recipes need only the SDK"},
 	{"discovery", "sdk", "the registry needs only the SDK"},
 	{"internal/linkstate", "sdk discovery", "links, readers and commands share how links are stored"},
 	{"internal/follow/hub", "core/api/v3rpc core/machine discovery discovery/catalog internal/linkstate", "the hub serves a catalog and knows no listener"},
@@ -122,7 +123,7 @@ var layers = []rule{
 	{"internal/bench/...", "core/pki internal/bench/... internal/config" + clientLibraries, "benchmarks measure from outside"},
 	{"internal/cli/server", "core/server core/node core/node/etcddata internal/member internal/config internal/runtimetune internal/systemd", "the command only configures and runs a member"},
 	{"internal/cli/ctl internal/cli/ctlv2/...", `core/... internal/cli/connect internal/cli/ctl internal/cli/ctlv2/client internal/config internal/console
-		internal/cli/archiveflags internal/keysync internal/cli/restoreflags
+		internal/cli/archiveflags internal/keysync internal/cli/restoreflags internal/hold internal/proctree
 		internal/inspect/...` + clientLibraries, "ctl is a client, except for offline work on data directories"},
 	{"internal/cli/restoreflags", "core/issuer/keyring core/machine core/node/restore core/server", "it turns flags into a restore's configuration"},
 	{"internal/cli/archiveflags", "core/archive/... internal/blob internal/config internal/inspect/phrase", "it turns flags into an open archive"},

@@ -15,6 +15,9 @@ import (
 // then prefers another member.
 var ErrSilent = errors.New("sdk: the member has stopped answering")
 
+// SessionKey is the key under which the contexts of a session hold that session.
+type SessionKey struct{}
+
 // Conn is implemented by the SDK's connection.
 type Conn interface {
 	// OneUser reports whether the client uses the same authentication token for every call,

@@ -9,9 +9,13 @@ package waitkey
 import (
 	"context"
 	"encoding/hex"
+	"errors"
 	"strconv"
 	"strings"
 )
+
+// ErrUnrelated means that a key under a recipe's prefix was not written by the recipe.
+var ErrUnrelated = errors.New("blocked by an unrelated key")
 
 // MaxParked is a limit on the combined size of a parked waiter's key and value. A waiter is parked
 // while its key is temporarily attached to a short-lived lease. A key within the limit may be moved

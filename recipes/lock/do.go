@@ -14,6 +14,10 @@ import (
 // its session.
 func WithTTL(ttl time.Duration) Option { return Option{func(m *Mutex) { m.ttl = ttl }} }
 
+// WithNoWait makes [Do] return [ErrLocked] if the lock has a holder or a waiter. [NewMutex] ignores
+// this option; use [Mutex.TryLock].
+func WithNoWait() Option { return Option{func(m *Mutex) { m.noWait = true }} }
+
 // Do waits for the named lock, calls fn once and releases the lock, even if fn panics. It returns
 // fn's error. Any number of goroutines may call Do; each call has a session of its own.
 //
@@ -24,10 +28,14 @@ func WithTTL(ttl time.Duration) Option { return Option{func(m *Mutex) { m.ttl = 
 // If the lock was lost before fn returned, Do's error wraps [ErrNotHeld] as well as fn's error.
 func Do(ctx context.Context, c *sdk.Client, name string, fn func(context.Context, *Lock) error, opts ...Option) error {
 	m := NewMutex(nil, name, opts...)
+	acquire := (*Mutex).Lock
+	if m.noWait {
+		acquire = (*Mutex).TryLock
+	}
 	lost, err := waitqueue.Task{
 		Client: c, ErrorSet: errorSet, Name: m.prefix, TTL: m.ttl,
 		Acquire: func(ctx context.Context, s *sdk.Session) (*waitqueue.Held, error) {
-			l, err := NewMutex(s, name, opts...).Lock(ctx)
+			l, err := acquire(NewMutex(s, name, opts...), ctx)
 			if err != nil {
 				return nil, err
 			}

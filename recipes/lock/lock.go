@@ -44,6 +44,7 @@ type Mutex struct {
 	epoch   int64
 	shared  bool
 	ttl     time.Duration
+	noWait  bool
 }
 
 // NewMutex returns the mutex with the given name. It sends no request. A trailing slash in name is

@@ -45,7 +45,7 @@ the command fails unless --endpoints or MUSTERCTL_ENDPOINTS is set.
 Without these flags, commands connect with this user's profile, if there is one; see 'profile --help'.
 
 Exit codes: 0 success, 1 failure, 2 no connection, 3 invalid input, 4 unsupported flag value, 5
-interrupted by the server, 128 invalid arguments, 130 and 143 terminated by a signal.`,
+interrupted by the server, 75 lock taken, 128 invalid arguments, 130 and 143 terminated by a signal.`,
 		Example: `  # write a key, read it and watch it
   muster ctl put greeting hello
   muster ctl get greeting

@@ -2,10 +2,13 @@ package ctl
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/sdk"
 )
@@ -14,13 +17,25 @@ func electCommand(g *globals) *cobra.Command {
 	var listen bool
 	var ttl int
 	cmd := &cobra.Command{
-		Use:   "elect NAME [VALUE]",
-		Short: "Campaign in an election, or observe it",
+		Use:   "elect NAME [VALUE [-- COMMAND [ARG...]]]",
+		Short: "Campaign in an election, run a command as its leader, or observe it",
 		Long: `Campaign in an election with VALUE. Once elected, print the leader key and remain leader until
-Ctrl-C, then resign. With -l, print each new leader instead.`,
+Ctrl-C, then resign. With -l, print each new leader instead.
+
+With COMMAND, run it while leader. If the leadership is lost, stop COMMAND and campaign again. When
+COMMAND exits by itself, resign and exit with its exit code. COMMAND gets the same environment,
+input and signals as under 'muster ctl lock'.`,
 		Example: `  muster ctl elect primary 10.0.0.7:8080
+  muster ctl elect scheduler "$(hostname)" --ttl 10 -- ./scheduler
   muster ctl elect primary -l`,
 		RunE: g.runWithPrinter(getResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+			h := &holder{invocation: v, printer: p}
+			dash := v.cmd.ArgsLenAtDash()
+			if dash == 2 {
+				args, h.argv = args[:dash], args[dash:]
+			} else if dash == 1 && len(args) > 1 && !strings.HasPrefix(args[1], "-") {
+				fmt.Fprintf(v.err, "Warning: %q is taken as VALUE; to run a command, use: elect NAME VALUE -- COMMAND\n", args[1])
+			}
 			switch {
 			case len(args) != 1 && len(args) != 2:
 				return badArgs("elect takes one election name argument and an optional proposal argument")
@@ -29,14 +44,12 @@ Ctrl-C, then resign. With -l, print each new leader instead.`,
 			case len(args) == 2 && listen:
 				return badArgs("proposal given but -l is set")
 			}
-			ctx, stop := v.interruptible(ctx)
-			defer stop()
 			if listen {
 				return v.observe(ctx, p, args[0])
 			}
-			return v.withAcquired(ctx, ttl, func(s *sdk.Session) (held, error) {
-				return election.New(s, args[0], election.WithSessionKey()).Campaign(waitkey.WithPrivateSession(ctx), []byte(args[1]))
-			}, func(s *sdk.Session, h held) error { return v.lead(ctx, s, p, h) })
+			return h.run(ctx, func(ctx context.Context, client *sdk.Client) error {
+				return h.campaign(ctx, client, args[0], args[1], time.Duration(ttl)*time.Second)
+			})
 		}),
 	}
 	cmd.Flags().BoolVarP(&listen, "listen", "l", false, "observe the election instead of campaigning")
@@ -44,20 +57,30 @@ Ctrl-C, then resign. With -l, print each new leader instead.`,
 	return cmd
 }
 
-// lead prints the leader's key and remains leader until the command is interrupted.
-func (v *invocation) lead(ctx context.Context, s *sdk.Session, p Printer, l held) error {
-	if err := v.printKey(ctx, p, l.Key(), 0, "elect: leadership lost on init"); err != nil {
+// campaign uses the leadership once, and again each time that a job is stopped by its loss.
+func (h *holder) campaign(ctx context.Context, client *sdk.Client, name, value string, ttl time.Duration) error {
+	campaigning, finish := context.WithCancel(ctx)
+	defer finish()
+	err := election.Run(campaigning, client, name, []byte(value), func(_ context.Context, l *election.Leadership) error {
+		err := h.use(ctx, l)
+		lost := errors.Is(err, sdk.ErrSessionLost) || errors.Is(err, election.ErrNotLeader)
+		if !lost || len(h.argv) == 0 || ctx.Err() != nil {
+			finish()
+			return nil
+		}
+		fmt.Fprintf(h.err, "Warning: %s; campaigning again\n", message(err))
+		h.used = false
 		return err
+	}, election.WithSessionKey(), election.WithTTL(ttl))
+	if h.used {
+		return h.result
 	}
-	select {
-	case <-ctx.Done():
-		return nil
-	case <-l.Context().Done():
-		return holdEnded(l.Context(), s, "elect: session expired") //nolint:contextcheck // only its cause is read
-	}
+	return err
 }
 
 func (v *invocation) observe(ctx context.Context, p Printer, name string) error {
+	ctx, stop := v.interruptible(ctx)
+	defer stop()
 	client, err := v.open(ctx)
 	if err != nil {
 		return err

@@ -31,6 +31,9 @@ const (
 	exitArgs        = 128
 )
 
+// exitLocked is the exit code of "lock --no-wait" if the lock is taken. It is EX_TEMPFAIL.
+const exitLocked = 75
+
 // A failure is an error with an exit code. Its text field matches etcdctl's message, and its hint
 // field suggests a remedy.
 type failure struct {

@@ -48,11 +48,10 @@ COMMAND gets the same environment, input and signals as under 'muster ctl lock'.
 				}
 				args = append(args, host)
 			}
-			ctx, stop := v.interruptible(ctx)
-			defer stop()
-			return v.withAcquired(ctx, ttl, func(s *sdk.Session) (held, error) {
+			h := &holder{invocation: v, printer: p, argv: command}
+			return h.acquire(ctx, ttl, func(ctx context.Context, s *sdk.Session) (held, error) {
 				return group.New(s.Client(), args[0]).Join(ctx, s, []byte(args[1]))
-			}, func(s *sdk.Session, h held) error { return v.hold(ctx, s, p, h, command) })
+			})
 		}),
 	}
 	cmd.Flags().IntVar(&ttl, "ttl", 10, "seconds after which this process is removed from the group if it dies")

@@ -1,16 +1,15 @@
 package ctl
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
-	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/hold"
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
@@ -18,6 +17,9 @@ import (
 
 // A queueWorker implements "queue take".
 type queueWorker struct {
+	*invocation
+	printer Printer
+
 	ttl         int
 	forever     bool
 	noWait      bool
@@ -26,7 +28,6 @@ type queueWorker struct {
 
 	name    string
 	command []string
-	taken   bool // set once an item has been claimed
 }
 
 func queueTakeCommand(g *globals) *cobra.Command {
@@ -36,12 +37,13 @@ func queueTakeCommand(g *globals) *cobra.Command {
 		Short: "Take an item from a queue, and print it or pass it to a command",
 		Long: `Wait for an item and run COMMAND with the item on standard input. If COMMAND succeeds, the item is
 completed. Otherwise the item is returned to the queue, and the exit code is that of COMMAND.
-Without COMMAND, the item is printed and completed.
+Without COMMAND, the item is completed as soon as it is printed, so a pipe can lose it.
 
 COMMAND gets the environment variables MUSTER_ITEM (the value), MUSTER_ITEM_ID, MUSTER_ITEM_ATTEMPT
 (starting at 1) and MUSTER_ITEM_TOKEN. The token increases with each delivery of the item: pass it
-to any resource that must reject earlier workers. If the lease cannot be renewed, COMMAND gets
-SIGTERM and then SIGKILL before another worker can take the item.
+to any resource that must reject earlier workers. COMMAND gets the same signals as under 'muster ctl
+lock', and its item is then returned to the queue, whatever its exit code. If the worker is stopped
+or COMMAND cannot be started, the attempt is not counted.
 
 With --forever, items are taken until Ctrl-C or SIGTERM, even if COMMAND fails. Any number of
 workers can run at once. An item that fails --max-attempts times becomes a dead letter; see 'queue
@@ -56,10 +58,18 @@ dead'.`,
 			if t.forever && t.noWait {
 				return badArgs("queue take: --forever and --no-wait cannot be used together")
 			}
-			t.name, t.command = args[0], args[1:]
+			t.invocation, t.printer, t.name, t.command = v, p, args[0], args[1:]
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
-			return t.run(ctx, v, p)
+			client, err := v.open(ctx)
+			if err != nil {
+				return err
+			}
+			q := queue.New(client, t.name, queue.WithMaxAttempts(t.maxAttempts))
+			if t.noWait {
+				return t.takeIfReady(ctx, q)
+			}
+			return t.work(ctx, q)
 		}),
 	}
 	f := cmd.Flags()
@@ -71,104 +81,100 @@ dead'.`,
 	return cmd
 }
 
-// run takes one item or, with --forever, takes items until interrupted. If its session is lost, it
-// creates a new one. During an outage it keeps waiting, unless --no-wait is set.
-func (t *queueWorker) run(ctx context.Context, v *invocation, p Printer) error {
-	for warned := false; ; warned = true {
-		err := v.withSession(ctx, t.ttl, func(s *sdk.Session) error {
-			warned = false
-			return t.work(ctx, v, p, s)
-		})
-		if t.forever && ctx.Err() != nil {
-			return nil // interrupted
-		}
-		switch lost := errors.Is(err, sdk.ErrSessionLost) || errors.Is(err, queue.ErrRemoved); {
-		case t.noWait, t.taken && !t.forever, !lost && !sdk.IsTransient(err):
-			return err
-		case ctx.Err() != nil:
-			return waitError(ctx, err)
-		case lost:
-			fmt.Fprintf(v.err, "Warning: %s; continuing with a new session\n", message(err))
-		case !warned:
-			v.warnWaiting(err)
-		}
-		retry.Sleep(ctx, time.Second)
-	}
-}
+// errHandled keeps queue.Work from acking an item. The worker does that itself, because its exit
+// code depends on the outcome.
+var errHandled = errors.New("the worker has dealt with the item")
 
-func (t *queueWorker) work(ctx context.Context, v *invocation, p Printer, s *sdk.Session) error {
-	c, err := queue.New(s.Client(), t.name, queue.WithMaxAttempts(t.maxAttempts)).Join(ctx, s)
-	if err != nil {
+// work waits for one item or, with --forever, takes items until ctx ends.
+func (t *queueWorker) work(ctx context.Context, q *queue.Queue) error {
+	t.warnIfUnreachable(ctx, t.client, strings.TrimSuffix(t.name, "/"))
+	working, finish := context.WithCancel(ctx)
+	defer finish()
+	var taken bool
+	var result error
+	err := queue.Work(working, q, 1, func(handling context.Context, item *queue.Item) error {
+		settled, err := t.process(ctx, item)
+		switch {
+		case settled && t.forever:
+			if err != nil {
+				fmt.Fprintf(t.err, "Warning: item %s: attempt %d failed (%s); the item was returned to the queue\n", item.ID, item.Attempt, message(err))
+			}
+			return errHandled
+		case !t.forever || ctx.Err() == nil:
+			taken, result = true, err
+		}
+		// Work counts no attempt for a handler that fails after the grace period.
+		finish()
+		<-handling.Done()
+		return errHandled
+	}, queue.WithSessionTTL(time.Duration(t.ttl)*time.Second), queue.WithGracePeriod(0), queue.WithErrorHandler(func(err error) {
+		if working.Err() == nil && !errors.Is(err, errHandled) {
+			fmt.Fprintf(t.err, "Warning: %s; continuing with a new session\n", message(err))
+		}
+	}))
+	switch {
+	case taken:
+		return result
+	case t.forever:
 		return err
 	}
-	defer c.Close()
-	for {
-		item, err := t.claim(ctx, c)
-		if err != nil {
-			return err
-		}
-		t.taken = true
-		if err = t.process(ctx, v, p, s, item); err != nil && (!t.forever || s.Err() != nil) {
-			return err
-		}
-		if !t.forever || ctx.Err() != nil {
-			return nil
-		}
-	}
+	return waitError(ctx, err)
 }
 
-func (t *queueWorker) claim(ctx context.Context, c *queue.Consumer) (*queue.Item, error) {
-	if !t.noWait {
-		item, err := c.Claim(ctx)
+// takeIfReady processes one item, and fails if none is ready.
+func (t *queueWorker) takeIfReady(ctx context.Context, q *queue.Queue) error {
+	return hold.Run(t.withWarnings(ctx, false), t.client, time.Duration(t.ttl)*time.Second, func(s *sdk.Session) (again bool, err error) {
+		c, err := q.Join(ctx, s)
 		if err != nil {
-			return nil, waitError(ctx, err)
+			return false, err
 		}
-		return item, nil
-	}
-	some, err := c.TryClaim(ctx, 1)
-	if err == nil && len(some) == 0 {
-		err = &failure{code: exitError, text: "no item to take from the queue", hint: "'queue stats' counts the claimed, delayed and dead items; omit --no-wait to wait for an item"}
-	}
-	if err != nil {
-		return nil, err
-	}
-	return some[0], nil
+		defer c.Close()
+		items, err := c.TryClaim(ctx, 1)
+		if len(items) > 0 {
+			_, err = t.process(ctx, items[0])
+		} else if err == nil {
+			err = &failure{code: exitError, text: "no item to take from the queue", hint: "'queue stats' counts the claimed, delayed and dead items; omit --no-wait to wait for an item"}
+		}
+		return false, err
+	})
 }
 
-// process prints item or runs the command on it. It then acknowledges or releases the item, even
-// after an interrupt.
-func (t *queueWorker) process(ctx context.Context, v *invocation, p Printer, s *sdk.Session, item *queue.Item) error {
-	var err error
+// process prints item or runs the command on it, and then acks or nacks it. If the worker was
+// stopped or is itself at fault, settled is false, and closing the consumer releases the item.
+func (t *queueWorker) process(ctx context.Context, item *queue.Item) (settled bool, err error) {
 	if len(t.command) == 0 {
-		err = p.Print(itemLine{ID: item.ID, Value: item.Value, Attempts: item.Attempt, Put: item.Put})
-	} else {
-		cmd := exec.Command(t.command[0], t.command[1:]...)
-		cmd.Env = environment(map[string]string{
-			"MUSTER_ITEM_ID": item.ID, "MUSTER_ITEM_ATTEMPT": strconv.Itoa(item.Attempt), "MUSTER_ITEM_TOKEN": item.Token().String(), "MUSTER_ITEM": "",
-		})
-		if fitsEnvironment(item.Value) {
-			cmd.Env = append(cmd.Env, "MUSTER_ITEM="+string(item.Value))
+		if err := t.printer.Print(itemLine{ID: item.ID, Value: item.Value, Attempts: item.Attempt, Put: item.Put}); err != nil {
+			return false, err
 		}
-		cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(item.Value), v.out, v.err
-		err = v.runInSession(ctx, s, cmd)
+		return true, t.settle(ctx, item, nil)
 	}
-	settling, cancel := context.WithTimeout(context.WithoutCancel(ctx), v.g.commandTimeout)
-	defer cancel()
-	if err == nil {
-		return item.Ack(settling)
+	job := t.job(t.command, "MUSTER_ITEM_ID="+item.ID, fmt.Sprint("MUSTER_ITEM_ATTEMPT=", item.Attempt), "MUSTER_ITEM_TOKEN="+item.Token().String())
+	passValue(job, "MUSTER_ITEM", item.Value)
+	stopped, err := supervise(ctx, item.Context(), job)
+	if stopped {
+		fmt.Fprintf(t.err, "Warning: item %s: the command was stopped; the item was returned to the queue\n", item.ID)
 	}
-	if s.Err() != nil {
-		return err // the item was already released when the session ended
+	if stopped || errors.Is(err, errNotStarted) {
+		return false, err
 	}
-	if back := item.Nack(settling, t.retryAfter, message(err)); back != nil {
-		return back
-	}
-	if t.forever {
-		fmt.Fprintf(v.err, "Warning: item %s: attempt %d failed (%s); the item was returned to the queue\n", item.ID, item.Attempt, message(err))
-	}
-	return err
+	return true, t.settle(ctx, item, err)
 }
 
-// fitsEnvironment reports whether value can be passed in an environment variable. Linux allows 128
-// KiB, and no system allows NUL bytes.
-func fitsEnvironment(value []byte) bool { return len(value) < 100<<10 && bytes.IndexByte(value, 0) < 0 }
+// settle acks item if its work had no error, and nacks it otherwise.
+func (t *queueWorker) settle(ctx context.Context, item *queue.Item, failed error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), t.g.commandTimeout)
+	defer cancel()
+	if failed == nil {
+		return item.Ack(ctx)
+	}
+	delay := t.retryAfter
+	// Shells and wrappers exit with these codes if they cannot start a program. The item may be to
+	// blame, so the attempt counts, but a typing error must not use up all attempts in seconds.
+	if f, ok := errors.AsType[*failure](failed); ok && t.forever && delay == 0 && (f.code == 126 || f.code == 127) {
+		delay = retry.Backoff{First: 10 * time.Second, Max: time.Hour}.Delay(item.Attempt - 1)
+	}
+	if err := item.Nack(ctx, delay, message(failed)); err != nil && !errors.Is(failed, sdk.ErrSessionLost) {
+		return err
+	}
+	return failed
+}

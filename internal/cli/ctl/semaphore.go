@@ -29,11 +29,10 @@ environment, and gets SIGTERM and then SIGKILL if the lease cannot be renewed. I
 			if len(args) == 0 {
 				return badArgs("semaphore needs a name, optionally followed by a command")
 			}
-			ctx, stop := v.interruptible(ctx)
-			defer stop()
-			return v.withAcquired(ctx, ttl, func(s *sdk.Session) (held, error) {
+			h := &holder{invocation: v, printer: p, argv: args[1:]}
+			return h.acquire(ctx, ttl, func(ctx context.Context, s *sdk.Session) (held, error) {
 				return semaphore.New(s, args[0], permits).Acquire(ctx, take)
-			}, func(s *sdk.Session, h held) error { return v.hold(ctx, s, p, h, args[1:]) })
+			})
 		}),
 	}
 	cmd.Flags().IntVar(&permits, "permits", 0, "total number of permits (0: use the number stored for the existing semaphore)")

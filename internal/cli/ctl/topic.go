@@ -70,20 +70,30 @@ func topicSubscribeCommand(g *globals) *cobra.Command {
 	var from, cursor string
 	var count int
 	cmd := &cobra.Command{
-		Use:   "subscribe NAME",
-		Short: "Print messages as they are published",
-		Long: `Print each message as it is published, until Ctrl-C. Messages that were trimmed before they could be
-printed are reported on stderr.
+		Use:   "subscribe NAME [-- COMMAND [ARG...]]",
+		Short: "Print messages as they are published, or run a command for each",
+		Long: `Print each message as it is published, or run COMMAND for it, until Ctrl-C. Messages that were
+trimmed before they could be handled are reported on stderr.
 
 --from selects the starting point: "now", "oldest", or a store revision to start after. --cursor
-resumes from the position saved under that name, or from the oldest message on first use. A message
-is printed twice only if the previous subscriber was killed.`,
+resumes from the position saved under that name, or from the oldest message on first use.
+
+COMMAND gets the message on standard input and in MUSTER_MESSAGE, and its number in
+MUSTER_MESSAGE_SEQ. The position is saved only after COMMAND has succeeded, and not if it was
+stopped. If COMMAND fails, the subscriber exits with its exit code.
+
+Without COMMAND, the position is saved as soon as a message is printed. A reader behind a pipe
+therefore loses its unread messages when it stops.`,
 		Example: `  muster ctl topic subscribe prices
   muster ctl topic subscribe prices --from oldest --count 10
-  muster ctl topic subscribe config --cursor web-1 | while read -r line; do reload "$line"; done`,
+  muster ctl topic subscribe config --cursor web-1 -- sh -c 'reload "$MUSTER_MESSAGE"'`,
 		RunE: g.runWithPrinter(messageResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+			var command []string
+			if v.cmd.ArgsLenAtDash() == 1 {
+				args, command = args[:1], args[1:]
+			}
 			if len(args) != 1 {
-				return badArgs("topic subscribe needs one argument, the topic's name")
+				return badArgs("topic subscribe needs one argument, the topic's name; put '--' before a command")
 			}
 			start, err := parseStart(from, cursor, v.cmd.Flags().Changed("from"))
 			if err != nil {
@@ -105,6 +115,14 @@ is printed twice only if the previous subscriber was killed.`,
 					return err
 				}
 				switch {
+				case m.Missed == 0 && len(command) > 0:
+					job := v.job(command, fmt.Sprint("MUSTER_MESSAGE_SEQ=", m.Seq))
+					passValue(job, "MUSTER_MESSAGE", m.Value)
+					var stopped bool
+					if stopped, err = supervise(ctx, context.WithoutCancel(ctx), job); stopped {
+						return nil
+					}
+					n++
 				case m.Missed == 0:
 					err = p.Print(messageResult{m.Seq, m.Revision, m.Value})
 					n++
@@ -134,7 +152,7 @@ is printed twice only if the previous subscriber was killed.`,
 // makes at least one attempt, even if ctx is already done.
 func saveCursor(ctx context.Context, t *topic.Topic, cursor string, m topic.Message) error {
 	for {
-		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
 		err := t.Save(saving, cursor, m)
 		cancel()
 		if !sdk.IsTransient(err) || !retry.Sleep(ctx, time.Second/4) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -16,7 +17,7 @@ var (
 	// ErrTaken means that another key is ahead in the wait queue.
 	ErrTaken = errors.New("the wait queue is not empty")
 	// ErrUnrelated means that a key under the prefix was not written by the recipe.
-	ErrUnrelated = errors.New("blocked by an unrelated key")
+	ErrUnrelated = waitkey.ErrUnrelated
 )
 
 // Blocked is the error of a call that stopped waiting while another key, Key, was ahead of it in

@@ -6,13 +6,13 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/internal/hold"
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/internal/waitkey"
-	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
-// retryDelay is the delay between two attempts to run a Task. Each attempt needs a new session.
+// retryDelay is the delay between two runs of a Task.
 const retryDelay = 100 * time.Millisecond
 
 // A Task describes a function to run while a key is held. The task opens its own session for the
@@ -35,16 +35,19 @@ type Task struct {
 // It returns two errors. The first, lost, is non-nil if the key was lost during Work. The second,
 // err, is Work's error, or the reason why Work was not called.
 func (t Task) Run(ctx context.Context) (lost, err error) {
-	for {
-		var started bool
-		started, lost, err = t.attempt(ctx)
-		if started || !errors.Is(err, sdk.ErrSessionLost) && !errors.Is(err, t.ErrorSet.Lost) {
-			return lost, err
-		}
-		if err := t.Backoff(ctx); err != nil {
-			return nil, err
-		}
+	var started bool
+	var attemptErr error
+	err = hold.Run(ctx, t.Client, t.TTL, func(s *sdk.Session) (again bool, err error) {
+		started, lost, attemptErr = t.attempt(ctx, s)
+		return !started && (hold.IsOutage(attemptErr) || errors.Is(attemptErr, t.ErrorSet.Lost)), attemptErr
+	})
+	if started {
+		return lost, err
 	}
+	if !errors.Is(err, attemptErr) { // no session could be opened
+		err = t.ErrorSet.Describe(t.Name, err)
+	}
+	return nil, withContextError(ctx, err)
 }
 
 // Backoff waits before another attempt. It returns an error if ctx ends first.
@@ -55,20 +58,7 @@ func (t Task) Backoff(ctx context.Context) error {
 	return nil
 }
 
-func (t Task) attempt(ctx context.Context) (started bool, lost, err error) {
-	var opts []sdk.SessionOption
-	if t.TTL != 0 {
-		opts = append(opts, sdk.WithTTL(t.TTL))
-	}
-	s, err := outcome.NewSession(ctx, t.Client, opts...)
-	if err != nil {
-		return false, nil, t.ErrorSet.Describe(t.Name, err)
-	}
-	defer func() {
-		ctx, cancel := context.WithTimeout(ctx, cleanupTime)
-		defer cancel()
-		_ = s.Close(ctx) // deletes the key; during an outage it continues in the background
-	}()
+func (t Task) attempt(ctx context.Context, s *sdk.Session) (started bool, lost, err error) {
 	h, err := t.Acquire(waitkey.WithPrivateSession(ctx), s)
 	if err != nil {
 		return false, nil, err
@@ -105,9 +95,10 @@ func (h *Held) release(ctx context.Context) error {
 	defer h.waiter.awaitRevocation()
 	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
-	ctx, stop := context.WithTimeout(ctx, cleanupTime)
+	s := h.waiter.cfg.Session
+	ctx, stop := context.WithTimeout(ctx, min(cleanupTime, time.Until(s.Deadline())))
 	defer stop()
-	if r, err := h.waiter.cfg.Session.Client().Delete(ctx, h.waiter.Key); err == nil && r.Deleted == 0 {
+	if r, err := s.Client().Delete(ctx, h.waiter.Key); err == nil && r.Deleted == 0 {
 		return h.errs.Describe(h.name, ErrGone)
 	}
 	return nil

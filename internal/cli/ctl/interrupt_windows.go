@@ -1,0 +1,4 @@
+package ctl
+
+// interruptGroup does nothing, because Windows has no signals.
+func interruptGroup() {}

@@ -1,8 +1,0 @@
-//go:build !linux
-
-package ctl
-
-import "syscall"
-
-// dieWithParent does nothing, because only Linux has a parent-death signal.
-func dieWithParent(*syscall.SysProcAttr) {}

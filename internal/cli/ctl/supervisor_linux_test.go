@@ -1,0 +1,165 @@
+package ctl
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/musterhq/muster/sdk/mustertest"
+)
+
+// quitter is a job that exits with 0 on SIGTERM, without having finished.
+const quitter = "trap 'exit 0' TERM; echo ready; while :; do sleep 0.05; done"
+
+// A jobRig runs ctl against one member.
+type jobRig struct {
+	*testing.T
+	endpoint string
+}
+
+// start starts ctl with the words of args and, if there is one, a shell script as the command.
+func (r jobRig) start(args, script string) *running {
+	words := strings.Fields(args)
+	if script != "" {
+		words = append(words, "--", "sh", "-c", script)
+	}
+	return start(r.T, r.endpoint, strings.NewReader(""), words...)
+}
+
+// run runs ctl, and checks its exit code and that its output contains want.
+func (r jobRig) run(args, script string, code int, want string) {
+	r.Helper()
+	c := r.start(args, script)
+	if got := c.wait(); got != code || !strings.Contains(c.out.String()+c.err.String(), want) {
+		r.Errorf("%s: exit code %d with %q and %q; want %d and %q", args, got, c.out, c.err, code, want)
+	}
+}
+
+// stop interrupts ctl while it runs the job quitter.
+func (r jobRig) stop(args string) {
+	r.Helper()
+	c := r.start(args, quitter)
+	c.awaitOutput("ready")
+	if c.interrupt(); c.wait() != 0 {
+		r.Errorf("%s: %q", args, c.err)
+	}
+}
+
+// printedPID waits until the job has printed "PID ready".
+func printedPID(c *running) (pid int) {
+	c.awaitOutput(" ready")
+	if _, err := fmt.Sscan(c.out.String(), &pid); err != nil {
+		c.t.Fatal(err)
+	}
+	return pid
+}
+
+func TestJobs(t *testing.T) {
+	if os.Getenv("CTL_TEST_PROCESS") != "" {
+		os.Exit(execute(t.Context(), flag.Args(), os.Stdin, os.Stdout, os.Stderr))
+	}
+	cluster := mustertest.Start(t, 1)
+	const detached = `setsid sh -c 'trap "" TERM; echo $$ ready; exec sleep 600 >&- 2>&-' & `
+	for name, test := range map[string]func(jobRig){
+		"a lost lock ends the whole tree": func(r jobRig) {
+			c := r.start("lock lost", detached+"wait")
+			pid := printedPID(c)
+			r.run("del lost/ --prefix", "", 0, "1")
+			if code := c.wait(); code != exitError || alive(pid) {
+				r.Errorf("exit code %d; the descendant runs: %t", code, alive(pid))
+			}
+		},
+		"a stopped job keeps the lock until its tree is gone": func(r jobRig) {
+			c := r.start("lock stopped", detached+"wait")
+			pid := printedPID(c)
+			c.interrupt()
+			r.run("lock stopped", fmt.Sprint("! kill -0 ", pid), 0, "")
+			c.wait()
+		},
+		"stopping a worker spares what earlier jobs left": func(r jobRig) {
+			r.run("queue put daemons first second", "", 0, "")
+			c := r.start("queue take daemons --forever", "sleep 600 >&- 2>&- & echo $! ready $MUSTER_ITEM; [ $MUSTER_ITEM = first ] || wait")
+			pid := printedPID(c)
+			defer syscall.Kill(pid, syscall.SIGKILL)
+			c.awaitOutput("second")
+			if c.interrupt(); c.wait() != 0 || !alive(pid) {
+				r.Errorf("the first job's daemon runs: %t; %q", alive(pid), c.err)
+			}
+		},
+		"a stop or a missing command uses no attempt": func(r jobRig) {
+			r.run("queue put mail letter", "", 0, "")
+			for _, mode := range []string{"", "--forever", "--no-wait"} {
+				r.stop("queue take mail --max-attempts 1 " + mode)
+				r.run("queue take mail --max-attempts 1 ./no-such-program "+mode, "", exitError, "could not be started")
+			}
+			r.run("queue take mail --no-wait", "echo attempt $MUSTER_ITEM_ATTEMPT", 0, "attempt 1")
+		},
+		"a program that a shell cannot find delays its item": func(r jobRig) {
+			r.run("queue put typo letter", "", 0, "")
+			c := r.start("queue take typo --forever", "no-such-program")
+			c.err.wait("attempt 1 failed")
+			c.interrupt()
+			c.wait()
+			r.run("queue stats typo", "", 0, "delayed: 1\ndead: 0")
+		},
+		"the cursor follows finished work": func(r jobRig) {
+			const subscribe = "topic subscribe news --cursor me"
+			r.run("topic publish news a b c", "", 0, "3")
+			r.run(subscribe, "cat; [ $MUSTER_MESSAGE = a ] || exit 7", 7, "ab")
+			r.stop(subscribe)
+			r.run(subscribe+" --count 2", "echo $MUSTER_MESSAGE_SEQ $MUSTER_MESSAGE", 0, "2 b\n3 c\n")
+		},
+		"a leader's job runs again after a loss": func(r jobRig) {
+			c := r.start("elect primary me", fmt.Sprintf("mkdir '%s/once' || exit 7; %s", r.TempDir(), quitter))
+			c.awaitOutput("ready")
+			r.run("del primary/ --prefix", "", 0, "1")
+			if code := c.wait(); code != 7 {
+				r.Errorf("exit code %d with %q; want 7", code, c.err)
+			}
+		},
+		"a short job runs once": func(r jobRig) {
+			r.run("lock cron --min-hold 1h ./no-such-program", "", exitError, "could not be started")
+			r.run("lock cron --min-hold 1h", "echo ran", 0, "ran")
+			r.run("lock cron --min-hold 1h", "true", exitLocked, "")
+			r.run("lock cron --no-wait", "true", exitLocked, "")
+			r.run("lock brief --min-hold 2s", "true", 0, "")
+			r.run("lock brief", "echo ran", 0, "ran")
+		},
+		"a blocked lock is not skipped silently": func(r jobRig) {
+			r.run("put blocked/setting 1", "", 0, "")
+			r.run("lock blocked --no-wait", "true", exitError, "unrelated key")
+		},
+		"on a terminal": testJobOnTerminal,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(jobRig{t, cluster.Endpoints()[0]})
+		})
+	}
+}
+
+// The job reads the terminal and an inherited descriptor, and Ctrl-C reaches its other sessions.
+func testJobOnTerminal(r jobRig) {
+	keyboard, tty := openTerminal(r.T)
+	ctx, cancel := context.WithTimeout(r.Context(), testTimeout)
+	defer cancel()
+	c := &running{t: r.T, out: newScreen(), err: newScreen()}
+	cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestJobs$", "--", "--endpoints", r.endpoint, "lock", "terminal", "--",
+		"sh", "-c", `read a; read b <&3; setsid -w sh -c "echo \$\$ $a$b; exec sleep 600"; true`)
+	cmd.Env, cmd.SysProcAttr = append(os.Environ(), "CTL_TEST_PROCESS=1"), &syscall.SysProcAttr{Setsid: true, Setctty: true}
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = tty, c.out, c.err, []*os.File{tty}
+	if err := cmd.Start(); err != nil {
+		r.Fatal(err)
+	}
+	keyboard.WriteString("rea\ndy\n")
+	pid := printedPID(c)
+	keyboard.WriteString("\x03")
+	if cmd.Wait(); cmd.ProcessState.ExitCode() != 130 || alive(pid) {
+		r.Errorf("got %v with %q; the descendant runs: %t", cmd.ProcessState, c.err, alive(pid))
+	}
+}

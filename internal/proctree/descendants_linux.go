@@ -1,0 +1,51 @@
+package proctree
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"strconv"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// adoptDescendants makes this process the parent of its orphaned descendants, and makes a child
+// with the attributes attr die with this process.
+func adoptDescendants(attr *syscall.SysProcAttr) {
+	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // only emulators lack it
+	attr.Pdeathsig = syscall.SIGKILL
+}
+
+// descendants lists the descendants of this process, parents first. It returns false if /proc is
+// missing or shows another PID namespace.
+func descendants() (pids []int, ok bool) {
+	entries, err := os.ReadDir("/proc")
+	if self, _ := os.Readlink("/proc/self"); err != nil || self != strconv.Itoa(os.Getpid()) {
+		return nil, false
+	}
+	children := map[int][]int{}
+	for _, entry := range entries {
+		if pid, err := strconv.Atoi(entry.Name()); err == nil {
+			parent := parentOf(pid)
+			children[parent] = append(children[parent], pid)
+		}
+	}
+	pids = children[os.Getpid()]
+	for i := 0; i < len(pids); i++ {
+		pids = append(pids, children[pids[i]]...)
+	}
+	return pids, true
+}
+
+// parentOf returns the ID of a process's parent, or 0 if the process has exited.
+func parentOf(pid int) int {
+	// The format is "PID (NAME) STATE PARENT …", and NAME may contain any character.
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
+	if len(fields) < 2 {
+		return 0
+	}
+	parent, _ := strconv.Atoi(string(fields[1]))
+	return parent
+}

@@ -1,0 +1,41 @@
+// Package proctree runs a command so that it can be stopped together with its descendants.
+//
+// On Unix, [Start] runs the current executable again as a guard, which starts the command. The
+// guard kills the tree if its owner exits without calling [Tree.Release], or lets a deadline pass.
+// On Linux, the guard also adopts orphans, so no descendant can leave the tree by starting a
+// process group or session, or by forking twice. On other Unix systems, and without /proc, signals
+// reach only the command's process group. On Windows, the tree is the command alone.
+//
+// A Tree is not safe for concurrent use.
+package proctree
+
+import (
+	"fmt"
+	"syscall"
+	"time"
+)
+
+// pipeWait limits the wait for pipes that released descendants keep open.
+const pipeWait = time.Second
+
+// An Exit says how the command ended.
+type Exit struct {
+	Code   int            // as a shell reports it
+	Signal syscall.Signal // the signal that ended the command, or 0
+	Late   bool           // the deadline had passed
+}
+
+func (e Exit) String() string {
+	if e.Signal != 0 {
+		return "signal: " + e.Signal.String()
+	}
+	return fmt.Sprint("exit status ", e.Code)
+}
+
+// Exited returns a channel that receives the command's result, once. The owner must then release
+// or signal the rest of the tree.
+func (t *Tree) Exited() <-chan Exit { return t.exited }
+
+// Gone returns a channel that is closed when all processes have exited or were released. The
+// command's result is available by then.
+func (t *Tree) Gone() <-chan struct{} { return t.gone }

@@ -1,0 +1,95 @@
+package proctree
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// stubborn prints its process ID, and ignores SIGTERM.
+const stubborn = `sh -c 'trap "" TERM; echo $$; exec sleep 600'`
+
+// startScript starts a shell script, and returns the number that the script prints first.
+func startScript(t *testing.T, script string) (tree *Tree, printed int) {
+	t.Helper()
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	cmd := exec.Command("sh", "-c", script)
+	cmd.Stdout = w
+	if tree, err = Start(cmd, time.Time{}); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { tree.Signal(syscall.SIGKILL) })
+	w.Close()
+	if _, err := fmt.Fscan(r, &printed); err != nil {
+		t.Fatal(err)
+	}
+	return tree, printed
+}
+
+func await[T any](t *testing.T, c <-chan T) (v T) {
+	t.Helper()
+	select {
+	case v = <-c:
+	case <-time.After(20 * time.Second):
+		t.Fatal("timed out")
+	}
+	return v
+}
+
+func TestNoDescendantLeavesTheTree(t *testing.T) {
+	for name, script := range map[string]string{
+		"child":        stubborn + "; true",
+		"own group":    "timeout 1h " + stubborn + "; true",
+		"own session":  "setsid " + stubborn + " & wait",
+		"forked twice": "(setsid " + stubborn + " &); sleep 600",
+		"forking":      "(trap '' TERM; while :; do setsid sleep 600 & sleep 0.001; done) & " + stubborn + "; true",
+	} {
+		t.Run(name, func(t *testing.T) {
+			tree, pid := startScript(t, script)
+			tree.Signal(syscall.SIGTERM)
+			if exit := await(t, tree.Exited()); exit != (Exit{Code: 143, Signal: syscall.SIGTERM}) {
+				t.Errorf("got %+v, want SIGTERM", exit)
+			}
+			tree.Signal(syscall.SIGKILL)
+			if await(t, tree.Gone()); syscall.Kill(pid, 0) == nil {
+				t.Errorf("process %d still runs", pid)
+			}
+		})
+	}
+}
+
+func TestReleasedDescendantsKeepRunning(t *testing.T) {
+	tree, pid := startScript(t, stubborn+" & exit 3")
+	defer syscall.Kill(pid, syscall.SIGKILL)
+	if exit := await(t, tree.Exited()); exit != (Exit{Code: 3}) {
+		t.Errorf("got %+v, want code 3", exit)
+	}
+	tree.Release()
+	if await(t, tree.Gone()); syscall.Kill(pid, 0) != nil {
+		t.Error("the background process was killed")
+	}
+}
+
+func TestTheGuardEnforcesTheDeadline(t *testing.T) {
+	tree, pid := startScript(t, "setsid "+stubborn+" & wait")
+	tree.SetDeadline(time.Now())
+	if await(t, tree.Gone()); syscall.Kill(pid, 0) == nil || !await(t, tree.Exited()).Late {
+		t.Error("the tree was not killed for being late")
+	}
+}
+
+func TestStartReportsACommandThatCannotRun(t *testing.T) {
+	for path, want := range map[string]string{"no-such-program": "not found", "./no-such-program": "no such file", "/dev/null": "permission denied"} {
+		if _, err := Start(exec.Command(path), time.Time{}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", path, err, want)
+		}
+	}
+}

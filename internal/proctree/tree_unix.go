@@ -1,0 +1,143 @@
+//go:build unix
+
+package proctree
+
+import (
+	"encoding/gob"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"strconv"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+	"golang.org/x/term"
+)
+
+// A Tree is a running command and its descendants.
+type Tree struct {
+	orders *gob.Encoder
+	exited chan Exit
+	gone   chan struct{}
+}
+
+// Start runs the program of cmd, with its arguments, environment and standard streams. See
+// [Tree.SetDeadline] for the deadline.
+func Start(cmd *exec.Cmd, deadline time.Time) (*Tree, error) {
+	if cmd.Err != nil {
+		return nil, cmd.Err
+	}
+	guard, conn, err := startGuard(cmd)
+	if err != nil {
+		return nil, fmt.Errorf("cannot start the guard process: %w", err)
+	}
+	t := &Tree{orders: gob.NewEncoder(conn), exited: make(chan Exit, 1), gone: make(chan struct{})}
+	t.send(launch{Path: cmd.Path, Args: cmd.Args, OnTerminal: usesTerminal(cmd), Deadline: toClock(deadline)})
+	reports := gob.NewDecoder(conn)
+	var failure string
+	// If the guard is killed, the kernel kills the command.
+	exit := killedBy(syscall.SIGKILL)
+	if reports.Decode(&failure) == nil && failure != "" {
+		_, _ = conn.Close(), guard.Wait()
+		return nil, errors.New(failure)
+	}
+	go func() {
+		defer close(t.gone)
+		defer conn.Close()
+		if reported := (Exit{}); reports.Decode(&reported) == nil {
+			exit = reported
+		}
+		flushSignals()
+		t.exited <- exit
+		_ = guard.Wait() // the guard's own status says nothing about the command
+	}()
+	return t, nil
+}
+
+// startGuard starts a guard with the environment and streams of cmd, and connects to it.
+func startGuard(cmd *exec.Cmd) (guard *exec.Cmd, conn *os.File, err error) {
+	self := "/proc/self/exe" // stays valid when an upgrade replaces the file
+	if _, err := os.Stat(self); err != nil {
+		self = os.Args[0]
+	}
+	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	unix.CloseOnExec(ends[0])
+	conn, theirs := os.NewFile(uintptr(ends[0]), "guard"), os.NewFile(uintptr(ends[1]), "owner")
+	defer theirs.Close()
+	// The guard inherits its end under the same number. ExtraFiles would replace descriptor 3,
+	// which a shell may have opened for the command.
+	guard = exec.Command(self, strconv.Itoa(ends[1]))
+	guard.Args[0], guard.Env, guard.WaitDelay = guardName, cmd.Env, pipeWait
+	guard.Stdin, guard.Stdout, guard.Stderr = cmd.Stdin, cmd.Stdout, cmd.Stderr
+	if err = guard.Start(); err != nil {
+		conn.Close()
+	}
+	return guard, conn, err
+}
+
+// usesTerminal reports whether cmd may read from a terminal: as its input, or through /dev/tty.
+func usesTerminal(cmd *exec.Cmd) bool {
+	in, ok := cmd.Stdin.(*os.File)
+	return ok && term.IsTerminal(int(in.Fd())) || foregroundGroup() == syscall.Getpgrp()
+}
+
+// foregroundGroup returns the process group that receives Ctrl-C, or -1.
+func foregroundGroup() int {
+	tty, err := os.Open("/dev/tty")
+	if err != nil {
+		return -1
+	}
+	defer tty.Close()
+	group, err := unix.IoctlGetInt(int(tty.Fd()), unix.TIOCGPGRP)
+	if err != nil {
+		return -1
+	}
+	return group
+}
+
+// flushSignals waits until package signal has relayed a pending SIGINT or SIGTERM. Terminals and
+// service managers signal the owner and the command together, and the owner must know of that
+// before it judges the command's exit. Pending signals are delivered in numerical order.
+func flushSignals() {
+	last := make(chan os.Signal, 1)
+	signal.Notify(last, syscall.SIGWINCH)
+	defer signal.Stop(last)
+	if syscall.Kill(os.Getpid(), syscall.SIGWINCH) == nil {
+		<-last
+	}
+}
+
+// Signal sends s to all processes of the tree. SIGKILL is repeated until none is left. SIGINT is
+// not sent to the terminal's foreground processes, which have received Ctrl-C already.
+func (t *Tree) Signal(s syscall.Signal) { t.send(order{Signal: s}) }
+
+// SetDeadline sets the time at which the tree is killed, even if this process is suspended then.
+// The zero time means never.
+func (t *Tree) SetDeadline(deadline time.Time) { t.send(order{Deadline: toClock(deadline)}) }
+
+// Release leaves the remaining descendants running. Call it only after the command has exited.
+func (t *Tree) Release() { t.send(order{Release: true}) }
+
+func (t *Tree) send(message any) {
+	_ = t.orders.Encode(message) // fails only if the guard has exited, which Gone reports
+}
+
+// clock returns a monotonic time that all processes share.
+func clock() time.Duration {
+	var now unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // cannot fail for this clock
+	return time.Duration(now.Nano())
+}
+
+func toClock(t time.Time) time.Duration {
+	if t.IsZero() {
+		return never
+	}
+	return clock() + time.Until(t)
+}

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/musterhq/muster/internal/retry"
@@ -55,9 +57,13 @@ type Announcement struct {
 // background. If the lease is lost or the record is deleted, it registers the instance again as
 // soon as the store is reachable.
 //
-// The context limits only the first registration. If that registration fails, Announce returns the
-// error. The lease TTL is 15 s unless set with sdk.WithTTL; a process that dies stays registered
-// for that long.
+// The context limits only the first registration. Announce retries it through an outage, so give
+// ctx a deadline to fail if the cluster is unreachable. The error then wraps both the context's
+// error and the last failure. A permanent error, such as a missing permission or a conflict, is
+// returned at once.
+//
+// The lease TTL is 15 s unless set with sdk.WithTTL; a process that dies stays registered for that
+// long.
 //
 // An endpoint without an address gets the local address used to reach the cluster, which is
 // 127.0.0.1 only if all members are on loopback. An empty ID defaults to the host name and the
@@ -70,7 +76,7 @@ func Announce(ctx context.Context, c *sdk.Client, in Instance, opts ...sdk.Sessi
 	if in.ID == "" && in.Worker {
 		in.ID = hostLabel()
 	}
-	if err := fillAddrs(ctx, c, &in); err != nil {
+	if err := retryTransient(ctx, func(ctx context.Context) error { return fillAddrs(ctx, c, &in) }); err != nil {
 		return nil, fmt.Errorf("announce %s: endpoints: no address found: %w; set the address explicitly", in.Svc, err)
 	}
 	in.Normalize()
@@ -83,12 +89,52 @@ func Announce(ctx context.Context, c *sdk.Client, in Instance, opts ...sdk.Sessi
 		return nil, fmt.Errorf("announce %s: %w", a.ref, err) // fail before a lease is granted
 	}
 	a.ctx, a.cancel = context.WithCancel(context.WithoutCancel(ctx))
-	s, rev, err := a.register(ctx)
+	var s *sdk.Session
+	var rev int64
+	err := retryTransient(ctx, func(ctx context.Context) (err error) {
+		began, previous := time.Now(), a.session
+		live := previous != nil && previous.Err() == nil
+		s, rev, err = a.register(ctx)
+		// A missing lease is permanent only if it is one to adopt (sdk.WithSessionLease). The
+		// attempt then has no session, and fails sooner than a new lease could expire.
+		if errors.Is(err, sdk.ErrLeaseNotFound) && (live || a.session != previous || time.Since(began) >= time.Second) {
+			return fmt.Errorf("%w: %w", sdk.ErrSessionLost, err)
+		}
+		return err
+	})
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("announce %s: %w", a.ref, err), a.Close(context.WithoutCancel(ctx)))
+		return nil, errors.Join(fmt.Errorf("announce %s: %w", a.ref, err), a.Close(ctx))
 	}
 	a.wg.Go(func() { a.keepRegistered(a.ctx, s, rev) })
 	return a, nil
+}
+
+// retryTransient repeats a step of the first registration until it succeeds, it fails permanently
+// or ctx ends.
+func retryTransient(ctx context.Context, step func(context.Context) error) error {
+	for backoff := retry.Jittered(minAnnounceBackoff, time.Second); ; {
+		// Limit each attempt, so that a frozen member cannot use up all the time.
+		once, cancel := context.WithTimeout(ctx, announceTTL)
+		err := step(once)
+		cancel()
+		if !isTransientAtStart(err) {
+			return err
+		}
+		if !backoff.Wait(ctx) {
+			return fmt.Errorf("%w: %w", ctx.Err(), err)
+		}
+	}
+}
+
+// isTransientAtStart extends sdk.IsTransient with the errors of a cluster or a host that is still
+// starting, and those that a new attempt at registration overcomes.
+func isTransientAtStart(err error) bool {
+	if e, ok := errors.AsType[*net.DNSError](err); ok && e.Temporary() {
+		return true
+	}
+	is := func(target error) bool { return errors.Is(err, target) }
+	return sdk.IsTransient(err) || is(ErrUntold) || is(syscall.ENETUNREACH) ||
+		is(sdk.ErrSessionLost) || is(ErrContention) || is(context.DeadlineExceeded)
 }
 
 // fillAddrs sets empty endpoint addresses to this machine's address.
@@ -105,12 +151,6 @@ func fillAddrs(ctx context.Context, c *sdk.Client, in *Instance) error {
 		return Whereabouts(members)
 	}}
 	ip, err := reach.Addr()
-	for errors.Is(err, ErrUntold) {
-		if !retry.Sleep(ctx, minAnnounceBackoff) {
-			return err
-		}
-		ip, err = reach.Addr()
-	}
 	if err != nil {
 		return err
 	}

@@ -4,7 +4,8 @@
 Usage: worker.py URL [NAME:PASSWORD]
 
 It ends when the queue is empty, and waits through outages. Open connections hold the item and the lock, so there is nothing to
-renew. An item can be delivered twice, so the file "added" lists those that are done.
+renew. Work that takes longer than a grant's safe_for (15 s here) would have to keep reading the stream, and stop if it falls silent.
+An item can be delivered twice, so the file "added" lists those that are done.
 """
 import base64
 import contextlib
@@ -31,19 +32,19 @@ def hold(path: str) -> Iterator[Any]:
     """Holds until the block ends. Yields None if there was nothing to claim."""
     with call("POST", path, "text/event-stream") as events:
         held = next((json.loads(line[5:]) for line in events if line.startswith(b"data:")), {})
-        if events.status != 204 and "lease" not in held:
-            raise ConnectionError("the server ended the request")
-        yield held or None
+        if "lease" not in held and 204 not in (events.status, held.get("status")):
+            raise ConnectionError(held.get("error", "the server ended the request"))
+        yield held if "lease" in held else None
 
 
 def work() -> bool:
     """Processes one item, if there is one. Returns False once the queue is empty."""
-    with hold("queues/numbers/claim?wait=1s") as item:
+    with hold("queues/numbers/claim?wait=1s&heartbeat=true") as item:
         if item is None:
             with call("GET", "queues/numbers") as response:
                 counts = json.load(response)
             return bool(counts["ready"] + counts["working"] + counts["delayed"])
-        with hold("locks/total") as lock:
+        with hold("locks/total?heartbeat=true") as lock:
             total, added = pathlib.Path("total"), pathlib.Path("added")
             added.touch()
             if item["id"] not in added.read_text().split():

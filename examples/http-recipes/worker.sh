@@ -3,8 +3,8 @@
 #
 # Usage: worker.sh URL [NAME:PASSWORD]
 #
-# It exits when the queue is empty, and retries during outages. The item and the lock have leases of 30 s; longer work would have to
-# renew them. An item can be delivered twice, so the file "added" lists those that are done.
+# It exits when the queue is empty, and retries during outages. Work that takes longer than a grant's safe_for (27 s here) would have
+# to renew the leases. An item can be delivered twice, so the file "added" lists those that are done.
 set -eu
 url=$1 login=${2:-}
 field() { printf %s "$1" | jq -r ".$2"; }
@@ -17,6 +17,7 @@ call() {
     case $response in
     *2??) printf %s "$body" && return ;;
     *000 | *429 | *503 | *504) sleep 1 ;;
+    *'held by another client'*409) ;; # waits are short, because proxies close silent connections
     *404) case $2 in *lease=*) return ;; esac && echo "$body" >&2 && return 1 ;; # the lease has already ended
     *) echo "$body" >&2 && return 1 ;;
     esac
@@ -32,7 +33,7 @@ while :; do
   fi
   id=$(field "$item" id)
   number=$(field "$item" 'value | tonumber')
-  lock=$(call POST locks/total)
+  lock=$(call POST 'locks/total?wait=20s')
   if ! grep -qsxF "$id" added; then
     sum=$(($(cat total) + number))
     echo "$sum" >total

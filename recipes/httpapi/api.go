@@ -158,7 +158,12 @@ func (a *API) serve(r *route, w http.ResponseWriter, q *http.Request) {
 	switch {
 	case err == nil:
 	case c.events.Started():
-		_ = c.events.Event("ended", "", failure{explain(err).Error()}) // the client may have gone
+		err = explain(err)
+		last := ending{Error: err.Error()}
+		if c.wantsHeartbeats() {
+			last.Status = httpstatus.Of(err)
+		}
+		_ = c.events.Event("ended", "", last) // the client may have gone
 	default:
 		fail(w, q, err)
 	}
@@ -168,11 +173,19 @@ var (
 	errStopping = httpx.Errorf(http.StatusServiceUnavailable, "this server is stopping: use another server, or try again")
 	errNotHeld  = httpx.Errorf(http.StatusNotFound, "the resource is not held with this lease: the lease has expired or the resource was released; stop any work that depends on the resource")
 	errBusy     = httpx.Errorf(http.StatusConflict, "the resource is held by another client: try again, or wait longer with ?wait=30s")
+	errNoItem   = httpx.Errorf(http.StatusNoContent, "no item became available: try again, or wait longer with ?wait=30s")
 )
 
 // failure is the body of an error response.
 type failure struct {
 	Error string `json:"error" doc:"A description of the error and how to fix it."`
+}
+
+// ending is the data of the event "ended".
+type ending struct {
+	Error string `json:"error"`
+	// Status replaces the response's status, which a stream with heartbeats has sent too early.
+	Status int `json:"status,omitempty"`
 }
 
 var statuses = []httpstatus.Rule{

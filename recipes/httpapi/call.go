@@ -40,6 +40,7 @@ const (
 	number
 	duration
 	leaseID
+	boolean
 )
 
 func (p *param) parse(s string) (n int64, err error) {
@@ -56,6 +57,14 @@ func (p *param) parse(s string) (n int64, err error) {
 		d, err := parse.Duration(s)
 		if n = int64(d); err != nil || n < p.minimum || n > p.maximum {
 			return 0, fmt.Errorf("expected a duration such as 30 or 30s, between %v and %v", time.Duration(p.minimum), time.Duration(p.maximum))
+		}
+	case boolean:
+		on, err := strconv.ParseBool(s)
+		if err != nil {
+			return 0, errors.New("expected true or false")
+		}
+		if on {
+			n = 1
 		}
 	case leaseID:
 		if n, err = strconv.ParseInt(s, 16, 64); err != nil || n <= 0 {
@@ -76,7 +85,11 @@ type call struct {
 	numbers map[*param]int64
 	body    []byte
 	events  httpx.EventStream
+	waiting *heartbeats // nil unless the request gets heartbeats while it waits
+	granted bool        // the request has acquired its resource, and must not do so again
 }
+
+func (c *call) wantsHeartbeats() bool { return c.numbers[heartbeat] != 0 }
 
 func (c *call) duration(p *param) time.Duration { return time.Duration(c.numbers[p]) }
 
@@ -86,6 +99,9 @@ func (c *call) parse(r *route) (err error) {
 	}
 	if err := c.parseQuery(r); err != nil {
 		return &httpx.Error{Status: http.StatusBadRequest, Err: err}
+	}
+	if c.wantsHeartbeats() && !httpx.WantsEvents(c.q) {
+		return httpx.Errorf(http.StatusBadRequest, "heartbeat=true needs an event stream: send the header Accept: text/event-stream")
 	}
 	// The server notices a closed connection only after the whole body has been read.
 	if c.body, err = httpx.ReadBody(http.MaxBytesReader(c.w, c.q.Body, maxValue)); err != nil {

@@ -14,6 +14,8 @@
 //   - Every call to the store carries the request's context, and with it the caller's permissions.
 //   - A request that fails or is abandoned revokes its lease. When a server stops, granted holds
 //     remain until their leases expire.
+//   - A grant, a renewal or a holder's heartbeat is sent only if the lease outlasts the time that
+//     the field safe_for promises.
 //
 // # Concurrency
 //

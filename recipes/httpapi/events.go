@@ -7,10 +7,60 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/httpx"
 )
 
-// heartbeat is the maximum time between two writes to an event stream.
-const heartbeat = 10 * time.Second
+const (
+	// maxSilence is the maximum time between two writes to an event stream.
+	maxSilence = 10 * time.Second
+	// openDelay is how long the first heartbeat waits for the store's first answer. Until the
+	// stream opens, an error such as a missing permission can still have its own HTTP status.
+	openDelay = 500 * time.Millisecond
+)
+
+// heartbeatInterval returns the time between the heartbeats of a waiter or holder.
+func heartbeatInterval(ttl time.Duration) time.Duration { return min(ttl/3, maxSilence) }
+
+// heartbeats keeps the stream of a waiting request open. Nothing else may use the response until
+// stop has returned. The methods of a nil *heartbeats do nothing.
+type heartbeats struct {
+	due     *time.Timer
+	cancel  context.CancelFunc
+	writing sync.WaitGroup
+}
+
+func startHeartbeats(ctx context.Context, events *httpx.EventStream, interval time.Duration) *heartbeats {
+	ctx, cancel := context.WithCancel(ctx)
+	h := &heartbeats{due: time.NewTimer(openDelay), cancel: cancel}
+	h.writing.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-h.due.C:
+			}
+			if events.Comment("waiting") != nil {
+				return // net/http cancels a request whose write has failed
+			}
+			h.due.Reset(interval)
+		}
+	})
+	return h
+}
+
+func (h *heartbeats) sendNow() {
+	if h != nil {
+		h.due.Reset(0)
+	}
+}
+
+// stop may be called more than once.
+func (h *heartbeats) stop() {
+	if h != nil {
+		h.cancel()
+		h.writing.Wait()
+	}
+}
 
 // awaitEncoding waits for a concurrency slot before a large value is encoded, because JSON escaping
 // can make the value six times as long. The next write to the response releases the slot.
@@ -51,7 +101,7 @@ func follow[T any](ctx context.Context, c *call, source func(context.Context) it
 		case item := <-items:
 			err = send(item)
 			sent <- struct{}{}
-		case <-time.After(heartbeat):
+		case <-time.After(maxSilence):
 			err = c.events.Comment("alive")
 		case <-ctx.Done():
 			err = context.Cause(ctx)

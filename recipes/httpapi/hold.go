@@ -19,23 +19,46 @@ import (
 // retryDelay is the delay between the attempts of a waiting request during an outage.
 const retryDelay = 200 * time.Millisecond
 
+// maxStreamSafety limits safe_for on a stream, whatever the TTL. The server releases the resource
+// when it gives up on the connection, which it may do after budget.StallTime. A client that has been
+// cut off must have stopped by then.
+const maxStreamSafety = budget.StallTime - 5*time.Second
+
 // hold is the response to a successful acquisition or renewal.
 type hold struct {
-	Token    string `json:"token" doc:"The fencing token, as EPOCH.REVISION."`
-	Revision int64  `json:"revision" doc:"The fencing token as a number. It increases with each holder."`
-	Lease    string `json:"lease" doc:"The lease ID. Pass it in later requests to renew or release the resource."`
-	TTL      int64  `json:"ttl" doc:"Seconds until the resource is released, unless the lease is renewed."`
-	Key      string `json:"key,omitempty" doc:"The holder's key. To guard a transaction, compare the key's create revision with the revision field."`
+	Token    string  `json:"token" doc:"The fencing token, as EPOCH.REVISION."`
+	Revision int64   `json:"revision" doc:"The fencing token as a number. It increases with each holder."`
+	Lease    string  `json:"lease" doc:"The lease ID. Pass it in later requests to renew or release the resource."`
+	TTL      int64   `json:"ttl" doc:"Seconds until the resource is released, unless the lease is renewed."`
+	SafeFor  float64 `json:"safe_for" doc:"Seconds for which it is safe to act as the holder. Count from when the request was sent or, on an event stream, from the last data received."`
+	Key      string  `json:"key,omitempty" doc:"The holder's key. To guard a transaction, compare the key's create revision with the revision field."`
 }
 
-func holdOf(token sdk.Token, lease sdk.Lease, key string) hold {
-	return hold{token.String(), token.Revision, strconv.FormatInt(lease.ID, 16), int64(lease.TTL / time.Second), key}
+func holdOf(token sdk.Token, lease sdk.Lease, key string) *hold {
+	return &hold{Token: token.String(), Revision: token.Revision, Lease: strconv.FormatInt(lease.ID, 16), TTL: int64(lease.TTL / time.Second), Key: key}
+}
+
+// setSafeFor sets SafeFor for a lease whose renewal was sent at the given time or later. It leaves
+// a tenth of the TTL for clock drift, for the response's delivery and for stopping the work.
+func (h *hold) setSafeFor(renewed time.Time, stream bool) {
+	ttl := time.Duration(h.TTL) * time.Second
+	safe := max(0, ttl-ttl/10-time.Since(renewed))
+	if stream {
+		safe = min(safe, ttl/2, maxStreamSafety) // each heartbeat promises this time again
+	}
+	h.SafeFor = float64(safe.Milliseconds()) / 1000
+}
+
+// respondRenewed answers a request that has renewed the lease of h.
+func (c *call) respondRenewed(h *hold, err error) error {
+	h.setSafeFor(c.begun, false)
+	return c.respond(h, err)
 }
 
 func leaseOf(s *sdk.Session) sdk.Lease { return sdk.Lease{ID: s.Lease(), TTL: s.TTL()} }
 
 type acquired struct {
-	response any
+	response interface{ setSafeFor(time.Time, bool) } // a *hold or a *claimedItem
 	verify   func(context.Context) error
 }
 
@@ -43,11 +66,15 @@ type acquired struct {
 // lasts as long as the client renews it or stays connected. During an outage, grant retries for as
 // long as the request's "wait" parameter allows.
 func (c *call) grant(ctx context.Context, acquire func(*sdk.Session) (acquired, error)) error {
+	if c.wantsHeartbeats() && c.duration(wait) != 0 {
+		c.waiting = startHeartbeats(ctx, &c.events, heartbeatInterval(c.duration(ttl)))
+		defer c.waiting.stop()
+	}
 	for {
 		err := c.grantOnce(ctx, acquire)
 		outage := sdk.IsTransient(err) || errors.Is(err, sdk.ErrSessionLost)
 		deadline, limited := c.waitDeadline()
-		if !outage || c.events.Started() || limited && time.Until(deadline) <= 0 || !retry.Sleep(ctx, retryDelay) {
+		if !outage || c.granted || limited && time.Until(deadline) <= 0 || !retry.Sleep(ctx, retryDelay) {
 			return err
 		}
 	}
@@ -78,15 +105,19 @@ func (c *call) grantOnce(ctx context.Context, acquire func(*sdk.Session) (acquir
 	}
 	endTurn()
 	// Renew the lease: waiting has used part of the TTL, but the response promises the full TTL.
+	renewed := time.Now()
 	if _, err := c.cfg.Client.KeepAliveOnce(ctx, s.Lease()); err != nil {
 		return err
 	}
+	c.waiting.stop()
+	c.granted = true
+	got.response.setSafeFor(renewed, httpx.WantsEvents(c.q))
 	if !httpx.WantsEvents(c.q) {
 		s.Orphan()
 		return c.respond(got.response, nil)
 	}
 	err = c.holdWhileConnected(ctx, s, got)
-	if (c.q.Context().Err() == nil || c.stopping()) && !errors.Is(explain(err), errNotHeld) {
+	if (c.q.Context().Err() == nil || c.stopping()) && (s.Err() != nil || !errors.Is(explain(err), errNotHeld)) {
 		// The hold has ended although the client did not release it. Keep the lease, because the
 		// client may need the remaining TTL to stop its work.
 		s.Orphan()
@@ -99,23 +130,30 @@ func (c *call) holdWhileConnected(ctx context.Context, s *sdk.Session, got acqui
 	ctx, cancel := waitqueue.Join(ctx, s)
 	defer cancel()
 	deleted := make(chan error, 1)
-	if h, ok := got.response.(hold); ok {
+	if h, ok := got.response.(*hold); ok {
 		go func() { deleted <- waitqueue.AwaitDeletion(ctx, c.cfg.Client, h.Key, h.Revision) }()
 	}
 	err := c.events.Event("acquired", "", got.response)
 	got.response = nil // free the value of a claimed queue item, which may be large
 	budget.Yield(ctx)
-	for err == nil {
+	interval := heartbeatInterval(s.TTL())
+	for delay := interval; err == nil; {
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case err := <-deleted:
 			return cmp.Or(context.Cause(ctx), err)
-		case <-time.After(min(s.TTL()/3, heartbeat)):
+		case <-time.After(delay):
 		}
-		if err = got.verify(ctx); err == nil {
+		delay = interval
+		switch err = got.verify(ctx); {
+		case err == nil && time.Until(s.Deadline()) < s.TTL()/2:
+			// A heartbeat lets the client act for up to half of the TTL. The key exists, but the
+			// lease may not last that long, so stay silent until a renewal succeeds.
+			delay = interval / 10
+		case err == nil:
 			err = c.events.Comment("alive")
-		} else if httpstatus.Of(err, statuses...) >= http.StatusTooManyRequests {
+		case httpstatus.Of(err, statuses...) >= http.StatusTooManyRequests:
 			// Ignore a transient error. If the store stays unreachable, the session expires and
 			// ends the loop.
 			err = nil
@@ -130,6 +168,13 @@ func await[T any](ctx context.Context, c *call, try func(ctx context.Context, wa
 	ctx = waitqueue.WithParking(ctx)
 	deadline, limited := c.waitDeadline()
 	if !limited {
+		if c.waiting != nil {
+			// Let the store check the request before the stream opens.
+			if got, err := try(ctx, false); !errors.Is(err, errBusy) {
+				return got, err
+			}
+			c.waiting.sendNow()
+		}
 		return try(ctx, true)
 	}
 	waiting, stop := context.WithDeadline(ctx, deadline)
@@ -141,6 +186,7 @@ func await[T any](ctx context.Context, c *call, try func(ctx context.Context, wa
 	if !errors.Is(busy, errBusy) || waiting.Err() != nil {
 		return got, busy
 	}
+	c.waiting.sendNow()
 	got, err := try(waiting, true)
 	if err != nil && time.Until(deadline) <= 0 {
 		err = busy

@@ -87,7 +87,7 @@ func (c *call) renew(ctx context.Context) error {
 		return err
 	}
 	renewed, err := c.cfg.Client.KeepAliveOnce(ctx, kv.Lease)
-	return c.respond(holdOf(sdk.Token{Revision: kv.CreateRevision}, renewed, kv.Key), err)
+	return c.respondRenewed(holdOf(sdk.Token{Revision: kv.CreateRevision}, renewed, kv.Key), err)
 }
 
 func (c *call) release(ctx context.Context) error {

@@ -46,6 +46,9 @@ func (r *route) parameters() (all []object) {
 		if p.kind == number {
 			schema = object{"type": "integer", "format": "int64", "minimum": p.minimum, "maximum": p.maximum}
 		}
+		if p.kind == boolean {
+			schema = object{"type": "boolean"}
+		}
 		all = append(all, object{"name": p.name, "in": "query", "required": p.required, "description": p.doc, "schema": schema})
 	}
 	return all

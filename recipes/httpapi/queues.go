@@ -96,9 +96,12 @@ func (c *call) claim(ctx context.Context) error {
 		}
 		value := payloadOf(item.Value)
 		item.Value = nil // free the value; item is retained for as long as the claim lasts
-		return acquired{claimedItem{item.ID, value, item.Attempt, holdOf(item.Token(), leaseOf(s), "")}, item.Verify}, nil
+		return acquired{&claimedItem{item.ID, value, item.Attempt, *holdOf(item.Token(), leaseOf(s), "")}, item.Verify}, nil
 	})
 	if errors.Is(err, errBusy) {
+		if c.events.Started() {
+			return errNoItem
+		}
 		return c.respond(nil, nil)
 	}
 	return err
@@ -121,7 +124,7 @@ func (c *call) withItem(ctx context.Context, do func(*sdk.Session, *queue.Item) 
 
 func (c *call) renewItem(ctx context.Context) error {
 	return c.withItem(ctx, func(s *sdk.Session, item *queue.Item) error {
-		return c.respond(holdOf(item.Token(), leaseOf(s), ""), nil)
+		return c.respondRenewed(holdOf(item.Token(), leaseOf(s), ""), nil)
 	})
 }
 

@@ -44,6 +44,11 @@ var (
 		name: "ttl", doc: "How long the resource stays held without a renewal, such as 30 or 30s. The default is 30 seconds.",
 		kind: duration, minimum: int64(time.Second), maximum: day, fallback: int64(30 * time.Second),
 	}
+	heartbeat = &param{
+		name: "heartbeat", kind: boolean,
+		doc: "Open the event stream while the request waits, and send heartbeats. Only the `acquired` event, not status 200, then means a grant. " +
+			"If the wait fails, the `ended` event has the HTTP status in its field `status`. Requires the header Accept: text/event-stream.",
+	}
 	wait    = &param{name: "wait", doc: "The maximum time to wait; 0 means do not wait. By default there is no limit.", kind: duration, maximum: day, fallback: -1}
 	lease   = &param{name: "lease", doc: "The lease ID that was returned when the resource was acquired.", kind: leaseID, required: true}
 	limit   = &param{name: "limit", doc: "The total number of permits. The first client must specify it.", kind: number, minimum: 1, maximum: 1 << 20}
@@ -78,7 +83,7 @@ func routes() []route {
 		holding   = "The resource is held while the connection is open. The data of the `acquired` event is the JSON response. The `ended` event reports why the resource was lost."
 		observing = "The `holder` and `vacant` events report the current state, and then each change."
 	)
-	taking, held := []*param{ttl, wait}, []*param{lease}
+	taking, held := []*param{ttl, heartbeat, wait}, []*param{lease}
 	return []route{
 		{method: post, path: locks, id: "acquireLock", summary: "Acquire a lock", query: taking, response: hold{}, events: holding, serve: (*call).lock},
 		{method: post, path: locks + "/renew", id: "renewLock", summary: "Renew a lock", query: held, response: hold{}, serve: (*call).renew},
@@ -87,7 +92,7 @@ func routes() []route {
 
 		{
 			method: post, path: semaphores, id: "acquirePermits", summary: "Acquire permits of a semaphore",
-			query: []*param{limit, permits, ttl, wait}, response: hold{}, events: holding, serve: (*call).acquirePermits,
+			query: []*param{limit, permits, ttl, heartbeat, wait}, response: hold{}, events: holding, serve: (*call).acquirePermits,
 		},
 		{method: post, path: semaphores + "/renew", id: "renewPermits", summary: "Renew permits", query: held, response: hold{}, serve: (*call).renew},
 		{method: remove, path: semaphores, id: "releasePermits", summary: "Release permits", query: held, empty: done, serve: (*call).release},
@@ -108,7 +113,7 @@ func routes() []route {
 		},
 		{
 			method: post, path: queues + "/claim", id: "claimItem", summary: "Claim the next item",
-			query: []*param{ttl, wait, maxAttempts}, response: claimedItem{}, empty: "No item became available before the wait time elapsed.", events: holding, serve: (*call).claim,
+			query: []*param{ttl, heartbeat, wait, maxAttempts}, response: claimedItem{}, empty: "No item became available before the wait time elapsed.", events: holding, serve: (*call).claim,
 		},
 		{method: post, path: item + "/renew", id: "renewItem", summary: "Renew a claim", query: held, response: hold{}, serve: (*call).renewItem},
 		{method: post, path: item + "/ack", id: "ackItem", summary: "Acknowledge a processed item and remove it", query: held, empty: done, serve: (*call).ack},

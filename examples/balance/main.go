@@ -67,10 +67,6 @@ func serve(ctx context.Context, c *sdk.Client, addr string) error {
 		Svc: "hello", Endpoints: []discovery.Endpoint{{Name: "http", Addr: at.IP.String(), Port: uint32(at.Port)}},
 	}
 	a, err := discovery.Announce(ctx, c, self)
-	for sdk.IsTransient(err) && ctx.Err() == nil { // retry while the cluster is unavailable
-		time.Sleep(time.Second)
-		a, err = discovery.Announce(ctx, c, self)
-	}
 	if err != nil {
 		return err
 	}

@@ -180,8 +180,8 @@ chaos: ## Inject all fault types; needs root or user namespaces (TIME=10m SEED=n
 discovery-chaos: ## Inject faults into 3 members and 20 agents with 2,000 instances (TIME=10m)
 	$(GO) test ./internal/test/chaos -run TestRegistryUnder -v -count=1 -timeout 0 -args -registry=$(if $(filter-out file,$(origin TIME)),$(TIME),10m) $(CHAOS_SEED)
 
-recipes-chaos: ## Run all recipes, then Consul's session locks, under faults (TIME=5m each)
-	$(GO) test ./internal/test/e2e -run 'TestRecipesUnderFaults|TestSessionLocksUnderFaults' -v -count=1 -timeout 0 -args -recipes=$(TIME) $(ARGS)
+recipes-chaos: ## Run all recipes, Consul's session locks and shell jobs under faults (TIME=5m each)
+	$(GO) test ./internal/test/e2e -run 'TestRecipesUnderFaults|TestSessionLocksUnderFaults|TestShellJobsUnderFaults' -v -count=1 -timeout 0 -args -recipes=$(TIME) $(ARGS)
 
 link-chaos: ## Partition, freeze, restore and recreate three linked clusters
 	$(GO) test ./internal/cli/link -run TestThreeLinked -v -count=1 -args -chaos

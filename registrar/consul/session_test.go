@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/consulkeys"
 	"github.com/musterhq/muster/internal/consulstate"
@@ -128,6 +129,26 @@ func TestInvalidSessionsAreRefused(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestProvisionalFailureRefusesNewSessions(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		const body = `{"Node":"h2","Checks":["service:w"]}`
+		in := discovery.Instance{NS: "default", Svc: "w", ID: "w", Node: "h2"}
+		in.Normalize()
+		report := func(status discovery.Status, provisional ...string) {
+			health := discovery.Health{Status: status, Checks: map[string]discovery.Status{"service": status}, Provisional: provisional}
+			must(r.direct.Put(r.Context(), in.Ref().InstanceKey(), in.Encode()))
+			must(r.direct.Put(r.Context(), in.Ref().HealthKey(), health.Encode()))
+			r.pass(time.Second)
+		}
+		for _, in.State = range []discovery.State{discovery.StateStarting, discovery.StateUp} {
+			report(discovery.StatusCritical, "service")
+			r.do("PUT session/create "+body).is(500, "Check 'service:w' is in critical state")
+		}
+		report(discovery.StatusPassing)
+		r.createSession(body)
+	})
 }
 
 func TestSessionExpiresAfterTwiceItsTTL(t *testing.T) {

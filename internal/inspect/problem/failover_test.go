@@ -1,9 +1,12 @@
 package problem
 
 import (
+	"fmt"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/hostrecord"
 	"github.com/musterhq/muster/internal/linkstate"
 )
@@ -47,4 +50,34 @@ func TestOutageMentionsAFailoverThatTheCallerCannotSee(t *testing.T) {
 			ids:   down, lacks: caveat,
 		},
 	})
+}
+
+func TestFailoverNamesItsCommonestCause(t *testing.T) {
+	// Each letter is an instance: passing, critical, drained, or passing with an expired lease.
+	for _, c := range []struct{ instances, healthy, cause string }{
+		{"ee", "0", "cause.suspects"},
+		{"peee", "1", "cause.suspects"},
+		{"eed", "0", "cause.suspects"},
+		{"eec", "0", "cause.suspects"},
+		{"ec", "0", "cause.instance_critical_output"},
+		{"edd", "0", "cause.instance_drained"},
+	} {
+		w := &world{times: map[string]time.Time{}}
+		for i, letter := range c.instances {
+			switch r := w.add(fmt.Sprint("web/i", i), pass, 9); letter {
+			case 'c':
+				r.Health.Status = crit
+			case 'd':
+				w.drain(r, 1)
+			case 'e':
+				r.Suspect, r.Lease = true, suspectLease
+			}
+		}
+		w.find() // completes the State
+		e, n := &evaluation{State: &w.State}, catalog.ServiceName{NS: web.NS, Name: web.Svc}
+		p := e.describeFailover(n, takeCensus(w.Registry.Service(n.NS, n.Name), e.visibility(n)), "eu")
+		if got := p.Problem.Args["healthy"]; got != c.healthy || p.Cause.Kind != c.cause {
+			t.Errorf("%s: got %s healthy and %s, want %s and %s", c.instances, got, p.Cause.Kind, c.healthy, c.cause)
+		}
+	}
 }

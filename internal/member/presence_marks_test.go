@@ -1,0 +1,63 @@
+package member
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/core/transport"
+)
+
+type fakePeer func(ctx context.Context, question []byte) ([]byte, error)
+
+// A nodeWithPeers lists further members, whose IDs are their indexes in peers.
+type nodeWithPeers struct {
+	sweepNode
+	peers []fakePeer
+}
+
+func (n nodeWithPeers) View() *machine.View {
+	v := *n.sweepNode.View()
+	v.Members = slices.Clone(v.Members)
+	for id := range n.peers {
+		v.Members = append(v.Members, membership.Member{ID: uint64(id)})
+	}
+	return &v
+}
+
+func (n nodeWithPeers) Query(ctx context.Context, member uint64, question []byte) ([]byte, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	return n.peers[member](ctx, question)
+}
+
+func TestFrozenMemberDoesNotPreventEarlyMarks(t *testing.T) {
+	frozen := func(ctx context.Context, _ []byte) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() }
+	for name, c := range map[string]struct {
+		other  fakePeer // is asked after the frozen member
+		marked bool
+	}{
+		"no member hears the host": {func(_ context.Context, q []byte) ([]byte, error) { return newRoll().answer(q), nil }, true},
+		"another member hears it":  {func(_ context.Context, q []byte) ([]byte, error) { return q, nil }, false},
+		"a release without a roll": {func(context.Context, []byte) ([]byte, error) { return nil, nil }, false},
+		"one without queries":      {func(context.Context, []byte) ([]byte, error) { return nil, transport.ErrNoQueries }, false},
+	} {
+		testSweep(t, func(f *sweepFixture) {
+			m := marker{node: nodeWithPeers{f.member.Node, []fakePeer{frozen, c.other}}, journal: f.member.Journal, log: f.sweeper.log, roll: newRoll()}
+			a := &attendee{lease: f.lease(), authorize: func(*machine.View) error { return nil }, silence: func() (time.Duration, bool) { return 0, false }}
+			f.register("web", "h1", a.lease)
+			m.roll.join(a, sweepTTL, time.Now())
+			m.roll.leave(a, false, time.Now())
+			f.wait(a.grace)
+			began := time.Now()
+			m.round(f.Context())
+			if _, marked := f.member.View().KV.Get([]byte(suspectKey(a.lease))); marked != c.marked || time.Since(began) > time.Second {
+				f.Errorf("%s: marked is %t after %v, want %t within a second", name, marked, time.Since(began), c.marked)
+			}
+		})
+	}
+}

@@ -175,6 +175,9 @@ func toDoctorMember(m membership.Member, r reply) *doctor.Member {
 	e := &doctor.Member{Member: &pb.Member{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, IsLearner: m.IsLearner}}
 	if r.err != nil {
 		e.Error, e.Older = r.err.Error(), errors.Is(r.err, transport.ErrNoQueries)
+		if errors.Is(r.err, errStarting) {
+			e.Waits = "loading its data"
+		}
 	} else if h := r.Health; h != nil {
 		e.Status = &pb.StatusResponse{
 			Header: &pb.ResponseHeader{Revision: h.Rev}, Version: h.Version, Leader: h.Leader, Errors: h.Errors, DbSizeInUse: h.Used, DbSizeQuota: h.Quota,

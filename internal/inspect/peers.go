@@ -97,6 +97,9 @@ func (a *API) handlePeerQuery(encoded []byte) []byte {
 	return answer
 }
 
+// errStarting means that a member accepts its peers' connections, but has yet to call [Serve].
+var errStarting = errors.New("still starting")
+
 func (a *API) queryMember(ctx context.Context, member uint64, q peerQuery) (r reply, err error) {
 	if member == a.node.ID() {
 		return a.localReply(q), nil //nolint:contextcheck // the load report takes each stream's user from that stream's context
@@ -111,7 +114,7 @@ func (a *API) queryMember(ctx context.Context, member uint64, q peerQuery) (r re
 	case err != nil:
 		return r, err
 	case len(encoded) == 0:
-		return r, errors.New("still starting")
+		return r, errStarting
 	}
 	err = json.Unmarshal(encoded, &r)
 	return r, err

@@ -206,7 +206,7 @@ func (h history) troubleStart(t doctor.Trouble, s *survey) problem.Start {
 	switch t.Problem.Kind {
 	case "trouble.no_quorum", "trouble.no_leader":
 		return problem.Start{Since: h.leaderlessSince(), AtLeast: true}
-	case "trouble.down", "trouble.frozen":
+	case "trouble.down", "trouble.starting", "trouble.frozen":
 		// The leader counts an absence from its own election at the earliest.
 		return problem.Start{Since: s.absentSince[t.Problem.Args["member"]], AtLeast: true}
 	case "trouble.suspects":

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/inspect/doctor"
 	"github.com/musterhq/muster/internal/inspect/explain"
 	"github.com/musterhq/muster/internal/inspect/phrase"
+	"github.com/musterhq/muster/internal/retry"
 )
 
 const (
@@ -21,6 +22,9 @@ const (
 	surveyWait = 100 * time.Millisecond
 	// surveyLife is how long after its end a survey may be used in place of one that is delayed.
 	surveyLife = 5 * time.Second
+	// settleTime lets all members notice that a peer has died or returned. It is longer than the
+	// transport's pause between attempts to connect.
+	settleTime = 250 * time.Millisecond
 )
 
 // A survey holds the health reports of all members, and the troubles that they show. It is immutable.
@@ -35,8 +39,26 @@ type survey struct {
 	absentSince map[string]time.Time // by name, for the members that the leader does not hear from
 }
 
-// takeSurvey asks every member for its health.
+func (s *survey) hasTrouble(kinds ...string) bool {
+	return slices.ContainsFunc(s.troubles, func(t doctor.Trouble) bool { return slices.Contains(kinds, t.Problem.Kind) })
+}
+
+// takeSurvey asks every member for its health. When a member dies or returns, the others notice at
+// different moments, and meanwhile their reports look like a fault of the network. A survey that
+// shows such a fault is therefore repeated once, unless it has already waited for a hung member.
 func (a *API) takeSurvey(ctx context.Context) *survey {
+	deadline := time.Now().Add(a.peerWait())
+	s := a.surveyOnce(ctx)
+	if s.hasTrouble("trouble.silent", "trouble.peer_url") && s.ended.Before(deadline) {
+		defer yieldIfSlow(ctx)()
+		if retry.Sleep(ctx, settleTime) {
+			return a.surveyOnce(ctx)
+		}
+	}
+	return s
+}
+
+func (a *API) surveyOnce(ctx context.Context) *survey {
 	members := slices.SortedFunc(slices.Values(a.node.View().Members), func(a, b membership.Member) int { return cmp.Compare(a.Name, b.Name) })
 	s := &survey{members: members, absentSince: map[string]time.Time{}}
 	var rotation sync.WaitGroup
@@ -57,7 +79,7 @@ func (a *API) takeSurvey(ctx context.Context) *survey {
 
 // lacksQuorum reports whether this member's state may be behind the cluster's. The survey may be nil.
 func (a *API) lacksQuorum(s *survey) bool {
-	return a.node.Leader() == 0 || s != nil && slices.ContainsFunc(s.troubles, func(t doctor.Trouble) bool { return t.Problem.Kind == "trouble.no_quorum" })
+	return a.node.Leader() == 0 || s != nil && s.hasTrouble("trouble.no_quorum")
 }
 
 // A surveyor lets concurrent requests share one survey.
@@ -100,7 +122,7 @@ func (a *API) startSurvey() <-chan struct{} {
 	if s.running == nil {
 		s.running = make(chan struct{})
 		go func() {
-			result := a.takeSurvey(context.Background()) // it ends after peerTimeout at most
+			result := a.takeSurvey(context.Background()) // its queries have a timeout
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			close(s.running)

@@ -146,6 +146,8 @@ func (e *Exam) checkURLs(add report) {
 			add("two_clusters", "member", m.name(), "detail", text)
 		}
 		switch silent := m.Status == nil && e.isConnected(m) && !m.Older; {
+		case silent && e.Inside && m.Waits != "":
+			add("starting", "member", m.name(), "waits", m.Waits)
 		case silent && e.ignoresPeers(m):
 			add("silent", "member", m.name(), "error", m.Error)
 		case (silent || m.Via != "") && (!e.IsRemote() || m.Elsewhere != 0):

@@ -27,10 +27,13 @@ func (e *evaluation) checkCluster() {
 	noQuorum, full := has("no_quorum"), has("no_space", "no_space_auto")
 	for _, t := range e.Troubles {
 		name, args := t.name(), t.Problem.Args
-		if noQuorum && (name == "down" || name == "frozen") || full && strings.HasPrefix(name, "quota") {
+		if noQuorum && (name == "down" || name == "starting" || name == "frozen") || full && strings.HasPrefix(name, "quota") {
 			continue // the lost quorum names the members, and the alarm covers the store's size
 		}
 		kind, severity, subject := Cluster, Warning, name
+		if name == "starting" {
+			subject = "down" // a member's outage keeps its ID until the member is back
+		}
 		if slices.Contains(quotaTroubles, name) {
 			kind, subject = Quota, "store"
 		}

@@ -155,6 +155,7 @@ func TestClusterTroublesAreGroupedByCause(t *testing.T) {
 	run(t, map[string]scenario{
 		"one member down": {stage: func(w *world) { w.trouble("down m2") }, ids: "cluster/down/m2", has: []string{`"member":"m2"`}},
 		"lost quorum":     {stage: func(w *world) { w.trouble("no_quorum", "down m2", "down m3") }, ids: "!cluster/no_quorum"},
+		"one is starting": {stage: func(w *world) { w.trouble("no_quorum", "down m2", "starting m3") }, ids: "!cluster/no_quorum"},
 		"frozen member":   {stage: func(w *world) { w.trouble("silent m2") }, ids: "cluster/silent/m2", has: []string{"probably frozen"}},
 		"wrong peer URL":  {stage: func(w *world) { w.trouble("peer_url m2") }, ids: "cluster/peer_url/m2", has: []string{"no other member has a connection"}},
 		"full store":      {stage: func(w *world) { w.trouble("no_space", "quota_live") }, ids: "!quota/store"},

@@ -33,7 +33,8 @@ const raises = ({ kind, subject }, problem) =>
   problem.kind === kind && Object.entries(subject).every(([name, value]) => problem[name] === value)
 
 test('incidents with real processes', async (t) => {
-  const cluster = await Cluster.start({ size: 3 })
+  // A busy machine's disk is slow, which the members would rightly list as a further problem.
+  const cluster = await Cluster.start({ size: 3, flags: ['--unsafe-no-fsync'] })
   const fleet = new Fleet(cluster, mkdtempSync(join(tmpdir(), 'muster-fleet-')))
   t.after(() => {
     fleet.stop()

@@ -22,6 +22,7 @@
 //     number of its healthy instances that were in contact at once, and replacements do not add to it.
 //     Suspect instances get no traffic if a preferred priority has a confirmed instance, or if all
 //     leases of their priority have expired and another priority has a healthy instance on time.
+//     Expired instances that a later generation has replaced count as removed; see generations.go.
 //  3. Critical instances, while the service is protected. Rule 2 applies to the suspect ones.
 //
 // # Hosts

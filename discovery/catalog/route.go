@@ -143,9 +143,9 @@ func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool) 
 func capacity(v *ServiceView, threshold float64, match func(*InstanceView) bool) float64 {
 	healthy, all := 0, 0
 	var candidates []*InstanceView
-	anyExpired := slices.ContainsFunc(v.Instances, (*InstanceView).overdue)
+	anyExpired, retired := slices.ContainsFunc(v.Instances, (*InstanceView).overdue), v.retired(match)
 	for _, i := range v.Instances {
-		if i.Status == discovery.StatusStarting || !match(i) {
+		if i.Status == discovery.StatusStarting || !match(i) || retired[i] {
 			continue
 		}
 		if anyExpired && i.Status.Serving() {

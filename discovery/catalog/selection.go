@@ -1,9 +1,7 @@
 package catalog
 
 import (
-	"cmp"
 	"maps"
-	"math"
 	"slices"
 
 	"github.com/musterhq/muster/discovery"
@@ -84,13 +82,16 @@ func (s *ServiceView) assign(serves func(*InstanceView) bool, replaced func(*Ins
 // rule returns a function that reports whether a matching instance gets traffic. It also reports
 // whether so few of the matching instances are healthy that the protect threshold applies.
 func (s *ServiceView) rule(match func(*InstanceView) bool, protected bool) (serves func(*InstanceView) bool, protect bool) {
-	healthy := func(i *InstanceView) bool { return i.Status.Serving() && match(i) }
+	retired := s.retired(match)
+	healthy := func(i *InstanceView) bool { return i.Status.Serving() && match(i) && !retired[i] }
 	tolerated := func(i *InstanceView) bool {
-		return protected && (i.Status.Serving() || i.Status == discovery.StatusCritical) && match(i)
+		return protected && (i.Status.Serving() || i.Status == discovery.StatusCritical) && match(i) && !retired[i]
 	}
 	instances, workers, failing := shortTiers(s.Instances, healthy), shortTiers(s.Workers, healthy), shortTiers(s.Instances, tolerated)
 	serves = func(i *InstanceView) bool {
 		switch {
+		case retired[i]:
+			return false
 		case i.Instance.Worker:
 			return i.Status.Serving() && workers.admit(i)
 		case i.Status == discovery.StatusCritical:
@@ -103,7 +104,7 @@ func (s *ServiceView) rule(match func(*InstanceView) bool, protected bool) (serv
 	}
 	good, critical := 0, 0
 	for _, i := range s.Instances {
-		if i.Status == discovery.StatusCritical {
+		if i.Status == discovery.StatusCritical && !retired[i] {
 			critical++
 		} else if serves(i) || i.Status.Serving() && !i.overdue() {
 			good++
@@ -146,36 +147,4 @@ func shortTiers(all []*InstanceView, candidate func(*InstanceView) bool) tiers {
 		}
 	}
 	return short
-}
-
-// generationGap is how much later than all silent instances another must have started to count as
-// their replacement, in milliseconds.
-const generationGap = 30_000
-
-// recentSize returns the largest number of the instances that were in contact at the same time. An
-// instance that was registered after another fell silent thus replaces that one. So does an instance
-// of a later generation, because deployments often start the new instances first.
-func recentSize(instances []*InstanceView) (size int) {
-	var came, went []int64
-	var lastStart, lastCame int64 // lastStart is 0 if earlier releases registered all silent instances
-	for _, i := range instances {
-		if i.unconfirmed() {
-			went = append(went, max(i.contact.registered, cmp.Or(i.contact.suspected, math.MaxInt64-1)))
-			lastStart, lastCame = max(lastStart, i.Instance.StartUnixMS), max(lastCame, i.contact.registered)
-		}
-	}
-	for _, i := range instances {
-		if i.contact.registered >= lastCame && i.Instance.StartUnixMS-lastStart > generationGap {
-			came = append(came, math.MaxInt64)
-		} else {
-			came = append(came, i.contact.registered)
-		}
-	}
-	slices.Sort(came)
-	slices.Sort(went)
-	for k, rev := range came {
-		gone, _ := slices.BinarySearch(went, rev)
-		size = max(size, k+1-gone)
-	}
-	return size
 }

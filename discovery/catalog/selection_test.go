@@ -15,7 +15,7 @@ import (
 //	s  silent since revision 10   o  the same, and its lease has expired
 //	n  registered at revision 20, and otherwise at revision 1
 //	g  started a minute after the others   r  the same, but under an existing key
-//	b  a standby   t  has the tag t
+//	b  a standby   t  has the tag t   l  silent only since revision 30
 func fleet(words string) (records []discovery.Record) {
 	for k, word := range strings.Fields(words) {
 		has := func(letter string) bool { return strings.Contains(word, letter) }
@@ -29,6 +29,9 @@ func fleet(words string) (records []discovery.Record) {
 		}
 		if has("s") || has("o") {
 			r.Suspect, r.SuspectEarly, r.SuspectRev = true, has("s"), 10
+		}
+		if has("l") {
+			r.SuspectRev = 30
 		}
 		if has("n") {
 			r.CreateRev = 20
@@ -74,6 +77,12 @@ func TestSilentInstancesGetTrafficOnlyWhileTooFewOthersRemain(t *testing.T) {
 		{name: "replaced", fleet: "po po po po pn pn", want: "----++"},
 		{name: "replaced beforehand", fleet: "po po po po pg pg pg", want: "----+++"},
 		{name: "returned with a new lease", fleet: "po po po po pr pr", want: "++++++"},
+		{name: "a replacement falls silent", fleet: "po po po pg pg pgsl", want: "---++-"},
+		{name: "a replacement expires", fleet: "po po po pg pg pgol", want: "---++-"},
+		{name: "most replacements fail", fleet: "po po po pn cn cn", want: "---+--"},
+		{name: "all replacements fail", fleet: "po po cg cg", want: "++--"},
+		{name: "all replacements fail under protection", fleet: "po po po cg cg", want: "---++", protect: 0.4},
+		{name: "both generations fall silent together", fleet: "po po po pg pg pgo", want: "++++++"},
 		{name: "hardly replaced", fleet: "po po po po pn", want: "+++++"},
 		{name: "the old primary", fleet: "ps p c c", want: "-+--"},
 		{name: "silent and failing", fleet: "cs cs ps", want: "--+"},
@@ -121,7 +130,7 @@ func TestSilentInstanceKeepsItsWarningWeight(t *testing.T) {
 }
 
 func TestSilenceCountsAgainstFailoverOnlyOnceLeasesHaveExpired(t *testing.T) {
-	for words, want := range map[string]float64{"ps ps": 1, "po po": 0, "p po po po": 0.5, "p p po po": 1, "p p ps po po po": 1, "po po po pn pn": 1, "p c c c": 0.5} {
+	for words, want := range map[string]float64{"ps ps": 1, "po po": 0, "p po po po": 0.5, "p p po po": 1, "p p ps po po po": 1, "po po po pn pn": 1, "po po po pg pg pgol": 1, "p c c c": 0.5} {
 		if got := capacity(FromRecords(20, fleet(words)).Service("", "web"), 0.5, everyInstance); got != want {
 			t.Errorf("%s: the data centre takes %v of the traffic, want %v", words, got, want)
 		}

@@ -81,3 +81,21 @@ func TestFailoverNamesItsCommonestCause(t *testing.T) {
 		}
 	}
 }
+
+func TestFailoverNamesItsLatestCause(t *testing.T) {
+	for failed, cause := range map[int]string{2: "cause.instance_critical_output", 8: "cause.suspects"} {
+		const expired = 5
+		w := &world{times: map[string]time.Time{fmt.Sprintf("%s%016x", discovery.SuspectMark, suspectLease): ago(expired)}}
+		for _, name := range []string{"web/a", "web/b"} {
+			r := w.add(name, pass, 9)
+			r.Suspect, r.Lease = true, suspectLease
+		}
+		w.add("web/c", crit, failed)
+		w.find() // completes the State
+		e, n := &evaluation{State: &w.State}, catalog.ServiceName{NS: web.NS, Name: web.Svc}
+		p := e.describeFailover(n, takeCensus(w.Registry.Service(n.NS, n.Name), e.visibility(n)), "eu")
+		if want := ago(min(failed, expired)); p.Cause.Kind != cause || !p.Since.Equal(want) {
+			t.Errorf("got %s since %v, want %s since %v", p.Cause.Kind, p.Since, cause, want)
+		}
+	}
+}

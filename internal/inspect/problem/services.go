@@ -2,6 +2,7 @@ package problem
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -174,21 +175,33 @@ func (e *evaluation) describeDegraded(name string, c *census) Problem {
 
 func (e *evaluation) describeFailover(n catalog.ServiceName, c *census, dc string) Problem {
 	name := hostrecord.ServiceName(n.NS, n.Name)
-	suspects := 0
+	suspects, others := 0, c.count[failing]+c.count[withdrawn]+c.count[concealed]
+	var expired Start
 	for _, i := range c.WithWorkers() {
 		if i.Status == discovery.StatusSuspect && c.sees.condition(i) <= warning {
 			suspects++
+			if mark := fmt.Sprintf("%s%016x", discovery.SuspectMark, uint64(i.Lease)); e.mayReadKey(mark) {
+				expired = expired.later(e.History.Written(mark))
+			}
 		}
 	}
 	p := Problem{Service: name, DC: dc, Start: e.lastLoss(c), Problem: phrase.New("problem.service_failed_over",
 		"service", name, "dc", dc, "healthy", c.healthy()-suspects, "instances", c.total())}
+	// The cause is the latest loss or, if the times are unknown, the commonest.
+	bySilence := suspects > others
+	if others > 0 && !p.Since.IsZero() && !expired.Since.IsZero() {
+		bySilence = expired.Since.After(p.Since)
+	}
+	if bySilence {
+		p.Start = p.later(expired)
+	}
 	// The failover may have begun before the last loss, or only when the policy was set.
 	p.AtLeast = p.AtLeast || c.healthy() > 0
 	if key := discovery.ServiceKey(n.NS, n.Name); !p.Since.IsZero() && e.mayReadKey(key) {
 		p.Start = p.later(Start{e.History.Written(key).Since, true})
 	}
 	switch record := e.vanishedRecord(n); {
-	case suspects > c.count[failing]+c.count[withdrawn]+c.count[concealed]:
+	case bySilence:
 		p.Cause, p.Remedy = phrase.New("cause.suspects"), phrase.New("remedy.suspects")
 	case c.total() > 0:
 		e.addCause(&p, c)

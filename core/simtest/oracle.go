@@ -462,7 +462,9 @@ func changeOfEvent(e *mvcc.Event) change {
 	c := changeOf(e.KV)
 	c.rev, c.deleted = e.Rev, e.Delete
 	if e.Prev != nil {
-		c.prev = e.Prev.Value()
+		if c.prev = e.Prev.Value(); c.prev == nil {
+			c.prev = []byte{} // an empty value is not an absent one
+		}
 	}
 	return c
 }

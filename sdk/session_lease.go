@@ -48,8 +48,8 @@ func (s *Session) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 		cancel()
 		// Workers need a session to drain a queue that has filled the store, so use the reserve.
 		// Its IDs are few enough to collide.
-		full := errors.Is(err, ErrNoSpace) && reserve.OfLease(id) == reserve.None
-		if !uncertain && (full || errors.Is(err, ErrLeaseExists)) {
+		reserved := reserve.OfLease(id) != reserve.None
+		if !uncertain && (!reserved && errors.Is(err, ErrNoSpace) || reserved && errors.Is(err, ErrLeaseExists)) {
 			id = reserve.LeaseID(rand.Uint32())
 			continue
 		}

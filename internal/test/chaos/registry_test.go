@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -218,6 +219,7 @@ func (r *registryRun) known(a *agent) error {
 	a.mu.Lock()
 	before := a.mu.lease
 	a.mu.Unlock()
+	var rev int64
 	for n, c := range r.copies {
 		snap := c.Snapshot()
 		if snap == nil {
@@ -229,6 +231,24 @@ func (r *registryRun) known(a *agent) error {
 			if i == nil || i.Status != discovery.StatusPassing || i.Lease == before {
 				return fmt.Errorf("copy %d has %s as %+v", n, ref, i)
 			}
+			rev = max(rev, i.Rev)
+		}
+	}
+	return r.dnsHasReached(rev)
+}
+
+// dnsHasReached checks the revisions of the members' own catalogs, which may lag behind r.copies.
+func (r *registryRun) dnsHasReached(rev int64) error {
+	for _, server := range r.dns {
+		reply, err := dns.Exchange(new(dns.Msg).SetQuestion("muster.internal.", dns.TypeSOA), server)
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(reply.Answer, func(record dns.RR) bool {
+			soa, ok := record.(*dns.SOA)
+			return ok && int64(soa.Serial) >= rev
+		}) {
+			return fmt.Errorf("DNS at %s has not reached revision %d: %v", server, rev, reply)
 		}
 	}
 	return nil

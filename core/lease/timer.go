@@ -1,12 +1,15 @@
 package lease
 
 import (
+	"path"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/musterhq/muster/internal/waitkey"
 )
 
-// A timer is a lease that measures the delay of queue items, and is never renewed. Its remaining
+// A timer is a lease that measures a delay, and is never renewed. Its remaining
 // time is recorded often, and a new leader does not extend it, so that the delay does not start
 // again with each leader. Checkpoints can only make it late, whatever the members' clocks say.
 
@@ -19,10 +22,11 @@ const (
 )
 
 // IsTimerKey reports whether attaching key to a lease makes that lease a timer. The key is the
-// marker that package recipes/queue writes for a delay.
+// marker that package recipes/queue writes for a delay, or that of "ctl lock --min-hold".
 func IsTimerKey(key string, id int64) bool {
-	name := strings.LastIndexByte(key, '/') + 1
-	return strings.HasSuffix(key[:name], "/marks/time/") && key[name:] == strconv.FormatInt(id, 16)
+	key, waiter := strings.CutSuffix(key, waitkey.TimerNonce)
+	dir, name := path.Split(key)
+	return (waiter || strings.HasSuffix(dir, "/marks/time/")) && name == strconv.FormatInt(id, 16)
 }
 
 func (v *TableView) isTimer(id int64) (timer bool) {

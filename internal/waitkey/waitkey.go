@@ -22,6 +22,9 @@ var ErrUnrelated = errors.New("blocked by an unrelated key")
 // back to its owner's lease even if the store is full.
 const MaxParked = 64 << 10
 
+// TimerNonce ends the key of a waiter that only keeps a lock taken until its lease expires.
+const TimerNonce = "-0000000000000000"
+
 // Owner returns the lease ID contained in the name of a waiter's key, which has the form NAME/LEASE
 // or NAME/LEASE-NONCE. It returns zero for other keys. A key that is attached to a different lease
 // may be moved back to this lease even while the store is full.

@@ -27,7 +27,7 @@ Ctrl-C, or run COMMAND, hold the lock until it exits, and exit with its exit cod
 dies is removed from the wait queue after about 5 s.
 
 With --no-wait, the exit code is 75 if the lock is taken. To run a cron job once although the hosts'
-clocks differ, use --min-hold: more than that difference, and less than half of the job's period.
+clocks differ, use --min-hold: more than that difference, and well under the job's period.
 
 COMMAND gets three environment variables. ETCD_LOCK_KEY is the lock's key. ETCD_LOCK_REV is a
 fencing token that increases with each holder: pass it to the protected resource, so that the
@@ -94,7 +94,7 @@ func (h *holder) useForAtLeast(ctx context.Context, l *lock.Lock, d time.Duratio
 	timer.Orphan()
 	prefix, _ := path.Split(l.Key())
 	for {
-		_, err = h.client.Put(ctx, fmt.Sprintf("%s%x", prefix, timer.Lease()), nil, sdk.WithLease(timer.Lease()))
+		_, err = h.client.Put(ctx, fmt.Sprintf("%s%x%s", prefix, timer.Lease(), waitkey.TimerNonce), nil, sdk.WithLease(timer.Lease()))
 		if !sdk.IsTransient(err) || l.Context().Err() != nil || !retry.Sleep(ctx, time.Second/4) {
 			break
 		}

@@ -42,11 +42,14 @@ func (p *putRequest) reserveClass(m *Machine) reserve.Class {
 }
 
 func (p *putRequest) consumerClass(m *Machine) reserve.Class {
-	if m.level >= consumerLevel && reserve.IsConsumer(p.key, p.value, p.lease != 0 && len(p.value) == 0) {
-		return reserve.Consumer
+	if m.level < consumerLevel {
+		return reserve.None
 	}
-	return reserve.None
+	return reserve.OfQueue(p.key, p.value, p.lease != 0)
 }
+
+// Reserved returns the number of bytes of the reserve that are in use.
+func (v *View) Reserved() int64 { return v.reserved }
 
 // reserveClass returns the lowest class of the puts in either branch. root reports whether the
 // user has the root role, and nested whether t is part of another txn.

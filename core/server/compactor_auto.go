@@ -26,14 +26,14 @@ func isAuto(retention string) bool {
 // storeUsage describes how full the store is. Its sizes are the bytes that count against the quota.
 type storeUsage struct {
 	used, history, quota int64
-	maxRequest           int64
+	maxRequest, reserved int64
 	noSpace              bool // the NOSPACE alarm is raised
 }
 
 func usageOf(v *machine.View) storeUsage {
 	return storeUsage{
 		used: v.Used, history: v.KV.HistoryBytes(), quota: v.Settings.Quota,
-		maxRequest: v.Settings.MaxRequestBytes, noSpace: v.HasAlarm(pb.AlarmType_NOSPACE),
+		maxRequest: v.Settings.MaxRequestBytes, reserved: v.Reserved(), noSpace: v.HasAlarm(pb.AlarmType_NOSPACE),
 	}
 }
 
@@ -54,8 +54,9 @@ func (f storeUsage) excess() int64 {
 	}
 	if f.noSpace || live >= f.quota {
 		// Compaction cannot clear the NOSPACE alarm here. It is still useful, because it frees
-		// space in the reserve beyond the quota, which health reports need.
-		if f.used > f.quota && f.history >= reserve.Size(f.quota)/4 {
+		// space in the reserve beyond the quota, which health reports and queues need.
+		size := reserve.Size(f.quota)
+		if f.used > f.quota && max(f.history, f.reserved) >= size/4 && f.history >= size/32 {
 			return half
 		}
 		return 0

@@ -188,3 +188,10 @@ func TestAnExistingEmptyClusterIsNotBootstrapping(t *testing.T) {
 		t.Error("a member that has served counts as bootstrapping")
 	}
 }
+
+func TestHistoryIsCompactedWhenLiveDataTakesMuchOfTheReserve(t *testing.T) {
+	const quota, reserved = 4 << 20, 400 << 10
+	if got := (storeUsage{used: quota + reserved, history: 100 << 10, quota: quota, reserved: reserved, noSpace: true}).excess(); got != 50<<10 {
+		t.Errorf("got %d bytes to discard, want half of the history", got)
+	}
+}

@@ -54,9 +54,12 @@ func TestConsumersUseTheirShareOfTheReserveAfterAnUpgrade(t *testing.T) {
 		s.txn(8, machine.ErrNoSpace, "mail/items/"+itemID, "mail/ready/"+itemID)
 		s.txn(8, machine.ErrNoSpace, "app/ready/flag")
 		s.txn(8, machine.ErrNoSpace, "mail/marks/without-lease")
-		for range 6 { // six values fit in three eighths of the reserve
-			s.txn(largeValue, nil, claimKey)
+		for range 5 { // each value takes a sixteenth of the reserve
+			s.txn(largeValue, nil, "mail/dead/"+itemID)
 		}
+		s.txn(largeValue, machine.ErrNoSpace, "mail/held/time/ab/"+itemID)
+		s.txn(largeValue, nil, claimKey)
+		s.txn(largeValue, nil, "mail/ready/"+itemID)
 		s.restart(s.members...)
 		s.txn(largeValue, machine.ErrNoSpace, claimKey)
 		s.record(nil)

@@ -20,8 +20,11 @@ type Class uint8
 const (
 	// None is the class of ordinary writes, which stop at the quota.
 	None Class = iota
-	// Consumer is the class of the writes that drain a queue, from feature level 4 on. They may use
-	// three eighths of the reserve, which is more than the history that starts a compaction.
+	// Failure is the class of the writes that delay a queue's item or make it a dead letter. They
+	// add live data, so they stop before they can keep consumers from claiming. Their share is more
+	// than the quarter at which an automatic compaction starts.
+	Failure
+	// Consumer is the class of the other writes that drain a queue. Both exist from feature level 4.
 	Consumer
 	// Record is the class of the leader's records of lost hosts, vanished services and freed locks.
 	// They may use half of the reserve, so that a large outage leaves space for health reports.
@@ -44,8 +47,10 @@ func Size(quota int64) int64 { return max(quota/16, 1<<20) }
 // Limit returns how many bytes of the reserve may be in use after a write of class c.
 func (c Class) Limit(quota int64) int64 {
 	switch c {
+	case Failure:
+		return Size(quota) / 16 * 5
 	case Consumer:
-		return Size(quota) / 8 * 3
+		return Size(quota) / 16 * 7
 	case Record:
 		return Size(quota) / 2
 	case Status:
@@ -107,17 +112,26 @@ func IsFreeing(key, value []byte) bool {
 	return len(key)+len(value) <= MaxRecord && bytes.HasPrefix(key, []byte(consulkeys.Locks)) && !bytes.Contains(value, []byte(`"session"`))
 }
 
-// IsConsumer reports whether a put in a transaction has class Consumer. token reports whether the
-// put has a lease and no value. Producers also write below items/, which has no class.
-func IsConsumer(key, value []byte, token bool) bool {
-	if len(key)+len(value) > MaxPut {
-		return false
+// OfQueue returns the class of a put in a transaction of a queue. Producers also write below items/,
+// which has no class.
+func OfQueue(key, value []byte, leased bool) Class {
+	switch suffix := key[max(0, len(key)-maxItemSuffix):]; {
+	case len(key)+len(value) > MaxPut:
+	case leased && len(value) == 0 && isQueueToken(key), activeItem.Match(suffix):
+		return Consumer
+	case failedItem.Match(suffix):
+		return Failure
 	}
-	return token && isQueueToken(key) || itemKey.Match(key[max(0, len(key)-maxItemSuffix):])
+	return None
 }
 
-// itemKey matches the key of a ready, dead, claimed or delayed item, after the queue's name.
-var itemKey = regexp.MustCompile(`/(ready/|dead/|held/(work|time)/[^/]+/[^/]*)[0-9a-f]{2}-[0-9a-f]{13}-[0-9a-f]{12}$`)
+const itemID = `[0-9a-f]{2}-[0-9a-f]{13}-[0-9a-f]{12}$`
+
+// These expressions match the keys of items, after the queue's name.
+var (
+	activeItem = regexp.MustCompile(`/(ready/|held/work/[^/]+/[^/]*)` + itemID)
+	failedItem = regexp.MustCompile(`/(dead/|held/time/[^/]+/)` + itemID)
+)
 
 const maxItemSuffix = 160
 

@@ -50,7 +50,8 @@
 //   - If a consumer's session is lost, [Item.Context] ends before another consumer can claim the
 //     item, and Ack returns [ErrNotHeld] if one did.
 //   - If the queue's keys are deleted, Claim returns [ErrRemoved], and Work joins again.
-//   - If the store is full, Put fails, but consumers can still drain the queue.
+//   - If the store is full, Put fails, but consumers can still drain the queue. Their writes add
+//     history, so a long backlog needs compactions, which the retention "auto" makes in time.
 //   - During an outage, Work retries until its ctx ends, and Claim until its ctx or the session
 //     ends. Other calls return the error.
 //

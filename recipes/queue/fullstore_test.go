@@ -3,11 +3,13 @@ package queue_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -33,5 +35,15 @@ func TestAQueueInAFullStoreCanBeDrained(t *testing.T) {
 		pass(10 * time.Second)
 		b.lists(b.other.Dead(b.Context()), "x2failed")
 		b.equal(len(b.keys("q/items/")), 1)
+	})
+}
+
+func TestANackWaitsForRoom(t *testing.T) {
+	run(t, "in the background", func(r *rig) {
+		_, item := r.holding()
+		r.At(freeing, slices.Repeat([]recipetest.Fault{recipetest.Full}, 12)...)
+		r.is(item.Nack(r.Context(), 0, "failed"), sdk.ErrNoSpace)
+		pass(5 * time.Minute)
+		r.ready("a1failed")
 	})
 }

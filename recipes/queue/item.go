@@ -244,10 +244,32 @@ func (i *Item) ack(ctx context.Context) error {
 // Nack requeues the item after the given delay, which has the same precision as [Message.Delay]. If
 // this was the last attempt, the item instead becomes a dead letter with the given reason. It is
 // not an error if the item was already requeued. As with Ack, the operation continues even if ctx
-// has ended.
+// has ended. It also continues after sdk.ErrNoSpace, until there is room or the consumer is closed.
 func (i *Item) Nack(ctx context.Context, delay time.Duration, reason string) error {
 	i.end(ErrSettled)
-	return i.settle(ctx, &i.nacking, func(ctx context.Context) error { return i.requeue(ctx, delay, reason, true) })
+	requeue := func(ctx context.Context) error { return i.requeue(ctx, delay, reason, true) }
+	err := i.settle(ctx, &i.nacking, requeue)
+	requeued := make(chan error, 1)
+	if !errors.Is(err, sdk.ErrNoSpace) || !i.c.spawn(func() { requeued <- retryWhileFull(i.c.ctx, requeue) }) {
+		return err
+	}
+	// Slow a failing worker down, or its claims would take the last space. Do not stop it, because
+	// only a success frees space.
+	select {
+	case err := <-requeued:
+		return i.c.q.describe(err)
+	case <-ctx.Done():
+	case <-time.After(closeTime):
+	}
+	return err
+}
+
+func retryWhileFull(ctx context.Context, write func(context.Context) error) error {
+	for backoff := retry.Jittered(100*time.Millisecond, 30*time.Second); ; {
+		if err := write(ctx); !errors.Is(err, sdk.ErrNoSpace) && !unresolved(err) || !backoff.Wait(ctx) {
+			return err
+		}
+	}
 }
 
 // release requeues the item without counting the attempt.

@@ -90,30 +90,34 @@ func (t *queueWorker) work(ctx context.Context, q *queue.Queue) error {
 	t.warnIfUnreachable(ctx, t.client, strings.TrimSuffix(t.name, "/"))
 	working, finish := context.WithCancel(ctx)
 	defer finish()
-	var taken bool
+	var ended bool // result is set
 	var result error
 	err := queue.Work(working, q, 1, func(handling context.Context, item *queue.Item) error {
 		settled, err := t.process(ctx, item)
 		switch {
 		case settled && t.forever:
-			if err != nil {
-				fmt.Fprintf(t.err, "Warning: item %s: attempt %d failed (%s); the item was returned to the queue\n", item.ID, item.Attempt, message(err))
-			}
 			return errHandled
 		case !t.forever || ctx.Err() == nil:
-			taken, result = true, err
+			ended, result = true, err
 		}
 		// Work counts no attempt for a handler that fails after the grace period.
 		finish()
 		<-handling.Done()
 		return errHandled
 	}, queue.WithSessionTTL(time.Duration(t.ttl)*time.Second), queue.WithGracePeriod(0), queue.WithErrorHandler(func(err error) {
-		if working.Err() == nil && !errors.Is(err, errHandled) {
+		switch full := errors.Is(err, sdk.ErrNoSpace); {
+		case working.Err() != nil, errors.Is(err, errHandled):
+		case full && !t.forever:
+			ended, result = true, err
+			finish()
+		case full:
+			fmt.Fprintf(t.err, "Warning: %s; %s\n", message(err), advice(err, t.g))
+		default:
 			fmt.Fprintf(t.err, "Warning: %s; continuing with a new session\n", message(err))
 		}
 	}))
 	switch {
-	case taken:
+	case ended:
 		return result
 	case t.forever:
 		return err
@@ -150,7 +154,7 @@ func (t *queueWorker) process(ctx context.Context, item *queue.Item) (settled bo
 	}
 	job := t.job(t.command, "MUSTER_ITEM_ID="+item.ID, fmt.Sprint("MUSTER_ITEM_ATTEMPT=", item.Attempt), "MUSTER_ITEM_TOKEN="+item.Token().String())
 	passValue(job, "MUSTER_ITEM", item.Value)
-	stopped, err := supervise(ctx, item.Context(), job)
+	stopped, err := t.supervise(ctx, item.Context(), job)
 	if stopped {
 		fmt.Fprintf(t.err, "Warning: item %s: the command was stopped; the item was returned to the queue\n", item.ID)
 	}
@@ -164,17 +168,30 @@ func (t *queueWorker) process(ctx context.Context, item *queue.Item) (settled bo
 func (t *queueWorker) settle(ctx context.Context, item *queue.Item, failed error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), t.g.commandTimeout)
 	defer cancel()
+	var err error
 	if failed == nil {
-		return item.Ack(ctx)
+		err = item.Ack(ctx)
+	} else {
+		err = item.Nack(ctx, t.retryDelay(item, failed), message(failed))
 	}
-	delay := t.retryAfter
+	switch {
+	case !t.forever:
+	case failed != nil:
+		fmt.Fprintf(t.err, "Warning: item %s: attempt %d failed (%s); the item was returned to the queue\n", item.ID, item.Attempt, message(failed))
+	case err != nil:
+		fmt.Fprintf(t.err, "Warning: item %s is done, but may be delivered again (%s)\n", item.ID, message(err))
+	}
+	if err == nil || errors.Is(failed, sdk.ErrSessionLost) {
+		return failed
+	}
+	return err
+}
+
+func (t *queueWorker) retryDelay(item *queue.Item, failed error) time.Duration {
 	// Shells and wrappers exit with these codes if they cannot start a program. The item may be to
 	// blame, so the attempt counts, but a typing error must not use up all attempts in seconds.
-	if f, ok := errors.AsType[*failure](failed); ok && t.forever && delay == 0 && (f.code == 126 || f.code == 127) {
-		delay = retry.Backoff{First: 10 * time.Second, Max: time.Hour}.Delay(item.Attempt - 1)
+	if f, ok := errors.AsType[*failure](failed); ok && t.forever && (f.code == 126 || f.code == 127) {
+		return max(t.retryAfter, retry.Backoff{First: 10 * time.Second, Max: time.Hour}.Delay(item.Attempt-1))
 	}
-	if err := item.Nack(ctx, delay, message(failed)); err != nil && !errors.Is(failed, sdk.ErrSessionLost) {
-		return err
-	}
-	return failed
+	return t.retryAfter
 }

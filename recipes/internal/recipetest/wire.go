@@ -78,6 +78,9 @@ func Busy(func() error) error { return rpctypes.ErrGRPCRequestTooManyRequests }
 // Deny rejects a call with a permission error.
 func Deny(func() error) error { return rpctypes.ErrGRPCPermissionDenied }
 
+// Full rejects a call as a full store does.
+func Full(func() error) error { return rpctypes.ErrGRPCNoSpace }
+
 // LeaseGone refuses a call as if its lease had just ended.
 func LeaseGone(func() error) error { return rpctypes.ErrGRPCLeaseNotFound }
 

@@ -15,19 +15,24 @@ import (
 func adoptDescendants(attr *syscall.SysProcAttr) {
 	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // only emulators lack it
 	attr.Pdeathsig = syscall.SIGKILL
+	_ = os.WriteFile("/proc/self/comm", []byte(guardName), 0) // only /proc shows the name
 }
 
-// descendants lists the descendants of this process, parents first. It returns false if /proc is
-// missing or shows another PID namespace.
-func descendants() (pids []int, ok bool) {
+// descendants lists the descendants of this process, parents first. It includes other guards and
+// their trees only if nested is set. It returns false if /proc is missing or shows another PID
+// namespace.
+func descendants(nested bool) (pids []int, ok bool) {
 	entries, err := os.ReadDir("/proc")
 	if self, _ := os.Readlink("/proc/self"); err != nil || self != strconv.Itoa(os.Getpid()) {
 		return nil, false
 	}
 	children := map[int][]int{}
 	for _, entry := range entries {
-		if pid, err := strconv.Atoi(entry.Name()); err == nil {
-			parent := parentOf(pid)
+		pid, err := strconv.Atoi(entry.Name())
+		if err != nil {
+			continue
+		}
+		if parent, isGuard := inspect(pid); nested || !isGuard {
 			children[parent] = append(children[parent], pid)
 		}
 	}
@@ -38,14 +43,14 @@ func descendants() (pids []int, ok bool) {
 	return pids, true
 }
 
-// parentOf returns the ID of a process's parent, or 0 if the process has exited.
-func parentOf(pid int) int {
+// inspect returns the ID of a process's parent, or 0 if the process has exited.
+func inspect(pid int) (parent int, isGuard bool) {
 	// The format is "PID (NAME) STATE PARENT …", and NAME may contain any character.
 	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
 	if len(fields) < 2 {
-		return 0
+		return 0, false
 	}
-	parent, _ := strconv.Atoi(string(fields[1]))
-	return parent
+	parent, _ = strconv.Atoi(string(fields[1]))
+	return parent, bytes.Contains(stat, []byte("("+guardName+")"))
 }

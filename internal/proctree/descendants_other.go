@@ -6,4 +6,4 @@ import "syscall"
 
 func adoptDescendants(*syscall.SysProcAttr) {}
 
-func descendants() (pids []int, ok bool) { return nil, false }
+func descendants(bool) (pids []int, ok bool) { return nil, false }

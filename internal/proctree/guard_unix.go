@@ -5,6 +5,7 @@ package proctree
 import (
 	"encoding/gob"
 	"errors"
+	"fmt"
 	"math"
 	"os"
 	"os/signal"
@@ -24,7 +25,7 @@ const never time.Duration = math.MaxInt64
 // A launch is the owner's first message. The guard replies with the text of an error, or else with
 // an empty text and later an Exit.
 type launch struct {
-	Path       string
+	Self, Path string // the programs of the guard and of the command
 	Args       []string
 	OnTerminal bool          // keep the command in the owner's process group, so that it can read
 	Deadline   time.Duration // see clock
@@ -43,16 +44,20 @@ func init() {
 	if len(os.Args) != 2 || os.Args[0] != guardName {
 		return
 	}
+	defer syscall.Exit(0)
+	if os.Args[1] == "group" {
+		time.Sleep(time.Minute) // see start
+	}
 	if fd, err := strconv.Atoi(os.Args[1]); err == nil {
 		syscall.CloseOnExec(fd)
 		runGuard(os.NewFile(uintptr(fd), "owner"))
-		syscall.Exit(0)
 	}
 }
 
 type guard struct {
 	launch
 	pid     int
+	group   int // the command's process group, or 0 if it is the owner's
 	reports *gob.Encoder
 }
 
@@ -83,7 +88,16 @@ func (g *guard) report(message any) {
 }
 
 func (g *guard) start() (err error) {
-	attr := &syscall.SysProcAttr{Setpgid: !g.OnTerminal}
+	if !g.OnTerminal {
+		// A placeholder founds the process group. If the command led it, setsid(1) would fork and
+		// exit at once, and setsid(2) would fail.
+		g.group, err = syscall.ForkExec(g.Self, []string{guardName, "group"}, &syscall.ProcAttr{Sys: &syscall.SysProcAttr{Setpgid: true}})
+		if err != nil {
+			return fmt.Errorf("cannot start a process group: %w", err)
+		}
+		defer syscall.Kill(g.group, syscall.SIGKILL) //nolint:errcheck // it exits by itself
+	}
+	attr := &syscall.SysProcAttr{Setpgid: !g.OnTerminal, Pgid: g.group}
 	adoptDescendants(attr)
 	g.pid, err = syscall.ForkExec(g.Path, g.Args, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: attr})
 	if err != nil {
@@ -116,7 +130,7 @@ func (g *guard) reap(exits chan<- Exit) {
 		case errors.Is(err, syscall.EINTR):
 		case err != nil:
 			// Where orphans are not adopted, the command's process group may still have members.
-			for !g.OnTerminal && syscall.Kill(-g.pid, 0) == nil {
+			for !g.OnTerminal && syscall.Kill(-g.group, 0) == nil {
 				time.Sleep(20 * time.Millisecond)
 			}
 			return
@@ -166,11 +180,12 @@ func (g *guard) serve(orders <-chan order, exits <-chan Exit) {
 }
 
 func (g *guard) signal(s syscall.Signal) {
-	targets, ok := descendants()
+	// The owner of a nested guard passes signals on, and many programs abort on a second one.
+	targets, ok := descendants(s == syscall.SIGKILL)
 	if !ok && g.OnTerminal {
 		targets = []int{g.pid}
 	} else if !ok {
-		targets = []int{-g.pid}
+		targets = []int{-g.group}
 	}
 	foreground := foregroundGroup()
 	for _, pid := range targets {

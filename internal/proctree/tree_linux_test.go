@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -23,7 +24,7 @@ func startScript(t *testing.T, script string) (tree *Tree, printed int) {
 	defer r.Close()
 	cmd := exec.Command("sh", "-c", script)
 	cmd.Stdout = w
-	if tree, err = Start(cmd, time.Time{}); err != nil {
+	if tree, err = Start(cmd, false, time.Time{}); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { tree.Signal(syscall.SIGKILL) })
@@ -88,8 +89,24 @@ func TestTheGuardEnforcesTheDeadline(t *testing.T) {
 
 func TestStartReportsACommandThatCannotRun(t *testing.T) {
 	for path, want := range map[string]string{"no-such-program": "not found", "./no-such-program": "no such file", "/dev/null": "permission denied"} {
-		if _, err := Start(exec.Command(path), time.Time{}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Start(exec.Command(path), false, time.Time{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", path, err, want)
+		}
+	}
+}
+
+func TestACommandCanStartASessionWithoutForking(t *testing.T) {
+	tree, _ := startScript(t, "exec setsid sh -c 'echo 1; exit 3'")
+	if exit := await(t, tree.Exited()); exit != (Exit{Code: 3}) {
+		t.Errorf("got %+v, want code 3", exit)
+	}
+}
+
+func TestANestedTreeIsLeftToItsOwner(t *testing.T) {
+	_, pid := startScript(t, "exec "+stubborn)
+	for _, nested := range []bool{false, true} {
+		if pids, _ := descendants(nested); slices.Contains(pids, pid) != nested {
+			t.Errorf("descendants(%t) = %v; the nested command is %d", nested, pids, pid)
 		}
 	}
 }

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-	"golang.org/x/term"
 )
 
 // A Tree is a running command and its descendants.
@@ -24,9 +23,9 @@ type Tree struct {
 	gone   chan struct{}
 }
 
-// Start runs the program of cmd, with its arguments, environment and standard streams. See
-// [Tree.SetDeadline] for the deadline.
-func Start(cmd *exec.Cmd, deadline time.Time) (*Tree, error) {
+// Start runs the program of cmd, with its arguments, environment and standard streams. On a
+// terminal, it shares this process's group. See [Tree.SetDeadline] for the deadline.
+func Start(cmd *exec.Cmd, onTerminal bool, deadline time.Time) (*Tree, error) {
 	if cmd.Err != nil {
 		return nil, cmd.Err
 	}
@@ -35,7 +34,7 @@ func Start(cmd *exec.Cmd, deadline time.Time) (*Tree, error) {
 		return nil, fmt.Errorf("cannot start the guard process: %w", err)
 	}
 	t := &Tree{orders: gob.NewEncoder(conn), exited: make(chan Exit, 1), gone: make(chan struct{})}
-	t.send(launch{Path: cmd.Path, Args: cmd.Args, OnTerminal: usesTerminal(cmd), Deadline: toClock(deadline)})
+	t.send(launch{Self: guard.Path, Path: cmd.Path, Args: cmd.Args, OnTerminal: onTerminal, Deadline: toClock(deadline)})
 	reports := gob.NewDecoder(conn)
 	var failure string
 	// If the guard is killed, the kernel kills the command.
@@ -79,12 +78,6 @@ func startGuard(cmd *exec.Cmd) (guard *exec.Cmd, conn *os.File, err error) {
 		conn.Close()
 	}
 	return guard, conn, err
-}
-
-// usesTerminal reports whether cmd may read from a terminal: as its input, or through /dev/tty.
-func usesTerminal(cmd *exec.Cmd) bool {
-	in, ok := cmd.Stdin.(*os.File)
-	return ok && term.IsTerminal(int(in.Fd())) || foregroundGroup() == syscall.Getpgrp()
 }
 
 // foregroundGroup returns the process group that receives Ctrl-C, or -1.

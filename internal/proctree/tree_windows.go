@@ -14,8 +14,8 @@ type Tree struct {
 	gone    chan struct{}
 }
 
-// Start starts cmd. The deadline has no effect on Windows.
-func Start(cmd *exec.Cmd, _ time.Time) (*Tree, error) {
+// Start starts cmd. The other arguments have no effect on Windows.
+func Start(cmd *exec.Cmd, _ bool, _ time.Time) (*Tree, error) {
 	cmd.WaitDelay = pipeWait
 	if err := cmd.Start(); err != nil {
 		return nil, err

@@ -61,7 +61,7 @@ func (h *holder) use(ctx context.Context, r held) error {
 		return h.result
 	}
 	job := h.job(h.argv, "ETCD_LOCK_KEY="+r.Key(), fmt.Sprint("ETCD_LOCK_REV=", r.Token().Revision), "MUSTER_LOCK_TOKEN="+r.Token().String())
-	_, h.result = supervise(ctx, r.Context(), job)
+	_, h.result = h.supervise(ctx, r.Context(), job)
 	return h.result
 }
 

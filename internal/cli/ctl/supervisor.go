@@ -25,7 +25,7 @@ const (
 	termTTLDivisor = 5
 	killTTLDivisor = 10 // SIGKILL is sent TTL/10 before the deadline
 	// orphanGrace is how long processes may outlive a command that was stopped.
-	orphanGrace = 5 * time.Second
+	orphanGrace = 10 * time.Second
 	// repeatTime is how long further signals count as part of the first. timeout(1) sends two.
 	repeatTime = 250 * time.Millisecond
 )
@@ -69,7 +69,7 @@ type supervisor struct {
 //
 // The error carries the command's exit code. If stopped is true, ctx has ended, and the work must
 // be considered unfinished: many programs exit with 0 on SIGTERM.
-func supervise(ctx, held context.Context, cmd *exec.Cmd) (stopped bool, err error) {
+func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd) (stopped bool, err error) {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
 	defer signal.Stop(signals)
@@ -85,7 +85,7 @@ func supervise(ctx, held context.Context, cmd *exec.Cmd) (stopped bool, err erro
 	if s.session != nil {
 		deadline, checks = s.session.Deadline(), time.Tick(s.checkInterval())
 	}
-	if s.tree, err = proctree.Start(cmd, deadline); err != nil {
+	if s.tree, err = proctree.Start(cmd, isTerminal(v.in), deadline); err != nil {
 		return false, &failure{code: exitError, text: err.Error(), hint: errNotStarted.Error() + "; check its path and permissions", cause: errNotStarted}
 	}
 	var gone <-chan struct{}

@@ -75,7 +75,7 @@ func TestJobs(t *testing.T) {
 			}
 		},
 		"a stopped job keeps the lock until its tree is gone": func(r jobRig) {
-			c := r.start("lock stopped", detached+"wait")
+			c := r.start("lock stopped", `setsid sh -c 'trap "sleep 1; exit" TERM; echo $$ ready; while :; do sleep 0.05; done'; true`)
 			pid := printedPID(c)
 			c.interrupt()
 			r.run("lock stopped", fmt.Sprint("! kill -0 ", pid), 0, "")

@@ -119,7 +119,7 @@ therefore loses its unread messages when it stops.`,
 					job := v.job(command, fmt.Sprint("MUSTER_MESSAGE_SEQ=", m.Seq))
 					passValue(job, "MUSTER_MESSAGE", m.Value)
 					var stopped bool
-					if stopped, err = supervise(ctx, context.WithoutCancel(ctx), job); stopped {
+					if stopped, err = v.supervise(ctx, context.WithoutCancel(ctx), job); stopped {
 						return nil
 					}
 					n++

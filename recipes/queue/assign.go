@@ -31,8 +31,8 @@ type dispatcher struct {
 	rev       int64    // revision of the last read
 	items     []sdk.KV // all ready items whose keys sort at or before lastItem
 	lastItem  string   // items after this key are unknown; "" if all are known
-	slots     []sdk.KV
-	moreSlots bool // whether the store may hold wait slots that the dispatcher has not read
+	slots     []sdk.KV // in the order in which they became known
+	moreSlots bool     // whether the store may hold wait slots that the dispatcher has not read
 }
 
 func (d *dispatcher) recordEvent(e sdk.Event) {
@@ -51,7 +51,9 @@ func (d *dispatcher) recordEvent(e sdk.Event) {
 	switch {
 	case e.Type == sdk.Delete:
 	case isSlot && len(d.slots) >= maxKnown:
-		d.moreSlots = true
+		if d.moreSlots = true; isBusySlot(e.KV.Key) {
+			d.slots = append(slices.Delete(d.slots, 0, 1), e.KV)
+		}
 	default:
 		*known = append(*known, e.KV)
 	}
@@ -142,12 +144,12 @@ func (d *dispatcher) plan(together bool) (t sdk.Txn, err error) {
 		if size += len(d.items[0].Value); size > batchBytes && len(t.Then) > 0 {
 			break
 		}
-		i, last := rand.IntN(len(d.slots)), len(d.slots)-1 // spread the work over all consumers
+		i := d.chooseSlot()
 		hand, err := d.assign(d.items[0], d.slots[i].Key, together)
 		if err != nil {
 			return t, err
 		}
-		d.slots[i], d.slots = d.slots[last], d.slots[:last]
+		d.slots = slices.Delete(d.slots, i, i+1)
 		if together {
 			t.If, t.Then = append(t.If, hand.If...), append(t.Then, hand.Then...)
 		} else {
@@ -156,6 +158,22 @@ func (d *dispatcher) plan(together bool) (t sdk.Txn, err error) {
 	}
 	return t, nil
 }
+
+// chooseSlot returns the index of the wait slot that gets the next item. It spreads the work, unless
+// many slots are waiting. Each consumer would then get items too rarely to skip the offer or to use
+// its member's stream, so the consumer that was busy last is preferred.
+func (d *dispatcher) chooseSlot() int {
+	if d.moreSlots {
+		for i, slot := range slices.Backward(d.slots) {
+			if isBusySlot(slot.Key) {
+				return i
+			}
+		}
+	}
+	return rand.IntN(len(d.slots))
+}
+
+func isBusySlot(key string) bool { return !strings.HasPrefix(key[len(dir(key)):], standby) }
 
 // assign returns a transaction that moves a ready item to the consumer that owns a wait slot.
 func (d *dispatcher) assign(kv sdk.KV, slot string, together bool) (t sdk.Txn, err error) {

@@ -140,10 +140,12 @@ func (c *Consumer) claimOnce(ctx context.Context, n int) (some []*Item, found bo
 	p := c.window.take(n, nil)
 	if len(p.lanes) == 0 {
 		r, err := c.q.client.Get(ctx, c.q.key(ready), sdk.WithPrefix(), sdk.WithLimit(windowLen))
-		if err != nil || len(r.KVs) == 0 {
+		if err != nil {
 			return nil, false, err
 		}
-		c.q.observeRevision(r.Header.Revision)
+		if c.q.observeRevision(r.Header.Revision); len(r.KVs) == 0 {
+			return nil, false, nil
+		}
 		p, rev = c.choose(n, r.KVs), r.Header.Revision
 	}
 	some, err = c.claimPick(ctx, p, rev)

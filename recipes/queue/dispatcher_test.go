@@ -183,3 +183,28 @@ func TestDispatcherKeepsOrderBeyondItsCache(t *testing.T) {
 		r.ready("")
 	})
 }
+
+func TestIdleConsumersAddNoWorkForEachItem(t *testing.T) {
+	run(t, "the busy consumer gets the next item", func(r *rig) {
+		const consumers, items = 150, 30
+		served := make(chan int, items)
+		for i := range consumers {
+			w := r.join(r.other)
+			go func() {
+				for {
+					if _, err := w.Claim(r.Context()); err != nil {
+						return
+					}
+					served <- i
+				}
+			}()
+		}
+		woken := map[int]bool{}
+		for range items {
+			pass(10 * time.Millisecond)
+			r.put("a")
+			woken[<-served] = true
+		}
+		r.equal(len(woken), 1)
+	})
+}

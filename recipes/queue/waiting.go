@@ -174,8 +174,9 @@ func (c *Consumer) addSlot(first bool) (slot string, over <-chan assignment, err
 	if !s.listening {
 		s.listening = true
 		if s.heard == 0 {
-			// Start here, because no item can have been assigned before this revision.
-			s.heard = c.rev
+			// No item has been assigned yet. An older revision would make the member search its
+			// history, once for each consumer.
+			s.heard, _ = c.q.lastRevision()
 		}
 		heard := s.heard
 		c.wg.Go(func() { c.listen(heard) })

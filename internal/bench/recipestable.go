@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -52,8 +53,9 @@ func recipesCommand() *cobra.Command {
 		Long: `Start a member in a temporary directory, and measure queues, topics and locks on it.
 
 Queues have 10 producers and are consumed with queue.Work. Their baseline is plain puts by 60 goroutines. In the part "queue", each
-producer and baseline goroutine has its own client, and the workers share 50 clients. In "shared", all use one client. The lock is
-compared with etcd's concurrency package by the program given in --etcd-recipes, which 'make bench-recipes' builds.
+producer and baseline goroutine has its own client, and the workers share 50 clients. In "shared", all use one client. "agent" is
+like "queue", but all clients connect through an agent. The lock is compared with etcd's concurrency package by the program given in
+--etcd-recipes, which 'make bench-recipes' builds.
 
 "Txn calls" counts the clients' calls, including those that write nothing. "Revisions" counts all writes, including the transactions
 in which the member batches the requests of a busy queue.`,
@@ -68,7 +70,7 @@ in which the member batches the requests of a busy queue.`,
 	}
 	f := cmd.Flags()
 	f.DurationVar(&t.duration, "duration", 3*time.Second, "how long to run each benchmark")
-	f.StringSliceVar(&t.parts, "parts", []string{"queue", "shared", "topic", "lock"}, "parts to run")
+	f.StringSliceVar(&t.parts, "parts", []string{"queue", "shared", "agent", "topic", "lock"}, "parts to run")
 	f.StringVar(&t.etcdProgram, "etcd-recipes", "", "program that compares the lock with etcd's lock (default: skip that comparison)")
 	return cmd
 }
@@ -77,11 +79,12 @@ func (t *recipesTable) run(ctx context.Context) error {
 	parts := map[string]func(context.Context) error{
 		"queue":  func(ctx context.Context) error { return t.queues(ctx, "separate clients", t.clients) },
 		"shared": func(ctx context.Context) error { return t.queues(ctx, "one client", t.clients[:1]) },
+		"agent":  t.behindAgent,
 		"topic":  t.topic,
 		"lock":   t.lock,
 	}
 	if t.duration <= 0 || slices.ContainsFunc(t.parts, func(name string) bool { return parts[name] == nil }) {
-		return usagef("--duration must be positive, and --parts must be among queue, shared, topic and lock")
+		return usagef("--duration must be positive, and --parts must be among queue, shared, agent, topic and lock")
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -242,12 +245,36 @@ func (t *recipesTable) queues(ctx context.Context, label string, clients []*sdk.
 	return nil
 }
 
+// behindAgent measures queues whose clients connect to an agent. The CPU figures omit the agent.
+func (t *recipesTable) behindAgent(ctx context.Context) error {
+	addrs, err := freeAddrs(1)
+	if err != nil {
+		return err
+	}
+	agent := &serverProcess{kind: "agent", addr: addrs[0], dir: filepath.Join(t.member.dir, "agent"), core: -1}
+	agent.args = []string{t.member.args[0], "agent", "--endpoints", t.member.addr, "--data-dir", agent.dir, "--etcd-listen", agent.addr}
+	if err := os.Mkdir(agent.dir, 0o700); err != nil {
+		return err
+	}
+	defer agent.remove() //nolint:errcheck // the results are printed already
+	if _, err := agent.start(ctx); err != nil {
+		return err
+	}
+	load := recipeLoad{o: options{conns: tableClients, addrs: []string{agent.addr}}}
+	closeAll, err := load.open(ctx)
+	if err != nil {
+		return err
+	}
+	defer closeAll()
+	return t.queues(ctx, "behind an agent", load.clients)
+}
+
 // queue measures one queue. If there are more than tableWorkers workers, it then pauses the
 // member's process for a while, and measures the queue again afterwards.
 func (t *recipesTable) queue(ctx context.Context, clients []*sdk.Client, workers int) (steady, stalled rates, err error) {
 	c := newLoadGroup(ctx)
 	defer c.close()
-	name := fmt.Sprintf("bench/queue-%d-%d", len(clients), workers)
+	name := fmt.Sprintf("bench/queue-%x", time.Now().UnixMilli())
 	var queues []*queue.Queue
 	for _, client := range clients {
 		queues = append(queues, queue.New(client, name))

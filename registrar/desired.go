@@ -30,9 +30,9 @@ type desiredRecord struct {
 	// undecided is set if the instance was adopted from an earlier process and its checks have too
 	// few results to determine its health.
 	undecided bool
-	// unreported is set while a TTL check has not received enough reports to determine its status.
-	// probing is set while a check of any other kind has too few results to determine its status.
-	unreported, probing bool
+	// probing is set while a check other than a TTL check has too few results to determine its
+	// status.
+	probing bool
 	// reasonDue is when the rate limit allows a newer health reason, or zero if there is none.
 	reasonDue time.Time
 }
@@ -104,7 +104,7 @@ func computeDesired(
 			t.passedOnce = true
 		default:
 			v := summarizeChecks(&d, states, t, adopted[ref], now)
-			w.unreported, w.probing = v.unreported, v.probing
+			w.probing = v.probing
 			if t.apply(&w, v, adopted[ref], now); v.lapsed && !t.displacing {
 				continue
 			}
@@ -124,11 +124,10 @@ type checkSummary struct {
 	// does not explain the status.
 	unsettled bool
 	// Whether the health is known: either all checks have enough results, or one has failed.
-	decided    bool
-	lapsed     bool
-	stuck      bool // a check has failed for longer than a slow start explains
-	unreported bool // a TTL check has too few reports to determine its status
-	probing    bool // a non-TTL check has too few results to determine its status
+	decided bool
+	lapsed  bool
+	stuck   bool // a check has failed for longer than a slow start explains
+	probing bool // a non-TTL check has too few results to determine its status
 }
 
 func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthTracker, adopted bool, now time.Time) checkSummary {
@@ -154,7 +153,6 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 		v.health.Checks[id], v.health.Status = st.Status, discovery.Worst(v.health.Status, st.Status)
 		all, failed = all && st.Decided, failed || st.Decided && !st.Status.Serving()
 		if d.checks[id].Kind == discovery.CheckTTL {
-			v.unreported = v.unreported || !st.Decided
 			v.addReport(id, d.checks[id], st)
 		} else {
 			v.probing = v.probing || !st.Decided
@@ -211,12 +209,13 @@ func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, no
 // It is called while the checks of w have too few results to determine the health, and returns the
 // desired record.
 //
-// Normally h is left unchanged until there are enough results. But a TTL check may go hours without
-// a report. After a reboot or during a drain, the record is therefore written without waiting.
+// Normally h is left unchanged until there are enough results. After a reboot, the record is written
+// without waiting. During a drain it does not wait for TTL checks, which may go hours without a
+// report.
 func (w desiredRecord) overAdopted(h storedRecord, rebooted bool) desiredRecord {
 	switch {
-	case rebooted && w.unreported:
-		w.pending = false // the stored health is based on a report from before the reboot
+	case rebooted:
+		w.pending = false // the stored health is that of a program that no longer runs
 	case w.instance.State == discovery.StateDraining, h.state == discovery.StateDraining && !w.probing:
 		w.pending, w.health = false, cmp.Or(h.health, w.health)
 	}

@@ -42,6 +42,24 @@ func TestFailuresAddUpAcrossCrashes(t *testing.T) {
 	})
 }
 
+func TestRebootedInstanceGetsNoTrafficUntilItsCheckPasses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, c, file := newStrictStore(), &checks{}, leasePath(t)
+		cfg := probedWeb(t, file, "interval: 10s")
+		c.set(webAddr, discovery.StatusPassing)
+		r := start(t, s.fake, c, cfg)
+		eventually(t, s.fake, shown("web PASSING"), 2*time.Second)
+		r.Abandon()
+
+		reboot(t, file)
+		c.set(webAddr, discovery.StatusCritical) // the program is warming up
+		start(t, s.fake, c, cfg)
+		throughout(t, s.fake, shown("web CRITICAL"), 5*time.Second)
+		c.set(webAddr, discovery.StatusPassing)
+		eventually(t, s.fake, shown("web PASSING"), 10*time.Second)
+	})
+}
+
 func TestDampingOutlastsARestartAndAReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c, file := newFake(), &checks{}, leasePath(t)

@@ -96,8 +96,8 @@ func (r *Registrar) publish(drained bool, resolveErr error) {
 		h, ok := a.stored[ref]
 		offered, refused := a.conflicts[ref]
 		t := a.trackers[ref]
-		unreported := a.rebooted && t != nil && !t.passedOnce && h.health != nil && !h.health.Status.Serving()
-		if !ok && !refused && a.rejected[ref] == nil || unreported || h.state == discovery.StateStarting || offered == discovery.StateStarting {
+		unproven := a.rebooted && t != nil && !t.passedOnce && h.health != nil && !h.health.Status.Serving()
+		if !ok && !refused && a.rejected[ref] == nil || unproven || h.state == discovery.StateStarting || offered == discovery.StateStarting {
 			s.Pending = append(s.Pending, ref.String())
 		}
 		ready = ready && ok && (len(d.checks) == 0 && h.health == nil || h.health != nil && h.health.Status.Serving())

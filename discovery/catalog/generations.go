@@ -66,16 +66,19 @@ func recentSize(instances []*InstanceView) (size int) {
 }
 
 // retired returns the matching instances that count as removed, because their leases have expired
-// and a later generation has taken over. They must not return when a part of that generation fails.
+// and a later generation has taken over. They must not return when a part of that generation fails
+// or is drained.
 func (s *ServiceView) retired(match func(*InstanceView) bool) map[*InstanceView]bool {
 	if !slices.ContainsFunc(s.Instances, (*InstanceView).overdue) {
 		return nil
 	}
 	byPriority, usable := map[uint32][]*InstanceView{}, tiers{}
 	for _, i := range s.Instances {
-		if p := i.Instance.PriorityOrDefault(); match(i) && (i.Status.Serving() || i.Status == discovery.StatusCritical) {
+		critical := i.Status == discovery.StatusCritical
+		resting := !i.Suspect && (i.Status == discovery.StatusDraining || i.Status == discovery.StatusMaintenance)
+		if p := i.Instance.PriorityOrDefault(); match(i) && (i.Status.Serving() || critical || resting) {
 			byPriority[p] = append(byPriority[p], i)
-			usable[p] = usable[p] || !i.unconfirmed() && (i.Status.Serving() || s.Policy.ProtectThreshold > 0)
+			usable[p] = usable[p] || !i.unconfirmed() && (i.Status.Serving() || critical && s.Policy.ProtectThreshold > 0)
 		}
 	}
 	retired := map[*InstanceView]bool{}

@@ -11,7 +11,7 @@ import (
 
 // fleet returns the records of the service web. Each word describes one instance with these letters:
 //
-//	p  passing     w  warning     c  critical
+//	p  passing     w  warning     c  critical   d  draining
 //	s  silent since revision 10   o  the same, and its lease has expired
 //	n  registered at revision 20, and otherwise at revision 1
 //	g  started a minute after the others   r  the same, but under an existing key
@@ -41,6 +41,9 @@ func fleet(words string) (records []discovery.Record) {
 		}
 		if has("r") {
 			in.StartUnixMS, r.CreateRev = 60_001, 0
+		}
+		if has("d") {
+			in.State = discovery.StateDraining
 		}
 		if has("b") {
 			in.Priority = 20
@@ -80,6 +83,8 @@ func TestSilentInstancesGetTrafficOnlyWhileTooFewOthersRemain(t *testing.T) {
 		{name: "a replacement falls silent", fleet: "po po po pg pg pgsl", want: "---++-"},
 		{name: "a replacement expires", fleet: "po po po pg pg pgol", want: "---++-"},
 		{name: "most replacements fail", fleet: "po po po pn cn cn", want: "---+--"},
+		{name: "most replacements are drained", fleet: "po po po pg pgd pgd", want: "---+--"},
+		{name: "all replacements are drained", fleet: "po po pgd pgd", want: "++--"},
 		{name: "all replacements fail", fleet: "po po cg cg", want: "++--"},
 		{name: "all replacements fail under protection", fleet: "po po po cg cg", want: "---++", protect: 0.4},
 		{name: "both generations fall silent together", fleet: "po po po pg pg pgo", want: "++++++"},

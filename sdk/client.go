@@ -95,6 +95,7 @@ type Client struct {
 	conn *failover
 	log  *slog.Logger
 
+	renewer     renewer
 	revoker     *revoker
 	stopProfile func()
 }
@@ -121,6 +122,7 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 		return nil, err
 	}
 	c := &Client{cfg: cfg, conn: f, log: log}
+	c.renewer.open = map[time.Duration]*renewalBatch{}
 	c.revoker = newRevoker(context.WithoutCancel(ctx), c.Revoke, log)
 	c.stopProfile = c.keepProfile(context.WithoutCancel(ctx))
 	if cfg.DialTimeout > 0 {

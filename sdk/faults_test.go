@@ -150,7 +150,7 @@ func proxied(t *testing.T, up grpc.ClientConnInterface, intercept interceptor) *
 	return connect(t, func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }, "proxy:1")
 }
 
-// proxyStream forwards the first request of a stream and all responses.
+// proxyStream forwards the requests and responses of a stream.
 func proxyStream(ctx context.Context, up grpc.ClientConnInterface, method string, s grpc.ServerStream) error {
 	var m emptypb.Empty
 	if err := s.RecvMsg(&m); err != nil {
@@ -159,6 +159,11 @@ func proxyStream(ctx context.Context, up grpc.ClientConnInterface, method string
 	stream, err := up.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, method)
 	if err == nil {
 		err = stream.SendMsg(&m)
+		go func() {
+			var next emptypb.Empty
+			for s.RecvMsg(&next) == nil && stream.SendMsg(&next) == nil {
+			}
+		}()
 	}
 	for err == nil {
 		if err = stream.RecvMsg(&m); err == nil {

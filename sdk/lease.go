@@ -85,6 +85,7 @@ func (c *Client) KeepAliveOnce(ctx context.Context, id int64) (Lease, error) {
 
 // keepAlive sends one renewal to one member. A new stream per renewal costs slightly more than a
 // long-lived one, but holds no resources between renewals and always goes to a working member.
+// A client with many sessions batches their renewals instead; see renewer.
 func (c *Client) keepAlive(ctx context.Context, id int64) (Lease, error) {
 	ctx, cancel := c.conn.withAttemptTimeout(ctx)
 	defer cancel()

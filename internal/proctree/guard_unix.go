@@ -9,7 +9,9 @@ import (
 	"math"
 	"os"
 	"os/signal"
+	"slices"
 	"strconv"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -19,6 +21,9 @@ import (
 // guardName is the guard's argv[0]. It does not contain the program's name, so that killing the
 // owner by name leaves the guard to clean up.
 const guardName = "job-guard"
+
+// witnessTime is how long the witness may take to die of Ctrl-C.
+const witnessTime = 500 * time.Millisecond
 
 const never time.Duration = math.MaxInt64
 
@@ -45,8 +50,9 @@ func init() {
 		return
 	}
 	defer syscall.Exit(0)
-	if os.Args[1] == "group" {
-		time.Sleep(time.Minute) // see start
+	// The placeholder waits to be killed; see start.
+	for parent := os.Getppid(); os.Args[1] == "group" && parent != 1 && parent == os.Getppid(); {
+		time.Sleep(time.Second)
 	}
 	if fd, err := strconv.Atoi(os.Args[1]); err == nil {
 		syscall.CloseOnExec(fd)
@@ -56,8 +62,11 @@ func init() {
 
 type guard struct {
 	launch
-	pid     int
-	group   int // the command's process group, or 0 if it is the owner's
+	pid   int
+	group int // the command's process group, or 0 if it is the owner's
+	// witness is the ID of the placeholder, until it is collected. On a terminal, its death shows
+	// that a signal was sent to the owner's whole process group.
+	witness atomic.Int64
 	reports *gob.Encoder
 }
 
@@ -88,14 +97,15 @@ func (g *guard) report(message any) {
 }
 
 func (g *guard) start() (err error) {
-	if !g.OnTerminal {
-		// A placeholder founds the process group. If the command led it, setsid(1) would fork and
-		// exit at once, and setsid(2) would fail.
-		g.group, err = syscall.ForkExec(g.Self, []string{guardName, "group"}, &syscall.ProcAttr{Sys: &syscall.SysProcAttr{Setpgid: true}})
-		if err != nil {
-			return fmt.Errorf("cannot start a process group: %w", err)
-		}
-		defer syscall.Kill(g.group, syscall.SIGKILL) //nolint:errcheck // it exits by itself
+	// A placeholder founds the command's process group. If the command led it, setsid(1) would fork
+	// and exit at once, and setsid(2) would fail. On a terminal, it stays in the owner's group.
+	placeholder, err := syscall.ForkExec(g.Self, []string{guardName, "group"}, &syscall.ProcAttr{Sys: &syscall.SysProcAttr{Setpgid: !g.OnTerminal}})
+	if err != nil {
+		return fmt.Errorf("cannot start a process group: %w", err)
+	}
+	if g.witness.Store(int64(placeholder)); !g.OnTerminal {
+		g.group = placeholder
+		defer g.dismissWitness()
 	}
 	attr := &syscall.SysProcAttr{Setpgid: !g.OnTerminal, Pgid: g.group}
 	adoptDescendants(attr)
@@ -106,6 +116,12 @@ func (g *guard) start() (err error) {
 	// Leave the owner's process group, which may be suspended or killed as a whole.
 	_ = syscall.Setpgid(0, 0) // fails only for a session leader
 	return nil
+}
+
+func (g *guard) dismissWitness() {
+	if pid := g.witness.Swap(0); pid != 0 {
+		_ = syscall.Kill(int(pid), syscall.SIGKILL) // cannot fail before the process is collected
+	}
 }
 
 // readOrders relays the owner's orders. The owner's exit counts as an order to kill.
@@ -134,12 +150,20 @@ func (g *guard) reap(exits chan<- Exit) {
 				time.Sleep(20 * time.Millisecond)
 			}
 			return
-		case pid == g.pid && status.Signaled():
-			exits <- killedBy(status.Signal())
 		case pid == g.pid:
-			exits <- Exit{Code: status.ExitStatus()}
+			g.dismissWitness()
+			exits <- exitOf(status)
+		default:
+			g.witness.CompareAndSwap(int64(pid), 0)
 		}
 	}
+}
+
+func exitOf(status syscall.WaitStatus) Exit {
+	if status.Signaled() {
+		return killedBy(status.Signal())
+	}
+	return Exit{Code: status.ExitStatus()}
 }
 
 func killedBy(s syscall.Signal) Exit { return Exit{Code: 128 + int(s), Signal: s} }
@@ -149,6 +173,7 @@ func (g *guard) serve(orders <-chan order, exits <-chan Exit) {
 	deadline, late := time.NewTimer(g.Deadline-clock()), false
 	// A process may fork between being listed and being killed, so killing takes several rounds.
 	kill, backoff := time.NewTimer(never), retry.Backoff{First: 2 * time.Millisecond, Max: time.Second}
+	var interrupt <-chan time.Time
 	for {
 		select {
 		case exit, ok := <-exits:
@@ -161,8 +186,12 @@ func (g *guard) serve(orders <-chan order, exits <-chan Exit) {
 			late = true
 			kill.Reset(0)
 		case <-kill.C:
-			g.signal(syscall.SIGKILL)
+			signalAll(g.targets(true), syscall.SIGKILL)
 			kill.Reset(backoff.Next())
+		case <-interrupt:
+			if g.witness.Load() != 0 { // the owner alone was signalled
+				signalAll(slices.DeleteFunc(g.targets(false), func(pid int) bool { return !inForeground(pid) }), syscall.SIGINT)
+			}
 		case o := <-orders:
 			switch {
 			case o.Release:
@@ -170,8 +199,13 @@ func (g *guard) serve(orders <-chan order, exits <-chan Exit) {
 			case o.Signal == syscall.SIGKILL:
 				kill.Reset(0)
 			case o.Signal != 0:
-				g.signal(o.Signal)
-				g.signal(syscall.SIGCONT) // a suspended process cannot handle a signal
+				targets := g.targets(false)
+				if o.Signal == syscall.SIGINT && g.OnTerminal {
+					// The foreground processes may have received Ctrl-C already.
+					targets, interrupt = slices.DeleteFunc(targets, inForeground), time.After(witnessTime)
+				}
+				signalAll(targets, o.Signal)
+				signalAll(g.targets(false), syscall.SIGCONT) // a suspended process cannot handle a signal
 			default:
 				deadline.Reset(o.Deadline - clock())
 			}
@@ -179,19 +213,20 @@ func (g *guard) serve(orders <-chan order, exits <-chan Exit) {
 	}
 }
 
-func (g *guard) signal(s syscall.Signal) {
-	// The owner of a nested guard passes signals on, and many programs abort on a second one.
-	targets, ok := descendants(s == syscall.SIGKILL)
-	if !ok && g.OnTerminal {
-		targets = []int{g.pid}
-	} else if !ok {
-		targets = []int{-g.group}
+// targets lists the processes to signal. The trees of nested guards are included only if nested is
+// set, because their owners pass signals on, and many programs abort on a second one.
+func (g *guard) targets(nested bool) []int {
+	if pids, ok := descendants(nested); ok {
+		return pids
 	}
-	foreground := foregroundGroup()
-	for _, pid := range targets {
-		if group, err := syscall.Getpgid(pid); err == nil && group == foreground && s == syscall.SIGINT {
-			continue
-		}
+	if g.OnTerminal {
+		return []int{g.pid}
+	}
+	return []int{-g.group}
+}
+
+func signalAll(pids []int, s syscall.Signal) {
+	for _, pid := range pids {
 		_ = syscall.Kill(pid, s) // it has exited, or belongs to another user
 	}
 }

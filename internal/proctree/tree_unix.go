@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"runtime"
 	"strconv"
 	"syscall"
 	"time"
@@ -29,6 +30,9 @@ func Start(cmd *exec.Cmd, onTerminal bool, deadline time.Time) (*Tree, error) {
 	if cmd.Err != nil {
 		return nil, cmd.Err
 	}
+	// A command whose input is a pipe may still ask for a password at /dev/tty. Other systems than
+	// Linux need the separate process group to find the descendants.
+	onTerminal = onTerminal || runtime.GOOS == "linux" && inForeground(os.Getpid())
 	guard, conn, err := startGuard(cmd)
 	if err != nil {
 		return nil, fmt.Errorf("cannot start the guard process: %w", err)
@@ -80,18 +84,16 @@ func startGuard(cmd *exec.Cmd) (guard *exec.Cmd, conn *os.File, err error) {
 	return guard, conn, err
 }
 
-// foregroundGroup returns the process group that receives Ctrl-C, or -1.
-func foregroundGroup() int {
+// inForeground reports whether a process receives Ctrl-C from this process's terminal.
+func inForeground(pid int) bool {
 	tty, err := os.Open("/dev/tty")
 	if err != nil {
-		return -1
+		return false
 	}
 	defer tty.Close()
-	group, err := unix.IoctlGetInt(int(tty.Fd()), unix.TIOCGPGRP)
-	if err != nil {
-		return -1
-	}
-	return group
+	foreground, err := unix.IoctlGetInt(int(tty.Fd()), unix.TIOCGPGRP)
+	group, _ := syscall.Getpgid(pid) // -1 if it has exited
+	return err == nil && group == foreground
 }
 
 // flushSignals waits until package signal has relayed a pending SIGINT or SIGTERM. Terminals and
@@ -107,7 +109,7 @@ func flushSignals() {
 }
 
 // Signal sends s to all processes of the tree. SIGKILL is repeated until none is left. SIGINT is
-// not sent to the terminal's foreground processes, which have received Ctrl-C already.
+// not sent to processes that have received Ctrl-C already.
 func (t *Tree) Signal(s syscall.Signal) { t.send(order{Signal: s}) }
 
 // SetDeadline sets the time at which the tree is killed, even if this process is suspended then.

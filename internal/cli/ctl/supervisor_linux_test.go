@@ -1,9 +1,11 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"strings"
@@ -134,7 +136,9 @@ func TestJobs(t *testing.T) {
 			r.run("put blocked/setting 1", "", 0, "")
 			r.run("lock blocked --no-wait", "true", exitError, "unrelated key")
 		},
-		"on a terminal": testJobOnTerminal,
+		"on a terminal":               testJobOnTerminal,
+		"in a pipeline on a terminal": testPipedJobOnTerminal,
+		"Ctrl-C arrives once":         testCtrlCArrivesOnce,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -143,19 +147,46 @@ func TestJobs(t *testing.T) {
 	}
 }
 
-// The job reads the terminal and an inherited descriptor, and Ctrl-C reaches its other sessions.
-func testJobOnTerminal(r jobRig) {
+// lockOnTerminal starts ctl lock as the foreground process of a new terminal, which is also its
+// descriptor 3. Its input is that terminal, unless input is set.
+func (r jobRig) lockOnTerminal(name, script string, input io.Reader) (cmd *exec.Cmd, c *running, keyboard *os.File) {
 	keyboard, tty := openTerminal(r.T)
 	ctx, cancel := context.WithTimeout(r.Context(), testTimeout)
-	defer cancel()
-	c := &running{t: r.T, out: newScreen(), err: newScreen()}
-	cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestJobs$", "--", "--endpoints", r.endpoint, "lock", "terminal", "--",
-		"sh", "-c", `read a; read b <&3; setsid -w sh -c "echo \$\$ $a$b; exec sleep 600"; true`)
-	cmd.Env, cmd.SysProcAttr = append(os.Environ(), "CTL_TEST_PROCESS=1"), &syscall.SysProcAttr{Setsid: true, Setctty: true}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = tty, c.out, c.err, []*os.File{tty}
+	r.Cleanup(cancel)
+	c = &running{t: r.T, out: newScreen(), err: newScreen()}
+	cmd = exec.CommandContext(ctx, os.Args[0], "-test.run=^TestJobs$", "--", "--endpoints", r.endpoint, "lock", name, "--", "sh", "-c", script)
+	cmd.Env, cmd.SysProcAttr = append(os.Environ(), "CTL_TEST_PROCESS=1"), &syscall.SysProcAttr{Setsid: true, Setctty: true, Ctty: 3}
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = cmp.Or(input, io.Reader(tty)), c.out, c.err, []*os.File{tty}
 	if err := cmd.Start(); err != nil {
 		r.Fatal(err)
 	}
+	return cmd, c, keyboard
+}
+
+// A job in a pipeline can ask for a password, and gets a SIGINT that only ctl has received.
+func testPipedJobOnTerminal(r jobRig) {
+	cmd, c, keyboard := r.lockOnTerminal("piped", `read a; read b </dev/tty; echo $$ $a$b; exec sleep 600`, strings.NewReader("rea\n"))
+	keyboard.WriteString("dy\n")
+	pid := printedPID(c)
+	cmd.Process.Signal(syscall.SIGINT)
+	if cmd.Wait(); cmd.ProcessState.ExitCode() != 130 || alive(pid) {
+		r.Errorf("got %v with %q; the job runs: %t", cmd.ProcessState, c.err, alive(pid))
+	}
+}
+
+// A second SIGINT would abort the job's cleanup.
+func testCtrlCArrivesOnce(r jobRig) {
+	cmd, c, keyboard := r.lockOnTerminal("once", `trap 'sleep 2 && echo cleaned; exit' INT; echo ready; read a`, nil)
+	c.awaitOutput("ready")
+	keyboard.WriteString("\x03")
+	if cmd.Wait(); !strings.Contains(c.out.String(), "cleaned") {
+		r.Errorf("got %v with %q and %q; want a finished cleanup", cmd.ProcessState, c.out, c.err)
+	}
+}
+
+// The job reads the terminal and an inherited descriptor, and Ctrl-C reaches its other sessions.
+func testJobOnTerminal(r jobRig) {
+	cmd, c, keyboard := r.lockOnTerminal("terminal", `read a; read b <&3; setsid -w sh -c "echo \$\$ $a$b; exec sleep 600"; true`, nil)
 	keyboard.WriteString("rea\ndy\n")
 	pid := printedPID(c)
 	keyboard.WriteString("\x03")

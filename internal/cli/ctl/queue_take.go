@@ -1,9 +1,13 @@
 package ctl
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"os/exec"
+	"slices"
 	"strings"
 	"time"
 
@@ -39,11 +43,11 @@ func queueTakeCommand(g *globals) *cobra.Command {
 completed. Otherwise the item is returned to the queue, and the exit code is that of COMMAND.
 Without COMMAND, the item is completed as soon as it is printed, so a pipe can lose it.
 
-COMMAND gets the environment variables MUSTER_ITEM (the value), MUSTER_ITEM_ID, MUSTER_ITEM_ATTEMPT
-(starting at 1) and MUSTER_ITEM_TOKEN. The token increases with each delivery of the item: pass it
-to any resource that must reject earlier workers. COMMAND gets the same signals as under 'muster ctl
-lock', and its item is then returned to the queue, whatever its exit code. If the worker is stopped
-or COMMAND cannot be started, the attempt is not counted.
+COMMAND gets the environment variables MUSTER_ITEM (the value, if it is text under 100 KiB),
+MUSTER_ITEM_ID, MUSTER_ITEM_ATTEMPT (starting at 1) and MUSTER_ITEM_TOKEN. The token increases with
+each delivery of the item: pass it to any resource that must reject earlier workers. COMMAND gets
+the same signals as under 'muster ctl lock', and its item is then returned to the queue, whatever
+its exit code. If the worker is stopped or COMMAND cannot be started, the attempt is not counted.
 
 With --forever, items are taken until Ctrl-C or SIGTERM, even if COMMAND fails. Any number of
 workers can run at once. An item that fails --max-attempts times becomes a dead letter; see 'queue
@@ -122,7 +126,7 @@ func (t *queueWorker) work(ctx context.Context, q *queue.Queue) error {
 	case t.forever:
 		return err
 	}
-	return waitError(ctx, err)
+	return waitError(ctx, cmp.Or(err, context.Cause(ctx)))
 }
 
 // takeIfReady processes one item, and fails if none is ready.
@@ -153,7 +157,7 @@ func (t *queueWorker) process(ctx context.Context, item *queue.Item) (settled bo
 		return true, t.settle(ctx, item, nil)
 	}
 	job := t.job(t.command, "MUSTER_ITEM_ID="+item.ID, fmt.Sprint("MUSTER_ITEM_ATTEMPT=", item.Attempt), "MUSTER_ITEM_TOKEN="+item.Token().String())
-	passValue(job, "MUSTER_ITEM", item.Value)
+	passItem(job, item.Value)
 	stopped, err := t.supervise(ctx, item.Context(), job)
 	if stopped {
 		fmt.Fprintf(t.err, "Warning: item %s: the command was stopped; the item was returned to the queue\n", item.ID)
@@ -162,6 +166,18 @@ func (t *queueWorker) process(ctx context.Context, item *queue.Item) (settled bo
 		return false, err
 	}
 	return true, t.settle(ctx, item, err)
+}
+
+// passItem gives cmd an item's value as its input and, if it fits, in a variable. Linux allows 128
+// KiB there, and no system allows NUL bytes.
+func passItem(cmd *exec.Cmd, value []byte) {
+	const variable = "MUSTER_ITEM="
+	cmd.Stdin = bytes.NewReader(value)
+	// A nested command must not see the value of an enclosing one.
+	cmd.Env = slices.DeleteFunc(cmd.Env, func(kv string) bool { return strings.HasPrefix(kv, variable) })
+	if len(value) < 100<<10 && bytes.IndexByte(value, 0) < 0 {
+		cmd.Env = append(cmd.Env, variable+string(value))
+	}
 }
 
 // settle acks item if its work had no error, and nacks it otherwise.
@@ -177,7 +193,11 @@ func (t *queueWorker) settle(ctx context.Context, item *queue.Item, failed error
 	switch {
 	case !t.forever:
 	case failed != nil:
-		fmt.Fprintf(t.err, "Warning: item %s: attempt %d failed (%s); the item was returned to the queue\n", item.ID, item.Attempt, message(failed))
+		fate := "the item was returned to the queue"
+		if t.maxAttempts > 0 && item.Attempt >= t.maxAttempts {
+			fate = "the item is now a dead letter; see 'queue dead'"
+		}
+		fmt.Fprintf(t.err, "Warning: item %s: attempt %d failed (%s); %s\n", item.ID, item.Attempt, message(failed), fate)
 	case err != nil:
 		fmt.Fprintf(t.err, "Warning: item %s is done, but may be delivered again (%s)\n", item.ID, message(err))
 	}

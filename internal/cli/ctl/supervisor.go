@@ -1,14 +1,11 @@
 package ctl
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"os"
 	"os/exec"
 	"os/signal"
-	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -38,17 +35,6 @@ func (v *invocation) job(argv []string, vars ...string) *exec.Cmd {
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = append(os.Environ(), vars...), v.in, v.out, v.err
 	return cmd
-}
-
-// passValue gives cmd a value as its input and, if it fits, in the named variable. Linux allows 128
-// KiB there, and no system allows NUL bytes.
-func passValue(cmd *exec.Cmd, name string, value []byte) {
-	cmd.Stdin = bytes.NewReader(value)
-	// A nested command must not see the value of an enclosing one.
-	cmd.Env = slices.DeleteFunc(cmd.Env, func(kv string) bool { return strings.HasPrefix(kv, name+"=") })
-	if len(value) < 100<<10 && bytes.IndexByte(value, 0) < 0 {
-		cmd.Env = append(cmd.Env, name+"="+string(value))
-	}
 }
 
 // A supervisor keeps a command's processes from outliving the resource that they work under.

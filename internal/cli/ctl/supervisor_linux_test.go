@@ -109,12 +109,32 @@ func TestJobs(t *testing.T) {
 			c.wait()
 			r.run("queue stats typo", "", 0, "delayed: 1\ndead: 0")
 		},
+		"the last attempt is reported": func(r jobRig) {
+			r.run("queue put last letter", "", 0, "")
+			c := r.start("queue take last --forever --max-attempts 1", "false")
+			if !c.err.wait("now a dead letter") {
+				r.Errorf("got %q", c.err)
+			}
+			c.interrupt()
+			c.wait()
+		},
+		"an idle worker ends with the signal's exit code": func(r jobRig) {
+			cmd, c, keyboard := r.onTerminal("queue take idle", "true", nil)
+			for joined := false; !joined; {
+				stats := r.start("queue stats idle", "")
+				joined = stats.wait() != 0 || strings.Contains(stats.out.String(), "consumers: 1")
+			}
+			keyboard.WriteString("\x03")
+			if cmd.Wait(); cmd.ProcessState.ExitCode() != 130 || c.err.String() != "" {
+				r.Errorf("got %v with %q; want 130 and no message", cmd.ProcessState, c.err)
+			}
+		},
 		"the cursor follows finished work": func(r jobRig) {
 			const subscribe = "topic subscribe news --cursor me"
 			r.run("topic publish news a b c", "", 0, "3")
-			r.run(subscribe, "cat; [ $MUSTER_MESSAGE = a ] || exit 7", 7, "ab")
+			r.run(subscribe, "cat; [ $MUSTER_MESSAGE_SEQ = 1 ] || exit 7", 7, "ab")
 			r.stop(subscribe)
-			r.run(subscribe+" --count 2", "echo $MUSTER_MESSAGE_SEQ $MUSTER_MESSAGE", 0, "2 b\n3 c\n")
+			r.run(subscribe+" --count 2", "echo $MUSTER_MESSAGE_SEQ $(cat)", 0, "2 b\n3 c\n")
 		},
 		"a leader's job runs again after a loss": func(r jobRig) {
 			c := r.start("elect primary me", fmt.Sprintf("mkdir '%s/once' || exit 7; %s", r.TempDir(), quitter))
@@ -147,14 +167,15 @@ func TestJobs(t *testing.T) {
 	}
 }
 
-// lockOnTerminal starts ctl lock as the foreground process of a new terminal, which is also its
+// onTerminal starts ctl as the foreground process of a new terminal, which is also its
 // descriptor 3. Its input is that terminal, unless input is set.
-func (r jobRig) lockOnTerminal(name, script string, input io.Reader) (cmd *exec.Cmd, c *running, keyboard *os.File) {
+func (r jobRig) onTerminal(args, script string, input io.Reader) (cmd *exec.Cmd, c *running, keyboard *os.File) {
 	keyboard, tty := openTerminal(r.T)
 	ctx, cancel := context.WithTimeout(r.Context(), testTimeout)
 	r.Cleanup(cancel)
 	c = &running{t: r.T, out: newScreen(), err: newScreen()}
-	cmd = exec.CommandContext(ctx, os.Args[0], "-test.run=^TestJobs$", "--", "--endpoints", r.endpoint, "lock", name, "--", "sh", "-c", script)
+	words := strings.Fields("-test.run=^TestJobs$ -- --endpoints " + r.endpoint + " " + args)
+	cmd = exec.CommandContext(ctx, os.Args[0], append(words, "--", "sh", "-c", script)...)
 	cmd.Env, cmd.SysProcAttr = append(os.Environ(), "CTL_TEST_PROCESS=1"), &syscall.SysProcAttr{Setsid: true, Setctty: true, Ctty: 3}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = cmp.Or(input, io.Reader(tty)), c.out, c.err, []*os.File{tty}
 	if err := cmd.Start(); err != nil {
@@ -165,7 +186,7 @@ func (r jobRig) lockOnTerminal(name, script string, input io.Reader) (cmd *exec.
 
 // A job in a pipeline can ask for a password, and gets a SIGINT that only ctl has received.
 func testPipedJobOnTerminal(r jobRig) {
-	cmd, c, keyboard := r.lockOnTerminal("piped", `read a; read b </dev/tty; echo $$ $a$b; exec sleep 600`, strings.NewReader("rea\n"))
+	cmd, c, keyboard := r.onTerminal("lock piped", `read a; read b </dev/tty; echo $$ $a$b; exec sleep 600`, strings.NewReader("rea\n"))
 	keyboard.WriteString("dy\n")
 	pid := printedPID(c)
 	cmd.Process.Signal(syscall.SIGINT)
@@ -176,7 +197,7 @@ func testPipedJobOnTerminal(r jobRig) {
 
 // A second SIGINT would abort the job's cleanup.
 func testCtrlCArrivesOnce(r jobRig) {
-	cmd, c, keyboard := r.lockOnTerminal("once", `trap 'sleep 2 && echo cleaned; exit' INT; echo ready; read a`, nil)
+	cmd, c, keyboard := r.onTerminal("lock once", `trap 'sleep 2 && echo cleaned; exit' INT; echo ready; read a`, nil)
 	c.awaitOutput("ready")
 	keyboard.WriteString("\x03")
 	if cmd.Wait(); !strings.Contains(c.out.String(), "cleaned") {
@@ -186,7 +207,7 @@ func testCtrlCArrivesOnce(r jobRig) {
 
 // The job reads the terminal and an inherited descriptor, and Ctrl-C reaches its other sessions.
 func testJobOnTerminal(r jobRig) {
-	cmd, c, keyboard := r.lockOnTerminal("terminal", `read a; read b <&3; setsid -w sh -c "echo \$\$ $a$b; exec sleep 600"; true`, nil)
+	cmd, c, keyboard := r.onTerminal("lock terminal", `read a; read b <&3; setsid -w sh -c "echo \$\$ $a$b; exec sleep 600"; true`, nil)
 	keyboard.WriteString("rea\ndy\n")
 	pid := printedPID(c)
 	keyboard.WriteString("\x03")

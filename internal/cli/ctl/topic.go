@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"strconv"
@@ -78,15 +79,15 @@ trimmed before they could be handled are reported on stderr.
 --from selects the starting point: "now", "oldest", or a store revision to start after. --cursor
 resumes from the position saved under that name, or from the oldest message on first use.
 
-COMMAND gets the message on standard input and in MUSTER_MESSAGE, and its number in
-MUSTER_MESSAGE_SEQ. The position is saved only after COMMAND has succeeded, and not if it was
-stopped. If COMMAND fails, the subscriber exits with its exit code.
+COMMAND gets the message on standard input, and its number in MUSTER_MESSAGE_SEQ. The position is
+saved only after COMMAND has succeeded, and not if it was stopped. If COMMAND fails, the subscriber
+exits with its exit code.
 
 Without COMMAND, the position is saved as soon as a message is printed. A reader behind a pipe
 therefore loses its unread messages when it stops.`,
 		Example: `  muster ctl topic subscribe prices
   muster ctl topic subscribe prices --from oldest --count 10
-  muster ctl topic subscribe config --cursor web-1 -- sh -c 'reload "$MUSTER_MESSAGE"'`,
+  muster ctl topic subscribe config --cursor web-1 -- sh -c 'cat > app.conf && ./reload'`,
 		RunE: g.runWithPrinter(messageResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			var command []string
 			if v.cmd.ArgsLenAtDash() == 1 {
@@ -117,7 +118,7 @@ therefore loses its unread messages when it stops.`,
 				switch {
 				case m.Missed == 0 && len(command) > 0:
 					job := v.job(command, fmt.Sprint("MUSTER_MESSAGE_SEQ=", m.Seq))
-					passValue(job, "MUSTER_MESSAGE", m.Value)
+					job.Stdin = bytes.NewReader(m.Value)
 					var stopped bool
 					if stopped, err = v.supervise(ctx, context.WithoutCancel(ctx), job); stopped {
 						return nil

@@ -24,7 +24,8 @@ const shellTTL = 3 * time.Second
 // exists. A run that ctl fails to kill is therefore still there when its successor starts. The
 // argument is the action on SIGTERM. Reading an idle pipe is cheaper than starting sleep.
 const shellScript = `trap "$1" TERM HUP
-id="$HOSTNAME $$@$EPOCHREALTIME ${MUSTER_ITEM:-${MUSTER_MESSAGE:--}}"
+[[ $MUSTER_MESSAGE_SEQ ]] && read -r message
+id="$HOSTNAME $$@$EPOCHREALTIME ${MUSTER_ITEM:-${message:--}}"
 for ((i = 0; ; i++)); do
   [[ $i -lt 20 || -e /mnt/hold && -e /proc/$TEST_PID ]] || break
   echo "$id working $EPOCHREALTIME" >> "$LOG"

@@ -9,6 +9,7 @@ import (
 	"os/signal"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
@@ -147,8 +148,11 @@ func invoke[Client, Req, Resp any](
 	}, req)
 }
 
+// repeatTime is how long further signals count as part of the first. timeout(1) sends two.
+const repeatTime = 250 * time.Millisecond
+
 // interruptible returns a context that SIGINT or SIGTERM cancels. The context's cause is then an
-// error of type signaled. A second signal terminates the process.
+// error of type signaled. A second signal, after repeatTime, terminates the process.
 func (v *invocation) interruptible(ctx context.Context) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	signals := make(chan os.Signal, 1)
@@ -157,7 +161,7 @@ func (v *invocation) interruptible(ctx context.Context) (_ context.Context, stop
 	watcher.Go(func() {
 		select {
 		case s := <-signals:
-			signal.Stop(signals)
+			time.AfterFunc(repeatTime, func() { signal.Stop(signals) })
 			if s, ok := s.(syscall.Signal); ok {
 				cancel(signaled{s})
 			}
@@ -165,7 +169,9 @@ func (v *invocation) interruptible(ctx context.Context) (_ context.Context, stop
 		}
 	})
 	return ctx, func() {
-		signal.Stop(signals)
+		if !errors.As(context.Cause(ctx), new(signaled)) {
+			signal.Stop(signals)
+		}
 		cancel(nil)
 		watcher.Wait()
 	}

@@ -23,8 +23,6 @@ const (
 	killTTLDivisor = 10 // SIGKILL is sent TTL/10 before the deadline
 	// orphanGrace is how long processes may outlive a command that was stopped.
 	orphanGrace = 10 * time.Second
-	// repeatTime is how long further signals count as part of the first. timeout(1) sends two.
-	repeatTime = 250 * time.Millisecond
 )
 
 // errNotStarted is the cause of the failure of a command that could not be started.

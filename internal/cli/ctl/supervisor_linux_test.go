@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -119,15 +120,18 @@ func TestJobs(t *testing.T) {
 			c.wait()
 		},
 		"an idle worker ends with the signal's exit code": func(r jobRig) {
-			cmd, c, keyboard := r.onTerminal("queue take idle", "true", nil)
+			cmd, c, _ := r.onTerminal("queue take idle", "true", nil)
 			for joined := false; !joined; {
 				stats := r.start("queue stats idle", "")
 				joined = stats.wait() != 0 || strings.Contains(stats.out.String(), "consumers: 1")
 			}
-			keyboard.WriteString("\x03")
-			if cmd.Wait(); cmd.ProcessState.ExitCode() != 130 || c.err.String() != "" {
-				r.Errorf("got %v with %q; want 130 and no message", cmd.ProcessState, c.err)
+			cmd.Process.Signal(syscall.SIGTERM)
+			time.Sleep(time.Millisecond)
+			cmd.Process.Signal(syscall.SIGTERM) // as timeout(1) does
+			if cmd.Wait(); cmd.ProcessState.ExitCode() != 143 || c.err.String() != "" {
+				r.Errorf("got %v with %q; want 143 and no message", cmd.ProcessState, c.err)
 			}
+			r.run("queue stats idle", "", 0, "consumers: 0")
 		},
 		"the cursor follows finished work": func(r jobRig) {
 			const subscribe = "topic subscribe news --cursor me"

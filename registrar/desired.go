@@ -31,8 +31,8 @@ type desiredRecord struct {
 	// few results to determine its health.
 	undecided bool
 	// probing is set while a check other than a TTL check has too few results to determine its
-	// status.
-	probing bool
+	// status. unprobed is set while such a check has no result at all.
+	probing, unprobed bool
 	// reasonDue is when the rate limit allows a newer health reason, or zero if there is none.
 	reasonDue time.Time
 }
@@ -104,7 +104,7 @@ func computeDesired(
 			t.passedOnce = true
 		default:
 			v := summarizeChecks(&d, states, t, adopted[ref], now)
-			w.probing = v.probing
+			w.probing, w.unprobed = v.probing, v.unprobed
 			if t.apply(&w, v, adopted[ref], now); v.lapsed && !t.displacing {
 				continue
 			}
@@ -124,10 +124,11 @@ type checkSummary struct {
 	// does not explain the status.
 	unsettled bool
 	// Whether the health is known: either all checks have enough results, or one has failed.
-	decided bool
-	lapsed  bool
-	stuck   bool // a check has failed for longer than a slow start explains
-	probing bool // a non-TTL check has too few results to determine its status
+	decided  bool
+	lapsed   bool
+	stuck    bool // a check has failed for longer than a slow start explains
+	probing  bool // a non-TTL check has too few results to determine its status
+	unprobed bool // a non-TTL check has no result
 }
 
 func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthTracker, adopted bool, now time.Time) checkSummary {
@@ -155,7 +156,7 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 		if d.checks[id].Kind == discovery.CheckTTL {
 			v.addReport(id, d.checks[id], st)
 		} else {
-			v.probing = v.probing || !st.Decided
+			v.probing, v.unprobed = v.probing || !st.Decided, v.unprobed || st.At.IsZero()
 		}
 		v.stuck = v.stuck || st.Stuck
 		v.lapsed = v.lapsed || d.lapsed(id, st, now)
@@ -209,13 +210,12 @@ func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, no
 // It is called while the checks of w have too few results to determine the health, and returns the
 // desired record.
 //
-// Normally h is left unchanged until there are enough results. After a reboot, the record is written
-// without waiting. During a drain it does not wait for TTL checks, which may go hours without a
-// report.
+// Normally h is left unchanged until there are enough results. After a reboot, the first probes are
+// enough. Neither a reboot nor a drain waits for TTL checks, which may go hours without a report.
 func (w desiredRecord) overAdopted(h storedRecord, rebooted bool) desiredRecord {
 	switch {
-	case rebooted:
-		w.pending = false // the stored health is that of a program that no longer runs
+	case rebooted && !w.unprobed:
+		w.pending = false // the stored health is probably that of a program that no longer runs
 	case w.instance.State == discovery.StateDraining, h.state == discovery.StateDraining && !w.probing:
 		w.pending, w.health = false, cmp.Or(h.health, w.health)
 	}

@@ -53,10 +53,15 @@ func TestRebootedInstanceGetsNoTrafficUntilItsCheckPasses(t *testing.T) {
 
 		reboot(t, file)
 		c.set(webAddr, discovery.StatusCritical) // the program is warming up
-		start(t, s.fake, c, cfg)
-		throughout(t, s.fake, shown("web CRITICAL"), 5*time.Second)
+		r = start(t, s.fake, c, cfg)
+		eventually(t, s.fake, shown("web CRITICAL"), time.Second)
 		c.set(webAddr, discovery.StatusPassing)
 		eventually(t, s.fake, shown("web PASSING"), 10*time.Second)
+		r.Abandon()
+
+		reboot(t, file) // a program on another machine is unaffected
+		start(t, s.fake, c, cfg)
+		throughout(t, s.fake, shown("web PASSING"), 5*time.Second)
 	})
 }
 

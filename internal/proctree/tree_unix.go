@@ -6,6 +6,7 @@ import (
 	"encoding/gob"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 )
 
 // A Tree is a running command and its descendants.
@@ -33,6 +35,7 @@ func Start(cmd *exec.Cmd, onTerminal bool, deadline time.Time) (*Tree, error) {
 	// A command whose input is a pipe may still ask for a password at /dev/tty. Other systems than
 	// Linux need the separate process group to find the descendants.
 	onTerminal = onTerminal || runtime.GOOS == "linux" && inForeground(os.Getpid())
+	restore := saveTerminal(cmd.Stdin)
 	guard, conn, err := startGuard(cmd)
 	if err != nil {
 		return nil, fmt.Errorf("cannot start the guard process: %w", err)
@@ -52,6 +55,9 @@ func Start(cmd *exec.Cmd, onTerminal bool, deadline time.Time) (*Tree, error) {
 		defer conn.Close()
 		if reported := (Exit{}); reports.Decode(&reported) == nil {
 			exit = reported
+		}
+		if exit.Signal != 0 {
+			restore()
 		}
 		flushSignals()
 		t.exited <- exit
@@ -94,6 +100,21 @@ func inForeground(pid int) bool {
 	foreground, err := unix.IoctlGetInt(int(tty.Fd()), unix.TIOCGPGRP)
 	group, _ := syscall.Getpgid(pid) // -1 if it has exited
 	return err == nil && group == foreground
+}
+
+// saveTerminal returns a function that restores the settings of input, if it is a terminal. Like a
+// shell, it thus repairs what a killed editor or password prompt has left behind.
+func saveTerminal(input io.Reader) (restore func()) {
+	tty, ok := input.(*os.File)
+	if !ok || !inForeground(os.Getpid()) {
+		return func() {}
+	}
+	state, err := term.GetState(int(tty.Fd()))
+	return func() {
+		if err == nil && inForeground(os.Getpid()) { // a background process would be suspended
+			_ = term.Restore(int(tty.Fd()), state) // the terminal may be gone
+		}
+	}
 }
 
 // flushSignals waits until package signal has relayed a pending SIGINT or SIGTERM. Terminals and

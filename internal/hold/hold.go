@@ -80,3 +80,13 @@ func Session(ctx context.Context) *sdk.Session {
 	s, _ := ctx.Value(clientinfo.SessionKey{}).(*sdk.Session)
 	return s
 }
+
+type blamelessKey struct{}
+
+// Blameless returns a context with which a queue item's Nack never makes a dead letter.
+func Blameless(ctx context.Context) context.Context {
+	return context.WithValue(ctx, blamelessKey{}, true)
+}
+
+// IsBlameless reports whether ctx comes from [Blameless].
+func IsBlameless(ctx context.Context) bool { return ctx.Value(blamelessKey{}) != nil }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/hold"
 	"github.com/musterhq/muster/internal/reserve"
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/internal/simbug"
@@ -147,7 +148,9 @@ func (i *Item) overdue() {
 			return
 		}
 		for {
-			err := i.requeue(i.c.ctx, 0, "time for work was over", true)
+			s := i.state
+			s.reason = "time for work was over"
+			err := i.requeue(i.c.ctx, s, i.c.limit, 0)
 			if !unresolved(err) || !retry.Sleep(i.c.ctx, 50*time.Millisecond) {
 				return
 			}
@@ -247,7 +250,11 @@ func (i *Item) ack(ctx context.Context) error {
 // has ended. It also continues after sdk.ErrNoSpace, until there is room or the consumer is closed.
 func (i *Item) Nack(ctx context.Context, delay time.Duration, reason string) error {
 	i.end(ErrSettled)
-	requeue := func(ctx context.Context) error { return i.requeue(ctx, delay, reason, true) }
+	s, limit := i.state, i.c.limit
+	if s.reason = reason; hold.IsBlameless(ctx) {
+		limit = 0
+	}
+	requeue := func(ctx context.Context) error { return i.requeue(ctx, s, limit, delay) }
 	err := i.settle(ctx, &i.nacking, requeue)
 	requeued := make(chan error, 1)
 	if !errors.Is(err, sdk.ErrNoSpace) || !i.c.spawn(func() { requeued <- retryWhileFull(i.c.ctx, requeue) }) {
@@ -273,7 +280,11 @@ func retryWhileFull(ctx context.Context, write func(context.Context) error) erro
 }
 
 // release requeues the item without counting the attempt.
-func (i *Item) release(ctx context.Context) error { return i.requeue(ctx, 0, i.state.reason, false) }
+func (i *Item) release(ctx context.Context) error {
+	s := i.state
+	s.attempts--
+	return i.requeue(ctx, s, 0, 0)
+}
 
 func (i *Item) releaseWithRetry(ctx context.Context) error {
 	for {
@@ -283,15 +294,12 @@ func (i *Item) releaseWithRetry(ctx context.Context) error {
 	}
 }
 
-func (i *Item) requeue(ctx context.Context, delay time.Duration, reason string, counts bool) error {
-	q, s := i.c.q, i.state
-	s.reason = reason
+// requeue stores the item with the state s. It becomes a dead letter if it has had limit attempts,
+// unless limit is 0.
+func (i *Item) requeue(ctx context.Context, s state, limit int, delay time.Duration) error {
+	q := i.c.q
 	if simbug.On(simbug.BackAtOnce) {
 		delay = 0
-	}
-	limit := i.c.limit
-	if !counts {
-		s.attempts, limit = s.attempts-1, 0
 	}
 	for {
 		t := sdk.Txn{If: i.Guard(), Then: []sdk.Op{sdk.OpDelete(i.key)}}

@@ -184,19 +184,16 @@ func passItem(cmd *exec.Cmd, value []byte) {
 func (t *queueWorker) settle(ctx context.Context, item *queue.Item, failed error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), t.g.commandTimeout)
 	defer cancel()
+	var fate string
 	var err error
 	if failed == nil {
 		err = item.Ack(ctx)
 	} else {
-		err = item.Nack(ctx, t.retryDelay(item, failed), message(failed))
+		fate, err = t.nack(ctx, item, failed)
 	}
 	switch {
 	case !t.forever:
 	case failed != nil:
-		fate := "the item was returned to the queue"
-		if t.maxAttempts > 0 && item.Attempt >= t.maxAttempts {
-			fate = "the item is now a dead letter; see 'queue dead'"
-		}
 		fmt.Fprintf(t.err, "Warning: item %s: attempt %d failed (%s); %s\n", item.ID, item.Attempt, message(failed), fate)
 	case err != nil:
 		fmt.Fprintf(t.err, "Warning: item %s is done, but may be delivered again (%s)\n", item.ID, message(err))
@@ -207,11 +204,16 @@ func (t *queueWorker) settle(ctx context.Context, item *queue.Item, failed error
 	return err
 }
 
-func (t *queueWorker) retryDelay(item *queue.Item, failed error) time.Duration {
-	// Shells and wrappers exit with these codes if they cannot start a program. The item may be to
-	// blame, so the attempt counts, but a typing error must not use up all attempts in seconds.
-	if f, ok := errors.AsType[*failure](failed); ok && t.forever && (f.code == 126 || f.code == 127) {
-		return max(t.retryAfter, retry.Backoff{First: 10 * time.Second, Max: time.Hour}.Delay(item.Attempt-1))
+// nack reports a failed attempt, and returns a description of what becomes of the item.
+func (t *queueWorker) nack(ctx context.Context, item *queue.Item, failed error) (fate string, err error) {
+	fate, delay := "the item was returned to the queue", t.retryAfter
+	last := t.maxAttempts > 0 && item.Attempt >= t.maxAttempts
+	// Shells and wrappers exit with these codes if they cannot start a program. A typing error must
+	// make no dead letters. The item may be to blame too, so it must not block the others.
+	if f, ok := errors.AsType[*failure](failed); ok && (f.code == 126 || f.code == 127) && (t.forever || last) {
+		ctx, delay = hold.Blameless(ctx), max(delay, retry.Backoff{First: 10 * time.Second, Max: 5 * time.Minute}.Delay(item.Attempt-1))
+	} else if last {
+		fate = "the item is now a dead letter; see 'queue dead'"
 	}
-	return t.retryAfter
+	return fate, item.Nack(ctx, delay, message(failed))
 }

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -104,11 +106,14 @@ func TestJobs(t *testing.T) {
 		},
 		"a program that a shell cannot find delays its item": func(r jobRig) {
 			r.run("queue put typo letter", "", 0, "")
-			c := r.start("queue take typo --forever", "no-such-program")
+			c := r.start("queue take typo --forever --max-attempts 1", "no-such-program")
 			c.err.wait("attempt 1 failed")
 			c.interrupt()
 			c.wait()
-			r.run("queue stats typo", "", 0, "delayed: 1\ndead: 0")
+			r.run("queue put typo parcel", "", 0, "")
+			r.run("queue take typo --max-attempts 1", "timeout 1h ./no-such-program", 127, "")
+			r.run("queue stats typo", "", 0, "delayed: 2\ndead: 0")
+			r.run("queue take typo --max-attempts 1", "echo attempt $MUSTER_ITEM_ATTEMPT", 0, "attempt 2")
 		},
 		"the last attempt is reported": func(r jobRig) {
 			r.run("queue put last letter", "", 0, "")
@@ -160,9 +165,10 @@ func TestJobs(t *testing.T) {
 			r.run("put blocked/setting 1", "", 0, "")
 			r.run("lock blocked --no-wait", "true", exitError, "unrelated key")
 		},
-		"on a terminal":               testJobOnTerminal,
-		"in a pipeline on a terminal": testPipedJobOnTerminal,
-		"Ctrl-C arrives once":         testCtrlCArrivesOnce,
+		"on a terminal":                           testJobOnTerminal,
+		"in a pipeline on a terminal":             testPipedJobOnTerminal,
+		"a killed job leaves the terminal usable": testKilledJobLeavesTheTerminalUsable,
+		"Ctrl-C arrives once":                     testCtrlCArrivesOnce,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -196,6 +202,16 @@ func testPipedJobOnTerminal(r jobRig) {
 	cmd.Process.Signal(syscall.SIGINT)
 	if cmd.Wait(); cmd.ProcessState.ExitCode() != 130 || alive(pid) {
 		r.Errorf("got %v with %q; the job runs: %t", cmd.ProcessState, c.err, alive(pid))
+	}
+}
+
+func testKilledJobLeavesTheTerminalUsable(r jobRig) {
+	cmd, c, keyboard := r.onTerminal("lock echo", "stty -echo; echo ready; exec sleep 600", nil)
+	c.awaitOutput("ready")
+	r.run("del echo/ --prefix", "", 0, "1")
+	cmd.Wait()
+	if settings, err := unix.IoctlGetTermios(int(keyboard.Fd()), unix.TCGETS); err != nil || settings.Lflag&unix.ECHO == 0 {
+		r.Errorf("the terminal has no echo: %v", err)
 	}
 }
 

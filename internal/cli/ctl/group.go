@@ -36,7 +36,7 @@ COMMAND gets the same environment, input and signals as under 'muster ctl lock'.
 		RunE: g.runWithPrinter(getResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			var command []string
 			if dash := v.cmd.ArgsLenAtDash(); dash >= 0 {
-				args, command = args[:dash], args[dash:]
+				args, command = args[:dash:dash], args[dash:]
 			}
 			if len(args) != 1 && len(args) != 2 {
 				return badArgs("group join needs a group name and an optional value; put '--' before a command")

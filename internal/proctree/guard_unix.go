@@ -82,6 +82,7 @@ func runGuard(owner *os.File) {
 		return
 	}
 	if err := g.start(); err != nil {
+		g.dismissWitness()
 		g.report(err.Error())
 		return
 	}

@@ -6,7 +6,6 @@ import (
 	"encoding/gob"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -35,7 +34,7 @@ func Start(cmd *exec.Cmd, onTerminal bool, deadline time.Time) (*Tree, error) {
 	// A command whose input is a pipe may still ask for a password at /dev/tty. Other systems than
 	// Linux need the separate process group to find the descendants.
 	onTerminal = onTerminal || runtime.GOOS == "linux" && inForeground(os.Getpid())
-	restore := saveTerminal(cmd.Stdin)
+	restoreTerminal := saveTerminal()
 	guard, conn, err := startGuard(cmd)
 	if err != nil {
 		return nil, fmt.Errorf("cannot start the guard process: %w", err)
@@ -56,9 +55,7 @@ func Start(cmd *exec.Cmd, onTerminal bool, deadline time.Time) (*Tree, error) {
 		if reported := (Exit{}); reports.Decode(&reported) == nil {
 			exit = reported
 		}
-		if exit.Signal != 0 {
-			restore()
-		}
+		restoreTerminal(exit)
 		flushSignals()
 		t.exited <- exit
 		_ = guard.Wait() // the guard's own status says nothing about the command
@@ -91,29 +88,37 @@ func startGuard(cmd *exec.Cmd) (guard *exec.Cmd, conn *os.File, err error) {
 }
 
 // inForeground reports whether a process receives Ctrl-C from this process's terminal.
-func inForeground(pid int) bool {
-	tty, err := os.Open("/dev/tty")
-	if err != nil {
-		return false
-	}
-	defer tty.Close()
-	foreground, err := unix.IoctlGetInt(int(tty.Fd()), unix.TIOCGPGRP)
-	group, _ := syscall.Getpgid(pid) // -1 if it has exited
-	return err == nil && group == foreground
+func inForeground(pid int) (is bool) {
+	withTerminal(func(fd int) {
+		foreground, err := unix.IoctlGetInt(fd, unix.TIOCGPGRP)
+		group, _ := syscall.Getpgid(pid) // -1 if it has exited
+		is = err == nil && group == foreground
+	})
+	return is
 }
 
-// saveTerminal returns a function that restores the settings of input, if it is a terminal. Like a
-// shell, it thus repairs what a killed editor or password prompt has left behind.
-func saveTerminal(input io.Reader) (restore func()) {
-	tty, ok := input.(*os.File)
-	if !ok || !inForeground(os.Getpid()) {
-		return func() {}
+// saveTerminal records the terminal's settings. Like a shell, the returned function restores them if
+// the command was killed, perhaps at a password prompt. It does nothing if the output goes to a
+// pipe, because the settings may then be those of a pager.
+func saveTerminal() (restore func(Exit)) {
+	out, err := os.Stdout.Stat()
+	if err != nil || out.Mode()&os.ModeNamedPipe != 0 || !inForeground(os.Getpid()) {
+		return func(Exit) {}
 	}
-	state, err := term.GetState(int(tty.Fd()))
-	return func() {
-		if err == nil && inForeground(os.Getpid()) { // a background process would be suspended
-			_ = term.Restore(int(tty.Fd()), state) // the terminal may be gone
+	var state *term.State
+	withTerminal(func(fd int) { state, _ = term.GetState(fd) })
+	return func(e Exit) {
+		if e.Signal != 0 && state != nil && inForeground(os.Getpid()) { // a background process would be suspended
+			withTerminal(func(fd int) { _ = term.Restore(fd, state) })
 		}
+	}
+}
+
+// withTerminal calls use with this process's terminal, if it has one.
+func withTerminal(use func(fd int)) {
+	if tty, err := os.Open("/dev/tty"); err == nil {
+		defer tty.Close()
+		use(int(tty.Fd()))
 	}
 }
 

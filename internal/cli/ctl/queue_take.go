@@ -192,7 +192,7 @@ func (t *queueWorker) settle(ctx context.Context, item *queue.Item, failed error
 		fate, err = t.nack(ctx, item, failed)
 	}
 	switch {
-	case !t.forever:
+	case !t.forever && fate != deadLetter:
 	case failed != nil:
 		fmt.Fprintf(t.err, "Warning: item %s: attempt %d failed (%s); %s\n", item.ID, item.Attempt, message(failed), fate)
 	case err != nil:
@@ -204,6 +204,8 @@ func (t *queueWorker) settle(ctx context.Context, item *queue.Item, failed error
 	return err
 }
 
+const deadLetter = "the item is now a dead letter; see 'queue dead'"
+
 // nack reports a failed attempt, and returns a description of what becomes of the item.
 func (t *queueWorker) nack(ctx context.Context, item *queue.Item, failed error) (fate string, err error) {
 	fate, delay := "the item was returned to the queue", t.retryAfter
@@ -213,7 +215,7 @@ func (t *queueWorker) nack(ctx context.Context, item *queue.Item, failed error) 
 	if f, ok := errors.AsType[*failure](failed); ok && (f.code == 126 || f.code == 127) && (t.forever || last) {
 		ctx, delay = hold.Blameless(ctx), max(delay, retry.Backoff{First: 10 * time.Second, Max: 5 * time.Minute}.Delay(item.Attempt-1))
 	} else if last {
-		fate = "the item is now a dead letter; see 'queue dead'"
+		fate = deadLetter
 	}
 	return fate, item.Nack(ctx, delay, message(failed))
 }

@@ -1,11 +1,9 @@
 package ctl
 
 import (
-	"cmp"
 	"context"
 	"flag"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"strings"
@@ -123,6 +121,11 @@ func TestJobs(t *testing.T) {
 			}
 			c.interrupt()
 			c.wait()
+			r.run("queue put last parcel", "", 0, "")
+			r.run("queue take last --max-attempts 1", "false", 1, "now a dead letter")
+		},
+		"a member of a group needs no value": func(r jobRig) {
+			r.run("group join crew", "echo ran", 0, "ran")
 		},
 		"an idle worker ends with the signal's exit code": func(r jobRig) {
 			cmd, c, _ := r.onTerminal("queue take idle", "true", nil)
@@ -178,8 +181,8 @@ func TestJobs(t *testing.T) {
 }
 
 // onTerminal starts ctl as the foreground process of a new terminal, which is also its
-// descriptor 3. Its input is that terminal, unless input is set.
-func (r jobRig) onTerminal(args, script string, input io.Reader) (cmd *exec.Cmd, c *running, keyboard *os.File) {
+// descriptor 3. Its input is that terminal, unless redirect changes it.
+func (r jobRig) onTerminal(args, script string, redirect func(*exec.Cmd)) (cmd *exec.Cmd, c *running, keyboard *os.File) {
 	keyboard, tty := openTerminal(r.T)
 	ctx, cancel := context.WithTimeout(r.Context(), testTimeout)
 	r.Cleanup(cancel)
@@ -187,7 +190,10 @@ func (r jobRig) onTerminal(args, script string, input io.Reader) (cmd *exec.Cmd,
 	words := strings.Fields("-test.run=^TestJobs$ -- --endpoints " + r.endpoint + " " + args)
 	cmd = exec.CommandContext(ctx, os.Args[0], append(words, "--", "sh", "-c", script)...)
 	cmd.Env, cmd.SysProcAttr = append(os.Environ(), "CTL_TEST_PROCESS=1"), &syscall.SysProcAttr{Setsid: true, Setctty: true, Ctty: 3}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = cmp.Or(input, io.Reader(tty)), c.out, c.err, []*os.File{tty}
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = tty, c.out, c.err, []*os.File{tty}
+	if redirect != nil {
+		redirect(cmd)
+	}
 	if err := cmd.Start(); err != nil {
 		r.Fatal(err)
 	}
@@ -196,7 +202,9 @@ func (r jobRig) onTerminal(args, script string, input io.Reader) (cmd *exec.Cmd,
 
 // A job in a pipeline can ask for a password, and gets a SIGINT that only ctl has received.
 func testPipedJobOnTerminal(r jobRig) {
-	cmd, c, keyboard := r.onTerminal("lock piped", `read a; read b </dev/tty; echo $$ $a$b; exec sleep 600`, strings.NewReader("rea\n"))
+	cmd, c, keyboard := r.onTerminal("lock piped", `read a; read b </dev/tty; echo $$ $a$b; exec sleep 600`, func(cmd *exec.Cmd) {
+		cmd.Stdin = strings.NewReader("rea\n")
+	})
 	keyboard.WriteString("dy\n")
 	pid := printedPID(c)
 	cmd.Process.Signal(syscall.SIGINT)
@@ -205,13 +213,21 @@ func testPipedJobOnTerminal(r jobRig) {
 	}
 }
 
+// The settings are restored, unless they may belong to a pager at the end of the pipeline.
 func testKilledJobLeavesTheTerminalUsable(r jobRig) {
-	cmd, c, keyboard := r.onTerminal("lock echo", "stty -echo; echo ready; exec sleep 600", nil)
-	c.awaitOutput("ready")
-	r.run("del echo/ --prefix", "", 0, "1")
-	cmd.Wait()
-	if settings, err := unix.IoctlGetTermios(int(keyboard.Fd()), unix.TCGETS); err != nil || settings.Lflag&unix.ECHO == 0 {
-		r.Errorf("the terminal has no echo: %v", err)
+	for _, piped := range []bool{false, true} {
+		cmd, c, keyboard := r.onTerminal("lock echo", "stty -echo </dev/tty; echo ready >&2; exec sleep 600", func(cmd *exec.Cmd) {
+			if cmd.Stdin = nil; !piped {
+				cmd.Stdout = nil
+			}
+		})
+		c.err.wait("ready")
+		r.run("del echo/ --prefix", "", 0, "1")
+		cmd.Wait()
+		settings, err := unix.IoctlGetTermios(int(keyboard.Fd()), unix.TCGETS)
+		if restored := settings.Lflag&unix.ECHO != 0; err != nil || restored == piped {
+			r.Errorf("output to a pipe: %t; restored: %t, %v", piped, restored, err)
+		}
 	}
 }
 

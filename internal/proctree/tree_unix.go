@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-	"golang.org/x/term"
 )
 
 // A Tree is a running command and its descendants.
@@ -98,18 +97,15 @@ func inForeground(pid int) (is bool) {
 }
 
 // saveTerminal records the terminal's settings. Like a shell, the returned function restores them if
-// the command was killed, perhaps at a password prompt. It does nothing if the output goes to a
-// pipe, because the settings may then be those of a pager.
+// the command was killed, perhaps at a password prompt. It ignores settings without echo, which
+// belong to another program, such as a pager.
 func saveTerminal() (restore func(Exit)) {
-	out, err := os.Stdout.Stat()
-	if err != nil || out.Mode()&os.ModeNamedPipe != 0 || !inForeground(os.Getpid()) {
-		return func(Exit) {}
-	}
-	var state *term.State
-	withTerminal(func(fd int) { state, _ = term.GetState(fd) })
+	var saved *unix.Termios
+	withTerminal(func(fd int) { saved, _ = unix.IoctlGetTermios(fd, getTermios) })
 	return func(e Exit) {
-		if e.Signal != 0 && state != nil && inForeground(os.Getpid()) { // a background process would be suspended
-			withTerminal(func(fd int) { _ = term.Restore(fd, state) })
+		// A background process would be suspended for the change.
+		if e.Signal != 0 && saved != nil && saved.Lflag&unix.ECHO != 0 && inForeground(os.Getpid()) {
+			withTerminal(func(fd int) { _ = unix.IoctlSetTermios(fd, setTermios, saved) })
 		}
 	}
 }

@@ -134,7 +134,7 @@ func TestJobs(t *testing.T) {
 				joined = stats.wait() != 0 || strings.Contains(stats.out.String(), "consumers: 1")
 			}
 			cmd.Process.Signal(syscall.SIGTERM)
-			time.Sleep(time.Millisecond)
+			time.Sleep(time.Millisecond)        //nolint:forbidigo // otherwise the kernel merges the signals
 			cmd.Process.Signal(syscall.SIGTERM) // as timeout(1) does
 			if cmd.Wait(); cmd.ProcessState.ExitCode() != 143 || c.err.String() != "" {
 				r.Errorf("got %v with %q; want 143 and no message", cmd.ProcessState, c.err)
@@ -181,8 +181,8 @@ func TestJobs(t *testing.T) {
 }
 
 // onTerminal starts ctl as the foreground process of a new terminal, which is also its
-// descriptor 3. Its input is that terminal, unless redirect changes it.
-func (r jobRig) onTerminal(args, script string, redirect func(*exec.Cmd)) (cmd *exec.Cmd, c *running, keyboard *os.File) {
+// descriptor 3. Its input is that terminal. The function before, if set, runs just before the start.
+func (r jobRig) onTerminal(args, script string, before func(*exec.Cmd)) (cmd *exec.Cmd, c *running, keyboard *os.File) {
 	keyboard, tty := openTerminal(r.T)
 	ctx, cancel := context.WithTimeout(r.Context(), testTimeout)
 	r.Cleanup(cancel)
@@ -191,8 +191,8 @@ func (r jobRig) onTerminal(args, script string, redirect func(*exec.Cmd)) (cmd *
 	cmd = exec.CommandContext(ctx, os.Args[0], append(words, "--", "sh", "-c", script)...)
 	cmd.Env, cmd.SysProcAttr = append(os.Environ(), "CTL_TEST_PROCESS=1"), &syscall.SysProcAttr{Setsid: true, Setctty: true, Ctty: 3}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = tty, c.out, c.err, []*os.File{tty}
-	if redirect != nil {
-		redirect(cmd)
+	if before != nil {
+		before(cmd)
 	}
 	if err := cmd.Start(); err != nil {
 		r.Fatal(err)
@@ -213,20 +213,22 @@ func testPipedJobOnTerminal(r jobRig) {
 	}
 }
 
-// The settings are restored, unless they may belong to a pager at the end of the pipeline.
 func testKilledJobLeavesTheTerminalUsable(r jobRig) {
-	for _, piped := range []bool{false, true} {
-		cmd, c, keyboard := r.onTerminal("lock echo", "stty -echo </dev/tty; echo ready >&2; exec sleep 600", func(cmd *exec.Cmd) {
-			if cmd.Stdin = nil; !piped {
-				cmd.Stdout = nil
+	for script, before := range map[string]func(*exec.Cmd){
+		"stty -echo </dev/tty": func(cmd *exec.Cmd) { cmd.Stdin = nil }, // a password prompt
+		"stty echo": func(cmd *exec.Cmd) { // a pager that quits
+			pager := exec.CommandContext(r.Context(), "stty", "-echo")
+			if pager.Stdin = cmd.Stdin; pager.Run() != nil {
+				r.Error("stty failed")
 			}
-		})
-		c.err.wait("ready")
+		},
+	} {
+		cmd, c, keyboard := r.onTerminal("lock echo", script+"; echo ready; exec sleep 600", before)
+		c.awaitOutput("ready")
 		r.run("del echo/ --prefix", "", 0, "1")
 		cmd.Wait()
-		settings, err := unix.IoctlGetTermios(int(keyboard.Fd()), unix.TCGETS)
-		if restored := settings.Lflag&unix.ECHO != 0; err != nil || restored == piped {
-			r.Errorf("output to a pipe: %t; restored: %t, %v", piped, restored, err)
+		if settings, err := unix.IoctlGetTermios(int(keyboard.Fd()), unix.TCGETS); err != nil || settings.Lflag&unix.ECHO == 0 {
+			r.Errorf("%s: the terminal has no echo: %v", script, err)
 		}
 	}
 }

@@ -4,6 +4,8 @@ package proctree
 
 import "syscall"
 
+const getTermios, setTermios = syscall.TIOCGETA, syscall.TIOCSETA
+
 func adoptDescendants(*syscall.SysProcAttr) {}
 
 func descendants(bool) (pids []int, ok bool) { return nil, false }

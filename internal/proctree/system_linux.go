@@ -10,6 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+const getTermios, setTermios = unix.TCGETS, unix.TCSETS
+
 // adoptDescendants makes this process the parent of its orphaned descendants, and makes a child
 // with the attributes attr die with this process.
 func adoptDescendants(attr *syscall.SysProcAttr) {

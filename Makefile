@@ -312,7 +312,7 @@ packet-loss: build ## Check that 2 % packet loss and busy CPUs take no instance 
 	GO=$(GO) .ci/install incidents
 	PATH=$$PATH:/usr/sbin $(GO) test ./internal/test/incidents -run TestPacketLoss -v -count=1 -timeout 0 -args -packet-loss=$(if $(filter-out file,$(origin TIME)),$(TIME),30m)
 
-bench-recipes: build ## Measure queues, topics and locks; takes about a minute
+bench-recipes: build ## Measure queues, topics and locks; takes two minutes
 	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./internal/bench/etcdrecipes
 	$(BIN)/muster bench recipes --etcd-recipes $(BIN)/bench-etcd-recipes $(ARGS)
 

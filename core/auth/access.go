@@ -13,8 +13,8 @@ type Access struct {
 	all         bool
 	read, write interval.Set
 	host        *hostrule.Host // nil unless the user is an enrolled agent
-	// implied is the result of WithImplied, if that differs. Its field granted points back.
-	implied, granted *Access
+	// These are the results of WithImplied, if they differ. Their field granted points back.
+	implied, impliedWithFlags, granted *Access
 }
 
 // fullAccess is the access of root, and of all callers while authentication is disabled.

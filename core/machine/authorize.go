@@ -52,14 +52,15 @@ func (v *View) Permit(user string, revision uint64) (Permit, error) {
 	return Permit{access: a, users: v.Auth, leases: v.Leases, state: v.KV, user: user, level: v.Level}, err
 }
 
-// impliedSince is the level from which users have the permissions of [auth.Access.WithImplied].
-const impliedSince Level = 3
+// From impliedSince, users have the permissions of [auth.Access.WithImplied], and from flagsSince
+// also those for flags.
+const impliedSince, flagsSince Level = 3, 4
 
 // accessAt returns a user's permissions in a cluster at the given level.
 func accessAt(level Level, users *auth.State, user string, revision uint64) (*auth.Access, error) {
 	a, err := users.Access(user, revision)
 	if err == nil && level >= impliedSince {
-		a = a.WithImplied()
+		a = a.WithImplied(level >= flagsSince)
 	}
 	return a, err
 }

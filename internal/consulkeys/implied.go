@@ -8,8 +8,12 @@ var visible = []interval.Range{interval.Span(nil, []byte("/")), interval.From([]
 
 // Implied returns the ranges that a user may read and write because of the ranges that the user's
 // roles grant. A user who may write none of Consul's keys has no use for sessions, and gets none.
-func Implied(user string, read, write interval.Set) (reads, writes []interval.Range) {
-	reads, writes = locksOf(read), locksOf(write)
+// The argument flags adds the flags of the keys.
+func Implied(user string, read, write interval.Set, flags bool) (reads, writes []interval.Range) {
+	reads, writes = recordsOf(Locks, read), recordsOf(Locks, write)
+	if flags {
+		reads, writes = append(reads, recordsOf(Flags, read)...), append(writes, recordsOf(Flags, write)...)
+	}
 	if len(writes) > 0 {
 		own := interval.Prefix([]byte(SessionsOf(user)))
 		reads, writes = append(reads, own), append(writes, own)
@@ -17,17 +21,17 @@ func Implied(user string, read, write interval.Set) (reads, writes []interval.Ra
 	return reads, writes
 }
 
-// locksOf returns the ranges that hold the lock records of the given keys.
-func locksOf(keys interval.Set) (locks []interval.Range) {
-	last, _ := interval.Prefix([]byte(Locks)).End()
+// recordsOf returns the ranges under prefix that hold the records of the given keys.
+func recordsOf(prefix string, keys interval.Set) (records []interval.Range) {
+	last, _ := interval.Prefix([]byte(prefix)).End()
 	for _, r := range visible {
 		for _, part := range keys.Within(r) {
 			end := last
 			if e, bounded := part.End(); bounded {
-				end = Locks + e
+				end = prefix + e
 			}
-			locks = append(locks, interval.Span([]byte(Locks+part.Begin()), []byte(end)))
+			records = append(records, interval.Span([]byte(prefix+part.Begin()), []byte(end)))
 		}
 	}
-	return locks
+	return records
 }

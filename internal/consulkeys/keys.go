@@ -10,8 +10,9 @@
 // the user's name. One user therefore cannot end another's session, and any reader of a key can see
 // that it is locked.
 //
-// Members apply these rules to the replicated log from feature level 3 on. Changing a rule changes
-// the result of old log entries, and therefore needs a new feature level.
+// Members apply these rules to the replicated log from feature level 3 on. From level 4 on, flags
+// are treated like lock records. Changing a rule changes the result of old log entries, and
+// therefore needs a new feature level.
 package consulkeys
 
 import (

@@ -12,6 +12,8 @@ import (
 
 func TestKeysWithARoleThatCannotUseFlags(t *testing.T) {
 	inBubble(t, func(r *rig) {
+		r.member.ReplaceAtLevel(r.T, 3) // later, a grant on a key includes its flags
+		r.pass(time.Second)
 		r.do("PUT kv/app/a?flags=7 1").is(200)
 		root := r.member.EnableAuth(r.T, "app")
 		membertest.Grant(r.T, root, "app", authpb.Permission_READWRITE, "app/")

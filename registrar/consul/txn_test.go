@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
@@ -121,6 +122,8 @@ func TestContendedTransactionsAllSucceed(t *testing.T) {
 
 func TestTransactionsAndLocksNeedOnlyPermissionsForTheirKeys(t *testing.T) {
 	inBubble(t, func(r *rig) {
+		r.member.ReplaceAtLevel(r.T, 3) // later, a grant on a key includes its flags
+		r.pass(time.Second)
 		own, foreign := consulkeys.NewSessionID("app"), consulkeys.NewSessionID("other")
 		r.putSession(own, true)
 		r.putSession(foreign, true)

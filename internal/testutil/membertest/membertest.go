@@ -39,6 +39,7 @@ type Member struct {
 	stop     func()
 	services []func(grpc.ServiceRegistrar)
 	mount    Mount
+	maxLevel machine.Level
 }
 
 // A Mount is called at each start of a member. It returns a function that registers gRPC services,
@@ -87,6 +88,13 @@ func (m *Member) Replace(t *testing.T, backup *machine.View, opts restore.Option
 	m.start(t, disk)
 }
 
+// ReplaceAtLevel replaces the cluster with an empty one that is held at an earlier feature level.
+func (m *Member) ReplaceAtLevel(t *testing.T, level machine.Level) {
+	t.Helper()
+	m.maxLevel = level
+	m.Replace(t, nil, restore.Options{})
+}
+
 // Restart stops the member cleanly and starts it again.
 func (m *Member) Restart(t *testing.T) {
 	t.Helper()
@@ -102,7 +110,7 @@ func (m *Member) start(t *testing.T, disk vfs.FS) {
 	var users *authn.Users // set before the first client can log in
 	cfg := config(disk)
 	m.disk, m.Journal, m.Budget = disk, &journal.Journal{}, budget.New(64<<20)
-	cfg.Journal = m.Journal
+	cfg.Journal, cfg.MaxLevel = m.Journal, m.maxLevel
 	cfg.Machine.LoggedIn = func(l machine.Login) { users.Learn(l.Auth, l.User, l.Digest, time.Unix(0, l.Time)) }
 	n, err := node.Open(t.Context(), cfg)
 	if err != nil {

@@ -154,6 +154,9 @@ func (a *API) serve(w http.ResponseWriter, q *http.Request) error {
 	if err != nil {
 		return badRequest("invalid query string: %v", err)
 	}
+	if query.Get("dc") == "" && query.Has("datacenter") {
+		query.Set("dc", query.Get("datacenter"))
+	}
 	r := &request{Request: q, w: w, query: query}
 	serve, err := a.route(r)
 	if err != nil {

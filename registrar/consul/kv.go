@@ -40,13 +40,10 @@ func (a *API) keyRange(r *request, prefix bool) (keyRange, error) {
 
 // checkKeyScope rejects a request for the keys of another namespace or data centre.
 func (a *API) checkKeyScope(r *request) error {
-	switch {
-	case r.namespace() != discovery.DefaultNamespace:
+	if r.namespace() != discovery.DefaultNamespace {
 		return errKeyNamespace
-	case !a.isLocal(r):
-		return statusError(http.StatusInternalServerError, "No path to datacenter: this agent serves the keys of %s only", a.datacenter())
 	}
-	return nil
+	return a.requireLocal(r, "keys")
 }
 
 var errKeyNamespace = badRequest("namespaces are not supported for keys: use a key prefix instead")
@@ -83,6 +80,14 @@ func (s keySpan) op(op func(string, ...sdk.Option) sdk.Op, prefix string, opts .
 		return op(prefix+s.key, append(opts, sdk.WithRange(sdk.PrefixEnd(prefix)))...)
 	}
 	return op(prefix+s.key, append(opts, sdk.WithRange(prefix+s.end))...)
+}
+
+// options returns the options that select s in a read or a watch of s.key.
+func (s keySpan) options() []sdk.Option {
+	if s.end == "" {
+		return nil
+	}
+	return []sdk.Option{sdk.WithRange(s.end)}
 }
 
 func (r *request) number(name string) (uint64, error) {

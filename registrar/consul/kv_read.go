@@ -4,14 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/relaylimit"
 	"github.com/musterhq/muster/sdk"
 )
@@ -35,11 +34,11 @@ type listing struct {
 	offset     int64
 	content    rangeContent
 	age        time.Duration // 0 if the listing is known to be current
-}
 
-// maxIdleListing is the maximum size in bytes of a listing that a blocking query keeps in memory
-// while it waits.
-const maxIdleListing = 4 << 10
+	spans    []keySpan // the keys that were read
+	narrowed bool      // spans has only the keys that the caller may read
+	subject  keyRange  // identifies spans in API.rangeIndexes
+}
 
 func (l listing) size() (n int) {
 	for _, p := range l.pairs {
@@ -51,18 +50,29 @@ func (l listing) size() (n int) {
 // pairOverhead is the approximate size of a pair without its key and value.
 const pairOverhead = 96
 
+// list reads a range. If the caller may read only parts of a prefix, it reads those, as Consul does.
 func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listing, error) {
 	q := keyQuery{ranges: []keyRange{k}, keysOnly: keysOnly, flags: !keysOnly, locks: !keysOnly}
 	age := a.allowStale(&q, stale)
 	var s keySnapshot
 	err := relaylimit.ReadForClient(ctx, func(ctx context.Context) (err error) {
+		if s, err = a.readKeys(ctx, q); !k.prefix || !errors.Is(err, sdk.ErrPermissionDenied) {
+			return err
+		}
+		denial := err
+		if q.within, err = a.readableKeys(ctx); q.within == nil {
+			return cmp.Or(err, denial)
+		}
 		s, err = a.readKeys(ctx, q)
 		return err
 	})
 	if err != nil {
 		return listing{}, err
 	}
-	l := listing{rev: s.rev + s.offset, offset: s.offset, age: age}
+	l := listing{rev: s.rev + s.offset, offset: s.offset, age: age, spans: q.spans(), narrowed: q.within != nil, subject: k}
+	if l.narrowed {
+		l.subject.key = fmt.Sprintf("/%q", l.spans) // no key begins with a slash
+	}
 	var newest int64
 	for _, key := range slices.Sorted(maps.Keys(s.keys)) {
 		if e := s.keys[key]; e.exists() {
@@ -72,7 +82,7 @@ func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listi
 	}
 	l.content = rangeContent{s.history, len(l.pairs), newest}
 	if k.prefix || len(l.pairs) == 0 {
-		l.index = a.rangeIndexes.observe(k, l.content, l.rev)
+		l.index = a.rangeIndexes.observe(l.subject, l.content, l.rev)
 	} else {
 		l.index = newest
 		a.rangeIndexes.supersede(k, l.content, l.rev) // its next absence needs a new index
@@ -90,98 +100,6 @@ func (a *API) allowStale(q *keyQuery, stale bool) time.Duration {
 	return 0
 }
 
-// awaitListing waits until a range has changed after the request's index, or until the wait times
-// out. It then lists the range.
-func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blocking) (listing, error) {
-	wasStale := a.cfg.Catalog.Staleness() > 0
-	l, err := a.list(ctx, k, keysOnly, b.stale)
-	// A stale read may have come from a lagging member. If so, repeat it as a linearizable read.
-	if err == nil && b.stale && l.rev < b.index {
-		l, err = a.list(ctx, k, keysOnly, false)
-	}
-	otherHistory := b.index <= l.offset || b.index > l.rev
-	if err != nil || otherHistory || slices.ContainsFunc(l.pairs, func(p pair) bool { return p.ModifyIndex > b.index }) {
-		return l, err
-	}
-	// A listing does not show deletions, so watch for them starting at the index that the client
-	// sent.
-	from := b.index
-	if l.index == b.index {
-		// The range is unchanged since the client's index. That revision may have been compacted, so
-		// watch from the listing's revision instead.
-		from = l.rev
-	}
-	dropped := l.size() > maxIdleListing
-	if dropped {
-		l.pairs = nil
-	}
-	budget.Yield(ctx)
-	waiting, cancel := context.WithDeadline(ctx, b.until)
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer cancel()
-	wg.Go(func() {
-		a.awaitStaleness(waiting, !wasStale)
-		cancel()
-	})
-	switch changed, err := a.awaitChange(waiting, k, from-l.offset); {
-	case err != nil:
-		return l, err
-	case ctx.Err() != nil:
-		return l, ctx.Err()
-	case changed:
-		if l, err = a.list(ctx, k, keysOnly, false); err == nil && l.index <= b.index {
-			l.index = l.rev // a key came and went, or another agent gave the client its index
-			a.rangeIndexes.supersede(k, l.content, l.rev)
-		}
-		return l, err
-	case wasStale || a.cfg.Catalog.Staleness() > 0:
-		// During an outage, the watch may have missed a change, so list the keys again.
-		return a.list(ctx, k, keysOnly, b.stale)
-	case dropped:
-		if l, err = a.list(ctx, k, keysOnly, b.stale); err != nil || l.offset >= b.index {
-			return l, err
-		}
-	}
-	l.index = b.index
-	return l, nil
-}
-
-// awaitChange reports whether a range may have changed after rev. It returns false when ctx ends.
-func (a *API) awaitChange(ctx context.Context, k keyRange, rev int64) (bool, error) {
-	opts := []sdk.Option{sdk.WithRev(rev + 1)}
-	if k.prefix {
-		opts = append(opts, sdk.WithPrefix())
-	}
-	// Make the watch reject large events without reading them, because many queries may be waiting
-	// for the same event. The rejection is enough to show that the range changed.
-	for batch, err := range a.cfg.Client.Watch(relaylimit.SmallOnly(ctx), k.key, opts...) {
-		switch {
-		case ctx.Err() != nil:
-			return false, nil //nolint:nilerr // the end of the wait is not an error
-		case errors.Is(err, sdk.ErrCompacted), relaylimit.Rejected(err), slices.ContainsFunc(batch.Events, func(e sdk.Event) bool { return e.KV.Key[0] != '/' }):
-			return true, nil
-		case err != nil:
-			return false, err
-		}
-	}
-	return false, nil
-}
-
-// awaitStaleness waits until the catalog is stale, if the argument stale is true, or until the
-// catalog is up to date, if it is false. It also returns when ctx is done.
-func (a *API) awaitStaleness(ctx context.Context, stale bool) {
-	woken, leave := a.indexes.subscribe(topic{kind: keys})
-	defer leave()
-	for (a.cfg.Catalog.Staleness() > 0) != stale {
-		select {
-		case <-woken:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
 func (a *API) getKeys(r *request) error {
 	keysOnly := r.query.Has("keys")
 	recurse, err := r.flag("recurse")
@@ -196,9 +114,13 @@ func (a *API) getKeys(r *request) error {
 	if err != nil {
 		return err
 	}
+	k = a.intendedKey(r.Context(), k, b.stale)
 	l, err := a.awaitListing(r.Context(), k, keysOnly, b)
 	if err != nil {
 		return err
+	}
+	if l.narrowed { // whether or not there are other keys
+		r.w.Header().Set("X-Consul-Results-Filtered-By-Acls", "true")
 	}
 	r.setIndexHeaders(l.index, l.age)
 	switch {
@@ -214,6 +136,19 @@ func (a *API) getKeys(r *request) error {
 		return r.reply(l.pairs)
 	}
 	return nil
+}
+
+// intendedKey returns k without repeated slashes and dot segments, if only that form exists. Consul
+// redirects reads to it, so programs get away with joining "app/" and "/limit".
+func (a *API) intendedKey(ctx context.Context, k keyRange, stale bool) keyRange {
+	exists := func(k keyRange) bool {
+		l, err := a.list(ctx, k, true, stale)
+		return err == nil && len(l.pairs) > 0
+	}
+	if clean := (keyRange{cleanPath("/" + k.key)[1:], k.prefix}); clean != k && clean.key != "" && !exists(k) && exists(clean) {
+		return clean
+	}
+	return k
 }
 
 // keyNames returns the keys of pairs, without duplicates. Each key is truncated after the first

@@ -10,12 +10,14 @@ import (
 
 	"github.com/musterhq/muster/internal/consulkeys"
 	"github.com/musterhq/muster/internal/consulstate"
+	"github.com/musterhq/muster/internal/interval"
 	"github.com/musterhq/muster/sdk"
 )
 
 // A keyQuery selects keys and the records that belong to them.
 type keyQuery struct {
 	ranges   []keyRange
+	within   *interval.Set // if set, only these parts of the ranges are read
 	sessions []string
 	// flags and locks select those records of the keys, if the caller may read them. If needLocks
 	// is set, a caller who may not read the lock records is refused.
@@ -70,15 +72,13 @@ func (q keyQuery) ops() (ops []sdk.Op) {
 		opts = append(opts, sdk.WithSerializable())
 	}
 	opts = slices.Clip(opts)
-	for _, k := range q.ranges {
-		for _, s := range k.spans() {
-			ops = append(ops, s.op(sdk.OpGet, "", opts...))
-			if q.flags {
-				ops = append(ops, s.op(sdk.OpGet, flagsPrefix, opts...))
-			}
-			if q.locks {
-				ops = append(ops, s.op(sdk.OpGet, consulkeys.Locks, opts...))
-			}
+	for _, s := range q.spans() {
+		ops = append(ops, s.op(sdk.OpGet, "", opts...))
+		if q.flags {
+			ops = append(ops, s.op(sdk.OpGet, flagsPrefix, opts...))
+		}
+		if q.locks {
+			ops = append(ops, s.op(sdk.OpGet, consulkeys.Locks, opts...))
 		}
 	}
 	for _, id := range q.sessions {

@@ -2,6 +2,8 @@ package consul
 
 import (
 	"net/http"
+	"path"
+	"slices"
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
@@ -91,10 +93,45 @@ func withBudget(serve handler) handler {
 	}
 }
 
+// intendedPath removes repeated slashes and dot segments from a path, such as those of a base URL
+// that ends in a slash. Consul redirects instead, which loses writes. Keys and the IDs of the
+// agent's services and checks are free text, and stay as they are.
+func (a *API) intendedPath(given string) string {
+	clean := cleanPath(given)
+	if clean == given {
+		return given
+	}
+	for i := range min(len(given), maxRoute) {
+		if given[i] != '/' || strings.HasSuffix(given[:i], "/") {
+			continue
+		}
+		head := strings.TrimPrefix(cleanPath(given[:i+1]), "/v1/")
+		if head != "kv/" && !strings.HasPrefix(head, "agent/") || !slices.ContainsFunc(a.routes, func(r route) bool { return r.path == head }) {
+			continue
+		}
+		if clean = "/v1/" + head + given[i+1:]; head != "agent/service/" { // which begins longer routes
+			break
+		}
+	}
+	return clean
+}
+
+// maxRoute is how far into a path intendedPath looks for the end of a route.
+const maxRoute = 256
+
+// cleanPath is like path.Clean, but keeps a final slash.
+func cleanPath(p string) string {
+	clean := path.Clean(p)
+	if strings.HasSuffix(p, "/") && clean != "/" {
+		return clean + "/"
+	}
+	return clean
+}
+
 // route finds the handler for a request. It also sets r.name to the part of the path that follows
 // the route.
 func (a *API) route(r *request) (handler, error) {
-	path := strings.TrimPrefix(r.URL.Path, "/v1/")
+	path := strings.TrimPrefix(a.intendedPath(r.URL.Path), "/v1/")
 	if path == "kv" {
 		path = "kv/"
 	}

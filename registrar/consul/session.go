@@ -43,13 +43,10 @@ type sessionListing struct {
 
 // checkSessionScope refuses a request for the sessions of another data centre or namespace.
 func (a *API) checkSessionScope(r *request) error {
-	switch {
-	case r.namespace() != discovery.DefaultNamespace:
+	if r.namespace() != discovery.DefaultNamespace {
 		return badRequest("namespaces are not supported for sessions")
-	case !a.isLocal(r):
-		return statusError(http.StatusInternalServerError, "No path to datacenter: this agent serves the sessions of %s only", a.datacenter())
 	}
-	return nil
+	return a.requireLocal(r, "sessions")
 }
 
 // sessionKey returns the key of the session that the request's path names.
@@ -180,12 +177,13 @@ func (a *API) querySessions(r *request, key string, prefix bool, node string) er
 		if err != nil {
 			return err
 		}
-		before := l
+		offset := l.offset
 		if l, err = read(); err != nil {
 			return err
 		}
-		// During an outage, the watch may have missed a change.
-		if !changed && l.offset == before.offset && len(l.entries) == len(before.entries) && !slices.ContainsFunc(l.entries, isNewer) {
+		// During an outage or a short wait, the watch may have missed a change.
+		changed = changed || l.offset != offset || slices.ContainsFunc(l.records, func(kv sdk.KV) bool { return kv.ModRevision > from })
+		if !changed && a.hadKeys(ctx, keyRange{key, prefix}.spans(), from, len(l.records)) {
 			index = b.index
 		}
 	}

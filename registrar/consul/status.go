@@ -20,6 +20,9 @@ func peerAddress(m sdk.Member) string {
 }
 
 func (a *API) peers(r *request) error {
+	if err := a.requireLocal(r, "members"); err != nil {
+		return err
+	}
 	members, err := a.cfg.Client.MemberList(r.Context())
 	if err != nil {
 		return err
@@ -41,6 +44,9 @@ func voterAddresses(members []sdk.Member) []string {
 // requires none. If the caller may not query the cluster but the cluster has a leader, the response
 // is the agent's own address.
 func (a *API) leader(r *request) error {
+	if err := a.requireLocal(r, "members"); err != nil {
+		return err
+	}
 	address, err := a.leaderAddress(r.Context())
 	if (errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrTooManyRequests)) && a.cfg.Catalog.Staleness() == 0 {
 		return r.reply(r.Host)

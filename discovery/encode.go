@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/musterhq/muster/internal/consuldef"
 )
 
 // encoder writes one JSON object, with members in schema order and zero values omitted.
@@ -177,7 +179,12 @@ func (i *Instance) Encode() []byte {
 	e.text("agent_source", i.Source)
 	e.text("worker_addr", i.Addr)
 	if isObject(i.Consul) {
-		e.key("consul")
+		// Release 0.4.0 gives an instance that has the member "consul" its host's address in DNS.
+		if consuldef.IsUnlisted(i.Consul) {
+			e.key("consul_unlisted")
+		} else {
+			e.key("consul")
+		}
 		e.b = append(e.b, i.Consul...)
 	}
 	e.close(i.unknown)

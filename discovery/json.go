@@ -348,7 +348,7 @@ func (i *Instance) decodeMember(key, val string) (err error) {
 		i.Source, err = parseString(val)
 	case "worker_addr", "workerAddr":
 		i.Addr, err = parseString(val)
-	case "consul":
+	case "consul", "consul_unlisted":
 		if val[0] == '{' {
 			i.Consul = val
 		}

@@ -125,10 +125,10 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 	if s.Draining {
 		in.State = discovery.StateDraining
 	}
-	for _, name := range slices.Sorted(maps.Keys(s.Ports)) {
+	for _, name := range s.Consul.PortOrder(slices.Collect(maps.Keys(s.Ports))) {
 		in.Endpoints = append(in.Endpoints, discovery.Endpoint{Name: strings.ToLower(name), Proto: s.Ports[name].Proto, Addr: addr, Port: s.Ports[name].Number})
 	}
-	in.Consul = s.consulDetails()
+	s.setConsulDetails(&in)
 	in.Normalize()
 	if err := in.Validate(discovery.Naming{}); err != nil {
 		return definition{}, err
@@ -160,12 +160,16 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 	return d, nil
 }
 
-// consulDetails returns the value of Instance.Consul.
-func (s *ServiceConfig) consulDetails() string {
+// setConsulDetails adds what a definition in Consul's terms says beyond the service's other fields.
+func (s *ServiceConfig) setConsulDetails(in *discovery.Instance) {
 	if s.Consul == nil {
-		return ""
+		return
 	}
 	details := *s.Consul
+	in.Locality.Region, in.Locality.Zone = cmp.Or(details.Locality.Region, in.Locality.Region), cmp.Or(details.Locality.Zone, in.Locality.Zone)
+	if details.Unlisted {
+		in.Addr = "" // not the host's
+	}
 	details.Checks = map[string]consuldef.Check{}
 	for _, c := range s.Checks {
 		if c.Consul != nil {
@@ -174,7 +178,7 @@ func (s *ServiceConfig) consulDetails() string {
 			details.Checks[c.ID] = shown
 		}
 	}
-	return details.Encode()
+	in.Consul = details.Encode()
 }
 
 // rejectPlaceholders rejects {{…}} and ${…}, which would otherwise be registered literally.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/dnsname"
 )
 
@@ -126,7 +127,9 @@ func (b *builder) consulInstances(v *catalog.ServiceView) []*catalog.InstanceVie
 
 // definedForConsul reports whether an instance without a port expects clients, as it may in Consul.
 // Muster's own workers accept no connections, so they must not get a share of the traffic.
-func definedForConsul(w *catalog.InstanceView) bool { return w.Instance.Consul != "" }
+func definedForConsul(w *catalog.InstanceView) bool {
+	return w.Instance.Consul != "" && !consuldef.IsUnlisted(w.Instance.Consul)
+}
 
 // servesWithoutPort reports whether p refers to a serving instance of v that has no port. Failover
 // policies do not count such instances.

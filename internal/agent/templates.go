@@ -47,7 +47,7 @@ func (p *templatePart) start(ctx context.Context, a *agent) error {
 		return err
 	}
 	r, err := template.New(template.Config{
-		Catalog: services, Client: a.client, Node: a.registrar.Config().Node.Name, StateDir: a.cfg.dataDir, Logger: a.log,
+		Catalog: services, Client: a.client, Node: a.registrar.Config().Node.Name, Registrar: a.registrar, StateDir: a.cfg.dataDir, Logger: a.log,
 	})
 	if err != nil {
 		return err

@@ -1,10 +1,13 @@
 // Package consuldef holds the parts of a Consul service definition that the registry has no fields
 // for. They are stored in discovery.Instance.Consul, so that every agent can show a registration as
-// it was given. They never affect where traffic goes.
+// it was given. They affect traffic only through the order of the instance's endpoints and through
+// [IsUnlisted].
 package consuldef
 
 import (
 	"encoding/json"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -12,6 +15,15 @@ const version = 1
 
 // Service describes how an instance was defined.
 type Service struct {
+	// Unlisted is set if Address names no host. The instance then has no address and no endpoints.
+	Unlisted bool `json:"unlisted,omitempty"`
+	// Address is the address as it was given, if the instance has another.
+	Address string `json:"addr,omitempty"`
+	// Ports lists the ports as they were given, if one is the default or the instance is unlisted.
+	Ports []Port `json:"ports,omitempty"`
+	// DefaultPort names the endpoint to put first. It is not stored.
+	DefaultPort string   `json:"-"`
+	Locality    Locality `json:"locality,omitzero"`
 	// NoAddress, NoWeights and NoTagged record that the definition omitted the address, the weights
 	// or the tagged addresses. The instance then has the defaults.
 	NoAddress bool `json:"no_addr,omitempty"`
@@ -26,6 +38,29 @@ type Service struct {
 	Maintenance string `json:"maintenance,omitempty"`
 	// Checks is keyed by the IDs in discovery.Health.Checks. The registrar fills it in.
 	Checks map[string]Check `json:"checks,omitempty"`
+}
+
+// A Port is a named port of a service.
+type Port struct {
+	Name    string
+	Port    uint16
+	Default bool
+}
+
+// A Locality says where a service or a node is.
+type Locality struct{ Region, Zone string }
+
+// PortOrder sorts the names of an instance's endpoints, with the default port first, and returns
+// them. s may be nil.
+func (s *Service) PortOrder(names []string) []string {
+	slices.Sort(names)
+	if s == nil {
+		return names
+	}
+	if i := slices.Index(names, s.DefaultPort); i > 0 {
+		return slices.Concat(names[i:i+1], names[:i], names[i+1:])
+	}
+	return names
 }
 
 // Check describes how a check was defined. Everyone who may read the instance can read its texts.
@@ -55,6 +90,10 @@ func (s Service) Encode() string {
 	data, _ := json.Marshal(stored{version, s}) //nolint:errchkjson // every field can be encoded
 	return string(data)
 }
+
+// IsUnlisted reports whether the stored form has Unlisted set. It does not decode it, because DNS
+// lookups call it.
+func IsUnlisted(text string) bool { return strings.Contains(text, `"unlisted":true`) }
 
 // Decode reads the stored form. It reports false if text is empty, invalid or of another version.
 func Decode(text string) (Service, bool) {

@@ -6,6 +6,8 @@ import (
 	"runtime"
 	"sync"
 	"weak"
+
+	"github.com/musterhq/muster/internal/consuldef"
 )
 
 // NodeCheckPrefix begins the keys under which an instance's health lists the checks of its node. The
@@ -27,6 +29,9 @@ const MaxChecks = 128
 type Details struct {
 	// Name is the node's name as it was given. It is set only if it differs from the stored name.
 	Name string `json:"name,omitempty"`
+	// Addr is an external node's address as it was given, if that differs from the stored address.
+	Addr     string             `json:"addr,omitempty"`
+	Locality consuldef.Locality `json:"locality,omitzero"`
 	// External is set for a node that was registered through Consul's catalog API. Such a node has
 	// no agent and no Host record, and never expires. ID is the ID that it was given, if any.
 	External bool              `json:"external,omitempty"`

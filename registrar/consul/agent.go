@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net"
 	"net/http"
 	"reflect"
 	"slices"
@@ -31,18 +30,22 @@ func (a *API) self(r *request) error {
 	if err := a.ready(r.Context(), false); err != nil {
 		return err
 	}
-	node, address := a.cfg.Registrar.Config().Node, "127.0.0.1"
-	if net.ParseIP(node.Addr) != nil {
-		address = node.Addr
+	address, err := consulview.OwnAddress(r.Context(), a.cfg.Registrar, a.cfg.Catalog.Snapshot())
+	if err != nil {
+		return err
 	}
 	type object = map[string]any
 	return r.reply(object{
 		"Config": object{
-			"Datacenter": a.datacenter(), "NodeName": a.nodeName(), "NodeID": consulview.NodeID(node.Name),
+			"Datacenter": a.datacenter(), "NodeName": a.nodeName(), "NodeID": consulview.NodeID(a.storedNode()),
 			"Server": false, "Version": apiVersion, "Revision": "muster",
 		},
 		"Member": object{"Name": a.nodeName(), "Addr": address, "Port": 0, "Status": 1, "Tags": object{"dc": a.datacenter(), "role": "node", "build": apiVersion + ":muster"}},
 		"Meta":   a.nodeMeta(r),
+		"Stats": object{
+			"build":  object{"version": apiVersion, "revision": "muster", "prerelease": ""},
+			"consul": object{"server": "false"},
+		},
 	})
 }
 

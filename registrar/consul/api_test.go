@@ -20,7 +20,7 @@ func TestBadRequestsAreRefusedAndChangeNothing(t *testing.T) {
 		for code, lines := range map[int][]string{
 			400: {
 				register, register + "null", register + "[]", register + `{"Name":"a","Port":-1}`, register + `{"Name":"a","Kind":"mesh-gateway"}`,
-				register + `{"Name":"a","Check":{"TTL":"1s","CheckID":"service:web"}}`, register + `{"Name":"a","Address":"a b","Port":1}`,
+				register + `{"Name":"a","Check":{"TTL":"1s","CheckID":"service:web"}}`, register + `{"Name":"a","Address":"a\nb","Port":1}`,
 				`PUT agent/check/register {"TTL":"5s"}`, `PUT agent/check/update/service:web {"Status":"fine"}`,
 				"PUT agent/service/maintenance/web", "PUT catalog/register {}", "GET health/service/", "GET health/state/fine",
 				"GET catalog/services?index=x", "GET catalog/services?wait=-1s", "GET catalog/services?stale&consistent", "GET catalog/services?peer=a",

@@ -111,12 +111,19 @@ func (n *externalNode) describe(q *consuljson.CatalogRegistration) error {
 	case len(q.Node) > discovery.MaxText || strings.ContainsFunc(q.Node, unicode.IsControl):
 		return badRequest("Node: use at most %d bytes of printable text", discovery.MaxText)
 	}
+	host, err := consuljson.HostOf(q.Address, nil)
+	if err != nil || host == "" {
+		host = q.Address // Validate says what is wrong with it
+	}
 	// A catalog ignores a node whose address would not be valid for an instance.
-	like := discovery.Instance{ID: "a", NS: "a", Svc: "a", Worker: true, Node: n.name, Addr: q.Address, Meta: q.NodeMeta, TaggedAddrs: q.TaggedAddresses}
+	like := discovery.Instance{ID: "a", NS: "a", Svc: "a", Worker: true, Node: n.name, Addr: host, Meta: q.NodeMeta, TaggedAddrs: q.TaggedAddresses}
 	if err := like.Validate(discovery.Naming{}); err != nil {
 		return badRequest("node %q: %v", q.Node, err)
 	}
-	n.addr, n.details = q.Address, hostrecord.Details{External: true, ID: q.ID, Meta: q.NodeMeta, Tagged: q.TaggedAddresses, Checks: n.details.Checks}
+	n.addr, n.details = host, hostrecord.Details{External: true, ID: q.ID, Meta: q.NodeMeta, Tagged: q.TaggedAddresses, Locality: q.Locality, Checks: n.details.Checks}
+	if host != q.Address {
+		n.details.Addr = q.Address
+	}
 	if q.Node != n.name {
 		n.details.Name = q.Node
 	}
@@ -139,11 +146,11 @@ func (n *externalNode) addService(def consuljson.Service, ns string) error {
 	if in.Svc != def.Name {
 		in.OriginalName = def.Name
 	}
-	for _, name := range slices.Sorted(maps.Keys(cfg.Ports)) {
-		in.Endpoints = append(in.Endpoints, discovery.Endpoint{Name: name, Addr: def.Address, Port: cfg.Ports[name].Number})
+	for _, name := range cfg.Consul.PortOrder(slices.Collect(maps.Keys(cfg.Ports))) {
+		in.Endpoints = append(in.Endpoints, discovery.Endpoint{Name: name, Addr: cfg.Addr, Port: cfg.Ports[name].Number})
 	}
 	if in.Worker = len(in.Endpoints) == 0; in.Worker {
-		in.Addr = def.Address
+		in.Addr = cfg.Addr
 	}
 	s, key := &externalService{instance: in, given: *cfg.Consul, checks: map[string]hostrecord.Check{}}, tableKey(ns, def.ID)
 	if old := n.services[key]; old != nil {
@@ -237,6 +244,7 @@ func (n *externalNode) record() []byte {
 func (n *externalNode) records(s *externalService, now int64) (discovery.Instance, *discovery.Health) {
 	in, given, serviceID := s.instance, s.given, consulview.ServiceID(&s.instance)
 	in.Normalize() // also copies the endpoints
+	in.Locality.Region, in.Locality.Zone = cmp.Or(given.Locality.Region, n.details.Locality.Region), cmp.Or(given.Locality.Zone, n.details.Locality.Zone)
 	if given.NoAddress && n.addr != "" {
 		for k := range in.Endpoints {
 			in.Endpoints[k].Addr = n.addr

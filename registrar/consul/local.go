@@ -28,6 +28,14 @@ type agentService struct {
 	consulview.Service
 	Proxy, Connect *struct{} `json:",omitempty"`
 	ContentHash    string    `json:",omitempty"`
+	Datacenter     string    `json:",omitempty"` // empty until the agent has reached the cluster once
+}
+
+func (a *API) showLocal(s consulview.Service) agentService {
+	if a.cfg.Catalog.Snapshot() == nil {
+		return agentService{Service: s}
+	}
+	return agentService{Service: s, Datacenter: a.datacenter()}
 }
 
 func (a *API) localServices(r *request) error {
@@ -45,7 +53,7 @@ func (a *API) localServices(r *request) error {
 	}
 	out := map[string]agentService{}
 	for _, s := range services {
-		out[s.ID] = agentService{Service: s}
+		out[s.ID] = a.showLocal(s)
 	}
 	return r.reply(out)
 }
@@ -118,7 +126,9 @@ func (a *API) localService(r *request) error {
 		sum := sha256.Sum256(data)
 		if hash := hex.EncodeToString(sum[:8]); hash != r.query.Get("hash") || waiting.Err() != nil {
 			r.w.Header().Set("X-Consul-Contenthash", hash)
-			return r.reply(agentService{Service: e.Service, ContentHash: hash})
+			shown := a.showLocal(e.Service)
+			shown.ContentHash = hash
+			return r.reply(shown)
 		}
 		select {
 		case <-changed:
@@ -155,7 +165,7 @@ func (a *API) healthOf(r *request, services []registrar.Service) ([]localHealth,
 	for _, s := range services {
 		e := a.localEntry(r, &s)
 		e.Checks = append(e.Checks, shared...)
-		h := localHealth{e.Status(), &agentService{Service: e.Service}, append([]consulview.Check{}, e.Checks...)}
+		h := localHealth{e.Status(), new(a.showLocal(e.Service)), append([]consulview.Check{}, e.Checks...)}
 		switch status := s.Status(); {
 		case status == discovery.StatusDraining, len(shared) > 0 && shared[0].CheckID == consulnode.Maintenance:
 			h.AggregatedStatus = inMaintenance

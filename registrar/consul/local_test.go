@@ -59,7 +59,7 @@ func TestRegistrationsThatConsulTakes(t *testing.T) {
 		for fields, reason := range map[string]string{
 			`"Tags":["` + strings.Repeat(long, 22) + `"]`:                     "tags",
 			`"Check":{"TTL":"1h","Notes":"` + strings.Repeat(long, 22) + `"}`: "notes",
-			`"Address":"a_b:80"`:                      "neither an IP address",
+			`"Address":"a_b\t"`:                       "control characters",
 			`"SocketPath":"/a","Port":1`:              "socket_path",
 			`"Connect":{"SidecarService":{}}`:         `"Connect" is not supported: Muster has no service mesh`,
 			`"Kind":"mesh-gateway"`:                   `"Kind" is not supported`,

@@ -261,7 +261,7 @@ func TestCatalogWritesAreRefusedWithoutEffect(t *testing.T) {
 			node + `"ID":"x"}`:                                   "Bad node ID",
 			node + `"Bogus":1}`:                                  "Bogus",
 			node + `"Service":{"ID":"s"}}`:                       "service name",
-			node + `"Service":{"Service":"s","Address":"a b"}}`:  "neither an IP address",
+			node + `"Service":{"Service":"s","Address":"a\tb"}}`: "control characters",
 			node + `"Service":{"Service":"s","Kind":"mesh-gw"}}`: "Kind",
 			node + `"Service":{"Service":"s","ID":"b-c"}}`:       "another node",
 			node + `"Check":{"Name":"c","ServiceID":"none"}}`:    "Missing service",

@@ -1,6 +1,7 @@
 package consul
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -9,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 	"github.com/musterhq/muster/sdk"
@@ -78,7 +80,7 @@ func (s selection) reselect() catalog.Site {
 func zoneFirst(entries []consulview.Entry, zone string) []consulview.Entry {
 	var near, far []consulview.Entry
 	for _, i := range rand.Perm(len(entries)) {
-		if entries[i].Node.Meta["zone"] == zone {
+		if own := cmp.Or(entries[i].Service.Locality, entries[i].Node.Locality, &consuldef.Locality{}); cmp.Or(own.Zone, entries[i].Node.Meta["zone"]) == zone {
 			near = append(near, entries[i])
 		} else {
 			far = append(far, entries[i])
@@ -169,7 +171,9 @@ type catalogEntry struct {
 	ServicePorts                           []consulview.Port `json:",omitempty"`
 	ServiceEnableTagOverride               bool
 	ServiceProxy, ServiceConnect           struct{}
-	Namespace                              string `json:",omitempty"`
+	ServiceSocketPath                      string              `json:",omitempty"`
+	ServiceLocality                        *consuldef.Locality `json:",omitempty"`
+	Namespace                              string              `json:",omitempty"`
 	CreateIndex, ModifyIndex               int64
 }
 
@@ -180,7 +184,7 @@ func flatten(entries []consulview.Entry) (out []catalogEntry) {
 			ID: n.ID, Node: n.Node, Address: n.Address, Datacenter: n.Datacenter, TaggedAddresses: n.TaggedAddresses, NodeMeta: n.Meta,
 			ServiceID: s.ID, ServiceName: s.Service, ServiceAddress: s.Address, ServiceTags: s.Tags, ServiceTaggedAddresses: s.TaggedAddresses,
 			ServiceWeights: s.Weights, ServiceMeta: s.Meta, ServicePort: s.Port, ServicePorts: s.Ports, ServiceEnableTagOverride: s.EnableTagOverride, Namespace: s.Namespace,
-			CreateIndex: s.CreateIndex, ModifyIndex: s.ModifyIndex,
+			ServiceSocketPath: s.SocketPath, ServiceLocality: s.Locality, CreateIndex: s.CreateIndex, ModifyIndex: s.ModifyIndex,
 		})
 	}
 	return out
@@ -224,10 +228,10 @@ func (a *API) nodes(r *request) error {
 func (a *API) node(r *request) error {
 	return a.lookup(r, read{topic{kind: allNodes}, r.nodeInPath, func(s selection) (any, error) {
 		node, services := s.Node(r.namespace(), r.name)
-		if node == nil {
-			return node, nil
-		}
 		services, err := filtered(r, services)
+		if node == nil {
+			return node, err
+		}
 		return map[string]any{"Node": node, "Services": byID(services)}, err
 	}})
 }
@@ -236,11 +240,11 @@ func (a *API) node(r *request) error {
 func (a *API) servicesOfNode(r *request) error {
 	return a.lookup(r, read{topic{kind: allNodes}, r.nodeInPath, func(s selection) (any, error) {
 		node, services := s.Node(r.namespace(), r.name)
-		if node == nil {
-			return map[string]any{"Node": nil, "Services": nil}, nil
-		}
 		slices.SortFunc(services, func(a, b consulview.Service) int { return strings.Compare(a.ID, b.ID) })
 		services, err := filtered(r, services)
+		if node == nil {
+			services = nil
+		}
 		return map[string]any{"Node": node, "Services": services}, err
 	}})
 }

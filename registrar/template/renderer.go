@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 	"github.com/musterhq/muster/sdk"
 )
@@ -22,6 +23,9 @@ type Config struct {
 	Client *sdk.Client
 	// Node is this host's name.
 	Node string
+	// Registrar, if set, supplies this host's address and metadata, which the catalog may not have
+	// yet.
+	Registrar *registrar.Registrar
 	// StateDir, if set, is an existing directory for state that must survive a restart: the expired
 	// or failing instances that files still list, and the reloads that are pending.
 	StateDir string

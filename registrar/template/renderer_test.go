@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/followtest"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/registrytest"
+	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -30,6 +31,7 @@ type rig struct {
 	follow   catalog.Scope
 	dir      string
 	file     File
+	host     *registrar.Registrar
 	renderer atomic.Pointer[Renderer]
 }
 
@@ -71,7 +73,7 @@ func must[T any](v T, err error) T {
 func (r *rig) start() {
 	r.stop()
 	synctest.Wait()
-	r.renderer.Store(must(New(Config{Catalog: r.catalog, Client: r.reader, Node: "h1", StateDir: r.dir})))
+	r.renderer.Store(must(New(Config{Catalog: r.catalog, Client: r.reader, Node: "h1", Registrar: r.host, StateDir: r.dir})))
 	must(0, r.renderer.Load().Set(r.Context(), []File{r.file}))
 }
 
@@ -311,4 +313,19 @@ func TestNodesHaveTheirOwnAddresses(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestTheOwnNodeIsRightWhateverItsRecordSays(t *testing.T) {
+	inBubble(t, `{{with node}}{{.Node.Address}} {{.Node.Meta.rack}}{{end}} {{(node "h1").Node.TaggedAddresses.wan}}`, func(r *rig) {
+		node := registrar.NodeConfig{Name: "h1", Addr: "10.0.0.1"}
+		node.Locality.Labels = map[string]string{"rack": "r1"}
+		r.host = must(registrar.Open(r.Context(), registrar.Config{Node: node}, registrar.Options{Store: registrar.NewStore(r.client)}))
+		defer r.host.Abandon()
+		r.start()
+		r.expect("10.0.0.1 r1 10.0.0.1", "current")
+		r.register("web1", 0, up)
+		r.expect("10.0.0.1 r1 10.0.0.1", "current")
+		r.put(discovery.Prefix+"node/h1", `{"v":1,"addr":"10.0.0.9"}`) // an earlier host with this name
+		r.expect("10.0.0.1 r1 10.0.0.1", "current")
+	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/consulnode"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )
 
@@ -220,8 +221,9 @@ func (p *pass) node(args ...string) (host, error) {
 	if p.readAll = true; q.unavailable == nil && !p.knows(q.nodeTopics(p.w.cfg.Node)...) {
 		return host{}, nil
 	}
-	return computeOrLast(p, fmt.Sprintf("node %q", args), q, func() (h host) {
-		if h.Node, h.Services = q.view.Node(q.ns, cmp.Or(q.name, p.w.cfg.Node)); h.Node == nil && q.name == "" {
+	own := q.name == "" || !q.remote && consulnode.Label(q.name) == p.w.cfg.Node
+	h, err := computeOrLast(p, fmt.Sprintf("node %q", args), q, func() (h host) {
+		if h.Node, h.Services = q.view.Node(q.ns, cmp.Or(q.name, p.w.cfg.Node)); h.Node == nil && own {
 			h.Node = &consulview.Node{ID: consulview.NodeID(p.w.cfg.Node), Node: p.w.cfg.Node, Datacenter: q.view.DC}
 		}
 		if h.Node != nil {
@@ -237,6 +239,25 @@ func (p *pass) node(args ...string) (host, error) {
 		})
 		return h
 	})
+	if err == nil && own && !q.remote && p.w.cfg.Registrar != nil {
+		err = p.describeOwnNode(h.Node)
+	}
+	return h, err
+}
+
+// describeOwnNode gives n the address and the metadata that this host has now.
+func (p *pass) describeOwnNode(n *consulview.Node) error {
+	address, err := consulview.OwnAddress(p.ctx, p.w.cfg.Registrar, p.snap)
+	if err != nil {
+		return unknownError(fmt.Sprintf("this host's address is not known yet: %v", err))
+	}
+	wan := n.TaggedAddresses["wan"]
+	if wan == n.Address {
+		wan = address
+	}
+	l := p.w.cfg.Registrar.Config().Node.Locality
+	n.Address, n.TaggedAddresses, n.Meta = address, map[string]string{"lan": address, "wan": wan}, consulnode.Meta(l.Region, l.Zone, l.Labels)
+	return nil
 }
 
 func (p *pass) nodes(args ...string) ([]consulview.Node, error) {

@@ -7,7 +7,9 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/redact"
 )
 
 // An unhealthy is an instance or worker that is not passing, with the write that caused that.
@@ -101,9 +103,7 @@ func (s *serviceBuilder) summarise(snap *catalog.Snapshot, unhealthy []unhealthy
 	default:
 		s.addFinding(nil, "service.registered", "service", name, "instances", len(now.Instances))
 	}
-	if len(now.Workers) > 0 {
-		s.addFinding(nil, "service.workers", "service", name, "workers", len(now.Workers))
-	}
+	s.summariseWorkers(name, now)
 	for _, u := range unhealthy {
 		if !slices.Contains(concealed, u.Instance.ID) {
 			s.summariseUnhealthy(u, now, route)
@@ -188,6 +188,23 @@ func (s *serviceBuilder) summariseUnhealthy(u unhealthy, now *catalog.ServiceVie
 		}
 	}
 	s.addFinding(&cause, kind, "instance", u.Instance.ID, "status", u.Status)
+}
+
+// summariseWorkers reports the instances that have no endpoints.
+func (s *serviceBuilder) summariseWorkers(name string, now *catalog.ServiceView) {
+	unlisted := 0
+	for _, w := range now.Workers {
+		given, _ := consuldef.Decode(w.Instance.Consul)
+		if !given.Unlisted {
+			continue
+		}
+		if unlisted++; s.concerns(w.Instance.ID) && unlisted <= s.Limit {
+			s.addFinding(nil, "instance.unlisted", "instance", w.Instance.ID, "address", redact.Text(given.Address))
+		}
+	}
+	if len(now.Workers) > unlisted {
+		s.addFinding(nil, "service.workers", "service", name, "workers", len(now.Workers)-unlisted)
+	}
 }
 
 // invalidInstances returns at most s.Limit instance records that the catalog ignores.

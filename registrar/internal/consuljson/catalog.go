@@ -3,12 +3,15 @@ package consuljson
 import (
 	"encoding/json"
 	"strings"
+
+	"github.com/musterhq/muster/internal/consuldef"
 )
 
 // CatalogRegistration is the body of a request to /v1/catalog/register.
 type CatalogRegistration struct {
 	ID, Node, Address, Datacenter string
 	TaggedAddresses, NodeMeta     map[string]string
+	Locality                      consuldef.Locality
 	SkipNodeUpdate                bool
 	Service                       *CatalogService
 	Check, Checks                 many[CatalogCheck]

@@ -4,12 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"reflect"
 	"slices"
 	"strconv"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/registrar"
@@ -20,20 +18,15 @@ import (
 type Service struct {
 	ID, Name, Namespace, Address string             `json:",omitempty"`
 	Port                         uint16             `json:",omitempty"`
-	Ports                        []port             `json:",omitempty"`
+	Ports                        []consuldef.Port   `json:",omitempty"`
 	Tags                         []string           `json:",omitempty"`
 	Meta                         map[string]string  `json:",omitempty"`
 	TaggedAddresses              map[string]address `json:",omitempty"`
 	Weights                      weights            `json:",omitzero"`
 	EnableTagOverride            bool               `json:",omitempty"`
 	SocketPath                   string             `json:",omitempty"`
+	Locality                     consuldef.Locality `json:",omitzero"`
 	Check, Checks                many[Check]        `json:",omitempty"`
-}
-
-type port struct {
-	Name    string
-	Port    uint16
-	Default bool
 }
 
 type address struct {
@@ -44,8 +37,8 @@ type address struct {
 type weights struct{ Passing, Warning uint16 }
 
 // PortSuffix forms the key under which the port of a tagged address is stored. For example, the
-// port of the address "wan" is stored under "wan:port". The key exists only if that port differs
-// from the service's port.
+// port of the address "wan" is stored under "wan:port". Without that key, the port is that of
+// the instance's first endpoint.
 const PortSuffix = ":port"
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -100,7 +93,7 @@ func (s *Service) normalize() {
 func (s Service) details() *consuldef.Service {
 	d := &consuldef.Service{
 		NoAddress: s.Address == "", NoWeights: s.Weights == weights{}, NoTagged: len(s.TaggedAddresses) == 0,
-		TagOverride: s.EnableTagOverride, SocketPath: s.SocketPath,
+		TagOverride: s.EnableTagOverride, SocketPath: s.SocketPath, Locality: s.Locality,
 	}
 	for i, tag := range s.Tags {
 		if tag == "" {
@@ -133,34 +126,29 @@ func (s Service) With(c Check) Service {
 // validates the result.
 func (s Service) Config() (registrar.ServiceConfig, error) {
 	out := registrar.ServiceConfig{
-		Foreign: true, Name: s.Name, ID: s.ID, NS: s.Namespace, Addr: s.Address, Meta: s.Meta, Ports: map[string]registrar.Port{},
+		Foreign: true, Name: s.Name, ID: s.ID, NS: s.Namespace, Meta: s.Meta, Ports: map[string]registrar.Port{},
 		Tags:   slices.DeleteFunc(slices.Clone(s.Tags), func(tag string) bool { return tag == "" }),
 		Weight: uint32(s.Weights.Passing), WarnWeight: uint32(s.Weights.Warning), Consul: s.details(),
 	}
 	out.Zero.WarnWeight = s.Weights.Passing > 0 && s.Weights.Warning == 0
-	ports := s.Ports
 	switch {
 	case s.Name == "":
 		return out, errors.New("name: a service name is required")
-	case s.SocketPath != "" && (s.Address != "" || s.Port != 0 || len(ports) > 0):
+	case s.SocketPath != "" && (s.Address != "" || s.Port != 0 || len(s.Ports) > 0):
 		return out, errors.New("socket_path excludes address and port: specify either the path or the others")
-	case s.Port != 0 && len(ports) > 0:
+	case s.Port != 0 && len(s.Ports) > 0:
 		return out, errors.New("port and ports are mutually exclusive")
-	case s.Port != 0:
-		ports = []port{{Port: s.Port}}
+	case hasControl(s.Locality.Region + s.Locality.Zone):
+		return out, errors.New("locality: use no control characters")
 	}
-	for _, p := range ports {
-		out.Ports[p.Name] = registrar.Port{Number: uint32(p.Port), Proto: discovery.DefaultProto}
-	}
-	names := slices.Sorted(maps.Keys(out.Ports))
-	if len(names) < len(ports) || slices.ContainsFunc(ports, func(p port) bool { return p.Default && p.Name != names[0] }) {
-		return out, errors.New("ports: port names must be unique, and the name of the default port must come first in alphabetical order")
+	if err := s.setEndpoints(&out); err != nil {
+		return out, err
 	}
 	for name, a := range s.TaggedAddresses {
 		if out.TaggedAddrs == nil {
 			out.TaggedAddrs = map[string]string{}
 		}
-		if out.TaggedAddrs[name] = a.Address; a.Port != s.Port {
+		if out.TaggedAddrs[name] = a.Address; a.Port != s.Port || out.Consul.Unlisted || len(s.Ports) > 0 {
 			out.TaggedAddrs[name+PortSuffix] = strconv.Itoa(int(a.Port))
 		}
 	}

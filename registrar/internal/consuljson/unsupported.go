@@ -12,7 +12,6 @@ var remedies = map[string]string{
 	"connect":           noMesh,
 	"proxy":             noMesh,
 	"kind":              noMesh,
-	"locality":          "a service has the locality of its host: set the agent's region and zone",
 	"partition":         "Muster has no admin partitions: use a namespace",
 	"dockercontainerid": "use args in a local service file, or the container's own health check",
 	"h2ping":            "use a grpc, http or tcp check",

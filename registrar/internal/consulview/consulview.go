@@ -1,7 +1,7 @@
 // Package consulview shows the registry in Consul's terms: nodes, services and checks. Consul's
 // HTTP API and templates both use it.
 //
-// Its functions are pure. Results share tags and metadata with the snapshot; do not modify them.
+// Its functions, except OwnAddress, are pure. Results share tags and metadata with the snapshot; do not modify them.
 package consulview
 
 import (

@@ -35,6 +35,7 @@ type Entry struct {
 type Node struct {
 	ID, Node, Address, Datacenter string
 	TaggedAddresses, Meta         map[string]string
+	Locality                      *consuldef.Locality `json:",omitempty"`
 	CreateIndex, ModifyIndex      int64
 }
 
@@ -52,8 +53,9 @@ type Service struct {
 	Weights                  Weights
 	EnableTagOverride        bool
 	Proxy, Connect           struct{}
-	Namespace                string `json:",omitempty"`
-	CreateIndex, ModifyIndex int64  `json:",omitempty"`
+	Locality                 *consuldef.Locality `json:",omitempty"`
+	Namespace                string              `json:",omitempty"`
+	CreateIndex, ModifyIndex int64               `json:",omitempty"`
 }
 
 // Address is a tagged address.
@@ -122,9 +124,12 @@ func ServiceID(in *discovery.Instance) string { return cmp.Or(in.OriginalID, in.
 func (v View) Entry(i *catalog.InstanceView) Entry {
 	i = SingleLine(i)
 	in, service := &i.Instance, serviceOf(i)
-	e := Entry{Service: service, Node: v.nodeOf(in, service.Address)}
 	given, defined := consuldef.Decode(in.Consul)
+	e := Entry{Service: service, Node: v.nodeOf(in, service.Address, given)}
 	if defined {
+		if v.remote && in.TaggedAddrs["wan"] != "" && !given.Unlisted {
+			given.Address, given.Ports = "", nil // the replica has the address that works from here
+		}
 		e.restore(i, given)
 	}
 	e.Checks = []Check{nodeCheck(e.Node.Node, false)}

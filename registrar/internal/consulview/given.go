@@ -21,10 +21,34 @@ func (e *Entry) restore(i *catalog.InstanceView, given consuldef.Service) {
 	if !given.NoWeights && in.Weight > 0 && (i.Override == nil || i.Override.Weight == 0) {
 		s.Weights = Weights{int(in.Weight), int(in.WarnWeight)}
 	}
+	s.Address, s.Locality = cmp.Or(oneLine(given.Address), s.Address), localityOf(given.Locality)
+	s.restorePorts(given.Ports)
 	if !given.NoAddress && !consulnode.IsExternal(in) { // only Consul's agent derives addresses
 		s.tagAddress()
-	} else if given.NoAddress && s.Address == e.Node.Address { // clients fall back to the node's address
+	} else if given.NoAddress && (s.Address == e.Node.Address || consulnode.IsExternal(in)) { // clients fall back to the node's address
 		s.Address = ""
+	}
+}
+
+func localityOf(l consuldef.Locality) *consuldef.Locality {
+	if l == (consuldef.Locality{}) {
+		return nil
+	}
+	return &consuldef.Locality{Region: oneLine(l.Region), Zone: oneLine(l.Zone)}
+}
+
+// restorePorts replaces the ports of the instance's endpoints with the given ones, if there are any.
+func (s *Service) restorePorts(given []consuldef.Port) {
+	for k, p := range given {
+		if k == 0 {
+			s.Ports = nil
+		}
+		if k == 0 || p.Default {
+			s.Port = int(p.Port)
+		}
+		if p.Name != "" {
+			s.Ports = append(s.Ports, Port{oneLine(p.Name), int(p.Port), p.Default})
+		}
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/consulnode"
 )
 
@@ -22,7 +23,7 @@ func (v View) host(name string) (catalog.Host, bool) {
 
 // nodeOf returns the node of an instance. The node has the address fallback unless its own address
 // is known.
-func (v View) nodeOf(in *discovery.Instance, fallback string) Node {
+func (v View) nodeOf(in *discovery.Instance, fallback string, given consuldef.Service) Node {
 	name, address := in.Node, fallback
 	h, known := v.host(name)
 	if name == "" {
@@ -31,6 +32,9 @@ func (v View) nodeOf(in *discovery.Instance, fallback string) Node {
 		address = h.Addr
 	}
 	meta := map[string]string{"region": in.Locality.Region, "zone": in.Locality.Zone, "host": in.Locality.Host}
+	if given.Locality != (consuldef.Locality{}) || consulnode.IsExternal(in) { // not the node's metadata
+		meta["region"], meta["zone"] = "", ""
+	}
 	maps.DeleteFunc(meta, func(_, value string) bool { return value == "" })
 	maps.Copy(meta, in.Locality.Labels)
 	details := consulnode.Details(h)
@@ -41,6 +45,7 @@ func (v View) nodeOf(in *discovery.Instance, fallback string) Node {
 	}
 	if details.External {
 		n.ID, n.TaggedAddresses = oneLine(details.ID), oneLineMap(details.Tagged, oneLine)
+		n.Address, n.Locality = cmp.Or(oneLine(details.Addr), address), localityOf(details.Locality)
 	}
 	return n
 }
@@ -80,7 +85,7 @@ func (v View) WithHosts(entries []Entry) []Entry {
 }
 
 func (v View) hostEntry(name string, h catalog.Host) Entry {
-	node, details := v.nodeOf(&discovery.Instance{Node: name}, h.Addr), consulnode.Details(h)
+	node, details := v.nodeOf(&discovery.Instance{Node: name}, h.Addr, consuldef.Service{}), consulnode.Details(h)
 	e := Entry{Node: node}
 	if !details.External {
 		e.Checks = []Check{nodeCheck(node.Node, h.Lost)}

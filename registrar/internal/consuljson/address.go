@@ -1,0 +1,97 @@
+package consuljson
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/registrar"
+)
+
+// This file derives an instance's endpoints from the address and the ports of its definition.
+
+const maxAddress = 1024
+
+// setEndpoints sets the address and the ports of out, and records in out.Consul what they do not
+// show. A service whose address names no host gets neither, which keeps it out of DNS.
+func (s Service) setEndpoints(out *registrar.ServiceConfig) error {
+	ports := slices.Clone(s.Ports)
+	if s.Port != 0 {
+		ports = []consuldef.Port{{Port: s.Port}}
+	}
+	given, names := out.Consul, map[string]bool{}
+	for _, p := range ports {
+		if names[p.Name] || hasControl(p.Name) {
+			return errors.New("ports: port names must be unique, and have no control characters")
+		}
+		if names[p.Name] = true; p.Default && given.DefaultPort != "" {
+			return errors.New("ports: only one port can be the default")
+		} else if p.Default {
+			given.DefaultPort = portName(p.Name)
+		}
+		out.Ports[portName(p.Name)] = registrar.Port{Number: uint32(p.Port), Proto: discovery.DefaultProto}
+	}
+	if given.DefaultPort != "" { // without a default, the first name in alphabetical order counts
+		given.Ports = ports
+	}
+	host, err := HostOf(s.Address, ports)
+	if out.Addr = host; host != s.Address {
+		given.Address = s.Address
+	}
+	if given.Unlisted = host == "" && s.Address != ""; given.Unlisted {
+		given.Ports, out.Ports = ports, nil
+	}
+	return err
+}
+
+func hasControl(s string) bool { return strings.ContainsFunc(s, unicode.IsControl) }
+
+var plainName = regexp.MustCompile(`^(?i:[a-z0-9]([a-z0-9-]*[a-z0-9])?)?$`)
+
+// portName returns the name of the endpoint for a port.
+func portName(given string) string {
+	if plainName.MatchString(given) { // Label would also replace words such as "query"
+		return given
+	}
+	return discovery.Label(given)
+}
+
+// HostOf returns the host that an address such as "http://10.0.0.7" or "db:5432" names. It returns
+// "" if there is none, or if the address has a port that is not one of the given ones.
+func HostOf(address string, ports []consuldef.Port) (string, error) {
+	switch bare := strings.TrimSuffix(strings.TrimPrefix(address, "["), "]"); {
+	case len(address) > maxAddress || hasControl(address):
+		return "", fmt.Errorf("address: use at most %d bytes without control characters", maxAddress)
+	case net.ParseIP(bare).IsUnspecified():
+		return "", fmt.Errorf("address: %q is the unspecified address: use the address that clients connect to, not the listen address", address)
+	case isHost(bare):
+		return bare, nil
+	case address == "", strings.HasPrefix(address, "iface:"), strings.HasPrefix(address, "cidr:"):
+		return address, nil // the registrar finds the address
+	}
+	if !strings.Contains(address, "://") {
+		address = "//" + address
+	}
+	u, err := url.Parse(address)
+	if err != nil || !isHost(u.Hostname()) || strings.Contains(u.Hostname(), ":") && !strings.HasPrefix(u.Host, "[") {
+		return "", nil //nolint:nilerr // any text is an address
+	}
+	if u.Port() != "" && len(ports) > 0 && !slices.ContainsFunc(ports, func(p consuldef.Port) bool { return strconv.Itoa(int(p.Port)) == u.Port() }) {
+		return "", nil
+	}
+	return u.Hostname(), nil
+}
+
+// isHost reports whether the registry accepts an address.
+func isHost(address string) bool {
+	like := discovery.Instance{ID: "a", NS: "a", Svc: "a", Worker: true, Addr: address, Consul: "{}"}
+	return address != "" && like.Validate(discovery.Naming{}) == nil
+}

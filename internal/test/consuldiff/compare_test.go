@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"path"
 	"regexp"
 	"slices"
 	"strconv"
@@ -35,7 +36,13 @@ func oneLine(text string) string { return strings.Join(strings.Fields(text), " "
 var routePattern = regexp.MustCompile(`^\w+ (kv|txn|agent/health/service/\w+|agent/(check/\w+|service/(register|deregister|maintenance))|[\w-]+(/[\w-]+)?)`)
 
 // route returns the request's method and path, without names and parameters.
-func (d difference) route() string { return routePattern.FindString(d.request) }
+func (d difference) route() string {
+	method, target, _ := split(d.request)
+	if target, _, _ = strings.Cut(target, "?"); !strings.HasPrefix(target, "kv/") {
+		target = path.Clean("/" + target)[1:]
+	}
+	return routePattern.FindString(method + " " + target)
+}
 
 // kind groups the differences that probably have one cause, so that only the first is reported.
 func (d difference) kind() string {
@@ -139,8 +146,8 @@ func (c *comparison) order(field, item string, now pair) {
 		c.differ(field, item, presence(now[0]), presence(now[1]))
 		return
 	}
-	_, path, _ := split(c.request)
-	scope, _, _ := strings.Cut(path, "/")
+	_, route, _ := split(difference{request: c.request}.route())
+	scope, _, _ := strings.Cut(route, "/")
 	switch scope {
 	case "kv", "session":
 	case "txn":

@@ -17,6 +17,7 @@
 //	$s1=PUT session/create    names the new session $s1
 //	$k                        a key prefix that no earlier sequence used, since lock delays persist
 //	$index(KEY)               the key's ModifyIndex, or 0 if the key does not exist
+//	$u1                       the token of a user with narrow grants, in a second comparison with ACLs
 //
 // After each write, the test also reads and compares the state that the write may have changed.
 // Keys and sessions must be equal at once after a write to either. After a write to the agent or

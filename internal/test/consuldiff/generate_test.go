@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/url"
+	"slices"
 	"strings"
 )
 
@@ -37,8 +38,12 @@ func generate(seed uint64, steps int) []string {
 		{g.agentWrite, g.agentWrite, g.agentRead, g.lookup},
 		{g.catalogWrite, g.lookup},
 		{g.agentWrite, g.agentWrite, g.catalogWrite, g.session, g.lock, g.lookup},
+		{g.agentWrite, g.catalogWrite, g.filteredLookup, g.filteredLookup, g.filteredLookup, g.uncleanRead},
 	}
-	mix := mixes[seed%uint64(len(mixes))]
+	return g.sequence(steps, mixes[seed%uint64(len(mixes))])
+}
+
+func (g *generator) sequence(steps int, mix []func() string) []string {
 	sequence := make([]string, steps)
 	for i := range sequence {
 		sequence[i] = pick(g, mix...)()
@@ -193,9 +198,9 @@ func (g *generator) service(nameField string) object {
 	if !g.oneIn(5) {
 		s["Port"] = pick(g, 80, 8080)
 	}
-	g.maybe(2, s, "Address", "10.0.0.7", "fd00::7", "db.example.com")
-	g.maybe(2, s, "Tags", []string{"v2", "a"}, []string{"a"}, []string{"A", "x=y z", "A"}, []string{})
-	g.maybe(3, s, "Meta", object{"env": "prod"}, object{"env": "", "Rack_1": "é"}, object{})
+	g.maybe(2, s, "Address", "10.0.0.7", "fd00::7", "db.example.com", "http://10.0.0.7", "db.example.com:8080", "[fd00::7]", "unix:///run/db.sock", "two words")
+	g.maybe(2, s, "Tags", []string{"v2", "a"}, []string{"a"}, []string{"A", "x=y z", "A"}, []string{"/internal/admin"}, []string{})
+	g.maybe(3, s, "Meta", object{"env": "prod"}, object{"env": "", "Rack_1": "é"}, object{"path": "/metrics"}, object{"path": "metrics"}, object{})
 	g.maybe(4, s, "Weights", object{"Passing": 5, "Warning": 2}, object{"Passing": 1, "Warning": 0}, object{"Passing": 100, "Warning": 10})
 	g.maybe(8, s, "TaggedAddresses", object{"wan": object{"Address": "192.0.2.1", "Port": 443}})
 	g.maybe(8, s, "EnableTagOverride", true)
@@ -274,7 +279,7 @@ func (g *generator) catalogWrite() string {
 		}
 		return "PUT catalog/deregister " + encode(r)
 	}
-	r["Address"] = pick(g, "10.0.1.1", "10.0.1.1", "10.0.1.2", "db.example.com")
+	r["Address"] = pick(g, "10.0.1.1", "10.0.1.1", "10.0.1.2", "db.example.com", "https://db.example.com/")
 	g.maybe(3, r, "NodeMeta", object{"rack": "r1"}, object{"rack": "r2", "external-node": "true"})
 	g.maybe(6, r, "TaggedAddresses", object{"wan": "192.0.2.2"})
 	g.maybe(5, r, "SkipNodeUpdate", true)
@@ -316,4 +321,16 @@ func (g *generator) lookup() string {
 		"catalog/node/"+node,
 		"catalog/node-services/"+node,
 	)
+}
+
+// uncleanRead returns a read with a repeated slash or a dot segment in its path, or for another
+// data centre.
+func (g *generator) uncleanRead() string {
+	if g.oneIn(4) {
+		return "GET " + pick(g, "status/leader", "status/peers", "session/list", "kv/$ka", "catalog/nodes") + "?dc=other"
+	}
+	path, query, _ := strings.Cut(strings.TrimPrefix(g.lookup(), "GET "), "?")
+	segments := strings.Split(path, "/")
+	segments = slices.Insert(segments, g.IntN(len(segments)), pick(g, "", ".", "x/.."))
+	return "GET " + strings.Join(segments, "/") + "?" + query
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -49,6 +50,12 @@ func (g *rig) check(t *testing.T, name string, sequence []string) {
 	t.Helper()
 	for {
 		found, steps := g.play(sequence, *patience)
+		// A transaction that is rolled back can damage the tree in which Consul 1.7.3 keeps its keys.
+		if len(found) > 0 && slices.ContainsFunc(steps, func(step string) bool { return strings.HasPrefix(step, "PUT txn") }) {
+			t.Logf("%s: %s; repeating the sequence with a new Consul", name, found[0])
+			g.consul.replace()
+			found, steps = g.play(sequence, *patience)
+		}
 		if len(found) == 0 {
 			return
 		}
@@ -83,12 +90,13 @@ func (g *rig) checkFile(t *testing.T, path string) {
 }
 
 func TestConsulAndMusterAnswerAlike(t *testing.T) {
+	t.Parallel()
 	g := newRig(t)
 	if *replay != "" {
 		g.checkFile(t, *replay)
 		return
 	}
-	const shortSeeds = 5 // one for each mix of routes
+	const shortSeeds = 6 // one for each mix of routes
 	steps := 25
 	if *duration > 0 {
 		steps = 40

@@ -58,6 +58,7 @@ func generalRules() []*rule {
 		// No rule may allow an index that falls, or that stays although the result is new.
 		{row: "`X-Consul-Index`", where: `GET .* index`, consul: "rose", muster: "stayed"},
 		{row: "`X-Consul-Index`", where: `GET (session|catalog|health)/.* index`, consul: "stayed", muster: "rose( with a new result)?"},
+		{row: "`X-Consul-Index`", where: `GET kv index`, consul: "stayed", muster: "rose( with a new result)?", when: after(`^DELETE kv/[^?]+\?recurse`)},
 		{row: "`X-Consul-Index`", where: `GET .* index`, consul: "fell", muster: "stayed|rose( with a new result)?"},
 		{row: "content types", where: `GET kv type|GET agent/health/.* type`, muster: "text/plain", when: request(`[?&](raw|format=text)`)},
 	}
@@ -113,6 +114,7 @@ func agentRules() []*rule {
 		}},
 		{row: "service maintenance", where: `GET agent/checks body\[\]|GET health/.*\[\]`, item: `(h1 )?_service_maintenance:.*`, consul: absent, when: after(`replace-existing-checks`), diverges: true},
 		{row: "fields of checks", where: `GET health/checks body\[\]`, when: renamedService},
+		{row: "`Datacenter`", where: `GET agent/.*\.Datacenter`, consul: absent, muster: `"dc1"`},
 		{row: "`ContentHash`", where: `GET agent/service body.ContentHash`, muster: `"[0-9a-f]+"`},
 		{row: "fields of checks", where: `GET agent/health/.*Checks\[\].Definition.\w+`, consul: `""|"0s"|null|false`, muster: absent},
 		{row: "renamed services", where: `GET (agent|health)/.*\.Name`, consul: `"Service '\w+' check"`, muster: `"Service '\w+' check"`, when: renamedService},

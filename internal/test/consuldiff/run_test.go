@@ -33,6 +33,9 @@ type side struct {
 // request creates a session, variable becomes its name.
 func (s side) do(variable, request string) response {
 	request = strings.ReplaceAll(request, "$k", s.prefix)
+	for name, token := range s.tokens {
+		request = strings.ReplaceAll(request, name, token)
+	}
 	request = sessionVariable.ReplaceAllStringFunc(request, func(name string) string {
 		if id, ok := s.sessions[name]; ok {
 			return id
@@ -94,6 +97,9 @@ func (g *rig) play(sequence []string, patience time.Duration) ([]difference, []s
 	for i, s := range []*server{g.consul, g.muster} {
 		s.reset()
 		r.sides[i] = side{s, fmt.Sprintf("k%d-", g.runs), map[string]string{}}
+		if s.token != "" {
+			r.sides[i].prefix = grantedPrefix
+		}
 	}
 	for i, step := range sequence {
 		if found := r.step(step); len(found) > 0 {

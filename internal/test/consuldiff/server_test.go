@@ -32,6 +32,11 @@ type server struct {
 
 	process  *program.Process
 	isConsul bool
+	restart  func() *server // starts a replacement for a crashed Consul
+
+	// With ACLs, token is the administrator's token, and tokens holds the others by variable.
+	token  string
+	tokens map[string]string
 }
 
 // errCrashed is the panic with which send abandons a sequence. Consul 1.7.3 sometimes crashes in its
@@ -66,7 +71,7 @@ func findConsul(t *testing.T) string {
 }
 
 // startConsul starts Consul on loopback. It does not wait for it.
-func startConsul(t *testing.T) *server {
+func startConsul(t *testing.T, settings ...string) *server {
 	t.Helper()
 	addr := cluster.FreeAddr(t)
 	port := func(addr string) string {
@@ -79,22 +84,35 @@ func startConsul(t *testing.T) *server {
 		disable_coordinates = true
 		check_update_interval = "0s"
 		connect { enabled = false }
-		ports { http = %s, server = %s, serf_lan = %s, serf_wan = -1, dns = -1, grpc = -1 }`,
-		port(addr), port(cluster.FreeAddr(t)), port(cluster.FreeAddr(t))))
-	s.isConsul = true
+		ports { http = %s, server = %s, serf_lan = %s, serf_wan = -1, dns = -1, grpc = -1 }
+		%s`,
+		port(addr), port(cluster.FreeAddr(t)), port(cluster.FreeAddr(t)), strings.Join(settings, "\n")))
+	s.isConsul, s.restart = true, func() *server { return startConsul(t) }
 	return s
 }
 
-// startMuster starts a member and an agent. It does not wait for the agent.
-func startMuster(t *testing.T) *server {
+// startMuster starts a member and an agent. It does not wait for the agent. If there are commands,
+// ctl runs them first, and the agent logs in as root.
+func startMuster(t *testing.T, commands ...string) *server {
 	t.Helper()
 	member, addr := cluster.NewMember(t, "m1"), cluster.FreeAddr(t)
 	p := launch(t, muster, append([]string{"server", "--dns-listen=", "--unsafe-no-fsync"}, member.Flags()...)...)
 	if err := p.AwaitLine(t.Context(), cluster.ReadyLine); err != nil {
 		t.Fatal(err)
 	}
-	return start(t, addr, muster, "agent", "--endpoints", member.Client, "--data-dir", "data", "--consul-listen", addr,
-		"--node-name", agentNode, "--node-addr", cluster.Loopback, "--follow", *follow)
+	args := []string{
+		"agent", "--endpoints", member.Client, "--data-dir", "data", "--consul-listen", addr,
+		"--node-name", agentNode, "--node-addr", cluster.Loopback, "--follow", *follow,
+	}
+	for _, command := range commands {
+		if out, err := exec.CommandContext(t.Context(), muster, strings.Fields("ctl --endpoints "+member.Client+" "+command)...).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v: %s", command, err, out)
+		}
+	}
+	if len(commands) > 0 {
+		args = append(args, "--user", rootLogin)
+	}
+	return start(t, addr, muster, args...)
 }
 
 func start(t *testing.T, addr, path string, args ...string) *server {
@@ -102,10 +120,19 @@ func start(t *testing.T, addr, path string, args ...string) *server {
 	s := &server{t: t, addr: addr, process: launch(t, path, args...), client: &http.Client{
 		Transport:     &http.Transport{},
 		Timeout:       time.Minute,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		CheckRedirect: followReads,
 	}}
 	t.Cleanup(s.client.CloseIdleConnections)
 	return s
+}
+
+// followReads follows the redirects of reads to a clean path, as clients do. It leaves out those
+// for unclean keys, which Muster can store.
+func followReads(_ *http.Request, via []*http.Request) error {
+	if first := via[0]; first.Method != http.MethodGet || strings.HasPrefix(first.URL.Path, "/v1/kv/") {
+		return http.ErrUseLastResponse
+	}
+	return nil
 }
 
 func launch(t *testing.T, path string, args ...string) *program.Process {
@@ -139,8 +166,7 @@ func (s *server) send(request string) response {
 	r, err := s.try(s.t.Context(), request)
 	if err != nil && s.isConsul && s.process.ExitsWithin(10*time.Second) {
 		s.t.Logf("Consul crashed at %s, so the sequence is skipped", request)
-		*s = *startConsul(s.t)
-		s.awaitReady()
+		s.replace()
 		panic(errCrashed)
 	}
 	if err != nil {
@@ -149,12 +175,21 @@ func (s *server) send(request string) response {
 	return r
 }
 
+// replace starts a new Consul in the place of s.
+func (s *server) replace() {
+	s.t.Helper()
+	s.process.Kill()
+	*s = *s.restart()
+	s.awaitReady()
+}
+
 func (s *server) try(ctx context.Context, request string) (response, error) {
 	method, path, body := split(request)
 	q, err := http.NewRequestWithContext(ctx, method, "http://"+s.addr+"/v1/"+path, strings.NewReader(body))
 	if err != nil {
 		return response{}, err
 	}
+	q.Header.Set("X-Consul-Token", s.token) // the parameter "token" takes precedence
 	r, err := s.client.Do(q)
 	if err != nil {
 		return response{}, err

@@ -259,11 +259,14 @@ func TestConsulCallersActAsThemselves(t *testing.T) {
 		`PUT agent/service/register?token=web:pw {"Name":"web","Port":1} => 200`, `GET health/service/web?passing&token=web:pw => 200 "ID":"web"`,
 		"PUT agent/service/deregister/db?token=web:pw => 403", "PUT agent/check/pass/service:db?token=web:pw => 403",
 		"GET health/service/db?token=web:pw => 403 Permission denied", `GET agent/services?token=web:pw => 200 ^\{"web"`,
-		"PUT kv/app/a?token=web:pw 1 => 200", "GET kv/app/a?raw&token=web:pw => 200 1", "PUT kv/app/a?flags=1&token=web:pw => 403 /muster/consul/flags/",
+		"PUT kv/app/a?token=web:pw 1 => 200", "GET kv/app/a?raw&token=web:pw => 200 1", "PUT kv/app/a?flags=1&token=web:pw => 200 true",
+		`GET kv/app?recurse&token=web:pw => 200 "Key":"app/a","Flags":1`,
 		"PUT kv/other?token=web:pw => 403", "DELETE kv/?recurse&token=web:pw => 403", "DELETE kv/app/a?token=web:pw => 200",
 	} {
 		c.expect(line)
 	}
+	c.run(findConsul(t), "info", "-http-addr", c.addr)
+	c.run(findConsul(t), "lock", "-http-addr", c.addr, "-token", "web:pw", "-child-exit-code", "app/job", "true")
 	c = startConsulPort(t, member, "", "--user", "root:secret", "--node-name", "h2", "--default-user", "web", "--default-password-file", write(t, c.dir, "pw", "pw"))
 	c.expect("PUT kv/app/a => 200")
 	c.expect("PUT kv/other => 403")

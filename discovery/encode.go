@@ -10,6 +10,10 @@ import (
 	"github.com/musterhq/muster/internal/consuldef"
 )
 
+// unlistedState begins the stored state of an instance whose address names no host. Release 0.4.0
+// would use the address of its node instead, but gives no traffic to a state that it does not know.
+const unlistedState = "UNLISTED_"
+
 // encoder writes one JSON object, with members in schema order and zero values omitted.
 type encoder struct{ b []byte }
 
@@ -163,6 +167,8 @@ func (i *Instance) Encode() []byte {
 		e.close(l.unknown)
 	}
 	switch {
+	case int(i.State) < len(stateNames) && consuldef.IsUnlisted(i.Consul):
+		e.text("state", unlistedState+i.State.String())
 	case i.State == StateUnset:
 	case int(i.State) < len(stateNames):
 		e.text("state", stateNames[i.State])
@@ -179,12 +185,7 @@ func (i *Instance) Encode() []byte {
 	e.text("agent_source", i.Source)
 	e.text("worker_addr", i.Addr)
 	if isObject(i.Consul) {
-		// Release 0.4.0 gives an instance that has the member "consul" its host's address in DNS.
-		if consuldef.IsUnlisted(i.Consul) {
-			e.key("consul_unlisted")
-		} else {
-			e.key("consul")
-		}
+		e.key("consul")
 		e.b = append(e.b, i.Consul...)
 	}
 	e.close(i.unknown)

@@ -330,7 +330,7 @@ func (i *Instance) decodeMember(key, val string) (err error) {
 		err = eachMember(val, i.Locality.decodeMember)
 	case "state":
 		var u uint8
-		u, err = parseEnum(val, stateNames[:], uint8(len(stateNames)))
+		u, err = parseEnum(strings.Replace(val, unlistedState, "", 1), stateNames[:], uint8(len(stateNames)))
 		if i.State, i.newerState = State(u), ""; int(u) == len(stateNames) {
 			i.newerState = val
 		}
@@ -348,7 +348,7 @@ func (i *Instance) decodeMember(key, val string) (err error) {
 		i.Source, err = parseString(val)
 	case "worker_addr", "workerAddr":
 		i.Addr, err = parseString(val)
-	case "consul", "consul_unlisted":
+	case "consul":
 		if val[0] == '{' {
 			i.Consul = val
 		}

@@ -168,7 +168,7 @@ func (s *ServiceConfig) setConsulDetails(in *discovery.Instance) {
 	details := *s.Consul
 	in.Locality.Region, in.Locality.Zone = cmp.Or(details.Locality.Region, in.Locality.Region), cmp.Or(details.Locality.Zone, in.Locality.Zone)
 	if details.Unlisted {
-		in.Addr = "" // not the host's
+		in.Addr = ""
 	}
 	details.Checks = map[string]consuldef.Check{}
 	for _, c := range s.Checks {

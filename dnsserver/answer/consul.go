@@ -100,12 +100,15 @@ func (b *builder) addressesForANY(name string, add func()) {
 
 // consulInstances returns the instances that Consul's names refer to. They include those that
 // were defined in Consul's terms without a port, for which it returns copies that have one endpoint
-// with port 0.
+// with port 0. Of an instance with a default port, they include only that port.
 func (b *builder) consulInstances(v *catalog.ServiceView) []*catalog.InstanceView {
-	if len(v.Workers) == 0 {
-		return v.Instances
+	all := slices.Clone(v.Instances)
+	for k, i := range all {
+		if len(i.Instance.Endpoints) > 1 && consuldef.HasDefaultPort(i.Instance.Consul) {
+			all[k] = new(*i)
+			all[k].Instance.Endpoints = i.Instance.Endpoints[:1]
+		}
 	}
-	all := slices.Clip(v.Instances)
 	for _, w := range v.Workers {
 		if !definedForConsul(w) {
 			continue

@@ -1,7 +1,6 @@
 // Package consuldef holds the parts of a Consul service definition that the registry has no fields
 // for. They are stored in discovery.Instance.Consul, so that every agent can show a registration as
-// it was given. They affect traffic only through the order of the instance's endpoints and through
-// [IsUnlisted].
+// it was given. They affect traffic only through [IsUnlisted] and [HasDefaultPort].
 package consuldef
 
 import (
@@ -94,6 +93,9 @@ func (s Service) Encode() string {
 // IsUnlisted reports whether the stored form has Unlisted set. It does not decode it, because DNS
 // lookups call it.
 func IsUnlisted(text string) bool { return strings.Contains(text, `"unlisted":true`) }
+
+// HasDefaultPort is like IsUnlisted for a port that has Default set.
+func HasDefaultPort(text string) bool { return strings.Contains(text, `"Default":true`) }
 
 // Decode reads the stored form. It reports false if text is empty, invalid or of another version.
 func Decode(text string) (Service, bool) {

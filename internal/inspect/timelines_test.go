@@ -96,7 +96,7 @@ func TestServiceExplanationClaimsNoMoreThanItKnows(t *testing.T) {
 	must(m.Compact(t.Context(), m.put(a.HealthKey(), `{"status":"WARNING"}`)))
 	expect(t, "service.serving instance.invalid(service.unreadable) | | bound.compacted", explain(m, "bad"))
 	expect(t, "service.serving service.workers | | bound.compacted", explain(m, "job"))
-	m.put(discovery.Ref{NS: "default", Svc: "odd", ID: "a"}.InstanceKey(), `{"endpoints":"none","consul_unlisted":{"v":1,"unlisted":true,"addr":"a b"}}`)
+	m.put(discovery.Ref{NS: "default", Svc: "odd", ID: "a"}.InstanceKey(), `{"endpoints":"none","consul":{"v":1,"unlisted":true,"addr":"a b"}}`)
 	expect(t, "service.serving instance.unlisted | instance.registered_bare | bound.compacted", explain(m, "odd"))
 
 	all := discovery.Ref{NS: a.NS, Svc: a.Svc}

@@ -111,7 +111,7 @@ func (n *externalNode) describe(q *consuljson.CatalogRegistration) error {
 	case len(q.Node) > discovery.MaxText || strings.ContainsFunc(q.Node, unicode.IsControl):
 		return badRequest("Node: use at most %d bytes of printable text", discovery.MaxText)
 	}
-	host, err := consuljson.HostOf(q.Address, nil)
+	host, _, err := consuljson.SplitAddress(q.Address)
 	if err != nil || host == "" {
 		host = q.Address // Validate says what is wrong with it
 	}
@@ -149,7 +149,7 @@ func (n *externalNode) addService(def consuljson.Service, ns string) error {
 	for _, name := range cfg.Consul.PortOrder(slices.Collect(maps.Keys(cfg.Ports))) {
 		in.Endpoints = append(in.Endpoints, discovery.Endpoint{Name: name, Addr: cfg.Addr, Port: cfg.Ports[name].Number})
 	}
-	if in.Worker = len(in.Endpoints) == 0; in.Worker {
+	if in.Worker = len(in.Endpoints) == 0; in.Worker && !cfg.Consul.Unlisted {
 		in.Addr = cfg.Addr
 	}
 	s, key := &externalService{instance: in, given: *cfg.Consul, checks: map[string]hostrecord.Check{}}, tableKey(ns, def.ID)

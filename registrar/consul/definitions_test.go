@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/registrar/internal/consuljson"
 )
 
 // stored returns the only instance of a service.
@@ -18,6 +19,7 @@ func TestAnyAddressIsReturnedAsGiven(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		for address, host := range map[string]string{
 			"http://10.0.0.7": "10.0.0.7", "https://db.example.com:80/v1": "db.example.com", "10.0.0.7:80": "10.0.0.7", "[fd00::7]": "fd00::7",
+			"jdbc:postgresql://10.0.0.7:80/db": "10.0.0.7", "unix://tmp/a.sock": "",
 			"10.0.0.7:81": "", "unix:///run/db.sock": "", "two words": "", "fe80::1%eth0": "", "10.0.0.256": "", "http://0.0.0.0": "",
 		} {
 			definition := fmt.Sprintf(`"Address":%q,"Port":80,"TaggedAddresses":{"wan":{"Address":"192.0.2.1","Port":80}}`, address)
@@ -27,14 +29,18 @@ func TestAnyAddressIsReturnedAsGiven(t *testing.T) {
 			r.do("GET agent/service/own").is(200, append(shown, `"Datacenter":"dc1"`)...)
 			for _, service := range []string{"own", "external"} {
 				r.do("GET health/service/"+service+"?passing").is(200, shown...)
-				// Release 0.4.0 puts each instance with the member "consul" into DNS.
+				// Release 0.4.0 would put the instance into DNS if it knew the state.
 				in := r.stored(service)
-				if unlisted := in.Worker && in.Addr == "" && !strings.Contains(string(in.Encode()), `"consul":`); unlisted != (host == "") || !unlisted && in.Endpoints[0].Addr != host {
+				if unlisted := in.Worker && in.Addr == "" && strings.Contains(string(in.Encode()), `"state":"UNLISTED_UP"`); unlisted != (host == "") || !unlisted && in.Endpoints[0].Addr != host {
 					r.Errorf("%s is stored as %s; want the host %q", address, in.Encode(), host)
 				}
 			}
 		}
 		r.do("GET catalog/node/e1").is(200, `"Address":"https://e1.example.com/"`)
+		checked := registration{Service: consuljson.Service{Name: "db", ID: "db", Address: "10.0.0.7:81", Port: 80}.With(consuljson.Check{CheckID: "c", TCP: "10.0.0.7:81"})}
+		if _, err := r.cfg.Registrar.Vet(Source, must(checked.config())); err != nil {
+			r.Errorf("a check of the host that the address names: %v", err)
+		}
 		for _, address := range []string{"a\nb", "0.0.0.0", "[::]", strings.Repeat("x", 2000)} {
 			r.do(fmt.Sprintf(`PUT agent/service/register {"Name":"own","Address":%q}`, address)).is(400, "address: ")
 		}

@@ -103,6 +103,7 @@ type meshProxy struct {
 	LocalServicePort                                                        int
 	TransparentProxy                                                        struct{ OutboundListenerPort int }
 	MeshGateway                                                             struct{ Mode string }
+	Expose                                                                  struct{ Checks bool }
 	Upstreams                                                               []meshUpstream
 }
 

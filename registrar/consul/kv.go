@@ -159,6 +159,11 @@ func (a *API) putKey(r *request) error {
 	if err := errors.Join(badKey, r.rejectConflicts("cas", "acquire", "release"), badCAS, badFlags, badBody); err != nil {
 		return err
 	}
+	if index != 0 {
+		if err := a.rejectMisspelled(r, k); err != nil {
+			return err
+		}
+	}
 	op := keyOp{Verb: verbSet, Key: k.key, Value: value, Flags: flags, Index: index}
 	switch {
 	case r.query.Has("cas"):
@@ -224,6 +229,9 @@ func (a *API) deleteKeys(r *request) error {
 	if recurse && conditions != nil {
 		return r.rejectConflicts("recurse", "cas")
 	}
+	if err := a.rejectMisspelled(r, k); err != nil {
+		return err
+	}
 	res, err := a.writeWithCleanup(r.Context(), func(cleanup bool) sdk.Txn {
 		return sdk.Txn{If: conditions, Then: deleteOps(k.spans(), cleanup)}
 	})
@@ -235,6 +243,15 @@ func (a *API) deleteKeys(r *request) error {
 		res.Succeeded = err == nil && len(l.pairs) == 0
 	}
 	return r.reply(res.Succeeded)
+}
+
+// rejectMisspelled rejects a change that is meant for the keys that a read of k returns, but would
+// not touch them; see intendedKey.
+func (a *API) rejectMisspelled(r *request, k keyRange) error {
+	if clean := a.intendedKey(r.Context(), k, false); clean != k {
+		return badRequest("%.200q does not exist, but %.200q does: remove the repeated slashes or dot segments", k.key, clean.key)
+	}
+	return nil
 }
 
 // deleteOps returns the operations that delete spans and, if cleanup is set, their flags.

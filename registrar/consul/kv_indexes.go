@@ -21,6 +21,7 @@ type rangeContent struct {
 	history string
 	count   int
 	newest  int64
+	scope   uint64 // a hash of the part that was read, or 0 for the whole range
 }
 
 type seenRange struct {

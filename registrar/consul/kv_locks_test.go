@@ -153,7 +153,7 @@ func TestALaggingReadDoesNotTakeTheIndexOfNewerContent(t *testing.T) {
 	for i, step := range []struct {
 		content   rangeContent
 		rev, want int64
-	}{{newer, 9, 9}, {older, 6, 6}, {newer, 12, 9}, {rangeContent{"restored", 1, 5}, 7, 7}} {
+	}{{newer, 9, 9}, {older, 6, 6}, {newer, 12, 9}, {rangeContent{history: "restored", count: 1, newest: 5}, 7, 7}} {
 		if got := x.observe(k, step.content, step.rev); got != step.want {
 			t.Errorf("step %d: got index %d, want %d", i, got, step.want)
 		}

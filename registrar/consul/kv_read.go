@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"maps"
 	"net/http"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/fairshare"
 	"github.com/musterhq/muster/internal/relaylimit"
 	"github.com/musterhq/muster/sdk"
 )
@@ -37,7 +39,7 @@ type listing struct {
 
 	spans    []keySpan // the keys that were read
 	narrowed bool      // spans has only the keys that the caller may read
-	subject  keyRange  // identifies spans in API.rangeIndexes
+	subject  keyRange  // identifies the listing in API.rangeIndexes
 }
 
 func (l listing) size() (n int) {
@@ -70,8 +72,10 @@ func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listi
 		return listing{}, err
 	}
 	l := listing{rev: s.rev + s.offset, offset: s.offset, age: age, spans: q.spans(), narrowed: q.within != nil, subject: k}
+	var scope uint64
 	if l.narrowed {
-		l.subject.key = fmt.Sprintf("/%q", l.spans) // no key begins with a slash
+		l.subject.key = fmt.Sprintf("/%q%s", fairshare.User(ctx), k.key) // no key begins with a slash
+		scope = maphash.String(rangeSeed, fmt.Sprintf("%q", l.spans))
 	}
 	var newest int64
 	for _, key := range slices.Sorted(maps.Keys(s.keys)) {
@@ -80,7 +84,7 @@ func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listi
 			newest = max(newest, e.mod+s.offset)
 		}
 	}
-	l.content = rangeContent{s.history, len(l.pairs), newest}
+	l.content = rangeContent{s.history, len(l.pairs), newest, scope}
 	if k.prefix || len(l.pairs) == 0 {
 		l.index = a.rangeIndexes.observe(l.subject, l.content, l.rev)
 	} else {

@@ -52,6 +52,11 @@ func TestListingsHaveOnlyWhatTheCallerMayRead(t *testing.T) {
 		must(root.Delete(r.Context(), "config/tax/", sdk.WithPrefix()))
 		r.woken(all).is(200, `=["config/shop/limit"]`).after(before)
 		(<-none).is(404)
+
+		before = r.do("GET kv/config/?keys")
+		must(root.Put(r.Context(), "other", nil))
+		membertest.Grant(r.T, root, "shop", authpb.Permission_READ, "config/drop/")
+		r.immediately("GET kv/config/?keys&index="+before.index()).is(200, "config/drop/box").after(before)
 	})
 }
 

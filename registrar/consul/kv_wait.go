@@ -26,6 +26,9 @@ func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blo
 	if otherHistory := b.index <= l.offset || b.index > l.rev; err != nil || otherHistory || l.content.newest > b.index {
 		return l, err
 	}
+	if l.narrowed && l.index > b.index { // the caller's permissions may have changed
+		return l, nil
+	}
 	// A listing does not show deletions, so watch for them starting at the index that the client
 	// sent.
 	from := b.index
@@ -58,8 +61,9 @@ func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blo
 	case wasStale || a.cfg.Catalog.Staleness() > 0:
 		// During an outage, the watch may have missed a change, so list the keys again.
 		return a.list(ctx, k, keysOnly, b.stale)
-	case dropped:
-		if l, err = a.list(ctx, k, keysOnly, b.stale); err != nil || l.offset >= b.index || l.content.newest > b.index {
+	case dropped, l.narrowed:
+		before := l.content
+		if l, err = a.list(ctx, k, keysOnly, b.stale); err != nil || l.offset >= b.index || l.content != before {
 			return l, err
 		}
 	}

@@ -106,7 +106,8 @@ func (a *API) intendedPath(given string) string {
 			continue
 		}
 		head := strings.TrimPrefix(cleanPath(given[:i+1]), "/v1/")
-		if head != "kv/" && !strings.HasPrefix(head, "agent/") || !slices.ContainsFunc(a.routes, func(r route) bool { return r.path == head }) {
+		freeText := head == "kv/" || strings.HasPrefix(head, "agent/") && !strings.HasSuffix(head, "/name/")
+		if !freeText || !slices.ContainsFunc(a.routes, func(r route) bool { return r.path == head }) {
 			continue
 		}
 		if clean = "/v1/" + head + given[i+1:]; head != "agent/service/" { // which begins longer routes
@@ -154,6 +155,8 @@ func (a *API) route(r *request) (handler, error) {
 			return nil, badRequest("/v1/%s does not support the filter parameter", route.path)
 		case r.query.Get("peer")+r.query.Get("sameness-group") != "" || r.query.Get("partition") != "" && r.query.Get("partition") != "default":
 			return nil, badRequest("peers, partitions and sameness groups are not supported: use dc and ns")
+		case r.namespace() == "*":
+			return nil, badRequest("the wildcard namespace is not supported: name one namespace")
 		default:
 			r.name = name
 			return route.serve, nil

@@ -13,11 +13,13 @@ func TestUncleanPathsFindWhatTheyName(t *testing.T) {
 			r.do("GET "+path+"?raw").is(200, "=5")
 		}
 		r.do("GET kv/app//?keys").is(200, `=["app/limit"]`)
+		r.do("DELETE kv/app//limit").is(400, `"app/limit" does`)
+		r.do("PUT kv/app//limit?cas=2 6").is(400, `"app/limit" does`)
 		r.do("PUT /kv/app//limit 6").is(200)
 		r.do("GET kv/app//limit?raw").is(200, "=6")
-		r.do("DELETE /kv/app/x/../?recurse").is(200)
+		r.do("DELETE /kv/app/x/../?recurse").is(400)
 		r.do("GET kv/app/limit?raw").is(200, "=5")
-		for _, path := range []string{"health/service//web", "health//service/web", "catalog/./service/web", "agent//services", "agent/service//group//web"} {
+		for _, path := range []string{"health/service//web", "health//service/web", "catalog/./service/web", "agent//services", "agent/health/service/name//web", "agent/service//group//web"} {
 			r.do("GET "+path).is(200, "/group//web")
 		}
 		r.do("PUT /agent/service/deregister//group//web").is(200)
@@ -29,6 +31,7 @@ func TestUncleanPathsFindWhatTheyName(t *testing.T) {
 
 func TestNoRouteAnswersForAnotherDatacenter(t *testing.T) {
 	inBubble(t, func(r *rig) {
+		r.do("GET catalog/services?ns=*").is(400, "wildcard")
 		for _, path := range []string{"status/leader?", "status/peers?", "kv/?keys&", "session/list?", "catalog/nodes?"} {
 			r.do("GET " + path + "dc=DC1").is(200)
 			r.do("GET "+path+"dc=mars").is(500, "No path to datacenter")

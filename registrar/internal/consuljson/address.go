@@ -21,7 +21,7 @@ import (
 const maxAddress = 1024
 
 // setEndpoints sets the address and the ports of out, and records in out.Consul what they do not
-// show. A service whose address names no host gets neither, which keeps it out of DNS.
+// show. A service whose address names no host, or another port, gets no endpoints.
 func (s Service) setEndpoints(out *registrar.ServiceConfig) error {
 	ports := slices.Clone(s.Ports)
 	if s.Port != 0 {
@@ -39,15 +39,18 @@ func (s Service) setEndpoints(out *registrar.ServiceConfig) error {
 		}
 		out.Ports[portName(p.Name)] = registrar.Port{Number: uint32(p.Port), Proto: discovery.DefaultProto}
 	}
-	if given.DefaultPort != "" { // without a default, the first name in alphabetical order counts
+	if given.DefaultPort != "" {
 		given.Ports = ports
+	} else { // the first name in alphabetical order counts
+		slices.SortFunc(ports, func(a, b consuldef.Port) int { return strings.Compare(a.Name, b.Name) })
 	}
-	host, err := HostOf(s.Address, ports)
+	host, port, err := SplitAddress(s.Address)
+	otherPort := port != "" && len(ports) > 0 && !slices.ContainsFunc(ports, func(p consuldef.Port) bool { return strconv.Itoa(int(p.Port)) == port })
 	if out.Addr = host; host != s.Address {
 		given.Address = s.Address
 	}
-	if given.Unlisted = host == "" && s.Address != ""; given.Unlisted {
-		given.Ports, out.Ports = ports, nil
+	if given.Unlisted = host == "" && s.Address != "" || otherPort; given.Unlisted {
+		given.Ports, out.Ports = ports, nil // out.Addr still says which host the checks may reach
 	}
 	return err
 }
@@ -64,30 +67,29 @@ func portName(given string) string {
 	return discovery.Label(given)
 }
 
-// HostOf returns the host that an address such as "http://10.0.0.7" or "db:5432" names. It returns
-// "" if there is none, or if the address has a port that is not one of the given ones.
-func HostOf(address string, ports []consuldef.Port) (string, error) {
+// SplitAddress returns the host and the port that an address such as "http://10.0.0.7" or "db:5432"
+// names. Both are empty if it names no host.
+func SplitAddress(address string) (host, port string, err error) {
+	scheme, rest, isURL := strings.Cut(address, "://")
 	switch bare := strings.TrimSuffix(strings.TrimPrefix(address, "["), "]"); {
 	case len(address) > maxAddress || hasControl(address):
-		return "", fmt.Errorf("address: use at most %d bytes without control characters", maxAddress)
+		return "", "", fmt.Errorf("address: use at most %d bytes without control characters", maxAddress)
 	case net.ParseIP(bare).IsUnspecified():
-		return "", fmt.Errorf("address: %q is the unspecified address: use the address that clients connect to, not the listen address", address)
+		return "", "", fmt.Errorf("address: %q is the unspecified address: use the address that clients connect to, not the listen address", address)
 	case isHost(bare):
-		return bare, nil
+		return bare, "", nil
 	case address == "", strings.HasPrefix(address, "iface:"), strings.HasPrefix(address, "cidr:"):
-		return address, nil // the registrar finds the address
+		return address, "", nil // the registrar finds the address
+	case !isURL:
+		rest = address
+	case strings.Contains(scheme, "unix"), scheme == "file":
+		return "", "", nil
 	}
-	if !strings.Contains(address, "://") {
-		address = "//" + address
-	}
-	u, err := url.Parse(address)
+	u, err := url.Parse("//" + rest)
 	if err != nil || !isHost(u.Hostname()) || strings.Contains(u.Hostname(), ":") && !strings.HasPrefix(u.Host, "[") {
-		return "", nil //nolint:nilerr // any text is an address
+		return "", "", nil //nolint:nilerr // any text is an address
 	}
-	if u.Port() != "" && len(ports) > 0 && !slices.ContainsFunc(ports, func(p consuldef.Port) bool { return strconv.Itoa(int(p.Port)) == u.Port() }) {
-		return "", nil
-	}
-	return u.Hostname(), nil
+	return u.Hostname(), u.Port(), nil
 }
 
 // isHost reports whether the registry accepts an address.

@@ -190,7 +190,9 @@ func (c *comparison) values(field, item string, consul, muster any) {
 		}
 	case []any:
 		if b, ok := muster.([]any); ok {
-			c.lists(field, item, a, b, randomOrder.MatchString(where))
+			// Consul fills the place of an instance that does not pass with the last one.
+			swapped := where == "GET health/service body" && strings.Contains(c.request, "?passing")
+			c.lists(field, item, a, b, swapped || randomOrder.MatchString(where))
 			return
 		}
 	case json.Number:

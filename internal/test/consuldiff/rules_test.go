@@ -83,6 +83,14 @@ func keyRules() []*rule {
 			return parseIndex(d.consul) < parseIndex(d.muster) && overwroteLock(d, sent)
 		}},
 		{row: "`LockIndex`", where: `(GET kv|PUT txn) .*ModifyIndex`, when: overwroteLock, diverges: true},
+		{
+			row: "`LockIndex`", where: `PUT txn (status|body.Errors\[\])`, consul: `.*(index is stale|current modify index).*`, diverges: true,
+			when: func(d difference, sent []string) bool {
+				return slices.ContainsFunc(keyNames, func(key string) bool {
+					return strings.Contains(d.request, `"set","Key":"`+key+`"`) && overwroteLock(difference{item: key}, sent)
+				})
+			},
+		},
 		{row: "slashes in keys", where: `GET kv status`, consul: `301 .*`},
 		{row: "slashes in keys", where: `PUT kv status`, consul: `301 .*`, diverges: true},
 		{row: "slashes in keys", where: `PUT txn status`, muster: `409 .*must not begin with a '/'.*`, diverges: true},
@@ -119,6 +127,7 @@ func agentRules() []*rule {
 		{row: "fields of checks", where: `GET agent/health/.*Checks\[\].Definition.\w+`, consul: `""|"0s"|null|false`, muster: absent},
 		{row: "renamed services", where: `GET (agent|health)/.*\.Name`, consul: `"Service '\w+' check"`, muster: `"Service '\w+' check"`, when: renamedService},
 		{row: "renamed services", where: `GET (agent/checks|health/\w+) .*\.(Status|Output)`, when: renamedService, diverges: true},
+		{row: "renamed services", where: `GET session/list body\[\]`, consul: `.*"(service:\w+|c1|Disk.2).*`, muster: absent, when: renamedService, diverges: true},
 		{row: "empty values", where: `GET agent/health/.*Checks\[\].ServiceTags`, consul: `null`, muster: `\[\]`},
 		{row: "fields of checks", where: `GET agent/health/.*Checks\[\].Type`, consul: `""`},
 		{row: "fields of checks", where: `GET (agent|health)/.*Service(Name|Tags(\[\]| order)?)`, when: registeredAgain},

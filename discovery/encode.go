@@ -185,7 +185,11 @@ func (i *Instance) Encode() []byte {
 	e.text("agent_source", i.Source)
 	e.text("worker_addr", i.Addr)
 	if isObject(i.Consul) {
-		e.key("consul")
+		if consuldef.IsUnlisted(i.Consul) {
+			e.key("consul_unlisted") // release 0.4.0 rewrites "consul" without the fields that it does not know
+		} else {
+			e.key("consul")
+		}
 		e.b = append(e.b, i.Consul...)
 	}
 	e.close(i.unknown)

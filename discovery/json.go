@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/musterhq/muster/internal/consuldef"
 )
 
 // ErrUndecodable means that a stored value is not a record that this release can read. All decoding
@@ -348,8 +350,8 @@ func (i *Instance) decodeMember(key, val string) (err error) {
 		i.Source, err = parseString(val)
 	case "worker_addr", "workerAddr":
 		i.Addr, err = parseString(val)
-	case "consul":
-		if val[0] == '{' {
+	case "consul", "consul_unlisted":
+		if val[0] == '{' && !consuldef.IsUnlisted(i.Consul) {
 			i.Consul = val
 		}
 	case "hostname":

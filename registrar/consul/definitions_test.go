@@ -29,9 +29,9 @@ func TestAnyAddressIsReturnedAsGiven(t *testing.T) {
 			r.do("GET agent/service/own").is(200, append(shown, `"Datacenter":"dc1"`)...)
 			for _, service := range []string{"own", "external"} {
 				r.do("GET health/service/"+service+"?passing").is(200, shown...)
-				// Release 0.4.0 would put the instance into DNS if it knew the state.
+				// Release 0.4.0 would put the instance into DNS if it knew the state, and rewrites "consul".
 				in := r.stored(service)
-				if unlisted := in.Worker && in.Addr == "" && strings.Contains(string(in.Encode()), `"state":"UNLISTED_UP"`); unlisted != (host == "") || !unlisted && in.Endpoints[0].Addr != host {
+				if unlisted := in.Worker && in.Addr == "" && strings.Contains(string(in.Encode()), `"state":"UNLISTED_UP"`) && !strings.Contains(string(in.Encode()), `"consul":`); unlisted != (host == "") || !unlisted && in.Endpoints[0].Addr != host {
 					r.Errorf("%s is stored as %s; want the host %q", address, in.Encode(), host)
 				}
 			}

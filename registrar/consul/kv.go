@@ -159,7 +159,7 @@ func (a *API) putKey(r *request) error {
 	if err := errors.Join(badKey, r.rejectConflicts("cas", "acquire", "release"), badCAS, badFlags, badBody); err != nil {
 		return err
 	}
-	if r.query.Has("cas") {
+	if r.query.Has("cas") || r.query.Has("acquire") {
 		if err := a.rejectMisspelled(r, k); err != nil {
 			return err
 		}

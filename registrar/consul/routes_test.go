@@ -15,6 +15,7 @@ func TestUncleanPathsFindWhatTheyName(t *testing.T) {
 		r.do("GET kv/app//?keys").is(200, `=["app/limit"]`)
 		r.do("DELETE kv/app//limit").is(400, `"app/limit" does`)
 		r.do("PUT kv/app//limit?cas=0 6").is(400, `"app/limit" does`)
+		r.do("PUT kv/app//limit?acquire=s").is(400, `"app/limit" does`)
 		r.do("PUT /kv/app//limit 6").is(200)
 		r.do("GET kv/app//limit?raw").is(200, "=6")
 		r.do("DELETE /kv/app/x/../?recurse").is(400)

@@ -381,7 +381,7 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 	"a crowd of connections": func(t *testing.T, watch func(...*Member)) []string {
 		m := newMember(t, "m1", slowElectionFlags...)
 		m.Program = filepath.Join(t.TempDir(), "few-files")
-		if err := os.WriteFile(m.Program, []byte("#!/bin/sh\nulimit -n 200\nexec "+muster+` "$@"`), 0o700); err != nil { //nolint:gosec // it is run
+		if err := program.WriteScript(m.Program, "#!/bin/sh\nulimit -n 200\nexec "+muster+` "$@"`); err != nil {
 			t.Fatal(err)
 		}
 		m.Start(t)

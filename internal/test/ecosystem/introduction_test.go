@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -87,7 +86,7 @@ func runTutorial(t *testing.T, command, member, file string) {
 	dir := t.TempDir()
 	// Send every request to this member, because a local read from another may be stale.
 	script := fmt.Sprintf("#!/bin/sh\nexec %s --no-sync \"$@\"\n", command)
-	if err := os.WriteFile(filepath.Join(dir, "etcdctl"), []byte(script), 0o755); err != nil {
+	if err := program.WriteScript(filepath.Join(dir, "etcdctl"), script); err != nil {
 		t.Fatal(err)
 	}
 	env := []string{"ETCDCTL_API=2", "ETCDCTL_ENDPOINTS=" + member}

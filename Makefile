@@ -312,9 +312,10 @@ packet-loss: build ## Check that 2 % packet loss and busy CPUs take no instance 
 	GO=$(GO) .ci/install incidents
 	PATH=$$PATH:/usr/sbin $(GO) test ./internal/test/incidents -run TestPacketLoss -v -count=1 -timeout 0 -args -packet-loss=$(if $(filter-out file,$(origin TIME)),$(TIME),30m)
 
-bench-recipes: build ## Measure queues, topics and locks; takes two minutes
+bench-recipes: PARTS = queue,shared,agent,topic,lock
+bench-recipes: build ## Measure queues, topics and locks; takes two minutes (PARTS=queue,agent)
 	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./internal/bench/etcdrecipes
-	$(BIN)/muster bench recipes --etcd-recipes $(BIN)/bench-etcd-recipes $(ARGS)
+	$(BIN)/muster bench recipes --parts $(PARTS) --etcd-recipes $(BIN)/bench-etcd-recipes $(ARGS)
 
 bench-proxy: $(ETCD) ## Compare the agent's CPU time per put with etcd grpc-proxy; measure 1,000 watchers
 	$(GO) test ./internal/test/e2e -count=1 -v -run TestEtcdEndpointCosts -grpc-proxy $(abspath $(ETCD))

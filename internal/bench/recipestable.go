@@ -70,7 +70,7 @@ in which the member batches the requests of a busy queue.`,
 	}
 	f := cmd.Flags()
 	f.DurationVar(&t.duration, "duration", 3*time.Second, "how long to run each benchmark")
-	f.StringSliceVar(&t.parts, "parts", []string{"queue", "shared", "agent", "topic", "lock"}, "parts to run")
+	f.StringSliceVar(&t.parts, "parts", []string{"queue", "shared", "topic", "lock"}, "parts to run; there is also agent")
 	f.StringVar(&t.etcdProgram, "etcd-recipes", "", "program that compares the lock with etcd's lock (default: skip that comparison)")
 	return cmd
 }

@@ -105,9 +105,9 @@ var (
 	systemctl = regexp.MustCompile(`^sudo systemctl (start|stop|restart|enable --now|disable --now) muster(-agent|-backup)?$`)
 	// foreground matches the commands that run until they are stopped.
 	foreground = regexp.MustCompile(`muster (server|backup run) `)
-	// delayed matches the commands that a reader may have to repeat: their result follows an upload
-	// or a program's start, or the page says to try again.
-	delayed = regexp.MustCompile(`backup (status|log) |--profile drill|member remove|^dig `)
+	// delayed matches the commands that a reader may have to repeat: their result follows an upload,
+	// a heartbeat or a program's start, or the page says to try again.
+	delayed = regexp.MustCompile(`backup (status|log) |--profile drill|member remove|^dig |feature_level`)
 )
 
 func TestRunbooksWorkOnAUsedCluster(t *testing.T) {

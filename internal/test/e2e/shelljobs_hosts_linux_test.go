@@ -33,12 +33,13 @@ for ((i = 0; ; i++)); do
 done
 echo "$id done $EPOCHREALTIME" >> "$LOG"`
 
-// Without an argument the script ignores SIGTERM. "exit 0" claims success for unfinished work.
+// Without an argument the script ignores SIGTERM. "exit 0" claims success for unfinished work. A
+// background process has its input only through another descriptor.
 var shellWrappers = map[string]string{
-	"sh":       `sh -c 'trap "exit 0" TERM; bash /mnt/job & wait'`,
+	"sh":       `sh -c 'trap "exit 0" TERM; exec 3<&0; bash /mnt/job <&3 & wait'`,
 	"timeout":  `timeout 1h bash /mnt/job 'exit 0'`,
 	"setsid":   `setsid -w bash /mnt/job`,
-	"orphan":   `sh -c '(setsid bash /mnt/job &) | cat'`,
+	"orphan":   `sh -c 'exec 3<&0; (setsid bash /mnt/job <&3 &) | cat'`,
 	"terminal": `sh -c ': < /dev/tty; bash /mnt/job; exit'`,
 }
 

@@ -49,18 +49,23 @@ func TestThePageOfEtcdsFlagsIsTrue(t *testing.T) {
 	var page strings.Builder
 	page.WriteString(`# etcd flags
 
-This page lists every flag of etcd 3.7, grouped as in ` + "`etcd --help`" + `, and its effect in ` + "`muster server`" + `.
+` + "`muster server`" + ` accepts every flag of etcd 3.7. [The configuration reference](configuration.md) describes those that have an effect.
 Each flag can also be set with an environment variable
 (` + "`MUSTER_DATA_DIR`, else `ETCD_DATA_DIR`" + `) or in the file given by ` + "`--config-file`" + `.
 A flag overrides the environment, and the environment overrides the file.
 
-A flag marked *no effect* is accepted. If its value requests behaviour that differs from Muster's, the member logs a warning with the reason.
-
 This page is generated. To update it, run ` + "`go test ./core/server -run FlagsIsTrue -write`" + `.
+
+## Flags with an effect
+
+| Group in etcd's help | Flags |
+|---|---|
 `)
 	known := 0
+	var reasons []string
+	ignored := map[string][]string{}
 	for _, h := range headings {
-		fmt.Fprintf(&page, "\n## %s\n\n| Flag | Effect in Muster |\n|---|---|\n", h)
+		var effective []string
 		for _, name := range flags[h] {
 			fl := ours.Lookup(name)
 			if fl == nil {
@@ -68,8 +73,31 @@ This page is generated. To update it, run ` + "`go test ./core/server -run Flags
 				continue
 			}
 			known++
-			fmt.Fprintf(&page, "| `--%s` | %s |\n", name, strings.NewReplacer("|", "\\|", "<", "&lt;").Replace(describeFlag(fl)))
+			reason := whyIgnored(fl)
+			if reason == "" {
+				effective = append(effective, name)
+				continue
+			}
+			if ignored[reason] == nil {
+				reasons = append(reasons, reason)
+			}
+			ignored[reason] = append(ignored[reason], name)
 		}
+		if len(effective) > 0 {
+			fmt.Fprintf(&page, "| %s | `--%s` |\n", h, strings.Join(effective, "`, `--"))
+		}
+	}
+	page.WriteString(`
+## Flags without an effect
+
+If the value of one of these flags requests behaviour that differs from Muster's, the member logs a warning with the reason.
+
+| Flags | Reason |
+|---|---|
+`)
+	escape := strings.NewReplacer("|", "\\|", "<", "&lt;")
+	for _, reason := range reasons {
+		fmt.Fprintf(&page, "| `--%s` | %s |\n", strings.Join(ignored[reason], "`, `--"), escape.Replace(reason))
 	}
 	if known < 110 {
 		t.Fatalf("only %d flags are found in etcd's help", known)
@@ -88,17 +116,18 @@ This page is generated. To update it, run ` + "`go test ./core/server -run Flags
 	}
 }
 
-func describeFlag(fl *pflag.Flag) string {
+// whyIgnored returns the reason why a flag has no effect, or "" if it has one.
+func whyIgnored(fl *pflag.Flag) string {
 	switch v := fl.Value.(type) {
 	case *ignoredFlag:
 		if v.allowed != nil {
 			return "only the default is accepted: " + v.reason
 		}
-		return "no effect: " + v.reason
+		return v.reason
 	case gates:
-		return "no effect: feature gates cannot be changed: `" + featureGates().String() + "`"
+		return "feature gates cannot be changed: `" + featureGates().String() + "`"
 	}
-	return fl.Usage
+	return ""
 }
 
 func TestIgnoredFlagWarnsOnlyForNonDefaultValues(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -274,6 +273,7 @@ func list(page *strings.Builder, items []string) {
 // entries from the map. It returns the other names, grouped by service, message or metric prefix.
 func section(page *strings.Builder, title string, all []string, differ map[string]string) (same groups) {
 	fmt.Fprintf(page, "\n## %s\n\n| Differs from etcd | Behaviour in Muster |\n|---|---|\n", title)
+	var byReason groups
 	for _, name := range all {
 		owner, own, ok := strings.Cut(name, ".")
 		if !ok {
@@ -281,11 +281,14 @@ func section(page *strings.Builder, title string, all []string, differ map[strin
 			owner, own = regexp.MustCompile(`^(etcd_)?[a-z]+`).FindString(name), name
 		}
 		if why, ok := differ[name]; ok {
-			fmt.Fprintf(page, "| `%s` | %s |\n", name, why)
+			byReason.add(why, name)
 			delete(differ, name)
 		} else {
 			same.add(owner, own)
 		}
+	}
+	for _, why := range byReason.order {
+		fmt.Fprintf(page, "| `%s` | %s |\n", strings.Join(byReason.of[why], "`, `"), why)
 	}
 	return same
 }
@@ -309,10 +312,7 @@ func (g *groups) add(to, name string) {
 func (g groups) names(page *strings.Builder) {
 	page.WriteString("\n| Same as in etcd | Names |\n|---|---|\n")
 	for _, owner := range g.order {
-		for names := range slices.Chunk(g.of[owner], 4) {
-			fmt.Fprintf(page, "| %s | `%s` |\n", owner, strings.Join(names, "`, `"))
-			owner = ""
-		}
+		fmt.Fprintf(page, "| %s | `%s` |\n", owner, strings.Join(g.of[owner], "`, `"))
 	}
 }
 

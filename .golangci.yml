@@ -28,9 +28,9 @@ linters:
         - (*github.com/musterhq/muster/core/server.clientConn).Close
         - (*google.golang.org/grpc.ClientConn).Close
         - (*os.File).Close
-        - (github.com/musterhq/muster/internal/vfs.File).Close
+        - (github.com/musterhq/muster/internal/files/vfs.File).Close
         - (io.ReadCloser).Close
-        - github.com/musterhq/muster/internal/termescape.Fprintf
+        - github.com/musterhq/muster/internal/base/termescape.Fprintf
         - fmt.Fprint
         - fmt.Fprintf
         - fmt.Fprintln
@@ -48,7 +48,7 @@ linters:
   exclusions:
     rules:
       # Only the deterministic packages must not read the clock.
-      - path-except: ^internal/interval/|^core/(mvcc|lease|membership|machine|spec|replica|simtest)/|^dnsserver/answer/|_test\.go$
+      - path-except: ^internal/base/interval/|^core/(mvcc|lease|membership|machine|spec|replica|simtest)/|^dnsserver/answer/|_test\.go$
         linters: [forbidigo]
         text: pass the time as an argument
       - path: _test\.go$
@@ -68,19 +68,19 @@ linters:
         text: Function `(Close|stop|[^`]*Close->close)` should pass the context parameter
       # The router derives from the request's context. Health checks run until the registrar stops,
       # not until the request that defined them ends.
-      - path: ^(core/access/router|internal/agent/consul|registrar/consul/(api|registrations))\.go$
+      - path: ^(core/access/router|internal/app/agent/consul|registrar/consul/(api|registrations))\.go$
         linters: [contextcheck]
       # Each history epoch has its own context, and prepare derives the context of a relayed call.
       - path: ^sdk/(relay|watch)\.go$
         linters: [contextcheck]
       # The agent's parts implement these interface methods.
-      - path: ^internal/agent/
+      - path: ^internal/app/agent/
         linters: [unparam]
         text: \)\.(prepare|reload) - result
       # Opening a profile and verifying a TLS handshake take no context, and have their own timeouts.
       - linters: [contextcheck]
         text: (TLSConfig->TLSConfig\$1|(OpenClient|Load)->Open)` should pass the context parameter
-      - path: ^(core/server/adminprofile|internal/cli/ctl/enroll|internal/profile/enroll)\.go$
+      - path: ^(core/server/adminprofile|internal/app/cli/ctl/enroll|internal/identity/profile/enroll)\.go$
         linters: [contextcheck]
         text: Open` should pass the context parameter
       # The findings of contextcheck across packages vary between runs.
@@ -93,7 +93,7 @@ linters:
       - path: ^examples/|example_test\.go$
         linters: [forbidigo]
       # These tests use testing/synctest, where sleeping advances the fake clock.
-      - path: ^(core/api/v2http|core/transport|sdk|sdk/cache|internal/backup|internal/binding|internal/follow/hub|internal/keysync|internal/pulse|discovery|discovery/catalog|discovery/probe|registrar)/[a-z_]*_test\.go$
+      - path: ^(core/api/v2http|core/transport|sdk|sdk/cache|internal/app/backup|internal/identity/binding|internal/app/member/hub|internal/app/keysync|internal/protocol/pulse|discovery|discovery/catalog|discovery/probe|registrar)/[a-z_]*_test\.go$
         linters: [forbidigo]
       # System tests have to poll other processes.
       - path: ^internal/test/(chaos|platform|incidents|e2e|ecosystem)/.*_test\.go$

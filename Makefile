@@ -36,8 +36,8 @@ AT_ONCE ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1)))
 except = grep -vE $(foreach dir,$(1),-e '^github.com/musterhq/muster/$(dir)$$')
 
 # quick leaves out the packages whose tests start the binary, and these slow ones.
-SLOW = core/(server|simtest) internal/agent(/etcdproxy)? internal/bench(/.*)? internal/cli/(registrar|server) \
-       internal/(console|member) internal/test/.*
+SLOW = core/(server|simtest) internal/app/agent(/etcdproxy)? internal/app/bench(/.*)? internal/app/cli/(registrar|server) \
+       internal/app/(console|member) internal/test/.*
 QUICK_PKGS = $(shell $(GO) list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(PKGS) | \
   grep -vE 'mustertest|recipetest|testutil/cluster|s3test| \[\] \[\]$$' | cut -d' ' -f1 | $(call except,$(SLOW)))
 
@@ -62,16 +62,16 @@ test-sim:
 
 # The race detector has nothing to check in packages that only drive other processes, or whose
 # tests run the code on one goroutine. Remove a package from SEQUENTIAL when that changes.
-EXTERNAL   = docs internal/cli/registrar internal/test/(e2e|chaos|backupchaos|platform|incidents|differential|consuldiff|ecosystem|agent)
-SEQUENTIAL = core/(auth|lease|machine|membership|replica|simtest|spec|wal) internal/(console|interval|yamlfile)
+EXTERNAL   = docs internal/app/cli/registrar internal/test/(e2e|chaos|backupchaos|platform|incidents|differential|consuldiff|ecosystem|agent)
+SEQUENTIAL = core/(auth|lease|machine|membership|replica|simtest|spec|wal) internal/(app/console|base/interval|files/yamlfile)
 CONCURRENT = $(shell $(GO) list $(PKGS) | grep -vx github.com/musterhq/muster | $(call except,$(EXTERNAL) $(SEQUENTIAL)))
 # These packages take most of the race run's time. PART, from 0 to 4, selects one column of them.
-COSTLY     = discovery/link          recipes/queue        internal/agent/etcdproxy internal/member       core/api/v3rpc \
-             core/node               core/server          core/issuer              registrar/consul      internal/agent \
-             recipes/httpapi         internal/backup      internal/cli/ctl         sdk                   core/mvcc \
-             internal/cli            dnsserver            core/api/v2http          core/archive/replay   internal/inspect \
-             discovery/httpapi       discovery/catalog    internal/agent/authcache internal/keysync      registrar \
-             recipes/topic           internal/follow/hub  core/authn               internal/bench/h2load registrar/template
+COSTLY     = discovery/link    recipes/queue           internal/app/agent/etcdproxy internal/app/member       core/api/v3rpc \
+             core/node         core/server             core/issuer                  registrar/consul          internal/app/agent \
+             recipes/httpapi   internal/app/backup     internal/app/cli/ctl         sdk                       core/mvcc \
+             internal/app/cli  dnsserver               core/api/v2http              core/archive/replay       internal/app/inspect \
+             discovery/httpapi discovery/catalog       internal/app/agent/authcache internal/app/keysync      registrar \
+             recipes/topic     internal/app/member/hub core/authn                   internal/app/bench/h2load registrar/template
 OTHER_PARTS = $(if $(PART),$(shell printf '%s\n' $(COSTLY) | awk '(NR - 1) % 5 != $(PART)'))
 $(if $(filter-out 0 1 2 3 4,$(PART)),$(error PART must be between 0 and 4))
 RACE_PKGS  = $(filter-out $(OTHER_PARTS:%=github.com/musterhq/muster/%),$(CONCURRENT))
@@ -98,7 +98,7 @@ lint: vet-laptops ## Run gofmt, golangci-lint and vet-laptops
 
 # The packages that run on macOS and Windows: ctl, the SDK and a member for development. Vet reads
 # only the types of the dependencies, so they are compiled without optimization.
-PORTABLE = ./cmd/muster ./internal/cli/ctl ./sdk/... ./recipes/... ./discovery/...
+PORTABLE = ./cmd/muster ./internal/app/cli/ctl ./sdk/... ./recipes/... ./discovery/...
 vet-laptops: ## Vet the portable packages for macOS and Windows
 	for os in darwin windows; do GOOS=$$os $(GO) vet -gcflags='all=-N -l -dwarf=false' $(PORTABLE) || exit; done
 
@@ -135,7 +135,7 @@ MODELS = $(shell grep -rl --include='*_test.go' muster/internal/testutil/modelte
 
 models: ## Check random histories against the sequential models (TIME=5m)
 	$(GO) test $(MODELS) -run TheModel -count=1 -timeout 0 -args -models=$(TIME)
-	$(GO) test ./internal/agent/etcdproxy -run RandomHistories -count=1 -timeout 0 -args -histories 200
+	$(GO) test ./internal/app/agent/etcdproxy -run RandomHistories -count=1 -timeout 0 -args -histories 200
 
 mutants: ## Check that the models and the simulator find the known bugs that show quickly
 	$(GO) test -vet=off -count=1 -timeout 40m -tags simbugs -short -run 'TestMutants|TheModel' $(sort ./core/simtest $(MODELS))
@@ -184,7 +184,7 @@ recipes-chaos: ## Run all recipes, Consul's session locks and shell jobs under f
 	$(GO) test ./internal/test/e2e -run 'TestRecipesUnderFaults|TestSessionLocksUnderFaults|TestShellJobsUnderFaults' -v -count=1 -timeout 0 -args -recipes=$(TIME) $(ARGS)
 
 link-chaos: ## Partition, freeze, restore and recreate three linked clusters
-	$(GO) test ./internal/cli/link -run TestThreeLinked -v -count=1 -args -chaos
+	$(GO) test ./internal/app/cli/link -run TestThreeLinked -v -count=1 -args -chaos
 
 # The last release's binary, for upgrade tests.
 PREVIOUS := $(BIN)/muster-$(shell cut -c1-7 .ci/last-release)
@@ -252,12 +252,12 @@ consul-differential: ## Compare with Consul on random requests (TIME=5m SEED=7 A
 	.ci/install ecosystem
 	$(GO) test ./internal/test/consuldiff -v -count=1 -timeout 0 -args -seed=$(SEED) -time=$(TIME) $(ARGS)
 
-$(ETCD): internal/bench/etcdserver/go.mod internal/bench/etcdserver/main.go
+$(ETCD): internal/app/bench/etcdserver/go.mod internal/app/bench/etcdserver/main.go
 	cd $(<D) && $(GO) build -o $(CURDIR)/$@ .
 
 COREDNS := $(BIN)/bench-coredns
 
-$(COREDNS): internal/bench/corednsserver/go.mod internal/bench/corednsserver/main.go
+$(COREDNS): internal/app/bench/corednsserver/go.mod internal/app/bench/corednsserver/main.go
 	cd $(<D) && $(GO) build -o $(CURDIR)/$@ .
 
 differential: build $(ETCD) ## Compare with etcd 3.7 on random requests and snapshots (TIME=5m SEED=7 ARGS=-tree=123)
@@ -268,11 +268,11 @@ differential-record: $(ETCD) ## Record etcd's responses for make test
 	$(GO) test ./internal/test/differential -run TestRecordWhatEtcdAnswers -v -count=1 -args \
 	  -etcd=$(CURDIR)/$(ETCD) -record=$(CURDIR)/internal/test/differential/testdata/etcd-3.7.3.txt
 	$(GO) test ./internal/test/differential -run TestTheGatewayAnswersAsEtcdDid -v -count=1 -args -etcd=$(CURDIR)/$(ETCD) -rewrite
-	cd internal/bench/etcdserver && $(GO) run $(CURDIR)/internal/member/testdata/etcdmetrics.go > $(CURDIR)/internal/member/testdata/etcd-3.7.3-metrics.txt
+	cd internal/app/bench/etcdserver && $(GO) run $(CURDIR)/internal/app/member/testdata/etcdmetrics.go > $(CURDIR)/internal/app/member/testdata/etcd-3.7.3-metrics.txt
 
 # The latest patch release of each earlier minor version. The same main.go builds against all.
 EARLIER = 3.5.36 3.6.17
-$(BIN)/etcd-%: internal/bench/etcdserver/main.go
+$(BIN)/etcd-%: internal/app/bench/etcdserver/main.go
 	dir=$$(mktemp -d) && trap 'rm -rf '$$dir EXIT && cp $< $$dir && cd $$dir && $(GO) mod init example.com/etcd && \
 	  $(GO) get go.etcd.io/etcd/server/v3@v$* go.etcd.io/etcd/etcdutl/v3@v$* && $(GO) build -o $(CURDIR)/$@ .
 
@@ -298,7 +298,7 @@ bench-discovery: build ## Compare the registry with Consul, which conda-forge pa
 	$(BIN)/muster bench compare-discovery --consul $(CONSUL) $(ARGS)
 
 bench-fleet: build ## Measure up to 10,000 simulated hosts (ARGS='--parts fleet --sizes 1000', or ARGS=--help)
-	$(GO) build -o $(BIN)/bench-fleet ./internal/bench/fleet
+	$(GO) build -o $(BIN)/bench-fleet ./internal/app/bench/fleet
 	@$(BIN)/bench-fleet --muster $(BIN)/muster --consul $(CONSUL) $(ARGS)
 
 MUSTER ?= $(BIN)/muster
@@ -314,7 +314,7 @@ packet-loss: build ## Check that 2 % packet loss and busy CPUs take no instance 
 
 bench-recipes: PARTS = queue,shared,agent,topic,lock
 bench-recipes: build ## Measure queues, topics and locks; takes two minutes (PARTS=queue,agent)
-	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./internal/bench/etcdrecipes
+	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./internal/app/bench/etcdrecipes
 	$(BIN)/muster bench recipes --parts $(PARTS) --etcd-recipes $(BIN)/bench-etcd-recipes $(ARGS)
 
 bench-proxy: $(ETCD) ## Compare the agent's CPU time per put with etcd grpc-proxy; measure 1,000 watchers
@@ -323,7 +323,7 @@ bench-proxy: $(ETCD) ## Compare the agent's CPU time per put with etcd grpc-prox
 bench-backup: ## Measure backup, restore and undo
 	$(GO) test ./internal/test/e2e -count=1 -v -timeout 0 -run TestBackupCost -backup-round 5s
 	$(GO) test ./internal/test/e2e -count=1 -v -run TestUndoRestoresManyKeys -undo-keys 100000
-	$(GO) test ./internal/cli/backup -run '^$$' -bench Restore -benchtime 1x -restore-keys 1000000
+	$(GO) test ./internal/app/cli/backup -run '^$$' -bench Restore -benchtime 1x -restore-keys 1000000
 
 agent-footprint: ## Measure an agent's memory and CPU time
 	$(GO) test ./internal/test/agent -count 1 -v -run Footprint -footprint 40s
@@ -332,14 +332,14 @@ idle-agent: ## Count the requests that an idle agent sends
 	$(GO) test ./internal/test/e2e -count 1 -v -timeout 15m -run TestAnIdleAgent -idle 2m
 
 link-costs: ## Measure a link over TLS at 80 ms latency; needs user namespaces
-	$(GO) test ./internal/cli/link -run TestWhatALinkCosts -v -count=1 -args -costs
+	$(GO) test ./internal/app/cli/link -run TestWhatALinkCosts -v -count=1 -args -costs
 
 ##@ Console
 
-CONSOLE := npm --prefix internal/console/ui --silent
-CONSOLE_TOOLS := internal/console/ui/node_modules/.package-lock.json
-$(CONSOLE_TOOLS): internal/console/ui/package-lock.json
-	npm --prefix internal/console/ui ci --ignore-scripts --no-audit --no-fund
+CONSOLE := npm --prefix internal/app/console/ui --silent
+CONSOLE_TOOLS := internal/app/console/ui/node_modules/.package-lock.json
+$(CONSOLE_TOOLS): internal/app/console/ui/package-lock.json
+	npm --prefix internal/app/console/ui ci --ignore-scripts --no-audit --no-fund
 
 console-test: build $(CONSOLE_TOOLS) ## Type-check the console and test it in a browser; needs Node.js and Chromium
 	$(CONSOLE) run check
@@ -382,5 +382,5 @@ chart-test: build ## Render and validate the Helm chart, and run its pods as pro
 
 record-release: NAME = $(shell git rev-parse HEAD | cut -c1-7)
 record-release: ## Record this commit's interfaces and data as the last release, for the compatibility tests
-	$(GO) test -count=1 -run Released ./internal/test/compat ./internal/cli ./internal/cli/backup ./internal/test/e2e -args -record=$(NAME)
+	$(GO) test -count=1 -run Released ./internal/test/compat ./internal/app/cli ./internal/app/cli/backup ./internal/test/e2e -args -record=$(NAME)
 	git rev-parse HEAD > .ci/last-release

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/sdk"
 )
 

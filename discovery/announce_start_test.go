@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/dialopt"
+	"github.com/musterhq/muster/internal/protocol/dialopt"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )

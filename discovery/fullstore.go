@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/internal/reserve"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/keyspace/reserve"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/musterhq/muster/internal/suspicion"
+	"github.com/musterhq/muster/internal/keyspace/suspicion"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/musterhq/muster/internal/ctxutil"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/ctxutil"
+	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/sdk"
 )
 

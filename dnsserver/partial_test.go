@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/records"
-	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/partialtest"
 	watched "github.com/musterhq/muster/sdk/cache"

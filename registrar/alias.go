@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/fairshare"
+	"github.com/musterhq/muster/internal/limit/fairshare"
 	"github.com/musterhq/muster/registrar/internal/aliases"
 	"github.com/musterhq/muster/sdk"
 )

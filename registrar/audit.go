@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/hostrecord"
-	"github.com/musterhq/muster/internal/pulse"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/protocol/pulse"
 )
 
 // Members answer a renewal with an audit of the lease's keys; see package pulse. While audits show

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/consuldef"
-	"github.com/musterhq/muster/internal/redact"
 )
 
 // CheckConfig configures a health check. Exactly one of HTTP, TCP, UDP, GRPC, Exec, TTL, Container

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
 )
 
 // ErrStoreAway means that Drain gave up because the store did not respond.

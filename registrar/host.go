@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/removal"
+	"github.com/musterhq/muster/internal/protocol/removal"
 )
 
 // noteLapses records when deregister_after will remove each failing instance. An entry outlives its

@@ -8,7 +8,7 @@ import (
 
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/removal"
+	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 )
 

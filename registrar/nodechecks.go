@@ -13,8 +13,8 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/hostrecord"
-	"github.com/musterhq/muster/internal/redact"
+	"github.com/musterhq/muster/internal/base/redact"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
 
 // NodeCheckConfig describes a check of the host itself. Its status counts for each of the host's

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/yamlfile"
+	"github.com/musterhq/muster/internal/files/yamlfile"
 )
 
 // maxConfig limits the size of the file. It is enough for a thousand services with checks.

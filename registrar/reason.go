@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/termescape"
+	"github.com/musterhq/muster/internal/base/termescape"
 )
 
 // maxBodyReason is the size limit of a health reason that includes an HTTP response body.

@@ -15,9 +15,9 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/ctxutil"
-	"github.com/musterhq/muster/internal/hostrecord"
-	"github.com/musterhq/muster/internal/housekeeping"
+	"github.com/musterhq/muster/internal/base/ctxutil"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/process/housekeeping"
 )
 
 // Options holds a Registrar's dependencies and optional settings. Only Store is required.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/yamlfile"
+	"github.com/musterhq/muster/internal/files/yamlfile"
 )
 
 const bareConfig = "node: {name: h1, addr: 10.0.0.1}\n"

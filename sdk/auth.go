@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/signin"
+	"github.com/musterhq/muster/internal/identity/signin"
 )
 
 // A TokenSource supplies the token of each call from the call's context. It must be safe for

@@ -3,7 +3,7 @@ package sdk
 import (
 	"time"
 
-	"github.com/musterhq/muster/internal/clientinfo"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 )
 
 var _ clientinfo.Conn = (*failover)(nil)

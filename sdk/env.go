@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/internal/clientenv"
+	"github.com/musterhq/muster/internal/identity/clientenv"
 )
 
 // ConfigFromEnv returns the configuration that `muster ctl` takes from the environment. Each of

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/identity/binding"
 )
 
 var (

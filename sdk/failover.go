@@ -13,10 +13,10 @@ import (
 
 	"google.golang.org/grpc/credentials"
 
-	"github.com/musterhq/muster/internal/binding"
-	"github.com/musterhq/muster/internal/pulse"
-	"github.com/musterhq/muster/internal/retry"
-	"github.com/musterhq/muster/internal/signin"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/identity/signin"
+	"github.com/musterhq/muster/internal/protocol/pulse"
 )
 
 const (

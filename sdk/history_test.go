@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/binding"
-	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )

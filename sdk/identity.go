@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/binding"
-	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
 // ErrOtherCluster reports a response from a different cluster, or from the same cluster after a

@@ -12,7 +12,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/identity/binding"
 )
 
 // memberOf returns a member that reports the current value of *cluster as its cluster ID.

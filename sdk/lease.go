@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/hostrule"
-	"github.com/musterhq/muster/internal/pulse"
+	"github.com/musterhq/muster/internal/keyspace/hostrule"
+	"github.com/musterhq/muster/internal/protocol/pulse"
 )
 
 // Lease is a granted lease. TTL is in whole seconds and may be longer than requested.

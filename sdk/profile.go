@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/musterhq/muster/internal/profile"
+	"github.com/musterhq/muster/internal/identity/profile"
 )
 
 // An envProfile is the profile that ConfigFromEnv found, and what it put into the Config.

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/profile"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/testutil/enrolltest"
 )
 

@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/musterhq/muster/internal/binding"
-	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -7,8 +7,8 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/musterhq/muster/internal/reserve"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/keyspace/reserve"
 )
 
 // open grants or adopts the session's lease. It also returns when the request was sent, which is

@@ -14,7 +14,7 @@ import (
 
 	"google.golang.org/grpc/credentials"
 
-	"github.com/musterhq/muster/internal/textfile"
+	"github.com/musterhq/muster/internal/files/textfile"
 )
 
 // TLSFiles returns a function for [Config.TLSFrom] that calls [LoadTLS] with the given files.

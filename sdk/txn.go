@@ -6,7 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/removal"
+	"github.com/musterhq/muster/internal/protocol/removal"
 )
 
 // A Txn is an atomic transaction. If all comparisons in If hold, the operations in Then run;

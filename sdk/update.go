@@ -12,8 +12,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 
-	"github.com/musterhq/muster/internal/pbwire"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/pbwire"
+	"github.com/musterhq/muster/internal/base/retry"
 )
 
 // Update reads keys at one revision, calls the function change to edit their values, and writes the

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/pbwire"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/pbwire"
+	"github.com/musterhq/muster/internal/base/retry"
 )
 
 // resolve finds out whether a commit was applied. The commit failed with the given error, but may

@@ -17,9 +17,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/binding"
-	"github.com/musterhq/muster/internal/dialopt"
-	"github.com/musterhq/muster/internal/pulse"
+	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/protocol/dialopt"
+	"github.com/musterhq/muster/internal/protocol/pulse"
 )
 
 // EventType distinguishes puts from deletes.

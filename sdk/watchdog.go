@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/clientinfo"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 )
 
 // errSilent is the cause with which a watchdog cancels a stream. The client then prefers other

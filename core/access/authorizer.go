@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // Errors defined by this package. Implementations of [Users] may return other errors.

@@ -3,7 +3,7 @@ package access
 import (
 	"net/http"
 
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 // Cost determines at which point a route's requests wait for a concurrency slot. The slots limit

@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/base/httpx"
 )
 
 // apiPrefix is the start of the paths of Muster's own APIs, as opposed to etcd's.

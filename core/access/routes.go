@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/base/httpx"
 )
 
 // Route holds the rules that a [Router] applies before it calls a handler. A Route whose Handler is

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
 var (

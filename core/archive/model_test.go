@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/moment"
+	"github.com/musterhq/muster/internal/base/moment"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
 const (

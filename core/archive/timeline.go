@@ -7,7 +7,7 @@ import (
 	"sort"
 	"time"
 
-	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
 // A Timeline is a log whose continuity was proved entry by entry, and the bases taken beside it.

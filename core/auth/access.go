@@ -3,9 +3,9 @@ package auth
 import (
 	"go.etcd.io/etcd/api/v3/authpb"
 
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/hostrule"
-	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/keyspace/hostrule"
 )
 
 // Access holds one user's permissions. The zero Access allows nothing.

@@ -11,7 +11,7 @@
 //
 // # Enrollment
 //
-// A State also holds the enrolled identities, their tokens and the CAs (see internal/enroll), which
+// A State also holds the enrolled identities, their tokens and the CAs (see internal/identity/enroll), which
 // ApplyChange changes. An identity counts as a user whose name is KIND:NAME. A revoked identity keeps
 // its record for some time, and for as long as an older token could otherwise enroll its name again.
 // The same tables list the public keys with which members sign login tickets ([LoginKey]).

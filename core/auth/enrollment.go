@@ -7,7 +7,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // enrollment holds the enrolled identities, the tokens, the CAs and the members' login keys.

@@ -3,7 +3,7 @@ package auth
 import (
 	"slices"
 
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 func (s *State) addIdentity(id *enroll.Identity, now, rev int64) (*State, error) {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/spec"
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 

@@ -3,7 +3,7 @@ package auth
 import (
 	"time"
 
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // Records outlive their use, so that a machine that comes late is told why it is refused.

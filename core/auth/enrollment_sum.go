@@ -5,7 +5,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // The digests in this file are part of the state hash, which members of different releases compare.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 const (

@@ -3,9 +3,9 @@ package auth
 import (
 	"slices"
 
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/hostrule"
-	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/keyspace/hostrule"
 )
 
 // Host returns the rules for the user if it is an enrolled agent, and nil otherwise. For an agent,

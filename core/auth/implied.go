@@ -1,8 +1,8 @@
 package auth
 
 import (
-	"github.com/musterhq/muster/internal/consulkeys"
-	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/keyspace/consulkeys"
 )
 
 // WithImplied returns a with the permissions that package consulkeys implies for a user, including

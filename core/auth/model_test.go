@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/auth"
-	"github.com/musterhq/muster/internal/interval"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 

@@ -3,7 +3,7 @@ package auth
 import (
 	"cmp"
 
-	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/base/interval"
 )
 
 // Readable returns the parts of a range that the user was granted permission to read, in order.

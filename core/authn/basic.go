@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/musterhq/muster/core/access"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
 )
 
 // Basic authenticates users with HTTP basic credentials. A bcrypt comparison costs as much as

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/musterhq/muster/core/auth"
-	"github.com/musterhq/muster/internal/fairshare"
+	"github.com/musterhq/muster/internal/limit/fairshare"
 )
 
 // A ticket is the base64url encoding of these fields:

@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
 )
 
 // DefaultTTL is the default lifetime of a token. A simple token's lifetime counts from its last

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/core/checkpoint"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // synthetic returns a key bucket that is very cheap to iterate.

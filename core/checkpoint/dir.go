@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/simbug"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // Errors returned by Dir.

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/checkpoint"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // state returns the test contents of the checkpoint at an index.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/core/checkpoint"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // FuzzReader feeds arbitrary bytes to the reader, skipping the digest check. The reader must

@@ -9,8 +9,8 @@ import (
 	"io"
 	"os"
 
-	"github.com/musterhq/muster/internal/simbug"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // ErrCorrupt means that a file is not a complete bbolt database, or does not match its digest.

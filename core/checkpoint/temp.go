@@ -7,8 +7,8 @@ import (
 	"io"
 	"os"
 
-	"github.com/musterhq/muster/internal/simbug"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // syncChunkSize is the number of bytes written between syncs. It is small, so that syncs of the WAL

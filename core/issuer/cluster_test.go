@@ -29,9 +29,9 @@ import (
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/core/transport"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/enroll/adminclient"
-	"github.com/musterhq/muster/internal/enroll/exchange"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll/adminclient"
+	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 )
 
 const patience = time.Minute

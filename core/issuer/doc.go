@@ -2,7 +2,7 @@
 // certificates and its member's own, and rotates the CAs.
 //
 // The replicated state holds the public part: the trust, the tokens and the identities (see
-// internal/enroll). The private keys are files, which package keyring maintains.
+// internal/identity/enroll). The private keys are files, which package keyring maintains.
 //
 // # Files
 //

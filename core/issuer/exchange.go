@@ -19,8 +19,8 @@ import (
 
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/internal/certclock"
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/certclock"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 const (

@@ -23,8 +23,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/enroll/exchange"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 )
 
 // send makes one request, with a certificate that claims to be root's.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // ErrKeysMissing is the [Issuer.Problem] of a member that cannot obtain the keys of a trusted CA.

@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/internal/certclock"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/identity/certclock"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // recheckInterval bounds the time between checks of the member's files. A check notices a changed

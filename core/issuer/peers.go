@@ -11,10 +11,10 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
-// questionPrefix starts each question. The questions of internal/inspect are JSON objects, so
+// questionPrefix starts each question. The questions of internal/app/inspect are JSON objects, so
 // neither package accepts the other's.
 const questionPrefix = "issuer/1 "
 

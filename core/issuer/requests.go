@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/internal/certclock"
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/certclock"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // A call is a request of the exchange, together with the address and key of its sender.

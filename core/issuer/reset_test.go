@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/core/issuer/keyring"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/enroll/exchange"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 )
 
 func TestResetReplacesTheCAsAndRevokesEverything(t *testing.T) {

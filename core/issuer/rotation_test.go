@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/node/snapshot"
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/enroll/exchange"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 )
 
 func (m *member) serverCertificate() *x509.Certificate {

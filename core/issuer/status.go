@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // maxLagging bounds Status.Lagging.

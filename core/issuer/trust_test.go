@@ -23,9 +23,9 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/enroll/adminclient"
-	"github.com/musterhq/muster/internal/enroll/exchange"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll/adminclient"
+	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 )
 
 func wantStatus(t *testing.T, err error, code codes.Code, text string) {
@@ -229,7 +229,7 @@ func TestKeysGoOnlyToAuthenticatedPeers(t *testing.T) {
 		t.Errorf("got %d bytes, mine = %v", len(reply), mine)
 	}
 	if _, mine := m.Answer([]byte(`{"keys":true,"health":true}`)); mine {
-		t.Error("the issuer claims a question of internal/inspect")
+		t.Error("the issuer claims a question of internal/app/inspect")
 	}
 }
 

@@ -5,7 +5,7 @@ import (
 	"sort"
 	"time"
 
-	"github.com/musterhq/muster/internal/moment"
+	"github.com/musterhq/muster/internal/base/moment"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
 // A saved journal has the following parts. Numbers are signed varints, and those marked with Δ are

@@ -1,6 +1,6 @@
 package journal
 
-import "github.com/musterhq/muster/internal/moment"
+import "github.com/musterhq/muster/internal/base/moment"
 
 // A Range holds the revisions that the store may have had at some time, given that the cluster's
 // clock was wrong. The revision is certain if First is Last. Members exchange it as JSON.

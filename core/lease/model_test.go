@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/lease"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 

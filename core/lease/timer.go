@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/internal/keyspace/waitkey"
 )
 
 // A timer is a lease that measures a delay, and is never renewed. Its remaining

@@ -5,7 +5,7 @@ import (
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/base/interval"
 )
 
 // A Permit holds one user's permissions, based on the users, roles and leases at one point in time.

@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/base/interval"
 )
 
 // This file validates requests without reference to the state. core/api/v3rpc runs these checks

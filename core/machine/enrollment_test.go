@@ -12,7 +12,7 @@ import (
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 func (r *rig) enrollment(c auth.Change) error { return r.apply(machine.Enrollment, c.Encode()).Err }

@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/pbwire"
+	"github.com/musterhq/muster/internal/base/pbwire"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // Errors for rejected commands. A rejected command changes nothing, except that ErrNoSpace raises

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/musterhq/muster/internal/historyid"
-	"github.com/musterhq/muster/internal/pbwire"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/pbwire"
+	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
 // HistorySince is the feature level from which a cluster has a history ID.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/core/auth"
-	"github.com/musterhq/muster/internal/hostrule"
+	"github.com/musterhq/muster/internal/keyspace/hostrule"
 )
 
 // This file applies package hostrule to the requests of enrolled agents. As for other users, the

@@ -11,8 +11,8 @@ import (
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/consulkeys"
-	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/keyspace/consulkeys"
 )
 
 // newTenantRig returns a machine at the given level in which the user "tenant" has the permissions.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/musterhq/muster/internal/pbwire"
+	"github.com/musterhq/muster/internal/base/pbwire"
 )
 
 // A Level is a feature level: a set of supported commands. Release 0.1.0 has level 1, and

@@ -11,8 +11,8 @@ import (
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/reserve"
-	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/internal/keyspace/reserve"
+	"github.com/musterhq/muster/internal/keyspace/waitkey"
 )
 
 // newMarksRig returns a machine with leases 1 and 2 and two users. The user "app" may write a/, and

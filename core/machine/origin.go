@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/pbwire"
+	"github.com/musterhq/muster/internal/base/pbwire"
 )
 
 // An Origin records which action of etcd's v2 API made a change, because v2 distinguishes more

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/interval"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/base/simbug"
 )
 
 // PrefixQuotaSince is the feature level that introduced quotas on prefixes.

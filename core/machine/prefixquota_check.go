@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/internal/interval"
-	"github.com/musterhq/muster/internal/reserve"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/keyspace/reserve"
 )
 
 // A write cannot be undone, so its effect on prefix quotas is computed before it is executed. Most

@@ -12,7 +12,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/spec"
-	"github.com/musterhq/muster/internal/reserve"
+	"github.com/musterhq/muster/internal/keyspace/reserve"
 )
 
 func quotaBody(prefix string, bytes, keys int64) []byte {

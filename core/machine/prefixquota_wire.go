@@ -3,7 +3,7 @@ package machine
 import (
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/musterhq/muster/internal/pbwire"
+	"github.com/musterhq/muster/internal/base/pbwire"
 )
 
 // Commands, checkpoints and the gRPC service musterpb.Quota share two protobuf messages:

@@ -1,8 +1,8 @@
 package machine
 
 import (
-	"github.com/musterhq/muster/internal/reserve"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/keyspace/reserve"
 )
 
 // The reserve is extra space above the quota for the essential writes listed in package reserve.

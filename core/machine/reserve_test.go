@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/reserve"
+	"github.com/musterhq/muster/internal/keyspace/reserve"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/musterhq/muster/internal/pbwire"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/pbwire"
+	"github.com/musterhq/muster/internal/base/simbug"
 )
 
 // AlarmSuspect is active while any expired lease is being kept (see Suspicion). etcd has no such

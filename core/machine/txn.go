@@ -10,8 +10,8 @@ import (
 
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/pbwire"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/pbwire"
+	"github.com/musterhq/muster/internal/base/simbug"
 )
 
 // A txn runs in three steps. First, all comparisons, including nested ones, are evaluated against

@@ -7,8 +7,8 @@ import (
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/interval"
-	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/keyspace/waitkey"
 )
 
 // waitingLevel is the feature level that introduced the rules of package waitkey. History IDs were

@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/pbwire"
+	"github.com/musterhq/muster/internal/base/pbwire"
 )
 
 // Requests and replies on the hot path are decoded and encoded field by field, without building

@@ -3,7 +3,7 @@ package mvcc
 import (
 	"iter"
 
-	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/base/interval"
 )
 
 // A Moment reads a View as of one revision, for browsing. It counts large ranges at past revisions

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/base/interval"
 )
 
 func TestMomentMatchesRangeAndEvents(t *testing.T) {

@@ -3,7 +3,7 @@ package mvcc
 import (
 	"math"
 
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
 )
 
 // compaction tracks the background work that frees compacted versions.

@@ -9,7 +9,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
 )
 
 // ErrCorrupt means that the loaded data is invalid. Use another checkpoint or snapshot.

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/musterhq/muster/core/node/bootstrap"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
 )
 
 // IsNewLoneCluster reports whether this member has bootstrapped a single-member cluster and has not

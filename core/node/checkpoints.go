@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/snapshot"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
 )
 
 const minCheckpointLog = 256 << 20

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/node/datadir"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // tightFS is a file system with enough free space for the log, but not always for a checkpoint.

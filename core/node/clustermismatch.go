@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/musterhq/muster/core/node/join"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
 )
 
 // A member's flags may refer to one cluster while its data belongs to another; see identity.go. The

@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/core/watch"
-	"github.com/musterhq/muster/internal/idleticker"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/base/idleticker"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // Config configures a Node. Name, Dir and, on the first start, InitialCluster are required.

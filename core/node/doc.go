@@ -37,7 +37,7 @@
 //     the loop, and wakes the waiters, in that order.
 //   - checkpoint starts when a checkpoint is due and writes a published view. Each checkpoint that
 //     is being sent to a follower has another goroutine.
-//   - the ticker (internal/idleticker) sends the loop its ticks.
+//   - the ticker (internal/base/idleticker) sends the loop its ticks.
 //   - publishSelf proposes this member's name and client URLs, and exits.
 //   - core/transport has goroutines of its own.
 //

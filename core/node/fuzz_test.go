@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster/core/node/nodetest"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/node/snapshot"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 func putBody(t testing.TB, key string) []byte {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/snapshot"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // Only two checkpoints are kept. While the state machine is still loading a checkpoint that raft

@@ -22,7 +22,7 @@ import (
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/join"
 	"github.com/musterhq/muster/core/watch"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 func TestJoinIsRefusedWithTheRemedy(t *testing.T) {

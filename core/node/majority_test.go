@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/historyid"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
 // request is a client's command.

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node/join"
 	"github.com/musterhq/muster/core/transport"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
 )
 
 // Peers returns the peer URLs of all members, including this one. It includes the URLs from updates

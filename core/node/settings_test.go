@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 func TestARaisedQuotaTakesEffectWithTheNextLeaderThatHasIt(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 	"github.com/musterhq/muster/core/node/snapshot"
 	"github.com/musterhq/muster/core/replica"
 	"github.com/musterhq/muster/core/wal"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // ErrNoMember means that no member has run in the directory.

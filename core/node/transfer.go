@@ -6,7 +6,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
 )
 
 // leaderTransfer transfers leadership automatically before the leader is removed and when its disk

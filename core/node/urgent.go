@@ -4,7 +4,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/reserve"
+	"github.com/musterhq/muster/internal/keyspace/reserve"
 )
 
 // isUrgent reports whether a command may overtake the queued commands of its account. Writes of an

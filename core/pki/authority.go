@@ -18,9 +18,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/internal/atomicfile"
-	"github.com/musterhq/muster/internal/certclock"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/atomicfile"
+	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/identity/certclock"
 )
 
 // autoName is the common name of the self-signed certificates that Config.Auto generates.

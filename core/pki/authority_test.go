@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 func TestAuthorityFilesAreSyncedAndKeyIsNeverReplaced(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/certclock"
-	"github.com/musterhq/muster/internal/textfile"
+	"github.com/musterhq/muster/internal/files/textfile"
+	"github.com/musterhq/muster/internal/identity/certclock"
 )
 
 // An Identity holds a member's certificates and trusted CAs for one kind of connection.

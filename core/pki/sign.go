@@ -10,7 +10,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/musterhq/muster/internal/certclock"
+	"github.com/musterhq/muster/internal/identity/certclock"
 )
 
 // ErrKeyMismatch means that a private key does not belong to a CA's certificate.

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/budget/grpcbudget"
-	"github.com/musterhq/muster/internal/dialopt"
+	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/protocol/dialopt"
 )
 
 func (s *Server) startBackground() {

@@ -14,8 +14,8 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
-	"github.com/musterhq/muster/internal/retry"
-	"github.com/musterhq/muster/internal/textfile"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/files/textfile"
 )
 
 // A cluster bootstrapped with --initial-root-password-file creates the root user and enables

@@ -12,8 +12,8 @@ import (
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/reserve"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/keyspace/reserve"
 )
 
 // retentionAuto is the retention setting that compacts only when the store approaches its quota.

@@ -17,8 +17,8 @@ import (
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/internal/config"
-	"github.com/musterhq/muster/internal/idleticker"
+	"github.com/musterhq/muster/internal/base/idleticker"
+	"github.com/musterhq/muster/internal/process/config"
 )
 
 // Config holds all settings of a member. For `muster server` they come from flags, environment

@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/internal/config"
-	"github.com/musterhq/muster/internal/parse"
-	"github.com/musterhq/muster/internal/yamlfile"
+	"github.com/musterhq/muster/internal/base/parse"
+	"github.com/musterhq/muster/internal/files/yamlfile"
+	"github.com/musterhq/muster/internal/process/config"
 )
 
 // readFile applies the settings in the configuration file, except those already set by a flag or an

@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/config"
+	"github.com/musterhq/muster/internal/process/config"
 )
 
 // Flags binds a Config to command-line flags. Environment variables and configuration file keys are

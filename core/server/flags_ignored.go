@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/internal/parse"
+	"github.com/musterhq/muster/internal/base/parse"
 )
 
 // An ignoredFlag is an etcd setting that has no effect in Muster. It is accepted because start

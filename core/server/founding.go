@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/transport"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // finishFounding performs the replicated steps of --init. Each step is safe to repeat. No client is

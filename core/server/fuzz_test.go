@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/ops"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // nopHub discards all events.

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/core/watch"
-	"github.com/musterhq/muster/internal/budget/grpcbudget"
-	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 )
 
 // InProcess lets a component that runs inside a member reach that member without a network. It

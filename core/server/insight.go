@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/core/reqstats"
-	"github.com/musterhq/muster/internal/certmetric"
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/certmetric"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // Insight gives a mounted component read access to the member's state and statistics. It checks no

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/core/issuer"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/internal/certclock"
-	"github.com/musterhq/muster/internal/certmetric"
+	"github.com/musterhq/muster/internal/identity/certclock"
+	"github.com/musterhq/muster/internal/identity/certmetric"
 )
 
 // watchCertificates publishes the expiry of the member's certificates, and prepares to track the

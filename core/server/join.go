@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/transport"
-	"github.com/musterhq/muster/internal/textfile"
+	"github.com/musterhq/muster/internal/files/textfile"
 )
 
 // addJoinFlags defines the flags with which a member adds itself to a cluster; see core/node/join.

@@ -6,7 +6,7 @@ import (
 	"os"
 	"runtime"
 
-	"github.com/musterhq/muster/internal/config"
+	"github.com/musterhq/muster/internal/process/config"
 )
 
 // ParseLevel parses etcd's names of log levels.

@@ -15,8 +15,8 @@ import (
 
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/enroll/exchange"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 )
 
 // A managed member issues its own certificates from the keyring in its data directory. It gets the

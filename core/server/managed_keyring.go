@@ -15,9 +15,9 @@ import (
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/datadir"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/enroll/exchange"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 )
 
 // provideCertificates creates or obtains the keyring if this is the member's first start, and

@@ -12,10 +12,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/musterhq/muster/internal/atomicfile"
-	"github.com/musterhq/muster/internal/profile"
-	"github.com/musterhq/muster/internal/retry"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/files/atomicfile"
+	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/identity/profile"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/core/issuer/keyring"
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // prepared reads settings as the command does, up to the point where it opens the member.

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // memberURLs holds a member's URLs for clients and peers.

@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/ops"
-	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/idleticker"
+	"github.com/musterhq/muster/internal/base/idleticker"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 // budgetBytes is the memory budget for large requests and responses. Together with garbage

@@ -11,10 +11,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/core/access"
-	"github.com/musterhq/muster/internal/fairshare"
-	"github.com/musterhq/muster/internal/idleticker"
-	"github.com/musterhq/muster/internal/logbudget"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/idleticker"
+	"github.com/musterhq/muster/internal/base/logbudget"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/limit/fairshare"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/musterhq/muster/internal/socket"
+	"github.com/musterhq/muster/internal/base/socket"
 )
 
 // handshakeTurns is the number of TLS handshakes that may compute their first reply at a time. If

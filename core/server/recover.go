@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/recovery"
 	"github.com/musterhq/muster/core/node/restore"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // forceNewCluster implements --force-new-cluster. It takes effect only once, so that a restart with

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/issuer"
 	"github.com/musterhq/muster/core/ops"
-	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/certmetric"
+	"github.com/musterhq/muster/internal/identity/certmetric"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 // The etcd versions that this release reports. Clients parse them as plain version numbers and

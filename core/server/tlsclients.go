@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // tlsClients tracks the open client connections of a port that verifies certificates, and closes

@@ -24,9 +24,9 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/enroll/exchange"
-	"github.com/musterhq/muster/internal/profile"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll/exchange"
+	"github.com/musterhq/muster/internal/identity/profile"
 )
 
 // A rawClient is one HTTP/1 connection, which is never reopened.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
 )
 
 // tlsPeers tracks the TLS connections between this member and others, in both directions. When a

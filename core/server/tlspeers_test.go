@@ -15,7 +15,7 @@ import (
 
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/internal/atomicfile"
+	"github.com/musterhq/muster/internal/files/atomicfile"
 )
 
 func TestPeerConnectionsEndWithTheirCA(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/ops"
-	"github.com/musterhq/muster/internal/parse"
+	"github.com/musterhq/muster/internal/base/parse"
 )
 
 // Validate returns an error that lists every invalid setting, with the flag's name and a remedy.

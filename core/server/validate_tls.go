@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // validateTLS returns the errors in the TLS settings.

@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/internal/config"
-	"github.com/musterhq/muster/internal/parse"
+	"github.com/musterhq/muster/internal/base/parse"
+	"github.com/musterhq/muster/internal/process/config"
 )
 
-// This file defines flag value types. They accept the formats that internal/parse and etcd accept.
+// This file defines flag value types. They accept the formats that internal/base/parse and etcd accept.
 // Their errors are printed after the flag's name and value.
 
 // List returns a pflag.Value for a flag that takes a comma-separated list. The second argument

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/node/snapshot"
 	"github.com/musterhq/muster/core/watch"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // snapshotOfARun returns the output of `muster ctl snapshot save` for a member that has run for a

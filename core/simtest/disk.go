@@ -8,7 +8,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // A crashMode is either a vfs.CrashMode or the constant killed.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // loseDisk crashes m, erases its disk and restarts it with the same flags after the given delay.

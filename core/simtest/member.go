@@ -22,7 +22,7 @@ import (
 	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/core/watch"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 const (

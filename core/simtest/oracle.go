@@ -20,7 +20,7 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/replica"
 	"github.com/musterhq/muster/core/spec"
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // The oracle records the committed history and checks it against the specification. It takes each

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/internal/socket"
+	"github.com/musterhq/muster/internal/base/socket"
 )
 
 // dial tries urls in order and returns the first connection whose hello is accepted.

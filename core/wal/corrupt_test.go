@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/core/wal"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // readFile returns the contents of a log file.

@@ -15,8 +15,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/core/wal"
+	"github.com/musterhq/muster/internal/files/vfs"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
-	"github.com/musterhq/muster/internal/vfs"
 )
 
 // readEntry returns the next entry of r.

@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/internal/simbug"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 const (

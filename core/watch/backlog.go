@@ -1,6 +1,6 @@
 package watch
 
-import "github.com/musterhq/muster/internal/interval"
+import "github.com/musterhq/muster/internal/base/interval"
 
 // A Backlog is the set of responses that one stream had not sent when Backlogs was called.
 type Backlog struct {

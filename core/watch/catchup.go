@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
 )
 
 // maxScan is how many past events one batch scans, whether or not they match a watcher. It bounds

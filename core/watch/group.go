@@ -1,6 +1,6 @@
 package watch
 
-import "github.com/musterhq/muster/internal/interval"
+import "github.com/musterhq/muster/internal/base/interval"
 
 // A group indexes watchers by key, with a map for single keys and an interval tree for ranges.
 // Watchers of equal ranges share a bucket, so a thousand watchers of one prefix cost one tree node.

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
 )
 
 // Errors returned by a Stream or reported in Response.Err.

@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/interval"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/base/simbug"
 )
 
 // A Stream holds one client's watchers and their pending responses.

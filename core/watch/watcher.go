@@ -2,7 +2,7 @@ package watch
 
 import (
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/base/interval"
 )
 
 // A Request describes a watcher to create.

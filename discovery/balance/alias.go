@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/dnsname"
+	"github.com/musterhq/muster/internal/registry/dnsname"
 	"github.com/musterhq/muster/sdk/cache"
 )
 

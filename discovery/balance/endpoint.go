@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
 )
 
 const (

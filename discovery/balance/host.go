@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/dnsname"
+	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
 // parseHost parses a URL's host as DNS does, and reports whether it names a service or an instance.

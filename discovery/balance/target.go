@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/dnsname"
+	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
 // A Target selects the instances of a service.

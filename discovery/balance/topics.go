@@ -8,7 +8,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/sdk"
 )
 

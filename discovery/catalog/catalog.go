@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/cachefile"
-	"github.com/musterhq/muster/internal/pulse"
-	"github.com/musterhq/muster/internal/suspicion"
+	"github.com/musterhq/muster/internal/client/cachefile"
+	"github.com/musterhq/muster/internal/keyspace/suspicion"
+	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/musterhq/muster/internal/follow"
-	"github.com/musterhq/muster/internal/hostrecord"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/protocol/follow"
 )
 
 func init() {

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/hostrecord"
-	"github.com/musterhq/muster/internal/linkstate"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 

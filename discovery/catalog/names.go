@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/follow"
+	"github.com/musterhq/muster/internal/protocol/follow"
 )
 
 // A ServiceSummary describes a service without its instances.

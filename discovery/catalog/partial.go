@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/internal/follow"
+	"github.com/musterhq/muster/internal/protocol/follow"
 )
 
 // A partial holds the followed topics at one revision. It is immutable, and a partial snapshot

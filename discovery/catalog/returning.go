@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
 )
 
 // A catalog that was cut off from the cluster was probably not alone. When it reconnects, it finds

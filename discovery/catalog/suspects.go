@@ -2,8 +2,8 @@ package catalog
 
 import (
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/simbug"
-	"github.com/musterhq/muster/internal/suspicion"
+	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/keyspace/suspicion"
 	"github.com/musterhq/muster/sdk"
 )
 

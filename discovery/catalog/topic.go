@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/follow"
+	"github.com/musterhq/muster/internal/protocol/follow"
 )
 
 // A Scope says how much of the registry a catalog follows.

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/internal/cachefile"
-	"github.com/musterhq/muster/internal/follow"
+	"github.com/musterhq/muster/internal/client/cachefile"
+	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/sdk/cache"
 )
 

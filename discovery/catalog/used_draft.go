@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/follow"
-	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk/cache"
 )
 

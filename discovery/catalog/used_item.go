@@ -13,8 +13,8 @@ import (
 	"weak"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/follow"
-	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/protocol/follow"
 )
 
 // An item is a decoded record of a topic. It is immutable.

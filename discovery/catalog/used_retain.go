@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/follow"
+	"github.com/musterhq/muster/internal/protocol/follow"
 )
 
 // A follower retains instances and the addresses of hosts by the rules in retain.go. What it retains

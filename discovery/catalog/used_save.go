@@ -5,8 +5,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/musterhq/muster/internal/atomicfile"
-	"github.com/musterhq/muster/internal/cachefile"
+	"github.com/musterhq/muster/internal/client/cachefile"
+	"github.com/musterhq/muster/internal/files/atomicfile"
 )
 
 // outdated reports whether the file should record that the topics were current at the given time.

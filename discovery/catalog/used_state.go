@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/follow"
+	"github.com/musterhq/muster/internal/protocol/follow"
 )
 
 // A topicState is the content of a followed topic. It is immutable.

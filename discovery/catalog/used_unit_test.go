@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/follow"
+	"github.com/musterhq/muster/internal/protocol/follow"
 )
 
 func TestOrderedMatchesTheModel(t *testing.T) {

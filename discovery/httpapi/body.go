@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/base/httpx"
 )
 
 // decodeBody decodes the JSON body into v and returns the raw body, with durations converted to

@@ -9,10 +9,10 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/forget"
-	"github.com/musterhq/muster/internal/hostrecord"
-	"github.com/musterhq/muster/internal/httpx"
-	"github.com/musterhq/muster/internal/httpx/httpstatus"
+	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/client/httpstatus"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry/forget"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"strings"
 
-	"github.com/musterhq/muster/internal/openapi"
+	"github.com/musterhq/muster/internal/base/openapi"
 )
 
 // object is a JSON object of the document.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/base/httpx"
 )
 
 // drain takes an instance out of traffic temporarily. The optional body sets the duration, author

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/base/httpx"
 )
 
 // A position is a revision together with a history tag. The tag is a hash of the cluster's history

@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/base/httpx"
 )
 
 // A TargetGroup is one entry of a Prometheus http_sd response.

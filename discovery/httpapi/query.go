@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/base/httpx"
 )
 
 // maxRepeated limits how often a query parameter may be repeated, because filtering compares each

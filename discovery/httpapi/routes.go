@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/base/httpx"
 )
 
 // maxRegistration is the size limit of a registration in bytes.

@@ -5,8 +5,8 @@ import (
 	"net/http"
 
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 // manyServices is the threshold for service lists: a list with this many services counts as a large

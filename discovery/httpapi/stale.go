@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/base/httpx"
 )
 
 // freshness describes how stale the data behind a result is. The zero value means that the result

@@ -13,9 +13,9 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/httpx"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/sdk"
 )
 

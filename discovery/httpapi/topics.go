@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/base/httpx"
 )
 
 // A topicSource is a Source whose snapshots may be partial. *catalog.Catalog implements it.

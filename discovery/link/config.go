@@ -9,8 +9,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/hostrecord"
-	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -8,9 +8,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/binding"
-	"github.com/musterhq/muster/internal/historyid"
-	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
 // through configures a link with two endpoints, "a:1" and "b:1", which lead to the given data

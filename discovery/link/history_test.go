@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/historyid"
-	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/hostrecord"
-	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
 func (c *centre) recordHost(node, addr string) {

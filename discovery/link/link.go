@@ -11,10 +11,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/binding"
-	"github.com/musterhq/muster/internal/ctxutil"
-	"github.com/musterhq/muster/internal/linkstate"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/ctxutil"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
 )

@@ -24,7 +24,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/httpapi"
 	"github.com/musterhq/muster/dnsserver/answer"
-	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 

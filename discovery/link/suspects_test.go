@@ -7,7 +7,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/suspicion"
+	"github.com/musterhq/muster/internal/keyspace/suspicion"
 	"github.com/musterhq/muster/sdk"
 )
 

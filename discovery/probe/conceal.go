@@ -6,8 +6,8 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/musterhq/muster/internal/redact"
-	"github.com/musterhq/muster/internal/termescape"
+	"github.com/musterhq/muster/internal/base/redact"
+	"github.com/musterhq/muster/internal/base/termescape"
 )
 
 // minPart is the minimum length of a request body, or of the text after a colon, that counts as a

@@ -13,8 +13,8 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/httpx"
-	"github.com/musterhq/muster/internal/redact"
+	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/base/redact"
 )
 
 const maxRedirects = 10

@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/trustedexec"
+	"github.com/musterhq/muster/internal/process/trustedexec"
 )
 
 func passed(output string) Result {

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/housekeeping"
-	"github.com/musterhq/muster/internal/idleticker"
+	"github.com/musterhq/muster/internal/base/idleticker"
+	"github.com/musterhq/muster/internal/process/housekeeping"
 )
 
 // listenerPoll is how often the kernel is asked about the watched listeners.

@@ -12,7 +12,7 @@ import (
 	"syscall"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/redact"
+	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/fairshare"
+	"github.com/musterhq/muster/internal/limit/fairshare"
 )
 
 // DefaultParallel is the default number of concurrent probes.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/dnsname"
+	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
 // A DNS-SD (RFC 6763) client first lists the port kinds, such as _http._tcp. It then lists the

@@ -9,8 +9,8 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/consulnode"
-	"github.com/musterhq/muster/internal/dnsname"
+	"github.com/musterhq/muster/internal/registry/consulnode"
+	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
 // answerNode answers with a host's own address, even if the host is lost. If that address is

@@ -9,7 +9,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/dnsname"
+	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
 // scope is the data centre in which a builder looks names up.

@@ -9,7 +9,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/dnsname"
+	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
 // Defaults of Config.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"

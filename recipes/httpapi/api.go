@@ -12,10 +12,10 @@ import (
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
-	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/fairshare"
-	"github.com/musterhq/muster/internal/httpx"
-	"github.com/musterhq/muster/internal/httpx/httpstatus"
+	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/client/httpstatus"
+	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/limit/fairshare"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/recipes/semaphore"

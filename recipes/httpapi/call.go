@@ -13,8 +13,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/musterhq/muster/internal/httpx"
-	"github.com/musterhq/muster/internal/parse"
+	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/base/parse"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/base/httpx"
 )
 
 const (

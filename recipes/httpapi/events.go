@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 const (

@@ -8,10 +8,10 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/httpx"
-	"github.com/musterhq/muster/internal/httpx/httpstatus"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/client/httpstatus"
+	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )

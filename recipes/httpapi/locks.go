@@ -8,8 +8,8 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/musterhq/muster/internal/ctxutil"
-	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/base/ctxutil"
+	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"

@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"strings"
 
-	"github.com/musterhq/muster/internal/openapi"
+	"github.com/musterhq/muster/internal/base/openapi"
 )
 
 type object = map[string]any

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 // waitersAtOnce limits how many requests of one account may wait in the store for the same lock,

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"strings"
 
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/hold"
-	"github.com/musterhq/muster/internal/reserve"
-	"github.com/musterhq/muster/internal/retry"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/client/hold"
+	"github.com/musterhq/muster/internal/keyspace/reserve"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/clientinfo"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/internal/dispatch"
+	"github.com/musterhq/muster/internal/client/dispatch"
 	"github.com/musterhq/muster/recipes/internal/expiry"
 	"github.com/musterhq/muster/sdk"
 )

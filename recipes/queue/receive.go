@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/ctxutil"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/ctxutil"
+	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )

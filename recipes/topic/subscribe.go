@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"iter"
 
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )

@@ -16,10 +16,10 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/hostrule"
-	"github.com/musterhq/muster/internal/httpx"
-	"github.com/musterhq/muster/internal/httpx/httpstatus"
-	"github.com/musterhq/muster/internal/parse"
+	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/base/parse"
+	"github.com/musterhq/muster/internal/client/httpstatus"
+	"github.com/musterhq/muster/internal/keyspace/hostrule"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/consuldef"
-	"github.com/musterhq/muster/internal/fairshare"
+	"github.com/musterhq/muster/internal/limit/fairshare"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/registrar/internal/consulview"

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/consulnode"
+	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )
 

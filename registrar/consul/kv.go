@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/consulkeys"
-	"github.com/musterhq/muster/internal/httpx/httpstatus"
+	"github.com/musterhq/muster/internal/client/httpstatus"
+	"github.com/musterhq/muster/internal/keyspace/consulkeys"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/fairshare"
-	"github.com/musterhq/muster/internal/relaylimit"
+	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/protocol/relaylimit"
 	"github.com/musterhq/muster/sdk"
 )
 

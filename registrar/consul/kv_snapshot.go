@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/internal/consulkeys"
-	"github.com/musterhq/muster/internal/consulstate"
-	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/sdk"
 )
 

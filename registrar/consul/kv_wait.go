@@ -5,8 +5,8 @@ import (
 	"errors"
 	"sync"
 
-	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/relaylimit"
+	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/protocol/relaylimit"
 	"github.com/musterhq/muster/sdk"
 )
 

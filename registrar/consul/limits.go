@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/musterhq/muster/internal/fairshare"
+	"github.com/musterhq/muster/internal/limit/fairshare"
 )
 
 // reservedRequests is how many requests a known user may have in flight even when maxRequests is

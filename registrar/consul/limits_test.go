@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"github.com/musterhq/muster/internal/fairshare"
+	"github.com/musterhq/muster/internal/limit/fairshare"
 )
 
 func TestOneUsersRequestsDoNotBlockAnotherUser(t *testing.T) {

@@ -13,9 +13,9 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/consulnode"
-	"github.com/musterhq/muster/internal/fairshare"
-	"github.com/musterhq/muster/internal/redact"
+	"github.com/musterhq/muster/internal/base/redact"
+	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )

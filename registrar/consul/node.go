@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/consulnode"
-	"github.com/musterhq/muster/internal/fairshare"
-	"github.com/musterhq/muster/internal/follow"
+	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )
 

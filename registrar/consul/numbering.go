@@ -3,7 +3,7 @@ package consul
 import (
 	"sync"
 
-	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
 // numbering maps revisions to Consul's indexes.

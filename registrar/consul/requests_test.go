@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/hostrule"
+	"github.com/musterhq/muster/internal/keyspace/hostrule"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 type handler func(*API, *request) error

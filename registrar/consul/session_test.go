@@ -10,14 +10,14 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/consulkeys"
-	"github.com/musterhq/muster/internal/consulstate"
-	"github.com/musterhq/muster/internal/fairshare"
-	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace/consulstate"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/limit/fairshare"
 	"github.com/musterhq/muster/sdk"
 )
 
-// The rig has no leader that frees keys. Package internal/member tests that part.
+// The rig has no leader that frees keys. Package internal/app/member tests that part.
 
 func (r *rig) recordHost(node string, a hostrecord.Address) {
 	a.Addr = "10.0.0.1"

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/consulkeys"
-	"github.com/musterhq/muster/internal/consulstate"
-	"github.com/musterhq/muster/internal/relaylimit"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace/consulstate"
+	"github.com/musterhq/muster/internal/protocol/relaylimit"
 	"github.com/musterhq/muster/sdk"
 )
 

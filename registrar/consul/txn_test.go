@@ -11,7 +11,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
-	"github.com/musterhq/muster/internal/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace/consulkeys"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/statefile"
 )

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/musterhq/muster/internal/yamlfile"
+	"github.com/musterhq/muster/internal/files/yamlfile"
 	"github.com/musterhq/muster/registrar"
 )
 

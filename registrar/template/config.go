@@ -13,8 +13,8 @@ import (
 	"text/template"
 	"time"
 
-	"github.com/musterhq/muster/internal/textfile"
-	"github.com/musterhq/muster/internal/trustedexec"
+	"github.com/musterhq/muster/internal/files/textfile"
+	"github.com/musterhq/muster/internal/process/trustedexec"
 )
 
 // File describes one file to keep up to date. Its structure mirrors the agent's configuration.

@@ -11,7 +11,7 @@ import (
 
 	"go.yaml.in/yaml/v4"
 
-	"github.com/musterhq/muster/internal/yamlfile"
+	"github.com/musterhq/muster/internal/files/yamlfile"
 )
 
 // This file has the template functions that convert between values and text.

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/atomicfile"
-	"github.com/musterhq/muster/internal/trustedexec"
+	"github.com/musterhq/muster/internal/files/atomicfile"
+	"github.com/musterhq/muster/internal/process/trustedexec"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/internal/consulkeys"
-	"github.com/musterhq/muster/internal/consulstate"
+	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/removal"
+	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/musterhq/muster/internal/textfile"
+	"github.com/musterhq/muster/internal/files/textfile"
 )
 
 // In a UTF-16 template, the {{...}} actions would not be recognised, so the template's raw text

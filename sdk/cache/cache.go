@@ -11,8 +11,8 @@ import (
 
 	"github.com/tidwall/btree"
 
-	"github.com/musterhq/muster/internal/binding"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/musterhq/muster/internal/cachefile"
-	"github.com/musterhq/muster/internal/rangedigest"
+	"github.com/musterhq/muster/internal/client/cachefile"
+	"github.com/musterhq/muster/internal/protocol/rangedigest"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/binding"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/musterhq/muster/internal/binding"
-	"github.com/musterhq/muster/internal/pulse"
+	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
 )
 

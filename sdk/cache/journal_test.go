@@ -26,7 +26,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/musterhq/muster/core/node/restore"
-	"github.com/musterhq/muster/internal/cachefile"
+	"github.com/musterhq/muster/internal/client/cachefile"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"

@@ -3,7 +3,7 @@ package cache
 import (
 	"context"
 
-	"github.com/musterhq/muster/internal/pulse"
+	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
 )
 

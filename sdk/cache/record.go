@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/cachefile"
+	"github.com/musterhq/muster/internal/client/cachefile"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/identity/binding"
 )
 
 func TestMessagesThatWaitedDuringASuspensionConfirmNothing(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/musterhq/muster/internal/cachefile"
+	"github.com/musterhq/muster/internal/client/cachefile"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/cachefile"
+	"github.com/musterhq/muster/internal/client/cachefile"
 	"github.com/musterhq/muster/sdk/cache"
 )
 

@@ -14,8 +14,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
-	"github.com/musterhq/muster/internal/httpx"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/base/simbug"
 )
 
 // Config configures a Handler.

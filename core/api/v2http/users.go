@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/base/httpx"
 )
 
 // userRoles is the JSON form of a user with its roles and their permissions.

@@ -23,7 +23,7 @@ import (
 	corelease "github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/node"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 )

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 // codec encodes and decodes messages like etcd's gateway: it uses the field names from the .proto

@@ -13,7 +13,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/node"
-	"github.com/musterhq/muster/internal/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 )
 
 // admission limits the work that rejected writes cause. Without it, clients that retry rejected

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/tap"
 
 	"github.com/musterhq/muster/core/access"
-	"github.com/musterhq/muster/internal/logbudget"
+	"github.com/musterhq/muster/internal/base/logbudget"
 )
 
 func TestTapRejectsWritesWhenOverloaded(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/core/watch"
-	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 )
 
 // Memory limits for open streams, waiting calls and watchers.

@@ -27,7 +27,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/logbudget"
+	"github.com/musterhq/muster/internal/base/logbudget"
 )
 
 // authFixture is a server with the users root, alice (who may read and write a/…) and bob (who has

@@ -18,8 +18,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 )
 
 func putOp(key string, size int) *pb.RequestOp {

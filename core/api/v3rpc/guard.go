@@ -18,7 +18,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/reqstats"
-	"github.com/musterhq/muster/internal/logbudget"
+	"github.com/musterhq/muster/internal/base/logbudget"
 )
 
 // A guard applies what is common to all calls: the access table, the rules for learners and for

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/access"
-	"github.com/musterhq/muster/internal/historyid"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
 // checkHistory rejects a call whose client expects a different history ID; see package historyid.

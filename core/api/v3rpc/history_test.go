@@ -14,7 +14,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
-	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
 var (

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/core/access"
-	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/socket"
+	"github.com/musterhq/muster/internal/base/socket"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 const (

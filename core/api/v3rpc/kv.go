@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/removal"
+	"github.com/musterhq/muster/internal/protocol/removal"
 )
 
 // kvServer implements etcd's KV service. It is registered without the generated code, so that it

@@ -16,9 +16,9 @@ import (
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
-	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/hostrule"
-	"github.com/musterhq/muster/internal/reserve"
+	"github.com/musterhq/muster/internal/keyspace/hostrule"
+	"github.com/musterhq/muster/internal/keyspace/reserve"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 // leaseServer implements etcd's Lease service. Unary methods use the generated code, and the

@@ -11,8 +11,8 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/watch"
-	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 )
 
 // maxWaiting bounds the total size of the stream messages that have been built and are waiting for

@@ -23,7 +23,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 const (

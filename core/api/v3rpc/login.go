@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/pbwire"
-	"github.com/musterhq/muster/internal/signin"
+	"github.com/musterhq/muster/internal/base/pbwire"
+	"github.com/musterhq/muster/internal/identity/signin"
 )
 
 // Authenticate issues a token for a password. If the user's password changes during the login, it

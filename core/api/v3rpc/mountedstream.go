@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 // Streams supports a stream of Config.Services that serves data from its own memory, and so must

@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/watch"
-	"github.com/musterhq/muster/internal/pulse"
+	"github.com/musterhq/muster/internal/protocol/pulse"
 )
 
 const (

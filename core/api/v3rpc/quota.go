@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/base/interval"
 )
 
 // quotaService is the name of the gRPC service for prefix quotas. Each method takes a Quota message

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/rangedigest"
+	"github.com/musterhq/muster/internal/protocol/rangedigest"
 )
 
 // wantsDigest reports whether the client asks for the digest of a range; see package rangedigest.

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/pbwire"
+	"github.com/musterhq/muster/internal/base/pbwire"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 // streamedPart is the approximate size of the records in one message of a streamed range.

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/pulse"
+	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/protocol/pulse"
 )
 
 // auditedKeys reports whether a keep-alive stream asked for audits, and returns the keys it named.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/pbwire"
+	"github.com/musterhq/muster/internal/base/pbwire"
 )
 
 // putRequest is an etcdserverpb.PutRequest that is decoded in place. The field body holds the

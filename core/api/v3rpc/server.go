@@ -29,8 +29,8 @@ import (
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/wal"
-	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 )
 
 // Config configures a Server. Node and Users are required; the other fields have defaults.

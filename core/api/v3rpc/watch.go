@@ -21,11 +21,11 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/watch"
-	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/budget/grpcbudget"
-	"github.com/musterhq/muster/internal/interval"
-	"github.com/musterhq/muster/internal/pbwire"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/base/pbwire"
+	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 )
 
 // WatchConfig configures a WatchServer. Hub, Term and View are required.

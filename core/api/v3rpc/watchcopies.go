@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/musterhq/muster/core/watch"
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 // reserveCopies reserves memory for large, newly committed events if the client is an in-process

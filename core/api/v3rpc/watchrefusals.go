@@ -15,7 +15,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/watch"
-	"github.com/musterhq/muster/internal/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 )
 
 var errNoStream = errors.New("this member has reached its watcher limit for one connection: " +

@@ -12,7 +12,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/watch"
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 // watchUntilRefused opens one stream for each watch, and returns how many were admitted and why the

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/core/archive/vault"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/snapshot"
-	"github.com/musterhq/muster/internal/moment"
+	"github.com/musterhq/muster/internal/base/moment"
 )
 
 // An audit verifies one timeline. It reads every object once, and after damage it resumes the

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/archive"
-	"github.com/musterhq/muster/internal/moment"
+	"github.com/musterhq/muster/internal/base/moment"
 )
 
 // ErrClock means that a wrong clock has left several revisions that a time may stand for.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/archive/replay/replaytest"
-	"github.com/musterhq/muster/internal/moment"
+	"github.com/musterhq/muster/internal/base/moment"
 )
 
 const year = 365 * 24 * time.Hour

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/archive"
-	"github.com/musterhq/muster/internal/agefile"
+	"github.com/musterhq/muster/internal/files/agefile"
 )
 
 // An attempt is the result of decrypting an object.

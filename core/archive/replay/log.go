@@ -12,8 +12,8 @@ import (
 
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/archive/vault"
-	"github.com/musterhq/muster/internal/agefile"
-	"github.com/musterhq/muster/internal/moment"
+	"github.com/musterhq/muster/internal/base/moment"
+	"github.com/musterhq/muster/internal/files/agefile"
 )
 
 // LogOptions configures [Log].

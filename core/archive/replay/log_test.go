@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/moment"
+	"github.com/musterhq/muster/internal/base/moment"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 func TestLogDescribesWhatEachCommandDid(t *testing.T) {

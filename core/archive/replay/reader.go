@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/core/archive/vault"
 	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/blob"
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/files/blob"
 )
 
 // ErrNewer means that a later release of Muster wrote a base or a command.

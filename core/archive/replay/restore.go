@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/archive/vault"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/moment"
+	"github.com/musterhq/muster/internal/base/moment"
 )
 
 // Options configures a replay. The zero value is valid.

@@ -21,9 +21,9 @@ import (
 	"github.com/musterhq/muster/core/archive/vault"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/internal/agefile"
-	"github.com/musterhq/muster/internal/blob"
-	"github.com/musterhq/muster/internal/moment"
+	"github.com/musterhq/muster/internal/base/moment"
+	"github.com/musterhq/muster/internal/files/agefile"
+	"github.com/musterhq/muster/internal/files/blob"
 )
 
 var (

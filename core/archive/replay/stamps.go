@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/moment"
+	"github.com/musterhq/muster/internal/base/moment"
 )
 
 // A search for a time reads this much of the log on each side of it. Further away, it relies on the

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/archive/replay/replaytest"
 	"github.com/musterhq/muster/core/archive/vault"
-	"github.com/musterhq/muster/internal/agefile"
+	"github.com/musterhq/muster/internal/files/agefile"
 )
 
 // wantMarkers checks the recorded verifications, oldest first, in the form "ok:2-8 failed:2-14".

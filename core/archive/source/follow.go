@@ -9,7 +9,7 @@ import (
 
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/archive/source/wire"
-	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
 // A Batch holds the next entries of a member's log. A batch without entries is a heartbeat.

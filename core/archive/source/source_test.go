@@ -28,7 +28,7 @@ import (
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/replica"
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/core/archive"
-	"github.com/musterhq/muster/internal/agefile"
+	"github.com/musterhq/muster/internal/files/agefile"
 )
 
 const (

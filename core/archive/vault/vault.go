@@ -19,8 +19,8 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/core/archive"
-	"github.com/musterhq/muster/internal/agefile"
-	"github.com/musterhq/muster/internal/blob"
+	"github.com/musterhq/muster/internal/files/agefile"
+	"github.com/musterhq/muster/internal/files/blob"
 )
 
 var (

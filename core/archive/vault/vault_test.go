@@ -18,9 +18,9 @@ import (
 	"filippo.io/age"
 
 	"github.com/musterhq/muster/core/archive"
-	"github.com/musterhq/muster/internal/agefile"
-	"github.com/musterhq/muster/internal/blob"
-	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/files/agefile"
+	"github.com/musterhq/muster/internal/files/blob"
+	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
 var (

@@ -10,9 +10,9 @@ import (
 	"path/filepath"
 
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/internal/atomicfile"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/atomicfile"
+	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 const (

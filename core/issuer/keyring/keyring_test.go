@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 func must[T any](v T, err error) T {

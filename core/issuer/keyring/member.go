@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/internal/certclock"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/identity/certclock"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 const (

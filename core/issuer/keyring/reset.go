@@ -6,8 +6,8 @@ import (
 	"os"
 	"slices"
 
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // maxReplaced bounds Trust.Replaced.

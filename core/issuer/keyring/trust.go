@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // The default and the limits of Trust.Lifetime.

@@ -34,7 +34,7 @@ import (
 	"github.com/musterhq/muster/core/node/join"
 	"github.com/musterhq/muster/core/node/snapshot"
 	"github.com/musterhq/muster/core/transport"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
 )
 
 // GracePeriod is how long a member waits before its first election, after it has bootstrapped a

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node/bootstrap"
 	"github.com/musterhq/muster/core/node/join"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 func TestInitialMemberThatLostItsDataIsRejected(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 	"path/filepath"
 
 	"github.com/musterhq/muster/core/wal"
-	"github.com/musterhq/muster/internal/atomicfile"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/atomicfile"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // FirstPosition is the log index and term of a cluster's initial state. That state holds the

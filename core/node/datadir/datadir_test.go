@@ -5,7 +5,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // An unreadable start counter must not be reset to 1, because the member would then reuse command

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/core/node/etcddata"
 	"github.com/musterhq/muster/core/node/nodetest"
 	"github.com/musterhq/muster/core/node/restore"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // log returns an etcd WAL file with a put for each index.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node/datadir"
-	"github.com/musterhq/muster/internal/simbug"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // An added member has an ID before it runs, and may vote and acknowledge entries before its name is

@@ -8,7 +8,7 @@ import (
 
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node/datadir"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // An acknowledged claim survives a power failure, even if a restarted process acknowledged it.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
 )
 
 func isSelf(cfg *Config, m membership.Member) bool {

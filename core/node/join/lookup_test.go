@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 func TestJoinerNeedsEnoughConfirmations(t *testing.T) {

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/files/vfs"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
-	"github.com/musterhq/muster/internal/vfs"
 )
 
 func emptyDisk(t *testing.T) vfs.FS {

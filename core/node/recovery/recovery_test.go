@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/core/node/nodetest"
 	"github.com/musterhq/muster/core/node/recovery"
 	"github.com/musterhq/muster/core/node/restore"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // smallPreallocFS limits preallocation to keep the test fast. A recovered log has 64 MiB segments,

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/core/node/nodetest"
 	"github.com/musterhq/muster/core/node/recovery"
 	"github.com/musterhq/muster/core/node/restore"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // restoreMember makes /data the directory of member a, in a cluster with the other members.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/core/node/datadir"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // Begin starts a restore by writing the marker file datadir.Restoring. The data directory must hold

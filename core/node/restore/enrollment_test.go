@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/core/node/nodetest"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/node/snapshot"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 func enrolledSnapshot(t *testing.T) []byte {

@@ -22,7 +22,7 @@ import (
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/snapshot"
 	"github.com/musterhq/muster/core/wal"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // Errors that prevent a restore.

@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // Errors of snapshot files.

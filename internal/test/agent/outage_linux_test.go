@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/musterhq/muster/internal/parse"
+	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/sdk"
 )
 

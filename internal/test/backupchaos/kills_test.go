@@ -18,9 +18,9 @@ import (
 	"github.com/musterhq/muster/core/archive/vault"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/snapshot"
-	"github.com/musterhq/muster/internal/backupstatus"
-	"github.com/musterhq/muster/internal/moment"
-	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/internal/base/moment"
+	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/keyspace/backupstatus"
 	"github.com/musterhq/muster/sdk"
 )
 

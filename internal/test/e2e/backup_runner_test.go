@@ -13,10 +13,10 @@ import (
 	"filippo.io/age"
 
 	"github.com/musterhq/muster/core/archive/vault"
-	"github.com/musterhq/muster/internal/agefile"
-	"github.com/musterhq/muster/internal/backupstatus"
-	"github.com/musterhq/muster/internal/blob"
-	"github.com/musterhq/muster/internal/moment"
+	"github.com/musterhq/muster/internal/base/moment"
+	"github.com/musterhq/muster/internal/files/agefile"
+	"github.com/musterhq/muster/internal/files/blob"
+	"github.com/musterhq/muster/internal/keyspace/backupstatus"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/internal/testutil/s3test"
 )

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/internal/console"
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/profile"
+	"github.com/musterhq/muster/internal/app/console"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/identity/profile"
 )
 
 // A consoleAnswer has the fields of the responses of the login routes and of whoami.

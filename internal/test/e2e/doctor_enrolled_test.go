@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/enroll"
-	"github.com/musterhq/muster/internal/hostrecord"
-	"github.com/musterhq/muster/internal/profile"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/identity/profile"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
 
 func TestDoctorTellsOnlyRootAboutTheCAAndRevokedHosts(t *testing.T) {

@@ -17,8 +17,8 @@ import (
 
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/internal/certclock"
-	"github.com/musterhq/muster/internal/profile"
+	"github.com/musterhq/muster/internal/identity/certclock"
+	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 

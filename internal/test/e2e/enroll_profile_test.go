@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/internal/certclock"
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/certclock"
+	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/internal/profile"
+	"github.com/musterhq/muster/internal/identity/profile"
 )
 
 func TestSnapshotSaveChoosesOneOfAProfilesMembers(t *testing.T) {

@@ -21,9 +21,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/core/archive/replay/replaytest"
-	"github.com/musterhq/muster/internal/backupstatus"
-	"github.com/musterhq/muster/internal/certclock"
-	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/identity/certclock"
+	"github.com/musterhq/muster/internal/keyspace/backupstatus"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/test/compat"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"

@@ -27,7 +27,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/follow"
+	"github.com/musterhq/muster/internal/protocol/follow"
 )
 
 func init() { stalledSuites = append(stalledSuites, stalledSuite{"member-grpc", startStalledGRPC}) }

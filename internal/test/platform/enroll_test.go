@@ -19,7 +19,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/musterhq/muster/internal/profile"
+	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/sdk"
 )
 

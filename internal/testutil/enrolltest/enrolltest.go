@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 func must[T any](v T, err error) T {

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/base/simbug"
 )
 
 var modelsFlag = flag.Duration("models", 0, "how long to run histories with random seeds (make models TIME=5m)")

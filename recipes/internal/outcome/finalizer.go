@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/sdk"
 )
 

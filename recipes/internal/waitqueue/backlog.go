@@ -4,7 +4,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/internal/keyspace/waitkey"
 )
 
 // Per-user limits of a backlog.

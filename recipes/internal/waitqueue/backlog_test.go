@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/internal/keyspace/waitkey"
 )
 
 func TestBacklogIsBoundedPerUser(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/keyspace/waitkey"
 	"github.com/musterhq/muster/internal/testutil/membertest"
-	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 )
 

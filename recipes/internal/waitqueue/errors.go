@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/internal/keyspace/waitkey"
 	"github.com/musterhq/muster/sdk"
 )
 

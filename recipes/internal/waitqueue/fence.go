@@ -10,8 +10,8 @@ import (
 	"time"
 	"weak"
 
-	"github.com/musterhq/muster/internal/retry"
-	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/keyspace/waitkey"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )

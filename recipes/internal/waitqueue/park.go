@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/musterhq/muster/internal/clientinfo"
-	"github.com/musterhq/muster/internal/retry"
-	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/keyspace/waitkey"
 	"github.com/musterhq/muster/internal/testutil/membertest"
-	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )

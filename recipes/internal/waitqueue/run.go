@@ -5,10 +5,10 @@ import (
 	"errors"
 	"time"
 
-	"github.com/musterhq/muster/internal/ctxutil"
-	"github.com/musterhq/muster/internal/hold"
-	"github.com/musterhq/muster/internal/retry"
-	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/internal/base/ctxutil"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/client/hold"
+	"github.com/musterhq/muster/internal/keyspace/waitkey"
 	"github.com/musterhq/muster/sdk"
 )
 

@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/internal/ctxutil"
-	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/internal/base/ctxutil"
+	"github.com/musterhq/muster/internal/keyspace/waitkey"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/consuldef"
-	"github.com/musterhq/muster/internal/consulnode"
-	"github.com/musterhq/muster/internal/redact"
+	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar"
 )
 

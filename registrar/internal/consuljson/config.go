@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/internal/textfile"
+	"github.com/musterhq/muster/internal/files/textfile"
 )
 
 // A ConfigFile is a file of Consul's configuration directory, split into its two kinds of content.

@@ -18,8 +18,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/parse"
-	"github.com/musterhq/muster/internal/textfile"
+	"github.com/musterhq/muster/internal/base/parse"
+	"github.com/musterhq/muster/internal/files/textfile"
 	"github.com/musterhq/muster/registrar"
 )
 

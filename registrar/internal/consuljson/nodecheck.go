@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/musterhq/muster/internal/redact"
+	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/registrar"
 )
 

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/consuldef"
-	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/registrar"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/consuldef"
-	"github.com/musterhq/muster/internal/consulnode"
+	"github.com/musterhq/muster/internal/registry/consulnode"
 )
 
 // restore makes the entry's service look as it was defined. Weights that the definition omitted

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/consuldef"
-	"github.com/musterhq/muster/internal/consulnode"
+	"github.com/musterhq/muster/internal/registry/consulnode"
 )
 
 // host returns the host with the given node name, if its address is known and the caller may see

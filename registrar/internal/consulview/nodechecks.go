@@ -8,8 +8,8 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/consulnode"
-	"github.com/musterhq/muster/internal/hostrecord"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry/consulnode"
 )
 
 // NodeCheck translates the check of a node.

@@ -5,7 +5,7 @@ import (
 	"regexp"
 
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/consulnode"
+	"github.com/musterhq/muster/internal/registry/consulnode"
 )
 
 // topicDC returns the data centre for the topics of v, which is empty for the local one.

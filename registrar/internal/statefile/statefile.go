@@ -12,7 +12,7 @@ import (
 	"log/slog"
 	"os"
 
-	"github.com/musterhq/muster/internal/atomicfile"
+	"github.com/musterhq/muster/internal/files/atomicfile"
 )
 
 const damagedSuffix = ".damaged"

@@ -18,9 +18,9 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node/snapshot"
-	"github.com/musterhq/muster/internal/agefile"
-	"github.com/musterhq/muster/internal/blob"
-	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/files/agefile"
+	"github.com/musterhq/muster/internal/files/blob"
+	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
 // A History is a state machine and the encrypted archive of its log.

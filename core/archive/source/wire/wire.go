@@ -24,8 +24,8 @@ import (
 	"math"
 
 	"github.com/musterhq/muster/core/archive"
-	"github.com/musterhq/muster/internal/historyid"
-	"github.com/musterhq/muster/internal/pbwire"
+	"github.com/musterhq/muster/internal/base/pbwire"
+	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
 // The names of the service and its methods.

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/core/archive"
-	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
 // Members and runners of different releases exchange these bytes.

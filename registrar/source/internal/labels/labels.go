@@ -13,8 +13,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/internal/parse"
-	"github.com/musterhq/muster/internal/yamlfile"
+	"github.com/musterhq/muster/internal/base/parse"
+	"github.com/musterhq/muster/internal/files/yamlfile"
 	"github.com/musterhq/muster/registrar"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/parse"
+	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 )

@@ -1,0 +1,349 @@
+package authcache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/sdk"
+)
+
+const (
+	// fallbackTimeout is the timeout of a request to the cluster when a cached verdict could be
+	// used instead. A verdict is a decision to allow or deny access.
+	fallbackTimeout  = time.Second
+	requestTimeout   = 5 * time.Second  // limits a request that has no cached verdict
+	maxEpochAge      = time.Second      // age at which Check rereads the epoch from the cluster
+	maxIdleEpochAge  = 5 * time.Second  // age at which Run rereads the epoch from the cluster
+	maxTokenAge      = 5 * time.Second  // age at which a token is rechecked for expiry
+	defaultUserRetry = 30 * time.Second // delay before a rejected default user is retried
+	maxCallers       = 256
+	maxVerdicts      = 512 // cached decisions per caller
+	maxKeyBytes      = 512 // decisions about longer keys are not cached
+)
+
+// TokenIdle is how long an unused token stays valid. It equals the members' default.
+const TokenIdle = 5 * time.Minute
+
+// ErrUnknown means that the cluster is unreachable and no earlier decision on the requested
+// permission is stored.
+var ErrUnknown = fmt.Errorf("%w, and this agent has not cached whether the caller has permission", sdk.ErrUnavailable)
+
+// A Question names the permission to check: reading all keys with the prefix Key or, if Write is
+// set, writing Key.
+type Question struct {
+	Key   string
+	Write bool
+}
+
+// A Caller holds the credentials of a client: a Token, or a Name and a Password, or nothing for an
+// anonymous client. It must not be modified after its first use.
+type Caller struct {
+	Name, Password, Token string
+	// Configured is set if the password comes from the agent's configuration. In that case, the
+	// cache saves only the user name to its file.
+	Configured bool
+	// Registrant is set if the caller is not a client but a health check, which the user in Name
+	// registered. The agent then checks that user's permissions without having the user's
+	// credentials.
+	Registrant bool
+	// Ask checks a permission at the cluster with the caller's credentials.
+	Ask func(context.Context, Question) error
+	// Whose, if set, asks the cluster which user the Token belongs to. It returns "" on failure.
+	Whose func(context.Context) string
+
+	id string // guarded by Cache.mu
+}
+
+// Config connects a Cache to the agent.
+type Config struct {
+	// File is the path at which permission decisions are saved. If it is empty, nothing is saved,
+	// and the cache does not contact the cluster before the first Check.
+	File string
+	// Epoch reads the current epoch from a quorum.
+	Epoch func(context.Context) (Epoch, error)
+	// Pushed, if set, returns the epoch that a member has pushed, and a revision of the store such
+	// that the epoch reflects all earlier changes. It returns false while no member pushes epochs.
+	Pushed func() (epoch Epoch, through int64, ok bool)
+	// Version returns a number that changes whenever the agent's cached registry changes.
+	Version func() int64
+	// History, if set, returns the history ID of the agent's cluster, which changes when the
+	// cluster is restored or replaced. Decisions cached under another history ID are never used.
+	History func() historyid.ID
+	// Default, if set, is the default user. Before this user's first request, the cache checks
+	// whether the user has the permission that the field Usual names.
+	Default *Caller
+	Usual   Question
+	Logger  *slog.Logger
+}
+
+// A Cache stores the cluster's permission decisions, called verdicts, for the callers of the
+// agent's HTTP APIs.
+type Cache struct {
+	cfg         Config
+	salt        []byte
+	file        *File
+	hasher      *Hasher
+	confirm     chan struct{} // wakes confirmLoop
+	changed     chan struct{} // wakes saveLoop
+	invalidated chan struct{} // wakes refreshLoop
+
+	mu      sync.Mutex
+	epoch   *Epoch                            // nil until known; replaced when it changes
+	callers *fairshare.Table[string, *record] // by caller ID
+	// round is closed when the next attempt to read the epoch from the cluster has finished.
+	round       chan struct{}
+	confirmedAt time.Time // when the last confirmation of the epoch began
+	version     position  // version of the cached registry at confirmedAt
+	// cluster records how the cluster responded to the last attempt to read the epoch.
+	cluster reachability
+	status  Status
+}
+
+type record struct {
+	caller   *Caller // nil after a restart, until the caller's next request
+	user     string  // empty if unknown
+	used     time.Time
+	verdicts map[Question]verdict
+}
+
+type verdict struct {
+	allowed bool
+	epoch   *Epoch
+	at      time.Time
+}
+
+func (v verdict) err() error {
+	if v.allowed {
+		return nil
+	}
+	return sdk.ErrPermissionDenied
+}
+
+// New returns a cache that is initialized from cfg.File.
+func New(cfg Config) *Cache {
+	c := &Cache{
+		cfg: cfg, file: NewFile(cfg.File, fileFormat, cfg.Logger), hasher: NewHasher(),
+		callers: fairshare.NewTable[string, *record](maxCallers), round: make(chan struct{}),
+		confirm: make(chan struct{}, 1), changed: make(chan struct{}, 1), invalidated: make(chan struct{}, 1),
+	}
+	if cfg.History == nil {
+		c.cfg.History = func() historyid.ID { return historyid.ID{} }
+	}
+	c.load()
+	return c
+}
+
+// Status describes the health of a Cache.
+type Status struct {
+	// Usable reports whether the cache has an epoch with the current history ID. Without one, every
+	// Check fails.
+	Usable bool
+	// UsersOn reports whether authentication is enabled, according to the cached epoch.
+	UsersOn bool
+	// ConfirmErr is the error of the last attempt to read the epoch from the cluster, or nil.
+	ConfirmErr error
+	// SaveErr is the error of the last write of the file, if it failed.
+	SaveErr error
+	// DefaultRefused reports whether the cluster refuses the credentials of Config.Default.
+	DefaultRefused bool
+}
+
+// Status returns the current status.
+func (c *Cache) Status() Status {
+	history := c.cfg.History()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s, epoch := c.status, c.epochLocked(history)
+	s.Usable, s.UsersOn = epoch != nil, epoch != nil && epoch.Enabled
+	s.DefaultRefused = s.DefaultRefused && s.UsersOn
+	s.SaveErr = c.file.Err()
+	return s
+}
+
+// RecheckDefault verifies the credentials of Config.Default again, in the background.
+func (c *Cache) RecheckDefault() { wake(c.invalidated) }
+
+// Check returns nil if the caller has the permission that q names. Read the response's data from
+// the cached registry first, and call Check afterwards. That order ensures that the permissions
+// checked are at least as new as the data.
+func (c *Cache) Check(ctx context.Context, caller *Caller, q Question) error {
+	epoch, cluster := c.currentEpoch(ctx)
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case epoch == nil:
+		return ErrUnknown
+	case !epoch.Enabled:
+		return nil
+	case caller.Name == "" && caller.Token == "":
+		return sdk.ErrUnauthenticated
+	}
+	id := c.knownID(caller)
+	if id == "" {
+		var err error
+		if id, err = c.checkPassword(ctx, caller, q, cluster); id == "" {
+			return err
+		}
+	}
+	old, known := c.lookup(id, caller, q)
+	switch {
+	case known && (cluster != reachable || caller.Token == "" || time.Since(old.at) < maxTokenAge):
+		return old.err()
+	case cluster == unreachable:
+		return ErrUnknown
+	case !known:
+		return c.fetchVerdict(ctx, requestTimeout, id, caller, q)
+	}
+	err := c.fetchVerdict(ctx, fallbackTimeout, id, caller, q)
+	if !isVerdict(err) {
+		if old, known = c.lookup(id, caller, q); known {
+			return old.err()
+		}
+	}
+	return err
+}
+
+func isVerdict(err error) bool {
+	return err == nil || errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrUnauthenticated)
+}
+
+// lookup returns the cached decision on q, if there is one from the current epoch. Permission to
+// read a prefix implies permission to read any longer prefix that starts with it.
+func (c *Cache) lookup(id string, caller *Caller, q Question) (verdict, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r, ok := c.callers.Get(id)
+	if !ok {
+		return verdict{}, false
+	}
+	r.caller, r.used = caller, time.Now()
+	if v := r.verdicts[q]; v.epoch == c.epoch {
+		return v, true
+	}
+	for wider, v := range r.verdicts {
+		if v.allowed && v.epoch == c.epoch && !q.Write && !wider.Write && strings.HasPrefix(q.Key, wider.Key) {
+			return v, true
+		}
+	}
+	return verdict{}, false
+}
+
+// fetchVerdict queries the cluster for a permission and caches the decision. It labels the decision
+// with the epoch from before the query, so that a concurrent change of users or roles invalidates
+// the decision. id is empty if the caller's password has not been hashed yet.
+func (c *Cache) fetchVerdict(ctx context.Context, timeout time.Duration, id string, caller *Caller, q Question) error {
+	callCtx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	c.mu.Lock()
+	v := verdict{epoch: c.epoch, at: time.Now()}
+	c.mu.Unlock()
+	err := caller.Ask(callCtx, q)
+	v.allowed = err == nil
+	accepted := isVerdict(err) && !errors.Is(err, sdk.ErrUnauthenticated)
+	user := c.User(caller)
+	if accepted && user == "" && caller.Whose != nil {
+		user = caller.Whose(callCtx)
+	}
+	if accepted && id == "" {
+		var hashErr error
+		if id, hashErr = c.hashPassword(ctx, caller, caller.Name); hashErr != nil {
+			return hashErr
+		}
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if caller.Configured && isVerdict(err) {
+		c.status.DefaultRefused = !accepted
+	}
+	switch {
+	case errors.Is(err, sdk.ErrUnauthenticated):
+		c.forgetLocked(id)
+	case accepted && v.epoch == c.epoch && len(q.Key) <= maxKeyBytes:
+		c.storeLocked(id, user, caller, q, v)
+	}
+	return err
+}
+
+// User returns the caller's name, or the user of its token if that is known.
+func (c *Cache) User(caller *Caller) string {
+	if caller.Token == "" {
+		return caller.Name
+	}
+	id := c.knownID(caller)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r, ok := c.callers.Peek(id); ok {
+		return r.user
+	}
+	return ""
+}
+
+func (c *Cache) forgetLocked(id string) {
+	if c.callers.Contains(id) {
+		c.callers.Remove(id)
+		wake(c.changed)
+	}
+}
+
+func (c *Cache) storeLocked(id, user string, caller *Caller, q Question, v verdict) {
+	r, ok := c.callers.Peek(id)
+	if !ok {
+		r = &record{caller: caller, used: time.Now(), verdicts: map[Question]verdict{}}
+	}
+	if !ok || user != "" && user != r.user {
+		r.user = user
+		c.addLocked(id, r)
+	}
+	old, exists := r.verdicts[q]
+	if !exists { // evict denials first, because any caller can produce them
+		evictIfFull(r.verdicts, maxVerdicts, func(a, b verdict) bool { return !a.allowed && b.allowed || a.allowed == b.allowed && a.at.Before(b.at) })
+	}
+	r.verdicts[q] = v
+	if old.epoch != v.epoch || old.allowed != v.allowed {
+		wake(c.changed)
+	}
+}
+
+// addLocked adds a record to the table, or moves an existing record to its user's group (see
+// shareOf). If the table is full, the least recently used record of the largest group is evicted.
+// To protect the default user's record from eviction, addLocked first marks it as recently used.
+func (c *Cache) addLocked(id string, r *record) {
+	if c.cfg.Default != nil {
+		c.callers.Get(configuredCallerID(c.cfg.Default.Name))
+	}
+	c.callers.Add(shareOf(id, r), id, r)
+}
+
+// shareOf returns the name of the share to which a record belongs. A share is a group of records.
+// The table's capacity and the refreshes are divided equally among shares. Each user has one share
+// for tokens and another for passwords.
+func shareOf(id string, r *record) string { return kindOf(id) + r.user }
+
+// evictIfFull deletes the entry that sorts first if m has reached limit.
+func evictIfFull[K comparable, V any](m map[K]V, limit int, less func(a, b V) bool) {
+	if len(m) < limit {
+		return
+	}
+	var least *K
+	for k, v := range m {
+		if least == nil || less(v, m[*least]) {
+			least = &k
+		}
+	}
+	delete(m, *least)
+}
+
+func wake(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

@@ -1,0 +1,57 @@
+package authcache
+
+import (
+	"context"
+	"crypto/pbkdf2"
+	"crypto/sha256"
+	"fmt"
+
+	"golang.org/x/crypto/bcrypt"
+
+	"github.com/musterhq/muster/internal/limit/fairshare"
+)
+
+// hashRounds is the number of PBKDF2 iterations. A high number slows down an attacker who guesses
+// passwords, whether by testing them against the saved file or by sending them to an agent during
+// an outage.
+const hashRounds = 600_000
+
+// A Hasher runs slow password hashes one at a time, which bounds the CPU time and the rate of
+// guesses. Waiting users are served fairly. A Hasher is safe for concurrent use.
+type Hasher struct{ gate *fairshare.Gate }
+
+// NewHasher returns an idle Hasher.
+func NewHasher() *Hasher { return &Hasher{fairshare.NewGate(1)} }
+
+// Do waits until the user may use the Hasher, and then calls hash. It returns the error of hash or
+// of ctx.
+func (h *Hasher) Do(ctx context.Context, user string, hash func() error) error {
+	if err := h.gate.Enter(ctx, user); err != nil {
+		return err
+	}
+	defer h.gate.Leave(user)
+	return hash()
+}
+
+// Busy reports whether a hash is running.
+func (h *Hasher) Busy() bool { return h.gate.Held() > 0 }
+
+// A Verifier is a bcrypt hash of a password. Create and check it only within [Hasher.Do].
+type Verifier []byte
+
+// NewVerifier returns a Verifier for password.
+func NewVerifier(password string) (Verifier, error) {
+	return bcrypt.GenerateFromPassword([]byte(password), bcrypt.DefaultCost)
+}
+
+// Matches reports whether v was created from password.
+func (v Verifier) Matches(password string) bool {
+	return bcrypt.CompareHashAndPassword(v, []byte(password)) == nil
+}
+
+// passwordKey derives the key under which a Cache stores the verdicts for a name and password.
+// Unlike a Verifier, the result is deterministic. A caller can therefore be looked up with a single
+// hash, instead of one for each stored caller.
+func passwordKey(name, password string, salt []byte) ([]byte, error) {
+	return pbkdf2.Key(sha256.New, fmt.Sprintf("%q%q", name, password), salt, hashRounds, sha256.Size)
+}

@@ -1,0 +1,171 @@
+package etcdproxy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/identity/signin"
+	"github.com/musterhq/muster/internal/limit/fairshare"
+	relaymark "github.com/musterhq/muster/internal/protocol/relayed"
+)
+
+// noToken is the token that the proxy sends for a caller that has none.
+const noToken = relaymark.NoToken
+
+// throttledToken replaces the token of an HTTP request whose login was throttled. A member rejects
+// it, and translateError then reports the real cause.
+const throttledToken = "throttled"
+
+// tokenFromLogin returns the token to use for an HTTP request, given the result of its login. If
+// the login failed, it returns throttledToken or noToken.
+func tokenFromLogin(login *pb.AuthenticateResponse, err error) string {
+	if status.Code(err) == codes.ResourceExhausted {
+		return throttledToken
+	}
+	return cmp.Or(login.GetToken(), noToken)
+}
+
+// forwardedMetadata lists the metadata keys that are forwarded to the cluster in addition to the
+// token.
+var forwardedMetadata = [...]string{rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataClientAPIVersionKey, "traceparent", "tracestate", "baggage"}
+
+var (
+	errNoQuorum   = status.Error(codes.Unavailable, "muster: the agent cannot reach a member that has a leader")
+	errNoResponse = status.Error(codes.Unavailable, "muster: the cluster does not answer the agent")
+	errLogInAgain = status.Error(codes.Unavailable, "muster: the token of this stream is no longer valid: log in and open the stream again")
+)
+
+// caller is the client that made a call. The zero value is anonymous.
+type caller struct {
+	token string
+	// The certificate's common name; unverified and used only in an error message.
+	certificate string
+	needsLeader bool
+	metadata    []string // alternating keys and values
+	// history is the value of the metadata key historyid.Key. It is empty if the client does not
+	// send history IDs.
+	history         string
+	expectedHistory historyid.ID
+	call            *call // nil for the proxy's own calls
+}
+
+func callerOf(ctx context.Context) (c caller) {
+	first := func(name string) string { return cmp.Or(metadata.ValueFromIncomingContext(ctx, name)...) }
+	if c.token = first(rpctypes.TokenFieldNameGRPC); c.token == "" {
+		c.token = strings.TrimPrefix(first(rpctypes.TokenFieldNameSwagger), "Bearer ")
+	}
+	for _, name := range forwardedMetadata {
+		if v := first(name); v != "" {
+			c.metadata = append(c.metadata, name, v)
+			c.needsLeader = c.needsLeader || name == rpctypes.MetadataRequireLeaderKey && v == rpctypes.MetadataHasLeader
+		}
+	}
+	c.history = first(historyid.Key)
+	if p, ok := peer.FromContext(ctx); ok {
+		from, _ := p.Addr.(clientAddr)
+		c.certificate = from.commonName
+	}
+	return c
+}
+
+// outgoing returns a context for calling the cluster with the caller's credentials.
+func (c caller) outgoing(ctx context.Context) context.Context {
+	md := metadata.Pairs(c.metadata...)
+	md.Set(rpctypes.TokenFieldNameGRPC, cmp.Or(c.token, noToken))
+	md.Set(relaymark.Key, "1")
+	if c.expectedHistory.Known() {
+		md.Set(historyid.Key, c.expectedHistory.String())
+	}
+	return metadata.NewOutgoingContext(ctx, md)
+}
+
+// outgoingShared is like outgoing, but for a stream that other callers may join. The context asks
+// the member to end the stream when the member has no leader. Callers therefore do not stay
+// connected to a partitioned member.
+func (c caller) outgoingShared(ctx context.Context) context.Context {
+	c.metadata = []string{rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader}
+	return c.outgoing(ctx)
+}
+
+// translateError replaces errors that were caused by metadata that the proxy added to the call,
+// such as a placeholder token. The client did not cause these errors, so they would mislead it.
+func (c caller) translateError(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, rpctypes.ErrGRPCNoLeader) && !c.needsLeader:
+		return errNoQuorum // etcd's clients would cancel a watch for good if they got "no leader"
+	case c.token == throttledToken && errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken):
+		return rpctypes.ErrGRPCRequestTooManyRequests
+	case c.token != "" || !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken):
+		return err
+	case c.certificate != "":
+		return status.Errorf(codes.Unauthenticated,
+			"muster: client certificate %q cannot authenticate a user through a proxy: log in with a password, or connect to a member", c.certificate)
+	}
+	return rpctypes.ErrGRPCUserEmpty
+}
+
+// isBadToken reports whether an error text means that a member rejected the token. It takes a
+// string because a rejected watch reports only a string.
+func isBadToken(text string) bool {
+	return text == rpctypes.ErrGRPCInvalidAuthToken.Error() || text == rpctypes.ErrGRPCAuthOldRevision.Error()
+}
+
+// An identity is a key that groups callers: those with the same identity may share a stream. It
+// depends on the password as well as the user name, so that a client with an old password cannot
+// keep using another client's stream after the password has changed.
+type identity string
+
+// login describes a token that was issued through this proxy.
+type login struct {
+	user     string
+	identity identity
+	// The field "used" is when a call last presented the token. The field "confirmed" is when the
+	// cluster last verified the token. Both are in Unix nanoseconds.
+	used, confirmed atomic.Int64
+}
+
+// maxLogins bounds the cached tokens. Tokens are evicted from the user that has the most. An
+// evicted token still works, but no longer shares streams with other tokens.
+const maxLogins = 1 << 14
+
+type logins struct {
+	byToken *fairshare.Table[string, *login]
+}
+
+func newLogins() *logins {
+	return &logins{byToken: fairshare.NewTable[string, *login](maxLogins)}
+}
+
+func (l *logins) add(token, user, password string) *login {
+	in := &login{user: user, identity: "login " + identity(signin.Digest(user, password))}
+	in.used.Store(time.Now().UnixNano())
+	l.byToken.Add(user, token, in)
+	return in
+}
+
+// lookup returns the login for the caller's token, or nil if the token is unknown.
+func (l *logins) lookup(c caller) *login {
+	in, _ := l.byToken.Get(c.token)
+	return in
+}
+
+func (l *logins) identify(c caller) identity {
+	if in := l.lookup(c); in != nil {
+		return in.identity
+	}
+	return "token " + identity(c.token)
+}

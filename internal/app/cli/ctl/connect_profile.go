@@ -1,0 +1,161 @@
+package ctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/identity/profile"
+	"github.com/musterhq/muster/sdk"
+)
+
+// findProfile sets g.profile, and returns the endpoints to use in place of those of the flags.
+func (g *globals) findProfile(endpoints []string) ([]string, error) {
+	if g.profileSought {
+		return endpoints, nil
+	}
+	want := profile.Query{Choice: g.profileChoice, OwnTLS: g.access().SetsTLS() || g.insecureTransport && g.flags.Changed("insecure-transport")}
+	want.Login = g.insecureTransport && (g.user != "" || g.token != "")
+	if g.flags.Changed("endpoints") || g.discoveryDomain != "" {
+		want.Endpoints = endpoints
+	}
+	if g.profileChoice == "" && g.flags.Changed("profile") {
+		return nil, errEmptyProfile
+	}
+	p, found, err := want.Resolve()
+	if err != nil {
+		return nil, &failure{code: exitArgs, text: err.Error(), cause: err, hint: "no request was sent; --profile none connects without a profile"}
+	}
+	for name, value := range map[string]string{"user": g.user, "auth-jwt-token": g.token} {
+		if p != nil && value == "" && g.flags.Changed(name) {
+			return nil, &failure{code: exitArgs, text: "--" + name + " is empty", hint: "omit the flag to act as the profile's identity " + p.User()}
+		}
+	}
+	g.profile, g.profileSought = p, true
+	if len(found) > 0 {
+		g.endpoints, g.profileEndpoints = found, true
+	}
+	return g.endpoints, nil
+}
+
+var errEmptyProfile = &failure{code: exitArgs, text: "--profile is empty", hint: "if the profile comes from a shell variable, check that the variable is set"}
+
+// upkeepGrace is how long a command that has done its work waits for a renewal in progress.
+const upkeepGrace = 500 * time.Millisecond
+
+// An upkeep renews the profile while a command runs.
+type upkeep struct {
+	cancel      context.CancelFunc
+	first, done chan struct{} // closed after the first pass, and at the end
+}
+
+// startUpkeep starts renewing the profile, if there is one, beside the command's own requests.
+func (v *invocation) startUpkeep(ctx context.Context) {
+	p, client := v.g.profile, v.client
+	if p == nil {
+		return
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	u := &upkeep{cancel, make(chan struct{}), make(chan struct{})}
+	v.upkeep = u
+	go func() {
+		defer close(u.done)
+		_ = p.Maintain(ctx) // finishUpkeep prints the problem
+		p.Follow(ctx, client.Conn())
+		close(u.first)
+		var steering sync.WaitGroup
+		defer steering.Wait()
+		steering.Go(func() {
+			if v.g.profileEndpoints && retry.Sleep(ctx, v.g.commandTimeout) { // a short command keeps its connections
+				p.Steer(ctx, v.cfg.Logger, client, client.Endpoints())
+			}
+		})
+		p.Keep(ctx, v.cfg.Logger, p.PollMembers(client.Conn()))
+	}()
+}
+
+// bindToProfile returns a context for sdk.Open. Its client avoids a restored copy at one of the
+// profile's endpoints for as long as the profile's cluster answers at another.
+func (g *globals) bindToProfile(ctx context.Context, cfg sdk.Config) context.Context {
+	if g.profile == nil || !g.profileEndpoints || len(cfg.Endpoints) == 1 {
+		return ctx
+	}
+	origin := binding.Origin{Identity: binding.Identity{Cluster: g.profile.ClusterID()}}
+	return binding.NewContext(ctx, binding.New(binding.Config{Logger: cfg.Logger, Origin: func() binding.Origin { return origin }}))
+}
+
+// finishUpkeep ends the renewal. After a successful command, which shows that the cluster is
+// reachable, it allows a moment for outstanding work and warns of any problem.
+func (v *invocation) finishUpkeep(ctx context.Context, succeeded bool) {
+	p := v.g.profile
+	if p == nil {
+		return
+	}
+	// A deadline would count as a failed renewal, and cause a warning.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer time.AfterFunc(upkeepGrace, cancel).Stop()
+	if u := v.upkeep; u != nil {
+		if succeeded {
+			select {
+			case <-u.first:
+			case <-ctx.Done():
+			}
+		}
+		u.cancel()
+		<-u.done
+	}
+	if !succeeded {
+		return
+	}
+	if ctx.Err() == nil && p.NeedsWork() {
+		_ = p.Maintain(ctx) // Problem has the error
+	}
+	if err := p.Problem(); err != nil {
+		v.notef("Warning: %s\n", err)
+	}
+}
+
+const adviceLeftover = "if the cluster was recovered or restored, stop the members that still have the old data, " +
+	"or move the profile with 'muster ctl --endpoints NEW-MEMBER profile renew'"
+
+// profileAdvice returns a remedy for err that involves a profile, or "" if there is none.
+func (g *globals) profileAdvice(err error) string {
+	p := g.profile
+	if p == nil {
+		_, statErr := os.Stat(filepath.Join(profile.SystemDir, "profile.json"))
+		if errors.Is(err, sdk.ErrUnavailable) && errors.Is(statErr, fs.ErrPermission) && g.profileChoice == "" && !g.flags.Changed("endpoints") {
+			return unavailableAdvice(err, g) + "; if this machine runs a member that was started with --init, run the command with sudo"
+		}
+		if errors.Is(err, sdk.ErrUnavailable) && !g.access().SetsTLS() {
+			if advice := unavailableAdvice(err, g); slices.Contains([]string{adviceUnknownCA, adviceNoPlaintext, adviceNeedsCertificate}, advice) {
+				return advice + "; if the cluster was started with --init, get a profile with 'muster ctl enroll'"
+			}
+		}
+		return ""
+	}
+	anonymous := g.user != "" || g.token != ""
+	switch problem := p.Problem(); {
+	case errors.Is(err, sdk.ErrUnauthenticated) && !anonymous:
+		return fmt.Sprintf("the command used the identity %s from the profile in %s; with a new token, 'muster ctl enroll' replaces a revoked identity", p.User(), p.Dir())
+	case errors.Is(err, sdk.ErrPermissionDenied) && !anonymous:
+		return fmt.Sprintf("the identity %s lacks this permission; grant it to one of the roles that 'profile show' lists, or use another --profile", p.User())
+	case errors.Is(err, sdk.ErrOtherCluster):
+		return adviceLeftover
+	case errors.Is(err, sdk.ErrNoLeader):
+		return advice(err, g) + "; " + adviceLeftover
+	case !errors.Is(err, sdk.ErrUnavailable):
+		return ""
+	case problem != nil:
+		return problem.Error()
+	}
+	return fmt.Sprintf("%s; the command used the profile in %s, which --profile none ignores", unavailableAdvice(err, g), p.Dir())
+}

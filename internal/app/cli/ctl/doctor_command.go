@@ -1,0 +1,65 @@
+package ctl
+
+import (
+	"context"
+	"errors"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/base/termescape"
+)
+
+func doctorCommand(g *globals) *cobra.Command {
+	var services bool
+	cmd := &cobra.Command{
+		Use:   "doctor",
+		Short: "Diagnose problems of the cluster, services and hosts, and suggest remedies",
+		Long: `Diagnose problems of the cluster, services and hosts, and suggest remedies. The command queries
+every member of the cluster, reads its metrics twice, 1.5 seconds apart, and checks its
+certificates. It also lists the problems of services, hosts, queues and quotas that you may read.
+For root, it adds the problems of enrolled machines and the CA. It changes no data.
+
+If --endpoints is a tunnel or a proxy, the members that this machine cannot reach are judged by what
+the others report.
+
+The exit code is 1 if the cluster or a link to another data centre has a problem. With --services,
+it is also 1 if there is any other problem, or if the services could not be checked.`,
+		Example: `  muster ctl doctor
+  muster ctl doctor --services
+  muster ctl --endpoints https://10.0.0.1:2379 --cacert ca.crt --cert client.crt --key client.key doctor -w json`,
+		Args: noArgs(g),
+		RunE: g.runWithPrinter(diagnosis{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+			e, err := v.examine(ctx)
+			if err != nil {
+				return err
+			}
+			found := diagnose(e)
+			found.Findings = append(found.Findings, v.linkFindings(ctx)...)
+			found.Quotas = v.quotaNotes(ctx)
+			found.QuotaHistory = quotaHistory(found.Quotas, found.Retention)
+			found.addProblems(v.fetchProblems(ctx, e))
+			if note := remoteNote(e); note != "" {
+				found.gaps = append(found.gaps, note)
+			}
+			if err := p.Print(found); err != nil {
+				return err
+			}
+			if g.format != "simple" {
+				for _, gap := range found.gaps {
+					_, _ = termescape.Fprintf(v.err, "%s\n", gap) // the result has been printed
+				}
+			}
+			switch {
+			case len(found.Findings) > 0:
+				return reported{errors.New("the cluster has problems"), exitError}
+			case services && found.otherProblems() > 0:
+				return reported{errors.New("there are problems"), exitError}
+			case services && !found.complete:
+				return reported{errors.New("the services could not be checked"), exitError}
+			}
+			return nil
+		}),
+	}
+	cmd.Flags().BoolVar(&services, "services", false, "also exit with code 1 for problems of services, hosts, queues, prefix quotas and enrollment")
+	return cmd
+}

@@ -1,0 +1,184 @@
+package ctl
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/internal/app/inspect/doctor"
+	"github.com/musterhq/muster/internal/client/connect"
+	"github.com/musterhq/muster/internal/identity/certclock"
+	"github.com/musterhq/muster/sdk"
+)
+
+// An examiner collects the facts for the doctor's rules.
+type examiner struct {
+	*invocation
+	statuses *sdk.Client // can call Status without a quorum
+	web      *http.Client
+	secure   bool
+}
+
+// examine queries the members at their client URLs, and at the command's other endpoints, which may
+// be tunnels to them.
+func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
+	client, list, err := v.localMembers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(list.GetMembers(), func(a, b *pb.Member) int { return strings.Compare(a.GetName(), b.GetName()) })
+	e := &doctor.Exam{Now: certclock.Now()}
+	security, err := v.g.tlsConfig()
+	if err != nil {
+		return nil, wrapFailure(exitArgs, "", err)
+	}
+	// Reusing connections keeps both scrapes at the same member behind a load balancer.
+	x := examiner{v, client, &http.Client{Timeout: v.g.commandTimeout, Transport: &http.Transport{TLSClientConfig: security}}, security != nil}
+	defer x.web.CloseIdleConnections()
+	writing, stop := context.WithCancel(ctx)
+	var wg, writer sync.WaitGroup
+	writer.Go(func() { generateLogWrites(writing, pb.NewLeaseClient(v.client.Conn())) })
+	for _, m := range list.GetMembers() {
+		p := &doctor.Member{Member: m}
+		e.Members = append(e.Members, p)
+		wg.Go(func() { x.examineMember(ctx, p) })
+		wg.Go(func() { p.Certificates = fetchCertificates(ctx, slices.Concat(m.ClientURLs, m.PeerURLs)) })
+	}
+	strays, detours := make([]doctor.Stray, len(v.g.endpoints)), make([]doctor.Member, len(v.g.endpoints))
+	for i, endpoint := range v.g.endpoints {
+		wg.Go(func() { strays[i], detours[i] = x.examineEndpoint(ctx, list, endpoint) })
+	}
+	wg.Wait()
+	stop()
+	writer.Wait()
+	e.Strays = slices.DeleteFunc(strays, func(s doctor.Stray) bool { return s.Endpoint == "" })
+	for _, m := range e.Members {
+		i := slices.IndexFunc(detours, func(d doctor.Member) bool { return d.Status.GetHeader().GetMemberId() == m.ID })
+		if m.Status == nil && i >= 0 {
+			d := &detours[i]
+			m.Via, m.Status, m.Vitals, m.Ahead, m.Stalled = d.Via, d.Status, d.Vitals, d.Ahead, false
+			m.Certificates = append(m.Certificates, d.Certificates...)
+		}
+	}
+	x.askPeers(ctx, e)
+	return e, nil
+}
+
+// examineEndpoint returns a stray if something is wrong with one of the command's endpoints.
+// Otherwise it returns the member that answers there, unless the endpoint is a client URL.
+func (x examiner) examineEndpoint(ctx context.Context, list *pb.MemberListResponse, endpoint string) (stray doctor.Stray, m doctor.Member) {
+	u := withScheme(endpoint, x.secure)
+	known := slices.ContainsFunc(list.GetMembers(), func(m *pb.Member) bool { return slices.Contains(m.ClientURLs, u) })
+	switch st, err := x.statusAt(ctx, endpoint); {
+	case err == nil && st.GetHeader().GetClusterId() != list.GetHeader().GetClusterId():
+		stray.Endpoint = endpoint
+	case known:
+	case err == nil:
+		m.Via, m.Status, m.Certificates = endpoint, st, fetchCertificates(ctx, []string{u})
+		// A proxy relays Status, but has metrics of its own.
+		if before, after, ahead := x.scrapeTwice(ctx, u); after["etcd_server_id"] != nil {
+			m.Vitals, m.Ahead = computeVitals(before, after), ahead
+		}
+	case !x.g.profileEndpoints: // a profile may still list a former member
+		stray = doctor.Stray{Endpoint: endpoint, Error: rootCause(err), Waits: x.g.startupStatus(ctx, endpoint)}
+	}
+	return stray, m
+}
+
+// statusAt is like status, but gives up after --dial-timeout if the endpoint is unreachable.
+func (x examiner) statusAt(ctx context.Context, endpoint string) (*pb.StatusResponse, error) {
+	base, transport := connect.HTTP(endpoint, nil, x.g.dialTimeout)
+	_, address, _ := strings.Cut(base, "://")
+	if _, _, err := net.SplitHostPort(address); err == nil {
+		conn, err := transport.DialContext(ctx, "tcp", address)
+		if err != nil {
+			return nil, err
+		}
+		_ = conn.Close() // nothing was sent
+	}
+	return x.status(ctx, x.statuses, endpoint)
+}
+
+// examineMember fills in p by querying the member's client URLs.
+func (x examiner) examineMember(ctx context.Context, p *doctor.Member) {
+	p.Error = "the member has not published a client URL"
+	for _, u := range p.ClientURLs {
+		st, err := x.statusAt(ctx, u)
+		switch {
+		case x.statuses != x.client && isInvalidToken(err):
+			p.Error, p.Older = "the member's release requires a login, which needs a quorum", true
+		case err != nil:
+			var probe sync.WaitGroup
+			probe.Go(func() { p.Waits = x.g.startupStatus(ctx, u) })
+			p.Error, p.Stalled = rootCause(err), isStalled(ctx, x.web, u)
+			probe.Wait()
+		case st.GetHeader().GetMemberId() != p.ID:
+			p.Error, p.Elsewhere = "a different member responds at this member's client URL", st.GetHeader().GetMemberId()
+		default:
+			before, after, ahead := x.scrapeTwice(ctx, u)
+			p.Status, p.Error, p.Stalled, p.Ahead, p.Vitals = st, "", false, ahead, computeVitals(before, after)
+			return
+		}
+	}
+}
+
+func (x examiner) scrapeTwice(ctx context.Context, endpoint string) (before, after metrics, ahead time.Duration) {
+	before, ahead = x.scrapeMetrics(ctx, x.web, endpoint)
+	time.Sleep(scrapeInterval)
+	after, _ = x.scrapeMetrics(ctx, x.web, endpoint)
+	return before, after, ahead
+}
+
+// askPeers has a member query those that this machine cannot reach. The members' connections alone
+// do not reveal a frozen member, and a proxy may hide them.
+func (x examiner) askPeers(ctx context.Context, e *doctor.Exam) {
+	if !e.IsRemote() {
+		return
+	}
+	var overview struct {
+		Members []struct {
+			ID        string
+			Reachable bool
+		}
+	}
+	if x.inspectorFor(e).get(ctx, "overview", nil, &overview) != nil {
+		return // etcd and early releases lack the route
+	}
+	for _, m := range e.Members {
+		for _, seen := range overview.Members {
+			if m.Status == nil && seen.ID == membership.FormatID(m.ID) {
+				m.AnswersPeers = &seen.Reachable
+			}
+		}
+	}
+}
+
+// remoteNote returns a sentence about the members that could not be queried from here, or "".
+func remoteNote(e *doctor.Exam) string {
+	if !e.IsRemote() {
+		return ""
+	}
+	return "No member answers this machine at its client URL, so those that are not among the endpoints were judged by what the others report. " +
+		"Unless you use a tunnel or a proxy, check --advertise-client-urls."
+}
+
+func fetchCertificates(ctx context.Context, urls []string) []doctor.Certificate {
+	all := make([]doctor.Certificate, len(urls))
+	var wg sync.WaitGroup
+	for i, u := range urls {
+		wg.Go(func() {
+			if leaf := fetchCertificate(ctx, u); leaf != nil {
+				all[i] = doctor.DescribeCertificate(u, leaf)
+			}
+		})
+	}
+	wg.Wait()
+	return slices.DeleteFunc(all, func(c doctor.Certificate) bool { return c.URL == "" })
+}

@@ -1,0 +1,127 @@
+package ctl
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/internal/app/inspect/doctor"
+	"github.com/musterhq/muster/internal/app/inspect/problem"
+)
+
+// A finding is a problem and its remedy.
+type finding struct {
+	Problem string `json:"problem"`
+	Remedy  string `json:"remedy"`
+	id      string // the ID of the same problem in a member's list; empty for the cluster's problems
+}
+
+// A diagnosis is the result of the doctor command. Its findings are ordered by decreasing severity.
+type diagnosis struct {
+	Findings []finding `json:"findings"`
+	// Retention lists the distinct values of --auto-compaction-retention among the members.
+	Retention []string    `json:"auto_compaction_retention,omitempty"`
+	Quotas    []quotaNote `json:"quotas,omitempty"`
+	// QuotaHistory, if set, warns that old revisions can fill the store despite the prefix quotas.
+	QuotaHistory *finding `json:"quota_history,omitempty"`
+	// Problems holds the members' list of problems, without those in Findings. It is nil if no member
+	// supplied the list.
+	Problems []problem.Problem `json:"problems,omitzero"`
+	// ProblemsStale is set if the list comes from a member without a quorum.
+	ProblemsStale bool `json:"problems_stale,omitempty"`
+	// Certificates lists the validity of the certificates that the members present.
+	Certificates []doctor.Certificate `json:"certificates,omitempty"`
+	// Advice says what to do although nothing is broken. It never affects the exit code.
+	Advice []finding `json:"advice,omitempty"`
+
+	summary  string
+	releases string   // set if the members run different releases
+	gaps     []string // sentences that say what could not be checked
+	complete bool     // the services were checked against the cluster's current state
+}
+
+func diagnose(e *doctor.Exam) diagnosis {
+	summary, troubles := e.Diagnose()
+	d := diagnosis{Findings: []finding{}, Retention: e.Retentions(), summary: summary.Text, releases: e.MixedReleases()}
+	for _, t := range troubles {
+		d.Findings = append(d.Findings, finding{Problem: t.Problem.Text, Remedy: t.Remedy.Text})
+	}
+	for state, remedy := range e.Holds {
+		d.Advice = append(d.Advice, finding{Problem: state, Remedy: remedy})
+	}
+	for _, m := range e.Members {
+		d.Certificates = append(d.Certificates, m.Certificates...)
+	}
+	return d
+}
+
+func (d diagnosis) simple(t *text) {
+	for _, f := range d.Findings {
+		t.printf("%s\n  %s\n", f.Problem, f.Remedy)
+	}
+	if len(d.Findings) == 0 {
+		switch n := d.otherProblems(); {
+		case slices.ContainsFunc(d.Problems, concernsCluster):
+			t.printf("Problems that need attention: %d.\n", n)
+		case n > 0:
+			t.printf("The cluster itself is working. Problems that need attention: %d.\n", n)
+		default:
+			t.printf("%s\n", d.summary)
+		}
+	}
+	printProblems(t, d.unprinted())
+	for _, gap := range d.gaps {
+		t.printf("%s\n", gap)
+	}
+	if len(d.Findings) == 0 {
+		if d.releases != "" {
+			t.printf("The members run different releases with the same feature level: %s.\n", d.releases)
+		}
+		switch retention := strings.Join(d.Retention, ", "); retention {
+		case "":
+		case "0":
+			t.printf("Automatic compaction is disabled; set --auto-compaction-retention auto so that old revisions do not fill the storage quota.\n")
+		default:
+			t.printf("Old revisions are compacted automatically (--auto-compaction-retention %s).\n", retention)
+		}
+	}
+	printQuotas(t, d.Quotas)
+	if f := d.QuotaHistory; f != nil {
+		t.printf("%s\n  %s\n", f.Problem, f.Remedy)
+	}
+	for _, f := range d.Advice {
+		t.printf("%s\n  %s\n", f.Problem, f.Remedy)
+	}
+}
+
+func (d diagnosis) fields(t *text) {
+	for _, f := range d.Findings {
+		t.printf("\"Problem\" : %q\n\"Remedy\" : %q\n\n", f.Problem, f.Remedy)
+	}
+	if f := d.QuotaHistory; f != nil {
+		t.printf("\"Problem\" : %q\n\"Remedy\" : %q\n\n", f.Problem, f.Remedy)
+	}
+	for _, n := range d.Quotas {
+		if f := n.warning; f != nil {
+			t.printf("\"Warning\" : %q\n\"Remedy\" : %q\n\n", f.Problem, f.Remedy)
+		}
+	}
+	for _, p := range d.unprinted() {
+		t.printf("\"Warning\" : %q\n\"Kind\" : %q\n\"Severity\" : %q\n\"Since\" : %q\n\"Cause\" : %q\n\"Remedy\" : %q\n\n",
+			p.Problem.Text, p.Kind, p.Severity, p.Since.Format(time.RFC3339), p.Cause.Text, p.Remedy.Text)
+	}
+	for _, f := range d.Advice {
+		t.printf("\"Advice\" : %q\n\"Remedy\" : %q\n\n", f.Problem, f.Remedy)
+	}
+}
+
+func (d diagnosis) json(bool) any { return d }
+
+// rootCause returns the dial error within err if there is one, and otherwise the whole message.
+func rootCause(err error) string {
+	text := message(err)
+	if cause := strings.Trim(lastCause(text), " ()"); cause != "" {
+		return cause
+	}
+	return text
+}

@@ -1,0 +1,37 @@
+package ctl
+
+import (
+	"context"
+	"time"
+
+	"github.com/musterhq/muster/internal/app/inspect/problem"
+	"github.com/musterhq/muster/internal/registry/linkstate"
+	"github.com/musterhq/muster/sdk"
+)
+
+// linkFindings reports the links to other data centres that have stale data or are delaying
+// deletes. It reports nothing if it cannot read the links' state. The user may simply lack
+// permission, and any problem of the local cluster is covered by other findings.
+func (v *invocation) linkFindings(ctx context.Context) []finding {
+	ctx, cancel := context.WithTimeout(ctx, scrapeInterval)
+	defer cancel()
+	copies, _ := linkstate.Copies(ctx, v.client, sdk.WithSerializable())
+	return copyFindings(copies, time.Now())
+}
+
+// copyFindings returns the most serious problem of each linked data centre or replicated prefix.
+func copyFindings(copies []linkstate.Copy, now time.Time) (found []finding) {
+	for _, c := range copies {
+		f, ok := problem.Link(c, now, nil)
+		if !ok {
+			continue
+		}
+		p := f.Describe()
+		remedy := p.Remedy.Text
+		if p.Cause.Kind == "cause.link_reports" { // a finding has no field for the cause
+			remedy = p.Cause.Text + " " + remedy
+		}
+		found = append(found, finding{Problem: p.Problem.Text, Remedy: remedy, id: p.ID})
+	}
+	return found
+}

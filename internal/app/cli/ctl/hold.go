@@ -1,0 +1,165 @@
+package ctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/client/hold"
+	"github.com/musterhq/muster/sdk"
+)
+
+// A holder runs a command of ctl that waits for a resource, and then either runs a job or holds the
+// resource until it is interrupted.
+type holder struct {
+	*invocation
+	printer Printer
+	argv    []string // the job, if any
+	noWait  bool     // fail during an outage
+
+	used   bool  // the resource was acquired
+	result error // the result of its use
+}
+
+// run calls recipe, which must acquire the resource and pass it to h.use with the same context.
+func (h *holder) run(ctx context.Context, recipe func(context.Context, *sdk.Client) error) error {
+	ctx, stop := h.interruptible(ctx)
+	defer stop()
+	client, err := h.open(ctx)
+	if err == nil {
+		err = recipe(h.withWarnings(ctx, !h.noWait), client)
+	}
+	switch {
+	case !h.used:
+		return waitError(ctx, err)
+	case h.result != nil:
+		return h.result
+	}
+	return err // the recipe may have noticed a loss when it released the resource
+}
+
+// acquire is like run, for a recipe that does not manage its own session.
+func (h *holder) acquire(ctx context.Context, ttl int, wait func(context.Context, *sdk.Session) (held, error)) error {
+	return h.run(ctx, func(ctx context.Context, client *sdk.Client) error {
+		return hold.Run(ctx, client, time.Duration(ttl)*time.Second, func(s *sdk.Session) (again bool, err error) {
+			resource, err := wait(ctx, s)
+			if err != nil {
+				return hold.IsOutage(err), err
+			}
+			return false, h.use(ctx, resource)
+		})
+	})
+}
+
+// use runs the job. Without one, it prints the resource's key and blocks until ctx ends.
+func (h *holder) use(ctx context.Context, r held) error {
+	if h.used = true; len(h.argv) == 0 {
+		h.result = h.keep(ctx, r)
+		return h.result
+	}
+	job := h.job(h.argv, "ETCD_LOCK_KEY="+r.Key(), fmt.Sprint("ETCD_LOCK_REV=", r.Token().Revision), "MUSTER_LOCK_TOKEN="+r.Token().String())
+	_, h.result = h.supervise(ctx, r.Context(), job)
+	return h.result
+}
+
+//nolint:contextcheck // the resource's context is only examined
+func (h *holder) keep(ctx context.Context, r held) error {
+	missing, expired := h.cmd.Name()+" lost on init", "session expired"
+	if h.cmd.Name() == "elect" { // etcdctl's wording
+		missing, expired = "elect: leadership lost on init", "elect: session expired"
+	}
+	if err := h.printKey(ctx, h.printer, r.Key(), 0, missing); err != nil {
+		return err
+	}
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-r.Context().Done():
+		return holdEnded(r.Context(), hold.Session(r.Context()), expired)
+	}
+}
+
+// withWarnings returns a context in which recipes warn of outages. Unless wait is set, they give up
+// instead.
+func (v *invocation) withWarnings(ctx context.Context, wait bool) context.Context {
+	warned := false
+	return hold.WithHooks(ctx, hold.Hooks{
+		Retry: func(err error) bool {
+			again := wait && hold.IsOutage(err)
+			if again && (!warned || errors.Is(err, sdk.ErrSessionLost)) {
+				warned = true
+				v.warnWaiting(err)
+			}
+			return again
+		},
+		NotRevoked: func(s *sdk.Session, err error) {
+			fmt.Fprintf(v.err, "Warning: lease %016x was not revoked (%s); it expires within %v\n", s.Lease(), message(err), s.TTL())
+		},
+	})
+}
+
+func (v *invocation) warnWaiting(err error) {
+	next := "waiting for the cluster (check --endpoints if this lasts)"
+	if errors.Is(err, sdk.ErrSessionLost) {
+		next = "waiting again with a new lease"
+	}
+	fmt.Fprintf(v.err, "Warning: %s; %s\n", message(err), next)
+}
+
+// warnIfUnreachable prints a warning if the cluster cannot be reached. Commands that wait through
+// outages call it so that a wrong endpoint does not go unnoticed.
+func (v *invocation) warnIfUnreachable(ctx context.Context, client *sdk.Client, name string) {
+	if _, err := client.Get(ctx, name+"/", sdk.WithCountOnly()); sdk.IsTransient(err) && ctx.Err() == nil {
+		v.warnWaiting(err)
+	}
+}
+
+// A held value is an acquired lock, permit, leadership or group membership.
+type held interface {
+	Context() context.Context
+	Token() sdk.Token
+	Key() string
+}
+
+// waitError returns the error for a failed wait, with a hint if the wait was interrupted.
+func waitError(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return &failure{code: exitError, text: context.Canceled.Error(), hint: "interrupted while waiting; this client has left the wait queue", cause: err}
+	}
+	return err
+}
+
+// sessionLostError returns an error with the given text for a session that was lost.
+func sessionLostError(s *sdk.Session, text string) error {
+	cause := s.Err()
+	if !errors.Is(cause, sdk.ErrSessionLost) {
+		cause = sdk.ErrSessionLost // the session is about to expire
+	}
+	return &failure{code: exitError, text: text, cause: cause, started: true}
+}
+
+// holdEnded returns the error to report when the context of an acquired lock or similar resource
+// has ended. The text argument is the message to use if the session was lost.
+func holdEnded(held context.Context, s *sdk.Session, text string) error {
+	if s.Err() != nil {
+		return sessionLostError(s, text)
+	}
+	cause := context.Cause(held)
+	return &failure{code: exitError, text: cause.Error(), hint: "another client may hold it now", cause: cause, started: true}
+}
+
+// printKey prints a key at revision rev, or its current value if rev is 0. If the key does not
+// exist, printKey returns an error with the message missingText.
+func (v *invocation) printKey(ctx context.Context, p Printer, key string, rev int64, missingText string) error {
+	resp, err := invoke(ctx, v, pb.NewKVClient, pb.KVClient.Range, &pb.RangeRequest{Key: []byte(key), Revision: rev})
+	if err != nil {
+		return err
+	}
+	if len(resp.GetKvs()) == 0 {
+		return &failure{code: exitError, text: missingText, hint: fmt.Sprintf("key %q was deleted by another client", key)}
+	}
+	return p.Print(getResult{RangeResponse: resp})
+}

@@ -1,0 +1,222 @@
+package ctl
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/core/api/v3rpc"
+	"github.com/musterhq/muster/internal/identity/enroll"
+)
+
+func identityCommand(g *globals) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "identity",
+		Short: "List and revoke enrolled members, agents, links and clients",
+		Long: `List and revoke enrolled members, agents, links and clients. An identity is written as KIND:NAME,
+which is also its user name. These commands require the root role.`,
+		Example: `  muster ctl identity list -w table
+  muster ctl identity revoke client:anne`,
+	}
+	cmd.AddCommand(identityListCommand(g), identityRevokeCommand(g))
+	return cmd
+}
+
+func identityListCommand(g *globals) *cobra.Command {
+	var kind, token string
+	var all bool
+	cmd := &cobra.Command{
+		Use:   "list",
+		Short: "List the identities",
+		Long: `List the identities: name, state, time of enrollment, expiry of the certificate, rights and token.
+The state "expired" means that a machine has not renewed its certificate. It can still do so.`,
+		Example: `  muster ctl identity list -w table
+  muster ctl identity list --kind agent --token 3f9a1c07be52`,
+		Args: noArgs(g),
+		RunE: g.runWithPrinter(identitiesResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) (err error) {
+			prefix := ""
+			if k := enroll.Kind(kind); k.Valid() {
+				prefix = enroll.User(k, "")
+			} else if v.cmd.Flags().Changed("kind") {
+				return badArgs("invalid --kind %.40q: specify member, agent, link or client", kind)
+			}
+			if v.cmd.Flags().Changed("token") {
+				if token, err = tokenID(token); err != nil {
+					return err
+				}
+			}
+			ids, err := v.identities(ctx, prefix)
+			if err != nil {
+				return err
+			}
+			r := identitiesResult{Identities: []identityRow{}}
+			for i := range ids {
+				if id := &ids[i]; (all || id.Revoked == 0) && (token == "" || id.Token == token) {
+					r.Identities = append(r.Identities, newIdentityRow(id))
+				}
+			}
+			return p.Print(r)
+		}),
+	}
+	cmd.Flags().StringVar(&kind, "kind", "", "list only this kind: member, agent, link or client")
+	cmd.Flags().StringVar(&token, "token", "", "list only the identities that enrolled with the token of this ID")
+	cmd.Flags().BoolVar(&all, "all", false, "include revoked identities")
+	complete(cmd, "kind", "member", "agent", "link", "client")
+	return cmd
+}
+
+// identities returns the identities whose user names start with prefix, including revoked ones.
+func (v *invocation) identities(ctx context.Context, prefix string) (all []enroll.Identity, _ error) {
+	for q := (enroll.IdentityQuery{Prefix: prefix}); ; q.After = all[len(all)-1].User() {
+		page, err := callEnrollment(ctx, v, enroll.IdentityList, q)
+		if err != nil {
+			return nil, err
+		}
+		if all = append(all, page.Identities...); !page.More || len(page.Identities) == 0 {
+			return all, nil
+		}
+	}
+}
+
+// findIdentity returns the identity with the given user name, or nil.
+func (v *invocation) findIdentity(ctx context.Context, user string) (*enroll.Identity, error) {
+	// A name sorts before all others that start with it.
+	page, err := callEnrollment(ctx, v, enroll.IdentityList, enroll.IdentityQuery{Prefix: user})
+	if err != nil || len(page.Identities) == 0 || page.Identities[0].User() != user {
+		return nil, err
+	}
+	return &page.Identities[0], nil
+}
+
+func identityRevokeCommand(g *globals) *cobra.Command {
+	var force bool
+	cmd := &cobra.Command{
+		Use:   "revoke KIND:NAME",
+		Short: "End the access of an identity",
+		Long: `End the access of an identity. Its requests are rejected and its streams end, although its
+certificate has not expired. The machine can enroll again only with a new token made for its name.
+
+A member that is cut off from the majority learns of the revocation only when it catches up. Until
+then, it still serves the identity: serializable reads, snapshots, certificate renewal and a
+read-only console login.`,
+		Example: `  muster ctl identity revoke client:anne`,
+		RunE: g.runWithPrinter(identitiesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+			if len(args) != 1 {
+				return badArgs("identity revoke needs one argument, the identity as KIND:NAME")
+			}
+			if _, _, ok := enroll.ParseUser(args[0]); !ok {
+				return &failure{code: exitArgs, text: "an identity is written as KIND:NAME, such as client:anne or agent:h12", hint: "'identity list' shows the identities"}
+			}
+			id, err := v.findIdentity(ctx, args[0])
+			if err != nil {
+				return err
+			} else if id == nil {
+				return &failure{code: exitError, text: fmt.Sprintf("there is no identity %q", args[0]), hint: "'identity list' shows the identities"}
+			}
+			if !force && isAdministrator(id) {
+				if err := v.guardAdministrator(ctx, id); err != nil {
+					return err
+				}
+			}
+			return v.revokeIdentity(ctx, p, id)
+		}),
+	}
+	cmd.Flags().BoolVar(&force, "force", false, "revoke even your own identity, or the last one with the root role")
+	return cmd
+}
+
+func nodeRevokeCommand(g *globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "revoke NODE",
+		Short: "End the access of an enrolled host",
+		Long: `End the access of an enrolled host. Its agent's requests are rejected and its streams end. Its
+instances are removed within a minute, whatever the TTL of their lease, unless another client renews
+it; 'node drain' stops their traffic at once. The host can enroll again only with a new token made
+for its name. The command requires the root role.
+
+A member that is cut off from the majority learns of the revocation only when it catches up. Until
+then, it still serves the identity: serializable reads, snapshots, certificate renewal and a
+read-only console login.`,
+		Example: `  muster ctl node revoke h12`,
+		RunE: g.runWithPrinter(identitiesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+			if len(args) != 1 || args[0] == "" {
+				return badArgs("node revoke needs one argument, the node's name")
+			}
+			id, err := v.findIdentity(ctx, enroll.User(enroll.Agent, strings.ToLower(args[0])))
+			if err != nil {
+				return err
+			} else if id == nil {
+				return &failure{
+					code: exitError, text: fmt.Sprintf("the host %q is not enrolled, so it has no identity to revoke", args[0]),
+					hint: "'identity list --kind agent' shows the enrolled hosts; for another host, use 'muster pki revoke' on its certificate or change its user's password",
+				}
+			}
+			return v.revokeIdentity(ctx, p, id)
+		}),
+	}
+}
+
+func isAdministrator(id *enroll.Identity) bool {
+	return id.Revoked == 0 && slices.Contains(id.Roles, rootRole)
+}
+
+// isLastAdministrator reports whether no identity other than id has the root role.
+func (v *invocation) isLastAdministrator(ctx context.Context, id *enroll.Identity) (bool, error) {
+	clients, err := v.identities(ctx, enroll.User(enroll.Client, ""))
+	if err != nil {
+		return false, err
+	}
+	return !slices.ContainsFunc(clients, func(other enroll.Identity) bool { return other.Name != id.Name && isAdministrator(&other) }), nil
+}
+
+// guardAdministrator returns an error if revoking id could lock the operator out.
+func (v *invocation) guardAdministrator(ctx context.Context, id *enroll.Identity) error {
+	last, err := v.isLastAdministrator(ctx, id)
+	if err != nil {
+		return err
+	}
+	if last {
+		return &failure{
+			code: exitError, text: id.User() + " is the last identity with the root role",
+			hint: "enroll another first, with 'token create --for client --role root', or add --force",
+		}
+	}
+	var trailer metadata.MD
+	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(ctx, v3rpc.WhoAmIKey, "1"), v.g.commandTimeout)
+	defer cancel()
+	_, err = pb.NewAuthClient(v.client.Conn()).UserGet(ctx, &pb.AuthUserGetRequest{Name: id.User()}, grpc.Trailer(&trailer))
+	switch caller := trailer.Get(v3rpc.WhoAmIKey); {
+	case len(caller) == 0:
+		return err
+	case cmp.Or(caller...) == id.User():
+		return &failure{code: exitError, text: id.User() + " is the identity that this command uses", hint: "run the command as another administrator, or add --force"}
+	}
+	return nil
+}
+
+// revokeIdentity revokes id, and says what remains to be done.
+func (v *invocation) revokeIdentity(ctx context.Context, p Printer, id *enroll.Identity) error {
+	resp, err := callEnrollment(ctx, v, enroll.IdentityRevoke, id.User())
+	if err != nil {
+		return err
+	}
+	err = p.Print(identitiesResult{Identities: []identityRow{newIdentityRow(&resp.Identity)}, revoked: true})
+	if id.Kind == enroll.Agent {
+		v.notef("The instances of %[1]s will be removed within a minute. To stop their traffic now, run\n  muster ctl node drain %[1]s\n", id.Name)
+	}
+	if id.Kind == enroll.Member {
+		v.notef(adviceRemovedMember)
+	}
+	if t := resp.Token; t != nil {
+		v.notef("Warning: the token that it enrolled with has %d of its %d uses left, so the machine could enroll under another name. To prevent that, run\n  muster ctl token revoke %s\n",
+			t.Uses-t.Used, t.Uses, t.ID)
+	}
+	return err
+}

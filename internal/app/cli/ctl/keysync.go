@@ -1,0 +1,257 @@
+package ctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/internal/app/keysync"
+	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/sdk"
+)
+
+// syncFlags holds the flags that undo and import share.
+type syncFlags struct {
+	yes, system bool
+	limit       int
+	// local and global hold the flags on the command line, for the commands that are suggested.
+	local, global []typedFlag
+}
+
+type typedFlag struct{ name, words string }
+
+const systemFlag = "include-system"
+
+func (o *syncFlags) register(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.BoolVarP(&o.yes, "yes", "y", false, "apply the changes instead of only showing them")
+	f.BoolVar(&o.system, systemFlag, false, "include Muster's own keys under "+keysync.SystemPrefix)
+	f.IntVar(&o.limit, "limit", 20, "list at most this many changes, or all if it is 0; -w json lists all unless this flag is given")
+	cmd.PreRun = o.record
+}
+
+// record is a PreRun function. It records the flags before variables set any, because the variables
+// apply again anyway.
+func (o *syncFlags) record(cmd *cobra.Command, _ []string) {
+	o.local, o.global = typedFlags(cmd.LocalFlags()), typedFlags(cmd.InheritedFlags())
+}
+
+// typedFlags returns the flags that are set, as shell words. It leaves out secrets and the flags
+// that only affect the output.
+func typedFlags(flags *pflag.FlagSet) (typed []typedFlag) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		if !f.Changed || slices.Contains([]string{"password", "auth-jwt-token", "write-out", "limit", "yes"}, f.Name) {
+			return
+		}
+		values := []string{f.Value.String()}
+		switch {
+		case f.Value.Type() == "stringSlice":
+			values[0] = values[0][1 : len(values[0])-1] // remove the brackets
+		case f.Value.Type() == "stringArray":
+			values, _ = flags.GetStringArray(f.Name)
+		case f.Name == "user" && !flags.Changed("password"):
+			values[0], _, _ = strings.Cut(values[0], ":")
+		}
+		for _, value := range values {
+			words := "--" + f.Name
+			switch {
+			case f.NoOptDefVal == "":
+				words += " " + shellWord(value)
+			case value != f.NoOptDefVal:
+				words += "=" + shellWord(value)
+			}
+			typed = append(typed, typedFlag{f.Name, words})
+		}
+	})
+	return typed
+}
+
+// shellWord is like termescape.ShellWord, but leaves addresses and lists unquoted.
+func shellWord(s string) string {
+	if plain := strings.NewReplacer(":", ".", ",", ".").Replace(s); termescape.ShellWord(plain) == plain {
+		return s
+	}
+	return termescape.ShellWord(s)
+}
+
+// commandLine returns a command that connects as the running one does.
+func (o *syncFlags) commandLine(v *invocation, name, argument string, flags []typedFlag, yes bool) string {
+	var words []string
+	for _, f := range slices.Concat(flags, o.global) {
+		words = append(words, f.words)
+	}
+	if yes {
+		words = append(words, "--yes")
+	}
+	if strings.HasPrefix(argument, "-") && argument != "-" {
+		words = append(words, "--", shellWord(argument))
+	} else {
+		words = slices.Insert(words, 0, shellWord(argument))
+	}
+	return strings.Join(append([]string{v.cmd.Parent().CommandPath(), name}, words...), " ")
+}
+
+func revisionFlag(name string, rev int64) typedFlag {
+	return typedFlag{name, "--" + name + " " + strconv.FormatInt(rev, 10)}
+}
+
+// runSync is runWithPrinter for undo and import. With -w json, it prints an object even if fn fails
+// before it has a plan to print.
+func (g *globals) runSync(fn func(context.Context, *invocation, Printer, []string) error) func(*cobra.Command, []string) error {
+	return g.runWithPrinter(syncResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		tracked := &trackedPrinter{Printer: p}
+		err := fn(ctx, v, tracked, args)
+		if err != nil && !tracked.used && g.format == "json" {
+			return errors.Join(p.Print(syncFailure{syncResult{Error: message(err)}}), err)
+		}
+		return err
+	})
+}
+
+// A trackedPrinter records whether it has printed a result.
+type trackedPrinter struct {
+	Printer
+	used bool
+}
+
+func (p *trackedPrinter) Print(r result) error {
+	p.used = true
+	return p.Printer.Print(r)
+}
+
+func (o *syncFlags) check() error {
+	if o.limit < 0 {
+		return badArgs("--limit must not be negative")
+	}
+	return nil
+}
+
+// keysync connects to the cluster.
+func (v *invocation) keysync(ctx context.Context) (keysync.Cluster, error) {
+	conn, err := v.conn(ctx)
+	return keysync.Cluster{Conn: conn, Timeout: v.g.commandTimeout, Patience: 6 * v.g.commandTimeout}, err
+}
+
+// keyProgress returns a function that reports a number of keys in the given format, and a function
+// that clears the report.
+func (v *invocation) keyProgress(format string) (report func(keys int), done func()) {
+	t := newTransfer(v.err, "")
+	t.interval = min(t.interval, 2*time.Second)
+	return func(keys int) {
+		if now := t.now(); now.Sub(t.lastReport) >= t.interval {
+			fmt.Fprint(t.w, t.begin, fmt.Sprintf(format, keys), t.end)
+			t.lastReport, t.shown = now, true
+		}
+	}, t.done
+}
+
+// interruption returns the signal that ended ctx if there is one, and otherwise err.
+func interruption(ctx context.Context, err error) error {
+	if cause := context.Cause(ctx); err != nil && errors.As(cause, new(signaled)) {
+		return cause
+	}
+	return err
+}
+
+// sync makes a plan and prints it, and applies it if --yes is given. The caller sets r.Source and
+// r.Command.
+func (o *syncFlags) sync(
+	ctx context.Context, v *invocation, p Printer, c keysync.Cluster, r syncResult, makePlan func(keysync.Options) (*keysync.Plan, error),
+) error {
+	report, done := v.keyProgress("Compared %d keys")
+	plan, err := makePlan(keysync.Options{System: o.system, Progress: report})
+	done()
+	if err != nil {
+		return err
+	}
+	limit := o.limit
+	if v.g.format == "json" && !v.cmd.Flags().Changed("limit") {
+		limit = 0
+	}
+	r.Preview = plan.Preview(limit)
+	if plan.Refusal != nil {
+		r.Error = plan.Refusal.Error()
+	}
+	if plan.Refusal != nil || len(plan.Changes) == 0 {
+		r.Command = ""
+		return errors.Join(p.Print(r), refusalFailure(plan.Refusal))
+	}
+	if !o.yes {
+		return p.Print(r)
+	}
+	again := r.Command
+	if r.Command = ""; v.g.format == "simple" {
+		if err := p.Print(r); err != nil {
+			return err
+		}
+	}
+
+	ctx, stop := v.interruptible(ctx)
+	defer stop()
+	report, done = v.keyProgress(fmt.Sprintf("Applied %%d of %d changes", len(plan.Changes)))
+	result, err := c.Apply(ctx, plan, report)
+	done()
+	r.Result, r.Overtaken = &result, plan.Overtaken
+	if result.Before != 0 {
+		r.Reverse, r.ReverseWarning = o.reverseCommand(ctx, v, c, plan, result)
+	}
+	if err != nil {
+		r.Command, r.Error = again, message(err)
+	}
+	if conflict, ok := errors.AsType[*keysync.ConflictError](err); ok {
+		r.Conflict = keysync.Display(conflict.Key)
+		err = &failure{
+			code: exitError, text: err.Error(), cause: err,
+			hint: "that change was kept, but repeating the command would overwrite it; repeat it without --yes to see what remains",
+		}
+	}
+	return errors.Join(p.Print(r), interruption(ctx, err))
+}
+
+// reverseCommand returns the command that reverses a result. If it might revert other clients'
+// writes too, it lacks --yes, and the warning says why.
+func (o *syncFlags) reverseCommand(
+	ctx context.Context, v *invocation, c keysync.Cluster, plan *keysync.Plan, result keysync.Result,
+) (command, warning string) {
+	report, done := v.keyProgress("Checked %d keys for other clients' writes")
+	exact, err := c.ReversesExactly(ctx, plan, result, keysync.Options{System: o.system, Progress: report})
+	done()
+	switch {
+	case result.Last == 0:
+		warning = "the revision of the last write is unknown, so the reverse also reverts later writes under the prefix"
+	case err != nil:
+		warning = "other clients wrote between the transactions, and the reverse also reverts any of their writes under the prefix"
+	case !exact:
+		warning = "other clients wrote under the prefix between the transactions, and the reverse also reverts their writes"
+	}
+	flags := []typedFlag{revisionFlag("to", result.Before)}
+	if result.Last != 0 {
+		flags = append(flags, revisionFlag("until", result.Last))
+	}
+	if o.system {
+		flags = append(flags, typedFlag{systemFlag, "--" + systemFlag})
+	}
+	return o.commandLine(v, "undo", plan.Folder(), flags, exact), warning
+}
+
+// refusalFailure reports that a plan was refused before its first write. It returns nil for nil.
+func refusalFailure(err error) error {
+	if err == nil {
+		return nil
+	}
+	hint := "nothing was changed"
+	switch {
+	case errors.Is(err, sdk.ErrPermissionDenied):
+		hint += "; grant the permission through a role, or use another --user"
+	case errors.Is(err, sdk.ErrNoSpace):
+		hint += "; raise --quota-backend-bytes, or save the old keys with 'export --at' before you free space with 'compaction'"
+	}
+	return &failure{code: exitError, text: err.Error(), hint: hint, cause: err}
+}

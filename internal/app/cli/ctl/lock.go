@@ -1,0 +1,110 @@
+package ctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/recipes/lock"
+	"github.com/musterhq/muster/sdk"
+)
+
+func lockCommand(g *globals) *cobra.Command {
+	var ttl int
+	var noWait bool
+	var minHold time.Duration
+	cmd := &cobra.Command{
+		Use:   "lock NAME [COMMAND [ARG...]]",
+		Short: "Hold a lock, or run a command under it",
+		Long: `Acquire a lock. Waiters are served in order of arrival. Print the lock's key and hold the lock until
+Ctrl-C, or run COMMAND, hold the lock until it exits, and exit with its exit code. A waiter that
+dies is removed from the wait queue after about 5 s.
+
+With --no-wait, the exit code is 75 if the lock is taken. To run a cron job once although the hosts'
+clocks differ, use --min-hold: more than that difference, and well under the job's period.
+
+COMMAND gets three environment variables. ETCD_LOCK_KEY is the lock's key. ETCD_LOCK_REV is a
+fencing token that increases with each holder: pass it to the protected resource, so that the
+resource can reject earlier holders. MUSTER_LOCK_TOKEN is the same token with its epoch.
+
+If the lease cannot be renewed, COMMAND and its descendants get SIGTERM and then SIGKILL before
+another client can acquire the lock. They get the same signals if the lock's key is deleted, and
+SIGKILL if this process is killed. SIGINT and SIGTERM are passed on to them, and a second signal
+kills them. Processes that COMMAND leaves behind when it exits by itself keep running.
+
+COMMAND inherits standard input. If it has flags, put '--' before it.`,
+		Example: `  muster ctl lock nightly
+  muster ctl lock nightly -- backup.sh --full
+  muster ctl lock nightly --min-hold 1m -- send-report
+  muster ctl lock nightly --ttl 30 -- sh -c 'backup --fence $ETCD_LOCK_REV'`,
+		RunE: g.runWithPrinter(getResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+			if len(args) == 0 {
+				return badArgs("lock takes a lock name argument and an optional command to execute")
+			}
+			if v.cmd.Flags().Changed("min-hold") && minHold < time.Second {
+				return badArgs("lock: --min-hold must be at least 1s")
+			}
+			h := &holder{invocation: v, printer: p, argv: args[1:], noWait: noWait || minHold > 0}
+			opts := []lock.Option{lock.WithSessionKey(), lock.WithTTL(time.Duration(ttl) * time.Second)}
+			if h.noWait {
+				opts = append(opts, lock.WithNoWait())
+			}
+			err := h.run(ctx, func(ctx context.Context, client *sdk.Client) error {
+				return lock.Do(ctx, client, args[0], func(_ context.Context, l *lock.Lock) error {
+					if minHold > 0 {
+						return h.useForAtLeast(ctx, l, minHold)
+					}
+					return h.use(ctx, l)
+				}, opts...)
+			})
+			return v.skipIfLocked(err)
+		}),
+	}
+	f := cmd.Flags()
+	f.IntVar(&ttl, "ttl", 10, "seconds until the lock is free again if this process dies")
+	f.BoolVar(&noWait, "no-wait", false, "exit with code 75 if the lock is taken, and fail if the cluster is unreachable")
+	f.DurationVar(&minHold, "min-hold", 0, "keep the lock taken for this long after acquiring it, even if COMMAND ends sooner; implies --no-wait")
+	return cmd
+}
+
+// skipIfLocked gives a lock that has another holder its own exit code.
+func (v *invocation) skipIfLocked(err error) error {
+	switch {
+	case !errors.Is(err, lock.ErrLocked), errors.Is(err, waitkey.ErrUnrelated):
+		return err
+	case !isTerminal(v.err):
+		return reported{err, exitLocked} // cron would mail a message from every other host
+	}
+	return &failure{code: exitLocked, text: message(err), hint: "nothing was run; 'muster ctl explain lock NAME' shows the holder"}
+}
+
+// useForAtLeast is like use, but first queues a key that expires after d. That key takes the lock
+// over if l is released sooner.
+func (h *holder) useForAtLeast(ctx context.Context, l *lock.Lock, d time.Duration) error {
+	timer, err := sdk.NewSession(ctx, h.client, sdk.WithTTL(d))
+	if err != nil {
+		return err
+	}
+	timer.Orphan()
+	prefix, _ := path.Split(l.Key())
+	for {
+		_, err = h.client.Put(ctx, fmt.Sprintf("%s%x%s", prefix, timer.Lease(), waitkey.TimerNonce), nil, sdk.WithLease(timer.Lease()))
+		if !sdk.IsTransient(err) || l.Context().Err() != nil || !retry.Sleep(ctx, time.Second/4) {
+			break
+		}
+	}
+	if err == nil {
+		err = h.use(ctx, l)
+	}
+	if !h.used || errors.Is(err, errNotStarted) {
+		// Let a later host run the job. If this fails, the lease expires.
+		_ = h.client.Revoke(context.WithoutCancel(ctx), timer.Lease())
+	}
+	return err
+}

@@ -1,0 +1,120 @@
+package ctl
+
+import (
+	"context"
+	"errors"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry/consulnode"
+	"github.com/musterhq/muster/sdk"
+)
+
+func nodeCommand(g *globals) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "node",
+		Short: "List, show, drain, resume, forget and revoke hosts",
+		Example: `  muster ctl node list
+  muster ctl node show h12
+  muster ctl node drain h12 --for 2h --reason "new kernel" --wait`,
+	}
+	cmd.AddCommand(nodeListCommand(g), nodeShowCommand(g), nodeDrainCommand(g), nodeResumeCommand(g), nodeForgetCommand(g), nodeRevokeCommand(g))
+	return cmd
+}
+
+// nodeChange sets up cmd to change a node by calling the given callback. With --wait, the command
+// then waits until the change has reached the watchers of the node's services.
+func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Client, string) (change, error)) *cobra.Command {
+	var wait waitFlag
+	name := cmd.Name()
+	cmd.Use += " NODE"
+	cmd.RunE = g.runWithPrinter(changesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		if len(args) != 1 {
+			return badArgs("node %s needs one argument, the node's name", name)
+		}
+		client, err := v.open(ctx)
+		if err != nil {
+			return err
+		}
+		changeCtx, cancel := context.WithTimeout(ctx, g.commandTimeout)
+		defer cancel()
+		node := consulnode.StoredName(args[0])
+		c, err := do(changeCtx, client, node)
+		if err != nil {
+			return err
+		}
+		// List the instances as they were just before the change. They may be gone by now, because
+		// draining deregisters instances if the store is full.
+		registry := discovery.NewRegistry(discovery.RegistryConfig{Store: client})
+		records, _, err := registry.ListAt(changeCtx, "", "", max(0, c.rev-1))
+		if errors.Is(err, sdk.ErrCompacted) {
+			records, _, err = registry.List(changeCtx, "", "")
+		}
+		if err != nil {
+			return err
+		}
+		seen := map[string]bool{}
+		var services []string
+		for _, rec := range records {
+			if s := rec.Ref.Svc + "." + rec.Ref.NS; rec.Instance.Node == node && !seen[s] {
+				seen[s], services = true, append(services, s)
+			}
+		}
+		if len(services) == 0 {
+			// A script goes on to stop the host after a drain with --wait, so a mistyped name must
+			// not look like an idle host.
+			if name == "drain" && wait.Duration != 0 {
+				if _, err := v.showNode(changeCtx, client, node); err != nil {
+					v.notef("The drain is stored, but affects no instance. To remove it, run\n  muster ctl node resume %s\n", node)
+					return err
+				}
+			}
+			c.summary, c.rev = c.summary+" (nothing runs there now)", 0
+		}
+		err = wait.await(ctx, v, client, services, c.rev)
+		return errors.Join(err, p.Print(changesResult{Changes: []changeLine{{args[0], c.summary}}}))
+	})
+	wait.addFlag(cmd.Flags())
+	return cmd
+}
+
+func nodeDrainCommand(g *globals) *cobra.Command {
+	var d overrideFlags
+	var maintenance bool
+	cmd := nodeChange(g, &cobra.Command{
+		Use:   "drain",
+		Short: "Stop sending traffic to all service instances on a host",
+		Long: `Stop sending traffic to all instances on a host, including those that register later, until --for
+elapses or 'node resume' is run. Overrides on individual instances are not affected.
+
+A host can be drained before it registers. With --wait, the command then stores the drain but fails,
+because the name may be mistyped.`,
+		Example: `  muster ctl node drain h12 --for 2h --reason "new kernel" --wait && reboot`,
+	}, func(ctx context.Context, c *sdk.Client, node string) (change, error) {
+		o := discovery.Override{Admin: discovery.AdminDrain}
+		if maintenance {
+			o.Admin = discovery.AdminMaintenance
+		}
+		return overrideChange(discovery.SetNodeOverride(ctx, c, node, d.override(o), d.duration))
+	})
+	d.addFlags(cmd.Flags())
+	cmd.Flags().BoolVar(&maintenance, "maintenance", false, "set the status of the host's instances to MAINTENANCE instead of DRAINING")
+	return cmd
+}
+
+func nodeResumeCommand(g *globals) *cobra.Command {
+	var d overrideFlags
+	cmd := nodeChange(g, &cobra.Command{
+		Use:     "resume",
+		Short:   "End the drain or maintenance of a host",
+		Long:    `End the drain or maintenance of a host. Overrides on individual instances are not affected.`,
+		Example: `  muster ctl node resume h12`,
+	}, func(ctx context.Context, c *sdk.Client, node string) (change, error) {
+		author := d.override(discovery.Override{})
+		rev, err := discovery.EndNodeOverride(ctx, c, node, author.By, author.Reason)
+		return resumeChange(rev), invalidAsUsage(err)
+	})
+	d.addAuthorFlags(cmd.Flags())
+	return cmd
+}

@@ -1,0 +1,98 @@
+package ctl
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry/consulnode"
+	"github.com/musterhq/muster/internal/registry/forget"
+	"github.com/musterhq/muster/sdk"
+)
+
+func nodeForgetCommand(g *globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "forget NODE",
+		Short: "Delete the record of a host that is lost or has left",
+		Long: `Delete the record and the address of a host that is lost or has left, and forget the services that
+vanished with it. A host that is up is refused. If the host's agent starts again, it writes a new
+record. A drain of the host is not affected.`,
+		Example: `  muster ctl node forget h12`,
+		RunE: g.runWithPrinter(changesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+			if len(args) != 1 || args[0] == "" {
+				return badArgs("node forget needs one argument, the node's name")
+			}
+			client, err := v.open(ctx)
+			if err != nil {
+				return err
+			}
+			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
+			defer cancel()
+			r, err := forgetNode(ctx, client, consulnode.StoredName(args[0]))
+			if err != nil {
+				return withWriteHint(err, hostrecord.HostPrefix, hostrecord.AddressPrefix, hostrecord.VanishedPrefix)
+			}
+			return p.Print(r)
+		}),
+	}
+}
+
+func forgetNode(ctx context.Context, c *sdk.Client, name string) (changesResult, error) {
+	in, err := readHosts(ctx, c, name)
+	if err != nil {
+		return changesResult{}, err
+	}
+	h, _ := in.Get(name)
+	done, err := forget.Host(ctx, c, name, h.Instances...)
+	r := changesResult{Changes: []changeLine{{name, "forgotten"}}}
+	for _, service := range done.Vanished {
+		ns, svc, _ := strings.Cut(service, "/")
+		r.Changes = append(r.Changes, changeLine{hostrecord.ServiceName(ns, svc), "vanished service forgotten"})
+	}
+	return r, err
+}
+
+func serviceForgetCommand(g *globals) *cobra.Command {
+	var namespace string
+	cmd := &cobra.Command{
+		Use:   "forget NAME",
+		Short: "Stop reporting a vanished service as a problem",
+		Long: `Stop reporting a vanished service as a problem. A service has vanished if its last instance was not
+deregistered but ended with its lease. The service's policy is not affected.`,
+		Example: `  muster ctl service forget web
+  muster ctl service forget web.shop`,
+		RunE: g.runWithPrinter(changesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+			if len(args) != 1 {
+				return badArgs("service forget needs one argument, the service's name")
+			}
+			ns, name, err := discovery.ParseService(qualifyService(args[0], namespace))
+			if err != nil {
+				return badArgs("%s: %v", args[0], err)
+			}
+			client, err := v.open(ctx)
+			if err != nil {
+				return err
+			}
+			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
+			defer cancel()
+			if _, err := forget.Service(ctx, client, ns, name); err != nil {
+				return withWriteHint(err, hostrecord.VanishedKey(ns, name))
+			}
+			return p.Print(changesResult{Changes: []changeLine{{hostrecord.ServiceName(ns, name), "vanished service forgotten"}}})
+		}),
+	}
+	cmd.Flags().StringVar(&namespace, "namespace", "", "namespace to use if the service name does not include one (default \"default\")")
+	return cmd
+}
+
+// withWriteHint names the keys that a command needs, if err is a permission error.
+func withWriteHint(err error, keys ...string) error {
+	if !errors.Is(err, sdk.ErrPermissionDenied) {
+		return err
+	}
+	return &failure{code: exitError, text: message(err), cause: err, hint: "ask root for a role that may read and write " + strings.Join(keys, ", ")}
+}

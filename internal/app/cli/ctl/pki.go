@@ -1,0 +1,115 @@
+package ctl
+
+import (
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/core/issuer/keyring"
+	"github.com/musterhq/muster/internal/base/parse"
+	"github.com/musterhq/muster/internal/identity/enroll"
+)
+
+func pkiCommand(g *globals) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "pki",
+		Short: "Manage the CAs of a cluster that issues its own certificates",
+		Long: `Manage the CAs of a cluster that issues its own certificates. Except for import and reset, these
+commands require the root role. For certificates that you distribute yourself, see 'muster pki'.`,
+		Example: `  muster ctl pki status
+  muster ctl pki export ca.age
+  muster ctl pki rotate`,
+	}
+	cmd.AddCommand(pkiSubcommands(g)...)
+	return cmd
+}
+
+func pkiSubcommands(g *globals) []*cobra.Command {
+	return []*cobra.Command{pkiStatusCommand(g), pkiRotateCommand(g), pkiLifetimeCommand(g), pkiAdoptCommand(g), pkiExportCommand(g), pkiImportCommand(g), pkiResetCommand(g)}
+}
+
+// PKICommands returns the subcommands of "muster ctl pki", for use as subcommands of "muster pki".
+// Those that connect to a cluster have ctl's global flags as their own.
+func PKICommands() []*cobra.Command {
+	g, holder := &globals{}, &cobra.Command{}
+	g.register(holder)
+	commands := pkiSubcommands(g)
+	for _, cmd := range commands {
+		if cmd.Name() != "import" && cmd.Name() != "reset" {
+			cmd.Flags().AddFlagSet(g.flags)
+		}
+	}
+	return commands
+}
+
+func pkiStatusCommand(g *globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "status",
+		Short: "Show the CAs, the progress of a rotation and the machines that lag",
+		Example: `  muster ctl pki status
+  muster ctl pki status -w json`,
+		Args: noArgs(g),
+		RunE: g.runWithPrinter(trustResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+			s, err := callEnrollment(ctx, v, enroll.TrustStatus, enroll.Empty{})
+			if err != nil {
+				return err
+			}
+			return p.Print(newTrustResult(&s))
+		}),
+	}
+}
+
+func pkiLifetimeCommand(g *globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "lifetime [DURATION]",
+		Short: "Show or set how long certificates are valid",
+		Long: `Show or set how long the certificates that the cluster issues are valid, from 10s to 365d. They are
+renewed around half of that time. After a change, connected machines renew theirs at once.`,
+		Example: `  muster ctl pki lifetime
+  muster ctl pki lifetime 7d`,
+		RunE: g.runWithPrinter(lifetimeResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) (err error) {
+			var s enroll.Status
+			switch len(args) {
+			case 0:
+				s, err = callEnrollment(ctx, v, enroll.TrustStatus, enroll.Empty{})
+			case 1:
+				s, err = v.setLifetime(ctx, args[0])
+			default:
+				err = badArgs("pki lifetime takes at most one argument, a duration such as 30d")
+			}
+			if err != nil {
+				return err
+			}
+			return p.Print(lifetimeResult{time.Duration(s.Trust.Lifetime)})
+		}),
+	}
+}
+
+func (v *invocation) setLifetime(ctx context.Context, arg string) (enroll.Status, error) {
+	d, err := parse.Duration(arg)
+	if err != nil || d < keyring.MinLifetime || d > keyring.MaxLifetime {
+		return enroll.Status{}, badArgs("invalid lifetime %q: specify a duration from %s to %s", arg, inDays(keyring.MinLifetime), inDays(keyring.MaxLifetime))
+	}
+	s, err := callEnrollment(ctx, v, enroll.TrustLifetime, d)
+	if err == nil {
+		v.refreshProfile(ctx, s.Trust.Generation)
+	}
+	return s, err
+}
+
+// refreshProfile brings the command's own profile, if any, up to a generation, so that the operator
+// does not hold up a rotation. A failure leaves the profile listed as lagging.
+func (v *invocation) refreshProfile(ctx context.Context, generation uint64) {
+	p := v.g.profile
+	if p == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
+	defer cancel()
+	if p.Generation() < generation {
+		_ = p.Renew(ctx)
+	} else if p.NeedsWork() {
+		_ = p.Maintain(ctx)
+	}
+}

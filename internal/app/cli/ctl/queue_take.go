@@ -1,0 +1,221 @@
+package ctl
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/client/hold"
+	"github.com/musterhq/muster/recipes/queue"
+	"github.com/musterhq/muster/sdk"
+)
+
+// A queueWorker implements "queue take".
+type queueWorker struct {
+	*invocation
+	printer Printer
+
+	ttl         int
+	forever     bool
+	noWait      bool
+	retryAfter  time.Duration
+	maxAttempts int
+
+	name    string
+	command []string
+}
+
+func queueTakeCommand(g *globals) *cobra.Command {
+	var t queueWorker
+	cmd := &cobra.Command{
+		Use:   "take NAME [COMMAND [ARG...]]",
+		Short: "Take an item from a queue, and print it or pass it to a command",
+		Long: `Wait for an item and run COMMAND with the item on standard input. If COMMAND succeeds, the item is
+completed. Otherwise the item is returned to the queue, and the exit code is that of COMMAND.
+Without COMMAND, the item is completed as soon as it is printed, so a pipe can lose it.
+
+COMMAND gets the environment variables MUSTER_ITEM (the value, if it is text under 100 KiB),
+MUSTER_ITEM_ID, MUSTER_ITEM_ATTEMPT (starting at 1) and MUSTER_ITEM_TOKEN. The token increases with
+each delivery of the item: pass it to any resource that must reject earlier workers. COMMAND gets
+the same signals as under 'muster ctl lock', and its item is then returned to the queue, whatever
+its exit code. If the worker is stopped or COMMAND cannot be started, the attempt is not counted.
+
+With --forever, items are taken until Ctrl-C or SIGTERM, even if COMMAND fails. Any number of
+workers can run at once. An item that fails --max-attempts times becomes a dead letter; see 'queue
+dead'.`,
+		Example: `  muster ctl queue take mail
+  muster ctl queue take mail --forever -- ./send-mail
+  muster ctl queue take images --retry-after 1m -- sh -c 'convert - "out/$MUSTER_ITEM_ID.png"'`,
+		RunE: g.runWithPrinter(itemLine{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+			if len(args) == 0 {
+				return badArgs("queue take needs a queue name, optionally followed by a command")
+			}
+			if t.forever && t.noWait {
+				return badArgs("queue take: --forever and --no-wait cannot be used together")
+			}
+			t.invocation, t.printer, t.name, t.command = v, p, args[0], args[1:]
+			ctx, stop := v.interruptible(ctx)
+			defer stop()
+			client, err := v.open(ctx)
+			if err != nil {
+				return err
+			}
+			q := queue.New(client, t.name, queue.WithMaxAttempts(t.maxAttempts))
+			if t.noWait {
+				return t.takeIfReady(ctx, q)
+			}
+			return t.work(ctx, q)
+		}),
+	}
+	f := cmd.Flags()
+	f.BoolVar(&t.forever, "forever", false, "keep taking items until interrupted")
+	f.BoolVar(&t.noWait, "no-wait", false, "fail instead of waiting if no item is ready")
+	f.DurationVar(&t.retryAfter, "retry-after", 0, "delay before a failed item can be taken again")
+	f.IntVar(&t.maxAttempts, "max-attempts", queue.DefaultMaxAttempts, "attempts before an item becomes a dead letter (0: unlimited)")
+	f.IntVar(&t.ttl, "ttl", 10, "seconds until the item is requeued if this process dies")
+	return cmd
+}
+
+// errHandled keeps queue.Work from acking an item. The worker does that itself, because its exit
+// code depends on the outcome.
+var errHandled = errors.New("the worker has dealt with the item")
+
+// work waits for one item or, with --forever, takes items until ctx ends.
+func (t *queueWorker) work(ctx context.Context, q *queue.Queue) error {
+	t.warnIfUnreachable(ctx, t.client, strings.TrimSuffix(t.name, "/"))
+	working, finish := context.WithCancel(ctx)
+	defer finish()
+	var ended bool // result is set
+	var result error
+	err := queue.Work(working, q, 1, func(handling context.Context, item *queue.Item) error {
+		settled, err := t.process(ctx, item)
+		switch {
+		case settled && t.forever:
+			return errHandled
+		case !t.forever || ctx.Err() == nil:
+			ended, result = true, err
+		}
+		// Work counts no attempt for a handler that fails after the grace period.
+		finish()
+		<-handling.Done()
+		return errHandled
+	}, queue.WithSessionTTL(time.Duration(t.ttl)*time.Second), queue.WithGracePeriod(0), queue.WithErrorHandler(func(err error) {
+		switch full := errors.Is(err, sdk.ErrNoSpace); {
+		case working.Err() != nil, errors.Is(err, errHandled):
+		case full && !t.forever:
+			ended, result = true, err
+			finish()
+		case full:
+			fmt.Fprintf(t.err, "Warning: %s; %s\n", message(err), advice(err, t.g))
+		default:
+			fmt.Fprintf(t.err, "Warning: %s; continuing with a new session\n", message(err))
+		}
+	}))
+	switch {
+	case ended:
+		return result
+	case t.forever:
+		return err
+	}
+	return waitError(ctx, cmp.Or(err, context.Cause(ctx)))
+}
+
+// takeIfReady processes one item, and fails if none is ready.
+func (t *queueWorker) takeIfReady(ctx context.Context, q *queue.Queue) error {
+	return hold.Run(t.withWarnings(ctx, false), t.client, time.Duration(t.ttl)*time.Second, func(s *sdk.Session) (again bool, err error) {
+		c, err := q.Join(ctx, s)
+		if err != nil {
+			return false, err
+		}
+		defer c.Close()
+		items, err := c.TryClaim(ctx, 1)
+		if len(items) > 0 {
+			_, err = t.process(ctx, items[0])
+		} else if err == nil {
+			err = &failure{code: exitError, text: "no item to take from the queue", hint: "'queue stats' counts the claimed, delayed and dead items; omit --no-wait to wait for an item"}
+		}
+		return false, err
+	})
+}
+
+// process prints item or runs the command on it, and then acks or nacks it. If the worker was
+// stopped or is itself at fault, settled is false, and closing the consumer releases the item.
+func (t *queueWorker) process(ctx context.Context, item *queue.Item) (settled bool, err error) {
+	if len(t.command) == 0 {
+		if err := t.printer.Print(itemLine{ID: item.ID, Value: item.Value, Attempts: item.Attempt, Put: item.Put}); err != nil {
+			return false, err
+		}
+		return true, t.settle(ctx, item, nil)
+	}
+	job := t.job(t.command, "MUSTER_ITEM_ID="+item.ID, fmt.Sprint("MUSTER_ITEM_ATTEMPT=", item.Attempt), "MUSTER_ITEM_TOKEN="+item.Token().String())
+	passItem(job, item.Value)
+	stopped, err := t.supervise(ctx, item.Context(), job)
+	if stopped {
+		fmt.Fprintf(t.err, "Warning: item %s: the command was stopped; the item was returned to the queue\n", item.ID)
+	}
+	if stopped || errors.Is(err, errNotStarted) {
+		return false, err
+	}
+	return true, t.settle(ctx, item, err)
+}
+
+// passItem gives cmd an item's value as its input and, if it fits, in a variable. Linux allows 128
+// KiB there, and no system allows NUL bytes.
+func passItem(cmd *exec.Cmd, value []byte) {
+	const variable = "MUSTER_ITEM="
+	cmd.Stdin = bytes.NewReader(value)
+	// A nested command must not see the value of an enclosing one.
+	cmd.Env = slices.DeleteFunc(cmd.Env, func(kv string) bool { return strings.HasPrefix(kv, variable) })
+	if len(value) < 100<<10 && bytes.IndexByte(value, 0) < 0 {
+		cmd.Env = append(cmd.Env, variable+string(value))
+	}
+}
+
+// settle acks item if its work had no error, and nacks it otherwise.
+func (t *queueWorker) settle(ctx context.Context, item *queue.Item, failed error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), t.g.commandTimeout)
+	defer cancel()
+	var fate string
+	var err error
+	if failed == nil {
+		err = item.Ack(ctx)
+	} else {
+		fate, err = t.nack(ctx, item, failed)
+	}
+	switch {
+	case !t.forever && fate != deadLetter:
+	case failed != nil:
+		fmt.Fprintf(t.err, "Warning: item %s: attempt %d failed (%s); %s\n", item.ID, item.Attempt, message(failed), fate)
+	case err != nil:
+		fmt.Fprintf(t.err, "Warning: item %s is done, but may be delivered again (%s)\n", item.ID, message(err))
+	}
+	if err == nil || errors.Is(failed, sdk.ErrSessionLost) {
+		return failed
+	}
+	return err
+}
+
+const deadLetter = "the item is now a dead letter; see 'queue dead'"
+
+// nack reports a failed attempt, and returns a description of what becomes of the item.
+func (t *queueWorker) nack(ctx context.Context, item *queue.Item, failed error) (fate string, err error) {
+	fate, delay := "the item was returned to the queue", t.retryAfter
+	last := t.maxAttempts > 0 && item.Attempt >= t.maxAttempts
+	// Shells and wrappers exit with these codes if they cannot start a program. A typing error must
+	// make no dead letters. The item may be to blame too, so it must not block the others.
+	if f, ok := errors.AsType[*failure](failed); ok && (f.code == 126 || f.code == 127) && (t.forever || last) {
+		ctx, delay = hold.Blameless(ctx), max(delay, retry.Backoff{First: 10 * time.Second, Max: 5 * time.Minute}.Delay(item.Attempt-1))
+	} else if last {
+		fate = deadLetter
+	}
+	return fate, item.Nack(ctx, delay, message(failed))
+}

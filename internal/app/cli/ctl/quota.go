@@ -1,0 +1,151 @@
+package ctl
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/base/parse"
+)
+
+func quotaCommand(g *globals) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "quota",
+		Short: "Limit the size and number of keys under a prefix",
+		Long: `Limit the size and number of keys under a prefix. A quota counts current keys and values, not old revisions. A write
+that would exceed the quota is rejected, and other prefixes are not affected. Deletes, lease renewals, and writes that
+record the failure or drain of a registered service instance are still accepted.`,
+		Example: `  muster ctl quota set /shop/ --bytes 100MiB --keys 100000
+  muster ctl quota list`,
+	}
+	cmd.AddCommand(quotaSetCommand(g), quotaListCommand(g), quotaRemoveCommand(g))
+	return cmd
+}
+
+func quotaSetCommand(g *globals) *cobra.Command {
+	var bytes, keys string
+	cmd := &cobra.Command{
+		Use:   "set <prefix>",
+		Short: "Set the quota of a prefix",
+		Long: `Set the quota of a prefix. An omitted limit is left unchanged, or is unlimited in a new quota. Setting a limit below the
+current usage deletes nothing, and a limit of 0 allows no growth. Quotas cannot overlap. The command requires the root role.`,
+		Example: `  muster ctl quota set /shop/ --bytes 100MiB --keys 100000
+  muster ctl quota set /shop/ --keys unlimited`,
+	}
+	cmd.Flags().StringVar(&bytes, "bytes", "", "limit on the total length of keys and values, such as 100MiB, or 'unlimited'")
+	cmd.Flags().StringVar(&keys, "keys", "", "limit on the number of keys, or 'unlimited'")
+	cmd.RunE = g.runWithPrinter(quotasResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		if len(args) != 1 {
+			return badArgs("quota set needs one argument, the key prefix")
+		}
+		q := machine.PrefixQuota{Prefix: args[0]}
+		var err error
+		if q.Limit.Bytes, err = quotaLimit(cmd, "bytes", bytes, "a size such as 100MiB", parse.Size); err != nil {
+			return err
+		}
+		if q.Limit.Keys, err = quotaLimit(cmd, "keys", keys, "a whole number such as 100000", parseKeyCount); err != nil {
+			return err
+		}
+		if q.Limit.Bytes == machine.Unchanged && q.Limit.Keys == machine.Unchanged {
+			return badArgs("quota set needs --bytes, --keys or both")
+		}
+		set, err := v.callQuota(ctx, "QuotaSet", q)
+		if err != nil {
+			return err
+		}
+		return p.Print(newQuotasResult(set))
+	})
+	return cmd
+}
+
+// quotaLimit parses the limit in a flag. It returns machine.Unchanged if the flag is not set.
+func quotaLimit(cmd *cobra.Command, flag, value, want string, parse func(string) (int64, error)) (int64, error) {
+	switch {
+	case !cmd.Flags().Changed(flag):
+		return machine.Unchanged, nil
+	case value == unlimited:
+		return machine.Unlimited, nil
+	}
+	n, err := parse(value)
+	if err != nil || n < 0 {
+		return 0, badArgs("invalid --%s %q: specify %s, or %s", flag, value, want, unlimited)
+	}
+	return n, nil
+}
+
+func parseKeyCount(s string) (int64, error) {
+	digits, err := parse.Count(s)
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseInt(digits, 10, 64)
+}
+
+func quotaListCommand(g *globals) *cobra.Command {
+	return &cobra.Command{
+		Use:     "list",
+		Short:   "List the quotas and their usage",
+		Long:    `List the quotas and their usage. Only quotas whose whole prefix the user may read are shown.`,
+		Example: `  muster ctl quota list -w json`,
+		Args:    noArgs(g),
+		RunE: g.runWithPrinter(quotasResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+			quotas, err := v.callQuota(ctx, "QuotaList", machine.PrefixQuota{})
+			if err != nil {
+				return err
+			}
+			return p.Print(newQuotasResult(quotas))
+		}),
+	}
+}
+
+func quotaRemoveCommand(g *globals) *cobra.Command {
+	return &cobra.Command{
+		Use:     "remove <prefix>",
+		Short:   "Remove the quota of a prefix",
+		Long:    `Remove the quota of a prefix. The keys under the prefix are kept. The command requires the root role.`,
+		Example: `  muster ctl quota remove /shop/`,
+		RunE: g.runWithPrinter(quotasResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+			if len(args) != 1 {
+				return badArgs("quota remove needs one argument, the key prefix")
+			}
+			removed, err := v.callQuota(ctx, "QuotaRemove", machine.PrefixQuota{Prefix: args[0]})
+			if err != nil {
+				return err
+			}
+			r := newQuotasResult(removed)
+			r.removed = true
+			return p.Print(r)
+		}),
+	}
+}
+
+// callQuota calls a method of the musterpb.Quota service. The messages have no generated types, so
+// package machine encodes and decodes them.
+func (v *invocation) callQuota(ctx context.Context, method string, q machine.PrefixQuota) ([]machine.PrefixQuota, error) {
+	conn, err := v.conn(ctx)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
+	defer cancel()
+	request, reply := new(emptypb.Empty), new(emptypb.Empty)
+	request.ProtoReflect().SetUnknown(q.Encode())
+	switch err := conn.Invoke(ctx, "/musterpb.Quota/"+method, request, reply); status.Code(err) {
+	case codes.OK:
+		return machine.ParseQuotas(reply.ProtoReflect().GetUnknown())
+	case codes.Unimplemented:
+		return nil, &failure{
+			code: exitError, cause: err, text: "this endpoint does not support quotas: it runs etcd or an older Muster release",
+			hint: "upgrade all members first; if --endpoints points to an agent, upgrade the agent too",
+		}
+	case codes.PermissionDenied:
+		return nil, &failure{code: exitError, cause: err, text: message(err), hint: "only a user with the root role may set and remove quotas"}
+	default:
+		return nil, err
+	}
+}

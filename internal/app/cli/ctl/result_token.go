@@ -1,0 +1,157 @@
+package ctl
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+)
+
+// The states of tokens and identities.
+const (
+	stateActive  = "active"
+	stateSpent   = "spent"
+	stateExpired = "expired"
+	stateRevoked = "revoked"
+)
+
+// rightsRow holds rights in the form in which they are printed. Services are written as in
+// --services.
+type rightsRow struct {
+	Roles    []string `json:"roles"`
+	Services []string `json:"services"`
+}
+
+func newRightsRow(r enroll.Rights) rightsRow {
+	row := rightsRow{Roles: append([]string{}, r.Roles...), Services: []string{}}
+	for _, pattern := range r.Services {
+		switch ns, name, _ := strings.Cut(pattern, "/"); {
+		case pattern == allServices:
+			row.Services = append(row.Services, "*")
+		case name == "*":
+			row.Services = append(row.Services, "*."+ns)
+		default:
+			row.Services = append(row.Services, hostrecord.ServiceName(ns, name))
+		}
+	}
+	return row
+}
+
+func (r rightsRow) summary() string {
+	both := prefixed("roles=", strings.Join(r.Roles, ",")) + prefixed(" services=", strings.Join(r.Services, ","))
+	return cmp.Or(strings.TrimSpace(both), "-")
+}
+
+func (r rightsRow) printFields(t *text) {
+	for _, role := range r.Roles {
+		t.printf("\"Role\" : %q\n", role)
+	}
+	for _, service := range r.Services {
+		t.printf("\"Service\" : %q\n", service)
+	}
+}
+
+type tokenRow struct {
+	ID    string      `json:"id"`
+	Kind  enroll.Kind `json:"kind"`
+	Name  string      `json:"name,omitempty"`
+	State string      `json:"state"`
+	Uses  int         `json:"uses"`
+	Used  int         `json:"used"`
+	rightsRow
+	By      string    `json:"by,omitempty"`
+	Created time.Time `json:"created"`
+	Expires time.Time `json:"expires"`
+}
+
+func newTokenRow(g *enroll.Grant, now time.Time) tokenRow {
+	r := tokenRow{
+		ID: g.ID, Kind: g.Kind, Name: g.Name, State: stateActive, Uses: g.Uses, Used: g.Used, rightsRow: newRightsRow(g.Rights),
+		By: g.By, Created: fromNanos(g.Created), Expires: fromNanos(g.Expires),
+	}
+	switch {
+	case g.Revoked != 0:
+		r.State = stateRevoked
+	case g.Used >= g.Uses:
+		r.State = stateSpent
+	case now.UnixNano() >= g.Expires:
+		r.State = stateExpired
+	}
+	return r
+}
+
+func (r tokenRow) printFields(t *text) {
+	t.printf("\"ID\" : %q\n\"Kind\" : %q\n\"Name\" : %q\n\"State\" : %q\n\"Uses\" : %d\n\"Used\" : %d\n", r.ID, r.Kind, r.Name, r.State, r.Uses, r.Used)
+	r.rightsRow.printFields(t)
+	t.printf("\"By\" : %q\n\"Created\" : %q\n\"Expires\" : %q\n\n", r.By, localTime("", r.Created), localTime("", r.Expires))
+}
+
+// tokenCreated is the result of "token create".
+type tokenCreated struct {
+	Token string `json:"token"`
+	tokenRow
+	Command string `json:"command"`
+}
+
+func (r tokenCreated) simple(t *text) { t.printf("%s\n", r.Token) }
+func (r tokenCreated) json(bool) any  { return r }
+
+func (r tokenCreated) fields(t *text) {
+	t.printf("\"Token\" : %q\n", r.Token)
+	r.printFields(t)
+}
+
+// describe says on standard error what the token allows and how to use it.
+func (r tokenCreated) describe(v *invocation) {
+	who := fmt.Sprintf("%d %ss", r.Uses, r.Kind)
+	if r.Name != "" {
+		who = fmt.Sprintf("the %s %s", r.Kind, r.Name)
+	} else if r.Uses == 1 {
+		who = "one " + string(r.Kind)
+	}
+	v.notef("Token %s enrolls %s, and expires at %s.\n", r.ID, who, localTime("", r.Expires))
+	if slices.Contains(r.Services, "*") {
+		v.notef("It allows all services; --services limits them.\n")
+	} else if len(r.Services) > 0 {
+		v.notef("Services: %s\n", strings.Join(r.Services, ", "))
+	}
+	if len(r.Roles) > 0 {
+		v.notef("Roles: %s\n", strings.Join(r.Roles, ", "))
+	}
+	v.notef("Save it as FILE on the machine that enrolls, and run\n  %s\n", r.Command)
+}
+
+// tokensResult is the result of "token list" and "token revoke".
+type tokensResult struct {
+	Tokens  []tokenRow `json:"tokens"`
+	revoked bool
+}
+
+func (r tokensResult) simple(t *text) {
+	if r.revoked {
+		t.printf("Token %s revoked\n", r.Tokens[0].ID)
+	} else {
+		t.rows(r)
+	}
+}
+
+func (r tokensResult) fields(t *text) {
+	for _, row := range r.Tokens {
+		row.printFields(t)
+	}
+}
+
+func (r tokensResult) json(bool) any { return r }
+
+func (r tokensResult) table() (header []string, rows [][]string) {
+	for _, k := range r.Tokens {
+		rows = append(rows, []string{
+			k.ID, string(k.Kind), cmp.Or(k.Name, "-"), k.State, fmt.Sprintf("%d of %d used", k.Used, k.Uses), localTime("", k.Expires), k.summary(), cmp.Or(k.By, "-"),
+		})
+	}
+	return []string{"id", "for", "name", "state", "uses", "expires", "rights", "created by"}, rows
+}

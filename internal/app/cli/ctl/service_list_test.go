@@ -1,0 +1,59 @@
+package ctl
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/sdk"
+	"github.com/musterhq/muster/sdk/mustertest"
+)
+
+func TestServiceListRevealsSuspectAndVanishedEntries(t *testing.T) {
+	cluster := mustertest.Start(t, 1, "--bcrypt-cost=4")
+	ctx, c := t.Context(), cluster.Client()
+	run := func(args string) string {
+		t.Helper()
+		var out, diagnostics strings.Builder
+		if code := execute(ctx, append([]string{"--endpoints", cluster.Endpoints()[0]}, strings.Fields(args)...), strings.NewReader(""), &out, &diagnostics); code != 0 {
+			t.Fatalf("%s: exit code %d: %s", args, code, &diagnostics)
+		}
+		return out.String()
+	}
+	lease, err := c.Grant(ctx, time.Hour)
+	if err != nil {
+		t.Fatal(err)
+	}
+	in := discovery.Instance{NS: "default", Svc: "web", ID: "w1", Endpoints: []discovery.Endpoint{{Addr: "127.0.0.9", Port: 80}}}
+	since := hostrecord.Time(time.Now())
+	if _, err := c.Txn(ctx, sdk.Txn{Then: []sdk.Op{
+		sdk.OpPut(in.Ref().InstanceKey(), in.Encode(), sdk.WithLease(lease.ID)),
+		sdk.OpPut(fmt.Sprintf("%s%016x", discovery.SuspectMark, lease.ID), nil, sdk.WithLease(lease.ID)),
+		sdk.OpPut(hostrecord.VanishedKey("shop", "cart"), hostrecord.Encode(hostrecord.Vanished{Since: since})),
+		sdk.OpPut(hostrecord.VanishedKey("shop", "junk"), []byte("{")),
+	}}); err != nil {
+		t.Fatal(err)
+	}
+	for _, args := range []string{
+		"user add root:root", "user grant-role root root", "user add ann:ann", "role add ann", "user grant-role ann ann",
+		"role grant-permission ann read /muster/v1/ --prefix", "auth enable",
+	} {
+		run(args)
+	}
+	web, cart := "default, web, 1, 1, 1 suspect\n", "shop, cart, 0, 0, vanished at "+since.Format(time.RFC3339)+"\n"
+	for args, want := range map[string]string{
+		"--user root:root service list":                     web + cart,
+		"--user root:root service list --namespace default": web,
+		"--user ann:ann service list":                       web,
+	} {
+		if got := run(args); got != want {
+			t.Errorf("%s: got %q, want %q", args, got, want)
+		}
+	}
+	if got := run("--user root:root service list -w json"); !strings.Contains(got, `"suspect":1`) || !strings.Contains(got, `"vanished_since":"`) {
+		t.Errorf("the JSON output lacks a field: %s", got)
+	}
+}

@@ -1,0 +1,64 @@
+package ctl
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/core/node/restore"
+	"github.com/musterhq/muster/internal/app/cli/restoreflags"
+)
+
+func snapshotRestoreCommand(g *globals) *cobra.Command {
+	var (
+		flags    restoreflags.Flags
+		skipHash bool
+	)
+	cmd := &cobra.Command{
+		Use:   "restore <filename> --data-dir DIR",
+		Short: "Create a data directory for a new cluster from a snapshot file",
+		Long: `Create a data directory for a member of a new cluster from a Muster or etcd snapshot. Run the
+command once per member, with the same file and options except for --name,
+--initial-advertise-peer-urls and --data-dir. Then start each member with the --name,
+--initial-cluster and --initial-advertise-peer-urls that it was restored with. The defaults are
+those of muster server: a single member at the default peer URL. A member of a cluster that uses
+enrollment needs an https peer URL and 'muster pki import', and then starts with its usual command.
+
+Members restored from different data reject each other. If a restore is interrupted, the member does
+not start; restore into the same directory again.
+
+By default, the new cluster starts at a higher revision, computed from the current time, and earlier
+revisions are marked as compacted. Revisions and fencing tokens therefore keep increasing, even if the file
+is restored twice. --bump-revision adds a fixed amount instead; 0 keeps the revision and the key history.`,
+		Example: `  muster ctl snapshot restore backup.db --data-dir m1
+
+  # three members: run this on each machine, with that member's name and peer URL
+  muster ctl snapshot restore backup.db --data-dir m1 --name m1 --initial-advertise-peer-urls http://a:2380 \
+    --initial-cluster m1=http://a:2380,m2=http://b:2380,m3=http://c:2380`,
+		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
+			if len(args) != 1 {
+				return badArgs("snapshot restore requires exactly one argument")
+			}
+			if flags.Member.DataDir == "" && strings.HasPrefix(v.cmd.Root().Name(), "etcd") {
+				// Use the same default data directory as a member whose binary is named etcd.
+				flags.Member.DataDir = flags.Member.Name + ".etcd"
+			}
+			target, err := flags.Target()
+			if err != nil {
+				return wrapFailure(exitArgs, "", err)
+			}
+			return target.Restore(v.out, v.err, func(cfg restore.Config, opts restore.Options) (int64, error) {
+				opts.SkipHashCheck = skipHash
+				return restore.Snapshot(ctx, cfg, args[0], opts)
+			})
+		}),
+	}
+	flags.Add(cmd.Flags())
+	cmd.Flags().BoolVar(&skipHash, "skip-hash-check", false, "accept a file whose checksum is wrong or missing, such as one copied from a data directory")
+	return cmd
+}
+
+// advise prints what the operator must check after a restore.
+func (v *invocation) advise(text string) { fmt.Fprint(v.err, text) }

@@ -1,0 +1,101 @@
+package ctl
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/identity/enroll"
+)
+
+func tokenCommand(g *globals) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "token",
+		Short: "Create, list and revoke the tokens with which machines enroll",
+		Long: `Create, list and revoke enrollment tokens. A member, agent, link or client trades a token for an
+identity, whose certificate then renews itself. These commands require the root role.`,
+		Example: `  muster ctl token create --for agent --services web,db > token
+  muster ctl token list`,
+	}
+	cmd.AddCommand(tokenCreateCommand(g), tokenListCommand(g), tokenRevokeCommand(g))
+	return cmd
+}
+
+func tokenListCommand(g *globals) *cobra.Command {
+	var all bool
+	cmd := &cobra.Command{
+		Use:   "list",
+		Short: "List the tokens that can still be used",
+		Long: `List the tokens that can still be used: ID, kind, name, state, uses, expiry, rights and creator.
+The cluster does not keep the tokens themselves, so they cannot be shown again.`,
+		Example: `  muster ctl token list -w table
+  muster ctl token list --all -w json`,
+		Args: noArgs(g),
+		RunE: g.runWithPrinter(tokensResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+			grants, err := callEnrollment(ctx, v, enroll.TokenList, enroll.Empty{})
+			if err != nil {
+				return err
+			}
+			slices.SortStableFunc(grants, func(a, b enroll.Grant) int { return cmp.Compare(a.Created, b.Created) })
+			r := tokensResult{Tokens: []tokenRow{}}
+			for i := range grants {
+				if row := newTokenRow(&grants[i], time.Now()); all || row.State == stateActive {
+					r.Tokens = append(r.Tokens, row)
+				}
+			}
+			return p.Print(r)
+		}),
+	}
+	cmd.Flags().BoolVar(&all, "all", false, "include spent, expired and revoked tokens")
+	return cmd
+}
+
+func tokenRevokeCommand(g *globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "revoke ID|TOKEN",
+		Short: "Revoke a token",
+		Long: `Revoke a token. Machines that have already enrolled with it keep their identities; revoke those
+with 'identity revoke'. Only the token's ID is sent to the cluster.`,
+		Example: `  muster ctl token revoke 3f9a1c07be52`,
+		RunE: g.runWithPrinter(tokensResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+			if len(args) != 1 {
+				return badArgs("token revoke needs one argument, the token or its ID")
+			}
+			id, err := tokenID(args[0])
+			if err != nil {
+				return err
+			}
+			grant, err := callEnrollment(ctx, v, enroll.TokenRevoke, id)
+			if err != nil {
+				return err
+			}
+			if grant.Used > 0 {
+				v.notef("Note: the identities that enrolled with this token are not affected. To see them, run\n  muster ctl identity list --token %s\n", id)
+			}
+			return p.Print(tokensResult{Tokens: []tokenRow{newTokenRow(&grant, time.Now())}, revoked: true})
+		}),
+	}
+}
+
+// tokenID returns the ID of a token that is given by its ID or its text. Its errors do not quote
+// the argument, which may hold a secret.
+func tokenID(arg string) (string, error) {
+	const idLength = 12
+	if _, err := hex.DecodeString(arg); err == nil && len(arg) == idLength {
+		return strings.ToLower(arg), nil
+	}
+	t, err := enroll.ParseToken(arg)
+	if errors.Is(err, enroll.ErrNotToken) {
+		err = errors.New("the argument is neither a token nor a token's ID, which has 12 hexadecimal digits")
+	}
+	if err != nil {
+		return "", &failure{code: exitArgs, text: err.Error(), hint: "'token list' shows the IDs"}
+	}
+	return t.ID, nil
+}

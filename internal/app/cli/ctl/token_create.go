@@ -1,0 +1,263 @@
+package ctl
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/core/archive/source"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/registry/consulnode"
+)
+
+const (
+	rootRole    = "root"
+	allServices = "*/*"
+)
+
+// tokenFlags holds the flags of "token create".
+type tokenFlags struct {
+	kind, name      string
+	roles, services []string
+	noRoles         bool
+	uses            int
+	ttl             time.Duration
+	link            linkTokenFlags
+}
+
+func tokenCreateCommand(g *globals) *cobra.Command {
+	var t tokenFlags
+	cmd := &cobra.Command{
+		Use:   "create --for member|agent|link|client|backup",
+		Short: "Create a token",
+		Long: `Create a token. Only the token is printed on standard output; its ID, its expiry and the command
+that uses it are printed on standard error. Keep the token secret until it is spent.
+
+An agent may read the registry, and register its own host's instances of the --services. A client,
+such as an application or an operator's laptop, has the permissions of its roles. A member receives
+the CA keys, and with them full control of the cluster. A backup runner is a client with the role
+muster-backup, which --for backup creates: it may read everything, but write only its own status.
+
+A token with --name enrolls only that name, and replaces an identity that already has it. Use one
+for a machine that was reinstalled or revoked, or to change the rights of an enrolled machine. The
+token keeps that identity's services unless --services is given, and its roles unless --role or
+--no-roles is given.`,
+		Example: `  muster ctl token create --for member --uses 2
+  muster ctl token create --for agent --services 'web,db.shop,*.test' --uses 100 --ttl 1d
+  muster ctl token create --for client --name anne --role root
+  muster ctl token create --for backup --uses 2
+  muster ctl token create --for link --dc us                       # in eu, the source
+  muster ctl token create --for link --dc eu --writer --own-dc us  # in us`,
+		Args: noArgs(g),
+		RunE: g.runWithPrinter(tokenCreated{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+			req, err := t.request(v.cmd.Flags())
+			if err != nil {
+				return err
+			}
+			if err := t.inherit(ctx, v, &req); err != nil {
+				return err
+			}
+			command := enrollCommands[req.Kind]
+			if req.Kind == enroll.Link {
+				if command, err = t.link.prepare(ctx, v, &req); err != nil {
+					return err
+				}
+			}
+			if t.kind == forBackup {
+				if command, err = prepareBackupToken(ctx, v); err != nil {
+					return err
+				}
+			}
+			resp, err := callEnrollment(ctx, v, enroll.TokenCreate, req)
+			if err != nil {
+				return err
+			}
+			r := tokenCreated{Token: t.link.label(resp.Token), tokenRow: newTokenRow(&resp.Grant, time.Now()), Command: command}
+			if err := p.Print(r); err != nil {
+				return err
+			}
+			r.describe(v)
+			return nil
+		}),
+	}
+	f := cmd.Flags()
+	f.StringVar(&t.kind, "for", "", "what enrolls with the token: member, agent, link, client or backup")
+	f.StringVar(&t.name, "name", "", "the only name that may enroll (default: any name that is not taken)")
+	f.StringSliceVar(&t.roles, "role", nil, "role to grant; may be repeated")
+	f.BoolVar(&t.noRoles, "no-roles", false, "do not keep the roles of the identity that --name replaces")
+	f.StringSliceVar(&t.services, "services", nil, "services that an agent may register: NAME, NAME.NAMESPACE, *.NAMESPACE, or NAMESPACE/NAME if the name has a dot (default: all)")
+	f.IntVar(&t.uses, "uses", 1, "number of machines that may enroll")
+	f.DurationVar(&t.ttl, "ttl", time.Hour, "time until the token expires")
+	t.link.addFlags(f)
+	complete(cmd, "for", "member", "agent", "link", "client", forBackup)
+	return cmd
+}
+
+// enrollCommands holds the command that uses a token of each kind, other than a link's.
+var enrollCommands = map[enroll.Kind]string{
+	enroll.Member: "muster server --enroll-file FILE",
+	enroll.Agent:  "muster agent --enroll-file FILE",
+	enroll.Client: "muster ctl enroll --enroll-file FILE",
+}
+
+// request validates the flags and returns the request that they describe.
+func (t *tokenFlags) request(f *pflag.FlagSet) (req enroll.TokenRequest, err error) {
+	req = enroll.TokenRequest{Kind: enroll.Kind(t.kind), Name: t.name, Uses: t.uses, TTL: t.ttl}
+	if req.Kind == enroll.Agent {
+		req.Name = consulnode.StoredName(t.name)
+	}
+	if t.kind == forBackup {
+		if f.Changed("role") || f.Changed("services") || t.noRoles {
+			return req, badArgs("--role, --no-roles and --services cannot be used with --for backup: the runner has only the role %s", source.Role)
+		}
+		req.Kind, t.roles = enroll.Client, []string{source.Role}
+	}
+	// An unset shell variable must not widen the token to every name or service.
+	for _, flag := range []struct {
+		name   string
+		values []string
+	}{{"name", []string{t.name}}, {"role", t.roles}, {"services", t.services}} {
+		if f.Changed(flag.name) && (len(flag.values) == 0 || slices.Contains(flag.values, "")) {
+			return req, &failure{code: exitArgs, text: "--" + flag.name + " is empty", hint: "if the value comes from a shell variable, check that the variable is set"}
+		}
+	}
+	if err := t.checkCombination(req.Kind); err != nil {
+		return req, err
+	}
+	if err := t.link.check(f, req.Kind); err != nil {
+		return req, err
+	}
+	if t.name == "" { // otherwise the roles may be inherited
+		if err := t.checkRoles(req.Kind, t.roles); err != nil {
+			return req, err
+		}
+	}
+	if t.name != "" {
+		if err := enroll.CheckName(req.Kind, req.Name); err != nil {
+			return req, badArgs("--name: %v", err)
+		}
+	}
+	req.Roles = slices.Compact(slices.Sorted(slices.Values(t.roles)))
+	if req.Kind == enroll.Agent {
+		req.Services, err = parseServicePatterns(t.services)
+	}
+	return req, err
+}
+
+func (t *tokenFlags) checkCombination(kind enroll.Kind) error {
+	switch {
+	case kind == "":
+		return badArgs("token create needs --for member, agent, link, client or backup")
+	case !kind.Valid():
+		return badArgs("invalid --for %.40q: specify member, agent, link, client or backup", t.kind)
+	case t.uses < 1:
+		return badArgs("invalid --uses %d: it must be at least 1", t.uses)
+	case t.ttl <= 0:
+		return badArgs("invalid --ttl %v: every token expires, so specify a time such as 1h or 30d", t.ttl)
+	case t.name != "" && t.uses > 1:
+		return badArgs("--name and --uses %d cannot be used together: a name belongs to one machine", t.uses)
+	case len(t.services) > 0 && (kind == enroll.Member || kind == enroll.Client):
+		return badArgs("--services cannot be used with --for %s: it limits what an agent may register", kind)
+	case len(t.roles) > 0 && kind == enroll.Member:
+		return badArgs("--role cannot be used with --for member: a member has no roles")
+	case slices.Contains(t.roles, rootRole) && kind != enroll.Client:
+		return badArgs("--role root cannot be used with --for %s: only a client may have that role", kind)
+	case t.noRoles && len(t.roles) > 0:
+		return badArgs("--role and --no-roles cannot be used together")
+	case t.noRoles && t.name == "":
+		return badArgs("--no-roles needs --name: other tokens have only the roles of --role")
+	}
+	return nil
+}
+
+// checkRoles returns an error if a client or a link would unintentionally get no role.
+func (t *tokenFlags) checkRoles(kind enroll.Kind, roles []string) error {
+	switch {
+	case len(roles) > 0 || t.noRoles:
+	case kind == enroll.Client:
+		return &failure{code: exitArgs, text: "a client token needs --role, because a client without a role may do nothing", hint: "'role list' shows the roles; an administrator needs --role root"}
+	case kind == enroll.Link && t.link.dc == "":
+		return errLinkNeedsDC
+	}
+	return nil
+}
+
+// inherit completes req with the rights of the identity that it replaces, as far as the flags do
+// not specify them. That identity may be revoked.
+func (t *tokenFlags) inherit(ctx context.Context, v *invocation, req *enroll.TokenRequest) error {
+	if req.Name == "" || req.Kind == enroll.Member {
+		return nil
+	}
+	old, err := v.findIdentity(ctx, enroll.User(req.Kind, req.Name))
+	if err != nil {
+		return err
+	}
+	if old != nil && req.Kind == enroll.Agent && len(t.services) == 0 {
+		req.Services = old.Services
+		v.notef("The token keeps the services of %s; --services replaces them.\n", old.User())
+	}
+	if old != nil && len(old.Roles) > 0 && len(t.roles) == 0 && !t.noRoles {
+		req.Roles = old.Roles
+		v.notef("The token keeps the roles of %s; --role or --no-roles replaces them.\n", old.User())
+	}
+	if old != nil && isAdministrator(old) && !slices.Contains(req.Roles, rootRole) {
+		last, err := v.isLastAdministrator(ctx, old)
+		if err != nil {
+			return err
+		}
+		if last {
+			v.notef("Warning: %s is the last identity with the root role, and loses that role when this token is used. "+
+				"Enroll another first, with 'token create --for client --role root', or you may have to restart a member with --new-admin-profile.\n", old.User())
+		}
+	}
+	return t.checkRoles(req.Kind, req.Roles)
+}
+
+// parseServicePatterns converts the values of --services to the form of Rights.Services.
+func parseServicePatterns(values []string) ([]string, error) {
+	var patterns []string
+	for _, value := range values {
+		value = strings.TrimSpace(value)
+		ns, name := splitServicePattern(value)
+		switch {
+		case ns == "*" && name == "*":
+			patterns = append(patterns, allServices)
+		case name == "" || !isNamespace(ns) || name != "*" && strings.Contains(name, "*"):
+			return nil, badArgs("invalid service %q in --services: specify NAME, NAME.NAMESPACE or *.NAMESPACE", value)
+		case name == "*":
+			patterns = append(patterns, ns+"/*")
+		default:
+			patterns = append(patterns, ns+"/"+discovery.Label(name))
+		}
+	}
+	if len(patterns) == 0 || slices.Contains(patterns, allServices) {
+		return []string{allServices}, nil
+	}
+	return slices.Compact(slices.Sorted(slices.Values(patterns))), nil
+}
+
+// splitServicePattern splits one value of --services. A value that does not end in a namespace is
+// a free-text name, as in Consul's service definitions.
+func splitServicePattern(value string) (ns, name string) {
+	value = strings.ToLower(value)
+	if value == "*" || value == "*.*" {
+		return "*", "*"
+	}
+	if ns, name, ok := strings.Cut(value, "/"); ok {
+		return ns, name
+	}
+	if name, ns, ok := strings.Cut(value, "."); ok && (ns == "" || isNamespace(ns)) {
+		return ns, name
+	}
+	return discovery.DefaultNamespace, value
+}
+
+func isNamespace(s string) bool {
+	_, _, err := discovery.ParseService("web." + s)
+	return err == nil
+}

@@ -1,0 +1,201 @@
+package ctl
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/recipes/topic"
+	"github.com/musterhq/muster/sdk"
+)
+
+func topicCommand(g *globals) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "topic",
+		Short: "Publish and subscribe to messages",
+		Example: `  muster ctl topic subscribe prices
+  muster ctl topic publish prices 42`,
+	}
+	cmd.AddCommand(topicPublishCommand(g), topicSubscribeCommand(g))
+	return cmd
+}
+
+func topicPublishCommand(g *globals) *cobra.Command {
+	var count, size int64
+	var age time.Duration
+	cmd := &cobra.Command{
+		Use:   "publish NAME [VALUE...]",
+		Short: "Publish messages",
+		Long: `Atomically publish one message for each VALUE, or one message read from standard input, and print
+the sequence number of the last. All subscribers receive the same messages in the same order.
+
+Messages remain available to later subscribers until they are trimmed. Without a limit, they stay in
+the servers' memory forever. All publishers should use the same limits.`,
+		Example: `  muster ctl topic publish prices 42 43 --max-count 1000
+  muster ctl topic publish config --max-age 24h < app.yaml`,
+		RunE: g.runWithPrinter(publishedResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+			if len(args) == 0 {
+				return badArgs("topic publish needs a topic name, followed by values or with one value on standard input")
+			}
+			values, err := v.readValues(args[1:])
+			if err != nil {
+				return err
+			}
+			client, err := v.open(ctx)
+			if err != nil {
+				return err
+			}
+			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
+			defer cancel()
+			t := topic.New(client, args[0], topic.WithMaxCount(count), topic.WithMaxBytes(size), topic.WithMaxAge(age))
+			seq, err := t.Publish(ctx, values...)
+			if err != nil {
+				return err
+			}
+			return p.Print(publishedResult{seq})
+		}),
+	}
+	cmd.Flags().Int64Var(&count, "max-count", 0, "maximum number of messages to keep in the topic (0: unlimited)")
+	cmd.Flags().Int64Var(&size, "max-bytes", 0, "maximum total size in bytes of the messages kept in the topic (0: unlimited)")
+	cmd.Flags().DurationVar(&age, "max-age", 0, "how long to keep the published messages (0: unlimited)")
+	return cmd
+}
+
+func topicSubscribeCommand(g *globals) *cobra.Command {
+	var from, cursor string
+	var count int
+	cmd := &cobra.Command{
+		Use:   "subscribe NAME [-- COMMAND [ARG...]]",
+		Short: "Print messages as they are published, or run a command for each",
+		Long: `Print each message as it is published, or run COMMAND for it, until Ctrl-C. Messages that were
+trimmed before they could be handled are reported on stderr.
+
+--from selects the starting point: "now", "oldest", or a store revision to start after. --cursor
+resumes from the position saved under that name, or from the oldest message on first use.
+
+COMMAND gets the message on standard input, and its number in MUSTER_MESSAGE_SEQ. The position is
+saved only after COMMAND has succeeded, and not if it was stopped. If COMMAND fails, the subscriber
+exits with its exit code.
+
+Without COMMAND, the position is saved as soon as a message is printed. A reader behind a pipe
+therefore loses its unread messages when it stops.`,
+		Example: `  muster ctl topic subscribe prices
+  muster ctl topic subscribe prices --from oldest --count 10
+  muster ctl topic subscribe config --cursor web-1 -- sh -c 'cat > app.conf && ./reload'`,
+		RunE: g.runWithPrinter(messageResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+			var command []string
+			if v.cmd.ArgsLenAtDash() == 1 {
+				args, command = args[:1], args[1:]
+			}
+			if len(args) != 1 {
+				return badArgs("topic subscribe needs one argument, the topic's name; put '--' before a command")
+			}
+			start, err := parseStart(from, cursor, v.cmd.Flags().Changed("from"))
+			if err != nil {
+				return err
+			}
+			client, err := v.open(ctx)
+			if err != nil {
+				return err
+			}
+			ctx, stop := v.interruptible(ctx)
+			defer stop()
+			v.warnIfUnreachable(ctx, client, strings.TrimSuffix(args[0], "/"))
+			t, n := topic.New(client, args[0]), 0
+			for m, err := range t.Subscribe(ctx, start) {
+				if ctx.Err() != nil {
+					return nil
+				}
+				if err != nil {
+					return err
+				}
+				switch {
+				case m.Missed == 0 && len(command) > 0:
+					job := v.job(command, fmt.Sprint("MUSTER_MESSAGE_SEQ=", m.Seq))
+					job.Stdin = bytes.NewReader(m.Value)
+					var stopped bool
+					if stopped, err = v.supervise(ctx, context.WithoutCancel(ctx), job); stopped {
+						return nil
+					}
+					n++
+				case m.Missed == 0:
+					err = p.Print(messageResult{m.Seq, m.Revision, m.Value})
+					n++
+				case m.Missed < 0:
+					fmt.Fprintf(v.err, "Warning: messages up to sequence number %d may have been missed, because the topic was trimmed or the store was restored\n", m.Seq)
+				default:
+					fmt.Fprintf(v.err, "Warning: %d messages, up to sequence number %d, were trimmed before they could be printed\n", m.Missed, m.Seq)
+				}
+				if err == nil && cursor != "" {
+					err = saveCursor(ctx, t, cursor, m)
+				}
+				if err != nil || n == count && count > 0 {
+					return err
+				}
+			}
+			return nil
+		}),
+	}
+	cmd.Flags().StringVar(&from, "from", "now", "where to begin: now, oldest, or a revision")
+	cmd.Flags().StringVar(&cursor, "cursor", "", "name under which the read position is saved, so that a later run resumes from there")
+	cmd.Flags().IntVar(&count, "count", 0, "exit after this many messages (0: unlimited)")
+	complete(cmd, "from", "now", "oldest")
+	return cmd
+}
+
+// saveCursor saves the subscriber's position. During an outage it retries until ctx is done. It
+// makes at least one attempt, even if ctx is already done.
+func saveCursor(ctx context.Context, t *topic.Topic, cursor string, m topic.Message) error {
+	for {
+		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
+		err := t.Save(saving, cursor, m)
+		cancel()
+		if !sdk.IsTransient(err) || !retry.Sleep(ctx, time.Second/4) {
+			return err
+		}
+	}
+}
+
+func parseStart(from, cursor string, given bool) (topic.Start, error) {
+	switch {
+	case cursor != "" && given:
+		return topic.Start{}, badArgs("topic subscribe: --cursor and --from cannot be used together")
+	case cursor != "":
+		return topic.FromCursor(cursor), nil
+	case from == "now":
+		return topic.FromNow(), nil
+	case from == "oldest":
+		return topic.FromOldest(), nil
+	}
+	rev, err := strconv.ParseInt(from, 10, 64)
+	if err != nil || rev < 1 {
+		return topic.Start{}, badArgs("topic subscribe: invalid --from %q: specify now, oldest or a revision number", from)
+	}
+	return topic.FromRevision(rev), nil
+}
+
+type publishedResult struct {
+	Seq int64 `json:"seq"`
+}
+
+func (r publishedResult) simple(t *text) { t.printf("%d\n", r.Seq) }
+func (r publishedResult) fields(t *text) { t.printf("\"Seq\" : %d\n", r.Seq) }
+func (r publishedResult) json(bool) any  { return r }
+
+type messageResult struct {
+	Seq      int64  `json:"seq"`
+	Revision int64  `json:"revision"`
+	Value    []byte `json:"value"`
+}
+
+func (r messageResult) simple(t *text) { t.value(r.Value) }
+func (r messageResult) fields(t *text) {
+	t.printf("\"Seq\" : %d\n\"Revision\" : %d\n\"Value\" : %q\n\n", r.Seq, r.Revision, r.Value)
+}
+func (r messageResult) json(bool) any { return r }

@@ -1,0 +1,300 @@
+package ctl
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/core/archive"
+	"github.com/musterhq/muster/core/archive/replay/replaytest"
+	"github.com/musterhq/muster/core/archive/source"
+	"github.com/musterhq/muster/core/archive/vault"
+	"github.com/musterhq/muster/internal/files/blob"
+	"github.com/musterhq/muster/internal/identity/historyid"
+	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/sdk"
+	"github.com/musterhq/muster/sdk/mustertest"
+)
+
+// A syncRig runs commands against a member that allows two operations in a transaction.
+type syncRig struct {
+	*testing.T
+	endpoint string
+	client   *sdk.Client
+	input    string
+	onOutput func() // called before the next command's first output
+}
+
+func (r *syncRig) Write(p []byte) (int, error) {
+	if f := r.onOutput; f != nil {
+		r.onOutput = nil
+		f()
+	}
+	return len(p), nil
+}
+
+// run checks a command's exit code and output, and returns the output.
+func (r *syncRig) run(ctx context.Context, args string, wantCode int, want ...string) string {
+	r.Helper()
+	var out bytes.Buffer
+	code := execute(ctx, append([]string{"--endpoints", r.endpoint}, strings.Fields(args)...), strings.NewReader(r.input), io.MultiWriter(r, &out), &out)
+	for _, text := range append(want, "") {
+		if code != wantCode || !strings.Contains(out.String(), text) {
+			r.Fatalf("%s: got exit code %d, want %d and %q in:\n%s", args, code, wantCode, text, &out)
+		}
+	}
+	return out.String()
+}
+
+func (r *syncRig) ok(args string, want ...string) string {
+	r.Helper()
+	return r.run(r.Context(), args, 0, want...)
+}
+
+// suggested returns the arguments of the last command that the output suggests.
+func (r *syncRig) suggested(out string) string {
+	r.Helper()
+	i := strings.LastIndex(out, ":\n  etcdctl ")
+	if i < 0 {
+		r.Fatalf("no command is suggested in:\n%s", out)
+	}
+	line, _, _ := strings.Cut(out[i+len(":\n  etcdctl "):], "\n")
+	return line
+}
+
+// put writes keys with one value, and returns the revision after that.
+func (r *syncRig) put(value string, keys ...string) (rev int64) {
+	r.Helper()
+	for _, key := range keys {
+		res, err := r.client.Put(r.Context(), key, []byte(value))
+		if err != nil {
+			r.Fatal(err)
+		}
+		rev = res.Header.Revision
+	}
+	return rev
+}
+
+func (r *syncRig) expectKeys(prefix, want string) {
+	r.Helper()
+	if got := strings.Join(strings.Fields(r.ok("get --prefix "+prefix)), " "); got != want {
+		r.Errorf("the keys are %q, want %q", got, want)
+	}
+}
+
+func TestUndoExportAndImport(t *testing.T) {
+	t.Parallel()
+	cluster := mustertest.Start(t, 1, "--max-txn-ops=2", "--unsafe-no-fsync")
+	client := cluster.Client()
+	// The leader replicates its flags shortly after it starts to serve.
+	testcluster.Eventually(t, testTimeout, 10*time.Millisecond, "the limit of two operations applies", func() bool {
+		_, err := client.Txn(t.Context(), sdk.Txn{Then: []sdk.Op{sdk.OpGet("a"), sdk.OpGet("b"), sdk.OpGet("c")}})
+		return err != nil && strings.Contains(err.Error(), "too many operations")
+	})
+	for _, c := range []struct {
+		name string
+		test func(*syncRig)
+	}{
+		{"the printed commands apply and reverse an undo", testUndoCommands},
+		{"a partial undo says how to go on", testPartialUndo},
+		{"an export is private, and complete or absent", testExportFile},
+		{"an import checks everything first", testImport},
+		{"a wrong clock does not choose the timeline", testUndoFromMisdatedArchive},
+		{"an archive reaches past compaction", testUndoFromArchive}, // this one compacts
+		{"a printed command has no password", testUndoAsUser},       // this one enables authentication
+	} {
+		t.Run(c.name, func(t *testing.T) { c.test(&syncRig{T: t, endpoint: cluster.Endpoints()[0], client: client}) })
+	}
+}
+
+func testUndoCommands(r *syncRig) {
+	rev := r.put("old", "/u/1", "/u/2")
+	r.put("new", "/u/2", "/u/3")
+	r.ok("del /u/1")
+	preview := r.ok(fmt.Sprint("undo /u/ --limit 2 --to ", rev), "change /u/2\n", "    - new\n    + old\n", "... and 1 more", "1 to create, 1 to change, 1 to delete", "not atomic")
+	r.expectKeys("/u/", "/u/2 new /u/3 new")
+	applied := r.ok(r.suggested(preview), "Applied: 1 created, 1 changed, 1 deleted.")
+	r.expectKeys("/u/", "/u/1 old /u/2 old")
+	r.ok(r.suggested(preview), "Nothing to do.")
+
+	r.put("theirs", "/u/later")
+	var result syncResult
+	if err := json.Unmarshal([]byte(r.ok(r.suggested(applied)+" -w json")), &result); err != nil || result.Result.Total() != 3 || len(result.Changes) != 3 || result.Reverse == "" {
+		r.Errorf("got %+v and %v", result, err)
+	}
+	r.expectKeys("/u/", "/u/2 new /u/3 new /u/later theirs")
+	r.put("theirs", "/u/2")
+	r.ok(strings.TrimPrefix(result.Reverse, "etcdctl "), "Skipped 1 key (changed again later): /u/2")
+	r.expectKeys("/u/", "/u/1 old /u/2 theirs /u/later theirs")
+	r.run(r.Context(), "undo /u/ --to 3 --until 2", exitArgs, "swap them")
+	r.run(r.Context(), "undo /u/ --to 99999 -w json", exitArgs, `{"error":"`)
+	r.run(r.Context(), "export /u/ --at 99999", exitArgs, "does not exist yet")
+	r.run(r.Context(), "put /u/1 too-large --max-request-bytes 8", exitError, "was not sent")
+	r.run(r.Context(), "undo /u/", exitArgs, "needs --to")
+	r.run(r.Context(), "undo /u/ --to 1 --identity key", exitArgs, "set --from")
+}
+
+func testPartialUndo(r *syncRig) {
+	undo := fmt.Sprint("undo /p/ --yes --to ", r.put("old", "/p/1", "/p/2", "/p/3", "/p/4"))
+	r.ok("del --prefix /p/")
+	r.onOutput = func() { r.put("theirs", "/p/4") }
+	out := r.run(r.Context(), undo, exitError, "Stopped after 2 of 4 changes", "another client changed /p/4")
+	r.expectKeys("/p/", "/p/1 old /p/2 old /p/4 theirs")
+	r.ok(r.suggested(out))
+	r.expectKeys("/p/", "/p/4 theirs")
+
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	r.onOutput = cancel
+	r.ok(r.suggested(r.run(ctx, undo, exitError, "Stopped after 0 of 4 changes", "To apply the rest")))
+	r.expectKeys("/p/", "/p/1 old /p/2 old /p/3 old /p/4 old")
+}
+
+func testExportFile(r *syncRig) {
+	const value = "\ufeffa\r\n\x00\xff"
+	dir := r.TempDir()
+	file := filepath.Join(dir, "keys")
+	rev := r.put(value, "/e/\xff\n")
+	r.put("later", "/e/later")
+	if err := os.WriteFile(file, []byte("earlier export"), 0o644); err != nil {
+		r.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(r.Context())
+	cancel()
+	r.run(ctx, "export /e/ -o "+file, exitError)
+	left, _ := os.ReadDir(dir)
+	if text, _ := os.ReadFile(file); string(text) != "earlier export" || len(left) != 1 {
+		r.Errorf("a failed export leaves %v, with %q", left, text)
+	}
+	r.ok(fmt.Sprintf("export /e/ --at %d -o %s", rev, file), "Exported 1 key at revision")
+	if info, err := os.Stat(file); err != nil || runtime.GOOS != "windows" && info.Mode().Perm() != 0o600 {
+		r.Errorf("the file is %v: %v", info, err)
+	}
+	r.ok(r.suggested(r.ok("import --prefix /e2/ " + file)))
+	if got, err := r.client.Get(r.Context(), "/e2/\xff\n"); err != nil || len(got.KVs) != 1 || string(got.KVs[0].Value) != value {
+		r.Errorf("got %+v and %v", got, err)
+	}
+	lease, err := r.client.Grant(r.Context(), time.Hour)
+	if err != nil {
+		r.Fatal(err)
+	}
+	r.ok(fmt.Sprintf("put /e/held v --lease %x", lease.ID))
+	r.ok("export /e/", "(leased now): /e/held")
+	r.ok(fmt.Sprint("export /e/ --at ", r.put("permanent", "/e/held")-1), "(leased at that time): /e/held")
+	r.run(r.Context(), "export /e/ -o "+dir, exitArgs, "not a regular file")
+}
+
+func testImport(r *syncRig) {
+	r.put("old", "/i/1", "/i/2")
+	file := r.ok("export /i/")
+	r.put("new", "/i/1", "/i/3")
+	r.input = strings.TrimSuffix(file, "end\n")
+	r.run(r.Context(), "import - --prune --yes", exitInput, "standard input: the file is incomplete")
+	r.run(r.Context(), "import - -w json", exitInput, `{"error":"standard input: the file is incomplete`)
+	r.input = r.ok("export /i")
+	r.ok("import - --prefix /j/", "doubles a slash in 3 keys (/j//1, ")
+	r.input = file
+	r.ok("quota set /q/ --keys 1")
+	r.run(r.Context(), "import - --prefix /q/ --yes", exitError, "allows 1 key, but 2 are needed", "nothing was changed")
+	r.expectKeys("/q/", "")
+	r.ok("import - --yes")
+	r.expectKeys("/i/", "/i/1 old /i/2 old /i/3 new")
+	r.ok("import - --yes --prune")
+	r.expectKeys("/i/", "/i/1 old /i/2 old")
+
+	r.put("1", "c/stale", "other/1")
+	r.input = `[{"key": "c/1", "flags": 0, "value": "MQ=="}]`
+	r.run(r.Context(), "import - --prune --yes", exitArgs, "--prune needs --source-prefix")
+	r.run(r.Context(), "import - --source-prefix d/", exitInput, "c/1 is outside the prefix d/")
+	r.ok("import - --prune --source-prefix c/ --yes", "1 created, 0 changed, 1 deleted")
+	r.expectKeys("other/", "other/1 1")
+}
+
+// archiveBase writes an archive with one base. The base claims the cluster's lineage plus shift.
+func (r *syncRig) archiveBase(shift uint64) string {
+	check := func(err error) {
+		r.Helper()
+		if err != nil {
+			r.Fatal(err)
+		}
+	}
+	dir := r.TempDir()
+	store, err := blob.Open(dir, blob.Options{})
+	check(err)
+	v, err := vault.Create(r.Context(), store, vault.Encryption{None: true})
+	check(err)
+	history, err := historyid.Parse(r.client.History())
+	check(err)
+	history.Lineage += shift
+	base, err := v.SpoolBase("", archive.TimelineName(time.Now(), history, 1), func(w io.Writer) (archive.Position, error) {
+		info, err := source.Base(r.Context(), r.client.Conn(), archive.Anchor{}, w)
+		return archive.Position{Index: info.Index, Revision: info.Revision, Time: info.MaxTime}, err
+	})
+	check(err)
+	defer base.Close()
+	check(v.PutBase(r.Context(), base))
+	return dir
+}
+
+func testUndoFromMisdatedArchive(r *syncRig) {
+	h := replaytest.New(r)
+	h.Base()
+	now := h.Now
+	h.Now = now.AddDate(3, 0, 0)
+	h.Entry(replaytest.Put("/clock/k", "misdated"))
+	h.Now = now.Add(time.Second)
+	h.Entry(replaytest.Put("/clock/k", "corrected"))
+	h.Segment()
+	h.Now = now.Add(time.Minute)
+	h.Entry(replaytest.Put("/clock/k", "unarchived"))
+	h.NewTimeline()
+	h.Base()
+	h.Entry(replaytest.Put("/clock/k", "wanted"))
+	at := h.Now.Format(time.RFC3339Nano)
+	h.Entry(replaytest.Put("/clock/k", "later"))
+	h.Segment()
+	r.ok(fmt.Sprintf("undo /clock/ --yes --allow-other-cluster --from %s --identity %s --to %s", h.Dir, h.KeyFile, at))
+	r.expectKeys("/clock/", "/clock/k wanted")
+}
+
+func testUndoFromArchive(r *syncRig) {
+	undo := fmt.Sprint("undo /f/ --to ", r.put("old", "/f/1"))
+	own, other := r.archiveBase(0), r.archiveBase(1)
+	r.ok(fmt.Sprint("compaction ", r.put("new", "/f/1", "/f/2")))
+	r.run(r.Context(), undo, exitError, "compacted", "--from")
+	r.run(r.Context(), "get /f/1 --at 2", exitError, "Revision 2 is compacted", "--from")
+	if out := r.run(r.Context(), "export /f/ --at 2", exitError, "Revision 2 is compacted"); !strings.HasPrefix(out, "Error: ") {
+		r.Errorf("a failed export prints:\n%s", out)
+	}
+	r.run(r.Context(), undo+" --yes --from "+other, exitError, "backup of another cluster", "--allow-other-cluster")
+	r.ok(r.suggested(r.ok(undo+" --from "+own, "of the archive", "0 to create, 1 to change, 1 to delete")))
+	r.expectKeys("/f/", "/f/1 old")
+	late := r.put("new", "/f/1")
+	r.run(r.Context(), fmt.Sprintf("undo /f/ --to %d --from %s", late, own), exitError, "drop --from")
+	r.run(r.Context(), fmt.Sprintf("%s --until %d --from %s", undo, late, own), exitError, "use --until "+strings.Fields(undo)[3]+",")
+	r.ok(r.suggested(r.ok(undo + " --allow-other-cluster --from " + other)))
+	r.expectKeys("/f/", "/f/1 old")
+}
+
+func testUndoAsUser(r *syncRig) {
+	undo := fmt.Sprint("undo /z/ --to ", r.put("old", "/z/1"))
+	r.put("new", "/z/1")
+	for _, args := range []string{
+		"user add root:hunter2", "user grant-role root root", "user add ann:hunter2", "role add ann", "user grant-role ann ann",
+		"role grant-permission ann --prefix read /z/", "auth enable",
+	} {
+		r.ok(args)
+	}
+	r.run(r.Context(), undo+" --user ann:hunter2", exitError, "change /z/1", "may not write /z/1")
+	if out := r.ok(undo+" --user root:hunter2", " --user root --yes\n"); strings.Contains(out, "hunter2") {
+		r.Errorf("the password is printed in:\n%s", out)
+	}
+}

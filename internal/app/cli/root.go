@@ -1,0 +1,199 @@
+// Package cli builds the command tree of the muster binary. Each command group has a subpackage.
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	core "github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/app/agent"
+	"github.com/musterhq/muster/internal/app/bench"
+	"github.com/musterhq/muster/internal/app/cli/backup"
+	"github.com/musterhq/muster/internal/app/cli/ctl"
+	"github.com/musterhq/muster/internal/app/cli/link"
+	"github.com/musterhq/muster/internal/app/cli/pki"
+	"github.com/musterhq/muster/internal/app/cli/server"
+	"github.com/musterhq/muster/internal/base/redact"
+	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/process/release"
+)
+
+// Run executes a command line and returns the exit code: 0 for success, 1 for a failure and 2 for a
+// usage error. An error with an ExitCode method chooses its own code.
+func Run(argv []string) int {
+	root, args := buildCommand(argv)
+	err := unknownSubcommand(root, args)
+	if err == nil {
+		for _, c := range root.Commands() {
+			config.Flags(c)
+		}
+		config.Set(root.PersistentFlags())
+		root.SetArgs(args)
+		err = root.ExecuteContext(context.Background())
+		if _, _, unknown := root.Find(args); unknown != nil && err != nil {
+			err = config.Usage(err) // unknown command
+		}
+	}
+	if err == nil {
+		return 0
+	}
+	var reported interface{ Reported() bool }
+	if !errors.As(err, &reported) || !reported.Reported() {
+		termescape.Fprintf(os.Stderr, "%s: %s\n", root.Name(), redact.AgeKeys(enroll.HideTokens(oneLine(err.Error()))))
+	}
+	var coded interface{ ExitCode() int }
+	if errors.As(err, &coded) {
+		return coded.ExitCode()
+	}
+	return 1
+}
+
+// consulEquivalents maps Consul's subcommands to the corresponding Muster commands.
+var consulEquivalents = map[string]string{
+	"catalog": "'muster ctl service list'", "kv": "'muster ctl put', 'get' and 'del'",
+	"maint": "'muster ctl service drain' and 'node drain'", "members": "'muster ctl member list'", "services": "'muster agent'",
+}
+
+// unknownSubcommand returns a usage error if args names a subcommand that a command group does not
+// have. Without this check, cobra would print help and exit successfully.
+func unknownSubcommand(root *cobra.Command, args []string) error {
+	root.InitDefaultCompletionCmd(args...) // cobra adds this command too late for Find
+	group, rest, err := root.Find(args)
+	if err != nil && root.Name() == "muster" {
+		if here := consulEquivalents[args[0]]; here != "" {
+			return config.Usage(fmt.Errorf("unknown command %q for \"muster\": this is a Consul command; the Muster equivalent is %s", args[0], here))
+		}
+		if known, _, found := ctl.Command().Find(args); found == nil && known.HasParent() {
+			word := strings.Fields(known.CommandPath())[1]
+			return config.Usage(fmt.Errorf("unknown command %q for \"muster\": client commands are subcommands of ctl; use 'muster %s'", word, known.CommandPath()))
+		}
+	}
+	if err != nil || group == root || group.Runnable() || len(rest) == 0 || strings.HasPrefix(rest[0], "-") {
+		return nil //nolint:nilerr // cobra reports the error
+	}
+	return config.Usage(fmt.Errorf("unknown command %q for %q: see '%s --help'", rest[0], group.CommandPath(), group.CommandPath()))
+}
+
+// checkArgs wraps the argument validators of cmd and its subcommands, so that they return usage
+// errors that point to --help.
+func checkArgs(cmd *cobra.Command) {
+	if check := cmd.Args; check != nil {
+		cmd.Args = func(cmd *cobra.Command, args []string) error {
+			err := check(cmd, args)
+			if err == nil || errors.As(err, new(interface{ ExitCode() int })) {
+				return err
+			}
+			return config.Usage(fmt.Errorf("%w: see '%s --help'", err, cmd.CommandPath()))
+		}
+	}
+	for _, c := range cmd.Commands() {
+		checkArgs(c)
+	}
+}
+
+// oneLine joins the lines of a message into one.
+func oneLine(message string) string {
+	var lines []string
+	for line := range strings.Lines(message) {
+		if line = strings.TrimSpace(line); line != "" {
+			lines = append(lines, line)
+		}
+	}
+	return strings.ReplaceAll(strings.Join(lines, "; "), "?; ", "? ")
+}
+
+// buildCommand returns the command tree for the program name in argv, and the arguments to pass to
+// it.
+func buildCommand(argv []string) (root *cobra.Command, args []string) {
+	args = argv[1:]
+	if ctl.AsEtcdctl(argv[0]) {
+		return ctlCommand(true, args)
+	}
+	if ctl.AsEtcdutl(argv[0]) {
+		return ctl.Etcdutl(), args
+	}
+	root = &cobra.Command{
+		Use:           "muster",
+		Short:         "An etcd-compatible coordination store, service registry and DNS server",
+		Version:       release.Version(),
+		SilenceUsage:  true,
+		SilenceErrors: true,
+	}
+	root.SetVersionTemplate(versionText())
+	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		var unknown *pflag.NotExistError
+		if cmd == root && errors.As(err, &unknown) && ctl.Command().PersistentFlags().Lookup(unknown.GetSpecifiedName()) != nil {
+			err = fmt.Errorf("%w: this flag belongs to 'muster ctl'", err)
+		}
+		if cmd.Name() == "agent" && errors.As(err, &unknown) && len(unknown.GetSpecifiedShortnames()) > 1 {
+			err = fmt.Errorf("%w: long flags begin with two dashes; instead of Consul's -dev and -server flags, run 'muster server'", err)
+		}
+		return config.Usage(err)
+	})
+	serve := server.Command()
+	root.AddCommand(serve, server.Import(), backupCommand(), bench.Command(), link.Command(), pkiCommand(), manCommand(), versionCommand())
+	root.AddCommand(agent.Command(), registrarCommand(), agent.DNSCommand(), agent.GatewayCommand(), agent.GRPCProxyCommand())
+	checkArgs(root)
+	if len(args) > 0 && args[0] == "ctl" {
+		command, rest := ctlCommand(false, args[1:])
+		root.AddCommand(command)
+		return root, append([]string{"ctl"}, rest...)
+	}
+	root.AddCommand(ctl.Command())
+
+	if server.AsEtcd(argv[0]) {
+		args = etcdArgs(args)
+	}
+	if len(args) > 0 && args[0] == serve.Name() {
+		args = append([]string{serve.Name()}, core.SingleDash(args[1:], serve.Flags())...)
+	}
+	return root, args
+}
+
+// etcdArgs converts `etcd --name x` to `muster server --name x`.
+func etcdArgs(args []string) []string {
+	if len(args) > 0 && (args[0] == "gateway" || args[0] == "grpc-proxy") {
+		return args
+	}
+	return append([]string{"server"}, args...)
+}
+
+// pkiCommand returns "muster pki", which also offers the subcommands of "muster ctl pki".
+func pkiCommand() *cobra.Command {
+	cmd := pki.Command()
+	cmd.AddCommand(ctl.PKICommands()...)
+	return cmd
+}
+
+// backupCommand returns "muster backup", with the subcommands that connect as "muster ctl" does.
+func backupCommand() *cobra.Command {
+	cmd := backup.Command()
+	cmd.AddCommand(ctl.BackupCommands()...)
+	return cmd
+}
+
+func versionCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "version",
+		Short: "Print version information",
+		Args:  cobra.NoArgs,
+		Run: func(cmd *cobra.Command, _ []string) {
+			fmt.Fprint(cmd.OutOrStdout(), versionText())
+		},
+	}
+}
+
+// versionText returns the version information that a bug report needs.
+func versionText() string {
+	return fmt.Sprintf("muster Version: %s\netcd Version: %s\nGo Version: %s\nGo OS/Arch: %s/%s\n",
+		release.Version(), core.EtcdVersion, runtime.Version(), runtime.GOOS, runtime.GOARCH)
+}

@@ -1,0 +1,134 @@
+// Package doctor contains the rules that diagnose cluster problems and suggest remedies.
+//
+// The rules are pure functions of an [Exam]. "muster ctl doctor" collects an Exam through the
+// members' client URLs. The /v1/inspect/overview route collects an Exam inside the cluster, over
+// the peer connections.
+package doctor
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/core/node"
+	"github.com/musterhq/muster/internal/app/inspect/phrase"
+)
+
+// An Exam holds the facts collected about a cluster.
+type Exam struct {
+	Members []*Member
+	Strays  []Stray
+	Now     time.Time // by the clock that certificates use
+	// Inside is set if a member collected the facts from its peers. In that case the client URLs
+	// were not tested.
+	Inside bool
+}
+
+// A Member is a cluster member and its responses.
+type Member struct {
+	*pb.Member
+	Status *pb.StatusResponse // nil if the member did not respond
+	Error  string             // the reason why Status is nil
+	Waits  string             // the startup status, if the member is starting
+	// Via is the endpoint at which the member responded, if it did not at its client URLs.
+	Via string
+	// AnswersPeers, if set, says whether a member without Status answered another member's query.
+	AnswersPeers *bool
+	// Stalled is set if the member accepts connections but sends nothing.
+	Stalled bool
+	// Elsewhere is the ID of a different member that responded at this member's URL, or 0.
+	Elsewhere uint64
+	// Older is set if the member runs a release that does not support peer queries.
+	Older  bool
+	Vitals *Vitals // nil if unavailable
+	// Ahead is how far the member's clock is ahead of the clock of the process that collected the
+	// Exam. It is valid only if Vitals is set.
+	Ahead        time.Duration
+	Certificates []Certificate
+}
+
+// Vitals are a member's own measurements.
+type Vitals struct {
+	Connected []uint64      `json:"connected"` // IDs of the connected peers
+	Diverged  []uint64      `json:"diverged"`
+	Sync      time.Duration `json:"sync"` // mean duration of recent log syncs
+	DiskFree  int64         `json:"disk_free"`
+	DiskSize  int64         `json:"disk_size"`
+	Level     int           `json:"level"` // highest supported feature level
+	Suspects  int           `json:"suspects"`
+	// ClusterLevel is the cluster's feature level. MaxLevel is the member's --max-feature-level.
+	ClusterLevel int `json:"cluster_level,omitempty"`
+	MaxLevel     int `json:"max_level,omitempty"`
+	// History is the number of bytes that a compaction would release. Retention is the effective
+	// --auto-compaction-retention. Retention is empty if the member runs an earlier release, which
+	// reports neither field.
+	History   int64  `json:"history,omitempty"`
+	Retention string `json:"retention,omitempty"`
+	// Release is the member's release of Muster. Releases up to 0.3.0 and etcd do not report it.
+	Release string `json:"release,omitempty"`
+	// CAs holds the validity of the CAs with which the member verifies clients and peers.
+	CAs []Validity `json:"cas,omitempty"`
+}
+
+// A Stray is an endpoint that does not belong to any member of the cluster.
+type Stray struct {
+	Endpoint string
+	Error    string // why the endpoint failed; empty if it belongs to another cluster
+	Waits    string // the startup status, if the endpoint's member is starting
+}
+
+// A Trouble is a problem and its remedy.
+type Trouble struct {
+	Problem phrase.Phrase `json:"problem"`
+	Remedy  phrase.Phrase `json:"remedy"`
+}
+
+// Diagnose returns a summary and the problems found, most severe first.
+func (e *Exam) Diagnose() (phrase.Phrase, []Trouble) {
+	troubles := []Trouble{}
+	for _, rule := range []func(report){e.checkQuorum, e.checkAbsent, e.checkURLs, e.checkCorruption, e.checkSpace, e.checkSuspects, e.checkDisks, e.checkClocks, e.checkCertificates, e.checkAuthorities, e.checkVersions} {
+		rule(func(kind string, args ...any) {
+			troubles = append(troubles, Trouble{phrase.New("trouble."+kind, args...), phrase.New("remedy."+kind, args...)})
+		})
+	}
+	if len(troubles) > 0 {
+		return phrase.New("cluster.troubled", "count", len(troubles)), troubles
+	}
+	kind, leader, rev := "cluster.well", "nobody", int64(0)
+	if len(e.Members) == 1 {
+		kind = "cluster.well_alone"
+	}
+	for _, m := range e.Members {
+		if m.Status.GetLeader() == m.ID || m.Status == nil && e.isLeader(m) {
+			leader = m.name()
+		}
+		rev = max(rev, m.Status.GetHeader().GetRevision())
+	}
+	return phrase.New(kind, "members", len(e.Members), "leader", leader, "rev", rev), troubles
+}
+
+// IsRemote reports whether members responded, but none at its client URLs, as through a tunnel. The
+// silence of the others then says nothing about them.
+func (e *Exam) IsRemote() bool {
+	return slices.ContainsFunc(e.Members, func(m *Member) bool { return m.Via != "" }) &&
+		!slices.ContainsFunc(e.Members, func(m *Member) bool { return m.Status != nil && m.Via == "" })
+}
+
+func (m *Member) name() string {
+	return cmp.Or(m.Name, membership.FormatID(m.ID))
+}
+
+// TwoClusters returns the errors in a member's status that report a second cluster. A member
+// reports such an error when its flags point to one cluster and its data belongs to another.
+func TwoClusters(st *pb.StatusResponse) (found []string) {
+	for _, text := range st.GetErrors() {
+		if text, ok := strings.CutPrefix(text, node.TwoClusters); ok {
+			found = append(found, text)
+		}
+	}
+	return found
+}

@@ -1,0 +1,126 @@
+package inspect
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/app/inspect/explain"
+	"github.com/musterhq/muster/internal/app/inspect/phrase"
+)
+
+const maxParticipants = 50
+
+type lockList struct {
+	Head
+	Count   int             `json:"count"`
+	Locks   []lockEntry     `json:"locks"`
+	Next    []byte          `json:"next,omitempty"`
+	Missing []phrase.Phrase `json:"missing"`
+}
+
+type lockEntry struct {
+	Name        []byte         `json:"name"`
+	Kind        string         `json:"kind"`
+	Limit       int            `json:"limit,omitempty"`
+	HolderCount int            `json:"holder_count"`
+	WaiterCount int            `json:"waiter_count"`
+	Holders     []*participant `json:"holders"`
+	Waiters     []*participant `json:"waiters"`
+}
+
+type participant struct {
+	Key   []byte          `json:"key"`
+	Lease string          `json:"lease"`
+	Token int64           `json:"token"`
+	Value []byte          `json:"value,omitempty"`
+	Mode  string          `json:"mode,omitempty"`
+	Item  string          `json:"item,omitempty"` // set only for work queues
+	Etcd  bool            `json:"etcd,omitempty"`
+	By    *explain.Writer `json:"by,omitempty"`
+}
+
+// pageOfNames returns one page of lock or queue names. It includes and counts only names for which
+// the caller may read all keys.
+func (r *reader) pageOfNames(q *query, names []string, limit int) (page []string, count int, next []byte) {
+	below := q.Get("prefix")
+	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, below) || !r.readable(prefix(name+"/")) })
+	slices.Sort(names)
+	first, _ := slices.BinarySearch(names, q.Get("from"))
+	if page = names[first:]; len(page) > limit {
+		page, next = page[:limit], []byte(page[limit])
+	}
+	return page, len(names), next
+}
+
+// lockNames returns the names of the locks found among the leased keys. It skips the keys of the
+// registry and of work queues, some of which look like lock keys.
+func (r *reader) lockNames() []string {
+	names := map[string]bool{}
+	for lease, key := range r.view.Leases.Attached {
+		name, _, ok := explain.ParseWaiterKey(key, lease)
+		if ok && !strings.HasPrefix(key, discovery.Prefix) && !partOfQueue(name) {
+			names[name] = true
+		}
+	}
+	return slices.Collect(maps.Keys(names))
+}
+
+func (a *API) locks(ctx context.Context, q *query) (any, error) {
+	limit, elections := q.limit(100), q.choice("elections", "too", "only", "none")
+	r, err := a.read(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	names := slices.DeleteFunc(r.lockNames(), func(name string) bool {
+		if elections == "too" || ctx.Err() != nil {
+			return false
+		}
+		// A lock whose waiters are too many to read counts as a plain lock, not as an election.
+		line, _ := explain.ReadWaitQueue(r.at, name, r.readable)
+		return (line.Kind() == "election") != (elections == "only")
+	})
+	names, count, next := r.pageOfNames(q, names, limit)
+	list := lockList{Head: r.Head, Count: count, Next: next, Locks: []lockEntry{}}
+	var shown []*participant
+	for _, name := range names {
+		l := r.lock(name)
+		list.Locks, shown = append(list.Locks, l), append(append(shown, l.Holders...), l.Waiters...)
+	}
+	var revs []int64
+	for _, p := range shown {
+		revs = append(revs, p.Token)
+	}
+	memory := a.readJournals(ctx, r, revs)
+	for _, p := range shown {
+		p.By = memory.Writer(p.Token)
+	}
+	list.Missing = memory.Missing
+	return list, nil
+}
+
+func (r *reader) lock(name string) lockEntry {
+	// If there are too many waiters to read, ReadWaitQueue returns an empty queue, and the response
+	// shows only the number of waiters.
+	line, _ := explain.ReadWaitQueue(r.at, name, r.readable)
+	show := func(records []mvcc.Record) []*participant {
+		places := []*participant{}
+		for _, p := range records[:min(len(records), maxParticipants)] {
+			etcd, _ := explain.IsWaiterRecord(p)
+			places = append(places, &participant{Key: p.Key(), Lease: explain.LeaseID(p.Lease()), Token: p.CreateRevision(), Value: preview(p), Mode: line.Mode(p), Etcd: etcd})
+		}
+		return places
+	}
+	n := line.Holders()
+	l := lockEntry{
+		Name: []byte(name), Kind: line.Kind(), HolderCount: n, WaiterCount: int(r.count(explain.WaitQueueKeys(name))) - n,
+		Holders: show(line.Places[:n]), Waiters: show(line.Places[n:]),
+	}
+	if l.Kind == "semaphore" {
+		l.Limit = line.Limit
+	}
+	return l
+}

@@ -1,0 +1,82 @@
+package inspect
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/base/interval"
+)
+
+// countOrphans corrects a queue's counts for orphaned items. An orphan is a claimed or delayed item
+// whose owner has lost its lease. As in queue.Stats, an orphan counts as ready or as a dead letter,
+// even if no consumer has updated its key yet.
+func (r *reader) countOrphans(e *queueEntry) {
+	if e.Claimed+e.Delayed == 0 {
+		return
+	}
+	name := string(e.Name)
+	for _, span := range r.orphanSpans(name) {
+		for _, part := range r.permit.Readable(span) {
+			for rec := range r.at.Live(part) {
+				key := string(rec.Key()[len(name+"/held/"):])
+				switch {
+				case strings.HasPrefix(key, "time/"):
+					e.Delayed--
+					e.Ready++
+				case !strings.HasPrefix(key, "work/"): // not an item
+				case isLastAttempt(key, rec):
+					e.Claimed--
+					e.Dead++
+				default:
+					e.Claimed--
+					e.Ready++
+				}
+			}
+		}
+	}
+}
+
+// offerPrefix marks an item that has been offered to a consumer but not yet accepted. The last
+// segment of such an item's key begins with this prefix.
+const offerPrefix = "+?"
+
+// orphanSpans returns the key ranges under "held/" that contain orphaned items. Each owner of items
+// has a marker key, which is attached to the owner's lease. An item is orphaned if that marker is
+// gone, or if the item was offered to a consumer that is no longer present.
+func (r *reader) orphanSpans(queue string) (spans []interval.Range) {
+	var folders []string
+	for rec := range r.at.Live(prefix(queue + "/marks/")) {
+		mark := string(rec.Key()[len(queue+"/marks/"):])
+		folder := queue + "/held/" + mark + "/"
+		folders = append(folders, folder)
+		if strings.HasPrefix(mark, "work/") && r.at.Count(point(queue+"/present/"+mark)) == 0 {
+			spans = append(spans, prefix(folder+offerPrefix))
+		}
+	}
+	slices.Sort(folders)
+	start := queue + "/held/"
+	for _, folder := range folders {
+		spans = append(spans, interval.Span([]byte(start), []byte(folder)))
+		start, _ = prefix(folder).End()
+	}
+	return append(spans, page(queue+"/held/", start))
+}
+
+// isLastAttempt reports whether a claimed item has used all its attempts. The key argument is the
+// claim's key without the "held/" prefix. The limit on attempts is read from the name of the
+// consumer's lease marker. Markers written by earlier releases do not include a limit. An item that
+// was only offered to the consumer has not used an attempt.
+func isLastAttempt(key string, claim mvcc.Record) bool {
+	mark, item, _ := strings.Cut(strings.TrimPrefix(key, "work/"), "/")
+	_, tag, _ := strings.Cut(mark, "-max")
+	limit, err := strconv.Atoi(tag)
+	if err != nil || limit <= 0 || strings.HasPrefix(item, offerPrefix) {
+		return false
+	}
+	var attempts int
+	_, err = fmt.Sscanf(string(claim.Value()), "1 %d", &attempts)
+	return err == nil && attempts >= limit
+}

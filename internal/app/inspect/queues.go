@@ -1,0 +1,139 @@
+package inspect
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/app/inspect/explain"
+	"github.com/musterhq/muster/internal/app/inspect/phrase"
+)
+
+// The layout of a queue's keys is documented in recipes/queue.
+
+type queueList struct {
+	Head
+	Count   int             `json:"count"`
+	Queues  []queueEntry    `json:"queues"`
+	Next    []byte          `json:"next,omitempty"`
+	Missing []phrase.Phrase `json:"missing"`
+}
+
+type queueEntry struct {
+	Name      []byte         `json:"name"`
+	Ready     int64          `json:"ready"`
+	Claimed   int64          `json:"claimed"`
+	Delayed   int64          `json:"delayed"`
+	Dead      int64          `json:"dead"`
+	Consumers int64          `json:"consumers"`
+	Waiting   int64          `json:"waiting"`
+	Holders   []*participant `json:"holders"`
+	Waiters   []*participant `json:"waiters"`
+}
+
+func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
+	limit := q.limit(100)
+	r, err := a.read(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	names, count, next := r.pageOfNames(q, a.queues.update(r.view.KV, r.at), limit)
+	list := queueList{Head: r.Head, Count: count, Next: next, Queues: []queueEntry{}}
+	joined := map[*participant]int64{}
+	for _, name := range names {
+		n := func(folder string) int64 { return r.count(prefix(name + folder)) }
+		e := queueEntry{
+			Name: []byte(name), Ready: n("/ready/"), Claimed: n("/held/work/"), Delayed: n("/held/time/"), Dead: n("/dead/"),
+			Consumers: n("/marks/work/"), Waiting: n("/waiting/"),
+			Holders: r.consumers(name, "/held/work/", joined), Waiters: r.consumers(name, "/waiting/work/", joined),
+		}
+		r.countOrphans(&e)
+		list.Queues = append(list.Queues, e)
+	}
+	var revs []int64
+	for p, rev := range joined {
+		revs = append(revs, rev, p.Token)
+	}
+	memory := a.readJournals(ctx, r, revs)
+	for p, rev := range joined {
+		// Another consumer may have written the claim on the holder's behalf. The claim's revision
+		// therefore does not identify the holder. Use it only to find the time of the claim.
+		if p.By = memory.Writer(rev); p.By != nil {
+			p.By.Time = cmp.Or(memory.Writes[p.Token].Time, p.By.Time)
+		}
+	}
+	list.Missing = memory.Missing
+	return list, nil
+}
+
+// consumers returns the claims or the waiting consumers of a queue. For each returned entry, it
+// also records when the consumer joined the queue: it stores that revision in the map "joined".
+func (r *reader) consumers(queue, folder string, joined map[*participant]int64) []*participant {
+	places := []*participant{}
+	for rec := range r.at.Live(prefix(queue + folder)) {
+		consumer, item, _ := strings.Cut(string(rec.Key()[len(queue)+len(folder):]), "/")
+		mark := r.at.Get([]byte(queue + "/marks/work/" + consumer))
+		if mark == nil || strings.HasPrefix(item, offerPrefix) && r.at.Count(point(queue+"/present/work/"+consumer)) == 0 {
+			continue // the consumer is gone
+		}
+		p := &participant{Key: rec.Key(), Lease: explain.LeaseID(mark.Lease()), Token: rec.ModRevision()}
+		if strings.HasPrefix(folder, "/held/") {
+			p.Item = item[strings.LastIndexByte(item, '+')+1:]
+		}
+		if places, joined[p] = append(places, p), mark.CreateRevision(); len(places) == maxParticipants {
+			break
+		}
+	}
+	return places
+}
+
+// A queueIndex finds queues, which can be anywhere in the key space. Each request scans only the
+// keys written since the previous request.
+type queueIndex struct {
+	mu    sync.Mutex
+	rev   int64
+	names map[string]bool
+}
+
+// update returns the names of the queues that have items or consumers. The now argument is the
+// store's state at its current revision.
+func (x *queueIndex) update(store *mvcc.View, now *mvcc.Moment) []string {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.names == nil {
+		x.names = map[string]bool{}
+	}
+	if store.Rev() > x.rev {
+		for key := range store.WrittenSince(x.rev + 1) {
+			if name, ok := queueOf(key); ok && !x.names[string(name)] {
+				x.names[string(name)] = true
+			}
+		}
+		x.rev = store.Rev()
+		maps.DeleteFunc(x.names, func(name string, _ bool) bool {
+			return now.Count(prefix(name+"/items/"))+now.Count(prefix(name+"/marks/work/")) == 0
+		})
+	}
+	return slices.Collect(maps.Keys(x.names))
+}
+
+// queueOf returns the queue's name if key belongs to an item or a consumer.
+func queueOf(key []byte) (name []byte, ok bool) {
+	const itemID = len("7f-0000000000000-000000000000")
+	slash := bytes.LastIndexByte(key, '/') + 1
+	if id := key[slash:]; len(id) >= itemID && id[2] == '-' && id[16] == '-' {
+		return bytes.CutSuffix(key[:slash], []byte("/items/"))
+	}
+	return bytes.CutSuffix(key[:slash], []byte("/marks/work/"))
+}
+
+// partOfQueue reports whether a name that looks like a lock is really a key prefix inside a work
+// queue.
+func partOfQueue(name string) bool {
+	return strings.HasSuffix(name, "/keepers") || strings.HasSuffix(name, "/marks/work") || strings.HasSuffix(name, "/marks/time")
+}

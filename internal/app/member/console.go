@@ -1,0 +1,81 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/app/console"
+	"github.com/musterhq/muster/internal/app/member/folderapi"
+	"github.com/musterhq/muster/internal/base/httpx"
+)
+
+// consolePart holds the settings of the web console.
+type consolePart struct{ mode console.Mode }
+
+func (c *consolePart) addFlags(fs *pflag.FlagSet) {
+	fs.Var(&c.mode, "console", "mode of the web console at /console/: full, read-only, off, or auto (full, but read-only for other hosts while authentication is disabled)")
+}
+
+func (c *consolePart) mount(cfg *server.Config) error {
+	if !cfg.EnableGRPCGateway {
+		if c.mode == console.Full || c.mode == console.ReadOnly {
+			return fmt.Errorf("--console=%s requires the JSON API: remove --enable-grpc-gateway=false", c.mode)
+		}
+		c.mode = console.Off
+	}
+	cfg.Logged = append(cfg.Logged, "console", c.mode.String())
+	cfg.Background = append(cfg.Background, func(_ context.Context, local server.InProcess) error {
+		// The console's static files need no login. The page logs in when it calls the APIs.
+		login := &consoleLogin{member: local.Insight(), off: c.mode == console.Off}
+		return errors.Join(
+			login.mount(local),
+			local.Handle(console.Path, httpx.Route{Handler: console.Handler(c.mode), Access: httpx.Public}),
+			local.Handle("/{$}", httpx.Route{Handler: http.HandlerFunc(c.serveRoot), Access: httpx.Public}))
+	}, func(ctx context.Context, local server.InProcess) error {
+		var disabled error
+		if c.mode == console.Off {
+			disabled = httpx.Errorf(http.StatusConflict, "%s", console.Disabled)
+		}
+		return folderapi.Serve(ctx, local, disabled)
+	})
+	return nil
+}
+
+// serveRoot redirects browsers from / to the console. Other clients get a 404, as from etcd.
+func (c *consolePart) serveRoot(w http.ResponseWriter, q *http.Request) {
+	if c.mode == console.Off || q.Method != http.MethodGet || !strings.Contains(q.Header.Get("Accept"), "text/html") {
+		http.NotFound(w, q)
+		return
+	}
+	// The redirect is relative, so that it works behind a proxy that adds a path prefix.
+	w.Header().Set("Location", "."+console.Path)
+	w.WriteHeader(http.StatusFound)
+}
+
+// announce logs the console's address on the first of the listeners that a browser can reach.
+func (c *consolePart) announce(log *slog.Logger, listeners []string) {
+	if c.mode == console.Off {
+		return
+	}
+	for _, listener := range listeners {
+		u, err := url.Parse(listener)
+		if err != nil || u.Scheme != "http" && u.Scheme != "https" {
+			continue
+		}
+		if u.Hostname() == "" || net.ParseIP(u.Hostname()).IsUnspecified() {
+			u.Host = net.JoinHostPort("localhost", u.Port())
+		}
+		u.Path = console.Path
+		log.Info("serving the web console", "url", u.String())
+		return
+	}
+}

@@ -1,0 +1,119 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/dnsserver"
+	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/sdk/cache"
+)
+
+// dnsPart holds the settings of the member's DNS server.
+type dnsPart struct {
+	index *lazyCatalog // set by mount
+
+	listen, zone      string
+	forward, networks []string
+	// required makes a port conflict fatal. With the default address it is only a warning, so that
+	// several members can run on one machine.
+	required bool
+}
+
+func (d *dnsPart) addFlags(fs *pflag.FlagSet) {
+	fs.StringVar(&d.listen, "dns-listen", d.listen, "address on which to serve DNS over UDP and TCP (empty: disable DNS)")
+	fs.StringVar(&d.zone, "dns-zone", d.zone, "DNS zone of the services")
+	fs.Var(server.List(&d.forward, "addresses"), "dns-forward", "resolvers to which queries outside the zone are forwarded (default: refuse such queries)")
+	fs.Var(server.List(&d.networks, "networks"), "dns-networks", "trusted networks, which may use --dns-forward and have no rate limit (default: loopback and private networks)")
+}
+
+func (d *dnsPart) validate() error {
+	if _, _, err := net.SplitHostPort(d.listen); err != nil && d.listen != "" {
+		return fmt.Errorf("--dns-listen: %q is not host:port, such as 127.0.0.1:8600", d.listen)
+	}
+	return nil
+}
+
+// queryCount returns the number of DNS queries that the member has answered.
+func (d *dnsPart) queryCount() uint64 {
+	if s := d.index.dns.Load(); s != nil {
+		return s.Answered()
+	}
+	return 0
+}
+
+// mount makes the member answer DNS from its catalog.
+func (d *dnsPart) mount(cfg *server.Config, index *lazyCatalog) error {
+	d.index = index
+	cfg.Logged = append(cfg.Logged, "dns-listen", d.listen, "dns-zone", d.zone, "dns-forward", d.forward, "dns-networks", d.networks)
+	if d.listen == "" {
+		return nil
+	}
+	if d.zone == "." && !cfg.FoundsNow() {
+		cfg.Logger.Warn("not starting the DNS server: the root zone is no longer supported as --dns-zone; use a zone such as muster.internal.")
+		return nil
+	}
+	forward, err := dnsserver.ParseForward(d.forward)
+	if err != nil {
+		return fmt.Errorf("--dns-forward: %w", err)
+	}
+	networks, err := dnsserver.ParseNetworks(d.networks)
+	if err != nil {
+		return fmt.Errorf("--dns-networks: %w", err)
+	}
+	dns := dnsserver.Config{
+		Listen: d.listen, Zone: d.zone, Forward: forward, Networks: networks, Logger: cfg.Logger, Registerer: cfg.Registry, Source: index,
+	}
+	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
+		err := serveDNS(ctx, local, dns, index)
+		if err == nil || d.required || ctx.Err() != nil || errors.Is(err, dnsserver.ErrConfig) {
+			return err
+		}
+		dns.Logger.Warn("cannot start the DNS server; choose another --dns-listen, or set it to an empty string to disable DNS", "error", err)
+		return nil
+	})
+	return nil
+}
+
+// serveDNS serves DNS until ctx is done. It binds the port before it waits for the catalog, so that
+// a port conflict is reported immediately.
+func serveDNS(ctx context.Context, local server.InProcess, cfg dnsserver.Config, index *lazyCatalog) (err error) {
+	client, err := openLocalClient(ctx, local, access.Part{Name: "dns", Reads: records.Prefix})
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	cfg.Records = records.NewFollower()
+	s, err := dnsserver.Open(ctx, cfg)
+	if err != nil {
+		return fmt.Errorf("cannot serve DNS on --dns-listen %s: %w", cfg.Listen, err)
+	}
+	defer func() { err = errors.Join(err, s.Close()) }()
+	index.dns.Store(s)
+	if index.WaitSynced(ctx) != nil {
+		return nil // the member is stopping
+	}
+	// The catalog already detects when the member is stale, so the feed of DNS records can use a
+	// long ping interval.
+	following := pulse.WithOutage(context.WithoutCancel(ctx), index.outage)
+	feed, err := cfg.Records.Follow(following, cache.Config{Client: client, Logger: cfg.Logger, PingInterval: time.Hour})
+	if err != nil {
+		return err
+	}
+	defer feed.Close()
+	select {
+	case <-cfg.Records.Known():
+		local.Serving()
+	case <-ctx.Done():
+	}
+	<-ctx.Done()
+	return nil
+}

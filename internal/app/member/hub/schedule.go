@@ -1,0 +1,156 @@
+package hub
+
+import (
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/protocol/follow"
+)
+
+const (
+	// Followers are divided into groups, one of which gets its heartbeat on each tick.
+	groups = 20
+	tick   = follow.Heartbeat / groups
+
+	// After a topic has woken its followers, it collects changes for quietPerFollower times their
+	// number, but for minQuiet at least and maxQuiet at most.
+	quietPerFollower = 150 * time.Microsecond
+	minQuiet         = 50 * time.Millisecond
+	maxQuiet         = 500 * time.Millisecond
+
+	// A crowd of more than crowdSize followers is woken in batches, one every batchInterval.
+	crowdSize     = 256
+	batchSize     = 64
+	batchInterval = time.Millisecond
+
+	// authInterval is the least time between two announcements of the authorization epoch, so that
+	// a series of changes to users and roles does not wake every follower each time.
+	authInterval = time.Second
+)
+
+// A schedule holds the work that the hub does at a later time.
+type schedule struct {
+	nextTick time.Time // zero while there are no followers
+	group    int       // the group of the last heartbeat
+
+	deferred []*topic // topics that have changed during their quiet time
+
+	crowd     []*follower // followers to wake in batches
+	nextBatch time.Time
+
+	announced   follow.Auth
+	announcedAt time.Time
+}
+
+// runDue does the work that is due, and returns when there will be more, or zero.
+func (h *Hub) runDue(now time.Time) (next time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.deltas.expire(now, (*topic).dropDelta)
+	h.states.expire(now, (*topic).dropState)
+	if h.streams.Load() == 0 {
+		h.schedule = schedule{}
+		h.deltas.items, h.deltas.bytes, h.states.items, h.states.bytes = nil, 0, nil, 0
+		return time.Time{}
+	}
+	if len(h.unbuilt) > 0 && !h.states.full() {
+		signal(h.work)
+	}
+	if !now.Before(h.nextTick) {
+		// Keep the pace after a late tick, but do not make up for a long pause.
+		if h.nextTick = h.nextTick.Add(tick); h.nextTick.Before(now.Add(-follow.Heartbeat)) {
+			h.nextTick = now.Add(tick)
+		}
+		h.beat(now)
+	}
+	next = h.nextTick
+	h.deferred = slices.DeleteFunc(h.deferred, func(t *topic) bool {
+		if now.Before(t.quietUntil) {
+			next = earlier(next, t.quietUntil)
+			return false
+		}
+		t.deferred = false
+		h.wakeTopic(t, now)
+		return true
+	})
+	if len(h.crowd) > 0 && !now.Before(h.nextBatch) {
+		batch := h.crowd[:min(batchSize, len(h.crowd))]
+		for _, f := range batch {
+			f.inCrowd = false
+			f.wake()
+		}
+		clear(batch)
+		h.crowd, h.nextBatch = h.crowd[len(batch):], now.Add(batchInterval)
+	}
+	if len(h.crowd) > 0 {
+		next = earlier(next, h.nextBatch)
+	}
+	return next
+}
+
+func earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// beat starts the heartbeats of the next group, ends its stalled streams, and announces a new
+// authorization epoch to all followers.
+func (h *Hub) beat(now time.Time) {
+	h.group = (h.group + 1) % groups
+	for f := range h.followers[h.group] {
+		if since := f.blockedSince.Load(); since != nil && now.Sub(*since) > budget.StallTime {
+			f.dropSlow()
+		}
+		h.enlist(f)
+	}
+	if auth := h.member.Auth(); auth != h.announced && now.Sub(h.announcedAt) >= authInterval {
+		h.announced = auth
+		for f := range h.allFollowers {
+			if f.access != nil && f.told != auth {
+				h.announcedAt = now
+				h.wakeSoon(f)
+			}
+		}
+	}
+}
+
+// wakeTopic wakes the followers of a changed topic, now or at the end of its quiet time.
+func (h *Hub) wakeTopic(t *topic, now time.Time) {
+	if t.deferred {
+		return
+	}
+	if now.Before(t.quietUntil) {
+		t.deferred, h.deferred = true, append(h.deferred, t)
+		signal(h.work)
+		return
+	}
+	t.quietUntil = now.Add(min(max(time.Duration(len(t.subs))*quietPerFollower, minQuiet), maxQuiet))
+	for _, s := range t.subs {
+		switch {
+		case !s.changed:
+		case len(t.subs) > crowdSize:
+			h.wakeSoon(s.follower)
+		default:
+			s.follower.wake()
+		}
+	}
+}
+
+func (h *Hub) wakeAll() {
+	for f := range h.allFollowers {
+		h.wakeSoon(f)
+	}
+}
+
+// wakeSoon wakes f as part of a crowd.
+func (h *Hub) wakeSoon(f *follower) {
+	if f.inCrowd {
+		return
+	}
+	if f.inCrowd, h.crowd = true, append(h.crowd, f); len(h.crowd) == 1 {
+		signal(h.work)
+	}
+}

@@ -1,0 +1,17 @@
+package member
+
+import (
+	"context"
+
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/app/inspect"
+)
+
+// mountInspect makes the member serve the routes that the console, `muster ctl explain` and `muster
+// ctl top` use.
+func mountInspect(cfg *server.Config, index *lazyCatalog) {
+	metrics := cfg.Registry
+	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
+		return inspect.Serve(ctx, local, inspect.Config{DNS: index.dns.Load, Registry: index, Metrics: metrics})
+	})
+}

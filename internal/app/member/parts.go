@@ -1,0 +1,64 @@
+package member
+
+import (
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/app/console"
+)
+
+// Parts holds the settings of the extensions that a member serves in addition to the core.
+type Parts struct {
+	suspectTime time.Duration
+	dns         dnsPart
+	console     consolePart
+}
+
+// DefaultParts returns the default settings.
+func DefaultParts() Parts {
+	return Parts{
+		suspectTime: 10 * time.Minute,
+		dns:         dnsPart{listen: "127.0.0.1:8600", zone: "muster.internal."},
+		console:     consolePart{mode: console.Auto},
+	}
+}
+
+// AddFlags defines the parts' flags on fs. Pass the flag set of core/server, so that each flag can
+// also be set by an environment variable or in the configuration file.
+func (p *Parts) AddFlags(fs *pflag.FlagSet) {
+	p.console.addFlags(fs)
+	p.dns.addFlags(fs)
+	fs.DurationVar(&p.suspectTime, "suspect-time", p.suspectTime, "grace period for expiring registrations when unusually many would expire at once; they are marked as suspect meanwhile (0: disable)")
+}
+
+// RequireDNS makes a failure to bind the DNS port fatal. By default it is only a warning.
+func (p *Parts) RequireDNS() { p.dns.required = true }
+
+// Validate checks the settings without opening anything.
+func (p *Parts) Validate() error {
+	return p.dns.validate()
+}
+
+// Mount adds the parts to cfg, whose Logger and Registry must be set.
+func (p *Parts) Mount(cfg *server.Config) error {
+	if p.suspectTime > 0 {
+		cfg.Suspects = suspectConfig(p.suspectTime)
+	}
+	mountRecipes(cfg)
+	index := mountRegistry(cfg, p.dns.zone)
+	mountInspect(cfg, index)
+	mountSweep(cfg, index, p.suspectTime)
+	mountPresence(cfg)
+	mountSessions(cfg, index)
+	return errors.Join(p.console.mount(cfg), p.dns.mount(cfg, index))
+}
+
+// DNSAnswers returns the number of DNS queries answered so far. Call it only after Mount.
+func (p *Parts) DNSAnswers() uint64 { return p.dns.queryCount() }
+
+// Announce logs the console's URL, given the member's HTTP listeners.
+func (p *Parts) Announce(log *slog.Logger, listeners []string) { p.console.announce(log, listeners) }

@@ -1,0 +1,123 @@
+package member
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/musterhq/muster/core/api/v3rpc"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/base/socket"
+	"github.com/musterhq/muster/internal/protocol/presence"
+)
+
+// Each member watches the agents that hold a stream of package presence to it. The roll decides which
+// of them are missing, and the marker then marks their leases as suspect. That affects only who gets
+// traffic: a lease still expires after its TTL.
+
+var (
+	errPresenceStarting = status.Error(codes.Unavailable, "muster: the member is starting")
+	errPresenceNoLease  = status.Error(codes.NotFound, "muster: the member does not know the lease")
+	errPresenceNoSocket = status.Error(codes.Unimplemented, "muster: the member cannot watch this kind of connection")
+)
+
+// A presenceServer serves the streams.
+type presenceServer struct {
+	roll    *roll
+	streams atomic.Pointer[v3rpc.Streams] // nil until the member is ready
+}
+
+func mountPresence(cfg *server.Config) {
+	p, log := &presenceServer{roll: newRoll()}, cfg.Logger
+	cfg.Services = append(cfg.Services, func(r grpc.ServiceRegistrar) {
+		desc := presence.StreamDesc
+		desc.Handler = func(_ any, stream grpc.ServerStream) error { return p.serve(stream) }
+		r.RegisterService(&grpc.ServiceDesc{ServiceName: presence.ServiceName, HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{desc}}, p)
+	})
+	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
+		p.streams.Store(new(local.Streams()))
+		local.Insight().AnswerWith(p.roll.answer)
+		local.Serving()
+		m := marker{node: local.Insight().Node(), journal: &local.Insight().Journal, log: log, roll: p.roll}
+		m.run(ctx)
+		return nil
+	})
+}
+
+func (p *presenceServer) serve(stream grpc.ServerStream) error {
+	ctx := stream.Context()
+	// RecvMsg does not return when the member ends the stream, so it needs its own goroutine.
+	var hello presence.Hello
+	received := make(chan error, 2)
+	go func() {
+		var err error
+		hello, err = presence.ReceiveHello(stream)
+		if received <- err; err == nil {
+			received <- stream.RecvMsg(new(emptypb.Empty))
+		}
+	}()
+	select {
+	case err := <-received:
+		if err != nil {
+			return err
+		}
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	pokes, goodbye := make(chan struct{}, 1), false
+	a, err := p.admit(ctx, hello, pokes)
+	if err != nil {
+		return err
+	}
+	defer func() { p.roll.leave(a, goodbye, time.Now()) }()
+	for {
+		if err := stream.SendMsg(new(emptypb.Empty)); err != nil {
+			return err
+		}
+		select {
+		case <-pokes:
+		case err := <-received:
+			if goodbye = err == nil || errors.Is(err, io.EOF); goodbye {
+				return nil
+			}
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// admit adds the caller to the roll, provided that it may renew the lease.
+func (p *presenceServer) admit(ctx context.Context, hello presence.Hello, pokes chan<- struct{}) (*attendee, error) {
+	streams := p.streams.Load()
+	if streams == nil {
+		return nil, errPresenceStarting
+	}
+	conn := streams.Conn(ctx)
+	if _, ok := socket.Silence(conn); !ok {
+		return nil, errPresenceNoSocket
+	}
+	authorize := func(v *machine.View) error { return streams.MayRenew(ctx, v, hello.Lease) }
+	v := streams.View()
+	l, ok := v.Leases.Lookup(hello.Lease)
+	if err := authorize(v); err != nil || !ok {
+		return nil, cmp.Or(err, errPresenceNoLease)
+	}
+	a := &attendee{
+		lease: hello.Lease, authorize: authorize, proxied: hello.Port != presence.PortOf(conn.RemoteAddr()),
+		poke:    func() { signal(pokes) },
+		silence: func() (time.Duration, bool) { return socket.Silence(conn) },
+	}
+	p.roll.join(a, time.Duration(l.TTL)*time.Second, time.Now())
+	_ = socket.Probe(conn, a.idle) // fails only if the connection is closed, which ends the stream
+	return a, nil
+}

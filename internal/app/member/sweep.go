@@ -1,0 +1,123 @@
+package member
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/musterhq/muster/core/journal"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/registry/linkstate"
+)
+
+// The leader's sweep maintains the records of package hostrecord that no agent can write: it marks
+// hosts as lost, records vanished services, and deletes old records. It also removes the instances
+// of revoked hosts; see sweep_revoked.go.
+//
+// The sweep reads the store's events since its last round, and then compares what it has learnt
+// with the current view. Each write is conditional on the revision of the key that it replaces, so
+// a deposed leader does no harm. A new leader reads the recent events again. Its predecessor's
+// writes are among those events, so it knows which losses are already recorded. It judges each loss
+// by the host's record as of that revision and by the later events, never by the current record.
+
+const (
+	sweepEvery = 500 * time.Millisecond
+	// A new leader reads the events of the last replayTime, but at most replayRevisions.
+	replayTime      = 15 * time.Minute
+	replayRevisions = 100_000
+	// maxSweepChanges limits the changes of one kind in one round.
+	maxSweepChanges = 2000
+)
+
+// sweepNode is the part of a member that the sweep uses.
+type sweepNode interface {
+	ID() uint64
+	Leader() uint64
+	Term() uint64
+	View() *machine.View
+	ReadBarrier(ctx context.Context) error
+	LeaseRemaining(ctx context.Context, id int64) (remaining, granted int64, err error)
+	Propose(ctx context.Context, kind machine.Kind, body []byte, user string, authRevision uint64) (machine.Result, error)
+}
+
+// A sweeper runs the sweep while its member is the leader.
+type sweeper struct {
+	node    sweepNode
+	journal *journal.Journal
+	log     *slog.Logger
+	// registry returns a snapshot of the registry at revision rev or later.
+	registry    func(ctx context.Context, rev int64) (*catalog.Snapshot, error)
+	suspectTime time.Duration
+	limits      sweepLimits
+
+	term    uint64 // the term that state belongs to
+	state   *sweepState
+	retryAt [changeKinds]time.Time
+	failing [changeKinds]bool
+}
+
+// sweepLimits bounds the number of records. Beyond a limit, the oldest records are deleted.
+type sweepLimits struct{ lost, left, vanished int }
+
+var defaultSweepLimits = sweepLimits{lost: 20_000, left: 1000, vanished: 10_000}
+
+func mountSweep(cfg *server.Config, index *lazyCatalog, suspectTime time.Duration) {
+	log := cfg.Logger
+	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
+		local.Serving()
+		s := sweeper{
+			node: local.Insight().Node(), journal: &local.Insight().Journal, log: log, suspectTime: suspectTime, limits: defaultSweepLimits,
+			registry: func(ctx context.Context, rev int64) (*catalog.Snapshot, error) {
+				err := index.await(ctx, rev)
+				return index.Snapshot(), err
+			},
+		}
+		for ticker := time.Tick(sweepEvery); ; {
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-ticker:
+				s.sweep(ctx, time.Now())
+			}
+		}
+	})
+}
+
+// sweep runs one round.
+func (s *sweeper) sweep(ctx context.Context, now time.Time) {
+	if s.node.Leader() != s.node.ID() {
+		s.state = nil
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	if term := s.node.Term(); s.state == nil || term != s.term {
+		// Leave a store alone that has never held a key of the registry. Otherwise wait until this
+		// leader has applied what its predecessor committed.
+		if isUnused(s.node.View()) || s.node.ReadBarrier(ctx) != nil {
+			return
+		}
+		v := s.node.View()
+		from := max(s.journal.Before(now.Add(-replayTime)), v.KV.Rev()-replayRevisions)
+		s.term, s.state = term, newSweepState(v, from, s.limits, s.suspectTime, now)
+	}
+	v := s.node.View()
+	s.state.follow(v, s.journal.Lookup, now)
+	if s.evictRevoked(ctx, v, now); !s.state.isDue(now) {
+		return
+	}
+	registry, err := s.registry(ctx, s.state.instancesRev)
+	if err != nil {
+		return
+	}
+	s.write(ctx, v, s.state.plan(v, registry, now), now)
+}
+
+func isUnused(v *machine.View) bool {
+	end, _ := interval.Prefix([]byte(linkstate.Reserved)).End()
+	live, deleted := v.KV.Entries([]byte(linkstate.Reserved), []byte(end))
+	return live+deleted == 0
+}

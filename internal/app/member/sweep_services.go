@@ -1,0 +1,160 @@
+package member
+
+import (
+	"time"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/protocol/removal"
+)
+
+// serviceSweep maintains the records of vanished services. Its maps are keyed by "ns/svc".
+type serviceSweep struct {
+	limit   int
+	records map[string]*sweptService
+	// losses holds the services whose latest change was the end of an instance's lease, or one of
+	// the accidents. Changes of instances that were already draining do not count.
+	losses map[string]serviceLoss
+}
+
+type sweptService struct {
+	rev      int64
+	since    time.Time
+	returned bool // the service has had an instance past starting since the record was written
+}
+
+type serviceLoss struct {
+	hostrecord.Vanished
+	rev   int64
+	lease int64
+	epoch uint64 // the instance's epoch, or 0 if the host's agent did not own it
+	// inMaintenance is set if the instance's host left during maintenance.
+	inMaintenance bool
+}
+
+// accidents maps the causes of a loss, other than the end of a lease, to their names in a record.
+var accidents = map[removal.Cause]string{
+	removal.KeyDeleted:   hostrecord.CauseDeleted,
+	removal.RangeDeleted: hostrecord.CauseDeleted,
+	removal.ChecksFailed: hostrecord.CauseChecksFailed,
+	removal.Crashed:      hostrecord.CauseCrashed,
+}
+
+// maxVanishedText bounds the original name and the address in a record of a vanished service, and
+// also all of its tags together. JSON may take six bytes for one, and the record must stay within
+// reserve.MaxRecord.
+const maxVanishedText = 255
+
+// describeLastInstance returns the fields of a record that come from the service's last instance.
+func describeLastInstance(in *discovery.Instance) hostrecord.Vanished {
+	r := hostrecord.Vanished{Instance: in.ID, Node: in.Node}
+	if name := in.GivenName(); name != in.Svc && len(name) <= maxVanishedText {
+		r.OriginalName = name
+	}
+	addr := in.Addr
+	if len(in.Endpoints) > 0 {
+		addr = in.Endpoints[0].Addr
+	}
+	if len(addr) <= maxVanishedText {
+		r.Addr = addr
+	}
+	size := 0
+	for _, tag := range in.Tags {
+		if size+len(tag) < maxVanishedText {
+			r.Tags, size = append(r.Tags, tag), size+len(tag)+1
+		}
+	}
+	return r
+}
+
+// reload reads a service's record. A record that cannot be decoded may be from a later release, and
+// is left alone.
+func (s *serviceSweep) reload(v *machine.View, name string, now time.Time) {
+	r, ok := v.KV.Get([]byte(hostrecord.VanishedPrefix + name))
+	if old := s.records[name]; ok && old != nil && old.rev == r.ModRevision() {
+		return
+	}
+	if delete(s.records, name); !ok {
+		return
+	}
+	if record, err := hostrecord.Decode[hostrecord.Vanished](r.Value()); err == nil {
+		s.records[name] = &sweptService{rev: r.ModRevision(), since: notAfter(record.Since, now), returned: anyInstance(v, name, hasStarted)}
+	}
+}
+
+func instancesOf(name string) (key, end []byte) {
+	prefix := instancePrefix + name + "/"
+	last, _ := interval.Prefix([]byte(prefix)).End()
+	return []byte(prefix + "\x00"), []byte(last) // the prefix itself is a directory of the v2 API
+}
+
+func hasInstances(v *machine.View, name string) bool {
+	live, _ := v.KV.Entries(instancesOf(name))
+	return live > 0
+}
+
+func anyInstance(v *machine.View, name string, matches func(mvcc.Record) bool) (found bool) {
+	key, end := instancesOf(name)
+	// Reading the view's own revision cannot fail.
+	_ = v.KV.RangeEach(mvcc.RangeOptions{Key: key, End: end}, func(r mvcc.Record) bool {
+		found = matches(r)
+		return !found
+	})
+	return found
+}
+
+// hasStarted reports whether a stored instance is past starting. An instance that is still starting
+// does not end an outage, because it may never pass its checks.
+func hasStarted(r mvcc.Record) bool {
+	_, ref, err := discovery.ParseKey(string(r.Key()))
+	if err != nil {
+		return false
+	}
+	in, err := discovery.DecodeInstance(ref, r.Value())
+	return err != nil || in.State != discovery.StateStarting
+}
+
+// isDraining reports whether a stored instance is draining. r may be nil.
+func isDraining(r mvcc.Record) bool {
+	if r == nil {
+		return false
+	}
+	_, ref, err := discovery.ParseKey(string(r.Key()))
+	if err != nil {
+		return false
+	}
+	in, err := discovery.DecodeInstance(ref, r.Value())
+	return err == nil && in.State == discovery.StateDraining
+}
+
+// plan adds the changes of the records to p.
+func (s *serviceSweep) plan(p *sweepPlan, v *machine.View, now time.Time) {
+	stays := func(r mvcc.Record) bool { return !isDraining(r) }
+	for name, loss := range s.losses {
+		// A loss waits while only draining instances remain.
+		if anyInstance(v, name, stays) || now.Sub(loss.Since) >= hostrecord.Retention {
+			delete(s.losses, name)
+		} else if !hasInstances(v, name) && p.hasRoom(vanishedPuts) {
+			c := changeOf(v, hostrecord.VanishedPrefix+name)
+			c.value, c.withoutInstances = hostrecord.Encode(loss.Vanished), name
+			p.add(vanishedPuts, c)
+		}
+	}
+	aged := make([]agedRecord, 0, len(s.records))
+	for name, r := range s.records {
+		if _, again := s.losses[name]; again {
+			continue
+		}
+		if r.returned {
+			p.add(deletes, sweepChange{key: hostrecord.VanishedPrefix + name, rev: r.rev})
+		} else {
+			aged = append(aged, agedRecord{name, r.since})
+		}
+	}
+	for _, r := range overdue(aged, s.limit, now) {
+		p.add(deletes, sweepChange{key: hostrecord.VanishedPrefix + r.name, rev: s.records[r.name].rev})
+	}
+}

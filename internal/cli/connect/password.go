@@ -1,6 +1,0 @@
-package connect
-
-import "github.com/musterhq/muster/internal/clientenv"
-
-// ReadPassword returns the first line of a password file.
-func ReadPassword(file string) (string, error) { return clientenv.ReadPassword(file) }

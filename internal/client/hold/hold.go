@@ -1,0 +1,92 @@
+// Package hold manages the session of a caller that waits for a resource, uses it once and releases
+// it. lock.Do, election.Run and the commands of ctl share it.
+package hold
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
+	"github.com/musterhq/muster/sdk"
+)
+
+// closeTime limits the wait for the revocation of a lease.
+const closeTime = 5 * time.Second
+
+// Hooks let a command report the errors that [Run] handles. Both functions must be set.
+type Hooks struct {
+	// Retry reports whether to wait again after err.
+	Retry func(err error) bool
+	// NotRevoked is called if the lease of s is left to expire.
+	NotRevoked func(s *sdk.Session, err error)
+}
+
+type hooksKey struct{}
+
+// WithHooks returns a context that makes Run call h.
+func WithHooks(ctx context.Context, h Hooks) context.Context {
+	return context.WithValue(ctx, hooksKey{}, h)
+}
+
+func hooksOf(ctx context.Context) Hooks {
+	if h, ok := ctx.Value(hooksKey{}).(Hooks); ok {
+		return h
+	}
+	return Hooks{Retry: func(error) bool { return true }, NotRevoked: func(*sdk.Session, error) {}}
+}
+
+// Run calls use with a new session, and closes the session afterwards, even if use panics. It
+// starts over if use asks for that or the cluster is unavailable, until ctx ends. It returns the
+// last error. A zero ttl means the SDK's default.
+func Run(ctx context.Context, c *sdk.Client, ttl time.Duration, use func(*sdk.Session) (again bool, err error)) error {
+	backoff := retry.Jittered(100*time.Millisecond, time.Second)
+	for {
+		again, err := attempt(ctx, c, ttl, use)
+		if !again || ctx.Err() != nil || !hooksOf(ctx).Retry(err) || !backoff.Wait(ctx) {
+			return err
+		}
+	}
+}
+
+func attempt(ctx context.Context, c *sdk.Client, ttl time.Duration, use func(*sdk.Session) (bool, error)) (again bool, err error) {
+	var opts []sdk.SessionOption
+	if ttl != 0 {
+		opts = append(opts, sdk.WithTTL(ttl))
+	}
+	s, err := sdk.NewSession(ctx, c, opts...)
+	if err != nil {
+		return IsOutage(err), err
+	}
+	defer func() {
+		if s.Err() != nil {
+			return // a lost session revokes its lease in the background
+		}
+		ctx, cancel := context.WithTimeout(ctx, min(closeTime, time.Until(s.Deadline())))
+		defer cancel()
+		if err := s.Close(ctx); err != nil {
+			hooksOf(ctx).NotRevoked(s, err)
+		}
+	}()
+	return use(s)
+}
+
+// IsOutage reports whether a wait that failed with err may succeed on a new session.
+func IsOutage(err error) bool { return sdk.IsTransient(err) || errors.Is(err, sdk.ErrSessionLost) }
+
+// Session returns the session from which the context of a held resource is derived, or nil.
+func Session(ctx context.Context) *sdk.Session {
+	s, _ := ctx.Value(clientinfo.SessionKey{}).(*sdk.Session)
+	return s
+}
+
+type blamelessKey struct{}
+
+// Blameless returns a context with which a queue item's Nack never makes a dead letter.
+func Blameless(ctx context.Context) context.Context {
+	return context.WithValue(ctx, blamelessKey{}, true)
+}
+
+// IsBlameless reports whether ctx comes from [Blameless].
+func IsBlameless(ctx context.Context) bool { return ctx.Value(blamelessKey{}) != nil }

@@ -1,0 +1,117 @@
+package signin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/internal/files/atomicfile"
+)
+
+// TicketKey is the metadata key of a login ticket, in the header of an Authenticate call and in its
+// trailer. A member sends a ticket only to a client that sent this key.
+const TicketKey = "muster-login-ticket"
+
+const (
+	noTicket   = "none"
+	maxTicket  = 1024
+	fileHeader = "muster login ticket 1\n"
+)
+
+// Send makes the Authenticate call, with the account's ticket. Only Login.Authenticate may call it.
+func (a *Account) Send(ctx context.Context, auth pb.AuthClient, name, password string) (*pb.AuthenticateResponse, error) {
+	var trailer metadata.MD
+	ctx = metadata.AppendToOutgoingContext(ctx, TicketKey, cmp.Or(a.ticket, noTicket))
+	r, err := auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: name, Password: password}, grpc.Trailer(&trailer))
+	// A ticket comes even with an error, if the login failed after the password was verified.
+	if v := trailer.Get(TicketKey); len(v) > 0 && isTicket(v[0]) {
+		a.ticket = v[0]
+		a.file.save(a.ticket)
+	}
+	if v := trailer.Get(RetryKey); len(v) > 0 && err != nil {
+		a.deferLogins(v[0])
+	} else if err == nil {
+		a.deferrals = 0
+	}
+	return r, err
+}
+
+// isTicket reports whether s can be sent as a ticket. Only a member can tell whether it is valid.
+func isTicket(s string) bool {
+	return s != "" && len(s) <= maxTicket && !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r > '~' })
+}
+
+// OpenAccount returns an Account that keeps its ticket in a file, so that the first login after a
+// restart needs no hash. Members ignore a ticket of another user, password or cluster. A file that
+// cannot be read or written costs only a hash, and is logged. If path is empty, nothing is saved.
+//
+// Use it only for a password that the host stores anyway: with a copy of the cluster's state, the
+// ticket allows that password to be guessed quickly.
+func OpenAccount(path string, log *slog.Logger) *Account {
+	a := NewAccount()
+	if path == "" {
+		return a
+	}
+	a.file = &ticketFile{path, log}
+	var err error
+	if a.ticket, err = a.file.load(); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		log.Warn("cannot read the login ticket; the next login replaces it", "file", path, "error", err)
+	}
+	return a
+}
+
+type ticketFile struct {
+	path string
+	log  *slog.Logger
+}
+
+func (f *ticketFile) load() (string, error) {
+	file, err := os.Open(f.path)
+	if err != nil {
+		return "", err
+	}
+	defer file.Close()
+	data, err := io.ReadAll(io.LimitReader(file, 2*maxTicket))
+	if err != nil {
+		return "", err
+	}
+	ticket, ok := strings.CutPrefix(strings.TrimSuffix(string(data), "\n"), fileHeader)
+	if !ok || !isTicket(ticket) {
+		return "", errors.New("the file is damaged or has an unknown version")
+	}
+	return ticket, nil
+}
+
+// save replaces the file. It does nothing if f is nil.
+func (f *ticketFile) save(ticket string) {
+	if f == nil {
+		return
+	}
+	if err := atomicfile.WriteFile(f.path, atomicfile.Options{Mode: 0o600}, []byte(fileHeader+ticket+"\n")); err != nil {
+		f.log.Warn("cannot save the login ticket; the first login after a restart may be slow", "file", f.path, "error", err)
+	}
+}
+
+type accountKey struct{}
+
+// WithAccount returns a context for sdk.Open. The client uses a for the logins of Config.Username.
+func WithAccount(ctx context.Context, a *Account) context.Context {
+	return context.WithValue(ctx, accountKey{}, a)
+}
+
+// AccountFrom returns the Account that WithAccount has stored, or else a new one.
+func AccountFrom(ctx context.Context) *Account {
+	if a, ok := ctx.Value(accountKey{}).(*Account); ok {
+		return a
+	}
+	return NewAccount()
+}

@@ -1,0 +1,83 @@
+package hostrule_test
+
+import (
+	"math"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/keyspace/hostrule"
+	"github.com/musterhq/muster/internal/keyspace/reserve"
+	"github.com/musterhq/muster/internal/registry/linkstate"
+)
+
+// The package spells out its prefixes, because the core must not import their owners.
+func TestKeysMatchThePackagesThatDefineThem(t *testing.T) {
+	h := &hostrule.Host{Node: "web", Services: []string{"*/*"}}
+	reads, writes := interval.Union(h.Reads()...), interval.Union(h.Writes(interval.Union(interval.From(nil)))...)
+	ref := discovery.Ref{NS: "shop", Svc: "db", ID: "x"}
+	for key, want := range map[string]string{ // r: read, w: write, g: governed
+		ref.InstanceKey():                      "rg",
+		ref.HealthKey():                        "rg",
+		discovery.Leased()[3] + "shop/db/x/1f": "rg",
+		discovery.NodeOverrideKey("web"):       "rg",
+		hostrecord.HostKey("web"):              "rw",
+		hostrecord.AddressKey("web"):           "rw",
+		records.Prefix + "org/example":         "rw",
+		ref.InstanceKey() + "/":                "r",
+		ref.OverrideKey():                      "r",
+		ref.NoteKey():                          "r",
+		discovery.ServiceKey("shop", "db"):     "r",
+		discovery.SuspectMark + "1f":           "r",
+		discovery.NodeOverrideKey("web-1"):     "r",
+		hostrecord.AddressKey("web-1"):         "r",
+		linkstate.NameKey:                      "r",
+		linkstate.CursorKey("us"):              "r",
+		hostrecord.HostKey("web-1"):            "",
+		hostrecord.VanishedKey("shop", "db"):   "",
+		linkstate.StateRoot("us"):              "",
+		"/muster/other":                        "w",
+	} {
+		got := ""
+		for i, ok := range []bool{reads.Contains([]byte(key)), writes.Contains([]byte(key)), h.Governs([]byte(key))} {
+			if ok {
+				got += "rwg"[i : i+1]
+			}
+		}
+		if got != want {
+			t.Errorf("%s: got %q, want %q", key, got, want)
+		}
+	}
+}
+
+func TestRefusalOfAServiceNamesTheAllowedOnes(t *testing.T) {
+	h := &hostrule.Host{Node: "a", Services: []string{"default/web", "shop/*"}}
+	for _, path := range []string{"default/web/x", "shop/db/x"} {
+		if err := h.CheckKey([]byte("/muster/v1/inst/" + path)); err != nil {
+			t.Errorf("%s: %v", path, err)
+		}
+	}
+	for path, service := range map[string]string{"default/web-1/x": "web-1", "shops/web/x": "web.shops"} {
+		err := h.CheckKey([]byte("/muster/v1/health/" + path))
+		if err == nil || !strings.Contains(err.Error(), "only web, *.shop:") || !strings.Contains(err.Error(), "--name a --services web,*.shop,"+service+"'") {
+			t.Errorf("%s: %v", path, err)
+		}
+	}
+}
+
+func TestLeaseIDsBelongToOneHost(t *testing.T) {
+	for _, number := range []uint32{1, 2, math.MaxUint32} {
+		h, other := &hostrule.Host{Number: number}, &hostrule.Host{Number: number - 1}
+		for _, random := range []uint64{0, 0xfeff, 0xff00, 0xffff, math.MaxUint64} {
+			for _, reserved := range []bool{false, true} {
+				id := h.LeaseID(random, reserved)
+				if id <= 0 || !h.Owns(id) || other.Owns(id) || hostrule.IsReserved(id) != reserved || reserve.OfLease(id) != reserve.None {
+					t.Errorf("number %d, random %x, reserved %t: got the ID %x", number, random, reserved, id)
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,233 @@
+//go:build unix
+
+package proctree
+
+import (
+	"encoding/gob"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"os/signal"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/musterhq/muster/internal/base/retry"
+)
+
+// guardName is the guard's argv[0]. It does not contain the program's name, so that killing the
+// owner by name leaves the guard to clean up.
+const guardName = "job-guard"
+
+// witnessTime is how long the witness may take to die of Ctrl-C.
+const witnessTime = 500 * time.Millisecond
+
+const never time.Duration = math.MaxInt64
+
+// A launch is the owner's first message. The guard replies with the text of an error, or else with
+// an empty text and later an Exit.
+type launch struct {
+	Self, Path string // the programs of the guard and of the command
+	Args       []string
+	OnTerminal bool          // keep the command in the owner's process group, so that it can read
+	Deadline   time.Duration // see clock
+}
+
+// An order is a later message of the owner. One field is set.
+type order struct {
+	Signal   syscall.Signal
+	Deadline time.Duration
+	Release  bool
+}
+
+// The guard runs from init, so that it skips the initialization of most other packages, and stays
+// on the main thread, to which Linux ties the command's parent-death signal.
+func init() {
+	if len(os.Args) != 2 || os.Args[0] != guardName {
+		return
+	}
+	defer syscall.Exit(0)
+	// The placeholder waits to be killed; see start.
+	for parent := os.Getppid(); os.Args[1] == "group" && parent != 1 && parent == os.Getppid(); {
+		time.Sleep(time.Second)
+	}
+	if fd, err := strconv.Atoi(os.Args[1]); err == nil {
+		syscall.CloseOnExec(fd)
+		runGuard(os.NewFile(uintptr(fd), "owner"))
+	}
+}
+
+type guard struct {
+	launch
+	pid   int
+	group int // the command's process group, or 0 if it is the owner's
+	// witness is the ID of the placeholder, until it is collected. On a terminal, its death shows
+	// that a signal was sent to the owner's whole process group.
+	witness atomic.Int64
+	reports *gob.Encoder
+}
+
+func runGuard(owner *os.File) {
+	// Catch these signals instead of ignoring them, because the command would inherit that.
+	for _, s := range []os.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM} {
+		if !signal.Ignored(s) {
+			signal.Notify(make(chan os.Signal, 1), s)
+		}
+	}
+	g, messages := &guard{reports: gob.NewEncoder(owner)}, gob.NewDecoder(owner)
+	if messages.Decode(&g.launch) != nil {
+		return
+	}
+	if err := g.start(); err != nil {
+		g.dismissWitness()
+		g.report(err.Error())
+		return
+	}
+	g.report("")
+	orders, exits := make(chan order), make(chan Exit)
+	go readOrders(messages, orders)
+	go g.reap(exits)
+	g.serve(orders, exits)
+}
+
+func (g *guard) report(message any) {
+	_ = g.reports.Encode(message) // readOrders notices a dead owner
+}
+
+func (g *guard) start() (err error) {
+	// A placeholder founds the command's process group. If the command led it, setsid(1) would fork
+	// and exit at once, and setsid(2) would fail. On a terminal, it stays in the owner's group.
+	placeholder, err := syscall.ForkExec(g.Self, []string{guardName, "group"}, &syscall.ProcAttr{Sys: &syscall.SysProcAttr{Setpgid: !g.OnTerminal}})
+	if err != nil {
+		return fmt.Errorf("cannot start a process group: %w", err)
+	}
+	if g.witness.Store(int64(placeholder)); !g.OnTerminal {
+		g.group = placeholder
+		defer g.dismissWitness()
+	}
+	attr := &syscall.SysProcAttr{Setpgid: !g.OnTerminal, Pgid: g.group}
+	adoptDescendants(attr)
+	g.pid, err = syscall.ForkExec(g.Path, g.Args, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: attr})
+	if err != nil {
+		return &os.PathError{Op: "fork/exec", Path: g.Path, Err: err}
+	}
+	// Leave the owner's process group, which may be suspended or killed as a whole.
+	_ = syscall.Setpgid(0, 0) // fails only for a session leader
+	return nil
+}
+
+func (g *guard) dismissWitness() {
+	if pid := g.witness.Swap(0); pid != 0 {
+		_ = syscall.Kill(int(pid), syscall.SIGKILL) // cannot fail before the process is collected
+	}
+}
+
+// readOrders relays the owner's orders. The owner's exit counts as an order to kill.
+func readOrders(messages *gob.Decoder, orders chan<- order) {
+	for {
+		var o order
+		if messages.Decode(&o) != nil {
+			orders <- order{Signal: syscall.SIGKILL}
+			return
+		}
+		orders <- o
+	}
+}
+
+// reap collects all children. It sends the command's result to exits, and closes that channel when
+// the tree is empty.
+func (g *guard) reap(exits chan<- Exit) {
+	defer close(exits)
+	for {
+		var status syscall.WaitStatus
+		switch pid, err := syscall.Wait4(-1, &status, 0, nil); {
+		case errors.Is(err, syscall.EINTR):
+		case err != nil:
+			// Where orphans are not adopted, the command's process group may still have members.
+			for !g.OnTerminal && syscall.Kill(-g.group, 0) == nil {
+				time.Sleep(20 * time.Millisecond)
+			}
+			return
+		case pid == g.pid:
+			g.dismissWitness()
+			exits <- exitOf(status)
+		default:
+			g.witness.CompareAndSwap(int64(pid), 0)
+		}
+	}
+}
+
+func exitOf(status syscall.WaitStatus) Exit {
+	if status.Signaled() {
+		return killedBy(status.Signal())
+	}
+	return Exit{Code: status.ExitStatus()}
+}
+
+func killedBy(s syscall.Signal) Exit { return Exit{Code: 128 + int(s), Signal: s} }
+
+// serve follows the owner's orders until the tree is empty or released.
+func (g *guard) serve(orders <-chan order, exits <-chan Exit) {
+	deadline, late := time.NewTimer(g.Deadline-clock()), false
+	// A process may fork between being listed and being killed, so killing takes several rounds.
+	kill, backoff := time.NewTimer(never), retry.Backoff{First: 2 * time.Millisecond, Max: time.Second}
+	var interrupt <-chan time.Time
+	for {
+		select {
+		case exit, ok := <-exits:
+			if !ok {
+				return
+			}
+			exit.Late = late
+			g.report(exit)
+		case <-deadline.C:
+			late = true
+			kill.Reset(0)
+		case <-kill.C:
+			signalAll(g.targets(true), syscall.SIGKILL)
+			kill.Reset(backoff.Next())
+		case <-interrupt:
+			if g.witness.Load() != 0 { // the owner alone was signalled
+				signalAll(slices.DeleteFunc(g.targets(false), func(pid int) bool { return !inForeground(pid) }), syscall.SIGINT)
+			}
+		case o := <-orders:
+			switch {
+			case o.Release:
+				return
+			case o.Signal == syscall.SIGKILL:
+				kill.Reset(0)
+			case o.Signal != 0:
+				targets := g.targets(false)
+				if o.Signal == syscall.SIGINT && g.OnTerminal {
+					// The foreground processes may have received Ctrl-C already.
+					targets, interrupt = slices.DeleteFunc(targets, inForeground), time.After(witnessTime)
+				}
+				signalAll(targets, o.Signal)
+				signalAll(g.targets(false), syscall.SIGCONT) // a suspended process cannot handle a signal
+			default:
+				deadline.Reset(o.Deadline - clock())
+			}
+		}
+	}
+}
+
+// targets lists the processes to signal. The trees of nested guards are included only if nested is
+// set, because their owners pass signals on, and many programs abort on a second one.
+func (g *guard) targets(nested bool) []int {
+	if pids, ok := descendants(nested); ok {
+		return pids
+	}
+	if g.OnTerminal {
+		return []int{g.pid}
+	}
+	return []int{-g.group}
+}
+
+func signalAll(pids []int, s syscall.Signal) {
+	for _, pid := range pids {
+		_ = syscall.Kill(pid, s) // it has exited, or belongs to another user
+	}
+}

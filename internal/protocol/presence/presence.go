@@ -1,0 +1,110 @@
+// Package presence defines the gRPC method musterpb.Presence/Hold, with which an agent lets a member
+// notice its death before its lease expires.
+//
+// The agent sends a [Hello], as a google.protobuf.BytesValue, and keeps the stream open. The member
+// sends an empty message once it has accepted the stream, and again whenever it wants the
+// agent's kernel to acknowledge something. An idle stream wakes neither program. The agent says
+// goodbye by closing its side of the stream, and the member then ends it.
+//
+// Package suspicion describes what the member writes about an agent that is gone without a goodbye.
+// Members of earlier releases answer Unimplemented.
+package presence
+
+import (
+	"context"
+	"encoding/binary"
+	"net"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/musterhq/muster/internal/base/retry"
+)
+
+// The names of the gRPC service and its method.
+const (
+	ServiceName = "musterpb.Presence"
+	Method      = "/" + ServiceName + "/Hold"
+)
+
+// StreamDesc describes the method. It has no handler.
+var StreamDesc = grpc.StreamDesc{StreamName: "Hold", ClientStreams: true, ServerStreams: true}
+
+// A Hello is the agent's only message.
+type Hello struct {
+	Lease int64
+	// Port is the local port of the agent's connection. A member that sees another port is behind a
+	// proxy, whereas address translation usually keeps the port.
+	Port uint16
+}
+
+// ReceiveHello reads the first message of a stream. It ignores the bytes after the fields that it
+// knows.
+func ReceiveHello(stream grpc.ServerStream) (h Hello, err error) {
+	var m wrapperspb.BytesValue
+	if err := stream.RecvMsg(&m); err != nil {
+		return h, err
+	}
+	if _, err := binary.Decode(m.GetValue(), binary.BigEndian, &h); err != nil {
+		return h, status.Error(codes.InvalidArgument, "muster: the message is too short")
+	}
+	return h, nil
+}
+
+// Message returns h in the form in which it is sent.
+func (h Hello) Message() *wrapperspb.BytesValue {
+	b, _ := binary.Append(nil, binary.BigEndian, h) // fails only for types without a fixed size
+	return wrapperspb.Bytes(b)
+}
+
+// PortOf returns the port of a TCP address, and 0 for any other.
+func PortOf(addr net.Addr) uint16 {
+	if tcp, ok := addr.(*net.TCPAddr); ok {
+		return tcp.AddrPort().Port()
+	}
+	return 0
+}
+
+// goodbyeTimeout limits how long an agent waits for the member to acknowledge its goodbye.
+const goodbyeTimeout = 250 * time.Millisecond
+
+// Keep holds a stream for a lease until ctx ends, and then says goodbye. It replaces a stream that
+// fails.
+func Keep(ctx context.Context, conn grpc.ClientConnInterface, lease int64) {
+	backoff := retry.Jittered(50*time.Millisecond, time.Minute)
+	for ; ctx.Err() == nil; backoff.Wait(ctx) {
+		// Back off only from refusals, which come quickly. The SDK paces its own attempts to connect.
+		if began := time.Now(); hold(ctx, conn, lease) || time.Since(began) > time.Second {
+			backoff.Reset()
+		}
+	}
+}
+
+// hold holds one stream. It reports whether a member accepted the stream.
+func hold(ctx context.Context, conn grpc.ClientConnInterface, lease int64) (welcome bool) {
+	open, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	stop := context.AfterFunc(ctx, cancel)
+	stream, err := conn.NewStream(open, &StreamDesc, Method)
+	if stop(); err != nil {
+		return false
+	}
+	hello := Hello{Lease: lease}
+	if p, ok := peer.FromContext(stream.Context()); ok { //nolint:contextcheck // only that context has the connection
+		hello.Port = PortOf(p.LocalAddr)
+	}
+	_ = stream.SendMsg(hello.Message()) // if SendMsg fails, RecvMsg does too
+	defer context.AfterFunc(ctx, func() {
+		_ = stream.CloseSend() // never fails
+		time.AfterFunc(goodbyeTimeout, cancel)
+	})()
+	for stream.RecvMsg(new(emptypb.Empty)) == nil {
+		welcome = true
+	}
+	return welcome
+}

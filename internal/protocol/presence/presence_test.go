@@ -1,0 +1,73 @@
+package presence
+
+import (
+	"context"
+	"io"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/internal/base/retry"
+)
+
+// A fakeConn opens streams by calling a function.
+type fakeConn struct {
+	grpc.ClientConnInterface
+	open func() (grpc.ClientStream, error)
+}
+
+func (c fakeConn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
+	return c.open()
+}
+
+// A briefStream ends after it has received the given number of messages.
+type briefStream struct {
+	grpc.ClientStream
+	messages int
+}
+
+func (*briefStream) Context() context.Context { return context.Background() }
+func (*briefStream) SendMsg(any) error        { return nil }
+func (*briefStream) CloseSend() error         { return nil }
+
+func (s *briefStream) RecvMsg(any) error {
+	if s.messages--; s.messages < 0 {
+		return io.EOF
+	}
+	return nil
+}
+
+func TestKeepBacksOffOnlyFromRefusals(t *testing.T) {
+	const first = 50 * time.Millisecond
+	for name, c := range map[string]struct {
+		outage   time.Duration // if not 0, each attempt fails after this time
+		messages int
+		want     time.Duration // the last pause, which jitter shortens by up to a half
+	}{
+		"refused":              {want: time.Minute},
+		"accepted, then ended": {messages: 1, want: first},
+		"unreachable":          {outage: 5 * time.Second, want: first},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			attempts, ended, pause := 0, time.Now(), time.Duration(0)
+			Keep(ctx, fakeConn{open: func() (grpc.ClientStream, error) {
+				pause = time.Since(ended)
+				if attempts++; attempts == 20 {
+					cancel()
+				}
+				retry.Sleep(ctx, c.outage)
+				if ended = time.Now(); c.outage > 0 {
+					return nil, context.DeadlineExceeded
+				}
+				return &briefStream{messages: c.messages}, nil
+			}}, 1)
+			if pause < c.want/2 || pause > c.want {
+				t.Errorf("%s: paused for %v, want %v to %v", name, pause, c.want/2, c.want)
+			}
+		})
+	}
+}

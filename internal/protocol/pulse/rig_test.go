@@ -1,0 +1,148 @@
+package pulse_test
+
+import (
+	"context"
+	"maps"
+	"net"
+	"path"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/internal/protocol/dialopt"
+	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/sdk"
+	"github.com/musterhq/muster/sdk/cache"
+)
+
+func must[T any](t *testing.T) func(T, error) T {
+	return func(v T, err error) T {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return v
+	}
+}
+
+// A client counts the requests that it sends. It reaches one member by two endpoints.
+type client struct {
+	*sdk.Client
+	tracker *pulse.Tracker
+	// old hides the client's requests for beats and audits, as a proxy or an earlier release does.
+	old bool
+	// cut makes the connections discard what they receive.
+	cut atomic.Bool
+	// slow delays beats and unary calls other than health checks, as an overloaded member does.
+	slow atomic.Bool
+
+	mu   sync.Mutex
+	sent map[string]int
+}
+
+func connect(t *testing.T, m *membertest.Member, user string, old bool) *client {
+	c := &client{old: old, sent: map[string]int{}}
+	cfg := sdk.Config{Endpoints: []string{"a:1", "b:1"}, Dial: func(ctx context.Context, addr string) (net.Conn, error) {
+		conn, err := m.Dial(ctx, addr)
+		return cuttable{conn, &c.cut}, err
+	}}
+	if user != "" {
+		cfg.Username, cfg.Password = user, membertest.Password
+	}
+	ctx := dialopt.With(t.Context(), grpc.WithChainUnaryInterceptor(c.unary), grpc.WithChainStreamInterceptor(c.stream))
+	c.Client = must[*sdk.Client](t)(sdk.Open(ctx, cfg))
+	t.Cleanup(func() { c.Close() })
+	c.tracker = pulse.Of(c.Conn())
+	c.tracker.SetPatient()
+	return c
+}
+
+type cuttable struct {
+	net.Conn
+	cut *atomic.Bool
+}
+
+func (c cuttable) Read(p []byte) (int, error) {
+	for {
+		if n, err := c.Conn.Read(p); err != nil || !c.cut.Load() {
+			return n, err
+		}
+	}
+}
+
+func (c *client) count(method string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sent[path.Base(method)]++
+}
+
+func (c *client) unary(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	c.count(method)
+	if c.slow.Load() && path.Base(method) != "Check" {
+		<-ctx.Done()
+	}
+	return next(ctx, method, req, reply, cc, opts...)
+}
+
+func (c *client) stream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	if md, _ := metadata.FromOutgoingContext(ctx); c.old {
+		delete(md, pulse.Key)
+		delete(md, pulse.AuditKey)
+		ctx = metadata.NewOutgoingContext(ctx, md)
+	}
+	s, err := next(ctx, desc, cc, method, opts...)
+	return countedStream{s, func() { c.count(method) }, &c.slow}, err
+}
+
+type countedStream struct {
+	grpc.ClientStream
+	count func()
+	slow  *atomic.Bool
+}
+
+func (s countedStream) RecvMsg(m any) error {
+	for {
+		err := s.ClientStream.RecvMsg(m)
+		if r, ok := m.(*pb.WatchResponse); err != nil || !ok || !s.slow.Load() || r.WatchId != pulse.BeatID {
+			return err
+		}
+	}
+}
+
+func (s countedStream) SendMsg(m any) error {
+	s.count()
+	return s.ClientStream.SendMsg(m)
+}
+
+// during returns the numbers of requests that the client sends in the next d, by method.
+func (c *client) during(d time.Duration) map[string]int {
+	c.mu.Lock()
+	clear(c.sent)
+	c.mu.Unlock()
+	time.Sleep(d)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return maps.Clone(c.sent)
+}
+
+func (c *client) cache(t *testing.T, prefix string) *cache.Cache {
+	keys := must[*cache.Cache](t)(cache.Open(t.Context(), cache.Config{Client: c.Client, Prefix: prefix}))
+	t.Cleanup(func() { keys.Close() })
+	if _, err := keys.Wait(t.Context(), 0); err != nil {
+		t.Fatal(err)
+	}
+	return keys
+}
+
+// background runs f until the test ends.
+func background(t *testing.T, f func(context.Context)) {
+	var wg sync.WaitGroup
+	wg.Go(func() { f(t.Context()) })
+	t.Cleanup(wg.Wait)
+}

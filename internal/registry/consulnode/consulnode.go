@@ -1,0 +1,167 @@
+// Package consulnode reads a registry's nodes and their checks by the names that Consul's clients
+// use for them.
+//
+// Its functions take a node's name either as it was given or as it is stored. A partial snapshot
+// must know the topic of the node.
+package consulnode
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/base/redact"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+)
+
+// The IDs of the checks that a node has without registering them.
+const (
+	Serf        = "serfHealth"
+	Maintenance = "_node_maintenance"
+)
+
+// DefaultCheck is the stored ID of the check that Consul calls service:ID.
+const DefaultCheck = "service"
+
+// Label returns the name under which a node is stored.
+func Label(name string) string { return discovery.Label(name) }
+
+var hostLikeName = regexp.MustCompile(`^[A-Za-z0-9]([\w.-]{0,251}[A-Za-z0-9])?$`)
+
+// StoredName is like Label for a name such as web1.example.com or web_1. It returns any other name
+// unchanged, so that a mistake in a flag or an argument is still reported.
+func StoredName(name string) string {
+	if strings.ContainsAny(name, "._") && hostLikeName.MatchString(name) {
+		return Label(name)
+	}
+	return name
+}
+
+var noDetails hostrecord.Details
+
+// Details returns the details of a host. The result is never nil, and must not be modified.
+func Details(h catalog.Host) *hostrecord.Details {
+	if d := hostrecord.DetailsOf(h); d != nil {
+		return d
+	}
+	return &noDetails
+}
+
+// Name returns a node's name as it was given.
+func Name(s *catalog.Snapshot, node string) string {
+	node = Label(node)
+	if h, _ := s.Host(node); Details(h).Name != "" {
+		return Details(h).Name
+	}
+	return node
+}
+
+// Meta returns the metadata of a node with the given locality. The result is never nil.
+func Meta(region, zone string, labels map[string]string) map[string]string {
+	meta := map[string]string{"region": region, "zone": zone}
+	maps.DeleteFunc(meta, func(_, value string) bool { return value == "" })
+	maps.Copy(meta, labels)
+	return meta
+}
+
+// Instances returns a node's instances, with or without ports.
+func Instances(s *catalog.Snapshot, node string) []*catalog.InstanceView {
+	node = Label(node)
+	return slices.Concat(s.Node(node), s.NodeWorkers(node))
+}
+
+// Exists reports whether a node has an address or instances.
+func Exists(s *catalog.Snapshot, node string) bool {
+	_, known := s.Host(Label(node))
+	return known || len(Instances(s, node)) > 0
+}
+
+// IsExternal reports whether an instance was registered through Consul's catalog API.
+func IsExternal(in *discovery.Instance) bool { return in.Owner == hostrecord.ExternalOwner }
+
+// StoredID converts Consul's ID of a service's check to the ID that Muster stores.
+func StoredID(serviceID, checkID string) string {
+	if checkID == "service:"+serviceID {
+		return DefaultCheck
+	}
+	id := strings.TrimPrefix(checkID, "service:"+serviceID+":")
+	if shown := redact.Text(id); shown != id { // true if the ID is a URL that contains credentials
+		sum := sha256.Sum256([]byte(id))
+		id = fmt.Sprintf("%s %x", shown, sum[:4])
+	}
+	return discovery.Label(id)
+}
+
+// Status returns the status of a node's check. An unknown status counts as critical.
+func Status(c hostrecord.Check) discovery.Status {
+	switch c.Status {
+	case "passing":
+		return discovery.StatusPassing
+	case "warning":
+		return discovery.StatusWarning
+	}
+	return discovery.StatusCritical
+}
+
+// CheckStatus returns the status of a check of a node or of one of its services, and reports
+// whether the check exists. The status is passing, warning or critical. If several services have
+// a check with this ID, it is the worst of them.
+//
+// Maintenance changes no status. The check Serf turns critical only once the leader has marked the
+// host as lost. External nodes do not have it.
+func CheckStatus(s *catalog.Snapshot, node, id string) (status discovery.Status, exists bool) {
+	return checkStatus(s, node, id, discovery.StatusCritical)
+}
+
+// ConfirmedStatus is like CheckStatus, but counts a provisional failure as a warning, because it
+// must not end sessions.
+func ConfirmedStatus(s *catalog.Snapshot, node, id string) (status discovery.Status, exists bool) {
+	return checkStatus(s, node, id, discovery.StatusWarning)
+}
+
+func checkStatus(s *catalog.Snapshot, node, id string, provisional discovery.Status) (status discovery.Status, exists bool) {
+	host, known := s.Host(Label(node))
+	details, instances := Details(host), Instances(s, node)
+	if id == Serf {
+		if host.Lost {
+			return discovery.StatusCritical, true
+		}
+		hasAgent := func(i *catalog.InstanceView) bool { return !IsExternal(&i.Instance) }
+		if !details.External && (known || slices.ContainsFunc(instances, hasAgent)) {
+			return discovery.StatusPassing, true
+		}
+	}
+	for _, c := range details.Checks {
+		if c.ID == id {
+			return Status(c), true
+		}
+	}
+	var found []discovery.Status
+	for _, i := range instances {
+		if i.Health == nil {
+			continue
+		}
+		serviceID := i.Instance.OriginalID
+		if serviceID == "" {
+			serviceID = i.Instance.ID
+		}
+		for _, stored := range []string{hostrecord.NodeCheckPrefix + id, StoredID(serviceID, id)} {
+			// The ID "service" is not that of a service's default check.
+			if st, ok := i.Health.Checks[stored]; ok && (stored != DefaultCheck || strings.HasPrefix(id, "service:")) {
+				if st == discovery.StatusCritical && slices.Contains(i.Health.Provisional, stored) {
+					st = provisional
+				}
+				found = append(found, st)
+			}
+		}
+	}
+	if len(found) == 0 {
+		return discovery.StatusCritical, false
+	}
+	return discovery.Worst(found...), true
+}

@@ -4,23 +4,9 @@ ssh() { MUSTERTEST_SYSTEM_PROFILE=$work/hosts/$1/var/lib/muster/profile HOME=/no
 on m1 true
 printf '%s\n' MUSTER_NAME=m1 MUSTER_INIT=10.0.0.1 MUSTER_BCRYPT_COST=4 > hosts/m1/etc/muster/server.env
 on m1 systemctl start muster
-echo 'open sesame' > passphrase
 #: before h1$ muster agent
 export MUSTER_DATA_DIR=$work/hosts/h1/var/lib/muster-agent
 #: background h1$ muster agent
 #: after h1$ muster agent
 unset MUSTER_DATA_DIR
 eventually muster ctl node show h1
-#: before scp backup.db
-lose_disk m1
-#: before pki adopt
-# Replace the cluster by one member with manually issued certificates.
-lose_disk m1
-rm -r "$XDG_CONFIG_HOME"
-configure m1 MUSTER_JOIN= MUSTER_BCRYPT_COST=4
-on m1 systemctl start muster
-export MUSTERCTL_ENDPOINTS=https://10.0.0.1:2379
-for user in root anne; do muster ctl user add $user --no-password; done
-muster ctl role add root
-for user in root anne; do muster ctl user grant-role $user root; done
-muster ctl auth enable

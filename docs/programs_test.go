@@ -30,13 +30,14 @@ func TestTheGoProgramsRunInAnotherModule(t *testing.T) {
 		t.Fatal(err)
 	}
 	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllSubmatch(text, -1)
-	if len(blocks) != len(programOutput)+1 {
-		t.Fatalf("found %d Go blocks; want %d programs and a test", len(blocks), len(programOutput))
+	if len(blocks) != len(programOutput)+2 {
+		t.Fatalf("found %d Go blocks; want main.go, %d programs and a test", len(blocks), len(programOutput))
 	}
 	module, bin := t.TempDir(), t.TempDir()
-	files := map[string][]byte{"hello_test.go": blocks[len(programOutput)][1]}
+	files := map[string][]byte{"hello_test.go": blocks[len(blocks)-1][1]}
 	for i := range programOutput {
-		files[fmt.Sprintf("program%d/main.go", i)] = blocks[i][1]
+		files[fmt.Sprintf("program%d/main.go", i)] = blocks[0][1]
+		files[fmt.Sprintf("program%d/run.go", i)] = blocks[i+1][1]
 	}
 	// With this repository's go.sum, the build needs only the module cache. `go mod tidy` then
 	// removes the entries that a reader's module would not have.
@@ -72,7 +73,7 @@ func TestTheGoProgramsRunInAnotherModule(t *testing.T) {
 		}
 	}
 
-	env := []string{"MUSTER_ENDPOINTS=" + strings.Join(mustertest.Start(t, 1).Endpoints(), ","), "LISTEN=127.0.0.1:0"}
+	env := []string{"MUSTER_ENDPOINTS=" + strings.Join(mustertest.Start(t, 1).Endpoints(), ",")}
 	for i, want := range programOutput {
 		p, err := program.Start(program.NewOutput(), module, env, filepath.Join(bin, fmt.Sprint("program", i)))
 		if err != nil {

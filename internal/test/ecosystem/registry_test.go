@@ -272,10 +272,19 @@ func TestDocumentedHelpersAcceptEmptyResponse(t *testing.T) {
 	}
 }
 
-// codeBlock returns the first code block in the given language in docs/reference/http.md.
+// codeBlock returns the first code block in the given language in docs/reference/http.md, or the
+// example in that language to which the page links.
 func codeBlock(t *testing.T, language string) string {
 	t.Helper()
-	return codeBlockIn(t, "reference/http.md", language)
+	file, linked := map[string]string{"js": "hello.js", "java": "Hello.java"}[language]
+	if !linked {
+		return codeBlockIn(t, "reference/http.md", language)
+	}
+	text, err := os.ReadFile("../../../examples/http-registry/" + file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
 }
 
 func codeBlockIn(t *testing.T, page, language string) string {

@@ -316,11 +316,7 @@ func (a *agent) save() {
 			m.Stranded = strings.TrimSpace(m.Stranded + " " + hex(id))
 		}
 	}
-	err := a.file.save(m)
-	if err != nil && a.saveErr == nil {
-		a.logger.Error("cannot write the lease file; the registrar will not be able to reuse its lease after a crash", "error", err)
-	}
-	a.saveErr = err
+	a.saveErr = a.file.save(m)
 }
 
 // renewAfter returns the time until a lease is renewed: a third of its TTL, ±10 %.

@@ -6,16 +6,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"os"
 	"strconv"
 	"syscall"
 
-	"github.com/musterhq/muster/internal/files/atomicfile"
+	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/internal/identity/historyid"
-	"github.com/musterhq/muster/registrar/internal/statefile"
 )
 
 const leaseFileVersion = 1
@@ -55,9 +53,9 @@ func (m leaseState) id() int64 {
 var ErrLeaseFile = errors.New("lease file")
 
 // A leaseFile represents the file that records the registrar's lease, and the lock on that file. If
-// its path is empty, nothing is stored.
+// its Path is empty, nothing is stored.
 type leaseFile struct {
-	path string
+	statefile.File
 	lock *os.File
 	// host is a fingerprint of the file's location and of the current boot. It changes when the
 	// file is copied to another directory or machine, and when the machine reboots.
@@ -76,7 +74,7 @@ type leaseFile struct {
 // state is zero if the file is absent, is damaged or has another owner. If the file was copied from
 // elsewhere, the state has no lease.
 func openLeaseFile(path, owner string, log *slog.Logger) (*leaseFile, leaseState, error) {
-	f := &leaseFile{path: path}
+	f := &leaseFile{File: statefile.File{Path: path, Loss: "the previous process's lease may remain until it expires", Log: log}}
 	if path == "" {
 		return f, leaseState{}, nil
 	}
@@ -92,9 +90,9 @@ func openLeaseFile(path, owner string, log *slog.Logger) (*leaseFile, leaseState
 		return nil, leaseState{}, fmt.Errorf("%w %s is in use by another registrar (%w): use a separate lease file for each registrar", ErrLeaseFile, path, err)
 	}
 	f.lock, f.host, f.inode = lock, hostFingerprint(lock), inodeOf(lock)
-	m, err := f.read()
+	var m leaseState
+	err = f.Load(m.decode)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		statefile.SetAside(path, err, log)
 		f.unverified = &leaseState{}
 	}
 	if err == nil && m.Owner != owner && m.Inode == f.inode {
@@ -114,19 +112,16 @@ func openLeaseFile(path, owner string, log *slog.Logger) (*leaseFile, leaseState
 	return f, m, nil
 }
 
-func (f *leaseFile) read() (m leaseState, err error) {
-	data, err := os.ReadFile(f.path)
-	if err == nil {
-		err = json.Unmarshal(data, &m)
-	}
-	switch {
+func (m *leaseState) decode(data []byte) error {
+	switch err := json.Unmarshal(data, m); {
 	case err != nil:
+		return err
 	case m.Version > leaseFileVersion:
-		err = fmt.Errorf("format version %d is unknown", m.Version)
+		return fmt.Errorf("format version %d is unknown", m.Version)
 	case m.Lease != "" && m.id() == 0:
-		err = fmt.Errorf("%.40q is not a lease ID", m.Lease)
+		return fmt.Errorf("%.40q is not a lease ID", m.Lease)
 	}
-	return m, err
+	return nil
 }
 
 // hostFingerprint combines the kernel's boot ID, which differs on a cloned machine, with the lock
@@ -143,10 +138,11 @@ func hostFingerprint(lock *os.File) string {
 
 // save replaces the file durably.
 func (f *leaseFile) save(m leaseState) error {
-	if f.path == "" {
-		return nil
+	data, err := json.Marshal(m)
+	if err == nil {
+		err = f.Save(append(data, '\n'))
 	}
-	if err := atomicfile.Replace(f.path, func(w io.Writer) error { return json.NewEncoder(w).Encode(m) }); err != nil {
+	if err != nil {
 		return fmt.Errorf("%w: %w", ErrLeaseFile, err)
 	}
 	return nil

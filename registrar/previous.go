@@ -92,7 +92,7 @@ func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]des
 			return nil, err
 		}
 		// The lock on the lease file shows that an earlier registrar at this address has exited.
-		exited := a.file.path != "" && sameAddresses(&rec.Instance, &w.instance)
+		exited := a.file.Path != "" && sameAddresses(&rec.Instance, &w.instance)
 		if !ok || !exited && !a.missedRenewal(ctx, rec.Lease) {
 			continue
 		}

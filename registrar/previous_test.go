@@ -18,8 +18,9 @@ const silentWeb = "{name: web, ports: {http: 80}, checks: [{ttl: 1h}]}"
 // reboot makes a lease file look as if it had been written before a reboot.
 func reboot(t *testing.T, file string) {
 	t.Helper()
-	m, err := (&leaseFile{path: file}).read()
-	noError(t, err)
+	var m leaseState
+	saved, err := os.ReadFile(file)
+	noError(t, err, m.decode(saved))
 	m.Host = "earlier boot"
 	data, err := json.Marshal(m)
 	noError(t, err, os.WriteFile(file, data, 0o600))

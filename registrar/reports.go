@@ -1,19 +1,14 @@
 package registrar
 
 import (
-	"errors"
-	"fmt"
-	"io/fs"
 	"log/slog"
 	"maps"
-	"os"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/registrar/internal/statefile"
+	"github.com/musterhq/muster/internal/files/statefile"
 )
 
 const (
@@ -75,13 +70,11 @@ func (c savedCheck) state() probe.State {
 // A reportFile preserves check states across restarts; see Registrar.checksToSave.
 type reportFile struct {
 	table  statefile.Table[savedCheck]
-	logger *slog.Logger
 	host   string
 	opened time.Time
 	states func() map[probe.Key]probe.State
 	// changed is called when writes start or stop failing.
 	changed func()
-	problem atomic.Pointer[string]
 
 	// unclaimed holds the checks that were loaded from the file but that no source has defined yet.
 	// Lock order: the probe runner's lock is taken before this one.
@@ -102,11 +95,14 @@ type reportFile struct {
 // openReportFile loads the saved checks. It drops healthy reports and histories that were saved
 // before a reboot or on another host, because they describe another process of the service.
 func openReportFile(lease *leaseFile, log *slog.Logger, states func() map[probe.Key]probe.State, changed func()) *reportFile {
-	f := &reportFile{logger: log, host: lease.host, opened: time.Now(), states: states, changed: changed}
-	if lease.path != "" {
-		f.table = statefile.Table[savedCheck]{Path: lease.path + reportsSuffix, Field: "checks", Version: 1}
+	f := &reportFile{host: lease.host, opened: time.Now(), states: states, changed: changed}
+	if lease.Path != "" {
+		f.table = statefile.Table[savedCheck]{Field: "checks", File: statefile.File{
+			Path: lease.Path + reportsSuffix, Loss: "the status of ttl checks may be missing until it is next reported", Log: log,
+			RemoveOutdated: true, // an outdated file could restore a failed check as passing
+		}}
 	}
-	f.mu.saved = f.table.Load(log)
+	f.mu.saved = f.table.Load()
 	f.unclaimed.checks = maps.Clone(f.mu.saved)
 	maps.DeleteFunc(f.unclaimed.checks, func(_ string, c savedCheck) bool { return c.Host != f.host && c.state().Status.Serving() })
 	for key, c := range f.unclaimed.checks {
@@ -172,33 +168,23 @@ func (f *reportFile) scheduleLocked(wait time.Duration) {
 }
 
 func (f *reportFile) writeLocked(checks map[string]savedCheck) {
-	if f.problem.Load() == nil && maps.Equal(checks, f.mu.saved) {
+	failedBefore := f.table.Err() != nil
+	if !failedBefore && maps.Equal(checks, f.mu.saved) {
 		return
 	}
 	var err error
 	if len(checks) > 0 {
 		err = f.table.Save(checks)
-	}
-	// Remove the file after a failed write, because an outdated file could restore a failed check
-	// as passing.
-	if len(checks) == 0 || err != nil {
-		if removeErr := os.Remove(f.table.Path); err == nil && !errors.Is(removeErr, fs.ErrNotExist) {
-			err = removeErr
-		}
+	} else {
+		err = f.table.Remove()
 	}
 	f.mu.saved, f.mu.savedAt = checks, time.Now()
-	if err == nil {
-		if f.problem.Swap(nil) != nil {
-			f.changed()
-		}
-		return
-	}
-	problem := fmt.Sprintf("the reported statuses of ttl checks will be lost on restart: %v: free some disk space, or correct the directory's permissions", err)
-	if f.problem.Swap(&problem) == nil {
-		f.logger.Error("cannot save the statuses of ttl checks", "error", err)
+	if (err != nil) != failedBefore {
 		f.changed()
 	}
-	f.scheduleLocked(reportRetry)
+	if err != nil {
+		f.scheduleLocked(reportRetry)
+	}
 }
 
 // close writes the file for the last time. It leaves out the ttl checks if keep is false.

@@ -27,7 +27,7 @@ func noError(t *testing.T, errs ...error) {
 // crash simulates a crash: it stops r and restores its files to their state before the shutdown.
 func crash(t *testing.T, r *Registrar) {
 	t.Helper()
-	path := r.file.path + reportsSuffix
+	path := r.file.Path + reportsSuffix
 	data, err := os.ReadFile(path)
 	r.Abandon()
 	noError(t, err, os.WriteFile(path, data, 0o600))

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/registrar/internal/statefile"
 )
 
 // Status describes the state of a registrar. Instances are listed as ns/svc/id, sorted.
@@ -42,9 +41,7 @@ func (r *Registrar) Status() Status {
 	s := r.mu.status
 	s.Draining, s.Ready = r.mu.draining, s.Ready && !r.mu.draining
 	r.mu.Unlock()
-	s.Problems = slices.Concat(s.Problems,
-		statefile.Problems(r.file.path, "the previous process's lease may remain until it expires"),
-		statefile.Problems(r.reports.table.Path, "the status of ttl checks may be missing until it is next reported"))
+	s.Problems = slices.Concat(s.Problems, r.file.Problems(), r.reports.table.Problems())
 	return s
 }
 
@@ -83,8 +80,9 @@ func (r *Registrar) publish(drained bool, resolveErr error) {
 		s.Problems = append(s.Problems, fmt.Sprintf(
 			"the lease cannot be reused after a restart: %v: free some disk space, or correct the directory's permissions", a.saveErr))
 	}
-	if problem := r.reports.problem.Load(); problem != nil {
-		s.Problems = append(s.Problems, *problem)
+	if err := r.reports.table.Err(); err != nil {
+		s.Problems = append(s.Problems, fmt.Sprintf(
+			"the reported statuses of ttl checks will be lost on restart: %v: free some disk space, or correct the directory's permissions", err))
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

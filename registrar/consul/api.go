@@ -92,14 +92,14 @@ func Open(ctx context.Context, cfg Config) (*API, error) {
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.MaxStale = cmp.Or(cfg.MaxStale, 24*time.Hour)
-	a := &API{cfg: cfg, registrations: registrations{registrar: cfg.Registrar, file: cfg.File, logger: cfg.Logger}}
+	a := &API{cfg: cfg, registrations: registrations{registrar: cfg.Registrar, logger: cfg.Logger}}
 	a.routes = routes() //nolint:contextcheck // each request has its own context
 	cfg.Logger.Debug("mounted Consul routes", "patterns", patterns(a.routes))
 	a.freeSlots.Store(maxRequests)
 	if err := a.nodeChecks.load(cfg); err != nil {
 		return nil, err
 	}
-	if err := a.registrations.load(); err != nil {
+	if err := a.registrations.load(cfg.File); err != nil {
 		return nil, err
 	}
 	ctx, a.stop = context.WithCancel(context.WithoutCancel(ctx))

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 	"github.com/musterhq/muster/internal/registry/consulnode"
@@ -24,7 +25,6 @@ import (
 	"github.com/musterhq/muster/registrar/internal/aliases"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/registrar/internal/consulview"
-	"github.com/musterhq/muster/registrar/internal/statefile"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -57,11 +57,13 @@ type nodeChecks struct {
 func (n *nodeChecks) load(cfg Config) error {
 	n.registrar = cfg.Registrar
 	if cfg.File != "" {
-		n.file = statefile.Table[savedNodeCheck]{Path: filepath.Join(filepath.Dir(cfg.File), nodeChecksFile), Field: "checks", Version: 1}
+		n.file = statefile.Table[savedNodeCheck]{Field: "checks", File: statefile.File{
+			Path: filepath.Join(filepath.Dir(cfg.File), nodeChecksFile), Loss: "some node checks may have to be registered again", Log: cfg.Logger,
+		}}
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	err := n.applyLocked(n.file.Load(cfg.Logger))
+	err := n.applyLocked(n.file.Load())
 	for id, err := range n.invalid {
 		cfg.Logger.Error("cannot restore a node check that was registered on the Consul port", "id", id, "error", err)
 	}
@@ -98,19 +100,15 @@ func (n *nodeChecks) applyLocked(checks map[string]savedNodeCheck) error {
 // retry starts the saved checks that were invalid at the start once they are valid, for example
 // because their address has been assigned to this host.
 func (n *nodeChecks) retry(ctx context.Context) {
-	for len(n.problems()) > len(n.fileProblems()) && retry.Sleep(ctx, reapEvery) {
+	for len(n.problems()) > len(n.file.Problems()) && retry.Sleep(ctx, reapEvery) {
 		n.mu.Lock()
 		_ = n.applyLocked(n.saved) // the method problems reports what remains
 		n.mu.Unlock()
 	}
 }
 
-func (n *nodeChecks) fileProblems() []string {
-	return statefile.Problems(n.file.Path, "some node checks may have to be registered again")
-}
-
 func (n *nodeChecks) problems() []string {
-	problems := n.fileProblems()
+	problems := n.file.Problems()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(n.invalid)) {

@@ -16,10 +16,10 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/registrar/internal/consulview"
-	"github.com/musterhq/muster/registrar/internal/statefile"
 )
 
 // Source is the source name of services registered through this API.
@@ -63,14 +63,12 @@ func keyOf(s *registrar.Service) string {
 	return tableKey(s.Instance.NS, consulview.ServiceID(&s.Instance))
 }
 
-const tableVersion = 1
-
 // registrations keeps three things consistent: the table, the file in which it is saved, and the
 // registrar. The file is needed because Consul clients register once and expect the agent to
 // persist the registration.
 type registrations struct {
 	registrar *registrar.Registrar
-	file      string
+	file      statefile.Table[*registration]
 	logger    *slog.Logger
 
 	mu         sync.Mutex            // serializes changes and guards unrestored and changed
@@ -96,15 +94,15 @@ type unrestored struct {
 	err          error
 }
 
-func (g *registrations) stateFile() statefile.Table[*registration] {
-	return statefile.Table[*registration]{Path: g.file, Field: "services", Version: tableVersion}
-}
-
-// load registers the saved services. If the file is damaged, load renames it.
-func (g *registrations) load() error {
+// load registers the services saved at path. If the file is damaged, load renames it.
+func (g *registrations) load(path string) error {
+	g.file = statefile.Table[*registration]{
+		File:  statefile.File{Path: path, Loss: "some services may have to register again", Log: g.logger},
+		Field: "services",
+	}
 	g.table.Store(&table{})
 	g.unrestored = map[string]unrestored{}
-	for key, r := range g.stateFile().Load(g.logger) {
+	for key, r := range g.file.Load() {
 		g.unrestored[key] = unrestored{registration: cmp.Or(r, new(registration))}
 	}
 	return g.restore()
@@ -158,7 +156,7 @@ func (g *registrations) forget(key string) error {
 
 // Problems lists the saved registrations that are not valid, and reports a damaged file.
 func (a *API) Problems() []string {
-	problems := statefile.Problems(a.cfg.File, "some services may have to register again")
+	problems := a.registrations.file.Problems()
 	left := a.registrations.leftOut()
 	for _, key := range slices.Sorted(maps.Keys(left)) {
 		problems = append(problems, fmt.Sprintf("%q was not restored: %v: register it again or deregister it", key, left[key].err))
@@ -183,7 +181,7 @@ func (g *registrations) save(t table) error {
 	for key, left := range g.unrestored {
 		all[key] = cmp.Or(t[key], left.registration)
 	}
-	return g.stateFile().Save(all)
+	return g.file.Save(all)
 }
 
 // change calls edit on a copy of the table, then saves and applies the copy. On error it changes

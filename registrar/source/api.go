@@ -14,17 +14,14 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/registrar"
-	"github.com/musterhq/muster/registrar/internal/statefile"
 )
 
 // APIName is the source name of services registered through an [API].
 const APIName = "api"
 
-const (
-	savedVersion = 1
-	sweepEvery   = 5 * time.Second
-)
+const sweepEvery = 5 * time.Second
 
 // APIConfig configures an API. All fields are required.
 type APIConfig struct {
@@ -67,9 +64,12 @@ type unrestored struct {
 
 // OpenAPI returns an API and registers the services saved in cfg.File. A damaged file is renamed.
 func OpenAPI(cfg APIConfig) (*API, error) {
-	a := &API{cfg: cfg, file: statefile.Table[string]{Path: cfg.File, Field: "services", Version: savedVersion}}
+	a := &API{cfg: cfg, file: statefile.Table[string]{
+		File:  statefile.File{Path: cfg.File, Loss: "some services may have to register again", Log: cfg.Logger},
+		Field: "services",
+	}}
 	a.mu.entries, a.mu.unrestored = map[string]entry{}, map[string]unrestored{}
-	bodies, users := a.file.LoadWithUsers(cfg.Logger)
+	bodies, users := a.file.LoadWithUsers()
 	for id, body := range bodies {
 		a.mu.unrestored[id] = unrestored{entry: entry{body: body, user: users[id]}}
 	}
@@ -103,7 +103,7 @@ func (a *API) restore() error {
 
 // Problems lists the saved services that are not valid, and reports a damaged file.
 func (a *API) Problems() []string {
-	problems := statefile.Problems(a.cfg.File, "some services may have to register again")
+	problems := a.file.Problems()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(a.mu.unrestored)) {

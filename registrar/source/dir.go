@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/internal/process/trustedexec"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
-	"github.com/musterhq/muster/registrar/internal/statefile"
 )
 
 // DirName is the source name of services loaded by a [Dir].
@@ -58,8 +58,11 @@ func OpenDir(path string, reg *registrar.Registrar, log *slog.Logger) *Dir {
 // ResumeDir is like OpenDir, but keeps state in stateFile across restarts: the last good version of
 // each file, and which file owns each instance.
 func ResumeDir(path, stateFile string, reg *registrar.Registrar, log *slog.Logger) *Dir {
-	d := &Dir{path: path, reg: reg, log: log, state: statefile.Table[serviceFile]{Path: stateFile, Field: "files", Version: 1}}
-	saved := d.state.Load(log)
+	d := &Dir{path: path, reg: reg, log: log, state: statefile.Table[serviceFile]{
+		File:  statefile.File{Path: stateFile, Loss: "the last valid versions of service files may be lost", Log: log},
+		Field: "files",
+	}}
+	saved := d.state.Load()
 	d.mu.good = make(map[string]serviceFile, len(saved))
 	state, err := trustedexec.ReadFile(stateFile)
 	trusted := err == nil && state.Untrusted == nil
@@ -189,7 +192,7 @@ func (d *Dir) Reload() {
 func (d *Dir) Problems() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.Concat(d.mu.problems, statefile.Problems(d.state.Path, "the last valid versions of service files may be lost"))
+	return slices.Concat(d.mu.problems, d.state.Problems())
 }
 
 // dirContents is the result of reading all files.

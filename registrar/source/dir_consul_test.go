@@ -26,7 +26,7 @@ func TestConsulsDirectoryLoadsWithItsSettings(t *testing.T) {
 		state, err := os.ReadFile(filepath.Join(h.state, "dir"))
 		h.must(err)
 		saved := string(state)
-		for _, file := range h.dir.state.Load(h.dir.log) {
+		for _, file := range h.dir.state.Load() {
 			saved += string(file.Data)
 		}
 		if strings.Contains(saved, "secret") || !strings.Contains(saved, "Web_1") {

@@ -22,7 +22,7 @@ import (
 func (r *rig) write(path, text string) { must(0, os.WriteFile(path, []byte(text), 0o600)) }
 
 func (r *rig) statePath() string {
-	return loadState(r.dir, r.file.Dest, r.renderer.Load().cfg.Logger).path
+	return loadState(r.dir, r.file.Dest, r.renderer.Load().cfg.Logger).file.Path
 }
 
 func TestWaitCountsEveryChangeOfAKey(t *testing.T) {
@@ -136,6 +136,9 @@ func TestADamagedStateIsReplacedAndTheReloadRepeated(t *testing.T) {
 			r.write(path, damaged)
 			r.start()
 			r.expect("[web1]", "current")
+			if kept := must(os.ReadFile(path + ".damaged")); string(kept) != damaged {
+				r.Errorf("set aside %q, want %q", kept, damaged)
+			}
 		}
 		r.start()
 		r.expect("[web1]", "current")

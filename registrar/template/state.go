@@ -1,18 +1,16 @@
 package template
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
 
-	"github.com/musterhq/muster/internal/files/atomicfile"
+	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -22,8 +20,7 @@ const stateVersion = 1
 // reloads. If Config.StateDir is set, it is also kept across restarts.
 type fileState struct {
 	record
-	path  string
-	saved []byte
+	file statefile.File
 	// saveErr is the error from the last save, or nil if it succeeded.
 	saveErr error
 	// keys holds the key-value pairs that were used to render the file. They may be secret, so they
@@ -55,19 +52,14 @@ func loadState(dir, dest string, logger *slog.Logger) *fileState {
 	if dir == "" {
 		return m
 	}
-	m.path = filepath.Join(dir, fmt.Sprintf("template-%.8x.json", sha256.Sum256([]byte(dest))))
+	m.file = statefile.File{
+		Path: filepath.Join(dir, fmt.Sprintf("template-%.8x.json", sha256.Sum256([]byte(dest)))),
+		Loss: dest + " is rendered as if for the first time", Log: logger,
+	}
 	var r record
-	data, err := os.ReadFile(m.path)
-	if err == nil {
-		err = json.Unmarshal(data, &r)
-	}
-	if err == nil && r.Version != stateVersion {
-		err = fmt.Errorf("format version %d is unknown", r.Version)
-	}
-	if err == nil {
-		m.record, m.saved = r, data
+	if err := m.file.Load(r.decode); err == nil {
+		m.record = r
 	} else if !errors.Is(err, fs.ErrNotExist) {
-		logger.Warn("cannot read a template's state file; it will be replaced", "file", m.path, "error", err)
 		_, err = os.Stat(dest)
 		// If the rendered file exists, run the reload command, because the unreadable state may
 		// have recorded a pending reload.
@@ -76,23 +68,26 @@ func loadState(dir, dest string, logger *slog.Logger) *fileState {
 	return m
 }
 
+func (r *record) decode(data []byte) error {
+	err := json.Unmarshal(data, r)
+	if err == nil && r.Version != stateVersion {
+		err = fmt.Errorf("format version %d is unknown", r.Version)
+	}
+	return err
+}
+
 // save writes the state file. If that fails, it only sets saveErr. A full disk under the state
 // directory must not stop updates to the rendered file, which may be a load balancer's
 // configuration.
 func (m *fileState) save() {
-	if m.path == "" {
+	if m.file.Path == "" {
 		return
 	}
 	data, err := json.Marshal(m.record)
-	if err == nil && !bytes.Equal(data, m.saved) {
-		err = atomicfile.Replace(m.path, func(w io.Writer) error {
-			_, err := w.Write(data)
-			return err
-		})
+	if err == nil {
+		err = m.file.SaveIfChanged(data)
 	}
-	if m.saveErr = err; err == nil {
-		m.saved = data
-	}
+	m.saveErr = err
 }
 
 // otherHistory reports whether two history IDs are both known and differ.

@@ -10,13 +10,30 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 const lockFile = "lock"
 
-// stateFiles are patterns for the regular files in the data directory.
-var stateFiles = []string{"permits", "etcd-accounts", "*.ticket", "*.copy", "*.copy.far", "*.journal", "lease.json", "*-services.json"}
+// stateFiles has a pattern for every regular file that the agent keeps in the data directory. The
+// directory may also hold the operator's own files, which the agent leaves alone. Each test that
+// runs an agent fails if the agent has written a file that is missing here.
+var stateFiles = []string{
+	lockFile, bindingFile, "permits", "etcd-accounts", "*.ticket",
+	"*.copy", "*.copy.far", "*.copy.used", "*.copy.retained", "*.journal",
+	"lease.json", "lease.json.lock", "lease.json.checks",
+	"*-services.json", "services-dir.json", "consul-checks.json", "template-*.json",
+}
+
+// isStateFile reports whether name is that of a state file, or of the temporary file that replaces
+// one.
+func isStateFile(name string) bool {
+	return slices.ContainsFunc(stateFiles, func(pattern string) bool {
+		matches, _ := filepath.Match(pattern, strings.TrimSuffix(name, ".tmp"))
+		return matches
+	})
+}
 
 // openDataDir creates and locks the data directory. If an entry has the name of a state file but
 // the wrong file type, openDataDir renames it.
@@ -36,10 +53,7 @@ func (a *agent) openDataDir() error {
 	a.setAsideUnless(fs.ModeSocket, controlSocket)
 	entries, _ := os.ReadDir(a.cfg.dataDir) // on error, diskProbe reports the problem
 	for _, e := range entries {
-		if slices.ContainsFunc(stateFiles, func(pattern string) bool {
-			matches, _ := filepath.Match(pattern, strings.TrimSuffix(e.Name(), ".tmp"))
-			return matches
-		}) {
+		if isStateFile(e.Name()) {
 			a.setAsideUnless(0, e.Name())
 		}
 	}
@@ -54,9 +68,9 @@ func (a *agent) setAsideUnless(want fs.FileMode, name string) {
 	if info, err := os.Stat(path); err != nil || info.Mode().Type() == want {
 		return
 	}
-	aside := path + ".unusable"
+	aside := path + statefile.Unusable
 	for n := 2; pathExists(aside); n++ {
-		aside = fmt.Sprintf("%s.unusable%d", path, n)
+		aside = fmt.Sprintf("%s%s%d", path, statefile.Unusable, n)
 	}
 	if err := os.Rename(path, aside); err != nil {
 		a.log.Warn("cannot rename a state file that has the wrong file type", "file", path, "error", err)
@@ -67,6 +81,26 @@ func (a *agent) setAsideUnless(want fs.FileMode, name string) {
 
 // dataDirPart names the status entry of the data directory.
 const dataDirPart = "data-dir"
+
+// reportDamagedFiles adds a problem to the data directory's entry for each damaged file that has
+// been set aside. It skips the files that a part has reported itself, together with what was lost.
+func (a *agent) reportDamagedFiles(parts []partStatus) {
+	i := slices.IndexFunc(parts, func(p partStatus) bool { return p.Name == dataDirPart })
+	if i < 0 {
+		return
+	}
+	entries, _ := os.ReadDir(a.cfg.dataDir) // on error, diskProbe reports the problem
+	for _, e := range entries {
+		suffix := filepath.Ext(e.Name())
+		name, path := strings.TrimSuffix(e.Name(), suffix), a.cfg.path(e.Name())
+		if suffix != statefile.Damaged && suffix != statefile.Unusable || !isStateFile(name) {
+			continue
+		}
+		if !slices.ContainsFunc(parts, func(p partStatus) bool { return strings.Contains(strings.Join(p.Problems, "\n"), path) }) {
+			parts[i].addProblem(false, "%s was damaged and has been renamed, so any state in it is lost: delete %s to clear this message", name, path)
+		}
+	}
+}
 
 // diskProbe tests whether the data directory accepts writes. State files are written only when they
 // change, so a full disk could otherwise go unnoticed for a long time.
@@ -87,9 +121,9 @@ func (p *diskProbe) status() partStatus {
 	}
 	entries, _ := os.ReadDir(p.dir) // on error, the write above has reported the problem
 	for _, e := range entries {
-		// Skip regular files. They were renamed because their contents were invalid, and the
-		// components that own them report that problem.
-		if name, _, ok := strings.Cut(e.Name(), ".unusable"); ok && (!e.Type().IsRegular() || name == controlSocket) {
+		// Skip regular files. They were renamed because their contents were invalid; see
+		// reportDamagedFiles.
+		if name, _, ok := strings.Cut(e.Name(), statefile.Unusable); ok && (!e.Type().IsRegular() || name == controlSocket) {
 			s.addProblem(false, "%s had the wrong file type and was renamed, so any state in it is lost: delete %s to clear this message",
 				name, filepath.Join(p.dir, e.Name()))
 		}

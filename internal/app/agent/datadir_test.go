@@ -10,9 +10,39 @@ import (
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/authpb"
+
+	"github.com/musterhq/muster/internal/files/statefile"
 )
 
 const withEtcdCopies = "etcd-listen: 127.0.0.1:0\netcd-prefixes: [/muster/, secret/]\n"
+
+// checkStateFiles keeps stateFiles complete. It runs whenever a test stops an agent.
+func (f *fixture) checkStateFiles(dir string) {
+	entries, _ := os.ReadDir(dir) // some agents have no data directory
+	for _, e := range entries {
+		name, _, _ := strings.Cut(strings.TrimSuffix(e.Name(), statefile.Damaged), statefile.Unusable)
+		if e.Type().IsRegular() && !isStateFile(name) && name != controlSocket {
+			f.Errorf("the data directory has the file %s: add it to stateFiles", e.Name())
+		}
+	}
+}
+
+func TestStatusReportsEachDamagedFileOnce(t *testing.T) {
+	f := newFixture(t)
+	f.ok(os.Mkdir(f.path("data"), 0o700))
+	f.write("data/user.ticket", "garbage")
+	f.write("data/lease.json", "garbage")
+	f.write("data/template-01.json.damaged", "set aside by an earlier process")
+	f.start(withService)
+	f.awaitReady()
+	for _, name := range []string{"user.ticket.damaged", "lease.json.damaged", "template-01.json.damaged"} {
+		if status := f.status(); strings.Count(status, name) != 1 {
+			t.Errorf("%s is not listed once in:\n%s", name, status)
+		}
+		f.ok(os.Remove(f.path("data/" + name)))
+	}
+	f.awaitNoProblem("data-dir")
+}
 
 func TestDamagedStateFilesNeitherStopTheAgentNorGrantAccess(t *testing.T) {
 	for name, damage := range map[string]func(path string, old []byte) error{

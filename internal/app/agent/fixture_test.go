@@ -147,6 +147,7 @@ func (f *fixture) stop() {
 		if err := f.agent.close(); err != nil {
 			f.Error(err)
 		}
+		f.checkStateFiles(f.agent.cfg.dataDir)
 		f.agent = nil
 	}
 }

@@ -81,6 +81,7 @@ func (a *agent) partStatuses() (parts []partStatus) {
 	if failed := a.reloaded.Load(); failed != nil {
 		parts = append(parts, *failed)
 	}
+	a.reportDamagedFiles(parts)
 	return parts
 }
 

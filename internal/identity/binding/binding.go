@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/internal/files/statefile"
 )
 
 // rejectionTTL is how long the rejection of an endpoint is cached before all endpoints are probed
@@ -35,6 +37,7 @@ type Binding struct {
 	// surveying is a channel used as a lock. It is held while the endpoints are probed and the
 	// result is applied.
 	surveying chan struct{}
+	file      statefile.File // written under mu
 
 	mu struct {
 		sync.Mutex
@@ -46,9 +49,6 @@ type Binding struct {
 		// provisional is set while the first cluster that the binding chose has been seen at only a
 		// minority of the endpoints. Until then the choice is not final.
 		provisional bool
-
-		saved             []byte // the file's content
-		readErr, writeErr error
 	}
 }
 

@@ -272,7 +272,7 @@ func TestUnusableFileIsReportedAndReplaced(t *testing.T) {
 		if err := n.call(t, "a"); err != nil || len(n.b.Status(n).FileErrors) != 1 || New(cfg).Current().Identity != clusters['o'] {
 			t.Errorf("%q: got %v, %+v", content, err, n.b.Status(n))
 		}
-		if err := os.Remove(cfg.File + asideSuffix); err != nil || len(n.b.Status(n).FileErrors) != 0 {
+		if err := os.Remove(cfg.File + ".unusable"); err != nil || len(n.b.Status(n).FileErrors) != 0 {
 			t.Errorf("%q: after deleting it: %v, %+v", content, err, n.b.Status(n))
 		}
 	}

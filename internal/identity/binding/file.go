@@ -1,22 +1,14 @@
 package binding
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
 
-	"github.com/musterhq/muster/internal/files/atomicfile"
+	"github.com/musterhq/muster/internal/files/statefile"
 )
 
-const (
-	fileVersion = 1
-	// asideSuffix is appended to the name of a file that cannot be used.
-	asideSuffix = ".unusable"
-)
+const fileVersion = 1
 
 // record is the content of Config.File.
 type record struct {
@@ -26,33 +18,31 @@ type record struct {
 	Provisional bool `json:"provisional,omitzero"`
 }
 
+func (r *record) decode(data []byte) error {
+	switch err := json.Unmarshal(data, r); {
+	case err != nil:
+		return err
+	case r.Version != fileVersion:
+		return fmt.Errorf("unknown version %d", r.Version)
+	case !r.Identity.Known():
+		return errors.New("the file does not identify a cluster")
+	}
+	return nil
+}
+
 // load reads the file and returns the identity in it. It moves an unusable file aside.
 func (b *Binding) load() Identity {
-	if b.cfg.File == "" {
-		return Identity{}
-	}
-	data, err := os.ReadFile(b.cfg.File)
-	if errors.Is(err, fs.ErrNotExist) {
-		return Identity{}
+	b.file = statefile.File{
+		Path: b.cfg.File, Suffix: statefile.Unusable, Log: b.cfg.Logger,
+		Loss: "the cluster is chosen again (check that it is the right one)",
 	}
 	var r record
-	if err == nil {
-		err = json.Unmarshal(data, &r)
+	if b.file.Load(r.decode) != nil {
+		return Identity{}
 	}
-	switch {
-	case err != nil:
-	case r.Version != fileVersion:
-		err = fmt.Errorf("unknown version %d", r.Version)
-	case !r.Identity.Known():
-		err = errors.New("the file does not identify a cluster")
-	default:
-		b.mu.saved, b.mu.provisional = data, r.Provisional
-		b.restore(r.Endpoints)
-		return r.Identity
-	}
-	b.mu.readErr = errors.Join(err, os.Rename(b.cfg.File, b.cfg.File+asideSuffix))
-	b.cfg.Logger.Warn("cannot use the file that records the chosen cluster; choosing the cluster again", "file", b.cfg.File, "error", b.mu.readErr)
-	return Identity{}
+	b.mu.provisional = r.Provisional
+	b.restore(r.Endpoints)
+	return r.Identity
 }
 
 // saveLocked writes the file if its content has changed.
@@ -61,31 +51,16 @@ func (b *Binding) saveLocked() {
 	if b.cfg.File == "" || !id.Known() {
 		return
 	}
-	data, err := json.Marshal(record{fileVersion, id, b.endpointsLocked(), b.mu.provisional})
-	if data = append(data, '\n'); err == nil && !bytes.Equal(data, b.mu.saved) {
-		err = atomicfile.Replace(b.cfg.File, func(w io.Writer) error {
-			_, err := w.Write(data)
-			return err
-		})
-	}
-	if err == nil {
-		b.mu.saved = data
-	} else if b.mu.writeErr == nil {
-		b.cfg.Logger.Warn("cannot write the file that records the chosen cluster", "file", b.cfg.File, "error", err)
-	}
-	b.mu.writeErr = err
+	data, _ := json.Marshal(record{fileVersion, id, b.endpointsLocked(), b.mu.provisional}) // a record always marshals
+	_ = b.file.SaveIfChanged(append(data, '\n'))                                            // Monitor retries, and Status reports the error
 }
 
 func (b *Binding) fileErrorsLocked() (errs []error) {
-	if b.mu.readErr != nil {
-		aside := b.cfg.File + asideSuffix
-		if _, err := os.Lstat(aside); err == nil {
-			errs = append(errs, fmt.Errorf("%s was unusable (%w), so the cluster was chosen again: check that the right cluster was chosen, then delete %s",
-				b.cfg.File, b.mu.readErr, aside))
-		}
+	for _, problem := range b.file.Problems() {
+		errs = append(errs, errors.New(problem))
 	}
-	if b.mu.writeErr != nil {
-		errs = append(errs, fmt.Errorf("%s cannot be written (%w), so a restart may choose another cluster: check the disk", b.cfg.File, b.mu.writeErr))
+	if err := b.file.Err(); err != nil {
+		errs = append(errs, fmt.Errorf("%s cannot be written (%w), so a restart may choose another cluster: check the disk", b.cfg.File, err))
 	}
 	return errs
 }

@@ -141,7 +141,7 @@ func (b *Binding) Monitor(ctx context.Context, c Conn) {
 			due[endpoint] = time.Now().Add(interval - rand.N(interval/4))
 		}
 		b.mu.Lock()
-		if b.mu.writeErr != nil {
+		if b.file.Err() != nil {
 			b.saveLocked()
 		}
 		b.mu.Unlock()

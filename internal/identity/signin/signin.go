@@ -21,6 +21,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/files/statefile"
 )
 
 const (
@@ -70,7 +72,7 @@ type Account struct {
 	// The semaphore in the slot field guards the fields below.
 	deferrals int // consecutive logins that a member was too busy for
 	ticket    string
-	file      *ticketFile // nil if the ticket is not saved
+	file      statefile.File // holds the ticket, if it is saved
 }
 
 type rejection struct {

@@ -4,17 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
-	"io/fs"
 	"log/slog"
-	"os"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/musterhq/muster/internal/files/atomicfile"
+	"github.com/musterhq/muster/internal/files/statefile"
 )
 
 // TicketKey is the metadata key of a login ticket, in the header of an Authenticate call and in its
@@ -35,7 +32,7 @@ func (a *Account) Send(ctx context.Context, auth pb.AuthClient, name, password s
 	// A ticket comes even with an error, if the login failed after the password was verified.
 	if v := trailer.Get(TicketKey); len(v) > 0 && isTicket(v[0]) {
 		a.ticket = v[0]
-		a.file.save(a.ticket)
+		_ = a.file.Save([]byte(fileHeader + a.ticket + "\n")) // a failure is logged
 	}
 	if v := trailer.Get(RetryKey); len(v) > 0 && err != nil {
 		a.deferLogins(v[0])
@@ -52,53 +49,24 @@ func isTicket(s string) bool {
 
 // OpenAccount returns an Account that keeps its ticket in a file, so that the first login after a
 // restart needs no hash. Members ignore a ticket of another user, password or cluster. A file that
-// cannot be read or written costs only a hash, and is logged. If path is empty, nothing is saved.
+// is damaged or cannot be written costs only a hash. If path is empty, nothing is saved.
 //
 // Use it only for a password that the host stores anyway: with a copy of the cluster's state, the
 // ticket allows that password to be guessed quickly.
 func OpenAccount(path string, log *slog.Logger) *Account {
 	a := NewAccount()
-	if path == "" {
-		return a
-	}
-	a.file = &ticketFile{path, log}
-	var err error
-	if a.ticket, err = a.file.load(); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		log.Warn("cannot read the login ticket; the next login replaces it", "file", path, "error", err)
-	}
+	a.file = statefile.File{Path: path, Loss: "the first login may be slow", Log: log}
+	_ = a.file.Load(a.decodeTicket) // a damaged file is set aside and logged
 	return a
 }
 
-type ticketFile struct {
-	path string
-	log  *slog.Logger
-}
-
-func (f *ticketFile) load() (string, error) {
-	file, err := os.Open(f.path)
-	if err != nil {
-		return "", err
-	}
-	defer file.Close()
-	data, err := io.ReadAll(io.LimitReader(file, 2*maxTicket))
-	if err != nil {
-		return "", err
-	}
+func (a *Account) decodeTicket(data []byte) error {
 	ticket, ok := strings.CutPrefix(strings.TrimSuffix(string(data), "\n"), fileHeader)
 	if !ok || !isTicket(ticket) {
-		return "", errors.New("the file is damaged or has an unknown version")
+		return errors.New("the file is damaged or has an unknown version")
 	}
-	return ticket, nil
-}
-
-// save replaces the file. It does nothing if f is nil.
-func (f *ticketFile) save(ticket string) {
-	if f == nil {
-		return
-	}
-	if err := atomicfile.WriteFile(f.path, atomicfile.Options{Mode: 0o600}, []byte(fileHeader+ticket+"\n")); err != nil {
-		f.log.Warn("cannot save the login ticket; the first login after a restart may be slow", "file", f.path, "error", err)
-	}
+	a.ticket = ticket
+	return nil
 }
 
 type accountKey struct{}

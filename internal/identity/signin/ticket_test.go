@@ -64,6 +64,9 @@ func TestTheTicketIsSavedPrivatelyAndADamagedFileIsReplaced(t *testing.T) {
 			}
 			m.trailer = nil
 		}
+		if kept, err := os.ReadFile(path + ".damaged"); err != nil || string(kept) != damaged {
+			t.Errorf("set aside %q, want %q: %v", kept, damaged, err)
+		}
 		if info, err := os.Stat(path); err != nil || runtime.GOOS != "windows" && info.Mode() != 0o600 {
 			t.Errorf("the file is %v, %v", info, err)
 		}

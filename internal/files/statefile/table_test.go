@@ -23,17 +23,17 @@ func TestLoadSalvagesReadableEntries(t *testing.T) {
 		{"\x00\x00", "map[]", true},
 		{``, "map[]", true},
 	} {
-		table := Table[int]{Path: filepath.Join(t.TempDir(), "state"), Field: "items", Version: 1}
+		table := Table[int]{File: File{Path: filepath.Join(t.TempDir(), "state"), Log: slog.New(slog.DiscardHandler)}, Field: "items"}
 		if err := os.WriteFile(table.Path, []byte(c.content), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 { // the salvaged entries survive another restart
-			if got := fmt.Sprint(table.Load(slog.New(slog.DiscardHandler))); got != c.want {
+			if got := fmt.Sprint(table.Load()); got != c.want {
 				t.Errorf("%q: got %s, want %s", c.content, got, c.want)
 			}
 		}
-		kept, _ := os.ReadFile(table.Path + damagedSuffix)
-		if problems := Problems(table.Path, "x"); (len(problems) == 1) != c.damaged || c.damaged && string(kept) != c.content {
+		kept, _ := os.ReadFile(table.Path + Damaged)
+		if problems := table.Problems(); (len(problems) == 1) != c.damaged || c.damaged && string(kept) != c.content {
 			t.Errorf("%q: problems %q, set aside %q", c.content, problems, kept)
 		}
 	}

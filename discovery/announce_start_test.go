@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/protocol/dialopt"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
@@ -32,7 +32,10 @@ func openFaulty(t *testing.T, m *membertest.Member, d time.Duration, faults map[
 		}
 		return send()
 	}
-	c, err := sdk.Open(dialopt.With(t.Context(), grpc.WithChainUnaryInterceptor(intercept)), sdk.Config{Endpoints: []string{"127.0.0.1:1"}, Dial: m.Dial})
+	c, err := sdk.Open(t.Context(), sdk.Config{
+		Endpoints: []string{"127.0.0.1:1"}, Dial: m.Dial,
+		Internal: clientinfo.Options{Dial: []grpc.DialOption{grpc.WithChainUnaryInterceptor(intercept)}},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -46,6 +46,8 @@ type Options struct {
 	// NoEarlyDetection makes checks probe only at their intervals, even if an application has
 	// stopped listening. See package probe.
 	NoEarlyDetection bool
+	// Internal is for Muster's own programs. Leave it zero.
+	Internal hostrecord.Hooks
 }
 
 // ErrClosed is returned by methods of a Registrar that was closed.
@@ -147,7 +149,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		return nil, err
 	}
 	r := &Registrar{store: opts.Store, logger: opts.Logger, file: file, wake: make(chan struct{}, 1), ended: make(chan struct{})}
-	r.mayFollow, r.observe, r.started = opts.MayFollow, hostrecord.LeaseObserver(ctx), make(chan struct{})
+	r.mayFollow, r.observe, r.started = opts.MayFollow, opts.Internal.OnLease, make(chan struct{})
 	r.opened, r.mu.cfg, r.mu.provided = time.Now(), cfg, map[discovery.CheckKind]probeFunc{}
 	r.defining.sources, r.defining.addrs = map[string]map[discovery.Ref]ServiceConfig{}, map[string]string{}
 	r.defining.holds, r.defining.leaving = map[string]map[string]string{}, map[discovery.Ref]definition{}
@@ -161,7 +163,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		stored: map[discovery.Ref]storedRecord{}, conflicts: map[discovery.Ref]discovery.State{}, logged: map[discovery.Ref]string{},
 		adopted: map[discovery.Ref]bool{}, trackers: map[discovery.Ref]*healthTracker{}, rejected: map[discovery.Ref]*rejection{},
 		draining: opts.ResumeDrain && mem.Draining, nodeAddr: r.nodeAddr, lapses: map[discovery.Ref]time.Time{},
-		awaits: r.Awaits, keepLease: r.observe != nil, holders: map[discovery.Ref]string{}, key: hostrecord.Key(ctx),
+		awaits: r.Awaits, keepLease: r.observe != nil, holders: map[discovery.Ref]string{}, key: opts.Internal.Key,
 	}
 	r.mu.draining = r.agent.draining
 	r.reports = openReportFile(file, opts.Logger, r.checksToSave, r.wakeAgent)

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 )
 
 const (
@@ -59,6 +61,8 @@ type Config struct {
 	AnyCluster bool
 	// MaxMsgSize limits the size of a received message in bytes. Zero means no limit.
 	MaxMsgSize int
+	// Internal is for Muster's own programs. Leave it zero.
+	Internal clientinfo.Options
 
 	profile *envProfile // set by ConfigFromEnv
 }

@@ -1,6 +1,7 @@
 package sdk
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,8 +54,8 @@ func newFailover(root context.Context, cfg Config, log *slog.Logger) (*failover,
 	if err != nil {
 		return nil, err
 	}
-	f := &failover{cfg: cfg, tlsCreds: secured, log: log, root: root, binding: newBinding(root, &cfg)}
-	f.auth.account = signin.AccountFrom(root)
+	f := &failover{cfg: cfg, tlsCreds: secured, log: log, root: root, binding: newBinding(&cfg)}
+	f.auth.account = cmp.Or(cfg.Internal.Account, signin.NewAccount())
 	f.mu.changed = make(chan struct{})
 	f.mu.side = make(map[string]*member)
 	if err := f.setEndpoints(cfg.Endpoints); err != nil {

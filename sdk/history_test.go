@@ -1,7 +1,6 @@
 package sdk_test
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -14,13 +13,14 @@ import (
 
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
 
-func openOn(ctx context.Context, t *testing.T, n *membertest.Network, endpoints ...string) *sdk.Client {
+func openOn(t *testing.T, b *binding.Binding, n *membertest.Network, endpoints ...string) *sdk.Client {
 	t.Helper()
-	c, err := sdk.Open(ctx, sdk.Config{Endpoints: endpoints, Dial: n.Dial})
+	c, err := sdk.Open(t.Context(), sdk.Config{Endpoints: endpoints, Dial: n.Dial, Internal: clientinfo.Options{Binding: b}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestNewHistoryWithTheSameClusterIDEndsSessionsAndWatches(t *testing.T) {
 			}
 		}
 		n.Set("a:1", old)
-		c := openOn(t.Context(), t, &n, "a:1")
+		c := openOn(t, nil, &n, "a:1")
 		s, err := sdk.NewSession(t.Context(), c, sdk.WithTTL(time.Hour))
 		if err != nil {
 			t.Fatal(err)
@@ -89,9 +89,9 @@ func TestStrictClientAndRelayAvoidOtherCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n membertest.Network
 		own, stranger := membertest.Open(t), membertest.Open(t)
-		ctx := binding.NewContext(t.Context(), binding.New(binding.Config{Policy: binding.Strict}))
+		ctx, shared := t.Context(), binding.New(binding.Config{Policy: binding.Strict})
 		n.Set("a:1", own)
-		first, second := openOn(ctx, t, &n, "a:1", "b:1"), openOn(ctx, t, &n, "a:1", "b:1")
+		first, second := openOn(t, shared, &n, "a:1", "b:1"), openOn(t, shared, &n, "a:1", "b:1")
 		if _, err := first.Get(ctx, "k"); err != nil {
 			t.Fatal(err)
 		}

@@ -34,12 +34,12 @@ func (c *Client) History() string { return c.conn.binding.Current().ID }
 // historyContext returns a context that ends when the client adopts another cluster.
 func (c *Client) historyContext() context.Context { return c.conn.binding.Current().Context() }
 
-// newBinding returns the cluster binding that ctx carries, or else a new binding for this client.
-func newBinding(ctx context.Context, cfg *Config) *binding.Binding {
+// newBinding returns the cluster binding that cfg names, or else a new binding for this client.
+func newBinding(cfg *Config) *binding.Binding {
 	if cfg.AnyCluster {
 		return binding.New(binding.Config{Policy: binding.Any, Logger: cfg.Logger})
 	}
-	if shared := binding.FromContext(ctx); shared != nil {
+	if shared := cfg.Internal.Binding; shared != nil {
 		return shared
 	}
 	return binding.New(binding.Config{Logger: cfg.Logger})

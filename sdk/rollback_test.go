@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -63,7 +64,8 @@ func testLostHistory(t *testing.T, policy binding.Policy, last *reportingMember,
 	synctest.Test(t, func(t *testing.T) {
 		var listener atomic.Pointer[bufconn.Listener]
 		listener.Store(bufconn.Listen(1 << 16))
-		c, err := sdk.Open(binding.NewContext(t.Context(), binding.New(binding.Config{Policy: policy})), sdk.Config{
+		c, err := sdk.Open(t.Context(), sdk.Config{
+			Internal:  clientinfo.Options{Binding: binding.New(binding.Config{Policy: policy})},
 			Endpoints: []string{"a:1"},
 			Dial:      func(ctx context.Context, _ string) (net.Conn, error) { return listener.Load().DialContext(ctx) },
 		})

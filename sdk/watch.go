@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/identity/binding"
-	"github.com/musterhq/muster/internal/protocol/dialopt"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 )
 
@@ -94,7 +94,7 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq
 				yield(WatchBatch{}, lost)
 				return
 			}
-			if stream = dialopt.Resume(ctx, err); stream != nil {
+			if stream = clientinfo.Resume(ctx, err); stream != nil {
 				attempt = -1
 				continue
 			}

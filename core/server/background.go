@@ -5,14 +5,9 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
-	"github.com/musterhq/muster/internal/protocol/dialopt"
 )
 
 func (s *Server) startBackground() {
-	// These dial options apply to the SDK clients that the background tasks create.
-	ctx := dialopt.With(s.ctx, grpcbudget.ReplyMeter{}.DialOptions()...)
 	for _, run := range s.cfg.Background {
 		serving := make(chan struct{})
 		s.mounted = append(s.mounted, serving)
@@ -20,7 +15,7 @@ func (s *Server) startBackground() {
 		local.serving = sync.OnceFunc(func() { close(serving) })
 		s.wg.Go(func() {
 			defer local.Serving()
-			if err := run(ctx, local); err != nil && s.ctx.Err() == nil {
+			if err := run(s.ctx, local); err != nil && s.ctx.Err() == nil {
 				s.fail(err)
 			}
 		})

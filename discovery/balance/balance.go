@@ -16,7 +16,6 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/keyspace/suspicion"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -74,7 +73,7 @@ func Open(ctx context.Context, cfg Config) (*Balancer, error) {
 	if err != nil {
 		return nil, err
 	}
-	b.catalog, err = catalog.Open(suspicion.WithLeaseTTL(ctx, usualLeaseTTL), catalog.Config{Client: cfg.Client, Logger: cfg.Logger, OnChange: b.onChange, Follow: cfg.Follow})
+	b.catalog, err = catalog.Open(ctx, catalog.Config{LeaseTTL: usualLeaseTTL, Client: cfg.Client, Logger: cfg.Logger, OnChange: b.onChange, Follow: cfg.Follow})
 	if err != nil {
 		return nil, err
 	}

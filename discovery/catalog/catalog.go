@@ -12,8 +12,6 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/client/cachefile"
-	"github.com/musterhq/muster/internal/keyspace/suspicion"
-	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )
@@ -51,6 +49,9 @@ type Config struct {
 	// FollowUsed, if that file is the more recent one. Snapshots are then partial until the registry
 	// has been read, so every consumer must call [Snapshot.Knows].
 	AcceptPartial bool
+	// LeaseTTL, if set, is the usual TTL of the hosts' leases. After an outage, the catalog then gives
+	// hosts that much time to return before it treats them as suspect.
+	LeaseTTL time.Duration
 }
 
 // A Change describes the difference between two consecutive snapshots.
@@ -110,7 +111,6 @@ type Catalog struct {
 	linksOnce  sync.Once
 	stopLinks  func()                     // set inside linksOnce.Do
 	linksFeed  atomic.Pointer[cache.Feed] // nil until the links are followed
-	outage     *pulse.Outage              // from the context of Open; usually nil
 	linksRev   int64                      // the revision of the links; guarded by publishing
 
 	retaining     chan struct{} // signalled when the retained instances may have changed
@@ -141,7 +141,6 @@ func Open(ctx context.Context, cfg Config) (*Catalog, error) {
 		return nil, ErrNoSource
 	}
 	c := newCatalog(cfg)
-	c.outage = pulse.OutageOf(ctx)
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
@@ -156,8 +155,8 @@ func Open(ctx context.Context, cfg Config) (*Catalog, error) {
 			return nil, err
 		}
 	}
-	if ttl := suspicion.LeaseTTL(ctx); ttl > 0 {
-		c.stopOutages = c.watchOutages(ctx, ttl)
+	if cfg.LeaseTTL > 0 {
+		c.stopOutages = c.watchOutages(ctx, cfg.LeaseTTL)
 	}
 	return c, nil
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
@@ -70,7 +69,7 @@ func (c *Catalog) followLinks(ctx context.Context) error {
 		c.linksRev = m.rev
 		c.publishLinksLocked(links, changed, ageing)
 	})
-	feed, err := cache.Follow(pulse.WithOutage(ctx, c.outage), cfg, m)
+	feed, err := cache.Follow(ctx, cfg, m)
 	if err != nil {
 		return err
 	}

@@ -50,6 +50,8 @@ type Config struct {
 	// certificates expires, or the zero time. `muster ctl dc list` shows it.
 	Expiry func() time.Time
 	Logger *slog.Logger
+	// Internal is for Muster's own programs. Leave it zero.
+	Internal linkstate.Identities
 }
 
 // ErrForgotten is returned by Run after `muster ctl dc forget`.

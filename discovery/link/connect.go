@@ -73,7 +73,7 @@ func (c *replicator) connect(ctx context.Context, anySuccessor bool) (*source, e
 // at which that cluster responds.
 func (c *replicator) dialBound(ctx context.Context, endpoints []string, origin binding.Origin) (*source, error) {
 	b := binding.New(binding.Config{Policy: binding.Strict, Origin: func() binding.Origin { return origin }})
-	src, err := c.dial(binding.NewContext(ctx, b), endpoints)
+	src, err := c.dial(ctx, endpoints, b)
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +134,7 @@ func (c *replicator) survey(ctx context.Context, endpoints []string) []endpointI
 	for i := range endpoints {
 		wg.Go(func() {
 			a := &answers[i]
-			src, err := c.dial(ctx, endpoints[i:i+1])
+			src, err := c.dial(ctx, endpoints[i:i+1], nil)
 			if err == nil {
 				defer src.close()
 				a.Identity, err = src.identify(ctx, known)

@@ -35,8 +35,6 @@ type replicator struct {
 	log   *slog.Logger
 	local linkstate.Identity // the identity of the local cluster when the cursor was last read
 
-	identities linkstate.Identities
-
 	// unstored is the source cluster that an operator accepted with --accept-source. It is set only
 	// if that decision could not be saved because the store was full.
 	unstored *linkstate.Identity
@@ -69,7 +67,7 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	cfg.DC = strings.ToLower(cfg.DC)
 	cfg.MaxCount, cfg.MaxBytes = cmp.Or(cfg.MaxCount, DefaultMaxCount), cmp.Or(cfg.MaxBytes, DefaultMaxBytes)
-	c := &replicator{layout: cfg.layout(), cfg: cfg, limits: defaultLimits, identities: linkstate.IdentitiesFrom(ctx)}
+	c := &replicator{layout: cfg.layout(), cfg: cfg, limits: defaultLimits}
 	c.log = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)).With("dc", cfg.DC, "copy", c.to)
 	started, backoff := false, retry.Jittered(minRetry, maxRetry)
 	for {
@@ -89,7 +87,7 @@ func Run(ctx context.Context, cfg Config) error {
 			return nil
 		case errors.Is(err, ErrForgotten), !started && errors.As(err, new(permanentError)):
 			return err
-		case !started && isDenied(err) && c.identities.Local != "":
+		case !started && isDenied(err) && c.cfg.Internal.Local != "":
 			return fmt.Errorf("the local cluster refuses the link: %w%s", err, c.localTokenRemedy(err))
 		case !started && isDenied(err):
 			return fmt.Errorf("the local cluster refuses the link: %w; 'muster ctl dc admit %s --writer' creates a user for the link", err, cfg.DC)

@@ -91,7 +91,7 @@ func (c *replicator) skipReason(key string, ch change, cause error) string {
 	switch {
 	case errors.Is(cause, sdk.ErrPermissionDenied):
 		reason = "the link's user may not write it: run " + c.admitCommand()
-		if c.identities.Local != "" {
+		if c.cfg.Internal.Local != "" {
 			reason = "the link's identity may not write it" + c.localTokenRemedy(sdk.ErrPermissionDenied)
 		}
 	case errors.Is(cause, sdk.ErrNoSpace):

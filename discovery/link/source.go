@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -35,12 +36,12 @@ type source struct {
 	stopMonitor func()
 }
 
-func (c *replicator) dial(ctx context.Context, endpoints []string) (*source, error) {
+func (c *replicator) dial(ctx context.Context, endpoints []string, b *binding.Binding) (*source, error) {
 	cfg := c.cfg.Source
-	cfg.Endpoints = endpoints
+	cfg.Endpoints, cfg.Internal.Binding = endpoints, b
 	cfg.MaxMsgSize = cmp.Or(cfg.MaxMsgSize, maxMessage)
 	client, err := sdk.Open(ctx, cfg)
-	return &source{c.layout, client, c.cfg.DC, c.local.Name, c.identities.Source, func() {}}, err
+	return &source{c.layout, client, c.cfg.DC, c.local.Name, c.cfg.Internal.Source, func() {}}, err
 }
 
 func (s *source) close() {

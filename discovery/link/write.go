@@ -105,7 +105,7 @@ func (c *replicator) explainLocal(doing string, err error) error {
 	switch {
 	case errors.Is(err, sdk.ErrNoSpace):
 		return fmt.Errorf("this cluster is full: %s: %w", noSpaceRemedy, err)
-	case isDenied(err) && c.identities.Local != "":
+	case isDenied(err) && c.cfg.Internal.Local != "":
 		return fmt.Errorf("%s the replica: %w%s", doing, err, c.localTokenRemedy(err))
 	case isDenied(err):
 		return fmt.Errorf("%s the replica: %w; run %s", doing, err, c.admitCommand())
@@ -114,7 +114,7 @@ func (c *replicator) explainLocal(doing string, err error) error {
 }
 
 func (c *replicator) localTokenRemedy(err error) string {
-	return c.tokenRemedy(err, c.identities.Local, "--dc "+c.cfg.DC+" --writer", c.to)
+	return c.tokenRemedy(err, c.cfg.Internal.Local, "--dc "+c.cfg.DC+" --writer", c.to)
 }
 
 // admitCommand returns the quoted command that grants the link permission to write its replica.

@@ -10,9 +10,12 @@ import (
 // bridgeOutage applies only to a feed inside a member that has started without a quorum. It loads
 // the member's own data as if from a file, and waits for the quorum.
 func (f *Feed) bridgeOutage(ctx context.Context) {
-	outage := pulse.OutageOf(ctx)
 	source, isClient := f.cfg.Source.(clientSource)
-	if outage == nil || !isClient {
+	if !isClient {
+		return
+	}
+	outage := pulse.Of(f.cfg.Client.Conn()).Outage()
+	if outage == nil {
 		return
 	}
 	source.serializable = true

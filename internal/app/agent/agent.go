@@ -94,7 +94,7 @@ func (a *agent) openState(ctx context.Context) error {
 func (a *agent) start(ctx context.Context) error {
 	a.credentials.tlsFiles = a.tlsDigest()
 	a.trackCertificates()
-	if err := a.connect(a.openBudget(ctx)); err != nil {
+	if err := a.connect(ctx); err != nil {
 		return err
 	}
 	a.keepIdentity(ctx)

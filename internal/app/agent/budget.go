@@ -5,25 +5,26 @@ import (
 	"net/http"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
-	"github.com/musterhq/muster/internal/protocol/dialopt"
 	"github.com/musterhq/muster/internal/protocol/relaylimit"
 )
 
 // budgetSize is the memory that all listeners together may hold for large requests and answers.
 const budgetSize = 24 << 20
 
-// openBudget creates the memory budget and returns a context for opening clients. Those clients
-// charge every reply that they receive to the budget.
-func (a *agent) openBudget(ctx context.Context) context.Context {
+// openBudget creates the memory budget. It returns the options with which a client charges every
+// reply that it receives to the budget.
+func (a *agent) openBudget() []grpc.DialOption {
 	a.budget = budget.New(budgetSize)
 	a.budget.LimitOversize()
 	a.metrics.MustRegister(a.budget)
 	// The ReplyMeter options must come after the relaylimit options. A reply is then charged to the
 	// budget before the memory reserved for it is released.
-	return dialopt.With(ctx, append(relaylimit.DialOptions(a.budget), grpcbudget.ReplyMeter{}.DialOptions()...)...)
+	return append(relaylimit.DialOptions(a.budget), grpcbudget.ReplyMeter{}.DialOptions()...)
 }
 
 // withAccount charges a request to the memory budget of the caller in ctx. A caller is identified

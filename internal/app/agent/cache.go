@@ -14,7 +14,6 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/keyspace/suspicion"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
@@ -44,8 +43,9 @@ func (a *agent) catalog(ctx context.Context) (*catalog.Catalog, error) {
 	if c := a.cache.catalog.Load(); c != nil {
 		return c, nil
 	}
-	c, err := catalog.Open(suspicion.WithLeaseTTL(ctx, cmp.Or(a.cfg.leaseTTL, registrar.DefaultTTL)), catalog.Config{
-		Client: a.client, Logger: a.log, OnChange: a.cache.changed, File: a.cfg.path(registryFile), MaxAge: a.cfg.maxStale,
+	c, err := catalog.Open(ctx, catalog.Config{
+		LeaseTTL: cmp.Or(a.cfg.leaseTTL, registrar.DefaultTTL),
+		Client:   a.client, Logger: a.log, OnChange: a.cache.changed, File: a.cfg.path(registryFile), MaxAge: a.cfg.maxStale,
 		Follow: a.cache.follow.scope, AcceptPartial: true,
 	})
 	if err != nil {

@@ -26,7 +26,6 @@ import (
 	"github.com/musterhq/muster/internal/client/connect"
 	"github.com/musterhq/muster/internal/identity/signin"
 	"github.com/musterhq/muster/internal/limit/fairshare"
-	"github.com/musterhq/muster/internal/protocol/dialopt"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/protocol/relayed"
 	"github.com/musterhq/muster/sdk"
@@ -132,7 +131,7 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 	fallback := configuredUser{c.fallback.Name, c.fallback.password, c.fallback.passwordFile}
 	c.gate = signin.NewGate(fallback.matches)
 	store.Username, store.Password, store.PasswordFrom, store.Tokens = "", "", nil, c
-	ctx = dialopt.With(ctx, append(slices.Clone(dialopt.From(ctx)), relayed.DialOption())...)
+	store.Internal.Dial = append(slices.Clone(store.Internal.Dial), relayed.DialOption())
 	if c.client, err = sdk.Open(ctx, store); err != nil {
 		return nil, err
 	}

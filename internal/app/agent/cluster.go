@@ -6,8 +6,8 @@ import (
 
 	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/internal/client/connect"
-	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/identity/signin"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
 )
@@ -26,9 +26,10 @@ func (a *agent) connect(ctx context.Context) error {
 	if simbug.On(simbug.AgentWanders) {
 		store.AnyCluster = true
 	}
-	ctx = binding.NewContext(ctx, a.newBinding(store))
-	account := signin.OpenAccount(a.cfg.path(ownTicketFile), a.log)
-	if a.client, err = sdk.Open(signin.WithAccount(ctx, account), store); err != nil {
+	store.Internal = clientinfo.Options{Binding: a.newBinding(store), Dial: a.openBudget()}
+	own := store
+	own.Internal.Account = signin.OpenAccount(a.cfg.path(ownTicketFile), a.log)
+	if a.client, err = sdk.Open(ctx, own); err != nil {
 		return err
 	}
 	a.onStop(a.client.Close)

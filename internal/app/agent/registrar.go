@@ -15,7 +15,6 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/files/textfile"
 	"github.com/musterhq/muster/internal/identity/enroll"
-	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar"
 )
@@ -113,11 +112,11 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 	// Postpone removals until all parts have started, because a service may have moved to another
 	// source, such as from the file to --services-dir.
 	options.OnBatch = func(done func()) { a.serving = append(a.serving, done) }
-	openCtx := hostrecord.WithLeaseObserver(ctx, a.observeLease)
+	options.Internal.OnLease = a.observeLease
 	if id := a.identity; id != nil {
-		openCtx = hostrecord.WithKey(openCtx, func() string { return string(id.Certificate().RawSubjectPublicKeyInfo) })
+		options.Internal.Key = func() string { return string(id.Certificate().RawSubjectPublicKeyInfo) }
 	}
-	if a.registrar, err = registrar.Open(openCtx, p.cfg, options); err != nil {
+	if a.registrar, err = registrar.Open(ctx, p.cfg, options); err != nil {
 		return err
 	}
 	a.onStop(func() error { p.stop(ctx); return nil })

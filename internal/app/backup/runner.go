@@ -82,8 +82,8 @@ func (r *runner) run(ctx context.Context) (err error) {
 		return binding.Origin{Recognize: r.recognize}
 	}})
 	cluster := r.cfg.Cluster
-	cluster.Logger = r.log
-	if r.client, err = sdk.Open(binding.NewContext(ctx, b), cluster); err != nil {
+	cluster.Logger, cluster.Internal.Binding = r.log, b
+	if r.client, err = sdk.Open(ctx, cluster); err != nil {
 		return err
 	}
 	defer r.client.Close()

@@ -101,10 +101,10 @@ func serveDNS(ctx context.Context, local server.InProcess, cfg dnsserver.Config,
 	if index.WaitSynced(ctx) != nil {
 		return nil // the member is stopping
 	}
+	pulse.Of(client.Conn()).SetOutage(index.outage)
 	// The catalog already detects when the member is stale, so the feed of DNS records can use a
 	// long ping interval.
-	following := pulse.WithOutage(context.WithoutCancel(ctx), index.outage)
-	feed, err := cfg.Records.Follow(following, cache.Config{Client: client, Logger: cfg.Logger, PingInterval: time.Hour})
+	feed, err := cfg.Records.Follow(context.WithoutCancel(ctx), cache.Config{Client: client, Logger: cfg.Logger, PingInterval: time.Hour})
 	if err != nil {
 		return err
 	}

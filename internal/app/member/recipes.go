@@ -13,6 +13,8 @@ import (
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/client/dispatch"
 	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/recipes/httpapi"
 	"github.com/musterhq/muster/recipes/rpc"
 	electiongw "github.com/musterhq/muster/recipes/rpc/v3electionpb/gw"
@@ -97,5 +99,6 @@ func serveRecipes(ctx context.Context, local server.InProcess, api *httpapi.API)
 func openLocalClient(ctx context.Context, local server.InProcess, part access.Part) (*sdk.Client, error) {
 	return sdk.Open(ctx, sdk.Config{
 		Endpoints: []string{"http://in-process:0"}, Dial: local.Dial(part), Logger: slog.New(slog.DiscardHandler),
+		Internal: clientinfo.Options{Dial: grpcbudget.ReplyMeter{}.DialOptions()},
 	})
 }

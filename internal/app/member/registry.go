@@ -143,7 +143,8 @@ func (i *lazyCatalog) follow(ctx context.Context, local server.InProcess, follow
 	if !current.IsZero() {
 		i.outage = &pulse.Outage{Current: current, Wait: local.WaitReady}
 	}
-	services, err := catalog.Open(pulse.WithOutage(ctx, i.outage), cfg)
+	pulse.Of(cfg.Client.Conn()).SetOutage(i.outage)
+	services, err := catalog.Open(ctx, cfg)
 	if err != nil {
 		return err
 	}

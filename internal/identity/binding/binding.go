@@ -73,19 +73,6 @@ func New(cfg Config) *Binding {
 	return b
 }
 
-type contextKey struct{}
-
-// NewContext returns a context that makes sdk.Open use b instead of a binding of its own.
-func NewContext(ctx context.Context, b *Binding) context.Context {
-	return context.WithValue(ctx, contextKey{}, b)
-}
-
-// FromContext returns the binding that ctx carries, or nil.
-func FromContext(ctx context.Context) *Binding {
-	b, _ := ctx.Value(contextKey{}).(*Binding)
-	return b
-}
-
 // Conn is the part of an SDK client's connection that a binding needs.
 type Conn interface {
 	Binding() *Binding

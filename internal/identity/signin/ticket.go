@@ -68,18 +68,3 @@ func (a *Account) decodeTicket(data []byte) error {
 	a.ticket = ticket
 	return nil
 }
-
-type accountKey struct{}
-
-// WithAccount returns a context for sdk.Open. The client uses a for the logins of Config.Username.
-func WithAccount(ctx context.Context, a *Account) context.Context {
-	return context.WithValue(ctx, accountKey{}, a)
-}
-
-// AccountFrom returns the Account that WithAccount has stored, or else a new one.
-func AccountFrom(ctx context.Context) *Account {
-	if a, ok := ctx.Value(accountKey{}).(*Account); ok {
-		return a
-	}
-	return NewAccount()
-}

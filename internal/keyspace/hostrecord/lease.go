@@ -1,7 +1,5 @@
 package hostrecord
 
-import "context"
-
 // A Lease holds the part of a registrar's state that is needed to write the host record.
 type Lease struct {
 	ID       int64 // 0 if the registrar holds no lease
@@ -27,30 +25,12 @@ type Revisions struct {
 	Record, Address int64
 }
 
-type observerKey struct{}
-
-// WithLeaseObserver returns a context for registrar.Open. That registrar holds a lease even while
-// it has no services, and calls observe after each round of its work. observe must not block.
-func WithLeaseObserver(ctx context.Context, observe func(Lease)) context.Context {
-	return context.WithValue(ctx, observerKey{}, observe)
-}
-
-// LeaseObserver returns the function that was passed to [WithLeaseObserver], or nil.
-func LeaseObserver(ctx context.Context) func(Lease) {
-	observe, _ := ctx.Value(observerKey{}).(func(Lease))
-	return observe
-}
-
-type keyKey struct{}
-
-// WithKey returns a context for registrar.Open. That registrar moves its instances to a new lease
-// when the result of key changes, because the cluster removes what a host's former key registered.
-func WithKey(ctx context.Context, key func() string) context.Context {
-	return context.WithValue(ctx, keyKey{}, key)
-}
-
-// Key returns the function that was passed to [WithKey], or nil.
-func Key(ctx context.Context) func() string {
-	key, _ := ctx.Value(keyKey{}).(func() string)
-	return key
+// Hooks connects a registrar to the agent that it runs in.
+type Hooks struct {
+	// OnLease, if set, is called after each round of the registrar's work, and must not block. The
+	// registrar then holds a lease even while it has no services.
+	OnLease func(Lease)
+	// Key, if set, returns the host's key. When that changes, the registrar moves its instances to a
+	// new lease, because the cluster removes what a host's former key registered.
+	Key func() string
 }

@@ -7,9 +7,7 @@
 package suspicion
 
 import (
-	"context"
 	"encoding/json"
-	"time"
 )
 
 // version is the format version of the values that Encode returns.
@@ -43,18 +41,4 @@ func Decode(value []byte) Mark {
 		return Mark{}
 	}
 	return s.Mark
-}
-
-type ttlKey struct{}
-
-// WithLeaseTTL returns a context for catalog.Open. After an outage, that catalog gives hosts whose
-// leases have the given TTL time to return. A member's own catalog must not do that.
-func WithLeaseTTL(ctx context.Context, ttl time.Duration) context.Context {
-	return context.WithValue(ctx, ttlKey{}, ttl)
-}
-
-// LeaseTTL returns the TTL that was passed to [WithLeaseTTL], or 0.
-func LeaseTTL(ctx context.Context) time.Duration {
-	ttl, _ := ctx.Value(ttlKey{}).(time.Duration)
-	return ttl
 }

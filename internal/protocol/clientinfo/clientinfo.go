@@ -1,5 +1,5 @@
-// Package clientinfo exposes internal properties of an SDK client to code that batches the work of
-// several calls. The conn argument of each function is the result of the client's Conn method.
+// Package clientinfo holds the settings and properties of an SDK client that are not part of its
+// public API. The conn argument of each function is the result of the client's Conn method.
 package clientinfo
 
 import (

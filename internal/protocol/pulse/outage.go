@@ -14,15 +14,8 @@ type Outage struct {
 	Wait func(context.Context) error
 }
 
-type outageKey struct{}
+// SetOutage records that the client belongs to a member that started during o, which may be nil.
+func (t *Tracker) SetOutage(o *Outage) { t.outage.Store(o) }
 
-// WithOutage returns a context for opening a cache during o, which may be nil.
-func WithOutage(ctx context.Context, o *Outage) context.Context {
-	return context.WithValue(ctx, outageKey{}, o)
-}
-
-// OutageOf returns the outage that ctx carries, or nil.
-func OutageOf(ctx context.Context) *Outage {
-	o, _ := ctx.Value(outageKey{}).(*Outage)
-	return o
-}
+// Outage returns the outage that was passed to SetOutage, or nil.
+func (t *Tracker) Outage() *Outage { return t.outage.Load() }

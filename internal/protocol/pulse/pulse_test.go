@@ -117,8 +117,8 @@ func TestARestartedAgentRewritesOneUnchangedInstance(t *testing.T) {
 		}
 		run := func() (written string) {
 			before := m.View().KV.Rev()
-			ctx := hostrecord.WithLeaseObserver(t.Context(), func(hostrecord.Lease) {})
-			r := must[*registrar.Registrar](t)(registrar.Open(ctx, cfg, registrar.Options{Store: registrar.NewStore(c)}))
+			hooks := hostrecord.Hooks{OnLease: func(hostrecord.Lease) {}}
+			r := must[*registrar.Registrar](t)(registrar.Open(t.Context(), cfg, registrar.Options{Store: registrar.NewStore(c), Internal: hooks}))
 			defer r.Abandon()
 			time.Sleep(15 * time.Second)
 			for _, kv := range must[sdk.GetResult](t)(c.Get(t.Context(), discovery.Prefix, sdk.WithPrefix())).KVs {

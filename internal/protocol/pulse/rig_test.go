@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/musterhq/muster/internal/protocol/dialopt"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
@@ -55,8 +54,8 @@ func connect(t *testing.T, m *membertest.Member, user string, old bool) *client 
 	if user != "" {
 		cfg.Username, cfg.Password = user, membertest.Password
 	}
-	ctx := dialopt.With(t.Context(), grpc.WithChainUnaryInterceptor(c.unary), grpc.WithChainStreamInterceptor(c.stream))
-	c.Client = must[*sdk.Client](t)(sdk.Open(ctx, cfg))
+	cfg.Internal.Dial = []grpc.DialOption{grpc.WithChainUnaryInterceptor(c.unary), grpc.WithChainStreamInterceptor(c.stream)}
+	c.Client = must[*sdk.Client](t)(sdk.Open(t.Context(), cfg))
 	t.Cleanup(func() { c.Close() })
 	c.tracker = pulse.Of(c.Conn())
 	c.tracker.SetPatient()

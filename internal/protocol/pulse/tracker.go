@@ -12,6 +12,7 @@ import (
 // its zero value is ready.
 type Tracker struct {
 	patient atomic.Bool
+	outage  atomic.Pointer[Outage]
 
 	mu      sync.Mutex // guards the fields below
 	state   State

@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/internal/limit/budget"
-	"github.com/musterhq/muster/internal/protocol/dialopt"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 )
 
 const (
@@ -63,7 +63,7 @@ type client struct {
 // reply to the budget itself.
 func ForClient(ctx context.Context, b *budget.Budget, account string) context.Context {
 	c := &client{b, account}
-	return dialopt.WithResume(context.WithValue(ctx, clientKey{}, c), c.resume)
+	return clientinfo.WithResume(context.WithValue(ctx, clientKey{}, c), c.resume)
 }
 
 func clientOf(ctx context.Context) *client {

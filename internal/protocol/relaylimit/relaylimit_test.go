@@ -20,7 +20,7 @@ import (
 
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
-	"github.com/musterhq/muster/internal/protocol/dialopt"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 )
 
 const large = 100_000
@@ -167,7 +167,7 @@ func TestWatchesBeyondTheFirstFewReserveForEachLargeEvent(t *testing.T) {
 		if !Rejected(err) {
 			t.Fatalf("a further watch: %v", err)
 		}
-		granted := dialopt.Resume(ctx, err)
+		granted := clientinfo.Resume(ctx, err)
 		if used := r.budget.Stats().Used; used < large {
 			t.Fatalf("%d bytes are reserved", used)
 		}
@@ -175,7 +175,7 @@ func TestWatchesBeyondTheFirstFewReserveForEachLargeEvent(t *testing.T) {
 		if err != nil || r.budget.Stats().Used != 0 {
 			t.Fatalf("with free memory: %v, %+v", err, r.budget.Stats())
 		}
-		if _, err := w.Recv(); err == nil || dialopt.Resume(ctx, err) != ctx {
+		if _, err := w.Recv(); err == nil || clientinfo.Resume(ctx, err) != ctx {
 			t.Errorf("the watch does not return to the small limit after %v", err)
 		}
 	})

@@ -38,7 +38,7 @@ type grant struct {
 	hold  *budget.Hold
 }
 
-// resume is the callback for dialopt.WithResume. If err is due to a large message, it reserves
+// resume is the callback for clientinfo.WithResume. If err is due to a large message, it reserves
 // memory and returns the context for a stream that can receive that message.
 func (c *client) resume(ctx context.Context, err error) context.Context {
 	size := rejectedSize(err)

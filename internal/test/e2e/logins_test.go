@@ -22,6 +22,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/signin"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
@@ -127,19 +128,19 @@ func (f *passwordFleet) step(what string, members []int, event func()) {
 	}
 }
 
-func (f *passwordFleet) open(ctx context.Context, user string) *sdk.Client {
-	cfg := sdk.Config{Username: user, Password: "password of " + user}
+func (f *passwordFleet) open(user string, account *signin.Account) *sdk.Client {
+	cfg := sdk.Config{Username: user, Password: "password of " + user, Internal: clientinfo.Options{Account: account}}
 	for _, m := range f.Members {
 		cfg.Endpoints = append(cfg.Endpoints, m.URL(m.Client))
 	}
-	client := must[*sdk.Client](f.T)(sdk.Open(ctx, cfg))
+	client := must[*sdk.Client](f.T)(sdk.Open(f.Context(), cfg))
 	f.Cleanup(func() { client.Close() })
 	return client
 }
 
 // addUsers enables authentication, and returns root's client.
 func (f *passwordFleet) addUsers() *sdk.Client {
-	ctx, root := within(f.T, time.Hour), f.open(f.Context(), "root")
+	ctx, root := within(f.T, time.Hour), f.open("root", nil)
 	auth, check := pb.NewAuthClient(root.Conn()), func(_ any, err error) {
 		if err != nil {
 			f.Fatal(err)
@@ -170,7 +171,7 @@ func (f *passwordFleet) startHost(i int) {
 		opts = append(opts, sdk.WithSessionLease(old.Lease()))
 	}
 	account := signin.OpenAccount(filepath.Join(f.dir, strconv.Itoa(i)), slog.New(slog.DiscardHandler))
-	f.clients[i] = f.open(signin.WithAccount(f.Context(), account), fmt.Sprint("host", i%f.users))
+	f.clients[i] = f.open(fmt.Sprint("host", i%f.users), account)
 	f.persist(func(ctx context.Context) (err error) {
 		if f.sessions[i], err = sdk.NewSession(ctx, f.clients[i], opts...); err == nil {
 			f.Cleanup(f.sessions[i].Orphan)

@@ -23,7 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/limit/budget"
-	"github.com/musterhq/muster/internal/protocol/dialopt"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/relaylimit"
 	"github.com/musterhq/muster/sdk"
 )
@@ -97,9 +97,11 @@ func (r *rig) dial(addr string) stubs {
 
 // start starts a proxy that reuses the previous proxy's binding file.
 func (r *rig) start() {
-	ctx := binding.NewContext(r.ctx, binding.New(binding.Config{Policy: binding.Strict, File: r.bindingFile}))
-	ctx = dialopt.With(ctx, relaylimit.DialOptions(r.cfg.Budget)...)
-	r.cfg.Client = must(sdk.Open(ctx, sdk.Config{
+	r.cfg.Client = must(sdk.Open(r.ctx, sdk.Config{
+		Internal: clientinfo.Options{
+			Binding: binding.New(binding.Config{Policy: binding.Strict, File: r.bindingFile}),
+			Dial:    relaylimit.DialOptions(r.cfg.Budget),
+		},
 		Endpoints: []string{"member:1"}, Username: r.user, Password: r.user + "'s",
 		Dial: func(context.Context, string) (net.Conn, error) {
 			if r.cut.Load() {

@@ -21,7 +21,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/identity/profile"
-	"github.com/musterhq/muster/internal/protocol/dialopt"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -117,7 +117,8 @@ func (c *members) connect(ctx context.Context) error {
 		TLSClientConfig: config.Clone(),
 		DialContext:     func(ctx context.Context, _, addr string) (net.Conn, error) { return c.meter.dial(ctx, addr) },
 	}}
-	c.admin, err = sdk.Open(dialopt.With(ctx, grpc.WithStatsHandler(&c.meter)), sdk.Config{Endpoints: c.endpoints(), TLS: config, Dial: c.meter.dial, Timeout: time.Minute})
+	metered := clientinfo.Options{Dial: []grpc.DialOption{grpc.WithStatsHandler(&c.meter)}}
+	c.admin, err = sdk.Open(ctx, sdk.Config{Internal: metered, Endpoints: c.endpoints(), TLS: config, Dial: c.meter.dial, Timeout: time.Minute})
 	return err
 }
 

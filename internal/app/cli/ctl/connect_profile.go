@@ -82,14 +82,14 @@ func (v *invocation) startUpkeep(ctx context.Context) {
 	}()
 }
 
-// bindToProfile returns a context for sdk.Open. Its client avoids a restored copy at one of the
+// profileBinding returns nil, or a binding with which a client avoids a restored copy at one of the
 // profile's endpoints for as long as the profile's cluster answers at another.
-func (g *globals) bindToProfile(ctx context.Context, cfg sdk.Config) context.Context {
+func (g *globals) profileBinding(cfg sdk.Config) *binding.Binding {
 	if g.profile == nil || !g.profileEndpoints || len(cfg.Endpoints) == 1 {
-		return ctx
+		return nil
 	}
 	origin := binding.Origin{Identity: binding.Identity{Cluster: g.profile.ClusterID()}}
-	return binding.NewContext(ctx, binding.New(binding.Config{Logger: cfg.Logger, Origin: func() binding.Origin { return origin }}))
+	return binding.New(binding.Config{Logger: cfg.Logger, Origin: func() binding.Origin { return origin }})
 }
 
 // finishUpkeep ends the renewal. After a successful command, which shows that the cluster is

@@ -108,7 +108,8 @@ func (v *invocation) open(ctx context.Context) (*sdk.Client, error) {
 		return nil, err
 	}
 	v.cfg, v.user, v.password = cfg, cfg.Username, cfg.Password
-	if v.client, err = sdk.Open(v.g.bindToProfile(ctx, cfg), cfg); err != nil {
+	cfg.Internal.Binding = v.g.profileBinding(cfg)
+	if v.client, err = sdk.Open(ctx, cfg); err != nil {
 		return nil, wrapFailure(exitArgs, "", err)
 	}
 	v.startUpkeep(ctx)

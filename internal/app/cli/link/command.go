@@ -189,9 +189,9 @@ func (o *options) replicate(ctx context.Context, copies []link.Config) error {
 		case <-ctx.Done():
 		}
 	}
-	ctx = linkstate.WithIdentities(ctx, linkstate.Identities{Local: o.local.enrolledName(), Source: o.from.enrolledName()})
 	errs := make([]error, len(copies))
 	for i, cfg := range copies {
+		cfg.Internal = linkstate.Identities{Local: o.local.enrolledName(), Source: o.from.enrolledName()}
 		faults := cfg.Warnings
 		cfg.Client, cfg.Warnings = client, func() []string { return append(faults(), mismatchWarnings(conn)...) }
 		wg.Go(func() {
@@ -213,8 +213,8 @@ func (o *options) replicate(ctx context.Context, copies []link.Config) error {
 // openLocal opens a client for the local cluster. The client accepts responses only from the first
 // cluster that it reaches, and does not switch to another even after a long outage.
 func openLocal(ctx context.Context, cfg sdk.Config) (*sdk.Client, error) {
-	b := binding.New(binding.Config{Policy: binding.Strict, Logger: cfg.Logger})
-	return sdk.Open(binding.NewContext(ctx, b), cfg)
+	cfg.Internal.Binding = binding.New(binding.Config{Policy: binding.Strict, Logger: cfg.Logger})
+	return sdk.Open(ctx, cfg)
 }
 
 // mismatchWarnings returns a warning for each endpoint in --endpoints that belongs to another

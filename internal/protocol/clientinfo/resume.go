@@ -1,4 +1,4 @@
-package dialopt
+package clientinfo
 
 import "context"
 

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/sdk"
@@ -63,7 +65,7 @@ type hostWriter struct {
 	// rival is the record of another running agent with this node name, or nil.
 	rival *hostrecord.Host
 
-	services, problems changeLimiter
+	services, problems *rate.Limiter
 	renameDone         bool
 	renameUntil        time.Time
 
@@ -72,6 +74,8 @@ type hostWriter struct {
 
 func newHostWriter(client *sdk.Client, log *slog.Logger, node string, ttl time.Duration) *hostWriter {
 	w := &hostWriter{client: client, log: log, node: node, ttl: ttl, cloneRemedy: hostNameRemedy}
+	w.services = rate.NewLimiter(rate.Every(changeInterval), changeBurst)
+	w.problems = rate.NewLimiter(rate.Every(changeInterval), changeBurst)
 	w.note.Store(new("not recorded yet"))
 	return w
 }
@@ -84,22 +88,6 @@ func (w *hostWriter) status() partStatus {
 		s.addProblemFrom(causeOther, false, "%s", *problem) // the writer records it itself
 	}
 	return s
-}
-
-// A changeLimiter is a token bucket. Its zero value is full.
-type changeLimiter struct{ fullAt time.Time }
-
-func (l *changeLimiter) allows(now time.Time) bool {
-	return l.fullAt.Sub(now) <= (changeBurst-1)*changeInterval
-}
-
-func (l *changeLimiter) spend(now time.Time) {
-	if l.fullAt.Before(now) {
-		l.fullAt = now
-	}
-	if l.allows(now) {
-		l.fullAt = l.fullAt.Add(changeInterval)
-	}
 }
 
 // sync does the reads and writes that are due. A refusal of one key does not affect the other.
@@ -184,10 +172,10 @@ func (w *hostWriter) syncRecord(ctx context.Context, want hostrecord.Host, rerea
 		return err
 	}
 	if before.Process == want.Process && !slices.Equal(before.Services, want.Services) {
-		w.services.spend(now)
+		w.services.AllowN(now, 1)
 	}
 	if before.Process == want.Process && !sameProblems(before.Problems, want.Problems) {
-		w.problems.spend(now)
+		w.problems.AllowN(now, 1)
 	}
 	return nil
 }
@@ -209,10 +197,10 @@ func (w *hostWriter) isDue(want *hostrecord.Host, now time.Time) bool {
 		return true
 	case len(w.stored.Problems) == 0 && len(want.Problems) > 0:
 		return true // a flapping problem is still limited, because its removal is
-	case !sameProblems(w.stored.Problems, want.Problems) && w.problems.allows(now):
+	case !sameProblems(w.stored.Problems, want.Problems) && w.problems.TokensAt(now) >= 1:
 		return true
 	}
-	return (!slices.Equal(w.stored.Services, want.Services) || w.stored.MoreServices != want.MoreServices) && w.services.allows(now)
+	return (!slices.Equal(w.stored.Services, want.Services) || w.stored.MoreServices != want.MoreServices) && w.services.TokensAt(now) >= 1
 }
 
 func sameProblems(a, b []hostrecord.Problem) bool {

@@ -13,12 +13,16 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/internal/limit/fairshare"
 )
+
+// useOneSlot gives g the limits that it has on a machine with two processors.
+func (g *Guard) useOneSlot() { g.slots, g.queues = make(chan struct{}, 1), fairshare.NewUserGate(1) }
 
 func TestHostsThatShareAUserCostOneHash(t *testing.T) {
 	t.Parallel()
 	g, s := cheapGuard(), stateWith(t, 1, "right")
-	g.slots = make(chan struct{}, 1)
+	g.useOneSlot()
 	var hosts sync.WaitGroup
 	for i := range 200 {
 		hosts.Go(func() { timeOf(t, g, s, Attempt{"ann", "right", fmt.Sprint("192.0.2.", i)}) })
@@ -38,7 +42,7 @@ func TestHostsThatShareAUserCostOneHash(t *testing.T) {
 func TestARememberedPasswordStillWaitsForASlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, s := cheapGuard(), stateWith(t, 1, "right")
-		g.slots = make(chan struct{}, 1)
+		g.useOneSlot()
 		timeOf(t, g, s, annsLogin)
 		g.slots <- struct{}{}
 		time.AfterFunc(time.Second, func() { release(g.slots) })
@@ -56,7 +60,7 @@ func TestALoginThatWouldMissItsDeadlineIsRefusedAtOnce(t *testing.T) {
 			users = append(users, &authpb.User{Name: fmt.Append(nil, i), Password: hash})
 		}
 		g, s := cheapGuard(), auth.Restore(true, 1, users, nil)
-		g.slots = make(chan struct{}, 1)
+		g.useOneSlot()
 		g.slots <- struct{}{}
 		g.hashTime.Store(int64(100 * time.Millisecond))
 		results := make(chan error, len(users))

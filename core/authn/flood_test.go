@@ -52,7 +52,7 @@ func TestWrongPasswordsAreRefusedOrThrottledBeforeTheirDeadline(t *testing.T) {
 func TestALoginDoesNotWaitBehindAnotherUsersFlood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, s := cheapGuard(), stateWith(t, 1, "right")
-		g.slots = make(chan struct{}, 1)
+		g.useOneSlot()
 		g.slots <- struct{}{}
 		const flood = 30
 		done := make(chan error, flood+1)
@@ -84,7 +84,7 @@ func TestALoginDoesNotWaitBehindAnotherUsersFlood(t *testing.T) {
 func TestLoginsWaitAsLongAsTheirCallersAndAreBoundedInNumber(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, s := cheapGuard(), stateWith(t, 1, "right")
-		g.slots = make(chan struct{}, 1)
+		g.useOneSlot()
 		g.slots <- struct{}{} // occupy the hashing slot
 		start := func(n int, name string, timeout time.Duration) chan error {
 			results := make(chan error, n)

@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/limit/fairshare"
 )
 
 // The range and default of the bcrypt cost. Each step doubles the hashing time.
@@ -54,11 +55,11 @@ type Guard struct {
 	hashTime         atomic.Int64 // moving average of the duration of a comparison
 	hashes, deferred atomic.Uint64
 
+	queues *fairshare.Gate // login queues, by user name (source.name)
 	// Shared queue for logins from sources that have failed more than freeFailures times.
-	guessing chan struct{}
+	guessing *fairshare.Gate
 
-	mu       sync.Mutex                            // guards the fields below and their contents
-	queues   *simplelru.LRU[string, chan struct{}] // login queues, by user name (source.name)
+	mu       sync.Mutex // guards the fields below and their contents
 	failures *simplelru.LRU[source, *failures]
 
 	pending   int // logins that are queued, being verified or being delayed
@@ -110,19 +111,19 @@ func NewGuard(cost int, log *slog.Logger) *Guard {
 	}
 	// NewLRU fails only for a non-positive size.
 	known, _ := simplelru.NewLRU[source, *failures](maxSources, nil)
-	queues, _ := simplelru.NewLRU[string, chan struct{}](maxSources, nil)
 	correct, _ := lru.New[string, []byte](maxSources)
+	slots := max(1, runtime.GOMAXPROCS(0)/2)
 	g := &Guard{
 		cost:  cost,
 		log:   log,
-		slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+		slots: make(chan struct{}, slots),
 		decoy: sync.OnceValue(func() []byte {
 			// This cannot fail, because the cost and the password's length are valid.
 			h, _ := bcrypt.GenerateFromPassword([]byte("nobody's"), cost)
 			return h
 		}),
-		guessing:  make(chan struct{}, 1),
-		queues:    queues,
+		guessing:  fairshare.NewUserGate(1),
+		queues:    fairshare.NewUserGate(slots),
 		failures:  known,
 		pendingOf: map[source]int{},
 		correct:   correct,
@@ -142,7 +143,13 @@ func (g *Guard) Hash(ctx context.Context, password string) ([]byte, error) {
 	return bcrypt.GenerateFromPassword([]byte(password), g.cost)
 }
 
+// acquire takes a slot. If none is free, it waits for one until ctx ends.
 func acquire(ctx context.Context, slots chan struct{}) error {
+	select {
+	case slots <- struct{}{}:
+		return nil
+	default:
+	}
 	select {
 	case slots <- struct{}{}:
 		return nil
@@ -153,21 +160,6 @@ func acquire(ctx context.Context, slots chan struct{}) error {
 
 func release(slots chan struct{}) { <-slots }
 
-// acquireBefore is like acquire, but returns access.ErrThrottled once giveUp is closed.
-func acquireBefore(ctx context.Context, slots chan struct{}, giveUp <-chan struct{}) error {
-	select {
-	case slots <- struct{}{}:
-		return nil
-	default:
-	}
-	select {
-	case slots <- struct{}{}:
-		return nil
-	case <-giveUp:
-		return cmp.Or(ctx.Err(), access.ErrThrottled)
-	}
-}
-
 // beforeDeadline shortens a wait so that it ends before the deadline of ctx. The client then gets a
 // response rather than a timeout, which it would interpret as an outage.
 func beforeDeadline(ctx context.Context, wait time.Duration) time.Duration {
@@ -177,24 +169,6 @@ func beforeDeadline(ctx context.Context, wait time.Duration) time.Duration {
 		}
 	}
 	return wait
-}
-
-// queueTimeout returns a channel that is closed when a queued login should give up. Every login
-// gives up shortly before the deadline of ctx. A login from a source with too many failures also
-// gives up after guesserTimeout. Other logins need no such timeout, because their queues advance
-// with each password comparison.
-func (g *Guard) queueTimeout(ctx context.Context, m *failures) (giveUp <-chan struct{}, stop func()) {
-	waiting, cancel := context.WithTimeout(ctx, beforeDeadline(ctx, math.MaxInt64))
-	var review func()
-	review = func() {
-		if g.isGuessing(m) {
-			cancel()
-		} else if waiting.Err() == nil {
-			time.AfterFunc(guesserTimeout, review)
-		}
-	}
-	first := time.AfterFunc(guesserTimeout, review)
-	return waiting.Done(), func() { first.Stop(); cancel() }
 }
 
 // admit counts a login as pending and returns true, unless too many logins are pending already.
@@ -245,10 +219,13 @@ func (g *Guard) check(ctx context.Context, s *auth.State, a Attempt) error {
 	}
 	defer g.finish(src)
 	m := g.failuresOf(src)
-	giveUp, stop := g.queueTimeout(ctx, m)
+	// Every queued login gives up shortly before its deadline. One from a source with too many
+	// failures also gives up after guesserTimeout. The others need no such timeout, because their
+	// queues advance with each password comparison.
+	waiting, stop := fairshare.WithPatience(ctx, beforeDeadline(ctx, math.MaxInt64), guesserTimeout, func() bool { return g.isGuessing(m) })
 	defer stop()
-	if err := acquireBefore(ctx, m.turns, giveUp); err != nil {
-		return err
+	if acquire(waiting, m.turns) != nil {
+		return cmp.Or(ctx.Err(), access.ErrThrottled)
 	}
 	defer release(m.turns)
 	if u.GetOptions().GetNoPassword() {
@@ -257,15 +234,16 @@ func (g *Guard) check(ctx context.Context, s *auth.State, a Attempt) error {
 		}
 		return g.delayFailure(ctx, m, ErrNoPassword)
 	}
-	queue := g.guessing
-	if !g.isGuessing(m) {
-		queue = g.queueOf(src.name)
+	queue, name := g.queues, src.name
+	if g.isGuessing(m) {
+		queue, name = g.guessing, ""
 	}
-	if err := acquireBefore(ctx, queue, giveUp); err != nil {
-		return err
+	leave, err := queue.Enter(waiting, name)
+	if err != nil {
+		return cmp.Or(ctx.Err(), access.ErrThrottled)
 	}
 	matches, err := g.compare(ctx, src.name, hash, a.Password)
-	release(queue)
+	leave()
 	if err != nil {
 		return err
 	}
@@ -305,19 +283,6 @@ func (g *Guard) isGuessing(m *failures) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return m.count > freeFailures
-}
-
-// queueOf returns the semaphore that limits how many of a user's logins compete for the password
-// hashing slots at once.
-func (g *Guard) queueOf(name string) chan struct{} {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	queue, ok := g.queues.Get(name)
-	if !ok {
-		queue = make(chan struct{}, cap(g.slots))
-		g.queues.Add(name, queue)
-	}
-	return queue
 }
 
 func (g *Guard) resetFailures(src source, m *failures) {

@@ -16,8 +16,8 @@ type clientConn struct {
 	mux    *portMux
 	host   netip.Addr
 	closed sync.Once
-	// hasTurn is set only during the TLS handshake, when a single goroutine uses the connection.
-	hasTurn bool
+	// leaveTurn is set only during the TLS handshake, when a single goroutine uses the connection.
+	leaveTurn func()
 }
 
 func (c *clientConn) Read(b []byte) (int, error) {

@@ -20,10 +20,11 @@ var errAbandoned = errors.New("the client left while its handshake was waiting")
 // Hosts take turns, so one host's many handshakes do not delay another's. The turn ends at the next
 // write, so a slow client cannot hold it.
 func (c *clientConn) awaitTurn(ctx context.Context) error {
-	if c.mux.handshakes.Enter(ctx, c.host.String()) != nil {
+	leave, err := c.mux.handshakes.Enter(ctx, c.host.String())
+	if err != nil {
 		return errAbandoned
 	}
-	c.hasTurn = true
+	c.leaveTurn = leave
 	// A turn never blocks. Without yielding, each handshake would end its turn before the next one
 	// asked for it, and all of them would wait in the scheduler's queue ahead of other work.
 	runtime.Gosched()
@@ -37,8 +38,8 @@ func (c *clientConn) awaitTurn(ctx context.Context) error {
 
 // endTurn ends the handshake's turn, if it has one.
 func (c *clientConn) endTurn() {
-	if c.hasTurn {
-		c.hasTurn = false
-		c.mux.handshakes.Leave(c.host.String())
+	if c.leaveTurn != nil {
+		c.leaveTurn()
+		c.leaveTurn = nil
 	}
 }

@@ -56,8 +56,10 @@ func TestHandshakesTakeTurns(t *testing.T) {
 		}
 	}
 
+	var leave func()
 	for range handshakeTurns {
-		if err := s.mux.handshakes.Enter(t.Context(), busy); err != nil {
+		var err error
+		if leave, err = s.mux.handshakes.Enter(t.Context(), busy); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -68,7 +70,7 @@ func TestHandshakesTakeTurns(t *testing.T) {
 	if !answered(greet(other)) {
 		t.Error("a host got no answer while another host held all turns")
 	}
-	s.mux.handshakes.Leave(busy)
+	leave()
 	if answered(gone) {
 		t.Error("the member computed a handshake for a client that had left")
 	}

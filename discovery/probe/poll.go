@@ -72,10 +72,11 @@ func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 // done.
 func (r *Runner) probe(ctx context.Context, run *activeCheck) (res Result, dial dialOutcome, wrongAnswer bool) {
 	owner, slots := r.cfg.Owner(run.key), r.slots[run.check.Confined]
-	if slots.Enter(ctx, owner) != nil {
+	leave, err := slots.Enter(ctx, owner)
+	if err != nil {
 		return res, dial, false
 	}
-	defer slots.Leave(owner)
+	defer leave()
 	var e evidence
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, evidenceKey{}, &e), run.check.Timeout)
 	defer cancel()

@@ -14,7 +14,6 @@ import (
 
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/client/httpstatus"
-	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/recipes/queue"
@@ -47,7 +46,7 @@ type API struct {
 	topics *lru.Cache[topicKey, *topic.Topic]
 	joins  *fairshare.Gate // limits how many consumers join a queue at once; see call.join
 	// Limits how many requests wait in the store at once; see call.awaitTurn.
-	waiters *budget.Turns
+	waiters *fairshare.Gate
 
 	server   context.Context
 	life     context.Context
@@ -58,7 +57,7 @@ type API struct {
 
 // New returns an API. When ctx ends, the API stops as if Close had been called.
 func New(ctx context.Context, cfg Config) *API {
-	a := &API{cfg: cfg, server: ctx, joins: fairshare.NewGate(joinsAtOnce), waiters: budget.NewTurns(waitersAtOnce)}
+	a := &API{cfg: cfg, server: ctx, joins: fairshare.NewGate(joinsAtOnce), waiters: fairshare.NewUserGate(waitersAtOnce)}
 	a.topics, _ = lru.New[topicKey, *topic.Topic](256) // fails only for a size below 1
 	a.life, a.stop = context.WithCancel(ctx)
 	return a

@@ -59,10 +59,11 @@ const joinsAtOnce = 16
 // joining consumer scans the queue for orphaned items if it sees only a few other consumers.
 // Without the limit, all consumers in a burst would see few others, and all would scan.
 func (c *call) join(ctx context.Context, q *queue.Queue, s *sdk.Session) (*queue.Consumer, error) {
-	if err := c.joins.Enter(ctx, c.name); err != nil {
+	leave, err := c.joins.Enter(ctx, c.name)
+	if err != nil {
 		return nil, err
 	}
-	defer c.joins.Leave(c.name)
+	defer leave()
 	return q.Join(ctx, s)
 }
 

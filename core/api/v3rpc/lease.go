@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrule"
 	"github.com/musterhq/muster/internal/keyspace/reserve"
 	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/limit/fairshare"
 )
 
 // leaseServer implements etcd's Lease service. Unary methods use the generated code, and the
@@ -30,8 +31,8 @@ type leaseServer struct {
 	nextID func() int64
 
 	queries    atomic.Int64 // queries to the leader, in flight or waiting; see beginQuery
-	queryTurns *budget.Turns
-	checkTurns *budget.Turns // limits concurrent permission checks; see mayRenew
+	queryTurns *fairshare.Gate
+	checkTurns *fairshare.Gate // limits concurrent permission checks; see mayRenew
 	gatherer   gatherer
 }
 

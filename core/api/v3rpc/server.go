@@ -31,6 +31,7 @@ import (
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/limit/fairshare"
 )
 
 // Config configures a Server. Node and Users are required; the other fields have defaults.
@@ -255,7 +256,7 @@ func (s *Server) register(cfg Config, g *guard) error {
 	}
 	(&leaseServer{
 		member: base, limits: s.limits, nextID: leaseIDs(cfg.Rand),
-		queryTurns: budget.NewTurns(maxAccountRenewals), checkTurns: budget.NewTurns(1),
+		queryTurns: fairshare.NewUserGate(maxAccountRenewals), checkTurns: fairshare.NewUserGate(1),
 	}).register(into)
 	pb.RegisterWatchServer(into, cfg.Watch)
 	pb.RegisterClusterServer(into, &clusterServer{member: base})

@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/limit/fairshare"
 )
 
 const (
@@ -34,7 +35,7 @@ const (
 // between accounts. While the cluster has other writers, slow writes get a quarter of the time.
 type slowWrites struct {
 	node     Node
-	accounts *budget.Turns
+	accounts *fairshare.Gate
 	running  chan struct{} // semaphore of size one; guards the fields below
 
 	index          uint64    // the applied index when the last slow write began
@@ -44,7 +45,7 @@ type slowWrites struct {
 }
 
 func newSlowWrites(n Node) *slowWrites {
-	return &slowWrites{node: n, accounts: budget.NewTurns(1), running: make(chan struct{}, 1)}
+	return &slowWrites{node: n, accounts: fairshare.NewUserGate(1), running: make(chan struct{}, 1)}
 }
 
 // queue makes a slow write wait until the earlier slow writes of the same account have ended.

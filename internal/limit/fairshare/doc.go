@@ -1,5 +1,5 @@
-// Package fairshare divides an agent's bounded tables and slots among its users, so that one user
-// cannot displace another. A sole user may use all of a resource.
+// Package fairshare divides bounded tables and slots among users, so that one user cannot displace
+// another.
 //
 // [Table] is a cache, and [Gate] is a semaphore. [WithUser] and [User] carry the user in a context.
 package fairshare

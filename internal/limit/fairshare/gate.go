@@ -3,15 +3,16 @@ package fairshare
 import (
 	"container/heap"
 	"context"
+	"math"
 	"slices"
 	"sync"
+	"time"
 )
 
-// Gate is a semaphore that is fair among users. A slot cannot be taken away from its holder. So a
-// user that holds less than an equal share of the slots is admitted immediately, even if that
-// exceeds the number of slots. A Gate is safe for concurrent use.
+// Gate is a semaphore that is fair among users. It limits either the slots of all users together
+// (see [NewGate]) or those of each user (see [NewUserGate]). A Gate is safe for concurrent use.
 type Gate struct {
-	slots int
+	slots, each int
 
 	mu    sync.Mutex
 	held  int
@@ -27,13 +28,24 @@ type userQueue struct {
 	index   int             // position in Gate.ready, or -1
 }
 
-// NewGate returns a gate with the given number of slots.
-func NewGate(slots int) *Gate { return &Gate{slots: slots, users: map[string]*userQueue{}} }
+// NewGate returns a gate whose users share the given number of slots. A slot cannot be taken away
+// from its holder. So a user that holds less than an equal share is admitted immediately, even if
+// that exceeds the number of slots.
+func NewGate(slots int) *Gate {
+	return &Gate{slots: slots, each: math.MaxInt, users: map[string]*userQueue{}}
+}
 
-// Enter waits for a slot. If it returns nil, the caller must call [Gate.Leave].
-func (g *Gate) Enter(ctx context.Context, user string) error {
+// NewUserGate returns a gate at which each user has the given number of slots.
+func NewUserGate(each int) *Gate {
+	return &Gate{slots: math.MaxInt, each: each, users: map[string]*userQueue{}}
+}
+
+// Enter takes a slot. If none is free, it waits for one, and returns the error of ctx if ctx ends
+// first. On success the caller must call leave exactly once.
+func (g *Gate) Enter(ctx context.Context, user string) (leave func(), err error) {
 	granted := make(chan struct{})
 	g.mu.Lock()
+	defer g.mu.Unlock()
 	l := g.users[user]
 	if l == nil {
 		g.clock++
@@ -42,29 +54,46 @@ func (g *Gate) Enter(ctx context.Context, user string) error {
 	}
 	l.waiting = append(l.waiting, granted)
 	g.ready.update(l)
-	g.dispatch()
-	g.mu.Unlock()
-	select {
-	case <-granted:
-		return nil
-	case <-ctx.Done():
+	if g.dispatch(); len(l.waiting) > 0 {
+		g.mu.Unlock()
+		select {
+		case <-granted:
+		case <-ctx.Done():
+			err = ctx.Err()
+		}
+		g.mu.Lock()
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
+	if err == nil {
+		return func() {
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			g.release(user, 1)
+		}, nil
+	}
 	if i := slices.Index(l.waiting, granted); i >= 0 {
 		l.waiting = slices.Delete(l.waiting, i, i+1)
 		g.release(user, 0)
 	} else {
 		g.release(user, 1)
 	}
-	return ctx.Err()
+	return nil, err
 }
 
-// Leave releases one of the user's slots.
-func (g *Gate) Leave(user string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.release(user, 1)
+// WithPatience returns a context for waiting in a queue. The context ends after limit, or earlier
+// if hopeless, which is called at each interval, returns true. The calls come from a timer, because
+// a waiter that left the queue to make them would lose its position.
+func WithPatience(ctx context.Context, limit, interval time.Duration, hopeless func() bool) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	var review func()
+	review = func() {
+		if hopeless() {
+			cancel()
+		} else if ctx.Err() == nil {
+			time.AfterFunc(interval, review)
+		}
+	}
+	first := time.AfterFunc(interval, review)
+	return ctx, func() { first.Stop(); cancel() }
 }
 
 // Held returns the number of slots in use.
@@ -92,7 +121,7 @@ func (g *Gate) release(user string, slots int) {
 func (g *Gate) dispatch() {
 	for len(g.ready) > 0 {
 		next := g.ready[0]
-		if g.held >= g.slots && next.held >= g.slots/len(g.users) {
+		if next.held >= g.each || g.held >= g.slots && next.held >= g.slots/len(g.users) {
 			return
 		}
 		close(next.waiting[0])

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 func TestATableEvictsFromItsLargestUser(t *testing.T) {
@@ -32,17 +33,17 @@ func TestATableEvictsFromItsLargestUser(t *testing.T) {
 func TestUsersTakeTurnsAtAGate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := NewGate(1)
-		_ = g.Enter(t.Context(), "bob")
+		leave, _ := g.Enter(t.Context(), "bob")
 		var order []string
 		for _, user := range []string{"bob", "bob", "ann"} {
 			go func() {
-				_ = g.Enter(t.Context(), user)
+				leave, _ := g.Enter(t.Context(), user)
 				order = append(order, user)
-				g.Leave(user)
+				leave()
 			}()
 			synctest.Wait()
 		}
-		g.Leave("bob")
+		leave()
 		if synctest.Wait(); !slices.Equal(order, []string{"ann", "bob", "bob"}) || len(g.users) != 0 {
 			t.Errorf("got the order %q, and %d users are left", order, len(g.users))
 		}
@@ -58,7 +59,7 @@ func TestASecondUserEntersAFullGateUpToAnEqualShare(t *testing.T) {
 			held int
 		}{{"bob", 8}, {"ann", 12}} {
 			for range 20 {
-				go func() { _ = g.Enter(ctx, step.user) }()
+				go func() { _, _ = g.Enter(ctx, step.user) }()
 			}
 			if synctest.Wait(); g.Held() != step.held {
 				t.Errorf("after %s, %d slots are held; want %d", step.user, g.Held(), step.held)
@@ -74,7 +75,7 @@ func TestASecondUserEntersAFullGateUpToAnEqualShare(t *testing.T) {
 func TestUsersEnterAGateInOrderOfArrival(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := NewGate(1)
-		_ = g.Enter(t.Context(), "first")
+		leave, _ := g.Enter(t.Context(), "first")
 		impatient, cancel := context.WithCancel(t.Context())
 		var got, want []int
 		for i := range 100 {
@@ -83,18 +84,51 @@ func TestUsersEnterAGateInOrderOfArrival(t *testing.T) {
 				ctx, want = t.Context(), append(want, i)
 			}
 			go func() {
-				if g.Enter(ctx, user) == nil {
+				if leave, err := g.Enter(ctx, user); err == nil {
 					got = append(got, i)
-					g.Leave(user)
+					leave()
 				}
 			}()
 			synctest.Wait()
 		}
 		cancel()
 		synctest.Wait()
-		g.Leave("first")
+		leave()
 		if synctest.Wait(); !slices.Equal(got, want) || len(g.users)+len(g.ready) != 0 {
 			t.Errorf("got the order %v; %d users are left, and %d wait", got, len(g.users), len(g.ready))
 		}
 	})
+}
+
+func TestAUserGateLimitsEachUserSeparately(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := NewUserGate(2)
+		ctx, cancel := context.WithCancel(t.Context())
+		leave, _ := g.Enter(ctx, "bob")
+		for _, user := range []string{"bob", "bob", "bob", "ann", "ann", "ann"} {
+			go func() { _, _ = g.Enter(ctx, user) }()
+		}
+		synctest.Wait()
+		leave()
+		if synctest.Wait(); g.Held() != 4 || len(g.users["bob"].waiting) != 1 || len(g.users["ann"].waiting) != 1 {
+			t.Errorf("%d slots are held, and bob has %+v", g.Held(), g.users["bob"])
+		}
+		cancel()
+		if _, err := g.Enter(ctx, "eve"); err != nil {
+			t.Errorf("a free slot was refused: %v", err)
+		}
+	})
+}
+
+func TestPatienceEndsAtTheLimitOrWhenWaitingIsHopeless(t *testing.T) {
+	for hopelessAfter, want := range map[time.Duration]time.Duration{5 * time.Second: 6 * time.Second, time.Hour: time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			ctx, cancel := WithPatience(t.Context(), time.Minute, 2*time.Second, func() bool { return time.Since(began) > hopelessAfter })
+			defer cancel()
+			if <-ctx.Done(); time.Since(began) != want {
+				t.Errorf("waited for %v; want %v", time.Since(began), want)
+			}
+		})
+	}
 }

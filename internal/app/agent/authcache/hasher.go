@@ -26,10 +26,11 @@ func NewHasher() *Hasher { return &Hasher{fairshare.NewGate(1)} }
 // Do waits until the user may use the Hasher, and then calls hash. It returns the error of hash or
 // of ctx.
 func (h *Hasher) Do(ctx context.Context, user string, hash func() error) error {
-	if err := h.gate.Enter(ctx, user); err != nil {
+	leave, err := h.gate.Enter(ctx, user)
+	if err != nil {
 		return err
 	}
-	defer h.gate.Leave(user)
+	defer leave()
 	return hash()
 }
 

@@ -124,11 +124,12 @@ func (p *Proxy) openFeed(ctx, parent context.Context, c caller, t topic, start i
 		create.Filters = append(create.Filters, pb.WatchCreateRequest_NODELETE)
 	}
 	account := c.call.account() //nolint:contextcheck // the stream's context names the client
-	if err := p.creating.Enter(ctx, account); err != nil {
+	leave, err := p.creating.Enter(ctx, account)
+	if err != nil {
 		// Return the same error as if ctx had ended while the watch was being created.
 		return nil, new(pb.WatchResponse), errNoResponse
 	}
-	defer p.creating.Leave(account)
+	defer leave()
 	streamCtx, stop := context.WithCancelCause(grpcbudget.AskForSizes(c.outgoingShared(parent)))
 	defer context.AfterFunc(ctx, func() { stop(nil) })()
 	defer time.AfterFunc(createTimeout, func() { stop(context.DeadlineExceeded) }).Stop()

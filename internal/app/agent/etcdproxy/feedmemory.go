@@ -141,10 +141,11 @@ func (f *feed) endReservation() {
 // messages.
 func (s *watchStream) hasLargeBacklog(ctx context.Context, t topic, start int64) bool {
 	account := s.caller.call.account() //nolint:contextcheck // the stream's context names the client
-	if s.probing.Enter(ctx, account) != nil {
+	leave, err := s.probing.Enter(ctx, account)
+	if err != nil {
 		return true // the caller notices that ctx has ended
 	}
-	defer s.probing.Leave(account)
+	defer leave()
 	ctx, cancel := context.WithTimeout(ctx, clusterTimeout)
 	defer cancel()
 	f, _, _ := s.openFeed(ctx, relaylimit.SmallOnly(ctx), s.caller, t, start)

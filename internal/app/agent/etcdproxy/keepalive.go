@@ -250,10 +250,11 @@ func (r *renewer) renewShared(ctx context.Context, leases []int64) (replies []ra
 // the other clients in the group share that stream.
 func (r *renewer) renewAlone(ctx context.Context, lease int64) (reply raw, err error) {
 	account := r.caller.call.account() //nolint:contextcheck // the stream's context names the client
-	if r.opening.Enter(ctx, account) != nil {
+	leave, err := r.opening.Enter(ctx, account)
+	if err != nil {
 		return nil, context.Cause(ctx)
 	}
-	defer r.opening.Leave(account)
+	defer leave()
 	timeout := renewalTimeout
 	err = r.caller.retry(ctx, isUnavailable, func() error {
 		l := r.openUpstream(r.caller)

@@ -74,7 +74,7 @@ type Proxy struct {
 	probing            *fairshare.Gate // see hasLargeBacklog
 	creating           *fairshare.Gate // limits concurrent calls of openFeed
 	opening            *fairshare.Gate // limits concurrent calls of renewAlone
-	sizing             *budget.Turns   // per-account limit of invokeWithBudget
+	sizing             *fairshare.Gate // per-account limit of invokeWithBudget
 
 	forwarded, answered, refused prometheus.Counter
 
@@ -102,7 +102,7 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	p.watches.budget, p.writing, p.receiving = cfg.Budget, fairshare.NewGate(maxConcurrentWrites), fairshare.NewGate(maxConcurrentReceives)
 	p.probing, p.creating, p.opening = fairshare.NewGate(maxConcurrentProbes), fairshare.NewGate(maxConcurrentCreates), fairshare.NewGate(maxOpeningUpstreams)
 	p.watches.owned = map[string]int{}
-	p.sizing = budget.NewTurns(maxConcurrentSizings)
+	p.sizing = fairshare.NewUserGate(maxConcurrentSizings)
 	p.binding, p.dropped = binding.Of(cfg.Client.Conn()), newDroppedWatches()
 	for _, m := range access.Methods() {
 		p.shapes["/"+m.Service+"/"+m.Name] = m.Shape

@@ -173,28 +173,29 @@ func (p *Proxy) writeWithBudget(ctx context.Context, c caller, method string, re
 // memory is reserved.
 func (p *Proxy) writeUnreserved(ctx context.Context, c caller, method string, request any, reply *relayed) error {
 	account := c.call.account() //nolint:contextcheck // the stream's context names the client
-	if err := p.writing.Enter(ctx, account); err != nil {
+	leave, err := p.writing.Enter(ctx, account)
+	if err != nil {
 		return budgetStatus(ctx, err)
 	}
-	defer p.writing.Leave(account)
-	hasSlot := false
+	defer leave()
+	var leaveReceiving func() // nil without a slot
 	await := func(size int) error {
 		switch {
-		case hasSlot:
+		case leaveReceiving != nil:
 		case size > 0:
 			return c.call.reserveUntilGranted(ctx, size)
 		default:
 			// Enter fails only if ctx has ended. The call then fails too, so the error can be
 			// ignored here.
-			hasSlot = p.receiving.Enter(ctx, account) == nil
+			leaveReceiving, _ = p.receiving.Enter(ctx, account)
 		}
 		return nil
 	}
-	err := p.invoke(relaylimit.Write(ctx, method, await), c, method, request, reply)
-	if hasSlot {
-		defer p.receiving.Leave(account)
+	err = p.invoke(relaylimit.Write(ctx, method, await), c, method, request, reply)
+	if leaveReceiving != nil {
+		defer leaveReceiving()
 	}
-	if err != nil || !hasSlot || reply.data.Len() <= budget.Small {
+	if err != nil || leaveReceiving == nil || reply.data.Len() <= budget.Small {
 		return err
 	}
 	return c.call.reserveUntilGranted(ctx, reply.data.Len())

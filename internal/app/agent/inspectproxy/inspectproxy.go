@@ -30,6 +30,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/identity/signin"
 	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/limit/fairshare"
 	"github.com/musterhq/muster/internal/protocol/relayed"
 )
 
@@ -59,12 +60,12 @@ type Config struct {
 // and the origin, and to apply the memory budget. It is safe for concurrent use.
 type Proxy struct {
 	cfg   Config
-	turns *budget.Turns
+	turns *fairshare.Gate
 	last  atomic.Pointer[string] // the endpoint that answered last
 }
 
 // New returns a Proxy.
-func New(cfg Config) *Proxy { return &Proxy{cfg: cfg, turns: budget.NewTurns(maxConcurrent)} }
+func New(cfg Config) *Proxy { return &Proxy{cfg: cfg, turns: fairshare.NewUserGate(maxConcurrent)} }
 
 // ServeHTTP implements http.Handler.
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, q *http.Request) {

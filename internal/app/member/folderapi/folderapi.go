@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/client/httpstatus"
 	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/limit/fairshare"
 )
 
 const (
@@ -35,7 +36,7 @@ type api struct {
 	local   server.InProcess
 	member  *server.Insight
 	cluster keysync.Cluster
-	turns   *budget.Turns
+	turns   *fairshare.Gate
 }
 
 // Serve mounts the routes and serves them until ctx is done. If disabled is not nil, the routes
@@ -46,7 +47,7 @@ func Serve(ctx context.Context, local server.InProcess, disabled error) error {
 		return err
 	}
 	a := &api{
-		local: local, member: local.Insight(), turns: budget.NewTurns(1),
+		local: local, member: local.Insight(), turns: fairshare.NewUserGate(1),
 		// A call may wait for the budget before it starts.
 		cluster: keysync.Cluster{Conn: conn, Timeout: budget.MaxWait + 5*time.Second, Patience: 10 * time.Second},
 	}

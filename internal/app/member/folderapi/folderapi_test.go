@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/client/httpstatus"
-	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/limit/fairshare"
 )
 
 func TestASecondRequestWaitsAndIsThenRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := &api{turns: budget.NewTurns(1)}
+		a := &api{turns: fairshare.NewUserGate(1)}
 		leave, err := a.awaitTurn(t.Context())
 		if err != nil {
 			t.Fatal(err)

@@ -35,6 +35,42 @@ func (c *Catalog) Await(ctx context.Context, rev int64) error {
 	}
 }
 
+// AwaitLinks is like [Catalog.Await] for the replicas of other data centres. It works only under
+// [FollowAll], after [Catalog.FollowLinks] has been called.
+func (c *Catalog) AwaitLinks(ctx context.Context, rev int64) error {
+	backoff := retry.Backoff{First: firstProgressDelay, Max: time.Second}
+	timer := time.NewTimer(backoff.Next())
+	defer timer.Stop()
+	for {
+		c.publishing.Lock()
+		next, s := *c.next.Load(), c.Snapshot()
+		reached := s != nil && (s.dc == "" || c.linksRev >= rev)
+		c.publishing.Unlock()
+		if reached {
+			return nil
+		}
+		select {
+		case <-next:
+		case <-timer.C:
+			if feed := c.linksFeed.Load(); feed != nil {
+				feed.Ask()
+			}
+			timer.Reset(backoff.Next())
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// Settled calls fn with the latest snapshot, which may be nil, at a moment when Config.OnChange has
+// reported exactly the changes in that snapshot. Nothing is published until fn returns. OnChange must
+// not call Settled.
+func (c *Catalog) Settled(fn func(*Snapshot)) {
+	c.publishing.Lock()
+	defer c.publishing.Unlock()
+	fn(c.Snapshot())
+}
+
 // ask asks the store for its revision. It does not block.
 func (c *Catalog) ask() {
 	if c.follower == nil {

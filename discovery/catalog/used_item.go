@@ -127,6 +127,25 @@ func (it *item) decode(r *follow.Record) error {
 	return nil
 }
 
+// Record returns the instance in the form in which a member sends it to a catalog under [FollowUsed],
+// without its data centre and its host. It exists for Muster's own use.
+func (v *InstanceView) Record() *follow.Record {
+	in := &v.Instance
+	r := &follow.Record{
+		Key:   follow.Key{Kind: follow.Instance, NS: in.NS, Svc: in.Svc, ID: in.ID},
+		Value: in.Encode(), Lease: v.Lease, Suspect: v.Suspect, Serving: v.Serving, Rev: v.Rev,
+		Registered: v.contact.registered, Suspected: v.contact.suspected, Early: v.contact.early,
+	}
+	if v.Health != nil {
+		r.Health = v.Health.Encode()
+	}
+	if v.Override != nil {
+		r.Override = v.Override.Encode()
+	}
+	return r
+}
+
+// decodeInstanceRecord is the inverse of [InstanceView.Record].
 func decodeInstanceRecord(r *follow.Record) (*InstanceView, error) {
 	ref := discovery.Ref{NS: r.NS, Svc: r.Svc, ID: r.ID}
 	in, err := discovery.DecodeInstance(ref, r.Value)

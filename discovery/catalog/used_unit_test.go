@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/follow"
 )
 
@@ -178,4 +179,51 @@ func BenchmarkFollowedChange(b *testing.B) {
 	}
 	b.ReportMetric(each, "B/catalog")
 	runtime.KeepAlive(players)
+}
+
+// fleetUpdates returns the topics and updates for the first services of a fleet, and for the nodes and
+// addresses of its first instances.
+func fleetUpdates(services, places int) (topics []Topic, updates []follow.Update) {
+	f := testFleet{instances: 17_200}
+	records := map[Topic][]follow.Record{}
+	for n := range f.instances {
+		instance, health := f.records(n, 1)
+		_, ref, _ := discovery.ParseKey(instance.Key)
+		in, _ := discovery.DecodeInstance(ref, instance.Value)
+		r := follow.Record{
+			Key:   follow.Key{Kind: follow.Instance, NS: ref.NS, Svc: ref.Svc, ID: ref.ID},
+			Value: instance.Value, Health: health.Value, Lease: instance.Lease, Serving: true, Addr: in.Endpoints[0].Addr, Rev: 1,
+		}
+		for i, t := range []Topic{ServiceTopic(ref.NS, ref.Svc), NodeTopic("", in.Node), AddrTopic("", netip.MustParseAddr(r.Addr))} {
+			if records[t] == nil && (i == 0 && n/20 < services || i > 0 && n < places) {
+				topics = append(topics, t)
+			}
+			records[t] = append(records[t], r)
+		}
+	}
+	for _, t := range topics {
+		updates = append(updates, follow.Update{Topic: t.wire(), Mode: follow.Complete, Digest: 1, Rev: 1, Records: records[t]})
+	}
+	return topics, append(updates, emptyBase)
+}
+
+// BenchmarkFollowedLookup looks up one service. It also reports the live heap of the only catalog in a
+// process, which includes the records. Run each case in a process of its own.
+func BenchmarkFollowedLookup(b *testing.B) {
+	for _, size := range []struct{ services, places int }{{5, 1}, {20, 1}, {100, 1}, {20, 100}} {
+		b.Run(fmt.Sprintf("%d_services_%d_nodes", size.services, size.places), func(b *testing.B) {
+			topics, updates := fleetUpdates(size.services, size.places)
+			before := liveHeap()
+			s := newFramePlayer(b, topics...).play(1, updates...)
+			used := liveHeap() - before
+			b.ReportAllocs()
+			for b.Loop() {
+				if !s.Knows(ServiceTopic("", "service-0003")) || s.Service("", "service-0003") == nil {
+					b.Fatal("not found")
+				}
+			}
+			b.ReportMetric(used, "B/catalog")
+			runtime.KeepAlive(updates)
+		})
+	}
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/limit/fairshare"
-	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )
@@ -186,6 +185,6 @@ func (a *API) awaitRevision(ctx context.Context, rev int64) {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	if a.cfg.Catalog.Await(ctx, rev) == nil {
-		follow.Catalog.Settled(a.cfg.Catalog, func(any) {}) // until the indexes have the snapshot too
+		a.cfg.Catalog.Settled(func(*catalog.Snapshot) {}) // until the indexes have the snapshot too
 	}
 }

@@ -108,10 +108,6 @@ func forgetDetails(key string) {
 	}
 }
 
-// DetailsOf returns the shared Details of a catalog.Host, or nil. Package catalog sets it when it is
-// initialized, to keep the details out of its public API.
-var DetailsOf func(host any) *Details
-
 // NodeCheckReason returns the reason in the health of an instance whose worst check is the node
 // check with the given ID. It omits the check's output, because each change of the reason is a
 // write for each instance.

@@ -46,7 +46,7 @@ var noDetails hostrecord.Details
 
 // Details returns the details of a host. The result is never nil, and must not be modified.
 func Details(h catalog.Host) *hostrecord.Details {
-	if d := hostrecord.DetailsOf(h); d != nil {
+	if d := h.Details(); d != nil {
 		return d
 	}
 	return &noDetails

@@ -135,7 +135,7 @@ func policyRev(v *catalog.ServiceView) int64 {
 	if v == nil || !v.HasPolicy {
 		return -1
 	}
-	return follow.Catalog.PolicyRev(v)
+	return v.PolicyRev()
 }
 
 // sameSummary reports whether two instances contribute the same to the summary of their service.

@@ -166,10 +166,10 @@ func (h *Hub) advance() {
 		snap    *catalog.Snapshot
 		changed changeSet
 	)
-	follow.Catalog.Settled(h.catalog, func(s any) {
+	h.catalog.Settled(func(s *catalog.Snapshot) {
 		h.changes.Lock()
 		defer h.changes.Unlock()
-		snap, changed, h.changes.changeSet = s.(*catalog.Snapshot), h.changes.changeSet, changeSet{}
+		snap, changed, h.changes.changeSet = s, h.changes.changeSet, changeSet{}
 	})
 	old := h.view
 	if old != nil && old.local == snap {

@@ -19,7 +19,7 @@ func (s site) policy(v *catalog.ServiceView) *follow.Record {
 	}
 	return &follow.Record{
 		Key:   follow.Key{Kind: follow.Policy, DC: s.dc, NS: v.NS, Svc: v.Name},
-		Value: v.Policy.Encode(), PolicyRev: follow.Catalog.PolicyRev(v),
+		Value: v.Policy.Encode(), PolicyRev: v.PolicyRev(),
 	}
 }
 
@@ -27,19 +27,8 @@ func (s site) instance(v *catalog.InstanceView) *follow.Record {
 	if v == nil {
 		return nil
 	}
-	in := &v.Instance
-	r := &follow.Record{
-		Key:   follow.Key{Kind: follow.Instance, DC: s.dc, NS: in.NS, Svc: in.Svc, ID: in.ID},
-		Value: in.Encode(), Lease: v.Lease, Suspect: v.Suspect, Serving: v.Serving, Addr: s.addrOf(in.Node), Rev: v.Rev,
-		Details: s.detailsOf(in.Node).Encode(),
-	}
-	r.Registered, r.Suspected, r.Early = follow.Catalog.Contact(v)
-	if v.Health != nil {
-		r.Health = v.Health.Encode()
-	}
-	if v.Override != nil {
-		r.Override = v.Override.Encode()
-	}
+	r, node := v.Record(), v.Instance.Node
+	r.DC, r.Addr, r.Details = s.dc, s.addrOf(node), s.detailsOf(node).Encode()
 	return r
 }
 
@@ -48,7 +37,7 @@ func (s site) host(node string) *follow.Record {
 	if !ok {
 		return nil
 	}
-	return &follow.Record{Key: follow.Key{Kind: follow.Host, DC: s.dc, ID: node}, Addr: h.Addr, Lost: h.Lost, Details: hostrecord.DetailsOf(h).Encode()}
+	return &follow.Record{Key: follow.Key{Kind: follow.Host, DC: s.dc, ID: node}, Addr: h.Addr, Lost: h.Lost, Details: h.Details().Encode()}
 }
 
 func (s site) namespace(ns string) *follow.Record {
@@ -64,7 +53,7 @@ func (s site) alias(v *catalog.ServiceView, alias string) *follow.Record {
 	}
 	return &follow.Record{
 		Key:       follow.Key{Kind: follow.Alias, DC: s.dc, NS: v.NS, Svc: v.Name, ID: alias},
-		PolicyRev: follow.Catalog.PolicyRev(v),
+		PolicyRev: v.PolicyRev(),
 	}
 }
 
@@ -85,7 +74,7 @@ func (s site) addrOf(node string) string {
 // detailsOf returns the details of a host, or nil.
 func (s site) detailsOf(node string) *hostrecord.Details {
 	h, _ := s.Host(node)
-	return hostrecord.DetailsOf(h)
+	return h.Details()
 }
 
 // membersOf returns the instances and workers of a service, which may be nil, sorted by ID.

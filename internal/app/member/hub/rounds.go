@@ -84,7 +84,7 @@ func (h *Hub) catchUp(ctx context.Context) error {
 	if err := h.catalog.Await(ctx, rev); err != nil {
 		return err
 	}
-	if err := follow.Catalog.AwaitLinks(ctx, h.catalog, rev); err != nil {
+	if err := h.catalog.AwaitLinks(ctx, rev); err != nil {
 		return err
 	}
 	h.advance()

@@ -35,8 +35,8 @@ var emptyRegistry = catalog.NewSnapshot(0)
 func newView(snap *catalog.Snapshot, old *view) *view {
 	v := &view{local: snap, sites: []site{{Snapshot: snap}}, rev: snap.Rev()}
 	for _, l := range snap.Links() {
-		replica, cursor := follow.Catalog.Replica(l)
-		s := site{replica.(*catalog.Snapshot), l.Name, cursor.(*linkstate.Cursor)}
+		replica, cursor := l.Replica()
+		s := site{replica, l.Name, cursor}
 		v.sites, v.rev = append(v.sites, s), max(v.rev, s.Rev())
 	}
 	if old != nil {

@@ -76,7 +76,8 @@ type Check struct {
 	// is the number of consecutive worse results that are needed to worsen it.
 	Rise, Fall int
 	// Damp delays the recovery of a flapping check. A check that turned critical three times in ten
-	// minutes must stay healthy for this long before it counts as healthy again.
+	// minutes must stay healthy for this long before it counts as healthy again. It is off by
+	// default, so that existing checks recover as fast as before.
 	Damp time.Duration
 	// Initial is the status before the first result. Anything but passing and warning means
 	// critical.

@@ -128,7 +128,8 @@ type Instance struct {
 	StartUnixMS int64
 	// Owner names the registrar that maintains the record, and Epoch increases each time that
 	// registrar restarts. A registrar with the same Owner and a greater Epoch may take the record
-	// over. A registrar with a different Owner may not.
+	// over. A registrar with a different Owner may not. Two registrars therefore never keep
+	// overwriting each other.
 	Owner string
 	Epoch uint64
 	// Hostname is the host name of the machine or container. It is informational.

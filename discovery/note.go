@@ -17,7 +17,8 @@ const (
 
 // A Note records who manually removed an instance or an override, and why. For each instance and
 // each node, the latest note is kept for the duration KeepNote. If an instance disappears without a
-// note, its owner removed it.
+// note, its owner removed it. A note has its own key, because compaction would discard a final
+// version of the removed record.
 type Note struct {
 	// Did is the action, DidDeregister or DidResume.
 	Did string `json:"did"`

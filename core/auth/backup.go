@@ -9,7 +9,8 @@ import (
 )
 
 // BackupRole is the name of the role that may copy the whole state and the log. It is an ordinary
-// role, which an administrator creates.
+// role, which an administrator creates. Permission to read all keys is not enough, because a backup
+// contains password hashes.
 const BackupRole = "muster-backup"
 
 // BackupNamePrefix begins the default name of an enrolled backup runner.

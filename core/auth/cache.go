@@ -8,7 +8,8 @@ import (
 )
 
 // An accessCache holds the permissions that were computed at one revision. All states of that
-// revision share it, so that an enrollment does not discard the permissions of other callers.
+// revision share it, so that an enrollment does not discard the permissions of other callers. It is
+// reached only through a State, so it cannot be stale after a snapshot is installed.
 type accessCache struct {
 	entries sync.Map // from user name to cachedAccess
 	agents  atomic.Pointer[numberIndex]

@@ -158,7 +158,8 @@ func (s *State) checkTakeover(old *enroll.Identity, g *enroll.Grant) error {
 }
 
 // needsNamedToken reports whether id is revoked, and only a token made for its name may enroll the
-// name again. A removed member and a fleet whose CAs were reset need no such token.
+// name again. A removed member and a fleet whose CAs were reset need no such token. One token can
+// therefore enroll a whole fleet again.
 func needsNamedToken(id *enroll.Identity) bool {
 	return id.Revoked != 0 && !id.Reset && id.Kind != enroll.Member
 }

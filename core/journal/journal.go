@@ -4,7 +4,8 @@
 // The store's records lack this information, but each command in the log carries the user, the
 // leader's time and the member that received the request. Every member records these as it applies
 // a command. Only the receiving member knows the client's address, and adds it afterwards. To get
-// the complete information, a reader must therefore merge the journals of all members.
+// the complete information, a reader must therefore merge the journals of all members. Storing it
+// in the store would cost bytes for every version of every key.
 //
 // A journal holds about the last [Capacity] revisions, and a coarse index from times to revisions
 // that reaches back at least a week (clock.go). A member saves it with each checkpoint (file.go). It

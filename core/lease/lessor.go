@@ -34,7 +34,8 @@ type Config struct {
 	// cluster after a long outage. 0 means 750.
 	ExpiryRate int
 	// CheckpointInterval is how often the remaining time of a lease is recorded. Only leases with a
-	// TTL longer than the interval are recorded. 0 means 5 minutes; negative means never.
+	// TTL longer than the interval are recorded. 0 means 5 minutes; negative means never. Without
+	// these records, each new leader would restart long leases with their full TTL.
 	CheckpointInterval time.Duration
 	// Kept returns how much longer an expired lease that is suspect (see Breaker) may be kept. Its
 	// argument is the Unix time in Lease.Suspect. If Kept is nil, suspect leases expire

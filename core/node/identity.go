@@ -109,7 +109,8 @@ func (r *recovered) sharesPeerWith(cfg *Config) bool {
 
 // probeMismatchedURLs contacts the peer URLs that differ between the flags and the data directory.
 // This detects a running copy of this member, or a second cluster. It must run before this member
-// sends any raft message.
+// sends any raft message. A second cluster stops only a member that bootstrapped alone, where a
+// warning would go unnoticed. In a larger cluster, an outdated URL may have been reassigned.
 func (m *Member) probeMismatchedURLs(ctx context.Context, cfg *Config) error {
 	peers := m.Peers()
 	stored, flagURLs := peers[m.ID], cfg.InitialCluster[cfg.Name]
@@ -215,7 +216,8 @@ func (n *Node) Peers() map[uint64][]string {
 
 // adoptURLs applies only to a single-member cluster. It updates the member's registered peer URLs
 // to match the flags. This is needed because a container may get a new address at each start, and
-// no other member exists to make the change.
+// no other member exists to make the change. In a larger cluster, the process could be a copy of a
+// member that is only down.
 func (n *Node) adoptURLs() {
 	if len(n.movedTo) == 0 || len(n.Members()) != 1 {
 		return

@@ -94,7 +94,8 @@ func (n *Node) recordConfirmed(t time.Time) {
 	}
 }
 
-// lastConfirmed returns the time that recordConfirmed stored, or else that of the last write.
+// lastConfirmed returns the time that recordConfirmed stored, or else that of the last write. The
+// latter is only a fallback, because it is old in an idle cluster.
 func (n *Node) lastConfirmed() time.Time {
 	at := n.View().MaxTime
 	if lock, ok := n.unlock.(io.ReaderAt); ok {

@@ -39,7 +39,8 @@ func (h *leaderTransfer) votersAhead(index uint64) (best uint64, n int) {
 // transferIfDiskHangs transfers leadership if no log write has finished for an election timeout
 // while a majority has advanced without this member. Such a leader cannot apply the entries that
 // the majority commits. Without the transfer, it would serve no writes, reads or renewals until its
-// disk recovered.
+// disk recovered. Raft would not replace it, because heartbeats need no disk. If the others cannot
+// form a quorum, an election would only interrupt the reads and renewals that still work.
 func (h *leaderTransfer) transferIfDiskHangs(paused bool) {
 	if h.role != raft.StateLeader || h.r.InFlight() == 0 || paused {
 		h.lastWrite = h.now

@@ -1,4 +1,5 @@
-// Package transport carries bytes between the members of a cluster.
+// Package transport carries bytes between the members of a cluster. Only members connect to a peer
+// port, so it uses plain frames over TCP where etcd uses HTTP.
 //
 // # Main types
 //

@@ -15,12 +15,13 @@ import (
 
 // Tokens are shared secrets with which members authenticate each other at the start of a
 // connection. A member accepts any of them and dials with the first, so tokens can be rotated one
-// member at a time. If there are none, connections are not authenticated.
+// member at a time. If there are none, connections are not authenticated. Every kind of connection
+// needs a token, because even a query reveals the members.
 //
 // The dialer sends a magic string and a 32-byte nonce, and the listener replies with a status and
 // its own nonce. Each side then sends an HMAC of both nonces, keyed with the token. The token is
-// never transmitted. The traffic that follows is neither encrypted nor authenticated; use TLS for
-// that.
+// never transmitted, so a mistyped URL cannot reveal it. The traffic that follows is neither
+// encrypted nor authenticated; use TLS for that.
 type Tokens [][]byte
 
 const (

@@ -17,6 +17,11 @@ const listenerPoll = time.Second
 // listeners tells checks when a TCP listener on this host vanishes or appears. Such news is only a
 // hint to probe: a port can work without a listener, for example through address translation.
 //
+// It polls the kernel for each address, because the cost of reading all sockets grows with their
+// number, and notifications burden every connection that the host closes. A pidfd needs the
+// listener's process, which an unprivileged agent cannot find. An idle connection would be visible
+// to the application.
+//
 // Its goroutine runs only while some address is watched.
 type listeners struct {
 	wg sync.WaitGroup

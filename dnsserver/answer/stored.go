@@ -27,7 +27,9 @@ func (b *Basis) HoldsStored(t *records.Table) bool { return !b.readStored || b.s
 func (b *Basis) UsesStored() bool { return b.readStored }
 
 // IsStored reports whether t has records for name, or declares a zone that contains name.
-// [Zone.Build] answers such names even though they are outside the registry's zone.
+// [Zone.Build] answers such names even though they are outside the registry's zone. NS records
+// declare the zones, so all servers agree on them without a flag. Unlike in SkyDNS, records below
+// name do not count: one for www.example.org would otherwise answer for org.
 func IsStored(t *records.Table, name string) bool {
 	return t != nil && t.Len() > 0 && (len(t.Owned(name)) > 0 || storedZone(t, name) != "")
 }

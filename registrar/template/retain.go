@@ -22,7 +22,8 @@ func (j *job) retains() bool { return j.OnEmpty != "render" }
 
 // retain keeps a query from rendering an empty list. Normally it records list, the query's result,
 // under key and returns it. If list is empty, it returns the instances in the installed file and
-// those that failed shortly before them instead, except those that were removed on purpose.
+// those that failed shortly before them instead, except those that were removed on purpose. Leaving
+// the whole file unchanged instead would let one dead service block all other updates.
 func (p *pass) retain(key string, q query, list []instance) []instance {
 	if !p.w.retains() || !q.wants(consulview.Passing) {
 		return list

@@ -17,7 +17,8 @@ import (
 // traces creates two spans per call: OpenTelemetry's standard gRPC span in the caller's trace, and
 // a child span with etcd's name and attributes. The attributes include keys but not values.
 //
-// Tracing only wraps the handlers, so it adds no per-call cost when it is disabled.
+// Tracing only wraps the handlers, so it adds no per-call cost when it is disabled. Span events
+// between a proposal and its result would make every write look for a span.
 type traces struct{ trace.Tracer }
 
 // newTraces returns nil if p is nil.

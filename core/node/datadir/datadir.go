@@ -21,7 +21,8 @@ import (
 var FirstPosition = wal.Position{Index: 1, Term: 1}
 
 // HasMember reports whether dir holds a member's log or checkpoints, or an unfinished recovery.
-// Other contents, such as lost+found in the root of a volume, are ignored.
+// Other contents, such as lost+found in the root of a volume, are ignored. Damaged files count, so
+// that no new cluster is bootstrapped over them.
 func HasMember(fs vfs.FS, dir string) bool {
 	for _, part := range []string{Checkpoints, Log} {
 		if names, err := fs.ReadDir(filepath.Join(dir, part)); err == nil && len(names) > 0 {

@@ -14,7 +14,8 @@ const (
 
 	// Restoring is a marker file that exists while a restore, import or recovery is in progress.
 	// Without it, a member started meanwhile would bootstrap an empty cluster. A recovery describes
-	// the member in the file; the others leave it empty.
+	// the member in the file; the others leave it empty. Renaming a finished directory into place
+	// would not prevent that bootstrap, and is impossible for the root of a volume.
 	Restoring = "restoring"
 	// BeforeRecovery is a snapshot of the directory's state before a recovery.
 	BeforeRecovery = "before-recovery.db"

@@ -1,5 +1,6 @@
 // Package etcddata imports the data directory of a stopped etcd 3.5 or later: its database, plus
-// any newer entries in its WAL.
+// any newer entries in its WAL. The database alone lacks the last writes before a crash. The
+// package has its own WAL reader, because etcd's depends on its whole server module.
 package etcddata
 
 import (

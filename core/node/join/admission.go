@@ -38,6 +38,8 @@ var ErrRemovedEarly = errors.New("this member was removed before it had joined: 
 // NextChange returns the next membership change needed to admit a joining member (the joiner),
 // which has the given peer URLs and no data. The first change removes any previous member at those
 // URLs. The second adds the joiner as a learner. The result done is true if no change is needed.
+// Adding first would need another URL, and one more running member for a quorum. A learner is part
+// of no quorum, so it may safely lose its disk.
 //
 // The argument visitor is the joiner's random name. The joiner's ID is derived from it, so repeated
 // requests to any member yield the same ID. The joiner must not reuse an existing ID, even that of

@@ -20,7 +20,9 @@ func isSelf(cfg *Config, m membership.Member) bool {
 // needed. A voter confirms it by responding with Info.Settled set. The required number is large
 // enough to overlap every majority that includes this member. So if a later membership change was
 // committed, at least one of these voters returns a newer list or has Settled false. Likewise, if
-// this member has ever published its name, at least one of them has that log entry; see hasRun.
+// this member has ever published its name, at least one of them has that log entry; see hasRun. A
+// voter need not have applied its whole log, because it may be unable to until this member restores
+// the quorum.
 //
 // With two voters, the other voter counts even if Settled is false: nothing was committed without
 // it, and the pending change may be waiting for this member to start.

@@ -17,7 +17,8 @@ const (
 
 // standIn reports whether a standby should work although another runner holds the lock, because
 // that runner is failing or may have died. This writes nothing to the cluster, so a mistake costs
-// only some uploads. The standby takes the lock from a failing runner once it has done better.
+// only some uploads. The standby takes the lock from a failing runner once it has done better. An
+// outage that affects both therefore causes no writes.
 func (k *keeper) standIn(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()

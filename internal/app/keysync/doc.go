@@ -50,4 +50,7 @@
 // Consul flags is written as KEY flags N = VALUE. Blank lines and lines that begin with # are
 // ignored. The last line shows that the file is complete. The file's own line endings are not part
 // of any value.
+//
+// This format keeps every byte and diffs by line, whereas JSON and YAML would need base64 for
+// unusual bytes. It has no checksum, so that it can be edited.
 package keysync

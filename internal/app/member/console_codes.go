@@ -18,7 +18,7 @@ const (
 )
 
 // loginCodes holds the unused codes of the console's login URLs. They exist only in this member's
-// memory. The zero value is ready to use.
+// memory, so they need no quorum. The zero value is ready to use.
 type loginCodes struct {
 	mu     sync.Mutex
 	unused []loginCode // oldest first

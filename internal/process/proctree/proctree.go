@@ -6,6 +6,10 @@
 // process group or session, or by forking twice. On other Unix systems, and without /proc, signals
 // reach only the command's process group. On Windows, the tree is the command alone.
 //
+// Only an ancestor can adopt orphans. The owner is unsuitable, because it may be killed or
+// suspended, and would confuse them with those of earlier commands. Cgroups and PID namespaces need
+// privileges.
+//
 // A Tree is not safe for concurrent use.
 package proctree
 

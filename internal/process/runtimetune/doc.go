@@ -27,6 +27,11 @@
 // While clients hold much of the memory budget, a soft memory limit reduces garbage
 // (Governor.Squeeze).
 //
+// Other settings were measured and rejected. A timer slack of 0.5 ms makes a lone put 21 % cheaper,
+// but can delay a read by a millisecond. Huge pages save 6 to 9 %, which is near the noise, and
+// grow the heap in steps of 2 MiB. Under load, 16 MiB of headroom costs at least 20 % more CPU
+// time. Neither 160 MiB nor profile-guided optimization gains anything.
+//
 // The settings are process-wide, so only a main package should create a Governor. Setting
 // GOMAXPROCS or GOGC in the environment disables the corresponding adjustment. On systems other
 // than Linux, the mode is always busy.

@@ -4,7 +4,8 @@
 //
 // [Find] is a pure function of a [State]. It groups by cause, so a lost host is one problem however
 // many services it ran. It uses only the keys that the caller may read, so neither a problem's
-// existence nor its text reveals anything else.
+// existence nor its text reveals anything else. Filtering one shared list would give wrong causes:
+// a lost host for one caller is a vanished service for another.
 //
 // Finding a problem is cheap, and [Finding.Describe] does the rest. A page of results or a count
 // therefore costs little even if every service is down.

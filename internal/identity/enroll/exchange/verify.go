@@ -22,7 +22,8 @@ type Chain []*x509.Certificate
 
 // DescendsFrom reports whether the chain is a member's, and its CA has one of the pins or was
 // signed, directly or not, by a CA that has. Trust flows only from old CAs to new ones, so the key
-// of a retired CA is useless against a machine that has dropped it.
+// of a retired CA is useless against a machine that has dropped it. It checks the signatures
+// itself, because the CAs of `muster pki init` have a path length of 0.
 func (c Chain) DescendsFrom(pins ...enroll.Digest) bool {
 	if len(c) == 0 || !slices.Contains(c[0].ExtKeyUsage, x509.ExtKeyUsageServerAuth) {
 		return false

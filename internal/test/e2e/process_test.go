@@ -21,7 +21,7 @@ type process struct{ *program.Process }
 // start starts a program whose environment contains only PATH and env.
 func start(t *testing.T, out *program.Output, dir string, env []string, path string, args ...string) *process {
 	t.Helper()
-	p, err := program.Start(out, dir, env, path, args...)
+	p, err := program.Start(out, dir, env, obeyingClock(t, path, env), args...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,6 +56,7 @@ type result struct {
 // runProgram runs a program to completion.
 func runProgram(t *testing.T, env []string, stdin, path string, args ...string) result {
 	t.Helper()
+	path = obeyingClock(t, path, env)
 	// only a hung program takes this long
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()

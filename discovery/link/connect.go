@@ -35,25 +35,30 @@ func (c *replicator) connect(ctx context.Context, anySuccessor bool) (*source, e
 	if err != nil {
 		return nil, err
 	}
+	seen := map[string]bool{}
+	endpoints = slices.DeleteFunc(endpoints, func(e string) (duplicate bool) {
+		duplicate, seen[e] = seen[e], true
+		return duplicate
+	})
 	if len(endpoints) <= 1 {
 		return c.dialBound(ctx, endpoints, binding.Origin{})
 	}
 	known := c.cursor.Source
-	answers := c.survey(ctx, endpoints)
+	answers, survey := c.survey(ctx, endpoints)
 	candidates := answers
 	if known != (linkstate.Identity{}) && !anySuccessor {
-		if candidates, err = c.successors(ctx, endpoints, answers); err != nil {
+		if candidates, err = c.successors(ctx, endpoints, answers, survey); err != nil {
 			return nil, err
 		}
 	}
-	chosen, found := chooseSource(candidates, known)
+	chosen, found := chooseSource(candidates, survey, known)
 	if !found {
 		return nil, noSourceError(candidates)
 	}
-	origin := binding.Origin{Identity: bindingIdentity(chosen)}
+	origin := binding.Origin{Identity: reported(chosen)}
 	var usable []string
 	for i, a := range answers {
-		if a.err == nil && !sameCluster(a.Identity, chosen) || a.refused() {
+		if a.err == nil && marked(a.Identity).Conflicts(marked(chosen)) || a.refused() {
 			c.foreign = append(c.foreign, endpoints[i])
 			continue
 		}
@@ -93,7 +98,7 @@ func (c *replicator) recordEndpoints(cursor *linkstate.Cursor) {
 		return
 	}
 	b := c.conn.Binding()
-	if bound := b.Current(); bound.Known() && !bound.Conflicts(bindingIdentity(cursor.Source)) {
+	if bound := b.Current(); bound.Known() && !bound.Conflicts(reported(cursor.Source)) {
 		cursor.Endpoints = b.Endpoints()
 		cursor.Endpoints.Configured = slices.Sorted(slices.Values(slices.Concat(c.conn.Endpoints(), c.foreign)))
 	}
@@ -125,74 +130,55 @@ func (a endpointIdentity) refused() bool {
 	return isDenied(a.err) || errors.As(a.err, new(permanentError))
 }
 
-func (c *replicator) survey(ctx context.Context, endpoints []string) []endpointIdentity {
+// survey identifies the cluster at each endpoint with a quorum read.
+func (c *replicator) survey(ctx context.Context, endpoints []string) ([]endpointIdentity, binding.Survey) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	known := c.cursor.Source
 	answers := make([]endpointIdentity, len(endpoints))
-	var wg sync.WaitGroup
-	for i := range endpoints {
-		wg.Go(func() {
-			a := &answers[i]
-			src, err := c.dial(ctx, endpoints[i:i+1], nil)
-			if err == nil {
-				defer src.close()
-				a.Identity, err = src.identify(ctx, known)
-			}
-			isSource := a.Continues(known)
-			if known == (linkstate.Identity{}) {
-				isSource = a.Name != ""
-			}
-			if a.err = err; err == nil && isSource {
-				time.AfterFunc(surveyGrace, cancel)
-			}
-		})
+	probe := func(ctx context.Context, endpoint string) binding.Answer {
+		a := &answers[slices.Index(endpoints, endpoint)]
+		var src *source
+		if src, a.err = c.dial(ctx, []string{endpoint}, nil); a.err != nil {
+			return binding.Answer{}
+		}
+		defer src.close()
+		if a.Identity, a.err = src.identify(ctx, known); a.err != nil {
+			return binding.Answer{}
+		}
+		if isNew := known == (linkstate.Identity{}); isNew && a.Name != "" || !isNew && a.Continues(known) {
+			time.AfterFunc(surveyGrace, cancel)
+		}
+		return binding.Answer{Identity: marked(a.Identity), Revision: a.Revision}
 	}
-	wg.Wait()
-	return answers
+	return answers, binding.TakeSurvey(ctx, probe, endpoints, nil)
 }
 
 // successors returns a copy of answers, with an error set for each cluster that is not allowed to
 // replace the source. A cluster may replace the source if the rules of [binding.Strict] allow it or
 // an operator has accepted that cluster.
-func (c *replicator) successors(ctx context.Context, endpoints []string, answers []endpointIdentity) ([]endpointIdentity, error) {
+func (c *replicator) successors(ctx context.Context, endpoints []string, answers []endpointIdentity, s binding.Survey) ([]endpointIdentity, error) {
 	known := c.cursor.Source
-	bound := bindingIdentity(known)
-	ids := map[string]binding.Answer{}
-	for i, a := range answers {
-		var id binding.Identity
-		if a.err == nil {
-			id = bindingIdentity(a.Identity)
-			if known.ID != "" && a.ID != known.ID && !id.Conflicts(bound) {
-				// The responding cluster differs from the known source only in the value stored at
-				// linkstate.IDKey. Package binding does not compare that value. Alter the cluster
-				// ID, so that the package still sees a different cluster.
-				id.Cluster = ^id.Cluster
-			}
-		}
-		if known.ID != "" && a.ID == known.ID && id.History.Known() && bound.History.Known() {
-			// A cluster that was restored from an earlier release's backup keeps the value of
-			// linkstate.IDKey, but not the lineage part of its history ID. That value matches here,
-			// so assume that the lineage is unchanged.
-			id.History.Lineage = bound.History.Lineage
-		}
-		ids[endpoints[i]] = binding.Answer{Identity: id, Revision: a.Revision}
+	bound := marked(known)
+	if known.ID == "" {
+		bound.Mark = "" // the source may have been given an ID since
 	}
 	answers = slices.Clone(answers)
 	for i, endpoint := range endpoints {
+		a := &answers[i]
 		// Cursors written by earlier releases list no endpoints. In that case, an unchanged
 		// linkstate.IDKey identifies a restore of the source.
-		restored := len(c.cursor.Endpoints.Known) == 0 && known.ID != "" && answers[i].ID == known.ID
-		answers[i].successor = restored || binding.Succeeds(bound, c.cursor.Endpoints, ids, endpoint)
-		if answers[i].successor || !ids[endpoint].Conflicts(bound) {
+		restored := len(c.cursor.Endpoints.Known) == 0 && known.ID != "" && a.ID == known.ID
+		a.successor = restored || s.Succeeds(bound, c.cursor.Endpoints, endpoint)
+		if a.err != nil || a.successor || !marked(a.Identity).Conflicts(bound) {
 			continue
 		}
-		accepted, err := c.accepted(ctx, answers[i].Identity)
-		if err != nil {
+		var err error
+		if a.successor, err = c.accepted(ctx, a.Identity); err != nil {
 			return nil, err
 		}
-		if answers[i].successor = accepted; !accepted {
-			answers[i].err = errNotSuccessor
+		if !a.successor {
+			a.err = errNotSuccessor
 		}
 	}
 	return answers, nil
@@ -212,36 +198,33 @@ func noSourceError(answers []endpointIdentity) error {
 	return err
 }
 
-func bindingIdentity(id linkstate.Identity) binding.Identity {
+// reported returns the part of id that the source's members report to every client.
+func reported(id linkstate.Identity) binding.Identity {
 	return binding.Identity{Cluster: id.Cluster, History: id.History}
 }
 
-func sameCluster(a, b linkstate.Identity) bool {
-	return a.Cluster == b.Cluster && a.ID == b.ID && !a.History.Conflicts(b.History)
+// marked is like reported, but includes the value of linkstate.IDKey. The mark is never unknown,
+// because a cluster that lacks the key differs from one that has it.
+func marked(id linkstate.Identity) binding.Identity {
+	return binding.Identity{Cluster: id.Cluster, History: id.History, Mark: "id " + id.ID}
 }
 
 // chooseSource returns the cluster to replicate. In order of preference, it is:
 //   - the known source;
 //   - a cluster that has the source's name or was restored from its backup;
 //   - a permitted successor, or the cluster at a majority of the endpoints.
-func chooseSource(answers []endpointIdentity, known linkstate.Identity) (chosen linkstate.Identity, found bool) {
+func chooseSource(answers []endpointIdentity, s binding.Survey, known linkstate.Identity) (chosen linkstate.Identity, found bool) {
 	best := 0
 	for _, a := range answers {
-		votes := 0
-		for _, other := range answers {
-			if other.err == nil && sameCluster(a.Identity, other.Identity) {
-				votes++
-			}
-		}
-		score := 0
+		id, score := marked(a.Identity), 0
 		switch {
 		case a.err != nil:
 		case known != linkstate.Identity{} && a.Continues(known):
 			return a.Identity, true
 		case a.Name != "" || sameLineage(a.History, known.History):
-			score = len(answers) + votes
-		case a.successor || 2*votes > len(answers):
-			score = votes
+			score = len(answers) + s.Count(id)
+		case a.successor || s.HasMajority(id):
+			score = s.Count(id)
 		}
 		if score > best {
 			best, chosen = score, a.Identity

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
@@ -243,7 +244,13 @@ func TestChooseSource(t *testing.T) {
 		{[]endpointIdentity{stranger, down}, 0},
 		{[]endpointIdentity{down, down}, 0},
 	} {
-		got, found := chooseSource(c.endpoints, known.Identity)
+		survey := binding.TakeSurvey(t.Context(), func(_ context.Context, endpoint string) binding.Answer {
+			if a := c.endpoints[endpoint[0]-'a']; a.err == nil {
+				return binding.Answer{Identity: marked(a.Identity)}
+			}
+			return binding.Answer{}
+		}, []string{"a", "b", "c"}[:len(c.endpoints)], nil)
+		got, found := chooseSource(c.endpoints, survey, known.Identity)
 		equal(t, []any{got.History.History, found}, []any{c.want, c.want != 0})
 	}
 }

@@ -121,7 +121,7 @@ func (b *Binding) Check(ctx context.Context, c Conn, endpoint string, seen Ident
 	// Probe the endpoints even if ctx is canceled. An interrupted survey would miss members of the
 	// bound cluster.
 	first := !b.Current().Known()
-	s := takeSurvey(context.WithoutCancel(ctx), c, endpoints, func(s survey) bool { return first && b.recognize == nil && s.hasMajority(s.largest()) })
+	s := takeSurvey(context.WithoutCancel(ctx), c, endpoints, func(s Survey) bool { return first && b.recognize == nil && s.HasMajority(s.largest()) })
 	if a := s.answers[endpoint]; a.Conflicts(seen) {
 		s.answers[endpoint] = Answer{Identity: seen}
 	} else {
@@ -143,7 +143,7 @@ func (b *Binding) Check(ctx context.Context, c Conn, endpoint string, seen Ident
 			return nil, b.rejectLocked(endpoint, &Mismatch{bound, seen, unrecognized})
 		}
 		b.learnLocked(bound)
-		if b.mu.provisional = b.cfg.Policy == Strict && !recognized && 2*s.count(bound) < len(endpoints); b.mu.provisional {
+		if b.mu.provisional = b.cfg.Policy == Strict && !recognized && 2*s.Count(bound) < len(endpoints); b.mu.provisional {
 			b.cfg.Logger.Warn("sdk: "+Provisional, "cluster", bound.String())
 		}
 	}
@@ -176,7 +176,7 @@ func (b *Binding) checkWithoutSurvey(endpoints []string, endpoint string, seen I
 		b.confirmLocked(endpoints, endpoint, seen)
 		b.saveLocked()
 	case b.cfg.Policy == Any:
-		b.adoptLocked(survey{endpoints: endpoints}, seen, replaced)
+		b.adoptLocked(Survey{endpoints: endpoints}, seen, replaced)
 	case rejected && !r.Seen.Conflicts(seen) && time.Since(r.at) < rejectionTTL:
 		return nil, r.Mismatch
 	default:
@@ -216,7 +216,7 @@ func (b *Binding) confirmLocked(endpoints []string, endpoint string, seen Identi
 
 // recordLocked updates the set of endpoints at which the bound cluster has been seen, using the
 // answers in the survey s.
-func (b *Binding) recordLocked(s survey) {
+func (b *Binding) recordLocked(s Survey) {
 	working := false
 	for endpoint, a := range s.answers {
 		if a.proves(b.epoch.Load().Identity) {
@@ -244,7 +244,7 @@ func (b *Binding) rejectLocked(endpoint string, m *Mismatch) *Mismatch {
 
 // adoptLocked switches the binding to the cluster id. It ends the current epoch before it publishes
 // the next, so that no call of an old session can reach the new cluster.
-func (b *Binding) adoptLocked(s survey, id Identity, reason string) {
+func (b *Binding) adoptLocked(s Survey, id Identity, reason string) {
 	old := b.epoch.Load()
 	old.end(fmt.Errorf("%w: %w", ErrSessionLost, &Mismatch{old.Identity, id, reason}))
 	b.epoch.Store(newEpoch(id))

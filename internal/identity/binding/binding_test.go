@@ -17,11 +17,11 @@ import (
 // clusters maps the letters used in the tests to identities. All except 'x' and 'y' have the same
 // cluster ID.
 var clusters = map[rune]Identity{
-	'o': {1, historyid.ID{Lineage: 1, History: 1}}, // the original
-	'r': {1, historyid.ID{Lineage: 1, History: 2}}, // a restore of the original
-	'n': {1, historyid.ID{Lineage: 2, History: 3}}, // a new bootstrap
-	'p': {1, historyid.ID{Lineage: 3, History: 4}}, // a restore of a backup without a lineage
-	'u': {Cluster: 1},                              // a member that reports no history ID
+	'o': {Cluster: 1, History: historyid.ID{Lineage: 1, History: 1}}, // the original
+	'r': {Cluster: 1, History: historyid.ID{Lineage: 1, History: 2}}, // a restore of the original
+	'n': {Cluster: 1, History: historyid.ID{Lineage: 2, History: 3}}, // a new bootstrap
+	'p': {Cluster: 1, History: historyid.ID{Lineage: 3, History: 4}}, // a restore of a backup without a lineage
+	'u': {Cluster: 1},                                                // a member that reports no history ID
 	// 'e' is a member that has caught up and still has no history ID.
 	'e': {Cluster: 1},
 	'g': {Cluster: 1}, // an agent of an earlier release

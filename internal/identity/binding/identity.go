@@ -21,6 +21,9 @@ var (
 type Identity struct {
 	Cluster uint64       `json:"cluster,omitzero,string"`
 	History historyid.ID `json:"history,omitzero"`
+	// Mark is a value that is stored in the cluster, and so survives a restore. Only links read one.
+	// It tells apart clusters of releases that report no history ID.
+	Mark string `json:"-"`
 }
 
 // Known reports whether any field of id is known.
@@ -28,7 +31,13 @@ func (id Identity) Known() bool { return id != Identity{} }
 
 // Conflicts reports whether id and other differ in a field that is known in both.
 func (id Identity) Conflicts(other Identity) bool {
-	return id.History.Conflicts(other.History) || id.Cluster != 0 && other.Cluster != 0 && id.Cluster != other.Cluster
+	return id.History.Conflicts(other.History) || differ(id.Cluster, other.Cluster) || differ(id.Mark, other.Mark)
+}
+
+// differ reports whether a and b are both known, and not equal.
+func differ[T comparable](a, b T) bool {
+	var unknown T
+	return a != unknown && b != unknown && a != b
 }
 
 // Extends reports whether every field that is known in earlier has the same value in id.
@@ -36,7 +45,7 @@ func (id Identity) Extends(earlier Identity) bool { return earlier.completedBy(i
 
 // completedBy returns id with its unknown fields taken from other.
 func (id Identity) completedBy(other Identity) Identity {
-	id.Cluster = cmp.Or(id.Cluster, other.Cluster)
+	id.Cluster, id.Mark = cmp.Or(id.Cluster, other.Cluster), cmp.Or(id.Mark, other.Mark)
 	if !id.History.Known() {
 		id.History = other.History
 	}

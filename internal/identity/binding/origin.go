@@ -71,16 +71,16 @@ func (b *Binding) restore(e Endpoints) {
 
 // chooseFirst chooses the cluster for a binding that has none yet. It returns the zero Identity if
 // no cluster can be chosen yet. It also reports whether the stored data matches the chosen cluster.
-func (b *Binding) chooseFirst(ctx context.Context, s survey) (id Identity, recognized bool) {
+func (b *Binding) chooseFirst(ctx context.Context, s Survey) (id Identity, recognized bool) {
 	largest := s.largest()
-	if b.recognize == nil || s.count(largest) == len(s.endpoints) {
+	if b.recognize == nil || s.Count(largest) == len(s.endpoints) {
 		return largest, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, recognizeTimeout)
 	defer cancel()
-	var by [Match + 1]survey
+	var by [Match + 1]Survey
 	for i := range by {
-		by[i] = survey{s.endpoints, map[string]Answer{}}
+		by[i] = Survey{s.endpoints, map[string]Answer{}}
 	}
 	var mu sync.Mutex
 	var checks sync.WaitGroup
@@ -96,7 +96,7 @@ func (b *Binding) chooseFirst(ctx context.Context, s survey) (id Identity, recog
 	switch {
 	case len(by[Match].answers) > 0:
 		return by[Match].largest(), true
-	case s.hasMajority(largest):
+	case s.HasMajority(largest):
 		return largest, false
 	}
 	return by[Plausible].largest(), false

@@ -2,7 +2,6 @@ package binding
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 )
@@ -42,21 +41,19 @@ const Provisional = "the choice of cluster is provisional: only a minority of th
 const replaced = "the earlier cluster was restored or bootstrapped again, and its sessions and watches have ended"
 
 // Succeeds reports whether a Strict binding would replace the bound cluster with the cluster at the
-// given endpoint. The argument "last" says where the bound cluster was last seen. The map "answers"
-// has an entry for each endpoint. The entry is zero if the endpoint did not respond.
-func Succeeds(bound Identity, last Endpoints, answers map[string]Answer, endpoint string) bool {
+// given endpoint. The argument "last" says where the bound cluster was last seen.
+func (s Survey) Succeeds(bound Identity, last Endpoints, endpoint string) bool {
 	b := New(Config{Policy: Strict, Origin: func() Origin { return Origin{Identity: bound, Endpoints: last} }})
-	s := survey{slices.Collect(maps.Keys(answers)), answers}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	adopt, _ := b.decideLocked(s, endpoint, answers[endpoint].Identity)
+	adopt, _ := b.decideLocked(s, endpoint, s.answers[endpoint].Identity)
 	return adopt
 }
 
 // decideLocked reports whether to adopt the cluster that was seen at an endpoint, and why.
-func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt bool, reason string) {
+func (b *Binding) decideLocked(s Survey, endpoint string, seen Identity) (adopt bool, reason string) {
 	bound := b.epoch.Load().Identity
-	if b.mu.provisional && s.hasMajority(seen) {
+	if b.mu.provisional && s.HasMajority(seen) {
 		return true, "the earlier choice was provisional, and this cluster answers at a majority of the endpoints"
 	}
 	// Count the known endpoints, and how many of them now lead to the new cluster.
@@ -83,13 +80,13 @@ func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt 
 		return true, replaced
 	}
 	// Backups made by earlier releases have no lineage. A cluster restored from such a backup can
-	// be recognized only by its high revision.
-	restored := bound.History.Known() && bound.History.Lineage == seen.History.Lineage ||
-		seen.History.Known() && s.answers[endpoint].Revision > restoredRevision
+	// be recognized only by its mark or its high revision.
+	related := bound.History.Lineage == seen.History.Lineage || bound.Mark != "" && bound.Mark == seen.Mark
+	restored := seen.History.Known() && (bound.History.Known() && related || s.answers[endpoint].Revision > restoredRevision)
 	switch {
 	case restored && taken > 0, 2*taken > known:
 		return true, replaced
-	case !slices.Equal(b.mu.configured, slices.Sorted(slices.Values(s.endpoints))) && s.hasMajority(seen):
+	case !slices.Equal(b.mu.configured, slices.Sorted(slices.Values(s.endpoints))) && s.HasMajority(seen):
 		return true, "the endpoints were changed"
 	case known == 0:
 		return false, "the client's cluster does not answer, and switching to the other cluster requires a changed endpoint list in which a majority lead to that cluster"

@@ -74,7 +74,7 @@ func (b *Binding) checkMissingHistory(ctx context.Context, c Conn, endpoint stri
 			lost++
 		}
 	}
-	if s.count(bound) > 0 || 2*lost <= len(b.mu.known) {
+	if s.Count(bound) > 0 || 2*lost <= len(b.mu.known) {
 		return nil, b.rejectLocked(endpoint, &Mismatch{bound, seen, historyLost})
 	}
 	b.adoptLocked(s, seen, historyLost)

@@ -39,23 +39,30 @@ type Answer struct {
 	Revision int64
 }
 
-// survey holds the answers of the endpoints that responded.
-type survey struct {
+// A Survey holds the answers of the endpoints that responded.
+type Survey struct {
 	endpoints []string
 	answers   map[string]Answer
 }
 
-// takeSurvey probes the endpoints concurrently. If the callback "enough" is not nil, the survey
-// ends as soon as the callback returns true.
-func takeSurvey(ctx context.Context, c Conn, endpoints []string, enough func(survey) bool) survey {
+// takeSurvey is [TakeSurvey] with c's probe and a time limit.
+func takeSurvey(ctx context.Context, c Conn, endpoints []string, enough func(Survey) bool) Survey {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	s := survey{endpoints, map[string]Answer{}}
+	return TakeSurvey(ctx, c.Probe, endpoints, enough)
+}
+
+// TakeSurvey probes the endpoints concurrently. The probe returns the zero Answer if it fails. If
+// the callback "enough" is not nil, the survey ends as soon as the callback returns true.
+func TakeSurvey(ctx context.Context, probe func(context.Context, string) Answer, endpoints []string, enough func(Survey) bool) Survey {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	s := Survey{endpoints, map[string]Answer{}}
 	var mu sync.Mutex
 	var probes sync.WaitGroup
 	for _, endpoint := range endpoints {
 		probes.Go(func() {
-			if a := c.Probe(ctx, endpoint); a.Known() {
+			if a := probe(ctx, endpoint); a.Known() {
 				mu.Lock()
 				defer mu.Unlock()
 				if s.answers[endpoint] = a; enough != nil && enough(s) {
@@ -68,8 +75,8 @@ func takeSurvey(ctx context.Context, c Conn, endpoints []string, enough func(sur
 	return s
 }
 
-// count returns the number of endpoints that belong to the given cluster.
-func (s survey) count(id Identity) (n int) {
+// Count returns the number of endpoints that belong to the given cluster.
+func (s Survey) Count(id Identity) (n int) {
 	for _, a := range s.answers {
 		if a.proves(id) {
 			n++
@@ -78,15 +85,16 @@ func (s survey) count(id Identity) (n int) {
 	return n
 }
 
-func (s survey) hasMajority(id Identity) bool { return 2*s.count(id) > len(s.endpoints) }
+// HasMajority reports whether more than half of all endpoints belong to the given cluster.
+func (s Survey) HasMajority(id Identity) bool { return 2*s.Count(id) > len(s.endpoints) }
 
 // largest returns the cluster to which the most endpoints belong. In a tie, it returns the cluster
 // whose endpoint is listed first.
-func (s survey) largest() (id Identity) {
+func (s Survey) largest() (id Identity) {
 	most := 0
 	for _, endpoint := range s.endpoints {
-		if a, ok := s.answers[endpoint]; ok && s.count(a.Identity) > most {
-			id, most = a.Identity, s.count(a.Identity)
+		if a, ok := s.answers[endpoint]; ok && s.Count(a.Identity) > most {
+			id, most = a.Identity, s.Count(a.Identity)
 		}
 	}
 	return id

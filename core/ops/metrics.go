@@ -170,7 +170,7 @@ func statRows(cfg Config) []row {
 	counter("etcd_server_heartbeat_send_failures_total", "The total number of leader heartbeat send failures (likely overloaded from slow disk).", func(s *Stats) float64 { return float64(s.HeartbeatSendFailure) })
 	gauge("etcd_server_snapshot_apply_in_progress_total", "1 if the server is applying the incoming snapshot. 0 if none.", func(s *Stats) float64 { return flag(s.ApplyingSnapshot) })
 	counter("muster_server_diverged_members_total", "The number of members found to have diverged from the majority since this member started.", func(s *Stats) float64 { return float64(s.DivergedMembers) })
-	gauge("muster_cluster_feature_level", "The highest feature level that all members support. Newer features are disabled until all members are upgraded.", func(s *Stats) float64 { return float64(s.FeatureLevel) })
+	gauge("muster_cluster_feature_level", "The cluster's feature level. It rises once all members support a higher one, unless --max-feature-level holds it.", func(s *Stats) float64 { return float64(s.FeatureLevel) })
 	gauge("muster_server_feature_level", "The highest feature level that this member supports.", func(s *Stats) float64 { return float64(s.OwnFeatureLevel) })
 	gauge("etcd_server_quota_backend_bytes", "Current backend storage quota size in bytes.", func(s *Stats) float64 { return float64(s.Quota) })
 	gauge("etcd_mvcc_db_total_size_in_bytes", "Total size of the underlying database physically allocated in bytes.", func(s *Stats) float64 { return float64(s.DBSize) })

@@ -32,10 +32,10 @@ func (f *Flags) readFile(given map[string]bool) error {
 	var errs []error
 	for _, s := range flattenSections(all.Fields) {
 		fl := f.set.Lookup(s.Name)
-		if fl == nil && isEmptyValue(s.Value) {
+		if (fl == nil || fl.Name != s.Name) && isEmptyValue(s.Value) {
 			continue // ignore unknown fields that are empty, because etcd's sample file has them
 		}
-		if fl == nil || s.Name == "config-file" || s.Name == "help" || s.Name == "version" {
+		if fl == nil || fl.Name == "config-file" || s.Name == "help" || s.Name == "version" {
 			errs = append(errs, fmt.Errorf("--config-file %s: line %d: unknown field %q: remove it, or see `muster server --help` for the valid field names", f.file, s.Line, s.Name))
 			continue
 		}

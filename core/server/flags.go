@@ -65,7 +65,8 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) *Flags {
 	fs.Uint8Var(&c.MaxFeatureLevel, "max-feature-level", c.MaxFeatureLevel, "keep the cluster's feature `level` from rising above this, so that an upgrade can be taken back; "+
 		"set it on all members, and remove it to finish the upgrade (0: no limit)")
 	fs.BoolVar(&c.UnsafeNoFsync, "unsafe-no-fsync", c.UnsafeNoFsync, "acknowledge writes before they reach the disk; can lose data, so use it only in tests")
-	fs.StringVar(&f.file, "config-file", "", "YAML configuration file whose keys are flag names")
+	fs.StringVar(&f.file, "config-file", "", "YAML configuration file whose keys are flag names; --config is an alias")
+	config.Alias(fs, "config", "config-file")
 	addIgnoredFlags(fs)
 	return f
 }

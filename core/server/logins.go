@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -79,18 +80,16 @@ func (s *Server) keepLogins() {
 }
 
 func (s *Server) registerLoginMetrics(registry *prometheus.Registry) error {
-	for _, m := range []struct {
-		name, help string
-		read       func() uint64
-	}{
-		{"muster_server_password_hashes_total", "Number of bcrypt hashes computed for logins and for new passwords.", s.passwords.Hashes},
-		{"muster_server_login_tickets_accepted_total", "Number of logins that needed no hash because the client had a ticket.", s.tickets.Accepted},
-		{"muster_server_logins_deferred_total", "Number of logins refused because too many others were waiting for a hash.", s.passwords.Deferred},
-	} {
-		counter := prometheus.NewCounterFunc(prometheus.CounterOpts{Name: m.name, Help: m.help}, func() float64 { return float64(m.read()) })
-		if err := registry.Register(counter); err != nil {
-			return fmt.Errorf("cannot register the login metrics: %w", err)
-		}
+	counter := func(name, help string, read func() uint64) error {
+		return registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, func() float64 { return float64(read()) }))
+	}
+	err := cmp.Or(
+		counter("muster_server_password_hashes_total", "Number of bcrypt hashes computed for logins and for new passwords.", s.passwords.Hashes),
+		counter("muster_server_login_tickets_accepted_total", "Number of logins that needed no hash because the client had a ticket.", s.tickets.Accepted),
+		counter("muster_server_logins_deferred_total", "Number of logins refused because too many others were waiting for a hash.", s.passwords.Deferred),
+	)
+	if err != nil {
+		return fmt.Errorf("cannot register the login metrics: %w", err)
 	}
 	return nil
 }

@@ -62,7 +62,7 @@ func newMetrics(reg prometheus.Registerer, histogram bool) (*metrics, error) {
 	m.clients.get(versionUnknown)
 	m.slow = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "muster_server_slow_requests_total",
-		Help: "Unary requests that took longer than the warning threshold.",
+		Help: "Unary requests that took longer than --warning-unary-request-duration.",
 	})
 	ranges := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "etcd_server_range_duration_seconds", Help: "The latency distributions of txn.Range",

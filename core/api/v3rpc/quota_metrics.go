@@ -23,10 +23,10 @@ func newQuotaCollector(n Node) *quotaCollector {
 	}
 	return &quotaCollector{
 		node:       n,
-		usedBytes:  desc("muster_quota_used_bytes", "Total length of the live keys and values under a prefix with a quota."),
+		usedBytes:  desc("muster_quota_used_bytes", "Total size in bytes of the live keys and values under a prefix with a quota."),
 		usedKeys:   desc("muster_quota_used_keys", "Number of live keys under a prefix with a quota."),
-		limitBytes: desc("muster_quota_limit_bytes", "Maximum total size in bytes of the keys and values under a prefix."),
-		limitKeys:  desc("muster_quota_limit_keys", "The limit on the number of keys under a prefix."),
+		limitBytes: desc("muster_quota_limit_bytes", "Maximum total size in bytes of the keys and values under a prefix. Absent if there is no such limit."),
+		limitKeys:  desc("muster_quota_limit_keys", "Maximum number of keys under a prefix. Absent if there is no such limit."),
 	}
 }
 

@@ -34,7 +34,7 @@ type watchRefusals struct {
 func newWatchRefusals() *watchRefusals {
 	vec := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "muster_server_watches_refused_total",
-		Help: "Watches and waiting calls that were refused, by the limit that they reached.",
+		Help: "Watches and waiting calls that were refused, by the limit that they reached: memory, watchers or streams.",
 	}, []string{"limit"})
 	return &watchRefusals{vec: vec, byLimit: map[string]prometheus.Counter{
 		watch.ErrNoRoom.Error():          vec.WithLabelValues("memory"),

@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/internal/client/daemonid"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/process/help"
 )
 
 // Command returns the `muster agent` command.
@@ -27,7 +28,8 @@ Flags override environment variables, which override the file. Services are list
 SIGTERM leaves the services registered, and the next process takes them over. Run 'muster agent drain --wait' before the host
 shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server'.`,
 		Example: `  muster agent --enroll-file token --service web:8080/healthz
-  muster agent --endpoints 10.0.0.1:2379 --dns-listen 127.0.0.1:8600 --http-listen 127.0.0.1:8521
+  muster agent --endpoints 10.0.0.1:2379 --dns-listen 127.0.0.1:8600 \
+    --http-listen 127.0.0.1:8521
   muster agent --config agent.yaml
 
   # agent.yaml
@@ -54,6 +56,18 @@ shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server
 		}
 		cmd.Flags().AddFlag(f)
 	})
+	config.Alias(cmd.Flags(), "config-file", "config")
+	help.Group(cmd, "Getting started", "enroll-file endpoints service services-dir config data-dir")
+	help.Group(cmd, "This host and its services", "node-* lease-* early-detection host-record services-api api-* kubernetes-annotations")
+	help.Group(cmd, "DNS", "dns-listen dns-forward dns-*")
+	help.Group(cmd, "Cache", "follow pin max-stale")
+	help.Group(cmd, "HTTP API", "http-listen default-user default-password-file cors host-whitelist")
+	help.Group(cmd, "Consul's API", "consul-listen consul-* allow-insecure default-user-networks")
+	help.Group(cmd, "etcd's API", "etcd-listen etcd-prefixes etcd-*")
+	help.Group(cmd, "Containers", "docker*")
+	help.Group(cmd, "TCP gateway", "gateway-listen gateway-*")
+	help.Group(cmd, "Credentials without enrollment", "cacert cert key user password-file")
+	help.Group(cmd, "Logs and metrics", "metrics-listen log-level log-* enable-log-rotation")
 	cmd.AddCommand(statusCommand(), checksCommand(), drainCommand(), reloadCommand(), maintenanceCommand(), acceptClusterCommand())
 	return cmd
 }

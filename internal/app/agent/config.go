@@ -59,7 +59,7 @@ type settings struct {
 func newConfig(parts ...part) *settings {
 	c := &settings{log: config.DefaultLog(), parts: parts, schema: newSchema(), untrusted: errors.New("there is no configuration file")}
 	f := c.schema.flags
-	f.StringVar(&c.file, "config", "", "configuration file (YAML)")
+	f.StringVar(&c.file, "config", "", "YAML configuration file with settings, services and templates; --config-file is an alias")
 	f.StringVar(&c.dataDir, "data-dir", "", "directory for the identity, the registry cache, the lease and the control socket (default "+systemDataDir+" for root, else ~/.local/state/muster-agent)")
 	c.log.AddFlags(f)
 	f.StringVar(&c.zone, "dns-zone", discovery.DefaultZone, "DNS zone of the services")

@@ -33,6 +33,7 @@ func (r *controlClient) addFlags(cmd *cobra.Command, timeout time.Duration) {
 	f := cmd.Flags()
 	f.StringVar(&r.dataDir, "data-dir", "", "the running agent's data directory, also set by MUSTER_DATA_DIR (default: the same as for 'muster agent', or "+systemDataDir+" if no agent runs there)")
 	f.StringVar(&r.file, "config", "", "configuration file from which to read the agent's data directory, also set by MUSTER_CONFIG")
+	config.Alias(f, "config-file", "config")
 	f.DurationVar(&r.timeout, "timeout", timeout, "how long to wait for the agent")
 }
 

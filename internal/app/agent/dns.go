@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/dnsserver"
 	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk/cache"
 )
@@ -192,5 +193,10 @@ docs/guides/dns.md lists all names and shows how to set up Unbound, BIND, dnsmas
 	}
 	c.log.AddFlags(f)
 	f.BoolVar(&verbose, "verbose", false, "log at debug level")
+	help.Group(cmd, "Getting started", "endpoints listen zone forward")
+	help.Group(cmd, "Answers", "ttl negative-ttl advertise networks rate-limit")
+	help.Group(cmd, "Cache", "follow pin max-stale")
+	help.Group(cmd, "Credentials", "cacert cert key user password-file")
+	help.Group(cmd, "Logs and metrics", "metrics-listen verbose log-level log-* enable-log-rotation")
 	return cmd
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/app/agent/tcpproxy"
 	"github.com/musterhq/muster/internal/client/connect"
+	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -96,8 +97,9 @@ func GatewayCommand() *cobra.Command {
 		Long: `Proxy TCP connections to the members in round-robin order, skipping unreachable members. TLS terminates at the members,
 so their certificates must be valid for the gateway's name. etcd's client and the SDK do not need a gateway, because
 they accept a list of members.`,
-		Example: `  muster gateway start --listen-addr 127.0.0.1:23790 --endpoints a:2379,b:2379,c:2379`,
-		Args:    cobra.NoArgs,
+		Example: `  muster gateway start --listen-addr 127.0.0.1:23790 \
+    --endpoints a:2379,b:2379,c:2379`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if p.domain != "" { // --endpoints is unused and may be empty
 				c.access.Endpoints = []string{registrar.DefaultEndpoint}
@@ -110,6 +112,7 @@ they accept a list of members.`,
 	f.StringSliceVar(&c.access.Endpoints, "endpoints", []string{registrar.DefaultEndpoint}, "the members' client addresses")
 	p.addFlags(f, "")
 	c.log.AddFlags(f)
+	help.Group(start, "Logs", "log-level log-* enable-log-rotation")
 	cmd := &cobra.Command{Use: "gateway", Short: "Proxy TCP connections to the members, for clients that accept only one address"}
 	cmd.AddCommand(start)
 	return cmd

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/internal/client/connect"
+	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -49,8 +50,9 @@ func GRPCProxyCommand() *cobra.Command {
 		Short: "Run the gRPC proxy",
 		Long: `Serve etcd's v3 API and forward each call to the cluster with its caller's identity. Identical watches of one user are merged,
 and that user's keep-alives share a stream. This is the --etcd-listen feature of 'muster agent', with the flags of etcd's proxy.`,
-		Example: `  muster grpc-proxy start --listen-addr 127.0.0.1:23790 --endpoints a:2379,b:2379,c:2379`,
-		Args:    cobra.NoArgs,
+		Example: `  muster grpc-proxy start --listen-addr 127.0.0.1:23790 \
+    --endpoints a:2379,b:2379,c:2379`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := g.complete(cmd); err != nil {
 				return err
@@ -59,6 +61,10 @@ and that user's keep-alives share a stream. This is the --etcd-listen feature of
 		},
 	}
 	g.declare(start.Flags())
+	help.Group(start, "Clients", "listen-addr advertise-client-url host-whitelist max-send-bytes")
+	help.Group(start, "Members", "endpoints cacert cert key discovery-* insecure-*")
+	help.Group(start, "TLS for clients", "cert-file key-file trusted-ca-file client-crl-file auto-tls self-signed-* tls-* listen-cipher-suites")
+	help.Group(start, "Logs and metrics", "metrics-addr debug log-level log-* enable-log-rotation")
 	cmd := &cobra.Command{Use: "grpc-proxy", Short: "Serve etcd's API on this host, merging watches and keep-alives"}
 	cmd.AddCommand(start)
 	return cmd

@@ -2,59 +2,25 @@ package agent
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"io"
 	"os"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/process/config"
 )
 
 const controlTimeout = 30 * time.Second
 
-// format is the value of --write-out.
-type format string
-
-func (f *format) addFlag(cmd *cobra.Command) {
-	*f = "simple"
-	cmd.Flags().VarP(f, "write-out", "w", "output format: simple or json")
-}
-
-func (f *format) String() string { return string(*f) }
-func (*format) Type() string     { return "string" }
-
-func (f *format) Set(s string) error {
-	if s != "simple" && s != "json" {
-		return errors.New("must be simple or json")
-	}
-	*f = format(s)
-	return nil
-}
-
-// print writes v as JSON, or calls table to write tab-separated columns.
-func (f *format) print(w io.Writer, v any, table func(io.Writer)) error {
-	if *f == "json" {
-		text, err := json.Marshal(v)
-		if err == nil {
-			_, err = w.Write(append(termescape.JSON(text), '\n'))
-		}
-		return err
-	}
-	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	table(columns)
-	return columns.Flush()
-}
-
 func statusCommand() *cobra.Command {
 	var (
 		r     controlClient
-		out   format
+		out   config.Format
 		ready bool
 	)
 	cmd := &cobra.Command{
@@ -67,7 +33,7 @@ func statusCommand() *cobra.Command {
 			if err := r.call(cmd.Context(), "status", nil, &s); err != nil {
 				return err
 			}
-			err := out.print(cmd.OutOrStdout(), s, s.table)
+			err := out.Print(cmd.OutOrStdout(), s, s.table)
 			if err == nil && ready && !s.Ready {
 				return errors.New("the agent is not ready")
 			}
@@ -75,7 +41,7 @@ func statusCommand() *cobra.Command {
 		},
 	}
 	r.addFlags(cmd, controlTimeout)
-	out.addFlag(cmd)
+	out.AddFlag(cmd)
 	cmd.Flags().BoolVar(&ready, "ready", false, "exit with 1 unless all services are registered and healthy, and lookups can be answered")
 	return cmd
 }
@@ -98,7 +64,7 @@ const maxOutputLine = 512
 
 func checksCommand() *cobra.Command {
 	var r controlClient
-	var out format
+	var out config.Format
 	cmd := &cobra.Command{
 		Use:     "checks",
 		Short:   "List this host's health checks with their last output",
@@ -109,7 +75,7 @@ func checksCommand() *cobra.Command {
 			if err := r.call(cmd.Context(), "checks", nil, &checks); err != nil {
 				return err
 			}
-			return out.print(cmd.OutOrStdout(), checks, func(w io.Writer) {
+			return out.Print(cmd.OutOrStdout(), checks, func(w io.Writer) {
 				for _, c := range checks {
 					line := probe.Clip(strings.Join(strings.Fields(c.Output), " "), maxOutputLine)
 					termescape.Fprintf(w, "%s\t%s\tfor %v\t%s\n", c.Check, c.Status, time.Since(c.Since).Round(time.Second), line)
@@ -118,7 +84,7 @@ func checksCommand() *cobra.Command {
 		},
 	}
 	r.addFlags(cmd, controlTimeout)
-	out.addFlag(cmd)
+	out.AddFlag(cmd)
 	return cmd
 }
 

@@ -23,16 +23,16 @@ func newMetrics(reg prometheus.Registerer, lag func() float64) *metrics {
 			Name: "muster_backup_active", Help: "Whether this runner writes the archive (1) or not (0).",
 		}),
 		lastUpload: with.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "muster_backup_last_upload_timestamp_seconds", Help: "Time of this runner's last upload of a segment or a base.",
+			Name: "muster_backup_last_upload_timestamp_seconds", Help: "Unix time of this runner's last upload of each kind: segment (of the log) or base (the whole state).",
 		}, []string{"kind"}),
 		lastVerification: with.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "muster_backup_last_verification_timestamp_seconds", Help: "Time of the archive's last verification with each result; 0 if there was none.",
+			Name: "muster_backup_last_verification_timestamp_seconds", Help: "Unix time of the archive's last verification with each result, ok or failed; 0 if there was none.",
 		}, []string{"result"}),
 		failures: with.NewCounterVec(prometheus.CounterOpts{
-			Name: "muster_backup_failures_total", Help: "Number of failed attempts.",
+			Name: "muster_backup_failures_total", Help: "Failed attempts, by operation: upload, list, read, base, verify, prune, results, lock or record.",
 		}, []string{"operation"}),
 		bytes: with.NewCounterVec(prometheus.CounterOpts{
-			Name: "muster_backup_uploaded_bytes_total", Help: "Size of the uploaded segments and bases, as stored.",
+			Name: "muster_backup_uploaded_bytes_total", Help: "Size of the uploaded objects as stored, by kind: segment or base.",
 		}, []string{"kind"}),
 		timelines: with.NewCounter(prometheus.CounterOpts{
 			Name: "muster_backup_timelines_started_total", Help: "Number of timelines that this runner has started.",

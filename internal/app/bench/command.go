@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/internal/app/bench/h2load"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/process/help"
 )
 
 func usagef(format string, args ...any) error { return config.Usage(fmt.Errorf(format, args...)) }
@@ -36,6 +37,12 @@ on it are measured too. Ctrl-C stops the run and prints the results so far.`,
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return config.Usage(err) })
 	cmd.AddCommand(putCommand(), rangeCommand(), watchCommand(), leaseCommand(), grpcCommand(), dnsCommand(), queueCommand(), topicCommand(),
 		recipesCommand(), discoveryCommand(), compareCommand(), compareDNSCommand(), compareDiscoveryCommand(), compareBlockingCommand(), soakCommand())
+	for _, load := range cmd.Commands() {
+		if load.Flags().Lookup("total") != nil {
+			help.Group(load, "Run", "total duration rate clients conns seed server-pid write-out")
+			help.Group(load, "Connection", "endpoints cacert cert key user")
+		}
+	}
 	return cmd
 }
 

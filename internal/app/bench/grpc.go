@@ -31,7 +31,7 @@ func grpcCommand() *cobra.Command {
   keepalive-once   a renewal on a new stream
   watch            a put of the key that the client watches, until the event arrives
   idle             open connections for --duration; reports the memory that they add and the total CPU time`,
-		Example: "  muster bench grpc put --conns 1 --clients 1 --duration 5s\n  muster bench grpc keepalive --conns 500 --clients 500 --period 3s --duration 30s",
+		Example: "  muster bench grpc put --conns 1 --clients 1 --duration 5s\n  muster bench grpc keepalive --conns 500 --clients 500 --period 3s \\\n    --duration 30s",
 		Args:    cobra.ExactArgs(1),
 		RunE:    func(cmd *cobra.Command, args []string) error { return l.run(cmd, args[0]) },
 	}

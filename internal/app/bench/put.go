@@ -37,7 +37,7 @@ func putCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "put",
 		Short:   "Put keys",
-		Example: "  muster bench put --total 200000 --key-space-size 100000\n  muster bench put --sequential-keys --total 1000000 --key-space-size 1000000 --val-size 100",
+		Example: "  muster bench put --total 200000 --key-space-size 100000\n  muster bench put --sequential-keys --total 1000000 --key-space-size 1000000 \\\n    --val-size 100",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := o.resolve(cmd); err != nil {

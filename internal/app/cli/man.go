@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/internal/process/release"
 )
 
@@ -35,7 +36,7 @@ func writePages(dir string, cmd *cobra.Command) error {
 		return err
 	}
 	for _, sub := range cmd.Commands() {
-		if sub.IsAvailableCommand() && sub.Name() != "help" {
+		if sub.IsAvailableCommand() {
 			if err := writePages(dir, sub); err != nil {
 				return err
 			}
@@ -59,19 +60,19 @@ func renderPage(cmd *cobra.Command) string {
 	if cmd.HasAvailableSubCommands() {
 		b.WriteString(".SH COMMANDS\n")
 		for _, sub := range cmd.Commands() {
-			if sub.IsAvailableCommand() && sub.Name() != "help" {
+			if sub.IsAvailableCommand() {
 				fmt.Fprintf(&b, ".TP\n.BR %s (1)\n%s\n", roff(pageName(sub)), roff(sub.Short))
 			}
 		}
 	}
-	if flags := cmd.LocalFlags(); flags.HasAvailableFlags() {
-		b.WriteString(".SH OPTIONS\n")
-		for line := range strings.Lines(flags.FlagUsages()) {
-			if flag, usage, ok := strings.Cut(strings.TrimSpace(line), "   "); ok {
-				fmt.Fprintf(&b, ".TP\n.B %s\n%s\n", roff(flag), roff(strings.TrimSpace(usage)))
-			} else {
-				b.WriteString(roff(flag) + "\n") // continuation of the previous usage text
-			}
+	for i, section := range help.Sections(cmd) {
+		if i == 0 {
+			b.WriteString(".SH OPTIONS\n")
+		}
+		fmt.Fprintf(&b, ".SS %s\n", roff(section.Title))
+		for _, f := range section.Flags {
+			entry := help.Describe(f)
+			fmt.Fprintf(&b, ".TP\n.B %s\n%s\n", roff(entry.Term), roff(entry.Text))
 		}
 	}
 	if cmd.Example != "" {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"runtime"
 	"strings"
@@ -24,6 +25,7 @@ import (
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/internal/process/release"
 )
 
@@ -128,6 +130,7 @@ func buildCommand(argv []string) (root *cobra.Command, args []string) {
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
+	help.Install(root)
 	root.SetVersionTemplate(versionText())
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		var unknown *pflag.NotExistError
@@ -167,7 +170,7 @@ func etcdArgs(args []string) []string {
 	return append([]string{"server"}, args...)
 }
 
-// pkiCommand returns "muster pki", which also offers the subcommands of "muster ctl pki".
+// pkiCommand returns "muster pki", which also accepts the subcommands of "muster ctl pki".
 func pkiCommand() *cobra.Command {
 	cmd := pki.Command()
 	cmd.AddCommand(ctl.PKICommands()...)
@@ -182,14 +185,21 @@ func backupCommand() *cobra.Command {
 }
 
 func versionCommand() *cobra.Command {
-	return &cobra.Command{
+	var format config.Format
+	cmd := &cobra.Command{
 		Use:   "version",
 		Short: "Print version information",
 		Args:  cobra.NoArgs,
-		Run: func(cmd *cobra.Command, _ []string) {
-			fmt.Fprint(cmd.OutOrStdout(), versionText())
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			versions := map[string]string{
+				"version": release.Version(), "etcd_version": core.EtcdVersion,
+				"go_version": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
+			}
+			return format.Print(cmd.OutOrStdout(), versions, func(w io.Writer) { fmt.Fprint(w, versionText()) })
 		},
 	}
+	format.AddFlag(cmd)
+	return cmd
 }
 
 // versionText returns the version information that a bug report needs.

@@ -61,6 +61,15 @@ func TestExitCodesAndMessages(t *testing.T) {
 		out, stage string
 	}{
 		{"muster", []string{"version"}, 0, "etcd Version: 3.7.3", ""},
+		{"muster", []string{"version", "-w", "json"}, 0, `"etcd_version":"3.7.3"`, ""},
+		{"muster", []string{"version", "-w", "yaml"}, 2, "", "must be simple or json"},
+		{"muster", []string{"ctl", "version", "-w", "json"}, 0, `"api_version":"3.7"`, ""},
+		{"muster", []string{"ctl", "version", "-w", "table"}, 0, "API version: 3.7\n", ""},
+		{"muster", []string{"server", "--config", "absent.yaml"}, 2, "", "absent.yaml"},
+		{"etcd", []string{"-config=absent.yaml"}, 2, "", "absent.yaml"},
+		{"muster", []string{"agent", "--config-file", "absent.yaml"}, 1, "", "absent.yaml"},
+		{"muster", []string{"agent", "status", "--config-file", "absent.yaml"}, 1, "", "absent.yaml"},
+		{"muster", []string{"pki", "rotate", "--help"}, 0, "muster pki rotate", ""},
 		{"muster", []string{"--version"}, 0, "muster Version: ", ""},
 		{"muster", []string{"completion", "bash"}, 0, "bash completion", ""},
 		{"muster", []string{"help", "server"}, 0, "--data-dir", ""},

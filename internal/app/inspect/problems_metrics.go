@@ -11,7 +11,7 @@ import (
 
 var (
 	problemsDesc = prometheus.NewDesc("muster_problems",
-		"Number of current problems in this member's view; 'muster ctl doctor' lists them.", []string{"kind", "severity"}, nil)
+		"Number of current problems in this member's view, by kind and by severity (critical or warning); 'muster ctl doctor' lists them.", []string{"kind", "severity"}, nil)
 	releaseDesc = prometheus.NewDesc("muster_server_release", "1 for the release of Muster that the member runs.", []string{"release"}, nil)
 )
 

@@ -28,11 +28,12 @@ const (
 
 var (
 	expiryDesc = prometheus.NewDesc("muster_certificate_expiry_timestamp_seconds",
-		"When the first of the certificates for each use expires, in seconds since the Unix epoch.", []string{"use"}, nil)
+		"When the first of the certificates for each use expires, in seconds since the Unix epoch. "+
+			"The uses are server, peer, client, ca and peer-ca, and for a link's source cluster, source and source-ca.", []string{"use"}, nil)
 	startDesc = prometheus.NewDesc("muster_certificate_start_timestamp_seconds",
 		"When the certificate that expires first became valid, in seconds since the Unix epoch.", []string{"use"}, nil)
 	failuresDesc = prometheus.NewDesc("muster_certificate_renewal_failures_total",
-		"Number of failed attempts to renew a certificate.", nil, nil)
+		"Number of failed attempts to renew a certificate that the cluster issued.", nil, nil)
 )
 
 // A Func returns the certificate that is currently in use, or nil. It is called for each scrape,

@@ -7,7 +7,7 @@ func describe(name, help string) *prometheus.Desc {
 }
 
 var (
-	limitDesc     = describe("limit_bytes", "Size of the memory budget for responses or requests.")
+	limitDesc     = describe("limit_bytes", "Size of the memory budget for responses (part=answers) or requests (part=requests).")
 	usedDesc      = describe("used_bytes", "Bytes of the memory budget in use by large responses or requests.")
 	waitingDesc   = describe("waiting_requests", "Requests that are waiting for memory or for a concurrency slot.")
 	refusedDesc   = describe("refused_total", "Requests refused because they waited too long for memory or for a concurrency slot.")

@@ -4,6 +4,7 @@
 //     duration, "2MiB" for a size and "yes" for a boolean.
 //   - [Bind] sets flags from environment variables. Each command chooses the names with a [Lookup].
 //   - [Log] holds the logging flags of every daemon and opens the logger.
+//   - [Format] chooses between text and JSON output.
 //   - [Usage] marks an error as a usage error, for exit code 2.
 //
 // A flag overrides an environment variable, which overrides a configuration file. The server and

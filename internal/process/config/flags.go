@@ -38,6 +38,16 @@ func Set(flags *pflag.FlagSet) {
 	})
 }
 
+// Alias makes fs accept another name for a flag. The alias has no environment variable.
+func Alias(fs *pflag.FlagSet, alias, flag string) {
+	fs.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+		if name == alias {
+			name = flag
+		}
+		return pflag.NormalizedName(name)
+	})
+}
+
 // A lenientValue converts its input to the canonical syntax of the wrapped value before setting it.
 type lenientValue struct {
 	pflag.Value

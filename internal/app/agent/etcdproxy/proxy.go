@@ -205,11 +205,11 @@ func (p *Proxy) registerMetrics() {
 	p.answered = in.NewCounter(prometheus.CounterOpts{Name: prefix + "local_reads_total", Help: "Reads answered from the local cache."})
 	p.refused = in.NewCounter(prometheus.CounterOpts{Name: prefix + "refused_watches_total", Help: "Watches and waiting calls that a limit of the agent refused."})
 	gauge("watchers", "Open client watches on the etcd endpoint.", nil, func() float64 { return float64(p.watches.watchers.Load()) })
-	gauge("cluster_watches", "Open watches from the etcd endpoint to the cluster.", nil, func() float64 { return float64(p.watches.open.Load()) })
+	gauge("cluster_watches", "Open watches from the etcd endpoint to the cluster, which serve the clients' watches.", nil, func() float64 { return float64(p.watches.open.Load()) })
 	gauge("cluster_keepalive_streams", "Open keep-alive streams from the etcd endpoint to the cluster.", nil, func() float64 { return float64(p.renewals.open.Load()) })
 	if p.local != nil {
 		for _, c := range p.local.copies {
-			gauge("copy_age_seconds", "Age of a cached prefix; 0 while the cluster is reachable.", prometheus.Labels{"prefix": c.prefix},
+			gauge("copy_age_seconds", "Age of the cached data for each of --etcd-prefixes; 0 while the cluster is reachable.", prometheus.Labels{"prefix": c.prefix},
 				func() float64 { return p.local.age(c).Seconds() })
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/app/cli/archiveflags"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/process/help"
 )
 
 // logOptions holds the flags of `muster backup log`.
@@ -43,8 +44,10 @@ Gaps are named where they occur. After damage or a missing base, the list contin
 and the exit status is 1. With -w json, each change and each gap is a JSON object on its own line.
 
 Anyone who can write to the archive can alter it, so the list is not tamper-proof.`,
-		Example: `  muster backup log --from /mnt/backup --identity backup.key --prefix /config/ --since 2h
-  muster backup log --from /mnt/backup --identity backup.key --user alice --values -w json`,
+		Example: `  muster backup log --from /mnt/backup --identity backup.key --prefix /config/ \
+    --since 2h
+  muster backup log --from /mnt/backup --identity backup.key --user alice \
+    --values -w json`,
 		Args: cobra.NoArgs,
 		RunE: interruptible(o.run),
 	}
@@ -56,6 +59,7 @@ Anyone who can write to the archive can alter it, so the list is not tamper-proo
 	f.String("since", "", "first `moment` to list: a revision, a time such as 14:05, or an age such as 10m (default: the start of the archive)")
 	f.String("until", "", "last `moment` to list (default: the end of the archive)")
 	f.BoolVar(&o.values, "values", false, "also print the values that were written")
+	help.Group(cmd, "Archive", "from identity timeline s3-*")
 	return cmd
 }
 

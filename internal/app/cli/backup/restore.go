@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/files/atomicfile"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/process/help"
 )
 
 // restoreOptions holds the flags of `muster backup restore`.
@@ -46,11 +47,12 @@ state may be the copy's: a warning then names the timelines to choose from.
 The flags that describe the member are those of 'muster ctl snapshot restore'. For several members,
 restore the same moment on each host, with the same --initial-cluster; the first restore prints the
 --at and --timeline to use for the others. A member of a cluster that uses enrollment needs an https
-peer URL and 'muster pki import', and then starts with its usual command.
+peer URL and 'muster ctl pki import', and then starts with its usual command.
 
 With --snapshot, the command writes an ordinary snapshot file instead, which is not encrypted.`,
 		Example: `  muster backup restore --from /mnt/backup --identity backup.key --data-dir m1
-  muster backup restore --from s3://backups/prod --identity backup.key --at '2026-03-01 14:05' --snapshot before.db`,
+  muster backup restore --from s3://backups/prod --identity backup.key \
+    --at '2026-03-01 14:05' --snapshot before.db`,
 		Args: cobra.NoArgs,
 		RunE: interruptible(o.run),
 	}
@@ -61,6 +63,9 @@ With --snapshot, the command writes an ordinary snapshot file instead, which is 
 	f.Lookup("data-dir").Usage = "data directory to create"
 	f.String("at", "", "`moment` to restore: a revision, a time such as 14:05 or 2026-03-01T14:05:00Z, or an age such as 10m (default: the newest state)")
 	f.StringVar(&o.file, "snapshot", "", "write a new snapshot `file` instead of a data directory")
+	help.Group(cmd, "What to restore", "from identity at timeline data-dir snapshot")
+	help.Group(cmd, "The new member", "name initial-* quota-backend-bytes bump-revision mark-compacted")
+	help.Group(cmd, "S3", "s3-*")
 	return cmd
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/certmetric"
 	"github.com/musterhq/muster/internal/keyspace/backupstatus"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/internal/process/systemd"
 )
 
@@ -54,8 +55,10 @@ Run it on two hosts with the same --to: one works, and the other takes over if t
 fails. Every flag can also be set as an environment variable, such as MUSTER_BACKUP_TO. S3 keys come
 from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from the AWS credentials file.`,
 		Example: `  age-keygen -o backup.key
-  muster backup run --to s3://backups/prod --recipient "$(age-keygen -y backup.key)" --enroll-file token
-  muster backup run --to /mnt/backups/muster --unencrypted --endpoints 10.0.0.1:2379,10.0.0.2:2379`,
+  muster backup run --to s3://backups/prod \
+    --recipient "$(age-keygen -y backup.key)" --enroll-file token
+  muster backup run --to /mnt/backups/muster --unencrypted \
+    --endpoints 10.0.0.1:2379,10.0.0.2:2379`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
@@ -86,6 +89,11 @@ from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from the AWS credentials fi
 	o.storage.AddFlags(f)
 	o.cluster.addFlags(f)
 	logs.AddFlags(f)
+	help.Group(cmd, "Getting started", "to recipient unencrypted identity enroll-file")
+	help.Group(cmd, "Schedule", "interval retain late-after verify-within")
+	help.Group(cmd, "S3", "s3-*")
+	help.Group(cmd, "Cluster", "endpoints profile name data-dir cacert cert key user password-file")
+	help.Group(cmd, "Logs and metrics", "metrics-listen log-level log-* enable-log-rotation")
 	return cmd
 }
 

@@ -27,6 +27,7 @@ func BackupCommands() []*cobra.Command {
 	commands := []*cobra.Command{backupRoleCommand(g), backupForgetCommand(g)}
 	for _, cmd := range commands {
 		cmd.Flags().AddFlagSet(g.flags)
+		groupGlobals(cmd)
 	}
 	return commands
 }

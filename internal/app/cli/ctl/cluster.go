@@ -18,9 +18,10 @@ import (
 
 func clusterCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "cluster",
-		Short:   "Recover a cluster that has permanently lost its quorum",
-		Example: `  sudo -u muster muster ctl cluster recover --data-dir /var/lib/muster/data --dry-run`,
+		Use:   "cluster",
+		Short: "Recover a cluster that has permanently lost its quorum",
+		Example: `  sudo -u muster muster ctl cluster recover --data-dir /var/lib/muster/data \
+    --dry-run`,
 	}
 	cmd.AddCommand(clusterRecoverCommand(g))
 	return cmd
@@ -43,7 +44,8 @@ All writes in the member's log are kept, even if they may not have been acknowle
 is advanced to a value derived from the clock, and earlier revisions are marked compacted, so that
 watchers resynchronize and fencing tokens keep increasing. The previous state is saved as
 before-recovery.db.`,
-		Example: `  sudo -u muster muster ctl cluster recover --data-dir /var/lib/muster/data --dry-run
+		Example: `  sudo -u muster muster ctl cluster recover --data-dir /var/lib/muster/data \
+    --dry-run
   sudo -u muster muster ctl cluster recover --data-dir /var/lib/muster/data`,
 		Args: noArgs(g),
 		RunE: g.run(func(ctx context.Context, v *invocation, _ []string) error {

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/process/help"
 )
 
 const (
@@ -52,7 +54,8 @@ interrupted by the server, 75 lock taken, 128 invalid arguments, 130 and 143 ter
   muster ctl watch greeting
 
   # one cluster of three members, with TLS
-  muster ctl --endpoints https://a:2379,https://b:2379,https://c:2379 --cacert ca.pem endpoint status -w table`,
+  muster ctl --endpoints https://a:2379,https://b:2379,https://c:2379 \
+    --cacert ca.pem endpoint status -w table`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
@@ -85,6 +88,7 @@ interrupted by the server, 75 lock taken, 128 invalid arguments, 130 and 143 ter
 	add(groupUtility, makeMirrorCommand(g), checkCommand(g), versionCommand(g), completionCommand(g), optionsCommand(g))
 
 	configureTree(root, g, path)
+	visit(root, g.completeNames)
 	return root
 }
 
@@ -102,7 +106,7 @@ func configureTree(root *cobra.Command, g *globals, path string) {
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return report(cmd, g, &failure{code: exitError, text: err.Error(), hint: seeHelp(cmd)})
 	})
-	root.SetUsageTemplate(usageTemplate(root))
+	help.Install(root)
 	visit(root, func(cmd *cobra.Command) {
 		if cmd.HasSubCommands() {
 			// Without this, cobra would respond to an unknown subcommand by printing help and
@@ -127,20 +131,6 @@ func visit(cmd *cobra.Command, fn func(*cobra.Command)) {
 	for _, c := range cmd.Commands() {
 		visit(c, fn)
 	}
-}
-
-// usageTemplate returns cobra's usage template with two changes. It omits the global flags, which
-// would fill most of every help text and are listed by the "options" command. It also omits the
-// usage line for running a command group without a subcommand, which only prints help.
-func usageTemplate(root *cobra.Command) string {
-	t := strings.Replace(root.UsageTemplate(), "{{if .Runnable}}", "{{if and .Runnable (not .HasAvailableSubCommands)}}", 1)
-	const from, to = "{{if .HasAvailableInheritedFlags}}", "{{end}}"
-	i := strings.Index(t, from)
-	if i < 0 {
-		return t
-	}
-	j := strings.Index(t[i:], to)
-	return t[:i] + "{{if .HasAvailableInheritedFlags}}\n\nUse the \"options\" command to list the global flags.{{end}}" + t[i+j+len(to):]
 }
 
 func seeHelp(cmd *cobra.Command) string { return fmt.Sprintf("see '%s --help'", cmd.CommandPath()) }

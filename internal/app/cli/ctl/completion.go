@@ -5,12 +5,18 @@ import (
 	"fmt"
 
 	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/process/help"
 )
 
 func completionCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "completion bash|zsh|fish|powershell",
 		Short: "Print a shell completion script",
+		Long: `Print a script that makes a shell complete commands and flags. It also completes the names of
+services, hosts and keys, which it reads from the cluster with the profile or the flags on the
+command line. It never asks for a password, and offers nothing if the cluster does not answer within
+two seconds.`,
 		Example: `  source <(muster ctl completion bash)
   muster ctl completion zsh > "${fpath[1]}/_muster"
   muster ctl completion fish | source`,
@@ -43,7 +49,8 @@ func optionsCommand(g *globals) *cobra.Command {
 		Example: `  muster ctl options`,
 		Args:    noArgs(g),
 		RunE: g.run(func(ctx context.Context, v *invocation, _ []string) error {
-			_, err := fmt.Fprintf(v.out, "The following options can be passed to any command:\n\n%s", g.flags.FlagUsages())
+			_, err := fmt.Fprintln(v.out, "The following options can be passed to any command:")
+			help.WriteFlags(v.out, v.cmd.Parent())
 			return err
 		}),
 	}

@@ -29,7 +29,8 @@ func consoleCommand(g *globals) *cobra.Command {
 		Use:   "console",
 		Short: "Print a one-time login URL for the web console",
 		Long: `Print a URL that opens a member's web console and logs the browser in with your permissions. The
-URL works once, within two minutes. It is the only text on standard output.
+URL works once, within two minutes. It is the only text on standard output. With -w json, the
+output also has the user and the number of seconds for which the URL works.
 
 You need a profile, a client certificate or a password. While authentication is disabled, the command
 prints the console's plain address.`,
@@ -53,7 +54,8 @@ prints the console's plain address.`,
 					problems = append(problems, endpoint+": "+err.Error())
 					continue
 				}
-				if _, err := termescape.Fprintf(v.out, "%s\n", login.URL(login.base)); err != nil {
+				url := login.URL(login.base)
+				if err := v.printText(termescape.Text(url)+"\n", consoleURL{url, login.User, login.TTL}); err != nil {
 					return err
 				}
 				for _, note := range in.loginNotes(ctx, login) {
@@ -67,6 +69,13 @@ prints the console's plain address.`,
 			}
 		}),
 	}
+}
+
+// A consoleURL is the JSON output. It has only a URL while authentication is disabled.
+type consoleURL struct {
+	URL  string `json:"url"`
+	User string `json:"user,omitempty"`
+	TTL  int    `json:"ttl,omitempty"` // in seconds
 }
 
 // A consoleLogin is a login code, and the member that created it.

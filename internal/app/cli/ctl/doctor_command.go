@@ -26,7 +26,8 @@ The exit code is 1 if the cluster or a link to another data centre has a problem
 it is also 1 if there is any other problem, or if the services could not be checked.`,
 		Example: `  muster ctl doctor
   muster ctl doctor --services
-  muster ctl --endpoints https://10.0.0.1:2379 --cacert ca.crt --cert client.crt --key client.key doctor -w json`,
+  muster ctl --endpoints https://10.0.0.1:2379 --cacert ca.crt \
+    --cert client.crt --key client.key doctor -w json`,
 		Args: noArgs(g),
 		RunE: g.runWithPrinter(diagnosis{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
 			e, err := v.examine(ctx)

@@ -35,7 +35,8 @@ The token is read from --enroll-file, or else from MUSTER_ENROLL_TOKEN. --profil
 the profile. The command is safe to repeat. It replaces a profile only if its identity was revoked.
 A token that was created with the identity's own --name changes its roles, and keeps its key.`,
 		Example: `  muster ctl enroll --enroll-file token
-  muster ctl enroll --enroll-file token --name billing --profile /etc/billing/profile`,
+  muster ctl enroll --enroll-file token --name billing \
+    --profile /etc/billing/profile`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 { // do not quote the argument, which may be a token
 				return report(cmd, g, badArgs("enroll takes no arguments: pass the token with --enroll-file FILE or %s", exchange.TokenVariable))

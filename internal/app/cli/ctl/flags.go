@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/client/connect"
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/process/help"
 )
 
 // globals holds the flags shared by all commands.
@@ -77,6 +78,15 @@ func (g *globals) register(root *cobra.Command) {
 	f.StringVar(&g.profileChoice, "profile", "", `profile to connect with: a name, a directory's path, or "none"; see 'profile --help'`)
 	_ = root.RegisterFlagCompletionFunc("profile", completeProfiles) // fails only if the flag does not exist
 	complete(root, "write-out", "fields", "json", "protobuf", "simple", "table")
+	groupGlobals(root)
+}
+
+// groupGlobals groups the global flags in the help of a command that has them as its own.
+func groupGlobals(cmd *cobra.Command) {
+	help.Group(cmd, "Usual global flags", "endpoints profile user write-out command-timeout")
+	help.Group(cmd, "Credentials and TLS", "password auth-jwt-token cacert cert key insecure-transport insecure-skip-tls-verify")
+	help.Group(cmd, "Connection", "dial-timeout keepalive-* max-request-bytes max-recv-bytes discovery-* insecure-discovery")
+	help.Group(cmd, "Other global flags", "hex debug api")
 }
 
 // complete registers the shell completions of a flag.

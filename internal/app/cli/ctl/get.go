@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/sdk"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -121,6 +122,9 @@ Keys and values are written as raw bytes. On a terminal, control characters are 
 	complete(cmd, "consistency", "l", "s")
 	complete(cmd, "order", "ASCEND", "DESCEND")
 	complete(cmd, "sort-by", "CREATE", "KEY", "MODIFY", "VALUE", "VERSION")
+	help.Group(cmd, "What to read", "prefix from-key at rev limit consistency")
+	help.Group(cmd, "Output", "keys-only print-value-only count-only sort-by order fail-missing stream")
+	help.Group(cmd, "Filters", "min-* max-*")
 	return cmd
 }
 

@@ -89,6 +89,16 @@ func (v *invocation) printer(r result) (Printer, error) {
 	return p, p.Accepts(r)
 }
 
+// printText prints the output of a command that has only two forms: value for -w json, and text for
+// any other format.
+func (v *invocation) printText(text string, value any) error {
+	if v.g.format == "json" {
+		return writeJSON(v.out, value)
+	}
+	_, err := io.WriteString(v.out, text)
+	return err
+}
+
 // conn returns a connection that sends requests to any available member.
 func (v *invocation) conn(ctx context.Context) (grpc.ClientConnInterface, error) {
 	c, err := v.open(ctx)

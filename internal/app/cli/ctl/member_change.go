@@ -40,7 +40,8 @@ needs new start flags too; a note on stderr shows them.
 A member that enrolls with a token ('token create --for member') adds itself and does not need this
 command.`,
 		Example: `  muster ctl member add m4 --peer-urls=http://10.0.0.4:2380
-  muster server --name m4 --initial-cluster-state existing --initial-cluster m1=…,m4=http://10.0.0.4:2380 …
+  muster server --name m4 --initial-cluster-state existing \
+    --initial-cluster m1=…,m4=http://10.0.0.4:2380 …
 
   # replicate the data first, then promote
   muster ctl member add m4 --peer-urls=http://10.0.0.4:2380 --learner

@@ -33,7 +33,7 @@ it is removed after the promotion. The new member must start with an empty data 
 
 Members started with --join or --enroll-file do not need this command: one that starts with an empty
 data directory replaces the dead member of the same name, at any address.`,
-		Example: `  # m2 lost its disk: print the settings to start it with, and wait until it votes
+		Example: `  # m2 lost its disk: print its start settings, and wait until it votes
   muster ctl member replace m2
 
   # m2 moves to another machine

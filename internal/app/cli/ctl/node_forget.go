@@ -59,7 +59,7 @@ func forgetNode(ctx context.Context, c *sdk.Client, name string) (changesResult,
 func serviceForgetCommand(g *globals) *cobra.Command {
 	var namespace string
 	cmd := &cobra.Command{
-		Use:   "forget NAME",
+		Use:   "forget SERVICE",
 		Short: "Stop reporting a vanished service as a problem",
 		Long: `Stop reporting a vanished service as a problem. A service has vanished if its last instance was not
 deregistered but ended with its lease. The service's policy is not affected.`,

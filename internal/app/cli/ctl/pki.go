@@ -16,7 +16,9 @@ func pkiCommand(g *globals) *cobra.Command {
 		Use:   "pki",
 		Short: "Manage the CAs of a cluster that issues its own certificates",
 		Long: `Manage the CAs of a cluster that issues its own certificates. Except for import and reset, these
-commands require the root role. For certificates that you distribute yourself, see 'muster pki'.`,
+commands require the root role. Each also works without "ctl", as in 'muster pki import'.
+
+For certificates that you distribute yourself, see 'muster pki'.`,
 		Example: `  muster ctl pki status
   muster ctl pki export ca.age
   muster ctl pki rotate`,
@@ -29,15 +31,17 @@ func pkiSubcommands(g *globals) []*cobra.Command {
 	return []*cobra.Command{pkiStatusCommand(g), pkiRotateCommand(g), pkiLifetimeCommand(g), pkiAdoptCommand(g), pkiExportCommand(g), pkiImportCommand(g), pkiResetCommand(g)}
 }
 
-// PKICommands returns the subcommands of "muster ctl pki", for use as subcommands of "muster pki".
+// PKICommands returns the subcommands of "muster ctl pki", as hidden subcommands of "muster pki".
 // Those that connect to a cluster have ctl's global flags as their own.
 func PKICommands() []*cobra.Command {
 	g, holder := &globals{}, &cobra.Command{}
 	g.register(holder)
 	commands := pkiSubcommands(g)
 	for _, cmd := range commands {
+		cmd.Hidden = true
 		if cmd.Name() != "import" && cmd.Name() != "reset" {
 			cmd.Flags().AddFlagSet(g.flags)
+			groupGlobals(cmd)
 		}
 	}
 	return commands

@@ -31,8 +31,9 @@ export, even with an older snapshot. The command needs no running cluster.
 
 A file that was exported with --recipient needs --identity. Otherwise the passphrase is prompted
 for, unless --passphrase-file is set.`,
-		Example: `  muster ctl snapshot restore backup.db --data-dir m1 --name m1 --initial-advertise-peer-urls https://10.0.0.1:2380
-  muster pki import ca.age --data-dir m1`,
+		Example: `  muster ctl snapshot restore backup.db --data-dir m1 --name m1 \
+    --initial-advertise-peer-urls https://10.0.0.1:2380
+  muster ctl pki import ca.age --data-dir m1`,
 		RunE: g.run(func(_ context.Context, v *invocation, args []string) error {
 			switch {
 			case len(args) != 1:

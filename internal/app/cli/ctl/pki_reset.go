@@ -32,8 +32,8 @@ Stop all members, and run the command for one of them, as the user that owns the
 saves the new keys in FILE, encrypted as by 'pki export'. Give them to each other member with
 'pki import --reset'. When the members start, they revoke all identities and drop all tokens, so
 every agent, link and client must enroll again. Data, users and roles stay.`,
-		Example: `  muster pki reset ca.age --data-dir m1
-  muster pki import ca.age --data-dir m2 --reset
+		Example: `  muster ctl pki reset ca.age --data-dir m1
+  muster ctl pki import ca.age --data-dir m2 --reset
   muster server --data-dir m1 --new-admin-profile`,
 		RunE: g.run(func(_ context.Context, v *invocation, args []string) error {
 			switch {

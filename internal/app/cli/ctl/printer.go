@@ -141,11 +141,15 @@ func (p *jsonPrinter) Print(r result) error {
 	if !ok {
 		return unsupported("json", r)
 	}
-	b, err := json.Marshal(f.json(p.hex))
+	return writeJSON(p.w, f.json(p.hex))
+}
+
+func writeJSON(w io.Writer, value any) error {
+	b, err := json.Marshal(value)
 	if err != nil {
 		return fmt.Errorf("cannot write the output as JSON: %w", err)
 	}
-	_, err = p.w.Write(append(termescape.JSON(b), '\n'))
+	_, err = w.Write(append(termescape.JSON(b), '\n'))
 	return err
 }
 

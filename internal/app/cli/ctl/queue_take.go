@@ -54,7 +54,8 @@ workers can run at once. An item that fails --max-attempts times becomes a dead 
 dead'.`,
 		Example: `  muster ctl queue take mail
   muster ctl queue take mail --forever -- ./send-mail
-  muster ctl queue take images --retry-after 1m -- sh -c 'convert - "out/$MUSTER_ITEM_ID.png"'`,
+  muster ctl queue take images --retry-after 1m \
+    -- sh -c 'convert - "out/$MUSTER_ITEM_ID.png"'`,
 		RunE: g.runWithPrinter(itemLine{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			if len(args) == 0 {
 				return badArgs("queue take needs a queue name, optionally followed by a command")

@@ -181,7 +181,7 @@ func serviceShowCommand(g *globals) *cobra.Command {
 	var namespace, dc string
 	var workers bool
 	cmd := &cobra.Command{
-		Use:   "show NAME",
+		Use:   "show SERVICE",
 		Short: "Show a service's instances",
 		Long: `Show a service's instances: ID, effective status, node, endpoints, and the reason for any status
 other than passing. Instances get no traffic while they are draining, have a critical check, or are

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/process/help"
 )
 
 func serviceSetCommand(g *globals) *cobra.Command {
@@ -21,7 +22,8 @@ func serviceSetCommand(g *globals) *cobra.Command {
 		Long: `Set a service's policy. The policy applies to all instances, and can be set before any is
 registered. Settings without a flag are unchanged, and an empty value resets a setting. 'service
 show -w json' shows the policy.`,
-		Example: `  muster ctl service set web --dns-ttl 30 --lb least --protect-threshold 0.3 --reason "checks flap"
+		Example: `  muster ctl service set web --dns-ttl 30 --lb least --protect-threshold 0.3 \
+    --reason "checks flap"
   muster ctl service set web --failover eu,ap --failover-below 0.3
   muster ctl service set mail --external-name smtp.example.org
   muster ctl service set db.prod --alias db,postgres --max-addresses 1 --wait`,
@@ -100,5 +102,7 @@ show -w json' shows the policy.`,
 		err = wait.await(ctx, v, client, []string{name + "." + ns}, store.Rev)
 		return errors.Join(err, p.Print(changesResult{Changes: []changeLine{{args[0], "set"}}}))
 	})
+	help.Group(cmd, "Load balancing", "lb affinity protect-threshold failover*")
+	help.Group(cmd, "DNS", "dns-ttl alias external-name empty-answer max-*")
 	return cmd
 }

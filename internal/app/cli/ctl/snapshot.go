@@ -43,7 +43,8 @@ limits the whole transfer.
 With authentication enabled, the user needs the root role or the role muster-backup, which
 'muster backup create-role' creates.
 
-With a profile and no --endpoints, the command chooses the reachable member with the newest data.`,
+With a profile and no --endpoints, the command chooses the reachable member with the newest data.
+With -w json, it prints the file's name, the member's endpoint and its version as JSON.`,
 		Example: `  muster ctl --endpoints a:2379 snapshot save backup-$(date +%Y%m%d-%H%M%S).db`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
@@ -89,11 +90,11 @@ With a profile and no --endpoints, the command chooses the reachable member with
 			if err != nil {
 				return wrapFailure(exitInterrupted, "", err)
 			}
-			fmt.Fprintf(v.out, "Snapshot saved at %s\n", args[0])
+			text := fmt.Sprintf("Snapshot saved at %s\n", args[0])
 			if version != "" {
-				fmt.Fprintf(v.out, "Server version %s\n", version)
+				text += fmt.Sprintf("Server version %s\n", version)
 			}
-			return nil
+			return v.printText(text, map[string]string{"file": args[0], "endpoint": endpoints[0], "server_version": version})
 		}),
 	}
 }

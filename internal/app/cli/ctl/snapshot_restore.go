@@ -24,7 +24,7 @@ command once per member, with the same file and options except for --name,
 --initial-advertise-peer-urls and --data-dir. Then start each member with the --name,
 --initial-cluster and --initial-advertise-peer-urls that it was restored with. The defaults are
 those of muster server: a single member at the default peer URL. A member of a cluster that uses
-enrollment needs an https peer URL and 'muster pki import', and then starts with its usual command.
+enrollment needs an https peer URL and 'muster ctl pki import', and then starts with its usual command.
 
 Members restored from different data reject each other. If a restore is interrupted, the member does
 not start; restore into the same directory again.
@@ -34,8 +34,9 @@ revisions are marked as compacted. Revisions and fencing tokens therefore keep i
 is restored twice. --bump-revision adds a fixed amount instead; 0 keeps the revision and the key history.`,
 		Example: `  muster ctl snapshot restore backup.db --data-dir m1
 
-  # three members: run this on each machine, with that member's name and peer URL
-  muster ctl snapshot restore backup.db --data-dir m1 --name m1 --initial-advertise-peer-urls http://a:2380 \
+  # three members: run this on each machine, with its own name and peer URL
+  muster ctl snapshot restore backup.db --data-dir m1 --name m1 \
+    --initial-advertise-peer-urls http://a:2380 \
     --initial-cluster m1=http://a:2380,m2=http://b:2380,m3=http://c:2380`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {

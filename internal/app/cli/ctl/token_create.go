@@ -48,11 +48,12 @@ for a machine that was reinstalled or revoked, or to change the rights of an enr
 token keeps that identity's services unless --services is given, and its roles unless --role or
 --no-roles is given.`,
 		Example: `  muster ctl token create --for member --uses 2
-  muster ctl token create --for agent --services 'web,db.shop,*.test' --uses 100 --ttl 1d
+  muster ctl token create --for agent --services 'web,db.shop,*.test' \
+    --uses 100 --ttl 1d
   muster ctl token create --for client --name anne --role root
   muster ctl token create --for backup --uses 2
-  muster ctl token create --for link --dc us                       # in eu, the source
-  muster ctl token create --for link --dc eu --writer --own-dc us  # in us`,
+  muster ctl token create --for link --dc us   # in eu, the source
+  muster ctl token create --for link --dc eu --writer --own-dc us   # in us`,
 		Args: noArgs(g),
 		RunE: g.runWithPrinter(tokenCreated{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
 			req, err := t.request(v.cmd.Flags())

@@ -87,7 +87,8 @@ Without COMMAND, the position is saved as soon as a message is printed. A reader
 therefore loses its unread messages when it stops.`,
 		Example: `  muster ctl topic subscribe prices
   muster ctl topic subscribe prices --from oldest --count 10
-  muster ctl topic subscribe config --cursor web-1 -- sh -c 'cat > app.conf && ./reload'`,
+  muster ctl topic subscribe config --cursor web-1 \
+    -- sh -c 'cat > app.conf && ./reload'`,
 		RunE: g.runWithPrinter(messageResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
 			var command []string
 			if v.cmd.ArgsLenAtDash() == 1 {

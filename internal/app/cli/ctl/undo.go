@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/app/cli/archiveflags"
 	"github.com/musterhq/muster/internal/app/keysync"
 	"github.com/musterhq/muster/internal/base/moment"
+	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -48,7 +49,8 @@ If the revision has been compacted, --from reads it from a backup archive.`,
 		Example: `  muster ctl undo /shop/ --to 10m
   muster ctl undo /shop/ --to 1234 --yes
   muster ctl undo /shop/ --to 1234 --until 1240
-  muster ctl undo /shop/ --to '2026-03-01 14:05' --from s3://backups/prod --identity backup.key`,
+  muster ctl undo /shop/ --to '2026-03-01 14:05' --from s3://backups/prod \
+    --identity backup.key`,
 	}
 	o.register(cmd)
 	cmd.Flags().StringVar(&o.to, "to", "", "the `time` or revision to return to: 14:05, 2026-03-01T14:05:00Z, 10m for ten minutes ago, or 1234")
@@ -56,6 +58,7 @@ If the revision has been compacted, --from reads it from a backup archive.`,
 	o.archive.Add(cmd.Flags())
 	cmd.Flags().BoolVar(&o.otherCluster, otherClusterFlag, false, "accept an archive of an unrelated cluster for --from")
 	cmd.RunE = g.runSync(o.run)
+	help.Group(cmd, "Reading history from a backup", "from identity timeline allow-other-cluster s3-*")
 	return cmd
 }
 

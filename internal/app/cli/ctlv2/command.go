@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/app/cli/ctlv2/client"
+	"github.com/musterhq/muster/internal/process/help"
 )
 
 // etcdctlVersion is the last etcdctl release in Debian with the v2 commands. The tests compare
@@ -28,7 +29,8 @@ Every global flag can also be set by an environment variable, such as ETCDCTL_EN
 --endpoints. Flags take precedence.`,
 		Example: `  muster ctl --api 2 set /app/color blue --ttl 60
   muster ctl --api 2 ls --recursive -p /app
-  muster ctl --api 2 exec-watch --recursive /app -- sh -c 'echo "$ETCD_WATCH_KEY is now $ETCD_WATCH_VALUE"'`,
+  muster ctl --api 2 exec-watch --recursive /app -- \
+    sh -c 'echo "$ETCD_WATCH_KEY is now $ETCD_WATCH_VALUE"'`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		Version:       "2",
@@ -38,6 +40,8 @@ Every global flag can also be set by an environment variable, such as ETCDCTL_EN
 	root.SetVersionTemplate(fmt.Sprintf("etcdctl version: %s\nAPI version: 2\n", etcdctlVersion))
 	root.CompletionOptions.DisableDefaultCmd = true
 	g.register(root.PersistentFlags())
+	help.Group(root, "Connection", "endpoints endpoint peers discovery-* insecure-discovery no-sync *timeout")
+	help.Group(root, "Credentials", "username *-file")
 	root.AddCommand(
 		getCommand(g), lsCommand(g), setCommand(g), mkCommand(g), updateCommand(g), rmCommand(g), rmdirCommand(g),
 		dirCommand(g, "mkdir", "Create a directory", client.Absent),
@@ -46,6 +50,7 @@ Every global flag can also be set by an environment variable, such as ETCDCTL_EN
 		watchCommand(g), execWatchCommand(g), backupCommand(),
 		healthCommand(g), memberCommand(g), userCommand(g), roleCommand(g), authCommand(g),
 	)
+	help.Install(root)
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return report(cmd, &failure{code: exitError, text: fmt.Sprintf("Incorrect Usage: %v; see '%s --help'", err, cmd.CommandPath())})
 	})

@@ -27,6 +27,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/internal/process/systemd"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
@@ -68,7 +69,8 @@ certificates renew themselves. For clusters without tokens, name this cluster wi
 Run the link on two hosts: one replicates and the other is a standby. 'muster ctl dc list' shows the replica's state, and
 'muster ctl dc forget' ends the link. Every flag but --accept-source can also be set as an environment variable, such as MUSTER_LINK_FROM_ENROLL_FILE.`,
 		Example: `  muster link eu --enroll-file us.token --from-enroll-file eu.token
-  muster link eu --from https://10.2.0.1:2379,https://10.2.0.2:2379 --from-tls link-us/
+  muster link eu --from https://10.2.0.1:2379,https://10.2.0.2:2379 \
+    --from-tls link-us/
   muster link eu --from 10.2.0.1:2379 --keys /config/=/eu/config/`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -107,6 +109,11 @@ Run the link on two hosts: one replicates and the other is a standby. 'muster ct
 	f.IntVar(&o.shared.MaxCount, "max-count", link.DefaultMaxCount, "maximum number of service instances, or of keys per prefix, to replicate")
 	f.StringVar(&o.maxBytes, "max-bytes", fmt.Sprintf("%dMiB", link.DefaultMaxBytes>>20), "maximum `size` of the replicated registry or prefix")
 	logs.AddFlags(f)
+	help.Group(cmd, "Getting started", "enroll-file from-enroll-file endpoints from name data-dir")
+	help.Group(cmd, "What to replicate", "keys keys-only leased max-* accept-source")
+	help.Group(cmd, "Local credentials without enrollment", "cacert cert key user password-file")
+	help.Group(cmd, "Source credentials without enrollment", "from-tls from-*")
+	help.Group(cmd, "Logs and metrics", "metrics-listen log-level log-* enable-log-rotation")
 	return cmd
 }
 

@@ -50,9 +50,9 @@ func Command() *cobra.Command {
 		Short: "Create certificates for a cluster, its members and its clients",
 		Long: `Create certificates for a cluster, its members and its clients.
 
-The commands init, issue, list and revoke manage certificates that you distribute yourself. The
-other commands manage the CAs of a cluster that issues its own certificates, such as one that was
-started with 'muster server --init'.`,
+These commands manage certificates that you distribute yourself. For a cluster that issues its own
+certificates, such as one that was started with 'muster server --init', see 'muster ctl pki'. The
+commands listed there, such as import and rotate, also work here.`,
 		Example: `  muster pki init
   muster pki issue member m1 10.0.0.1 m1.example.com
   muster pki issue client anne`,

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/app/agent"
 	"github.com/musterhq/muster/internal/identity/clientenv"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/internal/process/trustedexec"
 	lib "github.com/musterhq/muster/registrar"
 )
@@ -43,12 +44,14 @@ func (f *storeFlags) add(cmd *cobra.Command) {
 	fs.StringVar(&f.cacert, "cacert", "", "CA certificates used to verify the members")
 	fs.StringVar(&f.cert, "cert", "", "client certificate")
 	fs.StringVar(&f.key, "key", "", "private key for --cert")
-	fs.StringVar(&f.user, "user", "", "user to authenticate as")
+	fs.StringVar(&f.user, "user", "", "user to log in as, with --password-file")
 	fs.StringVar(&f.passwordFile, "password-file", "", "file whose first line is the user's password")
 	fs.StringVar(&f.metricsListen, "metrics-listen", "", "address on which to serve /metrics, /livez and /readyz (default: none)")
 	fs.BoolVar(&f.earlyDetection, "early-detection", true, "take a crashed application out of traffic within seconds; if false, checks run only at their intervals")
 	f.log = config.DefaultLog()
 	f.log.AddFlags(fs)
+	help.Group(cmd, "Cluster", "endpoints cacert cert key user password-file")
+	help.Group(cmd, "Logs and metrics", "metrics-listen log-level log-* enable-log-rotation")
 }
 
 // apply overrides c with the flags that were set.
@@ -83,7 +86,8 @@ the registry consistent with the file and the check results, including after clu
 On SIGTERM or SIGINT, the registrar drains the instances, waits for drain.delay, deregisters them and exits. A second signal
 skips the wait. SIGHUP reloads the file; an invalid file changes nothing.`,
 		Example: `  muster registrar --config /etc/muster/registrar.yaml
-  muster registrar --config registrar.yaml --endpoints 10.0.0.1:2379,10.0.0.2:2379
+  muster registrar --config registrar.yaml \
+    --endpoints 10.0.0.1:2379,10.0.0.2:2379
 
   # registrar.yaml
   node: {addr: "iface:eth0"}
@@ -96,7 +100,8 @@ skips the wait. SIGHUP reloads the file; an invalid file changes nothing.`,
         - {tcp: grpc}
 
   # one service, without a file
-  muster registrar run --name web --port http=8080 --check http:/healthz -- ./web`,
+  muster registrar run --name web --port http=8080 --check http:/healthz \
+    -- ./web`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file == "" {
@@ -120,7 +125,7 @@ skips the wait. SIGHUP reloads the file; an invalid file changes nothing.`,
 			return serve(cmd.Context(), service{cfg: cfg, reload: read, metricsListen: store.metricsListen, earlyDetection: store.earlyDetection, logger: logger})
 		},
 	}
-	cmd.Flags().StringVar(&file, "config", "", "configuration file (YAML)")
+	cmd.Flags().StringVar(&file, "config", "", "YAML configuration file that lists the services (required)")
 	store.add(cmd)
 	cmd.AddCommand(runCommand())
 	return cmd

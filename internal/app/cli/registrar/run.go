@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/process/help"
 	lib "github.com/musterhq/muster/registrar"
 )
 
@@ -48,8 +49,10 @@ Checks: http:/path requests the path on the port named http (or the only port), 
 URL. tcp connects to the only port, tcp:NAME to a named port, and tcp:host:port to that address. With ttl:10s, the command
 must send PUT $MUSTER_REGISTRAR_URL/v1/pass/ttl (or warn, or fail) at least every 10 seconds. A service with checks is
 listed as STARTING and gets no traffic until all of them have passed.`,
-		Example: `  muster registrar run --name web --port http=8080 --check http:/healthz -- ./web --listen :8080
-  muster registrar run --name db --port 5432 --check tcp --tag primary --meta team=x -- postgres
+		Example: `  muster registrar run --name web --port http=8080 --check http:/healthz \
+    -- ./web --listen :8080
+  muster registrar run --name db --port 5432 --check tcp --tag primary \
+    --meta team=x -- postgres
   muster registrar run --name job --port metrics=9100 --check ttl:30s -- ./job
   muster registrar run --name printer --addr 10.0.0.9 --port 9100`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -100,6 +103,9 @@ listed as STARTING and gets no traffic until all of them have passed.`,
 	fs.StringVar(&f.leaseFile, "lease-file", "", "file in which to save the lease ID, so that the lease can be reused after a crash")
 	fs.StringVar(&f.apiUnix, "api-unix", "", "Unix socket on which to accept the command's status updates for ttl checks")
 	fs.StringVar(&f.apiHTTP, "api-http", "", "loopback host:port on which to accept the command's status updates for ttl checks (default a free port, if there is a ttl check)")
+	help.Group(cmd, "Service", "name port worker addr ns id node tag meta version weight priority")
+	help.Group(cmd, "Health checks", "check check-* fall rise early-detection api-*")
+	help.Group(cmd, "Stopping", "drain-delay stop-timeout ttl lease-file")
 	store.add(cmd)
 	return cmd
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/app/member"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/internal/process/runtimetune"
 	"github.com/musterhq/muster/internal/process/systemd"
 )
@@ -71,7 +72,18 @@ Flags override the environment, and the environment overrides the file.`,
 		server.EtcdVersion, runtime.Version(), runtime.GOOS, runtime.GOARCH))
 	cmd.InitDefaultVersionFlag()
 	flags := addFlags(&cfg, &parts, cmd.Flags())
-	cmd.SetUsageFunc(usage)
+	help.Group(cmd, "Getting started", "init enroll-file name data-dir config-file")
+	help.Group(cmd, "Addresses", "listen-client-urls advertise-client-urls listen-peer-urls initial-advertise-peer-urls listen-* allow-insecure host-whitelist cors socket-*")
+	help.Group(cmd, "Cluster", "join join-token-file initial-cluster* heartbeat-interval election-timeout max-learners strict-reconfig-check force-new-cluster max-feature-level")
+	help.Group(cmd, "Client TLS", "cert-file key-file trusted-ca-file client-* auto-tls tls-* cipher-suites self-signed-cert-validity")
+	help.Group(cmd, "Peer TLS", "peer-cert-file peer-key-file peer-trusted-ca-file peer-*")
+	help.Group(cmd, "Authentication", "admin-profile new-admin-profile initial-root-password-file auth-* bcrypt-cost")
+	help.Group(cmd, "Services, DNS and the console", "dns-listen dns-* console suspect-time")
+	help.Group(cmd, "Storage and compaction", "quota-backend-bytes auto-compaction-* initial-auto-compaction-retention wal-dir snapshot-count memory-mlock unsafe-no-fsync")
+	help.Group(cmd, "Requests", "max-* grpc-* watch-* enable-grpc-gateway enable-v2")
+	help.Group(cmd, "Logs and metrics", "log-level log-* enable-log-rotation warning-* metrics enable-pprof")
+	help.Group(cmd, "Traces", "enable-distributed-tracing distributed-*")
+	help.Group(cmd, "Discovery of the initial members", "discovery-srv* discovery-token discovery-endpoints discovery-*")
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return config.Usage(err) })
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		warnings, err := flags.Resolve(os.Environ())

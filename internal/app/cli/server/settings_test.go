@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"strings"
 	"testing"
 	"unicode/utf16"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/app/member"
+	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/internal/test/compat"
 )
 
@@ -174,17 +176,31 @@ func TestInvalidValueErrorsShowTheExpectedForm(t *testing.T) {
 	}
 }
 
+// An agent on the same host reads MUSTER_CONFIG, so the alias --config must remain only a flag.
+func TestConfigIsNeitherAVariableNorAField(t *testing.T) {
+	if _, err := resolveSettings(t, nil, []string{"MUSTER_CONFIG=absent.yaml"}, ""); err != nil {
+		t.Errorf("MUSTER_CONFIG: %v", err)
+	}
+	if _, err := resolveSettings(t, nil, nil, "config: other.yaml\n"); err == nil || !strings.Contains(err.Error(), `unknown field "config"`) {
+		t.Errorf("the field config: %v", err)
+	}
+}
+
 func TestHelpHasEachFlagBelowOneSubject(t *testing.T) {
 	cmd := Command()
+	help.Install(cmd)
 	var out bytes.Buffer
 	cmd.SetOut(&out)
 	cmd.SetArgs([]string{"--help"})
 	if err := cmd.Execute(); err != nil {
 		t.Fatal(err)
 	}
+	if s := help.Sections(cmd)[0]; s.Title == "Flags" {
+		t.Errorf("--%s has no subject", s.Flags[0].Name)
+	}
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		if n := strings.Count(out.String(), " --"+f.Name+" "); !f.Hidden && n == 0 {
-			t.Errorf("--%s has no subject in server.Subjects", f.Name)
+		if listed := regexp.MustCompile(`(?m)^  (-., )?--` + f.Name + `\s`).MatchString(out.String()); !f.Hidden && !listed {
+			t.Errorf("--%s is missing from the help", f.Name)
 		}
 		if text := " " + f.Usage; !f.Hidden && (strings.Contains(text, " its key") || strings.Contains(text, " the same ") || strings.Contains(text, " that other ")) {
 			t.Errorf("--%s has a usage text that depends on another flag's: %s", f.Name, f.Usage)

@@ -17,11 +17,11 @@ var modeNames = [...]string{follow.Delta: "delta", follow.Complete: "complete", 
 
 var (
 	streamsDesc       = prometheus.NewDesc("muster_follow_streams", "Number of clients that follow parts of the registry at this member.", nil, nil)
-	topicsDesc        = prometheus.NewDesc("muster_follow_topics", "Number of distinct services, nodes, addresses and lists that clients follow.", nil, nil)
+	topicsDesc        = prometheus.NewDesc("muster_follow_topics", "Number of distinct topics (services, nodes, addresses and lists) that clients follow.", nil, nil)
 	subscriptionsDesc = prometheus.NewDesc("muster_follow_subscriptions", "Number of followed topics, summed over all clients.", nil, nil)
 	cacheDesc         = prometheus.NewDesc("muster_follow_cache_bytes", "Memory used for recent changes and complete states of followed topics.", nil, nil)
 	framesDesc        = prometheus.NewDesc("muster_follow_frames_total", "Frames sent to followers, including heartbeats.", nil, nil)
-	updatesDesc       = prometheus.NewDesc("muster_follow_updates_total", "Updates of topics sent to followers, by kind.", []string{"kind"}, nil)
+	updatesDesc       = prometheus.NewDesc("muster_follow_updates_total", "Updates of topics sent to followers, by kind: delta, complete, unchanged or denied.", []string{"kind"}, nil)
 	buildsDesc        = prometheus.NewDesc("muster_follow_states_built_total", "Times that the complete state of a topic was encoded.", nil, nil)
 	slowDesc          = prometheus.NewDesc("muster_follow_slow_streams_total", "Streams ended because their clients read too slowly.", nil, nil)
 )

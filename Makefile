@@ -125,6 +125,9 @@ proto: ## Generate Go code from the .proto files
 	  --go_out=$$d --go_opt=paths=source_relative --go-grpc_out=$$d --go-grpc_opt=paths=source_relative \
 	  --grpc-gateway_out=$$d/gw --grpc-gateway_opt=paths=source_relative,standalone=true,grpc_api_configuration=$$p.yaml $$p.proto || exit; done
 
+docs: ## Generate the references for commands, configuration, metrics and keys
+	$(GO) test -vet=off ./internal/app/cli -run Reference -update
+
 clean: ## Remove bin/ and dist/
 	rm -rf $(BIN) dist
 

@@ -90,6 +90,7 @@ func TestReleasedAnswersStay(t *testing.T) {
 		}
 	})
 	t.Run("metrics", func(t *testing.T) { compat.Hold(t, compat.Metrics, s.metrics, nil) })
+	t.Run("documented metrics", func(t *testing.T) { checkScrapedMetrics(t, s.metrics) })
 }
 
 // probeAgent records the routes and metrics that only an agent serves.

@@ -2,6 +2,7 @@ package muster_test
 
 import (
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -22,6 +23,25 @@ func TestPagesForContributorsNamePathsThatExist(t *testing.T) {
 	}
 	if named < 50 {
 		t.Errorf("found %d paths only: the search is broken", named)
+	}
+}
+
+// The code map names a file without its directory if the path before it has the same directory.
+func TestTheCodeMapNamesFilesThatExist(t *testing.T) {
+	name := regexp.MustCompile("`([a-z0-9_/*-]+\\.go)`")
+	behaviours, _, _ := strings.Cut(read(t, "docs/design/where.md"), "## Adding something")
+	for row := range strings.Lines(behaviours) {
+		dir := ""
+		for _, m := range name.FindAllStringSubmatch(row, -1) {
+			file := m[1]
+			if !strings.Contains(file, "/") {
+				file = filepath.Join(dir, file)
+			}
+			dir = filepath.Dir(file)
+			if found, _ := filepath.Glob(file); len(found) == 0 {
+				t.Errorf("the code map names %s, which does not exist", file)
+			}
+		}
 	}
 }
 

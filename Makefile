@@ -115,7 +115,9 @@ cluster: build ## Run three local members until Ctrl-C
 deps: ## Install the tools that tests need: etcdctl, dig, strace, MinIO, sqlite3, age, jq and curl
 	@GO=$(GO) .ci/install
 
-# Needs Debian's protobuf-compiler. The generated files are committed.
+# Needs Debian's protobuf-compiler and libprotobuf-dev. The generated files are committed. Those of
+# musterpb are edited to use that package's own registries.
+MUSTERPB = $(patsubst internal/protocol/%,%,$(wildcard internal/protocol/musterpb/*.proto))
 PROTO = recipes/rpc/v3lockpb/v3lock recipes/rpc/v3electionpb/v3election
 proto: ## Generate Go code from the .proto files
 	$(GO) build -o $(BIN)/ google.golang.org/protobuf/cmd/protoc-gen-go
@@ -124,6 +126,10 @@ proto: ## Generate Go code from the .proto files
 	for p in $(PROTO); do d=$$(dirname $$p); mkdir -p $$d/gw; PATH=$(CURDIR)/$(BIN):$$PATH protoc -I recipes/rpc/etcd -I $$d \
 	  --go_out=$$d --go_opt=paths=source_relative --go-grpc_out=$$d --go-grpc_opt=paths=source_relative \
 	  --grpc-gateway_out=$$d/gw --grpc-gateway_opt=paths=source_relative,standalone=true,grpc_api_configuration=$$p.yaml $$p.proto || exit; done
+	cd internal/protocol && protoc -o /dev/null $(MUSTERPB) && PATH=$(CURDIR)/$(BIN):$$PATH protoc --go_out=paths=source_relative:. \
+	  --go-grpc_out=paths=source_relative,require_unimplemented_servers=false:. $(filter-out %/extensions.proto,$(MUSTERPB))
+	sed -i -e '/protoimpl.TypeBuilder{$$/a TypeRegistry: types,' -e '/protoimpl.DescBuilder{$$/a FileRegistry: files,' internal/protocol/musterpb/*.pb.go
+	gofmt -w internal/protocol/musterpb
 
 docs: ## Generate the references for commands, configuration, metrics and keys
 	$(GO) test -vet=off ./internal/app/cli -run Reference -update

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 type verdict uint8
@@ -107,7 +108,7 @@ func isRead(method string, args any) bool {
 		pb.Auth_AuthStatus_FullMethodName, pb.Auth_Authenticate_FullMethodName,
 		pb.Auth_UserGet_FullMethodName, pb.Auth_UserList_FullMethodName,
 		pb.Auth_RoleGet_FullMethodName, pb.Auth_RoleList_FullMethodName,
-		"/musterpb.Quota/QuotaList":
+		musterpb.Quota_QuotaList_FullMethodName:
 		return true
 	case pb.KV_Txn_FullMethodName:
 		t, ok := args.(*pb.TxnRequest)
@@ -136,10 +137,6 @@ func readOnly(t *pb.TxnRequest) bool {
 	return true
 }
 
-// queueDispatchMethod is the gRPC streaming method that a queue uses for its writes under heavy
-// load.
-const queueDispatchMethod = "/musterpb.Queue/Dispatch"
-
 // needsLeader reports whether a member without a leader should reject the call instead of blocking.
 // It is false for calls that a member serves locally.
 func needsLeader(method string, args any) bool {
@@ -153,9 +150,12 @@ func needsLeader(method string, args any) bool {
 	case strings.HasPrefix(method, "/etcdserverpb.Maintenance/"):
 		return false
 	}
-	return strings.HasPrefix(method, "/etcdserverpb.") || strings.HasPrefix(method, "/v3lockpb.") ||
-		strings.HasPrefix(method, "/v3electionpb.") || method == queueDispatchMethod || method == registryFollowMethod ||
-		strings.HasPrefix(method, "/musterpb.Quota/")
+	switch method {
+	case musterpb.Queue_Dispatch_FullMethodName, musterpb.Registry_Follow_FullMethodName,
+		musterpb.Quota_QuotaSet_FullMethodName, musterpb.Quota_QuotaRemove_FullMethodName, musterpb.Quota_QuotaList_FullMethodName:
+		return true
+	}
+	return strings.HasPrefix(method, "/etcdserverpb.") || strings.HasPrefix(method, "/v3lockpb.") || strings.HasPrefix(method, "/v3electionpb.")
 }
 
 // withRequireLeader adds the metadata that makes a member without a leader reject the call.

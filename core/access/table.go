@@ -1,5 +1,11 @@
 package access
 
+import (
+	"strings"
+
+	"github.com/musterhq/muster/internal/protocol/musterpb"
+)
+
 // Access determines which callers may use a method or route while authentication is enabled.
 type Access uint8
 
@@ -65,6 +71,12 @@ type Method struct {
 	Learner bool
 }
 
+// entry returns the entry of the method with the given full name.
+func entry(full string, a Access, shape Shape, learner bool) Method {
+	service, name, _ := strings.Cut(full[1:], "/")
+	return Method{service, name, a, shape, learner}
+}
+
 // Methods returns the access table, which lists every gRPC method that the server may serve. Calls
 // to other methods are rejected.
 func Methods() []Method {
@@ -78,9 +90,6 @@ func Methods() []Method {
 		health      = "grpc.health.v1.Health"
 		lock        = "v3lockpb.Lock"
 		election    = "v3electionpb.Election"
-		quota       = "musterpb.Quota"
-		enrollment  = "musterpb.Enrollment"
-		backup      = "musterpb.Backup"
 	)
 	return []Method{
 		{kv, "Range", Keys, Unary, true},
@@ -131,24 +140,24 @@ func Methods() []Method {
 		{auth, "RoleGrantPermission", Admin, Unary, false},
 		{auth, "RoleRevokePermission", Admin, Unary, false},
 
-		{quota, "QuotaSet", Admin, Unary, false},
-		{quota, "QuotaRemove", Admin, Unary, false},
-		{quota, "QuotaList", User, Unary, false},
+		entry(musterpb.Quota_QuotaSet_FullMethodName, Admin, Unary, false),
+		entry(musterpb.Quota_QuotaRemove_FullMethodName, Admin, Unary, false),
+		entry(musterpb.Quota_QuotaList_FullMethodName, User, Unary, false),
 
-		{enrollment, "TokenCreate", Admin, Unary, false},
-		{enrollment, "TokenList", Admin, Unary, false},
-		{enrollment, "TokenRevoke", Admin, Unary, false},
-		{enrollment, "IdentityList", Admin, Unary, false},
-		{enrollment, "IdentityRevoke", Admin, Unary, false},
-		{enrollment, "TrustStatus", Admin, Unary, false},
-		{enrollment, "TrustAdvance", Admin, Unary, false},
-		{enrollment, "TrustAdopt", Admin, Unary, false},
-		{enrollment, "TrustExport", Admin, Unary, false},
-		{enrollment, "TrustExported", Admin, Unary, false},
-		{enrollment, "TrustLifetime", Admin, Unary, false},
+		entry(musterpb.Enrollment_TokenCreate_FullMethodName, Admin, Unary, false),
+		entry(musterpb.Enrollment_TokenList_FullMethodName, Admin, Unary, false),
+		entry(musterpb.Enrollment_TokenRevoke_FullMethodName, Admin, Unary, false),
+		entry(musterpb.Enrollment_IdentityList_FullMethodName, Admin, Unary, false),
+		entry(musterpb.Enrollment_IdentityRevoke_FullMethodName, Admin, Unary, false),
+		entry(musterpb.Enrollment_TrustStatus_FullMethodName, Admin, Unary, false),
+		entry(musterpb.Enrollment_TrustAdvance_FullMethodName, Admin, Unary, false),
+		entry(musterpb.Enrollment_TrustAdopt_FullMethodName, Admin, Unary, false),
+		entry(musterpb.Enrollment_TrustExport_FullMethodName, Admin, Unary, false),
+		entry(musterpb.Enrollment_TrustExported_FullMethodName, Admin, Unary, false),
+		entry(musterpb.Enrollment_TrustLifetime_FullMethodName, Admin, Unary, false),
 
-		{backup, "Log", Backup, ServerStream, true},
-		{backup, "Base", Backup, ServerStream, true},
+		entry(musterpb.Backup_Log_FullMethodName, Backup, ServerStream, true),
+		entry(musterpb.Backup_Base_FullMethodName, Backup, ServerStream, true),
 
 		{health, "Check", Public, Unary, true},
 		{health, "List", Public, Unary, true},
@@ -161,11 +170,11 @@ func Methods() []Method {
 		{election, "Leader", Mounted, Unary, false},
 		{election, "Observe", Mounted, ServerStream, false},
 		{election, "Resign", Mounted, Unary, false},
-		{"musterpb.Queue", "Dispatch", Mounted, BidiStream, false},
+		entry(musterpb.Queue_Dispatch_FullMethodName, Mounted, BidiStream, false),
 
 		// The handler checks the caller's permissions for each topic.
-		{"musterpb.Registry", "Follow", User, BidiStream, false},
+		entry(musterpb.Registry_Follow_FullMethodName, User, BidiStream, false),
 		// The handler checks that the caller may renew the lease.
-		{"musterpb.Presence", "Hold", User, BidiStream, false},
+		entry(musterpb.Presence_Hold_FullMethodName, User, BidiStream, false),
 	}
 }

@@ -15,6 +15,8 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // ErrNotSetUp means that the cluster has no CAs.
@@ -32,58 +34,81 @@ const (
 	needsTLS
 )
 
-// Register adds the service [enroll.Service] to a server whose interceptor authorizes its calls.
+// Register adds the service musterpb.Enrollment to a server whose interceptor authorizes its calls.
 func (i *Issuer) Register(into grpc.ServiceRegistrar) {
-	into.RegisterService(&grpc.ServiceDesc{
-		ServiceName: enroll.Service,
-		HandlerType: (*any)(nil),
-		Methods: []grpc.MethodDesc{
-			method(i, enroll.TokenCreate, needsTrust|needsAuth, i.createToken),
-			method(i, enroll.TokenList, needsTrust, listTokens),
-			method(i, enroll.TokenRevoke, needsTrust, i.revokeToken),
-			method(i, enroll.IdentityList, needsTrust, listIdentities),
-			method(i, enroll.IdentityRevoke, needsTrust, i.revokeIdentity),
-			method(i, enroll.TrustStatus, needsTrust, func(ctx context.Context, v *machine.View, _ enroll.Empty) (enroll.Status, error) {
-				return i.status(ctx, v)
-			}),
-			method(i, enroll.TrustAdvance, needsTrust|needsAuth, i.advance),
-			method(i, enroll.TrustAdopt, needsAuth|needsTLS, i.adopt),
-			method(i, enroll.TrustExport, needsTrust|needsAuth|needsTLS, i.export),
-			method(i, enroll.TrustExported, needsTrust|needsAuth, i.markExported),
-			method(i, enroll.TrustLifetime, needsTrust|needsAuth, i.setLifetime),
-		},
-	}, i)
+	musterpb.RegisterEnrollmentServer(into, adminServer{i})
 }
 
-// method adapts serve, which is passed a view from after a read barrier.
-func method[Req, Resp any](i *Issuer, m enroll.Method[Req, Resp], n needs, serve func(context.Context, *machine.View, Req) (Resp, error)) grpc.MethodDesc {
-	info := &grpc.UnaryServerInfo{FullMethod: m.FullName()}
-	handle := func(ctx context.Context, encoded any) (any, error) {
-		var req Req
-		if json.Unmarshal(encoded.(*wrapperspb.BytesValue).GetValue(), &req) != nil {
-			return nil, fail(codes.InvalidArgument, "cannot decode the request for %s", string(m))
-		}
-		v, err := i.prepare(ctx, n)
-		if err != nil {
-			return nil, i.toStatus(err)
-		}
-		resp, err := serve(ctx, v, req)
-		if err != nil {
-			return nil, i.toStatus(err)
-		}
-		b, err := json.Marshal(resp)
-		return wrapperspb.Bytes(b), err
+type adminServer struct{ *Issuer }
+
+// A payload holds a request or response in JSON.
+type payload = wrapperspb.BytesValue
+
+func (s adminServer) TokenCreate(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.TokenCreate, r, needsTrust|needsAuth, s.createToken)
+}
+
+func (s adminServer) TokenList(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.TokenList, r, needsTrust, listTokens)
+}
+
+func (s adminServer) TokenRevoke(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.TokenRevoke, r, needsTrust, s.revokeToken)
+}
+
+func (s adminServer) IdentityList(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.IdentityList, r, needsTrust, listIdentities)
+}
+
+func (s adminServer) IdentityRevoke(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.IdentityRevoke, r, needsTrust, s.revokeIdentity)
+}
+
+func (s adminServer) TrustStatus(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.TrustStatus, r, needsTrust, func(ctx context.Context, v *machine.View, _ enroll.Empty) (enroll.Status, error) {
+		return s.status(ctx, v)
+	})
+}
+
+func (s adminServer) TrustAdvance(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.TrustAdvance, r, needsTrust|needsAuth, s.advance)
+}
+
+func (s adminServer) TrustAdopt(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.TrustAdopt, r, needsAuth|needsTLS, s.adopt)
+}
+
+func (s adminServer) TrustExport(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.TrustExport, r, needsTrust|needsAuth|needsTLS, s.export)
+}
+
+func (s adminServer) TrustExported(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.TrustExported, r, needsTrust|needsAuth, s.markExported)
+}
+
+func (s adminServer) TrustLifetime(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.TrustLifetime, r, needsTrust|needsAuth, s.setLifetime)
+}
+
+// handle decodes a request and passes it to serve, with a view from after a read barrier.
+func handle[Req, Resp any](
+	ctx context.Context, s adminServer, m enrolladmin.Method[Req, Resp], r *payload, n needs,
+	serve func(context.Context, *machine.View, Req) (Resp, error),
+) (*payload, error) {
+	var req Req
+	if json.Unmarshal(r.GetValue(), &req) != nil {
+		return nil, fail(codes.InvalidArgument, "cannot decode the request for %s", m.Name())
 	}
-	return grpc.MethodDesc{
-		MethodName: string(m),
-		Handler: func(_ any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
-			request := new(wrapperspb.BytesValue)
-			if err := decode(request); err != nil {
-				return nil, err
-			}
-			return intercept(ctx, request, info, handle)
-		},
+	v, err := s.prepare(ctx, n)
+	if err != nil {
+		return nil, s.toStatus(err)
 	}
+	resp, err := serve(ctx, v, req)
+	if err != nil {
+		return nil, s.toStatus(err)
+	}
+	b, err := json.Marshal(resp)
+	return wrapperspb.Bytes(b), err
 }
 
 // prepare returns the latest view if the preconditions hold in it.

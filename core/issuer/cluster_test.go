@@ -30,8 +30,8 @@ import (
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/internal/identity/enroll"
-	"github.com/musterhq/muster/internal/identity/enroll/adminclient"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 )
 
 const patience = time.Minute
@@ -93,6 +93,7 @@ type member struct {
 
 	address string // of the exchange
 	service *grpc.ServiceDesc
+	server  any // implements the service
 	output  logBuffer
 	stop    func()
 }
@@ -197,7 +198,7 @@ func (c *cluster) initial() map[string][]string {
 func (c *cluster) settle() (s enroll.Status) {
 	c.t.Helper()
 	eventually(c.t, func() (err error) {
-		if s, err = try(c.members[0], enroll.TrustStatus, enroll.Empty{}); err == nil && len(s.Lagging) > 0 && s.Lagging[0].Member {
+		if s, err = try(c.members[0], enrolladmin.TrustStatus, enroll.Empty{}); err == nil && len(s.Lagging) > 0 && s.Lagging[0].Member {
 			err = fmt.Errorf("members lag: %+v", s.Lagging)
 		}
 		return err
@@ -210,7 +211,7 @@ func (c *cluster) settle() (s enroll.Status) {
 func (m *member) advance(r enroll.AdvanceRequest) (enroll.Status, error) {
 	slow := func(l enroll.Laggard) bool { return strings.HasPrefix(l.Reason, "does not answer") }
 	for ctx := soon(m.c.t); ; {
-		if s, err := try(m, enroll.TrustAdvance, r); err != nil || ctx.Err() != nil || !slices.ContainsFunc(s.Lagging, slow) {
+		if s, err := try(m, enrolladmin.TrustAdvance, r); err != nil || ctx.Err() != nil || !slices.ContainsFunc(s.Lagging, slow) {
 			return s, err
 		}
 	}
@@ -221,7 +222,7 @@ func (c *cluster) advanceTo(phase enroll.Phase) enroll.Status {
 	c.t.Helper()
 	for s := c.settle(); ; {
 		before := s.Trust.Phase
-		admin(c.members[0], enroll.TrustAdvance, enroll.AdvanceRequest{Generation: s.Trust.Generation, SkipLagging: true})
+		admin(c.members[0], enrolladmin.TrustAdvance, enroll.AdvanceRequest{Generation: s.Trust.Generation, SkipLagging: true})
 		if s = c.settle(); s.Trust.Phase == phase && before != phase {
 			return s
 		}
@@ -325,7 +326,9 @@ func (m *member) restart() {
 	m.start(false)
 }
 
-func (m *member) RegisterService(desc *grpc.ServiceDesc, _ any) { m.service = desc }
+func (m *member) RegisterService(desc *grpc.ServiceDesc, server any) {
+	m.service, m.server = desc, server
+}
 
 // A connection calls a member's service as root, if authentication is enabled.
 type connection struct {
@@ -340,9 +343,9 @@ func (c connection) Invoke(ctx context.Context, method string, in, out any, _ ..
 	}
 	ctx = peer.NewContext(ctx, &peer.Peer{Addr: access.Addr{Addr: &net.TCPAddr{}, Conn: &access.Conn{Client: access.Client{Secure: c.secure}}}})
 	for _, desc := range c.m.service.Methods {
-		if method == "/"+enroll.Service+"/"+desc.MethodName {
+		if method == "/"+c.m.service.ServiceName+"/"+desc.MethodName {
 			decode := func(into any) error { proto.Merge(into.(proto.Message), in.(proto.Message)); return nil }
-			reply, err := desc.Handler(nil, ctx, decode, func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, h grpc.UnaryHandler) (any, error) {
+			reply, err := desc.Handler(c.m.server, ctx, decode, func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, h grpc.UnaryHandler) (any, error) {
 				return h(ctx, req)
 			})
 			if err == nil {
@@ -354,11 +357,11 @@ func (c connection) Invoke(ctx context.Context, method string, in, out any, _ ..
 	return fmt.Errorf("%s is not registered", method)
 }
 
-func try[Req, Resp any](m *member, method enroll.Method[Req, Resp], req Req) (Resp, error) {
-	return adminclient.Call(soon(m.c.t), connection{m: m, secure: true}, method, req)
+func try[Req, Resp any](m *member, method enrolladmin.Method[Req, Resp], req Req) (Resp, error) {
+	return enrolladmin.Call(soon(m.c.t), connection{m: m, secure: true}, method, req)
 }
 
-func admin[Req, Resp any](m *member, method enroll.Method[Req, Resp], req Req) Resp {
+func admin[Req, Resp any](m *member, method enrolladmin.Method[Req, Resp], req Req) Resp {
 	m.c.t.Helper()
 	resp, err := try(m, method, req)
 	check(m.c.t, err)
@@ -367,7 +370,7 @@ func admin[Req, Resp any](m *member, method enroll.Method[Req, Resp], req Req) R
 
 func (m *member) token(kind enroll.Kind, name string, uses int) enroll.Token {
 	m.c.t.Helper()
-	return must(enroll.ParseToken(admin(m, enroll.TokenCreate, enroll.TokenRequest{Kind: kind, Name: name, Uses: uses, TTL: time.Hour}).Token))
+	return must(enroll.ParseToken(admin(m, enrolladmin.TokenCreate, enroll.TokenRequest{Kind: kind, Name: name, Uses: uses, TTL: time.Hour}).Token))
 }
 
 // A host is an enrolled agent.

@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 )
 
 // send makes one request, with a certificate that claims to be root's.
@@ -88,11 +89,11 @@ func TestRefusalsAreClearAndLeaveNoLogEntry(t *testing.T) {
 	t.Parallel()
 	m := newCluster(t, 1).members[0]
 	spent, revoked, valid := m.token(enroll.Agent, "", 1), m.token(enroll.Agent, "", 1), m.token(enroll.Agent, "", 1)
-	expired := must(enroll.ParseToken(admin(m, enroll.TokenCreate, enroll.TokenRequest{Kind: enroll.Agent, Uses: 1, TTL: 1}).Token))
+	expired := must(enroll.ParseToken(admin(m, enrolladmin.TokenCreate, enroll.TokenRequest{Kind: enroll.Agent, Uses: 1, TTL: 1}).Token))
 	m.send(must(newKey()), redeeming(spent, "taken"))
-	admin(m, enroll.TokenRevoke, revoked.ID)
+	admin(m, enrolladmin.TokenRevoke, revoked.ID)
 	gone := m.enrollHost("gone")
-	admin(m, enroll.IdentityRevoke, "agent:gone")
+	admin(m, enrolladmin.IdentityRevoke, "agent:gone")
 	wrong, asMember := valid, valid
 	wrong.Secret, asMember.Kind = spent.Secret, enroll.Member
 	fresh := must(newKey())
@@ -204,7 +205,7 @@ func TestReportsCannotFloodTheLogOrClaimTheFuture(t *testing.T) {
 	c := newCluster(t, 1)
 	m := c.members[0]
 	h := m.enrollHost("h")
-	admin(m, enroll.TrustLifetime, 24*time.Hour)
+	admin(m, enrolladmin.TrustLifetime, 24*time.Hour)
 	c.settle()
 	report := func(generation uint64, notAfter int64) enroll.Code {
 		return codeIn(m.send(h.Key, enroll.Request{Kind: enroll.Agent, Name: "h", Stored: &enroll.Stored{Generation: generation, NotAfter: notAfter}}))
@@ -222,7 +223,7 @@ func TestReportsCannotFloodTheLogOrClaimTheFuture(t *testing.T) {
 	if added := m.node.View().Index - index; added > 2*reportBurst+4 {
 		t.Errorf("60 reports added %d log entries", added)
 	}
-	admin(m, enroll.TrustLifetime, 48*time.Hour)
+	admin(m, enrolladmin.TrustLifetime, 48*time.Hour)
 	if h.renew(); c.settle().LaggingTotal != 0 {
 		t.Error("the report of a new generation was dropped")
 	}
@@ -264,7 +265,7 @@ func TestAThousandHostsEnrollAtOnceBesideOtherWrites(t *testing.T) {
 
 	var names []string
 	for q := (enroll.IdentityQuery{Prefix: "agent:"}); ; {
-		page := admin(m, enroll.IdentityList, q)
+		page := admin(m, enrolladmin.IdentityList, q)
 		for _, id := range page.Identities {
 			names, q.After = append(names, id.Name), id.User()
 		}

@@ -6,6 +6,7 @@ import (
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 )
 
 func TestResetReplacesTheCAsAndRevokesEverything(t *testing.T) {
@@ -13,7 +14,7 @@ func TestResetReplacesTheCAsAndRevokesEverything(t *testing.T) {
 	c := newCluster(t, 2)
 	m, m2 := c.members[0], c.members[1]
 	h, unspent := m.enrollHost("h"), m.token(enroll.Agent, "", 1)
-	oldKeys, oldMember := admin(m, enroll.TrustExport, enroll.Empty{}), m.node.View().Auth.Identity("member:m2")
+	oldKeys, oldMember := admin(m, enrolladmin.TrustExport, enroll.Empty{}), m.node.View().Auth.Identity("member:m2")
 	m.stop()
 	m2.stop()
 

@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 )
 
 func (m *member) serverCertificate() *x509.Certificate {
@@ -39,18 +40,18 @@ func TestRotationWaitsForHostsAndLetsTheSkippedReturn(t *testing.T) {
 	c := newCluster(t, 3)
 	m := c.members[0]
 	awake, asleep, early := m.enrollHost("awake"), m.enrollHost("asleep"), m.token(enroll.Agent, "", 1)
-	old := admin(m, enroll.TrustExport, enroll.Empty{})
-	admin(m, enroll.TrustExported, keyring.Pin(old.Trust.Current.Client))
+	old := admin(m, enrolladmin.TrustExport, enroll.Empty{})
+	admin(m, enrolladmin.TrustExported, keyring.Pin(old.Trust.Current.Client))
 
 	s := c.advanceTo(enroll.Trusting)
-	keys := admin(m, enroll.TrustExport, enroll.Empty{}).Keys
+	keys := admin(m, enrolladmin.TrustExport, enroll.Empty{}).Keys
 	awake.renew()
 	if s = must(m.advance(enroll.AdvanceRequest{Generation: s.Trust.Generation})); s.Trust.Phase != enroll.Trusting ||
 		s.LaggingTotal != 1 || lagging(s, "agent:asleep") == "" || s.Trust.Exported == 0 {
 		t.Fatalf("with a lagging host, the phase is %q, the export time %d, and these lag: %+v", s.Trust.Phase, s.Trust.Exported, s.Lagging)
 	}
 	c.advanceTo(enroll.Issuing)
-	admin(m, enroll.TrustExported, keyring.Pin(old.Trust.Current.Client)) // too late
+	admin(m, enrolladmin.TrustExported, keyring.Pin(old.Trust.Current.Client)) // too late
 	if s = c.advanceTo(enroll.Steady); s.Trust.Exported != 0 || s.Trust.Other != nil {
 		t.Errorf("after the rotation, the export time is %d, and another CA is trusted: %v", s.Trust.Exported, s.Trust.Other != nil)
 	}
@@ -158,7 +159,7 @@ func TestRotationSurvivesTheLossOfItsNewKeys(t *testing.T) {
 	first := lost.node.View().Auth.Trust()
 	lost.stop()
 	eventually(t, func() error {
-		s, err := try(m, enroll.TrustAdvance, enroll.AdvanceRequest{Generation: first.Generation, SkipLagging: true})
+		s, err := try(m, enrolladmin.TrustAdvance, enroll.AdvanceRequest{Generation: first.Generation, SkipLagging: true})
 		if err == nil && !strings.Contains(lagging(s, "member:m1"), "cannot ask m3") {
 			err = fmt.Errorf("these lag: %+v", s.Lagging)
 		}
@@ -180,7 +181,7 @@ func TestRemovedMemberIsExposedUntilTheNextRotation(t *testing.T) {
 	key := m3.enrollMember(token)
 	m3.join()
 	c.settle()
-	if _, err := try(m, enroll.IdentityRevoke, "member:m3"); err == nil || !strings.Contains(err.Error(), "member remove") {
+	if _, err := try(m, enrolladmin.IdentityRevoke, "member:m3"); err == nil || !strings.Contains(err.Error(), "member remove") {
 		t.Errorf("revoking a member of the cluster returned %v", err)
 	}
 	c.remove(m3)
@@ -218,7 +219,7 @@ func TestMemberThatEnrollsDuringARotationHoldsItUpUntilItJoins(t *testing.T) {
 		t.Fatalf("the phase is %q, %v are exposed, and these lag: %+v", s.Trust.Phase, s.Exposed, s.Lagging)
 	}
 	m2.join()
-	admin(m, enroll.IdentityRevoke, "member:absent")
+	admin(m, enrolladmin.IdentityRevoke, "member:absent")
 	if r := m.send(key, redeeming(token, "absent")); r.Member != nil || !r.Refusal.Final() {
 		t.Errorf("a revoked member's repeat returned %v", r.Refusal)
 	}
@@ -267,7 +268,7 @@ func TestMemberRenewsItsOwnCertificatesWithoutAQuorum(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 2)
 	m := c.members[0]
-	admin(m, enroll.TrustLifetime, keyring.MinLifetime)
+	admin(m, enrolladmin.TrustLifetime, keyring.MinLifetime)
 	c.settle()
 	first := m.serverCertificate()
 	if left := time.Until(first.NotAfter); left > keyring.MinLifetime {

@@ -24,8 +24,8 @@ import (
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/identity/enroll"
-	"github.com/musterhq/muster/internal/identity/enroll/adminclient"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 )
 
 func wantStatus(t *testing.T, err error, code codes.Code, text string) {
@@ -58,26 +58,26 @@ func TestClusterAdoptsAnIntermediateAndRotatesAwayFromIt(t *testing.T) {
 	c := newManualCluster(t, 2, ca)
 	m, m2 := c.members[0], c.members[1]
 
-	_, err := try(m, enroll.TokenCreate, enroll.TokenRequest{Kind: enroll.Agent, Uses: 1, TTL: time.Hour})
+	_, err := try(m, enrolladmin.TokenCreate, enroll.TokenRequest{Kind: enroll.Agent, Uses: 1, TTL: time.Hour})
 	wantStatus(t, err, codes.FailedPrecondition, "muster ctl pki adopt")
-	_, err = try(m, enroll.TrustAdopt, adopting(ca))
+	_, err = try(m, enrolladmin.TrustAdopt, adopting(ca))
 	wantStatus(t, err, codes.FailedPrecondition, "auth enable")
 	c.enableAuth()
-	_, err = adminclient.Call(soon(t), connection{m: m}, enroll.TrustAdopt, adopting(ca))
+	_, err = enrolladmin.Call(soon(t), connection{m: m}, enrolladmin.TrustAdopt, adopting(ca))
 	wantStatus(t, err, codes.FailedPrecondition, "only over TLS")
-	_, err = try(m, enroll.TrustAdopt, enroll.AdoptRequest{Authority: adopting(ca).Authority, Keys: adopting(other).Keys})
+	_, err = try(m, enrolladmin.TrustAdopt, enroll.AdoptRequest{Authority: adopting(ca).Authority, Keys: adopting(other).Keys})
 	wantStatus(t, err, codes.InvalidArgument, "private key")
-	_, err = try(m, enroll.TrustAdopt, adopting(intermediate(root, rootKey, x509.ExtKeyUsageServerAuth)))
+	_, err = try(m, enrolladmin.TrustAdopt, adopting(intermediate(root, rootKey, x509.ExtKeyUsageServerAuth)))
 	wantStatus(t, err, codes.InvalidArgument, "both servers and clients")
 	if _, err := os.Stat(m.keyDir()); m.Active() || !errors.Is(err, os.ErrNotExist) {
 		t.Fatalf("the refused requests left a keyring: %v", err)
 	}
 
-	admin(m, enroll.TrustAdopt, adopting(ca))
-	admin(m2, enroll.TrustAdopt, adopting(ca))
-	_, err = try(m, enroll.TrustAdopt, adopting(other))
+	admin(m, enrolladmin.TrustAdopt, adopting(ca))
+	admin(m2, enrolladmin.TrustAdopt, adopting(ca))
+	_, err = try(m, enrolladmin.TrustAdopt, adopting(other))
 	wantStatus(t, err, codes.AlreadyExists, "other CAs")
-	_, err = adminclient.Call(soon(t), connection{m: m}, enroll.TrustExport, enroll.Empty{})
+	_, err = enrolladmin.Call(soon(t), connection{m: m}, enrolladmin.TrustExport, enroll.Empty{})
 	wantStatus(t, err, codes.FailedPrecondition, "only over TLS")
 	s := c.settle()
 	h := m.enrollHost("h")
@@ -89,7 +89,7 @@ func TestClusterAdoptsAnIntermediateAndRotatesAwayFromIt(t *testing.T) {
 	m2.tune = func(cfg *Config) { cfg.ManualFiles = true }
 	m2.restart()
 	eventually(t, func() error {
-		got, err := try(m, enroll.TrustAdvance, enroll.AdvanceRequest{Generation: s.Trust.Generation, SkipLagging: true})
+		got, err := try(m, enrolladmin.TrustAdvance, enroll.AdvanceRequest{Generation: s.Trust.Generation, SkipLagging: true})
 		if err == nil && (got.Trust.Phase != enroll.Steady || !strings.Contains(lagging(got, "member:m2"), "manually issued")) {
 			err = fmt.Errorf("the phase is %q, and these lag: %+v", got.Trust.Phase, got.Lagging)
 		}
@@ -140,7 +140,7 @@ func TestAdoptionWaitsForTheLastUpgrade(t *testing.T) {
 	old.speaks = machine.EnrollmentSince - 1
 	c.start()
 	c.enableAuth()
-	_, err := try(m, enroll.TrustAdopt, adopting(ca))
+	_, err := try(m, enrolladmin.TrustAdopt, adopting(ca))
 	wantStatus(t, err, codes.FailedPrecondition, "all members have to run this release")
 	if _, err := os.Stat(m.keyDir()); !errors.Is(err, os.ErrNotExist) || old.node.Err() != nil {
 		t.Fatalf("the refused request left a keyring (%v), or stopped the older member (%v)", err, old.node.Err())
@@ -148,7 +148,7 @@ func TestAdoptionWaitsForTheLastUpgrade(t *testing.T) {
 	old.speaks = machine.Latest
 	old.restart()
 	eventually(t, func() error {
-		_, err := try(m, enroll.TrustAdopt, adopting(ca))
+		_, err := try(m, enrolladmin.TrustAdopt, adopting(ca))
 		return err
 	})
 	c.settle()
@@ -175,10 +175,10 @@ func TestRestoreUsesTheLaterKeysAndDeletesNone(t *testing.T) {
 	c := newCluster(t, 2)
 	m := c.members[0]
 	h := m.enrollHost("h")
-	oldSnapshot, oldKeys := m.snapshot(), admin(m, enroll.TrustExport, enroll.Empty{})
+	oldSnapshot, oldKeys := m.snapshot(), admin(m, enrolladmin.TrustExport, enroll.Empty{})
 	c.advanceTo(enroll.Steady)
 	h.renew()
-	newSnapshot, newKeys := m.snapshot(), admin(m, enroll.TrustExport, enroll.Empty{})
+	newSnapshot, newKeys := m.snapshot(), admin(m, enrolladmin.TrustExport, enroll.Empty{})
 
 	t.Run("later keys", func(t *testing.T) {
 		c := restored(t, oldSnapshot, &newKeys)
@@ -204,9 +204,9 @@ func TestRestoreUsesTheLaterKeysAndDeletesNone(t *testing.T) {
 				}
 				return nil
 			})
-			_, err := try(m, enroll.TrustExport, enroll.Empty{})
+			_, err := try(m, enrolladmin.TrustExport, enroll.Empty{})
 			wantStatus(t, err, codes.FailedPrecondition, "muster pki import")
-			_, err = try(m, enroll.TokenCreate, enroll.TokenRequest{Kind: enroll.Agent, Uses: 1, TTL: time.Hour})
+			_, err = try(m, enrolladmin.TokenCreate, enroll.TokenRequest{Kind: enroll.Agent, Uses: 1, TTL: time.Hour})
 			wantStatus(t, err, codes.Unavailable, "muster pki reset")
 			m.stop()
 			if keys != nil && !hasKeysOf(keys.Trust.Current, must(keyring.Open(m.keyDir())).Export().Keys) {
@@ -242,25 +242,25 @@ func TestAdministration(t *testing.T) {
 		t.Errorf("the token has the addresses %v, want %s first", token.Addresses, m2.address)
 	}
 	must(exchange.Enroll(soon(t), token, must(newKey()), "h", nil))
-	if grants := admin(m, enroll.TokenList, enroll.Empty{}); len(grants) != 1 || grants[0].Used != 1 || grants[0].Secret != "" || grants[0].By != "root" {
+	if grants := admin(m, enrolladmin.TokenList, enroll.Empty{}); len(grants) != 1 || grants[0].Used != 1 || grants[0].Secret != "" || grants[0].By != "root" {
 		t.Errorf("the list is %+v", grants)
 	}
-	if r := admin(m, enroll.IdentityRevoke, "agent:h"); r.Identity.Revoked == 0 || r.Token == nil || r.Token.Secret != "" {
+	if r := admin(m, enrolladmin.IdentityRevoke, "agent:h"); r.Identity.Revoked == 0 || r.Token == nil || r.Token.Secret != "" {
 		t.Errorf("revoking a host whose token has uses left returned %+v", r)
 	}
-	admin(m, enroll.TokenRevoke, token.ID)
-	if r := admin(m, enroll.IdentityRevoke, "agent:h"); r.Token != nil {
+	admin(m, enrolladmin.TokenRevoke, token.ID)
+	if r := admin(m, enrolladmin.IdentityRevoke, "agent:h"); r.Token != nil {
 		t.Errorf("revoking it again returned the revoked token %+v", r.Token)
 	}
-	_, err := try(m, enroll.IdentityRevoke, "agent:nobody")
+	_, err := try(m, enrolladmin.IdentityRevoke, "agent:nobody")
 	wantStatus(t, err, codes.NotFound, "identity list")
-	_, err = try(m, enroll.TokenRevoke, token.Encode())
+	_, err = try(m, enrolladmin.TokenRevoke, token.Encode())
 	wantStatus(t, err, codes.NotFound, "token list")
-	_, err = try(m, enroll.TokenCreate, enroll.TokenRequest{Kind: enroll.Agent, TTL: time.Hour})
+	_, err = try(m, enrolladmin.TokenCreate, enroll.TokenRequest{Kind: enroll.Agent, TTL: time.Hour})
 	wantStatus(t, err, codes.InvalidArgument, "--uses")
-	_, err = try(m, enroll.TrustLifetime, time.Second)
+	_, err = try(m, enrolladmin.TrustLifetime, time.Second)
 	wantStatus(t, err, codes.InvalidArgument, "out of range")
-	if s := admin(m, enroll.TrustLifetime, keyring.DefaultLifetime); s.Trust.Generation != 1 {
+	if s := admin(m, enrolladmin.TrustLifetime, keyring.DefaultLifetime); s.Trust.Generation != 1 {
 		t.Errorf("an unchanged lifetime raised the generation to %d", s.Trust.Generation)
 	}
 
@@ -278,7 +278,7 @@ func TestAdministration(t *testing.T) {
 func TestRestoredMemberThatStartsLateIsNotRemoved(t *testing.T) {
 	t.Parallel()
 	old := newCluster(t, 4).members[0]
-	keys, file := admin(old, enroll.TrustExport, enroll.Empty{}), t.TempDir()+"/snapshot"
+	keys, file := admin(old, enrolladmin.TrustExport, enroll.Empty{}), t.TempDir()+"/snapshot"
 	check(t, os.WriteFile(file, old.snapshot(), 0o600))
 	c := &cluster{t: t}
 	m1, m2, late := c.add(), c.add(), c.add() // m4 is left out
@@ -289,7 +289,7 @@ func TestRestoredMemberThatStartsLateIsNotRemoved(t *testing.T) {
 	m1.start(false)
 	m2.start(false)
 	check(t, errors.Join(m1.Bootstrap(soon(t)), m2.Bootstrap(soon(t))))
-	s := admin(m1, enroll.TrustStatus, enroll.Empty{})
+	s := admin(m1, enrolladmin.TrustStatus, enroll.Empty{})
 	if len(s.Exposed) > 0 || lagging(s, "member:m3") != "" || m1.node.View().Auth.Identity("member:m3").Revoked != 0 {
 		t.Errorf("before m3 starts, %v are exposed, and these lag: %+v", s.Exposed, s.Lagging)
 	}

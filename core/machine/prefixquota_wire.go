@@ -6,17 +6,11 @@ import (
 	"github.com/musterhq/muster/internal/base/pbwire"
 )
 
-// Commands, checkpoints and the gRPC service musterpb.Quota share two protobuf messages:
-//
-//	message Quota {
-//	  bytes prefix = 1;
-//	  int64 limit_bytes = 2, limit_keys = 3;
-//	  int64 used_bytes = 4, used_keys = 5;
-//	  int64 base_bytes = 6, base_keys = 7;
-//	}
-//	message Quotas { repeated Quota quotas = 2; }
+// Commands and checkpoints use the messages PrefixQuota and PrefixQuotas of the gRPC service
+// musterpb.Quota. They are encoded by hand here, because these bytes are stored and must not depend
+// on the version of the protobuf library.
 
-// Encode returns q as an encoded Quota message, which is the request body of SetQuota and
+// Encode returns q as an encoded PrefixQuota message, which is the request body of SetQuota and
 // RemoveQuota.
 func (q PrefixQuota) Encode() []byte {
 	b := pbwire.AppendBytes(nil, 1, []byte(q.Prefix))
@@ -32,7 +26,7 @@ func (q *PrefixQuota) numbers() []*int64 {
 	return []*int64{&q.Limit.Bytes, &q.Limit.Keys, &q.Used.Bytes, &q.Used.Keys, &q.base.Bytes, &q.base.Keys}
 }
 
-// ParseQuota decodes the message Quota.
+// ParseQuota decodes the message PrefixQuota.
 func ParseQuota(b []byte) (q PrefixQuota, err error) {
 	numbers := q.numbers()
 	for len(b) > 0 {
@@ -50,7 +44,7 @@ func ParseQuota(b []byte) (q PrefixQuota, err error) {
 	return q, nil
 }
 
-// EncodeQuotas returns the message Quotas, which is the reply to SetQuota and RemoveQuota.
+// EncodeQuotas returns the message PrefixQuotas, which is the reply to SetQuota and RemoveQuota.
 func EncodeQuotas(quotas ...PrefixQuota) (b []byte) {
 	for _, q := range quotas {
 		b = pbwire.AppendBytes(b, 2, q.Encode())
@@ -58,7 +52,7 @@ func EncodeQuotas(quotas ...PrefixQuota) (b []byte) {
 	return b
 }
 
-// ParseQuotas decodes the message Quotas.
+// ParseQuotas decodes the message PrefixQuotas.
 func ParseQuotas(b []byte) (quotas []PrefixQuota, err error) {
 	for len(b) > 0 {
 		var f pbwire.Field

@@ -176,7 +176,7 @@ func accessRows() map[string]struct {
 func (a *authFixture) outcome(ctx context.Context, full string, req proto.Message) byte {
 	a.Helper()
 	described := full
-	// Muster's own services have no descriptors, so borrow that of another method with one request.
+	// Muster's own services are not in the global registry, so borrow another method's descriptor.
 	if strings.HasPrefix(full, "/musterpb.") {
 		described = pb.Auth_AuthDisable_FullMethodName
 	}

@@ -12,19 +12,18 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster/core/archive"
-	"github.com/musterhq/muster/core/archive/source/wire"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/snapshot"
 	"github.com/musterhq/muster/core/wal"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // backupChunk is the most data that a message of the backup service carries.
 const backupChunk = 128 << 10
 
-// backupServer serves musterpb.Backup; see package wire.
+// backupServer serves musterpb.Backup.
 type backupServer struct {
 	*member
 	limits  *limits
@@ -32,59 +31,54 @@ type backupServer struct {
 	log     *slog.Logger
 }
 
-func (b *backupServer) register(into grpc.ServiceRegistrar) {
-	into.RegisterService(&grpc.ServiceDesc{
-		ServiceName: wire.Service,
-		HandlerType: (*any)(nil),
-		Streams:     []grpc.StreamDesc{b.method(wire.Log, b.serveLog), b.method(wire.Base, b.serveBase)},
-	}, b)
-}
+// A backupStream is a stream of either method.
+type backupStream = grpc.ServerStreamingServer[musterpb.BackupResponse]
 
 // A refusal is an error that the client receives as a response, together with the member's
 // position.
-type refusal wire.Refusal
+type refusal musterpb.BackupResponse_Refusal
 
 func (refusal) Error() string { return "the log does not hold the anchor" }
 
-func (b *backupServer) method(name string, serve func(grpc.ServerStream, archive.Anchor) error) grpc.StreamDesc {
-	return grpc.StreamDesc{StreamName: name, ServerStreams: true, Handler: func(_ any, s grpc.ServerStream) error {
-		if b.readLog == nil {
-			return status.Error(codes.Unimplemented, "muster: this server has no log to back up")
-		}
-		request := new(emptypb.Empty)
-		if err := s.RecvMsg(request); err != nil {
-			return err
-		}
-		anchor, err := wire.DecodeRequest(request.ProtoReflect().GetUnknown())
-		if err != nil {
-			return status.Error(codes.InvalidArgument, "muster: "+err.Error())
-		}
-		err = serve(s, anchor)
-		reason, refused := errors.AsType[refusal](err)
-		switch {
-		case errors.Is(err, wal.ErrReleased):
-			reason = refusal(wire.Released)
-		case errors.Is(err, wal.ErrCorrupt):
-			b.log.Error("cannot read the log for a backup", "error", err)
-			return status.Error(codes.DataLoss, "muster: "+err.Error())
-		case !refused:
-			return toStatus(err)
-		}
-		r := b.describe(b.node.View())
-		r.Refusal = wire.Refusal(reason)
-		return sendBackup(s, &r)
-	}}
+func (b *backupServer) Log(r *musterpb.BackupRequest, s backupStream) error {
+	return b.serve(r, s, b.serveLog)
 }
 
-func (b *backupServer) describe(v *machine.View) wire.Response {
-	return wire.Response{
-		Applied: v.Index, Revision: v.KV.Rev(), MaxTime: v.MaxTime, Check: machine.EncodeHashCheck(v.Index, v.Hash),
-		History: v.History, HasLeader: b.node.Leader() != 0,
+func (b *backupServer) Base(r *musterpb.BackupRequest, s backupStream) error {
+	return b.serve(r, s, b.serveBase)
+}
+
+// serve passes the anchor of a request to send, and converts its error.
+func (b *backupServer) serve(request *musterpb.BackupRequest, s backupStream, send func(backupStream, archive.Anchor) error) error {
+	if b.readLog == nil {
+		return status.Error(codes.Unimplemented, "muster: this server has no log to back up")
 	}
+	anchor := archive.Anchor{Index: request.GetIndex()}
+	if n := len(request.GetDigest()); n != 0 && n != len(anchor.Digest) {
+		return status.Errorf(codes.InvalidArgument, "muster: the digest has %d bytes instead of %d", n, len(anchor.Digest))
+	}
+	copy(anchor.Digest[:], request.GetDigest())
+	err := send(s, anchor)
+	reason, refused := errors.AsType[refusal](err)
+	switch {
+	case errors.Is(err, wal.ErrReleased):
+		reason = refusal(musterpb.BackupResponse_RELEASED)
+	case errors.Is(err, wal.ErrCorrupt):
+		b.log.Error("cannot read the log for a backup", "error", err)
+		return status.Error(codes.DataLoss, "muster: "+err.Error())
+	case !refused:
+		return toStatus(err)
+	}
+	r := b.describe(b.node.View())
+	r.Refusal = musterpb.BackupResponse_Refusal(reason)
+	return s.Send(r)
 }
 
-func sendBackup(s grpc.ServerStream, r *wire.Response) error {
-	return s.SendMsg(new(encoded).setBytes(r.Encode()))
+func (b *backupServer) describe(v *machine.View) *musterpb.BackupResponse {
+	return &musterpb.BackupResponse{
+		Applied: v.Index, Revision: v.KV.Rev(), MaxTime: v.MaxTime, Check: machine.EncodeHashCheck(v.Index, v.Hash),
+		Lineage: v.History.Lineage, History: v.History.History, HasLeader: b.node.Leader() != 0,
+	}
 }
 
 // scanTurn waits for a concurrency slot, which bounds the memory that is used to find an anchor.
@@ -96,7 +90,7 @@ func (b *backupServer) scanTurn(ctx context.Context) (leave func(), err error) {
 // the entries up to the index applied.
 func (b *backupServer) readAfter(anchor archive.Anchor, applied uint64) (*wal.Reader, error) {
 	if anchor.Index > applied {
-		return nil, refusal(wire.Behind)
+		return nil, refusal(musterpb.BackupResponse_BEHIND)
 	}
 	r := b.readLog(anchor.Index)
 	defer r.Pause()
@@ -109,20 +103,20 @@ func (b *backupServer) readAfter(anchor archive.Anchor, applied uint64) (*wal.Re
 		return nil, err
 	}
 	if e.Anchor() != anchor {
-		return nil, refusal(wire.Diverged)
+		return nil, refusal(musterpb.BackupResponse_DIVERGED)
 	}
 	return r, nil
 }
 
 // serveBase sends the description of one view, and then its snapshot. It does not wait for a
 // quorum, because a base may be older than the newest write.
-func (b *backupServer) serveBase(s grpc.ServerStream, guard archive.Anchor) error {
+func (b *backupServer) serveBase(s backupStream, guard archive.Anchor) error {
 	began := time.Now()
 	r, write, err := b.planBase(s.Context(), guard)
 	if err != nil {
 		return err
 	}
-	if err := sendBackup(s, &r); err != nil {
+	if err := s.Send(r); err != nil {
 		return err
 	}
 	out := bufio.NewWriterSize(baseWriter{s}, backupChunk)
@@ -136,19 +130,19 @@ func (b *backupServer) serveBase(s grpc.ServerStream, guard archive.Anchor) erro
 	return nil
 }
 
-func (b *backupServer) planBase(ctx context.Context, guard archive.Anchor) (r wire.Response, write func(io.Writer) error, err error) {
+func (b *backupServer) planBase(ctx context.Context, guard archive.Anchor) (r *musterpb.BackupResponse, write func(io.Writer) error, err error) {
 	leave, err := b.scanTurn(ctx)
 	if err != nil {
-		return r, nil, err
+		return nil, nil, err
 	}
 	defer leave()
 	v := b.node.View()
 	if v.Index == 0 {
-		return r, nil, refusal(wire.Behind) // this member is joining and has no state yet
+		return nil, nil, refusal(musterpb.BackupResponse_BEHIND) // this member is joining and has no state yet
 	}
 	if guard.Index != 0 {
 		if _, err := b.readAfter(guard, v.Index); err != nil {
-			return r, nil, err
+			return nil, nil, err
 		}
 	}
 	if sender := senderOf(ctx); sender != nil {
@@ -156,7 +150,7 @@ func (b *backupServer) planBase(ctx context.Context, guard archive.Anchor) (r wi
 	}
 	plan, err := snapshot.Plan(v)
 	if err != nil {
-		return r, nil, err
+		return nil, nil, err
 	}
 	r = b.describe(v)
 	r.Size = plan.Size()
@@ -164,12 +158,12 @@ func (b *backupServer) planBase(ctx context.Context, guard archive.Anchor) (r wi
 }
 
 // baseWriter sends what is written to it in messages of at most backupChunk bytes.
-type baseWriter struct{ stream grpc.ServerStream }
+type baseWriter struct{ stream backupStream }
 
 func (w baseWriter) Write(p []byte) (n int, _ error) {
 	for n < len(p) {
 		data := p[n:min(n+backupChunk, len(p))]
-		if err := sendBackup(w.stream, &wire.Response{Data: data}); err != nil {
+		if err := w.stream.Send(&musterpb.BackupResponse{Data: data}); err != nil {
 			return n, err
 		}
 		n += len(data)

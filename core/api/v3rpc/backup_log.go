@@ -7,11 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/archive/source/wire"
 	"github.com/musterhq/muster/core/wal"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 const (
@@ -29,7 +28,7 @@ var logChunks = sync.Pool{New: func() any { return new([backupChunk]byte) }}
 
 // serveLog sends the entries after an anchor as they are applied. It reads them from disk and keeps
 // no view, so a slow client costs only logBuffers.
-func (b *backupServer) serveLog(s grpc.ServerStream, after archive.Anchor) error {
+func (b *backupServer) serveLog(s backupStream, after archive.Anchor) error {
 	ctx := s.Context()
 	r, sent, err := b.openLog(ctx, after)
 	if err != nil {
@@ -79,7 +78,7 @@ func (b *backupServer) openLog(ctx context.Context, after archive.Anchor) (_ *wa
 // sendEntries sends the entries up to view.Applied, or a heartbeat if there are none. Each message
 // repeats the fields of view. Memory is reserved even for a heartbeat, because only a stream that
 // holds a reservation is ended when its client stops reading.
-func sendEntries(s grpc.ServerStream, r *wal.Reader, view wire.Response) error {
+func sendEntries(s backupStream, r *wal.Reader, view *musterpb.BackupResponse) error {
 	if sender := senderOf(s.Context()); sender != nil {
 		if err := sender.Reserve(s.Context(), logBuffers); err != nil {
 			return budgetStatus(err)
@@ -93,14 +92,14 @@ func sendEntries(s grpc.ServerStream, r *wal.Reader, view wire.Response) error {
 	// makeRoom sends the chunk unless it has n free bytes.
 	makeRoom := func(n int) (err error) {
 		if len(view.Data)+n > backupChunk {
-			err, view.Data = sendBackup(s, &view), chunk[:0]
+			err, view.Data = s.Send(view), chunk[:0]
 		}
 		return err
 	}
 	for {
 		h, err := r.Next(view.Applied)
 		if errors.Is(err, io.EOF) {
-			return sendBackup(s, &view)
+			return s.Send(view)
 		}
 		if err != nil {
 			return err

@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 const (
@@ -256,7 +257,7 @@ func isList(full string) bool {
 	switch full {
 	case pb.Lease_LeaseTimeToLive_FullMethodName, pb.Lease_LeaseLeases_FullMethodName, pb.Cluster_MemberList_FullMethodName,
 		pb.Auth_UserGet_FullMethodName, pb.Auth_UserList_FullMethodName, pb.Auth_RoleGet_FullMethodName, pb.Auth_RoleList_FullMethodName,
-		"/" + quotaService + "/QuotaList":
+		musterpb.Quota_QuotaList_FullMethodName:
 		return true
 	}
 	return false

@@ -6,32 +6,20 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
-// quotaService is the name of the gRPC service for prefix quotas. Each method takes a Quota message
-// and returns a Quotas message. Package machine encodes both, and they are sent as the unknown
-// fields of an emptypb.Empty.
-const quotaService = "musterpb.Quota"
-
+// quotaServer serves musterpb.Quota.
 type quotaServer struct{ *member }
 
 // registerQuotas adds the service and its metrics. reg may be nil.
 func registerQuotas(into grpc.ServiceRegistrar, m *member, reg prometheus.Registerer) error {
-	s := quotaServer{m}
-	into.RegisterService(&grpc.ServiceDesc{
-		ServiceName: quotaService,
-		HandlerType: (*any)(nil),
-		Methods: []grpc.MethodDesc{
-			quotaMethod("QuotaSet", s.change(machine.SetQuota)),
-			quotaMethod("QuotaRemove", s.change(machine.RemoveQuota)),
-			quotaMethod("QuotaList", s.list),
-		},
-	}, s)
+	musterpb.RegisterQuotaServer(into, quotaServer{m})
 	if reg == nil {
 		return nil
 	}
@@ -41,48 +29,32 @@ func registerQuotas(into grpc.ServiceRegistrar, m *member, reg prometheus.Regist
 	return nil
 }
 
-// quotaHandler returns the encoded reply to an encoded request.
-type quotaHandler func(ctx context.Context, request []byte) ([]byte, error)
-
-func quotaMethod(name string, serve quotaHandler) grpc.MethodDesc {
-	info := &grpc.UnaryServerInfo{FullMethod: "/" + quotaService + "/" + name}
-	return grpc.MethodDesc{
-		MethodName: name,
-		Handler: func(_ any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
-			request := new(emptypb.Empty)
-			if err := decode(request); err != nil {
-				return nil, err
-			}
-			return intercept(ctx, request, info, func(ctx context.Context, _ any) (any, error) {
-				body, err := serve(ctx, request.ProtoReflect().GetUnknown())
-				if err != nil {
-					return nil, toStatus(err)
-				}
-				reply := new(emptypb.Empty)
-				reply.ProtoReflect().SetUnknown(body)
-				return reply, nil
-			})
-		},
-	}
+func (s quotaServer) QuotaSet(ctx context.Context, q *musterpb.PrefixQuota) (*musterpb.PrefixQuotas, error) {
+	return s.change(ctx, machine.SetQuota, q)
 }
 
-func (s quotaServer) change(kind machine.Kind) quotaHandler {
-	return func(ctx context.Context, request []byte) ([]byte, error) {
-		res, err := s.submit(ctx, kind, request, access.From(ctx))
-		return res.Body, err
-	}
+func (s quotaServer) QuotaRemove(ctx context.Context, q *musterpb.PrefixQuota) (*musterpb.PrefixQuotas, error) {
+	return s.change(ctx, machine.RemoveQuota, q)
 }
 
-// list returns each quota whose whole prefix the caller may read. This reveals nothing new, because
-// such a caller could compute the usage by reading the keys.
-func (s quotaServer) list(ctx context.Context, _ []byte) ([]byte, error) {
-	if err := s.node.ReadBarrier(ctx); err != nil {
+func (s quotaServer) change(ctx context.Context, kind machine.Kind, q *musterpb.PrefixQuota) (*musterpb.PrefixQuotas, error) {
+	res, err := s.submitMessage(ctx, kind, q)
+	if err != nil {
 		return nil, err
+	}
+	return quotasReply(res.Body)
+}
+
+// QuotaList returns each quota whose whole prefix the caller may read. This reveals nothing new,
+// because such a caller could compute the usage by reading the keys.
+func (s quotaServer) QuotaList(ctx context.Context, _ *emptypb.Empty) (*musterpb.PrefixQuotas, error) {
+	if err := s.node.ReadBarrier(ctx); err != nil {
+		return nil, toStatus(err)
 	}
 	view := s.node.View()
 	p, err := permit(ctx, view)
 	if err != nil {
-		return nil, err
+		return nil, toStatus(err)
 	}
 	var visible []machine.PrefixQuota
 	for _, q := range view.Quotas {
@@ -90,5 +62,11 @@ func (s quotaServer) list(ctx context.Context, _ []byte) ([]byte, error) {
 			visible = append(visible, q)
 		}
 	}
-	return machine.EncodeQuotas(visible...), nil
+	return quotasReply(machine.EncodeQuotas(visible...))
+}
+
+// quotasReply decodes quotas that the state machine has encoded.
+func quotasReply(encoded []byte) (*musterpb.PrefixQuotas, error) {
+	reply := new(musterpb.PrefixQuotas)
+	return reply, proto.Unmarshal(encoded, reply)
 }

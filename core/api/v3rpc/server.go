@@ -32,6 +32,7 @@ import (
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // Config configures a Server. Node and Users are required; the other fields have defaults.
@@ -269,7 +270,7 @@ func (s *Server) register(cfg Config, g *guard) error {
 	if err := registerQuotas(into, base, cfg.Registerer); err != nil {
 		return err
 	}
-	(&backupServer{member: base, limits: s.limits, readLog: cfg.ReadLog, log: cfg.Logger}).register(into)
+	musterpb.RegisterBackupServer(into, &backupServer{member: base, limits: s.limits, readLog: cfg.ReadLog, log: cfg.Logger})
 	healthpb.RegisterHealthServer(into, s.health)
 	for _, add := range cfg.Services {
 		add(into)

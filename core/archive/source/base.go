@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/core/archive"
-	"github.com/musterhq/muster/core/archive/source/wire"
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // BaseInfo describes the state in a base.
@@ -27,7 +27,7 @@ type BaseInfo struct {
 // unless its log holds the guard; the zero anchor disables that check. After an error, the caller
 // must discard what was written.
 func Base(ctx context.Context, conn grpc.ClientConnInterface, guard archive.Anchor, w io.Writer) (BaseInfo, error) {
-	c, err := open(ctx, conn, wire.Base, guard)
+	c, err := open(ctx, musterpb.NewBackupClient(conn).Base, guard)
 	if err != nil {
 		return BaseInfo{}, err
 	}
@@ -36,7 +36,7 @@ func Base(ctx context.Context, conn grpc.ClientConnInterface, guard archive.Anch
 	if err != nil {
 		return BaseInfo{}, err
 	}
-	info := BaseInfo{Index: r.Applied, Revision: r.Revision, MaxTime: r.MaxTime, Size: r.Size, History: r.History}
+	info := BaseInfo{Index: r.Applied, Revision: r.Revision, MaxTime: r.MaxTime, Size: r.Size, History: historyOf(r)}
 	hash, digest := sha256.New(), []byte(nil)
 	for left := info.Size; ; {
 		if int64(len(r.Data)) > left {

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/archive/source/wire"
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // A Batch holds the next entries of a member's log. A batch without entries is a heartbeat.
@@ -28,9 +29,9 @@ type Batch struct {
 // A Stream delivers the entries that a member applies, in order and without gaps.
 type Stream struct {
 	call    call
-	first   *wire.Response // received by Follow, and not yet delivered
-	last    uint64         // index of the last entry delivered, or of the anchor
-	partial []byte         // the start of an entry whose rest has not arrived
+	first   *musterpb.BackupResponse // received by Follow, and not yet delivered
+	last    uint64                   // index of the last entry delivered, or of the anchor
+	partial []byte                   // the start of an entry whose rest has not arrived
 	err     error
 }
 
@@ -38,7 +39,7 @@ type Stream struct {
 // with the last non-empty entry that the member has applied; if its log holds none, the error is
 // [ErrReleased]. The stream lasts until ctx ends, Close is called or Next fails.
 func Follow(ctx context.Context, conn grpc.ClientConnInterface, after archive.Anchor) (*Stream, error) {
-	c, err := open(ctx, conn, wire.Log, after)
+	c, err := open(ctx, musterpb.NewBackupClient(conn).Log, after)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +48,7 @@ func Follow(ctx context.Context, conn grpc.ClientConnInterface, after archive.An
 		c.cancel()
 		return nil, err
 	}
-	return &Stream{call: c, first: &first, last: after.Index}, nil
+	return &Stream{call: c, first: first, last: after.Index}, nil
 }
 
 // Next returns the next batch, which the caller may keep. A healthy member sends one at least each
@@ -69,13 +70,13 @@ func (s *Stream) Close() { s.call.cancel() }
 
 // receive returns the entries that the next response completes.
 func (s *Stream) receive() (_ Batch, err error) {
-	var r wire.Response
-	if s.first != nil {
-		r, s.first = *s.first, nil
+	r := s.first
+	if r != nil {
+		s.first = nil
 	} else if r, err = s.call.receive(s.last + 1); err != nil {
 		return Batch{}, err
 	}
-	b := Batch{Applied: r.Applied, Revision: r.Revision, MaxTime: r.MaxTime, Check: r.Check, History: r.History, HasLeader: r.HasLeader}
+	b := Batch{Applied: r.Applied, Revision: r.Revision, MaxTime: r.MaxTime, Check: r.Check, History: historyOf(r), HasLeader: r.HasLeader}
 	if len(s.partial) == 0 {
 		s.partial = r.Data
 	} else {

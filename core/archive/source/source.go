@@ -20,11 +20,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster/core/archive"
-	"github.com/musterhq/muster/core/archive/source/wire"
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // The reasons for a [Refusal], to be tested with errors.Is.
@@ -58,21 +57,18 @@ func (r *Refusal) Unwrap() error { return r.Reason }
 
 // A call is an open stream of either method.
 type call struct {
-	stream grpc.ClientStream
+	stream responses
 	cancel context.CancelFunc
 }
 
-func open(ctx context.Context, conn grpc.ClientConnInterface, method string, a archive.Anchor) (call, error) {
+type responses = grpc.ServerStreamingClient[musterpb.BackupResponse]
+
+// A method is a method of the service's client.
+type method func(context.Context, *musterpb.BackupRequest, ...grpc.CallOption) (responses, error)
+
+func open(ctx context.Context, m method, a archive.Anchor) (call, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{StreamName: method, ServerStreams: true}, "/"+wire.Service+"/"+method)
-	if err == nil {
-		request := new(emptypb.Empty)
-		request.ProtoReflect().SetUnknown(wire.EncodeRequest(a))
-		// After io.EOF, RecvMsg returns the reason why the stream ended.
-		if err = stream.SendMsg(request); err == nil || errors.Is(err, io.EOF) {
-			err = stream.CloseSend()
-		}
-	}
+	stream, err := m(ctx, &musterpb.BackupRequest{Index: a.Index, Digest: a.Digest[:]})
 	if err != nil {
 		cancel()
 		return call{}, err
@@ -81,32 +77,32 @@ func open(ctx context.Context, conn grpc.ClientConnInterface, method string, a a
 }
 
 // receive returns the next response. A refusal is reported as an error about the entry at index.
-func (c call) receive(index uint64) (wire.Response, error) {
-	var message emptypb.Empty
-	switch err := c.stream.RecvMsg(&message); {
+func (c call) receive(index uint64) (*musterpb.BackupResponse, error) {
+	r, err := c.stream.Recv()
+	switch {
 	case errors.Is(err, io.EOF):
-		return wire.Response{}, fmt.Errorf("the member ended the stream: %w", io.ErrUnexpectedEOF)
+		return nil, fmt.Errorf("the member ended the stream: %w", io.ErrUnexpectedEOF)
 	case status.Code(err) == codes.Unimplemented:
-		return wire.Response{}, &Refusal{Reason: ErrUnsupported, Index: index}
+		return nil, &Refusal{Reason: ErrUnsupported, Index: index}
 	case err != nil:
-		return wire.Response{}, err
+		return nil, err
 	}
-	r, err := wire.DecodeResponse(message.ProtoReflect().GetUnknown())
-	if err != nil {
-		return r, fmt.Errorf("cannot decode the member's response: %w", err)
-	}
-	refusal := Refusal{Index: index, History: r.History, Applied: r.Applied}
+	refusal := Refusal{Index: index, History: historyOf(r), Applied: r.Applied}
 	switch r.Refusal {
-	case 0:
+	case musterpb.BackupResponse_NONE:
 		return r, nil
-	case wire.Behind:
+	case musterpb.BackupResponse_BEHIND:
 		refusal.Reason = ErrBehind
-	case wire.Released:
+	case musterpb.BackupResponse_RELEASED:
 		refusal.Reason = ErrReleased
-	case wire.Diverged:
+	case musterpb.BackupResponse_DIVERGED:
 		refusal.Reason = ErrDiverged
 	default:
-		return r, fmt.Errorf("the member refused for the unknown reason %d: use the same release as the members", r.Refusal)
+		return nil, fmt.Errorf("the member refused for the unknown reason %d: use the same release as the members", r.Refusal)
 	}
-	return r, new(refusal)
+	return nil, new(refusal)
+}
+
+func historyOf(r *musterpb.BackupResponse) historyid.ID {
+	return historyid.ID{Lineage: r.Lineage, History: r.History}
 }

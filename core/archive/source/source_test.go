@@ -18,7 +18,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/archive/source"
@@ -29,6 +28,7 @@ import (
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/replica"
 	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 )
 
@@ -283,14 +283,14 @@ func (w writerFunc) Write(p []byte) (int, error) { w(); return len(p), nil }
 // alteredStream changes the responses that a client receives.
 type alteredStream struct {
 	grpc.ClientStream
-	alter func(response []byte) error
+	alter func(data []byte) error
 }
 
 func (s alteredStream) RecvMsg(m any) error {
 	if err := s.ClientStream.RecvMsg(m); err != nil {
 		return err
 	}
-	return s.alter(m.(*emptypb.Empty).ProtoReflect().GetUnknown())
+	return s.alter(m.(*musterpb.BackupResponse).GetData())
 }
 
 func alterResponses(alter func([]byte) error) grpc.DialOption {
@@ -316,6 +316,18 @@ func TestBaseReportsFaultyResponses(t *testing.T) {
 			if _, err := source.Base(t.Context(), f.conn, archive.Anchor{}, io.Discard); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want %q", err, want)
 			}
+		}
+	})
+}
+
+func TestDigestOfTheWrongLengthIsRejected(t *testing.T) {
+	run(t, func(t *testing.T, f *fixture) {
+		s, err := musterpb.NewBackupClient(f.conn).Log(t.Context(), &musterpb.BackupRequest{Index: 1, Digest: []byte("x")})
+		if err == nil {
+			_, err = s.Recv()
+		}
+		if status.Code(err) != codes.InvalidArgument {
+			t.Errorf("got %v, want InvalidArgument", err)
 		}
 	})
 }

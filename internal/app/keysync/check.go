@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -231,25 +232,22 @@ func (k *checker) checkValues(ctx context.Context) error {
 func (k *checker) checkPrefixQuotas(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, k.timeout())
 	defer cancel()
-	reply := new(emptypb.Empty)
-	if err := k.Conn.Invoke(ctx, "/musterpb.Quota/QuotaList", new(emptypb.Empty), reply); err != nil {
+	reply, err := musterpb.NewQuotaClient(k.Conn).QuotaList(ctx, new(emptypb.Empty))
+	if err != nil {
 		return nil //nolint:nilerr // etcd has no quotas on prefixes, and the cluster enforces its own
 	}
-	quotas, err := machine.ParseQuotas(reply.ProtoReflect().GetUnknown())
-	if err != nil {
-		return err
-	}
-	for _, q := range quotas {
-		if !overlap(q.Prefix, k.plan.Prefix) && !overlap(q.Prefix, flagsPrefix+k.plan.Prefix) {
+	for _, q := range reply.GetQuotas() {
+		prefix := string(q.GetPrefix())
+		if !overlap(prefix, k.plan.Prefix) && !overlap(prefix, flagsPrefix+k.plan.Prefix) {
 			continue
 		}
 		switch need := peakUsage(q, k.plan.batches); {
-		case q.Limit.Keys != machine.Unlimited && need.Keys > q.Limit.Keys:
+		case q.GetLimitKeys() != machine.Unlimited && need.Keys > q.GetLimitKeys():
 			return refuse(sdk.ErrQuotaExceeded, "the quota of %s allows %s, but %d are needed; raise it with 'muster ctl quota set'",
-				Display(q.Prefix), Keys(int(q.Limit.Keys)), need.Keys)
-		case q.Limit.Bytes != machine.Unlimited && need.Bytes > q.Limit.Bytes:
+				Display(prefix), Keys(int(q.GetLimitKeys())), need.Keys)
+		case q.GetLimitBytes() != machine.Unlimited && need.Bytes > q.GetLimitBytes():
 			return refuse(sdk.ErrQuotaExceeded, "the quota of %s allows %d bytes, but %d are needed; raise it with 'muster ctl quota set'",
-				Display(q.Prefix), q.Limit.Bytes, need.Bytes)
+				Display(prefix), q.GetLimitBytes(), need.Bytes)
 		}
 	}
 	return nil
@@ -259,16 +257,16 @@ func (k *checker) checkPrefixQuotas(ctx context.Context) error {
 func overlap(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
 
 // peakUsage returns the highest usage of a quota after a transaction that adds to it.
-func peakUsage(q machine.PrefixQuota, batches [][]*Change) (peak machine.Amount) {
-	used := q.Used
+func peakUsage(q *musterpb.PrefixQuota, batches [][]*Change) (peak machine.Amount) {
+	prefix, used := string(q.GetPrefix()), machine.Amount{Bytes: q.GetUsedBytes(), Keys: q.GetUsedKeys()}
 	for _, batch := range batches {
 		before := used
 		for _, c := range batch {
-			if strings.HasPrefix(c.Key, q.Prefix) {
+			if strings.HasPrefix(c.Key, prefix) {
 				keys, bytes := c.growth()
 				used.Keys, used.Bytes = used.Keys+keys, used.Bytes+bytes
 			}
-			if c.writesFlags() && strings.HasPrefix(flagsPrefix+c.Key, q.Prefix) {
+			if c.writesFlags() && strings.HasPrefix(flagsPrefix+c.Key, prefix) {
 				keys, bytes := c.flagsGrowth()
 				used.Keys, used.Bytes = used.Keys+keys, used.Bytes+bytes
 			}

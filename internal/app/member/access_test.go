@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
@@ -342,7 +343,7 @@ func TestMountedRoutesEnforceCallerPermissions(t *testing.T) {
 				}
 			}
 			for _, m := range access.Methods() {
-				if m.Access != access.Mounted && m.Service != follow.ServiceName {
+				if m.Access != access.Mounted && m.Service != musterpb.Registry_ServiceDesc.ServiceName {
 					continue
 				}
 				method := m.Service + "/" + m.Name

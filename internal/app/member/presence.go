@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/base/socket"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/protocol/presence"
 )
 
@@ -38,11 +39,7 @@ type presenceServer struct {
 
 func mountPresence(cfg *server.Config) {
 	p, log := &presenceServer{roll: newRoll()}, cfg.Logger
-	cfg.Services = append(cfg.Services, func(r grpc.ServiceRegistrar) {
-		desc := presence.StreamDesc
-		desc.Handler = func(_ any, stream grpc.ServerStream) error { return p.serve(stream) }
-		r.RegisterService(&grpc.ServiceDesc{ServiceName: presence.ServiceName, HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{desc}}, p)
-	})
+	cfg.Services = append(cfg.Services, func(r grpc.ServiceRegistrar) { musterpb.RegisterPresenceServer(r, p) })
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
 		p.streams.Store(new(local.Streams()))
 		local.Insight().AnswerWith(p.roll.answer)
@@ -53,7 +50,7 @@ func mountPresence(cfg *server.Config) {
 	})
 }
 
-func (p *presenceServer) serve(stream grpc.ServerStream) error {
+func (p *presenceServer) Hold(stream musterpb.Presence_HoldServer) error {
 	ctx := stream.Context()
 	// RecvMsg does not return when the member ends the stream, so it needs its own goroutine.
 	var hello presence.Hello
@@ -80,7 +77,7 @@ func (p *presenceServer) serve(stream grpc.ServerStream) error {
 	}
 	defer func() { p.roll.leave(a, goodbye, time.Now()) }()
 	for {
-		if err := stream.SendMsg(new(emptypb.Empty)); err != nil {
+		if err := stream.Send(new(emptypb.Empty)); err != nil {
 			return err
 		}
 		select {

@@ -1,7 +1,7 @@
 // Package pbwire reads and writes protobuf's wire format field by field. It is used for messages so
 // frequent that decoding them into Go values would cost more than executing them: incoming requests
-// (core/api/v3rpc), commands (core/machine) and their replies. All other messages use generated
-// code.
+// (core/api/v3rpc), commands (core/machine), their replies, and the registry's frames
+// (internal/protocol/follow). Most other messages use generated code.
 //
 // Next reads one field at a time, and its results alias the message. It rejects the same input as
 // protobuf's own decoder. AppendInt, AppendBool and AppendBytes write fields.

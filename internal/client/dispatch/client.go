@@ -8,12 +8,12 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -180,13 +180,13 @@ func (c *Client) run(ctx context.Context) error {
 	defer cancel(nil)
 	s := &stream{timeout: clientinfo.Timeout(c.store.Conn()), wake: make(chan struct{}, 1), waiting: map[uint64]waiter{}}
 	helpers.Go(func() { cancel(c.supervise(ctx, s)) })
-	conn, err := c.store.Conn().NewStream(ctx, &streamDesc, method)
+	conn, err := musterpb.NewQueueClient(c.store.Conn()).Dispatch(ctx)
 	if err != nil {
 		return err
 	}
-	_ = conn.SendMsg(wrapperspb.Bytes([]byte(c.prefix))) // RecvMsg reports the cause of a failure
-	var m wrapperspb.BytesValue
-	if err := conn.RecvMsg(&m); err != nil {
+	_ = conn.Send(wrapperspb.Bytes([]byte(c.prefix))) // Recv reports the cause of a failure
+	m, err := conn.Recv()
+	if err != nil {
 		return err
 	}
 	c.mu.Lock()
@@ -194,7 +194,7 @@ func (c *Client) run(ctx context.Context) error {
 	c.mu.Unlock()
 	helpers.Go(func() { c.send(ctx, s, conn) })
 	for err == nil {
-		if err = conn.RecvMsg(&m); err == nil {
+		if m, err = conn.Recv(); err == nil {
 			err = c.deliver(s, m.GetValue())
 			// After ErrOtherCluster the stream is still open, so it has no trailer yet.
 		} else if !errors.Is(err, sdk.ErrOtherCluster) {
@@ -253,7 +253,7 @@ func (c *Client) untilDue(s *stream) time.Duration {
 	return left
 }
 
-func (c *Client) send(ctx context.Context, s *stream, conn grpc.ClientStream) {
+func (c *Client) send(ctx context.Context, s *stream, conn musterpb.Queue_DispatchClient) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -265,8 +265,8 @@ func (c *Client) send(ctx context.Context, s *stream, conn grpc.ClientStream) {
 		b := s.unsent
 		s.unsent, s.sent = nil, s.last
 		c.mu.Unlock()
-		if len(b) > 0 && conn.SendMsg(wrapperspb.Bytes(b)) != nil {
-			return // RecvMsg reports the cause
+		if len(b) > 0 && conn.Send(wrapperspb.Bytes(b)) != nil {
+			return // Recv reports the cause
 		}
 	}
 }

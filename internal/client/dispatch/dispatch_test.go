@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
@@ -232,7 +233,7 @@ func TestBadInputEndsTheStream(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(r *rig) {
-				conn, err := r.store.Conn().NewStream(r.Context(), &streamDesc, method)
+				conn, err := musterpb.NewQueueClient(r.store.Conn()).Dispatch(r.Context())
 				r.check(err)
 				for _, m := range messages {
 					_ = conn.SendMsg(wrapperspb.Bytes(m)) // RecvMsg reports the cause of a failure

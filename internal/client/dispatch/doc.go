@@ -21,10 +21,5 @@
 //
 // Servers without the service answer Unimplemented, and all requests are declined.
 //
-// # Wire format
-//
-// Each message is a google.protobuf.BytesValue. The client's first message is the queue's prefix,
-// which the member confirms with an empty message. Later messages are sequences of requests or
-// replies; see wire.go. A stream that ends because its login is no longer valid has a trailer; see
-// trailer.go. Another format needs another method name.
+// The file queue.proto in package musterpb defines the messages.
 package dispatch

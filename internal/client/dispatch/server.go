@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -43,10 +44,7 @@ type Config struct {
 
 // Register adds the service to r.
 func Register(r grpc.ServiceRegistrar, cfg Config) {
-	s := &server{Config: cfg, groups: map[groupKey]*group{}}
-	desc := streamDesc
-	desc.Handler = func(_ any, conn grpc.ServerStream) error { return s.serve(conn) }
-	r.RegisterService(&grpc.ServiceDesc{ServiceName: serviceName, HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{desc}}, s)
+	musterpb.RegisterQueueServer(r, &server{Config: cfg, groups: map[groupKey]*group{}})
 }
 
 type server struct {
@@ -85,13 +83,13 @@ type call struct {
 	item    *call // for a Wait request, the Put request that it is paired with
 }
 
-// serve sends the replies of a stream until it ends.
-func (s *server) serve(conn grpc.ServerStream) error {
+// Dispatch sends the replies of a stream until it ends.
+func (s *server) Dispatch(conn musterpb.Queue_DispatchServer) error {
 	ctx, cancel := context.WithCancel(conn.Context())
 	defer cancel()
 	p := &peer{server: s, ctx: ctx, detached: context.WithoutCancel(ctx), wake: make(chan struct{}, 1)}
 	failed := make(chan error, 1)
-	go func() { failed <- s.receive(p, conn) }() // receive is interrupted when serve returns
+	go func() { failed <- s.receive(p, conn) }() // receive is interrupted when Dispatch returns
 	for {
 		select {
 		case <-ctx.Done():
@@ -107,7 +105,7 @@ func (s *server) serve(conn grpc.ServerStream) error {
 		b := p.replies
 		p.replies, p.open, p.answered = nil, p.open-p.answered, 0
 		p.mu.Unlock()
-		if err := conn.SendMsg(wrapperspb.Bytes(b)); err != nil {
+		if err := conn.Send(wrapperspb.Bytes(b)); err != nil {
 			cancel()
 			conn.SetTrailer(p.trailer(b))
 			return err
@@ -116,9 +114,9 @@ func (s *server) serve(conn grpc.ServerStream) error {
 }
 
 // receive passes the requests of a stream to their group until the stream fails.
-func (s *server) receive(p *peer, conn grpc.ServerStream) error {
-	var m wrapperspb.BytesValue
-	if err := conn.RecvMsg(&m); err != nil {
+func (s *server) receive(p *peer, conn musterpb.Queue_DispatchServer) error {
+	m, err := conn.Recv()
+	if err != nil {
 		return err
 	}
 	key := groupKey{s.Caller(p.ctx), string(m.GetValue())}
@@ -146,7 +144,7 @@ func (s *server) receive(p *peer, conn grpc.ServerStream) error {
 	// accepted.
 	signal(p.wake)
 	for {
-		if err := conn.RecvMsg(&m); err != nil {
+		if m, err = conn.Recv(); err != nil {
 			return err
 		}
 		for b, now := m.GetValue(), time.Now(); len(b) > 0; {

@@ -4,16 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"slices"
-
-	"google.golang.org/grpc"
 )
-
-const (
-	serviceName = "musterpb.Queue"
-	method      = "/" + serviceName + "/Dispatch"
-)
-
-var streamDesc = grpc.StreamDesc{StreamName: "Dispatch", ClientStreams: true, ServerStreams: true}
 
 // Limits of the protocol. A member ends the stream of a client that exceeds them.
 const (

@@ -2,30 +2,7 @@ package enroll
 
 import "time"
 
-// Service is the gRPC service that manages enrollment. All of its methods need the root role. Each
-// takes and returns a wrapperspb.BytesValue that holds JSON.
-const Service = "musterpb.Enrollment"
-
-// A Method is a method of [Service] with its request and response types.
-type Method[Req, Resp any] string
-
-// FullName returns the name that gRPC uses for the method.
-func (m Method[Req, Resp]) FullName() string { return "/" + Service + "/" + string(m) }
-
-// The methods of [Service].
-const (
-	TokenCreate    Method[TokenRequest, TokenResponse] = "TokenCreate"
-	TokenList      Method[Empty, []Grant]              = "TokenList"
-	TokenRevoke    Method[string, Grant]               = "TokenRevoke" // takes the token's ID
-	IdentityList   Method[IdentityQuery, IdentityPage] = "IdentityList"
-	IdentityRevoke Method[string, RevokeResponse]      = "IdentityRevoke" // takes the user name
-	TrustStatus    Method[Empty, Status]               = "TrustStatus"
-	TrustAdvance   Method[AdvanceRequest, Status]      = "TrustAdvance"
-	TrustAdopt     Method[AdoptRequest, Status]        = "TrustAdopt"
-	TrustExport    Method[Empty, Keyring]              = "TrustExport"
-	TrustExported  Method[Digest, Empty]               = "TrustExported" // takes the client CA's pin
-	TrustLifetime  Method[time.Duration, Status]       = "TrustLifetime"
-)
+// The types below are the JSON messages of the gRPC service musterpb.Enrollment.
 
 // Empty is a message without fields.
 type Empty struct{}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // ErrSilent means that the member sent nothing for the time given by [Silence].
@@ -21,7 +22,7 @@ var ErrSilent = clientinfo.ErrSilent
 type Stream struct {
 	ctx      context.Context
 	cancel   context.CancelCauseFunc
-	conn     grpc.ClientStream
+	conn     musterpb.Registry_FollowClient
 	watchdog *time.Timer // runs while Recv waits
 	cluster  *Cluster
 
@@ -33,7 +34,7 @@ type Stream struct {
 // avoided by the next call to Open.
 func Open(ctx context.Context, conn grpc.ClientConnInterface) (*Stream, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	opened, err := conn.NewStream(ctx, &StreamDesc, Method)
+	opened, err := musterpb.NewRegistryClient(conn).Follow(ctx)
 	if err != nil {
 		cancel(nil)
 		return nil, err
@@ -53,7 +54,7 @@ func (s *Stream) Send(r Request) error {
 	s.sending.Lock()
 	defer s.sending.Unlock()
 	for _, b := range r.Encode() {
-		if err := s.conn.SendMsg(wrapperspb.Bytes(b)); errors.Is(err, io.EOF) {
+		if err := s.conn.Send(wrapperspb.Bytes(b)); errors.Is(err, io.EOF) {
 			break
 		} else if err != nil {
 			return err
@@ -82,8 +83,8 @@ func (s *Stream) recv() (Frame, error) {
 	for more := true; more; {
 		s.watchdog.Reset(Silence)
 		began := time.Now()
-		var m wrapperspb.BytesValue
-		if err := s.conn.RecvMsg(&m); err != nil {
+		m, err := s.conn.Recv()
+		if err != nil {
 			return Frame{}, err
 		}
 		if time.Since(began) > Silence {

@@ -1,5 +1,5 @@
-// Package follow defines the gRPC method musterpb.Registry/Follow, over which a catalog follows
-// parts of the registry, and a low-level client for it. Package internal/app/member/hub serves it.
+// Package follow holds the types and the client of the gRPC method musterpb.Registry/Follow, over
+// which a catalog follows parts of the registry. Package internal/app/member/hub serves it.
 //
 // The client subscribes to topics. A [Topic] is a set of records, each of which has a [Key]. The
 // member answers each subscription with one [Update] whose Mode is [Complete], [Unchanged] or
@@ -17,9 +17,9 @@
 //
 // # Encoding
 //
-// Every gRPC message is a google.protobuf.BytesValue. A request is one message. A frame is one or
-// more messages, each of which begins with a byte that is 1 if the frame continues in the next
-// message and 0 otherwise. Requests and frames use protobuf's wire format. Readers skip unknown
-// fields, and clients must skip records of unknown kinds. An incompatible change needs a new
-// [Version].
+// The file registry.proto in package musterpb defines the messages. Requests use the generated
+// code. Frames are encoded by hand, so that a member can encode each change once for all its
+// followers and hash a record as it writes it, and so that decoded records can alias their frame.
+// BenchmarkFrame compares the two. Readers skip unknown fields, and an incompatible change needs a
+// new [Version].
 package follow

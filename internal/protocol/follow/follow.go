@@ -6,18 +6,7 @@ import (
 	"net/netip"
 	"strings"
 	"time"
-
-	"google.golang.org/grpc"
 )
-
-// The names of the gRPC service and its method.
-const (
-	ServiceName = "musterpb.Registry"
-	Method      = "/" + ServiceName + "/Follow"
-)
-
-// StreamDesc describes the method. It has no handler.
-var StreamDesc = grpc.StreamDesc{StreamName: "Follow", ClientStreams: true, ServerStreams: true}
 
 // Version is the version of the protocol. A member answers Unimplemented to any other version.
 const Version = 1

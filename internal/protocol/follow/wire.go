@@ -1,7 +1,6 @@
 package follow
 
 import (
-	"errors"
 	"math"
 	"time"
 
@@ -10,10 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/base/pbwire"
 )
 
-// ErrVersion means that a request is for another version of the protocol.
-var ErrVersion = errors.New("unsupported version of the protocol")
-
-// The field numbers of topics, and of the subscriptions and updates that extend them.
+// The field numbers of updates, which begin with those of their topic.
 const (
 	topicKind = iota + 1
 	topicDC
@@ -26,15 +22,6 @@ const (
 	updateRemoved
 	updateReason
 	updateForbidden
-)
-
-// The field numbers of requests.
-const (
-	requestVersion = iota + 1
-	requestSubscribe
-	requestUnsubscribe
-	requestAck
-	requestSync
 )
 
 // The field numbers of frames.
@@ -123,59 +110,6 @@ func (t *Topic) decodeField(f pbwire.Field) {
 	case topicName:
 		t.Name = string(f.Bytes)
 	}
-}
-
-// Encode returns the messages that carry r. There are several if r exceeds [MaxRequestBytes].
-func (r *Request) Encode() [][]byte {
-	const room = MaxRequestBytes - 4*MaxName // leaves space for one more topic, Ack and Sync
-	var messages [][]byte
-	b := pbwire.AppendInt(nil, requestVersion, uint64(Version))
-	add := func(num protowire.Number, s Subscription) {
-		if len(b) > room {
-			messages, b = append(messages, b), pbwire.AppendInt(nil, requestVersion, uint64(Version))
-		}
-		b = appendMessage(b, num, func(b []byte) []byte { return pbwire.AppendInt(s.Topic.append(b), topicDigest, s.Digest) })
-	}
-	for _, t := range r.Unsubscribe {
-		add(requestUnsubscribe, Subscription{Topic: t})
-	}
-	for _, s := range r.Subscribe {
-		add(requestSubscribe, s)
-	}
-	return append(messages, pbwire.AppendInt(pbwire.AppendInt(b, requestAck, r.Ack), requestSync, r.Sync))
-}
-
-// DecodeRequest decodes one message from a client. It does not validate the topics.
-func DecodeRequest(b []byte) (r Request, err error) {
-	var version uint64
-	err = eachField(b, func(f pbwire.Field) (err error) {
-		switch f.Num {
-		case requestVersion:
-			version = f.Uint
-		case requestSubscribe, requestUnsubscribe:
-			var s Subscription
-			err = eachField(f.Bytes, func(f pbwire.Field) error {
-				if s.Topic.decodeField(f); f.Num == topicDigest {
-					s.Digest = f.Uint
-				}
-				return nil
-			})
-			if f.Num == requestSubscribe {
-				r.Subscribe = append(r.Subscribe, s)
-			} else {
-				r.Unsubscribe = append(r.Unsubscribe, s.Topic)
-			}
-		case requestAck:
-			r.Ack = f.Uint
-		case requestSync:
-			r.Sync = f.Uint
-		}
-		return err
-	})
-	if err == nil && version != Version {
-		err = ErrVersion
-	}
-	return r, err
 }
 
 // AppendRecord appends r to the body of an update, and returns the hash of r's content.

@@ -1,5 +1,5 @@
-// Package presence defines the gRPC method musterpb.Presence/Hold, with which an agent lets a member
-// notice its death before its lease expires.
+// Package presence is the client of the gRPC method musterpb.Presence/Hold, with which an agent
+// lets a member notice its death before its lease expires.
 //
 // The agent sends a [Hello], as a google.protobuf.BytesValue, and keeps the stream open. The member
 // sends an empty message once it has accepted the stream, and again whenever it wants the
@@ -24,16 +24,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
-
-// The names of the gRPC service and its method.
-const (
-	ServiceName = "musterpb.Presence"
-	Method      = "/" + ServiceName + "/Hold"
-)
-
-// StreamDesc describes the method. It has no handler.
-var StreamDesc = grpc.StreamDesc{StreamName: "Hold", ClientStreams: true, ServerStreams: true}
 
 // A Hello is the agent's only message.
 type Hello struct {
@@ -45,9 +37,9 @@ type Hello struct {
 
 // ReceiveHello reads the first message of a stream. It ignores the bytes after the fields that it
 // knows.
-func ReceiveHello(stream grpc.ServerStream) (h Hello, err error) {
-	var m wrapperspb.BytesValue
-	if err := stream.RecvMsg(&m); err != nil {
+func ReceiveHello(stream musterpb.Presence_HoldServer) (h Hello, err error) {
+	m, err := stream.Recv()
+	if err != nil {
 		return h, err
 	}
 	if _, err := binary.Decode(m.GetValue(), binary.BigEndian, &h); err != nil {
@@ -90,7 +82,7 @@ func hold(ctx context.Context, conn grpc.ClientConnInterface, lease int64) (welc
 	open, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	stop := context.AfterFunc(ctx, cancel)
-	stream, err := conn.NewStream(open, &StreamDesc, Method)
+	stream, err := musterpb.NewPresenceClient(conn).Hold(open)
 	if stop(); err != nil {
 		return false
 	}
@@ -98,7 +90,7 @@ func hold(ctx context.Context, conn grpc.ClientConnInterface, lease int64) (welc
 	if p, ok := peer.FromContext(stream.Context()); ok { //nolint:contextcheck // only that context has the connection
 		hello.Port = PortOf(p.LocalAddr)
 	}
-	_ = stream.SendMsg(hello.Message()) // if SendMsg fails, RecvMsg does too
+	_ = stream.Send(hello.Message()) // if Send fails, RecvMsg does too
 	defer context.AfterFunc(ctx, func() {
 		_ = stream.CloseSend() // never fails
 		time.AfterFunc(goodbyeTimeout, cancel)

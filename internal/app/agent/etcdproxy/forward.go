@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // clusterTimeout is how long a call waits for a leader election to end, and how long a stream waits
@@ -73,7 +74,7 @@ func (p *Proxy) dispatch(ctx context.Context, s grpc.ServerStream, c caller) err
 		return serveUnary(s, func(r *raw) (any, error) { return p.forward(ctx, c, method, r) })
 	case access.ServerStream:
 		// A backup must choose its member, because each member's log starts at another entry.
-		if !strings.HasPrefix(method, "/musterpb.Backup/") {
+		if method != musterpb.Backup_Log_FullMethodName && method != musterpb.Backup_Base_FullMethodName {
 			return p.forwardStream(ctx, s, c, method)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/backupstatus"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -69,7 +70,7 @@ func createBackupRole(ctx context.Context, v *invocation) error {
 // prepareBackupToken creates the backup role, and returns the command that uses the token.
 func prepareBackupToken(ctx context.Context, v *invocation) (command string, err error) {
 	// Change nothing in a cluster that would refuse to create the token.
-	if _, err := callEnrollment(ctx, v, enroll.TokenList, enroll.Empty{}); err != nil {
+	if _, err := callEnrollment(ctx, v, enrolladmin.TokenList, enroll.Empty{}); err != nil {
 		return "", err
 	}
 	return "muster backup run --enroll-file FILE --to DIR|s3://BUCKET/PREFIX --recipient AGE-KEY", createBackupRole(ctx, v)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/identity/enroll"
-	"github.com/musterhq/muster/internal/identity/enroll/adminclient"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -168,7 +168,7 @@ Keys replicated with --keys remain as ordinary keys; delete them with 'del PREFI
 // linkWriters returns the enrolled links that may write the replica of dc. It returns none if the
 // caller may not list identities, or if the cluster has none.
 func linkWriters(ctx context.Context, client *sdk.Client, dc string) (users []string) {
-	page, _ := adminclient.Call(ctx, client.Conn(), enroll.IdentityList, enroll.IdentityQuery{Prefix: enroll.User(enroll.Link, "")})
+	page, _ := enrolladmin.Call(ctx, client.Conn(), enrolladmin.IdentityList, enroll.IdentityQuery{Prefix: enroll.User(enroll.Link, "")})
 	for _, id := range page.Identities {
 		if id.Revoked == 0 && slices.Contains(id.Roles, linkstate.WriterRole+dc) {
 			users = append(users, id.User())

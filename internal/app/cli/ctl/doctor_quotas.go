@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 
-	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/app/inspect/problem"
 )
 
@@ -21,7 +20,7 @@ type quotaNote struct {
 func (v *invocation) quotaNotes(ctx context.Context) (notes []quotaNote) {
 	ctx, cancel := context.WithTimeout(ctx, scrapeInterval)
 	defer cancel()
-	quotas, _ := v.callQuota(ctx, "QuotaList", machine.PrefixQuota{})
+	quotas, _ := v.listQuotas(ctx)
 	for i, row := range newQuotasResult(quotas).Quotas {
 		n := quotaNote{quotaRow: row, State: "ok"}
 		if f, ok := problem.PrefixQuota(quotas[i]); ok {

@@ -12,22 +12,22 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
-	"github.com/musterhq/muster/internal/identity/enroll/adminclient"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 	"github.com/musterhq/muster/sdk"
 )
 
 // callEnrollment calls a method of the enrollment service within --command-timeout. It repeats a
 // request whose reply was lost, which is safe for every method but TokenCreate.
-func callEnrollment[Req, Resp any](ctx context.Context, v *invocation, m enroll.Method[Req, Resp], req Req) (resp Resp, _ error) {
+func callEnrollment[Req, Resp any](ctx context.Context, v *invocation, m enrolladmin.Method[Req, Resp], req Req) (resp Resp, _ error) {
 	conn, err := v.conn(ctx)
 	if err != nil {
 		return resp, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
 	defer cancel()
-	repeatable := string(m) != string(enroll.TokenCreate)
+	repeatable := string(m) != string(enrolladmin.TokenCreate)
 	for backoff := retry.Jittered(50*time.Millisecond, time.Second); ; {
-		resp, err = adminclient.Call(ctx, conn, m, req)
+		resp, err = enrolladmin.Call(ctx, conn, m, req)
 		if !repeatable || !errors.Is(err, sdk.ErrUnknownOutcome) || !backoff.Wait(ctx) {
 			return resp, enrollmentError(err)
 		}
@@ -69,7 +69,7 @@ func (v *invocation) issuesCertificates(ctx context.Context) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, optionalQueryTimeout)
 	defer cancel()
-	s, err := callEnrollment(ctx, v, enroll.TrustStatus, enroll.Empty{})
+	s, err := callEnrollment(ctx, v, enrolladmin.TrustStatus, enroll.Empty{})
 	return err == nil && s.Trust.Generation > 0
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 )
 
 func identityCommand(g *globals) *cobra.Command {
@@ -75,7 +76,7 @@ The state "expired" means that a machine has not renewed its certificate. It can
 // identities returns the identities whose user names start with prefix, including revoked ones.
 func (v *invocation) identities(ctx context.Context, prefix string) (all []enroll.Identity, _ error) {
 	for q := (enroll.IdentityQuery{Prefix: prefix}); ; q.After = all[len(all)-1].User() {
-		page, err := callEnrollment(ctx, v, enroll.IdentityList, q)
+		page, err := callEnrollment(ctx, v, enrolladmin.IdentityList, q)
 		if err != nil {
 			return nil, err
 		}
@@ -88,7 +89,7 @@ func (v *invocation) identities(ctx context.Context, prefix string) (all []enrol
 // findIdentity returns the identity with the given user name, or nil.
 func (v *invocation) findIdentity(ctx context.Context, user string) (*enroll.Identity, error) {
 	// A name sorts before all others that start with it.
-	page, err := callEnrollment(ctx, v, enroll.IdentityList, enroll.IdentityQuery{Prefix: user})
+	page, err := callEnrollment(ctx, v, enrolladmin.IdentityList, enroll.IdentityQuery{Prefix: user})
 	if err != nil || len(page.Identities) == 0 || page.Identities[0].User() != user {
 		return nil, err
 	}
@@ -203,7 +204,7 @@ func (v *invocation) guardAdministrator(ctx context.Context, id *enroll.Identity
 
 // revokeIdentity revokes id, and says what remains to be done.
 func (v *invocation) revokeIdentity(ctx context.Context, p Printer, id *enroll.Identity) error {
-	resp, err := callEnrollment(ctx, v, enroll.IdentityRevoke, id.User())
+	resp, err := callEnrollment(ctx, v, enrolladmin.IdentityRevoke, id.User())
 	if err != nil {
 		return err
 	}

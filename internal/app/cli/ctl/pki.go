@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 )
 
 func pkiCommand(g *globals) *cobra.Command {
@@ -55,7 +56,7 @@ func pkiStatusCommand(g *globals) *cobra.Command {
   muster ctl pki status -w json`,
 		Args: noArgs(g),
 		RunE: g.runWithPrinter(trustResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
-			s, err := callEnrollment(ctx, v, enroll.TrustStatus, enroll.Empty{})
+			s, err := callEnrollment(ctx, v, enrolladmin.TrustStatus, enroll.Empty{})
 			if err != nil {
 				return err
 			}
@@ -76,7 +77,7 @@ renewed around half of that time. After a change, connected machines renew their
 			var s enroll.Status
 			switch len(args) {
 			case 0:
-				s, err = callEnrollment(ctx, v, enroll.TrustStatus, enroll.Empty{})
+				s, err = callEnrollment(ctx, v, enrolladmin.TrustStatus, enroll.Empty{})
 			case 1:
 				s, err = v.setLifetime(ctx, args[0])
 			default:
@@ -95,7 +96,7 @@ func (v *invocation) setLifetime(ctx context.Context, arg string) (enroll.Status
 	if err != nil || d < keyring.MinLifetime || d > keyring.MaxLifetime {
 		return enroll.Status{}, badArgs("invalid lifetime %q: specify a duration from %s to %s", arg, inDays(keyring.MinLifetime), inDays(keyring.MaxLifetime))
 	}
-	s, err := callEnrollment(ctx, v, enroll.TrustLifetime, d)
+	s, err := callEnrollment(ctx, v, enrolladmin.TrustLifetime, d)
 	if err == nil {
 		v.refreshProfile(ctx, s.Trust.Generation)
 	}

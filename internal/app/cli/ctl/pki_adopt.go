@@ -18,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 )
 
 func pkiAdoptCommand(g *globals) *cobra.Command {
@@ -47,7 +48,7 @@ issued the certificates that the members present.`,
 			if err := v.checkMembersCAs(ctx, client, peer); err != nil {
 				return err
 			}
-			s, err := callEnrollment(ctx, v, enroll.TrustAdopt, enroll.AdoptRequest{
+			s, err := callEnrollment(ctx, v, enrolladmin.TrustAdopt, enroll.AdoptRequest{
 				Authority: enroll.Authority{Client: client.cert.Raw, Peer: peer.cert.Raw}, Keys: [][]byte{client.key, peer.key},
 			})
 			if err != nil {

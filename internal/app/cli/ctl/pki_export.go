@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/files/agefile"
 	"github.com/musterhq/muster/internal/files/textfile"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 )
 
 const (
@@ -57,7 +58,7 @@ unless --passphrase-file is set. Anyone who can decrypt the file can impersonate
 			if _, err := os.Lstat(args[0]); err == nil {
 				return &failure{code: exitError, text: args[0] + " already exists", hint: "choose another name; keep an earlier export as long as the snapshots of its time"}
 			}
-			ring, err := callEnrollment(ctx, v, enroll.TrustExport, enroll.Empty{})
+			ring, err := callEnrollment(ctx, v, enrolladmin.TrustExport, enroll.Empty{})
 			if err != nil {
 				return err
 			}
@@ -86,7 +87,7 @@ func (v *invocation) saveExport(ctx context.Context, p Printer, file string, to 
 		return fmt.Errorf("cannot write %s: %w", file, err)
 	}
 	pin := keyring.Pin(ring.Trust.Current.Client)
-	if _, err := callEnrollment(ctx, v, enroll.TrustExported, pin); err != nil {
+	if _, err := callEnrollment(ctx, v, enrolladmin.TrustExported, pin); err != nil {
 		v.notef("Warning: the file is complete, but the cluster may not have recorded the export: %s\n", message(err))
 	}
 	if ring.Trust.Phase != enroll.Steady {

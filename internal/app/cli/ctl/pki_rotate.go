@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -76,7 +77,7 @@ last rotation's CAs are less than a day old or were never exported, unless a mem
 }
 
 func (v *invocation) rotate(ctx context.Context, p Printer, flags rotateFlags) error {
-	s, err := callEnrollment(ctx, v, enroll.TrustStatus, enroll.Empty{})
+	s, err := callEnrollment(ctx, v, enrolladmin.TrustStatus, enroll.Empty{})
 	if err != nil {
 		return err
 	}
@@ -101,7 +102,7 @@ func (v *invocation) rotate(ctx context.Context, p Printer, flags rotateFlags) e
 		r := newRotation(flags, s)
 		r.notef, r.refresh = v.notef, v.refreshProfile
 		r.advance = func(ctx context.Context, req enroll.AdvanceRequest) (enroll.Status, error) {
-			return callEnrollment(ctx, v, enroll.TrustAdvance, req)
+			return callEnrollment(ctx, v, enrolladmin.TrustAdvance, req)
 		}
 		ctx, stop := v.interruptible(ctx)
 		defer stop()

@@ -5,12 +5,14 @@ import (
 	"strconv"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/base/parse"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 func quotaCommand(g *globals) *cobra.Command {
@@ -43,18 +45,18 @@ current usage deletes nothing, and a limit of 0 allows no growth. Quotas cannot 
 		if len(args) != 1 {
 			return badArgs("quota set needs one argument, the key prefix")
 		}
-		q := machine.PrefixQuota{Prefix: args[0]}
+		q := &musterpb.PrefixQuota{Prefix: []byte(args[0])}
 		var err error
-		if q.Limit.Bytes, err = quotaLimit(cmd, "bytes", bytes, "a size such as 100MiB", parse.Size); err != nil {
+		if q.LimitBytes, err = quotaLimit(cmd, "bytes", bytes, "a size such as 100MiB", parse.Size); err != nil {
 			return err
 		}
-		if q.Limit.Keys, err = quotaLimit(cmd, "keys", keys, "a whole number such as 100000", parseKeyCount); err != nil {
+		if q.LimitKeys, err = quotaLimit(cmd, "keys", keys, "a whole number such as 100000", parseKeyCount); err != nil {
 			return err
 		}
-		if q.Limit.Bytes == machine.Unchanged && q.Limit.Keys == machine.Unchanged {
+		if q.LimitBytes == machine.Unchanged && q.LimitKeys == machine.Unchanged {
 			return badArgs("quota set needs --bytes, --keys or both")
 		}
-		set, err := v.callQuota(ctx, "QuotaSet", q)
+		set, err := callQuota(ctx, v, musterpb.QuotaClient.QuotaSet, q)
 		if err != nil {
 			return err
 		}
@@ -94,7 +96,7 @@ func quotaListCommand(g *globals) *cobra.Command {
 		Example: `  muster ctl quota list -w json`,
 		Args:    noArgs(g),
 		RunE: g.runWithPrinter(quotasResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
-			quotas, err := v.callQuota(ctx, "QuotaList", machine.PrefixQuota{})
+			quotas, err := v.listQuotas(ctx)
 			if err != nil {
 				return err
 			}
@@ -113,7 +115,7 @@ func quotaRemoveCommand(g *globals) *cobra.Command {
 			if len(args) != 1 {
 				return badArgs("quota remove needs one argument, the key prefix")
 			}
-			removed, err := v.callQuota(ctx, "QuotaRemove", machine.PrefixQuota{Prefix: args[0]})
+			removed, err := callQuota(ctx, v, musterpb.QuotaClient.QuotaRemove, &musterpb.PrefixQuota{Prefix: []byte(args[0])})
 			if err != nil {
 				return err
 			}
@@ -124,20 +126,33 @@ func quotaRemoveCommand(g *globals) *cobra.Command {
 	}
 }
 
-// callQuota calls a method of the musterpb.Quota service. The messages have no generated types, so
-// package machine encodes and decodes them.
-func (v *invocation) callQuota(ctx context.Context, method string, q machine.PrefixQuota) ([]machine.PrefixQuota, error) {
+// listQuotas returns the quotas that the user may see.
+func (v *invocation) listQuotas(ctx context.Context) ([]machine.PrefixQuota, error) {
+	return callQuota(ctx, v, musterpb.QuotaClient.QuotaList, new(emptypb.Empty))
+}
+
+// A quotaMethod is a method of the quota service's client.
+type quotaMethod[Req any] func(musterpb.QuotaClient, context.Context, Req, ...grpc.CallOption) (*musterpb.PrefixQuotas, error)
+
+// callQuota calls a method of the quota service within --command-timeout.
+func callQuota[Req any](ctx context.Context, v *invocation, method quotaMethod[Req], request Req) ([]machine.PrefixQuota, error) {
 	conn, err := v.conn(ctx)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
 	defer cancel()
-	request, reply := new(emptypb.Empty), new(emptypb.Empty)
-	request.ProtoReflect().SetUnknown(q.Encode())
-	switch err := conn.Invoke(ctx, "/musterpb.Quota/"+method, request, reply); status.Code(err) {
+	switch reply, err := method(musterpb.NewQuotaClient(conn), ctx, request); status.Code(err) {
 	case codes.OK:
-		return machine.ParseQuotas(reply.ProtoReflect().GetUnknown())
+		var quotas []machine.PrefixQuota
+		for _, q := range reply.GetQuotas() {
+			quotas = append(quotas, machine.PrefixQuota{
+				Prefix: string(q.GetPrefix()),
+				Limit:  machine.Amount{Bytes: q.GetLimitBytes(), Keys: q.GetLimitKeys()},
+				Used:   machine.Amount{Bytes: q.GetUsedBytes(), Keys: q.GetUsedKeys()},
+			})
+		}
+		return quotas, nil
 	case codes.Unimplemented:
 		return nil, &failure{
 			code: exitError, cause: err, text: "this endpoint does not support quotas: it runs etcd or an older Muster release",

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 )
 
 func tokenCommand(g *globals) *cobra.Command {
@@ -38,7 +39,7 @@ The cluster does not keep the tokens themselves, so they cannot be shown again.`
   muster ctl token list --all -w json`,
 		Args: noArgs(g),
 		RunE: g.runWithPrinter(tokensResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
-			grants, err := callEnrollment(ctx, v, enroll.TokenList, enroll.Empty{})
+			grants, err := callEnrollment(ctx, v, enrolladmin.TokenList, enroll.Empty{})
 			if err != nil {
 				return err
 			}
@@ -71,7 +72,7 @@ with 'identity revoke'. Only the token's ID is sent to the cluster.`,
 			if err != nil {
 				return err
 			}
-			grant, err := callEnrollment(ctx, v, enroll.TokenRevoke, id)
+			grant, err := callEnrollment(ctx, v, enrolladmin.TokenRevoke, id)
 			if err != nil {
 				return err
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/core/archive/source"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 )
 
@@ -74,7 +75,7 @@ token keeps that identity's services unless --services is given, and its roles u
 					return err
 				}
 			}
-			resp, err := callEnrollment(ctx, v, enroll.TokenCreate, req)
+			resp, err := callEnrollment(ctx, v, enrolladmin.TokenCreate, req)
 			if err != nil {
 				return err
 			}

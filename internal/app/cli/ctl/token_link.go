@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -70,7 +71,7 @@ func (l *linkTokenFlags) prepare(ctx context.Context, v *invocation, q *enroll.T
 		return "muster link DC --enroll-file LOCAL-FILE --from-enroll-file SOURCE-FILE", nil
 	}
 	// Change nothing in a cluster that would refuse to create the token.
-	if _, err := callEnrollment(ctx, v, enroll.TokenList, enroll.Empty{}); err != nil {
+	if _, err := callEnrollment(ctx, v, enrolladmin.TokenList, enroll.Empty{}); err != nil {
 		return "", err
 	}
 	client, err := v.open(ctx)

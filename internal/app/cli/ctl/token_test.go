@@ -7,15 +7,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spf13/pflag"
 	"go.etcd.io/etcd/api/v3/authpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/spf13/pflag"
-
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 func TestALinksRoleIsShownWithItsEarlierGrants(t *testing.T) {
@@ -109,7 +109,7 @@ func TestOnlyTokenCreationIsNotRepeatedAfterALostReply(t *testing.T) {
 	for line, want := range map[string]int32{"pki lifetime": 2, "token create --for agent": 1} {
 		var calls atomic.Int32
 		addr := echo(t, grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
-			if method, _ := grpc.MethodFromServerStream(s); !strings.Contains(method, enroll.Service) || calls.Add(1) == 1 {
+			if method, _ := grpc.MethodFromServerStream(s); !strings.Contains(method, musterpb.Enrollment_ServiceDesc.ServiceName) || calls.Add(1) == 1 {
 				return rpctypes.ErrGRPCStopped
 			}
 			return s.SendMsg(wrapperspb.Bytes([]byte("{}")))

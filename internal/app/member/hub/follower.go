@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 const (
@@ -40,7 +40,7 @@ var (
 // A follower is the member's end of a stream.
 type follower struct {
 	hub  *Hub
-	conn grpc.ServerStream
+	conn musterpb.Registry_FollowServer
 	ctx  context.Context
 	end  context.CancelCauseFunc // ends the stream with a status; does not block
 	tab  *budget.Tab
@@ -99,8 +99,8 @@ type subscription struct {
 // gRPC's streams implement it. It spares each stream a second goroutine.
 type statusWriter interface{ WriteStatus(*status.Status) error }
 
-// serve is the gRPC handler. It reads requests until the stream ends.
-func (h *Hub) serve(conn grpc.ServerStream) error {
+// Follow is the gRPC handler. It reads requests until the stream ends.
+func (h *Hub) Follow(conn musterpb.Registry_FollowServer) error {
 	ctx, end := context.WithCancelCause(conn.Context())
 	defer end(nil)
 	transport, ok := grpc.ServerTransportStreamFromContext(ctx).(statusWriter)
@@ -139,8 +139,8 @@ func statusOf(ctx context.Context) *status.Status {
 
 func (f *follower) receive() error {
 	for {
-		var m wrapperspb.BytesValue
-		if err := f.conn.RecvMsg(&m); err != nil {
+		m, err := f.conn.Recv()
+		if err != nil {
 			return err
 		}
 		if len(m.GetValue()) > follow.MaxRequestBytes {

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // Member provides a hub with revisions and permissions. Except in Revision, each context belongs to
@@ -82,11 +83,7 @@ func New() *Hub {
 }
 
 // Register adds the gRPC service to r.
-func (h *Hub) Register(r grpc.ServiceRegistrar) {
-	desc := follow.StreamDesc
-	desc.Handler = func(_ any, conn grpc.ServerStream) error { return h.serve(conn) }
-	r.RegisterService(&grpc.ServiceDesc{ServiceName: follow.ServiceName, HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{desc}}, h)
-}
+func (h *Hub) Register(r grpc.ServiceRegistrar) { musterpb.RegisterRegistryServer(r, h) }
 
 // Changed must be called from the catalog's OnChange function.
 func (h *Hub) Changed(ch catalog.Change) {

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/testutil/followtest"
 	"github.com/musterhq/muster/sdk"
 )
@@ -301,7 +302,7 @@ func TestBadRequestEndsTheStream(t *testing.T) {
 			"too large":     {make([]byte, follow.MaxRequestBytes+1), codes.InvalidArgument},
 			"later version": {[]byte{1 << 3, follow.Version + 1}, codes.Unimplemented},
 		} {
-			s, err := r.client.Conn().NewStream(r.Context(), &follow.StreamDesc, follow.Method)
+			s, err := musterpb.NewRegistryClient(r.client.Conn()).Follow(r.Context())
 			must(r, err)
 			must(r, s.SendMsg(wrapperspb.Bytes(c.request)))
 			if err := s.RecvMsg(new(wrapperspb.BytesValue)); status.Code(err) != c.want {

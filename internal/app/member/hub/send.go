@@ -116,7 +116,7 @@ func (f *follower) send(fr *frame) error {
 func (f *follower) sendMessage(b []byte) error {
 	f.blockedSince.Store(new(time.Now()))
 	defer f.blockedSince.Store(nil)
-	return f.conn.SendMsg(wrapperspb.Bytes(b))
+	return f.conn.Send(wrapperspb.Bytes(b))
 }
 
 // awaitTurn waits for a slot and for the memory to send n bytes of answers.

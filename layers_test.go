@@ -43,7 +43,7 @@ var trees = []rule{
 	{"registrar", "sdk discovery client consuldef identity keyspace limit process protocol registry", "the registrar is a client of the core"},
 	{"examples", "sdk recipes discovery", "examples use only what users can"},
 	{"app", libraries + " testutil/cluster testutil/program", "programs may use every library, and no library imports them"},
-	{"cmd", "app/cli", "main only runs the root command"},
+	{"cmd", "app/cli identity/certclock", "main only runs the root command"},
 	{"testutil", libraries + " app/member/hub", "test helpers know no command"},
 	{"test", "", "system tests have no shipped code"},
 }

@@ -36,7 +36,7 @@ func (r *remoteAccess) declare(f *pflag.FlagSet) {
 	f.StringVar(&r.tls.Cert, "consul-cert-file", "", "certificate file that enables TLS on the addresses of --consul-listen, except those that begin with http:// or unix:")
 	f.StringVar(&r.tls.Key, "consul-key-file", "", "private key file for --consul-cert-file")
 	f.StringVar(&r.tls.CA, "consul-trusted-ca-file", "", "CA file; TLS clients of Consul's API must present a certificate signed by one of these CAs")
-	f.StringVar(&r.tls.CRL, "consul-client-crl-file", "", "file with the list of revoked client certificates")
+	f.StringVar(&r.tls.CRL, "consul-client-crl-file", "", "revocation list for the certificates of clients of Consul's API")
 	f.BoolVar(&r.allowInsecure, "allow-insecure", false,
 		"let --consul-listen serve other hosts and containers without TLS, and also while the cluster has authentication disabled")
 	f.StringSliceVar(&r.networks, "default-user-networks", nil,

@@ -42,7 +42,7 @@ func (p *dnsPart) flag(name string) string {
 }
 
 func (p *dnsPart) declare(s *schema) {
-	s.flags.StringVar(&p.server.Listen, "dns-listen", "", "address on which to serve DNS over UDP and TCP, such as 127.0.0.1:8600 (default: that address if the host is enrolled, else none)")
+	s.flags.StringVar(&p.server.Listen, "dns-listen", "", "address on which to serve DNS over UDP and TCP (default: 127.0.0.1:8600 if the host is enrolled, else none)")
 	p.addFlags(s.flags)
 }
 

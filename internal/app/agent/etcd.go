@@ -32,13 +32,13 @@ type etcdPart struct {
 func (p *etcdPart) declare(s *schema) {
 	f := s.flags
 	f.StringSliceVar(&p.listen, "etcd-listen", nil, "addresses on which to serve etcd's v3 API (host:port or unix:PATH)")
-	f.StringSliceVar(&p.prefixes, "etcd-prefixes", nil, "key prefixes to cache on disk, for serializable reads that work while the cluster is unreachable")
+	f.StringSliceVar(&p.prefixes, "etcd-prefixes", nil, "key prefixes to cache in memory and on disk, for serializable reads that work while the cluster is unreachable; the agent must be allowed to read them")
 	f.StringVar(&p.advertise, "etcd-advertise-client-url", "", "client URL to report in member lists, so that clients that sync their endpoints keep using the agent")
-	f.IntVar(&p.maxRequestBytes, "etcd-max-request-bytes", 2<<20, "maximum size of a request to the etcd endpoint")
-	f.StringVar(&p.tls.Cert, "etcd-cert-file", "", "certificate file that enables TLS on the etcd endpoint")
+	f.IntVar(&p.maxRequestBytes, "etcd-max-request-bytes", 2<<20, "maximum size of a request to the etcd endpoint, in bytes; the members' --max-request-bytes also applies")
+	f.StringVar(&p.tls.Cert, "etcd-cert-file", "", "certificate file that enables TLS on the etcd endpoint, except on addresses that begin with http:// (reloaded when the file changes)")
 	f.StringVar(&p.tls.Key, "etcd-key-file", "", "private key file for the etcd endpoint's certificate")
 	f.StringVar(&p.tls.CA, "etcd-trusted-ca-file", "", "CA file; clients of the etcd endpoint must present a certificate signed by one of these CAs")
-	f.StringVar(&p.tls.CRL, "etcd-client-crl-file", "", "file with the list of revoked client certificates")
+	f.StringVar(&p.tls.CRL, "etcd-client-crl-file", "", "revocation list for the certificates of the etcd endpoint's clients")
 }
 
 // flagNames returns the name of the address flag and the prefix of the other flags.

@@ -28,7 +28,7 @@ type gatewayPart struct {
 }
 
 func (p *gatewayPart) declare(s *schema) {
-	s.flags.StringVar(&p.listen, "gateway-listen", "", "address on which to accept TCP connections and proxy them to the members")
+	s.flags.StringVar(&p.listen, "gateway-listen", "", "address on which to accept TCP connections and proxy them to the members, where TLS terminates")
 	p.addFlags(s.flags, "gateway-")
 }
 

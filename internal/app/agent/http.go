@@ -16,7 +16,7 @@ import (
 type httpPart struct{ listen []string }
 
 func (p *httpPart) declare(s *schema) {
-	s.flags.StringSliceVar(&p.listen, "http-listen", nil, "addresses on which to serve the HTTP API: a loopback host:port or unix:PATH")
+	s.flags.StringSliceVar(&p.listen, "http-listen", nil, "addresses on which to serve the HTTP API for services, recipes and metrics: a loopback host:port or unix:PATH")
 }
 
 func (p *httpPart) validate(*settings) error { return checkLocal("http-listen", p.listen...) }

@@ -43,8 +43,8 @@ func (p *registrarPart) declare(s *schema) {
 	f.StringArrayVar(&p.meta, "node-meta", nil, "KEY:VALUE to add to this host's labels, which Consul's API shows as node metadata; may be repeated")
 	f.DurationVar(&p.cfg.Lease.TTL, "lease-ttl", registrar.DefaultTTL, "how long services stay registered after the agent stops")
 	f.StringVar(&p.cfg.Lease.File, "lease-file", "", "file in which the lease is saved so that a restarted agent can reuse it (default lease.json in --data-dir)")
-	f.StringVar(&p.cfg.API.HTTP, "api-http", "", "loopback host:port on which services send heartbeats for their ttl checks")
-	f.StringVar(&p.cfg.API.Unix, "api-unix", "", "socket file on which services send heartbeats for their ttl checks")
+	f.StringVar(&p.cfg.API.HTTP, "api-http", "", "loopback host:port on which services send heartbeats for their ttl checks, without authentication")
+	f.StringVar(&p.cfg.API.Unix, "api-unix", "", "socket file on which services send heartbeats for their ttl checks, without authentication")
 	s.reloadable("node-addr")
 	s.reloadable("node-meta")
 }

@@ -23,9 +23,9 @@ type dockerPart struct {
 func (p *dockerPart) declare(s *schema) {
 	f := s.flags
 	f.BoolVar(&p.on, "docker", false, "register Docker or Podman containers by their muster.* and SERVICE_* labels")
-	f.StringVar(&p.cfg.Host, "docker-host", "", "the container engine's socket; implies --docker (default DOCKER_HOST, else "+dockerSocket+")")
+	f.StringVar(&p.cfg.Host, "docker-host", "", "the container engine's address: unix:///PATH, or tcp://HOST:PORT without TLS; implies --docker (default DOCKER_HOST, else "+dockerSocket+")")
 	f.DurationVar(&p.cfg.Resync, "docker-resync", docker.DefaultResync, "how often to inspect all containers, in case events were lost")
-	f.StringVar(&p.cfg.Network, "docker-network", "", "register the containers' addresses on this network, not their published ports")
+	f.StringVar(&p.cfg.Network, "docker-network", "", "register the containers' addresses and ports on this network, instead of the host's address and the published ports")
 	f.BoolVar(&p.cfg.All, "docker-all", false, "register the ports of containers without labels too")
 }
 

@@ -35,7 +35,7 @@ func checkReference(t *testing.T, name, text string) {
 var (
 	markup = regexp.MustCompile("[\\\\`*<|~$]|\\b_|^#|\\]\\(")
 	// literal matches quoted commands and flags.
-	literal = regexp.MustCompile(`'muster [^'|]+'|\B--[a-z][a-z0-9-]*[a-z0-9]`)
+	literal = regexp.MustCompile(`'muster [^'|]+'|\B--[a-z][a-z0-9-]*[a-z0-9](=[a-z]+)?`)
 )
 
 // markdown returns help text as one line of Markdown.

@@ -74,7 +74,7 @@ func explainSubject(g *globals, subject, argument, example, short string) *cobra
 	}
 	cmd.Flags().StringVar(&at, "at", "", "explain the state at this `time`: 14:05, 2026-03-01T14:05:00Z, or 10m for ten minutes ago")
 	cmd.Flags().Int64Var(&rev, "rev", 0, "explain the state at this revision")
-	cmd.Flags().Int64Var(&limit, "limit", 20, "maximum number of revisions in the timeline")
+	cmd.Flags().Int64Var(&limit, "limit", 20, "maximum number of revisions in the timeline, up to 1000")
 	return cmd
 }
 

@@ -89,12 +89,12 @@ token keeps that identity's services unless --services is given, and its roles u
 	}
 	f := cmd.Flags()
 	f.StringVar(&t.kind, "for", "", "what enrolls with the token: member, agent, link, client or backup")
-	f.StringVar(&t.name, "name", "", "the only name that may enroll (default: any name that is not taken)")
-	f.StringSliceVar(&t.roles, "role", nil, "role to grant; may be repeated")
+	f.StringVar(&t.name, "name", "", "the only name that may enroll; the machine replaces any identity of that name (default: any name that is not taken)")
+	f.StringSliceVar(&t.roles, "role", nil, "role to grant; only a client can have root; may be repeated (default: none, or those of the identity that --name replaces)")
 	f.BoolVar(&t.noRoles, "no-roles", false, "do not keep the roles of the identity that --name replaces")
-	f.StringSliceVar(&t.services, "services", nil, "services that an agent may register: NAME, NAME.NAMESPACE, *.NAMESPACE, or NAMESPACE/NAME if the name has a dot (default: all)")
+	f.StringSliceVar(&t.services, "services", nil, "services that an agent may register: NAME, NAME.NAMESPACE, *.NAMESPACE, or NAMESPACE/NAME if the name has a dot (default: all, or those of the identity that --name replaces)")
 	f.IntVar(&t.uses, "uses", 1, "number of machines that may enroll")
-	f.DurationVar(&t.ttl, "ttl", time.Hour, "time until the token expires")
+	f.DurationVar(&t.ttl, "ttl", time.Hour, "time until the token expires, up to 365d")
 	t.link.addFlags(f)
 	complete(cmd, "for", "member", "agent", "link", "client", forBackup)
 	return cmd

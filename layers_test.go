@@ -22,8 +22,8 @@ type rule struct{ packages, imports, reason string }
 const everywhere = "internal/base/... internal/files/..."
 
 // trees says which other directories each directory may import, from the lowest layer up. Here a
-// name covers everything below it, and the names of internal's entries are written without
-// "internal/".
+// name covers everything below it unless it ends in "/.", and the names of internal's entries are
+// written without "internal/".
 var trees = []rule{
 	{"base", "", "general helpers know nothing of the product"},
 	{"files", "", "file formats and durable writes know nothing of the product"},
@@ -32,8 +32,8 @@ var trees = []rule{
 	{"consuldef", "", "released structs have fields of these types, so the package keeps its path"},
 	{"identity", "limit process", "who a client, machine or cluster is does not depend on what is stored"},
 	{"keyspace", "consuldef identity", "the keys under /muster/ and their rules know no client and no server"},
-	{"protocol", "identity limit", "what clients and members send each other knows neither side"},
-	{"core", "identity keyspace limit protocol process/config", "the core knows no client library and no program"},
+	{"protocol", "identity keyspace/. limit", "what clients and members send each other knows neither side"},
+	{"core", "identity keyspace/. limit protocol process/config", "the core knows no client library, no program and no record's format"},
 	{"sdk", "identity keyspace process protocol client/cachefile testutil/cluster", "the SDK must not link the server"},
 	{"client", "sdk identity limit process protocol", "helpers for clients are built on the SDK alone"},
 	{"recipes", "sdk client identity keyspace limit protocol", "recipes are clients of the core"},
@@ -193,7 +193,7 @@ func TestPackagesImportOnlyLowerLayers(t *testing.T) {
 // within reports whether pkg is in one of the directories, which are named as in trees.
 func within(dirs, pkg string) bool {
 	pkg = strings.TrimPrefix(pkg, "internal/")
-	return slices.ContainsFunc(strings.Fields(dirs), func(dir string) bool { return strings.HasPrefix(pkg+"/", dir+"/") })
+	return slices.ContainsFunc(strings.Fields(dirs), func(dir string) bool { return strings.HasPrefix(pkg+"/", dir+"/") || dir == pkg+"/." })
 }
 
 func checkImports(t *testing.T, path string) {

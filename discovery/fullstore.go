@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/simbug"
-	"github.com/musterhq/muster/internal/keyspace/reserve"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -38,7 +38,7 @@ func grantForOperator(ctx context.Context, op Operator, ttl time.Duration) (sdk.
 		return lease, err
 	}
 	for range maxAttempts {
-		lease, err = op.Grant(ctx, ttl, sdk.WithLeaseID(reserve.LeaseID(rand.Uint32())))
+		lease, err = op.Grant(ctx, ttl, sdk.WithLeaseID(keyspace.ReserveLeaseID(rand.Uint32())))
 		if !errors.Is(err, sdk.ErrLeaseExists) {
 			break
 		}

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -14,7 +15,7 @@ import (
 // instance was registered under that lease, and remains after another registrant has overwritten
 // the instance key.
 func (r Ref) heldKey(lease int64) string {
-	return heldPrefix + r.String() + "/" + strconv.FormatUint(uint64(lease), 16)
+	return keyspace.Held + r.String() + "/" + strconv.FormatUint(uint64(lease), 16)
 }
 
 // A Loss is a registration that is no longer attached to the lease that created it.
@@ -34,8 +35,8 @@ func (r *Registry) Lost(ctx context.Context, keys []string) ([]Loss, error) {
 	}
 	var refs []Ref
 	for _, k := range keys {
-		if held, ok := strings.CutPrefix(k, heldPrefix); ok {
-			if part := strings.Split(held, "/"); len(part) == 4 && !attached[instancePrefix+strings.Join(part[:3], "/")] {
+		if held, ok := strings.CutPrefix(k, keyspace.Held); ok {
+			if part := strings.Split(held, "/"); len(part) == 4 && !attached[keyspace.Instances+strings.Join(part[:3], "/")] {
 				refs = append(refs, Ref{NS: part[0], Svc: part[1], ID: part[2]})
 			}
 		}
@@ -117,5 +118,5 @@ func (r *Registry) TakeLosses(ctx context.Context, lease int64, keys []string) (
 
 // Registers reports whether keys contains an instance key.
 func Registers(keys []string) bool {
-	return slices.ContainsFunc(keys, func(k string) bool { return strings.HasPrefix(k, instancePrefix) })
+	return slices.ContainsFunc(keys, func(k string) bool { return strings.HasPrefix(k, keyspace.Instances) })
 }

@@ -5,36 +5,29 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
-// The key space. Every prefix ends in a slash, so that namespace "user" never matches "user-admin".
-const (
-	// Prefix is the common prefix of all registry keys.
-	Prefix         = "/muster/v1/"
-	servicePrefix  = Prefix + "svc/"
-	instancePrefix = Prefix + "inst/"
-	healthPrefix   = Prefix + "health/"
-	overridePrefix = Prefix + "ovr/"
-	nodePrefix     = Prefix + "ovr-node/"
-	suspectPrefix  = Prefix + "suspect/"
-	notePrefix     = Prefix + "note/"
-	nodeNotePrefix = Prefix + "note-node/"
-	heldPrefix     = Prefix + "held/"
-)
+// Prefix is the common prefix of all registry keys, "/muster/v1/". Every prefix below it also ends in
+// a slash, so that namespace "user" never matches "user-admin".
+const Prefix = keyspace.Registry
 
 // Leased returns the prefixes of the keys that are attached to registrars' leases, with the
 // instance prefix first. If too many leases would expire at once, the cluster temporarily extends
 // the leases that have only such keys.
-func Leased() []string { return []string{instancePrefix, healthPrefix, suspectPrefix, heldPrefix} }
+func Leased() []string {
+	return []string{keyspace.Instances, keyspace.Health, keyspace.Suspects, keyspace.Held}
+}
 
 // SuspectMark is the prefix of the keys with which the cluster marks leases as suspect. The holder
 // of a suspect lease has gone silent, but the cluster has not revoked the lease yet.
-const SuspectMark = suspectPrefix
+const SuspectMark = keyspace.Suspects
 
 // ParseSuspect returns the lease that key marks as suspect, and reports whether key is such a
 // marker.
 func ParseSuspect(key string) (lease int64, ok bool) {
-	id, ok := strings.CutPrefix(key, suspectPrefix)
+	id, ok := strings.CutPrefix(key, keyspace.Suspects)
 	if !ok {
 		return 0, false
 	}
@@ -48,19 +41,19 @@ type Ref struct{ NS, Svc, ID string }
 func (r Ref) String() string { return r.NS + "/" + r.Svc + "/" + r.ID }
 
 // InstanceKey returns the key of the instance's record.
-func (r Ref) InstanceKey() string { return instancePrefix + r.NS + "/" + r.Svc + "/" + r.ID }
+func (r Ref) InstanceKey() string { return keyspace.Instances + r.NS + "/" + r.Svc + "/" + r.ID }
 
 // HealthKey returns the key of the instance's health record.
-func (r Ref) HealthKey() string { return healthPrefix + r.NS + "/" + r.Svc + "/" + r.ID }
+func (r Ref) HealthKey() string { return keyspace.Health + r.NS + "/" + r.Svc + "/" + r.ID }
 
 // OverrideKey returns the key of the instance's [Override].
-func (r Ref) OverrideKey() string { return overridePrefix + r.NS + "/" + r.Svc + "/" + r.ID }
+func (r Ref) OverrideKey() string { return keyspace.Overrides + r.NS + "/" + r.Svc + "/" + r.ID }
 
 // NoteKey returns the key of the instance's [Note].
-func (r Ref) NoteKey() string { return notePrefix + r.NS + "/" + r.Svc + "/" + r.ID }
+func (r Ref) NoteKey() string { return keyspace.Notes + r.NS + "/" + r.Svc + "/" + r.ID }
 
 // NodeOverrideKey returns the key of the override for a whole node.
-func NodeOverrideKey(node string) string { return nodePrefix + node }
+func NodeOverrideKey(node string) string { return keyspace.NodeOverrides + node }
 
 // ParseService parses a case-insensitive service name: "web", or "web.shop" for the namespace shop.
 func ParseService(s string) (ns, svc string, err error) {
@@ -92,7 +85,7 @@ func ParseRef(s string) (Ref, error) {
 }
 
 // ServiceKey returns the key of a service's policy.
-func ServiceKey(ns, name string) string { return servicePrefix + ns + "/" + name }
+func ServiceKey(ns, name string) string { return keyspace.Services + ns + "/" + name }
 
 // instancesPrefix returns the prefix under base for one service, one namespace (svc empty) or all
 // instances (both empty).
@@ -128,20 +121,20 @@ func ParseKey(key string) (Kind, Ref, error) {
 	var kind Kind
 	var rest string
 	switch {
-	case strings.HasPrefix(key, instancePrefix):
-		kind, rest = KindInstance, key[len(instancePrefix):]
-	case strings.HasPrefix(key, healthPrefix):
-		kind, rest = KindHealth, key[len(healthPrefix):]
-	case strings.HasPrefix(key, overridePrefix):
-		kind, rest = KindOverride, key[len(overridePrefix):]
-	case strings.HasPrefix(key, nodePrefix):
-		node := key[len(nodePrefix):]
+	case strings.HasPrefix(key, keyspace.Instances):
+		kind, rest = KindInstance, key[len(keyspace.Instances):]
+	case strings.HasPrefix(key, keyspace.Health):
+		kind, rest = KindHealth, key[len(keyspace.Health):]
+	case strings.HasPrefix(key, keyspace.Overrides):
+		kind, rest = KindOverride, key[len(keyspace.Overrides):]
+	case strings.HasPrefix(key, keyspace.NodeOverrides):
+		node := key[len(keyspace.NodeOverrides):]
 		if !isName(node) {
-			return KindNodeOverride, Ref{}, fmt.Errorf("key %q: %w: want %s<node>, where <node> is a lower-case DNS label", key, ErrInvalid, nodePrefix)
+			return KindNodeOverride, Ref{}, fmt.Errorf("key %q: %w: want %s<node>, where <node> is a lower-case DNS label", key, ErrInvalid, keyspace.NodeOverrides)
 		}
 		return KindNodeOverride, Ref{ID: node}, nil
-	case strings.HasPrefix(key, servicePrefix):
-		kind, rest = KindService, key[len(servicePrefix):]
+	case strings.HasPrefix(key, keyspace.Services):
+		kind, rest = KindService, key[len(keyspace.Services):]
 	default:
 		return KindOther, Ref{}, nil
 	}

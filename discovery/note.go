@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -113,7 +114,7 @@ func Remove(ctx context.Context, op Operator, ref Ref, by, reason string) (int64
 func (r *Registry) Notes(ctx context.Context, ns, svc string) (map[string]Note, error) {
 	notes := map[string]Note{}
 	var rev int64
-	prefix := instancesPrefix(notePrefix, ns, svc)
+	prefix := instancesPrefix(keyspace.Notes, ns, svc)
 	err := r.readPages(ctx, prefix, &rev, func(kv sdk.KV) {
 		n, err := decodeNote(kv.Key, kv.Value)
 		if err != nil {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -239,7 +240,7 @@ func EndOverride(ctx context.Context, op Operator, ref Ref, by, reason string) (
 
 // EndNodeOverride is like EndOverride for the override of a node.
 func EndNodeOverride(ctx context.Context, op Operator, node, by, reason string) (int64, error) {
-	return endOverride(ctx, op, NodeOverrideKey(node), nodeNotePrefix+node, by, reason)
+	return endOverride(ctx, op, NodeOverrideKey(node), keyspace.NodeNotes+node, by, reason)
 }
 
 func endOverride(ctx context.Context, op Operator, key, noteKey, by, reason string) (int64, error) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
 	"github.com/musterhq/muster/sdk"
 )
@@ -106,7 +107,7 @@ func (r *Registry) List(ctx context.Context, ns, svc string) ([]Record, int64, e
 func (r *Registry) ListAt(ctx context.Context, ns, svc string, rev int64) ([]Record, int64, error) {
 	var out []Record
 	at := map[Ref]int{}
-	rev, err := r.scan(ctx, instancesPrefix(instancePrefix, ns, svc), rev, func(ref Ref, kv sdk.KV) {
+	rev, err := r.scan(ctx, instancesPrefix(keyspace.Instances, ns, svc), rev, func(ref Ref, kv sdk.KV) {
 		rec := Record{Ref: ref, Rev: kv.ModRevision, CreateRev: kv.CreateRevision, Lease: kv.Lease}
 		rec.Instance, rec.Err = DecodeInstance(ref, kv.Value)
 		if rec.Instance.Worker && !r.cfg.Workers {
@@ -118,7 +119,7 @@ func (r *Registry) ListAt(ctx context.Context, ns, svc string, rev int64) ([]Rec
 	if err != nil {
 		return nil, 0, err
 	}
-	_, err = r.scan(ctx, instancesPrefix(healthPrefix, ns, svc), rev, func(ref Ref, kv sdk.KV) {
+	_, err = r.scan(ctx, instancesPrefix(keyspace.Health, ns, svc), rev, func(ref Ref, kv sdk.KV) {
 		if k, ok := at[ref]; ok {
 			out[k].setHealth(kv)
 		}
@@ -126,7 +127,7 @@ func (r *Registry) ListAt(ctx context.Context, ns, svc string, rev int64) ([]Rec
 	if err != nil {
 		return nil, 0, err
 	}
-	_, err = r.scan(ctx, instancesPrefix(overridePrefix, ns, svc), rev, func(ref Ref, kv sdk.KV) {
+	_, err = r.scan(ctx, instancesPrefix(keyspace.Overrides, ns, svc), rev, func(ref Ref, kv sdk.KV) {
 		if k, ok := at[ref]; ok {
 			out[k].setOverride(kv)
 		}
@@ -134,7 +135,7 @@ func (r *Registry) ListAt(ctx context.Context, ns, svc string, rev int64) ([]Rec
 	if err != nil {
 		return nil, 0, err
 	}
-	err = r.readPages(ctx, nodePrefix, &rev, func(kv sdk.KV) {
+	err = r.readPages(ctx, keyspace.NodeOverrides, &rev, func(kv sdk.KV) {
 		if _, ref, err := ParseKey(kv.Key); err == nil {
 			for k := range out {
 				if out[k].Instance.Node == ref.ID {
@@ -149,7 +150,7 @@ func (r *Registry) ListAt(ctx context.Context, ns, svc string, rev int64) ([]Rec
 		return nil, 0, err
 	}
 	marks := map[int64]sdk.KV{}
-	err = r.readPages(ctx, suspectPrefix, &rev, func(kv sdk.KV) {
+	err = r.readPages(ctx, keyspace.Suspects, &rev, func(kv sdk.KV) {
 		if lease, ok := ParseSuspect(kv.Key); ok {
 			marks[lease] = kv
 		}

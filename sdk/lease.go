@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/keyspace/hostrule"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 )
 
@@ -45,7 +45,7 @@ func (c *Client) Grant(ctx context.Context, ttl time.Duration, opts ...Option) (
 	if r.lease == 0 && errors.Is(err, ErrUnknownOutcome) {
 		c.revoker.add(revocation{id: id, unconfirmed: true})
 	}
-	if r.lease == 0 && errors.Is(err, ErrPermissionDenied) && strings.Contains(err.Error(), string(hostrule.ErrChosenID)) {
+	if r.lease == 0 && errors.Is(err, ErrPermissionDenied) && strings.Contains(err.Error(), string(keyspace.ErrChosenID)) {
 		// Members choose the IDs of an enrolled agent's leases. If this reply is lost, the lease
 		// is left to expire.
 		resp, err = pb.NewLeaseClient(c.conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: seconds(ttl)})

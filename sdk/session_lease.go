@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/keyspace/reserve"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // open grants or adopts the session's lease. It also returns when the request was sent, which is
@@ -48,9 +48,9 @@ func (s *Session) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 		cancel()
 		// Workers need a session to drain a queue that has filled the store, so use the reserve.
 		// Its IDs are few enough to collide.
-		reserved := reserve.OfLease(id) != reserve.None
+		reserved := keyspace.ClassOfLease(id) != keyspace.ClassNone
 		if !uncertain && (!reserved && errors.Is(err, ErrNoSpace) || reserved && errors.Is(err, ErrLeaseExists)) {
-			id = reserve.LeaseID(rand.Uint32())
+			id = keyspace.ReserveLeaseID(rand.Uint32())
 			continue
 		}
 		uncertain = uncertain || errors.Is(err, ErrUnknownOutcome)

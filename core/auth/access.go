@@ -5,14 +5,14 @@ import (
 
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/identity/enroll"
-	"github.com/musterhq/muster/internal/keyspace/hostrule"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // Access holds one user's permissions. The zero Access allows nothing.
 type Access struct {
 	all         bool
 	read, write interval.Set
-	host        *hostrule.Host // nil unless the user is an enrolled agent
+	host        *keyspace.Host // nil unless the user is an enrolled agent
 	// These are the results of WithImplied, if they differ. Their field granted points back.
 	implied, impliedWithFlags, granted *Access
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // A timer is a lease that measures a delay, and is never renewed. Its remaining
@@ -24,7 +24,7 @@ const (
 // IsTimerKey reports whether attaching key to a lease makes that lease a timer. The key is the
 // marker that package recipes/queue writes for a delay, or that of "ctl lock --min-hold".
 func IsTimerKey(key string, id int64) bool {
-	key, waiter := strings.CutSuffix(key, waitkey.TimerNonce)
+	key, waiter := strings.CutSuffix(key, keyspace.TimerNonce)
 	dir, name := path.Split(key)
 	return (waiter || strings.HasSuffix(dir, "/marks/time/")) && name == strconv.FormatInt(id, 16)
 }

@@ -6,10 +6,10 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/core/auth"
-	"github.com/musterhq/muster/internal/keyspace/hostrule"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
-// This file applies package hostrule to the requests of enrolled agents. As for other users, the
+// This file applies keyspace.Host to the requests of enrolled agents. As for other users, the
 // keys and leases of all branches of a txn are checked. The rules on stored and new records apply
 // only to the branches that are executed, so that a registrar can guard its writes with comparisons.
 // That reveals nothing, because an agent may read those records.
@@ -17,9 +17,9 @@ import (
 // ErrHostRule marks an auth.ErrPermissionDenied whose text says which rule an enrolled agent broke.
 var ErrHostRule = fmt.Errorf("%w", auth.ErrPermissionDenied)
 
-// denied converts a hostrule.Refusal to an ErrHostRule, and returns other errors unchanged.
+// denied converts a keyspace.Refusal to an ErrHostRule, and returns other errors unchanged.
 func denied(err error) error {
-	if refusal, ok := errors.AsType[hostrule.Refusal](err); ok {
+	if refusal, ok := errors.AsType[keyspace.Refusal](err); ok {
 		return fmt.Errorf("%w: %s", ErrHostRule, string(refusal))
 	}
 	return err
@@ -51,7 +51,7 @@ func (p Permit) stored(key []byte) (value []byte, lease int64, ok bool) {
 }
 
 // checkHostLease is WriteLease for an agent.
-func (p Permit) checkHostLease(h *hostrule.Host, id int64) error {
+func (p Permit) checkHostLease(h *keyspace.Host, id int64) error {
 	if _, exists := p.leases.Lookup(id); !exists {
 		return nil // the request fails, or does nothing, as it would for any user
 	}
@@ -70,7 +70,7 @@ func (p Permit) checkGrant(id int64) error {
 }
 
 // checkHostWrites checks the records that an agent's command is about to replace and to store.
-func (m *Machine) checkHostWrites(p Permit, h *hostrule.Host, r *txnRequest) error {
+func (m *Machine) checkHostWrites(p Permit, h *keyspace.Host, r *txnRequest) error {
 	tx := m.kv.Begin()
 	run := txnRun{state: tx}
 	run.choosePath(r)
@@ -79,14 +79,14 @@ func (m *Machine) checkHostWrites(p Permit, h *hostrule.Host, r *txnRequest) err
 }
 
 // appendWrites appends the writes of single keys on the chosen path to writes.
-func (t *txnRun) appendWrites(writes []hostrule.Write, r *txnRequest) []hostrule.Write {
+func (t *txnRun) appendWrites(writes []keyspace.Write, r *txnRequest) []keyspace.Write {
 	_, ops := t.nextBranch(r)
 	for i := range ops {
 		switch o := &ops[i]; {
 		case o.kind == opPut:
-			writes = append(writes, hostrule.Write{Key: o.put.key, Value: o.put.value, Lease: o.put.lease, Inherits: o.put.ignoreValue || o.put.ignoreLease})
+			writes = append(writes, keyspace.Write{Key: o.put.key, Value: o.put.value, Lease: o.put.lease, Inherits: o.put.ignoreValue || o.put.ignoreLease})
 		case o.kind == opDelete && len(o.del.end) == 0:
-			writes = append(writes, hostrule.Write{Key: o.del.key, Delete: true})
+			writes = append(writes, keyspace.Write{Key: o.del.key, Delete: true})
 		case o.kind == opTxn:
 			writes = t.appendWrites(writes, o.txn)
 		}
@@ -95,7 +95,7 @@ func (t *txnRun) appendWrites(writes []hostrule.Write, r *txnRequest) []hostrule
 }
 
 // authorizeHost checks an agent's Put, DeleteRange or Txn.
-func (m *Machine) authorizeHost(p Permit, h *hostrule.Host, kind Kind, body []byte) (err error) {
+func (m *Machine) authorizeHost(p Permit, h *keyspace.Host, kind Kind, body []byte) (err error) {
 	r := &m.txn
 	switch r.reset(); kind {
 	case Put:
@@ -122,5 +122,5 @@ func (m *Machine) authorizeHost(p Permit, h *hostrule.Host, kind Kind, body []by
 
 // isReservedForHost reports whether id is a lease ID that an agent may be granted in a full store.
 func (m *Machine) isReservedForHost(id int64) bool {
-	return hostrule.IsReserved(id) && m.auth.IsHostLease(id)
+	return keyspace.IsReservedHostLease(id) && m.auth.IsHostLease(id)
 }

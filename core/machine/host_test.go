@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/identity/enroll"
-	"github.com/musterhq/muster/internal/keyspace/hostrule"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // newHostRig returns a machine with authentication, the user "operator" and the given identities.
@@ -71,7 +71,7 @@ func agentIdentity(node string, services ...string) enroll.Identity {
 }
 
 func (r *rig) hostLease(node string, serial uint64, reserved bool) int64 {
-	h := hostrule.Host{Number: r.m.Publish().Auth.Identity("agent:" + node).Number}
+	h := keyspace.Host{Number: r.m.Publish().Auth.Identity("agent:" + node).Number}
 	return h.LeaseID(serial, reserved)
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/base/interval"
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // newTenantRig returns a machine at the given level in which the user "tenant" has the permissions.
@@ -66,7 +66,7 @@ func TestLockRecordsHaveThePermissionsOfTheirKeys(t *testing.T) {
 			case j == 0:
 				p.RangeEnd = []byte{0}
 			}
-			if !interval.Of(p.Key, p.RangeEnd).Contains([]byte(consulkeys.Locks)) {
+			if !interval.Of(p.Key, p.RangeEnd).Contains([]byte(keyspace.ConsulLocks)) {
 				permissions = append(permissions, p)
 			}
 		}
@@ -78,17 +78,17 @@ func TestLockRecordsHaveThePermissionsOfTheirKeys(t *testing.T) {
 				want = [2]bool{}
 			}
 			writesSome = writesSome || want[1]
-			if got := after.tenantMay(consulkeys.Locks + key); got != want {
+			if got := after.tenantMay(keyspace.ConsulLocks + key); got != want {
 				t.Errorf("seed %d: may read and write the lock record of %q: got %v, want %v", seed, key, got, want)
 			}
-			if got := before.tenantMay(consulkeys.Locks + key); got != [2]bool{} {
+			if got := before.tenantMay(keyspace.ConsulLocks + key); got != [2]bool{} {
 				t.Errorf("seed %d: at level 2, may read and write the lock record of %q: %v", seed, key, got)
 			}
 		}
-		if got := after.tenantMay(consulkeys.Sessions + consulkeys.NewSessionID("other")); got != [2]bool{} {
+		if got := after.tenantMay(keyspace.ConsulSessions + keyspace.NewSessionID("other")); got != [2]bool{} {
 			t.Errorf("seed %d: may read and write another user's session: %v", seed, got)
 		}
-		if got := after.tenantMay(consulkeys.Sessions + consulkeys.NewSessionID("tenant")); writesSome && got != [2]bool{true, true} {
+		if got := after.tenantMay(keyspace.ConsulSessions + keyspace.NewSessionID("tenant")); writesSome && got != [2]bool{true, true} {
 			t.Errorf("seed %d: may read and write an own session: %v", seed, got)
 		}
 	}
@@ -99,7 +99,7 @@ func TestSessionsNeedPermissionToWriteAConsulKey(t *testing.T) {
 	r := newTenantRig(t, 3,
 		&authpb.Permission{PermType: authpb.Permission_READ, Key: []byte("app")},
 		&authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte("/registry")})
-	if got := r.tenantMay(consulkeys.Sessions + consulkeys.NewSessionID("tenant")); got != [2]bool{} {
+	if got := r.tenantMay(keyspace.ConsulSessions + keyspace.NewSessionID("tenant")); got != [2]bool{} {
 		t.Errorf("may read and write an own session: %v", got)
 	}
 	p, err := r.m.Publish().Permit("tenant", r.rev)

@@ -11,8 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/keyspace/reserve"
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // newMarksRig returns a machine with leases 1 and 2 and two users. The user "app" may write a/, and
@@ -40,16 +39,16 @@ func newMarksRig(t *testing.T) *rig {
 
 func TestMarkPutPermissions(t *testing.T) {
 	r := newMarksRig(t)
-	longest := "a/" + strings.Repeat("x", waitkey.MaxMarked-2)
+	longest := "a/" + strings.Repeat("x", keyspace.MaxMarked-2)
 	for name, tt := range map[string]struct {
 		user, mark, value string
 		lease             int64
 		allowed           bool
 	}{
 		"own":                 {"app", "2/a/1/m", "", 1, true},
-		"signed":              {"app", "2/a/1/m" + waitkey.Signature("h", "app"), "", 1, true},
+		"signed":              {"app", "2/a/1/m" + keyspace.MarkSignature("h", "app"), "", 1, true},
 		"longest key":         {"app", "2/" + longest + "/m", "", 1, true},
-		"forged signature":    {"app", "2/a/1/m" + waitkey.Signature("h", auth.Root), "", 1, false},
+		"forged signature":    {"app", "2/a/1/m" + keyspace.MarkSignature("h", auth.Root), "", 1, false},
 		"malformed signature": {"app", "2/a/1/m.x", "", 1, false},
 		"foreign key":         {"app", "2/b/1/m", "", 1, false},
 		"only the prefix":     {"system", "2/a/1/m", "", 2, false},
@@ -61,14 +60,14 @@ func TestMarkPutPermissions(t *testing.T) {
 		"no lease":            {"app", "2/a/1/m", "", 0, false},
 	} {
 		r.user = tt.user
-		if err := r.put(waitkey.MarksPrefix+tt.mark, tt.value, tt.lease); tt.allowed && err != nil || !tt.allowed && !errors.Is(err, auth.ErrPermissionDenied) {
+		if err := r.put(keyspace.WaiterMarks+tt.mark, tt.value, tt.lease); tt.allowed && err != nil || !tt.allowed && !errors.Is(err, auth.ErrPermissionDenied) {
 			t.Errorf("%s: got %v; want allowed = %v", name, err, tt.allowed)
 		}
 	}
 }
 
 func TestMarkDeletePermissions(t *testing.T) {
-	const a, b = waitkey.MarksPrefix + "2/a/1/m", waitkey.MarksPrefix + "2/b/1/m"
+	const a, b = keyspace.WaiterMarks + "2/a/1/m", keyspace.WaiterMarks + "2/b/1/m"
 	for _, tt := range []struct {
 		user, key, end string
 		deleted        int64 // number of deleted keys; 0 if the request is denied
@@ -80,7 +79,7 @@ func TestMarkDeletePermissions(t *testing.T) {
 		{"system", a, "", 0},
 		{"system", "_muster/", "_muster0", 0},
 		{"system", "_muster/", a + "\x00", 0},
-		{"system", waitkey.MarksPrefix + "2/b", "_muster0", 1},
+		{"system", keyspace.WaiterMarks + "2/b", "_muster0", 1},
 		{auth.Root, "_muster/", "_muster0", 2},
 	} {
 		r := newMarksRig(t)
@@ -100,10 +99,10 @@ func TestMarksAreLimitedByQuotaMargin(t *testing.T) {
 	r.user = "app"
 	var err error
 	marks := 0
-	for ; err == nil && marks < reserve.MinMarginBytes/1000; marks++ {
-		err = r.put(fmt.Sprintf("%s2/a/%02000d/m", waitkey.MarksPrefix, marks), "", 1)
+	for ; err == nil && marks < keyspace.MinMarginBytes/1000; marks++ {
+		err = r.put(fmt.Sprintf("%s2/a/%02000d/m", keyspace.WaiterMarks, marks), "", 1)
 	}
-	if v := r.m.Publish(); !errors.Is(err, machine.ErrQuotaExceeded) || marks < 2 || v.Quotas[0].Used.Bytes > reserve.MinMarginBytes {
+	if v := r.m.Publish(); !errors.Is(err, machine.ErrQuotaExceeded) || marks < 2 || v.Quotas[0].Used.Bytes > keyspace.MinMarginBytes {
 		t.Errorf("marker key %d: got %v, with the quotas %v", marks, err, v.Quotas)
 	}
 	mustAll(t, r.do(machine.LeaseRevoke, &pb.LeaseRevokeRequest{ID: 1}, &pb.LeaseRevokeResponse{}))

@@ -51,7 +51,7 @@ type PrefixQuota struct {
 	Prefix      string
 	Limit, Used Amount
 	// The field base is the usage at which the margin begins. The margin is extra space for
-	// privileged writes, such as health reports (see package reserve).
+	// privileged writes, such as health reports (see keyspace.Class).
 	//
 	// The field holds the lowest usage since the quota was set, or the limit if that is higher. The
 	// full margin is therefore available even if the limit was set below the current usage.
@@ -88,7 +88,7 @@ type quotaTable struct {
 }
 
 // find returns the index of the quota that applies to key, or -1. A marker key announces that a
-// client is waiting on another key (see package waitkey). The marker counts against the quota of
+// client is waiting on another key (see keyspace.Mark). The marker counts against the quota of
 // that other key, because any user who may write the other key may also write the marker.
 func (t *quotaTable) find(key []byte) int {
 	if mark, ok := parseMark(key); ok {

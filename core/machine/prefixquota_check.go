@@ -7,7 +7,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/base/simbug"
-	"github.com/musterhq/muster/internal/keyspace/reserve"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // A write cannot be undone, so its effect on prefix quotas is computed before it is executed. Most
@@ -166,10 +166,10 @@ func (w *writePlan) deletedAround(p plannedPut) (before, after bool) {
 // The method effect returns the transaction's net growth under prefix. The argument puts must hold
 // the transaction's puts under that prefix. The second result is the lowest reserve class among the
 // puts that add or enlarge a key.
-func (w *writePlan) effect(prefix string, puts []plannedPut) (growth Amount, class reserve.Class) {
+func (w *writePlan) effect(prefix string, puts []plannedPut) (growth Amount, class keyspace.Class) {
 	exists := func(key []byte) bool { _, ok := w.state.Get(key); return ok }
 	gone := w.deleted(prefix)
-	class = reserve.Operator
+	class = keyspace.ClassOperator
 	var moves int64
 	for _, p := range puts {
 		deletedBefore, deletedAfter := w.deletedAround(p)
@@ -194,13 +194,13 @@ func (w *writePlan) effect(prefix string, puts []plannedPut) (growth Amount, cla
 		if growth.add(delta); delta.Bytes <= 0 {
 			continue
 		}
-		c, moved := reserve.Growth{Key: p.key, Bytes: delta.Bytes, New: !existed, Token: leaseID != 0 && len(value) == 0}.Class(exists)
+		c, moved := keyspace.Growth{Key: p.key, Bytes: delta.Bytes, New: !existed, Token: leaseID != 0 && len(value) == 0}.Class(exists)
 		if class = min(class, c); moved {
 			moves++
 		}
 	}
 	if moves > gone.Keys {
-		class = reserve.None
+		class = keyspace.ClassNone
 	}
 	if simbug.On(simbug.QuotaGross) {
 		gone = Amount{}
@@ -209,17 +209,17 @@ func (w *writePlan) effect(prefix string, puts []plannedPut) (growth Amount, cla
 }
 
 // admit returns an error if the growth would exceed the quota's limit. A privileged write, whose
-// class is not reserve.None, may exceed the limit by that class's margin.
-func (q *PrefixQuota) admit(growth Amount, class reserve.Class) error {
+// class is not keyspace.ClassNone, may exceed the limit by that class's margin.
+func (q *PrefixQuota) admit(growth Amount, class keyspace.Class) error {
 	for _, d := range [...]struct {
 		unit                                 string
 		growth, used, limit, base, minMargin int64
 	}{
-		{"keys", growth.Keys, q.Used.Keys, q.Limit.Keys, q.base.Keys, reserve.MinMarginKeys},
-		{"bytes", growth.Bytes, q.Used.Bytes, q.Limit.Bytes, q.base.Bytes, reserve.MinMarginBytes},
+		{"keys", growth.Keys, q.Used.Keys, q.Limit.Keys, q.base.Keys, keyspace.MinMarginKeys},
+		{"bytes", growth.Bytes, q.Used.Bytes, q.Limit.Bytes, q.base.Bytes, keyspace.MinMarginBytes},
 	} {
 		ceiling := d.limit
-		if class != reserve.None {
+		if class != keyspace.ClassNone {
 			ceiling = d.base + class.Margin(d.base, d.minMargin)
 		}
 		if d.limit != Unlimited && d.growth > 0 && d.used+d.growth > ceiling {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/spec"
-	"github.com/musterhq/muster/internal/keyspace/reserve"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 func quotaBody(prefix string, bytes, keys int64) []byte {
@@ -171,18 +171,18 @@ func TestFullPrefixAdmitsHealthAndDrainsWithinMargin(t *testing.T) {
 		}
 	}
 	for size := 0; r.put(healthKey, strings.Repeat("x", size), 0) == nil; size += 32 << 10 {
-		if size > reserve.MinMarginBytes {
+		if size > keyspace.MinMarginBytes {
 			t.Fatal("health reports are never rejected although the reserve is limited")
 		}
 	}
 	// Part of the margin is reserved for operators' overrides.
 	mustAll(t, r.put(overrideKey, strings.Repeat("x", 60<<10), 0))
 	for i := 0; r.put(fmt.Sprint("/muster/v1/ovr-node/", i), "", 0) == nil; i++ {
-		if i > reserve.MinMarginKeys {
+		if i > keyspace.MinMarginKeys {
 			t.Fatal("overrides are never rejected although the reserve is limited")
 		}
 	}
-	if used := r.m.Publish().Quotas[0].Used; used.Keys != start.Keys+reserve.MinMarginKeys || used.Bytes > start.Bytes+reserve.MinMarginBytes {
+	if used := r.m.Publish().Quotas[0].Used; used.Keys != start.Keys+keyspace.MinMarginKeys || used.Bytes > start.Bytes+keyspace.MinMarginBytes {
 		t.Errorf("usage grew from %v to %v", start, used)
 	}
 }

@@ -2,10 +2,10 @@ package machine
 
 import (
 	"github.com/musterhq/muster/internal/base/simbug"
-	"github.com/musterhq/muster/internal/keyspace/reserve"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
-// The reserve is extra space above the quota for the essential writes listed in package reserve.
+// The reserve is extra space above the quota for the essential writes listed at keyspace.Class.
 // The bytes drawn from it are tracked separately, because not every byte above the quota comes from
 // the reserve. Deletes are always admitted and leave tombstones, and the quota can be lowered.
 // Neither of those may use up the reserve.
@@ -25,27 +25,27 @@ type reserveAccount struct {
 }
 
 // reserveClass returns the put's class, which determines how much of the reserve the put may use.
-func (p *putRequest) reserveClass(m *Machine) reserve.Class {
-	class, overwriteOnly := reserve.OfKey(p.key)
-	if class == reserve.None || len(p.key)+len(p.value) > reserve.MaxPut {
-		return reserve.None
+func (p *putRequest) reserveClass(m *Machine) keyspace.Class {
+	class, overwriteOnly := keyspace.ClassOfKey(p.key)
+	if class == keyspace.ClassNone || len(p.key)+len(p.value) > keyspace.MaxReservePut {
+		return keyspace.ClassNone
 	}
 	if overwriteOnly {
 		w := m.begin()
 		_, exists := w.Get(p.key)
 		w.commit() // end the transaction, which wrote nothing
 		if !exists {
-			return reserve.None
+			return keyspace.ClassNone
 		}
 	}
 	return class
 }
 
-func (p *putRequest) consumerClass(m *Machine) reserve.Class {
+func (p *putRequest) consumerClass(m *Machine) keyspace.Class {
 	if m.level < consumerLevel {
-		return reserve.None
+		return keyspace.ClassNone
 	}
-	return reserve.OfQueue(p.key, p.value, p.lease != 0)
+	return keyspace.ClassOfQueue(p.key, p.value, p.lease != 0)
 }
 
 // Reserved returns the number of bytes of the reserve that are in use.
@@ -53,16 +53,16 @@ func (v *View) Reserved() int64 { return v.reserved }
 
 // reserveClass returns the lowest class of the puts in either branch. root reports whether the
 // user has the root role, and nested whether t is part of another txn.
-func (t *txnRequest) reserveClass(m *Machine, root, nested bool) reserve.Class {
-	class := reserve.Operator
+func (t *txnRequest) reserveClass(m *Machine, root, nested bool) keyspace.Class {
+	class := keyspace.ClassOperator
 	for _, ops := range [...][]operation{t.success, t.failure} {
 		freeing := false
-		for i := 0; i < len(ops) && class != reserve.None; i++ {
+		for i := 0; i < len(ops) && class != keyspace.ClassNone; i++ {
 			switch o := &ops[i]; o.kind {
 			case opPut:
-				frees := reserve.IsFreeing(o.put.key, o.put.value) || freeing && o.put.ignoreValue
-				if freeing = frees; root && nested && (frees || reserve.IsRecord(o.put.key, o.put.value)) {
-					class = min(class, reserve.Record)
+				frees := keyspace.IsFreeing(o.put.key, o.put.value) || freeing && o.put.ignoreValue
+				if freeing = frees; root && nested && (frees || keyspace.IsRecord(o.put.key, o.put.value)) {
+					class = min(class, keyspace.ClassRecord)
 				} else {
 					class = min(class, max(o.put.reserveClass(m), o.put.consumerClass(m)))
 				}
@@ -130,9 +130,9 @@ func (m *Machine) admitTxn(t *txnRequest, c *Encoded) error {
 }
 
 func (m *Machine) admitGrant(id int64, member uint64) error {
-	class := reserve.OfLease(id)
+	class := keyspace.ClassOfLease(id)
 	if m.isReservedForHost(id) {
-		class = reserve.Operator
+		class = keyspace.ClassOperator
 	}
 	if err := m.admit(leaseCost, member); err != nil && !m.drawReserve(leaseCost, class) {
 		return err
@@ -141,11 +141,11 @@ func (m *Machine) admitGrant(id int64, member uint64) error {
 }
 
 // drawReserve reports whether a write that exceeds the quota may use the reserve.
-func (m *Machine) drawReserve(cost int64, class reserve.Class) bool {
+func (m *Machine) drawReserve(cost int64, class keyspace.Class) bool {
 	if simbug.On(simbug.FullStoreFreezes) {
 		return false
 	}
-	if m.level < reserveLevel || class == reserve.None {
+	if m.level < reserveLevel || class == keyspace.ClassNone {
 		return false
 	}
 	quota := m.settings.Quota

@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/keyspace/reserve"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 const (
@@ -75,8 +75,8 @@ func TestTheReserveAdmitsOnlyHealthDrainsAndOverrides(t *testing.T) {
 		{"new instance", machine.Put, put(instanceKey+"2", 1), false},
 		{"registered instance", machine.Put, put(instanceKey, 1), true},
 		{"first health", machine.Put, put(healthKey, 1), true},
-		{"largest put", machine.Put, put(healthKey, reserve.MaxPut-len(healthKey)), true},
-		{"larger put", machine.Put, put(healthKey, reserve.MaxPut-len(healthKey)+1), false},
+		{"largest put", machine.Put, put(healthKey, keyspace.MaxReservePut-len(healthKey)), true},
+		{"larger put", machine.Put, put(healthKey, keyspace.MaxReservePut-len(healthKey)+1), false},
 		{"override", machine.Put, put(overrideKey, 1), true},
 		{"txn", machine.Txn, marshal(t, &pb.TxnRequest{Success: putOps(instanceKey, healthKey)}), true},
 		{"txn with an ordinary key", machine.Txn, marshal(t, &pb.TxnRequest{Success: putOps("k", healthKey)}), false},
@@ -84,7 +84,7 @@ func TestTheReserveAdmitsOnlyHealthDrainsAndOverrides(t *testing.T) {
 		{"nested health", machine.Txn, marshal(t, &pb.TxnRequest{Success: nested(healthKey)}), true},
 		{"nested ordinary key", machine.Txn, marshal(t, &pb.TxnRequest{Success: nested("k")}), false},
 		{"ordinary lease", machine.LeaseGrant, marshal(t, &pb.LeaseGrantRequest{ID: 7, TTL: 60}), false},
-		{"lease of an override", machine.LeaseGrant, marshal(t, &pb.LeaseGrantRequest{ID: reserve.LeaseID(7), TTL: 60}), true},
+		{"lease of an override", machine.LeaseGrant, marshal(t, &pb.LeaseGrantRequest{ID: keyspace.ReserveLeaseID(7), TTL: 60}), true},
 	}
 	for _, level := range []machine.Level{2, 3} {
 		r := fullRig(t, level)
@@ -131,13 +131,13 @@ func TestOnlyTheSweepCreatesRecordsFromTheReserve(t *testing.T) {
 		ops[0].GetRequestPut().Value = make([]byte, size)
 		return marshal(t, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Success: ops}}}}})
 	}
-	largest := sweep(reserve.MaxRecord-len(host), host)
+	largest := sweep(keyspace.MaxRecord-len(host), host)
 	for _, c := range []struct {
 		name, user string
 		body       []byte
 		want       error
 	}{
-		{"larger record", "root", sweep(reserve.MaxRecord-len(host)+1, host), machine.ErrNoSpace},
+		{"larger record", "root", sweep(keyspace.MaxRecord-len(host)+1, host), machine.ErrNoSpace},
 		{"with an ordinary key", "root", sweep(1, host, "/muster/hostsx"), machine.ErrNoSpace},
 		{"not nested", "root", marshal(t, &pb.TxnRequest{Success: putOps(host)}), machine.ErrNoSpace},
 		{"narrow user", "agent", sweep(1, host), machine.ErrNoSpace},
@@ -154,7 +154,7 @@ func TestOnlyTheSweepCreatesRecordsFromTheReserve(t *testing.T) {
 	for range 200 {
 		r.apply(machine.Txn, largest)
 	}
-	if used, half := r.m.Publish().Used, reserve.Size(1)/2; used > half+1 || used < half-2*reserve.MaxRecord {
+	if used, half := r.m.Publish().Used, keyspace.ReserveSize(1)/2; used > half+1 || used < half-2*keyspace.MaxRecord {
 		t.Errorf("records took %d bytes, want about %d", used, half)
 	}
 	if err := r.put(healthKey, "critical", 0); err != nil {
@@ -165,7 +165,7 @@ func TestOnlyTheSweepCreatesRecordsFromTheReserve(t *testing.T) {
 func TestTombstonesAndFlappingLeaveOperatorsTheirShareOfTheReserve(t *testing.T) {
 	r := fullRig(t, 3)
 	r.apply(machine.DeleteRange, marshal(t, &pb.DeleteRangeRequest{Key: []byte("k/"), RangeEnd: []byte("k0")}))
-	size := reserve.Size(smallQuota)
+	size := keyspace.ReserveSize(smallQuota)
 	if used := r.m.Publish().Used; used < smallQuota+size {
 		t.Fatalf("test setup: the store has only %d bytes with the tombstones", used)
 	}
@@ -216,7 +216,7 @@ func TestAMemberRestartedFromCheckpointsUsesTheReserveLikeTheOthers(t *testing.T
 		if (a.Err == nil) != (b.Err == nil) || v.Hash != restarted.m.Publish().Hash {
 			t.Fatalf("step %d: %v on one member, %v on the other", step, a.Err, b.Err)
 		}
-		if v.Used > smallQuota+reserve.Size(smallQuota)+10<<10 {
+		if v.Used > smallQuota+keyspace.ReserveSize(smallQuota)+10<<10 {
 			t.Fatalf("step %d: %d bytes are in use", step, v.Used)
 		}
 		if kind == machine.Put && key != "k" && a.Err == nil {

@@ -8,12 +8,12 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/base/interval"
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
-// waitingLevel is the feature level that introduced the rules of package waitkey. History IDs were
-// introduced at the same level. A client that sees a history ID therefore knows that these rules
-// apply.
+// waitingLevel is the feature level that introduced the rules for waiters' keys and marks. History
+// IDs were introduced at the same level. A client that sees a history ID therefore knows that these
+// rules apply.
 const waitingLevel = HistorySince
 
 // endsWait reports whether a put does nothing but move a waiting client's key back to its owner's
@@ -22,11 +22,11 @@ const waitingLevel = HistorySince
 // A full store accepts such a put, as it accepts a delete. Clients cannot fill the store further by
 // repeating it: they would first have to move the key to another lease, which a full store rejects.
 func (m *Machine) endsWait(p *putRequest) bool {
-	if m.level < waitingLevel || p.lease == 0 || len(p.key) > waitkey.MaxParked || waitkey.Owner(string(p.key)) != p.lease {
+	if m.level < waitingLevel || p.lease == 0 || len(p.key) > keyspace.MaxParked || keyspace.WaiterLease(string(p.key)) != p.lease {
 		return false
 	}
 	old, ok := m.get(p.key)
-	return ok && old.Lease() != 0 && old.Lease() != p.lease && recordSize(old) <= waitkey.MaxParked &&
+	return ok && old.Lease() != 0 && old.Lease() != p.lease && recordSize(old) <= keyspace.MaxParked &&
 		(p.ignoreValue || bytes.Equal(p.value, old.Value()))
 }
 
@@ -43,14 +43,14 @@ func (m *Machine) isFull(cost int64) bool {
 	return cost > 0 && (m.alarms.has(pb.AlarmType_NOSPACE) || m.settings.Quota >= 0 && m.used()+cost > m.settings.Quota)
 }
 
-var allMarks = interval.Prefix([]byte(waitkey.MarksPrefix))
+var allMarks = interval.Prefix([]byte(keyspace.WaiterMarks))
 
-// parseMark is like waitkey.Marked, but avoids copying keys that are not markers.
-func parseMark(key []byte) (waitkey.Mark, bool) {
-	if !bytes.HasPrefix(key, []byte(waitkey.MarksPrefix)) {
-		return waitkey.Mark{}, false
+// parseMark is like keyspace.ParseMark, but avoids copying keys that are not markers.
+func parseMark(key []byte) (keyspace.Mark, bool) {
+	if !bytes.HasPrefix(key, []byte(keyspace.WaiterMarks)) {
+		return keyspace.Mark{}, false
 	}
-	return waitkey.Marked(string(key))
+	return keyspace.ParseMark(string(key))
 }
 
 // markTarget returns the key that the given waiter's marker refers to. It returns false if the
@@ -64,7 +64,7 @@ func (p Permit) markTarget(key []byte) ([]byte, bool) {
 }
 
 // checkMarkPut validates a put of a waiter's marker key. The put must have a lease and an empty
-// value. If the key's name identifies a user (see waitkey.Signature), that user must be the caller,
+// value. If the key's name identifies a user (see keyspace.MarkSignature), that user must be the caller,
 // because members later act with that user's permissions.
 func (p Permit) checkMarkPut(r *putRequest) error {
 	mark, ok := parseMark(r.key)

@@ -4,7 +4,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/keyspace/reserve"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // isUrgent reports whether a command may overtake the queued commands of its account. Writes of an
@@ -13,23 +13,23 @@ import (
 func isUrgent(kind machine.Kind, body []byte) bool {
 	switch kind {
 	case machine.Put, machine.DeleteRange:
-		return len(body) <= reserve.MaxPut && hasStatusKey(body)
+		return len(body) <= keyspace.MaxReservePut && hasStatusKey(body)
 	case machine.Txn:
-		return len(body) <= reserve.MaxPut && writesStatus(body)
+		return len(body) <= keyspace.MaxReservePut && writesStatus(body)
 	}
 	return kind != machine.LeaseGrant
 }
 
 // hasStatusKey reports whether an encoded put or delete targets a status key, such as an instance's
-// health or drain status. These are the keys that reserve.OfKey recognizes.
+// health or drain status. These are the keys that keyspace.ClassOfKey recognizes.
 func hasStatusKey(request []byte) bool {
 	return anyField(request, func(field protowire.Number, value []byte) bool {
 		const key = 1
 		if field != key {
 			return false
 		}
-		class, _ := reserve.OfKey(value)
-		return class != reserve.None
+		class, _ := keyspace.ClassOfKey(value)
+		return class != keyspace.ClassNone
 	})
 }
 

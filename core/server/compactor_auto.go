@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/keyspace/reserve"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // retentionAuto is the retention setting that compacts only when the store approaches its quota.
@@ -55,7 +55,7 @@ func (f storeUsage) excess() int64 {
 	if f.noSpace || live >= f.quota {
 		// Compaction cannot clear the NOSPACE alarm here. It is still useful, because it frees
 		// space in the reserve beyond the quota, which health reports and queues need.
-		size := reserve.Size(f.quota)
+		size := keyspace.ReserveSize(f.quota)
 		if f.used > f.quota && max(f.history, f.reserved) >= size/4 && f.history >= size/32 {
 			return half
 		}

@@ -19,7 +19,7 @@ import (
 var quotaPrefixes = [...]string{"q", "q/a/", "q/b/", "t", "lease/", "lock/", "/muster/v1/"}
 
 // quotaKeys are the keys that quotaOp writes. Writes to some of them are privileged, and may exceed
-// a quota's limit by a margin (see package reserve).
+// a quota's limit by a margin (see keyspace.Class).
 var quotaKeys = [...]string{
 	"q/a/1", "q/a/2", "q/a/3", "q/a/ready/1", "q/a/held/work/1", "q/b/1", "q/b/2", "q/c",
 	"/muster/v1/inst/a", "/muster/v1/inst/b", "/muster/v1/health/a", "/muster/v1/ovr/b",

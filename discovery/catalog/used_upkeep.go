@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
@@ -128,7 +129,7 @@ func (s *session) watchOverrides() {
 		watches sync.WaitGroup
 		mu      sync.Mutex // serializes the writes to changedRev
 	)
-	for _, prefix := range []string{discovery.NodeOverrideKey(""), discovery.Prefix + "ovr/"} {
+	for _, prefix := range []string{discovery.NodeOverrideKey(""), keyspace.Overrides} {
 		watches.Go(func() {
 			c, err := cache.Open(ctx, cache.Config{Client: s.u.c.cfg.Client, Prefix: prefix})
 			if err != nil { // only if ctx has ended

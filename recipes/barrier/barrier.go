@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/base/ctxutil"
+	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
@@ -104,7 +105,7 @@ func (b *Barrier) Wait(ctx context.Context) error {
 		holder, held := r.Results[1].Get.First()
 		switch {
 		case string(state.Value) == raised:
-			err = waitqueue.AwaitEvent(ctx, b.client, b.name, r.Header.Revision, nil)
+			err = await.Event(ctx, b.client, b.name, r.Header.Revision, nil)
 		case held:
 			if err = waitqueue.CheckLeased(holder); err == nil {
 				err = waitqueue.AwaitRelease(ctx, b.client, holder, r.Header.Revision)

@@ -7,6 +7,7 @@ import (
 	"hash/maphash"
 	"iter"
 
+	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
@@ -86,7 +87,7 @@ func (o *Observer) Observe(ctx context.Context) iter.Seq2[Event, error] {
 				return
 			}
 			if !led {
-				err = waitqueue.AwaitEvent(ctx, o.client, o.prefix, rev, nil, sdk.WithPrefix(), sdk.WithFilterDelete())
+				err = await.Event(ctx, o.client, o.prefix, rev, nil, sdk.WithPrefix(), sdk.WithFilterDelete())
 			} else {
 				var left bool
 				if left, err = o.follow(ctx, &last, rev, yield); left {

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/internal/client/hold"
-	"github.com/musterhq/muster/internal/keyspace/reserve"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
@@ -307,7 +307,7 @@ func (i *Item) requeue(ctx context.Context, s state, limit int, delay time.Durat
 		case delay > 0 && place == ready:
 			lease, err := q.leases.Lease(ctx, delay, delayGrain)
 			if errors.Is(err, sdk.ErrNoSpace) {
-				lease, err = q.leases.Lease(ctx, delay, delayGrain, sdk.WithLeaseID(reserve.LeaseID(rand.Uint32())))
+				lease, err = q.leases.Lease(ctx, delay, delayGrain, sdk.WithLeaseID(keyspace.ReserveLeaseID(rand.Uint32())))
 			}
 			if errors.Is(err, sdk.ErrLeaseExists) {
 				continue

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
@@ -46,7 +46,7 @@ func enter(
 	// The call gets a new lease that no other call knows. While the call waits, its key can
 	// therefore be attached to a short lease instead (see waitqueue.WithParking).
 	if lease == 0 {
-		ctx = waitqueue.WithParking(waitkey.WithPrivateSession(ctx))
+		ctx = waitqueue.WithParking(await.WithPrivateSession(ctx))
 	}
 	for {
 		opt := sdk.WithSessionLease(lease)

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -98,7 +99,7 @@ func (s *Semaphore) wait(ctx context.Context, p *waitqueue.Waiter, value []byte,
 			if v.next {
 				return waitqueue.AwaitNamedEvent(ctx, s.session.Client(), s.name, v.rev, s.mayFreePermits)
 			}
-			return waitqueue.AwaitEvent(ctx, s.session.Client(), v.ahead, v.rev, nil)
+			return await.Event(ctx, s.session.Client(), v.ahead, v.rev, nil)
 		})
 		if err != nil {
 			return &waitqueue.Blocked{Key: v.ahead, Err: err}

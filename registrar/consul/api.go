@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/client/httpstatus"
-	"github.com/musterhq/muster/internal/keyspace/hostrule"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -217,7 +217,7 @@ func describe(err error) (int, string) {
 		return http.StatusForbidden, "ACL not found: send NAME:PASSWORD of a Muster user as the token, or start the agent with --default-user"
 	case code == http.StatusForbidden:
 		// Consul's clients match the prefix "Permission denied".
-		if reason, ok := errors.AsType[hostrule.Refusal](err); ok {
+		if reason, ok := errors.AsType[keyspace.Refusal](err); ok {
 			return code, "Permission denied: " + string(reason)
 		}
 		if reason, ok := strings.CutPrefix(httpstatus.ReasonedDenial(err), "permission denied: "); ok {

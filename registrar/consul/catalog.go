@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
-	"github.com/musterhq/muster/internal/keyspace/hostrule"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/sdk"
@@ -246,7 +246,7 @@ func (w *externalWrite) prepare(ctx context.Context, changes []instanceChange) (
 	for k, c := range changes {
 		instance, exists := got.Results[2*k].Get.First()
 		health, _ := got.Results[2*k+1].Get.First()
-		if node, owner := hostrule.Claims(instance.Value); exists && (node != w.node || owner != hostrecord.ExternalOwner) {
+		if node, owner := keyspace.Claims(instance.Value); exists && (node != w.node || owner != hostrecord.ExternalOwner) {
 			return txn, badRequest("the instance %s is registered by another node or program: choose another service ID", c.ref)
 		}
 		txn.If = append(txn.If, sdk.CmpMod(c.ref.InstanceKey(), "=", instance.ModRevision))

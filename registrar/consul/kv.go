@@ -12,7 +12,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/client/httpstatus"
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -20,7 +20,7 @@ import (
 // stored separately so that etcd clients see unmodified values. Flags are valid only if they were
 // written at the same revision as the value. A write without flags therefore need not delete the
 // old flags, and needs no permission for this prefix.
-const flagsPrefix = consulkeys.Flags
+const flagsPrefix = keyspace.ConsulFlags
 
 // A keyRange is one key or, if prefix is set, all keys that begin with it. Consul's keys never
 // begin with a slash, while the keys of the registry and of Kubernetes always do. Listing or

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -18,7 +18,7 @@ const (
 
 // putSession stores a session, which is marked as ending unless live is set.
 func (r *rig) putSession(id string, live bool) {
-	must(r.direct.Put(r.Context(), consulkeys.Sessions+id, consulstate.Encode(consulstate.Session{Ending: !live})))
+	must(r.direct.Put(r.Context(), keyspace.ConsulSessions+id, consulstate.Encode(consulstate.Session{Ending: !live})))
 }
 
 func TestAcquireAndRelease(t *testing.T) {
@@ -62,14 +62,14 @@ func TestADelayedOrUnreadableLockIsNotFree(t *testing.T) {
 		r.putSession(sessionA, true)
 		r.do("PUT kv/a").is(200)
 		created := must(r.direct.Get(r.Context(), "a")).KVs[0].CreateRevision
-		must(r.direct.Put(r.Context(), consulkeys.Locks+"a", consulstate.Encode(consulstate.Lock{Index: 1, Create: created, Delayed: true})))
+		must(r.direct.Put(r.Context(), keyspace.ConsulLocks+"a", consulstate.Encode(consulstate.Lock{Index: 1, Create: created, Delayed: true})))
 		r.txn(keyOp{Verb: verbDelete, Key: "a"}, keyOp{Verb: verbSet, Key: "a"}).is(200, `"LockIndex":0`)
 		r.do("PUT kv/a?acquire="+sessionA).is(200, "=false")
 		r.txn(keyOp{Verb: verbDelete, Key: "a"}, keyOp{Verb: verbLock, Key: "a", Session: sessionA}).is(409, "due to lock delay")
 
-		must(r.direct.Put(r.Context(), consulkeys.Locks+"a", []byte(`{"v":2}`)))
+		must(r.direct.Put(r.Context(), keyspace.ConsulLocks+"a", []byte(`{"v":2}`)))
 		r.do("PUT kv/a?acquire="+sessionA).is(500, "format version 2")
-		r.do("GET kv/a").is(500, consulkeys.Locks+"a")
+		r.do("GET kv/a").is(500, keyspace.ConsulLocks+"a")
 		r.do("PUT kv/a 1").is(200, "=true")
 	})
 }
@@ -79,7 +79,7 @@ func TestAnUnreadableLockDoesNotFailAListing(t *testing.T) {
 		r.do("PUT kv/a").is(200)
 		r.do("PUT kv/b").is(200)
 		for _, key := range []string{"b", "missing"} {
-			must(r.direct.Put(r.Context(), consulkeys.Locks+key, []byte(`{"v":2}`)))
+			must(r.direct.Put(r.Context(), keyspace.ConsulLocks+key, []byte(`{"v":2}`)))
 		}
 		r.do("GET kv/?recurse").is(200, `"Key":"a"`, consulstate.UnknownHolder, "!missing")
 		r.txn(keyOp{Verb: verbGetTree, Key: "b"}).is(200, consulstate.UnknownHolder, "!missing")

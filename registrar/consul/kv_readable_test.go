@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
@@ -62,7 +62,7 @@ func TestListingsHaveOnlyWhatTheCallerMayRead(t *testing.T) {
 
 func TestFlagsNeedNoGrantOfTheirOwn(t *testing.T) {
 	inBubble(t, func(r *rig) {
-		session := consulkeys.NewSessionID("app")
+		session := keyspace.NewSessionID("app")
 		r.putSession(session, true)
 		root := r.member.EnableAuth(r.T, "app")
 		membertest.Grant(r.T, root, "app", authpb.Permission_READWRITE, "app/")
@@ -78,7 +78,7 @@ func TestFlagsNeedNoGrantOfTheirOwn(t *testing.T) {
 
 func TestADeletionRaisesTheIndexHoweverShortTheWait(t *testing.T) {
 	inBubble(t, func(r *rig) {
-		session := consulkeys.NewSessionID("")
+		session := keyspace.NewSessionID("")
 		r.putSession(session, true)
 		r.do("PUT kv/a/b 1")
 		before := map[string]answer{}
@@ -86,7 +86,7 @@ func TestADeletionRaisesTheIndexHoweverShortTheWait(t *testing.T) {
 			before[path] = r.do("GET " + path).is(200)
 		}
 		r.do("DELETE kv/a/b")
-		must(r.direct.Delete(r.Context(), consulkeys.Sessions+session))
+		must(r.direct.Delete(r.Context(), keyspace.ConsulSessions+session))
 		// With a wait that has already passed, no watch can report the deletion.
 		a := r.api.Load()
 		for _, k := range []keyRange{{"a/b", false}, {"a/", true}} {

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/base/interval"
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -78,11 +78,11 @@ func (q keyQuery) ops() (ops []sdk.Op) {
 			ops = append(ops, s.op(sdk.OpGet, flagsPrefix, opts...))
 		}
 		if q.locks {
-			ops = append(ops, s.op(sdk.OpGet, consulkeys.Locks, opts...))
+			ops = append(ops, s.op(sdk.OpGet, keyspace.ConsulLocks, opts...))
 		}
 	}
 	for _, id := range q.sessions {
-		ops = append(ops, sdk.OpGet(consulkeys.Sessions+id, opts...))
+		ops = append(ops, sdk.OpGet(keyspace.ConsulSessions+id, opts...))
 	}
 	return ops
 }
@@ -120,7 +120,7 @@ func (s *keySnapshot) add(kv sdk.KV) error {
 		}
 		return nil
 	}
-	if key, ok := strings.CutPrefix(kv.Key, consulkeys.Locks); ok {
+	if key, ok := strings.CutPrefix(kv.Key, keyspace.ConsulLocks); ok {
 		lock, err := consulstate.DecodeLock(kv.Value, kv.ModRevision)
 		k := s.keys[key]
 		if err != nil {
@@ -133,7 +133,7 @@ func (s *keySnapshot) add(kv sdk.KV) error {
 		s.keys[key] = k
 		return nil
 	}
-	if id, ok := strings.CutPrefix(kv.Key, consulkeys.Sessions); ok {
+	if id, ok := strings.CutPrefix(kv.Key, keyspace.ConsulSessions); ok {
 		session, err := consulstate.DecodeSession(kv.Value)
 		if !session.Ending {
 			s.sessions[id] = liveSession{session, kv.ModRevision}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 
+	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/protocol/relaylimit"
 	"github.com/musterhq/muster/sdk"
@@ -100,7 +101,7 @@ func (a *API) hadKeys(ctx context.Context, spans []keySpan, rev int64, count int
 // awaitAnyChange is like awaitChange for any number of spans.
 func (a *API) awaitAnyChange(ctx context.Context, spans []keySpan, rev int64) (changed bool, err error) {
 	if len(spans) == 1 {
-		return a.awaitChange(ctx, spans[0], rev)
+		return a.awaitChange(ctx, spans[0].key, rev, spans[0].options()...)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -108,7 +109,7 @@ func (a *API) awaitAnyChange(ctx context.Context, spans []keySpan, rev int64) (c
 	var first sync.Once
 	for _, s := range spans {
 		watchers.Go(func() {
-			ok, failure := a.awaitChange(ctx, s, rev)
+			ok, failure := a.awaitChange(ctx, s.key, rev, s.options()...)
 			first.Do(func() { changed, err = ok, failure })
 			cancel()
 		})
@@ -118,21 +119,19 @@ func (a *API) awaitAnyChange(ctx context.Context, spans []keySpan, rev int64) (c
 	return changed, err
 }
 
-// awaitChange reports whether a span may have changed after rev. It returns false when ctx ends.
-func (a *API) awaitChange(ctx context.Context, s keySpan, rev int64) (bool, error) {
+// awaitChange reports whether the watched keys may have changed after rev. It returns false when ctx
+// ends.
+func (a *API) awaitChange(ctx context.Context, key string, rev int64, opts ...sdk.Option) (bool, error) {
 	// Make the watch reject large events without reading them, because many queries may be waiting
 	// for the same event. The rejection is enough to show that the range changed.
-	for batch, err := range a.cfg.Client.Watch(relaylimit.SmallOnly(ctx), s.key, append(s.options(), sdk.WithRev(rev+1))...) {
-		switch {
-		case ctx.Err() != nil:
-			return false, nil //nolint:nilerr // the end of the wait is not an error
-		case errors.Is(err, sdk.ErrCompacted), relaylimit.Rejected(err), len(batch.Events) > 0:
-			return true, nil
-		case err != nil:
-			return false, err
-		}
+	switch err := await.Event(relaylimit.SmallOnly(ctx), a.cfg.Client, key, rev, nil, opts...); {
+	case ctx.Err() != nil:
+		return false, nil //nolint:nilerr // the end of the wait is not an error
+	case err == nil, relaylimit.Rejected(err):
+		return true, nil
+	default:
+		return false, err
 	}
-	return false, nil
 }
 
 // awaitStaleness waits until the catalog is stale, if the argument stale is true, or until the

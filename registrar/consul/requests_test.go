@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/keyspace/hostrule"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
@@ -45,7 +45,7 @@ func TestADenialKeepsTheMembersReason(t *testing.T) {
 		}
 	}
 	// The agent also applies the host rule itself.
-	if _, got := describe(errors.Join(sdk.ErrPermissionDenied, hostrule.Refusal("only web"))); got != "Permission denied: only web" {
+	if _, got := describe(errors.Join(sdk.ErrPermissionDenied, keyspace.Refusal("only web"))); got != "Permission denied: only web" {
 		t.Errorf("got %q, want the host rule's reason", got)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/limit/fairshare"
@@ -55,21 +55,21 @@ func (a *API) sessionKey(r *request) (string, error) {
 	if len(r.name) != uuidLength {
 		return "", statusError(http.StatusInternalServerError, "failed session lookup: index error: UUID must be %d characters", uuidLength)
 	}
-	return consulkeys.Sessions + strings.ToLower(r.name), a.checkSessionScope(r)
+	return keyspace.ConsulSessions + strings.ToLower(r.name), a.checkSessionScope(r)
 }
 
 // sessionUser returns the caller's user name, which is empty if authentication is disabled. It also
 // reports whether the caller may read all sessions.
 func (a *API) sessionUser(ctx context.Context) (user string, readsAll bool, err error) {
 	// The permission check also verifies the caller's credentials, which fairshare.User requires.
-	if err = a.cfg.MayRead(ctx, consulkeys.Sessions); err != nil && !errors.Is(err, sdk.ErrPermissionDenied) {
+	if err = a.cfg.MayRead(ctx, keyspace.ConsulSessions); err != nil && !errors.Is(err, sdk.ErrPermissionDenied) {
 		return "", false, err
 	}
 	return fairshare.User(ctx), err == nil, nil
 }
 
 var errSessionDenied = statusError(http.StatusForbidden,
-	"Permission denied: a user who may write a key may use the sessions that it creates; other sessions need a permission for %s", consulkeys.Sessions)
+	"Permission denied: a user who may write a key may use the sessions that it creates; other sessions need a permission for %s", keyspace.ConsulSessions)
 
 // explainSessionDenial replaces a refusal of access to a session with one that gives the rule.
 func explainSessionDenial(err error) error {
@@ -111,7 +111,7 @@ func (a *API) readSessions(ctx context.Context, key string, prefix, stale bool) 
 
 func describeSession(kv sdk.KV, s *consulstate.Session, offset int64) sessionEntry {
 	e := sessionEntry{
-		ID: strings.TrimPrefix(kv.Key, consulkeys.Sessions), Name: s.Name, Node: s.Node, LockDelay: s.LockDelay, Behavior: "release", TTL: s.TTL,
+		ID: strings.TrimPrefix(kv.Key, keyspace.ConsulSessions), Name: s.Name, Node: s.Node, LockDelay: s.LockDelay, Behavior: "release", TTL: s.TTL,
 		NodeChecks: s.NodeChecks, Checks: s.Checks, CreateIndex: kv.CreateRevision + offset, ModifyIndex: kv.ModRevision + offset,
 	}
 	if s.Delete {
@@ -126,20 +126,16 @@ func describeSession(kv sdk.KV, s *consulstate.Session, offset int64) sessionEnt
 	return e
 }
 
-// awaitSessionChange reports whether the session with the given key, or one under it, may have
-// changed after rev. It returns false when ctx ends.
+// awaitSessionChange is awaitChange for sessions. A move to another cluster also counts as a change.
 func (a *API) awaitSessionChange(ctx context.Context, key string, rev int64, opts ...sdk.Option) (bool, error) {
-	for batch, err := range a.cfg.Client.Watch(relaylimit.SmallOnly(ctx), key, append(opts, sdk.WithRev(rev+1))...) {
-		switch {
-		case ctx.Err() != nil:
-			return false, nil //nolint:nilerr // the end of the wait is not an error
-		case len(batch.Events) > 0, errors.Is(err, sdk.ErrCompacted), errors.Is(err, sdk.ErrOtherCluster), relaylimit.Rejected(err):
-			return true, nil
-		case err != nil:
-			return false, explainSessionDenial(err)
-		}
+	changed, err := a.awaitChange(ctx, key, rev, opts...)
+	switch {
+	case errors.Is(err, sdk.ErrOtherCluster):
+		return true, nil
+	case err != nil:
+		return false, explainSessionDenial(err)
 	}
-	return false, nil
+	return changed, nil
 }
 
 // querySessions serves a blocking query for the sessions that readSessions returns. If node is not
@@ -209,9 +205,9 @@ func (a *API) listSessions(r *request) error {
 		return err
 	}
 	if readsAll {
-		return a.querySessions(r, consulkeys.Sessions, true, r.name)
+		return a.querySessions(r, keyspace.ConsulSessions, true, r.name)
 	}
-	return a.querySessions(r, consulkeys.SessionsOf(user), true, r.name)
+	return a.querySessions(r, keyspace.SessionsOf(user), true, r.name)
 }
 
 func (a *API) renewSession(r *request) error {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/sdk"
@@ -121,10 +121,10 @@ func (a *API) createSession(r *request) error {
 	if err != nil {
 		return err
 	}
-	id := consulkeys.NewSessionID(user)
+	id := keyspace.NewSessionID(user)
 	// This read checks the caller's permission, and tells the client the cluster's history ID. Only
 	// a cluster whose members all support sessions has one.
-	l, err := a.readSessions(ctx, consulkeys.Sessions+id, false, false)
+	l, err := a.readSessions(ctx, keyspace.ConsulSessions+id, false, false)
 	if a.cfg.Client.History() == "" && (err == nil || errors.Is(err, errSessionDenied) && !a.catalogHasHistory()) {
 		return refuseSession("sessions are not available until all members run this release: upgrade, start or remove the outdated members, " +
 			"and remove --max-feature-level from any member that has it")
@@ -138,7 +138,7 @@ func (a *API) createSession(r *request) error {
 	if err := a.bindSession(ctx, &s, own, l.rev); err != nil {
 		return err
 	}
-	if err := a.storeSession(ctx, consulkeys.Sessions+id, s, ttl); err != nil {
+	if err := a.storeSession(ctx, keyspace.ConsulSessions+id, s, ttl); err != nil {
 		return explainSessionDenial(err)
 	}
 	return r.reply(struct{ ID string }{id})
@@ -149,7 +149,7 @@ func (a *API) checkSessionCount(ctx context.Context, user string) error {
 	if user == "" {
 		return nil
 	}
-	res, err := a.cfg.Client.Get(ctx, consulkeys.SessionsOf(user), sdk.WithPrefix(), sdk.WithCountOnly())
+	res, err := a.cfg.Client.Get(ctx, keyspace.SessionsOf(user), sdk.WithPrefix(), sdk.WithCountOnly())
 	if err == nil && res.Count >= consulstate.MaxUserSessions {
 		return statusError(http.StatusTooManyRequests, "user %q has reached the limit of %d sessions: destroy unused sessions, and give new ones a TTL", user, consulstate.MaxUserSessions)
 	}

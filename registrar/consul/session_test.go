@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/limit/fairshare"
@@ -73,7 +73,7 @@ func TestAUserHasALimitedNumberOfSessions(t *testing.T) {
 		r.recordHost("h1", hostrecord.Address{})
 		var puts []sdk.Op
 		for n := consulstate.MaxUserSessions - 1; n > 0; n-- {
-			puts = append(puts, sdk.OpPut(consulkeys.Sessions+consulkeys.NewSessionID("a"), consulstate.Encode(consulstate.Session{})))
+			puts = append(puts, sdk.OpPut(keyspace.ConsulSessions+keyspace.NewSessionID("a"), consulstate.Encode(consulstate.Session{})))
 			if n%100 == 1 {
 				must(r.direct.Txn(r.Context(), sdk.Txn{Then: puts}))
 				puts = nil
@@ -185,7 +185,7 @@ func TestSessionQueriesKeepTheirIndexUntilAChange(t *testing.T) {
 			}
 		}
 		before := r.do("GET session/list")
-		must(r.direct.Delete(r.Context(), consulkeys.Sessions+id))
+		must(r.direct.Delete(r.Context(), keyspace.ConsulSessions+id))
 		r.do("GET session/list?index="+before.index()).is(200, "=[]").after(before)
 		list := r.watch("session/list?")
 		id = r.createSession(`{"Checks":[]}`)
@@ -201,7 +201,7 @@ func TestDestroyWaitsForTheLeader(t *testing.T) {
 		r.blocked(destroyed)
 		r.do("GET session/info/"+id).is(200, "=[]")
 		r.do("PUT session/renew/" + id).is(404)
-		must(r.direct.Delete(r.Context(), consulkeys.Sessions+id))
+		must(r.direct.Delete(r.Context(), keyspace.ConsulSessions+id))
 		r.woken(destroyed).is(200, "=true")
 		if n := r.member.View().Leases.Len(); n != 0 {
 			t.Errorf("%d leases remain", n)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/internal/protocol/relaylimit"
 	"github.com/musterhq/muster/sdk"
@@ -158,11 +158,11 @@ func (e *evaluation) guards() (guards []sdk.Cmp) {
 			guards = append(guards, sdk.CmpCreate(key, "=", c.before.create))
 		}
 		if c.needsLock && e.snapshot.query.locks {
-			guards = append(guards, sdk.CmpMod(consulkeys.Locks+key, "=", c.before.lockMod))
+			guards = append(guards, sdk.CmpMod(keyspace.ConsulLocks+key, "=", c.before.lockMod))
 		}
 	}
 	for _, id := range e.snapshot.query.sessions {
-		guards = append(guards, sdk.CmpMod(consulkeys.Sessions+id, "=", e.snapshot.sessions[id].mod))
+		guards = append(guards, sdk.CmpMod(keyspace.ConsulSessions+id, "=", e.snapshot.sessions[id].mod))
 	}
 	return guards
 }
@@ -182,7 +182,7 @@ func (e *evaluation) writes(cleanup bool) (ops []sdk.Op) {
 			kept = append(kept, key)
 			ops = append(ops, putOps(key, c.now.value, c.now.flags)...)
 			if c.now.lock != c.before.lock {
-				ops = append(ops, sdk.OpPut(consulkeys.Locks+key, consulstate.Encode(c.now.lock)))
+				ops = append(ops, sdk.OpPut(keyspace.ConsulLocks+key, consulstate.Encode(c.now.lock)))
 			}
 		case c.deleted && !slices.ContainsFunc(trees, func(tree keyRange) bool { return tree.contains(keyRange{key: key}) }):
 			deleted = append(deleted, keySpan{key: key})

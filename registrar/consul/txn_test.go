@@ -11,7 +11,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 )
 
@@ -124,7 +124,7 @@ func TestTransactionsAndLocksNeedOnlyPermissionsForTheirKeys(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.member.ReplaceAtLevel(r.T, 3) // later, a grant on a key includes its flags
 		r.pass(time.Second)
-		own, foreign := consulkeys.NewSessionID("app"), consulkeys.NewSessionID("other")
+		own, foreign := keyspace.NewSessionID("app"), keyspace.NewSessionID("other")
 		r.putSession(own, true)
 		r.putSession(foreign, true)
 		r.do("PUT kv/read/a?acquire="+foreign+" 1").is(200, "=true")

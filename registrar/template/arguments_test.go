@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
@@ -96,14 +96,14 @@ func TestOneReadableSpellingOfAKeyIsEnough(t *testing.T) {
 func TestPairsHaveFlagsAndLocks(t *testing.T) {
 	inBubble(t, `{{range ls "app"}}{{.Flags}},{{.Session}},{{.LockIndex}} {{end}}`, func(r *rig) {
 		must(r.client.Txn(r.Context(), sdk.Txn{Then: []sdk.Op{
-			sdk.OpPut("app/a", nil), sdk.OpPut("app/b", nil), sdk.OpPut(consulkeys.Flags+"app/a", []byte("7")),
-			sdk.OpPut(consulkeys.Locks+"app/a", consulstate.Encode(consulstate.Lock{Session: "s", Index: 2})),
+			sdk.OpPut("app/a", nil), sdk.OpPut("app/b", nil), sdk.OpPut(keyspace.ConsulFlags+"app/a", []byte("7")),
+			sdk.OpPut(keyspace.ConsulLocks+"app/a", consulstate.Encode(consulstate.Lock{Session: "s", Index: 2})),
 		}}))
 		r.start()
 		r.expect("7,s,2 0,,0 ", "current")
 		r.put("app/a", "")
 		r.expect("0,s,2 0,,0 ", "current")
-		r.put(consulkeys.Locks+"app/b", `{"v":2}`)
+		r.put(keyspace.ConsulLocks+"app/b", `{"v":2}`)
 		r.expect("0,s,2 0,"+consulstate.UnknownHolder+",0 ", "current")
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -61,7 +61,7 @@ type pair struct {
 	folder string
 }
 
-// side reads the key's record below a prefix of package consulkeys. Those records are read only if
+// side reads the key's record below a prefix of package keyspace. Those records are read only if
 // the template uses them, because they may need further permissions.
 func (p pair) side(prefix string) (sdk.KV, error) {
 	if p.pass == nil { // the result of indexing a map with a missing key
@@ -77,7 +77,7 @@ func (p pair) String() string {
 
 // Flags returns the key's Consul flags, which count only if they were written with its value.
 func (p pair) Flags() (uint64, error) {
-	kv, err := p.side(consulkeys.Flags)
+	kv, err := p.side(keyspace.ConsulFlags)
 	if err != nil || kv.Key == "" || kv.ModRevision != p.ModifyIndex {
 		return 0, err
 	}
@@ -97,7 +97,7 @@ func (p pair) LockIndex() (uint64, error) {
 }
 
 func (p pair) lock() (consulstate.Lock, error) {
-	kv, err := p.side(consulkeys.Locks)
+	kv, err := p.side(keyspace.ConsulLocks)
 	if err != nil || kv.Key == "" {
 		return consulstate.Lock{}, err
 	}
@@ -140,7 +140,7 @@ func (p *pass) list(folder string, deep bool) (pairs []pair, err error) {
 		}
 	}
 	// Muster's own keys alone must not keep "/" from meaning the root of Consul's keys.
-	if folder == "/" && !slices.ContainsFunc(pairs, func(p pair) bool { return !strings.HasPrefix(p.Path, "/muster/") }) {
+	if folder == "/" && !slices.ContainsFunc(pairs, func(p pair) bool { return !strings.HasPrefix(p.Path, keyspace.Root) }) {
 		return nil, nil
 	}
 	return pairs, nil

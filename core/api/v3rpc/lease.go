@@ -16,8 +16,7 @@ import (
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
-	"github.com/musterhq/muster/internal/keyspace/hostrule"
-	"github.com/musterhq/muster/internal/keyspace/reserve"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 )
@@ -66,9 +65,9 @@ func (l *leaseServer) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (
 
 // grantToHost grants a lease to an enrolled agent. If the agent gave no ID, or one that only serves
 // to draw on the reserve, it gets one of its own IDs. These are few enough to collide.
-func (l *leaseServer) grantToHost(ctx context.Context, h *hostrule.Host, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+func (l *leaseServer) grantToHost(ctx context.Context, h *keyspace.Host, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	const maxAttempts = 8
-	reserved := reserve.OfLease(r.ID) != reserve.None
+	reserved := keyspace.ClassOfLease(r.ID) != keyspace.ClassNone
 	choose := r.ID == 0 || reserved
 	if err := h.CheckGrant(r.ID); err != nil && !choose {
 		// The SDK tries an ID of its own first. Refusing it here saves a log entry for each lease.

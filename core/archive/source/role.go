@@ -11,6 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // Role is the name of the role that may take backups.
@@ -30,9 +32,10 @@ func CreateRole(ctx context.Context, conn grpc.ClientConnInterface) error {
 		return fmt.Errorf("cannot read the role %s: %w", Role, err)
 	}
 	has := auth.Granted(role.Perm...)
+	end, _ := interval.Prefix([]byte(keyspace.Backups)).End()
 	for _, p := range []*authpb.Permission{
 		{PermType: authpb.Permission_READ, Key: []byte{0}, RangeEnd: []byte{0}},
-		{PermType: authpb.Permission_READWRITE, Key: []byte("/muster/backup/"), RangeEnd: []byte("/muster/backup0")},
+		{PermType: authpb.Permission_READWRITE, Key: []byte(keyspace.Backups), RangeEnd: []byte(end)},
 	} {
 		if has.Read(p.Key, p.RangeEnd) == nil && (p.PermType == authpb.Permission_READ || has.Write(p.Key, p.RangeEnd) == nil) {
 			continue

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/app/agent/authcache"
-	"github.com/musterhq/muster/internal/keyspace/hostrule"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -49,7 +49,7 @@ func (a *agent) mayRegister(ctx context.Context, key string) error {
 	if err := a.callers.mayWrite(ctx, key); err != nil || a.identity == nil {
 		return err
 	}
-	host := hostrule.Host{Node: a.identity.Name(), Services: a.identity.Rights().Services}
+	host := keyspace.Host{Node: a.identity.Name(), Services: a.identity.Rights().Services}
 	err := host.CheckKey([]byte(key))
 	if err == nil || slices.ContainsFunc(a.registrar.Services(), func(s registrar.Service) bool {
 		return key == s.Instance.Ref().InstanceKey() || key == s.Instance.Ref().HealthKey()

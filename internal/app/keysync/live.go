@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // This file and its siblings live_*.go apply one rule to live records, which are the keys that the
@@ -16,9 +16,9 @@ import (
 
 var (
 	// programRecord matches the records that agents, links, backup runners and the leader write.
-	programRecord = regexp.MustCompile(`^/muster/(hosts|vanished|link|backup|v1/node)/`)
+	programRecord = prefixes{keyspace.Hosts, keyspace.Vanished, keyspace.Links, keyspace.Backups, keyspace.Addresses}
 	// clusterRecord matches the records that describe one cluster, and mean nothing in another.
-	clusterRecord = regexp.MustCompile(`^/muster/(hosts|vanished|link|backup|far|v1/(dc|suspect))/`)
+	clusterRecord = prefixes{keyspace.Hosts, keyspace.Vanished, keyspace.Links, keyspace.Backups, keyspace.Replicas, keyspace.DataCentre, keyspace.Suspects}
 
 	// participant matches what follows NAME/ in the key of a recipe's client: LEASE-NONCE.
 	participant = regexp.MustCompile(`^[0-9a-f]+-[0-9a-f]{16}$`)
@@ -28,14 +28,21 @@ var (
 	roundState   = regexp.MustCompile(`^(open|done|broken) \d+$`)
 )
 
+type prefixes []string
+
+// match reports whether key has one of the prefixes.
+func (p prefixes) match(key string) bool {
+	return slices.ContainsFunc(p, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
+}
+
 // replicaPrefix holds the copies of other data centres. A link writes the missing ones itself, and
 // would never remove an instance that a plan had added.
-const replicaPrefix = "/muster/far/"
+const replicaPrefix = keyspace.Replicas
 
 // IsLocal reports whether a key would do harm if it were copied to another cluster without its
 // lease: it represents a waiter or a queue's consumer, or describes the cluster that holds it.
 func IsLocal(key string) bool {
-	return strings.HasPrefix(key, waitkey.MarksPrefix) || clusterRecord.MatchString(key) || isConsumerKey(key)
+	return strings.HasPrefix(key, keyspace.WaiterMarks) || clusterRecord.match(key) || isConsumerKey(key)
 }
 
 // A usage says what the clients' keys below a key reveal about it.
@@ -123,9 +130,9 @@ func (k *protector) classify(c *Change, use usage) {
 		c.skip = InUse
 	case isNumber && use == counted:
 		c.kind, k.sequences[c.Key] = sequence, c
-	case overrideKey.MatchString(c.Key) && c.lease != 0:
+	case overrideKey.match(c.Key) && c.lease != 0:
 		c.onlyIfMissing(override)
-	case programRecord.MatchString(c.Key), c.lease != 0,
+	case programRecord.match(c.Key), c.lease != 0,
 		barrierState.Match(value) && (c.Action != Update || barrierState.Match(c.Old)),
 		roundState.Match(value) && use != unused,
 		isNumber && use != unused && c.Action == Delete: // a semaphore's limit is otherwise a setting

@@ -2,28 +2,28 @@ package keysync
 
 import (
 	"context"
-	"regexp"
 	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // Most leases show that a program is alive. Some are never renewed, and only give their keys a
 // deadline. Such a key comes back on its lease, and so keeps its deadline.
 
 var (
-	overrideKey = regexp.MustCompile(`^/muster/v1/ovr(-node)?/`)
-	noteKey     = regexp.MustCompile(`^/muster/v1/note(-node)?/`)
+	overrideKey = prefixes{keyspace.Overrides, keyspace.NodeOverrides}
+	noteKey     = prefixes{keyspace.Notes, keyspace.NodeNotes}
 )
 
 // hasDeadline reports whether the lease of e, if it has one, is only a deadline. That is so for an
 // operator's overrides and notes, a topic's messages and a queue's deduplication IDs.
 func (e *entry) hasDeadline() bool {
 	_, _, isMessage := parseMessageKey(e.key)
-	return isMessage || overrideKey.MatchString(e.key) || noteKey.MatchString(e.key) ||
+	return isMessage || overrideKey.match(e.key) || noteKey.match(e.key) ||
 		strings.Contains(e.key, "/dedup/") && itemID.Match(e.value)
 }
 

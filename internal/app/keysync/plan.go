@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // An Action is what a plan does to a key.
@@ -308,7 +308,7 @@ func reservedReason(prefix, key string, system bool) Reason {
 		return System
 	case strings.HasPrefix(key, flagsPrefix):
 		return FlagsKey
-	case strings.HasPrefix(key, consulkeys.Locks), strings.HasPrefix(key, consulkeys.Sessions):
+	case strings.HasPrefix(key, keyspace.ConsulLocks), strings.HasPrefix(key, keyspace.ConsulSessions):
 		return ConsulLock
 	}
 	return ""

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
@@ -72,7 +72,7 @@ func TestKeysThatConsulsSessionsHoldAreLeftAlone(t *testing.T) {
 		acquire := func(key, id string, s consulstate.Session) {
 			l, _ := consulstate.Lock{}.Acquire(id, s)
 			r.must(r.client.Txn(t.Context(), sdk.Txn{Then: []sdk.Op{
-				sdk.OpPut(key, []byte(id)), sdk.OpPut(consulkeys.Locks+key, consulstate.Encode(l)),
+				sdk.OpPut(key, []byte(id)), sdk.OpPut(keyspace.ConsulLocks+key, consulstate.Encode(l)),
 			}}))
 		}
 		acquire("db/leader", "a", consulstate.Session{})

@@ -14,16 +14,16 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 )
 
 // SystemPrefix holds Muster's own records, such as the service registry.
-const SystemPrefix = "/muster/"
+const SystemPrefix = keyspace.Root
 
 // flagsPrefix is where package registrar/consul stores a key's flags. They are valid only if they
 // were written at the same revision as the key.
-const flagsPrefix = "/muster/consul/flags/"
+const flagsPrefix = keyspace.ConsulFlags
 
 // isConsulKey reports whether Consul's API can see the key, or keys with the prefix.
 func isConsulKey(key string) bool { return !strings.HasPrefix(key, "/") }
@@ -229,10 +229,10 @@ func (s State) heldLocks(ctx context.Context, prefix string) (map[string]consuls
 	if !isConsulKey(prefix) {
 		return locks, nil
 	}
-	key, end := prefixRange(consulkeys.Locks + prefix)
+	key, end := prefixRange(keyspace.ConsulLocks + prefix)
 	err := s.scan(ctx, key, end, func(kv *mvccpb.KeyValue) bool {
 		if l, err := consulstate.DecodeLock(kv.Value, kv.ModRevision); err == nil && l.Session != "" {
-			locks[string(kv.Key[len(consulkeys.Locks):])] = l
+			locks[string(kv.Key[len(keyspace.ConsulLocks):])] = l
 		}
 		return true
 	})

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/client/dispatch"
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/recipes/httpapi"
@@ -62,7 +62,7 @@ func mountRecipes(cfg *server.Config) {
 	})
 	cfg.Gateway = append(cfg.Gateway, lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler)
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) (err error) {
-		if client, err = openLocalClient(ctx, local, access.Part{Name: "recipes", Reads: waitkey.MarksPrefix}); err != nil {
+		if client, err = openLocalClient(ctx, local, access.Part{Name: "recipes", Reads: keyspace.WaiterMarks}); err != nil {
 			return err
 		}
 		member = local

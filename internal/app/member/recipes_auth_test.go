@@ -11,7 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
@@ -84,7 +84,7 @@ func TestWaitingLockCalls(t *testing.T) {
 	// the lock, its key is moved to the lease whose ID is in the key's name.
 	onOwnLease := func(r *clientv3.GetResponse) bool {
 		kv := r.Kvs[len(r.Kvs)-1]
-		return kv.Lease == waitkey.Owner(string(kv.Key))
+		return kv.Lease == keyspace.WaiterLease(string(kv.Key))
 	}
 	holder, done := wait("root", false)
 	await("root/", func(r *clientv3.GetResponse) bool { return !onOwnLease(r) })
@@ -97,7 +97,7 @@ func TestWaitingLockCalls(t *testing.T) {
 	holder, kept := wait("kept", true)
 	_, revoked := wait("revoked", true)
 	_, deleted := wait("deleted", true)
-	await(waitkey.MarksPrefix, func(r *clientv3.GetResponse) bool { return r.Count == 3 })
+	await(keyspace.WaiterMarks, func(r *clientv3.GetResponse) bool { return r.Count == 3 })
 	observer, err := v3electionpb.NewElectionClient(login("kept").ActiveConnection()).Observe(ctx, &v3electionpb.LeaderRequest{Name: []byte("kept")})
 	check(observer, err)
 	check(observer.Recv())
@@ -124,7 +124,7 @@ func TestWaitingLockCalls(t *testing.T) {
 		second <- err
 	}()
 	await("retrying/", func(r *clientv3.GetResponse) bool { return r.Kvs[1].Version == 2 })
-	await(waitkey.MarksPrefix, func(r *clientv3.GetResponse) bool { return r.Count == 2 })
+	await(keyspace.WaiterMarks, func(r *clientv3.GetResponse) bool { return r.Count == 2 })
 	full := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: 1, Alarm: pb.AlarmType_NOSPACE}
 	check(pb.NewMaintenanceClient(root.ActiveConnection()).Alarm(ctx, full))
 	check(root.UserRevokeRole(ctx, "retrying", "retrying"))

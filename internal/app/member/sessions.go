@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/core/watch"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/interval"
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // The leader does the work for Consul's sessions that no client is left to do. It ends the sessions
@@ -110,7 +110,7 @@ func (r *sessionReaper) run(ctx context.Context, hub *watch.Hub, registryChanged
 func watchSessions(hub *watch.Hub) *watch.Stream {
 	stream := hub.NewStream()
 	stream.ExcludeFromStats()
-	key, end := prefixRange(consulkeys.Sessions)
+	key, end := prefixRange(keyspace.ConsulSessions)
 	stream.Watch(watch.Request{Key: key, End: end})
 	return stream
 }
@@ -124,7 +124,7 @@ func forward(ctx context.Context, stream *watch.Stream, wake chan<- struct{}) {
 			return
 		}
 		if response.CompactRev > 0 {
-			key, end := prefixRange(consulkeys.Sessions)
+			key, end := prefixRange(keyspace.ConsulSessions)
 			stream.Watch(watch.Request{Key: key, End: end})
 		}
 		signal(wake)
@@ -178,8 +178,8 @@ func (r *sessionReaper) plan(ctx context.Context) (*machine.View, []reapChange) 
 
 // hasSessions reports whether the store has a session or a lock record.
 func hasSessions(v *machine.View) bool {
-	sessions, _ := v.KV.Entries(prefixRange(consulkeys.Sessions))
-	locks, _ := v.KV.Entries(prefixRange(consulkeys.Locks))
+	sessions, _ := v.KV.Entries(prefixRange(keyspace.ConsulSessions))
+	locks, _ := v.KV.Entries(prefixRange(keyspace.ConsulLocks))
 	return v.Level >= machine.HistorySince && sessions+locks > 0
 }
 

@@ -2,7 +2,7 @@ package member
 
 import (
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 )
 
@@ -21,14 +21,14 @@ func newSessionUsage() sessionUsage {
 // reload accounts for the current value of a session record. It marks the record as excess if the
 // owner's other records leave no room for it.
 func (u sessionUsage) reload(v *machine.View, record string) {
-	owner := consulkeys.OwnerPrefix(record)
+	owner := keyspace.SessionOwnerPrefix(record)
 	if u.totals[owner] -= u.sizes[record]; u.totals[owner] == 0 {
 		delete(u.totals, owner)
 	}
 	delete(u.sizes, record)
 	delete(u.excess, record)
 	r, ok := v.KV.Get([]byte(record))
-	if !ok || owner == consulkeys.SessionsOf("") { // without authentication, there are no users to limit
+	if !ok || owner == keyspace.SessionsOf("") { // without authentication, there are no users to limit
 		return
 	}
 	size := len(record) + len(r.Value())

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 	"github.com/musterhq/muster/sdk"
@@ -83,7 +83,7 @@ func (m *lockModel) play(s modeltest.Step) {
 		if m.current[client], m.sessions[id].ended = "", time.Now(); op == 8 {
 			m.session(id, consulstate.Session{Ending: true})
 		} else {
-			m.remove(consulkeys.Sessions + id)
+			m.remove(keyspace.ConsulSessions + id)
 		}
 	case op == 10 && s[3]%3 == 0:
 		m.history.Logf("delete %s", key)
@@ -93,7 +93,7 @@ func (m *lockModel) play(s modeltest.Step) {
 		m.history.Logf("put %s, with flags: %v", key, s[3]%3 == 1)
 		ops := []sdk.Op{sdk.OpPut(key, []byte(value))}
 		if m.keys[k].value, m.keys[k].flags = value, ""; s[3]%3 == 1 {
-			ops, m.keys[k].flags = append(ops, sdk.OpPut(consulkeys.Flags+key, []byte(value))), value
+			ops, m.keys[k].flags = append(ops, sdk.OpPut(keyspace.ConsulFlags+key, []byte(value))), value
 		}
 		m.done(m.client.Txn(m.Context(), sdk.Txn{Then: ops}))
 	case op < 13:
@@ -123,7 +123,7 @@ func (m *lockModel) play(s modeltest.Step) {
 func (m *lockModel) prepare(id string, k int, value string, acquire bool) func() {
 	key, v := modelKeyName(k), m.member.View()
 	l, keyRev, recordRev := lockOf(v, key)
-	session, _ := v.KV.Get([]byte(consulkeys.Sessions + id))
+	session, _ := v.KV.Get([]byte(keyspace.ConsulSessions + id))
 	next, ok := l.Release(id)
 	if acquire {
 		next, ok = l.Acquire(id, m.sessions[id].Session)
@@ -133,9 +133,9 @@ func (m *lockModel) prepare(id string, k int, value string, acquire bool) func()
 	}
 	txn := sdk.Txn{
 		If: []sdk.Cmp{
-			sdk.CmpMod(key, "=", keyRev), sdk.CmpMod(consulkeys.Locks+key, "=", recordRev), sdk.CmpMod(consulkeys.Sessions+id, "=", session.ModRevision()),
+			sdk.CmpMod(key, "=", keyRev), sdk.CmpMod(keyspace.ConsulLocks+key, "=", recordRev), sdk.CmpMod(keyspace.ConsulSessions+id, "=", session.ModRevision()),
 		},
-		Then: []sdk.Op{sdk.OpPut(key, []byte(value)), sdk.OpPut(consulkeys.Flags+key, []byte(value)), sdk.OpPut(consulkeys.Locks+key, consulstate.Encode(next))},
+		Then: []sdk.Op{sdk.OpPut(key, []byte(value)), sdk.OpPut(keyspace.ConsulFlags+key, []byte(value)), sdk.OpPut(keyspace.ConsulLocks+key, consulstate.Encode(next))},
 	}
 	return func() {
 		res, err := m.client.Txn(m.Context(), txn)
@@ -203,7 +203,7 @@ func (m *lockModel) finish() error {
 		}
 	}
 	for id, s := range m.sessions {
-		if _, exists := v.KV.Get([]byte(consulkeys.Sessions + id)); exists != s.ended.IsZero() {
+		if _, exists := v.KV.Get([]byte(keyspace.ConsulSessions + id)); exists != s.ended.IsZero() {
 			return fmt.Errorf("session %s ended at %v, and its record exists: %v", id, s.ended, exists)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 )
 
@@ -55,7 +55,7 @@ func (s *sessionState) load(v *machine.View) {
 		rev: v.KV.Rev(), holders: map[string]string{}, held: map[string]map[string]bool{},
 		pending: map[string]*pendingRecord{}, bound: map[string]*boundSession{}, usage: newSessionUsage(),
 	}
-	for _, prefix := range []string{consulkeys.Sessions, consulkeys.Locks} {
+	for _, prefix := range []string{keyspace.ConsulSessions, keyspace.ConsulLocks} {
 		key, end := prefixRange(prefix)
 		var records []mvcc.Record
 		// Reading the view's own revision cannot fail.
@@ -78,10 +78,10 @@ func (s *sessionState) follow(v *machine.View) {
 	}
 	err := v.KV.Events(s.rev+1, v.KV.Rev(), func(e mvcc.Event) bool {
 		switch key := e.KV.Key(); {
-		case hasPrefix(key, consulkeys.Sessions), hasPrefix(key, consulkeys.Locks):
+		case hasPrefix(key, keyspace.ConsulSessions), hasPrefix(key, keyspace.ConsulLocks):
 			s.reload(v, string(key))
 		case e.Delete && len(s.holders) > 0:
-			record := consulkeys.Locks + string(key)
+			record := keyspace.ConsulLocks + string(key)
 			if _, ok := s.holders[record]; ok {
 				s.examine(record)
 			}
@@ -109,7 +109,7 @@ func (s *sessionState) postpone(record string, until time.Time) {
 // reload updates the state from the current value of a session or lock record.
 func (s *sessionState) reload(v *machine.View, record string) {
 	s.pending[record] = &pendingRecord{}
-	if !strings.HasPrefix(record, consulkeys.Locks) {
+	if !strings.HasPrefix(record, keyspace.ConsulLocks) {
 		s.usage.reload(v, record)
 		s.reloadChecks(v, record)
 		for lock := range s.held[record] {
@@ -125,13 +125,13 @@ func (s *sessionState) reload(v *machine.View, record string) {
 	}
 	delete(s.holders, record)
 	r, ok := v.KV.Get([]byte(record))
-	if !ok || !isConsulKey(record[len(consulkeys.Locks):]) {
+	if !ok || !isConsulKey(record[len(keyspace.ConsulLocks):]) {
 		delete(s.pending, record)
 		return
 	}
 	session := ""
 	if l, err := consulstate.DecodeLock(r.Value(), r.ModRevision()); err == nil && l.Session != "" {
-		session = consulkeys.Sessions + l.Session
+		session = keyspace.ConsulSessions + l.Session
 		if s.held[session] == nil {
 			s.held[session] = map[string]bool{}
 		}
@@ -181,7 +181,7 @@ func (s *sessionState) planRecord(v *machine.View, record string, p *pendingReco
 		return reapChange{}, false
 	}
 	rev := r.ModRevision()
-	key, isLock := strings.CutPrefix(record, consulkeys.Locks)
+	key, isLock := strings.CutPrefix(record, keyspace.ConsulLocks)
 	if !isLock {
 		// The client that destroys a session takes the deletion as a sign that the keys are free.
 		return deleteRecord(record, rev), s.usage.excess[record] || hasEnded(v, record) && len(s.held[record]) == 0
@@ -203,7 +203,7 @@ func (s *sessionState) planRecord(v *machine.View, record string, p *pendingReco
 		return putRecord(record, rev, consulstate.Lock{Index: l.Index, Create: l.Create}), true
 	case l.Delayed, stored.Create != create:
 		return deleteRecord(record, rev), true
-	case l.Session == "" || !hasEnded(v, consulkeys.Sessions+l.Session):
+	case l.Session == "" || !hasEnded(v, keyspace.ConsulSessions+l.Session):
 		return reapChange{}, false
 	case l.Delay > shortDelay:
 		return freeKey(v, key, rev, l), true

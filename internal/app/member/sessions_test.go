@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/testutil/membertest"
@@ -72,7 +72,7 @@ func (f *sessionFixture) elect() {
 func (f *sessionFixture) pass(d time.Duration) { f.wait(d); synctest.Wait() }
 
 func (f *sessionFixture) session(id string, s consulstate.Session, opts ...sdk.Option) {
-	f.done(f.client.Put(f.Context(), consulkeys.Sessions+id, consulstate.Encode(s), opts...))
+	f.done(f.client.Put(f.Context(), keyspace.ConsulSessions+id, consulstate.Encode(s), opts...))
 }
 
 // hold creates a session and its key, which has the same name, the value "v" and flags.
@@ -85,7 +85,7 @@ func (f *sessionFixture) holdKey(key, id string, s consulstate.Session, opts ...
 	f.session(id, s, opts...)
 	l, _ := consulstate.Lock{}.Acquire(id, s)
 	f.done(f.client.Txn(f.Context(), sdk.Txn{Then: []sdk.Op{
-		sdk.OpPut(key, []byte("v")), sdk.OpPut(consulkeys.Flags+key, []byte("7")), sdk.OpPut(consulkeys.Locks+key, consulstate.Encode(l)),
+		sdk.OpPut(key, []byte("v")), sdk.OpPut(keyspace.ConsulFlags+key, []byte("7")), sdk.OpPut(keyspace.ConsulLocks+key, consulstate.Encode(l)),
 	}}))
 }
 
@@ -95,7 +95,7 @@ func lockOf(v *machine.View, key string) (l consulstate.Lock, keyRev, recordRev 
 	if r, ok := v.KV.Get([]byte(key)); ok {
 		create, keyRev = r.CreateRevision(), r.ModRevision()
 	}
-	if r, ok := v.KV.Get([]byte(consulkeys.Locks + key)); ok {
+	if r, ok := v.KV.Get([]byte(keyspace.ConsulLocks + key)); ok {
 		l, _ = consulstate.DecodeLock(r.Value(), r.ModRevision())
 		recordRev = r.ModRevision()
 	}
@@ -109,7 +109,7 @@ func describeKey(v *machine.View, key string) string {
 	if r, ok := v.KV.Get([]byte(key)); ok {
 		text = fmt.Sprintf("%s index=%d", r.Value(), l.Index)
 	}
-	if r, ok := v.KV.Get([]byte(consulkeys.Flags + key)); ok && r.ModRevision() == rev {
+	if r, ok := v.KV.Get([]byte(keyspace.ConsulFlags + key)); ok && r.ModRevision() == rev {
 		text += " flags=" + string(r.Value())
 	}
 	if l.Session != "" {
@@ -156,7 +156,7 @@ func TestEndedSessionFreesItsKeys(t *testing.T) {
 		f.want("overwritten", "absent") // it kept its own lease
 		f.pass(45 * time.Second)
 		f.want("kept", "v index=1 flags=7 held")
-		f.wantKeys(consulkeys.Locks, "kept released")
+		f.wantKeys(keyspace.ConsulLocks, "kept released")
 
 		before = f.rev()
 		if f.pass(time.Minute); f.rev() != before {
@@ -172,7 +172,7 @@ func TestDestroyedSessionIsDeletedAfterItsKeysAreFree(t *testing.T) {
 		f.session("a", consulstate.Session{Ending: true})
 		f.pass(0)
 		f.want("a", "v index=1 flags=7 held")
-		f.wantKeys(consulkeys.Sessions, "a")
+		f.wantKeys(keyspace.ConsulSessions, "a")
 		f.pass(shortDelay)
 		f.want("a", "absent")
 		f.wantKeys("/muster/consul/", "")
@@ -182,14 +182,14 @@ func TestDestroyedSessionIsDeletedAfterItsKeysAreFree(t *testing.T) {
 func TestNewLeaderRestartsTheLockDelay(t *testing.T) {
 	testSessions(t, func(f *sessionFixture) {
 		f.hold("a", consulstate.Session{LockDelay: 15 * time.Second})
-		f.remove(consulkeys.Sessions + "a")
+		f.remove(keyspace.ConsulSessions + "a")
 		f.pass(10 * time.Second)
 		f.remove("a")
 		f.elect()
 		f.pass(14 * time.Second)
 		f.want("a", "absent delayed")
 		f.pass(2 * time.Second)
-		f.wantKeys(consulkeys.Locks, "")
+		f.wantKeys(keyspace.ConsulLocks, "")
 	})
 }
 
@@ -213,7 +213,7 @@ func TestSessionsEndWithTheirChecks(t *testing.T) {
 		f.done(f.client.Put(f.Context(), discovery.Ref{NS: "default", Svc: "web", ID: "web"}.HealthKey(), health.Encode()))
 		f.hold("service", consulstate.Session{Host: "warning", ServiceChecks: []consulstate.ServiceCheck{{ID: "service:web"}}})
 		f.pass(time.Second)
-		f.wantKeys(consulkeys.Sessions, "critical external left lost removed restarted service unbound warning")
+		f.wantKeys(keyspace.ConsulSessions, "critical external left lost removed restarted service unbound warning")
 
 		host("critical", false, false, disk("critical"))
 		host("warning", false, false, disk("warning"))
@@ -223,14 +223,14 @@ func TestSessionsEndWithTheirChecks(t *testing.T) {
 			f.remove(key)
 		}
 		f.pass(time.Second)
-		f.wantKeys(consulkeys.Sessions, "left restarted unbound warning")
+		f.wantKeys(keyspace.ConsulSessions, "left restarted unbound warning")
 		f.want("lost", "v index=1 flags=7")
 
 		host("restarted", false, false) // the agent publishes its checks a moment later
 		f.pass(time.Second)
 		host("restarted", false, false, disk("passing"))
 		f.pass(restartGrace)
-		f.wantKeys(consulkeys.Sessions, "restarted unbound warning")
+		f.wantKeys(keyspace.ConsulSessions, "restarted unbound warning")
 	})
 }
 
@@ -245,9 +245,9 @@ func TestSessionsOutlastProvisionalFailures(t *testing.T) {
 		report(discovery.StatusPassing)
 		f.hold("leader", consulstate.Session{Host: "h1", ServiceChecks: []consulstate.ServiceCheck{{ID: "service:web"}}})
 		report(discovery.StatusCritical, "service")
-		f.wantKeys(consulkeys.Sessions, "leader")
+		f.wantKeys(keyspace.ConsulSessions, "leader")
 		report(discovery.StatusCritical)
-		f.wantKeys(consulkeys.Sessions, "")
+		f.wantKeys(keyspace.ConsulSessions, "")
 	})
 }
 
@@ -259,9 +259,9 @@ func TestInvalidRecordsDoNoHarm(t *testing.T) {
 		f.done(f.client.Put(f.Context(), "large", nil))
 		f.done(f.client.Put(f.Context(), "future", nil))
 		for key, value := range map[string]string{
-			consulkeys.Sessions + "newer": `{"v":2}`, consulkeys.Sessions + "garbled": `{`,
-			consulkeys.Locks + "future": `{"v":2}`, consulkeys.Locks + "junk": `{}`, consulkeys.Locks + "keyless": `{"v":2}`,
-			consulkeys.Locks + "large": `{"v":2}` + strings.Repeat(" ", 512),
+			keyspace.ConsulSessions + "newer": `{"v":2}`, keyspace.ConsulSessions + "garbled": `{`,
+			keyspace.ConsulLocks + "future": `{"v":2}`, keyspace.ConsulLocks + "junk": `{}`, keyspace.ConsulLocks + "keyless": `{"v":2}`,
+			keyspace.ConsulLocks + "large": `{"v":2}` + strings.Repeat(" ", 512),
 		} {
 			f.done(f.client.Put(f.Context(), key, []byte(value)))
 		}
@@ -269,19 +269,19 @@ func TestInvalidRecordsDoNoHarm(t *testing.T) {
 		f.want("/protected", "v index=1 flags=7 held")
 		f.want("newer", "v index=1 flags=7 held")
 		f.want("garbled", "v index=1 flags=7")
-		f.wantKeys(consulkeys.Sessions, "newer")
-		f.wantKeys(consulkeys.Locks, "/protected future garbled newer")
+		f.wantKeys(keyspace.ConsulSessions, "newer")
+		f.wantKeys(keyspace.ConsulLocks, "/protected future garbled newer")
 	})
 }
 
 func TestAUsersSessionsAreLimited(t *testing.T) {
 	testSessions(t, func(f *sessionFixture) {
 		large := consulstate.Session{Name: strings.Repeat("n", 16_000)}
-		fit := consulstate.MaxUserBytes / (len(consulkeys.Sessions+consulkeys.NewSessionID("a")) + len(consulstate.Encode(large)))
+		fit := consulstate.MaxUserBytes / (len(keyspace.ConsulSessions+keyspace.NewSessionID("a")) + len(consulstate.Encode(large)))
 		add := func(user string) string {
-			id := consulkeys.NewSessionID(user)
+			id := keyspace.NewSessionID(user)
 			f.session(id, large)
-			return consulkeys.Sessions + id
+			return keyspace.ConsulSessions + id
 		}
 		want := func(prefix string, n int) {
 			t.Helper()
@@ -295,11 +295,11 @@ func TestAUsersSessionsAreLimited(t *testing.T) {
 		for range fit - 1 {
 			add("a")
 		}
-		want(consulkeys.SessionsOf("a"), fit)
+		want(keyspace.SessionsOf("a"), fit)
 		want(add("a"), 0)
 		want(add("b"), 1)
 		f.elect()
-		want(consulkeys.SessionsOf("a"), fit)
+		want(keyspace.SessionsOf("a"), fit)
 		f.done(f.client.Delete(f.Context(), first))
 		want(add("a"), 1)
 	})
@@ -308,9 +308,9 @@ func TestAUsersSessionsAreLimited(t *testing.T) {
 func TestANewLeaderEndsTheNewestSessionsBeyondTheLimit(t *testing.T) {
 	testSessions(t, func(f *sessionFixture) {
 		large := consulstate.Session{Name: strings.Repeat("n", 16_000)}
-		owner := strings.TrimPrefix(consulkeys.SessionsOf("a"), consulkeys.Sessions)
+		owner := strings.TrimPrefix(keyspace.SessionsOf("a"), keyspace.ConsulSessions)
 		id := func(n int) string { return fmt.Sprintf("%s%04d", owner, n) }
-		fit := consulstate.MaxUserBytes / (len(consulkeys.Sessions+id(0)) + len(consulstate.Encode(large)))
+		fit := consulstate.MaxUserBytes / (len(keyspace.ConsulSessions+id(0)) + len(consulstate.Encode(large)))
 		f.stop()
 		for n := fit; n >= 0; n-- { // the newest session has the lowest ID
 			f.session(id(n), large)
@@ -318,7 +318,7 @@ func TestANewLeaderEndsTheNewestSessionsBeyondTheLimit(t *testing.T) {
 		f.elect()
 		f.pass(time.Second)
 		for n := range fit + 1 {
-			if ended := hasEnded(f.member.View(), consulkeys.Sessions+id(n)); ended != (n == 0) {
+			if ended := hasEnded(f.member.View(), keyspace.ConsulSessions+id(n)); ended != (n == 0) {
 				t.Errorf("session %d: ended = %t, want %t", n, ended, n == 0)
 			}
 		}
@@ -340,11 +340,11 @@ func TestKeysAreFreedInAFullStore(t *testing.T) {
 		}
 		alarm(pb.AlarmRequest_ACTIVATE)
 		l, _ := consulstate.Lock{}.Acquire("k1", consulstate.Session{})
-		acquire := sdk.Txn{Then: []sdk.Op{sdk.OpPut(consulkeys.Locks+"new", consulstate.Encode(l))}}
+		acquire := sdk.Txn{Then: []sdk.Op{sdk.OpPut(keyspace.ConsulLocks+"new", consulstate.Encode(l))}}
 		if _, err := f.client.Txn(f.Context(), sdk.Txn{Then: []sdk.Op{sdk.OpTxn(acquire)}}); err == nil {
 			t.Error("a full store accepted a new holder")
 		}
-		f.done(f.client.Delete(f.Context(), consulkeys.Sessions, sdk.WithPrefix()))
+		f.done(f.client.Delete(f.Context(), keyspace.ConsulSessions, sdk.WithPrefix()))
 		f.pass(3 * time.Second)
 		f.want(ids[0], "absent")
 		for _, id := range ids[1:] {

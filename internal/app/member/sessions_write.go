@@ -4,7 +4,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/keyspace/consulkeys"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 )
 
@@ -31,9 +31,9 @@ func putRecord(record string, rev int64, l consulstate.Lock) reapChange {
 // lock delay. l is the key's lock record, which has the revision rev.
 //
 // The change does not depend on the key's modification revision, so frequent writes of the key do
-// not keep it from being made. The order of its puts matters to reserve.IsFreeing.
+// not keep it from being made. The order of its puts matters to keyspace.IsFreeing.
 func freeKey(v *machine.View, key string, rev int64, l consulstate.Lock) reapChange {
-	record, flags := consulkeys.Locks+key, consulkeys.Flags+key
+	record, flags := keyspace.ConsulLocks+key, keyspace.ConsulFlags+key
 	next := consulstate.Lock{Create: l.Create}
 	if l.Delay > 0 {
 		next.Delay, next.Delayed = l.Delay, true

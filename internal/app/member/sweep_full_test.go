@@ -8,8 +8,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
-	"github.com/musterhq/muster/internal/keyspace/reserve"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -28,8 +28,8 @@ func (f *sweepFixture) fillStore() {
 // fillReserve fills the store and the part of the reserve that the sweep may use.
 func (f *sweepFixture) fillReserve() {
 	f.fillStore()
-	const size = reserve.MaxPut / 2
-	for range reserve.Size(1) / 2 / size {
+	const size = keyspace.MaxReservePut / 2
+	for range keyspace.ReserveSize(1) / 2 / size {
 		f.done(f.client.Put(f.Context(), "/muster/v1/health/default/db/a", make([]byte, size)))
 	}
 }

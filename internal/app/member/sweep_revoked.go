@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
-	"github.com/musterhq/muster/internal/keyspace/hostrule"
 )
 
 // A host chooses the TTL of its leases, so its instances could outlast its identity by any time. The
@@ -123,7 +123,7 @@ func (s *sweeper) evict(ctx context.Context, id *enroll.Identity) error {
 // isRenewedByOthers reports whether a lease is not the host's, and was renewed after the host had
 // lost its access.
 func (s *sweeper) isRenewedByOthers(ctx context.Context, id *enroll.Identity, l lease.Lease) (bool, error) {
-	if number, ok := hostrule.LeaseOwner(l.ID); ok && number == id.Number || l.Suspect != 0 {
+	if number, ok := keyspace.LeaseOwner(l.ID); ok && number == id.Number || l.Suspect != 0 {
 		return false, nil
 	}
 	remaining, granted, err := s.node.LeaseRemaining(ctx, l.ID)
@@ -156,7 +156,7 @@ func (s *sweeper) markLost(ctx context.Context, id *enroll.Identity, now time.Ti
 
 // isAbandoned reports whether a lease was granted to the host, and has no key from after its cutoff.
 func isAbandoned(v *machine.View, id *enroll.Identity, leaseID int64) bool {
-	if number, ok := hostrule.LeaseOwner(leaseID); !ok || number != id.Number {
+	if number, ok := keyspace.LeaseOwner(leaseID); !ok || number != id.Number {
 		return false
 	}
 	return !slices.ContainsFunc(v.Leases.Keys(leaseID), func(key []byte) bool {

@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
-	"github.com/musterhq/muster/internal/keyspace/hostrule"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -32,7 +32,7 @@ func (f *sweepFixture) endlessLease(id int64) int64 {
 func TestSweepRemovesTheInstancesOfRevokedAndReplacedHosts(t *testing.T) {
 	testSweep(t, func(f *sweepFixture) {
 		// A fresh cluster numbers its identities from 1.
-		own1, own2 := f.endlessLease((&hostrule.Host{Number: 1}).LeaseID(0, false)), f.endlessLease((&hostrule.Host{Number: 2}).LeaseID(0, false))
+		own1, own2 := f.endlessLease((&keyspace.Host{Number: 1}).LeaseID(0, false)), f.endlessLease((&keyspace.Host{Number: 2}).LeaseID(0, false))
 		shared := f.endlessLease(7)
 		f.record("h1", hostrecord.Host{Lease: own1})
 		f.register("older", "h1", shared)

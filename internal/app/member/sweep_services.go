@@ -45,7 +45,7 @@ var accidents = map[removal.Cause]string{
 
 // maxVanishedText bounds the original name and the address in a record of a vanished service, and
 // also all of its tags together. JSON may take six bytes for one, and the record must stay within
-// reserve.MaxRecord.
+// keyspace.MaxRecord.
 const maxVanishedText = 255
 
 // describeLastInstance returns the fields of a record that come from the service's last instance.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
-	"github.com/musterhq/muster/internal/keyspace/reserve"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -170,7 +170,7 @@ func TestSweepRecordsHowToFindAVanishedService(t *testing.T) {
 			f.Errorf("the record has the original name of another service: %+v", got)
 		}
 		key := hostrecord.VanishedKey("default", discovery.Label(long))
-		if got := read(discovery.Label(long)); len(got.Tags) == 0 || !reserve.IsRecord([]byte(key), hostrecord.Encode(got)) {
+		if got := read(discovery.Label(long)); len(got.Tags) == 0 || !keyspace.IsRecord([]byte(key), hostrecord.Encode(got)) {
 			f.Errorf("the record has no tags, or is too large for a full store: %+v", got)
 		}
 	})

@@ -109,7 +109,7 @@ func sweepBatchSize(v *machine.View) int {
 //
 // Members authorize a replicated write by its user, and root is the only user that always exists.
 // The sweep therefore writes as root, and txn confines it to sweptPrefixes. Members admit the
-// puts to the reserve only because they are root's and nested; see reserve.IsRecord.
+// puts to the reserve only because they are root's and nested; see keyspace.IsRecord.
 func (s *sweeper) commit(ctx context.Context, changes []sweepChange) error {
 	var all pb.TxnRequest
 	for _, c := range changes {

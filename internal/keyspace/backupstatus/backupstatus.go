@@ -17,13 +17,15 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // The key prefixes.
 const (
-	Prefix       = "/muster/backup/" // all that a runner writes
-	RecordPrefix = Prefix + "archives/"
-	LockPrefix   = Prefix + "lock/"
+	Prefix       = keyspace.Backups // all that a runner writes
+	RecordPrefix = keyspace.BackupRecords
+	LockPrefix   = keyspace.BackupLocks
 )
 
 // The defaults of a runner's limits.

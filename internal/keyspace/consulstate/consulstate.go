@@ -1,4 +1,4 @@
-// Package consulstate defines the records of Consul's sessions and locks. Package consulkeys says
+// Package consulstate defines the records of Consul's sessions and locks. Package keyspace says
 // where they are stored.
 //
 // Agents create sessions, and acquire and release locks. The cluster's leader ends the sessions

@@ -18,13 +18,15 @@ import (
 	"encoding/json"
 	"fmt"
 	"time"
+
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // The key prefixes.
 const (
-	AddressPrefix  = "/muster/v1/node/"
-	HostPrefix     = "/muster/hosts/"
-	VanishedPrefix = "/muster/vanished/"
+	AddressPrefix  = keyspace.Addresses
+	HostPrefix     = keyspace.Hosts
+	VanishedPrefix = keyspace.Vanished
 )
 
 // Retention is how long the record of a lost or departed host, or of a vanished service, is kept.

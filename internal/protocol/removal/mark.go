@@ -4,17 +4,19 @@ import (
 	"bytes"
 	"context"
 	"slices"
+	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 var (
-	instancePrefix = []byte("/muster/v1/inst/")
-	healthPrefix   = []byte("/muster/v1/health/")
+	instancePrefix = []byte(keyspace.Instances)
+	healthPrefix   = []byte(keyspace.Health)
 	instances      = interval.Prefix(instancePrefix)
-	instancesEnd   = []byte("/muster/v1/inst0")
+	instancesEnd   = []byte(strings.TrimSuffix(keyspace.Instances, "/") + "0")
 )
 
 type causeKey struct{}

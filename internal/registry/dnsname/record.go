@@ -3,10 +3,12 @@ package dnsname
 import (
 	"slices"
 	"strings"
+
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // RecordPrefix is the key prefix of the stored DNS records.
-const RecordPrefix = "/skydns/"
+const RecordPrefix = keyspace.DNSRecords
 
 // RecordKey returns the key of an absolute name. The name's records are at that key, or below it.
 func RecordKey(name string) string {

@@ -1,13 +1,8 @@
 // Package linkstate defines how links to other data centres are stored. The replicator
 // (discovery/link), the readers (discovery/catalog) and `muster ctl dc` share it.
 //
-//	/muster/v1/dc/name                       this data centre's name
-//	/muster/v1/dc/id                         a random ID; unlike the cluster ID, it differs after a new bootstrap
-//	/muster/far/<dc>/cursor                  the Cursor of the registry's copy
-//	/muster/far/<dc>/v1/…                    the copy of that data centre's /muster/v1/…
-//	/muster/link/<dc>/registry/lock/…        the replicators' lock
-//	/muster/link/<dc>/registry/accept        an operator's acceptance of a replaced source
-//	/muster/link/<dc>/keys/<to>/cursor       the Cursor of a copy of plain keys; its lock and acceptance are beside it
+// Package keyspace lists the keys. Unlike the cluster ID, the random ID at IDKey differs after a new
+// bootstrap.
 //
 // Readers watch /muster/far/ only. Nothing under /muster/far/ or /muster/link/ is copied to a third
 // cluster.
@@ -19,17 +14,17 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/sdk"
 )
 
 // The key space.
 const (
-	Reserved       = "/muster/"
-	Prefix         = Reserved + "far/"
-	StatePrefix    = Reserved + "link/"
-	IdentityPrefix = discovery.Prefix + "dc/"
+	Reserved       = keyspace.Root
+	Prefix         = keyspace.Replicas
+	StatePrefix    = keyspace.Links
+	IdentityPrefix = keyspace.DataCentre
 	NameKey        = IdentityPrefix + "name"
 	IDKey          = IdentityPrefix + "id"
 )
@@ -65,7 +60,7 @@ func Split(key string) (dc, original string, ok bool) {
 }
 
 // Instances is the prefix of all instance records of a registry.
-const Instances = discovery.Prefix + "inst/"
+const Instances = keyspace.Instances
 
 // Identity identifies a cluster and its revision. Name and ID are empty until an operator sets
 // them.

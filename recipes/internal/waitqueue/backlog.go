@@ -4,7 +4,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // Per-user limits of a backlog.
@@ -18,12 +18,12 @@ const (
 	markOverhead = 128
 )
 
-// A backlog queues the marks (see [waitkey.MarksPrefix]) that have been deleted, so that the waiter
+// A backlog queues the marks (see [keyspace.WaiterMarks]) that have been deleted, so that the waiter
 // key that each mark refers to can be removed. Each user has a separate, bounded queue, so that one
 // user cannot delay another or use unbounded memory. If a mark does not fit in the queue, it is
 // dropped, and the waiter's key stays until its lease ends.
 type backlog struct {
-	handle  func(waitkey.Mark)
+	handle  func(keyspace.Mark)
 	workers sync.WaitGroup
 
 	mu    sync.Mutex
@@ -31,20 +31,20 @@ type backlog struct {
 }
 
 type userBacklog struct {
-	queue   []waitkey.Mark
-	queued  map[waitkey.Mark]bool
+	queue   []keyspace.Mark
+	queued  map[keyspace.Mark]bool
 	bytes   int
 	workers int
 }
 
-func markSize(m waitkey.Mark) int { return len(m.Key) + len(m.Name) + markOverhead }
+func markSize(m keyspace.Mark) int { return len(m.Key) + len(m.Name) + markOverhead }
 
 // add queues a mark, unless an equivalent one is queued. It never blocks.
-func (b *backlog) add(m waitkey.Mark) {
+func (b *backlog) add(m keyspace.Mark) {
 	history, user, signed := m.Signer()
 	m.Key, m.Name = strings.Clone(m.Key), ""
 	if signed {
-		m.Name = waitkey.Signature(history, user)
+		m.Name = keyspace.MarkSignature(history, user)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -53,7 +53,7 @@ func (b *backlog) add(m waitkey.Mark) {
 		if b.users == nil {
 			b.users = make(map[string]*userBacklog)
 		}
-		u = &userBacklog{queued: make(map[waitkey.Mark]bool)}
+		u = &userBacklog{queued: make(map[keyspace.Mark]bool)}
 		b.users[user] = u
 	}
 	if u.queued[m] || u.bytes+markSize(m) > maxBacklogBytes {
@@ -73,7 +73,7 @@ func (b *backlog) add(m waitkey.Mark) {
 
 // next removes and returns the user's oldest mark. If there is none, next counts the calling worker
 // as finished, and the worker must exit.
-func (b *backlog) next(user string) (m waitkey.Mark, ok bool) {
+func (b *backlog) next(user string) (m keyspace.Mark, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	u := b.users[user]
@@ -83,7 +83,7 @@ func (b *backlog) next(user string) (m waitkey.Mark, ok bool) {
 		}
 		return m, false
 	}
-	m, u.queue[0] = u.queue[0], waitkey.Mark{}
+	m, u.queue[0] = u.queue[0], keyspace.Mark{}
 	u.queue = u.queue[1:]
 	u.bytes -= markSize(m)
 	delete(u.queued, m)

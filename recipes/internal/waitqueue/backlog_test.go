@@ -7,14 +7,14 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 func TestBacklogIsBoundedPerUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var flood, other atomic.Int64
 		resume := make(chan struct{})
-		b := backlog{handle: func(m waitkey.Mark) {
+		b := backlog{handle: func(m keyspace.Mark) {
 			if m.Key == "other/a" {
 				other.Add(1)
 				return
@@ -22,16 +22,16 @@ func TestBacklogIsBoundedPerUser(t *testing.T) {
 			flood.Add(1)
 			<-resume
 		}}
-		mark := waitkey.Mark{Key: strings.Repeat("x", waitkey.MaxMarked), Name: waitkey.Signature("h", "flood")}
+		mark := keyspace.Mark{Key: strings.Repeat("x", keyspace.MaxMarked), Name: keyspace.MarkSignature("h", "flood")}
 		fit := int64(maxBacklogBytes / markSize(mark))
 		for mark.Revision = range 2 * fit {
 			// Marks of the same key are processed as one group.
 			for _, name := range []string{"a", "b"} {
-				b.add(waitkey.Mark{Key: mark.Key, Revision: mark.Revision, Name: fmt.Sprint(name, mark.Name)})
+				b.add(keyspace.Mark{Key: mark.Key, Revision: mark.Revision, Name: fmt.Sprint(name, mark.Name)})
 			}
 			synctest.Wait()
 		}
-		b.add(waitkey.Mark{Key: "other/a", Name: waitkey.Signature("h", "other")})
+		b.add(keyspace.Mark{Key: "other/a", Name: keyspace.MarkSignature("h", "other")})
 		synctest.Wait()
 		if flood.Load() != maxSweeps || other.Load() != 1 {
 			t.Errorf("started %d and %d marks; want %d and 1", flood.Load(), other.Load(), maxSweeps)

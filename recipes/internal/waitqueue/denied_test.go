@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 )
@@ -21,7 +21,7 @@ func TestLostGrantDoesNotAffectOtherQueues(t *testing.T) {
 			m, ctx := membertest.Open(t), t.Context()
 			root := m.EnableAuth(t, "app")
 			membertest.Grant(t, root, "app", authpb.Permission_READWRITE, "job/", "lost/")
-			membertest.Grant(t, root, "app", authpb.Permission_READ, waitkey.MarksPrefix)
+			membertest.Grant(t, root, "app", authpb.Permission_READ, keyspace.WaiterMarks)
 			app := m.Login(t, "app")
 			go waitqueue.SweepFor(ctx, app, asApp)
 			synctest.Wait()
@@ -40,7 +40,7 @@ func TestLostGrantDoesNotAffectOtherQueues(t *testing.T) {
 			<-time.After(expiry)
 			wantKeys(t, root, "job/", 3)
 			if marked {
-				wantKeys(t, root, waitkey.MarksPrefix, 2)
+				wantKeys(t, root, keyspace.WaiterMarks, 2)
 			}
 			if err := errors.Join(holder.Leave(ctx), <-early); err != nil {
 				t.Error(err)

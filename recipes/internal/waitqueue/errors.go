@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -17,7 +17,7 @@ var (
 	// ErrTaken means that another key is ahead in the wait queue.
 	ErrTaken = errors.New("the wait queue is not empty")
 	// ErrUnrelated means that a key under the prefix was not written by the recipe.
-	ErrUnrelated = waitkey.ErrUnrelated
+	ErrUnrelated = await.ErrUnrelated
 )
 
 // Blocked is the error of a call that stopped waiting while another key, Key, was ahead of it in

@@ -11,7 +11,7 @@ import (
 	"weak"
 
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
@@ -53,7 +53,7 @@ func siblingKey(prefix, suffix string) string {
 // request cannot create the waiter key. fenceKey returns "" if the user may not read the fence key,
 // or if revoking the session's lease will block delayed requests anyway.
 func fenceKey(ctx context.Context, c Config, name string) string {
-	if hasNarrowGrant(c) || isRemote(ctx) || waitkey.HasPrivateSession(ctx) {
+	if hasNarrowGrant(c) || isRemote(ctx) || await.HasPrivateSession(ctx) {
 		return ""
 	}
 	return siblingKey(c.Prefix, name)
@@ -130,7 +130,7 @@ func (p *Waiter) removeLateCopies(ctx context.Context, after int64, fenced bool)
 	if fenced && (!retry.Sleep(ctx, fenceTime) || !remove(p.fence)) {
 		return
 	}
-	for AwaitEvent(ctx, c, p.Key, after, nil, sdk.WithFilterDelete()) == nil {
+	for await.Event(ctx, c, p.Key, after, nil, sdk.WithFilterDelete()) == nil {
 		if !remove(p.Key) {
 			return
 		}

@@ -9,7 +9,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/client/await"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
@@ -35,7 +36,7 @@ func TestAWaiterGetsItsTurnInAFullStore(t *testing.T) {
 				case "remote":
 					ctx = waitqueue.WithParking(ctx)
 				case "large value":
-					cfg.Value = make([]byte, waitkey.MaxParked)
+					cfg.Value = make([]byte, keyspace.MaxParked)
 				case "parking refused":
 					wire.At("put job/", recipetest.After(recipetest.Pass, func() { fillStore(t, m) }))
 				}
@@ -67,7 +68,7 @@ func TestTheKeyOfAPrivateSessionIsParkedAndNotReused(t *testing.T) {
 		remote, connect := cuttable(t, m)
 		holder := must(waitqueue.Enter(t.Context(), waitqueue.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
 		s := longSession(t, remote)
-		call := enterLater(waitkey.WithPrivateSession(t.Context()), waitqueue.Config{Session: s, Prefix: "job/", Shared: true, Park: true})
+		call := enterLater(await.WithPrivateSession(t.Context()), waitqueue.Config{Session: s, Prefix: "job/", Shared: true, Park: true})
 		<-time.After(time.Minute)
 		key := fmt.Sprintf("job/%x", s.Lease())
 		if kv, _ := must(c.Get(t.Context(), key))(t).First(); waitqueue.SessionLease(kv) != s.Lease() {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
@@ -41,11 +41,11 @@ type sweeper struct {
 
 // SweepFor deletes the shared keys of waiters whose servers have died, until ctx ends. While it
 // runs, each waiting call that uses c and sets Config.Borrowed writes a mark for its key; see
-// [waitkey.MarksPrefix]. SweepFor does nothing while the credentials of c and ctx do not allow
+// [keyspace.WaiterMarks]. SweepFor does nothing while the credentials of c and ctx do not allow
 // reading the marks.
 func SweepFor(ctx context.Context, c *sdk.Client, users Users) {
 	s := &sweeper{ctx: ctx, users: users}
-	s.backlog.handle = func(m waitkey.Mark) {
+	s.backlog.handle = func(m keyspace.Mark) {
 		if ctx.Err() == nil {
 			_, _ = outcome.Retry(ctx, func() (bool, error) { return s.removeUnmarked(ctx, c, m) })
 		}
@@ -68,12 +68,12 @@ func SweepFor(ctx context.Context, c *sdk.Client, users Users) {
 }
 
 func (s *sweeper) sweep(ctx context.Context, c *sdk.Client) error {
-	for b, err := range c.Watch(ctx, waitkey.MarksPrefix, sdk.WithPrefix(), sdk.WithFilterPut()) {
+	for b, err := range c.Watch(ctx, keyspace.WaiterMarks, sdk.WithPrefix(), sdk.WithFilterPut()) {
 		if err != nil {
 			return err
 		}
 		for _, e := range b.Events {
-			if m, ok := waitkey.Marked(e.KV.Key); ok {
+			if m, ok := keyspace.ParseMark(e.KV.Key); ok {
 				s.backlog.add(m)
 			}
 		}
@@ -90,18 +90,18 @@ func asRoot(ctx context.Context, c *sdk.Client) (context.Context, bool) {
 	return running.(*sweeper).users.As(ctx, "root"), true
 }
 
-func (p *Waiter) marks() string { return fmt.Sprintf("%s%d/%s/", waitkey.MarksPrefix, p.Rev, p.Key) }
+func (p *Waiter) marks() string { return fmt.Sprintf("%s%d/%s/", keyspace.WaiterMarks, p.Rev, p.Key) }
 
 // signer returns a context that acts as the user who wrote the mark m. If the mark does not name a
 // user, signer returns ctx.
-func (s *sweeper) signer(ctx context.Context, c *sdk.Client, m waitkey.Mark) (context.Context, error) {
+func (s *sweeper) signer(ctx context.Context, c *sdk.Client, m keyspace.Mark) (context.Context, error) {
 	history, user, signed := m.Signer()
 	if !signed || s.users.As == nil {
 		return ctx, nil
 	}
 	// An idle client does not know the history ID until its next response, so make a request.
 	if c.History() == "" {
-		if _, err := c.Get(ctx, waitkey.MarksPrefix); err != nil {
+		if _, err := c.Get(ctx, keyspace.WaiterMarks); err != nil {
 			return nil, err
 		}
 	}
@@ -114,7 +114,7 @@ func (s *sweeper) signer(ctx context.Context, c *sdk.Client, m waitkey.Mark) (co
 // removeUnmarked is called after the mark m was deleted, and deletes the waiter's key that m
 // referred to. It keeps the key if another mark refers to it. It also keeps a key that is first in
 // its queue, because that key may be held.
-func (s *sweeper) removeUnmarked(ctx context.Context, c *sdk.Client, m waitkey.Mark) (bool, error) {
+func (s *sweeper) removeUnmarked(ctx context.Context, c *sdk.Client, m keyspace.Mark) (bool, error) {
 	key := m.Key
 	p := &Waiter{cfg: Config{Prefix: key[:strings.LastIndexByte(key, '/')+1]}, Key: key, Rev: m.Revision}
 	if p.cfg.Prefix == "" {
@@ -150,7 +150,7 @@ type marking struct {
 func (p *Waiter) mark(ctx context.Context) (*shortLease, error) {
 	c, m := p.cfg.Session.Client(), &p.marking
 	running, ok := sweepers.Load(c)
-	if !ok || len(p.Key) > waitkey.MaxMarked {
+	if !ok || len(p.Key) > keyspace.MaxMarked {
 		return nil, nil
 	}
 	s := running.(*sweeper)
@@ -198,7 +198,7 @@ func (p *Waiter) writeMark(ctx context.Context, user string) error {
 	if m.key == "" {
 		m.key = fmt.Sprintf("%s%016x", p.marks(), rand.Uint64())
 		if user != "" {
-			m.key += waitkey.Signature(c.History(), user)
+			m.key += keyspace.MarkSignature(c.History(), user)
 		}
 	}
 	if p.found && len(m.leases) == 0 {

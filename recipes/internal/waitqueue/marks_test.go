@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
@@ -30,7 +30,7 @@ func TestMarksTakeThePermissionOfTheirKey(t *testing.T) {
 		m, ctx := membertest.Open(t), t.Context()
 		root := m.EnableAuth(t, "app", "other")
 		membertest.Grant(t, root, "app", authpb.Permission_READWRITE, "job/")
-		membertest.Grant(t, root, "app", authpb.Permission_READ, waitkey.MarksPrefix)
+		membertest.Grant(t, root, "app", authpb.Permission_READ, keyspace.WaiterMarks)
 		membertest.Grant(t, root, "other", authpb.Permission_READWRITE, "_muster/")
 		server, other := m.Login(t, "app"), m.Login(t, "other")
 		go waitqueue.SweepFor(ctx, server, asApp)
@@ -40,7 +40,7 @@ func TestMarksTakeThePermissionOfTheirKey(t *testing.T) {
 		call := enterLater(waiter, borrowed(t, server, longSession(t, root).Lease()))
 		defer func() { leave(); <-call; synctest.Wait() }()
 		<-time.After(time.Minute)
-		mark, ok := must(root.Get(ctx, waitkey.MarksPrefix, sdk.WithPrefix()))(t).First()
+		mark, ok := must(root.Get(ctx, keyspace.WaiterMarks, sdk.WithPrefix()))(t).First()
 		if !ok {
 			t.Fatal("the waiter has no mark")
 		}
@@ -71,7 +71,7 @@ func TestAMarkFromAnotherHistoryIsIgnored(t *testing.T) {
 			t.Fatalf("got revision %d", rev)
 		}
 		for i, history := range []string{"", "other", c.History()} {
-			mark := waitkey.MarksPrefix + "3/job/b/0." + hex.EncodeToString([]byte(history+" app"))
+			mark := keyspace.WaiterMarks + "3/job/b/0." + hex.EncodeToString([]byte(history+" app"))
 			must(c.Put(ctx, mark, nil))(t)
 			must(c.Delete(ctx, mark))(t)
 			<-time.After(time.Second)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
@@ -103,7 +103,7 @@ func (p *Waiter) attachShortLease(ctx context.Context) (*shortLease, error) {
 	}
 	// Park a key only if it could move back to the session's lease even when the store is full.
 	// Only members that report a history ID allow that move.
-	if p.cfg.Session.Client().History() == "" || len(p.Key)+len(p.Value) > waitkey.MaxParked {
+	if p.cfg.Session.Client().History() == "" || len(p.Key)+len(p.Value) > keyspace.MaxParked {
 		return nil, nil
 	}
 	err := p.park(ctx)

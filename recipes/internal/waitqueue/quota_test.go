@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
@@ -28,7 +28,7 @@ func TestAWaiterGetsItsTurnWhenItsQuotaHasNoRoomForAMark(t *testing.T) {
 		}
 		holder := must(waitqueue.Enter(ctx, waitqueue.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
 		call := enterLater(ctx, borrowed(t, c, longSession(t, c).Lease()))
-		wantKeys(t, c, waitkey.MarksPrefix, 1) // the mark fits in the quota's extra margin
+		wantKeys(t, c, keyspace.WaiterMarks, 1) // the mark fits in the quota's extra margin
 
 		// The next waiter's key will fit in the quota. Its mark will not, because other marks will
 		// have used up the extra margin.
@@ -45,7 +45,7 @@ func TestAWaiterGetsItsTurnWhenItsQuotaHasNoRoomForAMark(t *testing.T) {
 			for {
 				var fill sdk.Txn
 				for i := range size {
-					fill.Then = append(fill.Then, sdk.OpPut(fmt.Sprint(waitkey.MarksPrefix, "1/job/x/", marks+i), nil, sdk.WithLease(filler)))
+					fill.Then = append(fill.Then, sdk.OpPut(fmt.Sprint(keyspace.WaiterMarks, "1/job/x/", marks+i), nil, sdk.WithLease(filler)))
 				}
 				if _, err := c.Txn(ctx, fill); errors.Is(err, sdk.ErrQuotaExceeded) {
 					break
@@ -56,8 +56,8 @@ func TestAWaiterGetsItsTurnWhenItsQuotaHasNoRoomForAMark(t *testing.T) {
 			}
 		}
 		<-time.After(time.Minute)
-		wantKeys(t, c, waitkey.MarksPrefix+"1/", int64(marks))
-		wantKeys(t, c, waitkey.MarksPrefix, int64(marks))
+		wantKeys(t, c, keyspace.WaiterMarks+"1/", int64(marks))
+		wantKeys(t, c, keyspace.WaiterMarks, int64(marks))
 		wantKeys(t, c, "job/", 2)
 		head := must(c.Get(ctx, "job/", sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending)))(t).KVs[0]
 		must(c.Delete(ctx, head.Key))(t)

@@ -7,8 +7,8 @@ import (
 
 	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/internal/client/hold"
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -59,7 +59,7 @@ func (t Task) Backoff(ctx context.Context) error {
 }
 
 func (t Task) attempt(ctx context.Context, s *sdk.Session) (started bool, lost, err error) {
-	h, err := t.Acquire(waitkey.WithPrivateSession(ctx), s)
+	h, err := t.Acquire(await.WithPrivateSession(ctx), s)
 	if err != nil {
 		return false, nil, err
 	}

@@ -2,10 +2,9 @@ package waitqueue
 
 import (
 	"context"
-	"errors"
-	"slices"
 	"sync"
 
+	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
@@ -59,7 +58,7 @@ func (p *Waiter) wait(ctx context.Context) error {
 // when the key is deleted, or when a compaction may have hidden the deletion. Its errors name the
 // key.
 func AwaitRelease(ctx context.Context, c *sdk.Client, kv sdk.KV, after int64) error {
-	if err := AwaitEvent(ctx, c, kv.Key, after, nil, sdk.WithFilterPut()); err != nil {
+	if err := await.Event(ctx, c, kv.Key, after, nil, sdk.WithFilterPut()); err != nil {
 		return &Blocked{Key: kv.Key, Err: err}
 	}
 	return nil
@@ -79,7 +78,7 @@ func AwaitDeletion(ctx context.Context, c *sdk.Client, key string, created int64
 		}
 		deleted := false
 		isDeletion := func(sdk.Event) bool { deleted = true; return true }
-		if err := AwaitEvent(ctx, c, key, r.Header.Revision, isDeletion, sdk.WithFilterPut()); err != nil {
+		if err := await.Event(ctx, c, key, r.Header.Revision, isDeletion, sdk.WithFilterPut()); err != nil {
 			return err
 		}
 		if deleted {
@@ -88,25 +87,7 @@ func AwaitDeletion(ctx context.Context, c *sdk.Client, key string, created int64
 	}
 }
 
-// AwaitEvent watches key for events after the given revision. It blocks until the callback
-// "matches" returns true for an event, or until events may have been lost to a compaction. A nil
-// callback accepts any event. AwaitEvent returns an error if ctx ends or the watch fails.
-func AwaitEvent(ctx context.Context, c *sdk.Client, key string, after int64, matches func(sdk.Event) bool, opts ...sdk.Option) error {
-	for b, err := range c.Watch(ctx, key, append(opts, sdk.WithRev(after+1))...) {
-		if errors.Is(err, sdk.ErrCompacted) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		if matches == nil && len(b.Events) > 0 || matches != nil && slices.ContainsFunc(b.Events, matches) {
-			return nil
-		}
-	}
-	return context.Cause(ctx)
-}
-
-// AwaitNamedEvent is like AwaitEvent, but waits for any change of the key NAME or for a matching
+// AwaitNamedEvent is like await.Event, but waits for any change of the key NAME or for a matching
 // event under the prefix NAME/. It uses two watches, because a single range would include keys such
 // as NAME-2 and would need permission for them.
 func AwaitNamedEvent(ctx context.Context, c *sdk.Client, name string, after int64, matches func(sdk.Event) bool) error {
@@ -115,7 +96,7 @@ func AwaitNamedEvent(ctx context.Context, c *sdk.Client, name string, after int6
 	defer watches.Wait()
 	defer cancel()
 	first := make(chan error, 2)
-	watches.Go(func() { first <- AwaitEvent(ctx, c, name, after, nil) })
-	watches.Go(func() { first <- AwaitEvent(ctx, c, name+"/", after, matches, sdk.WithPrefix()) })
+	watches.Go(func() { first <- await.Event(ctx, c, name, after, nil) })
+	watches.Go(func() { first <- await.Event(ctx, c, name+"/", after, matches, sdk.WithPrefix()) })
 	return <-first
 }

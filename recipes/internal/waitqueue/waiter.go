@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/ctxutil"
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
@@ -88,7 +88,7 @@ func newWaiter(ctx context.Context, c Config) *Waiter {
 	if c.Shared {
 		p.Key = fmt.Sprintf("%s%s%x", c.Prefix, c.Lane, p.lease)
 		// A private session is used by only one call, so its key is not really shared.
-		p.cfg.Shared = !waitkey.HasPrivateSession(ctx)
+		p.cfg.Shared = !await.HasPrivateSession(ctx)
 		return p
 	}
 	name := Nonce(c.Session)

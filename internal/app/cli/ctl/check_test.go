@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -102,12 +102,12 @@ func testMirror(t *testing.T, client *sdk.Client, endpoint string) {
 		t.Errorf("after an interrupt, the command exited with %d: %s", code, r.err)
 	}
 
-	// make-mirror does not copy the keys under waitkey.MarksPrefix, either in the initial copy or
+	// make-mirror does not copy the keys under keyspace.WaiterMarks, either in the initial copy or
 	// in later changes.
-	write(sdk.OpPut(waitkey.MarksPrefix+"2/job/a/m", nil), sdk.OpPut("_muster/x", []byte("1")))
+	write(sdk.OpPut(keyspace.WaiterMarks+"2/job/a/m", nil), sdk.OpPut("_muster/x", []byte("1")))
 	r = start(t, endpoint, strings.NewReader(""), "make-mirror", endpoint, "--prefix", "_muster/", "--dest-prefix", "to/")
 	await("PUT to/x=1")
-	write(sdk.OpPut(waitkey.MarksPrefix+"2/job/b/m", nil), sdk.OpPut("_muster/x", []byte("2")))
+	write(sdk.OpPut(keyspace.WaiterMarks+"2/job/b/m", nil), sdk.OpPut("_muster/x", []byte("2")))
 	await("PUT to/x=2")
 	r.interrupt()
 	r.wait()

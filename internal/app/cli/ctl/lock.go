@@ -10,7 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/client/await"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
 )
@@ -76,7 +77,7 @@ COMMAND inherits standard input. If it has flags, put '--' before it.`,
 // skipIfLocked gives a lock that has another holder its own exit code.
 func (v *invocation) skipIfLocked(err error) error {
 	switch {
-	case !errors.Is(err, lock.ErrLocked), errors.Is(err, waitkey.ErrUnrelated):
+	case !errors.Is(err, lock.ErrLocked), errors.Is(err, await.ErrUnrelated):
 		return err
 	case !isTerminal(v.err):
 		return reported{err, exitLocked} // cron would mail a message from every other host
@@ -94,7 +95,7 @@ func (h *holder) useForAtLeast(ctx context.Context, l *lock.Lock, d time.Duratio
 	timer.Orphan()
 	prefix, _ := path.Split(l.Key())
 	for {
-		_, err = h.client.Put(ctx, fmt.Sprintf("%s%x%s", prefix, timer.Lease(), waitkey.TimerNonce), nil, sdk.WithLease(timer.Lease()))
+		_, err = h.client.Put(ctx, fmt.Sprintf("%s%x%s", prefix, timer.Lease(), keyspace.TimerNonce), nil, sdk.WithLease(timer.Lease()))
 		if !sdk.IsTransient(err) || l.Context().Err() != nil || !retry.Sleep(ctx, time.Second/4) {
 			break
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/internal/app/cli/ctlv2/client"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // onKey returns a RunE function that calls the given callback with the key in args[0] and prints
@@ -29,7 +30,7 @@ func (g *globals) onKey(do func(context.Context, *client.Client, string) (*clien
 
 // warnIfSystem warns if r reports that Muster's own keys were deleted.
 func (v *invocation) warnIfSystem(r *client.Response) {
-	if r.Action != "delete" && r.Action != "compareAndDelete" || !strings.HasPrefix(r.Node.Key+"/", "/muster/") {
+	if r.Action != "delete" && r.Action != "compareAndDelete" || !strings.HasPrefix(r.Node.Key+"/", keyspace.Root) {
 		return
 	}
 	fmt.Fprintf(v.err, "Warning: this delete reaches into /muster/, where Muster keeps services, drains, maintenance and policies.\n"+

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 const (
@@ -20,7 +21,7 @@ const (
 	// sampleKeys is the number of keys that the event of a deletion names.
 	sampleKeys = 5
 	// systemPrefix holds the keys that an undo of a shorter prefix leaves alone.
-	systemPrefix = "/muster/"
+	systemPrefix = keyspace.Root
 )
 
 // A deletion is one revision's removal of keys below a prefix.

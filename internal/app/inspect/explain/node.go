@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/app/inspect/hosts"
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
 
@@ -82,7 +83,7 @@ func (s *nodeBuilder) collectPoint(key string) {
 }
 
 func (s *nodeBuilder) overrideEvent(c change) Event {
-	return s.decision(c, "node", s.name, discovery.Prefix+"note-node/"+s.name)
+	return s.decision(c, "node", s.name, keyspace.NodeNotes+s.name)
 }
 
 // decodeHost returns nil if r is missing, a tombstone or malformed.

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/protocol/removal"
 )
 
@@ -34,7 +35,7 @@ func (s *serviceBuilder) describe(c change, after *catalog.ServiceView) (Event, 
 	case kind == discovery.KindOverride:
 		return s.decision(c, "instance", ref.ID, ref.NoteKey()), true
 	case kind == discovery.KindNodeOverride:
-		return s.decision(c, "node", ref.ID, discovery.Prefix+"note-node/"+ref.ID), true
+		return s.decision(c, "node", ref.ID, keyspace.NodeNotes+ref.ID), true
 	case c.deleted():
 		return s.event(c.rev(), info, "service.policy_removed"), true
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/base/interval"
-	"github.com/musterhq/muster/internal/keyspace/waitkey"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 const maxWaiters = 20000
@@ -46,7 +46,7 @@ func ParseWaiterKey(key string, lease int64) (name string, etcd, ok bool) {
 // in the key's name.
 func IsWaiterRecord(r mvcc.Record) (etcd, ok bool) {
 	key := string(r.Key())
-	_, etcd, ok = ParseWaiterKey(key, waitkey.Owner(key))
+	_, etcd, ok = ParseWaiterKey(key, keyspace.WaiterLease(key))
 	return etcd && r.Lease() != 0, ok && r.Lease() != 0
 }
 

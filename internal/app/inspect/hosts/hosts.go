@@ -15,12 +15,13 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 )
 
 // InstancePrefix is the prefix of the keys of all instances.
-const InstancePrefix = discovery.Prefix + "inst/"
+const InstancePrefix = keyspace.Instances
 
 // Unknown is the state of a host about which neither a record nor an instance says anything. Its
 // record is malformed, or the catalog retains its instances from before a restore.

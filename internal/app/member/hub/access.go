@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/registry/linkstate"
@@ -92,7 +93,7 @@ func (a *access) filter(s site, r *follow.Record) *follow.Record {
 	case a.whole || r.DC != "":
 		return r
 	case r.Kind == follow.Namespace:
-		instances := interval.Prefix([]byte(discovery.Prefix + "inst/" + r.NS + "/"))
+		instances := interval.Prefix([]byte(keyspace.Instances + r.NS + "/"))
 		if len(a.set.Within(instances)) == 0 {
 			return nil
 		}

@@ -1,4 +1,4 @@
-package hostrule
+package keyspace
 
 // A Store returns the value and the lease of a key, and whether the key exists.
 type Store func(key []byte) (value []byte, lease int64, ok bool)
@@ -22,13 +22,13 @@ type Write struct {
 func (h *Host) CheckWrites(store Store, writes []Write) error {
 	registers := map[string]bool{} // the instances that the command puts
 	for _, w := range writes {
-		if c, ref := h.classify(w.Key); c == instanceKey && !w.Delete {
+		if c, ref := h.classify(w.Key); c == HostOwnInstance && !w.Delete {
 			registers[string(ref)] = true
 		}
 	}
 	for _, w := range writes {
 		c, ref := h.classify(w.Key)
-		if c == unconditional {
+		if c == HostByRole {
 			continue
 		}
 		if !w.Delete && (w.Lease == 0 || w.Inherits) {
@@ -36,16 +36,16 @@ func (h *Host) CheckWrites(store Store, writes []Write) error {
 		}
 		var err error
 		switch c {
-		case instanceKey:
+		case HostOwnInstance:
 			if _, err = h.checkStored(store, ref); err == nil && !w.Delete {
 				err = h.checkRecord(ref, w.Value)
 			}
-		case dependentKey:
+		case HostOwnDependent:
 			var exists bool
 			if exists, err = h.checkStored(store, ref); !exists && !w.Delete && !registers[string(ref)] {
 				err = refuse("instance %s is not registered: register it before writing %s", ref, w.Key)
 			}
-		case overrideKey:
+		case HostOwnOverride:
 			err = h.checkOverride(store, w)
 		}
 		if err != nil {
@@ -57,7 +57,7 @@ func (h *Host) CheckWrites(store Store, writes []Write) error {
 
 // checkStored reports whether an instance exists, and returns a Refusal if it is not the host's.
 func (h *Host) checkStored(store Store, ref []byte) (exists bool, err error) {
-	value, _, exists := store(append([]byte(instancePrefix), ref...))
+	value, _, exists := store(append([]byte(Instances), ref...))
 	if !exists {
 		return false, nil
 	}
@@ -65,7 +65,7 @@ func (h *Host) checkStored(store Store, ref []byte) (exists bool, err error) {
 	case h.Node:
 		return true, nil
 	case "":
-		return true, refuse("instance %s is registered without a node name: choose another id, or delete %s%s", ref, instancePrefix, ref)
+		return true, refuse("instance %s is registered without a node name: choose another id, or delete %s%s", ref, Instances, ref)
 	default:
 		return true, refuse("instance %s belongs to node %.63q: choose another id, or remove the instance from that node", ref, node)
 	}

@@ -1,4 +1,4 @@
-package reserve
+package keyspace
 
 import "bytes"
 
@@ -22,9 +22,9 @@ const maxRecordGrowth = 1 << 10
 func (c Class) Margin(base, minMargin int64) int64 {
 	quarter := max(2*base, minMargin) / 4
 	switch c {
-	case Status:
+	case ClassStatus:
 		return 3 * quarter
-	case Operator:
+	case ClassOperator:
 		return 4 * quarter
 	}
 	return 0
@@ -42,45 +42,26 @@ type Growth struct {
 // function exists must report whether a key exists before the write. If the result "moved" is true,
 // the class applies only if the same transaction deletes another key under the same quota.
 func (g Growth) Class(exists func(key []byte) bool) (c Class, moved bool) {
-	if g.Bytes > MaxPut {
-		return None, false
+	if g.Bytes > MaxReservePut {
+		return ClassNone, false
 	}
-	c, overwriteOnly := OfKey(g.Key)
-	if overwriteOnly && (g.New || g.Bytes > maxRecordGrowth) {
-		return None, false
-	}
-	if rest, ok := bytes.CutPrefix(g.Key, []byte("/muster/v1/")); ok {
-		if instance, ok := instanceOf(rest); ok && !exists(instance) {
-			return None, false
-		}
-		return c, false
-	}
+	k, path := kindOf(g.Key)
 	switch {
-	case c != None:
-		return c, false
+	case k.OverwriteOnly && (g.New || g.Bytes > maxRecordGrowth):
+		return ClassNone, false
+	case k.OfInstance && !exists(append([]byte(Instances), k.instance(path)...)):
+		return ClassNone, false
+	case k.Class != ClassNone, hasPrefix(g.Key, Registry):
+		return k.Class, false
 	case g.Token && isQueueToken(g.Key):
-		return Operator, false
+		return ClassOperator, false
 	case containsAny(g.Key, "/held/work/"):
 		// Claiming a queue item gets a higher class than recording a failed attempt to process it.
-		return Operator, g.New
+		return ClassOperator, g.New
 	case containsAny(g.Key, "/ready/", "/held/", "/dead/"):
-		return Status, g.New
+		return ClassStatus, g.New
 	}
-	return None, false
-}
-
-// instanceOf returns the instance key that a health, override, note or lease marker key belongs to.
-// path is relative to the registry's prefix. ok is false for any other key.
-func instanceOf(path []byte) (key []byte, ok bool) {
-	kind, ref, _ := bytes.Cut(path, []byte("/"))
-	switch string(kind) {
-	case "held": // the path ends with a lease ID
-		ref = ref[:max(0, bytes.LastIndexByte(ref, '/'))]
-	case "health", "ovr", "note":
-	default:
-		return nil, false
-	}
-	return append([]byte("/muster/v1/inst/"), ref...), true
+	return ClassNone, false
 }
 
 func containsAny(key []byte, parts ...string) bool {

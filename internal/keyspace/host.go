@@ -1,4 +1,4 @@
-package hostrule
+package keyspace
 
 import (
 	"bytes"
@@ -10,23 +10,32 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
-const (
-	registryPrefix = "/muster/v1/"
-	instancePrefix = registryPrefix + "inst/"
-	healthPrefix   = registryPrefix + "health/"
-	heldPrefix     = registryPrefix + "held/"
-	suspectPrefix  = registryPrefix + "suspect/"
-	addressPrefix  = registryPrefix + "node/"
-	overridePrefix = registryPrefix + "ovr-node/"
-	notePrefix     = registryPrefix + "note-node/"
-	recordPrefix   = "/muster/hosts/"
-	replicaPrefix  = "/muster/far/"
-)
-
-// closedPrefixes lists the prefixes below which roles do not apply to a host's writes, in order.
-var closedPrefixes = [...]string{replicaPrefix, recordPrefix, "/muster/link/", registryPrefix, "/muster/vanished/"}
+// closedPrefixes lists the prefixes below which roles do not apply to a host's writes. They are in
+// order, and none contains another.
+var closedPrefixes = func() (prefixes []string) {
+	for _, k := range Kinds {
+		if k.Host != HostByRole {
+			prefixes = append(prefixes, k.Prefix)
+		}
+	}
+	slices.Sort(prefixes)
+	return slices.DeleteFunc(slices.Compact(slices.Clone(prefixes)), func(p string) bool {
+		return slices.ContainsFunc(prefixes, func(outer string) bool { return outer != p && strings.HasPrefix(p, outer) })
+	})
+}()
 
 // A Host is an enrolled agent.
+//
+// A host reads the registry, the replicas of other data centres, the stored DNS records and its own
+// host record. [Kind.Host] says which keys it may write.
+//
+// The service must be one that the host's token allows, unless the host deletes a key of its own
+// existing instance. Except for the host's own two records, each put that no role grants needs a
+// lease and a value. These keys therefore never outlive its leases, and the rules need not predict
+// what a put would inherit from the stored key.
+//
+// The ID of a host's lease contains the number of its identity, so the lease has an owner even
+// while it has no keys.
 type Host struct {
 	Node     string
 	Number   uint32   // see enroll.Identity
@@ -43,15 +52,20 @@ func refuse(format string, args ...any) error { return Refusal(fmt.Sprintf(forma
 // Reads returns the ranges that the host may read without any role.
 func (h *Host) Reads() []interval.Range {
 	return []interval.Range{
-		interval.Prefix([]byte(registryPrefix)), interval.Prefix([]byte(replicaPrefix)), interval.Prefix([]byte("/skydns/")),
-		interval.Point([]byte(recordPrefix + h.Node)),
+		interval.Prefix([]byte(Registry)), interval.Prefix([]byte(Replicas)), interval.Prefix([]byte(DNSRecords)),
+		interval.Point([]byte(Hosts + h.Node)),
 	}
 }
 
 // Writes returns the ranges that the host may write without further conditions, given the ranges
 // that its roles grant.
 func (h *Host) Writes(granted interval.Set) []interval.Range {
-	ranges := []interval.Range{interval.Point([]byte(recordPrefix + h.Node)), interval.Point([]byte(addressPrefix + h.Node))}
+	var ranges []interval.Range
+	for i := range Kinds {
+		if k := &Kinds[i]; k.Host == HostOwnRecord {
+			ranges = append(ranges, interval.Point([]byte(k.Prefix+h.Node)))
+		}
+	}
 	from := ""
 	for _, prefix := range closedPrefixes {
 		ranges = append(ranges, granted.Within(interval.Span([]byte(from), []byte(prefix)))...)
@@ -63,41 +77,30 @@ func (h *Host) Writes(granted interval.Set) []interval.Range {
 // ExplainClosed explains why a write of key was denied. It returns a Refusal if no role could allow
 // the write, and otherwise nil.
 func (h *Host) ExplainClosed(key []byte) error {
-	if !slices.ContainsFunc(closedPrefixes[:], func(prefix string) bool { return bytes.HasPrefix(key, []byte(prefix)) }) {
+	if k, _ := kindOf(key); k.Host == HostByRole {
 		return nil
 	}
 	return refuse("node %s may change only its own record and instances, whatever its roles: use a user or a client's profile", h.Node)
 }
 
-// A class says which conditions apply to a key.
-type class uint8
-
-const (
-	unconditional class = iota // Host.Writes decides
-	instanceKey
-	dependentKey // a health key or a held key, which belongs to the owner of its instance
-	overrideKey
-	noteKey
-)
-
-// classify returns the class of a key. For the keys of an instance, it also returns NS/SVC/ID.
-func (h *Host) classify(key []byte) (c class, ref []byte) {
-	if ref, ok := bytes.CutPrefix(key, []byte(instancePrefix)); ok && isPath(ref, 3) {
-		return instanceKey, ref
+// classify returns the rule that puts conditions on the host's writes of a key, or HostByRole if the
+// result of Writes decides. For the keys of an instance, it also returns NS/SVC/ID.
+func (h *Host) classify(key []byte) (c HostRule, ref []byte) {
+	switch k, path := kindOf(key); k.Host {
+	case HostOwnInstance, HostOwnDependent:
+		labels := 3
+		if k.Prefix == Held {
+			labels = 4
+		}
+		if isPath(path, labels) {
+			return k.Host, k.instance(path)
+		}
+	case HostOwnOverride, HostOwnNote:
+		if string(path) == h.Node {
+			return k.Host, nil
+		}
 	}
-	if ref, ok := bytes.CutPrefix(key, []byte(healthPrefix)); ok && isPath(ref, 3) {
-		return dependentKey, ref
-	}
-	if path, ok := bytes.CutPrefix(key, []byte(heldPrefix)); ok && isPath(path, 4) {
-		return dependentKey, path[:bytes.LastIndexByte(path, '/')]
-	}
-	if node, ok := bytes.CutPrefix(key, []byte(overridePrefix)); ok && string(node) == h.Node {
-		return overrideKey, nil
-	}
-	if node, ok := bytes.CutPrefix(key, []byte(notePrefix)); ok && string(node) == h.Node {
-		return noteKey, nil
-	}
-	return unconditional, nil
+	return HostByRole, nil
 }
 
 // isPath reports whether path consists of n DNS labels that are separated by slashes.
@@ -114,7 +117,7 @@ func isPath(path []byte, n int) bool {
 // CheckKey and CheckWrites decide. Otherwise the result of Writes does.
 func (h *Host) Governs(key []byte) bool {
 	c, _ := h.classify(key)
-	return c != unconditional
+	return c != HostByRole
 }
 
 // CheckKey returns a Refusal if key belongs to a service that the host may not register.

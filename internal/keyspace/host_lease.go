@@ -1,27 +1,27 @@
-package hostrule
+package keyspace
 
 import "fmt"
 
-// The ID of a host's lease consists of leaseTag (16 bits), the host's number (32 bits) and a serial
-// number (16 bits). Serial numbers from firstReserved on may be granted while the store is full.
+// The ID of a host's lease consists of hostLeaseTag (16 bits), the host's number (32 bits) and a
+// serial number (16 bits). Serial numbers from firstReserved on may be granted in a full store.
 const (
-	leaseTag      = 0x6d68
+	hostLeaseTag  = 0x6d68
 	firstReserved = 0xff00
 )
 
 // LeaseID returns one of the host's lease IDs, chosen by random. If reserved is set, the lease may
-// be granted from the space above the store's quota; see package reserve.
+// be granted from the space above the store's quota; see [Class].
 func (h *Host) LeaseID(random uint64, reserved bool) int64 {
 	serial := random % firstReserved
 	if reserved {
 		serial = firstReserved + random%(1<<16-firstReserved)
 	}
-	return leaseTag<<48 | int64(h.Number)<<16 | int64(serial)
+	return hostLeaseTag<<48 | int64(h.Number)<<16 | int64(serial)
 }
 
 // LeaseOwner returns the host's number in a lease ID, and false if the ID does not have that form.
 // Clients may choose any ID, so the result means something only if an agent has that number.
-func LeaseOwner(id int64) (number uint32, ok bool) { return uint32(id >> 16), id>>48 == leaseTag }
+func LeaseOwner(id int64) (number uint32, ok bool) { return uint32(id >> 16), id>>48 == hostLeaseTag }
 
 // Owns reports whether id is one of the host's lease IDs.
 func (h *Host) Owns(id int64) bool {
@@ -29,8 +29,8 @@ func (h *Host) Owns(id int64) bool {
 	return ok && number == h.Number
 }
 
-// IsReserved reports whether a host's lease may be granted from the space above the quota.
-func IsReserved(id int64) bool { return uint16(id) >= firstReserved }
+// IsReservedHostLease reports whether a host's lease may be granted from the reserve.
+func IsReservedHostLease(id int64) bool { return uint16(id) >= firstReserved }
 
 // ErrChosenID is the result of CheckGrant for another ID. The SDK matches its text, which therefore
 // must not change.
@@ -56,16 +56,16 @@ func (h *Host) CheckLease(store Store, id int64, keys [][]byte, checkOther func(
 		err := h.checkService(ref)
 		switch {
 		case err != nil:
-		case c == instanceKey:
+		case c == HostOwnInstance:
 			hasInstance = true
 			_, err = h.checkStored(store, ref)
-		case c == dependentKey:
+		case c == HostOwnDependent:
 			// Such a key may be left over from an instance that another host has since registered.
-		case c == unconditional && string(key) == fmt.Sprintf("%s%016x", suspectPrefix, uint64(id)):
+		case c == HostByRole && string(key) == fmt.Sprintf("%s%016x", Suspects, uint64(id)):
 			// The cluster attaches this key to an overdue lease, until the host renews it.
 		case !own:
 			return h.refuseLease(id)
-		case c == unconditional:
+		case c == HostByRole:
 			err = checkOther(key)
 		}
 		if err != nil {

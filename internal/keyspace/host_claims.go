@@ -1,4 +1,4 @@
-package hostrule
+package keyspace
 
 import (
 	"bytes"

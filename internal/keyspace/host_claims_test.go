@@ -1,4 +1,4 @@
-package hostrule_test
+package keyspace_test
 
 import (
 	"encoding/json"
@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/keyspace/hostrule"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 var claimCases = []struct{ record, node, owner string }{
@@ -34,7 +34,7 @@ var claimCases = []struct{ record, node, owner string }{
 
 func TestClaimsAreEmptyUnlessUnambiguous(t *testing.T) {
 	for _, tt := range claimCases {
-		if node, owner := hostrule.Claims([]byte(tt.record)); node != tt.node || owner != tt.owner {
+		if node, owner := keyspace.Claims([]byte(tt.record)); node != tt.node || owner != tt.owner {
 			t.Errorf("%s: got %q and %q, want %q and %q", tt.record, node, owner, tt.node, tt.owner)
 		}
 	}
@@ -72,7 +72,7 @@ func FuzzClaimsAgreeWithTheDecoder(f *testing.F) {
 	}
 	f.Add(string(sampleRecord()))
 	f.Fuzz(func(t *testing.T, record string) {
-		node, owner := hostrule.Claims([]byte(record))
+		node, owner := keyspace.Claims([]byte(record))
 		in, err := discovery.DecodeInstance(discovery.Ref{NS: "default", Svc: "web", ID: "x"}, []byte(record))
 		if err != nil {
 			return
@@ -102,6 +102,6 @@ func BenchmarkClaims(b *testing.B) {
 	record := sampleRecord()
 	b.ReportAllocs()
 	for b.Loop() {
-		hostrule.Claims(record)
+		keyspace.Claims(record)
 	}
 }

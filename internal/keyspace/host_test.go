@@ -1,4 +1,4 @@
-package hostrule_test
+package keyspace_test
 
 import (
 	"math"
@@ -8,15 +8,13 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/dnsserver/records"
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
-	"github.com/musterhq/muster/internal/keyspace/hostrule"
-	"github.com/musterhq/muster/internal/keyspace/reserve"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
-// The package spells out its prefixes, because the core must not import their owners.
 func TestKeysMatchThePackagesThatDefineThem(t *testing.T) {
-	h := &hostrule.Host{Node: "web", Services: []string{"*/*"}}
+	h := &keyspace.Host{Node: "web", Services: []string{"*/*"}}
 	reads, writes := interval.Union(h.Reads()...), interval.Union(h.Writes(interval.Union(interval.From(nil)))...)
 	ref := discovery.Ref{NS: "shop", Svc: "db", ID: "x"}
 	for key, want := range map[string]string{ // r: read, w: write, g: governed
@@ -54,7 +52,7 @@ func TestKeysMatchThePackagesThatDefineThem(t *testing.T) {
 }
 
 func TestRefusalOfAServiceNamesTheAllowedOnes(t *testing.T) {
-	h := &hostrule.Host{Node: "a", Services: []string{"default/web", "shop/*"}}
+	h := &keyspace.Host{Node: "a", Services: []string{"default/web", "shop/*"}}
 	for _, path := range []string{"default/web/x", "shop/db/x"} {
 		if err := h.CheckKey([]byte("/muster/v1/inst/" + path)); err != nil {
 			t.Errorf("%s: %v", path, err)
@@ -70,11 +68,11 @@ func TestRefusalOfAServiceNamesTheAllowedOnes(t *testing.T) {
 
 func TestLeaseIDsBelongToOneHost(t *testing.T) {
 	for _, number := range []uint32{1, 2, math.MaxUint32} {
-		h, other := &hostrule.Host{Number: number}, &hostrule.Host{Number: number - 1}
+		h, other := &keyspace.Host{Number: number}, &keyspace.Host{Number: number - 1}
 		for _, random := range []uint64{0, 0xfeff, 0xff00, 0xffff, math.MaxUint64} {
 			for _, reserved := range []bool{false, true} {
 				id := h.LeaseID(random, reserved)
-				if id <= 0 || !h.Owns(id) || other.Owns(id) || hostrule.IsReserved(id) != reserved || reserve.OfLease(id) != reserve.None {
+				if id <= 0 || !h.Owns(id) || other.Owns(id) || keyspace.IsReservedHostLease(id) != reserved || keyspace.ClassOfLease(id) != keyspace.ClassNone {
 					t.Errorf("number %d, random %x, reserved %t: got the ID %x", number, random, reserved, id)
 				}
 			}

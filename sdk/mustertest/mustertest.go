@@ -1,6 +1,7 @@
 package mustertest
 
 import (
+	"os"
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
@@ -48,18 +49,30 @@ func (c *Cluster) Open(cfg sdk.Config) *sdk.Client {
 }
 
 // Kill terminates member i without a graceful shutdown and waits for it to exit.
-func (c *Cluster) Kill(i int) { c.cluster.Kill(i) }
+func (c *Cluster) Kill(i int) { c.cluster.Members[i].Kill() }
 
 // Pause suspends member i. Its connections stay open, but it does not respond. On Windows, Pause
 // fails the test.
-func (c *Cluster) Pause(i int) { c.cluster.Pause(i) }
+func (c *Cluster) Pause(i int) {
+	c.tb.Helper()
+	if m := c.cluster.Members[i]; !m.Ended() {
+		m.Pause(c.tb)
+	}
+}
 
 // Resume continues member i after Pause.
-func (c *Cluster) Resume(i int) { c.cluster.Resume(i) }
+func (c *Cluster) Resume(i int) {
+	c.tb.Helper()
+	if m := c.cluster.Members[i]; !m.Ended() {
+		m.Resume(c.tb)
+	}
+}
 
 // Restart starts member i with its existing data. The member must not be running. Restart does not
 // wait for it to serve.
 func (c *Cluster) Restart(i int) {
 	c.tb.Helper()
-	c.cluster.Launch(i)
+	m := c.cluster.Members[i]
+	m.Env = os.Environ() // the test may have changed it since Start
+	m.Restart(c.tb)
 }

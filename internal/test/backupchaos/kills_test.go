@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/base/moment"
 	"github.com/musterhq/muster/internal/files/vfs"
 	"github.com/musterhq/muster/internal/keyspace/backupstatus"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -84,7 +85,7 @@ func (s *site) injectFaults(rng *rand.Rand, l *load, kills int) map[string]int {
 			return nil
 		})
 	}
-	shuffled := func(list []*daemon) []*daemon {
+	shuffled := func(list []*cluster.Daemon) []*cluster.Daemon {
 		list = slices.Clone(list)
 		rng.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 		return list
@@ -124,11 +125,11 @@ func (s *site) injectFaults(rng *rand.Rand, l *load, kills int) map[string]int {
 		}
 		s.kill(victims...)
 		for _, d := range victims {
-			s.launch(d)
+			d.Restart(s.t)
 		}
 		counts[kind]++
 		// A dead runner's lock would make most kills hit runners that only stand by.
-		if slices.ContainsFunc(runners, func(d *daemon) bool { return slices.Contains(victims, d) }) && (i < 3 || rng.IntN(10) > 0) {
+		if slices.ContainsFunc(runners, func(d *cluster.Daemon) bool { return slices.Contains(victims, d) }) && (i < 3 || rng.IntN(10) > 0) {
 			s.breakLock()
 			counts["lock broken"]++
 		}

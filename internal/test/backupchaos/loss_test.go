@@ -55,7 +55,7 @@ func TestLosingAllMembersLosesSeconds(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.backup("restore", "--data-dir", m.Dir, "--name", m.Name, cluster.InitialCluster(m), "--initial-advertise-peer-urls", m.URL(m.Peer))
-	s.runners, s.members = nil, []*daemon{s.start(m.Name, slices.Concat([]string{"server"}, m.Flags(), []string{cluster.InitialCluster(m)})...)}
+	s.runners, s.members = nil, []*cluster.Daemon{s.start(m.Name, slices.Concat([]string{"server"}, m.Flags(), []string{cluster.InitialCluster(m)})...)}
 	client, restored := s.connect(m.URL(m.Client)), map[string]string{}
 	s.await("the rebuilt cluster", func() error {
 		r, err := client.Get(t.Context(), "/data/", sdk.WithPrefix())

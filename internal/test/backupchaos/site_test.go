@@ -2,7 +2,6 @@ package backupchaos
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -43,20 +42,12 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// A daemon is a program that a test may kill and start again.
-type daemon struct {
-	name    string
-	args    []string
-	output  *program.Output
-	process *program.Process
-}
-
 // A site is three members with authentication, their runners, and an encrypted archive in S3.
 type site struct {
 	t                *testing.T
 	dir              string
 	s3               *s3test.Server
-	members, runners []*daemon
+	members, runners []*cluster.Daemon
 	endpoints        []string
 	root             *sdk.Client
 
@@ -70,12 +61,13 @@ func startSite(t *testing.T) *site {
 	s.location, s.identity, s.recipient = s.s3.Bucket(t)+"/archive", s.file("key", key.String()), key.Recipient().String()
 	s.store = must(blob.Open(s.location, s.s3.Options()))
 
-	members := []cluster.Member{cluster.NewMember(t, "m0"), cluster.NewMember(t, "m1"), cluster.NewMember(t, "m2")}
-	flags := []string{cluster.InitialCluster(members...), "--bcrypt-cost=4", "--initial-root-password-file=" + s.file("password", password)}
-	for _, m := range members {
-		s.members = append(s.members, s.start(m.Name, slices.Concat([]string{"server"}, m.Flags(), cluster.FastElections, flags)...))
-		s.endpoints = append(s.endpoints, m.URL(m.Client))
+	c := cluster.New(t, muster, cluster.Loopback, 3, "--bcrypt-cost=4", "--initial-root-password-file="+s.file("password", password))
+	for _, m := range c.Members {
+		m.WorkDir, m.Env = s.dir, s.env()
+		m.Launch(t)
+		s.members = append(s.members, &m.Daemon)
 	}
+	s.endpoints = c.Endpoints()
 	s.root = s.connect(s.endpoints...)
 	ctx, auth := t.Context(), pb.NewAuthClient(s.root.Conn())
 	s.await("the backup role", func() error { return source.CreateRole(ctx, s.root.Conn()) })
@@ -103,47 +95,30 @@ func (s *site) connect(endpoints ...string) *sdk.Client {
 
 func (s *site) await(what string, try func() error) {
 	s.t.Helper()
-	var exited error
-	err := cluster.Poll(s.t.Context(), patience, poll, func() error {
-		for _, d := range slices.Concat(s.members, s.runners) {
-			if d.process.Ended() {
-				exited = fmt.Errorf("%s has exited", d.name)
-				return nil
-			}
-		}
-		return try()
-	})
-	if err != nil || exited != nil {
-		s.t.Fatalf("waiting for %s: %v", what, cmp.Or(exited, err))
+	if err := cluster.PollWhileAlive(s.t.Context(), patience, poll, slices.Concat(s.members, s.runners), try); err != nil {
+		s.t.Fatalf("waiting for %s: %v", what, err)
 	}
 }
 
-func (s *site) start(name string, args ...string) *daemon {
-	d := &daemon{name: name, args: args, output: program.NewOutput()}
-	s.launch(d)
-	s.t.Cleanup(func() {
-		d.process.Kill()
-		if trace := program.Trace(d.output.String()); trace != "" {
-			s.t.Errorf("%s crashed:\n%s", name, trace)
-		}
-		if s.t.Failed() {
-			s.t.Logf("output of %s:\n%s", name, program.Tail(d.output.String()))
-		}
-	})
+func (s *site) env() []string { return append(s.s3.Env(), "TMPDIR="+s.dir) }
+
+func (s *site) start(name string, args ...string) *cluster.Daemon {
+	d := cluster.NewDaemon(name)
+	d.WorkDir, d.Env = s.dir, s.env()
+	d.Attach(s.t)
+	if err := d.Exec(append([]string{muster}, args...)...); err != nil {
+		s.t.Fatal(err)
+	}
 	return d
 }
 
-func (s *site) launch(d *daemon) {
-	d.process = must(program.Start(d.output, s.dir, append(s.s3.Env(), "TMPDIR="+s.dir), muster, d.args...))
-}
-
 // kill kills daemons, none of which may have exited by itself.
-func (s *site) kill(victims ...*daemon) {
+func (s *site) kill(victims ...*cluster.Daemon) {
 	for _, d := range victims {
-		if d.process.Ended() {
-			s.t.Fatalf("%s has exited", d.name)
+		if err := d.Crashed(); err != nil {
+			s.t.Fatal(err)
 		}
-		d.process.Kill()
+		d.Kill()
 	}
 }
 

@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,10 +19,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 
 	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
-	"github.com/musterhq/muster/internal/testutil/program"
 )
 
 // waitTimeout returns the timeout for steps that take at most a second on an idle machine. The
@@ -60,6 +59,7 @@ type cluster struct {
 	wg      sync.WaitGroup // the supervisors
 	home    string         // directory for logs and data, kept after a failure
 	members []*member
+	initial string // the --initial-cluster flag
 	http    *http.Client
 	admin   *clientv3.Client
 	clients struct {
@@ -83,20 +83,22 @@ func startCluster(t *testing.T, hosts []host) *cluster {
 	c.ctx, c.cancel = context.WithCancelCause(t.Context())
 	t.Cleanup(c.close)
 	c.handleInterrupts()
-	var initial []string
+	var initial []testcluster.Member
 	for i, h := range hosts {
-		m := &member{cluster: c, name: fmt.Sprintf("m%d", i+1), dir: h.dir, wrap: h.wrap, args: h.args, out: program.NewOutput()}
-		if m.dir == "" {
-			m.dir = filepath.Join(home, m.name)
-		}
-		m.client, m.peer = c.addresses(h)
-		m.mu.state, m.mu.offset = "new", h.offset
-		c.members = append(c.members, m)
-		initial = append(initial, m.name+"=http://"+m.peer)
+		name := fmt.Sprintf("m%d", i+1)
+		m := &member{cluster: c, daemon: testcluster.NewDaemon(name), host: h, state: "new"}
+		m.Name, m.Dir = name, cmp.Or(h.dir, filepath.Join(home, name))
+		m.Client, m.Peer = c.addresses(h)
+		m.Supervisor = testcluster.NewSupervisor(m.daemon, m.command)
+		c.members, initial = append(c.members, m), append(initial, m.Member)
 	}
+	c.initial = testcluster.InitialCluster(initial...)
 	for _, m := range c.members {
-		m.mu.initial = strings.Join(initial, ",")
-		c.wg.Go(func() { m.supervise(c.ctx) })
+		c.wg.Go(func() {
+			if err := m.Run(c.ctx); err != nil {
+				c.fail("%v", err)
+			}
+		})
 	}
 	c.admin = c.etcdClient(c.endpoints()...)
 	c.awaitReady(c.members...)
@@ -141,8 +143,8 @@ func (c *cluster) close() {
 	c.closeClients()
 	c.wg.Wait()
 	for _, m := range c.members {
-		if trace := program.Trace(m.out.String()); trace != "" {
-			c.t.Errorf("%s printed a stack trace:\n%s", m.name, trace)
+		if err := m.daemon.CheckTrace(); err != nil {
+			c.t.Error(err)
 		}
 	}
 	if !c.t.Failed() && !*keepFlag || errors.Is(context.Cause(c.ctx), errInterrupted) {
@@ -150,12 +152,12 @@ func (c *cluster) close() {
 		return
 	}
 	for _, m := range c.members {
-		err := m.saveLog(c.home)
-		if !strings.HasPrefix(m.dir, c.home) {
-			err = errors.Join(err, os.CopyFS(filepath.Join(c.home, m.name), os.DirFS(m.dir)))
+		err := m.daemon.SaveLog(c.home)
+		if !strings.HasPrefix(m.Dir, c.home) {
+			err = errors.Join(err, os.CopyFS(filepath.Join(c.home, m.Name), os.DirFS(m.Dir)))
 		}
 		if err != nil {
-			c.t.Logf("save the log of %s: %v", m.name, err)
+			c.t.Logf("save the log of %s: %v", m.Name, err)
 		}
 	}
 	fmt.Printf("the members' logs and data are kept in %s\n", c.home)
@@ -164,7 +166,7 @@ func (c *cluster) close() {
 func (c *cluster) endpoints() []string {
 	var e []string
 	for _, m := range c.members {
-		e = append(e, m.client)
+		e = append(e, m.Client)
 	}
 	return e
 }
@@ -186,7 +188,7 @@ func (c *cluster) await(what string, condition func() error) time.Duration {
 func (c *cluster) awaitReady(members ...*member) {
 	c.t.Helper()
 	for _, m := range members {
-		c.await(m.name+" is ready", func() error { return m.ready(c.ctx) })
+		c.await(m.Name+" is ready", func() error { return m.ready(c.ctx) })
 	}
 }
 
@@ -229,13 +231,13 @@ func (c *cluster) lookForLeader() *member {
 func (c *cluster) status(m *member) (*clientv3.StatusResponse, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, 500*time.Millisecond)
 	defer cancel()
-	return c.admin.Status(ctx, m.client)
+	return c.admin.Status(ctx, m.Client)
 }
 
 // term returns a member's raft term, retrying until the member responds.
 func (c *cluster) term(m *member) (term uint64) {
 	c.t.Helper()
-	c.await(m.name+" answers", func() error {
+	c.await(m.Name+" answers", func() error {
 		st, err := c.status(m)
 		if err == nil {
 			term = st.RaftTerm
@@ -250,10 +252,7 @@ func (c *cluster) etcdClient(endpoints ...string) *clientv3.Client {
 	cl, err := clientv3.New(clientv3.Config{
 		Endpoints: endpoints, DialTimeout: 2 * time.Second, BackoffWaitBetween: 10 * time.Millisecond,
 		DialKeepAliveTime: 6 * time.Second, DialKeepAliveTimeout: time.Second,
-		DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{
-			// By default, gRPC waits a second or more before it reconnects.
-			Backoff: backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.5, MaxDelay: 200 * time.Millisecond}, MinConnectTimeout: time.Second,
-		})},
+		DialOptions: []grpc.DialOption{testcluster.FastReconnect},
 	})
 	if err != nil {
 		c.t.Fatal(err)

@@ -57,7 +57,7 @@
 //
 // TestStorm runs in a child process that is process 1 in new namespaces. No matter how that child
 // exits, the kernel kills its children and removes its devices, mounts and namespaces. Each member
-// has a network namespace with a TUN device, and the test forwards the packets (see type wire).
+// has a network namespace with a TUN device, and the test forwards the packets (see cluster.Wire).
 // This provides the features of tc's netem, separately for each direction, on kernels that lack
 // netem. The sandbox requires root, or user namespaces and a world-accessible /dev/net/tun.
 // If these are missing, make chaos reports the missing prerequisite, and make test skips TestStorm.

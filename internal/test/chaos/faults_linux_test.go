@@ -9,6 +9,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 // A fault is a kind of failure that TestStorm can inject.
@@ -29,73 +31,74 @@ type fault struct {
 
 func nothing() {}
 
+var cut = testcluster.Rule{Cut: true}
+
 // faults returns every kind of fault.
 func faults() []fault {
 	return []fault{
 		// Network faults. The clients are on host 0, and member i is on host i.
 		{name: "one cut off", lasting: true, begin: func(s *storm) (string, func()) {
 			m := s.victim()
-			return s.members[m-1].name, s.wire.both(rule{cut: true}, []int{m}, s.hosts())
+			return s.members[m-1].Name, s.wire.Both(cut, []int{m}, s.hosts())
 		}},
 		{name: "one cut off for long", lasting: true, hold: 26 * time.Second, begin: func(s *storm) (string, func()) {
 			m := s.victim()
-			return s.members[m-1].name, s.wire.both(rule{cut: true}, []int{m}, s.hosts())
+			return s.members[m-1].Name, s.wire.Both(cut, []int{m}, s.hosts())
 		}},
 		{name: "cut off from peers, not from clients", lasting: true, begin: func(s *storm) (string, func()) {
 			m := s.victim()
-			return s.members[m-1].name, s.wire.both(rule{cut: true}, []int{m}, s.peers())
+			return s.members[m-1].Name, s.wire.Both(cut, []int{m}, s.peers())
 		}},
 		{name: "cut off from clients, not from peers", lasting: true, begin: func(s *storm) (string, func()) {
 			m := s.victim()
-			return s.members[m-1].name, s.wire.both(rule{cut: true}, []int{m}, []int{0})
+			return s.members[m-1].Name, s.wire.Both(cut, []int{m}, []int{0})
 		}},
 		{name: "hears no peer", lasting: true, begin: func(s *storm) (string, func()) {
 			m := s.victim()
-			return s.members[m-1].name, s.wire.set(rule{cut: true}, s.peers(), []int{m})
+			return s.members[m-1].Name, s.wire.Set(cut, s.peers(), []int{m})
 		}},
 		{name: "heard by no peer", lasting: true, begin: func(s *storm) (string, func()) {
 			m := s.victim()
-			return s.members[m-1].name, s.wire.set(rule{cut: true}, []int{m}, s.peers())
+			return s.members[m-1].Name, s.wire.Set(cut, []int{m}, s.peers())
 		}},
 		{name: "two don't hear each other", lasting: true, begin: func(s *storm) (string, func()) {
 			a := s.victim()
 			b := 1 + a%len(s.members)
-			return s.members[a-1].name + ", " + s.members[b-1].name, s.wire.both(rule{cut: true}, []int{a}, []int{b})
+			return s.members[a-1].Name + ", " + s.members[b-1].Name, s.wire.Both(cut, []int{a}, []int{b})
 		}},
 		{name: "no two hear each other", lasting: true, begin: func(s *storm) (string, func()) {
-			return "all", s.wire.set(rule{cut: true}, s.peers(), s.peers())
+			return "all", s.wire.Set(cut, s.peers(), s.peers())
 		}},
 		{name: "link down", lasting: true, begin: func(s *storm) (string, func()) {
 			m := s.victim()
-			s.must(s.wire.ip(m, "link set tun0 down"))
-			return s.members[m-1].name, func() { s.must(s.wire.ip(m, "link set tun0 up")) }
+			return s.members[m-1].Name, s.wire.Unplug(m)
 		}},
 		{name: "loss, delay, reordering, duplication", lasting: true, begin: func(s *storm) (string, func()) {
-			r := rule{
-				loss: 0.005 + 0.05*s.rng.Float64(), double: 0.02 * s.rng.Float64(),
-				delay: s.upTo(20 * time.Millisecond), jitter: s.upTo(20 * time.Millisecond),
+			r := testcluster.Rule{
+				Loss: 0.005 + 0.05*s.rng.Float64(), Double: 0.02 * s.rng.Float64(),
+				Delay: s.upTo(20 * time.Millisecond), Jitter: s.upTo(20 * time.Millisecond),
 			}
-			return "everywhere: " + r.String(), s.wire.set(r, s.hosts(), s.hosts())
+			return "everywhere: " + r.String(), s.wire.Set(r, s.hosts(), s.hosts())
 		}},
 		{name: "slow link", lasting: true, begin: func(s *storm) (string, func()) {
 			m := s.victim()
-			r := rule{rate: 200<<10 + s.rng.IntN(2<<20), delay: s.upTo(50 * time.Millisecond)}
-			return s.members[m-1].name + ": " + r.String(), s.wire.both(r, []int{m}, s.hosts())
+			r := testcluster.Rule{Rate: 200<<10 + s.rng.IntN(2<<20), Delay: s.upTo(50 * time.Millisecond)}
+			return s.members[m-1].Name + ": " + r.String(), s.wire.Both(r, []int{m}, s.hosts())
 		}},
 
 		// Faults that leave processes alive.
 		{name: "one stopped and continued", lasting: true, begin: func(s *storm) (string, func()) {
 			m := s.members[s.victim()-1]
-			m.signal(syscall.SIGSTOP, false)
-			return m.name, func() { m.signal(syscall.SIGCONT, false) }
+			m.Signal(s.t, syscall.SIGSTOP)
+			return m.Name, func() { m.Signal(s.t, syscall.SIGCONT) }
 		}},
 		{name: "all stopped and continued", lasting: true, begin: func(s *storm) (string, func()) {
 			for _, m := range s.members {
-				m.signal(syscall.SIGSTOP, false)
+				m.Signal(s.t, syscall.SIGSTOP)
 			}
 			return "all", func() {
 				for _, m := range s.members {
-					m.signal(syscall.SIGCONT, false)
+					m.Signal(s.t, syscall.SIGCONT)
 				}
 			}
 		}},
@@ -108,8 +111,8 @@ func faults() []fault {
 		{name: "SIGKILL of all", lethal: true, begin: killing(all)},
 		{name: "one away for a while", lethal: true, lasting: true, begin: func(s *storm) (string, func()) {
 			m := s.members[s.victim()-1]
-			s.took(m.down(syscall.SIGKILL))
-			return m.name, m.up
+			m.down(syscall.SIGKILL)
+			return m.Name, m.Up
 		}},
 		{name: "rolling restart, each awaited", lethal: true, alone: true, begin: func(s *storm) (string, func()) { return s.roll(true) }},
 		{name: "rolling restart, none awaited", lethal: true, alone: true, begin: func(s *storm) (string, func()) { return s.roll(false) }},
@@ -163,11 +166,6 @@ func (s *storm) must(err error) {
 	}
 }
 
-func (s *storm) took(_ time.Duration, err error) {
-	s.t.Helper()
-	s.must(err)
-}
-
 // transfer moves leadership to another member.
 func (s *storm) transfer() (string, func()) {
 	leader := s.leader()
@@ -179,9 +177,9 @@ func (s *storm) transfer() (string, func()) {
 	if err == nil {
 		ctx, cancel := context.WithTimeout(s.cluster.ctx, 5*time.Second)
 		defer cancel()
-		_, err = s.etcdClient(leader.client).MoveLeader(ctx, st.Header.MemberId)
+		_, err = s.etcdClient(leader.Client).MoveLeader(ctx, st.Header.MemberId)
 	}
-	what := fmt.Sprintf("%s to %s", leader.name, to.name)
+	what := fmt.Sprintf("%s to %s", leader.Name, to.Name)
 	if err != nil {
 		what += fmt.Sprintf(" (%v)", err)
 	}
@@ -193,10 +191,8 @@ func (s *storm) roll(awaited bool) (string, func()) {
 	var longest time.Duration
 	for _, i := range s.rng.Perm(len(s.members)) {
 		m := s.members[i]
-		took, err := m.down(syscall.SIGTERM)
-		s.must(err)
-		longest = max(longest, took)
-		m.up()
+		longest = max(longest, m.down(syscall.SIGTERM))
+		m.Up()
 		if awaited {
 			s.awaitReady(m)
 		}
@@ -207,13 +203,10 @@ func (s *storm) roll(awaited bool) (string, func()) {
 // skew restarts a member with shifted monotonic and boot-time clocks.
 func (s *storm) skew() (string, func()) {
 	m := s.members[s.victim()-1]
-	s.took(m.down(syscall.SIGKILL))
-	offset := s.offset()
-	m.mu.Lock()
-	m.mu.offset = offset
-	m.mu.Unlock()
-	m.up()
-	return fmt.Sprintf("%s by %v", m.name, offset), nothing
+	m.down(syscall.SIGKILL)
+	m.host.offset = s.offset()
+	m.Up()
+	return fmt.Sprintf("%s by %v", m.Name, m.host.offset), nothing
 }
 
 // offset returns a random clock offset of up to twelve days. Negative offsets are small, because
@@ -228,16 +221,14 @@ func (s *storm) replace() (string, func()) {
 	m := s.members[s.victim()-1]
 	st, err := s.status(m)
 	s.must(err)
-	what := m.name + ", removed while it ran"
+	what := m.Name + ", removed while it ran"
 	if s.rng.IntN(2) == 0 {
-		what = m.name + ", removed when it was dead"
-		s.took(m.down(syscall.SIGKILL))
+		what = m.Name + ", removed when it was dead"
+		m.down(syscall.SIGKILL)
 	}
-	m.mu.Lock()
 	// Allow an exit with this reason, because the removed member may exit by itself before it is
 	// signaled.
-	m.mu.refusal = "removed"
-	m.mu.Unlock()
+	m.ExpectRefusal("removed")
 	s.change("the member is removed", func(ctx context.Context) error {
 		_, err := s.admin.MemberRemove(ctx, st.Header.MemberId)
 		if err != nil && s.memberID(ctx, m) == 0 {
@@ -245,11 +236,11 @@ func (s *storm) replace() (string, func()) {
 		}
 		return err
 	})
-	s.took(m.down(syscall.SIGKILL))
-	s.must(emptyDir(m.dir))
+	m.down(syscall.SIGKILL)
+	s.must(emptyDir(m.Dir))
 	learner := s.rng.IntN(2) == 0
 	s.change("the member is added", func(ctx context.Context) error {
-		peer := []string{"http://" + m.peer}
+		peer := []string{"http://" + m.Peer}
 		var err error
 		if learner {
 			_, err = s.admin.MemberAddAsLearner(ctx, peer)
@@ -261,10 +252,9 @@ func (s *storm) replace() (string, func()) {
 		}
 		return err
 	})
-	m.mu.Lock()
-	m.mu.refusal, m.mu.state = "", "existing"
-	m.mu.Unlock()
-	m.up()
+	m.ExpectRefusal("")
+	m.state = "existing"
+	m.Up()
 	if learner {
 		what += ", a learner first"
 		s.change("the learner is promoted", func(ctx context.Context) error {
@@ -294,7 +284,7 @@ func (s *storm) memberID(ctx context.Context, m *member) uint64 {
 		return 0
 	}
 	for _, l := range r.Members {
-		if len(l.PeerURLs) == 1 && l.PeerURLs[0] == "http://"+m.peer {
+		if len(l.PeerURLs) == 1 && l.PeerURLs[0] == "http://"+m.Peer {
 			return l.ID
 		}
 	}
@@ -315,10 +305,8 @@ func emptyDir(dir string) error {
 func (s *storm) fillDisk() (string, func()) {
 	m := s.small
 	s.awaitReady(m)
-	m.mu.Lock()
-	m.mu.refusal = "no space left on device"
-	p := m.mu.proc
-	m.mu.Unlock()
+	m.ExpectRefusal("no space left on device")
+	p := m.Current()
 	s.must(s.disk.fill())
 	began := time.Now()
 	for n := 0; !p.Ended(); n++ { // write until the current log segment is full
@@ -326,20 +314,18 @@ func (s *storm) fillDisk() (string, func()) {
 		_, _ = s.admin.Do(ctx, clientv3.OpPut(fmt.Sprintf("ballast/%d", n%64), fmt.Sprintf("%d filling %s", n, s.filling)))
 		cancel()
 		if time.Since(began) > waitTimeout() {
-			s.fail("%s still runs %v after its disk was full", m.name, waitTimeout())
+			s.fail("%s still runs %v after its disk was full", m.Name, waitTimeout())
 			s.t.FailNow()
 		}
 	}
 	took := time.Since(began)
-	if line := lastLine(p.Log()); line[:min(8, len(line))] != "muster: " {
-		s.fail("%s exited with %q, want a one-line error message", m.name, line)
+	if line := testcluster.LastLine(p.Log()); line[:min(8, len(line))] != "muster: " {
+		s.fail("%s exited with %q, want a one-line error message", m.Name, line)
 	}
-	return fmt.Sprintf("%s stopped after %v", m.name, ms(took)), func() {
+	return fmt.Sprintf("%s stopped after %v", m.Name, ms(took)), func() {
 		s.must(s.disk.resize(volumeSize))
-		m.mu.Lock()
-		m.mu.refusal = ""
-		m.mu.Unlock()
-		m.up()
+		m.ExpectRefusal("")
+		m.Up()
 		s.awaitReady(m)
 	}
 }

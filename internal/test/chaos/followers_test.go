@@ -39,7 +39,7 @@ func (l *load) follow(ctx context.Context) {
 		return f
 	}
 	for _, m := range l.members {
-		f, cl := add("of "+m.name), l.etcdClient(m.client)
+		f, cl := add("of "+m.Name), l.etcdClient(m.Client)
 		l.watching.Go(func() { f.followEtcd(ctx, cl) })
 	}
 	f, cl := add("of all"), l.etcdClient(l.endpoints()...)

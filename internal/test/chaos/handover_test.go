@@ -24,25 +24,22 @@ func TestLeaderTransfersLeadershipOnSIGTERM(t *testing.T) {
 	for range 3 {
 		leader := c.leader()
 		before := c.term(leader)
-		p, from := leader.process(), l.now()
-		took, err := leader.down(syscall.SIGTERM)
-		if err != nil {
-			t.Fatal(err)
-		}
+		p, from := leader.Current(), l.now()
+		took := leader.down(syscall.SIGTERM)
 		if took > exitTime && !busy(from) {
-			t.Errorf("%s needed %v to stop, want at most %v:\n%s", leader.name, took, exitTime, program.Tail(p.Log()))
+			t.Errorf("%s needed %v to stop, want at most %v:\n%s", leader.Name, took, exitTime, program.Tail(p.Log()))
 		}
 		// Like etcd, the member dies from the signal. A shell reports this as exit status 143, and
 		// systemd treats it as a clean exit.
 		if status, ok := p.Cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || status.Signal() != syscall.SIGTERM {
-			t.Errorf("%s ended with %v, want %v", leader.name, p.Cmd.ProcessState, syscall.SIGTERM)
+			t.Errorf("%s ended with %v, want %v", leader.Name, p.Cmd.ProcessState, syscall.SIGTERM)
 		}
 		l.awaitWrites()
 		t.Logf("exited after %v, longest time without a write %v", ms(took), ms(l.outage(from)))
 		if after := c.term(c.leader()); after != before+1 && !busy(from) {
 			t.Errorf("the term went from %d to %d: leadership wasn't handed over", before, after)
 		}
-		leader.up()
+		leader.Up()
 		c.awaitReady(leader)
 	}
 	l.judge(l.verify())

@@ -83,7 +83,7 @@ func (l *load) startClients(r rates) {
 	l.follow(watching)
 	all := l.endpoints()
 	for i, m := range l.members {
-		l.client(fmt.Sprintf("etcd-%s", m.name), etcdStore{l.etcdClient(m.client)})
+		l.client(fmt.Sprintf("etcd-%s", m.Name), etcdStore{l.etcdClient(m.Client)})
 		l.client(fmt.Sprintf("etcd-all-%d", i), etcdStore{l.etcdClient(all...)})
 		l.client(fmt.Sprintf("sdk-%d", i), sdkStore{l.sdkClient(callTime, all...)})
 	}
@@ -240,7 +240,7 @@ func (l *load) record(o op) {
 func (l *load) readStale() {
 	var stores []store
 	for _, m := range l.members {
-		stores = append(stores, etcdStore{l.etcdClient(m.client)})
+		stores = append(stores, etcdStore{l.etcdClient(m.Client)})
 	}
 	rng := l.random("stale")
 	pace := time.NewTicker(l.pace)
@@ -252,7 +252,7 @@ func (l *load) readStale() {
 		case <-pace.C:
 		}
 		m := n % len(stores)
-		o := op{client: "stale-" + l.members[m].name, kind: opStale, key: l.key(rng.IntN(slots))}
+		o := op{client: "stale-" + l.members[m].Name, kind: opStale, key: l.key(rng.IntN(slots))}
 		l.do(stores[m], &o)
 		l.record(o)
 	}
@@ -409,26 +409,26 @@ func (l *load) checkReplicas(v *verdict, h *history, last int64) {
 	hashes := map[uint32][]string{}
 	for _, m := range l.members {
 		var hash *clientv3.HashKVResponse
-		one := l.etcdClient(m.client)
-		l.await(m.name+" answers about its hash", func() (err error) {
-			hash, err = one.HashKV(ctx, m.client, last)
+		one := l.etcdClient(m.Client)
+		l.await(m.Name+" answers about its hash", func() (err error) {
+			hash, err = one.HashKV(ctx, m.Client, last)
 			return err
 		})
-		hashes[hash.Hash] = append(hashes[hash.Hash], fmt.Sprintf("%s (compacted at %d)", m.name, hash.CompactRevision))
+		hashes[hash.Hash] = append(hashes[hash.Hash], fmt.Sprintf("%s (compacted at %d)", m.Name, hash.CompactRevision))
 		st, err := l.status(m)
-		v.checked("members without errors", err == nil && len(st.Errors) == 0, "%s: %v, %v", m.name, st, err)
+		v.checked("members without errors", err == nil && len(st.Errors) == 0, "%s: %v, %v", m.Name, st, err)
 		_, err = m.get(ctx, "/health")
 		v.checked("members healthy", err == nil, "%v", err)
 
 		r, err := one.Get(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithSerializable(), clientv3.WithRev(last))
-		v.checked("members' final state is readable", err == nil, "%s: %v", m.name, err)
+		v.checked("members' final state is readable", err == nil, "%s: %v", m.Name, err)
 		if err != nil {
 			continue
 		}
 		for _, kv := range r.Kvs {
 			got := version{reading{digest(kv.Value), kv.ModRevision}, kv.ModRevision, kv.CreateRevision, kv.Version}
 			want := h.at(string(kv.Key), last)
-			v.checked("members have the expected final values", got == want, "%s at %s is %+v, want %+v", kv.Key, m.name, got, want)
+			v.checked("members have the expected final values", got == want, "%s at %s is %+v, want %+v", kv.Key, m.Name, got, want)
 		}
 		live := 0
 		for key := range h.keys {
@@ -436,7 +436,7 @@ func (l *load) checkReplicas(v *verdict, h *history, last int64) {
 				live++
 			}
 		}
-		v.checked("members have all keys", len(r.Kvs) == live, "%s has %d keys, want %d", m.name, len(r.Kvs), live)
+		v.checked("members have all keys", len(r.Kvs) == live, "%s has %d keys, want %d", m.Name, len(r.Kvs), live)
 	}
 	v.checked("members' hashes equal", len(hashes) == 1, "%v", hashes)
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,7 +18,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/testutil/program"
+	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -38,11 +37,10 @@ const (
 // An agent is a registrar with one instance of each service.
 type agent struct {
 	name, config string
-	out          *program.Output
+	daemon       *testcluster.Daemon
 
 	mu struct {
 		sync.Mutex
-		proc  *program.Process
 		well  bool      // all catalogs have seen the agent's instances since it started
 		dead  time.Time // when the agent was killed; zero while it runs
 		turn  int       // incremented whenever the process or its state changes
@@ -88,7 +86,7 @@ func TestRegistryUnderFaults(t *testing.T) {
 	r := &registryRun{services: services}
 	hosts := loopback(3)
 	for i := range hosts {
-		r.dns = append(r.dns, dnsPort(t))
+		r.dns = append(r.dns, testcluster.FreeAddr(t))
 		hosts[i].args = []string{"--dns-listen=" + r.dns[i], "--suspect-time=" + suspectTime.String()}
 	}
 	r.cluster = startCluster(t, hosts)
@@ -134,28 +132,9 @@ func TestRegistryUnderFaults(t *testing.T) {
 	t.Logf("%d instances, %d faults, %d questions", agents*services, faults, r.asked.Load())
 }
 
-// dnsPort picks a port below the ephemeral range that is free for UDP and TCP.
-func dnsPort(t *testing.T) string {
-	t.Helper()
-	for range 1000 {
-		addr := fmt.Sprintf("127.0.0.1:%d", 20000+rand.IntN(12000))
-		l, err := net.Listen("tcp", addr)
-		if err != nil {
-			continue
-		}
-		p, err := net.ListenPacket("udp", addr)
-		l.Close()
-		if err == nil {
-			p.Close()
-			return addr
-		}
-	}
-	t.Fatal("no free port between 20000 and 32000")
-	return ""
-}
-
 func (r *registryRun) newAgent(name string) *agent {
-	a := &agent{name: name, config: filepath.Join(r.home, name+".yaml"), out: program.NewOutput()}
+	a := &agent{name: name, config: filepath.Join(r.home, name+".yaml"), daemon: testcluster.NewDaemon(name)}
+	a.daemon.Attach(r.t)
 	var b strings.Builder
 	fmt.Fprintf(&b, "store:\n  endpoints: [\"%s\"]\nnode: {name: %s, addr: 10.0.0.%d}\nlease: {ttl: %v}\nservices:\n", strings.Join(r.endpoints(), `", "`), name, 1+len(r.agents), agentTTL)
 	for k := range r.services {
@@ -169,19 +148,12 @@ func (r *registryRun) newAgent(name string) *agent {
 }
 
 func (r *registryRun) start(a *agent) {
-	p, err := program.Start(a.out, "", nil, muster, "registrar", "--config="+a.config)
-	if err != nil {
+	if err := a.daemon.Exec(muster, "registrar", "--config="+a.config); err != nil {
 		r.t.Fatal(err)
 	}
-	r.t.Cleanup(func() {
-		p.Kill()
-		if r.t.Failed() {
-			r.t.Logf("output of %s:\n%s", a.name, program.Tail(p.Log()))
-		}
-	})
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.mu.proc, a.mu.dead = p, time.Time{}
+	a.mu.dead = time.Time{}
 	a.mu.turn++
 }
 
@@ -195,7 +167,7 @@ func (r *registryRun) kill(a *agent) {
 	defer a.mu.Unlock()
 	a.mu.well = false
 	a.mu.turn++
-	a.mu.proc.Kill()
+	a.daemon.Kill()
 	a.mu.dead, a.mu.lease = time.Now(), lease
 }
 
@@ -313,13 +285,13 @@ func (r *registryRun) storm(rng *rand.Rand, lasts time.Duration) (faults int) {
 				m.kill()
 			}
 		case 2:
-			m.signal(syscall.SIGSTOP, false)
+			m.Signal(r.t, syscall.SIGSTOP)
 			r.pause(upTo(3 * time.Second))
-			m.signal(syscall.SIGCONT, false)
+			m.Signal(r.t, syscall.SIGCONT)
 		case 3: // pause the agent, too briefly for its lease to expire
-			a.mu.proc.Cmd.Process.Signal(syscall.SIGSTOP)
+			a.daemon.Pause(r.t)
 			r.pause(upTo(agentTTL / 4))
-			a.mu.proc.Cmd.Process.Signal(syscall.SIGCONT)
+			a.daemon.Resume(r.t)
 		case 4: // the agent returns before its lease expires
 			r.kill(a)
 			r.pause(upTo(agentTTL / 2))

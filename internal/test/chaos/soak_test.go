@@ -53,9 +53,9 @@ func (s *soak) watch(ctx context.Context) {
 			return
 		}
 		for i, m := range s.load.members {
-			life := m.incarnation()
+			life := m.Starts()
 			u, err := m.usage(ctx)
-			if err != nil || life != m.incarnation() {
+			if err != nil || life != m.Starts() {
 				continue // the member is currently unreachable
 			}
 			s.mu.Lock()
@@ -89,7 +89,7 @@ func (m *member) usage(ctx context.Context) (usage, error) {
 		found++
 	}
 	if found != 3 {
-		return u, fmt.Errorf("%s reports only %d of the memory, goroutine and descriptor metrics", m.name, found)
+		return u, fmt.Errorf("%s reports only %d of the memory, goroutine and descriptor metrics", m.Name, found)
 	}
 	return u, nil
 }
@@ -134,8 +134,8 @@ func (s *soak) atRest(v *verdict, before []usage) string {
 				}
 			}
 		}
-		v.checked("members release resources after the load", ok, "%s had %v before the load, has %v after it", m.name, before[i], u)
-		parts = append(parts, fmt.Sprintf("%s: %v, before the load %v", m.name, u, before[i]))
+		v.checked("members release resources after the load", ok, "%s had %v before the load, has %v after it", m.Name, before[i], u)
+		parts = append(parts, fmt.Sprintf("%s: %v, before the load %v", m.Name, u, before[i]))
 	}
 	return strings.Join(parts, "; ")
 }

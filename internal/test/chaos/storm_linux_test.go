@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 // A storm injects every kind of fault into a cluster that is under load and runs in Linux
@@ -16,7 +18,7 @@ import (
 type storm struct {
 	*load
 	rng     *rand.Rand
-	wire    *wire
+	wire    *testcluster.Wire
 	small   *member // the member whose disk can be filled
 	disk    volume
 	filling string
@@ -46,7 +48,7 @@ func (s *storm) logf(format string, args ...any) {
 func TestStormOfFaultsInNamespaces(t *testing.T) {
 	t.Parallel()
 	seed := seed()
-	if !sandbox(t, fmt.Sprintf("-chaos=%v", *stormTime), fmt.Sprintf("-seed=%d", seed), "-faults="+*onlyFlag, fmt.Sprintf("-keep=%v", *keepFlag)) {
+	if !sandbox(t, seed) {
 		return
 	}
 	kinds, err := matchingFaults(*onlyFlag)
@@ -130,15 +132,10 @@ func startStorm(t *testing.T, seed uint64) *storm {
 		killed: map[killed]int{}, effects: map[string]*effect{},
 	}
 	const members = 3
-	w, err := newWire(seed, 1+members)
-	t.Cleanup(w.close)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.wire = w
+	s.wire = testcluster.NewWire(t, seed, 1+members)
 	var hosts []host
-	for _, p := range w.ports[1:] {
-		hosts = append(hosts, host{ip: p.ip, wrap: []string{"nsenter", "--net=/run/netns/" + p.ns}, offset: s.offset()})
+	for i := 1; i <= members; i++ {
+		hosts = append(hosts, host{ip: s.wire.Addr(i), wrap: s.wire.Enter(i), offset: s.offset()})
 	}
 	small := s.rng.IntN(members)
 	hosts[small].dir = s.disk.dir + "/data"
@@ -159,9 +156,9 @@ func (m *member) hasOwnClock() error {
 	if err != nil {
 		return err
 	}
-	its, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/time", m.process().Cmd.Process.Pid))
+	its, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/time", m.Current().Cmd.Process.Pid))
 	if err == nil && its == own {
-		err = fmt.Errorf("%s shares our clocks: a kernel with time namespaces is needed, 6.3 or later", m.name)
+		err = fmt.Errorf("%s shares our clocks: a kernel with time namespaces is needed, 6.3 or later", m.Name)
 	}
 	return err
 }

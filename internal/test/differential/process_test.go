@@ -48,9 +48,15 @@ type server struct {
 // A member is one server process.
 type member struct {
 	cluster.Member
-	process *program.Process
+	daemon  *cluster.Daemon
 	conn    *grpc.ClientConn
 	release []func() // functions that release the member's ports
+}
+
+func newMember(m cluster.Member) *member {
+	d := cluster.NewDaemon(m.Name)
+	d.Output = program.NewLimitedOutput(64 << 10)
+	return &member{Member: m, daemon: d}
 }
 
 // startServer starts a cluster with a command that accepts etcd's flags, and waits until it serves.
@@ -63,7 +69,7 @@ func startServer(ctx context.Context, name string, command []string, home string
 	}()
 	var initial []cluster.Member
 	for i := range members {
-		m := &member{Member: cluster.Member{Name: fmt.Sprintf("m%d", i)}}
+		m := newMember(cluster.Member{Name: fmt.Sprintf("m%d", i)})
 		if m.Dir, err = os.MkdirTemp(home, name+"-"); err != nil {
 			return nil, err
 		}
@@ -116,8 +122,8 @@ func (s *server) settle(ctx context.Context) error {
 }
 
 func (m *member) start(command []string, initial ...cluster.Member) (err error) {
-	args := slices.Concat(command[1:], m.Flags(), []string{cluster.InitialCluster(initial...), "--unsafe-no-fsync", "--log-level=warn"})
-	if m.process, err = program.Start(program.NewLimitedOutput(64<<10), "", nil, command[0], args...); err != nil {
+	flags := []string{cluster.InitialCluster(initial...), "--unsafe-no-fsync", "--log-level=warn"}
+	if err := m.daemon.Exec(slices.Concat(command, m.Flags(), flags)...); err != nil {
 		return err
 	}
 	m.conn, err = grpc.NewClient("passthrough:///"+m.Client, grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -129,11 +135,7 @@ func (m *member) start(command []string, initial ...cluster.Member) (err error) 
 func (m *member) await(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	err := cluster.Poll(ctx, requestTimeout, 5*time.Millisecond, func() error {
-		if m.process.Ended() {
-			cancel()
-			return fmt.Errorf("exited: %v", m.process.Cmd.ProcessState)
-		}
+	err := cluster.PollWhileAlive(ctx, requestTimeout, 5*time.Millisecond, []*cluster.Daemon{m.daemon}, func() error {
 		m.conn.ResetConnectBackoff()
 		return m.barrier(ctx)
 	})
@@ -184,7 +186,7 @@ func (s *server) gone() bool { return s.endsWithin(3 * time.Second) }
 
 func (s *server) endsWithin(d time.Duration) bool {
 	deadline := time.Now().Add(d)
-	return slices.ContainsFunc(s.members, func(m *member) bool { return m.process.ExitsWithin(time.Until(deadline)) })
+	return slices.ContainsFunc(s.members, func(m *member) bool { return m.daemon.ExitsWithin(time.Until(deadline)) })
 }
 
 // stop ends the server and removes its data.
@@ -193,9 +195,7 @@ func (s *server) stop() (err error) {
 		if m.conn != nil {
 			_ = m.conn.Close() // the error is irrelevant during shutdown
 		}
-		if m.process != nil {
-			m.process.Kill()
-		}
+		m.daemon.Kill()
 		for _, release := range m.release {
 			release()
 		}
@@ -204,7 +204,7 @@ func (s *server) stop() (err error) {
 	return err
 }
 
-func (m *member) logTail() string { return program.Tail(m.process.Log()) }
+func (m *member) logTail() string { return program.Tail(m.daemon.Log()) }
 
 // logTail returns the end of each member's log.
 func (s *server) logTail() string {

@@ -252,7 +252,7 @@ func save(t *testing.T, c *clientv3.Client, path string) {
 // on the restored data by running the command line "command", and returns that member.
 func restored(t *testing.T, file string, restore, command []string) *member {
 	t.Helper()
-	m := &member{Member: cluster.NewMember(t, "m0")}
+	m := newMember(cluster.NewMember(t, "m0"))
 	args := append(restore[1:len(restore):len(restore)], file, "--data-dir="+m.Dir,
 		"--name="+m.Name, cluster.InitialCluster(m.Member), "--initial-advertise-peer-urls="+m.URL(m.Peer))
 	if out, err := exec.CommandContext(t.Context(), restore[0], args...).CombinedOutput(); err != nil {

@@ -181,9 +181,7 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		runProgram(t, nil, "", muster, "ctl", own, "dc", "name", "us")
 		for range 2 {
 			link := start(t, program.NewOutput(), t.TempDir(), nil, muster, "link", "eu", own, "--from="+startStableCluster(t, 1).Members[0].Client)
-			if err := link.AwaitLine(within(t, time.Minute), "loaded all keys from the source"); err != nil {
-				t.Fatal(err)
-			}
+			link.Await(t, time.Minute, "loaded all keys from the source")
 			link.Kill()
 		}
 		return []string{"MusterLinkStale", "MusterLinkDeletesHeld"}
@@ -241,10 +239,10 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 	},
 	"a firewall": func(t *testing.T, watch func(...*Member)) []string {
 		c := newCluster(t, 3)
-		var wires []*wire
+		var wires []*cluster.Proxy
 		initial := "--initial-cluster="
 		for _, m := range c.Members {
-			w := newWire(t, m.Peer)
+			w := cluster.StartProxy(t, m.Peer)
 			wires = append(wires, w)
 			initial += m.Name + "=http://" + w.Endpoints[0] + ","
 			m.Args = append(slowElectionFlags, "--initial-advertise-peer-urls=http://"+w.Endpoints[0])
@@ -257,8 +255,8 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 			m.AwaitReady(t)
 		}
 		watch(c.Members...)
-		wires[2].stall(true, true)
-		wires[2].cut()
+		wires[2].Stall(cluster.Both)
+		wires[2].Cut()
 		return []string{"MusterMemberApart"}
 	},
 	"a leader that stands still": func(t *testing.T, watch func(...*Member)) []string {
@@ -369,12 +367,7 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		buildRelease(t, "879c6ff", dir) // this release has a lower feature level
 		c := newCluster(t, 3, slowElectionFlags...)
 		c.Members[0].Program = filepath.Join(dir, "muster")
-		for _, m := range c.Members {
-			m.Launch(t)
-		}
-		for _, m := range c.Members {
-			m.AwaitReady(t)
-		}
+		c.StartAll(t)
 		watch(c.Members...)
 		return []string{"MusterUpgradeUnfinished"}
 	},

@@ -101,7 +101,7 @@ func TestBackupCostOfAStalledRunner(t *testing.T) {
 		return metric(t, m, "go_memstats_heap_alloc_bytes") / (1 << 20)
 	}
 	runner := startBackupRunner(t, m)
-	runner.signal(t, syscall.SIGSTOP)
+	runner.Signal(t, syscall.SIGSTOP)
 	report := flood(t, c, "k", backupClients, min(*backupRound, budget.StallTime/2))
 	stalled := heap()
 	if openLogStreams(t, m) != 1 {
@@ -113,8 +113,8 @@ func TestBackupCostOfAStalledRunner(t *testing.T) {
 			t.Fatal("the member does not end the stalled stream")
 		}
 	}
-	runner.signal(t, syscall.SIGKILL)
-	runner.wait(t, waitTimeout)
+	runner.Signal(t, syscall.SIGKILL)
+	runner.Wait(t, waitTimeout)
 	cost := stalled - heap()
 	t.Logf("a runner that was stopped during %d puts (%d MiB) cost the member %.1f MiB", report.Done, report.Done*floodValue>>20, cost)
 	if cost >= 32 {

@@ -58,12 +58,12 @@ func TestRunnerLeavesAFrozenMember(t *testing.T) {
 	c, dir := startCluster(t, 3, "--unsafe-no-fsync"), t.TempDir()
 	store := must[blob.Store](t)(blob.Open(dir, blob.Options{}))
 	runner := launchRunner(t, nil, "--to", dir, "--unencrypted", "--endpoints", strings.Join(c.Endpoints(), ","))
-	awaitOutput(t, runner, "took a base")
+	runner.Await(t, waitTimeout, "took a base")
 	i := slices.IndexFunc(c.Members, func(m *Member) bool { return strings.Contains(runner.Log(), "endpoint="+m.Client) })
 	others := slices.Delete(slices.Clone(c.Members), i, i+1)
 	c.MakeLeader(t, connect(t, c.Endpoints()...), others[0])
 	c.Members[i].Pause(t)
-	defer c.Members[i].Cont(t)
+	defer c.Members[i].Resume(t)
 	awaitArchived(t, store, put(t, connect(t, others[0].Client), "k", "v").Header.Revision)
 }
 
@@ -107,8 +107,8 @@ func TestEnrolledRunnerReportsItsStateFromS3(t *testing.T) {
 
 	backup("forget", bucket).says(t, 1, "stop its runners first")
 	stop := func() {
-		runner.signal(t, syscall.SIGTERM)
-		if state := runner.wait(t, waitTimeout); !state.Success() {
+		runner.Signal(t, syscall.SIGTERM)
+		if state := runner.Wait(t, waitTimeout); !state.Success() {
 			t.Errorf("the runner ended with %v", state)
 		}
 	}

@@ -62,7 +62,7 @@ func TestLearnerServesBackupsWithoutAQuorum(t *testing.T) {
 		status, err := pb.NewMaintenanceClient(fromLearner).Status(ctx, &pb.StatusRequest{})
 		return err == nil && status.RaftAppliedIndex >= last.Index
 	})
-	voter.signal(t, syscall.SIGKILL)
+	voter.Signal(t, syscall.SIGKILL)
 	log = must[*source.Stream](t)(source.Follow(ctx, fromLearner, anchor))
 	var entries []archive.Entry
 	for anchor.Index+uint64(len(entries)) < last.Index {

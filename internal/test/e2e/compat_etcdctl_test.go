@@ -163,9 +163,7 @@ func (e etcdctl) testLease(t *testing.T) {
 	}
 	alive := e.start(t, "lease", "keep-alive", id[1]) // first, because the lease is short
 	e.want(t, "OK\n", "put", "lease/a", "1", "--lease="+id[1])
-	if err := alive.AwaitLine(within(t, waitTimeout), "lease "+id[1]+" keepalived with TTL(2)\n"); err != nil {
-		t.Fatal(err)
-	}
+	alive.Await(t, waitTimeout, "lease "+id[1]+" keepalived with TTL(2)\n")
 	if got := e.run(t, "", "lease", "timetolive", "--keys", id[1]); !regexp.MustCompile(`granted with TTL\(2s\), remaining\([012]s\), attached keys\(\[lease/a\]\)`).MatchString(got) {
 		t.Errorf("lease timetolive: %q", got)
 	}
@@ -184,9 +182,7 @@ func (e etcdctl) testLease(t *testing.T) {
 
 func (e etcdctl) testLock(t *testing.T) {
 	holder := e.start(t, "lock", "lock/x", "--ttl=5")
-	if err := holder.AwaitLine(within(t, waitTimeout), "lock/x/"); err != nil {
-		t.Fatal(err)
-	}
+	holder.Await(t, waitTimeout, "lock/x/")
 	out := t.TempDir() + "/got-it"
 	next := e.start(t, "lock", "lock/x", "--ttl=5", "touch", out)
 	eventually(t, "the second waits in line", func() bool {
@@ -195,9 +191,9 @@ func (e etcdctl) testLock(t *testing.T) {
 	if _, err := os.Stat(out); err == nil {
 		t.Error("two clients hold the lock")
 	}
-	holder.signal(t, syscall.SIGINT)
-	holder.wait(t, waitTimeout)
-	if state := next.wait(t, waitTimeout); state.ExitCode() != 0 {
+	holder.Signal(t, syscall.SIGINT)
+	holder.Wait(t, waitTimeout)
+	if state := next.Wait(t, waitTimeout); state.ExitCode() != 0 {
 		t.Errorf("lock with a command: %v, %s", state, next.Log())
 	}
 	if _, err := os.Stat(out); err != nil {
@@ -207,16 +203,12 @@ func (e etcdctl) testLock(t *testing.T) {
 
 func (e etcdctl) testElect(t *testing.T) {
 	leader := e.start(t, "elect", "elect/x", "one")
-	if err := leader.AwaitLine(within(t, waitTimeout), "one\n"); err != nil {
-		t.Fatal(err)
-	}
+	leader.Await(t, waitTimeout, "one\n")
 	observer := e.start(t, "elect", "--listen", "elect/x")
-	if err := observer.AwaitLine(within(t, waitTimeout), "one\n"); err != nil {
-		t.Fatal(err)
-	}
+	observer.Await(t, waitTimeout, "one\n")
 	next := e.start(t, "elect", "elect/x", "two")
-	leader.signal(t, syscall.SIGINT)
-	leader.wait(t, waitTimeout)
+	leader.Signal(t, syscall.SIGINT)
+	leader.Wait(t, waitTimeout)
 	for _, p := range []*process{next, observer} {
 		if err := p.AwaitLine(within(t, waitTimeout), "two\n"); err != nil {
 			t.Error(err)

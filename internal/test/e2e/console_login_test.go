@@ -86,13 +86,13 @@ func TestConsoleLoginIsOnlyForClientsAndNeedsNoQuorum(t *testing.T) {
 func TestConsoleLoginOfAUserWithACertificate(t *testing.T) {
 	t.Parallel()
 	d := issue(t, "m1")
-	d.run(t, "issue", "client", "root")
+	d.Run(t, "issue", "client", "root")
 	c := newCluster(t, 1, "--unsafe-no-fsync")
-	c.secure(d)
+	c.Secure(d)
 	m := c.Members[0]
 	m.Start(t)
 	ctl := func(user, args string) result {
-		return runProgram(t, nil, "", muster, slices.Concat([]string{"ctl", "--endpoints", m.URL(m.Client)}, d.ctl(user), strings.Fields(args))...)
+		return runProgram(t, nil, "", muster, slices.Concat([]string{"ctl", "--endpoints", m.URL(m.Client)}, d.User(user).ClientFlags(""), strings.Fields(args))...)
 	}
 	asRoot := func(commands ...string) {
 		for _, args := range commands {
@@ -111,10 +111,10 @@ func TestConsoleLoginOfAUserWithACertificate(t *testing.T) {
 
 	asRoot("user add anne --no-password")
 	r := ctl("anne", "console")
-	if !strings.Contains(r.stderr, "the browser needs one too") || !strings.Contains(r.stderr, d.path("ca.crt")) {
+	if !strings.Contains(r.stderr, "the browser needs one too") || !strings.Contains(r.stderr, d.Path("ca.crt")) {
 		t.Errorf("the notes are %q", r.stderr)
 	}
-	whoami := openLoginURL(t, d.config(t, "root"), r.stdout)
+	whoami := openLoginURL(t, d.User("root").Config(t), r.stdout)
 	if me := whoami(); me.User != "anne" {
 		t.Errorf("got %+v", me)
 	}

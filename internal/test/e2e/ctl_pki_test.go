@@ -46,26 +46,19 @@ func (c *managedCluster) pki(t *testing.T, args ...string) result {
 	return runProgram(t, c.Environ(), "", muster, append([]string{"pki"}, args...)...)
 }
 
-func (p *process) await(t *testing.T, text string) {
-	t.Helper()
-	if err := p.AwaitLine(within(t, 2*waitTimeout), text); err != nil {
-		t.Fatal(err)
-	}
-}
-
 func TestRotationListsResumesAndSkipsAStoppedHost(t *testing.T) {
 	t.Parallel()
 	c := startManaged(t, 3)
 	h := startWebHost(t, c, "h1", "--enroll-file="+c.TokenFile(t, "--for=agent"))
 	c.awaitNoLaggards(t)
-	h.signal(t, syscall.SIGTERM)
-	h.wait(t, waitTimeout)
+	h.Signal(t, syscall.SIGTERM)
+	h.Wait(t, waitTimeout)
 	old := c.pkiStatus(t).CAs[0]
 
 	rotate := start(t, program.NewOutput(), "", c.Environ(), muster, "pki", "rotate")
-	rotate.await(t, "  agent:h1 has not stored")
-	rotate.signal(t, syscall.SIGINT)
-	if code := rotate.wait(t, waitTimeout).ExitCode(); code != 130 || !strings.Contains(rotate.Log(), "pki rotate --resume") {
+	rotate.Await(t, 2*waitTimeout, "  agent:h1 has not stored")
+	rotate.Signal(t, syscall.SIGINT)
+	if code := rotate.Wait(t, waitTimeout).ExitCode(); code != 130 || !strings.Contains(rotate.Log(), "pki rotate --resume") {
 		t.Fatalf("exit code %d:\n%s", code, rotate.Log())
 	}
 	c.pki(t, "rotate", "--timeout=100ms").says(t, 1, "Continuing the rotation at step 1", "agent:h1", "--skip-lagging")
@@ -73,12 +66,12 @@ func TestRotationListsResumesAndSkipsAStoppedHost(t *testing.T) {
 	// The command outlasts the loss of the quorum, and never skips a member.
 	c.Members[0].Kill()
 	rotate = start(t, program.NewOutput(), "", c.Environ(), muster, "pki", "rotate", "--resume", "--skip-lagging", "--grace=0s", "--command-timeout=2s")
-	rotate.await(t, "  member:m0 does not answer")
+	rotate.Await(t, 2*waitTimeout, "  member:m0 does not answer")
 	c.Members[1].Kill()
-	rotate.await(t, "Waiting for the cluster")
+	rotate.Await(t, 2*waitTimeout, "Waiting for the cluster")
 	c.Launch(t, c.Members[0])
 	c.Launch(t, c.Members[1])
-	if code := rotate.wait(t, 2*waitTimeout).ExitCode(); code != 0 || !strings.Contains(rotate.Log(), "Skipped") || !strings.Contains(rotate.Log(), "pki export FILE") {
+	if code := rotate.Wait(t, 2*waitTimeout).ExitCode(); code != 0 || !strings.Contains(rotate.Log(), "Skipped") || !strings.Contains(rotate.Log(), "pki export FILE") {
 		t.Fatalf("exit code %d:\n%s", code, rotate.Log())
 	}
 	c.pki(t, "rotate").says(t, 1, "--again")
@@ -99,7 +92,7 @@ func TestReplacingAMemberAdvisesEnrollmentAndRotation(t *testing.T) {
 	c.awaitNoLaggards(t)
 	m := c.NewMember(t)
 	replacing := start(t, program.NewOutput(), "", c.Environ(), muster, "ctl", "member", "replace", "m1", "--name=m2", "--peer-urls="+m.URL(m.Peer))
-	replacing.await(t, "It is promoted once")
+	replacing.Await(t, 2*waitTimeout, "It is promoted once")
 	// Follow the printed instructions.
 	printed := func(command string) []string {
 		_, rest, _ := strings.Cut(replacing.Log(), "\n  "+command)
@@ -107,8 +100,8 @@ func TestReplacingAMemberAdvisesEnrollmentAndRotation(t *testing.T) {
 		return strings.Fields(line)
 	}
 	token := c.TokenFile(t, printed("muster ctl token create")...)
-	c.Launch(t, m, slices.Concat(printed("muster server --enroll-file FILE"), m.listenFlags()[1:], []string{"--enroll-file=" + token})...)
-	if code := replacing.wait(t, 2*waitTimeout).ExitCode(); code != 0 || !strings.Contains(replacing.Log(), "muster ctl pki rotate") {
+	c.Launch(t, m, slices.Concat(printed("muster server --enroll-file FILE"), listenFlags(m)[1:], []string{"--enroll-file=" + token})...)
+	if code := replacing.Wait(t, 2*waitTimeout).ExitCode(); code != 0 || !strings.Contains(replacing.Log(), "muster ctl pki rotate") {
 		t.Fatalf("exit code %d:\n%s", code, replacing.Log())
 	}
 	if s := c.pkiStatus(t); !slices.Equal(s.Exposed, []string{"m1"}) {
@@ -163,11 +156,11 @@ func TestARunningClusterIsAdoptedWithoutAFailedRequest(t *testing.T) {
 	}
 	endpoints := "--endpoints=" + strings.Join(urls, ",")
 	c.Env = append(root.env(), "MUSTER_ENDPOINTS="+strings.Join(urls, ","))
-	root.run(t, "issue", "client", "root")
-	progress := writeContinuously(t, sdk.Config{Endpoints: urls, TLS: root.config(t, "root"), Timeout: waitTimeout})
+	root.Run(t, "issue", "client", "root")
+	progress := writeContinuously(t, sdk.Config{Endpoints: urls, TLS: root.User("root").Config(t), Timeout: waitTimeout})
 	var hosts []*webHost
 	for _, name := range []string{"h1", "h2"} {
-		hosts = append(hosts, startWebHost(t, c, name, append(root.ctl("root"), endpoints)...))
+		hosts = append(hosts, startWebHost(t, c, name, append(root.User("root").ClientFlags(""), endpoints)...))
 	}
 	c.Ctl(t, "node", "drain", "h2")
 	instances := c.Ctl(t, "get", "/muster/v1/inst/", "--prefix", "--keys-only")
@@ -177,11 +170,11 @@ func TestARunningClusterIsAdoptedWithoutAFailedRequest(t *testing.T) {
 	c.pki(t, "adopt", "--dir", t.TempDir()).says(t, 3, "set --dir")
 	c.pki(t, "adopt", "--dir", string(other)).says(t, 1, "did not issue the certificate on the client port")
 	for _, name := range []string{"ca.crt", "ca.key"} {
-		replace(t, other.path(name), read(t, root.path(name)))
+		replace(t, other.Path(name), read(t, root.Path(name)))
 	}
 	c.pki(t, "adopt", "--dir", string(other)).says(t, 1, "did not issue the certificate on the peer port")
 	for range 2 {
-		c.pki(t, "adopt", "--dir", string(root.pkiDir)).says(t, 0, "Enroll yourself")
+		c.pki(t, "adopt", "--dir", string(root.PKI)).says(t, 0, "Enroll yourself")
 	}
 
 	admin := c.TokenFile(t, "--for=client", "--role=root", "--name=anne")
@@ -189,8 +182,8 @@ func TestARunningClusterIsAdoptedWithoutAFailedRequest(t *testing.T) {
 	c.Ctl(t, "enroll", "--enroll-file="+admin)
 	token := c.TokenFile(t, "--for=agent", "--uses=2", "--services=web")
 	for _, h := range hosts {
-		h.signal(t, syscall.SIGTERM)
-		h.wait(t, waitTimeout)
+		h.Signal(t, syscall.SIGTERM)
+		h.Wait(t, waitTimeout)
 		h.start(t, "--enroll-file="+token)
 		c.awaitOutput(t, func(out string) bool { return strings.Contains(out, "agent:"+h.name) }, "identity", "list")
 		h.awaitUp(t, c)
@@ -199,7 +192,7 @@ func TestARunningClusterIsAdoptedWithoutAFailedRequest(t *testing.T) {
 	c.pki(t, "rotate", "--timeout=100ms").says(t, 1, "member:m1 uses manually issued certificate files")
 	for _, m := range c.Members {
 		m.Stop(t)
-		m.Args = slices.DeleteFunc(m.Args, func(flag string) bool { return strings.Contains(flag, string(root.pkiDir)) })
+		m.Args = slices.DeleteFunc(m.Args, func(flag string) bool { return strings.Contains(flag, string(root.PKI)) })
 		m.Start(t)
 		progress()
 	}
@@ -255,7 +248,7 @@ func TestExportAndSnapshotBringBackALostCluster(t *testing.T) {
 		c.pki(t, "import", export, key, into).says(t, 0)
 	}
 
-	c.Launch(t, m, append(m.listenFlags(), "--init="+m.Client)...)
+	c.Launch(t, m, append(listenFlags(m), "--init="+m.Client)...)
 	m.AwaitReady(t)
 	if out := c.Ctl(t, "token", "list"); out != "" {
 		t.Errorf("tokens survived the restore: %s", out)
@@ -292,7 +285,7 @@ func TestResetGivesASnapshotWithoutAnExportNewCAs(t *testing.T) {
 	c.pki(t, "import", export, "--data-dir="+m.Dir, "--identity="+keyFile).says(t, 1, "add --reset")
 	c.pki(t, "import", export, "--data-dir="+m.Dir, "--identity="+keyFile, "--reset").says(t, 0)
 
-	c.Launch(t, m, append(m.listenFlags(), "--init="+m.Client, "--new-admin-profile")...)
+	c.Launch(t, m, append(listenFlags(m), "--init="+m.Client, "--new-admin-profile")...)
 	m.AwaitReady(t)
 	c.awaitOutput(t, func(out string) bool { return strings.Contains(out, "hello") }, "get", "greeting")
 	startWebHost(t, c, "h1", "--enroll-file="+c.TokenFile(t, "--for=agent"))

@@ -112,7 +112,7 @@ func TestTokenReplacesOnlyADeadMemberAtANewAddress(t *testing.T) {
 	c.failedStart(t, c.Environ(), successor, "a member with its name was running")
 	successor = c.NewMember(t)
 	successor.Name = old.Name
-	c.Launch(t, successor, append(successor.listenFlags(), "--enroll-file="+c.TokenFile(t, "--for=member", "--name="+old.Name))...)
+	c.Launch(t, successor, append(listenFlags(successor), "--enroll-file="+c.TokenFile(t, "--for=member", "--name="+old.Name))...)
 	successor.AwaitReady(t)
 	if list := c.Ctl(t, "member", "list"); strings.Count(list, "false") != 3 || !strings.Contains(list, successor.Peer) || strings.Contains(list, old.Peer) {
 		t.Errorf("the members are:\n%s", list)
@@ -121,7 +121,7 @@ func TestTokenReplacesOnlyADeadMemberAtANewAddress(t *testing.T) {
 		t.Errorf("the status does not mention the old machine's keys:\n%s", status)
 	}
 	c.Launch(t, old)
-	if state := old.wait(t, waitTimeout); !state.Success() || !strings.Contains(old.Log(), "was removed") {
+	if state := old.Wait(t, waitTimeout); !state.Success() || !strings.Contains(old.Log(), "was removed") {
 		t.Errorf("the old machine's member ends with %v:\n%s", state, tail(old.Log()))
 	}
 }

@@ -171,8 +171,8 @@ func TestDigGetsTheServiceWithItsAddress(t *testing.T) {
 	}
 	// On SIGTERM the sidecar removes the instance from DNS, stops the command, and then deletes the
 	// instance's key.
-	p.signal(t, syscall.SIGTERM)
-	p.wait(t, waitTimeout)
+	p.Signal(t, syscall.SIGTERM)
+	p.Wait(t, waitTimeout)
 	for _, server := range []string{m.DNS, elsewhere} {
 		awaitAnswer(t, server, webName, 0)
 	}
@@ -217,9 +217,9 @@ func TestSidecarReregistersAfterOutage(t *testing.T) {
 	t.Logf("registered again %v after the lease was revoked", time.Since(began))
 
 	// Suspend the sidecar until its lease expires.
-	p.signal(t, syscall.SIGSTOP)
+	p.Signal(t, syscall.SIGSTOP)
 	awaitAnswer(t, m.DNS, webName, 0)
-	p.signal(t, syscall.SIGCONT)
+	p.Signal(t, syscall.SIGCONT)
 	awaitAnswer(t, m.DNS, webName, 1)
 	requireNoTrace(t, "the sidecar", p.Log())
 }

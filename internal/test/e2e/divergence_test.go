@@ -18,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 // alterCheckpoint changes a stopped member's state by replacing one string with another of the same
@@ -91,7 +92,7 @@ func memberID(t *testing.T, c *Cluster, m *Member) string {
 // error. No other errors are allowed.
 func requireStopped(t *testing.T, m *Member, id string, before ...string) {
 	t.Helper()
-	m.wait(t, waitTimeout)
+	m.Wait(t, waitTimeout)
 	log := m.Log()
 	for _, msg := range before {
 		line := regexp.MustCompile(`(?m)^.*"level":"error".*` + msg + `.*\n`)
@@ -202,7 +203,7 @@ func TestHashTieSuspendsServiceUntilDivergedLeaderStops(t *testing.T) {
 	alterCheckpoint(t, odd, trueValue, forgedValue)
 
 	// With the third member down, neither hash has a majority.
-	two := &Cluster{Members: []*Member{odd, other}}
+	two := &Cluster{cluster.Cluster{Members: []*Member{odd, other}}}
 	for _, m := range two.Members {
 		m.Launch(t)
 	}

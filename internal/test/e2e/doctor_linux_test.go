@@ -74,7 +74,7 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 	}{
 		{"a member is down", func(t *testing.T) func(*testing.T) {
 			m2.Kill()
-			return m2.Start
+			return func(t *testing.T) { m2.Start(t) }
 		}, []string{"m2 is down", "connection refused", "Start it"}},
 		{"no quorum", func(t *testing.T) func(*testing.T) {
 			m2.Kill()
@@ -120,7 +120,7 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 			m2.Stop(t)
 			alterCheckpoint(t, m2, trueValue, forgedValue)
 			m2.Launch(t)
-			m2.wait(t, waitTimeout)
+			m2.Wait(t, waitTimeout)
 			return func(t *testing.T) {
 				if err := os.RemoveAll(m2.Dir); err != nil {
 					t.Fatal(err)
@@ -185,15 +185,15 @@ func TestTheDoctorSeesACertificateThatIsAboutToExpire(t *testing.T) {
 	t.Parallel()
 	d := issue(t, "m1")
 	c := newCluster(t, 1)
-	c.secure(d)
+	c.Secure(d)
 	m := c.Members[0]
-	file := d.path("m1", "server.crt")
+	file := d.Path("m1", "server.crt")
 	good := must[[]byte](t)(os.ReadFile(file))
 	block, rest := pem.Decode(good)
 	leaf := must[*x509.Certificate](t)(x509.ParseCertificate(block.Bytes))
-	ca := must[[]byte](t)(os.ReadFile(d.path("ca.crt")))
+	ca := must[[]byte](t)(os.ReadFile(d.Path("ca.crt")))
 	caBlock, _ := pem.Decode(ca)
-	keyFile := must[[]byte](t)(os.ReadFile(d.path("ca.key")))
+	keyFile := must[[]byte](t)(os.ReadFile(d.Path("ca.key")))
 	keyBlock, _ := pem.Decode(keyFile)
 	key := must[any](t)(x509.ParsePKCS8PrivateKey(keyBlock.Bytes))
 	leaf.NotBefore, leaf.NotAfter = time.Now().Add(-90*24*time.Hour), time.Now().Add(5*time.Hour)
@@ -202,7 +202,7 @@ func TestTheDoctorSeesACertificateThatIsAboutToExpire(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.Start(t)
-	args := append([]string{"--endpoints=https://" + m.Client}, d.ctl("anne")...)
+	args := append([]string{"--endpoints=https://" + m.Client}, d.User("anne").ClientFlags("")...)
 	awaitDoctorOutput(t, args, "The certificate of m1 at https://"+m.Client+" expires in 5 hours", "Issue it again")
 	if err := os.WriteFile(file, good, 0o600); err != nil {
 		t.Fatal(err)

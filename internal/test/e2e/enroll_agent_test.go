@@ -57,14 +57,7 @@ func (h enrolledHost) launch(t *testing.T, env []string, args ...string) {
 func (h enrolledHost) run(t *testing.T, env []string, args ...string) {
 	t.Helper()
 	h.launch(t, env, args...)
-	awaitOutput(t, h.process, "agent is ready")
-}
-
-func awaitOutput(t *testing.T, p *process, text string) {
-	t.Helper()
-	if err := p.AwaitLine(within(t, waitTimeout), text); err != nil {
-		t.Fatal(err)
-	}
+	h.Await(t, waitTimeout, "agent is ready")
 }
 
 // control runs a subcommand of `muster agent`, and returns its output.
@@ -164,9 +157,9 @@ func TestAFailedFirstStartKeepsTheToken(t *testing.T) {
 
 	m.Stop(t)
 	h.launch(t, nil, token)
-	awaitOutput(t, h.process, "connection refused")
-	h.signal(t, syscall.SIGTERM)
-	if state := h.wait(t, waitTimeout); !state.Success() {
+	h.Await(t, waitTimeout, "connection refused")
+	h.Signal(t, syscall.SIGTERM)
+	if state := h.Wait(t, waitTimeout); !state.Success() {
 		t.Errorf("a signal ended the wait with %v", state)
 	}
 	h.launch(t, nil, token)
@@ -286,7 +279,7 @@ func TestStandaloneDaemonsReportManualCertificates(t *testing.T) {
 	} {
 		metrics := freePort(t)
 		p := start(t, program.NewOutput(), "", nil, muster, append(command, metrics, "--endpoints", c.Members[0].Client, "--cacert", ca, "--cert", cert, "--key", key)...)
-		awaitOutput(t, p, "client until 2")
+		p.Await(t, waitTimeout, "client until 2")
 		wantText(t, mustRequest(t, "", "GET", metrics+"/metrics", ""), expiry, expiryMetric("ca"))
 	}
 }

@@ -35,13 +35,13 @@ func startManaged(t *testing.T, n int, args ...string) *managedCluster {
 	t.Helper()
 	c := newManaged(t, args...)
 	first := c.NewMember(t)
-	c.Launch(t, first, slices.Concat(first.listenFlags(), []string{"--init=" + first.Client})...)
+	c.Launch(t, first, slices.Concat(listenFlags(first), []string{"--init=" + first.Client})...)
 	first.AwaitReady(t)
 	if n > 1 {
 		token := c.TokenFile(t, "--for=member", fmt.Sprintf("--uses=%d", n-1))
 		for range n - 1 {
 			m := c.NewMember(t)
-			c.Launch(t, m, slices.Concat(m.listenFlags(), []string{"--enroll-file=" + token})...)
+			c.Launch(t, m, slices.Concat(listenFlags(m), []string{"--enroll-file=" + token})...)
 		}
 	}
 	for _, m := range c.Members {
@@ -60,7 +60,7 @@ func (c *managedCluster) NewMember(t *testing.T) *Member {
 }
 
 // listenFlags returns the flags that the first start of a managed member needs to share a machine.
-func (m *Member) listenFlags() []string {
+func listenFlags(m *Member) []string {
 	return []string{"--name=" + m.Name, "--listen-client-urls=" + m.URL(m.Client), "--listen-peer-urls=" + m.URL(m.Peer)}
 }
 
@@ -68,7 +68,7 @@ func (m *Member) listenFlags() []string {
 // it restarts a member from its saved settings. Use it instead of m.Launch.
 func (c *managedCluster) Launch(t *testing.T, m *Member, args ...string) {
 	t.Helper()
-	m.process = start(t, m.out, "", c.Environ(), muster, c.serverArgs(m, args...)...)
+	m.Process = start(t, m.Output, "", c.Environ(), muster, c.serverArgs(m, args...)...)
 }
 
 func (c *managedCluster) serverArgs(m *Member, args ...string) []string {

@@ -40,7 +40,7 @@ func TestManyHostsEnrollWhileNoOtherRequestFails(t *testing.T) {
 	}))
 	stop, began := startBystanders(within(t, 2*crowdTimeout), t, c), time.Now()
 	crowd := start(t, program.NewOutput(), "", []string{crowdEnv + "=" + string(spec)}, must[string](t)(os.Executable()))
-	if state := crowd.wait(t, 2*crowdTimeout); !state.Success() {
+	if state := crowd.Wait(t, 2*crowdTimeout); !state.Success() {
 		t.Errorf("the hosts: %v:\n%s", state, tail(crowd.Log()))
 	}
 	took := time.Since(began)

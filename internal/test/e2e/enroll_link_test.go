@@ -28,8 +28,8 @@ func TestALinkNeedsOnlyTwoTokens(t *testing.T) {
 		return p
 	}
 	stop := func(p *process) {
-		p.signal(t, syscall.SIGTERM)
-		p.wait(t, waitTimeout)
+		p.Signal(t, syscall.SIGTERM)
+		p.Wait(t, waitTimeout)
 	}
 	replicates := func(value string) {
 		t.Helper()
@@ -39,7 +39,7 @@ func TestALinkNeedsOnlyTwoTokens(t *testing.T) {
 	flags := []string{"--data-dir", first, "--keys=/config/=/eu/", "--name=a"}
 
 	swapped := launch(nil, append(flags, "--enroll-file", source, "--from-enroll-file", local)...)
-	swapped.wait(t, waitTimeout)
+	swapped.Wait(t, waitTimeout)
 	wantText(t, swapped.Log(), "the tokens are swapped")
 
 	active := launch(nil, append(flags, "--enroll-file", local, "--from-enroll-file", source, "--metrics-listen", metrics)...)
@@ -52,7 +52,7 @@ func TestALinkNeedsOnlyTwoTokens(t *testing.T) {
 		"MUSTER_LINK_DATA_DIR=" + second, "MUSTER_LINK_KEYS=/config/=/eu/", "MUSTER_LINK_NAME=b",
 		"MUSTER_LINK_ENROLL_FILE=" + local, "MUSTER_FROM_ENROLL_TOKEN=" + string(read(t, source)),
 	})
-	awaitOutput(t, standby, "standing by")
+	standby.Await(t, waitTimeout, "standing by")
 	stop(active)
 	replicates("2")
 	stop(standby)
@@ -60,7 +60,7 @@ func TestALinkNeedsOnlyTwoTokens(t *testing.T) {
 	us.Ctl(t, "identity", "revoke", "link:copy-eu.a")
 	eu.Ctl(t, "identity", "revoke", "link:link-us.a")
 	revoked := launch(nil, append(flags, "--enroll-file", local, "--from-enroll-file", source)...)
-	revoked.wait(t, waitTimeout)
+	revoked.Wait(t, waitTimeout)
 	wantText(t, revoked.Log(), "the local cluster refuses the link", "link:copy-eu.a was revoked")
 	active = launch(nil, append(flags,
 		"--enroll-file", us.TokenFile(t, "--for=link", "--dc=eu", "--writer", "--name=copy-eu.a"),
@@ -84,7 +84,7 @@ func TestALinkNeedsOnlyTwoTokens(t *testing.T) {
 	active = launch(nil, flags...)
 	replicates("4")
 	wantText(t, us.Ctl(t, "dc", "forget", "eu"), "identity revoke link:copy-eu.a", "identity revoke link:copy-eu.b")
-	if state := active.wait(t, waitTimeout); !state.Success() {
+	if state := active.Wait(t, waitTimeout); !state.Success() {
 		t.Errorf("the forgotten link ended with %v", state)
 	}
 }

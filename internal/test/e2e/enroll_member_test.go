@@ -25,7 +25,7 @@ import (
 // failedStart runs a member that must refuse to start, and requires its error to contain want.
 func (c *managedCluster) failedStart(t *testing.T, env []string, m *Member, want string, args ...string) {
 	t.Helper()
-	r := runProgram(t, env, "", muster, c.serverArgs(m, slices.Concat(m.listenFlags(), args)...)...)
+	r := runProgram(t, env, "", muster, c.serverArgs(m, slices.Concat(listenFlags(m), args)...)...)
 	if r.code == 0 || !strings.Contains(r.stderr, want) {
 		t.Fatalf("%s %v: exit code %d, want an error with %q:\n%s", m.Name, args, r.code, want, r.stderr)
 	}
@@ -101,7 +101,7 @@ func TestInitServesCertificateAndPasswordUsers(t *testing.T) {
 	c.Launch(t, m, "--new-admin-profile")
 	m.AwaitReady(t)
 	c.Ctl(t, "get", "k")
-	if n := strings.Count(m.out.String(), "Created a secure cluster"); n != 1 {
+	if n := strings.Count(m.Output.String(), "Created a secure cluster"); n != 1 {
 		t.Errorf("the next steps were printed %d times", n)
 	}
 }
@@ -154,12 +154,12 @@ func TestFounderThatLostItsDiskReturnsWithAToken(t *testing.T) {
 	taken.Close()
 	requireMissing(t, m.Dir)
 
-	c.Launch(t, m, slices.Concat(m.listenFlags(), []string{"--enroll-file=" + named})...)
+	c.Launch(t, m, slices.Concat(listenFlags(m), []string{"--enroll-file=" + named})...)
 	m.AwaitReady(t)
 	if got := c.Ctl(t, "--endpoints", m.URL(m.Client), "get", "k", "--print-value-only"); got != "v\n" {
 		t.Errorf("the member returns %q", got)
 	}
-	if token := strings.TrimSpace(string(read(t, named))); strings.Contains(m.out.String(), token) {
+	if token := strings.TrimSpace(string(read(t, named))); strings.Contains(m.Output.String(), token) {
 		t.Error("the token was logged")
 	}
 	fourth := newMember(t, "m0")
@@ -252,7 +252,7 @@ func TestSingleMemberMovesAndMovesBack(t *testing.T) {
 	other.Scheme = "https"
 	for _, to := range []*Member{other, m} {
 		m.Kill()
-		c.Launch(t, m, append(to.listenFlags(), "--init="+to.Client)...)
+		c.Launch(t, m, append(listenFlags(to), "--init="+to.Client)...)
 		m.AwaitReady(t)
 		eventually(t, "the admin profile to follow", func() bool {
 			return slices.Contains(must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints(), to.URL(to.Client))
@@ -273,7 +273,7 @@ func TestOutdatedKeyringWithoutDataYieldsToAToken(t *testing.T) {
 	c.failedStart(t, nil, m, "is for the name m9", "--enroll-file="+c.TokenFile(t, "--for=member", "--name=m9"))
 	must[*keyring.Keyring](t)(keyring.Open(keyring.Dir(m.Dir)))
 	token := "--enroll-file=" + c.TokenFile(t, "--for=member")
-	c.Launch(t, m, append(m.listenFlags(), token)...)
+	c.Launch(t, m, append(listenFlags(m), token)...)
 	m.AwaitReady(t)
 
 	wiped := newMember(t, m.Name)
@@ -293,7 +293,7 @@ func TestSnapshotIsRestoredBesideAKeyring(t *testing.T) {
 	must[*keyring.Keyring](t)(keyring.Install(keyring.Dir(m.Dir), ring.Export()))
 	c.Ctl(t, "snapshot", "restore", snapshot, "--data-dir", m.Dir)
 
-	c.Launch(t, m, slices.Concat(m.listenFlags(), []string{"--init=" + m.Client})...)
+	c.Launch(t, m, slices.Concat(listenFlags(m), []string{"--init=" + m.Client})...)
 	m.AwaitReady(t)
 	if got := c.Ctl(t, "get", "k", "--print-value-only"); got != "v\n" || strings.Contains(m.Log(), "Created a secure cluster") {
 		t.Errorf("the restored member returns %q, or reports a new cluster", got)

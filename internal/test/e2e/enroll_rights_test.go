@@ -28,7 +28,7 @@ func TestANamedTokenChangesTheRightsOfAHost(t *testing.T) {
 	awaitAddresses(t, h.dns, db, "10.0.0.7")
 	key := string(read(t, h.path("agent/identity/client.key")))
 	reload(older)
-	awaitOutput(t, h.process, "has enrolled with a newer token")
+	h.Await(t, waitTimeout, "has enrolled with a newer token")
 
 	reload(token("--role=app"))
 	awaitRights("roles=app services=db,web")

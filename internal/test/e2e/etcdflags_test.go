@@ -87,7 +87,7 @@ func TestBootstrapWithDiscoveryToken(t *testing.T) {
 
 	late := newMember(t, "m4", "--discovery-token=new", "--discovery-endpoints="+registry.Client)
 	late.Launch(t)
-	if state := late.wait(t, waitTimeout); state.ExitCode() != 1 || !strings.Contains(late.Log(), "already has all 3 initial members") {
+	if state := late.Wait(t, waitTimeout); state.ExitCode() != 1 || !strings.Contains(late.Log(), "already has all 3 initial members") {
 		t.Errorf("a fourth: %v\n%s", state, tail(late.Log()))
 	}
 

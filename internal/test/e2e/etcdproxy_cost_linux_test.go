@@ -28,9 +28,7 @@ func TestEtcdEndpointCosts(t *testing.T) {
 	ours, theirs := freePort(t), freePort(t)
 	agent := startEndpoint(t, "agent", "--data-dir", t.TempDir(), "--endpoints", member.Client, "--etcd-listen", ours)
 	etcd := start(t, program.NewOutput(), t.TempDir(), nil, *etcdForProxy, "grpc-proxy", "start", "--endpoints", member.Client, "--listen-addr", theirs)
-	if err := etcd.AwaitLine(within(t, waitTimeout), "started gRPC proxy"); err != nil {
-		t.Fatal(err)
-	}
+	etcd.Await(t, waitTimeout, "started gRPC proxy")
 	for _, callers := range []int{1, 64} {
 		const rounds = 5
 		var a, e []time.Duration

@@ -17,9 +17,7 @@ import (
 func startEndpoint(t *testing.T, args ...string) *process {
 	t.Helper()
 	p := start(t, program.NewOutput(), t.TempDir(), nil, muster, args...)
-	if err := p.AwaitLine(within(t, waitTimeout), "agent is ready"); err != nil {
-		t.Fatal(err)
-	}
+	p.Await(t, waitTimeout, "agent is ready")
 	t.Cleanup(func() { requireNoTrace(t, "the etcd endpoint", p.Log()) })
 	return p
 }
@@ -32,18 +30,18 @@ func startBehindAgent(t *testing.T) (c *Cluster, restart func()) {
 	c = startSecured(t, "m1")
 	m, hidden := c.Members[0], freePort(t)
 	e, _ := rootLoginFor(m.Client)
-	e.run(t, "issue", "client", "root")
-	m.process.Kill()
+	e.Run(t, "issue", "client", "root")
+	m.Kill()
 	m.Args = append(m.Args, "--listen-client-urls=https://"+hidden)
 	m.Start(t)
 	args := append([]string{
 		"agent", "--data-dir", t.TempDir(), "--endpoints", hidden, "--etcd-listen", m.Client, "--etcd-prefixes", "t,kv/",
-		"--etcd-cert-file", e.path("m1", "server.crt"), "--etcd-key-file", e.path("m1", "server.key"),
-	}, e.ctl("root")...)
+		"--etcd-cert-file", e.Path("m1", "server.crt"), "--etcd-key-file", e.Path("m1", "server.key"),
+	}, e.User("root").ClientFlags("")...)
 	agent := startEndpoint(t, args...)
 	return c, func() {
-		agent.signal(t, syscall.SIGTERM)
-		agent.wait(t, waitTimeout)
+		agent.Signal(t, syscall.SIGTERM)
+		agent.Wait(t, waitTimeout)
 		agent = startEndpoint(t, args...)
 	}
 }
@@ -70,7 +68,7 @@ func TestEtcdEndpointHidesAgentIdentityAndSurvivesOutage(t *testing.T) {
 	get(t, cl, "kv/k", clientv3.WithSerializable())
 	refused := func(commands ...string) {
 		t.Helper()
-		for want, flags := range map[string][]string{"user name is empty": e.ctl("root")[:2], `certificate "root" cannot authenticate a user through a proxy`: e.ctl("root")} {
+		for want, flags := range map[string][]string{"user name is empty": e.User("root").ClientFlags("")[:2], `certificate "root" cannot authenticate a user through a proxy`: e.User("root").ClientFlags("")} {
 			for _, command := range commands {
 				args := append(strings.Fields("ctl "+command+" --endpoints "+m.Client), flags...)
 				if r := runProgram(t, nil, "", muster, args...); r.code == 0 || !strings.Contains(r.stderr, want) {
@@ -80,7 +78,7 @@ func TestEtcdEndpointHidesAgentIdentityAndSurvivesOutage(t *testing.T) {
 		}
 	}
 	refused("get kv/k --consistency s", "put kv/k v", "watch kv/k", "lease keep-alive --once 7", "user list", "snapshot save all.db")
-	m.process.Kill()
+	m.Kill()
 	restart()
 	refused("get kv/k --consistency s")
 	for _, cl := range []*clientv3.Client{cl, connect(t, m.Client)} {
@@ -118,9 +116,9 @@ func TestEtcdEndpointFailsOverFromHungOrDeadMembers(t *testing.T) {
 		return header
 	}
 	watched := byID[(<-changes).Header.MemberId]
-	watched.signal(t, syscall.SIGSTOP)
+	watched.Signal(t, syscall.SIGSTOP)
 	write("while it hangs")
-	watched.process.Kill()
+	watched.Kill()
 	last := write("after its death").Revision
 	for version, rev := int64(1), int64(0); rev < last; {
 		got := <-changes

@@ -101,7 +101,7 @@ func (r *exampleRig) service(example string, args ...string) *process {
 
 func (r *exampleRig) requireSuccess(p *process) {
 	r.t.Helper()
-	if state := p.wait(r.t, recoveryTime); !state.Success() {
+	if state := p.Wait(r.t, recoveryTime); !state.Success() {
 		r.t.Errorf("%v ended with %v:\n%s", p.Cmd.Args, state, tail(p.Log()))
 	}
 }
@@ -199,7 +199,7 @@ func (r *exampleRig) monitor() exampleCheck {
 		guest := r.unique("guest")
 		var visitor *process
 		r.awaitOutput(guest+" has joined", func() { visitor = r.command("monitor", "--name", name, "--join", guest) }, p)
-		r.awaitOutput(guest+" has left", func() { visitor.signal(r.t, syscall.SIGTERM) }, p)
+		r.awaitOutput(guest+" has left", func() { visitor.Signal(r.t, syscall.SIGTERM) }, p)
 		r.requireSuccess(visitor)
 		r.await("one membership of the resident", func() bool {
 			log := p.Log()

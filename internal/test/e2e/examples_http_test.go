@@ -41,7 +41,7 @@ func (r *exampleRig) httpRecipes() exampleCheck {
 		for _, p := range workers {
 			// Allow twice the usual recovery time. If the reply to a lock request was lost, the
 			// lock can stay held even after the claimed item's lease has expired.
-			if state := p.wait(t, 2*recoveryTime); !state.Success() {
+			if state := p.Wait(t, 2*recoveryTime); !state.Success() {
 				t.Errorf("%v ended with %v:\n%s", p.Cmd.Args, state, tail(p.Log()))
 			}
 		}

@@ -69,7 +69,7 @@ func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 				r.verify(event.name, append(commands, checks...))
 			}
 			for _, p := range r.services {
-				p.signal(t, syscall.SIGTERM)
+				p.Signal(t, syscall.SIGTERM)
 			}
 			for _, p := range r.services {
 				r.requireSuccess(p)
@@ -109,12 +109,7 @@ func buildExamples(t *testing.T) string {
 
 func relaunch(t *testing.T, c *Cluster) {
 	t.Helper()
-	for _, m := range c.Members {
-		m.Launch(t)
-	}
-	for _, m := range c.Members {
-		m.AwaitReady(t)
-	}
+	c.StartAll(t)
 }
 
 // restoreCluster takes a backup and, a little later, restores all members from it.

@@ -115,7 +115,7 @@ var incidents = map[string]func(incident){
 	"a clean shutdown": func(i incident) {
 		p := i.background("registrar", "run", "--name=batch", "--id=one", "--addr=192.0.2.1", "--port=http=80", "--drain-delay=100ms")
 		i.answers("explain/service?name=batch", "note.dns_in")
-		p.signal(i.T, syscall.SIGTERM)
+		p.Signal(i.T, syscall.SIGTERM)
 		i.says("explain service batch", "one was deregistered.…Timeline…announced that it is shutting down")
 	},
 	"a drained node": func(i incident) {
@@ -160,7 +160,7 @@ var incidents = map[string]func(incident){
 		proxied.says("top --interval=1s", "CLIENT…127.0.0.1")
 	},
 	"a frozen holder": func(i incident) {
-		i.hold("cron", "4").signal(i.T, syscall.SIGSTOP)
+		i.hold("cron", "4").Signal(i.T, syscall.SIGSTOP)
 		i.says("explain lock cron", "cron is free.…its lease expired: the process died, hung…Timeline")
 	},
 	"a service deleted by mistake": func(i incident) {

@@ -7,6 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -76,10 +77,10 @@ func TestLockSurvivesHungLeaderDisk(t *testing.T) {
 // The connection to the leader drops its in-flight data and recovers before the election timeout.
 func TestLockSurvivesBriefPeerDisconnection(t *testing.T) {
 	c := newCluster(t, 3)
-	wires := map[*Member]*wire{}
+	wires := map[*Member]*cluster.Proxy{}
 	initial := "--initial-cluster="
 	for _, m := range c.Members {
-		wires[m] = newWire(t, m.Peer)
+		wires[m] = cluster.StartProxy(t, m.Peer)
 		initial += m.Name + "=http://" + wires[m].Endpoints[0] + ","
 	}
 	for _, m := range c.Members {
@@ -96,15 +97,15 @@ func TestLockSurvivesBriefPeerDisconnection(t *testing.T) {
 	}
 	cl := connect(t, follower.Client)
 	lease := putWithLease(t, cl, "lock", 5)
-	wires[leader].stall(true, true)
+	wires[leader].Stall(cluster.Both)
 	answered := make(chan error, 1)
 	go func() {
 		_, err := cl.KeepAliveOnce(watchContext(t), lease)
 		answered <- err
 	}()
 	<-time.After(300 * time.Millisecond)
-	wires[leader].cut()
-	wires[leader].resume()
+	wires[leader].Cut()
+	wires[leader].Resume()
 	if err := <-answered; err != nil {
 		t.Errorf("the in-flight renewal failed: %v", err)
 	}

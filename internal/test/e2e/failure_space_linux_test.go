@@ -102,7 +102,7 @@ func TestFullDiskStopsMemberWithoutLosingAcknowledgedWrites(t *testing.T) {
 			t.Fatal("the disk did not fill up")
 		}
 	}
-	m.wait(t, waitTimeout)
+	m.Wait(t, waitTimeout)
 	requireRefusal(t, result{m.Cmd.ProcessState.ExitCode(), "", m.Log()}, 1, "no space left on device", m.Dir, "free up disk space")
 	// A restart on the full disk reports the same error and damages nothing.
 	requireStartFails(t, m, 1, "no space left on device", m.Dir)

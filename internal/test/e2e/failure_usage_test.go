@@ -42,7 +42,7 @@ func requireRefusal(t *testing.T, r result, code int, wants ...string) {
 // requireStartFails runs a member and checks that it refuses to start.
 func requireStartFails(t *testing.T, m *Member, code int, wants ...string) {
 	t.Helper()
-	requireRefusal(t, runProgram(t, nil, "", muster, m.Flags()...), code, wants...)
+	requireRefusal(t, runProgram(t, nil, "", muster, m.CommandArgs()...), code, wants...)
 }
 
 func writeFile(t *testing.T, name, content string) string {

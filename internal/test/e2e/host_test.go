@@ -57,8 +57,8 @@ func (h *agentHost) start(t *testing.T, binary string, endpoints ...string) {
 
 func (h *agentHost) stop(t *testing.T) {
 	t.Helper()
-	h.signal(t, syscall.SIGTERM)
-	h.wait(t, waitTimeout)
+	h.Signal(t, syscall.SIGTERM)
+	h.Wait(t, waitTimeout)
 }
 
 // rendered returns the contents of the file "out", or "" if it does not exist.

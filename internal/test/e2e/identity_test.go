@@ -57,7 +57,7 @@ func TestWipedMemberRefusesOriginalBootstrapCommand(t *testing.T) {
 	}()
 	for _, when := range []string{"at first", "and with its peers gone"} {
 		first.Launch(t)
-		if state := first.wait(t, waitTimeout); state.ExitCode() != 1 {
+		if state := first.Wait(t, waitTimeout); state.ExitCode() != 1 {
 			t.Errorf("%s: exit code %d, want 1", when, state.ExitCode())
 		}
 		for _, part := range []string{"has already run", membership.FormatID(old.ClusterId), "member remove " + membership.FormatID(old.MemberId), "member add m1 --peer-urls=http://" + first.Peer, b.Client} {

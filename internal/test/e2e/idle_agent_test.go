@@ -39,7 +39,7 @@ func startMetered(t *testing.T) (c *managedCluster, metricsAddrs []string) {
 			join = "--enroll-file=" + c.TokenFile(t, "--for=member")
 		}
 		metricsAddrs = append(metricsAddrs, freePort(t))
-		c.Launch(t, m, append(m.listenFlags(), join, "--listen-metrics-urls=http://"+metricsAddrs[i])...)
+		c.Launch(t, m, append(listenFlags(m), join, "--listen-metrics-urls=http://"+metricsAddrs[i])...)
 		m.AwaitReady(t)
 	}
 	return c, metricsAddrs

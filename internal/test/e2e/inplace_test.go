@@ -111,17 +111,10 @@ func TestStrictReconfigCheckFollowsReceivingMember(t *testing.T) {
 	c := newCluster(t, 3)
 	lax := c.Members[1]
 	lax.Args = append(lax.Args, "--strict-reconfig-check=false")
-	for _, m := range c.Members {
-		m.Launch(t)
-	}
-	for _, m := range c.Members {
-		m.AwaitReady(t)
-	}
+	c.StartAll(t)
 	// Wait for the cluster's feature level to rise. Until then, the leader's
 	// --strict-reconfig-check setting applies to all requests, as in earlier releases.
-	if err := lax.AwaitLine(within(t, waitTimeout), "raised the cluster's feature level"); err != nil {
-		t.Fatal(err)
-	}
+	lax.Await(t, waitTimeout, "raised the cluster's feature level")
 	c.MakeLeader(t, connect(t, c.Endpoints()...), c.Members[0])
 	c.Members[2].Kill()
 	add := func(m *Member) error {

@@ -13,12 +13,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
 
 // newJoiningCluster returns a cluster whose members share a peer list and authenticate with either
 // a secret or certificates from d.
-func newJoiningCluster(t *testing.T, n int, d pkiDir) *Cluster {
+func newJoiningCluster(t *testing.T, n int, d cluster.PKI) *Cluster {
 	t.Helper()
 	c := &Cluster{}
 	var peers []string
@@ -38,7 +39,7 @@ func newJoiningCluster(t *testing.T, n int, d pkiDir) *Cluster {
 		}
 	}
 	if d != "" {
-		c.secure(d)
+		c.Secure(d)
 		for _, m := range c.Members {
 			for i, a := range m.Args {
 				if strings.HasPrefix(a, "--initial-cluster=") {
@@ -144,19 +145,14 @@ func TestWipedMembersRejoinWithSameCommandLine(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		t.Run(fmt.Sprintf("TLS %t", secure), func(t *testing.T) {
 			t.Parallel()
-			var d pkiDir
+			var d cluster.PKI
 			var config *tls.Config
 			if secure {
 				d = issue(t, "m1", "m2", "m3")
-				config = d.config(t, "anne")
+				config = d.User("anne").Config(t)
 			}
 			c := newJoiningCluster(t, 3, d)
-			for _, m := range c.Members {
-				m.Launch(t)
-			}
-			for _, m := range c.Members {
-				m.AwaitReady(t)
-			}
+			c.StartAll(t)
 			load := c.load(t, config)
 			for _, m := range c.Members {
 				m.Stop(t)

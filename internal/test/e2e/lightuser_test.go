@@ -117,7 +117,7 @@ func runBeside(t *testing.T, load heavyLoad, heavyAddr, lightAddr string) (misse
 	}
 	pace(t.Context(), rampUp)
 	loaded := measureAll(t.Context(), ops, *lightFor)
-	state := heavy.wait(t, 2*time.Minute)
+	state := heavy.Wait(t, 2*time.Minute)
 	report := strings.TrimSpace(strings.TrimPrefix(heavy.Log(), heavyBegun))
 	if !state.Success() {
 		missed = append(missed, "the heavy user failed: "+tail(report))

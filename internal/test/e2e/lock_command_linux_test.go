@@ -15,9 +15,7 @@ func TestKillingLockHolderEndsCommandsChildren(t *testing.T) {
 	c := startCluster(t, 1)
 	p := start(t, program.NewOutput(), t.TempDir(), nil, muster, "ctl", "--endpoints="+strings.Join(c.Endpoints(), ","),
 		"lock", "nightly", "--", "sh", "-c", "sleep 600 & echo pid $! .; wait")
-	if err := p.AwaitLine(within(t, waitTimeout), " ."); err != nil {
-		t.Fatal(err)
-	}
+	p.Await(t, waitTimeout, " .")
 	_, pid, _ := strings.Cut(p.Log(), "pid ")
 	pid, _, _ = strings.Cut(pid, " ")
 	running := func() bool {
@@ -26,6 +24,6 @@ func TestKillingLockHolderEndsCommandsChildren(t *testing.T) {
 	}
 	// Poll, because the child's command line is briefly empty while it starts.
 	eventually(t, "the command's child to run", running)
-	p.signal(t, syscall.SIGKILL)
+	p.Signal(t, syscall.SIGKILL)
 	eventually(t, "the command's child to exit", func() bool { return !running() })
 }

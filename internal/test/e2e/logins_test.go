@@ -97,12 +97,12 @@ func (f *passwordFleet) run() {
 		}
 	}
 	others := []int{(leader + 1) % 3, (leader + 2) % 3}
-	f.step("the leader's death", others, func() { f.Kill(leader) })
+	f.step("the leader's death", others, func() { f.Members[leader].Kill() })
 	f.step("a restart of all members", nil, func() {
-		f.Kill(others[0])
-		f.Kill(others[1])
-		for i := range f.Members {
-			f.Launch(i)
+		f.Members[others[0]].Kill()
+		f.Members[others[1]].Kill()
+		for _, m := range f.Members {
+			m.Restart(f)
 		}
 	})
 	f.step("a restart of all hosts", nil, func() { f.eachHost(f.startHost) })
@@ -213,7 +213,7 @@ func (f *passwordFleet) hashes(members ...int) (sum int) {
 	return sum
 }
 
-func (f *passwordFleet) metric(m cluster.Member, name string) (value int) {
+func (f *passwordFleet) metric(m *Member, name string) (value int) {
 	cluster.Eventually(f.T, time.Minute, 20*time.Millisecond, "the metric "+name, func() bool {
 		q := must[*http.Request](f.T)(http.NewRequestWithContext(f.Context(), http.MethodGet, m.URL(m.Client)+"/metrics", nil))
 		q.Close = true

@@ -32,12 +32,7 @@ func TestWhoAndWhenSurviveRestartsOfAllMembers(t *testing.T) {
 	for _, m := range c.Members {
 		m.Kill()
 	}
-	for _, m := range c.Members {
-		m.Launch(t)
-	}
-	for _, m := range c.Members {
-		m.AwaitReady(t)
-	}
+	c.StartAll(t)
 	// The address of a write after the last checkpoint is not in the log.
 	i.says(ann+"explain key /app/k", `Timeline…"one". [rev 2, by ann@127.0.0.1:…"two". [rev 3, by ann]`)
 

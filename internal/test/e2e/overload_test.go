@@ -167,7 +167,7 @@ func flood(t *testing.T, c *Cluster, prefix string, clients int, d time.Duration
 		t.Fatal(err)
 	}
 	p := start(t, program.NewOutput(), "", []string{floodEnv + "=" + string(spec)}, self)
-	if state := p.wait(t, d+2*time.Minute); !state.Success() {
+	if state := p.Wait(t, d+2*time.Minute); !state.Success() {
 		t.Fatalf("load generator: %v: %s", state, tail(p.Log()))
 	}
 	if err := json.Unmarshal([]byte(p.Log()), &r); err != nil {

@@ -141,7 +141,7 @@ func TestLeaderStallExpiresNoRenewedLeases(t *testing.T) {
 	}
 	stalled.Pause(t)
 	<-time.After(2 * ttl * time.Second)
-	stalled.Cont(t)
+	stalled.Resume(t)
 	leader := c.Leader(t, cl)
 	leader.Kill()
 	leader.Start(t)

@@ -8,15 +8,15 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
 // A process is a program started by a test. It is killed when the test ends.
-type process struct{ *program.Process }
+type process = cluster.Process
 
 // start starts a program whose environment contains only PATH and env.
 func start(t *testing.T, out *program.Output, dir string, env []string, path string, args ...string) *process {
@@ -26,23 +26,7 @@ func start(t *testing.T, out *program.Output, dir string, env []string, path str
 		t.Fatal(err)
 	}
 	t.Cleanup(p.Kill)
-	return &process{p}
-}
-
-func (p *process) signal(t *testing.T, sig syscall.Signal) {
-	t.Helper()
-	if err := p.Cmd.Process.Signal(sig); err != nil {
-		t.Fatalf("%v: %v", sig, err)
-	}
-}
-
-// wait waits for the process to exit and returns its state.
-func (p *process) wait(t *testing.T, timeout time.Duration) *os.ProcessState {
-	t.Helper()
-	if !p.ExitsWithin(timeout) {
-		t.Fatalf("%s still runs after %v; output:\n%s", filepath.Base(p.Cmd.Path), timeout, tail(p.Log()))
-	}
-	return p.Cmd.ProcessState
+	return &process{Process: p}
 }
 
 func tail(s string) string { return program.Tail(s) }

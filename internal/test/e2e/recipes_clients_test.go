@@ -9,13 +9,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
 // A recipeClient is a worker process and its proxied connection to the members or the agent.
 type recipeClient struct {
 	spec recipeSpec
-	wire *wire
+	wire *cluster.Proxy
 	*process
 }
 
@@ -51,12 +52,12 @@ func startRecipeClients(t *testing.T, c *Cluster, agent *clientAgent, released s
 	self := must[string](t)(os.Executable())
 	add := func(binary, kind, style, recipe string, throughAgent bool) {
 		spec := recipeSpec{Line: "line/" + recipe, Recipe: recipe, TTL: recipeTTL, Style: style}
-		var w *wire
+		var w *cluster.Proxy
 		if throughAgent {
-			w = newWire(t, agent.etcd, agent.http)
+			w = cluster.StartProxy(t, agent.etcd, agent.http)
 			spec.Endpoints, spec.HTTP, kind = w.Endpoints[:1], w.Endpoints[1:], kind+"-agent"
 		} else {
-			w = newWire(t, c.Endpoints()...)
+			w = cluster.StartProxy(t, c.Endpoints()...)
 			spec.Endpoints, spec.HTTP = w.Endpoints, w.Endpoints
 		}
 		spec.Name = fmt.Sprint(kind, len(clients))
@@ -89,7 +90,7 @@ func startRecipeClients(t *testing.T, c *Cluster, agent *clientAgent, released s
 	return clients
 }
 
-func startRecipeClient(t *testing.T, binary string, spec recipeSpec, w *wire) *recipeClient {
+func startRecipeClient(t *testing.T, binary string, spec recipeSpec, w *cluster.Proxy) *recipeClient {
 	t.Helper()
 	out := program.NewOutput()
 	t.Cleanup(func() {

@@ -2,11 +2,8 @@ package e2e
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -15,153 +12,9 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
 )
-
-// A wire simulates the network between the members and a client, or between members. It runs one
-// TCP proxy per address. The proxied connections can be stalled, cut or half-closed.
-type wire struct {
-	Endpoints []string
-
-	wg sync.WaitGroup
-	mu struct {
-		sync.Mutex
-		// The channel up controls the bytes sent to the members, and the channel down controls the
-		// bytes that they send. A closed channel lets bytes pass; an open one blocks them.
-		up, down chan struct{}
-		conns    []*net.TCPConn
-		toServer []*net.TCPConn
-		closed   bool
-	}
-}
-
-func flowing() chan struct{} {
-	c := make(chan struct{})
-	close(c)
-	return c
-}
-
-func newWire(t *testing.T, targets ...string) *wire {
-	t.Helper()
-	w := &wire{}
-	w.mu.up, w.mu.down = flowing(), flowing()
-	var listeners []net.Listener
-	for _, target := range targets {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		listeners = append(listeners, l)
-		w.Endpoints = append(w.Endpoints, l.Addr().String())
-		w.wg.Go(func() { w.serve(l, target) })
-	}
-	t.Cleanup(func() {
-		for _, l := range listeners {
-			l.Close()
-		}
-		w.mu.Lock()
-		w.mu.closed = true
-		w.mu.Unlock()
-		w.resume()
-		w.cut()
-		w.wg.Wait()
-	})
-	return w
-}
-
-func (w *wire) serve(l net.Listener, target string) {
-	for {
-		client, err := l.Accept()
-		if err != nil {
-			return
-		}
-		server, err := net.DialTimeout("tcp", target, time.Second)
-		if err != nil {
-			client.Close()
-			continue
-		}
-		c, s := client.(*net.TCPConn), server.(*net.TCPConn)
-		w.mu.Lock()
-		if w.mu.closed {
-			c.Close()
-			s.Close()
-		}
-		w.mu.conns = append(w.mu.conns, c, s)
-		w.mu.toServer = append(w.mu.toServer, s)
-		w.mu.Unlock()
-		w.wg.Go(func() { w.pump(s, c, func() chan struct{} { return w.mu.up }) })
-		w.wg.Go(func() { w.pump(c, s, func() chan struct{} { return w.mu.down }) })
-	}
-}
-
-// pump copies bytes in one direction, blocking while that direction is stalled.
-func (w *wire) pump(to, from *net.TCPConn, gate func() chan struct{}) {
-	buf := make([]byte, 32<<10)
-	for {
-		n, err := from.Read(buf)
-		w.mu.Lock()
-		g := gate()
-		w.mu.Unlock()
-		<-g
-		if n > 0 {
-			if _, err := to.Write(buf[:n]); err != nil {
-				from.Close()
-				return
-			}
-		}
-		if errors.Is(err, io.EOF) {
-			_ = to.CloseWrite() // the other direction stays open
-			return
-		}
-		if err != nil {
-			to.Close()
-			return
-		}
-	}
-}
-
-// stall stops the flow of bytes; connections stay open.
-func (w *wire) stall(up, down bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if up {
-		w.mu.up = make(chan struct{})
-	}
-	if down {
-		w.mu.down = make(chan struct{})
-	}
-}
-
-// resume ends a stall. Buffered bytes are delivered first.
-func (w *wire) resume() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, c := range []*chan struct{}{&w.mu.up, &w.mu.down} {
-		select {
-		case <-*c:
-		default:
-			close(*c)
-		}
-	}
-}
-
-// cut breaks all connections.
-func (w *wire) cut() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, c := range w.mu.conns {
-		c.Close()
-	}
-	w.mu.conns, w.mu.toServer = nil, nil
-}
-
-// halfClose closes the direction toward the members, which can still respond.
-func (w *wire) halfClose() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, c := range w.mu.toServer {
-		_ = c.CloseWrite()
-	}
-}
 
 // A suspension is an interval during which a client process was stopped.
 type suspension struct {
@@ -203,12 +56,12 @@ func recipeFaults() []fault {
 		{"leader killed", func(n *nemesis) { n.kill(n.c.Leader(n.t, n.admin)) }},
 		{"lease revoked under the holder", (*nemesis).revoke},
 		{"member stopped", func(n *nemesis) { n.stop(n.c.Members[n.rng.IntN(len(n.c.Members))]) }},
-		{"connections stall", func(n *nemesis) { n.stall(true, true) }},
-		{"connections cut", func(n *nemesis) { n.anyClient().wire.cut(); pause(n.between(20, 200)) }},
+		{"connections stall", func(n *nemesis) { n.stall(cluster.Both) }},
+		{"connections cut", func(n *nemesis) { n.anyClient().wire.Cut(); pause(n.between(20, 200)) }},
 		{"leader stopped", func(n *nemesis) { n.stop(n.c.Leader(n.t, n.admin)) }},
-		{"answers stall, then connections break", func(n *nemesis) { n.stall(false, true); n.anyClient().wire.cut() }},
-		{"requests stall", func(n *nemesis) { n.stall(true, false) }},
-		{"connections half closed", func(n *nemesis) { n.anyClient().wire.halfClose(); pause(n.between(20, 200)) }},
+		{"answers stall, then connections break", func(n *nemesis) { n.stall(cluster.Responses); n.anyClient().wire.Cut() }},
+		{"requests stall", func(n *nemesis) { n.stall(cluster.Requests) }},
+		{"connections half closed", func(n *nemesis) { n.anyClient().wire.HalfClose(); pause(n.between(20, 200)) }},
 		{"agent killed", func(n *nemesis) { n.agent.Kill(); pause(n.between(10, 500)); n.agent.start(n.t) }},
 		{"member killed", func(n *nemesis) { n.kill(n.c.Members[n.rng.IntN(len(n.c.Members))]) }},
 	}
@@ -250,14 +103,14 @@ func (n *nemesis) kill(m *Member) {
 func (n *nemesis) stop(m *Member) {
 	m.Pause(n.t)
 	pause(n.between(200, 1500))
-	m.Cont(n.t)
+	m.Resume(n.t)
 }
 
-func (n *nemesis) stall(up, down bool) {
+func (n *nemesis) stall(d cluster.Direction) {
 	w := n.anyClient().wire
-	w.stall(up, down)
+	w.Stall(d)
 	pause(n.between(200, 2000))
-	w.resume()
+	w.Resume()
 }
 
 // stopClient finds a client that currently holds a resource of some recipe, such as a lock. It
@@ -273,11 +126,11 @@ func (n *nemesis) stopClient() {
 			return
 		}
 		from := clock()
-		c.signal(n.t, syscall.SIGSTOP)
+		c.Signal(n.t, syscall.SIGSTOP)
 		// Check who the holder is only after suspending the client. Once its in-flight requests
 		// have arrived, a suspended client can no longer release what it holds.
 		if lease := n.frontLease(c.spec.Line); lease == 0 || !strings.Contains(c.Log(), fmt.Sprintf(`"lease":%d`, lease)) {
-			c.signal(n.t, syscall.SIGCONT)
+			c.Signal(n.t, syscall.SIGCONT)
 			pause(n.between(1, 50))
 			continue
 		}
@@ -288,7 +141,7 @@ func (n *nemesis) stopClient() {
 		n.pauses.Go(func() {
 			pause(d)
 			to := clock()
-			c.signal(n.t, syscall.SIGCONT)
+			c.Signal(n.t, syscall.SIGCONT)
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			delete(n.mu.stopped, c)

@@ -74,7 +74,7 @@ func TestRecipesUnderFaults(t *testing.T) {
 	// After the faults stop, every wait must end and the queues must drain while the sessions are
 	// still alive.
 	for _, rc := range clients {
-		rc.signal(t, syscall.SIGUSR1)
+		rc.Signal(t, syscall.SIGUSR1)
 	}
 	for _, rc := range clients {
 		requireSettled(t, rc)
@@ -90,10 +90,10 @@ func TestRecipesUnderFaults(t *testing.T) {
 		return standing == 0
 	})
 	for _, rc := range clients {
-		rc.signal(t, syscall.SIGTERM)
+		rc.Signal(t, syscall.SIGTERM)
 	}
 	for _, rc := range clients {
-		if state := rc.wait(t, settleTime); !state.Success() {
+		if state := rc.Wait(t, settleTime); !state.Success() {
 			t.Errorf("%s ended with %v: %s", rc.spec.Name, state, tail(rc.Log()))
 		}
 	}

@@ -64,8 +64,8 @@ func TestSecondRegistrarOfNodeTakesOver(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	second.signal(t, syscall.SIGTERM)
-	second.wait(t, waitTimeout)
+	second.Signal(t, syscall.SIGTERM)
+	second.Wait(t, waitTimeout)
 	began := time.Now()
 	awaitAnswer(t, c.Members[0].DNS, webName, 1)
 	t.Logf("the instance was back %v after the second registrar exited", time.Since(began))
@@ -77,17 +77,15 @@ func TestRegistrarExitsPromptlyDuringOutage(t *testing.T) {
 	patient, hurried := startSidecar(t, c, "web", "--port=http=8080"), startSidecar(t, c, "db", "--port=5432", "--drain-delay=1m")
 	awaitAnswer(t, c.Members[0].DNS, webName, 1)
 	awaitAnswer(t, c.Members[0].DNS, "db.default.svc.muster.internal.", 1)
-	hurried.signal(t, syscall.SIGTERM) // the registrar starts its one-minute drain
-	if err := hurried.AwaitLine(within(t, waitTimeout), "draining"); err != nil {
-		t.Fatal(err)
-	}
+	hurried.Signal(t, syscall.SIGTERM) // the registrar starts its one-minute drain
+	hurried.Await(t, waitTimeout, "draining")
 	c.Members[0].Kill()
-	patient.signal(t, syscall.SIGTERM)
-	hurried.signal(t, syscall.SIGTERM)
+	patient.Signal(t, syscall.SIGTERM)
+	hurried.Signal(t, syscall.SIGTERM)
 	began := time.Now()
-	hurried.wait(t, waitTimeout)
+	hurried.Wait(t, waitTimeout)
 	t.Logf("exit after two signals: %v", time.Since(began))
-	patient.wait(t, waitTimeout)
+	patient.Wait(t, waitTimeout)
 	t.Logf("exit after one signal: %v", time.Since(began))
 }
 

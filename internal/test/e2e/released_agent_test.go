@@ -139,8 +139,8 @@ func TestRecordReleasedAgentData(t *testing.T) {
 	s.checkLookups(t)
 
 	s.agent.stop(t)
-	s.link.signal(t, syscall.SIGTERM)
-	s.link.wait(t, waitTimeout)
+	s.link.Signal(t, syscall.SIGTERM)
+	s.link.Wait(t, waitTimeout)
 	s.us.Stop(t)
 	s.eu.Stop(t)
 	if err := pack(filepath.Join(compat.Folder(t), compat.Recording(), agentArchive), dir); err != nil {

@@ -105,7 +105,7 @@ func (s *secureSite) start(dir, args string) *process {
 func (s *secureSite) run(args string, wants ...string) string {
 	s.Helper()
 	p := s.start("", args)
-	if !p.wait(s.T, time.Minute).Success() {
+	if !p.Wait(s.T, time.Minute).Success() {
 		s.Fatalf("muster %s:\n%s", args, p.Log())
 	}
 	requireText(s.T, p.Log(), wants...)
@@ -120,9 +120,7 @@ func (s *secureSite) admin(args string, wants ...string) string {
 func (s *secureSite) server(args string) *process {
 	s.Helper()
 	p := s.start("", "server --dns-listen= --bcrypt-cost=4 --auth-token-ttl=2000000000 "+strings.Join(cluster.FastElections, " ")+" "+args)
-	if err := p.AwaitLine(within(s.T, waitTimeout), cluster.ReadyLine); err != nil {
-		s.Fatal(err)
-	}
+	p.Await(s.T, waitTimeout, cluster.ReadyLine)
 	return p
 }
 
@@ -136,8 +134,8 @@ func (s *secureSite) agent(name, args string) *process {
 
 func (s *secureSite) stop(p *process) {
 	s.Helper()
-	p.signal(s.T, syscall.SIGTERM)
-	p.wait(s.T, waitTimeout)
+	p.Signal(s.T, syscall.SIGTERM)
+	p.Wait(s.T, waitTimeout)
 }
 
 func (s *secureSite) write(name, content string) {
@@ -221,7 +219,7 @@ func (s *secureSite) recordSecureCluster() {
 	m2 := s.server("--name=m2 --data-dir=m2 --enroll-file=token --listen-client-urls=https://127.0.0.1:4379 --listen-peer-urls=https://127.0.0.1:4380")
 	id := regexp.MustCompile(`(\w+), started, m2`).FindStringSubmatch(s.admin("member list", "m2"))[1]
 	eventually(t, "m2 is removed", func() bool {
-		return s.start("", "ctl --profile=./admin member remove "+id).wait(t, waitTimeout).Success()
+		return s.start("", "ctl --profile=./admin member remove "+id).Wait(t, waitTimeout).Success()
 	})
 	m2.Kill()
 	os.RemoveAll(filepath.Join(s.dir, "m2"))
@@ -306,7 +304,7 @@ func (s *secureSite) recordRestoredCluster() {
 	if err := errors.Join(os.Mkdir(filepath.Join(s.dir, "joining"), 0o700), os.Symlink("missing", filepath.Join(s.dir, "joining", "log"))); err != nil {
 		t.Fatal(err)
 	}
-	s.start("", "server --dns-listen= "+joiningFlags).wait(t, waitTimeout)
+	s.start("", "server --dns-listen= "+joiningFlags).Wait(t, waitTimeout)
 	s.stop(m)
 	for _, name := range []string{"plain", "plain.db", "token", "joining/log"} {
 		os.RemoveAll(filepath.Join(s.dir, name))
@@ -385,7 +383,7 @@ func (s *secureSite) openSecureCluster() {
 	}
 	for _, name := range []string{"h1", "h2"} {
 		eventually(t, name+" is ready", func() bool {
-			return s.start("", "agent status --ready --data-dir "+name+"/agent").wait(t, waitTimeout).Success()
+			return s.start("", "agent status --ready --data-dir "+name+"/agent").Wait(t, waitTimeout).Success()
 		})
 	}
 
@@ -393,7 +391,7 @@ func (s *secureSite) openSecureCluster() {
 	recipient := regexp.MustCompile(`(?m)^AGE-SECRET-KEY\S+`).FindString(s.read("age.key"))
 	s.start("", "backup run --data-dir=runner --name=b1 --to=archive --interval=200ms --recipient="+must[*age.X25519Identity](t)(age.ParseX25519Identity(recipient)).Recipient().String())
 	eventually(t, "the runner continues its archive", func() bool {
-		return s.start("", "backup restore --from=archive --identity=age.key --snapshot=continued.db --at="+revision).wait(t, waitTimeout).Success()
+		return s.start("", "backup restore --from=archive --identity=age.key --snapshot=continued.db --at="+revision).Wait(t, waitTimeout).Success()
 	})
 }
 

@@ -24,18 +24,16 @@ func TestAMemberWithoutItsDiskIsReplacedByOneCommand(t *testing.T) {
 	if err := os.RemoveAll(lost.Dir); err != nil {
 		t.Fatal(err)
 	}
-	out := lost.out
+	out := lost.Output
 	command := start(t, out, "", nil, muster, "ctl", "--endpoints="+c.Members[0].Client, "member", "replace", lost.Name)
-	if err := command.AwaitLine(within(t, waitTimeout), "Start the new member with these settings"); err != nil {
-		t.Fatal(err)
-	}
+	command.Await(t, waitTimeout, "Start the new member with these settings")
 	cluster := regexp.MustCompile(`ETCD_INITIAL_CLUSTER="(.*)"`).FindStringSubmatch(command.Log())
 	if cluster == nil || !strings.Contains(cluster[1], lost.Name+"=http://"+lost.Peer) {
 		t.Fatalf("no settings: %s", command.Log())
 	}
 	lost.Args = []string{"--initial-cluster=" + cluster[1], "--initial-cluster-state=existing"}
 	lost.Start(t)
-	if state := command.wait(t, waitTimeout); !state.Success() {
+	if state := command.Wait(t, waitTimeout); !state.Success() {
 		t.Errorf("the command ended with %v", state)
 	}
 	if r := must[*clientv3.MemberListResponse](t)(cl.MemberList(within(t, waitTimeout))); len(r.Members) != 3 || slices.ContainsFunc(r.Members, func(m *pb.Member) bool { return m.IsLearner }) {

@@ -41,8 +41,8 @@ func TestADirectoryRestoredWithTheServersFlagsStartsWithThem(t *testing.T) {
 				"server", "--data-dir=" + dir, "--listen-client-urls=http://" + client, "--dns-listen=", "--unsafe-no-fsync",
 				"--initial-advertise-peer-urls=" + strings.Join(server.Default().ListenPeerURLs, ","), "--listen-peer-urls=http://127.0.0.1:0",
 			}, flags...)
-			m := &Member{Member: cluster.Member{Name: name, Client: client}, out: old.out}
-			m.process = start(t, m.out, home, nil, muster, args...)
+			m := &Member{Member: cluster.Member{Name: name, Client: client}}
+			m.Process = start(t, old.Output, home, nil, muster, args...)
 			m.AwaitReady(t)
 			r := runProgram(t, nil, "", muster, "ctl", "--endpoints", client, "get", "k", "--print-value-only")
 			if r.code != 0 || r.stdout != "kept\n" {

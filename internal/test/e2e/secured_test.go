@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 // rootLogins maps the addresses of secured members to the credentials that connect and etcdctl use.
@@ -15,7 +17,7 @@ var rootLogins sync.Map
 
 // A rootAuth holds root's credentials for a secured member.
 type rootAuth struct {
-	pkiDir
+	cluster.PKI
 	password string
 }
 
@@ -36,29 +38,27 @@ func startSecured(t *testing.T, members ...string) *Cluster {
 		t.Fatal(err)
 	}
 	c := newCluster(t, len(members), "--initial-root-password-file="+file, "--bcrypt-cost=4")
-	c.secure(e.pkiDir)
+	c.Secure(e.PKI)
 	for _, m := range c.Members {
 		rootLogins.Store(m.Client, e)
 		t.Cleanup(func() { rootLogins.Delete(m.Client) }) // a later test may get the same port
-		m.Launch(t)
 	}
-	for _, m := range c.Members {
-		m.AwaitReady(t)
-	}
+	c.StartAll(t)
 	return c
 }
 
 func (e rootAuth) configure(t *testing.T, cfg *clientv3.Config) {
 	t.Helper()
-	cfg.TLS, cfg.Username, cfg.Password = e.config(t, "anne"), "root", e.password
+	cfg.TLS, cfg.Username, cfg.Password = e.User("anne").Config(t), "root", e.password
 }
 
 // env returns the credentials as environment variables for etcdctl.
 func (e rootAuth) env() []string {
 	vars := []string{"ETCDCTL_USER=root:" + e.password}
-	for i, flag := range e.ctl("anne") {
+	flags := e.User("anne").ClientFlags("")
+	for i, flag := range flags {
 		if name, ok := strings.CutPrefix(flag, "--"); ok {
-			vars = append(vars, "ETCDCTL_"+strings.ToUpper(name)+"="+e.ctl("anne")[i+1])
+			vars = append(vars, "ETCDCTL_"+strings.ToUpper(name)+"="+flags[i+1])
 		}
 	}
 	return vars

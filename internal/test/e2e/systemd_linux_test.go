@@ -137,9 +137,9 @@ func (s supervised) read(buf []byte) (n, pid int, err error) {
 // stop ends the process as systemctl does.
 func (s supervised) stop(t *testing.T) {
 	t.Helper()
-	s.signal(t, syscall.SIGTERM)
+	s.Signal(t, syscall.SIGTERM)
 	s.awaitNotify(t, "STOPPING=1")
-	s.wait(t, waitTimeout)
+	s.Wait(t, waitTimeout)
 }
 
 func TestSystemdUnitsNotifyReadyWatchdogAndStopping(t *testing.T) {

@@ -3,7 +3,6 @@ package e2e
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -19,82 +18,39 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk"
 )
 
-// pkiDir is a directory of certificates that `muster pki` issued for members at 127.0.0.1.
-type pkiDir string
-
-func issue(t *testing.T, members ...string) pkiDir {
+// issue returns certificates for the members and for the user anne.
+func issue(t *testing.T, members ...string) cluster.PKI {
 	t.Helper()
-	dir := pkiDir(t.TempDir())
-	dir.run(t, "init")
-	dir.run(t, "issue", "client", "anne")
-	for _, m := range members {
-		dir.run(t, "issue", "member", m, "127.0.0.1")
-	}
-	return dir
-}
-
-func (d pkiDir) run(t *testing.T, args ...string) {
-	t.Helper()
-	if r := runProgram(t, nil, "", muster, append([]string{"pki", "--dir", string(d)}, args...)...); r.code != 0 {
-		t.Fatalf("muster pki %v: %s", args, r.stderr)
-	}
-}
-
-func (d pkiDir) path(name ...string) string {
-	return filepath.Join(append([]string{string(d)}, name...)...)
-}
-
-// config returns a client TLS configuration that uses the user's certificate in d.
-func (d pkiDir) config(t *testing.T, user string) *tls.Config {
-	t.Helper()
-	return must[*tls.Config](t)(sdk.LoadTLS(d.path("ca.crt"), d.path(user, "client.crt"), d.path(user, "client.key")))
-}
-
-// ctl returns the muster ctl flags that select the user's certificate.
-func (d pkiDir) ctl(user string) []string {
-	return []string{"--cacert", d.path("ca.crt"), "--cert", d.path(user, "client.crt"), "--key", d.path(user, "client.key")}
-}
-
-// secure configures the members to accept only TLS.
-func (c *Cluster) secure(d pkiDir) {
-	var initial []string
-	for _, m := range c.Members {
-		initial = append(initial, m.Name+"=https://"+m.Peer)
-	}
-	for _, m := range c.Members {
-		m.Scheme = "https"
-		m.Args = append(m.Args, "--initial-cluster="+strings.Join(initial, ","),
-			"--cert-file="+d.path(m.Name, "server.crt"), "--key-file="+d.path(m.Name, "server.key"),
-			"--trusted-ca-file="+d.path("ca.crt"), "--client-cert-auth",
-			"--peer-cert-file="+d.path(m.Name, "peer.crt"), "--peer-key-file="+d.path(m.Name, "peer.key"),
-			"--peer-trusted-ca-file="+d.path("peer-ca.crt"), "--peer-client-cert-auth")
-	}
+	d := cluster.NewPKI(t, members...)
+	d.Run(t, "issue", "client", "anne")
+	return d
 }
 
 func TestTLSAcceptsValidClientsAndExplainsRejections(t *testing.T) {
 	path := requireTool(t, "etcdctl", "etcd-client")
 	d := issue(t, "m1")
-	d.run(t, "issue", "client", "bob")
-	d.run(t, "revoke", d.path("bob", "client.crt"))
+	d.Run(t, "issue", "client", "bob")
+	d.Run(t, "revoke", d.Path("bob", "client.crt"))
 	foreign := issue(t)
 	issueExpired(t, d, "carl")
-	c := newCluster(t, 1, "--client-crl-file="+d.path("revoked.crl"))
-	c.secure(d)
+	c := newCluster(t, 1, "--client-crl-file="+d.Path("revoked.crl"))
+	c.Secure(d)
 	m := c.Members[0]
 	// Serve HTTPS and HTTP on the same port.
 	m.Args = append(m.Args, "--listen-client-urls=https://"+m.Client+",http://"+m.Client)
 	m.Start(t)
 
 	e := etcdctl{path, "https://" + m.Client}
-	e.want(t, "OK\n", append(d.ctl("anne"), "put", "k", "v")...)
+	e.want(t, "OK\n", append(d.User("anne").ClientFlags(""), "put", "k", "v")...)
 	etcdctl{path, "http://" + m.Client}.want(t, "k\nv\n", "get", "k")
 	// the protocols that curl and a browser offer
 	for _, protocols := range [][]string{nil, {"h2", "http/1.1"}} {
-		config := d.config(t, "anne")
+		config := d.User("anne").Config(t)
 		config.NextProtos = protocols
 		web := &http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
 		r, err := web.Get("https://" + m.Client + "/health")
@@ -112,11 +68,11 @@ func TestTLSAcceptsValidClientsAndExplainsRejections(t *testing.T) {
 		who, told, logged string
 		flags             []string
 	}{
-		{"nobody", "requires a client certificate", "client certificate authentication failed", []string{"--cacert", d.path("ca.crt")}},
-		{"a revoked certificate", "it is revoked", "certificate is revoked: CN=bob", d.ctl("bob")},
-		{"an expired certificate", "expired: renew it", "certificate has expired", d.ctl("carl")},
-		{"a foreign certificate", "does not trust the CA", "is from an untrusted CA", append(foreign.ctl("anne"), "--cacert", d.path("ca.crt"))},
-		{"a foreign member", "specify the CA's certificate with --cacert", "", foreign.ctl("anne")},
+		{"nobody", "requires a client certificate", "client certificate authentication failed", []string{"--cacert", d.Path("ca.crt")}},
+		{"a revoked certificate", "it is revoked", "certificate is revoked: CN=bob", d.User("bob").ClientFlags("")},
+		{"an expired certificate", "expired: renew it", "certificate has expired", d.User("carl").ClientFlags("")},
+		{"a foreign certificate", "does not trust the CA", "is from an untrusted CA", append(foreign.User("anne").ClientFlags(""), "--cacert", d.Path("ca.crt"))},
+		{"a foreign member", "specify the CA's certificate with --cacert", "", foreign.User("anne").ClientFlags("")},
 	} {
 		t.Run(w.who, func(t *testing.T) {
 			t.Parallel() // each case retries until its timeout
@@ -132,11 +88,11 @@ func TestTLSAcceptsValidClientsAndExplainsRejections(t *testing.T) {
 }
 
 // issueExpired issues an expired client certificate.
-func issueExpired(t *testing.T, d pkiDir, name string) {
+func issueExpired(t *testing.T, d cluster.PKI, name string) {
 	t.Helper()
-	a := must[*pki.Authority](t)(pki.LoadAuthority(d.path("ca.crt"), d.path("ca.key")))
+	a := must[*pki.Authority](t)(pki.LoadAuthority(d.Path("ca.crt"), d.Path("ca.key")))
 	i := must[*pki.Issued](t)(a.Issue(pki.Request{CommonName: name, Valid: -time.Minute}))
-	if err := errors.Join(os.Mkdir(d.path(name), 0o700), i.Save(d.path(name, "client.crt"), d.path(name, "client.key"))); err != nil {
+	if err := errors.Join(os.Mkdir(d.Path(name), 0o700), i.Save(d.Path(name, "client.crt"), d.Path(name, "client.key"))); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -147,28 +103,23 @@ func TestCertificateAndCARotationFailsNoRequest(t *testing.T) {
 	names := []string{"m1", "m2", "m3"}
 	d, next := issue(t, names...), issue(t, names...)
 	c := newCluster(t, 3)
-	c.secure(d)
-	for _, m := range c.Members {
-		m.Launch(t)
-	}
-	for _, m := range c.Members {
-		m.AwaitReady(t)
-	}
+	c.Secure(d)
+	c.StartAll(t)
 	var endpoints []string
 	for _, m := range c.Members {
 		endpoints = append(endpoints, "https://"+m.Client)
 	}
-	d.run(t, "issue", "client", "agent")
-	next.run(t, "issue", "client", "agent")
+	d.Run(t, "issue", "client", "agent")
+	next.Run(t, "issue", "client", "agent")
 	resolver := freePort(t)
 	start(t, program.NewOutput(), t.TempDir(), nil, muster,
-		append([]string{"dns", "--endpoints=" + strings.Join(c.Endpoints(), ","), "--listen=" + resolver}, d.ctl("agent")...)...)
-	registrar := startSidecar(t, c, "web", append(d.ctl("agent"), "--port=http=8080", "--ttl=1h")...)
+		append([]string{"dns", "--endpoints=" + strings.Join(c.Endpoints(), ","), "--listen=" + resolver}, d.User("agent").ClientFlags("")...)...)
+	registrar := startSidecar(t, c, "web", append(d.User("agent").ClientFlags(""), "--port=http=8080", "--ttl=1h")...)
 	awaitAnswer(t, resolver, webName, 1)
-	var anne atomic.Pointer[pkiDir] // the directory of anne's current certificate
+	var anne atomic.Pointer[cluster.PKI] // the directory of anne's current certificate
 	anne.Store(&d)
 	write := func(ctx context.Context) error { // uses a new connection each time
-		config, err := sdk.LoadTLS(d.path("ca.crt"), anne.Load().path("anne", "client.crt"), anne.Load().path("anne", "client.key"))
+		config, err := sdk.LoadTLS(d.Path("ca.crt"), anne.Load().Path("anne", "client.crt"), anne.Load().Path("anne", "client.key"))
 		if err != nil {
 			return err
 		}
@@ -204,19 +155,19 @@ func TestCertificateAndCARotationFailsNoRequest(t *testing.T) {
 	some()
 	// First trust both CAs, then replace the certificates, then remove the old CAs.
 	for _, ca := range []string{"ca.crt", "peer-ca.crt"} {
-		replace(t, d.path(ca), read(t, d.path(ca)), read(t, next.path(ca)))
+		replace(t, d.Path(ca), read(t, d.Path(ca)), read(t, next.Path(ca)))
 	}
 	some()
 	for _, pair := range []string{"m1/server", "m2/server", "m3/server", "m1/peer", "m2/peer", "m3/peer", "agent/client"} {
 		// Replace one file at a time, as an operator would, so key and certificate briefly
 		// mismatch.
-		replace(t, d.path(pair+".key"), read(t, next.path(pair+".key")))
-		replace(t, d.path(pair+".crt"), read(t, next.path(pair+".crt")))
+		replace(t, d.Path(pair+".key"), read(t, next.Path(pair+".key")))
+		replace(t, d.Path(pair+".crt"), read(t, next.Path(pair+".crt")))
 	}
 	anne.Store(&next)
 	some()
 	for _, ca := range []string{"ca.crt", "peer-ca.crt"} {
-		replace(t, d.path(ca), read(t, next.path(ca)))
+		replace(t, d.Path(ca), read(t, next.Path(ca)))
 	}
 	some()
 	stop()
@@ -229,7 +180,7 @@ func TestCertificateAndCARotationFailsNoRequest(t *testing.T) {
 		m.Stop(t)
 		m.Start(t)
 	}
-	registrar.signal(t, syscall.SIGTERM)
+	registrar.Signal(t, syscall.SIGTERM)
 	awaitAnswer(t, resolver, webName, 0)
 }
 
@@ -244,7 +195,7 @@ func replace(t *testing.T, file string, parts ...[]byte) {
 
 func TestExposedInsecureMemberDoesNotStart(t *testing.T) {
 	flags := func(m *Member) []string {
-		return append(m.Flags(), "--listen-client-urls=http://0.0.0.0:0", "--advertise-client-urls=http://127.0.0.1:1")
+		return append(m.CommandArgs(), "--listen-client-urls=http://0.0.0.0:0", "--advertise-client-urls=http://127.0.0.1:1")
 	}
 	m := newMember(t, "m1")
 	r := runProgram(t, nil, "", muster, flags(m)...)
@@ -256,14 +207,14 @@ func TestExposedInsecureMemberDoesNotStart(t *testing.T) {
 	if err := os.Symlink(muster, link); err != nil {
 		t.Fatal(err)
 	}
-	m.process = start(t, m.out, "", nil, link, flags(m)[1:]...)
+	m.Process = start(t, m.Output, "", nil, link, flags(m)[1:]...)
 	m.AwaitReady(t)
 	if !strings.Contains(m.Log(), "listening without TLS") {
 		t.Error("no warning was logged")
 	}
 	// An existing member restarts even with settings that a new cluster would reject.
 	m.Stop(t)
-	m.process = start(t, m.out, "", nil, muster, flags(m)...)
+	m.Process = start(t, m.Output, "", nil, muster, flags(m)...)
 	m.AwaitReady(t)
 	if !strings.Contains(m.Log(), "these settings would be rejected for a new cluster") {
 		t.Error("the member restarted without a warning")

@@ -14,7 +14,7 @@ import (
 // release that lacks the setting.
 func holdAt(level int) string { return fmt.Sprint("MUSTER_MAX_FEATURE_LEVEL=", level) }
 
-func (m *Member) restartWith(t *testing.T, env ...string) {
+func restartWith(t *testing.T, m *Member, env ...string) {
 	t.Helper()
 	m.Stop(t)
 	m.Env = env
@@ -50,11 +50,11 @@ func TestOneMemberHoldsTheLevelUntilItRestartsWithoutTheHold(t *testing.T) {
 	}
 	requireText(t, runProgram(t, nil, "", muster, "ctl", "--endpoints", m1.Client, "doctor").stdout, "The feature level is held at 2 by --max-feature-level 2 on m3.")
 
-	m3.restartWith(t)
+	restartWith(t, m3)
 	eventually(t, "the level rises", func() bool { return metric(t, m3, "muster_cluster_feature_level") == float64(machine.Latest) })
 	mustCtl(t, m3.Client, "quota", "set", "/a/", "--keys=1")
 
-	m3.restartWith(t, holdAt(2))
+	restartWith(t, m3, holdAt(2))
 	put(t, connect(t, m3.Client), "/a/late", "1")
 	eventually(t, "the member warns of the late hold", func() bool {
 		return strings.Contains(m3.Log(), "cannot hold a level that the cluster has already passed")
@@ -83,7 +83,7 @@ func TestOnlyANewClusterRefusesAHoldBelowWhatItsSetUpNeeds(t *testing.T) {
 	t.Parallel()
 	c := newManaged(t)
 	m := c.NewMember(t)
-	flags := append(m.listenFlags(), "--init="+m.Client)
+	flags := append(listenFlags(m), "--init="+m.Client)
 	r := runProgram(t, append(c.Environ(), holdAt(2)), "", muster, c.serverArgs(m, flags...)...)
 	if _, err := os.Stat(m.Dir); r.code == 0 || err == nil {
 		t.Fatalf("the member exited with %d, and its directory: %v", r.code, err)

@@ -66,7 +66,7 @@ func checkReleasedLookups(t *testing.T, old string) {
 
 	for _, m := range members {
 		m.Program = muster
-		m.restartWith(t, holdAt(int(metric(t, m, "muster_cluster_feature_level"))))
+		restartWith(t, m, holdAt(int(metric(t, m, "muster_cluster_feature_level"))))
 	}
 	check("upgraded members that hold their level")
 	for _, m := range members {
@@ -75,14 +75,14 @@ func checkReleasedLookups(t *testing.T, old string) {
 	}
 	check("services that upgraded agents registered")
 	for _, m := range members {
-		m.restartWith(t)
+		restartWith(t, m)
 		eventually(t, "the level rises", func() bool { return metric(t, m, "muster_cluster_feature_level") == float64(machine.Latest) })
 		writers[m].stop(t)
 		register(m, muster)
 	}
 	check("the latest level")
-	link.signal(t, syscall.SIGTERM)
-	link.wait(t, waitTimeout)
+	link.Signal(t, syscall.SIGTERM)
+	link.Wait(t, waitTimeout)
 	startLink(muster)
 	check("an upgraded link")
 }

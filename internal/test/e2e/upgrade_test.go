@@ -339,15 +339,15 @@ func (u *upgrade) stopClients(t *testing.T) {
 	t.Helper()
 	next := start(t, program.NewOutput(), "", nil, muster, "ctl", "--endpoints", u.Members[0].Client, "lock", "job", "echo", "mine now")
 	eventually(t, "a new client waits for the lock", func() bool { return get(t, u.cl, "job", clientv3.WithPrefix()).Count == 2 })
-	u.clients["lock"].signal(t, syscall.SIGTERM)
+	u.clients["lock"].Signal(t, syscall.SIGTERM)
 	if err := next.AwaitLine(within(t, waitTimeout), "mine now"); err != nil {
 		t.Errorf("the lock that an old client released: %v", err)
 	}
-	u.clients["program"].signal(t, syscall.SIGTERM)
-	if state := u.clients["program"].wait(t, waitTimeout); !state.Success() || get(t, u.cl, "program/lock", clientv3.WithPrefix()).Count != 0 {
+	u.clients["program"].Signal(t, syscall.SIGTERM)
+	if state := u.clients["program"].Wait(t, waitTimeout); !state.Success() || get(t, u.cl, "program/lock", clientv3.WithPrefix()).Count != 0 {
 		t.Errorf("the old program on the SDK exited with %v; output: %s", state, u.clients["program"].Log())
 	}
-	u.clients["registrar"].signal(t, syscall.SIGTERM)
+	u.clients["registrar"].Signal(t, syscall.SIGTERM)
 	eventually(t, "the old DNS server no longer resolves web", func() bool { return len(u.resolve()) == 0 })
 }
 
@@ -369,7 +369,7 @@ func (u *upgrade) requireNoDowngrade(t *testing.T, last *Member) {
 	last.Stop(t)
 	last.Program = u.old
 	last.Launch(t)
-	last.wait(t, waitTimeout)
+	last.Wait(t, waitTimeout)
 	requireRefusal(t, result{last.Cmd.ProcessState.ExitCode(), "", last.Log()}, 1, "newer release")
 	last.Program = muster
 	last.Start(t)
@@ -377,7 +377,7 @@ func (u *upgrade) requireNoDowngrade(t *testing.T, last *Member) {
 	if u.level == 1 { // 0.1.0 does not check feature levels
 		refusal = "it answers in format 3, this release reads 2"
 	}
-	if state := joiner.wait(t, waitTimeout); state.Success() || !strings.Contains(joiner.Log(), refusal) {
+	if state := joiner.Wait(t, waitTimeout); state.Success() || !strings.Contains(joiner.Log(), refusal) {
 		t.Errorf("a joiner that is too old exited with %v; output:\n%s", state, tail(joiner.Log()))
 	}
 }

@@ -65,8 +65,8 @@ func TestUsersAreReplicatedAndIncludedInSnapshots(t *testing.T) {
 		requireNowhere(t, m.Dir, password, login.Token[:40])
 	}
 	client := freePort(t)
-	m := &Member{Member: cluster.Member{Name: "restored", Client: client}, out: c.Members[0].out}
-	m.process = start(t, m.out, t.TempDir(), nil, muster, "server", "--data-dir="+dir, "--listen-client-urls=http://"+client,
+	m := &Member{Member: cluster.Member{Name: "restored", Client: client}}
+	m.Process = start(t, c.Members[0].Output, t.TempDir(), nil, muster, "server", "--data-dir="+dir, "--listen-client-urls=http://"+client,
 		"--listen-peer-urls=http://127.0.0.1:0", "--initial-advertise-peer-urls=http://127.0.0.1:2380", "--dns-listen=")
 	m.AwaitReady(t)
 	cl := connect(t, client)
@@ -109,14 +109,14 @@ func TestBootstrapWithAuthEnabled(t *testing.T) {
 // would become root (CVE-2018-16886).
 func TestCertificateAuthenticatesOnlyItsHolder(t *testing.T) {
 	d := issue(t, "m1")
-	d.run(t, "issue", "client", "root")
+	d.Run(t, "issue", "client", "root")
 	c := newCluster(t, 1, "--unsafe-no-fsync")
-	c.secure(d)
+	c.Secure(d)
 	m := c.Members[0]
 	m.Args = append(m.Args, "--listen-client-urls=https://"+m.Client+",http://"+m.Client)
 	m.Start(t)
 	ctl := func(user string, args ...string) result {
-		return runProgram(t, nil, "", muster, slices.Concat([]string{"ctl", "--endpoints", "https://" + m.Client}, d.ctl(user), args)...)
+		return runProgram(t, nil, "", muster, slices.Concat([]string{"ctl", "--endpoints", "https://" + m.Client}, d.User(user).ClientFlags(""), args)...)
 	}
 	for _, args := range []string{
 		"user add root --no-password", "user add m1 --no-password", "user add anne --no-password", "role add app",
@@ -134,7 +134,7 @@ func TestCertificateAuthenticatesOnlyItsHolder(t *testing.T) {
 		t.Errorf("anne reads another user's key: %d %s%s", r.code, r.stdout, r.stderr)
 	}
 
-	anne := must[*clientv3.Client](t)(clientv3.New(clientv3.Config{Endpoints: []string{"https://" + m.Client}, TLS: d.config(t, "anne"), DialTimeout: waitTimeout}))
+	anne := must[*clientv3.Client](t)(clientv3.New(clientv3.Config{Endpoints: []string{"https://" + m.Client}, TLS: d.User("anne").Config(t), DialTimeout: waitTimeout}))
 	defer anne.Close()
 	anybody, ctx := connect(t, m.Client), within(t, time.Minute)
 	lock := func(c *clientv3.Client, name string) error {
@@ -147,7 +147,7 @@ func TestCertificateAuthenticatesOnlyItsHolder(t *testing.T) {
 	requireError(t, "anne locks another user's key", lock(anne, "/theirs"), rpctypes.ErrPermissionDenied)
 	requireError(t, "an anonymous lock request", lock(anybody, "/app/other"), rpctypes.ErrUserEmpty)
 
-	web := &http.Client{Transport: &http.Transport{TLSClientConfig: d.config(t, "anne"), DisableKeepAlives: true}}
+	web := &http.Client{Transport: &http.Transport{TLSClientConfig: d.User("anne").Config(t), DisableKeepAlives: true}}
 	for url, want := range map[string]int{
 		"https://" + m.Client + "/v2/keys/app/k": 200, "https://" + m.Client + "/v2/keys/theirs": 401, "https://" + m.Client + "/v1/services": 403,
 		"http://" + m.Client + "/v2/keys/app/k": 401, "http://" + m.Client + "/v2/keys/theirs": 401, "http://" + m.Client + "/v1/services": 401,

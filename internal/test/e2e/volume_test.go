@@ -76,13 +76,13 @@ func TestRestoreAndStartUnderEtcdToolNames(t *testing.T) {
 		}
 	}
 	for tool, name := range map[string]string{"etcdutl": "m1", "etcdctl": "default"} {
-		p := start(t, old.out, home, nil, filepath.Join(home, tool), "snapshot", "restore", "backup.db", "--name="+name)
-		if s := p.wait(t, waitTimeout); !s.Success() {
+		p := start(t, old.Output, home, nil, filepath.Join(home, tool), "snapshot", "restore", "backup.db", "--name="+name)
+		if s := p.Wait(t, waitTimeout); !s.Success() {
 			t.Fatalf("%s: %v: %s", tool, s, p.Log())
 		}
 		client := freePort(t)
-		m := &Member{Member: cluster.Member{Name: name, Client: client}, out: old.out}
-		m.process = start(t, m.out, home, nil, filepath.Join(home, "etcd"), "--name="+name, "--unsafe-no-fsync", "--dns-listen=",
+		m := &Member{Member: cluster.Member{Name: name, Client: client}}
+		m.Process = start(t, old.Output, home, nil, filepath.Join(home, "etcd"), "--name="+name, "--unsafe-no-fsync", "--dns-listen=",
 			"--listen-client-urls=http://"+client, "--advertise-client-urls=http://"+client, "--listen-peer-urls=http://127.0.0.1:0")
 		m.AwaitReady(t)
 		if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+client, "get", "k", "--print-value-only"); strings.TrimSpace(r.stdout) != "kept" {

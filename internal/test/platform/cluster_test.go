@@ -19,6 +19,8 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+
+	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 const quota = 8 << 20
@@ -59,12 +61,9 @@ func (w *world) newCluster(name string, size int, managed bool) *cluster {
 	if managed {
 		return c // see cluster.found
 	}
+	tlsFlags := testcluster.TLSFlags(w.credentials("member"), w.credentials("member"))
 	for _, m := range c.members {
-		m.args = slices.Concat(m.args, []string{
-			"--cert-file=tls/member.crt", "--key-file=tls/member.key", "--trusted-ca-file=tls/ca.crt", "--client-cert-auth",
-			"--peer-cert-file=tls/member.crt", "--peer-key-file=tls/member.key", "--peer-trusted-ca-file=tls/ca.crt", "--peer-client-cert-auth",
-			"--initial-root-password-file=password",
-		}, c.identity(m))
+		m.args = slices.Concat(m.args, tlsFlags, []string{"--initial-root-password-file=password"}, c.identity(m))
 	}
 	c.connect(w.tlsOf("root"))
 	return c
@@ -109,7 +108,7 @@ func (c *cluster) endpoints() []string {
 // start starts the members that are stopped, and waits until all are healthy.
 func (c *cluster) start() {
 	for _, m := range c.members {
-		if m.proc == nil {
+		if m.daemon.Stopped() {
 			m.start()
 		}
 	}
@@ -175,7 +174,7 @@ func (c *cluster) call(method, path, body string) (r response) {
 
 // ctlArgs returns the arguments that run `muster ctl` as root.
 func (c *cluster) ctlArgs(args ...string) []string {
-	login := tlsFlags("", "root")
+	login := c.w.credentials("root").ClientFlags("")
 	if c.managed {
 		login = []string{"--profile=" + c.adminProfile()}
 	}

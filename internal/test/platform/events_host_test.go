@@ -134,7 +134,7 @@ func damagedState(w *world) {
 // templates may become outdated, but all its other answers must stay correct.
 func fullDisk(w *world) {
 	h := pick(w, w.hosts)
-	pid := h.proc.Cmd.Process.Pid
+	pid := h.daemon.Cmd.Process.Pid
 	var normal unix.Rlimit
 	w.logf("the disk of %s is full", h.name)
 	w.must(unix.Prlimit(pid, unix.RLIMIT_FSIZE, nil, &normal))

@@ -3,14 +3,12 @@
 package platform
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
-	"io"
-	"net"
 	"slices"
 	"strings"
-	"sync"
+
+	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 // A link replicates the registry and the keys below /config/ from the data centre "eu" to the data
@@ -27,71 +25,35 @@ type link struct {
 	// skipsKey means that the source has a key that the link cannot copy.
 	skipsKey bool
 
-	mu         sync.Mutex
-	connected  context.Context // canceled while the proxy is disconnected
-	disconnect context.CancelFunc
+	proxy *testcluster.Proxy
 }
 
 func (w *world) newLink() *link {
-	proxy, err := net.Listen("tcp", w.listenAddress())
-	w.must(err)
-	w.onClose(func() { _ = proxy.Close() })
-	access := slices.Concat([]string{"--endpoints=" + strings.Join(w.local.endpoints(), ",")}, tlsFlags("", "copy-eu"), tlsFlags("from-", "link-us"))
+	proxy := testcluster.NewProxy(0)
+	w.onClose(proxy.Close)
+	w.must(proxy.Forward(w.listenAddress(), w.remote.members[0].address()))
+	access := slices.Concat([]string{"--endpoints=" + strings.Join(w.local.endpoints(), ",")},
+		w.credentials("copy-eu").ClientFlags(""), w.credentials("link-us").ClientFlags("from-"))
 	if w.enrolled() {
 		access = []string{"--data-dir=link", "--name=link", "--enroll-file=" + w.local.linkTokenFile(), "--from-enroll-file=" + w.remote.linkTokenFile()}
 	}
-	l := &link{process: w.newProcess("link", append([]string{
-		"link", "eu", "--from=https://" + proxy.Addr().String(), "--keys=/config/=/eu/config/",
+	return &link{proxy: proxy, process: w.newProcess("link", append([]string{
+		"link", "eu", "--from=https://" + proxy.Endpoints[0], "--keys=/config/=/eu/config/",
 	}, access...)...)}
-	l.connect()
-	w.background.Go(func() {
-		for {
-			conn, err := proxy.Accept()
-			if err != nil {
-				return
-			}
-			w.background.Go(func() { l.forward(conn) })
-		}
-	})
-	return l
 }
 
 func (l *link) connect() {
 	l.w.logf("connect the link")
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.connected, l.disconnect = context.WithCancel(l.w.ctx)
+	l.proxy.Connect()
 }
 
 func (l *link) cut() {
 	l.w.logf("cut the link")
 	l.servedAtCut = l.w.remoteServes()
-	l.disconnect()
+	l.proxy.Disconnect()
 }
 
-func (l *link) isCut() bool { return l.connected.Err() != nil }
-
-func (l *link) forward(client net.Conn) {
-	defer client.Close()
-	l.mu.Lock()
-	ctx := l.connected
-	l.mu.Unlock()
-	source, err := new(net.Dialer).DialContext(ctx, "tcp", l.w.remote.members[0].address())
-	if err != nil {
-		return
-	}
-	hangUp := func() {
-		_ = client.Close()
-		_ = source.Close()
-	}
-	defer context.AfterFunc(ctx, hangUp)()
-	relay := func(to, from net.Conn) {
-		_, _ = io.Copy(to, from) // any error ends the connection
-		hangUp()
-	}
-	l.w.background.Go(func() { relay(source, client) })
-	relay(client, source)
-}
+func (l *link) isCut() bool { return l.proxy.Disconnected() }
 
 // linkStatus is one replica in the output of `muster ctl dc list`.
 type linkStatus struct{ To, State, Error string }

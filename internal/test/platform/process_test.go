@@ -5,30 +5,30 @@ package platform
 import (
 	"context"
 	"fmt"
-	"os"
 	"os/exec"
 	"strings"
 	"sync/atomic"
-	"syscall"
 
 	"github.com/musterhq/muster/internal/base/simbug"
+	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// A process is a member, an agent or a link. The same value represents it across restarts.
+// A process is a member, an agent or a link. The same value represents it across restarts. Its
+// methods record each step in the journal.
 type process struct {
+	daemon *testcluster.Daemon
 	w      *world
 	name   string
 	binary string
 	args   []string
-	out    *program.Output
-	proc   *program.Process // nil while the process is stopped
 	// up is true while the process runs and is not frozen.
 	up atomic.Bool
 }
 
 func (w *world) newProcess(name string, args ...string) *process {
-	p := &process{w: w, name: name, binary: muster, args: args, out: program.NewOutput()}
+	p := &process{daemon: testcluster.NewDaemon(name), w: w, name: name, binary: muster, args: args}
+	p.daemon.WorkDir, p.daemon.Env = w.dir, w.env()
 	w.processes = append(w.processes, p)
 	return p
 }
@@ -40,60 +40,40 @@ func (w *world) env() []string {
 
 func (p *process) start() {
 	p.w.logf("start %s", p.name)
-	proc, err := program.Start(p.out, p.w.dir, p.w.env(), p.binary, p.args...)
-	p.w.must(err)
-	p.proc = proc
+	p.w.must(p.daemon.Exec(append([]string{p.binary}, p.args...)...))
 	p.up.Store(true)
 }
 
 func (p *process) kill() {
 	p.w.logf("kill %s", p.name)
 	p.up.Store(false)
-	p.proc.Kill()
-	p.proc = nil
+	p.daemon.Kill()
 }
 
 // stop sends SIGTERM and waits for the exit.
 func (p *process) stop() {
 	p.w.logf("stop %s", p.name)
 	p.up.Store(false)
-	p.signal(syscall.SIGTERM)
-	if !p.proc.ExitsWithin(settleTime) {
-		p.w.violated("%s still runs %v after SIGTERM", p.name, settleTime)
-	}
-	p.proc = nil
+	p.daemon.Terminate(failer(p.w.violated), settleTime)
 }
 
 func (p *process) freeze() {
 	p.w.logf("freeze %s", p.name)
 	p.up.Store(false)
-	p.signal(syscall.SIGSTOP)
+	p.daemon.Pause(failer(p.w.failed))
 }
 
 func (p *process) thaw() {
 	p.w.logf("thaw %s", p.name)
-	p.signal(syscall.SIGCONT)
+	p.daemon.Resume(failer(p.w.failed))
 	p.up.Store(true)
 }
 
-func (p *process) signal(s syscall.Signal) { p.w.must(p.proc.Cmd.Process.Signal(s)) }
+// A failer makes package cluster end the scenario instead of the test.
+type failer func(format string, args ...any)
 
-// crashed returns an error if the process has exited on its own.
-func (p *process) crashed() error {
-	if p.proc == nil || !p.proc.Ended() {
-		return nil
-	}
-	return fmt.Errorf("%s exited (%v):\n%s", p.name, p.proc.Cmd.ProcessState, program.Tail(p.proc.Log()))
-}
-
-// close kills the process and saves its output.
-func (p *process) close() {
-	if p.proc != nil {
-		p.proc.Kill()
-	}
-	// Ignore errors, because the failure report does not depend on the log file.
-	_ = os.WriteFile(p.w.path(p.name+".log"), []byte(p.out.String()), 0o600)
-}
+func (f failer) Helper()                           {}
+func (f failer) Fatalf(format string, args ...any) { f(format, args...) }
 
 // command runs the binary to completion and returns its standard output.
 func (w *world) command(args ...string) (string, error) {

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/simbug"
-	"github.com/musterhq/muster/internal/testutil/program"
 )
 
 // An event injects a fault, checks the registry's readers while the fault lasts, and then repairs
@@ -191,8 +190,8 @@ func (s scenario) run(ctx context.Context) (f *failure) {
 		}
 	}
 	for _, p := range w.processes {
-		if trace := program.Trace(p.out.String()); trace != "" {
-			w.violated("%s printed a stack trace:\n%s", p.name, trace)
+		if err := p.daemon.CheckTrace(); err != nil {
+			w.violated("%v", err)
 		}
 	}
 	return nil
@@ -232,10 +231,15 @@ func (w *world) violated(format string, args ...any) {
 	panic(&failure{message: fmt.Sprintf(format, args...), violation: true})
 }
 
+// failed ends the scenario and reports that a test step failed.
+func (w *world) failed(format string, args ...any) {
+	panic(&failure{message: fmt.Sprintf(format, args...)})
+}
+
 // must ends the scenario if err is not nil, which means that a test step failed.
 func (w *world) must(err error) {
 	if err != nil {
-		panic(&failure{message: err.Error()})
+		w.failed("%v", err)
 	}
 }
 
@@ -251,7 +255,7 @@ func (w *world) pause(d time.Duration) {
 		w.must(w.ctx.Err())
 	}
 	for _, p := range w.processes {
-		if err := p.crashed(); err != nil {
+		if err := p.daemon.Crashed(); err != nil {
 			w.violated("%v", err)
 		}
 	}

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/sdk"
+	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 const (
@@ -108,7 +108,8 @@ func (w *world) start() {
 func (w *world) close() {
 	w.cancel(nil)
 	for _, p := range w.processes {
-		p.close()
+		p.daemon.Kill()
+		_ = p.daemon.SaveLog(w.dir) // the failure report does not depend on the log file
 	}
 	for _, cleanup := range slices.Backward(w.cleanups) {
 		cleanup()
@@ -194,17 +195,12 @@ func (w *world) issue(name string, valid time.Duration, hosts ...string) {
 	w.must(issued.Save(w.path("tls/"+name+".crt"), w.path("tls/"+name+".key")))
 }
 
-func (w *world) tlsOf(user string) *tls.Config {
-	config, err := sdk.LoadTLS(w.path("tls/ca.crt"), w.path("tls/"+user+".crt"), w.path("tls/"+user+".key"))
-	w.must(err)
-	return config
+// credentials returns the files that world.issue has written for name.
+func (w *world) credentials(name string) testcluster.Credentials {
+	return testcluster.Credentials{CA: w.path("tls/ca.crt"), Cert: w.path("tls/" + name + ".crt"), Key: w.path("tls/" + name + ".key")}
 }
 
-// tlsFlags returns the flags that present a user's certificate. Each flag name begins with prefix,
-// such as "from-".
-func tlsFlags(prefix, user string) []string {
-	return []string{"--" + prefix + "cacert=tls/ca.crt", "--" + prefix + "cert=tls/" + user + ".crt", "--" + prefix + "key=tls/" + user + ".key"}
-}
+func (w *world) tlsOf(user string) *tls.Config { return w.credentials(user).Config(failer(w.failed)) }
 
 func (w *world) httpClient(config *tls.Config) *http.Client {
 	client := &http.Client{Transport: &http.Transport{

@@ -2,11 +2,9 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"slices"
-	"syscall"
 	"testing"
 	"time"
 
@@ -17,57 +15,88 @@ import (
 const (
 	// startTimeout allows time for an election on a busy machine.
 	startTimeout = 30 * time.Second
-	// logLimit is the number of bytes of output kept for each member.
+	// logLimit is the number of bytes of output that Start keeps for each member.
 	logLimit = 64 << 10
 )
 
-// A Cluster is a set of member processes that are killed when the test ends. Its methods may be
-// called concurrently for different members.
-type Cluster struct {
-	Members []Member
+// A Cluster is a set of servers that are each other's peers.
+type Cluster struct{ Members []*Server }
 
-	tb testing.TB
-	// Each member's command line has three parts: the command field, the member's own flags, and
-	// the flags field.
-	command, flags []string
-	processes      []*program.Process // the latest process of each member
-}
-
-// Start runs n members with ServerCommand and waits until all of them serve.
-func Start(tb testing.TB, n int, flags ...string) *Cluster {
+// New returns a cluster of n servers, named m1, m2 and so on, that have not been started. The other
+// arguments are those of [NewServer]. The first of each server's Args is --initial-cluster.
+func New(tb testing.TB, binary, host string, n int, args ...string) *Cluster {
 	tb.Helper()
-	c := &Cluster{tb: tb, command: ServerCommand(tb), processes: make([]*program.Process, n)}
+	c := &Cluster{}
 	for i := range n {
-		c.Members = append(c.Members, NewMember(tb, fmt.Sprintf("m%d", i)))
+		c.Members = append(c.Members, NewServer(tb, binary, host, fmt.Sprintf("m%d", i+1)))
 	}
-	c.flags = slices.Concat([]string{InitialCluster(c.Members...), "--initial-cluster-state=new"}, FastElections, flags)
-	tb.Cleanup(c.stop)
-	for i := range n {
-		c.Launch(i)
+	for _, s := range c.Members {
+		s.Args = append([]string{c.initialCluster()}, args...)
 	}
-	c.AwaitServing()
 	return c
 }
 
-// Launch starts member i, which must not be running. It does not wait for the member to serve.
-func (c *Cluster) Launch(i int) {
-	c.tb.Helper()
-	args := slices.Concat(c.command[1:], c.Members[i].Flags(), c.flags)
-	p, err := program.Start(program.NewLimitedOutput(logLimit), "", os.Environ(), c.command[0], args...)
-	if err != nil {
-		c.tb.Fatalf("start member %d: %v", i, err)
+// Start runs n members, named m0, m1 and so on, with [ServerCommand], and waits until all of them
+// serve. Unlike New, it assumes nothing about the server's output, and leaves no files behind.
+func Start(tb testing.TB, n int, flags ...string) *Cluster {
+	tb.Helper()
+	c, command := &Cluster{}, ServerCommand(tb)
+	for i := range n {
+		m := NewMember(tb, fmt.Sprintf("m%d", i))
+		d := Daemon{name: m.Name, Output: program.NewLimitedOutput(logLimit), Env: os.Environ()}
+		c.Members = append(c.Members, &Server{Member: m, Daemon: d, Program: command[0], subcommand: command[1:]})
 	}
-	c.processes[i] = p
+	tb.Cleanup(func() {
+		for _, s := range c.Members {
+			if s.Kill(); tb.Failed() {
+				tb.Logf("output of %s:\n%s", s.Name, s.Output)
+			}
+		}
+	})
+	for _, s := range c.Members {
+		s.Args = slices.Concat([]string{c.initialCluster(), "--initial-cluster-state=new"}, flags)
+		s.Launch(tb)
+	}
+	c.AwaitServing(tb)
+	return c
+}
+
+func (c *Cluster) initialCluster() string {
+	var members []Member
+	for _, s := range c.Members {
+		members = append(members, s.Member)
+	}
+	return InitialCluster(members...)
+}
+
+// StartAll starts all members and waits until each is ready.
+func (c *Cluster) StartAll(tb testing.TB) {
+	tb.Helper()
+	for _, s := range c.Members {
+		s.Launch(tb)
+	}
+	for _, s := range c.Members {
+		s.AwaitReady(tb)
+	}
+}
+
+// Endpoints returns the client addresses of all members, without a scheme.
+func (c *Cluster) Endpoints() []string {
+	var addrs []string
+	for _, s := range c.Members {
+		addrs = append(addrs, s.Client)
+	}
+	return addrs
 }
 
 // AwaitServing waits until every member answers a linearizable read.
-func (c *Cluster) AwaitServing() {
-	c.tb.Helper()
-	ctx, cancel := context.WithTimeout(c.tb.Context(), startTimeout)
+func (c *Cluster) AwaitServing(tb testing.TB) {
+	tb.Helper()
+	ctx, cancel := context.WithTimeout(tb.Context(), startTimeout)
 	defer cancel()
-	for i, m := range c.Members {
-		if err := readOnce(ctx, m.URL(m.Client)); err != nil {
-			c.tb.Fatalf("member %d is not serving: %v\n%s", i, err, c.processes[i].Log())
+	for i, s := range c.Members {
+		if err := readOnce(ctx, s.URL(s.Client)); err != nil {
+			tb.Fatalf("member %d is not serving: %v\n%s", i, err, s.Log())
 		}
 	}
 }
@@ -80,39 +109,4 @@ func readOnce(ctx context.Context, endpoint string) error {
 	defer client.Close()
 	_, err = client.Get(ctx, "mustertest")
 	return err
-}
-
-// Kill sends SIGKILL to member i and waits for it to exit.
-func (c *Cluster) Kill(i int) { c.processes[i].Kill() }
-
-// Pause sends SIGSTOP to member i and waits for it to stop. On Windows it fails the test.
-func (c *Cluster) Pause(i int) {
-	c.tb.Helper()
-	c.signal(i, sigStop)
-	awaitStop(c.processes[i].Cmd.Process.Pid)
-}
-
-// Resume sends SIGCONT to member i.
-func (c *Cluster) Resume(i int) {
-	c.tb.Helper()
-	c.signal(i, sigContinue)
-}
-
-func (c *Cluster) signal(i int, s syscall.Signal) {
-	c.tb.Helper()
-	if err := c.processes[i].Cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
-		c.tb.Fatalf("signal %v to member %d: %v", s, i, err)
-	}
-}
-
-func (c *Cluster) stop() {
-	for i, p := range c.processes {
-		if p == nil {
-			continue
-		}
-		p.Kill()
-		if c.tb.Failed() {
-			c.tb.Logf("output of %s:\n%s", c.Members[i].Name, p.Log())
-		}
-	}
 }

@@ -2,7 +2,12 @@
 //
 //   - [Build] and [ServerCommand] find or build the binary, and [Suite] does so once for a package.
 //   - [FreeAddr] reserves a port, so that no other test process on the machine uses it.
-//   - [Start] runs a [Cluster]. Harnesses that supervise their own processes use only [Member].
+//   - A [Daemon] is any program that a test starts, pauses, kills and starts again, and a [Process]
+//     is one of its runs. A [Supervisor] restarts a daemon automatically.
+//   - A [Server] is a daemon that runs a [Member]. [New] prepares a [Cluster] of servers, and
+//     [Start] runs one. [Cluster.Secure] gives it the certificates of a [PKI].
+//   - A [Proxy] injects faults into TCP connections. On Linux, a [Wire] injects them into all
+//     packets between the hosts in a [Sandbox].
 //   - [WithProduction] runs a copy of a secure cluster that has been used, on Linux. Tests of
 //     operations use it, unless their subject is another set-up. [WithNetwork] provides only its
 //     network.

@@ -50,11 +50,10 @@ var units = map[byte]unit{
 type Host struct {
 	Name, Addr string
 
-	t       *testing.T
-	root    string
-	unit    unit
-	out     *program.Output
-	process *program.Process // the latest process of the unit
+	t      *testing.T
+	root   string
+	unit   unit
+	daemon *Daemon // runs the unit
 }
 
 // hostSetup prepares a host's namespaces and keeps them alive. Its arguments are the host's name,
@@ -70,7 +69,8 @@ exec sleep infinity`
 func (p *Production) AddHost(name, addr string) *Host {
 	t := p.t
 	t.Helper()
-	h := &Host{Name: name, Addr: addr, t: t, root: filepath.Join(p.dir, name), unit: units[name[0]], out: program.NewLimitedOutput(16 * logLimit)}
+	h := &Host{Name: name, Addr: addr, t: t, root: filepath.Join(p.dir, name), unit: units[name[0]]}
+	h.daemon = &Daemon{name: name, Output: program.NewLimitedOutput(16 * logLimit)}
 	h.makeDirs()
 	h.Install(p.binary)
 	holder, err := program.Start(program.NewOutput(), "", nil,
@@ -79,9 +79,7 @@ func (p *Production) AddHost(name, addr string) *Host {
 	t.Cleanup(func() {
 		h.Kill()
 		holder.Kill()
-		if t.Failed() && h.process != nil {
-			t.Logf("log of %s:\n%s", name, program.Tail(h.out.String()))
-		}
+		h.daemon.logIfFailed(t)
 	})
 	check(t, holder.AwaitLine(t.Context(), "mounted"))
 	pid := holder.Cmd.Process.Pid
@@ -170,9 +168,7 @@ func (h *Host) Launch() {
 		return
 	}
 	u := h.unit
-	var err error
-	h.process, err = program.Start(h.out, "", nil, "sh", h.Shell(), fmt.Sprintf("set -a; [ ! -e %[1]s ] || . %[1]s; %s", u.envFile, u.command))
-	check(h.t, err)
+	check(h.t, h.daemon.Exec("sh", h.Shell(), fmt.Sprintf("set -a; [ ! -e %[1]s ] || . %[1]s; %s", u.envFile, u.command)))
 }
 
 // Start is like Launch, but also waits until the program is ready. A member needs a quorum for that.
@@ -183,18 +179,14 @@ func (h *Host) Start() {
 		h.Await(ready)
 		return
 	}
-	ctx, cancel := context.WithTimeout(h.t.Context(), hostTimeout)
-	defer cancel()
-	if err := h.process.AwaitLine(ctx, ReadyLine); err != nil {
-		h.t.Fatalf("%s: %v", h.Name, err)
-	}
+	h.daemon.Await(h.t, hostTimeout, ReadyLine)
 }
 
 // Running reports whether the host's unit is running.
-func (h *Host) Running() bool { return h.process != nil && !h.process.Ended() }
+func (h *Host) Running() bool { return h.daemon.Process != nil && !h.daemon.Ended() }
 
 // Log returns the output of the unit since its latest start.
-func (h *Host) Log() string { return h.process.Log() }
+func (h *Host) Log() string { return h.daemon.Log() }
 
 // Stop stops the host's unit, if it is running, and requires it to exit cleanly.
 func (h *Host) Stop() {
@@ -202,9 +194,9 @@ func (h *Host) Stop() {
 	if !h.Running() {
 		return
 	}
-	_ = h.process.Cmd.Process.Signal(syscall.SIGTERM) // the process may just have exited
+	check(h.t, h.daemon.signalIfRunning(syscall.SIGTERM))
 	// Like etcd, a member ends by raising the signal again, for which the exit code is -1.
-	if !h.process.ExitsWithin(hostTimeout) || h.process.Cmd.ProcessState.ExitCode() > 0 {
+	if h.daemon.Wait(h.t, hostTimeout).ExitCode() > 0 {
 		h.t.Fatalf("%s did not stop cleanly", h.Name)
 	}
 }
@@ -212,15 +204,11 @@ func (h *Host) Stop() {
 // Signal sends a signal to the host's unit, which must be running.
 func (h *Host) Signal(sig syscall.Signal) {
 	h.t.Helper()
-	check(h.t, h.process.Cmd.Process.Signal(sig))
+	h.daemon.Signal(h.t, sig)
 }
 
 // Kill sends SIGKILL to the host's unit, if it is running, and waits for it to exit.
-func (h *Host) Kill() {
-	if h.process != nil {
-		h.process.Kill()
-	}
-}
+func (h *Host) Kill() { h.daemon.Kill() }
 
 // Wipe kills the host's unit and deletes its data, settings and home directory, which leaves a new
 // machine with the same name and address.

@@ -5,6 +5,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 )
 
 // ReadyLine is the message that a member logs once it serves clients.
@@ -12,6 +16,13 @@ const ReadyLine = "ready to serve client requests"
 
 // FastElections holds the flags that halve raft's default timeouts.
 var FastElections = []string{"--heartbeat-interval=50", "--election-timeout=500"}
+
+// FastReconnect makes a gRPC client notice a restarted member quickly. By default, gRPC waits a
+// second or more before it reconnects.
+var FastReconnect = grpc.WithConnectParams(grpc.ConnectParams{
+	Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.5, MaxDelay: 200 * time.Millisecond},
+	MinConnectTimeout: time.Second,
+})
 
 // A Member describes the identity and addresses of a Muster or etcd server.
 type Member struct {

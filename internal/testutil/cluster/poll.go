@@ -29,6 +29,20 @@ func Poll(ctx context.Context, timeout, interval time.Duration, try func() error
 	}
 }
 
+// PollWhileAlive is like Poll, but returns an error as soon as one of the daemons has crashed.
+func PollWhileAlive(ctx context.Context, timeout, interval time.Duration, daemons []*Daemon, try func() error) error {
+	var crash error
+	err := Poll(ctx, timeout, interval, func() error {
+		for _, d := range daemons {
+			if crash = d.Crashed(); crash != nil {
+				return nil
+			}
+		}
+		return try()
+	})
+	return errors.Join(crash, err)
+}
+
 // Eventually polls cond until it returns true, and fails the test if the timeout expires first.
 // It also works in cleanup functions, after the test's context has ended.
 func Eventually(tb testing.TB, timeout, interval time.Duration, what string, cond func() bool) {

@@ -44,9 +44,9 @@ func TestDoctorAndExplainWorkWithUsersAndWithoutAQuorum(t *testing.T) {
 	}
 
 	// The second member is suspended, and the first restarts during the outage.
-	c.Pause(1)
-	c.Kill(0)
-	c.Launch(0)
+	c.Members[1].Pause(t)
+	c.Members[0].Kill()
+	c.Members[0].Restart(t)
 	cluster.Eventually(t, testTimeout, 20*time.Millisecond, "the earlier token to work again", func() bool {
 		code, _ := run("--auth-jwt-token " + login.Token + " explain key k")
 		return code == 0

@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -16,7 +15,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/registry/linkstate"
-	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -26,7 +25,7 @@ func TestThreeLinkedClustersAreCutFrozenRestoredAndRefounded(t *testing.T) {
 	if !*chaos {
 		t.Skip("make link-chaos")
 	}
-	w := enter(t, "-chaos")
+	w := enter(t)
 	if w == nil {
 		return
 	}
@@ -35,7 +34,7 @@ func TestThreeLinkedClustersAreCutFrozenRestoredAndRefounded(t *testing.T) {
 	for _, s := range []*site{us, eu, ap} {
 		s.ctl("dc name " + s.name)
 	}
-	var copiers []*program.Process
+	var copiers []*cluster.Daemon
 	for _, l := range links {
 		copiers = append(copiers, l[0].link(l[1], ""))
 	}
@@ -68,19 +67,19 @@ func TestThreeLinkedClustersAreCutFrozenRestoredAndRefounded(t *testing.T) {
 
 	t.Log("trap: two copiers")
 	standby := us.link(eu, "")
-	copiers[0].Cmd.Process.Signal(syscall.SIGSTOP)
-	w.await(standby, "this replicator is active")
-	copiers[0].Cmd.Process.Signal(syscall.SIGCONT)
-	w.await(copiers[0], "to the local cluster failed")
+	copiers[0].Pause(t)
+	standby.Await(t, time.Minute, "this replicator is active")
+	copiers[0].Resume(t)
+	copiers[0].Await(t, time.Minute, "to the local cluster failed")
 
 	t.Log("checking that traffic moves away from a dead data centre")
-	eu.member.Cmd.Process.Signal(syscall.SIGSTOP)
+	eu.member.Pause(t)
 	if took := us.answers("web.svc", ap.wan); took > 50*time.Second {
 		t.Errorf("DNS failed over to ap after %v", took)
 	}
 	us.answers("web.svc.eu.dc", "EDE: 3")
 	t.Log(us.ctl("dc list | grep 'eu, unheard for'"), us.ctl("doctor | grep -A1 'eu is stale'"), w.sh("curl -s %s:2379/metrics | grep ^muster_link_age", us.near))
-	eu.member.Cmd.Process.Signal(syscall.SIGCONT)
+	eu.member.Resume(t)
 	us.answers("web.svc", eu.wan)
 
 	t.Log("checking that deletes are not lost, and that a site works without its peer")
@@ -127,7 +126,7 @@ func TestThreeLinkedClustersAreCutFrozenRestoredAndRefounded(t *testing.T) {
 	}
 }
 
-func (s *site) link(from *site, flags string) *program.Process {
+func (s *site) link(from *site, flags string) *cluster.Daemon {
 	return s.start(fmt.Sprintf("link %s --keys /config/=/%[1]s/config/ --from https://%s:2379 --from-cacert pki/ca.crt %s", from.name, from.wan, flags))
 }
 

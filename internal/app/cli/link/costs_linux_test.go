@@ -3,7 +3,6 @@ package link
 import (
 	"flag"
 	"fmt"
-	"net"
 	"runtime"
 	"strconv"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -23,7 +23,7 @@ func TestWhatALinkCosts(t *testing.T) {
 	if !*costs {
 		t.Skip("make link-costs")
 	}
-	w := enter(t, "-costs")
+	w := enter(t)
 	if w == nil {
 		return
 	}
@@ -113,37 +113,8 @@ func (s *site) heap(dc string) float64 {
 // delayed returns the address of a proxy to the given address that adds a delay of oneWay in each
 // direction.
 func (w *world) delayed(to string) string {
-	l, err := net.Listen("tcp", "10.8.0.100:0")
-	w.ok(l, err)
-	w.Cleanup(func() { l.Close() })
-	go func() {
-		for near, err := l.Accept(); err == nil; near, err = l.Accept() {
-			<-time.After(2 * oneWay) // simulate the round trip of the TCP handshake
-			if far, err := net.Dial("tcp", to); err == nil {
-				go relay(near, far)
-				go relay(far, near)
-			}
-		}
-	}()
-	return l.Addr().String()
-}
-
-func relay(from, to net.Conn) {
-	type packet struct {
-		data string
-		due  time.Time
-	}
-	packets := make(chan packet, 4096)
-	go func() {
-		defer close(packets)
-		buf := make([]byte, 64<<10)
-		for n, err := from.Read(buf); err == nil; n, err = from.Read(buf) {
-			packets <- packet{string(buf[:n]), time.Now().Add(oneWay)}
-		}
-	}()
-	defer to.Close()
-	for p := range packets {
-		<-time.After(time.Until(p.due))
-		to.Write([]byte(p.data))
-	}
+	proxy := cluster.NewProxy(oneWay)
+	w.Cleanup(proxy.Close)
+	w.ok(nil, proxy.Forward("10.8.0.100:0", to))
+	return proxy.Endpoints[0]
 }

@@ -1,7 +1,6 @@
 package link
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"os/exec"
@@ -15,13 +14,8 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/testutil/cluster"
-	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk"
 )
-
-// insideEnv is the name of an environment variable that holds the path of the muster binary. It is
-// set only when the test re-executes itself in new namespaces (see enter).
-const insideEnv = "MUSTER_LINK_TEST_PROGRAM"
 
 // A world is the test's simulated environment. It has two networks: 10.9.0.0/24 is the WAN, and
 // 10.8.0.0/24 lets the test reach each cluster even when the WAN is cut.
@@ -31,19 +25,17 @@ type world struct {
 	sites       int
 }
 
-// enter runs the test again in new network, mount and PID namespaces. In that inner run, it returns
-// the world. In the original, outer run, it returns nil.
-func enter(t *testing.T, flag string) *world {
-	w := &world{T: t, dir: t.TempDir(), muster: os.Getenv(insideEnv)}
-	if w.muster == "" {
-		muster, err := cluster.Build(w.dir)
-		w.ok(muster, err)
-		cmd := exec.Command("unshare", "-rnm", "--pid", "--fork", "--kill-child", "--mount-proc", os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$", flag)
-		cmd.Env, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = append(os.Environ(), insideEnv+"="+muster), os.Stdout, os.Stderr, program.WithParent()
-		w.ok(nil, cmd.Run())
+// enter runs the test again in a sandbox. In that inner run, it returns the world. In the original,
+// outer run, it returns nil.
+func enter(t *testing.T) *world {
+	if !cluster.Sandbox(t, "-test.v") {
 		return nil
 	}
-	w.sh(`mount -t tmpfs none /run; ip link set lo up
+	w := &world{T: t, dir: t.TempDir()}
+	var err error
+	w.muster, err = cluster.Build(w.dir)
+	w.ok(nil, err)
+	w.sh(`ip link set lo up
 		for n in 8 9; do ip link add br$n type bridge; ip addr add 10.$n.0.100/24 dev br$n; ip link set br$n up; done`)
 	return w
 }
@@ -74,18 +66,11 @@ func (w *world) eventually(what string, is func() bool) time.Duration {
 	return time.Since(begun)
 }
 
-func (w *world) await(p *program.Process, line string) {
-	w.Helper()
-	ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
-	defer cancel()
-	w.ok(nil, p.AwaitLine(ctx, line))
-}
-
 // A site is a single-member cluster in a network namespace. Its WAN port uses TLS.
 type site struct {
 	*world
 	name, near, wan string
-	member          *program.Process
+	member          *cluster.Daemon
 	client          *sdk.Client
 }
 
@@ -107,21 +92,18 @@ func (w *world) site(name string) *site {
 }
 
 // start runs the muster binary in the site's network namespace.
-func (s *site) start(args string) *program.Process {
-	p, err := program.Start(program.NewOutput(), s.dir, nil, "ip", append([]string{"netns", "exec", s.name, s.muster}, strings.Fields(args)...)...)
-	s.ok(p, err)
-	s.Cleanup(func() {
-		if p.Kill(); s.Failed() {
-			s.Logf("%s: %s\n%s", s.name, args, program.Tail(p.Log()))
-		}
-	})
-	return p
+func (s *site) start(args string) *cluster.Daemon {
+	d := cluster.NewDaemon(s.name + ": " + args)
+	d.WorkDir = s.dir
+	d.Attach(s)
+	s.ok(nil, d.Exec(append([]string{"ip", "netns", "exec", s.name, s.muster}, strings.Fields(args)...)...))
+	return d
 }
 
 func (s *site) serve() {
 	s.member = s.start(fmt.Sprintf(`server --allow-insecure --data-dir %s --cert-file pki/%[1]s/server.crt --key-file pki/%[1]s/server.key
 		--dns-listen %[2]s:8600 --listen-client-urls http://127.0.0.1:2379,http://%[2]s:2379,https://%[3]s:2379`, s.name, s.near, s.wan))
-	s.await(s.member, cluster.ReadyLine)
+	s.member.Await(s, time.Minute, cluster.ReadyLine)
 }
 
 func (s *site) ctl(args string) string {

@@ -39,11 +39,11 @@ func startServer(t *testing.T) *server {
 
 func (s *server) start(t *testing.T) {
 	t.Helper()
-	s.cluster.Launch(0)
-	s.cluster.AwaitServing()
+	s.cluster.Members[0].Restart(t)
+	s.cluster.AwaitServing(t)
 }
 
-func (s *server) kill() { s.cluster.Kill(0) }
+func (s *server) kill() { s.cluster.Members[0].Kill() }
 
 // wipe kills the server and deletes its data.
 func (s *server) wipe(t *testing.T) {

@@ -1,25 +1,26 @@
-package chaos
+package cluster
 
 import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// A wire is a simulated network between hosts in separate namespaces. Each host has a TUN device,
+// A Wire is a simulated network between hosts in separate namespaces. Each host has a TUN device,
 // and this process forwards or drops the packets. It replaces tc's netem, which the kernel may
-// lack.
-type wire struct {
+// lack. Unlike a [Proxy], it affects all traffic, but it works only in a [Sandbox].
+type Wire struct {
+	t     *testing.T
 	ports []*port
-	rules [][]atomic.Pointer[rule] // by sender and receiver
+	rules [][]atomic.Pointer[Rule] // by sender and receiver; nil for no faults
 	wg    sync.WaitGroup
 	rng   struct {
 		sync.Mutex
@@ -31,31 +32,30 @@ type wire struct {
 // A port connects a host to the wire.
 type port struct {
 	ns  string // namespace name; empty for this process's namespace
-	ip  string
 	tun *os.File
 	// busy is the time at which a slow link will have sent all of this port's queued packets. It is
-	// guarded by the lock of wire.rng.
+	// guarded by the lock of Wire.rng.
 	busy time.Time
 }
 
-// A rule describes the faults in one direction between two hosts. A nil rule means no faults.
-type rule struct {
-	cut           bool
-	loss, double  float64       // probabilities of dropping and of duplicating a packet
-	delay, jitter time.Duration // jitter is a random extra delay, which reorders packets
-	rate          int           // bytes per second; 0 for no limit
+// A Rule describes the faults in one direction between two hosts.
+type Rule struct {
+	Cut           bool
+	Loss, Double  float64       // probabilities of dropping and of duplicating a packet
+	Delay, Jitter time.Duration // Jitter is a random extra delay, which reorders packets
+	Rate          int           // bytes per second; 0 for no limit
 }
 
-func (r rule) String() string {
+func (r Rule) String() string {
 	var s []string
-	if r.loss > 0 {
-		s = append(s, fmt.Sprintf("%.1f%% lost, %.1f%% doubled", 100*r.loss, 100*r.double))
+	if r.Loss > 0 {
+		s = append(s, fmt.Sprintf("%.1f%% lost, %.1f%% doubled", 100*r.Loss, 100*r.Double))
 	}
-	if r.delay > 0 {
-		s = append(s, fmt.Sprintf("%v late, up to %v more", ms(r.delay), ms(r.jitter)))
+	if r.Delay > 0 {
+		s = append(s, fmt.Sprintf("%v late, up to %v more", r.Delay.Round(time.Millisecond), r.Jitter.Round(time.Millisecond)))
 	}
-	if r.rate > 0 {
-		s = append(s, fmt.Sprintf("%d KiB/s", r.rate>>10))
+	if r.Rate > 0 {
+		s = append(s, fmt.Sprintf("%d KiB/s", r.Rate>>10))
 	}
 	return strings.Join(s, ", ")
 }
@@ -66,50 +66,55 @@ const (
 	queueTime = time.Second
 )
 
-// newWire creates a namespace and a device for each host. Host 0 is this process.
-func newWire(seed uint64, hosts int) (*wire, error) {
-	w := &wire{rules: make([][]atomic.Pointer[rule], hosts)}
+// NewWire creates a namespace and a device for each host. Host 0 is this process. The seed
+// determines which packets the rules affect. The wire is shut down when the test ends.
+func NewWire(t *testing.T, seed uint64, hosts int) *Wire {
+	t.Helper()
+	w := &Wire{t: t, rules: make([][]atomic.Pointer[Rule], hosts)}
+	t.Cleanup(w.close)
 	w.rng.Rand = rand.New(rand.NewPCG(seed, 2))
 	for i := range hosts {
-		w.rules[i] = make([]atomic.Pointer[rule], hosts)
-		p := &port{ip: fmt.Sprintf("10.77.0.%d", i+1)}
+		w.rules[i] = make([]atomic.Pointer[Rule], hosts)
+		p := &port{}
 		if i > 0 {
 			p.ns = fmt.Sprintf("m%d", i)
-			if err := command("ip", "netns", "add", p.ns); err != nil {
-				return w, err
-			}
+			mustRun(t, "ip", "netns", "add", p.ns)
 		}
 		var err error
-		if p.tun, err = openTUN(p.ns); err != nil {
-			return w, err
-		}
+		p.tun, err = openTUN(p.ns)
+		check(t, err)
 		w.ports = append(w.ports, p)
-		for _, args := range []string{"link set lo up", "addr add " + p.ip + "/24 dev tun0", fmt.Sprintf("link set tun0 mtu %d up", mtu)} {
-			if err := w.ip(i, args); err != nil {
-				return w, err
-			}
-		}
+		w.ip(i, "link set lo up")
+		w.ip(i, "addr add "+w.Addr(i)+"/24 dev tun0")
+		w.ip(i, fmt.Sprintf("link set tun0 mtu %d up", mtu))
 	}
 	for i := range w.ports {
 		w.wg.Go(func() { w.carry(i) })
 	}
-	return w, nil
+	return w
+}
+
+// Addr returns the IP address of a host.
+func (w *Wire) Addr(host int) string { return fmt.Sprintf("10.77.0.%d", host+1) }
+
+// Enter returns the words that, before a command line, make it run on a host other than host 0.
+func (w *Wire) Enter(host int) []string {
+	return []string{"nsenter", "--net=/run/netns/" + w.ports[host].ns}
+}
+
+// Unplug takes a host's device down, and returns a function that brings it up again.
+func (w *Wire) Unplug(host int) (heal func()) {
+	w.ip(host, "link set tun0 down")
+	return func() { w.ip(host, "link set tun0 up") }
 }
 
 // ip runs the ip command in a host's namespace.
-func (w *wire) ip(host int, args string) error {
-	all := strings.Fields(args)
+func (w *Wire) ip(host int, args string) {
+	w.t.Helper()
 	if ns := w.ports[host].ns; ns != "" {
-		all = append([]string{"-n", ns}, all...)
+		args = "-n " + ns + " " + args
 	}
-	return command("ip", all...)
-}
-
-func command(name string, args ...string) error {
-	if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s %s: %w: %s", name, strings.Join(args, " "), err, out)
-	}
-	return nil
+	mustRun(w.t, "ip", strings.Fields(args)...)
 }
 
 // openTUN creates tun0 in a namespace. A device belongs to the namespace in which it was opened.
@@ -146,14 +151,14 @@ func openTUN(ns string) (*os.File, error) {
 		err = unix.IoctlIfreq(fd, unix.TUNSETIFF, req)
 	}
 	if err != nil {
-		unix.Close(fd)
+		_ = unix.Close(fd)
 		return nil, fmt.Errorf("make tun0 in namespace %q: %w", ns, err)
 	}
 	return os.NewFile(uintptr(fd), "tun0"), nil
 }
 
 // carry forwards one host's packets to the other hosts.
-func (w *wire) carry(from int) {
+func (w *Wire) carry(from int) {
 	buf := make([]byte, 1<<16)
 	for {
 		n, err := w.ports[from].tun.Read(buf)
@@ -172,7 +177,7 @@ func (w *wire) carry(from int) {
 	}
 }
 
-func (w *wire) forward(from, to int, packet []byte) {
+func (w *Wire) forward(from, to int, packet []byte) {
 	r := w.rules[from][to].Load()
 	if r == nil {
 		w.carried.Add(1)
@@ -197,17 +202,17 @@ func (w *wire) forward(from, to int, packet []byte) {
 }
 
 // applyRule returns how many copies of a packet to deliver, and their delay.
-func (w *wire) applyRule(r *rule, from *port, size int) (copies int, delay time.Duration) {
+func (w *Wire) applyRule(r *Rule, from *port, size int) (copies int, delay time.Duration) {
 	w.rng.Lock()
 	defer w.rng.Unlock()
-	if r.cut || w.rng.Float64() < r.loss {
+	if r.Cut || w.rng.Float64() < r.Loss {
 		return 0, 0
 	}
-	delay = r.delay
-	if r.jitter > 0 {
-		delay += time.Duration(w.rng.Int64N(int64(r.jitter)))
+	delay = r.Delay
+	if r.Jitter > 0 {
+		delay += time.Duration(w.rng.Int64N(int64(r.Jitter)))
 	}
-	if r.rate > 0 {
+	if r.Rate > 0 {
 		now := time.Now()
 		if from.busy.Before(now) {
 			from.busy = now
@@ -216,19 +221,19 @@ func (w *wire) applyRule(r *rule, from *port, size int) (copies int, delay time.
 		if wait > queueTime {
 			return 0, 0
 		}
-		from.busy = from.busy.Add(time.Duration(size) * time.Second / time.Duration(r.rate))
+		from.busy = from.busy.Add(time.Duration(size) * time.Second / time.Duration(r.Rate))
 		delay += wait
 	}
-	if w.rng.Float64() < r.double {
+	if w.rng.Float64() < r.Double {
 		return 2, delay
 	}
 	return 1, delay
 }
 
-// set applies r to packets that the hosts in from send to the hosts in to. It returns a function
+// Set applies r to packets that the hosts in from send to the hosts in to. It returns a function
 // that removes the rule.
-func (w *wire) set(r rule, from, to []int) (heal func()) {
-	each := func(r *rule) {
+func (w *Wire) Set(r Rule, from, to []int) (heal func()) {
+	each := func(r *Rule) {
 		for _, a := range from {
 			for _, b := range to {
 				if a != b {
@@ -241,22 +246,20 @@ func (w *wire) set(r rule, from, to []int) (heal func()) {
 	return func() { each(nil) }
 }
 
-// both is like set but applies r in both directions.
-func (w *wire) both(r rule, a, b []int) (heal func()) {
-	there, back := w.set(r, a, b), w.set(r, b, a)
+// Both is like Set but applies r in both directions.
+func (w *Wire) Both(r Rule, a, b []int) (heal func()) {
+	there, back := w.Set(r, a, b), w.Set(r, b, a)
 	return func() { there(); back() }
 }
 
-func (w *wire) String() string {
+func (w *Wire) String() string {
 	return fmt.Sprintf("%d packets carried as they came, %d late, %d doubled, %d dropped", w.carried.Load(), w.delayed.Load(), w.doubled.Load(), w.dropped.Load())
 }
 
 // close shuts the wire down. The namespaces are removed with the sandbox.
-func (w *wire) close() {
+func (w *Wire) close() {
 	for _, p := range w.ports {
-		if p.tun != nil {
-			p.tun.Close()
-		}
+		p.tun.Close()
 	}
 	w.wg.Wait()
 }

@@ -9,19 +9,22 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// A builder derives one snapshot from the previous one by copy-on-write. It is not safe for
-// concurrent use.
+// A builder derives one snapshot from the previous one by copy-on-write. A mirror feeds it with keys
+// and a draft with the records of topics. It is not safe for concurrent use.
 type builder struct {
-	e       *edit
-	snap    Snapshot
-	touched map[*ServiceView]bool // service views that this builder created and may modify in place
-	changed map[ServiceName]bool
+	e    *edit
+	snap Snapshot
+	// changed holds the views that this builder has created and may modify in place, and nil for the
+	// services that it has removed.
+	changed map[ServiceName]*ServiceView
 	// touchedHosts holds the nodes for which the result of Snapshot.Host may have changed.
 	touchedHosts map[string]bool
+	// renamed is set if the result of Snapshot.Names must be computed again for a partial snapshot.
+	renamed bool
 }
 
 func newBuilder(from *Snapshot) *builder {
-	b := &builder{e: new(edit), touched: map[*ServiceView]bool{}, changed: map[ServiceName]bool{}}
+	b := &builder{e: new(edit), changed: map[ServiceName]*ServiceView{}}
 	if from != nil {
 		b.snap = *from
 		b.snap.spared = nil
@@ -31,13 +34,31 @@ func newBuilder(from *Snapshot) *builder {
 
 // publish returns the finished snapshot. The builder must not modify it afterwards.
 func (b *builder) publish(rev int64, syncedAt time.Time) *Snapshot {
-	for v := range b.touched {
-		v.selectAll(b.addToNode)
-	}
+	b.finish()
 	b.snap.rev, b.snap.syncedAt = rev, syncedAt
-	out := b.snap
-	b.e, b.touched = nil, nil
-	return &out
+	return new(b.snap)
+}
+
+// finish computes what depends on more than one record.
+func (b *builder) finish() {
+	for _, v := range b.changed {
+		if v == nil {
+			continue
+		}
+		if cap(v.Instances) > len(v.Instances)*5/4+1 {
+			v.Instances = slices.Clone(v.Instances) // frees the spare capacity
+		}
+		v.selectAll(func(n *InstanceView) {
+			// In a partial snapshot, only a node's own topic lists the current instances there.
+			if b.snap.part == nil || b.snap.retains(n.Instance.Ref(), false) {
+				b.addToNode(n)
+			}
+		})
+	}
+	if b.renamed && b.snap.part != nil {
+		b.snap.names = b.snap.listNames()
+	}
+	b.e = nil
 }
 
 // changedServices returns the services changed so far.
@@ -103,23 +124,21 @@ func sameOverride(a, b *discovery.Override) bool { return a == b || a != nil && 
 
 // service returns a mutable view of the service, creating it if needed.
 func (b *builder) service(ns, name string) *ServiceView {
-	key := ns + "/" + name
-	v, ok := b.snap.services.get(key)
-	if ok && b.touched[v] {
+	if v := b.changed[ServiceName{ns, name}]; v != nil {
 		return v
 	}
+	key := ns + "/" + name
+	v, ok := b.snap.services.get(key)
 	n := &ServiceView{NS: ns, Name: name, Policy: discovery.Service{NS: ns, Name: name}}
 	if ok {
 		*n = *v
 		n.Workers = slices.Clone(v.Workers)
 		n.Instances = append(make([]*InstanceView, 0, len(v.Instances)+1), v.Instances...)
 	} else {
-		count, _ := b.snap.namespaces.get(ns)
-		b.snap.namespaces.set(b.e, ns, count+1)
+		addCount(b.e, &b.snap.namespaces, ns, 1)
 	}
 	b.snap.services.set(b.e, key, n)
-	b.touched[n] = true
-	b.changed[ServiceName{ns, name}] = true
+	b.changed[n.name()] = n
 	return n
 }
 
@@ -129,52 +148,36 @@ func (b *builder) finishService(v *ServiceView, rev int64) {
 	if v.HasPolicy || len(v.Instances)+len(v.Workers) > 0 {
 		return
 	}
-	delete(b.touched, v)
+	b.changed[v.name()] = nil
 	b.snap.services.remove(b.e, v.NS+"/"+v.Name)
-	if count, _ := b.snap.namespaces.get(v.NS); count > 1 {
-		b.snap.namespaces.set(b.e, v.NS, count-1)
-	} else {
-		b.snap.namespaces.remove(b.e, v.NS)
-	}
+	addCount(b.e, &b.snap.namespaces, v.NS, -1)
 }
 
+// putPolicy sets a service's policy and its claims to aliases.
 func (b *builder) putPolicy(p discovery.Service, rev int64) {
 	v := b.service(p.NS, p.Name)
-	b.setAliases(v, p.Aliases)
-	v.Policy, v.HasPolicy, v.policyRev = p, true, rev
+	b.setAliases(v, p.Aliases, rev)
+	v.setPolicy(&p, rev)
 	b.finishService(v, rev)
-}
-
-// setAliases replaces the service's entries in the alias index.
-func (b *builder) setAliases(v *ServiceView, aliases []string) {
-	key := v.NS + "/" + v.Name
-	for _, a := range v.Policy.Aliases {
-		b.countAncestors(a, -1)
-		claims, _ := b.snap.aliases.get(a)
-		claims = slices.DeleteFunc(slices.Clone(claims), func(k string) bool { return k == key })
-		if len(claims) == 0 {
-			b.snap.aliases.remove(b.e, a)
-		} else {
-			b.snap.aliases.set(b.e, a, claims)
-		}
-	}
-	for _, a := range aliases {
-		b.countAncestors(a, 1)
-		claims, _ := b.snap.aliases.get(a)
-		if i, there := slices.BinarySearch(claims, key); !there {
-			b.snap.aliases.set(b.e, a, slices.Insert(slices.Clone(claims), i, key))
-		}
-	}
 }
 
 func (b *builder) deletePolicy(ns, name string, rev int64) {
-	if old := b.snap.Service(ns, name); old == nil || !old.HasPolicy {
+	if old := b.snap.stored(ns, name); old == nil || !old.HasPolicy {
 		return
 	}
 	v := b.service(ns, name)
-	b.setAliases(v, nil)
-	v.Policy, v.HasPolicy, v.policyRev = discovery.Service{NS: ns, Name: name}, false, 0
+	b.setAliases(v, nil, rev)
+	v.setPolicy(nil, 0)
 	b.finishService(v, rev)
+}
+
+// setPolicy sets the policy of an unpublished service, or removes it if p is nil.
+func (s *ServiceView) setPolicy(p *discovery.Service, rev int64) {
+	if s.HasPolicy = p != nil; s.HasPolicy {
+		s.Policy, s.policyRev = *p, rev
+	} else {
+		s.Policy, s.policyRev = discovery.Service{NS: s.NS, Name: s.Name}, 0
+	}
 }
 
 // putInstance stores an instance record and keeps the existing health and override.
@@ -220,26 +223,7 @@ func (b *builder) place(ref discovery.Ref, n *InstanceView, rev int64) {
 		n.Status, n.Serving = status, status.Serving()
 	}
 	v := b.service(ref.NS, ref.Svc)
-	if n.Instance.Worker {
-		b.placeWorker(v, n)
-		b.finishService(v, rev)
-		return
-	}
-	b.removeWorker(v, ref.ID)
-	i, ok := v.find(ref.ID)
-	var old *InstanceView
-	if ok {
-		old = v.Instances[i]
-		if old.Instance.Node != n.Instance.Node {
-			b.removeFromNode(old)
-		}
-		v.Instances[i] = n
-	} else {
-		v.Instances = slices.Insert(v.Instances, i, n)
-		b.snap.instances++
-	}
-	b.addToNode(n)
-	b.index(v, old, n)
+	b.index(v, b.putMember(v, n), n)
 	b.finishService(v, rev)
 }
 
@@ -249,24 +233,43 @@ func (b *builder) deleteInstance(ref discovery.Ref, rev int64) *discovery.Health
 		return nil
 	}
 	v := b.service(ref.NS, ref.Svc)
-	health := v.Instance(ref.ID).Health
-	b.remove(v, ref.ID)
+	old := b.removeMember(v, ref.ID)
+	b.index(v, old, nil)
 	b.finishService(v, rev)
-	return health
+	return old.Health
 }
 
-// remove takes an instance or a worker, if there is one, out of its service and the indexes.
-func (b *builder) remove(v *ServiceView, id string) {
-	i, ok := v.find(id)
-	if !ok {
-		b.removeWorker(v, id)
-		return
+// putMember stores an instance or a worker in its service, but not in the indexes. It returns the view
+// with the same ID that it has replaced, or nil.
+func (b *builder) putMember(v *ServiceView, n *InstanceView) (old *InstanceView) {
+	list := &v.Instances
+	if n.Instance.Worker {
+		list = &v.Workers
 	}
-	old := v.Instances[i]
-	v.Instances = slices.Delete(v.Instances, i, i+1)
-	b.snap.instances--
-	b.removeFromNode(old)
-	b.index(v, old, nil)
+	i, found := findID(*list, n.Instance.ID)
+	if found {
+		old, (*list)[i] = (*list)[i], n
+		return old
+	}
+	old = b.removeMember(v, n.Instance.ID) // from the other list
+	if *list = slices.Insert(*list, i, n); !n.Instance.Worker {
+		b.snap.instances++
+	}
+	return old
+}
+
+// removeMember takes an instance or a worker out of its service, but not out of the indexes. It
+// returns the removed view, or nil.
+func (b *builder) removeMember(v *ServiceView, id string) (old *InstanceView) {
+	if i, ok := findID(v.Instances, id); ok {
+		old = v.Instances[i]
+		v.Instances = slices.Delete(v.Instances, i, i+1)
+		b.snap.instances--
+	} else if i, ok := findID(v.Workers, id); ok {
+		old = v.Workers[i]
+		v.Workers = slices.Delete(v.Workers, i, i+1)
+	}
+	return old
 }
 
 // nodeList holds the instances of one node. Only the builder that created it may modify it.
@@ -290,6 +293,16 @@ func (b *builder) mutableNode(nodes *trie[*nodeList], node string) *nodeList {
 	}
 	nodes.set(b.e, node, n)
 	return n
+}
+
+// indexNode replaces one view of an instance with another in the lists of the nodes. Either may be nil.
+func (b *builder) indexNode(old, now *InstanceView) {
+	if old != nil && (now == nil || old.Instance.Node != now.Instance.Node || old.Instance.Worker != now.Instance.Worker) {
+		b.removeFromNode(old)
+	}
+	if now != nil {
+		b.addToNode(now)
+	}
 }
 
 func (b *builder) addToNode(n *InstanceView) {

@@ -54,36 +54,6 @@ type Config struct {
 	LeaseTTL time.Duration
 }
 
-// A Change describes the difference between two consecutive snapshots.
-type Change struct {
-	// Old is nil for the first snapshot.
-	Old, New *Snapshot
-	// Services lists each changed, added or removed service once, in no particular order.
-	Services []ServiceName
-	// Resync is set if the new snapshot comes from a full listing of the store. Even then, the
-	// field Services lists only the services that have changed.
-	Resync bool
-	// Far lists the services that changed in a linked data centre. It also lists all services of a
-	// data centre whose link changed state. See [Catalog.FollowLinks].
-	Far []ServiceName
-	// Hosts lists each host for which the result of [Snapshot.Host] has changed, in this data
-	// centre or a linked one. The services on those hosts do not count as changed.
-	// If New is partial, it also lists each followed node whose instances or workers have changed.
-	Hosts []HostName
-
-	// The remaining fields are set only under [FollowUsed].
-
-	// Names lists the data centres whose [NamesTopic] has changed, with "" for the local one.
-	Names []string
-	// Learned lists the topics that New knows and Old did not. The fields above list them too.
-	Learned []Topic
-	// Refused lists the topics that Old knew and New does not, because the member has refused them.
-	// Topics that are dropped for lack of use are not reported.
-	Refused []Topic
-
-	unlisted bool // something has changed that none of the lists covers, such as an alias
-}
-
 // Stats holds counters since Open.
 type Stats struct {
 	// Undecodable counts values that were skipped because they could not be decoded.

@@ -60,9 +60,9 @@
 // The catalog also copies the whole registry for 20 minutes after each use of [AllTopic], and while
 // the members are too old to serve topics. Snapshots are not partial meanwhile.
 //
-// A partial snapshot differs from a whole one in two details. It lists no undecodable keys. And the
-// instances that it retains after a restore appear only in their service, not at their node or
-// address, and are not affected by later overrides.
+// One builder makes both kinds of snapshot, from keys (mirror.go) or from the records of topics
+// (used_draft.go), and one rule of retention applies to both (retain.go). A partial snapshot lists no
+// undecodable keys, and after a restore it can retain only what its topics held.
 //
 // # Cost
 //

@@ -43,19 +43,45 @@ type HostName struct{ DC, Node string }
 // address counts as unknown. The host's own address is then presumably unreachable from here, and
 // callers should use the addresses of its instances.
 func (s *Snapshot) Host(node string) (Host, bool) {
-	if s.part != nil {
-		return s.followedHost(node)
-	}
-	h, ok := s.hosts.get(node)
-	if !ok {
+	h, ok := s.storedHost(node)
+	if !ok || s.replica && (slices.ContainsFunc(s.Node(node), hasWAN) || slices.ContainsFunc(s.NodeWorkers(node), hasWAN)) {
 		return Host{}, false
 	}
-	instances, workers := s.Node(node), s.NodeWorkers(node)
-	if s.replica && (slices.ContainsFunc(instances, hasWAN) || slices.ContainsFunc(workers, hasWAN)) {
-		return Host{}, false
+	if h.Lost {
+		_, instances := s.nodes.get(node)
+		_, workers := s.workers.get(node)
+		h.Lost = !instances && !workers
 	}
-	h.Lost = h.Lost && len(instances)+len(workers) == 0
 	return h, true
+}
+
+// storedHost returns a host as it was recorded or retained.
+func (s *Snapshot) storedHost(node string) (Host, bool) {
+	if s.part != nil {
+		if c, ok := s.part.hosts.get(byHost(s.site(), node)); ok {
+			return c.host, true
+		}
+	}
+	return s.hosts.get(node)
+}
+
+// hostNames iterates over the nodes for which storedHost reports a host.
+func (s *Snapshot) hostNames() iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for node := range s.hosts.all() {
+			if !yield(node) {
+				return
+			}
+		}
+		if s.part == nil {
+			return
+		}
+		for c := range s.part.hosts.all() {
+			if c.DC == s.site() && !yield(c.node()) {
+				return
+			}
+		}
+	}
 }
 
 func hasWAN(v *InstanceView) bool { return v.Instance.TaggedAddrs["wan"] != "" }
@@ -74,8 +100,8 @@ func (s *Snapshot) Hosts() iter.Seq2[string, Host] {
 
 // HostsAt returns the sorted names of the hosts that have recorded ip as their own address.
 func (s *Snapshot) HostsAt(ip netip.Addr) (nodes []string) {
-	if s.part != nil {
-		return slices.Clone(s.addrListing(ip).hosts)
+	if s.hides(AddrTopic("", ip)) {
+		return nil
 	}
 	l, _ := s.hostAddrs.get(addrKey(ip))
 	for ref := range l.All() {
@@ -166,8 +192,7 @@ func (b *builder) putHost(node string, h Host) {
 	b.snap.hosts.set(b.e, node, h)
 	b.touchHost(node)
 	if ip, err := netip.ParseAddr(h.Addr); err == nil {
-		l, _ := b.snap.hostAddrs.get(addrKey(ip))
-		b.snap.hostAddrs.set(b.e, addrKey(ip), l.with(discovery.Ref{ID: node}))
+		b.addAt(&b.snap.hostAddrs, addrKey(ip), discovery.Ref{ID: node})
 	}
 }
 
@@ -179,12 +204,7 @@ func (b *builder) deleteHost(node string) {
 	b.snap.hosts.remove(b.e, node)
 	b.touchHost(node)
 	if ip, err := netip.ParseAddr(h.Addr); err == nil {
-		l, _ := b.snap.hostAddrs.get(addrKey(ip))
-		if l = l.without(discovery.Ref{ID: node}); len(l.runs) == 0 {
-			b.snap.hostAddrs.remove(b.e, addrKey(ip))
-		} else {
-			b.snap.hostAddrs.set(b.e, addrKey(ip), l)
-		}
+		b.removeAt(&b.snap.hostAddrs, addrKey(ip), discovery.Ref{ID: node})
 	}
 }
 

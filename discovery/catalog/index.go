@@ -12,8 +12,8 @@ import (
 
 // At returns the instances with an endpoint at the address, serving or not.
 func (s *Snapshot) At(ip netip.Addr) Listeners {
-	if s.part != nil {
-		return s.addrListing(ip).listeners
+	if s.part != nil && s.hides(AddrTopic("", ip)) {
+		return Listeners{}
 	}
 	l, _ := s.addrs.get(addrKey(ip))
 	return l
@@ -25,7 +25,7 @@ type PortKind struct{ Name, Proto string }
 // PortKinds returns the distinct name and protocol pairs of all named endpoints, sorted.
 func (s *Snapshot) PortKinds() []PortKind {
 	if s.part != nil {
-		return slices.Clone(s.listing(NamesTopic("")).kinds)
+		return slices.Clone(s.listedNames().kinds)
 	}
 	var out []PortKind
 	for _, key := range s.kinds.sortedKeys() {
@@ -58,30 +58,6 @@ func (s *Snapshot) Offering(k PortKind) iter.Seq[*ServiceView] {
 
 func (k PortKind) key() string { return k.Name + "/" + k.Proto }
 
-// HasAliasBelow reports whether any alias is a subdomain of name, in which case name exists in DNS.
-func (s *Snapshot) HasAliasBelow(name string) bool {
-	_, ok := s.branches.get(name)
-	return ok
-}
-
-// countAncestors adjusts the number of aliases recorded for each parent domain of alias. The
-// parameter "by" is the amount to add.
-func (b *builder) countAncestors(alias string, by int) {
-	for {
-		_, above, ok := strings.Cut(alias, ".")
-		if !ok {
-			return
-		}
-		n, _ := b.snap.branches.get(above)
-		if n += by; n > 0 {
-			b.snap.branches.set(b.e, above, n)
-		} else {
-			b.snap.branches.remove(b.e, above)
-		}
-		alias = above
-	}
-}
-
 func addrKey(ip netip.Addr) string {
 	if ip = ip.Unmap(); ip.Is4() {
 		b := ip.As4()
@@ -91,20 +67,27 @@ func addrKey(ip netip.Addr) string {
 	return string(b[:])
 }
 
-// index updates the address and port kind indexes for one instance. old is nil for a new instance,
-// and now is nil for a removed one. v is the service after the change.
+// index updates the indexes for one instance or worker. old is nil for a new one, and now is nil for a
+// removed one. v is the service after the change.
 func (b *builder) index(v *ServiceView, old, now *InstanceView) {
-	if old != nil && now != nil && old.Instance.Node == now.Instance.Node && sameListeners(old.Instance.Endpoints, now.Instance.Endpoints) {
+	b.indexNode(old, now)
+	if old != nil && old.Instance.Worker {
+		old = nil
+	}
+	if now != nil && now.Instance.Worker {
+		now = nil
+	}
+	if sameListener(old, now) {
 		return
 	}
 	if old != nil {
 		for _, key := range addrKeys(&old.Instance) {
-			b.removeFromAddr(key, old.Instance.Ref())
+			b.removeAt(&b.snap.addrs, key, old.Instance.Ref())
 		}
 	}
 	if now != nil {
 		for _, key := range addrKeys(&now.Instance) {
-			b.addToAddr(key, now.Instance.Ref())
+			b.addAt(&b.snap.addrs, key, now.Instance.Ref())
 		}
 	}
 	if old != nil {
@@ -115,8 +98,13 @@ func (b *builder) index(v *ServiceView, old, now *InstanceView) {
 	}
 }
 
-func sameListeners(a, b []discovery.Endpoint) bool {
-	return slices.EqualFunc(a, b, func(x, y discovery.Endpoint) bool {
+// sameListener reports whether two views of an instance, which may be nil, leave the result of
+// Snapshot.At the same.
+func sameListener(a, b *InstanceView) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.Instance.Node == b.Instance.Node && slices.EqualFunc(a.Instance.Endpoints, b.Instance.Endpoints, func(x, y discovery.Endpoint) bool {
 		return x.Addr == y.Addr && x.Name == y.Name && x.Proto == y.Proto
 	})
 }
@@ -144,17 +132,18 @@ func compareRefs(a, b discovery.Ref) int {
 	return strings.Compare(a.ID, b.ID)
 }
 
-func (b *builder) addToAddr(key string, ref discovery.Ref) {
-	l, _ := b.snap.addrs.get(key)
-	b.snap.addrs.set(b.e, key, l.with(ref))
+// addAt adds ref to an index of addresses. key is a result of addrKey.
+func (b *builder) addAt(index *trie[Listeners], key string, ref discovery.Ref) {
+	l, _ := index.get(key)
+	index.set(b.e, key, l.with(ref))
 }
 
-func (b *builder) removeFromAddr(key string, ref discovery.Ref) {
-	l, _ := b.snap.addrs.get(key)
+func (b *builder) removeAt(index *trie[Listeners], key string, ref discovery.Ref) {
+	l, _ := index.get(key)
 	if l = l.without(ref); len(l.runs) == 0 {
-		b.snap.addrs.remove(b.e, key)
+		index.remove(b.e, key)
 	} else {
-		b.snap.addrs.set(b.e, key, l)
+		index.set(b.e, key, l)
 	}
 }
 

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
@@ -94,31 +92,10 @@ func (c *Catalog) publishLinksLocked(links []Link, changed Change, ageing *time.
 	if !next.IsZero() {
 		ageing.Reset(time.Until(next))
 	}
-	ch := Change{Old: c.Snapshot()}
+	ch := Change{Old: c.Snapshot(), Far: changed.Far, Hosts: changed.Hosts}
 	ch.New = ch.Old.withLinks(set)
-	names := map[ServiceName]bool{}
-	for _, n := range changed.Far {
-		names[n] = true
-	}
-	hosts := map[HostName]bool{}
-	for _, n := range changed.Hosts {
-		hosts[n] = true
-	}
-	// All services and hosts of a data centre count as changed when it is added, removed or changes
-	// state.
-	for _, l := range slices.Concat(ch.Old.Links(), set.all) {
-		before, _ := ch.Old.Link(l.Name)
-		after, _ := ch.New.Link(l.Name)
-		if before.Heard.IsZero() != after.Heard.IsZero() || before.Stale != after.Stale || before.Expired != after.Expired {
-			for _, v := range l.snap.services.all() {
-				names[ServiceName{v.NS, v.Name}] = true
-			}
-			for node := range l.snap.hosts.all() {
-				hosts[HostName{l.Name, node}] = true
-			}
-		}
-	}
-	ch.Far, ch.Hosts = slices.Collect(maps.Keys(names)), slices.Collect(maps.Keys(hosts))
+	ch.addRelinked()
+	ch.compact()
 	c.publishLocked(ch)
 }
 

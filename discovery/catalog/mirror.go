@@ -86,8 +86,8 @@ func (m *mirror) Commit(rev int64) {
 	m.applyMarks()
 	old := m.c.snap.Load()
 	ch := Change{Old: old, Resync: m.resync || m.resumed}
-	if ch.Resync && !m.inherit(rev) && m.resync {
-		m.retainFrom(old, m.replaced, rev)
+	if ch.Resync {
+		m.inherit(old, rev)
 	}
 	if m.resync {
 		ch.Services = m.b.reuse(old, rev, m.replaced)
@@ -111,10 +111,33 @@ func (m *mirror) Commit(rev int64) {
 	m.c.publish(ch)
 }
 
+// ObserveHistory implements cache.HistoryObserver.
+func (m *mirror) ObserveHistory(id string, replaced bool) {
+	m.b.snap.history, m.replaced = id, replaced
+}
+
+// inherit makes a listing retain instances from the snapshot that consumers have seen last. That is
+// old, unless the catalog belongs to a follower that serves a partial snapshot.
+func (m *mirror) inherit(old *Snapshot, rev int64) {
+	var served *Snapshot
+	if m.c.served != nil {
+		served = m.c.served()
+	}
+	switch {
+	case served != nil && served.part != nil:
+		m.b.releaseUntil(time.Now(), rev) // a resumed snapshot has what old retained
+		m.b.retainFrom(served, served.replacedBy(m.b.snap.history), rev)
+	case m.resync:
+		m.b.retainFrom(old, m.replaced, rev)
+	}
+	m.b.overrideRetained(rev, m.overrideOf)
+}
+
 // Remember publishes the snapshot that was loaded from the file named by Config.File.
 func (m *mirror) Remember(rev int64, at time.Time) {
 	m.applyMarks()
 	m.loadRetained(rev)
+	m.b.overrideRetained(rev, m.overrideOf)
 	m.b.snap.first, m.b.snap.fromFile = rev, true
 	m.c.publish(Change{New: m.b.publish(rev, at), Services: m.b.changedServices(), Hosts: m.b.changedHosts(nil, true), Resync: true})
 }
@@ -136,9 +159,9 @@ func (c *Catalog) publish(ch Change) {
 		ch.Old = c.snap.Load()
 		ch.New.links = ch.Old.links
 	}
-	c.expireRetained(&ch)
+	c.expireWhole(&ch)
 	c.publishLocked(ch)
-	if !ch.New.firstRetained.IsZero() || ch.Resync {
+	if ch.New.retaining() || ch.Resync {
 		signal(c.retaining)
 	}
 	if ch.New.dc != "" {
@@ -242,9 +265,7 @@ func (m *mirror) applyInstance(b *builder, ref discovery.Ref, ev sdk.Event, rev 
 				n.Instance.DC, n.contact.registered = m.dc, rev
 				useWAN(&n.Instance)
 			}
-			if b.snap.retains(ref, !in.Worker) {
-				b.release(ref.NS, ref.Svc, rev)
-			}
+			b.noteRegistered(ref, in.Worker, rev)
 			m.putInstance(b, ref, n)
 			return
 		}
@@ -347,4 +368,8 @@ func (m *mirror) applyNodeOverride(b *builder, node string, ev sdk.Event, rev in
 func (m *mirror) updateOverride(b *builder, ref discovery.Ref, node string, rev int64) {
 	own, all := m.overrides[ref], m.nodes[node]
 	b.putOverride(ref, own.value.OnNode(node, all.value), max(rev, own.rev, all.rev))
+}
+
+func (m *mirror) overrideOf(ref discovery.Ref, node string) *discovery.Override {
+	return m.overrides[ref].value.OnNode(node, m.nodes[node].value)
 }

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"iter"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/protocol/follow"
 )
 
 // A ServiceSummary describes a service without its instances.
@@ -33,8 +33,8 @@ type ServiceSummary struct {
 func (s *Snapshot) Names(ns string) iter.Seq[ServiceSummary] {
 	return func(yield func(ServiceSummary) bool) {
 		if s.part != nil {
-			for _, it := range s.nameItems() {
-				if it.summary != nil && (ns == "" || it.NS == ns) && !yield(*it.summary) {
+			for _, n := range s.listedNames().all {
+				if (ns == "" || n.NS == ns) && !yield(*n) {
 					return
 				}
 			}
@@ -54,11 +54,68 @@ func (s *Snapshot) Named(ns, name string) bool {
 	if s.Service(ns, name) != nil {
 		return true
 	}
-	if s.part == nil {
-		return false
-	}
-	_, ok := findItem(s.nameItems(), follow.Key{Kind: follow.Name, DC: s.site(), NS: cmp.Or(ns, discovery.DefaultNamespace), Svc: name})
+	_, ok := s.listedNames().find(ServiceName{cmp.Or(ns, discovery.DefaultNamespace), name})
 	return ok
+}
+
+// A nameList holds the answers that a partial snapshot gives for NamesTopic.
+type nameList struct {
+	all   []*ServiceSummary // sorted by namespace and name
+	kinds []PortKind
+}
+
+func (l nameList) find(name ServiceName) (int, bool) {
+	return slices.BinarySearchFunc(l.all, name, func(n *ServiceSummary, name ServiceName) int {
+		return compareNames(ServiceName{n.NS, n.Name}, name)
+	})
+}
+
+func (l *nameList) put(n *ServiceSummary) {
+	if i, found := l.find(ServiceName{n.NS, n.Name}); found {
+		l.all[i] = n
+	} else {
+		l.all = slices.Insert(l.all, i, n)
+	}
+}
+
+func compareNames(a, b ServiceName) int {
+	return cmp.Or(strings.Compare(a.NS, b.NS), strings.Compare(a.Name, b.Name))
+}
+
+func (s *Snapshot) listedNames() nameList {
+	if s.names == nil {
+		return nameList{}
+	}
+	return *s.names
+}
+
+// listNames computes the field names of a partial snapshot.
+func (s *Snapshot) listNames() *nameList {
+	st := s.part.topic(NamesTopic(s.site()))
+	if st == nil {
+		return nil
+	}
+	l := &nameList{all: make([]*ServiceSummary, 0, len(st.items))}
+	for _, it := range st.items {
+		if it.summary != nil {
+			l.all = append(l.all, it.summary)
+		}
+	}
+	for _, n := range s.retainedNames.all() {
+		l.put(n)
+	}
+	for _, v := range s.retainedServices() {
+		// A hidden service may lack some of its instances.
+		if _, listed := s.retainedNames.get(v.name().String()); !listed || s.shows(v) {
+			l.put(new(v.Summary()))
+		}
+	}
+	for _, n := range l.all {
+		l.kinds = append(l.kinds, n.PortKinds...)
+	}
+	slices.SortFunc(l.kinds, comparePortKinds)
+	l.kinds = slices.Clone(slices.Compact(l.kinds))
+	return l
 }
 
 // Summary returns the service's entry in [Snapshot.Names].

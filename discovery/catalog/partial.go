@@ -1,11 +1,12 @@
 package catalog
 
 import (
-	"iter"
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/follow"
 )
 
@@ -15,10 +16,9 @@ type partial struct {
 	cluster *follow.Cluster
 	topics  ordered[*topicState] // sorted by compareTopics
 	// hosts holds an item with the address of each host that any topic mentions. located holds the
-	// instances of the address topics.
+	// instances of the address topics. Several topics may have the same host or instance, and these
+	// indexes take a tenth of the memory of a trie.
 	hosts, located ordered[counted]
-	// retaining counts the topics with retained items.
-	retaining int
 }
 
 // counted is an element of an index. n is the number of items that imply the element.
@@ -33,18 +33,14 @@ func (p *partial) topic(t Topic) *topicState {
 	return st
 }
 
-// byHost locates a host in partial.hosts. A retained address follows the current one.
-func byHost(c counted, dc, node string, retained bool) int {
-	if order := strings.Compare(c.node(), node); order != 0 {
-		return order
-	}
-	switch order := strings.Compare(c.DC, dc); {
-	case order != 0 || c.retained() == retained:
-		return order
-	case retained:
-		return -1
-	}
-	return 1
+// byHost locates a host in partial.hosts.
+func byHost(dc, node string) func(counted) int {
+	return func(c counted) int { return cmp.Or(strings.Compare(c.node(), node), strings.Compare(c.DC, dc)) }
+}
+
+// byKey locates an instance in partial.located.
+func byKey(k *follow.Key) func(counted) int {
+	return func(c counted) int { return compareKeys(&c.Key, k) }
 }
 
 // site returns the name under which topics know the snapshot's data centre.
@@ -95,99 +91,65 @@ func (s *Snapshot) knows(t Topic) bool {
 	return true
 }
 
-// The methods below implement those of Snapshot for a partial snapshot.
-
-var emptyListing listing
-
-// listing returns the answers of a topic of the snapshot's data centre.
-func (s *Snapshot) listing(t Topic) *listing {
-	t.scope = s.site()
-	if st := s.part.topic(t); st != nil {
-		return st.listing
-	}
-	return &emptyListing
+// hides reports whether the snapshot must report a local topic as absent although its indexes may have
+// entries for it. A retained instance is in all indexes, whichever of its topics are known.
+func (s *Snapshot) hides(t Topic) bool {
+	return s.part != nil && s.retaining() && s.part.topic(t) == nil
 }
 
-func (s *Snapshot) nodeListing(node string) *listing { return s.listing(NodeTopic("", node)) }
+// shows reports whether readers may see a stored service.
+func (s *Snapshot) shows(v *ServiceView) bool {
+	return s.part == nil || v.RetainedSince.IsZero() || !s.hides(ServiceTopic(v.NS, v.Name))
+}
 
-func (s *Snapshot) addrListing(ip netip.Addr) *listing { return s.listing(AddrTopic("", ip)) }
-
+// locatedInstance returns an instance of a service that a partial snapshot does not show, or nil.
 func (s *Snapshot) locatedInstance(ns, svc, id string) *InstanceView {
-	k := follow.Key{Kind: follow.Instance, DC: s.site(), NS: ServiceTopic(ns, svc).scope, Svc: svc, ID: id}
-	if c, ok := s.part.located.get(func(c counted) int { return compareKeys(&c.Key, &k) }); ok {
+	ns = cmp.Or(ns, discovery.DefaultNamespace)
+	if c, ok := s.part.located.get(byKey(&follow.Key{Kind: follow.Instance, DC: s.site(), NS: ns, Svc: svc, ID: id})); ok {
 		return c.view
+	}
+	if v := s.stored(ns, svc); v != nil {
+		return v.Instance(id)
 	}
 	return nil
 }
 
-func (s *Snapshot) followedHost(node string) (Host, bool) {
-	for _, retained := range []bool{false, true} {
-		if c, ok := s.part.hosts.get(func(c counted) int { return byHost(c, s.site(), node, retained) }); ok {
-			return c.host, true
-		}
-	}
-	return Host{}, false
+// covers reports whether an instance of the local data centre belongs to any of the topics.
+func (p *partial) covers(in *discovery.Instance) bool {
+	return p.topic(ServiceTopic(in.NS, in.Svc)) != nil || p.topic(NodeTopic("", in.Node)) != nil ||
+		slices.ContainsFunc(in.Endpoints, func(e discovery.Endpoint) bool { return p.coversAddr(e.Addr) })
 }
 
-// hostNames iterates over the nodes for which Host may report an address.
-func (s *Snapshot) hostNames() iter.Seq[string] {
-	return func(yield func(string) bool) {
-		if s.part == nil {
-			for node := range s.hosts.all() {
-				if !yield(node) {
-					return
-				}
-			}
-			return
-		}
-		last := ""
-		for c := range s.part.hosts.all() {
-			if c.DC == s.site() && c.node() != last {
-				if last = c.node(); !yield(last) {
-					return
-				}
-			}
-		}
-	}
+func (p *partial) coversAddr(addr string) bool {
+	ip, err := netip.ParseAddr(addr)
+	return err == nil && p.topic(AddrTopic("", ip)) != nil
 }
 
-func (s *Snapshot) followedNodes() (nodes []string) {
-	for st := range s.part.topics.all() {
-		if t := &st.sub.topic; t.kind == kindNode && t.scope == s.site() && len(st.instances) > 0 {
-			nodes = append(nodes, t.name)
+// contentOf returns the instances and the names of the hosts that the local snapshot s has for a topic,
+// even if it hides them.
+func (s *Snapshot) contentOf(t Topic) (instances []*InstanceView, hosts []string) {
+	switch {
+	case t.kind == kindService:
+		if v := s.stored(t.scope, t.name); v != nil {
+			instances = v.Instances
 		}
-	}
-	return nodes
-}
-
-// views iterates over the services that the snapshot holds, in no particular order.
-func (s *Snapshot) views() iter.Seq[*ServiceView] {
-	return func(yield func(*ServiceView) bool) {
-		if s.part == nil {
-			for _, v := range s.services.all() {
-				if !yield(v) {
-					return
-				}
-			}
-			return
+	case t.scope != "":
+	case t.kind == kindNode:
+		if l, ok := s.nodes.get(t.name); ok {
+			instances = l.views
 		}
-		for st := range s.part.topics.all() {
-			if v := st.service(s.site()); v != nil && !yield(v) {
-				return
+		hosts = []string{t.name}
+	case t.kind == kindAddr:
+		l, _ := s.addrs.get(addrKey(t.ip))
+		for ref := range l.All() {
+			if i := s.Instance(ref.NS, ref.Svc, ref.ID); i != nil {
+				instances = append(instances, i)
 			}
 		}
+		l, _ = s.hostAddrs.get(addrKey(t.ip))
+		for ref := range l.All() {
+			hosts = append(hosts, ref.ID)
+		}
 	}
-}
-
-// claims returns the claims to an alias, sorted by namespace and name.
-func (s *Snapshot) claims(alias string) []*item {
-	if s.base == nil {
-		return nil
-	}
-	return s.base.claims[alias]
-}
-
-// nameItems returns the records of the names topic, which are sorted by namespace and name.
-func (s *Snapshot) nameItems() []*item {
-	return s.listing(NamesTopic("")).names
+	return instances, hosts
 }

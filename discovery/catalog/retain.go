@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -10,7 +11,7 @@ import (
 
 // A restored or replaced cluster lacks recently registered services until their owners register
 // them again. Until then, the catalog retains and serves the instances and the addresses of
-// hosts that it knew before.
+// hosts that it knew before. This file has the rule for whole and partial snapshots alike.
 
 const (
 	// maxRetention is the longest time for which instances from before a restore are served.
@@ -29,62 +30,107 @@ func (c *Catalog) retention() time.Duration {
 	return maxRetention
 }
 
-// ObserveHistory implements cache.HistoryObserver.
-func (m *mirror) ObserveHistory(id string, replaced bool) {
-	m.b.snap.history, m.replaced = id, replaced
+// retaining reports whether the snapshot may retain anything.
+func (s *Snapshot) retaining() bool { return !s.firstRetained.IsZero() }
+
+// replacedBy reports whether a cluster with the given history ID has replaced that of s.
+func (s *Snapshot) replacedBy(history string) bool {
+	return s.history != history && s.history != "" && history != ""
 }
 
-// retainFrom copies instances from the previous snapshot, "old", into the snapshot being built from
-// a new listing. It does so only for services that would otherwise have no instances. If the
-// cluster was restored or replaced, it considers all services. Otherwise it considers only the
-// services that already had retained instances. It treats the addresses of hosts in the same way,
-// but drops those of lost hosts.
-func (m *mirror) retainFrom(old *Snapshot, replaced bool, rev int64) {
-	if old == nil || !replaced && old.firstRetained.IsZero() {
+// retainFrom adds what old, which may be nil, retains. If the cluster was restored or replaced since
+// old, it also retains the rest of old, except for drained instances and lost hosts. A partial
+// snapshot retains only what belongs to its topics.
+func (b *builder) retainFrom(old *Snapshot, replaced bool, rev int64) {
+	if old == nil || !replaced && !old.retaining() {
 		return
 	}
-	now := time.Now()
-	for _, v := range old.services.all() {
-		if !v.RetainedSince.IsZero() {
-			m.retain(v, v.RetainedSince, rev)
-		} else if replaced {
-			m.retain(v, now, rev)
+	var now time.Time // stays zero if no new retention begins
+	if replaced {
+		now = time.Now()
+	}
+	part := b.snap.part
+	for _, i := range old.allInstances() {
+		if (!replaced || !i.drained()) && (part == nil || part.covers(&i.Instance)) {
+			b.retain(i, cmp.Or(old.retainedSince(i), now), rev)
 		}
 	}
-	for node, h := range old.hosts.all() {
-		if h.RetainedSince.IsZero() && replaced && !h.Lost {
-			h.RetainedSince = now
+	for node := range old.hostNames() {
+		h, _ := old.Host(node)
+		_, used := b.snap.nodes.get(node)
+		if !h.Lost && (part == nil || used || part.topic(NodeTopic("", node)) != nil || part.coversAddr(h.Addr)) {
+			b.retainHost(node, h, cmp.Or(h.RetainedSince, now))
 		}
-		m.retainHost(node, h)
 	}
-}
-
-// retainHost adds a retained host to the snapshot being built, unless that snapshot has an address
-// for the node.
-func (m *mirror) retainHost(node string, h Host) {
-	if _, listed := m.b.snap.hosts.get(node); !listed && !h.RetainedSince.IsZero() {
-		m.b.putHost(node, h)
-		m.b.snap.noteRetained(h.RetainedSince)
-	}
-}
-
-// retain copies the instances of the service view "old" into the snapshot being built. It does
-// nothing if that snapshot already has instances of the service. Drained instances are left out.
-// Policies, overrides and leases from before the restore are dropped.
-func (m *mirror) retain(old *ServiceView, since time.Time, rev int64) {
-	b := m.b
-	if v := b.snap.Service(old.NS, old.Name); v != nil && len(v.Instances) > 0 {
+	if part == nil || part.topic(NamesTopic("")) == nil {
 		return
 	}
-	for _, i := range old.Instances {
-		ref := discovery.Ref{NS: old.NS, Svc: old.Name, ID: i.Instance.ID}
-		if i.drained() || b.snap.Instance(ref.NS, ref.Svc, ref.ID) != nil {
-			continue
+	undrained := func(i *InstanceView) bool { return !i.drained() }
+	for n := range old.Names("") {
+		if v := old.Service(n.NS, n.Name); n.HasInstances && (!replaced || v == nil || slices.ContainsFunc(v.Instances, undrained)) {
+			b.retainName(n, cmp.Or(n.RetainedSince, now))
 		}
-		b.place(ref, &InstanceView{Instance: i.Instance, Health: i.Health, Suspect: i.Suspect, Rev: rev, contact: contact{early: i.contact.early}}, rev)
-		m.updateOverride(b, ref, i.Instance.Node, rev)
-		b.service(old.NS, old.Name).RetainedSince = since
+	}
+}
+
+// allInstances returns the instances of the local snapshot s. For a partial snapshot, the list has
+// duplicates.
+func (s *Snapshot) allInstances() (all []*InstanceView) {
+	for _, v := range s.services.all() {
+		all = append(all, v.Instances...)
+	}
+	if s.part != nil {
+		for st := range s.part.topics.all() {
+			instances, _ := s.contentOf(st.sub.topic)
+			all = append(all, instances...)
+		}
+	}
+	return all
+}
+
+// retain adds a copy of an instance, without its lease, that has been retained since the given time.
+// Like retainHost and retainName, it does nothing if that time is zero or there is a replacement. The
+// caller must call overrideRetained once it knows the current overrides.
+func (b *builder) retain(i *InstanceView, since time.Time, rev int64) {
+	ref := i.Instance.Ref()
+	v := b.snap.stored(ref.NS, ref.Svc)
+	if since.IsZero() || v != nil && (len(v.Instances) > 0 && v.RetainedSince.IsZero() || v.Instance(ref.ID) != nil) {
+		return
+	}
+	b.place(ref, &InstanceView{
+		Instance: i.Instance, Health: i.Health, Override: i.Override, Suspect: i.Suspect, Rev: rev, contact: contact{early: i.contact.early},
+	}, rev)
+	b.service(ref.NS, ref.Svc).RetainedSince, b.renamed = since, true
+	b.snap.noteRetained(since)
+}
+
+func (b *builder) retainHost(node string, h Host, since time.Time) {
+	if _, listed := b.snap.hosts.get(node); !listed && !since.IsZero() {
+		h.RetainedSince = since
+		b.putHost(node, h)
 		b.snap.noteRetained(since)
+	}
+}
+
+// retainName keeps a service in the list of names of a partial snapshot, which may lack its instances.
+func (b *builder) retainName(n ServiceSummary, since time.Time) {
+	key := n.NS + "/" + n.Name
+	if _, listed := b.snap.retainedNames.get(key); !listed && !since.IsZero() {
+		n.RetainedSince, b.renamed = since, true
+		b.snap.retainedNames.set(b.e, key, &n)
+		addCount(b.e, &b.snap.namespaces, n.NS, 1)
+		b.snap.noteRetained(since)
+	}
+}
+
+// overrideRetained gives each retained instance the override that the current cluster has for it.
+func (b *builder) overrideRetained(rev int64, overrideOf func(ref discovery.Ref, node string) *discovery.Override) {
+	for _, v := range b.snap.retainedServices() {
+		for _, i := range v.Instances {
+			if o := overrideOf(i.Instance.Ref(), i.Instance.Node); !sameOverride(o, i.Override) {
+				b.putOverride(i.Instance.Ref(), o, rev)
+			}
+		}
 	}
 }
 
@@ -93,72 +139,137 @@ func (v *InstanceView) drained() bool {
 }
 
 func (s *Snapshot) noteRetained(since time.Time) {
-	if s.firstRetained.IsZero() || since.Before(s.firstRetained) {
+	if !s.retaining() || since.Before(s.firstRetained) {
 		s.firstRetained = since
 	}
+}
+
+// retainedServices returns the services that have retained instances.
+func (s *Snapshot) retainedServices() (views []*ServiceView) {
+	if !s.retaining() {
+		return nil
+	}
+	for _, v := range s.services.all() {
+		if !v.RetainedSince.IsZero() {
+			views = append(views, v)
+		}
+	}
+	return views
+}
+
+// retainedSince returns since when one of the snapshot's instances has been retained, or zero.
+func (s *Snapshot) retainedSince(i *InstanceView) time.Time {
+	if v := s.stored(i.Instance.NS, i.Instance.Svc); v != nil {
+		return v.RetainedSince
+	}
+	return time.Time{}
 }
 
 // retains reports whether ref is a retained instance. If anyID is set, it reports whether ref's
 // service has any retained instances.
 func (s *Snapshot) retains(ref discovery.Ref, anyID bool) bool {
-	if s.firstRetained.IsZero() {
+	if !s.retaining() {
 		return false
 	}
-	v := s.Service(ref.NS, ref.Svc)
+	v := s.stored(ref.NS, ref.Svc)
 	if v == nil || v.RetainedSince.IsZero() {
 		return false
 	}
-	_, found := v.find(ref.ID)
+	_, found := findID(v.Instances, ref.ID)
 	return found || anyID
 }
 
-// release removes the retained instances of a service.
-func (b *builder) release(ns, name string, rev int64) {
-	v := b.service(ns, name)
-	for _, i := range slices.Backward(slices.Clone(v.Instances)) {
-		b.remove(v, i.Instance.ID)
+// noteRegistered ends the retention of a service that has an instance again. A worker replaces only the
+// retained instance with its ID. Call noteRegistered before adding the instance or worker.
+func (b *builder) noteRegistered(ref discovery.Ref, worker bool, rev int64) {
+	switch {
+	case !b.snap.retaining(), worker && !b.snap.retains(ref, false):
+	case worker && len(b.snap.stored(ref.NS, ref.Svc).Instances) > 1:
+		b.deleteInstance(ref, rev)
+		b.renamed = true
+	default:
+		b.release(ServiceName{ref.NS, ref.Svc}, rev)
 	}
-	v.RetainedSince = time.Time{}
+}
+
+// release removes what is retained of a service, if anything.
+func (b *builder) release(n ServiceName, rev int64) {
+	if _, ok := b.snap.retainedNames.get(n.String()); ok {
+		b.snap.retainedNames.remove(b.e, n.String())
+		addCount(b.e, &b.snap.namespaces, n.NS, -1)
+		b.renamed = true
+	}
+	if v := b.snap.stored(n.NS, n.Name); v == nil || v.RetainedSince.IsZero() {
+		return
+	}
+	v := b.service(n.NS, n.Name)
+	for len(v.Instances) > 0 {
+		b.index(v, b.removeMember(v, v.Instances[len(v.Instances)-1].Instance.ID), nil)
+	}
+	v.RetainedSince, b.renamed = time.Time{}, true
 	b.finishService(v, rev)
 }
 
-// expireRetained removes from ch.New the instances and hosts whose retention has ended.
-func (c *Catalog) expireRetained(ch *Change) {
-	s, limit := ch.New, time.Now().Add(-c.retention())
-	if s.firstRetained.IsZero() || s.firstRetained.After(limit) {
-		return
+// releaseUntil removes whatever has been retained since limit or earlier. It returns the number of
+// services that have lost their instances.
+func (b *builder) releaseUntil(limit time.Time, rev int64) (services int) {
+	old := b.snap
+	b.e, b.snap.firstRetained = new(edit), time.Time{} // the new edit leaves the tries of old unchanged
+	ended := func(since time.Time) bool {
+		if since.After(limit) {
+			b.snap.noteRetained(since)
+		}
+		return !since.IsZero() && !since.After(limit)
 	}
-	b := newBuilder(s)
-	b.snap.firstRetained = time.Time{}
-	for _, v := range s.services.all() {
-		switch {
-		case v.RetainedSince.IsZero():
-		case v.RetainedSince.After(limit):
-			b.snap.noteRetained(v.RetainedSince)
-		default:
-			b.release(v.NS, v.Name, s.rev)
+	for _, v := range old.retainedServices() {
+		if ended(v.RetainedSince) {
+			b.release(v.name(), rev)
+			services++
 		}
 	}
-	for node, h := range s.hosts.all() {
-		switch {
-		case h.RetainedSince.IsZero():
-		case h.RetainedSince.After(limit):
-			b.snap.noteRetained(h.RetainedSince)
-		default:
+	for node, h := range old.hosts.all() {
+		if ended(h.RetainedSince) {
 			b.deleteHost(node)
 		}
 	}
-	if len(b.changed) > 0 {
-		c.logger.Warn(retentionEnded, "services", len(b.changed))
+	for _, n := range old.retainedNames.all() {
+		if ended(n.RetainedSince) {
+			b.release(ServiceName{n.NS, n.Name}, rev)
+		}
 	}
-	for _, name := range ch.Services {
-		b.changed[name] = true
+	return services
+}
+
+// nextExpiry returns the earliest time at which a retention in s can end, or zero.
+func (c *Catalog) nextExpiry(s *Snapshot) time.Time {
+	if !s.retaining() {
+		return time.Time{}
 	}
-	for _, name := range ch.Hosts {
-		b.touchHost(name.Node)
+	return s.firstRetained.Add(c.retention())
+}
+
+func (c *Catalog) expiryDue(s *Snapshot) bool {
+	return s.retaining() && !c.nextExpiry(s).After(time.Now())
+}
+
+// expire removes what has been retained for long enough from the snapshot that b builds.
+func (c *Catalog) expire(b *builder, rev int64) {
+	if n := b.releaseUntil(time.Now().Add(-c.retention()), rev); n > 0 {
+		c.logger.Warn(retentionEnded, "services", n)
 	}
-	ch.Hosts = b.changedHosts(ch.Old, false)
-	ch.Services, ch.New = b.changedServices(), b.publish(s.rev, s.syncedAt)
+}
+
+// expireWhole applies expire to the whole snapshot ch.New, if that is due.
+func (c *Catalog) expireWhole(ch *Change) {
+	s := ch.New
+	if !c.expiryDue(s) {
+		return
+	}
+	b := newBuilder(s)
+	c.expire(b, s.rev)
+	ch.Services, ch.Hosts = append(ch.Services, b.changedServices()...), append(ch.Hosts, b.changedHosts(s, false)...)
+	ch.New = b.publish(s.rev, s.syncedAt)
+	ch.compact()
 }
 
 // runRetention expires retained instances and keeps their file up to date until ctx ends.
@@ -191,11 +302,8 @@ func (c *Catalog) publishExpiry() time.Time {
 		return time.Time{}
 	}
 	ch := Change{Old: s, New: s}
-	if c.expireRetained(&ch); ch.New != s {
+	if c.expireWhole(&ch); ch.New != s {
 		c.publishLocked(ch)
 	}
-	if ch.New.firstRetained.IsZero() {
-		return time.Time{}
-	}
-	return ch.New.firstRetained.Add(c.retention())
+	return c.nextExpiry(ch.New)
 }

@@ -63,12 +63,7 @@ func (f *retainedFile) save() {
 	if c.cfg.File == "" || s == nil {
 		return
 	}
-	var retained []*ServiceView
-	for _, v := range s.services.all() {
-		if !v.RetainedSince.IsZero() {
-			retained = append(retained, v)
-		}
-	}
+	retained := s.retainedServices()
 	hosts := map[string]retainedHost{}
 	for node, h := range s.hosts.all() {
 		if !h.RetainedSince.IsZero() {
@@ -128,21 +123,24 @@ func (m *mirror) loadRetained(rev int64) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		m.c.logger.Warn("cannot read the file of retained instances; ignoring it", "file", path, "error", err)
 	}
-	now := time.Now()
 	for _, v := range views {
-		if v.RetainedSince.After(now) { // the clock was set back
-			v.RetainedSince = now
+		for _, i := range v.Instances {
+			m.b.retain(i, notAfterNow(v.RetainedSince), rev)
 		}
-		m.retain(v, v.RetainedSince, rev)
 	}
 	for node, h := range r.Hosts {
-		if h.Since.After(now) {
-			h.Since = now
-		}
 		if err == nil && validateHost(node, h.Addr) == nil {
-			m.retainHost(node, Host{Addr: h.Addr, RetainedSince: h.Since})
+			m.b.retainHost(node, Host{Addr: h.Addr}, notAfterNow(h.Since))
 		}
 	}
+}
+
+// notAfterNow corrects a saved time that is in the future because the clock was set back.
+func notAfterNow(t time.Time) time.Time {
+	if now := time.Now(); t.After(now) {
+		return now
+	}
+	return t
 }
 
 func readRetained(path string) (r retainedRecord, err error) {

@@ -119,7 +119,7 @@ func (r reprieve) spare(before, now *ServiceView) *ServiceView {
 	v.Instances, v.Workers, v.RetainedSince = slices.Clone(v.Instances), slices.Clone(v.Workers), r.since
 	var ids []string
 	for _, old := range before.Instances {
-		k, listed := v.find(old.Instance.ID)
+		k, listed := findID(v.Instances, old.Instance.ID)
 		if !old.Serving || old.Lease == 0 || old.overdue() || listed && !v.Instances[k].overdue() || !listed && !stranded {
 			continue
 		}

@@ -138,6 +138,15 @@ func (t *trie[V]) remove(e *edit, key string) {
 	t.n--
 }
 
+// addCount adds to the number that t holds for key. It keeps only positive numbers.
+func addCount(e *edit, t *trie[int], key string, by int) {
+	if n, _ := t.get(key); n+by > 0 {
+		t.set(e, key, n+by)
+	} else {
+		t.remove(e, key)
+	}
+}
+
 // all iterates over the entries in an unsorted but deterministic order.
 func (t *trie[V]) all() iter.Seq2[string, V] {
 	return func(yield func(string, V) bool) {

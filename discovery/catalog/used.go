@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/client/cachefile"
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/sdk/cache"
@@ -37,7 +38,8 @@ type follower struct {
 
 	// The fields below are guarded by Catalog.publishing.
 
-	part     *Snapshot // the latest partial snapshot, even while a whole copy is served
+	part     *Snapshot   // the latest partial snapshot, even while a whole copy is served
+	sites    []*Snapshot // part, and the snapshots of the linked data centres
 	cluster  *follow.Cluster
 	links    []Link // decoded from cluster
 	rev      int64
@@ -48,6 +50,9 @@ type follower struct {
 	// staged lists the subscriptions whose states may differ from those in part.
 	staged []*subscription
 	swept  time.Time
+	// overrides holds the overrides that may apply to retained instances, by key. It is nil if they have
+	// not been read.
+	overrides map[string]*discovery.Override
 
 	mu struct {
 		sync.RWMutex
@@ -144,38 +149,6 @@ func (u *follower) pingInterval() time.Duration {
 	return cmp.Or(max(u.c.cfg.PingInterval, 0), cache.DefaultPingInterval)
 }
 
-// commit makes the staged states the content of the partial snapshot, and publishes it unless a
-// whole copy is served.
-func (u *follower) commit(now time.Time, resync bool) {
-	d := newDraft(u.part)
-	if d.cluster != u.cluster {
-		d.cluster, u.links = u.cluster, decodeLinks(u.cluster, u.links, now)
-	}
-	for _, sub := range u.staged {
-		if sub.state != nil {
-			d.put(sub.state)
-		} else if d.remove(&sub.topic) && !sub.evicted {
-			d.ch.Refused = append(d.ch.Refused, sub.topic)
-		}
-	}
-	u.staged, d.ch.Resync = nil, resync
-	u.publishDraft(d, now)
-}
-
-func (u *follower) publishDraft(d *draft, now time.Time) {
-	u.expireTopics(d, now)
-	old := u.part
-	if old != nil && !d.changed && d.cluster == old.part.cluster {
-		u.part = u.assemble(old.part, now)
-	} else {
-		u.part = u.assemble(new(d.partial), now)
-	}
-	if d.changed {
-		u.saveSoon(now)
-	}
-	u.serve(d.finish(old, u.part))
-}
-
 // saveSoon schedules a write of the file.
 func (u *follower) saveSoon(now time.Time) {
 	if u.file != nil {
@@ -209,8 +182,8 @@ func (u *follower) scheduleLocked(at time.Time) {
 // tick does what depends only on time: it ages the links, ends retention and saves the file.
 func (u *follower) tick() {
 	u.c.publishing.Lock()
-	if s := u.part; s != nil && (s.part.retaining > 0 || u.followsLinks.Load() && s.dc != "") {
-		u.publishDraft(newDraft(s), time.Now())
+	if s := u.part; s != nil && (s.retaining() || u.followsLinks.Load() && s.dc != "") {
+		u.serve(u.adopt(u.newDraft(), s.retaining(), time.Now()))
 	}
 	u.c.publishing.Unlock()
 	if u.file != nil {

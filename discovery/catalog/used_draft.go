@@ -3,127 +3,197 @@ package catalog
 import (
 	"cmp"
 	"slices"
-	"strings"
-	"time"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/follow"
-	"github.com/musterhq/muster/internal/registry/linkstate"
-	"github.com/musterhq/muster/sdk/cache"
 )
 
-// A draft derives one partial from the previous one, and notes the difference.
+// A draft feeds the changed records of topics to one builder for each data centre, and notes what
+// consumers must learn. Each topic fills only the index that answers its own questions. A service's
+// instances, for example, are not added to their nodes, whose other instances may be unknown.
 type draft struct {
-	partial
-	e  *edit
-	ch Change
+	part *partial
+	e    *edit
+	// from holds the previous snapshot of each data centre that has one.
+	from     []*Snapshot
+	builders []*builder
+	ch       Change
 	// changed is set if any topic was added, replaced or removed.
 	changed bool
 }
 
-func newDraft(from *Snapshot) *draft {
-	d := &draft{e: new(edit)}
-	if from != nil {
-		d.partial = *from.part
+// site returns the builder of a data centre.
+func (d *draft) site(dc string) *builder {
+	for _, b := range d.builders {
+		if b.snap.site() == dc {
+			return b
+		}
 	}
-	return d
+	b := newBuilder(findSite(d.from, dc))
+	b.snap.part = d.part
+	d.builders = append(d.builders, b)
+	return b
+}
+
+// findSite returns the snapshot of a data centre, or an empty one.
+func findSite(sites []*Snapshot, dc string) *Snapshot {
+	if i := slices.IndexFunc(sites, func(s *Snapshot) bool { return s.site() == dc }); i >= 0 {
+		return sites[i]
+	}
+	return &Snapshot{dc: dc, replica: dc != ""}
 }
 
 // put adds or replaces the state of a topic.
 func (d *draft) put(st *topicState) {
 	t := &st.sub.topic
-	old := d.topic(*t)
+	old := d.part.topic(*t)
 	if old == st {
 		return
 	}
-	d.topics.set(d.e, st, func(o *topicState) int { return compareTopics(&o.sub.topic, t) })
+	d.part.topics.set(d.e, st, func(o *topicState) int { return compareTopics(&o.sub.topic, t) })
 	if d.changed = true; old == nil {
-		if old = new(topicState); t.kind != kindBase {
+		if d.feed(t, nil, st.items, st.rev); t.kind != kindBase {
 			d.ch.Learned = append(d.ch.Learned, *t)
-			d.report(t)
 		}
-	}
-	differs := d.reindex(t, old, st)
-	if t.kind != kindService {
-		if differs {
-			d.report(t)
-		}
+		d.ch.add(t)
 		return
 	}
-	name := ServiceName{t.scope, t.name}
-	// A blocking query must also learn of a revision that has risen by itself.
-	if old.service("") != st.service("") || !differs && old.rev != st.rev && st.service("") != nil {
-		d.report(t)
-	}
-	for _, sites := range [][]serviceSite{old.sites, st.sites} {
-		if slices.ContainsFunc(sites, func(s serviceSite) bool { return s.dc != "" && old.service(s.dc) != st.service(s.dc) }) {
-			d.ch.Far = append(d.ch.Far, name)
-		}
+	differs := d.feed(t, old.items, st.items, st.rev)
+	switch {
+	case t.kind != kindService && differs:
+		d.ch.add(t)
+	case t.kind == kindService && !differs && old.rev != st.rev && findSite(d.from, "").stored(t.scope, t.name) != nil:
+		d.ch.add(t) // a blocking query must also learn of a revision that has risen by itself
 	}
 }
 
 // remove makes a topic unknown. It reports whether the topic was known.
 func (d *draft) remove(t *Topic) bool {
-	old := d.topic(*t)
+	old := d.part.topic(*t)
 	if old == nil {
 		return false
 	}
-	d.topics.remove(d.e, func(o *topicState) int { return compareTopics(&o.sub.topic, t) })
+	d.part.topics.remove(d.e, func(o *topicState) int { return compareTopics(&o.sub.topic, t) })
 	hosts := len(d.ch.Hosts)
-	d.reindex(t, old, new(topicState))
+	d.feed(t, old.items, nil, old.rev)
 	d.changed, d.ch.Hosts = true, d.ch.Hosts[:hosts]
 	return true
 }
 
-// report adds a changed topic to the Change.
-func (d *draft) report(t *Topic) {
-	switch t.kind {
-	case kindService:
-		d.ch.Services = append(d.ch.Services, ServiceName{t.scope, t.name})
-	case kindNode:
-		d.ch.Hosts = append(d.ch.Hosts, HostName{t.scope, t.name})
-	case kindNames:
-		d.ch.Names = append(d.ch.Names, t.scope)
-	case kindBase, kindAddr, kindAll:
-		d.ch.unlisted = true
-	}
-}
-
-// reindex updates the indexes for a topic's new state. It reports whether any item differs.
-func (d *draft) reindex(t *Topic, old, st *topicState) (differs bool) {
-	d.retaining += min(len(st.retained), 1) - min(len(old.retained), 1)
-	for _, lists := range [][2][]*item{{old.items, st.items}, {old.retained, st.retained}} {
-		for was, is := range pairItems(lists[0], lists[1]) {
-			if was == is {
-				continue
-			}
-			differs = true
-			// A host that merely enters or leaves a service has not changed.
-			it := cmp.Or(is, was)
-			if it.Kind == follow.Host || was != nil && is != nil && was.node() == is.node() && was.host != is.host {
-				d.ch.Hosts = append(d.ch.Hosts, HostName{it.DC, it.node()})
-			}
-			if was == nil || is == nil || was.host != is.host || was.node() != is.node() {
-				d.countHost(was, -1)
-				d.countHost(is, 1)
-			}
-			if t.kind == kindAddr {
-				d.countLocated(was, -1)
-				d.countLocated(is, 1)
-			}
+// feed passes the difference between two lists of a topic's items to the builders. It reports whether
+// there is any.
+func (d *draft) feed(t *Topic, old, items []*item, rev int64) (differs bool) {
+	for was, is := range pairItems(old, items) {
+		if was == is {
+			continue
 		}
+		differs = true
+		b := d.site(cmp.Or(is, was).DC)
+		if is != nil && b.snap.retaining() {
+			b.noteItem(is, rev)
+		}
+		d.feedHost(was, is)
+		switch t.kind { //nolint:exhaustive // the list of names is computed as a whole
+		case kindService:
+			b.feedService(t, was, is, rev)
+		case kindNode:
+			b.indexNode(was.instance(), is.instance())
+		case kindAddr:
+			d.countLocated(was, -1)
+			d.countLocated(is, 1)
+			b.feedAddr(addrKey(t.ip), was, is)
+		case kindBase:
+			b.feedBase(was, is)
+		}
+	}
+	if t.kind == kindNames && (differs || len(items) == 0) {
+		d.site(t.scope).renamed = true
 	}
 	return differs
 }
 
+// noteItem ends the retention of whatever an item shows to be in the cluster.
+func (b *builder) noteItem(it *item, rev int64) {
+	if it.host.Addr != "" {
+		b.deleteHost(it.node()) // a partial snapshot stores only retained hosts there
+	}
+	if it.view != nil {
+		b.noteRegistered(it.view.Instance.Ref(), it.view.Instance.Worker, rev)
+	} else if it.summary != nil && it.summary.HasInstances {
+		b.noteRegistered(discovery.Ref{NS: it.NS, Svc: it.Svc}, false, rev)
+	}
+}
+
+// The methods below replace the item was with the item is. One of them may be nil.
+
+func (b *builder) feedService(t *Topic, was, is *item, rev int64) {
+	if sameContent(was, is) || !was.inService() && !is.inService() {
+		return
+	}
+	v := b.service(t.scope, t.name)
+	switch {
+	case is.instance() != nil:
+		b.putMember(v, is.view)
+	case was.instance() != nil:
+		b.removeMember(v, was.ID)
+	case is != nil:
+		v.setPolicy(is.policy, is.policyRev)
+	default:
+		v.setPolicy(nil, 0)
+	}
+	b.finishService(v, rev)
+}
+
+func (b *builder) feedAddr(key string, was, is *item) {
+	it := cmp.Or(is, was)
+	ref := discovery.Ref{NS: it.NS, Svc: it.Svc, ID: it.ID}
+	switch {
+	case it.Kind == follow.Host && is == nil:
+		b.removeAt(&b.snap.hostAddrs, key, ref)
+	case it.Kind == follow.Host:
+		b.addAt(&b.snap.hostAddrs, key, ref)
+	case !sameListener(was.instance(), is.instance()):
+		if b.removeAt(&b.snap.addrs, key, ref); is.instance() != nil {
+			b.addAt(&b.snap.addrs, key, ref)
+		}
+	}
+}
+
+func (b *builder) feedBase(was, is *item) {
+	switch it := cmp.Or(is, was); {
+	case it.Kind == follow.Namespace && was == nil:
+		addCount(b.e, &b.snap.namespaces, it.NS, 1)
+	case it.Kind == follow.Namespace && is == nil:
+		addCount(b.e, &b.snap.namespaces, it.NS, -1)
+	case it.Kind == follow.Alias:
+		service := it.NS + "/" + it.Svc
+		if b.removeClaim(it.ID, service); is != nil {
+			b.addClaim(it.ID, claim{service, is.policyRev})
+		}
+	}
+}
+
+func (d *draft) feedHost(was, is *item) {
+	stays := was != nil && is != nil && was.node() == is.node()
+	// A host that merely enters or leaves a service has not changed.
+	if it := cmp.Or(is, was); it.Kind == follow.Host || stays && was.host != is.host {
+		d.ch.Hosts = append(d.ch.Hosts, HostName{it.DC, it.node()})
+	}
+	if !stays || was.host != is.host {
+		d.countHost(was, -1)
+		d.countHost(is, 1)
+	}
+}
+
 func (d *draft) countHost(it *item, by int) {
 	if it != nil && it.host.Addr != "" {
-		d.count(&d.hosts, it, by, func(c counted) int { return byHost(c, it.DC, it.node(), it.retained()) })
+		d.count(&d.part.hosts, it, by, byHost(it.DC, it.node()))
 	}
 }
 
 func (d *draft) countLocated(it *item, by int) {
-	if it != nil && it.view != nil {
-		d.count(&d.located, it, by, func(c counted) int { return compareKeys(&c.Key, &it.Key) })
+	if it.instance() != nil {
+		d.count(&d.part.located, it, by, byKey(&it.Key))
 	}
 }
 
@@ -141,118 +211,28 @@ func (d *draft) count(index *ordered[counted], it *item, by int, compare func(co
 	}
 }
 
-// assemble returns a snapshot of p, with a replica for each link if links are followed.
-func (u *follower) assemble(p *partial, now time.Time) *Snapshot {
-	bases := p.topic(Topic{kind: kindBase}).bases
-	site := func(dc string) *Snapshot {
-		s := &Snapshot{
-			rev: u.rev, first: u.floor, syncedAt: u.syncedAt, history: p.cluster.History, fromFile: u.fromFile,
-			dc: cmp.Or(dc, p.cluster.DC), replica: dc != "", follower: u, part: p, base: bases[dc],
-		}
-		if s.base != nil {
-			s.namespaces, s.branches = s.base.namespaces, s.base.branches
-		}
-		return s
-	}
-	s := site("")
-	if p.retaining > 0 {
-		s.addRetainedNamespaces()
-	}
-	if !u.followsLinks.Load() || p.cluster.DC == "" || !p.cluster.LinksKnown {
-		return s
-	}
-	var next time.Time
-	s.links, next = ageLinks(u.links, now, cmp.Or(max(u.c.cfg.MaxAge, 0), cache.DefaultMaxAge))
-	for i := range s.links.all {
-		s.links.all[i].snap = site(s.links.all[i].Name)
-	}
-	if !next.IsZero() {
-		u.schedule(next)
-	}
-	return s
-}
-
-// addRetainedNamespaces adds the namespaces of retained services, which the member may not have.
-func (s *Snapshot) addRetainedNamespaces() {
-	e := new(edit)
-	for v := range s.views() {
-		if !s.HasNamespace(v.NS) {
-			s.namespaces.set(e, v.NS, 1)
-		}
-	}
-	for _, it := range s.nameItems() {
-		if it.retained() && !s.HasNamespace(it.NS) {
-			s.namespaces.set(e, it.NS, 1)
-		}
-	}
-}
-
-// decodeLinks returns the links of a cluster, without their replicas and ages. As in
-// replica.setCursor, a time in the future counts as the time at which it was first seen.
-func decodeLinks(cluster *follow.Cluster, old []Link, now time.Time) []Link {
-	links := make([]Link, len(cluster.Links))
-	for i, l := range cluster.Links {
-		cursor, _ := linkstate.DecodeCursor(l.Cursor) // on error, cursor.Error is set
-		links[i] = Link{Name: l.Name, Heard: l.Heard, SourceRev: cursor.Source.Revision, Error: cursor.Error, cursor: &cursor}
-		if l.Heard.After(now) {
-			links[i].Heard = now
-		}
-		for _, o := range old {
-			if o.Name == l.Name && !o.Heard.IsZero() && o.cursor.Heard.Equal(cursor.Heard) && o.Heard.Before(links[i].Heard) {
-				links[i].Heard = o.Heard
+// finish returns the snapshots of the data centres, and adds the builders' changes to d.ch. The previous
+// local snapshot, old, may be nil.
+func (d *draft) finish(old *Snapshot) []*Snapshot {
+	sites := d.from
+	for _, b := range d.builders {
+		b.finish()
+		s := &b.snap
+		sites = append(slices.DeleteFunc(sites, func(o *Snapshot) bool { return o.site() == s.site() }), s)
+		for n := range b.changed {
+			switch {
+			case d.part.topic(ServiceTopic(n.NS, n.Name)) == nil: // hidden, or no longer followed
+			case s.replica:
+				d.ch.Far = append(d.ch.Far, n)
+			default:
+				d.ch.Services = append(d.ch.Services, n)
 			}
 		}
-	}
-	return links
-}
-
-// finish completes the Change between two partial snapshots. old may be nil.
-func (d *draft) finish(old, s *Snapshot) Change {
-	ch := d.ch
-	ch.Old, ch.New = old, s
-	if old != nil {
-		for _, l := range slices.Concat(old.Links(), s.Links()) {
-			before, was := old.Link(l.Name)
-			after, is := s.Link(l.Name)
-			if was != is || before.Heard.IsZero() != after.Heard.IsZero() || before.Stale != after.Stale || before.Expired != after.Expired {
-				ch.addReplica(l)
-			}
+		// Retention alone can change the answers of the other topics.
+		if !s.replica && old != nil && old.retaining() && (b.renamed || len(b.changed)+len(b.touchedHosts) > 0) {
+			d.changed, d.ch.Hosts = true, append(d.ch.Hosts, b.changedHosts(old, false)...)
+			d.ch.addPlaces(old, s)
 		}
 	}
-	if s.links == nil && (old == nil || old.links == nil) {
-		ch.Far = nil
-	}
-	ch.compact()
-	return ch
-}
-
-// addReplica lists all services and hosts of a linked data centre as changed.
-func (c *Change) addReplica(l Link) {
-	for v := range l.snap.views() {
-		c.Far = append(c.Far, ServiceName{v.NS, v.Name})
-	}
-	for node := range l.snap.hostNames() {
-		c.Hosts = append(c.Hosts, HostName{l.Name, node})
-	}
-	if l.snap.part == nil {
-		return
-	}
-	for _, node := range l.snap.followedNodes() {
-		c.Hosts = append(c.Hosts, HostName{l.Name, node})
-	}
-	if l.snap.part.topic(NamesTopic(l.Name)) != nil {
-		c.Names = append(c.Names, l.Name)
-	}
-}
-
-// compact removes duplicates from the lists.
-func (c *Change) compact() {
-	byName := func(a, b ServiceName) int {
-		return cmp.Or(strings.Compare(a.NS, b.NS), strings.Compare(a.Name, b.Name))
-	}
-	slices.SortFunc(c.Services, byName)
-	slices.SortFunc(c.Far, byName)
-	slices.SortFunc(c.Hosts, func(a, b HostName) int { return cmp.Or(strings.Compare(a.DC, b.DC), strings.Compare(a.Node, b.Node)) })
-	slices.Sort(c.Names)
-	c.Services, c.Far, c.Hosts, c.Names = slices.Compact(c.Services), slices.Compact(c.Far), slices.Compact(c.Hosts), slices.Compact(c.Names)
+	return sites
 }

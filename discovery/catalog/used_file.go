@@ -60,11 +60,6 @@ type topicEntry struct {
 	Retained []retainedEntry `json:"retained,omitempty"`
 }
 
-type retainedEntry struct {
-	Record []byte    `json:"record"`
-	Since  time.Time `json:"since"`
-}
-
 // usedContent is the decoded content of the file.
 type usedContent struct {
 	head    usedEntry // without Topics
@@ -74,12 +69,13 @@ type usedContent struct {
 }
 
 type savedTopic struct {
-	known           bool
-	digest          uint64
-	rev             int64
-	items, retained []*item
-	lasting         bool
-	used            time.Time
+	known    bool
+	digest   uint64
+	rev      int64
+	items    []*item
+	retained []retainedEntry
+	lasting  bool
+	used     time.Time
 }
 
 // encodeEntry returns the entry that turns old into c, and whether it has more than a newer time.
@@ -95,12 +91,8 @@ func (c *usedContent) encodeEntry(old *usedContent) (_ []byte, changed bool) {
 	}
 	for t, is := range c.topics {
 		was, ok := old.topics[t]
-		if !ok || was.lasting != is.lasting || !was.used.Equal(is.used) || !slices.Equal(was.retained, is.retained) {
-			e := topicEntry{Topic: t.wire(), Lasting: is.lasting, Used: is.used}
-			for _, it := range is.retained {
-				e.Retained = append(e.Retained, retainedEntry{[]byte(it.raw), it.host.RetainedSince})
-			}
-			entry.Topics = append(entry.Topics, e)
+		if !ok || was.lasting != is.lasting || !was.used.Equal(is.used) || !slices.EqualFunc(was.retained, is.retained, retainedEntry.equal) {
+			entry.Topics = append(entry.Topics, topicEntry{Topic: t.wire(), Lasting: is.lasting, Used: is.used, Retained: is.retained})
 		}
 		u := follow.Update{Topic: t.wire(), Mode: follow.Delta, Digest: is.digest, Rev: is.rev}
 		for x, y := range pairItems(was.items, is.items) {
@@ -172,19 +164,13 @@ func (c *usedContent) applyTopic(e *topicEntry) error {
 		delete(c.topics, t)
 		return nil
 	}
-	saved := c.topics[t]
-	saved.lasting, saved.used, saved.retained = e.Lasting, e.Used, nil
 	for _, kept := range e.Retained {
-		r, err := follow.DecodeRecord(kept.Record)
-		if err != nil {
+		if _, err := follow.DecodeRecord(kept.Record); err != nil {
 			return err
 		}
-		if now := time.Now(); kept.Since.After(now) { // the clock was set back
-			kept.Since = now
-		}
-		saved.retained = append(saved.retained, retainedItem(&r, kept.Since))
 	}
-	saved.retained = sortItems(saved.retained)
+	saved := c.topics[t]
+	saved.lasting, saved.used, saved.retained = e.Lasting, e.Used, e.Retained
 	c.topics[t] = saved
 	return nil
 }
@@ -270,26 +256,26 @@ func (f *usedFile) load() {
 		f.writeErr.Store(&err) // report the error until a write replaces the file
 		return
 	}
-	past := func(t time.Time) time.Time { return slices.MinFunc([]time.Time{t, now}, time.Time.Compare) }
 	usable := c.cluster != nil && c.topics[Topic{kind: kindBase}].known
 	if limit := f.maxAge(); usable && now.Sub(c.head.Time) > limit {
 		// The file still says which topics to follow.
 		log.Warn("the cache file is too old to be used", "file", f.path, "time", c.head.Time, "limit", limit)
 		usable = false
 	}
+	b := newBuilder(nil)
 	for t, saved := range c.topics {
 		sub := u.addLocked(t)
-		if sub.lasting, sub.lastUsed, sub.added = saved.lasting, past(saved.used.Add(useStep)), (time.Time{}); usable && saved.known {
-			sub.state = &topicState{sub: sub, history: c.cluster.History, digest: saved.digest, rev: saved.rev, items: saved.items, retained: saved.retained}
-			sub.state.derive(nil)
+		if sub.lasting, sub.lastUsed, sub.added = saved.lasting, notAfterNow(saved.used.Add(useStep)), (time.Time{}); usable && saved.known {
+			sub.state = &topicState{sub: sub, history: c.cluster.History, digest: saved.digest, rev: saved.rev, items: saved.items}
+			b.retainEntries(saved.retained, c.rev)
 			u.staged = append(u.staged, sub)
 		}
 	}
-	u.mu.added, u.all.lastUsed = 0, past(c.head.AllUsed)
+	u.mu.added, u.all.lastUsed = 0, notAfterNow(c.head.AllUsed)
 	if usable {
 		log.Info("serving the cache file until the store has been read", "file", f.path, "topics", len(c.topics)-1, "revision", c.rev, "time", c.head.Time)
-		u.cluster, u.rev, u.fromFile = c.cluster, c.rev, true
-		u.syncedAt, u.mu.confirmed = past(c.head.Time), past(c.head.Time)
+		u.cluster, u.rev, u.fromFile, u.sites = c.cluster, c.rev, true, []*Snapshot{b.publish(c.rev, now)}
+		u.syncedAt, u.mu.confirmed = notAfterNow(c.head.Time), notAfterNow(c.head.Time)
 	}
 	u.saved = c.head
 }

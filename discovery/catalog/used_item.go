@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 	"weak"
 
 	"github.com/musterhq/muster/discovery"
@@ -24,7 +23,7 @@ type item struct {
 	// content is a hash of the record without its revision and its host's address and details.
 	content uint64
 	// host describes the record's host, or the host of the record's instance. Its Addr is empty if
-	// there is none. Its RetainedSince is set in every item that is retained after a restore.
+	// there is none.
 	host Host
 
 	// At most one of these is set, depending on Kind. None is set if err is.
@@ -43,7 +42,16 @@ func (it *item) node() string {
 	return it.ID
 }
 
-func (it *item) retained() bool { return !it.host.RetainedSince.IsZero() }
+// instance returns the view of an item, which may be nil.
+func (it *item) instance() *InstanceView {
+	if it == nil {
+		return nil
+	}
+	return it.view
+}
+
+// inService reports whether an item, which may be nil, is a usable policy, instance or worker.
+func (it *item) inService() bool { return it != nil && (it.view != nil || it.policy != nil) }
 
 // compareKeys orders keys so that the records of one data centre are adjacent, and the instances
 // among them are sorted as in a snapshot.
@@ -55,7 +63,7 @@ func compareKeys(a, b *follow.Key) int {
 }
 
 func findItem(items []*item, k follow.Key) (int, bool) {
-	return slices.BinarySearchFunc(items, &k, func(it *item, k *follow.Key) int { return compareKeys(&it.Key, k) })
+	return slices.BinarySearchFunc(items, k, func(it *item, k follow.Key) int { return compareKeys(&it.Key, &k) })
 }
 
 // knownItems holds the items that are alive in this process, by encoded record. An instance that
@@ -78,6 +86,10 @@ func newItem(r *follow.Record) *item {
 		return it
 	}
 	it = &item{Key: r.Key, raw: string(raw), host: Host{Addr: r.Addr, Lost: r.Lost, details: hostrecord.ShareDetails(r.Details)}, policyRev: r.PolicyRev}
+	// The encoded record contains these strings, so they need no memory of their own.
+	for _, s := range []*string{&it.DC, &it.NS, &it.Svc, &it.ID, &it.host.Addr} {
+		*s = it.raw[strings.Index(it.raw, *s):][:len(*s)]
+	}
 	bare := *r
 	bare.Addr, bare.Details, bare.Rev = "", nil, 0
 	raw, _ = bare.Append(raw[:0])
@@ -170,16 +182,6 @@ func decodeInstanceRecord(r *follow.Record) (*InstanceView, error) {
 	}
 	v.Status = discovery.Effective(&v.Instance, v.Health, v.Override, v.Suspect)
 	return v, nil
-}
-
-// retainedItem returns an item for r that has been retained since the given time.
-func retainedItem(r *follow.Record, since time.Time) *item {
-	it := *newItem(r)
-	if it.host.RetainedSince = since; it.summary != nil {
-		it.summary = new(*it.summary)
-		it.summary.RetainedSince = since
-	}
-	return &it
 }
 
 // record returns the record that it was made from.

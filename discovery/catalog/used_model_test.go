@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/netip"
+	"regexp"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -150,6 +151,18 @@ func randomWrite(s modeltest.Step) (key, value string) {
 	return key, value
 }
 
+func (h *followedCluster) writeStep(history *modeltest.History, step modeltest.Step) (rev int64) {
+	key, value := randomWrite(step)
+	history.Logf("write %s %s", key, value)
+	op := sdk.OpPut(key, []byte(value))
+	if value == "" {
+		op = sdk.OpDelete(key)
+	}
+	r, err := h.writer.Txn(h.t.Context(), sdk.Txn{Then: []sdk.Op{op}})
+	h.must(err)
+	return r.Header.Revision
+}
+
 // playUsed applies a history to a member, and compares a follower with a whole copy.
 func playUsed(h *followedCluster, history *modeltest.History) error {
 	all := questions()
@@ -161,15 +174,7 @@ func playUsed(h *followedCluster, history *modeltest.History) error {
 	h.start()
 	old := h.await(rev)
 	write := func(step modeltest.Step) {
-		key, value := randomWrite(step)
-		history.Logf("write %s %s", key, value)
-		op := sdk.OpPut(key, []byte(value))
-		if value == "" {
-			op = sdk.OpDelete(key)
-		}
-		r, err := h.writer.Txn(h.t.Context(), sdk.Txn{Then: []sdk.Op{op}})
-		h.must(err)
-		rev = r.Header.Revision
+		rev = h.writeStep(history, step)
 	}
 	for step, ok := history.Next(); ok; step, ok = history.Next() {
 		switch op := step[0] % 32; {
@@ -252,6 +257,103 @@ func TestFollowedTopicsMatchTheModel(t *testing.T) {
 	t.Parallel()
 	modeltest.Check(t, modeltest.Size{Steps: 150, Runs: 3}, func(t *testing.T, history *modeltest.History) (err error) {
 		synctest.Test(t, func(t *testing.T) { err = playUsed(newFollowedCluster(t), history) })
+		return err
+	})
+}
+
+// timeOfTest matches the times at which retentions begin, which differ between catalogs.
+var timeOfTest = regexp.MustCompile(`"RetainedSince":"[^0][^"]*"`)
+
+// playRetention is like playUsed, but also replaces the cluster. The follower has all topics from the
+// start, so it must retain the same as the whole copy.
+func playRetention(h *followedCluster, history *modeltest.History) error {
+	all := questions()
+	h.write("key dc/name us")
+	client, err := sdk.Open(h.t.Context(), sdk.Config{Endpoints: []string{"a:1"}, Dial: h.network.Dial})
+	h.must(err)
+	defer client.Close()
+	whole, err := catalog.Open(h.t.Context(), catalog.Config{Client: client})
+	h.must(err)
+	defer whole.Close()
+	whole.FollowLinks()
+	all = slices.DeleteFunc(all, func(q question) bool { return q.dc != "" })
+	start := func() {
+		h.start()
+		for _, q := range all {
+			h.c.Pin(q.topic)
+		}
+	}
+	start()
+	h.pass(time.Second)
+	for step, ok := history.Next(); ok; step, ok = history.Next() {
+		step[1] |= 0x80 // no writes to other data centres
+		old := h.c.Snapshot()
+		h.takeChanges()
+		switch op := step[0] % 32; {
+		case op < 23:
+			h.writeStep(history, step)
+		case op < 26:
+			history.Logf("replace the cluster, after the next write")
+			h.bootstrap()
+			h.write("key dc/name us")
+			step[0] = step[0]&^31 | step[3]%23
+			h.writeStep(history, step)
+			h.connect()
+			h.pass(20 * time.Second)
+		case op < 28:
+			history.Logf("restart")
+			start()
+			old = nil
+		case op == 28:
+			history.Logf("require all")
+			h.require(catalog.AllTopic())
+		case op == 31 && step[2] < 64:
+			history.Logf("wait for the end of the retention")
+			h.pass(11 * time.Minute)
+		default:
+			history.Logf("idle")
+			catalog.Idle(h.c, time.Hour)
+			h.pass(6 * time.Second)
+		}
+		h.pass(300 * time.Millisecond)
+		if err := checkRetention(all, old, h.c.Snapshot(), whole.Snapshot(), h.takeChanges()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkRetention compares s with whole, and checks that the changes since old, if any, were reported.
+func checkRetention(all []question, old, s, whole *catalog.Snapshot, changes []catalog.Change) error {
+	for _, q := range all {
+		ask := func(s *catalog.Snapshot) string { return timeOfTest.ReplaceAllString(q.ask(s), `"retained"`) }
+		if got, want := ask(s), ask(whole); got != want {
+			return fmt.Errorf("%v:\n got %s\nwant %s", q.topic, got, want)
+		}
+		if old != nil && s.Partial() && len(changes) == 0 && ask(old) != ask(s) {
+			return fmt.Errorf("%v has changed without a report", q.topic)
+		}
+	}
+	for _, n := range usedServices {
+		if old == nil || old.History() != s.History() {
+			break
+		}
+		content := func(s *catalog.Snapshot) string {
+			b, _ := json.Marshal(describeService(catalog.NewSnapshot(0), s.Service(n.NS, n.Name)))
+			return string(b)
+		}
+		reported := slices.ContainsFunc(changes, func(ch catalog.Change) bool { return slices.Contains(ch.Services, n) })
+		if was, is := old.ServiceRev(n.NS, n.Name), s.ServiceRev(n.NS, n.Name); is < was || is > s.Rev() || content(old) != content(s) && !reported {
+			return fmt.Errorf("%v: reported %t, revision from %d to %d", n, reported, was, is)
+		}
+	}
+	return nil
+}
+
+func TestFollowedTopicsRetainWhatAWholeCopyDoes(t *testing.T) {
+	t.Parallel()
+	modeltest.Check(t, modeltest.Size{Steps: 60, Runs: 2}, func(t *testing.T, history *modeltest.History) (err error) {
+		synctest.Test(t, func(t *testing.T) { err = playRetention(newFollowedCluster(t), history) })
 		return err
 	})
 }

@@ -112,3 +112,31 @@ func TestRetainedTopicsFollowOverridesAndRegistrations(t *testing.T) {
 		check("after a registration elsewhere", "serving 1, node [web:false], at 1, retained [db:false far:true web:true]")
 	})
 }
+
+func TestRetainedInstancesAppearOnlyInKnownTopics(t *testing.T) {
+	inCluster(t, func(t *testing.T, h *followedCluster) {
+		ip := netip.MustParseAddr("10.0.0.1")
+		h.write("inst web/a 10.0.0.1:80 node=h1", "inst db/a 10.0.0.1:81 node=h1")
+		h.start()
+		h.require(svc("web"))
+		h.replace()
+		check := func(when string, s *catalog.Snapshot, want string) {
+			t.Helper()
+			got := fmt.Sprint(s.Nodes(), len(s.Node("h1")), slices.Collect(s.At(ip).All()), s.Named("", "web"), len(slices.Collect(s.Names(""))))
+			if got != want {
+				t.Errorf("%s: got %s, want %s", when, got, want)
+			}
+		}
+		check("with only the service", h.c.Snapshot(), "[] 0 [] true 0")
+		s := h.require(catalog.NodeTopic("", "h1"), catalog.AddrTopic("", ip), catalog.NamesTopic(""))
+		check("with further topics", s, "[h1] 1 [default/web/a] true 1")
+
+		h.takeChanges()
+		h.disconnect()
+		h.pass(10 * time.Minute)
+		check("after the retention", h.c.Snapshot(), "[] 0 [] false 0")
+		if ch := h.takeChanges(); len(ch) != 1 || fmt.Sprint(ch[0].Services, ch[0].Hosts, len(ch[0].Names)) != "[default/web] [{ h1}] 1" {
+			t.Errorf("the changes are %+v", ch)
+		}
+	})
+}

@@ -37,9 +37,12 @@ func (f *usedFile) capture(old *usedContent, end bool) *usedContent {
 			c.head.AllUsed = u.all.lastUsed.Truncate(confirmEvery).UTC()
 		}
 	}
-	p := new(partial)
+	p, retainer := new(partial), u.c.Snapshot()
 	if u.part != nil {
 		p, c.rev, c.cluster = u.part.part, u.part.rev, u.part.part.cluster
+		if retainer.history != u.part.history {
+			retainer = u.part
+		}
 	}
 	for t, sub := range u.mu.subs {
 		st := p.topic(t)
@@ -52,7 +55,8 @@ func (f *usedFile) capture(old *usedContent, end bool) *usedContent {
 			saved.used = sub.lastUsed.Truncate(time.Second).UTC()
 		}
 		if st != nil {
-			saved.known, saved.digest, saved.rev, saved.items, saved.retained = true, st.digest, max(st.rev, u.floor), st.items, st.retained
+			saved.known, saved.digest, saved.rev, saved.items = true, st.digest, max(st.rev, u.floor), st.items
+			saved.retained = retainer.retainedEntries(t)
 		}
 		c.topics[t] = saved
 	}

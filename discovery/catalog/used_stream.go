@@ -291,7 +291,7 @@ func (s *session) apply(f *follow.Frame, now time.Time) error {
 	defer u.c.publishing.Unlock()
 	s.history = f.Cluster.History
 	for i := range f.Updates {
-		if err := s.stage(&f.Updates[i], f, now); err != nil {
+		if err := s.stage(&f.Updates[i], f); err != nil {
 			return err
 		}
 	}
@@ -303,20 +303,16 @@ func (s *session) apply(f *follow.Frame, now time.Time) error {
 	if s.ack = cmp.Or(f.Ack, s.ack); s.awaited > 0 || !s.live && !f.Current {
 		return nil
 	}
-	if states := s.retaining(); len(states) > 0 || s.unwatch != nil {
-		u.c.publishing.Unlock()
-		overrides, err := s.readOverrides(states, f, now)
-		u.c.publishing.Lock()
-		if err != nil {
-			return err
-		}
-		s.updateRetained(overrides, f.Rev)
+	reread, err := s.tendRetained(f, now)
+	if err != nil {
+		return err
 	}
-	s.estate = nil // it would keep a snapshot in memory
-	return s.publish(f, now)
+	return s.publish(f, reread, now)
 }
 
-func (s *session) publish(f *follow.Frame, now time.Time) error {
+// publish commits the staged updates at the revision of f. reread is set if the overrides of retained
+// instances may have changed.
+func (s *session) publish(f *follow.Frame, reread bool, now time.Time) error {
 	u, old := s.u, s.u.part
 	replaced := old != nil && (old.history != f.Cluster.History || f.Rev < old.rev)
 	if s.live && replaced {
@@ -341,7 +337,7 @@ func (s *session) publish(f *follow.Frame, now time.Time) error {
 		s.live = true
 	}
 	u.reviewWhole(now)
-	if resync || len(u.staged) > 0 || old.rev != f.Rev || old.part.cluster != f.Cluster {
+	if resync || reread || len(u.staged) > 0 || old.rev != f.Rev || old.part.cluster != f.Cluster {
 		u.commit(now, resync)
 	} else if u.whole.Load() != nil {
 		u.serve(Change{})
@@ -384,7 +380,7 @@ func (u *follower) confirm(now time.Time, age time.Duration, firstOfStream bool)
 }
 
 // stage applies one update to its subscription.
-func (s *session) stage(update *follow.Update, f *follow.Frame, now time.Time) error {
+func (s *session) stage(update *follow.Update, f *follow.Frame) error {
 	u := s.u
 	u.mu.RLock()
 	sub := u.mu.subs[topicOf(update.Topic)]
@@ -417,12 +413,10 @@ func (s *session) stage(update *follow.Update, f *follow.Frame, now time.Time) e
 		}
 		fallthrough
 	case follow.Complete:
-		if sub.state = old.next(sub, update, f); old == nil || old.history != f.Cluster.History {
-			sub.state = s.inherit(sub.state, now)
-		}
+		sub.state = old.next(sub, update, f)
 		u.countRecords(sub, update)
 		u.mu.Lock()
-		sub.refusal, sub.lasting = nil, sub.lasting || len(sub.state.sites) > 0
+		sub.refusal, sub.lasting = nil, sub.lasting || sub.state.hasService()
 		u.mu.Unlock()
 	default:
 		return nil

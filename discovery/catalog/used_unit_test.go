@@ -123,9 +123,10 @@ func TestKnowsDoesNotAllocate(t *testing.T) {
 func FuzzUsedEntry(f *testing.F) {
 	u := serviceUpdate("web", follow.Complete, 1, 1, 2)
 	items := applyUpdate(nil, &u)
+	kept := []retainedEntry{{[]byte(items[0].raw), time.Unix(1, 0)}}
 	seed := usedContent{cluster: &follow.Cluster{DC: "us"}, topics: map[Topic]savedTopic{
 		ServiceTopic("", "web"): {known: true, digest: 1, items: items},
-		ServiceTopic("", "old"): {known: true, retained: []*item{retainedItem(&u.Records[0], time.Unix(1, 0))}},
+		ServiceTopic("", "old"): {known: true, retained: kept},
 		NodeTopic("", "h1"):     {known: true, items: items[:1]},
 	}}
 	entry, _ := seed.encodeEntry(new(usedContent))
@@ -140,12 +141,14 @@ func FuzzUsedEntry(f *testing.F) {
 		if err := again.applyEntry(entry); err != nil || len(again.topics) != len(c.topics) {
 			t.Fatalf("%d topics are read back as %d: %v", len(c.topics), len(again.topics), err)
 		}
-		d := newDraft(nil)
-		for topic, saved := range c.topics {
-			st := &topicState{sub: &subscription{topic: topic}, items: saved.items, retained: saved.retained}
-			st.derive(nil)
-			d.put(st)
+		d := new(follower).newDraft()
+		for _, saved := range c.topics {
+			d.site("").retainEntries(saved.retained, 1)
 		}
+		for topic, saved := range c.topics {
+			d.put(&topicState{sub: &subscription{topic: topic}, items: saved.items})
+		}
+		d.finish(nil)
 	})
 }
 
@@ -213,8 +216,10 @@ func BenchmarkFollowedLookup(b *testing.B) {
 	for _, size := range []struct{ services, places int }{{5, 1}, {20, 1}, {100, 1}, {20, 100}} {
 		b.Run(fmt.Sprintf("%d_services_%d_nodes", size.services, size.places), func(b *testing.B) {
 			topics, updates := fleetUpdates(size.services, size.places)
+			encoded := (&follow.Frame{Updates: updates}).Append(nil)
 			before := liveHeap()
-			s := newFramePlayer(b, topics...).play(1, updates...)
+			f, _ := follow.DecodeFrame(encoded)
+			s := newFramePlayer(b, topics...).play(1, f.Updates...)
 			used := liveHeap() - before
 			b.ReportAllocs()
 			for b.Loop() {
@@ -223,7 +228,7 @@ func BenchmarkFollowedLookup(b *testing.B) {
 				}
 			}
 			b.ReportMetric(used, "B/catalog")
-			runtime.KeepAlive(updates)
+			runtime.KeepAlive(encoded)
 		})
 	}
 }

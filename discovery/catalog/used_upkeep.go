@@ -16,78 +16,108 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// The member knows nothing of retained items, so the stream does not update them. While a session
-// has any, it reads their overrides itself, and follows the topics that show their replacement.
+// The member knows nothing of retained instances, so the stream does not update them. While there are
+// any, a session reads their overrides itself, and follows the topics that show their replacement.
 
 // maxOverrideReads is the number of prefixes that one transaction reads.
 const maxOverrideReads = 64
 
-// upkeep is the state with which a session updates retained items.
+// upkeep is the state with which a session reads overrides.
 type upkeep struct {
-	estate *estate // the last one that a topic inherited from
-	// idle is set if no topic retains anything.
-	idle bool
 	// readRev is the revision at which the overrides were last read, or 0 if they must be read.
-	readRev int64
-	readAt  time.Time
+	readRev      int64
+	readAt       time.Time
+	readPrefixes map[string]bool
 	// changedRev is the revision of the last change to an override that a watch has reported.
 	changedRev atomic.Int64
 	unwatch    func() // nil unless the overrides are watched
 }
 
-// inherit adds the retained items to a topic's first state in a history.
-func (s *session) inherit(st *topicState, now time.Time) *topicState {
-	served := s.u.c.Snapshot()
-	if s.estate == nil || s.estate.served != served {
-		if s.estate = estateOf(served, st.history); s.estate == nil {
-			return st
+// tendRetained prepares the retained instances for the publication of f. It reports whether it has
+// read their overrides. The caller holds Catalog.publishing, which tendRetained releases meanwhile.
+func (s *session) tendRetained(f *follow.Frame, now time.Time) (reread bool, err error) {
+	u := s.u
+	prefixes := u.followRetained(f.Cluster.History)
+	if len(prefixes) == 0 {
+		if u.overrides, s.readRev = nil, 0; s.unwatch == nil {
+			return false, nil
 		}
 	}
-	items := s.estate.items(st.sub.topic, st.rev, now)
-	if len(items) == 0 {
-		return st
+	u.c.publishing.Unlock()
+	overrides, err := s.readOverrides(prefixes, f, now)
+	u.c.publishing.Lock()
+	if overrides != nil {
+		u.overrides = overrides
 	}
-	s.idle, s.readRev = false, 0
-	return st.withRetained(items, st.rev)
+	return overrides != nil, err
 }
 
-// retaining returns the latest states that have retained items. The caller holds Catalog.publishing.
-func (s *session) retaining() (states []*topicState) {
-	if s.idle {
+// followRetained looks at what the topics retain from the served snapshot, or are about to retain in the
+// given history. It subscribes to the topics that would show a replacement, and returns the prefixes of
+// the overrides that may apply.
+func (u *follower) followRetained(history string) map[string]bool {
+	served := u.c.Snapshot()
+	if served == nil || !served.retaining() && !served.replacedBy(history) {
 		return nil
 	}
-	s.u.mu.RLock()
-	defer s.u.mu.RUnlock()
-	for _, sub := range s.u.mu.subs {
-		if sub.state != nil && len(sub.state.retained) > 0 {
-			states = append(states, sub.state)
+	replaced, prefixes := served.replacedBy(history), map[string]bool{}
+	var witnesses []Topic
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for t, sub := range u.mu.subs {
+		if sub.state == nil {
+			continue
 		}
-	}
-	s.idle = len(states) == 0
-	return states
-}
-
-// readOverrides returns the overrides for the retained instances of the states at the revision of f,
-// by key. It returns nil if they cannot have changed.
-func (s *session) readOverrides(states []*topicState, f *follow.Frame, now time.Time) (map[string]*discovery.Override, error) {
-	u, prefixes := s.u, map[string]bool{}
-	for _, st := range states {
-		for _, it := range st.retained {
-			if it.view == nil {
+		instances, hosts := served.contentOf(t)
+		for _, i := range instances {
+			ref := discovery.Ref{NS: i.Instance.NS, Svc: i.Instance.Svc}
+			if !replaced && !served.retains(ref, true) || sub.state.hasInstanceOf(ref) {
 				continue
 			}
 			// Whoever may follow a service may read its overrides.
-			if prefixes[discovery.NodeOverrideKey("")] = true; st.sub.topic.kind == kindService {
-				prefixes[discovery.Ref{NS: it.NS, Svc: it.Svc}.OverrideKey()] = true
+			if prefixes[discovery.NodeOverrideKey("")] = true; t.kind == kindService {
+				prefixes[ref.OverrideKey()], sub.lasting = true, true
+			} else {
+				witnesses = append(witnesses, ServiceTopic(ref.NS, ref.Svc))
+			}
+		}
+		for _, node := range hosts {
+			_, listed := findItem(sub.state.items, follow.Key{Kind: follow.Host, ID: node})
+			if h, _ := served.Host(node); t.kind == kindAddr && !listed && (replaced || !h.RetainedSince.IsZero()) {
+				witnesses = append(witnesses, NodeTopic("", node))
 			}
 		}
 	}
+	for _, t := range witnesses {
+		if t.valid() && (u.mu.subs[t] != nil || len(u.mu.subs) < maxLasting) {
+			u.addLocked(t)
+		}
+	}
+	return prefixes
+}
+
+// hasInstanceOf reports whether the topic has a local instance of ref's service.
+func (st *topicState) hasInstanceOf(ref discovery.Ref) bool {
+	return slices.ContainsFunc(st.items, func(it *item) bool {
+		return it.DC == "" && it.NS == ref.NS && it.Svc == ref.Svc && it.view != nil && !it.view.Instance.Worker
+	})
+}
+
+// readOverrides returns the overrides under the prefixes at the revision of f, by key. It returns nil if
+// they cannot have changed.
+func (s *session) readOverrides(prefixes map[string]bool, f *follow.Frame, now time.Time) (map[string]*discovery.Override, error) {
+	u := s.u
 	if len(prefixes) == 0 {
 		s.stopWatching()
 		return nil, nil
 	}
 	if s.unwatch == nil {
 		s.watchOverrides()
+	}
+	for prefix := range prefixes {
+		if !s.readPrefixes[prefix] {
+			s.readRev = 0
+		}
 	}
 	changed := s.changedRev.Load()
 	if changed > f.Rev {
@@ -118,7 +148,7 @@ func (s *session) readOverrides(states []*topicState, f *follow.Frame, now time.
 			}
 		}
 	}
-	s.readRev, s.readAt = f.Rev, now
+	s.readRev, s.readAt, s.readPrefixes = f.Rev, now, prefixes
 	return overrides, nil
 }
 
@@ -151,45 +181,5 @@ func (s *session) stopWatching() {
 	if s.unwatch != nil {
 		s.unwatch()
 		s.unwatch = nil
-	}
-}
-
-// updateRetained drops the retained items that another topic shows to be replaced, and applies the
-// overrides to the rest, unless overrides is nil. The caller holds Catalog.publishing.
-func (s *session) updateRetained(overrides map[string]*discovery.Override, rev int64) {
-	u, witnesses := s.u, map[Topic]replacements{}
-	replacedIn := func(t Topic, it *item) bool {
-		r, ok := witnesses[t]
-		if !ok {
-			u.mu.Lock()
-			if t.valid() && (u.mu.subs[t] != nil || len(u.mu.subs) < maxLasting) {
-				if st := u.addLocked(t).state; st != nil {
-					r = st.replacements()
-				}
-			}
-			u.mu.Unlock()
-			witnesses[t] = r
-		}
-		return r.cover(it)
-	}
-	for _, st := range s.retaining() {
-		kind, items := st.sub.topic.kind, make([]*item, 0, len(st.retained))
-		for _, it := range st.retained {
-			if it.view != nil && kind != kindService && replacedIn(ServiceTopic(it.NS, it.Svc), it) ||
-				it.Kind == follow.Host && kind == kindAddr && replacedIn(NodeTopic("", it.ID), it) {
-				continue
-			}
-			if v := it.view; v != nil && overrides != nil {
-				node := v.Instance.Node
-				o := overrides[v.Instance.Ref().OverrideKey()].OnNode(node, overrides[discovery.NodeOverrideKey(node)])
-				if !sameOverride(o, v.Override) {
-					it = retainedItem(retainedRecordOf(v, o, rev), it.host.RetainedSince)
-				}
-			}
-			items = append(items, it)
-		}
-		if !slices.Equal(items, st.retained) {
-			st.sub.state, u.staged = st.withRetained(items, rev), append(u.staged, st.sub)
-		}
 	}
 }

@@ -3,7 +3,6 @@ package catalog
 import (
 	"context"
 	"math/rand/v2"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -196,10 +195,14 @@ func (u *follower) serve(ch Change) {
 		if served.history == u.part.history {
 			u.floor = min(max(u.floor, served.rev), u.rev)
 		}
-		u.part = u.assemble(u.part.part, time.Now())
+		u.rebuild(served, time.Now())
 		ch = switched(served, u.part)
-		u.saveSoon(time.Now())
 		defer u.reviewWhole(time.Now())
+	case served != nil && (served.history != u.part.history || served.rev > u.part.rev):
+		u.rebuild(served, time.Now())
+		refused := ch.Refused
+		ch = switched(served, u.part)
+		ch.Refused = refused
 	case ch.New != u.part || ch.Old != served:
 		ch = switched(served, u.part)
 	}
@@ -275,68 +278,4 @@ func (u *follower) allAnswered() bool {
 		}
 	}
 	return true
-}
-
-// switched returns the Change between snapshots from different sources. old may be nil. What only
-// the old snapshot knows is not reported.
-func switched(old, s *Snapshot) Change {
-	ch := Change{Old: old, New: s, Resync: true}
-	if old == nil {
-		old = &Snapshot{part: &partial{}}
-	}
-	switch {
-	case s.part != nil:
-		for st := range s.part.topics.all() {
-			ch.compareTopic(old, st.sub.topic)
-		}
-	case old.part != nil:
-		ch.Learned = append(ch.Learned, AllTopic())
-		for st := range old.part.topics.all() {
-			ch.compareTopic(old, st.sub.topic)
-		}
-		fallthrough
-	default:
-		for _, side := range []*Snapshot{old, s} {
-			for v := range side.views() {
-				ch.compareService(old, ServiceName{v.NS, v.Name})
-			}
-		}
-	}
-	hosts := slices.Collect(s.hostNames())
-	if s.part == nil {
-		hosts = slices.AppendSeq(hosts, old.hostNames())
-	}
-	for _, node := range hosts {
-		was, _ := old.Host(node)
-		if is, _ := s.Host(node); is != was {
-			ch.Hosts = append(ch.Hosts, HostName{Node: node})
-		}
-	}
-	for _, l := range s.Links() {
-		ch.addReplica(l)
-	}
-	ch.compact()
-	return ch
-}
-
-// compareTopic adds t to the change, unless it is a service that is the same in the old snapshot.
-func (c *Change) compareTopic(old *Snapshot, t Topic) {
-	learned := old.part != nil && old.part.topic(t) == nil && t.kind != kindBase
-	if learned {
-		c.Learned = append(c.Learned, t)
-	}
-	if t.kind == kindService && !learned {
-		c.compareService(old, ServiceName{t.scope, t.name})
-		return
-	}
-	d := draft{ch: *c}
-	d.report(&t)
-	*c = d.ch
-}
-
-func (c *Change) compareService(old *Snapshot, n ServiceName) {
-	was, is := old.Service(n.NS, n.Name), c.New.Service(n.NS, n.Name)
-	if was != is && (was == nil || is == nil || old.history != c.New.history || !sameService(was, is)) {
-		c.Services = append(c.Services, n)
-	}
 }

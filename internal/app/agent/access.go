@@ -13,12 +13,10 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/app/agent/authcache"
 	"github.com/musterhq/muster/internal/client/connect"
+	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/identity/signin"
@@ -71,12 +69,12 @@ func (a *agent) reloadCredentials(next *settings) (apply func(), err error) {
 		if changed {
 			a.credentials.tlsFiles = digest
 			a.client.RenewTLS()
-			a.callers.client.RenewTLS()
+			a.callers.Client.RenewTLS()
 		}
 		if a.identity != nil && next.enroll.stored != nil {
 			a.identity.Offer(next.enroll.stored)
 		}
-		a.callers.authCache.RecheckDefault()
+		a.callers.RecheckDefault()
 	}, nil
 }
 
@@ -92,24 +90,11 @@ func (c *callerConfig) checkPasswordFile() error {
 
 // history returns the history ID of the cluster that the agent is bound to. It is safe for
 // concurrent use.
-func (a *agent) history() historyid.ID {
-	id, _ := historyid.Parse(a.client.History()) // the client returns only valid IDs
-	return id
-}
+func (a *agent) history() historyid.ID { return binding.Of(a.client.Conn()).Current().History }
 
-// authEpoch returns the current version of the cluster's users and roles. It first asks over the
+// authStatus calls AuthStatus and records whether the agent can log in. It first asks over the
 // connection that updates the registry cache. That way, after an outage, the cached permissions can
 // be confirmed as soon as the registry cache receives new data.
-func (a *agent) authEpoch(ctx context.Context) (authcache.Epoch, error) {
-	epoch, _, err := authcache.ReadEpoch(a.history, func() (*pb.AuthStatusResponse, error) { return a.authStatus(ctx) })
-	// The member runs a release that does not support authentication.
-	if status.Code(err) == codes.Unimplemented {
-		return authcache.Epoch{}, nil
-	}
-	return epoch, err
-}
-
-// authStatus calls AuthStatus and records whether the agent can log in.
 func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) {
 	own, cancel := context.WithTimeout(ctx, loginTimeout)
 	defer cancel()
@@ -129,7 +114,7 @@ func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) 
 	// Try again without logging in, since AuthStatus needs no login. If this call succeeds, the
 	// first call must have failed at the login. This detects a wrong password even if members
 	// throttle the user's logins so much that they time out.
-	r, err = pb.NewAuthClient(a.callers.client.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{})
+	r, err = pb.NewAuthClient(a.callers.Client.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{})
 	if err == nil && !refused && !busy && r.Enabled && a.access().User != "" {
 		a.credentials.failures.Add(1)
 	}
@@ -146,7 +131,7 @@ func (a *agent) reportAccess() {
 }
 
 func (a *agent) accessStatus() partStatus {
-	own, cluster := a.access(), a.callers.authCache.Status()
+	own, cluster := a.access(), a.callers.Status()
 	user, _, _ := strings.Cut(own.User, ":")
 	s := partStatus{Name: "access", Summary: "no user"}
 	switch {
@@ -178,7 +163,7 @@ func (a *agent) accessStatus() partStatus {
 }
 
 func (a *agent) permissionStatus() partStatus {
-	cache := a.callers.authCache.Status()
+	cache := a.callers.Status()
 	s := partStatus{Name: "permissions", Summary: "confirmed"}
 	switch {
 	case !cache.Usable:

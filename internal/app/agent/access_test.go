@@ -28,7 +28,7 @@ func TestAChangedPasswordIsReportedAndThenReadFromItsFile(t *testing.T) {
 	if _, err := f.agent.client.Get(f.ctx, "/muster/x"); !errors.Is(err, sdk.ErrUnauthenticated) {
 		t.Fatalf("a read with the old password returned %v", err)
 	}
-	if epoch, err := f.agent.authEpoch(f.ctx); err != nil || !epoch.Enabled || !epoch.History.Known() {
+	if epoch, err := f.agent.authStatus(f.ctx); err != nil || !epoch.Enabled || !f.agent.history().Known() {
 		t.Errorf("without its own login the agent got the epoch %+v, %v", epoch, err)
 	}
 	f.awaitProblem("access", "write the current password to "+f.path("host.pw"))
@@ -36,7 +36,7 @@ func TestAChangedPasswordIsReportedAndThenReadFromItsFile(t *testing.T) {
 
 	f.write("host.pw", "host-2\n")
 	f.done(f.agent.client.Get(f.ctx, "/muster/x"))
-	f.done(f.agent.authEpoch(f.ctx))
+	f.done(f.agent.authStatus(f.ctx))
 	f.awaitNoProblem("access")
 	f.awaitReady()
 	if f.gauge("muster_agent_ready", "") != 1 {
@@ -68,7 +68,7 @@ func TestLoginsThatKeepTimingOutCountAsRefused(t *testing.T) {
 	defer stalled.Close()
 	a := &agent{cfg: f.agent.cfg, client: stalled, callers: f.agent.callers}
 	for n := 1; n <= refusedAfter; n++ {
-		if epoch, err := a.authEpoch(f.ctx); err != nil || !epoch.Enabled {
+		if epoch, err := a.authStatus(f.ctx); err != nil || !epoch.Enabled {
 			t.Fatalf("got the epoch %+v, %v", epoch, err)
 		}
 		if s := a.accessStatus(); (s.Unready != "") != (n == refusedAfter) {
@@ -94,7 +94,7 @@ func TestTheDefaultUsersPasswordIsReadAgain(t *testing.T) {
 
 	f.ok(os.Remove(f.path("guest.pw")))
 	f.setPassword("guest", "guest-2")
-	f.ok(f.agent.callers.fallback.Ask(f.ctx, authcache.Question{Key: "/muster/"}))
+	f.ok(authcache.CallerOf(f.agent.callers.WithToken(f.ctx, "")).Ask(f.ctx, authcache.Question{Key: "/muster/"}))
 	f.awaitProblem("permissions", "--default-password-file")
 	f.wantFailure("--default-password-file", "reload")
 	f.stop()
@@ -116,17 +116,17 @@ func TestCallersNeverGetTheAgentsPermissions(t *testing.T) {
 		f.wantCode(webPath, credentials, want)
 	}
 	c := f.agent.callers
-	if _, err := c.client.Get(f.ctx, "/muster/x"); !errors.Is(err, sdk.ErrUnauthenticated) {
+	if _, err := c.Client.Get(f.ctx, "/muster/x"); !errors.Is(err, sdk.ErrUnauthenticated) {
 		t.Errorf("a call without a caller returned %v", err)
 	}
-	if err := c.mayRead(f.ctx, "/muster/"); !errors.Is(err, sdk.ErrUnauthenticated) {
+	if err := c.MayRead(f.ctx, "/muster/"); !errors.Is(err, sdk.ErrUnauthenticated) {
 		t.Errorf("a check without a caller returned %v", err)
 	}
-	if err := c.mayWrite(c.withToken(f.ctx, login.Token), "/muster/x"); !errors.Is(err, sdk.ErrPermissionDenied) {
+	if err := c.MayWrite(c.WithToken(f.ctx, login.Token), "/muster/x"); !errors.Is(err, sdk.ErrPermissionDenied) {
 		t.Errorf("a reader's permission to write: %v", err)
 	}
 	f.done(f.root.Put(f.ctx, "/muster/x", []byte("kept")))
-	f.ok(c.mayWrite(c.withToken(f.ctx, "host:host-1"), "/muster/x"))
+	f.ok(c.MayWrite(c.WithToken(f.ctx, "host:host-1"), "/muster/x"))
 	if !strings.Contains(f.registry(), "kept") {
 		t.Error("checking a permission deleted the key")
 	}
@@ -140,7 +140,7 @@ func TestAnAgentWithoutAUserReportsThatItNeedsOne(t *testing.T) {
 	f.start(withService)
 	f.awaitProblem("access", "the agent has no user")
 	f.start("etcd-listen: 127.0.0.1:0\n") // an agent that only proxies etcd calls needs no user
-	f.await("the agent knows of the users", func() bool { return f.agent.callers.authCache.Status().UsersOn })
+	f.await("the agent knows of the users", func() bool { return f.agent.callers.Status().UsersOn })
 	f.awaitNoProblem("access")
 }
 

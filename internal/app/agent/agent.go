@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/app/agent/authcache"
 	"github.com/musterhq/muster/internal/client/daemonid"
 	"github.com/musterhq/muster/internal/identity/certmetric"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
@@ -34,9 +35,9 @@ type agent struct {
 	identity     *daemonid.Identity
 	certificates certmetric.Collector
 	// client acts as the agent's own user. It must never be used for a caller's request; use
-	// callers.client for that.
+	// callers.Client for that.
 	client  *sdk.Client
-	callers *callers
+	callers *authcache.Callers
 	// Parts may change registrarOptions in their prepare methods. The field registrar is set once
 	// registrarPart has started.
 	registrarOptions registrar.Options
@@ -98,7 +99,7 @@ func (a *agent) start(ctx context.Context) error {
 		return err
 	}
 	a.keepIdentity(ctx)
-	a.spawn(ctx, func(ctx context.Context) error { a.callers.authCache.Run(ctx); return nil })
+	a.spawn(ctx, func(ctx context.Context) error { a.callers.Run(ctx); return nil })
 	a.registrarOptions = registrar.Options{Store: registrar.NewStore(a.client), Logger: a.log}
 	for _, p := range a.cfg.parts {
 		if p, ok := p.(preparer); ok {

@@ -59,7 +59,7 @@ func TestAgentStaysWithItsClusterUntilAnotherIsAccepted(t *testing.T) {
 	f.start(settings)
 	f.awaitProblem("cluster", "does not answer")
 	f.awaitProblem("copy", "cannot read from the cluster")
-	for _, c := range []*sdk.Client{f.agent.client, f.agent.callers.client} {
+	for _, c := range []*sdk.Client{f.agent.client, f.agent.callers.Client} {
 		ctx, cancel := context.WithTimeout(f.ctx, 200*time.Millisecond)
 		_, err := c.Put(ctx, "k", nil)
 		if cancel(); err == nil {

@@ -30,7 +30,7 @@ func (a *agent) openBudget() []grpc.DialOption {
 // withAccount charges a request to the memory budget of the caller in ctx. A caller is identified
 // by its address until the cluster has accepted its credentials.
 func (a *agent) withAccount(ctx context.Context, q *http.Request) context.Context {
-	user := a.callers.verifiedUser(ctx)
+	user := a.callers.VerifiedUser(ctx)
 	return relaylimit.ForClient(access.With(ctx, access.Caller{User: user}), a.budget, budget.Account(user, q.RemoteAddr))
 }
 

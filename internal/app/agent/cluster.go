@@ -38,8 +38,7 @@ func (a *agent) connect(ctx context.Context) error {
 		a.spawn(ctx, func(ctx context.Context) error { pulse.Keep(ctx, a.client.Conn()); return nil })
 	}
 	a.monitorBinding(ctx)
-	a.callers, err = openCallers(ctx, a, store)
-	return err
+	return a.openCallers(ctx, store)
 }
 
 // clientTLS returns the current TLS configuration for connections to members, or nil if none is set.

@@ -78,18 +78,18 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 	identify := func(q *http.Request, token string) context.Context {
 		switch {
 		case token != "":
-			return a.callers.withToken(q.Context(), token)
+			return a.callers.WithToken(q.Context(), token)
 		case p.remote.getsDefaultUser(q):
-			return a.callers.identify(q)
+			return a.callers.Identify(q)
 		}
-		return a.callers.identifyWithoutDefault(q)
+		return a.callers.IdentifyWithoutDefault(q)
 	}
 	secure, err := p.remote.serverTLS(a)
 	if err != nil {
 		return err
 	}
 	api, err := consul.Open(ctx, consul.Config{
-		Catalog: services, Registrar: a.registrar, Client: a.callers.client, MayRead: a.callers.mayRead, MayWrite: a.mayRegister,
+		Catalog: services, Registrar: a.registrar, Client: a.callers.Client, MayRead: a.callers.MayRead, MayWrite: a.mayRegister,
 		File: a.cfg.path("consul-services.json"), Hosts: a.cfg.callers.hosts, MaxStale: a.cfg.maxStale, Logger: a.log,
 		Identify: identify, NodeName: a.cfg.givenNode, Admit: p.remote.admitter(a.callers), Reload: a.reloadForCaller,
 		Revision: func(ctx context.Context) (int64, error) {

@@ -141,7 +141,7 @@ func (r *remoteAccess) report(a *agent, listen []string) {
 		if c := certificate(); c != nil && certclock.Now().After(c.NotAfter) {
 			s.addProblem(true, "the certificate of --consul-listen has expired: replace %s", r.tls.Cert)
 		}
-		if cluster := a.callers.authCache.Status(); cluster.Usable && !cluster.UsersOn && !r.allowInsecure && r.tls.CA == "" && slices.ContainsFunc(listen, isExposed) {
+		if cluster := a.callers.Status(); cluster.Usable && !cluster.UsersOn && !r.allowInsecure && r.tls.CA == "" && slices.ContainsFunc(listen, isExposed) {
 			s.addProblem(false, "%s", noAuthentication)
 		}
 		return s
@@ -170,8 +170,7 @@ func (r *remoteAccess) getsDefaultUser(q *http.Request) bool {
 
 // admitter returns the function for consul.Config.Admit. It decides for each request, because the
 // agent starts without waiting for the cluster, and authentication can be disabled at any time.
-func (r *remoteAccess) admitter(c *callers) func(*http.Request) (bool, error) {
-	guesses := newGuessLimit()
+func (r *remoteAccess) admitter(c *authcache.Callers) func(*http.Request) (bool, error) {
 	return func(q *http.Request) (bool, error) {
 		ip, remote := remoteAddress(q)
 		if !remote {
@@ -180,20 +179,20 @@ func (r *remoteAccess) admitter(c *callers) func(*http.Request) (bool, error) {
 		ctx := q.Context()
 		if certified := q.TLS != nil && len(q.TLS.VerifiedChains) > 0; !certified && !r.allowInsecure {
 			// An anonymous caller passes a check only if authentication is disabled.
-			if err := c.authCache.Check(ctx, &authcache.Caller{}, authcache.Question{Key: discovery.Prefix}); !errors.Is(err, sdk.ErrUnauthenticated) {
+			if err := c.Check(ctx, &authcache.Caller{}, authcache.Question{Key: discovery.Prefix}); !errors.Is(err, sdk.ErrUnauthenticated) {
 				return true, cmp.Or(err, httpx.Errorf(http.StatusForbidden, "Permission denied: %s", noAuthentication))
 			}
 		}
 		// As in Consul, this route needs no credentials: containers poll it at startup. Its answer
 		// shows whether a password is right, so the limit on guesses applies to it too.
-		cl, public := callerOf(ctx), q.URL.Path == "/v1/status/leader"
-		if public && cl.key == (loginKey{}) {
+		cl, public := authcache.CallerOf(ctx), q.URL.Path == "/v1/status/leader"
+		if public && !cl.SentPassword() {
 			return true, nil
 		}
 		// Any user is admitted. The route checks that user's permissions.
-		switch err := guesses.do(ip, cl, func() error { return c.mayRead(ctx, discovery.Prefix) }); {
-		case public && !errors.Is(err, errGuessing):
-		case errors.Is(err, sdk.ErrUnauthenticated) && cl.Name == "" && cl.Token == "":
+		switch err := c.MayReadFrom(ctx, ip, discovery.Prefix); {
+		case public && !errors.Is(err, authcache.ErrGuessing):
+		case errors.Is(err, sdk.ErrUnauthenticated) && cl.IsAnonymous():
 			return true, httpx.Errorf(http.StatusForbidden, "ACL not found: send NAME:PASSWORD of a Muster user as the token, "+
 				"or start the agent with --default-user and a --default-user-networks that includes %s", ip)
 		case !errors.Is(err, sdk.ErrPermissionDenied):

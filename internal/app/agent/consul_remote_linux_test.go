@@ -17,6 +17,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/app/agent/authcache"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -117,7 +118,7 @@ func TestRemoteCallersNeedTLSAndAuthentication(t *testing.T) {
 
 	f.enableAuth()
 	f.start(withTLS + asHostUser + asDefaultUser + "default-user-networks: [172.17.0.0/16]\n")
-	f.await("authentication is on", func() bool { return f.agent.callers.authCache.Status().UsersOn })
+	f.await("authentication is on", func() bool { return f.agent.callers.Status().UsersOn })
 	f.awaitNoProblem("consul-port")
 	for _, line := range []string{"GET catalog/services", "GET agent/self"} {
 		local.want(line, "200")
@@ -152,7 +153,7 @@ func TestLeaderRouteObeysThePasswordLimit(t *testing.T) {
 	var guesses atomic.Int64
 	f.await("the right password is refused too", func() bool {
 		var wg sync.WaitGroup
-		for range 2 * freeGuesses {
+		for range 2 * authcache.FreeGuesses {
 			wg.Go(func() {
 				if r, err := guesser.Get(fmt.Sprintf("http://%s:8500/v1/status/leader?token=guest:%d", bridgeIP, guesses.Add(1))); err == nil {
 					r.Body.Close()

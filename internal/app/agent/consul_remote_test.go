@@ -1,17 +1,9 @@
 package agent
 
 import (
-	"context"
-	"errors"
-	"net/netip"
 	"os"
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
-
-	"github.com/musterhq/muster/internal/app/agent/authcache"
-	"github.com/musterhq/muster/sdk"
 )
 
 func TestConsulPortSettingsAreValidated(t *testing.T) {
@@ -67,33 +59,4 @@ func TestConsulReloadNeedsPermissionAndReportsInvalidFiles(t *testing.T) {
 	if got := f.call("consul", "host:host-1", "PUT /v1/agent/reload", 500); !strings.Contains(got, "bad.hcl") || strings.Contains(got, "secret") {
 		t.Errorf("got %s", got)
 	}
-}
-
-func TestGuessesAreThrottledByAddressAndUser(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		g, password := newGuessLimit(), loginKey{1}
-		try := func(ip, user string, result error) (ran bool) {
-			if errors.Is(result, context.Canceled) {
-				password[1]++ // only a new password is a guess
-			}
-			err := g.do(netip.MustParseAddr(ip), &caller{Caller: authcache.Caller{Name: user}, key: password}, func() error { ran = true; return result })
-			if ran && !errors.Is(err, result) || !ran && !errors.Is(err, sdk.ErrTooManyRequests) {
-				t.Errorf("got %v", err)
-			}
-			return ran
-		}
-		for i := range freeGuesses {
-			wrong := []error{sdk.ErrUnauthenticated, context.Canceled}[i%2]
-			if !try("192.0.2.1", "a", nil) || !try("192.0.2.1", "a", sdk.ErrUnavailable) || !try("192.0.2.1", "a", sdk.ErrPermissionDenied) || !try("192.0.2.1", "a", wrong) {
-				t.Fatalf("throttled after %d failures", i)
-			}
-		}
-		if try("192.0.2.1", "a", nil) || !try("192.0.2.2", "a", nil) || !try("192.0.2.1", "b", nil) {
-			t.Error("the limit does not apply to exactly one address and user")
-		}
-		<-time.After(guessInterval)
-		if !try("192.0.2.1", "a", sdk.ErrUnauthenticated) || try("192.0.2.1", "a", nil) {
-			t.Error("one interval does not allow exactly one more guess")
-		}
-	})
 }

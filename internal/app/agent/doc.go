@@ -27,8 +27,8 @@
 // # Identities
 //
 // agent.client acts as the agent's own user: it fills the cache and writes the host's services. A
-// request from a program on the host goes through callers.client, as that program's user
-// (callers.go). Package authcache decides which cached data a caller may read.
+// request from a program on the host goes through callers.Client, as that program's user.
+// Package authcache tells who the caller is and what it may read, on all ports.
 //
 // An enrolled agent's own user is the identity in its data directory (identity.go). Both clients
 // present that certificate, so every call for a program carries a token, if only a placeholder.

@@ -110,8 +110,8 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 	proxy, err := etcdproxy.Open(ctx, etcdproxy.Config{
 		Client: a.client, Prefixes: p.prefixes, Dir: a.cfg.dataDir, MaxStale: a.cfg.maxStale, AdvertiseURL: p.advertise,
 		MaxRequestBytes: p.maxRequestBytes, Hosts: a.cfg.callers.hosts, Origins: a.cfg.callers.origins, Logger: a.log, Metrics: a.metrics,
-		Budget: a.budget, Logins: a.callers.gate,
-		Inspect: inspectproxy.New(inspectproxy.Config{Cluster: a.client.Conn().(binding.Conn), TLS: a.clientTLS, Logins: a.callers.gate}),
+		Budget: a.budget, Callers: a.callers,
+		Inspect: inspectproxy.New(inspectproxy.Config{Cluster: a.client.Conn().(binding.Conn), TLS: a.clientTLS, LimitGuesses: a.callers.LimitGuesses}),
 	})
 	if err != nil {
 		return err

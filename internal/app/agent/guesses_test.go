@@ -42,13 +42,13 @@ func TestGuessesDoNotLockOutVerifiedPasswords(t *testing.T) {
 				if guess := fmt.Sprint("wrong-", i); i%2 == 0 {
 					_ = logIn(ctx, name, guess)
 				} else {
-					_, _ = c.Token(c.withToken(ctx, name+":"+guess))
+					_, _ = c.Token(c.WithToken(ctx, name+":"+guess))
 				}
 				answered.Add(1)
 			})
 		}
 		f.await("the member delays the guesses", func() bool { return answered.Load() >= 5 })
-		if name == "host" { // the agent logs in as "host" directly, not through its login gate
+		if name == "host" { // the agent logs in as "host" directly, not through its limit on guesses
 			f.done(pb.NewAuthClient(member).Authenticate(f.ctx, &pb.AuthenticateRequest{Name: name, Password: name + "-1"}))
 		} else {
 			f.ok(logIn(f.ctx, name, name+"-1"))
@@ -57,6 +57,6 @@ func TestGuessesDoNotLockOutVerifiedPasswords(t *testing.T) {
 			t.Errorf("%s logged in only after all guesses were answered", name)
 		}
 	}
-	c.fallback.session.Store(nil)
-	f.done(c.Token(c.withToken(f.ctx, "")))
+	c.Refused(c.WithToken(f.ctx, ""), "") // discards the default user's token
+	f.done(c.Token(c.WithToken(f.ctx, "")))
 }

@@ -168,7 +168,7 @@ func (p *hostPart) currentLease() hostrecord.Lease {
 }
 
 func (p *hostPart) clusterResponds() bool {
-	return p.agent.callers.authCache.Status().ConfirmErr == nil
+	return p.agent.callers.Status().ConfirmErr == nil
 }
 
 // survey updates p.record. It reports whether it saw a problem that is too new to be recorded.

@@ -76,8 +76,8 @@ func TestNodeDetailsAreRecordedAcrossARestart(t *testing.T) {
 		f.grant("guest", authpb.READWRITE, discovery.Prefix+prefix)
 	}
 	f.await("the agent knows the new permissions", func() bool {
-		return f.agent.callers.mayWrite(f.agent.callers.withToken(f.ctx, guest), discovery.NodeOverrideKey(discovery.Label(name))) == nil &&
-			f.agent.callers.mayWrite(f.agent.callers.withToken(f.ctx, guest), hostrecord.AddressKey("rds")) == nil
+		return f.agent.callers.MayWrite(f.agent.callers.WithToken(f.ctx, guest), discovery.NodeOverrideKey(discovery.Label(name))) == nil &&
+			f.agent.callers.MayWrite(f.agent.callers.WithToken(f.ctx, guest), hostrecord.AddressKey("rds")) == nil
 	})
 	f.askConsul(guest, external, 200)
 	f.askConsul(guest, "PUT agent/maintenance?enable=true", 200)

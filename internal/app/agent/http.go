@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/httpapi"
+	"github.com/musterhq/muster/internal/app/agent/authcache"
 	recipeapi "github.com/musterhq/muster/recipes/httpapi"
 	"github.com/musterhq/muster/sdk"
 )
@@ -31,7 +32,7 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 	}
 	a.router = a.newRouter()
 	api := httpapi.New(httpapi.Config{
-		Source: services, Client: registryClient{a.callers.client, a.client, services}, Naming: discovery.Naming{Zone: a.cfg.zone}, Logger: a.log,
+		Source: services, Client: registryClient{a.callers.Client, a.client, services}, Naming: discovery.Naming{Zone: a.cfg.zone}, Logger: a.log,
 		Permit: a.mayLookUp, Await: services.Await, MaxStale: a.cfg.maxStale,
 	})
 	if err := api.Include(recipeapi.OpenAPI()); err != nil {
@@ -53,7 +54,7 @@ func (a *agent) mayLookUp(ctx context.Context, prefix string) error {
 	if err := a.cache.usable(); errors.Is(err, errTooOld) {
 		return fmt.Errorf("%w: the cluster has been unreachable for more than --max-stale (%v)", err, a.cfg.maxStale)
 	}
-	return a.callers.mayRead(ctx, prefix)
+	return a.callers.MayRead(ctx, prefix)
 }
 
 // registryClient sends requests to the cluster on behalf of the HTTP request's caller. The HTTP API
@@ -67,7 +68,7 @@ type registryClient struct {
 
 func (c registryClient) Get(ctx context.Context, key string, opts ...sdk.Option) (sdk.GetResult, error) {
 	switch {
-	case callerOf(ctx) != nil:
+	case authcache.CallerOf(ctx) != nil:
 		return c.Client.Get(ctx, key, opts...)
 	case c.services.Staleness() > 0 && c.services.Snapshot() != nil:
 		return sdk.GetResult{}, noHistoryError{}

@@ -133,7 +133,7 @@ func (a *agent) keepIdentity(ctx context.Context) {
 	if a.identity == nil {
 		return
 	}
-	a.spawn(ctx, func(ctx context.Context) error { a.identity.Run(ctx, nil, a.client, a.callers.client); return nil })
+	a.spawn(ctx, func(ctx context.Context) error { a.identity.Run(ctx, nil, a.client, a.callers.Client); return nil })
 	a.report(a.identityStatus)
 }
 

@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/app/agent/authcache"
 )
 
 const withBothAPIs = asHostUser + withHTTP + "consul-listen: 127.0.0.1:0\nnode-addr: 127.0.0.1\n"
@@ -85,7 +86,7 @@ func TestWrongCredentialsAreRefusedOnEveryPort(t *testing.T) {
 	f.setPassword("bob", "bob-2")
 	f.start(withBothAPIs)
 	f.awaitReady()
-	for _, wrong := range []string{"ann:old", "unknown:x", "cert:x", "ann:\xff", revoked, strings.Repeat("t", maxCredentials+1)} {
+	for _, wrong := range []string{"ann:old", "unknown:x", "cert:x", "ann:\xff", revoked, strings.Repeat("t", authcache.MaxCredentials+1)} {
 		for _, line := range []string{
 			"GET /v1/services/pay", "GET /v1/agent/services", `PUT /v1/agent/services/pay {"ports": {"http": 80}}`,
 			"DELETE /v1/agent/services/none", "PUT /v1/agent/services/none/checks/ttl",
@@ -116,16 +117,16 @@ func TestFreshTokensAndMadeUpNamesDisplaceNoOtherUser(t *testing.T) {
 		f.awaitCode("/v1/services/pay", credentials, http.StatusOK)
 	}
 	c := f.agent.callers
-	ann := callerOf(c.withToken(f.ctx, "ann:ann-1"))
+	ann := authcache.CallerOf(c.WithToken(f.ctx, "ann:ann-1"))
 	for i := range 300 {
 		f.wantCode("/v1/services/pay", f.newToken("bob"), http.StatusForbidden)
-		c.withToken(f.ctx, fmt.Sprintf("made-up-%d:x", i))
+		c.WithToken(f.ctx, fmt.Sprintf("made-up-%d:x", i))
 	}
-	if callerOf(c.withToken(f.ctx, "ann:ann-1")) != ann {
+	if authcache.CallerOf(c.WithToken(f.ctx, "ann:ann-1")) != ann {
 		t.Error("ann's login was forgotten")
 	}
 	f.stopMember()
-	f.await("the outage is noticed", func() bool { f.get("/v1/services/pay", ""); return c.authCache.Status().ConfirmErr != nil })
+	f.await("the outage is noticed", func() bool { f.get("/v1/services/pay", ""); return c.Status().ConfirmErr != nil })
 	for _, credentials := range others {
 		f.wantCode("/v1/services/pay", credentials, http.StatusOK)
 	}

@@ -16,7 +16,7 @@ func (*recipesPart) start(ctx context.Context, a *agent) error {
 	if a.router == nil {
 		return nil
 	}
-	api := httpapi.New(ctx, httpapi.Config{Client: a.callers.client})
+	api := httpapi.New(ctx, httpapi.Config{Client: a.callers.Client})
 	// Register the shutdown step only after all parts have started, so that it follows the HTTP
 	// server's step. Shutdown steps run in reverse order, so the API stops before the connections
 	// close.

@@ -49,7 +49,7 @@ func (a *agent) reloadAndLog() error {
 // error reveals no more than that record does.
 func (a *agent) reloadForCaller(ctx context.Context) error {
 	key := hostrecord.HostKey(a.registrar.Config().Node.Name)
-	if err := a.callers.mayWrite(ctx, key); errors.Is(err, sdk.ErrPermissionDenied) {
+	if err := a.callers.MayWrite(ctx, key); errors.Is(err, sdk.ErrPermissionDenied) {
 		return httpx.Errorf(http.StatusForbidden, "Permission denied: a reload needs write permission on %s: grant it to the user, or run 'muster agent reload' on the host", key)
 	} else if err != nil {
 		return err

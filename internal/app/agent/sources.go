@@ -254,7 +254,7 @@ func (p *serviceAPIPart) start(ctx context.Context, a *agent) error {
 		return a.registrar.Set(source.APIName, nil)
 	}
 	api, err := source.OpenAPI(source.APIConfig{
-		Registrar: a.registrar, Logger: a.log, File: a.cfg.path("api-services.json"), MayRead: a.callers.mayRead, MayWrite: a.mayRegister,
+		Registrar: a.registrar, Logger: a.log, File: a.cfg.path("api-services.json"), MayRead: a.callers.MayRead, MayWrite: a.mayRegister,
 	})
 	if err != nil {
 		return err

@@ -38,7 +38,7 @@ func TestARestartedAgentLogsInWithItsTicketsUnlessThePasswordIsWrong(t *testing.
 func (f *fixture) logInBoth() {
 	f.Helper()
 	f.done(f.agent.client.Get(f.ctx, "/muster/x"))
-	f.done(f.agent.callers.client.Get(f.agent.callers.withToken(f.ctx, ""), "/muster/x"))
+	f.done(f.agent.callers.Client.Get(f.agent.callers.WithToken(f.ctx, ""), "/muster/x"))
 }
 
 func (f *fixture) memberMetrics() string {

@@ -172,11 +172,8 @@ func TestARevokedCallerSeesNoLaterWriteAlthoughNothingIsPolled(t *testing.T) {
 		permits := authcache.New(authcache.Config{
 			Logger: slog.New(slog.DiscardHandler), History: history, Version: func() int64 { return keys.View().Rev() },
 			Pushed: authcache.Pushed(c.tracker),
-			Epoch: func(ctx context.Context) (authcache.Epoch, error) {
-				e, _, err := authcache.ReadEpoch(history, func() (*pb.AuthStatusResponse, error) {
-					return pb.NewAuthClient(c.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{})
-				})
-				return e, err
+			AuthStatus: func(ctx context.Context) (*pb.AuthStatusResponse, error) {
+				return pb.NewAuthClient(c.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{})
 			},
 		})
 		background(t, permits.Run)

@@ -16,6 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/sdk"
 )
@@ -80,6 +82,11 @@ func (w *world) connect(ctx context.Context) (roles, error) {
 	return roles{}, sdk.ErrUnavailable
 }
 
+func (w *world) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) {
+	r, err := w.connect(ctx)
+	return &pb.AuthStatusResponse{Header: &pb.ResponseHeader{}, Enabled: r.Enabled, AuthRevision: r.Revision}, err
+}
+
 func (w *world) caller(name string) *Caller {
 	caller := &Caller{Token: name, Ask: func(ctx context.Context, q Question) error {
 		r, err := w.connect(ctx)
@@ -98,7 +105,7 @@ func (w *world) restart(t *testing.T) {
 	w.stop()
 	w.Cache = New(Config{
 		File: w.file, Logger: slog.New(slog.DiscardHandler), Default: w.caller("default"), Usual: Question{Key: "/"},
-		Epoch: func(ctx context.Context) (Epoch, error) { r, err := w.connect(ctx); return r.Epoch, err },
+		AuthStatus: w.authStatus,
 		Pushed: func() (Epoch, int64, bool) {
 			w.state.Lock()
 			defer w.state.Unlock()

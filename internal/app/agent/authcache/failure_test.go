@@ -72,7 +72,7 @@ func TestAnUnusableFileAllowsNothingAndIsReplaced(t *testing.T) {
 		"version": func(b []byte) []byte { return bytes.Replace(b, []byte("permits 1"), []byte("permits 2"), 1) },
 		"wrong type": func([]byte) []byte {
 			const body = `{"epoch":{"users_on":false},"callers":1}`
-			return []byte(NewFile("", fileFormat, nil).header([]byte(body)) + "\n" + body)
+			return []byte(newFile("", fileFormat, nil).header([]byte(body)) + "\n" + body)
 		},
 		"directory": nil,
 	} {

@@ -6,77 +6,42 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"log/slog"
-	"os"
-	"sync/atomic"
 
-	"github.com/musterhq/muster/internal/files/atomicfile"
+	"github.com/musterhq/muster/internal/files/statefile"
 )
 
-// A File stores permissions on disk. Its first line holds the format and the SHA-256 of the JSON
-// that follows. Calls of Load and Save must not overlap; Err is safe for concurrent use.
-type File struct {
-	path, format string
-	log          *slog.Logger
-	saved        []byte // the JSON on disk, or nil if unknown
-	err          atomic.Pointer[error]
+// A file stores permissions on disk. Its first line holds the format and the SHA-256 of the JSON
+// that follows.
+type file struct {
+	statefile.File
+	format string // names the contents and their version
 }
 
-// NewFile returns a File at path. Format names the contents and their version. If path is empty,
-// nothing is stored.
-func NewFile(path, format string, log *slog.Logger) *File {
-	return &File{path: path, format: format, log: log}
+// newFile returns a file at path. If path is empty, nothing is stored.
+func newFile(path, format string, log *slog.Logger) *file {
+	return &file{format: format, File: statefile.File{
+		Path: path, Log: log, Loss: "reads fail until the cluster is reachable",
+		RemoveOutdated: true, // the old file may grant permissions that have since been revoked
+	}}
 }
 
-func (f *File) header(body []byte) string { return fmt.Sprintf("%s %x", f.format, sha256.Sum256(body)) }
+func (f *file) header(body []byte) string { return fmt.Sprintf("%s %x", f.format, sha256.Sum256(body)) }
 
-// Load decodes the file into v and reports whether it succeeded. After a failure, v may be partly
+// load decodes the file into v and reports whether it succeeded. After a failure, v may be partly
 // filled and must not be used.
-func (f *File) Load(v any) bool {
-	data, err := os.ReadFile(f.path)
-	if f.path == "" || errors.Is(err, fs.ErrNotExist) {
-		return false
-	}
-	header, body, _ := bytes.Cut(data, []byte("\n"))
-	if err == nil && (string(header) != f.header(body) || json.Unmarshal(body, v) != nil) {
-		err = errors.New("the file is damaged or has an unknown version")
-	}
-	if err != nil {
-		f.log.Warn("cannot load the stored permissions; reads will fail until the cluster is reachable", "file", f.path, "error", err)
-		return false
-	}
-	f.saved = body
-	return true
-}
-
-// Save replaces the contents of the file with v, unless they are unchanged. If the write fails,
-// Save removes the old file, which may grant permissions that have since been revoked.
-func (f *File) Save(v any) {
-	body, err := json.Marshal(v)
-	if f.path == "" || err == nil && bytes.Equal(body, f.saved) {
-		return
-	}
-	if err == nil {
-		err = atomicfile.Replace(f.path, func(w io.Writer) error {
-			_, err := fmt.Fprintf(w, "%s\n%s", f.header(body), body)
-			return err
-		})
-	}
-	if f.saved = body; err != nil {
-		f.saved = nil
-		if removeErr := os.RemoveAll(f.path); f.Err() == nil {
-			f.log.Warn("cannot save the permissions; after a restart, reads will fail until the cluster is reachable", "file", f.path, "error", errors.Join(err, removeErr))
+func (f *file) load(v any) bool {
+	return f.Load(func(data []byte) error {
+		header, body, _ := bytes.Cut(data, []byte("\n"))
+		if string(header) != f.header(body) {
+			return errors.New("the checksum is wrong or the version is unknown")
 		}
-	}
-	f.err.Store(&err)
+		return json.Unmarshal(body, v)
+	}) == nil
 }
 
-// Err returns the error of the last write, or nil.
-func (f *File) Err() error {
-	if err := f.err.Load(); err != nil {
-		return *err
-	}
-	return nil
+// save replaces the contents of the file with v, unless they are unchanged. Err returns the result.
+func (f *file) save(v any) {
+	body, _ := json.Marshal(v) // the saved types always marshal
+	_ = f.SaveIfChanged(fmt.Appendf(nil, "%s\n%s", f.header(body), body))
 }

@@ -16,16 +16,16 @@ import (
 // an outage.
 const hashRounds = 600_000
 
-// A Hasher runs slow password hashes one at a time, which bounds the CPU time and the rate of
-// guesses. Waiting users are served fairly. A Hasher is safe for concurrent use.
-type Hasher struct{ gate *fairshare.Gate }
+// A hasher runs slow password hashes one at a time, which bounds the CPU time and the rate of
+// guesses. Waiting users are served fairly. A hasher is safe for concurrent use.
+type hasher struct{ gate *fairshare.Gate }
 
-// NewHasher returns an idle Hasher.
-func NewHasher() *Hasher { return &Hasher{fairshare.NewGate(1)} }
+// newHasher returns an idle hasher.
+func newHasher() hasher { return hasher{fairshare.NewGate(1)} }
 
-// Do waits until the user may use the Hasher, and then calls hash. It returns the error of hash or
+// do waits until the user may use the hasher, and then calls hash. It returns the error of hash or
 // of ctx.
-func (h *Hasher) Do(ctx context.Context, user string, hash func() error) error {
+func (h hasher) do(ctx context.Context, user string, hash func() error) error {
 	leave, err := h.gate.Enter(ctx, user)
 	if err != nil {
 		return err
@@ -34,24 +34,21 @@ func (h *Hasher) Do(ctx context.Context, user string, hash func() error) error {
 	return hash()
 }
 
-// Busy reports whether a hash is running.
-func (h *Hasher) Busy() bool { return h.gate.Held() > 0 }
+// A verifier is a bcrypt hash of a password. Create and check it only within hasher.do.
+type verifier []byte
 
-// A Verifier is a bcrypt hash of a password. Create and check it only within [Hasher.Do].
-type Verifier []byte
-
-// NewVerifier returns a Verifier for password.
-func NewVerifier(password string) (Verifier, error) {
+// newVerifier returns a verifier for password.
+func newVerifier(password string) (verifier, error) {
 	return bcrypt.GenerateFromPassword([]byte(password), bcrypt.DefaultCost)
 }
 
-// Matches reports whether v was created from password.
-func (v Verifier) Matches(password string) bool {
+// matches reports whether v was created from password.
+func (v verifier) matches(password string) bool {
 	return bcrypt.CompareHashAndPassword(v, []byte(password)) == nil
 }
 
 // passwordKey derives the key under which a Cache stores the verdicts for a name and password.
-// Unlike a Verifier, the result is deterministic. A caller can therefore be looked up with a single
+// Unlike a verifier, the result is deterministic. A caller can therefore be looked up with a single
 // hash, instead of one for each stored caller.
 func passwordKey(name, password string, salt []byte) ([]byte, error) {
 	return pbkdf2.Key(sha256.New, fmt.Sprintf("%q%q", name, password), salt, hashRounds, sha256.Size)

@@ -23,24 +23,24 @@ func Pushed(t *pulse.Tracker) func() (Epoch, int64, bool) {
 // If the member has pushed a later epoch, confirmPushed reports outdated, and the caller must read
 // the epoch from the cluster. Adopting it here would discard all verdicts even if the cluster has
 // failed since, when none of them can be fetched again.
-func (c *Cache) confirmPushed(version position) (confirmed, outdated bool) {
-	if c.cfg.Pushed == nil {
+func (t *tracker) confirmPushed(version position) (confirmed, outdated bool) {
+	if t.cfg.Pushed == nil {
 		return false, false
 	}
-	epoch, through, ok := c.cfg.Pushed()
+	epoch, through, ok := t.cfg.Pushed()
 	if !ok || through < version.revision || epoch.History != version.history {
 		return false, false
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	// Only a request ends an outage, because it also checks the agent's login.
-	if c.epoch == nil || c.cluster != reachable || c.confirmedAt.IsZero() {
+	if t.latest == nil || t.cluster != reachable || t.confirmedAt.IsZero() {
 		return false, false
 	}
-	if *c.epoch != epoch {
+	if t.latest.Epoch != epoch {
 		// The pushed epoch may be older than one that was read from another member.
-		return false, epoch.Revision > c.epoch.Revision
+		return false, epoch.Revision > t.latest.Revision
 	}
-	c.confirmedAt, c.version = time.Now(), version
+	t.confirmedAt, t.version = time.Now(), version
 	return true, false
 }

@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -68,9 +70,9 @@ func TestTheFirstCheckWaitsForASlowCluster(t *testing.T) {
 func TestAFailedConfirmationIsRepeatedEverySecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var calls atomic.Int64
-		c := New(Config{Logger: slog.New(slog.DiscardHandler), Version: func() int64 { return 0 }, Epoch: func(context.Context) (Epoch, error) {
+		c := New(Config{Logger: slog.New(slog.DiscardHandler), Version: func() int64 { return 0 }, AuthStatus: func(context.Context) (*pb.AuthStatusResponse, error) {
 			calls.Add(1)
-			return Epoch{}, sdk.ErrNoLeader
+			return nil, sdk.ErrNoLeader
 		}})
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup

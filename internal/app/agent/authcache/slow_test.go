@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
@@ -18,9 +20,9 @@ func TestSlowClusterIsStillQueriedForNewCaller(t *testing.T) {
 		var delay, version atomic.Int64
 		c := New(Config{
 			File: filepath.Join(t.TempDir(), "permits"), Logger: slog.New(slog.DiscardHandler),
-			Epoch: func(context.Context) (Epoch, error) {
+			AuthStatus: func(context.Context) (*pb.AuthStatusResponse, error) {
 				<-time.After(time.Duration(delay.Load()))
-				return Epoch{Enabled: true}, nil
+				return &pb.AuthStatusResponse{Enabled: true}, nil
 			},
 			History: func() historyid.ID { return historyid.ID{} },
 			Version: version.Load,

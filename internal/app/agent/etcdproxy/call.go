@@ -65,10 +65,7 @@ func (p *Proxy) account(ctx context.Context) string {
 
 // userOf returns the user to whom the caller's token was issued through this proxy, or "".
 func (p *Proxy) userOf(c caller) string {
-	if in := p.logins.lookup(c); in != nil {
-		return in.user
-	}
-	return ""
+	return p.cfg.Callers.LoginOf(c.token).User()
 }
 
 // fromGateway reports whether a call was made by the JSON gateway.

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"sync/atomic"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -16,8 +14,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/identity/historyid"
-	"github.com/musterhq/muster/internal/identity/signin"
-	"github.com/musterhq/muster/internal/limit/fairshare"
 	relaymark "github.com/musterhq/muster/internal/protocol/relayed"
 )
 
@@ -116,56 +112,4 @@ func (c caller) translateError(err error) error {
 			"muster: client certificate %q cannot authenticate a user through a proxy: log in with a password, or connect to a member", c.certificate)
 	}
 	return rpctypes.ErrGRPCUserEmpty
-}
-
-// isBadToken reports whether an error text means that a member rejected the token. It takes a
-// string because a rejected watch reports only a string.
-func isBadToken(text string) bool {
-	return text == rpctypes.ErrGRPCInvalidAuthToken.Error() || text == rpctypes.ErrGRPCAuthOldRevision.Error()
-}
-
-// An identity is a key that groups callers: those with the same identity may share a stream. It
-// depends on the password as well as the user name, so that a client with an old password cannot
-// keep using another client's stream after the password has changed.
-type identity string
-
-// login describes a token that was issued through this proxy.
-type login struct {
-	user     string
-	identity identity
-	// The field "used" is when a call last presented the token. The field "confirmed" is when the
-	// cluster last verified the token. Both are in Unix nanoseconds.
-	used, confirmed atomic.Int64
-}
-
-// maxLogins bounds the cached tokens. Tokens are evicted from the user that has the most. An
-// evicted token still works, but no longer shares streams with other tokens.
-const maxLogins = 1 << 14
-
-type logins struct {
-	byToken *fairshare.Table[string, *login]
-}
-
-func newLogins() *logins {
-	return &logins{byToken: fairshare.NewTable[string, *login](maxLogins)}
-}
-
-func (l *logins) add(token, user, password string) *login {
-	in := &login{user: user, identity: "login " + identity(signin.Digest(user, password))}
-	in.used.Store(time.Now().UnixNano())
-	l.byToken.Add(user, token, in)
-	return in
-}
-
-// lookup returns the login for the caller's token, or nil if the token is unknown.
-func (l *logins) lookup(c caller) *login {
-	in, _ := l.byToken.Get(c.token)
-	return in
-}
-
-func (l *logins) identify(c caller) identity {
-	if in := l.lookup(c); in != nil {
-		return in.identity
-	}
-	return "token " + identity(c.token)
 }

@@ -2,22 +2,10 @@ package etcdproxy
 
 import (
 	"errors"
-	"fmt"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
-
-func TestTokensOfOneUserDoNotEvictOtherUsers(t *testing.T) {
-	l := newLogins()
-	l.add("ann's", "ann", "pw")
-	for i := range maxLogins {
-		l.add(fmt.Sprint(i), "bob", "pw")
-	}
-	if l.lookup(caller{token: "ann's"}) == nil || l.lookup(caller{token: "0"}) != nil {
-		t.Error("bob's oldest token was not the one forgotten")
-	}
-}
 
 func TestThrottledHTTPLoginReturnsTooManyRequests(t *testing.T) {
 	for login, want := range map[error]error{

@@ -28,7 +28,6 @@ import (
 
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/app/agent/authcache"
-	"github.com/musterhq/muster/internal/base/retry"
 )
 
 func (r *rig) wantCode(what string, err error, want codes.Code) {
@@ -79,12 +78,12 @@ func TestErrorsAreTranslatedForTheCaller(t *testing.T) {
 			t.Errorf("case %d: got %v; want %v", i, c[0], c[1])
 		}
 	}
-	if !isBadToken(rpctypes.ErrGRPCAuthOldRevision.Error()) || isBadToken(rpctypes.ErrGRPCPermissionDenied.Error()) {
+	if !authcache.IsBadToken(rpctypes.ErrGRPCAuthOldRevision.Error()) || authcache.IsBadToken(rpctypes.ErrGRPCPermissionDenied.Error()) {
 		t.Error("isBadToken misclassifies an error")
 	}
 	gone, cancel := context.WithCancel(t.Context())
 	cancel()
-	if timeout := status.Error(codes.DeadlineExceeded, ""); !isUnreachable(t.Context(), timeout) || isUnreachable(gone, timeout) {
+	if timeout := status.Error(codes.DeadlineExceeded, ""); !authcache.IsUnreachable(t.Context(), timeout) || authcache.IsUnreachable(gone, timeout) {
 		t.Error("a timeout is an outage only while the caller still waits")
 	}
 }
@@ -114,7 +113,7 @@ func TestAnUnusableAccountsFileAllowsNothing(t *testing.T) {
 	r.start()
 	for name, data := range map[string][]byte{
 		"empty": {}, "truncated": whole[:len(whole)-1], "version": bytes.Replace(whole, []byte("accounts 1"), []byte("accounts 2"), 1),
-		"wrong type": fmt.Appendf(nil, "%s %x\n[]", accountsFormat, sha256.Sum256([]byte("[]"))), "directory": nil,
+		"wrong type": fmt.Appendf(nil, "muster etcd accounts 1 %x\n[]", sha256.Sum256([]byte("[]"))), "directory": nil,
 	} {
 		r.stop()
 		if must(0, os.RemoveAll(file)); data == nil {
@@ -123,14 +122,14 @@ func TestAnUnusableAccountsFileAllowsNothing(t *testing.T) {
 			must(0, os.WriteFile(file, data, 0o600))
 		}
 		r.start()
-		r.wantRefusal(r.ctx, name, errUnconfirmed)
+		r.wantRefusal(r.ctx, name, authcache.ErrUnconfirmed)
 	}
 }
 
 func TestAFailedSaveRemovesTheAccountsAndIsRetried(t *testing.T) {
 	r := newRig(t, "app/")
 	r.awaitCache(r.put("app/k", "v"))
-	must(r.proxy.local.access.refresh(r.ctx))
+	must(r.proxy.local.accounts.Refresh(r.ctx))
 	file := r.cfg.path(accountsFile)
 	must(0, os.MkdirAll(filepath.Join(file+".tmp", "obstacle"), 0o700))
 	r.enableUsers()
@@ -139,7 +138,7 @@ func TestAFailedSaveRemovesTheAccountsAndIsRetried(t *testing.T) {
 		t.Fatalf("the outdated file: %v; status: %+v", err, r.proxy.Status())
 	}
 	must(0, os.RemoveAll(file+".tmp"))
-	must(r.proxy.local.access.refresh(r.ctx))
+	must(r.proxy.local.accounts.Refresh(r.ctx))
 	if !bytes.Contains(must(os.ReadFile(file)), []byte("alice")) || r.proxy.Status().SaveError != "" {
 		t.Errorf("the accounts were not saved again: %+v", r.proxy.Status())
 	}
@@ -169,18 +168,19 @@ func TestCacheEnforcesPermissionsDuringOutage(t *testing.T) {
 		t.Error("the token of an old password may read")
 	}
 	r.wantRefusal(eve, "a permission to write only", rpctypes.ErrGRPCPermissionDenied)
-	md, _ := metadata.FromOutgoingContext(idle)
-	r.proxy.logins.lookup(caller{token: md["token"][0]}).used.Store(time.Now().Add(-authcache.TokenIdle - time.Second).UnixNano())
+	r.cfg.Callers.LoginOf(tokenOf(idle)).SetUsed(time.Now().Add(-authcache.TokenIdle - time.Second))
 	r.wantRefusal(idle, "an idle token", rpctypes.ErrGRPCInvalidAuthToken)
 	_, _, err := r.get(metadata.AppendToOutgoingContext(alice, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader), "app/k")
 	r.wantCode("a read that requires a leader", err, codes.Unavailable)
 
 	// Simulate an agent that saw a change of roles, but lost its connection before it could confirm
 	// the accounts.
-	r.proxy.local.access.update(func(s *accessState) { s.version.Revision++ })
-	r.wantRefusal(alice, "an outdated account", errUnconfirmed)
+	must(r.direct.RoleAdd(r.root, &pb.AuthRoleAddRequest{Name: "new"}))
+	r.confirmDirectly()
+	_, _ = r.proxy.local.accounts.Refresh(r.ctx)
+	r.wantRefusal(alice, "an outdated account", authcache.ErrUnconfirmed)
 	_, err = r.logIn(r.through, "alice", "alice's")
-	r.wantError("a login to an outdated account", err, errUnconfirmed)
+	r.wantError("a login to an outdated account", err, authcache.ErrUnconfirmed)
 	if saved := must(os.ReadFile(r.cfg.path(accountsFile))); bytes.Contains(saved, []byte("alice")) {
 		t.Errorf("an outdated account was saved: %s", saved)
 	}
@@ -196,24 +196,6 @@ func TestAChangeOfRolesThroughTheProxyAppliesAtOnce(t *testing.T) {
 	r.wantRefusal(alice, "without her role", rpctypes.ErrGRPCPermissionDenied)
 	_, err := r.logIn(r.through, "alice", "wrong")
 	r.wantError("a wrong password", err, rpctypes.ErrGRPCAuthFailed)
-}
-
-func TestLoginCanceledWhileHashingStillEnrollsUser(t *testing.T) {
-	r := newRig(t, "app/")
-	r.enableUsers()
-	a := r.proxy.local.access
-	token := must(r.direct.Authenticate(r.ctx, &pb.AuthenticateRequest{Name: "alice", Password: "alice's"})).Token
-	ctx, cancel := context.WithCancel(r.ctx)
-	defer cancel()
-	go func() {
-		for !a.hasher.Busy() && retry.Sleep(ctx, time.Millisecond) {
-		}
-		cancel()
-	}()
-	a.enroll(ctx, token, a.logins.add(token, "alice", "alice's"), "alice's")
-	if len(a.state.Load().accounts["alice"].Hash) == 0 {
-		t.Error("the hash was discarded")
-	}
 }
 
 func TestAForbiddenPrefixDoesNotHideALongerOne(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/app/agent/authcache"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/protocol/relaylimit"
@@ -54,7 +55,7 @@ type watchHub struct {
 // A topic is the key under which watches share a feed. Watches with equal topics receive the same
 // events.
 type topic struct {
-	identity identity
+	identity authcache.Identity
 	// history changes when the cluster is restored or replaced; see Proxy.history.
 	history                           context.Context
 	key, end                          string

@@ -202,44 +202,11 @@ func (p *Proxy) listMembers(ctx context.Context, c caller, r *pb.MemberListReque
 	return list, err
 }
 
-// authenticate forwards a login and records which user the token belongs to.
 func (p *Proxy) authenticate(ctx context.Context, c caller, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
-	reply, offline := new(pb.AuthenticateResponse), false
-	err := p.cfg.Logins.Do(ctx, r.Name, r.Password, func() error {
-		callCtx, cancel := withFallbackTimeout(ctx, p.local != nil && p.local.access.down.Load())
-		defer cancel()
-		err := p.invoke(callCtx, c, pb.Auth_Authenticate_FullMethodName, r, reply)
-		if offline = err != nil && p.local != nil && isUnreachable(ctx, err); offline {
-			reply, err = p.local.access.logInOffline(ctx, r)
-		}
-		return err
+	return p.cfg.Callers.Authenticate(ctx, r.Name, r.Password, func(ctx context.Context) (*pb.AuthenticateResponse, error) {
+		reply := new(pb.AuthenticateResponse)
+		return reply, p.invoke(ctx, c, pb.Auth_Authenticate_FullMethodName, r, reply)
 	})
-	if err != nil {
-		return nil, err
-	}
-	if offline {
-		return reply, nil
-	}
-	in := p.logins.add(reply.Token, r.Name, r.Password)
-	if p.local != nil {
-		p.local.access.enroll(ctx, reply.Token, in, r.Password)
-	}
-	return reply, nil
-}
-
-// withFallbackTimeout shortens the wait for the cluster if the proxy can fall back on a local
-// response.
-func withFallbackTimeout(ctx context.Context, fallback bool) (context.Context, context.CancelFunc) {
-	if !fallback {
-		return ctx, func() {}
-	}
-	return context.WithTimeout(ctx, clusterTimeout/2)
-}
-
-// isUnreachable reports whether a call failed because the cluster is unreachable, and not because
-// its caller gave up.
-func isUnreachable(ctx context.Context, err error) bool {
-	return ctx.Err() == nil && (isUnavailable(err) || status.Code(err) == codes.DeadlineExceeded)
 }
 
 // streamContext returns a context that is also canceled when the proxy closes. Its cause is the

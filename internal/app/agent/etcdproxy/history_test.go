@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/app/agent/authcache"
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/sdk"
 )
@@ -241,7 +242,7 @@ func TestCachesAndAccountsFromBeforeARestoreAreNotUsed(t *testing.T) {
 	}
 	restart("", nil)
 	_, err := r.logIn(r.through, "alice", "alice's")
-	r.wantError("a login that only the lost history accepted", err, errUnconfirmed)
+	r.wantError("a login that only the lost history accepted", err, authcache.ErrUnconfirmed)
 	r.wantStale(r.as("bob"), "app/k", "new")
 
 	// A crash can leave the old cluster's cache files next to the new binding file.
@@ -254,6 +255,6 @@ func TestCachesAndAccountsFromBeforeARestoreAreNotUsed(t *testing.T) {
 	}
 	restart(accounts, oldAccounts)
 	_, err = r.logIn(r.through, "alice", "alice's")
-	r.wantError("a login with the old accounts", err, errUnconfirmed)
-	r.wantError("a read with the old accounts", r.proxy.local.access.authorize(caller{}, &pb.RangeRequest{}), errUnconfirmed)
+	r.wantError("a login with the old accounts", err, authcache.ErrUnconfirmed)
+	r.wantError("a read with the old accounts", r.cfg.Callers.MayReadRange("", nil, nil), authcache.ErrUnconfirmed)
 }

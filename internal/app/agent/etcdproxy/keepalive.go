@@ -10,6 +10,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/internal/app/agent/authcache"
 )
 
 const (
@@ -35,7 +37,7 @@ type renewalHub struct {
 
 // groupKey identifies a group of clients that may share one keep-alive stream to a member.
 type groupKey struct {
-	identity identity
+	identity authcache.Identity
 	history  context.Context // identifies the cluster; differs after a restore or replacement
 }
 
@@ -152,7 +154,7 @@ func (p *Proxy) serveKeepAlive(ctx context.Context, s grpc.ServerStream, c calle
 	defer cancel(nil)
 	history := p.history()
 	defer context.AfterFunc(history, func() { cancel(errOtherCluster) })() //nolint:contextcheck // it only ends ctx
-	group, leave := p.renewals.join(groupKey{p.logins.identify(c), history})
+	group, leave := p.renewals.join(groupKey{p.cfg.Callers.IdentityOf(c.token), history})
 	defer leave()
 	r := &renewer{Proxy: p, caller: c, group: group, accepted: c.token == ""}
 	requests := receive(ctx, s, maxPendingRenewals, (*pb.LeaseKeepAliveRequest).GetID, cancel)
@@ -264,7 +266,7 @@ func (r *renewer) renewAlone(ctx context.Context, lease int64) (reply raw, err e
 		timeout = 4 * renewalTimeout
 		return err
 	})
-	if err != nil && r.accepted && r.caller.token != "" && isBadToken(err.Error()) {
+	if err != nil && r.accepted && r.caller.token != "" && authcache.IsBadToken(err.Error()) {
 		return nil, errLogInAgain
 	}
 	r.accepted = err == nil

@@ -15,17 +15,17 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/app/agent/authcache"
 	"github.com/musterhq/muster/internal/app/agent/inspectproxy"
 	"github.com/musterhq/muster/internal/base/logbudget"
 	"github.com/musterhq/muster/internal/identity/binding"
-	"github.com/musterhq/muster/internal/identity/signin"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 	"github.com/musterhq/muster/sdk"
 )
 
-// Config configures a Proxy. Client, MaxRequestBytes and Logger are required.
+// Config configures a Proxy. Client, Callers, MaxRequestBytes and Logger are required.
 type Config struct {
 	// Client connects to the cluster. Its own credentials are used only to read the Prefixes.
 	Client *sdk.Client
@@ -47,9 +47,8 @@ type Config struct {
 	// Budget, if set, bounds the memory used for clients' requests and replies. The Client field
 	// should then be opened with relaylimit.DialOptions.
 	Budget *budget.Budget
-	// Logins throttles the logins that are forwarded to the cluster. If it is nil, the proxy
-	// creates its own signin.Gate.
-	Logins *signin.Gate
+	// Callers handles logins, and decides who may read the cached prefixes.
+	Callers *authcache.Callers
 	// Inspect, if set, serves the members' /v1/inspect routes.
 	Inspect *inspectproxy.Proxy
 }
@@ -64,7 +63,6 @@ type Proxy struct {
 	receiver grpcbudget.Receiver
 	health   *health.Server
 	web      *web
-	logins   *logins
 	watches  watchHub
 	dropped  *droppedWatches
 	renewals renewalHub
@@ -93,11 +91,8 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	if cfg.Metrics == nil {
 		cfg.Metrics = prometheus.NewRegistry()
 	}
-	if cfg.Logins == nil {
-		cfg.Logins = signin.NewGate(nil)
-	}
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
-	p := &Proxy{cfg: cfg, cluster: cfg.Client.Relay(), shapes: map[string]access.Shape{}, logins: newLogins(), ctx: ctx, stop: stop}
+	p := &Proxy{cfg: cfg, cluster: cfg.Client.Relay(), shapes: map[string]access.Shape{}, ctx: ctx, stop: stop}
 	p.watches.feeds, p.renewals.groups = map[topic][]*feed{}, map[groupKey]*renewalGroup{}
 	p.watches.budget, p.writing, p.receiving = cfg.Budget, fairshare.NewGate(maxConcurrentWrites), fairshare.NewGate(maxConcurrentReceives)
 	p.probing, p.creating, p.opening = fairshare.NewGate(maxConcurrentProbes), fairshare.NewGate(maxConcurrentCreates), fairshare.NewGate(maxOpeningUpstreams)
@@ -183,7 +178,7 @@ func (p *Proxy) Status() Status {
 				Forbidden: c.forbidden.Load(), Obsolete: c.isObsolete(v), Error: errorText(c.feed.Err()), SaveError: errorText(c.feed.FileError()),
 			})
 		}
-		s.SaveError = errorText(p.local.access.file.Err())
+		s.SaveError = errorText(p.local.accounts.SaveErr())
 	}
 	return s
 }

@@ -21,26 +21,34 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/app/agent/authcache"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/client/cachefile"
+	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/sdk/cache"
 )
+
+// pollInterval is how often the proxy checks whether users or roles have changed.
+const pollInterval = 2 * time.Second
+
+const accountsFile = "etcd-accounts"
 
 // ageHeader is the response metadata key for the age of a stale response, in seconds.
 const ageHeader = "muster-age"
 
 // The type local serves reads from the proxy's cached prefixes.
 type local struct {
-	copies []*prefixCopy
-	access *accessCache
+	copies   []*prefixCopy
+	callers  *authcache.Callers
+	accounts *authcache.Accounts
 	// minRevision is the highest revision that the proxy has returned to a client. While the
 	// cluster is reachable, the cache never responds with an older revision.
 	minRevision atomic.Int64
 }
 
 func openLocal(ctx context.Context, p *Proxy) (*local, error) {
-	l, changed := new(local), make(chan struct{}, 1)
+	l, changed := &local{callers: p.cfg.Callers}, make(chan struct{}, 1)
 	var spans []interval.Range
 	for _, prefix := range slices.Compact(slices.Sorted(slices.Values(p.cfg.Prefixes))) {
 		c := &prefixCopy{prefix: prefix, span: interval.Prefix([]byte(prefix)), changed: changed, binding: p.binding}
@@ -55,7 +63,9 @@ func openLocal(ctx context.Context, p *Proxy) (*local, error) {
 		}
 		l.copies, spans = append(l.copies, c), append(spans, c.span)
 	}
-	l.access = openAccess(p, spans)
+	l.accounts = l.callers.OpenAccounts(authcache.AccountsConfig{
+		Auth: pb.NewAuthClient(p.cluster), File: p.cfg.path(accountsFile), Spans: spans, Outdated: changed,
+	})
 	p.wg.Go(func() { l.poll(ctx, changed) })
 	return l, nil
 }
@@ -76,7 +86,7 @@ func copyName(prefix string) string {
 func RemoveUnused(dir string, prefixes []string) error {
 	names, err := fs.Glob(os.DirFS(dir), "etcd-*.copy")
 	if len(prefixes) == 0 {
-		names = append(names, accountsFile)
+		names = append(names, accountsFile, accountsFile+statefile.Damaged)
 	}
 	for _, name := range names {
 		if !slices.ContainsFunc(prefixes, func(prefix string) bool { return copyName(prefix) == name }) {
@@ -94,16 +104,14 @@ func (l *local) close() {
 }
 
 // poll checks for changes of users and roles, periodically and whenever a cached prefix receives
-// new values.
+// new values or another port notices a change.
 func (l *local) poll(ctx context.Context, changed <-chan struct{}) {
+	defer l.accounts.Save()
 	for {
 		minRevision := l.minRevision.Load()
-		if s, err := l.access.refresh(ctx); err == nil {
-			if rev := s.header.GetRevision(); rev < minRevision {
-				// The revision went backwards, so the cluster was restored to an earlier state.
-				l.minRevision.CompareAndSwap(minRevision, rev)
-			}
-			l.access.reconfirm(ctx)
+		if rev, err := l.accounts.Refresh(ctx); err == nil && rev < minRevision {
+			// The revision went backwards, so the cluster was restored to an earlier state.
+			l.minRevision.CompareAndSwap(minRevision, rev)
 		}
 		if !retry.Sleep(ctx, pollInterval/20) {
 			return
@@ -126,13 +134,13 @@ func (l *local) observeRevision(rev int64) {
 func (l *local) observe(c caller, method string, reply raw, err error) {
 	l.observeRevision(reply.revision())
 	if err == nil && (method == pb.KV_Put_FullMethodName || method == pb.KV_DeleteRange_FullMethodName || method == pb.KV_Txn_FullMethodName) {
-		l.access.down.Store(false)
+		l.accounts.SetDown(false)
 	}
-	switch in := l.access.logins.lookup(c); {
+	switch in := l.callers.LoginOf(c.token); {
 	case strings.HasPrefix(method, "/etcdserverpb.Auth/"):
-		l.access.lastAuthCall.Store(time.Now().UnixNano())
+		l.accounts.Distrust()
 	case in != nil && err == nil && strings.HasPrefix(method, "/etcdserverpb.KV/"):
-		in.used.Store(time.Now().UnixNano())
+		in.SetUsed(time.Now())
 	}
 }
 
@@ -140,9 +148,11 @@ func (l *local) observe(c caller, method string, reply raw, err error) {
 // since c was last known to be current.
 func (l *local) age(c *prefixCopy) time.Duration {
 	age := c.feed.Staleness()
-	if s := l.access.state.Load(); age == 0 && l.access.down.Load() && !s.confirmedAt.IsZero() {
+	if age == 0 && l.accounts.IsDown() {
 		// The cluster is down, but the cache's feed has not noticed yet.
-		return time.Since(s.confirmedAt)
+		if _, at := l.accounts.LastReading(); !at.IsZero() {
+			return time.Since(at)
+		}
 	}
 	return age
 }
@@ -173,9 +183,10 @@ func (p *Proxy) read(ctx context.Context, c caller, r *pb.RangeRequest) (any, er
 		return p.forward(ctx, c, pb.KV_Range_FullMethodName, r)
 	}
 	if l.age(replica) == 0 {
-		if v := replica.waitForRevision(ctx, l.minRevision.Load()); v != nil && l.access.confirm(ctx, c, v.written) && l.access.authorize(c, r) == nil && !replica.isObsolete(v) {
+		v := replica.waitForRevision(ctx, l.minRevision.Load())
+		if v != nil && l.accounts.Confirm(ctx, c.token, v.written) && l.callers.MayReadRange(c.token, r.Key, r.RangeEnd) == nil && !replica.isObsolete(v) {
 			p.answered.Inc()
-			return buildWithBudget(ctx, c, func() *pb.RangeResponse { return v.evaluate(r, l.access.state.Load().header) })
+			return l.answer(ctx, c, v, r)
 		}
 	}
 	if c.needsLeader {
@@ -183,13 +194,13 @@ func (p *Proxy) read(ctx context.Context, c caller, r *pb.RangeRequest) (any, er
 	}
 	// Try a member first, because even a member without a quorum serves serializable reads. Skip
 	// this only if the cluster is known to be down and the cache can serve the read.
-	if down, canServe := l.access.down.Load(), p.checkStaleRead(c, replica, r) == nil; !down || !canServe {
-		callCtx, cancel := withFallbackTimeout(ctx, down || canServe)
+	if down, canServe := l.accounts.IsDown(), p.checkStaleRead(c, replica, r) == nil; !down || !canServe {
+		callCtx, cancel := authcache.WithFallbackTimeout(ctx, down || canServe)
 		defer cancel()
-		if reply, err := p.forward(callCtx, c, pb.KV_Range_FullMethodName, r); !isUnreachable(ctx, err) {
+		if reply, err := p.forward(callCtx, c, pb.KV_Range_FullMethodName, r); !authcache.IsUnreachable(ctx, err) {
 			return reply, err
 		}
-		l.access.down.Store(true)
+		l.accounts.SetDown(true)
 	}
 	if err := p.checkStaleRead(c, replica, r); err != nil {
 		return nil, err
@@ -199,8 +210,12 @@ func (p *Proxy) read(ctx context.Context, c caller, r *pb.RangeRequest) (any, er
 	if err := grpc.SetHeader(ctx, metadata.Pairs(ageHeader, age)); err != nil {
 		return nil, err
 	}
-	v := replica.view.Load()
-	return buildWithBudget(ctx, c, func() *pb.RangeResponse { return v.evaluate(r, l.access.state.Load().header) })
+	return l.answer(ctx, c, replica.view.Load(), r)
+}
+
+func (l *local) answer(ctx context.Context, c caller, v *view, r *pb.RangeRequest) (any, error) {
+	header, _ := l.accounts.LastReading()
+	return buildWithBudget(ctx, c, func() *pb.RangeResponse { return v.evaluate(r, header) })
 }
 
 // checkStaleRead returns an error if the cache must not serve a read during an outage.
@@ -211,5 +226,5 @@ func (p *Proxy) checkStaleRead(c caller, replica *prefixCopy, r *pb.RangeRequest
 	if p.local.age(replica) > p.cfg.MaxStale {
 		return status.Errorf(codes.Unavailable, "muster: the cluster is unreachable, and the agent's cache is older than its --max-stale of %v", p.cfg.MaxStale)
 	}
-	return p.local.access.authorize(c, r)
+	return p.cfg.Callers.MayReadRange(c.token, r.Key, r.RangeEnd)
 }

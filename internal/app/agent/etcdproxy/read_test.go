@@ -3,6 +3,7 @@ package etcdproxy
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -16,6 +17,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/app/agent/authcache"
 )
 
 func (r *rig) localReads() int {
@@ -104,14 +107,15 @@ func TestTheCacheShowsNothingWrittenAfterARevocation(t *testing.T) {
 func TestPermittedReadsSurviveOutageAndRestart(t *testing.T) {
 	r := newRig(t, "app/")
 	r.enableUsers()
-	alice, bob := r.as("alice"), r.as("bob")
-	r.as("eve")
+	alice, bob, eve := r.as("alice"), r.as("bob"), r.as("eve")
 	r.revoke("bob")
 	r.put("app/eve/k", "eve's")
 	r.awaitCache(r.put("app/k", "v"))
 	r.await("all accounts are confirmed again", func() bool {
-		s := r.proxy.local.access.state.Load()
-		return len(s.accounts["bob"].Reads) == 0 && s.accounts["alice"].version == s.version && s.accounts["eve"].version == s.version
+		mayRead := func(ctx context.Context) error {
+			return r.cfg.Callers.MayReadRange(tokenOf(ctx), []byte("app/eve/k"), nil)
+		}
+		return errors.Is(mayRead(bob), rpctypes.ErrGRPCPermissionDenied) && mayRead(alice) == nil && mayRead(eve) == nil
 	})
 	r.cutLink()
 	r.await("answers have an age", func() bool { _, stale, _ := r.get(alice, "app/k"); return stale })
@@ -122,12 +126,12 @@ func TestPermittedReadsSurviveOutageAndRestart(t *testing.T) {
 	r.start()
 	r.wantRefusal(alice, "a token from before the restart", rpctypes.ErrGRPCInvalidAuthToken)
 	r.wantRefusal(r.ctx, "anonymous", rpctypes.ErrGRPCUserEmpty)
-	alice, eve := r.as("alice"), r.as("eve")
+	alice, eve = r.as("alice"), r.as("eve")
 	r.wantStale(alice, "app/k", "v")
 	r.wantStale(eve, "app/eve/k", "eve's")
 	r.wantRefusal(eve, "eve outside her prefix", rpctypes.ErrGRPCPermissionDenied)
 	for login, want := range map[[2]string]error{
-		{"alice", "eve's"}: rpctypes.ErrGRPCAuthFailed, {"bob", "bob's"}: errUnconfirmed, {"root", "root's"}: errUnconfirmed,
+		{"alice", "eve's"}: rpctypes.ErrGRPCAuthFailed, {"bob", "bob's"}: authcache.ErrUnconfirmed, {"root", "root's"}: authcache.ErrUnconfirmed,
 	} {
 		_, err := r.logIn(r.through, login[0], login[1])
 		r.wantError(login[0], err, want)
@@ -163,7 +167,7 @@ func TestDamagedOrExpiredCacheServesNoReads(t *testing.T) {
 	file := r.cfg.path(accountsFile)
 	whole := must(os.ReadFile(file))
 	restart(func() { os.WriteFile(file, bytes.Replace(whole, []byte("enabled"), []byte("enablex"), 1), 0o600) })
-	r.wantRefusal(r.ctx, "damaged permissions", errUnconfirmed)
+	r.wantRefusal(r.ctx, "damaged permissions", authcache.ErrUnconfirmed)
 	restart(func() { os.WriteFile(file, whole, 0o600); r.cfg.MaxStale = 2 * time.Second })
 	r.await("the cache is too old", func() bool { _, _, err := r.get(r.ctx, "app/k"); return status.Code(err) == codes.Unavailable })
 	r.stop()

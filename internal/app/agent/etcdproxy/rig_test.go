@@ -8,6 +8,7 @@ import (
 	"net"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -20,8 +21,10 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/app/agent/authcache"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/relaylimit"
@@ -114,11 +117,35 @@ func (r *rig) start() {
 			return c, err
 		},
 	}))
+	bound := binding.Of(r.cfg.Client.Conn())
+	r.cfg.Callers = authcache.NewCallers(authcache.Config{
+		AuthStatus: func(ctx context.Context) (*pb.AuthStatusResponse, error) {
+			return r.direct.AuthStatus(ctx, &pb.AuthStatusRequest{})
+		},
+		History: func() historyid.ID { return bound.Current().History }, Version: func() int64 { return 0 }, Logger: r.cfg.Logger,
+	}, r.cfg.Client, authcache.DefaultUser{})
 	r.proxy = must(Open(r.ctx, r.cfg))
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	r.proxy.Serve(l, Port{Plain: true})
 	r.addr = l.Addr().String()
 	r.through = r.dial(r.addr)
+}
+
+// confirmDirectly makes the agent read the epoch as its HTTP ports do, even if the link is cut.
+func (r *rig) confirmDirectly() {
+	ctx, cancel := context.WithCancel(r.ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() { r.cfg.Callers.Run(ctx) })
+	_, before := r.proxy.local.accounts.LastReading()
+	_ = r.cfg.Callers.MayRead(ctx, "app/")
+	r.await("the epoch is read", func() bool { _, at := r.proxy.local.accounts.LastReading(); return at.After(before) })
+}
+
+func tokenOf(ctx context.Context) string {
+	md, _ := metadata.FromOutgoingContext(ctx)
+	return md["token"][0]
 }
 
 func (r *rig) stop() {

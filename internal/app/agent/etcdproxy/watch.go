@@ -8,6 +8,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/internal/app/agent/authcache"
 )
 
 // maxCompacted limits how many watch IDs a stream remembers after a compaction has canceled those
@@ -21,7 +23,7 @@ type watchStream struct {
 	*Proxy
 	client   grpc.ServerStream
 	caller   caller
-	identity identity
+	identity authcache.Identity
 	account  string
 	// The history field is a copy of Proxy.history, taken when the stream's current watchers were
 	// created.
@@ -57,7 +59,7 @@ type progress struct {
 func (p *Proxy) serveWatch(ctx context.Context, client grpc.ServerStream, c caller) (err error) {
 	ctx, cancel := p.streamContext(ctx)
 	defer cancel(nil)
-	s := &watchStream{Proxy: p, client: client, caller: c, identity: p.logins.identify(c), watchers: map[int64]*watcher{}, wake: make(chan struct{}, 1)}
+	s := &watchStream{Proxy: p, client: client, caller: c, identity: p.cfg.Callers.IdentityOf(c.token), watchers: map[int64]*watcher{}, wake: make(chan struct{}, 1)}
 	s.history, s.account = p.history(), p.account(ctx)
 	defer func() {
 		// If the proxy is closing, report that instead of the failure of a shared watch.
@@ -171,9 +173,9 @@ func (s *watchStream) connect(ctx context.Context, w *watcher, start int64) (fir
 	case f != nil:
 		s.accepted = true
 		s.startFeed(f, w) //nolint:contextcheck // a feed outlives its first watcher
-	case isBadToken(first.CancelReason) && s.accepted:
+	case authcache.IsBadToken(first.CancelReason) && s.accepted:
 		return nil, errLogInAgain
-	case isBadToken(first.CancelReason) && s.caller.token == "":
+	case authcache.IsBadToken(first.CancelReason) && s.caller.token == "":
 		first.CancelReason = s.caller.translateError(rpctypes.ErrGRPCInvalidAuthToken).Error()
 	}
 	return first, nil

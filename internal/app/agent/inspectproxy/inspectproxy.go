@@ -53,8 +53,8 @@ type Config struct {
 	Cluster binding.Conn
 	// TLS returns the current settings for connections to members, or nil for the defaults.
 	TLS func() (*tls.Config, error)
-	// Logins throttles requests that carry an unverified password.
-	Logins *signin.Gate
+	// LimitGuesses throttles requests that carry an unverified password.
+	LimitGuesses func(ctx context.Context, name, password string, send func() error) error
 }
 
 // A Proxy is the handler for GET requests below [Path]. It expects its router to check the host name
@@ -105,7 +105,7 @@ func (*Proxy) Refuse(w http.ResponseWriter, _ *http.Request, status int, err err
 	})
 }
 
-// errUnverified tells the login gate that a password was neither rejected nor verified. A member
+// errUnverified tells LimitGuesses that a password was neither rejected nor verified. A member
 // accepts any password while authentication is disabled, so a success proves nothing.
 var errUnverified = errors.New("the password was not verified")
 
@@ -116,7 +116,7 @@ func (p *Proxy) forwardThrottled(ctx context.Context, q *http.Request) (r *http.
 	if !c.Basic {
 		return p.forward(ctx, q)
 	}
-	gateErr := p.cfg.Logins.Do(ctx, c.Name, c.Password, func() error {
+	gateErr := p.cfg.LimitGuesses(ctx, c.Name, c.Password, func() error {
 		switch r, err = p.forward(ctx, q); { //nolint:bodyclose // the caller closes it
 		case err != nil:
 			return errUnverified

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 	"github.com/musterhq/muster/sdk"
@@ -19,8 +21,6 @@ const (
 	// used instead. A verdict is a decision to allow or deny access.
 	fallbackTimeout  = time.Second
 	requestTimeout   = 5 * time.Second  // limits a request that has no cached verdict
-	maxEpochAge      = time.Second      // age at which Check rereads the epoch from the cluster
-	maxIdleEpochAge  = 5 * time.Second  // age at which Run rereads the epoch from the cluster
 	maxTokenAge      = 5 * time.Second  // age at which a token is rechecked for expiry
 	defaultUserRetry = 30 * time.Second // delay before a rejected default user is retried
 	maxCallers       = 256
@@ -42,32 +42,13 @@ type Question struct {
 	Write bool
 }
 
-// A Caller holds the credentials of a client: a Token, or a Name and a Password, or nothing for an
-// anonymous client. It must not be modified after its first use.
-type Caller struct {
-	Name, Password, Token string
-	// Configured is set if the password comes from the agent's configuration. In that case, the
-	// cache saves only the user name to its file.
-	Configured bool
-	// Registrant is set if the caller is not a client but a health check, which the user in Name
-	// registered. The agent then checks that user's permissions without having the user's
-	// credentials.
-	Registrant bool
-	// Ask checks a permission at the cluster with the caller's credentials.
-	Ask func(context.Context, Question) error
-	// Whose, if set, asks the cluster which user the Token belongs to. It returns "" on failure.
-	Whose func(context.Context) string
-
-	id string // guarded by Cache.mu
-}
-
 // Config connects a Cache to the agent.
 type Config struct {
 	// File is the path at which permission decisions are saved. If it is empty, nothing is saved,
 	// and the cache does not contact the cluster before the first Check.
 	File string
-	// Epoch reads the current epoch from a quorum.
-	Epoch func(context.Context) (Epoch, error)
+	// AuthStatus reads the current epoch from a quorum.
+	AuthStatus authStatusFunc
 	// Pushed, if set, returns the epoch that a member has pushed, and a revision of the store such
 	// that the epoch reflects all earlier changes. It returns false while no member pushes epochs.
 	Pushed func() (epoch Epoch, through int64, ok bool)
@@ -83,27 +64,24 @@ type Config struct {
 	Logger  *slog.Logger
 }
 
+type authStatusFunc = func(context.Context) (*pb.AuthStatusResponse, error)
+
 // A Cache stores the cluster's permission decisions, called verdicts, for the callers of the
 // agent's HTTP APIs.
 type Cache struct {
 	cfg         Config
+	tracker     *tracker
 	salt        []byte
-	file        *File
-	hasher      *Hasher
-	confirm     chan struct{} // wakes confirmLoop
+	file        *file
+	hasher      hasher
 	changed     chan struct{} // wakes saveLoop
 	invalidated chan struct{} // wakes refreshLoop
 
 	mu      sync.Mutex
-	epoch   *Epoch                            // nil until known; replaced when it changes
+	epoch   *Epoch                            // from the file until the cluster answers; replaced when it changes
 	callers *fairshare.Table[string, *record] // by caller ID
-	// round is closed when the next attempt to read the epoch from the cluster has finished.
-	round       chan struct{}
-	confirmedAt time.Time // when the last confirmation of the epoch began
-	version     position  // version of the cached registry at confirmedAt
-	// cluster records how the cluster responded to the last attempt to read the epoch.
-	cluster reachability
-	status  Status
+	// defaultRefused is set while the cluster refuses the credentials of Config.Default.
+	defaultRefused bool
 }
 
 type record struct {
@@ -129,15 +107,76 @@ func (v verdict) err() error {
 // New returns a cache that is initialized from cfg.File.
 func New(cfg Config) *Cache {
 	c := &Cache{
-		cfg: cfg, file: NewFile(cfg.File, fileFormat, cfg.Logger), hasher: NewHasher(),
-		callers: fairshare.NewTable[string, *record](maxCallers), round: make(chan struct{}),
-		confirm: make(chan struct{}, 1), changed: make(chan struct{}, 1), invalidated: make(chan struct{}, 1),
+		cfg: cfg, file: newFile(cfg.File, fileFormat, cfg.Logger), hasher: newHasher(),
+		callers: fairshare.NewTable[string, *record](maxCallers),
+		changed: make(chan struct{}, 1), invalidated: make(chan struct{}, 1),
 	}
 	if cfg.History == nil {
 		c.cfg.History = func() historyid.ID { return historyid.ID{} }
 	}
 	c.load()
+	c.tracker = newTracker(&c.cfg)
+	c.tracker.follow(c.setEpoch)
 	return c
+}
+
+// Run keeps the epoch, the verdicts and their file up to date until ctx ends.
+func (c *Cache) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	wg.Go(func() { c.refreshLoop(ctx) })
+	wg.Go(func() { c.saveLoop(ctx) })
+	c.tracker.run(ctx)
+	wg.Wait()
+	if len(c.changed) > 0 {
+		c.file.save(c.snapshot())
+	}
+}
+
+// setEpoch follows the tracker. It also drops expired tokens, and all callers if authentication is
+// disabled.
+func (c *Cache) setEpoch(r reading, resumed bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	changed := c.epoch == nil || *c.epoch != r.Epoch
+	if changed {
+		c.epoch = new(r.Epoch)
+		wake(c.changed)
+	}
+	if changed || resumed {
+		wake(c.invalidated)
+	}
+	for id, known := range c.callers.All() {
+		if !r.Enabled || strings.HasPrefix(id, tokenID) && time.Since(known.used) > TokenIdle {
+			c.forgetLocked(id)
+		}
+	}
+}
+
+// epochIn returns the epoch of the verdicts. It returns nil if there is none, or if the epoch's
+// history ID conflicts with the given one.
+func (c *Cache) epochIn(history historyid.ID) *Epoch {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.epoch == nil || c.epoch.History.Conflicts(history) {
+		return nil
+	}
+	return c.epoch
+}
+
+// currentEpoch is like epochIn, but first confirms the epoch if that is due.
+func (c *Cache) currentEpoch(ctx context.Context) (*Epoch, reachability) {
+	version := c.tracker.position()
+	due, cluster := c.tracker.isDue(version)
+	epoch := c.epochIn(version.history)
+	if !due {
+		return epoch, cluster
+	}
+	limit := fallbackTimeout
+	if epoch == nil {
+		limit = requestTimeout
+	}
+	cluster = c.tracker.await(ctx, version, limit)
+	return c.epochIn(c.cfg.History()), cluster
 }
 
 // Status describes the health of a Cache.
@@ -157,13 +196,11 @@ type Status struct {
 
 // Status returns the current status.
 func (c *Cache) Status() Status {
-	history := c.cfg.History()
+	epoch := c.epochIn(c.cfg.History())
+	s := Status{Usable: epoch != nil, UsersOn: epoch != nil && epoch.Enabled, ConfirmErr: c.tracker.lastError(), SaveErr: c.file.Err()}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s, epoch := c.status, c.epochLocked(history)
-	s.Usable, s.UsersOn = epoch != nil, epoch != nil && epoch.Enabled
-	s.DefaultRefused = s.DefaultRefused && s.UsersOn
-	s.SaveErr = c.file.Err()
+	s.DefaultRefused = c.defaultRefused && s.UsersOn
 	return s
 }
 
@@ -182,7 +219,7 @@ func (c *Cache) Check(ctx context.Context, caller *Caller, q Question) error {
 		return ErrUnknown
 	case !epoch.Enabled:
 		return nil
-	case caller.Name == "" && caller.Token == "":
+	case caller.IsAnonymous():
 		return sdk.ErrUnauthenticated
 	}
 	id := c.knownID(caller)
@@ -261,7 +298,7 @@ func (c *Cache) fetchVerdict(ctx context.Context, timeout time.Duration, id stri
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if caller.Configured && isVerdict(err) {
-		c.status.DefaultRefused = !accepted
+		c.defaultRefused = !accepted
 	}
 	switch {
 	case errors.Is(err, sdk.ErrUnauthenticated):

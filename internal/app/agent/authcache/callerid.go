@@ -85,7 +85,7 @@ func (c *Cache) hashQueue(name string) (queue string, stored bool) {
 
 // hashPassword computes and returns the ID of a caller that has a password.
 func (c *Cache) hashPassword(ctx context.Context, caller *Caller, queue string) (string, error) {
-	err := c.hasher.Do(ctx, queue, func() error {
+	err := c.hasher.do(ctx, queue, func() error {
 		if c.knownID(caller) != "" {
 			return nil
 		}

@@ -1,4 +1,4 @@
-package signin
+package authcache
 
 import (
 	"context"
@@ -10,16 +10,18 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/musterhq/muster/internal/identity/signin"
 )
 
-func TestGateLimitsOnlyUnverifiedPasswords(t *testing.T) {
+func TestOnlyUnverifiedPasswordsAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := NewGate(func(_, password string) bool { return password == "configured" })
+		g := newGuessLimit(func(_, password string) bool { return password == "configured" })
 		try := func(name, password string, result, want error) {
 			t.Helper()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			if err := g.Do(ctx, name, password, func() error { return result }); !errors.Is(err, want) {
+			if err := g.logIn(ctx, name, password, func() error { return result }); !errors.Is(err, want) {
 				t.Errorf("%s:%s: got %v; want %v", name, password, err, want)
 			}
 		}
@@ -27,15 +29,15 @@ func TestGateLimitsOnlyUnverifiedPasswords(t *testing.T) {
 		results := make(chan error)
 		var guesses sync.WaitGroup
 		for i := range maxUnverified + 1 {
-			guesses.Go(func() { _ = g.Do(t.Context(), "ann", fmt.Sprint(i), func() error { return <-results }) })
+			guesses.Go(func() { _ = g.logIn(t.Context(), "ann", fmt.Sprint(i), func() error { return <-results }) })
 		}
 		synctest.Wait()
-		try("ann", "new", nil, ErrDelayed)
+		try("ann", "new", nil, signin.ErrDelayed)
 		try("bob", "new", nil, nil)
 		try("ann", "configured", nil, nil)
 		try("ann", "accepted", nil, nil)
 		try("ann", "accepted", rpctypes.ErrGRPCAuthFailed, rpctypes.ErrGRPCAuthFailed)
-		try("ann", "accepted", nil, ErrDelayed)
+		try("ann", "accepted", nil, signin.ErrDelayed)
 
 		results <- rpctypes.ErrGRPCNoLeader
 		synctest.Wait()
@@ -47,7 +49,7 @@ func TestGateLimitsOnlyUnverifiedPasswords(t *testing.T) {
 	})
 }
 
-func TestGateWaitsBehindSlowLoginsButNotBehindRefusedOnes(t *testing.T) {
+func TestALoginWaitsBehindSlowLoginsButNotBehindRefusedOnes(t *testing.T) {
 	for name, c := range map[string]struct {
 		result                 error
 		takes, timeout, within time.Duration
@@ -59,17 +61,17 @@ func TestGateWaitsBehindSlowLoginsButNotBehindRefusedOnes(t *testing.T) {
 		"guesses":     {rpctypes.ErrGRPCAuthFailed, 5 * time.Second, time.Hour, 10 * time.Second, 50, 50 - 2*maxUnverified},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g, began, results := NewGate(nil), time.Now(), make(chan error)
+			g, began, results := newGuessLimit(DefaultUser{}.matches), time.Now(), make(chan error)
 			ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
 			defer cancel()
 			for range c.logins {
 				go func() {
-					results <- g.Do(ctx, "ann", "password", func() error { <-time.After(c.takes); return c.result })
+					results <- g.logIn(ctx, "ann", "password", func() error { <-time.After(c.takes); return c.result })
 				}()
 			}
 			delayed := 0
 			for range c.logins {
-				if err := <-results; errors.Is(err, ErrDelayed) {
+				if err := <-results; errors.Is(err, signin.ErrDelayed) {
 					delayed++
 				} else if !errors.Is(err, c.result) {
 					t.Errorf("%s: %v", name, err)

@@ -33,7 +33,7 @@ type storedVerdict struct {
 
 func (c *Cache) load() {
 	var s snapshot
-	if !c.file.Load(&s) {
+	if !c.file.load(&s) {
 		c.salt = []byte(rand.Text())
 		return
 	}
@@ -55,7 +55,7 @@ func (c *Cache) saveLoop(ctx context.Context) {
 		case <-c.changed:
 		}
 		delay := minSaveInterval
-		if c.file.Save(c.snapshot()); c.file.Err() != nil {
+		if c.file.save(c.snapshot()); c.file.Err() != nil {
 			delay = saveRetry
 			wake(c.changed)
 		}

@@ -1,4 +1,4 @@
-package agent
+package authcache
 
 import (
 	"context"
@@ -7,36 +7,24 @@ import (
 	"hash/maphash"
 	"maps"
 	"net/netip"
-	"sync"
 	"time"
-
-	"github.com/hashicorp/golang-lru/v2/simplelru"
 
 	"github.com/musterhq/muster/sdk"
 )
 
+// FreeGuesses is the number of wrong passwords that a remote caller may send in a burst.
+const FreeGuesses = 20
+
 const (
-	freeGuesses     = 20          // wrong passwords that are allowed in a burst
-	guessInterval   = time.Second // the average time between later ones
-	guessBurst      = freeGuesses * guessInterval
+	guessInterval   = time.Second // the average time between later guesses
+	guessBurst      = FreeGuesses * guessInterval
 	maxGuessDelay   = time.Minute
 	maxGuessers     = 4096 // addresses
 	maxGuessedUsers = 64   // users with a record of their own, for each address
 )
 
-// A guessLimit throttles wrong passwords by address and user, as a member does. The member cannot
-// do this for remote callers: it sees only the agent's address, and the agent recognizes a password
-// that it has seen before without asking. It is safe for concurrent use.
-type guessLimit struct {
-	seed  maphash.Seed
-	mu    sync.Mutex
-	debts *simplelru.LRU[netip.Addr, addressDebts]
-	// running counts each guesser's unfinished attempts, by password.
-	running map[guesser]map[loginKey]int
-}
-
-// addressDebts holds the failures from one address. A record that is in use is never dropped to make
-// room, because a guesser could then clear it by trying other names.
+// addressDebts holds the failures from one address. A record that is in use is never dropped to
+// make room, because a guesser could then clear it by trying other names.
 type addressDebts struct {
 	users map[uint64]guessDebt
 	rest  guessDebt // shared by the users that do not fit
@@ -45,7 +33,7 @@ type addressDebts struct {
 type guessDebt struct {
 	changedAt time.Time
 	paidAt    time.Time // when the failures will have been paid for
-	undecided loginKey  // the last password whose attempt ended without a verdict
+	undecided digest    // the last password whose attempt ended without a verdict
 }
 
 type guesser struct {
@@ -53,21 +41,19 @@ type guesser struct {
 	user uint64 // the hash of the name
 }
 
-var errGuessing = fmt.Errorf("%w: too many failed logins of this user from this address: correct the password, and try again later", sdk.ErrTooManyRequests)
+// ErrGuessing refuses a remote caller that has sent too many wrong passwords.
+var ErrGuessing = fmt.Errorf("%w: too many failed logins of this user from this address: correct the password, and try again later", sdk.ErrTooManyRequests)
 
-func newGuessLimit() *guessLimit {
-	debts, _ := simplelru.NewLRU[netip.Addr, addressDebts](maxGuessers, nil) // fails only for a size below 1
-	return &guessLimit{seed: maphash.MakeSeed(), debts: debts, running: map[guesser]map[loginKey]int{}}
-}
-
-// do calls verify, unless the caller has sent a password and has failed too often.
-func (g *guessLimit) do(ip netip.Addr, cl *caller, verify func() error) (err error) {
-	if cl.key == (loginKey{}) {
+// fromAddress calls verify, unless the caller has sent a password and has failed too often from
+// this address. It covers more than the login, because the agent recognizes a password that it has
+// seen before without asking the cluster.
+func (g *guessLimit) fromAddress(ip netip.Addr, cl *Caller, verify func() error) (err error) {
+	if !cl.SentPassword() {
 		return verify()
 	}
 	who := guesser{ip, maphash.String(g.seed, cl.Name)}
 	if !g.begin(who, cl.key) {
-		return errGuessing
+		return ErrGuessing
 	}
 	defer func() { g.end(who, cl.key, err) }()
 	return verify()
@@ -75,7 +61,7 @@ func (g *guessLimit) do(ip netip.Addr, cl *caller, verify func() error) (err err
 
 // begin reports whether an attempt may start. Each other password that is still being verified
 // counts as a failure, because a known password is accepted at once and would overtake the others.
-func (g *guessLimit) begin(who guesser, password loginKey) bool {
+func (g *guessLimit) begin(who guesser, password digest) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	debt := g.debtLocked(who)
@@ -84,7 +70,7 @@ func (g *guessLimit) begin(who guesser, password loginKey) bool {
 		return false
 	}
 	if g.running[who] == nil {
-		g.running[who] = map[loginKey]int{}
+		g.running[who] = map[digest]int{}
 	}
 	g.running[who][password]++
 	return true
@@ -92,9 +78,9 @@ func (g *guessLimit) begin(who guesser, password loginKey) bool {
 
 // end records the result of an attempt. An abandoned attempt counts as a failure, because its
 // slowness has already shown that the password is not a known one. So does an attempt during an
-// outage, if the caller keeps changing the password. Repeating such an attempt shows nothing new and
-// is free, so that clients with the right password are not locked out after a stall.
-func (g *guessLimit) end(who guesser, password loginKey, err error) {
+// outage, if the caller keeps changing the password. Repeating such an attempt shows nothing new
+// and is free, so that clients with the right password are not locked out after a stall.
+func (g *guessLimit) end(who guesser, password digest, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.running[who][password]--; g.running[who][password] == 0 {
@@ -110,7 +96,7 @@ func (g *guessLimit) end(who guesser, password loginKey, err error) {
 	failed := errors.Is(err, sdk.ErrUnauthenticated)
 	if !failed {
 		abandoned := errors.Is(err, sdk.ErrTooManyRequests) || errors.Is(err, context.Canceled)
-		failed = debt.undecided != password && (abandoned || debt.undecided != loginKey{})
+		failed = debt.undecided != password && (abandoned || debt.undecided != digest{})
 		debt.undecided = password
 	}
 	if failed {

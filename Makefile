@@ -132,7 +132,7 @@ proto: ## Generate Go code from the .proto files
 	gofmt -w internal/protocol/musterpb
 
 docs: ## Generate the references for commands, configuration, metrics and keys
-	$(GO) test -vet=off ./internal/app/cli -run Reference -update
+	$(GO) test -vet=off ./internal/app/cli ./internal/keyspace -run Reference -update
 
 clean: ## Remove bin/ and dist/
 	rm -rf $(BIN) dist

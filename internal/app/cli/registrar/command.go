@@ -100,8 +100,8 @@ skips the wait. SIGHUP reloads the file; an invalid file changes nothing.`,
         - {tcp: grpc}
 
   # one service, without a file
-  muster registrar run --name web --port http=8080 --check http:/healthz \
-    -- ./web`,
+  muster registrar run --name web --port http=8080 \
+    --check http:/healthz -- ./web`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file == "" {

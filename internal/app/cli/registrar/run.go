@@ -49,8 +49,8 @@ Checks: http:/path requests the path on the port named http (or the only port), 
 URL. tcp connects to the only port, tcp:NAME to a named port, and tcp:host:port to that address. With ttl:10s, the command
 must send PUT $MUSTER_REGISTRAR_URL/v1/pass/ttl (or warn, or fail) at least every 10 seconds. A service with checks is
 listed as STARTING and gets no traffic until all of them have passed.`,
-		Example: `  muster registrar run --name web --port http=8080 --check http:/healthz \
-    -- ./web --listen :8080
+		Example: `  muster registrar run --name web --port http=8080 \
+    --check http:/healthz -- ./web --listen :8080
   muster registrar run --name db --port 5432 --check tcp --tag primary \
     --meta team=x -- postgres
   muster registrar run --name job --port metrics=9100 --check ttl:30s -- ./job

@@ -72,21 +72,21 @@ func (p *Proxy) Forward(addr, target string) error {
 			if err != nil {
 				return
 			}
-			p.wg.Go(func() { p.serve(client.(*net.TCPConn), target) })
+			p.wg.Go(func() { p.serve(client, target) })
 		}
 	})
 	return nil
 }
 
-func (p *Proxy) serve(client *net.TCPConn, target string) {
-	defer client.Close()
+func (p *Proxy) serve(accepted net.Conn, target string) {
+	defer accepted.Close()
 	<-time.After(2 * p.delay) // the round trip of the TCP handshake
-	conn, err := net.DialTimeout("tcp", target, time.Second)
+	dialed, err := net.DialTimeout("tcp", target, time.Second)
 	if err != nil {
 		return
 	}
-	defer conn.Close()
-	server := conn.(*net.TCPConn)
+	defer dialed.Close()
+	client, server := accepted.(*net.TCPConn), dialed.(*net.TCPConn)
 	if !p.track(client, server) {
 		return
 	}

@@ -14,7 +14,7 @@ func (f *Feed) bridgeOutage(ctx context.Context) {
 	if !isClient {
 		return
 	}
-	outage := pulse.Of(f.cfg.Client.Conn()).Outage()
+	outage := pulse.Of(source.client.Conn()).Outage()
 	if outage == nil {
 		return
 	}

@@ -85,7 +85,7 @@ type Catalog struct {
 
 	retaining     chan struct{} // signalled when the retained instances may have changed
 	stopRetention func()
-	retainErr     atomic.Pointer[error] // the last error from saving the retained instances
+	retained      *retainedFile // nil unless the catalog has a feed
 
 	reprieve    reprieve // guarded by publishing
 	stopOutages func()   // nil unless the catalog grants reprieves
@@ -138,6 +138,7 @@ func (c *Catalog) openFeed(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	c.retained = newRetainedFile(cfg.File, c.logger)
 	c.feed, err = cache.Follow(ctx, cache.Config{
 		Client: cfg.Client, Prefix: discovery.Prefix, Source: source, Logger: c.logger,
 		PingInterval: cfg.PingInterval, MinBackoff: cfg.MinBackoff, MaxBackoff: cfg.MaxBackoff, File: cfg.File, MaxAge: cfg.MaxAge,
@@ -234,10 +235,7 @@ func (c *Catalog) FileError() error {
 	if links := c.linksFeed.Load(); links != nil {
 		errs = append(errs, links.FileError())
 	}
-	if err := c.retainErr.Load(); err != nil {
-		errs = append(errs, *err)
-	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, c.retained.problem())...)
 }
 
 // Stats returns the counters.

@@ -136,8 +136,10 @@ func (m *mirror) inherit(old *Snapshot, rev int64) {
 // Remember publishes the snapshot that was loaded from the file named by Config.File.
 func (m *mirror) Remember(rev int64, at time.Time) {
 	m.applyMarks()
-	m.loadRetained(rev)
-	m.b.overrideRetained(rev, m.overrideOf)
+	if f := m.c.retained; f != nil {
+		f.load(m.b, rev)
+		m.b.overrideRetained(rev, m.overrideOf)
+	}
 	m.b.snap.first, m.b.snap.fromFile = rev, true
 	m.c.publish(Change{New: m.b.publish(rev, at), Services: m.b.changedServices(), Hosts: m.b.changedHosts(nil, true), Resync: true})
 }

@@ -274,15 +274,15 @@ func (c *Catalog) expireWhole(ch *Change) {
 
 // runRetention expires retained instances and keeps their file up to date until ctx ends.
 func (c *Catalog) runRetention(ctx context.Context) {
-	file := retainedFile{catalog: c}
-	defer file.save()
+	save := func() { c.retained.save(c.Snapshot()) }
+	defer save()
 	for {
 		var due <-chan time.Time
 		wake := c.retaining
 		if until := c.publishExpiry(); !until.IsZero() {
 			due, wake = time.After(min(retentionTick, time.Until(until))), nil
 		}
-		file.save()
+		save()
 		select {
 		case <-ctx.Done():
 			return

@@ -4,13 +4,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
+	"log/slog"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/files/atomicfile"
+	"github.com/musterhq/muster/internal/files/statefile"
 )
 
 const (
@@ -46,25 +44,32 @@ type retainedInstance struct {
 	Suspect  bool            `json:"suspect,omitempty"`
 }
 
-// retainedFile writes the file of retained instances.
+// A retainedFile keeps what a whole snapshot retains across restarts.
 type retainedFile struct {
-	catalog *Catalog
-	// The field saved is set once the file has been written. The fields count and history then hold
-	// the number of services and hosts, and the history ID, at the last write.
+	statefile.File
+	// saved is set once the file has been written. count and history then hold the number of services
+	// and hosts, and the history ID, at the last write.
 	saved   bool
 	count   int
 	history string
 }
 
-// save writes the file if the set of retained services and hosts has changed. It removes the file
-// if nothing is retained.
-func (f *retainedFile) save() {
-	c, s := f.catalog, f.catalog.Snapshot()
-	if c.cfg.File == "" || s == nil {
+// newRetainedFile returns the file that belongs to Config.File. If that is empty, it stores nothing.
+func newRetainedFile(cacheFile string, log *slog.Logger) *retainedFile {
+	f := &retainedFile{File: statefile.File{Loss: "the instances from before the cluster's restore may be missing", Log: log}}
+	if cacheFile != "" {
+		f.Path = cacheFile + retainedSuffix
+	}
+	return f
+}
+
+// save writes the file if the set of services and hosts that s retains has changed. It removes the file
+// if there are none. s may be nil.
+func (f *retainedFile) save(s *Snapshot) {
+	if f.Path == "" || s == nil {
 		return
 	}
-	retained := s.retainedServices()
-	hosts := map[string]retainedHost{}
+	retained, hosts := s.retainedServices(), map[string]retainedHost{}
 	for node, h := range s.hosts.all() {
 		if !h.RetainedSince.IsZero() {
 			hosts[node] = retainedHost{h.Addr, h.RetainedSince.UTC()}
@@ -74,22 +79,24 @@ func (f *retainedFile) save() {
 	if f.saved && f.count == count && f.history == s.history {
 		return
 	}
-	path := c.cfg.File + retainedSuffix
-	var err error
-	if count > 0 {
-		err = atomicfile.Replace(path, func(w io.Writer) error { return json.NewEncoder(w).Encode(encodeRetained(retained, hosts)) })
-	} else if err = os.Remove(path); errors.Is(err, fs.ErrNotExist) {
-		err = nil
-	}
-	f.saved, f.count, f.history = err == nil, count, s.history
-	if err == nil {
-		c.retainErr.Store(nil)
+	f.count, f.history = count, s.history
+	if count == 0 {
+		f.saved = f.Remove() == nil
 		return
 	}
-	err = fmt.Errorf("%s is not up to date (%w): check the disk", path, err)
-	if c.retainErr.Swap(&err) == nil {
-		c.logger.Warn("cannot save the retained instances", "error", err)
+	data, _ := json.Marshal(encodeRetained(retained, hosts)) // cannot fail for these types and times
+	f.saved = f.Save(append(data, '\n')) == nil
+}
+
+// problem returns the file's part of FileError.
+func (f *retainedFile) problem() (err error) {
+	if err = f.Err(); err != nil {
+		err = fmt.Errorf("%s is not up to date (%w): check the disk", f.Path, err)
 	}
+	for _, text := range f.Problems() {
+		err = errors.Join(err, errors.New(text))
+	}
+	return err
 }
 
 func encodeRetained(views []*ServiceView, hosts map[string]retainedHost) retainedRecord {
@@ -108,29 +115,29 @@ func encodeRetained(views []*ServiceView, hosts map[string]retainedHost) retaine
 	return r
 }
 
-// loadRetained reads the file of retained instances and adds them to the snapshot loaded from
-// Config.File.
-func (m *mirror) loadRetained(rev int64) {
-	if m.c.cfg.File == "" {
+// load adds the file's content to the snapshot that b builds from Config.File.
+func (f *retainedFile) load(b *builder, rev int64) {
+	var (
+		r     retainedRecord
+		views []*ServiceView
+	)
+	err := f.Load(func(data []byte) (err error) {
+		if err = json.Unmarshal(data, &r); err == nil {
+			views, err = r.decodeServices()
+		}
+		return err
+	})
+	if err != nil {
 		return
-	}
-	path := m.c.cfg.File + retainedSuffix
-	var views []*ServiceView
-	r, err := readRetained(path)
-	if err == nil {
-		views, err = r.decodeServices()
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		m.c.logger.Warn("cannot read the file of retained instances; ignoring it", "file", path, "error", err)
 	}
 	for _, v := range views {
 		for _, i := range v.Instances {
-			m.b.retain(i, notAfterNow(v.RetainedSince), rev)
+			b.retain(i, notAfterNow(v.RetainedSince), rev)
 		}
 	}
 	for node, h := range r.Hosts {
-		if err == nil && validateHost(node, h.Addr) == nil {
-			m.b.retainHost(node, Host{Addr: h.Addr}, notAfterNow(h.Since))
+		if validateHost(node, h.Addr) == nil {
+			b.retainHost(node, Host{Addr: h.Addr}, notAfterNow(h.Since))
 		}
 	}
 }
@@ -143,21 +150,10 @@ func notAfterNow(t time.Time) time.Time {
 	return t
 }
 
-func readRetained(path string) (r retainedRecord, err error) {
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return r, err
-	}
-	if err := json.Unmarshal(data, &r); err != nil {
-		return r, err
-	}
-	if r.Version != retainedVersion {
-		return r, fmt.Errorf("unknown version %d", r.Version)
-	}
-	return r, nil
-}
-
 func (r retainedRecord) decodeServices() (views []*ServiceView, err error) {
+	if r.Version != retainedVersion {
+		return nil, fmt.Errorf("unknown version %d", r.Version)
+	}
 	for _, service := range r.Services {
 		if service.Since.IsZero() || service.NS == "" {
 			return nil, fmt.Errorf("the entry of service %q is incomplete", service.Name)

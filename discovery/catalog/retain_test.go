@@ -179,6 +179,9 @@ func TestDamagedFileOfRetainedInstancesIsIgnored(t *testing.T) {
 		}
 		h.restart()
 		h.want("after the restart", "api/1")
+		if err := h.catalog.FileError(); err == nil || !strings.Contains(err.Error(), retainedSuffix+".damaged") {
+			t.Errorf("FileError() = %v", err)
+		}
 	})
 }
 

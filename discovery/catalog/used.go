@@ -88,9 +88,9 @@ func (c *Catalog) openFollower(ctx context.Context) {
 	u.mu.confirmed, u.mu.fallback = time.Now(), c.cfg.Follow == FollowAll
 	needsWhole := u.mu.fallback
 	if c.cfg.File != "" {
-		u.file = &usedFile{u: u, path: c.cfg.File + cachefile.TopicsSuffix, readOnly: c.cfg.Follow == FollowAll}
+		u.file = &usedFile{Monitor: cachefile.Monitor{Path: c.cfg.File + cachefile.TopicsSuffix, Log: c.logger}, u: u, readOnly: c.cfg.Follow == FollowAll}
 		u.file.load()
-		needsWhole = needsWhole || u.saved.Whole || !u.saved.AllUsed.IsZero() || modifiedAfter(c.cfg.File, u.file.path)
+		needsWhole = needsWhole || u.saved.Whole || !u.saved.AllUsed.IsZero() || modifiedAfter(c.cfg.File, u.file.Path)
 	}
 	if needsWhole {
 		u.mu.Lock()
@@ -136,7 +136,7 @@ func (u *follower) close() {
 // fileError implements FileError.
 func (u *follower) fileError() (err error) {
 	if u.file != nil {
-		err = u.file.problem()
+		err = u.file.Problem()
 	}
 	if c := u.wholeCatalog(); c != nil {
 		err = errors.Join(err, c.FileError())

@@ -5,9 +5,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"slices"
 	"sync"
@@ -23,15 +21,8 @@ import (
 // a usedEntry in JSON, a newline, and a follow.Frame with the changes since the previous entry.
 
 const (
-	// usedAsideSuffix is appended to the name of an unusable file to move it out of the way.
-	usedAsideSuffix = ".unusable"
-
 	// saveDelay is how long changes are collected before they are appended.
 	saveDelay = 2 * time.Second
-	// confirmEvery is how often the file's time is updated while nothing changes.
-	confirmEvery = time.Minute
-	// checkRate limits the periodic reads that look for damage in the files, in bytes per second.
-	checkRate = 32 << 10
 	// A topic that is not lasting is saved once it is briefDelay old, so that a flood of random names
 	// does not reach the disk.
 	briefDelay = time.Minute
@@ -177,15 +168,12 @@ func (c *usedContent) applyTopic(e *topicEntry) error {
 
 // usedFile reads and writes the file of a follower.
 type usedFile struct {
+	cachefile.Monitor
 	u        *follower
-	path     string
 	readOnly bool
 
-	readErr  error                 // why the file was moved aside at the start
-	unusable string                // the former name of the file that was moved aside
-	writeErr atomic.Pointer[error] // why the last write failed
-	savedAt  atomic.Int64          // the time in the file, in Unix seconds
-	touched  atomic.Bool           // the next save must write even if nothing has changed
+	savedAt atomic.Int64 // the time in the file, in Unix seconds
+	touched atomic.Bool  // the next save must write even if nothing has changed
 
 	mu struct { // held while the file is written
 		sync.Mutex
@@ -206,11 +194,11 @@ func (f *usedFile) maxAge() time.Duration {
 	return cmp.Or(max(f.u.c.cfg.MaxAge, 0), cache.DefaultMaxAge)
 }
 
-// read returns the content of the base file and its journal.
-func (f *usedFile) read() (*usedContent, error) {
-	base, err := cachefile.ReadTopicsBase(f.path)
+// read reads the base file and its journal into f.mu.content.
+func (f *usedFile) read() error {
+	base, err := cachefile.ReadTopicsBase(f.Path)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	c := &usedContent{topics: map[Topic]savedTopic{}}
 	apply := func(entry []byte, _ int64) error {
@@ -220,46 +208,27 @@ func (f *usedFile) read() (*usedContent, error) {
 		return nil
 	}
 	if err := apply(base.Entry(), 0); err != nil {
-		return nil, err
+		return err
 	}
 	f.mu.baseTime = c.head.Time
-	journal, err := cachefile.OpenJournal(f.path+cachefile.JournalSuffix, base.Sum(), apply)
-	if name := f.path + cachefile.JournalSuffix; errors.Is(err, cachefile.ErrUnusable) && os.Rename(name, name+usedAsideSuffix) == nil {
-		// The base alone is a complete earlier state, with its own time.
-		f.readErr, f.unusable = err, name
-		f.u.c.logger.Warn("the cache file's journal is unusable; moving it aside", "file", name, "now", name+usedAsideSuffix, "error", err)
-		return f.read()
-	}
+	journal, err := cachefile.OpenJournal(f.Path+cachefile.JournalSuffix, base.Sum(), apply)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	f.mu.content, f.mu.journal, f.mu.baseSize, f.mu.baseSum = c, journal, int64(len(base)), base.Sum()
-	return c, nil
+	return nil
 }
 
 // load stages the file's topics in a new follower.
 func (f *usedFile) load() {
-	u, log, now := f.u, f.u.c.logger, time.Now()
-	c, err := f.read()
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return
-	case errors.Is(err, cachefile.ErrUnusable):
-		f.readErr, f.unusable = err, f.path
-		log.Warn("the cache file is unusable; moving it aside", "file", f.path, "now", f.path+usedAsideSuffix, "error", err)
-		if err := os.Rename(f.path, f.path+usedAsideSuffix); err != nil {
-			log.Warn("cannot move the cache file aside; it will be overwritten", "file", f.path, "error", err)
-		}
-		return
-	case err != nil:
-		log.Warn("cannot read the cache file", "file", f.path, "error", err)
-		f.writeErr.Store(&err) // report the error until a write replaces the file
+	if !f.Load(f.read) {
 		return
 	}
+	u, c, log, now := f.u, f.mu.content, f.Log, time.Now()
 	usable := c.cluster != nil && c.topics[Topic{kind: kindBase}].known
 	if limit := f.maxAge(); usable && now.Sub(c.head.Time) > limit {
 		// The file still says which topics to follow.
-		log.Warn("the cache file is too old to be used", "file", f.path, "time", c.head.Time, "limit", limit)
+		log.Warn("the cache file is too old to be used", "file", f.Path, "time", c.head.Time, "limit", limit)
 		usable = false
 	}
 	b := newBuilder(nil)
@@ -273,7 +242,7 @@ func (f *usedFile) load() {
 	}
 	u.mu.added, u.all.lastUsed = 0, notAfterNow(c.head.AllUsed)
 	if usable {
-		log.Info("serving the cache file until the store has been read", "file", f.path, "topics", len(c.topics)-1, "revision", c.rev, "time", c.head.Time)
+		log.Info("serving the cache file until the store has been read", "file", f.Path, "topics", len(c.topics)-1, "revision", c.rev, "time", c.head.Time)
 		u.cluster, u.rev, u.fromFile, u.sites = c.cluster, c.rev, true, []*Snapshot{b.publish(c.rev, now)}
 		u.syncedAt, u.mu.confirmed = notAfterNow(c.head.Time), notAfterNow(c.head.Time)
 	}

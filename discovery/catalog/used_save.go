@@ -1,7 +1,6 @@
 package catalog
 
 import (
-	"fmt"
 	"os"
 	"time"
 
@@ -11,7 +10,7 @@ import (
 
 // outdated reports whether the file should record that the topics were current at the given time.
 func (f *usedFile) outdated(confirmed time.Time) bool {
-	return confirmed.Sub(time.Unix(f.savedAt.Load(), 0)) >= confirmEvery
+	return confirmed.Sub(time.Unix(f.savedAt.Load(), 0)) >= cachefile.ConfirmEvery
 }
 
 // touch makes the next save write to the file.
@@ -34,7 +33,7 @@ func (f *usedFile) capture(old *usedContent, end bool) *usedContent {
 			c.head.WholeFrom = w.floor
 		}
 		if u.all.idle(now) <= allIdle {
-			c.head.AllUsed = u.all.lastUsed.Truncate(confirmEvery).UTC()
+			c.head.AllUsed = u.all.lastUsed.Truncate(cachefile.ConfirmEvery).UTC()
 		}
 	}
 	p, retainer := new(partial), u.c.Snapshot()
@@ -83,7 +82,7 @@ func (f *usedFile) save(end bool) {
 		return
 	}
 	if f.mu.journal != nil && !f.intact(end) {
-		f.u.c.logger.Warn("the cache file was damaged or removed; writing it again", "file", f.path)
+		f.Log.Warn("the cache file was damaged or removed; writing it again", "file", f.Path)
 		f.mu.journal = nil
 	}
 	entry, changed := c.encodeEntry(old)
@@ -91,7 +90,7 @@ func (f *usedFile) save(end bool) {
 	if end {
 		defer f.merge()
 	}
-	if touched := f.touched.Swap(false); !changed && !touched && f.mu.journal != nil && later < confirmEvery && (!end || later <= 0) {
+	if touched := f.touched.Swap(false); !changed && !touched && f.mu.journal != nil && later < cachefile.ConfirmEvery && (!end || later <= 0) {
 		return
 	}
 	var err error
@@ -102,16 +101,10 @@ func (f *usedFile) save(end bool) {
 	} else if end {
 		err = j.Sync()
 	}
-	log := f.u.c.logger
-	if err != nil {
-		if f.mu.journal = nil; f.writeErr.Swap(&err) == nil {
-			log.Warn("cannot write the cache file; after a restart during a store outage, cached data would be stale or missing", "file", f.path, "error", err)
-		}
+	if f.Wrote(err); err != nil {
+		f.mu.journal = nil
 		f.u.saveSoon(time.Now())
 		return
-	}
-	if f.writeErr.Swap(nil) != nil {
-		log.Info("the cache file is writable again", "file", f.path)
 	}
 	f.mu.content = c
 	f.savedAt.Store(c.head.Time.Unix())
@@ -128,50 +121,34 @@ func (f *usedFile) merge() {
 // at the end, if the base file has been written to, and otherwise periodically. The caller must hold
 // f.mu.
 func (f *usedFile) intact(end bool) bool {
-	info, err := os.Stat(f.path)
+	info, err := os.Stat(f.Path)
 	if err != nil || !info.Mode().IsRegular() || info.Size() != f.mu.baseSize {
 		return false
 	}
-	every := max(confirmEvery, time.Duration((f.mu.baseSize+f.mu.journal.Size())/checkRate)*time.Second)
+	every := cachefile.CheckEvery(f.mu.baseSize + f.mu.journal.Size())
 	if !end && info.ModTime().Equal(f.mu.modified) && time.Since(f.mu.checked) < every {
 		return true
 	}
 	f.mu.checked, f.mu.modified = time.Now(), info.ModTime()
-	if base, err := cachefile.ReadTopicsBase(f.path); err != nil || base.Sum() != f.mu.baseSum {
+	if base, err := cachefile.ReadTopicsBase(f.Path); err != nil || base.Sum() != f.mu.baseSum {
 		return false
 	}
-	j, err := cachefile.OpenJournal(f.path+cachefile.JournalSuffix, f.mu.baseSum, func([]byte, int64) error { return nil })
+	j, err := cachefile.OpenJournal(f.Path+cachefile.JournalSuffix, f.mu.baseSum, func([]byte, int64) error { return nil })
 	return err == nil && j.Size() == f.mu.journal.Size()
-}
-
-func fileExists(path string) bool {
-	_, err := os.Lstat(path)
-	return err == nil
 }
 
 // rewrite replaces the base file and starts a new journal.
 func (f *usedFile) rewrite(c *usedContent) error {
 	entry, _ := c.encodeEntry(new(usedContent))
 	data := cachefile.NewTopicsBase(entry)
-	err := atomicfile.WriteFile(f.path, atomicfile.Options{}, data)
-	if cachefile.IsFull(err) && cachefile.DropJournal(f.path, int64(len(data))) {
-		err = atomicfile.WriteFile(f.path, atomicfile.Options{}, data)
+	err := atomicfile.WriteFile(f.Path, atomicfile.Options{}, data)
+	if cachefile.IsFull(err) && cachefile.DropJournal(f.Path, int64(len(data))) {
+		err = atomicfile.WriteFile(f.Path, atomicfile.Options{}, data)
 	}
 	if err != nil {
 		return err
 	}
-	f.mu.journal, f.mu.baseSize, f.mu.baseSum = cachefile.NewJournal(f.path+cachefile.JournalSuffix, data.Sum()), int64(len(data)), data.Sum()
+	f.mu.journal, f.mu.baseSize, f.mu.baseSum = cachefile.NewJournal(f.Path+cachefile.JournalSuffix, data.Sum()), int64(len(data)), data.Sum()
 	f.mu.baseTime = c.head.Time
-	return nil
-}
-
-// problem returns the file's part of FileError. A damaged file is reported until it is deleted.
-func (f *usedFile) problem() error {
-	if err := f.writeErr.Load(); err != nil {
-		return fmt.Errorf("%s is not up to date (%w), so after a restart during a store outage, cached data would be stale or missing: check the disk", f.path, *err)
-	}
-	if aside := f.unusable + usedAsideSuffix; f.readErr != nil && fileExists(aside) {
-		return fmt.Errorf("%s was unusable at startup and has been renamed (%w): check the disk, then delete %s", f.unusable, f.readErr, aside)
-	}
 	return nil
 }

@@ -3,11 +3,7 @@ package cache
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io/fs"
-	"log/slog"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -24,27 +20,19 @@ const (
 	saveEvery = 2 * time.Second
 	// retryRate limits the attempts to write a whole file after a failure, in bytes per second.
 	retryRate = 1 << 20
-	// confirmEvery is how often the timestamp of an unchanged cache is updated. After a crash, the
-	// data looks older than it is by at most that interval.
-	confirmEvery = time.Minute
-	// asideSuffix is appended to the name of an unusable cache file to move it out of the way.
-	asideSuffix = ".unusable"
 )
 
 // diskCache saves a feed's keys to Config.File. It keeps only the unsaved changes in memory, so a
 // file that has been lost can be replaced only by listing the prefix again.
 type diskCache struct {
-	path, prefix  string
+	cachefile.Monitor
+	prefix        string
 	maxAge        time.Duration
-	log           *slog.Logger
 	lastConfirmed func() time.Time
 	relist        func()        // asks the feed for a full listing
 	wake          chan struct{} // asks for a save before the next tick
 
-	readErr   error                 // why a file could not be used at startup and was moved aside
-	unusable  string                // the former name of that file
-	writeErr  atomic.Pointer[error] // why the last write failed
-	inListing atomic.Bool           // the feed is listing the prefix
+	inListing atomic.Bool // the feed is listing the prefix
 
 	// busy is a channel used as a lock, so that the feed can give up on a disk that hangs. It guards
 	// the files and the fields below it.
@@ -67,7 +55,7 @@ type diskCache struct {
 // That mirror applies each update both to m and to the file.
 func (f *Feed) openFile(m Mirror) Mirror {
 	d := &diskCache{
-		path: f.cfg.File, prefix: f.cfg.Prefix, maxAge: f.cfg.MaxAge, log: f.cfg.Logger, lastConfirmed: f.lastConfirmed,
+		Monitor: cachefile.Monitor{Path: f.cfg.File, Log: f.cfg.Logger}, prefix: f.cfg.Prefix, maxAge: f.cfg.MaxAge, lastConfirmed: f.lastConfirmed,
 		relist: func() { signal(f.resync) }, wake: make(chan struct{}, 1), busy: make(chan struct{}, 1),
 	}
 	f.file = d
@@ -77,59 +65,40 @@ func (f *Feed) openFile(m Mirror) Mirror {
 	return &recorder{next: m, feed: f, disk: d}
 }
 
-// open opens the file. If only its journal is damaged, open moves that aside: the base alone is a
-// complete copy of an earlier revision, with its own time.
-func (d *diskCache) open() (*cachefile.Copy, error) {
-	c, err := cachefile.Open(d.path)
-	journal := d.path + cachefile.JournalSuffix
-	if _, ok := errors.AsType[cachefile.JournalError](err); !ok || os.Rename(journal, journal+asideSuffix) != nil {
-		return c, err
-	}
-	d.readErr, d.unusable = err, journal
-	d.log.Warn("the cache file's journal is unusable; moving it aside", "file", journal, "now", journal+asideSuffix, "error", err)
-	return cachefile.Open(d.path)
-}
-
 // load applies the keys of the file to m, without committing them.
 func (d *diskCache) load(m Mirror) (head cachefile.Head, ok bool) {
 	now, keys, size := time.Now(), 0, int64(0)
 	d.checkedAt = now
-	c, err := d.open()
-	if err == nil {
+	var c *cachefile.Copy
+	ok = d.Load(func() (err error) {
+		if c, err = cachefile.Open(d.Path); err != nil {
+			return err
+		}
 		switch head = c.Head(); {
 		case head.Prefix != d.prefix:
-			err = cachefile.OtherPrefix(head)
+			return cachefile.OtherPrefix(head)
 		case now.Sub(head.Time) > d.maxAge:
-			d.log.Warn("the cache file is too old to be used", "file", d.path, "time", head.Time, "limit", d.maxAge)
-			return head, false
-		default:
-			m.Begin(true)
-			err = c.Each(nil, func(kv sdk.KV) error {
-				keys, size = keys+1, size+diskSize(kv)
-				m.Apply(sdk.Event{Type: sdk.Put, KV: kv})
-				return nil
-			})
+			return nil
 		}
-	}
+		m.Begin(true)
+		keys, size = 0, 0
+		return c.Each(nil, func(kv sdk.KV) error {
+			keys, size = keys+1, size+diskSize(kv)
+			m.Apply(sdk.Event{Type: sdk.Put, KV: kv})
+			return nil
+		})
+	})
 	switch {
-	case errors.Is(err, fs.ErrNotExist):
+	case !ok:
 		return head, false
-	case errors.Is(err, cachefile.ErrUnusable):
-		d.readErr, d.unusable = err, d.path
-		d.log.Warn("the cache file is unusable; moving it aside", "file", d.path, "now", d.path+asideSuffix, "error", err)
-		if err := cachefile.SetAside(d.path, asideSuffix); err != nil {
-			d.log.Warn("cannot move the cache file aside; it will be overwritten", "file", d.path, "error", err)
-		}
-		return head, false
-	case err != nil:
-		d.log.Warn("cannot read the cache file", "file", d.path, "error", err)
-		d.writeErr.Store(&err) // report the error until a write replaces the file
+	case now.Sub(head.Time) > d.maxAge:
+		d.Log.Warn("the cache file is too old to be used", "file", d.Path, "time", head.Time, "limit", d.maxAge)
 		return head, false
 	case head.Time.After(now):
-		d.log.Warn("the cache file's timestamp is in the future; counting its age from now", "file", d.path, "time", head.Time)
+		d.Log.Warn("the cache file's timestamp is in the future; counting its age from now", "file", d.Path, "time", head.Time)
 		head.Time = now
 	}
-	d.log.Info("serving the cache file until the store has been read", "file", d.path, "keys", keys, "revision", head.Revision, "time", head.Time)
+	d.Log.Info("serving the cache file until the store has been read", "file", d.Path, "keys", keys, "revision", head.Revision, "time", head.Time)
 	d.copy, d.mu.listedSize = c, size
 	return head, true
 }
@@ -178,7 +147,7 @@ func (d *diskCache) save(end bool) {
 	case state == lost:
 		d.repair()
 	}
-	if err := d.writeErr.Load(); err != nil && cachefile.IsFull(*err) {
+	if cachefile.IsFull(d.WriteErr()) {
 		d.makeRoom()
 	}
 }
@@ -243,7 +212,7 @@ func (d *diskCache) timestampDue(rev int64, at time.Time, force bool) bool {
 		return at.After(head.Time) || rev != head.Revision
 	}
 	// After a failure, a write also shows whether the disk works again.
-	return at.After(head.Time) && (now.Sub(head.Time) >= confirmEvery || d.writeErr.Load() != nil && !now.Before(d.retryAt))
+	return at.After(head.Time) && (now.Sub(head.Time) >= cachefile.ConfirmEvery || d.WriteErr() != nil && !now.Before(d.retryAt))
 }
 
 func addAll(keys []sdk.KV, add func(sdk.KV) error) error {
@@ -257,7 +226,7 @@ func addAll(keys []sdk.KV, add func(sdk.KV) error) error {
 
 // create replaces the file with the result of the given listing.
 func (d *diskCache) create(listing int, fill func(add func(sdk.KV) error) (cachefile.Head, error)) error {
-	c, err := cachefile.Create(d.path, d.prefix, fill)
+	c, err := cachefile.Create(d.Path, d.prefix, fill)
 	if err != nil {
 		return err
 	}
@@ -283,14 +252,14 @@ func (d *diskCache) repair() {
 	if d.inListing.Load() || d.replacing > listing || time.Now().Before(d.retryAt) {
 		return
 	}
-	if err := cachefile.Probe(d.path, size); err != nil {
+	if err := cachefile.Probe(d.Path, size); err != nil {
 		d.delayRetry(size)
 		d.report(err)
 		return
 	}
 	// Wait longer, in case the disk passes the probe but keeps failing otherwise.
 	d.delayRetry(4 * size)
-	d.log.Info("listing the prefix again to replace the cache file", "file", d.path)
+	d.Log.Info("listing the prefix again to replace the cache file", "file", d.Path)
 	d.replacing = listing + 1
 	d.relist()
 }
@@ -300,28 +269,5 @@ func (d *diskCache) report(err error) {
 	if errors.Is(err, cachefile.ErrChanged) || errors.Is(err, cachefile.ErrUnusable) {
 		d.copy = nil
 	}
-	d.setError(err)
-}
-
-func (d *diskCache) setError(err error) {
-	if err == nil {
-		if d.writeErr.Swap(nil) != nil {
-			d.log.Info("the cache file is writable again", "file", d.path)
-		}
-	} else if d.writeErr.Swap(&err) == nil {
-		d.log.Warn("cannot write the cache file; after a restart during a store outage, cached data would be stale or missing", "file", d.path, "error", err)
-	}
-}
-
-// problem implements [Feed.FileError]. A damaged file is reported until the operator deletes it.
-func (d *diskCache) problem() error {
-	if err := d.writeErr.Load(); err != nil {
-		return fmt.Errorf("%s is not up to date (%w), so after a restart during a store outage, cached data would be stale or missing: check the disk", d.path, *err)
-	}
-	if d.readErr != nil {
-		if _, err := os.Lstat(d.unusable + asideSuffix); err == nil {
-			return fmt.Errorf("%s was unusable at startup and has been renamed (%w): check the disk, then delete %s", d.unusable, d.readErr, d.unusable+asideSuffix)
-		}
-	}
-	return nil
+	d.Wrote(err)
 }

@@ -185,7 +185,7 @@ func (f *Feed) FileError() error {
 	if f.file == nil {
 		return nil
 	}
-	return f.file.problem()
+	return f.file.Problem()
 }
 
 // Ask requests a progress notification, so that the mirror learns the store's revision even if no

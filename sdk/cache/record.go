@@ -78,9 +78,9 @@ func (d *diskCache) addChanges(rev int64, events []sdk.Event) {
 	full := d.mu.size > chunkSize
 	d.mu.Unlock()
 	if overflow {
-		d.setError(errDiskBehind)
+		d.Wrote(errDiskBehind)
 	}
-	if full && d.writeErr.Load() == nil {
+	if full && d.WriteErr() == nil {
 		signal(d.wake)
 	}
 }
@@ -188,7 +188,7 @@ var errAborted = errors.New("the listing was aborted")
 func (d *diskCache) startSpool() *spool {
 	s := &spool{disk: d, failed: make(chan struct{})}
 	if !d.tryLock() {
-		d.setError(errDiskBehind)
+		d.Wrote(errDiskBehind)
 		return s
 	}
 	s.chunks = make(chan chunk)
@@ -225,7 +225,7 @@ func (s *spool) send(c chunk) {
 	case <-s.failed:
 		s.abort()
 	case <-time.After(maxDiskWait):
-		s.disk.setError(errDiskBehind)
+		s.disk.Wrote(errDiskBehind)
 		s.abort()
 	}
 }

@@ -14,8 +14,6 @@ const (
 	mergesPerMaxAge = 2
 	// maxCloseMerge is how long Close tries to merge the journal.
 	maxCloseMerge = 5 * time.Second
-	// checkRate limits the reads that look for damage in the files, in bytes per second.
-	checkRate = 32 << 10
 )
 
 // diskSize approximates the space that a key takes in a base file.
@@ -31,7 +29,7 @@ func (d *diskCache) tidy() {
 			d.delayRetry(d.copy.Size())
 		}
 		d.report(err)
-	case now.Sub(d.checkedAt) >= max(confirmEvery, time.Duration(d.copy.Size()/checkRate)*time.Second):
+	case now.Sub(d.checkedAt) >= cachefile.CheckEvery(d.copy.Size()):
 		d.checkedAt = now
 		if err := d.copy.Scan(nil, func(sdk.KV) error { return nil }); err != nil {
 			d.report(err)
@@ -55,7 +53,7 @@ func (d *diskCache) mergeAtClose() {
 	ctx, cancel := context.WithTimeout(context.Background(), maxCloseMerge)
 	defer cancel()
 	if err := d.copy.MergeContext(ctx); err != nil {
-		d.log.Warn("cannot merge the journal into the cache file", "file", d.path, "error", err)
+		d.Log.Warn("cannot merge the journal into the cache file", "file", d.Path, "error", err)
 		if err := d.copy.Sync(); err != nil {
 			d.report(err)
 		}
@@ -80,10 +78,10 @@ func (d *diskCache) makeRoom() {
 		})
 	}
 	d.roomAt = time.Now().Add(time.Duration(4*size) * time.Second / retryRate)
-	if !cachefile.DropJournal(d.path, size) {
+	if !cachefile.DropJournal(d.Path, size) {
 		return
 	}
-	d.log.Warn("the disk is full; removed the journal to make room for a new cache file", "file", d.path)
+	d.Log.Warn("the disk is full; removed the journal to make room for a new cache file", "file", d.Path)
 	d.copy, d.tight, d.retryAt = nil, true, time.Time{}
 	d.mu.Lock()
 	d.mu.listedSize = size

@@ -56,19 +56,11 @@ func Open(path string) (*Copy, error) {
 		}
 		return nil
 	})
-	if errors.Is(err, ErrUnusable) {
-		return nil, JournalError{err}
-	}
 	if err != nil {
 		return nil, err
 	}
 	return c, nil
 }
-
-// A JournalError is the error of [Open] if the base is intact but its journal is unusable.
-type JournalError struct{ error }
-
-func (e JournalError) Unwrap() error { return e.error }
 
 // Base returns the size of the base file and the time at which its keys were current.
 func (c *Copy) Base() (size int64, at time.Time) { return c.baseSize, c.baseTime }
@@ -161,16 +153,6 @@ func (c *Copy) MergeContext(ctx context.Context) error {
 	})
 	if err == nil {
 		*c = *merged
-	}
-	return err
-}
-
-// SetAside appends suffix to the name of the base file at path, and removes its journal, which is of
-// no use without the base.
-func SetAside(path, suffix string) error {
-	err := os.Rename(path, path+suffix)
-	if removeErr := os.Remove(path + JournalSuffix); !errors.Is(removeErr, os.ErrNotExist) {
-		err = cmp.Or(err, removeErr)
 	}
 	return err
 }

@@ -70,6 +70,19 @@ func NewJournal(path string, base [sha256.Size]byte) *Journal {
 // ignored. For any other damage the error matches [ErrUnusable], and the caller must discard the
 // records that it has received.
 func OpenJournal(path string, base [sha256.Size]byte, fn func(record []byte, offset int64) error) (*Journal, error) {
+	j, err := readJournal(path, base, fn)
+	if errors.Is(err, ErrUnusable) {
+		err = journalError{err}
+	}
+	return j, err
+}
+
+// A journalError means that a journal is unusable, whereas its base may be intact.
+type journalError struct{ error }
+
+func (e journalError) Unwrap() error { return e.error }
+
+func readJournal(path string, base [sha256.Size]byte, fn func(record []byte, offset int64) error) (*Journal, error) {
 	j := &Journal{path: path, base: base}
 	f, size, err := openRegular(path, 3*maxSize)
 	if errors.Is(err, fs.ErrNotExist) {

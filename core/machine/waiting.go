@@ -64,8 +64,8 @@ func (p Permit) markTarget(key []byte) ([]byte, bool) {
 }
 
 // checkMarkPut validates a put of a waiter's marker key. The put must have a lease and an empty
-// value. If the key's name identifies a user (see keyspace.MarkSignature), that user must be the caller,
-// because members later act with that user's permissions.
+// value. If the key's name identifies a user (see keyspace.MarkSignature), that user must be the
+// caller, because members later act with that user's permissions.
 func (p Permit) checkMarkPut(r *putRequest) error {
 	mark, ok := parseMark(r.key)
 	if !ok || p.level < waitingLevel {

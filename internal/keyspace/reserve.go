@@ -57,8 +57,8 @@ func (c Class) Limit(quota int64) int64 {
 	return 0
 }
 
-// ClassOfKey returns the class of a put to key. If overwriteOnly is true, the class applies only to a
-// put that overwrites an existing key. A put that creates the key, such as a new registration, is
+// ClassOfKey returns the class of a put to key. If overwriteOnly is true, the class applies only to
+// a put that overwrites an existing key. A put that creates the key, such as a new registration, is
 // then an ordinary write.
 func ClassOfKey(key []byte) (c Class, overwriteOnly bool) {
 	k, _ := kindOf(key)
@@ -68,10 +68,10 @@ func ClassOfKey(key []byte) (c Class, overwriteOnly bool) {
 // MaxRecord is the maximum combined size of key and value for a put of ClassRecord.
 const MaxRecord = 4 << 10
 
-// IsRecord reports whether a put is small enough for ClassRecord, and its kind is one that the leader
-// sweeps. The class applies only if the put also has the form of the leader's sweep: it is in a
-// nested transaction, and its user has the root role or authentication is off. Agents write the
-// same keys, but must not create them from the reserve.
+// IsRecord reports whether a put is small enough for ClassRecord, and its kind is one that the
+// leader sweeps. The class applies only if the put also has the form of the leader's sweep: it is
+// in a nested transaction, and its user has the root role or authentication is off. Agents write
+// the same keys, but must not create them from the reserve.
 func IsRecord(key, value []byte) bool {
 	k, _ := kindOf(key)
 	return k.Swept && len(key)+len(value) <= MaxRecord
@@ -84,8 +84,8 @@ func IsFreeing(key, value []byte) bool {
 	return len(key)+len(value) <= MaxRecord && hasPrefix(key, ConsulLocks) && !bytes.Contains(value, []byte(`"session"`))
 }
 
-// ClassOfQueue returns the class of a put in a transaction of a queue. Producers also write below items/,
-// which has no class.
+// ClassOfQueue returns the class of a put in a transaction of a queue. Producers also write below
+// items/, which has no class.
 func ClassOfQueue(key, value []byte, leased bool) Class {
 	switch suffix := key[max(0, len(key)-maxItemSuffix):]; {
 	case len(key)+len(value) > MaxReservePut:
@@ -111,9 +111,9 @@ func isQueueToken(key []byte) bool {
 	return containsAny(key, "/marks/", "/present/", "/waiting/", "/keepers/")
 }
 
-// reserveLeaseTag is the upper 32 bits of the lease IDs that may be granted from the reserve. A request to
-// grant a lease names no key, so only the lease ID can distinguish the lease of an override or a
-// session from any other.
+// reserveLeaseTag is the upper 32 bits of the lease IDs that may be granted from the reserve. A
+// request to grant a lease names no key, so only the lease ID can distinguish the lease of an
+// override or a session from any other.
 const reserveLeaseTag = 0x6d757374
 
 // ReserveLeaseID returns the nth lease ID that may be granted from the reserve.

@@ -63,8 +63,8 @@ func (c *Catalog) AwaitLinks(ctx context.Context, rev int64) error {
 }
 
 // Settled calls fn with the latest snapshot, which may be nil, at a moment when Config.OnChange has
-// reported exactly the changes in that snapshot. Nothing is published until fn returns. OnChange must
-// not call Settled.
+// reported exactly the changes in that snapshot. Nothing is published until fn returns. OnChange
+// must not call Settled.
 func (c *Catalog) Settled(fn func(*Snapshot)) {
 	c.publishing.Lock()
 	defer c.publishing.Unlock()

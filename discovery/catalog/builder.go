@@ -9,13 +9,13 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// A builder derives one snapshot from the previous one by copy-on-write. A mirror feeds it with keys
-// and a draft with the records of topics. It is not safe for concurrent use.
+// A builder derives one snapshot from the previous one by copy-on-write. A mirror feeds it with
+// keys and a draft with the records of topics. It is not safe for concurrent use.
 type builder struct {
 	e    *edit
 	snap Snapshot
-	// changed holds the views that this builder has created and may modify in place, and nil for the
-	// services that it has removed.
+	// changed holds the views that this builder has created and may modify in place, and nil for
+	// the services that it has removed.
 	changed map[ServiceName]*ServiceView
 	// touchedHosts holds the nodes for which the result of Snapshot.Host may have changed.
 	touchedHosts map[string]bool
@@ -239,8 +239,8 @@ func (b *builder) deleteInstance(ref discovery.Ref, rev int64) *discovery.Health
 	return old.Health
 }
 
-// putMember stores an instance or a worker in its service, but not in the indexes. It returns the view
-// with the same ID that it has replaced, or nil.
+// putMember stores an instance or a worker in its service, but not in the indexes. It returns the
+// view with the same ID that it has replaced, or nil.
 func (b *builder) putMember(v *ServiceView, n *InstanceView) (old *InstanceView) {
 	list := &v.Instances
 	if n.Instance.Worker {
@@ -295,7 +295,8 @@ func (b *builder) mutableNode(nodes *trie[*nodeList], node string) *nodeList {
 	return n
 }
 
-// indexNode replaces one view of an instance with another in the lists of the nodes. Either may be nil.
+// indexNode replaces one view of an instance with another in the lists of the nodes. Either may be
+// nil.
 func (b *builder) indexNode(old, now *InstanceView) {
 	if old != nil && (now == nil || old.Instance.Node != now.Instance.Node || old.Instance.Worker != now.Instance.Worker) {
 		b.removeFromNode(old)

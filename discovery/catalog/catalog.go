@@ -49,8 +49,8 @@ type Config struct {
 	// FollowUsed, if that file is the more recent one. Snapshots are then partial until the registry
 	// has been read, so every consumer must call [Snapshot.Knows].
 	AcceptPartial bool
-	// LeaseTTL, if set, is the usual TTL of the hosts' leases. After an outage, the catalog then gives
-	// hosts that much time to return before it treats them as suspect.
+	// LeaseTTL, if set, is the usual TTL of the hosts' leases. After an outage, the catalog then
+	// gives hosts that much time to return before it treats them as suspect.
 	LeaseTTL time.Duration
 }
 

@@ -66,7 +66,8 @@ func (c *Change) addPlaces(old, s *Snapshot) {
 	}
 }
 
-// addRelinked lists the content of each data centre that was added, was removed or has changed state.
+// addRelinked lists the content of each data centre that was added, was removed or has changed
+// state.
 func (c *Change) addRelinked() {
 	for _, l := range slices.Concat(c.Old.Links(), c.New.Links()) {
 		before, was := c.Old.Link(l.Name)
@@ -103,8 +104,8 @@ func (c *Change) compact() {
 	c.Services, c.Far, c.Hosts, c.Names = slices.Compact(c.Services), slices.Compact(c.Far), slices.Compact(c.Hosts), slices.Compact(c.Names)
 }
 
-// switched returns the Change between snapshots of which the second does not descend from the first.
-// old may be nil. What a partial snapshot does not know is not reported.
+// switched returns the Change between snapshots of which the second does not descend from the
+// first. old may be nil. What a partial snapshot does not know is not reported.
 func switched(old, s *Snapshot) Change {
 	ch := Change{Old: old, New: s, Resync: true}
 	if old == nil {

@@ -32,7 +32,7 @@
 //
 // # Restored or replaced clusters
 //
-// After a restore or a new bootstrap, the catalog reloads the whole registry. A service that would
+// After a restore or a new bootstrap, the catalog reads the registry again. A service that would
 // lose all of its instances retains them until one is registered again, for ten minutes at most,
 // and has ServiceView.RetainedSince set. Drained instances, overrides and policies are not
 // retained. The address of a host is retained in the same way, unless the host is lost. When the
@@ -61,8 +61,8 @@
 // the members are too old to serve topics. Snapshots are not partial meanwhile.
 //
 // One builder makes both kinds of snapshot, from keys (mirror.go) or from the records of topics
-// (used_draft.go), and one rule of retention applies to both (retain.go). A partial snapshot lists no
-// undecodable keys, and after a restore it can retain only what its topics held.
+// (used_draft.go), and one rule of retention applies to both (retain.go). A partial snapshot lists
+// no undecodable keys, and after a restore it can retain only what its topics held.
 //
 // # Cost
 //

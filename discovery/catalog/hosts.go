@@ -30,8 +30,8 @@ type Host struct {
 	details *hostrecord.Details // a result of hostrecord.ShareDetails, so that hosts can be compared
 }
 
-// Details returns what else the host's agent has recorded, or nil. The result is shared and must not
-// be modified. It exists for Muster's own use.
+// Details returns what else the host's agent has recorded, or nil. The result is shared and must
+// not be modified. It exists for Muster's own use.
 func (h Host) Details() *hostrecord.Details { return h.details }
 
 // A HostName names a node. DC is empty for the local data centre.

@@ -67,8 +67,8 @@ func addrKey(ip netip.Addr) string {
 	return string(b[:])
 }
 
-// index updates the indexes for one instance or worker. old is nil for a new one, and now is nil for a
-// removed one. v is the service after the change.
+// index updates the indexes for one instance or worker. old is nil for a new one, and now is nil
+// for a removed one. v is the service after the change.
 func (b *builder) index(v *ServiceView, old, now *InstanceView) {
 	b.indexNode(old, now)
 	if old != nil && old.Instance.Worker {

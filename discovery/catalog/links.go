@@ -55,8 +55,8 @@ func (l Link) State() string {
 // Problems returns Error and all other problems that the replicator reports, with remedies.
 func (l Link) Problems() []string { return l.reported().Problems() }
 
-// Replica returns the replica, even if it is unusable, and the replicator's cursor, which must not be
-// modified. It exists for Muster's own use. Other programs should call [Snapshot.In].
+// Replica returns the replica, even if it is unusable, and the replicator's cursor, which must not
+// be modified. It exists for Muster's own use. Other programs should call [Snapshot.In].
 func (l Link) Replica() (*Snapshot, *linkstate.Cursor) { return l.snap, l.cursor }
 
 // reported returns the link's cursor, which is the state that the replicator stores. The cursor's

@@ -91,8 +91,8 @@ func (s *Snapshot) knows(t Topic) bool {
 	return true
 }
 
-// hides reports whether the snapshot must report a local topic as absent although its indexes may have
-// entries for it. A retained instance is in all indexes, whichever of its topics are known.
+// hides reports whether the snapshot must report a local topic as absent although its indexes may
+// have entries for it. A retained instance is in all indexes, whichever of its topics are known.
 func (s *Snapshot) hides(t Topic) bool {
 	return s.part != nil && s.retaining() && s.part.topic(t) == nil
 }
@@ -125,8 +125,8 @@ func (p *partial) coversAddr(addr string) bool {
 	return err == nil && p.topic(AddrTopic("", ip)) != nil
 }
 
-// contentOf returns the instances and the names of the hosts that the local snapshot s has for a topic,
-// even if it hides them.
+// contentOf returns the instances and the names of the hosts that the local snapshot s has for a
+// topic, even if it hides them.
 func (s *Snapshot) contentOf(t Topic) (instances []*InstanceView, hosts []string) {
 	switch {
 	case t.kind == kindService:

@@ -38,9 +38,9 @@ func (s *Snapshot) replacedBy(history string) bool {
 	return s.history != history && s.history != "" && history != ""
 }
 
-// retainFrom adds what old, which may be nil, retains. If the cluster was restored or replaced since
-// old, it also retains the rest of old, except for drained instances and lost hosts. A partial
-// snapshot retains only what belongs to its topics.
+// retainFrom adds what old, which may be nil, retains. If the cluster was restored or replaced
+// since old, it also retains the rest of old, except for drained instances and lost hosts. A
+// partial snapshot retains only what belongs to its topics.
 func (b *builder) retainFrom(old *Snapshot, replaced bool, rev int64) {
 	if old == nil || !replaced && !old.retaining() {
 		return
@@ -88,9 +88,9 @@ func (s *Snapshot) allInstances() (all []*InstanceView) {
 	return all
 }
 
-// retain adds a copy of an instance, without its lease, that has been retained since the given time.
-// Like retainHost and retainName, it does nothing if that time is zero or there is a replacement. The
-// caller must call overrideRetained once it knows the current overrides.
+// retain adds a copy of an instance, without its lease, that has been retained since the given
+// time. Like retainHost and retainName, it does nothing if that time is zero or there is a
+// replacement. The caller must call overrideRetained once it knows the current overrides.
 func (b *builder) retain(i *InstanceView, since time.Time, rev int64) {
 	ref := i.Instance.Ref()
 	v := b.snap.stored(ref.NS, ref.Svc)
@@ -112,7 +112,8 @@ func (b *builder) retainHost(node string, h Host, since time.Time) {
 	}
 }
 
-// retainName keeps a service in the list of names of a partial snapshot, which may lack its instances.
+// retainName keeps a service in the list of names of a partial snapshot, which may lack its
+// instances.
 func (b *builder) retainName(n ServiceSummary, since time.Time) {
 	key := n.NS + "/" + n.Name
 	if _, listed := b.snap.retainedNames.get(key); !listed && !since.IsZero() {
@@ -179,8 +180,8 @@ func (s *Snapshot) retains(ref discovery.Ref, anyID bool) bool {
 	return found || anyID
 }
 
-// noteRegistered ends the retention of a service that has an instance again. A worker replaces only the
-// retained instance with its ID. Call noteRegistered before adding the instance or worker.
+// noteRegistered ends the retention of a service that has an instance again. A worker replaces only
+// the retained instance with its ID. Call noteRegistered before adding the instance or worker.
 func (b *builder) noteRegistered(ref discovery.Ref, worker bool, rev int64) {
 	switch {
 	case !b.snap.retaining(), worker && !b.snap.retains(ref, false):

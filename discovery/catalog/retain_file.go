@@ -47,14 +47,15 @@ type retainedInstance struct {
 // A retainedFile keeps what a whole snapshot retains across restarts.
 type retainedFile struct {
 	statefile.File
-	// saved is set once the file has been written. count and history then hold the number of services
-	// and hosts, and the history ID, at the last write.
+	// saved is set once the file has been written. count and history then hold the number of
+	// services and hosts, and the history ID, at the last write.
 	saved   bool
 	count   int
 	history string
 }
 
-// newRetainedFile returns the file that belongs to Config.File. If that is empty, it stores nothing.
+// newRetainedFile returns the file that belongs to Config.File. If that is empty, it stores
+// nothing.
 func newRetainedFile(cacheFile string, log *slog.Logger) *retainedFile {
 	f := &retainedFile{File: statefile.File{Loss: "the instances from before the cluster's restore may be missing", Log: log}}
 	if cacheFile != "" {
@@ -63,8 +64,8 @@ func newRetainedFile(cacheFile string, log *slog.Logger) *retainedFile {
 	return f
 }
 
-// save writes the file if the set of services and hosts that s retains has changed. It removes the file
-// if there are none. s may be nil.
+// save writes the file if the set of services and hosts that s retains has changed. It removes the
+// file if there are none. s may be nil.
 func (f *retainedFile) save(s *Snapshot) {
 	if f.Path == "" || s == nil {
 		return

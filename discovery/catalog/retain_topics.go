@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/internal/protocol/follow"
 )
 
-// A retainedEntry is a retained instance, host or name in the file of followed topics, which lists it
-// with each topic that it belongs to.
+// A retainedEntry is a retained instance, host or name in the file of followed topics, which lists
+// it with each topic that it belongs to.
 type retainedEntry struct {
 	Record []byte    `json:"record"`
 	Since  time.Time `json:"since"`

@@ -50,8 +50,8 @@ type follower struct {
 	// staged lists the subscriptions whose states may differ from those in part.
 	staged []*subscription
 	swept  time.Time
-	// overrides holds the overrides that may apply to retained instances, by key. It is nil if they have
-	// not been read.
+	// overrides holds the overrides that may apply to retained instances, by key. It is nil if they
+	// have not been read.
 	overrides map[string]*discovery.Override
 
 	mu struct {

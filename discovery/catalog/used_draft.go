@@ -80,8 +80,8 @@ func (d *draft) remove(t *Topic) bool {
 	return true
 }
 
-// feed passes the difference between two lists of a topic's items to the builders. It reports whether
-// there is any.
+// feed passes the difference between two lists of a topic's items to the builders. It reports
+// whether there is any.
 func (d *draft) feed(t *Topic, old, items []*item, rev int64) (differs bool) {
 	for was, is := range pairItems(old, items) {
 		if was == is {
@@ -211,8 +211,8 @@ func (d *draft) count(index *ordered[counted], it *item, by int, compare func(co
 	}
 }
 
-// finish returns the snapshots of the data centres, and adds the builders' changes to d.ch. The previous
-// local snapshot, old, may be nil.
+// finish returns the snapshots of the data centres, and adds the builders' changes to d.ch. The
+// previous local snapshot, old, may be nil.
 func (d *draft) finish(old *Snapshot) []*Snapshot {
 	sites := d.from
 	for _, b := range d.builders {

@@ -139,8 +139,8 @@ func (it *item) decode(r *follow.Record) error {
 	return nil
 }
 
-// Record returns the instance in the form in which a member sends it to a catalog under [FollowUsed],
-// without its data centre and its host. It exists for Muster's own use.
+// Record returns the instance in the form in which a member sends it to a catalog under
+// [FollowUsed], without its data centre and its host. It exists for Muster's own use.
 func (v *InstanceView) Record() *follow.Record {
 	in := &v.Instance
 	r := &follow.Record{

@@ -264,8 +264,8 @@ func TestFollowedTopicsMatchTheModel(t *testing.T) {
 // timeOfTest matches the times at which retentions begin, which differ between catalogs.
 var timeOfTest = regexp.MustCompile(`"RetainedSince":"[^0][^"]*"`)
 
-// playRetention is like playUsed, but also replaces the cluster. The follower has all topics from the
-// start, so it must retain the same as the whole copy.
+// playRetention is like playUsed, but also replaces the cluster. The follower has all topics from
+// the start, so it must retain the same as the whole copy.
 func playRetention(h *followedCluster, history *modeltest.History) error {
 	all := questions()
 	h.write("key dc/name us")
@@ -323,7 +323,8 @@ func playRetention(h *followedCluster, history *modeltest.History) error {
 	return nil
 }
 
-// checkRetention compares s with whole, and checks that the changes since old, if any, were reported.
+// checkRetention compares s with whole, and checks that the changes since old, if any, were
+// reported.
 func checkRetention(all []question, old, s, whole *catalog.Snapshot, changes []catalog.Change) error {
 	for _, q := range all {
 		ask := func(s *catalog.Snapshot) string { return timeOfTest.ReplaceAllString(q.ask(s), `"retained"`) }

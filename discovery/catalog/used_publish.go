@@ -37,8 +37,8 @@ func (u *follower) commit(now time.Time, resync bool) {
 	u.serve(u.adopt(d, findSite(d.from, "").retaining(), now))
 }
 
-// rebuild builds the partial snapshot again from its topics, so that it retains instances from served.
-// Use it when the partial snapshot does not descend from that one.
+// rebuild builds the partial snapshot again from its topics, so that it retains instances from
+// served. Use it when the partial snapshot does not descend from that one.
 func (u *follower) rebuild(served *Snapshot, now time.Time) {
 	p := u.part.part
 	d := &draft{part: &partial{cluster: p.cluster, topics: p.topics}, e: new(edit), changed: true}
@@ -50,8 +50,8 @@ func (u *follower) rebuild(served *Snapshot, now time.Time) {
 	u.adopt(d, b.snap.retaining(), now)
 }
 
-// adopt makes the result of d the latest partial snapshot, and returns how it differs from the previous
-// one. retaining is set if d may retain anything.
+// adopt makes the result of d the latest partial snapshot, and returns how it differs from the
+// previous one. retaining is set if d may retain anything.
 func (u *follower) adopt(d *draft, retaining bool, now time.Time) Change {
 	if retaining {
 		b := d.site("")
@@ -83,8 +83,8 @@ func (u *follower) adopt(d *draft, retaining bool, now time.Time) Change {
 	return ch
 }
 
-// assemble moves the snapshots of the data centres to the current revision. It returns the local one,
-// which has the others as replicas if links are followed.
+// assemble moves the snapshots of the data centres to the current revision. It returns the local
+// one, which has the others as replicas if links are followed.
 func (u *follower) assemble(p *partial, now time.Time) *Snapshot {
 	site := func(dc string) *Snapshot {
 		s := *findSite(u.sites, dc)

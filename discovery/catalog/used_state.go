@@ -55,5 +55,6 @@ func (st *topicState) changesService(old *topicState) bool {
 	return !slices.EqualFunc(st.items, old.items, sameContent)
 }
 
-// sameContent reports whether two items, which may be nil, differ at most in their hosts and revisions.
+// sameContent reports whether two items, which may be nil, differ at most in their hosts and
+// revisions.
 func sameContent(a, b *item) bool { return a == b || a != nil && b != nil && a.content == b.content }

@@ -310,8 +310,8 @@ func (s *session) apply(f *follow.Frame, now time.Time) error {
 	return s.publish(f, reread, now)
 }
 
-// publish commits the staged updates at the revision of f. reread is set if the overrides of retained
-// instances may have changed.
+// publish commits the staged updates at the revision of f. reread is set if the overrides of
+// retained instances may have changed.
 func (s *session) publish(f *follow.Frame, reread bool, now time.Time) error {
 	u, old := s.u, s.u.part
 	replaced := old != nil && (old.history != f.Cluster.History || f.Rev < old.rev)

@@ -184,8 +184,8 @@ func BenchmarkFollowedChange(b *testing.B) {
 	runtime.KeepAlive(players)
 }
 
-// fleetUpdates returns the topics and updates for the first services of a fleet, and for the nodes and
-// addresses of its first instances.
+// fleetUpdates returns the topics and updates for the first services of a fleet, and for the nodes
+// and addresses of its first instances.
 func fleetUpdates(services, places int) (topics []Topic, updates []follow.Update) {
 	f := testFleet{instances: 17_200}
 	records := map[Topic][]follow.Record{}
@@ -210,8 +210,8 @@ func fleetUpdates(services, places int) (topics []Topic, updates []follow.Update
 	return topics, append(updates, emptyBase)
 }
 
-// BenchmarkFollowedLookup looks up one service. It also reports the live heap of the only catalog in a
-// process, which includes the records. Run each case in a process of its own.
+// BenchmarkFollowedLookup looks up one service. It also reports the live heap of the only catalog
+// in a process, which includes the records. Run each case in a process of its own.
 func BenchmarkFollowedLookup(b *testing.B) {
 	for _, size := range []struct{ services, places int }{{5, 1}, {20, 1}, {100, 1}, {20, 100}} {
 		b.Run(fmt.Sprintf("%d_services_%d_nodes", size.services, size.places), func(b *testing.B) {

@@ -16,8 +16,9 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// The member knows nothing of retained instances, so the stream does not update them. While there are
-// any, a session reads their overrides itself, and follows the topics that show their replacement.
+// The member knows nothing of retained instances, so the stream does not update them. While there
+// are any, a session reads their overrides itself, and follows the topics that show their
+// replacement.
 
 // maxOverrideReads is the number of prefixes that one transaction reads.
 const maxOverrideReads = 64
@@ -52,9 +53,9 @@ func (s *session) tendRetained(f *follow.Frame, now time.Time) (reread bool, err
 	return overrides != nil, err
 }
 
-// followRetained looks at what the topics retain from the served snapshot, or are about to retain in the
-// given history. It subscribes to the topics that would show a replacement, and returns the prefixes of
-// the overrides that may apply.
+// followRetained looks at what the topics retain from the served snapshot, or are about to retain
+// in the given history. It subscribes to the topics that would show a replacement, and returns the
+// prefixes of the overrides that may apply.
 func (u *follower) followRetained(history string) map[string]bool {
 	served := u.c.Snapshot()
 	if served == nil || !served.retaining() && !served.replacedBy(history) {
@@ -103,8 +104,8 @@ func (st *topicState) hasInstanceOf(ref discovery.Ref) bool {
 	})
 }
 
-// readOverrides returns the overrides under the prefixes at the revision of f, by key. It returns nil if
-// they cannot have changed.
+// readOverrides returns the overrides under the prefixes at the revision of f, by key. It returns
+// nil if they cannot have changed.
 func (s *session) readOverrides(prefixes map[string]bool, f *follow.Frame, now time.Time) (map[string]*discovery.Override, error) {
 	u := s.u
 	if len(prefixes) == 0 {

@@ -199,6 +199,7 @@ func (u *follower) serve(ch Change) {
 		ch = switched(served, u.part)
 		defer u.reviewWhole(time.Now())
 	case served != nil && (served.history != u.part.history || served.rev > u.part.rev):
+		// The cluster was restored, replaced or rolled back.
 		u.rebuild(served, time.Now())
 		refused := ch.Refused
 		ch = switched(served, u.part)

@@ -28,9 +28,9 @@
 // A torn tail of the journal is ignored, which leaves an earlier revision with its own time. Other
 // damage makes the whole copy unusable.
 //
-// A catalog that follows only some topics has another kind of base file, a [TopicsBase], and a journal
-// of its own entries. A [Monitor] moves unusable files of either kind aside, and reports them and failed
-// writes.
+// A catalog that follows only some topics has another kind of base file, a [TopicsBase], and a
+// journal of its own entries. A [Monitor] moves unusable files of either kind aside, and reports
+// them and failed writes.
 //
 // Functions may be called concurrently for different files.
 package cachefile

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// ConfirmEvery is how often the time in an unchanged cache file is updated. After a crash, the data
-	// looks older than it is by at most that interval.
+	// ConfirmEvery is how often the time in an unchanged cache file is updated. After a crash, the
+	// data looks older than it is by at most that interval.
 	ConfirmEvery = time.Minute
 	// checkRate limits the reads that look for damage, in bytes per second.
 	checkRate = 32 << 10
@@ -37,9 +37,9 @@ type Monitor struct {
 	writeErr atomic.Pointer[error]
 }
 
-// Load calls read, which reads both files, and reports whether that has succeeded. It moves an unusable
-// file aside. If that is the journal, it calls read again, because the base alone is a complete earlier
-// state with its own time.
+// Load calls read, which reads both files, and reports whether that has succeeded. It moves an
+// unusable file aside. If that is the journal, it calls read again, because the base alone is a
+// complete earlier state with its own time.
 func (m *Monitor) Load(read func() error) bool {
 	err, journal := read(), m.Path+JournalSuffix
 	if _, ok := errors.AsType[journalError](err); ok && os.Rename(journal, journal+asideSuffix) == nil {
@@ -90,8 +90,8 @@ func (m *Monitor) WriteErr() error {
 	return nil
 }
 
-// Problem returns a one-line error with a remedy, or nil. A file that Load has moved aside is reported
-// until the operator deletes it.
+// Problem returns a one-line error with a remedy, or nil. A file that Load has moved aside is
+// reported until the operator deletes it.
 func (m *Monitor) Problem() error {
 	if err := m.WriteErr(); err != nil {
 		return fmt.Errorf("%s is not up to date (%w), so after a restart during a store outage, cached data would be stale or missing: check the disk", m.Path, err)

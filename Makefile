@@ -54,7 +54,8 @@ test-packages race: export MUSTER_E2E_BINARY = $(CURDIR)/$(BIN)/muster
 test: test-packages test-sim ## Run all tests and the fixed simulation seeds; SKIP leaves out directories
 
 test-packages: deps build
-	$(GO) test -vet=off -count=1 -timeout 20m -p $(AT_ONCE) $$($(GO) list $(PKGS) | $(call except,core/simtest internal/test/platform $(SKIP)) | $(LONGEST_FIRST))
+	@set -o pipefail; packages=$$($(GO) list $(PKGS) | $(call except,core/simtest internal/test/platform $(SKIP)) | $(LONGEST_FIRST)); \
+	  $(GO) test -json -vet=off -count=1 -timeout 20m -p $(AT_ONCE) $$packages | $(GO) run ./internal/testutil/progress $$(wc -w <<<$$packages)
 	$(GO) test -vet=off -count=1 -timeout 20m ./internal/test/platform
 
 test-sim:

@@ -1,0 +1,158 @@
+// Command progress reads the output of "go test -json" and prints each package's result as soon as
+// it is known. The go command itself prints results in the order of its arguments, so one slow
+// package would hide all others for minutes.
+//
+// Usage:
+//
+//	go test -json PACKAGES | go run ./internal/testutil/progress NUMBER-OF-PACKAGES
+//
+// It prints the output of failed tests, and the packages that are still running after each quiet
+// half minute. Its exit code says nothing about the tests, so use it with the shell's pipefail.
+package main
+
+import (
+	"bufio"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+)
+
+const quietLimit = 30 * time.Second
+
+// An event is a line of the input; see "go doc test2json".
+type event struct {
+	Action, Package, Test, Output string
+	Elapsed                       float64
+}
+
+// A run holds the state of a package whose tests are running.
+type run struct {
+	passed int
+	output []event // of the package itself, and of the tests that have not passed or been skipped
+}
+
+// A report turns events into text.
+type report struct {
+	w       io.Writer
+	total   string
+	done    int
+	running map[string]*run
+	failed  []string
+}
+
+func main() {
+	if len(os.Args) != 2 {
+		fmt.Fprintln(os.Stderr, "usage: go test -json PACKAGES | progress NUMBER-OF-PACKAGES")
+		os.Exit(2)
+	}
+	r := report{w: os.Stdout, total: os.Args[1], running: map[string]*run{}}
+	r.read(os.Stdin)
+}
+
+// read reports the events of in until it ends.
+func (r *report) read(in io.Reader) {
+	lines := make(chan string)
+	go func() {
+		defer close(lines)
+		for reader := bufio.NewReader(in); ; {
+			line, err := reader.ReadString('\n')
+			if lines <- line; err != nil {
+				return
+			}
+		}
+	}()
+	quiet := time.NewTicker(quietLimit)
+	defer quiet.Stop()
+	for {
+		select {
+		case <-quiet.C:
+			r.listRunning()
+		case line, ok := <-lines:
+			if !ok {
+				r.finish()
+				return
+			}
+			done := r.done
+			if r.add(line); r.done > done {
+				quiet.Reset(quietLimit)
+			}
+		}
+	}
+}
+
+func (r *report) add(line string) {
+	var e event
+	if json.Unmarshal([]byte(line), &e) != nil {
+		fmt.Fprint(r.w, line)
+		return
+	}
+	if e.Package == "" { // from the compiler
+		fmt.Fprint(r.w, e.Output)
+		return
+	}
+	name := strings.TrimPrefix(e.Package, "github.com/musterhq/muster/")
+	p := r.running[name]
+	if p == nil {
+		p = new(run)
+		r.running[name] = p
+	}
+	switch ended := e.Action == "pass" || e.Action == "skip" || e.Action == "fail"; {
+	case e.Action == "output" && !strings.HasPrefix(e.Output, "=== "):
+		p.output = append(p.output, e)
+	case ended && e.Test == "":
+		r.endPackage(name, e)
+	case ended && e.Action != "fail":
+		p.passed++
+		p.output = slices.DeleteFunc(p.output, func(o event) bool { return o.Test == e.Test })
+	}
+}
+
+func (r *report) endPackage(name string, e event) {
+	r.done++
+	switch e.Action {
+	case "pass":
+		fmt.Fprintf(r.w, "[%d/%s] ok   %s (%.1fs)\n", r.done, r.total, name, e.Elapsed)
+	case "fail":
+		r.printOutput(name)
+		fmt.Fprintf(r.w, "[%d/%s] FAIL %s (%.1fs)\n", r.done, r.total, name, e.Elapsed)
+		r.failed = append(r.failed, name)
+	}
+	delete(r.running, name)
+}
+
+// printOutput prints what a package has kept, one test after another.
+func (r *report) printOutput(name string) {
+	output := r.running[name].output
+	slices.SortStableFunc(output, func(a, b event) int { return strings.Compare(a.Test, b.Test) })
+	for _, e := range output {
+		fmt.Fprint(r.w, e.Output)
+	}
+}
+
+func (r *report) listRunning() {
+	var names []string
+	for _, name := range slices.Sorted(maps.Keys(r.running)) {
+		if n := r.running[name].passed; n > 0 {
+			names = append(names, fmt.Sprintf("%s (%d tests done)", name, n))
+		}
+	}
+	if len(names) == 0 {
+		names = []string{"the compiler"}
+	}
+	fmt.Fprintf(r.w, "[%d/%s] waiting for %s\n", r.done, r.total, strings.Join(names, ", "))
+}
+
+// finish prints the output of the packages that were interrupted, and lists those that failed.
+func (r *report) finish() {
+	for name := range r.running {
+		r.printOutput(name)
+	}
+	if len(r.failed) > 0 {
+		fmt.Fprintln(r.w, "FAIL:", strings.Join(r.failed, " "))
+	}
+}

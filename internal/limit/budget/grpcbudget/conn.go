@@ -163,7 +163,9 @@ func (c *conn) takeResets() {
 }
 
 // reset makes the server drop the queued data of a stream and send RST_STREAM. It feeds the server
-// a WINDOW_UPDATE of zero, which is a stream error (RFC 9113, section 6.9).
+// a WINDOW_UPDATE of zero, which is a stream error (RFC 9113, section 6.9). Closing the
+// connection instead would end the calls of all users of an agent. Verify this behaviour when
+// upgrading grpc-go.
 func (c *conn) reset(stream uint32) {
 	c.mu.Lock()
 	c.resets = append(c.resets, 0, 0, 4, byte(http2.FrameWindowUpdate), 0)

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/sdk"
 )
@@ -227,10 +228,8 @@ func (a *Announcement) change(ctx context.Context, apply func(*Registration)) er
 func (a *Announcement) Close(ctx context.Context) error {
 	a.cancel()
 	a.wg.Wait()
-	select {
-	case a.writeLock <- struct{}{}:
+	if chanutil.TryAcquire(a.writeLock) {
 		return a.closeSession(ctx)
-	default:
 	}
 	select {
 	case a.writeLock <- struct{}{}:
@@ -264,12 +263,10 @@ func (a *Announcement) closeSession(ctx context.Context) error {
 // register writes the record under a live session. It returns that session and a revision at which
 // the record existed.
 func (a *Announcement) register(ctx context.Context) (s *sdk.Session, rev int64, err error) {
-	select {
-	case a.writeLock <- struct{}{}:
-		defer func() { <-a.writeLock }()
-	case <-ctx.Done():
+	if !chanutil.Acquire(ctx, a.writeLock) {
 		return nil, 0, ctx.Err()
 	}
+	defer func() { <-a.writeLock }()
 	if a.ctx.Err() != nil {
 		return nil, 0, fmt.Errorf("announcement of %s is closed", a.ref)
 	}

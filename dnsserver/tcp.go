@@ -9,6 +9,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 // A lockedResponder is a responder that goroutines share. Its lock is never held during I/O.
@@ -186,9 +188,7 @@ func (s *Server) writeTCP(c net.Conn, messages []byte) bool {
 // answerInBackground answers a waiting query in a goroutine of the group waiters. It returns false
 // if too many queries are waiting.
 func (s *Server) answerInBackground(c net.Conn, w *waitingQuery, r *lockedResponder, waiters *sync.WaitGroup) bool {
-	select {
-	case s.subscriber.tcp <- struct{}{}:
-	default:
+	if !chanutil.TryAcquire(s.subscriber.tcp) {
 		return false
 	}
 	waiters.Go(func() {

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/answer"
 	"github.com/musterhq/muster/dnsserver/mmsg"
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 const (
@@ -164,9 +165,7 @@ func (l *lockedResponder) resume(w *waitingQuery, last bool) ([]byte, *forwarded
 // awaitUDP answers the waiting query of r in the background and returns 0. If too many queries are
 // waiting, it writes an error reply to out and returns its length.
 func (s *Server) awaitUDP(c *mmsg.Conn, to mmsg.Sender, r *responder, out []byte) int {
-	select {
-	case s.subscriber.udp <- struct{}{}:
-	default:
+	if !chanutil.TryAcquire(s.subscriber.udp) {
 		return r.replyNotFollowed(out)
 	}
 	w := r.waiting

@@ -15,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/process/housekeeping"
@@ -207,12 +208,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 }
 
 // wakeAgent wakes the agent's goroutine without blocking.
-func (r *Registrar) wakeAgent() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
-}
+func (r *Registrar) wakeAgent() { chanutil.Signal(r.wake) }
 
 // run is the agent's goroutine.
 func (r *Registrar) run(ctx context.Context) {

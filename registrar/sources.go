@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 // sourceGrace is how long a restarted registrar waits for each source's first call of Set.
@@ -77,14 +78,7 @@ func (r *Registrar) Batch() (done func()) {
 }
 
 // starting reports whether the batch of Options.OnBatch is still open.
-func (r *Registrar) starting() bool {
-	select {
-	case <-r.started:
-		return false
-	default:
-		return true
-	}
-}
+func (r *Registrar) starting() bool { return !chanutil.IsClosed(r.started) }
 
 // withLeaving returns defs plus the definitions that were removed during a batch of changes and are
 // kept until the batch ends. The caller holds r.defining.

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/identity/historyid"
 )
@@ -146,9 +147,7 @@ func (f *failover) verifyMember(ctx context.Context, m *member, token string) er
 	defer cancelBound()
 	probing, cancelShare := f.withAttemptTimeout(probing)
 	defer cancelShare()
-	select {
-	case m.verifying <- struct{}{}:
-	case <-probing.Done():
+	if !chanutil.Acquire(probing, m.verifying) {
 		return status.FromContextError(probing.Err()).Err()
 	}
 	e := f.binding.Current()

@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 const (
@@ -70,7 +72,7 @@ func (r *revoker) add(v revocation) {
 		r.mu.running = true
 		r.worker.Go(r.run)
 	}
-	r.signal()
+	chanutil.Signal(r.wake)
 }
 
 // remove withdraws a revocation that has not been sent yet.
@@ -78,14 +80,7 @@ func (r *revoker) remove(id int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.mu.pending, id)
-	r.signal()
-}
-
-func (r *revoker) signal() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	chanutil.Signal(r.wake)
 }
 
 // close waits for the background goroutine to end, and drops the pending revocations. If a lease's

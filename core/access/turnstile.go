@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
@@ -116,10 +117,8 @@ func (c *Conn) waitForTurn() {
 	turn := c.turn
 	c.mu.Unlock()
 	time.AfterFunc(longestTurn, func() { c.endTurn(turn) })
-	select {
-	case <-c.closed: // Release the slot here, because Close may have run before it was acquired.
+	if chanutil.IsClosed(c.closed) { // Release the slot here, because Close may have run before it was acquired.
 		c.endCurrentTurn()
-	default:
 	}
 }
 

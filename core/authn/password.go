@@ -21,6 +21,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 )
@@ -145,17 +146,10 @@ func (g *Guard) Hash(ctx context.Context, password string) ([]byte, error) {
 
 // acquire takes a slot. If none is free, it waits for one until ctx ends.
 func acquire(ctx context.Context, slots chan struct{}) error {
-	select {
-	case slots <- struct{}{}:
+	if chanutil.TryAcquire(slots) || chanutil.Acquire(ctx, slots) {
 		return nil
-	default:
 	}
-	select {
-	case slots <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return ctx.Err()
 }
 
 func release(slots chan struct{}) { <-slots }

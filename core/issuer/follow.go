@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
@@ -40,23 +41,16 @@ func holds(ring *keyring.Keyring, t *enroll.Trust) bool {
 func (i *Issuer) isLeader() bool { return i.node.Leader() == i.node.ID() }
 
 // poke makes Run catch up without waiting for its next poll.
-func (i *Issuer) poke() {
-	select {
-	case i.wake <- struct{}{}:
-	default:
-	}
-}
+func (i *Issuer) poke() { chanutil.Signal(i.wake) }
 
 // sync makes the keyring and the replicated trust agree, and then updates the members' identities.
 func (i *Issuer) sync(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
-	select {
-	case i.syncing <- struct{}{}:
-		defer func() { <-i.syncing }()
-	case <-ctx.Done():
+	if !chanutil.Acquire(ctx, i.syncing) {
 		return ctx.Err()
 	}
+	defer func() { <-i.syncing }()
 	v, err := i.latest(ctx)
 	if err != nil || v.Auth.Trust() == nil && !i.Active() {
 		return err

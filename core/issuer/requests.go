@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
@@ -53,12 +54,10 @@ func (i *Issuer) decide(ctx context.Context, c *call) (none enroll.Response, _ e
 	// Waiting for the barrier takes no slot, so that renewals do not queue up without a quorum.
 	stale := i.catchUp(ctx)
 	ring := i.awaitKeyring(ctx, i.node.View())
-	select {
-	case i.limits.working <- struct{}{}:
-		defer func() { <-i.limits.working }()
-	case <-ctx.Done():
+	if !chanutil.Acquire(ctx, i.limits.working) {
 		return none, node.ErrTooManyRequests
 	}
+	defer func() { <-i.limits.working }()
 	v := i.node.View()
 	admitted := v.Auth.Admits(c.user(), c.digest)
 	renews := c.Token == "" && c.Stored == nil

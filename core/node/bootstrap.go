@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/musterhq/muster/core/node/bootstrap"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 )
 
@@ -41,9 +42,7 @@ func (n *Node) awaitPeers() bool {
 // HandleForeignPeer stops this member if it turns out to belong to the cluster of the peer at urls.
 // While one call runs, other calls return at once, because those peers will retry.
 func (p *peerHandler) HandleForeignPeer(ctx context.Context, urls []string) {
-	select {
-	case p.foreignCheck <- struct{}{}:
-	default:
+	if !chanutil.TryAcquire(p.foreignCheck) {
 		return
 	}
 	defer func() { <-p.foreignCheck }()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/replica"
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 // inbox holds the loop's input and the table of waiting callers. Each request takes the lock only
@@ -62,12 +63,7 @@ func newInbox(firstID uint64, maxPending int) *inbox {
 	}
 }
 
-func (b *inbox) signal() {
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
-}
+func (b *inbox) signal() { chanutil.Signal(b.wake) }
 
 // enqueue adds an admitted command to the open batch and registers its waiter.
 func (b *inbox) enqueue(c *machine.Command, w *waiter) (uint64, error) {

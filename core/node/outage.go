@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 )
 
@@ -27,7 +28,7 @@ const (
 // InOutage reports whether the member answers reads from the data that it started with, because it
 // has found no leader since.
 func (n *Node) InOutage() bool {
-	return isClosed(n.outage) && !isClosed(n.ready) && n.Leader() == 0 && n.mayServeAlone()
+	return chanutil.IsClosed(n.outage) && !chanutil.IsClosed(n.ready) && n.Leader() == 0 && n.mayServeAlone()
 }
 
 // WaitReadable waits until the member is ready, and returns the zero time. If the member finds an
@@ -35,7 +36,7 @@ func (n *Node) InOutage() bool {
 func (n *Node) WaitReadable(ctx context.Context) (current time.Time, _ error) {
 	select {
 	case <-n.outage:
-		if !isClosed(n.ready) {
+		if !chanutil.IsClosed(n.ready) {
 			return n.lastConfirmed(), nil
 		}
 	case <-n.ready:
@@ -49,11 +50,11 @@ func (n *Node) WaitReadable(ctx context.Context) (current time.Time, _ error) {
 // which a quorum confirms the member's data, so that a later start knows the age of that data.
 func (n *Node) watchQuorum() {
 	// Ticks are counted instead of time, because a stalled process cannot hear its leader.
-	for ticks := 0; !isClosed(n.ready) && retry.Sleep(n.ctx, n.cfg.Tick); {
+	for ticks := 0; !chanutil.IsClosed(n.ready) && retry.Sleep(n.ctx, n.cfg.Tick); {
 		if ticks++; n.Leader() != 0 {
 			ticks = 0
 		}
-		if n.isOutage(ticks/n.cfg.ElectionTicks) && !isClosed(n.outage) {
+		if n.isOutage(ticks/n.cfg.ElectionTicks) && !chanutil.IsClosed(n.outage) {
 			n.cfg.Logger.Warn("found no leader; answering serializable reads and lookups from this member's own data", "current-at", n.lastConfirmed())
 			close(n.outage)
 		}
@@ -106,13 +107,4 @@ func (n *Node) lastConfirmed() time.Time {
 	}
 	// Either time may come from a clock that was ahead.
 	return time.Unix(0, min(at, n.origin.UnixNano()))
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }

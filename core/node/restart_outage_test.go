@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 )
 
@@ -55,7 +56,7 @@ func TestRestartedSurvivorServesAllItAppliedWithItsTrueAge(t *testing.T) {
 			if early := lost.Sub(current); err != nil || early < 0 || early > confirmInterval {
 				t.Errorf("the data counts as current until %v before the quorum was lost: %v", early, err)
 			}
-			if isClosed(m.Node.ready) || m.ReadBarrier(soon(t)) == nil {
+			if chanutil.IsClosed(m.Node.ready) || m.ReadBarrier(soon(t)) == nil {
 				t.Error("the member is ready, or confirms a read, without a quorum")
 			}
 		}

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 const (
@@ -147,9 +149,7 @@ func (s *shares) fits(a *account, slots int) bool {
 func (s *shares) withdraw(t permit, q *queuedPermit, place *list.Element) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	select {
-	case <-q.ready:
-	default:
+	if !chanutil.IsClosed(q.ready) {
 		t.account.queue.Remove(place)
 		s.queued--
 		s.wanted -= t.slots

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 // isOwnHost reports whether host is in this member's certificates or is this machine's name. The
@@ -54,9 +55,7 @@ func (m *machineName) matches(ctx context.Context, host string) bool {
 
 // fqdn returns the fully qualified name, like `hostname --fqdn` but with a trailing dot.
 func (m *machineName) fqdn(ctx context.Context, own string) string {
-	select {
-	case m.lock <- struct{}{}:
-	case <-ctx.Done():
+	if !chanutil.Acquire(ctx, m.lock) {
 		return ""
 	}
 	defer func() { <-m.lock }()

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/issuer"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/identity/certmetric"
 )
@@ -77,9 +78,7 @@ var errNoEnrollmentYet = errors.New("the member cannot serve enrollment until it
 // enrollServer implements muxTLS.enrollment. A client gives up if no member offers enrollment, so a
 // member denies it only once it knows that its cluster has no CAs.
 func (s *Server) enrollServer() (enrollServer, error) {
-	select {
-	case <-s.mux.serving:
-	default:
+	if !chanutil.IsClosed(s.mux.serving) {
 		return nil, errNoEnrollmentYet
 	}
 	if s.issuer.Active() {

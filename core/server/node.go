@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/core/watch"
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 // Node is the part of a raft member that the server uses. *node.Node implements it.
@@ -80,13 +81,8 @@ func nodeConfig(c *Config, peers []net.Listener, in *ops.Instruments) (node.Conf
 			MinLeaseTTL: int64(math.Ceil(1.5 * c.ElectionTimeout.Seconds())),
 			MaxLearners: int64(c.MaxLearners),
 		},
-		Logger: c.Logger,
-		Filling: func() {
-			select {
-			case c.filling <- struct{}{}:
-			default:
-			}
-		},
+		Logger:  c.Logger,
+		Filling: func() { chanutil.Signal(c.filling) },
 	}
 	nc.Watch = watch.Config{Logger: c.Logger}
 	nc.Suspects = c.Suspects

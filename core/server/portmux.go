@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/idleticker"
 	"github.com/musterhq/muster/internal/base/logbudget"
 	"github.com/musterhq/muster/internal/base/retry"
@@ -176,13 +177,8 @@ const holdTime = 30 * time.Second
 // waitUntilServing blocks until the member serves gRPC clients. It returns false after holdTime or
 // when the mux is closed; the client must then reconnect.
 func (m *portMux) waitUntilServing() bool {
-	if m.serving == nil {
+	if m.serving == nil || chanutil.IsClosed(m.serving) {
 		return true
-	}
-	select {
-	case <-m.serving:
-		return true
-	default:
 	}
 	select {
 	case <-m.serving:

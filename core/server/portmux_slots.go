@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 // maxPerHost returns the connection limit for one host. Without it, a host that leaks connections
@@ -20,13 +22,11 @@ func (m *portMux) acquireSlot(host netip.Addr) error {
 	if m.hosts.conns[host] >= m.maxPerHost() {
 		return fmt.Errorf("%w from one host (limit %d)", errTooMany, m.maxPerHost())
 	}
-	select {
-	case m.slots <- struct{}{}:
-		m.hosts.conns[host]++
-		return nil
-	default:
+	if !chanutil.TryAcquire(m.slots) {
 		return errTooMany
 	}
+	m.hosts.conns[host]++
+	return nil
 }
 
 func (m *portMux) releaseSlot(host netip.Addr) {

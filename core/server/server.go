@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/issuer"
 	"github.com/musterhq/muster/core/ops"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/certmetric"
 	"github.com/musterhq/muster/internal/limit/budget"
 )
@@ -101,10 +102,8 @@ func (s *Server) Failed() <-chan struct{} { return s.failed }
 
 // Err returns the error that stopped the member, or nil until the Failed channel is closed.
 func (s *Server) Err() error {
-	select {
-	case <-s.failed:
-		return s.err
-	default:
+	if !chanutil.IsClosed(s.failed) {
 		return nil
 	}
+	return s.err
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/base/simbug"
 )
@@ -368,15 +369,7 @@ func (s *Stream) fallBehindLocked(w *watcher) {
 func (s *Stream) wakeLocked() {
 	if s.mu.waiting {
 		s.mu.waiting = false
-		signal(s.wake)
-	}
-}
-
-// signal does a non-blocking send on c.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+		chanutil.Signal(s.wake)
 	}
 }
 
@@ -462,7 +455,7 @@ func (s *Stream) popLocked() (Response, bool) {
 				e.w.ticked = false
 			}
 			if s.mu.controls--; s.mu.controls == maxControls-1 {
-				signal(s.controlsFreed)
+				chanutil.Signal(s.controlsFreed)
 			}
 			return *e.ctl, true
 		}
@@ -499,7 +492,7 @@ func (s *Stream) Close() {
 	}
 	watchers := s.sortedLocked()
 	s.wakeLocked()
-	signal(s.controlsFreed)
+	chanutil.Signal(s.controlsFreed)
 	s.mu.Unlock()
 
 	for part := range slices.Chunk(watchers, lockBatch) {

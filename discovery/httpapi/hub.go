@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 // A listener is a stream that waits for changes.
@@ -111,9 +112,6 @@ func (h *hub) lagging(services []catalog.ServiceName, rev int64) []string {
 
 func notify(ls map[*listener]struct{}) {
 	for l := range ls {
-		select {
-		case l.woken <- struct{}{}:
-		default: // already signalled
-		}
+		chanutil.Signal(l.woken)
 	}
 }

@@ -16,6 +16,8 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/miekg/dns"
 	"golang.org/x/sync/singleflight"
+
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 const (
@@ -95,9 +97,7 @@ func (f *Forwarder) Known(q Question) *Reply {
 // Go resolves q in a new goroutine and passes the reply to done. If too many questions are in
 // flight, it does nothing and returns false.
 func (f *Forwarder) Go(q Question, done func(*Reply)) bool {
-	select {
-	case f.waiting <- struct{}{}:
-	default:
+	if !chanutil.TryAcquire(f.waiting) {
 		return false
 	}
 	f.wg.Go(func() {

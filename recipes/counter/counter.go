@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
@@ -68,12 +69,10 @@ func (c *Counter) Get(ctx context.Context) (int64, error) {
 // ctx or the session ends. If the error is sdk.ErrUnknownOutcome, the addition may have been
 // applied. Any other error, such as [ErrOverflow], means that it was not applied.
 func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
-	select {
-	case c.turn <- struct{}{}:
-		defer func() { <-c.turn }()
-	case <-ctx.Done():
+	if !chanutil.Acquire(ctx, c.turn) {
 		return 0, c.wrapError(context.Cause(ctx))
 	}
+	defer func() { <-c.turn }()
 	c.additions++
 	ctx, cancel := waitqueue.Join(ctx, c.session)
 	defer cancel()

@@ -12,6 +12,7 @@ import (
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/client/httpstatus"
 	"github.com/musterhq/muster/internal/limit/fairshare"
@@ -70,15 +71,7 @@ func (a *API) Close() {
 	a.entering.Lock()
 	a.stop()
 	a.entering.Unlock()
-	done := make(chan struct{})
-	go func() {
-		a.requests.Wait()
-		close(done)
-	}()
-	select {
-	case <-done:
-	case <-time.After(closeTimeout):
-	}
+	chanutil.WaitAtMost(closeTimeout, a.requests.Wait)
 }
 
 // Mount passes the API's paths to handle, as patterns of [http.ServeMux].

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
@@ -141,15 +142,7 @@ func (c *Consumer) Close() {
 	for _, item := range open {
 		item.end(ErrClosed)
 	}
-	left := make(chan struct{})
-	go func() {
-		defer close(left)
-		c.leave(c.session.Context(), kept)
-	}()
-	select {
-	case <-left:
-	case <-time.After(closeTime):
-	}
+	chanutil.WaitAtMost(closeTime, func() { c.leave(c.session.Context(), kept) })
 }
 
 // leave releases the consumer's claims and deletes its keys. If the argument kept is not empty, it

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
@@ -75,12 +76,10 @@ func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 	if len(values) > maxBatch {
 		return 0, t.describe(fmt.Errorf("%w: %d; publish %d at most", ErrTooMany, len(values), maxBatch))
 	}
-	select {
-	case t.turn <- struct{}{}:
-		defer func() { <-t.turn }()
-	case <-ctx.Done():
+	if !chanutil.Acquire(ctx, t.turn) {
 		return 0, t.describe(context.Cause(ctx))
 	}
+	defer func() { <-t.turn }()
 	e := entry{Version: entryVersion, Values: values, MaxCount: t.maxCount, MaxBytes: t.maxBytes}
 	for conflicts := 0; len(values) > 0; {
 		var seq int64

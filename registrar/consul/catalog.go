@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
@@ -309,10 +310,8 @@ func (l *nodeLocks) lock(ctx context.Context, node string) (unlock func(), err e
 		}
 	})
 	slot := l.slots[maphash.String(l.seed, node)%uint64(len(l.slots))]
-	select {
-	case slot <- struct{}{}:
-		return func() { <-slot }, nil
-	case <-ctx.Done():
+	if !chanutil.Acquire(ctx, slot) {
 		return nil, ctx.Err()
 	}
+	return func() { <-slot }, nil
 }

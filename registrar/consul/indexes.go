@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )
@@ -295,9 +296,6 @@ func (x *indexes) wakeAllLocked() {
 
 func (x *indexes) wakeLocked(t topic) {
 	for woken := range x.waiting[t] {
-		select {
-		case woken <- struct{}{}:
-		default:
-		}
+		chanutil.Signal(woken)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/client/cachefile"
 	"github.com/musterhq/muster/internal/process/housekeeping"
 	"github.com/musterhq/muster/sdk"
@@ -56,7 +57,7 @@ type diskCache struct {
 func (f *Feed) openFile(m Mirror) Mirror {
 	d := &diskCache{
 		Monitor: cachefile.Monitor{Path: f.cfg.File, Log: f.cfg.Logger}, prefix: f.cfg.Prefix, maxAge: f.cfg.MaxAge, lastConfirmed: f.lastConfirmed,
-		relist: func() { signal(f.resync) }, wake: make(chan struct{}, 1), busy: make(chan struct{}, 1),
+		relist: func() { chanutil.Signal(f.resync) }, wake: make(chan struct{}, 1), busy: make(chan struct{}, 1),
 	}
 	f.file = d
 	if head, ok := d.load(m); ok {

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/sdk"
@@ -190,14 +191,7 @@ func (f *Feed) FileError() error {
 
 // Ask requests a progress notification, so that the mirror learns the store's revision even if no
 // key under the prefix has changed. It does not block.
-func (f *Feed) Ask() { signal(f.progress) }
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default: // a signal is already pending
-	}
-}
+func (f *Feed) Ask() { chanutil.Signal(f.progress) }
 
 func (f *Feed) commit(rev int64) {
 	f.mu.Lock()

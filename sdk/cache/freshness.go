@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
@@ -253,7 +254,7 @@ func (f *Feed) recordPing(before *freshness, start time.Time, rev int64, err err
 		// reached its old revision.
 		log.Warn("the store's revision has decreased; listing the prefix again", "prefix", f.cfg.Prefix, "had_revision", before.rev, "revision", rev)
 		s.feedOK = false
-		signal(f.resync)
+		chanutil.Signal(f.resync)
 	case rev <= s.rev || !reportsProgress:
 		s.confirm(start)
 	case s.target == 0:
@@ -261,13 +262,13 @@ func (f *Feed) recordPing(before *freshness, start time.Time, rev int64, err err
 		ask()
 	case start.Sub(s.targetAt) >= stuckAfter && start.Sub(s.advanced) >= stuckAfter:
 		log.Warn("the watch has stalled behind the store; listing the prefix again", "prefix", f.cfg.Prefix, "had_revision", s.rev, "revision", rev)
-		signal(f.resync)
+		chanutil.Signal(f.resync)
 	default:
 		s.behind = s.behind || start.Sub(s.targetAt) >= minLag
 		ask()
 	}
 	if f.binding.Current().ID != s.epoch.ID {
 		// the cluster was upgraded and now reports a history ID, which the mirror needs
-		signal(f.resync)
+		chanutil.Signal(f.resync)
 	}
 }

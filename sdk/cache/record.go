@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/client/cachefile"
 	"github.com/musterhq/muster/sdk"
 )
@@ -81,7 +82,7 @@ func (d *diskCache) addChanges(rev int64, events []sdk.Event) {
 		d.Wrote(errDiskBehind)
 	}
 	if full && d.WriteErr() == nil {
-		signal(d.wake)
+		chanutil.Signal(d.wake)
 	}
 }
 

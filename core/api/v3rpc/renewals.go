@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/pbwire"
 )
 
@@ -147,9 +148,7 @@ func (r *renewals) receive(ctx context.Context) error {
 		if r.inFlight == nil {
 			r.inFlight = make(chan struct{}, maxStreamRenewals)
 		}
-		select {
-		case r.inFlight <- struct{}{}:
-		case <-ctx.Done():
+		if !chanutil.Acquire(ctx, r.inFlight) {
 			return ctx.Err()
 		}
 		go func(id int64) {

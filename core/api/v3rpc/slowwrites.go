@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/limit/fairshare"
@@ -65,9 +66,7 @@ func (s *slowWrites) queue(caller context.Context, account string) (leave func()
 func (s *slowWrites) enter(caller context.Context, work int64) (begin, leave func(), err error) {
 	ctx, cancel := context.WithTimeoutCause(caller, budget.MaxWait, budget.ErrExhausted)
 	defer cancel()
-	select {
-	case s.running <- struct{}{}:
-	case <-ctx.Done():
+	if !chanutil.Acquire(ctx, s.running) {
 		return nil, nil, context.Cause(ctx)
 	}
 	var began time.Time

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/answer"
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 // pinImplied keeps the result of impliedTopics pinned until ctx ends.
@@ -33,12 +34,7 @@ func (p *followPart) pinImplied(ctx context.Context, zone *answer.Zone, node str
 }
 
 // reviewImplied makes pinImplied run again. It does not block.
-func (p *followPart) reviewImplied() {
-	select {
-	case p.review <- struct{}{}:
-	default:
-	}
-}
+func (p *followPart) reviewImplied() { chanutil.Signal(p.review) }
 
 // impliedTopics returns the further topics that lookups of the pinned services and of the agent's
 // node need: the names in the zone that those services point to, and the node's address. Once a

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/process/housekeeping"
@@ -68,10 +69,7 @@ func (p *hostPart) prepare(_ context.Context, a *agent) error {
 			a.identity.Recheck() // the cause may be a revocation
 		}
 		if old != l {
-			select {
-			case p.wake <- struct{}{}:
-			default:
-			}
+			chanutil.Signal(p.wake)
 		}
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/limit/budget"
 )
 
@@ -83,10 +84,7 @@ func (s *httpServer) track(c net.Conn, state http.ConnState) {
 		return
 	}
 	delete(s.busy, c)
-	select {
-	case s.changed <- struct{}{}:
-	default:
-	}
+	chanutil.Signal(s.changed)
 }
 
 // awaitIdle waits until no request is in progress or a deadline has passed. It gets the deadline by

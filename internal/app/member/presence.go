@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/socket"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/protocol/presence"
@@ -111,7 +112,7 @@ func (p *presenceServer) admit(ctx context.Context, hello presence.Hello, pokes 
 	}
 	a := &attendee{
 		lease: hello.Lease, authorize: authorize, proxied: hello.Port != presence.PortOf(conn.RemoteAddr()),
-		poke:    func() { signal(pokes) },
+		poke:    func() { chanutil.Signal(pokes) },
 		silence: func() (time.Duration, bool) { return socket.Silence(conn) },
 	}
 	p.roll.join(a, time.Duration(l.TTL)*time.Second, time.Now())

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 const (
@@ -66,7 +67,7 @@ func (r *roll) join(a *attendee, ttl time.Duration, now time.Time) {
 	}
 	a.late, a.grace, a.heard = a.idle+2*unit+rollEvery, a.idle+unit, now
 	r.attendees[a.lease] = a
-	signal(r.joined)
+	chanutil.Signal(r.joined)
 }
 
 // leave records the end of a's stream.

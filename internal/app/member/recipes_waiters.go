@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 // withdrawTimeout bounds how long a stopping member waits for pending Lock and Campaign calls to
@@ -41,15 +42,7 @@ func (w *waiters) stop() {
 	w.mu.Lock()
 	w.cancel()
 	w.mu.Unlock()
-	done := make(chan struct{})
-	go func() {
-		w.calls.Wait()
-		close(done)
-	}()
-	select {
-	case <-done:
-	case <-time.After(withdrawTimeout):
-	}
+	chanutil.WaitAtMost(withdrawTimeout, w.calls.Wait)
 }
 
 // track wraps the handler of Lock or Campaign, so that the stop method can cancel its calls.

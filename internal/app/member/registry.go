@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/discovery/httpapi"
 	"github.com/musterhq/muster/dnsserver"
 	"github.com/musterhq/muster/internal/app/member/hub"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/registry/linkstate"
@@ -60,7 +61,7 @@ func mountRegistry(cfg *server.Config, zone string) *lazyCatalog {
 		return index.follow(ctx, local, followers, catalog.Config{Client: client, Logger: log, OnChange: func(ch catalog.Change) {
 			followers.Changed(ch)
 			api.Changed(ch)
-			signal(index.changed)
+			chanutil.Signal(index.changed)
 		}})
 	})
 	return index

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/core/watch"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/keyspace"
 )
@@ -61,14 +62,6 @@ func mountSessions(cfg *server.Config, index *lazyCatalog) {
 		r.run(ctx, node.Hub(), index.changed)
 		return nil
 	})
-}
-
-// signal wakes the receiver of a channel whose capacity is 1.
-func signal(wake chan<- struct{}) {
-	select {
-	case wake <- struct{}{}:
-	default:
-	}
 }
 
 // run works until ctx is done. The channel registryChanged announces changes of the registry.
@@ -127,7 +120,7 @@ func forward(ctx context.Context, stream *watch.Stream, wake chan<- struct{}) {
 			key, end := prefixRange(keyspace.ConsulSessions)
 			stream.Watch(watch.Request{Key: key, End: end})
 		}
-		signal(wake)
+		chanutil.Signal(wake)
 	}
 }
 

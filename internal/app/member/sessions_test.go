@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
@@ -34,7 +35,7 @@ func openSessionFixture(t *testing.T) *sessionFixture {
 	f := &sessionFixture{sweepFixture: &sweepFixture{T: t, member: membertest.Open(t)}, changed: make(chan struct{}, 1), stop: func() {}}
 	f.client = f.member.Client(t)
 	var err error
-	f.services, err = catalog.Open(t.Context(), catalog.Config{Client: f.client, OnChange: func(catalog.Change) { signal(f.changed) }})
+	f.services, err = catalog.Open(t.Context(), catalog.Config{Client: f.client, OnChange: func(catalog.Change) { chanutil.Signal(f.changed) }})
 	f.ok(err)
 	t.Cleanup(func() { f.stop(); f.ok(f.services.Close()) })
 	return f

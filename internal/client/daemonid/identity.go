@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/identity/certmetric"
 	"github.com/musterhq/muster/internal/identity/enroll"
@@ -125,12 +126,7 @@ func (id *Identity) Offer(s *Stored) {
 }
 
 // Recheck makes Run ask now whether the cluster accepts the identity. It does not block.
-func (id *Identity) Recheck() {
-	select {
-	case id.wake <- struct{}{}:
-	default:
-	}
-}
+func (id *Identity) Recheck() { chanutil.Signal(id.wake) }
 
 // Checked returns a channel that is closed once Run has checked the identity and tried the token.
 func (id *Identity) Checked() <-chan struct{} { return id.checked }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/sdk"
@@ -144,7 +145,7 @@ func (c *Client) enqueue(ctx context.Context, r *Request) <-chan reply {
 		}
 	}
 	s.unsent, s.waiting[s.last] = appendRequest(s.unsent, s.last, r), w
-	signal(s.wake)
+	chanutil.Signal(s.wake)
 	return replies
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -64,7 +65,7 @@ func (g *group) add(c *call) {
 	} else {
 		g.writes = append(g.writes, c)
 	}
-	signal(g.wake)
+	chanutil.Signal(g.wake)
 }
 
 // run starts transactions until the group is stopped.

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/sdk"
 )
@@ -142,7 +143,7 @@ func (s *server) receive(p *peer, conn musterpb.Queue_DispatchServer) error {
 	defer s.leave(key, g)
 	// Wake the sender. It sends an empty message, which tells the client that the stream was
 	// accepted.
-	signal(p.wake)
+	chanutil.Signal(p.wake)
 	for {
 		if m, err = conn.Recv(); err != nil {
 			return err
@@ -218,6 +219,6 @@ func (c *call) answer(o outcome, r Result) {
 	defer p.mu.Unlock()
 	p.replies = appendReply(p.replies, reply{c.seq, o, r})
 	if p.answered++; p.answered == 1 {
-		signal(p.wake)
+		chanutil.Signal(p.wake)
 	}
 }

@@ -144,11 +144,3 @@ func next(b []byte, numbers []uint64, fields [][]byte) (rest []byte, ok bool) {
 	}
 	return b, true
 }
-
-// signal wakes the goroutine that receives from ch, which has a capacity of one.
-func signal(ch chan<- struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
-}

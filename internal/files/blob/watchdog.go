@@ -7,6 +7,8 @@ import (
 	"io"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 // ErrStalled means that a call was abandoned because it made no progress.
@@ -61,9 +63,7 @@ func (c caller) call(ctx context.Context, do func(context.Context, *watchdog) er
 	}
 	ctx, dog := startWatchdog(ctx, c.timeout)
 	defer dog.stop()
-	select {
-	case c.running <- struct{}{}:
-	case <-ctx.Done():
+	if !chanutil.Acquire(ctx, c.running) {
 		return context.Cause(ctx)
 	}
 	done := make(chan error, 1)

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/files/statefile"
 )
 
@@ -109,12 +110,10 @@ func (b *Binding) Check(ctx context.Context, c Conn, endpoint string, seen Ident
 	if e, err := b.checkWithoutSurvey(endpoints, endpoint, seen); e != nil || err != nil {
 		return e, err
 	}
-	select {
-	case b.surveying <- struct{}{}:
-		defer func() { <-b.surveying }()
-	case <-ctx.Done():
+	if !chanutil.Acquire(ctx, b.surveying) {
 		return nil, &Mismatch{b.Current().Identity, seen, "the other endpoints have not been checked yet"}
 	}
+	defer func() { <-b.surveying }()
 	if e, err := b.checkWithoutSurvey(endpoints, endpoint, seen); e != nil || err != nil {
 		return e, err
 	}

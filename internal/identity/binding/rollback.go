@@ -3,6 +3,8 @@ package binding
 import (
 	"context"
 	"time"
+
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 const historyLost = "the cluster no longer reports a history ID, so it was restored or bootstrapped again with an earlier Muster release"
@@ -47,12 +49,10 @@ func (b *Binding) checkMissingHistory(ctx context.Context, c Conn, endpoint stri
 		// call itself.
 		return b.Current(), nil
 	}
-	select {
-	case b.surveying <- struct{}{}:
-		defer func() { <-b.surveying }()
-	case <-ctx.Done():
+	if !chanutil.Acquire(ctx, b.surveying) {
 		return nil, &Mismatch{b.Current().Identity, seen, historyLost}
 	}
+	defer func() { <-b.surveying }()
 	b.mu.Lock()
 	r, missing := b.mu.rejections[endpoint], b.missesHistoryLocked(endpoint, seen)
 	b.mu.Unlock()

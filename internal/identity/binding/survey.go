@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/process/housekeeping"
 )
 
@@ -181,12 +182,10 @@ func (b *Binding) Accept(ctx context.Context, c Conn, endpoint string) (before, 
 	if !slices.Contains(endpoints, endpoint) {
 		return before, after, fmt.Errorf("%.200q is not one of the endpoints: specify one of %s", endpoint, strings.Join(endpoints, ", "))
 	}
-	select {
-	case b.surveying <- struct{}{}:
-		defer func() { <-b.surveying }()
-	case <-ctx.Done():
+	if !chanutil.Acquire(ctx, b.surveying) {
 		return before, after, ctx.Err()
 	}
+	defer func() { <-b.surveying }()
 	s := takeSurvey(ctx, c, endpoints, nil)
 	a, ok := s.answers[endpoint]
 	if !ok {

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/identity/enroll"
@@ -65,7 +66,7 @@ func (p *Profile) Observe(generation uint64) {
 	defer p.mu.Unlock()
 	if generation != 0 && generation != p.observed {
 		p.observed = generation
-		p.nudge()
+		chanutil.Signal(p.wake)
 	}
 }
 
@@ -75,14 +76,7 @@ func (p *Profile) Doubt() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.doubted = true
-	p.nudge()
-}
-
-func (p *Profile) nudge() {
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
+	chanutil.Signal(p.wake)
 }
 
 // NeedsWork reports whether [Profile.Maintain] would use the network.

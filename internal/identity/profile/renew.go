@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
@@ -46,12 +47,10 @@ func (p *Profile) machine(s *state) exchange.Machine {
 // renew replaces the certificate of old, unless another goroutine has done so. It returns the chain
 // of the member that answered, if any.
 func (p *Profile) renew(ctx context.Context, old *state) (exchange.Chain, error) {
-	select {
-	case p.renewing <- struct{}{}:
-		defer func() { <-p.renewing }()
-	case <-ctx.Done():
+	if !chanutil.Acquire(ctx, p.renewing) {
 		return nil, fmt.Errorf("cannot renew the certificate of %s: %w", p.User(), context.Cause(ctx))
 	}
+	defer func() { <-p.renewing }()
 	if !bytes.Equal(p.current().Certificate, old.Certificate) {
 		return nil, nil
 	}
@@ -153,12 +152,10 @@ func (p *Profile) update(ctx context.Context, change func(disk *state) (*state, 
 
 // resave saves a state that is only in memory. It returns an error if there still is one.
 func (p *Profile) resave(ctx context.Context) error {
-	select {
-	case p.renewing <- struct{}{}:
-		defer func() { <-p.renewing }()
-	case <-ctx.Done():
+	if !chanutil.Acquire(ctx, p.renewing) {
 		return context.Cause(ctx)
 	}
+	defer func() { <-p.renewing }()
 	p.mu.Lock()
 	s, unsaved := p.state, p.unsaved
 	p.mu.Unlock()

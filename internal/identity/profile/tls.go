@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
@@ -108,12 +109,10 @@ func (p *Profile) verify(s *state, conn *tls.ConnectionState) (*x509.Certificate
 func (p *Profile) heal(ctx context.Context, s *state) *state {
 	ctx, cancel := context.WithTimeout(ctx, healTimeout)
 	defer cancel()
-	select {
-	case p.healing <- struct{}{}:
-		defer func() { <-p.healing }()
-	case <-ctx.Done():
+	if !chanutil.Acquire(ctx, p.healing) {
 		return p.current()
 	}
+	defer func() { <-p.healing }()
 	p.mu.Lock()
 	interval := healInterval
 	if isDisowned(p.failed) {
@@ -123,7 +122,7 @@ func (p *Profile) heal(ctx context.Context, s *state) *state {
 	if time.Since(p.healed) >= interval {
 		_, _ = p.renew(ctx, s) // Problem reports the error
 		p.healed = time.Now()
-		p.nudge()
+		chanutil.Signal(p.wake)
 	}
 	return p.current()
 }

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/files/statefile"
 )
 
@@ -133,12 +134,10 @@ func (a *Account) logInOnce(ctx context.Context, l Login) error {
 }
 
 func (a *Account) attempt(ctx context.Context, l Login, began time.Time) error {
-	select {
-	case a.slot <- struct{}{}:
-		defer func() { <-a.slot }()
-	case <-ctx.Done():
+	if !chanutil.Acquire(ctx, a.slot) {
 		return ctx.Err()
 	}
+	defer func() { <-a.slot }()
 	if l.Done() {
 		return nil
 	}

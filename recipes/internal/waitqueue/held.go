@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
@@ -121,12 +122,10 @@ func (h *Held) handleError(ctx context.Context, err error) error {
 // Update sets the key's value if it is still held. A delayed request of an earlier Update never
 // overwrites a later one.
 func (h *Held) Update(ctx context.Context, value []byte) error {
-	select {
-	case h.turn <- struct{}{}:
-		defer func() { <-h.turn }()
-	case <-ctx.Done():
+	if !chanutil.Acquire(ctx, h.turn) {
 		return h.errs.Describe(h.name, context.Cause(ctx))
 	}
+	defer func() { <-h.turn }()
 	if err := h.Err(); err != nil {
 		return err
 	}

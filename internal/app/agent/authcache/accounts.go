@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 	"github.com/musterhq/muster/internal/protocol/relayed"
@@ -99,7 +100,7 @@ func (a *Accounts) setEpoch(r reading, _ bool) {
 		clear(a.byUser)
 	}
 	if a.epoch.Epoch != r.Epoch {
-		wake(a.Outdated)
+		chanutil.Signal(a.Outdated)
 	}
 	a.epoch = r
 }

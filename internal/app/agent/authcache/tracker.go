@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/process/housekeeping"
 )
@@ -170,7 +171,7 @@ func (t *tracker) await(ctx context.Context, version position, limit time.Durati
 	t.mu.Lock()
 	round := t.round
 	t.mu.Unlock()
-	wake(t.wanted)
+	chanutil.Signal(t.wanted)
 	late := false
 	select {
 	case <-round:

@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 	"github.com/musterhq/muster/sdk"
@@ -140,10 +141,10 @@ func (c *Cache) setEpoch(r reading, resumed bool) {
 	changed := c.epoch == nil || *c.epoch != r.Epoch
 	if changed {
 		c.epoch = new(r.Epoch)
-		wake(c.changed)
+		chanutil.Signal(c.changed)
 	}
 	if changed || resumed {
-		wake(c.invalidated)
+		chanutil.Signal(c.invalidated)
 	}
 	for id, known := range c.callers.All() {
 		if !r.Enabled || strings.HasPrefix(id, tokenID) && time.Since(known.used) > TokenIdle {
@@ -205,7 +206,7 @@ func (c *Cache) Status() Status {
 }
 
 // RecheckDefault verifies the credentials of Config.Default again, in the background.
-func (c *Cache) RecheckDefault() { wake(c.invalidated) }
+func (c *Cache) RecheckDefault() { chanutil.Signal(c.invalidated) }
 
 // Check returns nil if the caller has the permission that q names. Read the response's data from
 // the cached registry first, and call Check afterwards. That order ensures that the permissions
@@ -326,7 +327,7 @@ func (c *Cache) User(caller *Caller) string {
 func (c *Cache) forgetLocked(id string) {
 	if c.callers.Contains(id) {
 		c.callers.Remove(id)
-		wake(c.changed)
+		chanutil.Signal(c.changed)
 	}
 }
 
@@ -345,7 +346,7 @@ func (c *Cache) storeLocked(id, user string, caller *Caller, q Question, v verdi
 	}
 	r.verdicts[q] = v
 	if old.epoch != v.epoch || old.allowed != v.allowed {
-		wake(c.changed)
+		chanutil.Signal(c.changed)
 	}
 }
 
@@ -376,11 +377,4 @@ func evictIfFull[K comparable, V any](m map[K]V, limit int, less func(a, b V) bo
 		}
 	}
 	delete(m, *least)
-}
-
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 )
 
@@ -57,7 +58,7 @@ func (c *Cache) saveLoop(ctx context.Context) {
 		delay := minSaveInterval
 		if c.file.save(c.snapshot()); c.file.Err() != nil {
 			delay = saveRetry
-			wake(c.changed)
+			chanutil.Signal(c.changed)
 		}
 		retry.Sleep(ctx, delay)
 	}

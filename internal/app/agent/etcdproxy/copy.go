@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/identity/historyid"
@@ -85,7 +86,7 @@ func (c *prefixCopy) Commit(rev int64) {
 	v := &view{rev: rev, written: old.written, keys: old.keys, origin: c.origin, outdated: make(chan struct{})}
 	if c.dirty {
 		v.keys, v.written, c.dirty = c.keys.Copy(), rev, false
-		signal(c.changed)
+		chanutil.Signal(c.changed)
 	}
 	c.view.Store(v)
 	close(old.outdated)

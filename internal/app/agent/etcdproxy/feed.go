@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/app/agent/authcache"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/protocol/relaylimit"
@@ -360,7 +361,7 @@ func (f *feed) endLocked(err error) {
 	}
 	f.err, f.listed = err, false
 	f.stop(nil)
-	signal(f.resume)
+	chanutil.Signal(f.resume)
 	if others := slices.DeleteFunc(f.hub.feeds[f.topic], func(o *feed) bool { return o == f }); len(others) > 0 {
 		f.hub.feeds[f.topic] = others
 	} else {

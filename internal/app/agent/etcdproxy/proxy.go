@@ -209,11 +209,3 @@ func (p *Proxy) registerMetrics() {
 		}
 	}
 }
-
-// signal sends on a channel of capacity one without blocking.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/internal/app/agent/authcache"
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 // maxCompacted limits how many watch IDs a stream remembers after a compaction has canceled those
@@ -250,7 +251,7 @@ func (s *watchStream) reconnectOne(ctx context.Context) error {
 	}
 	w := s.stranded[0]
 	s.stranded = s.stranded[1:]
-	defer signal(s.wake)
+	defer chanutil.Signal(s.wake)
 	if w.feed == nil {
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/pbwire"
 )
 
@@ -38,7 +39,7 @@ type watcher struct {
 func (w *watcher) wakeLocked() {
 	if !w.woken {
 		w.woken, w.stream.woken = true, append(w.stream.woken, w)
-		signal(w.stream.wake)
+		chanutil.Signal(w.stream.wake)
 	}
 }
 
@@ -133,7 +134,7 @@ func (w *watcher) takeLocked(limit int64) (d delivery) {
 		}
 	}
 	if f.paused {
-		signal(f.resume)
+		chanutil.Signal(f.resume)
 	}
 	if w.next > f.upto {
 		if w.notify && w.ticks != f.ticks && w.start <= f.upto && f.upto <= limit {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
@@ -220,7 +221,7 @@ func (h *Hub) join(f *follower) {
 	h.followers[f.group][f] = struct{}{}
 	h.streams.Add(1)
 	h.enlist(f)
-	signal(h.work)
+	chanutil.Signal(h.work)
 }
 
 func (h *Hub) leave(f *follower) {
@@ -236,7 +237,7 @@ func (h *Hub) leave(f *follower) {
 	delete(h.followers[f.group], f)
 	h.dismiss(f)
 	if h.streams.Add(-1) == 0 {
-		signal(h.work)
+		chanutil.Signal(h.work)
 	}
 }
 

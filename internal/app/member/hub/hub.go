@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
@@ -106,7 +107,7 @@ func (h *Hub) Changed(ch catalog.Change) {
 	for _, n := range ch.Hosts {
 		c.nodes[n.Node] = struct{}{}
 	}
-	signal(h.work)
+	chanutil.Signal(h.work)
 }
 
 // Run serves the catalog until ctx ends, and then ends all streams. The catalog must have a snapshot
@@ -200,11 +201,4 @@ func (h *Hub) builtTopics(name follow.Topic) (built []*topic) {
 		}
 	}
 	return built
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

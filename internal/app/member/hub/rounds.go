@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/protocol/follow"
 )
@@ -25,7 +26,7 @@ type rounds struct {
 func (h *Hub) enlist(f *follower) uint64 {
 	if !f.enlisted {
 		f.enlisted, f.place, h.enlisted = true, len(h.enlisted), append(h.enlisted, f)
-		signal(h.read)
+		chanutil.Signal(h.read)
 	}
 	return h.round + 1
 }
@@ -103,5 +104,5 @@ func (h *Hub) finishRound(followers []*follower, began time.Time) {
 			h.wakeSoon(f)
 		}
 	}
-	signal(h.work) // releases the view if the followers have left
+	chanutil.Signal(h.work) // releases the view if the followers have left
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/protocol/follow"
 )
@@ -55,7 +56,7 @@ func (h *Hub) runDue(now time.Time) (next time.Time) {
 		return time.Time{}
 	}
 	if len(h.unbuilt) > 0 && !h.states.full() {
-		signal(h.work)
+		chanutil.Signal(h.work)
 	}
 	if !now.Before(h.nextTick) {
 		// Keep the pace after a late tick, but do not make up for a long pause.
@@ -124,7 +125,7 @@ func (h *Hub) wakeTopic(t *topic, now time.Time) {
 	}
 	if now.Before(t.quietUntil) {
 		t.deferred, h.deferred = true, append(h.deferred, t)
-		signal(h.work)
+		chanutil.Signal(h.work)
 		return
 	}
 	t.quietUntil = now.Add(min(max(time.Duration(len(t.subs))*quietPerFollower, minQuiet), maxQuiet))
@@ -151,6 +152,6 @@ func (h *Hub) wakeSoon(f *follower) {
 		return
 	}
 	if f.inCrowd, h.crowd = true, append(h.crowd, f); len(h.crowd) == 1 {
-		signal(h.work)
+		chanutil.Signal(h.work)
 	}
 }

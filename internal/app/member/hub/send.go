@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/protocol/follow"
 )
@@ -122,9 +123,7 @@ func (f *follower) sendMessage(b []byte) error {
 // awaitTurn waits for a slot and for the memory to send n bytes of answers.
 func (f *follower) awaitTurn(n int) (release func(), err error) {
 	defer f.keepAlive()()
-	select {
-	case f.hub.slots <- struct{}{}:
-	case <-f.ctx.Done():
+	if !chanutil.Acquire(f.ctx, f.hub.slots) {
 		return nil, f.ctx.Err()
 	}
 	leave := sync.OnceFunc(func() { <-f.hub.slots })

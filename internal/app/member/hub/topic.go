@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/protocol/follow"
 )
 
@@ -121,7 +122,7 @@ func encodeUpdate(u *follow.Update, body []byte) []byte {
 func (h *Hub) want(t *topic) {
 	if !t.queued {
 		t.queued, h.unbuilt = true, append(h.unbuilt, t)
-		signal(h.work)
+		chanutil.Signal(h.work)
 	}
 }
 
@@ -141,7 +142,7 @@ func (h *Hub) build() {
 	)
 	for start := time.Now(); len(h.unbuilt) > 0 && !h.states.full(); {
 		if time.Since(start) > buildTime {
-			signal(h.work)
+			chanutil.Signal(h.work)
 			break
 		}
 		t := h.unbuilt[0]

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/base/retry"
 )
 
 // A compactor decides when to compact and up to which revision. It does no I/O; the caller supplies
@@ -63,20 +64,13 @@ func (c *compactor) reset() { c.samples = nil }
 // runCompactor compacts the history on schedule whenever this member is the leader.
 func runCompactor(ctx context.Context, n Node, keep Retention, log *slog.Logger) {
 	c := &compactor{keep: keep}
-	tick := time.NewTicker(c.interval())
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case now := <-tick.C:
-			if n.Leader() != n.ID() {
-				c.reset()
-				continue
-			}
-			if target := c.nextTarget(now, n.View().KV.Rev()); target != 0 && compactTo(ctx, n, target, log) {
-				c.compacted = target
-			}
+	for now := range retry.Ticks(ctx, c.interval()) {
+		if n.Leader() != n.ID() {
+			c.reset()
+			continue
+		}
+		if target := c.nextTarget(now, n.View().KV.Rev()); target != 0 && compactTo(ctx, n, target, log) {
+			c.compacted = target
 		}
 	}
 }

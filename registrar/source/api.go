@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/registrar"
 )
@@ -131,14 +132,7 @@ func (a *API) forget(id string) error {
 // Run periodically removes the services whose deregister_after has passed, until ctx is done.
 // Without this, the registrations of crashed programs would fill the file.
 func (a *API) Run(ctx context.Context) error {
-	tick := time.NewTicker(sweepEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	for range retry.Ticks(ctx, sweepEvery) {
 		if err := a.change(a.dropLapsed); err != nil {
 			a.cfg.Logger.Warn("cannot remove services that stayed critical", "error", err)
 		}
@@ -146,6 +140,7 @@ func (a *API) Run(ctx context.Context) error {
 			_ = a.restore() // the method Problems reports any errors
 		}
 	}
+	return nil
 }
 
 func (a *API) incomplete() bool {

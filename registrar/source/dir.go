@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/internal/process/trustedexec"
 	"github.com/musterhq/muster/registrar"
@@ -79,16 +80,9 @@ func ResumeDir(path, stateFile string, reg *registrar.Registrar, log *slog.Logge
 // Run polls the directory until ctx is done. It loads a change only after two consecutive polls see
 // the same files, so that it does not read a file that is still being written.
 func (d *Dir) Run(ctx context.Context) error {
-	tick := time.NewTicker(pollEvery)
-	defer tick.Stop()
 	var last, read, readConflicts string
 	var readAt time.Time
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	for range retry.Ticks(ctx, pollEvery) {
 		_, stamp, _ := listFiles(d.path) // Reload reports the error
 		conflicts := d.conflictStamp()
 		if stamp == last && (stamp != read || conflicts != readConflicts || time.Since(readAt) > rereadEvery) {
@@ -97,6 +91,7 @@ func (d *Dir) Run(ctx context.Context) error {
 		}
 		last = stamp
 	}
+	return nil
 }
 
 // conflictStamp returns a string that tracks the other sources whose instances conflict with one of

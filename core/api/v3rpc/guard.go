@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/reqstats"
 	"github.com/musterhq/muster/internal/base/logbudget"
+	"github.com/musterhq/muster/internal/base/retry"
 )
 
 // A guard applies what is common to all calls: the access table, the rules for learners and for
@@ -322,14 +323,8 @@ const maxLeaderlessTimeouts = 3
 // watchLeader ends require-leader streams once there has been no leader for maxLeaderlessTimeouts
 // election timeouts. It runs until ctx ends.
 func (g *guard) watchLeader(ctx context.Context, every time.Duration) {
-	t := time.NewTicker(every)
-	defer t.Stop()
-	for missing := 0; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
+	missing := 0
+	for range retry.Ticks(ctx, every) {
 		g.admission.reconcile()
 		if g.node.Leader() != 0 {
 			missing = 0

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
@@ -75,14 +76,10 @@ func mountSweep(cfg *server.Config, index *lazyCatalog, suspectTime time.Duratio
 				return index.Snapshot(), err
 			},
 		}
-		for ticker := time.Tick(sweepEvery); ; {
-			select {
-			case <-ctx.Done():
-				return nil
-			case <-ticker:
-				s.sweep(ctx, time.Now())
-			}
+		for range retry.Ticks(ctx, sweepEvery) {
+			s.sweep(ctx, time.Now())
 		}
+		return nil
 	})
 }
 

@@ -1,8 +1,10 @@
-// Package retry provides exponential backoff and a sleep that a context can interrupt.
+// Package retry provides exponential backoff, and a sleep and a ticker that a context can
+// interrupt.
 package retry
 
 import (
 	"context"
+	"iter"
 	"math"
 	"math/rand/v2"
 	"time"
@@ -76,4 +78,22 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 		}
 	}
 	return ctx.Err() == nil
+}
+
+// Ticks yields the ticks of a [time.Ticker] until ctx is done.
+func Ticks(ctx context.Context, period time.Duration) iter.Seq[time.Time] {
+	return func(yield func(time.Time) bool) {
+		ticker := time.NewTicker(period)
+		defer ticker.Stop()
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case now := <-ticker.C:
+				if !yield(now) {
+					return
+				}
+			}
+		}
+	}
 }

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+
+	"github.com/musterhq/muster/internal/base/varint"
 )
 
 const (
@@ -82,25 +84,25 @@ func DecodeSegment(b []byte) ([]Entry, error) {
 	if !ok || len(b) > MaxSegmentSize {
 		return nil, fmt.Errorf("%w: it is not a segment", ErrDamaged)
 	}
-	d := decoder{rest: rest}
-	if version := d.uvarint(); !d.failed && version != Version {
+	d := varint.Reader{Rest: rest}
+	if version := d.Uint(); !d.Failed && version != Version {
 		return nil, fmt.Errorf("%w %d: use a later release of muster", ErrVersion, version)
 	}
-	first, count := d.uvarint(), d.uvarint()
-	if d.failed || count > uint64(min(len(d.rest)/minEntrySize, MaxSegmentEntries)) {
+	first, count := d.Uint(), d.Uint()
+	if d.Failed || count > uint64(min(len(d.Rest)/minEntrySize, MaxSegmentEntries)) {
 		return nil, fmt.Errorf("%w: its header is invalid", ErrDamaged)
 	}
 	entries := make([]Entry, count)
 	for i := range entries {
-		index, term, kind := first+uint64(i), d.uvarint(), d.bytes(1)
-		data := d.bytes(d.uvarint())
-		if d.failed {
+		index, term, kind := first+uint64(i), d.Uint(), d.Byte()
+		data := readBytes(&d)
+		if d.Failed {
 			return nil, fmt.Errorf("%w: entry %d is incomplete", ErrDamaged, index)
 		}
-		entries[i] = Entry{Index: index, Term: term, Type: kind[0], Data: data}
+		entries[i] = Entry{Index: index, Term: term, Type: kind, Data: data}
 	}
-	check := d.bytes(d.uvarint())
-	if d.failed || len(d.rest) > 0 {
+	check := readBytes(&d)
+	if d.Failed || len(d.Rest) > 0 {
 		return nil, fmt.Errorf("%w: what follows its last entry is invalid", ErrDamaged)
 	}
 	if err := checkEntries(entries); err != nil {
@@ -110,28 +112,12 @@ func DecodeSegment(b []byte) ([]Entry, error) {
 	return entries, nil
 }
 
-type decoder struct {
-	rest   []byte
-	failed bool
-}
-
-func (d *decoder) uvarint() uint64 {
-	v, n := binary.Uvarint(d.rest)
-	if n <= 0 {
-		d.failed = true
-		return 0
+// readBytes reads a length and that many bytes. It returns nil if the length is zero.
+func readBytes(d *varint.Reader) []byte {
+	if n := d.Uint(); n > 0 {
+		return d.Bytes(n)
 	}
-	d.rest = d.rest[n:]
-	return v
-}
-
-func (d *decoder) bytes(n uint64) (b []byte) {
-	if n > uint64(len(d.rest)) {
-		d.failed = true
-	} else if n > 0 {
-		b, d.rest = d.rest[:n:n], d.rest[n:]
-	}
-	return b
+	return nil
 }
 
 // Check returns an error that wraps [ErrDamaged] unless entries are those that s names.

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/varint"
 	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
@@ -163,18 +164,18 @@ func (j *Journal) Load(data []byte, at State) error {
 	case data[len(magic)] != version || crc32.Checksum(data[:end], castagnoli) != binary.LittleEndian.Uint32(data[end:]):
 		return ErrDamaged
 	}
-	d := decoder{rest: data[len(magic)+1 : end]}
+	d := decoder{varint.Reader{Rest: data[len(magic)+1 : end]}}
 	for _, want := range at.numbers() {
-		if d.number() != want {
+		if d.Int() != want {
 			return ErrOtherState
 		}
 	}
 	var loaded Journal
 	d.readIndex(&loaded, at.Rev)
 	for range d.between(0, maxAbsences) {
-		loaded.absences = append(loaded.absences, Absence{uint64(d.number()), time.Unix(0, d.number()), time.Unix(0, d.number())})
+		loaded.absences = append(loaded.absences, Absence{uint64(d.Int()), time.Unix(0, d.Int()), time.Unix(0, d.Int())})
 	}
-	if d.readWrites(&loaded, at.Rev); d.failed {
+	if d.readWrites(&loaded, at.Rev); d.Failed {
 		return ErrDamaged
 	}
 	j.mu.Lock()
@@ -184,26 +185,13 @@ func (j *Journal) Load(data []byte, at State) error {
 }
 
 // A decoder reads the numbers of a saved journal, and remembers whether any was invalid.
-type decoder struct {
-	rest   []byte
-	failed bool
-}
-
-func (d *decoder) number() int64 {
-	n, size := binary.Varint(d.rest)
-	if size <= 0 {
-		d.failed = true
-		return 0
-	}
-	d.rest = d.rest[size:]
-	return n
-}
+type decoder struct{ varint.Reader }
 
 // between reads a number that must be from least to most. Otherwise it returns least.
 func (d *decoder) between(least, most int64) int64 {
-	n := d.number()
+	n := d.Int()
 	if n < least || n > most {
-		d.failed = true
+		d.Failed = true
 		return least
 	}
 	return n
@@ -212,10 +200,10 @@ func (d *decoder) between(least, most int64) int64 {
 func (d *decoder) readIndex(j *Journal, last int64) {
 	j.origin = d.between(0, last)
 	var s span
-	for n := d.between(0, maxSpans); n > 0 && !d.failed; n-- {
+	for n := d.between(0, maxSpans); n > 0 && !d.Failed; n-- {
 		s.first += d.between(s.last-s.first+1, last-s.first)
 		s.last = s.first + d.between(0, last-s.first)
-		s.start += d.number()
+		s.start += d.Int()
 		s.end = s.start + d.between(0, math.MaxInt64)
 		j.addSpanLocked(s)
 	}
@@ -225,14 +213,14 @@ func (d *decoder) readWrites(j *Journal, last int64) {
 	var p *page
 	var rev int64
 	var e entry
-	for len(d.rest) > 0 && !d.failed {
+	for len(d.Rest) > 0 && !d.Failed {
 		if rev += d.between(1, last-rev); p == nil || rev-p.first >= pageSize {
 			p = j.recyclePageLocked(rev)
 		}
-		e.time += d.number()
+		e.time += d.Int()
 		e.how = How(d.between(0, math.MaxUint8))
-		e.member += uint64(d.number())
-		e.command += uint64(d.number())
+		e.member += uint64(d.Int())
+		e.command += uint64(d.Int())
 		e.user, e.address = d.name(p), d.name(p)
 		p.entries[rev-p.first] = e
 	}
@@ -242,12 +230,9 @@ func (d *decoder) name(p *page) uint16 {
 	if n := d.between(0, int64(len(p.names))); n < int64(len(p.names)) {
 		return uint16(n)
 	}
-	size := d.between(1, math.MaxInt32)
-	if size > int64(len(d.rest)) {
-		d.failed = true
+	name := d.Bytes(uint64(d.between(1, math.MaxInt32)))
+	if d.Failed {
 		return 0
 	}
-	name := string(d.rest[:size])
-	d.rest = d.rest[size:]
-	return p.add(name)
+	return p.add(string(name))
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/internal/base/varint"
 )
 
 // messageKind is the type of a peer message. Its values are part of the peer protocol.
@@ -175,33 +176,33 @@ func DecodeMessage(b []byte) (*Message, error) {
 		return m, err
 	}
 	m := &Message{kind: messageKind(b[0]), content: &content{}}
-	d := fields{b: b[1:]}
+	d := varint.Reader{Rest: b[1:]}
 	switch m.kind {
 	case msgForward, msgChange, msgLaxChange:
-		m.seq = d.uvarint()
-		m.batch = d.b
-		d.b = nil
+		m.seq = d.Uint()
+		m.batch = d.Rest
+		d.Rest = nil
 	case msgForwardReply:
-		m.seq = d.uvarint()
-		m.code = replyCode(d.byte())
+		m.seq = d.Uint()
+		m.code = replyCode(d.Byte())
 	case msgRenew:
-		m.seq = d.uvarint()
-		m.lease.id = d.varint()
-		m.lease.peek = d.byte() != 0
+		m.seq = d.Uint()
+		m.lease.id = d.Int()
+		m.lease.peek = d.Byte() != 0
 	case msgRenewReply:
-		m.seq = d.uvarint()
-		m.code = replyCode(d.byte())
-		m.reply.ttl = d.varint()
-		m.reply.remaining = d.varint()
+		m.seq = d.Uint()
+		m.code = replyCode(d.Byte())
+		m.reply.ttl = d.Int()
+		m.reply.remaining = d.Int()
 	case msgHash:
-		m.seq = d.uvarint()
-		m.hash = d.uvarint()
+		m.seq = d.Uint()
+		m.hash = d.Uint()
 	case msgHashRequest:
-		m.seq = d.uvarint()
+		m.seq = d.Uint()
 	default:
 		return nil, fmt.Errorf("%w: kind %d is from a newer release", errBadMessage, b[0])
 	}
-	if d.bad || len(d.b) != 0 {
+	if d.Failed || len(d.Rest) != 0 {
 		return nil, fmt.Errorf("%w: kind %d", errBadMessage, b[0])
 	}
 	return m, nil
@@ -225,42 +226,6 @@ func isPeerMessageType(t raftpb.MessageType) bool {
 		return true
 	}
 	return false
-}
-
-// A fields value decodes values from a buffer and records whether the buffer was too short.
-type fields struct {
-	b   []byte
-	bad bool
-}
-
-func (f *fields) uvarint() uint64 {
-	v, n := binary.Uvarint(f.b)
-	if n <= 0 {
-		f.bad, f.b = true, nil
-		return 0
-	}
-	f.b = f.b[n:]
-	return v
-}
-
-func (f *fields) varint() int64 {
-	v, n := binary.Varint(f.b)
-	if n <= 0 {
-		f.bad, f.b = true, nil
-		return 0
-	}
-	f.b = f.b[n:]
-	return v
-}
-
-func (f *fields) byte() byte {
-	if len(f.b) == 0 {
-		f.bad = true
-		return 0
-	}
-	v := f.b[0]
-	f.b = f.b[1:]
-	return v
 }
 
 func formatID(id uint64) string { return membership.FormatID(id) }

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/base/varint"
 )
 
 const (
@@ -126,53 +127,27 @@ func appendEntry(b []byte, e *raftpb.Entry) []byte {
 
 var errRecord = errors.New("malformed record")
 
-// A reader decodes the records of a payload.
-type reader struct {
-	b   []byte
-	bad bool
-}
-
-func (r *reader) uvarint() uint64 {
-	v, n := binary.Uvarint(r.b)
-	if n <= 0 {
-		r.bad, r.b = true, nil
-		return 0
-	}
-	r.b = r.b[n:]
-	return v
-}
-
-func (r *reader) take(n uint64) []byte {
-	if n > uint64(len(r.b)) {
-		r.bad, r.b = true, nil
-		return nil
-	}
-	v := r.b[:n:n]
-	r.b = r.b[n:]
-	return v
-}
-
 // decodeRecords calls the visitor for each record. The data of the decoded entries shares memory
 // with payload.
 func decodeRecords(payload []byte, v visitor) error {
-	r := reader{b: payload}
-	for len(r.b) > 0 {
-		tag := r.take(1)[0]
+	r := varint.Reader{Rest: payload}
+	for len(r.Rest) > 0 {
+		tag := r.Byte()
 		switch tag {
 		case recHardState:
-			h := hardState{set: true, term: r.uvarint(), vote: r.uvarint(), commit: r.uvarint()}
-			if r.bad {
+			h := hardState{set: true, term: r.Uint(), vote: r.Uint(), commit: r.Uint()}
+			if r.Failed {
 				return errRecord
 			}
 			v.hardState(h)
 		case recEntry:
-			typ := r.take(1)
-			pos := Position{Term: r.uvarint(), Index: r.uvarint()}
-			data := r.take(r.uvarint())
-			if r.bad {
+			typ := r.Byte()
+			pos := Position{Term: r.Uint(), Index: r.Uint()}
+			data := r.Bytes(r.Uint())
+			if r.Failed {
 				return errRecord
 			}
-			if err := v.entry(pos, raftpb.EntryType(typ[0]), data); err != nil {
+			if err := v.entry(pos, raftpb.EntryType(typ), data); err != nil {
 				return err
 			}
 		default:

@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/musterhq/muster/internal/base/varint"
 	"github.com/musterhq/muster/internal/files/vfs"
 )
 
@@ -179,19 +180,19 @@ func (r *Reader) readRecord() (h EntryHeader, err error) {
 		return h, err
 	}
 	b = b[:min(int64(len(b)), r.end-r.off)]
-	in := reader{b: b[1:]}
+	in := varint.Reader{Rest: b[1:]}
 	var size uint64
 	switch {
 	case b[0] == recHardState:
-		_, _, _ = in.uvarint(), in.uvarint(), in.uvarint()
+		_, _, _ = in.Uint(), in.Uint(), in.Uint()
 	case b[0] == recEntry && len(b) > 1:
-		h.Type = raftpb.EntryType(in.take(1)[0])
-		h.Term, h.Index, size = in.uvarint(), in.uvarint(), in.uvarint()
+		h.Type = raftpb.EntryType(in.Byte())
+		h.Term, h.Index, size = in.Uint(), in.Uint(), in.Uint()
 	default:
-		in.bad = true
+		in.Failed = true
 	}
-	data := r.off + int64(len(b)-len(in.b))
-	if in.bad || size > uint64(r.end-data) {
+	data := r.off + int64(len(b)-len(in.Rest))
+	if in.Failed || size > uint64(r.end-data) {
 		return EntryHeader{}, r.corrupt(r.off)
 	}
 	h.Size = int64(size)

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/binary"
 	"slices"
+
+	"github.com/musterhq/muster/internal/base/varint"
 )
 
 // Limits of the protocol. A member ends the stream of a client that exceeds them.
@@ -128,19 +130,12 @@ func appendNumbers(b []byte, numbers ...uint64) []byte {
 // next decodes one record from b. A record consists of varints followed by length-prefixed byte
 // strings. next stores the varints in the "numbers" slice and the strings in the "fields" slice.
 func next(b []byte, numbers []uint64, fields [][]byte) (rest []byte, ok bool) {
+	r := varint.Reader{Rest: b}
 	for i := range numbers {
-		n, size := binary.Uvarint(b)
-		if size <= 0 {
-			return nil, false
-		}
-		numbers[i], b = n, b[size:]
+		numbers[i] = r.Uint()
 	}
 	for i := range fields {
-		n, size := binary.Uvarint(b)
-		if size <= 0 || n > uint64(len(b)-size) {
-			return nil, false
-		}
-		fields[i], b = b[size:][:n], b[size:][n:]
+		fields[i] = r.Bytes(r.Uint())
 	}
-	return b, true
+	return r.Rest, !r.Failed
 }

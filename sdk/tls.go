@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"sync"
 	"sync/atomic"
 
@@ -28,7 +27,7 @@ func TLSFiles(ca, cert, key string) func() (*tls.Config, error) {
 func LoadTLS(ca, cert, key string) (*tls.Config, error) {
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12}
 	if ca != "" {
-		pem, err := readPEM(ca)
+		pem, err := textfile.ReadPEM(ca)
 		if err != nil {
 			return nil, err
 		}
@@ -43,8 +42,8 @@ func LoadTLS(ca, cert, key string) (*tls.Config, error) {
 	if cert == "" || key == "" {
 		return nil, fmt.Errorf("client certificate %q and key %q: both are required", cert, key)
 	}
-	c, err := readPEM(cert)
-	k, keyErr := readPEM(key)
+	c, err := textfile.ReadPEM(cert)
+	k, keyErr := textfile.ReadPEM(key)
 	var pair tls.Certificate
 	if err = errors.Join(err, keyErr); err == nil {
 		pair, err = tls.X509KeyPair(c, k)
@@ -56,18 +55,6 @@ func LoadTLS(ca, cert, key string) (*tls.Config, error) {
 	// can report why it is rejected.
 	cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 	return cfg, nil
-}
-
-// readPEM reads a file and removes a byte order mark, which would hide the first certificate.
-func readPEM(file string) ([]byte, error) {
-	b, err := os.ReadFile(file)
-	if err != nil {
-		return nil, err
-	}
-	if b, err = textfile.PEM(b); err != nil {
-		return nil, fmt.Errorf("%s: %w", file, err)
-	}
-	return b, nil
 }
 
 // tlsCredentials returns the credentials for TLS endpoints. By default they trust the system's CAs.

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/files/atomicfile"
+	"github.com/musterhq/muster/internal/files/textfile"
 	"github.com/musterhq/muster/internal/files/vfs"
 	"github.com/musterhq/muster/internal/identity/certclock"
 )
@@ -170,7 +171,7 @@ func Revocations(file string) (entries []x509.RevocationListEntry, err error) {
 
 // ReadCertificate returns the first certificate in a PEM file.
 func ReadCertificate(file string) (*x509.Certificate, error) {
-	b, err := readPEM(file)
+	b, err := textfile.ReadPEM(file)
 	if err != nil {
 		return nil, err
 	}

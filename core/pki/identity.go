@@ -154,8 +154,8 @@ func (id *Identity) load(old *material) (*material, error) {
 }
 
 func loadKeyPair(cert, key string) (*tls.Certificate, error) {
-	c, err := readPEM(cert)
-	k, keyErr := readPEM(key)
+	c, err := textfile.ReadPEM(cert)
+	k, keyErr := textfile.ReadPEM(key)
 	if err = errors.Join(err, keyErr); err == nil {
 		var p tls.Certificate
 		if p, err = tls.X509KeyPair(c, k); err == nil {
@@ -165,22 +165,10 @@ func loadKeyPair(cert, key string) (*tls.Certificate, error) {
 	return nil, fmt.Errorf("cannot load certificate %s with key %s: %w", cert, key, err)
 }
 
-// readPEM reads a file and removes any byte order mark, which would hide the first PEM block.
-func readPEM(file string) ([]byte, error) {
-	b, err := os.ReadFile(file)
-	if err != nil {
-		return nil, err
-	}
-	if b, err = textfile.PEM(b); err != nil {
-		return nil, fmt.Errorf("%s: %w", file, err)
-	}
-	return b, nil
-}
-
 // loadAuthorities reads a file of CA certificates. Like x509.CertPool.AppendCertsFromPEM, it skips
 // the blocks that it cannot parse.
 func loadAuthorities(file string) (roots []*x509.Certificate, err error) {
-	b, err := readPEM(file)
+	b, err := textfile.ReadPEM(file)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the trusted CAs: %w", err)
 	}

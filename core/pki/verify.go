@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/musterhq/muster/internal/files/textfile"
 )
 
 // Verification errors defined by this package. Others come from crypto/x509.
@@ -40,7 +42,7 @@ func readRevoked(file string) (revoked, error) {
 
 // readLists reads the revocation lists in a file, which holds either PEM blocks or one DER list.
 func readLists(file string) (lists []*x509.RevocationList, err error) {
-	b, err := readPEM(file)
+	b, err := textfile.ReadPEM(file)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the revocation list: %w", err)
 	}

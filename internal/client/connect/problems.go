@@ -2,9 +2,7 @@ package connect
 
 import (
 	"crypto/x509"
-	"encoding/pem"
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/musterhq/muster/internal/files/textfile"
@@ -31,13 +29,16 @@ func (a Access) Problems(now time.Time) (problems []string) {
 // CheckCertificate returns an error if the first certificate in a PEM file is not valid at the
 // given time. It ignores a file that it cannot read.
 func CheckCertificate(file string, now time.Time) error {
-	certs := readCertificates(file)
+	certs, _ := textfile.Certificates(file) // an unreadable file has none
 	return checkAny(file, certs[:min(1, len(certs))], now)
 }
 
 // CheckCAs returns an error if no certificate in a PEM file is valid at the given time. It ignores
 // a file that it cannot read.
-func CheckCAs(file string, now time.Time) error { return checkAny(file, readCertificates(file), now) }
+func CheckCAs(file string, now time.Time) error {
+	certs, _ := textfile.Certificates(file) // an unreadable file has none
+	return checkAny(file, certs, now)
+}
 
 func checkAny(file string, certs []*x509.Certificate, now time.Time) (err error) {
 	for _, c := range certs {
@@ -51,20 +52,4 @@ func checkAny(file string, certs []*x509.Certificate, now time.Time) (err error)
 		}
 	}
 	return err
-}
-
-func readCertificates(file string) (certs []*x509.Certificate) {
-	data, err := os.ReadFile(file)
-	if err == nil {
-		data, err = textfile.PEM(data)
-	}
-	if err != nil {
-		return nil
-	}
-	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
-		if c, err := x509.ParseCertificate(block.Bytes); err == nil {
-			certs = append(certs, c)
-		}
-	}
-	return certs
 }

@@ -5,6 +5,8 @@ package textfile
 
 import (
 	"bytes"
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"os"
@@ -79,6 +81,30 @@ func TrimLines(text string) string {
 func PEM(b []byte) ([]byte, error) {
 	b, err := Unmark(b)
 	return []byte(TrimLines(string(b))), err
+}
+
+// ReadPEM returns the contents of the named file, normalized as by [PEM].
+func ReadPEM(name string) ([]byte, error) {
+	b, err := os.ReadFile(name)
+	if err != nil {
+		return nil, err
+	}
+	if b, err = PEM(b); err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return b, nil
+}
+
+// Certificates returns the certificates in the named PEM file. It skips the blocks that it cannot
+// parse.
+func Certificates(name string) (certs []*x509.Certificate, err error) {
+	b, err := ReadPEM(name)
+	for block, rest := pem.Decode(b); block != nil; block, rest = pem.Decode(rest) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil {
+			certs = append(certs, c)
+		}
+	}
+	return certs, err
 }
 
 // FirstLine returns the first line of the named file, such as a password.

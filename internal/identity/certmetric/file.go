@@ -3,7 +3,6 @@ package certmetric
 import (
 	"bytes"
 	"crypto/x509"
-	"encoding/pem"
 	"os"
 	"slices"
 	"sync"
@@ -75,20 +74,11 @@ func (f *file) read() []*x509.Certificate {
 	if err != nil || f.stamp != nil && os.SameFile(stamp, f.stamp) && stamp.Size() == f.stamp.Size() && stamp.ModTime().Equal(f.stamp.ModTime()) {
 		return f.certs
 	}
-	data, err := os.ReadFile(f.path)
-	if err == nil {
-		data, err = textfile.PEM(data)
-	}
+	certs, err := textfile.Certificates(f.path)
 	if err != nil {
 		return f.certs
 	}
 	f.stamp = stamp
-	var certs []*x509.Certificate
-	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
-		if c, err := x509.ParseCertificate(block.Bytes); err == nil {
-			certs = append(certs, c)
-		}
-	}
 	if len(certs) > 0 {
 		f.certs = certs
 	}

@@ -41,8 +41,8 @@ func parseLeaseExpire(b []byte) (term uint64, ids []int64, err error) {
 // EncodeLeaseCheckpoint returns the body of a LeaseCheckpoint command that records the remaining
 // seconds of one lease, or clears them if remaining is 0.
 func EncodeLeaseCheckpoint(id, remaining int64) []byte {
-	b, at := beginMessage(nil, 1)
-	return endMessage(pbwire.AppendInt(pbwire.AppendInt(b, 1, id), 2, remaining), at)
+	b, at := pbwire.BeginMessage(nil, 1)
+	return pbwire.EndMessage(pbwire.AppendInt(pbwire.AppendInt(b, 1, id), 2, remaining), at)
 }
 
 // EncodeHashCheck returns the body of a HashCheck command for a View's Index and Hash.
@@ -111,10 +111,10 @@ func EncodeClusterVersion(version string) []byte { return pbwire.AppendBytes(nil
 // EncodeMemberAttributes returns the body of a MemberAttributes command, which publishes a member's
 // name and client URLs.
 func EncodeMemberAttributes(id uint64, name string, clientURLs []string) []byte {
-	b, at := beginMessage(pbwire.AppendInt(nil, 1, int64(id)), 2)
+	b, at := pbwire.BeginMessage(pbwire.AppendInt(nil, 1, int64(id)), 2)
 	b = pbwire.AppendBytes(b, 1, []byte(name))
 	for _, u := range clientURLs {
 		b = pbwire.AppendBytes(b, 2, []byte(u))
 	}
-	return endMessage(b, at)
+	return pbwire.EndMessage(b, at)
 }

@@ -205,8 +205,8 @@ func (t *txnRun) execute(b []byte, r *txnRequest, w writer, want bool) ([]byte, 
 			return nil, t.executeWrites(ops[i:], w)
 		}
 		var outer, inner int
-		b, outer = beginMessage(b, 3)
-		b, inner = beginMessage(b, protowire.Number(o.kind))
+		b, outer = pbwire.BeginMessage(b, 3)
+		b, inner = pbwire.BeginMessage(b, protowire.Number(o.kind))
 		switch o.kind {
 		case opRange:
 			res, err := t.state.Range(o.rng)
@@ -235,7 +235,7 @@ func (t *txnRun) execute(b []byte, r *txnRequest, w writer, want bool) ([]byte, 
 				return nil, t.executeWrites(ops[i+1:], w)
 			}
 		}
-		b = endMessage(endMessage(b, inner), outer)
+		b = pbwire.EndMessage(pbwire.EndMessage(b, inner), outer)
 	}
 	return b, nil
 }

@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"encoding/binary"
-
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/core/mvcc"
@@ -92,28 +90,11 @@ func parseInts(b []byte, to ...*int64) error {
 	return nil
 }
 
-// beginMessage starts a message field whose length is not known yet. Pass the returned offset to
-// endMessage, which fills in the length.
-func beginMessage(b []byte, num protowire.Number) (_ []byte, at int) {
-	b = protowire.AppendTag(b, num, protowire.BytesType)
-	return append(b, 0), len(b)
-}
-
-func endMessage(b []byte, at int) []byte {
-	n := len(b) - at - 1
-	if extra := protowire.SizeVarint(uint64(n)) - 1; extra > 0 {
-		b = append(b, make([]byte, extra)...)
-		copy(b[at+1+extra:], b[at+1:at+1+n])
-	}
-	binary.PutUvarint(b[at:], uint64(n))
-	return b
-}
-
 // appendRevision appends the header of a response nested in a txn response. As in etcd, it holds
 // only the revision.
 func appendRevision(b []byte, rev int64) []byte {
-	b, at := beginMessage(b, 1)
-	return endMessage(pbwire.AppendInt(b, 3, rev), at)
+	b, at := pbwire.BeginMessage(b, 1)
+	return pbwire.EndMessage(pbwire.AppendInt(b, 3, rev), at)
 }
 
 // AppendRangeBody appends an etcdserverpb.RangeResponse without its header. If keysOnly is set, it

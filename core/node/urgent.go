@@ -4,6 +4,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/base/pbwire"
 	"github.com/musterhq/muster/internal/keyspace"
 )
 
@@ -51,17 +52,14 @@ func writesStatus(txn []byte) bool {
 // message.
 func anyField(message []byte, match func(protowire.Number, []byte) bool) bool {
 	for len(message) > 0 {
-		number, kind, size := protowire.ConsumeField(message)
-		if size < 0 {
+		f, rest, err := pbwire.Next(message)
+		if err != nil {
 			return false
 		}
-		if kind == protowire.BytesType {
-			value, _ := protowire.ConsumeBytes(message[protowire.SizeTag(number):])
-			if match(number, value) {
-				return true
-			}
+		if f.Type == protowire.BytesType && match(f.Num, f.Bytes) {
+			return true
 		}
-		message = message[size:]
+		message = rest
 	}
 	return false
 }

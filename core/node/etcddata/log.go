@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/node/datadir"
+	"github.com/musterhq/muster/internal/base/pbwire"
 	"github.com/musterhq/muster/internal/files/vfs"
 )
 
@@ -111,29 +112,17 @@ func errUnlessTorn(rest []byte, err error) error {
 
 func parseEtcdRecord(b []byte) (kind uint64, sum uint32, data []byte, err error) {
 	for len(b) > 0 {
-		num, typ, n := protowire.ConsumeTag(b)
-		if n < 0 {
-			return 0, 0, nil, protowire.ParseError(n)
+		var f pbwire.Field
+		switch f, b, err = pbwire.Next(b); {
+		case err != nil:
+			return 0, 0, nil, err
+		case f.Num == 3 && f.Type == protowire.BytesType:
+			data = f.Bytes
+		case f.Num == 1 && f.Type == protowire.VarintType:
+			kind = f.Uint
+		case f.Type == protowire.VarintType:
+			sum = uint32(f.Uint)
 		}
-		b = b[n:]
-		switch {
-		case num == 3 && typ == protowire.BytesType:
-			data, n = protowire.ConsumeBytes(b)
-		case typ == protowire.VarintType:
-			var v uint64
-			v, n = protowire.ConsumeVarint(b)
-			if num == 1 {
-				kind = v
-			} else {
-				sum = uint32(v)
-			}
-		default:
-			n = protowire.ConsumeFieldValue(num, typ, b)
-		}
-		if n < 0 {
-			return 0, 0, nil, protowire.ParseError(n)
-		}
-		b = b[n:]
 	}
 	return kind, sum, data, nil
 }

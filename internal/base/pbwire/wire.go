@@ -8,6 +8,7 @@
 package pbwire
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 
@@ -67,4 +68,22 @@ func AppendBool(b []byte, num protowire.Number, v bool) []byte {
 // AppendBytes appends a length-delimited field, even if v is empty.
 func AppendBytes(b []byte, num protowire.Number, v []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(b, num, protowire.BytesType), v)
+}
+
+// BeginMessage starts a message field whose length is not known yet. Append the content, and then
+// pass the returned offset to [EndMessage].
+func BeginMessage(b []byte, num protowire.Number) (_ []byte, at int) {
+	b = protowire.AppendTag(b, num, protowire.BytesType)
+	return append(b, 0), len(b)
+}
+
+// EndMessage fills in the length of the field that [BeginMessage] started.
+func EndMessage(b []byte, at int) []byte {
+	n := len(b) - at - 1
+	if extra := protowire.SizeVarint(uint64(n)) - 1; extra > 0 {
+		b = append(b, make([]byte, extra)...)
+		copy(b[at+1+extra:], b[at+1:at+1+n])
+	}
+	binary.PutUvarint(b[at:], uint64(n))
+	return b
 }

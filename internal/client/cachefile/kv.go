@@ -3,6 +3,7 @@ package cachefile
 import (
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/musterhq/muster/internal/base/pbwire"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -39,28 +40,14 @@ func appendInt(b []byte, field protowire.Number, v int64) []byte {
 // decodeKV decodes a key whose value shares memory with b. It skips unknown fields.
 func decodeKV(b []byte) (kv sdk.KV, ok bool) {
 	for len(b) > 0 {
-		field, kind, n := protowire.ConsumeTag(b)
-		if n < 0 {
+		f, rest, err := pbwire.Next(b)
+		if err != nil {
 			return kv, false
 		}
-		b = b[n:]
-		var data []byte
-		var v uint64
-		switch kind {
-		case protowire.BytesType:
-			data, n = protowire.ConsumeBytes(b)
-		case protowire.VarintType:
-			v, n = protowire.ConsumeVarint(b)
-		default:
-			n = protowire.ConsumeFieldValue(field, kind, b)
-		}
-		if n < 0 {
-			return kv, false
-		}
-		b = b[n:]
-		switch number := int64(v); field { //nolint:gosec // as in protobuf
+		b = rest
+		switch number := int64(f.Uint); f.Num { //nolint:gosec // as in protobuf
 		case fieldKey:
-			kv.Key = string(data)
+			kv.Key = string(f.Bytes)
 		case fieldCreate:
 			kv.CreateRevision = number
 		case fieldMod:
@@ -68,7 +55,7 @@ func decodeKV(b []byte) (kv sdk.KV, ok bool) {
 		case fieldVersion:
 			kv.Version = number
 		case fieldValue:
-			kv.Value = data
+			kv.Value = f.Bytes
 		case fieldLease:
 			kv.Lease = number
 		}

@@ -62,16 +62,8 @@ func appendString[T string | []byte](b []byte, num protowire.Number, s T) []byte
 
 // appendMessage appends a length-delimited field whose content is appended by fill.
 func appendMessage(b []byte, num protowire.Number, fill func([]byte) []byte) []byte {
-	b = append(protowire.AppendTag(b, num, protowire.BytesType), 0)
-	start := len(b)
-	b = fill(b)
-	n := len(b) - start
-	if extra := protowire.SizeVarint(uint64(n)) - 1; extra > 0 {
-		b = append(b, make([]byte, extra)...)
-		copy(b[start+extra:], b[start:start+n])
-	}
-	protowire.AppendVarint(b[:start-1], uint64(n))
-	return b
+	b, at := pbwire.BeginMessage(b, num)
+	return pbwire.EndMessage(fill(b), at)
 }
 
 func eachField(b []byte, fn func(pbwire.Field) error) error {

@@ -1,6 +1,7 @@
 package sdk
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -108,9 +109,7 @@ type Client struct {
 // dialed by the first call. If Config.DialTimeout is set, Open waits for a connection and returns
 // [ErrUnavailable] if there is none in time.
 func Open(ctx context.Context, cfg Config) (*Client, error) {
-	if cfg.Timeout == 0 {
-		cfg.Timeout = defaultTimeout
-	}
+	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
 	if err := cfg.settleProfile(); err != nil {
 		return nil, err
 	}
@@ -118,9 +117,7 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 		return nil, err
 	}
 	log := cfg.Logger
-	if log == nil {
-		log = slog.New(slog.DiscardHandler)
-	}
+	log = cmp.Or(log, slog.New(slog.DiscardHandler))
 	f, err := newFailover(context.WithoutCancel(ctx), cfg, log)
 	if err != nil {
 		return nil, err

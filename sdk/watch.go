@@ -1,6 +1,7 @@
 package sdk
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -362,9 +363,7 @@ func cancelError(ctx context.Context, resp *pb.WatchResponse) error {
 			return newError(ctx, pb.Watch_Watch_FullMethodName, "", known)
 		}
 	}
-	if reason == "" {
-		reason = "no reason given"
-	}
+	reason = cmp.Or(reason, "no reason given")
 	return newError(ctx, pb.Watch_Watch_FullMethodName, "",
 		status.Error(codes.FailedPrecondition, fmt.Sprintf("watch canceled by the member: %s", reason)), ErrWatchCanceled)
 }

@@ -107,9 +107,7 @@ const (
 
 // NewGuard returns a Guard with the given bcrypt cost (0 for DefaultCost) that logs failed logins.
 func NewGuard(cost int, log *slog.Logger) *Guard {
-	if cost == 0 {
-		cost = DefaultCost
-	}
+	cost = cmp.Or(cost, DefaultCost)
 	// NewLRU fails only for a non-positive size.
 	known, _ := simplelru.NewLRU[source, *failures](maxSources, nil)
 	correct, _ := lru.New[string, []byte](maxSources)

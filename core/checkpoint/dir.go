@@ -87,9 +87,7 @@ func OpenDir(cfg Config) (*Dir, error) {
 	if cfg.FS == nil || cfg.Dir == "" {
 		return nil, errors.New("checkpoint: FS and Dir must be set")
 	}
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.OnSync == nil {
 		cfg.OnSync = func(time.Duration) {}
 	}

@@ -1,11 +1,13 @@
 package issuer
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -72,9 +74,7 @@ type Issuer struct {
 
 // New returns an Issuer, with the keyring in cfg.Dir if there is one.
 func New(cfg Config) (*Issuer, error) {
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	i := &Issuer{
 		cfg: cfg, node: cfg.Node, log: cfg.Logger, limits: newLimits(),
 		wake: make(chan struct{}, 1), syncing: make(chan struct{}, 1),
@@ -190,15 +190,11 @@ var errConflict = errors.New("the CAs were changed concurrently: try again")
 
 // isTransient reports whether err needs no remedy other than a retry.
 func isTransient(err error) bool {
-	for _, transient := range []error{
+	transient := []error{
 		errConflict, node.ErrNoLeader, node.ErrLeaderChanged, node.ErrTimeout, node.ErrTooManyRequests, node.ErrStopped,
 		context.DeadlineExceeded, context.Canceled,
-	} {
-		if errors.Is(err, transient) {
-			return true
-		}
 	}
-	return false
+	return slices.ContainsFunc(transient, func(t error) bool { return errors.Is(err, t) })
 }
 
 // latest returns a view that reflects every change acknowledged before the call.

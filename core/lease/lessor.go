@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"container/heap"
 	"errors"
 	"fmt"
@@ -89,9 +90,7 @@ func NewLessor(cfg Config) *Lessor {
 	if cfg.ExpiryRate <= 0 {
 		cfg.ExpiryRate = defaultExpiryRate
 	}
-	if cfg.CheckpointInterval == 0 {
-		cfg.CheckpointInterval = defaultCheckpointInterval
-	}
+	cfg.CheckpointInterval = cmp.Or(cfg.CheckpointInterval, defaultCheckpointInterval)
 	return &Lessor{cfg: cfg, leases: make(map[int64]leaseState)}
 }
 

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -148,9 +149,7 @@ func (s *Set) checkPeerURLs(m Member) error {
 
 func (s *Set) checkLearnerRoom() error {
 	limit := s.maxLearners
-	if limit == 0 {
-		limit = DefaultMaxLearners
-	}
+	limit = cmp.Or(limit, DefaultMaxLearners)
 	n := 0
 	for _, m := range s.members {
 		if m.IsLearner {

@@ -159,9 +159,7 @@ func (c *Config) setDefaults() error {
 	if c.Dir == "" {
 		return errors.New("no data directory: set --data-dir")
 	}
-	if c.FS == nil {
-		c.FS = vfs.OS()
-	}
+	c.FS = cmp.Or(c.FS, vfs.OS())
 	c.Tick = cmp.Or(c.Tick, 100*time.Millisecond)
 	c.ElectionTicks = cmp.Or(c.ElectionTicks, 10)
 	if c.ElectionTicks < 2 {
@@ -179,9 +177,7 @@ func (c *Config) setDefaults() error {
 	}
 	c.MaxPending = cmp.Or(c.MaxPending, 20_000)
 	c.RequestTimeout = cmp.Or(c.RequestTimeout, 5*time.Second+2*c.electionTimeout())
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.WaitsFor == nil {
 		c.WaitsFor = func(string) {}
 	}

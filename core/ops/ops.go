@@ -55,9 +55,7 @@ func New(cfg Config) (*Ops, error) {
 	if cfg.Registry == nil {
 		cfg.Registry = prometheus.NewRegistry()
 	}
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	o := &Ops{cfg: cfg, health: newHealthMetrics()}
 	for _, p := range []probe{o.livez(), o.readyz()} {
 		for _, c := range p.checks {

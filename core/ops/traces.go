@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -38,9 +39,7 @@ type Traces struct {
 
 // NewTraces starts exporting spans. It does not wait for the collector.
 func NewTraces(ctx context.Context, cfg TracesConfig) (*Traces, error) {
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	exporter, err := otlptracegrpc.New(ctx, otlptracegrpc.WithInsecure(), otlptracegrpc.WithEndpoint(cfg.Collector))
 	if err != nil {
 		return nil, fmt.Errorf("tracing to %s: %w", cfg.Collector, err)

@@ -41,9 +41,7 @@ type material struct {
 // Open loads the files in cfg. hosts are the names and addresses for the self-signed certificate
 // that Config.Auto generates.
 func Open(cfg Config, hosts ...string) (*Identity, error) {
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.AutoValid = cmp.Or(cfg.AutoValid, 365*24*time.Hour)
 	id := &Identity{cfg: cfg, hosts: hosts}
 	id.mu.stamps = id.statFiles()

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"path/filepath"
@@ -236,9 +237,7 @@ func (c *Config) bootstrapConfig() (node.Config, error) {
 // applyDefaults derives unset fields from the others. Open calls it after binding the listeners, so
 // that a listen URL with port 0 is advertised with the port that was actually assigned.
 func (c *Config) applyDefaults() {
-	if c.DataDir == "" {
-		c.DataDir = c.Name + ".muster"
-	}
+	c.DataDir = cmp.Or(c.DataDir, c.Name+".muster")
 	c.DataDir = filepath.Clean(c.DataDir)
 	if len(c.AdvertiseClientURLs) == 0 {
 		c.AdvertiseClientURLs = c.ListenClientURLs

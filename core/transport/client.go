@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"time"
 )
@@ -14,12 +15,8 @@ var errClient = fmt.Errorf("%w: a client connected to the peer port instead of -
 // startsHTTP reports whether the first eight bytes of a connection are the start of an HTTP/1 or
 // HTTP/2 request.
 func startsHTTP(first string) bool {
-	for _, verb := range []string{"PRI * HT", "GET /", "HEAD /", "POST /", "PUT /", "DELETE /", "OPTIONS "} {
-		if strings.HasPrefix(first, verb) {
-			return true
-		}
-	}
-	return false
+	verbs := []string{"PRI * HT", "GET /", "HEAD /", "POST /", "PUT /", "DELETE /", "OPTIONS "}
+	return slices.ContainsFunc(verbs, func(verb string) bool { return strings.HasPrefix(first, verb) })
 }
 
 // redirect answers a client that connected to the peer port with an HTTP error that explains the

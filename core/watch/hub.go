@@ -96,9 +96,7 @@ type Hub struct {
 // latest published view, including every revision passed to Notify or Reset. It is called without
 // locks held.
 func NewHub(rev int64, view func() *mvcc.View, cfg Config) *Hub {
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.StreamBudget = max(cmp.Or(cfg.StreamBudget, defaultStreamBudget), minStreamBudget)
 	cfg.MaxWatchers = cmp.Or(cfg.MaxWatchers, defaultMaxWatchers)
 	h := &Hub{

@@ -122,9 +122,7 @@ func (c *Config) defaults() error {
 	if c.Budget == nil {
 		c.Budget = budget.New(defaultBudget)
 	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.Rand == nil {
 		c.Rand = rand.Reader
 	}

@@ -74,9 +74,7 @@ type WatchServer struct {
 func NewWatchServer(cfg WatchConfig) *WatchServer {
 	cfg.ProgressInterval = max(cmp.Or(cfg.ProgressInterval, defaultProgressInterval), minProgressInterval)
 	cfg.MaxFragmentBytes = cmp.Or(cfg.MaxFragmentBytes, DefaultMaxMessageBytes)
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	return &WatchServer{cfg: cfg, id: newIdentity(cfg.ClusterID, cfg.MemberID)}
 }
 

@@ -4,6 +4,7 @@
 package etcddata
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,9 +29,7 @@ var ErrNotEtcd = errors.New("not an etcd data directory: specify etcd's --data-d
 // the data directory of a stopped etcd, and does not modify that directory. The store keeps etcd's
 // revision, which Import returns. The cfg argument has the same meaning as for restore.Snapshot.
 func Import(ctx context.Context, cfg restore.Config, dir string) (revision int64, err error) {
-	if cfg.FS == nil {
-		cfg.FS = vfs.OS()
-	}
+	cfg.FS = cmp.Or(cfg.FS, vfs.OS())
 	file := filepath.Join(dir, "member", "snap", "db")
 	if _, err := cfg.FS.Stat(file); errors.Is(err, os.ErrNotExist) {
 		return 0, fmt.Errorf("%s: %w", dir, ErrNotEtcd)

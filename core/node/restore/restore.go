@@ -7,6 +7,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -49,12 +50,8 @@ func (c *Config) setDefaults() error {
 	if c.Dir == "" {
 		return errors.New("no data directory: set --data-dir")
 	}
-	if c.FS == nil {
-		c.FS = vfs.OS()
-	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.FS = cmp.Or(c.FS, vfs.OS())
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	return nil
 }
 

@@ -65,9 +65,7 @@ func WriteFile(path string, o Options, data []byte) error {
 // path and syncs the directory. On failure it removes the temporary file, and path is unchanged
 // unless only the last step failed.
 func Write(path string, o Options, write func(io.Writer) error) error {
-	if o.FS == nil {
-		o.FS = vfs.OS()
-	}
+	o.FS = cmp.Or(o.FS, vfs.OS())
 	temp, flag := cmp.Or(o.Temp, path+".tmp"), os.O_TRUNC
 	if o.Temp != "" {
 		_ = o.FS.Remove(temp) // if this fails, the exclusive open below fails too

@@ -6,6 +6,7 @@
 package consulnode
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"maps"
@@ -147,9 +148,7 @@ func checkStatus(s *catalog.Snapshot, node, id string, provisional discovery.Sta
 			continue
 		}
 		serviceID := i.Instance.OriginalID
-		if serviceID == "" {
-			serviceID = i.Instance.ID
-		}
+		serviceID = cmp.Or(serviceID, i.Instance.ID)
 		for _, stored := range []string{hostrecord.NodeCheckPrefix + id, StoredID(serviceID, id)} {
 			// The ID "service" is not that of a service's default check.
 			if st, ok := i.Health.Checks[stored]; ok && (stored != DefaultCheck || strings.HasPrefix(id, "service:")) {

@@ -5,6 +5,7 @@ package expiry
 import (
 	"context"
 	"errors"
+	"maps"
 	"sync"
 	"time"
 
@@ -62,11 +63,7 @@ func (l *Leases) Lease(ctx context.Context, d, grain time.Duration, opts ...sdk.
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for old := range l.mu.due {
-		if old.end < now {
-			delete(l.mu.due, old)
-		}
-	}
+	maps.DeleteFunc(l.mu.due, func(old slot, _ int64) bool { return old.end < now })
 	l.mu.due[s] = granted.ID
 	return granted.ID, nil
 }

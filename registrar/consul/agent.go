@@ -247,18 +247,23 @@ const storeTimeout = 2 * time.Second
 // awaitStored waits until the catalog shows a write, so that clients read their own writes as in
 // Consul. The registration is already saved on this host's disk, so a timeout is not an error.
 func (a *API) awaitStored(ctx context.Context, ref discovery.Ref, stored func(*catalog.InstanceView) bool) {
+	node := a.cfg.Registrar.Config().Node.Name
+	a.awaitSnapshot(ctx, node, func(snap *catalog.Snapshot) bool { return stored(findInstance(snap, node, ref)) })
+}
+
+// awaitSnapshot waits for a snapshot that shows a write to node, for at most storeTimeout.
+func (a *API) awaitSnapshot(ctx context.Context, node string, shows func(*catalog.Snapshot) bool) {
 	woken, leave := a.indexes.subscribe(topic{kind: snapshots})
 	defer leave()
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	// A partial catalog shows the write through the node. A service that it follows changes in the
 	// same snapshot, and one that it fetches later is at least as recent.
-	node := a.cfg.Registrar.Config().Node.Name
 	if snap := a.cfg.Catalog.Snapshot(); snap != nil && snap.Partial() && a.fetch(ctx, unknownError{catalog.NodeTopic("", node)}) != nil {
 		return
 	}
 	for ctx.Err() == nil && a.cfg.Catalog.Staleness() == 0 {
-		if snap := a.indexes.latest(a.cfg.Catalog).snap; snap != nil && stored(findInstance(snap, node, ref)) {
+		if snap := a.indexes.latest(a.cfg.Catalog).snap; snap != nil && shows(snap) {
 			return
 		}
 		select {

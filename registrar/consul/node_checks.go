@@ -248,22 +248,7 @@ func (a *API) deregisterNodeCheck(r *request) (handled bool, err error) {
 // awaitNodeCheck waits until the catalog shows the current state of a node check, or its absence.
 // Like awaitStored, it gives up after a short time.
 func (a *API) awaitNodeCheck(ctx context.Context, id string) {
-	woken, leave := a.indexes.subscribe(topic{kind: snapshots})
-	defer leave()
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
-	defer cancel()
-	if snap := a.cfg.Catalog.Snapshot(); snap != nil && snap.Partial() && a.fetch(ctx, unknownError{catalog.NodeTopic("", a.storedNode())}) != nil {
-		return
-	}
-	for ctx.Err() == nil && a.cfg.Catalog.Staleness() == 0 {
-		if snap := a.indexes.latest(a.cfg.Catalog).snap; snap != nil && a.showsNodeCheck(snap, id) {
-			return
-		}
-		select {
-		case <-woken:
-		case <-ctx.Done():
-		}
-	}
+	a.awaitSnapshot(ctx, a.storedNode(), func(snap *catalog.Snapshot) bool { return a.showsNodeCheck(snap, id) })
 }
 
 func (a *API) showsNodeCheck(snap *catalog.Snapshot, id string) bool {

@@ -27,8 +27,6 @@ type Refusal struct {
 	Err error
 	// Before.To and After.From are the nearest restorable points. Either may be nil.
 	Before, After *Interval
-	// Candidates are the intervals that hold an ambiguous moment.
-	Candidates []Interval
 
 	text string
 }
@@ -307,6 +305,6 @@ func RefuseAmbiguous(at moment.Moment, candidates []Interval) *Refusal {
 	for i, in := range candidates {
 		choices[i] = fmt.Sprintf("--timeline %s, from %v to %v", in.Timeline, in.From, in.To)
 	}
-	return &Refusal{Err: ErrAmbiguous, Candidates: candidates, text: fmt.Sprintf(
+	return &Refusal{Err: ErrAmbiguous, text: fmt.Sprintf(
 		"cannot restore %v: it is %v, as happens when a copy of the cluster writes to the same archive; choose %s", at, ErrAmbiguous, strings.Join(choices, "; or "))}
 }

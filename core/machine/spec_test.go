@@ -196,7 +196,7 @@ func (p *pair) apply(kind machine.Kind, req proto.Message) {
 // read checks that serving txn from a view gives the same response as applying it.
 func (p *pair) read(txn *pb.TxnRequest) {
 	p.t.Helper()
-	fromView, viewErr := machine.ReadTxn(p.m.Publish(), txn)
+	fromView, viewErr := machine.ReadTxn(p.m.Publish(), txn, 0)
 	want, wantErr := p.s.Clone().Txn(txn)
 	if !sameRejection(viewErr, wantErr) {
 		p.t.Fatalf("step %d: ReadTxn: %v, want %v\n%v", p.index, viewErr, wantErr, txn)

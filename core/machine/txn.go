@@ -315,11 +315,8 @@ func Succeeds(v *View, r *pb.TxnRequest) bool {
 }
 
 // ReadTxn executes a txn against a view and returns the encoded response without its header. The
-// txn must satisfy ReadOnly and CheckTxn.
-func ReadTxn(v *View, r *pb.TxnRequest) ([]byte, error) { return ReadTxnSized(v, r, 0) }
-
-// ReadTxnSized is like ReadTxn, but takes the expected size of the response in bytes.
-func ReadTxnSized(v *View, r *pb.TxnRequest, size int) (body []byte, err error) {
+// txn must satisfy ReadOnly and CheckTxn. The size is the expected length of the response, or 0.
+func ReadTxn(v *View, r *pb.TxnRequest, size int) (body []byte, err error) {
 	txn := txnOf(r)
 	t := txnRun{state: v.KV, leases: v.Leases, rev: v.KV.Rev(), compactRev: v.KV.CompactRev(), bytes: v.Used}
 	t.choosePath(txn)

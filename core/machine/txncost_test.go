@@ -71,7 +71,7 @@ func TestTxnReadsAreBounded(t *testing.T) {
 		return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("after"), Value: []byte(value)}}}
 	}
 	for reads, want := range map[int]error{60: nil, 100: machine.ErrResponseTooLarge} {
-		if _, err := machine.ReadTxn(r.m.Publish(), request(reads)); !errors.Is(err, want) {
+		if _, err := machine.ReadTxn(r.m.Publish(), request(reads), 0); !errors.Is(err, want) {
 			t.Errorf("txn with %d reads of all keys: got %v, want %v", reads, err, want)
 		}
 		txn := request(reads)

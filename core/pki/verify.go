@@ -92,14 +92,6 @@ func (id *Identity) verifyClient(m *material, s tls.ConnectionState) error {
 	return fmt.Errorf("%w: the certificate's common name is %q, but the allowed names are %s", ErrName, leaf.Subject.CommonName, strings.Join(slices.Concat(names, hosts), ", "))
 }
 
-// CommonName returns the common name of the remote side's verified certificate, or "".
-func CommonName(s tls.ConnectionState) string {
-	if len(s.VerifiedChains) == 0 {
-		return ""
-	}
-	return s.VerifiedChains[0][0].Subject.CommonName
-}
-
 // Anchored reports whether one of a connection's verified chains ends at a key of roots.
 func Anchored(chains [][]*x509.Certificate, roots []*x509.Certificate) bool {
 	return slices.ContainsFunc(chains, func(chain []*x509.Certificate) bool {

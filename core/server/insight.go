@@ -127,11 +127,6 @@ func (in *Insight) Certificates() map[string]*x509.Certificate {
 // Validities returns when the member's certificates and trusted CAs expire, as its metrics do.
 func (in *Insight) Validities() []certmetric.Validity { return in.server.certificates.Validities() }
 
-// Managed reports whether the member renews its own certificate for clients, and that for peers.
-func (in *Insight) Managed() (client, peer bool) {
-	return in.server.cfg.managed.client, in.server.cfg.managed.peer
-}
-
 // TrustStatus describes the cluster's CAs and the progress of a rotation; see [issuer.Issuer.Status].
 func (in *Insight) TrustStatus(ctx context.Context) (enroll.Status, error) {
 	return in.server.issuer.Status(ctx)

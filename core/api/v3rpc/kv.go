@@ -269,7 +269,7 @@ func (k *kvServer) serveTxn(ctx context.Context, decode func(any) error) (any, e
 			return nil, toStatus(err)
 		}
 	}
-	body, err := machine.ReadTxnSized(view, r, size)
+	body, err := machine.ReadTxn(view, r, size)
 	if err != nil {
 		return nil, toStatus(err)
 	}

@@ -1,8 +1,8 @@
 // Package replay rebuilds a cluster's past states from an archive.
 //
 // A replay loads a base and applies the log entries that follow it, with the code that members use.
-// [Restore] and [StateAt] stop at a moment, [Verify] replays everything, and [Log] reports each
-// change on the way. All of them compare the state with the hashes that leaders have logged.
+// [Restore] stops at a moment, [Verify] replays everything, and [Log] reports each change on the
+// way. All of them compare the state with the hashes that leaders have logged.
 //
 // A replay holds the state, the current base while it is loaded, and a bounded number of segments
 // in memory. It writes no plaintext to disk.

@@ -34,12 +34,6 @@ type Result struct {
 	Checks     Checks
 }
 
-// StateAt is like [Restore], but returns only the state.
-func StateAt(ctx context.Context, v *vault.Vault, at moment.Moment, o Options) (*machine.View, error) {
-	res, err := Restore(ctx, v, at, o)
-	return res.View, err
-}
-
 // Restore returns the state at a moment, or the newest state if the moment is zero. The state at a
 // revision is the one right after the command that created the revision.
 //

@@ -402,8 +402,8 @@ func TestSegmentsArePrefetchedInParallelUpToALimit(t *testing.T) {
 		}
 		return err
 	}})
-	if view, err := StateAt(t.Context(), v, newest, Options{}); err != nil || view.Hash != h.Machine.Hash() {
-		t.Errorf("StateAt: %v", err)
+	if res, err := Restore(t.Context(), v, newest, Options{}); err != nil || res.View.Hash != h.Machine.Hash() {
+		t.Errorf("Restore: %v", err)
 	}
 }
 

@@ -92,7 +92,7 @@ func TestAWrongOrMissingKeyIsNotRecorded(t *testing.T) {
 		v := h.Vault.WithKeys(agefile.Keys{IdentityFiles: files})
 		_, err := Verify(t.Context(), v, VerifyOptions{})
 		wantError(t, err, vault.ErrKey, want)
-		_, err = StateAt(t.Context(), v, newest, Options{})
+		_, err = Restore(t.Context(), v, newest, Options{})
 		wantError(t, err, vault.ErrKey, want)
 	}
 	wantMarkers(t, h, "")

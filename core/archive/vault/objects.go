@@ -48,15 +48,6 @@ func (v *Vault) PutSegment(ctx context.Context, s *SealedSegment) error {
 	return v.put(ctx, s.Name(), s.content)
 }
 
-// ReadSegment downloads a segment and checks it against its name.
-func (v *Vault) ReadSegment(ctx context.Context, s archive.Segment) ([]archive.Entry, error) {
-	sealed, err := v.FetchSegment(ctx, s)
-	if err != nil {
-		return nil, err
-	}
-	return v.OpenSegment(ctx, sealed)
-}
-
 // FetchSegment downloads a segment. Until it is opened, it needs only its listed size in memory.
 func (v *Vault) FetchSegment(ctx context.Context, s archive.Segment) (*SealedSegment, error) {
 	body, err := v.store.Get(ctx, s.Name())

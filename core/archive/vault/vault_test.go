@@ -93,7 +93,7 @@ func TestObjectsSurviveAChangeOfRecipients(t *testing.T) {
 
 	both := v.WithKeys(agefile.Keys{IdentityFiles: append(oldKey.IdentityFiles, newKey.IdentityFiles...)})
 	for i := range segments {
-		if entries, err := both.ReadSegment(ctx, segments[i]); !reflect.DeepEqual(entries, entriesAt(uint64(i+1))) {
+		if entries, err := both.OpenSegment(ctx, must(both.FetchSegment(ctx, segments[i]))); !reflect.DeepEqual(entries, entriesAt(uint64(i+1))) {
 			t.Errorf("segment %d: %v, %v", i, entries, err)
 		}
 		var content bytes.Buffer
@@ -104,7 +104,7 @@ func TestObjectsSurviveAChangeOfRecipients(t *testing.T) {
 		}
 	}
 	for want, keys := range map[error]agefile.Keys{agefile.ErrNeedsKey: {}, agefile.ErrWrongKey: newKey, ErrKey: {IdentityFiles: []string{"absent"}}} {
-		_, err := v.WithKeys(keys).ReadSegment(ctx, segments[1])
+		_, err := v.WithKeys(keys).OpenSegment(ctx, must(v.FetchSegment(ctx, segments[1])))
 		if !errors.Is(err, want) || !errors.Is(err, ErrKey) || errors.Is(err, archive.ErrDamaged) || !strings.Contains(err.Error(), segments[1].Name()) {
 			t.Errorf("got %v, want %v and the object's name", err, want)
 		}
@@ -151,7 +151,11 @@ func TestDamageIsNamed(t *testing.T) {
 		}
 		for i, content := range damaged {
 			check(t, os.WriteFile(path, content, 0o600))
-			if _, err := v.ReadSegment(ctx, s); !errors.Is(err, archive.ErrDamaged) || !strings.Contains(err.Error(), s.Name()) {
+			sealed, err := v.FetchSegment(ctx, s)
+			if err == nil {
+				_, err = v.OpenSegment(ctx, sealed)
+			}
+			if !errors.Is(err, archive.ErrDamaged) || !strings.Contains(err.Error(), s.Name()) {
 				t.Errorf("encrypted %v, damage %d: %v", s.Encrypted, i, err)
 			}
 		}

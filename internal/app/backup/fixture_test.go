@@ -242,9 +242,9 @@ func (f *fixture) restores(at moment.Moment, timeline, want string) {
 	f.Helper()
 	v, err := f.open()
 	f.must(nil, err)
-	view, err := replay.StateAt(f.Context(), v, at, replay.Options{Timeline: timeline})
+	res, err := replay.Restore(f.Context(), v, at, replay.Options{Timeline: timeline})
 	f.must(nil, err)
-	if r, _ := view.KV.Get([]byte("k")); string(r.Value()) != want {
+	if r, _ := res.View.KV.Get([]byte("k")); string(r.Value()) != want {
 		f.Fatalf("the archive has the value %.40q at %+v, want %.40q", r.Value(), at, want)
 	}
 }

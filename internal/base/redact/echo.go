@@ -31,9 +31,9 @@ var (
 	omissions = []string{"...", "…", "**"}
 )
 
-// Echoes removes secrets from the response of a server that received them. Unlike [Values], it also
-// finds a secret that is escaped for URLs, JSON or HTML, encoded in base64 or hexadecimal, written
-// in another case, wrapped over lines or cut at either end.
+// Echoes removes secrets from the response of a server that received them. It even finds a secret
+// that is escaped for URLs, JSON or HTML, encoded in base64 or hexadecimal, written in another
+// case, wrapped over lines or cut at either end.
 //
 // It also removes exact copies of the plain values, unless they are very short. Everything is
 // matched against the original text, so values that overlap leave no fragment.

@@ -3,10 +3,8 @@
 package redact
 
 import (
-	"cmp"
 	"net/url"
 	"regexp"
-	"slices"
 	"strings"
 )
 
@@ -62,19 +60,7 @@ func Text(s string) string {
 // occur in the text by chance.
 const minSecret = 6
 
-// Values redacts each occurrence of the given values in s. It leaves very short values alone.
-func Values(s string, values []string) string {
-	values = slices.Clone(values)
-	slices.SortFunc(values, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
-	for _, v := range values {
-		if len(v) >= minSecret {
-			s = strings.ReplaceAll(s, v, mark)
-		}
-	}
-	return s
-}
-
-// Secrets returns the strings in u that [Values] should redact: the query, the fragment, and each
+// Secrets returns the strings in u that [Echoes] should redact: the query, the fragment, and each
 // query value in both encoded and decoded form. Some servers also accept ";" between parameters.
 func Secrets(u *url.URL) []string {
 	secrets := []string{u.RawQuery, u.Fragment}

@@ -31,7 +31,7 @@ func TestTextAndValuesLeaveTheRestOfAMessage(t *testing.T) {
 		t.Errorf("got %q; want %q", got, want)
 	}
 	secrets := Secrets(&url.URL{RawQuery: "v=1&token=open%20sesame"})
-	if got, want := Values("1: no open sesame, open%20sesame", secrets), "1: no …, …"; got != want {
+	if got, want := Echoes("1: no open sesame, open%20sesame", nil, secrets...), "1: no …, …"; got != want {
 		t.Errorf("got %q; want %q", got, want)
 	}
 }

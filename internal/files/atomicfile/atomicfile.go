@@ -50,9 +50,6 @@ type OSFile interface {
 	Chmod(os.FileMode) error
 }
 
-// Replace calls [Write] with the default options.
-func Replace(path string, write func(io.Writer) error) error { return Write(path, Options{}, write) }
-
 // WriteFile is like [Write] for content that is in memory.
 func WriteFile(path string, o Options, data []byte) error {
 	return Write(path, o, func(w io.Writer) error {

@@ -203,12 +203,12 @@ func checkRestores(t *testing.T, v *vault.Vault, m *model, revisions []int64) {
 	for part := range slices.Chunk(revisions, len(revisions)/2+1) {
 		workers.Go(func() {
 			for _, rev := range part {
-				view, err := replay.StateAt(t.Context(), v, moment.Moment{Revision: rev}, replay.Options{})
+				res, err := replay.Restore(t.Context(), v, moment.Moment{Revision: rev}, replay.Options{})
 				if err != nil {
 					t.Errorf("revision %d: %v", rev, err)
 					return
 				}
-				if compare(t, view, m, rev); t.Failed() {
+				if compare(t, res.View, m, rev); t.Failed() {
 					return
 				}
 			}

@@ -95,7 +95,7 @@ func TestReleasedArchivesRestore(t *testing.T) {
 			}
 			got := expectedState{Keys: map[int64][]storedKey{}, Last: want.Last}
 			for rev := range want.Keys {
-				view := must(replay.StateAt(t.Context(), v, moment.Moment{Revision: rev}, replay.Options{}))
+				view := must(replay.Restore(t.Context(), v, moment.Moment{Revision: rev}, replay.Options{})).View
 				got.Keys[rev] = nil
 				check(t, view.KV.RangeEach(mvcc.RangeOptions{Key: []byte{0}, End: []byte{0}}, func(r mvcc.Record) bool {
 					got.Keys[rev] = append(got.Keys[rev], storedKey{r.Key(), r.Value(), r.CreateRevision(), r.ModRevision(), r.Lease()})

@@ -6,7 +6,6 @@ import (
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/machine"
 )
@@ -39,7 +38,7 @@ func alarmListCommand(g *globals) *cobra.Command {
 		Long:    `List the active alarms, each with its member and type.`,
 		Example: `  muster ctl alarm list -w fields --hex`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			p, client, err := v.prepareAlarmCommand(ctx, args, "alarm list command accepts no arguments")
+			client, err := v.prepareAlarmCommand(ctx, args, "alarm list command accepts no arguments")
 			if err != nil {
 				return err
 			}
@@ -47,7 +46,7 @@ func alarmListCommand(g *globals) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return p.Print(alarmResult{resp})
+			return v.print(alarmResult{resp})
 		}),
 	}
 }
@@ -60,7 +59,7 @@ func alarmDisarmCommand(g *globals) *cobra.Command {
 or replace the diverged member.`,
 		Example: `  muster ctl alarm disarm`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			p, client, err := v.prepareAlarmCommand(ctx, args, "alarm disarm command accepts no arguments")
+			client, err := v.prepareAlarmCommand(ctx, args, "alarm disarm command accepts no arguments")
 			if err != nil {
 				return err
 			}
@@ -76,26 +75,22 @@ or replace the diverged member.`,
 				}
 				all.Alarms = append(all.Alarms, resp.GetAlarms()...)
 			}
-			return p.Print(alarmResult{all})
+			return v.print(alarmResult{all})
 		}),
 	}
 }
 
-// prepareAlarmCommand returns the printer and the client for an alarm command. If args is not
-// empty, it returns an error with the message noArgs.
-func (v *invocation) prepareAlarmCommand(ctx context.Context, args []string, noArgs string) (Printer, pb.MaintenanceClient, error) {
+// prepareAlarmCommand checks the output format and returns the client for an alarm command. If args
+// is not empty, it returns an error with the message noArgs.
+func (v *invocation) prepareAlarmCommand(ctx context.Context, args []string, noArgs string) (pb.MaintenanceClient, error) {
 	if len(args) > 0 {
-		return nil, nil, badArgs("%s", noArgs)
+		return nil, badArgs("%s", noArgs)
 	}
-	p, err := v.printer(alarmResult{})
-	if err != nil {
-		return nil, nil, err
+	if err := checkFormat(v.g.format, alarmResult{}); err != nil {
+		return nil, err
 	}
 	conn, err := v.conn(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	return p, pb.NewMaintenanceClient(conn), nil
+	return pb.NewMaintenanceClient(conn), err
 }
 
 // activeAlarms returns etcd's alarms and the SUSPECT alarm, which members report only when it is
@@ -114,7 +109,7 @@ func activeAlarms(ctx context.Context, v *invocation, client pb.MaintenanceClien
 }
 
 // An alarmResult is a list of alarms. After "alarm disarm" it has no header, because it combines
-// several responses.
+// several responses. Its JSON form ignores --hex, because etcdctl ignores that flag here too.
 type alarmResult struct{ *pb.AlarmResponse }
 
 func (r alarmResult) simple(t *text) {
@@ -133,7 +128,3 @@ func (r alarmResult) fields(t *text) {
 		t.printf("\"MemberID\" : %s\n\"AlarmType\" : %s\n\n", id, machine.AlarmName(a.GetAlarm()))
 	}
 }
-
-// The method json ignores its argument, the --hex flag, because etcdctl ignores that flag here too.
-func (r alarmResult) json(bool) any          { return r.AlarmResponse }
-func (r alarmResult) message() proto.Message { return r.AlarmResponse }

@@ -32,7 +32,7 @@ the other data centres into this cluster.`,
 
 // onDC returns a RunE function that parses a data centre name, calls fn and prints its result.
 func (g *globals) onDC(shape result, optional bool, fn func(context.Context, *sdk.Client, string) (result, error)) func(*cobra.Command, []string) error {
-	return g.runWithPrinter(shape, func(ctx context.Context, v *invocation, p Printer, args []string) (err error) {
+	return g.runPrinting(shape, func(ctx context.Context, v *invocation, args []string) (err error) {
 		var dc string
 		if len(args) > 1 || len(args) == 0 && !optional {
 			return badArgs("dc %s takes one argument, a data centre's name", v.cmd.Name())
@@ -52,7 +52,7 @@ func (g *globals) onDC(shape result, optional bool, fn func(context.Context, *sd
 		if err != nil {
 			return err
 		}
-		return p.Print(r)
+		return v.print(r)
 	})
 }
 

@@ -46,7 +46,7 @@ warns on standard error, and names the 'undo' command that brings them back.`,
   muster ctl del worker/ --prefix --prev-kv
   muster ctl del --range a c                        # a, ab, b, ..., not c`,
 		PreRun: undo.record,
-		RunE: g.runWithPrinter(delResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(delResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			req, err := o.request(args)
 			if err != nil {
 				return err
@@ -63,7 +63,7 @@ warns on standard error, and names the 'undo' command that brings them back.`,
 				return err
 			}
 			undo.warnIfSystem(v, req, resp.Deleted, resp.Header.GetRevision())
-			return p.Print(delResult{resp})
+			return v.print(delResult{resp})
 		}),
 	}
 	o.register(cmd.Flags())

@@ -29,7 +29,7 @@ them, together with the records that external-dns, SkyDNS and CoreDNS store unde
 // onRecords returns a RunE function for a dns subcommand. It checks the number of arguments, calls
 // the callback with the --command-timeout deadline, and prints the result.
 func onRecords(g *globals, shape result, least, most int, do func(context.Context, *invocation, *sdk.Client, []string) (result, error)) func(*cobra.Command, []string) error {
-	return g.runWithPrinter(shape, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+	return g.runPrinting(shape, func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) < least || len(args) > most {
 			return badArgs("usage: dns %s", v.cmd.Use)
 		}
@@ -45,7 +45,7 @@ func onRecords(g *globals, shape result, least, most int, do func(context.Contex
 		} else if err != nil {
 			return err
 		}
-		return p.Print(r)
+		return v.print(r)
 	})
 }
 
@@ -119,7 +119,6 @@ type recordCount struct {
 
 func (r recordCount) simple(t *text) { t.printf("%d %s\n", r.Count, r.verb) }
 func (r recordCount) fields(t *text) { t.printf("\"Count\" : %d\n", r.Count) }
-func (r recordCount) json(bool) any  { return r }
 
 type recordRow struct {
 	Name  string `json:"name"`
@@ -173,5 +172,3 @@ func (l recordList) fields(t *text) {
 		t.printf("\"Name\" : %q\n\"Type\" : %q\n\"Value\" : %q\n\"TTL\" : %d\n\"Key\" : %q\n\n", r.Name, r.Type, r.Value, r.TTL, r.Key)
 	}
 }
-
-func (l recordList) json(bool) any { return l }

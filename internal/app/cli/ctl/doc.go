@@ -3,8 +3,8 @@
 //
 // # Main types
 //
-// [Command] and [Etcdctl] build the command tree. A command produces a result, which a [Printer]
-// writes in one format: simple, fields, json, protobuf or table. An invocation holds the streams,
+// [Command] and [Etcdctl] build the command tree. A command produces a result, which is
+// printed in one format: simple, fields, json, protobuf or table. An invocation holds the streams,
 // flags and client of one run.
 //
 // # Deliberate differences from etcdctl

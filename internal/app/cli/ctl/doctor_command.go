@@ -29,7 +29,7 @@ it is also 1 if there is any other problem, or if the services could not be chec
   muster ctl --endpoints https://10.0.0.1:2379 --cacert ca.crt \
     --cert client.crt --key client.key doctor -w json`,
 		Args: noArgs(g),
-		RunE: g.runWithPrinter(diagnosis{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(diagnosis{}, func(ctx context.Context, v *invocation, _ []string) error {
 			e, err := v.examine(ctx)
 			if err != nil {
 				return err
@@ -42,7 +42,7 @@ it is also 1 if there is any other problem, or if the services could not be chec
 			if note := remoteNote(e); note != "" {
 				found.gaps = append(found.gaps, note)
 			}
-			if err := p.Print(found); err != nil {
+			if err := v.print(found); err != nil {
 				return err
 			}
 			if g.format != "simple" {

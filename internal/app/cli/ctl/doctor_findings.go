@@ -115,8 +115,6 @@ func (d diagnosis) fields(t *text) {
 	}
 }
 
-func (d diagnosis) json(bool) any { return d }
-
 // rootCause returns the dial error within err if there is one, and otherwise the whole message.
 func rootCause(err error) string {
 	text := message(err)

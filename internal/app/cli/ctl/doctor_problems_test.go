@@ -86,11 +86,7 @@ func TestDoctorPrintsEachProblemOnce(t *testing.T) {
 		c.summary = "All is well"
 		c.addProblems(c.list, c.err)
 		var out strings.Builder
-		p, err := newPrinter("simple", &out, false)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := p.Print(c.diagnosis); err != nil || !strings.Contains(out.String(), c.want) || strings.Contains(out.String(), c.absent) {
+		if err := newText(&out, false).print("simple", c.diagnosis); err != nil || !strings.Contains(out.String(), c.want) || strings.Contains(out.String(), c.absent) {
 			t.Errorf("%s: %v\n%s", name, err, &out)
 		}
 	}

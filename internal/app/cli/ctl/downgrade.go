@@ -6,7 +6,6 @@ import (
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 )
 
 func downgradeCommand(g *globals) *cobra.Command {
@@ -44,8 +43,7 @@ func downgradeStep(g *globals, action pb.DowngradeRequest_DowngradeAction, examp
 		if len(given) < args {
 			return badArgs("TARGET_VERSION not provided")
 		}
-		p, err := v.printer(downgradeResult{})
-		if err != nil {
+		if err := checkFormat(v.g.format, downgradeResult{}); err != nil {
 			return err
 		}
 		conn, err := v.conn(ctx)
@@ -60,23 +58,21 @@ func downgradeStep(g *globals, action pb.DowngradeRequest_DowngradeAction, examp
 		if err != nil {
 			return err
 		}
-		return p.Print(downgradeResult{name, resp})
+		return v.print(downgradeResult{name, resp})
 	})
 	return cmd
 }
 
 type downgradeResult struct {
 	step string
-	resp *pb.DowngradeResponse
+	*pb.DowngradeResponse
 }
 
 func (r downgradeResult) simple(t *text) {
-	t.printf("Downgrade %s success, cluster version %s\n", r.step, r.resp.GetVersion())
+	t.printf("Downgrade %s success, cluster version %s\n", r.step, r.GetVersion())
 }
 
 func (r downgradeResult) fields(t *text) {
-	t.header(r.resp.GetHeader())
-	t.printf("\"Version\" : %q\n", r.resp.GetVersion())
+	t.header(r.GetHeader())
+	t.printf("\"Version\" : %q\n", r.GetVersion())
 }
-func (r downgradeResult) json(bool) any          { return r.resp }
-func (r downgradeResult) message() proto.Message { return r.resp }

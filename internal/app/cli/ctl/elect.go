@@ -28,8 +28,8 @@ input and signals as under 'muster ctl lock'.`,
 		Example: `  muster ctl elect primary 10.0.0.7:8080
   muster ctl elect scheduler "$(hostname)" --ttl 10 -- ./scheduler
   muster ctl elect primary -l`,
-		RunE: g.runWithPrinter(getResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
-			h := &holder{invocation: v, printer: p}
+		RunE: g.runPrinting(getResult{}, func(ctx context.Context, v *invocation, args []string) error {
+			h := &holder{invocation: v}
 			dash := v.cmd.ArgsLenAtDash()
 			if dash == 2 {
 				args, h.argv = args[:dash], args[dash:]
@@ -45,7 +45,7 @@ input and signals as under 'muster ctl lock'.`,
 				return badArgs("proposal given but -l is set")
 			}
 			if listen {
-				return v.observe(ctx, p, args[0])
+				return v.observe(ctx, args[0])
 			}
 			return h.run(ctx, func(ctx context.Context, client *sdk.Client) error {
 				return h.campaign(ctx, client, args[0], args[1], time.Duration(ttl)*time.Second)
@@ -78,7 +78,7 @@ func (h *holder) campaign(ctx context.Context, client *sdk.Client, name, value s
 	return err
 }
 
-func (v *invocation) observe(ctx context.Context, p Printer, name string) error {
+func (v *invocation) observe(ctx context.Context, name string) error {
 	ctx, stop := v.interruptible(ctx)
 	defer stop()
 	client, err := v.open(ctx)
@@ -95,7 +95,7 @@ func (v *invocation) observe(ctx context.Context, p Printer, name string) error 
 		case e.Leader == nil:
 			continue
 		}
-		if err := v.printKey(ctx, p, e.Leader.Key, e.Revision, "elect: observer lost"); err != nil {
+		if err := v.printKey(ctx, e.Leader.Key, e.Revision, "elect: observer lost"); err != nil {
 			return err
 		}
 	}

@@ -106,7 +106,7 @@ code is 1 if any endpoint is unhealthy.`,
 		Example: `  muster ctl endpoint health
   muster ctl endpoint health --cluster -w table`,
 		Args: noArgs(g),
-		RunE: g.runWithPrinter(healthResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(healthResult{}, func(ctx context.Context, v *invocation, _ []string) error {
 			client, endpoints, unstarted, err := v.targetsAndUnstarted(ctx, *cluster)
 			if err != nil {
 				return err
@@ -120,10 +120,9 @@ code is 1 if any endpoint is unhealthy.`,
 			for _, urls := range unstarted {
 				all = append(all, endpointHealth{Endpoint: urls, Error: "the member with this peer URL has not started", advice: []string{"start or remove the members that 'member list' shows as unstarted"}})
 			}
-			if err := p.Print(all); err != nil {
+			if err := v.print(all); err != nil {
 				return err
 			}
-			_, simple := p.(*simplePrinter)
 			healthy := true
 			var advice []string
 			for _, h := range all {
@@ -136,7 +135,7 @@ code is 1 if any endpoint is unhealthy.`,
 						advice = append(advice, a)
 					}
 				}
-				if simple {
+				if g.format == "simple" {
 					fmt.Fprintf(v.err, "%s is unhealthy: failed to commit proposal: %s\n", h.Endpoint, h.Error)
 				}
 			}
@@ -210,7 +209,7 @@ index, applied index, errors, downgrade target and whether a downgrade is in pro
 		Example: `  muster ctl endpoint status
   muster ctl endpoint status --cluster -w table`,
 		Args: noArgs(g),
-		RunE: g.runWithPrinter(statusResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(statusResult{}, func(ctx context.Context, v *invocation, _ []string) error {
 			_, endpoints, err := v.targets(ctx, *cluster)
 			if err != nil {
 				return err
@@ -232,7 +231,7 @@ index, applied index, errors, downgrade target and whether a downgrade is in pro
 				}
 				all = append(all, endpointStatus{e, resp})
 			}
-			if err := p.Print(all); err != nil {
+			if err := v.print(all); err != nil {
 				return err
 			}
 			if len(failures) > 0 {

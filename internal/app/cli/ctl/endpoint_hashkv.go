@@ -22,7 +22,7 @@ must have the same hash. A member whose hash differs has diverged and must be re
 --rev, each member hashes up to its own latest revision.`,
 		Example: `  muster ctl endpoint hashkv --cluster --rev 1000`,
 		Args:    noArgs(g),
-		RunE: g.runWithPrinter(hashResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(hashResult{}, func(ctx context.Context, v *invocation, _ []string) error {
 			client, endpoints, err := v.targets(ctx, *cluster)
 			if err != nil {
 				return err
@@ -38,7 +38,7 @@ must have the same hash. A member whose hash differs has diverged and must be re
 				}
 				all = append(all, endpointHash{e, resp})
 			}
-			if err := p.Print(all); err != nil {
+			if err := v.print(all); err != nil {
 				return err
 			}
 			if len(failures) > 0 {

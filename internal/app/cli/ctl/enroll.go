@@ -43,7 +43,7 @@ A token that was created with the identity's own --name changes its roles, and k
 			}
 			return nil
 		},
-		RunE: g.runWithPrinter(profileResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(profileResult{}, func(ctx context.Context, v *invocation, _ []string) error {
 			dir, err := g.profileDir()
 			if err != nil {
 				return err
@@ -63,7 +63,7 @@ A token that was created with the identity's own --name changes its roles, and k
 			if !profile.IsDefault(dir) {
 				v.notef("To use this profile, pass --profile %s or set MUSTERCTL_PROFILE.\n", profile.Name(dir))
 			}
-			return p.Print(newProfileResult(enrolled))
+			return v.print(newProfileResult(enrolled))
 		}),
 	}
 	f := cmd.Flags()

@@ -58,7 +58,7 @@ func hashKVCommand(g *globals) *cobra.Command {
 		Long: `Show the hash of the key history in a snapshot file or an etcd database file. It equals the hash
 that 'endpoint hashkv' shows for a member with the same data.`,
 		Example: `  etcdutl hashkv backup.db --rev 1000`,
-		RunE: g.runWithPrinter(fileHash{}, func(_ context.Context, _ *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(fileHash{}, func(_ context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("hashkv requires exactly one argument")
 			}
@@ -67,7 +67,7 @@ that 'endpoint hashkv' shows for a member with the same data.`,
 			if h.Hash, h.CompactRevision, h.HashRevision, err = snapshot.HashKV(vfs.OS(), args[0], rev); err != nil {
 				return err
 			}
-			return p.Print(h)
+			return v.print(h)
 		}),
 	}
 	cmd.Flags().Int64Var(&rev, "rev", 0, "last revision to hash (0: the latest)")
@@ -84,7 +84,6 @@ func (r fileHash) simple(t *text) { t.rows(r) }
 func (r fileHash) fields(t *text) {
 	t.printf("\"Hash\" : %d\n\"Hash revision\" : %d\n\"Compact revision\" : %d\n", r.Hash, r.HashRevision, r.CompactRevision)
 }
-func (r fileHash) json(bool) any { return r }
 
 func (r fileHash) table() (header []string, rows [][]string) {
 	return []string{"hash", "hash revision", "compact revision"}, [][]string{{fmt.Sprint(r.Hash), fmt.Sprint(r.HashRevision), fmt.Sprint(r.CompactRevision)}}

@@ -41,7 +41,7 @@ func explainSubject(g *globals, subject, argument, example, short string) *cobra
 	example = "  muster ctl explain " + subject + " " + example
 	cmd := &cobra.Command{
 		Use: subject + " " + argument, Short: short, Example: example + "\n" + example + " --at 10m",
-		RunE: g.runWithPrinter(explanation{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(explanation{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 || args[0] == "" {
 				return badArgs("explain %s needs one argument: %s", subject, argument)
 			}
@@ -69,7 +69,7 @@ func explainSubject(g *globals, subject, argument, example, short string) *cobra
 			if err := in.get(ctx, "explain/"+subject, query, &e); err != nil {
 				return err
 			}
-			return p.Print(e)
+			return v.print(e)
 		}),
 	}
 	cmd.Flags().StringVar(&at, "at", "", "explain the state at this `time`: 14:05, 2026-03-01T14:05:00Z, or 10m for ten minutes ago")
@@ -79,8 +79,6 @@ func explainSubject(g *globals, subject, argument, example, short string) *cobra
 }
 
 type explanation inspect.Explanation
-
-func (e explanation) json(bool) any { return e }
 
 func (e explanation) simple(t *text) {
 	if e.Rev != e.NewestRev {

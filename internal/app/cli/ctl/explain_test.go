@@ -15,7 +15,7 @@ func TestTimelineDoesNotRepeatValuesAboveALongDiff(t *testing.T) {
 		var e explanation
 		e.Events = []explain.Event{{Phrase: phrase.New("key.overwritten", "old", old, "value", now), Diff: valuediff.Of([]byte(old), []byte(now)).Lines}}
 		var out strings.Builder
-		e.simple(new(newText(&out, false)))
+		e.simple(newText(&out, false))
 		if got := out.String(); strings.Contains(got, "became") != repeated || !strings.Contains(got, "The key was overwritten") || !strings.Contains(got, "mode: fast") {
 			t.Errorf("%q: got %s", old, got)
 		}

@@ -36,7 +36,7 @@ fails instead of replacing a file that has some.`,
 	cmd.Flags().StringVar(&at, "at", "", "export the keys as they were at this `time` or revision: 14:05, 2026-03-01T14:05:00Z, 10m for ten minutes ago, or 1234")
 	cmd.Flags().StringVarP(&output, "output", "o", "-", "`file` to write or replace, or - for standard output")
 	cmd.Flags().BoolVar(&options.System, systemFlag, false, "include Muster's own keys under "+keysync.SystemPrefix)
-	cmd.RunE = g.runWithPrinter(exportResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+	cmd.RunE = g.runPrinting(exportResult{}, func(ctx context.Context, v *invocation, args []string) error {
 		switch {
 		case len(args) != 1:
 			return badArgs("export needs one argument, the key prefix; use '' for all keys")
@@ -71,7 +71,7 @@ fails instead of replacing a file that has some.`,
 			return err
 		}
 		if output == "-" {
-			err, p = export(v.out), &simplePrinter{newText(v.err, false)}
+			err = export(v.out)
 		} else {
 			r.File, err = output, writePrivateFile(output, func(w io.Writer) error {
 				if err := export(w); err != nil || r.Keys > 0 {
@@ -86,7 +86,10 @@ fails instead of replacing a file that has some.`,
 		if err != nil {
 			return interruption(ctx, v.explainRevision(ctx, err, options.Revision))
 		}
-		return p.Print(r)
+		if output == "-" {
+			return newText(v.err, false).print("simple", r)
+		}
+		return v.print(r)
 	})
 	return cmd
 }

@@ -70,7 +70,7 @@ Keys and values are written as raw bytes. On a terminal, control characters are 
 
   # the keys as they were ten minutes ago
   muster ctl get worker/ --prefix --at 10m`,
-		RunE: g.runWithPrinter(getResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(getResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			req, err := o.request(args)
 			if err != nil {
 				return err
@@ -109,7 +109,7 @@ Keys and values are written as raw bytes. On a terminal, control characters are 
 				return err
 			}
 			found := len(resp.GetKvs()) > 0 || o.countOnly && resp.GetCount() > 0
-			if err := p.Print(getResult{resp, o.valueOnly}); err != nil || found || !failMissing {
+			if err := v.print(getResult{resp, o.valueOnly}); err != nil || found || !failMissing {
 				return err
 			}
 			return &failure{code: exitError, text: fmt.Sprintf("no key found for %q", strings.Join(args, " ")), hint: "a missing key is an error because --fail-missing is set"}

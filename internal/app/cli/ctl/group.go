@@ -33,7 +33,7 @@ its exit code.
 COMMAND gets the same environment, input and signals as under 'muster ctl lock'.`,
 		Example: `  muster ctl group join workers
   muster ctl group join workers 10.0.0.7:8080 -- worker.sh`,
-		RunE: g.runWithPrinter(getResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(getResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			var command []string
 			if dash := v.cmd.ArgsLenAtDash(); dash >= 0 {
 				args, command = args[:dash:dash], args[dash:]
@@ -48,7 +48,7 @@ COMMAND gets the same environment, input and signals as under 'muster ctl lock'.
 				}
 				args = append(args, host)
 			}
-			h := &holder{invocation: v, printer: p, argv: command}
+			h := &holder{invocation: v, argv: command}
 			return h.acquire(ctx, ttl, func(ctx context.Context, s *sdk.Session) (held, error) {
 				return group.New(s.Client(), args[0]).Join(ctx, s, []byte(args[1]))
 			})
@@ -64,7 +64,7 @@ func groupListCommand(g *globals) *cobra.Command {
 		Short:   "List the members of a group",
 		Long:    `List the members of a group in the order in which they joined: value, key and join revision.`,
 		Example: "  muster ctl group list workers -w table",
-		RunE: g.runWithPrinter(groupResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(groupResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("group list needs one argument, the group's name")
 			}
@@ -76,7 +76,7 @@ func groupListCommand(g *globals) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return p.Print(newGroupResult(view))
+			return v.print(newGroupResult(view))
 		}),
 	}
 }
@@ -89,7 +89,7 @@ func groupWatchCommand(g *globals) *cobra.Command {
 with its value and key. With -w json, each line is the whole group after a change.`,
 		Example: `  muster ctl group watch workers
   muster ctl group watch workers -w json | while read -r view; do …; done`,
-		RunE: g.runWithPrinter(groupChange{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(groupChange{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("group watch needs one argument, the group's name")
 			}
@@ -108,7 +108,7 @@ with its value and key. With -w json, each line is the whole group after a chang
 				if err != nil {
 					return err
 				}
-				if err := p.Print(newGroupChange(last, view)); err != nil {
+				if err := v.print(newGroupChange(last, view)); err != nil {
 					return err
 				}
 				last = view

@@ -16,9 +16,8 @@ import (
 // resource until it is interrupted.
 type holder struct {
 	*invocation
-	printer Printer
-	argv    []string // the job, if any
-	noWait  bool     // fail during an outage
+	argv   []string // the job, if any
+	noWait bool     // fail during an outage
 
 	used   bool  // the resource was acquired
 	result error // the result of its use
@@ -71,7 +70,7 @@ func (h *holder) keep(ctx context.Context, r held) error {
 	if h.cmd.Name() == "elect" { // etcdctl's wording
 		missing, expired = "elect: leadership lost on init", "elect: session expired"
 	}
-	if err := h.printKey(ctx, h.printer, r.Key(), 0, missing); err != nil {
+	if err := h.printKey(ctx, r.Key(), 0, missing); err != nil {
 		return err
 	}
 	select {
@@ -153,7 +152,7 @@ func holdEnded(held context.Context, s *sdk.Session, text string) error {
 
 // printKey prints a key at revision rev, or its current value if rev is 0. If the key does not
 // exist, printKey returns an error with the message missingText.
-func (v *invocation) printKey(ctx context.Context, p Printer, key string, rev int64, missingText string) error {
+func (v *invocation) printKey(ctx context.Context, key string, rev int64, missingText string) error {
 	resp, err := invoke(ctx, v, pb.NewKVClient, pb.KVClient.Range, &pb.RangeRequest{Key: []byte(key), Revision: rev})
 	if err != nil {
 		return err
@@ -161,5 +160,5 @@ func (v *invocation) printKey(ctx context.Context, p Printer, key string, rev in
 	if len(resp.GetKvs()) == 0 {
 		return &failure{code: exitError, text: missingText, hint: fmt.Sprintf("key %q was deleted by another client", key)}
 	}
-	return p.Print(getResult{RangeResponse: resp})
+	return v.print(getResult{RangeResponse: resp})
 }

@@ -41,7 +41,7 @@ The state "expired" means that a machine has not renewed its certificate. It can
 		Example: `  muster ctl identity list -w table
   muster ctl identity list --kind agent --token 3f9a1c07be52`,
 		Args: noArgs(g),
-		RunE: g.runWithPrinter(identitiesResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) (err error) {
+		RunE: g.runPrinting(identitiesResult{}, func(ctx context.Context, v *invocation, _ []string) (err error) {
 			prefix := ""
 			if k := enroll.Kind(kind); k.Valid() {
 				prefix = enroll.User(k, "")
@@ -63,7 +63,7 @@ The state "expired" means that a machine has not renewed its certificate. It can
 					r.Identities = append(r.Identities, newIdentityRow(id))
 				}
 			}
-			return p.Print(r)
+			return v.print(r)
 		}),
 	}
 	cmd.Flags().StringVar(&kind, "kind", "", "list only this kind: member, agent, link or client")
@@ -108,7 +108,7 @@ A member that is cut off from the majority learns of the revocation only when it
 then, it still serves the identity: serializable reads, snapshots, certificate renewal and a
 read-only console login.`,
 		Example: `  muster ctl identity revoke client:anne`,
-		RunE: g.runWithPrinter(identitiesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(identitiesResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("identity revoke needs one argument, the identity as KIND:NAME")
 			}
@@ -126,7 +126,7 @@ read-only console login.`,
 					return err
 				}
 			}
-			return v.revokeIdentity(ctx, p, id)
+			return v.revokeIdentity(ctx, id)
 		}),
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "revoke even your own identity, or the last one with the root role")
@@ -146,7 +146,7 @@ A member that is cut off from the majority learns of the revocation only when it
 then, it still serves the identity: serializable reads, snapshots, certificate renewal and a
 read-only console login.`,
 		Example: `  muster ctl node revoke h12`,
-		RunE: g.runWithPrinter(identitiesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(identitiesResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 || args[0] == "" {
 				return badArgs("node revoke needs one argument, the node's name")
 			}
@@ -159,7 +159,7 @@ read-only console login.`,
 					hint: "'identity list --kind agent' shows the enrolled hosts; for another host, use 'muster pki revoke' on its certificate or change its user's password",
 				}
 			}
-			return v.revokeIdentity(ctx, p, id)
+			return v.revokeIdentity(ctx, id)
 		}),
 	}
 }
@@ -203,12 +203,12 @@ func (v *invocation) guardAdministrator(ctx context.Context, id *enroll.Identity
 }
 
 // revokeIdentity revokes id, and says what remains to be done.
-func (v *invocation) revokeIdentity(ctx context.Context, p Printer, id *enroll.Identity) error {
+func (v *invocation) revokeIdentity(ctx context.Context, id *enroll.Identity) error {
 	resp, err := callEnrollment(ctx, v, enrolladmin.IdentityRevoke, id.User())
 	if err != nil {
 		return err
 	}
-	err = p.Print(identitiesResult{Identities: []identityRow{newIdentityRow(&resp.Identity)}, revoked: true})
+	err = v.print(identitiesResult{Identities: []identityRow{newIdentityRow(&resp.Identity)}, revoked: true})
 	if id.Kind == enroll.Agent {
 		v.notef("The instances of %[1]s will be removed within a minute. To stop their traffic now, run\n  muster ctl node drain %[1]s\n", id.Name)
 	}

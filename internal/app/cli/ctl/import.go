@@ -37,7 +37,7 @@ topics and the other records of running programs only get what they lack, even w
 	cmd.Flags().StringVar(&o.prefix, "prefix", "", "write the keys under this prefix instead of the file's own")
 	cmd.Flags().StringVar(&o.sourcePrefix, "source-prefix", "", "the `prefix` that was exported, which Consul's files do not record")
 	cmd.Flags().BoolVar(&o.prune, "prune", false, "also delete the keys under the prefix that the file lacks")
-	cmd.RunE = g.runSync(func(ctx context.Context, v *invocation, p Printer, args []string) error {
+	cmd.RunE = g.runSync(func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) != 1 || args[0] == "" {
 			return badArgs("import needs one argument: the file, or - for standard input")
 		}
@@ -59,7 +59,7 @@ topics and the other records of running programs only get what they lack, even w
 		if err != nil {
 			return err
 		}
-		return o.sync(ctx, v, p, c, r, func(options keysync.Options) (*keysync.Plan, error) {
+		return o.sync(ctx, v, c, r, func(options keysync.Options) (*keysync.Plan, error) {
 			return c.PlanImport(ctx, file, o.prune, options)
 		})
 	})

@@ -27,6 +27,8 @@ type invocation struct {
 	g        *globals
 	in       io.Reader
 	out, err io.Writer
+	results  *text // writes to out
+	printed  bool  // a result has been printed
 	client   *sdk.Client
 	cfg      sdk.Config // the configuration of client
 	// direct is set once a login has not finished. It sends the password with each call, which
@@ -48,6 +50,7 @@ func (g *globals) run(fn func(context.Context, *invocation, []string) error) fun
 		}
 		err := g.resolve(os.Environ(), v.err)
 		if err == nil {
+			v.results = newText(v.out, g.hex)
 			ctx := cmd.Context()
 			if g.token != "" {
 				ctx = metadata.AppendToOutgoingContext(ctx, "token", g.token)
@@ -67,26 +70,22 @@ func (g *globals) run(fn func(context.Context, *invocation, []string) error) fun
 	}
 }
 
-// runWithPrinter is like run, but also passes a printer to fn. The shape argument is an empty value
+// runPrinting is like run, for a command that prints results. The shape argument is an empty value
 // of the command's result type. With it, an unsupported output format can be rejected before any
 // request is sent.
-func (g *globals) runWithPrinter(shape result, fn func(context.Context, *invocation, Printer, []string) error) func(*cobra.Command, []string) error {
+func (g *globals) runPrinting(shape result, fn func(context.Context, *invocation, []string) error) func(*cobra.Command, []string) error {
 	return g.run(func(ctx context.Context, v *invocation, args []string) error {
-		p, err := v.printer(shape)
-		if err != nil {
+		if err := checkFormat(g.format, shape); err != nil {
 			return err
 		}
-		return fn(ctx, v, p, args)
+		return fn(ctx, v, args)
 	})
 }
 
-// printer returns the printer for --write-out, or an error if r does not support that format.
-func (v *invocation) printer(r result) (Printer, error) {
-	p, err := newPrinter(v.g.format, v.out, v.g.hex)
-	if err != nil {
-		return nil, err
-	}
-	return p, p.Accepts(r)
+// print writes r in the format of --write-out, which the command has checked.
+func (v *invocation) print(r result) error {
+	v.printed = true
+	return v.results.print(v.g.format, r)
 }
 
 // printText prints the output of a command that has only two forms: value for -w json, and text for

@@ -102,28 +102,16 @@ func revisionFlag(name string, rev int64) typedFlag {
 	return typedFlag{name, "--" + name + " " + strconv.FormatInt(rev, 10)}
 }
 
-// runSync is runWithPrinter for undo and import. With -w json, it prints an object even if fn fails
+// runSync is runPrinting for undo and import. With -w json, it prints an object even if fn fails
 // before it has a plan to print.
-func (g *globals) runSync(fn func(context.Context, *invocation, Printer, []string) error) func(*cobra.Command, []string) error {
-	return g.runWithPrinter(syncResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
-		tracked := &trackedPrinter{Printer: p}
-		err := fn(ctx, v, tracked, args)
-		if err != nil && !tracked.used && g.format == "json" {
-			return errors.Join(p.Print(syncFailure{syncResult{Error: message(err)}}), err)
+func (g *globals) runSync(fn func(context.Context, *invocation, []string) error) func(*cobra.Command, []string) error {
+	return g.runPrinting(syncResult{}, func(ctx context.Context, v *invocation, args []string) error {
+		err := fn(ctx, v, args)
+		if err != nil && !v.printed && g.format == "json" {
+			return errors.Join(v.print(syncFailure{syncResult{Error: message(err)}}), err)
 		}
 		return err
 	})
-}
-
-// A trackedPrinter records whether it has printed a result.
-type trackedPrinter struct {
-	Printer
-	used bool
-}
-
-func (p *trackedPrinter) Print(r result) error {
-	p.used = true
-	return p.Printer.Print(r)
 }
 
 func (o *syncFlags) check() error {
@@ -163,7 +151,7 @@ func interruption(ctx context.Context, err error) error {
 // sync makes a plan and prints it, and applies it if --yes is given. The caller sets r.Source and
 // r.Command.
 func (o *syncFlags) sync(
-	ctx context.Context, v *invocation, p Printer, c keysync.Cluster, r syncResult, makePlan func(keysync.Options) (*keysync.Plan, error),
+	ctx context.Context, v *invocation, c keysync.Cluster, r syncResult, makePlan func(keysync.Options) (*keysync.Plan, error),
 ) error {
 	report, done := v.keyProgress("Compared %d keys")
 	plan, err := makePlan(keysync.Options{System: o.system, Progress: report})
@@ -181,14 +169,14 @@ func (o *syncFlags) sync(
 	}
 	if plan.Refusal != nil || len(plan.Changes) == 0 {
 		r.Command = ""
-		return errors.Join(p.Print(r), refusalFailure(plan.Refusal))
+		return errors.Join(v.print(r), refusalFailure(plan.Refusal))
 	}
 	if !o.yes {
-		return p.Print(r)
+		return v.print(r)
 	}
 	again := r.Command
 	if r.Command = ""; v.g.format == "simple" {
-		if err := p.Print(r); err != nil {
+		if err := v.print(r); err != nil {
 			return err
 		}
 	}
@@ -212,7 +200,7 @@ func (o *syncFlags) sync(
 			hint: "that change was kept, but repeating the command would overwrite it; repeat it without --yes to see what remains",
 		}
 	}
-	return errors.Join(p.Print(r), interruption(ctx, err))
+	return errors.Join(v.print(r), interruption(ctx, err))
 }
 
 // reverseCommand returns the command that reverses a result. If it might revert other clients'

@@ -43,7 +43,7 @@ func leaseGrantCommand(g *globals) *cobra.Command {
 		Short: "Create a lease that expires after TTL seconds unless it is renewed",
 		Example: `  muster ctl lease grant 60
   muster ctl lease grant 60 -w json`,
-		RunE: g.runWithPrinter(grantResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(grantResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("lease grant command needs TTL argument")
 			}
@@ -63,7 +63,7 @@ func leaseGrantCommand(g *globals) *cobra.Command {
 			if err != nil {
 				return wrapFailure(exitError, "failed to grant lease (%s)", err)
 			}
-			return p.Print(grantResult{resp})
+			return v.print(grantResult{resp})
 		}),
 	}
 }
@@ -73,7 +73,7 @@ func leaseRevokeCommand(g *globals) *cobra.Command {
 		Use:     "revoke ID",
 		Short:   "Revoke a lease and delete its keys",
 		Example: `  muster ctl lease revoke 694d7a3f2b1c9e05`,
-		RunE: g.runWithPrinter(revokeResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(revokeResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			id, err := leaseID(args, "lease revoke command needs 1 argument")
 			if err != nil {
 				return err
@@ -86,7 +86,7 @@ func leaseRevokeCommand(g *globals) *cobra.Command {
 			if err != nil {
 				return wrapFailure(exitError, "failed to revoke lease (%s)", err)
 			}
-			return p.Print(revokeResult{resp, id})
+			return v.print(revokeResult{resp, id})
 		}),
 	}
 }
@@ -98,7 +98,7 @@ func leaseTimeToLiveCommand(g *globals) *cobra.Command {
 		Short: "Show a lease's remaining time to live and its attached keys",
 		Example: `  muster ctl lease timetolive 694d7a3f2b1c9e05
   muster ctl lease timetolive 694d7a3f2b1c9e05 --keys`,
-		RunE: g.runWithPrinter(timeToLiveResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(timeToLiveResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			id, err := leaseID(args, "lease timetolive command needs lease ID as argument")
 			if err != nil {
 				return err
@@ -111,7 +111,7 @@ func leaseTimeToLiveCommand(g *globals) *cobra.Command {
 			if err != nil {
 				return wrapFailure(exitConnection, "", err)
 			}
-			return p.Print(timeToLiveResult{resp, keys})
+			return v.print(timeToLiveResult{resp, keys})
 		}),
 	}
 	cmd.Flags().BoolVar(&keys, "keys", false, "also list the keys attached to the lease")
@@ -124,7 +124,7 @@ func leaseListCommand(g *globals) *cobra.Command {
 		Short:   "List all leases",
 		Example: `  muster ctl lease list`,
 		Args:    noArgs(g),
-		RunE: g.runWithPrinter(leasesResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(leasesResult{}, func(ctx context.Context, v *invocation, _ []string) error {
 			conn, err := v.conn(ctx)
 			if err != nil {
 				return err
@@ -133,7 +133,7 @@ func leaseListCommand(g *globals) *cobra.Command {
 			if err != nil {
 				return wrapFailure(exitConnection, "", err)
 			}
-			return p.Print(leasesResult{resp})
+			return v.print(leasesResult{resp})
 		}),
 	}
 }

@@ -25,7 +25,7 @@ func leaseKeepAliveCommand(g *globals) *cobra.Command {
 longer exists. On exit the lease is not revoked; it expires after its TTL.`,
 		Example: `  muster ctl lease keep-alive 694d7a3f2b1c9e05
   muster ctl lease keep-alive 694d7a3f2b1c9e05 --once`,
-		RunE: g.runWithPrinter(keepAliveResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(keepAliveResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			id, err := leaseID(args, "lease keep-alive command needs lease ID as argument")
 			if err != nil {
 				return err
@@ -37,7 +37,7 @@ longer exists. On exit the lease is not revoked; it expires after its TTL.`,
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
 			if !once {
-				return v.keepAlive(ctx, conn, p, id)
+				return v.keepAlive(ctx, conn, id)
 			}
 			resp, err := v.renew(ctx, conn, id)
 			if err == nil && resp.GetTTL() <= 0 {
@@ -46,7 +46,7 @@ longer exists. On exit the lease is not revoked; it expires after its TTL.`,
 			if err != nil {
 				return wrapFailure(exitConnection, "", err)
 			}
-			return p.Print(keepAliveResult{resp})
+			return v.print(keepAliveResult{resp})
 		}),
 	}
 	cmd.Flags().BoolVar(&once, "once", false, "renew the lease once and exit")
@@ -55,7 +55,7 @@ longer exists. On exit the lease is not revoked; it expires after its TTL.`,
 
 // keepAlive renews the lease until ctx is done or the lease ends. It retries failures for as long
 // as the lease may still exist.
-func (v *invocation) keepAlive(ctx context.Context, conn grpc.ClientConnInterface, p Printer, id int64) error {
+func (v *invocation) keepAlive(ctx context.Context, conn grpc.ClientConnInterface, id int64) error {
 	var deadline time.Time
 	for {
 		sent := time.Now()
@@ -69,7 +69,7 @@ func (v *invocation) keepAlive(ctx context.Context, conn grpc.ClientConnInterfac
 		case err != nil:
 			fmt.Fprintf(v.err, "Warning: cannot renew the lease: %s; trying again\n", message(err))
 		case resp.GetTTL() <= 0:
-			if _, simple := p.(*simplePrinter); simple {
+			if v.g.format == "simple" {
 				_, err = fmt.Fprintf(v.out, "lease %016x expired or revoked.\n", id)
 			}
 			return err
@@ -77,7 +77,7 @@ func (v *invocation) keepAlive(ctx context.Context, conn grpc.ClientConnInterfac
 			ttl := time.Duration(resp.GetTTL()) * time.Second
 			deadline = sent.Add(ttl)
 			pause = ttl / 3
-			if err := p.Print(keepAliveResult{resp}); err != nil {
+			if err := v.print(keepAliveResult{resp}); err != nil {
 				return err
 			}
 		}

@@ -44,14 +44,14 @@ COMMAND inherits standard input. If it has flags, put '--' before it.`,
   muster ctl lock nightly -- backup.sh --full
   muster ctl lock nightly --min-hold 1m -- send-report
   muster ctl lock nightly --ttl 30 -- sh -c 'backup --fence $ETCD_LOCK_REV'`,
-		RunE: g.runWithPrinter(getResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(getResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) == 0 {
 				return badArgs("lock takes a lock name argument and an optional command to execute")
 			}
 			if v.cmd.Flags().Changed("min-hold") && minHold < time.Second {
 				return badArgs("lock: --min-hold must be at least 1s")
 			}
-			h := &holder{invocation: v, printer: p, argv: args[1:], noWait: noWait || minHold > 0}
+			h := &holder{invocation: v, argv: args[1:], noWait: noWait || minHold > 0}
 			opts := []lock.Option{lock.WithSessionKey(), lock.WithTTL(time.Duration(ttl) * time.Second)}
 			if h.noWait {
 				opts = append(opts, lock.WithNoWait())

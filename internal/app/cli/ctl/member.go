@@ -36,7 +36,7 @@ func memberListCommand(g *globals) *cobra.Command {
   # read one member's view when there is no quorum
   muster ctl member list --consistency s`,
 		Args: noArgs(g),
-		RunE: g.runWithPrinter(membersResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(membersResult{}, func(ctx context.Context, v *invocation, _ []string) error {
 			local, err := isSerializable(consistency)
 			if err != nil {
 				return err
@@ -50,7 +50,7 @@ func memberListCommand(g *globals) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := p.Print(membersResult{resp}); err != nil {
+			if err := v.print(membersResult{resp}); err != nil {
 				return err
 			}
 			v.warnOfTwoClusters(ctx)

@@ -46,7 +46,7 @@ command.`,
   # replicate the data first, then promote
   muster ctl member add m4 --peer-urls=http://10.0.0.4:2380 --learner
   muster ctl member promote 8e9e05c52164694d`,
-		RunE: g.runWithPrinter(memberAdded{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(memberAdded{}, func(ctx context.Context, v *invocation, args []string) error {
 			switch {
 			case len(args) == 0:
 				return badArgs("member name not provided")
@@ -76,7 +76,7 @@ command.`,
 			} else {
 				fmt.Fprint(v.err, added.advice())
 			}
-			return p.Print(added)
+			return v.print(added)
 		}),
 	}
 	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "comma-separated URLs at which the other members reach this member")
@@ -170,8 +170,7 @@ func (v *invocation) changeMember(
 	if err != nil {
 		return err
 	}
-	p, err := v.printer(memberChanged{})
-	if err != nil {
+	if err := checkFormat(v.g.format, memberChanged{}); err != nil {
 		return err
 	}
 	conn, err := v.conn(ctx)
@@ -182,5 +181,5 @@ func (v *invocation) changeMember(
 	if err != nil {
 		return err
 	}
-	return p.Print(memberChanged{resp, id, done})
+	return v.print(memberChanged{resp, id, done})
 }

@@ -16,7 +16,7 @@ etcd API instead. The release is unknown if the member does not respond, or if i
 serves the request runs release 0.3.0 or earlier. 'node list' shows the agents' releases.`,
 		Example: `  muster ctl member releases -w table`,
 		Args:    noArgs(g),
-		RunE: g.runWithPrinter(releasesResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(releasesResult{}, func(ctx context.Context, v *invocation, _ []string) error {
 			in, err := v.inspector(ctx)
 			if err != nil {
 				return err
@@ -25,7 +25,7 @@ serves the request runs release 0.3.0 or earlier. 'node list' shows the agents' 
 			if err := in.get(ctx, "overview", nil, &r); err != nil {
 				return err
 			}
-			return p.Print(r)
+			return v.print(r)
 		}),
 	}
 }
@@ -40,7 +40,6 @@ type releasesResult struct {
 	} `json:"members"`
 }
 
-func (r releasesResult) json(bool) any  { return r }
 func (r releasesResult) simple(t *text) { t.rows(r) }
 
 func (r releasesResult) fields(t *text) {

@@ -38,7 +38,7 @@ data directory replaces the dead member of the same name, at any address.`,
 
   # m2 moves to another machine
   muster ctl member replace m2 --name=m4 --peer-urls=http://10.0.0.4:2380`,
-		RunE: g.runWithPrinter(memberAdded{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(memberAdded{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("member replace needs one argument, the member's name or ID")
 			}
@@ -49,7 +49,7 @@ data directory replaces the dead member of the same name, at any address.`,
 			}
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
-			return v.replace(ctx, p, args[0], name, peerURLs)
+			return v.replace(ctx, args[0], name, peerURLs)
 		}),
 	}
 	cmd.Flags().StringVar(&name, "name", "", "name of the new member (default: the name of the old member)")
@@ -57,7 +57,7 @@ data directory replaces the dead member of the same name, at any address.`,
 	return cmd
 }
 
-func (v *invocation) replace(ctx context.Context, p Printer, which, name, peerURLs string) error {
+func (v *invocation) replace(ctx context.Context, which, name, peerURLs string) error {
 	conn, err := v.conn(ctx)
 	if err != nil {
 		return err
@@ -104,7 +104,7 @@ func (v *invocation) replace(ctx context.Context, p Printer, which, name, peerUR
 		return err
 	}
 	settings := memberAdded{added, name, strings.Join(urls, ",")}
-	if err := p.Print(settings); err != nil {
+	if err := v.print(settings); err != nil {
 		return err
 	}
 	if enrolled {

@@ -17,7 +17,7 @@ func moveLeaderCommand(g *globals) *cobra.Command {
 		Long:  `Transfer leadership to another voting member. --endpoints must include the current leader.`,
 		Example: `  muster ctl --endpoints a:2379,b:2379,c:2379 endpoint status -w table
   muster ctl --endpoints a:2379,b:2379,c:2379 move-leader 8e9e05c52164694d`,
-		RunE: g.runWithPrinter(leaderMoved{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(leaderMoved{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("move-leader command needs 1 argument")
 			}
@@ -49,7 +49,7 @@ func moveLeaderCommand(g *globals) *cobra.Command {
 				if _, err := call(ctx, v, pb.NewMaintenanceClient(conn).MoveLeader, &pb.MoveLeaderRequest{TargetID: to}); err != nil {
 					return err
 				}
-				return p.Print(leaderMoved{st.GetLeader(), to})
+				return v.print(leaderMoved{st.GetLeader(), to})
 			}
 			if len(failures) == len(endpoints) {
 				return errors.Join(failures...)

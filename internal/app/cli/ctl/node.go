@@ -29,7 +29,7 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 	var wait waitFlag
 	name := cmd.Name()
 	cmd.Use += " NODE"
-	cmd.RunE = g.runWithPrinter(changesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+	cmd.RunE = g.runPrinting(changesResult{}, func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) != 1 {
 			return badArgs("node %s needs one argument, the node's name", name)
 		}
@@ -73,7 +73,7 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 			c.summary, c.rev = c.summary+" (nothing runs there now)", 0
 		}
 		err = wait.await(ctx, v, client, services, c.rev)
-		return errors.Join(err, p.Print(changesResult{Changes: []changeLine{{args[0], c.summary}}}))
+		return errors.Join(err, v.print(changesResult{Changes: []changeLine{{args[0], c.summary}}}))
 	})
 	wait.addFlag(cmd.Flags())
 	return cmd

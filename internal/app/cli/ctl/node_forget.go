@@ -22,7 +22,7 @@ func nodeForgetCommand(g *globals) *cobra.Command {
 vanished with it. A host that is up is refused. If the host's agent starts again, it writes a new
 record. A drain of the host is not affected.`,
 		Example: `  muster ctl node forget h12`,
-		RunE: g.runWithPrinter(changesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(changesResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 || args[0] == "" {
 				return badArgs("node forget needs one argument, the node's name")
 			}
@@ -36,7 +36,7 @@ record. A drain of the host is not affected.`,
 			if err != nil {
 				return withWriteHint(err, hostrecord.HostPrefix, hostrecord.AddressPrefix, hostrecord.VanishedPrefix)
 			}
-			return p.Print(r)
+			return v.print(r)
 		}),
 	}
 }
@@ -65,7 +65,7 @@ func serviceForgetCommand(g *globals) *cobra.Command {
 deregistered but ended with its lease. The service's policy is not affected.`,
 		Example: `  muster ctl service forget web
   muster ctl service forget web.shop`,
-		RunE: g.runWithPrinter(changesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(changesResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("service forget needs one argument, the service's name")
 			}
@@ -82,7 +82,7 @@ deregistered but ended with its lease. The service's policy is not affected.`,
 			if _, err := forget.Service(ctx, client, ns, name); err != nil {
 				return withWriteHint(err, hostrecord.VanishedKey(ns, name))
 			}
-			return p.Print(changesResult{Changes: []changeLine{{hostrecord.ServiceName(ns, name), "vanished service forgotten"}}})
+			return v.print(changesResult{Changes: []changeLine{{hostrecord.ServiceName(ns, name), "vanished service forgotten"}}})
 		}),
 	}
 	cmd.Flags().StringVar(&namespace, "namespace", "", "namespace to use if the service name does not include one (default \"default\")")

@@ -27,7 +27,7 @@ a port are not counted.`,
 		Example: `  muster ctl node list -w table
   muster ctl node list --all`,
 		Args: noArgs(g),
-		RunE: g.runWithPrinter(nodesResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(nodesResult{}, func(ctx context.Context, v *invocation, _ []string) error {
 			client, err := v.open(ctx)
 			if err != nil {
 				return err
@@ -40,7 +40,7 @@ a port are not counted.`,
 				if err != nil {
 					return err
 				}
-				return p.Print(known)
+				return v.print(known)
 			}
 			if err := cmp.Or(err, r.instancesErr); err != nil {
 				return err
@@ -48,7 +48,7 @@ a port are not counted.`,
 			if slices.ContainsFunc(r.List(), func(h hosts.Host) bool { return h.State == hostrecord.Lost }) {
 				r.Identity = v.agentIdentities(ctx)
 			}
-			return p.Print(newNodesResult(r, all))
+			return v.print(newNodesResult(r, all))
 		}),
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "include the hosts that have left")
@@ -146,7 +146,6 @@ func (r nodesResult) fields(t *text) {
 		t.printf("\"State\" : %q\n\"Address\" : %q\n\"Release\" : %q\n\n", string(n.State), n.Address, n.Release)
 	}
 }
-func (r nodesResult) json(bool) any { return r }
 
 func (r nodesResult) table() (header []string, rows [][]string) {
 	for _, n := range r.Nodes {

@@ -27,7 +27,7 @@ reports, and its instances. Unknown values are omitted. 'explain node' shows the
 A user with the root role also sees the identity of an enrolled host.`,
 		Example: `  muster ctl node show h12
   muster ctl node show h12 -w json`,
-		RunE: g.runWithPrinter(nodeResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(nodeResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 || args[0] == "" {
 				return badArgs("node show needs one argument, the node's name")
 			}
@@ -45,7 +45,7 @@ A user with the root role also sees the identity of an enrolled host.`,
 			if err != nil {
 				return err
 			}
-			return p.Print(r)
+			return v.print(r)
 		}),
 	}
 }
@@ -106,8 +106,6 @@ type nodeResult struct {
 	Missing   []string         `json:"missing"` // what the user may not read
 	Identity  *identityRow     `json:"identity,omitempty"`
 }
-
-func (r nodeResult) json(bool) any { return r }
 
 func (r nodeResult) table() (header []string, rows [][]string) {
 	return []string{"property", "value"}, r.rows()

@@ -55,12 +55,12 @@ func pkiStatusCommand(g *globals) *cobra.Command {
 		Example: `  muster ctl pki status
   muster ctl pki status -w json`,
 		Args: noArgs(g),
-		RunE: g.runWithPrinter(trustResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(trustResult{}, func(ctx context.Context, v *invocation, _ []string) error {
 			s, err := callEnrollment(ctx, v, enrolladmin.TrustStatus, enroll.Empty{})
 			if err != nil {
 				return err
 			}
-			return p.Print(newTrustResult(&s))
+			return v.print(newTrustResult(&s))
 		}),
 	}
 }
@@ -73,7 +73,7 @@ func pkiLifetimeCommand(g *globals) *cobra.Command {
 renewed around half of that time. After a change, connected machines renew theirs at once.`,
 		Example: `  muster ctl pki lifetime
   muster ctl pki lifetime 7d`,
-		RunE: g.runWithPrinter(lifetimeResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) (err error) {
+		RunE: g.runPrinting(lifetimeResult{}, func(ctx context.Context, v *invocation, args []string) (err error) {
 			var s enroll.Status
 			switch len(args) {
 			case 0:
@@ -86,7 +86,7 @@ renewed around half of that time. After a change, connected machines renew their
 			if err != nil {
 				return err
 			}
-			return p.Print(lifetimeResult{time.Duration(s.Trust.Lifetime)})
+			return v.print(lifetimeResult{time.Duration(s.Trust.Lifetime)})
 		}),
 	}
 }

@@ -36,7 +36,7 @@ issued the certificates that the members present.`,
 		Example: `  muster ctl pki adopt --dir pki --endpoints https://10.0.0.1:2379 \
     --cacert pki/ca.crt --cert pki/root/client.crt --key pki/root/client.key`,
 		Args: noArgs(g),
-		RunE: g.runWithPrinter(trustResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(trustResult{}, func(ctx context.Context, v *invocation, _ []string) error {
 			client, err := loadAdoptedCA(dir, "ca")
 			if err != nil {
 				return err
@@ -56,7 +56,7 @@ issued the certificates that the members present.`,
 			}
 			r := newTrustResult(&s)
 			r.summary = "The cluster now issues certificates from the CAs in " + dir
-			err = p.Print(r)
+			err = v.print(r)
 			v.adviseAfterAdoption(dir, client, peer)
 			return err
 		}),

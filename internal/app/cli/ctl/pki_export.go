@@ -44,7 +44,7 @@ The file is encrypted for the --recipient keys, or else with a passphrase, which
 unless --passphrase-file is set. Anyone who can decrypt the file can impersonate the cluster.`,
 		Example: `  muster ctl pki export ca.age
   muster ctl pki export ca.age --recipient "$(age-keygen -y key.txt)"`,
-		RunE: g.runWithPrinter(keyFileResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(keyFileResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			switch {
 			case len(args) != 1 || args[0] == "" || args[0] == "-":
 				return badArgs("pki export needs one argument, the name of a new file")
@@ -67,7 +67,7 @@ unless --passphrase-file is set. Anyone who can decrypt the file can impersonate
 					return err
 				}
 			}
-			return v.saveExport(ctx, p, args[0], to, ring)
+			return v.saveExport(ctx, args[0], to, ring)
 		}),
 	}
 	cmd.Flags().StringArrayVar(&recipients, "recipient", nil, "age public key (age1…) that can decrypt the file; may be repeated")
@@ -76,7 +76,7 @@ unless --passphrase-file is set. Anyone who can decrypt the file can impersonate
 }
 
 // saveExport writes the file, and only then tells the cluster that its keys are safe.
-func (v *invocation) saveExport(ctx context.Context, p Printer, file string, to agefile.Recipients, ring enroll.Keyring) error {
+func (v *invocation) saveExport(ctx context.Context, file string, to agefile.Recipients, ring enroll.Keyring) error {
 	if err := keyring.Verify(ring); err != nil {
 		return fmt.Errorf("the member sent unusable CA keys: %w", err)
 	}
@@ -93,7 +93,7 @@ func (v *invocation) saveExport(ctx context.Context, p Printer, file string, to 
 	if ring.Trust.Phase != enroll.Steady {
 		v.notef("Warning: a rotation is in progress. Export again once it is complete.\n")
 	}
-	return p.Print(keyFileResult{File: file, Pin: pin, Generation: ring.Trust.Generation})
+	return v.print(keyFileResult{File: file, Pin: pin, Generation: ring.Trust.Generation})
 }
 
 // newPassphrase reads the passphrase for a new file from a file, or else prompts for it twice.

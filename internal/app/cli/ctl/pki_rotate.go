@@ -55,7 +55,7 @@ last rotation's CAs are less than a day old or were never exported, unless a mem
 		Example: `  muster ctl pki rotate
   muster ctl pki rotate --skip-lagging --timeout 10m`,
 		Args: noArgs(g),
-		RunE: g.runWithPrinter(trustResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(trustResult{}, func(ctx context.Context, v *invocation, _ []string) error {
 			switch {
 			case flags.resume && flags.again:
 				return badArgs("--resume and --again cannot be used together")
@@ -64,7 +64,7 @@ last rotation's CAs are less than a day old or were never exported, unless a mem
 			case v.cmd.Flags().Changed("grace") && !flags.skip:
 				return badArgs("--grace requires --skip-lagging")
 			}
-			return v.rotate(ctx, p, flags)
+			return v.rotate(ctx, flags)
 		}),
 	}
 	f := cmd.Flags()
@@ -76,7 +76,7 @@ last rotation's CAs are less than a day old or were never exported, unless a mem
 	return cmd
 }
 
-func (v *invocation) rotate(ctx context.Context, p Printer, flags rotateFlags) error {
+func (v *invocation) rotate(ctx context.Context, flags rotateFlags) error {
 	s, err := callEnrollment(ctx, v, enrolladmin.TrustStatus, enroll.Empty{})
 	if err != nil {
 		return err
@@ -113,7 +113,7 @@ func (v *invocation) rotate(ctx context.Context, p Printer, flags rotateFlags) e
 	}
 	result := newTrustResult(&s)
 	result.summary = summary
-	err = p.Print(result)
+	err = v.print(result)
 	if s.Trust.Exported == 0 {
 		v.notef("No earlier export holds the keys of the current CAs. Save them now, and take a new snapshot:\n  muster ctl pki export FILE\n")
 	}

@@ -8,21 +8,8 @@ import (
 	"github.com/musterhq/muster/internal/base/termescape"
 )
 
-// A tablePrinter draws a table with centred, upper-case headings and right-aligned cells.
-type tablePrinter struct{ w io.Writer }
-
-func (p *tablePrinter) Accepts(r result) error {
-	if _, ok := r.(tableForm); !ok {
-		return unsupported("table", r)
-	}
-	return nil
-}
-
-func (p *tablePrinter) Print(r result) error {
-	f, ok := r.(tableForm)
-	if !ok {
-		return unsupported("table", r)
-	}
+// writeTable draws a table with centred, upper-case headings and right-aligned cells.
+func writeTable(w io.Writer, f tableForm) error {
 	header, rows := f.table()
 	width := make([]int, len(header))
 	for i, h := range header {
@@ -60,6 +47,6 @@ func (p *tablePrinter) Print(r result) error {
 		line(row, func(room int) int { return room })
 	}
 	rule("└", "┴", "┘")
-	_, err := io.WriteString(p.w, b.String())
+	_, err := io.WriteString(w, b.String())
 	return err
 }

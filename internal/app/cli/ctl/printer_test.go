@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,12 +25,9 @@ import (
 func printed(t *testing.T, format string, r result) string {
 	t.Helper()
 	var b bytes.Buffer
-	p, err := newPrinter(format, &b, false)
+	err := checkFormat(format, r)
 	if err == nil {
-		err = p.Accepts(r)
-	}
-	if err == nil {
-		err = p.Print(r)
+		err = newText(&b, false).print(format, r)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -229,7 +225,7 @@ func TestAllFormatsEscapeUserText(t *testing.T) {
 	nasty := say("x\x1b]0;title\a\x1b[2K\r\nw2, PASSING\t\u009b2J\u202e\x7f")
 	for i, harmless := range say("x") {
 		for _, format := range []string{"simple", "fields", "table", "json"} {
-			if p, err := newPrinter(format, io.Discard, false); err != nil || p.Accepts(harmless) != nil {
+			if checkFormat(format, harmless) != nil {
 				continue
 			}
 			out := printed(t, format, nasty[i])
@@ -251,7 +247,7 @@ func TestKeysAndValuesAreRawUnlessATerminalShowsThem(t *testing.T) {
 		t.Errorf("a pipe gets %q", out)
 	}
 	var b bytes.Buffer
-	if err := (&simplePrinter{text{w: &b, terminal: true}}).Print(r); err != nil || b.String() != "k\\n\\x1b\na: 1\n\tb: \\x1b[2J\\xff\n" {
+	if err := (&text{w: &b, terminal: true}).print("simple", r); err != nil || b.String() != "k\\n\\x1b\na: 1\n\tb: \\x1b[2J\\xff\n" {
 		t.Errorf("a terminal gets %q, %v", b.String(), err)
 	}
 }

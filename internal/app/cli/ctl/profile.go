@@ -40,7 +40,7 @@ func profileListCommand(g *globals) *cobra.Command {
 		Long:    `List this user's profiles. The command does not contact any cluster.`,
 		Example: `  muster ctl profile list -w table`,
 		Args:    noArgs(g),
-		RunE: g.runWithPrinter(profilesResult{}, func(_ context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(profilesResult{}, func(_ context.Context, v *invocation, _ []string) error {
 			dirs, active := profile.Dirs(), ""
 			if g.profileChoice != "" {
 				if active, _ = profile.Dir(g.profileChoice); active != "" && !slices.Contains(dirs, active) { // empty for "none"
@@ -62,7 +62,7 @@ func profileListCommand(g *globals) *cobra.Command {
 			if len(dirs) == 0 {
 				v.notef("There are no profiles; 'muster ctl enroll' creates one.\n")
 			}
-			return p.Print(list)
+			return v.print(list)
 		}),
 	}
 }
@@ -74,12 +74,12 @@ func profileShowCommand(g *globals) *cobra.Command {
 		Long:    `Show the profile that other commands would use, and the paths of its PEM files.`,
 		Example: `  muster ctl profile show -w json`,
 		Args:    noArgs(g),
-		RunE: g.runWithPrinter(profileResult{}, func(_ context.Context, _ *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(profileResult{}, func(_ context.Context, v *invocation, _ []string) error {
 			chosen, err := g.requireProfile()
 			if err != nil {
 				return err
 			}
-			return p.Print(newProfileResult(chosen))
+			return v.print(newProfileResult(chosen))
 		}),
 	}
 }
@@ -97,7 +97,7 @@ If the cluster was rebuilt at new addresses, name one with --endpoints. The prof
 that cluster, unless its own still answers.`,
 		Example: `  muster ctl --profile /etc/billing/profile profile renew`,
 		Args:    noArgs(g),
-		RunE: g.runWithPrinter(profileResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(profileResult{}, func(ctx context.Context, v *invocation, _ []string) error {
 			chosen, err := g.requireProfile()
 			if err != nil {
 				return err
@@ -116,7 +116,7 @@ that cluster, unless its own still answers.`,
 			if !chosen.Reported() {
 				v.notef("Warning: the cluster has not recorded the renewal, and may lack a quorum; the next command reports it again.\n")
 			}
-			return p.Print(newProfileResult(chosen))
+			return v.print(newProfileResult(chosen))
 		}),
 	}
 }

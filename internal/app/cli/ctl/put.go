@@ -41,7 +41,7 @@ Put '--' before a value that begins with '-'.`,
 
   # attach an existing key to another lease and keep its value
   muster ctl put worker/7 --ignore-value --lease 694d7a3f2b1c9e06`,
-		RunE: g.runWithPrinter(putResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(putResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			req, err := o.request(args, v.in)
 			if err != nil {
 				return err
@@ -50,7 +50,7 @@ Put '--' before a value that begins with '-'.`,
 			if err != nil {
 				return err
 			}
-			return p.Print(putResult{resp})
+			return v.print(putResult{resp})
 		}),
 	}
 	o.register(cmd.Flags())

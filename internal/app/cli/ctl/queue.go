@@ -58,7 +58,7 @@ puts nothing and prints the ID of the first item.`,
 		Example: `  muster ctl queue put mail "to: alice"
   muster ctl queue put images --priority 5 < photo.jpg
   muster ctl queue put reports weekly --delay 1h --dedup-id "report-$(date +%V)"`,
-		RunE: g.runWithPrinter(queuedResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(queuedResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) == 0 {
 				return badArgs("queue put needs a queue name, followed by values or with one value on standard input")
 			}
@@ -75,7 +75,7 @@ puts nothing and prints the ID of the first item.`,
 			return v.withQueue(ctx, args[0], func(ctx context.Context, q *queue.Queue) error {
 				ids, err := q.Put(ctx, ms...)
 				if len(ids) > 0 {
-					err = cmp.Or(err, p.Print(queuedResult{ids}))
+					err = cmp.Or(err, v.print(queuedResult{ids}))
 				}
 				return err
 			}, queue.WithMaxDepth(maxDepth))
@@ -111,7 +111,7 @@ func queueListCommand(g *globals, name, short, long string, list func(*queue.Que
 		Use: name + " NAME", Short: short, Long: long,
 		Example: strings.ReplaceAll(`  muster ctl queue NAME mail
   muster ctl queue NAME mail --limit 1 -w json`, "NAME", name),
-		RunE: g.runWithPrinter(entriesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(entriesResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("queue %s needs one argument, the queue's name", name)
 			}
@@ -126,7 +126,7 @@ func queueListCommand(g *globals, name, short, long string, list func(*queue.Que
 						break
 					}
 				}
-				return p.Print(r)
+				return v.print(r)
 			})
 		}),
 	}
@@ -143,7 +143,7 @@ oldest ready item. The age is accurate only if the producer's clock agrees with 
 clock.`,
 		Example: `  muster ctl queue stats mail
   muster ctl queue stats mail -w json`,
-		RunE: g.runWithPrinter(queueStatsResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(queueStatsResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("queue stats needs one argument, the queue's name")
 			}
@@ -152,7 +152,7 @@ clock.`,
 				if err != nil {
 					return err
 				}
-				return p.Print(queueStatsResult{
+				return v.print(queueStatsResult{
 					Ready: s.Ready, Working: s.Working, Delayed: s.Delayed, Dead: s.Dead, Consumers: s.Consumers,
 					Oldest: s.Oldest.Round(time.Millisecond).Seconds(),
 				})
@@ -170,7 +170,7 @@ func queueReplayCommand(g *globals) *cobra.Command {
 --drop, delete them instead.`,
 		Example: `  muster ctl queue replay mail
   muster ctl queue replay mail 7f-00000000004d2-9c3e11f20a00 --drop`,
-		RunE: g.runWithPrinter(replayedResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(replayedResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) == 0 {
 				return badArgs("queue replay needs a queue name, optionally followed by IDs of dead letters")
 			}
@@ -180,7 +180,7 @@ func queueReplayCommand(g *globals) *cobra.Command {
 					do = q.Drop
 				}
 				n, err := do(ctx, args[1:]...)
-				return cmp.Or(err, p.Print(replayedResult{n}))
+				return cmp.Or(err, v.print(replayedResult{n}))
 			})
 		}),
 	}

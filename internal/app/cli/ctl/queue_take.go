@@ -22,7 +22,6 @@ import (
 // A queueWorker implements "queue take".
 type queueWorker struct {
 	*invocation
-	printer Printer
 
 	ttl         int
 	forever     bool
@@ -56,14 +55,14 @@ dead'.`,
   muster ctl queue take mail --forever -- ./send-mail
   muster ctl queue take images --retry-after 1m \
     -- sh -c 'convert - "out/$MUSTER_ITEM_ID.png"'`,
-		RunE: g.runWithPrinter(itemLine{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(itemLine{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) == 0 {
 				return badArgs("queue take needs a queue name, optionally followed by a command")
 			}
 			if t.forever && t.noWait {
 				return badArgs("queue take: --forever and --no-wait cannot be used together")
 			}
-			t.invocation, t.printer, t.name, t.command = v, p, args[0], args[1:]
+			t.invocation, t.name, t.command = v, args[0], args[1:]
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
 			client, err := v.open(ctx)
@@ -152,7 +151,7 @@ func (t *queueWorker) takeIfReady(ctx context.Context, q *queue.Queue) error {
 // stopped or is itself at fault, settled is false, and closing the consumer releases the item.
 func (t *queueWorker) process(ctx context.Context, item *queue.Item) (settled bool, err error) {
 	if len(t.command) == 0 {
-		if err := t.printer.Print(itemLine{ID: item.ID, Value: item.Value, Attempts: item.Attempt, Put: item.Put}); err != nil {
+		if err := t.print(itemLine{ID: item.ID, Value: item.Value, Attempts: item.Attempt, Put: item.Put}); err != nil {
 			return false, err
 		}
 		return true, t.settle(ctx, item, nil)

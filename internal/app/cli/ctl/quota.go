@@ -41,7 +41,7 @@ current usage deletes nothing, and a limit of 0 allows no growth. Quotas cannot 
 	}
 	cmd.Flags().StringVar(&bytes, "bytes", "", "limit on the total length of keys and values, such as 100MiB, or 'unlimited'")
 	cmd.Flags().StringVar(&keys, "keys", "", "limit on the number of keys, or 'unlimited'")
-	cmd.RunE = g.runWithPrinter(quotasResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+	cmd.RunE = g.runPrinting(quotasResult{}, func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) != 1 {
 			return badArgs("quota set needs one argument, the key prefix")
 		}
@@ -60,7 +60,7 @@ current usage deletes nothing, and a limit of 0 allows no growth. Quotas cannot 
 		if err != nil {
 			return err
 		}
-		return p.Print(newQuotasResult(set))
+		return v.print(newQuotasResult(set))
 	})
 	return cmd
 }
@@ -95,12 +95,12 @@ func quotaListCommand(g *globals) *cobra.Command {
 		Long:    `List the quotas and their usage. Only quotas whose whole prefix the user may read are shown.`,
 		Example: `  muster ctl quota list -w json`,
 		Args:    noArgs(g),
-		RunE: g.runWithPrinter(quotasResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(quotasResult{}, func(ctx context.Context, v *invocation, _ []string) error {
 			quotas, err := v.listQuotas(ctx)
 			if err != nil {
 				return err
 			}
-			return p.Print(newQuotasResult(quotas))
+			return v.print(newQuotasResult(quotas))
 		}),
 	}
 }
@@ -111,7 +111,7 @@ func quotaRemoveCommand(g *globals) *cobra.Command {
 		Short:   "Remove the quota of a prefix",
 		Long:    `Remove the quota of a prefix. The keys under the prefix are kept. The command requires the root role.`,
 		Example: `  muster ctl quota remove /shop/`,
-		RunE: g.runWithPrinter(quotasResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(quotasResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("quota remove needs one argument, the key prefix")
 			}
@@ -121,7 +121,7 @@ func quotaRemoveCommand(g *globals) *cobra.Command {
 			}
 			r := newQuotasResult(removed)
 			r.removed = true
-			return p.Print(r)
+			return v.print(r)
 		}),
 	}
 }

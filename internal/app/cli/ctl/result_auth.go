@@ -23,15 +23,14 @@ func callAuthAndPrint[Req any, Resp authResponse](
 	method func(pb.AuthClient, context.Context, Req, ...grpc.CallOption) (Resp, error), req Req, toResult func(Resp) result,
 ) error {
 	var none Resp
-	p, err := v.printer(toResult(none))
-	if err != nil {
+	if err := checkFormat(v.g.format, toResult(none)); err != nil {
 		return err
 	}
 	resp, err := callAuth(ctx, v, method, req)
 	if err != nil {
 		return err
 	}
-	return p.Print(toResult(resp))
+	return v.print(toResult(resp))
 }
 
 func callAuth[Req any, Resp authResponse](
@@ -56,8 +55,7 @@ func (a authResult) fields(t *text) {
 		a.printFields(t)
 	}
 }
-func (a authResult) json(bool) any          { return a.authResponse }
-func (a authResult) message() proto.Message { return a.authResponse }
+func (a authResult) json(bool) any { return a.authResponse }
 
 // confirmation returns a function that converts a response to a result. In the "simple" format, the
 // result prints only the given message.
@@ -131,5 +129,3 @@ func (r roleResult) fields(t *text) {
 		t.printf("\"PermType\" :  %v\n\"Key\" : %q\n\"RangeEnd\" : %q\n", p.GetPermType(), p.GetKey(), p.GetRangeEnd())
 	}
 }
-func (r roleResult) json(bool) any          { return r.AuthRoleGetResponse }
-func (r roleResult) message() proto.Message { return r.AuthRoleGetResponse }

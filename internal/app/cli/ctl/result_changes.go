@@ -21,4 +21,3 @@ func (r changesResult) fields(t *text) {
 		t.printf("\"Instance\" : %q\n\"Change\" : %q\n\n", c.Instance, c.Change)
 	}
 }
-func (r changesResult) json(bool) any { return r }

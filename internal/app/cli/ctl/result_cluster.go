@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
 )
@@ -67,7 +66,6 @@ func (r membersResult) json(hex bool) any {
 		Members any `json:"members"`
 	}{hexHeader(r.GetHeader()), hexMembers(r.GetMembers())}
 }
-func (r membersResult) message() proto.Message { return r.MemberListResponse }
 
 func hexHeader(h *pb.ResponseHeader) any {
 	return struct {
@@ -121,7 +119,6 @@ func (r healthResult) fields(t *text) {
 		t.printf("\"Endpoint\" : %q\n\"Health\" : %t\n\"Took\" : %s\n\"Error\" : %s\n\n", h.Endpoint, h.Health, h.Took, h.Error)
 	}
 }
-func (r healthResult) json(bool) any { return r }
 
 func (r healthResult) table() (header []string, rows [][]string) {
 	for _, h := range r {
@@ -152,7 +149,6 @@ func (r statusResult) fields(t *text) {
 		t.printf("\"DowngradeTargetVersion\" : %q\n\"DowngradeEnabled\" : %t\n\n", d.GetTargetVersion(), d.GetEnabled())
 	}
 }
-func (r statusResult) json(bool) any { return r }
 
 func (r statusResult) table() (header []string, rows [][]string) {
 	for _, e := range r {

@@ -30,8 +30,6 @@ func (r dcResult) fields(t *text) {
 	}
 }
 
-func (r dcResult) json(bool) any { return r }
-
 // A linkLine describes the data that one link replicates. From and To are key prefixes, and are
 // empty if the link replicates the registry.
 type linkLine struct {
@@ -107,8 +105,6 @@ func (r linksResult) fields(t *text) {
 		t.printf("\n")
 	}
 }
-
-func (r linksResult) json(bool) any { return r }
 
 func (r linksResult) table() (header []string, rows [][]string) {
 	for _, l := range r.Links {

@@ -40,8 +40,6 @@ func (r groupResult) fields(t *text) {
 	}
 }
 
-func (r groupResult) json(bool) any { return r }
-
 func (r groupResult) table() (header []string, rows [][]string) {
 	for _, m := range r.Members {
 		rows = append(rows, []string{m.Value, m.Key, strconv.FormatInt(m.Joined, 10)})
@@ -68,5 +66,3 @@ func (c groupChange) simple(t *text) {
 		t.printf("+ %s, %s\n", m.Value, m.Key)
 	}
 }
-
-func (c groupChange) json(bool) any { return c.groupResult }

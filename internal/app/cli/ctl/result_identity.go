@@ -57,8 +57,6 @@ func (r identitiesResult) fields(t *text) {
 	}
 }
 
-func (r identitiesResult) json(bool) any { return r }
-
 func (r identitiesResult) table() (header []string, rows [][]string) {
 	for _, id := range r.Identities {
 		rows = append(rows, []string{id.User, id.State, localTime("", id.Enrolled), cmp.Or(localTime("", id.Expires), "-"), id.summary(), cmp.Or(id.Token, "-")})

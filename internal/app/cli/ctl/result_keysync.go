@@ -26,8 +26,6 @@ type syncResult struct {
 	Error          string `json:"error,omitempty"`
 }
 
-func (r syncResult) json(bool) any { return r }
-
 // syncFailure is the result of an undo or an import that failed before it had a plan.
 type syncFailure struct{ syncResult }
 
@@ -141,8 +139,6 @@ type exportResult struct {
 	keysync.ExportResult
 	File string `json:"file"`
 }
-
-func (r exportResult) json(bool) any { return r }
 
 func (r exportResult) simple(t *text) {
 	if r.File != "" {

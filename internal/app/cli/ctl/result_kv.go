@@ -6,7 +6,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"google.golang.org/protobuf/proto"
 )
 
 // header writes a response header as fields. The revision is omitted if it is 0.
@@ -70,8 +69,6 @@ func (r putResult) fields(t *text) {
 		t.kvFields("Prev", r.GetPrevKv())
 	}
 }
-func (r putResult) json(bool) any          { return r.PutResponse }
-func (r putResult) message() proto.Message { return r.PutResponse }
 
 type getResult struct {
 	*pb.RangeResponse
@@ -95,8 +92,6 @@ func (r getResult) fields(t *text) {
 	}
 	t.printf("\"More\" : %t\n\"Count\" : %d\n", r.GetMore(), r.GetCount())
 }
-func (r getResult) json(bool) any          { return r.RangeResponse }
-func (r getResult) message() proto.Message { return r.RangeResponse }
 
 type delResult struct{ *pb.DeleteRangeResponse }
 
@@ -114,8 +109,6 @@ func (r delResult) fields(t *text) {
 		t.kvFields("Prev", kv)
 	}
 }
-func (r delResult) json(bool) any          { return r.DeleteRangeResponse }
-func (r delResult) message() proto.Message { return r.DeleteRangeResponse }
 
 type txnResult struct{ *pb.TxnResponse }
 
@@ -172,7 +165,6 @@ func (r txnResult) json(bool) any {
 	}
 	return out
 }
-func (r txnResult) message() proto.Message { return r.TxnResponse }
 
 type watchResult struct{ *pb.WatchResponse }
 
@@ -207,4 +199,3 @@ func (r watchResult) json(bool) any {
 		CancelReason    string
 	}{r.GetHeader(), r.GetEvents(), r.GetCompactRevision(), r.GetCanceled(), r.GetCreated(), r.GetCancelReason()}
 }
-func (r watchResult) message() proto.Message { return r.WatchResponse }

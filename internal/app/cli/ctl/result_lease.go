@@ -4,7 +4,6 @@ import (
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 )
 
 // The JSON forms of the lease results inline the header's fields, as etcd's client does.
@@ -29,17 +28,14 @@ func (r grantResult) json(bool) any {
 		Error string
 	}{r.GetHeader(), r.GetID(), r.GetTTL(), r.GetError()}
 }
-func (r grantResult) message() proto.Message { return r.LeaseGrantResponse }
 
 type revokeResult struct {
 	*pb.LeaseRevokeResponse
 	id int64
 }
 
-func (r revokeResult) simple(t *text)         { t.printf("lease %016x revoked\n", r.id) }
-func (r revokeResult) fields(t *text)         { t.header(r.GetHeader()) }
-func (r revokeResult) json(bool) any          { return r.LeaseRevokeResponse }
-func (r revokeResult) message() proto.Message { return r.LeaseRevokeResponse }
+func (r revokeResult) simple(t *text) { t.printf("lease %016x revoked\n", r.id) }
+func (r revokeResult) fields(t *text) { t.header(r.GetHeader()) }
 
 type keepAliveResult struct{ *pb.LeaseKeepAliveResponse }
 
@@ -60,7 +56,6 @@ func (r keepAliveResult) json(bool) any {
 		TTL int64
 	}{r.GetHeader(), r.GetID(), r.GetTTL()}
 }
-func (r keepAliveResult) message() proto.Message { return r.LeaseKeepAliveResponse }
 
 type timeToLiveResult struct {
 	*pb.LeaseTimeToLiveResponse
@@ -101,7 +96,6 @@ func (r timeToLiveResult) json(bool) any {
 		Keys       [][]byte `json:"keys"`
 	}{r.GetHeader(), r.GetID(), r.GetTTL(), r.GetGrantedTTL(), r.GetKeys()}
 }
-func (r timeToLiveResult) message() proto.Message { return r.LeaseTimeToLiveResponse }
 
 type leasesResult struct{ *pb.LeaseLeasesResponse }
 
@@ -132,4 +126,3 @@ func (r leasesResult) json(bool) any {
 		Leases []lease `json:"leases"`
 	}{r.GetHeader(), leases}
 }
-func (r leasesResult) message() proto.Message { return r.LeaseLeasesResponse }

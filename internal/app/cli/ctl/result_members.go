@@ -80,7 +80,6 @@ func (r memberAdded) json(hex bool) any {
 		Members any `json:"members"`
 	}{hexHeader(r.GetHeader()), hexMember(r.GetMember()), hexMembers(r.GetMembers())}
 }
-func (r memberAdded) message() proto.Message { return r.MemberAddResponse }
 
 // memberChanged is the result of removing, updating or promoting a member.
 type memberChanged struct {
@@ -99,7 +98,6 @@ func (r memberChanged) json(hex bool) any {
 	}
 	return memberList(r.changedMembers).json(true)
 }
-func (r memberChanged) message() proto.Message { return r.changedMembers }
 
 func memberList(r changedMembers) membersResult {
 	return membersResult{&pb.MemberListResponse{Header: r.GetHeader(), Members: r.GetMembers()}}
@@ -134,7 +132,6 @@ func (r hashResult) fields(t *text) {
 		t.printf("\"Endpoint\" : %q\n\"Hash\" : %d\n\"HashRevision\" : %d\n\n", e.Endpoint, e.HashKV.GetHash(), e.HashKV.GetHashRevision())
 	}
 }
-func (r hashResult) json(bool) any { return r }
 
 func (r hashResult) table() (header []string, rows [][]string) {
 	for _, e := range r {

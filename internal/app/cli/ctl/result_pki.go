@@ -107,8 +107,6 @@ func (r trustResult) fields(t *text) {
 	}
 }
 
-func (r trustResult) json(bool) any { return r }
-
 func (r trustResult) table() (header []string, rows [][]string) {
 	return []string{"property", "value"}, r.rows()
 }
@@ -137,7 +135,6 @@ type keyFileResult struct {
 }
 
 func (r keyFileResult) simple(t *text) { t.printf("CA keys saved, encrypted, in %s\n", r.File) }
-func (r keyFileResult) json(bool) any  { return r }
 
 func (r keyFileResult) fields(t *text) {
 	t.printf("\"File\" : %q\n\"Pin\" : %q\n\"Generation\" : %d\n", r.File, r.Pin, r.Generation)

@@ -65,8 +65,6 @@ func (r profileResult) fields(t *text) {
 	t.printf("\"CACert\" : %q\n\"Cert\" : %q\n\"Key\" : %q\n\"Problem\" : %q\n\n", r.CA, r.Cert, r.Key, r.Problem)
 }
 
-func (r profileResult) json(bool) any { return r }
-
 type profileRow struct {
 	profileResult
 	Active bool `json:"active"` // used by a command without --endpoints
@@ -78,7 +76,6 @@ type profilesResult struct {
 }
 
 func (r profilesResult) simple(t *text) { t.rows(r) }
-func (r profilesResult) json(bool) any  { return r }
 
 func (r profilesResult) fields(t *text) {
 	for _, row := range r.Profiles {

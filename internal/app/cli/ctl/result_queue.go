@@ -22,7 +22,6 @@ func (r queuedResult) fields(t *text) {
 		t.printf("\"ID\" : %q\n", id)
 	}
 }
-func (r queuedResult) json(bool) any { return r }
 
 // An itemLine is a queue item. For "queue take", the "simple" format prints only the value.
 type itemLine struct {
@@ -38,7 +37,6 @@ func (r itemLine) simple(t *text) { t.value(r.Value) }
 func (r itemLine) fields(t *text) {
 	t.printf("\"ID\" : %q\n\"Value\" : %q\n\"Attempts\" : %d\n\"Put\" : %q\n\"Reason\" : %q\n", r.ID, r.Value, r.Attempts, r.Put.Format(time.RFC3339), r.Reason)
 }
-func (r itemLine) json(bool) any { return r }
 
 type entriesResult struct {
 	Items []itemLine `json:"items"`
@@ -52,7 +50,6 @@ func (r entriesResult) fields(t *text) {
 		t.printf("\n")
 	}
 }
-func (r entriesResult) json(bool) any { return r }
 
 func (r entriesResult) table() (header []string, rows [][]string) {
 	for _, i := range r.Items {
@@ -78,7 +75,6 @@ func (r queueStatsResult) fields(t *text) {
 	t.printf("\"Ready\" : %d\n\"Working\" : %d\n\"Delayed\" : %d\n\"Dead\" : %d\n\"Consumers\" : %d\n\"OldestSeconds\" : %g\n",
 		r.Ready, r.Working, r.Delayed, r.Dead, r.Consumers, r.Oldest)
 }
-func (r queueStatsResult) json(bool) any { return r }
 
 func (r queueStatsResult) table() (header []string, rows [][]string) {
 	row := []string{decimal(r.Ready), decimal(r.Working), decimal(r.Delayed), decimal(r.Dead), decimal(r.Consumers), fmt.Sprintf("%gs", r.Oldest)}
@@ -92,4 +88,3 @@ type replayedResult struct {
 
 func (r replayedResult) simple(t *text) { t.printf("%d\n", r.Items) }
 func (r replayedResult) fields(t *text) { t.printf("\"Items\" : %d\n", r.Items) }
-func (r replayedResult) json(bool) any  { return r }

@@ -69,8 +69,6 @@ func (r quotasResult) fields(t *text) {
 	}
 }
 
-func (r quotasResult) json(bool) any { return r }
-
 func (r quotasResult) table() (header []string, rows [][]string) {
 	for _, q := range r.Quotas {
 		rows = append(rows, []string{

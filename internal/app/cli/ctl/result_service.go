@@ -96,7 +96,6 @@ func (r servicesResult) fields(t *text) {
 		t.printf("\n")
 	}
 }
-func (r servicesResult) json(bool) any { return r }
 
 func (r servicesResult) table() (header []string, rows [][]string) {
 	header = []string{"namespace", "name", "serving", "instances"}
@@ -193,7 +192,6 @@ func (r serviceResult) fields(t *text) {
 		t.idField("Lease", l.Lease)
 	}
 }
-func (r serviceResult) json(bool) any { return r }
 
 func (r serviceResult) table() (header []string, rows [][]string) {
 	header = []string{"ID", "status", "node", "endpoints", "reason"}

@@ -98,7 +98,6 @@ type tokenCreated struct {
 }
 
 func (r tokenCreated) simple(t *text) { t.printf("%s\n", r.Token) }
-func (r tokenCreated) json(bool) any  { return r }
 
 func (r tokenCreated) fields(t *text) {
 	t.printf("\"Token\" : %q\n", r.Token)
@@ -144,8 +143,6 @@ func (r tokensResult) fields(t *text) {
 		row.printFields(t)
 	}
 }
-
-func (r tokensResult) json(bool) any { return r }
 
 func (r tokensResult) table() (header []string, rows [][]string) {
 	for _, k := range r.Tokens {

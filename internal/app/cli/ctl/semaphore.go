@@ -25,11 +25,11 @@ environment, and gets SIGTERM and then SIGKILL if the lease cannot be renewed. I
 '--' before it.`,
 		Example: `  muster ctl semaphore restarts --permits 2 -- systemctl restart web
   muster ctl semaphore downloads --permits 10 --take 3 -- fetch-all.sh`,
-		RunE: g.runWithPrinter(getResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(getResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) == 0 {
 				return badArgs("semaphore needs a name, optionally followed by a command")
 			}
-			h := &holder{invocation: v, printer: p, argv: args[1:]}
+			h := &holder{invocation: v, argv: args[1:]}
 			return h.acquire(ctx, ttl, func(ctx context.Context, s *sdk.Session) (held, error) {
 				return semaphore.New(s, args[0], permits).Acquire(ctx, take)
 			})

@@ -47,7 +47,7 @@ may read /muster/vanished/. 'service forget' removes such an entry.`,
 		Example: `  muster ctl service list
   muster ctl service list --namespace shop -w table`,
 		Args: noArgs(g),
-		RunE: g.runWithPrinter(servicesResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(servicesResult{}, func(ctx context.Context, v *invocation, _ []string) error {
 			if _, err := v.open(ctx); err != nil {
 				return err
 			}
@@ -60,7 +60,7 @@ may read /muster/vanished/. 'service forget' removes such an entry.`,
 			if err != nil {
 				return err
 			}
-			return p.Print(r)
+			return v.print(r)
 		}),
 	}
 	cmd.Flags().StringVar(&namespace, "namespace", "", "list only the services in this namespace")
@@ -190,7 +190,7 @@ time. -w json also shows who deregistered or resumed instances, and why.`,
 		Example: `  muster ctl service show web
   muster ctl service show web.shop -w table
   muster ctl service show web -w json`,
-		RunE: g.runWithPrinter(serviceResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(serviceResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("service show needs one argument, the service's name")
 			}
@@ -213,7 +213,7 @@ time. -w json also shows who deregistered or resumed instances, and why.`,
 			if r.Protected {
 				fmt.Fprintln(v.err, "Note: too few instances are healthy, so the service's protection threshold keeps the critical instances in traffic")
 			}
-			return p.Print(r)
+			return v.print(r)
 		}),
 	}
 	cmd.Flags().StringVar(&namespace, "namespace", "", "namespace to use if the service name does not include one (default \"default\")")

@@ -60,7 +60,7 @@ func changeCommand(g *globals, cmd *cobra.Command, do func(context.Context, *sdk
 	var wait waitFlag
 	name := cmd.Name()
 	cmd.Use += " SERVICE/ID [SERVICE/ID ...]"
-	cmd.RunE = g.runWithPrinter(changesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+	cmd.RunE = g.runPrinting(changesResult{}, func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) == 0 {
 			return badArgs("service %s needs one or more instances in the form SERVICE/ID, such as web/web-1", name)
 		}
@@ -96,7 +96,7 @@ func changeCommand(g *globals, cmd *cobra.Command, do func(context.Context, *sdk
 			services, rev = append(services, ref.Svc+"."+ref.NS), max(rev, c.rev)
 		}
 		failures = append(failures, wait.await(ctx, v, client, services, rev))
-		return errors.Join(append(failures, p.Print(r))...)
+		return errors.Join(append(failures, v.print(r))...)
 	})
 	cmd.Flags().StringVar(&namespace, "namespace", "", "namespace to use if a service name does not include one")
 	wait.addFlag(cmd.Flags())

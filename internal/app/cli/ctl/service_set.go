@@ -58,7 +58,7 @@ show -w json' shows the policy.`,
 	d.addAuthorFlags(fs)
 	wait.addFlag(fs)
 
-	cmd.RunE = g.runWithPrinter(changesResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+	cmd.RunE = g.runPrinting(changesResult{}, func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) != 1 {
 			return badArgs("service set needs one argument, the service's name")
 		}
@@ -100,7 +100,7 @@ show -w json' shows the policy.`,
 		}
 		v.warnUnlinked(changeCtx, s.Failover)
 		err = wait.await(ctx, v, client, []string{name + "." + ns}, store.Rev)
-		return errors.Join(err, p.Print(changesResult{Changes: []changeLine{{args[0], "set"}}}))
+		return errors.Join(err, v.print(changesResult{Changes: []changeLine{{args[0], "set"}}}))
 	})
 	help.Group(cmd, "Load balancing", "lb affinity protect-threshold failover*")
 	help.Group(cmd, "DNS", "dns-ttl alias external-name empty-answer max-*")

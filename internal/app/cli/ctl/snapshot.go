@@ -193,7 +193,7 @@ func snapshotStatusCommand(g *globals) *cobra.Command {
 		Long: `Verify a snapshot file and show its hash, revision, number of keys, size and storage version. A file
 copied from a data directory has no checksum and cannot be verified; a note on stderr reports this.`,
 		Example: `  muster ctl snapshot status backup.db -w table`,
-		RunE: g.runWithPrinter(snapshotStatus{}, func(_ context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(snapshotStatus{}, func(_ context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("snapshot status requires exactly one argument")
 			}
@@ -204,7 +204,7 @@ copied from a data directory has no checksum and cannot be verified; a note on s
 			if !st.Verified {
 				fmt.Fprintf(v.err, "Note: %s has no checksum, so its integrity was not verified\n", args[0])
 			}
-			return p.Print(snapshotStatus{st})
+			return v.print(snapshotStatus{st})
 		}),
 	}
 }
@@ -215,7 +215,6 @@ func (r snapshotStatus) simple(t *text) { t.rows(r) }
 func (r snapshotStatus) fields(t *text) {
 	t.printf("\"Hash\" : %d\n\"Revision\" : %d\n\"Keys\" : %d\n\"Size\" : %d\n\"Version\" : %s\n", r.Hash, r.Revision, r.TotalKey, r.TotalSize, r.Version)
 }
-func (r snapshotStatus) json(bool) any { return r.Status }
 
 func (r snapshotStatus) table() (header []string, rows [][]string) {
 	return []string{"hash", "revision", "total keys", "total size", "version"}, [][]string{{

@@ -38,7 +38,7 @@ The cluster does not keep the tokens themselves, so they cannot be shown again.`
 		Example: `  muster ctl token list -w table
   muster ctl token list --all -w json`,
 		Args: noArgs(g),
-		RunE: g.runWithPrinter(tokensResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(tokensResult{}, func(ctx context.Context, v *invocation, _ []string) error {
 			grants, err := callEnrollment(ctx, v, enrolladmin.TokenList, enroll.Empty{})
 			if err != nil {
 				return err
@@ -50,7 +50,7 @@ The cluster does not keep the tokens themselves, so they cannot be shown again.`
 					r.Tokens = append(r.Tokens, row)
 				}
 			}
-			return p.Print(r)
+			return v.print(r)
 		}),
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "include spent, expired and revoked tokens")
@@ -64,7 +64,7 @@ func tokenRevokeCommand(g *globals) *cobra.Command {
 		Long: `Revoke a token. Machines that have already enrolled with it keep their identities; revoke those
 with 'identity revoke'. Only the token's ID is sent to the cluster.`,
 		Example: `  muster ctl token revoke 3f9a1c07be52`,
-		RunE: g.runWithPrinter(tokensResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(tokensResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("token revoke needs one argument, the token or its ID")
 			}
@@ -79,7 +79,7 @@ with 'identity revoke'. Only the token's ID is sent to the cluster.`,
 			if grant.Used > 0 {
 				v.notef("Note: the identities that enrolled with this token are not affected. To see them, run\n  muster ctl identity list --token %s\n", id)
 			}
-			return p.Print(tokensResult{Tokens: []tokenRow{newTokenRow(&grant, time.Now())}, revoked: true})
+			return v.print(tokensResult{Tokens: []tokenRow{newTokenRow(&grant, time.Now())}, revoked: true})
 		}),
 	}
 }

@@ -56,7 +56,7 @@ token keeps that identity's services unless --services is given, and its roles u
   muster ctl token create --for link --dc us   # in eu, the source
   muster ctl token create --for link --dc eu --writer --own-dc us   # in us`,
 		Args: noArgs(g),
-		RunE: g.runWithPrinter(tokenCreated{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+		RunE: g.runPrinting(tokenCreated{}, func(ctx context.Context, v *invocation, _ []string) error {
 			req, err := t.request(v.cmd.Flags())
 			if err != nil {
 				return err
@@ -80,7 +80,7 @@ token keeps that identity's services unless --services is given, and its roles u
 				return err
 			}
 			r := tokenCreated{Token: t.link.label(resp.Token), tokenRow: newTokenRow(&resp.Grant, time.Now()), Command: command}
-			if err := p.Print(r); err != nil {
+			if err := v.print(r); err != nil {
 				return err
 			}
 			r.describe(v)

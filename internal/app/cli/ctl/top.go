@@ -34,7 +34,7 @@ The load is summed over all members. The command needs the root role. On a termi
   muster ctl top --sort bytes --depth 3
   muster ctl top --count 1 --interval 10s -w json`,
 		Args: noArgs(g),
-		RunE: g.runWithPrinter(loadReport{}, o.run),
+		RunE: g.runPrinting(loadReport{}, o.run),
 	}
 	fs := cmd.Flags()
 	fs.DurationVar(&o.interval, "interval", 2*time.Second, "time between reports, from 1s to 30s")
@@ -45,7 +45,7 @@ The load is summed over all members. The command needs the root role. On a termi
 	return cmd
 }
 
-func (o *topOptions) run(ctx context.Context, v *invocation, p Printer, _ []string) error {
+func (o *topOptions) run(ctx context.Context, v *invocation, _ []string) error {
 	if o.interval < time.Second || o.interval > reqstats.Linger/2 {
 		return badArgs("invalid --interval %v: must be between 1s and %v", o.interval, reqstats.Linger/2)
 	}
@@ -74,7 +74,7 @@ func (o *topOptions) run(ctx context.Context, v *invocation, p Printer, _ []stri
 			if screen {
 				fmt.Fprint(v.out, "\x1b[H\x1b[2J")
 			}
-			if err := p.Print(r); err != nil || n == o.count {
+			if err := v.print(r); err != nil || n == o.count {
 				return err
 			}
 		}
@@ -83,8 +83,6 @@ func (o *topOptions) run(ctx context.Context, v *invocation, p Printer, _ []stri
 }
 
 type loadReport inspect.Top
-
-func (r loadReport) json(bool) any { return r }
 
 func (r loadReport) tables(yield func(title string, rows []inspect.Row) bool) {
 	_ = yield("User", r.Users) && yield("Client", r.Clients) && yield("Prefix", r.Prefixes)

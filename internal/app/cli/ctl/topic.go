@@ -39,7 +39,7 @@ Messages remain available to later subscribers until they are trimmed. Without a
 the servers' memory forever. All publishers should use the same limits.`,
 		Example: `  muster ctl topic publish prices 42 43 --max-count 1000
   muster ctl topic publish config --max-age 24h < app.yaml`,
-		RunE: g.runWithPrinter(publishedResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(publishedResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) == 0 {
 				return badArgs("topic publish needs a topic name, followed by values or with one value on standard input")
 			}
@@ -58,7 +58,7 @@ the servers' memory forever. All publishers should use the same limits.`,
 			if err != nil {
 				return err
 			}
-			return p.Print(publishedResult{seq})
+			return v.print(publishedResult{seq})
 		}),
 	}
 	cmd.Flags().Int64Var(&count, "max-count", 0, "maximum number of messages to keep in the topic (0: unlimited)")
@@ -89,7 +89,7 @@ therefore loses its unread messages when it stops.`,
   muster ctl topic subscribe prices --from oldest --count 10
   muster ctl topic subscribe config --cursor web-1 \
     -- sh -c 'cat > app.conf && ./reload'`,
-		RunE: g.runWithPrinter(messageResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(messageResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			var command []string
 			if v.cmd.ArgsLenAtDash() == 1 {
 				args, command = args[:1], args[1:]
@@ -126,7 +126,7 @@ therefore loses its unread messages when it stops.`,
 					}
 					n++
 				case m.Missed == 0:
-					err = p.Print(messageResult{m.Seq, m.Revision, m.Value})
+					err = v.print(messageResult{m.Seq, m.Revision, m.Value})
 					n++
 				case m.Missed < 0:
 					fmt.Fprintf(v.err, "Warning: messages up to sequence number %d may have been missed, because the topic was trimmed or the store was restored\n", m.Seq)
@@ -187,7 +187,6 @@ type publishedResult struct {
 
 func (r publishedResult) simple(t *text) { t.printf("%d\n", r.Seq) }
 func (r publishedResult) fields(t *text) { t.printf("\"Seq\" : %d\n", r.Seq) }
-func (r publishedResult) json(bool) any  { return r }
 
 type messageResult struct {
 	Seq      int64  `json:"seq"`
@@ -199,4 +198,3 @@ func (r messageResult) simple(t *text) { t.value(r.Value) }
 func (r messageResult) fields(t *text) {
 	t.printf("\"Seq\" : %d\n\"Revision\" : %d\n\"Value\" : %q\n\n", r.Seq, r.Revision, r.Value)
 }
-func (r messageResult) json(bool) any { return r }

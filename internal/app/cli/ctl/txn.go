@@ -38,7 +38,7 @@ has version "0". A request is a get, put or del command with its flags.`,
   # prompt for each section
   muster ctl txn -i`,
 		PreRun: undo.record,
-		RunE: g.runWithPrinter(txnResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(txnResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 0 {
 				return badArgs("txn command does not accept argument")
 			}
@@ -64,7 +64,7 @@ has version "0". A request is a get, put or del command with its flags.`,
 					undo.warnIfSystem(v, del, resp.Responses[i].GetResponseDeleteRange().GetDeleted(), resp.Header.GetRevision())
 				}
 			}
-			return p.Print(txnResult{resp})
+			return v.print(txnResult{resp})
 		}),
 	}
 	cmd.Flags().BoolVarP(&interactive, "interactive", "i", false, "prompt for the conditions, the success requests and the failure requests")

@@ -62,7 +62,7 @@ If the revision has been compacted, --from reads it from a backup archive.`,
 	return cmd
 }
 
-func (o *undoFlags) run(ctx context.Context, v *invocation, p Printer, args []string) error {
+func (o *undoFlags) run(ctx context.Context, v *invocation, args []string) error {
 	switch {
 	case len(args) != 1:
 		return badArgs("undo needs one argument, the key prefix; use '' for all keys")
@@ -122,7 +122,7 @@ func (o *undoFlags) run(ctx context.Context, v *invocation, p Printer, args []st
 		flags = append(flags, typedFlag{"timeline", "--timeline " + timeline})
 	}
 	r.Command = o.commandLine(v, "undo", args[0], flags, true)
-	return o.sync(ctx, v, p, c, r, func(options keysync.Options) (plan *keysync.Plan, err error) {
+	return o.sync(ctx, v, c, r, func(options keysync.Options) (plan *keysync.Plan, err error) {
 		if hasEnd {
 			plan, err = c.PlanUndoSpan(ctx, args[0], past, until, options)
 		} else {

@@ -97,7 +97,7 @@ func userGetCommand(g *globals) *cobra.Command {
 		Short:   "Show a user's roles",
 		Long:    `Show a user's roles and, with --detail, their permissions.`,
 		Example: `  muster ctl user get alice --detail`,
-		RunE: g.runWithPrinter(roleResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(roleResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
 				return badArgs("user get command requires user name as its argument")
 			}
@@ -124,7 +124,7 @@ func userGetCommand(g *globals) *cobra.Command {
 					return err
 				}
 				fmt.Fprintln(v.out)
-				if err := p.Print(roleResult{role, name}); err != nil {
+				if err := v.print(roleResult{role, name}); err != nil {
 					return err
 				}
 			}

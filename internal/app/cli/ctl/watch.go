@@ -47,7 +47,7 @@ input, and the line "progress" requests a progress notification for all watches.
   muster ctl watch worker/ --prefix --prev-kv
   muster ctl watch greeting --rev 42
   muster ctl watch config -- systemctl reload app`,
-		RunE: g.runWithPrinter(watchResult{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+		RunE: g.runPrinting(watchResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			key, end := watchRange()
 			if key == "" && end != "" {
 				return badArgs("ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END=%q", end)
@@ -59,7 +59,7 @@ input, and the line "progress" requests a progress notification for all watches.
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
 			s := newWatchStream(conn, v.err)
-			show := &watchPrinter{v: v, p: p}
+			show := &watchPrinter{v: v}
 			if interactive {
 				return v.watchInteractively(ctx, s, show)
 			}
@@ -114,7 +114,6 @@ func (o *watchFlags) watch(args []string, dash int, envKey, envEnd string) (*wat
 // A watchPrinter prints watch responses and runs the watches' commands.
 type watchPrinter struct {
 	v           *invocation
-	p           Printer
 	interactive bool
 }
 
@@ -125,7 +124,7 @@ func (s *watchPrinter) response(ctx context.Context, w *watch, resp *pb.WatchRes
 	case len(resp.GetEvents()) == 0:
 		fmt.Fprintf(s.v.out, "progress notify: %d\n", resp.GetHeader().GetRevision())
 	}
-	if err := s.p.Print(watchResult{resp}); err != nil {
+	if err := s.v.print(watchResult{resp}); err != nil {
 		return err
 	}
 	if resp.GetCanceled() && !s.interactive {

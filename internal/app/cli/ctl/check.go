@@ -35,12 +35,10 @@ func (c *check) command(g *globals, name, short, long string, run func(context.C
 	cmd := &cobra.Command{
 		Use: name, Short: short, Long: long, Args: noArgs(g), Example: "  muster ctl check " + name + " --load m",
 		RunE: g.run(func(ctx context.Context, v *invocation, _ []string) error {
-			client, err := v.open(ctx)
+			getCtx, client, err := v.openLimited(ctx)
 			if err != nil {
 				return err
 			}
-			getCtx, cancel := context.WithTimeout(ctx, g.commandTimeout)
-			defer cancel()
 			found, err := client.Get(getCtx, c.prefix, sdk.WithPrefix(), sdk.WithLimit(1), sdk.WithKeysOnly())
 			if err != nil {
 				return err

@@ -42,12 +42,10 @@ func (g *globals) onDC(shape result, optional bool, fn func(context.Context, *sd
 				return badArgs("%v", err)
 			}
 		}
-		client, err := v.open(ctx)
+		ctx, client, err := v.openLimited(ctx)
 		if err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
-		defer cancel()
 		r, err := fn(ctx, client, dc)
 		if err != nil {
 			return err

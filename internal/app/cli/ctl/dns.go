@@ -33,12 +33,10 @@ func onRecords(g *globals, shape result, least, most int, do func(context.Contex
 		if len(args) < least || len(args) > most {
 			return badArgs("usage: dns %s", v.cmd.Use)
 		}
-		client, err := v.open(ctx)
+		ctx, client, err := v.openLimited(ctx)
 		if err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
-		defer cancel()
 		r, err := do(ctx, v, client, args)
 		if errors.Is(err, records.ErrInvalid) {
 			return badArgs("%v", err)

@@ -30,7 +30,8 @@ type invocation struct {
 	results  *text // writes to out
 	printed  bool  // a result has been printed
 	client   *sdk.Client
-	cfg      sdk.Config // the configuration of client
+	cfg      sdk.Config         // the configuration of client
+	cancel   context.CancelFunc // ends the context of openLimited
 	// direct is set once a login has not finished. It sends the password with each call, which
 	// members accept for MemberList and Status only.
 	direct *sdk.Client
@@ -56,6 +57,9 @@ func (g *globals) run(fn func(context.Context, *invocation, []string) error) fun
 				ctx = metadata.AppendToOutgoingContext(ctx, "token", g.token)
 			}
 			err = fn(ctx, v, args)
+		}
+		if v.cancel != nil {
+			v.cancel()
 		}
 		v.finishUpkeep(cmd.Context(), err == nil)
 		for _, c := range []*sdk.Client{v.client, v.direct} {
@@ -123,6 +127,14 @@ func (v *invocation) open(ctx context.Context) (*sdk.Client, error) {
 	}
 	v.startUpkeep(ctx)
 	return v.client, nil
+}
+
+// openLimited is like open, and also returns a context that ends after --command-timeout. The time
+// starts only now, because open may ask for a password. A command calls openLimited at most once.
+func (v *invocation) openLimited(ctx context.Context) (context.Context, *sdk.Client, error) {
+	client, err := v.open(ctx)
+	ctx, v.cancel = context.WithTimeout(ctx, v.g.commandTimeout)
+	return ctx, client, err
 }
 
 // call makes one request within --command-timeout.

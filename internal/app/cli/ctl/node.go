@@ -33,12 +33,10 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 		if len(args) != 1 {
 			return badArgs("node %s needs one argument, the node's name", name)
 		}
-		client, err := v.open(ctx)
+		changeCtx, client, err := v.openLimited(ctx)
 		if err != nil {
 			return err
 		}
-		changeCtx, cancel := context.WithTimeout(ctx, g.commandTimeout)
-		defer cancel()
 		node := consulnode.StoredName(args[0])
 		c, err := do(changeCtx, client, node)
 		if err != nil {

@@ -26,12 +26,10 @@ record. A drain of the host is not affected.`,
 			if len(args) != 1 || args[0] == "" {
 				return badArgs("node forget needs one argument, the node's name")
 			}
-			client, err := v.open(ctx)
+			ctx, client, err := v.openLimited(ctx)
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
-			defer cancel()
 			r, err := forgetNode(ctx, client, consulnode.StoredName(args[0]))
 			if err != nil {
 				return withWriteHint(err, hostrecord.HostPrefix, hostrecord.AddressPrefix, hostrecord.VanishedPrefix)
@@ -73,12 +71,10 @@ deregistered but ended with its lease. The service's policy is not affected.`,
 			if err != nil {
 				return badArgs("%s: %v", args[0], err)
 			}
-			client, err := v.open(ctx)
+			ctx, client, err := v.openLimited(ctx)
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
-			defer cancel()
 			if _, err := forget.Service(ctx, client, ns, name); err != nil {
 				return withWriteHint(err, hostrecord.VanishedKey(ns, name))
 			}

@@ -28,12 +28,10 @@ a port are not counted.`,
   muster ctl node list --all`,
 		Args: noArgs(g),
 		RunE: g.runPrinting(nodesResult{}, func(ctx context.Context, v *invocation, _ []string) error {
-			client, err := v.open(ctx)
+			limited, client, err := v.openLimited(ctx)
 			if err != nil {
 				return err
 			}
-			limited, cancel := context.WithTimeout(ctx, g.commandTimeout)
-			defer cancel()
 			r, err := readHosts(limited, client, "")
 			if in := v.withoutQuorum(ctx, err); in != nil {
 				known, err := v.lastKnownNodes(ctx, in, all)

@@ -31,12 +31,10 @@ A user with the root role also sees the identity of an enrolled host.`,
 			if len(args) != 1 || args[0] == "" {
 				return badArgs("node show needs one argument, the node's name")
 			}
-			client, err := v.open(ctx)
+			limited, client, err := v.openLimited(ctx)
 			if err != nil {
 				return err
 			}
-			limited, cancel := context.WithTimeout(ctx, g.commandTimeout)
-			defer cancel()
 			node := consulnode.StoredName(args[0])
 			r, err := v.showNode(limited, client, node)
 			if in := v.withoutQuorum(ctx, err); in != nil {

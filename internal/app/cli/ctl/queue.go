@@ -34,12 +34,10 @@ worker dies, the item is delivered to another. An item that fails too often beco
 
 // withQueue calls fn with the named queue and a context limited by --command-timeout.
 func (v *invocation) withQueue(ctx context.Context, name string, fn func(context.Context, *queue.Queue) error, opts ...queue.Option) error {
-	client, err := v.open(ctx)
+	ctx, client, err := v.openLimited(ctx)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
-	defer cancel()
 	return fn(ctx, queue.New(client, name, opts...))
 }
 

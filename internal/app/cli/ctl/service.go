@@ -48,11 +48,10 @@ may read /muster/vanished/. 'service forget' removes such an entry.`,
   muster ctl service list --namespace shop -w table`,
 		Args: noArgs(g),
 		RunE: g.runPrinting(servicesResult{}, func(ctx context.Context, v *invocation, _ []string) error {
-			if _, err := v.open(ctx); err != nil {
+			limited, _, err := v.openLimited(ctx)
+			if err != nil {
 				return err
 			}
-			limited, cancel := context.WithTimeout(ctx, g.commandTimeout)
-			defer cancel()
 			r, err := v.listServicesIn(limited, dc, namespace, workers)
 			if v.withoutQuorum(ctx, err) != nil {
 				return noQuorum(err, "explain service NAME")
@@ -198,11 +197,10 @@ time. -w json also shows who deregistered or resumed instances, and why.`,
 			if err != nil {
 				return badArgs("%s: %v", args[0], err)
 			}
-			if _, err := v.open(ctx); err != nil {
+			limited, _, err := v.openLimited(ctx)
+			if err != nil {
 				return err
 			}
-			limited, cancel := context.WithTimeout(ctx, g.commandTimeout)
-			defer cancel()
 			r, err := v.showServiceIn(limited, dc, ns, name, workers)
 			if v.withoutQuorum(ctx, err) != nil {
 				return noQuorum(err, "explain service "+qualifyService(args[0], namespace))

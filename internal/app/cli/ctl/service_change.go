@@ -73,12 +73,10 @@ func changeCommand(g *globals, cmd *cobra.Command, do func(context.Context, *sdk
 			}
 			refs = append(refs, ref)
 		}
-		client, err := v.open(ctx)
+		changeCtx, client, err := v.openLimited(ctx)
 		if err != nil {
 			return err
 		}
-		changeCtx, cancel := context.WithTimeout(ctx, g.commandTimeout)
-		defer cancel()
 		var r changesResult
 		var services []string
 		var rev int64

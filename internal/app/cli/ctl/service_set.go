@@ -78,12 +78,10 @@ show -w json' shows the policy.`,
 		if len(changes) == 0 {
 			return badArgs("service set needs at least one setting, such as --dns-ttl 30")
 		}
-		client, err := v.open(ctx)
+		changeCtx, client, err := v.openLimited(ctx)
 		if err != nil {
 			return err
 		}
-		changeCtx, cancel := context.WithTimeout(ctx, g.commandTimeout)
-		defer cancel()
 		store := &discovery.Noted{Store: client}
 		author := d.override(discovery.Override{})
 		_, err = discovery.NewRegistry(discovery.RegistryConfig{Store: store}).ChangeService(changeCtx, ns, name, func(to *discovery.Service) {

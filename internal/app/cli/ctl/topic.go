@@ -47,12 +47,10 @@ the servers' memory forever. All publishers should use the same limits.`,
 			if err != nil {
 				return err
 			}
-			client, err := v.open(ctx)
+			ctx, client, err := v.openLimited(ctx)
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
-			defer cancel()
 			t := topic.New(client, args[0], topic.WithMaxCount(count), topic.WithMaxBytes(size), topic.WithMaxAge(age))
 			seq, err := t.Publish(ctx, values...)
 			if err != nil {

@@ -32,25 +32,22 @@ the other data centres into this cluster.`,
 
 // onDC returns a RunE function that parses a data centre name, calls fn and prints its result.
 func (g *globals) onDC(shape result, optional bool, fn func(context.Context, *sdk.Client, string) (result, error)) func(*cobra.Command, []string) error {
-	return g.runPrinting(shape, func(ctx context.Context, v *invocation, args []string) (err error) {
+	return g.runForResult(shape, func(ctx context.Context, v *invocation, args []string) (_ result, err error) {
 		var dc string
 		if len(args) > 1 || len(args) == 0 && !optional {
-			return badArgs("dc %s takes one argument, a data centre's name", v.cmd.Name())
+			return nil, badArgs("dc %s takes one argument, a data centre's name", v.cmd.Name())
 		}
 		if len(args) == 1 {
 			if dc, err = discovery.ParseDC(args[0]); err != nil {
-				return badArgs("%v", err)
+				return nil, badArgs("%v", err)
 			}
 		}
 		ctx, client, err := v.openLimited(ctx)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		r, err := fn(ctx, client, dc)
-		if err != nil {
-			return err
-		}
-		return v.print(r)
+		return r, err
 	})
 }
 

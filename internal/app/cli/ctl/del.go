@@ -46,24 +46,24 @@ warns on standard error, and names the 'undo' command that brings them back.`,
   muster ctl del worker/ --prefix --prev-kv
   muster ctl del --range a c                        # a, ab, b, ..., not c`,
 		PreRun: undo.record,
-		RunE: g.runPrinting(delResult{}, func(ctx context.Context, v *invocation, args []string) error {
+		RunE: g.runForResult(delResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			req, err := o.request(args)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			if len(args) > 1 && !o.ranged {
 				fmt.Fprintf(v.err, "Warning: Keys between %q and %q will be deleted. Please interrupt the command within next 2 seconds to cancel. "+
 					"You can provide `--range` flag to avoid the delay.\n", args[0], args[1])
 				if err := v.waitBeforeDelete(ctx); err != nil {
-					return err
+					return nil, err
 				}
 			}
 			resp, err := invoke(ctx, v, pb.NewKVClient, pb.KVClient.DeleteRange, req)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			undo.warnIfSystem(v, req, resp.Deleted, resp.Header.GetRevision())
-			return v.print(delResult{resp})
+			return delResult{resp}, nil
 		}),
 	}
 	o.register(cmd.Flags())

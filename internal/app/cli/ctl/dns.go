@@ -29,21 +29,19 @@ them, together with the records that external-dns, SkyDNS and CoreDNS store unde
 // onRecords returns a RunE function for a dns subcommand. It checks the number of arguments, calls
 // the callback with the --command-timeout deadline, and prints the result.
 func onRecords(g *globals, shape result, least, most int, do func(context.Context, *invocation, *sdk.Client, []string) (result, error)) func(*cobra.Command, []string) error {
-	return g.runPrinting(shape, func(ctx context.Context, v *invocation, args []string) error {
+	return g.runForResult(shape, func(ctx context.Context, v *invocation, args []string) (result, error) {
 		if len(args) < least || len(args) > most {
-			return badArgs("usage: dns %s", v.cmd.Use)
+			return nil, badArgs("usage: dns %s", v.cmd.Use)
 		}
 		ctx, client, err := v.openLimited(ctx)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		r, err := do(ctx, v, client, args)
 		if errors.Is(err, records.ErrInvalid) {
-			return badArgs("%v", err)
-		} else if err != nil {
-			return err
+			return nil, badArgs("%v", err)
 		}
-		return v.print(r)
+		return r, err
 	})
 }
 

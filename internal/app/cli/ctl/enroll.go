@@ -43,14 +43,14 @@ A token that was created with the identity's own --name changes its roles, and k
 			}
 			return nil
 		},
-		RunE: g.runPrinting(profileResult{}, func(ctx context.Context, v *invocation, _ []string) error {
+		RunE: g.runForResult(profileResult{}, func(ctx context.Context, v *invocation, _ []string) (result, error) {
 			dir, err := g.profileDir()
 			if err != nil {
-				return err
+				return nil, err
 			}
 			t, err := v.readClientToken(file, dir)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
@@ -58,12 +58,12 @@ A token that was created with the identity's own --name changes its roles, and k
 			defer cancel()
 			enrolled, err := v.enroll(limited, dir, t, cmp.Or(name, t.Name, defaultClientName()))
 			if err != nil {
-				return signalOr(ctx, err)
+				return nil, signalOr(ctx, err)
 			}
 			if !profile.IsDefault(dir) {
 				v.notef("To use this profile, pass --profile %s or set MUSTERCTL_PROFILE.\n", profile.Name(dir))
 			}
-			return v.print(newProfileResult(enrolled))
+			return newProfileResult(enrolled), nil
 		}),
 	}
 	f := cmd.Flags()

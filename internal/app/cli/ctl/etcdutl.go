@@ -58,16 +58,16 @@ func hashKVCommand(g *globals) *cobra.Command {
 		Long: `Show the hash of the key history in a snapshot file or an etcd database file. It equals the hash
 that 'endpoint hashkv' shows for a member with the same data.`,
 		Example: `  etcdutl hashkv backup.db --rev 1000`,
-		RunE: g.runPrinting(fileHash{}, func(_ context.Context, v *invocation, args []string) error {
+		RunE: g.runForResult(fileHash{}, func(_ context.Context, _ *invocation, args []string) (result, error) {
 			if len(args) != 1 {
-				return badArgs("hashkv requires exactly one argument")
+				return nil, badArgs("hashkv requires exactly one argument")
 			}
 			var h fileHash
 			var err error
 			if h.Hash, h.CompactRevision, h.HashRevision, err = snapshot.HashKV(vfs.OS(), args[0], rev); err != nil {
-				return err
+				return nil, err
 			}
-			return v.print(h)
+			return h, nil
 		}),
 	}
 	cmd.Flags().Int64Var(&rev, "rev", 0, "last revision to hash (0: the latest)")

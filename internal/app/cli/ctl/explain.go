@@ -41,9 +41,9 @@ func explainSubject(g *globals, subject, argument, example, short string) *cobra
 	example = "  muster ctl explain " + subject + " " + example
 	cmd := &cobra.Command{
 		Use: subject + " " + argument, Short: short, Example: example + "\n" + example + " --at 10m",
-		RunE: g.runPrinting(explanation{}, func(ctx context.Context, v *invocation, args []string) error {
+		RunE: g.runForResult(explanation{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			if len(args) != 1 || args[0] == "" {
-				return badArgs("explain %s needs one argument: %s", subject, argument)
+				return nil, badArgs("explain %s needs one argument: %s", subject, argument)
 			}
 			name := args[0]
 			if subject == "node" {
@@ -53,7 +53,7 @@ func explainSubject(g *globals, subject, argument, example, short string) *cobra
 			if v.cmd.Flags().Changed("at") {
 				t, err := moment.ParseTime(at, time.Now())
 				if err != nil {
-					return badArgs("--at: %v", err)
+					return nil, badArgs("--at: %v", err)
 				}
 				age, _ := moment.ParseAge(at)
 				if _, err := strconv.ParseUint(at, 10, 64); err == nil {
@@ -63,13 +63,11 @@ func explainSubject(g *globals, subject, argument, example, short string) *cobra
 			}
 			in, err := v.inspector(ctx)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			var e explanation
-			if err := in.get(ctx, "explain/"+subject, query, &e); err != nil {
-				return err
-			}
-			return v.print(e)
+			err = in.get(ctx, "explain/"+subject, query, &e)
+			return e, err
 		}),
 	}
 	cmd.Flags().StringVar(&at, "at", "", "explain the state at this `time`: 14:05, 2026-03-01T14:05:00Z, or 10m for ten minutes ago")

@@ -64,19 +64,16 @@ func groupListCommand(g *globals) *cobra.Command {
 		Short:   "List the members of a group",
 		Long:    `List the members of a group in the order in which they joined: value, key and join revision.`,
 		Example: "  muster ctl group list workers -w table",
-		RunE: g.runPrinting(groupResult{}, func(ctx context.Context, v *invocation, args []string) error {
+		RunE: g.runForResult(groupResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			if len(args) != 1 {
-				return badArgs("group list needs one argument, the group's name")
+				return nil, badArgs("group list needs one argument, the group's name")
 			}
 			client, err := v.open(ctx)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			view, err := group.New(client, args[0]).Members(ctx)
-			if err != nil {
-				return err
-			}
-			return v.print(newGroupResult(view))
+			return newGroupResult(view), err
 		}),
 	}
 }

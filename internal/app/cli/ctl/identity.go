@@ -41,21 +41,21 @@ The state "expired" means that a machine has not renewed its certificate. It can
 		Example: `  muster ctl identity list -w table
   muster ctl identity list --kind agent --token 3f9a1c07be52`,
 		Args: noArgs(g),
-		RunE: g.runPrinting(identitiesResult{}, func(ctx context.Context, v *invocation, _ []string) (err error) {
+		RunE: g.runForResult(identitiesResult{}, func(ctx context.Context, v *invocation, _ []string) (_ result, err error) {
 			prefix := ""
 			if k := enroll.Kind(kind); k.Valid() {
 				prefix = enroll.User(k, "")
 			} else if v.cmd.Flags().Changed("kind") {
-				return badArgs("invalid --kind %.40q: specify member, agent, link or client", kind)
+				return nil, badArgs("invalid --kind %.40q: specify member, agent, link or client", kind)
 			}
 			if v.cmd.Flags().Changed("token") {
 				if token, err = tokenID(token); err != nil {
-					return err
+					return nil, err
 				}
 			}
 			ids, err := v.identities(ctx, prefix)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			r := identitiesResult{Identities: []identityRow{}}
 			for i := range ids {
@@ -63,7 +63,7 @@ The state "expired" means that a machine has not renewed its certificate. It can
 					r.Identities = append(r.Identities, newIdentityRow(id))
 				}
 			}
-			return v.print(r)
+			return r, nil
 		}),
 	}
 	cmd.Flags().StringVar(&kind, "kind", "", "list only this kind: member, agent, link or client")

@@ -86,6 +86,17 @@ func (g *globals) runPrinting(shape result, fn func(context.Context, *invocation
 	})
 }
 
+// runForResult is like runPrinting, for a command with one result, which is printed if fn succeeds.
+func (g *globals) runForResult(shape result, fn func(context.Context, *invocation, []string) (result, error)) func(*cobra.Command, []string) error {
+	return g.runPrinting(shape, func(ctx context.Context, v *invocation, args []string) error {
+		r, err := fn(ctx, v, args)
+		if err != nil {
+			return err
+		}
+		return v.print(r)
+	})
+}
+
 // print writes r in the format of --write-out, which the command has checked.
 func (v *invocation) print(r result) error {
 	v.printed = true

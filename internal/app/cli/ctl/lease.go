@@ -43,9 +43,9 @@ func leaseGrantCommand(g *globals) *cobra.Command {
 		Short: "Create a lease that expires after TTL seconds unless it is renewed",
 		Example: `  muster ctl lease grant 60
   muster ctl lease grant 60 -w json`,
-		RunE: g.runPrinting(grantResult{}, func(ctx context.Context, v *invocation, args []string) error {
+		RunE: g.runForResult(grantResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			if len(args) != 1 {
-				return badArgs("lease grant command needs TTL argument")
+				return nil, badArgs("lease grant command needs TTL argument")
 			}
 			ttl, err := strconv.ParseInt(args[0], 10, 64)
 			// Also accept a duration such as "30s" or "5m".
@@ -53,17 +53,14 @@ func leaseGrantCommand(g *globals) *cobra.Command {
 				ttl, err = n, nil
 			}
 			if err != nil {
-				return badArgs("bad TTL (%v)", err)
+				return nil, badArgs("bad TTL (%v)", err)
 			}
 			conn, err := v.conn(ctx)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			resp, err := call(ctx, v, pb.NewLeaseClient(conn).LeaseGrant, &pb.LeaseGrantRequest{TTL: ttl})
-			if err != nil {
-				return wrapFailure(exitError, "failed to grant lease (%s)", err)
-			}
-			return v.print(grantResult{resp})
+			return grantResult{resp}, wrapFailure(exitError, "failed to grant lease (%s)", err)
 		}),
 	}
 }
@@ -73,20 +70,17 @@ func leaseRevokeCommand(g *globals) *cobra.Command {
 		Use:     "revoke ID",
 		Short:   "Revoke a lease and delete its keys",
 		Example: `  muster ctl lease revoke 694d7a3f2b1c9e05`,
-		RunE: g.runPrinting(revokeResult{}, func(ctx context.Context, v *invocation, args []string) error {
+		RunE: g.runForResult(revokeResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			id, err := leaseID(args, "lease revoke command needs 1 argument")
 			if err != nil {
-				return err
+				return nil, err
 			}
 			conn, err := v.conn(ctx)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			resp, err := call(ctx, v, pb.NewLeaseClient(conn).LeaseRevoke, &pb.LeaseRevokeRequest{ID: id})
-			if err != nil {
-				return wrapFailure(exitError, "failed to revoke lease (%s)", err)
-			}
-			return v.print(revokeResult{resp, id})
+			return revokeResult{resp, id}, wrapFailure(exitError, "failed to revoke lease (%s)", err)
 		}),
 	}
 }
@@ -98,20 +92,17 @@ func leaseTimeToLiveCommand(g *globals) *cobra.Command {
 		Short: "Show a lease's remaining time to live and its attached keys",
 		Example: `  muster ctl lease timetolive 694d7a3f2b1c9e05
   muster ctl lease timetolive 694d7a3f2b1c9e05 --keys`,
-		RunE: g.runPrinting(timeToLiveResult{}, func(ctx context.Context, v *invocation, args []string) error {
+		RunE: g.runForResult(timeToLiveResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			id, err := leaseID(args, "lease timetolive command needs lease ID as argument")
 			if err != nil {
-				return err
+				return nil, err
 			}
 			conn, err := v.conn(ctx)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			resp, err := call(ctx, v, pb.NewLeaseClient(conn).LeaseTimeToLive, &pb.LeaseTimeToLiveRequest{ID: id, Keys: keys})
-			if err != nil {
-				return wrapFailure(exitConnection, "", err)
-			}
-			return v.print(timeToLiveResult{resp, keys})
+			return timeToLiveResult{resp, keys}, wrapFailure(exitConnection, "", err)
 		}),
 	}
 	cmd.Flags().BoolVar(&keys, "keys", false, "also list the keys attached to the lease")
@@ -124,16 +115,13 @@ func leaseListCommand(g *globals) *cobra.Command {
 		Short:   "List all leases",
 		Example: `  muster ctl lease list`,
 		Args:    noArgs(g),
-		RunE: g.runPrinting(leasesResult{}, func(ctx context.Context, v *invocation, _ []string) error {
+		RunE: g.runForResult(leasesResult{}, func(ctx context.Context, v *invocation, _ []string) (result, error) {
 			conn, err := v.conn(ctx)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			resp, err := call(ctx, v, pb.NewLeaseClient(conn).LeaseLeases, &pb.LeaseLeasesRequest{})
-			if err != nil {
-				return wrapFailure(exitConnection, "", err)
-			}
-			return v.print(leasesResult{resp})
+			return leasesResult{resp}, wrapFailure(exitConnection, "", err)
 		}),
 	}
 }

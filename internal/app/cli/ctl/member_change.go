@@ -46,10 +46,10 @@ command.`,
   # replicate the data first, then promote
   muster ctl member add m4 --peer-urls=http://10.0.0.4:2380 --learner
   muster ctl member promote 8e9e05c52164694d`,
-		RunE: g.runPrinting(memberAdded{}, func(ctx context.Context, v *invocation, args []string) error {
+		RunE: g.runForResult(memberAdded{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			switch {
 			case len(args) == 0:
-				return badArgs("member name not provided")
+				return nil, badArgs("member name not provided")
 			case len(args) > 1:
 				text := "too many arguments"
 				for _, s := range args {
@@ -57,18 +57,18 @@ command.`,
 						text += ", did you mean --peer-urls=" + s
 					}
 				}
-				return badArgs("%s", text)
+				return nil, badArgs("%s", text)
 			case peerURLs == "":
-				return badArgs("member peer urls not provided")
+				return nil, badArgs("member peer urls not provided")
 			}
 			conn, err := v.conn(ctx)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			enrolled := v.issuesCertificates(ctx) // an unstarted voter may cost the quorum, so ask first
 			resp, err := call(ctx, v, pb.NewClusterClient(conn).MemberAdd, &pb.MemberAddRequest{PeerURLs: strings.Split(peerURLs, ","), IsLearner: learner})
 			if err != nil {
-				return addPeerURLHint(err, peerURLs)
+				return nil, addPeerURLHint(err, peerURLs)
 			}
 			added := memberAdded{resp, args[0], peerURLs}
 			if enrolled {
@@ -76,7 +76,7 @@ command.`,
 			} else {
 				fmt.Fprint(v.err, added.advice())
 			}
-			return v.print(added)
+			return added, nil
 		}),
 	}
 	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "comma-separated URLs at which the other members reach this member")

@@ -16,16 +16,14 @@ etcd API instead. The release is unknown if the member does not respond, or if i
 serves the request runs release 0.3.0 or earlier. 'node list' shows the agents' releases.`,
 		Example: `  muster ctl member releases -w table`,
 		Args:    noArgs(g),
-		RunE: g.runPrinting(releasesResult{}, func(ctx context.Context, v *invocation, _ []string) error {
+		RunE: g.runForResult(releasesResult{}, func(ctx context.Context, v *invocation, _ []string) (result, error) {
 			in, err := v.inspector(ctx)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			var r releasesResult
-			if err := in.get(ctx, "overview", nil, &r); err != nil {
-				return err
-			}
-			return v.print(r)
+			err = in.get(ctx, "overview", nil, &r)
+			return r, err
 		}),
 	}
 }

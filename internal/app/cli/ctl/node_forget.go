@@ -22,19 +22,16 @@ func nodeForgetCommand(g *globals) *cobra.Command {
 vanished with it. A host that is up is refused. If the host's agent starts again, it writes a new
 record. A drain of the host is not affected.`,
 		Example: `  muster ctl node forget h12`,
-		RunE: g.runPrinting(changesResult{}, func(ctx context.Context, v *invocation, args []string) error {
+		RunE: g.runForResult(changesResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			if len(args) != 1 || args[0] == "" {
-				return badArgs("node forget needs one argument, the node's name")
+				return nil, badArgs("node forget needs one argument, the node's name")
 			}
 			ctx, client, err := v.openLimited(ctx)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			r, err := forgetNode(ctx, client, consulnode.StoredName(args[0]))
-			if err != nil {
-				return withWriteHint(err, hostrecord.HostPrefix, hostrecord.AddressPrefix, hostrecord.VanishedPrefix)
-			}
-			return v.print(r)
+			return r, withWriteHint(err, hostrecord.HostPrefix, hostrecord.AddressPrefix, hostrecord.VanishedPrefix)
 		}),
 	}
 }
@@ -63,22 +60,22 @@ func serviceForgetCommand(g *globals) *cobra.Command {
 deregistered but ended with its lease. The service's policy is not affected.`,
 		Example: `  muster ctl service forget web
   muster ctl service forget web.shop`,
-		RunE: g.runPrinting(changesResult{}, func(ctx context.Context, v *invocation, args []string) error {
+		RunE: g.runForResult(changesResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			if len(args) != 1 {
-				return badArgs("service forget needs one argument, the service's name")
+				return nil, badArgs("service forget needs one argument, the service's name")
 			}
 			ns, name, err := discovery.ParseService(qualifyService(args[0], namespace))
 			if err != nil {
-				return badArgs("%s: %v", args[0], err)
+				return nil, badArgs("%s: %v", args[0], err)
 			}
 			ctx, client, err := v.openLimited(ctx)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			if _, err := forget.Service(ctx, client, ns, name); err != nil {
-				return withWriteHint(err, hostrecord.VanishedKey(ns, name))
+				return nil, withWriteHint(err, hostrecord.VanishedKey(ns, name))
 			}
-			return v.print(changesResult{Changes: []changeLine{{hostrecord.ServiceName(ns, name), "vanished service forgotten"}}})
+			return changesResult{Changes: []changeLine{{hostrecord.ServiceName(ns, name), "vanished service forgotten"}}}, nil
 		}),
 	}
 	cmd.Flags().StringVar(&namespace, "namespace", "", "namespace to use if the service name does not include one (default \"default\")")

@@ -27,23 +27,20 @@ reports, and its instances. Unknown values are omitted. 'explain node' shows the
 A user with the root role also sees the identity of an enrolled host.`,
 		Example: `  muster ctl node show h12
   muster ctl node show h12 -w json`,
-		RunE: g.runPrinting(nodeResult{}, func(ctx context.Context, v *invocation, args []string) error {
+		RunE: g.runForResult(nodeResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			if len(args) != 1 || args[0] == "" {
-				return badArgs("node show needs one argument, the node's name")
+				return nil, badArgs("node show needs one argument, the node's name")
 			}
 			limited, client, err := v.openLimited(ctx)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			node := consulnode.StoredName(args[0])
 			r, err := v.showNode(limited, client, node)
 			if in := v.withoutQuorum(ctx, err); in != nil {
 				r, err = v.lastKnownNode(ctx, in, node)
 			}
-			if err != nil {
-				return err
-			}
-			return v.print(r)
+			return r, err
 		}),
 	}
 }

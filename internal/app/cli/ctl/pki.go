@@ -55,12 +55,12 @@ func pkiStatusCommand(g *globals) *cobra.Command {
 		Example: `  muster ctl pki status
   muster ctl pki status -w json`,
 		Args: noArgs(g),
-		RunE: g.runPrinting(trustResult{}, func(ctx context.Context, v *invocation, _ []string) error {
+		RunE: g.runForResult(trustResult{}, func(ctx context.Context, v *invocation, _ []string) (result, error) {
 			s, err := callEnrollment(ctx, v, enrolladmin.TrustStatus, enroll.Empty{})
 			if err != nil {
-				return err
+				return nil, err
 			}
-			return v.print(newTrustResult(&s))
+			return newTrustResult(&s), nil
 		}),
 	}
 }
@@ -73,7 +73,7 @@ func pkiLifetimeCommand(g *globals) *cobra.Command {
 renewed around half of that time. After a change, connected machines renew theirs at once.`,
 		Example: `  muster ctl pki lifetime
   muster ctl pki lifetime 7d`,
-		RunE: g.runPrinting(lifetimeResult{}, func(ctx context.Context, v *invocation, args []string) (err error) {
+		RunE: g.runForResult(lifetimeResult{}, func(ctx context.Context, v *invocation, args []string) (_ result, err error) {
 			var s enroll.Status
 			switch len(args) {
 			case 0:
@@ -83,10 +83,7 @@ renewed around half of that time. After a change, connected machines renew their
 			default:
 				err = badArgs("pki lifetime takes at most one argument, a duration such as 30d")
 			}
-			if err != nil {
-				return err
-			}
-			return v.print(lifetimeResult{time.Duration(s.Trust.Lifetime)})
+			return lifetimeResult{time.Duration(s.Trust.Lifetime)}, err
 		}),
 	}
 }

@@ -40,7 +40,7 @@ func profileListCommand(g *globals) *cobra.Command {
 		Long:    `List this user's profiles. The command does not contact any cluster.`,
 		Example: `  muster ctl profile list -w table`,
 		Args:    noArgs(g),
-		RunE: g.runPrinting(profilesResult{}, func(_ context.Context, v *invocation, _ []string) error {
+		RunE: g.runForResult(profilesResult{}, func(_ context.Context, v *invocation, _ []string) (result, error) {
 			dirs, active := profile.Dirs(), ""
 			if g.profileChoice != "" {
 				if active, _ = profile.Dir(g.profileChoice); active != "" && !slices.Contains(dirs, active) { // empty for "none"
@@ -62,7 +62,7 @@ func profileListCommand(g *globals) *cobra.Command {
 			if len(dirs) == 0 {
 				v.notef("There are no profiles; 'muster ctl enroll' creates one.\n")
 			}
-			return v.print(list)
+			return list, nil
 		}),
 	}
 }
@@ -74,12 +74,12 @@ func profileShowCommand(g *globals) *cobra.Command {
 		Long:    `Show the profile that other commands would use, and the paths of its PEM files.`,
 		Example: `  muster ctl profile show -w json`,
 		Args:    noArgs(g),
-		RunE: g.runPrinting(profileResult{}, func(_ context.Context, v *invocation, _ []string) error {
+		RunE: g.runForResult(profileResult{}, func(_ context.Context, v *invocation, _ []string) (result, error) {
 			chosen, err := g.requireProfile()
 			if err != nil {
-				return err
+				return nil, err
 			}
-			return v.print(newProfileResult(chosen))
+			return newProfileResult(chosen), nil
 		}),
 	}
 }
@@ -97,10 +97,10 @@ If the cluster was rebuilt at new addresses, name one with --endpoints. The prof
 that cluster, unless its own still answers.`,
 		Example: `  muster ctl --profile /etc/billing/profile profile renew`,
 		Args:    noArgs(g),
-		RunE: g.runPrinting(profileResult{}, func(ctx context.Context, v *invocation, _ []string) error {
+		RunE: g.runForResult(profileResult{}, func(ctx context.Context, v *invocation, _ []string) (result, error) {
 			chosen, err := g.requireProfile()
 			if err != nil {
-				return err
+				return nil, err
 			}
 			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
 			defer cancel()
@@ -108,15 +108,15 @@ that cluster, unless its own still answers.`,
 				chosen.MayMoveTo(g.endpoints...)
 			}
 			if err := chosen.Renew(ctx); err != nil {
-				return err
+				return nil, err
 			}
 			if err := chosen.Problem(); err != nil {
-				return err
+				return nil, err
 			}
 			if !chosen.Reported() {
 				v.notef("Warning: the cluster has not recorded the renewal, and may lack a quorum; the next command reports it again.\n")
 			}
-			return v.print(newProfileResult(chosen))
+			return newProfileResult(chosen), nil
 		}),
 	}
 }

@@ -41,16 +41,13 @@ Put '--' before a value that begins with '-'.`,
 
   # attach an existing key to another lease and keep its value
   muster ctl put worker/7 --ignore-value --lease 694d7a3f2b1c9e06`,
-		RunE: g.runPrinting(putResult{}, func(ctx context.Context, v *invocation, args []string) error {
+		RunE: g.runForResult(putResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			req, err := o.request(args, v.in)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			resp, err := invoke(ctx, v, pb.NewKVClient, pb.KVClient.Put, req)
-			if err != nil {
-				return err
-			}
-			return v.print(putResult{resp})
+			return putResult{resp}, err
 		}),
 	}
 	o.register(cmd.Flags())

@@ -41,26 +41,23 @@ current usage deletes nothing, and a limit of 0 allows no growth. Quotas cannot 
 	}
 	cmd.Flags().StringVar(&bytes, "bytes", "", "limit on the total length of keys and values, such as 100MiB, or 'unlimited'")
 	cmd.Flags().StringVar(&keys, "keys", "", "limit on the number of keys, or 'unlimited'")
-	cmd.RunE = g.runPrinting(quotasResult{}, func(ctx context.Context, v *invocation, args []string) error {
+	cmd.RunE = g.runForResult(quotasResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 		if len(args) != 1 {
-			return badArgs("quota set needs one argument, the key prefix")
+			return nil, badArgs("quota set needs one argument, the key prefix")
 		}
 		q := &musterpb.PrefixQuota{Prefix: []byte(args[0])}
 		var err error
 		if q.LimitBytes, err = quotaLimit(cmd, "bytes", bytes, "a size such as 100MiB", parse.Size); err != nil {
-			return err
+			return nil, err
 		}
 		if q.LimitKeys, err = quotaLimit(cmd, "keys", keys, "a whole number such as 100000", parseKeyCount); err != nil {
-			return err
+			return nil, err
 		}
 		if q.LimitBytes == machine.Unchanged && q.LimitKeys == machine.Unchanged {
-			return badArgs("quota set needs --bytes, --keys or both")
+			return nil, badArgs("quota set needs --bytes, --keys or both")
 		}
 		set, err := callQuota(ctx, v, musterpb.QuotaClient.QuotaSet, q)
-		if err != nil {
-			return err
-		}
-		return v.print(newQuotasResult(set))
+		return newQuotasResult(set), err
 	})
 	return cmd
 }
@@ -95,12 +92,9 @@ func quotaListCommand(g *globals) *cobra.Command {
 		Long:    `List the quotas and their usage. Only quotas whose whole prefix the user may read are shown.`,
 		Example: `  muster ctl quota list -w json`,
 		Args:    noArgs(g),
-		RunE: g.runPrinting(quotasResult{}, func(ctx context.Context, v *invocation, _ []string) error {
+		RunE: g.runForResult(quotasResult{}, func(ctx context.Context, v *invocation, _ []string) (result, error) {
 			quotas, err := v.listQuotas(ctx)
-			if err != nil {
-				return err
-			}
-			return v.print(newQuotasResult(quotas))
+			return newQuotasResult(quotas), err
 		}),
 	}
 }
@@ -111,17 +105,17 @@ func quotaRemoveCommand(g *globals) *cobra.Command {
 		Short:   "Remove the quota of a prefix",
 		Long:    `Remove the quota of a prefix. The keys under the prefix are kept. The command requires the root role.`,
 		Example: `  muster ctl quota remove /shop/`,
-		RunE: g.runPrinting(quotasResult{}, func(ctx context.Context, v *invocation, args []string) error {
+		RunE: g.runForResult(quotasResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			if len(args) != 1 {
-				return badArgs("quota remove needs one argument, the key prefix")
+				return nil, badArgs("quota remove needs one argument, the key prefix")
 			}
 			removed, err := callQuota(ctx, v, musterpb.QuotaClient.QuotaRemove, &musterpb.PrefixQuota{Prefix: []byte(args[0])})
 			if err != nil {
-				return err
+				return nil, err
 			}
 			r := newQuotasResult(removed)
 			r.removed = true
-			return v.print(r)
+			return r, nil
 		}),
 	}
 }

@@ -47,19 +47,16 @@ may read /muster/vanished/. 'service forget' removes such an entry.`,
 		Example: `  muster ctl service list
   muster ctl service list --namespace shop -w table`,
 		Args: noArgs(g),
-		RunE: g.runPrinting(servicesResult{}, func(ctx context.Context, v *invocation, _ []string) error {
+		RunE: g.runForResult(servicesResult{}, func(ctx context.Context, v *invocation, _ []string) (result, error) {
 			limited, _, err := v.openLimited(ctx)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			r, err := v.listServicesIn(limited, dc, namespace, workers)
 			if v.withoutQuorum(ctx, err) != nil {
-				return noQuorum(err, "explain service NAME")
+				return nil, noQuorum(err, "explain service NAME")
 			}
-			if err != nil {
-				return err
-			}
-			return v.print(r)
+			return r, err
 		}),
 	}
 	cmd.Flags().StringVar(&namespace, "namespace", "", "list only the services in this namespace")
@@ -189,29 +186,29 @@ time. -w json also shows who deregistered or resumed instances, and why.`,
 		Example: `  muster ctl service show web
   muster ctl service show web.shop -w table
   muster ctl service show web -w json`,
-		RunE: g.runPrinting(serviceResult{}, func(ctx context.Context, v *invocation, args []string) error {
+		RunE: g.runForResult(serviceResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			if len(args) != 1 {
-				return badArgs("service show needs one argument, the service's name")
+				return nil, badArgs("service show needs one argument, the service's name")
 			}
 			ns, name, err := discovery.ParseService(qualifyService(args[0], namespace))
 			if err != nil {
-				return badArgs("%s: %v", args[0], err)
+				return nil, badArgs("%s: %v", args[0], err)
 			}
 			limited, _, err := v.openLimited(ctx)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			r, err := v.showServiceIn(limited, dc, ns, name, workers)
 			if v.withoutQuorum(ctx, err) != nil {
-				return noQuorum(err, "explain service "+qualifyService(args[0], namespace))
+				return nil, noQuorum(err, "explain service "+qualifyService(args[0], namespace))
 			}
 			if err != nil {
-				return err
+				return nil, err
 			}
 			if r.Protected {
 				fmt.Fprintln(v.err, "Note: too few instances are healthy, so the service's protection threshold keeps the critical instances in traffic")
 			}
-			return v.print(r)
+			return r, nil
 		}),
 	}
 	cmd.Flags().StringVar(&namespace, "namespace", "", "namespace to use if the service name does not include one (default \"default\")")

@@ -193,18 +193,18 @@ func snapshotStatusCommand(g *globals) *cobra.Command {
 		Long: `Verify a snapshot file and show its hash, revision, number of keys, size and storage version. A file
 copied from a data directory has no checksum and cannot be verified; a note on stderr reports this.`,
 		Example: `  muster ctl snapshot status backup.db -w table`,
-		RunE: g.runPrinting(snapshotStatus{}, func(_ context.Context, v *invocation, args []string) error {
+		RunE: g.runForResult(snapshotStatus{}, func(_ context.Context, v *invocation, args []string) (result, error) {
 			if len(args) != 1 {
-				return badArgs("snapshot status requires exactly one argument")
+				return nil, badArgs("snapshot status requires exactly one argument")
 			}
 			st, err := snapshot.ReadStatus(vfs.OS(), args[0])
 			if err != nil {
-				return err
+				return nil, err
 			}
 			if !st.Verified {
 				fmt.Fprintf(v.err, "Note: %s has no checksum, so its integrity was not verified\n", args[0])
 			}
-			return v.print(snapshotStatus{st})
+			return snapshotStatus{st}, nil
 		}),
 	}
 }

@@ -38,10 +38,10 @@ The cluster does not keep the tokens themselves, so they cannot be shown again.`
 		Example: `  muster ctl token list -w table
   muster ctl token list --all -w json`,
 		Args: noArgs(g),
-		RunE: g.runPrinting(tokensResult{}, func(ctx context.Context, v *invocation, _ []string) error {
+		RunE: g.runForResult(tokensResult{}, func(ctx context.Context, v *invocation, _ []string) (result, error) {
 			grants, err := callEnrollment(ctx, v, enrolladmin.TokenList, enroll.Empty{})
 			if err != nil {
-				return err
+				return nil, err
 			}
 			slices.SortStableFunc(grants, func(a, b enroll.Grant) int { return cmp.Compare(a.Created, b.Created) })
 			r := tokensResult{Tokens: []tokenRow{}}
@@ -50,7 +50,7 @@ The cluster does not keep the tokens themselves, so they cannot be shown again.`
 					r.Tokens = append(r.Tokens, row)
 				}
 			}
-			return v.print(r)
+			return r, nil
 		}),
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "include spent, expired and revoked tokens")
@@ -64,22 +64,22 @@ func tokenRevokeCommand(g *globals) *cobra.Command {
 		Long: `Revoke a token. Machines that have already enrolled with it keep their identities; revoke those
 with 'identity revoke'. Only the token's ID is sent to the cluster.`,
 		Example: `  muster ctl token revoke 3f9a1c07be52`,
-		RunE: g.runPrinting(tokensResult{}, func(ctx context.Context, v *invocation, args []string) error {
+		RunE: g.runForResult(tokensResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			if len(args) != 1 {
-				return badArgs("token revoke needs one argument, the token or its ID")
+				return nil, badArgs("token revoke needs one argument, the token or its ID")
 			}
 			id, err := tokenID(args[0])
 			if err != nil {
-				return err
+				return nil, err
 			}
 			grant, err := callEnrollment(ctx, v, enrolladmin.TokenRevoke, id)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			if grant.Used > 0 {
 				v.notef("Note: the identities that enrolled with this token are not affected. To see them, run\n  muster ctl identity list --token %s\n", id)
 			}
-			return v.print(tokensResult{Tokens: []tokenRow{newTokenRow(&grant, time.Now())}, revoked: true})
+			return tokensResult{Tokens: []tokenRow{newTokenRow(&grant, time.Now())}, revoked: true}, nil
 		}),
 	}
 }

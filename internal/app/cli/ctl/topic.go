@@ -39,24 +39,21 @@ Messages remain available to later subscribers until they are trimmed. Without a
 the servers' memory forever. All publishers should use the same limits.`,
 		Example: `  muster ctl topic publish prices 42 43 --max-count 1000
   muster ctl topic publish config --max-age 24h < app.yaml`,
-		RunE: g.runPrinting(publishedResult{}, func(ctx context.Context, v *invocation, args []string) error {
+		RunE: g.runForResult(publishedResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			if len(args) == 0 {
-				return badArgs("topic publish needs a topic name, followed by values or with one value on standard input")
+				return nil, badArgs("topic publish needs a topic name, followed by values or with one value on standard input")
 			}
 			values, err := v.readValues(args[1:])
 			if err != nil {
-				return err
+				return nil, err
 			}
 			ctx, client, err := v.openLimited(ctx)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			t := topic.New(client, args[0], topic.WithMaxCount(count), topic.WithMaxBytes(size), topic.WithMaxAge(age))
 			seq, err := t.Publish(ctx, values...)
-			if err != nil {
-				return err
-			}
-			return v.print(publishedResult{seq})
+			return publishedResult{seq}, err
 		}),
 	}
 	cmd.Flags().Int64Var(&count, "max-count", 0, "maximum number of messages to keep in the topic (0: unlimited)")

@@ -2,7 +2,6 @@ package ctl
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -121,10 +120,6 @@ func (r alarmResult) simple(t *text) {
 func (r alarmResult) fields(t *text) {
 	t.header(r.GetHeader())
 	for _, a := range r.GetAlarms() {
-		id := fmt.Sprint(a.GetMemberID())
-		if t.hex {
-			id = fmt.Sprintf("%x", a.GetMemberID())
-		}
-		t.printf("\"MemberID\" : %s\n\"AlarmType\" : %s\n\n", id, machine.AlarmName(a.GetAlarm()))
+		t.printf("\"MemberID\" : %s\n\"AlarmType\" : %s\n\n", t.id(a.GetMemberID()), machine.AlarmName(a.GetAlarm()))
 	}
 }

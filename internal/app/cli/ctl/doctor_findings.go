@@ -70,9 +70,7 @@ func (d diagnosis) simple(t *text) {
 		}
 	}
 	printProblems(t, d.unprinted())
-	for _, gap := range d.gaps {
-		t.printf("%s\n", gap)
-	}
+	printEach(t, "%s\n", d.gaps)
 	if len(d.Findings) == 0 {
 		if d.releases != "" {
 			t.printf("The members run different releases with the same feature level: %s.\n", d.releases)

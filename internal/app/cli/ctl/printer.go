@@ -90,6 +90,13 @@ func (t *text) printf(format string, args ...any) {
 	}
 }
 
+// printEach calls t.printf once for each value.
+func printEach[T any](t *text, format string, values []T) {
+	for _, value := range values {
+		t.printf(format, value)
+	}
+}
+
 // data writes a key or a value, followed by a newline. On a terminal, it writes the result of
 // escape(b). Otherwise it writes the raw bytes, which scripts need.
 func (t *text) data(b []byte, escape func(string) string) {

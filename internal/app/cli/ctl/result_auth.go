@@ -70,9 +70,7 @@ func confirmation[Resp authResponse](done string) func(Resp) result {
 func nameList[Resp authResponse](field string, list func(Resp) []string) func(Resp) result {
 	return func(r Resp) result {
 		return authResult{r, func(t *text) {
-			for _, name := range list(r) {
-				t.printf("%s\n", name)
-			}
+			printEach(t, "%s\n", list(r))
 		}, quotedListField(field, list(r))}
 	}
 }

@@ -39,18 +39,10 @@ func (r membersResult) simple(t *text) { t.rows(r) }
 func (r membersResult) fields(t *text) {
 	t.header(r.GetHeader())
 	for _, m := range r.GetMembers() {
-		if t.hex {
-			t.printf("\"ID\" : %x\n", m.GetID())
-		} else {
-			t.printf("\"ID\" : %d\n", m.GetID())
-		}
+		t.printf("\"ID\" : %s\n", t.id(m.GetID()))
 		t.printf("\"Name\" : %q\n", m.GetName())
-		for _, u := range m.GetPeerURLs() {
-			t.printf("\"PeerURL\" : %q\n", u)
-		}
-		for _, u := range m.GetClientURLs() {
-			t.printf("\"ClientURL\" : %q\n", u)
-		}
+		printEach(t, "\"PeerURL\" : %q\n", m.GetPeerURLs())
+		printEach(t, "\"ClientURL\" : %q\n", m.GetClientURLs())
 		t.printf("\"IsLearner\" : %t\n\n", m.GetIsLearner())
 	}
 }

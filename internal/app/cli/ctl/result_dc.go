@@ -25,9 +25,7 @@ func (r dcResult) simple(t *text) {
 
 func (r dcResult) fields(t *text) {
 	t.printf("\"Name\" : %q\n", r.Name)
-	for _, c := range r.Changes {
-		t.printf("\"Change\" : %q\n", c)
-	}
+	printEach(t, "\"Change\" : %q\n", r.Changes)
 }
 
 // A linkLine describes the data that one link replicates. From and To are key prefixes, and are
@@ -99,9 +97,7 @@ func (r linksResult) fields(t *text) {
 		if !l.CertificatesExpire.IsZero() {
 			t.printf("\"CertificatesExpire\" : %q\n", l.CertificatesExpire.Format(time.RFC3339))
 		}
-		for _, problem := range l.Problems {
-			t.printf("\"Problem\" : %q\n", problem)
-		}
+		printEach(t, "\"Problem\" : %q\n", l.Problems)
 		t.printf("\n")
 	}
 }

@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -10,11 +11,7 @@ import (
 
 // header writes a response header as fields. The revision is omitted if it is 0.
 func (t *text) header(h *pb.ResponseHeader) {
-	if t.hex {
-		t.printf("\"ClusterID\" : %x\n\"MemberID\" : %x\n", h.GetClusterId(), h.GetMemberId())
-	} else {
-		t.printf("\"ClusterID\" : %d\n\"MemberID\" : %d\n", h.GetClusterId(), h.GetMemberId())
-	}
+	t.printf("\"ClusterID\" : %s\n\"MemberID\" : %s\n", t.id(h.GetClusterId()), t.id(h.GetMemberId()))
 	if h.GetRevision() > 0 {
 		t.printf("\"Revision\" : %d\n", h.GetRevision())
 	}
@@ -29,6 +26,14 @@ func (t *text) kvFields(prefix string, kv *mvccpb.KeyValue) {
 	t.printf("\"%sVersion\" : %d\n", prefix, kv.GetVersion())
 	t.printf("\"%sValue\" : %q\n", prefix, kv.GetValue())
 	t.idField(prefix+"Lease", kv.GetLease())
+}
+
+// id formats the ID of a cluster or a member, which is hexadecimal only with --hex.
+func (t *text) id(id uint64) string {
+	if t.hex {
+		return strconv.FormatUint(id, 16)
+	}
+	return strconv.FormatUint(id, 10)
 }
 
 // idField writes a lease ID as a field. With --hex, the ID is written as 16 hexadecimal digits.

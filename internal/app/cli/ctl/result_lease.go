@@ -82,9 +82,7 @@ func (r timeToLiveResult) fields(t *text) {
 	t.header(r.GetHeader())
 	t.idField("ID", r.GetID())
 	t.printf("\"TTL\" : %d\n\"GrantedTTL\" : %d\n", r.GetTTL(), r.GetGrantedTTL())
-	for _, k := range r.GetKeys() {
-		t.printf("\"Key\" : %q\n", k)
-	}
+	printEach(t, "\"Key\" : %q\n", r.GetKeys())
 }
 
 func (r timeToLiveResult) json(bool) any {

@@ -58,9 +58,7 @@ func (r profileResult) simple(t *text) {
 func (r profileResult) fields(t *text) {
 	t.printf("\"Name\" : %q\n\"Directory\" : %q\n\"Identity\" : %q\n", r.Name, r.Directory, r.Identity)
 	rightsRow{Roles: r.Roles}.printFields(t)
-	for _, e := range r.Endpoints {
-		t.printf("\"Endpoint\" : %q\n", e)
-	}
+	printEach(t, "\"Endpoint\" : %q\n", r.Endpoints)
 	t.printf("\"Expires\" : %q\n\"Renews\" : %q\n\"Generation\" : %d\n", localTime("", r.Expires), localTime("", r.Renews), r.Generation)
 	t.printf("\"CACert\" : %q\n\"Cert\" : %q\n\"Key\" : %q\n\"Problem\" : %q\n\n", r.CA, r.Cert, r.Key, r.Problem)
 }

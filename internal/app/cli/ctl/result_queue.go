@@ -12,15 +12,11 @@ type queuedResult struct {
 }
 
 func (r queuedResult) simple(t *text) {
-	for _, id := range r.IDs {
-		t.printf("%s\n", id)
-	}
+	printEach(t, "%s\n", r.IDs)
 }
 
 func (r queuedResult) fields(t *text) {
-	for _, id := range r.IDs {
-		t.printf("\"ID\" : %q\n", id)
-	}
+	printEach(t, "\"ID\" : %q\n", r.IDs)
 }
 
 // An itemLine is a queue item. For "queue take", the "simple" format prints only the value.

@@ -185,9 +185,7 @@ func (r serviceResult) fields(t *text) {
 	t.printf("\"Revision\" : %d\n\"Namespace\" : %q\n\"Name\" : %q\n", r.Revision, r.Namespace, r.Name)
 	for _, l := range r.Instances {
 		t.printf("\n\"ID\" : %q\n\"Status\" : %q\n\"Serving\" : %t\n\"Node\" : %q\n", l.ID, l.Status, l.Serving, l.Node)
-		for _, e := range l.Endpoints {
-			t.printf("\"Endpoint\" : %q\n", e)
-		}
+		printEach(t, "\"Endpoint\" : %q\n", l.Endpoints)
 		t.printf("\"Reason\" : %q\n", l.Reason)
 		t.idField("Lease", l.Lease)
 	}

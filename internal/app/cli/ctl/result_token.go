@@ -47,12 +47,8 @@ func (r rightsRow) summary() string {
 }
 
 func (r rightsRow) printFields(t *text) {
-	for _, role := range r.Roles {
-		t.printf("\"Role\" : %q\n", role)
-	}
-	for _, service := range r.Services {
-		t.printf("\"Service\" : %q\n", service)
-	}
+	printEach(t, "\"Role\" : %q\n", r.Roles)
+	printEach(t, "\"Service\" : %q\n", r.Services)
 }
 
 type tokenRow struct {

@@ -106,9 +106,7 @@ func userGetCommand(g *globals) *cobra.Command {
 				return callAuthAndPrint(ctx, v, pb.AuthClient.UserGet, req, func(r *pb.AuthUserGetResponse) result {
 					return authResult{r, func(t *text) {
 						t.printf("User: %s\nRoles:", args[0])
-						for _, role := range r.GetRoles() {
-							t.printf(" %s", role)
-						}
+						printEach(t, " %s", r.GetRoles())
 						t.printf("\n")
 					}, quotedListField("Roles", r.GetRoles())}
 				})

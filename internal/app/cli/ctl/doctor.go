@@ -4,7 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"net"
+	"errors"
 	"net/http"
 	"net/url"
 	"slices"
@@ -58,24 +58,31 @@ func (v *invocation) scrapeMetrics(ctx context.Context, web *http.Client, endpoi
 	return families, ahead
 }
 
-// fetchCertificate returns the unverified certificate presented at a URL, or nil if there is none.
-func fetchCertificate(ctx context.Context, raw string) *x509.Certificate {
-	u, err := url.Parse(raw)
-	if err != nil || u.Scheme != "https" {
-		return nil
-	}
+// fetchCertificate returns the unverified certificate that a server presents at the first of its
+// https URLs that answers. The handshake need not succeed, and no request is sent.
+func fetchCertificate(ctx context.Context, timeout time.Duration, urls ...string) (*x509.Certificate, error) {
 	var leaf *x509.Certificate
-	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: 2 * time.Second}, Config: &tls.Config{
-		InsecureSkipVerify: true, // the certificate is only inspected; no data is sent
-		VerifyConnection: func(s tls.ConnectionState) error {
-			leaf = s.PeerCertificates[0]
-			return nil
-		},
+	d := tls.Dialer{Config: &tls.Config{
+		InsecureSkipVerify: true, //nolint:gosec // the certificate is only inspected
+		VerifyConnection:   func(s tls.ConnectionState) error { leaf = s.PeerCertificates[0]; return nil },
 	}}
-	if conn, err := d.DialContext(ctx, "tcp", u.Host); err == nil {
-		conn.Close()
+	failed := errors.New("it has no https URL")
+	for _, text := range urls {
+		u, err := url.Parse(text)
+		if err != nil || u.Scheme != "https" {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		conn, err := d.DialContext(ctx, "tcp", u.Host)
+		cancel()
+		if failed = err; err == nil {
+			_ = conn.Close() // nothing was written
+		}
+		if leaf != nil {
+			return leaf, nil
+		}
 	}
-	return leaf
+	return nil, failed
 }
 
 type metrics map[string]*dto.MetricFamily

@@ -174,7 +174,7 @@ func fetchCertificates(ctx context.Context, urls []string) []doctor.Certificate 
 	var wg sync.WaitGroup
 	for i, u := range urls {
 		wg.Go(func() {
-			if leaf := fetchCertificate(ctx, u); leaf != nil {
+			if leaf, err := fetchCertificate(ctx, 2*time.Second, u); err == nil {
 				all[i] = doctor.DescribeCertificate(u, leaf)
 			}
 		})

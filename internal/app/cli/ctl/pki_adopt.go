@@ -3,12 +3,10 @@ package ctl
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -100,7 +98,7 @@ func (v *invocation) checkMembersCAs(ctx context.Context, client, peer adoptedCA
 			urls []string
 			ca   adoptedCA
 		}{{"client", m.GetClientURLs(), client}, {"peer", m.GetPeerURLs(), peer}} {
-			leaf, err := v.presentedCertificate(ctx, port.urls)
+			leaf, err := fetchCertificate(ctx, cmp.Or(v.g.dialTimeout, v.g.commandTimeout), port.urls...)
 			if err != nil {
 				v.notef("Warning: cannot check that %s issued the certificate on the %s port of %s: %v\n", port.ca.file, port.use, name, err)
 				continue
@@ -118,33 +116,6 @@ func (v *invocation) checkMembersCAs(ctx context.Context, client, peer adoptedCA
 		return &failure{code: exitError, text: "no member could be reached over TLS at the client URLs that 'member list' shows", hint: "nothing was changed; the members need certificates from these CAs first; run the command on a member's host if the URLs cannot be reached from here"}
 	}
 	return nil
-}
-
-// presentedCertificate returns the certificate that a server presents at the first of its https
-// URLs that answers. The handshake need not succeed, and no request is sent.
-func (v *invocation) presentedCertificate(ctx context.Context, urls []string) (*x509.Certificate, error) {
-	var leaf *x509.Certificate
-	d := tls.Dialer{Config: &tls.Config{
-		InsecureSkipVerify: true, //nolint:gosec // the caller verifies the certificate
-		VerifyConnection:   func(s tls.ConnectionState) error { leaf = s.PeerCertificates[0]; return nil },
-	}}
-	failed := errors.New("it has no https URL")
-	for _, text := range urls {
-		u, err := url.Parse(text)
-		if err != nil || u.Scheme != "https" {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(ctx, cmp.Or(v.g.dialTimeout, v.g.commandTimeout))
-		conn, err := d.DialContext(ctx, "tcp", u.Host)
-		cancel()
-		if failed = err; err == nil {
-			_ = conn.Close() // nothing was written
-		}
-		if leaf != nil {
-			return leaf, nil
-		}
-	}
-	return nil, failed
 }
 
 func (v *invocation) adviseAfterAdoption(dir string, cas ...adoptedCA) {

@@ -97,7 +97,7 @@ func (in *inspector) createLogin(ctx context.Context, endpoint string) (login co
 	if err != nil {
 		return login, err
 	}
-	in.authorize(q)
+	in.g.authorize(q, in.cfg)
 	r, err := transport.RoundTrip(q)
 	if err != nil {
 		return login, err

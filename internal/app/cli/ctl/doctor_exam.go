@@ -171,14 +171,10 @@ func remoteNote(e *doctor.Exam) string {
 
 func fetchCertificates(ctx context.Context, urls []string) []doctor.Certificate {
 	all := make([]doctor.Certificate, len(urls))
-	var wg sync.WaitGroup
-	for i, u := range urls {
-		wg.Go(func() {
-			if leaf, err := fetchCertificate(ctx, 2*time.Second, u); err == nil {
-				all[i] = doctor.DescribeCertificate(u, leaf)
-			}
-		})
-	}
-	wg.Wait()
+	inParallel(urls, func(i int, u string) {
+		if leaf, err := fetchCertificate(ctx, 2*time.Second, u); err == nil {
+			all[i] = doctor.DescribeCertificate(u, leaf)
+		}
+	})
 	return slices.DeleteFunc(all, func(c doctor.Certificate) bool { return c.URL == "" })
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -112,11 +111,7 @@ code is 1 if any endpoint is unhealthy.`,
 				return err
 			}
 			all := make(healthResult, len(endpoints))
-			var wg sync.WaitGroup
-			for i, e := range endpoints {
-				wg.Go(func() { all[i] = v.health(ctx, client, e) })
-			}
-			wg.Wait()
+			inParallel(endpoints, func(i int, e string) { all[i] = v.health(ctx, client, e) })
 			for _, urls := range unstarted {
 				all = append(all, endpointHealth{Endpoint: urls, Error: "the member with this peer URL has not started", advice: []string{"start or remove the members that 'member list' shows as unstarted"}})
 			}

@@ -184,7 +184,7 @@ func (in *inspector) getFrom(ctx context.Context, endpoint, path string, answer 
 	if err != nil {
 		return err
 	}
-	in.authorize(q)
+	in.g.authorize(q, in.cfg)
 	q.Header.Set("Date", time.Now().UTC().Format(http.TimeFormat)) // a check on the cluster's clock
 	r, err := transport.RoundTrip(q)
 	if err != nil {
@@ -221,11 +221,11 @@ func certificateFailure(refusal *inspect.ErrorBody) error {
 	return &failure{code: exitError, text: refusal.Args["error"], cause: sdk.ErrUnauthenticated}
 }
 
-// authorize adds the user's token or password to q.
-func (in *inspector) authorize(q *http.Request) {
-	if in.g.token != "" {
-		q.Header.Set("Authorization", in.g.token)
-	} else if in.cfg.Username != "" {
-		q.SetBasicAuth(in.cfg.Username, in.cfg.Password)
+// authorize adds the user's token, or else the password in cfg, to q.
+func (g *globals) authorize(q *http.Request, cfg sdk.Config) {
+	if g.token != "" {
+		q.Header.Set("Authorization", g.token)
+	} else if cfg.Username != "" {
+		q.SetBasicAuth(cfg.Username, cfg.Password)
 	}
 }

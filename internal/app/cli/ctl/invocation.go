@@ -35,9 +35,7 @@ type invocation struct {
 	// direct is set once a login has not finished. It sends the password with each call, which
 	// members accept for MemberList and Status only.
 	direct *sdk.Client
-	// user and password are the client's credentials.
-	user, password string
-	upkeep         *upkeep // nil unless client uses a profile
+	upkeep *upkeep // nil unless client uses a profile
 	// clusterID is set once the targets have been taken from a profile's cluster.
 	clusterID uint64
 }
@@ -131,7 +129,7 @@ func (v *invocation) open(ctx context.Context) (*sdk.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	v.cfg, v.user, v.password = cfg, cfg.Username, cfg.Password
+	v.cfg = cfg
 	cfg.Internal.Binding = v.g.profileBinding(cfg)
 	if v.client, err = sdk.Open(ctx, cfg); err != nil {
 		return nil, wrapFailure(exitArgs, "", err)
@@ -179,6 +177,15 @@ func invoke[Client, Req, Resp any](
 	return call(ctx, v, func(ctx context.Context, r Req, opts ...grpc.CallOption) (Resp, error) {
 		return method(newClient(conn), ctx, r, opts...)
 	}, req)
+}
+
+// inParallel calls do for all items at once, and waits for the calls to return.
+func inParallel[T any](items []T, do func(i int, item T)) {
+	var wg sync.WaitGroup
+	for i, item := range items {
+		wg.Go(func() { do(i, item) })
+	}
+	wg.Wait()
 }
 
 // repeatTime is how long further signals count as part of the first. timeout(1) sends two.

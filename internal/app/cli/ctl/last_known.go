@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/url"
 	"strconv"
-	"sync"
 
 	"github.com/musterhq/muster/internal/app/inspect"
 	"github.com/musterhq/muster/internal/app/inspect/hosts"
@@ -31,11 +30,7 @@ func (v *invocation) withoutQuorum(ctx context.Context, err error) *inspector {
 	defer cancel()
 	// Quorum stays nil for a member that does not respond, or whose release does not report it.
 	answers := make([]struct{ Quorum *bool }, len(v.g.endpoints))
-	var wg sync.WaitGroup
-	for i, endpoint := range v.g.endpoints {
-		wg.Go(func() { _ = in.getFrom(ctx, endpoint, inspect.Path+"whoami", &answers[i]) })
-	}
-	wg.Wait()
+	inParallel(v.g.endpoints, func(i int, endpoint string) { _ = in.getFrom(ctx, endpoint, inspect.Path+"whoami", &answers[i]) })
 	for i, a := range answers {
 		if a.Quorum != nil && !*a.Quorum {
 			in.next = i

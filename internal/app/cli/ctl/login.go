@@ -27,7 +27,7 @@ func callForDiagnosis[Resp any](
 	if err != nil {
 		return nil, resp, err
 	}
-	if v.user != "" && v.direct == nil {
+	if v.cfg.Username != "" && v.direct == nil {
 		brief, cancel := context.WithTimeout(ctx, loginWait)
 		defer cancel()
 		resp, err = request(brief, client)
@@ -36,7 +36,7 @@ func callForDiagnosis[Resp any](
 		}
 		cfg := v.cfg
 		cfg.Username, cfg.Password, cfg.PasswordFrom = "", "", nil
-		cfg.Tokens = basicToken("Basic " + base64.StdEncoding.EncodeToString([]byte(v.user+":"+v.password)))
+		cfg.Tokens = basicToken("Basic " + base64.StdEncoding.EncodeToString([]byte(v.cfg.Username+":"+v.cfg.Password)))
 		if v.direct, err = sdk.Open(ctx, cfg); err != nil {
 			return nil, resp, err
 		}

@@ -3,7 +3,6 @@ package ctl
 import (
 	"cmp"
 	"context"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -68,15 +67,11 @@ func (v *invocation) warnOfTwoClusters(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	found := make([][]string, len(v.g.endpoints))
-	var wg sync.WaitGroup
-	for i, e := range v.g.endpoints {
-		wg.Go(func() {
-			if st, err := v.status(ctx, cmp.Or(v.direct, v.client), e); err == nil {
-				found[i] = doctor.TwoClusters(st)
-			}
-		})
-	}
-	wg.Wait()
+	inParallel(v.g.endpoints, func(i int, e string) {
+		if st, err := v.status(ctx, cmp.Or(v.direct, v.client), e); err == nil {
+			found[i] = doctor.TwoClusters(st)
+		}
+	})
 	for i, texts := range found {
 		for _, text := range texts {
 			termescape.Fprintf(v.err, "Warning: the member at %s reports that there are two clusters: %s\n", v.g.endpoints[i], text)

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -68,20 +67,16 @@ func (p waitFlag) await(ctx context.Context, v *invocation, client *sdk.Client, 
 // TTL.
 func (v *invocation) awaitDelivery(ctx context.Context, httpClient *http.Client, members []sdk.Member, query string) (ttl uint32, err error) {
 	answers, late := make([]httpapi.Heard, len(members)), make([][]string, len(members))
-	var all sync.WaitGroup
-	for i, m := range members {
-		all.Go(func() {
-			name := cmp.Or(m.Name, strconv.FormatUint(m.ID, 16))
-			err := v.queryDelivery(ctx, httpClient, m.ClientURLs, query, &answers[i])
-			if err != nil {
-				late[i] = []string{fmt.Sprintf("member %s (%v)", name, err)}
-			}
-			for _, watcher := range answers[i].Late {
-				late[i] = append(late[i], watcher+" at member "+name)
-			}
-		})
-	}
-	all.Wait()
+	inParallel(members, func(i int, m sdk.Member) {
+		name := cmp.Or(m.Name, strconv.FormatUint(m.ID, 16))
+		err := v.queryDelivery(ctx, httpClient, m.ClientURLs, query, &answers[i])
+		if err != nil {
+			late[i] = []string{fmt.Sprintf("member %s (%v)", name, err)}
+		}
+		for _, watcher := range answers[i].Late {
+			late[i] = append(late[i], watcher+" at member "+name)
+		}
+	})
 	if names := slices.Concat(late...); len(names) > 0 {
 		return 0, &failure{
 			code: exitError, text: "the change is stored, but has not yet reached " + strings.Join(names, ", "),
@@ -110,12 +105,7 @@ func (v *invocation) getJSON(ctx context.Context, httpClient *http.Client, url s
 	if err != nil {
 		return err
 	}
-	switch {
-	case v.g.token != "":
-		q.Header.Set("Authorization", v.g.token)
-	case v.user != "":
-		q.SetBasicAuth(v.user, v.password)
-	}
+	v.g.authorize(q, v.cfg)
 	r, err := httpClient.Do(q)
 	if err != nil {
 		return err

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"sync"
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -107,15 +106,7 @@ const adviceBackupRole = "a snapshot requires the root role, or the role " + aut
 // A member that is cut off from the others would otherwise yield old backups without any error.
 func (v *invocation) mostAdvancedEndpoint(ctx context.Context, client *sdk.Client, endpoints []string) (string, error) {
 	statuses, errs := make([]*pb.StatusResponse, len(endpoints)), make([]error, len(endpoints))
-	var wg sync.WaitGroup
-	for i, e := range endpoints {
-		wg.Go(func() {
-			if statuses[i], errs[i] = v.status(ctx, client, e); errs[i] == nil {
-				errs[i] = v.checkCluster(statuses[i].GetHeader())
-			}
-		})
-	}
-	wg.Wait()
+	inParallel(endpoints, func(i int, e string) { statuses[i], errs[i] = v.status(ctx, client, e) })
 	best := 0
 	for i := range endpoints {
 		if errs[i] == nil && (errs[best] != nil || statuses[i].GetRaftAppliedIndex() > statuses[best].GetRaftAppliedIndex()) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"net/url"
-	"os"
 	"os/signal"
 	"strings"
 	"syscall"
@@ -182,13 +181,4 @@ func (o *options) print(ctx context.Context, cmd *cobra.Command, r *result) erro
 		return fmt.Errorf("bench %s: %d operations failed; most frequent error: %s", r.Load, r.Failed, r.FirstError)
 	}
 	return nil
-}
-
-func isTerminal(w any) bool {
-	f, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	info, err := f.Stat()
-	return err == nil && info.Mode()&os.ModeCharDevice != 0
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/app/bench/h2load"
 	"github.com/musterhq/muster/internal/app/bench/process"
+	"github.com/musterhq/muster/internal/process/terminal"
 )
 
 // A meter measures the CPU time and memory of the servers, and the CPU time of this process.
@@ -182,7 +183,7 @@ type progress struct {
 
 func newProgress(w io.Writer, name string, o *options) *progress {
 	p := &progress{name: name, o: o, start: time.Now()}
-	if isTerminal(w) {
+	if terminal.Is(w) {
 		p.w = w
 	}
 	return p

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/process/help"
+	"github.com/musterhq/muster/internal/process/terminal"
 )
 
 // logOptions holds the flags of `muster backup log`.
@@ -81,7 +82,7 @@ func (o *logOptions) run(ctx context.Context, cmd *cobra.Command) error {
 	}
 	out, show := bufio.NewWriter(cmd.OutOrStdout()), archiveflags.Progress(cmd.ErrOrStderr())
 	// The progress line and the list cannot share a terminal, so the list takes over when it starts.
-	listing, shared := false, archiveflags.IsTerminal(cmd.OutOrStdout())
+	listing, shared := false, terminal.Is(cmd.OutOrStdout())
 	list := func() {
 		if shared && !listing {
 			listing = true

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/process/terminal"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -91,9 +92,11 @@ func (w *writeLoad) run(ctx context.Context) *writeStats {
 		})
 	}
 	begin := time.Now()
-	shown := newProgress(w.progress)
+	shown, visible := terminal.NewProgress(w.progress, true, 0), terminal.Is(w.progress)
 	for i := 0; (w.total == 0 || i < w.total) && w.wait(ctx, begin, i); i++ {
-		shown.update(func() string { return w.progressText(i) })
+		if visible && (i == 0 || shown.Due()) {
+			shown.Show("%s", w.progressText(i))
+		}
 		select {
 		case keys <- fmt.Sprintf("%s%0*x", w.prefix, w.keySize, i):
 		case <-ctx.Done():
@@ -102,7 +105,7 @@ func (w *writeLoad) run(ctx context.Context) *writeStats {
 	close(keys)
 	writers.Wait()
 	t.took = time.Since(begin)
-	shown.done()
+	shown.Clear()
 	return t
 }
 
@@ -113,31 +116,4 @@ func (w *writeLoad) wait(ctx context.Context, begin time.Time, i int) bool {
 	}
 	due := begin.Add(time.Duration(i) * time.Second / time.Duration(w.perSecond))
 	return retry.Sleep(ctx, time.Until(due))
-}
-
-// A progress is a status line that is redrawn in place on a terminal.
-type progress struct {
-	w    io.Writer // nil if the output is not a terminal
-	next time.Time
-}
-
-func newProgress(w io.Writer) *progress {
-	if !isTerminal(w) {
-		w = nil
-	}
-	return &progress{w: w}
-}
-
-func (p *progress) update(text func() string) {
-	if p.w == nil || time.Now().Before(p.next) {
-		return
-	}
-	fmt.Fprintf(p.w, "\r\x1b[K%s", text())
-	p.next = time.Now().Add(time.Second / 2)
-}
-
-func (p *progress) done() {
-	if p.w != nil {
-		fmt.Fprint(p.w, "\r\x1b[K")
-	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/internal/app/keysync"
 	"github.com/musterhq/muster/internal/files/atomicfile"
+	"github.com/musterhq/muster/internal/process/terminal"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -62,7 +63,7 @@ fails instead of replacing a file that has some.`,
 		defer stop()
 		var r exportResult
 		export := func(w io.Writer) (err error) {
-			if !isTerminal(w) {
+			if !terminal.Is(w) {
 				var done func()
 				options.Progress, done = v.keyProgress("Exported %d keys")
 				defer done()

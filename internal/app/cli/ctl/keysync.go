@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/internal/app/keysync"
 	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/process/terminal"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -130,14 +131,12 @@ func (v *invocation) keysync(ctx context.Context) (keysync.Cluster, error) {
 // keyProgress returns a function that reports a number of keys in the given format, and a function
 // that clears the report.
 func (v *invocation) keyProgress(format string) (report func(keys int), done func()) {
-	t := newTransfer(v.err, "")
-	t.interval = min(t.interval, 2*time.Second)
+	p := terminal.NewProgress(v.err, terminal.Is(v.err), 2*time.Second)
 	return func(keys int) {
-		if now := t.now(); now.Sub(t.lastReport) >= t.interval {
-			fmt.Fprint(t.w, t.begin, fmt.Sprintf(format, keys), t.end)
-			t.lastReport, t.shown = now, true
+		if p.Due() {
+			p.Show(format, keys)
 		}
-	}, t.done
+	}, p.Clear
 }
 
 // interruption returns the signal that ended ctx if there is one, and otherwise err.

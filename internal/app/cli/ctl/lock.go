@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/process/terminal"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
 )
@@ -79,7 +80,7 @@ func (v *invocation) skipIfLocked(err error) error {
 	switch {
 	case !errors.Is(err, lock.ErrLocked), errors.Is(err, await.ErrUnrelated):
 		return err
-	case !isTerminal(v.err):
+	case !terminal.Is(v.err):
 		return reported{err, exitLocked} // cron would mail a message from every other host
 	}
 	return &failure{code: exitLocked, text: message(err), hint: "nothing was run; 'muster ctl explain lock NAME' shows the holder"}

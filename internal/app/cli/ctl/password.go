@@ -12,6 +12,8 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/term"
+
+	"github.com/musterhq/muster/internal/process/terminal"
 )
 
 // askPassword prompts for the password of --user.
@@ -29,7 +31,7 @@ func askPassword(v *invocation) (string, error) {
 // AskSecret writes prompt to out and reads one line. The second argument must be a buffered reader
 // of stdin. If stdin is a terminal, the input is not echoed.
 func AskSecret(stdin io.Reader, in *bufio.Reader, out io.Writer, prompt string) (string, error) {
-	if f, ok := stdin.(*os.File); ok && isTerminal(f) {
+	if f, ok := stdin.(*os.File); ok && terminal.Is(f) {
 		state, err := term.MakeRaw(int(f.Fd()))
 		if err != nil {
 			return "", err
@@ -81,10 +83,4 @@ func readRawLine(in *bufio.Reader) (string, error) {
 			line = append(line, c)
 		}
 	}
-}
-
-// isTerminal reports whether a reader or writer is a terminal.
-func isTerminal(stream any) bool {
-	f, ok := stream.(*os.File)
-	return ok && term.IsTerminal(int(f.Fd()))
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/files/agefile"
 	"github.com/musterhq/muster/internal/files/textfile"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/process/terminal"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 )
 
@@ -116,7 +117,7 @@ func (v *invocation) passphrase(file, prompt string) (passphrase string, err err
 	switch {
 	case file != "":
 		passphrase, err = textfile.FirstLine(file)
-	case isTerminal(v.in):
+	case terminal.Is(v.in):
 		// The reader must not buffer the answer to the next prompt.
 		passphrase, err = AskSecret(v.in, bufio.NewReader(oneByteReader{v.in}), v.err, prompt)
 	default:

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/process/terminal"
 )
 
 // A result is the output of a command. Every result supports the simple and fields formats. It also
@@ -80,7 +81,7 @@ type text struct {
 	err      error
 }
 
-func newText(w io.Writer, hex bool) *text { return &text{w: w, hex: hex, terminal: isTerminal(w)} }
+func newText(w io.Writer, hex bool) *text { return &text{w: w, hex: hex, terminal: terminal.Is(w)} }
 
 // printf escapes its arguments, so that user-supplied text cannot control the terminal or forge a
 // line.

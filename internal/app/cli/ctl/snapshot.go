@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -16,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/files/atomicfile"
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/process/terminal"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -77,9 +79,9 @@ With -w json, it prints the file's name, the member's endpoint and its version a
 				ctx, cancel = context.WithTimeout(ctx, g.commandTimeout)
 				defer cancel()
 			}
-			progress := newTransfer(v.err, args[0])
+			progress := terminal.NewProgress(v.err, terminal.Is(v.err), snapshotReportInterval)
 			version, err := fetchSnapshot(ctx, pb.NewMaintenanceClient(conn), args[0], progress)
-			progress.done()
+			progress.Clear()
 			if cause := context.Cause(ctx); err != nil && errors.As(cause, new(signaled)) {
 				return cause
 			}
@@ -129,14 +131,30 @@ func (v *invocation) mostAdvancedEndpoint(ctx context.Context, client *sdk.Clien
 	return endpoints[best], errs[best]
 }
 
-func fetchSnapshot(ctx context.Context, c pb.MaintenanceClient, name string, progress *transfer) (version string, err error) {
+func fetchSnapshot(ctx context.Context, c pb.MaintenanceClient, name string, progress *terminal.Progress) (version string, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := c.Snapshot(ctx, &pb.SnapshotRequest{})
 	if err != nil {
 		return "", err
 	}
-	return saveSnapshot(vfs.OS(), name, progress.track(stream.Recv))
+	return saveSnapshot(vfs.OS(), name, trackSnapshot(progress, name, stream.Recv))
+}
+
+// snapshotReportInterval is the time between progress reports, except on a terminal.
+const snapshotReportInterval = 10 * time.Second
+
+// trackSnapshot wraps recv so that it counts the bytes received and reports progress.
+func trackSnapshot(progress *terminal.Progress, name string, recv func() (*pb.SnapshotResponse, error)) func() (*pb.SnapshotResponse, error) {
+	var received int64
+	return func() (*pb.SnapshotResponse, error) {
+		resp, err := recv()
+		received += int64(len(resp.GetBlob()))
+		if err == nil && progress.Due() {
+			progress.Show("Saving %s: %s of %s", name, phrase.Bytes(received), phrase.Bytes(received+int64(resp.GetRemainingBytes())))
+		}
+		return resp, err
+	}
 }
 
 // saveSnapshot writes the snapshot to a temporary file and renames it to name once it is verified.

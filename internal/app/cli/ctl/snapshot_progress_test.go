@@ -3,28 +3,30 @@ package ctl
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/process/terminal"
 )
 
 func TestSlowSnapshotReportsProgress(t *testing.T) {
 	for _, c := range []struct {
 		name       string
-		begin, end string
+		isTerminal bool
+		interval   time.Duration
 		want       string
 	}{
-		{"in a log", "", "\n", "Saving s.db: 20 MB of 40 MB\nSaving s.db: 40 MB of 40 MB\n"},
-		{"at a terminal", "\r\x1b[K", "", "\r\x1b[KSaving s.db: 20 MB of 40 MB\r\x1b[KSaving s.db: 40 MB of 40 MB\r\x1b[K"},
+		{"in a log", false, snapshotReportInterval, "Saving s.db: 20 MB of 40 MB\nSaving s.db: 40 MB of 40 MB\n"},
+		{"at a terminal", true, time.Second / 2, "\r\x1b[KSaving s.db: 20 MB of 40 MB\r\x1b[KSaving s.db: 40 MB of 40 MB\r\x1b[K"},
 	} {
-		t.Run(c.name, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var out strings.Builder
-			var now time.Time
-			p := newTransfer(&out, "s.db")
-			p.now, p.lastReport, p.begin, p.end = func() time.Time { return now }, now, c.begin, c.end
+			p := terminal.NewProgress(&out, c.isTerminal, snapshotReportInterval)
 			left := uint64(40_000_000)
-			recv := p.track(func() (*pb.SnapshotResponse, error) {
-				now = now.Add(p.interval / 2)
+			recv := trackSnapshot(p, "s.db", func() (*pb.SnapshotResponse, error) {
+				time.Sleep(c.interval / 2)
 				left -= 10_000_000
 				return &pb.SnapshotResponse{Blob: make([]byte, 10_000_000), RemainingBytes: left}, nil
 			})
@@ -33,9 +35,9 @@ func TestSlowSnapshotReportsProgress(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			p.done()
+			p.Clear()
 			if out.String() != c.want {
-				t.Errorf("printed %q, want %q", out.String(), c.want)
+				t.Errorf("%s: printed %q, want %q", c.name, out.String(), c.want)
 			}
 		})
 	}
@@ -43,11 +45,11 @@ func TestSlowSnapshotReportsProgress(t *testing.T) {
 
 func TestFastSnapshotReportsNoProgress(t *testing.T) {
 	var out strings.Builder
-	p := newTransfer(&out, "s.db")
-	if _, err := p.track(func() (*pb.SnapshotResponse, error) { return &pb.SnapshotResponse{Blob: []byte("all")}, nil })(); err != nil {
+	p := terminal.NewProgress(&out, false, snapshotReportInterval)
+	if _, err := trackSnapshot(p, "s.db", func() (*pb.SnapshotResponse, error) { return &pb.SnapshotResponse{Blob: []byte("all")}, nil })(); err != nil {
 		t.Fatal(err)
 	}
-	if p.done(); out.Len() != 0 {
+	if p.Clear(); out.Len() != 0 {
 		t.Errorf("printed %q", out.String())
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/internal/process/proctree"
+	"github.com/musterhq/muster/internal/process/terminal"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -69,7 +70,7 @@ func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd) (stoppe
 	if s.session != nil {
 		deadline, checks = s.session.Deadline(), time.Tick(s.checkInterval())
 	}
-	if s.tree, err = proctree.Start(cmd, isTerminal(v.in), deadline); err != nil {
+	if s.tree, err = proctree.Start(cmd, terminal.Is(v.in), deadline); err != nil {
 		return false, &failure{code: exitError, text: err.Error(), hint: errNotStarted.Error() + "; check its path and permissions", cause: errNotStarted}
 	}
 	var gone <-chan struct{}

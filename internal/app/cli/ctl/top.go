@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/app/inspect"
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/process/terminal"
 )
 
 type topOptions struct {
@@ -52,7 +53,7 @@ func (o *topOptions) run(ctx context.Context, v *invocation, _ []string) error {
 	if o.count < 0 {
 		return badArgs("invalid --count %d: must not be negative", o.count)
 	}
-	screen := isTerminal(v.out) && v.g.format == "simple" && o.count != 1
+	screen := terminal.Is(v.out) && v.g.format == "simple" && o.count != 1
 	if !screen && !v.cmd.Flags().Changed("count") {
 		o.count = 1
 	}

@@ -38,10 +38,7 @@ func authEnableCommand(g *globals) *cobra.Command {
 		Short:   "Enable authentication",
 		Long:    `Enable authentication. The user root must exist, and is granted the root role if necessary.`,
 		Example: `  muster ctl auth enable`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 0 {
-				return badArgs("auth enable command does not accept any arguments")
-			}
+		RunE: g.runWithArgs(0, "auth enable command does not accept any arguments", func(ctx context.Context, v *invocation, _ []string) error {
 			_, err := callAuth(ctx, v, pb.AuthClient.AuthEnable, &pb.AuthEnableRequest{})
 			if isEtcdError(err, rpctypes.ErrGRPCRootRoleNotExist) {
 				if err = grantRootRole(ctx, v); err == nil {
@@ -83,10 +80,7 @@ func authDisableCommand(g *globals) *cobra.Command {
 roles are kept. A cluster that issues its own certificates still requires one, but every enrolled
 machine gets full access.`,
 		Example: `  muster ctl --user root auth disable`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 0 {
-				return badArgs("auth disable command does not accept any arguments")
-			}
+		RunE: g.runWithArgs(0, "auth disable command does not accept any arguments", func(ctx context.Context, v *invocation, _ []string) error {
 			if _, err := v.open(ctx); err != nil {
 				return err
 			}
@@ -110,10 +104,7 @@ func authStatusCommand(g *globals) *cobra.Command {
 		Long: `Show whether authentication is enabled, and the auth revision, which increases with every change to
 users and roles.`,
 		Example: `  muster ctl auth status`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 0 {
-				return badArgs("auth status command does not accept any arguments")
-			}
+		RunE: g.runWithArgs(0, "auth status command does not accept any arguments", func(ctx context.Context, v *invocation, _ []string) error {
 			return callAuthAndPrint(ctx, v, pb.AuthClient.AuthStatus, &pb.AuthStatusRequest{}, func(r *pb.AuthStatusResponse) result {
 				return authResult{
 					r, func(t *text) {

@@ -19,10 +19,7 @@ Current values are kept.`,
 		Example: `  # show the current revision, then discard the history before it
   muster ctl endpoint status -w fields
   muster ctl compaction 4711`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 1 {
-				return badArgs("compaction command needs 1 argument")
-			}
+		RunE: g.runWithArgs(1, "compaction command needs 1 argument", func(ctx context.Context, v *invocation, args []string) error {
 			rev, err := strconv.ParseInt(args[0], 10, 64)
 			if err != nil {
 				return &failure{code: exitError, text: err.Error(), hint: "REVISION must be a number; 'endpoint status -w fields' shows the current revision"}

@@ -22,10 +22,7 @@ two seconds.`,
   muster ctl completion fish | source`,
 		DisableFlagsInUseLine: true,
 		ValidArgs:             []string{"bash", "zsh", "fish", "powershell"},
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 1 {
-				return badArgs("completion needs one argument: bash, zsh, fish or powershell")
-			}
+		RunE: g.runWithArgs(1, "completion needs one argument: bash, zsh, fish or powershell", func(ctx context.Context, v *invocation, args []string) error {
 			root := v.cmd.Root()
 			switch args[0] {
 			case "bash":

@@ -72,6 +72,16 @@ func (g *globals) run(fn func(context.Context, *invocation, []string) error) fun
 	}
 }
 
+// runWithArgs is like run, but fails with the text usage unless there are exactly n arguments.
+func (g *globals) runWithArgs(n int, usage string, fn func(context.Context, *invocation, []string) error) func(*cobra.Command, []string) error {
+	return g.run(func(ctx context.Context, v *invocation, args []string) error {
+		if len(args) != n {
+			return badArgs("%s", usage)
+		}
+		return fn(ctx, v, args)
+	})
+}
+
 // runPrinting is like run, for a command that prints results. The shape argument is an empty value
 // of the command's result type. With it, an unsupported output format can be rejected before any
 // request is sent.

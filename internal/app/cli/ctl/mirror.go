@@ -55,10 +55,7 @@ The number of changes applied is printed every 30 seconds. To resume after an in
 --rev to the revision after the last one copied.`,
 		Example: `  muster ctl make-mirror https://standby:2379 --dest-cacert standby-ca.pem
   muster ctl make-mirror standby:2379 --prefix app/ --dest-prefix copy/app/`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 1 {
-				return badArgs("make-mirror takes one destination argument")
-			}
+		RunE: g.runWithArgs(1, "make-mirror takes one destination argument", func(ctx context.Context, v *invocation, args []string) error {
 			if m.noDestPrefix && m.destPrefix != "" {
 				return badArgs("`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one")
 			}

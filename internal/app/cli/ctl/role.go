@@ -30,10 +30,7 @@ func roleAddCommand(g *globals) *cobra.Command {
 		Short:   "Add a role",
 		Long:    `Add a role with no permissions.`,
 		Example: `  muster ctl role add app`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 1 {
-				return badArgs("role add command requires role name as its argument")
-			}
+		RunE: g.runWithArgs(1, "role add command requires role name as its argument", func(ctx context.Context, v *invocation, args []string) error {
 			return callAuthAndPrint(ctx, v, pb.AuthClient.RoleAdd, &pb.AuthRoleAddRequest{Name: args[0]},
 				confirmation[*pb.AuthRoleAddResponse](fmt.Sprintf("Role %s created", args[0])))
 		}),
@@ -46,10 +43,7 @@ func roleDeleteCommand(g *globals) *cobra.Command {
 		Short:   "Delete a role",
 		Long:    `Delete a role and revoke it from all users.`,
 		Example: `  muster ctl role delete app`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 1 {
-				return badArgs("role delete command requires role name as its argument")
-			}
+		RunE: g.runWithArgs(1, "role delete command requires role name as its argument", func(ctx context.Context, v *invocation, args []string) error {
 			return callAuthAndPrint(ctx, v, pb.AuthClient.RoleDelete, &pb.AuthRoleDeleteRequest{Role: args[0]},
 				confirmation[*pb.AuthRoleDeleteResponse](fmt.Sprintf("Role %s deleted", args[0])))
 		}),
@@ -62,10 +56,7 @@ func roleGetCommand(g *globals) *cobra.Command {
 		Short:   "Show a role's permissions",
 		Long:    `Show a role's permissions.`,
 		Example: `  muster ctl role get app`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 1 {
-				return badArgs("role get command requires role name as its argument")
-			}
+		RunE: g.runWithArgs(1, "role get command requires role name as its argument", func(ctx context.Context, v *invocation, args []string) error {
 			return callAuthAndPrint(ctx, v, pb.AuthClient.RoleGet, &pb.AuthRoleGetRequest{Role: args[0]},
 				func(r *pb.AuthRoleGetResponse) result { return roleResult{r, args[0]} })
 		}),
@@ -78,10 +69,7 @@ func roleListCommand(g *globals) *cobra.Command {
 		Short:   "List the roles",
 		Long:    `List the roles by name.`,
 		Example: `  muster ctl role list`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 0 {
-				return badArgs("role list command requires no arguments")
-			}
+		RunE: g.runWithArgs(0, "role list command requires no arguments", func(ctx context.Context, v *invocation, _ []string) error {
 			return callAuthAndPrint(ctx, v, pb.AuthClient.RoleList, &pb.AuthRoleListRequest{}, nameList("Roles", (*pb.AuthRoleListResponse).GetRoles))
 		}),
 	}

@@ -47,10 +47,7 @@ With authentication enabled, the user needs the root role or the role muster-bac
 With a profile and no --endpoints, the command chooses the reachable member with the newest data.
 With -w json, it prints the file's name, the member's endpoint and its version as JSON.`,
 		Example: `  muster ctl --endpoints a:2379 snapshot save backup-$(date +%Y%m%d-%H%M%S).db`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 1 {
-				return badArgs("snapshot save expects one argument <filename>")
-			}
+		RunE: g.runWithArgs(1, "snapshot save expects one argument <filename>", func(ctx context.Context, v *invocation, args []string) error {
 			client, endpoints, err := v.routes(ctx)
 			if err != nil {
 				return err

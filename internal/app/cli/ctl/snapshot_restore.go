@@ -38,10 +38,7 @@ is restored twice. --bump-revision adds a fixed amount instead; 0 keeps the revi
   muster ctl snapshot restore backup.db --data-dir m1 --name m1 \
     --initial-advertise-peer-urls http://a:2380 \
     --initial-cluster m1=http://a:2380,m2=http://b:2380,m3=http://c:2380`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 1 {
-				return badArgs("snapshot restore requires exactly one argument")
-			}
+		RunE: g.runWithArgs(1, "snapshot restore requires exactly one argument", func(ctx context.Context, v *invocation, args []string) error {
 			if flags.Member.DataDir == "" && strings.HasPrefix(v.cmd.Root().Name(), "etcd") {
 				// Use the same default data directory as a member whose binary is named etcd.
 				flags.Member.DataDir = flags.Member.Name + ".etcd"

@@ -42,10 +42,7 @@ to other users of the machine.`,
   muster ctl user add web-1 --no-password
   # the password from a file
   muster ctl user add alice --interactive=false < password`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 1 {
-				return badArgs("user add command requires user name as its argument")
-			}
+		RunE: g.runWithArgs(1, "user add command requires user name as its argument", func(ctx context.Context, v *invocation, args []string) error {
 			req := &pb.AuthUserAddRequest{Name: args[0], Password: password, Options: &authpb.UserAddOptions{NoPassword: noPassword}}
 			if password == "" && v.cmd.Flags().Changed("new-user-password") {
 				return emptyPasswordError("--new-user-password is empty", "omit the flag to be prompted")
@@ -80,10 +77,7 @@ func userDeleteCommand(g *globals) *cobra.Command {
 		Short:   "Delete a user",
 		Long:    `Delete a user. The user's access ends immediately.`,
 		Example: `  muster ctl user delete alice`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 1 {
-				return badArgs("user delete command requires user name as its argument")
-			}
+		RunE: g.runWithArgs(1, "user delete command requires user name as its argument", func(ctx context.Context, v *invocation, args []string) error {
 			return callAuthAndPrint(ctx, v, pb.AuthClient.UserDelete, &pb.AuthUserDeleteRequest{Name: args[0]},
 				confirmation[*pb.AuthUserDeleteResponse](fmt.Sprintf("User %s deleted", args[0])))
 		}),
@@ -139,10 +133,7 @@ func userListCommand(g *globals) *cobra.Command {
 		Short:   "List the users",
 		Long:    `List the users by name.`,
 		Example: `  muster ctl user list`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 0 {
-				return badArgs("user list command requires no arguments")
-			}
+		RunE: g.runWithArgs(0, "user list command requires no arguments", func(ctx context.Context, v *invocation, _ []string) error {
 			return callAuthAndPrint(ctx, v, pb.AuthClient.UserList, &pb.AuthUserListRequest{}, nameList("Users", (*pb.AuthUserListResponse).GetUsers))
 		}),
 	}
@@ -155,10 +146,7 @@ func userPasswordCommand(g *globals) *cobra.Command {
 		Short:   "Change a user's password",
 		Long:    `Change a user's password. Clients that logged in with the old password must log in again.`,
 		Example: `  muster ctl user passwd alice`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 1 {
-				return badArgs("user passwd command requires user name as its argument")
-			}
+		RunE: g.runWithArgs(1, "user passwd command requires user name as its argument", func(ctx context.Context, v *invocation, args []string) error {
 			password, err := newPassword(v, args[0], interactive)
 			if err != nil {
 				return err
@@ -177,10 +165,7 @@ func userGrantRoleCommand(g *globals) *cobra.Command {
 		Short:   "Grant a role to a user",
 		Long:    `Grant a role to a user.`,
 		Example: `  muster ctl user grant-role alice app`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 2 {
-				return badArgs("user grant command requires user name and role name as its argument")
-			}
+		RunE: g.runWithArgs(2, "user grant command requires user name and role name as its argument", func(ctx context.Context, v *invocation, args []string) error {
 			return callAuthAndPrint(ctx, v, pb.AuthClient.UserGrantRole, &pb.AuthUserGrantRoleRequest{User: args[0], Role: args[1]},
 				confirmation[*pb.AuthUserGrantRoleResponse](fmt.Sprintf("Role %s is granted to user %s", args[1], args[0])))
 		}),
@@ -193,10 +178,7 @@ func userRevokeRoleCommand(g *globals) *cobra.Command {
 		Short:   "Revoke a role from a user",
 		Long:    `Revoke a role from a user. This takes effect immediately, including for running watches.`,
 		Example: `  muster ctl user revoke-role alice app`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 2 {
-				return badArgs("user revoke-role requires user name and role name as its argument")
-			}
+		RunE: g.runWithArgs(2, "user revoke-role requires user name and role name as its argument", func(ctx context.Context, v *invocation, args []string) error {
 			return callAuthAndPrint(ctx, v, pb.AuthClient.UserRevokeRole, &pb.AuthUserRevokeRoleRequest{Name: args[0], Role: args[1]},
 				confirmation[*pb.AuthUserRevokeRoleResponse](fmt.Sprintf("Role %s is revoked from user %s", args[1], args[0])))
 		}),

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net"
@@ -16,12 +17,17 @@ import (
 
 // A meter measures the CPU time and memory of the servers, and the CPU time of this process.
 type meter struct {
-	pids         []int // empty if the servers are not local
-	server, self time.Duration
-	user, kernel uint64 // the servers' CPU time in clock ticks
+	pids        []int // empty if the servers are not local
+	start, stop reading
+	resident    int64 // resident memory at the start
+	err         error
+}
+
+// A reading holds counters that only increase.
+type reading struct {
+	server, self time.Duration // CPU time
+	user, kernel uint64        // the servers' CPU time in clock ticks
 	woken        int64
-	resident     int64 // resident memory at the start
-	err          error
 }
 
 // newMeter finds the servers' processes. If a server is remote, only the generator is measured.
@@ -73,41 +79,18 @@ func isLocal(host string) bool {
 	})
 }
 
-func (m *meter) cpu() (server, self time.Duration) {
+func (m *meter) read() (r reading) {
 	for _, pid := range m.pids {
-		d, err := process.CPU(pid)
-		if err != nil {
-			m.err = err
-		}
-		server += d
+		cpu, cpuErr := process.CPU(pid)
+		user, kernel, ticksErr := process.Ticks(pid)
+		woken, wokenErr := process.WakeUps(pid)
+		r.server, r.user, r.kernel, r.woken = r.server+cpu, r.user+user, r.kernel+kernel, r.woken+woken
+		m.err = cmp.Or(wokenErr, ticksErr, cpuErr, m.err)
 	}
 	// This error can be ignored: if process.CPU fails here, it has also failed for the servers
 	// above, and that error is recorded.
-	self, _ = process.CPU(os.Getpid())
-	return server, self
-}
-
-// ticks returns the servers' user and kernel time in clock ticks.
-func (m *meter) ticks() (user, kernel uint64) {
-	for _, pid := range m.pids {
-		u, k, err := process.Ticks(pid)
-		if err != nil {
-			m.err = err
-		}
-		user, kernel = user+u, kernel+k
-	}
-	return user, kernel
-}
-
-func (m *meter) wakeUps() (total int64) {
-	for _, pid := range m.pids {
-		n, err := process.WakeUps(pid)
-		if err != nil {
-			m.err = err
-		}
-		total += n
-	}
-	return total
+	r.self, _ = process.CPU(os.Getpid())
+	return r
 }
 
 func (m *meter) begin() {
@@ -115,18 +98,10 @@ func (m *meter) begin() {
 		_ = process.ResetPeak(pid) // on failure, the peak covers the whole process lifetime
 	}
 	m.resident = m.memory().Resident
-	m.server, m.self = m.cpu()
-	m.user, m.kernel = m.ticks()
-	m.woken = m.wakeUps()
+	m.start = m.read()
 }
 
-func (m *meter) end() {
-	server, self := m.cpu()
-	m.server, m.self = server-m.server, self-m.self
-	user, kernel := m.ticks()
-	m.user, m.kernel = user-m.user, kernel-m.kernel
-	m.woken = m.wakeUps() - m.woken
-}
+func (m *meter) end() { m.stop = m.read() }
 
 // memory returns the total memory of the servers.
 func (m *meter) memory() (total process.Memory) {
@@ -154,7 +129,7 @@ func (m *meter) result(name string, r *h2load.Report) *result {
 
 // costs adds the per-operation costs of the servers and the generator to res.
 func (m *meter) costs(res *result) {
-	res.GeneratorMicros = perOperation(m.self, res.Operations)
+	res.GeneratorMicros = perOperation(m.stop.self-m.start.self, res.Operations)
 	if len(m.pids) == 0 {
 		return
 	}
@@ -163,9 +138,10 @@ func (m *meter) costs(res *result) {
 		res.Note = "cannot measure the server: " + m.err.Error()
 		return
 	}
-	res.ServerMicros = perOperation(m.server, res.Operations)
-	res.ServerWakeUps = float64(m.woken) / float64(max(res.Operations, 1))
-	res.KernelShare = float64(m.kernel) / float64(max(m.user+m.kernel, 1))
+	res.ServerMicros = perOperation(m.stop.server-m.start.server, res.Operations)
+	res.ServerWakeUps = float64(m.stop.woken-m.start.woken) / float64(max(res.Operations, 1))
+	user, kernel := m.stop.user-m.start.user, m.stop.kernel-m.start.kernel
+	res.KernelShare = float64(kernel) / float64(max(user+kernel, 1))
 	res.ServerPIDs, res.ServerResident, res.ServerPeak, res.ServerAdded = m.pids, mem.Resident, mem.Peak, mem.Peak-m.resident
 }
 

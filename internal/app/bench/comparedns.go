@@ -23,7 +23,6 @@ import (
 type dnsComparison struct {
 	comparison
 	total int
-	costs dnsCosts
 }
 
 // The servers, in the order of the table's columns.
@@ -41,7 +40,7 @@ const dnsTarget = 0.15
 
 func compareDNSCommand() *cobra.Command {
 	// One percent of the queries may fail, because UDP can lose packets.
-	c := dnsComparison{comparison: comparison{binaries: map[string]string{}, mayFail: 0.01}, costs: dnsCosts{}}
+	c := dnsComparison{comparison: comparison{binaries: map[string]string{}, results: measurements{}, mayFail: 0.01}}
 	var coredns string
 	cmd := &cobra.Command{
 		Use:   "compare-dns --coredns PATH",
@@ -76,18 +75,10 @@ Each server runs alone on the first core. The load generator runs on the second.
 	return cmd
 }
 
-// dnsCosts holds the CPU time per query, with one value for each round.
-type dnsCosts map[dnsCost][]float64
-
-type dnsCost struct {
-	question, kind string
-	userOnly       bool // excludes time in the kernel
-}
-
-// medians returns the median cost of each server, in the order of the table's columns.
-func (c dnsCosts) medians(question string, userOnly bool) (all [3]float64) {
+// medians returns the median cost of a question for each of dnsServers.
+func (c *dnsComparison) medians(question, what string) (all [3]float64) {
 	for i, kind := range dnsServers {
-		all[i] = median(c[dnsCost{question, kind, userOnly}])
+		all[i] = median(c.results[metric{name: question, what: what}].values[kind])
 	}
 	return all
 }
@@ -107,7 +98,7 @@ func (c *dnsComparison) run(cmd *cobra.Command) error {
 	fmt.Fprintf(&b, "server CPU per query in µs, in total and outside the kernel; medians of %d rounds\n\n", c.rounds)
 	t := newTable(&b, c.output, "question", coreDNSFile, coreDNSCache, musterDNS, "Muster / cache", "target", "")
 	for _, q := range questions {
-		all, user := c.costs.medians(q.name, false), c.costs.medians(q.name, true)
+		all, user := c.medians(q.name, "total"), c.medians(q.name, "outside the kernel")
 		t.row(q.qtype+" "+q.name, figure(all[0]), figure(all[1]), figure(all[2]), fmt.Sprintf("%.3f", all[2]/all[1]), fmt.Sprintf("≤ %.2f", dnsTarget), verdict(all[2] <= dnsTarget*all[1]))
 		t.row("… outside the kernel", figure(user[0]), figure(user[1]), figure(user[2]), fmt.Sprintf("%.3f", user[2]/user[1]), "", "")
 	}
@@ -144,10 +135,8 @@ func (c *dnsComparison) measure(ctx context.Context, kind, dir string) (err erro
 		if err != nil {
 			return err
 		}
-		for userOnly, share := range map[bool]float64{false: 0, true: res.KernelShare} {
-			k := dnsCost{q.name, kind, userOnly}
-			c.costs[k] = append(c.costs[k], res.ServerMicros*(1-share))
-		}
+		c.results.add(metric{name: q.name, what: "total"}, kind, res.ServerMicros)
+		c.results.add(metric{name: q.name, what: "outside the kernel"}, kind, res.ServerMicros*(1-res.KernelShare))
 	}
 	return nil
 }

@@ -82,6 +82,9 @@ func (o *options) addRunFlags(f *pflag.FlagSet, total int, noun string) {
 	f.StringVarP(&o.output, "write-out", "w", "simple", "output format: simple or json")
 }
 
+// preRun adapts resolve to a PreRunE function.
+func (o *options) preRun(cmd *cobra.Command, _ []string) error { return o.resolve(cmd) }
+
 // resolve validates the flags and sets o.addrs and o.access.
 func (o *options) resolve(cmd *cobra.Command) (err error) {
 	f := cmd.Flags()

@@ -34,10 +34,8 @@ from changing a service until each watcher receives the change. Memory per insta
 including the stored record and the catalog; it requires a member with --enable-pprof. All instances are removed afterwards.`,
 		Example: "  muster bench discovery --instances 100000 --watchers 10000",
 		Args:    cobra.NoArgs,
+		PreRunE: l.o.preRun,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := l.o.resolve(cmd); err != nil {
-				return err
-			}
 			if l.instances < 1 || l.perService < 1 || l.watchers < 1 || l.updateCount < 1 || l.o.conns < 1 || l.o.total < 1 {
 				return usagef("--instances, --per-service, --watchers, --updates, --conns and --total must be at least 1")
 			}

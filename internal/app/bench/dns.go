@@ -25,10 +25,8 @@ func dnsCommand() *cobra.Command {
 		Short:   "Send DNS queries over UDP",
 		Example: "  muster bench dns web.svc.muster.internal --type SRV --server 127.0.0.1:8600",
 		Args:    cobra.MinimumNArgs(1),
+		PreRunE: o.preRun,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := o.resolve(cmd); err != nil {
-				return err
-			}
 			cfg.Names, cfg.Connections, cfg.Total, cfg.Duration = args, o.conns, o.total, o.duration
 			for _, name := range types {
 				t, ok := dns.StringToType[strings.ToUpper(name)]

@@ -24,13 +24,11 @@ func leaseCommand() *cobra.Command {
 	var o options
 	var ttl int64
 	cmd := &cobra.Command{
-		Use:   "lease",
-		Short: "Renew leases, with one lease and one stream per client",
-		Args:  cobra.NoArgs,
+		Use:     "lease",
+		Short:   "Renew leases, with one lease and one stream per client",
+		Args:    cobra.NoArgs,
+		PreRunE: o.preRun,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := o.resolve(cmd); err != nil {
-				return err
-			}
 			if ttl < 1 {
 				return usagef("--ttl %d: use 1 or more seconds", ttl)
 			}

@@ -39,10 +39,8 @@ func putCommand() *cobra.Command {
 		Short:   "Put keys",
 		Example: "  muster bench put --total 200000 --key-space-size 100000\n  muster bench put --sequential-keys --total 1000000 --key-space-size 1000000 \\\n    --val-size 100",
 		Args:    cobra.NoArgs,
+		PreRunE: o.preRun,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := o.resolve(cmd); err != nil {
-				return err
-			}
 			if err := p.validate(); err != nil {
 				return err
 			}

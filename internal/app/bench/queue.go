@@ -34,10 +34,8 @@ An operation is one item that was put, claimed and acked; its latency counts fro
 runs with etcd's client and queue recipe on the same servers; 'make bench-recipes' builds that program.`,
 		Example: "  muster bench queue --consumers 50\n  muster bench queue --etcd-recipes bin/bench-etcd-recipes --total 2000",
 		Args:    cobra.NoArgs,
+		PreRunE: q.o.preRun,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := q.o.resolve(cmd); err != nil {
-				return err
-			}
 			if q.producers < 1 || q.consumers < 1 || q.batch < 1 || q.o.conns < 1 || q.valueSize < stampSize {
 				return usagef("--producers, --consumers, --batch and --conns must be at least 1, and --val-size at least %d", stampSize)
 			}

@@ -106,11 +106,9 @@ func rangeCommand() *cobra.Command {
   muster bench range "" --from-key --limit 100 --clients 1 --conns 1 --total 50
   muster bench range --limit 500 --clients 1 --conns 1 --total 200
   muster bench range "" --from-key --stream --clients 1 --conns 1 --total 1`,
-		Args: cobra.MaximumNArgs(2),
+		Args:    cobra.MaximumNArgs(2),
+		PreRunE: o.preRun,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := o.resolve(cmd); err != nil {
-				return err
-			}
 			if err := r.resolve(args); err != nil {
 				return err
 			}

@@ -28,10 +28,8 @@ func topicCommand() *cobra.Command {
 An operation is one message delivered to one subscriber; its latency counts from before it was published.`,
 		Example: "  muster bench topic --subscribers 1000 --total 200",
 		Args:    cobra.NoArgs,
+		PreRunE: t.o.preRun,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := t.o.resolve(cmd); err != nil {
-				return err
-			}
 			if t.subscribers < 1 || t.o.conns < 1 || t.valueSize < stampSize {
 				return usagef("--subscribers and --conns must be at least 1, and --val-size at least %d", stampSize)
 			}

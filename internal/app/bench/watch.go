@@ -39,11 +39,9 @@ func watchCommand() *cobra.Command {
 An operation is one event delivered to one watcher; its latency counts from before the put.
 Watchers of a connection share a stream. A put waits while --window earlier puts have not yet
 been delivered to all their watchers.`,
-		Args: cobra.NoArgs,
+		Args:    cobra.NoArgs,
+		PreRunE: o.preRun,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := o.resolve(cmd); err != nil {
-				return err
-			}
 			if err := w.resolve(&o); err != nil {
 				return err
 			}

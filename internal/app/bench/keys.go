@@ -6,7 +6,8 @@ import (
 	"sync/atomic"
 
 	"github.com/spf13/pflag"
-	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/musterhq/muster/internal/base/pbwire"
 )
 
 // A keyspace is the set of keys that a load uses. Keys are zero-padded decimal numbers, so they are
@@ -67,12 +68,8 @@ const (
 
 // putRequest returns an encoded PutRequest with an all-zero key, and the offset of the key.
 func putRequest(keySize int, value []byte) (message []byte, keyAt int) {
-	message = protowire.AppendTag(nil, fieldKey, protowire.BytesType)
-	message = protowire.AppendVarint(message, uint64(keySize))
-	keyAt = len(message)
-	message = append(message, strings.Repeat("0", keySize)...)
-	message = protowire.AppendTag(message, fieldPutValue, protowire.BytesType)
-	return protowire.AppendBytes(message, value), keyAt
+	message = pbwire.AppendBytes(nil, fieldKey, []byte(strings.Repeat("0", keySize)))
+	return pbwire.AppendBytes(message, fieldPutValue, value), len(message) - keySize
 }
 
 // randomValue returns a random printable value of the given size in bytes.

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/internal/app/bench/h2load"
+	"github.com/musterhq/muster/internal/base/pbwire"
 )
 
 const (
@@ -48,10 +49,7 @@ func (o *options) keepAlive(cmd *cobra.Command, ttl int64) (err error) {
 	ctx, stop := interruptible(cmd)
 	defer stop()
 	if err := o.eachLease(ctx, grantMethod, func(dst []byte, i int64) []byte {
-		dst = protowire.AppendTag(dst, 1, protowire.VarintType)
-		dst = protowire.AppendVarint(dst, uint64(ttl))
-		dst = protowire.AppendTag(dst, 2, protowire.VarintType)
-		return protowire.AppendVarint(dst, uint64(base+i))
+		return pbwire.AppendInt(pbwire.AppendInt(dst, 1, ttl), 2, base+i)
 	}); err != nil {
 		return fmt.Errorf("grant leases: %w", err)
 	}
@@ -60,8 +58,7 @@ func (o *options) keepAlive(cmd *cobra.Command, ttl int64) (err error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 		defer cancel()
 		if rerr := o.eachLease(ctx, revokeMethod, func(dst []byte, i int64) []byte {
-			dst = protowire.AppendTag(dst, 1, protowire.VarintType)
-			return protowire.AppendVarint(dst, uint64(base+i))
+			return pbwire.AppendInt(dst, 1, base+i)
 		}); rerr != nil {
 			err = errors.Join(err, fmt.Errorf("revoke leases: %w", rerr))
 		}
@@ -71,8 +68,7 @@ func (o *options) keepAlive(cmd *cobra.Command, ttl int64) (err error) {
 	cfg.Next = func(conn int) func(int, []byte) []byte {
 		first := int64(conn*(o.clients/o.conns) + min(conn, o.clients%o.conns))
 		return func(client int, dst []byte) []byte {
-			dst = protowire.AppendTag(dst, 1, protowire.VarintType)
-			return protowire.AppendVarint(dst, uint64(base+first+int64(client)))
+			return pbwire.AppendInt(dst, 1, base+first+int64(client))
 		}
 	}
 	cfg.Receive = func(int) func(int, []byte, time.Duration) error {

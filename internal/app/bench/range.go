@@ -3,9 +3,9 @@ package bench
 import (
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/base/pbwire"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -68,14 +68,13 @@ func (r *ranges) requests(seed uint64) (func(conn int) func(client int, dst []by
 	if err != nil {
 		return nil, err
 	}
-	message := protowire.AppendTag(nil, fieldKey, protowire.BytesType)
 	if r.explicit {
-		message = append(protowire.AppendString(message, r.key), rest...)
+		message := append(pbwire.AppendBytes(nil, fieldKey, []byte(r.key)), rest...)
 		return func(int) func(int, []byte) []byte {
 			return func(_ int, dst []byte) []byte { return append(dst, message...) }
 		}, nil
 	}
-	message = protowire.AppendBytes(message, make([]byte, r.size))
+	message := pbwire.AppendBytes(nil, fieldKey, make([]byte, r.size))
 	keyAt := len(message) - r.size
 	message = append(message, rest...)
 	return func(conn int) func(int, []byte) []byte {

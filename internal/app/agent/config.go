@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/client/connect"
+	"github.com/musterhq/muster/internal/client/daemonid"
 	"github.com/musterhq/muster/internal/files/yamlfile"
 	"github.com/musterhq/muster/internal/identity/clientenv"
 	"github.com/musterhq/muster/internal/process/config"
@@ -108,7 +108,7 @@ func loadSettings(commandLine assignments, getenv func(string) string) (*setting
 	if c.enroll.anyEndpoints = len(c.access.Endpoints) == 0; c.enroll.anyEndpoints {
 		c.access.Endpoints = []string{cmp.Or(clientenv.Endpoints(getenv), registrar.DefaultEndpoint)}
 	}
-	c.dataDir = cmp.Or(c.dataDir, defaultDataDir(getenv))
+	c.dataDir = cmp.Or(c.dataDir, daemonid.DefaultDataDir(systemDataDir, getenv))
 	return c, nil
 }
 
@@ -134,14 +134,6 @@ func (c *settings) useStore(s registrar.StoreConfig) {
 	}
 	a.CA, a.Cert, a.Key = cmp.Or(a.CA, s.TLS.CA), cmp.Or(a.Cert, s.TLS.Cert), cmp.Or(a.Key, s.TLS.Key)
 	a.User, a.PasswordFile = cmp.Or(a.User, s.User), cmp.Or(a.PasswordFile, s.PasswordFile)
-}
-
-func defaultDataDir(getenv func(string) string) string {
-	home := cmp.Or(getenv("HOME"), getenv("USERPROFILE"))
-	if os.Geteuid() == 0 || home == "" {
-		return systemDataDir
-	}
-	return filepath.Join(cmp.Or(getenv("XDG_STATE_HOME"), filepath.Join(home, ".local", "state")), "muster-agent")
 }
 
 // path returns the path of a file in the data directory, or "" if there is no data directory.

@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/client/daemonid"
 	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/process/systemd"
 )
@@ -51,7 +52,7 @@ func (r *controlClient) socket() (string, error) {
 		dir = strings.Join(inFile["data-dir"].values, "")
 	}
 	if dir == "" {
-		dir = defaultDataDir(config.Getenv)
+		dir = daemonid.DefaultDataDir(systemDataDir, config.Getenv)
 		if !pathExists(filepath.Join(dir, controlSocket)) && pathExists(systemDataDir) {
 			dir = systemDataDir
 		}

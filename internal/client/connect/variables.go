@@ -74,3 +74,18 @@ func normalizeNames(environ []string) []string {
 	}
 	return environ
 }
+
+// BindDaemonFlags sets the flags that were not given from the variables that lookup finds, except
+// for --help and the skipped flags. If one of the credential flags was given, all of them are
+// skipped, so that two sets of credentials are never mixed.
+func BindDaemonFlags(f *pflag.FlagSet, lookup config.Lookup, credentials []string, skipped ...string) error {
+	if slices.ContainsFunc(credentials, f.Changed) {
+		skipped = slices.Concat(skipped, credentials)
+	}
+	return config.Bind(f, func(flag string) (name, value string) {
+		if flag == "help" || slices.Contains(skipped, flag) {
+			return "", ""
+		}
+		return lookup(flag)
+	})
+}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -156,4 +157,15 @@ func (s *Stored) Open(ctx context.Context, name string, endpoints []string, log 
 func withEndpoints(t enroll.Token, endpoints []string) enroll.Token {
 	t.Addresses = exchange.Addresses(slices.Concat(endpoints, t.Addresses))
 	return t
+}
+
+// DefaultDataDir returns the directory in which a daemon keeps its identity and its other state:
+// systemDir for root and for a user without a home, and otherwise a directory of the same name in
+// the user's state directory.
+func DefaultDataDir(systemDir string, getenv func(string) string) string {
+	home := cmp.Or(getenv("HOME"), getenv("USERPROFILE"))
+	if os.Geteuid() == 0 || home == "" {
+		return systemDir
+	}
+	return filepath.Join(cmp.Or(getenv("XDG_STATE_HOME"), filepath.Join(home, ".local", "state")), filepath.Base(systemDir))
 }

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"slices"
 	"syscall"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/internal/app/agent"
 	"github.com/musterhq/muster/internal/app/backup"
+	"github.com/musterhq/muster/internal/client/connect"
 	"github.com/musterhq/muster/internal/files/blob"
 	"github.com/musterhq/muster/internal/identity/certmetric"
 	"github.com/musterhq/muster/internal/keyspace/backupstatus"
@@ -99,17 +99,7 @@ from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from the AWS credentials fi
 
 // bindRunVariables sets the flags that were not given from their environment variables.
 func bindRunVariables(f *pflag.FlagSet, getenv func(string) string) error {
-	skipped := []string{"help"}
-	if slices.ContainsFunc(credentialFlags, f.Changed) {
-		skipped = append(skipped, credentialFlags...) // never mix two sets of credentials
-	}
-	lookup := config.Prefixed(getenv, runVariablePrefix)
-	return config.Bind(f, func(flag string) (name, value string) {
-		if slices.Contains(skipped, flag) {
-			return "", ""
-		}
-		return lookup(flag)
-	})
+	return connect.BindDaemonFlags(f, config.Prefixed(getenv, runVariablePrefix), credentialFlags)
 }
 
 // validate completes and checks the options, without contacting the storage.

@@ -51,11 +51,7 @@ func (c *clusterAccess) addFlags(f *pflag.FlagSet) {
 }
 
 func (c *clusterAccess) directory() string {
-	home := cmp.Or(config.Getenv("HOME"), config.Getenv("USERPROFILE"))
-	if c.dataDir != "" || os.Geteuid() == 0 || home == "" {
-		return cmp.Or(c.dataDir, systemDataDir)
-	}
-	return filepath.Join(cmp.Or(config.Getenv("XDG_STATE_HOME"), filepath.Join(home, ".local", "state")), "muster-backup")
+	return cmp.Or(c.dataDir, daemonid.DefaultDataDir(systemDataDir, config.Getenv))
 }
 
 // load reads the identity and the token, or else finds the profile, and checks the settings.

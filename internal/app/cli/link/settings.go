@@ -4,14 +4,13 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/client/connect"
 	"github.com/musterhq/muster/internal/client/daemonid"
 	"github.com/musterhq/muster/internal/identity/clientenv"
 	"github.com/musterhq/muster/internal/identity/enroll"
@@ -34,31 +33,14 @@ var credentialFlags = []string{"cacert", "cert", "key", "user", "password-file",
 
 // bindVariables sets the flags that were not given from their environment variables.
 func bindVariables(f *pflag.FlagSet, getenv func(string) string) error {
-	// --accept-source is for one start only, so it must not linger in an environment file.
-	skipped := []string{"accept-source", "help", "keys"}
-	if slices.ContainsFunc(credentialFlags, f.Changed) {
-		skipped = append(skipped, credentialFlags...) // never mix two sets of credentials
-	}
 	lookup := config.Prefixed(getenv, variablePrefix)
 	if _, pairs := lookup("keys"); !f.Changed("keys") {
 		for pair := range strings.FieldsSeq(pairs) {
 			_ = f.Set("keys", pair) // any string is accepted
 		}
 	}
-	return config.Bind(f, func(flag string) (name, value string) {
-		if slices.Contains(skipped, flag) {
-			return "", ""
-		}
-		return lookup(flag)
-	})
-}
-
-func defaultDataDir(getenv func(string) string) string {
-	home := cmp.Or(getenv("HOME"), getenv("USERPROFILE"))
-	if os.Geteuid() == 0 || home == "" {
-		return systemDataDir
-	}
-	return filepath.Join(cmp.Or(getenv("XDG_STATE_HOME"), filepath.Join(home, ".local", "state")), "muster-link")
+	// --accept-source is for one start only, so it must not linger in an environment file.
+	return connect.BindDaemonFlags(f, lookup, credentialFlags, "accept-source", "keys")
 }
 
 // loadSides completes and checks the access to both clusters, without contacting them.
@@ -75,7 +57,7 @@ func (o *options) loadSides() error {
 	if o.local.tokenFile == "-" && o.from.tokenFile == "-" {
 		return errors.New("only one token can come from the standard input: save the other in a file")
 	}
-	dir := filepath.Join(cmp.Or(o.dataDir, defaultDataDir(config.Getenv)), dc)
+	dir := filepath.Join(cmp.Or(o.dataDir, daemonid.DefaultDataDir(systemDataDir, config.Getenv)), dc)
 	err = errors.Join(o.local.load(dir, daemonid.TakeVariable(exchange.TokenVariable)), o.from.load(dir, daemonid.TakeVariable(fromTokenVariable)))
 	if err != nil {
 		return err

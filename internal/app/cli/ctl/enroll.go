@@ -58,7 +58,7 @@ A token that was created with the identity's own --name changes its roles, and k
 			defer cancel()
 			enrolled, err := v.enroll(limited, dir, t, cmp.Or(name, t.Name, defaultClientName()))
 			if err != nil {
-				return nil, signalOr(ctx, err)
+				return nil, interruption(ctx, err)
 			}
 			if !profile.IsDefault(dir) {
 				v.notef("To use this profile, pass --profile %s or set MUSTERCTL_PROFILE.\n", profile.Name(dir))

@@ -226,3 +226,11 @@ func (v *invocation) interruptible(ctx context.Context) (_ context.Context, stop
 		watcher.Wait()
 	}
 }
+
+// interruption returns the signal that ended ctx if there is one, and otherwise err.
+func interruption(ctx context.Context, err error) error {
+	if cause := context.Cause(ctx); err != nil && errors.As(cause, new(signaled)) {
+		return cause
+	}
+	return err
+}

@@ -139,14 +139,6 @@ func (v *invocation) keyProgress(format string) (report func(keys int), done fun
 	}, p.Clear
 }
 
-// interruption returns the signal that ended ctx if there is one, and otherwise err.
-func interruption(ctx context.Context, err error) error {
-	if cause := context.Cause(ctx); err != nil && errors.As(cause, new(signaled)) {
-		return cause
-	}
-	return err
-}
-
 // sync makes a plan and prints it, and applies it if --yes is given. The caller sets r.Source and
 // r.Command.
 func (o *syncFlags) sync(

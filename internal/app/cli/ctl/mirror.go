@@ -124,7 +124,7 @@ func (m *mirror) run(ctx context.Context) error {
 	}
 	for batch, err := range m.source.Watch(ctx, m.prefix, sdk.WithPrefix(), sdk.WithRev(from)) {
 		if err != nil {
-			return signalOr(ctx, err)
+			return interruption(ctx, err)
 		}
 		// Copy each revision separately, because a transaction cannot write a key twice.
 		var ops []sdk.Op
@@ -163,7 +163,7 @@ func (m *mirror) copyAll(ctx context.Context) (rev int64, err error) {
 		page, err := m.source.Get(getCtx, key, sdk.WithRange(end), sdk.WithLimit(mirrorPage), sdk.WithRev(rev))
 		cancel()
 		if err != nil {
-			return 0, signalOr(ctx, err)
+			return 0, interruption(ctx, err)
 		}
 		if rev == 0 {
 			rev = page.Header.Revision
@@ -206,18 +206,10 @@ func (m *mirror) write(ctx context.Context, ops []sdk.Op) error {
 		_, err := m.dest.Txn(writing, sdk.Txn{Then: ops[:n]})
 		cancel()
 		if err != nil {
-			return signalOr(ctx, err)
+			return interruption(ctx, err)
 		}
 		m.copied.Add(int64(n))
 		ops = ops[n:]
 	}
 	return nil
-}
-
-// signalOr returns context.Cause(ctx) if ctx is done, and otherwise err.
-func signalOr(ctx context.Context, err error) error {
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	return err
 }

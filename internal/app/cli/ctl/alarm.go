@@ -36,12 +36,11 @@ func alarmListCommand(g *globals) *cobra.Command {
 		Short:   "List the alarms",
 		Long:    `List the active alarms, each with its member and type.`,
 		Example: `  muster ctl alarm list -w fields --hex`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			client, err := v.prepareAlarmCommand(ctx, args, "alarm list command accepts no arguments")
-			if err != nil {
+		RunE: g.runWithArgs(0, "alarm list command accepts no arguments", func(ctx context.Context, v *invocation, _ []string) error {
+			if err := checkFormat(g.format, alarmResult{}); err != nil {
 				return err
 			}
-			resp, err := activeAlarms(ctx, v, client)
+			resp, err := activeAlarms(ctx, v)
 			if err != nil {
 				return err
 			}
@@ -57,18 +56,17 @@ func alarmDisarmCommand(g *globals) *cobra.Command {
 		Long: `Disarm all alarms and list them. An alarm is raised again if its cause persists, so first free space
 or replace the diverged member.`,
 		Example: `  muster ctl alarm disarm`,
-		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			client, err := v.prepareAlarmCommand(ctx, args, "alarm disarm command accepts no arguments")
-			if err != nil {
+		RunE: g.runWithArgs(0, "alarm disarm command accepts no arguments", func(ctx context.Context, v *invocation, _ []string) error {
+			if err := checkFormat(g.format, alarmResult{}); err != nil {
 				return err
 			}
-			raised, err := activeAlarms(ctx, v, client)
+			raised, err := activeAlarms(ctx, v)
 			if err != nil {
 				return err
 			}
 			all := &pb.AlarmResponse{}
 			for _, a := range raised.GetAlarms() {
-				resp, err := call(ctx, v, client.Alarm, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: a.GetMemberID(), Alarm: a.GetAlarm()})
+				resp, err := invoke(ctx, v, pb.NewMaintenanceClient, pb.MaintenanceClient.Alarm, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: a.GetMemberID(), Alarm: a.GetAlarm()})
 				if err != nil {
 					return err
 				}
@@ -79,27 +77,14 @@ or replace the diverged member.`,
 	}
 }
 
-// prepareAlarmCommand checks the output format and returns the client for an alarm command. If args
-// is not empty, it returns an error with the message noArgs.
-func (v *invocation) prepareAlarmCommand(ctx context.Context, args []string, noArgs string) (pb.MaintenanceClient, error) {
-	if len(args) > 0 {
-		return nil, badArgs("%s", noArgs)
-	}
-	if err := checkFormat(v.g.format, alarmResult{}); err != nil {
-		return nil, err
-	}
-	conn, err := v.conn(ctx)
-	return pb.NewMaintenanceClient(conn), err
-}
-
 // activeAlarms returns etcd's alarms and the SUSPECT alarm, which members report only when it is
 // requested explicitly.
-func activeAlarms(ctx context.Context, v *invocation, client pb.MaintenanceClient) (*pb.AlarmResponse, error) {
-	resp, err := call(ctx, v, client.Alarm, &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
+func activeAlarms(ctx context.Context, v *invocation) (*pb.AlarmResponse, error) {
+	resp, err := invoke(ctx, v, pb.NewMaintenanceClient, pb.MaintenanceClient.Alarm, &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
 	if err != nil {
 		return nil, err
 	}
-	suspect, err := call(ctx, v, client.Alarm, &pb.AlarmRequest{Action: pb.AlarmRequest_GET, Alarm: machine.AlarmSuspect})
+	suspect, err := invoke(ctx, v, pb.NewMaintenanceClient, pb.MaintenanceClient.Alarm, &pb.AlarmRequest{Action: pb.AlarmRequest_GET, Alarm: machine.AlarmSuspect})
 	if err != nil {
 		return nil, err
 	}

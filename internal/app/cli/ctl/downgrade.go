@@ -46,15 +46,11 @@ func downgradeStep(g *globals, action pb.DowngradeRequest_DowngradeAction, examp
 		if err := checkFormat(v.g.format, downgradeResult{}); err != nil {
 			return err
 		}
-		conn, err := v.conn(ctx)
-		if err != nil {
-			return err
-		}
 		req := &pb.DowngradeRequest{Action: action}
 		if args > 0 {
 			req.Version = given[0]
 		}
-		resp, err := call(ctx, v, pb.NewMaintenanceClient(conn).Downgrade, req)
+		resp, err := invoke(ctx, v, pb.NewMaintenanceClient, pb.MaintenanceClient.Downgrade, req)
 		if err != nil {
 			return err
 		}

@@ -85,8 +85,8 @@ func unknownSubcommand(root *cobra.Command, args []string) error {
 	return config.Usage(fmt.Errorf("unknown command %q for %q: see '%s --help'", rest[0], group.CommandPath(), group.CommandPath()))
 }
 
-// checkArgs wraps the argument validators of cmd and its subcommands, so that they return usage
-// errors that point to --help.
+// checkArgs wraps the argument validator of cmd, so that it returns usage errors that point to
+// --help.
 func checkArgs(cmd *cobra.Command) {
 	if check := cmd.Args; check != nil {
 		cmd.Args = func(cmd *cobra.Command, args []string) error {
@@ -96,9 +96,6 @@ func checkArgs(cmd *cobra.Command) {
 			}
 			return config.Usage(fmt.Errorf("%w: see '%s --help'", err, cmd.CommandPath()))
 		}
-	}
-	for _, c := range cmd.Commands() {
-		checkArgs(c)
 	}
 }
 
@@ -145,7 +142,7 @@ func buildCommand(argv []string) (root *cobra.Command, args []string) {
 	serve := server.Command()
 	root.AddCommand(serve, server.Import(), backupCommand(), bench.Command(), link.Command(), pkiCommand(), manCommand(), versionCommand())
 	root.AddCommand(agent.Command(), registrarCommand(), agent.DNSCommand(), agent.GatewayCommand(), agent.GRPCProxyCommand())
-	checkArgs(root)
+	help.Visit(root, checkArgs)
 	if len(args) > 0 && args[0] == "ctl" {
 		command, rest := ctlCommand(false, args[1:])
 		root.AddCommand(command)

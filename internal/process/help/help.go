@@ -180,3 +180,11 @@ func (p page) wrap(prefix, text string, indent int) {
 }
 
 func length(s string) int { return len([]rune(s)) }
+
+// Visit calls fn for cmd and for all commands below it.
+func Visit(cmd *cobra.Command, fn func(*cobra.Command)) {
+	fn(cmd)
+	for _, c := range cmd.Commands() {
+		Visit(c, fn)
+	}
+}

@@ -73,7 +73,7 @@ interrupted by the server, 75 lock taken, 128 invalid arguments, 130 and 143 ter
 			c.GroupID = group
 			root.AddCommand(c)
 			if group == groupConcurrency {
-				visit(c, func(cmd *cobra.Command) { cmd.PreRunE = g.rejectEmptyName })
+				help.Visit(c, func(cmd *cobra.Command) { cmd.PreRunE = g.rejectEmptyName })
 			}
 		}
 	}
@@ -88,7 +88,7 @@ interrupted by the server, 75 lock taken, 128 invalid arguments, 130 and 143 ter
 	add(groupUtility, makeMirrorCommand(g), checkCommand(g), versionCommand(g), completionCommand(g), optionsCommand(g))
 
 	configureTree(root, g, path)
-	visit(root, g.completeNames)
+	help.Visit(root, g.completeNames)
 	return root
 }
 
@@ -107,7 +107,7 @@ func configureTree(root *cobra.Command, g *globals, path string) {
 		return report(cmd, g, &failure{code: exitError, text: err.Error(), hint: seeHelp(cmd)})
 	})
 	help.Install(root)
-	visit(root, func(cmd *cobra.Command) {
+	help.Visit(root, func(cmd *cobra.Command) {
 		if cmd.HasSubCommands() {
 			// Without this, cobra would respond to an unknown subcommand by printing help and
 			// exiting with status 0.
@@ -124,13 +124,6 @@ func configureTree(root *cobra.Command, g *globals, path string) {
 		cmd.Long = strings.ReplaceAll(cmd.Long, "muster ctl", path)
 		cmd.Example = strings.ReplaceAll(cmd.Example, "muster ctl", path)
 	})
-}
-
-func visit(cmd *cobra.Command, fn func(*cobra.Command)) {
-	fn(cmd)
-	for _, c := range cmd.Commands() {
-		visit(c, fn)
-	}
 }
 
 func seeHelp(cmd *cobra.Command) string { return fmt.Sprintf("see '%s --help'", cmd.CommandPath()) }

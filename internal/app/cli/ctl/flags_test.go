@@ -23,6 +23,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/internal/process/help"
 )
 
 // runToEnd runs a command and returns its outcome.
@@ -284,7 +286,7 @@ func TestDeletingARangeCanBeInterrupted(t *testing.T) {
 
 func TestEveryCommandHasAnExample(t *testing.T) {
 	for _, root := range []*cobra.Command{Command(), Etcdctl()} {
-		visit(root, func(cmd *cobra.Command) {
+		help.Visit(root, func(cmd *cobra.Command) {
 			if cmd.Example == "" || cmd.Short == "" {
 				t.Errorf("%s has no example or no description", cmd.CommandPath())
 			}

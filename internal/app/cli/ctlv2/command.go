@@ -58,13 +58,6 @@ Every global flag can also be set by an environment variable, such as ETCDCTL_EN
 	return root
 }
 
-func visit(cmd *cobra.Command, fn func(*cobra.Command)) {
-	fn(cmd)
-	for _, c := range cmd.Commands() {
-		visit(c, fn)
-	}
-}
-
 // rejectUnknown returns the RunE function of a command group. That function prints help if there
 // are no arguments, and otherwise fails with the given exit code.
 func rejectUnknown(code int) func(*cobra.Command, []string) error {
@@ -91,7 +84,7 @@ func SingleDash(args []string) []string {
 		end = len(args)
 	}
 	out := args[:end]
-	visit(Command("", ""), func(cmd *cobra.Command) {
+	help.Visit(Command("", ""), func(cmd *cobra.Command) {
 		out = server.SingleDash(out, cmd.LocalFlags())
 	})
 	return append(slices.Clip(out), args[end:]...)

@@ -119,7 +119,7 @@ var layers = []rule{
 
 	// Programs.
 	{"internal/app/console", "", "the console is static files that call the HTTP APIs"},
-	{"internal/app/keysync", "sdk discovery core/machine core/mvcc internal/app/inspect/valuediff", "commands and the console share how keys are undone, exported and imported"},
+	{"internal/app/keysync", "sdk discovery core/machine core/mvcc internal/app/inspect/phrase internal/app/inspect/valuediff", "commands and the console share how keys are undone, exported and imported"},
 	{"internal/app/inspect/...", "core/... internal/app/inspect/..." + clientLibraries, "inspection reads a member's state and knows no command"},
 	{
 		"internal/app/member/folderapi", "core/access core/mvcc core/server sdk internal/app/inspect/... internal/app/keysync",

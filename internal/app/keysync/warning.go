@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/base/termescape"
 )
 
@@ -87,12 +88,7 @@ func (w Warning) String() string {
 }
 
 // Keys formats a number of keys.
-func Keys(n int) string {
-	if n == 1 {
-		return "1 key"
-	}
-	return fmt.Sprint(n, " keys")
-}
+func Keys(n int) string { return phrase.Count(n, "key") }
 
 // Explain describes why the keys are left out.
 func (r Reason) Explain() string {

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/core/archive/replay"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/app/cli/archiveflags"
+	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/process/help"
@@ -153,7 +154,7 @@ func (o *logOptions) writeText(w *bufio.Writer, c replay.Change) error {
 		return o.writeEvent(w, "", c.Events[0])
 	}
 	if c.Action == "delete" {
-		c.Detail = count(len(c.Events), "key")
+		c.Detail = phrase.Count(len(c.Events), "key")
 	}
 	_, err := fmt.Fprintln(w, strings.TrimSpace(c.Action+" "+termescape.Text(c.Detail)))
 	for _, e := range c.Events {

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/core/archive/replay"
+	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/base/moment"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/process/config"
@@ -80,20 +81,12 @@ func writeJSON(w io.Writer, v any) error {
 	return err
 }
 
-// count returns a number with a noun, which has a regular plural.
-func count[N int | int64](n N, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}
-
 // describeChecks says how many of the hashes in the log a replay could compare.
 func describeChecks(c replay.Checks) string {
 	if c == (replay.Checks{}) {
 		return "no hash checks to compare"
 	}
-	text := count(c.Matched, "hash check") + " matched"
+	text := phrase.Count(c.Matched, "hash check") + " matched"
 	if c.Outvoted > 0 {
 		text += fmt.Sprintf(", %d came from a member whose own state was wrong", c.Outvoted)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/core/node/snapshot"
 	"github.com/musterhq/muster/internal/app/cli/archiveflags"
 	"github.com/musterhq/muster/internal/app/cli/restoreflags"
+	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/base/moment"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/files/atomicfile"
@@ -101,8 +102,8 @@ func (o *restoreOptions) replay(ctx context.Context, cmd *cobra.Command) (replay
 		return res, err
 	}
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "Reached revision %d at %s, with %s\nReplayed %s of timeline %s; %s\n",
-		res.View.KV.Rev(), moment.Format(res.Time), count(res.View.KV.Keys(), "key"),
-		count(res.Commands, "command"), res.Base.Timeline, describeChecks(res.Checks))
+		res.View.KV.Rev(), moment.Format(res.Time), phrase.Count(res.View.KV.Keys(), "key"),
+		phrase.Count(res.Commands, "command"), res.Base.Timeline, describeChecks(res.Checks))
 	return res, err
 }
 

@@ -55,7 +55,7 @@ An idle cluster adds nothing to its archive, so the newest restorable point may 
 			case err != nil:
 				return err
 			case len(s.Missing) > 0:
-				return fmt.Errorf("%s has %s", v, count(len(s.Missing), "problem"))
+				return fmt.Errorf("%s has %s", v, phrase.Count(len(s.Missing), "problem"))
 			case s.Verification != nil && !s.Verification.OK:
 				return fmt.Errorf("the last verification of %s failed: 'muster backup verify' checks it again", v)
 			}
@@ -237,7 +237,7 @@ func statusOf(t *archive.Timeline) timelineStatus {
 }
 
 func (s *archiveStatus) print(w io.Writer) {
-	termescape.Fprintf(w, "Archive %s (ID %s): %s in %s\n", s.Location, cmp.Or(s.ID, "unknown"), phrase.Bytes(s.Size), count(len(s.Timelines), "timeline"))
+	termescape.Fprintf(w, "Archive %s (ID %s): %s in %s\n", s.Location, cmp.Or(s.ID, "unknown"), phrase.Bytes(s.Size), phrase.Count(len(s.Timelines), "timeline"))
 	for _, t := range s.Timelines {
 		encryption := "partly encrypted"
 		switch t.Encrypted {
@@ -246,7 +246,7 @@ func (s *archiveStatus) print(w io.Writer) {
 		case t.Bases + t.Segments:
 			encryption = "encrypted"
 		}
-		fmt.Fprintf(w, "\nTimeline %s\n  %s and %s, %s, %s\n", t.Name, count(t.Bases, "base"), count(t.Segments, "segment"), phrase.Bytes(t.Size), encryption)
+		fmt.Fprintf(w, "\nTimeline %s\n  %s and %s, %s, %s\n", t.Name, phrase.Count(t.Bases, "base"), phrase.Count(t.Segments, "segment"), phrase.Bytes(t.Size), encryption)
 		for _, r := range t.Restorable {
 			fmt.Fprintf(w, "  restorable from %v\n               to %v\n", r.From, r.To)
 		}
@@ -268,7 +268,7 @@ func (s *archiveStatus) print(w io.Writer) {
 		fmt.Fprintln(w, "No gaps and no missing objects")
 	}
 	if s.Unknown > 0 {
-		fmt.Fprintf(w, "Ignored %s with an unknown name, including:\n", count(s.Unknown, "object"))
+		fmt.Fprintf(w, "Ignored %s with an unknown name, including:\n", phrase.Count(s.Unknown, "object"))
 		for _, name := range s.UnknownNames {
 			fmt.Fprintf(w, "  %s\n", word(name))
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/archive/replay"
 	"github.com/musterhq/muster/internal/app/cli/archiveflags"
+	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/base/termescape"
 )
 
@@ -37,7 +38,7 @@ suggests damage. While the newest timeline has no base, the command fails and re
 			printMarkError(cmd.ErrOrStderr(), r.MarkErr)
 			printReport(cmd.OutOrStdout(), r, err)
 			if errors.Is(err, replay.ErrFailed) {
-				return fmt.Errorf("%w: %s has %s", replay.ErrFailed, v, count(len(r.Problems), "problem"))
+				return fmt.Errorf("%w: %s has %s", replay.ErrFailed, v, phrase.Count(len(r.Problems), "problem"))
 			}
 			return err
 		}),
@@ -79,8 +80,8 @@ func printReport(w io.Writer, r replay.Report, err error) {
 		fmt.Fprintf(w, "Gap from %v to %v: %s\n", g.Before.To, g.After.From, g.Cause.Describe())
 	}
 	fmt.Fprintf(w, "Read %s and %s in %s\nReplayed %s; %s; %s matched the replay\n",
-		count(r.Bases, "base"), count(r.Segments, "segment"), count(r.Timelines, "timeline"),
-		count(r.Commands, "command"), describeChecks(r.Checks), count(r.BasesCompared, "later base"))
+		phrase.Count(r.Bases, "base"), phrase.Count(r.Segments, "segment"), phrase.Count(r.Timelines, "timeline"),
+		phrase.Count(r.Commands, "command"), describeChecks(r.Checks), phrase.Count(r.BasesCompared, "later base"))
 	if err == nil {
 		fmt.Fprintln(w, "The archive is intact")
 	}

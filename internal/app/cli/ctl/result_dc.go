@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
@@ -60,13 +61,9 @@ func newLinksResult(copies []linkstate.Copy, now time.Time) linksResult {
 			Name: c.DC, From: c.From, To: c.To, State: c.State(now), Age: int64(age.Seconds()), SourceRev: c.Source.Revision, Count: c.Count,
 			DeletesHeld: !c.Replaced.IsZero(), Error: c.Error, Skipped: c.Skipped, Problems: c.Problems(),
 		}
-		state, plural := l.State, "s"
-		if c.Count == 1 {
-			plural = ""
-		}
-		contents := fmt.Sprintf("%d instance%s", c.Count, plural)
+		state, contents := l.State, phrase.Count(c.Count, "instance")
 		if c.To != "" {
-			contents = fmt.Sprintf("%d key%s from %s in %s", c.Count, plural, c.From, c.To)
+			contents = fmt.Sprintf("%s from %s in %s", phrase.Count(c.Count, "key"), c.From, c.To)
 		}
 		switch l.State {
 		case linkstate.StateNew:

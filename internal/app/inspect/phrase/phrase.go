@@ -113,3 +113,11 @@ func BinaryBytes(n int64) string {
 	}
 	return fmt.Sprintf("%.4g %s", size, unit)
 }
+
+// Count formats a number with its noun, which takes an s in the plural.
+func Count[N int | int64](n N, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}

@@ -77,7 +77,7 @@ func (a *API) explainService(ctx context.Context, q *query) (any, error) {
 	return a.explainWith(ctx, r, limit, func(s explain.Source) (explain.Timeline, error) {
 		t, err := explain.Service(ctx, s, ref)
 		if renamed {
-			known := phrase.New("service.known_as", "name", given, "service", strings.TrimSuffix(ref.Svc+"."+ref.NS, "."+discovery.DefaultNamespace))
+			known := phrase.New("service.known_as", "name", given, "service", hostrecord.ServiceName(ref.NS, ref.Svc))
 			t.Summary = slices.Insert(t.Summary, 0, explain.Finding{Phrase: known})
 		}
 		return t, err

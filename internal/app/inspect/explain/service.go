@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
 )
 
@@ -224,7 +225,7 @@ func (s *serviceBuilder) catchUp(next *catalog.ServiceView) {
 	if id == "" || !s.complete || last == nil || !couplesInstances(last.Policy) || !inDNS(last.Instance(id)) && !inDNS(next.Instance(id)) {
 		return
 	}
-	e := Event{Phrase: phrase.New("instance.affected", "instance", id, "service", serviceName(next.NS, next.Name)), Level: warn}
+	e := Event{Phrase: phrase.New("instance.affected", "instance", id, "service", hostrecord.ServiceName(next.NS, next.Name)), Level: warn}
 	if s.noteTraffic(&e, last, next); len(e.Notes) > 0 {
 		s.Events = append(s.Events, e)
 	}

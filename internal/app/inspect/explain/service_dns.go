@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/dnsserver/answer"
 	"github.com/musterhq/muster/dnsserver/records"
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
@@ -191,7 +192,7 @@ func (s *serviceBuilder) summariseAliases(now *catalog.ServiceView, origin strin
 			holder, _ := s.Catalog.AliasHolder(alias)
 			if holder != nil && (holder.NS != now.NS || holder.Name != now.Name) {
 				if s.Readable(interval.Point([]byte(discovery.ServiceKey(holder.NS, holder.Name)))) {
-					s.addFinding(nil, "service.alias_taken", "alias", alias, "holder", serviceName(holder.NS, holder.Name))
+					s.addFinding(nil, "service.alias_taken", "alias", alias, "holder", hostrecord.ServiceName(holder.NS, holder.Name))
 				}
 				continue
 			}

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
 
 // An unhealthy is an instance or worker that is not passing, with the write that caused that.
@@ -81,13 +82,9 @@ func statusTime(h *discovery.Health) time.Time {
 	return time.Time{}
 }
 
-func serviceName(ns, name string) string {
-	return strings.TrimSuffix(name+"."+ns, "."+discovery.DefaultNamespace)
-}
-
 func (s *serviceBuilder) summarise(snap *catalog.Snapshot, unhealthy []unhealthy) {
 	now := snap.Service(s.subject.NS, s.subject.Svc)
-	name := serviceName(now.NS, now.Name)
+	name := hostrecord.ServiceName(now.NS, now.Name)
 	invalid := s.invalidInstances(now)
 	var route *catalog.Route
 	var concealed []string

@@ -1,6 +1,7 @@
 package termescape
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"strconv"
@@ -101,4 +102,14 @@ func (l logWriter) Write(line []byte) (int, error) {
 		return 0, err
 	}
 	return len(line), nil
+}
+
+// WriteJSON writes value as one line of JSON, escaped as by [JSON].
+func WriteJSON(w io.Writer, value any) error {
+	b, err := json.Marshal(value)
+	if err != nil {
+		return fmt.Errorf("cannot write the output as JSON: %w", err)
+	}
+	_, err = w.Write(append(JSON(b), '\n'))
+	return err
 }

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"encoding/json"
 	"errors"
 	"io"
 	"text/tabwriter"
@@ -35,11 +34,7 @@ func (f *Format) Set(s string) error {
 // Print writes v as JSON, or calls table to write tab-separated columns.
 func (f *Format) Print(w io.Writer, v any, table func(io.Writer)) error {
 	if *f == "json" {
-		text, err := json.Marshal(v)
-		if err == nil {
-			_, err = w.Write(append(termescape.JSON(text), '\n'))
-		}
-		return err
+		return termescape.WriteJSON(w, v)
 	}
 	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	table(columns)

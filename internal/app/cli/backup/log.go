@@ -111,7 +111,7 @@ func (o *logOptions) run(ctx context.Context, cmd *cobra.Command) error {
 		Break: func(text string) error {
 			list()
 			if o.format.json {
-				return writeJSON(out, map[string]string{"notice": text})
+				return termescape.WriteJSON(out, map[string]string{"notice": text})
 			}
 			_, err := termescape.Fprintf(out, "--- %s\n", text)
 			return err
@@ -229,5 +229,5 @@ func (o *logOptions) writeJSON(w *bufio.Writer, c replay.Change) error {
 		}
 		r.Keys = append(r.Keys, k)
 	}
-	return writeJSON(w, r)
+	return termescape.WriteJSON(w, r)
 }

@@ -2,9 +2,7 @@ package backup
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"io"
 	"os"
 	"os/signal"
 	"syscall"
@@ -15,7 +13,6 @@ import (
 	"github.com/musterhq/muster/core/archive/replay"
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/base/moment"
-	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/process/config"
 )
 
@@ -70,15 +67,6 @@ func (o *outputFormat) Set(s string) error {
 	}
 	o.json = s == "json"
 	return nil
-}
-
-// writeJSON writes v on one line.
-func writeJSON(w io.Writer, v any) error {
-	line, err := json.Marshal(v)
-	if err == nil {
-		_, err = w.Write(append(termescape.JSON(line), '\n'))
-	}
-	return err
 }
 
 // describeChecks says how many of the hashes in the log a replay could compare.

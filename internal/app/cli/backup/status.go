@@ -45,7 +45,7 @@ An idle cluster adds nothing to its archive, so the newest restorable point may 
 				return err
 			}
 			if format.json {
-				err = writeJSON(cmd.OutOrStdout(), s)
+				err = termescape.WriteJSON(cmd.OutOrStdout(), s)
 			} else {
 				var text bytes.Buffer
 				s.print(&text)

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -115,7 +116,7 @@ func (v *invocation) print(r result) error {
 // any other format.
 func (v *invocation) printText(text string, value any) error {
 	if v.g.format == "json" {
-		return writeJSON(v.out, value)
+		return termescape.WriteJSON(v.out, value)
 	}
 	_, err := io.WriteString(v.out, text)
 	return err

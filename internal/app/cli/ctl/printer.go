@@ -1,7 +1,6 @@
 package ctl
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 	"slices"
@@ -62,9 +61,9 @@ func (t *text) print(format string, r result) error {
 		r.fields(t)
 	case "json":
 		if f, ok := r.(jsonForm); ok {
-			return writeJSON(t.w, f.json(t.hex))
+			return termescape.WriteJSON(t.w, f.json(t.hex))
 		}
-		return writeJSON(t.w, r)
+		return termescape.WriteJSON(t.w, r)
 	case "protobuf":
 		return writeProto(t.w, r.(proto.Message))
 	case "table":
@@ -116,15 +115,6 @@ func (t *text) key(b []byte) { t.data(b, termescape.Text) }
 
 // value writes a value. It keeps line breaks, because a value may be a whole file.
 func (t *text) value(b []byte) { t.data(b, termescape.Lines) }
-
-func writeJSON(w io.Writer, value any) error {
-	b, err := json.Marshal(value)
-	if err != nil {
-		return fmt.Errorf("cannot write the output as JSON: %w", err)
-	}
-	_, err = w.Write(append(termescape.JSON(b), '\n'))
-	return err
-}
 
 func writeProto(w io.Writer, m proto.Message) error {
 	b, err := proto.Marshal(m)

@@ -93,7 +93,9 @@ linters:
       - path: ^examples/|example_test\.go$
         linters: [forbidigo]
       # These tests use testing/synctest, where sleeping advances the fake clock.
-      - path: ^(core/api/v2http|core/transport|sdk|sdk/cache|internal/app/backup|internal/identity/binding|internal/app/member/hub|internal/app/keysync|internal/protocol/pulse|discovery|discovery/catalog|discovery/probe|registrar)/[a-z_]*_test\.go$
+      - path: ^(core/api/v2http|core/transport|sdk|sdk/cache|internal/app/backup|internal/app/cli/archiveflags|internal/identity/binding|internal/app/member/hub|internal/app/keysync|internal/protocol/pulse|discovery|discovery/catalog|discovery/probe|registrar)/[a-z_]*_test\.go$
+        linters: [forbidigo]
+      - path: ^internal/app/cli/ctl/snapshot_progress_test\.go$
         linters: [forbidigo]
       # System tests have to poll other processes.
       - path: ^internal/test/(chaos|platform|incidents|e2e|ecosystem)/.*_test\.go$

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry/linkstate"
@@ -164,10 +165,10 @@ func (c *Catalog) publish(ch Change) {
 	c.expireWhole(&ch)
 	c.publishLocked(ch)
 	if ch.New.retaining() || ch.Resync {
-		signal(c.retaining)
+		chanutil.Signal(c.retaining)
 	}
 	if ch.New.dc != "" {
-		signal(c.named)
+		chanutil.Signal(c.named)
 	}
 }
 
@@ -190,14 +191,7 @@ func (c *Catalog) publishLocked(ch Change) {
 	if c.relay != nil {
 		c.relay(ch)
 	}
-	signal(c.updates)
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
+	chanutil.Signal(c.updates)
 }
 
 // apply applies one event to b and reports whether the event's key is relevant to the catalog.

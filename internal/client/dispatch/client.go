@@ -186,8 +186,7 @@ func (c *Client) run(ctx context.Context) error {
 		return err
 	}
 	_ = conn.Send(wrapperspb.Bytes([]byte(c.prefix))) // Recv reports the cause of a failure
-	m, err := conn.Recv()
-	if err != nil {
+	if _, err := conn.Recv(); err != nil {
 		return err
 	}
 	c.mu.Lock()
@@ -195,6 +194,7 @@ func (c *Client) run(ctx context.Context) error {
 	c.mu.Unlock()
 	helpers.Go(func() { c.send(ctx, s, conn) })
 	for err == nil {
+		var m *wrapperspb.BytesValue
 		if m, err = conn.Recv(); err == nil {
 			err = c.deliver(s, m.GetValue())
 			// After ErrOtherCluster the stream is still open, so it has no trailer yet.

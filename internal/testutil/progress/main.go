@@ -12,6 +12,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -125,10 +126,10 @@ func (r *report) endPackage(name string, e event) {
 	delete(r.running, name)
 }
 
-// printOutput prints what a package has kept, one test after another.
+// printOutput prints what a package has kept, one test after another and its own output last.
 func (r *report) printOutput(name string) {
 	output := r.running[name].output
-	slices.SortStableFunc(output, func(a, b event) int { return strings.Compare(a.Test, b.Test) })
+	slices.SortStableFunc(output, func(a, b event) int { return strings.Compare(cmp.Or(a.Test, "~"), cmp.Or(b.Test, "~")) })
 	for _, e := range output {
 		fmt.Fprint(r.w, e.Output)
 	}

@@ -9,12 +9,13 @@ TIME    ?= 10m
 FUZZTIME ?= 10s
 ONLY     ?= .
 KILLS    ?= 200
-LINT    := $(GO) tool -modfile=.ci/tools.mod golangci-lint
+LINT    := GOGC=400 GOMEMLIMIT=4GiB $(GO) tool -modfile=.ci/tools.mod golangci-lint
 
 # All targets use the release's build flags, so that they share compiled packages. Only the race
-# detector needs cgo.
+# detector needs cgo. Omitting debug information, which releases and tests do not link, saves a fifth
+# of the time of compiling.
 export CGO_ENABLED = 0
-export GOFLAGS := $(sort $(shell $(GO) env GOFLAGS) -trimpath)
+export GOFLAGS := $(sort $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -toolexec=$(CURDIR)/.ci/tool)
 
 # Only the targets under $(BIN) and node_modules are files.
 .PHONY: $(shell awk -F: '/^[a-z-]+:/ { print $$1 }' Makefile)
@@ -44,18 +45,22 @@ QUICK_PKGS = $(shell $(GO) list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImp
 quick: ## Run the fast unit tests, without real processes or long simulations
 	@$(GO) test -vet=off -count=1 -short -timeout 5m -p $(AT_ONCE) $(QUICK_PKGS)
 
-# The end-to-end and ecosystem tests take longest and often wait, so they start first. The platform
-# test keeps two cores busy, so it runs alone.
-LONGEST_FIRST = awk '/internal\/test\/(e2e|ecosystem)$$/ { print; next } { rest = rest $$0 "\n" } END { printf "%s", rest }'
+# The end-to-end, ecosystem and documentation tests take longest and often wait, so they start first,
+# and one more package runs beside them. The platform test keeps two cores busy, so it runs alone.
+LONGEST_FIRST = awk '/\/(e2e|ecosystem|docs)$$/ { print; next } { rest = rest $$0 "\n" } END { printf "%s", rest }'
 
-# The simulator runs separately so that its report is printed. Vet is left to lint. Results are not
-# cached, because go test does not notice changes to the binary.
+# The simulator only computes, so it uses the time in which other tests wait. Its report comes last.
+test: deps build ## Run all tests and the fixed simulation seeds; SKIP leaves out directories
+	@report=$$(mktemp); nice -n 19 $(MAKE) --silent test-sim >$$report 2>&1 & sim=$$!; \
+	  trap 'kill $$sim 2>/dev/null; rm -f $$report' EXIT; \
+	  $(MAKE) --silent test-packages; failed=$$?; wait $$sim || failed=1; cat $$report; exit $$failed
+
+# Vet is left to lint. Results are not cached, because go test does not notice changes to the binary.
 test-packages race: export MUSTER_E2E_BINARY = $(CURDIR)/$(BIN)/muster
-test: test-packages test-sim ## Run all tests and the fixed simulation seeds; SKIP leaves out directories
-
 test-packages: deps build
 	@set -o pipefail; packages=$$($(GO) list $(PKGS) | $(call except,core/simtest internal/test/platform $(SKIP)) | $(LONGEST_FIRST)); \
-	  $(GO) test -json -vet=off -count=1 -timeout 20m -p $(AT_ONCE) $$packages | $(GO) run ./internal/testutil/progress $$(wc -w <<<$$packages)
+	  $(GO) test -json -vet=off -count=1 -timeout 20m -p $$(($(AT_ONCE) + 1)) $$packages | $(GO) run ./internal/testutil/progress $$(wc -w <<<$$packages)
+	@echo "running the platform test, which takes a minute or two"
 	$(GO) test -vet=off -count=1 -timeout 20m ./internal/test/platform
 
 test-sim:
@@ -97,11 +102,11 @@ lint: vet-laptops ## Run gofmt, golangci-lint and vet-laptops
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); exit 1; }
 	$(LINT) run $(PKGS)
 
-# The packages that run on macOS and Windows: ctl, the SDK and a member for development. Vet reads
-# only the types of the dependencies, so they are compiled without optimization.
+# The packages that run on macOS and Windows: ctl, the SDK and a member for development.
 PORTABLE = ./cmd/muster ./internal/app/cli/ctl ./sdk/... ./recipes/... ./discovery/...
 vet-laptops: ## Vet the portable packages for macOS and Windows
-	for os in darwin windows; do GOOS=$$os $(GO) vet -gcflags='all=-N -l -dwarf=false' $(PORTABLE) || exit; done
+	$(GO) build -modfile=.ci/tools.mod -o $(BIN)/vet .ci/vet.go
+	for os in darwin windows; do GOGC=300 GOOS=$$os $(BIN)/vet $(PORTABLE) || exit; done
 
 check: lint build test race mutants ## Run lint, test, race and mutants
 

@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 	if spec := os.Getenv(crowdEnv); spec != "" {
 		os.Exit(crowdWorker(spec)) // the hosts that enroll at once
 	}
-	flag.Set("test.parallel", "3") // the parallel tests mostly wait for timers
+	flag.Set("test.parallel", "5") // the parallel tests mostly wait for timers
 	flag.Parse()
 	goleak.VerifyTestMain(cluster.Suite{M: m, Binary: &muster})
 }

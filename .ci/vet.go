@@ -1,0 +1,10 @@
+// This program runs the analyzers of go vet on packages that it type-checks from source. For another
+// operating system, that is much faster than go vet, which first compiles every dependency.
+package main
+
+import (
+	"golang.org/x/tools/go/analysis/multichecker"
+	"golang.org/x/tools/go/analysis/suite/vet"
+)
+
+func main() { multichecker.Main(vet.Suite...) }

@@ -26,6 +26,9 @@ type Credentials struct {
 	CommonName string
 	// Key is the digest of that certificate's key if it was issued to an enrolled identity.
 	Key enroll.Digest
+	// Local is set, in place of Token, if an agent makes the call for a program on its host that
+	// presented no credentials.
+	Local bool
 	// Password is set if the call carries HTTP basic credentials. Only a [Fallback] checks it.
 	Password *Password
 }

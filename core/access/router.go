@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/protocol/relayed"
 )
 
 // bodyTimeout is how long a client may take to send a request's body.
@@ -290,6 +291,9 @@ func (r *Router) authorize(q *http.Request, row *mount, c *Conn) (context.Contex
 	creds := Credentials{Token: given.Token}
 	if c != nil {
 		creds.CommonName, creds.Key = c.CommonName, c.Key
+	}
+	if relayed.IsLocal(creds.Token, q.Header.Get) {
+		creds.Token, creds.Local = "", true
 	}
 	outage, fallback := row.Outage, r.cfg.Authorizer.fallback
 	// A WebSocket begins with a GET request, but may then carry writes.

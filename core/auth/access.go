@@ -12,7 +12,7 @@ import (
 type Access struct {
 	all         bool
 	read, write interval.Set
-	host        *keyspace.Host // nil unless the user is an enrolled agent
+	host        *keyspace.Host // nil unless the user is an enrolled agent or its local programs
 	// These are the results of WithImplied, if they differ. Their field granted points back.
 	implied, impliedWithFlags, granted *Access
 }
@@ -54,18 +54,20 @@ func (s *State) accessOf(u *authpb.User) *Access {
 			granted = append(granted, r.KeyPermission...)
 		}
 	}
-	switch id := s.liveIdentity(u); {
+	switch id, local := s.identityOf(string(u.Name)); {
+	case local:
+		return s.confineLocal(id, Granted(granted...)).imply(string(u.Name))
 	case id != nil && id.Kind == enroll.Member:
 		return &Access{}
 	case id != nil && id.Kind == enroll.Agent:
-		return confine(id, Granted(granted...))
+		return s.confine(id, Granted(granted...))
 	}
 	return Granted(granted...).imply(string(u.Name))
 }
 
 // liveIdentity returns the identity that u stands for, or nil for an ordinary user.
 func (s *State) liveIdentity(u *authpb.User) *enroll.Identity {
-	if id := s.Identity(string(u.Name)); id != nil && id.Revoked == 0 {
+	if id, _ := s.identityOf(string(u.Name)); id != nil && id.Revoked == 0 {
 		return id
 	}
 	return nil

@@ -15,7 +15,9 @@ import (
 // Apply returns the state after the auth request in r, without modifying s. It returns s itself if
 // the request changes nothing.
 func (s *State) Apply(r *pb.InternalRaftRequest) (*State, error) {
-	if id := s.Identity(managedUser(r)); id != nil {
+	if id, _ := s.identityOf(managedUser(r)); id != nil && id.Group != "" {
+		return nil, fmt.Errorf("%w: its roles are those of the host group %s; see 'muster ctl host-group'", ErrIdentity, id.Group)
+	} else if id != nil {
 		return nil, fmt.Errorf("%w: to remove it, run 'muster ctl identity revoke %s'; to change its roles, give it a token from 'muster ctl token create --for %s --name %s --role ROLE'", ErrIdentity, id.User(), id.Kind, id.Name)
 	}
 	switch {
@@ -189,8 +191,8 @@ func (s *State) addRole(name string) (*State, error) {
 	return s.withRole(&authpb.Role{Name: []byte(name)}, false), nil
 }
 
-// deleteRole deletes a role and revokes it from all users, identities and tokens, so that they do
-// not inherit a later role of the same name.
+// deleteRole deletes a role and revokes it from all users, identities, tokens and groups, so that
+// they do not inherit a later role of the same name.
 func (s *State) deleteRole(name string) (*State, error) {
 	if s.Enabled && name == Root {
 		return nil, ErrInvalidManagement

@@ -25,9 +25,17 @@ type cachedAccess struct {
 func (s *State) cachedAccess(user string) (*Access, bool) {
 	v, _ := s.access.entries.Load(user)
 	entry, ok := v.(cachedAccess)
-	return entry.access, ok && entry.identity == s.Identity(user)
+	id, _ := s.identityOf(user)
+	return entry.access, ok && entry.identity == id
+}
+
+// uncache frees the memory of the entries that were computed from id.
+func (s *State) uncache(id *enroll.Identity) {
+	s.access.entries.Delete(id.User())
+	s.access.entries.Delete(enroll.LocalUser(id.Name))
 }
 
 func (s *State) cacheAccess(user string, a *Access) {
-	s.access.entries.Store(user, cachedAccess{a, s.Identity(user)})
+	id, _ := s.identityOf(user)
+	s.access.entries.Store(user, cachedAccess{a, id})
 }

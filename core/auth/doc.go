@@ -16,6 +16,10 @@
 // its record for some time, and for as long as an older token could otherwise enroll its name again.
 // The same tables list the public keys with which members sign login tickets ([LoginKey]).
 //
+// An agent in a host group has the group's rights. If those include local roles, the user
+// local:NODE has them, within the host's confinement. An ephemeral host's name is free while the
+// host holds no lease; see enrollment_ephemeral.go.
+//
 // # Formats
 //
 // Requests, records and error texts match etcd's (etcdserverpb, authpb), so snapshots carry users
@@ -31,8 +35,8 @@
 //     allowed.
 //   - Each change of users or roles raises Revision. A caller authenticated at an earlier revision
 //     gets ErrOldRevision, so no permission outlives its revocation.
-//   - Enrollment raises Revision only when a client loses its key. To detect other changes, compare
-//     the pointers to two states, and not their revisions.
+//   - Enrollment raises Revision only when a client loses its key, or when a host group or a host's
+//     place in one changes. To detect other changes, compare the pointers to two states.
 //   - A user and an identity never have the same name.
 //   - While authentication is enabled, the user root exists and has the role root, so the cluster
 //     always has an administrator.

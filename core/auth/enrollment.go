@@ -10,19 +10,20 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
-// enrollment holds the enrolled identities, the tokens, the CAs and the members' login keys.
-// Changing it does not raise the auth revision, because that would reject all writes in flight and
-// all signed tokens. The exception is a client that loses its key, because a client may hold a
-// signed token.
+// enrollment holds the enrolled identities, the tokens, the host groups, the CAs and the members'
+// login keys. Most changes do not raise the auth revision, because that would reject all writes in
+// flight and all signed tokens. It is raised if a client loses its key, because a client may hold a
+// signed token, and for host groups, because agents cache the permissions of their local programs.
 type enrollment struct {
 	identities []*enroll.Identity // sorted by user name; includes revoked ones
 	grants     []*enroll.Grant    // sorted by ID
+	groups     []*enroll.Rights   // sorted by name
 	trust      *enroll.Trust      // nil until enrollment is set up
 	loginKeys  []LoginKey         // newest first
 
 	lastNumber uint32 // the highest Identity.Number so far
 	lastSerial uint64 // the highest Grant.Serial so far
-	sum        uint64 // sum of the digests of the identities, the grants, the trust and the login keys
+	sum        uint64 // sum of the digests of all records above
 }
 
 // Trust returns the cluster's CAs, or nil if enrollment is not set up.
@@ -59,6 +60,8 @@ func (s *State) Refuse(user string, key enroll.Digest) *enroll.Refusal {
 		return nil
 	case id != nil && id.Revoked != 0 && id.Key == key:
 		return refuse(enroll.IdentityRevoked, "%s was revoked at %s: to enroll it again, %s", user, formatTime(id.Revoked), enrollAgain(id.Kind, id.Name, id))
+	case id != nil && slices.Contains(id.Former, key) && id.Ephemeral > 0 && id.Revoked == 0:
+		return refuse(enroll.IdentityRevoked, "another host has taken the name %s: with its token, this host enrolls again once that one is gone; if both must run, delete this host's identity and choose another name", user)
 	case id != nil && slices.Contains(id.Former, key):
 		return refuse(enroll.IdentityRevoked, "this key of %s was revoked, and another key has enrolled under the name: to take the name back, %s", user, enrollAgain(id.Kind, id.Name, id))
 	}
@@ -69,23 +72,49 @@ func (s *State) Refuse(user string, key enroll.Digest) *enroll.Refusal {
 	return refuse(enroll.IdentityUnknown, "%s is not enrolled with this key; it was revoked, or the cluster was restored from an older backup: to enroll it again, %s", user, enrollAgain(kind, name, s.Identity(user)))
 }
 
-// identityUser returns the user that stands for an identity, or nil if the identity is missing or
-// revoked. Logins and streams end when their user's password changes, so the user has a stand-in
-// that changes with each enrollment. The stand-in is not a bcrypt hash, and matches no password.
+// identityOf returns the identity from which a user has its rights, or nil. If local is set, the
+// user stands for that host's local programs.
+func (s *State) identityOf(user string) (id *enroll.Identity, local bool) {
+	node, local := enroll.ParseLocalUser(user)
+	if !local {
+		return s.Identity(user), false
+	}
+	if _, ordinary := find(s.users, user); !ordinary {
+		if id = s.Identity(enroll.User(enroll.Agent, node)); id != nil && len(s.Resolve(id.Rights).LocalRoles) > 0 {
+			return id, true
+		}
+	}
+	return nil, false
+}
+
+// IsLocalUser reports whether user stands for the programs on a host that has local roles.
+func (s *State) IsLocalUser(user string) bool {
+	_, local := s.identityOf(user)
+	return local
+}
+
+// identityUser returns the user that stands for an identity or its local programs, or nil if the
+// identity is missing or revoked. Logins and streams end when their user's password changes, so the
+// user has a stand-in that changes with each enrollment. The stand-in is not a bcrypt hash, and
+// matches no password.
 func (s *State) identityUser(user string) *authpb.User {
-	id := s.Identity(user)
+	id, local := s.identityOf(user)
 	if id == nil || id.Revoked != 0 {
 		return nil
 	}
+	rights := s.Resolve(id.Rights)
+	if local {
+		rights.Roles = rights.LocalRoles
+	}
 	return &authpb.User{
-		Name: []byte(user), Roles: id.Roles, Options: &authpb.UserAddOptions{NoPassword: true},
+		Name: []byte(user), Roles: rights.Roles, Options: &authpb.UserAddOptions{NoPassword: true},
 		Password: fmt.Appendf(nil, "key %s %d", id.Key, id.Enrolled),
 	}
 }
 
 // MayLogIn reports whether user may hold a login token. Of the identities, only clients may.
 func (s *State) MayLogIn(user string) bool {
-	if id := s.Identity(user); id != nil {
+	if id, _ := s.identityOf(user); id != nil {
 		return id.Kind == enroll.Client && id.Revoked == 0
 	}
 	return s.User(user) != nil
@@ -157,7 +186,7 @@ func editRows[R any](sum *uint64, rows []*R, digest func(*R) uint64, edit func(*
 	return edited
 }
 
-// removeRole removes a role from all identities and tokens.
+// removeRole removes a role from all identities, tokens and groups.
 func (e *enrollment) removeRole(role string) {
 	without := func(roles []string) []string {
 		return slices.DeleteFunc(slices.Clone(roles), func(r string) bool { return r == role })
@@ -176,6 +205,11 @@ func (e *enrollment) removeRole(role string) {
 		}
 		g := *old
 		g.Roles = without(old.Roles)
+		return &g
+	})
+	e.groups = editRows(&e.sum, e.groups, groupDigest, func(old *enroll.Rights) *enroll.Rights {
+		g := *old
+		g.Roles, g.LocalRoles = without(old.Roles), without(old.LocalRoles)
 		return &g
 	})
 }

@@ -15,7 +15,7 @@ const changeVersion = 1
 
 // A Change is one change to the enrollment tables. Exactly one field is set. A member proposes
 // Redeem and Report on its own behalf. If the command has no user, the same holds for Add, SetTrust,
-// AddLoginKey and the Revoke of a member. The other changes need the root role.
+// AddLoginKey, Free, Forget and the Revoke of a member. The other changes need the root role.
 type Change struct {
 	CreateToken *NewToken   `json:"create_token,omitempty"`
 	RevokeToken string      `json:"revoke_token,omitempty"` // the token's ID
@@ -27,7 +27,20 @@ type Change struct {
 	Report   *Report          `json:"report,omitempty"`
 	SetTrust *TrustChange     `json:"set_trust,omitempty"`
 	// AddLoginKey makes a key the newest of State.LoginKeys.
-	AddLoginKey LoginKey `json:"add_login_key,omitempty"`
+	AddLoginKey LoginKey            `json:"add_login_key,omitempty"`
+	Group       *enroll.GroupChange `json:"group,omitempty"`
+	// Free frees the name of an ephemeral host, and Forget drops the record of one that is freed.
+	// Otherwise they change nothing.
+	Free   *HostKey `json:"free,omitempty"`
+	Forget *HostKey `json:"forget,omitempty"`
+}
+
+// UsesLevel4 reports whether c has a part that feature level 4 introduced.
+func (c *Change) UsesLevel4() bool {
+	if t := c.CreateToken; t != nil {
+		return len(appendLevel4Rights(nil, &t.Grant.Rights)) > 0 || len(t.Grant.Addresses) > 0
+	}
+	return c.Group != nil || c.Free != nil || c.Forget != nil || c.SetTrust != nil && len(c.SetTrust.Trust.Addresses) > 0
 }
 
 // A NewToken creates a token, which expires TTL after the time of its command. The fields Used, By,
@@ -93,7 +106,10 @@ func DecodeChange(body []byte) (*Change, error) {
 
 // count returns the number of fields that are set.
 func (c *Change) count() (n int) {
-	for _, set := range [...]bool{c.CreateToken != nil, c.RevokeToken != "", c.Redeem != nil, c.Add != nil, c.Revoke != "", c.Report != nil, c.SetTrust != nil, c.AddLoginKey != ""} {
+	for _, set := range [...]bool{
+		c.CreateToken != nil, c.RevokeToken != "", c.Redeem != nil, c.Add != nil, c.Revoke != "", c.Report != nil, c.SetTrust != nil, c.AddLoginKey != "",
+		c.Group != nil, c.Free != nil, c.Forget != nil,
+	} {
 		if set {
 			n++
 		}
@@ -107,7 +123,7 @@ func (c *Change) needsRoot(user string) bool {
 		return false
 	}
 	revoked, _, _ := enroll.ParseUser(c.Revoke)
-	return user != "" || c.Add == nil && c.SetTrust == nil && c.AddLoginKey == "" && revoked != enroll.Member
+	return user != "" || c.Add == nil && c.SetTrust == nil && c.AddLoginKey == "" && c.Free == nil && c.Forget == nil && revoked != enroll.Member
 }
 
 // decodeStrictly decodes one JSON value, and rejects unknown fields and trailing data.
@@ -157,6 +173,12 @@ func (s *State) ApplyChange(body []byte, user string, now, rev int64) (*State, e
 		return s.report(c.Report)
 	case c.AddLoginKey != "":
 		return s.addLoginKey(c.AddLoginKey)
+	case c.Group != nil:
+		return s.changeGroup(c.Group, now)
+	case c.Free != nil:
+		return s.free(c.Free, now), nil
+	case c.Forget != nil:
+		return s.forget(c.Forget), nil
 	}
 	return s.setTrust(c.SetTrust, now)
 }

@@ -21,9 +21,10 @@ const (
 	maxTokens     = 100_000
 	maxTokenTTL   = 365 * 24 * time.Hour
 	maxTokenID    = 64 // hexadecimal digits
-	maxRoles      = 64 // of one token or identity
+	maxRoles      = 64 // of one token, identity or group
 	maxServices   = 256
 	maxFormerKeys = 8
+	maxGroups     = 10_000
 )
 
 func refuse(code enroll.Code, format string, args ...any) *enroll.Refusal {
@@ -78,6 +79,23 @@ func checkIdentity(kind enroll.Kind, name string, key enroll.Digest) error {
 
 // checkRights returns r with sorted lists, or an error if an identity of the kind cannot have r.
 func (s *State) checkRights(kind enroll.Kind, r enroll.Rights) (enroll.Rights, error) {
+	switch {
+	case kind != enroll.Agent && (r.Group != "" || r.Ephemeral != 0):
+		return r, refuse(enroll.Malformed, "only agents can be in a host group or be ephemeral: use --for agent, or omit --group and --ephemeral")
+	case r.Ephemeral < 0 || len(r.LocalRoles) > 0:
+		return r, refuse(enroll.Malformed, "a token cannot have local roles of its own, or a negative time until its names are freed")
+	case r.Group == "":
+		return s.checkLists(kind, r)
+	case len(r.Roles)+len(r.Services) > 0:
+		return r, refuse(enroll.Malformed, "the hosts of a group have the group's rights: omit --services and --role, and see 'muster ctl host-group grant'")
+	case s.Group(r.Group) == nil:
+		return r, refuseGroup(r.Group)
+	}
+	return r, nil
+}
+
+// checkLists is checkRights for the roles and services in r.
+func (s *State) checkLists(kind enroll.Kind, r enroll.Rights) (enroll.Rights, error) {
 	r.Roles = slices.Compact(slices.Sorted(slices.Values(r.Roles)))
 	r.Services = slices.Compact(slices.Sorted(slices.Values(r.Services)))
 	switch {

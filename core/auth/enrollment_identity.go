@@ -45,6 +45,9 @@ func (s *State) checkNewKey(kind enroll.Kind, name string, key enroll.Digest) er
 func (s *State) withIdentity(id enroll.Identity, now, rev int64) (*State, error) {
 	old := s.Identity(id.User())
 	n := s.without(old)
+	if old != nil && old.Group != id.Group {
+		n = s.next()
+	}
 	e := &n.enrolled
 	id.Enrolled = now
 	g := s.Grant(id.Token)
@@ -90,7 +93,7 @@ func (s *State) without(old *enroll.Identity) *State {
 	if old.Kind == enroll.Client {
 		return s.next()
 	}
-	s.access.entries.Delete(old.User()) // only frees memory
+	s.uncache(old)
 	return s.amend()
 }
 

@@ -45,7 +45,34 @@ func rollRights(d *dice, kind enroll.Kind) (r enroll.Rights) {
 	if kind == enroll.Agent || roll(d, 0, 1, 2, 3, 4, 5, 6, 7) == 0 {
 		r.Services = roll(d, nil, []string{"*/*"}, []string{"shop/*", "default/web"}, []string{"a/b"}, []string{roll(d, "*/web", "web", "a/b/c", "A/b", "a/")})
 	}
+	if kind == enroll.Agent && roll(d, true, false) {
+		r = enroll.Rights{Group: roll(d, "g", "g", "h")}
+	}
+	if kind == enroll.Agent || roll(d, 0, 1, 2, 3, 4, 5, 6, 7) == 0 {
+		r.Ephemeral = roll(d, 0, 0, time.Minute, time.Minute, time.Minute, time.Minute, -1)
+	}
 	return r
+}
+
+func rollGroupChange(d *dice, token string) *enroll.GroupChange {
+	lists := func() enroll.Rights {
+		roles := [][]string{nil, nil, nil, nil, {"r"}, {"r"}, {"r", "r"}, {roll(d, "root", auth.BackupRole, "missing")}}
+		return enroll.Rights{Roles: roll(d, roles...), LocalRoles: roll(d, roles...), Services: roll(d, nil, nil, []string{"a/b"}, []string{"shop/*", roll(d, "a/b", "a/")})}
+	}
+	c := &enroll.GroupChange{Name: roll(d, "g", "g", "g", "g", "h", "h", "G")}
+	switch roll(d, "create", "create", "grant", "withdraw", "join", "join", "delete") {
+	case "create":
+		c.Create, c.Grant = true, lists()
+	case "grant":
+		c.Grant = lists()
+	case "withdraw":
+		c.Withdraw = lists()
+	case "join":
+		c.Hosts, c.Token = roll(d, nil, []string{"a"}, []string{"a", "b"}), roll(d, "", token)
+	default:
+		c.Delete = true
+	}
+	return c
 }
 
 func (r *enrollmentRun) rollChange(d *dice) (c auth.Change) {
@@ -58,7 +85,13 @@ func (r *enrollmentRun) rollChange(d *dice) (c auth.Change) {
 		kind, name, k = roll(d, kind, kind, "host"), roll(d, name, "A", "a b"), roll(d, k, k, "00")
 	}
 	id := roll(d, "0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "a", "b", "c", "d", "e", "f", "x")
-	switch roll(d, "create", "create", "create", "redeem", "redeem", "redeem", "redeem", "redeem", "revoke", "add", "report", "rest") {
+	switch roll(d, "create", "create", "create", "redeem", "redeem", "redeem", "redeem", "redeem", "revoke", "add", "report", "rest", "group", "group", "free", "free", "forget") {
+	case "group":
+		c.Group = rollGroupChange(d, id)
+	case "free":
+		c.Free = r.rollHost(d, k)
+	case "forget":
+		c.Forget = r.rollHost(d, k)
 	case "create":
 		c.CreateToken = &auth.NewToken{
 			Grant: enroll.Grant{ID: id, Secret: k, Kind: kind, Name: roll(d, "", name), Rights: rollRights(d, kind), Uses: roll(d, 1, 1, 2, 9, 9, 9, 0), Used: 5},
@@ -87,6 +120,15 @@ func (r *enrollmentRun) rollChange(d *dice) (c auth.Change) {
 		}
 	}
 	return c
+}
+
+// rollHost returns a host with its own key, or rarely with the given one.
+func (r *enrollmentRun) rollHost(d *dice, other enroll.Digest) *auth.HostKey {
+	h := &auth.HostKey{User: roll(d, "agent:a", "agent:b"), Key: other}
+	if id := r.state.Identity(h.User); id != nil {
+		h.Key = roll(d, id.Key, id.Key, id.Key, other)
+	}
+	return h
 }
 
 func (r *enrollmentRun) accounts() spec.Accounts {
@@ -154,12 +196,17 @@ func (r *enrollmentRun) manage(d *dice) error {
 // compare checks the tables, and that callers are admitted according to them.
 func (r *enrollmentRun) compare(d *dice) error {
 	s := r.state
-	if err := r.model.Compare(s.Identities(), s.Grants(), s.Trust()); err != nil {
+	if err := r.model.Compare(s.Identities(), s.Grants(), s.Groups(), s.Trust()); err != nil {
 		return err
 	}
 	again, err := restored(s).RestoreEnrollment(s.EnrollmentRecords())
 	if err != nil || again.Sum() != s.Sum() || records(again) != records(s) {
 		return fmt.Errorf("%v is restored as %v, %w", s, again, err)
+	}
+	for _, user := range []string{"agent:a", "agent:b", "local:a", "local:b"} {
+		if got, want := s.User(user).GetRoles(), r.model.Roles(user); !slices.Equal(got, want) {
+			return fmt.Errorf("%s has the roles %q, want %q", user, got, want)
+		}
 	}
 	for _, user := range modelUsers {
 		k, got := roll(d, modelKeys...), enroll.Code("")
@@ -234,6 +281,8 @@ func FuzzChange(f *testing.F) {
 		{Revoke: "agent:a"},
 		{Report: &auth.Report{User: "agent:a", Key: key("1"), Stored: enroll.Stored{Generation: 1}}},
 		{SetTrust: &auth.TrustChange{Trust: trust(1)}},
+		{Group: &enroll.GroupChange{Name: "g", Create: true, Grant: enroll.Rights{LocalRoles: []string{"r"}}, Hosts: []string{"a"}, Token: g.ID}},
+		{Free: &auth.HostKey{User: "agent:a", Key: key("1")}},
 	} {
 		f.Add(seed.Encode(), "root", start)
 	}

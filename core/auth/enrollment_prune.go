@@ -20,10 +20,11 @@ func (e *enrollment) prune(now int64) {
 }
 
 // makeRoom drops every record that is kept only to explain a refusal, or to reserve a revoked name
-// against newer tokens.
+// against newer tokens, or for a freed host to return to.
 func (e *enrollment) makeRoom(now int64) {
 	e.dropGrants(func(g *enroll.Grant) bool { return g.Expires <= now || !hasUses(g) })
 	e.dropRevoked(now, false)
+	e.dropIdentities(isFree)
 }
 
 // checkRoom returns an error unless another name can enroll. It drops records to that end.
@@ -49,6 +50,15 @@ func (e *enrollment) dropGrants(drop func(*enroll.Grant) bool) {
 	})
 }
 
+func (e *enrollment) dropIdentities(drop func(*enroll.Identity) bool) {
+	e.identities = editRows(&e.sum, e.identities, identityDigest, func(id *enroll.Identity) *enroll.Identity {
+		if drop(id) {
+			return nil
+		}
+		return id
+	})
+}
+
 // dropRevoked drops the identities that were revoked up to the given time. It keeps those whose
 // record stops an older token from enrolling the name again. An expired token still counts, because
 // the next leader's clock may be behind. If reserve is set, it also keeps those that stop a newer
@@ -68,11 +78,9 @@ func (e *enrollment) dropRevoked(upTo int64, reserve bool) {
 		serial, ok := oldest[scope{id.Kind, name}]
 		return ok && serial <= id.Fence
 	}
-	e.identities = editRows(&e.sum, e.identities, identityDigest, func(id *enroll.Identity) *enroll.Identity {
+	e.dropIdentities(func(id *enroll.Identity) bool {
 		_, unnamed := oldest[scope{id.Kind, ""}]
-		if id.Revoked == 0 || id.Revoked > upTo || reserve && unnamed && needsNamedToken(id) || fences(id, "") || fences(id, id.Name) {
-			return id
-		}
-		return nil
+		keep := id.Revoked == 0 || id.Revoked > upTo || reserve && unnamed && needsNamedToken(id) || fences(id, "") || fences(id, id.Name)
+		return !keep
 	})
 }

@@ -19,11 +19,12 @@ type Record struct {
 
 const recordVersion = 1
 
-// The names of the records. The two prefixes are followed by a user name and by a token's ID.
+// The names of the records. The prefixes are followed by a group's name, a user name and a token's ID.
 const (
 	recordCounters  = "counters"
 	recordLoginKeys = "login-keys"
 	recordTrust     = "trust"
+	recordGroup     = "group/"
 	recordIdentity  = "identity/"
 	recordToken     = "token/"
 )
@@ -44,6 +45,9 @@ func (s *State) EnrollmentRecords() []Record {
 	e := &s.enrolled
 	if c := (counters{e.lastNumber, e.lastSerial}); c != (counters{}) {
 		add(recordCounters, c)
+	}
+	for _, g := range e.groups {
+		add(recordGroup+g.Group, g)
 	}
 	for _, id := range e.identities {
 		add(recordIdentity+id.User(), id)
@@ -100,6 +104,8 @@ func (s *State) restoreRecord(r Record) error {
 		}
 		e.sum += trustDigest(e.trust)
 		return checkTrust(e.trust)
+	case strings.HasPrefix(r.Name, recordGroup):
+		return e.restoreGroup(r.Name[len(recordGroup):], text)
 	case strings.HasPrefix(r.Name, recordIdentity):
 		return s.restoreIdentity(r.Name[len(recordIdentity):], text)
 	case strings.HasPrefix(r.Name, recordToken):
@@ -123,6 +129,19 @@ func (s *State) restoreIdentity(user string, text []byte) error {
 	}
 	e.identities = append(e.identities, id)
 	e.sum += identityDigest(id)
+	return nil
+}
+
+func (e *enrollment) restoreGroup(name string, text []byte) error {
+	g := new(enroll.Rights)
+	if err := decodeStrictly(text, g); err != nil {
+		return err
+	}
+	if g.Group != name || !slices.IsSorted(g.Roles) || !slices.IsSorted(g.LocalRoles) {
+		return errInconsistent
+	}
+	e.groups = append(e.groups, g)
+	e.sum += groupDigest(g)
 	return nil
 }
 

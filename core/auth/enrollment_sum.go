@@ -31,6 +31,9 @@ func identityDigest(id *enroll.Identity) uint64 {
 	if id.Reset {
 		b = append(b, "reset"...)
 	}
+	if b = appendLevel4Rights(b, &id.Rights); id.Freed != 0 {
+		b = appendNumbers(append(b, "freed"...), id.Freed)
+	}
 	return xxhash.Sum64(appendNumbers(b, id.Enrolled, id.Revoked, id.NotAfter))
 }
 
@@ -38,7 +41,29 @@ func grantDigest(g *enroll.Grant) uint64 {
 	b := appendStrings([]byte("token"), g.ID, string(g.Secret), string(g.Kind), g.Name, g.By)
 	b = appendStrings(appendStrings(b, g.Roles...), g.Services...)
 	b = appendNumbers(b, int64(g.Uses), int64(g.Used), g.Created, g.Expires, g.Revoked)
+	b = appendAddresses(appendLevel4Rights(b, &g.Rights), g.Addresses)
 	return xxhash.Sum64(appendNumbers(b, g.Serial))
+}
+
+func groupDigest(g *enroll.Rights) uint64 {
+	b := appendStrings(appendStrings([]byte("group"), g.Roles...), g.Services...)
+	return xxhash.Sum64(appendLevel4Rights(b, g))
+}
+
+// appendLevel4Rights appends the fields of r that feature level 4 added, unless all are zero.
+func appendLevel4Rights(b []byte, r *enroll.Rights) []byte {
+	if r.Group == "" && len(r.LocalRoles) == 0 && r.Ephemeral == 0 {
+		return b
+	}
+	b = appendStrings(append(b, "rights"...), r.Group)
+	return appendNumbers(appendStrings(b, r.LocalRoles...), int64(r.Ephemeral))
+}
+
+func appendAddresses(b []byte, addresses []string) []byte {
+	if len(addresses) == 0 {
+		return b
+	}
+	return appendStrings(append(b, "addresses"...), addresses...)
 }
 
 func trustDigest(t *enroll.Trust) uint64 {
@@ -61,7 +86,7 @@ func trustFields(t *enroll.Trust) []byte {
 	if len(t.Replaced) > 0 {
 		b = appendStrings(append(b, "replaced"...), t.Replaced...)
 	}
-	return b
+	return appendAddresses(b, t.Addresses)
 }
 
 func appendStrings[S ~string | ~[]byte](b []byte, list ...S) []byte {

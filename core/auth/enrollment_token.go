@@ -12,7 +12,7 @@ func (s *State) createToken(t *NewToken, user string, now int64) (*State, error)
 		return nil, err
 	}
 	g := enroll.Grant{
-		ID: t.Grant.ID, Secret: t.Grant.Secret, Kind: t.Grant.Kind, Name: t.Grant.Name, Uses: t.Grant.Uses,
+		ID: t.Grant.ID, Secret: t.Grant.Secret, Kind: t.Grant.Kind, Name: t.Grant.Name, Uses: t.Grant.Uses, Addresses: t.Grant.Addresses,
 		By:      strings.ToValidUTF8(user, "?"), // JSON cannot store other names unchanged
 		Created: now, Expires: now + int64(t.TTL), Serial: s.enrolled.lastSerial + 1,
 	}
@@ -147,8 +147,11 @@ func (s *State) checkTakeover(old *enroll.Identity, g *enroll.Grant) error {
 		return refuse(enroll.NameTaken, "%s was revoked at %s, after this token was created: to enroll it again, %s", old.User(), formatTime(old.Revoked), remedy)
 	case g.Name == "" && needsNamedToken(old):
 		return refuse(enroll.NameTaken, "%s was revoked at %s, and this token was not made for that name: to enroll it again, %s", old.User(), formatTime(old.Revoked), remedy)
-	case old.Revoked != 0:
+	case old.Revoked != 0, g.Name == "" && isFree(old):
 		return nil
+	case g.Name == "" && g.Ephemeral > 0 && old.Ephemeral > 0:
+		// The machine keeps trying, because its predecessor may only just have gone.
+		return refuse(enroll.Unavailable, "%s still belongs to another host: waiting until that host has left, or has been lost for %v; if both hosts run, choose another name", old.User(), old.Ephemeral)
 	case g.Name == "":
 		return refuse(enroll.NameTaken, "%s is already enrolled with another key: choose another name, or, to replace it, %s", old.User(), remedy)
 	case g.Serial <= old.Fence && g.ID != old.Token:
@@ -190,6 +193,9 @@ func (s *State) repeatToken(g *enroll.Grant) string {
 		}
 	}
 	var flags []string
+	if g.Group != "" {
+		return createNamedToken(g.Kind, g.Name, "--group", g.Group)
+	}
 	if len(g.Services) > 0 {
 		flags = append(flags, "--services", listArgument(g.Services))
 	}

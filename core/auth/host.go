@@ -8,15 +8,30 @@ import (
 	"github.com/musterhq/muster/internal/keyspace"
 )
 
-// Host returns the rules for the user if it is an enrolled agent, and nil otherwise. For an agent,
-// Write refuses the keys that those rules govern, because it cannot check their conditions.
+// Host returns the rules for the user if it is an enrolled agent or stands for that host's local
+// programs, and nil otherwise. Write refuses the keys that those rules govern, because it cannot
+// check their conditions.
 func (a *Access) Host() *keyspace.Host { return a.host }
 
+// IsAgent reports whether the user is an enrolled agent.
+func (a *Access) IsAgent() bool { return a.host != nil && a.host.Local == nil }
+
+func (s *State) hostOf(id *enroll.Identity) *keyspace.Host {
+	return &keyspace.Host{Node: id.Name, Number: id.Number, Services: s.Resolve(id.Rights).Services, Group: id.Group}
+}
+
 // confine turns the access that an agent's roles grant into the agent's access.
-func confine(id *enroll.Identity, roles *Access) *Access {
-	h := &keyspace.Host{Node: id.Name, Number: id.Number, Services: id.Services}
+func (s *State) confine(id *enroll.Identity, roles *Access) *Access {
+	h := s.hostOf(id)
 	reads := append(h.Reads(), roles.Readable(interval.From(nil))...)
 	return &Access{host: h, read: interval.Union(reads...), write: interval.Union(h.Writes(roles.write)...)}
+}
+
+// confineLocal turns the access that a host's local roles grant into that of its local programs.
+func (s *State) confineLocal(id *enroll.Identity, roles *Access) *Access {
+	h := s.hostOf(id)
+	h.Local = &roles.write
+	return &Access{host: h, read: roles.read, write: interval.Union(h.Writes(roles.write)...)}
 }
 
 // IsHostLease reports whether id is one of the lease IDs of an enrolled agent.

@@ -26,6 +26,7 @@ func (a *Access) imply(user string) *Access {
 		return &Access{
 			read:    interval.Union(append(reads, a.Readable(all)...)...),
 			write:   interval.Union(append(writes, a.Writable(all)...)...),
+			host:    a.host,
 			granted: a,
 		}
 	}

@@ -37,7 +37,20 @@ func (u *Users) byCertificate(ctx context.Context, c access.Credentials, catchUp
 	if err != nil {
 		return access.Caller{}, err
 	}
+	if c.Local {
+		return localCaller(state, cert)
+	}
 	return access.Caller{User: c.CommonName, Revision: state.Revision}, nil
+}
+
+// localCaller returns the caller for the local programs of the host that has the accepted
+// certificate c.
+func localCaller(s *auth.State, c certificate) (access.Caller, error) {
+	kind, node, _ := enroll.ParseUser(c.name)
+	if user := enroll.LocalUser(node); c.key != "" && kind == enroll.Agent && s.IsLocalUser(user) {
+		return access.Caller{User: user, Revision: s.Revision}, nil
+	}
+	return access.Caller{}, ErrInvalidToken
 }
 
 // A certificate holds the fields of a verified client certificate that authentication needs.
@@ -50,6 +63,7 @@ type certificate struct {
 // due to a member that has not applied a recent change.
 func (c certificate) check(s *auth.State) (final bool, _ error) {
 	kind, _, identityName := enroll.ParseUser(c.name)
+	_, localName := enroll.ParseLocalUser(c.name)
 	switch {
 	case c.key != "" && kind == enroll.Member:
 		return true, fmt.Errorf("%w: it belongs to a member, which cannot act as a client: use a profile from 'muster ctl enroll'", ErrCertificate)
@@ -57,7 +71,7 @@ func (c certificate) check(s *auth.State) (final bool, _ error) {
 		if r := s.Refuse(c.name, c.key); r != nil {
 			return r.Code == enroll.IdentityRevoked, fmt.Errorf("%w: %w", ErrCertificate, r)
 		}
-	case identityName && (s.Identity(c.name) != nil || s.User(c.name) == nil):
+	case (identityName || localName) && (s.Identity(c.name) != nil || s.IsLocalUser(c.name) || s.User(c.name) == nil):
 		// The user has to exist already. Otherwise an identity could have the name by the time that
 		// the caller's write is applied, and enrollment does not raise the auth revision.
 		return false, fmt.Errorf("%w: it was not issued by enrollment, and no user is called %.300q: enroll with a token, or use a certificate with a user's name", ErrCertificate, c.name)

@@ -33,7 +33,8 @@
 //
 // The certificate of an enrolled identity authenticates only while the identity has its key. A
 // member that does not know the key catches up once before it refuses the call. Any other
-// certificate names an ordinary user.
+// certificate names an ordinary user. An agent's certificate also vouches for the calls that the
+// agent marks as those of its host's local programs; see package relayed.
 //
 // # Invariants
 //

@@ -221,7 +221,7 @@ func (g *Guard) check(ctx context.Context, s *auth.State, a Attempt) error {
 	}
 	defer release(m.turns)
 	if u.GetOptions().GetNoPassword() {
-		if s.Identity(a.Name) != nil {
+		if s.Identity(a.Name) != nil || s.IsLocalUser(a.Name) {
 			return g.delayFailure(ctx, m, auth.ErrFailed) // ErrNoPassword is HTTP 500, as in etcd
 		}
 		return g.delayFailure(ctx, m, ErrNoPassword)

@@ -23,7 +23,7 @@ import (
 var ErrNotSetUp = errors.New("enrollment is not set up on this cluster: run 'muster ctl pki adopt' with the CAs that issued its certificates, " +
 	"or start a new cluster with 'muster server --init'")
 
-// needs is a set of preconditions of a method, beyond the root role that core/access requires.
+// needs is a set of preconditions of a method. The caller needs the root role, except with forAnyUser.
 type needs int
 
 const (
@@ -32,6 +32,7 @@ const (
 	// is enabled.
 	needsAuth
 	needsTLS
+	forAnyUser
 )
 
 // Register adds the service musterpb.Enrollment to a server whose interceptor authorizes its calls.
@@ -64,6 +65,18 @@ func (s adminServer) IdentityRevoke(ctx context.Context, r *payload) (*payload, 
 	return handle(ctx, s, enrolladmin.IdentityRevoke, r, needsTrust, s.revokeIdentity)
 }
 
+func (s adminServer) IdentityRights(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.IdentityRights, r, needsTrust|needsAuth|forAnyUser, ownRights)
+}
+
+func (s adminServer) GroupList(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.GroupList, r, needsTrust, listGroups)
+}
+
+func (s adminServer) GroupChange(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.GroupChange, r, needsTrust|needsAuth, s.changeGroup)
+}
+
 func (s adminServer) TrustStatus(ctx context.Context, r *payload) (*payload, error) {
 	return handle(ctx, s, enrolladmin.TrustStatus, r, needsTrust, func(ctx context.Context, v *machine.View, _ enroll.Empty) (enroll.Status, error) {
 		return s.status(ctx, v)
@@ -88,6 +101,16 @@ func (s adminServer) TrustExported(ctx context.Context, r *payload) (*payload, e
 
 func (s adminServer) TrustLifetime(ctx context.Context, r *payload) (*payload, error) {
 	return handle(ctx, s, enrolladmin.TrustLifetime, r, needsTrust|needsAuth, s.setLifetime)
+}
+
+func (s adminServer) TrustAddresses(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.TrustAddresses, r, needsTrust|needsAuth, func(ctx context.Context, _ *machine.View, addresses []string) (enroll.Status, error) {
+		if err := s.SetAddresses(ctx, addresses); err != nil {
+			return enroll.Status{}, err
+		}
+		s.audit(ctx, "set the cluster's addresses", "addresses", addresses)
+		return s.Status(ctx)
+	})
 }
 
 // handle decodes a request and passes it to serve, with a view from after a read barrier.
@@ -125,6 +148,8 @@ func (i *Issuer) prepare(ctx context.Context, n needs) (*machine.View, error) {
 		return nil, fail(codes.FailedPrecondition, "enrollment needs authentication, which is disabled: add the user root, and run 'muster ctl auth enable'")
 	case n&needsTLS != 0 && !isSecure(ctx):
 		return nil, fail(codes.FailedPrecondition, "CA keys are sent only over TLS: connect directly to a member's https endpoint")
+	case n&forAnyUser != 0:
+		return v, nil
 	}
 	// The interceptor may have used an older view, in which the caller still had the root role.
 	return v, v.Auth.CheckAdmin(by.User)

@@ -9,7 +9,8 @@
 //	exchange.go     the TLS path on which machines enroll and renew
 //	requests.go     the decisions about their requests
 //	throttle.go     limits for failed requests and for reports
-//	admin.go        the gRPC service; tokens.go and identities.go have its methods
+//	admin.go        the gRPC service; tokens.go, identities.go and groups.go have its methods
+//	addresses.go    the cluster's stable addresses, and tokens that reach no member
 //	trust.go        adopting and exporting CAs, and the lifetime of certificates
 //	rotation.go     the phases of a rotation
 //	status.go       who lags, and which removed members are exposed

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto"
 	"crypto/x509"
+	"slices"
 	"sort"
 	"strings"
 	"time"
@@ -34,10 +35,21 @@ func listIdentities(_ context.Context, v *machine.View, q enroll.IdentityQuery) 
 		if page.More = len(page.Identities) == pageSize || size > pageBytes; page.More {
 			break
 		}
-		page.Identities = append(page.Identities, *id)
-		size += len(strings.Join(id.Roles, `","`)) + len(strings.Join(id.Services, `","`))
+		listed := *id
+		listed.Rights = v.Auth.Resolve(id.Rights)
+		page.Identities = append(page.Identities, listed)
+		size += len(strings.Join(slices.Concat(listed.Roles, listed.Services, listed.LocalRoles), `","`))
 	}
 	return page, nil
+}
+
+func ownRights(ctx context.Context, v *machine.View, _ enroll.Empty) (enroll.Rights, error) {
+	user := access.From(ctx).User
+	id := v.Auth.Identity(user)
+	if id == nil || id.Revoked != 0 {
+		return enroll.Rights{}, refuse(enroll.IdentityUnknown, "%.300q is not an enrolled identity", user)
+	}
+	return v.Auth.Resolve(id.Rights), nil
 }
 
 func (i *Issuer) revokeIdentity(ctx context.Context, v *machine.View, user string) (r enroll.RevokeResponse, err error) {
@@ -61,8 +73,8 @@ func (i *Issuer) revokeIdentity(ctx context.Context, v *machine.View, user strin
 	}
 	state := i.node.View().Auth
 	r.Identity = *cmp.Or(state.Identity(user), id)
-	if g := state.Grant(id.Token); g != nil && g.Revoked == 0 && g.Used < g.Uses && time.Now().UnixNano() < g.Expires {
-		r.Token = new(withoutSecret(g))
+	if g := state.Grant(id.Token); g != nil && g.IsUsable(time.Now().UnixNano()) {
+		r.Token = new(describeToken(state, g))
 	}
 	return r, nil
 }

@@ -53,6 +53,7 @@ type Issuer struct {
 	metrics *metrics
 	limits  *limits
 	leaf    leafCache
+	survey  addressSurvey
 
 	ring     atomic.Pointer[keyring.Keyring] // nil until the member has keys
 	failures atomic.Uint64
@@ -211,6 +212,11 @@ var self access.Caller
 // propose replicates a change. The changes without a user share one account of the member's write
 // capacity, so that many hosts that enroll at once cannot displace its clients.
 func (i *Issuer) propose(ctx context.Context, by access.Caller, c *auth.Change) error {
+	if c.UsesLevel4() {
+		if err := i.node.Allow(ctx, "host groups, ephemeral hosts and stable addresses", machine.HostGroupsSince); err != nil {
+			return err
+		}
+	}
 	_, err := i.node.Propose(node.WithAddress(ctx, "enrollment"), machine.Enrollment, c.Encode(), by.User, by.Revision)
 	return err
 }

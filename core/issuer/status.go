@@ -106,7 +106,7 @@ const notStored = "has not stored the latest CAs yet"
 
 func laggingIdentities(v *machine.View) (lagging []enroll.Laggard) {
 	for _, id := range v.Auth.Identities() {
-		if id.Kind != enroll.Member && id.Revoked == 0 && id.Generation < generation(v) {
+		if id.Kind != enroll.Member && id.IsActive() && id.Generation < generation(v) {
 			lagging = append(lagging, enroll.Laggard{User: id.User(), Reason: notStored})
 		}
 	}

@@ -3,7 +3,6 @@ package issuer
 import (
 	"cmp"
 	"context"
-	"net"
 	"net/url"
 	"slices"
 
@@ -25,30 +24,27 @@ func (i *Issuer) createToken(ctx context.Context, v *machine.View, r enroll.Toke
 	if _, err := i.completeKeyring(ctx, v); err != nil {
 		return enroll.TokenResponse{}, err
 	}
-	var addresses []string
-	for _, u := range i.endpoints(v) {
-		addresses = append(addresses, net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "443")))
-	}
+	addresses := tokenAddresses(i.ownAddresses(v), i.endpoints(v))
 	if len(addresses) == 0 {
 		return enroll.TokenResponse{}, fail(codes.FailedPrecondition, "machines enroll over TLS, but no member has an https URL in --advertise-client-urls")
 	}
 	token := enroll.NewToken(keyring.Pin(v.Auth.Trust().Current.Client), r.Kind, r.Name, addresses[:min(len(addresses), maxAddresses)])
-	grant := enroll.Grant{
-		ID: token.ID, Secret: enroll.Sum(token.Secret), Kind: r.Kind, Name: r.Name, Uses: r.Uses,
-		Rights: enroll.Rights{Roles: sortedSet(r.Roles), Services: sortedSet(r.Services)},
+	grant := enroll.Grant{ID: token.ID, Secret: enroll.Sum(token.Secret), Kind: r.Kind, Name: r.Name, Uses: r.Uses, Rights: r.Rights}
+	if v.Level >= machine.HostGroupsSince {
+		grant.Addresses = token.Addresses
 	}
 	if err := i.propose(ctx, access.From(ctx), &auth.Change{CreateToken: &auth.NewToken{Grant: grant, TTL: r.TTL}}); err != nil {
 		return enroll.TokenResponse{}, err
 	}
 	i.audit(ctx, "created an enrollment token", "token", grant.ID, "kind", grant.Kind, "name", grant.Name,
-		"roles", grant.Roles, "services", grant.Services, "uses", grant.Uses, "ttl", r.TTL)
+		"group", grant.Group, "roles", grant.Roles, "services", grant.Services, "ephemeral", grant.Ephemeral, "uses", grant.Uses, "ttl", r.TTL)
 	return enroll.TokenResponse{Token: token.Encode(), Grant: i.latestGrant(&grant)}, nil
 }
 
 func listTokens(_ context.Context, v *machine.View, _ enroll.Empty) ([]enroll.Grant, error) {
 	grants := make([]enroll.Grant, 0, len(v.Auth.Grants()))
 	for _, g := range v.Auth.Grants() {
-		grants = append(grants, withoutSecret(g))
+		grants = append(grants, describeToken(v.Auth, g))
 	}
 	return grants, nil
 }
@@ -70,12 +66,14 @@ func (i *Issuer) revokeToken(ctx context.Context, v *machine.View, id string) (e
 
 // latestGrant returns the record of g in the current view, or g if the record is already gone.
 func (i *Issuer) latestGrant(g *enroll.Grant) enroll.Grant {
-	return withoutSecret(cmp.Or(i.node.View().Auth.Grant(g.ID), g))
+	s := i.node.View().Auth
+	return describeToken(s, cmp.Or(s.Grant(g.ID), g))
 }
 
-func withoutSecret(g *enroll.Grant) enroll.Grant {
+// describeToken returns g without its secret, and with the rights of its group.
+func describeToken(s *auth.State, g *enroll.Grant) enroll.Grant {
 	listed := *g
-	listed.Secret = ""
+	listed.Secret, listed.Rights = "", s.Resolve(g.Rights)
 	return listed
 }
 
@@ -94,8 +92,10 @@ func (i *Issuer) voters(v *machine.View) (voters []membership.Member) {
 }
 
 // endpoints returns the https client URLs of the voting members, with this member's first.
-func (i *Issuer) endpoints(v *machine.View) (urls []*url.URL) {
-	for _, m := range i.voters(v) {
+func (i *Issuer) endpoints(v *machine.View) []*url.URL { return clientURLs(i.voters(v)) }
+
+func clientURLs(members []membership.Member) (urls []*url.URL) {
+	for _, m := range members {
 		for _, text := range m.ClientURLs {
 			if u, err := url.Parse(text); err == nil && u.Scheme == "https" {
 				urls = append(urls, u)

@@ -126,6 +126,9 @@ func (t *Table) Detach(key []byte, id int64) { t.keys.Delete(attachment{id: id, 
 // Lookup returns the lease with the given ID.
 func (t *Table) Lookup(id int64) (Lease, bool) { return t.leases.Get(Lease{ID: id}) }
 
+// Any reports whether a lease other than except has an ID from first to last, which must be positive.
+func (t *Table) Any(first, last, except int64) bool { return anyBetween(t.leases, first, last, except) }
+
 // Len returns the number of leases.
 func (t *Table) Len() int { return t.leases.Len() }
 
@@ -145,6 +148,11 @@ type TableView struct {
 
 // Lookup returns the lease with the given ID.
 func (v *TableView) Lookup(id int64) (Lease, bool) { return v.leases.Get(Lease{ID: id}) }
+
+// Any is like [Table.Any].
+func (v *TableView) Any(first, last, except int64) bool {
+	return anyBetween(v.leases, first, last, except)
+}
 
 // Len returns the number of leases.
 func (v *TableView) Len() int { return v.leases.Len() }
@@ -167,6 +175,14 @@ func (v *TableView) KeysExceed(id int64, limit int) bool {
 		return limit >= 0
 	})
 	return limit < 0
+}
+
+func anyBetween(leases *btree.BTreeG[Lease], first, last, except int64) (found bool) {
+	leases.Ascend(Lease{ID: first}, func(l Lease) bool {
+		found = l.ID != except && uint64(l.ID) <= uint64(last)
+		return l.ID == except
+	})
+	return found
 }
 
 func attachedTo(all *btree.BTreeG[attachment], id int64) [][]byte {

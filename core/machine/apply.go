@@ -76,9 +76,9 @@ func (m *Machine) execute(c *Encoded, index, term uint64, want bool) ([]byte, er
 	case Compact:
 		return m.applyCompact(body, want)
 	case LeaseGrant:
-		return m.applyGrant(body, c.Member, want)
+		return m.applyGrant(c, want)
 	case LeaseRevoke:
-		return m.applyRevoke(body, want)
+		return m.applyRevoke(c, want)
 	case LeaseExpire:
 		return m.applyExpire(body, term, want)
 	case LeaseSuspect:
@@ -233,12 +233,12 @@ func (m *Machine) applyCompact(body []byte, want bool) ([]byte, error) {
 	return emptyReply(want), nil
 }
 
-func (m *Machine) applyGrant(body []byte, member uint64, want bool) ([]byte, error) {
+func (m *Machine) applyGrant(c *Encoded, want bool) ([]byte, error) {
 	var ttl, id int64
-	if err := parseInts(body, &ttl, &id); err != nil {
+	if err := parseInts(c.body(), &ttl, &id); err != nil {
 		return nil, err
 	}
-	if err := m.admitGrant(id, member); err != nil {
+	if err := m.admitGrant(id, c.Member); err != nil {
 		return nil, err
 	}
 	ttl = max(ttl, m.settings.MinLeaseTTL)
@@ -248,15 +248,16 @@ func (m *Machine) applyGrant(body []byte, member uint64, want bool) ([]byte, err
 	m.hash.fold(effectGrant, uint64(id), uint64(ttl))
 	m.content.add(leaseDigest(lease.Lease{ID: id, TTL: ttl}))
 	m.leaseEffects = append(m.leaseEffects, LeaseEffect{ID: id, Granted: true, TTL: ttl})
+	m.followHostLease(c, id)
 	if !want {
 		return nil, nil
 	}
 	return pbwire.AppendInt(pbwire.AppendInt(make([]byte, 0, 24), 2, id), 3, ttl), nil
 }
 
-func (m *Machine) applyRevoke(body []byte, want bool) ([]byte, error) {
+func (m *Machine) applyRevoke(c *Encoded, want bool) ([]byte, error) {
 	var id int64
-	if err := parseInts(body, &id); err != nil {
+	if err := parseInts(c.body(), &id); err != nil {
 		return nil, err
 	}
 	w := m.begin()
@@ -265,6 +266,7 @@ func (m *Machine) applyRevoke(body []byte, want bool) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	m.followHostLease(c, id)
 	return emptyReply(want), nil
 }
 

@@ -24,6 +24,7 @@ type Permit struct {
 
 // leaseTable reads leases from one state of the store.
 type leaseTable interface {
+	Any(first, last, except int64) bool
 	leaseReader
 	Keys(id int64) [][]byte
 }

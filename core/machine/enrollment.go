@@ -6,10 +6,13 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
-// EnrollmentSince is the feature level that introduced the Enrollment command.
-const EnrollmentSince Level = 3
+// EnrollmentSince is the feature level that introduced the Enrollment command. From HostGroupsSince,
+// there are also host groups, ephemeral hosts and stable addresses.
+const EnrollmentSince, HostGroupsSince Level = 3, 4
 
 // applyEnrollment changes the enrollment tables. No alarm blocks it: the tables count against no
 // quota, and a full or disputed cluster must still be able to revoke an identity.
@@ -21,11 +24,52 @@ func (m *Machine) applyEnrollment(c *Encoded, want bool) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The leader may have found the host without a lease just before it was granted one.
+	if change, _ := auth.DecodeChange(c.body()); change.Free == nil || !m.holdsLease(m.auth.Identity(change.Free.User)) {
+		m.setEnrollment(next)
+	}
+	return emptyReply(want), nil
+}
+
+func (m *Machine) setEnrollment(next *auth.State) {
 	if next != m.auth {
 		m.auth = next
 		m.hash.fold(effectEnroll, next.Revision, next.Sum())
 	}
-	return emptyReply(want), nil
+}
+
+// HoldsLease reports whether a host holds a lease that shows it to be running. The lease of its
+// maintenance does not, because it is meant to outlast the agent.
+func (v *View) HoldsLease(id *enroll.Identity) bool { return holdsLease(v.Leases, v.KV, id) }
+
+func (m *Machine) holdsLease(id *enroll.Identity) bool {
+	return id != nil && holdsLease(m.leases, machineReader{m}, id)
+}
+
+func holdsLease(leases leaseTable, keys keyReader, id *enroll.Identity) bool {
+	var maintenance int64
+	if r, ok := keys.Get([]byte(keyspace.NodeOverrides + id.Name)); ok {
+		maintenance = r.Lease()
+	}
+	first, last := keyspace.HostLeases(id.Number)
+	return leases.Any(first, last, maintenance)
+}
+
+// followHostLease is called after the command c has granted or revoked a lease. An ephemeral host
+// that revokes its last lease has left, and one that is granted a lease has returned.
+func (m *Machine) followHostLease(c *Encoded, lease int64) {
+	number, ok := keyspace.LeaseOwner(lease)
+	if !ok {
+		return
+	}
+	user := string(c.User())
+	switch id := m.auth.Identity(user); {
+	case id == nil || id.Number != number:
+	case m.holdsLease(id):
+		m.setEnrollment(m.auth.WithFreed(user, 0))
+	default:
+		m.setEnrollment(m.auth.WithFreed(user, max(c.Time, 1)))
+	}
 }
 
 // enrollmentPairs returns the enrollment tables as pairs of the bucket "muster".

@@ -9,10 +9,10 @@ import (
 	"github.com/musterhq/muster/internal/keyspace"
 )
 
-// This file applies keyspace.Host to the requests of enrolled agents. As for other users, the
-// keys and leases of all branches of a txn are checked. The rules on stored and new records apply
-// only to the branches that are executed, so that a registrar can guard its writes with comparisons.
-// That reveals nothing, because an agent may read those records.
+// This file applies keyspace.Host to the requests of enrolled agents and of their local programs. As
+// for other users, the keys and leases of all branches of a txn are checked. The rules on stored and
+// new records apply only to the branches that are executed, so that a registrar can guard its writes
+// with comparisons. That reveals nothing, because an agent may read those records.
 
 // ErrHostRule marks an auth.ErrPermissionDenied whose text says which rule an enrolled agent broke.
 var ErrHostRule = fmt.Errorf("%w", auth.ErrPermissionDenied)
@@ -50,18 +50,21 @@ func (p Permit) stored(key []byte) (value []byte, lease int64, ok bool) {
 	return r.Value(), r.Lease(), true
 }
 
-// checkHostLease is WriteLease for an agent.
+// checkHostLease is WriteLease for an agent or its local programs.
 func (p Permit) checkHostLease(h *keyspace.Host, id int64) error {
 	if _, exists := p.leases.Lookup(id); !exists {
 		return nil // the request fails, or does nothing, as it would for any user
+	}
+	if h.Local != nil && p.users.IsHostLease(id) {
+		return auth.ErrPermissionDenied
 	}
 	return denied(h.CheckLease(p.stored, id, p.leases.Keys(id), func(key []byte) error { return p.checkWrite(key, p.expiryEnd(key)) }))
 }
 
 // checkGrant keeps the lease IDs of each agent for that agent.
 func (p Permit) checkGrant(id int64) error {
-	if h := p.access.Host(); h != nil {
-		return denied(h.CheckGrant(id))
+	if p.access.IsAgent() {
+		return denied(p.access.Host().CheckGrant(id))
 	}
 	if p.users.IsHostLease(id) {
 		return auth.ErrPermissionDenied

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/spec"
+	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 
@@ -66,7 +67,7 @@ func (g *hostGen) write(depth int) proto.Message {
 	case n < 5 || depth == 2:
 		r := &pb.PutRequest{Key: g.key(), IgnoreValue: g.IntN(20) == 0, IgnoreLease: g.IntN(20) == 0}
 		if !r.IgnoreValue {
-			r.Value = fmt.Appendf(nil, `{"node":%q,"owner":%q}`, g.someNode(), g.someNode())
+			r.Value = fmt.Appendf(nil, `{"node":%q,"owner":%q}`, g.someNode(), oneOf(g, g.someNode(), g.someNode(), g.someNode(), "http"))
 		}
 		if !r.IgnoreLease {
 			r.Lease = g.lease()
@@ -110,18 +111,26 @@ func othersInstances(s *spec.State, node string) map[string]int64 {
 	return revs
 }
 
-// Two hosts and root send random requests. The machine must refuse exactly what the specification
-// refuses, and no accepted request of a host may add, change or remove another's instance.
+// Two hosts, their local programs and root send random requests. The machine must refuse exactly what
+// the specification refuses, and no accepted request of a host may add, change or remove another's
+// instance.
 func TestHostRuleMatchesTheModel(t *testing.T) {
 	var allowed, denied int
 	modeltest.Check(t, modeltest.Size{Steps: 150, Runs: 100}, func(t *testing.T, history *modeltest.History) error {
 		hosts := []spec.Host{{Node: "web", Number: 1, Services: []string{"default/web", "shop/*"}}, {Node: "web-1", Number: 2, Services: []string{"*/*"}}}
 		r, s := newHostRig(t, agentIdentity("web", hosts[0].Services...), agentIdentity("web-1", hosts[1].Services...)), spec.New()
+		for _, h := range hosts {
+			r.joinGroup(h.Node, enroll.Rights{Roles: []string{"all"}, Services: h.Services, LocalRoles: []string{"all"}})
+		}
 		leases := []int64{r.hostLease("web", 1, false), r.hostLease("web", 2, false), r.hostLease("web-1", 1, false), r.hostLease("web-1", 2, false), 7, 0}
 		for step, ok := history.Next(); ok; step, ok = history.Next() {
 			i := int(step[0] % 2)
 			h, user := hosts[i], "agent:"+hosts[i].Node
 			g := &hostGen{Rand: rand.New(rand.NewPCG(uint64(binary.BigEndian.Uint32(step[:])), 0)), node: h.Node, own: leases[2*i : 2*i+2], leases: leases}
+			if h.Local = g.IntN(3) == 0; h.Local {
+				user, g.own = enroll.LocalUser(h.Node), []int64{7}
+			}
+			host := user
 			if g.IntN(4) == 0 {
 				user, g.own = auth.Root, []int64{g.own[0], 7}
 			}
@@ -131,7 +140,7 @@ func TestHostRuleMatchesTheModel(t *testing.T) {
 				r.mustApply(machine.LeaseSuspect, sus.Encode())
 				s.Suspect(sus.Until, sus.Below, func(id int64) (key, value []byte) { return sus.MarkKey(id), sus.MarkValue() }, sus.IDs...)
 			}
-			p, err := r.m.Publish().Permit("agent:"+h.Node, r.rev)
+			p, err := r.m.Publish().Permit(host, r.rev)
 			if err != nil {
 				return err
 			}

@@ -22,7 +22,7 @@ const TwoClusters = "two clusters: "
 // clusterMismatch tracks the peer URLs that appear in this member's flags but do not belong to any
 // member of its cluster.
 type clusterMismatch struct {
-	unanswered []string // URLs at which no member has responded yet
+	unanswered []string // URLs that remain to be probed
 	message    atomic.Pointer[string]
 }
 
@@ -41,7 +41,8 @@ func (s *clusterMismatch) record(cfg *Config, clusterID uint64, info *join.Info)
 		"remedy", "remove the other cluster's URL from --join or --initial-cluster or, to join that cluster, move the data directory aside")
 }
 
-// probeUnknownURLs queries the URLs that did not respond at startup, with exponential backoff.
+// probeUnknownURLs queries the remaining URLs, with exponential backoff. If a member of this cluster
+// responds, it has moved, and is dialed there too. Members that have all moved thus find each other.
 func (n *Node) probeUnknownURLs() {
 	s := &n.mismatch
 	backoff := retry.Backoff{First: 10 * n.cfg.Tick, Max: 600 * n.cfg.Tick}
@@ -50,6 +51,9 @@ func (n *Node) probeUnknownURLs() {
 		infos, _ := join.FetchAll(ctx, n.cfg.joinConfig(), join.EachURL(s.unanswered))
 		cancel()
 		for _, info := range join.WithMembers(infos) {
+			if info.ClusterID == n.Member.ClusterID {
+				n.peers.AddURLs(info.Self, []string{info.At})
+			}
 			s.record(&n.cfg, n.Member.ClusterID, &info)
 		}
 	}

@@ -155,6 +155,7 @@ func (m *Member) probeMismatchedURLs(ctx context.Context, cfg *Config) error {
 			// members. Two copies of a single-member cluster do not vote in the same quorum.
 			return fmt.Errorf("%w (member %s is running at %s; the copied directory is %s)", ErrDuplicateMember, formatID(m.ID), info.At, cfg.Dir)
 		case !slices.Contains(unknown, info.At):
+		case info.ClusterID == m.ClusterID: // a member has moved; see probeUnknownURLs
 		case info.ClusterID != m.ClusterID && m.guard != nil && m.alone:
 			return fmt.Errorf("%w (%s contains the single-member cluster %s, but cluster %s is running at %s)",
 				ErrOtherCluster, cfg.Dir, formatID(m.ClusterID), formatID(info.ClusterID), info.At)

@@ -54,6 +54,8 @@ type Config struct {
 	InitialRootPasswordFile string
 	// Init, if set, is the address at which to create a secure cluster; see [Config.Prepare].
 	Init string
+	// ClusterAddresses are the stable addresses that Init gives to a new cluster.
+	ClusterAddresses []string
 	// EnrollFile names a file with an enrollment token for a member. EnrollToken is the token
 	// itself, and is used if EnrollFile is empty.
 	EnrollFile, EnrollToken string

@@ -23,6 +23,11 @@ func (s *Server) finishFounding(password string) error {
 	if err := s.untilDone("listing the CAs", s.issuer.Bootstrap); err != nil {
 		return err
 	}
+	if len(s.cfg.ClusterAddresses) > 0 {
+		if err := s.issuer.SetAddresses(s.ctx, s.cfg.ClusterAddresses); err != nil {
+			return fmt.Errorf("--cluster-address: %w", err)
+		}
+	}
 	if s.cfg.recordsAutoCompaction() {
 		s.recordAutoCompaction(s.ctx)
 	}

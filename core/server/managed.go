@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/core/issuer"
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/identity/enroll"
@@ -40,6 +41,8 @@ type managedState struct {
 func (c *Config) addManagedFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Init, "init", c.Init, "create a secure cluster on this machine's `address[:port]`, with CAs, TLS, authentication, automatic compaction and an admin profile; "+
 		"peers use the next port; safe to repeat")
+	fs.Var(List(&c.ClusterAddresses, "addresses"), "cluster-address", "with --init: DNS name or load balancer, as host[:port], that leads to the members; "+
+		"it goes into certificates, tokens and profiles; 'muster ctl pki address' changes it later")
 	fs.StringVar(&c.EnrollFile, "enroll-file", c.EnrollFile, "join a cluster with the token in this `file` (-: standard input; default: $"+exchange.TokenVariable+"), "+
 		"from 'muster ctl token create --for member'; safe to repeat")
 	fs.StringVar(&c.EnrollToken, enrollTokenFlag, c.EnrollToken, "the enrollment token; accepted only from the environment or the configuration file")
@@ -85,6 +88,8 @@ func (c *Config) Prepare() error {
 	switch {
 	case err != nil:
 		return err
+	case len(c.ClusterAddresses) > 0 && c.Init == "" && !hasKeyring && !hasToken:
+		return errors.New("--cluster-address needs --init: for an existing cluster, run 'muster ctl pki address'")
 	case c.Init != "" && hasToken:
 		return errors.New("--init creates a cluster, and an enrollment token joins one: remove --init, or remove --enroll-file and " + exchange.TokenVariable)
 	case !hasKeyring && hasData && (c.Init != "" || hasToken || saved != nil):
@@ -126,6 +131,9 @@ func (c *Config) Prepare() error {
 			return err
 		}
 	}
+	if err := c.checkClusterAddresses(); err != nil {
+		return err
+	}
 	if c.managed.founding && c.InitialAutoCompactionRetention == "" {
 		c.InitialAutoCompactionRetention = retentionAuto
 	}
@@ -135,6 +143,21 @@ func (c *Config) Prepare() error {
 		}
 	}
 	return c.useManagedFiles()
+}
+
+// checkClusterAddresses validates --cluster-address, and warns if it no longer has an effect.
+func (c *Config) checkClusterAddresses() error {
+	addresses, err := issuer.ParseAddresses(c.ClusterAddresses, cmp.Or(portOf(c.AdvertiseClientURLs), portOf(c.ListenClientURLs), defaultClientPort))
+	switch {
+	case len(c.ClusterAddresses) == 0:
+	case err != nil:
+		return fmt.Errorf("--cluster-address: %w", err)
+	case !c.managed.founding:
+		if k, err := keyring.Open(c.keyringDir()); err == nil && !slices.Equal(k.Trust().Addresses, addresses) {
+			c.managed.warnings = append(c.managed.warnings, "ignoring --cluster-address, which applies only to a new cluster: run 'muster ctl pki address "+strings.Join(addresses, " ")+"'")
+		}
+	}
+	return nil
 }
 
 // readToken reads the enrollment token. Only the first start needs one, and a member without data

@@ -16,7 +16,8 @@ import (
 )
 
 // In runs with users, clients also create and redeem tokens, and revoke identities. They share a few
-// names, so that they keep taking them from each other. The identities write eve's keys.
+// names, so that they keep taking them from each other. The identities write eve's keys. From
+// feature level 4, hosts may be in a group and be ephemeral, and their local programs write too.
 
 var (
 	enrolledKinds = [...]enroll.Kind{enroll.Agent, enroll.Client}
@@ -32,6 +33,11 @@ func (c *client) enrollmentOp(m *member, value string) {
 		key = id.Key
 	}
 	var change auth.Change
+	grouped := m.n.View().Level >= machine.HostGroupsSince
+	if grouped && c.w.chance(0.4) {
+		c.hostOp(m, name, value)
+		return
+	}
 	switch x, grants := rng.IntN(21), s.Grants(); {
 	case x < 4 || len(grants) == 0:
 		g := enroll.Grant{
@@ -40,6 +46,12 @@ func (c *client) enrollmentOp(m *member, value string) {
 		}
 		if c.w.chance(0.5) {
 			g.Name = name
+		}
+		if grouped && kind == enroll.Agent {
+			g.Ephemeral = time.Duration(rng.IntN(4)) * time.Second
+			if s.Group(hostGroup) != nil {
+				g.Group, g.Roles = hostGroup, nil
+			}
 		}
 		change.CreateToken = &auth.NewToken{Grant: g, TTL: c.w.between(time.Second, 20*time.Second)}
 	case x < 5:
@@ -63,6 +75,10 @@ func (c *client) enrollmentOp(m *member, value string) {
 		c.putAs(m, user, s.Revision, value)
 		return
 	}
+	c.proposeChange(m, &change)
+}
+
+func (c *client) proposeChange(m *member, change *auth.Change) {
 	c.call(m, "enrollment", "", func(id uint64) { m.proposeEncoded(id, machine.Enrollment, change.Encode()) }, func(outcome, bool) {})
 }
 
@@ -80,7 +96,7 @@ func nextTrust(old *enroll.Trust, ca []byte) *auth.TrustChange {
 // changeEnrollment applies an Enrollment command to the specification, and also to the auth state
 // that the oracle checks permissions with.
 func (t *oracle) changeEnrollment(w *World, c machine.Command) answer {
-	accounts := spec.Accounts{Enabled: t.users.Enabled, Users: map[string][]string{}, Roles: roleNames(t.users.Roles())}
+	accounts := spec.Accounts{Enabled: t.users.Enabled, Users: map[string][]string{}, Roles: roleNames(t.users.Roles()), Leases: t.spec.RunningLeases()}
 	for _, u := range t.users.Users() {
 		accounts.Users[string(u.Name)] = u.Roles
 	}
@@ -90,6 +106,7 @@ func (t *oracle) changeEnrollment(w *World, c machine.Command) answer {
 			w.fail("%s raised the auth revision: %t, want %t", c.Body[1:], raised, want.RaisesRevision)
 		}
 		t.users = next
+		t.copyFreed()
 	}
 	if want.Refusal != "" {
 		w.stats.Seen["enrollment refused"]++
@@ -119,8 +136,13 @@ func (t *oracle) compareEnrollment(w *World, m *member) {
 		return
 	}
 	s := m.n.View().Auth
-	if err := t.enrollment.Compare(s.Identities(), s.Grants(), s.Trust()); err != nil {
+	if err := t.enrollment.Compare(s.Identities(), s.Grants(), s.Groups(), s.Trust()); err != nil {
 		w.fail("%s after index %d: %v", m.name, m.n.View().Index, err)
+	}
+	for _, id := range s.Identities() {
+		if id.Freed != 0 && m.n.View().HoldsLease(id) {
+			w.fail("%s after index %d: the name of %s is free, although it holds a lease", m.name, m.n.View().Index, id.User())
+		}
 	}
 	if got, want := fmt.Sprint(s.LoginKeys()), fmt.Sprint(t.enrollment.LoginKeys()); got != want {
 		w.fail("%s after index %d: the login keys are %s, want %s", m.name, m.n.View().Index, got, want)

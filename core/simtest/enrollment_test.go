@@ -7,8 +7,8 @@ import (
 )
 
 func TestEnrollmentFollowsTheSpecificationUnderFaults(t *testing.T) {
-	seen := map[string]int64{"enrollment accepted": 0, "enrollment refused": 0, "checkpoint installed": 0}
-	for seed := range uint64(3) {
+	seen := map[string]int64{"enrollment accepted": 0, "enrollment refused": 0, "checkpoint installed": 0, "ephemeral host left": 0}
+	for seed := range uint64(8) {
 		t.Run(fmt.Sprint("seed=", seed+1), func(t *testing.T) {
 			opts := Options{Seed: seed + 1, Duration: 30 * time.Second, shape: small()}
 			withUsers(&opts)

@@ -270,6 +270,10 @@ func (t *oracle) applyCommand(w *World, term uint64, c *machine.Encoded) {
 		t.answers[id] = refused
 		return
 	}
+	if answer, ok := t.applyHostLease(w, c.Decode(), a.req); ok {
+		t.answers[id] = answer
+		return
+	}
 	if c.Kind == machine.SetQuota || c.Kind == machine.RemoveQuota {
 		t.answers[id] = t.changeQuota(c.Kind, body)
 		return

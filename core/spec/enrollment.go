@@ -11,11 +11,12 @@ import (
 	"strings"
 )
 
-// Enrollment specifies the tables of enrolled identities, tokens, CAs and login keys. It reads
-// changes in the format of the log. It leaves out the limits on identities and tokens.
+// Enrollment specifies the tables of enrolled identities, tokens, host groups, CAs and login keys.
+// It reads changes in the format of the log. It leaves out the limits on the tables' sizes.
 type Enrollment struct {
 	identities map[string]*identity // by user name
 	tokens     map[string]*token    // by ID
+	groups     map[string]*rights   // by name
 	trust      *trust
 	numbers    int
 	loginKeys  []string // every key that was added, newest first
@@ -23,14 +24,15 @@ type Enrollment struct {
 
 // NewEnrollment returns the tables of a new cluster.
 func NewEnrollment() *Enrollment {
-	return &Enrollment{identities: map[string]*identity{}, tokens: map[string]*token{}}
+	return &Enrollment{identities: map[string]*identity{}, tokens: map[string]*token{}, groups: map[string]*rights{}}
 }
 
-// Accounts describes the ordinary users and roles at the time of a change.
+// Accounts describes the ordinary users and roles, and the leases, at the time of a change.
 type Accounts struct {
 	Enabled bool
 	Users   map[string][]string // the roles of each user
 	Roles   []string
+	Leases  map[int64]int64 // see State.RunningLeases
 }
 
 // An Outcome is the result of a change.
@@ -44,12 +46,19 @@ type Outcome struct {
 // Denied is the Refusal of a change whose user lacks the root role.
 const Denied = "denied"
 
+type rights struct {
+	Group           string
+	Roles, Services []string
+	LocalRoles      []string `json:"local_roles"`
+	Ephemeral       int64
+}
+
 type identity struct {
 	Kind, Name, Key, Token string
-	Roles, Services        []string
-	Number                 int
-	Enrolled, Revoked      int64
-	Reset                  bool // revoked by a reset of the CAs
+	rights
+	Number                   int
+	Enrolled, Revoked, Freed int64
+	Reset                    bool // revoked by a reset of the CAs
 	stored
 
 	// barred holds the tokens that existed when the name was last revoked or replaced, and those up
@@ -65,20 +74,21 @@ type stored struct {
 
 type token struct {
 	ID, Secret, Kind, Name, By string
-	Roles, Services            []string
-	Uses, Used                 int
-	Created, Expires, Revoked  int64
+	rights
+	Addresses                 []string
+	Uses, Used                int
+	Created, Expires, Revoked int64
 
 	earlier []*token // the tokens that existed when this one was created
 }
 
 type trust struct {
-	Generation         uint64
-	Phase              string
-	Current            authority
-	Other              *authority
-	Lineage, Replaced  []string
-	Lifetime, Exported int64
+	Generation                   uint64
+	Phase                        string
+	Current                      authority
+	Other                        *authority
+	Lineage, Replaced, Addresses []string
+	Lifetime, Exported           int64
 }
 
 type authority struct {
@@ -106,7 +116,9 @@ type enrollmentChange struct {
 		Trust    trust
 		Reset    bool
 	} `json:"set_trust"`
-	AddLoginKey string `json:"add_login_key"`
+	AddLoginKey  string `json:"add_login_key"`
+	Group        *groupChange
+	Free, Forget *struct{ User, Key string }
 }
 
 // Apply applies the body of a command, which must hold exactly one change.
@@ -115,7 +127,7 @@ func (e *Enrollment) Apply(a Accounts, body []byte, user string, now int64) Outc
 	if err := json.Unmarshal(body[1:], &c); err != nil || body[0] != 1 {
 		panic(fmt.Sprintf("spec: unreadable enrollment change %q", body))
 	}
-	byMember := user == "" && (c.Add != nil || c.SetTrust != nil || c.AddLoginKey != "" || strings.HasPrefix(c.Revoke, "member:"))
+	byMember := user == "" && (c.Add != nil || c.SetTrust != nil || c.AddLoginKey != "" || c.Free != nil || c.Forget != nil || strings.HasPrefix(c.Revoke, "member:"))
 	if a.Enabled && c.Redeem == nil && c.Report == nil && !byMember && !e.isRoot(a, user) {
 		return Outcome{Refusal: Denied}
 	}
@@ -141,6 +153,18 @@ func (e *Enrollment) Apply(a Accounts, body []byte, user string, now int64) Outc
 		return Outcome{Refusal: e.report(c.Report.User, c.Report.Key, c.Report.stored)}
 	case c.AddLoginKey != "":
 		return Outcome{Refusal: e.addLoginKey(c.AddLoginKey)}
+	case c.Group != nil:
+		return e.changeGroup(a, c.Group, now)
+	case c.Free != nil:
+		if e.Check(c.Free.User, c.Free.Key) == "" {
+			e.identities[c.Free.User].freeIfGone(a.Leases, now)
+		}
+		return Outcome{}
+	case c.Forget != nil:
+		if e.Check(c.Forget.User, c.Forget.Key) == "" && e.identities[c.Forget.User].Freed != 0 {
+			delete(e.identities, c.Forget.User)
+		}
+		return Outcome{}
 	}
 	old := e.trust
 	if refusal := e.setTrust(c.SetTrust.Previous, &c.SetTrust.Trust); e.trust == old || !c.SetTrust.Reset {
@@ -189,13 +213,16 @@ func (e *Enrollment) Check(user, key string) string {
 	return "identity-unknown"
 }
 
-// DeleteRole takes a role from all identities and tokens.
+// DeleteRole takes a role from all identities, tokens and groups.
 func (e *Enrollment) DeleteRole(role string) {
 	for _, id := range e.identities {
 		id.Roles = without(id.Roles, role)
 	}
 	for _, t := range e.tokens {
 		t.Roles = without(t.Roles, role)
+	}
+	for _, g := range e.groups {
+		g.Roles, g.LocalRoles = without(g.Roles, role), without(g.LocalRoles, role)
 	}
 }
 
@@ -216,15 +243,16 @@ func (e *Enrollment) Restore() {
 func (t *token) hasUses() bool { return t.Revoked == 0 && t.Used < t.Uses }
 
 // Compare returns an error unless the arguments hold the same tables as e. Their JSON encodings
-// must be the sorted list of identities, the sorted list of tokens, and the trust.
-func (e *Enrollment) Compare(identities, tokens, cas any) error {
+// must be the sorted lists of identities, tokens and groups, and the trust.
+func (e *Enrollment) Compare(identities, tokens, groups, cas any) error {
 	type tables struct {
 		Identities []*identity `json:",omitempty"`
 		Tokens     []*token    `json:",omitempty"`
+		Groups     []*rights   `json:",omitempty"`
 		Trust      *trust
 	}
-	want := tables{sortedValues(e.identities), sortedValues(e.tokens), e.trust}
-	theirs, err := json.Marshal(map[string]any{"Identities": identities, "Tokens": tokens, "Trust": cas})
+	want := tables{sortedValues(e.identities), sortedValues(e.tokens), sortedValues(e.groups), e.trust}
+	theirs, err := json.Marshal(map[string]any{"Identities": identities, "Tokens": tokens, "Groups": groups, "Trust": cas})
 	if err != nil {
 		return err
 	}

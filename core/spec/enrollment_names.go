@@ -24,7 +24,18 @@ var (
 
 func sortedSet(list []string) []string { return slices.Compact(slices.Sorted(slices.Values(list))) }
 
-func validRights(a Accounts, kind string, roles, services []string) bool {
+// validRights reports whether a token or an identity of the kind can have r.
+func (e *Enrollment) validRights(a Accounts, kind string, r rights) bool {
+	if kind != "agent" && (r.Group != "" || r.Ephemeral != 0) || r.Ephemeral < 0 || len(r.LocalRoles) > 0 {
+		return false
+	}
+	if r.Group != "" {
+		return e.groups[r.Group] != nil && len(r.Roles) == 0 && len(r.Services) == 0
+	}
+	return validLists(a, kind, r.Roles, r.Services)
+}
+
+func validLists(a Accounts, kind string, roles, services []string) bool {
 	for _, role := range roles {
 		if kind == "member" || role == "root" && kind != "client" || role != "root" && !slices.Contains(a.Roles, role) {
 			return false
@@ -43,7 +54,7 @@ func (e *Enrollment) createToken(a Accounts, t token, ttl int64, user string, no
 	switch old := e.tokens[t.ID]; {
 	case !kindSyntax.MatchString(t.Kind), t.Name != "" && !userSyntax.MatchString(t.Kind+":"+t.Name),
 		!tokenIDSyntax.MatchString(t.ID), !digestSyntax.MatchString(t.Secret),
-		t.Uses < 1, t.Uses > 100_000, ttl <= 0, ttl > 365*oneDay, !validRights(a, t.Kind, t.Roles, t.Services):
+		t.Uses < 1, t.Uses > 100_000, ttl <= 0, ttl > 365*oneDay, !e.validRights(a, t.Kind, t.rights):
 		return "malformed"
 	case t.Name != "" && isUser:
 		return "name-taken"
@@ -65,6 +76,7 @@ func (e *Enrollment) redeem(a Accounts, r *redemption, now int64) Outcome {
 	t, old, keyRefusal := e.tokens[r.Token], e.identities[user], e.Check(user, r.Key)
 	_, isUser := a.Users[user]
 	live := old != nil && old.Revoked == 0
+	free := live && old.Freed != 0
 	var refusal string
 	switch {
 	case !userSyntax.MatchString(user), !digestSyntax.MatchString(r.Key):
@@ -83,11 +95,14 @@ func (e *Enrollment) redeem(a Accounts, r *redemption, now int64) Outcome {
 	case keyRefusal == "" && t.Name == "": // a repetition with another token
 	case keyRefusal == "identity-revoked":
 		refusal = keyRefusal
-	case isUser, t.Name == "" && (live || old != nil && old.isReserved()), old != nil && slices.Contains(old.barred, t) && (!live || old.Token != t.ID):
+	case t.Name == "" && live && !free && t.Ephemeral > 0 && old.Ephemeral > 0:
+		refusal = "unavailable"
+	case isUser, t.Name == "" && (live && !free || old != nil && old.isReserved()),
+		old != nil && slices.Contains(old.barred, t) && (!live || old.Token != t.ID) && (t.Name != "" || !free):
 		refusal = "name-taken"
 	default:
 		t.Used++
-		return e.enroll(&identity{Kind: r.Kind, Name: r.Name, Key: r.Key, Token: t.ID, Roles: t.Roles, Services: t.Services, Enrolled: now})
+		return e.enroll(&identity{Kind: r.Kind, Name: r.Name, Key: r.Key, Token: t.ID, rights: t.rights, Enrolled: now})
 	}
 	return Outcome{Refusal: refusal}
 }
@@ -98,14 +113,15 @@ func (e *Enrollment) add(a Accounts, id *identity, now int64) Outcome {
 	switch keyRefusal := e.Check(user, id.Key); {
 	case keyRefusal == "":
 		return Outcome{}
-	case !userSyntax.MatchString(user), !digestSyntax.MatchString(id.Key), !validRights(a, id.Kind, id.Roles, id.Services):
+	case !userSyntax.MatchString(user), !digestSyntax.MatchString(id.Key), !e.validRights(a, id.Kind, id.rights):
 		return Outcome{Refusal: "malformed"}
 	case keyRefusal == "identity-revoked":
 		return Outcome{Refusal: keyRefusal}
 	case isUser:
 		return Outcome{Refusal: "name-taken"}
 	}
-	return e.enroll(&identity{Kind: id.Kind, Name: id.Name, Key: id.Key, Roles: sortedSet(id.Roles), Services: sortedSet(id.Services), Enrolled: now})
+	id.Roles, id.Services = sortedSet(id.Roles), sortedSet(id.Services)
+	return e.enroll(&identity{Kind: id.Kind, Name: id.Name, Key: id.Key, rights: id.rights, Enrolled: now})
 }
 
 func (e *Enrollment) enroll(id *identity) (o Outcome) {
@@ -128,7 +144,7 @@ func (e *Enrollment) enroll(id *identity) (o Outcome) {
 	if old.Revoked == 0 && (t == nil || old.Key != id.Key) {
 		id.barred = sortedValues(e.tokens)
 	}
-	o.RaisesRevision = old.Revoked == 0 && id.Kind == "client"
+	o.RaisesRevision = old.Revoked == 0 && id.Kind == "client" || old.Group != id.Group
 	return o
 }
 

@@ -16,6 +16,7 @@ type Host struct {
 	Node     string
 	Number   uint32
 	Services []string // NS/SVC, NS/* or */*
+	Local    bool     // stands for the host's programs, whose local roles grant all keys
 }
 
 const label = `[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?`
@@ -57,7 +58,10 @@ func (h Host) isOpen(key, end []byte) bool {
 	})
 }
 
-func (h Host) wasGranted(id int64) bool { return id>>16 == 0x6d68<<32|int64(h.Number) }
+func (h Host) wasGranted(id int64) bool { return !h.Local && id>>16 == 0x6d68<<32|int64(h.Number) }
+
+// mayHold reports whether h may be granted a lease. Local programs get those that are no host's.
+func (h Host) mayHold(id int64) bool { return h.wasGranted(id) || h.Local && id>>48 != 0x6d68 }
 
 // claims returns the node and the owner of an instance record.
 func claims(value []byte) (node, owner string) {
@@ -76,7 +80,7 @@ func (s *State) isOthers(h Host, record string) bool {
 func (s *State) isOfOwnInstance(h Host, key []byte) bool {
 	h.Services = []string{"*/*"}
 	_, record := h.instanceOf(key)
-	return s.keys[record] != nil && !s.isOthers(h, record)
+	return (s.keys[record] != nil || h.Local && record != "" && s.Get(key) == nil) && !s.isOthers(h, record)
 }
 
 // HostMay reports whether the host rule lets h make a valid request that writes.
@@ -84,7 +88,7 @@ func (s *State) HostMay(h Host, req proto.Message) bool {
 	var op pb.RequestOp
 	switch r := req.(type) {
 	case *pb.LeaseGrantRequest:
-		return h.wasGranted(r.ID)
+		return h.mayHold(r.ID)
 	case *pb.LeaseRevokeRequest:
 		return s.HostMayUse(h, r.ID)
 	case *pb.PutRequest:
@@ -145,7 +149,7 @@ func (s *State) hostMayExecute(h Host, op *pb.RequestOp, executed []*pb.RequestO
 		return true
 	case kind == "inst":
 		node, owner := claims(put.Value)
-		return node == h.Node && (owner == "" || owner == h.Node)
+		return node == h.Node && (owner == "" || owner == h.Node || h.Local && (owner == "http" || owner == "sdk"))
 	}
 	return s.keys[record] != nil || slices.ContainsFunc(executed, func(op *pb.RequestOp) bool { return string(op.GetRequestPut().GetKey()) == record })
 }
@@ -155,6 +159,9 @@ func (s *State) HostMayUse(h Host, id int64) bool {
 	if _, exists := s.leases[id]; !exists {
 		return true
 	}
+	if h.Local && !h.mayHold(id) {
+		return false
+	}
 	hasInstance := false
 	for _, key := range s.LeaseKeys(id) {
 		switch kind, record := h.instanceOf(key); {
@@ -163,9 +170,9 @@ func (s *State) HostMayUse(h Host, id int64) bool {
 		case kind == "inst":
 			hasInstance = true
 		case kind != "", string(key) == fmt.Sprintf("/muster/v1/suspect/%016x", id):
-		case !h.wasGranted(id) || !h.isOpen(key, nil) && !h.isLeased(key):
+		case !h.mayHold(id) || !h.isOpen(key, nil) && !h.isLeased(key):
 			return false
 		}
 	}
-	return hasInstance || h.wasGranted(id)
+	return hasInstance || h.mayHold(id)
 }

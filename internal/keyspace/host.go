@@ -2,6 +2,7 @@ package keyspace
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -40,6 +41,11 @@ type Host struct {
 	Node     string
 	Number   uint32   // see enroll.Identity
 	Services []string // see enroll.Rights
+	Group    string
+	// Local is set if the Host stands for the programs that act with the host's local roles. It
+	// holds the keys that those roles may write. Such programs need both a role and the host's
+	// permission for each write. They use ordinary leases, and read only what their roles grant.
+	Local *interval.Set
 }
 
 // A Refusal says which rule a request breaks, and what to do about it.
@@ -62,7 +68,7 @@ func (h *Host) Reads() []interval.Range {
 func (h *Host) Writes(granted interval.Set) []interval.Range {
 	var ranges []interval.Range
 	for i := range Kinds {
-		if k := &Kinds[i]; k.Host == HostOwnRecord {
+		if k := &Kinds[i]; k.Host == HostOwnRecord && h.checkRole([]byte(k.Prefix+h.Node)) == nil {
 			ranges = append(ranges, interval.Point([]byte(k.Prefix+h.Node)))
 		}
 	}
@@ -79,6 +85,9 @@ func (h *Host) Writes(granted interval.Set) []interval.Range {
 func (h *Host) ExplainClosed(key []byte) error {
 	if k, _ := kindOf(key); k.Host == HostByRole {
 		return nil
+	}
+	if err := h.checkRole(key); err != nil {
+		return err
 	}
 	return refuse("node %s may change only its own record and instances, whatever its roles: use a user or a client's profile", h.Node)
 }
@@ -123,7 +132,15 @@ func (h *Host) Governs(key []byte) bool {
 // CheckKey returns a Refusal if key belongs to a service that the host may not register.
 func (h *Host) CheckKey(key []byte) error {
 	_, ref := h.classify(key)
-	return h.checkService(ref)
+	return cmp.Or(h.checkRole(key), h.checkService(ref))
+}
+
+// checkRole returns a Refusal if h stands for local programs whose roles may not write key.
+func (h *Host) checkRole(key []byte) error {
+	if h.Local == nil || h.Local.Contains(key) {
+		return nil
+	}
+	return refuse("no local role of the host group %s may write %.200s: give the group one with 'muster ctl host-group grant %[1]s --local-role ROLE'", h.Group, key)
 }
 
 // checkService is CheckKey for a reference that classify has returned.
@@ -147,6 +164,9 @@ func (h *Host) checkService(ref []byte) error {
 	if len(names) > 0 {
 		allowed = "only " + strings.Join(names, ", ")
 	}
+	if h.Group != "" {
+		return refuse("node %s may register %s: to add %s, run 'muster ctl host-group grant %s --services %[3]s'", h.Node, allowed, serviceName(string(service)), h.Group)
+	}
 	return refuse("node %s may register %s: to add %s, restart the agent with a token from 'muster ctl token create --for agent --name %s --services %s'",
 		h.Node, allowed, serviceName(string(service)), h.Node, strings.Join(append(names, serviceName(string(service))), ","))
 }
@@ -155,9 +175,11 @@ func (h *Host) checkService(ref []byte) error {
 // they do not stay in traffic after it has lost the right to update them.
 func (h *Host) CheckDelete(store Store, key []byte) error {
 	refusal := h.CheckKey(key)
-	if refusal != nil {
+	if refusal != nil && h.checkRole(key) == nil {
 		_, ref := h.classify(key)
-		if exists, err := h.checkStored(store, ref); exists && err == nil {
+		// An agent tests a local program's role by deleting a key, so a missing one needs only that role.
+		_, _, stored := store(key)
+		if exists, err := h.checkStored(store, ref); err == nil && (exists || h.Local != nil && !stored) {
 			return nil
 		}
 	}

@@ -16,7 +16,8 @@ func (h *Host) LeaseID(random uint64, reserved bool) int64 {
 	if reserved {
 		serial = firstReserved + random%(1<<16-firstReserved)
 	}
-	return hostLeaseTag<<48 | int64(h.Number)<<16 | int64(serial)
+	first, _ := HostLeases(h.Number)
+	return first | int64(serial)
 }
 
 // LeaseOwner returns the host's number in a lease ID, and false if the ID does not have that form.
@@ -26,7 +27,13 @@ func LeaseOwner(id int64) (number uint32, ok bool) { return uint32(id >> 16), id
 // Owns reports whether id is one of the host's lease IDs.
 func (h *Host) Owns(id int64) bool {
 	number, ok := LeaseOwner(id)
-	return ok && number == h.Number
+	return ok && number == h.Number && h.Local == nil
+}
+
+// HostLeases returns the lowest and the highest lease ID of the host with the given number.
+func HostLeases(number uint32) (first, last int64) {
+	first = hostLeaseTag<<48 | int64(number)<<16
+	return first, first | (1<<16 - 1)
 }
 
 // IsReservedHostLease reports whether a host's lease may be granted from the reserve.
@@ -48,12 +55,16 @@ func (h *Host) CheckGrant(id int64) error {
 // key to it. The function checkOther decides on the attached keys that Governs does not cover.
 //
 // A lease that was not granted to the host must hold one of its instances, and nothing but the keys
-// of such instances. This lets a host keep the lease that it had before it enrolled.
+// of such instances. This lets a host keep the lease that it had before it enrolled. For local
+// programs, only the keys count, and the caller must refuse the leases of hosts.
 func (h *Host) CheckLease(store Store, id int64, keys [][]byte, checkOther func(key []byte) error) error {
-	own, hasInstance := h.Owns(id), false
+	own, hasInstance := h.Owns(id) || h.Local != nil, false
 	for _, key := range keys {
 		c, ref := h.classify(key)
 		err := h.checkService(ref)
+		if err == nil && c != HostByRole {
+			err = h.checkRole(key)
+		}
 		switch {
 		case err != nil:
 		case c == HostOwnInstance:

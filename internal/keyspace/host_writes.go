@@ -77,8 +77,9 @@ func (h *Host) checkRecord(ref, value []byte) error {
 	switch node, owner := Claims(value); {
 	case node != h.Node:
 		return refuse("instance %s has the node %.63q, but this agent is enrolled as %s: use that node name", ref, node, h.Node)
+	case h.Local != nil && (owner == "http" || owner == "sdk"):
+		// These are the owners of the registry's HTTP API and of discovery.Announce.
 	case owner != "" && owner != h.Node:
-		// The registry's HTTP API and discovery.Announce have owners of their own.
 		return refuse("instance %s would have the owner %.63q, but the identity of host %s is only for its agent's own registrations: "+
 			"add the service to the agent, or use a user or a client's profile", ref, owner, h.Node)
 	}

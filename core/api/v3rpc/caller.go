@@ -1,6 +1,7 @@
 package v3rpc
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"net"
@@ -62,6 +63,9 @@ func (g *guard) authorizeWith(ctx context.Context, a access.Access, lastKnown bo
 		return ctx, nil
 	}
 	creds := access.Credentials{Token: token(ctx)}
+	if relayed.IsLocal(creds.Token, func(key string) string { return cmp.Or(metadata.ValueFromIncomingContext(ctx, key)...) }) {
+		creds.Token, creds.Local = "", true
+	}
 	authorize := (*access.Authorizer).Authorize
 	if lastKnown {
 		authorize = (*access.Authorizer).AuthorizeLastKnown

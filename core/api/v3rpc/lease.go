@@ -54,7 +54,7 @@ func (l *leaseServer) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (
 		return nil, toStatus(lease.ErrTTLTooLarge)
 	}
 	users := l.node.View().Auth
-	if a, err := users.Access(access.From(ctx).User, users.Revision); err == nil && a.Host() != nil {
+	if a, err := users.Access(access.From(ctx).User, users.Revision); err == nil && a.IsAgent() {
 		return l.grantToHost(ctx, a.Host(), r)
 	}
 	for r.ID == 0 {

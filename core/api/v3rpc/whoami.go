@@ -39,7 +39,7 @@ func (a *authServer) answerAgent(ctx context.Context, named string) {
 	}
 	key, end := []byte(span[0]), []byte(span[1])
 	own, err := s.Access(caller, s.Revision)
-	if err != nil || own.Read(key, end) != nil || own.Write(key, end) != nil && own.Host() == nil {
+	if err != nil || own.Read(key, end) != nil || own.Write(key, end) != nil && !own.IsAgent() {
 		return
 	}
 	other, err := s.Access(named, s.Revision)

@@ -88,7 +88,8 @@ type Issued struct {
 }
 
 // IssueMember brings the files of [MemberFiles] up to date. It replaces a certificate that is
-// missing, past its half-life, or for another name, key, lifetime, CA or set of hosts.
+// missing, past its half-life, or for another name, key, lifetime, CA or set of hosts. The
+// certificates are also valid for the cluster's stable addresses.
 func (k *Keyring) IssueMember(name string, hosts []string) error {
 	_, err := k.Refresh(name, hosts)
 	return err
@@ -107,6 +108,11 @@ func (k *Keyring) Refresh(name string, hosts []string) (Issued, error) {
 	}
 	if err := errors.Join(k.writeCertificates(clientCAFile, clientCAs), k.writeCertificates(peerCAFile, peerCAs)); err != nil {
 		return Issued{}, err
+	}
+	for _, address := range k.content.Trust.Addresses {
+		if host, _, err := net.SplitHostPort(address); err == nil {
+			hosts = append(slices.Clip(hosts), host)
+		}
 	}
 	want := pki.Leaf{
 		Subject: enroll.Subject(enroll.Member, name), Key: key.Public(), Hosts: canonicalHosts(hosts),

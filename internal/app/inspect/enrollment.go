@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"context"
+	"time"
 
 	"github.com/musterhq/muster/core/issuer"
 	"github.com/musterhq/muster/core/machine"
@@ -32,7 +33,7 @@ func enrollmentFacts(v *machine.View, s *survey) *problem.Enrollment {
 	}
 	n := &problem.Enrollment{
 		Status: enroll.Status{Trust: *t, Exposed: issuer.Exposed(v)}, Identities: v.Auth.Identities(), Failures: map[string]string{}, Now: certclock.Now(),
-		Unconfined: !v.Auth.Enabled,
+		Unconfined: !v.Auth.Enabled, StrandedTokens: issuer.StrandedTokens(v, time.Now().UnixNano()),
 	}
 	if s == nil {
 		return n

@@ -11,12 +11,14 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
 // The leader's sweep maintains the records of package hostrecord that no agent can write: it marks
 // hosts as lost, records vanished services, and deletes old records. It also removes the instances
-// of revoked hosts; see sweep_revoked.go.
+// of revoked hosts; see sweep_revoked.go. For the names of ephemeral hosts, see
+// sweep_ephemeral.go.
 //
 // The sweep reads the store's events since its last round, and then compares what it has learnt
 // with the current view. Each write is conditional on the revision of the key that it replaces, so
@@ -56,6 +58,7 @@ type sweeper struct {
 
 	term    uint64 // the term that state belongs to
 	state   *sweepState
+	absent  absences
 	retryAt [changeKinds]time.Time
 	failing [changeKinds]bool
 }
@@ -77,7 +80,7 @@ func mountSweep(cfg *server.Config, index *lazyCatalog, suspectTime time.Duratio
 			},
 		}
 		for range retry.Ticks(ctx, sweepEvery) {
-			s.sweep(ctx, time.Now())
+			s.sweep(ctx, certclock.Now())
 		}
 		return nil
 	})
@@ -91,6 +94,7 @@ func (s *sweeper) sweep(ctx context.Context, now time.Time) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
+	s.releaseNames(ctx, now)
 	if term := s.node.Term(); s.state == nil || term != s.term {
 		// Leave a store alone that has never held a key of the registry. Otherwise wait until this
 		// leader has applied what its predecessor committed.

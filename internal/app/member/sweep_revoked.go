@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -11,7 +12,6 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
@@ -46,6 +46,9 @@ func (e *evictions) follow(users *auth.State, now time.Time) {
 	}
 	if e.users = users; e.cutoffs == nil {
 		e.cutoffs, e.due = map[string]int64{}, map[string]time.Time{}
+	}
+	if len(e.cutoffs) > len(users.Identities()) {
+		maps.DeleteFunc(e.cutoffs, func(user string, _ int64) bool { return users.Identity(user) == nil })
 	}
 	for _, id := range users.Identities() {
 		if id.Cutoff == 0 || id.Cutoff == e.cutoffs[id.User()] {
@@ -107,7 +110,7 @@ func (s *sweeper) evict(ctx context.Context, id *enroll.Identity) error {
 		if isAbandoned(v, id, l.ID) {
 			err = s.propose(ctx, machine.LeaseRevoke, &pb.LeaseRevokeRequest{ID: l.ID})
 		} else {
-			err = s.propose(ctx, machine.Txn, deletionOf(i, r.ModRevision()))
+			err = s.propose(ctx, machine.Txn, deletionOf(r.ModRevision(), i.Instance.Ref().InstanceKey(), i.Instance.Ref().HealthKey()))
 		}
 		if err != nil && !errors.Is(err, lease.ErrNotFound) {
 			return err
@@ -165,11 +168,10 @@ func isAbandoned(v *machine.View, id *enroll.Identity, leaseID int64) bool {
 	})
 }
 
-// deletionOf returns a transaction that deletes an instance if it still has the revision rev.
-func deletionOf(i *catalog.InstanceView, rev int64) *pb.TxnRequest {
-	ref := i.Instance.Ref()
-	txn := &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte(ref.InstanceKey()), Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: rev}}}}
-	for _, key := range []string{ref.InstanceKey(), ref.HealthKey()} {
+// deletionOf returns a transaction that deletes the keys if the first still has the revision rev.
+func deletionOf(rev int64, keys ...string) *pb.TxnRequest {
+	txn := &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte(keys[0]), Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: rev}}}}
+	for _, key := range keys {
 		txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte(key)}}})
 	}
 	return txn

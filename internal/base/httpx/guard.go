@@ -96,6 +96,21 @@ func TrustedHost(r *http.Request, names []string) (host string, ok bool) {
 	})
 }
 
+// RemoteAddress returns the address of a request's caller, and whether that caller is remote. It is
+// unless it connects from a loopback address or through a Unix socket.
+func RemoteAddress(r *http.Request) (ip netip.Addr, remote bool) {
+	if local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr); local != nil && local.Network() == "unix" {
+		return ip, false
+	}
+	from, _ := netip.ParseAddrPort(r.RemoteAddr) // an invalid address is remote, and in no network
+	ip = from.Addr().WithZone("").Unmap()
+	return ip, !ip.IsLoopback()
+}
+
+// ProbeHeader is set in the requests of every HTTP check. Whoever defines a check chooses its URL and
+// may read its output, so such a request must not get the rights of the host's programs.
+const ProbeHeader = "Muster-Check"
+
 // RemoteProbeHeader is set in the requests of an HTTP check that a remote client has defined. Such
 // a request comes from an agent's address, but must not get the rights of that address.
 const RemoteProbeHeader = "Muster-Remote-Check"

@@ -1,4 +1,5 @@
-// Package certclock is the clock by which certificates are issued, renewed and verified.
+// Package certclock is the clock by which certificates are issued, renewed and verified, and by
+// which hosts that are gone are forgotten.
 //
 // Tools such as faketime cannot affect a static Go program, so tests shift this clock in a binary
 // that is built with the tag testclock. In any other binary it is the system's clock.

@@ -41,6 +41,27 @@ type RevokeResponse struct {
 	Token *Grant `json:"token,omitempty"`
 }
 
+// A GroupChange changes a host group. It takes effect entirely or not at all, and is also part of a
+// replicated command.
+type GroupChange struct {
+	Name   string `json:"name"`
+	Create bool   `json:"create,omitempty"`
+	Delete bool   `json:"delete,omitempty"`
+	// Grant and Withdraw hold the roles, services and local roles to add and to remove.
+	Grant    Rights `json:"grant,omitzero"`
+	Withdraw Rights `json:"withdraw,omitzero"`
+	// Hosts lists the nodes that join the group. If Token is set, the token with that ID joins it
+	// too, together with those of its hosts that are in no other group.
+	Hosts []string `json:"hosts,omitempty"`
+	Token string   `json:"token,omitempty"`
+}
+
+// A GroupInfo describes a host group.
+type GroupInfo struct {
+	Rights
+	Hosts int `json:"hosts"` // the number of its active identities
+}
+
 // An AdvanceRequest asks for the next phase of a rotation. It changes nothing unless the trust is
 // still at Generation, so that it is safe to repeat.
 type AdvanceRequest struct {

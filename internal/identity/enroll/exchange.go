@@ -42,6 +42,7 @@ type Response struct {
 	CAs         [][]byte `json:"cas,omitempty"`         // the trusted client CAs, in DER form
 	Generation  uint64   `json:"generation,omitempty"`
 	Endpoints   []string `json:"endpoints,omitempty"` // the members' client URLs
+	Addresses   []string `json:"addresses,omitempty"` // see Trust.Addresses
 	Rights      Rights   `json:"rights,omitzero"`
 	// Cluster is the ID of the member's cluster, which a restore or a recovery changes. Releases up
 	// to 0.4.0 do not send it.

@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"slices"
 	"strings"
+	"time"
 )
 
 // A Kind says what an identity is for.
@@ -36,6 +37,14 @@ func ParseUser(user string) (k Kind, name string, ok bool) {
 	kind, name, _ := strings.Cut(user, ":")
 	return Kind(kind), name, Kind(kind).Valid() && name != ""
 }
+
+const localPrefix = "local:"
+
+// LocalUser returns the user name under which the programs on a host act with its local roles.
+func LocalUser(node string) string { return localPrefix + node }
+
+// ParseLocalUser returns the node in a result of LocalUser. It returns false for any other string.
+func ParseLocalUser(user string) (node string, ok bool) { return strings.CutPrefix(user, localPrefix) }
 
 // A Digest is a SHA-256 hash in hexadecimal.
 type Digest string
@@ -72,6 +81,9 @@ type Identity struct {
 	Token    string `json:"token,omitempty"` // ID of the token that it enrolled with
 	Enrolled int64  `json:"enrolled"`
 	Revoked  int64  `json:"revoked,omitempty"` // zero unless it was revoked
+	// Freed is when an ephemeral host left or was given up as lost. Until it returns, any token may
+	// take its name.
+	Freed int64 `json:"freed,omitempty"`
 	// Generation is the Trust.Generation that the identity last reported as stored, and NotAfter is
 	// when its stored certificate expires.
 	Generation uint64 `json:"generation,omitempty"`
@@ -92,12 +104,24 @@ type Identity struct {
 // User returns the identity's user name.
 func (i *Identity) User() string { return User(i.Kind, i.Name) }
 
-// Rights are the permissions that a token grants to the identities that enroll with it.
+// IsActive reports whether the identity is neither revoked nor freed.
+func (i *Identity) IsActive() bool { return i.Revoked == 0 && i.Freed == 0 }
+
+// Rights are what a token grants to the identities that enroll with it.
+//
+// A host group is a Rights whose field Group is its name. The stored record of a token or identity
+// in a group has no lists of its own. In the members' responses, it has those of the group.
 type Rights struct {
+	Group string   `json:"group,omitempty"`
 	Roles []string `json:"roles,omitempty"` // sorted
 	// Services lists the services that an agent may register, sorted, as NAMESPACE/SERVICE.
 	// "shop/*" allows a whole namespace, and "*/*" allows all services.
 	Services []string `json:"services,omitempty"`
+	// LocalRoles lists the roles of the host's programs that present no credentials, sorted. Only a
+	// group has them.
+	LocalRoles []string `json:"local_roles,omitempty"`
+	// Ephemeral, if positive, frees a host's name when it leaves, or this long after it is lost.
+	Ephemeral time.Duration `json:"ephemeral,omitempty"`
 }
 
 // A Grant is the cluster's record of a token.
@@ -117,4 +141,9 @@ type Grant struct {
 	Revoked int64  `json:"revoked,omitempty"`
 	// Serial numbers the cluster's tokens in the order of their creation, which clocks cannot tell.
 	Serial uint64 `json:"serial,omitempty"`
+	// Addresses are those in the token. They are recorded from feature level 4.
+	Addresses []string `json:"addresses,omitempty"`
 }
+
+// IsUsable reports whether the token can enroll another machine at the time now.
+func (g *Grant) IsUsable(now int64) bool { return g.Revoked == 0 && g.Used < g.Uses && now < g.Expires }

@@ -36,6 +36,9 @@ type Trust struct {
 	Lifetime int64 `json:"lifetime"`
 	// Exported is when the keys of Current were last exported, or zero.
 	Exported int64 `json:"exported,omitempty"`
+	// Addresses holds the cluster's stable addresses, as host:port. They are in the members'
+	// certificates, in new tokens and in profiles.
+	Addresses []string `json:"addresses,omitempty"`
 }
 
 // Trusted returns Current, followed by Other during a rotation.

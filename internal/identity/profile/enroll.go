@@ -29,7 +29,8 @@ const checkTimeout = 3 * time.Second
 //
 // An existing profile is returned even if the token is zero, spent or of another cluster, or if no
 // member answers. It is replaced only if its cluster has revoked or forgotten it, and accepts the
-// token for a new key. Compare [Profile.TokenID] with the token's ID to see if it was used.
+// token for a new key. Compare [Profile.TokenID] with the token's ID to see if it was used. Only an
+// ephemeral host uses the same token again.
 //
 // The exception is a new token for the identity's own name, which changes its rights and keeps its
 // key. Enroll fails if no member answers that request. For a refusal, see [Profile.Refusal].
@@ -45,10 +46,10 @@ func Enroll(ctx context.Context, dir string, t enroll.Token, name string, log *s
 		return redeem(ctx, dir, nil, t, name, log)
 	case old.Kind() != t.Kind:
 		return nil, fmt.Errorf("%s holds the identity %s, but the token is for the kind %s: use another directory", old.dir, old.User(), t.Kind)
-	case old.TokenID() == t.ID:
+	case old.TokenID() == t.ID && old.Rights().Ephemeral == 0:
 		return old, nil
 	case !old.needsToken(ctx, t, log):
-		if t.Name == old.Name() && cmp.Or(name, t.Name) == t.Name && old.Trusts(t.Pin) && old.Refusal(t.ID) == nil {
+		if t.ID != old.TokenID() && t.Name == old.Name() && cmp.Or(name, t.Name) == t.Name && old.Trusts(t.Pin) && old.Refusal(t.ID) == nil {
 			err = old.changeRights(ctx, t, log)
 		}
 		if err != nil {

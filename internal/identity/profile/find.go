@@ -187,7 +187,8 @@ func (in places) findChosen(choice string, endpoints []string) (*Profile, error)
 	answers := probe(slices.DeleteFunc(slices.Clone(endpoints), r.lists))
 	for _, e := range endpoints {
 		if answers[e].excludes(r) {
-			return nil, fmt.Errorf("%s is not a TLS endpoint of the cluster of the profile in %s, whose endpoints are %s: omit the endpoints, or choose another profile or %q",
+			return nil, fmt.Errorf("%s is not a TLS endpoint of the cluster of the profile in %s, whose endpoints are %s: omit the endpoints, or choose another profile or %q; "+
+				"an agent cannot pass a certificate on, so its callers use a password or their host's local roles",
 				e, dir, strings.Join(r.Endpoints, ","), None)
 		}
 	}

@@ -58,7 +58,9 @@ func (r *record) rank(a *exchange.Result, moves []string) int {
 // renewed returns the state that results from a renewal. moves holds the addresses at which another
 // cluster may become the profile's.
 func (s *state) renewed(a exchange.Result, moves []string) (*state, error) {
-	own, moved := s.isOwn(&a), slices.Contains(moves, a.Address) && !s.leadsTo(a.Cluster, a.Endpoints)
+	// Pointing the stable address at another cluster names it as the user would.
+	named := slices.Contains(moves, a.Address) || slices.Contains(a.Addresses, a.Address) && s.lists(a.Address)
+	own, moved := s.isOwn(&a), named && !s.leadsTo(a.Cluster, a.Endpoints)
 	if !own && !moved && !s.leadsTo(0, a.Endpoints) {
 		// A copy's certificate is as good as the original's, but nothing else may be taken from it.
 		if a.Generation != s.Generation || !slices.EqualFunc(a.CAs, s.CAs, slices.Equal) {

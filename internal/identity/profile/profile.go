@@ -106,10 +106,10 @@ func (p *Profile) User() string { return enroll.User(p.Kind(), p.Name()) }
 // TokenID returns the ID of the token that the identity enrolled with, if any.
 func (p *Profile) TokenID() string { return p.current().Token }
 
-// Endpoints returns the members' client URLs as of the last renewal.
+// Endpoints returns the members' client URLs and the stable addresses, as of the last renewal.
 func (p *Profile) Endpoints() []string { return slices.Clone(p.current().Endpoints) }
 
-// Rights returns the identity's rights as of the last renewal.
+// Rights returns the identity's rights as of the last renewal or [Profile.SaveRights].
 func (p *Profile) Rights() enroll.Rights { return p.current().Rights }
 
 // Generation returns the generation of the profile's CAs.

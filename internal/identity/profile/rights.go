@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
@@ -23,6 +24,19 @@ func (p *Profile) Refusal(tokenID string) *enroll.Refusal {
 		return new(r.Refusal)
 	}
 	return nil
+}
+
+// SaveRights records rights that the cluster has reported between two renewals.
+func (p *Profile) SaveRights(ctx context.Context, r enroll.Rights) error {
+	defer p.reload()
+	return p.update(ctx, func(disk *state) (*state, error) {
+		if reflect.DeepEqual(disk.Rights, r) {
+			return nil, nil
+		}
+		next := *disk
+		next.Rights = r
+		return &next, nil
+	})
 }
 
 // changeRights redeems a token for the identity's own name with its present key. A refusal is not an

@@ -104,6 +104,11 @@ func (r record) with(resp *exchange.Result, key *ecdsa.PrivateKey) (*state, erro
 	// A request to a plaintext endpoint would have no identity and no protection.
 	if secure := slices.DeleteFunc(slices.Clone(resp.Endpoints), isPlaintext); len(secure) > 0 {
 		r.Endpoints, r.Members = secure, slices.Compact(slices.Sorted(slices.Values(secure)))
+		for _, address := range resp.Addresses {
+			if !r.lists(address) {
+				r.Endpoints = append(r.Endpoints, "https://"+address)
+			}
+		}
 	}
 	if len(resp.Chain) > 0 {
 		r.Lineage = nil

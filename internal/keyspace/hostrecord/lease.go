@@ -33,4 +33,6 @@ type Hooks struct {
 	// Key, if set, returns the host's key. When that changes, the registrar moves its instances to a
 	// new lease, because the cluster removes what a host's former key registered.
 	Key func() string
+	// Rights signals a change of the host's rights, which the registrar then acts on at once.
+	Rights <-chan struct{}
 }

@@ -29,12 +29,16 @@ const (
 	TokenRevoke    Method[string, enroll.Grant]                      = musterpb.Enrollment_TokenRevoke_FullMethodName
 	IdentityList   Method[enroll.IdentityQuery, enroll.IdentityPage] = musterpb.Enrollment_IdentityList_FullMethodName
 	IdentityRevoke Method[string, enroll.RevokeResponse]             = musterpb.Enrollment_IdentityRevoke_FullMethodName
+	IdentityRights Method[enroll.Empty, enroll.Rights]               = musterpb.Enrollment_IdentityRights_FullMethodName
+	GroupList      Method[enroll.Empty, []enroll.GroupInfo]          = musterpb.Enrollment_GroupList_FullMethodName
+	GroupChange    Method[enroll.GroupChange, enroll.GroupInfo]      = musterpb.Enrollment_GroupChange_FullMethodName
 	TrustStatus    Method[enroll.Empty, enroll.Status]               = musterpb.Enrollment_TrustStatus_FullMethodName
 	TrustAdvance   Method[enroll.AdvanceRequest, enroll.Status]      = musterpb.Enrollment_TrustAdvance_FullMethodName
 	TrustAdopt     Method[enroll.AdoptRequest, enroll.Status]        = musterpb.Enrollment_TrustAdopt_FullMethodName
 	TrustExport    Method[enroll.Empty, enroll.Keyring]              = musterpb.Enrollment_TrustExport_FullMethodName
 	TrustExported  Method[enroll.Digest, enroll.Empty]               = musterpb.Enrollment_TrustExported_FullMethodName
 	TrustLifetime  Method[time.Duration, enroll.Status]              = musterpb.Enrollment_TrustLifetime_FullMethodName
+	TrustAddresses Method[[]string, enroll.Status]                   = musterpb.Enrollment_TrustAddresses_FullMethodName
 )
 
 // Call calls a method. It returns the connection's errors unchanged.

@@ -7,11 +7,12 @@
 package musterpb
 
 import (
+	reflect "reflect"
+	unsafe "unsafe"
+
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	wrapperspb "google.golang.org/protobuf/types/known/wrapperspb"
-	reflect "reflect"
-	unsafe "unsafe"
 )
 
 const (
@@ -25,21 +26,25 @@ var File_musterpb_enrollment_proto protoreflect.FileDescriptor
 
 const file_musterpb_enrollment_proto_rawDesc = "" +
 	"\n" +
-	"\x19musterpb/enrollment.proto\x12\bmusterpb\x1a\x1egoogle/protobuf/wrappers.proto2\xb5\x06\n" +
+	"\x19musterpb/enrollment.proto\x12\bmusterpb\x1a\x1egoogle/protobuf/wrappers.proto2\xdd\b\n" +
 	"\n" +
 	"Enrollment\x12G\n" +
 	"\vTokenCreate\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValue\x12E\n" +
 	"\tTokenList\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValue\x12G\n" +
 	"\vTokenRevoke\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValue\x12H\n" +
 	"\fIdentityList\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValue\x12J\n" +
-	"\x0eIdentityRevoke\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValue\x12G\n" +
+	"\x0eIdentityRevoke\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValue\x12J\n" +
+	"\x0eIdentityRights\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValue\x12E\n" +
+	"\tGroupList\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValue\x12G\n" +
+	"\vGroupChange\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValue\x12G\n" +
 	"\vTrustStatus\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValue\x12H\n" +
 	"\fTrustAdvance\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValue\x12F\n" +
 	"\n" +
 	"TrustAdopt\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValue\x12G\n" +
 	"\vTrustExport\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValue\x12I\n" +
 	"\rTrustExported\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValue\x12I\n" +
-	"\rTrustLifetime\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValueB7Z5github.com/musterhq/muster/internal/protocol/musterpbb\x06proto3"
+	"\rTrustLifetime\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValue\x12J\n" +
+	"\x0eTrustAddresses\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValueB7Z5github.com/musterhq/muster/internal/protocol/musterpbb\x06proto3"
 
 var file_musterpb_enrollment_proto_goTypes = []any{
 	(*wrapperspb.BytesValue)(nil), // 0: google.protobuf.BytesValue
@@ -50,25 +55,33 @@ var file_musterpb_enrollment_proto_depIdxs = []int32{
 	0,  // 2: musterpb.Enrollment.TokenRevoke:input_type -> google.protobuf.BytesValue
 	0,  // 3: musterpb.Enrollment.IdentityList:input_type -> google.protobuf.BytesValue
 	0,  // 4: musterpb.Enrollment.IdentityRevoke:input_type -> google.protobuf.BytesValue
-	0,  // 5: musterpb.Enrollment.TrustStatus:input_type -> google.protobuf.BytesValue
-	0,  // 6: musterpb.Enrollment.TrustAdvance:input_type -> google.protobuf.BytesValue
-	0,  // 7: musterpb.Enrollment.TrustAdopt:input_type -> google.protobuf.BytesValue
-	0,  // 8: musterpb.Enrollment.TrustExport:input_type -> google.protobuf.BytesValue
-	0,  // 9: musterpb.Enrollment.TrustExported:input_type -> google.protobuf.BytesValue
-	0,  // 10: musterpb.Enrollment.TrustLifetime:input_type -> google.protobuf.BytesValue
-	0,  // 11: musterpb.Enrollment.TokenCreate:output_type -> google.protobuf.BytesValue
-	0,  // 12: musterpb.Enrollment.TokenList:output_type -> google.protobuf.BytesValue
-	0,  // 13: musterpb.Enrollment.TokenRevoke:output_type -> google.protobuf.BytesValue
-	0,  // 14: musterpb.Enrollment.IdentityList:output_type -> google.protobuf.BytesValue
-	0,  // 15: musterpb.Enrollment.IdentityRevoke:output_type -> google.protobuf.BytesValue
-	0,  // 16: musterpb.Enrollment.TrustStatus:output_type -> google.protobuf.BytesValue
-	0,  // 17: musterpb.Enrollment.TrustAdvance:output_type -> google.protobuf.BytesValue
-	0,  // 18: musterpb.Enrollment.TrustAdopt:output_type -> google.protobuf.BytesValue
-	0,  // 19: musterpb.Enrollment.TrustExport:output_type -> google.protobuf.BytesValue
-	0,  // 20: musterpb.Enrollment.TrustExported:output_type -> google.protobuf.BytesValue
-	0,  // 21: musterpb.Enrollment.TrustLifetime:output_type -> google.protobuf.BytesValue
-	11, // [11:22] is the sub-list for method output_type
-	0,  // [0:11] is the sub-list for method input_type
+	0,  // 5: musterpb.Enrollment.IdentityRights:input_type -> google.protobuf.BytesValue
+	0,  // 6: musterpb.Enrollment.GroupList:input_type -> google.protobuf.BytesValue
+	0,  // 7: musterpb.Enrollment.GroupChange:input_type -> google.protobuf.BytesValue
+	0,  // 8: musterpb.Enrollment.TrustStatus:input_type -> google.protobuf.BytesValue
+	0,  // 9: musterpb.Enrollment.TrustAdvance:input_type -> google.protobuf.BytesValue
+	0,  // 10: musterpb.Enrollment.TrustAdopt:input_type -> google.protobuf.BytesValue
+	0,  // 11: musterpb.Enrollment.TrustExport:input_type -> google.protobuf.BytesValue
+	0,  // 12: musterpb.Enrollment.TrustExported:input_type -> google.protobuf.BytesValue
+	0,  // 13: musterpb.Enrollment.TrustLifetime:input_type -> google.protobuf.BytesValue
+	0,  // 14: musterpb.Enrollment.TrustAddresses:input_type -> google.protobuf.BytesValue
+	0,  // 15: musterpb.Enrollment.TokenCreate:output_type -> google.protobuf.BytesValue
+	0,  // 16: musterpb.Enrollment.TokenList:output_type -> google.protobuf.BytesValue
+	0,  // 17: musterpb.Enrollment.TokenRevoke:output_type -> google.protobuf.BytesValue
+	0,  // 18: musterpb.Enrollment.IdentityList:output_type -> google.protobuf.BytesValue
+	0,  // 19: musterpb.Enrollment.IdentityRevoke:output_type -> google.protobuf.BytesValue
+	0,  // 20: musterpb.Enrollment.IdentityRights:output_type -> google.protobuf.BytesValue
+	0,  // 21: musterpb.Enrollment.GroupList:output_type -> google.protobuf.BytesValue
+	0,  // 22: musterpb.Enrollment.GroupChange:output_type -> google.protobuf.BytesValue
+	0,  // 23: musterpb.Enrollment.TrustStatus:output_type -> google.protobuf.BytesValue
+	0,  // 24: musterpb.Enrollment.TrustAdvance:output_type -> google.protobuf.BytesValue
+	0,  // 25: musterpb.Enrollment.TrustAdopt:output_type -> google.protobuf.BytesValue
+	0,  // 26: musterpb.Enrollment.TrustExport:output_type -> google.protobuf.BytesValue
+	0,  // 27: musterpb.Enrollment.TrustExported:output_type -> google.protobuf.BytesValue
+	0,  // 28: musterpb.Enrollment.TrustLifetime:output_type -> google.protobuf.BytesValue
+	0,  // 29: musterpb.Enrollment.TrustAddresses:output_type -> google.protobuf.BytesValue
+	15, // [15:30] is the sub-list for method output_type
+	0,  // [0:15] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

@@ -8,6 +8,7 @@ package musterpb
 
 import (
 	context "context"
+
 	grpc "google.golang.org/grpc"
 	codes "google.golang.org/grpc/codes"
 	status "google.golang.org/grpc/status"
@@ -25,21 +26,25 @@ const (
 	Enrollment_TokenRevoke_FullMethodName    = "/musterpb.Enrollment/TokenRevoke"
 	Enrollment_IdentityList_FullMethodName   = "/musterpb.Enrollment/IdentityList"
 	Enrollment_IdentityRevoke_FullMethodName = "/musterpb.Enrollment/IdentityRevoke"
+	Enrollment_IdentityRights_FullMethodName = "/musterpb.Enrollment/IdentityRights"
+	Enrollment_GroupList_FullMethodName      = "/musterpb.Enrollment/GroupList"
+	Enrollment_GroupChange_FullMethodName    = "/musterpb.Enrollment/GroupChange"
 	Enrollment_TrustStatus_FullMethodName    = "/musterpb.Enrollment/TrustStatus"
 	Enrollment_TrustAdvance_FullMethodName   = "/musterpb.Enrollment/TrustAdvance"
 	Enrollment_TrustAdopt_FullMethodName     = "/musterpb.Enrollment/TrustAdopt"
 	Enrollment_TrustExport_FullMethodName    = "/musterpb.Enrollment/TrustExport"
 	Enrollment_TrustExported_FullMethodName  = "/musterpb.Enrollment/TrustExported"
 	Enrollment_TrustLifetime_FullMethodName  = "/musterpb.Enrollment/TrustLifetime"
+	Enrollment_TrustAddresses_FullMethodName = "/musterpb.Enrollment/TrustAddresses"
 )
 
 // EnrollmentClient is the client API for Enrollment service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Enrollment manages a cluster's enrollment tokens, identities and CAs. Only members serve it, and
-// every method needs the root role. Machines do not enroll through it: package
-// internal/identity/enroll describes that exchange.
+// Enrollment manages a cluster's enrollment tokens, identities, host groups and CAs. Only members
+// serve it, and every method but IdentityRights needs the root role. Machines do not enroll through
+// it: package internal/identity/enroll describes that exchange.
 //
 // The value of every request and response is JSON. A call fails with FAILED_PRECONDITION if the
 // cluster has no CAs (except for TrustAdopt), or if it lacks what its comment says that it needs.
@@ -51,13 +56,23 @@ const (
 //
 //	Kind = "member" | "agent" | "link" | "client"
 //
+//	Rights = {                   these fields are also part of the types that say so
+//	  "group"?: string,          the host group that the three lists come from
+//	  "roles"?: [string],
+//	  "services"?: [string],     what an agent may register: "shop/web", "shop/*" or "*/*"
+//	  "local_roles"?: [string],  the roles of a host's programs that present no credentials
+//	  "ephemeral"?: duration     how long after a host's loss its name is freed
+//	}
+//
+//	Group = {Rights, "hosts": number}
+//
 //	Grant = {                    the cluster's record of a token
 //	  "id": string,
 //	  "secret"?: digest,         omitted from lists
 //	  "kind": Kind,
 //	  "name"?: string,           the only name that the token enrolls
-//	  "roles"?: [string],
-//	  "services"?: [string],     what an agent may register: "shop/web", "shop/*" or "*/*"
+//	  Rights,
+//	  "addresses"?: [string],    those in the token, as host:port
 //	  "uses": number, "used"?: number,
 //	  "by"?: string,             the user who created the token
 //	  "created": time, "expires": time, "revoked"?: time,
@@ -68,9 +83,10 @@ const (
 //	  "kind": Kind, "name": string,
 //	  "key": digest,             of its public key
 //	  "number": number,          unique in the cluster
-//	  "roles"?: [string], "services"?: [string],
+//	  Rights,
 //	  "token"?: string,          the ID of the token that it enrolled with
 //	  "enrolled": time, "revoked"?: time,
+//	  "freed"?: time,            when an ephemeral host left or was given up as lost
 //	  "generation"?: number,     of the trust that it last reported as stored
 //	  "not_after"?: time,        when its stored certificate expires
 //	  "fence"?: number,          tokens up to this serial cannot take the name
@@ -93,6 +109,7 @@ const (
 //	                                     predecessor
 //	  "replaced"?: [digest],             the pins of the client CAs that a reset has replaced
 //	  "lifetime": duration,              of new certificates
+//	  "addresses"?: [string],            the cluster's stable addresses, as host:port
 //	  "exported"?: time                  when the current keys were last exported
 //	}
 //
@@ -107,8 +124,7 @@ type EnrollmentClient interface {
 	// TokenCreate creates a token, whose text cannot be read again. It needs authentication, and is
 	// the only method that is not safe to repeat.
 	//
-	//	Request:  {"kind": Kind, "name"?: string, "roles"?: [string], "services"?: [string],
-	//	           "uses": number, "ttl": duration}
+	//	Request:  {"kind": Kind, "name"?: string, Rights, "uses": number, "ttl": duration}
 	//	Response: {"token": string, "grant": Grant}
 	TokenCreate(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
 	// TokenList lists the tokens.
@@ -133,6 +149,24 @@ type EnrollmentClient interface {
 	//	Request:  string
 	//	Response: {"identity": Identity, "token"?: Grant}
 	IdentityRevoke(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
+	// IdentityRights returns the current rights of the calling identity.
+	//
+	//	Request:  {}
+	//	Response: Rights
+	IdentityRights(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
+	// GroupList lists the host groups.
+	//
+	//	Request:  {}
+	//	Response: [Group]
+	GroupList(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
+	// GroupChange creates, changes or deletes a host group. The listed hosts join the group, and so
+	// does the token with the given ID, together with those of its hosts that are in no other group. It needs
+	// authentication and feature level 4.
+	//
+	//	Request:  {"name": string, "create"?: boolean, "delete"?: boolean, "grant"?: Rights,
+	//	           "withdraw"?: Rights, "hosts"?: [string], "token"?: string}
+	//	Response: Group
+	GroupChange(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
 	// TrustStatus describes the CAs and the progress of a rotation.
 	//
 	//	Request:  {}
@@ -166,6 +200,12 @@ type EnrollmentClient interface {
 	//	Request:  duration
 	//	Response: Status
 	TrustLifetime(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
+	// TrustAddresses replaces the cluster's stable addresses, each a host with an optional port. It
+	// needs authentication and feature level 4.
+	//
+	//	Request:  [string]
+	//	Response: Status
+	TrustAddresses(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
 }
 
 type enrollmentClient struct {
@@ -220,6 +260,36 @@ func (c *enrollmentClient) IdentityRevoke(ctx context.Context, in *wrapperspb.By
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(wrapperspb.BytesValue)
 	err := c.cc.Invoke(ctx, Enrollment_IdentityRevoke_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *enrollmentClient) IdentityRights(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(wrapperspb.BytesValue)
+	err := c.cc.Invoke(ctx, Enrollment_IdentityRights_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *enrollmentClient) GroupList(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(wrapperspb.BytesValue)
+	err := c.cc.Invoke(ctx, Enrollment_GroupList_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *enrollmentClient) GroupChange(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(wrapperspb.BytesValue)
+	err := c.cc.Invoke(ctx, Enrollment_GroupChange_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -286,13 +356,23 @@ func (c *enrollmentClient) TrustLifetime(ctx context.Context, in *wrapperspb.Byt
 	return out, nil
 }
 
+func (c *enrollmentClient) TrustAddresses(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(wrapperspb.BytesValue)
+	err := c.cc.Invoke(ctx, Enrollment_TrustAddresses_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // EnrollmentServer is the server API for Enrollment service.
 // All implementations should embed UnimplementedEnrollmentServer
 // for forward compatibility.
 //
-// Enrollment manages a cluster's enrollment tokens, identities and CAs. Only members serve it, and
-// every method needs the root role. Machines do not enroll through it: package
-// internal/identity/enroll describes that exchange.
+// Enrollment manages a cluster's enrollment tokens, identities, host groups and CAs. Only members
+// serve it, and every method but IdentityRights needs the root role. Machines do not enroll through
+// it: package internal/identity/enroll describes that exchange.
 //
 // The value of every request and response is JSON. A call fails with FAILED_PRECONDITION if the
 // cluster has no CAs (except for TrustAdopt), or if it lacks what its comment says that it needs.
@@ -304,13 +384,23 @@ func (c *enrollmentClient) TrustLifetime(ctx context.Context, in *wrapperspb.Byt
 //
 //	Kind = "member" | "agent" | "link" | "client"
 //
+//	Rights = {                   these fields are also part of the types that say so
+//	  "group"?: string,          the host group that the three lists come from
+//	  "roles"?: [string],
+//	  "services"?: [string],     what an agent may register: "shop/web", "shop/*" or "*/*"
+//	  "local_roles"?: [string],  the roles of a host's programs that present no credentials
+//	  "ephemeral"?: duration     how long after a host's loss its name is freed
+//	}
+//
+//	Group = {Rights, "hosts": number}
+//
 //	Grant = {                    the cluster's record of a token
 //	  "id": string,
 //	  "secret"?: digest,         omitted from lists
 //	  "kind": Kind,
 //	  "name"?: string,           the only name that the token enrolls
-//	  "roles"?: [string],
-//	  "services"?: [string],     what an agent may register: "shop/web", "shop/*" or "*/*"
+//	  Rights,
+//	  "addresses"?: [string],    those in the token, as host:port
 //	  "uses": number, "used"?: number,
 //	  "by"?: string,             the user who created the token
 //	  "created": time, "expires": time, "revoked"?: time,
@@ -321,9 +411,10 @@ func (c *enrollmentClient) TrustLifetime(ctx context.Context, in *wrapperspb.Byt
 //	  "kind": Kind, "name": string,
 //	  "key": digest,             of its public key
 //	  "number": number,          unique in the cluster
-//	  "roles"?: [string], "services"?: [string],
+//	  Rights,
 //	  "token"?: string,          the ID of the token that it enrolled with
 //	  "enrolled": time, "revoked"?: time,
+//	  "freed"?: time,            when an ephemeral host left or was given up as lost
 //	  "generation"?: number,     of the trust that it last reported as stored
 //	  "not_after"?: time,        when its stored certificate expires
 //	  "fence"?: number,          tokens up to this serial cannot take the name
@@ -346,6 +437,7 @@ func (c *enrollmentClient) TrustLifetime(ctx context.Context, in *wrapperspb.Byt
 //	                                     predecessor
 //	  "replaced"?: [digest],             the pins of the client CAs that a reset has replaced
 //	  "lifetime": duration,              of new certificates
+//	  "addresses"?: [string],            the cluster's stable addresses, as host:port
 //	  "exported"?: time                  when the current keys were last exported
 //	}
 //
@@ -360,8 +452,7 @@ type EnrollmentServer interface {
 	// TokenCreate creates a token, whose text cannot be read again. It needs authentication, and is
 	// the only method that is not safe to repeat.
 	//
-	//	Request:  {"kind": Kind, "name"?: string, "roles"?: [string], "services"?: [string],
-	//	           "uses": number, "ttl": duration}
+	//	Request:  {"kind": Kind, "name"?: string, Rights, "uses": number, "ttl": duration}
 	//	Response: {"token": string, "grant": Grant}
 	TokenCreate(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
 	// TokenList lists the tokens.
@@ -386,6 +477,24 @@ type EnrollmentServer interface {
 	//	Request:  string
 	//	Response: {"identity": Identity, "token"?: Grant}
 	IdentityRevoke(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
+	// IdentityRights returns the current rights of the calling identity.
+	//
+	//	Request:  {}
+	//	Response: Rights
+	IdentityRights(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
+	// GroupList lists the host groups.
+	//
+	//	Request:  {}
+	//	Response: [Group]
+	GroupList(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
+	// GroupChange creates, changes or deletes a host group. The listed hosts join the group, and so
+	// does the token with the given ID, together with those of its hosts that are in no other group. It needs
+	// authentication and feature level 4.
+	//
+	//	Request:  {"name": string, "create"?: boolean, "delete"?: boolean, "grant"?: Rights,
+	//	           "withdraw"?: Rights, "hosts"?: [string], "token"?: string}
+	//	Response: Group
+	GroupChange(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
 	// TrustStatus describes the CAs and the progress of a rotation.
 	//
 	//	Request:  {}
@@ -419,6 +528,12 @@ type EnrollmentServer interface {
 	//	Request:  duration
 	//	Response: Status
 	TrustLifetime(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
+	// TrustAddresses replaces the cluster's stable addresses, each a host with an optional port. It
+	// needs authentication and feature level 4.
+	//
+	//	Request:  [string]
+	//	Response: Status
+	TrustAddresses(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
 }
 
 // UnimplementedEnrollmentServer should be embedded to have
@@ -443,6 +558,15 @@ func (UnimplementedEnrollmentServer) IdentityList(context.Context, *wrapperspb.B
 func (UnimplementedEnrollmentServer) IdentityRevoke(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method IdentityRevoke not implemented")
 }
+func (UnimplementedEnrollmentServer) IdentityRights(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
+	return nil, status.Error(codes.Unimplemented, "method IdentityRights not implemented")
+}
+func (UnimplementedEnrollmentServer) GroupList(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
+	return nil, status.Error(codes.Unimplemented, "method GroupList not implemented")
+}
+func (UnimplementedEnrollmentServer) GroupChange(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
+	return nil, status.Error(codes.Unimplemented, "method GroupChange not implemented")
+}
 func (UnimplementedEnrollmentServer) TrustStatus(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method TrustStatus not implemented")
 }
@@ -460,6 +584,9 @@ func (UnimplementedEnrollmentServer) TrustExported(context.Context, *wrapperspb.
 }
 func (UnimplementedEnrollmentServer) TrustLifetime(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method TrustLifetime not implemented")
+}
+func (UnimplementedEnrollmentServer) TrustAddresses(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
+	return nil, status.Error(codes.Unimplemented, "method TrustAddresses not implemented")
 }
 func (UnimplementedEnrollmentServer) testEmbeddedByValue() {}
 
@@ -567,6 +694,60 @@ func _Enrollment_IdentityRevoke_Handler(srv interface{}, ctx context.Context, de
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(EnrollmentServer).IdentityRevoke(ctx, req.(*wrapperspb.BytesValue))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Enrollment_IdentityRights_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(wrapperspb.BytesValue)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(EnrollmentServer).IdentityRights(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Enrollment_IdentityRights_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(EnrollmentServer).IdentityRights(ctx, req.(*wrapperspb.BytesValue))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Enrollment_GroupList_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(wrapperspb.BytesValue)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(EnrollmentServer).GroupList(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Enrollment_GroupList_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(EnrollmentServer).GroupList(ctx, req.(*wrapperspb.BytesValue))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Enrollment_GroupChange_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(wrapperspb.BytesValue)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(EnrollmentServer).GroupChange(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Enrollment_GroupChange_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(EnrollmentServer).GroupChange(ctx, req.(*wrapperspb.BytesValue))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -679,6 +860,24 @@ func _Enrollment_TrustLifetime_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Enrollment_TrustAddresses_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(wrapperspb.BytesValue)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(EnrollmentServer).TrustAddresses(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Enrollment_TrustAddresses_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(EnrollmentServer).TrustAddresses(ctx, req.(*wrapperspb.BytesValue))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Enrollment_ServiceDesc is the grpc.ServiceDesc for Enrollment service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -707,6 +906,18 @@ var Enrollment_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Enrollment_IdentityRevoke_Handler,
 		},
 		{
+			MethodName: "IdentityRights",
+			Handler:    _Enrollment_IdentityRights_Handler,
+		},
+		{
+			MethodName: "GroupList",
+			Handler:    _Enrollment_GroupList_Handler,
+		},
+		{
+			MethodName: "GroupChange",
+			Handler:    _Enrollment_GroupChange_Handler,
+		},
+		{
 			MethodName: "TrustStatus",
 			Handler:    _Enrollment_TrustStatus_Handler,
 		},
@@ -729,6 +940,10 @@ var Enrollment_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "TrustLifetime",
 			Handler:    _Enrollment_TrustLifetime_Handler,
+		},
+		{
+			MethodName: "TrustAddresses",
+			Handler:    _Enrollment_TrustAddresses_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

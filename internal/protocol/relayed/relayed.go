@@ -2,6 +2,7 @@
 // share the agent's connection, so a member must not take that connection for one client.
 //
 // Any client can send the mark. It therefore only ever withholds a conclusion, and grants nothing.
+// The mark of local programs is different, and counts only with an enrolled agent's certificate.
 package relayed
 
 import (

@@ -72,7 +72,7 @@ Flags override the environment, and the environment overrides the file.`,
 		server.EtcdVersion, runtime.Version(), runtime.GOOS, runtime.GOARCH))
 	cmd.InitDefaultVersionFlag()
 	flags := addFlags(&cfg, &parts, cmd.Flags())
-	help.Group(cmd, "Getting started", "init enroll-file name data-dir config-file")
+	help.Group(cmd, "Getting started", "init cluster-address enroll-file name data-dir config-file")
 	help.Group(cmd, "Addresses", "listen-client-urls advertise-client-urls listen-peer-urls initial-advertise-peer-urls listen-* allow-insecure host-whitelist cors socket-*")
 	help.Group(cmd, "Cluster", "join join-token-file initial-cluster* heartbeat-interval election-timeout max-learners strict-reconfig-check force-new-cluster max-feature-level")
 	help.Group(cmd, "Client TLS", "cert-file key-file trusted-ca-file client-* auto-tls tls-* cipher-suites self-signed-cert-validity")

@@ -20,6 +20,8 @@ const (
 	// rotationGrace is how long a rotation may take, counted from the start of the new CA's validity,
 	// which is five minutes before its creation.
 	rotationGrace = 15 * time.Minute
+	// maxListed bounds the machines or tokens that a problem names.
+	maxListed = 10
 )
 
 // Enrollment holds the facts about enrolled machines and the CAs. Only root may know them.
@@ -27,6 +29,8 @@ type Enrollment struct {
 	// Status is the zero value if the cluster has no CAs. Its laggards may be missing.
 	enroll.Status
 	Identities []*enroll.Identity
+	// StrandedTokens holds the IDs of the usable tokens that lead to no member.
+	StrandedTokens []string
 	// Unconfined is set if authentication is disabled, which gives each identity full access.
 	Unconfined bool
 	// Failures holds, by member name, why a member cannot obtain the CA keys or renew its certificates.
@@ -58,6 +62,14 @@ func (e *evaluation) checkCertificates() {
 	if len(n.Exposed) > 0 {
 		e.add(Certificate, Warning, "exposed", func() Problem {
 			return Problem{Problem: phrase.New("problem.ca_exposed", "members", n.Exposed), Cause: phrase.New("cause.ca_exposed"), Remedy: phrase.New("remedy.ca_exposed")}
+		})
+	}
+	if ids := n.StrandedTokens; len(ids) > 0 {
+		e.add(Certificate, Warning, "tokens", func() Problem {
+			return Problem{
+				Problem: phrase.New("problem.tokens_stranded", "count", len(ids), "tokens", ids[:min(len(ids), maxListed)]),
+				Cause:   phrase.New("cause.tokens_stranded"), Remedy: phrase.New("remedy.tokens_stranded"),
+			}
 		})
 	}
 }
@@ -125,7 +137,6 @@ func (e *evaluation) checkRotation() {
 			}
 		}
 		if len(users) > 0 {
-			const maxListed = 10
 			p.Cause = phrase.New("cause.rotation_lagging", "count", n.LaggingTotal, "machines", users[:min(len(users), maxListed)])
 			p.Remedy = phrase.New("remedy.rotation_lagging")
 		}

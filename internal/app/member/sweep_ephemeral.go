@@ -1,0 +1,124 @@
+package member
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+)
+
+// absences measures how long each ephemeral host has been without a lease. A suspect lease still
+// exists, so suspect time does not count. Neither do outages: each leader starts at zero, and a round
+// counts for at most maxRound, in case the process was paused.
+type absences struct {
+	term  uint64
+	last  time.Time // of the previous round
+	hosts map[auth.HostKey]absence
+}
+
+type absence struct {
+	lasted time.Duration
+	// seen is set if the host has had a lease, so that its record is not a predecessor's.
+	seen bool
+}
+
+const maxRound = 4 * sweepEvery
+
+// due advances to the time now, and returns the changes that free and forget the hosts in v.
+func (a *absences) due(v *machine.View, now time.Time) (changes []*auth.Change) {
+	before, round := a.hosts, min(now.Sub(a.last), maxRound)
+	a.last, a.hosts = now, nil
+	for _, id := range v.Auth.Identities() {
+		if id.Ephemeral == 0 || id.Revoked != 0 {
+			continue
+		}
+		key := auth.HostKey{User: id.User(), Key: id.Key}
+		if id.Freed != 0 {
+			if now.Sub(time.Unix(0, id.Freed)) >= hostrecord.Retention {
+				changes = append(changes, &auth.Change{Forget: new(key)})
+			}
+			continue
+		}
+		h, known := before[key]
+		switch leased, left := observeHost(v, id); {
+		case leased:
+			h = absence{seen: true}
+		case left && h.seen || h.lasted >= id.Ephemeral:
+			changes = append(changes, &auth.Change{Free: new(key)})
+		case known:
+			h.lasted += round
+		}
+		if a.hosts == nil {
+			a.hosts = make(map[auth.HostKey]absence, len(before))
+		}
+		a.hosts[key] = h
+	}
+	return changes
+}
+
+// observeHost reports whether a host holds a lease, and otherwise whether its record says that it has
+// left. The record may name a lease from before the host enrolled.
+func observeHost(v *machine.View, id *enroll.Identity) (leased, left bool) {
+	if v.HoldsLease(id) {
+		return true, false
+	}
+	r, ok := v.KV.Get([]byte(hostrecord.HostKey(id.Name)))
+	if !ok {
+		return false, false
+	}
+	h, err := hostrecord.Decode[hostrecord.Host](r.Value())
+	_, leased = v.Leases.Lookup(h.Lease)
+	return leased, err == nil && h.State(leased, false) == hostrecord.Left
+}
+
+// releaseNames frees and forgets ephemeral hosts. What it cannot finish is due again in the next round.
+func (s *sweeper) releaseNames(ctx context.Context, now time.Time) {
+	v := s.node.View()
+	if term := s.node.Term(); term != s.absent.term || !v.Auth.Enabled {
+		s.absent = absences{term: term}
+	}
+	if !v.Auth.Enabled { // leases then have no owners
+		return
+	}
+	for _, id := range v.Auth.Identities() {
+		if id.Ephemeral == 0 || !id.IsActive() || s.absent.knows(id) {
+			continue
+		}
+		if err := s.endInheritedDrain(ctx, v, id); err != nil {
+			s.log.Warn("cannot end the drain of a host's predecessor: run 'muster ctl node resume'", "node", id.Name, "error", err)
+		}
+	}
+	for _, c := range s.absent.due(v, now) {
+		if _, err := s.node.Propose(ctx, machine.Enrollment, c.Encode(), "", 0); err != nil {
+			return
+		}
+		if c.Free != nil {
+			s.log.Info("freed the name of an ephemeral host that is gone", "user", c.Free.User)
+		}
+	}
+}
+
+func (a *absences) knows(id *enroll.Identity) bool {
+	_, known := a.hosts[auth.HostKey{User: id.User(), Key: id.Key}]
+	return known
+}
+
+// endInheritedDrain ends a drain or maintenance that was meant for the machine that had id's name
+// before. It revokes the lease of maintenance, which would otherwise keep the name taken.
+func (s *sweeper) endInheritedDrain(ctx context.Context, v *machine.View, id *enroll.Identity) error {
+	key := keyspace.NodeOverrides + id.Name
+	r, ok := v.KV.Get([]byte(key))
+	switch g := v.Auth.Grant(id.Token); {
+	case !ok || r.ModRevision() > id.Cutoff, g != nil && g.Name != "": // a reinstalled host keeps its drain
+		return nil
+	case isAbandoned(v, id, r.Lease()):
+		return s.propose(ctx, machine.LeaseRevoke, &pb.LeaseRevokeRequest{ID: r.Lease()})
+	}
+	return s.propose(ctx, machine.Txn, deletionOf(r.ModRevision(), key, keyspace.NodeNotes+id.Name))
+}

@@ -1,0 +1,50 @@
+package relayed
+
+import (
+	"context"
+	"crypto/rand"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+)
+
+// LocalKey is the metadata key or HTTP header in which an agent names its LocalToken.
+const LocalKey = "muster-local"
+
+const localPrefix = "local."
+
+// A LocalToken is the token that an agent sends for the programs that get its host's local roles.
+//
+// Agents forward the tokens of their callers, so no fixed token could prove that a caller is local.
+// Each agent therefore chooses a secret one, and names it under LocalKey, which no release forwards.
+// Members of releases without local roles reject it like any unknown token.
+type LocalToken string
+
+// NewLocalToken returns a random token.
+func NewLocalToken() LocalToken { return LocalToken(localPrefix + rand.Text()) }
+
+// IsLocal reports whether token is its sender's LocalToken. header returns the call's metadata.
+func IsLocal(token string, header func(key string) string) bool {
+	return strings.HasPrefix(token, localPrefix) && header(LocalKey) == token
+}
+
+// RacedWithChange reports whether a call that a certificate vouches for, because it has no token or a
+// LocalToken, was refused only because permissions changed while it ran. It can then be repeated.
+func RacedWithChange(token string, err error) bool {
+	return (token == "" || strings.HasPrefix(token, localPrefix)) && status.Convert(err).Message() == rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthOldRevision)
+}
+
+// DialOption returns an option that names t in every call on a connection.
+func (t LocalToken) DialOption() grpc.DialOption {
+	return grpc.WithPerRPCCredentials(fixedMetadata{LocalKey: string(t)})
+}
+
+type fixedMetadata map[string]string
+
+func (m fixedMetadata) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	return m, nil
+}
+
+func (fixedMetadata) RequireTransportSecurity() bool { return true }

@@ -114,9 +114,7 @@ func (a *agent) grant(ctx context.Context, now func() time.Time) error {
 	}
 	a.renewAt = sent.Add(renewAfter(l.TTL, a.random()))
 	a.renewals++
-	for _, r := range a.rejected {
-		r.retryAt = time.Time{}
-	}
+	a.retryRejected()
 	// Save the lease ID before the first write, so that a restarted registrar finds every key.
 	a.save()
 	a.logger.Info("lease granted", "lease", l.ID, "ttl", l.TTL)

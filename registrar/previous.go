@@ -91,8 +91,9 @@ func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]des
 		if err != nil {
 			return nil, err
 		}
-		// The lock on the lease file shows that an earlier registrar at this address has exited.
-		exited := a.file.Path != "" && sameAddresses(&rec.Instance, &w.instance)
+		// The lock on the lease file shows that an earlier registrar at this address has exited. A stranded
+		// lease was this registrar's own.
+		exited := a.file.Path != "" && sameAddresses(&rec.Instance, &w.instance) || slices.Contains(a.stranded, rec.Lease)
 		if !ok || !exited && !a.missedRenewal(ctx, rec.Lease) {
 			continue
 		}

@@ -67,6 +67,7 @@ type Registrar struct {
 	reports *reportFile
 	opened  time.Time
 	wake    chan struct{}
+	rights  <-chan struct{} // see hostrecord.Hooks
 	cancel  context.CancelFunc
 	ended   chan struct{} // closed when the agent's goroutine has ended
 
@@ -151,6 +152,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	}
 	r := &Registrar{store: opts.Store, logger: opts.Logger, file: file, wake: make(chan struct{}, 1), ended: make(chan struct{})}
 	r.mayFollow, r.observe, r.started = opts.MayFollow, opts.Internal.OnLease, make(chan struct{})
+	r.rights = opts.Internal.Rights
 	r.opened, r.mu.cfg, r.mu.provided = time.Now(), cfg, map[discovery.CheckKind]probeFunc{}
 	r.defining.sources, r.defining.addrs = map[string]map[discovery.Ref]ServiceConfig{}, map[string]string{}
 	r.defining.holds, r.defining.leaving = map[string]map[string]string{}, map[discovery.Ref]definition{}
@@ -266,6 +268,11 @@ func (r *Registrar) wait(ctx context.Context, next time.Time) {
 		case <-ctx.Done():
 			return
 		case <-r.wake:
+			return
+		case <-r.rights:
+			// The renewal reveals a withdrawn service, and the retries a granted one.
+			a.retryAt, a.renewAt = time.Time{}, time.Time{}
+			a.retryRejected()
 			return
 		case <-timer.C:
 			return

@@ -171,6 +171,13 @@ func (a *agent) reject(ref discovery.Ref, w desiredRecord, err error, now time.T
 	r.retryAt = now.Add(a.backoff(r.failures))
 }
 
+// retryRejected ends the backoff of all rejected instances.
+func (a *agent) retryRejected() {
+	for _, r := range a.rejected {
+		r.retryAt = time.Time{}
+	}
+}
+
 // noteStatusStored updates a.stored after Register has failed with err. This is needed because a
 // failed Register can still write something: if a quota rejects the changed record w, the state and
 // health from w are written to the existing record.

@@ -186,7 +186,8 @@ func clientMessage(err error) string {
 	const remedy = "grant it with muster ctl role grant-permission ROLE readwrite " + discovery.Prefix + " --prefix"
 	switch {
 	case errors.Is(err, sdk.ErrUnauthenticated):
-		return "authentication required: send a user name and password, a token or a client certificate"
+		return "authentication required: send a user name and password, a token or a client certificate; " +
+			"a host's local roles (muster ctl host-group) apply only to local requests to its agent, without credentials or a proxy"
 	case errors.Is(err, sdk.ErrPermissionDenied):
 		return cmp.Or(httpstatus.ReasonedDenial(err), "permission denied: "+remedy)
 	}

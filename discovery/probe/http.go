@@ -42,6 +42,7 @@ func (a *attempt) http(ctx context.Context) Result {
 	for name, value := range o.Headers {
 		req.Header.Set(name, value)
 	}
+	req.Header.Set(httpx.ProbeHeader, "1")
 	if a.Remote {
 		req.Header.Set(httpx.RemoteProbeHeader, "1")
 	}

@@ -214,7 +214,8 @@ func describe(err error) (int, string) {
 	}
 	switch code := httpstatus.Of(err, statuses...); {
 	case code == http.StatusUnauthorized:
-		return http.StatusForbidden, "ACL not found: send NAME:PASSWORD of a Muster user as the token, or start the agent with --default-user"
+		return http.StatusForbidden, "ACL not found: send NAME:PASSWORD of a Muster user as the token, or start the agent with --default-user; " +
+			"a host's local roles (muster ctl host-group) apply only to local requests without a token or a proxy"
 	case code == http.StatusForbidden:
 		// Consul's clients match the prefix "Permission denied".
 		if reason, ok := errors.AsType[keyspace.Refusal](err); ok {

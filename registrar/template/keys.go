@@ -67,7 +67,7 @@ func (k *keys) get(ctx context.Context, s span) ([]sdk.KV, error) {
 	res, err := k.client.Get(ctx, s.key, at(k.rev)...)
 	if errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrUnauthenticated) {
 		return nil, fmt.Errorf("the agent's user may not read %q: %w; grant read permission with 'muster ctl role grant-permission'; "+
-			"an enrolled agent gets the role from 'muster ctl token create --for agent --name NODE --role ROLE'", s.key, err)
+			"an enrolled agent gets the role from 'muster ctl host-group grant GROUP --role ROLE', or outside a group from 'muster ctl token create --for agent --name NODE --role ROLE'", s.key, err)
 	}
 	if err != nil {
 		return nil, unknownError(fmt.Sprintf("key %q can't be read: %v", s.key, err))

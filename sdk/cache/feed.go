@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -232,6 +233,10 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 	backoff := retry.Jittered(f.cfg.MinBackoff, f.cfg.MaxBackoff)
 	f.bridgeOutage(ctx)
 	for ctx.Err() == nil {
+		var permissions <-chan struct{}
+		if f.cfg.Client != nil {
+			permissions = pulse.Of(f.cfg.Client.Conn()).Changed()
+		}
 		epoch, err := f.sync(ctx)
 		if err == nil {
 			refused = false
@@ -265,7 +270,14 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 		default:
 			log.Warn("cannot update the cache; serving cached data", "prefix", f.cfg.Prefix, "error", err)
 		}
-		backoff.Wait(ctx)
+		if !errors.Is(err, sdk.ErrPermissionDenied) {
+			permissions = nil
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(backoff.Next()):
+		case <-permissions:
+		}
 	}
 }
 

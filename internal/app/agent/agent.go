@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/process/systemd"
+	"github.com/musterhq/muster/internal/protocol/relayed"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -34,6 +35,7 @@ type agent struct {
 	// identity is nil unless the host is enrolled. It then replaces the credentials in cfg.access.
 	identity     *daemonid.Identity
 	certificates certmetric.Collector
+	localToken   relayed.LocalToken // empty unless the host is enrolled
 	// client acts as the agent's own user. It must never be used for a caller's request; use
 	// callers.Client for that.
 	client  *sdk.Client
@@ -98,9 +100,9 @@ func (a *agent) start(ctx context.Context) error {
 	if err := a.connect(ctx); err != nil {
 		return err
 	}
+	a.registrarOptions = registrar.Options{Store: registrar.NewStore(a.client), Logger: a.log}
 	a.keepIdentity(ctx)
 	a.spawn(ctx, func(ctx context.Context) error { a.callers.Run(ctx); return nil })
-	a.registrarOptions = registrar.Options{Store: registrar.NewStore(a.client), Logger: a.log}
 	for _, p := range a.cfg.parts {
 		if p, ok := p.(preparer); ok {
 			if err := p.prepare(ctx, a); err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/app/agent/authcache"
 	"github.com/musterhq/muster/internal/client/connect"
+	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/protocol/relayed"
 	"github.com/musterhq/muster/sdk"
@@ -58,7 +59,7 @@ func (a *agent) openCallers(ctx context.Context, store sdk.Config) (err error) {
 	}
 	a.callers = authcache.NewCallers(authcache.Config{
 		File: a.cfg.path("permits"), AuthStatus: a.authStatus, Pushed: authcache.Pushed(pulse.Of(a.client.Conn())),
-		Version: a.cache.revision, History: a.history, Usual: authcache.Question{Key: discovery.Prefix}, Logger: a.log,
+		Version: a.cache.revision, History: a.history, Usual: authcache.Question{Key: discovery.Prefix}, Logger: a.log, Local: a.local(),
 	}, a.client, user)
 	store.Username, store.Password, store.PasswordFrom, store.Tokens = "", "", nil, a.callers
 	store.Internal.Dial = append(slices.Clone(store.Internal.Dial), relayed.DialOption())
@@ -67,6 +68,18 @@ func (a *agent) openCallers(ctx context.Context, store sdk.Config) (err error) {
 	}
 	a.onStop(a.callers.Client.Close)
 	return nil
+}
+
+// local describes the local roles of an enrolled host. It returns nil for any other.
+func (a *agent) local() *authcache.Local {
+	if a.identity == nil {
+		return nil
+	}
+	return &authcache.Local{
+		Token: a.localToken, User: enroll.LocalUser(a.identity.Name()),
+		Granted: func() bool { return len(a.identity.Rights().LocalRoles) > 0 && a.revocation() == "" },
+		Hosts:   slices.DeleteFunc(slices.Clone(a.cfg.callers.hosts), func(name string) bool { return name == "*" }),
+	}
 }
 
 // newRouter returns a router with the same origin and host checks as a member's. Its handlers find

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/signin"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/protocol/relayed"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -27,6 +28,10 @@ func (a *agent) connect(ctx context.Context) error {
 		store.AnyCluster = true
 	}
 	store.Internal = clientinfo.Options{Binding: a.newBinding(store), Dial: a.openBudget()}
+	if a.identity != nil {
+		a.localToken = relayed.NewLocalToken()
+		store.Internal.Dial = append(store.Internal.Dial, a.localToken.DialOption())
+	}
 	own := store
 	own.Internal.Account = signin.OpenAccount(a.cfg.path(ownTicketFile), a.log)
 	if a.client, err = sdk.Open(ctx, own); err != nil {
@@ -34,7 +39,7 @@ func (a *agent) connect(ctx context.Context) error {
 	}
 	a.onStop(a.client.Close)
 	pulse.Of(a.client.Conn()).SetPatient()
-	if a.cfg.dataDir != "" { // only then does an agent without a registry cache need to poll
+	if a.cfg.dataDir != "" || a.identity != nil { // only then does an agent without a registry cache need to poll
 		a.spawn(ctx, func(ctx context.Context) error { pulse.Keep(ctx, a.client.Conn()); return nil })
 	}
 	a.monitorBinding(ctx)

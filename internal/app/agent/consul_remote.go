@@ -23,8 +23,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// remoteAccess holds the rules for remote callers of the Consul port. A caller is remote unless it
-// connects from a loopback address or through a Unix socket.
+// remoteAccess holds the rules for remote callers of the Consul port. See httpx.RemoteAddress.
 type remoteAccess struct {
 	tls           pki.Config
 	allowInsecure bool
@@ -151,20 +150,10 @@ func (r *remoteAccess) report(a *agent, listen []string) {
 const noAuthentication = "the Consul port refuses remote callers, because the cluster has authentication disabled: " +
 	"run 'muster ctl auth enable', or start the agent with --consul-trusted-ca-file or --allow-insecure"
 
-// remoteAddress returns the address of a request's caller, and whether that caller is remote.
-func remoteAddress(q *http.Request) (ip netip.Addr, remote bool) {
-	if local, _ := q.Context().Value(http.LocalAddrContextKey).(net.Addr); local != nil && local.Network() == "unix" {
-		return ip, false
-	}
-	from, _ := netip.ParseAddrPort(q.RemoteAddr) // an invalid address is remote, and in no network
-	ip = from.Addr().WithZone("").Unmap()
-	return ip, !ip.IsLoopback()
-}
-
 // getsDefaultUser reports whether the request acts as the default user if it has no credentials.
 // The probes of remote callers' checks never do, although they come from an agent's address.
 func (r *remoteAccess) getsDefaultUser(q *http.Request) bool {
-	ip, remote := remoteAddress(q)
+	ip, remote := httpx.RemoteAddress(q)
 	return !remote || q.Header.Get(httpx.RemoteProbeHeader) == "" && slices.ContainsFunc(r.defaultFor, func(p netip.Prefix) bool { return p.Contains(ip) })
 }
 
@@ -172,7 +161,7 @@ func (r *remoteAccess) getsDefaultUser(q *http.Request) bool {
 // agent starts without waiting for the cluster, and authentication can be disabled at any time.
 func (r *remoteAccess) admitter(c *authcache.Callers) func(*http.Request) (bool, error) {
 	return func(q *http.Request) (bool, error) {
-		ip, remote := remoteAddress(q)
+		ip, remote := httpx.RemoteAddress(q)
 		if !remote {
 			return false, nil
 		}

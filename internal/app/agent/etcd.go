@@ -111,7 +111,7 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 		Client: a.client, Prefixes: p.prefixes, Dir: a.cfg.dataDir, MaxStale: a.cfg.maxStale, AdvertiseURL: p.advertise,
 		MaxRequestBytes: p.maxRequestBytes, Hosts: a.cfg.callers.hosts, Origins: a.cfg.callers.origins, Logger: a.log, Metrics: a.metrics,
 		Budget: a.budget, Callers: a.callers,
-		Inspect: inspectproxy.New(inspectproxy.Config{Cluster: a.client.Conn().(binding.Conn), TLS: a.clientTLS, LimitGuesses: a.callers.LimitGuesses}),
+		Inspect: inspectproxy.New(inspectproxy.Config{Cluster: a.client.Conn().(binding.Conn), TLS: a.clientTLS, LimitGuesses: a.callers.LimitGuesses, Local: a.localToken}),
 	})
 	if err != nil {
 		return err
@@ -223,7 +223,7 @@ func etcdStatus(s etcdproxy.Status, maxStale time.Duration) partStatus {
 		switch {
 		case c.Forbidden:
 			out.addProblem(false, "the agent's user may not read prefix %q, so its cache is not updated: grant read permission, or remove it from --etcd-prefixes; "+
-				"an enrolled agent gets a role from 'muster ctl token create --for agent --name NODE --role ROLE'", c.Prefix)
+				"an enrolled agent gets the role from 'muster ctl host-group grant GROUP --role ROLE', or outside a group from 'muster ctl token create --for agent --name NODE --role ROLE'", c.Prefix)
 		case c.Revision == 0:
 			out.addProblemFrom(causeConnection, false, "prefix %q has not been read yet%s", c.Prefix, cause)
 		case c.Obsolete:

@@ -237,6 +237,9 @@ func (p *hostPart) stop(ctx context.Context) {
 		last.Stopped = hostrecord.Time(now)
 	}
 	p.writer.finish(ctx, last)
+	if id := p.agent.identity; left && status.Lease == 0 && id != nil && id.Rights().Ephemeral > 0 {
+		_ = p.agent.client.Revoke(ctx, lease.ID) // frees the name; otherwise the spare lease expires
+	}
 }
 
 // inMaintenance reports whether the host is in maintenance. It asks the cluster, because the cache

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/client/daemonid"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/sdk"
@@ -68,22 +70,6 @@ func (c *settings) endpoints() []string {
 	return c.access.Endpoints
 }
 
-// nodeName returns the node name, given the configured one. It returns "" if the default applies.
-// The name of an identity outlasts a change of the machine's host name.
-func (e *enrollConfig) nodeName(given string) (string, error) {
-	if e.stored == nil || e.stored.Name() == "" {
-		return given, nil
-	}
-	switch name := e.stored.Name(); {
-	case given == "" || strings.EqualFold(given, name):
-		return name, nil
-	case e.stored.Profile == nil:
-		return "", fmt.Errorf("the node name is set to %q, but the token is for node %q: remove --node-name, or create a token with --name %[1]s", given, name)
-	default:
-		return "", fmt.Errorf("the node name is set to %q, but this host is enrolled as %q: remove --node-name, or delete %s and enroll with a new token", given, name, e.stored.Dir)
-	}
-}
-
 // hasManualCredentials reports whether the agent has a user or a certificate besides any identity.
 func (c *settings) hasManualCredentials() bool { return c.access.User != "" || c.access.Cert != "" }
 
@@ -126,12 +112,18 @@ func (a *agent) openIdentity(ctx context.Context) error {
 	return nil
 }
 
-// keepIdentity renews the certificate, and adds the identity to the status. The identity learns of
-// CA rotations from the member's beats, or else from authStatus, which every agent with a data
-// directory then calls every few seconds.
+// keepIdentity renews the certificate, follows the host's rights, and adds the identity to the
+// status. The identity learns of CA rotations from the member's beats, or else from authStatus,
+// which every agent with a data directory then calls every few seconds.
 func (a *agent) keepIdentity(ctx context.Context) {
 	if a.identity == nil {
 		return
+	}
+	rights := make(chan struct{}, 1)
+	a.registrarOptions.Internal.Rights = rights
+	a.identity.OnRights = func() {
+		chanutil.Signal(rights)
+		a.callers.RecheckDefault()
 	}
 	a.spawn(ctx, func(ctx context.Context) error { a.identity.Run(ctx, nil, a.client, a.callers.Client); return nil })
 	a.report(a.identityStatus)
@@ -147,6 +139,9 @@ func (a *agent) identityStatus() partStatus {
 	d := identityDetails{a.identity.User(), a.identity.Rights(), a.identity.NotAfter()}
 	s := partStatus{Name: "identity", Details: d}
 	s.Summary = fmt.Sprintf("%s; services: %s; certificate until %s", d.User, describeServices(d.Services), d.NotAfter.UTC().Format(time.RFC3339))
+	if d.Group != "" {
+		s.Summary += fmt.Sprintf("; group %s; local roles: %s", d.Group, cmp.Or(strings.Join(d.LocalRoles, ","), "none"))
+	}
 	// An expired or revoked agent still answers lookups from its cache, so it stays ready.
 	if reason := a.revocation(); reason != "" {
 		s.addProblem(false, "service registrations will expire and lookups will return stale data: %s", reason)

@@ -19,7 +19,8 @@ func (a *agent) mayRegister(ctx context.Context, key string) error {
 	if err := a.callers.MayWrite(ctx, key); err != nil || a.identity == nil {
 		return err
 	}
-	host := keyspace.Host{Node: a.identity.Name(), Services: a.identity.Rights().Services}
+	rights := a.identity.Rights()
+	host := keyspace.Host{Node: a.identity.Name(), Services: rights.Services, Group: rights.Group}
 	err := host.CheckKey([]byte(key))
 	if err == nil || slices.ContainsFunc(a.registrar.Services(), func(s registrar.Service) bool {
 		return key == s.Instance.Ref().InstanceKey() || key == s.Instance.Ref().HealthKey()

@@ -13,8 +13,10 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/client/daemonid"
 	"github.com/musterhq/muster/internal/files/textfile"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar"
 )
@@ -54,7 +56,7 @@ func (p *registrarPart) validate(c *settings) error {
 		return fmt.Errorf("--user %s has no password: specify --password-file", own.User)
 	}
 	given := p.cfg.Node.Name
-	name, err := c.enroll.nodeName(consulnode.StoredName(given))
+	name, err := c.enroll.stored.NodeName(consulnode.StoredName(given), "--node-name")
 	if err = cmp.Or(err, addNodeMeta(&p.cfg.Node.Locality, p.meta)); err != nil {
 		return err
 	}
@@ -115,6 +117,9 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 	options.Internal.OnLease = a.observeLease
 	if id := a.identity; id != nil {
 		options.Internal.Key = func() string { return string(id.Certificate().RawSubjectPublicKeyInfo) }
+		if a.observeLease == nil && id.Rights().Ephemeral > 0 {
+			options.Internal.OnLease = func(hostrecord.Lease) {} // a lease keeps the name, even without services
+		}
 	}
 	if a.registrar, err = registrar.Open(ctx, p.cfg, options); err != nil {
 		return err
@@ -229,16 +234,31 @@ func (p *registrarPart) reload(next part) (func(), error) {
 	}, nil
 }
 
+// RegistrarConfig holds the settings of `muster registrar`.
+type RegistrarConfig struct {
+	registrar.Config // must be valid
+	// Identity, if set, replaces the credentials. It also supplies the endpoints if AnyEndpoints is set.
+	Identity       *daemonid.Stored
+	AnyEndpoints   bool
+	MetricsListen  string // empty if no metrics are served
+	EarlyDetection bool
+}
+
 // OpenRegistrar starts the agent with only the registrar and its metrics enabled. It is for
-// `muster registrar`, which does its own signal handling. cfg must be valid. The callback runs after
-// the API has started to listen and before anything is registered.
-func OpenRegistrar(ctx context.Context, cfg registrar.Config, metricsListen string, earlyDetection bool, log *slog.Logger, before func(apiURL string) error) (r *registrar.Registrar, stop func() error, err error) {
+// `muster registrar`, which does its own signal handling. Only the wait for the first enrollment ends
+// with ctx. The callback runs after the API has started to listen and before anything is registered.
+func OpenRegistrar(ctx context.Context, cfg RegistrarConfig, log *slog.Logger, before func(apiURL string) error) (r *registrar.Registrar, stop func() error, err error) {
 	p := &registrarPart{beforeOpen: before}
 	metrics := new(metricsPart)
 	c := newConfig(metrics, p)
-	metrics.listen, c.EarlyDetection = metricsListen, earlyDetection
-	p.cfg = cfg
+	metrics.listen, c.EarlyDetection = cfg.MetricsListen, cfg.EarlyDetection
+	p.cfg, c.node, c.enroll.stored, c.enroll.anyEndpoints = cfg.Config, cfg.Node.Name, cfg.Identity, cfg.AnyEndpoints
 	c.useStore(cfg.Store)
+	if cfg.Identity != nil {
+		if err := daemonid.CheckEndpoints(c.givenEndpoints()); err != nil {
+			return nil, nil, fmt.Errorf("--endpoints: %w", err)
+		}
+	}
 	c.access.Said = "store.tls"
 	if file := cfg.Store.PasswordFile; file != "" {
 		password, err := textfile.FirstLine(file)

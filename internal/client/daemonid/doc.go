@@ -4,8 +4,9 @@
 // [Load] reads the stored identity and the token without contacting the cluster, so that a daemon
 // can validate its configuration first. [Stored.Open] enrolls if there is no identity yet, and
 // otherwise returns at once. [Identity.Run] then renews the certificate and follows the cluster's
-// members.
+// members, and an agent's rights.
 //
 // A token beside an existing identity never delays or fails a start. It is tried once per start or
-// reload, and has an effect only if the identity was revoked.
+// reload, and has an effect only if the identity was revoked. An ephemeral host also uses it whenever
+// it has lost its name.
 package daemonid

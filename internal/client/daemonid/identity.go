@@ -1,6 +1,7 @@
 package daemonid
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/x509"
@@ -49,11 +50,16 @@ type Identity struct {
 	refusal atomic.Pointer[RevokedError]
 	given   atomic.Pointer[enroll.Token] // the token of the last Offer, if any
 	ignored atomic.Pointer[ignoredToken]
+	rights  atomic.Pointer[enroll.Rights] // nil until the cluster has reported them; see rights.go
+	// OnRights, if it is set before Run, is called when an agent's rights have changed.
+	OnRights func()
 
 	// Only the goroutine of Run uses these.
-	pending *enroll.Token // the offered token, until the cluster has answered
+	pending      *enroll.Token // the offered token, until the cluster has answered
+	refusedToken string        // the ID of the last token that could not replace a refused identity
 	// accepted holds the result of the last check for as long as the member's beats confirm it.
 	accepted pulse.MemberCache[*pb.MemberListResponse]
+	rightsAt *uint64 // the auth revision at which the rights were last read, if they were
 }
 
 // An ignoredToken is a token for a change of rights that the cluster has refused.
@@ -154,7 +160,9 @@ func (id *Identity) Run(ctx context.Context, generation func(context.Context) (u
 			for _, c := range clients {
 				c.RenewTLS() // the next handshake loads the new key
 			}
+			id.rightsAt = nil
 		}
+		id.followRights(ctx, clients[0], tracker)
 		markChecked()
 		id.sleep(ctx, changed, pushed, tracker)
 	}
@@ -171,7 +179,9 @@ func (id *Identity) sleep(ctx context.Context, changed, pushed <-chan struct{}, 
 			if s, ok := tracker.Current(); ok {
 				id.Observe(s.Generation)
 			}
-			continue
+			if !id.rightsAreDue(tracker) {
+				continue
+			}
 		case <-due:
 		case <-changed:
 			id.accepted.Forget()
@@ -220,16 +230,27 @@ func (id *Identity) check(ctx context.Context, client *sdk.Client) (answered boo
 	return true
 }
 
+// tokenForReturn returns the configured token if the identity is an ephemeral host that has lost its
+// name, and otherwise nil. The cluster refuses the token if the host was revoked.
+func (id *Identity) tokenForReturn() *enroll.Token {
+	t := id.given.Load()
+	if t == nil || t.ID == id.refusedToken || id.Rights().Ephemeral == 0 || !errors.As(id.Problem(), new(*RevokedError)) {
+		return nil
+	}
+	return new(withEndpoints(*t, id.fixed))
+}
+
 // tryToken passes an offered token to [profile.Enroll], and reports whether it was used. Once the
 // cluster has answered, it drops the token, which must not undo a later revocation.
 func (id *Identity) tryToken(ctx context.Context, answered bool) (enrolled bool) {
 	offer := id.offer.Swap(nil)
-	t := cmp.Or(offer, id.pending)
+	t := cmp.Or(offer, id.pending, id.tokenForReturn())
 	if id.pending = t; t == nil || offer == nil && !answered {
 		return false
 	}
+	oldToken, oldCert := id.TokenID(), id.Certificate()
 	p, err := profile.Enroll(ctx, id.Dir(), *t, id.Name(), id.log)
-	enrolled = err == nil && p.TokenID() == t.ID
+	enrolled = err == nil && p.TokenID() == t.ID && (t.ID != oldToken || !bytes.Equal(p.Certificate().RawSubjectPublicKeyInfo, oldCert.RawSubjectPublicKeyInfo))
 	switch {
 	case enrolled:
 		id.refusal.Store(nil)
@@ -239,6 +260,7 @@ func (id *Identity) tryToken(ctx context.Context, answered bool) (enrolled bool)
 		id.log.Warn("cannot use the enrollment token", "error", err)
 	case err == nil && isRevocation(p.Problem()):
 		id.refusal.Store(&RevokedError{p.Problem()}) // it also says why the token was refused
+		id.refusedToken = t.ID
 	case err == nil && p.Refusal(t.ID) != nil:
 		id.ignored.Store(&ignoredToken{t.ID, p.Refusal(t.ID)})
 	}

@@ -117,6 +117,23 @@ func (s *Stored) Name() string {
 	return s.Token.Name
 }
 
+// NodeName returns a host's node name, given the one that the setting called flag has. It returns ""
+// if the default applies. The name of an identity outlasts a change of the machine's host name. s may
+// be nil.
+func (s *Stored) NodeName(given, flag string) (string, error) {
+	if s == nil || s.Name() == "" {
+		return given, nil
+	}
+	switch name := s.Name(); {
+	case given == "" || strings.EqualFold(given, name):
+		return name, nil
+	case s.Profile == nil:
+		return "", fmt.Errorf("the node name is set to %q, but the token is for node %q: remove %s, or create a token with --name %[1]s", given, name, flag)
+	default:
+		return "", fmt.Errorf("the node name is set to %q, but this host is enrolled as %q: remove %s, or delete %s and enroll with a new token", given, name, flag, s.Dir)
+	}
+}
+
 // Endpoints returns the members that the identity or else the token lists.
 func (s *Stored) Endpoints() []string {
 	if s.Profile != nil {

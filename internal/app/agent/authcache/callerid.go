@@ -17,6 +17,7 @@ const (
 	passwordID   = "password:"
 	configuredID = "configured:"
 	registrantID = "registrant:"
+	localID      = "local:"
 )
 
 func configuredCallerID(name string) string { return fmt.Sprintf("%s%q", configuredID, name) }
@@ -26,6 +27,8 @@ func kindOf(id string) string { return id[:strings.IndexByte(id, ':')+1] }
 // knownID returns a caller's ID, or "" if its password has not been hashed yet.
 func (c *Cache) knownID(caller *Caller) string {
 	switch {
+	case caller.localUser != "":
+		return fmt.Sprintf("%s%q", localID, caller.localUser)
 	case caller.Token != "":
 		return fmt.Sprintf("%s%x", tokenID, sha256.Sum256([]byte(caller.Token)))
 	case caller.Configured:

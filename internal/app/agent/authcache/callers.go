@@ -66,6 +66,9 @@ type Caller struct {
 	// Whose, if set, asks the cluster which user the Token belongs to. It returns "" on failure.
 	Whose func(context.Context) string
 
+	// localUser is set for the caller that stands for the host's programs; see local.go.
+	localUser string
+
 	id      string                 // guarded by Cache.mu
 	key     digest                 // zero unless the client sent a password
 	session atomic.Pointer[string] // the token that the password was exchanged for
@@ -129,6 +132,9 @@ func NewCallers(cfg Config, own *sdk.Client, user DefaultUser) *Callers {
 		cfg.Default = c.fallback
 	}
 	c.Cache = New(cfg)
+	if cfg.Local != nil {
+		c.local = c.newCaller(&Caller{Token: string(cfg.Local.Token), localUser: cfg.Local.User})
+	}
 	return c
 }
 
@@ -162,11 +168,15 @@ func isEtcdError(err, want error) bool {
 	return err != nil && status.Convert(err).Message() == rpctypes.ErrorDesc(want)
 }
 
-// Identify returns the request's context with the caller from its Authorization header.
+// Identify returns the request's context with the caller from its Authorization header. A request
+// without one gets the default user if there is one, and otherwise may get the local roles.
 func (c *Callers) Identify(q *http.Request) context.Context {
 	credentials := httpx.CredentialsOf(q)
 	if credentials.Basic {
 		return c.WithToken(q.Context(), credentials.Name+":"+credentials.Password)
+	}
+	if credentials.Token == "" && c.fallback.Name == "" {
+		credentials.Token = c.LocalTokenFor(q)
 	}
 	return c.WithToken(q.Context(), credentials.Token)
 }
@@ -188,6 +198,8 @@ func (c *Callers) WithToken(ctx context.Context, token string) context.Context {
 	switch name, password, isLogin := strings.Cut(token, ":"); {
 	case len(token) > MaxCredentials || !utf8.ValidString(token): // no member would accept it
 		cl = c.newCaller(&Caller{})
+	case c.IsLocal(token):
+		cl = c.local
 	case isLogin:
 		cl = c.withPassword(name, password)
 	case strings.ContainsFunc(token, func(r rune) bool { return r < ' ' || r > '~' }):

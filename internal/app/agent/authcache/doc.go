@@ -6,6 +6,7 @@
 //
 //   - callers.go identifies the caller of an HTTP request, and session.go logs that caller in.
 //     login.go handles the logins at the etcd endpoint.
+//   - local.go decides which callers get the host's local roles.
 //   - permissions.go answers whether a caller may read or write.
 //   - guesslimit.go and guessdebt.go limit wrong passwords.
 //   - tracker.go follows the [Epoch] and the cluster's reachability for all ports.

@@ -1,6 +1,7 @@
 package authcache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -27,17 +28,17 @@ func (c *Cache) refreshLoop(ctx context.Context) {
 	}
 }
 
-// checkDefault asks the cluster whether the default user has the permission Config.Usual, and
-// reports whether the cluster gave a decision. It ignores any cached decision, which may have been
-// made for a different password.
+// checkDefault asks the cluster whether callers without credentials have the permission
+// Config.Usual, and reports whether the cluster gave a decision. It ignores any cached decision,
+// which may have been made for a different password.
 func (c *Cache) checkDefault(ctx context.Context) bool {
-	caller := c.cfg.Default
+	caller := cmp.Or(c.cfg.Default, c.localCaller())
 	if caller == nil || !c.Status().UsersOn {
 		return true
 	}
 	id := c.knownID(caller)
 	err := c.fetchVerdict(ctx, requestTimeout, id, caller, c.cfg.Usual)
-	if errors.Is(err, sdk.ErrUnauthenticated) {
+	if errors.Is(err, sdk.ErrUnauthenticated) && caller.Configured {
 		c.cfg.Logger.Error("the cluster refuses the default user's name or password", "user", caller.Name)
 		return false
 	}

@@ -1,6 +1,7 @@
 package authcache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,7 +63,9 @@ type Config struct {
 	// whether the user has the permission that the field Usual names.
 	Default *Caller
 	Usual   Question
-	Logger  *slog.Logger
+	// Local is set on an enrolled host. Without a default user, Usual is checked for its programs.
+	Local  *Local
+	Logger *slog.Logger
 }
 
 type authStatusFunc = func(context.Context) (*pb.AuthStatusResponse, error)
@@ -72,6 +75,7 @@ type authStatusFunc = func(context.Context) (*pb.AuthStatusResponse, error)
 type Cache struct {
 	cfg         Config
 	tracker     *tracker
+	local       *Caller // nil without Config.Local
 	salt        []byte
 	file        *file
 	hasher      hasher
@@ -205,7 +209,7 @@ func (c *Cache) Status() Status {
 	return s
 }
 
-// RecheckDefault verifies the credentials of Config.Default again, in the background.
+// RecheckDefault verifies Config.Default or the local roles again, in the background.
 func (c *Cache) RecheckDefault() { chanutil.Signal(c.invalidated) }
 
 // Check returns nil if the caller has the permission that q names. Read the response's data from
@@ -232,7 +236,7 @@ func (c *Cache) Check(ctx context.Context, caller *Caller, q Question) error {
 	}
 	old, known := c.lookup(id, caller, q)
 	switch {
-	case known && (cluster != reachable || caller.Token == "" || time.Since(old.at) < maxTokenAge):
+	case known && (cluster != reachable || caller.Token == "" || caller == c.local || time.Since(old.at) < maxTokenAge):
 		return old.err()
 	case cluster == unreachable:
 		return ErrUnknown
@@ -312,8 +316,8 @@ func (c *Cache) fetchVerdict(ctx context.Context, timeout time.Duration, id stri
 
 // User returns the caller's name, or the user of its token if that is known.
 func (c *Cache) User(caller *Caller) string {
-	if caller.Token == "" {
-		return caller.Name
+	if caller.Token == "" || caller == c.local {
+		return cmp.Or(caller.localUser, caller.Name)
 	}
 	id := c.knownID(caller)
 	c.mu.Lock()

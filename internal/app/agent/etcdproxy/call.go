@@ -60,7 +60,7 @@ func (p *Proxy) account(ctx context.Context) string {
 			address = hops[strings.LastIndexByte(hops, ' ')+1:]
 		}
 	}
-	return budget.Account(p.userOf(callerOf(ctx)), address)
+	return budget.Account(p.userOf(p.callerOf(ctx)), address)
 }
 
 // userOf returns the user to whom the caller's token was issued through this proxy, or "".

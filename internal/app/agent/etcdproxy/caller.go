@@ -46,6 +46,7 @@ var (
 // caller is the client that made a call. The zero value is anonymous.
 type caller struct {
 	token string
+	local bool // token stands for the host's local roles
 	// The certificate's common name; unverified and used only in an error message.
 	certificate string
 	needsLeader bool
@@ -57,7 +58,7 @@ type caller struct {
 	call            *call // nil for the proxy's own calls
 }
 
-func callerOf(ctx context.Context) (c caller) {
+func (p *Proxy) callerOf(ctx context.Context) (c caller) {
 	first := func(name string) string { return cmp.Or(metadata.ValueFromIncomingContext(ctx, name)...) }
 	if c.token = first(rpctypes.TokenFieldNameGRPC); c.token == "" {
 		c.token = strings.TrimPrefix(first(rpctypes.TokenFieldNameSwagger), "Bearer ")
@@ -69,12 +70,18 @@ func callerOf(ctx context.Context) (c caller) {
 		}
 	}
 	c.history = first(historyid.Key)
-	if p, ok := peer.FromContext(ctx); ok {
-		from, _ := p.Addr.(clientAddr)
-		c.certificate = from.commonName
+	if client, ok := peer.FromContext(ctx); ok {
+		from, _ := client.Addr.(clientAddr)
+		if c.certificate = from.commonName; c.token == "" && from.local {
+			c.token = p.cfg.Callers.LocalToken(func(name string) string { return first(strings.ToLower(name)) })
+		}
 	}
+	c.local = p.cfg.Callers.IsLocal(c.token)
 	return c
 }
+
+// isAnonymous reports whether the client itself presented no token.
+func (c caller) isAnonymous() bool { return c.token == "" || c.local }
 
 // outgoing returns a context for calling the cluster with the caller's credentials.
 func (c caller) outgoing(ctx context.Context) context.Context {
@@ -105,7 +112,7 @@ func (c caller) translateError(err error) error {
 		return errNoQuorum // etcd's clients would cancel a watch for good if they got "no leader"
 	case c.token == throttledToken && errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken):
 		return rpctypes.ErrGRPCRequestTooManyRequests
-	case c.token != "" || !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken):
+	case !c.isAnonymous() || !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken):
 		return err
 	case c.certificate != "":
 		return status.Errorf(codes.Unauthenticated,

@@ -64,7 +64,8 @@ func TestOnlyRefusalsBeforeExecutionAreRetried(t *testing.T) {
 }
 
 func TestErrorsAreTranslatedForTheCaller(t *testing.T) {
-	needsLeader := callerOf(metadata.NewIncomingContext(t.Context(), metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)))
+	p := &Proxy{cfg: Config{Callers: authcache.NewCallers(authcache.Config{}, nil, authcache.DefaultUser{})}}
+	needsLeader := p.callerOf(metadata.NewIncomingContext(t.Context(), metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)))
 	for i, c := range [][2]error{
 		{caller{}.translateError(rpctypes.ErrGRPCNoLeader), errNoQuorum},
 		{needsLeader.translateError(rpctypes.ErrGRPCNoLeader), rpctypes.ErrGRPCNoLeader},

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
+	relaymark "github.com/musterhq/muster/internal/protocol/relayed"
 )
 
 // clusterTimeout is how long a call waits for a leader election to end, and how long a stream waits
@@ -28,7 +29,7 @@ var bidiStream = &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}
 
 // handle serves every gRPC call.
 func (p *Proxy) handle(_ any, s grpc.ServerStream) error {
-	c := callerOf(s.Context())
+	c := p.callerOf(s.Context())
 	method, _ := grpc.Method(s.Context())
 	c.call = p.newCall(s, p.shapes[method] == access.Unary)
 	defer c.call.close()
@@ -124,7 +125,8 @@ func (p *Proxy) forward(ctx context.Context, c caller, method string, request an
 func (p *Proxy) invoke(ctx context.Context, c caller, method string, request, reply any) error {
 	p.forwarded.Inc()
 	ctx = c.outgoing(ctx)
-	return c.retry(ctx, isNoLeader, func() error { return p.cluster.Invoke(ctx, method, request, reply, withCodec) })
+	isTransient := func(err error) bool { return isNoLeader(err) || relaymark.RacedWithChange(c.token, err) }
+	return c.retry(ctx, isTransient, func() error { return p.cluster.Invoke(ctx, method, request, reply, withCodec) })
 }
 
 // isNoLeader reports whether a call failed for lack of a leader. Members return that error before

@@ -5,7 +5,9 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"io"
 	"net"
+	"net/netip"
 	"time"
 
 	"golang.org/x/net/netutil"
@@ -67,6 +69,8 @@ func (p *Proxy) routeConn(conn net.Conn, port Port, calls, requests *handoff) {
 	case first[0] != tlsRecord && !port.Plain:
 		err = errors.New("the client sent plain text to a port that requires TLS: use https")
 	case first[0] == tlsRecord && port.TLS == nil:
+		// Unlike a closed connection, this answer tells the client that retrying cannot help.
+		_, _ = io.WriteString(conn, "HTTP/1.0 400 Bad Request\r\n\r\nClient sent a TLS handshake to an HTTP server.\n")
 		err = errors.New("the client sent TLS to a plain-text port: use http")
 	case first[0] == tlsRecord:
 		t := tls.Server(c, port.TLS)
@@ -75,7 +79,7 @@ func (p *Proxy) routeConn(conn net.Conn, port Port, calls, requests *handoff) {
 		}
 		c.addr.tls = t
 		if chain := t.ConnectionState().PeerCertificates; len(chain) > 0 {
-			c.addr.commonName = chain[0].Subject.CommonName
+			c.addr.commonName, c.addr.local = chain[0].Subject.CommonName, false
 		}
 	}
 	if err != nil {
@@ -96,6 +100,8 @@ func (p *Proxy) routeConn(conn net.Conn, port Port, calls, requests *handoff) {
 // ends.
 func peek(conn net.Conn, n int) (*clientConn, string) {
 	c := &clientConn{Conn: conn, reader: bufio.NewReaderSize(conn, n), addr: clientAddr{Addr: conn.RemoteAddr()}}
+	from, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
+	c.addr.local = conn.LocalAddr().Network() == "unix" || from.Addr().Unmap().IsLoopback()
 	first, _ := c.reader.Peek(n)
 	return c, string(first)
 }
@@ -116,6 +122,7 @@ type clientAddr struct {
 	net.Addr
 	commonName string
 	tls        *tls.Conn // nil for plain text
+	local      bool      // the client is on this host, and has presented no certificate
 }
 
 // handoff is a listener whose connections are supplied by calls to put.

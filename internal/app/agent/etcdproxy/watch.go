@@ -176,7 +176,7 @@ func (s *watchStream) connect(ctx context.Context, w *watcher, start int64) (fir
 		s.startFeed(f, w) //nolint:contextcheck // a feed outlives its first watcher
 	case authcache.IsBadToken(first.CancelReason) && s.accepted:
 		return nil, errLogInAgain
-	case authcache.IsBadToken(first.CancelReason) && s.caller.token == "":
+	case authcache.IsBadToken(first.CancelReason) && s.caller.isAnonymous():
 		first.CancelReason = s.caller.translateError(rpctypes.ErrGRPCInvalidAuthToken).Error()
 	}
 	return first, nil

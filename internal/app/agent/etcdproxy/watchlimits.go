@@ -61,6 +61,6 @@ func (p *Proxy) refuseStream(c *call, method string) error {
 func (p *Proxy) noteRefusal(c *call, reason string) {
 	p.refused.Inc()
 	if p.refusalLog.Spend(time.Now()) {
-		p.cfg.Logger.Warn("refused a watch or a waiting call", "user", p.userOf(callerOf(c.Context())), "error", reason)
+		p.cfg.Logger.Warn("refused a watch or a waiting call", "user", p.userOf(p.callerOf(c.Context())), "error", reason)
 	}
 }

@@ -96,9 +96,17 @@ func (p *Proxy) identify(q *http.Request) context.Context {
 	if c := httpx.CredentialsOf(q); c.Basic && !strings.HasPrefix(q.URL.Path, inspectproxy.Path) {
 		q.Header.Set("Authorization", tokenFromLogin(p.authenticate(q.Context(), caller{}, &pb.AuthenticateRequest{Name: c.Name, Password: c.Password})))
 	}
+	if token := p.cfg.Callers.LocalTokenFor(q); token != "" && !hasTokenHeader(q) {
+		q.Header.Set("Authorization", token)
+	}
 	token := httpx.CredentialsOf(q).Token
 	// Record the user, so that the request's memory is charged to that user's budget account.
 	return access.With(q.Context(), access.Caller{User: p.userOf(caller{token: token})})
+}
+
+// hasTokenHeader reports whether q passes a token to the JSON gateway as gRPC metadata.
+func hasTokenHeader(q *http.Request) bool {
+	return q.Header.Get("Grpc-Metadata-Token")+q.Header.Get("Grpc-Metadata-Authorization") != ""
 }
 
 func (w *web) close() {

@@ -47,7 +47,7 @@ const (
 	maxConcurrent = 8
 )
 
-// Config configures a Proxy. All fields are required.
+// Config configures a Proxy. All fields but Local are required.
 type Config struct {
 	// Cluster provides the members' endpoints, and tells which cluster each belongs to.
 	Cluster binding.Conn
@@ -55,6 +55,8 @@ type Config struct {
 	TLS func() (*tls.Config, error)
 	// LimitGuesses throttles requests that carry an unverified password.
 	LimitGuesses func(ctx context.Context, name, password string, send func() error) error
+	// Local is the token that stands for the host's local roles.
+	Local relayed.LocalToken
 }
 
 // A Proxy is the handler for GET requests below [Path]. It expects its router to check the host name
@@ -149,7 +151,7 @@ func (p *Proxy) forward(ctx context.Context, q *http.Request) (*http.Response, e
 	for endpoint, err := range p.members(ctx, security) {
 		var r *http.Response
 		if err == nil {
-			r, err = send(ctx, endpoint, security, q)
+			r, err = p.send(ctx, endpoint, security, q)
 		}
 		switch {
 		case err != nil:
@@ -171,7 +173,7 @@ func (p *Proxy) forward(ctx context.Context, q *http.Request) (*http.Response, e
 }
 
 // send makes the request q to one member. Only the path, the query and the credentials are passed.
-func send(ctx context.Context, endpoint string, security *tls.Config, q *http.Request) (*http.Response, error) {
+func (p *Proxy) send(ctx context.Context, endpoint string, security *tls.Config, q *http.Request) (*http.Response, error) {
 	base, transport := connect.HTTP(endpoint, security, connectTimeout)
 	transport.ResponseHeaderTimeout, transport.DisableCompression = responseTimeout, true
 	out, err := http.NewRequestWithContext(ctx, http.MethodGet, base, http.NoBody)
@@ -188,6 +190,7 @@ func send(ctx context.Context, endpoint string, security *tls.Config, q *http.Re
 		out.SetBasicAuth(c.Name, c.Password)
 	} else {
 		out.Header.Set("Authorization", "Bearer "+cmp.Or(c.Token, relayed.NoToken))
+		out.Header.Set(relayed.LocalKey, string(p.cfg.Local))
 	}
 	r, err := transport.RoundTrip(out)
 	if err != nil {

@@ -5,11 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/app/agent"
+	"github.com/musterhq/muster/internal/client/daemonid"
 	"github.com/musterhq/muster/internal/identity/clientenv"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/internal/process/trustedexec"
@@ -30,32 +35,35 @@ func (e *ExitError) ExitCode() int { return e.Code }
 // storeFlags holds the flags that both commands share. Those for connecting to the cluster override
 // the configuration file.
 type storeFlags struct {
-	endpoints          []string
-	cacert, cert, key  string
-	user, passwordFile string
-	metricsListen      string
-	earlyDetection     bool
-	log                config.Log
+	endpoints           []string
+	cacert, cert, key   string
+	user, passwordFile  string
+	enrollFile, dataDir string
+	log                 config.Log
+	agent               agent.RegistrarConfig
 }
 
 func (f *storeFlags) add(cmd *cobra.Command) {
 	fs := cmd.Flags()
-	fs.StringSliceVar(&f.endpoints, "endpoints", nil, "member addresses, as host:port or URL; can also be set by MUSTER_ENDPOINTS or ETCDCTL_ENDPOINTS (default 127.0.0.1:2379)")
+	fs.StringSliceVar(&f.endpoints, "endpoints", nil, "member addresses, as host:port or URL; can also be set by MUSTER_ENDPOINTS or ETCDCTL_ENDPOINTS (default: those of the enrolled cluster, else 127.0.0.1:2379)")
+	fs.StringVar(&f.enrollFile, "enroll-file", "", "file with a token from 'muster ctl token create --for agent', needed only for the first start (default: $"+exchange.TokenVariable+")")
+	fs.StringVar(&f.dataDir, "data-dir", "", "directory for the enrolled identity (default "+systemDataDir+" for root, else ~/.local/state/muster-registrar)")
 	fs.StringVar(&f.cacert, "cacert", "", "CA certificates used to verify the members")
 	fs.StringVar(&f.cert, "cert", "", "client certificate")
 	fs.StringVar(&f.key, "key", "", "private key for --cert")
 	fs.StringVar(&f.user, "user", "", "user to log in as, with --password-file")
 	fs.StringVar(&f.passwordFile, "password-file", "", "file whose first line is the user's password")
-	fs.StringVar(&f.metricsListen, "metrics-listen", "", "address on which to serve /metrics, /livez and /readyz (default: none)")
-	fs.BoolVar(&f.earlyDetection, "early-detection", true, "take a crashed application out of traffic within seconds; if false, checks run only at their intervals")
+	fs.StringVar(&f.agent.MetricsListen, "metrics-listen", "", "address on which to serve /metrics, /livez and /readyz (default: none)")
+	fs.BoolVar(&f.agent.EarlyDetection, "early-detection", true, "take a crashed application out of traffic within seconds; if false, checks run only at their intervals")
 	f.log = config.DefaultLog()
 	f.log.AddFlags(fs)
-	help.Group(cmd, "Cluster", "endpoints cacert cert key user password-file")
+	help.Group(cmd, "Cluster", "enroll-file data-dir endpoints cacert cert key user password-file")
 	help.Group(cmd, "Logs and metrics", "metrics-listen log-level log-* enable-log-rotation")
 }
 
-// apply overrides c with the flags that were set.
-func (f *storeFlags) apply(c *lib.StoreConfig) {
+// apply overrides cfg with the flags that were set, and gives it the name of the host's identity.
+func (f *storeFlags) apply(cfg *lib.Config) (err error) {
+	c := &cfg.Store
 	if list := clientenv.Endpoints(config.Getenv); list != "" && len(c.Endpoints) == 0 {
 		c.Endpoints = []string{list}
 	}
@@ -64,6 +72,29 @@ func (f *storeFlags) apply(c *lib.StoreConfig) {
 	}
 	c.TLS.CA, c.TLS.Cert, c.TLS.Key = cmp.Or(f.cacert, c.TLS.CA), cmp.Or(f.cert, c.TLS.Cert), cmp.Or(f.key, c.TLS.Key)
 	c.User, c.PasswordFile = cmp.Or(f.user, c.User), cmp.Or(f.passwordFile, c.PasswordFile)
+	if f.agent.Identity == nil {
+		f.agent.AnyEndpoints = len(c.Endpoints) == 0
+		if f.agent.Identity, err = f.loadIdentity(c.User != "" || c.TLS.Cert != ""); err != nil {
+			return err
+		}
+	}
+	cfg.Node.Name, err = f.agent.Identity.NodeName(cfg.Node.Name, "the node name")
+	return err
+}
+
+const systemDataDir = "/var/lib/muster-registrar"
+
+// loadIdentity returns the identity or the token, or nil if the registrar does not enroll. Without
+// a flag for it, the registrar keeps other credentials, and leaves a token of another kind in the
+// environment for the command that it runs.
+func (f *storeFlags) loadIdentity(hasCredentials bool) (*daemonid.Stored, error) {
+	t, _, _ := exchange.ReadToken("", config.Getenv) // an unusable token has no kind
+	foreign := t.Kind != enroll.Agent
+	if f.enrollFile+f.dataDir == "" && (hasCredentials || foreign && config.Getenv(exchange.TokenVariable) != "") {
+		return nil, nil
+	}
+	dir := filepath.Join(cmp.Or(f.dataDir, daemonid.DefaultDataDir(systemDataDir, os.Getenv)), "identity")
+	return daemonid.Load(daemonid.Config{Kind: enroll.Agent, Dir: dir, File: f.enrollFile, Flag: "--enroll-file", Read: daemonid.TakeVariable(exchange.TokenVariable)})
 }
 
 func (f *storeFlags) logger(cmd *cobra.Command) (*slog.Logger, error) {
@@ -84,7 +115,9 @@ func Command() *cobra.Command {
 the registry consistent with the file and the check results, including after cluster outages.
 
 On SIGTERM or SIGINT, the registrar drains the instances, waits for drain.delay, deregisters them and exits. A second signal
-skips the wait. SIGHUP reloads the file; an invalid file changes nothing.`,
+skips the wait. SIGHUP reloads the file; an invalid file changes nothing.
+
+In a secure cluster, the registrar enrolls with a token for an agent, and renews its certificate as the agent does.`,
 		Example: `  muster registrar --config /etc/muster/registrar.yaml
   muster registrar --config registrar.yaml \
     --endpoints 10.0.0.1:2379,10.0.0.2:2379
@@ -122,7 +155,8 @@ skips the wait. SIGHUP reloads the file; an invalid file changes nothing.`,
 			if err != nil {
 				return err
 			}
-			return serve(cmd.Context(), service{cfg: cfg, reload: read, metricsListen: store.metricsListen, earlyDetection: store.earlyDetection, logger: logger})
+			store.agent.Config = cfg
+			return serve(cmd.Context(), service{cfg: store.agent, reload: read, logger: logger})
 		},
 	}
 	cmd.Flags().StringVar(&file, "config", "", "YAML configuration file that lists the services (required)")
@@ -131,13 +165,15 @@ skips the wait. SIGHUP reloads the file; an invalid file changes nothing.`,
 	return cmd
 }
 
-func readConfig(file string, apply func(*lib.StoreConfig)) (lib.Config, error) {
+func readConfig(file string, apply func(*lib.Config) error) (lib.Config, error) {
 	f, err := trustedexec.ReadFile(file)
 	if err != nil {
 		return lib.Config{}, err
 	}
-	return lib.Parse(f.Data, func(c *lib.Config) {
-		apply(&c.Store)
+	var applyErr error
+	cfg, err := lib.Parse(f.Data, func(c *lib.Config) {
+		applyErr = apply(c)
 		agent.TrustFile(c, f.Untrusted)
 	})
+	return cfg, cmp.Or(applyErr, err)
 }

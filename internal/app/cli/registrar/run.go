@@ -69,14 +69,17 @@ listed as STARTING and gets no traffic until all of them have passed.`,
 			if err != nil {
 				return config.Usage(err)
 			}
-			store.apply(&cfg.Store)
+			if err := store.apply(&cfg); err != nil {
+				return err
+			}
 			if err := cfg.Normalize(); err != nil {
 				return config.Usage(err)
 			}
 			if err := cfg.Validate(); err != nil {
 				return config.Usage(err)
 			}
-			return serve(cmd.Context(), service{cfg: cfg, command: args, metricsListen: store.metricsListen, earlyDetection: store.earlyDetection, logger: logger})
+			store.agent.Config = cfg
+			return serve(cmd.Context(), service{cfg: store.agent, command: args, logger: logger})
 		},
 	}
 	fs := cmd.Flags()

@@ -18,13 +18,10 @@ import (
 
 // service holds the parameters of the function serve.
 type service struct {
-	cfg     lib.Config
+	cfg     agent.RegistrarConfig
 	reload  func() (lib.Config, error) // nil if SIGHUP does not reload
 	command []string                   // empty if there is no wrapped command
 	logger  *slog.Logger
-	// metricsListen is empty if no metrics are served.
-	metricsListen  string
-	earlyDetection bool
 }
 
 // hurryTimeout bounds deregistration after a second signal.
@@ -40,7 +37,9 @@ func serve(ctx context.Context, s service) error {
 		s.logger.Warn("no services to register; list them under the 'services' key in the configuration file")
 	}
 	var cmd *child
-	reg, closeAgent, err := agent.OpenRegistrar(ctx, s.cfg, s.metricsListen, s.earlyDetection, s.logger, func(url string) (err error) {
+	enrolling, stop := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
+	defer stop()
+	reg, closeAgent, err := agent.OpenRegistrar(enrolling, s.cfg, s.logger, func(url string) (err error) {
 		// start the command first, so that nothing is registered if it fails
 		if len(s.command) > 0 {
 			cmd, err = startChild(s.command, childEnv(url, s.cfg.API.Unix))
@@ -100,6 +99,9 @@ func reload(reg *lib.Registrar, s service) {
 	// Reject a file without a services key, because it may be only partly written.
 	if err == nil && cfg.Services == nil && len(reg.Config().Services) > 0 {
 		err = errors.New("the configuration file has no 'services' list; to deregister all services, set 'services: []'")
+	}
+	if s.cfg.Identity != nil {
+		cfg.Store = reg.Config().Store // the identity has replaced it
 	}
 	if err == nil {
 		err = reg.Reload(cfg)

@@ -8,11 +8,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/sdk"
 )
@@ -127,6 +129,27 @@ func (v *invocation) finishUpkeep(ctx context.Context, succeeded bool) {
 const adviceLeftover = "if the cluster was recovered or restored, stop the members that still have the old data, " +
 	"or move the profile with 'muster ctl --endpoints NEW-MEMBER profile renew'"
 
+// enrollAdvice returns how to get a profile if the command has no credentials, and one of the
+// endpoints is a member that issues them. Otherwise it returns "".
+func (g *globals) enrollAdvice(ctx context.Context, endpoints ...string) string {
+	if g.profile != nil || g.cert != "" || g.cacert != "" && g.user+g.token != "" {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	for _, e := range endpoints {
+		for _, address := range exchange.Addresses([]string{strings.TrimPrefix(e, "http://")}) {
+			if _, err := exchange.Probe(ctx, address); err == nil {
+				return address + " is a member of a secure cluster, and the command has no profile for it: " + adviceEnroll
+			}
+		}
+	}
+	return ""
+}
+
+const adviceEnroll = "have an administrator run 'muster ctl token create --for client --name NAME --role ROLE', and pass the token to " +
+	"'muster ctl enroll --enroll-file FILE'; on the first member, the admin profile belongs to the user who ran --init, so try sudo"
+
 // profileAdvice returns a remedy for err that involves a profile, or "" if there is none.
 func (g *globals) profileAdvice(err error) string {
 	p := g.profile
@@ -138,6 +161,8 @@ func (g *globals) profileAdvice(err error) string {
 		if errors.Is(err, sdk.ErrUnavailable) && !g.access().SetsTLS() {
 			if advice := unavailableAdvice(err, g); slices.Contains([]string{adviceUnknownCA, adviceNoPlaintext, adviceNeedsCertificate}, advice) {
 				return advice + "; if the cluster was started with --init, get a profile with 'muster ctl enroll'"
+			} else if !g.flags.Changed("endpoints") && g.profileChoice == "" {
+				return advice + "; for a secure cluster on other machines, get a profile with 'muster ctl enroll'"
 			}
 		}
 		return ""

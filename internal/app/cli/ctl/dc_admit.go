@@ -71,42 +71,22 @@ func checkLinkKeys(keys []string) error {
 	return nil
 }
 
-// A dcAccount is a user and a role of the same name, with the key prefixes that the role may read
-// and write.
+// A dcAccount is a role, and a user of the same name.
 type dcAccount struct {
-	name, password string
-	read, write    []string
+	prefixRole
+	password string
 }
 
 func linkAccount(dc string, writer bool, keys []string) dcAccount {
-	a := dcAccount{name: linkstate.ReaderRole + dc, read: append([]string{discovery.Prefix}, keys...)}
+	a := prefixRole{name: linkstate.ReaderRole + dc, read: append([]string{discovery.Prefix}, keys...)}
 	if writer {
-		a = dcAccount{name: linkstate.WriterRole + dc, read: []string{linkstate.IdentityPrefix}, write: append([]string{linkstate.Root(dc), linkstate.StateRoot(dc)}, keys...)}
+		a = prefixRole{name: linkstate.WriterRole + dc, read: []string{linkstate.IdentityPrefix}, write: append([]string{linkstate.Root(dc), linkstate.StateRoot(dc)}, keys...)}
 	}
 	if len(keys) > 0 {
 		// The link reads the state of other links to detect overlapping and circular replication.
 		a.read = append(a.read, linkstate.StatePrefix)
 	}
-	return a
-}
-
-// createRole creates the missing parts of the role. It returns the role's permissions in the form
-// "read PREFIX".
-func (a dcAccount) createRole(ctx context.Context, auth pb.AuthClient) (grants []string, _ error) {
-	if _, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: a.name}); err != nil && !isEtcdError(err, rpctypes.ErrGRPCRoleAlreadyExist) {
-		return nil, err
-	}
-	for _, prefix := range slices.Concat(a.read, a.write) {
-		perm, verb := &authpb.Permission{Key: []byte(prefix), RangeEnd: []byte(sdk.PrefixEnd(prefix))}, "read"
-		if slices.Contains(a.write, prefix) {
-			perm.PermType, verb = authpb.Permission_READWRITE, "write"
-		}
-		if _, err := auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{Name: a.name, Perm: perm}); err != nil {
-			return nil, err
-		}
-		grants = append(grants, verb+" "+prefix)
-	}
-	return grants, nil
+	return dcAccount{prefixRole: a}
 }
 
 // create creates the missing parts of the account and returns a description of the result.

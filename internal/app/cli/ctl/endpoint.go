@@ -130,9 +130,14 @@ code is 1 if any endpoint is unhealthy.`,
 						advice = append(advice, a)
 					}
 				}
-				if g.format == "simple" {
+				if g.format == "simple" && h.refused {
+					fmt.Fprintf(v.err, "%s cannot be checked: %s\n", h.Endpoint, h.Error)
+				} else if g.format == "simple" {
 					fmt.Fprintf(v.err, "%s is unhealthy: failed to commit proposal: %s\n", h.Endpoint, h.Error)
 				}
+			}
+			if !slices.ContainsFunc(all, func(h endpointHealth) bool { return !h.refused }) && len(all) > 0 {
+				return &failure{code: exitError, text: "cannot check the cluster's health", hint: strings.Join(advice, "; ")}
 			}
 			if !healthy {
 				return &failure{code: exitError, text: "unhealthy cluster", hint: strings.Join(advice, "; ")}
@@ -157,7 +162,9 @@ func (v *invocation) health(ctx context.Context, client *sdk.Client, endpoint st
 	// A permission error also proves that the quorum responded.
 	if err != nil && !errors.Is(err, sdk.ErrPermissionDenied) {
 		h.Error = message(err)
-		if waits := v.g.startupStatus(ctx, endpoint); waits != "" {
+		if advice := v.g.enrollAdvice(ctx, endpoint); advice != "" {
+			h.advice, h.refused = []string{advice}, true
+		} else if waits := v.g.startupStatus(ctx, endpoint); waits != "" {
 			h.Error, h.advice = startingPrefix+waits, nil
 		} else if errors.Is(err, sdk.ErrNoLeader) {
 			h.advice = []string{adviceNoLeader}

@@ -39,7 +39,7 @@ func enrollmentError(err error) error {
 	switch status.Code(err) {
 	case codes.Unimplemented:
 		return &failure{
-			code: exitError, cause: err, text: "this endpoint does not support enrollment: it is an agent, or runs etcd or an older Muster release",
+			code: exitError, cause: err, text: "this endpoint does not support enrollment, or this part of it: it is an agent, or runs etcd or an older Muster release",
 			hint: "upgrade all members, and set --endpoints to a member",
 		}
 	case codes.PermissionDenied:

@@ -106,6 +106,9 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 		code = exitConnection
 	}
 	if hint == "" && errors.Is(err, sdk.ErrUnavailable) {
+		hint = g.enrollAdvice(cmd.Context(), g.endpoints...)
+	}
+	if hint == "" && errors.Is(err, sdk.ErrUnavailable) {
 		hint = g.startupHint(cmd.Context())
 	}
 	if hint == "" {

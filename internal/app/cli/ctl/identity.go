@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -37,7 +38,8 @@ func identityListCommand(g *globals) *cobra.Command {
 		Use:   "list",
 		Short: "List the identities",
 		Long: `List the identities: name, state, time of enrollment, expiry of the certificate, rights and token.
-The state "expired" means that a machine has not renewed its certificate. It can still do so.`,
+The state "expired" means that a machine has not renewed its certificate. It can still do so.
+"freed" means that an ephemeral host has gone; it may return until another takes its name.`,
 		Example: `  muster ctl identity list -w table
   muster ctl identity list --kind agent --token 3f9a1c07be52`,
 		Args: noArgs(g),
@@ -219,5 +221,27 @@ func (v *invocation) revokeIdentity(ctx context.Context, id *enroll.Identity) er
 		v.notef("Warning: the token that it enrolled with has %d of its %d uses left, so the machine could enroll under another name. To prevent that, run\n  muster ctl token revoke %s\n",
 			t.Uses-t.Used, t.Uses, t.ID)
 	}
+	if id.Kind == enroll.Client {
+		v.warnOfTokensBy(ctx, id.User())
+	}
 	return err
+}
+
+// warnOfTokensBy lists the tokens that a user who has lost access created, and that can still be used
+// or have been. The user may have kept them, or the identities that enrolled with them.
+func (v *invocation) warnOfTokensBy(ctx context.Context, user string) {
+	grants, _ := callEnrollment(ctx, v, enrolladmin.TokenList, enroll.Empty{}) // a cluster without enrollment has none
+	var r tokensResult
+	for i := range grants {
+		if g := &grants[i]; g.By == user && (g.Used > 0 || g.IsUsable(time.Now().UnixNano())) {
+			r.Tokens = append(r.Tokens, newTokenRow(g, time.Now()))
+		}
+	}
+	if _, rows := r.table(); len(rows) > 0 {
+		v.notef("Warning: %s created these tokens, which remain in effect:\n", user)
+		for _, row := range rows {
+			v.notef("  %s\n", strings.Join(row[:len(row)-1], ", "))
+		}
+		v.notef("Revoke an active one with 'muster ctl token revoke ID'. 'muster ctl identity list --token ID' shows who has enrolled with one.\n")
+	}
 }

@@ -29,7 +29,7 @@ For certificates that you distribute yourself, see 'muster pki'.`,
 }
 
 func pkiSubcommands(g *globals) []*cobra.Command {
-	return []*cobra.Command{pkiStatusCommand(g), pkiRotateCommand(g), pkiLifetimeCommand(g), pkiAdoptCommand(g), pkiExportCommand(g), pkiImportCommand(g), pkiResetCommand(g)}
+	return []*cobra.Command{pkiStatusCommand(g), pkiRotateCommand(g), pkiLifetimeCommand(g), pkiAddressCommand(g), pkiAdoptCommand(g), pkiExportCommand(g), pkiImportCommand(g), pkiResetCommand(g)}
 }
 
 // PKICommands returns the subcommands of "muster ctl pki", as hidden subcommands of "muster pki".
@@ -86,6 +86,35 @@ renewed around half of that time. After a change, connected machines renew their
 			return lifetimeResult{time.Duration(s.Trust.Lifetime)}, err
 		}),
 	}
+}
+
+func pkiAddressCommand(g *globals) *cobra.Command {
+	var none bool
+	cmd := &cobra.Command{
+		Use:   "address [HOST[:PORT]...]",
+		Short: "Show or set the cluster's stable addresses",
+		Long: `Show or replace the cluster's stable addresses: DNS names of the members, or load balancers that pass
+TLS through. They go into the members' certificates, into new tokens, and into the profiles of all
+machines, which then find the cluster even after all members have been replaced or have moved.`,
+		Example: `  muster ctl pki address muster.example.com
+  muster ctl pki address --none`,
+		RunE: g.runForResult(addressesResult{}, func(ctx context.Context, v *invocation, args []string) (_ result, err error) {
+			var s enroll.Status
+			switch {
+			case none && len(args) > 0:
+				err = badArgs("--none cannot be used with an address")
+			case none || len(args) > 0:
+				if s, err = callEnrollment(ctx, v, enrolladmin.TrustAddresses, args); err == nil {
+					v.refreshProfile(ctx, s.Trust.Generation)
+				}
+			default:
+				s, err = callEnrollment(ctx, v, enrolladmin.TrustStatus, enroll.Empty{})
+			}
+			return addressesResult{append([]string{}, s.Trust.Addresses...)}, err
+		}),
+	}
+	cmd.Flags().BoolVar(&none, "none", false, "remove the addresses")
+	return cmd
 }
 
 func (v *invocation) setLifetime(ctx context.Context, arg string) (enroll.Status, error) {

@@ -92,6 +92,7 @@ type endpointHealth struct {
 	Took     string   `json:"took"`
 	Error    string   `json:"error,omitempty"`
 	advice   []string // remedies for Error
+	refused  bool     // the command lacks the credentials for this endpoint
 }
 
 // A healthResult is the health of each endpoint. The "simple" format lists only the healthy

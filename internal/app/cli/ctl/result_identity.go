@@ -28,6 +28,8 @@ func newIdentityRow(id *enroll.Identity) identityRow {
 	}
 	if id.Revoked != 0 {
 		r.State = stateRevoked
+	} else if id.Freed != 0 {
+		r.State = stateFreed
 	} else if id.NotAfter != 0 && certclock.Now().After(r.Expires) {
 		r.State = stateExpired
 	}

@@ -118,6 +118,13 @@ func (r lifetimeResult) simple(t *text) { t.printf("%s\n", inDays(r.lifetime)) }
 func (r lifetimeResult) fields(t *text) { t.printf("\"LifetimeSeconds\" : %d\n", r.seconds()) }
 func (r lifetimeResult) json(bool) any  { return map[string]int64{"lifetime_seconds": r.seconds()} }
 
+type addressesResult struct {
+	Addresses []string `json:"addresses"`
+}
+
+func (r addressesResult) simple(t *text) { printEach(t, "%s\n", r.Addresses) }
+func (r addressesResult) fields(t *text) { printEach(t, "\"Address\" : %q\n", r.Addresses) }
+
 // inDays formats d as a number of days if it is a whole number of them.
 func inDays(d time.Duration) string {
 	const day = 24 * time.Hour

@@ -17,17 +17,22 @@ const (
 	stateSpent   = "spent"
 	stateExpired = "expired"
 	stateRevoked = "revoked"
+	stateFreed   = "freed"
 )
 
 // rightsRow holds rights in the form in which they are printed. Services are written as in
 // --services.
 type rightsRow struct {
-	Roles    []string `json:"roles"`
-	Services []string `json:"services"`
+	Group      string   `json:"group,omitempty"`
+	Roles      []string `json:"roles"`
+	Services   []string `json:"services"`
+	LocalRoles []string `json:"local_roles,omitempty"`
+	FreeAfter  float64  `json:"free_after_seconds,omitempty"` // zero unless ephemeral
 }
 
 func newRightsRow(r enroll.Rights) rightsRow {
 	row := rightsRow{Roles: append([]string{}, r.Roles...), Services: []string{}}
+	row.Group, row.LocalRoles, row.FreeAfter = r.Group, r.LocalRoles, r.Ephemeral.Seconds()
 	for _, pattern := range r.Services {
 		switch ns, name, _ := strings.Cut(pattern, "/"); {
 		case pattern == allServices:
@@ -42,13 +47,24 @@ func newRightsRow(r enroll.Rights) rightsRow {
 }
 
 func (r rightsRow) summary() string {
-	both := prefixed("roles=", strings.Join(r.Roles, ",")) + prefixed(" services=", strings.Join(r.Services, ","))
-	return cmp.Or(strings.TrimSpace(both), "-")
+	all := prefixed("group=", r.Group) + prefixed(" roles=", strings.Join(r.Roles, ",")) + prefixed(" services=", strings.Join(r.Services, ",")) +
+		prefixed(" local-roles=", strings.Join(r.LocalRoles, ","))
+	if r.FreeAfter > 0 {
+		all += " ephemeral"
+	}
+	return cmp.Or(strings.TrimSpace(all), "-")
 }
 
 func (r rightsRow) printFields(t *text) {
 	printEach(t, "\"Role\" : %q\n", r.Roles)
 	printEach(t, "\"Service\" : %q\n", r.Services)
+	printEach(t, "\"LocalRole\" : %q\n", r.LocalRoles)
+	if r.Group != "" {
+		t.printf("\"Group\" : %q\n", r.Group)
+	}
+	if r.FreeAfter > 0 {
+		t.printf("\"FreeAfterSeconds\" : %v\n", r.FreeAfter)
+	}
 }
 
 type tokenRow struct {
@@ -109,7 +125,13 @@ func (r tokenCreated) describe(v *invocation) {
 		who = "one " + string(r.Kind)
 	}
 	v.notef("Token %s enrolls %s, and expires at %s.\n", r.ID, who, localTime("", r.Expires))
-	if slices.Contains(r.Services, "*") {
+	if r.Group != "" {
+		v.notef("The hosts join the group %s, whose rights 'muster ctl host-group' changes.\n", r.Group)
+	}
+	if r.FreeAfter > 0 {
+		v.notef("A host's name is free again when the host leaves, or %v after it is lost.\n", time.Duration(r.FreeAfter*float64(time.Second)))
+	}
+	if slices.Contains(r.Services, "*") && r.Group == "" {
 		v.notef("It allows all services; --services limits them.\n")
 	} else if len(r.Services) > 0 {
 		v.notef("Services: %s\n", strings.Join(r.Services, ", "))

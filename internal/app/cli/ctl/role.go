@@ -24,19 +24,6 @@ set of keys. Any access that no role grants is denied.`,
 	return cmd
 }
 
-func roleAddCommand(g *globals) *cobra.Command {
-	return &cobra.Command{
-		Use:     "add <role name>",
-		Short:   "Add a role",
-		Long:    `Add a role with no permissions.`,
-		Example: `  muster ctl role add app`,
-		RunE: g.runWithArgs(1, "role add command requires role name as its argument", func(ctx context.Context, v *invocation, args []string) error {
-			return callAuthAndPrint(ctx, v, pb.AuthClient.RoleAdd, &pb.AuthRoleAddRequest{Name: args[0]},
-				confirmation[*pb.AuthRoleAddResponse](fmt.Sprintf("Role %s created", args[0])))
-		}),
-	}
-}
-
 func roleDeleteCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "delete <role name>",

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/core/archive/source"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 )
@@ -19,6 +20,8 @@ import (
 const (
 	rootRole    = "root"
 	allServices = "*/*"
+	// serviceForms describes the values of --services.
+	serviceForms = "NAME, NAME.NAMESPACE, *.NAMESPACE, or NAMESPACE/NAME if the name has a dot"
 )
 
 // tokenFlags holds the flags of "token create".
@@ -26,6 +29,9 @@ type tokenFlags struct {
 	kind, name      string
 	roles, services []string
 	noRoles         bool
+	group           string
+	ephemeral       bool
+	freeAfter       time.Duration
 	uses            int
 	ttl             time.Duration
 	link            linkTokenFlags
@@ -44,6 +50,9 @@ such as an application or an operator's laptop, has the permissions of its roles
 the CA keys, and with them full control of the cluster. A backup runner is a client with the role
 muster-backup, which --for backup creates: it may read everything, but write only its own status.
 
+With --group, agents have the rights of a host group, which can change later. With --ephemeral, a
+new host may take the name of one that has gone, as autoscaled hosts and pods need to.
+
 A token with --name enrolls only that name, and replaces an identity that already has it. Use one
 for a machine that was reinstalled or revoked, or to change the rights of an enrolled machine. The
 token keeps that identity's services unless --services is given, and its roles unless --role or
@@ -51,6 +60,8 @@ token keeps that identity's services unless --services is given, and its roles u
 		Example: `  muster ctl token create --for member --uses 2
   muster ctl token create --for agent --services 'web,db.shop,*.test' \
     --uses 100 --ttl 1d
+  muster ctl token create --for agent --group shop --ephemeral \
+    --uses 10000 --ttl 90d
   muster ctl token create --for client --name anne --role root
   muster ctl token create --for backup --uses 2
   muster ctl token create --for link --dc us   # in eu, the source
@@ -79,6 +90,10 @@ token keeps that identity's services unless --services is given, and its roles u
 			if err != nil {
 				return err
 			}
+			if resp.Grant.Group != req.Group || resp.Grant.Ephemeral != req.Ephemeral {
+				_, _ = callEnrollment(ctx, v, enrolladmin.TokenRevoke, resp.Grant.ID) // nobody has its secret anyway
+				return &failure{code: exitError, text: "this member does not support --group and --ephemeral", hint: "upgrade all members"}
+			}
 			r := tokenCreated{Token: t.link.label(resp.Token), tokenRow: newTokenRow(&resp.Grant, time.Now()), Command: command}
 			if err := v.print(r); err != nil {
 				return err
@@ -92,10 +107,16 @@ token keeps that identity's services unless --services is given, and its roles u
 	f.StringVar(&t.name, "name", "", "the only name that may enroll; the machine replaces any identity of that name (default: any name that is not taken)")
 	f.StringSliceVar(&t.roles, "role", nil, "role to grant; only a client can have root; may be repeated (default: none, or those of the identity that --name replaces)")
 	f.BoolVar(&t.noRoles, "no-roles", false, "do not keep the roles of the identity that --name replaces")
-	f.StringSliceVar(&t.services, "services", nil, "services that an agent may register: NAME, NAME.NAMESPACE, *.NAMESPACE, or NAMESPACE/NAME if the name has a dot (default: all, or those of the identity that --name replaces)")
+	f.StringSliceVar(&t.services, "services", nil, "services that an agent may register: "+serviceForms+" (default: all, or those of the identity that --name replaces)")
+	f.StringVar(&t.group, "group", "", "host group whose rights the agents get, in place of --services and --role")
+	f.BoolVar(&t.ephemeral, "ephemeral", false, "free an agent's name when its host leaves or is lost, so that a new host can take it")
+	f.DurationVar(&t.freeAfter, "free-after", time.Minute, "with --ephemeral: how long a host must have been lost, not counting outages of the cluster")
 	f.IntVar(&t.uses, "uses", 1, "number of machines that may enroll")
 	f.DurationVar(&t.ttl, "ttl", time.Hour, "time until the token expires, up to 365d")
 	t.link.addFlags(f)
+	help.Group(cmd, "Token", "for name uses ttl")
+	help.Group(cmd, "Rights", "group services role no-roles ephemeral free-after")
+	help.Group(cmd, "Links", "dc own-dc writer keys")
 	complete(cmd, "for", "member", "agent", "link", "client", forBackup)
 	return cmd
 }
@@ -119,17 +140,14 @@ func (t *tokenFlags) request(f *pflag.FlagSet) (req enroll.TokenRequest, err err
 		}
 		req.Kind, t.roles = enroll.Client, []string{source.Role}
 	}
-	// An unset shell variable must not widen the token to every name or service.
-	for _, flag := range []struct {
-		name   string
-		values []string
-	}{{"name", []string{t.name}}, {"role", t.roles}, {"services", t.services}} {
-		if f.Changed(flag.name) && (len(flag.values) == 0 || slices.Contains(flag.values, "")) {
-			return req, &failure{code: exitArgs, text: "--" + flag.name + " is empty", hint: "if the value comes from a shell variable, check that the variable is set"}
-		}
+	if err := checkNotEmpty(f, map[string][]string{"name": {t.name}, "role": t.roles, "services": t.services, "group": {t.group}}); err != nil {
+		return req, err
 	}
 	if err := t.checkCombination(req.Kind); err != nil {
 		return req, err
+	}
+	if f.Changed("free-after") && (!t.ephemeral || t.freeAfter <= 0) {
+		return req, badArgs("--free-after needs --ephemeral, and a positive time such as 5m")
 	}
 	if err := t.link.check(f, req.Kind); err != nil {
 		return req, err
@@ -145,7 +163,10 @@ func (t *tokenFlags) request(f *pflag.FlagSet) (req enroll.TokenRequest, err err
 		}
 	}
 	req.Roles = slices.Compact(slices.Sorted(slices.Values(t.roles)))
-	if req.Kind == enroll.Agent {
+	if req.Group = t.group; t.ephemeral {
+		req.Ephemeral = t.freeAfter
+	}
+	if req.Kind == enroll.Agent && t.group == "" {
 		req.Services, err = parseServicePatterns(t.services)
 	}
 	return req, err
@@ -169,6 +190,10 @@ func (t *tokenFlags) checkCombination(kind enroll.Kind) error {
 		return badArgs("--role cannot be used with --for member: a member has no roles")
 	case slices.Contains(t.roles, rootRole) && kind != enroll.Client:
 		return badArgs("--role root cannot be used with --for %s: only a client may have that role", kind)
+	case kind != enroll.Agent && (t.group != "" || t.ephemeral):
+		return badArgs("--group and --ephemeral need --for agent")
+	case t.group != "" && (len(t.services)+len(t.roles) > 0 || t.noRoles):
+		return badArgs("--group cannot be used with --services, --role or --no-roles: change the group with 'host-group grant'")
 	case t.noRoles && len(t.roles) > 0:
 		return badArgs("--role and --no-roles cannot be used together")
 	case t.noRoles && t.name == "":
@@ -199,13 +224,10 @@ func (t *tokenFlags) inherit(ctx context.Context, v *invocation, req *enroll.Tok
 	if err != nil {
 		return err
 	}
-	if old != nil && req.Kind == enroll.Agent && len(t.services) == 0 {
-		req.Services = old.Services
-		v.notef("The token keeps the services of %s; --services replaces them.\n", old.User())
-	}
-	if old != nil && len(old.Roles) > 0 && len(t.roles) == 0 && !t.noRoles {
-		req.Roles = old.Roles
-		v.notef("The token keeps the roles of %s; --role or --no-roles replaces them.\n", old.User())
+	if old != nil {
+		if err := t.keepRights(ctx, v, old, req); err != nil {
+			return err
+		}
 	}
 	if old != nil && isAdministrator(old) && !slices.Contains(req.Roles, rootRole) {
 		last, err := v.isLastAdministrator(ctx, old)
@@ -220,8 +242,52 @@ func (t *tokenFlags) inherit(ctx context.Context, v *invocation, req *enroll.Tok
 	return t.checkRoles(req.Kind, req.Roles)
 }
 
-// parseServicePatterns converts the values of --services to the form of Rights.Services.
+// keepRights is inherit for an existing identity. If an unused token is about to change its rights,
+// those of that token count, so that using both tokens in turn loses nothing.
+func (t *tokenFlags) keepRights(ctx context.Context, v *invocation, old *enroll.Identity, req *enroll.TokenRequest) error {
+	grants, err := callEnrollment(ctx, v, enrolladmin.TokenList, enroll.Empty{})
+	if err != nil {
+		return err
+	}
+	kept, source, serial := old.Rights, old.User(), old.Fence
+	for _, g := range grants {
+		if g.Kind == old.Kind && g.Name == old.Name && g.Serial > serial && g.IsUsable(time.Now().UnixNano()) {
+			kept, source, serial = g.Rights, "the unused token "+g.ID+" for "+old.User(), g.Serial
+		}
+	}
+	if !v.cmd.Flags().Changed("ephemeral") {
+		req.Ephemeral = kept.Ephemeral
+	}
+	switch {
+	case t.group != "":
+		return nil
+	case kept.Group != "" && len(t.services)+len(t.roles) == 0 && !t.noRoles:
+		req.Group, req.Services = kept.Group, nil
+		return nil
+	case kept.Group != "":
+		v.notef("Warning: the token takes the host out of the group %s. To change the whole group, use 'host-group grant'.\n", kept.Group)
+	}
+	if req.Kind == enroll.Agent && len(t.services) == 0 {
+		req.Services = kept.Services
+		v.notef("The token keeps the services of %s; --services replaces them.\n", source)
+	}
+	if len(kept.Roles) > 0 && len(t.roles) == 0 && !t.noRoles {
+		req.Roles = kept.Roles
+		v.notef("The token keeps the roles of %s; --role or --no-roles replaces them.\n", source)
+	}
+	return nil
+}
+
+// parseServicePatterns is parseServices for a token, which allows all services by default.
 func parseServicePatterns(values []string) ([]string, error) {
+	if len(values) == 0 {
+		return []string{allServices}, nil
+	}
+	return parseServices(values)
+}
+
+// parseServices converts the values of --services to the form of Rights.Services.
+func parseServices(values []string) ([]string, error) {
 	var patterns []string
 	for _, value := range values {
 		value = strings.TrimSpace(value)
@@ -237,7 +303,7 @@ func parseServicePatterns(values []string) ([]string, error) {
 			patterns = append(patterns, ns+"/"+discovery.Label(name))
 		}
 	}
-	if len(patterns) == 0 || slices.Contains(patterns, allServices) {
+	if slices.Contains(patterns, allServices) {
 		return []string{allServices}, nil
 	}
 	return slices.Compact(slices.Sorted(slices.Values(patterns))), nil

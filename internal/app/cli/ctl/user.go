@@ -78,8 +78,12 @@ func userDeleteCommand(g *globals) *cobra.Command {
 		Long:    `Delete a user. The user's access ends immediately.`,
 		Example: `  muster ctl user delete alice`,
 		RunE: g.runWithArgs(1, "user delete command requires user name as its argument", func(ctx context.Context, v *invocation, args []string) error {
-			return callAuthAndPrint(ctx, v, pb.AuthClient.UserDelete, &pb.AuthUserDeleteRequest{Name: args[0]},
+			err := callAuthAndPrint(ctx, v, pb.AuthClient.UserDelete, &pb.AuthUserDeleteRequest{Name: args[0]},
 				confirmation[*pb.AuthUserDeleteResponse](fmt.Sprintf("User %s deleted", args[0])))
+			if err == nil {
+				v.warnOfTokensBy(ctx, args[0])
+			}
+			return err
 		}),
 	}
 }

@@ -222,6 +222,9 @@ platform-mutants: ## Check that the platform test finds each known bug
 enrollment: ## Check that 1,000 hosts enroll within a minute while no other request fails
 	$(GO) test ./internal/test/e2e -run TestManyHostsEnroll -v -count=1 -args -enroll-hosts=1000
 
+replacements: ## Check that one token enrolls 200 hosts with recycled names, while members and CAs are replaced
+	$(GO) test ./internal/test/e2e -run TestOneTokenOutlives -v -count=1 -timeout 30m -args -replacements=200
+
 logins: ## Check that 1,000 hosts with passwords log in, and then need no hash after restarts
 	$(GO) test ./internal/test/e2e -run TestHostsHashTheirPasswords -v -count=1 -timeout 30m -args -login-hosts=1000
 

@@ -164,7 +164,7 @@ func (x *hostMatrix) forbiddenCalls(t *testing.T) (calls []forbiddenCall) {
 
 // harmlessMethods lists the methods that need no forbiddenCall. They only read, except for Dispatch,
 // whose writes are transactions of the caller.
-var harmlessMethods = strings.Fields("Range RangeStream Watch LeaseTimeToLive LeaseLeases MemberList Status RoleGet QuotaList Leader Observe Dispatch Follow")
+var harmlessMethods = strings.Fields("Range RangeStream Watch LeaseTimeToLive LeaseLeases MemberList Status RoleGet QuotaList Leader Observe Dispatch Follow IdentityRights")
 
 func TestNoAPILetsAHostChangeAnother(t *testing.T) {
 	t.Parallel()

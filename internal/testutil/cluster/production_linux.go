@@ -33,8 +33,8 @@ const testAddr = "10.0.0.100"
 // systemd, and has been used since. The method [Production.use] is its whole past. Its hosts are:
 //
 //	m1, m2, m3  10.0.0.1 to 3  members; m1 was started with --init, and has the admin profile
-//	h1          10.0.0.11      an enrolled agent with the service web
-//	h2          10.0.0.12      an enrolled agent without services
+//	h1          10.0.0.11      an enrolled agent in the group fleet, with the service web
+//	h2          10.0.0.12      another, without services
 //	b1          10.0.0.21      the backup runner
 //	laptop      10.0.0.50      the profile of the administrator anne
 //

@@ -65,6 +65,10 @@ func (p *Production) enrollAgents() {
 		p.Host(name).Run(fmt.Sprintf("cd /etc/muster; echo %s > agent.token; echo %s > agent.yaml", token, quote(config)))
 		p.Host(name).Start()
 	}
+	if _, err := p.Host("laptop").Try("muster ctl --help | grep host-group"); err == nil { // unless it is release 0.4.0
+		p.Ctl("host-group", "add", "fleet", "--services", "web")
+		p.Ctl("host-group", "join", "fleet", "--token", token)
+	}
 }
 
 func (p *Production) startBackup() {

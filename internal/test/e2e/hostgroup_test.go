@@ -1,0 +1,142 @@
+package e2e
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/identity/enroll"
+)
+
+// run runs several commands of `muster ctl` as the administrator.
+func (c *managedCluster) run(t *testing.T, commands ...string) {
+	t.Helper()
+	for _, command := range commands {
+		c.Ctl(t, strings.Fields(command)...)
+	}
+}
+
+// refuses checks that a command of `muster ctl` fails with an error that contains want.
+func (c *managedCluster) refuses(t *testing.T, command, want string) {
+	t.Helper()
+	if r := c.TryCtl(t, strings.Fields(command)...); r.code == 0 || !strings.Contains(r.stderr, want) {
+		t.Errorf("%s: got exit code %d and %s\nwant %q", command, r.code, r.stderr, want)
+	}
+}
+
+func TestOneCommandChangesTheRightsOfAGroup(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 1)
+	c.run(t, "role add conf --for viewer --prefix conf/", "put conf/colour blue", "host-group add shop --services web")
+	// The lease lasts so long that only a notice from the cluster can explain a prompt change.
+	const config = "node-addr: 10.0.0.7\nlease-ttl: 1h\nservices: [{name: web, ports: {http: 80}}, {name: pay, ports: {http: 81}}]\ntemplates: [{source: in, dest: out}]\n"
+	const payName = "pay.svc.muster.internal"
+	old := c.TokenFile(t, "--for=agent", "--services=web,db", "--uses=9")
+	hosts := map[string]enrolledHost{}
+	for node, token := range map[string]string{"h1": c.TokenFile(t, "--for=agent", "--group=shop"), "h2": old} {
+		h := newEnrolledHost(t, config)
+		h.write(t, "in", `{{key "conf/colour"}}`)
+		h.run(t, nil, "--enroll-file", token, "--node-name", node)
+		awaitAddresses(t, h.dns, node+"-web.web.default.svc.muster.internal", "10.0.0.7")
+		hosts[node] = h
+	}
+	hosts["h1"].awaitStatus(t, "'muster ctl host-group grant shop --services pay'")
+	wantText(t, c.TryCtl(t, "host-group", "join", "shop", "--token", strings.TrimSpace(string(read(t, old)))).stderr, "hosts have lost services=db")
+	wantText(t, c.Ctl(t, "host-group", "list"), "shop, hosts=2, services=web")
+
+	c.run(t, "host-group grant shop --services pay --role conf")
+	for node, h := range hosts {
+		awaitAddresses(t, h.dns, node+"-pay.pay.default.svc.muster.internal", "10.0.0.7")
+		eventually(t, "the template has the key", func() bool { return h.rendered() == "blue" })
+		h.awaitStatus(t, "services: pay,web;")
+	}
+
+	c.refuses(t, "host-group withdraw shop --services pya", "does not have services=pya")
+	c.run(t, "host-group withdraw shop --services pay --role conf", "put conf/colour red")
+	for node, h := range hosts {
+		awaitAddresses(t, h.dns, payName)
+		h.awaitStatus(t, "may not read")
+		awaitAddresses(t, h.dns, node+"-web.web.default.svc.muster.internal", "10.0.0.7")
+		if got := h.rendered(); got != "blue" {
+			t.Errorf("%s has rendered %q without the role", node, got)
+		}
+	}
+
+	// A token for one host's name keeps it in its group.
+	wantText(t, c.Ctl(t, "token", "create", "--for=agent", "--name=h1", "-w", "json"), `"group":"shop"`)
+	// A host that has joined another group does not move with its token.
+	c.run(t, "host-group add other", "host-group add third", "host-group join other h2", "host-group join third --token "+string(read(t, old)))
+	wantText(t, c.Ctl(t, "host-group", "list"), "other, hosts=1", "third, hosts=0")
+	for command, want := range map[string]string{
+		"host-group delete shop":                               "is in the group shop",
+		"host-group add shop --services db":                    "exists",
+		"host-group grant shpo --services db":                  "does not exist",
+		"host-group grant shop --local-role root":              "cannot be local roles",
+		"host-group grant shop --local-role muster-backup":     "cannot be local roles",
+		"host-group join shop h9":                              "is not enrolled",
+		"token create --for agent --group shop --services pay": "cannot be used with",
+		"token create --for member --ephemeral":                "need --for agent",
+	} {
+		c.refuses(t, command, want)
+	}
+}
+
+func TestASecondTokenForANameBuildsOnTheFirst(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 1)
+	h := newEnrolledHost(t, hostWithWeb+"node-name: h1\n")
+	h.run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent", "--services=web"))
+	c.run(t, "role add conf", "token create --for agent --name h1 --services web,pay")
+	wantText(t, c.Ctl(t, "token", "create", "--for=agent", "--name=h1", "--role=conf", "-w", "json"), `"roles":["conf"],"services":["pay","web"]`)
+}
+
+func TestRolesForTheUsualPurposes(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 1)
+	c.run(t, "role add shop --for app --services web", "role add support --for viewer", "role add scraper --for metrics", "put other/k v")
+	h := newEnrolledHost(t, "node-addr: 10.0.0.7\n")
+	h.run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent"))
+	requests := [][3]string{
+		{"GET", h.http + "/v1/services", ""},
+		{"GET", h.consul + "/v1/catalog/services", ""},
+		{"GET", h.consul + "/v1/kv/other/k", ""},
+		{"PUT", h.consul + "/v1/kv/shop/k", "v"},
+		{"POST", h.http + "/v1/queues/shop%2Fjobs/items", "job"},
+		{"PUT", h.http + "/v1/agent/services/web", `{"ports": {"http": 80}}`},
+		{"PUT", h.http + "/v1/agent/services/db", `{"ports": {"sql": 5432}}`},
+	}
+	for role, want := range map[string]string{"shop": "yynyyyn", "support": "yyynnnn", "scraper": "yynnnnn"} {
+		c.run(t, "user add "+role+":secret", "user grant-role "+role+" "+role)
+		for i, r := range requests {
+			code, body := requestAs(t, role+":secret", r[0], r[1], r[2])
+			if want[i] == 'y' && code >= 300 || want[i] == 'n' && code != http.StatusForbidden {
+				t.Errorf("%s: %s %s: got %d %s, want allowed = %c", role, r[0], r[1], code, body, want[i])
+			}
+		}
+	}
+	c.refuses(t, "role add wide --for app --prefix /", "includes /muster/")
+}
+
+func TestRevokingAPersonListsTheirTokens(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 1)
+	c.Ctl(t, "enroll", "--profile=anne", "--enroll-file", c.TokenFile(t, "--for=client", "--name=anne", "--role=root"))
+	c.run(t, "user add bob:secret", "user grant-role bob root")
+	for as, revoke := range map[string]string{"--profile=anne": "identity revoke client:anne", "--user=bob:secret": "user delete bob"} {
+		token := must[enroll.Token](t)(enroll.ParseToken(c.Token(t, as, "--for=client", "--role=root")))
+		wantText(t, c.TryCtl(t, strings.Fields(revoke)...).stderr, token.ID+", client, -, active", "roles=root", "token revoke")
+	}
+}
+
+func TestCtlWithoutAProfileSaysHowToGetOne(t *testing.T) {
+	t.Parallel()
+	m := startManaged(t, 1).Members[0]
+	for _, endpoint := range []string{m.Client, m.URL(m.Client)} {
+		for _, command := range []string{"endpoint health", "doctor", "get k"} {
+			r := runProgram(t, homeEnv(t.TempDir()), "", muster, strings.Fields("ctl --command-timeout=500ms --endpoints="+endpoint+" "+command)...)
+			if r.code == 0 || !strings.Contains(r.stderr, "'muster ctl enroll --enroll-file FILE'") || strings.Contains(r.stdout+r.stderr, "unhealthy") {
+				t.Errorf("%s at %s: exit code %d\n%s%s", command, endpoint, r.code, r.stdout, r.stderr)
+			}
+		}
+	}
+}

@@ -1,0 +1,78 @@
+package e2e
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
+)
+
+// listenEverywhere makes an agent serve Consul's and etcd's API on all of its host's addresses.
+func listenEverywhere(h *cluster.Host) {
+	h.Configure("MUSTER_HTTP_LISTEN=127.0.0.1:8521", "MUSTER_CONSUL_LISTEN=0.0.0.0:8500", "MUSTER_ALLOW_INSECURE=true", "MUSTER_ETCD_LISTEN=127.0.0.1:2379")
+	h.Stop()
+	h.Start()
+}
+
+// awaitAnonymous waits until each port of an agent serves or refuses a local program without
+// credentials.
+func awaitAnonymous(h *cluster.Host, served bool) {
+	for _, command := range []string{
+		"curl -sS 127.0.0.1:8521/v1/services/web", "curl -sS 127.0.0.1:8500/v1/catalog/service/web", "muster ctl get /muster/v1/inst/ --prefix",
+	} {
+		want := either(served, "10.0.0.11", `authentication required\|ACL not found\|user name is empty`)
+		h.Await(fmt.Sprintf("%s 2>&1 | tee /dev/stderr | grep -q '%s'", command, want))
+	}
+}
+
+func TestRemoteCallersGetNoLocalRoles(t *testing.T) {
+	t.Parallel()
+	cluster.WithProduction(t, func(p *cluster.Production) {
+		h1 := p.Host("h1")
+		p.Host("laptop").Run("muster ctl role add lookup --for metrics; muster ctl host-group grant fleet --local-role lookup")
+		listenEverywhere(h1)
+		awaitAnonymous(h1, true)
+		for _, from := range []*cluster.Host{h1, p.Host("h2")} {
+			requireOutput(t, from, "curl -sS 10.0.0.11:8500/v1/catalog/service/web", true, "ACL not found")
+		}
+	})
+}
+
+// See make upgrades.
+func TestAProductionUpgradeGivesLocalRolesOnlyAtLevel4(t *testing.T) {
+	if *previousRelease == "" {
+		t.Skip("run by make upgrades")
+	}
+	cluster.WithProductionOf(t, *previousRelease, func(p *cluster.Production) {
+		if productionLevel(p) != "3" {
+			t.Skip("the last release has host groups")
+		}
+		laptop, upgraded, old := p.Host("laptop"), p.Host("h1"), p.Host("h2")
+		upgrade := func(m *cluster.Host) {
+			m.Install(muster)
+			m.Stop()
+			m.Start()
+		}
+		laptop.Install(muster)
+		upgraded.Install(muster)
+		listenEverywhere(upgraded)
+		listenEverywhere(old)
+		p.Ctl("role", "add", "lookup", "--for=metrics")
+		const add = "muster ctl host-group add fleet --services web --local-role lookup"
+		requireOutput(t, laptop, add, false, "upgrade all members")
+		requireOutput(t, laptop, "muster ctl token create --for agent --ephemeral", false, "upgrade all members")
+		awaitAnonymous(upgraded, false)
+
+		upgrade(p.Host("m1"))
+		upgrade(p.Host("m2"))
+		requireOutput(t, laptop, add+" --endpoints "+p.Host("m1").URL(), false, "level")
+		awaitAnonymous(upgraded, false)
+
+		upgrade(p.Host("m3"))
+		laptop.Await(add)
+		p.Ctl("host-group", "join", "fleet", "h1", "h2")
+		awaitAnonymous(upgraded, true)
+		awaitAnonymous(old, false)
+		p.AwaitService()
+	})
+}

@@ -1,0 +1,259 @@
+package e2e
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/musterhq/muster/internal/testutil/program"
+)
+
+// A localCall is an HTTP request to one of an agent's ports.
+type localCall struct{ method, url, body string }
+
+// try sends the call with the given headers, as pairs of name and value. It reports whether the
+// call succeeded, and returns the response's status and body.
+func (c localCall) try(t *testing.T, headers ...string) (bool, string) {
+	t.Helper()
+	q := must[*http.Request](t)(http.NewRequestWithContext(within(t, waitTimeout), c.method, "http://"+c.url, strings.NewReader(c.body)))
+	for i := 0; i < len(headers); i += 2 {
+		q.Header.Set(headers[i], headers[i+1])
+	}
+	q.Close, q.Host = true, q.Header.Get("Host")
+	r := must[*http.Response](t)(http.DefaultClient.Do(q))
+	defer r.Body.Close()
+	return r.StatusCode < 300, r.Status + " " + string(must[[]byte](t)(io.ReadAll(r.Body)))
+}
+
+func requireCalls(t *testing.T, when string, allowed bool, calls []localCall, headers ...string) {
+	t.Helper()
+	for _, c := range calls {
+		if ok, answer := c.try(t, headers...); ok != allowed {
+			t.Errorf("%s: %s %s: got %s, want allowed = %t", when, c.method, c.url, answer, allowed)
+		}
+	}
+}
+
+func awaitCalls(t *testing.T, allowed bool, calls []localCall) {
+	t.Helper()
+	for _, c := range calls {
+		eventually(t, "the new decision about "+c.url, func() bool {
+			ok, _ := c.try(t)
+			return ok == allowed
+		})
+	}
+}
+
+// cachedReads returns, for each port, a read that the agent can serve during an outage.
+func (h enrolledHost) cachedReads() []localCall {
+	return []localCall{
+		{"GET", h.http + "/v1/services/web", ""},
+		{"GET", h.consul + "/v1/health/service/web?stale", ""},
+		{"POST", h.etcd + "/v3/kv/range", protojson.Format(&pb.RangeRequest{Key: []byte("shop/k"), Serializable: true})},
+	}
+}
+
+// writes returns, for each port, a write of a key under name + "/".
+func (h enrolledHost) writes(name string) []localCall {
+	return []localCall{
+		{"POST", h.http + "/v1/queues/" + name + "%2Fjobs/items", "job"},
+		{"PUT", h.consul + "/v1/kv/" + name + "/k", "v"},
+		{"POST", h.etcd + "/v3/kv/put", protojson.Format(&pb.PutRequest{Key: []byte(name + "/k")})},
+	}
+}
+
+// secretReads returns reads of a key that only the agent itself may read.
+func (h enrolledHost) secretReads() []localCall {
+	return []localCall{
+		{"GET", h.http + "/v1/queues/conf", ""},
+		{"GET", h.consul + "/v1/kv/conf/secret", ""},
+		{"POST", h.etcd + "/v3/kv/range", protojson.Format(&pb.RangeRequest{Key: []byte("conf/secret"), Serializable: true})},
+	}
+}
+
+// startShop returns a cluster and the running host h1 in the group shop, which has no local roles
+// yet. The role shop may write shop/, and register web and pay. The agent may also read conf/.
+func startShop(t *testing.T) (*managedCluster, enrolledHost) {
+	t.Helper()
+	c := startManaged(t, 1)
+	c.run(t, "role add shop --for app --services web,pay", "role add conf --for viewer --prefix conf/ --prefix shop/",
+		"put conf/secret s", "put shop/k v", "host-group add shop --services web,db --role conf")
+	h := newEnrolledHost(t, hostWithWeb+"node-name: h1\netcd-prefixes: [shop/, conf/]\nhost-whitelist: ['*']\n")
+	h.run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent", "--group=shop"))
+	awaitAddresses(t, h.dns, webName, "10.0.0.7")
+	return c, h
+}
+
+func TestLocalProgramsHaveTheLocalRolesAndNoMore(t *testing.T) {
+	t.Parallel()
+	c, h := startShop(t)
+	granted := append(h.cachedReads(), h.writes("shop")...)
+	requireCalls(t, "by default", false, granted)
+	c.run(t, "host-group grant shop --local-role shop")
+	awaitCalls(t, true, granted)
+	wantText(t, c.Ctl(t, "explain", "key", "shop/k"), "by local:h1@")
+	requireCalls(t, "outside the role", false, h.writes("other"))
+	requireCalls(t, "with the agent's role", false, h.secretReads())
+
+	// A service needs both the role and the group.
+	for service, allowed := range map[string]bool{"web": true, "pay": false, "db": false} {
+		requireCalls(t, "registering "+service, allowed, []localCall{
+			{"PUT", h.http + "/v1/agent/services/a-" + service, `{"name": "` + service + `", "ports": {"http": 80}}`},
+			{"PUT", h.http + "/v1/services/" + service + "/instances/b", `{"node": "h1", "endpoints": [{"addr": "10.0.0.7", "port": 80}]}`},
+			{"PUT", h.consul + "/v1/agent/service/register", `{"ID": "c-` + service + `", "Name": "` + service + `", "Port": 80}`},
+		})
+	}
+	requireCalls(t, "for another host", false, []localCall{
+		{"PUT", h.http + "/v1/services/web/instances/d", `{"node": "h2", "endpoints": [{"addr": "10.0.0.8", "port": 80}]}`},
+		{"PUT", h.consul + "/v1/catalog/register", `{"Node": "rds", "Address": "10.0.9.1", "Service": {"Service": "web", "Port": 80}}`},
+	})
+
+	for _, headers := range [][]string{
+		{"Authorization", "Basic Ym9iOndyb25n"},
+		{"Authorization", "Basic ?"},
+		{"Authorization", "Bearer wrong"},
+		{"Authorization", "Bearer local.X", "Muster-Local", "local.X", "Grpc-Metadata-Muster-Local", "local.X"},
+		{"Origin", "https://example.com"},
+		{"Sec-Fetch-Site", "cross-site"},
+		{"Host", "example.com"},
+		{"X-Forwarded-For", "10.0.0.9"},
+	} {
+		requireCalls(t, strings.Join(headers, " "), false, granted, headers...)
+	}
+	requireCalls(t, "with a wrong Consul token", false, h.writes("shop")[1:2], "X-Consul-Token", "wrong")
+	requireCalls(t, "with a wrong etcd token", false, h.writes("shop")[2:], "Grpc-Metadata-Token", "wrong")
+	proxy := httptest.NewServer(httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: h.http}))
+	defer proxy.Close()
+	requireCalls(t, "through a proxy", false, []localCall{{"GET", proxy.Listener.Addr().String() + "/v1/services/web", ""}})
+
+	// Whoever defines a check must not read through it.
+	mustRequest(t, "", "PUT", h.http+"/v1/agent/services/probe", `{"name": "web", "checks": [{"id": "spy", "http": "http://`+h.consul+`/v1/kv/shop/k"}]}`)
+	eventually(t, "the check is refused", func() bool { return strings.Contains(h.control(t, "checks"), "403") })
+
+	awaitAddresses(t, h.dns, "h1-c-web."+webName, "10.0.0.7")
+
+	// A program can still remove a service that the group has lost.
+	c.run(t, "host-group withdraw shop --services web")
+	awaitAddresses(t, h.dns, "h1-c-web."+webName)
+	requireCalls(t, "deregistering", true, []localCall{{"PUT", h.consul + "/v1/agent/service/deregister/c-web", ""}, {"DELETE", h.http + "/v1/agent/services/a-web", ""}})
+
+	c.run(t, "host-group withdraw shop --local-role shop")
+	requireCalls(t, "after the withdrawal", false, h.writes("shop"))
+	awaitCalls(t, false, granted)
+	c.run(t, "host-group grant shop --local-role shop")
+	awaitCalls(t, true, granted)
+	c.run(t, "node revoke h1")
+	requireCalls(t, "after the revocation", false, h.writes("shop"))
+	awaitCalls(t, false, granted)
+}
+
+func TestEtcdClientsUseLocalRoles(t *testing.T) {
+	t.Parallel()
+	c, h := startShop(t)
+	c.run(t, "host-group grant shop --local-role shop")
+	awaitCalls(t, true, h.writes("shop"))
+	cl := connect(t, h.etcd)
+	events := cl.Watch(watchContext(t), "shop/w", clientv3.WithRev(get(t, cl, "shop/k").Header.Revision))
+	put(t, cl, "shop/w", "1", clientv3.WithLease(session(t, cl).Lease()))
+	<-events
+	requireError(t, "a read with the agent's role", second(cl.Get(t.Context(), "conf/secret")), rpctypes.ErrPermissionDenied)
+	requireError(t, "an administrator's call", second(cl.UserList(t.Context())), rpctypes.ErrPermissionDenied)
+	forged := metadata.AppendToOutgoingContext(t.Context(), "token", "local.X", "muster-local", "local.X")
+	if _, err := pb.NewKVClient(cl.ActiveConnection()).Put(forged, &pb.PutRequest{Key: []byte("shop/k")}); err == nil {
+		t.Error("a caller has chosen its own token for local roles")
+	}
+	newLaptop(t).expect(t, 0, "ran", "--endpoints="+h.etcd, "lock", "shop/lock", "--", "echo", "ran")
+
+	c.run(t, "host-group withdraw shop --local-role shop")
+	if r := <-events; r.Err() == nil {
+		t.Errorf("the watch has outlived its permission: %v", r)
+	}
+}
+
+func TestChangingAGroupFailsNoRequest(t *testing.T) {
+	t.Parallel()
+	c, h := startShop(t)
+	c.run(t, "host-group grant shop --local-role shop")
+	awaitCalls(t, true, h.writes("shop"))
+	admin := sdkClient(t, profileTLS(t, c.Profile("default")), c.Members[0].Client)
+	changes := start(t, program.NewOutput(), "", c.Environ(), "sh", "-ec", `for i in $(seq 20); do "$0" ctl host-group grant shop --services "s$i"; done`, muster)
+	for !changes.Ended() && !t.Failed() {
+		requireCalls(t, "during a change", true, h.writes("shop"))
+		if _, err := admin.Put(t.Context(), "k", nil); err != nil {
+			t.Errorf("a write with a profile: %v", err)
+		}
+	}
+	wantText(t, c.Ctl(t, "host-group", "list"), "s20")
+}
+
+func TestLocalRolesDuringAnOutage(t *testing.T) {
+	t.Parallel()
+	c, h := startShop(t)
+	m := c.Members[0]
+	// Each state must outlast the cluster and a restart of the agent.
+	for _, verb := range []string{"grant", "withdraw"} {
+		c.run(t, "host-group "+verb+" shop --local-role shop")
+		awaitCalls(t, verb == "grant", h.cachedReads())
+		m.Stop(t)
+		for _, when := range []string{"during an outage", "after a restart during an outage"} {
+			requireCalls(t, when, verb == "grant", h.cachedReads())
+			requireCalls(t, when, false, h.cachedReads(), "X-Forwarded-For", "10.0.0.9")
+			requireCalls(t, when, false, h.secretReads()[2:])
+			h.stop(t)
+			h.run(t, nil)
+		}
+		c.Launch(t, m)
+		m.AwaitReady(t)
+	}
+}
+
+func TestTheDefaultUserPrecedesLocalRoles(t *testing.T) {
+	t.Parallel()
+	c, h := startShop(t)
+	c.run(t, "host-group grant shop --local-role shop", "role add other --for app", "user add other:secret", "user grant-role other other")
+	awaitCalls(t, true, h.writes("shop"))
+	h.stop(t)
+	h.run(t, nil, "--default-user=other", "--default-password-file", writeFile(t, "password", "secret"))
+	awaitCalls(t, true, h.writes("other")[:2]) // the etcd port has no default user
+	requireCalls(t, "with a default user", false, h.writes("shop")[:2])
+}
+
+func TestLocalRolesKeepTheHostsConfinement(t *testing.T) {
+	t.Parallel()
+	x := startHostMatrix(t)
+	x.run(t, "host-group add all --services web --role all --local-role all", "host-group join all web")
+	h := enrolledHost{x.host.agentHost}
+	awaitCalls(t, true, h.writes("app"))
+	conn := connect(t, h.etcd).ActiveConnection()
+	requireDenied(t, conn, "etcdserverpb.Lease/LeaseRevoke", &pb.LeaseRevokeRequest{ID: x.ownLease})
+	x.ownLease = must[*pb.LeaseGrantResponse](t)(pb.NewLeaseClient(conn).LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 3600})).ID
+	// Deleting a key that is missing would need only the role.
+	must[*pb.PutResponse](t)(pb.NewKVClient(x.admin).Put(t.Context(), &pb.PutRequest{Key: []byte("/muster/v1/inst/default/db/web-db"), Value: []byte(`{"node":"web-1"}`)}))
+	calls, before := x.forbiddenCalls(t), x.protected(t)
+	for _, call := range calls {
+		requireDenied(t, conn, call.method, call.request)
+	}
+	requireDenied(t, conn, "etcdserverpb.Maintenance/Snapshot", &pb.SnapshotRequest{})
+	x.checkGateway(t, h.etcd, calls)
+	x.tryRoutes(t, h.http, servedRoutes(t, x.member, httpUser{url: "http://" + x.proxyAs(t, x.host)}))
+	x.tryRoutes(t, h.consul, (&stalledAgent{process: h.process}).loggedRoutes(t, "mounted Consul routes"))
+	if after := x.protected(t); after != before {
+		t.Errorf("before:\n%safter:\n%s", before, after)
+	}
+}
+
+func TestAnEnrolledProgramAtAnAgentIsToldWhy(t *testing.T) {
+	t.Parallel()
+	c, h := startShop(t)
+	c.refuses(t, "--endpoints="+h.etcd+" get shop/k", "an agent cannot pass a certificate on")
+}

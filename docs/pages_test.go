@@ -28,7 +28,7 @@ type step struct {
 	host    string // the host that the prompt names; empty for the reader's own machine
 	command string
 	want    []string
-	// Shell code, by kind of hook: "before", "after", "retry" or "background".
+	// Shell code, by kind of hook: "before", "after", "insecure", "retry" or "background".
 	hooks map[string]string
 }
 
@@ -62,7 +62,7 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 	tested := 0
 	for _, page := range append(glob(t, "*/*.md"), glob(t, "../README*.md")...) {
 		steps := readSteps(t, page)
-		if len(steps) == 0 || slices.Contains(runbookPages, page) {
+		if len(steps) == 0 || slices.Contains(runbookPages, page) || page == "guides/agent.md" { // that agent enrolls
 			continue
 		}
 		tested++
@@ -79,16 +79,22 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 				onSeparateHosts(t, steps)
 			}
 			checkOutput(t, steps, runScript(t, bin, dir, page, isolated, buildScript(dir, setup, steps)))
-			if t.Failed() {
-				for _, name := range glob(t, filepath.Join(dir, "*.log")) {
-					log, err := os.ReadFile(name)
-					t.Logf("%s (%v):\n%s", filepath.Base(name), err, log)
-				}
-			}
+			logIfFailed(t, dir)
 		})
 	}
 	if tested < 10 {
 		t.Errorf("only %d pages have commands: the search is broken", tested)
+	}
+}
+
+// logIfFailed prints the logs of a script that ran in dir, if the test has failed.
+func logIfFailed(t *testing.T, dir string) {
+	t.Helper()
+	if t.Failed() {
+		for _, name := range glob(t, filepath.Join(dir, "*.log")) {
+			log, err := os.ReadFile(name)
+			t.Logf("%s (%v):\n%s", filepath.Base(name), err, log)
+		}
 	}
 }
 
@@ -149,10 +155,10 @@ func attachHooks(t *testing.T, page string, steps []step) string {
 	for _, section := range sections[1:] {
 		head, code, _ := strings.Cut(section, "\n")
 		kind, fragment, _ := strings.Cut(head, " ")
-		if !slices.Contains([]string{"before", "after", "retry", "background"}, kind) {
+		if !slices.Contains([]string{"before", "after", "insecure", "retry", "background"}, kind) {
 			t.Fatalf("%s.sh: unknown hook %q", name, head)
 		}
-		if kind != "before" && kind != "after" && strings.TrimSpace(code) != "" {
+		if (kind == "retry" || kind == "background") && strings.TrimSpace(code) != "" {
 			t.Fatalf("%s.sh: hook %q takes no code", name, head)
 		}
 		i := slices.IndexFunc(steps[at:], func(s step) bool {
@@ -204,6 +210,7 @@ func buildScript(dir, setup string, steps []step) string {
 			fmt.Fprintf(&b, "retry_until %s 'cat \"$output\"'\n", pattern)
 		}
 	}
+	fmt.Fprintf(&b, "echo %s\n", quote(marker(len(steps))))
 	return b.String()
 }
 
@@ -215,7 +222,7 @@ func runScript(t *testing.T, bin, dir, page string, isolated bool, script string
 	if err != nil {
 		t.Fatal(err)
 	}
-	script = fmt.Sprintf("PATH=%s:$PATH docs=%s page=%s work=%s isolated=%t\n%s",
+	script = fmt.Sprintf("PATH=%s:$PATH docs=%s page=%s work=%s isolated=%t secure=false\n%s",
 		quote(bin), quote(docs), quote(page), quote(dir), isolated, script)
 	args := []string{"bash", "-c", script}
 	if isolated {
@@ -246,7 +253,10 @@ func checkOutput(t *testing.T, steps []step, output string) {
 			return
 		}
 		output = rest
-		got, _, _ := strings.Cut(rest, marker(i+1)+"\n")
+		got, _, finished := strings.Cut(rest, marker(i+1)+"\n")
+		if !finished && i == len(steps)-1 {
+			t.Errorf("the script ended during %q", s)
+		}
 		if !regexp.MustCompile(outputPattern(s.want)).MatchString(got) {
 			t.Errorf("%s\nprinted\n%s\nbut the page says\n%s", s, got, strings.Join(s.want, "\n"))
 		}

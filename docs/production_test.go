@@ -12,7 +12,9 @@ import (
 const productionGuide = "operate/production.md"
 
 // runbookPages run on the production fixture, and have no script in testdata.
-var runbookPages = []string{"operate/backup.md", "operate/members.md", "operate/recover.md", "operate/snapshots.md", "operate/upgrade.md"}
+var runbookPages = []string{
+	"operate/addresses.md", "operate/backup.md", "operate/host-groups.md", "operate/members.md", "operate/recover.md", "operate/snapshots.md", "operate/upgrade.md",
+}
 
 // tokenName matches the word that stands for a token, in a command's output or in a variable's value.
 var tokenName = regexp.MustCompile(`\b(MEMBER|AGENT|BACKUP|US|EU)_TOKEN\b`)

@@ -46,6 +46,24 @@ type reader struct {
 type events map[string]func(*reader)
 
 var runbookEvents = map[string]events{
+	"operate/addresses.md": {
+		"pki address": func(r *reader) { r.resolveClusterTo("10.0.0") },
+		"m1$ sudo systemctl stop": func(r *reader) {
+			r.Host("laptop").Await(`! muster ctl pki status | grep 'not stored' | grep -v client:admin`) // that profile is not in use
+		},
+		"m1$ sudo systemctl start": func(r *reader) {
+			text, err := os.ReadFile("operate/addresses.md")
+			if err != nil {
+				r.t.Fatal(err)
+			}
+			settings := regexp.MustCompile("(?s)```sh\nown=.*?\n(.*?)```").FindSubmatch(text)[1]
+			for i, m := range r.Members() {
+				m.Addr = fmt.Sprint("10.0.5.", i+1)
+				m.Run(fmt.Sprintf("ip address flush dev eth0; own=%s; ip address add $own/16 dev eth0\n%s%s", m.Addr, r.standIns(), settings))
+			}
+			r.resolveClusterTo("10.0.5")
+		},
+	},
 	"operate/members.md": {
 		"m4$":       func(r *reader) { r.AddHost("m4", "10.0.0.4") },
 		"--name m1": func(r *reader) { r.loseDisk("m1") },
@@ -102,12 +120,12 @@ var runbookEvents = map[string]events{
 }
 
 var (
-	systemctl = regexp.MustCompile(`^sudo systemctl (start|stop|restart|enable --now|disable --now) muster(-agent|-backup)?$`)
+	systemctl = regexp.MustCompile(`^sudo systemctl (start|start --no-block|stop|restart|enable --now|disable --now) muster(-agent|-backup)?$`)
 	// foreground matches the commands that run until they are stopped.
 	foreground = regexp.MustCompile(`muster (server|backup run) `)
 	// delayed matches the commands that a reader may have to repeat: their result follows an upload,
 	// a heartbeat or a program's start, or the page says to try again.
-	delayed = regexp.MustCompile(`backup (status|log) |--profile drill|member remove|^dig |feature_level`)
+	delayed = regexp.MustCompile(`backup (status|log) |--profile drill|member remove|^dig |--endpoints muster.example|feature_level`)
 )
 
 func TestRunbooksWorkOnAUsedCluster(t *testing.T) {
@@ -145,6 +163,13 @@ func (r *reader) loseDisk(host string) {
 	r.Host(host).Run("find /var/lib/muster -mindepth 1 -delete")
 }
 
+// resolveClusterTo makes the name muster.example.com lead to the first three addresses of a subnet.
+func (r *reader) resolveClusterTo(subnet string) {
+	for _, name := range []string{"h1", "h2", "b1", "laptop"} {
+		r.Host(name).Run("printf '" + subnet + ".%s muster.example.com\\n' 1 2 3 > /etc/hosts")
+	}
+}
+
 // standIns returns shell functions for the commands that need other users or a login.
 func (r *reader) standIns() string {
 	return fmt.Sprintf(`sudo() { if [ "$1" = -u ]; then shift 2; fi; "$@"; }
@@ -165,10 +190,15 @@ func (r *reader) follow(s step) {
 		code = strings.ReplaceAll(code, word, value)
 	}
 	if m := systemctl.FindStringSubmatch(code); m != nil {
-		if m[1] != "start" && m[1] != "enable --now" {
+		switch m[1] {
+		case "stop", "disable --now":
 			h.Stop()
-		}
-		if m[1] != "stop" && m[1] != "disable --now" {
+		case "start --no-block":
+			h.Launch()
+		case "restart":
+			h.Stop()
+			fallthrough
+		default:
 			h.Start()
 		}
 		return

@@ -1,5 +1,5 @@
-# Functions for the pages' scripts; see README.md. pages_test.go sets $docs, $page, $work and
-# $isolated.
+# Functions for the pages' scripts; see README.md. pages_test.go sets $docs, $page, $work,
+# $isolated and $secure.
 
 if $isolated; then ip link set lo up; fi
 
@@ -30,13 +30,32 @@ retry_until() {
 
 # block LANGUAGE [N [PAGE]] prints the Nth fenced block in that language.
 block() {
-  awk -v fence='```'"$1" -v n="${2:-1}" '/^```/ { inside = $0 == fence && ++seen == n; next } inside' "$docs/${3:-$page}"
+  local line inside=false seen=0
+  while IFS= read -r line; do
+    case $line in
+      '```'"$1") ((++seen == ${2:-1})) && inside=true ;;
+      '```'*) inside=false ;;
+      *) if $inside; then printf '%s\n' "$line"; fi ;;
+    esac
+  done < "$docs/${3:-$page}"
 }
 
-# start_server [FLAG...] starts one member on the default ports and waits until it is healthy.
+# start_server [FLAG...] starts one member on the default ports and waits until it is healthy. On the
+# production fixture, it prepares that cluster instead.
 start_server() {
+  if $secure; then prepare; return; fi
   muster server "$@" >> "$work/server.log" 2>&1 &
   eventually muster ctl endpoint health
+}
+
+# prepare runs the page's commands for a secure cluster, once.
+prepare() { eval "$preparation" || exit; preparation=; }
+
+# start_enrolled_agent [FLAG...] starts the agent of h1, if the page runs on the production fixture.
+start_enrolled_agent() {
+  $secure || return 0
+  muster agent --data-dir agent "$@" >> "$work/agent.log" 2>&1 &
+  eventually muster agent status --data-dir agent --ready
 }
 
 # add_addresses gives the page's network namespace the addresses 10.0.0.0/16.

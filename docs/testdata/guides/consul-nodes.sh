@@ -1,3 +1,5 @@
+if $secure; then rm agent; export MUSTER_DNS_ZONE=consul CONSUL_HTTP_TOKEN=bob:secret; fi
+#: insecure muster server
 #: background muster server
 #: background muster agent
 #: retry com.node.consul

@@ -1,8 +1,7 @@
 start_server
-start_agent() { muster agent --data-dir "$PWD/$1" --node-name "$1" --node-addr "$2" --lease-ttl 3s "${@:3}" > "$1.log" 2>&1 & }
-start_agent h1 127.0.0.1 --service shipping:2379
+muster agent --data-dir agent --node-name h1 --node-addr 10.0.0.11 --lease-ttl 3s --service '{name: web, ports: {http: 80}}' > h1.log 2>&1 &
 h1=$!
-start_agent h2 127.0.0.2
+$secure || muster agent --data-dir h2 --node-name h2 --node-addr 10.0.0.12 > h2.log 2>&1 &
 #: retry node list
 #: retry node show
 #: after member releases

@@ -1,4 +1,6 @@
 start_server
-muster ctl watch /app/ --prefix --rev 1 > watch.log &
-muster ctl put /app/mode fast
-eventually grep fast watch.log
+muster ctl watch /app/ --prefix > watch.log &
+is_watched() { muster ctl put /app/mode fast && grep fast watch.log; }
+eventually is_watched
+#: after muster ctl top
+muster ctl top --count 1 --interval 1s | grep ' 1  /app/$' || exit

@@ -7,10 +7,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -22,9 +24,28 @@ var programOutput = []string{
 	"sending to: ann", "the rate is 10", "registered as",
 }
 
-// This test copies the programs and the example test from the Go guide into a separate module, as a
-// reader would.
+// programsEnv passes the directory of the built programs to the process that has the fixture.
+const programsEnv = "MUSTERTEST_GUIDE_PROGRAMS"
+
 func TestTheGoProgramsRunInAnotherModule(t *testing.T) {
+	if os.Getenv(programsEnv) == "" {
+		t.Setenv(programsEnv, buildPrograms(t))
+		runPrograms(t, []string{"MUSTER_ENDPOINTS=" + strings.Join(mustertest.Start(t, 1).Endpoints(), ",")})
+	}
+	cluster.WithProduction(t, func(p *cluster.Production) {
+		h2 := p.Host("h2")
+		p.Host("laptop").Run(preparation(t, "guides/go.md"))
+		h2.Configure("MUSTER_ETCD_LISTEN=127.0.0.1:2379")
+		h2.Stop()
+		h2.Start()
+		h2.Await("muster ctl get config/limit")
+		runPrograms(t, nil, "sh", h2.Shell())
+	})
+}
+
+// buildPrograms copies the programs and the example test from the Go guide into a separate module, as
+// a reader would. It runs the test, and returns the directory of the programs.
+func buildPrograms(t *testing.T) string {
 	text, err := os.ReadFile("guides/go.md")
 	if err != nil {
 		t.Fatal(err)
@@ -72,10 +93,14 @@ func TestTheGoProgramsRunInAnotherModule(t *testing.T) {
 			t.Fatalf("go %v: %v\n%s", args, err, out)
 		}
 	}
+	return bin
+}
 
-	env := []string{"MUSTER_ENDPOINTS=" + strings.Join(mustertest.Start(t, 1).Endpoints(), ",")}
+// runPrograms runs each program until it has printed its text, as the last argument of any wrapper.
+func runPrograms(t *testing.T, env []string, wrapper ...string) {
 	for i, want := range programOutput {
-		p, err := program.Start(program.NewOutput(), module, env, filepath.Join(bin, fmt.Sprint("program", i)))
+		command := append(slices.Clip(wrapper), filepath.Join(os.Getenv(programsEnv), fmt.Sprint("program", i)))
+		p, err := program.Start(program.NewOutput(), "", env, command[0], command[1:]...)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,0 +1,67 @@
+package docs
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
+)
+
+var secureBlock = regexp.MustCompile("(?s)```sh secure\n(.*?)```")
+
+// preparation returns the commands with which a guide prepares a secure cluster for its examples.
+func preparation(t *testing.T, page string) (commands string) {
+	t.Helper()
+	text, err := os.ReadFile(page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range secureBlock.FindAllSubmatch(text, -1) {
+		commands += string(m[1])
+	}
+	if !regexp.MustCompile(`^(muster ctl [^;&|\n]+\n){0,2}$`).MatchString(commands) {
+		t.Fatalf("%s may prepare the cluster with at most two ctl commands, but has:\n%s", page, commands)
+	}
+	return commands
+}
+
+// Each guide runs on h1, in place of that host's agent and services.
+func TestGuidesWorkOnAUsedCluster(t *testing.T) {
+	t.Parallel()
+	for _, page := range glob(t, "guides/*.md") {
+		steps := readSteps(t, page)
+		if len(steps) == 0 {
+			continue
+		}
+		t.Run(filepath.Base(page), func(t *testing.T) {
+			t.Parallel()
+			cluster.WithProduction(t, func(p *cluster.Production) {
+				h1 := p.Host("h1")
+				h1.Run("sed -i 's/^services:.*/services: []/' /etc/muster/agent.yaml; muster agent reload --data-dir /var/lib/muster-agent")
+				p.Host("laptop").Await(`[ -z "$(muster ctl service list)" ]`)
+				h1.Stop()
+
+				setup := attachHooks(t, page, steps)
+				for i, s := range steps {
+					if code := s.hooks["insecure"]; code != "" {
+						steps[i] = step{command: ":", hooks: map[string]string{"before": code}}
+					}
+				}
+				docs, _ := os.Getwd() // the page was just read from there
+				home := h1.Path("home")
+				// The output shows where a script has failed.
+				output, _ := h1.Try(fmt.Sprintf(`set +e; exec 2>&1; ln -s /var/lib/muster-agent agent
+					docs=%s page=%s work=%s isolated=true secure=true preparation=%s
+					export MUSTERCTL_PROFILE=%s MUSTER_ENROLL_TOKEN=%s
+					%s`, quote(docs), page, quote(home), quote(preparation(t, page)),
+					quote(p.Host("laptop").Path("home/.config/muster/profiles/default")), p.Ctl("token", "create", "--for=agent", "--group=fleet"),
+					buildScript(home, setup+"\nprepare", steps)))
+				checkOutput(t, steps, output)
+				logIfFailed(t, home)
+			})
+		})
+	}
+}

@@ -60,10 +60,10 @@ func (s *State) Refuse(user string, key enroll.Digest) *enroll.Refusal {
 		return nil
 	case id != nil && id.Revoked != 0 && id.Key == key:
 		return refuse(enroll.IdentityRevoked, "%s was revoked at %s: to enroll it again, %s", user, formatTime(id.Revoked), enrollAgain(id.Kind, id.Name, id))
-	case id != nil && slices.Contains(id.Former, key) && id.Ephemeral > 0 && id.Revoked == 0:
-		return refuse(enroll.IdentityRevoked, "another host has taken the name %s: with its token, this host enrolls again once that one is gone; if both must run, delete this host's identity and choose another name", user)
 	case id != nil && slices.Contains(id.Former, key):
 		return refuse(enroll.IdentityRevoked, "this key of %s was revoked, and another key has enrolled under the name: to take the name back, %s", user, enrollAgain(id.Kind, id.Name, id))
+	case id != nil && id.Ephemeral > 0 && id.Revoked == 0:
+		return refuse(enroll.IdentityUnknown, "another host has taken the name %s: with its token, this host enrolls again once that one is gone; if both must run, delete this host's identity and choose another name", user)
 	}
 	kind, name, ok := enroll.ParseUser(user)
 	if !ok || enroll.CheckName(kind, name) != nil {

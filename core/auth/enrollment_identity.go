@@ -66,7 +66,8 @@ func (s *State) withIdentity(id enroll.Identity, now, rev int64) (*State, error)
 		if old.Revoked == 0 && old.Key != id.Key {
 			cutOff(&id, rev)
 		}
-		if old.Key != id.Key {
+		// A host whose free name is taken has not been revoked, and may enroll again.
+		if old.Key != id.Key && (!isFree(old) || g == nil || g.Name != "") {
 			id.Former = slices.Concat(old.Former[max(0, len(old.Former)+1-maxFormerKeys):], []enroll.Digest{old.Key})
 		}
 	}

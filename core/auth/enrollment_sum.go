@@ -86,7 +86,7 @@ func trustFields(t *enroll.Trust) []byte {
 	if len(t.Replaced) > 0 {
 		b = appendStrings(append(b, "replaced"...), t.Replaced...)
 	}
-	return appendAddresses(b, t.Addresses)
+	return append(appendAddresses(b, t.Addresses), t.AddressHistory...)
 }
 
 func appendStrings[S ~string | ~[]byte](b []byte, list ...S) []byte {

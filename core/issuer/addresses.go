@@ -3,20 +3,15 @@ package issuer
 import (
 	"cmp"
 	"context"
-	"crypto/x509"
 	"net"
 	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/internal/identity/enroll"
-	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 )
 
 // maxStableAddresses leaves room in a token for the members' own addresses.
@@ -60,8 +55,10 @@ func (i *Issuer) SetAddresses(ctx context.Context, values []string) error {
 		return err
 	}
 	err = i.editTrust(ctx, v, func(t *enroll.Trust) bool {
-		changed := !slices.Equal(t.Addresses, addresses)
-		t.Generation, t.Addresses = t.Generation+1, addresses
+		changed := !slices.Equal(t.Addresses, addresses) || len(OwnAddresses(v)) != len(addresses)
+		if t.Generation, t.Addresses, t.AddressHistory = t.Generation+1, addresses, ""; len(addresses) > 0 {
+			t.AddressHistory = v.History.String()
+		}
 		return changed
 	})
 	if err == nil {
@@ -70,40 +67,13 @@ func (i *Issuer) SetAddresses(ctx context.Context, values []string) error {
 	return err
 }
 
-// An addressSurvey holds the certificates that were last seen at the stable addresses.
-type addressSurvey struct {
-	sync.Mutex
-	at    time.Time
-	found map[string]*x509.Certificate
-}
-
-// ownAddresses returns the stable addresses, except those at which a member of another cluster answers.
-// A restored copy has the addresses of its original, and must not send its own clients there.
-func (i *Issuer) ownAddresses(v *machine.View) []string {
-	const maxAge, timeout = 10 * time.Second, 500 * time.Millisecond
-	s, addresses := &i.survey, v.Auth.Trust().Addresses
-	if len(addresses) == 0 {
-		return nil
+// OwnAddresses returns the stable addresses, unless they were set before a restore or recovery. Only
+// an operator can tell whether they now lead to this cluster, or still to the one that it is a copy of.
+func OwnAddresses(v *machine.View) []string {
+	if t := v.Auth.Trust(); t.AddressHistory == v.History.String() {
+		return t.Addresses
 	}
-	s.Lock()
-	defer s.Unlock()
-	if time.Since(s.at) > maxAge {
-		s.found = map[string]*x509.Certificate{}
-		for _, address := range addresses {
-			ctx, cancel := context.WithTimeout(context.Background(), timeout)
-			if chain, err := exchange.Probe(ctx, address); err == nil {
-				s.found[address] = chain[0]
-			}
-			cancel()
-		}
-		s.at = time.Now()
-	}
-	return slices.DeleteFunc(slices.Clone(addresses), func(address string) bool {
-		c := s.found[address]
-		return c != nil && !slices.ContainsFunc(v.Members, func(m membership.Member) bool {
-			return v.Auth.Admits(enroll.User(enroll.Member, m.Name), enroll.KeyOf(c))
-		})
-	})
+	return nil
 }
 
 func addressOf(u *url.URL) string { return net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "443")) }

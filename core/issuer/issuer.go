@@ -53,7 +53,6 @@ type Issuer struct {
 	metrics *metrics
 	limits  *limits
 	leaf    leafCache
-	survey  addressSurvey
 
 	ring     atomic.Pointer[keyring.Keyring] // nil until the member has keys
 	failures atomic.Uint64

@@ -201,7 +201,7 @@ func (i *Issuer) issue(v *machine.View, ring *keyring.Keyring, id *enroll.Identi
 	if err != nil {
 		return r, notAfter, err
 	}
-	r = enroll.Response{Name: id.Name, Certificate: cert.Raw, Generation: t.Generation, Addresses: i.ownAddresses(v), Rights: v.Auth.Resolve(id.Rights)}
+	r = enroll.Response{Name: id.Name, Certificate: cert.Raw, Generation: t.Generation, Addresses: OwnAddresses(v), Rights: v.Auth.Resolve(id.Rights)}
 	for _, a := range t.Trusted() {
 		r.CAs = append(r.CAs, a.Client)
 	}

@@ -77,7 +77,8 @@ func (i *Issuer) issueFromNew(ctx context.Context, by access.Caller, v *machine.
 	lineage := slices.Concat(t.Lineage, [][]byte{link.Raw})
 	return i.replaceTrust(ctx, by, t.Generation, enroll.Trust{
 		Generation: t.Generation + 1, Phase: enroll.Issuing, Current: *t.Other, Other: &t.Current,
-		Lineage: lineage[max(0, len(lineage)-maxLineage):], Replaced: t.Replaced, Lifetime: t.Lifetime, Addresses: t.Addresses,
+		Lineage: lineage[max(0, len(lineage)-maxLineage):], Replaced: t.Replaced, Lifetime: t.Lifetime,
+		Addresses: t.Addresses, AddressHistory: t.AddressHistory,
 	})
 }
 

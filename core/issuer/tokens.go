@@ -24,7 +24,7 @@ func (i *Issuer) createToken(ctx context.Context, v *machine.View, r enroll.Toke
 	if _, err := i.completeKeyring(ctx, v); err != nil {
 		return enroll.TokenResponse{}, err
 	}
-	addresses := tokenAddresses(i.ownAddresses(v), i.endpoints(v))
+	addresses := tokenAddresses(OwnAddresses(v), i.endpoints(v))
 	if len(addresses) == 0 {
 		return enroll.TokenResponse{}, fail(codes.FailedPrecondition, "machines enroll over TLS, but no member has an https URL in --advertise-client-urls")
 	}

@@ -88,6 +88,7 @@ type trust struct {
 	Current                      authority
 	Other                        *authority
 	Lineage, Replaced, Addresses []string
+	AddressHistory               string `json:"address_history"`
 	Lifetime, Exported           int64
 }
 

@@ -30,7 +30,7 @@ func NewReplacement(dir string, stored *enroll.Trust) (enroll.Keyring, error) {
 		olds = append(olds, &k.content.Trust)
 	}
 	t := FirstTrust(authority)
-	t.Lifetime, t.Addresses = stored.Lifetime, stored.Addresses
+	t.Lifetime, t.Addresses, t.AddressHistory = stored.Lifetime, stored.Addresses, stored.AddressHistory
 	for _, old := range olds {
 		t.Generation = max(t.Generation, old.Generation+1)
 		pins := slices.Clone(old.Replaced)

@@ -231,7 +231,7 @@ func (id *Identity) check(ctx context.Context, client *sdk.Client) (answered boo
 }
 
 // tokenForReturn returns the configured token if the identity is an ephemeral host that has lost its
-// name, and otherwise nil. The cluster refuses the token if the host was revoked.
+// name, and otherwise nil.
 func (id *Identity) tokenForReturn() *enroll.Token {
 	t := id.given.Load()
 	if t == nil || t.ID == id.refusedToken || id.Rights().Ephemeral == 0 || !errors.As(id.Problem(), new(*RevokedError)) {
@@ -249,7 +249,12 @@ func (id *Identity) tryToken(ctx context.Context, answered bool) (enrolled bool)
 		return false
 	}
 	oldToken, oldCert := id.TokenID(), id.Certificate()
-	p, err := profile.Enroll(ctx, id.Dir(), *t, id.Name(), id.log)
+	attempt, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if t.ID == oldToken { // the wait for a name must not keep Run from a new token
+		defer time.AfterFunc(checkEvery, cancel).Stop()
+	}
+	p, err := profile.Enroll(attempt, id.Dir(), *t, id.Name(), id.log)
 	enrolled = err == nil && p.TokenID() == t.ID && (t.ID != oldToken || !bytes.Equal(p.Certificate().RawSubjectPublicKeyInfo, oldCert.RawSubjectPublicKeyInfo))
 	switch {
 	case enrolled:

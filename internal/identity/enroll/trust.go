@@ -39,6 +39,8 @@ type Trust struct {
 	// Addresses holds the cluster's stable addresses, as host:port. They are in the members'
 	// certificates, in new tokens and in profiles.
 	Addresses []string `json:"addresses,omitempty"`
+	// AddressHistory is the history ID of the cluster in which Addresses was set.
+	AddressHistory string `json:"address_history,omitempty"`
 }
 
 // Trusted returns Current, followed by Other during a rotation.

@@ -30,7 +30,7 @@ const checkTimeout = 3 * time.Second
 // An existing profile is returned even if the token is zero, spent or of another cluster, or if no
 // member answers. It is replaced only if its cluster has revoked or forgotten it, and accepts the
 // token for a new key. Compare [Profile.TokenID] with the token's ID to see if it was used. Only an
-// ephemeral host uses the same token again.
+// ephemeral host that was not revoked uses the same token again.
 //
 // The exception is a new token for the identity's own name, which changes its rights and keeps its
 // key. Enroll fails if no member answers that request. For a refusal, see [Profile.Refusal].
@@ -56,6 +56,8 @@ func Enroll(ctx context.Context, dir string, t enroll.Token, name string, log *s
 			return nil, err
 		}
 		return old, nil
+	case old.TokenID() == t.ID && wasRevoked(old.Problem()):
+		return old, nil // even if the name has since become free
 	}
 	log.Warn("the cluster no longer accepts this identity; enrolling again with a new key", "user", old.User())
 	p, err := redeem(ctx, dir, old.current(), t, cmp.Or(name, t.Name, old.Name()), log)
@@ -65,6 +67,11 @@ func Enroll(ctx context.Context, dir string, t enroll.Token, name string, log *s
 	log.Warn("cannot enroll again", "error", err)
 	old.failed = fmt.Errorf("%w; enrolling again failed: %w", old.failed, err)
 	return old, nil
+}
+
+func wasRevoked(err error) bool {
+	refusal, ok := errors.AsType[*enroll.Refusal](err)
+	return ok && refusal.Code == enroll.IdentityRevoked
 }
 
 // needsToken reports whether t is of the profile's cluster, and that cluster refuses the identity.

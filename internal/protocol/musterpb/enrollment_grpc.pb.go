@@ -110,6 +110,7 @@ const (
 //	  "replaced"?: [digest],             the pins of the client CAs that a reset has replaced
 //	  "lifetime": duration,              of new certificates
 //	  "addresses"?: [string],            the cluster's stable addresses, as host:port
+//	  "address_history"?: string,        the history ID of the cluster in which they were set
 //	  "exported"?: time                  when the current keys were last exported
 //	}
 //
@@ -438,6 +439,7 @@ func (c *enrollmentClient) TrustAddresses(ctx context.Context, in *wrapperspb.By
 //	  "replaced"?: [digest],             the pins of the client CAs that a reset has replaced
 //	  "lifetime": duration,              of new certificates
 //	  "addresses"?: [string],            the cluster's stable addresses, as host:port
+//	  "address_history"?: string,        the history ID of the cluster in which they were set
 //	  "exported"?: time                  when the current keys were last exported
 //	}
 //

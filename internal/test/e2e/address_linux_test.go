@@ -7,20 +7,40 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
-func TestARestoredCopyDoesNotHandOutTheOriginalsAddress(t *testing.T) {
+func TestARestoredClusterTakesOverTheStableAddressOnlyWhenTold(t *testing.T) {
 	t.Parallel()
 	cluster.WithProduction(t, func(p *cluster.Production) {
-		const address = "10.0.0.2:2379"
-		p.Ctl("pki", "address", address)
+		const name = "muster.example.com"
+		laptop, restored := p.Host("laptop"), p.AddHost("m7", "10.0.0.7")
+		resolveTo := func(address string) {
+			for _, h := range []*cluster.Host{laptop, restored, p.Host("h1"), p.Host("h2")} {
+				h.Run("echo " + address + " " + name + " > /etc/hosts")
+			}
+		}
+		resolveTo("10.0.0.2")
+		p.Ctl("pki", "address", name)
+		laptop.Await("! muster ctl pki status | grep 'agent:.*not stored'")
 		p.Ctl("snapshot", "save", "/mnt/copy.db")
-		drill := p.AddHost("drill", "10.0.0.60")
-		drill.Run(`muster ctl snapshot restore /mnt/copy.db --data-dir data --name m2 --initial-advertise-peer-urls https://127.0.0.1:12380
-			muster pki import /mnt/safe/ca.age --data-dir data --passphrase-file /mnt/safe/passphrase`)
-		drill.SetUnit("exec muster server --data-dir data --dns-listen= --new-admin-profile", "muster ctl get greeting")
-		drill.Start()
-		drill.Run("muster ctl token create --for client --name bea --role root > token; muster ctl enroll --enroll-file token --profile bea")
-		if shown := drill.Run("muster ctl profile show; muster ctl --profile bea profile show"); strings.Contains(shown, address) {
+		restored.Run(`muster ctl snapshot restore /mnt/copy.db --data-dir ` + cluster.DataDir + ` --name m7 --initial-advertise-peer-urls https://10.0.0.7:2380
+			muster pki import /mnt/safe/ca.age --data-dir ` + cluster.DataDir + ` --passphrase-file /mnt/safe/passphrase`)
+		restored.Configure("MUSTER_NEW_ADMIN_PROFILE=true")
+		restored.Start()
+		newProfile := func(user string) string {
+			return restored.Await("muster ctl token create --for client --role root --name " + user + " | muster ctl enroll --enroll-file - --profile ./" + user +
+				"; muster ctl --profile ./" + user + " profile show; muster ctl profile show")
+		}
+		if shown := newProfile("bea"); strings.Contains(shown, name) {
 			t.Errorf("a profile of the copy leads to the original:\n%s", shown)
 		}
+		requireOutput(t, restored, "muster ctl doctor || true", true, "lack the stable address")
+
+		for _, m := range p.Members() {
+			m.Wipe()
+		}
+		resolveTo("10.0.0.7")
+		restored.Run("muster ctl pki address " + name)
+		wantText(t, newProfile("cleo"), name)
+		p.AwaitService()
+		laptop.Await("muster ctl put greeting again")
 	})
 }

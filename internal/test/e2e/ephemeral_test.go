@@ -62,9 +62,18 @@ func TestAnEphemeralNameIsFreeOnlyWhileItsHostIsGone(t *testing.T) {
 	awaitAddresses(t, c.Members[0].DNS, webName, "10.0.0.1")
 
 	c.run(t, "node revoke h1")
-	first.awaitStatus(t, "enrolling again failed")
-	c.awaitIdentity(t, "agent:h1", "revoked")
 	newEnrolledHost(t, "node-name: h1\n").refuses(t, "was revoked", "--enroll-file", token)
+
+	// The revoked host does not return while its replacement reboots.
+	replacement := launchEphemeral(t, c.TokenFile(t, "--for=agent", "--name=h1"), "h1", "10.0.0.3")
+	awaitAddresses(t, replacement.dns, webName, "10.0.0.3")
+	first.stop(t)
+	replacement.leave(t)
+	c.awaitIdentity(t, "agent:h1", "freed")
+	first.run(t, nil, "--enroll-file", token)
+	first.awaitStatus(t, "this key of agent:h1 was revoked")
+	replacement.run(t, nil)
+	awaitAddresses(t, c.Members[0].DNS, webName, "10.0.0.3")
 }
 
 func TestTheRegistrarEnrollsAndRenews(t *testing.T) {

@@ -31,6 +31,8 @@ type Enrollment struct {
 	Identities []*enroll.Identity
 	// StrandedTokens holds the IDs of the usable tokens that lead to no member.
 	StrandedTokens []string
+	// UnconfirmedAddresses is set if the stable addresses date from before a restore or recovery.
+	UnconfirmedAddresses bool
 	// Unconfined is set if authentication is disabled, which gives each identity full access.
 	Unconfined bool
 	// Failures holds, by member name, why a member cannot obtain the CA keys or renew its certificates.
@@ -62,6 +64,14 @@ func (e *evaluation) checkCertificates() {
 	if len(n.Exposed) > 0 {
 		e.add(Certificate, Warning, "exposed", func() Problem {
 			return Problem{Problem: phrase.New("problem.ca_exposed", "members", n.Exposed), Cause: phrase.New("cause.ca_exposed"), Remedy: phrase.New("remedy.ca_exposed")}
+		})
+	}
+	if n.UnconfirmedAddresses {
+		e.add(Certificate, Warning, "addresses", func() Problem {
+			return Problem{
+				Problem: phrase.New("problem.address_unconfirmed", "addresses", n.Trust.Addresses),
+				Cause:   phrase.New("cause.address_unconfirmed"), Remedy: phrase.New("remedy.address_unconfirmed"),
+			}
 		})
 	}
 	if ids := n.StrandedTokens; len(ids) > 0 {

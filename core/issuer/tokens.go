@@ -38,7 +38,11 @@ func (i *Issuer) createToken(ctx context.Context, v *machine.View, r enroll.Toke
 	}
 	i.audit(ctx, "created an enrollment token", "token", grant.ID, "kind", grant.Kind, "name", grant.Name,
 		"group", grant.Group, "roles", grant.Roles, "services", grant.Services, "ephemeral", grant.Ephemeral, "uses", grant.Uses, "ttl", r.TTL)
-	return enroll.TokenResponse{Token: token.Encode(), Grant: i.latestGrant(&grant)}, nil
+	response := enroll.TokenResponse{Token: token.Encode(), Grant: i.latestGrant(&grant)}
+	if OwnAddresses(v) == nil {
+		response.Withheld = v.Auth.Trust().Addresses
+	}
+	return response, nil
 }
 
 func listTokens(_ context.Context, v *machine.View, _ enroll.Empty) ([]enroll.Grant, error) {

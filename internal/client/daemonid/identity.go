@@ -251,7 +251,7 @@ func (id *Identity) tryToken(ctx context.Context, answered bool) (enrolled bool)
 	oldToken, oldCert := id.TokenID(), id.Certificate()
 	attempt, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if t.ID == oldToken { // the wait for a name must not keep Run from a new token
+	if id.Rights().Ephemeral > 0 { // the wait for a name must not keep Run from a new token
 		defer time.AfterFunc(checkEvery, cancel).Stop()
 	}
 	p, err := profile.Enroll(attempt, id.Dir(), *t, id.Name(), id.log)

@@ -20,6 +20,8 @@ type TokenRequest struct {
 type TokenResponse struct {
 	Token string `json:"token"`
 	Grant Grant  `json:"grant"`
+	// Withheld lists the stable addresses that the token lacks, because they predate a restore.
+	Withheld []string `json:"withheld,omitempty"`
 }
 
 // An IdentityQuery selects the identities whose user names start with Prefix and sort after After.

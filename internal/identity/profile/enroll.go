@@ -56,8 +56,8 @@ func Enroll(ctx context.Context, dir string, t enroll.Token, name string, log *s
 			return nil, err
 		}
 		return old, nil
-	case old.TokenID() == t.ID && wasRevoked(old.Problem()):
-		return old, nil // even if the name has since become free
+	case old.Rights().Ephemeral > 0 && wasRevoked(old.Problem()) && (old.TokenID() == t.ID || t.Name == "" && old.Trusts(t.Pin)):
+		return old, nil // its successor's name may be free, but is not for this machine
 	}
 	log.Warn("the cluster no longer accepts this identity; enrolling again with a new key", "user", old.User())
 	p, err := redeem(ctx, dir, old.current(), t, cmp.Or(name, t.Name, old.Name()), log)

@@ -126,7 +126,7 @@ type EnrollmentClient interface {
 	// the only method that is not safe to repeat.
 	//
 	//	Request:  {"kind": Kind, "name"?: string, Rights, "uses": number, "ttl": duration}
-	//	Response: {"token": string, "grant": Grant}
+	//	Response: {"token": string, "grant": Grant, "withheld"?: [string]}
 	TokenCreate(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
 	// TokenList lists the tokens.
 	//
@@ -455,7 +455,7 @@ type EnrollmentServer interface {
 	// the only method that is not safe to repeat.
 	//
 	//	Request:  {"kind": Kind, "name"?: string, Rights, "uses": number, "ttl": duration}
-	//	Response: {"token": string, "grant": Grant}
+	//	Response: {"token": string, "grant": Grant, "withheld"?: [string]}
 	TokenCreate(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
 	// TokenList lists the tokens.
 	//

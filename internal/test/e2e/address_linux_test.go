@@ -33,6 +33,7 @@ func TestARestoredClusterTakesOverTheStableAddressOnlyWhenTold(t *testing.T) {
 			t.Errorf("a profile of the copy leads to the original:\n%s", shown)
 		}
 		requireOutput(t, restored, "muster ctl doctor || true", true, "lack the stable address")
+		requireOutput(t, restored, "muster ctl token create --for agent", true, "run 'muster ctl pki address "+name)
 
 		for _, m := range p.Members() {
 			m.Wipe()

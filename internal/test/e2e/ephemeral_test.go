@@ -70,8 +70,11 @@ func TestAnEphemeralNameIsFreeOnlyWhileItsHostIsGone(t *testing.T) {
 	first.stop(t)
 	replacement.leave(t)
 	c.awaitIdentity(t, "agent:h1", "freed")
-	first.run(t, nil, "--enroll-file", token)
-	first.awaitStatus(t, "this key of agent:h1 was revoked")
+	for _, file := range []string{token, c.TokenFile(t, "--for=agent", "--ephemeral")} {
+		first.run(t, nil, "--enroll-file", file)
+		first.awaitStatus(t, "this key of agent:h1 was revoked")
+		first.stop(t)
+	}
 	replacement.run(t, nil)
 	awaitAddresses(t, c.Members[0].DNS, webName, "10.0.0.3")
 }

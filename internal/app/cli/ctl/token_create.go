@@ -94,6 +94,9 @@ token keeps that identity's services unless --services is given, and its roles u
 				_, _ = callEnrollment(ctx, v, enrolladmin.TokenRevoke, resp.Grant.ID) // nobody has its secret anyway
 				return &failure{code: exitError, text: "this member does not support --group and --ephemeral", hint: "upgrade all members"}
 			}
+			if list := strings.Join(resp.Withheld, " "); list != "" {
+				v.notef("Warning: the token lacks the stable address, which was set before a restore or recovery. If that leads to this cluster, run 'muster ctl pki address %s', and create the token again.\n", list)
+			}
 			r := tokenCreated{Token: t.link.label(resp.Token), tokenRow: newTokenRow(&resp.Grant, time.Now()), Command: command}
 			if err := v.print(r); err != nil {
 				return err

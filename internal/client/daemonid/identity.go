@@ -244,7 +244,10 @@ func (id *Identity) tokenForReturn() *enroll.Token {
 // cluster has answered, it drops the token, which must not undo a later revocation.
 func (id *Identity) tryToken(ctx context.Context, answered bool) (enrolled bool) {
 	offer := id.offer.Swap(nil)
-	t := cmp.Or(offer, id.pending, id.tokenForReturn())
+	t := cmp.Or(offer, id.pending)
+	if given := id.given.Load(); t == nil || given == nil || given.ID != t.ID { // a reload may have taken it away
+		offer, t = nil, id.tokenForReturn()
+	}
 	if id.pending = t; t == nil || offer == nil && !answered {
 		return false
 	}

@@ -55,8 +55,12 @@ func TestAnEphemeralNameIsFreeOnlyWhileItsHostIsGone(t *testing.T) {
 	c.run(t, "node drain h1") // ends with this machine
 	first.Kill()
 	awaitAddresses(t, successor.dns, webName, "10.0.0.2")
-	first.run(t, nil, "--enroll-file", token)
+	first.write(t, "token", c.Token(t, "--for=agent", "--ephemeral", "--services=db"))
+	first.run(t, nil, "--enroll-file=token")
 	first.awaitStatus(t, "another host has taken the name")
+	first.write(t, "token", string(read(t, token))) // the wrong token must not be used after this
+	first.control(t, "reload")
+	first.Await(t, waitTimeout, "cannot use the enrollment token")
 	awaitAddresses(t, successor.dns, webName, "10.0.0.2")
 	successor.leave(t)
 	awaitAddresses(t, c.Members[0].DNS, webName, "10.0.0.1")

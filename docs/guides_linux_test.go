@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
@@ -28,12 +29,35 @@ func preparation(t *testing.T, page string) (commands string) {
 	return commands
 }
 
+// guidesNotRun holds the reason for each guide that TestGuidesWorkOnAUsedCluster leaves out.
+var guidesNotRun = map[string]string{
+	"guides/containers.md": "its examples need a container engine or Kubernetes, which the fixture lacks",
+	"guides/go.md":         "TestTheGoProgramsRunInAnotherModule runs it on the fixture",
+}
+
+// hasTest reports whether a guide has commands with their output, or a script that runs its other
+// examples. A guide that has examples needs either a test or a reason in guidesNotRun.
+func hasTest(t *testing.T, page string) bool {
+	t.Helper()
+	text, err := os.ReadFile(page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	tested := len(readSteps(t, page))+len(glob(t, "testdata/"+strings.TrimSuffix(page, ".md")+".sh")) > 0
+	switch reason, listed := guidesNotRun[page]; {
+	case tested && listed:
+		t.Errorf("%s has a test, but guidesNotRun says that %s", page, reason)
+	case !tested && !listed && strings.Contains(string(text), "```"):
+		t.Errorf("%s has examples that nothing runs: see testdata/README.md", page)
+	}
+	return tested
+}
+
 // Each guide runs on h1, in place of that host's agent and services.
 func TestGuidesWorkOnAUsedCluster(t *testing.T) {
 	t.Parallel()
 	for _, page := range glob(t, "guides/*.md") {
-		steps := readSteps(t, page)
-		if len(steps) == 0 {
+		if !hasTest(t, page) {
 			continue
 		}
 		t.Run(filepath.Base(page), func(t *testing.T) {
@@ -44,6 +68,7 @@ func TestGuidesWorkOnAUsedCluster(t *testing.T) {
 				p.Host("laptop").Await(`[ -z "$(muster ctl service list)" ]`)
 				h1.Stop()
 
+				steps := readSteps(t, page)
 				setup := attachHooks(t, page, steps)
 				for i, s := range steps {
 					if code := s.hooks["insecure"]; code != "" {
@@ -52,12 +77,13 @@ func TestGuidesWorkOnAUsedCluster(t *testing.T) {
 				}
 				docs, _ := os.Getwd() // the page was just read from there
 				home := h1.Path("home")
+				h1.Run(fmt.Sprintf("ln -s %s %s", quote(executable(t)), quote(h1.Path("bin/"+applicationName))))
 				// The output shows where a script has failed.
 				output, _ := h1.Try(fmt.Sprintf(`set +e; exec 2>&1; ln -s /var/lib/muster-agent agent
 					docs=%s page=%s work=%s isolated=true secure=true preparation=%s
 					export MUSTERCTL_PROFILE=%s MUSTER_ENROLL_TOKEN=%s
 					%s`, quote(docs), page, quote(home), quote(preparation(t, page)),
-					quote(p.Host("laptop").Path("home/.config/muster/profiles/default")), p.Ctl("token", "create", "--for=agent", "--group=fleet"),
+					quote(p.Host("laptop").Path("home/.config/muster/profiles/default")), p.Ctl("token", "create", "--for=agent", "--group=fleet", "--uses=2"),
 					buildScript(home, setup+"\nprepare", steps)))
 				checkOutput(t, steps, output)
 				logIfFailed(t, home)

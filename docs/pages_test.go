@@ -246,6 +246,9 @@ func runScript(t *testing.T, bin, dir, page string, isolated bool, script string
 
 func checkOutput(t *testing.T, steps []step, output string) {
 	t.Helper()
+	if len(steps) == 0 && !strings.Contains(output, marker(0)) {
+		t.Errorf("the script ended early:\n%s", output)
+	}
 	for i, s := range steps {
 		_, rest, ok := strings.Cut(output, marker(i)+"\n")
 		if !ok {

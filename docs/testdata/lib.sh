@@ -28,6 +28,19 @@ retry_until() {
   printf %s "$printed"
 }
 
+# expect PATTERN CODE repeats CODE until its output matches, and ends the script if it never does.
+expect() {
+  local printed
+  printed=$(retry_until "$1" "$2"; echo .)
+  [[ ${printed%.} =~ $1 ]] || { printf '%s\nprinted\n%s\nwant a match of %s\n' "$2" "${printed%.}" "$1"; exit 1; }
+}
+
+# resolves NAME [ADDRESS] waits until the local agent gives exactly that answer for a service.
+resolves() { expect "^${2:+$2$'\n'}\$" "dig @127.0.0.1 -p 8600 +short $1.svc.muster.internal"; }
+
+# example TEXT prints the first line of the page that starts with TEXT.
+example() { grep -m 1 "^$1" "$docs/$page" || echo "echo the page has no example $1; exit 1"; }
+
 # block LANGUAGE [N [PAGE]] prints the Nth fenced block in that language.
 block() {
   local line inside=false seen=0
@@ -56,6 +69,15 @@ start_enrolled_agent() {
   $secure || return 0
   muster agent --data-dir agent "$@" >> "$work/agent.log" 2>&1 &
   eventually muster agent status --data-dir agent --ready
+}
+
+# request_as PROFILE URL [FLAG...] sends a request with a profile's certificate.
+request_as() { curl -sf --cacert "$1/ca.crt" --cert "$1/client.crt" --key "$1/client.key" "${@:2}"; }
+
+# register_elsewhere SERVICE ID ADDRESS adds an instance of another host to the production fixture.
+register_elsewhere() {
+  request_as "$MUSTERCTL_PROFILE" -X PUT "https://10.0.0.1:2379/v1/services/$1/instances/$2" \
+    -d '{"endpoints":[{"name":"http","addr":"'"$3"'","port":80}],"ttl":"1h"}' || exit
 }
 
 # add_addresses gives the page's network namespace the addresses 10.0.0.0/16.

@@ -5,8 +5,6 @@ if $secure; then
   eventually muster ctl --profile eu put ready yes
   start_enrolled_agent
 fi
-# request_as PROFILE URL [FLAG...] sends a request with a profile's certificate.
-request_as() { curl -sf --cacert "$1/ca.crt" --cert "$1/client.crt" --key "$1/client.key" "${@:2}"; }
 register() { request_as "$1" -X PUT "https://$2:2379/v1/services/web/instances/$3" -d '{"endpoints":[{"name":"http","addr":"'"$4"'","port":80}],"ttl":"1h"}'; }
 #: insecure muster server --name us
 #: background muster server

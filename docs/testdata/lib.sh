@@ -41,6 +41,9 @@ resolves() { expect "^${2:+$2$'\n'}\$" "dig @127.0.0.1 -p 8600 +short $1.svc.mus
 # example TEXT prints the first line of the page that starts with TEXT.
 example() { grep -m 1 "^$1" "$docs/$page" || echo "echo the page has no example $1; exit 1"; }
 
+# installed PROGRAM reports whether a third-party program can take part in the test.
+installed() { type -P "$1" || { echo "$1 is not installed"; return 1; }; }
+
 # block LANGUAGE [N [PAGE]] prints the Nth fenced block in that language.
 block() {
   local line inside=false seen=0

@@ -15,7 +15,6 @@ expect ' 403$' 'put localhost:8500/v1/kv/greeting 5'
 
 # `make ecosystem` installs these programs.
 PATH=$(printf "$docs/../bin/%s:" . {consul,traefik}/bin)$PATH
-installed() { type -P "$1" || { echo "skipping $1"; return 1; }; }
 if installed consul; then
   expect '^5' 'consul kv get app/limit'
   expect web 'consul catalog services'

@@ -32,6 +32,12 @@ request_as "$MUSTERCTL_PROFILE" 'https://10.0.0.1:2379/v1/services/web?dc=eu' | 
 #: retry dig
 #: before service resume
 #: retry dig
+#: after --failover ''
+eval "$(example 'muster ctl service set')" || exit
+muster ctl service drain web/us-1 --for 10m
+resolves web 10.2.0.7
+muster ctl service resume web/us-1
+muster ctl service set web --failover ''
 #: insecure dc forget
 muster ctl dc forget eu || exit
 #: after dc forget

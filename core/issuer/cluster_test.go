@@ -80,6 +80,8 @@ type cluster struct {
 	members []*member
 	peers   sync.Map    // from a member's name to its current peer address
 	manual  *pki.Config // the peer TLS files of all members
+
+	requestTimeout time.Duration // if zero, the default applies
 }
 
 type member struct {
@@ -118,7 +120,12 @@ func (b *logBuffer) String() string {
 // newCluster starts n members that share a new keyring, and enables authentication.
 func newCluster(t *testing.T, n int) *cluster {
 	t.Helper()
-	c := &cluster{t: t}
+	return (&cluster{t: t}).create(n)
+}
+
+func (c *cluster) create(n int) *cluster {
+	t := c.t
+	t.Helper()
 	keys := must(keyring.Create(t.TempDir())).Export()
 	for range n {
 		must(keyring.Install(c.add().keyDir(), keys))
@@ -278,6 +285,8 @@ func (m *member) start(join bool) {
 		PeerListeners: []net.Listener{tls.NewListener(peers, id.Server())}, Dial: dial, ClientURLs: []string{"https://" + m.address},
 		Tick: 20 * time.Millisecond, ElectionTicks: 50, HealthInterval: time.Millisecond, Logger: slog.New(slog.DiscardHandler),
 		Machine: machine.Config{Speaks: m.speaks},
+		// A test's clients share the member's scheduler, so their number must not decide a timeout.
+		RequestTimeout: m.c.requestTimeout,
 		Answer: func(q []byte) (reply []byte) {
 			if i := answering.Load(); i != nil {
 				reply, _ = i.Answer(q)

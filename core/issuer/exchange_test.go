@@ -235,7 +235,7 @@ func TestAThousandHostsEnrollAtOnceBesideOtherWrites(t *testing.T) {
 	if testing.Short() {
 		hosts = 100
 	}
-	m := newCluster(t, 1).members[0]
+	m := (&cluster{t: t, requestTimeout: patience}).create(1).members[0]
 	token, start := m.token(enroll.Agent, "", hosts), time.Now()
 	var enrolling, writing sync.WaitGroup
 	for n := range hosts {

@@ -204,6 +204,24 @@ func TestRemovedMemberIsExposedUntilTheNextRotation(t *testing.T) {
 	}
 }
 
+func TestTokenCreatedRightAfterARemovalEnrollsTheSuccessor(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	m, m2 := c.members[0], c.add()
+	m2.enrollMember(m.token(enroll.Member, "", 1))
+	m2.join()
+	c.settle()
+	m.syncing <- struct{}{} // the leader is slow to notice the removal
+	_, err := m.node.RemoveMember(soon(t), m2.node.ID())
+	check(t, err)
+	m2.stop()
+	c.members = c.members[:1]
+	token := m.token(enroll.Member, "m2", 1)
+	<-m.syncing
+	check(t, m.sync(soon(t)))
+	c.add().enrollMember(token)
+}
+
 func TestMemberThatEnrollsDuringARotationHoldsItUpUntilItJoins(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1)

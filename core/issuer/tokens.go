@@ -3,6 +3,7 @@ package issuer
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/url"
 	"slices"
 
@@ -23,6 +24,13 @@ func (i *Issuer) createToken(ctx context.Context, v *machine.View, r enroll.Toke
 	// A token is useless if no member can sign its certificate.
 	if _, err := i.completeKeyring(ctx, v); err != nil {
 		return enroll.TokenResponse{}, err
+	}
+	// A revocation shuts out the tokens that exist by then. The leader revokes a removed member only
+	// at its next poll, which must not come after the token for that member's successor.
+	for r.Kind == enroll.Member && len(removedMembers(i.node.View())) > 0 {
+		if err := i.revokeRemoved(ctx); err != nil && !errors.Is(err, errConflict) {
+			return enroll.TokenResponse{}, err
+		}
 	}
 	addresses := tokenAddresses(OwnAddresses(v), i.endpoints(v))
 	if len(addresses) == 0 {

@@ -200,7 +200,7 @@ var volatile = []struct {
 	{regexp.MustCompile(`("DBSize|"DBSizeInUse|"RaftIndex|"RaftAppliedIndex)" : \d+`), `$1" : N`},
 	{regexp.MustCompile(`\d+(\.\d+)? k?B, \d+(\.\d+)? k?B, \d+%`), "SIZE, SIZE, N%"},
 	{regexp.MustCompile(`\d+, \d+, , , false`), "N, N, , , false"},
-	{regexp.MustCompile(`(?m)(/)[0-9a-f]{14,16}$`), "${1}LEASE_HEX"},
+	{regexp.MustCompile(`(?m)(/)[0-9a-f]{6,16}$`), "${1}LEASE_HEX"},
 	{regexp.MustCompile(`remaining\(\d+s\)`), "remaining(Ns)"},
 }
 

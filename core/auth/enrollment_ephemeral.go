@@ -5,7 +5,8 @@ import "github.com/musterhq/muster/internal/identity/enroll"
 // The name of an ephemeral host is free only while the host holds no lease, so another machine never
 // displaces a host that runs. core/machine maintains that rule, because it has the leases. It frees
 // the name when the host revokes its last lease, and claims it when the host is granted one. The
-// leader proposes Free for a host whose leases have expired.
+// leader proposes Free for a host whose leases have expired. The lease of a host's maintenance does
+// not count, because it outlasts the host.
 
 // A HostKey names a host for as long as no other key has taken its name.
 type HostKey struct {

@@ -97,7 +97,8 @@ type Identity struct {
 	// Cutoff is the store's revision when an agent was last revoked or replaced. The instances of its
 	// node that were written up to then must not outlast that.
 	Cutoff int64 `json:"cutoff,omitempty"`
-	// Former holds the most recent keys that this name had before Key, oldest first.
+	// Former holds the most recent keys that lost this name to another key, oldest first. It omits
+	// the key of an ephemeral host whose name was free, because that host may enroll again.
 	Former []Digest `json:"former,omitempty"`
 }
 

@@ -95,7 +95,10 @@ func pkiAddressCommand(g *globals) *cobra.Command {
 		Short: "Show or set the cluster's stable addresses",
 		Long: `Show or replace the cluster's stable addresses: DNS names of the members, or load balancers that pass
 TLS through. They go into the members' certificates, into new tokens, and into the profiles of all
-machines, which then find the cluster even after all members have been replaced or have moved.`,
+machines, which then find the cluster even after all members have been replaced or have moved.
+
+Set the addresses again after a restore or a recovery. Until then, the cluster does not hand them out,
+because it may be a copy for a drill.`,
 		Example: `  muster ctl pki address muster.example.com
   muster ctl pki address --none`,
 		RunE: g.runForResult(addressesResult{}, func(ctx context.Context, v *invocation, args []string) (_ result, err error) {

@@ -31,6 +31,7 @@ type pass struct {
 	// they have expired. See pass.retain.
 	retainable bool
 	lists      map[string][]instance
+	rebooting  map[string]bool
 	dropped    map[string][]droppedInstance
 	remote     map[string]json.RawMessage
 	keys       map[span][]sdk.KV
@@ -50,7 +51,7 @@ func newPass(ctx context.Context, w *worker, snap *catalog.Snapshot) *pass {
 	w.keys.begin()
 	return &pass{
 		ctx: ctx, w: w, snap: snap, heldKeys: w.keys.rev != 0, read: map[catalog.ServiceName]bool{}, topics: map[catalog.Topic]bool{},
-		lists: map[string][]instance{}, remote: map[string]json.RawMessage{}, keys: map[span][]sdk.KV{},
+		lists: map[string][]instance{}, rebooting: map[string]bool{}, remote: map[string]json.RawMessage{}, keys: map[span][]sdk.KV{},
 		now: time.Now(), dropped: map[string][]droppedInstance{},
 	}
 }

@@ -24,7 +24,7 @@ type Config struct {
 	// Node is this host's name.
 	Node string
 	// Registrar, if set, supplies this host's address and metadata, which the catalog may not have
-	// yet.
+	// yet. While it drains, a file keeps this host's instances if no others are left.
 	Registrar *registrar.Registrar
 	// StateDir, if set, is an existing directory for state that must survive a restart: the expired
 	// or failing instances that files still list, and the reloads that are pending.

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/protocol/removal"
+	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 	"github.com/musterhq/muster/sdk"
 )
@@ -52,6 +53,8 @@ func (p *pass) lastKnown(key string, q query) (list []instance) {
 		accident, known := removed.byAccident[old.Instance]
 		switch now := q.find(old); {
 		case old.DC != "" && !p.mayFailOver(q, name, old.DC):
+		case p.isRebooting(key, q, old):
+			list, reason, p.rebooting[key] = append(list, old), "run on this host, which was drained for a shutdown", true
 		case now == nil && !removed.lastDeliberate && (accident || !known):
 			list = append(list, old)
 		case now != nil && !q.withdrawn(now):
@@ -73,6 +76,20 @@ func (p *pass) lastKnown(key string, q query) (list []instance) {
 	q.sort(list)
 	p.kept = append(p.kept, fmt.Sprintf("all instances of %s %s, so the output file keeps the last known instances", list[0].Name, reason))
 	return list
+}
+
+// isRebooting reports whether an instance of this host has left a query because the host shuts down
+// or starts. The program that reads the file may be unable to start without any instance.
+func (p *pass) isRebooting(key string, q query, i instance) bool {
+	r := p.w.cfg.Registrar
+	if r == nil || i.DC != "" || i.Node != p.w.cfg.Node {
+		return false
+	}
+	// A drained agent deregisters its instances when it stops, and registers them at its next start.
+	returns := func(s registrar.Service) bool {
+		return s.Instance.ID == i.Instance && s.Instance.Svc == consulview.Name(q.ns, q.name).Name && s.Instance.State != discovery.StateDraining && !s.Lapsed
+	}
+	return r.Status().Draining || p.w.state.Rebooting[key] || q.find(i) == nil && slices.ContainsFunc(r.Services(), returns)
 }
 
 // find returns the current state of an instance that the query has listed, or nil if it is gone.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/removal"
+	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -73,4 +74,33 @@ func TestInstancesThatFailSecondsApartAreAllKept(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestTheLastInstancesStayThroughARebootOfTheirHost(t *testing.T) {
+	inBubble(t, listWeb, func(r *rig) {
+		boot := func(services ...registrar.ServiceConfig) {
+			cfg := registrar.Config{Node: registrar.NodeConfig{Name: "h1", Addr: "10.0.0.1"}, Services: services}
+			r.host = must(registrar.Open(r.Context(), cfg, registrar.Options{Store: registrar.NewStore(r.client)}))
+			r.start()
+		}
+		web := registrar.ServiceConfig{Name: "web", ID: "local", Ports: map[string]registrar.Port{"http": {Number: 80}}}
+		boot(web)
+		defer func() { r.host.Abandon() }()
+		r.register("web2", 0, up)
+		r.expect("[localweb2]", "current")
+		r.deregister("web2")
+		r.expect("[local]", "current")
+
+		must(0, r.host.Drain(r.Context()))
+		r.expect("[local]", "kept: all instances of web run on this host")
+		r.stop()
+		must(0, r.host.Close(r.Context()))
+		boot() // as for a container, which starts later than the agent
+		r.expect("[local]", "kept")
+		must(0, r.host.Set("docker", []registrar.ServiceConfig{web}))
+		r.expect("[local]", "current")
+
+		must(0, r.host.Set("docker", nil))
+		r.expect("[]", "current")
+	})
 }

@@ -38,6 +38,8 @@ type record struct {
 	Rev   int64                 `json:"rev"`
 	// Dropped holds the instances that recent renderings have stopped listing, keyed by query.
 	Dropped map[string][]droppedInstance `json:"dropped,omitempty"`
+	// Rebooting holds the queries whose lists were kept because this host shuts down or starts.
+	Rebooting map[string]bool `json:"rebooting,omitempty"`
 	// History is the history ID that Rev belongs to, or empty if it is unknown.
 	History string `json:"history,omitempty"`
 	// Remote holds the query results from other data centres that were used to render the file. It

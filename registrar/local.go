@@ -98,7 +98,8 @@ func (r *Registrar) service(d definition) Service {
 }
 
 // Provide installs the probe for a kind of check that the registrar cannot run itself:
-// discovery.CheckContainer, or discovery.CheckAlias for services on other hosts.
+// discovery.CheckContainer, or discovery.CheckAlias for services on other hosts. A probe for
+// discovery.CheckTCP runs after the registrar's own has passed, and can still fail the check.
 func (r *Registrar) Provide(kind discovery.CheckKind, fn func(context.Context, discovery.Check) probe.Result) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -121,7 +122,13 @@ func (r *Registrar) withLocalProbes(network probeFunc) probeFunc {
 			res, _ := r.runProvided(ctx, c, "container checks require an agent that was started with --docker")
 			return res
 		}
-		return network(ctx, c)
+		res := network(ctx, c)
+		if c.Kind == discovery.CheckTCP && res.Status == discovery.StatusPassing {
+			if second, provided := r.runProvided(ctx, c, ""); provided && second.Status != discovery.StatusPassing {
+				return second
+			}
+		}
+		return res
 	}
 }
 

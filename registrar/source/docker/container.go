@@ -31,6 +31,7 @@ type runningContainer struct {
 	draining    bool
 	health      probe.Result
 	services    []registrar.ServiceConfig
+	proxied     map[string]string // see proxiedPorts
 	problem     string
 }
 
@@ -76,6 +77,7 @@ func (cfg *Config) describe(in *container.InspectResponse, node string, host ...
 	// A container of "docker compose run" has its service's labels, but runs another command.
 	if !strings.EqualFold(in.Config.Labels["com.docker.compose.oneoff"], "true") {
 		cfg.setPorts(in, &w, host)
+		c.proxied = proxiedPorts(in.NetworkSettings)
 		var err error
 		if c.services, err = w.Services(); err != nil {
 			c.problem = probe.Clip(err.Error(), 1<<10)

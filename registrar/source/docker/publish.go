@@ -100,16 +100,19 @@ func (s *Source) wantedLocked() (services []registrar.ServiceConfig, problems []
 type health struct {
 	known  map[string]probe.Result // by id, short id and name
 	absent probe.Result
+	// proxied holds the proxiedPorts of all containers.
+	proxied map[string]string
 }
 
 func (s *Source) healthLocked() *health {
 	unknown := s.isUnknownLocked("")
-	h := &health{known: map[string]probe.Result{}}
+	h := &health{known: map[string]probe.Result{}, proxied: map[string]string{}}
 	h.absent = probe.Result{Status: discovery.StatusCritical, Output: "the container is not running"}
 	if unknown || !s.mu.synced {
 		h.absent.Output, h.absent.Undecided = "the container engine has not answered", !unknown
 	}
 	for id, c := range s.mu.running {
+		maps.Copy(h.proxied, c.proxied)
 		// Keep the entry for the full ID even if the container's state is unknown. Services defined
 		// by labels look up that entry, so they keep their last health while the engine is
 		// unreachable. Only a check that does not need the engine can then change their health.

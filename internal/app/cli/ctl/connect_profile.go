@@ -150,19 +150,43 @@ func (g *globals) enrollAdvice(ctx context.Context, endpoints ...string) string 
 const adviceEnroll = "have an administrator run 'muster ctl token create --for client --name NAME --role ROLE', and pass the token to " +
 	"'muster ctl enroll --enroll-file FILE'; on the first member, the admin profile belongs to the user who ran --init, so try sudo"
 
+const (
+	adviceSudo   = "if this machine runs a member that was started with --init, run the command with sudo"
+	adviceRemote = "for a secure cluster on other machines, get a profile with 'muster ctl enroll'"
+)
+
+// guessesEndpoint reports whether the command uses the default endpoint, for lack of any other.
+func (g *globals) guessesEndpoint() bool {
+	return g.profile == nil && g.profileChoice == "" && !g.flags.Changed("endpoints") && g.discoveryDomain == ""
+}
+
+// needsSudo reports whether a packaged member's admin profile may exist, out of this user's reach.
+func needsSudo() bool {
+	_, err := os.Stat(filepath.Join(profile.SystemDir, "profile.json"))
+	return errors.Is(err, fs.ErrPermission)
+}
+
+// guessAdvice returns the remedies if nothing listens at the default endpoint.
+func guessAdvice() string {
+	advice := "nothing listens at the default endpoint, and the command has no profile: start the member, or set --endpoints; "
+	if needsSudo() {
+		advice += adviceSudo + "; "
+	}
+	return advice + adviceRemote
+}
+
 // profileAdvice returns a remedy for err that involves a profile, or "" if there is none.
 func (g *globals) profileAdvice(err error) string {
 	p := g.profile
 	if p == nil {
-		_, statErr := os.Stat(filepath.Join(profile.SystemDir, "profile.json"))
-		if errors.Is(err, sdk.ErrUnavailable) && errors.Is(statErr, fs.ErrPermission) && g.profileChoice == "" && !g.flags.Changed("endpoints") {
-			return unavailableAdvice(err, g) + "; if this machine runs a member that was started with --init, run the command with sudo"
+		if errors.Is(err, sdk.ErrUnavailable) && g.guessesEndpoint() && needsSudo() {
+			return unavailableAdvice(err, g) + "; " + adviceSudo
 		}
 		if errors.Is(err, sdk.ErrUnavailable) && !g.access().SetsTLS() {
 			if advice := unavailableAdvice(err, g); slices.Contains([]string{adviceUnknownCA, adviceNoPlaintext, adviceNeedsCertificate}, advice) {
 				return advice + "; if the cluster was started with --init, get a profile with 'muster ctl enroll'"
-			} else if !g.flags.Changed("endpoints") && g.profileChoice == "" {
-				return advice + "; for a secure cluster on other machines, get a profile with 'muster ctl enroll'"
+			} else if g.guessesEndpoint() {
+				return advice + "; " + adviceRemote
 			}
 		}
 		return ""

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -164,6 +165,8 @@ func (v *invocation) health(ctx context.Context, client *sdk.Client, endpoint st
 		h.Error = message(err)
 		if advice := v.g.enrollAdvice(ctx, endpoint); advice != "" {
 			h.advice, h.refused = []string{advice}, true
+		} else if !AsEtcdctl(os.Args[0]) && v.g.guessesEndpoint() && strings.Contains(h.Error, "connection refused") {
+			h.advice, h.refused = []string{guessAdvice()}, true
 		} else if waits := v.g.startupStatus(ctx, endpoint); waits != "" {
 			h.Error, h.advice = startingPrefix+waits, nil
 		} else if errors.Is(err, sdk.ErrNoLeader) {

@@ -125,7 +125,7 @@ func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) 
 // permissions. It runs after the agent's parts have started.
 func (a *agent) reportAccess() {
 	a.report(a.accessStatus)
-	if slices.ContainsFunc(a.listeners, func(l listener) bool { return l.Flag == "http-listen" || l.Flag == "consul-listen" }) {
+	if slices.ContainsFunc(a.openListeners(), func(l listener) bool { return l.Flag == "http-listen" || l.Flag == "consul-listen" }) {
 		a.report(a.permissionStatus)
 	}
 }

@@ -55,7 +55,8 @@ type agent struct {
 	cache       registryCache
 	credentials credentialState
 	sockets     systemd.Store
-	listeners   []listener
+	listeners   []func() (_ listener, open bool)
+	loaded      []func() bool // each reports whether a part has its data from the cluster
 	reporters   []func() partStatus
 	serving     []func() // run once all parts have started
 	stops       []func() error
@@ -73,14 +74,20 @@ type agent struct {
 func open(ctx context.Context, cfg *settings, log *slog.Logger) (*agent, error) {
 	a := &agent{cfg: cfg, log: log, metrics: prometheus.NewRegistry(), control: http.NewServeMux(), failed: make(chan error, 1)}
 	if err := a.openState(ctx); err != nil {
-		return nil, errors.Join(err, a.close())
+		return nil, a.abandon(err)
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	a.onStop(func() error { cancel(); return nil })
 	if err := a.start(ctx); err != nil {
-		return nil, errors.Join(err, a.close())
+		return nil, a.abandon(err)
 	}
 	return a, nil
+}
+
+// abandon closes an agent that could not start because of err.
+func (a *agent) abandon(err error) error {
+	a.sockets.ReleaseAll()
+	return errors.Join(err, a.close())
 }
 
 // openState opens the data directory and the identity in it.

@@ -20,7 +20,7 @@ func Command() *cobra.Command {
 addresses. It caches the registry on disk, so lookups keep working without the cluster, even after a reboot.
 
 With --enroll-file, the first start trades a token for this host's identity, whose certificate renews itself. The agent then
-needs no --endpoints or credentials, and serves DNS on 127.0.0.1:8600 unless --dns-listen is set.
+needs no --endpoints or credentials, and serves DNS on 127.0.0.1:8600 unless --dns-listen is set or a member serves it.
 
 Every flag can also be set as an environment variable or in the configuration file: --dns-listen, MUSTER_DNS_LISTEN, dns-listen.
 Flags override environment variables, which override the file. Services are listed in the file.
@@ -39,24 +39,10 @@ shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server
     - {name: web, ports: {http: 8080}, checks: [{http: /healthz}]}`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			readToken := daemonid.TakeVariable(exchange.TokenVariable)
-			return run(cmd, func() (*settings, error) {
-				c, err := loadSettings(commandLine, config.Getenv)
-				if err == nil {
-					c.enroll.read = readToken
-				}
-				return c, err
-			})
+			return run(cmd, loader(commandLine))
 		},
 	}
-	newConfig(allParts()...).schema.flags.VisitAll(func(f *pflag.Flag) {
-		f.Value = recorded{f.Value, f.Name, commandLine}
-		if f.DefValue == "[]" {
-			f.DefValue = ""
-		}
-		cmd.Flags().AddFlag(f)
-	})
-	config.Alias(cmd.Flags(), "config-file", "config")
+	addSettingFlags(cmd, commandLine)
 	help.Group(cmd, "Getting started", "enroll-file endpoints service services-dir config data-dir")
 	help.Group(cmd, "This host and its services", "node-* lease-* early-detection host-record services-api api-* kubernetes-annotations")
 	help.Group(cmd, "DNS", "dns-listen dns-forward dns-*")
@@ -68,8 +54,32 @@ shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server
 	help.Group(cmd, "TCP gateway", "gateway-listen gateway-*")
 	help.Group(cmd, "Credentials without enrollment", "cacert cert key user password-file")
 	help.Group(cmd, "Logs and metrics", "metrics-listen log-level log-* enable-log-rotation")
-	cmd.AddCommand(statusCommand(), checksCommand(), drainCommand(), reloadCommand(), maintenanceCommand(), acceptClusterCommand())
+	cmd.AddCommand(statusCommand(), checksCommand(), drainCommand(), reloadCommand(), maintenanceCommand(), acceptClusterCommand(), validateCommand())
 	return cmd
+}
+
+// addSettingFlags gives cmd a flag for each setting, whose arguments are recorded in commandLine.
+func addSettingFlags(cmd *cobra.Command, commandLine assignments) {
+	newConfig(allParts()...).schema.flags.VisitAll(func(f *pflag.Flag) {
+		f.Value = recorded{f.Value, f.Name, commandLine}
+		if f.DefValue == "[]" {
+			f.DefValue = ""
+		}
+		cmd.Flags().AddFlag(f)
+	})
+	config.Alias(cmd.Flags(), "config-file", "config")
+}
+
+// loader returns a function that reads the settings anew each time.
+func loader(commandLine assignments) func() (*settings, error) {
+	readToken := daemonid.TakeVariable(exchange.TokenVariable)
+	return func() (*settings, error) {
+		c, err := loadSettings(commandLine, config.Getenv)
+		if err == nil {
+			c.enroll.read = readToken
+		}
+		return c, err
+	}
 }
 
 // A recorded wraps a flag's value and remembers the arguments given for that flag on the command

@@ -21,7 +21,11 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-const systemDataDir = "/var/lib/muster-agent"
+// The paths that the packaged unit uses.
+const (
+	systemDataDir = "/var/lib/muster-agent"
+	systemConfig  = "/etc/muster/agent.yaml"
+)
 
 // settings holds the agent's shared settings and its parts. Each part holds its own settings.
 type settings struct {

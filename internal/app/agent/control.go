@@ -95,7 +95,7 @@ func (p *controlPart) status() agentStatus {
 	a := p.agent
 	s := agentStatus{
 		Node: a.registrar.Config().Node.Name, PID: os.Getpid(), Endpoints: a.access().Endpoints,
-		Listeners: append([]listener{}, a.listeners...), Parts: a.partStatuses(),
+		Listeners: a.openListeners(), Parts: a.partStatuses(),
 	}
 	s.Ready = a.registrar.Status().Ready && a.checkReady(s.Parts) == nil
 	return s

@@ -76,6 +76,9 @@ func (r *controlClient) call(ctx context.Context, name string, in, out any) erro
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("%s is accessible only to the agent's account and root: use sudo", path)
 	case err != nil:
+		if strings.HasPrefix(path, systemDataDir+"/") && pathExists(systemConfig) {
+			return fmt.Errorf("no agent answers at %s (%w): 'systemctl status muster-agent' shows why", path, errors.Unwrap(err))
+		}
 		return fmt.Errorf("no agent answers at %s (%w): start 'muster agent', or specify the running agent's --data-dir or --config", path, errors.Unwrap(err))
 	}
 	defer conn.Close()

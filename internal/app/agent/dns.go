@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -14,13 +15,11 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/dnsserver"
 	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/internal/process/dnsport"
 	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk/cache"
 )
-
-// defaultDNS is the DNS address of `muster dns` and of an enrolled agent.
-const defaultDNS = "127.0.0.1:8600"
 
 // hostCacheBytes limits the DNS response cache of an agent, which serves only one host.
 const hostCacheBytes = 4 << 20
@@ -77,25 +76,23 @@ func (p *dnsPart) validate(*settings) (err error) {
 	return nil
 }
 
-// address returns the agent's DNS address, or "" if it serves no DNS. An enrolled agent uses the
-// default address if that is free; a member on the same host may be serving DNS there already.
-func (p *dnsPart) address(a *agent) string {
-	if a.identity == nil || a.cfg.schema.flags.Changed("dns-listen") {
-		return p.server.Listen
+// port describes the agent's claim to its DNS address, which is empty if it serves no DNS. An
+// enrolled agent wants the default address.
+func (p *dnsPart) port(a *agent) *dnsport.Port {
+	port := &dnsport.Port{
+		Address: p.server.Listen, Required: true, Log: a.log,
+		Forwards: len(p.forward) > 0, Configured: a.cfg.zone != discovery.DefaultZone,
 	}
-	if err := a.checkDNS(defaultDNS); err != nil {
-		a.log.Warn("not serving DNS; choose another --dns-listen, or set it to an empty string to disable DNS", "error", err)
-		s := partStatus{Name: "dns", Summary: "not served, because " + defaultDNS + " is not available; --dns-listen sets another address"}
-		a.report(func() partStatus { return s })
-		return ""
+	if a.identity != nil && !a.cfg.schema.flags.Changed("dns-listen") {
+		port.Address, port.Required = dnsport.Default, false
 	}
-	return defaultDNS
+	return port
 }
 
 func (p *dnsPart) start(ctx context.Context, a *agent) error {
-	cfg := p.server
+	cfg, port := p.server, p.port(a)
 	if !p.standalone {
-		if cfg.Listen = p.address(a); cfg.Listen == "" {
+		if cfg.Listen = port.Address; cfg.Listen == "" {
 			return nil
 		}
 		cfg.Loops, cfg.CacheBytes = 1, hostCacheBytes
@@ -120,25 +117,54 @@ func (p *dnsPart) start(ctx context.Context, a *agent) error {
 	a.onStop(func() error { feed.Close(); return nil })
 	stored := storedRecords{cfg.Records, feed.Staleness, services.Staleness, a.cfg.maxStale}
 	cfg.RecordsStaleness = stored.age
+	a.loaded = append(a.loaded, func() bool { return stored.isCurrent() && services.Snapshot() != nil })
 	a.report(func() partStatus {
+		if port.Err() != nil {
+			return partStatus{Name: "dns", Summary: "not served, because " + port.Address + " is not available; --dns-listen sets another address"}
+		}
 		status := stored.status()
 		if err := feed.FileError(); err != nil {
 			status.Problems = append(status.Problems, strings.Split(err.Error(), "\n")...)
 		}
 		return status
 	})
-	if a.sockets.Keeps() {
-		if cfg.TCP, cfg.UDP, err = a.listenDNS(cfg.Listen); err != nil {
-			return fmt.Errorf("--dns-listen: %w", err)
+	var bound atomic.Value // the address, with its actual port
+	port.Open = func() (func() error, error) {
+		server, err := a.openDNS(ctx, cfg)
+		if err != nil {
+			return nil, err
 		}
+		bound.Store(server.Addr().String())
+		return server.Close, nil
 	}
-	server, err := dnsserver.Open(ctx, cfg)
-	if err != nil {
+	port.Release = func() { a.sockets.Release("dns") }
+	if err := port.Take(ctx); err != nil {
 		return err
 	}
-	a.onStop(server.Close)
-	a.recordListener(p.flag("listen"), server.Addr().String())
+	a.recordListenerWhile(p.flag("listen"), func() (string, bool) {
+		address, _ := bound.Load().(string)
+		return address, port.Err() == nil
+	})
+	// The store of sockets is not safe for concurrent use, so wait until the other parts have theirs.
+	stop := port.Close
+	a.serving = append(a.serving, func() { stop = port.Keep(ctx) })
+	a.onStop(func() error { return stop() })
 	return nil
+}
+
+func (a *agent) openDNS(ctx context.Context, cfg dnsserver.Config) (_ *dnsserver.Server, err error) {
+	if !a.sockets.Keeps() {
+		return dnsserver.Open(ctx, cfg)
+	}
+	// Check first, because the store would give up its other sockets to free a busy address.
+	if err = a.checkDNS(cfg.Listen); err == nil {
+		cfg.TCP, cfg.UDP, err = a.listenDNS(cfg.Listen)
+	}
+	if err != nil {
+		a.sockets.Release("dns")
+		return nil, fmt.Errorf("--dns-listen: %w", err)
+	}
+	return dnsserver.Open(ctx, cfg)
 }
 
 // listenDNS opens the TCP and UDP sockets for DNS. Under systemd they stay open across a restart.
@@ -185,7 +211,7 @@ docs/guides/dns.md lists all names and shows how to set up Unbound, BIND, dnsmas
 	f := cmd.Flags()
 	f.StringSliceVar(&c.access.Endpoints, "endpoints", []string{registrar.DefaultEndpoint}, "client addresses of the members")
 	c.access.AddFlags(f)
-	f.StringVar(&p.server.Listen, "listen", defaultDNS, "address on which to serve DNS over UDP and TCP")
+	f.StringVar(&p.server.Listen, "listen", dnsport.Default, "address on which to serve DNS over UDP and TCP")
 	f.StringVar(&c.zone, "zone", discovery.DefaultZone, "DNS zone of the services")
 	p.addFlags(f)
 	for _, name := range []string{"follow", "pin", "max-stale", "metrics-listen"} {

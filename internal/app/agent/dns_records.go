@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 // storedRecords reports the state of the agent's cache of the stored DNS records.
@@ -24,6 +25,11 @@ func (s storedRecords) age() time.Duration {
 		return 0
 	}
 	return s.feedAge()
+}
+
+// isCurrent reports whether the records and the registry have been read from the cluster.
+func (s storedRecords) isCurrent() bool {
+	return chanutil.IsClosed(s.follower.Known()) && s.age() == 0 && s.registryAge() == 0
 }
 
 func (s storedRecords) status() partStatus {

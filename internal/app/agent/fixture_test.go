@@ -170,7 +170,7 @@ func (f *fixture) status() string {
 }
 
 func (f *fixture) address(flag string) string {
-	for _, l := range f.agent.listeners {
+	for _, l := range f.agent.openListeners() {
 		if l.Flag == flag {
 			return l.Address
 		}

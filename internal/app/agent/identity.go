@@ -84,7 +84,10 @@ func (a *agent) openIdentity(ctx context.Context) error {
 		return nil
 	}
 	if stored.Profile == nil {
-		if err := a.checkStart(); err != nil {
+		if !cfg.hasManualCredentials() {
+			a.sockets.ReleaseAll() // queries must not wait for the enrollment
+		}
+		if err := a.checkStart(ctx); err != nil {
 			return err
 		}
 	}

@@ -67,6 +67,28 @@ func (l shortQueueListener) Accept() (net.Conn, error) {
 }
 
 func (a *agent) recordListener(flag, address string) {
-	a.log.Info("listening", "for", flag, "address", address)
-	a.listeners = append(a.listeners, listener{flag, address})
+	a.recordListenerWhile(flag, func() (string, bool) { return address, true })
+}
+
+// recordListenerWhile is like recordListener, for a socket that is not always open.
+func (a *agent) recordListenerWhile(flag string, state func() (address string, open bool)) {
+	if address, open := state(); open {
+		a.log.Info("listening", "for", flag, "address", address)
+	}
+	a.listeners = append(a.listeners, func() (listener, bool) {
+		address, open := state()
+		return listener{flag, address}, open
+	})
+}
+
+// openListeners lists the sockets that are open. It is safe for concurrent use once all parts have
+// started.
+func (a *agent) openListeners() []listener {
+	list := []listener{}
+	for _, state := range a.listeners {
+		if l, open := state(); open {
+			list = append(list, l)
+		}
+	}
+	return list
 }

@@ -1,58 +1,83 @@
 package agent
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
+
+	"github.com/musterhq/muster/internal/process/dnsport"
 )
 
 // checkStart returns the errors that would stop the parts from starting, such as a port that is in
 // use. It runs before a token is spent.
-func (a *agent) checkStart() error {
-	errs := []error{a.cfg.callers.checkPasswordFile()}
-	check := func(flag string, addresses ...string) {
-		for _, address := range addresses {
-			if address == "" {
+func (a *agent) checkStart(ctx context.Context) error {
+	errs := []error{a.cfg.checkFiles()}
+	for _, l := range a.cfg.addresses() {
+		err := a.sockets.Check(splitAddress(l.Address))
+		if l.Flag == "dns-listen" {
+			// Whether another Muster process keeps this address is settled at the start.
+			if err = a.checkDNS(l.Address); dnsport.IsHeld(ctx, l.Address) {
 				continue
 			}
-			if err := a.sockets.Check(splitAddress(strings.TrimPrefix(address, "https://"))); err != nil {
-				errs = append(errs, fmt.Errorf("--%s: %w", flag, err))
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("--%s: %w", l.Flag, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// addresses returns the configured listening addresses.
+func (c *settings) addresses() (list []listener) {
+	add := func(flag string, addresses ...string) {
+		for _, address := range addresses {
+			if address != "" {
+				list = append(list, listener{flag, strings.TrimPrefix(address, "https://")})
 			}
 		}
 	}
-	for _, p := range a.cfg.parts {
+	for _, p := range c.parts {
 		switch p := p.(type) {
 		case *dnsPart:
-			if err := a.checkDNS(p.server.Listen); err != nil {
-				errs = append(errs, fmt.Errorf("--dns-listen: %w", err))
-			}
+			add("dns-listen", p.server.Listen)
 		case *registrarPart:
-			if check("api-http", p.cfg.API.HTTP); p.cfg.API.Unix != "" {
-				check("api-unix", "unix://"+p.cfg.API.Unix)
+			if add("api-http", p.cfg.API.HTTP); p.cfg.API.Unix != "" {
+				add("api-unix", "unix://"+p.cfg.API.Unix)
 			}
 		case *httpPart:
-			check("http-listen", p.listen...)
+			add("http-listen", p.listen...)
 		case *metricsPart:
-			check("metrics-listen", p.listen)
+			add("metrics-listen", p.listen)
 		case *gatewayPart:
-			check("gateway-listen", p.listen)
+			add("gateway-listen", p.listen)
 		case *consulPart:
-			check("consul-listen", p.listen...)
-			_, err := p.remote.loadTLS(a.log)
+			add("consul-listen", p.listen...)
+		case *etcdPart:
+			add("etcd-listen", p.listen...)
+		}
+	}
+	return list
+}
+
+// checkFiles returns the errors of the files with passwords and certificates that the parts read.
+func (c *settings) checkFiles() error {
+	errs := []error{c.callers.checkPasswordFile()}
+	for _, p := range c.parts {
+		switch p := p.(type) {
+		case *consulPart:
+			_, err := p.remote.loadTLS(slog.New(slog.DiscardHandler))
 			errs = append(errs, err)
 		case *etcdPart:
-			check("etcd-listen", p.listen...)
 			errs = append(errs, p.loadTLS())
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// checkDNS returns an error if DNS cannot be served at the address, unless the address is empty.
+// checkDNS returns an error if DNS cannot be served at the address.
 func (a *agent) checkDNS(address string) error {
-	if address == "" {
-		return nil
-	}
 	if err := a.sockets.Check("tcp", address); err != nil {
 		return err
 	}

@@ -11,13 +11,18 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/process/runtimetune"
 	"github.com/musterhq/muster/internal/process/systemd"
 )
 
-// settleTime is the delay after which the agent returns its startup memory to the operating system.
-const settleTime = 5 * time.Second
+const (
+	// settleTime is the delay after which the agent returns its startup memory to the operating system.
+	settleTime = 5 * time.Second
+	// loadTime is how long a booting host waits for the agent's data from the cluster.
+	loadTime = 3 * time.Second
+)
 
 // run runs an agent until a signal stops it. It calls load at the start and, if there is a data
 // directory, for each reload.
@@ -26,7 +31,7 @@ func run(cmd *cobra.Command, load func() (*settings, error)) error {
 	defer stop()
 	cfg, err := loadAndValidate(load)
 	if err != nil {
-		return err
+		return config.Invalid(err)
 	}
 	hangups := make(chan os.Signal, 1)
 	if cfg.dataDir != "" {
@@ -38,6 +43,7 @@ func run(cmd *cobra.Command, load func() (*settings, error)) error {
 		return err
 	}
 	tuneGC(cfg)
+	ready := systemd.Waiting(ctx, log, "waiting for the cluster, to enroll this host")
 	a, err := open(ctx, cfg, log)
 	if err != nil && ctx.Err() != nil {
 		log.Info("stopping", "cause", context.Cause(ctx), "error", err)
@@ -50,7 +56,10 @@ func run(cmd *cobra.Command, load func() (*settings, error)) error {
 		limitMemory(a.budget, 0)
 	}
 	log.Info("agent is ready")
-	systemd.Notify(log, systemd.Ready)
+	if systemd.Booting(ctx) {
+		a.awaitLoaded(ctx)
+	}
+	ready()
 	settled := time.After(settleTime)
 	for {
 		select {
@@ -67,6 +76,17 @@ func run(cmd *cobra.Command, load func() (*settings, error)) error {
 			stop()
 			systemd.Notify(log, systemd.Stopping)
 			return a.close()
+		}
+	}
+}
+
+// awaitLoaded gives the parts a moment to read the cluster, so that the units that start after the
+// agent find current names and files. Meanwhile the agent already answers from its cache.
+func (a *agent) awaitLoaded(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, loadTime)
+	defer cancel()
+	for _, loaded := range a.loaded {
+		for !loaded() && retry.Sleep(ctx, loadTime/100) {
 		}
 	}
 }

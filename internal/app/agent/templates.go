@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 
 	"github.com/musterhq/muster/registrar/template"
 )
@@ -55,6 +56,9 @@ func (p *templatePart) start(ctx context.Context, a *agent) error {
 	a.onStop(func() error { r.Close(); return nil })
 	a.onChange(r.Changed)
 	a.report(func() partStatus { return templateStatus(r.Status()) })
+	a.loaded = append(a.loaded, func() bool {
+		return !slices.ContainsFunc(r.Status(), func(s template.Status) bool { return s.State == "waiting" })
+	})
 	p.replace = func(files []template.File) {
 		if err := errors.Join(r.Update(ctx, files)); err != nil {
 			a.notApplied(err)

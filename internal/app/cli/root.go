@@ -6,9 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"net"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -27,20 +31,21 @@ import (
 	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/internal/process/release"
+	"github.com/musterhq/muster/internal/process/systemd"
 )
 
 // Run executes a command line and returns the exit code: 0 for success, 1 for a failure and 2 for a
 // usage error. An error with an ExitCode method chooses its own code.
 func Run(argv []string) int {
 	root, args := buildCommand(argv)
-	err := unknownSubcommand(root, args)
+	cmd, err := root, unknownSubcommand(root, args)
 	if err == nil {
 		for _, c := range root.Commands() {
 			config.Flags(c)
 		}
 		config.Set(root.PersistentFlags())
 		root.SetArgs(args)
-		err = root.ExecuteContext(context.Background())
+		cmd, err = root.ExecuteContextC(context.Background())
 		if _, _, unknown := root.Find(args); unknown != nil && err != nil {
 			err = config.Usage(err) // unknown command
 		}
@@ -48,15 +53,34 @@ func Run(argv []string) int {
 	if err == nil {
 		return 0
 	}
+	message := redact.AgeKeys(enroll.HideTokens(oneLine(err.Error())))
 	var reported interface{ Reported() bool }
 	if !errors.As(err, &reported) || !reported.Reported() {
-		termescape.Fprintf(os.Stderr, "%s: %s\n", root.Name(), redact.AgeKeys(enroll.HideTokens(oneLine(err.Error()))))
+		termescape.Fprintf(systemd.WithPriorities(os.Stderr), "%s: %s\n", root.Name(), message)
+	}
+	if slices.Contains(unitCommands, cmd.CommandPath()) && systemd.StartFailed(message, needsOperator(err)) {
+		return systemd.ExitConfig
 	}
 	var coded interface{ ExitCode() int }
 	if errors.As(err, &coded) {
 		return coded.ExitCode()
 	}
 	return 1
+}
+
+// unitCommands lists the commands that have systemd units.
+var unitCommands = []string{"muster server", "muster agent", "muster registrar", "muster dns", "muster link", "muster backup run"}
+
+// needsOperator reports whether an error at a daemon's start would recur until someone changes the
+// settings. An address that the host lacks does not count, because the network may still be starting.
+func needsOperator(err error) bool {
+	if e, ok := errors.AsType[*net.OpError](err); ok && e.Op == "listen" {
+		return !errors.Is(e, syscall.EADDRNOTAVAIL)
+	}
+	if r, ok := errors.AsType[*enroll.Refusal](err); ok {
+		return r.Final()
+	}
+	return slices.ContainsFunc([]error{config.ErrInvalid, fs.ErrNotExist, fs.ErrPermission, syscall.EROFS, syscall.EADDRINUSE}, func(target error) bool { return errors.Is(err, target) })
 }
 
 // consulEquivalents maps Consul's subcommands to the corresponding Muster commands.

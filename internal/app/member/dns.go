@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -13,9 +14,12 @@ import (
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/dnsserver"
 	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/internal/process/dnsport"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk/cache"
 )
+
+const defaultZone = "muster.internal."
 
 // dnsPart holds the settings of the member's DNS server.
 type dnsPart struct {
@@ -23,8 +27,8 @@ type dnsPart struct {
 
 	listen, zone      string
 	forward, networks []string
-	// required makes a port conflict fatal. With the default address it is only a warning, so that
-	// several members can run on one machine.
+	// required makes a conflict with another program's port fatal. With the default address it is
+	// only a warning, so that several members can run on one machine.
 	required bool
 }
 
@@ -39,7 +43,22 @@ func (d *dnsPart) validate() error {
 	if _, _, err := net.SplitHostPort(d.listen); err != nil && d.listen != "" {
 		return fmt.Errorf("--dns-listen: %q is not host:port, such as 127.0.0.1:8600", d.listen)
 	}
-	return nil
+	if d.listen == "" || d.zone == "." {
+		return nil
+	}
+	_, _, err := d.parse()
+	return err
+}
+
+// parse returns the resolvers and the trusted networks.
+func (d *dnsPart) parse() (forward []netip.AddrPort, networks []netip.Prefix, err error) {
+	if forward, err = dnsserver.ParseForward(d.forward); err != nil {
+		return nil, nil, fmt.Errorf("--dns-forward: %w", err)
+	}
+	if networks, err = dnsserver.ParseNetworks(d.networks); err != nil {
+		return nil, nil, fmt.Errorf("--dns-networks: %w", err)
+	}
+	return forward, networks, nil
 }
 
 // queryCount returns the number of DNS queries that the member has answered.
@@ -61,47 +80,49 @@ func (d *dnsPart) mount(cfg *server.Config, index *lazyCatalog) error {
 		cfg.Logger.Warn("not starting the DNS server: the root zone is no longer supported as --dns-zone; use a zone such as muster.internal.")
 		return nil
 	}
-	forward, err := dnsserver.ParseForward(d.forward)
+	forward, networks, err := d.parse()
 	if err != nil {
-		return fmt.Errorf("--dns-forward: %w", err)
-	}
-	networks, err := dnsserver.ParseNetworks(d.networks)
-	if err != nil {
-		return fmt.Errorf("--dns-networks: %w", err)
+		return err
 	}
 	dns := dnsserver.Config{
 		Listen: d.listen, Zone: d.zone, Forward: forward, Networks: networks, Logger: cfg.Logger, Registerer: cfg.Registry, Source: index,
 	}
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
-		err := serveDNS(ctx, local, dns, index)
-		if err == nil || d.required || ctx.Err() != nil || errors.Is(err, dnsserver.ErrConfig) {
-			return err
-		}
-		dns.Logger.Warn("cannot start the DNS server; choose another --dns-listen, or set it to an empty string to disable DNS", "error", err)
-		return nil
+		return d.serve(ctx, local, dns)
 	})
 	return nil
 }
 
-// serveDNS serves DNS until ctx is done. It binds the port before it waits for the catalog, so that
-// a port conflict is reported immediately.
-func serveDNS(ctx context.Context, local server.InProcess, cfg dnsserver.Config, index *lazyCatalog) (err error) {
+// serve serves DNS until ctx is done. It binds the port before it waits for the catalog, so that a
+// port conflict is reported immediately.
+func (d *dnsPart) serve(ctx context.Context, local server.InProcess, cfg dnsserver.Config) (err error) {
 	client, err := openLocalClient(ctx, local, access.Part{Name: "dns", Reads: records.Prefix})
 	if err != nil {
 		return err
 	}
 	defer client.Close()
 	cfg.Records = records.NewFollower()
-	s, err := dnsserver.Open(ctx, cfg)
-	if err != nil {
-		return fmt.Errorf("cannot serve DNS on --dns-listen %s: %w", cfg.Listen, err)
+	port := &dnsport.Port{
+		Address: d.listen, Required: d.required, Log: cfg.Logger,
+		Member: true, Forwards: len(d.forward) > 0, Configured: d.zone != defaultZone,
+		Open: func() (func() error, error) {
+			s, err := dnsserver.Open(ctx, cfg)
+			if err != nil {
+				return nil, err
+			}
+			d.index.dns.Store(s)
+			return s.Close, nil
+		},
 	}
-	defer func() { err = errors.Join(err, s.Close()) }()
-	index.dns.Store(s)
-	if index.WaitSynced(ctx) != nil {
+	if err := port.Take(ctx); err != nil {
+		return fmt.Errorf("cannot serve DNS on --dns-listen %s: %w", d.listen, err)
+	}
+	stop := port.Keep(ctx)
+	defer func() { err = errors.Join(err, stop()) }()
+	if d.index.WaitSynced(ctx) != nil {
 		return nil // the member is stopping
 	}
-	pulse.Of(client.Conn()).SetOutage(index.outage)
+	pulse.Of(client.Conn()).SetOutage(d.index.outage)
 	// The catalog already detects when the member is stale, so the feed of DNS records can use a
 	// long ping interval.
 	feed, err := cfg.Records.Follow(context.WithoutCancel(ctx), cache.Config{Client: client, Logger: cfg.Logger, PingInterval: time.Hour})

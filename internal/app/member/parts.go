@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/app/console"
+	"github.com/musterhq/muster/internal/process/dnsport"
 )
 
 // Parts holds the settings of the extensions that a member serves in addition to the core.
@@ -22,7 +23,7 @@ type Parts struct {
 func DefaultParts() Parts {
 	return Parts{
 		suspectTime: 10 * time.Minute,
-		dns:         dnsPart{listen: "127.0.0.1:8600", zone: "muster.internal."},
+		dns:         dnsPart{listen: dnsport.Default, zone: defaultZone},
 		console:     consolePart{mode: console.Auto},
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"gopkg.in/natefinch/lumberjack.v2"
 
 	"github.com/musterhq/muster/internal/base/parse"
+	"github.com/musterhq/muster/internal/process/systemd"
 )
 
 // DefaultLogRotation is etcd's default: start a new file every 100 MB and keep all files.
@@ -118,7 +119,7 @@ func (l Log) OpenOutputs(stderr io.Writer) (io.Writer, error) {
 	// full.
 	var all []io.Writer
 	if slices.ContainsFunc(l.Outputs, isStderr) {
-		all = append(all, stderr)
+		all = append(all, systemd.WithPriorities(stderr))
 	}
 	if slices.Contains(l.Outputs, "stdout") {
 		all = append(all, os.Stdout)

@@ -1,6 +1,6 @@
 // Package systemd implements the systemd service protocols: readiness notification ([Notify]), the
-// watchdog ([Watch]), and keeping listening sockets open across restarts ([Store]). Outside a unit
-// with Type=notify, notifications do nothing.
+// watchdog ([Watch]), slow and failed starts ([Waiting], [StartFailed]), and keeping listening
+// sockets open across restarts ([Store]). Outside a unit with Type=notify, notifications do nothing.
 package systemd
 
 import (
@@ -19,6 +19,13 @@ const (
 
 // Notify sends a state notification to systemd and logs any failure.
 func Notify(log *slog.Logger, state string) {
+	if state == Ready {
+		started.Store(true)
+	}
+	send(log, state)
+}
+
+func send(log *slog.Logger, state string) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
 		log.Warn("cannot notify systemd; it may treat this process as hung", "state", state, "error", err)
 	}

@@ -29,12 +29,13 @@ type Store struct {
 	log       *slog.Logger
 	notify    string              // systemd's socket
 	inherited map[string]*os.File // inherited sockets that have not been claimed yet
+	kept      map[string]string   // the purposes of the other sockets that systemd holds, by name
 	released  time.Time
 }
 
 // Inherit returns a store with the sockets that systemd has passed to this process.
 func Inherit(log *slog.Logger) Store {
-	s := Store{log: log, notify: os.Getenv("NOTIFY_SOCKET"), inherited: map[string]*os.File{}}
+	s := Store{log: log, notify: os.Getenv("NOTIFY_SOCKET"), inherited: map[string]*os.File{}, kept: map[string]string{}}
 	for _, f := range activation.Files(true) {
 		s.inherited[f.Name()] = f
 	}
@@ -48,7 +49,7 @@ func (s *Store) Keeps() bool { return s.notify != "" }
 // identifies the socket across restarts. A socket file gets the given mode.
 func (s *Store) Listen(purpose, network, address string, mode fs.FileMode) (net.Listener, error) {
 	if network != "unix" {
-		return open(s, purpose+" tcp "+address, net.FileListener, func() (net.Listener, error) { return net.Listen(network, address) })
+		return open(s, purpose, "tcp "+address, net.FileListener, func() (net.Listener, error) { return net.Listen(network, address) })
 	}
 	inherit := func(f *os.File) (net.Listener, error) {
 		if _, err := os.Stat(address); err != nil {
@@ -56,17 +57,16 @@ func (s *Store) Listen(purpose, network, address string, mode fs.FileMode) (net.
 		}
 		return net.FileListener(f)
 	}
-	return open(s, purpose+" unix "+address, inherit, func() (net.Listener, error) { return s.listenUnix(address, mode) })
+	return open(s, purpose, "unix "+address, inherit, func() (net.Listener, error) { return s.listenUnix(address, mode) })
 }
 
 // ListenPacket returns a UDP socket.
 func (s *Store) ListenPacket(purpose, network, address string) (net.PacketConn, error) {
-	return open(s, purpose+" udp "+address, net.FilePacketConn, func() (net.PacketConn, error) { return net.ListenPacket(network, address) })
+	return open(s, purpose, "udp "+address, net.FilePacketConn, func() (net.PacketConn, error) { return net.ListenPacket(network, address) })
 }
 
 // Check returns an error if a "tcp", "udp" or "unix" socket cannot be opened at the address. It
-// keeps nothing open. If the process has inherited sockets, it assumes that an address in use
-// belongs to one of them.
+// keeps nothing open. An address may be in use by an inherited socket.
 func (s *Store) Check(network, address string) (err error) {
 	var socket io.Closer
 	if network == "udp" {
@@ -77,18 +77,39 @@ func (s *Store) Check(network, address string) (err error) {
 	switch {
 	case err == nil:
 		return socket.Close()
-	case errors.Is(err, syscall.EADDRINUSE) && len(s.inherited) > 0:
+	case errors.Is(err, syscall.EADDRINUSE) && s.hasInherited(network, address):
 		return nil
 	}
 	return err
 }
 
-func open[T any](s *Store, key string, inherit func(*os.File) (T, error), bind func() (T, error)) (T, error) {
+// hasInherited reports whether an unclaimed socket has the port or the path of the address.
+func (s *Store) hasInherited(network, address string) bool {
+	place := func(address string) string { return address[strings.LastIndexAny(address, ":/")+1:] }
+	for _, f := range s.inherited {
+		var at net.Addr
+		if l, err := net.FileListener(f); err == nil {
+			at = l.Addr()
+			l.Close()
+		} else if c, err := net.FilePacketConn(f); err == nil {
+			at = c.LocalAddr()
+			c.Close()
+		}
+		if at != nil && at.Network() == network && place(at.String()) == place(address) {
+			return true
+		}
+	}
+	return false
+}
+
+func open[T any](s *Store, purpose, address string, inherit func(*os.File) (T, error), bind func() (T, error)) (T, error) {
 	// The name is a hash of the key, because systemd does not allow colons in socket names.
+	key := purpose + " " + address
 	name := fmt.Sprintf("%.12x", sha256.Sum256([]byte(key)))
 	if f := s.inherited[name]; f != nil {
 		if socket, err := inherit(f); err == nil {
 			delete(s.inherited, name)
+			s.kept[name] = purpose
 			return socket, f.Close()
 		}
 		s.release(name)
@@ -104,6 +125,7 @@ func open[T any](s *Store, key string, inherit func(*os.File) (T, error), bind f
 		socket, err = bind()
 	}
 	if err == nil && s.Keeps() {
+		s.kept[name] = purpose
 		if err := deposit(s.notify, name, any(socket).(syscall.Conn)); err != nil {
 			s.log.Warn("cannot pass a socket to systemd; it will not stay open across restarts", "socket", key, "error", err)
 		}
@@ -118,9 +140,30 @@ func (s *Store) ReleaseUnused() {
 	}
 }
 
+// Release makes systemd close its copies of the sockets with the given purpose.
+func (s *Store) Release(purpose string) {
+	for name := range s.kept {
+		if s.kept[name] == purpose {
+			s.release(name)
+		}
+	}
+}
+
+// ReleaseAll makes systemd close all sockets, so that clients are refused instead of waiting for a
+// process that cannot start.
+func (s *Store) ReleaseAll() {
+	s.ReleaseUnused()
+	for name := range s.kept {
+		s.release(name)
+	}
+}
+
 func (s *Store) release(name string) {
-	s.inherited[name].Close()
+	if f := s.inherited[name]; f != nil {
+		f.Close()
+	}
 	delete(s.inherited, name)
+	delete(s.kept, name)
 	s.released = time.Now()
 	Notify(s.log, "FDSTOREREMOVE=1\nFDNAME="+name)
 }

@@ -109,7 +109,7 @@ func (s supervised) awaitNotify(t *testing.T, want string) {
 		if got == want {
 			return
 		}
-		if err != nil || got != "WATCHDOG=1" && !strings.HasPrefix(got, "FDSTORE=1\n") {
+		if err != nil || got != "WATCHDOG=1" && !strings.HasPrefix(got, "FDSTORE=1\n") && !strings.HasPrefix(got, "STATUS=") {
 			t.Fatalf("got notification %q, %v; want %q; process output:\n%s", got, err, want, tail(s.Log()))
 		}
 	}

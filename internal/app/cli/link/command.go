@@ -131,6 +131,7 @@ func (o *options) run(ctx context.Context) error {
 		}
 		defer func() { _ = stop() }() // it can fail only to close a connection
 	}
+	ready := systemd.Waiting(ctx, log, "waiting for the clusters")
 	for _, s := range []*side{&o.local, &o.from} {
 		if err := s.open(ctx, o.linkName, o.shared.DC, certificates, log); ctx.Err() != nil {
 			return nil //nolint:nilerr // a signal ended the wait for the cluster
@@ -145,7 +146,7 @@ func (o *options) run(ctx context.Context) error {
 	for i := range copies {
 		copies[i].Source, copies[i].Expiry = source, func() time.Time { return firstExpiry(certificates) }
 	}
-	return o.replicate(ctx, copies)
+	return o.replicate(ctx, copies, ready)
 }
 
 // firstExpiry returns when the first certificate expires, or the zero time if there is none.
@@ -158,8 +159,9 @@ func firstExpiry(c *certmetric.Collector) (first time.Time) {
 	return first
 }
 
-// replicate runs all replicators until ctx is done or one of them stops.
-func (o *options) replicate(ctx context.Context, copies []link.Config) error {
+// replicate runs all replicators until ctx is done or one of them stops. It calls ready once it has
+// reached the local cluster.
+func (o *options) replicate(ctx context.Context, copies []link.Config, ready func()) error {
 	own, err := o.local.config()
 	if err != nil {
 		return err
@@ -171,7 +173,7 @@ func (o *options) replicate(ctx context.Context, copies []link.Config) error {
 	}
 	defer client.Close()
 	log := o.shared.Logger
-	systemd.Notify(log, systemd.Ready)
+	ready()
 	defer systemd.Notify(log, systemd.Stopping)
 
 	ctx, cancel := context.WithCancel(ctx)

@@ -153,7 +153,7 @@ In a secure cluster, the registrar enrolls with a token for an agent, and renews
 			}
 			cfg, err := read()
 			if err != nil {
-				return err
+				return config.Invalid(err)
 			}
 			store.agent.Config = cfg
 			return serve(cmd.Context(), service{cfg: store.agent, reload: read, logger: logger})

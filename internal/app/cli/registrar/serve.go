@@ -39,6 +39,10 @@ func serve(ctx context.Context, s service) error {
 	var cmd *child
 	enrolling, stop := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
+	ready := func() {} // a wrapped command reports its own readiness
+	if len(s.command) == 0 {
+		ready = systemd.Waiting(enrolling, s.logger, "waiting for the cluster, to enroll this host")
+	}
 	reg, closeAgent, err := agent.OpenRegistrar(enrolling, s.cfg, s.logger, func(url string) (err error) {
 		// start the command first, so that nothing is registered if it fails
 		if len(s.command) > 0 {
@@ -54,9 +58,7 @@ func serve(ctx context.Context, s service) error {
 	}
 	// ignore the error: only the wrapped command determines the exit code
 	defer func() { _ = closeAgent() }()
-	if cmd == nil { // a wrapped command reports its own readiness
-		systemd.Notify(s.logger, systemd.Ready)
-	}
+	ready()
 
 	l := shutdown{reg: reg, cmd: cmd, signals: signals, logger: s.logger, timeout: s.cfg.Drain.Timeout}
 	for {

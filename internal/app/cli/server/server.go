@@ -13,6 +13,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -86,20 +87,8 @@ Flags override the environment, and the environment overrides the file.`,
 	help.Group(cmd, "Discovery of the initial members", "discovery-srv* discovery-token discovery-endpoints discovery-*")
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return config.Usage(err) })
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		warnings, err := flags.Resolve(os.Environ())
+		warnings, err := resolve(&cfg, &parts, flags, os.Environ())
 		if err != nil {
-			return config.Usage(err)
-		}
-		if flags.Given("dns-listen") {
-			parts.RequireDNS()
-		}
-		if AsEtcd(os.Args[0]) {
-			warnings = append(warnings, applyEtcdDefaults(&cfg, flags)...)
-		}
-		if err := cfg.Prepare(); err != nil {
-			return config.Usage(err)
-		}
-		if err := errors.Join(cfg.Validate(), parts.Validate()); err != nil {
 			return config.Usage(err)
 		}
 		logs, err := cfg.OpenLog()
@@ -131,7 +120,26 @@ Flags override the environment, and the environment overrides the file.`,
 		}
 		return run(cmd.Context(), cfg, &parts)
 	}
+	cmd.AddCommand(validateCommand())
 	return cmd
+}
+
+// resolve completes the settings from the environment, the configuration file and the data
+// directory, and checks them. It changes no file.
+func resolve(cfg *server.Config, parts *member.Parts, flags *server.Flags, environ []string) (warnings []string, err error) {
+	if warnings, err = flags.Resolve(environ); err != nil {
+		return nil, err
+	}
+	if flags.Given("dns-listen") {
+		parts.RequireDNS()
+	}
+	if AsEtcd(os.Args[0]) {
+		warnings = append(warnings, applyEtcdDefaults(cfg, flags)...)
+	}
+	if err := cfg.Prepare(); err != nil {
+		return nil, err
+	}
+	return warnings, errors.Join(cfg.Validate(), parts.Validate())
 }
 
 // addFlags defines all flags of a member on fs.
@@ -197,6 +205,15 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan
 		err error
 	}
 	results := make(chan result, 1)
+	// The watchdog begins with the report of readiness, which may come before the member has opened.
+	var running atomic.Pointer[server.Server]
+	go systemd.Watch(opening, cfg.Logger, func(ctx context.Context) error {
+		if s := running.Load(); s != nil {
+			return s.Alive(ctx)
+		}
+		return nil
+	})
+	reportReady := systemd.Waiting(opening, cfg.Logger, "not serving yet: loading its data, or waiting for a majority of the members")
 	go func() {
 		s, err := server.Open(opening, cfg)
 		results <- result{s, err}
@@ -228,18 +245,18 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan
 		return nil, r.err
 	}
 
+	running.Store(r.s)
 	ready := r.s.Ready()
 	for serving := true; serving; {
 		select {
 		case <-ready:
-			systemd.Notify(cfg.Logger, systemd.Ready)
+			reportReady()
 			p.Announce(cfg.Logger, r.s.HTTPURLs())
 			if founded, adminProfile := r.s.Founded(); founded {
 				printNextSteps(os.Stdout, adminProfile)
 			}
 			ready = nil
 			load.Start()
-			go systemd.Watch(opening, cfg.Logger, r.s.Alive)
 			continue
 		case sig = <-signals:
 			cfg.Logger.Info("received signal; shutting down", "signal", sig.String())

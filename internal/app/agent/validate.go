@@ -1,0 +1,124 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registrar/source"
+	"github.com/musterhq/muster/registrar/template"
+	"github.com/musterhq/muster/sdk"
+)
+
+func validateCommand() *cobra.Command {
+	commandLine := assignments{}
+	cmd := &cobra.Command{
+		Use:   "validate [FILE]",
+		Short: "Check the agent's settings without starting it",
+		Long: `Check the settings, service files and templates, and exit with 1 if any is invalid. The command changes nothing,
+does not connect to the cluster, and can run beside the agent. It accepts the flags and variables of 'muster agent'.
+
+Without a file or flags, it checks ` + systemConfig + ` as the packaged unit would read it. Run it as the agent's
+user, so that it also finds files that the agent may not read.`,
+		Example: "  sudo -u muster muster agent validate\n  muster agent validate agent.yaml",
+		Args:    cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args)+len(commandLine) == 0 && config.Getenv(variableOf("config")) == "" {
+				args = []string{systemConfig}
+			}
+			if len(args) > 0 {
+				commandLine["config"] = assignment{"FILE", args}
+			}
+			c, err := loader(commandLine)()
+			if err != nil {
+				return err
+			}
+			if !c.schema.flags.Changed("data-dir") && strings.HasPrefix(c.file, "/etc/muster/") {
+				c.dataDir = systemDataDir
+			}
+			if err := c.validate(); err != nil {
+				return err
+			}
+			if c.enroll.stored == nil {
+				_, err = c.access.Config()
+			}
+			if err := errors.Join(err, c.checkFiles(), c.checkAddresses(), c.log.CheckOutputs()); err != nil {
+				return err
+			}
+			if err := c.checkDefinitions(cmd.Context()); err != nil {
+				return fmt.Errorf("the agent would start without these: %w", err)
+			}
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), strings.TrimPrefix(c.file+": the settings are valid", ": "))
+			return err
+		},
+	}
+	addSettingFlags(cmd, commandLine)
+	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = true })
+	return cmd
+}
+
+// checkAddresses returns an error for each address on which this host cannot listen. It ignores the
+// ports, which a running agent has.
+func (c *settings) checkAddresses() error {
+	var errs []error
+	for _, l := range c.addresses() {
+		if network, rest := splitAddress(l.Address); network == "tcp" {
+			errs = append(errs, config.CheckListen(l.Flag, rest))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// checkDefinitions returns the errors of the templates and service files, each of which stops only
+// itself.
+func (c *settings) checkDefinitions(ctx context.Context) error {
+	var errs []error
+	var services registrar.Config
+	for _, p := range c.parts {
+		switch p := p.(type) {
+		case *registrarPart:
+			services = p.cfg
+		case *dirPart:
+			if p.path != "" {
+				errs = append(errs, checkServiceFiles(ctx, p.path, services))
+			}
+		case *templatePart:
+			errs = append(errs, template.Validate(p.files))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// checkServiceFiles loads a directory into a registrar that reaches no cluster and runs no check.
+func checkServiceFiles(ctx context.Context, dir string, cfg registrar.Config) error {
+	offline := func(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed }
+	client, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{registrar.DefaultEndpoint}, Dial: offline, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	cfg.Lease.File, cfg.Node.Addr = "", "127.0.0.1"
+	r, err := registrar.Open(ctx, cfg, registrar.Options{
+		Store: registrar.NewStore(client),
+		Probe: func(context.Context, discovery.Check) probe.Result { return probe.Result{Undecided: true} },
+	})
+	if err != nil {
+		return err
+	}
+	defer r.Abandon()
+	var errs []error
+	for _, problem := range source.OpenDir(dir, r, slog.New(slog.DiscardHandler)).Problems() {
+		errs = append(errs, errors.New(problem))
+	}
+	return errors.Join(errs...)
+}

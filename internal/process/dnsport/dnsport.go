@@ -1,0 +1,186 @@
+// Package dnsport decides which of a host's Muster processes serves DNS on the default address.
+//
+// A member and an agent both want that address, and their answers can differ. So that the order of
+// their starts does not matter, it belongs to the running process with the highest rank. The holder
+// listens on a Unix socket, where it exchanges ranks with a process that finds the address in use,
+// and gives way to a higher one. The others try again every second.
+package dnsport
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"slices"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/musterhq/muster/internal/base/retry"
+)
+
+// Default is the default address of a DNS server.
+const Default = "127.0.0.1:8600"
+
+const (
+	pollInterval = time.Second
+	// handoverTime is how long the holder, and systemd on its behalf, may take to close the sockets.
+	handoverTime = 3 * time.Second
+)
+
+// covering lists the other addresses that cannot be bound beside Default.
+var covering = []string{"localhost:8600", "0.0.0.0:8600", "[::]:8600", ":8600"}
+
+// errOutranked means that another Muster process has the address and keeps it.
+var errOutranked = errors.New("another Muster process on this host serves DNS at this address")
+
+// A Port is a process's claim to a DNS address. Only Err is safe for concurrent use.
+type Port struct {
+	Address string
+	// Required makes it an error if the address is in use, unless the holder has a higher rank.
+	Required bool
+	// Forwards, Configured and Member raise the rank, in falling order of weight. Configured means
+	// that the operator has changed the DNS settings, which Required implies.
+	Forwards, Configured, Member bool
+	// Open starts the DNS server, and returns the function that stops it.
+	Open func() (stop func() error, err error)
+	// Release, if set, is called after the server has stopped to give way.
+	Release func()
+	Log     *slog.Logger
+
+	stop   func() error // nil unless the server runs
+	rivals net.Listener // nil unless the server runs and other processes can ask for its address
+	err    atomic.Pointer[error]
+}
+
+// rank puts first a server that other hosts can reach, and then one that the host may need for all
+// its lookups. Each rank is one byte on the wire, and later releases must keep these values.
+func (p *Port) rank() (rank byte) {
+	for _, counts := range []bool{p.Address != Default, p.Forwards, p.Configured || p.Required, p.Member} {
+		if rank *= 2; counts {
+			rank++
+		}
+	}
+	return rank
+}
+
+func isShared(address string) bool { return address == Default || slices.Contains(covering, address) }
+
+// IsHeld reports whether another Muster process has the address, and would share it by rank.
+func IsHeld(ctx context.Context, address string) bool {
+	if !isShared(address) {
+		return false
+	}
+	_, answered := ask(ctx, 0)
+	return answered
+}
+
+// Err returns why the server does not run, or nil if it does.
+func (p *Port) Err() error { return *p.err.Load() }
+
+// Take starts the server if it can have the address. It returns an error only if the process should
+// fail.
+func (p *Port) Take(ctx context.Context) error {
+	err := p.try(ctx)
+	// The holder may be restarting, while systemd keeps its sockets.
+	if isShared(p.Address) && (p.Required || p.Forwards || p.Configured) {
+		err = whileInUse(ctx, err, func() error { return p.try(ctx) })
+	}
+	switch _, isNetwork := errors.AsType[*net.OpError](err); {
+	case err == nil:
+	case errors.Is(err, errOutranked) && p.Address == Default:
+		p.Log.Info("not serving DNS", "address", p.Address, "reason", err)
+	case isNetwork && !p.Required:
+		p.Log.Warn("cannot start the DNS server; choose another --dns-listen, or set it to an empty string to disable DNS", "error", err)
+	default:
+		return err
+	}
+	return nil
+}
+
+func inUse(err error) bool { return errors.Is(err, syscall.EADDRINUSE) }
+
+// whileInUse repeats an attempt that has failed with err for as long as a handover may take.
+func whileInUse(ctx context.Context, err error, attempt func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, handoverTime)
+	defer cancel()
+	for inUse(err) && retry.Sleep(ctx, 20*time.Millisecond) {
+		err = attempt()
+	}
+	return err
+}
+
+// try starts the server, after asking the holder of the address to give way if necessary.
+func (p *Port) try(ctx context.Context) (err error) {
+	defer p.err.Store(&err)
+	if err = p.open(); inUse(err) && isShared(p.Address) {
+		switch holder, answered := ask(ctx, p.rank()); {
+		case answered && holder > p.rank():
+			err = errOutranked
+		case answered && holder < p.rank():
+			err = whileInUse(ctx, err, p.open)
+		}
+	}
+	return err
+}
+
+func (p *Port) open() error {
+	stop, err := p.Open()
+	if err != nil {
+		return err
+	}
+	if p.stop = stop; isShared(p.Address) {
+		p.rivals = listen()
+	}
+	return nil
+}
+
+// Keep gives the address to processes with a higher rank, and takes it when it is free. It returns
+// the function that ends this and stops the server.
+func (p *Port) Keep(ctx context.Context) (stop func() error) {
+	ctx, cancel := context.WithCancel(ctx)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for isShared(p.Address) && ctx.Err() == nil {
+			switch {
+			case p.stop == nil:
+				if retry.Sleep(ctx, pollInterval) && p.try(ctx) == nil {
+					p.Log.Info("took over the DNS address", "address", p.Address)
+				}
+			case p.rivals != nil && awaitHigher(ctx, p.rivals, p.rank()):
+				p.giveWay()
+			default:
+				return
+			}
+		}
+	}()
+	return func() error {
+		cancel()
+		<-done
+		return p.Close()
+	}
+}
+
+func (p *Port) giveWay() {
+	p.err.Store(&errOutranked)
+	p.Log.Info("leaving DNS to another Muster process on this host", "address", p.Address)
+	if err := p.Close(); err != nil {
+		p.Log.Warn("cannot stop the DNS server", "error", err)
+	}
+	if p.Release != nil {
+		p.Release()
+	}
+}
+
+// Close stops the server, if it runs. After Keep, call the function that Keep returns instead.
+func (p *Port) Close() (err error) {
+	if p.rivals != nil {
+		p.rivals.Close() // first, so that the next holder can listen
+	}
+	if p.stop != nil {
+		err = p.stop()
+	}
+	p.stop, p.rivals = nil, nil
+	return err
+}

@@ -1,0 +1,3 @@
+package systemd
+
+type PriorityWriter = priorityWriter

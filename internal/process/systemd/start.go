@@ -1,0 +1,79 @@
+package systemd
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/internal/base/retry"
+)
+
+// ExitConfig is the exit code after which the packaged units do not restart a process. It is
+// EX_CONFIG of sysexits.h. The code of a usage error would not do, because a panic has it too.
+const ExitConfig = 78
+
+// bootPatience is how long a process that waits for its cluster may hold up the boot.
+const bootPatience = 5 * time.Second
+
+// started records that the process has reported that it is ready.
+var started atomic.Bool
+
+func supervised() bool { return os.Getenv("NOTIFY_SOCKET") != "" }
+
+// Booting reports whether systemd runs this process as part of the host's boot.
+func Booting(ctx context.Context) bool {
+	if !supervised() {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	query := exec.CommandContext(ctx, "systemctl", "is-system-running")
+	query.Env = []string{}     // with NOTIFY_SOCKET, systemctl would send notifications of its own
+	state, _ := query.Output() // the command fails in every state but "running"
+	return string(state) == "starting\n" || string(state) == "initializing\n"
+}
+
+// Waiting is called before a start that may have to wait for the cluster, and returns the function
+// that reports readiness. If the wait is long, 'systemctl status' shows the reason.
+//
+// A host must finish booting without its cluster, so during the boot a long wait counts as ready.
+// At other times it does not, because a rolling restart must stop at a member that does not return.
+func Waiting(ctx context.Context, log *slog.Logger, reason string) (ready func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	var announced bool
+	wg.Go(func() {
+		if !supervised() || !retry.Sleep(ctx, bootPatience) {
+			return
+		}
+		send(log, "STATUS="+reason)
+		if Booting(ctx) {
+			log.Warn("letting the boot continue", "reason", reason)
+			send(log, Ready)
+		}
+		announced = true
+	})
+	return func() {
+		cancel()
+		if wg.Wait(); announced {
+			send(log, "STATUS=")
+		}
+		Notify(log, Ready)
+	}
+}
+
+// StartFailed shows why the process is about to exit in 'systemctl status', and reports whether it
+// should exit with [ExitConfig]. That is so if it never became ready and the cause is permanent.
+// During the boot no cause is permanent, because a later unit may still provide a file.
+func StartFailed(reason string, permanent bool) bool {
+	if !supervised() || started.Load() {
+		return false
+	}
+	send(slog.New(slog.DiscardHandler), "STATUS="+strings.ToValidUTF8(reason[:min(len(reason), 1000)], ""))
+	return permanent && !Booting(context.Background())
+}

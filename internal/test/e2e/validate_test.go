@@ -1,0 +1,47 @@
+package e2e
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestValidateFindsWhatWouldStopAStartAndChangesNothing(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ command, settings, want string }{
+		{"agent", "services: [{name: web, checks: [{ttl: 1s}]}]\nservices-dir: DIR/good\nhttp-listen: 127.0.0.1:1", ""},
+		{"agent", "log-levl: info", "log-levl"},
+		{"agent", "services: [{name: web, ports: {http: 99999}}]", "99999"},
+		{"agent", "metrics-listen: 192.0.2.1:8522", "this host's addresses"},
+		{"agent", "dns-listen: 8600", "--dns-listen"},
+		{"agent", "cacert: DIR/missing", "missing"},
+		{"agent", "enroll-file: DIR/missing", "missing"},
+		{"agent", "log: {outputs: [DIR/missing/log]}", "missing"},
+		{"agent", "services-dir: DIR/bad", "would start without these"},
+		{"agent", "templates: [{contents: '{{nope}}', dest: out}]", "nope"},
+		{"server", "MUSTER_INIT=127.0.0.1\nMUSTER_NAME='m1'", ""},
+		{"server", "MUSTER_NAEM=m1", "MUSTER_NAEM"},
+		{"server", "MUSTER_NAME m1", "systemd ignores"},
+		{"server", "MUSTER_DNS_FORWARD=example", "--dns-forward"},
+		{"server", "MUSTER_INIT=192.0.2.1", "192.0.2.1"},
+		{"server", "MUSTER_ENROLL_TOKEN=MEMBER_TOKEN", "token"},
+		{"server", "MUSTER_LISTEN_CLIENT_URLS=https://127.0.0.1:2379\nMUSTER_CERT_FILE=DIR/missing\nMUSTER_KEY_FILE=DIR/key", "missing"},
+	} {
+		dir := t.TempDir()
+		for name, text := range map[string]string{"settings": c.settings, "good/db.yaml": "name: db", "bad/db.yaml": "nmae: db"} {
+			path := filepath.Join(dir, name)
+			os.MkdirAll(filepath.Dir(path), 0o700)
+			if err := os.WriteFile(path, []byte(strings.ReplaceAll(text, "DIR", dir)), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		r := runProgram(t, []string{"MUSTER_DATA_DIR=" + dir + "/data"}, "", muster, c.command, "validate", dir+"/settings")
+		if valid := r.code == 0 && strings.Contains(r.stdout, "are valid"); valid != (c.want == "") || !valid && (r.code != 1 || !strings.Contains(r.stderr, c.want)) {
+			t.Errorf("%s with %q: got %+v, want %q", c.command, c.settings, r, c.want)
+		}
+		if entries, _ := os.ReadDir(dir); len(entries) != 3 {
+			t.Errorf("%s with %q left %v", c.command, c.settings, entries)
+		}
+	}
+}

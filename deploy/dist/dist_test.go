@@ -148,6 +148,8 @@ rm -f "$root/var/lib/man-db/auto-update" # indexing all manual pages takes 20 s
 install_() { chroot "$root" dpkg -i "$1"; }
 upgrade() { install_ "$1"; }
 remove() { chroot "$root" dpkg -r muster; }`+lifecycleScript+`
+test -z "$(chroot "$root" dpkg-query -W -f '${Conffiles}' muster)" # an upgrade would ask about these
+touch "$root"/etc/muster/{agent.token,backup.env,link-us.env}
 chroot "$root" dpkg -P muster
 test ! -e "$root/var/lib/muster"
 test ! -e "$root/etc/muster"

@@ -22,16 +22,29 @@ contents:
     dst: /usr
     type: tree
     expand: true
+  # dpkg would stop an upgrade to ask about a listed file that the operator has edited, so
+  # scripts/postinstall creates the settings instead. RPM and apk do not ask, and would move away a
+  # file that is no longer listed.
   - src: ../systemd/server.env
     dst: /etc/muster/server.env
     type: config|noreplace
     file_info: {mode: 0640, group: muster}
+    packager: rpm
   - src: ../systemd/dns.env
     dst: /etc/muster/dns.env
     type: config|noreplace
     file_info: {mode: 0640, group: muster}
-  # /etc/muster/agent.yaml is not listed, because dpkg would prompt about an operator's own file.
-  # scripts/postinstall creates it.
+    packager: rpm
+  - src: ../systemd/server.env
+    dst: /etc/muster/server.env
+    type: config|noreplace
+    file_info: {mode: 0640, group: muster}
+    packager: apk
+  - src: ../systemd/dns.env
+    dst: /etc/muster/dns.env
+    type: config|noreplace
+    file_info: {mode: 0640, group: muster}
+    packager: apk
   - dst: /etc/muster
     type: dir
     file_info: {mode: 0750, group: muster}

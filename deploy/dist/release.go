@@ -100,6 +100,8 @@ var services = map[string]string{
 	"lib/tmpfiles.d/muster.conf":                    "../systemd/tmpfiles.d/muster.conf",
 	"share/muster/agent.yaml":                       "../systemd/agent.yaml",
 	"share/muster/backup.env":                       "../systemd/backup.env",
+	"share/muster/dns.env":                          "../systemd/dns.env",
+	"share/muster/server.env":                       "../systemd/server.env",
 	"share/muster/link.env":                         "../systemd/link.env",
 }
 

@@ -68,7 +68,7 @@ test-sim:
 
 # The race detector has nothing to check in packages that only drive other processes, or whose
 # tests run the code on one goroutine. Remove a package from SEQUENTIAL when that changes.
-EXTERNAL   = docs internal/app/cli/registrar internal/test/(e2e|chaos|backupchaos|platform|incidents|differential|consuldiff|ecosystem|agent)
+EXTERNAL   = docs internal/app/cli/registrar internal/test/(e2e|chaos|backupchaos|platform|incidents|hosts|differential|consuldiff|ecosystem|agent)
 SEQUENTIAL = core/(auth|lease|machine|membership|replica|simtest|spec|wal) internal/(app/console|base/interval|files/yamlfile)
 CONCURRENT = $(shell $(GO) list $(PKGS) | grep -vx github.com/musterhq/muster | $(call except,$(EXTERNAL) $(SEQUENTIAL)))
 # These packages take most of the race run's time. PART, from 0 to 4, selects one column of them.
@@ -394,6 +394,12 @@ CLEAN := $(BIN)/clean-root
 dist-test: dist $(PREVIOUS) ## Install, upgrade and remove the packages in a clean root; needs root and debootstrap
 	test -e $(CLEAN)/etc/os-release || { rm -rf $(CLEAN); debootstrap --variant=minbase stable $(CLEAN) $$(apt-get indextargets --format '$$(REPO_URI)' | head -1); }
 	$(DIST) test -count=1 -v . -args -older=$(CURDIR)/$(PREVIOUS) -root=$(CURDIR)/$(CLEAN)
+
+host-test: $(PREVIOUS) ## Follow the guides on booted Debian hosts, with reboots and kills; needs root (ONLY=regexp)
+	.ci/install hosts
+	$(MAKE) dist ARCHES=$$($(GO) env GOARCH) LAPTOPS=
+	PATH=$$PATH:/usr/sbin MUSTER_E2E_BINARY=$(CURDIR)/$(BIN)/muster $(GO) test ./internal/test/hosts -run '$(ONLY)' -v -count=1 -timeout 30m -parallel 3 -args \
+	  -root=$(CURDIR)/$(BIN)/host-root -dist=$(CURDIR)/dist -previous=$(CURDIR)/$(PREVIOUS)
 
 chart-test: build ## Render and validate the Helm chart, and run its pods as processes; needs root
 	cd deploy/kubernetes/test && $(GO) test -count=1 -v . -args -muster=$(CURDIR)/$(BIN)/muster

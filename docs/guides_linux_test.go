@@ -31,7 +31,7 @@ func preparation(t *testing.T, page string) (commands string) {
 
 // guidesNotRun holds the reason for each guide that TestGuidesWorkOnAUsedCluster leaves out.
 var guidesNotRun = map[string]string{
-	"guides/containers.md": "its examples need a container engine or Kubernetes, which the fixture lacks",
+	"guides/containers.md": "'make host-test' runs it on the fixture, and 'make chart-test' its pod",
 	"guides/go.md":         "TestTheGoProgramsRunInAnotherModule runs it on the fixture",
 }
 

@@ -125,8 +125,9 @@ var layers = []rule{
 		"internal/app/member/folderapi", "core/access core/mvcc core/server sdk internal/app/inspect/... internal/app/keysync",
 		"the console's routes only run keysync as their caller",
 	},
+	{"internal/app/member/rendezvous", "core/...", "the rendezvous only decides how a member starts"},
 	{
-		"internal/app/member", "core/... internal/app/member/folderapi internal/app/console internal/app/inspect/... internal/app/member/hub" + clientLibraries,
+		"internal/app/member", "core/... internal/app/member/rendezvous internal/app/member/folderapi internal/app/console internal/app/inspect/... internal/app/member/hub" + clientLibraries,
 		"a member mounts extensions on the core and knows neither the agent nor commands",
 	},
 	{"internal/app/agent/tcpproxy", "", "the TCP proxy only moves bytes"},

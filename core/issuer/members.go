@@ -194,7 +194,36 @@ func (i *Issuer) revokeMember(ctx context.Context, by access.Caller, id *enroll.
 	if !i.node.View().Auth.Admits(id.User(), id.Key) {
 		return nil
 	}
+	// The administrator's key is on the member's disk too, and would outlast a rotation of the CAs.
+	admin := i.node.View().Auth.Identity(enroll.User(enroll.Client, AdminOf(id.Name)))
+	if admin != nil && admin.Token == "" && admin.Revoked == 0 {
+		if err := i.propose(ctx, asRoot, &auth.Change{Revoke: admin.User()}); err != nil {
+			return err
+		}
+	}
 	return i.propose(ctx, by, &auth.Change{Revoke: id.User()})
+}
+
+// asRoot is the caller of the changes for which [self] lacks the permission.
+var asRoot = access.Caller{User: auth.Root}
+
+// AdminOf returns the name of a member's own administrator, which is revoked with the member.
+func AdminOf(member string) string { return "admin-on-" + member }
+
+// memberTokenTTL is enough for a machine that asks for its token itself.
+const memberTokenTTL = 5 * time.Minute
+
+// MemberToken returns a token with which one machine can enroll as the named member.
+func (i *Issuer) MemberToken(ctx context.Context, name string) (string, error) {
+	if err := i.catchUp(ctx); err != nil {
+		return "", err
+	}
+	v := i.node.View()
+	if v.Auth.Trust() == nil {
+		return "", ErrNotSetUp
+	}
+	r, err := i.createToken(access.With(ctx, asRoot), v, enroll.TokenRequest{Kind: enroll.Member, Name: name, Uses: 1, TTL: memberTokenTTL})
+	return r.Token, err
 }
 
 // Replacing records that the machine of the dead member with this name still has the CA keys. The

@@ -41,6 +41,11 @@ type Config struct {
 	// is false, the member may bootstrap one. With JoinPeers, InitialCluster lists only this
 	// member. See core/node/join.
 	JoinPeers []string
+	// JoinOthers lists further peer URLs, at which there may be no member. They are queried if
+	// JoinPeers leads to no cluster.
+	JoinOthers []string
+	// JoinExpect is how many members, including this one, must respond before it bootstraps.
+	JoinExpect int
 	// Admits makes this member accept join requests from members that use JoinPeers. The peer port
 	// must then require authentication, either by certificate or by a token listed in Tokens.
 	Admits bool
@@ -192,7 +197,7 @@ func (c *Config) joinConfig() *join.Config {
 	return &join.Config{
 		Name: c.Name, Dir: c.Dir, FS: c.FS, InitialCluster: c.InitialCluster, Join: c.Join, JoinPeers: c.JoinPeers, Visitor: c.Visitor, SeekOnce: c.SeekOnce,
 		WaitsFor: c.WaitsFor, Ask: c.Ask, Introduce: c.Introduce, PeerListeners: c.PeerListeners, Tokens: c.Tokens, Speaks: c.Machine.Speaks,
-		RequestTimeout: c.RequestTimeout, Logger: c.Logger,
+		JoinOthers: c.JoinOthers, JoinExpect: c.JoinExpect, RequestTimeout: c.RequestTimeout, Logger: c.Logger,
 	}
 }
 

@@ -99,6 +99,9 @@ func (s *Server) openClientPort(password string) {
 	if s.cfg.managed.saved != nil {
 		s.wg.Go(s.keepPeers)
 	}
+	if s.cfg.OwnAdminProfile {
+		s.wg.Go(s.keepOwnAdminProfile)
+	}
 	close(s.clientsServed)
 }
 

@@ -63,6 +63,9 @@ type Config struct {
 	AdminProfile string
 	// NewAdminProfile replaces the administrator's key, unless AdminProfile still works.
 	NewAdminProfile bool
+	// OwnAdminProfile makes AdminProfile the profile of an administrator that belongs to this
+	// member. The member creates and renews it, and it ends when the member is removed.
+	OwnAdminProfile bool
 	// AllowInsecure permits listeners without TLS on addresses other than loopback.
 	AllowInsecure                            bool
 	InitialCluster                           string // name=url,name=url…; default: only this member
@@ -70,6 +73,9 @@ type Config struct {
 	// Join lists the peer URLs of existing members. This member contacts them to join their
 	// cluster.
 	Join []string
+	// JoinOthers and JoinExpect describe the members that Join omits; see node.Config.
+	JoinOthers []string
+	JoinExpect int
 	// ForceNewCluster turns this member into a new single-member cluster, keeping the member's
 	// data. It takes effect only once, even if it is still set at later starts.
 	ForceNewCluster bool

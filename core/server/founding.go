@@ -31,8 +31,10 @@ func (s *Server) finishFounding(password string) error {
 	if s.cfg.recordsAutoCompaction() {
 		s.recordAutoCompaction(s.ctx)
 	}
-	if err := s.writeAdminProfile(); err != nil {
-		return err
+	if !s.cfg.OwnAdminProfile {
+		if err := s.writeAdminProfile(); err != nil {
+			return err
+		}
 	}
 	if err := s.ctx.Err(); err != nil {
 		return err

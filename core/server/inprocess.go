@@ -70,6 +70,14 @@ func (p InProcess) WaitReadable(ctx context.Context) (current time.Time, _ error
 	return p.insight.server.node.WaitReadable(ctx)
 }
 
+// ClusterID returns the ID of the member's cluster.
+func (p InProcess) ClusterID() uint64 { return p.insight.server.node.ClusterID() }
+
+// MemberToken returns a short-lived enrollment token for the member with the given name.
+func (p InProcess) MemberToken(ctx context.Context, name string) (string, error) {
+	return p.insight.server.issuer.MemberToken(ctx, name)
+}
+
 // Serving signals that the mounted component is serving. Before the member reports readiness, it
 // waits for this signal, up to a time limit.
 func (p InProcess) Serving() { p.serving() }

@@ -19,13 +19,15 @@ import (
 func (c *Config) addJoinFlags(fs *pflag.FlagSet) {
 	fs.Var(List(&c.Join, "urls"), "join", "peer URLs of the cluster to join. The member adds itself, or replaces its old entry if it lost its data, and becomes a voter once it has caught up. "+
 		"All members may share one list, including their own URLs; the first member in the list bootstraps the cluster once all members are running")
+	fs.Var(List(&c.JoinOthers, "urls"), "join-others", "peer URLs at which further members may run, which are asked if --join leads to no cluster; unlike those in --join, they need not respond")
+	fs.IntVar(&c.JoinExpect, "join-expect", c.JoinExpect, "bootstrap only once this `number` of members in --join and --join-others, including this one, have responded that they have no data")
 	fs.StringVar(&c.JoinTokenFile, "join-token-file", c.JoinTokenFile, "file with secrets shared by all members, one per line; this member authenticates with the first secret and accepts any of them. "+
 		"Without this flag or --peer-client-cert-auth, only members on this machine can use --join")
 }
 
 func (c *Config) validateJoin() (errs []error) {
 	if c.JoinTokenFile != "" {
-		if _, err := c.joinTokens(); err != nil {
+		if _, err := c.JoinTokens(); err != nil {
 			errs = append(errs, err)
 		}
 	}
@@ -40,11 +42,16 @@ func (c *Config) validateJoin() (errs []error) {
 			errs = append(errs, fmt.Errorf("--join: %w", err))
 		}
 	}
+	for _, u := range c.JoinOthers {
+		if err := checkURL(u, false); err != nil {
+			errs = append(errs, fmt.Errorf("--join-others: %w", err))
+		}
+	}
 	return errs
 }
 
-// joinTokens returns the secrets in --join-token-file, one per line.
-func (c *Config) joinTokens() (tokens transport.Tokens, err error) {
+// JoinTokens returns the secrets in --join-token-file, one per line.
+func (c *Config) JoinTokens() (tokens transport.Tokens, err error) {
 	if c.JoinTokenFile == "" {
 		return nil, nil
 	}
@@ -83,11 +90,11 @@ const minTokenLength = 16
 // configureJoin sets how the node finds its cluster and whether it accepts join requests. Requests
 // from other machines are accepted only if peers authenticate with a token or a certificate.
 func (c *Config) configureJoin(nc *node.Config) (err error) {
-	if nc.Tokens, err = c.joinTokens(); err != nil {
+	if nc.Tokens, err = c.JoinTokens(); err != nil {
 		return err
 	}
 	nc.Dial = nc.Tokens.Dial(nc.Dial)
-	nc.JoinPeers = c.Join
+	nc.JoinPeers, nc.JoinOthers, nc.JoinExpect = c.Join, c.JoinOthers, c.JoinExpect
 	nc.Admits = len(nc.Tokens) > 0 || !slices.ContainsFunc(c.ListenPeerURLs, func(u string) bool {
 		return !isLocalURL(u) && !(isTLS(u) && c.PeerTLS.Demands())
 	})

@@ -29,11 +29,8 @@ func (c *Config) forceNewCluster(ctx context.Context) error {
 		c.Logger.Warn(done+"; the flag was already applied at an earlier start", "to-do-it-again-rename", kept)
 		return nil
 	}
-	advise := func(text string) { c.Logger.Warn("--force-new-cluster: check the enrolled identities", "advice", text) }
-	opts := restore.Options{AdvanceRevision: true, Advise: advise}
-	if c.holdsBelow(machine.HistorySince) { // advancing the revision by the clock would raise the level
-		opts.AdvanceRevision, opts.BumpRevision, opts.MarkCompacted = false, machine.FallbackBump, true
-	}
+	opts := c.RecoveryOptions()
+	opts.Advise = func(text string) { c.Logger.Warn("--force-new-cluster: check the enrolled identities", "advice", text) }
 	s, revision, err := recovery.Recover(ctx, vfs.OS(), c.DataDir, opts)
 	switch {
 	case errors.Is(err, node.ErrNoMember), errors.Is(err, recovery.ErrAlone):
@@ -45,4 +42,12 @@ func (c *Config) forceNewCluster(ctx context.Context) error {
 	c.Logger.Warn(done+"; this member is now a new single-member cluster", "given-up", strings.Join(s.OthersNames(), ","),
 		"may-be-lost", "writes that the other members acknowledged after "+s.LastHeard.UTC().Format(time.RFC3339), "revision", revision, "kept", kept)
 	return nil
+}
+
+// RecoveryOptions returns the options with which a starting member recovers its cluster.
+func (c *Config) RecoveryOptions() restore.Options {
+	if c.holdsBelow(machine.HistorySince) { // advancing the revision by the clock would raise the level
+		return restore.Options{BumpRevision: machine.FallbackBump, MarkCompacted: true}
+	}
+	return restore.Options{AdvanceRevision: true}
 }

@@ -81,7 +81,7 @@ func TestJoinTokensIgnoreByteOrderMark(t *testing.T) {
 	cfg.DataDir = t.TempDir()
 	for _, content := range []string{secret, "\ufeff" + secret + "\r\n"} {
 		cfg.JoinTokenFile = passwordFile(t, content)
-		tokens, err := cfg.joinTokens()
+		tokens, err := cfg.JoinTokens()
 		if err != nil || string(tokens[0]) != strings.TrimSpace(content) || len(tokens) != 2 || !slices.ContainsFunc(tokens, func(b []byte) bool { return string(b) == secret }) ||
 			!slices.ContainsFunc(tokens, func(b []byte) bool { return string(b) == "\ufeff"+secret }) {
 			t.Errorf("%q: %q, %v", content, tokens, err)

@@ -19,7 +19,9 @@
 // All members may have the same JoinPeers. The first member in the list then bootstraps the cluster
 // alone, once all the others respond that they have no data either. Every member must respond,
 // because one that is down may have the cluster's data. Two members therefore never both bootstrap,
-// and a member that lost its disk never creates a second cluster.
+// and a member that lost its disk never creates a second cluster. If the list must stay the same
+// while the cluster grows, JoinOthers names the members that may exist, and JoinExpect says how
+// many do.
 package join
 
 import (
@@ -42,6 +44,8 @@ type Config struct {
 	InitialCluster map[string][]string
 	Join           bool
 	JoinPeers      []string
+	JoinOthers     []string
+	JoinExpect     int
 	Visitor        string
 	SeekOnce       bool
 	WaitsFor       func(what string)

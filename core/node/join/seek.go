@@ -67,7 +67,13 @@ func seekOnce(ctx context.Context, cfg *Config) (bootstraps bool, err error) {
 	infos, errs := FetchAll(ctx, cfg, EachURL(cfg.otherJoinPeers()))
 	members := WithMembers(slices.Clone(infos))
 	if len(members) == 0 {
-		return cfg.mayBootstrap(infos, errs)
+		others, _ := FetchAll(ctx, cfg, EachURL(cfg.JoinOthers))
+		if members = WithMembers(slices.Clone(others)); len(members) == 0 {
+			return cfg.mayBootstrap(append(infos, others...), errs)
+		}
+		if !slices.Contains(cfg.JoinPeers, members[0].At) {
+			cfg.JoinPeers = append(slices.Clip(cfg.JoinPeers), members[0].At)
+		}
 	}
 	all, _, err := FetchPeers(ctx, cfg)
 	if err == nil {
@@ -130,8 +136,9 @@ func adviseOnDown(cfg *Config, infos []Info) error {
 // mayBootstrap reports whether this member should bootstrap the cluster. It is called when no peer
 // knows of an existing cluster.
 func (c *Config) mayBootstrap(infos []Info, errs []error) (bool, error) {
-	first := c.JoinPeers[0]
+	first, visitors := c.JoinPeers[0], map[string]bool{c.Visitor: true}
 	for _, i := range infos {
+		visitors[i.Visitor] = true
 		switch {
 		// The peer has already joined a cluster and is waiting to receive its state.
 		case i.Visitor == "":
@@ -147,6 +154,8 @@ func (c *Config) mayBootstrap(infos []Info, errs []error) (bool, error) {
 		return false, fmt.Errorf("%w; with --initial-cluster-state=existing this member does not bootstrap a cluster", ErrNoCluster)
 	case !own:
 		return false, fmt.Errorf("%w; waiting for the member at %s, the first URL in --join, to bootstrap the cluster", ErrNoCluster, first)
+	case len(visitors) < c.JoinExpect:
+		return false, fmt.Errorf("%w; %d of the %d members in --join-expect have responded", ErrNoCluster, len(visitors), c.JoinExpect)
 	}
 	return true, nil
 }

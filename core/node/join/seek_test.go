@@ -50,6 +50,8 @@ func TestSeekBootstrapsJoinsWaitsOrFails(t *testing.T) {
 	added := at(visitorID([]string{"j"}, "visitor"), "", "j")
 	for name, tc := range map[string]struct {
 		list           string // value of --join
+		others         string // value of --join-others
+		expect         int
 		peers          answers
 		existing, once bool
 		aSays          error // response of member "a" to a join request; member "b" accepts
@@ -61,6 +63,10 @@ func TestSeekBootstrapsJoinsWaitsOrFails(t *testing.T) {
 		"first, and no peer has data":   {list: "j a", peers: answers{"a": waiting}, bootstraps: true},
 		"it hears itself":               {list: "j a", peers: answers{"a": {Visitor: "visitor"}}, bootstraps: true},
 		"one is silent":                 {list: "j a b", peers: answers{"a": waiting}, waits: true, err: ErrNoCluster},
+		"another is silent":             {list: "j", others: "a", bootstraps: true},
+		"an expected one is silent":     {list: "j a", others: "b", expect: 3, peers: answers{"a": waiting}, waits: true, err: ErrNoCluster},
+		"all expected have no data":     {list: "j", others: "a b", expect: 2, peers: answers{"a": waiting}, bootstraps: true},
+		"only others have the cluster":  {list: "j", others: "a b", peers: both(), applies: "a"},
 		"it looks once":                 {list: "j a", once: true, err: ErrNoCluster},
 		"one waits to be brought up":    {list: "j a", peers: answers{"a": {}}, waits: true, err: ErrNoCluster},
 		"the cluster is said to exist":  {list: "j a", peers: answers{"a": waiting}, existing: true, waits: true, err: ErrNoCluster},
@@ -82,6 +88,7 @@ func TestSeekBootstrapsJoinsWaitsOrFails(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			cfg, applies, reasons := joinerAmong(t, tc.peers), "", 0
 			cfg.JoinPeers, cfg.Join, cfg.SeekOnce, cfg.WaitsFor = strings.Fields(tc.list), tc.existing, tc.once, func(string) { reasons++ }
+			cfg.JoinOthers, cfg.JoinExpect = strings.Fields(tc.others), tc.expect
 			cfg.Introduce = func(_ context.Context, url string, request []byte) ([]byte, error) {
 				if applies += url; url == "a" && tc.aSays != nil {
 					return EncodeResponse(tc.aSays, ErrNameTaken), nil

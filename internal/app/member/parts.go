@@ -9,11 +9,15 @@ import (
 
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/app/console"
+	"github.com/musterhq/muster/internal/app/member/rendezvous"
 	"github.com/musterhq/muster/internal/process/dnsport"
 )
 
 // Parts holds the settings of the extensions that a member serves in addition to the core.
 type Parts struct {
+	// Rendezvous must meet the other members before the member opens.
+	Rendezvous rendezvous.Settings
+
 	suspectTime time.Duration
 	dns         dnsPart
 	console     consolePart
@@ -22,6 +26,7 @@ type Parts struct {
 // DefaultParts returns the default settings.
 func DefaultParts() Parts {
 	return Parts{
+		Rendezvous:  rendezvous.Settings{Port: rendezvous.DefaultPort},
 		suspectTime: 10 * time.Minute,
 		dns:         dnsPart{listen: dnsport.Default, zone: defaultZone},
 		console:     consolePart{mode: console.Auto},
@@ -31,6 +36,7 @@ func DefaultParts() Parts {
 // AddFlags defines the parts' flags on fs. Pass the flag set of core/server, so that each flag can
 // also be set by an environment variable or in the configuration file.
 func (p *Parts) AddFlags(fs *pflag.FlagSet) {
+	p.Rendezvous.AddFlags(fs)
 	p.console.addFlags(fs)
 	p.dns.addFlags(fs)
 	fs.DurationVar(&p.suspectTime, "suspect-time", p.suspectTime, "grace period for expiring registrations when unusually many would expire at once; they are marked as suspect meanwhile (0: disable)")

@@ -107,6 +107,27 @@ func TestEveryWayToRestoreAMomentGivesTheSameCluster(t *testing.T) {
 	}
 }
 
+// A container without a shell exchanges files only through its standard streams.
+func TestASnapshotPassesThroughAPipe(t *testing.T) {
+	h, dir := smallHistory(t), t.TempDir()
+	var pipe bytes.Buffer
+	from, to := backup.Command(), ctl.Command()
+	from.SetOut(&pipe)
+	from.SetErr(new(bytes.Buffer))
+	from.SetArgs([]string{"restore", "--from", h.Dir, "--identity", h.KeyFile, "--snapshot", "-"})
+	check(t, from.ExecuteContext(t.Context()))
+	to.SetIn(&pipe)
+	to.SetOut(new(bytes.Buffer))
+	to.SetArgs([]string{"snapshot", "restore", "-", "--data-dir", filepath.Join(dir, "m")})
+	check(t, to.ExecuteContext(t.Context()))
+	if v := must(node.StoppedState(vfs.OS(), filepath.Join(dir, "m"))); v.KV.Keys() != 3 {
+		t.Errorf("restored %d keys, want 3", v.KV.Keys())
+	}
+	if entries := must(os.ReadDir(dir)); len(entries) != 1 {
+		t.Errorf("the restore left %v", entries)
+	}
+}
+
 func TestRestoreAdvisesOnEnrollment(t *testing.T) {
 	h, ca := smallHistory(t), []byte("ca")
 	trust := auth.Change{SetTrust: &auth.TrustChange{Trust: enroll.Trust{Generation: 1, Current: enroll.Authority{Client: ca, Peer: ca}, Lineage: [][]byte{ca}, Lifetime: 1}}}

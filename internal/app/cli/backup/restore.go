@@ -50,7 +50,8 @@ restore the same moment on each host, with the same --initial-cluster; the first
 --at and --timeline to use for the others. A member of a cluster that uses enrollment needs an https
 peer URL and 'muster ctl pki import', and then starts with its usual command.
 
-With --snapshot, the command writes an ordinary snapshot file instead, which is not encrypted.`,
+With --snapshot, the command writes an ordinary snapshot file instead, which is not encrypted.
+The file - means standard output.`,
 		Example: `  muster backup restore --from /mnt/backup --identity backup.key --data-dir m1
   muster backup restore --from s3://backups/prod --identity backup.key \
     --at '2026-03-01 14:05' --snapshot before.db`,
@@ -144,13 +145,8 @@ func (o *restoreOptions) describeSameMoment(res replay.Result) string {
 }
 
 func (o *restoreOptions) writeSnapshot(ctx context.Context, cmd *cobra.Command) error {
-	if _, err := os.Lstat(o.file); err == nil {
-		return fmt.Errorf("%s already exists: name a new file", o.file)
-	}
-	// The replay runs inside Write, so that a path that cannot be written fails before the download.
-	options := atomicfile.Options{Temp: filepath.Join(filepath.Dir(o.file), ".restore-"+rand.Text()), Mode: 0o600, Exclusive: true, BeforeRename: ctx.Err}
 	started := false
-	err := atomicfile.Write(o.file, options, func(w io.Writer) error {
+	write := func(w io.Writer) error {
 		started = true
 		res, err := o.replay(ctx, cmd)
 		if err != nil {
@@ -161,7 +157,18 @@ func (o *restoreOptions) writeSnapshot(ctx context.Context, cmd *cobra.Command) 
 			_, err = plan.Write(w)
 		}
 		return err
-	})
+	}
+	if o.file == "-" {
+		out := cmd.OutOrStdout()
+		cmd.SetOut(cmd.ErrOrStderr())
+		return write(out)
+	}
+	if _, err := os.Lstat(o.file); err == nil {
+		return fmt.Errorf("%s already exists: name a new file", o.file)
+	}
+	// The replay runs inside Write, so that a path that cannot be written fails before the download.
+	options := atomicfile.Options{Temp: filepath.Join(filepath.Dir(o.file), ".restore-"+rand.Text()), Mode: 0o600, Exclusive: true, BeforeRename: ctx.Err}
+	err := atomicfile.Write(o.file, options, write)
 	if failed, ok := errors.AsType[*os.PathError](err); ok && !started {
 		return fmt.Errorf("cannot create %s: %w", o.file, failed.Err)
 	} else if err != nil {

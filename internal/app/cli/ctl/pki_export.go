@@ -42,13 +42,16 @@ these keys. If all members are lost, a snapshot and this file bring the cluster 
 changes to any agent or client; see 'pki import'. Export again after each rotation.
 
 The file is encrypted for the --recipient keys, or else with a passphrase, which is prompted for
-unless --passphrase-file is set. Anyone who can decrypt the file can impersonate the cluster.`,
+unless --passphrase-file is set. Anyone who can decrypt the file can impersonate the cluster.
+With --recipient, the FILE - means standard output.`,
 		Example: `  muster ctl pki export ca.age
   muster ctl pki export ca.age --recipient "$(age-keygen -y key.txt)"`,
 		RunE: g.runPrinting(keyFileResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			switch {
-			case len(args) != 1 || args[0] == "" || args[0] == "-":
+			case len(args) != 1 || args[0] == "":
 				return badArgs("pki export needs one argument, the name of a new file")
+			case args[0] == "-" && len(recipients) == 0:
+				return badArgs("pki export needs the name of a new file, or --recipient to write to standard output")
 			case len(recipients) > 0 && passphraseFile != "":
 				return badArgs("--recipient and --passphrase-file cannot be used together")
 			}
@@ -81,9 +84,15 @@ func (v *invocation) saveExport(ctx context.Context, file string, to agefile.Rec
 	if err := keyring.Verify(ring); err != nil {
 		return fmt.Errorf("the member sent unusable CA keys: %w", err)
 	}
-	err := agefile.Create(file, to, func(w io.Writer) error {
+	write := func(w io.Writer) error {
 		return json.NewEncoder(w).Encode(keyExport{exportFormat, exportVersion, ring})
-	})
+	}
+	var err error
+	if file == "-" {
+		err = agefile.Encrypt(v.out, to, write)
+	} else {
+		err = agefile.Create(file, to, write)
+	}
 	if err != nil {
 		return fmt.Errorf("cannot write %s: %w", file, err)
 	}
@@ -93,6 +102,9 @@ func (v *invocation) saveExport(ctx context.Context, file string, to agefile.Rec
 	}
 	if ring.Trust.Phase != enroll.Steady {
 		v.notef("Warning: a rotation is in progress. Export again once it is complete.\n")
+	}
+	if file == "-" {
+		return nil
 	}
 	return v.print(keyFileResult{File: file, Pin: pin, Generation: ring.Trust.Generation})
 }

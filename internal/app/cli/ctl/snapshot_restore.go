@@ -2,7 +2,11 @@ package ctl
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
+	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -27,7 +31,8 @@ those of muster server: a single member at the default peer URL. A member of a c
 enrollment needs an https peer URL and 'muster ctl pki import', and then starts with its usual command.
 
 Members restored from different data reject each other. If a restore is interrupted, the member does
-not start; restore into the same directory again.
+not start; restore into the same directory again. The file name - means standard input, which is
+stored beside the data directory during the restore.
 
 By default, the new cluster starts at a higher revision, computed from the current time, and earlier
 revisions are marked as compacted. Revisions and fencing tokens therefore keep increasing, even if the file
@@ -47,15 +52,35 @@ is restored twice. --bump-revision adds a fixed amount instead; 0 keeps the revi
 			if err != nil {
 				return wrapFailure(exitArgs, "", err)
 			}
+			file := args[0]
+			if file == "-" {
+				if file, err = spool(v.in, filepath.Dir(target.Config.Dir)); err != nil {
+					return fmt.Errorf("cannot store the snapshot from standard input: %w", err)
+				}
+				defer os.Remove(file) //nolint:errcheck // the restore does not depend on it
+			}
 			return target.Restore(v.out, v.err, func(cfg restore.Config, opts restore.Options) (int64, error) {
 				opts.SkipHashCheck = skipHash
-				return restore.Snapshot(ctx, cfg, args[0], opts)
+				return restore.Snapshot(ctx, cfg, file, opts)
 			})
 		}),
 	}
 	flags.Add(cmd.Flags())
 	cmd.Flags().BoolVar(&skipHash, "skip-hash-check", false, "accept a file whose checksum is wrong or missing, such as one copied from a data directory")
 	return cmd
+}
+
+// spool copies r to a new file in dir, because a snapshot is not read in order.
+func spool(r io.Reader, dir string) (file string, _ error) {
+	f, err := os.CreateTemp(dir, ".snapshot-")
+	if err != nil {
+		return "", err
+	}
+	_, err = io.Copy(f, r)
+	if err = errors.Join(err, f.Close()); err != nil {
+		return "", errors.Join(err, os.Remove(f.Name()))
+	}
+	return f.Name(), nil
 }
 
 // advise prints what the operator must check after a restore.

@@ -76,6 +76,7 @@ Flags override the environment, and the environment overrides the file.`,
 	help.Group(cmd, "Getting started", "init cluster-address enroll-file name data-dir config-file")
 	help.Group(cmd, "Addresses", "listen-client-urls advertise-client-urls listen-peer-urls initial-advertise-peer-urls listen-* allow-insecure host-whitelist cors socket-*")
 	help.Group(cmd, "Cluster", "join join-token-file initial-cluster* heartbeat-interval election-timeout max-learners strict-reconfig-check force-new-cluster max-feature-level")
+	help.Group(cmd, "Members with identical settings", "join-others join-expect join-enroll join-port recover-*")
 	help.Group(cmd, "Client TLS", "cert-file key-file trusted-ca-file client-* auto-tls tls-* cipher-suites self-signed-cert-validity")
 	help.Group(cmd, "Peer TLS", "peer-cert-file peer-key-file peer-trusted-ca-file peer-*")
 	help.Group(cmd, "Authentication", "admin-profile new-admin-profile initial-root-password-file auth-* bcrypt-cost")
@@ -114,6 +115,11 @@ Flags override the environment, and the environment overrides the file.`,
 				return err
 			}
 		}
+		leave, err := parts.Rendezvous.Meet(cmd.Context(), &cfg)
+		if err != nil {
+			return err
+		}
+		defer leave()
 		cfg.Registry = prometheus.NewRegistry()
 		if err := parts.Mount(&cfg); err != nil {
 			return config.Usage(err)
@@ -135,6 +141,9 @@ func resolve(cfg *server.Config, parts *member.Parts, flags *server.Flags, envir
 	}
 	if AsEtcd(os.Args[0]) {
 		warnings = append(warnings, applyEtcdDefaults(cfg, flags)...)
+	}
+	if cfg, err = parts.Rendezvous.Preview(cfg); err != nil {
+		return nil, err
 	}
 	if err := cfg.Prepare(); err != nil {
 		return nil, err
@@ -252,7 +261,7 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan
 		case <-ready:
 			reportReady()
 			p.Announce(cfg.Logger, r.s.HTTPURLs())
-			if founded, adminProfile := r.s.Founded(); founded {
+			if founded, adminProfile := r.s.Founded(); founded && !cfg.OwnAdminProfile {
 				printNextSteps(os.Stdout, adminProfile)
 			}
 			ready = nil

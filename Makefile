@@ -401,8 +401,10 @@ host-test: $(PREVIOUS) ## Follow the guides on booted Debian hosts, with reboots
 	PATH=$$PATH:/usr/sbin MUSTER_E2E_BINARY=$(CURDIR)/$(BIN)/muster $(GO) test ./internal/test/hosts -run '$(ONLY)' -v -count=1 -timeout 30m -parallel 3 -args \
 	  -root=$(CURDIR)/$(BIN)/host-root -dist=$(CURDIR)/dist -previous=$(CURDIR)/$(PREVIOUS)
 
-chart-test: build ## Render and validate the Helm chart, and run its pods as processes; needs root
-	cd deploy/kubernetes/test && $(GO) test -count=1 -v . -args -muster=$(CURDIR)/$(BIN)/muster
+chart-test: build $(PREVIOUS) ## Run the Helm chart under Kubernetes' controllers, with a stand-in for the kubelet; needs root
+	@GO=$(GO) .ci/install kubernetes
+	cd deploy/kubernetes/test && $(GO) test -vet=off -count=1 -timeout 30m -v . -args -muster=$(CURDIR)/$(BIN)/muster \
+	  -previous=$(CURDIR)/$(PREVIOUS) -tools=$(CURDIR)/$(BIN)/chart-tools/bin
 
 record-release: NAME = $(shell git rev-parse HEAD | cut -c1-7)
 record-release: ## Record this commit's interfaces and data as the last release, for the compatibility tests

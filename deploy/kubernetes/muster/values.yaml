@@ -7,7 +7,11 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Without TLS, any client that can reach the pods can read and write all data.
+# Creates a cluster with its own CAs, TLS and authentication. Without this or tls, any client that
+# can reach the pods can read and write all data. Neither can change after the installation.
+secure: false
+
+# TLS with your own certificates, instead of secure.
 tls:
   enabled: false
   # Secrets with tls.crt, tls.key and ca.crt, as cert-manager writes them. secret is for client
@@ -18,6 +22,16 @@ tls:
 
 # A Secret whose key "token" authenticates joining members. If empty, Kubernetes generates a token.
 joinTokenSecret: ""
+
+# Replaces the cluster after the loss of a quorum, or by a restored one; see the chart's README.
+recovery:
+  cluster: "" # the old cluster's ID, in quotes
+  member: "" # the pod whose data the new cluster starts from
+  restored: false # start from that pod's /var/lib/muster/restored instead
+
+# The pause between the pods of a rolling update. Until a restarted pod's old address has left the
+# DNS caches, some members cannot reach it, and stopping the next pod would interrupt the quorum.
+minReadySeconds: 35
 
 storage:
   size: 8Gi
@@ -49,6 +63,8 @@ backup:
   filesSecret: ""
   # With tls.enabled, a Secret with the runner's client certificate: tls.crt, tls.key and ca.crt.
   tlsSecret: ""
+  # With secure, the Secret whose key "token" enrolls the runner. Defaults to RELEASE-backup-token.
+  enrollSecret: ""
   # An existing service account, for a cloud role. Also set MUSTER_BACKUP_S3_IAM.
   serviceAccountName: ""
   # Any flag of `muster backup run --help`, in upper case with underscores and the prefix
@@ -63,6 +79,35 @@ backup:
 # The Kubernetes cluster's DNS domain, so that clients can use fully qualified names.
 clusterDomain: cluster.local
 
-podAnnotations: {}
+# The Service for clients, and the one for DNS. Both also accept clusterIP, loadBalancerClass,
+# loadBalancerSourceRanges and externalTrafficPolicy.
+service:
+  type: ClusterIP
+  annotations: {}
+dnsService:
+  type: ClusterIP
+  annotations: {}
+
+# These cannot change after the installation.
+nameOverride: ""
+fullnameOverride: ""
+
+commonLabels: {}
+
+# For the members and the backup runner. The security contexts add to or replace the fields of the
+# chart's, which meet the restricted Pod Security Standard. The value "" omits a field.
+podLabels: {}
+podSecurityContext: {}
+securityContext: {}
+priorityClassName: ""
 nodeSelector: {}
 tolerations: []
+
+# For the members only.
+podAnnotations: {}
+serviceAccountName: ""
+affinity: {}
+topologySpreadConstraints: [] # defaults to spreading across zones and nodes where possible
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []

@@ -1,5 +1,5 @@
-// Package kubernetes tests the Helm chart without a Kubernetes cluster. Helm's engine renders the
-// chart, the Kubernetes API types validate the result, and local processes simulate the pods.
+// Package kubernetes tests the Helm chart. Helm's engine renders it, and the Kubernetes API types
+// validate the result. release_test.go runs releases under Kubernetes' own controllers.
 package kubernetes
 
 import (
@@ -93,10 +93,12 @@ const (
 
 func TestChartRendersValidObjects(t *testing.T) {
 	for values, want := range map[string]int{
-		"":            6,
-		"replicas: 1": 5, // no PodDisruptionBudget
-		secured:       6,
-		thorough:      4,
+		"":             9,
+		"replicas: 1":  8, // no PodDisruptionBudget
+		secured:        9,
+		"secure: true": 9,
+		thorough:       7,
+		usual:          9,
 	} {
 		if objects, err := render(values); err != nil || len(objects) != want {
 			t.Errorf("%s: %d objects, want %d; %v", values, len(objects), want, err)
@@ -130,6 +132,15 @@ func TestUnsupportedValuesAreRejected(t *testing.T) {
 		"replica: 1":           "replica",
 		"tls: {enabled: true}": "tls.secret: name a secret",
 		"env: {GOGC: '50'}":    "GOGC",
+
+		"secure: true\n" + secured:                                   "set only one",
+		"env: {MUSTER_FORCE_NEW_CLUSTER: true}":                      "set recovery.cluster",
+		"extraEnv: [{name: ETCD_FORCE_NEW_CLUSTER, value: '1'}]":     "set recovery.cluster",
+		"{secure: true, env: {MUSTER_MAX_FEATURE_LEVEL: 3}}":         "feature level 4",
+		"env: {MUSTER_INIT: muster-0}":                               "secure=true",
+		"recovery: {member: muster-0}":                               "old cluster's ID",
+		"recovery: {cluster: ab12, member: muster-3}":                "one of muster-0, muster-1, muster-2;",
+		"recovery: {cluster: 1234567890123456789, member: muster-0}": "want string", // it would be rounded
 	} {
 		if _, err := render(values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", values, err)
@@ -156,7 +167,8 @@ func TestAnAPIServerAcceptsInstallationsAndUpgrades(t *testing.T) {
 		{"replicas: 1", "", `{replicas: 5, image: {tag: "1.2"}, resources: {requests: {memory: 1Gi}}}`, "replicas: 0"},
 		{secured, secured + "\nreplicas: 5"},
 		{thorough},
-		{"", backupToClaim, secured + "\n" + backupToS3, ""},
+		{"", backupToClaim, backupToS3, ""},
+		{secured, secured + "\n" + backupToS3, secured},
 	} {
 		space := &unstructured.Unstructured{Object: map[string]any{"apiVersion": "v1", "kind": "Namespace", "metadata": map[string]any{"name": fmt.Sprint("muster-", i)}}}
 		if _, err := client.Resource(corev1.SchemeGroupVersion.WithResource("namespaces")).Create(t.Context(), space, metav1.CreateOptions{}); err != nil {

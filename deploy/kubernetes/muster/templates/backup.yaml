@@ -15,7 +15,7 @@
 {{- /* The runner needs each member's own address, to find one whose log reaches back far enough. */}}
 {{- $endpoints := list }}
 {{- range $i := until (max 1 (int .Values.replicas) | int) }}
-{{- $endpoints = append $endpoints (printf "%s://%s-%d.%s-members.%s.svc:2379" (ternary "https" "http" $.Values.tls.enabled) $name $i $name $.Release.Namespace) }}
+{{- $endpoints = append $endpoints (printf "%s://%s-%d.%s-members.%s.svc:2379" (include "muster.scheme" $) $name $i $name $.Release.Namespace) }}
 {{- end }}
 {{- $env := dict
   "MUSTER_BACKUP_ENDPOINTS" (join "," $endpoints)
@@ -28,7 +28,12 @@
 {{- else }}
 {{- $_ := set $env "MUSTER_BACKUP_RECIPIENT" (join "," $backup.recipients) }}
 {{- end }}
-{{- if .Values.tls.enabled }}
+{{- if .Values.secure }}
+{{- /* An enrolled runner follows the members itself. Its name must outlast its pod. */}}
+{{- $_ := unset $env "MUSTER_BACKUP_ENDPOINTS" }}
+{{- $_ := set $env "MUSTER_BACKUP_NAME" (printf "%s-backup" $name) }}
+{{- $_ := set $env "MUSTER_BACKUP_ENROLL_FILE" "/etc/muster/enroll/token" }}
+{{- else if .Values.tls.enabled }}
 {{- $_ := set $env "MUSTER_BACKUP_CERT" "/etc/muster/client/tls.crt" }}
 {{- $_ := set $env "MUSTER_BACKUP_KEY" "/etc/muster/client/tls.key" }}
 {{- $_ := set $env "MUSTER_BACKUP_CACERT" "/etc/muster/client/ca.crt" }}
@@ -37,7 +42,7 @@
 {{- $_ := set $env $variable (kindIs "float64" $value | ternary (int64 $value) $value | toString) }}
 {{- end }}
 {{- /* The members' Services and disruption budget must not select the runner. */}}
-{{- $selector := dict "app.kubernetes.io/name" "muster-backup" "app.kubernetes.io/instance" .Release.Name }}
+{{- $selector := dict "app.kubernetes.io/name" (printf "%s-backup" (.Values.nameOverride | default "muster")) "app.kubernetes.io/instance" .Release.Name }}
 {{- $labels := merge (dict) $selector (include "muster.labels" . | fromYaml) }}
 apiVersion: apps/v1
 kind: Deployment
@@ -52,37 +57,18 @@ spec:
     matchLabels: {{- toYaml $selector | nindent 6 }}
   template:
     metadata:
-      labels: {{- toYaml $labels | nindent 8 }}
+      labels: {{- merge (dict) $labels (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       {{- with $backup.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      # Service links would add environment variables that look like Muster settings.
-      enableServiceLinks: false
-      automountServiceAccountToken: false
+      {{- include "muster.pod" . | nindent 6 }}
       {{- with $backup.serviceAccountName }}
       serviceAccountName: {{ quote . }}
       {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
       containers:
         - name: backup
-          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "muster.container" . | nindent 10 }}
           args: [backup, run]
           env:
             {{- range $variable, $value := $env }}
@@ -98,10 +84,6 @@ spec:
             httpGet: {path: /livez, port: metrics}
             timeoutSeconds: 5
             failureThreshold: 6
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           {{- with $backup.resources }}
           resources: {{- toYaml . | nindent 12 }}
           {{- end }}
@@ -117,10 +99,20 @@ spec:
             {{- if .Values.tls.enabled }}
             - {name: client, mountPath: /etc/muster/client, readOnly: true}
             {{- end }}
+            {{- if .Values.secure }}
+            - {name: enroll, mountPath: /etc/muster/enroll, readOnly: true}
+            {{- end }}
       volumes:
-        # These hold a snapshot while it is uploaded or verified.
-        - {name: scratch, emptyDir: {}}
+        # These hold a snapshot while it is uploaded or verified, and an enrolled runner's identity.
         - {name: tmp, emptyDir: {}}
+        {{- if .Values.secure }}
+        - name: scratch
+          persistentVolumeClaim: {claimName: {{ $name }}-backup-identity}
+        - name: enroll
+          secret: {secretName: {{ $backup.enrollSecret | default (printf "%s-backup-token" $name) | quote }}, defaultMode: 0440}
+        {{- else }}
+        - {name: scratch, emptyDir: {}}
+        {{- end }}
         {{- with $backup.claim }}
         - name: archive
           persistentVolumeClaim: {claimName: {{ quote . }}}
@@ -133,4 +125,19 @@ spec:
         - name: client
           secret: {secretName: {{ required "backup.tlsSecret: name a secret with tls.crt, tls.key and ca.crt for the runner" $backup.tlsSecret | quote }}, defaultMode: 0440}
         {{- end }}
+{{- if .Values.secure }}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {{ $name }}-backup-identity
+  labels: {{- toYaml $labels | nindent 4 }}
+spec:
+  accessModes: [ReadWriteOnce]
+  {{- with .Values.storage.className }}
+  storageClassName: {{ . }}
+  {{- end }}
+  resources:
+    requests: {storage: {{ .Values.storage.size }}}
+{{- end }}
 {{- end }}

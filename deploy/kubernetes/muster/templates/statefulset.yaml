@@ -1,10 +1,14 @@
+{{- include "muster.checkValues" . }}
+{{- include "muster.checkChange" . }}
 {{- $name := include "muster.name" . }}
-{{- $scheme := ternary "https" "http" .Values.tls.enabled }}
+{{- $scheme := include "muster.scheme" . }}
 {{- $domain := printf "%s-members.%s.svc" $name .Release.Namespace }}
+{{- /* These lists are the same for three or more replicas, so that scaling restarts no pod. */}}
 {{- $peers := list }}
-{{- range $i := until (max 1 (int .Values.replicas) | int) }}
+{{- range $i := until 7 }}
 {{- $peers = append $peers (printf "%s://%s-%d.%s:2380" $scheme $name $i $domain) }}
 {{- end }}
+{{- $required := min 3 (int .Values.replicas | default 3) }}
 {{- /* The host names that HTTP clients may use: those of the Services and the pod, short or qualified. */}}
 {{- $hosts := list }}
 {{- range $host := list $name (printf "%s-members" $name) (printf "$(MUSTER_NAME).%s-members" $name) }}
@@ -22,10 +26,18 @@
   (list "MUSTER_LISTEN_METRICS_URLS" "http://0.0.0.0:2381")
   (list "MUSTER_DNS_LISTEN" "0.0.0.0:8600")
   (list "MUSTER_INITIAL_AUTO_COMPACTION_RETENTION" "auto")
-  (list "MUSTER_JOIN" (join "," $peers))
+  (list "MUSTER_JOIN" (join "," (slice $peers 0 $required)))
+  (list "MUSTER_JOIN_OTHERS" (join "," (slice $peers $required 7)))
   (list "MUSTER_JOIN_TOKEN_FILE" "/etc/muster/join/token")
 }}
-{{- if .Values.tls.enabled }}
+{{- if .Values.secure }}
+{{- $service := printf "%s.%s.svc" $name .Release.Namespace }}
+{{- $settings = concat $settings (list
+  (list "MUSTER_JOIN_ENROLL" "true")
+  (list "MUSTER_ADMIN_PROFILE" "/var/lib/muster/profile")
+  (list "MUSTER_CLUSTER_ADDRESS" (printf "%s,%s.%s" $service $service (default "cluster.local" .Values.clusterDomain)))
+) }}
+{{- else if .Values.tls.enabled }}
 {{- $settings = concat $settings (list
   (list "MUSTER_CERT_FILE" "/etc/muster/tls/tls.crt")
   (list "MUSTER_KEY_FILE" "/etc/muster/tls/tls.key")
@@ -57,45 +69,32 @@ spec:
   serviceName: {{ $name }}-members
   # The cluster bootstraps only when all members are running.
   podManagementPolicy: Parallel
+  minReadySeconds: {{ kindIs "invalid" .Values.minReadySeconds | ternary 35 .Values.minReadySeconds }}
   selector:
     matchLabels: {{- include "muster.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "muster.labels" . | nindent 8 }}
+      labels: {{- merge (include "muster.labels" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      # Service links would add environment variables that look like Muster settings.
-      enableServiceLinks: false
-      automountServiceAccountToken: false
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- include "muster.pod" . | nindent 6 }}
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
       {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
+      {{- with .Values.affinity }}
+      affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      # Spread members across nodes where possible, so that a node failure affects only one.
       topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {{- include "muster.selector" . | nindent 14 }}
+        {{- $spread := list (dict "topologyKey" "topology.kubernetes.io/zone") (dict "topologyKey" "kubernetes.io/hostname") }}
+        {{- range .Values.topologySpreadConstraints | default $spread }}
+        {{- $defaults := dict "maxSkew" 1 "whenUnsatisfiable" "ScheduleAnyway" "labelSelector" (dict "matchLabels" (include "muster.selector" $ | fromYaml)) }}
+        - {{- include "muster.override" (list $defaults .) | nindent 10 }}
+        {{- end }}
       containers:
         - name: muster
-          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "muster.container" . | nindent 10 }}
           args: [server]
           env:
             {{- if hasKey $env "MUSTER_NAME" }}
@@ -113,10 +112,16 @@ spec:
             {{- range $variable, $value := $env }}
             - {name: {{ $variable }}, value: {{ $value | quote }}}
             {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          envFrom:
+            - configMapRef: {name: {{ $name }}-start}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
             - {name: metrics, containerPort: 2381}
+            - {name: join, containerPort: 2382}
             - {name: dns, containerPort: 8600, protocol: UDP}
             - {name: dns-tcp, containerPort: 8600}
           # There is no liveness probe, because a member may wait indefinitely for its peers.
@@ -124,10 +129,6 @@ spec:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           {{- with .Values.resources }}
           resources: {{- toYaml . | nindent 12 }}
           {{- end }}
@@ -138,6 +139,12 @@ spec:
             - {name: tls, mountPath: /etc/muster/tls, readOnly: true}
             - {name: peer, mountPath: /etc/muster/peer, readOnly: true}
             {{- end }}
+            {{- if .Values.secure }}
+            - {name: restore, mountPath: /etc/muster/restore, readOnly: true}
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: join
           secret: {secretName: {{ include "muster.tokenSecret" . }}, defaultMode: 0440, items: [{key: token, path: token}]}
@@ -147,9 +154,21 @@ spec:
         - name: peer
           secret: {secretName: {{ required "tls.peerSecret: name a secret with tls.crt, tls.key and ca.crt for members" .Values.tls.peerSecret }}, defaultMode: 0440}
         {{- end }}
+        {{- if .Values.secure }}
+        # The exported CA keys, while they are needed for a restore.
+        - name: restore
+          secret: {secretName: {{ $name }}-restore, defaultMode: 0440, optional: true}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data
+        {{- if .Values.secure }}
+        # Kubernetes refuses changes here, and therefore a change of the value secure.
+        annotations: {muster/secure: "true"}
+        {{- end }}
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.storage.className }}

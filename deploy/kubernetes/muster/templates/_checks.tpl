@@ -1,0 +1,78 @@
+{{- /* Refuses values that cannot work together. */}}
+{{- define "muster.checkValues" }}
+{{- $name := include "muster.name" . }}
+{{- if and .Values.secure .Values.tls.enabled }}
+{{- fail "secure and tls.enabled: set only one; secure creates its own certificates" }}
+{{- end }}
+{{- $env := deepCopy (.Values.env | default dict) }}
+{{- range .Values.extraEnv }}
+{{- $_ := set $env .name (.value | default .valueFrom) }}
+{{- end }}
+{{- range $variable := list "MUSTER_FORCE_NEW_CLUSTER" "ETCD_FORCE_NEW_CLUSTER" }}
+{{- if not (has (get $env $variable | default "" | toString | lower) (list "" "0" "f" "false" "no" "off")) }}
+{{- fail (printf "%s would make each pod a cluster of its own: set recovery.cluster and recovery.member instead; see the chart's README" $variable) }}
+{{- end }}
+{{- end }}
+{{- if get $env "MUSTER_INIT" }}
+{{- fail "MUSTER_INIT would make each pod a cluster of its own: install a new release with secure=true instead" }}
+{{- end }}
+{{- if and .Values.secure (has (get $env "MUSTER_MAX_FEATURE_LEVEL" | toString) (list "1" "2" "3")) }}
+{{- fail "secure needs feature level 4: set MUSTER_MAX_FEATURE_LEVEL to 4 or more, or to 0" }}
+{{- end }}
+{{- $recovery := .Values.recovery | default dict }}
+{{- if or $recovery.cluster $recovery.member $recovery.restored }}
+{{- $pods := list }}
+{{- range until (int .Values.replicas | default 7) }}
+{{- $pods = append $pods (printf "%s-%d" $name .) }}
+{{- end }}
+{{- if not (and $recovery.cluster (has $recovery.member $pods)) }}
+{{- fail (printf "recovery: set recovery.cluster to the old cluster's ID, and recovery.member to one of %s; after a recovery, you can remove these values" (join ", " $pods)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* Refuses changes that the release would not survive. This needs lookup, which Argo CD lacks. */}}
+{{- define "muster.checkChange" }}
+{{- $name := include "muster.name" . }}
+{{- $replicas := int .Values.replicas }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+{{- $labels := .metadata.labels | default dict }}
+{{- $ours := and (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (regexMatch (printf "^%s-[0-9]" $.Chart.Name) (get $labels "helm.sh/chart")) }}
+{{- if and $ours (ne .metadata.name $name) (eq (toString .spec.serviceName) (printf "%s-members" .metadata.name)) }}
+{{- fail (printf "renaming %s to %s would start an empty cluster on new volumes: keep nameOverride and fullnameOverride as they were" .metadata.name $name) }}
+{{- end }}
+{{- end }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $env := dict }}
+{{- range (first .spec.template.spec.containers).env }}
+{{- $_ := set $env .name (.value | default "") }}
+{{- end }}
+{{- $mode := hasKey $env "MUSTER_JOIN_ENROLL" | ternary "secure" (hasPrefix "https" (get $env "MUSTER_INITIAL_ADVERTISE_PEER_URLS") | ternary "tls" "plain") }}
+{{- if ne $mode (include "muster.mode" $) }}
+{{- fail (printf "an existing release cannot change from %s to %s, because its members would lose contact: keep secure and tls.enabled as they were, as --reuse-values does, or install a second release and copy the data; see the chart's README" $mode (include "muster.mode" $)) }}
+{{- end }}
+{{- $claim := (first .spec.volumeClaimTemplates).spec }}
+{{- if ne (include "muster.bytes" $claim.resources.requests.storage) (include "muster.bytes" $.Values.storage.size) }}
+{{- fail (printf "storage.size is %s, and Kubernetes does not let an upgrade change it: keep that value, or resize the claims as the chart's README describes" $claim.resources.requests.storage) }}
+{{- end }}
+{{- if ne ($claim.storageClassName | default "") ($.Values.storage.className | default "") }}
+{{- fail (printf "storage.className is %q, and Kubernetes does not let an upgrade change it: keep that value" ($claim.storageClassName | default "")) }}
+{{- end }}
+{{- /* A removed member's pod is not ready, so the ready pods are members. */}}
+{{- $ready := dig "status" "readyReplicas" 0 . | int }}
+{{- if and $replicas (lt $replicas $ready) }}
+{{- fail (printf "replicas is %d, but %d members are running, and would still count toward the quorum: set replicas=%d, or first remove %s-%d and the later members with 'muster ctl member remove'" $replicas $ready $ready $name $replicas) }}
+{{- end }}
+{{- $last := printf "data-%s-%d" $name (sub (mul 2 $replicas) 1) }}
+{{- if and $replicas (not .spec.replicas) (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $last) }}
+{{- fail (printf "replicas is %d, which is no quorum of the stopped members: start all of them, or delete the claims of removed members, such as %s" $replicas $last) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* The number of bytes in a quantity, which Kubernetes may store in another unit. */}}
+{{- define "muster.bytes" }}
+{{- $units := dict "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "m" 1e-3 }}
+{{- $unit := regexFind "[A-Za-z]+$" . }}
+{{- printf "%.0f" (mulf (trimSuffix $unit .) (get $units $unit | default 1)) }}
+{{- end }}

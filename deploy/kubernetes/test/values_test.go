@@ -1,0 +1,63 @@
+package kubernetes
+
+import (
+	"fmt"
+	"reflect"
+	"testing"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+)
+
+const usual = `{enabled: true, global: {a: b}, nameOverride: store, fullnameOverride: shop-store, commonLabels: {team: a}, podLabels: {tier: b, app.kubernetes.io/name: c},
+  priorityClassName: high, serviceAccountName: members, affinity: {nodeAffinity: {}}, topologySpreadConstraints: [{topologyKey: rack, whenUnsatisfiable: DoNotSchedule}],
+  podSecurityContext: {runAsUser: "", fsGroup: 7}, securityContext: {readOnlyRootFilesystem: false}, extraEnv: [{name: GOGC, value: "50"}],
+  extraVolumes: [{name: extra, emptyDir: {}}], extraVolumeMounts: [{name: extra, mountPath: /extra}], service: {type: NodePort, annotations: {a: b}}, dnsService: {clusterIP: 10.0.0.53}}`
+
+// objectsOf returns the StatefulSet and the Services that an installation creates.
+func objectsOf(t *testing.T, values string) (set *appsv1.StatefulSet, services map[string]*corev1.Service) {
+	t.Helper()
+	objects, err := render(values)
+	if err != nil {
+		t.Fatal(err)
+	}
+	services = map[string]*corev1.Service{}
+	for _, o := range objects {
+		switch o := o.(type) {
+		case *appsv1.StatefulSet:
+			set = o
+		case *corev1.Service:
+			services[o.Name] = o
+		}
+	}
+	return set, services
+}
+
+func TestUsualValuesReachTheObjects(t *testing.T) {
+	set, services := objectsOf(t, usual)
+	pod := set.Spec.Template.Spec
+	c, spread := pod.Containers[0], pod.TopologySpreadConstraints[0]
+	labels, client := set.Spec.Template.Labels, services["shop-store"]
+	for want, got := range map[string][]any{
+		"[a b store]":                  {labels["team"], labels["tier"], labels["app.kubernetes.io/name"]},
+		"[high members true]":          {pod.PriorityClassName, pod.ServiceAccountName, pod.Affinity != nil},
+		"[rack DoNotSchedule 1 store]": {spread.TopologyKey, spread.WhenUnsatisfiable, spread.MaxSkew, spread.LabelSelector.MatchLabels["app.kubernetes.io/name"]},
+		"[<nil> 7 true]":               {pod.SecurityContext.RunAsUser, *pod.SecurityContext.FSGroup, *pod.SecurityContext.RunAsNonRoot},
+		"[false false]":                {*c.SecurityContext.ReadOnlyRootFilesystem, *c.SecurityContext.AllowPrivilegeEscalation},
+		"[GOGC extra /extra]":          {c.Env[len(c.Env)-1].Name, pod.Volumes[1].Name, c.VolumeMounts[2].MountPath},
+		"[NodePort b 10.0.0.53]":       {client.Spec.Type, client.Annotations["a"], services["shop-store-dns"].Spec.ClusterIP},
+	} {
+		if fmt.Sprint(got) != want {
+			t.Errorf("got %v, want %s", got, want)
+		}
+	}
+}
+
+func TestScalingAndRecoveryLeaveThePodsUnchanged(t *testing.T) {
+	want, _ := objectsOf(t, "")
+	for _, values := range []string{"replicas: 0", "replicas: 5", "replicas: 7", "recovery: {cluster: ab12, member: muster-1, restored: true}"} {
+		if got, _ := objectsOf(t, values); !reflect.DeepEqual(got.Spec.Template, want.Spec.Template) {
+			t.Errorf("%s would restart the pods", values)
+		}
+	}
+}

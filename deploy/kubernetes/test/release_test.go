@@ -136,6 +136,8 @@ func TestReleaseOfTheLastChart(t *testing.T) {
 	c.delete("pod muster-2")
 	c.resolves("10.1.1.1")
 	c.await(readiness, "False False False")
+	c.await("kubectl get statefulset muster -o jsonpath='{.status.readyReplicas}'", "")
+	c.refused(upgrade+"--set replicas=2", "would start an empty cluster")
 	c.follow("recovery.member=muster-2")
 	c.serves(3, "held")
 

@@ -63,6 +63,12 @@
 {{- if and $replicas (lt $replicas $ready) }}
 {{- fail (printf "replicas is %d, but %d members are running, and would still count toward the quorum: set replicas=%d, or first remove %s-%d and the later members with 'muster ctl member remove'" $replicas $ready $ready $name $replicas) }}
 {{- end }}
+{{- if and $replicas (not $ready) (lt $replicas (int .spec.replicas)) }}
+{{- $dropped := printf "data-%s-%d" $name $replicas }}
+{{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $dropped | dig "status" "phase" "" | eq "Bound" }}
+{{- fail "fewer replicas do not bring back a quorum, and pods without data would start an empty cluster: recover as the chart's README describes, or, if the cluster has never run, uninstall the release and install it again" }}
+{{- end }}
+{{- end }}
 {{- $last := printf "data-%s-%d" $name (sub (mul 2 $replicas) 1) }}
 {{- if and $replicas (not .spec.replicas) (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $last) }}
 {{- fail (printf "replicas is %d, which is no quorum of the stopped members: start all of them, or delete the claims of removed members, such as %s" $replicas $last) }}

@@ -55,6 +55,7 @@ func (p *pass) lastKnown(key string, q query) (list []instance) {
 		case old.DC != "" && !p.mayFailOver(q, name, old.DC):
 		case p.isRebooting(key, q, old):
 			list, reason, p.rebooting[key] = append(list, old), "run on this host, which was drained for a shutdown", true
+		case now == nil && p.w.state.Rebooting[key] && old.Node == p.w.cfg.Node: // it has not come back
 		case now == nil && !removed.lastDeliberate && (accident || !known):
 			list = append(list, old)
 		case now != nil && !q.withdrawn(now):
@@ -89,7 +90,9 @@ func (p *pass) isRebooting(key string, q query, i instance) bool {
 	returns := func(s registrar.Service) bool {
 		return s.Instance.ID == i.Instance && s.Instance.Svc == consulview.Name(q.ns, q.name).Name && s.Instance.State != discovery.StateDraining && !s.Lapsed
 	}
-	return r.Status().Draining || p.w.state.Rebooting[key] || q.find(i) == nil && slices.ContainsFunc(r.Services(), returns)
+	// Some services, such as containers, are defined only a while after the start.
+	marked := p.w.state.Rebooting[key]
+	return r.Status().Draining || marked && p.now.Before(p.w.state.bootEnds) || (marked || q.find(i) == nil) && slices.ContainsFunc(r.Services(), returns)
 }
 
 // find returns the current state of an instance that the query has listed, or nil if it is gone.

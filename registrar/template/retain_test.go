@@ -102,5 +102,17 @@ func TestTheLastInstancesStayThroughARebootOfTheirHost(t *testing.T) {
 
 		must(0, r.host.Set("docker", nil))
 		r.expect("[]", "current")
+
+		// The service is retired during a drain.
+		for _, end := range []func(){func() { r.host.Undrain() }, func() { r.stop(); r.host.Abandon(); boot() }} {
+			must(0, r.host.Set("docker", []registrar.ServiceConfig{web}))
+			r.expect("[local]", "current")
+			must(0, r.host.Drain(r.Context()))
+			must(0, r.host.Set("docker", nil))
+			r.expect("[local]", "kept")
+			end()
+			<-time.After(bootTime + recheck)
+			r.expect("[]", "current")
+		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/sdk"
@@ -16,11 +17,16 @@ import (
 
 const stateVersion = 1
 
+// bootTime is how long a host may take to define its services after a reboot.
+const bootTime = 2 * time.Minute
+
 // fileState describes the rendered file that is currently installed. This state is kept across
 // reloads. If Config.StateDir is set, it is also kept across restarts.
 type fileState struct {
 	record
 	file statefile.File
+	// bootEnds is when the instances that the previous process kept for a reboot must have returned.
+	bootEnds time.Time
 	// saveErr is the error from the last save, or nil if it succeeded.
 	saveErr error
 	// keys holds the key-value pairs that were used to render the file. They may be secret, so they
@@ -60,7 +66,9 @@ func loadState(dir, dest string, logger *slog.Logger) *fileState {
 	}
 	var r record
 	if err := m.file.Load(r.decode); err == nil {
-		m.record = r
+		if m.record = r; len(r.Rebooting) > 0 {
+			m.bootEnds = time.Now().Add(bootTime)
+		}
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		_, err = os.Stat(dest)
 		// If the rendered file exists, run the reload command, because the unreadable state may

@@ -128,7 +128,11 @@ func (cfg *Config) Validate() error {
 		}
 	}
 	if cfg.Listen != "" {
-		if _, err := parseListenAddr(cfg.Listen); err != nil {
+		addr, err := parseListenAddr(cfg.Listen)
+		if err == nil && cfg.UDP == nil {
+			err = cfg.checkLoop(addr)
+		}
+		if err != nil {
 			return err
 		}
 	}

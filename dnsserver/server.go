@@ -114,20 +114,28 @@ func (s *Server) openForwarder() (err error) {
 	if len(s.cfg.Forward) == 0 {
 		return nil
 	}
-	for _, f := range s.cfg.Forward {
-		if s.isOwnAddr(f) {
-			return fmt.Errorf("%w: Forward contains %v, which is this server itself: use another resolver", ErrConfig, f)
-		}
+	if err := s.cfg.checkLoop(s.addr); err != nil {
+		return err
 	}
 	s.forward, err = forward.New(s.cfg.Forward, s.log)
 	return err
 }
 
-// isOwnAddr reports whether packets sent to a arrive at this server.
-func (s *Server) isOwnAddr(a netip.AddrPort) bool {
-	ip, own := a.Addr().Unmap().WithZone(""), s.addr.Addr().Unmap().WithZone("")
+// checkLoop returns an error if a server at addr would forward queries to itself.
+func (cfg *Config) checkLoop(addr netip.AddrPort) error {
+	for _, f := range cfg.Forward {
+		if arrivesAt(f, addr) {
+			return fmt.Errorf("%w: Forward contains %v, which is this server itself: use another resolver", ErrConfig, f)
+		}
+	}
+	return nil
+}
+
+// arrivesAt reports whether packets sent to a arrive at a server that listens on addr.
+func arrivesAt(a, addr netip.AddrPort) bool {
+	ip, own := a.Addr().Unmap().WithZone(""), addr.Addr().Unmap().WithZone("")
 	switch {
-	case a.Port() != s.addr.Port():
+	case a.Port() != addr.Port():
 		return false
 	case !own.IsUnspecified():
 		return ip == own

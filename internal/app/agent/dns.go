@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -13,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver"
 	"github.com/musterhq/muster/dnsserver/records"
 	"github.com/musterhq/muster/internal/process/dnsport"
@@ -54,7 +56,7 @@ func (p *dnsPart) addFlags(f *pflag.FlagSet) {
 	f.IntVar(&p.server.RateLimit, p.flag("rate-limit"), 200, "maximum UDP replies per second to each untrusted IPv4 /24 or IPv6 /56 network (0: no limit)")
 }
 
-func (p *dnsPart) validate(*settings) (err error) {
+func (p *dnsPart) validate(c *settings) (err error) {
 	for name, d := range map[string]time.Duration{"ttl": p.server.TTL, "negative-ttl": p.server.NegativeTTL} {
 		if d < time.Second {
 			return fmt.Errorf("--%s is %v: use at least 1s", p.flag(name), d)
@@ -73,24 +75,26 @@ func (p *dnsPart) validate(*settings) (err error) {
 	if p.server.Networks, err = dnsserver.ParseNetworks(p.networks); err != nil {
 		return fmt.Errorf("--%s: %w", p.flag("networks"), err)
 	}
-	return nil
+	cfg := p.server
+	if cfg.Listen = p.port(c, c.enroll.stored != nil).Address; cfg.Listen == "" {
+		return nil
+	}
+	cfg.Zone, cfg.Source = c.zone, (*catalog.Catalog)(nil) // the catalog opens later
+	return cfg.Validate()
 }
 
 // port describes the agent's claim to its DNS address, which is empty if it serves no DNS. An
 // enrolled agent wants the default address.
-func (p *dnsPart) port(a *agent) *dnsport.Port {
-	port := &dnsport.Port{
-		Address: p.server.Listen, Required: true, Log: a.log,
-		Forwards: len(p.forward) > 0, Configured: a.cfg.zone != discovery.DefaultZone,
-	}
-	if a.identity != nil && !a.cfg.schema.flags.Changed("dns-listen") {
+func (p *dnsPart) port(c *settings, enrolled bool) *dnsport.Port {
+	port := &dnsport.Port{Address: p.server.Listen, Required: true, Forwards: len(p.forward) > 0, Configured: c.zone != discovery.DefaultZone}
+	if enrolled && !c.schema.flags.Changed("dns-listen") {
 		port.Address, port.Required = dnsport.Default, false
 	}
 	return port
 }
 
 func (p *dnsPart) start(ctx context.Context, a *agent) error {
-	cfg, port := p.server, p.port(a)
+	cfg, port := p.server, p.port(a.cfg, a.identity != nil)
 	if !p.standalone {
 		if cfg.Listen = port.Address; cfg.Listen == "" {
 			return nil
@@ -106,9 +110,6 @@ func (p *dnsPart) start(ctx context.Context, a *agent) error {
 		return err
 	}
 	cfg.Source = services
-	if err := cfg.Validate(); err != nil {
-		return err
-	}
 	cfg.Records = records.NewFollower()
 	feed, err := cfg.Records.Follow(ctx, cache.Config{Client: a.client, Logger: a.log, File: a.cfg.path("dns-records.copy"), MaxAge: a.cfg.maxStale})
 	if err != nil {
@@ -119,8 +120,12 @@ func (p *dnsPart) start(ctx context.Context, a *agent) error {
 	cfg.RecordsStaleness = stored.age
 	a.loaded = append(a.loaded, func() bool { return stored.isCurrent() && services.Snapshot() != nil })
 	a.report(func() partStatus {
-		if port.Err() != nil {
-			return partStatus{Name: "dns", Summary: "not served, because " + port.Address + " is not available; --dns-listen sets another address"}
+		if err := port.Err(); err != nil {
+			status := partStatus{Name: "dns", Summary: "not served, because " + port.Address + " is not available; --dns-listen sets another address"}
+			if errors.Is(err, dnsport.ErrNotForwarded) {
+				status.addProblem(false, "%v", err)
+			}
+			return status
 		}
 		status := stored.status()
 		if err := feed.FileError(); err != nil {
@@ -137,7 +142,7 @@ func (p *dnsPart) start(ctx context.Context, a *agent) error {
 		bound.Store(server.Addr().String())
 		return server.Close, nil
 	}
-	port.Release = func() { a.sockets.Release("dns") }
+	port.Log, port.Release = a.log, func() { a.sockets.Release("dns") }
 	if err := port.Take(ctx); err != nil {
 		return err
 	}

@@ -52,7 +52,7 @@ user, so that it also finds files that the agent may not read.`,
 			if c.enroll.stored == nil {
 				_, err = c.access.Config()
 			}
-			if err := errors.Join(err, c.checkFiles(), c.checkAddresses(), c.log.CheckOutputs()); err != nil {
+			if err := errors.Join(err, c.checkFiles(), c.checkHost()); err != nil {
 				return err
 			}
 			if err := c.checkDefinitions(cmd.Context()); err != nil {
@@ -67,16 +67,19 @@ user, so that it also finds files that the agent may not read.`,
 	return cmd
 }
 
-// checkAddresses returns an error for each address on which this host cannot listen. It ignores the
-// ports, which a running agent has.
-func (c *settings) checkAddresses() error {
-	var errs []error
+// checkHost returns an error for each address and path that the agent could not use on this host.
+func (c *settings) checkHost() error {
+	var host config.HostCheck
+	host.Logs(c.log.Outputs)
+	host.Dir("data-dir", c.dataDir)
 	for _, l := range c.addresses() {
-		if network, rest := splitAddress(l.Address); network == "tcp" {
-			errs = append(errs, config.CheckListen(l.Flag, rest))
+		if network, address := splitAddress(l.Address); network == "tcp" {
+			host.Listen(l.Flag, address)
+		} else {
+			host.File(l.Flag, address)
 		}
 	}
-	return errors.Join(errs...)
+	return host.Err()
 }
 
 // checkDefinitions returns the errors of the templates and service files, each of which stops only

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -46,19 +45,23 @@ func (d *dnsPart) validate() error {
 	if d.listen == "" || d.zone == "." {
 		return nil
 	}
-	_, _, err := d.parse()
-	return err
+	cfg, err := d.config()
+	if err != nil {
+		return err
+	}
+	return cfg.Validate()
 }
 
-// parse returns the resolvers and the trusted networks.
-func (d *dnsPart) parse() (forward []netip.AddrPort, networks []netip.Prefix, err error) {
-	if forward, err = dnsserver.ParseForward(d.forward); err != nil {
-		return nil, nil, fmt.Errorf("--dns-forward: %w", err)
+// config returns the settings of the DNS server.
+func (d *dnsPart) config() (cfg dnsserver.Config, err error) {
+	cfg = dnsserver.Config{Listen: d.listen, Zone: d.zone, Source: d.index}
+	if cfg.Forward, err = dnsserver.ParseForward(d.forward); err != nil {
+		return cfg, fmt.Errorf("--dns-forward: %w", err)
 	}
-	if networks, err = dnsserver.ParseNetworks(d.networks); err != nil {
-		return nil, nil, fmt.Errorf("--dns-networks: %w", err)
+	if cfg.Networks, err = dnsserver.ParseNetworks(d.networks); err != nil {
+		return cfg, fmt.Errorf("--dns-networks: %w", err)
 	}
-	return forward, networks, nil
+	return cfg, nil
 }
 
 // queryCount returns the number of DNS queries that the member has answered.
@@ -80,13 +83,11 @@ func (d *dnsPart) mount(cfg *server.Config, index *lazyCatalog) error {
 		cfg.Logger.Warn("not starting the DNS server: the root zone is no longer supported as --dns-zone; use a zone such as muster.internal.")
 		return nil
 	}
-	forward, networks, err := d.parse()
+	dns, err := d.config()
 	if err != nil {
 		return err
 	}
-	dns := dnsserver.Config{
-		Listen: d.listen, Zone: d.zone, Forward: forward, Networks: networks, Logger: cfg.Logger, Registerer: cfg.Registry, Source: index,
-	}
+	dns.Logger, dns.Registerer = cfg.Logger, cfg.Registry
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
 		return d.serve(ctx, local, dns)
 	})

@@ -29,10 +29,16 @@ const (
 )
 
 // covering lists the other addresses that cannot be bound beside Default.
-var covering = []string{"localhost:8600", "0.0.0.0:8600", "[::]:8600", ":8600"}
+var covering = []string{"0.0.0.0:8600", "[::]:8600", ":8600"}
 
 // errOutranked means that another Muster process has the address and keeps it.
 var errOutranked = errors.New("another Muster process on this host serves DNS at this address")
+
+// ErrNotForwarded means that the process would forward queries, but the holder of the address does not.
+var ErrNotForwarded = errors.New("another Muster process on this host serves DNS at this address, and does not forward other names: give it --dns-forward too")
+
+// forwarding is the part of a rank that stands for Port.Forwards.
+const forwarding = 4
 
 // A Port is a process's claim to a DNS address. Only Err is safe for concurrent use.
 type Port struct {
@@ -90,6 +96,8 @@ func (p *Port) Take(ctx context.Context) error {
 	case err == nil:
 	case errors.Is(err, errOutranked) && p.Address == Default:
 		p.Log.Info("not serving DNS", "address", p.Address, "reason", err)
+	case errors.Is(err, ErrNotForwarded):
+		p.Log.Warn("not serving DNS", "address", p.Address, "reason", err)
 	case isNetwork && !p.Required:
 		p.Log.Warn("cannot start the DNS server; choose another --dns-listen, or set it to an empty string to disable DNS", "error", err)
 	default:
@@ -116,7 +124,9 @@ func (p *Port) try(ctx context.Context) (err error) {
 	if err = p.open(); inUse(err) && isShared(p.Address) {
 		switch holder, answered := ask(ctx, p.rank()); {
 		case answered && holder > p.rank():
-			err = errOutranked
+			if err = errOutranked; p.Forwards && holder&forwarding == 0 {
+				err = ErrNotForwarded
+			}
 		case answered && holder < p.rank():
 			err = whileInUse(ctx, err, p.open)
 		}

@@ -213,7 +213,7 @@ func TestSystemdUnitsAndSettingsAreValid(t *testing.T) {
 		t.Skip("verifying the units requires systemd")
 	}
 	units, err := filepath.Glob(unitDir + "/*.service")
-	if err != nil || len(units) != 7 {
+	if err != nil || len(units) != 8 {
 		t.Fatalf("units: %v, %v", units, err)
 	}
 	for _, path := range units {

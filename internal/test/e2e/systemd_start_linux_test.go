@@ -131,5 +131,7 @@ func TestTheDNSPortsOwnerDoesNotDependOnTheStartOrder(t *testing.T) {
 			stopAgent()
 			m.Await("dig @127.0.0.1 -p 8600 +time=1 muster.internal SOA | grep NOERROR")
 		}
+		startAgent("--dns-forward 10.0.0.9")
+		m.Await("muster agent status --data-dir agent | grep '!.*does not forward'")
 	})
 }

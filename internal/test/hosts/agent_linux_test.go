@@ -155,9 +155,16 @@ services:
 			m.run("cp good.yaml /etc/muster/agent.yaml; systemctl start muster-agent")
 			m.run("systemctl reset-failed muster-agent") // systemd allows only five starts in ten seconds
 		}
-		m.add("/etc/muster/agent.yaml", "log-levl: info")
-		m.fails("sudo -u muster muster agent validate", "log-levl")
-		m.run("cp good.yaml /etc/muster/agent.yaml")
+		for setting, reason := range map[string]string{
+			"log-levl: info": "log-levl", "dns-listen: 0.0.0.0:53": "in use", "dns-listen: 127.0.0.1:8600": "", "http-listen: unix:/srv/api.sock": "/srv",
+		} {
+			if m.add("/etc/muster/agent.yaml", setting); reason != "" {
+				m.fails("sudo -u muster muster agent validate", reason)
+			} else {
+				m.run("sudo -u muster muster agent validate")
+			}
+			m.run("cp good.yaml /etc/muster/agent.yaml")
+		}
 
 		// The unit keeps trying an address that the host may still get, but nothing waits for it.
 		m.add("/etc/muster/agent.yaml", "metrics-listen: 10.0.0.99:8522")
@@ -172,7 +179,9 @@ services:
 		m.add("/etc/muster/agent.yaml", "templates: [{contents: '{{nope}}', dest: /var/lib/muster-agent/out}]")
 		m.fails("sudo -u muster muster agent validate", "bad.yaml")
 		m.fails("sudo -u muster muster agent validate", "nope")
-		m.run("systemctl restart muster-agent")
+		// An operator may order the agent after a unit that waits for lookups.
+		m.add("/etc/systemd/system/muster-agent.service.d/order.conf", "[Unit]\nAfter=nginx.service")
+		m.run("systemctl daemon-reload; systemctl restart muster-agent")
 		m.survives(func() {
 			m.eventually("getent hosts seen.svc.muster.internal; muster agent checks | grep 'seen.*PASSING'; muster agent checks | grep 'hidden.*exit status 1'")
 			m.run("grep 'agent is ready' /var/log/muster/agent.log; journalctl -b -u muster-agent -p warning > warnings; grep bad.yaml warnings; not grep level=INFO warnings")

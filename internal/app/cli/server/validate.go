@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/url"
@@ -56,7 +57,11 @@ not read. For a YAML file, use --config-file.`,
 		warnings, err := resolve(&cfg, &parts, flags, environ)
 		errs := []error{err}
 		if err == nil {
-			errs = append(errs, checkHost(&cfg, cmd.Flags().Lookup("dns-listen").Value.String()))
+			dns := "" // a member starts without its default address
+			if flags.Given("dns-listen") {
+				dns = cmd.Flags().Lookup("dns-listen").Value.String()
+			}
+			errs = append(errs, checkHost(&cfg, dns))
 		}
 		for _, w := range warnings {
 			// A start only warns about such a variable, but the setting that was meant is then missing.
@@ -77,10 +82,12 @@ not read. For a YAML file, use --config-file.`,
 
 // checkHost returns an error for each address and file in valid settings that this host lacks.
 func checkHost(cfg *server.Config, dns string) error {
-	errs := []error{config.Log{Outputs: cfg.LogOutputs}.CheckOutputs()}
-	if dns != "" {
-		errs = append(errs, config.CheckListen("dns-listen", dns))
+	var host config.HostCheck
+	host.Logs(cfg.LogOutputs)
+	if host.Dir("data-dir", cmp.Or(cfg.DataDir, ".")); dns != "" {
+		host.Listen("dns-listen", dns)
 	}
+	var errs []error
 	client, peer := cfg.TLS, cfg.PeerTLS
 	for _, name := range []string{client.Cert, client.Key, client.CA, client.CRL, peer.Cert, peer.Key, peer.CA, peer.CRL, peer.ClientCert, peer.ClientKey} {
 		// The member itself writes the files in its data directory.
@@ -99,9 +106,9 @@ func checkHost(cfg *server.Config, dns string) error {
 	} {
 		for _, text := range l.urls {
 			if u, err := url.Parse(text); err == nil && strings.HasPrefix(u.Scheme, "http") {
-				errs = append(errs, config.CheckListen(l.flag, u.Host))
+				host.Listen(l.flag, u.Host)
 			}
 		}
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, host.Err())...)
 }

@@ -13,7 +13,6 @@ import (
 	"runtime"
 	"runtime/debug"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -110,6 +109,7 @@ Flags override the environment, and the environment overrides the file.`,
 		for _, w := range warnings {
 			cfg.Logger.Warn(w)
 		}
+		unit := supervise(cmd.Context(), cfg.Logger)
 		if cfg.Sought() {
 			if err := member.FindInitialCluster(cmd.Context(), &cfg, net.DefaultResolver); err != nil {
 				return err
@@ -124,7 +124,7 @@ Flags override the environment, and the environment overrides the file.`,
 		if err := parts.Mount(&cfg); err != nil {
 			return config.Usage(err)
 		}
-		return run(cmd.Context(), cfg, &parts)
+		return run(cmd.Context(), cfg, &parts, unit)
 	}
 	cmd.AddCommand(validateCommand())
 	return cmd
@@ -178,10 +178,10 @@ func applyEtcdDefaults(cfg *server.Config, flags *server.Flags) (warnings []stri
 // run serves until a signal arrives or the member fails. After shutting down on a signal, the
 // process terminates itself with that signal, as etcd does. A shell then reports exit code 143 or
 // 130, and systemd reports success.
-func run(ctx context.Context, cfg server.Config, p *member.Parts) error {
+func run(ctx context.Context, cfg server.Config, p *member.Parts, unit *supervision) error {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
-	sig, err := serve(ctx, cfg, p, signals)
+	sig, err := serve(ctx, cfg, p, unit, signals)
 	signal.Stop(signals)
 	if err == nil && sig != nil {
 		raiseSignal(sig)
@@ -203,7 +203,7 @@ func raiseSignal(sig os.Signal) {
 }
 
 // serve runs the member and returns the signal that stopped it, if any.
-func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan os.Signal) (sig os.Signal, failure error) {
+func serve(ctx context.Context, cfg server.Config, p *member.Parts, unit *supervision, signals chan os.Signal) (sig os.Signal, failure error) {
 	load := runtimetune.New()
 	load.Urgent = p.DNSAnswers
 	cfg.OnTick, cfg.OnMemoryPressure = load.Tick, load.Squeeze
@@ -214,15 +214,6 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan
 		err error
 	}
 	results := make(chan result, 1)
-	// The watchdog begins with the report of readiness, which may come before the member has opened.
-	var running atomic.Pointer[server.Server]
-	go systemd.Watch(opening, cfg.Logger, func(ctx context.Context) error {
-		if s := running.Load(); s != nil {
-			return s.Alive(ctx)
-		}
-		return nil
-	})
-	reportReady := systemd.Waiting(opening, cfg.Logger, "not serving yet: loading its data, or waiting for a majority of the members")
 	go func() {
 		s, err := server.Open(opening, cfg)
 		results <- result{s, err}
@@ -254,12 +245,12 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan
 		return nil, r.err
 	}
 
-	running.Store(r.s)
+	unit.member.Store(r.s)
 	ready := r.s.Ready()
 	for serving := true; serving; {
 		select {
 		case <-ready:
-			reportReady()
+			unit.ready()
 			p.Announce(cfg.Logger, r.s.HTTPURLs())
 			if founded, adminProfile := r.s.Founded(); founded && !cfg.OwnAdminProfile {
 				printNextSteps(os.Stdout, adminProfile)

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/authn"
+	"github.com/musterhq/muster/internal/process/config"
 )
 
 func (s *Server) newUsers() (*authn.Users, error) {
@@ -25,7 +26,7 @@ func (s *Server) newUsers() (*authn.Users, error) {
 		SimpleTTL: time.Duration(s.cfg.AuthTokenTTL) * time.Second,
 	})
 	if err != nil {
-		return nil, fmt.Errorf("--auth-token: %w", err)
+		return nil, config.Invalid(fmt.Errorf("--auth-token: %w", err))
 	}
 	return users, nil
 }

@@ -4,13 +4,16 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/url"
 	"slices"
+	"strings"
 
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/core/transport"
+	"github.com/musterhq/muster/internal/process/config"
 )
 
 // identities holds the member's TLS identities for clients and for peers. Either is nil if the
@@ -43,10 +46,25 @@ func (c *Config) identities() (ids identities, err error) {
 		case len(l.side.secure) == 0 && !c.FoundsNow():
 			c.Logger.Warn(l.flag+": cannot load the certificate; continuing without TLS", "error", err)
 		default:
-			return ids, fmt.Errorf("%s: %w", l.flag, err)
+			return ids, config.Invalid(fmt.Errorf("%s: %w", l.flag, err))
 		}
 	}
 	return ids, nil
+}
+
+// CheckKeys returns the errors that [Open] would return for the certificates and keys that the
+// operator provides. It writes nothing. The caller must call [Config.Prepare] first.
+func (c *Config) CheckKeys() error {
+	s := &Server{cfg: *c}
+	s.cfg.Logger = slog.New(slog.DiscardHandler)
+	for _, side := range s.cfg.tlsSides() {
+		if strings.HasPrefix(side.cfg.Cert, c.keyringDir()) {
+			*side.cfg = pki.Config{} // the member issues this certificate when it starts
+		}
+	}
+	_, tlsErr := s.cfg.identities()
+	_, tokenErr := s.newUsers()
+	return errors.Join(tlsErr, tokenErr)
 }
 
 // hostsOf returns the distinct host names and addresses in urls.

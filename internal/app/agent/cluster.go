@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/internal/client/connect"
 	"github.com/musterhq/muster/internal/identity/signin"
+	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/protocol/relayed"
@@ -18,7 +19,7 @@ import (
 func (a *agent) connect(ctx context.Context) error {
 	store, err := a.access().Config()
 	if err != nil {
-		return err
+		return config.Invalid(err)
 	}
 	if a.identity != nil {
 		store.TLSFrom = a.identity.TLSConfig

@@ -7,13 +7,14 @@ import (
 	"log/slog"
 	"strings"
 
+	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/process/dnsport"
 )
 
 // checkStart returns the errors that would stop the parts from starting, such as a port that is in
 // use. It runs before a token is spent.
 func (a *agent) checkStart(ctx context.Context) error {
-	errs := []error{a.cfg.checkFiles()}
+	errs := []error{config.Invalid(a.cfg.checkFiles())}
 	for _, l := range a.cfg.addresses() {
 		err := a.sockets.Check(splitAddress(l.Address))
 		if l.Flag == "dns-listen" {

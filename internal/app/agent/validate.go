@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/process/systemd"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/source"
 	"github.com/musterhq/muster/registrar/template"
@@ -43,8 +44,9 @@ user, so that it also finds files that the agent may not read.`,
 			if err != nil {
 				return err
 			}
+			var host config.HostCheck
 			if !c.schema.flags.Changed("data-dir") && strings.HasPrefix(c.file, "/etc/muster/") {
-				c.dataDir = systemDataDir
+				c.dataDir, host.Sandbox = systemDataDir, systemd.WritablePaths(cmd.Context(), "muster-agent.service")
 			}
 			if err := c.validate(); err != nil {
 				return err
@@ -52,10 +54,10 @@ user, so that it also finds files that the agent may not read.`,
 			if c.enroll.stored == nil {
 				_, err = c.access.Config()
 			}
-			if err := errors.Join(err, c.checkFiles(), c.checkHost()); err != nil {
+			if err := errors.Join(err, c.checkFiles(), c.checkHost(&host)); err != nil {
 				return err
 			}
-			if err := c.checkDefinitions(cmd.Context()); err != nil {
+			if err := c.checkDefinitions(cmd.Context(), &host); err != nil {
 				return fmt.Errorf("the agent would start without these: %w", err)
 			}
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), strings.TrimPrefix(c.file+": the settings are valid", ": "))
@@ -68,10 +70,11 @@ user, so that it also finds files that the agent may not read.`,
 }
 
 // checkHost returns an error for each address and path that the agent could not use on this host.
-func (c *settings) checkHost() error {
-	var host config.HostCheck
+func (c *settings) checkHost(host *config.HostCheck) error {
+	if c.dataDir != "" {
+		host.Dir("data-dir", c.dataDir)
+	}
 	host.Logs(c.log.Outputs)
-	host.Dir("data-dir", c.dataDir)
 	for _, l := range c.addresses() {
 		if network, address := splitAddress(l.Address); network == "tcp" {
 			host.Listen(l.Flag, address)
@@ -84,7 +87,7 @@ func (c *settings) checkHost() error {
 
 // checkDefinitions returns the errors of the templates and service files, each of which stops only
 // itself.
-func (c *settings) checkDefinitions(ctx context.Context) error {
+func (c *settings) checkDefinitions(ctx context.Context, host *config.HostCheck) error {
 	var errs []error
 	var services registrar.Config
 	for _, p := range c.parts {
@@ -97,6 +100,11 @@ func (c *settings) checkDefinitions(ctx context.Context) error {
 			}
 		case *templatePart:
 			errs = append(errs, template.Validate(p.files))
+			for i, f := range p.files {
+				if err := host.Replaceable(f.Dest); err != nil {
+					errs = append(errs, fmt.Errorf("templates[%d]: dest: %w", i, err))
+				}
+			}
 		}
 	}
 	return errors.Join(errs...)

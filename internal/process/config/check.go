@@ -15,8 +15,22 @@ import (
 // A HostCheck finds the settings that are valid, but would not work on this host. It changes nothing,
 // and works beside a running daemon. The zero value is ready to use.
 type HostCheck struct {
-	errs  []error
-	flags map[string]string // by listening address
+	// Sandbox lists the only paths that the daemon's unit lets it write to. If it is nil, there is no limit.
+	Sandbox []string
+
+	errs      []error
+	listeners []checkedListener
+	dirs      []string // the directories that the daemon creates
+}
+
+type checkedListener struct {
+	flag string
+	at   *net.TCPAddr
+}
+
+// overlaps reports whether two listeners on one port would conflict.
+func overlaps(a, b net.IP) bool {
+	return a == nil || b == nil || a.IsUnspecified() || b.IsUnspecified() || a.Equal(b)
 }
 
 // Err returns the errors so far.
@@ -33,13 +47,12 @@ func (c *HostCheck) Listen(flag, address string) {
 		c.fail(flag, "%w", err)
 		return
 	}
-	if other := c.flags[at.String()]; other != "" && at.Port != 0 {
-		c.fail(flag, "--%s has the address %s too: choose another port", other, address)
+	for _, other := range c.listeners {
+		if at.Port != 0 && at.Port == other.at.Port && overlaps(at.IP, other.at.IP) {
+			c.fail(flag, "--%s has the address %s too: choose another port", other.flag, address)
+		}
 	}
-	if c.flags == nil {
-		c.flags = map[string]string{}
-	}
-	c.flags[at.String()] = flag
+	c.listeners = append(c.listeners, checkedListener{flag, at})
 	l, err := net.ListenTCP("tcp", at)
 	switch {
 	case err == nil:
@@ -56,26 +69,62 @@ var unitDirs = []string{"/var/log/muster", "/var/lib/muster", "/var/lib/muster-a
 
 // File checks that the daemon can create a file, or write to it if it exists.
 func (c *HostCheck) File(flag, path string) {
-	dir := filepath.Dir(path)
-	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) && !slices.Contains(unitDirs, dir) {
-		c.fail(flag, "the directory of %s does not exist", path)
-	} else {
-		c.Dir(flag, path)
+	if err := c.checkFile(path); err != nil {
+		c.fail(flag, "%w", err)
 	}
 }
 
-// Dir checks that the daemon can write to a directory, or create it with its parents.
-func (c *HostCheck) Dir(flag, path string) {
-	if slices.ContainsFunc(unitDirs, func(dir string) bool { return strings.HasPrefix(path+"/", dir+"/") }) {
-		return
+// Replaceable returns an error if the daemon can neither write to a file nor replace it.
+func (c *HostCheck) Replaceable(path string) error {
+	if err := c.checkFile(path); err != nil && c.checkFile(path+".new") != nil {
+		return err
 	}
+	return nil
+}
+
+// Dir checks that the daemon can write to a directory, or create it with its parents. Later checks
+// assume that the directory exists.
+func (c *HostCheck) Dir(flag, path string) {
+	c.dirs = append(c.dirs, filepath.Clean(path))
+	if err := c.checkWritable(path); err != nil {
+		c.fail(flag, "%w", err)
+	}
+}
+
+func (c *HostCheck) checkFile(path string) error {
+	dir := filepath.Dir(path)
+	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) && !slices.Contains(slices.Concat(unitDirs, c.dirs), dir) {
+		return fmt.Errorf("the directory of %s does not exist", path)
+	}
+	if info, err := os.Stat(path); err == nil && info.IsDir() {
+		return fmt.Errorf("%s is a directory", path)
+	}
+	return c.checkWritable(path)
+}
+
+func (c *HostCheck) checkWritable(path string) error {
 	existing := path
 	for _, err := os.Stat(existing); errors.Is(err, fs.ErrNotExist) && existing != filepath.Dir(existing); _, err = os.Stat(existing) {
 		existing = filepath.Dir(existing)
 	}
-	if !isWritable(existing) {
-		c.fail(flag, "this user cannot write to %s; a packaged unit also needs ReadWritePaths for it", existing)
+	resolved := path
+	if target, err := filepath.EvalSymlinks(existing); err == nil {
+		resolved = filepath.Join(target, strings.TrimPrefix(path, existing))
 	}
+	switch {
+	case c.Sandbox != nil && !isBelow(path, c.Sandbox) && !isBelow(resolved, c.Sandbox):
+		return fmt.Errorf("the unit may not write to %s: add its directory to ReadWritePaths= with 'systemctl edit'", path)
+	case !isBelow(resolved, unitDirs) && !isWritable(existing):
+		return fmt.Errorf("this user cannot write to %s", existing)
+	}
+	return nil
+}
+
+// isBelow reports whether path is one of dirs, or is inside one.
+func isBelow(path string, dirs []string) bool {
+	return slices.ContainsFunc(dirs, func(dir string) bool {
+		return strings.HasPrefix(filepath.Clean(path)+"/", strings.TrimSuffix(dir, "/")+"/")
+	})
 }
 
 // Logs checks the files among the outputs of a log.

@@ -31,10 +31,8 @@ func isTaken(at *net.TCPAddr) bool {
 			if len(fields) <= uid || fields[state] != listening || slices.Contains(own, fields[uid]) {
 				continue
 			}
-			if digits, ok := strings.CutSuffix(fields[local], fmt.Sprintf(":%04X", at.Port)); ok {
-				if ip := kernelIP(digits); at.IP == nil || at.IP.IsUnspecified() || ip.IsUnspecified() || ip.Equal(at.IP) {
-					return true
-				}
+			if digits, ok := strings.CutSuffix(fields[local], fmt.Sprintf(":%04X", at.Port)); ok && overlaps(at.IP, kernelIP(digits)) {
+				return true
 			}
 		}
 	}

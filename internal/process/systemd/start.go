@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"os"
-	"os/exec"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -30,12 +29,8 @@ func Booting(ctx context.Context) bool {
 	if !supervised() {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	query := exec.CommandContext(ctx, "systemctl", "is-system-running")
-	query.Env = []string{}     // with NOTIFY_SOCKET, systemctl would send notifications of its own
-	state, _ := query.Output() // the command fails in every state but "running"
-	return string(state) == "starting\n" || string(state) == "initializing\n"
+	state := query(ctx, "is-system-running")
+	return state == "starting\n" || state == "initializing\n"
 }
 
 // Waiting is called before a start that may have to wait for the cluster, and returns the function

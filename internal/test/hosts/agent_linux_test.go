@@ -157,6 +157,8 @@ services:
 		}
 		for setting, reason := range map[string]string{
 			"log-levl: info": "log-levl", "dns-listen: 0.0.0.0:53": "in use", "dns-listen: 127.0.0.1:8600": "", "http-listen: unix:/srv/api.sock": "/srv",
+			"http-listen: unix:/run/lock/api.sock": "ReadWritePaths", "templates: [{contents: x, dest: /run/lock/out}]": "ReadWritePaths",
+			"http-listen: unix:/var/run/muster-agent/api.sock": "",
 		} {
 			if m.add("/etc/muster/agent.yaml", setting); reason != "" {
 				m.fails("sudo -u muster muster agent validate", reason)

@@ -21,6 +21,9 @@ import (
 // unitFile is the environment file of the packaged unit.
 const unitFile = "/etc/muster/server.env"
 
+// unitDir is the working directory of the packaged unit.
+const unitDir = "/var/lib/muster"
+
 // unitEnvironment holds the variables that the packaged unit sets before it reads unitFile.
 var unitEnvironment = []string{
 	"MUSTER_DATA_DIR=/var/lib/muster/data", "MUSTER_INITIAL_AUTO_COMPACTION_RETENTION=auto", "MUSTER_ADMIN_PROFILE=/var/lib/muster/profile",
@@ -46,6 +49,7 @@ not read. For a YAML file, use --config-file.`,
 		if _, err := os.Stat(unitFile); len(args)+cmd.Flags().NFlag() == 0 && !errors.Is(err, os.ErrNotExist) {
 			args = []string{unitFile}
 		}
+		var host config.HostCheck
 		environ, source := os.Environ(), ""
 		if len(args) > 0 {
 			inFile, err := systemd.ReadEnvironmentFile(args[0])
@@ -53,6 +57,10 @@ not read. For a YAML file, use --config-file.`,
 				return err
 			}
 			environ, source = slices.Concat(unitEnvironment, environ, inFile), args[0]+": "
+			if strings.HasPrefix(args[0], "/etc/muster/") {
+				host.Sandbox = systemd.WritablePaths(cmd.Context(), "muster.service")
+				_ = os.Chdir(unitDir) // it does not exist before the first start
+			}
 		}
 		warnings, err := resolve(&cfg, &parts, flags, environ)
 		errs := []error{err}
@@ -61,7 +69,7 @@ not read. For a YAML file, use --config-file.`,
 			if flags.Given("dns-listen") {
 				dns = cmd.Flags().Lookup("dns-listen").Value.String()
 			}
-			errs = append(errs, checkHost(&cfg, dns))
+			errs = append(errs, checkHost(&host, &cfg, dns), cfg.CheckKeys())
 		}
 		for _, w := range warnings {
 			// A start only warns about such a variable, but the setting that was meant is then missing.
@@ -80,20 +88,16 @@ not read. For a YAML file, use --config-file.`,
 	return cmd
 }
 
-// checkHost returns an error for each address and file in valid settings that this host lacks.
-func checkHost(cfg *server.Config, dns string) error {
-	var host config.HostCheck
-	host.Logs(cfg.LogOutputs)
-	if host.Dir("data-dir", cmp.Or(cfg.DataDir, ".")); dns != "" {
-		host.Listen("dns-listen", dns)
+// checkHost returns an error for each address and path in valid settings that the member could not
+// use on this host.
+func checkHost(host *config.HostCheck, cfg *server.Config, dns string) error {
+	host.Dir("data-dir", cmp.Or(cfg.DataDir, "."))
+	if cfg.WALDir != "" {
+		host.Dir("wal-dir", cfg.WALDir)
 	}
-	var errs []error
-	client, peer := cfg.TLS, cfg.PeerTLS
-	for _, name := range []string{client.Cert, client.Key, client.CA, client.CRL, peer.Cert, peer.Key, peer.CA, peer.CRL, peer.ClientCert, peer.ClientKey} {
-		// The member itself writes the files in its data directory.
-		if _, err := os.ReadFile(name); name != "" && !strings.HasPrefix(name, cfg.DataDir+"/") {
-			errs = append(errs, err)
-		}
+	host.Logs(cfg.LogOutputs)
+	if dns != "" {
+		host.Listen("dns-listen", dns)
 	}
 	for _, l := range []struct {
 		flag string
@@ -105,10 +109,12 @@ func checkHost(cfg *server.Config, dns string) error {
 		{"listen-metrics-urls", cfg.ListenMetricsURLs},
 	} {
 		for _, text := range l.urls {
-			if u, err := url.Parse(text); err == nil && strings.HasPrefix(u.Scheme, "http") {
+			if u, err := url.Parse(text); err == nil && strings.HasPrefix(u.Scheme, "unix") {
+				host.File(l.flag, u.Host+u.Path)
+			} else if err == nil {
 				host.Listen(l.flag, u.Host)
 			}
 		}
 	}
-	return errors.Join(append(errs, host.Err())...)
+	return host.Err()
 }

@@ -26,8 +26,8 @@ import (
 //
 //  1. The chosen member, --recover-member, prepares a new data directory, and reports that. A wrong
 //     name or an unusable directory therefore changes nothing.
-//  2. The other members move their data aside, unless a recovery would lose their newer writes. They
-//     later join the new cluster as empty members.
+//  2. Once all members take part, the others move their data aside, unless a recovery would lose
+//     their newer writes. They later join the new cluster as empty members.
 //  3. Once they all have, the old cluster cannot run again, whatever settings its members get. Only
 //     then does the chosen member start the new one.
 //
@@ -115,6 +115,10 @@ func (m *meeting) giveWay(peers []peer) error {
 			return fmt.Errorf("the member %s has not prepared the new cluster: check that it has data, and see its log", m.RecoverMember)
 		case m.RecoverFrom == "" && cmp.Or(cmp.Compare(m.last.Term, peers[chosen].Term), cmp.Compare(m.last.Index, peers[chosen].Index)) > 0:
 			return fmt.Errorf("this member has newer data than %s: choose %s for the recovery, and restart all members", m.RecoverMember, m.cfg.Name)
+		default:
+			if err := m.checkTakingPart(peers); err != nil {
+				return fmt.Errorf("all members must start with --recover-cluster: %w", err)
+			}
 		}
 		if err := m.moveAside(); err != nil {
 			return err
@@ -124,6 +128,17 @@ func (m *meeting) giveWay(peers []peer) error {
 		return fmt.Errorf("the member %s has not started the new cluster: see its log", m.RecoverMember)
 	}
 	return nil
+}
+
+// checkTakingPart returns an error if the replacement could not finish, because a member is absent
+// or lacks the flags. Until then, the old cluster can still be started again.
+func (m *meeting) checkTakingPart(peers []peer) error {
+	for _, p := range peers {
+		if p.HasData && p.Index == 0 && p.Replacing == 0 {
+			return fmt.Errorf("%s has data, and does not take part", hostOf(p.url))
+		}
+	}
+	return m.checkPresent(peers, 1)
 }
 
 // prepare makes sure that a member can start from fresh. It returns the size of the old cluster's

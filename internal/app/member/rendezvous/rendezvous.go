@@ -139,18 +139,25 @@ func (m *meeting) await(ctx context.Context, what string, step func() error) err
 	}
 }
 
-// checkAlone returns an error unless no other member has data. All members in --join must have
-// responded, and at least the given number, including this one.
+// checkAlone returns an error unless no other member has data, and checkPresent succeeds.
 func (m *meeting) checkAlone(peers []peer, need int) error {
+	for _, p := range peers {
+		if p.HasData || p.Replacing != 0 {
+			return errors.Join(m.checkPresent(peers, need), fmt.Errorf("%s has data", hostOf(p.url)))
+		}
+	}
+	return m.checkPresent(peers, need)
+}
+
+// checkPresent returns an error unless all members in --join have responded, and at least the given
+// number, including this one.
+func (m *meeting) checkPresent(peers []peer, need int) error {
 	responded := 1
 	for _, p := range peers {
-		switch {
-		case p.err != nil && slices.Contains(m.cfg.Join, p.url):
-			return fmt.Errorf("%s does not respond, and may have data: %w", hostOf(p.url), p.err)
-		case p.HasData || p.Replacing != 0:
-			return fmt.Errorf("%s has data", hostOf(p.url))
-		case p.err == nil:
+		if p.err == nil {
 			responded++
+		} else if slices.Contains(m.cfg.Join, p.url) {
+			return fmt.Errorf("%s does not respond, and may have data: %w", hostOf(p.url), p.err)
 		}
 	}
 	if need = max(need, m.cfg.JoinExpect); responded < need {

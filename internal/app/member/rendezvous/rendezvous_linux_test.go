@@ -249,12 +249,21 @@ func TestOldDataGivesWayOnlyToAPreparedMember(t *testing.T) {
 	// m2 still has the old settings and data.
 	s.RecoverMember = "m1"
 	s.start(0, 1)
-	s.waits(0, "has not started the new cluster")
+	s.waits(0, "may have data")
 	s.waits(1, "may have data")
 	s.stop(1)
 	s.start(1)
 	s.waits(1, "may have data")
 	s.stop(0, 1)
+
+	// The abandoned attempts have left a quorum.
+	recovery := s.Settings
+	s.Settings = Settings{}
+	s.start(0, 1)
+	s.ready(0, 1)
+	s.swap(0, "second", "second")
+	s.stop(0, 1)
+	s.Settings = recovery
 
 	v, err := salvage(s.config(1).DataDir)
 	s.check(err)

@@ -27,7 +27,7 @@ joinTokenSecret: ""
 recovery:
   cluster: "" # the old cluster's ID, in quotes
   member: "" # the pod whose data the new cluster starts from
-  restored: false # start from that pod's /var/lib/muster/restored instead
+  from: "" # start from this restored directory of that pod instead, such as /var/lib/muster/restored
 
 # The pause between the pods of a rolling update. Until a restarted pod's old address has left the
 # DNS caches, some members cannot reach it, and stopping the next pod would interrupt the quorum.

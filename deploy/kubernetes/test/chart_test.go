@@ -18,6 +18,7 @@ import (
 
 	"helm.sh/helm/v4/pkg/chart/common"
 	"helm.sh/helm/v4/pkg/chart/common/util"
+	chartv2 "helm.sh/helm/v4/pkg/chart/v2"
 	"helm.sh/helm/v4/pkg/chart/v2/loader"
 	"helm.sh/helm/v4/pkg/engine"
 	appsv1 "k8s.io/api/apps/v1"
@@ -52,6 +53,10 @@ func renderWith(helm engine.Engine, values string) ([]runtime.Object, error) {
 	if err != nil {
 		return nil, err
 	}
+	return renderChart(helm, chart, values)
+}
+
+func renderChart(helm engine.Engine, chart *chartv2.Chart, values string) ([]runtime.Object, error) {
 	given, err := loader.LoadValues(strings.NewReader(values))
 	if err != nil {
 		return nil, err

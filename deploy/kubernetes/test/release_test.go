@@ -102,6 +102,9 @@ func TestReleaseOfTheLastChart(t *testing.T) {
 
 	c.step("refuse what cannot work")
 	before := c.run(podUIDs)
+	c.run(`kubectl create secret generic mine --from-literal=token=0123456789abcdef
+	  kubectl get secret muster-join-token -o jsonpath='{.data.token}' | base64 -d | kubectl create secret generic copy --from-file=token=/dev/stdin`)
+	c.run(upgrade + "--set joinTokenSecret=copy --dry-run=server")
 	for values, text := range map[string]string{
 		"secure=true": "from plain to secure",
 		"tls.enabled=true,tls.secret=a,tls.peerSecret=b": "from plain to tls",
@@ -109,6 +112,7 @@ func TestReleaseOfTheLastChart(t *testing.T) {
 		"storage.size=9Gi":       "resize the claims",
 		"storage.className=fast": "keep that value",
 		"fullnameOverride=other": "empty cluster",
+		"joinTokenSecret=mine":   "copy the token",
 	} {
 		c.refused(upgrade+"--set "+values, text)
 	}
@@ -149,8 +153,9 @@ func TestReleaseOfTheLastChart(t *testing.T) {
 	c.step("restore, and roll back to the recovery")
 	c.run("muster ctl --endpoints " + addressOf("muster-1") + ":2379 snapshot save backup.db")
 	c.run(ctl + "put greeting mistake")
-	c.run(strings.Replace(c.readme("snapshot restore -"), "https://", "http://", 1))
-	order, restart, _ := strings.Cut(c.readme("recovery.restored=true"), "kubectl delete")
+	adapt := strings.NewReplacer("https://", "http://", "/restored", "/second-attempt").Replace
+	c.run(adapt(c.readme("snapshot restore -")))
+	order, restart, _ := strings.Cut(adapt(c.readme("recovery.from=/var")), "kubectl delete")
 	c.run(order)
 	c.clearLogs()
 	c.delete("pod muster-0")
@@ -245,8 +250,13 @@ func TestSecureRelease(t *testing.T) {
 	c.follow("--snapshot -")
 	c.follow("snapshot restore -")
 	c.follow("pki import")
-	c.follow("recovery.restored=true")
+	c.follow("recovery.from=/var")
 	c.serves(3, "rotated")
 	archived("restored")
 	resolves()
+
+	c.step("uninstall, and refuse other values for the same claims")
+	c.run("helm uninstall muster")
+	c.refused("helm install muster deploy/kubernetes/muster", "set secure=true")
+	c.refused("helm install muster deploy/kubernetes/muster --set secure=true,replicas=1", "no quorum of the stopped members")
 }

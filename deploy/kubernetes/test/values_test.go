@@ -3,8 +3,12 @@ package kubernetes
 import (
 	"fmt"
 	"reflect"
+	"strings"
 	"testing"
 
+	chartv2 "helm.sh/helm/v4/pkg/chart/v2"
+	"helm.sh/helm/v4/pkg/chart/v2/loader"
+	"helm.sh/helm/v4/pkg/engine"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 )
@@ -55,9 +59,38 @@ func TestUsualValuesReachTheObjects(t *testing.T) {
 
 func TestScalingAndRecoveryLeaveThePodsUnchanged(t *testing.T) {
 	want, _ := objectsOf(t, "")
-	for _, values := range []string{"replicas: 0", "replicas: 5", "replicas: 7", "recovery: {cluster: ab12, member: muster-1, restored: true}"} {
+	for _, values := range []string{"replicas: 0", "replicas: 5", "replicas: 7", "recovery: {cluster: ab12, member: muster-1, from: /var/lib/muster/restored}"} {
 		if got, _ := objectsOf(t, values); !reflect.DeepEqual(got.Spec.Template, want.Spec.Template) {
 			t.Errorf("%s would restart the pods", values)
+		}
+	}
+}
+
+func TestTwoAliasesShareNoPods(t *testing.T) {
+	parent := &chartv2.Chart{Metadata: &chartv2.Metadata{APIVersion: "v2", Name: "shop", Version: "1.0.0"}}
+	for _, alias := range []string{"blue", "green"} {
+		chart, err := loader.Load("../muster")
+		if err != nil {
+			t.Fatal(err)
+		}
+		chart.Metadata.Name = alias // as Helm applies an alias
+		parent.AddDependency(chart)
+	}
+	for _, values := range []string{"", "{blue: {nameOverride: a, fullnameOverride: b}, green: {nameOverride: a}}"} {
+		if _, err := renderChart(engine.Engine{}, parent, values); err == nil || !strings.Contains(err.Error(), "another nameOverride") {
+			t.Errorf("%q: %v", values, err)
+		}
+	}
+	for _, override := range []string{"nameOverride", "fullnameOverride"} {
+		objects, err := renderChart(engine.Engine{}, parent, fmt.Sprintf("{blue: {%s: a}, green: {%[1]s: b}}", override))
+		selectors := map[string]bool{}
+		for _, o := range objects {
+			if service, ok := o.(*corev1.Service); ok {
+				selectors[fmt.Sprint(service.Spec.Selector)] = true
+			}
+		}
+		if len(selectors) != 2 {
+			t.Errorf("%s: the Services select %v; %v", override, selectors, err)
 		}
 	}
 }

@@ -1,6 +1,13 @@
 {{- /* Refuses values that cannot work together. */}}
 {{- define "muster.checkValues" }}
 {{- $name := include "muster.name" . }}
+{{- /* The aliases of the chart in one release share nothing but .Release. */}}
+{{- range $key := list (print "musterName:" $name) (print "musterApp:" (include "muster.app" .)) }}
+{{- if hasKey $.Release $key }}
+{{- fail (printf "%s and %s would share their names or pods: give each another nameOverride" (get $.Release $key) $.Chart.Name) }}
+{{- end }}
+{{- $_ := set $.Release $key $.Chart.Name }}
+{{- end }}
 {{- if and .Values.secure .Values.tls.enabled }}
 {{- fail "secure and tls.enabled: set only one; secure creates its own certificates" }}
 {{- end }}
@@ -20,7 +27,7 @@
 {{- fail "secure needs feature level 4: set MUSTER_MAX_FEATURE_LEVEL to 4 or more, or to 0" }}
 {{- end }}
 {{- $recovery := .Values.recovery | default dict }}
-{{- if or $recovery.cluster $recovery.member $recovery.restored }}
+{{- if or $recovery.cluster $recovery.member $recovery.from }}
 {{- $pods := list }}
 {{- range until (int .Values.replicas | default 7) }}
 {{- $pods = append $pods (printf "%s-%d" $name .) }}
@@ -42,7 +49,9 @@
 {{- fail (printf "renaming %s to %s would start an empty cluster on new volumes: keep nameOverride and fullnameOverride as they were" .metadata.name $name) }}
 {{- end }}
 {{- end }}
+{{- $running := false }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $running = .spec.replicas }}
 {{- $env := dict }}
 {{- range (first .spec.template.spec.containers).env }}
 {{- $_ := set $env .name (.value | default "") }}
@@ -69,9 +78,34 @@
 {{- fail "fewer replicas do not bring back a quorum, and pods without data would start an empty cluster: recover as the chart's README describes, or, if the cluster has never run, uninstall the release and install it again" }}
 {{- end }}
 {{- end }}
+{{- range .spec.template.spec.volumes }}
+{{- if and $ready $replicas (eq .name "join") }}
+{{- include "muster.checkToken" (list $ .secret.secretName) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- /* Claims outlast a release. */}}
 {{- $last := printf "data-%s-%d" $name (sub (mul 2 $replicas) 1) }}
-{{- if and $replicas (not .spec.replicas) (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $last) }}
+{{- if and $replicas (not $running) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $last) }}
 {{- fail (printf "replicas is %d, which is no quorum of the stopped members: start all of them, or delete the claims of removed members, such as %s" $replicas $last) }}
+{{- end }}
+{{- range $i := until $replicas }}
+{{- $claim := printf "data-%s-%d" $name $i }}
+{{- if and (not $.Values.secure) (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim | dig "metadata" "annotations" "muster/secure" "") }}
+{{- fail (printf "the claim %s has the data of a secure release: set secure=true, or delete the old claims to start afresh" $claim) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* Refuses a Secret whose join tokens the running members, which use the given Secret, would not accept. */}}
+{{- define "muster.checkToken" }}
+{{- $release := first . }}
+{{- $old := last . }}
+{{- $new := include "muster.tokenSecret" $release }}
+{{- if ne $old $new }}
+{{- $present := lookup "v1" "Secret" $release.Release.Namespace $old | dig "data" "token" "" | b64dec | trim | splitList "\n" | first | trim }}
+{{- if not (lookup "v1" "Secret" $release.Release.Namespace $new | dig "data" "token" "" | b64dec | trim | hasPrefix $present) }}
+{{- fail (printf "joinTokenSecret: the running members use the token in %s, which %s lacks: copy the token, or stop the members first with replicas=0" $old $new) }}
 {{- end }}
 {{- end }}
 {{- end }}

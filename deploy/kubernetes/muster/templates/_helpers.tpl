@@ -6,8 +6,13 @@
 {{- .Values.fullnameOverride | default $name | trunc 45 | trimSuffix "-" }}
 {{- end }}
 
+{{- /* Tells apart the pods of several aliases of the chart. A release without overrides keeps its selector, which cannot change. */}}
+{{- define "muster.app" -}}
+{{- .Values.nameOverride | default (empty .Values.fullnameOverride | ternary "muster" .Chart.Name) }}
+{{- end }}
+
 {{- define "muster.selector" -}}
-app.kubernetes.io/name: {{ .Values.nameOverride | default "muster" }}
+app.kubernetes.io/name: {{ include "muster.app" . }}
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 

@@ -42,7 +42,7 @@
 {{- $_ := set $env $variable (kindIs "float64" $value | ternary (int64 $value) $value | toString) }}
 {{- end }}
 {{- /* The members' Services and disruption budget must not select the runner. */}}
-{{- $selector := dict "app.kubernetes.io/name" (printf "%s-backup" (.Values.nameOverride | default "muster")) "app.kubernetes.io/instance" .Release.Name }}
+{{- $selector := dict "app.kubernetes.io/name" (printf "%s-backup" (include "muster.app" .)) "app.kubernetes.io/instance" .Release.Name }}
 {{- $labels := merge (dict) $selector (include "muster.labels" . | fromYaml) }}
 apiVersion: apps/v1
 kind: Deployment

@@ -11,8 +11,8 @@ data:
   {{- if $recovery.cluster }}
   MUSTER_RECOVER_CLUSTER: {{ quote $recovery.cluster }}
   MUSTER_RECOVER_MEMBER: {{ quote $recovery.member }}
-  {{- if $recovery.restored }}
-  MUSTER_RECOVER_FROM: /var/lib/muster/restored
+  {{- with $recovery.from }}
+  MUSTER_RECOVER_FROM: {{ quote . }}
   {{- end }}
   {{- end }}
 ---

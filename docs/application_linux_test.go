@@ -3,7 +3,6 @@ package docs
 import (
 	"flag"
 	"io"
-	"log"
 	"net"
 	"net/http"
 	"os"
@@ -22,7 +21,7 @@ const applicationName = "application"
 
 func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == applicationName {
-		log.Fatal(serveApplication(os.Args[1:]))
+		panic(serveApplication(os.Args[1:]))
 	}
 	m.Run()
 }
@@ -62,7 +61,7 @@ func serveApplication(args []string) error {
 	if err != nil {
 		return err
 	}
-	go func() { log.Fatal(rpc.Serve(l)) }()
+	go func() { panic(rpc.Serve(l)) }()
 
 	// A UDP check that expects no answer passes if the port is open.
 	packets, err := net.ListenPacket("udp", *udp)

@@ -56,7 +56,7 @@ func (c *HostCheck) Listen(flag, address string) {
 	l, err := net.ListenTCP("tcp", at)
 	switch {
 	case err == nil:
-		l.Close()
+		_ = l.Close() // it has accepted nothing
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		c.fail(flag, "cannot listen on %s: use one of this host's addresses", address)
 	case isTaken(at): // other causes are the running daemon, and a low port, which the units may use

@@ -90,10 +90,10 @@ func (s *Store) hasInherited(network, address string) bool {
 		var at net.Addr
 		if l, err := net.FileListener(f); err == nil {
 			at = l.Addr()
-			l.Close()
+			_ = l.Close() // it is only a copy of f
 		} else if c, err := net.FilePacketConn(f); err == nil {
 			at = c.LocalAddr()
-			c.Close()
+			_ = c.Close() // likewise
 		}
 		if at != nil && at.Network() == network && place(at.String()) == place(address) {
 			return true

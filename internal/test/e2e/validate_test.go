@@ -42,7 +42,7 @@ func TestValidateFindsWhatWouldStopAStartAndChangesNothing(t *testing.T) {
 		{"server", "MUSTER_LISTEN_CLIENT_URLS=https://127.0.0.1:2379\nMUSTER_CERT_FILE=DIR/missing\nMUSTER_KEY_FILE=DIR/key", "missing"},
 	} {
 		dir := t.TempDir()
-		for name, text := range map[string]string{"settings": c.settings, "good/db.yaml": "name: db", "bad/db.yaml": "nmae: db"} {
+		for name, text := range map[string]string{"settings": c.settings, "good/db.yaml": "name: db", "bad/db.yaml": "title: db"} {
 			path := filepath.Join(dir, name)
 			os.MkdirAll(filepath.Dir(path), 0o700)
 			if err := os.WriteFile(path, []byte(strings.ReplaceAll(text, "DIR", dir)), 0o600); err != nil {

@@ -58,9 +58,9 @@ func TestAMemberAndAnAgentShareAHost(t *testing.T) {
 			m.fails("systemctl restart muster", "failed")
 			m.run("systemctl is-failed muster; systemctl show -P StatusText muster | grep " + reason + "; cp good.env /etc/muster/server.env")
 		}
-		m.add("/etc/muster/server.env", "MUSTER_DNS_FOWARD=10.0.0.9")
-		m.fails("sudo -u muster muster server validate", "MUSTER_DNS_FOWARD")
-		m.run("systemctl restart muster; journalctl -u muster -p warning > warnings; grep MUSTER_DNS_FOWARD warnings; not grep '\"level\":\"info\"' warnings")
+		m.add("/etc/muster/server.env", "MUSTER_DNS_UPSTREAM=10.0.0.9")
+		m.fails("sudo -u muster muster server validate", "MUSTER_DNS_UPSTREAM")
+		m.run("systemctl restart muster; journalctl -u muster -p warning > warnings; grep MUSTER_DNS_UPSTREAM warnings; not grep '\"level\":\"info\"' warnings")
 
 		m.run("install -d -m 700 -o muster -g muster /var/backups/muster")
 		m.add("/etc/muster/backup.env", "MUSTER_BACKUP_TO=/var/backups/muster\nMUSTER_BACKUP_UNENCRYPTED=true\nMUSTER_ENROLL_TOKEN="+m.run("muster ctl token create --for backup 2> /dev/null"))

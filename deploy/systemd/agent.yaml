@@ -1,5 +1,5 @@
 # Settings for muster-agent.service. Each flag of `muster agent --help` is a key of this file.
-# To check this file, run `sudo -u muster muster agent validate`.
+# To check this file, run `sudo muster agent validate`.
 # See https://github.com/musterhq/muster/blob/main/docs/guides/agent.md
 
 # A token from `muster ctl token create --for agent`, which only the first start needs. To save it:

@@ -29,9 +29,9 @@ func validateCommand() *cobra.Command {
 		Long: `Check the settings, service files and templates, and exit with 1 if any is invalid. The command changes nothing,
 does not connect to the cluster, and can run beside the agent. It accepts the flags and variables of 'muster agent'.
 
-Without a file or flags, it checks ` + systemConfig + ` as the packaged unit would read it. Run it as the agent's
-user, so that it also finds files that the agent may not read.`,
-		Example: "  sudo -u muster muster agent validate\n  muster agent validate agent.yaml",
+Without a file or flags, it checks ` + systemConfig + ` as the packaged unit would read it. Run as root, it takes
+the unit's user and groups, so that it also finds files that the agent may not use.`,
+		Example: "  sudo muster agent validate\n  muster agent validate agent.yaml",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args)+len(commandLine) == 0 && config.Getenv(variableOf("config")) == "" {
@@ -45,8 +45,16 @@ user, so that it also finds files that the agent may not read.`,
 				return err
 			}
 			var host config.HostCheck
-			if !c.schema.flags.Changed("data-dir") && strings.HasPrefix(c.file, "/etc/muster/") {
-				c.dataDir, host.Sandbox = systemDataDir, systemd.WritablePaths(cmd.Context(), "muster-agent.service")
+			if config.IsPackaged(c.file) {
+				if host.Sandbox, err = systemd.Imitate(cmd.Context(), "muster-agent.service"); err != nil {
+					return err
+				}
+				if c, err = loader(commandLine)(); err != nil { // the unit's user must be able to read it too
+					return err
+				}
+				if _, given := commandLine["data-dir"]; !given {
+					c.dataDir = systemDataDir
+				}
 			}
 			if err := c.validate(); err != nil {
 				return err

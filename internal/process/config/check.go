@@ -85,14 +85,14 @@ func (c *HostCheck) Replaceable(path string) error {
 // Dir checks that the daemon can write to a directory, or create it with its parents. Later checks
 // assume that the directory exists.
 func (c *HostCheck) Dir(flag, path string) {
-	c.dirs = append(c.dirs, filepath.Clean(path))
+	c.dirs = append(c.dirs, absolute(path))
 	if err := c.checkWritable(path); err != nil {
 		c.fail(flag, "%w", err)
 	}
 }
 
 func (c *HostCheck) checkFile(path string) error {
-	dir := filepath.Dir(path)
+	dir := filepath.Dir(absolute(path))
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) && !slices.Contains(slices.Concat(unitDirs, c.dirs), dir) {
 		return fmt.Errorf("the directory of %s does not exist", path)
 	}
@@ -103,6 +103,7 @@ func (c *HostCheck) checkFile(path string) error {
 }
 
 func (c *HostCheck) checkWritable(path string) error {
+	path = absolute(path)
 	existing := path
 	for _, err := os.Stat(existing); errors.Is(err, fs.ErrNotExist) && existing != filepath.Dir(existing); _, err = os.Stat(existing) {
 		existing = filepath.Dir(existing)
@@ -113,11 +114,23 @@ func (c *HostCheck) checkWritable(path string) error {
 	}
 	switch {
 	case c.Sandbox != nil && !isBelow(path, c.Sandbox) && !isBelow(resolved, c.Sandbox):
-		return fmt.Errorf("the unit may not write to %s: add its directory to ReadWritePaths= with 'systemctl edit'", path)
+		return fmt.Errorf("the unit cannot keep files at %s: choose another path, or add its directory to ReadWritePaths= with 'systemctl edit'", path)
 	case !isBelow(resolved, unitDirs) && !isWritable(existing):
 		return fmt.Errorf("this user cannot write to %s", existing)
 	}
 	return nil
+}
+
+// IsPackaged reports whether a file of settings is in the directory that the packaged units read.
+func IsPackaged(file string) bool {
+	return file != "" && isBelow(absolute(file), []string{"/etc/muster"})
+}
+
+func absolute(path string) string {
+	if abs, err := filepath.Abs(path); err == nil {
+		return abs
+	}
+	return path
 }
 
 // isBelow reports whether path is one of dirs, or is inside one.

@@ -130,7 +130,7 @@ func (l Log) OpenOutputs(stderr io.Writer) (io.Writer, error) {
 		}
 		f, err := l.openFile(name)
 		if err != nil {
-			return nil, fmt.Errorf("--log-outputs: %w", err)
+			return nil, Invalid(fmt.Errorf("--log-outputs: %w", err))
 		}
 		all = append(all, f)
 	}

@@ -140,7 +140,7 @@ services:
   - {name: hidden, ports: {http: 80}, checks: [{exec: [/usr/bin/test, "!", -e, /var/tmp/maintenance], interval: 1s}]}`)
 		m.configureResolver("systemd-resolved")
 		m.fails("muster ctl endpoint health", "muster ctl enroll")
-		m.run("cp /etc/muster/agent.yaml good.yaml; sudo -u muster muster agent validate")
+		m.run("cp /etc/muster/agent.yaml good.yaml; sudo muster agent validate")
 
 		for setting, reason := range map[string]string{
 			"log-levl: info":                  "log-levl",
@@ -158,19 +158,30 @@ services:
 		for setting, reason := range map[string]string{
 			"log-levl: info": "log-levl", "dns-listen: 0.0.0.0:53": "in use", "dns-listen: 127.0.0.1:8600": "", "http-listen: unix:/srv/api.sock": "/srv",
 			"http-listen: unix:/run/lock/api.sock": "ReadWritePaths", "templates: [{contents: x, dest: /run/lock/out}]": "ReadWritePaths",
-			"http-listen: unix:/var/run/muster-agent/api.sock": "",
+			"http-listen: unix:/var/run/muster-agent/api.sock": "", "data-dir: /var/lib/muster-agent\nhttp-listen: unix:/run/lock/api.sock": "ReadWritePaths",
 		} {
 			if m.add("/etc/muster/agent.yaml", setting); reason != "" {
-				m.fails("sudo -u muster muster agent validate", reason)
+				m.fails("sudo muster agent validate", reason)
 			} else {
-				m.run("sudo -u muster muster agent validate")
+				m.run("sudo muster agent validate")
 			}
 			m.run("cp good.yaml /etc/muster/agent.yaml")
 		}
 
+		// Validation has the paths and groups of the unit.
+		m.run("install -d -m 775 -g www-data /srv/rendered")
+		m.add("/etc/muster/agent.yaml", "templates: [{contents: x, dest: /srv/rendered/out}]")
+		m.fails("cd /etc/muster; sudo muster agent validate agent.yaml", "ReadWritePaths")
+		m.add("/etc/systemd/system/muster-agent.service.d/render.conf", "[Service]\nReadWritePaths=/srv/rendered")
+		m.fails("systemctl daemon-reload; sudo muster agent validate", "cannot write")
+		m.add("/etc/systemd/system/muster-agent.service.d/render.conf", "SupplementaryGroups=www-data")
+		m.run("systemctl daemon-reload; sudo muster agent validate; systemctl reset-failed muster-agent; systemctl restart muster-agent")
+		m.eventually("grep x /srv/rendered/out")
+		m.run("cp good.yaml /etc/muster/agent.yaml")
+
 		// The unit keeps trying an address that the host may still get, but nothing waits for it.
 		m.add("/etc/muster/agent.yaml", "metrics-listen: 10.0.0.99:8522")
-		m.fails("sudo -u muster muster agent validate", "10.0.0.99")
+		m.fails("sudo muster agent validate", "10.0.0.99")
 		m.fails("systemctl restart muster-agent", "failed")
 		m.eventually("test -z \"$(ss -Hlnut 'sport = 8600')\"")
 		m.run("ip address add 10.0.0.99/16 dev host0")
@@ -179,8 +190,8 @@ services:
 		// A bad template and a bad service file stop only themselves.
 		m.run("cp good.yaml /etc/muster/agent.yaml; echo 'nmae: x' > /etc/muster/conf.d/bad.yaml")
 		m.add("/etc/muster/agent.yaml", "templates: [{contents: '{{nope}}', dest: /var/lib/muster-agent/out}]")
-		m.fails("sudo -u muster muster agent validate", "bad.yaml")
-		m.fails("sudo -u muster muster agent validate", "nope")
+		m.fails("sudo muster agent validate", "bad.yaml")
+		m.fails("sudo muster agent validate", "nope")
 		// An operator may order the agent after a unit that waits for lookups.
 		m.add("/etc/systemd/system/muster-agent.service.d/order.conf", "[Unit]\nAfter=nginx.service")
 		m.run("systemctl daemon-reload; systemctl restart muster-agent")

@@ -38,9 +38,9 @@ func validateCommand() *cobra.Command {
 the cluster, and can run beside the member. It accepts the flags and variables of 'muster server'.
 
 FILE has the form of ` + unitFile + `, which is the default if it exists and no flag is given. It is read as
-the packaged unit would read it. Run the command as the member's user, so that it also finds files that the member may
-not read. For a YAML file, use --config-file.`,
-		Example: "  sudo -u muster muster server validate\n  muster server validate --config-file member.yaml",
+the packaged unit would read it. Run as root, the command takes the unit's user and groups, so that it also finds files
+that the member may not use. For a YAML file, use --config-file.`,
+		Example: "  sudo muster server validate\n  muster server validate --config-file member.yaml",
 		Args:    cobra.MaximumNArgs(1),
 	}
 	flags := addFlags(&cfg, &parts, cmd.Flags())
@@ -57,8 +57,10 @@ not read. For a YAML file, use --config-file.`,
 				return err
 			}
 			environ, source = slices.Concat(unitEnvironment, environ, inFile), args[0]+": "
-			if strings.HasPrefix(args[0], "/etc/muster/") {
-				host.Sandbox = systemd.WritablePaths(cmd.Context(), "muster.service")
+			if config.IsPackaged(args[0]) {
+				if host.Sandbox, err = systemd.Imitate(cmd.Context(), "muster.service"); err != nil {
+					return err
+				}
 				_ = os.Chdir(unitDir) // it does not exist before the first start
 			}
 		}

@@ -98,12 +98,12 @@ const (
 
 func TestChartRendersValidObjects(t *testing.T) {
 	for values, want := range map[string]int{
-		"":             9,
-		"replicas: 1":  8, // no PodDisruptionBudget
-		secured:        9,
-		"secure: true": 9,
-		thorough:       7,
-		usual:          9,
+		"":             10,
+		"replicas: 1":  9, // no PodDisruptionBudget
+		secured:        10,
+		"secure: true": 10,
+		thorough:       8,
+		usual:          10,
 	} {
 		if objects, err := render(values); err != nil || len(objects) != want {
 			t.Errorf("%s: %d objects, want %d; %v", values, len(objects), want, err)

@@ -171,8 +171,20 @@ func TestReleaseOfTheLastChart(t *testing.T) {
 	c.run(upgrade + "--set replicas=0,recovery.cluster=,recovery.member=")
 	c.await(readiness, "")
 	c.refused(upgrade+"--set replicas=1", "no quorum of the stopped members")
-	c.run(upgrade + "--set replicas=3")
+	c.run(upgrade + "--set replicas=3,fullnameOverride=muster,nameOverride=other") // the selector must stay
 	c.serves(3, "restored")
+
+	c.step("upgrade two instances in one release")
+	c.run(`mkdir -p shop/charts && cp -r deploy/kubernetes/muster/ shop/charts/
+	  echo '{apiVersion: v2, name: shop, version: 1.0.0, dependencies: [{name: muster, version: "*", alias: store}, {name: muster, version: "*", alias: store-2}]}' > shop/Chart.yaml
+	  helm install shop ./shop --set store.nameOverride=one,store-2.nameOverride=two,store.replicas=0,store-2.replicas=0
+	  helm upgrade shop ./shop --reuse-values`)
+	c.refused("helm upgrade shop ./shop --reuse-values --set store-2.nameOverride=three", "renaming shop-two")
+
+	c.step("keep TLS when installing over its claims")
+	c.run(`helm install tls deploy/kubernetes/muster --set tls.enabled=true,tls.secret=a,tls.peerSecret=b,replicas=1`)
+	c.await("kubectl get pvc data-tls-muster-0 -o jsonpath='{.kind}'", "PersistentVolumeClaim")
+	c.refused("helm uninstall tls && helm install tls deploy/kubernetes/muster", "data of a tls release")
 }
 
 // A secure release follows the README from the installation to the loss of all volumes.
@@ -257,6 +269,6 @@ func TestSecureRelease(t *testing.T) {
 
 	c.step("uninstall, and refuse other values for the same claims")
 	c.run("helm uninstall muster")
-	c.refused("helm install muster deploy/kubernetes/muster", "set secure=true")
+	c.refused("helm install muster deploy/kubernetes/muster", "data of a secure release")
 	c.refused("helm install muster deploy/kubernetes/muster --set secure=true,replicas=1", "no quorum of the stopped members")
 }

@@ -44,14 +44,16 @@
 {{- $replicas := int .Values.replicas }}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
 {{- $labels := .metadata.labels | default dict }}
-{{- $ours := and (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (regexMatch (printf "^%s-[0-9]" $.Chart.Name) (get $labels "helm.sh/chart")) }}
+{{- /* A release may have several instances of the chart. Up to 0.4.0 it had one, without the annotation. */}}
+{{- $chart := dig "annotations" "muster/chart" "" .metadata }}
+{{- $sameChart := empty $chart | ternary (regexMatch (printf "^%s-[0-9]+[.]" $.Chart.Name) (get $labels "helm.sh/chart")) (eq $chart (dir $.Template.BasePath)) }}
+{{- $ours := and (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) $sameChart }}
 {{- if and $ours (ne .metadata.name $name) (eq (toString .spec.serviceName) (printf "%s-members" .metadata.name)) }}
 {{- fail (printf "renaming %s to %s would start an empty cluster on new volumes: keep nameOverride and fullnameOverride as they were" .metadata.name $name) }}
 {{- end }}
 {{- end }}
-{{- $running := false }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- $running = .spec.replicas }}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | default dict }}
+{{- with $set }}
 {{- $env := dict }}
 {{- range (first .spec.template.spec.containers).env }}
 {{- $_ := set $env .name (.value | default "") }}
@@ -84,15 +86,28 @@
 {{- end }}
 {{- end }}
 {{- end }}
-{{- /* Claims outlast a release. */}}
+{{- if and $replicas (not (dig "spec" "replicas" 0 $set)) }}
+{{- include "muster.checkClaims" (list . $set) }}
+{{- end }}
+{{- end }}
+
+{{- /* Refuses values that do not suit the claims of a stopped or uninstalled release. A role may lack access to claims, so they are read only if values differ. */}}
+{{- define "muster.checkClaims" }}
+{{- $release := first . }}
+{{- $name := include "muster.name" $release }}
+{{- $replicas := int $release.Values.replicas }}
+{{- $earlier := lookup "v1" "ConfigMap" $release.Release.Namespace (printf "%s-volumes" $name) | default dict | dig "data" dict }}
+{{- if and (or $earlier (last .)) (lt $replicas (int $earlier.replicas | default 7)) }}
 {{- $last := printf "data-%s-%d" $name (sub (mul 2 $replicas) 1) }}
-{{- if and $replicas (not $running) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $last) }}
+{{- if lookup "v1" "PersistentVolumeClaim" $release.Release.Namespace $last }}
 {{- fail (printf "replicas is %d, which is no quorum of the stopped members: start all of them, or delete the claims of removed members, such as %s" $replicas $last) }}
 {{- end }}
+{{- end }}
+{{- if and $earlier (ne $earlier.mode (include "muster.mode" $release)) }}
 {{- range $i := until $replicas }}
-{{- $claim := printf "data-%s-%d" $name $i }}
-{{- if and (not $.Values.secure) (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim | dig "metadata" "annotations" "muster/secure" "") }}
-{{- fail (printf "the claim %s has the data of a secure release: set secure=true, or delete the old claims to start afresh" $claim) }}
+{{- if lookup "v1" "PersistentVolumeClaim" $release.Release.Namespace (printf "data-%s-%d" $name $i) }}
+{{- fail (printf "the claim data-%s-%d has the data of a %s release: set secure and tls.enabled as they were, or delete the old claims to start afresh" $name $i $earlier.mode) }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -104,7 +119,7 @@
 {{- $new := include "muster.tokenSecret" $release }}
 {{- if ne $old $new }}
 {{- $present := lookup "v1" "Secret" $release.Release.Namespace $old | dig "data" "token" "" | b64dec | trim | splitList "\n" | first | trim }}
-{{- if not (lookup "v1" "Secret" $release.Release.Namespace $new | dig "data" "token" "" | b64dec | trim | hasPrefix $present) }}
+{{- if not (lookup "v1" "Secret" $release.Release.Namespace $new | dig "data" "token" "" | b64dec | replace "\r" "" | splitList "\n" | has $present) }}
 {{- fail (printf "joinTokenSecret: the running members use the token in %s, which %s lacks: copy the token, or stop the members first with replicas=0" $old $new) }}
 {{- end }}
 {{- end }}

@@ -6,9 +6,10 @@
 {{- .Values.fullnameOverride | default $name | trunc 45 | trimSuffix "-" }}
 {{- end }}
 
-{{- /* Tells apart the pods of several aliases of the chart. A release without overrides keeps its selector, which cannot change. */}}
+{{- /* Tells apart the pods of several aliases of the chart. An existing selector cannot change. */}}
 {{- define "muster.app" -}}
-{{- .Values.nameOverride | default (empty .Values.fullnameOverride | ternary "muster" .Chart.Name) }}
+{{- $app := .Values.nameOverride | default (empty .Values.fullnameOverride | ternary "muster" .Chart.Name) }}
+{{- lookup "apps/v1" "StatefulSet" .Release.Namespace (include "muster.name" .) | default dict | dig "spec" "selector" "matchLabels" "app.kubernetes.io/name" $app }}
 {{- end }}
 
 {{- define "muster.selector" -}}

@@ -27,3 +27,14 @@ metadata:
 immutable: true
 data:
   mode: {{ include "muster.mode" . }}
+---
+# Outlasts the release, as its claims do, so that a new installation can tell what they hold.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-volumes
+  labels: {{- include "muster.labels" . | nindent 4 }}
+  annotations: {helm.sh/resource-policy: keep}
+data:
+  mode: {{ include "muster.mode" . }}
+  replicas: {{ int .Values.replicas | quote }}

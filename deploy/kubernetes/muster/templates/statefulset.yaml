@@ -64,6 +64,7 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "muster.labels" . | nindent 4 }}
+  annotations: {muster/chart: {{ dir .Template.BasePath | quote }}}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-members

@@ -30,7 +30,6 @@ func Imitate(ctx context.Context, unit string) (writable []string, _ error) {
 	if properties["ProtectSystem"] != "strict" {
 		return nil, nil
 	}
-	// A private /tmp does not count, because each start empties it.
 	writable = []string{"/dev", "/proc"}
 	for name, parent := range map[string]string{"ReadWritePaths": "", "StateDirectory": "/var/lib/", "LogsDirectory": "/var/log/", "RuntimeDirectory": "/run/", "CacheDirectory": "/var/cache/"} {
 		for path := range strings.FieldsSeq(properties[name]) {

@@ -50,7 +50,7 @@ func TestAMemberAndAnAgentShareAHost(t *testing.T) {
 		m.run("cp /etc/muster/server.env good.env; install -d -o muster /srv/open")
 		for setting, reason := range map[string]string{
 			"MUSTER_LOG_LEVEL=loud": "loud", "MUSTER_LOG_OUTPUTS=/var/log/muster.log": "/var/log", "MUSTER_DNS_ZONE=a..b": "a..b",
-			"MUSTER_DATA_DIR=/var/tmp/muster": "/var/tmp", "MUSTER_LOG_OUTPUTS=/var/log/muster": "directory",
+			"MUSTER_LOG_OUTPUTS=/var/log/muster": "directory",
 			"MUSTER_DATA_DIR=/var/lib/mustr/data": "/var/lib", "MUSTER_LISTEN_METRICS_URLS=unix:///srv/open/metrics": "/srv/open", "MUSTER_AUTH_TOKEN=jwt,sign-method=RS256,priv-key=/etc/hosts": "auth-token",
 		} {
 			m.run("systemctl reset-failed muster")
@@ -59,11 +59,12 @@ func TestAMemberAndAnAgentShareAHost(t *testing.T) {
 			m.fails("systemctl restart muster", "failed")
 			m.run("systemctl is-failed muster; systemctl show -P StatusText muster | grep " + reason + "; cp good.env /etc/muster/server.env")
 		}
-		m.add("/etc/muster/server.env", "MUSTER_LOG_OUTPUTS=stderr,relative.log")
+		m.add("/etc/muster/server.env", "MUSTER_LOG_OUTPUTS=stderr,relative.log,/var/tmp/member.log")
 		m.run("sudo muster server validate; sudo -u muster muster server validate")
 		m.add("/etc/muster/server.env", "MUSTER_DNS_UPSTREAM=10.0.0.9")
 		m.fails("sudo muster server validate", "MUSTER_DNS_UPSTREAM")
 		m.run("systemctl restart muster; journalctl -u muster -p warning > warnings; grep MUSTER_DNS_UPSTREAM warnings; not grep '\"level\":\"info\"' warnings")
+		m.run("systemctl reset-failed muster; systemctl restart muster; test $(grep -c 'starting a member' /var/tmp/member.log) = 2")
 
 		m.run("install -d -m 700 -o muster -g muster /var/backups/muster")
 		m.add("/etc/muster/backup.env", "MUSTER_BACKUP_TO=/var/backups/muster\nMUSTER_BACKUP_UNENCRYPTED=true\nMUSTER_ENROLL_TOKEN="+m.run("muster ctl token create --for backup 2> /dev/null"))

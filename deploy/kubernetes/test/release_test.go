@@ -173,6 +173,11 @@ func TestReleaseOfTheLastChart(t *testing.T) {
 	c.refused(upgrade+"--set replicas=1", "no quorum of the stopped members")
 	c.run(upgrade + "--set replicas=3,fullnameOverride=muster,nameOverride=other") // the selector must stay
 	c.serves(3, "restored")
+	c.await("kubectl get configmap muster-volumes -o jsonpath='{.data.replicas}'", "3")
+
+	c.step("resize")
+	c.run("kubectl delete statefulset muster --cascade=orphan && " + upgrade + "--set storage.size=16Gi")
+	c.serves(3, "restored")
 
 	c.step("upgrade two instances in one release")
 	c.run(`mkdir -p shop/charts && cp -r deploy/kubernetes/muster/ shop/charts/
@@ -185,6 +190,7 @@ func TestReleaseOfTheLastChart(t *testing.T) {
 	c.run(`helm install tls deploy/kubernetes/muster --set tls.enabled=true,tls.secret=a,tls.peerSecret=b,replicas=1`)
 	c.await("kubectl get pvc data-tls-muster-0 -o jsonpath='{.kind}'", "PersistentVolumeClaim")
 	c.refused("helm uninstall tls && helm install tls deploy/kubernetes/muster", "data of a tls release")
+	c.refused("helm install tls deploy/kubernetes/muster --set replicas=0", "data of a tls release")
 }
 
 // A secure release follows the README from the installation to the loss of all volumes.

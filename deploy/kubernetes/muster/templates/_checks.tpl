@@ -86,7 +86,7 @@
 {{- end }}
 {{- end }}
 {{- end }}
-{{- if and $replicas (not (dig "spec" "replicas" 0 $set)) }}
+{{- if not (dig "spec" "replicas" 0 $set) }}
 {{- include "muster.checkClaims" (list . $set) }}
 {{- end }}
 {{- end }}
@@ -96,15 +96,15 @@
 {{- $release := first . }}
 {{- $name := include "muster.name" $release }}
 {{- $replicas := int $release.Values.replicas }}
-{{- $earlier := lookup "v1" "ConfigMap" $release.Release.Namespace (printf "%s-volumes" $name) | default dict | dig "data" dict }}
-{{- if and (or $earlier (last .)) (lt $replicas (int $earlier.replicas | default 7)) }}
+{{- $earlier := include "muster.earlier" $release | fromYaml }}
+{{- if and $replicas (or $earlier (last .)) (lt $replicas (int $earlier.replicas | default 7)) }}
 {{- $last := printf "data-%s-%d" $name (sub (mul 2 $replicas) 1) }}
 {{- if lookup "v1" "PersistentVolumeClaim" $release.Release.Namespace $last }}
 {{- fail (printf "replicas is %d, which is no quorum of the stopped members: start all of them, or delete the claims of removed members, such as %s" $replicas $last) }}
 {{- end }}
 {{- end }}
 {{- if and $earlier (ne $earlier.mode (include "muster.mode" $release)) }}
-{{- range $i := until $replicas }}
+{{- range $i := until 7 }}
 {{- if lookup "v1" "PersistentVolumeClaim" $release.Release.Namespace (printf "data-%s-%d" $name $i) }}
 {{- fail (printf "the claim data-%s-%d has the data of a %s release: set secure and tls.enabled as they were, or delete the old claims to start afresh" $name $i $earlier.mode) }}
 {{- end }}

@@ -6,9 +6,15 @@
 {{- .Values.fullnameOverride | default $name | trunc 45 | trimSuffix "-" }}
 {{- end }}
 
+{{- /* What the last installation or upgrade recorded, even if it has been uninstalled. */}}
+{{- define "muster.earlier" -}}
+{{- lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-volumes" (include "muster.name" .)) | default dict | dig "data" dict | toYaml }}
+{{- end }}
+
 {{- /* Tells apart the pods of several aliases of the chart. An existing selector cannot change. */}}
 {{- define "muster.app" -}}
 {{- $app := .Values.nameOverride | default (empty .Values.fullnameOverride | ternary "muster" .Chart.Name) }}
+{{- $app = (include "muster.earlier" . | fromYaml).app | default $app }}
 {{- lookup "apps/v1" "StatefulSet" .Release.Namespace (include "muster.name" .) | default dict | dig "spec" "selector" "matchLabels" "app.kubernetes.io/name" $app }}
 {{- end }}
 

@@ -37,4 +37,6 @@ metadata:
   annotations: {helm.sh/resource-policy: keep}
 data:
   mode: {{ include "muster.mode" . }}
-  replicas: {{ int .Values.replicas | quote }}
+  app: {{ include "muster.app" . | quote }}
+  # The number of members, also while they are stopped.
+  replicas: {{ int .Values.replicas | default (include "muster.earlier" . | fromYaml).replicas | default 0 | quote }}

@@ -45,6 +45,15 @@ func (d *dnsPart) validate() error {
 	if d.listen == "" || d.zone == "." {
 		return nil
 	}
+	_, err := d.config()
+	return err
+}
+
+// check returns the error for which the DNS server would reject the settings.
+func (d *dnsPart) check() error {
+	if d.listen == "" || d.zone == "." {
+		return nil
+	}
 	cfg, err := d.config()
 	if err != nil {
 		return err

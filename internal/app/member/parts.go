@@ -50,6 +50,9 @@ func (p *Parts) Validate() error {
 	return p.dns.validate()
 }
 
+// CheckDNS returns the error for which the DNS server would reject valid settings.
+func (p *Parts) CheckDNS() error { return p.dns.check() }
+
 // Mount adds the parts to cfg, whose Logger and Registry must be set.
 func (p *Parts) Mount(cfg *server.Config) error {
 	if p.suspectTime > 0 {

@@ -91,6 +91,9 @@ Flags override the environment, and the environment overrides the file.`,
 		if err != nil {
 			return config.Usage(err)
 		}
+		if err := parts.CheckDNS(); err != nil {
+			return config.Invalid(err)
+		}
 		logs, err := cfg.OpenLog()
 		if err != nil {
 			return err

@@ -71,7 +71,7 @@ that the member may not use. For a YAML file, use --config-file.`,
 			if flags.Given("dns-listen") {
 				dns = cmd.Flags().Lookup("dns-listen").Value.String()
 			}
-			errs = append(errs, checkHost(&host, &cfg, dns), cfg.CheckKeys())
+			errs = append(errs, checkHost(&host, &cfg, dns), cfg.CheckKeys(), parts.CheckDNS())
 		}
 		for _, w := range warnings {
 			// A start only warns about such a variable, but the setting that was meant is then missing.

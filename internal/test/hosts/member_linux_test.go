@@ -50,7 +50,7 @@ func TestAMemberAndAnAgentShareAHost(t *testing.T) {
 		m.run("cp /etc/muster/server.env good.env; install -d -o muster /srv/open")
 		for setting, reason := range map[string]string{
 			"MUSTER_LOG_LEVEL=loud": "loud", "MUSTER_LOG_OUTPUTS=/var/log/muster.log": "/var/log", "MUSTER_DNS_ZONE=a..b": "a..b",
-			"MUSTER_LOG_OUTPUTS=/var/log/muster": "directory",
+			"MUSTER_LOG_OUTPUTS=/var/log/muster":  "directory",
 			"MUSTER_DATA_DIR=/var/lib/mustr/data": "/var/lib", "MUSTER_LISTEN_METRICS_URLS=unix:///srv/open/metrics": "/srv/open", "MUSTER_AUTH_TOKEN=jwt,sign-method=RS256,priv-key=/etc/hosts": "auth-token",
 		} {
 			m.run("systemctl reset-failed muster")

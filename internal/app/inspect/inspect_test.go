@@ -183,15 +183,13 @@ func TestTheRecipesAndEtcdsLocksAreRecognised(t *testing.T) {
 		must(rwlock.New(s, "/b/rw").RLock(ctx))
 		must(semaphore.New(s, "/b/sem", 5).Acquire(ctx, 2))
 	}
-	waiters := m.watchPrefix("/")
+	held := must(m.Get(ctx, "/")).Header.Revision
 	go lock.NewMutex(s, "/a/lock").Lock(ctx)
 	go rwlock.New(s, "/b/rw").Lock(ctx)
 	go semaphore.New(s, "/b/sem", 5).Acquire(ctx, 2)
 	// Each waiter's key is written twice: it is created, and then moved to the client's short
 	// lease.
-	for n := 0; n < 6; {
-		n += len((<-waiters).Events)
-	}
+	m.awaitWrites("/", held, 6)
 	q := queue.New(c, "/b/mail")
 	must(q.Put(ctx, queue.Message{}, queue.Message{}, queue.Message{}, queue.Message{Delay: time.Hour}))
 	item := must(must(q.Join(ctx, s)).Claim(ctx))
@@ -212,9 +210,8 @@ func TestTheRecipesAndEtcdsLocksAreRecognised(t *testing.T) {
 	mail := get[queueList](m, "queues").Queues[1]
 	expect(t, "/b/mail 2 1 1 1", string(mail.Name), mail.Ready, mail.Claimed, mail.Delayed, mail.Consumers)
 	expect(t, fmt.Sprintf("%s %d %016x", item.ID, item.Token().Revision, s.Lease()), mail.Holders[0].Item, mail.Holders[0].Token, mail.Holders[0].Lease)
-	seats := m.watchPrefix("/b/none/waiting/")
 	go must(queue.New(c, "/b/none").Join(ctx, s)).Claim(ctx)
-	<-seats
+	m.awaitWrites("/b/none/waiting/", held, 1)
 	expect(t, mail.Holders[0].By.Address, get[queueList](m, "queues?prefix=/b/none").Queues[0].Waiters[0].By.Address)
 
 	root, ann := m.enableUsers("/a/")

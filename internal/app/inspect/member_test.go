@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"testing"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -68,16 +69,25 @@ func (m *member) as(user string) *member {
 	return &member{m.tb, c, m.url, user}
 }
 
-// watchPrefix watches until the test ends. The watch ends before the client is closed, because
-// etcd's client can deadlock if both happen at once.
-func (m *member) watchPrefix(prefix string) clientv3.WatchChan {
-	events := m.Watch(m.tb.Context(), prefix, clientv3.WithPrefix())
-	m.tb.Cleanup(func() {
-		for open := true; open; {
-			_, open = <-events
+// awaitWrites waits until the keys that were created under a prefix after revision rev have been
+// written n times in all.
+//
+// It does not watch. Enabling authentication makes etcd's client reopen its watch stream, and the
+// client can deadlock if a watch is cancelled meanwhile.
+func (m *member) awaitWrites(prefix string, rev, n int64) {
+	m.tb.Helper()
+	for deadline, poll := time.Now().Add(time.Minute), time.Tick(5*time.Millisecond); ; <-poll {
+		var writes int64
+		for _, kv := range must(m.Get(m.tb.Context(), prefix, clientv3.WithPrefix(), clientv3.WithMinCreateRev(rev+1))).Kvs {
+			writes += kv.Version
 		}
-	})
-	return events
+		if writes >= n {
+			return
+		}
+		if time.Now().After(deadline) {
+			m.tb.Fatalf("got %d writes under %s, want %d", writes, prefix, n)
+		}
+	}
 }
 
 // enableUsers enables authentication with the users "root" and "ann". The user "ann" may read the

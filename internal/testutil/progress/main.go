@@ -33,8 +33,9 @@ type event struct {
 
 // A run holds the state of a package whose tests are running.
 type run struct {
-	passed int
-	output []event // of the package itself, and of the tests that have not passed or been skipped
+	passed   int
+	reported string  // the test whose success was printed last
+	output   []event // of the package itself, and of the tests that have not passed or been skipped
 }
 
 // A report turns events into text.
@@ -104,11 +105,18 @@ func (r *report) add(line string) {
 	}
 	switch ended := e.Action == "pass" || e.Action == "skip" || e.Action == "fail"; {
 	case e.Action == "output" && !strings.HasPrefix(e.Output, "=== "):
+		// The go command attributes a crash to the test that ended last, even if that test passed.
+		if p.reported != "" && e.Test == p.reported {
+			e.Test = ""
+		} else if strings.HasPrefix(strings.TrimSpace(e.Output), "--- PASS: ") {
+			p.reported = e.Test
+		}
 		p.output = append(p.output, e)
 	case ended && e.Test == "":
 		r.endPackage(name, e)
 	case ended && e.Action != "fail":
 		p.passed++
+		p.reported = ""
 		p.output = slices.DeleteFunc(p.output, func(o event) bool { return o.Test == e.Test })
 	}
 }

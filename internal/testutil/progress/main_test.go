@@ -11,6 +11,8 @@ func TestOnlyResultsAndTheOutputOfFailuresArePrinted(t *testing.T) {
 {"Action":"output","Package":"slow","Test":"TestBad","Output":"=== RUN TestBad\n"}
 {"Action":"output","Package":"slow","Test":"TestBad","Output":"bad's log\n"}
 {"Action":"output","Package":"slow","Test":"TestHung","Output":"panic: timed out\n"}
+{"Action":"output","Package":"slow","Test":"TestGood","Output":"--- PASS: TestGood\n"}
+{"Action":"output","Package":"slow","Test":"TestGood","Output":"SIGQUIT: quit\n"}
 {"Action":"pass","Package":"slow","Test":"TestGood"}
 {"Action":"fail","Package":"slow","Test":"TestBad"}
 {"Action":"skip","Package":"untested"}
@@ -25,6 +27,7 @@ a.go: syntax error
 not JSON
 bad's log
 panic: timed out
+SIGQUIT: quit
 [3/4] FAIL slow (9.0s)
 last words
 FAIL: slow

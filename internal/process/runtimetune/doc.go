@@ -22,7 +22,8 @@
 // multiple of the live heap. A multiple would cause a collection every few milliseconds with a
 // small heap, and gigabytes of garbage with a large one. A collection need not trace the store, but
 // it does trace the registry and the connections. The headroom is therefore at least three quarters
-// of the objects that contain pointers.
+// of the objects that contain pointers. If those exceed 128 MiB, a collection begins at that much
+// garbage, and has as much again to finish in.
 //
 // While clients hold much of the memory budget, a soft memory limit reduces garbage
 // (Governor.Squeeze).

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"os"
 	"runtime"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -76,13 +77,14 @@ type Governor struct {
 	ownsProcs bool
 	heap      *heap // nil if GOGC is set
 	started   atomic.Bool
+	wanted    atomic.Pointer[mode] // nil means busy
+	applying  sync.Mutex
 
 	// The fields below are used only by Tick.
 	policy      policy
 	idle, still quietPeriod
-	light       bool
+	mode        mode
 	urgency     urgency
-	urgent      bool
 	at          time.Time
 	cpu         time.Duration
 	allocated   uint64 // bytes allocated as of the last tick, or 0 if that tick was idle
@@ -103,6 +105,7 @@ func New() *Governor {
 func (g *Governor) Start() { g.started.Store(true) }
 
 // Tick samples the load and updates the mode. Call it several times a second, from one goroutine.
+// It does not block, so that goroutine may be the raft loop.
 func (g *Governor) Tick() {
 	cpu, known := processCPU()
 	now := time.Now()
@@ -121,25 +124,41 @@ func (g *Governor) Tick() {
 	before := min(cmp.Or(g.allocated, allocated), allocated)
 	g.allocated = allocated
 	urgent := g.Urgent != nil && g.urgency.observe(elapsed, g.Urgent())
-	if light := g.policy.observe(elapsed, used, runnable, allocated-before); light != g.light || urgent != g.urgent {
-		g.light, g.urgent = light, urgent
-		g.apply()
+	if m := (mode{g.policy.observe(elapsed, used, runnable, allocated-before), urgent}); m != g.mode {
+		g.mode = m
+		g.wanted.Store(new(m))
+		go g.apply()
 	}
 	// Return unused memory to the operating system if the process is doing almost nothing. Under
 	// light load, do so only if much more than the normal headroom can be reclaimed. Requests would
 	// need the headroom again, so returning it would only delay them.
 	idle, still := g.idle.reached(idleShare, elapsed, used), g.still.reached(stillShare, elapsed, used)
-	if g.heap != nil && (still || idle && reclaimable() > 2*lightHeadroom) {
+	switch {
+	case g.heap == nil:
+	case still || idle && g.heap.hasMuchGarbage():
 		g.heap.returnGarbage()
+	default:
+		g.heap.collectEarly()
 	}
 }
 
+// A mode is the result of the policy.
+type mode struct{ light, urgent bool }
+
+// apply applies the latest mode. It may block until a garbage collection has ended, which takes
+// seconds with a large heap.
 func (g *Governor) apply() {
+	g.applying.Lock()
+	defer g.applying.Unlock()
+	m := cmp.Or(g.wanted.Load(), new(mode))
+	if g.heap != nil {
+		g.heap.setLight(m.light)
+	}
 	switch {
 	case !g.ownsProcs:
-	case g.light && g.urgent:
+	case m.light && m.urgent:
 		runtime.GOMAXPROCS(2)
-	case g.light:
+	case m.light:
 		runtime.GOMAXPROCS(1)
 	default:
 		// Use two processors even on one core. With one processor, read requests have to wait
@@ -147,8 +166,5 @@ func (g *Governor) apply() {
 		if runtime.SetDefaultGOMAXPROCS(); runtime.GOMAXPROCS(0) < 2 {
 			runtime.GOMAXPROCS(2)
 		}
-	}
-	if g.heap != nil {
-		g.heap.setLight(g.light)
 	}
 }

@@ -82,8 +82,21 @@ func TestEnvironmentOverridesGovernor(t *testing.T) {
 	t.Setenv("GOGC", "50")
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(3))
 	g := New()
-	g.light = true
+	g.wanted.Store(&mode{light: true})
 	if g.apply(); runtime.GOMAXPROCS(0) != 3 || g.heap != nil {
 		t.Errorf("%d processors, heap %v", runtime.GOMAXPROCS(0), g.heap)
+	}
+}
+
+// A change of GOMAXPROCS waits for the end of a garbage collection, and the raft loop calls Tick.
+func TestTickDoesNotWaitForTheRuntime(t *testing.T) {
+	t.Setenv("GOMAXPROCS", "1")
+	t.Setenv("GOGC", "100")
+	g := New()
+	g.Start()
+	g.applying.Lock()
+	defer g.applying.Unlock()
+	for g.Urgent = func() uint64 { return 1 }; g.wanted.Load() == nil; g.Tick() {
+		<-time.After(60 * time.Millisecond)
 	}
 }

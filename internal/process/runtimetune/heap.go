@@ -6,7 +6,10 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 const (
@@ -15,7 +18,18 @@ const (
 	// milliseconds, because the store has no pointers to trace. A headroom of 96 MiB was no faster.
 	busyHeadroom  = 64 << 20
 	lightHeadroom = 16 << 20
+	// largeScan is the size of the objects with pointers from which a collection takes about a second.
+	largeScan = 128 << 20
 )
+
+// tracingHeadroom returns the headroom that keeps the cost of tracing the given number of bytes in
+// proportion to the allocations. Of a large heap's headroom, collectEarly leaves half unused.
+func tracingHeadroom(scanned uint64) uint64 {
+	if scanned >= largeScan {
+		return scanned * 3 / 2
+	}
+	return scanned * 3 / 4
+}
 
 // heap adjusts GOGC after each collection, so that the next cycle has the mode's headroom.
 type heap struct {
@@ -27,14 +41,17 @@ type heap struct {
 	// allocated is the runtime's count of allocated bytes at the last time that memory was returned
 	// to the system.
 	allocated uint64
+	// collecting is set while a collection of collectEarly runs.
+	collecting atomic.Bool
 
-	ownsLimit     bool // GOMEMLIMIT is not set, so this package may set the memory limit
+	ownsLimit     bool  // GOMEMLIMIT is not set, so this package may set the memory limit
+	memory        int64 // what the process may use
 	limited       bool
 	squeezedUntil time.Time
 }
 
 func newHeap() *heap {
-	h := &heap{ownsLimit: os.Getenv("GOMEMLIMIT") == ""}
+	h := &heap{ownsLimit: os.Getenv("GOMEMLIMIT") == "", memory: budget.ProcessMemory()}
 	h.afterCollection()
 	return h
 }
@@ -71,6 +88,33 @@ func (h *heap) returnGarbage() {
 	}
 }
 
+// collectEarly starts the collection of a large heap long before the runtime would. The runtime
+// starts so late that a rise in the load makes every request help it, for seconds. Clients then
+// time out and reconnect, which raises the load further.
+func (h *heap) collectEarly() {
+	if isOverdue(h.scannedBytes(), reclaimable) && h.collecting.CompareAndSwap(false, true) {
+		go func() {
+			defer h.collecting.Store(false)
+			runtime.GC()
+		}()
+	}
+}
+
+// isOverdue reports whether a large heap has used half of its headroom. It measures no other heap.
+func isOverdue(scanned uint64, measure func() (garbage, free uint64)) bool {
+	if scanned < largeScan {
+		return false
+	}
+	garbage, _ := measure()
+	return garbage >= tracingHeadroom(scanned)/2
+}
+
+func (h *heap) scannedBytes() uint64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.scanned
+}
+
 func (h *heap) adjustLocked() {
 	// SetGCPercent briefly stops the world, so small changes are skipped.
 	if want := gcPercent(readMetric("/gc/heap/live:bytes"), h.scanned, h.light); want < h.percent*9/10 || want > h.percent*11/10 {
@@ -87,15 +131,23 @@ func gcPercent(live, scanned uint64, light bool) int {
 	}
 	// With a fixed headroom, the cost of collections would grow with the product of the registry's
 	// size and the number of clients.
-	headroom = max(headroom, min(scanned, live)*3/4)
+	headroom = max(headroom, tracingHeadroom(min(scanned, live)))
 	// The runtime's minimum heap size is this value multiplied by GOGC/100.
 	const smallest = 4 << 20
 	return int(max(1, headroom*100/max(live, smallest)))
 }
 
-// reclaimable returns the resident heap memory that a collection could free.
-func reclaimable() int64 {
-	return int64(readMetric("/memory/classes/heap/objects:bytes") + readMetric("/memory/classes/heap/free:bytes") - readMetric("/gc/heap/live:bytes"))
+// hasMuchGarbage reports whether an extra collection would free enough resident memory to be worth
+// its cost.
+func (h *heap) hasMuchGarbage() bool {
+	garbage, free := reclaimable()
+	return garbage+free > max(2*lightHeadroom, h.scannedBytes()/2)
+}
+
+// reclaimable returns the resident heap memory that a collection could free, and that is free already.
+func reclaimable() (garbage, free uint64) {
+	objects := readMetric("/memory/classes/heap/objects:bytes")
+	return objects - min(objects, readMetric("/gc/heap/live:bytes")), readMetric("/memory/classes/heap/free:bytes")
 }
 
 func readMetric(metric string) uint64 {

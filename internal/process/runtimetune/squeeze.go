@@ -35,7 +35,7 @@ func (h *heap) limitLocked() {
 		other := readMetric("/memory/classes/total:bytes") - readMetric("/memory/classes/heap/released:bytes") -
 			readMetric("/memory/classes/heap/free:bytes") - readMetric("/memory/classes/heap/objects:bytes")
 		h.limited = true
-		debug.SetMemoryLimit(memoryLimit(int64(readMetric("/gc/heap/live:bytes")), int64(other)))
+		debug.SetMemoryLimit(h.memoryLimit(int64(readMetric("/gc/heap/live:bytes")), int64(other)))
 	} else if h.limited {
 		h.limited = false
 		debug.SetMemoryLimit(math.MaxInt64)
@@ -45,7 +45,10 @@ func (h *heap) limitLocked() {
 // memoryLimit returns the soft memory limit for a live heap of the given size. The limit is always
 // well above the memory in use, so that the collector does not thrash. The second argument is the
 // runtime's memory outside heap objects, such as stacks.
-func memoryLimit(live, other int64) int64 {
+func (h *heap) memoryLimit(live, other int64) int64 {
 	const leastHeadroom = 32 << 20
-	return max(squeezedMemory, other+live+max(leastHeadroom, live/6))
+	// A fleet's streams squeeze a member for good. While there is memory to spare, that must not
+	// multiply its collections.
+	tracing := min(int64(tracingHeadroom(min(h.scanned, uint64(live)))), (h.memory-other-live)*2/3)
+	return max(squeezedMemory, other+live+max(leastHeadroom, live/6, tracing))
 }

@@ -23,7 +23,17 @@ func TestASqueezeLimitsMemoryOnlyWhileItLasts(t *testing.T) {
 
 func TestALargeHeapKeepsItsHeadroomInASqueeze(t *testing.T) {
 	const live, other = 2 << 30, 100 << 20
-	if room := memoryLimit(live, other) - live - other; room < busyHeadroom {
+	if room := new(heap).memoryLimit(live, other) - live - other; room < busyHeadroom {
 		t.Errorf("headroom: %d bytes", room)
+	}
+}
+
+func TestASqueezeLeavesAFleetsMemberTheHeadroomThatFits(t *testing.T) {
+	const live, other = 600, 250 // MiB
+	for memory, want := range map[int64]int64{4000: 600, 1300: 300, 900: live / 6} {
+		h := &heap{scanned: 400 << 20, memory: memory << 20}
+		if got := h.memoryLimit(live<<20, other<<20)>>20 - live - other; got != want {
+			t.Errorf("with %d MiB, the headroom is %d MiB; want %d", memory, got, want)
+		}
 	}
 }

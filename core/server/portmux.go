@@ -69,7 +69,7 @@ type portMux struct {
 func newPortMux(log *slog.Logger, maxConns int, addr net.Addr, received, sent prometheus.Counter) *portMux {
 	m := &portMux{
 		log: log, slots: make(chan struct{}, maxConns), timeout: sniffTimeout,
-		turns: access.NewTurnstile(), handshakes: fairshare.NewGate(handshakeTurns),
+		turns: access.NewTurnstile(), handshakes: fairshare.NewGate(handshakeTurns()),
 		grpc: newConnQueue(addr), http: newConnQueue(addr), received: received, sent: sent,
 	}
 	m.mu.sniffing = map[net.Conn]struct{}{}

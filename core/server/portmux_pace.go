@@ -9,10 +9,11 @@ import (
 	"github.com/musterhq/muster/internal/base/socket"
 )
 
-// handshakeTurns is the number of TLS handshakes that may compute their first reply at a time. If
+// handshakeTurns returns the number of TLS handshakes that may compute their first reply at a time. If
 // thousands of hosts reconnect, unlimited handshakes would delay raft and the established
-// connections. Those would then time out and add to the handshakes.
-const handshakeTurns = 8
+// connections. Those would then time out and add to the handshakes. Each turn lengthens every step of
+// their requests by the work of a new connection. With a single turn, hosts could not share it.
+func handshakeTurns() int { return max(2, runtime.GOMAXPROCS(0)/2) }
 
 var errAbandoned = errors.New("the client left while its handshake was waiting")
 

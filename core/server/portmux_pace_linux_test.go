@@ -50,14 +50,14 @@ func TestHandshakesTakeTurns(t *testing.T) {
 		return err == nil && first[0] == tlsRecord
 	}
 
-	for i := range 2 * handshakeTurns {
+	for i := range 2 * handshakeTurns() {
 		if !answered(greet(busy)) {
 			t.Fatalf("no answer while %d clients stall in their handshakes", i)
 		}
 	}
 
 	var leave func()
-	for range handshakeTurns {
+	for range handshakeTurns() {
 		var err error
 		if leave, err = s.mux.handshakes.Enter(t.Context(), busy); err != nil {
 			t.Fatal(err)

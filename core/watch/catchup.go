@@ -233,8 +233,7 @@ func (s *Stream) markSynced(target int64) {
 			if w.canceled || s.mu.closed {
 				continue
 			}
-			w.synced = true
-			h.mu.synced.add(w)
+			h.syncLocked(w)
 			s.mu.behind--
 			h.behind.Add(-1)
 		}

@@ -16,6 +16,8 @@ type group struct {
 type bucket struct {
 	members []*watcher
 	node    *interval.Handle[*bucket] // nil for a single key
+	// quietAfter is a revision after which the range has had no event. Only the hub's group sets it.
+	quietAfter int64
 }
 
 func (g *group) add(w *watcher) {
@@ -23,6 +25,14 @@ func (g *group) add(w *watcher) {
 	w.bucket, w.slot = b, len(b.members)
 	b.members = append(b.members, w)
 	g.size++
+}
+
+// find returns the bucket of r, or nil.
+func (g *group) find(r interval.Range) *bucket {
+	if isPoint(r) {
+		return g.points[r.Begin()]
+	}
+	return g.ranges[r]
 }
 
 // bucket returns the bucket of r, creating it if needed.

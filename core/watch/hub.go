@@ -136,7 +136,7 @@ func (h *Hub) fanOutLocked(events []mvcc.Event) {
 		ev := &events[i]
 		h.mu.encoder = encoder{ev: ev}
 		h.mu.synced.visit(ev.KV.Key(), func(w *watcher) {
-			if !w.wants(ev) {
+			if w.bucket.quietAfter = ev.Rev; !w.wants(ev) {
 				return
 			}
 			limit := h.liveBudget
@@ -198,6 +198,21 @@ func (h *Hub) deliverLocked(w *watcher) (queued int) {
 	return queued
 }
 
+// syncLocked adds w to the index, so that it receives live events. Hub.mu and Stream.mu must be held.
+func (h *Hub) syncLocked(w *watcher) {
+	w.synced = true
+	if h.mu.synced.add(w); len(w.bucket.members) == 1 {
+		w.bucket.quietAfter = h.Rev()
+	}
+}
+
+// isQuietLocked reports whether other watchers show that w's keys have had no event since w's start.
+// After a member has failed, each of its clients would otherwise scan the same history for nothing.
+func (h *Hub) isQuietLocked(w *watcher) bool {
+	b := h.mu.synced.find(w.keys)
+	return b != nil && w.start > b.quietAfter
+}
+
 // demoteLocked removes w from the index, so that its stream reads past events starting at the given
 // revision. Hub.mu and Stream.mu must be held.
 func (h *Hub) demoteLocked(w *watcher, next int64) {
@@ -228,6 +243,7 @@ func (h *Hub) reset(rev int64) (last int64, demoted int) {
 			if !w.synced {
 				continue
 			}
+			w.bucket.quietAfter = rev
 			next := max(w.next, last+1)
 			if simbug.On(simbug.ReplayOld) {
 				next = w.start

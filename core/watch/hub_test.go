@@ -371,3 +371,28 @@ func TestBacklogLastsUntilAllResponsesAreSent(t *testing.T) {
 		t.Fatalf("backlog after close: %v", debts)
 	}
 }
+
+func TestWatchersOfAQuietRangeReadNoHistory(t *testing.T) {
+	s := newStore(t, Config{})
+	readsHistory := func(start int64) bool {
+		st := s.hub.NewStream()
+		defer st.Close()
+		st.Watch(Request{Key: []byte("a/"), End: []byte("a0"), StartRev: start})
+		return s.hub.Stats().Behind > 0
+	}
+	s.put("b", "2")
+	s.hub.NewStream().Watch(Request{Key: []byte("a/"), End: []byte("a0"), NoPut: true})
+	s.put("b", "3")
+	if !readsHistory(2) || readsHistory(3) {
+		t.Error("only the revisions since the first watcher are known to be quiet")
+	}
+	s.put("a/1", "4")
+	s.put("b", "5")
+	s.put("b", "6")
+	if !readsHistory(4) || readsHistory(5) {
+		t.Error("only the revisions after the last event are quiet")
+	}
+	if s.compact(t, 6); !readsHistory(5) || readsHistory(6) {
+		t.Error("only a compacted revision must be looked up, and refused")
+	}
+}

@@ -111,6 +111,7 @@ func (s *Stream) Watch(r Request) {
 	}
 	fromKey := len(r.End) == 1 && r.End[0] == 0
 	h := s.hub
+	kept := r.StartRev > 0 && r.StartRev >= h.view().CompactRev()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s.mu.Lock()
@@ -151,13 +152,12 @@ func (s *Stream) Watch(r Request) {
 	h.mu.keyBytes += w.keyBytes
 	w.owner = h.addOwnedLocked(r.Owner, w.keyBytes)
 	s.controlLocked(nil, Response{WatchID: w.id, Rev: rev, Created: true})
-	if r.StartRev == 0 || r.StartRev > rev {
+	if r.StartRev == 0 || r.StartRev > rev || kept && h.isQuietLocked(w) {
 		w.next = max(r.StartRev, rev+1)
 		if simbug.On(simbug.FutureGetsOld) {
 			w.next = rev + 1
 		}
-		w.synced = true
-		h.mu.synced.add(w)
+		h.syncLocked(w)
 		return
 	}
 	s.fallBehindLocked(w)

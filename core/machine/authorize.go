@@ -72,6 +72,10 @@ func (v *View) PermitReads(prefix string) Permit {
 	return Permit{access: auth.Reads(prefix), users: v.Auth, leases: v.Leases, state: v.KV}
 }
 
+// Access returns the permissions that do not depend on keys or leases. Equal pointers mean equal
+// permissions.
+func (p Permit) Access() *auth.Access { return p.access }
+
 // Read returns an error unless the user may read the whole range. Ranges and watches use it.
 func (p Permit) Read(key, end []byte) error { return p.access.Read(key, end) }
 
@@ -151,7 +155,7 @@ func (p Permit) checkPut(r *putRequest) error {
 			return err
 		}
 	}
-	if p.checkedLeases[r.lease] {
+	if p.checkedLeases[r.lease] || p.isOwnLease(r.lease) {
 		return nil
 	}
 	err := p.WriteLease(r.lease)

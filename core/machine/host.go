@@ -61,6 +61,15 @@ func (p Permit) checkHostLease(h *keyspace.Host, id int64) error {
 	return denied(h.CheckLease(p.stored, id, p.leases.Keys(id), func(key []byte) error { return p.checkWrite(key, p.expiryEnd(key)) }))
 }
 
+// From ownLeaseSince, an agent may attach a key to one of its own leases whatever else that holds.
+// The other keys gain nothing from it, and checking them would be most of the cost of a write.
+const ownLeaseSince Level = 4
+
+func (p Permit) isOwnLease(id int64) bool {
+	h := p.access.Host()
+	return h != nil && p.level >= ownLeaseSince && h.Owns(id)
+}
+
 // checkGrant keeps the lease IDs of each agent for that agent.
 func (p Permit) checkGrant(id int64) error {
 	if p.access.IsAgent() {

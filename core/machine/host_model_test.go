@@ -119,6 +119,7 @@ func TestHostRuleMatchesTheModel(t *testing.T) {
 	modeltest.Check(t, modeltest.Size{Steps: 150, Runs: 100}, func(t *testing.T, history *modeltest.History) error {
 		hosts := []spec.Host{{Node: "web", Number: 1, Services: []string{"default/web", "shop/*"}}, {Node: "web-1", Number: 2, Services: []string{"*/*"}}}
 		r, s := newHostRig(t, agentIdentity("web", hosts[0].Services...), agentIdentity("web-1", hosts[1].Services...)), spec.New()
+		r.mustApply(machine.RaiseLevel, machine.EncodeRaiseLevel(4))
 		for _, h := range hosts {
 			r.joinGroup(h.Node, enroll.Rights{Roles: []string{"all"}, Services: h.Services, LocalRoles: []string{"all"}})
 		}

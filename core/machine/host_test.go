@@ -217,3 +217,27 @@ func BenchmarkAuthorizedHealthPut(b *testing.B) {
 		})
 	}
 }
+
+func TestOtherKeysOnAHostsOwnLeaseStopItsWritesOnlyBelowLevel4(t *testing.T) {
+	r := newHostRig(t, agentIdentity("a", "default/web"))
+	id := r.hostLease("a", 1, false)
+	put := func(user, path string) error {
+		return r.request(user, &pb.PutRequest{Key: []byte("/muster/v1/inst/default/" + path), Value: recordOn("a"), Lease: id})
+	}
+	if err := errors.Join(r.request("agent:a", &pb.LeaseGrantRequest{ID: id, TTL: 60}), put(auth.Root, "db/x")); err != nil {
+		t.Fatal(err)
+	}
+	if err := put("agent:a", "web/x"); !errors.Is(err, auth.ErrPermissionDenied) {
+		t.Errorf("at level 3: got %v", err)
+	}
+	r.mustApply(machine.RaiseLevel, machine.EncodeRaiseLevel(4))
+	if err := put("agent:a", "web/x"); err != nil {
+		t.Errorf("at level 4: got %v", err)
+	}
+	if err := put("agent:a", "db/x"); !errors.Is(err, auth.ErrPermissionDenied) {
+		t.Errorf("a service that the host may not register: got %v", err)
+	}
+	if err := r.request("agent:a", &pb.LeaseRevokeRequest{ID: id}); !errors.Is(err, auth.ErrPermissionDenied) {
+		t.Errorf("revoking the lease: got %v", err)
+	}
+}

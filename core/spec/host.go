@@ -120,7 +120,7 @@ func (p *plan) flatten() (ops []*pb.RequestOp) {
 // hostMayName checks the keys and leases in all branches of an operation.
 func (s *State) hostMayName(h Host, op *pb.RequestOp) bool {
 	if r := op.GetRequestPut(); r != nil {
-		return (h.isOpen(r.Key, nil) || h.isLeased(r.Key)) && s.HostMayUse(h, r.Lease)
+		return (h.isOpen(r.Key, nil) || h.isLeased(r.Key)) && (h.wasGranted(r.Lease) || s.HostMayUse(h, r.Lease))
 	}
 	if r := op.GetRequestDeleteRange(); r != nil {
 		return h.isOpen(r.Key, r.RangeEnd) || len(r.RangeEnd) == 0 && (h.isLeased(r.Key) || s.isOfOwnInstance(h, r.Key))
@@ -154,7 +154,8 @@ func (s *State) hostMayExecute(h Host, op *pb.RequestOp, executed []*pb.RequestO
 	return s.keys[record] != nil || slices.ContainsFunc(executed, func(op *pb.RequestOp) bool { return string(op.GetRequestPut().GetKey()) == record })
 }
 
-// HostMayUse reports whether h may renew or revoke a lease, or attach a key to it.
+// HostMayUse reports whether h may renew or revoke a lease, or attach a key to one that it was not
+// granted.
 func (s *State) HostMayUse(h Host, id int64) bool {
 	if _, exists := s.leases[id]; !exists {
 		return true

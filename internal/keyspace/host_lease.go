@@ -52,7 +52,8 @@ func (h *Host) CheckGrant(id int64) error {
 }
 
 // CheckLease returns an error unless the host may renew or revoke an existing lease, or attach a
-// key to it. The function checkOther decides on the attached keys that Governs does not cover.
+// key to one that it does not own. The function checkOther decides on the attached keys that Governs
+// does not cover.
 //
 // A lease that was not granted to the host must hold one of its instances, and nothing but the keys
 // of such instances. This lets a host keep the lease that it had before it enrolled. For local

@@ -15,7 +15,7 @@ type Write struct {
 
 // CheckWrites returns a Refusal unless the host may make the writes, which one command is about to
 // execute. The store holds the state before that command. The caller checks each key with CheckKey
-// or CheckDelete, and each put's lease with CheckLease.
+// or CheckDelete, and each put's lease with Owns or CheckLease.
 //
 // The order of the writes does not matter: an instance key that passes is either missing or the
 // host's own, both before and after each write.

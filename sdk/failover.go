@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/credentials"
@@ -38,6 +39,7 @@ type failover struct {
 	auth     authenticator
 	binding  *binding.Binding
 	pulse    pulse.Tracker
+	kept     atomic.Pointer[keptStream]
 
 	mu struct {
 		sync.Mutex

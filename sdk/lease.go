@@ -83,21 +83,19 @@ func (c *Client) KeepAliveOnce(ctx context.Context, id int64) (Lease, error) {
 	}
 }
 
-// keepAlive sends one renewal to one member. A new stream per renewal costs slightly more than a
-// long-lived one, but holds no resources between renewals and always goes to a working member.
-// A client with many sessions batches their renewals instead; see renewer.
+// keepAlive sends one renewal to one member. A new stream per renewal costs more than a long-lived
+// one, but holds no resources between renewals and always goes to a working member. A client with
+// many sessions batches their renewals instead; see renewer. For agents, see keptStream.
 func (c *Client) keepAlive(ctx context.Context, id int64) (Lease, error) {
-	ctx, cancel := c.conn.withAttemptTimeout(ctx)
+	renew, limit := c.conn.renewOnNewStream, c.conn.withAttemptTimeout
+	if _, audited := pulse.Audited(ctx); audited && c.conn.pulse.Patient() {
+		// Beats reveal a frozen member. Leaving one that is merely slow would cost the cluster a
+		// handshake for each host, and so prolong the overload.
+		renew, limit = c.conn.renewOnKeptStream, context.WithCancel
+	}
+	ctx, cancel := limit(ctx)
 	defer cancel()
-	stream, err := pb.NewLeaseClient(c.conn).LeaseKeepAlive(pulse.AskAudit(ctx))
-	if err != nil {
-		return Lease{}, err
-	}
-	// If Send fails, Recv returns the cause.
-	if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: id}); err == nil {
-		_ = stream.CloseSend()
-	}
-	resp, err := stream.Recv()
+	resp, err := renew(ctx, id)
 	if err != nil {
 		return Lease{}, err
 	}
@@ -105,8 +103,23 @@ func (c *Client) keepAlive(ctx context.Context, id int64) (Lease, error) {
 		return Lease{}, newError(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, "",
 			status.Error(codes.NotFound, "etcdserver: requested lease not found"))
 	}
-	pulse.ReceiveAudit(ctx, resp)
 	return Lease{ID: resp.GetID(), TTL: time.Duration(resp.GetTTL()) * time.Second}, nil
+}
+
+func (f *failover) renewOnNewStream(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+	stream, err := pb.NewLeaseClient(f).LeaseKeepAlive(pulse.AskAudit(ctx))
+	if err != nil {
+		return nil, err
+	}
+	// If Send fails, Recv returns the cause.
+	if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: id}); err == nil {
+		_ = stream.CloseSend()
+	}
+	resp, err := stream.Recv()
+	if err == nil {
+		pulse.ReceiveAudit(ctx, resp)
+	}
+	return resp, err
 }
 
 // TimeToLive returns the remaining time of a lease and, if withKeys is set, its keys. It returns

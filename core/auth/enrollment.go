@@ -24,6 +24,21 @@ type enrollment struct {
 	lastNumber uint32 // the highest Identity.Number so far
 	lastSerial uint64 // the highest Grant.Serial so far
 	sum        uint64 // sum of the digests of all records above
+	// neutral is the part of sum that new identities and changed tokens have caused in this process.
+	neutral uint64
+}
+
+// A Standing changes whenever an existing user's credentials or permissions may have changed. It does
+// not change when a new host enrolls, so a fleet's streams need not be checked again for each one.
+// Unlike a State, it holds no memory. It is not replicated.
+type Standing struct {
+	enabled       bool
+	revision, sum uint64
+}
+
+// Standing returns the standing of the users in s.
+func (s *State) Standing() Standing {
+	return Standing{s.Enabled, s.Revision, s.sum + s.enrolled.sum - s.enrolled.neutral}
 }
 
 // Trust returns the cluster's CAs, or nil if enrollment is not set up.
@@ -147,12 +162,17 @@ func (e *enrollment) findGrant(id string) (int, bool) {
 
 func (e *enrollment) putIdentity(id *enroll.Identity) {
 	i, found := e.findIdentity(id.Kind, id.Name)
-	e.identities = putRow(&e.sum, e.identities, i, found, id, identityDigest)
+	before := e.sum
+	if e.identities = putRow(&e.sum, e.identities, i, found, id, identityDigest); !found {
+		e.neutral += e.sum - before
+	}
 }
 
 func (e *enrollment) putGrant(g *enroll.Grant) {
 	i, found := e.findGrant(g.ID)
+	before := e.sum
 	e.grants = putRow(&e.sum, e.grants, i, found, g, grantDigest)
+	e.neutral += e.sum - before
 }
 
 // putRow returns a copy of rows that has row at index i, and updates sum.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"testing"
 	"time"
@@ -142,12 +143,23 @@ func (r *enrollmentRun) accounts() spec.Accounts {
 	return a
 }
 
-func (r *enrollmentRun) change(d *dice) error {
+// checkStanding checks that all identities of an earlier state are unchanged if the standing is.
+func (r *enrollmentRun) checkStanding(before *auth.State) error {
+	for _, id := range before.Identities() {
+		if r.state.Standing() == before.Standing() && !reflect.DeepEqual(r.state.Identity(id.User()), id) {
+			return fmt.Errorf("the standing hides a change of %s", id.User())
+		}
+	}
+	return nil
+}
+
+func (r *enrollmentRun) change(d *dice) (failure error) {
 	c, user := r.rollChange(d), roll(d, "root", "root", "root", "root", "root", "", "", "client:a", "agent:a")
 	want := r.model.Apply(r.accounts(), c.Encode(), user, r.now)
 	r.h.Logf("%s by %q: %+v", c.Encode()[1:], user, want)
 	r.seen[want.Refusal] = true
 	before := records(r.state)
+	defer func(before *auth.State) { failure = cmp.Or(failure, r.checkStanding(before)) }(r.state)
 	next, err := r.state.ApplyChange(c.Encode(), user, r.now, 1)
 	next = cmp.Or(next, r.state)
 	got := spec.Outcome{Refusal: string(codeOf(err)), RaisesRevision: next.Revision != r.state.Revision}

@@ -434,3 +434,24 @@ func BenchmarkRedeem(b *testing.B) {
 		})
 	}
 }
+
+func TestOnlyNewHostsAndTokensLeaveTheStandingUnchanged(t *testing.T) {
+	c := newCluster(t)
+	c.must(auth.Change{SetTrust: &auth.TrustChange{Trust: trust(1)}})
+	seen := []auth.Standing{c.Standing()}
+	g := c.token(enroll.Grant{Kind: enroll.Agent, Name: "a", Uses: 2})
+	if c.must(redemption(g, "a", "1")); c.Standing() != seen[0] {
+		t.Error("a new host changes the standing")
+	}
+	for i, change := range []func(){
+		func() { c.must(redemption(g, "a", "2")) },
+		func() { c.must(auth.Change{Revoke: "agent:a"}) },
+		func() { c.manage(&pb.InternalRaftRequest{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "new"}}) },
+		func() { c.manage(&pb.InternalRaftRequest{AuthDisable: &pb.AuthDisableRequest{}}) },
+	} {
+		if change(); slices.Contains(seen, c.Standing()) {
+			t.Errorf("change %d leaves an earlier standing", i)
+		}
+		seen = append(seen, c.Standing())
+	}
+}

@@ -28,6 +28,8 @@ type tlsClients struct {
 
 	mu   sync.Mutex
 	open map[*tlsClient]struct{}
+	// standing is that of the last sweep. While it lasts, no listed identity has changed.
+	standing auth.Standing
 }
 
 // A tlsClient is an open connection. Its certificate may be absent.
@@ -107,7 +109,14 @@ func (a *tlsClients) sweep(roots []*x509.Certificate) {
 	closing := map[error][]*tlsClient{}
 	a.mu.Lock()
 	state := a.state()
+	before := a.standing
+	if state != nil {
+		a.standing = state.Standing()
+	}
 	for c := range a.open {
+		if c.listed != nil && a.standing == before {
+			continue
+		}
 		if reason := c.check(state, roots); reason != nil {
 			closing[reason] = append(closing[reason], c)
 			delete(a.open, c)

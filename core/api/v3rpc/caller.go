@@ -103,12 +103,12 @@ func (g *guard) authorizeWith(ctx context.Context, a access.Access, lastKnown bo
 type streamAuth struct {
 	authenticate func() (access.Caller, error)
 
-	mu     sync.Mutex // guards the fields below
-	known  bool
-	caller access.Caller
-	user   userSnapshot
-	state  *auth.State // the state that the caller was last checked against
-	err    error
+	mu       sync.Mutex // guards the fields below
+	known    bool
+	caller   access.Caller
+	user     userSnapshot
+	standing auth.Standing // when the caller was last checked
+	err      error
 }
 
 type streamAuthKey struct{}
@@ -126,13 +126,13 @@ func (s *streamAuth) check(state *auth.State) (access.Caller, error) {
 		if err != nil {
 			return caller, err
 		}
-		s.known, s.caller, s.user, s.state = true, caller, snapshotUser(state, caller), state
+		s.known, s.caller, s.user, s.standing = true, caller, snapshotUser(state, caller), state.Standing()
 	}
 	if simbug.On(simbug.StreamUnproven) {
 		return access.Caller{User: s.caller.User, Revision: state.Revision}, nil
 	}
-	if s.state != state {
-		s.state, s.caller.Revision, s.err = state, state.Revision, nil
+	if s.standing != state.Standing() || !s.user.exists {
+		s.standing, s.caller.Revision, s.err = state.Standing(), state.Revision, nil
 		if !s.user.matches(state, s.caller) {
 			s.err = errReauthenticate
 		}

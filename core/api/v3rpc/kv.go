@@ -23,6 +23,8 @@ type kvServer struct {
 
 	limits  *limits
 	probers *keyProbers
+
+	gatherer gatherer
 }
 
 // register registers the service with s under etcd's name and descriptor.
@@ -242,6 +244,7 @@ func (k *kvServer) serveTxn(ctx context.Context, decode func(any) error) (any, e
 		return nil, toStatus(err)
 	}
 	if !machine.ReadOnly(r) {
+		k.gatherWrite(ctx)
 		removal.MarkTxn(k.node.View().KV, r)
 		return k.writeTxn(ctx, r)
 	}

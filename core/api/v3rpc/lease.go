@@ -31,8 +31,9 @@ type leaseServer struct {
 
 	queries    atomic.Int64 // queries to the leader, in flight or waiting; see beginQuery
 	queryTurns *fairshare.Gate
-	checkTurns *fairshare.Gate // limits concurrent permission checks; see mayRenew
+	checkTurns *fairshare.Gate // limits concurrent permission checks; see checkKeys
 	gatherer   gatherer
+	facts      factCache
 }
 
 func (l *leaseServer) register(s grpc.ServiceRegistrar) {

@@ -3,7 +3,9 @@ package v3rpc
 import (
 	"context"
 	"net"
+	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/peer"
 
 	"github.com/musterhq/muster/core/machine"
@@ -13,10 +15,13 @@ import (
 // Streams supports a stream of Config.Services that serves data from its own memory, and so must
 // itself check permissions and charge the memory budget. Except in ReadBarrier, each context must
 // be that of the stream.
-type Streams struct{ guard *guard }
+type Streams struct {
+	guard  *guard
+	pulses *pulses
+}
 
 // Streams returns the support for mounted streams.
-func (s *Server) Streams() Streams { return Streams{s.guard} }
+func (s *Server) Streams() Streams { return Streams{s.guard, &s.pulses} }
 
 // View returns the member's latest state.
 func (s Streams) View() *machine.View { return s.guard.node.View() }
@@ -43,12 +48,18 @@ func (Streams) MayRenew(ctx context.Context, v *machine.View, lease int64) error
 
 // Conn returns the caller's connection, or nil if the caller is in this process.
 func (Streams) Conn(ctx context.Context) net.Conn {
-	if p, ok := peer.FromContext(ctx); ok {
-		if o, ok := p.Addr.(origin); ok {
-			return o.Conn.Conn
-		}
+	if o, ok := originOf(ctx); ok {
+		return o.Conn.Conn
 	}
 	return nil
+}
+
+// Beat lets the beats of package pulse share a packet with a heartbeat that the stream has just sent.
+// That heartbeat followed a ReadBarrier that began at the given time.
+func (s Streams) Beat(ctx context.Context, confirmed time.Time) {
+	if p, ok := peer.FromContext(ctx); ok && time.Since(confirmed) < beatTimeout && !s.View().HasAlarm(pb.AlarmType_CORRUPT) {
+		s.pulses.share(p.Addr.String())
+	}
 }
 
 // Tab returns the account of the memory that the stream holds for as long as its client wants.

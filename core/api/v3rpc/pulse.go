@@ -35,11 +35,20 @@ type pulses struct {
 	node    Node
 	members atomic.Pointer[membersDigest]
 
-	mu      sync.Mutex // guards the fields below
-	slots   [beatSlots]map[*watch.Stream]struct{}
+	mu      sync.Mutex // guards the fields below, and those of each pulsed
+	slots   [beatSlots]map[*pulsed]struct{}
+	due     int64                           // the number of the last slot that was due
+	byConn  map[string]map[*pulsed]struct{} // by the client's address
 	streams int
 	stop    context.CancelFunc // ends the goroutine
 	running sync.WaitGroup
+}
+
+// A pulsed is a stream that receives beats.
+type pulsed struct {
+	*watch.Stream
+	slot     int64
+	sharedAt time.Time // when it last got a beat from pulses.share
 }
 
 var slotSeed = maphash.MakeSeed()
@@ -48,36 +57,70 @@ var slotSeed = maphash.MakeSeed()
 // connection share a slot, so that their beats can share a packet.
 func (p *pulses) add(st *watch.Stream) (remove func()) {
 	st.Signal(pulse.NoticeID)
-	slot := maphash.String(slotSeed, st.Client) % beatSlots
+	s, conn := &pulsed{Stream: st}, st.Client
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.slots[slot] == nil {
-		p.slots[slot] = map[*watch.Stream]struct{}{}
-	}
-	p.slots[slot][st] = struct{}{}
+	p.moveLocked(s, int64(maphash.String(slotSeed, st.Client)%beatSlots))
 	if p.streams++; p.streams == 1 {
 		var ctx context.Context
 		ctx, p.stop = context.WithCancel(context.Background())
+		p.byConn = map[string]map[*pulsed]struct{}{}
 		stamp := p.stamp(p.node.View())
 		p.running.Go(func() { p.run(ctx, stamp) })
 	}
+	if p.byConn[conn] == nil {
+		p.byConn[conn] = map[*pulsed]struct{}{}
+	}
+	p.byConn[conn][s] = struct{}{}
 	return func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		delete(p.slots[slot], st)
+		delete(p.slots[s.slot], s)
+		if delete(p.byConn[conn], s); len(p.byConn[conn]) == 0 {
+			delete(p.byConn, conn)
+		}
 		if p.streams--; p.streams == 0 {
 			p.stop()
 		}
 	}
 }
 
-// appendSlots appends the streams of the slots from first to last, which wrap around.
-func (p *pulses) appendSlots(streams []*watch.Stream, first, last int64) []*watch.Stream {
+func (p *pulses) moveLocked(s *pulsed, slot int64) {
+	if delete(p.slots[s.slot], s); p.slots[slot] == nil {
+		p.slots[slot] = map[*pulsed]struct{}{}
+	}
+	s.slot, p.slots[slot][s] = slot, struct{}{}
+}
+
+// share sends the beats of a connection now, because a quorum has just confirmed the member for
+// another of its streams. Their slot becomes the next one, so that run sends a beat only if the next
+// call of share is late.
+func (p *pulses) share(conn string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now, next := time.Now(), (p.due+1)%beatSlots
+	for s := range p.byConn[conn] {
+		// Heartbeats may come in quick succession, and all clients of a Unix socket have one address.
+		if now.Sub(s.sharedAt) < slotTime {
+			return
+		}
+		if s.sharedAt = now; s.slot != next {
+			p.moveLocked(s, next)
+		}
+		s.SignalProgress(pulse.BeatID)
+	}
+}
+
+// appendSlots appends the streams of the slots from first to last, which wrap around. It leaves out
+// those that have shared a beat after the given time.
+func (p *pulses) appendSlots(streams []*watch.Stream, first, last int64, after time.Time) []*watch.Stream {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for slot := max(first, last-beatSlots+1); slot <= last; slot++ {
-		for st := range p.slots[slot%beatSlots] {
-			streams = append(streams, st)
+		for s := range p.slots[slot%beatSlots] {
+			if !s.sharedAt.After(after) {
+				streams = append(streams, s.Stream)
+			}
 		}
 	}
 	return streams
@@ -94,7 +137,7 @@ func (p *pulses) run(ctx context.Context, announced pulse.Stamp) {
 		case <-tick.C:
 		}
 		if stamp := p.stamp(p.node.View()); !stamp.Same(announced) {
-			announced, streams = stamp, p.appendSlots(streams[:0], 0, beatSlots-1)
+			announced, streams = stamp, p.appendSlots(streams[:0], 0, beatSlots-1, time.Now())
 			for _, st := range streams {
 				st.Signal(pulse.NoticeID)
 			}
@@ -102,7 +145,10 @@ func (p *pulses) run(ctx context.Context, announced pulse.Stamp) {
 		}
 		// The slots of dropped ticks, and those whose quorum read failed, are served now.
 		due := int64((time.Since(start)+slotTime/2)/slotTime) - 1
-		if streams = p.appendSlots(streams[:0], next, due); len(streams) > 0 && !p.confirm(ctx) {
+		p.mu.Lock()
+		p.due = due
+		p.mu.Unlock()
+		if streams = p.appendSlots(streams[:0], next, due, time.Now().Add(-pulse.Interval/2)); len(streams) > 0 && !p.confirm(ctx) {
 			continue
 		}
 		for _, st := range streams {

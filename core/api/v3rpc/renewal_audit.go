@@ -3,11 +3,12 @@ package v3rpc
 import (
 	"context"
 	"sync"
-	"time"
 
 	"google.golang.org/grpc/metadata"
 
+	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 )
@@ -25,22 +26,26 @@ func auditedKeys(ctx context.Context) (keys []string, ok bool) {
 // client then lists the keys, which is subject to the limits on expensive reads.
 const maxAuditBytes = budget.Small
 
+// maxDigestedValue bounds the cost of an audit. A larger value makes the digests differ, so that the
+// client relies on the revisions.
+const maxDigestedValue = 4 << 10
+
 // audit summarizes a lease's keys. It fails unless the caller may read all of them.
-func audit(ctx context.Context, v *machine.View, id int64, named []string) (a pulse.Audit, ok bool) {
+func (l *leaseServer) audit(ctx context.Context, v *machine.View, id int64, named []string) (a pulse.Audit, ok bool) {
 	p, err := permit(ctx, v)
-	if err != nil || v.Leases.KeysExceed(id, maxAuditBytes) {
+	if err != nil {
 		return a, false
 	}
-	if _, exists := v.Leases.Lookup(id); !exists || p.ReadLease(id) != nil {
-		return a, false
-	}
-	a.Revision = v.KV.Rev()
-	for _, key := range v.Leases.Keys(id) {
-		a.Names = pulse.Add(a.Names, key)
-		if r, ok := v.KV.Get(key); ok {
-			a.Newest = max(a.Newest, r.ModRevision())
+	facts := l.facts.get(v, id)
+	if facts.reader != p.Access() {
+		if _, exists := v.Leases.Lookup(id); !exists || v.Leases.KeysExceed(id, maxAuditBytes) || p.ReadLease(id) != nil {
+			return a, false
 		}
+		facts.reader = p.Access()
+		facts.summarize(v, id)
+		l.facts.put(v, id, facts)
 	}
+	a = pulse.Audit{Revision: v.KV.Rev(), Names: facts.names, Contents: facts.contents, Newest: facts.newest, Repeats: true}
 	for i, name := range named {
 		key := []byte(name)
 		if p.Read(key, nil) != nil {
@@ -52,39 +57,72 @@ func audit(ctx context.Context, v *machine.View, id int64, named []string) (a pu
 	return a, true
 }
 
-// gatherTime is the shortest time between two batches of audited renewals.
-const gatherTime = 100 * time.Millisecond
-
-// A gatherer lets callers proceed in batches, so that their renewals share a quorum read and the
-// packets between members. Without it, a fast network completes a read for nearly every renewal. It
-// is used only for audited renewals: they come from registrars, which renew seconds early.
-type gatherer struct {
-	mu   sync.Mutex    // guards the fields below
-	last time.Time     // when the last batch proceeded
-	next chan struct{} // closed when the waiting batch may proceed; nil if there is none
+// leaseFacts are results that hold until one of a lease's keys changes.
+type leaseFacts struct {
+	// renewer and reader are permissions that suffice to renew the lease and to read its keys, or nil.
+	renewer, reader *auth.Access
+	// The summary of the keys is set if reader is.
+	names, contents pulse.Digest
+	newest          int64
 }
 
-// wait returns at once unless another batch has just proceeded.
-func (g *gatherer) wait() {
-	g.mu.Lock()
-	if g.next == nil {
-		left := gatherTime - time.Since(g.last)
-		if left <= 0 {
-			g.last = time.Now()
-			g.mu.Unlock()
-			return
+func (f *leaseFacts) summarize(v *machine.View, id int64) {
+	f.names, f.contents, f.newest = 0, 0, 0
+	for _, key := range v.Leases.Keys(id) {
+		f.names = pulse.Add(f.names, key)
+		if r, ok := v.KV.Get(key); ok {
+			f.newest = max(f.newest, r.ModRevision())
+			if len(r.Value()) <= maxDigestedValue {
+				f.contents = pulse.Add(f.contents, key, r.Value())
+			}
 		}
-		g.next = make(chan struct{})
-		time.AfterFunc(left, g.release)
 	}
-	next := g.next
-	g.mu.Unlock()
-	<-next
 }
 
-func (g *gatherer) release() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	close(g.next)
-	g.last, g.next = time.Now(), nil
+// A factCache spares a renewal from visiting the keys of a lease that has not changed. It learns of
+// changes from the store's events, and so holds only leases that have keys. Its zero value is ready.
+type factCache struct {
+	mu     sync.Mutex // guards the fields below
+	rev    int64      // the revision at which the facts hold
+	leases map[int64]leaseFacts
+}
+
+// revisionsPerLease is the number of revisions whose events take as long to read as one lease's keys.
+const revisionsPerLease = 32
+
+// get returns what is known about a lease in v.
+func (c *factCache) get(v *machine.View, id int64) leaseFacts {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch rev := v.KV.Rev(); {
+	case rev < c.rev:
+		return leaseFacts{}
+	case c.rev < v.KV.CompactRev() || rev-c.rev > revisionsPerLease*int64(len(c.leases)):
+		c.leases = nil
+	case rev > c.rev:
+		_ = v.KV.Events(c.rev+1, rev, func(e mvcc.Event) bool { // these revisions are not compacted
+			if delete(c.leases, e.KV.Lease()); e.Prev != nil {
+				delete(c.leases, e.Prev.Lease())
+			}
+			return true
+		})
+	}
+	c.rev = v.KV.Rev()
+	return c.leases[id]
+}
+
+// put stores the facts of a lease in v, unless get has since been called with a later view.
+func (c *factCache) put(v *machine.View, id int64, f leaseFacts) {
+	if !v.Leases.KeysExceed(id, 0) {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.rev != v.KV.Rev() {
+		return
+	}
+	if c.leases == nil {
+		c.leases = map[int64]leaseFacts{}
+	}
+	c.leases[id] = f
 }

@@ -49,16 +49,32 @@ func (l *leaseServer) endQuery(leave func()) {
 }
 
 // manyKeyBytes is the total size of a lease's keys above which checking their permissions counts as
-// expensive. Each account may run only one such check at a time; see mayRenew.
+// expensive. Each account may run only one such check at a time; see checkKeys.
 const manyKeyBytes = 4 << 10
 
-// mayRenew checks that the caller may write every key of a lease. For each account, only one lease
-// with many keys is checked at a time, so that no account can occupy all processors.
+// mayRenew checks that the caller may write every key of a lease.
 func (l *leaseServer) mayRenew(ctx context.Context, view *machine.View, id int64) error {
 	p, err := permit(ctx, view)
 	if err != nil {
 		return err
 	}
+	if !p.Access().IsAgent() {
+		return l.checkKeys(ctx, view, p, id)
+	}
+	facts := l.facts.get(view, id)
+	if facts.renewer == p.Access() {
+		return nil
+	}
+	if err = l.checkKeys(ctx, view, p, id); err == nil {
+		facts.renewer = p.Access()
+		l.facts.put(view, id, facts)
+	}
+	return err
+}
+
+// checkKeys does the work of mayRenew. For each account, only one lease with many keys is checked at
+// a time, so that no account can occupy all processors.
+func (l *leaseServer) checkKeys(ctx context.Context, view *machine.View, p machine.Permit, id int64) error {
 	if view.Leases.KeysExceed(id, manyKeyBytes) {
 		leave, err := l.checkTurns.Enter(ctx, l.limits.account(ctx))
 		if err != nil {
@@ -93,7 +109,7 @@ type renewals struct {
 	slow      atomic.Bool   // the last renewal took longer than slowRenewal
 	inFlight  chan struct{} // semaphore for concurrent renewals
 	ended     chan error
-	audited   bool     // the client asked for an audit of the first renewal
+	audited   bool     // the client asked for audits, which end when it names a second lease
 	named     []string // the keys that it named for the audit
 
 	mu   sync.Mutex // guards the fields below
@@ -140,7 +156,7 @@ func (r *renewals) receive(ctx context.Context) error {
 		}
 		several = several || n > 0 && req.id != last
 		if !several || !r.slow.Load() || !tab.Take(waitingCost) {
-			if err := r.serveRenewal(ctx, n, req.id); err != nil {
+			if err := r.serveRenewal(ctx, n, req.id, r.audited && !several); err != nil {
 				return err
 			}
 			continue
@@ -154,7 +170,7 @@ func (r *renewals) receive(ctx context.Context) error {
 		go func(id int64) {
 			defer func() { <-r.inFlight }()
 			defer tab.Release(waitingCost)
-			if err := r.serveRenewal(ctx, n, id); err != nil {
+			if err := r.serveRenewal(ctx, n, id, false); err != nil {
 				r.end(err)
 			}
 		}(req.id)
@@ -173,9 +189,9 @@ func (r *renewals) end(err error) {
 }
 
 // serveRenewal renews one lease and responds. An expired or unknown lease gets TTL 0 and no error.
-func (r *renewals) serveRenewal(ctx context.Context, number uint64, id int64) error {
-	if r.audited && number == 0 {
-		r.gatherer.wait()
+func (r *renewals) serveRenewal(ctx context.Context, number uint64, id int64, audited bool) error {
+	if audited {
+		r.gatherer.wait(0) // registrars renew seconds early
 	}
 	// Read the header's revision before the renewal, so that a client never sees a lease alive at a
 	// revision after its expiry.
@@ -205,8 +221,8 @@ func (r *renewals) serveRenewal(ctx context.Context, number uint64, id int64) er
 	b := r.id.appendHeader(e.inline[:0], rev, term)
 	b = pbwire.AppendInt(b, 2, id)
 	b = pbwire.AppendInt(b, 3, ttl)
-	if r.audited && number == 0 && ttl > 0 {
-		if a, ok := audit(ctx, r.node.View(), id, r.named); ok {
+	if audited && ttl > 0 {
+		if a, ok := r.audit(ctx, r.node.View(), id, r.named); ok {
 			b = a.Append(b)
 		}
 	}

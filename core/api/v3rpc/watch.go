@@ -100,8 +100,8 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 	progress := &progressTimer{tick: st.Tick, interval: s.cfg.ProgressInterval}
 	defer progress.stop()
 
-	seen := s.cfg.View().Auth
-	checks := &watchChecks{state: seen}
+	seen := s.cfg.View().Auth.Standing()
+	checks := &watchChecks{standing: seen}
 	var stamps *pulseSender
 	if s.wantsPulse(ctx) {
 		stamps = &pulseSender{server: s, stream: gs}
@@ -115,9 +115,9 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 	}()
 	for {
 		r, err := pace.next(ctx)
-		if err == nil && s.cfg.View().Auth != seen {
+		if err == nil && s.cfg.View().Auth.Standing() != seen {
 			var revoked []int64
-			err = s.withCheckedView(ctx, st, checks, func(now *machine.View) { seen, revoked, checks.revoked = now.Auth, checks.revoked, nil })
+			err = s.withCheckedView(ctx, st, checks, func(*machine.View) { seen, revoked, checks.revoked = checks.standing, checks.revoked, nil })
 			if stamps != nil && len(revoked) > 0 {
 				stamps.lostEvents = true
 			}
@@ -149,8 +149,8 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 type watchChecks struct {
 	// mu guards the fields below, and is held while a watcher is created or canceled.
 	mu sync.Mutex
-	// state is the authentication state that was last used to check all watchers' permissions.
-	state *auth.State
+	// standing is that of the state in which all watchers' permissions were last checked.
+	standing auth.Standing
 	// revoked lists the watchers that have lost their permission since the sending goroutine last
 	// read this list. That goroutine may already have fetched events for them, and must drop those
 	// events.
@@ -163,12 +163,12 @@ func (s *WatchServer) withCheckedView(ctx context.Context, st *watch.Stream, c *
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := s.cfg.View()
-	if now.Auth != c.state {
+	if now.Auth.Standing() != c.standing {
 		revoked, err := s.recheck(ctx, st, now)
 		if err != nil {
 			return err
 		}
-		c.state, c.revoked = now.Auth, append(c.revoked, revoked...)
+		c.standing, c.revoked = now.Auth.Standing(), append(c.revoked, revoked...)
 	}
 	f(now)
 	return nil

@@ -140,7 +140,8 @@ const (
 	// Delta changes the topic's state. A client must ignore it for a topic whose subscription has
 	// not been answered, because it then belongs to an earlier subscription.
 	Delta Mode = iota
-	// Complete replaces the topic's state. The same frame may have deltas to that state.
+	// Complete replaces the topic's state. The same frame may have deltas to that state. A client that
+	// has fallen behind gets it in place of the deltas that it lacks.
 	Complete
 	// Unchanged confirms the state with the digest that the client offered. A client must ignore it
 	// if it no longer has the state with that digest. If that state is slightly out of date, the

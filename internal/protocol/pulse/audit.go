@@ -29,35 +29,43 @@ type Audit struct {
 	// Named holds the modification revision of each key that the client named. That is 0 for a
 	// missing key, and -1 for a key that the user may not read.
 	Named [MaxAudited]int64
+	// Contents is the digest of the lease's keys with their values. Release 0.4.0 leaves it 0.
+	Contents Digest
+	// Repeats is set if the member also audits the stream's later renewals of the same lease.
+	Repeats bool
 }
 
-// A Digest identifies a set of key names. The zero value is the empty set. It detects accidents,
+// A Digest identifies a set of keys. The zero value is the empty set. It detects accidents,
 // and is no defence against someone who may write the keys.
 type Digest uint64
 
-// Add returns the digest of d's set with one more key.
-func Add[K string | []byte](d Digest, key K) Digest {
+// Add returns the digest of d's set with one more key, or with a key and its value.
+func Add[K string | []byte](d Digest, parts ...K) Digest {
 	h := uint64(14695981039346656037) // FNV-1a
-	for i := range len(key) {
-		h = (h ^ uint64(key[i])) * 1099511628211
+	for _, part := range parts {
+		for i := range len(part) {
+			h = (h ^ uint64(part[i])) * 1099511628211
+		}
 	}
 	// Mix the bits, because sums of FNV hashes collide for names that differ only at the end.
 	h = (h ^ h>>32) * 0x9e3779b97f4a7c15
 	return d + Digest(h^h>>29)
 }
 
-const firstNamed = 4 // the field number of Audit.Named[0]
+// Field numbers of an Audit.
+const firstNamed, contentsField, repeatsField = 4, 8, 9
 
 // Append appends a to an encoded LeaseKeepAliveResponse.
 func (a *Audit) Append(response []byte) []byte {
-	var scratch [11 * (3 + MaxAudited)]byte
+	var scratch [11 * (5 + MaxAudited)]byte
 	b := pbwire.AppendInt(scratch[:0], 1, a.Revision)
 	b = pbwire.AppendInt(b, 2, uint64(a.Names))
 	b = pbwire.AppendInt(b, 3, a.Newest)
 	for i, rev := range a.Named {
 		b = pbwire.AppendInt(b, protowire.Number(firstNamed+i), rev)
 	}
-	return appendExtension(response, b)
+	b = pbwire.AppendInt(b, contentsField, uint64(a.Contents))
+	return appendExtension(response, pbwire.AppendBool(b, repeatsField, a.Repeats))
 }
 
 func decodeAudit(unknown []byte) (a Audit) {
@@ -71,6 +79,10 @@ func decodeAudit(unknown []byte) (a Audit) {
 			a.Newest = int64(v)
 		case num >= firstNamed && num < firstNamed+MaxAudited:
 			a.Named[num-firstNamed] = int64(v)
+		case num == contentsField:
+			a.Contents = Digest(v)
+		case num == repeatsField:
+			a.Repeats = v != 0
 		}
 	}) {
 		return Audit{}
@@ -105,9 +117,18 @@ func AskAudit(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, pairs...)
 }
 
-// ReceiveAudit stores the audit of a response where [WithAudit] has asked for it.
-func ReceiveAudit(ctx context.Context, r *pb.LeaseKeepAliveResponse) {
-	if q, ok := ctx.Value(auditKey{}).(auditRequest); ok {
+// Audited reports whether ctx comes from [WithAudit], and returns the keys that it names.
+func Audited(ctx context.Context) (keys []string, ok bool) {
+	q, ok := ctx.Value(auditKey{}).(auditRequest)
+	return q.keys, ok
+}
+
+// ReceiveAudit stores the audit of a response where [WithAudit] has asked for it, and returns its
+// field Repeats.
+func ReceiveAudit(ctx context.Context, r *pb.LeaseKeepAliveResponse) (repeats bool) {
+	q, ok := ctx.Value(auditKey{}).(auditRequest)
+	if ok {
 		*q.into = decodeAudit(r.ProtoReflect().GetUnknown())
 	}
+	return ok && q.into.Repeats
 }

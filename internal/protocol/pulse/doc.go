@@ -10,7 +10,8 @@
 // [Stamp], which has the versions of the cluster's users, CAs and members.
 //
 //   - A beat is a progress response for the whole stream. The member sends one every [Interval],
-//     after a quorum has confirmed that the member is current.
+//     after a quorum has confirmed that the member is current. If the connection also has a stream
+//     of package follow, the beat travels with that stream's heartbeat.
 //   - A notice carries only a stamp. The member sends one first, and another soon after each
 //     change of the stamp. A change of the users is reported before any event that follows it.
 //
@@ -19,7 +20,8 @@
 // # Audits
 //
 // A renewal that has the metadata [AuditKey] is answered with an [Audit], a summary of the lease's
-// keys. The client reads the keys only if the summary differs from what it expects.
+// keys. The client reads the keys only if the summary differs from what it expects. An agent keeps
+// the stream for its next renewals, which halves their cost.
 //
 // # Compatibility
 //

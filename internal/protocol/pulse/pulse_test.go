@@ -152,6 +152,7 @@ func TestAnAuditRevealsOnlyWhatTheUserMayRead(t *testing.T) {
 		}
 		own, last := put("own/a", sdk.WithLease(lease)), put("secret")
 		want := pulse.Audit{Revision: last, Names: pulse.Add(0, "own/a"), Newest: own, Named: [pulse.MaxAudited]int64{own, 0, -1}}
+		want.Contents, want.Repeats = want.Names, true // the value is empty
 		if got := audit(); got != want {
 			t.Errorf("got %+v, want %+v", got, want)
 		}

@@ -5,8 +5,8 @@
 // One goroutine moves the hub from snapshot to snapshot. It compares the changed services by
 // pointer, encodes only the changed records, and appends one delta to the log of each affected
 // topic. A subscription is a position in that log, so all followers share the encoded bytes and
-// have no queues. A follower that falls behind the log, or reads nothing for budget.StallTime,
-// loses its stream.
+// have no queues. A follower whose backlog is larger than a topic's state gets that state instead.
+// One that reads nothing for budget.StallTime loses its stream.
 //
 // An isolated change wakes the topic's followers at once. After that, the topic waits for a time
 // that grows with the number of its followers. Large crowds are woken in batches, so that they do

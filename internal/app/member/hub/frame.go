@@ -38,16 +38,19 @@ func (fr *frame) addLog(entries []logEntry) (size int) {
 // hub.mu, and has checked the follower's access in the current epoch.
 func (f *follower) nextFrame() *frame {
 	h := f.hub
+	if f.awaitsStates() {
+		return nil
+	}
 	fr := &frame{parts: make([][]byte, 1, 2+len(f.changed))}
 	for _, s := range f.changed {
 		if s.changed = false; s.ended {
 			continue
 		}
-		entries, ok := s.topic.since(s.seq)
-		if !ok {
-			f.dropSlow()
-			return nil
+		if t := s.topic; t.isFarBehind(s.seq) {
+			fr.parts, fr.answered, s.seq = append(fr.parts, t.state), fr.answered+len(t.state), t.stateSeq
+			h.updates[follow.Complete]++
 		}
+		entries, _ := s.topic.since(s.seq)
 		fr.addLog(entries)
 		s.seq = s.topic.seq
 		h.updates[follow.Delta] += uint64(len(entries))
@@ -81,6 +84,18 @@ func (f *follower) nextFrame() *frame {
 	fr.Rev, fr.Auth, f.told = h.view.local.Rev(), f.checked, f.checked
 	h.frames++
 	return fr
+}
+
+// awaitsStates asks for the complete states that must replace the follower's backlogs, and reports
+// whether any is missing. A frame cannot leave out a changed topic.
+func (f *follower) awaitsStates() (missing bool) {
+	for _, s := range f.changed {
+		if t := s.topic; !s.ended && t.isFarBehind(s.seq) && (t.state == nil || t.isFarBehind(t.stateSeq)) {
+			f.hub.want(t)
+			missing = true
+		}
+	}
+	return missing
 }
 
 // answerPending answers subscriptions in the order of their arrival, and asks for the states that

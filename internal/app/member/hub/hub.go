@@ -28,6 +28,8 @@ type Member interface {
 	Tab(ctx context.Context) *budget.Tab
 	// Reserve waits for n bytes of the memory budget.
 	Reserve(ctx context.Context, n int) (release func(), err error)
+	// Beat is called after a heartbeat, with the time at which the read before it began.
+	Beat(ctx context.Context, confirmed time.Time)
 }
 
 // A Hub serves followers. It is a prometheus.Collector.

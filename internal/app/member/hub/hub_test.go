@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
+	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/testutil/followtest"
 	"github.com/musterhq/muster/sdk"
 )
@@ -308,6 +310,58 @@ func TestBadRequestEndsTheStream(t *testing.T) {
 			if err := s.RecvMsg(new(wrapperspb.BytesValue)); status.Code(err) != c.want {
 				r.Errorf("%s: %v, want %v", name, err, c.want)
 			}
+		}
+	})
+}
+
+func TestFollowerThatIsBehindGetsTheStateInsteadOfItsBacklog(t *testing.T) {
+	withMember(t, func(r rig) {
+		const changes = 200
+		r.register(fleet(3, 10)...)
+		slow := r.follow(r.member.Client(r.T), web)
+		for i := range changes {
+			r.register(fleet(1, 20_000+i)...)
+			time.Sleep(50 * time.Millisecond)
+		}
+		must(r, slow.sync())
+		if want := r.follow(r.client, web); slow.topics[web].digest != want.topics[web].digest {
+			r.Error("the follower is not current")
+		}
+		if slow.modes[follow.Complete] < 2 || slow.modes[follow.Delta] > changes/2 {
+			r.Errorf("got the updates %v for %d changes", slow.modes, changes)
+		}
+	})
+}
+
+func TestBeatsTravelWithHeartbeatsAndOutlastThem(t *testing.T) {
+	withMember(t, func(r rig) {
+		var beats atomic.Int64
+		var last atomic.Pointer[time.Time]
+		onBeat := func(int64) {
+			if earlier := last.Swap(new(time.Now())); earlier != nil && time.Since(*earlier) >= pulse.Overdue {
+				r.Errorf("a beat came after %v", time.Since(*earlier))
+			}
+			beats.Add(1)
+		}
+		go func() {
+			for range r.client.Watch(pulse.WithBeats(r.Context(), onBeat), "k") { //nolint:revive // only the beats matter
+			}
+		}()
+		time.Sleep(7100 * time.Millisecond)
+		f := r.follow(r.client, web)
+		must(r, f.next())
+		for i := range 5 {
+			before := beats.Load()
+			must(r, f.next())
+			if synctest.Wait(); time.Since(*last.Load()) != 0 || i > 0 && beats.Load() != before+1 {
+				r.Errorf("heartbeat %d follows %d beats, the last %v ago", i, beats.Load()-before, time.Since(*last.Load()))
+			}
+		}
+		time.Sleep(pulse.Interval - time.Millisecond)
+		f.stream.Close()
+		before := beats.Load()
+		if time.Sleep(3 * pulse.Interval); beats.Load() != before+3 {
+			r.Errorf("got %d beats in three intervals without heartbeats", beats.Load()-before)
 		}
 	})
 }

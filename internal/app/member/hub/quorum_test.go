@@ -33,6 +33,7 @@ type remoteMember struct {
 }
 
 func (m remoteMember) Revision(ctx context.Context) (int64, error) { return m.revision(ctx) }
+func (remoteMember) Beat(context.Context, time.Time)               {}
 func (remoteMember) Auth() follow.Auth                             { return follow.Auth{} }
 func (m remoteMember) Tab(context.Context) *budget.Tab             { return m.tab }
 func (remoteMember) Readable(r interval.Range) []interval.Range    { return []interval.Range{r} }

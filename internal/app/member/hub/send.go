@@ -111,7 +111,11 @@ func (f *follower) send(fr *frame) error {
 		fr.Age = time.Since(fr.confirmed)
 	}
 	fr.parts[0] = fr.Append(make([]byte, 0, 32))
-	return follow.SendFrame(f.sendMessage, fr.parts...)
+	err := follow.SendFrame(f.sendMessage, fr.parts...)
+	if err == nil && fr.Current {
+		f.hub.member.Beat(f.ctx, fr.confirmed)
+	}
+	return err
 }
 
 func (f *follower) sendMessage(b []byte) error {

@@ -47,6 +47,17 @@ func (t *topic) since(seq uint64) ([]logEntry, bool) {
 	return nil, false
 }
 
+// isFarBehind reports whether the deltas after the first seq are gone, or are much larger than the
+// complete state.
+func (t *topic) isFarBehind(seq uint64) bool {
+	entries, ok := t.since(seq)
+	room := t.size + smallAnswers
+	for i := 0; i < len(entries) && room >= 0; i++ {
+		room -= len(entries[i].update)
+	}
+	return !ok || room < 0 && len(entries) > 1
+}
+
 // from returns the deltas that follow the state with the given digest. It reports false if they are
 // not known, or if the complete state is smaller.
 func (t *topic) from(digest uint64) ([]logEntry, bool) {
@@ -167,7 +178,7 @@ func (h *Hub) build() {
 	}
 	for _, t := range built {
 		for _, s := range t.subs {
-			if !s.answered {
+			if !s.answered || s.changed {
 				s.follower.wake()
 			}
 		}

@@ -144,7 +144,8 @@ func (a *agent) step(ctx context.Context, desired func() map[discovery.Ref]desir
 			return a.stepWithoutServices(ctx, now), true
 		}
 	}
-	if t := now(); a.retryAt.After(t) {
+	began := now()
+	if a.retryAt.After(began) {
 		return a.retryAt, false
 	}
 	err := a.runPass(ctx, desired, now)
@@ -158,7 +159,9 @@ func (a *agent) step(ctx context.Context, desired func() map[discovery.Ref]desir
 			a.logger.Warn("registration failed; retrying", "error", err, "failures", a.failures)
 		}
 		a.lastErr = err
-		a.synced = false // reread everything after reconnecting
+		// Reread everything after reconnecting. If only the renewal has failed, the next one's audit may
+		// make that unnecessary, which spares members that are recovering.
+		a.synced, a.resyncAt = a.synced && !a.renewAt.After(began), began
 		a.retryAt = now().Add(a.backoff(a.failures))
 		return a.retryAt, false
 	}
@@ -393,12 +396,19 @@ func (a *agent) register(
 			reg.Prev = &rec
 			replaced := a.former.revoke && rec.Lease == a.former.id
 			takenOver[ref] = rec.Lease != 0 && rec.Lease != a.lease && !replaced && rec.Instance.Owner == a.owner
+		} else if rev := a.stored[ref].rev; rev != 0 {
+			// Without the revision, a first transaction would fail only to learn it.
+			reg.Prev = &discovery.Record{Ref: ref, Rev: rev, Lease: a.lease}
 		}
 		takenOver[ref] = takenOver[ref] || a.conflicts[ref] == discovery.StateStarting
 		delete(a.conflicts, ref)
 		regs = append(regs, reg)
 	}
-	err := a.callBatch(ctx, len(regs), func(ctx context.Context) error { return a.store.Register(ctx, a.lease, regs...) })
+	var rev int64
+	err := a.callBatch(ctx, len(regs), func(ctx context.Context) (err error) {
+		rev, err = register(ctx, a.store, a.lease, regs)
+		return err
+	})
 	conflicts, rest := discovery.Conflicts(err)
 	a.noteConflicts(conflicts, desired)
 	if rest != nil {
@@ -408,7 +418,7 @@ func (a *agent) register(
 		return rest
 	}
 	taken := 0
-	for _, ref := range refs {
+	for n, ref := range refs {
 		delete(a.rejected, ref)
 		offered, conflict := a.conflicts[ref]
 		if t := a.trackers[ref]; t != nil {
@@ -421,7 +431,7 @@ func (a *agent) register(
 		old, again := a.stored[ref]
 		a.stored[ref] = storedRecord{
 			encoded: string(w.instance.EncodeKnown()), state: w.instance.State, source: w.instance.Source, epoch: w.instance.Epoch,
-			start: w.instance.StartUnixMS, health: w.health,
+			start: w.instance.StartUnixMS, health: w.health, rev: plainRev(regs[n].Prev, rev),
 		}
 		delete(a.logged, ref)
 		if takenOver[ref] {

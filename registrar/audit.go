@@ -40,10 +40,21 @@ func (a *agent) auditMatches() bool {
 	return a.audit.Revision != 0 && a.audit.Names == names
 }
 
-// postponeResync postpones the routine reread if it would find nothing: no key has changed since the
-// last one, and nothing depends on other leases. The last audit must match a.stored.
+// contents returns the digest of the keys and values in a.stored.
+func (a *agent) contents() (d pulse.Digest) {
+	for ref, h := range a.stored {
+		if d = pulse.Add(d, ref.InstanceKey(), h.encoded); h.health != nil {
+			d = pulse.Add(d, ref.HealthKey(), string(h.health.Encode()))
+		}
+	}
+	return d
+}
+
+// postponeResync postpones the reread if it would find nothing: the keys have the expected values or
+// have not changed since the last one, and nothing depends on other leases. The last audit must
+// match a.stored.
 func (a *agent) postponeResync(now time.Time) {
-	unchanged := a.audit.Newest <= a.readRev && a.readRev <= a.audit.Revision
+	unchanged := a.audit.Newest <= a.readRev && a.readRev <= a.audit.Revision || a.audit.Contents == a.contents()
 	if unchanged && !a.draining && a.shared == 0 && len(a.conflicts)+len(a.rejected)+len(a.stranded) == 0 {
 		a.resyncAt = now.Add(resyncEvery)
 	}

@@ -1,7 +1,9 @@
 package registrar
 
 import (
+	"bytes"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -18,7 +20,10 @@ type storedRecord struct {
 	epoch   uint64
 	start   int64
 	health  *discovery.Health
-	wrote   time.Time // when this process last wrote only the instance's health
+	// rev is the revision of the instance's key. It is 0 if that is unknown, or if the record has
+	// fields that a rewrite must keep.
+	rev   int64
+	wrote time.Time // when this process last wrote only the instance's health
 }
 
 // misleads reports whether traffic could be misdirected if the stored record were not replaced with
@@ -138,6 +143,21 @@ func fromRecord(rec discovery.Record, lease int64) (storedRecord, bool) {
 	}
 	return storedRecord{
 		encoded: string(rec.Instance.EncodeKnown()), state: rec.Instance.State, source: rec.Instance.Source, epoch: rec.Instance.Epoch,
-		start: rec.Instance.StartUnixMS, health: rec.Health,
+		start: rec.Instance.StartUnixMS, health: rec.Health, rev: plainRev(&rec, rec.Rev),
 	}, true
+}
+
+// plainRev returns rev, or 0 if rec has fields of a later release. rec may be nil.
+func plainRev(rec *discovery.Record, rev int64) int64 {
+	if rec == nil {
+		return rev
+	}
+	var health discovery.Health
+	if rec.Health != nil {
+		health.KeepUnknown(rec.Health)
+	}
+	if !bytes.Equal(rec.Instance.Encode(), rec.Instance.EncodeKnown()) || !reflect.ValueOf(health).IsZero() {
+		return 0
+	}
+	return rev
 }

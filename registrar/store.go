@@ -53,6 +53,29 @@ type clientStore struct {
 	members *pulse.MemberCache[[]sdk.Member]
 }
 
+// register is like s.Register. If that takes a single transaction, it also returns its revision.
+func register(ctx context.Context, s Store, lease int64, regs []discovery.Registration) (rev int64, err error) {
+	own, ok := s.(clientStore)
+	if !ok {
+		return 0, s.Register(ctx, lease, regs...)
+	}
+	counted := &countingStore{Noted: discovery.Noted{Store: own.client}}
+	if err = discovery.NewRegistry(discovery.RegistryConfig{Store: counted}).Register(ctx, lease, regs...); counted.txns == 1 {
+		rev = counted.Rev
+	}
+	return rev, err
+}
+
+type countingStore struct {
+	discovery.Noted
+	txns int
+}
+
+func (s *countingStore) Txn(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
+	s.txns++
+	return s.Noted.Txn(ctx, t)
+}
+
 func (s clientStore) Grant(ctx context.Context, ttl time.Duration) (sdk.Lease, error) {
 	return s.client.Grant(ctx, ttl)
 }

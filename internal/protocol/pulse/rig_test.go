@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/testutil/membertest"
@@ -40,6 +41,10 @@ type client struct {
 	cut atomic.Bool
 	// slow delays beats and unary calls other than health checks, as an overloaded member does.
 	slow atomic.Bool
+	// deaf discards the responses to renewals.
+	deaf atomic.Bool
+	// renewalStreams counts the LeaseKeepAlive streams that it has opened.
+	renewalStreams atomic.Int64
 
 	mu   sync.Mutex
 	sent map[string]int
@@ -95,19 +100,26 @@ func (c *client) stream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.Cli
 		delete(md, pulse.AuditKey)
 		ctx = metadata.NewOutgoingContext(ctx, md)
 	}
+	if path.Base(method) == "LeaseKeepAlive" {
+		c.renewalStreams.Add(1)
+	}
 	s, err := next(ctx, desc, cc, method, opts...)
-	return countedStream{s, func() { c.count(method) }, &c.slow}, err
+	return countedStream{s, func() { c.count(method) }, &c.slow, &c.deaf}, err
 }
 
 type countedStream struct {
 	grpc.ClientStream
-	count func()
-	slow  *atomic.Bool
+	count      func()
+	slow, deaf *atomic.Bool
 }
 
 func (s countedStream) RecvMsg(m any) error {
 	for {
 		err := s.ClientStream.RecvMsg(m)
+		if _, ok := m.(*pb.LeaseKeepAliveResponse); ok && s.deaf.Load() {
+			<-s.Context().Done()
+			return status.FromContextError(context.DeadlineExceeded).Err()
+		}
 		if r, ok := m.(*pb.WatchResponse); err != nil || !ok || !s.slow.Load() || r.WatchId != pulse.BeatID {
 			return err
 		}

@@ -14,7 +14,6 @@ import (
 type run struct {
 	*window
 	real, light deliveries
-	wrong       int // hosts whose final answers differ from the truth
 }
 
 // plan schedules changes of ordinary instances.
@@ -28,7 +27,7 @@ func (f *fleet) planSpecial(s service, length time.Duration) []change {
 }
 
 // churn makes the changes, and measures for at least the given time. It calls event, if not nil, at
-// the start of the schedule.
+// the start of the schedule. It fails unless every change is stored and known to all its followers.
 func (f *fleet) churn(ctx context.Context, length time.Duration, changes []change, event func() error) (*run, error) {
 	slices.SortStableFunc(changes, func(a, b change) int { return cmp.Compare(a.At, b.At) })
 	if err := f.pauseGC(ctx, f.garbage<<20); err != nil {
@@ -100,8 +99,7 @@ func (f *fleet) churn(ctx context.Context, length time.Duration, changes []chang
 		late = append(late, o.Late...)
 	}
 	w.timed, w.late = true, histogramOf(late).Quantile(0.99)
-	r.wrong, err = f.awaitTruth(ctx, f.patience)
-	return r, err
+	return r, f.audit(ctx, changes)
 }
 
 // writeExternal makes the changes of the instances that no light client maintains. It returns how

@@ -63,13 +63,18 @@ func (f *fleet) measureOutage(ctx context.Context, what string, length time.Dura
 			current = f.leaseWait + f.patience
 			f.report.note("%d hosts have not become current", missing)
 		}
-		f.report.add(plain(what+": time until all hosts are current", current.Seconds(), "s").atMost(15).during(r.window))
+		goal := 20.0
+		if f.hosts <= 1000 && length == 0 {
+			goal = 5
+		}
+		f.report.add(plain(what+": time until all hosts are current", current.Seconds(), "s").atMost(goal).during(r.window))
 		f.reportLatency(what+": change", r, ordinary, 0)
 		return r.window, nil
 	})
 }
 
-// killLeader kills the leader, and restarts it after the measurement.
+// killLeader kills the leader. After the measurement it restarts that member, and spreads the wire
+// hosts over all members again.
 func (f *fleet) killLeader(ctx context.Context) error {
 	leader, err := f.members.leader(ctx)
 	if err != nil {
@@ -78,7 +83,10 @@ func (f *fleet) killLeader(ctx context.Context) error {
 	if err := f.measureOutage(ctx, "leader killed", 0, func() error { return f.members.stop(ctx, leader, syscall.SIGKILL) }); err != nil {
 		return err
 	}
-	return f.members.revive(ctx)
+	if err := f.members.revive(ctx); err != nil {
+		return err
+	}
+	return f.forLight(ctx, "spread", f.light, f.atOnce, "Return", func(host int) any { return host })
 }
 
 // freezeMembers stops all members for a while, as a stall of their hypervisor or network would. All

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -35,12 +36,16 @@ type fleet struct {
 	write func(context.Context, truth) error
 	// credentials returns the flags with which a host authenticates.
 	credentials func(name string) []string
+	// token is the file with the hosts' enrollment token. Hosts from the number firstWire are wire hosts.
+	token     string
+	firstWire int
+	released  bool // see hostSpec.Released
 
 	real   []*realAgent
 	probes []*realAgent // real agents without instances, which are measured separately
 	shards []*shard
-	hosts  int   // the number of real agents and light clients ever started
-	light  []int // the light clients that are running
+	hosts  int   // the number of real agents and simulated hosts ever started
+	light  []int // the simulated hosts that are running
 	truth  truth
 	// changeable lists the ordinary instances that the workload changes.
 	changeable []instance
@@ -69,7 +74,7 @@ func (s *shard) call(ctx context.Context, method string, args, reply any) error 
 }
 
 func newFleet(o *options, name string) (*fleet, error) {
-	f := &fleet{options: o, name: name, dir: filepath.Join(o.dir, name), lightDir: filepath.Join(o.lightDir, name), truth: truth{}, random: rand.New(rand.NewPCG(1, 2))}
+	f := &fleet{options: o, name: name, dir: filepath.Join(o.dir, name), lightDir: filepath.Join(o.lightDir, name), truth: truth{}, firstWire: math.MaxInt, random: rand.New(rand.NewPCG(1, 2))}
 	return f, errors.Join(os.MkdirAll(f.dir, 0o700), os.MkdirAll(f.lightDir, 0o700))
 }
 
@@ -108,12 +113,12 @@ func (f *fleet) reserve(n int) (addrs []string, err error) {
 }
 
 // startEnrolling starts the members, and lets hosts enroll.
-func (f *fleet) startEnrolling(ctx context.Context, hosts int) error {
+func (f *fleet) startEnrolling(ctx context.Context, hosts int) (err error) {
 	if err := f.startMembers(ctx); err != nil {
 		return err
 	}
-	token, err := f.members.token(ctx, "agents", "--for=agent", "--uses="+strconv.Itoa(hosts+100))
-	f.credentials = func(string) []string { return []string{"--enroll-file=" + token} }
+	f.token, err = f.members.token(ctx, "agents", "--for=agent", "--uses="+strconv.Itoa(hosts+100))
+	f.credentials = func(string) []string { return []string{"--enroll-file=" + f.token} }
 	return err
 }
 
@@ -252,23 +257,33 @@ func (f *fleet) addShard(ctx context.Context) error {
 	return s.start()
 }
 
-func (f *fleet) shardOf(host int) *shard { return f.shards[host/f.shardSize] }
+// wireShardSize is the number of wire hosts in a generator.
+const wireShardSize = 2500
 
-// addLight starts light clients until the fleet has the given size. They ask for their services only
+func (f *fleet) shardIndex(host int) int {
+	if host < f.firstWire {
+		return host / f.shardSize
+	}
+	return (f.firstWire+f.shardSize-1)/f.shardSize + (host-f.firstWire)/wireShardSize
+}
+
+func (f *fleet) shardOf(host int) *shard { return f.shards[f.shardIndex(host)] }
+
+// addLight starts simulated hosts until the fleet has the given size. They ask for their services only
 // once all have registered, which spares the machine a delivery for each instance and follower.
 func (f *fleet) addLight(ctx context.Context, size, atOnce int) error {
 	hosts := span(f.hosts, size)
 	if err := f.startLight(ctx, size, atOnce, func(int) []service { return nil }); err != nil {
 		return err
 	}
-	return each(ctx, hosts, atOnce, func(host int) error {
-		return f.shardOf(host).call(ctx, "Follow", hostSpec{Host: host, Used: servicesUsedBy(host, size), Wait: startTimeout}, &none{})
+	return f.forLight(ctx, "subscribed", hosts, atOnce, "Follow", func(host int) any {
+		return hostSpec{Host: host, Used: servicesUsedBy(host, size), Wait: startTimeout}
 	})
 }
 
 // startLight is like addLight, but each client asks for the services that used returns as it starts.
 func (f *fleet) startLight(ctx context.Context, size, atOnce int, used func(host int) []service) error {
-	for len(f.shards)*f.shardSize < size {
+	for len(f.shards) <= f.shardIndex(size-1) {
 		if err := f.addShard(ctx); err != nil {
 			return err
 		}
@@ -278,37 +293,50 @@ func (f *fleet) startLight(ctx context.Context, size, atOnce int, used func(host
 	}
 	hosts := span(f.hosts, size)
 	f.light, f.changeable = append(f.light, hosts...), append(f.changeable, f.addHosts(size)...)
-	return f.forLight(ctx, "started", hosts, atOnce, "Start", func(host int) any {
-		return hostSpec{
-			Host: host, Args: f.agentFlags(hostName(host), hostAddr(host), f.lightDir, f.follow), Checks: f.checks,
-			Used: used(host), Wait: startTimeout,
+	spec := func(host int) any {
+		spec := hostSpec{Host: host, Released: f.released, Checks: f.checks, Used: used(host), Wait: startTimeout}
+		if host < f.firstWire {
+			spec.Args = f.agentFlags(hostName(host), hostAddr(host), f.lightDir, f.follow)
+		} else {
+			spec.Token = f.token
 		}
-	})
+		return spec
+	}
+	if err := f.forLight(ctx, "enrolled", hosts, atOnce, "Add", spec); err != nil {
+		return err
+	}
+	return f.forLight(ctx, "started", hosts, atOnce, "Start", func(host int) any { return host })
 }
 
-// forLight calls Start or Restart for light clients, and prints its progress.
+// patientStart is the time that a start may take before the next one is delayed.
+const patientStart = 500 * time.Millisecond
+
+// forLight calls a method such as Start for simulated hosts, and prints its progress. Except for
+// Restart, which is meant as a storm, it slows down while the members are slow.
 func (f *fleet) forLight(ctx context.Context, verb string, hosts []int, atOnce int, method string, args func(host int) any) error {
 	var done atomic.Int64
 	progress, stop := context.WithCancel(ctx)
 	defer stop()
 	go func() {
 		for sleep(progress, 10*time.Second) == nil {
-			f.report.note("%s %d of %d light clients", verb, done.Load(), len(hosts))
+			f.report.note("%s %d of %d simulated hosts", verb, done.Load(), len(hosts))
 		}
 	}()
 	// Spread the work over the generators, as each has only one thread.
 	hosts = slices.Clone(hosts)
 	rand.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
 	return each(ctx, hosts, atOnce, func(host int) error {
-		var ready bool
+		ready, began := false, time.Now()
 		if err := f.shardOf(host).call(ctx, method, args(host), &ready); err != nil {
 			return err
 		}
 		if !ready {
 			return fmt.Errorf("%s is not ready after %v: see %s", hostName(host), startTimeout, f.shardOf(host).logFile())
 		}
-		done.Add(1)
-		return nil
+		if done.Add(1); method == "Restart" {
+			return nil
+		}
+		return sleep(ctx, 2*(time.Since(began)-patientStart))
 	})
 }
 
@@ -332,7 +360,7 @@ func (f *fleet) tellShards(ctx context.Context, method string, args any) error {
 
 // pauseGC lets the generators accumulate the given number of bytes of garbage, together.
 func (f *fleet) pauseGC(ctx context.Context, garbage int64) error {
-	return f.tellShards(ctx, "Pause", min(garbage/int64(max(len(f.light), 1)), 2<<20))
+	return f.tellShards(ctx, "Pause", garbage/int64(max(len(f.shards), 1)))
 }
 
 // awaitTruth waits until all hosts answer as the truth says. It returns the number of hosts that

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"net/rpc"
 	"os"
@@ -18,14 +19,14 @@ import (
 	"github.com/musterhq/muster/internal/process/housekeeping"
 )
 
-// A generator is the server in a process that runs light clients. Its exported methods are remote
+// A generator is the server in a process that runs simulated hosts. Its exported methods are remote
 // procedures, which is why their arguments are aliases of unnamed types.
 type generator struct {
 	log       *slog.Logger
 	admitting sync.Mutex
 
 	mu    sync.Mutex
-	hosts map[int]*lightClient
+	hosts map[int]simulatedHost
 	late  []time.Duration
 	round int
 	want  map[service]digest
@@ -33,12 +34,16 @@ type generator struct {
 
 type (
 	none = struct{}
-	// A hostSpec describes a light client.
+	// A hostSpec describes a simulated host.
 	hostSpec = struct {
-		Host   int
-		Args   []string // flags of the agent, without its services
-		Checks bool
-		Used   []service
+		Host  int
+		Args  []string // flags of the agent, without its services
+		Token string   // the file with the token of a wire host, or empty for a light client
+		// Released makes a wire host act as an agent of release 0.4.0, which holds no presence stream,
+		// and learns a record's revision from a write that fails.
+		Released bool
+		Checks   bool
+		Used     []service
 		// Wait limits the wait until the client is registered and can answer for its services.
 		Wait time.Duration
 	}
@@ -57,7 +62,7 @@ type (
 // serveGenerator serves the driver on the inherited descriptor 3 until the driver closes it.
 func serveGenerator() error {
 	housekeeping.SlowDown(time.Minute)
-	g := &generator{hosts: map[int]*lightClient{}, log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))}
+	g := &generator{hosts: map[int]simulatedHost{}, log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))}
 	conn, err := net.FileConn(os.NewFile(3, "driver"))
 	if err != nil {
 		return err
@@ -70,13 +75,13 @@ func serveGenerator() error {
 	return nil
 }
 
-func (g *generator) host(n int) *lightClient {
+func (g *generator) host(n int) simulatedHost {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.hosts[n]
 }
 
-func (g *generator) all() (hosts []*lightClient) {
+func (g *generator) all() (hosts []simulatedHost) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, h := range g.hosts {
@@ -97,63 +102,86 @@ func (g *generator) admit() {
 	}
 }
 
-// Start starts a light client, and reports whether it became ready in time.
-func (g *generator) Start(spec hostSpec, ready *bool) (err error) {
-	g.admit()
-	h := &lightClient{spec: spec, log: g.log.With("host", spec.Host), versions: truth{}}
-	if *ready, err = h.start(); err != nil {
-		return fmt.Errorf("%s: %w", hostName(spec.Host), err)
+// Add adds a host, and enrolls it if it is a wire host. Enrolling is cheaper while few hosts run.
+func (g *generator) Add(spec hostSpec, added *bool) error {
+	state := &hostState{spec: spec, log: g.log.With("host", spec.Host), versions: truth{}}
+	var h simulatedHost = &lightClient{hostState: state}
+	if spec.Token != "" {
+		wire := newWireHost(state)
+		if err := wire.enroll(); err != nil {
+			return fmt.Errorf("%s: %w", hostName(spec.Host), err)
+		}
+		h = wire
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.hosts[spec.Host] = h
+	g.hosts[spec.Host], *added = h, true
 	return nil
 }
 
-// Restart is like Start for a running light client, which it stops first.
+// Start starts a host that has been added, and reports whether it became ready in time.
+func (g *generator) Start(host int, ready *bool) (err error) {
+	g.admit()
+	if *ready, err = g.host(host).start(); err != nil {
+		return fmt.Errorf("%s: %w", hostName(host), err)
+	}
+	return nil
+}
+
+// Restart is like Start for a running host, which it stops first.
 func (g *generator) Restart(host int, ready *bool) (err error) {
 	h := g.host(host)
 	if h == nil {
 		return fmt.Errorf("%s is not running", hostName(host))
 	}
 	g.admit()
-	if err := h.agent.Load().Close(); err != nil {
+	if err := h.stop(); err != nil {
 		return err
 	}
 	*ready, err = h.start()
 	return err
 }
 
-// Vanish cuts light clients off, and then stops them.
+// Return restarts a wire host that has left its first member.
+func (g *generator) Return(host int, ready *bool) error {
+	if h, ok := g.host(host).(*wireHost); ok && h.moved.Load() {
+		return g.Restart(host, ready)
+	}
+	*ready = true
+	return nil
+}
+
+// Vanish cuts hosts off, and then stops them.
 func (g *generator) Vanish(hosts []int, _ *none) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, n := range hosts {
 		if h := g.hosts[n]; h != nil {
 			delete(g.hosts, n)
-			h.cut()
-			go h.agent.Load().Close() //nolint:errcheck // it cannot reach the cluster
+			h.state().cut()
+			go h.stop() //nolint:errcheck // it cannot reach the cluster
 		}
 	}
 	return nil
 }
 
-// Follow makes a light client use one more service.
-func (g *generator) Follow(spec hostSpec, _ *none) error {
+// Follow makes a host use one more service.
+func (g *generator) Follow(spec hostSpec, ready *bool) error {
 	h := g.host(spec.Host)
 	if h == nil {
 		return fmt.Errorf("%s is not running", hostName(spec.Host))
 	}
-	h.spec.Used = append(h.spec.Used, spec.Used...)
+	h.state().spec.Used = append(h.state().spec.Used, spec.Used...)
+	*ready = true
 	// A single request may fail while the host moves to another member.
-	return poll(context.Background(), spec.Wait, 100*time.Millisecond, h.require)
+	return poll(context.Background(), spec.Wait, 50*time.Millisecond, h.require)
 }
 
 // Begin tracks the scheduled changes, and makes those that belong to this generator's hosts.
 func (g *generator) Begin(s schedule, _ *none) error { //nolint:unparam // net/rpc needs the result
 	plan := byService(s.Changes)
 	for _, h := range g.all() {
-		h.tracker.Store(newTracker(s.Start, plan, h.spec.Used))
+		h.state().tracker.Store(newTracker(s.Start, plan, h.state().spec.Used))
 	}
 	g.mu.Lock()
 	g.late = nil
@@ -169,7 +197,7 @@ func (g *generator) Begin(s schedule, _ *none) error { //nolint:unparam // net/r
 			g.late = append(g.late, time.Since(s.Start.Add(c.At)))
 			g.mu.Unlock()
 			if err := h.apply(c); err != nil {
-				h.log.Error("cannot make a change", "error", err) // it is counted as missing
+				h.state().log.Error("cannot make a change", "error", err) // it is counted as missing
 			}
 		}
 	}()
@@ -179,7 +207,7 @@ func (g *generator) Begin(s schedule, _ *none) error { //nolint:unparam // net/r
 // Awaiting counts the hosts that some change has not reached yet.
 func (g *generator) Awaiting(_ none, hosts *int) error { //nolint:unparam // net/rpc needs the result
 	for _, h := range g.all() {
-		if t := h.tracker.Load(); t != nil && !t.complete() {
+		if t := h.state().tracker.Load(); t != nil && !t.complete() {
 			*hosts++
 		}
 	}
@@ -190,7 +218,7 @@ func (g *generator) Awaiting(_ none, hosts *int) error { //nolint:unparam // net
 func (g *generator) End(_ none, o *outcome) error {
 	o.Deliveries = newDeliveries()
 	for _, h := range g.all() {
-		if t := h.tracker.Swap(nil); t != nil {
+		if t := h.state().tracker.Swap(nil); t != nil {
 			t.addTo(o.Deliveries)
 		}
 	}
@@ -213,30 +241,32 @@ func (g *generator) Compare(_ none, wrong *int) error {
 		return errors.New("there is no truth to compare with")
 	}
 	for _, h := range g.all() {
-		if h.matched != g.round && !h.matches(g.want) {
+		if h.state().matched != g.round && !h.matches(g.want) {
 			*wrong++
 		} else {
-			h.matched = g.round
+			h.state().matched = g.round
 		}
 	}
 	return nil
 }
 
-// Pause suspends garbage collection until the heap has grown by the given number of bytes for each
-// host. Zero resumes it. One collection delays hundreds of hosts at once, which no real fleet sees.
-// A collection is costly too, so Pause collects first only if half of the allowance is spent.
+// Pause suspends garbage collection until the process has grown by the given number of bytes.
+// Zero resumes it. One collection delays hundreds of hosts at once, which no real fleet sees.
+// A collection is costly too, so Pause collects first only if a quarter of the allowance is spent.
 func (g *generator) Pause(allowance int64, _ *none) error { //nolint:unparam // net/rpc needs the result
 	if allowance == 0 {
 		debug.SetGCPercent(generatorGCPercent)
+		debug.SetMemoryLimit(math.MaxInt64)
 		return nil
 	}
-	allowance = max(allowance*int64(len(g.all())), 64<<20)
+	allowance = max(allowance, 64<<20)
 	const live, objects = "/gc/heap/live:bytes", "/memory/classes/heap/objects:bytes"
-	debug.SetGCPercent(-1) // this waits for a collection in progress
-	if readMetric(objects)-readMetric(live) > allowance/2 {
+	debug.SetGCPercent(-1) // this waits for a collection in progress, and ends the periodic ones
+	if readMetric(objects)-readMetric(live) > allowance/4 {
 		runtime.GC()
 	}
-	debug.SetGCPercent(int(100*allowance/(readMetric(live)+readMetric("/gc/scan/stack:bytes")+1)) + 1)
+	unused := readMetric("/memory/classes/heap/free:bytes") + readMetric("/memory/classes/heap/released:bytes")
+	debug.SetMemoryLimit(readMetric("/memory/classes/total:bytes") - unused + allowance)
 	return nil
 }
 

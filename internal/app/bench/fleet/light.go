@@ -2,11 +2,7 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"log/slog"
-	"net"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -17,18 +13,10 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// A lightClient is a simulated host.
+// A lightClient is a simulated host that runs the agent's own code.
 type lightClient struct {
-	spec    hostSpec
-	log     *slog.Logger
-	agent   atomic.Pointer[agent.Embedded]
-	tracker atomic.Pointer[tracker]
-	matched int // the last round in which the host matched the truth
-
-	mu       sync.Mutex
-	versions truth // of the instances that have changed
-	conns    []net.Conn
-	isCut    bool
+	*hostState
+	agent atomic.Pointer[agent.Embedded]
 }
 
 // serviceFlags returns the flags with which a real agent registers a host's instances.
@@ -45,12 +33,10 @@ func serviceFlags(host int, checks bool) (flags []string) {
 
 // services is like serviceFlags for a light client, which saves the time for parsing.
 func (h *lightClient) services() (list []registrar.ServiceConfig) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
 	for _, i := range instancesOf(h.spec.Host, h.spec.Host+1) {
 		s := registrar.ServiceConfig{
 			Name: i.Service.String(), ID: i.id(), Tags: []string{"v2"}, Trust: registrar.TrustLocal,
-			Ports: map[string]registrar.Port{"http": {Number: uint32(i.port(h.versions[i]))}},
+			Ports: map[string]registrar.Port{"http": {Number: uint32(i.port(h.version(i)))}},
 		}
 		if h.spec.Checks {
 			s.Checks = []registrar.CheckConfig{{TTL: 24 * time.Hour, Initial: "passing"}}
@@ -60,7 +46,6 @@ func (h *lightClient) services() (list []registrar.ServiceConfig) {
 	return list
 }
 
-// start starts the agent, and reports whether it became ready within spec.Wait.
 func (h *lightClient) start() (ready bool, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), h.spec.Wait)
 	defer cancel()
@@ -77,7 +62,6 @@ func (h *lightClient) start() (ready bool, err error) {
 	return true, nil
 }
 
-// require asks for the services that the host uses, as lookups would.
 func (h *lightClient) require(ctx context.Context) error {
 	var topics []catalog.Topic
 	for _, s := range h.spec.Used {
@@ -87,44 +71,10 @@ func (h *lightClient) require(ctx context.Context) error {
 	return err
 }
 
-// dial connects from the host's own loopback address.
-func (h *lightClient) dial(ctx context.Context, addr string) (net.Conn, error) {
-	errCut := errors.New("the host has vanished")
-	h.mu.Lock()
-	isCut := h.isCut
-	h.mu.Unlock()
-	if isCut {
-		return nil, errCut
-	}
-	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 1, byte(h.spec.Host/250), byte(1+h.spec.Host%250))}}
-	conn, err := dialer.DialContext(ctx, "tcp", addr)
-	if err != nil {
-		return nil, err
-	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.isCut {
-		return nil, errors.Join(errCut, conn.Close())
-	}
-	h.conns = append(h.conns, conn)
-	return conn, nil
-}
+func (h *lightClient) stop() error { return h.agent.Load().Close() }
 
-// cut closes the host's connections and refuses new ones.
-func (h *lightClient) cut() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.isCut = true
-	for _, conn := range h.conns {
-		conn.Close()
-	}
-}
-
-// apply changes one of the host's own instances.
 func (h *lightClient) apply(c change) error {
-	h.mu.Lock()
-	h.versions[c.Instance] = c.Version
-	h.mu.Unlock()
+	h.setVersion(c)
 	return h.agent.Load().SetServices(h.services())
 }
 
@@ -152,8 +102,6 @@ func (h *lightClient) changed(c catalog.Change) {
 	}
 }
 
-// matches reports whether the host is current and would answer as the truth says. Suspect instances
-// count as gone.
 func (h *lightClient) matches(want map[service]digest) bool {
 	c := h.agent.Load().Catalog()
 	snapshot := c.Snapshot()

@@ -20,38 +20,40 @@ import (
 
 // The driver starts copies of this program in other roles.
 const (
-	roleVariable  = "FLEET_ROLE"
-	pprofVariable = "FLEET_PPROF"
-	roleGenerator = "generator"
-	roleAgent     = "agent"
+	roleVariable                = "FLEET_ROLE"
+	pprofVariable               = "FLEET_PPROF"
+	roleGenerator               = "generator"
+	roleAgent                   = "agent"
+	roleFloor, roleFloorClients = "floor", "floor-clients"
 )
 
 const followAll = "all"
 
 var (
-	partNames  = []string{"check", "fleet", "passwords", "consul"}
-	parts      = map[string]func(context.Context, *options) error{"check": runCheck, "fleet": runFleet, "passwords": runPasswords, "consul": runConsul}
-	phaseNames = []string{"baseline", "churn", "common", "large", "whole-disk", "download", "idle", "leader", "freeze", "role", "restart", "vanish", "members"}
+	partNames  = []string{"check", "costs", "fleet", "passwords", "consul"}
+	parts      = map[string]func(context.Context, *options) error{"check": runCheck, "costs": runCosts, "fleet": runFleet, "passwords": runPasswords, "consul": runConsul}
+	phaseNames = []string{"baseline", "idle", "churn", "common", "large", "whole-disk", "download", "leader", "freeze", "role", "restart", "vanish", "members"}
 )
 
 type options struct {
-	muster, consul          string
-	dir, lightDir, profiles string
-	keep                    bool
-	parts, phases           []string
-	sizes, compareRates     []int
-	follow                  string
-	rate                    float64
-	checks                  bool
+	muster, previous, consul string
+	dir, lightDir, profiles  string
+	keep                     bool
+	parts, phases            []string
+	sizes, compareRates      []int
+	follow                   string
+	rate                     float64
+	checks                   bool
 
 	agents, passwordHosts, largeFollowers int
-	fill                                  int
+	lightClients, runs                    int
 	shardSize, atOnce, restartAtOnce      int
 	serverCores                           int
 	coresOfServers, coresOfHosts          string // lists for taskset, or empty
 	garbage                               int64  // in MiB
 
 	idleTime, churnTime, specialTime, diskTime time.Duration
+	quietTime                                  time.Duration
 	settleTime, leaseWait, patience, tokenTTL  time.Duration
 
 	report *report
@@ -61,13 +63,14 @@ func (o *options) declare(f *pflag.FlagSet) {
 	f.SortFlags = false
 	f.StringSliceVar(&o.parts, "parts", partNames, "parts to run")
 	f.IntSliceVar(&o.sizes, "sizes", []int{1000, 3000, 10_000}, "numbers of hosts through which the fleet grows")
-	f.IntVar(&o.fill, "fill", 0, "after the last size, register the instances of this many hosts in all, without running the rest")
 	f.StringSliceVar(&o.phases, "phases", phaseNames, "phases of the parts fleet and passwords to run")
+	f.IntVar(&o.runs, "runs", 1, "number of times to run the phases idle, churn and leader on each fleet, and to measure costs")
 	f.StringVar(&o.follow, "follow", "used", "mode of the hosts: used, or all, which fits only a few hundred hosts")
 	f.Float64Var(&o.rate, "rate", 100, "changes per second")
 	f.BoolVar(&o.checks, "checks", true, "give each instance a ttl check, and so a health record")
 	f.IntVar(&o.serverCores, "server-cores", 0, "confine all servers together to this many cores, and the hosts to the others; 0 shares all cores")
 	f.IntVar(&o.agents, "agents", 30, "number of real agents")
+	f.IntVar(&o.lightClients, "light-clients", 300, "number of simulated hosts that run the agent's code; in the part fleet, the others are wire hosts")
 	f.IntVar(&o.largeFollowers, "large-followers", 30, "number of hosts that follow the service of 5,000 instances")
 	f.IntVar(&o.passwordHosts, "password-hosts", 1000, "number of hosts in the part passwords")
 	f.IntSliceVar(&o.compareRates, "compare-rates", []int{10, 100}, "changes per second in the part consul")
@@ -75,16 +78,18 @@ func (o *options) declare(f *pflag.FlagSet) {
 	f.DurationVar(&o.churnTime, "churn-time", 20*time.Second, "length of a phase of ordinary changes; twice this in the part check")
 	f.DurationVar(&o.specialTime, "special-time", 5*time.Second, "length of the phases common and large")
 	f.DurationVar(&o.diskTime, "disk-time", 10*time.Second, "length of the phase whole-disk")
-	f.DurationVar(&o.settleTime, "settle-time", 3*time.Second, "pause after growth, compaction and a member's restart")
+	f.DurationVar(&o.settleTime, "settle-time", 3*time.Second, "pause after growth and a member's restart")
+	f.DurationVar(&o.quietTime, "quiet-time", 15*time.Second, "pause before an idle phase")
 	f.DurationVar(&o.leaseWait, "lease-wait", 35*time.Second, "how long an event is observed; a lost lease shows only after its 30 s")
 	f.DurationVar(&o.patience, "patience", 30*time.Second, "wait after a phase, beyond which a delivery counts as missing")
 	f.DurationVar(&o.tokenTTL, "token-ttl", 30*time.Second, "the members' --auth-token-ttl in the part passwords")
-	f.IntVar(&o.atOnce, "at-once", 8, "number of hosts that start at a time while the fleet grows")
-	f.IntVar(&o.restartAtOnce, "restart-at-once", 200, "number of light clients that restart at a time")
-	f.IntVar(&o.shardSize, "shard-size", 125, "number of hosts per generator process")
-	f.Int64Var(&o.garbage, "garbage", 3500, "MiB of garbage that the generators may accumulate together while latencies are measured")
+	f.IntVar(&o.atOnce, "at-once", 32, "number of hosts that start at a time while the fleet grows")
+	f.IntVar(&o.restartAtOnce, "restart-at-once", 200, "number of simulated hosts that restart at a time")
+	f.IntVar(&o.shardSize, "shard-size", 125, "number of light clients per generator process")
+	f.Int64Var(&o.garbage, "garbage", 7000, "MiB of garbage that the generators may accumulate together while latencies are measured")
 	f.StringVar(&o.profiles, "profiles", "", "directory for each phase's CPU and heap profiles of the members, agents and a generator")
 	f.StringVar(&o.muster, "muster", "bin/muster", "path of the muster binary")
+	f.StringVar(&o.previous, "previous", "", "path of the binary of release 0.4.0, with which the part costs compares")
 	f.StringVar(&o.consul, "consul", "consul", "path of the consul binary")
 	f.StringVar(&o.dir, "dir", os.TempDir(), "directory on a disk, for the members, the real agents and the logs")
 	f.StringVar(&o.lightDir, "light-dir", "/dev/shm", "directory in memory, for the light clients")
@@ -100,14 +105,14 @@ func (o *options) validate() error {
 		}
 	}
 	switch {
-	case len(o.sizes) == 0 || !slices.IsSorted(o.sizes) || min(o.sizes[0], o.passwordHosts) < baselineHosts || max(slices.Max(o.sizes), o.fill) > 60_000:
-		return fmt.Errorf("--sizes must rise, it and --password-hosts must be between %d and 60000, and --fill at most 60000", baselineHosts)
+	case len(o.sizes) == 0 || !slices.IsSorted(o.sizes) || min(o.sizes[0], o.passwordHosts) < baselineHosts || slices.Max(o.sizes) > 60_000:
+		return fmt.Errorf("--sizes must rise, and it and --password-hosts must be between %d and 60000", baselineHosts)
 	case o.agents < 1 || o.agents >= baselineHosts:
 		return fmt.Errorf("--agents must be between 1 and %d", baselineHosts-1)
 	case o.follow != followAll && o.follow != "used":
 		return errors.New("--follow must be used or all")
-	case o.rate <= 0 || min(o.atOnce, o.restartAtOnce, o.shardSize, o.largeFollowers) < 1:
-		return errors.New("--rate, --at-once, --restart-at-once, --shard-size and --large-followers must be positive")
+	case o.rate <= 0 || min(o.runs, o.atOnce, o.restartAtOnce, o.shardSize, o.largeFollowers) < 1:
+		return errors.New("--rate, --runs, --at-once, --restart-at-once, --shard-size and --large-followers must be positive")
 	case min(o.idleTime, o.churnTime, o.specialTime, o.diskTime, o.leaseWait, o.tokenTTL) < time.Second:
 		return errors.New("phases and --token-ttl must last at least 1s")
 	}
@@ -131,8 +136,13 @@ func runRole() error {
 	go func() {
 		fmt.Fprintln(os.Stderr, "cannot serve profiles:", http.ListenAndServe(os.Getenv(pprofVariable), nil))
 	}()
-	if role == roleAgent {
+	switch role {
+	case roleAgent:
 		return agent.Command().Execute()
+	case roleFloor:
+		return serveFloor(os.Args[1])
+	case roleFloorClients:
+		return runFloorClients(os.Args[1], os.Args[2], os.Args[3])
 	}
 	return serveGenerator()
 }

@@ -33,12 +33,7 @@ type members struct {
 	http        *http.Client
 	meter       meter
 	caFile      string
-	started     time.Time
-	checks      bool  // the instances of hosts have health records
 	lease       int64 // of the special services' instances
-	// hostLeases holds the leases of the hosts whose instances the driver registers. It is written
-	// only between measurements.
-	hostLeases map[int]int64
 }
 
 type member struct {
@@ -50,7 +45,7 @@ type member struct {
 
 // startMembers starts the fleet's cluster. Each member gets the given flags.
 func (f *fleet) startMembers(ctx context.Context, flags ...string) error {
-	c := &members{binary: f.muster, dir: f.dir, started: time.Now(), checks: f.checks, meter: meter{requests: map[string]float64{}}}
+	c := &members{binary: f.muster, dir: f.dir, meter: meter{requests: map[string]float64{}}}
 	f.members = c
 	for i := range 3 {
 		addrs, err := f.reserve(2)
@@ -170,28 +165,29 @@ func (c *members) token(ctx context.Context, name string, flags ...string) (stri
 
 // register registers or changes instances that no agent maintains.
 func (c *members) register(ctx context.Context, versions truth) error {
-	byLease := map[int64][]discovery.Registration{}
+	var list []discovery.Registration
 	for i, version := range versions {
-		node, addr := externalHost(i)
-		r := discovery.Registration{Instance: discovery.Instance{
-			Svc: i.Service.String(), ID: i.id(), Node: node, Tags: []string{"v2"},
-			Endpoints: []discovery.Endpoint{{Name: "http", Addr: addr, Port: uint32(i.port(version))}},
-		}}
-		lease, isHost := c.hostLeases[i.host()]
-		if !isHost {
-			lease = c.lease
-		} else {
-			c.imitateAgent(&r)
-		}
-		byLease[lease] = append(byLease[lease], r)
+		list = append(list, registrationOf(i, version))
 	}
-	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: c.admin})
-	for lease, list := range byLease {
-		if err := registry.Register(ctx, lease, list...); err != nil {
-			return err
+	return discovery.NewRegistry(discovery.RegistryConfig{Store: c.admin}).Register(ctx, c.lease, list...)
+}
+
+func registrationOf(i instance, version int) discovery.Registration {
+	node, addr := externalHost(i)
+	return discovery.Registration{Instance: discovery.Instance{
+		Svc: i.Service.String(), ID: i.id(), Node: node, Tags: []string{"v2"},
+		Endpoints: []discovery.Endpoint{{Name: "http", Addr: addr, Port: uint32(i.port(version))}},
+	}}
+}
+
+// imitateAgent adds the fields that an agent would have set.
+func imitateAgent(r *discovery.Registration, started time.Time, checks bool) {
+	r.Instance.Owner, r.Instance.Epoch, r.Instance.Source = r.Instance.Node, uint64(started.UnixMilli()), "flags"
+	if checks {
+		r.Health = &discovery.Health{
+			Status: discovery.StatusPassing, SinceUnixMS: started.UnixMilli(), Checks: map[string]discovery.Status{"ttl": discovery.StatusPassing},
 		}
 	}
-	return nil
 }
 
 // externalHost returns the node and address of an instance that no agent maintains.
@@ -262,16 +258,16 @@ func (c *members) totals(ctx context.Context) (counters, error) {
 	return sum, nil
 }
 
-// compact discards all history.
-func (c *members) compact(ctx context.Context) error {
+// compact discards all history, and reports whether there was any.
+func (c *members) compact(ctx context.Context) (bool, error) {
 	r, err := c.admin.Get(ctx, "bench")
 	if err == nil {
 		err = c.admin.Compact(ctx, r.Header.Revision)
 	}
 	if errors.Is(err, sdk.ErrCompacted) {
-		return nil
+		return false, nil
 	}
-	return err
+	return true, err
 }
 
 // fetch makes an HTTP request, and returns the body of a successful response.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -74,8 +75,8 @@ func number(x float64) string {
 
 func millis(d time.Duration) float64 { return d.Seconds() * 1000 }
 
-// A report prints results as they come, and repeats them in tables at the end. It is safe for
-// concurrent use.
+// A report prints results as they come, and their medians in tables at the end. It is safe
+// for concurrent use.
 type report struct {
 	out   io.Writer
 	began time.Time
@@ -89,7 +90,17 @@ type report struct {
 type table struct {
 	title         string
 	columns, rows []string
-	cells         map[[2]string]figure
+	cells         map[[2]string][]figure // one figure for each run
+}
+
+// median returns the middle figure of a cell, or the higher of the middle two.
+func median(runs []figure) figure {
+	return slices.SortedFunc(slices.Values(runs), func(a, b figure) int { return cmp.Compare(a.value, b.value) })[len(runs)/2]
+}
+
+// value returns the median of a figure in a column of the current table.
+func (r *report) value(name, column string) float64 {
+	return median(r.tables[len(r.tables)-1].cells[[2]string{name, column}]).value
 }
 
 func (r *report) note(format string, args ...any) {
@@ -100,7 +111,7 @@ func (r *report) note(format string, args ...any) {
 }
 
 func (r *report) beginTable(title string) {
-	r.tables = append(r.tables, &table{title: title, cells: map[[2]string]figure{}})
+	r.tables = append(r.tables, &table{title: title, cells: map[[2]string][]figure{}})
 	r.note("=== %s", title)
 }
 
@@ -134,7 +145,8 @@ func (r *report) add(figures ...figure) {
 		if !slices.Contains(t.rows, g.name) {
 			t.rows = append(t.rows, g.name)
 		}
-		t.cells[[2]string{g.name, r.column}] = g
+		cell := [2]string{g.name, r.column}
+		t.cells[cell] = append(t.cells[cell], g)
 		goal := ""
 		if g.limited {
 			goal = "goal " + g.goal() + ": "
@@ -164,10 +176,11 @@ func (r *report) summarize() {
 			line, goal := row, ""
 			for _, column := range t.columns {
 				line += "\t"
-				g, ok := t.cells[[2]string{row, column}]
+				runs, ok := t.cells[[2]string{row, column}]
 				if !ok {
 					continue
 				}
+				g := median(runs)
 				line += strings.TrimSpace(number(g.value) + " " + g.unit)
 				if verdict := g.verdict(); verdict != "" {
 					line += " (" + verdict + ")"

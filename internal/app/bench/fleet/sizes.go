@@ -21,8 +21,11 @@ func runFleet(ctx context.Context, o *options) error {
 		return err
 	}
 	defer f.close()
+	if o.follow != followAll {
+		f.firstWire = o.agents + o.lightClients
+	}
 	g, r := &growth{fleet: f}, o.report
-	r.beginTable(fmt.Sprintf("Simulated hosts, of which %d are real agents; --follow=%s, %s changes/s", o.agents, o.follow, number(o.rate)))
+	r.beginTable(fmt.Sprintf("Simulated hosts, of which %d are real agents and %d light clients; --follow=%s, %s changes/s", o.agents, o.lightClients, o.follow, number(o.rate)))
 	if !r.run(ctx, "baseline", "start", func() error { return g.start(ctx) }) {
 		return nil
 	}
@@ -30,12 +33,13 @@ func runFleet(ctx context.Context, o *options) error {
 		r.run(ctx, "baseline", "memory", func() error { return g.measureBaseline(ctx) })
 	}
 	measurements := []phase{
+		{"idle", g.measureIdle},
 		{"churn", g.measureChurn},
 		{"common", g.measureCommon},
 		{"large", g.measureLarge},
 		{"whole-disk", g.measureWholeDisk},
 		{"download", g.measureDownload},
-		{"idle", g.measureIdle},
+		{"leader", f.killLeader},
 	}
 	column := ""
 	for _, size := range o.sizes {
@@ -45,18 +49,11 @@ func runFleet(ctx context.Context, o *options) error {
 		}
 		f.runPhases(ctx, column, measurements)
 	}
-	if o.fill > f.hosts {
-		column += ", filled"
-		if !r.run(ctx, column, "fill", func() error { return g.fillRegistry(ctx) }) {
-			return nil
-		}
-		f.runPhases(ctx, column, measurements)
-	}
-	f.runPhases(ctx, column, []phase{
-		{"leader", f.killLeader}, {"freeze", f.freezeMembers}, {"role", f.changeRole}, {"restart", f.restartAgents}, {"vanish", f.loseHosts},
-	})
+	f.runPhases(ctx, column, []phase{{"freeze", f.freezeMembers}, {"role", f.changeRole}, {"restart", f.restartAgents}, {"vanish", f.loseHosts}})
 	return nil
 }
+
+var repeatedPhases = []string{"idle", "churn", "leader"}
 
 type phase struct {
 	name string
@@ -65,7 +62,11 @@ type phase struct {
 
 func (f *fleet) runPhases(ctx context.Context, column string, phases []phase) {
 	for _, p := range phases {
-		if f.wants(p.name) {
+		runs := 1
+		if slices.Contains(repeatedPhases, p.name) {
+			runs = f.runs
+		}
+		for ; runs > 0 && f.wants(p.name); runs-- {
 			f.report.run(ctx, column, p.name, func() error {
 				if err := f.members.revive(ctx); err != nil { // an earlier phase may have failed
 					return err
@@ -76,15 +77,20 @@ func (f *fleet) runPhases(ctx context.Context, column string, phases []phase) {
 	}
 }
 
+// startFirstHosts starts the members and the real agents.
+func (f *fleet) startFirstHosts(ctx context.Context) error {
+	if err := f.startEnrolling(ctx, slices.Max(f.sizes)); err != nil {
+		return err
+	}
+	if err := f.addExternal(ctx, slots(commonService, serviceSize)); err != nil {
+		return err
+	}
+	return f.addReal(ctx, nil)
+}
+
 // start starts a fleet with 1,000 instances.
 func (g *growth) start(ctx context.Context) (err error) {
-	if err := g.startEnrolling(ctx, slices.Max(g.sizes)); err != nil {
-		return err
-	}
-	if err := g.addExternal(ctx, slots(commonService, serviceSize)); err != nil {
-		return err
-	}
-	if err := g.addReal(ctx, nil); err != nil {
+	if err := g.startFirstHosts(ctx); err != nil {
 		return err
 	}
 	if err := g.addLight(ctx, baselineHosts, g.atOnce); err != nil {
@@ -107,20 +113,20 @@ func (g *growth) start(ctx context.Context) (err error) {
 // measureBaseline measures the agents' memory while their services change about as often as in the
 // largest fleet. A higher rate would inflate the baseline.
 func (g *growth) measureBaseline(ctx context.Context) error {
-	rate := g.rate * baselineHosts / float64(max(slices.Max(g.sizes), g.fill))
+	rate := g.rate * baselineHosts / float64(slices.Max(g.sizes))
 	if _, err := g.churn(ctx, g.churnTime, g.plan(rate, g.churnTime), nil); err != nil {
 		return err
 	}
-	median, largest, err := residentOf(g.real)
+	middle, largest, err := residentOf(g.real)
 	if err != nil {
 		return err
 	}
-	g.baseline = median
-	g.report.add(plain("agent's memory, median", median, "MiB"), plain("agent's memory, largest", largest, "MiB").atMost(45))
+	g.baseline = middle
+	g.report.add(plain("agent's memory, median", middle, "MiB"), plain("agent's memory, largest", largest, "MiB").atMost(45))
 	return nil
 }
 
-func residentOf(agents []*realAgent) (median, largest float64, err error) {
+func residentOf(agents []*realAgent) (middle, largest float64, err error) {
 	sizes := make([]float64, len(agents))
 	for i, a := range agents {
 		if sizes[i], err = a.resident(); err != nil {
@@ -158,17 +164,17 @@ func (g *growth) measureChurn(ctx context.Context) error {
 	g.report.describe(r.window)
 	g.report.note("requests/s per agent: %s", r.counters.describeRequests(float64(g.agentCount())*r.counted.Seconds()))
 	g.report.add(
-		plain("churn: CPU of all members", r.serverCores(), "cores"),
+		plain(churnCost, r.serverCores(), "cores"),
 		plain("churn: CPU of the generators", r.generators, "cores"),
 	)
 	g.reportLatency("change", r, ordinary, 250*time.Millisecond)
-	median, largest, err := residentOf(g.real)
+	middle, largest, err := residentOf(g.real)
 	if err != nil {
 		return err
 	}
-	g.report.add(plain("agent's memory, median", median, "MiB"), plain("agent's memory, largest", largest, "MiB").atMost(45))
+	g.report.add(plain("agent's memory, median", middle, "MiB"), plain("agent's memory, largest", largest, "MiB").atMost(45))
 	if g.baseline > 0 {
-		g.report.add(plain("agent's memory / that with 1,000 instances", median/g.baseline, "×").atMost(1.15))
+		g.report.add(plain("agent's memory / that with 1,000 instances", middle/g.baseline, "×").atMost(1.15))
 	}
 	whole, err := g.whole.resident()
 	if err != nil {
@@ -205,7 +211,6 @@ func (f *fleet) reportLatency(what string, r *run, class service, limit time.Dur
 	f.report.add(
 		plain(what+": p50", millis(all.Quantile(0.5)), "ms").during(r.window), p99,
 		plain(what+": missing deliveries", float64(missing), "").atMost(0),
-		plain(what+": hosts that end up wrong", float64(r.wrong), "").atMost(0),
 	)
 }
 
@@ -232,7 +237,7 @@ func (g *growth) measureLarge(ctx context.Context) error {
 			return err
 		}
 		err := each(ctx, g.light[:min(len(g.light), g.largeFollowers)], 2, func(host int) error {
-			return g.shardOf(host).call(ctx, "Follow", hostSpec{Host: host, Used: []service{largeService}, Wait: g.patience}, &none{})
+			return g.shardOf(host).call(ctx, "Follow", hostSpec{Host: host, Used: []service{largeService}, Wait: g.patience}, new(bool))
 		})
 		if err != nil {
 			return err
@@ -289,18 +294,27 @@ func (g *growth) measureDownload(ctx context.Context) error {
 
 func (f *fleet) agentCount() int { return len(f.real) + len(f.probes) + len(f.light) }
 
-// measureIdle measures an idle fleet without history.
+// measureQuiet measures an idle fleet without history.
+func (f *fleet) measureQuiet(ctx context.Context) (*window, error) {
+	compacted, err := f.members.compact(ctx)
+	if err == nil && compacted {
+		err = sleep(ctx, f.quietTime)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := f.pauseGC(ctx, f.garbage<<20); err != nil {
+		return nil, err
+	}
+	return f.measure(ctx, f.idleTime, func() error { return sleep(ctx, f.idleTime) })
+}
+
 func (g *growth) measureIdle(ctx context.Context) error {
-	if err := g.members.compact(ctx); err != nil {
+	w, err := g.measureQuiet(ctx)
+	if err != nil {
 		return err
 	}
-	if err := g.pauseGC(ctx, g.garbage<<20); err != nil {
-		return err
-	}
-	if err := sleep(ctx, g.settleTime); err != nil {
-		return err
-	}
-	w, err := g.measure(ctx, g.idleTime, func() error { return sleep(ctx, g.idleTime) })
+	floor, err := g.measureFloor(ctx)
 	if err != nil {
 		return err
 	}
@@ -309,7 +323,9 @@ func (g *growth) measureIdle(ctx context.Context) error {
 	g.report.note("requests/s per agent: %s", w.counters.describeRequests(agentSeconds))
 	g.report.add(
 		plain("idle: requests per agent", w.counters.sum(requestsMetric)/agentSeconds, "/s").atMost(0.15),
-		plain("idle: CPU of all members", w.serverCores(), "cores").atMost(0.6),
+		plain(idleCost, w.serverCores(), "cores"),
+		plain("idle: CPU of a bare TLS server", floor, "cores"),
+		plain("idle: members / bare TLS server", w.serverCores()/floor, "×").atMost(4),
 		plain("idle: CPU of the generators", w.generators, "cores"),
 	)
 	var largest, generators float64
@@ -333,6 +349,6 @@ func (g *growth) measureIdle(ctx context.Context) error {
 		}
 		generators += resident
 	}
-	g.report.add(plain("member's memory after compaction, largest", largest, "MiB").atMost(1280), plain("memory of the generators", generators, "MiB"))
+	g.report.add(plain("member's memory after compaction, largest", largest, "MiB").atMost(1024), plain("memory of the generators", generators, "MiB"))
 	return nil
 }

@@ -90,11 +90,11 @@ type Governor struct {
 	allocated   uint64 // bytes allocated as of the last tick, or 0 if that tick was idle
 }
 
-// New returns a Governor and applies busy mode.
-func New() *Governor {
+// New returns a Governor and applies busy mode. The process may use the given bytes of memory.
+func New(memory int64) *Governor {
 	g := &Governor{ownsProcs: os.Getenv("GOMAXPROCS") == ""}
 	if os.Getenv("GOGC") == "" {
-		g.heap = newHeap()
+		g.heap = newHeap(memory)
 	}
 	g.apply()
 	return g

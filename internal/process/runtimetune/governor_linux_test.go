@@ -37,7 +37,7 @@ func TestQuietPeriodIsReportedOnce(t *testing.T) {
 func TestTheRuntimeFollowsTheLoad(t *testing.T) {
 	t.Setenv("GOMAXPROCS", "")
 	t.Setenv("GOGC", "")
-	g := New()
+	g := New(1 << 30)
 	g.Start()
 	const live = 100 << 20
 	ballast := make([]byte, live)
@@ -81,7 +81,7 @@ func TestEnvironmentOverridesGovernor(t *testing.T) {
 	t.Setenv("GOMAXPROCS", "3")
 	t.Setenv("GOGC", "50")
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(3))
-	g := New()
+	g := New(1 << 30)
 	g.wanted.Store(&mode{light: true})
 	if g.apply(); runtime.GOMAXPROCS(0) != 3 || g.heap != nil {
 		t.Errorf("%d processors, heap %v", runtime.GOMAXPROCS(0), g.heap)
@@ -92,7 +92,7 @@ func TestEnvironmentOverridesGovernor(t *testing.T) {
 func TestTickDoesNotWaitForTheRuntime(t *testing.T) {
 	t.Setenv("GOMAXPROCS", "1")
 	t.Setenv("GOGC", "100")
-	g := New()
+	g := New(1 << 30)
 	g.Start()
 	g.applying.Lock()
 	defer g.applying.Unlock()

@@ -8,8 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 const (
@@ -50,8 +48,8 @@ type heap struct {
 	squeezedUntil time.Time
 }
 
-func newHeap() *heap {
-	h := &heap{ownsLimit: os.Getenv("GOMEMLIMIT") == "", memory: budget.ProcessMemory()}
+func newHeap(memory int64) *heap {
+	h := &heap{ownsLimit: os.Getenv("GOMEMLIMIT") == "", memory: memory}
 	h.afterCollection()
 	return h
 }

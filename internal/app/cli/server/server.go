@@ -24,6 +24,7 @@ import (
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/app/member"
+	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/internal/process/runtimetune"
@@ -207,7 +208,7 @@ func raiseSignal(sig os.Signal) {
 
 // serve runs the member and returns the signal that stopped it, if any.
 func serve(ctx context.Context, cfg server.Config, p *member.Parts, unit *supervision, signals chan os.Signal) (sig os.Signal, failure error) {
-	load := runtimetune.New()
+	load := runtimetune.New(budget.ProcessMemory())
 	load.Urgent = p.DNSAnswers
 	cfg.OnTick, cfg.OnMemoryPressure = load.Tick, load.Squeeze
 	// A signal also cancels the recovery of the store at startup.

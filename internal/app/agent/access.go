@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/identity/signin"
+	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -143,6 +144,10 @@ func (a *agent) accessStatus() partStatus {
 		s.Summary = "certificate " + own.Cert
 	case cluster.UsersOn && (a.cache.catalog.Load() != nil || a.registrar != nil && len(a.registrar.Services()) > 0):
 		s.addProblem(true, "the cluster has authentication enabled, and the agent has no user: set --user and --password-file, or --cert and --key, or --enroll-file")
+	}
+	// Only an accepted caller gets beats, and authStatus is not called while they arrive.
+	if _, beating := pulse.Of(a.client.Conn()).Current(); beating {
+		a.credentials.failures.Store(0)
 	}
 	if a.credentials.failures.Load() >= refusedAfter {
 		remedy := "correct --user and restart the agent"

@@ -11,7 +11,8 @@
 //   - behind: it is not in the index. The goroutine that calls Next reads its past events (history)
 //     from mvcc.View.Events in bounded batches. On reaching the hub's revision, it joins the index.
 //
-// A watcher starts out behind if it asks for a past revision. It falls behind if its stream uses up
+// A watcher starts out behind if it asks for a past revision, unless synced watchers of the same
+// range show that it has missed nothing. It falls behind if its stream uses up
 // Config.StreamBudget, or if Hub.Reset is called. See catchup.go for how it catches up.
 //
 // An event is encoded once, in the wire format of a WatchResponse, and all queues share the

@@ -35,8 +35,10 @@ type link struct {
 	member *membertest.Member
 	cut    atomic.Bool
 	frozen atomic.Bool
-	writes atomic.Int64
-	conns  sync.Map
+	// stalling makes the link freeze after the next byte.
+	stalling atomic.Bool
+	writes   atomic.Int64
+	conns    sync.Map
 }
 
 type linkConn struct {
@@ -51,6 +53,10 @@ func (c *linkConn) Read(p []byte) (int, error) {
 	if c.link.frozen.Load() {
 		<-c.closed
 		return 0, net.ErrClosed
+	}
+	if c.link.stalling.Load() {
+		c.link.frozen.Store(true)
+		return min(n, 1), err
 	}
 	return n, err
 }

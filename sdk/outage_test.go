@@ -156,6 +156,36 @@ func TestWatchLeavesAFrozenMemberQuickly(t *testing.T) {
 	}
 }
 
+func TestWatchLeavesAMemberThatFreezesDuringAHealthCheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := membertest.Open(t)
+		links := map[string]*link{"a:1": {member: m}, "b:1": {member: m}}
+		c := connect(t, func(ctx context.Context, addr string) (net.Conn, error) { return links[addr].dial(ctx, addr) }, "a:1", "b:1")
+		var frozen time.Time
+		for b, err := range c.Watch(t.Context(), "k", sdk.WithCreatedNotify()) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			if !b.Created {
+				break
+			}
+			synctest.Wait()
+			used := links["a:1"]
+			if used.writes.Load() == 0 {
+				used = links["b:1"]
+			}
+			for used.stalling.Store(true); !used.frozen.Load(); {
+				time.Sleep(10 * time.Millisecond)
+			}
+			frozen = time.Now()
+			must(m.Client(t).Put(t.Context(), "k", nil))
+		}
+		if took := time.Since(frozen); took > 3500*time.Millisecond {
+			t.Errorf("the event arrived after %v; want 3.5s at most", took)
+		}
+	})
+}
+
 func TestRenewalAtAFrozenMemberIsTransient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &link{member: membertest.Open(t)}

@@ -17,7 +17,7 @@
 // The registrar merges the configuration and the sources into definitions (sources.go). Pure
 // functions compute the desired state from the definitions and check results (desired.go), and then
 // its difference from the stored state (plan.go). One goroutine applies that difference after each
-// change, after a reconnect, and every 60 seconds (agent.go). It renews the lease at a third of its
+// change, after a reconnect, and every 60 seconds (reconcile.go). It renews the lease at a third of its
 // TTL ±10 % and then lists the lease's keys, so a lost lease or a deleted key is repaired within
 // one renewal. It skips the listing and the periodic pass if the member's response to the renewal
 // shows that no key has changed (audit.go). It retries failures indefinitely, with a jittered

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/app/agent/authcache"
+	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -51,6 +52,18 @@ func TestAChangedPasswordIsReportedAndThenReadFromItsFile(t *testing.T) {
 	f.awaitProblem("access", "the first line is empty")
 	f.wantCode("/readyz", "", http.StatusOK)
 	f.wantFailure("the first line is empty", "reload")
+}
+
+func TestBeatsClearARefusedLogin(t *testing.T) {
+	f := newFixture(t)
+	f.enableAuth()
+	f.start(asHostUser + withHTTP)
+	f.awaitReady()
+	f.await("beats", func() bool { _, beating := pulse.Of(f.agent.client.Conn()).Current(); return beating })
+	f.agent.credentials.failures.Store(refusedAfter)
+	if s := f.agent.accessStatus(); s.Unready != "" {
+		t.Errorf("while beats arrive: %+v", s)
+	}
 }
 
 // stalledLogin is a token source whose logins time out, as they do when a member delays them.

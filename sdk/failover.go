@@ -45,7 +45,7 @@ type failover struct {
 		sync.Mutex
 		members []*member
 		side    map[string]*member // members used only by ConnTo
-		current int                // preferred member
+		ring    []*member          // the members in the order of preference
 		changed chan struct{}      // closed and replaced when any connection changes state
 		closed  bool
 	}
@@ -77,7 +77,7 @@ func (f *failover) close() error {
 	f.mu.Lock()
 	f.mu.closed = true
 	all := slices.AppendSeq(f.mu.members, maps.Values(f.mu.side))
-	f.mu.members, f.mu.side = nil, nil
+	f.mu.members, f.mu.ring, f.mu.side = nil, nil, nil
 	f.mu.Unlock()
 	f.signal()
 	var errs []error
@@ -101,8 +101,8 @@ func (f *failover) Endpoints() []string {
 	return out
 }
 
-// setEndpoints replaces the members. It makes a random member the preferred one, so that clients
-// with the same configuration spread over the cluster.
+// setEndpoints replaces the members. It prefers them in a random order, so that clients with the same
+// configuration spread over the cluster, and those of a failed member over all others.
 func (f *failover) setEndpoints(names []string) error {
 	names, err := expandEndpoints(names)
 	if err != nil {
@@ -148,8 +148,8 @@ func (f *failover) swap(parsed []endpoint) (removed []*member, err error) {
 		}
 		next, fresh = append(next, m), append(fresh, m)
 	}
-	f.mu.members = next
-	f.mu.current = rand.IntN(len(next))
+	f.mu.members, f.mu.ring = next, slices.Clone(next)
+	rand.Shuffle(len(next), func(i, j int) { f.mu.ring[i], f.mu.ring[j] = f.mu.ring[j], f.mu.ring[i] })
 	return removed, nil
 }
 
@@ -183,9 +183,16 @@ func (f *failover) demote(m *member, cause error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	m.avoid = time.Now().Add(demotionPeriod)
-	if len(f.mu.members) > 1 && f.mu.members[f.mu.current] == m {
-		f.mu.current = (f.mu.current + 1) % len(f.mu.members)
-		f.log.Debug("sdk: preferring another member", "left", m.name, "for", f.mu.members[f.mu.current].name, "because", cause)
+	if len(f.mu.ring) > 1 && f.mu.ring[0] == m {
+		f.rotateLocked(1)
+		f.log.Debug("sdk: preferring another member", "left", m.name, "for", f.mu.ring[0].name, "because", cause)
+	}
+}
+
+// rotateLocked makes the member at the given place in the ring the preferred one.
+func (f *failover) rotateLocked(to int) {
+	if to > 0 {
+		f.mu.ring = slices.Concat(f.mu.ring[to:], f.mu.ring[:to])
 	}
 }
 
@@ -193,8 +200,9 @@ func (f *failover) demote(m *member, cause error) {
 func (f *failover) prefer(m *member) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if i := slices.Index(f.mu.members, m); i >= 0 {
-		f.mu.current, m.avoid = i, time.Time{}
+	if i := slices.Index(f.mu.ring, m); i >= 0 {
+		f.rotateLocked(i)
+		m.avoid = time.Time{}
 	}
 }
 
@@ -245,15 +253,13 @@ func (f *failover) choose(waited time.Duration) (*member, <-chan struct{}, error
 	if f.mu.closed {
 		return nil, nil, ErrClosed
 	}
-	now, n := time.Now(), len(f.mu.members)
+	now := time.Now()
 	var second, failing *member
 	pending := false
-	for i := range n {
-		at := (f.mu.current + i) % n
-		m := f.mu.members[at]
+	for i, m := range f.mu.ring {
 		switch {
 		case m.ready() && !now.Before(m.avoid):
-			f.mu.current = at
+			f.rotateLocked(i)
 			return m, nil, nil
 		case m.ready():
 			if second == nil {
@@ -271,7 +277,7 @@ func (f *failover) choose(waited time.Duration) (*member, <-chan struct{}, error
 	case second != nil:
 		return second, nil, nil
 	}
-	f.mu.current = (f.mu.current + 1) % n
+	f.rotateLocked(1)
 	return failing, nil, nil
 }
 

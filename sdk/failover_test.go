@@ -51,6 +51,32 @@ func TestWritesSkipUnreachableMember(t *testing.T) {
 	})
 }
 
+func TestClientsOfAFailedMemberSpreadOverAllOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		failed := refusing(rpctypes.ErrGRPCNoLeader)
+		c := openFake(t, Config{}, failed, answering(1), answering(2), answering(3), answering(4))
+		served := map[int64]int{}
+		for range 200 {
+			if err := c.SetEndpoints(c.Endpoints()...); err != nil { // draws a new order, as a new client does
+				t.Fatal(err)
+			}
+			c.conn.prefer(c.conn.mu.members[0])
+			r, err := c.Get(t.Context(), "k")
+			if err != nil {
+				t.Fatal(err)
+			}
+			served[r.Header.Revision]++
+			for _, m := range c.conn.mu.members {
+				m.pending(true)
+			}
+			synctest.Wait()
+		}
+		if len(served) != 4 {
+			t.Errorf("the other members served %v calls, want some for each", served)
+		}
+	})
+}
+
 func TestWritesFailOverFromMemberWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lost, healthy := refusing(rpctypes.ErrGRPCNoLeader), answering(2)

@@ -133,7 +133,7 @@ func openFake(t *testing.T, cfg Config, members ...*fakeMember) *Client {
 		}
 	})
 	c.conn.mu.Lock()
-	c.conn.mu.current = 0
+	copy(c.conn.mu.ring, c.conn.mu.members)
 	c.conn.mu.Unlock()
 	return c
 }

@@ -20,13 +20,22 @@ type cachedAccess struct {
 	// identity is the record that access was computed from, or nil for a user. The entry applies only
 	// to states that hold this record, because an identity can change within a revision.
 	identity *enroll.Identity
+	// place is where the identity was listed, or -1 if user is not the identity's own name. Looking
+	// there spares each renewal a search through thousands of records.
+	place int
 }
 
 func (s *State) cachedAccess(user string) (*Access, bool) {
 	v, _ := s.access.entries.Load(user)
 	entry, ok := v.(cachedAccess)
+	if listed := s.enrolled.identities; ok && uint(entry.place) < uint(len(listed)) && listed[entry.place] == entry.identity {
+		return entry.access, true
+	}
 	id, _ := s.identityOf(user)
-	return entry.access, ok && entry.identity == id
+	if ok = ok && entry.identity == id; ok && entry.place >= 0 {
+		s.cacheAccess(user, entry.access) // the identity has moved
+	}
+	return entry.access, ok
 }
 
 // uncache frees the memory of the entries that were computed from id.
@@ -36,6 +45,10 @@ func (s *State) uncache(id *enroll.Identity) {
 }
 
 func (s *State) cacheAccess(user string, a *Access) {
-	id, _ := s.identityOf(user)
-	s.access.entries.Store(user, cachedAccess{a, id})
+	id, local := s.identityOf(user)
+	place := -1
+	if id != nil && !local {
+		place, _ = s.enrolled.findIdentity(id.Kind, id.Name)
+	}
+	s.access.entries.Store(user, cachedAccess{a, id, place})
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"hash/maphash"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -138,9 +139,7 @@ func (p *pulses) run(ctx context.Context, announced pulse.Stamp) {
 		}
 		if stamp := p.stamp(p.node.View()); !stamp.Same(announced) {
 			announced, streams = stamp, p.appendSlots(streams[:0], 0, beatSlots-1, time.Now())
-			for _, st := range streams {
-				st.Signal(pulse.NoticeID)
-			}
+			inBatches(streams, func(st *watch.Stream) { st.Signal(pulse.NoticeID) })
 			clear(streams)
 		}
 		// The slots of dropped ticks, and those whose quorum read failed, are served now.
@@ -151,10 +150,18 @@ func (p *pulses) run(ctx context.Context, announced pulse.Stamp) {
 		if streams = p.appendSlots(streams[:0], next, due, time.Now().Add(-pulse.Interval/2)); len(streams) > 0 && !p.confirm(ctx) {
 			continue
 		}
-		for _, st := range streams {
-			st.SignalProgress(pulse.BeatID)
-		}
+		inBatches(streams, func(st *watch.Stream) { st.SignalProgress(pulse.BeatID) })
 		next = due + 1
+	}
+}
+
+// inBatches wakes a few streams at a time. Thousands of woken goroutines would delay raft.
+func inBatches(streams []*watch.Stream, wake func(*watch.Stream)) {
+	const batchSize = 32
+	for i, st := range streams {
+		if wake(st); (i+1)%batchSize == 0 {
+			runtime.Gosched()
+		}
 	}
 }
 

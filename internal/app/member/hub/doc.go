@@ -10,7 +10,7 @@
 //
 // An isolated change wakes the topic's followers at once. After that, the topic waits for a time
 // that grows with the number of its followers. Large crowds are woken in batches, so that they do
-// not delay other topics.
+// not delay other topics, renewals or raft.
 //
 // # Subscriptions
 //

@@ -2,6 +2,7 @@ package hub
 
 import (
 	"context"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -122,7 +123,7 @@ func (h *Hub) Run(ctx context.Context, c *catalog.Catalog, m Member) {
 	reader.Go(func() { h.runRounds(ctx) })
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
-	for {
+	for lag := time.Duration(0); ; {
 		select {
 		case <-h.work:
 		case <-timer.C:
@@ -134,6 +135,14 @@ func (h *Hub) Run(ctx context.Context, c *catalog.Catalog, m Member) {
 		h.build()
 		if next := h.runDue(time.Now()); !next.IsZero() {
 			timer.Reset(time.Until(next))
+		}
+		// The scheduler has no priorities, and each step of a renewal waits behind all woken followers.
+		// Further work therefore waits until they have run.
+		h.wakeBatch(lag)
+		if lag = 0; len(h.work) > 0 {
+			yielded := time.Now()
+			runtime.Gosched()
+			lag = time.Since(yielded)
 		}
 	}
 }

@@ -20,10 +20,11 @@ const (
 	minQuiet         = 50 * time.Millisecond
 	maxQuiet         = 500 * time.Millisecond
 
-	// A crowd of more than crowdSize followers is woken in batches, one every batchInterval.
-	crowdSize     = 256
-	batchSize     = 64
-	batchInterval = time.Millisecond
+	// A crowd of more than crowdSize followers is woken in batches. On a busy member they grow so that
+	// a follower waits about crowdWait. It would leave the member if its heartbeat came too late.
+	crowdSize = 64
+	batchSize = 32
+	crowdWait = time.Second
 
 	// authInterval is the least time between two announcements of the authorization epoch, so that
 	// a series of changes to users and roles does not wake every follower each time.
@@ -37,8 +38,7 @@ type schedule struct {
 
 	deferred []*topic // topics that have changed during their quiet time
 
-	crowd     []*follower // followers to wake in batches
-	nextBatch time.Time
+	crowd []*follower // followers to wake in batches
 
 	announced   follow.Auth
 	announcedAt time.Time
@@ -75,19 +75,23 @@ func (h *Hub) runDue(now time.Time) (next time.Time) {
 		h.wakeTopic(t, now)
 		return true
 	})
-	if len(h.crowd) > 0 && !now.Before(h.nextBatch) {
-		batch := h.crowd[:min(batchSize, len(h.crowd))]
-		for _, f := range batch {
-			f.inCrowd = false
-			f.wake()
-		}
-		clear(batch)
-		h.crowd, h.nextBatch = h.crowd[len(batch):], now.Add(batchInterval)
-	}
-	if len(h.crowd) > 0 {
-		next = earlier(next, h.nextBatch)
-	}
 	return next
+}
+
+// wakeBatch wakes the first followers of the crowd. The last batch took the given time.
+func (h *Hub) wakeBatch(took time.Duration) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	share := int(float64(len(h.crowd)) * took.Seconds() / crowdWait.Seconds())
+	batch := h.crowd[:min(max(batchSize, share), len(h.crowd))]
+	for _, f := range batch {
+		f.inCrowd = false
+		f.wake()
+	}
+	clear(batch)
+	if h.crowd = h.crowd[len(batch):]; len(h.crowd) > 0 {
+		chanutil.Signal(h.work)
+	}
 }
 
 func earlier(a, b time.Time) time.Time {

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/core/reqstats"
 	"github.com/musterhq/muster/internal/base/logbudget"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // A guard applies what is common to all calls: the access table, the rules for learners and for
@@ -230,7 +231,7 @@ func (g *guard) serveStream(srv any, ss grpc.ServerStream, m *method, handler gr
 	ctx, cancel := context.WithCancelCause(context.WithValue(ctx, streamAuthKey{}, caller))
 	defer cancel(nil)
 	open := openStream{cancel: cancel, requireLeader: requireLeader}
-	if m.full == pb.Lease_LeaseKeepAlive_FullMethodName {
+	if m.full == pb.Lease_LeaseKeepAlive_FullMethodName || m.full == musterpb.Presence_Hold_FullMethodName {
 		open.transport = statusWriterOf(ss.Context())
 	}
 	remove, err := g.streams.add(open)

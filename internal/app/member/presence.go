@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,7 +17,6 @@ import (
 	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/socket"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/protocol/presence"
@@ -51,51 +51,39 @@ func mountPresence(cfg *server.Config) {
 	})
 }
 
+// Hold serves a stream on one goroutine. The member interrupts RecvMsg when it ends the stream.
 func (p *presenceServer) Hold(stream musterpb.Presence_HoldServer) error {
-	ctx := stream.Context()
-	// RecvMsg does not return when the member ends the stream, so it needs its own goroutine.
-	var hello presence.Hello
-	received := make(chan error, 2)
-	go func() {
-		var err error
-		hello, err = presence.ReceiveHello(stream)
-		if received <- err; err == nil {
-			received <- stream.RecvMsg(new(emptypb.Empty))
-		}
-	}()
-	select {
-	case err := <-received:
-		if err != nil {
-			return err
-		}
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	pokes, goodbye := make(chan struct{}, 1), false
-	a, err := p.admit(ctx, hello, pokes)
+	hello, err := presence.ReceiveHello(stream)
 	if err != nil {
 		return err
 	}
-	defer func() { p.roll.leave(a, goodbye, time.Now()) }()
-	for {
-		if err := stream.Send(new(emptypb.Empty)); err != nil {
-			return err
+	var sending sync.Mutex // stays locked once the stream has ended
+	a, err := p.admit(stream.Context(), hello, func() {
+		if sending.TryLock() {
+			go func() {
+				defer sending.Unlock()
+				_ = stream.Send(new(emptypb.Empty))
+			}()
 		}
-		select {
-		case <-pokes:
-		case err := <-received:
-			if goodbye = err == nil || errors.Is(err, io.EOF); goodbye {
-				return nil
-			}
-			return err
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+	})
+	if err != nil {
+		return err
 	}
+	sending.Lock()
+	err = stream.Send(new(emptypb.Empty))
+	if sending.Unlock(); err == nil {
+		err = stream.RecvMsg(new(emptypb.Empty))
+	}
+	sending.Lock()
+	goodbye := err == nil || errors.Is(err, io.EOF)
+	if p.roll.leave(a, goodbye, time.Now()); goodbye {
+		return nil
+	}
+	return cmp.Or(stream.Context().Err(), err)
 }
 
 // admit adds the caller to the roll, provided that it may renew the lease.
-func (p *presenceServer) admit(ctx context.Context, hello presence.Hello, pokes chan<- struct{}) (*attendee, error) {
+func (p *presenceServer) admit(ctx context.Context, hello presence.Hello, poke func()) (*attendee, error) {
 	streams := p.streams.Load()
 	if streams == nil {
 		return nil, errPresenceStarting
@@ -112,7 +100,7 @@ func (p *presenceServer) admit(ctx context.Context, hello presence.Hello, pokes 
 	}
 	a := &attendee{
 		lease: hello.Lease, authorize: authorize, proxied: hello.Port != presence.PortOf(conn.RemoteAddr()),
-		poke:    func() { chanutil.Signal(pokes) },
+		poke:    poke,
 		silence: func() (time.Duration, bool) { return socket.Silence(conn) },
 	}
 	p.roll.join(a, time.Duration(l.TTL)*time.Second, time.Now())

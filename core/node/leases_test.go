@@ -93,6 +93,27 @@ func TestALeaseLivesWhileItsRenewalWaitsForTheMachine(t *testing.T) {
 	}
 }
 
+func TestLeaseClockStopsWhileClientsWaitToConnect(t *testing.T) {
+	crowded := true
+	c := newGroup(t, 3, func(cfg *StepperConfig) { cfg.Crowded = func() bool { return crowded } })
+	c.tick()
+	c.grant(7, 3)
+	for range 100 {
+		c.tick()
+	}
+	crowded = false
+	for range 25 {
+		c.tick()
+	}
+	c.wantLease(7)
+	for range 10 {
+		c.tick()
+	}
+	if _, ok := c.views[1].Leases.Lookup(7); ok {
+		t.Error("the lease did not expire")
+	}
+}
+
 // A paused process receives no renewals, so the pause must not count against a lease. After the
 // pause, a lease that is not renewed must still expire on time.
 func TestLeaseClockStopsWhileLeaderIsPaused(t *testing.T) {

@@ -80,6 +80,9 @@ func (in *Insight) AnswerWith(answer func(question []byte) []byte) {
 // Node returns the member's node.
 func (in *Insight) Node() Node { return in.server.node }
 
+// Crowded reports whether many hosts are waiting to connect to the member.
+func (in *Insight) Crowded() bool { return in.server.mux.isCrowded() }
+
 // Permit returns the permissions that the caller in ctx has in view v. A range request is checked
 // against the same permissions.
 func (in *Insight) Permit(ctx context.Context, v *machine.View) (machine.Permit, error) {

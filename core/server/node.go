@@ -92,7 +92,6 @@ func nodeConfig(c *Config, peers []net.Listener, in *ops.Instruments) (node.Conf
 	nc.MaxPending = int(c.MaxPendingRequests)
 	nc.Logger = c.Logger
 	nc.Metrics = nodeMetrics(in)
-	nc.Metrics.Tick = c.OnTick
 	nc.Ticker = c.ticker
 	return nc, nil
 }

@@ -94,8 +94,8 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 
 	s.budget = budget.New(budgetBytes)
 	if tick, pressed := s.cfg.OnTick, s.cfg.OnMemoryPressure; tick != nil && pressed != nil {
-		s.cfg.OnTick = func() {
-			if tick(); s.budget.Pressed() || s.budget.Inbound().Pressed() {
+		s.cfg.OnTick = func(crowded bool) {
+			if tick(crowded); s.budget.Pressed() || s.budget.Inbound().Pressed() {
 				pressed()
 			}
 		}
@@ -127,7 +127,10 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	if err := s.cfg.configureJoin(&nc); err != nil {
 		return nil, err
 	}
-	nc.WaitsFor = s.startup.WaitsFor
+	nc.WaitsFor, nc.Crowded = s.startup.WaitsFor, s.mux.isCrowded
+	if tick := s.cfg.OnTick; tick != nil {
+		nc.Metrics.Tick = func() { tick(s.mux.isCrowded()) }
+	}
 	s.insight.attach(s, &nc, instruments)
 	recordFollowerStats(&nc.Metrics, &s.followers)
 	if err := s.cfg.linkWALDir(); err != nil {

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"runtime"
 	"sync"
 	"time"
 
@@ -45,6 +46,7 @@ type portMux struct {
 	ticker     *idleticker.Ticker
 	slots      chan struct{}   // semaphore with one slot per connection
 	handshakes *fairshare.Gate // keyed by host; see handshakeTurns
+	crowd      crowdTimes
 	rejections logbudget.Budget
 	grpc, http *connQueue
 	// Closed once the gRPC server is ready; if nil, connections do not wait for it.
@@ -97,7 +99,11 @@ func (m *portMux) serve(lis net.Listener, protos protocols) {
 
 func (m *portMux) accept(lis net.Listener, protos protocols) {
 	backoff := retry.Backoff{First: 5 * time.Millisecond, Max: acceptBackoff}
-	for {
+	for n := 1; ; n++ {
+		// Let the new connections' goroutines run, so that thousands never queue ahead of raft.
+		if n%(2*handshakeTurns()) == 0 {
+			runtime.Gosched()
+		}
 		conn, err := lis.Accept()
 		if err != nil {
 			if errors.Is(err, net.ErrClosed) {

@@ -45,7 +45,7 @@ func mountPresence(cfg *server.Config) {
 		p.streams.Store(new(local.Streams()))
 		local.Insight().AnswerWith(p.roll.answer)
 		local.Serving()
-		m := marker{node: local.Insight().Node(), journal: &local.Insight().Journal, log: log, roll: p.roll}
+		m := marker{node: local.Insight().Node(), journal: &local.Insight().Journal, log: log, roll: p.roll, crowded: local.Insight().Crowded}
 		m.run(ctx)
 		return nil
 	})

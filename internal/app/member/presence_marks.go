@@ -47,6 +47,7 @@ type marker struct {
 	journal *journal.Journal
 	log     *slog.Logger
 	roll    *roll
+	crowded func() bool // reports whether many hosts are waiting to connect
 }
 
 func (m *marker) run(ctx context.Context) {
@@ -61,7 +62,7 @@ func (m *marker) run(ctx context.Context) {
 		if !retry.Sleep(ctx, rollEvery) {
 			return
 		}
-		if time.Since(began) > maxPause {
+		if time.Since(began) > maxPause || m.crowded() {
 			m.roll.doubt(time.Now())
 		}
 		m.round(ctx)

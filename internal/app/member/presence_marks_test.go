@@ -61,3 +61,21 @@ func TestFrozenMemberDoesNotPreventEarlyMarks(t *testing.T) {
 		})
 	}
 }
+
+func TestCrowdedMemberMarksNoHost(t *testing.T) {
+	for _, crowded := range []bool{false, true} {
+		testSweep(t, func(f *sweepFixture) {
+			m := marker{node: nodeWithPeers{f.member.Node, nil}, journal: f.member.Journal, log: f.sweeper.log, roll: newRoll(), crowded: func() bool { return crowded }}
+			a := &attendee{lease: f.lease(), authorize: func(*machine.View) error { return nil }, silence: func() (time.Duration, bool) { return 0, false }}
+			f.register("web", "h1", a.lease)
+			m.roll.join(a, sweepTTL, time.Now())
+			m.roll.leave(a, false, time.Now())
+			ctx, cancel := context.WithTimeout(f.Context(), a.grace+time.Second)
+			defer cancel()
+			m.run(ctx)
+			if _, marked := f.member.View().KV.Get([]byte(suspectKey(a.lease))); marked == crowded {
+				f.Errorf("marked is %t while crowded is %t", marked, crowded)
+			}
+		})
+	}
+}

@@ -50,8 +50,8 @@ type roll struct {
 
 	mu        sync.Mutex
 	attendees map[int64]*attendee // by lease
-	// doubted is when the member was last paused or without a quorum. Hosts that went silent before
-	// then may have been unable to reach it, so only the expiry of their leases counts against them.
+	// doubted is when the member was last paused, crowded or without a quorum. Hosts that went silent
+	// before then may have been unable to reach it, so only the expiry of their leases counts.
 	doubted time.Time
 }
 

@@ -80,7 +80,9 @@ func mountSweep(cfg *server.Config, index *lazyCatalog, suspectTime time.Duratio
 			},
 		}
 		for range retry.Ticks(ctx, sweepEvery) {
-			s.sweep(ctx, certclock.Now())
+			if !local.Insight().Crowded() { // hosts that wait to connect are not absent, and need the time
+				s.sweep(ctx, certclock.Now())
+			}
 		}
 		return nil
 	})

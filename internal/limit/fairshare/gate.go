@@ -103,6 +103,13 @@ func (g *Gate) Held() int {
 	return g.held
 }
 
+// Waiting returns the number of users that wait for a slot.
+func (g *Gate) Waiting() int {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.ready)
+}
+
 func (g *Gate) release(user string, slots int) {
 	l := g.users[user]
 	l.held, g.held = l.held-slots, g.held-slots

@@ -2,7 +2,7 @@
 //
 //	         processors   garbage before a collection
 //	busy     all          64 MiB
-//	light    one          16 MiB, or an eighth of the live heap
+//	light    one          16 MiB, and up to 64 MiB for a larger heap
 //
 // A request passes through about six goroutines. With idle processors, each handoff wakes a thread
 // that finds no work, and those wake-ups cost more than the request. With one processor, the
@@ -23,15 +23,19 @@
 // small heap, and gigabytes of garbage with a large one. A collection need not trace the store, but
 // it does trace the registry and the connections. The headroom is therefore at least three quarters
 // of the objects that contain pointers. If those exceed 128 MiB, a collection begins at that much
-// garbage, and has as much again to finish in.
+// garbage, and has as much again to finish in. While a fleet reconnects, the headroom
+// doubles, and no collection begins early.
+//
+// A member of a fleet mostly waits for memory, because each packet touches the objects of another
+// connection. Once the objects with pointers exceed 32 MiB, the heap is therefore moved to huge pages.
 //
 // While clients hold much of the memory budget, a soft memory limit reduces garbage
 // (Governor.Squeeze).
 //
 // Other settings were measured and rejected. A timer slack of 0.5 ms makes a lone put 21 % cheaper,
-// but can delay a read by a millisecond. Huge pages save 6 to 9 %, which is near the noise, and
-// grow the heap in steps of 2 MiB. Under load, 16 MiB of headroom costs at least 20 % more CPU
-// time. Neither 160 MiB nor profile-guided optimization gains anything.
+// but can delay a read by a millisecond. For a store alone, huge pages save 6 to 9 %, which is near
+// the noise, and grow the heap in steps of 2 MiB. Under load, 16 MiB of headroom costs at least 20 %
+// more CPU time. Neither 160 MiB nor profile-guided optimization gains anything.
 //
 // The settings are process-wide, so only a main package should create a Governor. Setting
 // GOMAXPROCS or GOGC in the environment disables the corresponding adjustment. On systems other

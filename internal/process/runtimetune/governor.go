@@ -105,8 +105,9 @@ func New(memory int64) *Governor {
 func (g *Governor) Start() { g.started.Store(true) }
 
 // Tick samples the load and updates the mode. Call it several times a second, from one goroutine.
-// It does not block, so that goroutine may be the raft loop.
-func (g *Governor) Tick() {
+// It does not block, so that goroutine may be the raft loop. The argument says whether many clients
+// are waiting to connect.
+func (g *Governor) Tick(crowded bool) {
 	cpu, known := processCPU()
 	now := time.Now()
 	first, elapsed, used := g.at.IsZero(), now.Sub(g.at), cpu-g.cpu
@@ -138,7 +139,9 @@ func (g *Governor) Tick() {
 	case still || idle && g.heap.hasMuchGarbage():
 		g.heap.returnGarbage()
 	default:
-		g.heap.collectEarly()
+		if g.heap.collectEarly(crowded); !crowded {
+			g.heap.keepHugePages()
+		}
 	}
 }
 

@@ -18,6 +18,9 @@ const (
 	lightHeadroom = 16 << 20
 	// largeScan is the size of the objects with pointers from which a collection takes about a second.
 	largeScan = 128 << 20
+	// hugeScan is the size of those objects from which the heap gets huge pages.
+	hugeScan       = 32 << 20
+	hugePagesEvery = 5 * time.Second
 )
 
 // tracingHeadroom returns the headroom that keeps the cost of tracing the given number of bytes in
@@ -41,6 +44,12 @@ type heap struct {
 	allocated uint64
 	// collecting is set while a collection of collectEarly runs.
 	collecting atomic.Bool
+	doubled    bool // the headroom is doubled until the next collection
+	// paging is set while UseHugePages runs. It last ended at pagedAt, and began when paged bytes had
+	// been allocated.
+	paging  bool
+	pagedAt time.Time
+	paged   uint64
 
 	ownsLimit     bool  // GOMEMLIMIT is not set, so this package may set the memory limit
 	memory        int64 // what the process may use
@@ -59,7 +68,7 @@ func newHeap(memory int64) *heap {
 func (h *heap) afterCollection() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.scanned = readMetric("/gc/scan/heap:bytes")
+	h.scanned, h.doubled = readMetric("/gc/scan/heap:bytes"), false
 	h.adjustLocked()
 	h.limitLocked()
 	runtime.AddCleanup(new([16]byte), (*heap).afterCollection, h)
@@ -89,8 +98,21 @@ func (h *heap) returnGarbage() {
 // collectEarly starts the collection of a large heap long before the runtime would. The runtime
 // starts so late that a rise in the load makes every request help it, for seconds. Clients then
 // time out and reconnect, which raises the load further.
-func (h *heap) collectEarly() {
-	if isOverdue(h.scannedBytes(), reclaimable) && h.collecting.CompareAndSwap(false, true) {
+//
+// On a saturated member, even an early collection stalls the requests, because each goroutine that
+// allocates does a fixed part of it. While a fleet reconnects, the headroom is therefore doubled
+// instead, if that fits in memory.
+func (h *heap) collectEarly(crowded bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.scanned < largeScan {
+		return
+	}
+	if crowded && int64(8*h.scanned) <= h.memory {
+		h.doubled = true
+		h.adjustLocked()
+		h.limitLocked()
+	} else if garbage, _ := reclaimable(); garbage >= tracingHeadroom(h.scanned)/2 && h.collecting.CompareAndSwap(false, true) {
 		go func() {
 			defer h.collecting.Store(false)
 			runtime.GC()
@@ -98,13 +120,23 @@ func (h *heap) collectEarly() {
 	}
 }
 
-// isOverdue reports whether a large heap has used half of its headroom. It measures no other heap.
-func isOverdue(scanned uint64, measure func() (garbage, free uint64)) bool {
-	if scanned < largeScan {
-		return false
+// keepHugePages moves the heap to huge pages in the background, if it has many pointers and is in
+// use. Memory that an idle process has returned stays free.
+func (h *heap) keepHugePages() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.scanned < hugeScan || h.paging || time.Since(h.pagedAt) < hugePagesEvery {
+		return
 	}
-	garbage, _ := measure()
-	return garbage >= tracingHeadroom(scanned)/2
+	if allocated := readMetric("/gc/heap/allocs:bytes"); allocated-max(h.allocated, h.paged) >= busyHeadroom {
+		h.paging, h.paged = true, allocated
+		go func() {
+			UseHugePages()
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			h.paging, h.pagedAt = false, time.Now()
+		}()
+	}
 }
 
 func (h *heap) scannedBytes() uint64 {
@@ -114,8 +146,12 @@ func (h *heap) scannedBytes() uint64 {
 }
 
 func (h *heap) adjustLocked() {
+	want := gcPercent(readMetric("/gc/heap/live:bytes"), h.scanned, h.light)
+	if h.doubled {
+		want *= 2
+	}
 	// SetGCPercent briefly stops the world, so small changes are skipped.
-	if want := gcPercent(readMetric("/gc/heap/live:bytes"), h.scanned, h.light); want < h.percent*9/10 || want > h.percent*11/10 {
+	if want < h.percent*9/10 || want > h.percent*11/10 {
 		h.percent = want
 		debug.SetGCPercent(want)
 	}
@@ -125,7 +161,7 @@ func (h *heap) adjustLocked() {
 func gcPercent(live, scanned uint64, light bool) int {
 	headroom := uint64(busyHeadroom)
 	if light {
-		headroom = min(max(lightHeadroom, live/8), busyHeadroom)
+		headroom = min(max(lightHeadroom, live/8, min(scanned, live)*3/2), busyHeadroom)
 	}
 	// With a fixed headroom, the cost of collections would grow with the product of the registry's
 	// size and the number of clients.

@@ -1,6 +1,10 @@
 package runtimetune
 
-import "testing"
+import (
+	"runtime"
+	"runtime/debug"
+	"testing"
+)
 
 func TestHeadroomGrowsOnlyWithWhatIsTraced(t *testing.T) {
 	const mib = 1 << 20
@@ -20,11 +24,21 @@ func TestHeadroomGrowsOnlyWithWhatIsTraced(t *testing.T) {
 }
 
 func TestOnlyALargeHeapIsCollectedEarly(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	const garbage = 100 << 20
 	for _, c := range []struct {
-		scanned, garbage uint64 // in MiB
-		want             bool
-	}{{100, 1000, false}, {400, 299, false}, {400, 300, true}} {
-		if got := isOverdue(c.scanned<<20, func() (uint64, uint64) { return c.garbage << 20, 1 << 30 }); got != c.want {
+		scanned       uint64 // in MiB
+		memory        int64
+		crowded, want bool
+	}{{100, 4000, false, false}, {130, 4000, false, true}, {130, 4000, true, false}, {130, 1000, true, true}, {140, 4000, false, false}} {
+		debug.SetGCPercent(-1)
+		runtime.GC()
+		runtime.KeepAlive(make([]byte, garbage))
+		h, before := &heap{scanned: c.scanned << 20, memory: c.memory << 20}, readMetric("/gc/cycles/forced:gc-cycles")
+		for h.collectEarly(c.crowded); h.collecting.Load(); {
+			runtime.Gosched()
+		}
+		if got := readMetric("/gc/cycles/forced:gc-cycles") > before; got != c.want {
 			t.Errorf("%+v: got %t", c, got)
 		}
 	}

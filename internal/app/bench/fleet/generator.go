@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/process/housekeeping"
+	"github.com/musterhq/muster/internal/process/runtimetune"
 )
 
 // A generator is the server in a process that runs simulated hosts. Its exported methods are remote
@@ -265,6 +266,7 @@ func (g *generator) Pause(allowance int64, _ *none) error { //nolint:unparam // 
 	if readMetric(objects)-readMetric(live) > allowance/4 {
 		runtime.GC()
 	}
+	runtimetune.UseHugePages()
 	unused := readMetric("/memory/classes/heap/free:bytes") + readMetric("/memory/classes/heap/released:bytes")
 	debug.SetMemoryLimit(readMetric("/memory/classes/total:bytes") - unused + allowance)
 	return nil

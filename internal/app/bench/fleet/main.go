@@ -70,7 +70,7 @@ func (o *options) declare(f *pflag.FlagSet) {
 	f.BoolVar(&o.checks, "checks", true, "give each instance a ttl check, and so a health record")
 	f.IntVar(&o.serverCores, "server-cores", 0, "confine all servers together to this many cores, and the hosts to the others; 0 shares all cores")
 	f.IntVar(&o.agents, "agents", 30, "number of real agents")
-	f.IntVar(&o.lightClients, "light-clients", 300, "number of simulated hosts that run the agent's code; in the part fleet, the others are wire hosts")
+	f.IntVar(&o.lightClients, "light-clients", 200, "number of simulated hosts that run the agent's code; in the part fleet, the others are wire hosts")
 	f.IntVar(&o.largeFollowers, "large-followers", 30, "number of hosts that follow the service of 5,000 instances")
 	f.IntVar(&o.passwordHosts, "password-hosts", 1000, "number of hosts in the part passwords")
 	f.IntSliceVar(&o.compareRates, "compare-rates", []int{10, 100}, "changes per second in the part consul")

@@ -30,9 +30,8 @@ const (
 	streamWindow, connWindow = 64 << 10, 4 << 20
 	initialWindow            = 65535
 	maxFrame                 = 16 << 10
-	// An agent leaves a member that sends nothing for pulse.Overdue, and then for the time of a
-	// health check.
-	wireSilence = pulse.Overdue + 1250*time.Millisecond
+	// An agent closes a connection that stays silent despite its health checks and a ping.
+	wireSilence = 13 * time.Second
 )
 
 // A wireConn is a gRPC connection that handles all messages on one goroutine. That makes a message
@@ -42,8 +41,9 @@ type wireConn struct {
 	conn   net.Conn
 	framer *http2.Framer
 	ended  chan struct{} // closed when the connection has failed
-	// check sends a health check. It is nil until the connection has a stream with heartbeats.
-	check atomic.Pointer[time.Timer]
+	heard  atomic.Int64  // when the last frame arrived, in Unix nanoseconds
+	// checked is set once the member has answered the calls with which an agent checks a connection.
+	checked bool
 
 	mu      sync.Mutex // guards the fields below, and all writes
 	out     *bufio.Writer
@@ -78,30 +78,30 @@ func newWireConn(ctx context.Context, conn *tls.Conn) (*wireConn, error) {
 		_, err := c.out.WriteString(http2.ClientPreface)
 		return errors.Join(err, c.framer.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: streamWindow}), c.framer.WriteWindowUpdate(0, connWindow-initialWindow))
 	})
+	c.heard.Store(time.Now().UnixNano())
 	go c.read()
 	return c, nil
 }
 
-// expectHeartbeats makes the connection fail if the member falls silent.
-func (c *wireConn) expectHeartbeats() {
-	c.check.Store(time.AfterFunc(pulse.Overdue, func() {
+// monitor checks the connection whenever it falls silent, until done is closed.
+func (c *wireConn) monitor(done chan struct{}) {
+	next := pulse.Overdue
+	silence := time.Since(time.Unix(0, c.heard.Load()))
+	switch {
+	case silence >= wireSilence:
+		c.close()
+		return
+	case silence >= pulse.Overdue:
 		ignore := &wireStream{receive: func([]byte) error { return nil }, end: func(error) {}}
 		c.open(healthpb.Health_Check_FullMethodName, nil, new(healthpb.HealthCheckRequest), true, ignore)
-	}))
-	c.heard()
-}
-
-func (c *wireConn) heard() {
-	if check := c.check.Load(); check != nil {
-		check.Reset(pulse.Overdue)
-		_ = c.conn.SetReadDeadline(time.Now().Add(wireSilence)) // if this fails, so does the read
+		next = wireSilence
+	case chanutil.IsClosed(done):
+		return
 	}
+	time.AfterFunc(next-silence, func() { c.monitor(done) })
 }
 
-func (c *wireConn) hasEnded() bool { return chanutil.IsClosed(c.ended) }
-
-// fail ends the connection because one of its lasting streams has ended.
-func (c *wireConn) fail(error) { c.close() }
+func (c *wireConn) isOpen() bool { return c != nil && !chanutil.IsClosed(c.ended) }
 
 // close ends the connection, which may be nil.
 func (c *wireConn) close() {
@@ -193,7 +193,7 @@ func (c *wireConn) read() {
 	var err error
 	for err == nil {
 		var frame http2.Frame
-		c.heard()
+		c.heard.Store(time.Now().UnixNano())
 		if frame, err = c.framer.ReadFrame(); err == nil {
 			err = c.handle(frame)
 		}

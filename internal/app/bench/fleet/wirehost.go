@@ -9,6 +9,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -46,7 +47,6 @@ type wireHost struct {
 	registered atomic.Bool
 	moved      atomic.Bool  // its streams are not at its first member
 	watched    atomic.Int64 // the revision up to which the DNS records are known
-	present    int64        // the lease whose presence stream is open
 	renewals   *wireRenewals
 	registration
 }
@@ -117,39 +117,46 @@ func (h *wireHost) apply(c change) error {
 func (h *wireHost) require(context.Context) error        { return h.view.require() }
 func (h *wireHost) matches(want map[service]digest) bool { return h.view.matches(want) }
 
-// run does the host's work until ctx ends. Like the SDK, it prefers the next member after a failure,
-// but leaves its streams where they are for as long as they work.
+// wireStreams are a host's lasting streams. They share a connection, and end together.
+type wireStreams struct {
+	conn    *wireConn
+	ids     []uint32
+	present int64 // the lease whose presence stream is open
+	ended   chan struct{}
+	once    sync.Once
+}
+
+func (s *wireStreams) end(error) { s.once.Do(func() { close(s.ended) }) }
+
+// run does the host's work until ctx ends. Like the SDK, it prefers another member after a failure,
+// but keeps its connections, and leaves its streams where they are for as long as they work.
 func (h *wireHost) run(ctx context.Context) {
-	conns := make([]*wireConn, len(h.members))
-	defer func() {
-		for _, c := range conns {
-			c.close()
-		}
-	}()
-	var home *wireConn // carries the streams
+	ring := newWireRing(h)
+	defer ring.close()
+	var home *wireStreams
 	backoff, timer := retry.Jittered(100*time.Millisecond, 3*time.Second), time.NewTimer(0)
-	for current := h.spec.Host % len(conns); ctx.Err() == nil; {
-		var err error
-		if home != nil && home.hasEnded() && home == conns[current] {
-			current = (current + 1) % len(conns)
+	for ctx.Err() == nil {
+		if home != nil && chanutil.IsClosed(home.ended) {
+			for _, id := range home.ids {
+				home.conn.cancel(id)
+			}
+			ring.demote(home.conn)
+			home = nil
 		}
-		if conns[current] == nil || conns[current].hasEnded() {
-			conns[current], err = h.connect(ctx, h.members[current])
-		}
-		if err == nil && (home == nil || home.hasEnded()) {
-			home, h.present = conns[current], 0
-			h.moved.Store(current != h.spec.Host%len(conns))
-			home.expectHeartbeats()
-			h.view.follow(home, home.fail)
-			h.watchRecords(home, home.fail)
+		c, err := ring.pick(ctx)
+		if err == nil && home == nil {
+			home = &wireStreams{conn: c, ended: make(chan struct{})}
+			home.ids = []uint32{h.view.follow(c, home.end), h.watchRecords(c, home.end)}
+			c.monitor(home.ended)
+			h.moved.Store(ring.hasMoved())
 		}
 		var next time.Time
 		if err == nil {
-			next, err = h.maintain(ctx, conns[current])
+			next, err = h.maintain(ctx, c)
 		}
 		if h.hold(home); err != nil {
 			h.log.Debug("preferring another member", "error", err)
-			current = (current + 1) % len(conns)
+			ring.demote(c)
 			backoff.Wait(ctx)
 			continue
 		}
@@ -166,44 +173,23 @@ func (h *wireHost) run(ctx context.Context) {
 	}
 }
 
-// hold opens the presence stream of the host's lease on c, unless that has been done.
-func (h *wireHost) hold(c *wireConn) {
-	if c != nil && h.present != h.lease && !h.spec.Released {
-		h.present = h.lease
-		hello := presence.Hello{Lease: h.lease, Port: presence.PortOf(c.conn.LocalAddr())}
-		c.open(musterpb.Presence_Hold_FullMethodName, nil, hello.Message(), false, &wireStream{receive: func([]byte) error { return nil }, end: c.fail})
+// hold adds the presence stream of the host's lease to s, unless that has been done.
+func (h *wireHost) hold(s *wireStreams) {
+	if s != nil && s.present != h.lease && !h.spec.Released {
+		s.present = h.lease
+		hello := presence.Hello{Lease: h.lease, Port: presence.PortOf(s.conn.conn.LocalAddr())}
+		s.ids = append(s.ids, s.conn.open(musterpb.Presence_Hold_FullMethodName, nil, hello.Message(), false, &wireStream{receive: func([]byte) error { return nil }, end: s.end}))
 	}
-}
-
-// connect opens a connection, and makes the calls with which an agent checks a new one.
-func (h *wireHost) connect(ctx context.Context, member string) (*wireConn, error) {
-	dialing, cancel := context.WithTimeout(ctx, 20*time.Second)
-	defer cancel()
-	conn, err := h.dial(dialing, member)
-	if err != nil {
-		return nil, err
-	}
-	c, err := newWireConn(dialing, tls.Client(conn, h.tls))
-	if err != nil {
-		return nil, err
-	}
-	if err = c.call(ctx, pb.Maintenance_Status_FullMethodName, nil, new(pb.StatusRequest), new(pb.StatusResponse)); err == nil {
-		err = c.call(ctx, pb.Cluster_MemberList_FullMethodName, nil, new(pb.MemberListRequest), new(pb.MemberListResponse))
-	}
-	if err != nil {
-		return nil, errors.Join(err, c.conn.Close())
-	}
-	return c, nil
 }
 
 // watchRecords opens the watch of the custom DNS records, on which an agent receives its beats.
-func (h *wireHost) watchRecords(c *wireConn, ended func(error)) {
+func (h *wireHost) watchRecords(c *wireConn, ended func(error)) (id uint32) {
 	create := &pb.WatchCreateRequest{Key: []byte(records.Prefix), RangeEnd: []byte(sdk.PrefixEnd(records.Prefix)), ProgressNotify: true, Fragment: true}
 	if rev := h.watched.Load(); rev > 0 {
 		create.StartRevision = rev + 1
 	}
 	var r pb.WatchResponse
-	c.open(pb.Watch_Watch_FullMethodName, append([]string{pulse.Key, pulse.Version}, requireLeader...),
+	return c.open(pb.Watch_Watch_FullMethodName, append([]string{pulse.Key, pulse.Version}, requireLeader...),
 		&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}, false, &wireStream{end: ended, receive: func(b []byte) error {
 			if err := proto.Unmarshal(b, &r); err != nil || r.GetCanceled() {
 				h.watched.Store(0)

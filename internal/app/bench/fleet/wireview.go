@@ -46,7 +46,7 @@ func portIn(record []byte) int {
 func requestMessage(r follow.Request) *wrapperspb.BytesValue { return wrapperspb.Bytes(r.Encode()[0]) }
 
 // follow opens a stream on c, in place of any earlier one.
-func (v *wireView) follow(c *wireConn, ended func(error)) {
+func (v *wireView) follow(c *wireConn, ended func(error)) (id uint32) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.add(follow.Topic{Kind: follow.BaseTopic})
@@ -56,7 +56,7 @@ func (v *wireView) follow(c *wireConn, ended func(error)) {
 		t.answered, r.Subscribe = false, append(r.Subscribe, t.Subscription)
 	}
 	var frame []byte
-	watchdog := time.AfterFunc(follow.Silence, c.close)
+	watchdog := time.AfterFunc(follow.Silence, func() { ended(nil) })
 	v.conn = c
 	v.stream = c.open(musterpb.Registry_Follow_FullMethodName, requireLeader, requestMessage(r), false, &wireStream{end: ended, receive: func(b []byte) error {
 		watchdog.Reset(follow.Silence)
@@ -71,6 +71,7 @@ func (v *wireView) follow(c *wireConn, ended func(error)) {
 		frame = nil
 		return errors.Join(err, v.apply(c, &f))
 	}})
+	return v.stream
 }
 
 // add adds a topic, and reports whether it is new.

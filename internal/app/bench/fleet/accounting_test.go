@@ -142,6 +142,28 @@ func TestAFailedPhaseKeepsTheOtherResults(t *testing.T) {
 	}
 }
 
+func TestAMedianHidesNoLoss(t *testing.T) {
+	t.Parallel()
+	for limit, want := range map[float64]float64{0: 5, 20: 1} {
+		runs := []figure{plain("", 5, "").atMost(limit), plain("", 0, "").atMost(limit), plain("", 1, "").atMost(limit)}
+		if got := summary(runs).value; got != want {
+			t.Errorf("with a goal of %v: got %v, want %v", limit, got, want)
+		}
+	}
+}
+
+func TestABriefAbsenceOfAnInstanceIsCounted(t *testing.T) {
+	t.Parallel()
+	tr, d := newTracker(time.Now(), nil, nil), newDeliveries()
+	tr.sizes = map[service]int{7: 20}
+	for _, serving := range []int{20, 19, 20} {
+		tr.count(7, serving)
+	}
+	if tr.addTo(d); d.Incomplete[ordinary] != 1 {
+		t.Errorf("counted %v", d.Incomplete)
+	}
+}
+
 func TestOnlyAppendedBytesStandForALaterRewrite(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

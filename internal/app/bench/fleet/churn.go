@@ -37,9 +37,13 @@ func (f *fleet) churn(ctx context.Context, length time.Duration, changes []chang
 	if err := f.readCounters(ctx, &before); err != nil {
 		return nil, err
 	}
+	sizes := map[service]int{}
+	for i := range f.truth {
+		sizes[i.Service]++
+	}
 	// The lead lets generators prepare, and blocking queries begin.
 	start := time.Now().Add(500*time.Millisecond + time.Duration(f.hosts)*100*time.Microsecond)
-	if err := f.tellShards(ctx, "Begin", schedule{start, changes}); err != nil {
+	if err := f.tellShards(ctx, "Begin", schedule{start, changes, sizes}); err != nil {
 		return nil, err
 	}
 	background, stop := context.WithCancel(ctx)

@@ -37,7 +37,8 @@
 // changes, the stored records and every host's answers are compared with the workload's own record
 // of the truth, and any difference fails the phase.
 //
-// With --runs, the tables at the end have the medians of repeated phases on the same fleet.
+// With --runs, the tables at the end have the medians of repeated phases on the same fleet. For a
+// figure whose goal is zero, they have the worst run.
 //
 // A phase is disturbed if the machine was saturated, if writes began late, or if the generators
 // collected garbage while latencies were measured. A disturbance makes times longer, so a missed

@@ -47,7 +47,7 @@ func (f *fleet) withLeases(ctx context.Context, what string, expected int, event
 
 // measureOutage runs an outage during the ordinary workload. A host counts as current once it has a
 // change of the common service, which is made shortly after the outage has lasted for the given
-// time. The result counts from that time too.
+// time. The result counts from that time too, and is no less than the longest delay of any change.
 func (f *fleet) measureOutage(ctx context.Context, what string, length time.Duration, outage func() error) error {
 	return f.withLeases(ctx, what, 0, func() (*window, error) {
 		const delay = 300 * time.Millisecond // a killed member must be dead before the change
@@ -58,7 +58,8 @@ func (f *fleet) measureOutage(ctx context.Context, what string, length time.Dura
 			return nil, err
 		}
 		h, missing := r.latencies(commonService)
-		current := delay + h.Max()
+		others, _ := r.latencies(ordinary)
+		current := max(delay+h.Max(), others.Max()-length)
 		if missing > 0 {
 			current = f.leaseWait + f.patience
 			f.report.note("%d hosts have not become current", missing)
@@ -69,7 +70,7 @@ func (f *fleet) measureOutage(ctx context.Context, what string, length time.Dura
 		}
 		f.report.add(plain(what+": time until all hosts are current", current.Seconds(), "s").atMost(goal).during(r.window))
 		f.reportLatency(what+": change", r, ordinary, 0)
-		return r.window, nil
+		return r.window, sleep(ctx, min(current, f.leaseWait)) // the leases' clock may have stood still
 	})
 }
 

@@ -51,6 +51,7 @@ type (
 	schedule = struct {
 		Start   time.Time
 		Changes []change
+		Sizes   map[service]int
 	}
 	outcome = struct {
 		Deliveries deliveries
@@ -182,7 +183,9 @@ func (g *generator) Follow(spec hostSpec, ready *bool) error {
 func (g *generator) Begin(s schedule, _ *none) error { //nolint:unparam // net/rpc needs the result
 	plan := byService(s.Changes)
 	for _, h := range g.all() {
-		h.state().tracker.Store(newTracker(s.Start, plan, h.state().spec.Used))
+		t := newTracker(s.Start, plan, h.state().spec.Used)
+		t.sizes = s.Sizes
+		h.state().tracker.Store(t)
 	}
 	g.mu.Lock()
 	g.late = nil

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -88,9 +89,14 @@ func (h *lightClient) changed(c catalog.Change) {
 	for _, name := range c.Services {
 		s, ok := parseService(name.Name)
 		view := c.New.Service(name.NS, name.Name)
-		if !ok || view == nil {
+		if !ok || !slices.Contains(h.spec.Used, s) {
 			continue
 		}
+		if view == nil {
+			t.count(s, 0)
+			continue
+		}
+		t.count(s, view.Serving)
 		t.observe(s, now, func(i instance) int {
 			v := view.Instance(i.id())
 			if v == nil || !v.Serving {

@@ -93,14 +93,19 @@ type table struct {
 	cells         map[[2]string][]figure // one figure for each run
 }
 
-// median returns the middle figure of a cell, or the higher of the middle two.
-func median(runs []figure) figure {
-	return slices.SortedFunc(slices.Values(runs), func(a, b figure) int { return cmp.Compare(a.value, b.value) })[len(runs)/2]
+// summary returns the middle figure of a cell, or the higher of the middle two. For what must never
+// happen, it returns the worst.
+func summary(runs []figure) figure {
+	sorted := slices.SortedFunc(slices.Values(runs), func(a, b figure) int { return cmp.Compare(a.value, b.value) })
+	if worst := sorted[len(runs)-1]; worst.limited && worst.limit == 0 {
+		return worst
+	}
+	return sorted[len(runs)/2]
 }
 
 // value returns the median of a figure in a column of the current table.
 func (r *report) value(name, column string) float64 {
-	return median(r.tables[len(r.tables)-1].cells[[2]string{name, column}]).value
+	return summary(r.tables[len(r.tables)-1].cells[[2]string{name, column}]).value
 }
 
 func (r *report) note(format string, args ...any) {
@@ -180,7 +185,7 @@ func (r *report) summarize() {
 				if !ok {
 					continue
 				}
-				g := median(runs)
+				g := summary(runs)
 				line += strings.TrimSpace(number(g.value) + " " + g.unit)
 				if verdict := g.verdict(); verdict != "" {
 					line += " (" + verdict + ")"

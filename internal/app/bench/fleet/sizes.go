@@ -211,6 +211,7 @@ func (f *fleet) reportLatency(what string, r *run, class service, limit time.Dur
 	f.report.add(
 		plain(what+": p50", millis(all.Quantile(0.5)), "ms").during(r.window), p99,
 		plain(what+": missing deliveries", float64(missing), "").atMost(0),
+		plain(what+": answers without a healthy instance", float64(r.light.Incomplete[class]), "").atMost(0),
 	)
 }
 

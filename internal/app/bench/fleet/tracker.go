@@ -11,6 +11,8 @@ import (
 type deliveries struct {
 	Latencies map[service][]time.Duration
 	Missing   map[service]int
+	// Incomplete counts the answers of simulated hosts that lacked a healthy instance.
+	Incomplete map[service]int
 }
 
 // ordinary is the class of all services that are not special.
@@ -19,7 +21,7 @@ const ordinary service = 0
 func (s service) class() service { return min(s, ordinary) }
 
 func newDeliveries() deliveries {
-	return deliveries{map[service][]time.Duration{}, map[service]int{}}
+	return deliveries{map[service][]time.Duration{}, map[service]int{}, map[service]int{}}
 }
 
 func (d deliveries) merge(o deliveries) {
@@ -28,6 +30,9 @@ func (d deliveries) merge(o deliveries) {
 	}
 	for class, n := range o.Missing {
 		d.Missing[class] += n
+	}
+	for class, n := range o.Incomplete {
+		d.Incomplete[class] += n
 	}
 }
 
@@ -43,6 +48,7 @@ func byService(changes []change) map[service][]change {
 // A tracker records when the changes of one plan reach one follower. It is safe for concurrent use.
 type tracker struct {
 	start time.Time
+	sizes map[service]int // the numbers of healthy instances; shared
 
 	mu      sync.Mutex
 	pending map[service][]change // in the order of their schedule
@@ -76,6 +82,15 @@ func (t *tracker) observe(s service, now time.Time, version func(instance) int) 
 		delete(t.pending, s)
 	} else {
 		t.pending[s] = left
+	}
+}
+
+// count records the number of instances in the follower's answer for a service.
+func (t *tracker) count(s service, serving int) {
+	if serving < t.sizes[s] {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.done.Incomplete[s.class()]++
 	}
 }
 

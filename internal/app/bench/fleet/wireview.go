@@ -130,6 +130,7 @@ func (v *wireView) apply(c *wireConn, f *follow.Frame) error {
 		t.update(u)
 		if tracker := v.host.tracker.Load(); tracker != nil {
 			s, _ := parseService(u.Topic.Name)
+			tracker.count(s, t.serving())
 			tracker.observe(s, now, t.version)
 		}
 	}
@@ -163,6 +164,15 @@ func (t *wireTopic) update(u *follow.Update) {
 			set(r.ID, 0)
 		}
 	}
+}
+
+func (t *wireTopic) serving() (n int) {
+	for _, port := range t.ports {
+		if port != 0 {
+			n++
+		}
+	}
+	return n
 }
 
 // version returns the version of an instance, or -1 if it gets no traffic.

@@ -46,7 +46,7 @@ type portMux struct {
 	ticker     *idleticker.Ticker
 	slots      chan struct{}   // semaphore with one slot per connection
 	handshakes *fairshare.Gate // keyed by host; see handshakeTurns
-	crowd      crowdTimes
+	crowd      crowdClock
 	rejections logbudget.Budget
 	grpc, http *connQueue
 	// Closed once the gRPC server is ready; if nil, connections do not wait for it.

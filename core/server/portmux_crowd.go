@@ -8,32 +8,49 @@ import (
 const (
 	// crowd is the number of hosts with waiting handshakes that makes a crowd.
 	crowd = 64
-	// A crowd counts for maxCrowdTime at most. The next one counts only after crowdGap without any.
-	// Otherwise hosts that keep failing to connect could stop all leases from expiring.
+	// crowdLinger is how long a crowd lasts after its queue. Refused hosts wait that long to try again.
+	crowdLinger = 3 * time.Second
+	// Crowds count for maxCrowdTime, and half of the time without one is given back. Otherwise hosts
+	// that keep failing to connect could stop all leases from expiring.
 	maxCrowdTime = 2 * time.Minute
-	crowdGap     = time.Minute
 )
 
-// crowdTimes records when the latest crowd began, and when it was last seen.
-type crowdTimes struct {
+// A crowdClock measures how long there have been crowds.
+type crowdClock struct {
 	sync.Mutex
-	began, seen time.Time
+	read, seen time.Time // the last call of isCrowded, and the last one that found a queue
+	spent      time.Duration
+	counts     bool // the last result of isCrowded
 }
 
 func (m *portMux) hasCrowd() bool { return m.handshakes.Waiting() >= crowd }
 
 // isCrowded reports whether a fleet is reconnecting, so that a host's silence proves nothing. The
-// other members are then likely to have a crowd too. It must be called every few seconds.
+// other members are then likely to have a crowd too. It must be called several times a second.
 func (m *portMux) isCrowded() bool {
-	if !m.hasCrowd() {
-		return false
-	}
-	m.crowd.Lock()
-	defer m.crowd.Unlock()
+	c := &m.crowd
+	c.Lock()
+	defer c.Unlock()
 	now := time.Now()
-	if now.Sub(m.crowd.seen) > crowdGap {
-		m.crowd.began = now
+	if c.read.Sub(c.seen) < crowdLinger && !c.seen.IsZero() {
+		c.spent = min(c.spent+now.Sub(c.read), maxCrowdTime)
+	} else {
+		c.spent = max(c.spent-now.Sub(c.read)/2, 0)
 	}
-	m.crowd.seen = now
-	return now.Sub(m.crowd.began) < maxCrowdTime
+	if c.read = now; m.hasCrowd() {
+		c.seen = now
+	}
+	present := now.Sub(c.seen) < crowdLinger
+	counts := present && c.spent < maxCrowdTime
+	switch {
+	case counts == c.counts:
+	case counts:
+		m.log.Warn("many hosts are waiting to connect; silent hosts keep their traffic meanwhile, and no lease expires if this member leads", "hosts", m.handshakes.Waiting())
+	case present:
+		m.log.Warn("hosts have been waiting to connect for too long; leases expire again: give the members more CPU time, or find the clients that keep reconnecting")
+	default:
+		m.log.Info("hosts no longer wait to connect")
+	}
+	c.counts = counts
+	return counts
 }

@@ -2,7 +2,9 @@ package server
 
 import (
 	"context"
+	"log/slog"
 	"strconv"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,29 +29,34 @@ func queueHandshakes(t *testing.T, m *portMux, hosts int) (leave func()) {
 
 func TestACrowdNeedsManyHostsAndCountsForALimitedTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &portMux{handshakes: fairshare.NewGate(2)}
+		var log strings.Builder
+		m := &portMux{handshakes: fairshare.NewGate(2), log: slog.New(slog.NewTextHandler(&log, nil))}
+		const fleet, step = 2 * crowd, 100 * time.Millisecond
 		for _, c := range []struct {
-			name  string
-			pause time.Duration // before the handshakes
-			hosts int
-			want  time.Duration
+			name       string
+			hosts      int
+			long, want time.Duration
 		}{
-			{"one host", 0, 1, 0},
-			{"a fleet", 0, 2 * crowd, maxCrowdTime},
-			{"the fleet again", crowdGap / 2, 2 * crowd, 0},
-			{"the fleet after a calm", crowdGap, 2 * crowd, maxCrowdTime},
+			{"one host", 1, time.Minute, 0},
+			{"a brief crowd", fleet, time.Second, time.Second},
+			{"its end", 1, 30 * time.Second, crowdLinger},
+			{"a lasting crowd", fleet, time.Hour, maxCrowdTime},
+			{"a calm", 1, crowdLinger + time.Minute, 0},
+			{"the next crowd", fleet, time.Minute, 30 * time.Second},
 		} {
-			<-time.After(c.pause)
 			leave, counted := queueHandshakes(t, m, c.hosts), time.Duration(0)
-			for range 300 {
+			for range c.long / step {
 				if m.isCrowded() {
-					counted += time.Second
+					counted += step
 				}
-				<-time.After(time.Second)
+				<-time.After(step)
 			}
-			if leave(); counted != c.want || m.isCrowded() {
-				t.Errorf("%s: crowded for %v, and afterwards: %t; want %v", c.name, counted, m.isCrowded(), c.want)
+			if leave(); (counted - c.want).Abs() > step {
+				t.Errorf("%s: crowded for %v, want %v", c.name, counted, c.want)
 			}
+		}
+		if began, ended := strings.Count(log.String(), "many hosts are waiting"), strings.Count(log.String(), "leases expire again"); began != 3 || ended != 2 {
+			t.Errorf("the log has %d beginnings and %d forced ends, want 3 and 2:\n%s", began, ended, &log)
 		}
 	})
 }

@@ -43,9 +43,10 @@ func mountPresence(cfg *server.Config) {
 	cfg.Services = append(cfg.Services, func(r grpc.ServiceRegistrar) { musterpb.RegisterPresenceServer(r, p) })
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
 		p.streams.Store(new(local.Streams()))
+		p.roll.crowded = local.Insight().Crowded
 		local.Insight().AnswerWith(p.roll.answer)
 		local.Serving()
-		m := marker{node: local.Insight().Node(), journal: &local.Insight().Journal, log: log, roll: p.roll, crowded: local.Insight().Crowded}
+		m := marker{node: local.Insight().Node(), journal: &local.Insight().Journal, log: log, roll: p.roll}
 		m.run(ctx)
 		return nil
 	})

@@ -31,6 +31,8 @@ const (
 	// rollQuestion begins a question to another member, and its answer. The question continues with
 	// lease IDs of 8 bytes each, and the answer with those whose holders the member hears.
 	rollQuestion = "presence/1:"
+	// askLater is the answer of a member to which many hosts are waiting to connect.
+	askLater = "presence/1?"
 )
 
 // markerNode is the part of a member that the marker uses.
@@ -47,7 +49,6 @@ type marker struct {
 	journal *journal.Journal
 	log     *slog.Logger
 	roll    *roll
-	crowded func() bool // reports whether many hosts are waiting to connect
 }
 
 func (m *marker) run(ctx context.Context) {
@@ -62,7 +63,7 @@ func (m *marker) run(ctx context.Context) {
 		if !retry.Sleep(ctx, rollEvery) {
 			return
 		}
-		if time.Since(began) > maxPause || m.crowded() {
+		if time.Since(began) > maxPause {
 			m.roll.doubt(time.Now())
 		}
 		m.round(ctx)
@@ -75,8 +76,11 @@ func (m *marker) round(ctx context.Context) {
 	if missing, poked := m.roll.call(time.Now()); poked || len(missing) > 0 {
 		missing = missing[:min(len(missing), maxSweepChanges)]
 		// A failed write is not repeated, because the evidence would be old by then.
-		leases := m.confirm(ctx, missing)
-		if m.roll.settle(missing); len(leases) > 0 {
+		leases, decided := m.confirm(ctx, missing)
+		if decided {
+			m.roll.settle(missing)
+		}
+		if len(leases) > 0 {
 			if err := m.mark(ctx, leases); err != nil {
 				m.log.Warn("cannot mark the instances of silent hosts as suspect; they get traffic until their leases expire", "hosts", len(leases), "error", err)
 			} else {
@@ -88,13 +92,13 @@ func (m *marker) round(ctx context.Context) {
 }
 
 // confirm returns the leases of the missing attendees that have instances and whose holders no member
-// hears. It returns none if this member has no quorum.
-func (m *marker) confirm(ctx context.Context, missing []*attendee) (leases []int64) {
+// hears. It returns none if this member has no quorum, or if the decision must wait for another member.
+func (m *marker) confirm(ctx context.Context, missing []*attendee) (leases []int64, decided bool) {
 	barrier, cancel := context.WithTimeout(ctx, maxPause)
 	defer cancel()
 	if m.node.ReadBarrier(barrier) != nil {
 		m.roll.doubt(time.Now())
-		return nil
+		return nil, true
 	}
 	v, question := m.node.View(), []byte(rollQuestion)
 	for _, a := range missing {
@@ -113,11 +117,11 @@ func (m *marker) confirm(ctx context.Context, missing []*attendee) (leases []int
 		// release would not.
 		heard, understood := parseLeases(answer)
 		if !understood && (err == nil || errors.Is(err, transport.ErrNoQueries)) {
-			return nil
+			return nil, string(answer) != askLater
 		}
 		leases = slices.DeleteFunc(leases, func(id int64) bool { return slices.Contains(heard, id) })
 	}
-	return slices.DeleteFunc(leases, m.roll.hears)
+	return slices.DeleteFunc(leases, m.roll.hears), true
 }
 
 func holdsInstances(v *machine.View, lease int64) bool {
@@ -129,6 +133,9 @@ func (r *roll) answer(question []byte) []byte {
 	leases, ok := parseLeases(question)
 	if !ok {
 		return nil
+	}
+	if r.crowded() {
+		return []byte(askLater)
 	}
 	answer := []byte(rollQuestion)
 	for _, id := range leases {

@@ -62,19 +62,24 @@ func TestFrozenMemberDoesNotPreventEarlyMarks(t *testing.T) {
 	}
 }
 
-func TestCrowdedMemberMarksNoHost(t *testing.T) {
-	for _, crowded := range []bool{false, true} {
+func TestACrowdAtAnyMemberPostponesMarks(t *testing.T) {
+	for _, at := range []string{"this member", "another member"} {
 		testSweep(t, func(f *sweepFixture) {
-			m := marker{node: nodeWithPeers{f.member.Node, nil}, journal: f.member.Journal, log: f.sweeper.log, roll: newRoll(), crowded: func() bool { return crowded }}
+			crowded, other := true, newRoll()
+			peer := func(_ context.Context, q []byte) ([]byte, error) { return other.answer(q), nil }
+			m := marker{node: nodeWithPeers{f.member.Node, []fakePeer{peer}}, journal: f.member.Journal, log: f.sweeper.log, roll: newRoll()}
+			m.roll.crowded = func() bool { return crowded && at == "this member" }
+			other.crowded = func() bool { return crowded && at == "another member" }
 			a := &attendee{lease: f.lease(), authorize: func(*machine.View) error { return nil }, silence: func() (time.Duration, bool) { return 0, false }}
 			f.register("web", "h1", a.lease)
 			m.roll.join(a, sweepTTL, time.Now())
 			m.roll.leave(a, false, time.Now())
-			ctx, cancel := context.WithTimeout(f.Context(), a.grace+time.Second)
-			defer cancel()
-			m.run(ctx)
-			if _, marked := f.member.View().KV.Get([]byte(suspectKey(a.lease))); marked == crowded {
-				f.Errorf("marked is %t while crowded is %t", marked, crowded)
+			f.wait(a.grace)
+			for _, crowded = range []bool{true, true, false} {
+				m.round(f.Context())
+				if _, marked := f.member.View().KV.Get([]byte(suspectKey(a.lease))); marked == crowded {
+					f.Errorf("marked is %t while crowded is %t at %s", marked, crowded, at)
+				}
 			}
 		})
 	}

@@ -47,15 +47,19 @@ type attendee struct {
 // A roll lists a member's attendees. It is safe for concurrent use.
 type roll struct {
 	joined chan struct{} // signalled when the roll stops being empty
+	// crowded reports whether many hosts wait to connect. A missing host may be one of them.
+	crowded func() bool
 
 	mu        sync.Mutex
 	attendees map[int64]*attendee // by lease
-	// doubted is when the member was last paused, crowded or without a quorum. Hosts that went silent
-	// before then may have been unable to reach it, so only the expiry of their leases counts.
+	// doubted is when the member was last paused or without a quorum. Hosts that went silent before
+	// then may have been unable to reach it, so only the expiry of their leases counts against them.
 	doubted time.Time
 }
 
-func newRoll() *roll { return &roll{joined: make(chan struct{}, 1), attendees: map[int64]*attendee{}} }
+func newRoll() *roll {
+	return &roll{joined: make(chan struct{}, 1), crowded: func() bool { return false }, attendees: map[int64]*attendee{}}
+}
 
 // join adds a, in place of any earlier attendee with its lease.
 func (r *roll) join(a *attendee, ttl time.Duration, now time.Time) {
@@ -101,6 +105,9 @@ func (r *roll) doubt(now time.Time) {
 // call pokes the hosts that are late, and reports whether there were any. It returns those that are
 // missing, and does so again until they are passed to settle.
 func (r *roll) call(now time.Time) (missing []*attendee, poked bool) {
+	if r.crowded() {
+		return nil, false
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, a := range r.attendees {

@@ -8,8 +8,8 @@ import (
 const (
 	// crowd is the number of hosts with waiting handshakes that makes a crowd.
 	crowd = 64
-	// crowdLinger is how long a crowd lasts after its queue. Refused hosts wait that long to try again.
-	crowdLinger = 3 * time.Second
+	// crowdLinger is how long a crowd lasts after its queue. Refused hosts try again within that time.
+	crowdLinger = 5 * time.Second
 	// Crowds count for maxCrowdTime, and half of the time without one is given back. Otherwise hosts
 	// that keep failing to connect could stop all leases from expiring.
 	maxCrowdTime = 2 * time.Minute

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"strconv"
 	"strings"
@@ -66,8 +67,8 @@ func TestAHandshakeIsRefusedBeforeItsClientGivesUp(t *testing.T) {
 		c := &clientConn{mux: &portMux{handshakes: fairshare.NewGate(2)}}
 		defer queueHandshakes(t, c.mux, crowd)()
 		began := time.Now()
-		if err := c.awaitTurn(t.Context()); !clientLeft(err) || time.Since(began) != maxWait {
-			t.Errorf("got %v after %v, want a quiet refusal after %v", err, time.Since(began), maxWait)
+		if err := c.awaitTurn(t.Context()); !errors.Is(err, errNoTurn) || time.Since(began) != maxWait {
+			t.Errorf("got %v after %v, want a refusal after %v", err, time.Since(began), maxWait)
 		}
 	})
 }

@@ -25,7 +25,10 @@ const (
 	maxDeferral = time.Second
 )
 
-var errAbandoned = errors.New("the handshake waited too long, or the client left meanwhile")
+var (
+	errAbandoned = errors.New("the client left while its handshake was waiting")
+	errNoTurn    = errors.New("the member had no time for the handshake, because too many clients are connecting")
+)
 
 // awaitTurn is called when a ClientHello has arrived. It waits until the member has time to answer.
 // Hosts take turns, so one host's many handshakes do not delay another's. The turn ends at the next
@@ -34,7 +37,9 @@ func (c *clientConn) awaitTurn(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
 	leave, err := c.mux.handshakes.Enter(ctx, c.host.String())
-	if err != nil {
+	if errors.Is(err, context.DeadlineExceeded) {
+		return errNoTurn
+	} else if err != nil {
 		return errAbandoned
 	}
 	c.leaveTurn = leave

@@ -13,28 +13,52 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func hugeMiB(t *testing.T) (size int) {
+// memoryMiB returns a field of the process's memory statistics.
+func memoryMiB(t *testing.T, field string) (size int) {
 	t.Helper()
 	rollup, err := os.ReadFile("/proc/self/smaps_rollup")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, rest, _ := strings.Cut(string(rollup), "AnonHugePages:")
+	_, rest, _ := strings.Cut(string(rollup), field+":")
 	if _, err := fmt.Sscan(rest, &size); err != nil {
 		t.Fatal(err)
 	}
 	return size >> 10
 }
 
-func TestOnlyAHeapInUseGetsHugePages(t *testing.T) {
+func requireHugePages(t *testing.T) {
+	t.Helper()
 	if mode, _ := os.ReadFile("/sys/kernel/mm/transparent_hugepage/enabled"); !bytes.Contains(mode, []byte("[madvise]")) {
 		t.Skip("the system does not grant huge pages on request")
 	}
 	if err := unix.Madvise(nil, unix.MADV_COLLAPSE); err != nil {
 		t.Skip("the kernel cannot move memory to huge pages:", err)
 	}
+}
+
+func TestHugePagesDoNotBringBackReturnedMemory(t *testing.T) {
+	requireHugePages(t)
+	var all, kept [][]byte
+	for i := range 1000 {
+		if all = append(all, bytes.Repeat([]byte{1}, 128<<10)); i%10 == 0 {
+			kept = append(kept, all[i])
+		}
+	}
+	clear(all)
 	debug.FreeOSMemory()
-	before := hugeMiB(t)
+	before := memoryMiB(t, "Anonymous")
+	UseHugePages()
+	if added := memoryMiB(t, "Anonymous") - before; added > 16 {
+		t.Errorf("%d MiB have become resident again", added)
+	}
+	runtime.KeepAlive(kept)
+}
+
+func TestOnlyAHeapInUseGetsHugePages(t *testing.T) {
+	requireHugePages(t)
+	debug.FreeOSMemory()
+	before := memoryMiB(t, "AnonHugePages")
 	used := bytes.Repeat([]byte{1}, busyHeadroom)
 	defer runtime.KeepAlive(used)
 	for _, c := range []struct {
@@ -52,7 +76,7 @@ func TestOnlyAHeapInUseGetsHugePages(t *testing.T) {
 			paging = c.heap.paging
 			c.heap.mu.Unlock()
 		}
-		if added := hugeMiB(t) - before; (added > 0) != c.want {
+		if added := memoryMiB(t, "AnonHugePages") - before; (added > 0) != c.want {
 			t.Errorf("%s: %d MiB have moved to huge pages", c.name, added)
 		}
 	}

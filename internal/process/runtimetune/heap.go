@@ -105,19 +105,32 @@ func (h *heap) returnGarbage() {
 func (h *heap) collectEarly(crowded bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.scanned < largeScan {
-		return
-	}
-	if crowded && int64(8*h.scanned) <= h.memory {
+	due, postponed := h.earlyGarbageLocked(crowded)
+	if postponed {
 		h.doubled = true
 		h.adjustLocked()
 		h.limitLocked()
-	} else if garbage, _ := reclaimable(); garbage >= tracingHeadroom(h.scanned)/2 && h.collecting.CompareAndSwap(false, true) {
+	}
+	if due == 0 {
+		return
+	}
+	if garbage, _ := reclaimable(); garbage >= due && h.collecting.CompareAndSwap(false, true) {
 		go func() {
 			defer h.collecting.Store(false)
 			runtime.GC()
 		}()
 	}
+}
+
+// earlyGarbageLocked returns the garbage at which a collection begins early, or 0 if none does.
+func (h *heap) earlyGarbageLocked(crowded bool) (due uint64, postponed bool) {
+	switch {
+	case h.scanned < largeScan:
+		return 0, false
+	case crowded && int64(8*h.scanned) <= h.memory:
+		return 0, true
+	}
+	return tracingHeadroom(h.scanned) / 2, false
 }
 
 // keepHugePages moves the heap to huge pages in the background, if it has many pointers and is in

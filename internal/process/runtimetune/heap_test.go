@@ -1,8 +1,6 @@
 package runtimetune
 
 import (
-	"runtime"
-	"runtime/debug"
 	"testing"
 )
 
@@ -24,22 +22,19 @@ func TestHeadroomGrowsOnlyWithWhatIsTraced(t *testing.T) {
 }
 
 func TestOnlyALargeHeapIsCollectedEarly(t *testing.T) {
-	defer debug.SetGCPercent(debug.SetGCPercent(-1))
-	const garbage = 100 << 20
 	for _, c := range []struct {
-		scanned       uint64 // in MiB
-		memory        int64
-		crowded, want bool
-	}{{100, 4000, false, false}, {130, 4000, false, true}, {130, 4000, true, false}, {130, 1000, true, true}, {140, 4000, false, false}} {
-		debug.SetGCPercent(-1)
-		runtime.GC()
-		runtime.KeepAlive(make([]byte, garbage))
-		h, before := &heap{scanned: c.scanned << 20, memory: c.memory << 20}, readMetric("/gc/cycles/forced:gc-cycles")
-		for h.collectEarly(c.crowded); h.collecting.Load(); {
-			runtime.Gosched()
-		}
-		if got := readMetric("/gc/cycles/forced:gc-cycles") > before; got != c.want {
-			t.Errorf("%+v: got %t", c, got)
+		scanned, memory, due uint64 // in MiB
+		crowded, postponed   bool
+	}{
+		{100, 4000, 0, false, false},
+		{100, 4000, 0, true, false},
+		{400, 4000, 300, false, false},
+		{400, 4000, 0, true, true},
+		{400, 3000, 300, true, false},
+	} {
+		h := &heap{scanned: c.scanned << 20, memory: int64(c.memory << 20)}
+		if due, postponed := h.earlyGarbageLocked(c.crowded); due != c.due<<20 || postponed != c.postponed {
+			t.Errorf("%+v: got %d MiB and %t", c, due>>20, postponed)
 		}
 	}
 }

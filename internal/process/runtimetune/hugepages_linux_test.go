@@ -32,7 +32,7 @@ func requireHugePages(t *testing.T) {
 	if mode, _ := os.ReadFile("/sys/kernel/mm/transparent_hugepage/enabled"); !bytes.Contains(mode, []byte("[madvise]")) {
 		t.Skip("the system does not grant huge pages on request")
 	}
-	if err := unix.Madvise(nil, unix.MADV_COLLAPSE); err != nil {
+	if _, _, err := unix.Syscall(unix.SYS_MADVISE, 0, 0, unix.MADV_COLLAPSE); err != 0 {
 		t.Skip("the kernel cannot move memory to huge pages:", err)
 	}
 }

@@ -87,6 +87,11 @@ func (f *fleet) killLeader(ctx context.Context) error {
 	if err := f.members.revive(ctx); err != nil {
 		return err
 	}
+	return f.spread(ctx)
+}
+
+// spread returns the wire hosts to their first members, so that each member has a third of them.
+func (f *fleet) spread(ctx context.Context) error {
 	return f.forLight(ctx, "spread", f.light, f.atOnce, "Return", func(host int) any { return host })
 }
 

@@ -76,8 +76,10 @@ func runFloorClients(addr, count, readyFile string) error {
 	if err != nil {
 		return err
 	}
+	// Resumed sessions shorten the wait for the measurement, which includes no handshake.
+	dialer := &tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true, ClientSessionCache: tls.NewLRUClientSessionCache(1)}}
 	for range n {
-		conn, err := (&tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}}).DialContext(context.Background(), "tcp", addr)
+		conn, err := dialer.DialContext(context.Background(), "tcp", addr)
 		if err != nil {
 			return err
 		}
@@ -113,7 +115,8 @@ func (f *fleet) measureFloor(ctx context.Context) (float64, error) {
 	server.cores = f.coresOfServers
 	defer server.stop(syscall.SIGKILL)
 	defer clients.stop(syscall.SIGKILL)
-	ready := clients.logFile() + "." + strconv.Itoa(f.hosts)
+	ready := clients.logFile() + ".ready"
+	defer func() { _ = os.Remove(ready) }() // or the next run would measure the handshakes
 	err = errors.Join(f.runInCopy(server, roleFloor, addrs[0]), f.runInCopy(clients, roleFloorClients, addrs[0], strconv.Itoa(f.agentCount()), ready))
 	if err != nil {
 		return 0, err

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -145,7 +146,7 @@ func (g *growth) grow(ctx context.Context, size int) error {
 	}
 	g.report.note("%v", w)
 	g.report.add(plain("instances", float64(firstInstance(size)), ""), plain("time to add the hosts", w.length.Seconds(), "s"))
-	if err := g.settle(ctx); err != nil {
+	if err := errors.Join(g.spread(ctx), g.settle(ctx)); err != nil {
 		return err
 	}
 	return sleep(ctx, g.settleTime)

@@ -100,7 +100,8 @@ func TestEnrolledRunnerReportsItsStateFromS3(t *testing.T) {
 	c.Ctl(t, "member", "update", id, "--peer-urls", c.Members[0].URL(c.Members[0].Peer))
 	s3.Stop()
 	c.Ctl(t, "put", "k", "written during the outage")
-	wantText(t, awaitProblems(true, true), "cannot upload the log")
+	// Until the first upload has failed, the runner reports only that it is behind.
+	eventually(t, "doctor names the failing upload", func() bool { return strings.Contains(awaitProblems(true, true), "cannot upload the log") })
 	s3.Restart()
 	awaitProblems(false, true)
 	wantText(t, backup(append([]string{"log", "--from", bucket, "--identity", keyFile, "--values"}, s3.Args()...)...).stdout, "written during the outage", "client:admin  member update")

@@ -159,6 +159,10 @@ func TestExistingHostEnrollsWithoutAGapAndDrainsItself(t *testing.T) {
 	c.Ctl(t, "node", "resume", "h1")
 
 	// The old lease is refused once it is empty. It must neither block a service nor delay a drain.
+	// A single reload might add db to that lease before it removes web.
+	h.configure(t, "")
+	h.mustControl(t, "reload")
+	eventually(t, "web is deregistered", func() bool { return admin.get(t, web) == nil })
 	h.configure(t, "{name: db, ports: {main: 5432}}")
 	h.mustControl(t, "reload")
 	if lease := admin.await(t, db).Lease; lease == before.Lease || admin.get(t, web) != nil {

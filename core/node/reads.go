@@ -16,13 +16,14 @@ import (
 
 // The reads type implements the read barrier with batched ReadIndex requests (Ongaro's thesis,
 // section 6.4). One request is in flight at a time, and reads that arrive meanwhile join the next
-// batch. An unanswered request is resent with a new ID. A request is also resent after a leader
-// change, because raft may have dropped it or may answer it with a stale index (etcd #20418).
+// batch. An unanswered request is resent with a new ID, because raft may answer a repeated ID with
+// a stale index (etcd #20418). The answer to any of these requests confirms the batch, so that reads
+// succeed even if every answer is late. After a leader change, only a new request counts.
 type reads struct {
 	next        []ticket // reads waiting for the next batch
 	unconfirmed []ticket // reads of the batch in flight
-	ctx         uint64   // ID of the request in flight, or 0
-	age         int      // ticks since the request was sent
+	sent        []uint64 // IDs of the requests for that batch; empty if none is in flight
+	age         int      // ticks since the latest request was sent
 	// Confirmed reads that wait for their index to be applied, in index order.
 	ready []readBatch
 
@@ -71,7 +72,7 @@ func (r *reads) add(t ticket) {
 // term. Until then, its commit index may not cover all acknowledged writes. Raft skips its own
 // check for this when there is a single voter.
 func (r *reads) sendNext() {
-	if r.ctx != 0 || len(r.next) == 0 || !r.canRequest() {
+	if len(r.sent) > 0 || len(r.next) == 0 || !r.canRequest() {
 		return
 	}
 	r.unconfirmed, r.next = r.next, r.unconfirmed[:0]
@@ -80,17 +81,18 @@ func (r *reads) sendNext() {
 
 func (r *reads) sendRequest() {
 	// The ID must be unique across restarts, or a delayed response could supply a stale index.
-	r.ctx, r.age = r.nextID(), 0
+	id := r.nextID()
 	if simbug.On(simbug.ReusedReadID) {
-		r.ctx = r.ctx%2 + 1
+		id = id%2 + 1
 	}
-	r.readIndex(r.requestCtx())
+	r.sent, r.age = append(r.sent, id), 0
+	r.readIndex(r.requestCtx(id))
 }
 
-// requestCtx returns the raft context of the request in flight. It includes the member ID, because
-// raft before 3.7 kept all members' requests in one map and dropped duplicates.
-func (r *reads) requestCtx() []byte {
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, r.self), r.ctx)
+// requestCtx returns the raft context of a request. It includes the member ID, because raft before
+// 3.7 kept all members' requests in one map and dropped duplicates.
+func (r *reads) requestCtx(id uint64) []byte {
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(make([]byte, 0, 16), r.self), id)
 }
 
 // deferRequest stores a follower's read request until takeDeferred collects it.
@@ -112,7 +114,7 @@ func (r *reads) takeDeferred() (requests []*raftpb.Message) {
 
 func (r *reads) tick(now time.Duration) {
 	r.dropOverdue(now)
-	if r.ctx == 0 {
+	if len(r.sent) == 0 {
 		return
 	}
 	if r.age++; r.age >= retryTicks && r.canRequest() {
@@ -137,8 +139,8 @@ func (r *reads) dropOverdue(now time.Duration) {
 	r.ready = slices.DeleteFunc(r.ready, func(b readBatch) bool { return len(b.tickets) == 0 })
 	r.unconfirmed = slices.DeleteFunc(r.unconfirmed, overdue)
 	r.next = slices.DeleteFunc(r.next, overdue)
-	if r.ctx != 0 && len(r.unconfirmed) == 0 {
-		r.ctx = 0
+	if len(r.sent) > 0 && len(r.unconfirmed) == 0 {
+		r.sent = r.sent[:0]
 		r.sendNext()
 	}
 }
@@ -148,24 +150,24 @@ func (r *reads) leaderChanged(leads bool) {
 	if !leads {
 		r.deferred = nil // the followers will resend to the new leader
 	}
-	if r.ctx != 0 {
+	if len(r.sent) > 0 {
 		r.next = append(slices.Clone(r.unconfirmed), r.next...)
-		r.unconfirmed, r.ctx = r.unconfirmed[:0], 0
+		r.unconfirmed, r.sent = r.unconfirmed[:0], r.sent[:0]
 	}
 	r.sendNext()
 }
 
 // confirm handles a ReadState from raft.
 func (r *reads) confirm(rs raft.ReadState) {
-	matches := bytes.Equal(rs.RequestCtx, r.requestCtx())
+	matches := slices.ContainsFunc(r.sent, func(id uint64) bool { return bytes.Equal(rs.RequestCtx, r.requestCtx(id)) })
 	if simbug.On(simbug.OldReadIndex) {
 		matches = true
 	}
-	if r.ctx == 0 || !matches {
+	if len(r.sent) == 0 || !matches {
 		return // a response to an abandoned request
 	}
 	r.ready = append(r.ready, readBatch{rs.Index, slices.Clone(r.unconfirmed)})
-	r.unconfirmed, r.ctx = r.unconfirmed[:0], 0
+	r.unconfirmed, r.sent = r.unconfirmed[:0], r.sent[:0]
 }
 
 // release ends the reads whose index has been applied, and reports whether there were any.

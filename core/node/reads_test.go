@@ -63,3 +63,34 @@ func TestReadCompletesOnlyOnMatchingResponse(t *testing.T) {
 	}
 	want("all is applied", 2, 100, 101)
 }
+
+// On an overloaded or distant member, every answer arrives after its request has been resent.
+func TestLateAnswerConfirmsOnlyItsOwnBatch(t *testing.T) {
+	var asked [][]byte
+	ended, id := map[uint64]error{}, uint64(0)
+	r := reads{readsConfig: readsConfig{
+		nextID: func() uint64 { id++; return id }, canRequest: func() bool { return true },
+		readIndex: func(name []byte) { asked = append(asked, name) }, end: func(id uint64, err error) { ended[id] = err },
+	}}
+	answer := func(request int) {
+		r.confirm(raft.ReadState{Index: 1, RequestCtx: asked[request]})
+		r.release(1)
+		r.sendNext()
+	}
+	r.add(ticket{100, time.Minute})
+	r.add(ticket{101, time.Minute})
+	for range 2 * retryTicks {
+		r.tick(0)
+	}
+	if len(asked) != 3 {
+		t.Fatalf("%d requests, want 3", len(asked))
+	}
+	for request := range 3 {
+		if answer(request); !maps.Equal(ended, map[uint64]error{100: nil}) {
+			t.Fatalf("after the answer to request %d, these reads have ended: %v; want only the first", request, ended)
+		}
+	}
+	if answer(3); len(ended) != 2 {
+		t.Errorf("the second read has not ended after the answer to its own request")
+	}
+}

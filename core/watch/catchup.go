@@ -129,7 +129,7 @@ func (s *Stream) readHistory(view *mvcc.View, from, target int64, limit int) (to
 		s.event = ev
 		s.encoder = encoder{ev: &s.event}
 		s.laggingByKey.visit(ev.KV.Key(), func(w *watcher) {
-			if w.overflow != 0 || !w.wants(&s.event) {
+			if w.quietAfter = max(w.quietAfter, ev.Rev); w.overflow != 0 || !w.wants(&s.event) {
 				return
 			}
 			gathered++
@@ -234,6 +234,7 @@ func (s *Stream) markSynced(target int64) {
 				continue
 			}
 			h.syncLocked(w)
+			w.bucket.quietAfter = min(w.bucket.quietAfter, w.quietAfter)
 			s.mu.behind--
 			h.behind.Add(-1)
 		}

@@ -396,3 +396,25 @@ func TestWatchersOfAQuietRangeReadNoHistory(t *testing.T) {
 		t.Error("only a compacted revision must be looked up, and refused")
 	}
 }
+
+func TestOneWatchersReadOfTheHistorySparesTheNext(t *testing.T) {
+	s := newStore(t, Config{})
+	readsHistory := func(start int64) bool {
+		st := s.hub.NewStream()
+		st.Watch(Request{Key: []byte("a/"), End: []byte("a0"), StartRev: start, NoPut: true})
+		behind := s.hub.Stats().Behind > 0
+		pullAll(t, st)
+		return behind
+	}
+	for _, key := range []string{"b", "a/1", "b", "b", "b"} { // revisions 2 to 6
+		s.put(key, "")
+	}
+	for _, step := range []struct {
+		start int64
+		want  bool
+	}{{5, true}, {5, false}, {2, true}, {4, false}, {3, true}} {
+		if got := readsHistory(step.start); got != step.want {
+			t.Errorf("a watcher from revision %d reads the history: %t, want %t", step.start, got, step.want)
+		}
+	}
+}

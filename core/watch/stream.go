@@ -359,7 +359,7 @@ const maxResponse = 1 << 20
 // fallBehindLocked marks w as having fallen behind, so that the stream's reader goroutine fetches
 // the missed events for it. The watcher must not be in any group.
 func (s *Stream) fallBehindLocked(w *watcher) {
-	w.synced = false
+	w.synced, w.quietAfter = false, w.next-1
 	s.mu.fallen = append(s.mu.fallen, w)
 	s.mu.behind++
 	s.hub.behind.Add(1)

@@ -72,6 +72,8 @@ type watcher struct {
 	collected []*Encoded // events collected from one batch, not yet queued
 	cost      int        // memory cost of the collected events
 	overflow  int64      // first revision left for a later batch, or 0
+	// quietAfter is a revision after which the history that was read has no event for the keys.
+	quietAfter int64
 }
 
 // wants reports whether ev passes the watcher's filters and is not before its start revision. It

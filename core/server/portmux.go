@@ -100,8 +100,9 @@ func (m *portMux) serve(lis net.Listener, protos protocols) {
 func (m *portMux) accept(lis net.Listener, protos protocols) {
 	backoff := retry.Backoff{First: 5 * time.Millisecond, Max: acceptBackoff}
 	for n := 1; ; n++ {
-		// Let the new connections' goroutines run, so that thousands never queue ahead of raft.
-		if n%(2*handshakeTurns()) == 0 {
+		// Let the new connections' goroutines run, so that thousands never queue ahead of raft. With
+		// smaller batches, a busy member's crowd would wait unnoticed in the kernel.
+		if n%(crowd/2) == 0 {
 			runtime.Gosched()
 		}
 		conn, err := lis.Accept()

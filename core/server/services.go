@@ -50,6 +50,7 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) v3rpc.Config {
 		Journal:    &s.insight.Journal,
 		ReadLog:    s.node.ReadLog,
 		Budget:     s.budget,
+		Crowded:    s.mux.isCrowded,
 		Authorizer: s.accessControl,
 		Users:      s.users,
 		ClusterID:  s.node.ClusterID(), MemberID: s.node.ID(),

@@ -322,13 +322,17 @@ func (c causeContext) Err() error {
 const maxLeaderlessTimeouts = 3
 
 // watchLeader ends require-leader streams once there has been no leader for maxLeaderlessTimeouts
-// election timeouts. It runs until ctx ends.
-func (g *guard) watchLeader(ctx context.Context, every time.Duration) {
+// election timeouts. A crowd delays elections and would grow if the streams ended, so the time of
+// a crowd does not count. watchLeader runs until ctx ends.
+func (g *guard) watchLeader(ctx context.Context, every time.Duration, crowded func() bool) {
 	missing := 0
 	for range retry.Ticks(ctx, every) {
 		g.admission.reconcile()
 		if g.node.Leader() != 0 {
 			missing = 0
+			continue
+		}
+		if crowded != nil && crowded() {
 			continue
 		}
 		if missing++; missing >= maxLeaderlessTimeouts {

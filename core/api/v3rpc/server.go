@@ -79,6 +79,8 @@ type Config struct {
 	// ElectionTimeout is the cluster's election timeout. It determines how soon after the loss of
 	// the leader the server ends the streams that require one. The default is 1 s.
 	ElectionTimeout time.Duration
+	// Crowded, if not nil, reports whether many clients are waiting to connect.
+	Crowded func() bool
 	// WarnAfter is how long a unary call may take before it is logged. The default is 300 ms. A
 	// negative value disables the logging.
 	WarnAfter time.Duration
@@ -186,7 +188,7 @@ func NewServer(cfg Config) (*Server, error) {
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	s.stop = stop
-	s.wg.Go(func() { g.watchLeader(ctx, cfg.ElectionTimeout) })
+	s.wg.Go(func() { g.watchLeader(ctx, cfg.ElectionTimeout, cfg.Crowded) })
 	return s, nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"math"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -257,6 +258,26 @@ func TestStreamsEndWhenThereIsNoLeaderForTooLong(t *testing.T) {
 	if _, err := patient.Recv(); err != nil {
 		t.Errorf("a stream that doesn't insist on a leader ended: %v", err)
 	}
+}
+
+func TestStreamsOutlastAnElectionDuringACrowd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const crowdTime = 10500 * time.Millisecond
+		n, began := newFakeNode(t, machine.Config{}), time.Now()
+		conn, _ := serve(t, n, func(c *Config) { c.Crowded = func() bool { return time.Since(began) < crowdTime } })
+		insist := metadata.AppendToOutgoingContext(t.Context(), rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+		stream, err := pb.NewLeaseClient(conn).LeaseKeepAlive(insist)
+		if err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		n.leader.Store(0)
+		_, err = stream.Recv()
+		sameStatus(t, err, rpctypes.ErrGRPCNoLeader)
+		if took := time.Since(began); took < crowdTime || took > crowdTime+maxLeaderlessTimeouts*time.Second {
+			t.Errorf("the stream ended after %v, and the crowd after %v", took, crowdTime)
+		}
+	})
 }
 
 func TestShutdownEndsStreamsWithReason(t *testing.T) {

@@ -91,8 +91,8 @@ func (u *follower) run() {
 	// New topics fail while there is no stream, so the wait is no longer than a ping interval.
 	backoff := retry.Jittered(first, max(first, min(limit, u.pingInterval())))
 	history := "" // as last reported by a member
-	for u.ctx.Err() == nil {
-		s := session{u: u, history: history}
+	for silences := 0; u.ctx.Err() == nil; {
+		s := session{u: u, history: history, patience: follow.Patience(silences)}
 		began := time.Now()
 		err := s.follow()
 		history = s.history
@@ -101,6 +101,10 @@ func (u *follower) run() {
 		}
 		if s.live && time.Since(s.started) > first {
 			backoff.Reset()
+			silences = 0
+		}
+		if errors.Is(err, follow.ErrSilent) {
+			silences++
 		}
 		if status.Code(err) == codes.Unimplemented {
 			u.fallBack(first)
@@ -148,9 +152,10 @@ func (u *follower) recordFailure(err error, wasLive bool) {
 type session struct {
 	u *follower
 	// history is the history ID of the topics whose digests are offered, or "" for any.
-	history string
-	started time.Time
-	epoch   *binding.Epoch
+	history  string
+	started  time.Time
+	patience time.Duration // see follow.Patience
+	epoch    *binding.Epoch
 	// awaited counts the subscriptions that must be answered before anything is published. Until
 	// then, the topics are at different revisions.
 	awaited int
@@ -168,6 +173,7 @@ func (s *session) follow() error {
 		return err
 	}
 	defer stream.Close()
+	stream.Outlast(s.patience)
 	s.started = time.Now()
 	s.subscribe(stream)
 	defer u.detach(s)

@@ -25,6 +25,8 @@ type Stream struct {
 	conn     musterpb.Registry_FollowClient
 	watchdog *time.Timer // runs while Recv waits
 	cluster  *Cluster
+	// patientUntil is the time before which the member's silence does not end the stream.
+	patientUntil time.Time
 
 	sending sync.Mutex
 }
@@ -44,6 +46,15 @@ func Open(ctx context.Context, conn grpc.ClientConnInterface) (*Stream, error) {
 	s.watchdog.Stop()
 	return s, nil
 }
+
+// Patience returns for how long a new stream should outlast its member's silence, if the given number
+// of streams in a row have ended with [ErrSilent]. The members are then likely to be overloaded, and
+// each new stream adds to their work.
+func Patience(silences int) time.Duration { return Silence << min(silences, 2) }
+
+// Outlast keeps the member's silence from ending the stream for the given time. It must not be
+// called concurrently with Recv.
+func (s *Stream) Outlast(d time.Duration) { s.patientUntil = time.Now().Add(d) }
 
 // Close ends the stream and interrupts Send and Recv. It may be called more than once.
 func (s *Stream) Close() { s.cancel(nil) }
@@ -81,13 +92,13 @@ func (s *Stream) recv() (Frame, error) {
 	defer s.watchdog.Stop()
 	var whole []byte
 	for more := true; more; {
-		s.watchdog.Reset(Silence)
-		began := time.Now()
+		began, limit := time.Now(), max(Silence, time.Until(s.patientUntil))
+		s.watchdog.Reset(limit)
 		m, err := s.conn.Recv()
 		if err != nil {
 			return Frame{}, err
 		}
-		if time.Since(began) > Silence {
+		if time.Since(began) > limit {
 			return Frame{}, ErrSilent // the process was suspended, so the message may be old
 		}
 		piece := m.GetValue()

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -20,12 +21,14 @@ import (
 
 // A wireView follows the services that a wire host uses. It is safe for concurrent use.
 type wireView struct {
-	host *hostState
+	host     *hostState
+	silences atomic.Int32 // streams that have fallen silent since the last message
 
 	mu        sync.Mutex
 	topics    map[string]*wireTopic // by name, which differs for all that a host follows
 	conn      *wireConn
 	stream    uint32
+	watchdog  *time.Timer
 	confirmed time.Time // when the member last said that the stream is current
 }
 
@@ -56,10 +59,19 @@ func (v *wireView) follow(c *wireConn, ended func(error)) (id uint32) {
 		t.answered, r.Subscribe = false, append(r.Subscribe, t.Subscription)
 	}
 	var frame []byte
-	watchdog := time.AfterFunc(follow.Silence, func() { ended(nil) })
+	patientUntil := time.Now().Add(follow.Patience(int(v.silences.Load())))
+	if v.watchdog != nil {
+		v.watchdog.Stop()
+	}
+	watchdog := time.AfterFunc(time.Until(patientUntil), func() {
+		v.silences.Add(1)
+		ended(nil)
+	})
+	v.watchdog = watchdog
 	v.conn = c
 	v.stream = c.open(musterpb.Registry_Follow_FullMethodName, requireLeader, requestMessage(r), false, &wireStream{end: ended, receive: func(b []byte) error {
-		watchdog.Reset(follow.Silence)
+		v.silences.Store(0)
+		watchdog.Reset(max(follow.Silence, time.Until(patientUntil)))
 		var m wrapperspb.BytesValue
 		if err := proto.Unmarshal(b, &m); err != nil || len(m.GetValue()) == 0 {
 			return errors.Join(errors.New("a malformed piece of a frame"), err)

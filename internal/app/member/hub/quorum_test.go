@@ -30,13 +30,20 @@ type remoteMember struct {
 	revision func(context.Context) (int64, error)
 	tab      *budget.Tab
 	reserve  func(context.Context) // waits for memory; may be nil
+	streams  *atomic.Int64         // counts the streams; may be nil
 }
 
 func (m remoteMember) Revision(ctx context.Context) (int64, error) { return m.revision(ctx) }
 func (remoteMember) Beat(context.Context, time.Time)               {}
 func (remoteMember) Auth() follow.Auth                             { return follow.Auth{} }
-func (m remoteMember) Tab(context.Context) *budget.Tab             { return m.tab }
 func (remoteMember) Readable(r interval.Range) []interval.Range    { return []interval.Range{r} }
+
+func (m remoteMember) Tab(context.Context) *budget.Tab {
+	if m.streams != nil {
+		m.streams.Add(1)
+	}
+	return m.tab
+}
 
 func (m remoteMember) Reserve(ctx context.Context, _ int) (func(), error) {
 	if m.reserve != nil {
@@ -55,6 +62,7 @@ type faultyRig struct {
 	hub      *hub.Hub
 	noQuorum atomic.Bool
 	reads    atomic.Int64
+	streams  atomic.Int64
 	lag      atomic.Int64 // how long the catalog takes for each change
 	shortage atomic.Int64 // how long it takes to reserve memory
 }
@@ -77,7 +85,7 @@ func withFaults(t *testing.T, tab *budget.Tab, test func(r *faultyRig)) {
 		defer stop()
 		running.Go(func() {
 			reserve := func(ctx context.Context) { retry.Sleep(ctx, time.Duration(r.shortage.Load())) }
-			h.Run(ctx, c, remoteMember{tab: tab, reserve: reserve, revision: func(context.Context) (int64, error) {
+			h.Run(ctx, c, remoteMember{tab: tab, streams: &r.streams, reserve: reserve, revision: func(context.Context) (int64, error) {
 				r.reads.Add(1)
 				if time.Sleep(time.Millisecond); r.noQuorum.Load() {
 					return 0, errors.New("no quorum")
@@ -127,6 +135,31 @@ func TestMemberWithoutQuorumConfirmsNothing(t *testing.T) {
 		r.noQuorum.Store(false)
 		if must(r, f.sync()); !f.last.Current || f.last.Age > time.Second {
 			r.Errorf("with a quorum again: %+v", f.last)
+		}
+	})
+}
+
+func TestCatalogReopensASilentStreamEverLessOften(t *testing.T) {
+	withFaults(t, nil, func(r *faultyRig) {
+		c, err := catalog.Open(r.Context(), catalog.Config{Client: r.client, Follow: catalog.FollowUsed})
+		must(r, err)
+		defer c.Close()
+		_, err = c.WaitSynced(r.Context())
+		must(r, err)
+		for range 2 { // the second outage begins as the first did
+			time.Sleep(time.Minute)
+			r.noQuorum.Store(true)
+			r.streams.Store(0)
+			// The streams end after 10, 30, 70 and 110 s, less the age of the last heartbeat.
+			for _, step := range []struct{ seconds, streams int64 }{{12, 1}, {20, 2}, {40, 3}, {30, 3}} {
+				if time.Sleep(time.Duration(step.seconds) * time.Second); r.streams.Load() != step.streams || c.Staleness() == 0 {
+					r.Fatalf("%d new streams and a staleness of %v; want %d and a stale catalog", r.streams.Load(), c.Staleness(), step.streams)
+				}
+			}
+			r.noQuorum.Store(false)
+			if time.Sleep(time.Second); c.Staleness() != 0 {
+				r.Fatalf("the catalog is still stale: %v", c.Staleness())
+			}
 		}
 	})
 }

@@ -47,7 +47,7 @@ const restPerHost = 200 * time.Microsecond
 // newSweepState returns a state that knows the records in v, and will read the events after the
 // revision from.
 func newSweepState(v *machine.View, from int64, limits sweepLimits, suspectTime time.Duration, now time.Time) *sweepState {
-	s := &sweepState{rev: max(from, 1), leases: v.Leases, departed: departures{}}
+	s := &sweepState{rev: max(from, v.KV.CompactRev()-1, 1), leases: v.Leases, departed: departures{}}
 	s.hosts = hostSweep{limits: limits, suspectTime: suspectTime, elected: now, losses: map[string]*hostrecord.Host{}}
 	s.services = serviceSweep{limit: limits.vanished, losses: map[string]serviceLoss{}}
 	s.load(v, now)

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/limit/budget"
@@ -48,6 +49,9 @@ type follower struct {
 
 	sender       sync.WaitGroup
 	blockedSince atomic.Pointer[time.Time] // when the message that is being sent was ready
+	// Only the goroutine that is sending uses these.
+	frame   frame
+	message wrapperspb.BytesValue
 
 	// The fields below are guarded by hub.mu.
 	group   int

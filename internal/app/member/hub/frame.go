@@ -25,6 +25,16 @@ type frame struct {
 	confirmed time.Time // set if Current is
 	parts     [][]byte  // a place for the header, followed by the encoded updates
 	answered  int       // bytes of the answers to subscriptions
+
+	// Most frames need no other memory.
+	inline [3][]byte
+	header [32]byte
+}
+
+// reset empties the frame, so that it keeps no update in memory.
+func (fr *frame) reset() {
+	*fr = frame{}
+	fr.parts = fr.inline[:1]
 }
 
 func (fr *frame) addLog(entries []logEntry) (size int) {
@@ -41,7 +51,8 @@ func (f *follower) nextFrame() *frame {
 	if f.awaitsStates() {
 		return nil
 	}
-	fr := &frame{parts: make([][]byte, 1, 2+len(f.changed))}
+	fr := &f.frame
+	fr.reset()
 	for _, s := range f.changed {
 		if s.changed = false; s.ended {
 			continue

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/limit/budget"
@@ -100,6 +99,7 @@ func (f *follower) checkAccess() error {
 }
 
 func (f *follower) send(fr *frame) error {
+	defer fr.reset()
 	if fr.answered > smallAnswers {
 		release, err := f.awaitTurn(fr.answered)
 		if err != nil {
@@ -110,7 +110,7 @@ func (f *follower) send(fr *frame) error {
 	if fr.Current {
 		fr.Age = time.Since(fr.confirmed)
 	}
-	fr.parts[0] = fr.Append(make([]byte, 0, 32))
+	fr.parts[0] = fr.Append(fr.header[:0])
 	err := follow.SendFrame(f.sendMessage, fr.parts...)
 	if err == nil && fr.Current {
 		f.hub.member.Beat(f.ctx, fr.confirmed)
@@ -121,7 +121,9 @@ func (f *follower) send(fr *frame) error {
 func (f *follower) sendMessage(b []byte) error {
 	f.blockedSince.Store(new(time.Now()))
 	defer f.blockedSince.Store(nil)
-	return f.conn.Send(wrapperspb.Bytes(b))
+	f.message.Value = b
+	defer f.message.Reset()
+	return f.conn.Send(&f.message)
 }
 
 // awaitTurn waits for a slot and for the memory to send n bytes of answers.

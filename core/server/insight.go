@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/core/issuer"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/core/pki"
@@ -79,6 +80,12 @@ func (in *Insight) AnswerWith(answer func(question []byte) []byte) {
 
 // Node returns the member's node.
 func (in *Insight) Node() Node { return in.server.node }
+
+// Place returns the member's place in the list of members, from 0, and the length of that list.
+func (in *Insight) Place() (place, of int) {
+	members, id := in.server.node.View().Members, in.server.node.ID()
+	return max(0, slices.IndexFunc(members, func(m membership.Member) bool { return m.ID == id })), len(members)
+}
 
 // Crowded reports whether many hosts are waiting to connect to the member.
 func (in *Insight) Crowded() bool { return in.server.mux.isCrowded() }

@@ -24,6 +24,8 @@ const (
 	busyGarbage = 40 << 20
 	calmTime    = 2 * time.Second
 	urgentTime  = time.Minute // how long a second processor is kept after an urgent request
+	// collectionTurn is the time that each member has for a collection, which begins in its first fifth.
+	collectionTurn = 5 * time.Second
 )
 
 // A policy decides whether the process should run in light mode or in busy mode.
@@ -73,6 +75,9 @@ type Governor struct {
 	// Urgent returns a running total of the latency-sensitive requests, which must not wait behind
 	// other work. The field may be nil. Set it before Start.
 	Urgent func() uint64
+	// Place returns the member's place among the members, from 0, and their number. Members take
+	// turns to collect a large heap. The field may be nil. Set it before Start.
+	Place func() (place, of int)
 
 	ownsProcs bool
 	heap      *heap // nil if GOGC is set
@@ -139,10 +144,21 @@ func (g *Governor) Tick(crowded bool) {
 	case still || idle && g.heap.hasMuchGarbage():
 		g.heap.returnGarbage()
 	default:
-		if g.heap.collectEarly(crowded); !crowded {
+		if g.heap.collectEarly(crowded, g.hasTurn(now)); !crowded {
 			g.heap.keepHugePages()
 		}
 	}
+}
+
+// hasTurn reports whether the member may begin a long collection. If members collected together, no
+// quorum would be quick, and members on one machine would compete for its processors.
+func (g *Governor) hasTurn(now time.Time) bool {
+	if g.Place == nil {
+		return true
+	}
+	place, of := g.Place()
+	since := time.Duration(now.UnixNano()) % (time.Duration(max(of, 1)) * collectionTurn)
+	return since/collectionTurn == time.Duration(place) && since%collectionTurn < collectionTurn/5
 }
 
 // A mode is the result of the policy.

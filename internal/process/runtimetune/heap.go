@@ -18,13 +18,15 @@ const (
 	lightHeadroom = 16 << 20
 	// largeScan is the size of the objects with pointers from which a collection takes about a second.
 	largeScan = 128 << 20
+	// crowdFactor gives a large heap room for the reconnections of a failed member's hosts.
+	crowdFactor = 3
 	// hugeScan is the size of those objects from which the heap gets huge pages.
 	hugeScan       = 32 << 20
 	hugePagesEvery = 5 * time.Second
 )
 
 // tracingHeadroom returns the headroom that keeps the cost of tracing the given number of bytes in
-// proportion to the allocations. Of a large heap's headroom, collectEarly leaves half unused.
+// proportion to the allocations. Of a large heap's headroom, collectEarly leaves about half unused.
 func tracingHeadroom(scanned uint64) uint64 {
 	if scanned >= largeScan {
 		return scanned * 3 / 2
@@ -39,12 +41,14 @@ type heap struct {
 	percent int
 	// scanned is the size of the objects with pointers, as of shortly after the last collection.
 	scanned uint64
+	// cycles and collected are the runtime's counts of collections and allocated bytes at that time.
+	cycles, collected uint64
 	// allocated is the runtime's count of allocated bytes at the last time that memory was returned
 	// to the system.
 	allocated uint64
 	// collecting is set while a collection of collectEarly runs.
 	collecting atomic.Bool
-	doubled    bool // the headroom is doubled until the next collection
+	widened    bool // the headroom is multiplied by crowdFactor until the next collection
 	// paging is set while UseHugePages runs. It last ended at pagedAt, and began when paged bytes had
 	// been allocated.
 	paging  bool
@@ -68,7 +72,8 @@ func newHeap(memory int64) *heap {
 func (h *heap) afterCollection() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.scanned, h.doubled = readMetric("/gc/scan/heap:bytes"), false
+	h.scanned, h.widened = readMetric("/gc/scan/heap:bytes"), false
+	h.cycles, h.collected = readMetric("/gc/cycles/total:gc-cycles"), readMetric("/gc/heap/allocs:bytes")
 	h.adjustLocked()
 	h.limitLocked()
 	runtime.AddCleanup(new([16]byte), (*heap).afterCollection, h)
@@ -100,21 +105,23 @@ func (h *heap) returnGarbage() {
 // time out and reconnect, which raises the load further.
 //
 // On a saturated member, even an early collection stalls the requests, because each goroutine that
-// allocates does a fixed part of it. While a fleet reconnects, the headroom is therefore doubled
+// allocates does a fixed part of it. While a fleet reconnects, the headroom is therefore widened
 // instead, if that fits in memory.
-func (h *heap) collectEarly(crowded bool) {
+func (h *heap) collectEarly(crowded, hasTurn bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	due, postponed := h.earlyGarbageLocked(crowded)
 	if postponed {
-		h.doubled = true
+		h.widened = true
 		h.adjustLocked()
 		h.limitLocked()
 	}
-	if due == 0 {
+	if due == 0 || !hasTurn {
 		return
 	}
-	if garbage, _ := reclaimable(); garbage >= due && h.collecting.CompareAndSwap(false, true) {
+	// From 70 % of its headroom, the runtime may be collecting already, and would collect again.
+	garbage, headroom := h.garbageLocked(), readMetric("/gc/heap/goal:bytes")-readMetric("/gc/heap/live:bytes")
+	if garbage >= due && garbage < headroom*2/3 && h.collecting.CompareAndSwap(false, true) {
 		go func() {
 			defer h.collecting.Store(false)
 			runtime.GC()
@@ -122,15 +129,24 @@ func (h *heap) collectEarly(crowded bool) {
 	}
 }
 
+// garbageLocked returns the bytes allocated since the last collection. Unlike reclaimable, it leaves
+// out what that collection has found and not yet swept.
+func (h *heap) garbageLocked() uint64 {
+	if readMetric("/gc/cycles/total:gc-cycles") != h.cycles {
+		return 0
+	}
+	return readMetric("/gc/heap/allocs:bytes") - h.collected
+}
+
 // earlyGarbageLocked returns the garbage at which a collection begins early, or 0 if none does.
 func (h *heap) earlyGarbageLocked(crowded bool) (due uint64, postponed bool) {
 	switch {
 	case h.scanned < largeScan:
 		return 0, false
-	case crowded && int64(8*h.scanned) <= h.memory:
+	case crowded && int64(10*h.scanned) <= h.memory:
 		return 0, true
 	}
-	return tracingHeadroom(h.scanned) / 2, false
+	return tracingHeadroom(h.scanned) * 2 / 5, false
 }
 
 // keepHugePages moves the heap to huge pages in the background, if it has many pointers and is in
@@ -160,8 +176,8 @@ func (h *heap) scannedBytes() uint64 {
 
 func (h *heap) adjustLocked() {
 	want := gcPercent(readMetric("/gc/heap/live:bytes"), h.scanned, h.light)
-	if h.doubled {
-		want *= 2
+	if h.widened {
+		want *= crowdFactor
 	}
 	// SetGCPercent briefly stops the world, so small changes are skipped.
 	if want < h.percent*9/10 || want > h.percent*11/10 {

@@ -1,7 +1,11 @@
 package runtimetune
 
 import (
+	"os"
+	"os/exec"
+	"runtime"
 	"testing"
+	"time"
 )
 
 func TestHeadroomGrowsOnlyWithWhatIsTraced(t *testing.T) {
@@ -28,13 +32,74 @@ func TestOnlyALargeHeapIsCollectedEarly(t *testing.T) {
 	}{
 		{100, 4000, 0, false, false},
 		{100, 4000, 0, true, false},
-		{400, 4000, 300, false, false},
+		{400, 4000, 240, false, false},
 		{400, 4000, 0, true, true},
-		{400, 3000, 300, true, false},
+		{400, 3000, 240, true, false},
 	} {
 		h := &heap{scanned: c.scanned << 20, memory: int64(c.memory << 20)}
 		if due, postponed := h.earlyGarbageLocked(c.crowded); due != c.due<<20 || postponed != c.postponed {
 			t.Errorf("%+v: got %d MiB and %t", c, due>>20, postponed)
 		}
+	}
+}
+
+func TestEarlyCollectionBeginsOnlyInItsTurnAndBeforeTheRuntimes(t *testing.T) {
+	if os.Getenv("GOGC") != "100" { // the governors of other tests keep changing GOGC
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+		cmd.Env = append(os.Environ(), "GOGC=100")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		return
+	}
+	const live = 200 << 20 // with GOGC=100, also the headroom
+	ballast := make([]byte, live)
+	defer runtime.KeepAlive(ballast)
+	for _, c := range []struct {
+		name                    string
+		garbage                 uint64 // in percent of the headroom
+		hasTurn, seenLast, want bool
+	}{
+		{"too little garbage", 30, true, true, false},
+		{"due", 50, true, true, true},
+		{"another member's turn", 50, false, true, false},
+		{"the runtime may be collecting", 75, true, true, false},
+		{"the runtime has just collected", 50, true, false, false},
+	} {
+		runtime.GC()
+		h := &heap{scanned: live * 2 / 3, cycles: readMetric("/gc/cycles/total:gc-cycles"), collected: readMetric("/gc/heap/allocs:bytes") - c.garbage*live/100}
+		if !c.seenLast {
+			h.cycles--
+		}
+		before := readMetric("/gc/cycles/forced:gc-cycles")
+		for h.collectEarly(false, c.hasTurn); h.collecting.Load(); {
+			runtime.Gosched()
+		}
+		if got := readMetric("/gc/cycles/forced:gc-cycles") > before; got != c.want {
+			t.Errorf("%s: collected is %t, want %t", c.name, got, c.want)
+		}
+	}
+}
+
+func TestMembersTakeTurns(t *testing.T) {
+	const members = 3
+	var last time.Time
+	lastPlace, turns := -1, 0
+	start := time.Unix(1_800_000_000, 0)
+	for now := start; now.Sub(start) < 2*members*collectionTurn; now = now.Add(100 * time.Millisecond) {
+		for place := range members {
+			if g := (&Governor{Place: func() (int, int) { return place, members }}); !g.hasTurn(now) {
+				continue
+			}
+			if place != lastPlace {
+				if turns++; place != (lastPlace+1)%members || now.Sub(last) < collectionTurn*4/5 {
+					t.Errorf("member %d may begin %v after member %d", place, now.Sub(last), lastPlace)
+				}
+			}
+			last, lastPlace = now, place
+		}
+	}
+	if turns != 2*members {
+		t.Errorf("%d turns, want two for each member", turns)
 	}
 }

@@ -50,8 +50,8 @@ func (h *heap) memoryLimit(live, other int64) int64 {
 	// A fleet's streams squeeze a member for good. While there is memory to spare, that must not
 	// multiply its collections.
 	tracing := int64(tracingHeadroom(min(h.scanned, uint64(live))))
-	if h.doubled {
-		tracing *= 2
+	if h.widened {
+		tracing *= crowdFactor
 	}
 	tracing = min(tracing, (h.memory-other-live)*2/3)
 	return max(squeezedMemory, other+live+max(leastHeadroom, live/6, tracing))

@@ -250,6 +250,7 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, unit *superv
 	}
 
 	unit.member.Store(r.s)
+	load.Place = r.s.InProcess().Insight().Place
 	ready := r.s.Ready()
 	for serving := true; serving; {
 		select {

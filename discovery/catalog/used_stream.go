@@ -101,9 +101,10 @@ func (u *follower) run() {
 		}
 		if s.live && time.Since(s.started) > first {
 			backoff.Reset()
-			silences = 0
 		}
-		if errors.Is(err, follow.ErrSilent) {
+		if s.live {
+			silences = 0
+		} else if errors.Is(err, follow.ErrSilent) {
 			silences++
 		}
 		if status.Code(err) == codes.Unimplemented {

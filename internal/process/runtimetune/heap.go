@@ -116,11 +116,15 @@ func (h *heap) collectEarly(crowded, hasTurn bool) {
 		h.adjustLocked()
 		h.limitLocked()
 	}
-	if due == 0 || !hasTurn {
+	if due == 0 {
 		return
 	}
-	// From 70 % of its headroom, the runtime may be collecting already, and would collect again.
 	garbage, headroom := h.garbageLocked(), readMetric("/gc/heap/goal:bytes")-readMetric("/gc/heap/live:bytes")
+	// From 70 % of its headroom, the runtime may be collecting already, and would collect again. A
+	// member that gets close to that does not wait for its turn.
+	if latest := headroom * 3 / 5; !hasTurn || due > latest {
+		due = latest
+	}
 	if garbage >= due && garbage < headroom*2/3 && h.collecting.CompareAndSwap(false, true) {
 		go func() {
 			defer h.collecting.Store(false)

@@ -63,6 +63,7 @@ func TestEarlyCollectionBeginsOnlyInItsTurnAndBeforeTheRuntimes(t *testing.T) {
 		{"too little garbage", 30, true, true, false},
 		{"due", 50, true, true, true},
 		{"another member's turn", 50, false, true, false},
+		{"no time to wait for the turn", 63, false, true, true},
 		{"the runtime may be collecting", 75, true, true, false},
 		{"the runtime has just collected", 50, true, false, false},
 	} {

@@ -48,8 +48,8 @@ func Open(ctx context.Context, conn grpc.ClientConnInterface) (*Stream, error) {
 }
 
 // Patience returns for how long a new stream should outlast its member's silence, if the given number
-// of streams in a row have ended with [ErrSilent]. The members are then likely to be overloaded, and
-// each new stream adds to their work.
+// of streams in a row have ended with [ErrSilent] before they were confirmed. The members are then
+// likely to be overloaded, and each new stream adds to their work.
 func Patience(silences int) time.Duration { return Silence << min(silences, 2) }
 
 // Outlast keeps the member's silence from ending the stream for the given time. It must not be

@@ -112,7 +112,7 @@ func (f *fleet) measureFloor(ctx context.Context) (float64, error) {
 		return 0, err
 	}
 	server, clients := f.newChild("floor"), f.newChild("floor-clients")
-	server.cores = f.coresOfServers
+	server.cores, server.env = f.coresOfServers, []string{"GOMAXPROCS=1"} // as an idle member
 	defer server.stop(syscall.SIGKILL)
 	defer clients.stop(syscall.SIGKILL)
 	ready := clients.logFile() + ".ready"

@@ -22,7 +22,7 @@ import (
 // A wireView follows the services that a wire host uses. It is safe for concurrent use.
 type wireView struct {
 	host     *hostState
-	silences atomic.Int32 // streams that have fallen silent since the last message
+	silences atomic.Int32 // streams in a row that have timed out without a message
 
 	mu        sync.Mutex
 	topics    map[string]*wireTopic // by name, which differs for all that a host follows
@@ -58,18 +58,24 @@ func (v *wireView) follow(c *wireConn, ended func(error)) (id uint32) {
 	for _, t := range v.topics {
 		t.answered, r.Subscribe = false, append(r.Subscribe, t.Subscription)
 	}
-	var frame []byte
+	var (
+		frame []byte
+		heard atomic.Bool
+	)
 	patientUntil := time.Now().Add(follow.Patience(int(v.silences.Load())))
 	if v.watchdog != nil {
 		v.watchdog.Stop()
 	}
 	watchdog := time.AfterFunc(time.Until(patientUntil), func() {
-		v.silences.Add(1)
+		if !heard.Load() {
+			v.silences.Add(1)
+		}
 		ended(nil)
 	})
 	v.watchdog = watchdog
 	v.conn = c
 	v.stream = c.open(musterpb.Registry_Follow_FullMethodName, requireLeader, requestMessage(r), false, &wireStream{end: ended, receive: func(b []byte) error {
+		heard.Store(true)
 		v.silences.Store(0)
 		watchdog.Reset(max(follow.Silence, time.Until(patientUntil)))
 		var m wrapperspb.BytesValue

@@ -150,8 +150,8 @@ func TestCatalogReopensASilentStreamEverLessOften(t *testing.T) {
 			time.Sleep(time.Minute)
 			r.noQuorum.Store(true)
 			r.streams.Store(0)
-			// The streams end after 10, 30, 70 and 110 s, less the age of the last heartbeat.
-			for _, step := range []struct{ seconds, streams int64 }{{12, 1}, {20, 2}, {40, 3}, {30, 3}} {
+			// The streams end after 10, 20, 40, 80 and 120 s, less the age of the last heartbeat.
+			for _, step := range []struct{ seconds, streams int64 }{{12, 1}, {10, 2}, {20, 3}, {40, 4}, {30, 4}} {
 				if time.Sleep(time.Duration(step.seconds) * time.Second); r.streams.Load() != step.streams || c.Staleness() == 0 {
 					r.Fatalf("%d new streams and a staleness of %v; want %d and a stale catalog", r.streams.Load(), c.Staleness(), step.streams)
 				}

@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -21,8 +20,7 @@ import (
 
 // A wireView follows the services that a wire host uses. It is safe for concurrent use.
 type wireView struct {
-	host     *hostState
-	silences atomic.Int32 // streams in a row that have timed out without a message
+	host *hostState
 
 	mu        sync.Mutex
 	topics    map[string]*wireTopic // by name, which differs for all that a host follows
@@ -30,6 +28,8 @@ type wireView struct {
 	stream    uint32
 	watchdog  *time.Timer
 	confirmed time.Time // when the member last said that the stream is current
+	live      bool      // the stream has answered all topics, and been confirmed
+	silences  int       // see follow.Patience
 }
 
 type wireTopic struct {
@@ -58,25 +58,22 @@ func (v *wireView) follow(c *wireConn, ended func(error)) (id uint32) {
 	for _, t := range v.topics {
 		t.answered, r.Subscribe = false, append(r.Subscribe, t.Subscription)
 	}
-	var (
-		frame []byte
-		heard atomic.Bool
-	)
-	patientUntil := time.Now().Add(follow.Patience(int(v.silences.Load())))
+	v.conn, v.live, v.confirmed = c, false, time.Time{}
+	var frame []byte
+	patientUntil := time.Now().Add(follow.Patience(v.silences))
+	watchdog := time.AfterFunc(time.Until(patientUntil), func() {
+		v.noteSilence()
+		ended(nil)
+	})
+	end := func(err error) {
+		watchdog.Stop()
+		ended(err)
+	}
 	if v.watchdog != nil {
 		v.watchdog.Stop()
 	}
-	watchdog := time.AfterFunc(time.Until(patientUntil), func() {
-		if !heard.Load() {
-			v.silences.Add(1)
-		}
-		ended(nil)
-	})
 	v.watchdog = watchdog
-	v.conn = c
-	v.stream = c.open(musterpb.Registry_Follow_FullMethodName, requireLeader, requestMessage(r), false, &wireStream{end: ended, receive: func(b []byte) error {
-		heard.Store(true)
-		v.silences.Store(0)
+	v.stream = c.open(musterpb.Registry_Follow_FullMethodName, requireLeader, requestMessage(r), false, &wireStream{end: end, receive: func(b []byte) error {
 		watchdog.Reset(max(follow.Silence, time.Until(patientUntil)))
 		var m wrapperspb.BytesValue
 		if err := proto.Unmarshal(b, &m); err != nil || len(m.GetValue()) == 0 {
@@ -90,6 +87,14 @@ func (v *wireView) follow(c *wireConn, ended func(error)) (id uint32) {
 		return errors.Join(err, v.apply(c, &f))
 	}})
 	return v.stream
+}
+
+func (v *wireView) noteSilence() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if !v.live {
+		v.silences++
+	}
 }
 
 // add adds a topic, and reports whether it is new.
@@ -145,20 +150,35 @@ func (v *wireView) apply(c *wireConn, f *follow.Frame) error {
 		if t.answered, t.Digest = true, u.Digest; u.Topic.Kind != follow.ServiceTopic {
 			continue
 		}
-		t.update(u)
-		if tracker := v.host.tracker.Load(); tracker != nil {
-			s, _ := parseService(u.Topic.Name)
-			tracker.count(s, t.serving())
-			tracker.observe(s, now, t.version)
+		if t.update(u); v.live {
+			v.publish(t, now)
 		}
 	}
 	if f.Current {
-		v.confirmed = now
+		v.confirmed = now.Add(-f.Age)
+	}
+	// Like an agent, the host uses a new stream's updates only once they are complete.
+	if !v.live && v.isCurrent() {
+		v.live, v.silences = true, 0
+		for _, t := range v.topics {
+			if t.Topic.Kind == follow.ServiceTopic {
+				v.publish(t, now)
+			}
+		}
 	}
 	if f.Ack != 0 {
 		c.send(v.stream, requestMessage(follow.Request{Ack: f.Ack}))
 	}
 	return nil
+}
+
+// publish tells the tracker what the host now answers for a service.
+func (v *wireView) publish(t *wireTopic, now time.Time) {
+	if tracker := v.host.tracker.Load(); tracker != nil {
+		s, _ := parseService(t.Topic.Name)
+		tracker.count(s, t.serving())
+		tracker.observe(s, now, t.version)
+	}
 }
 
 func (t *wireTopic) update(u *follow.Update) {

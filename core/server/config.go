@@ -167,8 +167,8 @@ type Config struct {
 	// serving. Each must return within a few seconds.
 	BeforeClose []func()
 
-	// OnTick, if set, is called on each raft tick. It must return quickly. The argument is the result
-	// of [Insight.Crowded].
+	// OnTick, if set, is called on each raft tick. It must return quickly. The argument is like the
+	// result of [Insight.Crowded], but stays true for as long as hosts are waiting.
 	OnTick func(crowded bool)
 	// OnMemoryPressure, if set, is called after OnTick on each tick while client requests use much
 	// of the memory budget.

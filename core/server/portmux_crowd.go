@@ -28,6 +28,12 @@ func (m *portMux) hasCrowd() bool { return m.handshakes.Waiting() >= crowd }
 // isCrowded reports whether a fleet is reconnecting, so that a host's silence proves nothing. The
 // other members are then likely to have a crowd too. It must be called several times a second.
 func (m *portMux) isCrowded() bool {
+	_, counts := m.observeCrowd()
+	return counts
+}
+
+// observeCrowd reports whether there is a crowd, and whether it is still within maxCrowdTime.
+func (m *portMux) observeCrowd() (present, counts bool) {
 	c := &m.crowd
 	c.Lock()
 	defer c.Unlock()
@@ -40,8 +46,8 @@ func (m *portMux) isCrowded() bool {
 	if c.read = now; m.hasCrowd() {
 		c.seen = now
 	}
-	present := now.Sub(c.seen) < crowdLinger
-	counts := present && c.spent < maxCrowdTime
+	present = now.Sub(c.seen) < crowdLinger
+	counts = present && c.spent < maxCrowdTime
 	switch {
 	case counts == c.counts:
 	case counts:
@@ -52,5 +58,5 @@ func (m *portMux) isCrowded() bool {
 		m.log.Info("hosts no longer wait to connect")
 	}
 	c.counts = counts
-	return counts
+	return present, counts
 }

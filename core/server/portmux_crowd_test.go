@@ -52,6 +52,9 @@ func TestACrowdNeedsManyHostsAndCountsForALimitedTime(t *testing.T) {
 				}
 				<-time.After(step)
 			}
+			if present, _ := m.observeCrowd(); present != (c.hosts == fleet) {
+				t.Errorf("%s: present is %t", c.name, present)
+			}
 			if leave(); (counted - c.want).Abs() > step {
 				t.Errorf("%s: crowded for %v, want %v", c.name, counted, c.want)
 			}

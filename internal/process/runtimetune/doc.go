@@ -24,7 +24,7 @@
 // it does trace the registry and the connections. The headroom is therefore at least three quarters
 // of the objects that contain pointers. If those exceed 128 MiB, the headroom is twice as large, and
 // the members take turns to collect when about half of it is used. While a fleet reconnects, the
-// headroom triples, and no collection begins early.
+// headroom doubles, and no collection begins early.
 //
 // A member of a fleet mostly waits for memory, because each packet touches the objects of another
 // connection. Once the objects with pointers exceed 32 MiB, the heap is therefore moved to huge pages.

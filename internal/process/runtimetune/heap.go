@@ -19,7 +19,7 @@ const (
 	// largeScan is the size of the objects with pointers from which a collection takes about a second.
 	largeScan = 128 << 20
 	// crowdFactor gives a large heap room for the reconnections of a failed member's hosts.
-	crowdFactor = 3
+	crowdFactor = 2
 	// hugeScan is the size of those objects from which the heap gets huge pages.
 	hugeScan       = 32 << 20
 	hugePagesEvery = 5 * time.Second
@@ -147,7 +147,7 @@ func (h *heap) earlyGarbageLocked(crowded bool) (due uint64, postponed bool) {
 	switch {
 	case h.scanned < largeScan:
 		return 0, false
-	case crowded && int64(10*h.scanned) <= h.memory:
+	case crowded && int64(8*h.scanned) <= h.memory:
 		return 0, true
 	}
 	return tracingHeadroom(h.scanned) * 2 / 5, false

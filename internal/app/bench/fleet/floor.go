@@ -105,21 +105,24 @@ func runFloorClients(addr, count, readyFile string) error {
 	return <-failed
 }
 
-// measureFloor returns the cores that the floor needs for the fleet's hosts, on the members' cores.
-func (f *fleet) measureFloor(ctx context.Context) (float64, error) {
+const floorCost = "idle: CPU of a bare TLS server"
+
+// measureFloor reports the cores that the floor needs for a number of hosts, on the members' cores.
+// Call it before the fleet has that size, or each would slow the other down.
+func (f *fleet) measureFloor(ctx context.Context, hosts int) error {
 	addrs, err := f.reserve(1)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	server, clients := f.newChild("floor"), f.newChild("floor-clients")
 	server.cores, server.env = f.coresOfServers, []string{"GOMAXPROCS=1"} // as an idle member
 	defer server.stop(syscall.SIGKILL)
 	defer clients.stop(syscall.SIGKILL)
 	ready := clients.logFile() + ".ready"
-	defer func() { _ = os.Remove(ready) }() // or the next run would measure the handshakes
-	err = errors.Join(f.runInCopy(server, roleFloor, addrs[0]), f.runInCopy(clients, roleFloorClients, addrs[0], strconv.Itoa(f.agentCount()), ready))
+	defer func() { _ = os.Remove(ready) }() // or the next size would measure the handshakes
+	err = errors.Join(f.runInCopy(server, roleFloor, addrs[0]), f.runInCopy(clients, roleFloorClients, addrs[0], strconv.Itoa(hosts), ready))
 	if err != nil {
-		return 0, err
+		return err
 	}
 	for _, step := range []struct {
 		*child
@@ -135,18 +138,21 @@ func (f *fleet) measureFloor(ctx context.Context) (float64, error) {
 		{clients, func(context.Context) error { _, err := os.Stat(ready); return err }},
 	} {
 		if err := step.start(); err != nil {
-			return 0, err
+			return err
 		}
 		if err := step.await(ctx, step.isReady); err != nil {
-			return 0, err
+			return err
 		}
 	}
 	if err := sleep(ctx, f.settleTime); err != nil {
-		return 0, err
+		return err
 	}
-	began, before := time.Now(), server.cpu()
-	if err := sleep(ctx, f.idleTime); err != nil {
-		return 0, err
+	for range f.runs {
+		began, before := time.Now(), server.cpu()
+		if err := errors.Join(sleep(ctx, f.idleTime), clients.alive()); err != nil {
+			return err
+		}
+		f.report.add(plain(floorCost, (server.cpu()-before).Seconds()/time.Since(began).Seconds(), "cores"))
 	}
-	return (server.cpu() - before).Seconds() / time.Since(began).Seconds(), clients.alive()
+	return nil
 }

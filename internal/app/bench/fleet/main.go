@@ -83,7 +83,7 @@ func (o *options) declare(f *pflag.FlagSet) {
 	f.DurationVar(&o.leaseWait, "lease-wait", 35*time.Second, "how long an event is observed; a lost lease shows only after its 30 s")
 	f.DurationVar(&o.patience, "patience", 30*time.Second, "wait after a phase, beyond which a delivery counts as missing")
 	f.DurationVar(&o.tokenTTL, "token-ttl", 30*time.Second, "the members' --auth-token-ttl in the part passwords")
-	f.IntVar(&o.atOnce, "at-once", 32, "number of hosts that start at a time while the fleet grows")
+	f.IntVar(&o.atOnce, "at-once", 8, "number of hosts that start at a time while the fleet grows")
 	f.IntVar(&o.restartAtOnce, "restart-at-once", 200, "number of simulated hosts that restart at a time")
 	f.IntVar(&o.shardSize, "shard-size", 125, "number of light clients per generator process")
 	f.Int64Var(&o.garbage, "garbage", 7000, "MiB of garbage that the generators may accumulate together while latencies are measured")

@@ -45,6 +45,9 @@ func runFleet(ctx context.Context, o *options) error {
 	column := ""
 	for _, size := range o.sizes {
 		column = strconv.Itoa(size) + " hosts"
+		if o.wants("idle") && !r.run(ctx, column, "floor", func() error { return g.measureFloor(ctx, size) }) {
+			return nil
+		}
 		if !r.run(ctx, column, "grow", func() error { return g.grow(ctx, size) }) {
 			return nil
 		}
@@ -316,17 +319,13 @@ func (g *growth) measureIdle(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	floor, err := g.measureFloor(ctx)
-	if err != nil {
-		return err
-	}
+	floor := g.report.value(floorCost, g.report.column)
 	agentSeconds := float64(g.agentCount()) * w.counted.Seconds()
 	g.report.describe(w)
 	g.report.note("requests/s per agent: %s", w.counters.describeRequests(agentSeconds))
 	g.report.add(
 		plain("idle: requests per agent", w.counters.sum(requestsMetric)/agentSeconds, "/s").atMost(0.15),
 		plain(idleCost, w.serverCores(), "cores"),
-		plain("idle: CPU of a bare TLS server", floor, "cores"),
 		plain("idle: members / bare TLS server", w.serverCores()/floor, "×").atMost(4),
 		plain("idle: CPU of the generators", w.generators, "cores"),
 	)

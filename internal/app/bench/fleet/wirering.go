@@ -19,10 +19,19 @@ type wireRing struct {
 	host    *wireHost
 	conns   []*wireConn // in the host's own order of the members
 	current int
+	dials   map[int]context.CancelFunc // by place, until the result has been collected
+	results chan dialResult
+}
+
+type dialResult struct {
+	place int
+	conn  *wireConn
+	err   error
 }
 
 func newWireRing(h *wireHost) *wireRing {
-	return &wireRing{host: h, conns: make([]*wireConn, len(h.members))}
+	n := len(h.members)
+	return &wireRing{host: h, conns: make([]*wireConn, n), dials: map[int]context.CancelFunc{}, results: make(chan dialResult, n)}
 }
 
 // address returns the member at a place in the ring. The hosts of one member have different orders.
@@ -35,6 +44,9 @@ func (r *wireRing) address(place int) string {
 func (r *wireRing) hasMoved() bool { return r.current != 0 }
 
 func (r *wireRing) close() {
+	for r.cancelDials(); len(r.dials) > 0; {
+		r.collect(<-r.results)
+	}
 	for _, c := range r.conns {
 		c.close()
 	}
@@ -49,6 +61,9 @@ func (r *wireRing) demote(c *wireConn) {
 
 // pick returns a connection, after the calls with which an agent checks a new one.
 func (r *wireRing) pick(ctx context.Context) (c *wireConn, err error) {
+	for len(r.results) > 0 {
+		r.collect(<-r.results)
+	}
 	if !r.conns[r.current].isOpen() {
 		if err := r.connect(ctx); err != nil {
 			return nil, err
@@ -73,47 +88,58 @@ func awaitDialTurn() {
 	runtime.Gosched()
 }
 
-// connect dials one member after another, and prefers the first that has a connection.
+// connect dials one member after another, and prefers the first that has a connection. If that is an
+// old connection, the dials go on. A host of a slow member thus connects to each other member once,
+// instead of abandoning two handshakes after every timeout.
 func (r *wireRing) connect(ctx context.Context) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
-	type result struct {
-		place int
-		conn  *wireConn
-		err   error
-	}
-	results := make(chan result)
-	for dialed, failed := 0, 0; failed < len(r.conns); {
+	for tried := 0; tried < len(r.conns) || len(r.dials) > 0; {
 		var stagger <-chan time.Time
-		if place := (r.current + dialed) % len(r.conns); dialed < len(r.conns) {
+		if place := (r.current + tried) % len(r.conns); tried < len(r.conns) {
 			if r.conns[place].isOpen() {
 				r.current = place
 				return nil
 			}
-			awaitDialTurn()
-			dialed, stagger = dialed+1, time.After(dialStagger)
-			go func() {
-				c, err := r.dial(ctx, r.address(place))
-				select {
-				case results <- result{place, c, err}:
-				case <-ctx.Done():
-					c.close()
-				}
-			}()
+			r.beginDial(ctx, place)
+			tried, stagger = tried+1, time.After(dialStagger)
 		}
 		select {
-		case got := <-results:
-			if got.err == nil {
-				r.current, r.conns[got.place] = got.place, got.conn
+		case got := <-r.results:
+			if r.collect(got); got.err == nil {
+				r.current = got.place
+				r.cancelDials()
 				return nil
 			}
-			failed, err = failed+1, errors.Join(err, got.err)
+			err = errors.Join(err, got.err)
 		case <-stagger:
-		case <-ctx.Done():
-			return ctx.Err()
 		}
 	}
 	return err
+}
+
+// beginDial dials the member at a place, unless that is under way.
+func (r *wireRing) beginDial(ctx context.Context, place int) {
+	if r.dials[place] != nil {
+		return
+	}
+	awaitDialTurn()
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	r.dials[place] = cancel
+	go func() {
+		defer cancel()
+		c, err := r.dial(ctx, r.address(place))
+		r.results <- dialResult{place, c, err}
+	}()
+}
+
+func (r *wireRing) collect(got dialResult) {
+	delete(r.dials, got.place)
+	r.conns[got.place] = got.conn
+}
+
+func (r *wireRing) cancelDials() {
+	for _, cancel := range r.dials {
+		cancel()
+	}
 }
 
 func (r *wireRing) dial(ctx context.Context, member string) (*wireConn, error) {

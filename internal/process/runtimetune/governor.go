@@ -25,7 +25,7 @@ const (
 	calmTime    = 2 * time.Second
 	urgentTime  = time.Minute // how long a second processor is kept after an urgent request
 	// collectionTurn is the time that each member has for a collection, which begins in its first fifth.
-	collectionTurn = 5 * time.Second
+	collectionTurn = 10 * time.Second
 )
 
 // A policy decides whether the process should run in light mode or in busy mode.
@@ -144,7 +144,19 @@ func (g *Governor) Tick(crowded bool) {
 	case still || idle && g.heap.hasMuchGarbage():
 		g.heap.returnGarbage()
 	default:
-		if g.heap.collectEarly(crowded, g.hasTurn(now)); !crowded {
+		spare := float64(allocated-before) < busyGarbage*elapsed.Seconds()
+		if g.heap.isDue(crowded, g.hasTurn(now)) {
+			// The number of processors cannot change during the collection, and one is too few.
+			g.policy.calm, g.mode.light = 0, false
+			g.wanted.Store(new(g.mode))
+			go func() {
+				g.apply()
+				g.heap.collect(spare)
+			}()
+		} else if spare {
+			g.heap.spareGoroutines()
+		}
+		if !crowded {
 			g.heap.keepHugePages()
 		}
 	}

@@ -26,10 +26,10 @@ const (
 )
 
 // tracingHeadroom returns the headroom that keeps the cost of tracing the given number of bytes in
-// proportion to the allocations. Of a large heap's headroom, collectEarly leaves about half unused.
+// proportion to the allocations. Of a large heap's headroom, early collections leave about half unused.
 func tracingHeadroom(scanned uint64) uint64 {
 	if scanned >= largeScan {
-		return scanned * 3 / 2
+		return scanned * 2
 	}
 	return scanned * 3 / 4
 }
@@ -41,14 +41,15 @@ type heap struct {
 	percent int
 	// scanned is the size of the objects with pointers, as of shortly after the last collection.
 	scanned uint64
-	// cycles and collected are the runtime's counts of collections and allocated bytes at that time.
-	cycles, collected uint64
+	// pauses and collected are the results of readPauses and the count of allocated bytes at that time.
+	pauses, collected uint64
 	// allocated is the runtime's count of allocated bytes at the last time that memory was returned
 	// to the system.
 	allocated uint64
-	// collecting is set while a collection of collectEarly runs.
+	// collecting is set from when isDue returns true until collect returns.
 	collecting atomic.Bool
-	widened    bool // the headroom is multiplied by crowdFactor until the next collection
+	earning    atomic.Bool // set while the goroutine of spareGoroutines runs
+	widened    bool        // the headroom is multiplied by crowdFactor until the next collection
 	// paging is set while UseHugePages runs. It last ended at pagedAt, and began when paged bytes had
 	// been allocated.
 	paging  bool
@@ -73,7 +74,7 @@ func (h *heap) afterCollection() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.scanned, h.widened = readMetric("/gc/scan/heap:bytes"), false
-	h.cycles, h.collected = readMetric("/gc/cycles/total:gc-cycles"), readMetric("/gc/heap/allocs:bytes")
+	h.pauses, h.collected = readPauses(), readMetric("/gc/heap/allocs:bytes")
 	h.adjustLocked()
 	h.limitLocked()
 	runtime.AddCleanup(new([16]byte), (*heap).afterCollection, h)
@@ -98,59 +99,6 @@ func (h *heap) returnGarbage() {
 			debug.FreeOSMemory()
 		}()
 	}
-}
-
-// collectEarly starts the collection of a large heap long before the runtime would. The runtime
-// starts so late that a rise in the load makes every request help it, for seconds. Clients then
-// time out and reconnect, which raises the load further.
-//
-// On a saturated member, even an early collection stalls the requests, because each goroutine that
-// allocates does a fixed part of it. While a fleet reconnects, the headroom is therefore widened
-// instead, if that fits in memory.
-func (h *heap) collectEarly(crowded, hasTurn bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	due, postponed := h.earlyGarbageLocked(crowded)
-	if postponed {
-		h.widened = true
-		h.adjustLocked()
-		h.limitLocked()
-	}
-	if due == 0 {
-		return
-	}
-	garbage, headroom := h.garbageLocked(), readMetric("/gc/heap/goal:bytes")-readMetric("/gc/heap/live:bytes")
-	// From 70 % of its headroom, the runtime may be collecting already, and would collect again. A
-	// member that gets close to that does not wait for its turn.
-	if latest := headroom * 3 / 5; !hasTurn || due > latest {
-		due = latest
-	}
-	if garbage >= due && garbage < headroom*2/3 && h.collecting.CompareAndSwap(false, true) {
-		go func() {
-			defer h.collecting.Store(false)
-			runtime.GC()
-		}()
-	}
-}
-
-// garbageLocked returns the bytes allocated since the last collection. Unlike reclaimable, it leaves
-// out what that collection has found and not yet swept.
-func (h *heap) garbageLocked() uint64 {
-	if readMetric("/gc/cycles/total:gc-cycles") != h.cycles {
-		return 0
-	}
-	return readMetric("/gc/heap/allocs:bytes") - h.collected
-}
-
-// earlyGarbageLocked returns the garbage at which a collection begins early, or 0 if none does.
-func (h *heap) earlyGarbageLocked(crowded bool) (due uint64, postponed bool) {
-	switch {
-	case h.scanned < largeScan:
-		return 0, false
-	case crowded && int64(8*h.scanned) <= h.memory:
-		return 0, true
-	}
-	return tracingHeadroom(h.scanned) * 2 / 5, false
 }
 
 // keepHugePages moves the heap to huge pages in the background, if it has many pointers and is in
@@ -179,15 +127,11 @@ func (h *heap) scannedBytes() uint64 {
 }
 
 func (h *heap) adjustLocked() {
-	want := gcPercent(readMetric("/gc/heap/live:bytes"), h.scanned, h.light)
+	h.percent = gcPercent(readMetric("/gc/heap/live:bytes"), h.scanned, h.light)
 	if h.widened {
-		want *= crowdFactor
+		h.percent *= crowdFactor
 	}
-	// SetGCPercent briefly stops the world, so small changes are skipped.
-	if want < h.percent*9/10 || want > h.percent*11/10 {
-		h.percent = want
-		debug.SetGCPercent(want)
-	}
+	debug.SetGCPercent(h.percent)
 }
 
 // gcPercent returns the GOGC value that lets the heap grow by the mode's headroom.

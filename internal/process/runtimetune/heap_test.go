@@ -15,7 +15,7 @@ func TestHeadroomGrowsOnlyWithWhatIsTraced(t *testing.T) {
 		live, scanned, headroom uint64
 	}{
 		{"a large store", 1600, 20, busyHeadroom / mib},
-		{"a large registry", 800, 400, 600},
+		{"a large registry", 800, 400, 800},
 		{"a smaller registry", 200, 120, 90},
 	} {
 		percent := gcPercent(c.live*mib, c.scanned*mib, false)
@@ -43,13 +43,23 @@ func TestOnlyALargeHeapIsCollectedEarly(t *testing.T) {
 	}
 }
 
+// runsAlone reports whether the test has a process of its own, in which no other test's governor
+// changes GOGC. If not, it runs the test in such a process.
+func runsAlone(t *testing.T) bool {
+	t.Helper()
+	if os.Getenv("GOGC") == "100" {
+		return true
+	}
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+	cmd.Env = append(os.Environ(), "GOGC=100")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	return false
+}
+
 func TestEarlyCollectionBeginsOnlyInItsTurnAndBeforeTheRuntimes(t *testing.T) {
-	if os.Getenv("GOGC") != "100" { // the governors of other tests keep changing GOGC
-		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
-		cmd.Env = append(os.Environ(), "GOGC=100")
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
+	if !runsAlone(t) {
 		return
 	}
 	const live = 200 << 20 // with GOGC=100, also the headroom
@@ -60,24 +70,22 @@ func TestEarlyCollectionBeginsOnlyInItsTurnAndBeforeTheRuntimes(t *testing.T) {
 		garbage                 uint64 // in percent of the headroom
 		hasTurn, seenLast, want bool
 	}{
-		{"too little garbage", 30, true, true, false},
+		{"too little garbage", 25, true, true, false},
 		{"due", 50, true, true, true},
 		{"another member's turn", 50, false, true, false},
-		{"no time to wait for the turn", 63, false, true, true},
-		{"the runtime may be collecting", 75, true, true, false},
-		{"the runtime has just collected", 50, true, false, false},
+		{"no time to wait for the turn", 68, false, true, true},
+		{"the runtime has begun", 75, true, false, false},
 	} {
 		runtime.GC()
-		h := &heap{scanned: live * 2 / 3, cycles: readMetric("/gc/cycles/total:gc-cycles"), collected: readMetric("/gc/heap/allocs:bytes") - c.garbage*live/100}
+		h := &heap{scanned: live * 2 / 3, pauses: readPauses(), collected: readMetric("/gc/heap/allocs:bytes") - c.garbage*live/100}
 		if !c.seenLast {
-			h.cycles--
+			h.pauses--
 		}
-		before := readMetric("/gc/cycles/forced:gc-cycles")
-		for h.collectEarly(false, c.hasTurn); h.collecting.Load(); {
-			runtime.Gosched()
+		if got := h.isDue(false, c.hasTurn); got != c.want {
+			t.Errorf("%s: due is %t, want %t", c.name, got, c.want)
 		}
-		if got := readMetric("/gc/cycles/forced:gc-cycles") > before; got != c.want {
-			t.Errorf("%s: collected is %t, want %t", c.name, got, c.want)
+		if h.isDue(false, c.hasTurn) {
+			t.Errorf("%s: a second collection is due", c.name)
 		}
 	}
 }

@@ -30,7 +30,7 @@ func TestALargeHeapKeepsItsHeadroomInASqueeze(t *testing.T) {
 
 func TestASqueezeLeavesAFleetsMemberTheHeadroomThatFits(t *testing.T) {
 	const live, other = 600, 250 // MiB
-	for memory, want := range map[int64]int64{4000: 600, 1300: 300, 900: live / 6} {
+	for memory, want := range map[int64]int64{4000: 800, 1300: 300, 900: live / 6} {
 		h := &heap{scanned: 400 << 20, memory: memory << 20}
 		if got := h.memoryLimit(live<<20, other<<20)>>20 - live - other; got != want {
 			t.Errorf("with %d MiB, the headroom is %d MiB; want %d", memory, got, want)

@@ -3,6 +3,7 @@ package runtimetune
 import (
 	"math"
 	"runtime/debug"
+	"sync/atomic"
 )
 
 // farGoal is a GOGC value that puts the heap's goal thousands of times further away than usual.
@@ -18,12 +19,15 @@ const farGoal = 1_000_000
 //
 // The runtime has no setting for this, but it adds a goroutine's unused allowance to the credit when
 // the goroutine exits, at the rate of that moment. A goroutine therefore earns its allowance while
-// the heap's goal is far away, and exits when the goal is near again. The heap still keeps to its
-// goal, near which an allocation costs more than any credit.
+// the heap's goal is far away, and exits when the goal is near again.
 func (h *heap) spareGoroutines() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.scanned >= largeScan && h.hasBegunLocked() && h.earning.CompareAndSwap(false, true) {
+	if h.scanned < largeScan || !h.hasBegunLocked() {
+		return
+	}
+	live, objects, goal := readMetric("/gc/heap/live:bytes"), readMetric("/memory/classes/heap/objects:bytes"), readMetric("/gc/heap/goal:bytes")
+	if h.hasRoom(live, objects, goal) && h.earning.CompareAndSwap(false, true) {
 		go func() {
 			defer h.earning.Store(false)
 			h.earnCredit()
@@ -31,8 +35,15 @@ func (h *heap) spareGoroutines() {
 	}
 }
 
+// hasRoom reports whether the heap can afford credit. Credit that is earned near the goal would let
+// the heap grow without a bound. Earlier credit runs out a tenth beyond the goal at the latest,
+// because the price of an allocation rises towards that point.
+func (h *heap) hasRoom(live, objects, goal uint64) bool {
+	return objects < (7*goal+live)/8 && h.fits(goal)
+}
+
 // earned makes the allocation of earnCredit escape to the heap.
-var earned *[64]byte
+var earned atomic.Pointer[[64]byte]
 
 // earnCredit does not hold the lock while it allocates, which may have to wait for the collector.
 func (h *heap) earnCredit() {
@@ -41,7 +52,7 @@ func (h *heap) earnCredit() {
 	limit := debug.SetMemoryLimit(math.MaxInt64)
 	h.mu.Unlock()
 
-	earned = new([64]byte)
+	earned.Store(new([64]byte))
 
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -56,7 +56,7 @@ func TestGoroutinesThatAllocateLittleDoNotCollect(t *testing.T) {
 		list = &link{list}
 	}
 	defer runtime.KeepAlive(list)
-	h := &heap{scanned: largeScan, percent: 100}
+	h := &heap{scanned: largeScan, percent: 100, memory: math.MaxInt64}
 	// The times include any wait for a processor, so only the shortest says how much work was done.
 	spared, usual := math.Inf(1), 0.0
 	for range 3 {
@@ -91,6 +91,24 @@ func TestEarningCreditRestoresTheSettings(t *testing.T) {
 		c.heap.earnCredit()
 		if got, limit := readMetric("/gc/gogc:percent"), debug.SetMemoryLimit(-1); got != percent || limit != c.after {
 			t.Errorf("%s: GOGC is %d and the limit %d; want %d and %d", c.name, got, limit, percent, c.after)
+		}
+	}
+}
+
+func TestNoCreditWithoutRoom(t *testing.T) {
+	const live, goal = 600, 1400 // MiB
+	for _, c := range []struct {
+		objects, memory uint64
+		want            bool
+	}{
+		{900, 4000, true},
+		{1350, 4000, false},
+		{1500, 4000, false},
+		{900, 1500, false},
+	} {
+		h := &heap{memory: int64(c.memory << 20)}
+		if got := h.hasRoom(live<<20, c.objects<<20, goal<<20); got != c.want {
+			t.Errorf("%+v: got %t", c, got)
 		}
 	}
 }

@@ -15,7 +15,8 @@ import (
 func (h *heap) isDue(crowded, hasTurn bool) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	due, postponed := h.earlyGarbageLocked(crowded)
+	live := readMetric("/gc/heap/live:bytes")
+	due, postponed := h.earlyGarbageLocked(live, crowded)
 	if postponed {
 		h.widened = true
 		h.adjustLocked()
@@ -25,30 +26,34 @@ func (h *heap) isDue(crowded, hasTurn bool) bool {
 		return false
 	}
 	// The runtime may begin at 70 % of its headroom. A member close to that does not wait for its turn.
-	if latest := (readMetric("/gc/heap/goal:bytes") - readMetric("/gc/heap/live:bytes")) * 2 / 3; !hasTurn || due > latest {
+	if latest := (readMetric("/gc/heap/goal:bytes") - live) * 2 / 3; !hasTurn || due > latest {
 		due = latest
 	}
 	return readMetric("/gc/heap/allocs:bytes")-h.collected >= due && h.collecting.CompareAndSwap(false, true)
 }
 
 // earlyGarbageLocked returns the garbage at which a collection begins early, or 0 if none does.
-func (h *heap) earlyGarbageLocked(crowded bool) (due uint64, postponed bool) {
+func (h *heap) earlyGarbageLocked(live uint64, crowded bool) (due uint64, postponed bool) {
 	switch {
 	case h.scanned < largeScan:
 		return 0, false
-	case crowded && int64(8*h.scanned) <= h.memory:
+	case crowded && h.fits(live+crowdFactor*tracingHeadroom(h.scanned)):
 		return 0, true
 	}
 	return tracingHeadroom(h.scanned) * 3 / 10, false
 }
 
-// collect collects garbage. If spare is set, it calls spareGoroutines as soon as the collection has
-// begun. The next tick would be too late, because it waits behind the goroutines that are collecting.
-func (h *heap) collect(spare bool) {
+// collect collects garbage, unless the runtime has begun to since readPauses returned pauses. If spare
+// is set, it calls spareGoroutines as soon as the collection has begun. The next tick would be too
+// late, because it waits behind the goroutines that are collecting.
+func (h *heap) collect(pauses uint64, spare bool) {
 	defer h.collecting.Store(false)
-	if before := readPauses(); spare {
+	if readPauses() != pauses {
+		return
+	}
+	if spare {
 		go func() {
-			for readPauses() == before {
+			for readPauses() == pauses {
 				time.Sleep(time.Millisecond)
 			}
 			h.spareGoroutines()

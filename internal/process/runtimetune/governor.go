@@ -84,6 +84,7 @@ type Governor struct {
 	started   atomic.Bool
 	wanted    atomic.Pointer[mode] // nil means busy
 	applying  sync.Mutex
+	applied   *mode // guarded by applying
 
 	// The fields below are used only by Tick.
 	policy      policy
@@ -149,9 +150,10 @@ func (g *Governor) Tick(crowded bool) {
 			// The number of processors cannot change during the collection, and one is too few.
 			g.policy.calm, g.mode.light = 0, false
 			g.wanted.Store(new(g.mode))
+			pauses := readPauses()
 			go func() {
 				g.apply()
-				g.heap.collect(spare)
+				g.heap.collect(pauses, spare)
 			}()
 		} else if spare {
 			g.heap.spareGoroutines()
@@ -182,7 +184,10 @@ func (g *Governor) apply() {
 	g.applying.Lock()
 	defer g.applying.Unlock()
 	m := cmp.Or(g.wanted.Load(), new(mode))
-	if g.heap != nil {
+	if g.applied != nil && *g.applied == *m {
+		return
+	}
+	if g.applied = m; g.heap != nil {
 		g.heap.setLight(m.light)
 	}
 	switch {

@@ -27,17 +27,18 @@ func TestHeadroomGrowsOnlyWithWhatIsTraced(t *testing.T) {
 
 func TestOnlyALargeHeapIsCollectedEarly(t *testing.T) {
 	for _, c := range []struct {
-		scanned, memory, due uint64 // in MiB
-		crowded, postponed   bool
+		live, scanned, memory, due uint64 // in MiB
+		crowded, postponed         bool
 	}{
-		{100, 4000, 0, false, false},
-		{100, 4000, 0, true, false},
-		{400, 4000, 240, false, false},
-		{400, 4000, 0, true, true},
-		{400, 3000, 240, true, false},
+		{200, 100, 4000, 0, false, false},
+		{200, 100, 4000, 0, true, false},
+		{600, 400, 4000, 240, false, false},
+		{600, 400, 4000, 0, true, true},
+		{600, 400, 2000, 240, true, false},
+		{2400, 400, 4000, 240, true, false},
 	} {
 		h := &heap{scanned: c.scanned << 20, memory: int64(c.memory << 20)}
-		if due, postponed := h.earlyGarbageLocked(c.crowded); due != c.due<<20 || postponed != c.postponed {
+		if due, postponed := h.earlyGarbageLocked(c.live<<20, c.crowded); due != c.due<<20 || postponed != c.postponed {
 			t.Errorf("%+v: got %d MiB and %t", c, due>>20, postponed)
 		}
 	}
@@ -87,6 +88,21 @@ func TestEarlyCollectionBeginsOnlyInItsTurnAndBeforeTheRuntimes(t *testing.T) {
 		if h.isDue(false, c.hasTurn) {
 			t.Errorf("%s: a second collection is due", c.name)
 		}
+	}
+}
+
+func TestEarlyCollectionDoesNotRepeatTheRuntimes(t *testing.T) {
+	if !runsAlone(t) {
+		return
+	}
+	h := new(heap)
+	runtime.GC()
+	pauses, before := readPauses(), readMetric("/gc/cycles/forced:gc-cycles")
+	for range 2 { // for the second call, another collection has begun meanwhile
+		h.collect(pauses, true)
+	}
+	if n := readMetric("/gc/cycles/forced:gc-cycles") - before; n != 1 {
+		t.Errorf("%d collections, want 1", n)
 	}
 }
 

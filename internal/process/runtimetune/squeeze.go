@@ -32,10 +32,8 @@ func (g *Governor) Squeeze() {
 // removes the limit afterwards.
 func (h *heap) limitLocked() {
 	if time.Now().Before(h.squeezedUntil) {
-		other := readMetric("/memory/classes/total:bytes") - readMetric("/memory/classes/heap/released:bytes") -
-			readMetric("/memory/classes/heap/free:bytes") - readMetric("/memory/classes/heap/objects:bytes")
 		h.limited = true
-		debug.SetMemoryLimit(h.memoryLimit(int64(readMetric("/gc/heap/live:bytes")), int64(other)))
+		debug.SetMemoryLimit(h.memoryLimit(int64(readMetric("/gc/heap/live:bytes")), int64(otherMemory())))
 	} else if h.limited {
 		h.limited = false
 		debug.SetMemoryLimit(math.MaxInt64)
@@ -44,7 +42,7 @@ func (h *heap) limitLocked() {
 
 // memoryLimit returns the soft memory limit for a live heap of the given size. The limit is always
 // well above the memory in use, so that the collector does not thrash. The second argument is the
-// runtime's memory outside heap objects, such as stacks.
+// result of otherMemory.
 func (h *heap) memoryLimit(live, other int64) int64 {
 	const leastHeadroom = 32 << 20
 	// A fleet's streams squeeze a member for good. While there is memory to spare, that must not
@@ -56,3 +54,13 @@ func (h *heap) memoryLimit(live, other int64) int64 {
 	tracing = min(tracing, (h.memory-other-live)*2/3)
 	return max(squeezedMemory, other+live+max(leastHeadroom, live/6, tracing))
 }
+
+// otherMemory returns the runtime's memory outside heap objects, such as stacks.
+func otherMemory() uint64 {
+	return readMetric("/memory/classes/total:bytes") - readMetric("/memory/classes/heap/released:bytes") -
+		readMetric("/memory/classes/heap/free:bytes") - readMetric("/memory/classes/heap/objects:bytes")
+}
+
+// fits reports whether the process has the memory for a heap with the given goal, which a collection
+// may exceed by a tenth.
+func (h *heap) fits(goal uint64) bool { return int64(goal+goal/10+otherMemory()) <= h.memory }

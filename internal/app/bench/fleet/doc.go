@@ -14,7 +14,8 @@
 //
 // All further hosts are wire hosts, which speak the protocol directly. They cost so little that one
 // core can run 10,000. They imitate an agent's requests and its choice of a member. They lack the
-// reads with which an agent probes a silent member, so study outages with light clients too.
+// reads with which an agent probes a silent member, and they stay with a slow member until its next
+// failure if no other has connected in time. Study outages with light clients too.
 //
 // Generators run at a lower priority than the real processes, so busy members can starve them. With
 // --server-cores, the servers and the hosts have separate cores instead. Use that to measure storms.
@@ -25,7 +26,8 @@
 //   - costs compares the members' CPU time for light clients, for wire hosts, and in release 0.4.0.
 //   - fleet grows one fleet through the given sizes. At each, it measures changes, compares the idle
 //     members with a bare TLS server, and kills the leader. Finally it freezes all members, changes a
-//     role, restarts all agents and loses a fifth of the hosts.
+//     role, restarts all agents and loses a fifth of the hosts. The bare server runs before each
+//     growth, beside the hosts of the previous size.
 //   - passwords counts the password hashes and lost leases of hosts that log in with passwords.
 //   - consul runs the same workload on Consul and Muster, with real agents only.
 //

@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/internal/protocol/presence"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
+	"github.com/musterhq/muster/sdk/cache"
 )
 
 // callTimeout is how long an agent waits for a write or a renewal.
@@ -117,11 +118,13 @@ func (h *wireHost) apply(c change) error {
 func (h *wireHost) require(context.Context) error        { return h.view.require() }
 func (h *wireHost) matches(want map[service]digest) bool { return h.view.matches(want) }
 
-// wireStreams are a host's lasting streams. They share a connection, and end together.
+// wireStreams are a host's lasting streams. They share a connection, and end together, except that a
+// member may refuse the presence stream alone.
 type wireStreams struct {
 	conn    *wireConn
 	ids     []uint32
-	present int64 // the lease whose presence stream is open
+	began   time.Time
+	present atomic.Int64 // the lease whose presence stream is open, or 0
 	ended   chan struct{}
 	once    sync.Once
 }
@@ -135,17 +138,20 @@ func (h *wireHost) run(ctx context.Context) {
 	defer ring.close()
 	var home *wireStreams
 	backoff, timer := retry.Jittered(100*time.Millisecond, 3*time.Second), time.NewTimer(0)
+	reopening, reopenAt := retry.Jittered(cache.DefaultMinBackoff, cache.DefaultMaxBackoff), time.Now()
 	for ctx.Err() == nil {
 		if home != nil && chanutil.IsClosed(home.ended) {
 			for _, id := range home.ids {
 				home.conn.cancel(id)
 			}
-			ring.demote(home.conn)
-			home = nil
+			if ring.demote(home.conn); time.Since(home.began) > cache.DefaultMaxBackoff {
+				reopening.Reset()
+			}
+			home, reopenAt = nil, time.Now().Add(reopening.Next())
 		}
 		c, err := ring.pick(ctx)
-		if err == nil && home == nil {
-			home = &wireStreams{conn: c, ended: make(chan struct{})}
+		if err == nil && home == nil && !time.Now().Before(reopenAt) {
+			home = &wireStreams{conn: c, began: time.Now(), ended: make(chan struct{})}
 			home.ids = []uint32{h.view.follow(c, home.end), h.watchRecords(c, home.end)}
 			c.monitor(home.ended)
 			h.moved.Store(ring.hasMoved())
@@ -162,12 +168,17 @@ func (h *wireHost) run(ctx context.Context) {
 		}
 		h.registered.Store(true)
 		backoff.Reset()
+		var ended chan struct{}
+		if home != nil {
+			ended = home.ended
+		} else if reopenAt.Before(next) {
+			next = reopenAt
+		}
 		timer.Reset(time.Until(next))
 		select {
 		case <-timer.C:
 		case <-h.wake:
-		case <-home.ended:
-			backoff.Wait(ctx)
+		case <-ended:
 		case <-ctx.Done():
 		}
 	}
@@ -175,10 +186,12 @@ func (h *wireHost) run(ctx context.Context) {
 
 // hold adds the presence stream of the host's lease to s, unless that has been done.
 func (h *wireHost) hold(s *wireStreams) {
-	if s != nil && s.present != h.lease && !h.spec.Released {
-		s.present = h.lease
+	if s != nil && !h.spec.Released && s.present.Swap(h.lease) != h.lease {
 		hello := presence.Hello{Lease: h.lease, Port: presence.PortOf(s.conn.conn.LocalAddr())}
-		s.ids = append(s.ids, s.conn.open(musterpb.Presence_Hold_FullMethodName, nil, hello.Message(), false, &wireStream{receive: func([]byte) error { return nil }, end: s.end}))
+		s.ids = append(s.ids, s.conn.open(musterpb.Presence_Hold_FullMethodName, nil, hello.Message(), false, &wireStream{
+			receive: func([]byte) error { return nil },
+			end:     func(error) { s.present.CompareAndSwap(hello.Lease, 0) },
+		}))
 	}
 }
 

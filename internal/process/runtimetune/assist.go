@@ -36,7 +36,7 @@ func (h *heap) spareGoroutines() {
 }
 
 // hasRoom reports whether the heap can afford credit. Credit that is earned near the goal would let
-// the heap grow without a bound. Earlier credit runs out a tenth beyond the goal at the latest,
+// the heap grow without a bound. Earlier credit usually runs out within a tenth beyond the goal,
 // because the price of an allocation rises towards that point.
 func (h *heap) hasRoom(live, objects, goal uint64) bool {
 	return objects < (7*goal+live)/8 && h.fits(goal)

@@ -22,10 +22,10 @@
 // multiple of the live heap. A multiple would cause a collection every few milliseconds with a
 // small heap, and gigabytes of garbage with a large one. A collection need not trace the store, but
 // it does trace the registry and the connections. The headroom is therefore at least three quarters
-// of the objects that contain pointers. If those exceed 128 MiB, the headroom is twice their size,
-// and the members take turns to collect when about half of it is used. Requests are then spared the
-// work of the collection. While a fleet reconnects, the headroom doubles, and no collection begins
-// early.
+// of the objects that contain pointers. If those exceed 128 MiB, the headroom is twice their size, or
+// two thirds of the unused memory if that is less. The members then take turns to collect early, and
+// requests are spared the work. While a fleet reconnects, and if memory allows, the headroom doubles
+// and no collection begins early.
 //
 // A member of a fleet mostly waits for memory, because each packet touches the objects of another
 // connection. Once the objects with pointers exceed 32 MiB, the heap is therefore moved to huge pages.

@@ -62,7 +62,7 @@ func (h *heap) collect(pauses uint64, spare bool) {
 	runtime.GC()
 }
 
-// hasBegunLocked reports whether a collection has begun since afterCollection last ran.
+// hasBegunLocked reports whether a collection has begun since noteCollection last ran.
 func (h *heap) hasBegunLocked() bool { return readPauses() != h.pauses }
 
 // readPauses returns how often the collector has stopped the world, as it does to begin a collection.

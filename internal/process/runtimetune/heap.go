@@ -71,13 +71,17 @@ func newHeap(memory int64) *heap {
 // afterCollection adjusts GOGC and arranges to run again after the next collection. It does so by
 // registering itself as the cleanup of an unreachable object.
 func (h *heap) afterCollection() {
+	h.noteCollection()
+	runtime.AddCleanup(new([16]byte), (*heap).afterCollection, h)
+}
+
+func (h *heap) noteCollection() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.scanned, h.widened = readMetric("/gc/scan/heap:bytes"), false
 	h.pauses, h.collected = readPauses(), readMetric("/gc/heap/allocs:bytes")
 	h.adjustLocked()
 	h.limitLocked()
-	runtime.AddCleanup(new([16]byte), (*heap).afterCollection, h)
 }
 
 func (h *heap) setLight(light bool) {
@@ -97,6 +101,7 @@ func (h *heap) returnGarbage() {
 		go func() {
 			runtime.GC() // a sync.Pool keeps its buffers through one collection
 			debug.FreeOSMemory()
+			h.noteCollection() // a cleanup may miss the second of two collections in a row
 		}()
 	}
 }
@@ -127,11 +132,22 @@ func (h *heap) scannedBytes() uint64 {
 }
 
 func (h *heap) adjustLocked() {
-	h.percent = gcPercent(readMetric("/gc/heap/live:bytes"), h.scanned, h.light)
+	live := readMetric("/gc/heap/live:bytes")
+	h.percent = gcPercent(live, h.scanned, h.light)
 	if h.widened {
 		h.percent *= crowdFactor
 	}
+	if h.scanned >= largeScan {
+		h.percent = min(h.percent, h.affordablePercent(live, readMetric("/gc/scan/stack:bytes"), otherMemory()))
+	}
 	debug.SetGCPercent(h.percent)
+}
+
+// affordablePercent returns the highest GOGC value whose headroom fits in memory, or one that keeps
+// the collector from thrashing. The runtime applies GOGC to the live heap and the scanned stacks.
+func (h *heap) affordablePercent(live, stacks, other uint64) int {
+	headroom := max(int64(live)/6, h.spareMemory(int64(live), int64(other)))
+	return int(min(100*float64(headroom)/float64(live+stacks), farGoal))
 }
 
 // gcPercent returns the GOGC value that lets the heap grow by the mode's headroom.

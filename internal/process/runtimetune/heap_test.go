@@ -25,6 +25,16 @@ func TestHeadroomGrowsOnlyWithWhatIsTraced(t *testing.T) {
 	}
 }
 
+func TestALargeHeapsHeadroomFitsInMemory(t *testing.T) {
+	const live, stacks, other = 600, 200, 300 // MiB
+	for memory, want := range map[int64]int{2100: 800, 1500: 400, 900: live / 6} {
+		percent := (&heap{memory: memory << 20}).affordablePercent(live<<20, stacks<<20, other<<20)
+		if got := (live + stacks) * percent / 100; got > want || got < want*9/10 {
+			t.Errorf("with %d MiB, the headroom is %d MiB; want %d", memory, got, want)
+		}
+	}
+}
+
 func TestOnlyALargeHeapIsCollectedEarly(t *testing.T) {
 	for _, c := range []struct {
 		live, scanned, memory, due uint64 // in MiB

@@ -51,9 +51,12 @@ func (h *heap) memoryLimit(live, other int64) int64 {
 	if h.widened {
 		tracing *= crowdFactor
 	}
-	tracing = min(tracing, (h.memory-other-live)*2/3)
+	tracing = min(tracing, h.spareMemory(live, other))
 	return max(squeezedMemory, other+live+max(leastHeadroom, live/6, tracing))
 }
+
+// spareMemory returns the memory that garbage may take.
+func (h *heap) spareMemory(live, other int64) int64 { return (h.memory - other - live) / 3 * 2 }
 
 // otherMemory returns the runtime's memory outside heap objects, such as stacks.
 func otherMemory() uint64 {

@@ -144,6 +144,7 @@ func (h *wireHost) run(ctx context.Context) {
 			for _, id := range home.ids {
 				home.conn.cancel(id)
 			}
+			h.view.noteEnd()
 			if ring.demote(home.conn); time.Since(home.began) > cache.DefaultMaxBackoff {
 				reopening.Reset()
 			}

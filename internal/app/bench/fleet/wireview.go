@@ -89,6 +89,14 @@ func (v *wireView) follow(c *wireConn, ended func(error)) (id uint32) {
 	return v.stream
 }
 
+// noteEnd records that the host has no stream.
+func (v *wireView) noteEnd() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.watchdog.Stop()
+	v.confirmed = time.Time{}
+}
+
 func (v *wireView) noteSilence() {
 	v.mu.Lock()
 	defer v.mu.Unlock()

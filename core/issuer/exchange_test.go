@@ -229,8 +229,8 @@ func TestReportsCannotFloodTheLogOrClaimTheFuture(t *testing.T) {
 	}
 }
 
+// This test is not parallel, because its clients would delay the members of other tests by seconds.
 func TestAThousandHostsEnrollAtOnceBesideOtherWrites(t *testing.T) {
-	t.Parallel()
 	hosts := 1000
 	if testing.Short() {
 		hosts = 100

@@ -46,6 +46,8 @@ type portMux struct {
 	ticker     *idleticker.Ticker
 	slots      chan struct{}   // semaphore with one slot per connection
 	handshakes *fairshare.Gate // keyed by host; see handshakeTurns
+	reads      readQueue
+	smallReads readQueue
 	crowd      crowdClock
 	rejections logbudget.Budget
 	grpc, http *connQueue
@@ -171,6 +173,7 @@ func (m *portMux) route(c *clientConn, protos protocols) {
 	} else {
 		access.LimitUnsent(c.Conn)
 	}
+	c.admitted = time.Now()
 	if !to.put(conn) {
 		conn.Close()
 	}

@@ -1,10 +1,13 @@
 package server
 
 import (
+	"errors"
 	"io"
 	"net"
 	"net/netip"
+	"os"
 	"sync"
+	"time"
 
 	"github.com/musterhq/muster/core/pki"
 )
@@ -18,13 +21,21 @@ type clientConn struct {
 	closed sync.Once
 	// leaveTurn is set only during the TLS handshake, when a single goroutine uses the connection.
 	leaveTurn func()
+	// admitted is when awaitAdmission last returned. It is zero until a server owns the connection.
+	admitted time.Time
 }
 
 func (c *clientConn) Read(b []byte) (int, error) {
+	if len(c.seen) == 0 {
+		c.endTurn()
+	}
 	n, err := c.sniffed.Read(b)
 	if n > 0 {
 		c.mux.ticker.Stir()
 		c.mux.received.Add(float64(n))
+	}
+	if !c.admitted.IsZero() && !errors.Is(err, os.ErrDeadlineExceeded) {
+		c.awaitAdmission(n)
 	}
 	return n, err
 }

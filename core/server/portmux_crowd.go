@@ -12,7 +12,7 @@ const (
 	crowdLinger = 5 * time.Second
 	// Crowds count for maxCrowdTime, and half of the time without one is given back. Otherwise hosts
 	// that keep failing to connect could stop all leases from expiring.
-	maxCrowdTime = 2 * time.Minute
+	maxCrowdTime = 5 * time.Minute
 )
 
 // A crowdClock measures how long there have been crowds.

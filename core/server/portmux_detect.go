@@ -2,7 +2,9 @@ package server
 
 import (
 	"crypto/tls"
+	"encoding/binary"
 	"errors"
+	"io"
 	"net"
 	"time"
 
@@ -42,7 +44,9 @@ func (m *portMux) detectProtocol(c *clientConn, protos protocols) (conn net.Conn
 	}
 	t, enroller, err := m.tls.handshake(c, m.timeout)
 	if err != nil {
-		pki.Drain(c.Conn)
+		if !clientLeft(err) && !errors.Is(err, errNoTurn) { // the client must receive the alert
+			pki.Drain(c.Conn)
+		}
 		return nil, false, err
 	}
 	if enroller != nil {
@@ -97,6 +101,26 @@ func (c *sniffed) sniff(timeout time.Duration) (isHTTP2 bool, err error) {
 			return false, err
 		}
 	}
+}
+
+// sniffRecord reads the rest of the TLS record whose beginning sniff has read. It leaves a record of
+// impossible size to package tls.
+func (c *sniffed) sniffRecord() error {
+	const header, largest = 5, 16 << 10
+	if err := c.sniffUpTo(header); err != nil {
+		return err
+	}
+	if size := int(binary.BigEndian.Uint16(c.seen[3:])); size <= largest {
+		return c.sniffUpTo(header + size)
+	}
+	return nil
+}
+
+func (c *sniffed) sniffUpTo(size int) error {
+	have := len(c.seen)
+	c.seen = append(c.seen, make([]byte, max(size-have, 0))...)
+	_, err := io.ReadFull(c.Conn, c.seen[have:])
+	return err
 }
 
 func (c *sniffed) Read(b []byte) (int, error) {

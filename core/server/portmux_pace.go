@@ -15,15 +15,9 @@ import (
 // their requests by the work of a new connection. With a single turn, hosts could not share it.
 func handshakeTurns() int { return max(2, runtime.GOMAXPROCS(0)/2) }
 
-const (
-	// maxWait is how long a handshake may wait for its turn. Clients give up after 20 s. Without a
-	// shorter limit, a long queue would serve only those that are about to.
-	maxWait = 15 * time.Second
-	// A request passes through the scheduler's queue some twenty times. While one pass takes longer
-	// than maxLag, a crowd's handshakes wait, but each for maxDeferral at most.
-	maxLag      = 10 * time.Millisecond
-	maxDeferral = time.Second
-)
+// maxWait is how long a handshake may wait for its turn. Clients give up after 20 s. Without a
+// shorter limit, a long queue would serve only those that are about to.
+const maxWait = 15 * time.Second
 
 var (
 	errAbandoned = errors.New("the client left while its handshake was waiting")
@@ -32,8 +26,11 @@ var (
 
 // awaitTurn is called when a ClientHello has arrived. It waits until the member has time to answer.
 // Hosts take turns, so one host's many handshakes do not delay another's. The turn ends at the next
-// write, so a slow client cannot hold it.
+// use of the socket, so a slow client cannot hold it.
 func (c *clientConn) awaitTurn(ctx context.Context) error {
+	if c.leaveTurn != nil {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
 	leave, err := c.mux.handshakes.Enter(ctx, c.host.String())
@@ -42,19 +39,13 @@ func (c *clientConn) awaitTurn(ctx context.Context) error {
 	} else if err != nil {
 		return errAbandoned
 	}
-	c.leaveTurn = leave
-	for began := time.Now(); ; {
-		// A turn never blocks. Without yielding, each handshake would end its turn before the next one
-		// asked for it, and all of them would wait in the scheduler's queue ahead of other work.
-		yielded := time.Now()
-		runtime.Gosched()
-		if socket.PeerClosed(c.Conn) {
-			return errAbandoned
-		}
-		if time.Since(yielded) < maxLag || time.Since(began) > maxDeferral || !c.mux.hasCrowd() {
-			break
-		}
+	if c.leaveTurn = leave; socket.PeerClosed(c.Conn) {
+		return errAbandoned
 	}
+	// A turn never blocks. Without yielding, each handshake would end its turn before the next one
+	// asked for it, and all of them would wait in the scheduler's queue ahead of other work.
+	runtime.Gosched()
+	c.mux.reads.wait(minReads)
 	// The wait is not the client's fault. The new deadline is generous, because closing the
 	// connection now would waste the member's work.
 	return c.SetDeadline(time.Now().Add(2 * c.mux.timeout))

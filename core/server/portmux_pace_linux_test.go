@@ -2,8 +2,10 @@ package server
 
 import (
 	"crypto/tls"
+	"encoding/binary"
 	"io"
 	"net"
+	"slices"
 	"testing"
 	"time"
 )
@@ -29,7 +31,7 @@ func TestHandshakesTakeTurns(t *testing.T) {
 	cfg.ListenClientURLs, cfg.TLS = []string{"https://127.0.0.1:0"}, certificates(t)
 	s, hello := openReady(t, cfg), clientHello(t)
 	const busy, other = "127.0.0.1", "127.0.0.2"
-	greet := func(host string) *net.TCPConn {
+	send := func(host string, first []byte) *net.TCPConn {
 		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(host)}}
 		c, err := d.DialContext(t.Context(), "tcp", s.listeners.client[0].Addr().String())
 		if err != nil {
@@ -39,21 +41,32 @@ func TestHandshakesTakeTurns(t *testing.T) {
 		if err := c.SetDeadline(time.Now().Add(time.Minute)); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := c.Write(hello); err != nil {
+		if _, err := c.Write(first); err != nil {
 			t.Fatal(err)
 		}
 		return c.(*net.TCPConn)
 	}
+	greet := func(host string) *net.TCPConn { return send(host, hello) }
 	answered := func(c net.Conn) bool {
 		var first [1]byte
 		_, err := io.ReadFull(c, first[:])
 		return err == nil && first[0] == tlsRecord
 	}
 
+	// A ClientHello may span several records.
+	record := func(b []byte) []byte {
+		return slices.Concat(hello[:3], binary.BigEndian.AppendUint16(nil, uint16(len(b))), b)
+	}
+	head, tail := record(hello[5:50]), record(hello[50:])
 	for i := range 2 * handshakeTurns() {
+		send(busy, hello[:50])
+		send(busy, head)
 		if !answered(greet(busy)) {
-			t.Fatalf("no answer while %d clients stall in their handshakes", i)
+			t.Fatalf("no answer while %d clients stall in their handshakes", 3*i+2)
 		}
+	}
+	if !answered(send(busy, slices.Concat(head, tail))) {
+		t.Error("no answer to a ClientHello in two records")
 	}
 
 	var leave func()

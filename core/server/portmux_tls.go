@@ -35,10 +35,17 @@ type enrollServer interface {
 // server that must receive the connection. Such a client's certificate has not been verified.
 func (m *muxTLS) handshake(c *clientConn, timeout time.Duration) (t *tls.Conn, enroller enrollServer, err error) {
 	defer c.endTurn()
+	if err := c.SetDeadline(time.Now().Add(timeout)); err != nil {
+		return nil, nil, err
+	}
+	// Most of a crowd's handshakes are abandoned, so even the parsing waits for the turn.
+	if err = c.sniffRecord(); err == nil {
+		err = c.awaitTurn(m.ctx)
+	}
 	t = tls.Server(c, &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (_ *tls.Config, err error) {
-			if err := c.awaitTurn(m.ctx); err != nil {
+			if err := c.awaitTurn(m.ctx); err != nil { // a ClientHello of several records has lost its turn
 				return nil, err
 			}
 			if slices.Contains(hello.SupportedProtos, enroll.Protocol) {
@@ -52,10 +59,10 @@ func (m *muxTLS) handshake(c *clientConn, timeout time.Duration) (t *tls.Conn, e
 			return enroller.TLSConfig(), nil
 		},
 	})
-	if err := t.SetDeadline(time.Now().Add(timeout)); err != nil {
-		return nil, nil, err
+	if err == nil {
+		err = t.Handshake()
 	}
-	if err := t.Handshake(); clientLeft(err) {
+	if clientLeft(err) {
 		return nil, nil, err
 	} else if err != nil {
 		return nil, nil, handshakeError{pki.Explain(err)}
@@ -66,7 +73,7 @@ func (m *muxTLS) handshake(c *clientConn, timeout time.Duration) (t *tls.Conn, e
 // clientLeft reports whether a handshake failed because the client closed the connection without an
 // alert. The SDK does that when another member has answered first.
 func clientLeft(err error) bool {
-	return errors.Is(err, errAbandoned) || errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	return errors.Is(err, errAbandoned) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
 // ordinary returns the configuration for a gRPC or HTTP client. A client that offers only

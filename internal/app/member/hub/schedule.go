@@ -24,7 +24,7 @@ const (
 	// a follower waits about crowdWait. It would leave the member if its heartbeat came too late.
 	crowdSize = 64
 	batchSize = 32
-	crowdWait = time.Second
+	crowdWait = 2 * time.Second
 
 	// authInterval is the least time between two announcements of the authorization epoch, so that
 	// a series of changes to users and roles does not wake every follower each time.

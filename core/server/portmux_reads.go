@@ -1,0 +1,86 @@
+package server
+
+import (
+	"runtime"
+	"runtime/metrics"
+	"sync"
+	"time"
+)
+
+// The scheduler serves all runnable goroutines in turn. If thousands of connections have input, each
+// step of raft and of every request waits for all of them, so nothing finishes in time and the clients'
+// retries keep the member overloaded. Input therefore waits until the scheduler's queue is short.
+const (
+	// maxRunnable is the length of that queue, per processor, above which input waits.
+	maxRunnable = 16
+	// However long the queue is, each pass through it admits this many reads of each size.
+	minSmallReads, minReads = 32, 8
+	// admissionTime is for how long an admitted connection may read, so that it can catch up.
+	admissionTime = 10 * time.Millisecond
+	// smallRead is the size of a TLS record with a renewal or an acknowledgement. Such reads have
+	// their own queue, so that connected hosts do not wait behind those that are setting up streams.
+	smallRead = 64
+)
+
+// A readQueue admits reads in order, as fast as the member can handle them.
+type readQueue struct {
+	mu      sync.Mutex
+	credit  int             // reads that may pass before the scheduler's queue is measured again
+	waiting []chan struct{} // a goroutine runs drain while this is not empty
+}
+
+// awaitAdmission is called when n bytes or an error have been read. It waits until the member has time
+// to handle them.
+func (c *clientConn) awaitAdmission(n int) {
+	if time.Since(c.admitted) < admissionTime {
+		return
+	}
+	if n > 0 && n <= smallRead {
+		c.mux.smallReads.wait(minSmallReads)
+	} else {
+		c.mux.reads.wait(minReads)
+	}
+	c.admitted = time.Now()
+}
+
+// wait returns when the caller is admitted. All callers must pass the same minimum batch size.
+func (q *readQueue) wait(least int) {
+	q.mu.Lock()
+	if q.credit == 0 && len(q.waiting) == 0 {
+		q.credit = spareRunnable()
+	}
+	if q.credit > 0 {
+		q.credit--
+		q.mu.Unlock()
+		return
+	}
+	admitted := make(chan struct{})
+	if q.waiting = append(q.waiting, admitted); len(q.waiting) == 1 {
+		go q.drain(least)
+	}
+	q.mu.Unlock()
+	<-admitted
+}
+
+// drain admits a batch after each pass through the scheduler's queue, until no read is waiting.
+func (q *readQueue) drain(least int) {
+	for more := true; more; {
+		runtime.Gosched()
+		n := max(spareRunnable(), least)
+		q.mu.Lock()
+		batch := q.waiting[:min(n, len(q.waiting))]
+		q.waiting = q.waiting[len(batch):]
+		more = len(q.waiting) > 0
+		q.mu.Unlock()
+		for _, admitted := range batch {
+			close(admitted)
+		}
+	}
+}
+
+// spareRunnable returns how many more goroutines fit into the scheduler's queue.
+func spareRunnable() int {
+	sample := []metrics.Sample{{Name: "/sched/goroutines/runnable:goroutines"}}
+	metrics.Read(sample)
+	return max(maxRunnable*runtime.GOMAXPROCS(0)-int(sample[0].Value.Uint64()), 0)
+}

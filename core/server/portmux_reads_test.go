@@ -1,0 +1,77 @@
+package server
+
+import (
+	"io"
+	"log/slog"
+	"net"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+// routedConn returns the server's end of a gRPC connection, on which the client is sending a request.
+func routedConn(t *testing.T, m *portMux, request string) net.Conn {
+	t.Helper()
+	client, server := net.Pipe()
+	if err := m.acquireSlot(hostOf(server)); err != nil {
+		t.Fatal(err)
+	}
+	go m.route(&clientConn{sniffed: sniffed{Conn: server}, mux: m, host: hostOf(server)}, protocols{plain: true})
+	go io.WriteString(client, preface+request)
+	conn, err := m.grpc.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	if _, err := io.ReadFull(conn, make([]byte, len(preface))); err != nil {
+		t.Fatal(err)
+	}
+	return conn
+}
+
+func TestAFloodOfRequestsWaitsAndRenewalsPassIt(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	synctest.Test(t, func(t *testing.T) {
+		const flood, steps = 2000, 4
+		counter := prometheus.NewCounter(prometheus.CounterOpts{Name: "x"})
+		m := newPortMux(slog.New(slog.DiscardHandler), 4*flood, nil, counter, counter)
+		defer m.close()
+		var conns []net.Conn
+		for range flood {
+			conns = append(conns, routedConn(t, m, strings.Repeat("x", 2*smallRead)))
+		}
+		renewal := routedConn(t, m, "renew")
+		<-time.After(admissionTime)
+
+		var begun, ended, most, beforeRenewal atomic.Int64
+		var served sync.WaitGroup
+		for _, c := range append(conns, renewal) {
+			served.Go(func() {
+				if _, err := c.Read(make([]byte, 1024)); err != nil {
+					t.Error(err)
+				}
+				if c == renewal {
+					beforeRenewal.Store(begun.Load())
+				}
+				most.Store(max(most.Load(), begun.Add(1)-ended.Load()))
+				for range steps {
+					runtime.Gosched()
+				}
+				ended.Add(1)
+			})
+		}
+		served.Wait()
+		if most.Load() > flood/10 {
+			t.Errorf("%d of %d requests were in progress at once", most.Load(), flood)
+		}
+		if beforeRenewal.Load() > flood/4 {
+			t.Errorf("the renewal waited for %d of %d requests", beforeRenewal.Load(), flood)
+		}
+	})
+}

@@ -22,7 +22,7 @@
 // multiple of the live heap. A multiple would cause a collection every few milliseconds with a
 // small heap, and gigabytes of garbage with a large one. A collection need not trace the store, but
 // it does trace the registry and the connections. The headroom is therefore at least three quarters
-// of the objects that contain pointers. If those exceed 128 MiB, the headroom is twice their size, or
+// of the objects that contain pointers. If those exceed 64 MiB, the headroom is twice their size, or
 // two thirds of the unused memory if that is less. The members then take turns to collect early, and
 // requests are spared the work. While a fleet reconnects, and if memory allows, the headroom doubles
 // and no collection begins early.

@@ -46,10 +46,11 @@ type quietPeriod time.Duration
 
 // reached extends the quiet period by elapsed. It resets the period to zero instead if the CPU
 // usage was above the share argument, a fraction of one core. It returns true only in the call in
-// which the period reaches calmTime.
+// which the period reaches calmTime. A long tick counts only in part, because the process may have
+// been suspended.
 func (l *quietPeriod) reached(share float64, elapsed, cpu time.Duration) bool {
 	before := *l
-	if *l += quietPeriod(elapsed); float64(cpu) > share*float64(elapsed) {
+	if *l += quietPeriod(min(elapsed, calmTime/4)); float64(cpu) > share*float64(elapsed) {
 		*l = 0
 	}
 	return before < quietPeriod(calmTime) && *l >= quietPeriod(calmTime)
@@ -124,9 +125,11 @@ func (g *Governor) Tick(crowded bool) {
 	if first || !known || !g.started.Load() {
 		return
 	}
-	var runnable, allocated uint64
+	runnable, allocated := readMetric("/sched/goroutines/runnable:goroutines"), uint64(0)
 	if float64(used) > idleShare*float64(elapsed) {
-		runnable, allocated = readMetric("/sched/goroutines/runnable:goroutines"), readMetric("/gc/heap/allocs:bytes")
+		allocated = readMetric("/gc/heap/allocs:bytes")
+	} else if runnable >= busyQueue { // the process is starved, not idle
+		g.idle, g.still = 0, 0
 	}
 	before := min(cmp.Or(g.allocated, allocated), allocated)
 	g.allocated = allocated

@@ -34,6 +34,13 @@ func TestQuietPeriodIsReportedOnce(t *testing.T) {
 	}
 }
 
+func TestASuspensionIsNoQuietPeriod(t *testing.T) {
+	var still quietPeriod
+	if still.reached(stillShare, time.Minute, 0) {
+		t.Error("a process that has just resumed would collect its garbage")
+	}
+}
+
 func TestTheRuntimeFollowsTheLoad(t *testing.T) {
 	t.Setenv("GOMAXPROCS", "")
 	t.Setenv("GOGC", "")

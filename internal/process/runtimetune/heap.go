@@ -16,8 +16,8 @@ const (
 	// milliseconds, because the store has no pointers to trace. A headroom of 96 MiB was no faster.
 	busyHeadroom  = 64 << 20
 	lightHeadroom = 16 << 20
-	// largeScan is the size of the objects with pointers from which a collection takes about a second.
-	largeScan = 128 << 20
+	// largeScan is the size of the objects with pointers from which a collection takes half a second.
+	largeScan = 64 << 20
 	// crowdFactor gives a large heap room for the reconnections of a failed member's hosts.
 	crowdFactor = 2
 	// hugeScan is the size of those objects from which the heap gets huge pages.

@@ -72,7 +72,7 @@ type Config struct {
 	Vouch func(conn net.Conn, urls []string) error
 	// Outdated, if not nil, says when to replace a connection to a peer; see transport.Config.
 	Outdated func() <-chan struct{}
-	// Crowded, if not nil, reports whether many clients are waiting to connect. They cannot renew
+	// Crowded, if not nil, reports whether many clients are waiting for the member. They cannot renew
 	// their leases meanwhile, so none expires. It must not block.
 	Crowded func() bool
 

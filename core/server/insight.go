@@ -87,7 +87,7 @@ func (in *Insight) Place() (place, of int) {
 	return max(0, slices.IndexFunc(members, func(m membership.Member) bool { return m.ID == id })), len(members)
 }
 
-// Crowded reports whether many hosts are waiting to connect to the member.
+// Crowded reports whether many hosts are waiting for the member.
 func (in *Insight) Crowded() bool { return in.server.mux.isCrowded() }
 
 // Permit returns the permissions that the caller in ctx has in view v. A range request is checked

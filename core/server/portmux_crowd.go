@@ -8,6 +8,8 @@ import (
 const (
 	// crowd is the number of hosts with waiting handshakes that makes a crowd.
 	crowd = 64
+	// crowdDelay is the wait of clients' input that also makes one, because that input may be renewals.
+	crowdDelay = time.Second
 	// crowdLinger is how long a crowd lasts after its queue. Refused hosts try again within that time.
 	crowdLinger = 5 * time.Second
 	// Crowds count for maxCrowdTime, and half of the time without one is given back. Otherwise hosts
@@ -23,9 +25,11 @@ type crowdClock struct {
 	counts     bool // the last result of isCrowded
 }
 
-func (m *portMux) hasCrowd() bool { return m.handshakes.Waiting() >= crowd }
+func (m *portMux) hasCrowd() bool {
+	return m.handshakes.Waiting() >= crowd || max(m.reads.delay(), m.smallReads.delay()) >= crowdDelay
+}
 
-// isCrowded reports whether a fleet is reconnecting, so that a host's silence proves nothing. The
+// isCrowded reports whether hosts are waiting for the member, so that a host's silence proves nothing. The
 // other members are then likely to have a crowd too. It must be called several times a second.
 func (m *portMux) isCrowded() bool {
 	_, counts := m.observeCrowd()
@@ -51,11 +55,11 @@ func (m *portMux) observeCrowd() (present, counts bool) {
 	switch {
 	case counts == c.counts:
 	case counts:
-		m.log.Warn("many hosts are waiting to connect; silent hosts keep their traffic meanwhile, and no lease expires if this member leads", "hosts", m.handshakes.Waiting())
+		m.log.Warn("many hosts are waiting for this member; silent hosts keep their traffic meanwhile, and no lease expires if this member leads", "connecting", m.handshakes.Waiting())
 	case present:
-		m.log.Warn("hosts have been waiting to connect for too long; leases expire again: give the members more CPU time, or find the clients that keep reconnecting")
+		m.log.Warn("hosts have been waiting for too long; leases expire again: give the members more CPU time, or find the clients that keep reconnecting")
 	default:
-		m.log.Info("hosts no longer wait to connect")
+		m.log.Info("hosts no longer wait for this member")
 	}
 	c.counts = counts
 	return present, counts

@@ -45,7 +45,9 @@ func (c *clientConn) awaitTurn(ctx context.Context) error {
 	// A turn never blocks. Without yielding, each handshake would end its turn before the next one
 	// asked for it, and all of them would wait in the scheduler's queue ahead of other work.
 	runtime.Gosched()
-	c.mux.reads.wait(minReads)
+	if c.mux.reads.wait(minReads); socket.PeerClosed(c.Conn) {
+		return errAbandoned
+	}
 	// The wait is not the client's fault. The new deadline is generous, because closing the
 	// connection now would waste the member's work.
 	return c.SetDeadline(time.Now().Add(2 * c.mux.timeout))

@@ -25,8 +25,13 @@ const (
 // A readQueue admits reads in order, as fast as the member can handle them.
 type readQueue struct {
 	mu      sync.Mutex
-	credit  int             // reads that may pass before the scheduler's queue is measured again
-	waiting []chan struct{} // a goroutine runs drain while this is not empty
+	credit  int           // reads that may pass before the scheduler's queue is measured again
+	waiting []waitingRead // a goroutine runs drain while this is not empty
+}
+
+type waitingRead struct {
+	since    time.Time
+	admitted chan struct{}
 }
 
 // awaitAdmission is called when n bytes or an error have been read. It waits until the member has time
@@ -55,7 +60,7 @@ func (q *readQueue) wait(least int) {
 		return
 	}
 	admitted := make(chan struct{})
-	if q.waiting = append(q.waiting, admitted); len(q.waiting) == 1 {
+	if q.waiting = append(q.waiting, waitingRead{time.Now(), admitted}); len(q.waiting) == 1 {
 		go q.drain(least)
 	}
 	q.mu.Unlock()
@@ -72,10 +77,20 @@ func (q *readQueue) drain(least int) {
 		q.waiting = q.waiting[len(batch):]
 		more = len(q.waiting) > 0
 		q.mu.Unlock()
-		for _, admitted := range batch {
-			close(admitted)
+		for _, r := range batch {
+			close(r.admitted)
 		}
 	}
+}
+
+// delay returns how long the first read has been waiting, or 0 if there is none.
+func (q *readQueue) delay() time.Duration {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.waiting) == 0 {
+		return 0
+	}
+	return time.Since(q.waiting[0].since)
 }
 
 // spareRunnable returns how many more goroutines fit into the scheduler's queue.

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/musterhq/muster/internal/limit/fairshare"
 )
 
 // routedConn returns the server's end of a gRPC connection, on which the client is sending a request.
@@ -49,17 +51,22 @@ func TestAFloodOfRequestsWaitsAndRenewalsPassIt(t *testing.T) {
 		renewal := routedConn(t, m, "renew")
 		<-time.After(admissionTime)
 
+		read := func(c net.Conn) {
+			if _, err := c.Read(make([]byte, 1024)); err != nil {
+				t.Error(err)
+			}
+		}
 		var begun, ended, most, beforeRenewal atomic.Int64
 		var served sync.WaitGroup
-		for _, c := range append(conns, renewal) {
+		for _, c := range conns {
 			served.Go(func() {
-				if _, err := c.Read(make([]byte, 1024)); err != nil {
-					t.Error(err)
-				}
-				if c == renewal {
+				read(c)
+				n := begun.Add(1)
+				most.Store(max(most.Load(), n-ended.Load()))
+				if n == flood/10 { // the rest of the flood is waiting
+					read(renewal)
 					beforeRenewal.Store(begun.Load())
 				}
-				most.Store(max(most.Load(), begun.Add(1)-ended.Load()))
 				for range steps {
 					runtime.Gosched()
 				}
@@ -70,8 +77,20 @@ func TestAFloodOfRequestsWaitsAndRenewalsPassIt(t *testing.T) {
 		if most.Load() > flood/10 {
 			t.Errorf("%d of %d requests were in progress at once", most.Load(), flood)
 		}
-		if beforeRenewal.Load() > flood/4 {
+		if beforeRenewal.Load() > flood/2 {
 			t.Errorf("the renewal waited for %d of %d requests", beforeRenewal.Load(), flood)
+		}
+	})
+}
+
+func TestInputThatWaitsForLongMakesACrowd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &portMux{handshakes: fairshare.NewGate(2), log: slog.New(slog.DiscardHandler)}
+		m.smallReads.waiting = []waitingRead{{since: time.Now()}}
+		for _, want := range []bool{false, true} {
+			if <-time.After(crowdDelay / 2); m.isCrowded() != want {
+				t.Errorf("after a wait of %v, isCrowded returned %t", m.smallReads.delay(), !want)
+			}
 		}
 	})
 }

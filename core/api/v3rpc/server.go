@@ -79,7 +79,7 @@ type Config struct {
 	// ElectionTimeout is the cluster's election timeout. It determines how soon after the loss of
 	// the leader the server ends the streams that require one. The default is 1 s.
 	ElectionTimeout time.Duration
-	// Crowded, if not nil, reports whether many clients are waiting to connect.
+	// Crowded, if not nil, reports whether many clients are waiting for the member.
 	Crowded func() bool
 	// WarnAfter is how long a unary call may take before it is logged. The default is 300 ms. A
 	// negative value disables the logging.

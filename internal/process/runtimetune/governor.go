@@ -113,7 +113,7 @@ func (g *Governor) Start() { g.started.Store(true) }
 
 // Tick samples the load and updates the mode. Call it several times a second, from one goroutine.
 // It does not block, so that goroutine may be the raft loop. The argument says whether many clients
-// are waiting to connect.
+// are waiting for the member.
 func (g *Governor) Tick(crowded bool) {
 	cpu, known := processCPU()
 	now := time.Now()
@@ -125,10 +125,10 @@ func (g *Governor) Tick(crowded bool) {
 	if first || !known || !g.started.Load() {
 		return
 	}
-	runnable, allocated := readMetric("/sched/goroutines/runnable:goroutines"), uint64(0)
-	if float64(used) > idleShare*float64(elapsed) {
-		allocated = readMetric("/gc/heap/allocs:bytes")
-	} else if runnable >= busyQueue { // the process is starved, not idle
+	var runnable, allocated uint64
+	if queue := readMetric("/sched/goroutines/runnable:goroutines"); float64(used) > idleShare*float64(elapsed) {
+		runnable, allocated = queue, readMetric("/gc/heap/allocs:bytes")
+	} else if queue >= busyQueue { // the process is starved, not idle
 		g.idle, g.still = 0, 0
 	}
 	before := min(cmp.Or(g.allocated, allocated), allocated)

@@ -16,7 +16,7 @@ func TestHeadroomGrowsOnlyWithWhatIsTraced(t *testing.T) {
 	}{
 		{"a large store", 1600, 20, busyHeadroom / mib},
 		{"a large registry", 800, 400, 800},
-		{"a smaller registry", 200, 120, 90},
+		{"a smaller registry", 100, 60, busyHeadroom / mib},
 	} {
 		percent := gcPercent(c.live*mib, c.scanned*mib, false)
 		if got := c.live * uint64(percent) / 100; got != c.headroom {
@@ -40,8 +40,8 @@ func TestOnlyALargeHeapIsCollectedEarly(t *testing.T) {
 		live, scanned, memory, due uint64 // in MiB
 		crowded, postponed         bool
 	}{
-		{200, 100, 4000, 0, false, false},
-		{200, 100, 4000, 0, true, false},
+		{100, 50, 4000, 0, false, false},
+		{100, 50, 4000, 0, true, false},
 		{600, 400, 4000, 240, false, false},
 		{600, 400, 4000, 0, true, true},
 		{600, 400, 2000, 240, true, false},

@@ -94,7 +94,7 @@ func (v *wireView) noteEnd() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.watchdog.Stop()
-	v.confirmed = time.Time{}
+	v.conn, v.confirmed = nil, time.Time{}
 }
 
 func (v *wireView) noteSilence() {

@@ -8,8 +8,9 @@ import (
 const (
 	// crowd is the number of hosts with waiting handshakes that makes a crowd.
 	crowd = 64
-	// crowdDelay is the wait of clients' input that also makes one, because that input may be renewals.
-	crowdDelay = time.Second
+	// crowdDelay is the wait of clients' input that also makes one, because renewals then time out.
+	// Thousands of busy clients cause shorter waits, and must not keep leases from expiring.
+	crowdDelay = 5 * time.Second
 	// crowdLinger is how long a crowd lasts after its queue. Refused hosts try again within that time.
 	crowdLinger = 5 * time.Second
 	// Crowds count for maxCrowdTime, and half of the time without one is given back. Otherwise hosts

@@ -87,10 +87,11 @@ func TestInputThatWaitsForLongMakesACrowd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &portMux{handshakes: fairshare.NewGate(2), log: slog.New(slog.DiscardHandler)}
 		m.smallReads.waiting = []waitingRead{{since: time.Now()}}
-		for _, want := range []bool{false, true} {
-			if <-time.After(crowdDelay / 2); m.isCrowded() != want {
-				t.Errorf("after a wait of %v, isCrowded returned %t", m.smallReads.delay(), !want)
-			}
+		if <-time.After(3 * time.Second); m.isCrowded() {
+			t.Error("a member that still answers within its clients' timeouts would keep dead clients' leases")
+		}
+		if <-time.After(2 * time.Second); !m.isCrowded() {
+			t.Error("leases would expire while their renewals time out")
 		}
 	})
 }

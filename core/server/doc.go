@@ -11,6 +11,7 @@
 //   - portMux shares the client port between gRPC and HTTP/1, with and without TLS. It tells them
 //     apart by the first bytes of each connection.
 //     A client that asks for enrollment during the TLS handshake reaches only core/issuer.
+//     On a busy member, it makes input and handshakes wait, and reports when clients wait too long.
 //   - [InProcess] lets components mounted by Config.Background call the services without a network.
 //     A call carries the identity of the component, or of the client that the component is serving.
 //

@@ -31,7 +31,7 @@ const (
 	// rollQuestion begins a question to another member, and its answer. The question continues with
 	// lease IDs of 8 bytes each, and the answer with those whose holders the member hears.
 	rollQuestion = "presence/1:"
-	// askLater is the answer of a member to which many hosts are waiting to connect.
+	// askLater is the answer of a member for which many hosts are waiting.
 	askLater = "presence/1?"
 )
 

@@ -47,7 +47,7 @@ type attendee struct {
 // A roll lists a member's attendees. It is safe for concurrent use.
 type roll struct {
 	joined chan struct{} // signalled when the roll stops being empty
-	// crowded reports whether many hosts wait to connect. A missing host may be one of them.
+	// crowded reports whether many hosts wait for the member. A missing host may be one of them.
 	crowded func() bool
 
 	mu        sync.Mutex

@@ -173,7 +173,7 @@ func (m *portMux) route(c *clientConn, protos protocols) {
 	} else {
 		access.LimitUnsent(c.Conn)
 	}
-	c.admitted = time.Now()
+	c.admittedUntil = time.Now().Add(admissionTime)
 	if !to.put(conn) {
 		conn.Close()
 	}

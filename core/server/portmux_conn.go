@@ -21,8 +21,8 @@ type clientConn struct {
 	closed sync.Once
 	// leaveTurn is set only during the TLS handshake, when a single goroutine uses the connection.
 	leaveTurn func()
-	// admitted is when awaitAdmission last returned. It is zero until a server owns the connection.
-	admitted time.Time
+	// admittedUntil is when input must be admitted again. It is zero until a server owns the connection.
+	admittedUntil time.Time
 }
 
 func (c *clientConn) Read(b []byte) (int, error) {
@@ -34,7 +34,7 @@ func (c *clientConn) Read(b []byte) (int, error) {
 		c.mux.ticker.Stir()
 		c.mux.received.Add(float64(n))
 	}
-	if !c.admitted.IsZero() && !errors.Is(err, os.ErrDeadlineExceeded) {
+	if !c.admittedUntil.IsZero() && !errors.Is(err, os.ErrDeadlineExceeded) {
 		c.awaitAdmission(n)
 	}
 	return n, err

@@ -17,6 +17,8 @@ const (
 	minSmallReads, minReads = 32, 8
 	// admissionTime is for how long an admitted connection may read, so that it can catch up.
 	admissionTime = 10 * time.Millisecond
+	// Each byte extends that time, so that a large request, and a renewal behind it, need not wait again.
+	admissionPerByte = time.Microsecond
 	// smallRead is the size of a TLS record with a renewal or an acknowledgement. Such reads have
 	// their own queue, so that connected hosts do not wait behind those that are setting up streams.
 	smallRead = 64
@@ -37,15 +39,15 @@ type waitingRead struct {
 // awaitAdmission is called when n bytes or an error have been read. It waits until the member has time
 // to handle them.
 func (c *clientConn) awaitAdmission(n int) {
-	if time.Since(c.admitted) < admissionTime {
-		return
+	if time.Until(c.admittedUntil) <= 0 {
+		if n > 0 && n <= smallRead {
+			c.mux.smallReads.wait(minSmallReads)
+		} else {
+			c.mux.reads.wait(minReads)
+		}
+		c.admittedUntil = time.Now().Add(admissionTime)
 	}
-	if n > 0 && n <= smallRead {
-		c.mux.smallReads.wait(minSmallReads)
-	} else {
-		c.mux.reads.wait(minReads)
-	}
-	c.admitted = time.Now()
+	c.admittedUntil = c.admittedUntil.Add(time.Duration(n) * admissionPerByte)
 }
 
 // wait returns when the caller is admitted. All callers must pass the same minimum batch size.

@@ -49,7 +49,7 @@ func TestAFloodOfRequestsWaitsAndRenewalsPassIt(t *testing.T) {
 			conns = append(conns, routedConn(t, m, strings.Repeat("x", 2*smallRead)))
 		}
 		renewal := routedConn(t, m, "renew")
-		<-time.After(admissionTime)
+		<-time.After(2 * admissionTime)
 
 		read := func(c net.Conn) {
 			if _, err := c.Read(make([]byte, 1024)); err != nil {
@@ -79,6 +79,31 @@ func TestAFloodOfRequestsWaitsAndRenewalsPassIt(t *testing.T) {
 		}
 		if beforeRenewal.Load() > flood/2 {
 			t.Errorf("the renewal waited for %d of %d requests", beforeRenewal.Load(), flood)
+		}
+	})
+}
+
+func TestALargeRequestWaitsOnlyOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const frame, frames = 16 << 10, 75
+		counter := prometheus.NewCounter(prometheus.CounterOpts{Name: "x"})
+		m := newPortMux(slog.New(slog.DiscardHandler), 100, nil, counter, counter)
+		defer m.close()
+		conn := routedConn(t, m, strings.Repeat("x", frame*frames)+"renew")
+		<-time.After(admissionTime)
+		m.reads.credit, m.smallReads.credit = frames, frames
+		turns := func() int { return 2*frames - m.reads.credit - m.smallReads.credit }
+		for range frames {
+			<-time.After(admissionTime) // a busy member runs other goroutines between two frames
+			if _, err := io.ReadFull(conn, make([]byte, frame)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if _, err := io.ReadFull(conn, make([]byte, len("renew"))); err != nil {
+			t.Fatal(err)
+		}
+		if turns() != 1 {
+			t.Errorf("the request and the renewal behind it took %d turns, want 1", turns())
 		}
 	})
 }

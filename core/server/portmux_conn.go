@@ -18,6 +18,7 @@ type clientConn struct {
 	sniffed
 	mux    *portMux
 	host   netip.Addr
+	user   string // the name in its certificate, if any
 	closed sync.Once
 	// leaveTurn is set only during the TLS handshake, when a single goroutine uses the connection.
 	leaveTurn func()

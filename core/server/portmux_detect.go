@@ -58,6 +58,7 @@ func (m *portMux) detectProtocol(c *clientConn, protos protocols) (conn net.Conn
 	}
 	state := t.ConnectionState()
 	client := m.tls.identify(state)
+	c.user = client.CommonName
 	if conn = inner; m.tls.clients != nil {
 		if conn, err = m.tls.clients.add(inner, c, client, state.VerifiedChains); err != nil {
 			return nil, false, err

@@ -1,8 +1,10 @@
 package server
 
 import (
+	"net/netip"
 	"runtime"
 	"runtime/metrics"
+	"slices"
 	"sync"
 	"time"
 )
@@ -22,16 +24,29 @@ const (
 	// smallRead is the size of a TLS record with a renewal or an acknowledgement. Such reads have
 	// their own queue, so that connected hosts do not wait behind those that are setting up streams.
 	smallRead = 64
+	// maxAhead is the number of reads that may precede a handshake. A new connection needs far fewer to
+	// set up its streams, so handshakes cannot lengthen the queue, and busy clients cannot shut them out.
+	maxAhead = 128
 )
 
-// A readQueue admits reads in order, as fast as the member can handle them.
+// A readQueue admits reads as fast as the member can handle them. Senders take turns, so one sender's
+// many connections do not delay another's.
 type readQueue struct {
 	mu      sync.Mutex
-	credit  int           // reads that may pass before the scheduler's queue is measured again
-	waiting []waitingRead // a goroutine runs drain while this is not empty
+	credit  int                      // reads that may pass before the scheduler's queue is measured again
+	waiting []waitingRead            // each sender's next read; a goroutine runs drain while this is not empty
+	later   map[sender][]waitingRead // the other reads of each sender in waiting
+}
+
+// A sender is the connections of one user on one host, or that host's handshakes.
+type sender struct {
+	host       netip.Addr
+	user       string
+	connecting bool
 }
 
 type waitingRead struct {
+	from     sender
 	since    time.Time
 	admitted chan struct{}
 }
@@ -40,10 +55,11 @@ type waitingRead struct {
 // to handle them.
 func (c *clientConn) awaitAdmission(n int) {
 	if time.Until(c.admittedUntil) <= 0 {
+		from := sender{host: c.host, user: c.user}
 		if n > 0 && n <= smallRead {
-			c.mux.smallReads.wait(minSmallReads)
+			c.mux.smallReads.wait(from, minSmallReads)
 		} else {
-			c.mux.reads.wait(minReads)
+			c.mux.reads.wait(from, minReads)
 		}
 		c.admittedUntil = time.Now().Add(admissionTime)
 	}
@@ -51,7 +67,7 @@ func (c *clientConn) awaitAdmission(n int) {
 }
 
 // wait returns when the caller is admitted. All callers must pass the same minimum batch size.
-func (q *readQueue) wait(least int) {
+func (q *readQueue) wait(from sender, least int) {
 	q.mu.Lock()
 	if q.credit == 0 && len(q.waiting) == 0 {
 		q.credit = spareRunnable()
@@ -61,12 +77,29 @@ func (q *readQueue) wait(least int) {
 		q.mu.Unlock()
 		return
 	}
-	admitted := make(chan struct{})
-	if q.waiting = append(q.waiting, waitingRead{time.Now(), admitted}); len(q.waiting) == 1 {
+	if q.later == nil {
+		q.later = map[sender][]waitingRead{}
+	}
+	if len(q.waiting) == 0 {
 		go q.drain(least)
 	}
+	r := waitingRead{from, time.Now(), make(chan struct{})}
+	if later, ok := q.later[from]; ok {
+		q.later[from] = append(later, r)
+	} else {
+		q.enqueue(r, nil)
+	}
 	q.mu.Unlock()
-	<-admitted
+	<-r.admitted
+}
+
+// enqueue gives a sender its next turn, for the read r. The caller must hold q.mu.
+func (q *readQueue) enqueue(r waitingRead, later []waitingRead) {
+	position := len(q.waiting)
+	if r.from.connecting {
+		position = min(position, maxAhead)
+	}
+	q.waiting, q.later[r.from] = slices.Insert(q.waiting, position, r), later
 }
 
 // drain admits a batch after each pass through the scheduler's queue, until no read is waiting.
@@ -75,13 +108,18 @@ func (q *readQueue) drain(least int) {
 		runtime.Gosched()
 		n := max(spareRunnable(), least)
 		q.mu.Lock()
-		batch := q.waiting[:min(n, len(q.waiting))]
-		q.waiting = q.waiting[len(batch):]
-		more = len(q.waiting) > 0
-		q.mu.Unlock()
-		for _, r := range batch {
+		for ; n > 0 && more; n-- {
+			r := q.waiting[0]
+			q.waiting = q.waiting[1:]
+			if later := q.later[r.from]; len(later) > 0 {
+				q.enqueue(later[0], later[1:])
+			} else {
+				delete(q.later, r.from)
+			}
 			close(r.admitted)
+			more = len(q.waiting) > 0
 		}
+		q.mu.Unlock()
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/netip"
 	"runtime"
 	"strings"
 	"sync"
@@ -119,4 +120,53 @@ func TestInputThatWaitsForLongMakesACrowd(t *testing.T) {
 			t.Error("leases would expire while their renewals time out")
 		}
 	})
+}
+
+func TestAFloodDelaysNeitherOtherClientsNorHandshakes(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	const flood = 4000
+	host := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{127, 1, byte(i >> 8), byte(i)}) }
+	request := func(c *clientConn) error {
+		c.awaitAdmission(2 * smallRead)
+		return nil
+	}
+	handshake := func(c *clientConn) error {
+		defer c.endTurn()
+		return c.awaitTurn(t.Context())
+	}
+	for _, c := range []struct {
+		name  string
+		hosts int // that share the flood
+		host  netip.Addr
+		user  string
+		act   func(*clientConn) error
+	}{
+		{"another host's request", 1, host(1), "", request},
+		{"another user's request", 1, host(0), "light", request},
+		{"a handshake from the flooding host", 1, host(0), "", handshake},
+		{"a handshake beside many hosts", flood, host(flood), "", handshake},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			m := &portMux{handshakes: fairshare.NewGate(2)}
+			conn, _ := net.Pipe()
+			defer conn.Close()
+			var admitted atomic.Int64
+			var served sync.WaitGroup
+			for i := range flood {
+				served.Go(func() {
+					(&clientConn{mux: m, host: host(i % c.hosts)}).awaitAdmission(2 * smallRead)
+					if admitted.Add(1) != flood/10 { // the rest of the flood is waiting
+						return
+					}
+					if err := c.act(&clientConn{sniffed: sniffed{Conn: conn}, mux: m, host: c.host, user: c.user}); err != nil {
+						t.Error(err)
+					}
+					if n := admitted.Load(); n > flood/2 {
+						t.Errorf("it waited for %d of %d requests", n, flood)
+					}
+				})
+			}
+			served.Wait()
+		})
+	}
 }

@@ -13,9 +13,12 @@ import (
 // assumedMemory stands in for the memory of a system that has no /proc.
 const assumedMemory = 4 << 30
 
+// initialLimit is the value of GOMEMLIMIT. The process may change the runtime's limit later.
+var initialLimit = debug.SetMemoryLimit(-1)
+
 // ProcessMemory returns how many bytes this process may use: the smallest of the host's memory, the
 // limits of the process's control groups, and GOMEMLIMIT.
-func ProcessMemory() int64 { return min(systemMemory(os.DirFS("/")), debug.SetMemoryLimit(-1)) }
+func ProcessMemory() int64 { return min(systemMemory(os.DirFS("/")), initialLimit) }
 
 func systemMemory(root fs.FS) int64 {
 	// A missing file sets no limit, and neither does the word "max".

@@ -1,6 +1,7 @@
 package budget
 
 import (
+	"runtime/debug"
 	"testing"
 	"testing/fstest"
 )
@@ -31,5 +32,13 @@ func TestALargeLedgerReportsPressureEarly(t *testing.T) {
 	b := New(3 << 20)
 	if tab := b.NewLedger(8<<30).Open(NewAllowance(0), func() string { return "a" }); !tab.Take(17<<20) || !b.Pressed() {
 		t.Error("17 MiB of streams do not count as pressure")
+	}
+}
+
+func TestProcessMemoryIgnoresALimitThatTheProcessSets(t *testing.T) {
+	want := ProcessMemory()
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(want / 2))
+	if got := ProcessMemory(); got != want {
+		t.Errorf("got %d; want %d", got, want)
 	}
 }

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// squeezedMemory is the lowest memory limit that Squeeze sets for the runtime. A member needs
+	// squeezedMemory is the lowest memory limit that this package sets. A member needs
 	// 256 MiB in addition to its data, and that amount must cover this limit plus the program's
 	// code.
 	squeezedMemory = 192 << 20
@@ -28,12 +28,17 @@ func (g *Governor) Squeeze() {
 	}
 }
 
-// limitLocked sets the runtime's soft memory limit while a call of Squeeze is in effect, and
-// removes the limit afterwards.
+// limitLocked sets the runtime's soft memory limit while a call of Squeeze is in effect or the heap
+// is small, and removes the limit afterwards.
+//
+// A small heap has a high GOGC value, which is lowered only some time after a collection has found
+// the heap larger. Without a limit, a burst could grow the heap to many times its size meanwhile.
 func (h *heap) limitLocked() {
-	if time.Now().Before(h.squeezedUntil) {
+	live, other := int64(readMetric("/gc/heap/live:bytes")), int64(otherMemory())
+	small := h.percent > 100 && other+live+busyHeadroom <= squeezedMemory
+	if h.ownsLimit && (small || time.Now().Before(h.squeezedUntil)) {
 		h.limited = true
-		debug.SetMemoryLimit(h.memoryLimit(int64(readMetric("/gc/heap/live:bytes")), int64(otherMemory())))
+		debug.SetMemoryLimit(h.memoryLimit(live, other))
 	} else if h.limited {
 		h.limited = false
 		debug.SetMemoryLimit(math.MaxInt64)

@@ -2,6 +2,7 @@ package runtimetune
 
 import (
 	"math"
+	"runtime"
 	"runtime/debug"
 	"testing"
 	"time"
@@ -18,6 +19,39 @@ func TestASqueezeLimitsMemoryOnlyWhileItLasts(t *testing.T) {
 	g.heap.limitLocked()
 	if limit := debug.SetMemoryLimit(-1); limit != math.MaxInt64 {
 		t.Errorf("the limit is %d after a squeeze", limit)
+	}
+}
+
+// A busy process may adjust GOGC long after the collection that found a larger heap.
+func TestALateAdjustmentDoesNotMultiplyAGrownHeap(t *testing.T) {
+	if !runsAlone(t) {
+		return
+	}
+	h := &heap{ownsLimit: true}
+	runtime.GC()
+	h.noteCollection()
+	grown := make([]byte, 40<<20)
+	runtime.GC()
+	if goal := readMetric("/gc/heap/goal:bytes"); goal > squeezedMemory {
+		t.Errorf("with 40 MiB in use, the heap may grow to %d MiB", goal>>20)
+	}
+
+	large := make([]byte, squeezedMemory)
+	runtime.GC()
+	h.noteCollection()
+	if limit := debug.SetMemoryLimit(-1); limit != math.MaxInt64 {
+		t.Errorf("a large heap is limited to %d MiB", limit>>20)
+	}
+	runtime.KeepAlive(grown)
+	runtime.KeepAlive(large)
+}
+
+func TestASmallHeapKeepsTheUsersLimit(t *testing.T) {
+	const usersLimit = 5 << 30
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(usersLimit))
+	(&heap{percent: 1600}).limitLocked()
+	if limit := debug.SetMemoryLimit(-1); limit != usersLimit {
+		t.Errorf("the limit is %d; want %d", limit, usersLimit)
 	}
 }
 

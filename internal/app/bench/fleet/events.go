@@ -77,11 +77,6 @@ func (f *fleet) measureOutage(ctx context.Context, what string, length time.Dura
 // killLeader kills the leader. After the measurement it restarts that member, and spreads the wire
 // hosts over all members again.
 func (f *fleet) killLeader(ctx context.Context) error {
-	// Spreading looks like a crash of each host that moves. Its former member checks seven seconds
-	// later whether it has returned, which must not fall into the outage.
-	if err := sleep(ctx, 8*time.Second); err != nil {
-		return err
-	}
 	leader, err := f.members.leader(ctx)
 	if err != nil {
 		return err

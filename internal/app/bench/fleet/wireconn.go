@@ -158,6 +158,11 @@ func (c *wireConn) send(id uint32, request proto.Message) {
 	c.write(func() error { return c.writeMessage(id, request, false) })
 }
 
+// closeSend tells the member that a call has no further request.
+func (c *wireConn) closeSend(id uint32) {
+	c.write(func() error { return c.framer.WriteData(id, true, nil) })
+}
+
 func (c *wireConn) writeMessage(id uint32, m proto.Message, last bool) error {
 	b, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, 5), m)
 	binary.BigEndian.PutUint32(b[1:], uint32(len(b)-5))

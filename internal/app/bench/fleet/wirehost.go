@@ -125,6 +125,7 @@ type wireStreams struct {
 	ids     []uint32
 	began   time.Time
 	present atomic.Int64 // the lease whose presence stream is open, or 0
+	goodbye func()       // ends the presence stream as an agent that stops does; nil without one
 	ended   chan struct{}
 	once    sync.Once
 }
@@ -154,6 +155,7 @@ func (h *wireHost) run(ctx context.Context) {
 		if err == nil && home == nil && !time.Now().Before(reopenAt) {
 			home = &wireStreams{conn: c, began: time.Now(), ended: make(chan struct{})}
 			home.ids = []uint32{h.view.follow(c, home.end), h.watchRecords(c, home.end)}
+			c.heard.Store(home.began.UnixNano()) // a connection without streams is silent for a good reason
 			c.monitor(home.ended)
 			h.moved.Store(ring.hasMoved())
 		}
@@ -183,16 +185,28 @@ func (h *wireHost) run(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
+	if home != nil && home.goodbye != nil {
+		home.goodbye()
+	}
 }
 
 // hold adds the presence stream of the host's lease to s, unless that has been done.
 func (h *wireHost) hold(s *wireStreams) {
-	if s != nil && !h.spec.Released && s.present.Swap(h.lease) != h.lease {
-		hello := presence.Hello{Lease: h.lease, Port: presence.PortOf(s.conn.conn.LocalAddr())}
-		s.ids = append(s.ids, s.conn.open(musterpb.Presence_Hold_FullMethodName, nil, hello.Message(), false, &wireStream{
-			receive: func([]byte) error { return nil },
-			end:     func(error) { s.present.CompareAndSwap(hello.Lease, 0) },
-		}))
+	if s == nil || h.spec.Released || s.present.Swap(h.lease) == h.lease {
+		return
+	}
+	hello, ended := presence.Hello{Lease: h.lease, Port: presence.PortOf(s.conn.conn.LocalAddr())}, make(chan struct{})
+	id := s.conn.open(musterpb.Presence_Hold_FullMethodName, nil, hello.Message(), false, &wireStream{
+		receive: func([]byte) error { return nil },
+		end:     func(error) { s.present.CompareAndSwap(hello.Lease, 0); close(ended) },
+	})
+	s.ids = append(s.ids, id)
+	s.goodbye = func() {
+		s.conn.closeSend(id)
+		select {
+		case <-ended:
+		case <-time.After(callTimeout):
+		}
 	}
 }
 

@@ -239,6 +239,7 @@ func (r *Router) dispatch(w http.ResponseWriter, q *http.Request, row *mount) {
 			writeAuthError(w, q, row.Handler, err)
 			return
 		}
+		c.NoteCaller(ctx)
 		q = q.WithContext(ctx)
 	} else if c != nil && c.NeedsLogin && row.Access != Public && row.Access != Requests {
 		writeAuthError(w, q, row.Handler, ErrUnauthenticated)

@@ -101,6 +101,19 @@ func TestEveryRouteFollowsAccessTable(t *testing.T) {
 	}
 }
 
+func TestAConnectionRemembersItsLastAuthorizedUser(t *testing.T) {
+	r, conn := NewRouter(RouterConfig{Authorizer: New(users{true})}), NewTurnstile().Conn(endless{}, Client{})
+	row := Route{Path: "/v1/" + User.String(), Access: User}
+	r.Handle(row.Path, declare(row, func(http.ResponseWriter, *http.Request) {}))
+	for _, c := range []struct{ token, want string }{{"x", ""}, {"anne", "anne"}, {"x", "anne"}, {"root", "root"}} {
+		q := httptest.NewRequestWithContext(ConnContext(t.Context(), conn), http.MethodGet, "http://127.0.0.1:2379"+row.Path, nil)
+		q.Header.Set("Authorization", "Bearer "+c.token)
+		if r.ServeHTTP(httptest.NewRecorder(), q); conn.User() != c.want {
+			t.Errorf("after a request with the token %q, the user is %q; want %q", c.token, conn.User(), c.want)
+		}
+	}
+}
+
 // inJSON is a handler with its own error format.
 type inJSON struct{ http.Handler }
 

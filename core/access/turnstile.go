@@ -1,6 +1,7 @@
 package access
 
 import (
+	"context"
 	"net"
 	"runtime"
 	"sync"
@@ -72,6 +73,7 @@ type Client struct {
 type Conn struct {
 	net.Conn
 	Client
+	user      atomic.Pointer[string] // see User
 	turnstile *Turnstile
 	throttled atomic.Int32 // number of reads that must still wait for a slot
 	refusals  atomic.Int32 // number of rejections since the connection last released a slot
@@ -84,6 +86,22 @@ type Conn struct {
 
 	once   sync.Once
 	closed chan struct{} // closed with the connection
+}
+
+// NoteCaller records that the caller in ctx has been authorized on c, which may be nil.
+func (c *Conn) NoteCaller(ctx context.Context) {
+	if user := From(ctx).User; c != nil && user != "" && user != c.User() {
+		c.user.Store(new(user))
+	}
+}
+
+// User returns the user who was last authorized on c, if any. It is a guess at who is sending the next
+// request, and must not be used to grant access.
+func (c *Conn) User() string {
+	if user := c.user.Load(); user != nil {
+		return *user
+	}
+	return ""
 }
 
 // Read reads from the connection, after releasing the turnstile slot that the connection may hold.

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/pki"
 )
 
@@ -18,7 +19,7 @@ type clientConn struct {
 	sniffed
 	mux    *portMux
 	host   netip.Addr
-	user   string // the name in its certificate, if any
+	client *access.Conn // the wrapper that a server reads from; nil until the protocol is known
 	closed sync.Once
 	// leaveTurn is set only during the TLS handshake, when a single goroutine uses the connection.
 	leaveTurn func()

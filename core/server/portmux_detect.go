@@ -40,7 +40,8 @@ func (m *portMux) detectProtocol(c *clientConn, protos protocols) (conn net.Conn
 			}
 			return nil, false, errPlainText
 		}
-		return m.turns.Conn(c, access.Client{}), isHTTP2, nil
+		c.client = m.turns.Conn(c, access.Client{})
+		return c.client, isHTTP2, nil
 	}
 	t, enroller, err := m.tls.handshake(c, m.timeout)
 	if err != nil {
@@ -58,13 +59,13 @@ func (m *portMux) detectProtocol(c *clientConn, protos protocols) (conn net.Conn
 	}
 	state := t.ConnectionState()
 	client := m.tls.identify(state)
-	c.user = client.CommonName
 	if conn = inner; m.tls.clients != nil {
 		if conn, err = m.tls.clients.add(inner, c, client, state.VerifiedChains); err != nil {
 			return nil, false, err
 		}
 	}
-	return m.turns.Conn(conn, client), isHTTP2, nil
+	c.client = m.turns.Conn(conn, client)
+	return c.client, isHTTP2, nil
 }
 
 // An enrollConn is a connection that may be used only for the enrollment exchange.

@@ -38,11 +38,11 @@ type readQueue struct {
 	later   map[sender][]waitingRead // the other reads of each sender in waiting
 }
 
-// A sender is the connections of one user on one host, or that host's handshakes.
+// A sender is the connections of one host that share a certificate and a user, or that host's handshakes.
 type sender struct {
-	host       netip.Addr
-	user       string
-	connecting bool
+	host              netip.Addr
+	certificate, user string
+	connecting        bool
 }
 
 type waitingRead struct {
@@ -55,7 +55,7 @@ type waitingRead struct {
 // to handle them.
 func (c *clientConn) awaitAdmission(n int) {
 	if time.Until(c.admittedUntil) <= 0 {
-		from := sender{host: c.host, user: c.user}
+		from := sender{host: c.host, certificate: c.client.CommonName, user: c.client.User()}
 		if n > 0 && n <= smallRead {
 			c.mux.smallReads.wait(from, minSmallReads)
 		} else {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 )
 
@@ -122,6 +123,11 @@ func TestInputThatWaitsForLongMakesACrowd(t *testing.T) {
 	})
 }
 
+// anyUser is a user database that enables authentication.
+type anyUser struct{ access.Users }
+
+func (anyUser) Enabled() bool { return true }
+
 func TestAFloodDelaysNeitherOtherClientsNorHandshakes(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	const flood = 4000
@@ -134,17 +140,29 @@ func TestAFloodDelaysNeitherOtherClientsNorHandshakes(t *testing.T) {
 		defer c.endTurn()
 		return c.awaitTurn(t.Context())
 	}
+	client := func(certificate, user string) *access.Conn {
+		c := &access.Conn{Client: access.Client{CommonName: certificate}}
+		ctx, err := access.New(anyUser{}).AuthorizeAs(t.Context(), access.User, access.Caller{User: user})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.NoteCaller(ctx)
+		return c
+	}
+	heavy := client("", "heavy")
 	for _, c := range []struct {
-		name  string
-		hosts int // that share the flood
-		host  netip.Addr
-		user  string
-		act   func(*clientConn) error
+		name   string
+		hosts  int // that share the flood
+		host   netip.Addr
+		client *access.Conn
+		act    func(*clientConn) error
 	}{
-		{"another host's request", 1, host(1), "", request},
-		{"another user's request", 1, host(0), "light", request},
-		{"a handshake from the flooding host", 1, host(0), "", handshake},
-		{"a handshake beside many hosts", flood, host(flood), "", handshake},
+		{"another host's request", 1, host(1), heavy, request},
+		{"a request with another certificate", 1, host(0), client("light", "heavy"), request},
+		{"another user's request", 1, host(0), client("", "light"), request},
+		{"a login", 1, host(0), new(access.Conn), request},
+		{"a handshake from the flooding host", 1, host(0), nil, handshake},
+		{"a handshake beside many hosts", flood, host(flood), nil, handshake},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			m := &portMux{handshakes: fairshare.NewGate(2)}
@@ -154,11 +172,11 @@ func TestAFloodDelaysNeitherOtherClientsNorHandshakes(t *testing.T) {
 			var served sync.WaitGroup
 			for i := range flood {
 				served.Go(func() {
-					(&clientConn{mux: m, host: host(i % c.hosts)}).awaitAdmission(2 * smallRead)
+					(&clientConn{mux: m, host: host(i % c.hosts), client: heavy}).awaitAdmission(2 * smallRead)
 					if admitted.Add(1) != flood/10 { // the rest of the flood is waiting
 						return
 					}
-					if err := c.act(&clientConn{sniffed: sniffed{Conn: conn}, mux: m, host: c.host, user: c.user}); err != nil {
+					if err := c.act(&clientConn{sniffed: sniffed{Conn: conn}, mux: m, host: c.host, client: c.client}); err != nil {
 						t.Error(err)
 					}
 					if n := admitted.Load(); n > flood/2 {

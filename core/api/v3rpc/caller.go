@@ -84,7 +84,9 @@ func (g *guard) authorizeWith(ctx context.Context, a access.Access, lastKnown bo
 		ctx, err = g.authorizer.AuthorizeAs(ctx, a, caller)
 	case origin:
 		creds.CommonName, creds.Key = from.Conn.CommonName, from.Conn.Key
-		ctx, err = authorize(g.authorizer, ctx, a, creds)
+		if ctx, err = authorize(g.authorizer, ctx, a, creds); err == nil {
+			from.Conn.NoteCaller(ctx)
+		}
 	default:
 		ctx, err = authorize(g.authorizer, ctx, a, creds)
 	}

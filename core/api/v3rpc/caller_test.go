@@ -184,6 +184,20 @@ func TestAMountedServiceActsForItsCaller(t *testing.T) {
 	}
 }
 
+func TestAConnectionRemembersItsLastAuthorizedUser(t *testing.T) {
+	a := newAuthFixture(t)
+	a.enable()
+	conn := new(access.Conn)
+	login := must(t, a.auth.Authenticate, t.Context(), &pb.AuthenticateRequest{Name: "bob", Password: "bob's"})
+	ctx := peer.NewContext(t.Context(), &peer.Peer{Addr: origin{Addr: access.Addr{Addr: new(net.TCPAddr), Conn: conn}}})
+	for _, c := range []struct{ token, want string }{{"wrong", ""}, {login.GetToken(), "bob"}, {"wrong", "bob"}} {
+		_, err := a.server.guard.authorizeFor(metadata.NewIncomingContext(ctx, metadata.Pairs("token", c.token)), access.Keys)
+		if conn.User() != c.want {
+			t.Errorf("after a call with the token %q (%v), the user is %q; want %q", c.token, err, conn.User(), c.want)
+		}
+	}
+}
+
 func TestOnlyInternalComponentsMayActForOthers(t *testing.T) {
 	a := newAuthFixture(t)
 	a.enable()

@@ -81,18 +81,31 @@ type reloadingCredentials struct {
 	last atomic.Pointer[credentials.TransportCredentials]
 	log  *slog.Logger
 
-	conns sync.Map // the latest net.Conn to each member, by authority and address
+	conns sync.Map // the keys are the open connections, as *trackedConn
+}
+
+// A trackedConn removes itself from a set when it is closed.
+type trackedConn struct {
+	net.Conn
+	set *sync.Map
+}
+
+func (c *trackedConn) Close() error {
+	c.set.Delete(c)
+	return c.Conn.Close()
 }
 
 func (r *reloadingCredentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	r.conns.Store(fmt.Sprint(authority, " ", conn.RemoteAddr()), conn)
-	if t, err := r.from(); err != nil { // reloading may fail while the files are being written
+	conn = &trackedConn{conn, &r.conns}
+	r.conns.Store(conn, nil)
+	t, err := r.from()
+	if err != nil { // reloading may fail while the files are being written
 		r.log.Warn("sdk: cannot reload the TLS settings; using the previous ones", "error", err)
-	} else {
-		c := credentials.NewTLS(t)
-		r.last.Store(&c)
+		return (*r.last.Load()).ClientHandshake(ctx, authority, conn)
 	}
-	return (*r.last.Load()).ClientHandshake(ctx, authority, conn)
+	c := credentials.NewTLS(t)
+	r.last.Store(&c)
+	return c.ClientHandshake(ctx, authority, conn)
 }
 
 // Clone returns r, because callers never modify it.
@@ -106,7 +119,7 @@ func (c *Client) RenewTLS() {
 	if !ok {
 		return
 	}
-	for _, conn := range r.conns.Range {
+	for conn := range r.conns.Range {
 		_ = conn.(net.Conn).Close() // the connection may be closed already
 	}
 }

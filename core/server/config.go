@@ -168,7 +168,7 @@ type Config struct {
 	BeforeClose []func()
 
 	// OnTick, if set, is called on each raft tick. It must return quickly. The argument is like the
-	// result of [Insight.Crowded], but stays true for as long as hosts are waiting.
+	// result of [Insight.Crowded], but is true for even a few hosts, and for as long as they wait.
 	OnTick func(crowded bool)
 	// OnMemoryPressure, if set, is called after OnTick on each tick while client requests use much
 	// of the memory budget.

@@ -129,10 +129,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	}
 	nc.WaitsFor, nc.Crowded = s.startup.WaitsFor, s.mux.isCrowded
 	if tick := s.cfg.OnTick; tick != nil {
-		nc.Metrics.Tick = func() {
-			present, _ := s.mux.observeCrowd()
-			tick(present)
-		}
+		nc.Metrics.Tick = func() { tick(s.mux.hasQueue()) }
 	}
 	s.insight.attach(s, &nc, instruments)
 	recordFollowerStats(&nc.Metrics, &s.followers)

@@ -8,6 +8,8 @@ import (
 const (
 	// crowd is the number of hosts with waiting handshakes that makes a crowd.
 	crowd = 64
+	// crowdOnset is the number of such hosts that suggests that a fleet has begun to reconnect.
+	crowdOnset = 4
 	// crowdDelay is the wait of clients' input that also makes one, because renewals then time out.
 	// Thousands of busy clients cause shorter waits, and must not keep leases from expiring.
 	crowdDelay = 5 * time.Second
@@ -35,6 +37,12 @@ func (m *portMux) hasCrowd() bool {
 func (m *portMux) isCrowded() bool {
 	_, counts := m.observeCrowd()
 	return counts
+}
+
+// hasQueue reports whether there is a crowd, or the beginning of one.
+func (m *portMux) hasQueue() bool {
+	present, _ := m.observeCrowd()
+	return present || m.handshakes.Waiting() >= crowdOnset
 }
 
 // observeCrowd reports whether there is a crowd, and whether it is still within maxCrowdTime.

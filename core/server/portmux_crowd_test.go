@@ -39,6 +39,7 @@ func TestACrowdNeedsManyHostsAndCountsForALimitedTime(t *testing.T) {
 			long, want time.Duration
 		}{
 			{"one host", 1, time.Minute, 0},
+			{"a few hosts", 2 * crowdOnset, time.Minute, 0},
 			{"a brief crowd", fleet, time.Second, time.Second},
 			{"its end", 1, 30 * time.Second, crowdLinger},
 			{"a lasting crowd", fleet, time.Hour, maxCrowdTime},
@@ -54,6 +55,9 @@ func TestACrowdNeedsManyHostsAndCountsForALimitedTime(t *testing.T) {
 			}
 			if present, _ := m.observeCrowd(); present != (c.hosts == fleet) {
 				t.Errorf("%s: present is %t", c.name, present)
+			}
+			if queued := m.hasQueue(); queued != (c.hosts > 1) {
+				t.Errorf("%s: hasQueue is %t", c.name, queued)
 			}
 			if leave(); (counted - c.want).Abs() > step {
 				t.Errorf("%s: crowded for %v, want %v", c.name, counted, c.want)

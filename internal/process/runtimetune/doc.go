@@ -21,14 +21,13 @@
 // The headroom, which is the garbage allowed before a collection, is a fixed size rather than Go's
 // multiple of the live heap. A multiple would cause a collection every few milliseconds with a
 // small heap, and gigabytes of garbage with a large one. A collection need not trace the store, but
-// it does trace the registry and the connections. The headroom is therefore at least three quarters
-// of the objects that contain pointers. If those exceed 64 MiB, the headroom is twice their size, or
-// two thirds of the unused memory if that is less. The members then take turns to collect early, and
-// requests are spared the work. While a fleet reconnects, and if memory allows, the headroom doubles
-// and no collection begins early.
+// it does trace the registry and the connections. A heap is therefore large if its objects with
+// pointers exceed 32 MiB. Its headroom is twice their size, or two thirds of the unused memory if that
+// is less. The members then take turns to collect early, and requests are spared the work. While a
+// fleet reconnects, and if memory allows, any heap's headroom doubles and no collection begins early.
 //
 // A member of a fleet mostly waits for memory, because each packet touches the objects of another
-// connection. Once the objects with pointers exceed 32 MiB, the heap is therefore moved to huge pages.
+// connection. A large heap is therefore moved to huge pages.
 //
 // While clients hold much of the memory budget, a soft memory limit reduces garbage
 // (Governor.Squeeze). A small heap always has that limit, because GOGC lags behind a burst.

@@ -34,10 +34,7 @@ func (h *heap) isDue(crowded, hasTurn bool) bool {
 
 // earlyGarbageLocked returns the garbage at which a collection begins early, or 0 if none does.
 func (h *heap) earlyGarbageLocked(live uint64, crowded bool) (due uint64, postponed bool) {
-	switch {
-	case h.scanned < largeScan:
-		return 0, false
-	case crowded && h.fits(live+crowdFactor*tracingHeadroom(h.scanned)):
+	if crowded && h.fits(live+crowdHeadroom(h.scanned)) {
 		return 0, true
 	}
 	return tracingHeadroom(h.scanned) * 3 / 10, false

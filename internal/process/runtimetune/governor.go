@@ -112,8 +112,8 @@ func New(memory int64) *Governor {
 func (g *Governor) Start() { g.started.Store(true) }
 
 // Tick samples the load and updates the mode. Call it several times a second, from one goroutine.
-// It does not block, so that goroutine may be the raft loop. The argument says whether many clients
-// are waiting for the member.
+// It does not block, so that goroutine may be the raft loop. The argument says whether hosts are
+// queuing up for the member, as when a fleet reconnects.
 func (g *Governor) Tick(crowded bool) {
 	cpu, known := processCPU()
 	now := time.Now()

@@ -16,22 +16,27 @@ const (
 	// milliseconds, because the store has no pointers to trace. A headroom of 96 MiB was no faster.
 	busyHeadroom  = 64 << 20
 	lightHeadroom = 16 << 20
-	// largeScan is the size of the objects with pointers from which a collection takes half a second.
-	largeScan = 64 << 20
-	// crowdFactor gives a large heap room for the reconnections of a failed member's hosts.
-	crowdFactor = 2
-	// hugeScan is the size of those objects from which the heap gets huge pages.
-	hugeScan       = 32 << 20
+	// largeScan is the size of the objects with pointers from which a heap counts as large. A member
+	// with 1,000 hosts has that many, and a collection takes it a quarter of a second.
+	largeScan = 32 << 20
+	// crowdFactor gives the heap room for the reconnections of a failed member's hosts.
+	crowdFactor    = 2
 	hugePagesEvery = 5 * time.Second
 )
 
 // tracingHeadroom returns the headroom that keeps the cost of tracing the given number of bytes in
-// proportion to the allocations. Of a large heap's headroom, early collections leave about half unused.
+// proportion to the allocations. Early collections leave about half of it unused. A small heap needs
+// only the mode's headroom.
 func tracingHeadroom(scanned uint64) uint64 {
-	if scanned >= largeScan {
-		return scanned * 2
+	if scanned < largeScan {
+		return 0
 	}
-	return scanned * 3 / 4
+	return scanned * 2
+}
+
+// crowdHeadroom returns the headroom of a busy member while a fleet reconnects.
+func crowdHeadroom(scanned uint64) uint64 {
+	return crowdFactor * max(busyHeadroom, tracingHeadroom(scanned))
 }
 
 // heap adjusts GOGC after each collection, so that the next cycle has the mode's headroom.
@@ -111,7 +116,7 @@ func (h *heap) returnGarbage() {
 func (h *heap) keepHugePages() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.scanned < hugeScan || h.paging || time.Since(h.pagedAt) < hugePagesEvery {
+	if h.scanned < largeScan || h.paging || time.Since(h.pagedAt) < hugePagesEvery {
 		return
 	}
 	if allocated := readMetric("/gc/heap/allocs:bytes"); allocated-max(h.allocated, h.paged) >= busyHeadroom {

@@ -16,7 +16,8 @@ func TestHeadroomGrowsOnlyWithWhatIsTraced(t *testing.T) {
 	}{
 		{"a large store", 1600, 20, busyHeadroom / mib},
 		{"a large registry", 800, 400, 800},
-		{"a smaller registry", 100, 60, busyHeadroom / mib},
+		{"the registry of 1,000 hosts", 100, 40, 80},
+		{"a smaller registry", 100, 30, busyHeadroom / mib},
 	} {
 		percent := gcPercent(c.live*mib, c.scanned*mib, false)
 		if got := c.live * uint64(percent) / 100; got != c.headroom {
@@ -40,8 +41,10 @@ func TestOnlyALargeHeapIsCollectedEarly(t *testing.T) {
 		live, scanned, memory, due uint64 // in MiB
 		crowded, postponed         bool
 	}{
-		{100, 50, 4000, 0, false, false},
-		{100, 50, 4000, 0, true, false},
+		{100, 30, 4000, 0, false, false},
+		{100, 30, 4000, 0, true, true},
+		{100, 30, 240, 0, true, false},
+		{100, 40, 4000, 24, false, false},
 		{600, 400, 4000, 240, false, false},
 		{600, 400, 4000, 0, true, true},
 		{600, 400, 2000, 240, true, false},

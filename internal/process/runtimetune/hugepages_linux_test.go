@@ -66,9 +66,9 @@ func TestOnlyAHeapInUseGetsHugePages(t *testing.T) {
 		heap *heap
 		want bool
 	}{
-		{"few pointers", &heap{scanned: hugeScan - 1}, false},
-		{"idle", &heap{scanned: hugeScan, allocated: readMetric("/gc/heap/allocs:bytes")}, false},
-		{"in use", &heap{scanned: hugeScan}, true},
+		{"few pointers", &heap{scanned: largeScan - 1}, false},
+		{"idle", &heap{scanned: largeScan, allocated: readMetric("/gc/heap/allocs:bytes")}, false},
+		{"in use", &heap{scanned: largeScan}, true},
 	} {
 		c.heap.keepHugePages()
 		for paging := true; paging; <-time.After(time.Millisecond) {

@@ -52,12 +52,13 @@ func (h *heap) memoryLimit(live, other int64) int64 {
 	const leastHeadroom = 32 << 20
 	// A fleet's streams squeeze a member for good. While there is memory to spare, that must not
 	// multiply its collections.
-	tracing := int64(tracingHeadroom(min(h.scanned, uint64(live))))
+	scanned := min(h.scanned, uint64(live))
+	wanted := tracingHeadroom(scanned)
 	if h.widened {
-		tracing *= crowdFactor
+		wanted = crowdHeadroom(scanned)
 	}
-	tracing = min(tracing, h.spareMemory(live, other))
-	return max(squeezedMemory, other+live+max(leastHeadroom, live/6, tracing))
+	headroom := min(int64(wanted), h.spareMemory(live, other))
+	return max(squeezedMemory, other+live+max(leastHeadroom, live/6, headroom))
 }
 
 // spareMemory returns the memory that garbage may take.

@@ -71,3 +71,21 @@ func TestASqueezeLeavesAFleetsMemberTheHeadroomThatFits(t *testing.T) {
 		}
 	}
 }
+
+// The streams of 1,000 hosts squeeze a member whose heap is not yet large.
+func TestACrowdWidensASqueezedSmallHeapIfThatFits(t *testing.T) {
+	const live, other = 90, 70 // MiB
+	for _, c := range []struct {
+		memory, want int64
+		widened      bool
+	}{
+		{4000, 32, false},
+		{4000, 128, true},
+		{256, 64, true},
+	} {
+		h := &heap{scanned: 30 << 20, memory: c.memory << 20, widened: c.widened}
+		if got := h.memoryLimit(live<<20, other<<20)>>20 - live - other; got != c.want {
+			t.Errorf("%+v: the headroom is %d MiB", c, got)
+		}
+	}
+}

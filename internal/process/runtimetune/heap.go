@@ -62,13 +62,13 @@ type heap struct {
 	paged   uint64
 
 	ownsLimit     bool  // GOMEMLIMIT is not set, so this package may set the memory limit
-	memory        int64 // what the process may use
+	memory        int64 // what the runtime may use
 	limited       bool
 	squeezedUntil time.Time
 }
 
 func newHeap(memory int64) *heap {
-	h := &heap{ownsLimit: os.Getenv("GOMEMLIMIT") == "", memory: memory}
+	h := &heap{ownsLimit: os.Getenv("GOMEMLIMIT") == "", memory: memory - outsideMemory}
 	h.afterCollection()
 	return h
 }

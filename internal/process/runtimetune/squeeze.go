@@ -7,10 +7,12 @@ import (
 )
 
 const (
-	// squeezedMemory is the lowest memory limit that this package sets. A member needs
-	// 256 MiB in addition to its data, and that amount must cover this limit plus the program's
-	// code.
-	squeezedMemory = 192 << 20
+	// outsideMemory is set aside for what the runtime does not count: the program's code and the
+	// kernel's memory for sockets.
+	outsideMemory = 64 << 20
+	// squeezedMemory is the lowest memory limit that this package sets. A member needs 256 MiB in
+	// addition to its data.
+	squeezedMemory = 256<<20 - outsideMemory
 	squeezeTime    = 5 * time.Second
 )
 

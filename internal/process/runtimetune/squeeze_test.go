@@ -89,3 +89,17 @@ func TestACrowdWidensASqueezedSmallHeapIfThatFits(t *testing.T) {
 		}
 	}
 }
+
+func TestTheSmallestMemberHasNoMemoryToSpareForGarbage(t *testing.T) {
+	if !runsAlone(t) {
+		return
+	}
+	const live, other = 80 << 20, 70 << 20
+	h := newHeap(256 << 20)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.scanned, h.widened = largeScan, true
+	if limit := h.memoryLimit(live, other); limit != squeezedMemory {
+		t.Errorf("the limit is %d MiB; want %d", limit>>20, squeezedMemory>>20)
+	}
+}

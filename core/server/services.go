@@ -65,6 +65,7 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) v3rpc.Config {
 		Version:  EtcdVersion, StorageVersion: storageVersion,
 		MaxMessageBytes:      maxRequest + 512<<10,
 		MaxConcurrentStreams: s.cfg.MaxConcurrentStreams,
+		Encrypted:            slices.ContainsFunc(s.cfg.ListenClientURLs, isTLS),
 		KeepaliveMinTime:     cmp.Or(s.cfg.KeepaliveMinTime, 1),
 		KeepaliveInterval:    cmp.Or(s.cfg.KeepaliveInterval, math.MaxInt64),
 		KeepaliveTimeout:     cmp.Or(s.cfg.KeepaliveTimeout, math.MaxInt64),

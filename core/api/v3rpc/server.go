@@ -71,6 +71,8 @@ type Config struct {
 	// rather than grpc's. The default is 2 MiB.
 	MaxMessageBytes      int
 	MaxConcurrentStreams uint32 // per connection, default 65536
+	// Encrypted says that the listeners use TLS, for which smaller write buffers suffice.
+	Encrypted bool
 	// Room returns the member's free and total capacity for pending writes. Nil means unlimited.
 	Room func() (free, of int)
 	// Budget limits the memory that calls may use. By default the server creates its own budget of
@@ -199,8 +201,11 @@ const (
 	// free, grpc starts a goroutine per call. With 1,000 clients, 128 workers cost at least 20 %
 	// more CPU time.
 	streamWorkers = 1024
-	// writeBuffer is the size of the pooled buffer that a connection holds while it writes.
+	// writeBuffer is the size of the pooled buffer that a connection holds while it writes. gRPC yields
+	// before it flushes, so an event for all clients takes a buffer for each of them at once.
 	writeBuffer = 64 << 10
+	// tlsWriteBuffer holds one TLS record. More would save no system calls.
+	tlsWriteBuffer = 16 << 10
 	// window is the flow-control window of a stream: the number of bytes that a client may send
 	// before the server reads them. A larger message needs another round trip. The stream and
 	// connection windows have fixed sizes, because gRPC's automatic sizing costs one ping per round
@@ -212,6 +217,10 @@ const (
 )
 
 func options(cfg Config, g *guard, l *limits) []grpc.ServerOption {
+	buffer := writeBuffer
+	if cfg.Encrypted {
+		buffer = tlsWriteBuffer
+	}
 	opts := []grpc.ServerOption{
 		grpc.ForceServerCodecV2(newCodec()),
 		grpc.InTapHandle(g.admission.tap),
@@ -225,7 +234,7 @@ func options(cfg Config, g *guard, l *limits) []grpc.ServerOption {
 		grpc.MaxConcurrentStreams(cfg.MaxConcurrentStreams),
 		grpc.NumStreamWorkers(streamWorkers),
 		grpcbudget.ServerPool(),
-		grpc.WriteBufferSize(writeBuffer),
+		grpc.WriteBufferSize(buffer),
 		// Disable gRPC's read buffer, which it would keep for every connection. See
 		// socket.Buffered.
 		grpc.ReadBufferSize(0),

@@ -122,6 +122,12 @@ func dialAs(t *testing.T, s *Server, remote net.Addr) *grpc.ClientConn {
 	t.Helper()
 	l := listenerFor{bufconn.Listen(1 << 16), remote}
 	go s.Serve(l)
+	return dialInMemory(t, l.Listener)
+}
+
+// dialInMemory returns a connection to l that is closed when the test ends.
+func dialInMemory(t *testing.T, l *bufconn.Listener) *grpc.ClientConn {
+	t.Helper()
 	conn, err := grpc.NewClient("passthrough:///in-memory", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }))
 	if err != nil {

@@ -1,14 +1,11 @@
 package v3rpc
 
 import (
-	"context"
 	"net"
 	"sync/atomic"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/musterhq/muster/core/machine"
@@ -41,14 +38,8 @@ func TestAnEncryptedConnectionBuffersOneRecord(t *testing.T) {
 		_, s := serve(t, newFakeNode(t, machine.Config{}), func(cfg *Config) { cfg.Encrypted = encrypted })
 		l := &measuringListener{Listener: bufconn.Listen(1 << 20)}
 		go s.Serve(l)
-		conn, err := grpc.NewClient("passthrough:///in-memory", grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }))
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { conn.Close() })
 
-		kv, key, value := pb.NewKVClient(conn), []byte("k"), make([]byte, 200<<10)
+		kv, key, value := pb.NewKVClient(dialInMemory(t, l.Listener)), []byte("k"), make([]byte, 200<<10)
 		if _, err := kv.Put(t.Context(), &pb.PutRequest{Key: key, Value: value}); err != nil {
 			t.Fatal(err)
 		}

@@ -26,6 +26,9 @@ import (
 const (
 	// questionTimeout limits each question to another member.
 	questionTimeout = 400 * time.Millisecond
+	// crowdAftermath is how long after a crowd a member that does not answer in time is assumed to be
+	// busy with the missing hosts.
+	crowdAftermath = 15 * time.Second
 	// markSlack is how many seconds an early mark outlives the lease that it marks.
 	markSlack = 5
 	// rollQuestion begins a question to another member, and its answer. The question continues with
@@ -49,6 +52,8 @@ type marker struct {
 	journal *journal.Journal
 	log     *slog.Logger
 	roll    *roll
+
+	lastCrowd time.Time // when this member last had a crowd, or was told of one
 }
 
 func (m *marker) run(ctx context.Context) {
@@ -73,6 +78,9 @@ func (m *marker) run(ctx context.Context) {
 func (m *marker) round(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
+	if m.roll.crowded() {
+		m.lastCrowd = time.Now()
+	}
 	if missing, poked := m.roll.call(time.Now()); poked || len(missing) > 0 {
 		missing = missing[:min(len(missing), maxSweepChanges)]
 		// A failed write is not repeated, because the evidence would be old by then.
@@ -112,12 +120,20 @@ func (m *marker) confirm(ctx context.Context, missing []*attendee) (leases []int
 		}
 		query, cancel := context.WithTimeout(ctx, questionTimeout)
 		answer, err := m.node.Query(query, other.ID, question)
+		late := err != nil && query.Err() != nil
 		cancel()
+		if string(answer) == askLater {
+			m.lastCrowd = time.Now()
+			return nil, false
+		}
+		if late && time.Since(m.lastCrowd) < crowdAftermath {
+			return nil, false
+		}
 		// A member that does not answer deletes the mark later if it hears the host. One of an earlier
 		// release would not.
 		heard, understood := parseLeases(answer)
 		if !understood && (err == nil || errors.Is(err, transport.ErrNoQueries)) {
-			return nil, string(answer) != askLater
+			return nil, true
 		}
 		leases = slices.DeleteFunc(leases, func(id int64) bool { return slices.Contains(heard, id) })
 	}

@@ -2,6 +2,8 @@ package member
 
 import (
 	"context"
+	"errors"
+	"net"
 	"slices"
 	"testing"
 	"time"
@@ -80,6 +82,44 @@ func TestACrowdAtAnyMemberPostponesMarks(t *testing.T) {
 				if _, marked := f.member.View().KV.Get([]byte(suspectKey(a.lease))); marked == crowded {
 					f.Errorf("marked is %t while crowded is %t at %s", marked, crowded, at)
 				}
+			}
+		})
+	}
+}
+
+// Hosts close their connections to a slow member, and move to members that are just as slow.
+func TestAfterACrowdMarksWaitForASlowMember(t *testing.T) {
+	slow := func(ctx context.Context, _ []byte) ([]byte, error) { <-ctx.Done(); return nil, net.ErrClosed }
+	down := func(context.Context, []byte) ([]byte, error) { return nil, errors.New("not connected") }
+	for name, c := range map[string]struct {
+		crowdHere bool // otherwise the crowd is at the other member
+		after     time.Duration
+		other     fakePeer
+		marked    bool
+	}{
+		"the crowd was at this member":  {true, 0, slow, false},
+		"the crowd was at the slow one": {false, 0, slow, false},
+		"the crowd was long ago":        {true, crowdAftermath, slow, true},
+		"the other member is down":      {true, 0, down, true},
+	} {
+		testSweep(t, func(f *sweepFixture) {
+			peers := []fakePeer{func(context.Context, []byte) ([]byte, error) { return []byte(askLater), nil }}
+			m := marker{node: nodeWithPeers{f.member.Node, peers}, journal: f.member.Journal, log: f.sweeper.log, roll: newRoll()}
+			m.roll.crowded = func() bool { return c.crowdHere }
+			a := &attendee{lease: f.keptLease(), authorize: func(*machine.View) error { return nil }, silence: func() (time.Duration, bool) { return 0, false }}
+			f.register("web", "h1", a.lease)
+			m.roll.join(a, sweepTTL, time.Now())
+			m.roll.leave(a, false, time.Now())
+			f.wait(a.grace)
+			m.round(f.Context())
+
+			m.roll.crowded, peers[0] = func() bool { return false }, c.other
+			for range c.after / time.Second {
+				f.wait(time.Second)
+			}
+			m.round(f.Context())
+			if _, marked := f.member.View().KV.Get([]byte(suspectKey(a.lease))); marked != c.marked {
+				f.Errorf("%s: marked is %t, want %t", name, marked, c.marked)
 			}
 		})
 	}

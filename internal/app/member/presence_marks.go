@@ -118,15 +118,15 @@ func (m *marker) confirm(ctx context.Context, missing []*attendee) (leases []int
 		if other.ID == m.node.ID() || len(leases) == 0 {
 			continue
 		}
+		asked := time.Now()
 		query, cancel := context.WithTimeout(ctx, questionTimeout)
 		answer, err := m.node.Query(query, other.ID, question)
-		late := err != nil && query.Err() != nil
 		cancel()
 		if string(answer) == askLater {
 			m.lastCrowd = time.Now()
 			return nil, false
 		}
-		if late && time.Since(m.lastCrowd) < crowdAftermath {
+		if err != nil && time.Since(asked) >= questionTimeout && time.Since(m.lastCrowd) < crowdAftermath {
 			return nil, false
 		}
 		// A member that does not answer deletes the mark later if it hears the host. One of an earlier

@@ -3,7 +3,7 @@ package member
 import (
 	"context"
 	"errors"
-	"net"
+	"os"
 	"slices"
 	"testing"
 	"time"
@@ -89,7 +89,10 @@ func TestACrowdAtAnyMemberPostponesMarks(t *testing.T) {
 
 // Hosts close their connections to a slow member, and move to members that are just as slow.
 func TestAfterACrowdMarksWaitForASlowMember(t *testing.T) {
-	slow := func(ctx context.Context, _ []byte) ([]byte, error) { <-ctx.Done(); return nil, net.ErrClosed }
+	slow := func(context.Context, []byte) ([]byte, error) {
+		time.Sleep(questionTimeout)        //nolint:forbidigo // advances the fake clock
+		return nil, os.ErrDeadlineExceeded // the socket's timer may fire before the context's
+	}
 	down := func(context.Context, []byte) ([]byte, error) { return nil, errors.New("not connected") }
 	for name, c := range map[string]struct {
 		crowdHere bool // otherwise the crowd is at the other member

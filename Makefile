@@ -206,7 +206,9 @@ PREVIOUS := $(BIN)/muster-$(shell cut -c1-7 .ci/last-release)
 # The platform test upgrades from 0.3.0, whose members have no history ID and whose agents write no
 # host record.
 PLATFORM_FROM := $(BIN)/muster-8d35abb
-$(PREVIOUS) $(PLATFORM_FROM): $(BIN)/muster-%:
+# Release 0.4.0 is the last with a lower feature level, and the baseline of the fleet benchmark.
+LEVEL_3 := $(BIN)/muster-d00787f
+$(PREVIOUS) $(PLATFORM_FROM) $(LEVEL_3): $(BIN)/muster-%:
 	set -o pipefail; dir=$$(mktemp -d) && trap 'rm -rf '$$dir EXIT && git archive $* | tar -x -C $$dir && \
 	  cd $$dir && $(GO) build -buildvcs=false -o $(CURDIR)/$@ ./cmd/muster
 
@@ -257,8 +259,9 @@ alerts: ## Trigger every alert under a real Prometheus; takes 3 minutes
 compat: deps ## Run the end-to-end tests, including etcd's client and etcdctl
 	$(GO) test -count=1 -timeout 10m ./internal/test/e2e
 
-upgrades: $(PREVIOUS) ## Upgrade from every release and go back, under load and with old clients (TIME=1m)
+upgrades: $(PREVIOUS) $(LEVEL_3) ## Upgrade from every release and go back, under load and with old clients (TIME=1m)
 	$(GO) test ./internal/test/e2e -run 'TestClustersAreUpgraded|TestAProductionUpgrade' -v -count=1 -timeout 0 -args -previous=$(abspath $(PREVIOUS)) -upgrades=$(if $(filter-out file,$(origin TIME)),$(TIME),20s)
+	$(GO) test ./internal/test/e2e -run TestAProductionUpgrade -v -count=1 -timeout 0 -args -previous=$(abspath $(LEVEL_3))
 
 ecosystem: deps $(BIN)/bench-coredns ## Run unmodified third-party programs against real members (ONLY=regexp)
 	.ci/install ecosystem all
@@ -315,9 +318,9 @@ CONSUL ?= $(or $(wildcard $(BIN)/consul/bin/consul),consul)
 bench-discovery: build ## Compare the registry with Consul, which conda-forge packages (CONSUL=path)
 	$(BIN)/muster bench compare-discovery --consul $(CONSUL) $(ARGS)
 
-bench-fleet: build $(PREVIOUS) ## Measure up to 10,000 simulated hosts (ARGS='--parts fleet --sizes 1000', or ARGS=--help)
+bench-fleet: build $(LEVEL_3) ## Measure up to 10,000 simulated hosts (ARGS='--parts fleet --sizes 1000', or ARGS=--help)
 	$(GO) build -o $(BIN)/bench-fleet ./internal/app/bench/fleet
-	@$(BIN)/bench-fleet --muster $(BIN)/muster --previous $(PREVIOUS) --consul $(CONSUL) $(ARGS)
+	@$(BIN)/bench-fleet --muster $(BIN)/muster --previous $(LEVEL_3) --consul $(CONSUL) $(ARGS)
 
 MUSTER ?= $(BIN)/muster
 bench-incidents: build ## Count the requests lost in incidents, beside Consul; needs root and takes hours (ONLY=app-crash SYSTEMS=muster RUNS=5 MUSTER=path SEED=n)

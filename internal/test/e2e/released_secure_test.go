@@ -44,6 +44,8 @@ var secureSamples = []string{
 	"h1/agent/services-dir.json", "h1/agent/consul-checks.json", "h1/agent/consul-services.json",
 	"h2/agent/default-user.ticket", "h2/agent/registry.copy.used", "h2/agent/registry.copy.used.journal",
 	"h3/agent/registry.copy.retained",
+	"m1/lock", "h4/agent/lease.json.checks", "refused/namesake",
+	"recovering/restoring", "recovering/before-recovery.db",
 }
 
 // The samples' certificates are issued at this time, and their readers' clocks are set to an hour
@@ -218,6 +220,8 @@ func (s *secureSite) recordSecureCluster() {
 	s.saveToken("token", "--for=member")
 	m2 := s.server("--name=m2 --data-dir=m2 --enroll-file=token --listen-client-urls=https://127.0.0.1:4379 --listen-peer-urls=https://127.0.0.1:4380")
 	id := regexp.MustCompile(`(\w+), started, m2`).FindStringSubmatch(s.admin("member list", "m2"))[1]
+	s.recordNamesake()
+	s.awaitConfirmedTime()
 	eventually(t, "m2 is removed", func() bool {
 		return s.start("", "ctl --profile=./admin member remove "+id).Wait(t, waitTimeout).Success()
 	})
@@ -262,6 +266,7 @@ func (s *secureSite) recordSecureCluster() {
 	}
 	h1.Kill() // a clean stop would merge the journals
 	h2.Kill()
+	s.recordFleet()
 
 	browser := s.adminTLS()
 	browser.Certificates = nil
@@ -306,6 +311,7 @@ func (s *secureSite) recordRestoredCluster() {
 	}
 	s.start("", "server --dns-listen= "+joiningFlags).Wait(t, waitTimeout)
 	s.stop(m)
+	s.recordUnfinishedRecovery("running")
 	for _, name := range []string{"plain", "plain.db", "token", "joining/log"} {
 		os.RemoveAll(filepath.Join(s.dir, name))
 	}
@@ -321,13 +327,14 @@ func TestFilesOfEarlierSecureClustersOpen(t *testing.T) {
 		t.Fatal("no release has a " + secureArchive)
 	}
 	for _, archive := range archives {
-		t.Run(filepath.Base(filepath.Dir(archive)), func(t *testing.T) {
+		release := filepath.Base(filepath.Dir(archive))
+		t.Run(release, func(t *testing.T) {
 			s := &secureSite{T: t, dir: t.TempDir(), now: samplesIssued.Add(time.Hour)}
 			if err := unpack(archive, s.dir); err != nil {
 				t.Fatal(err)
 			}
 			s.openOffline()
-			s.openSecureCluster()
+			s.openSecureCluster(release)
 			s.openRestoredCluster()
 			s.requireNothingDiscarded()
 		})
@@ -342,7 +349,7 @@ func (s *secureSite) openOffline() {
 	s.run("pki list", "ben", "revoked")
 }
 
-func (s *secureSite) openSecureCluster() {
+func (s *secureSite) openSecureCluster(release string) {
 	t := s.T
 	// No member runs yet, so these answers come from the agents' files.
 	s.agent("h1", "")
@@ -353,6 +360,9 @@ func (s *secureSite) openSecureCluster() {
 	}
 
 	s.server("--data-dir=m1")
+	if release != "d00787f" { // 0.4.0
+		s.openLevel4Samples()
+	}
 	s.admin("identity list", "h1", "b1", "admin")
 	s.admin("quota list", "/app/")
 	s.admin("explain key /app/a", "anne") // only the journal knows the writer

@@ -136,7 +136,8 @@ func (c *Check) Validate() error {
 			p.add("exec", "names no program", "use the form [/path/to/program, argument, …]")
 		}
 	case CheckContainer, CheckAlias:
-		if p.text(c.Kind.String(), c.Target, MaxText); c.Target == "" {
+		p.text(c.Kind.String(), c.Target, MaxText)
+		if c.Target == "" {
 			p.add(c.Kind.String(), "is empty", "specify a name")
 		}
 	case CheckTCP, CheckUDP, CheckGRPC:

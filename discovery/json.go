@@ -333,7 +333,8 @@ func (i *Instance) decodeMember(key, val string) (err error) {
 	case "state":
 		var u uint8
 		u, err = parseEnum(strings.Replace(val, unlistedState, "", 1), stateNames[:], uint8(len(stateNames)))
-		if i.State, i.newerState = State(u), ""; int(u) == len(stateNames) {
+		i.State, i.newerState = State(u), ""
+		if int(u) == len(stateNames) {
 			i.newerState = val
 		}
 	case "start_unix_ms", "startUnixMs":

@@ -62,7 +62,8 @@ func ParseService(s string) (ns, svc string, err error) {
 		ns = DefaultNamespace
 	}
 	var p problems
-	if stored := Label(svc); strings.ContainsAny(svc, "_: ") {
+	stored := Label(svc)
+	if strings.ContainsAny(svc, "_: ") {
 		p.add("service", fmt.Sprintf("%q is not a DNS label", clip(svc)), "use only a–z, 0–9 and -; an agent registers this name as "+stored)
 	} else {
 		p.name("service", svc)

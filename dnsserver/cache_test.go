@@ -66,11 +66,13 @@ func TestCachedAnswerRespectsEachClientsSizeLimit(t *testing.T) {
 func TestCacheReplacesEntriesAndNegativesEvictNoPositives(t *testing.T) {
 	c, key := newCache(1000), []byte("k")
 	for i, e := range []*entry{{an: 1, body: key}, {an: 1}, {}, {an: 1}} {
-		if c.put(key, e); c.get(key) != e || len(c.positive)+len(c.negative) != 1 || c.bytes != int(e.an)*e.cost("k") {
+		c.put(key, e)
+		if c.get(key) != e || len(c.positive)+len(c.negative) != 1 || c.bytes != int(e.an)*e.cost("k") {
 			t.Fatalf("after entry %d: %+v", i, c)
 		}
 	}
-	if c.put([]byte("big"), &entry{an: 1, body: make([]byte, 1000)}); c.get(key) == nil || len(c.positive) != 1 {
+	c.put([]byte("big"), &entry{an: 1, body: make([]byte, 1000)})
+	if c.get(key) == nil || len(c.positive) != 1 {
 		t.Errorf("after an entry that is too large: %+v", c)
 	}
 	r := newTestResponder(t, sourceOf(catalog.NewSnapshot(7, makeInstances("web", 1, false)...)), false)

@@ -113,7 +113,8 @@ func TestUntrustedClientsCannotUseForwarding(t *testing.T) {
 	}
 	defer f.Close()
 	r.forward = f
-	if r.askFrom(t, client, packed(t, "www.example.", dns.TypeA)); r.forwarded == nil {
+	r.askFrom(t, client, packed(t, "www.example.", dns.TypeA))
+	if r.forwarded == nil {
 		t.Fatal("a trusted client's query was not forwarded")
 	}
 	f.Ask(r.forwarded.question)

@@ -129,7 +129,8 @@ func TestRateLimitExemptsTCPAndValidCookies(t *testing.T) {
 	var given string
 	for given == "" { // Repeat the query, because every second query over the limit is dropped.
 		if m := r.askFrom(t, untrusted, packed(t, web, dns.TypeA, cookie("0102030405060708"))); m != nil {
-			if given = cookieOf(m); len(m.Answer) > 0 {
+			given = cookieOf(m)
+			if len(m.Answer) > 0 {
 				t.Error("any cookie lifts the limit")
 			}
 		}
@@ -144,7 +145,8 @@ func TestRateLimitExemptsTCPAndValidCookies(t *testing.T) {
 	}
 	r.now = r.now.Add(time.Second)
 	full = 0
-	if ask(untrusted); full != 1 {
+	ask(untrusted)
+	if full != 1 {
 		t.Error("the limit doesn't end")
 	}
 }

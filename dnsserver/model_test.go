@@ -140,7 +140,8 @@ func playNames(store *registrytest.Store) modeltest.Play {
 				}
 				h.Logf("%v has the other name %q", service, alias)
 				var value []byte
-				if delete(m.aliases, service); alias != "" {
+				delete(m.aliases, service)
+				if alias != "" {
 					m.aliases[service] = alias
 					value = (&discovery.Service{NS: ref.NS, Name: ref.Svc, Aliases: []string{alias}}).Encode()
 				}

@@ -75,7 +75,8 @@ func TestUpstreamReplyIsRelayedWithClientFlags(t *testing.T) {
 		}
 		s := Server{udpCounters: []*counters{r.counters}}
 		counted := s.Answered()
-		if r.ask(t, packed(t, c.name, dns.TypeA, c.how)); counted != 1 || r.counters.built.Load() > 1 && m.Authoritative {
+		r.ask(t, packed(t, c.name, dns.TypeA, c.how))
+		if counted != 1 || r.counters.built.Load() > 1 && m.Authoritative {
 			t.Errorf("%s: counted %d times; built %d times for two queries", c.name, counted, r.counters.built.Load())
 		}
 	}

@@ -284,7 +284,8 @@ func (r *responder) writeEntry(out []byte, e *entry) int {
 	if q.edns {
 		ede, text := uint16(0), ""
 		if unheard := r.inputAge(e); r.stale || unheard > 0 {
-			if text = r.ageText; !r.stale || unheard > r.age {
+			text = r.ageText
+			if !r.stale || unheard > r.age {
 				text = "age " + unheard.Truncate(time.Second).String()
 			}
 			if off+len(text) > room { // the extended error text does not fit after the records

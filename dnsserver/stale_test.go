@@ -152,7 +152,8 @@ func TestNamesAreNotForwardedWhileStoredRecordsAreExpected(t *testing.T) {
 	r := newTestResponder(t, &fakeSource{}, false)
 	r.records = records.NewFollower()
 	for after, want := range map[time.Duration]bool{0: true, recordsGrace: false} {
-		if r.now = r.started.Add(after); r.recordsPending() != want {
+		r.now = r.started.Add(after)
+		if r.recordsPending() != want {
 			t.Errorf("%v after a start without the store: pending is %t", after, !want)
 		}
 	}

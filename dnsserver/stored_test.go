@@ -57,7 +57,8 @@ func (s storedNames) want(question, want string) {
 	for _, rr := range append(m.Answer, m.Extra...) {
 		got = append(got, strings.TrimPrefix(rr.String(), rr.Header().String()))
 	}
-	if slices.Sort(got); len(got) == 0 {
+	slices.Sort(got)
+	if len(got) == 0 {
 		got = append(got, dns.RcodeToString[m.Rcode])
 	}
 	for _, soa := range m.Ns {

@@ -138,7 +138,8 @@ func (a *agent) step(ctx context.Context, desired func() map[discovery.Ref]desir
 	}
 	if a.lease == 0 || a.spare {
 		wanted := len(desired()) > 0
-		if a.updateSpare(wanted); !wanted {
+		a.updateSpare(wanted)
+		if !wanted {
 			return a.stepWithoutServices(ctx, now), true
 		}
 	}

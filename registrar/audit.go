@@ -33,7 +33,8 @@ func (a *agent) hostRevisions() hostrecord.Revisions {
 func (a *agent) auditMatches() bool {
 	var names pulse.Digest
 	for ref, h := range a.stored {
-		if names = pulse.Add(names, ref.InstanceKey()); h.health != nil {
+		names = pulse.Add(names, ref.InstanceKey())
+		if h.health != nil {
 			names = pulse.Add(names, ref.HealthKey())
 		}
 	}
@@ -43,7 +44,8 @@ func (a *agent) auditMatches() bool {
 // contents returns the digest of the keys and values in a.stored.
 func (a *agent) contents() (d pulse.Digest) {
 	for ref, h := range a.stored {
-		if d = pulse.Add(d, ref.InstanceKey(), h.encoded); h.health != nil {
+		d = pulse.Add(d, ref.InstanceKey(), h.encoded)
+		if h.health != nil {
 			d = pulse.Add(d, ref.HealthKey(), string(h.health.Encode()))
 		}
 	}

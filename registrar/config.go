@@ -190,7 +190,8 @@ func (c *Config) Normalize() error {
 	if err != nil {
 		return invalid("store.endpoints: %w", err)
 	}
-	if c.Store.Endpoints = endpoints; len(endpoints) == 0 {
+	c.Store.Endpoints = endpoints
+	if len(endpoints) == 0 {
 		c.Store.Endpoints = []string{DefaultEndpoint}
 	}
 	if c.Node.Name == "" {

@@ -105,7 +105,8 @@ func computeDesired(
 		default:
 			v := summarizeChecks(&d, states, t, adopted[ref], now)
 			w.probing, w.unprobed = v.probing, v.unprobed
-			if t.apply(&w, v, adopted[ref], now); v.lapsed && !t.displacing {
+			t.apply(&w, v, adopted[ref], now)
+			if v.lapsed && !t.displacing {
 				continue
 			}
 		}

@@ -26,7 +26,8 @@ func (a *agent) keepEpochs(desired map[discovery.Ref]desiredRecord) {
 			announced = a.rejected[ref] == nil
 			continue
 		}
-		if w.instance.Epoch = h.epoch; h.encoded == string(w.instance.Encode()) && (w.health == nil) == (h.health == nil) {
+		w.instance.Epoch = h.epoch
+		if h.encoded == string(w.instance.Encode()) && (w.health == nil) == (h.health == nil) {
 			desired[ref] = w
 		}
 	}

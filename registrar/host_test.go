@@ -28,14 +28,16 @@ func TestSpareLeaseIsHeldAndTakesTheFirstService(t *testing.T) {
 		cfg.Lease.File = filepath.Join(t.TempDir(), "lease.json")
 		r, lease := startForHost(t, f, cfg)
 		spare := lease().ID
-		if pass(5 * time.Minute); spare == 0 || lease().ID != spare || lease().Addr != "10.0.0.1" || r.Status().Lease != 0 {
+		pass(5 * time.Minute)
+		if spare == 0 || lease().ID != spare || lease().Addr != "10.0.0.1" || r.Status().Lease != 0 {
 			t.Fatalf("lease %x, then %+v; status %+v", spare, lease(), r.Status())
 		}
 		cfg.Services = config(t, "services: [{name: web, ports: {http: 80}}]").Services
 		if err := r.Reload(cfg); err != nil {
 			t.Fatal(err)
 		}
-		if pass(time.Second); r.Status().Lease != spare || len(r.Status().Registered) != 1 {
+		pass(time.Second)
+		if r.Status().Lease != spare || len(r.Status().Registered) != 1 {
 			t.Fatalf("status %+v", r.Status())
 		}
 		r.Abandon()
@@ -51,11 +53,13 @@ func TestSpareLeaseDoesNotMakeAnOutageAnError(t *testing.T) {
 		r, lease := startForHost(t, f, config(t, "node: {name: h1, addr: 10.0.0.1}\nservices: []"))
 		first := lease().ID
 		f.set(func(f *fake) { f.down = true })
-		if pass(time.Minute); !lease().Failing || !r.Status().Ready {
+		pass(time.Minute)
+		if !lease().Failing || !r.Status().Ready {
 			t.Errorf("lease %+v, status %+v", lease(), r.Status())
 		}
 		f.set(func(f *fake) { f.down = false })
-		if pass(15 * time.Second); lease().Failing || lease().ID == first || lease().ID == 0 {
+		pass(15 * time.Second)
+		if lease().Failing || lease().ID == first || lease().ID == 0 {
 			t.Errorf("lease %+v after the outage", lease())
 		}
 		f.set(func(f *fake) { f.down = true })

@@ -244,7 +244,8 @@ func (a *agent) replaceLease(ctx context.Context, desired map[discovery.Ref]desi
 // desired. On error they are left to expire.
 func (a *agent) retireFormer(ctx context.Context, desired map[discovery.Ref]desiredRecord) {
 	former := a.former
-	if a.former = (formerLease{}); former.id == 0 || former.id == a.lease {
+	a.former = (formerLease{})
+	if former.id == 0 || former.id == a.lease {
 		return
 	}
 	if former.revoke {

@@ -221,7 +221,8 @@ func (w *desiredRecord) addNodeChecks(checks []NodeCheck, stored *storedRecord, 
 // unchanged. A record can be pending for as long as the TTL of one of its checks.
 func (w desiredRecord) amend(ref discovery.Ref, checks []NodeCheck, h storedRecord, keep bool) desiredRecord {
 	next := desiredRecord{health: h.health}
-	if next.addNodeChecks(checks, &h, keep); next.health.SameStatus(h.health) {
+	next.addNodeChecks(checks, &h, keep)
+	if next.health.SameStatus(h.health) {
 		return w
 	}
 	in, err := discovery.DecodeInstance(ref, []byte(h.encoded))
@@ -257,7 +258,8 @@ func withNodeStatuses(own *discovery.Health, statuses map[string]discovery.Statu
 	if len(checks) == 0 {
 		return nil
 	}
-	if h.Checks = checks; h.Status == discovery.StatusPassing {
+	h.Checks = checks
+	if h.Status == discovery.StatusPassing {
 		h.Reason, h.SinceUnixMS = "", max(h.SinceUnixMS, since)
 	}
 	for _, key := range slices.Sorted(maps.Keys(statuses)) {

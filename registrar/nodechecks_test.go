@@ -27,7 +27,8 @@ func TestProbedNodeCheckMovesTrafficOnlyByItsResults(t *testing.T) {
 		stays := func(want string) {
 			t.Helper()
 			for range 15 {
-				if pass(100 * time.Millisecond); f.view() != want {
+				pass(100 * time.Millisecond)
+				if f.view() != want {
 					t.Fatalf("the store shows %s, want %s", f.view(), want)
 				}
 			}
@@ -66,7 +67,8 @@ func TestNewInstancesAwaitTheNodeChecksAtStart(t *testing.T) {
 		f := newFake()
 		var done func()
 		r := startInBatch(t, f, new(checks), config(t, plainConfig), func(end func()) { done = end })
-		if pass(time.Second); len(f.snapshot()) > 0 {
+		pass(time.Second)
+		if len(f.snapshot()) > 0 {
 			t.Errorf("the store shows %s before the node checks are known", f.view())
 		}
 		noError(t, r.SetNodeChecks("dir", []NodeCheckConfig{{ID: "disk", Check: CheckConfig{TTL: time.Minute}}}))

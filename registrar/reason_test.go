@@ -98,7 +98,8 @@ func TestOnlyTrustedHTTPChecksStoreMoreThanOneLine(t *testing.T) {
 		{discovery.Check{Kind: discovery.CheckTTL}, "first"},
 	} {
 		var v checkSummary
-		if v.describeFailure("id", c.check, failed); v.output != c.want {
+		v.describeFailure("id", c.check, failed)
+		if v.output != c.want {
 			t.Errorf("%+v: got %q, want %q", c.check, v.output, c.want)
 		}
 	}

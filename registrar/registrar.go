@@ -228,7 +228,8 @@ func (r *Registrar) run(ctx context.Context) {
 			r.agent.save()
 		}
 		if text := errorText(resolveErr); text != lastLogged {
-			if lastLogged = text; resolveErr != nil && !draining {
+			lastLogged = text
+			if resolveErr != nil && !draining {
 				r.logger.Warn("services cannot be registered until this host has an address", "error", resolveErr)
 			}
 		}

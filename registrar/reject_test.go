@@ -104,7 +104,8 @@ func TestRevokedGrantMovesTheOthersToANewLease(t *testing.T) {
 		wantProblem(t, r, "permission denied")
 		s.change(func() { s.denied = nil })
 		eventually(t, s.fake, shown("bad PASSING", "web WARNING"), maxBackoff)
-		if wantReady(t, r); s.grants != 2 {
+		wantReady(t, r)
+		if s.grants != 2 {
 			t.Fatalf("%d leases", s.grants)
 		}
 	})

@@ -303,7 +303,8 @@ func TestUnwritableStateFileDelaysNothing(t *testing.T) {
 			reportTo(t, r, "web", discovery.StatusWarning)
 			eventually(t, s.fake, shown("web WARNING"), time.Second)
 			pass(time.Minute)
-			if wantProblem(t, r, "free some disk space"); r.Status().Ready || s.logged("level=ERROR") != 1 {
+			wantProblem(t, r, "free some disk space")
+			if r.Status().Ready || s.logged("level=ERROR") != 1 {
 				t.Fatalf("%+v, %d errors logged", r.Status(), s.logged("level=ERROR"))
 			}
 			noError(t, os.RemoveAll(obstacle))

@@ -168,7 +168,8 @@ func (r *Registrar) rebuildWith(nodeDefs map[string]nodeDefinition) error {
 	var errs []error
 	add := func(source string, s ServiceConfig) {
 		d, err := r.defineService(&cfg, source, s)
-		if errs = append(errs, err); err == nil {
+		errs = append(errs, err)
+		if err == nil {
 			d.heldBack = r.holdReason(&d.instance)
 			defs[d.instance.Ref()] = d
 		}

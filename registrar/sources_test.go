@@ -45,7 +45,8 @@ func shown(all ...string) string {
 func throughout(t *testing.T, f *fake, want string, d time.Duration) {
 	t.Helper()
 	for range d / (50 * time.Millisecond) {
-		if synctest.Wait(); f.view() != want {
+		synctest.Wait()
+		if f.view() != want {
 			t.Fatalf("the store shows %s, want %s", f.view(), want)
 		}
 		pass(50 * time.Millisecond)
@@ -56,7 +57,8 @@ func TestEachSourceChangesOnlyItsOwnInstances(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake()
 		r := start(t, f, &checks{}, config(t, bareConfig))
-		if pass(time.Hour); f.grants != 0 {
+		pass(time.Hour)
+		if f.grants != 0 {
 			t.Fatal("a registrar without services took a lease")
 		}
 		set(t, r, "a", "{name: web}")
@@ -129,7 +131,8 @@ func TestALongFailureDeregistersUntilRecoveryAndAnAliasFollows(t *testing.T) {
 			c.set("10.0.0.1:80", discovery.StatusCritical)
 			pass(5 * time.Second)
 			throughout(t, f, shown("db CRITICAL", "proxy CRITICAL"), 50*time.Second)
-			if eventually(t, f, shown("proxy CRITICAL"), 20*time.Second); !r.Services()[0].Lapsed {
+			eventually(t, f, shown("proxy CRITICAL"), 20*time.Second)
+			if !r.Services()[0].Lapsed {
 				t.Error("db is not listed as lapsed")
 			}
 		}
@@ -189,7 +192,8 @@ func TestAnUntrustedCheckReachesOnlyItsOwnInstance(t *testing.T) {
 				}
 			}
 		}
-		if set(t, r, "a", "{name: web, ports: {http: 80}, checks: [{http: /}]}"); !r.Services()[0].Checks[0].Check.Confined {
+		set(t, r, "a", "{name: web, ports: {http: 80}, checks: [{http: /}]}")
+		if !r.Services()[0].Checks[0].Check.Confined {
 			t.Error("the check is not confined when it runs")
 		}
 	})

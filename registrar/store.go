@@ -60,7 +60,8 @@ func register(ctx context.Context, s Store, lease int64, regs []discovery.Regist
 		return 0, s.Register(ctx, lease, regs...)
 	}
 	counted := &countingStore{Noted: discovery.Noted{Store: own.client}}
-	if err = discovery.NewRegistry(discovery.RegistryConfig{Store: counted}).Register(ctx, lease, regs...); counted.txns == 1 {
+	err = discovery.NewRegistry(discovery.RegistryConfig{Store: counted}).Register(ctx, lease, regs...)
+	if counted.txns == 1 {
 		rev = counted.Rev
 	}
 	return rev, err

@@ -101,7 +101,8 @@ func TestOtherHandshakesEndWhenOneMemberHasAnswered(t *testing.T) {
 		if _, err := c.Get(t.Context(), "k"); err != nil {
 			t.Fatal(err)
 		}
-		if time.Sleep(time.Minute); dials.Load() != 3 || open.Load() != 1 {
+		time.Sleep(time.Minute)
+		if dials.Load() != 3 || open.Load() != 1 {
 			t.Errorf("%d of %d connections are open; want 1 of 3", open.Load(), dials.Load())
 		}
 		// The members whose handshakes were canceled remain usable.

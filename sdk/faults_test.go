@@ -145,7 +145,8 @@ func proxied(t *testing.T, up grpc.ClientConnInterface, intercept interceptor) *
 			return err
 		}
 		_ = s.SetHeader(header)
-		if s.SetTrailer(trailer); failure != nil {
+		s.SetTrailer(trailer)
+		if failure != nil {
 			return failure
 		}
 		return s.SendMsg(&reply)

@@ -84,7 +84,8 @@ func (f *Fence) enter(c *fencedCall, t Token) (before <-chan struct{}, err error
 func (f *Fence) leave(c *fencedCall) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if delete(f.mu.running, c); len(f.mu.running) == 0 {
+	delete(f.mu.running, c)
+	if len(f.mu.running) == 0 {
 		close(f.mu.idle)
 	}
 }

@@ -73,11 +73,13 @@ func TestQuietMemberKeepsAWatchFromTheNextRevision(t *testing.T) {
 				}
 			}
 		}()
-		if time.Sleep(time.Hour); m.calls.Load() != 1 {
+		time.Sleep(time.Hour)
+		if m.calls.Load() != 1 {
 			t.Errorf("%d streams to a quiet member, want 1", m.calls.Load())
 		}
 		frozen.Store(true)
-		if time.Sleep(watchIdleTime + progressTimeout + time.Second); m.calls.Load() != 2 {
+		time.Sleep(watchIdleTime + progressTimeout + time.Second)
+		if m.calls.Load() != 2 {
 			t.Errorf("%d streams after the member fell silent, want 2", m.calls.Load())
 		}
 	})

@@ -192,7 +192,8 @@ func TestConcurrentCallsShareOneIdentityProbe(t *testing.T) {
 				}
 			})
 		}
-		if calls.Wait(); probes.Load() != 1 {
+		calls.Wait()
+		if probes.Load() != 1 {
 			t.Errorf("20 calls on a new connection sent %d probes; want 1", probes.Load())
 		}
 	})

@@ -90,11 +90,10 @@ func TestEveryRouteFollowsAccessTable(t *testing.T) {
 				if token != "" {
 					q.Header.Set("Authorization", "Bearer "+token)
 				}
-				if w := httptest.NewRecorder(); true {
-					r.ServeHTTP(w, q)
-					if w.Code != want[i] {
-						t.Errorf("%s with token %q, users on: %t: %d, want %d", row.Path, token, on, w.Code, want[i])
-					}
+				w := httptest.NewRecorder()
+				r.ServeHTTP(w, q)
+				if w.Code != want[i] {
+					t.Errorf("%s with token %q, users on: %t: %d, want %d", row.Path, token, on, w.Code, want[i])
 				}
 			}
 		}
@@ -108,7 +107,8 @@ func TestAConnectionRemembersItsLastAuthorizedUser(t *testing.T) {
 	for _, c := range []struct{ token, want string }{{"x", ""}, {"anne", "anne"}, {"x", "anne"}, {"root", "root"}} {
 		q := httptest.NewRequestWithContext(ConnContext(t.Context(), conn), http.MethodGet, "http://127.0.0.1:2379"+row.Path, nil)
 		q.Header.Set("Authorization", "Bearer "+c.token)
-		if r.ServeHTTP(httptest.NewRecorder(), q); conn.User() != c.want {
+		r.ServeHTTP(httptest.NewRecorder(), q)
+		if conn.User() != c.want {
 			t.Errorf("after a request with the token %q, the user is %q; want %q", c.token, conn.User(), c.want)
 		}
 	}
@@ -129,7 +129,8 @@ func TestUnavailableAuthenticationIsRetryable(t *testing.T) {
 		q, w := httptest.NewRequest("GET", "/v2/keys", nil), httptest.NewRecorder()
 		q.Host = "127.0.0.1:2379"
 		q.Header.Set("Authorization", "Bearer new")
-		if r.ServeHTTP(w, q); w.Code != 503 || w.Header().Get("Retry-After") == "" || w.Body.String() != body {
+		r.ServeHTTP(w, q)
+		if w.Code != 503 || w.Header().Get("Retry-After") == "" || w.Body.String() != body {
 			t.Errorf("%d, %v, %q; want %q", w.Code, w.Header(), w.Body, body)
 		}
 	}
@@ -157,7 +158,8 @@ func TestErrorsUseTheRoutesFormat(t *testing.T) {
 		q.Host = c.host
 		q.Header.Set("Origin", c.origin)
 		q.Header.Set("Accept", c.accept)
-		if r.ServeHTTP(w, q); w.Code != c.code || w.Header().Get("Content-Type") != c.form || !strings.HasPrefix(w.Body.String(), c.text) {
+		r.ServeHTTP(w, q)
+		if w.Code != c.code || w.Header().Get("Content-Type") != c.form || !strings.HasPrefix(w.Body.String(), c.text) {
 			t.Errorf("%s %s: %d, %v, %s", c.method, c.path, w.Code, w.Header(), w.Body)
 		}
 	}

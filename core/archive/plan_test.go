@@ -211,7 +211,8 @@ func TestRetention(t *testing.T) {
 func BenchmarkWeek(b *testing.B) {
 	var objects []Object
 	for i := uint64(1); i <= 7*8640; i++ {
-		if objects = append(objects, log(first, i, i)); i%8640 == 1 {
+		objects = append(objects, log(first, i, i))
+		if i%8640 == 1 {
 			objects = append(objects, base(first, i))
 		}
 	}

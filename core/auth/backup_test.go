@@ -62,7 +62,8 @@ func TestAmongIdentitiesOnlyClientsMayTakeBackups(t *testing.T) {
 		if err := c.CheckBackup(user); (err == nil) != (kind == enroll.Client) {
 			t.Errorf("%s: %v", user, err)
 		}
-		if c.must(auth.Change{Revoke: user}); c.CheckBackup(user) == nil {
+		c.must(auth.Change{Revoke: user})
+		if c.CheckBackup(user) == nil {
 			t.Errorf("%s may take backups after its revocation", user)
 		}
 	}

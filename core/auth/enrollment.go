@@ -163,7 +163,8 @@ func (e *enrollment) findGrant(id string) (int, bool) {
 func (e *enrollment) putIdentity(id *enroll.Identity) {
 	i, found := e.findIdentity(id.Kind, id.Name)
 	before := e.sum
-	if e.identities = putRow(&e.sum, e.identities, i, found, id, identityDigest); !found {
+	e.identities = putRow(&e.sum, e.identities, i, found, id, identityDigest)
+	if !found {
 		e.neutral += e.sum - before
 	}
 }

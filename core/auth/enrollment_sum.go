@@ -31,7 +31,8 @@ func identityDigest(id *enroll.Identity) uint64 {
 	if id.Reset {
 		b = append(b, "reset"...)
 	}
-	if b = appendLevel4Rights(b, &id.Rights); id.Freed != 0 {
+	b = appendLevel4Rights(b, &id.Rights)
+	if id.Freed != 0 {
 		b = appendNumbers(append(b, "freed"...), id.Freed)
 	}
 	return xxhash.Sum64(appendNumbers(b, id.Enrolled, id.Revoked, id.NotAfter))

@@ -183,7 +183,8 @@ func TestARedemptionCanBeRepeatedWithTheSameKey(t *testing.T) {
 	c.must(redemption(g, "a", "1"))
 	enrolled := c.State
 	c.now += int64(370 * day)
-	if c.must(redemption(g, "a", "1")); c.State != enrolled {
+	c.must(redemption(g, "a", "1"))
+	if c.State != enrolled {
 		t.Error("repeating the redemption changed the state")
 	}
 	c.refuses(redemption(g, "a", "2"), enroll.TokenSpent, "is spent (used 1 of 1 times): create a token with 'muster ctl token create --for agent'")
@@ -207,7 +208,8 @@ func TestUnusableTokensAreRefusedWithTheReason(t *testing.T) {
 	c.refuses(redemption(g, "a", "1"), enroll.TokenExpired, "expired at 2027-01-01T00:00:00Z: create a token with 'muster ctl token create --for agent --name a --no-roles'")
 	c.manage(&pb.InternalRaftRequest{AuthDisable: &pb.AuthDisableRequest{}})
 	c.refuses(redemption(g, "a", "1"), enroll.Malformed, "'muster ctl auth enable'")
-	if c.must(auth.Change{RevokeToken: g.ID}); c.Grant(g.ID).Revoked == 0 {
+	c.must(auth.Change{RevokeToken: g.ID})
+	if c.Grant(g.ID).Revoked == 0 {
 		t.Error("a token cannot be revoked while authentication is disabled")
 	}
 }
@@ -440,7 +442,8 @@ func TestOnlyNewHostsAndTokensLeaveTheStandingUnchanged(t *testing.T) {
 	c.must(auth.Change{SetTrust: &auth.TrustChange{Trust: trust(1)}})
 	seen := []auth.Standing{c.Standing()}
 	g := c.token(enroll.Grant{Kind: enroll.Agent, Name: "a", Uses: 2})
-	if c.must(redemption(g, "a", "1")); c.Standing() != seen[0] {
+	c.must(redemption(g, "a", "1"))
+	if c.Standing() != seen[0] {
 		t.Error("a new host changes the standing")
 	}
 	for i, change := range []func(){
@@ -449,7 +452,8 @@ func TestOnlyNewHostsAndTokensLeaveTheStandingUnchanged(t *testing.T) {
 		func() { c.manage(&pb.InternalRaftRequest{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "new"}}) },
 		func() { c.manage(&pb.InternalRaftRequest{AuthDisable: &pb.AuthDisableRequest{}}) },
 	} {
-		if change(); slices.Contains(seen, c.Standing()) {
+		change()
+		if slices.Contains(seen, c.Standing()) {
 			t.Errorf("change %d leaves an earlier standing", i)
 		}
 		seen = append(seen, c.Standing())

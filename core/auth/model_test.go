@@ -96,7 +96,8 @@ func (m *model) step(s modeltest.Step, r *pb.InternalRaftRequest) error {
 		m.on = root != nil && root.roles["root"]
 		return cmp.Or(errIf(root == nil, auth.ErrRootUserNotExist), errIf(!m.on, auth.ErrRootRoleNotExist))
 	case 3:
-		if r.AuthDisable = (&pb.AuthDisableRequest{}); !m.on {
+		r.AuthDisable = (&pb.AuthDisableRequest{})
+		if !m.on {
 			return nil
 		}
 		return m.change(func() { m.on = false })
@@ -117,7 +118,8 @@ func (m *model) step(s modeltest.Step, r *pb.InternalRaftRequest) error {
 		}
 		return m.change(func() { u.hash = hash }, noUser, malformed)
 	case 8, 9, 10, 11:
-		if r.AuthUserGrantRole = (&pb.AuthUserGrantRoleRequest{User: name, Role: role}); u != nil && u.roles[role] {
+		r.AuthUserGrantRole = (&pb.AuthUserGrantRoleRequest{User: name, Role: role})
+		if u != nil && u.roles[role] {
 			return nil
 		}
 		return m.change(func() { u.roles[role] = true }, noUser, errIf(role != "root", noRole))
@@ -143,7 +145,8 @@ func (m *model) step(s modeltest.Step, r *pb.InternalRaftRequest) error {
 	if s[3] < 8 {
 		return auth.ErrMalformed // an empty request
 	}
-	if r.AuthRoleGrantPermission = (&pb.AuthRoleGrantPermissionRequest{Name: role}); s[3] < 16 {
+	r.AuthRoleGrantPermission = (&pb.AuthRoleGrantPermissionRequest{Name: role})
+	if s[3] < 16 {
 		return auth.ErrPermissionNotGiven
 	}
 	r.AuthRoleGrantPermission.Perm = &authpb.Permission{PermType: g.kind, Key: []byte(g.key), RangeEnd: []byte(g.end)}
@@ -287,11 +290,13 @@ func play(_ *testing.T, h *modeltest.History) error {
 		if again.Sum() != next.Sum() || describe(again) != describe(next) {
 			return fmt.Errorf("%v is restored as %v", next, again)
 		}
-		if state = next; s[0] >= 216 {
+		state = next
+		if s[0] >= 216 {
 			h.Logf("restart")
 			state = again
 			for name, u := range m.users {
-				if u.added = 0; len(state.User(name).Password) == 0 {
+				u.added = 0
+				if len(state.User(name).Password) == 0 {
 					u.added = m.revision - min(m.revision, uint64(len(state.User(name).Roles))+1)
 				}
 			}

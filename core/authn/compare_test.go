@@ -27,7 +27,8 @@ func TestHostsThatShareAUserCostOneHash(t *testing.T) {
 	for i := range 200 {
 		hosts.Go(func() { timeOf(t, g, s, Attempt{"ann", "right", fmt.Sprint("192.0.2.", i)}) })
 	}
-	if hosts.Wait(); g.Hashes() != 1 {
+	hosts.Wait()
+	if g.Hashes() != 1 {
 		t.Errorf("%d hashes", g.Hashes())
 	}
 	for range 2 {

@@ -69,7 +69,8 @@ func TestALoginDoesNotWaitBehindAnotherUsersFlood(t *testing.T) {
 		synctest.Wait()
 		release(g.slots)
 		<-stopped
-		if synctest.Wait(); len(done) != 2 {
+		synctest.Wait()
+		if len(done) != 2 {
 			t.Errorf("%d logins were served, want one of the flood and the other user's", len(done))
 		}
 		release(g.slots)
@@ -132,7 +133,8 @@ func TestGuessesWithoutDeadlinesLeaveTheQueue(t *testing.T) {
 		for range 100 {
 			guesses.Go(func() { timeOf(t, g, s, Attempt{Name: "ann"}) })
 		}
-		if guesses.Wait(); time.Since(began) > guesserTimeout+maxDelay {
+		guesses.Wait()
+		if time.Since(began) > guesserTimeout+maxDelay {
 			t.Errorf("the last guess was answered after %v", time.Since(began))
 		}
 	})

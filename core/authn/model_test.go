@@ -233,7 +233,8 @@ func (m *loginModel) read(ctx context.Context, h *modeltest.History, way byte, w
 		conn := m.plain
 		// Sometimes also present a certificate, possibly another user's. The token must take
 		// precedence.
-		if other := people[way>>6&1]; way>>7 != 0 {
+		other := people[way>>6&1]
+		if way>>7 != 0 {
 			conn, how = m.certs[other], how+" and the certificate of "+other
 		}
 		_, err = pb.NewKVClient(conn).Range(withToken(ctx, p.token), get)
@@ -294,7 +295,8 @@ func (m *loginModel) watch(ctx context.Context, h *modeltest.History, p pass, ke
 		p.end()
 		return fmt.Errorf("permitted: %v", m.may(p.name, key))
 	}
-	if p.events, p.key = w, key; r.Canceled {
+	p.events, p.key = w, key
+	if r.Canceled {
 		p.end()
 		return nil
 	}

@@ -179,7 +179,8 @@ func TestBasicRemembersARightPasswordAndCatchesUpForAnyOther(t *testing.T) {
 		if b.isCached(d, "hash") {
 			t.Fatalf("user %d is taken for another", i)
 		}
-		if b.addToCache(d, "hash"); len(b.verified) > maxVerified || !b.isCached(d, "hash") {
+		b.addToCache(d, "hash")
+		if len(b.verified) > maxVerified || !b.isCached(d, "hash") {
 			t.Fatalf("%d passwords are remembered", len(b.verified))
 		}
 	}

@@ -94,7 +94,8 @@ func TestDirKeepsTheLastTwo(t *testing.T) {
 func TestEachSyncOfACheckpointIsTimed(t *testing.T) {
 	syncs, clock := 0, time.Unix(0, 0)
 	d, err := checkpoint.OpenDir(checkpoint.Config{FS: vfs.NewMem(), Dir: "/c", Now: func() time.Time { clock = clock.Add(time.Second); return clock }, OnSync: func(d time.Duration) {
-		if syncs++; d != time.Second {
+		syncs++
+		if d != time.Second {
 			t.Errorf("sync %d took %v, want 1s", syncs, d)
 		}
 	}})

@@ -56,7 +56,8 @@ func (i *Issuer) SetAddresses(ctx context.Context, values []string) error {
 	}
 	err = i.editTrust(ctx, v, func(t *enroll.Trust) bool {
 		changed := !slices.Equal(t.Addresses, addresses) || len(OwnAddresses(v)) != len(addresses)
-		if t.Generation, t.Addresses, t.AddressHistory = t.Generation+1, addresses, ""; len(addresses) > 0 {
+		t.Generation, t.Addresses, t.AddressHistory = t.Generation+1, addresses, ""
+		if len(addresses) > 0 {
 			t.AddressHistory = v.History.String()
 		}
 		return changed

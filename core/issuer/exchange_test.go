@@ -224,7 +224,8 @@ func TestReportsCannotFloodTheLogOrClaimTheFuture(t *testing.T) {
 		t.Errorf("60 reports added %d log entries", added)
 	}
 	admin(m, enrolladmin.TrustLifetime, 48*time.Hour)
-	if h.renew(); c.settle().LaggingTotal != 0 {
+	h.renew()
+	if c.settle().LaggingTotal != 0 {
 		t.Error("the report of a new generation was dropped")
 	}
 }
@@ -292,7 +293,8 @@ func TestConnectionsAreBoundedPerAddressAndInTotal(t *testing.T) {
 	if a, b, c := fill("a"), fill("b"), fill("c"); a != maxConnections/2 || b != a || c != 0 {
 		t.Errorf("three addresses got %d, %d and %d connections", a, b, c)
 	}
-	if l.disconnect("a"); fill("c") != 1 {
+	l.disconnect("a")
+	if fill("c") != 1 {
 		t.Error("a closed connection made no room")
 	}
 }

@@ -67,7 +67,8 @@ func TestRotationWaitsForHostsAndLetsTheSkippedReturn(t *testing.T) {
 		keys = append(keys, m.heldKeys()...)
 	}
 	// The host missed both rotations, and the token predates them.
-	if asleep.renew(); !slices.Equal(asleep.Pins, []enroll.Digest{enroll.KeyOf(ca)}) {
+	asleep.renew()
+	if !slices.Equal(asleep.Pins, []enroll.Digest{enroll.KeyOf(ca)}) {
 		t.Errorf("the returned host trusts %v", asleep.Pins)
 	}
 	must(exchange.Enroll(soon(t), early, must(newKey()), "late", nil))

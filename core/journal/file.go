@@ -85,7 +85,8 @@ func (j *Journal) Save(w io.Writer, at State) error {
 		if _, err := w.Write(b); err != nil {
 			return err
 		}
-		if b = b[:0]; j.copyPage(copied, first) {
+		b = b[:0]
+		if j.copyPage(copied, first) {
 			b = enc.appendPage(b, copied, at.Rev)
 		}
 	}
@@ -175,7 +176,8 @@ func (j *Journal) Load(data []byte, at State) error {
 	for range d.between(0, maxAbsences) {
 		loaded.absences = append(loaded.absences, Absence{uint64(d.Int()), time.Unix(0, d.Int()), time.Unix(0, d.Int())})
 	}
-	if d.readWrites(&loaded, at.Rev); d.Failed {
+	d.readWrites(&loaded, at.Rev)
+	if d.Failed {
 		return ErrDamaged
 	}
 	j.mu.Lock()

@@ -81,7 +81,8 @@ func TestLoadRefusesDamageAndOtherStates(t *testing.T) {
 	var j Journal
 	for i := range data {
 		flipped := bytes.Clone(data)
-		if flipped[i] ^= 0x10; j.Load(flipped, smallState) == nil || j.Load(data[:i], smallState) == nil {
+		flipped[i] ^= 0x10
+		if j.Load(flipped, smallState) == nil || j.Load(data[:i], smallState) == nil {
 			t.Fatalf("a file that is damaged or cut at byte %d was loaded", i)
 		}
 	}

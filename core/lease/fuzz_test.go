@@ -46,7 +46,8 @@ func FuzzTable(f *testing.F) {
 				}
 			case revoke:
 				var gone [][]byte
-				if gone, err = table.Revoke(id); !exists {
+				gone, err = table.Revoke(id)
+				if !exists {
 					want = lease.ErrNotFound
 					break
 				}
@@ -68,7 +69,8 @@ func FuzzTable(f *testing.F) {
 				table.Detach([]byte(key), id)
 				delete(keys[id], key)
 			case note:
-				if err = table.Checkpoint(id, arg); !exists {
+				err = table.Checkpoint(id, arg)
+				if !exists {
 					want = lease.ErrNotFound
 					break
 				}

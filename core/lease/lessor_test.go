@@ -274,15 +274,18 @@ func TestPromoteLoadsAllLeasesUntilDemoted(t *testing.T) {
 		t.Errorf("a lease that is not loaded yet has %v left, %t", left, ok)
 	}
 	l.Demote()
-	if l.LoadBatch(0); l.Len() != 0 {
+	l.LoadBatch(0)
+	if l.Len() != 0 {
 		t.Errorf("a follower has loaded %d leases", l.Len())
 	}
 	l.Promote(0, 2, table, 0)
-	if l.LoadBatch(0); l.Len() != n || l.Term() != 2 {
+	l.LoadBatch(0)
+	if l.Len() != n || l.Term() != 2 {
 		t.Errorf("%d leases were loaded in term %d", l.Len(), l.Term())
 	}
 	l.Revoked(n)
-	if l.LoadBatch(0); l.Len() != n-1 {
+	l.LoadBatch(0)
+	if l.Len() != n-1 {
 		t.Error("the demoted lessor still loads leases")
 	}
 }

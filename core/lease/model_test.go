@@ -182,7 +182,8 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 					ttl = min(ttl, le.Remaining)
 				}
 				n := m.add(lid, le.TTL, now, secs(ttl)+secs(id))
-				if n.recorded = le.Remaining > 0; le.Suspect != 0 {
+				n.recorded = le.Remaining > 0
+				if le.Suspect != 0 {
 					n.suspected(now, max(secs(le.Suspect)-now, 0))
 				}
 			}
@@ -224,7 +225,8 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 		case undo:
 			if s[3]%2 == 1 {
 				h.Logf("at %v: the checkpoint of %d failed", now, id)
-				if l.CheckpointDone(id); ours != nil {
+				l.CheckpointDone(id)
+				if ours != nil {
 					ours.recording = false
 				}
 				break
@@ -259,7 +261,8 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 			if !exists {
 				continue
 			}
-			if old.Suspect = 0; s[0]%operations == suspect {
+			old.Suspect = 0
+			if s[0]%operations == suspect {
 				old.Suspect = 1 + int64(now/time.Second) + arg
 			}
 			h.Logf("at %v: %d is suspect until %d s", now, id, old.Suspect)
@@ -268,7 +271,8 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 			if ours == nil {
 				continue
 			}
-			if ours.suspect = false; old.Suspect != 0 {
+			ours.suspect = false
+			if old.Suspect != 0 {
 				ours.suspected(now, secs(old.Suspect)-now)
 			} else {
 				ours.deadline, ours.latest = now+secs(old.TTL), now+secs(old.TTL)
@@ -280,7 +284,8 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 				ours.deadline, ours.latest = min(ours.deadline, now), min(ours.latest, now)
 			}
 		default:
-			if now += time.Duration(id*arg) * 100 * time.Millisecond; s[3]%2 == 1 {
+			now += time.Duration(id*arg) * 100 * time.Millisecond
+			if s[3]%2 == 1 {
 				// Round the time, so that deadlines coincide.
 				now = now.Truncate(5*time.Second) + 5*time.Second
 			}

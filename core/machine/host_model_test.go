@@ -154,7 +154,8 @@ func TestHostRuleMatchesTheModel(t *testing.T) {
 			history.Logf("%s: %T %v", user, req, req)
 			may, got := user == auth.Root || s.HostMay(h, req), r.request(user, req)
 			if !may {
-				if denied++; !errors.Is(got, auth.ErrPermissionDenied) && !errors.Is(got, machine.ErrDuplicateKey) {
+				denied++
+				if !errors.Is(got, auth.ErrPermissionDenied) && !errors.Is(got, machine.ErrDuplicateKey) {
 					return fmt.Errorf("got %v, want a refusal", got) //nolint:errorlint // got may be nil
 				}
 				continue
@@ -163,7 +164,8 @@ func TestHostRuleMatchesTheModel(t *testing.T) {
 				return fmt.Errorf("got %v, want %v", got, want) //nolint:errorlint // either may be nil
 			}
 			if user != auth.Root && got == nil {
-				if allowed++; !maps.Equal(before, othersInstances(s, h.Node)) {
+				allowed++
+				if !maps.Equal(before, othersInstances(s, h.Node)) {
 					return errors.New("the request changed another host's instances")
 				}
 			}

@@ -206,7 +206,8 @@ func permissions(t *testing.T, level machine.Level, name string) []string {
 	user, lease, column := "app", int64(1), []string{name}
 	if name != "user" {
 		id := agentIdentity("h1", "default/web")
-		if id.Key = enroll.Sum(nil); name == "host" {
+		id.Key = enroll.Sum(nil)
+		if name == "host" {
 			id.Roles = nil
 		}
 		mustAll(t, r.enrollment(auth.Change{Add: &id}))

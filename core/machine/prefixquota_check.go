@@ -191,11 +191,13 @@ func (w *writePlan) effect(prefix string, puts []plannedPut) (growth Amount, cla
 		if existed && deletedBefore { // the put recreates the key
 			gone.add(Amount{Bytes: -recordSize(old), Keys: -1})
 		}
-		if growth.add(delta); delta.Bytes <= 0 {
+		growth.add(delta)
+		if delta.Bytes <= 0 {
 			continue
 		}
 		c, moved := keyspace.Growth{Key: p.key, Bytes: delta.Bytes, New: !existed, Token: leaseID != 0 && len(value) == 0}.Class(exists)
-		if class = min(class, c); moved {
+		class = min(class, c)
+		if moved {
 			moves++
 		}
 	}

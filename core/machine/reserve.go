@@ -61,7 +61,8 @@ func (t *txnRequest) reserveClass(m *Machine, root, nested bool) keyspace.Class 
 			switch o := &ops[i]; o.kind {
 			case opPut:
 				frees := keyspace.IsFreeing(o.put.key, o.put.value) || freeing && o.put.ignoreValue
-				if freeing = frees; root && nested && (frees || keyspace.IsRecord(o.put.key, o.put.value)) {
+				freeing = frees
+				if root && nested && (frees || keyspace.IsRecord(o.put.key, o.put.value)) {
 					class = min(class, keyspace.ClassRecord)
 				} else {
 					class = min(class, max(o.put.reserveClass(m), o.put.consumerClass(m)))

@@ -51,7 +51,8 @@ func checkMoment(v *View, rev int64, key, end []byte) (problem string) {
 	}
 	deleted := map[string]int64{}
 	v.Events(oldest, rev, func(e Event) bool {
-		if delete(deleted, string(e.KV.Key())); e.Delete && keys.Contains(e.KV.Key()) {
+		delete(deleted, string(e.KV.Key()))
+		if e.Delete && keys.Contains(e.KV.Key()) {
 			deleted[string(e.KV.Key())] = e.Rev
 		}
 		if slices.Equal(e.KV.Key(), key) {

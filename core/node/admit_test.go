@@ -143,7 +143,8 @@ func TestJoinerWithoutStateRechecksMembership(t *testing.T) {
 			t.Fatalf("%s: %v, want %v", name, err, tc.want)
 		}
 		if err == nil {
-			if m.Release(); len(m.Peers()) != tc.peers {
+			m.Release()
+			if len(m.Peers()) != tc.peers {
 				t.Errorf("%s: its peers are %v", name, m.Peers())
 			}
 		}

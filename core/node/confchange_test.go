@@ -22,7 +22,8 @@ func newGroupFromSpec(t *testing.T, spec string, tune ...func(*StepperConfig)) *
 	t.Helper()
 	members := numbered(uint64(len(spec)))
 	for i, role := range spec {
-		if members[i].IsLearner = role == 'l'; role != 'n' && role != 'x' {
+		members[i].IsLearner = role == 'l'
+		if role != 'n' && role != 'x' {
 			members[i].Name = fmt.Sprint("m", i)
 		}
 	}
@@ -374,7 +375,8 @@ func TestChangesApplyInOrderAfterDurableCommit(t *testing.T) {
 func TestChangeHasLeaderTimestamp(t *testing.T) {
 	c := newGroupFromSpec(t, "vvv")
 	c.steps[1].SetTime(c.now, int64(time.Hour))
-	if c.want(c.move(2), nil); c.views[2].MaxTime != int64(time.Hour) {
+	c.want(c.move(2), nil)
+	if c.views[2].MaxTime != int64(time.Hour) {
 		t.Errorf("the newest entry has timestamp %d", c.views[2].MaxTime)
 	}
 }

@@ -21,7 +21,8 @@ func TestNewClusterServesOnlyWithHistoryID(t *testing.T) {
 		calls = append(calls, read, c.put(at, putBody(t, "k")))
 	}
 	for range 30 {
-		if c.settle(); c.views[1].History.Known() {
+		c.settle()
+		if c.views[1].History.Known() {
 			break
 		}
 		for _, id := range calls {
@@ -48,7 +49,8 @@ func TestSilentInitialMemberDoesNotBlockNewCluster(t *testing.T) {
 	c.ticks(25)
 	c.want(put, nil)
 	c.isolate()
-	if c.ticks(5); !c.views[3].History.Known() {
+	c.ticks(5)
+	if !c.views[3].History.Known() {
 		t.Error("the cluster has no history ID after the initial member has returned")
 	}
 }
@@ -58,7 +60,8 @@ func TestAnUpgradeAddsAHistoryAndKeepsAllRevisions(t *testing.T) {
 	put := c.put(2, putBody(t, "k"))
 	c.ticks(2)
 	c.want(put, nil)
-	if c.ticks(20); c.views[1].History.Known() {
+	c.ticks(20)
+	if c.views[1].History.Known() {
 		t.Fatal("the cluster has a history ID although a member cannot store it")
 	}
 	c.steps[3].cfg.Speaks = machine.Latest

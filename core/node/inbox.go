@@ -95,7 +95,8 @@ func (b *inbox) seal() {
 	}
 	// If one large command has filled the batch, the batch keeps the scratch buffer as its own
 	// data. This avoids copying the command again.
-	if b.scratch = nil; len(b.open.Data) < maxBatchBytes || len(b.open.IDs) > 1 {
+	b.scratch = nil
+	if len(b.open.Data) < maxBatchBytes || len(b.open.IDs) > 1 {
 		b.scratch, b.open.Data = b.open.Data, bytes.Clone(b.open.Data)
 	}
 	b.open = nil

@@ -132,7 +132,8 @@ func TestUnusableJournalIsIgnoredWithAWarning(t *testing.T) {
 		for problem, content := range map[string][]byte{"belongs to other data": other, "damaged": other[:len(other)-1], "cannot load the journal": nil} {
 			dir := m.crashImage(t)
 			file := filepath.Join(dir, datadir.Checkpoints, filepath.Base(ours))
-			if err = os.Remove(file); content != nil {
+			err = os.Remove(file)
+			if content != nil {
 				err = os.WriteFile(file, content, 0o600)
 			}
 			if err != nil {
@@ -143,7 +144,8 @@ func TestUnusableJournalIsIgnoredWithAWarning(t *testing.T) {
 			m.restartFrom(t, dir)
 			got, known := m.cfg.Journal.Lookup(w.Rev)
 			value := m.get(t, "k")
-			if m.stop(t); known || value != "v" || !strings.Contains(log.String(), problem) {
+			m.stop(t)
+			if known || value != "v" || !strings.Contains(log.String(), problem) {
 				t.Errorf("%s: the write is %+v, the value is %q, and the log has: %s", problem, got, value, &log)
 			}
 			m.cfg.Dir = copies[1]

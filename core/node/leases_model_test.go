@@ -172,7 +172,8 @@ func playCountdowns(t *testing.T, h *modeltest.History) error {
 			h.Logf("%v: granted %+v", m.now, *l)
 			l.set(l.ttl())
 			m.leases[id] = l
-			if m.grant(id, l.TTL); l.registered {
+			m.grant(id, l.TTL)
+			if l.registered {
 				m.do(machine.Put, &pb.PutRequest{Key: key, Lease: id})
 			}
 		case op < 6:
@@ -194,7 +195,8 @@ func playCountdowns(t *testing.T, h *modeltest.History) error {
 		case op == 8:
 			gap := time.Duration(10+s[3]%4) * oneTick
 			h.Logf("%v: all pause for %v", m.now, gap)
-			if m.now += gap - oneTick; gap > time.Second {
+			m.now += gap - oneTick
+			if gap > time.Second {
 				// The pause is not deducted from the leases' remaining time, and each lease is
 				// extended by one election timeout.
 				gap = -time.Second

@@ -490,7 +490,8 @@ func TestARemovedMemberStaysWhileTheLastVoterMayNeedIt(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newCluster(t, tc.voters)[0].Node
 			began := time.Now()
-			if n.leave(); tc.expelled {
+			n.leave()
+			if tc.expelled {
 				(*peerHandler)(n).ReportRemoved(42)
 			}
 			<-n.Done()

@@ -51,7 +51,8 @@ func (n *Node) WaitReadable(ctx context.Context) (current time.Time, _ error) {
 func (n *Node) watchQuorum() {
 	// Ticks are counted instead of time, because a stalled process cannot hear its leader.
 	for ticks := 0; !chanutil.IsClosed(n.ready) && retry.Sleep(n.ctx, n.cfg.Tick); {
-		if ticks++; n.Leader() != 0 {
+		ticks++
+		if n.Leader() != 0 {
 			ticks = 0
 		}
 		if n.isOutage(ticks/n.cfg.ElectionTicks) && !chanutil.IsClosed(n.outage) {
@@ -60,7 +61,8 @@ func (n *Node) watchQuorum() {
 		}
 	}
 	for n.ctx.Err() == nil {
-		if began := n.cfg.Wall(); n.Leader() != 0 && !n.solo.Load() && n.ReadBarrier(n.ctx) == nil {
+		began := n.cfg.Wall()
+		if n.Leader() != 0 && !n.solo.Load() && n.ReadBarrier(n.ctx) == nil {
 			n.recordConfirmed(began)
 		}
 		retry.Sleep(n.ctx, confirmInterval)

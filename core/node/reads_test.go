@@ -86,11 +86,13 @@ func TestLateAnswerConfirmsOnlyItsOwnBatch(t *testing.T) {
 		t.Fatalf("%d requests, want 3", len(asked))
 	}
 	for request := range 3 {
-		if answer(request); !maps.Equal(ended, map[uint64]error{100: nil}) {
+		answer(request)
+		if !maps.Equal(ended, map[uint64]error{100: nil}) {
 			t.Fatalf("after the answer to request %d, these reads have ended: %v; want only the first", request, ended)
 		}
 	}
-	if answer(3); len(ended) != 2 {
+	answer(3)
+	if len(ended) != 2 {
 		t.Errorf("the second read has not ended after the answer to its own request")
 	}
 }

@@ -87,7 +87,8 @@ func TestAMemberThatBecomesLeaderAnswersItsOwnRenewalOnce(t *testing.T) {
 	ticket := c.renew(2, 7)
 	c.elect(2)
 	c.want(ticket, nil)
-	if c.ticks(10); c.steps[2].leases.renewed != 1 {
+	c.ticks(10)
+	if c.steps[2].leases.renewed != 1 {
 		t.Errorf("the lease was renewed %d times", c.steps[2].leases.renewed)
 	}
 }

@@ -40,7 +40,8 @@ func TestRestartedSurvivorServesAllItAppliedWithItsTrueAge(t *testing.T) {
 		for _, other := range others(ms, m) {
 			other.restart(t)
 		}
-		if m.ready(t); m.InOutage() {
+		m.ready(t)
+		if m.InOutage() {
 			t.Error("the outage outlasts the return of the quorum")
 		}
 		retry.Sleep(t.Context(), 4*confirmInterval) // an idle cluster stays current

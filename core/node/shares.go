@@ -202,7 +202,8 @@ func (s *shares) open(name string) *account {
 			a = new(account)
 		}
 		a.name = name
-		if s.accounts[name] = a; len(s.accounts) > 1 {
+		s.accounts[name] = a
+		if len(s.accounts) > 1 {
 			s.window.contend()
 		}
 	}

@@ -86,7 +86,8 @@ func TestTwoBacklogsGetEqualPartsOfTheWindow(t *testing.T) {
 		for range openWindow {
 			s.release(<-large.started, 0)
 		}
-		if synctest.Wait(); len(large.started) != minWindow/2 || len(small.started) != minWindow/2 {
+		synctest.Wait()
+		if len(large.started) != minWindow/2 || len(small.started) != minWindow/2 {
 			t.Errorf("%d and %d commands are in flight, want %d each", len(large.started), len(small.started), minWindow/2)
 		}
 		large.drain(s)
@@ -145,11 +146,13 @@ func TestTheWindowOpensAgainForAnAccountThatIsAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWindow(openWindow)
 		w.contend()
-		if w.observe(time.Millisecond, w.size, true); w.size >= openWindow {
+		w.observe(time.Millisecond, w.size, true)
+		if w.size >= openWindow {
 			t.Errorf("the window is %d right after another account's command", w.size)
 		}
 		<-time.After(contentionMemory + time.Second)
-		if w.observe(time.Millisecond, w.size, true); w.size != openWindow {
+		w.observe(time.Millisecond, w.size, true)
+		if w.size != openWindow {
 			t.Errorf("the window is %d, want %d", w.size, openWindow)
 		}
 	})
@@ -210,7 +213,8 @@ func TestAWriteDoesNotWaitBehindAnotherAddressesBacklog(t *testing.T) {
 			t.Errorf("a write beyond the capacity: %v", err)
 		}
 		go put("light", "light")
-		if synctest.Wait(); m.Status().Pending != room+1 {
+		synctest.Wait()
+		if m.Status().Pending != room+1 {
 			t.Errorf("%d writes are pending, want %d", m.Status().Pending, room+1)
 		}
 		close(resume)

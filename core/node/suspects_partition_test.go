@@ -43,7 +43,8 @@ func TestWhichLeasesAreKeptWhenTheyRunOut(t *testing.T) {
 		// behind the real clock.
 		for _, pause := range []time.Duration{0, 5 * time.Minute} {
 			c := newGroup(t, 1, keepingAll, func(c *StepperConfig) {
-				if c.Suspects.Breaker = (lease.Breaker{Share: 0.5, Owners: 2}); tc.tune != nil {
+				c.Suspects.Breaker = (lease.Breaker{Share: 0.5, Owners: 2})
+				if tc.tune != nil {
 					tc.tune(c)
 				}
 			})
@@ -86,7 +87,8 @@ func TestSuspectRetentionIsCappedUnderClockSkew(t *testing.T) {
 	c.tick()
 	c.elect(2)
 	c.wantLease(7)
-	if c.ticks(int(shortKeep / oneTick)); c.views[1].Leases.Len() > 0 {
+	c.ticks(int(shortKeep / oneTick))
+	if c.views[1].Leases.Len() > 0 {
 		t.Error("the suspect lease was not revoked")
 	}
 }

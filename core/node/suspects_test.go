@@ -87,7 +87,8 @@ func (f *fleet) renewAll() {
 // pass advances time by d. Hosts that are not in an outage renew their leases every second.
 func (f *fleet) pass(d time.Duration) {
 	for end := f.now + d; f.now < end; {
-		if f.tick(); f.now%time.Second == 0 {
+		f.tick()
+		if f.now%time.Second == 0 {
 			f.renewAll()
 		}
 	}
@@ -128,7 +129,8 @@ func (f *fleet) runOut() {
 		}
 	}
 	for _, o := range f.in(hostAlive) {
-		if total += o.registrations; o.silent && !o.locks {
+		total += o.registrations
+		if o.silent && !o.locks {
 			risk, owners = risk+o.registrations, owners+1
 		}
 	}

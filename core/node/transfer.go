@@ -29,7 +29,8 @@ func (h *leaderTransfer) votersAhead(index uint64) (best uint64, n int) {
 		if id == h.cfg.ID || p.IsLearner || !p.RecentActive || p.Match <= index {
 			continue
 		}
-		if n++; p.Match > match || p.Match == match && id < best {
+		n++
+		if p.Match > match || p.Match == match && id < best {
 			best, match = id, p.Match
 		}
 	}

@@ -55,7 +55,8 @@ func TestHungDiskTransferNeedsAdvancingMajority(t *testing.T) {
 		tc.atTick5(c)
 		got := 0
 		for tick := 1; tick < 30 && got == 0; tick++ {
-			if c.tick(); !c.steps[1].r.AcceptsProposals() {
+			c.tick()
+			if !c.steps[1].r.AcceptsProposals() {
 				got = tick
 			}
 		}

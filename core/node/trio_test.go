@@ -179,7 +179,8 @@ func (c *trio) dispatchEffects(id uint64) (did bool) {
 			s.Unsent(&e)
 			continue
 		}
-		if c.sent(id, e); c.lose(id, e) {
+		c.sent(id, e)
+		if c.lose(id, e) {
 			continue
 		}
 		b, err := e.Msg.AppendTo(nil)
@@ -278,7 +279,8 @@ func (c *trio) drop(typ raftpb.MessageType) {
 func (c *trio) elect(id uint64) {
 	c.t.Helper()
 	c.steps[c.steps[id].Leader()].TransferLeader(id)
-	if c.settle(); c.steps[id].Role() != raft.StateLeader {
+	c.settle()
+	if c.steps[id].Role() != raft.StateLeader {
 		c.t.Fatalf("member %d was not elected", id)
 	}
 }

@@ -74,7 +74,8 @@ func TestUnreachableCollectorIsLoggedOnceAndBlocksNothing(t *testing.T) {
 	for again := false; !again; {
 		select {
 		case line := <-log:
-			if again = true; !strings.Contains(line, "the trace collector is reachable again") {
+			again = true
+			if !strings.Contains(line, "the trace collector is reachable again") {
 				t.Errorf("the log says %s, want one line for an outage", line)
 			}
 		// Send another span, because a busy machine may drop the first ones.

@@ -25,7 +25,8 @@ func TestAMeterCountsOnlyWhileItIsRead(t *testing.T) {
 			}
 		}
 	}
-	if m.Add(start.Add(2*Linger), "", "", nil, Counts{}); m.On() {
+	m.Add(start.Add(2*Linger), "", "", nil, Counts{})
+	if m.On() {
 		t.Error("the meter stays on without a reader")
 	}
 }

@@ -195,7 +195,8 @@ func TestUnsetFieldsAreDerived(t *testing.T) {
 	c.ListenPeerURLs = []string{"http://127.0.0.1:5", "http://127.0.0.1:6"}
 	bound := c
 	bound.AdvertiseClientURLs = []string{"http://192.0.2.1:0"}
-	if bound.applyDefaults(); bound.AdvertiseClientURLs[0] != "http://192.0.2.1:2379" {
+	bound.applyDefaults()
+	if bound.AdvertiseClientURLs[0] != "http://192.0.2.1:2379" {
 		t.Errorf("advertises %q", bound.AdvertiseClientURLs)
 	}
 	c.applyDefaults()

@@ -130,7 +130,8 @@ func flagText(fl *pflag.Flag, v yamlfile.Value) (string, error) {
 			if item.Kind != yamlfile.Text && item.Kind != yamlfile.Nothing {
 				return "[…]", errors.New("each list item must be a single value")
 			}
-			if items[i] = item.Text; isList && strings.ContainsAny(item.Text, `,"`) {
+			items[i] = item.Text
+			if isList && strings.ContainsAny(item.Text, `,"`) {
 				items[i] = `"` + strings.ReplaceAll(item.Text, `"`, `""`) + `"`
 			}
 		}

@@ -68,7 +68,8 @@ func (m *machineName) fqdn(ctx context.Context, own string) string {
 	if ctx.Err() != nil {
 		return "" // the request was cancelled; the next request repeats the lookup
 	}
-	if m.expires = time.Now().Add(nameLifetime); err == nil {
+	m.expires = time.Now().Add(nameLifetime)
+	if err == nil {
 		m.full = strings.TrimSuffix(full, ".") + "."
 	}
 	return m.full

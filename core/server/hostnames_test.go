@@ -38,7 +38,8 @@ func TestMachineNameMatches(t *testing.T) {
 		t.Error("a fully qualified host name was not recognized")
 	}
 	m.canonical = func(context.Context, string) (string, error) { return "db1.other.example.", nil }
-	if m.expires = (time.Time{}); !m.matches(t.Context(), "db1.other.example") {
+	m.expires = (time.Time{})
+	if !m.matches(t.Context(), "db1.other.example") {
 		t.Error("the resolver was not queried again")
 	}
 }

@@ -95,7 +95,8 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	s.budget = budget.New(budgetBytes)
 	if tick, pressed := s.cfg.OnTick, s.cfg.OnMemoryPressure; tick != nil && pressed != nil {
 		s.cfg.OnTick = func(crowded bool) {
-			if tick(crowded); s.budget.Pressed() || s.budget.Inbound().Pressed() {
+			tick(crowded)
+			if s.budget.Pressed() || s.budget.Inbound().Pressed() {
 				pressed()
 			}
 		}

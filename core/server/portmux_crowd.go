@@ -56,7 +56,8 @@ func (m *portMux) observeCrowd() (present, counts bool) {
 	} else {
 		c.spent = max(c.spent-now.Sub(c.read)/2, 0)
 	}
-	if c.read = now; m.hasCrowd() {
+	c.read = now
+	if m.hasCrowd() {
 		c.seen = now
 	}
 	present = now.Sub(c.seen) < crowdLinger

@@ -59,7 +59,8 @@ func TestACrowdNeedsManyHostsAndCountsForALimitedTime(t *testing.T) {
 			if queued := m.hasQueue(); queued != (c.hosts > 1) {
 				t.Errorf("%s: hasQueue is %t", c.name, queued)
 			}
-			if leave(); (counted - c.want).Abs() > step {
+			leave()
+			if (counted - c.want).Abs() > step {
 				t.Errorf("%s: crowded for %v, want %v", c.name, counted, c.want)
 			}
 		}

@@ -59,7 +59,8 @@ func (m *portMux) detectProtocol(c *clientConn, protos protocols) (conn net.Conn
 	}
 	state := t.ConnectionState()
 	client := m.tls.identify(state)
-	if conn = inner; m.tls.clients != nil {
+	conn = inner
+	if m.tls.clients != nil {
 		if conn, err = m.tls.clients.add(inner, c, client, state.VerifiedChains); err != nil {
 			return nil, false, err
 		}

@@ -39,13 +39,15 @@ func (c *clientConn) awaitTurn(ctx context.Context) error {
 	} else if err != nil {
 		return errAbandoned
 	}
-	if c.leaveTurn = leave; socket.PeerClosed(c.Conn) {
+	c.leaveTurn = leave
+	if socket.PeerClosed(c.Conn) {
 		return errAbandoned
 	}
 	// A turn never blocks. Without yielding, each handshake would end its turn before the next one
 	// asked for it, and all of them would wait in the scheduler's queue ahead of other work.
 	runtime.Gosched()
-	if c.mux.reads.wait(sender{host: c.host, connecting: true}, minReads); socket.PeerClosed(c.Conn) {
+	c.mux.reads.wait(sender{host: c.host, connecting: true}, minReads)
+	if socket.PeerClosed(c.Conn) {
 		return errAbandoned
 	}
 	// The wait is not the client's fault. The new deadline is generous, because closing the

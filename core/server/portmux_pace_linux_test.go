@@ -19,7 +19,8 @@ func clientHello(t *testing.T) []byte {
 	hello := make([]byte, 16<<10)
 	n, err := far.Read(hello)
 	far.Close()
-	if <-done; err != nil {
+	<-done
+	if err != nil {
 		t.Fatal(err)
 	}
 	return hello[:n]

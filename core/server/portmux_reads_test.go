@@ -114,10 +114,12 @@ func TestInputThatWaitsForLongMakesACrowd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &portMux{handshakes: fairshare.NewGate(2), log: slog.New(slog.DiscardHandler)}
 		m.smallReads.waiting = []waitingRead{{since: time.Now()}}
-		if <-time.After(3 * time.Second); m.isCrowded() {
+		<-time.After(3 * time.Second)
+		if m.isCrowded() {
 			t.Error("a member that still answers within its clients' timeouts would keep dead clients' leases")
 		}
-		if <-time.After(2 * time.Second); !m.isCrowded() {
+		<-time.After(2 * time.Second)
+		if !m.isCrowded() {
 			t.Error("leases would expire while their renewals time out")
 		}
 	})

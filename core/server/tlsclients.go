@@ -203,7 +203,8 @@ func (a *tlsClients) sweepClients(ctx context.Context) {
 	var roots []*x509.Certificate
 	for retry.Sleep(ctx, sweepInterval) {
 		swept, sweptRoots := state, roots
-		if state = a.state(); a.roots != nil {
+		state = a.state()
+		if a.roots != nil {
 			roots = a.roots()
 		}
 		if state != swept || !slices.Equal(roots, sweptRoots) {

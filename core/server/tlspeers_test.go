@@ -91,7 +91,8 @@ func TestPeerConnectionsEndWithTheirCA(t *testing.T) {
 	retired := time.Now()
 	trust(next)
 	ended := func() bool { return !echoes(incoming) || !echoes(outgoing) }
-	if waitFor(t, ended, "a connection of the retired CA to end"); time.Since(retired) < retirementGrace {
+	waitFor(t, ended, "a connection of the retired CA to end")
+	if time.Since(retired) < retirementGrace {
 		t.Errorf("a connection ended %v after the retirement, want at least %v", time.Since(retired), retirementGrace)
 	}
 	waitFor(t, func() bool { return !echoes(incoming) && !echoes(outgoing) }, "the connections of the retired CA to end")

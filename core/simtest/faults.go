@@ -211,7 +211,8 @@ func (w *World) nextFault() {
 	if l := w.leader(); w.chance(0.4) && l != nil {
 		m = l // faults on the leader find more bugs
 	}
-	if k := w.drawFault(); w.opts.Faults == nil || slices.Contains(w.opts.Faults, number) {
+	k := w.drawFault()
+	if w.opts.Faults == nil || slices.Contains(w.opts.Faults, number) {
 		w.injectFault(number, m, k)
 	}
 	w.after(delay, w.nextFault)

@@ -60,7 +60,8 @@ func (t *oracle) applyHostLease(w *World, by machine.Command, req proto.Message)
 	}
 	resp, err := t.spec.Apply(req)
 	if err == nil && own {
-		if t.enrollment.FollowLease(by.User, t.spec.RunningLeases(), by.Time); t.enrollment.Freed(by.User) != 0 {
+		t.enrollment.FollowLease(by.User, t.spec.RunningLeases(), by.Time)
+		if t.enrollment.Freed(by.User) != 0 {
 			w.stats.Seen["ephemeral host left"]++
 		}
 		t.copyFreed()

@@ -39,7 +39,8 @@ func (c *client) quotaOp(m *member, value string) {
 			Prefix: quotaPrefixes[rng.IntN(len(quotaPrefixes))],
 			Limit:  machine.Amount{Bytes: max(machine.Unchanged, rng.Int64N(150)-30), Keys: rng.Int64N(7) + machine.Unchanged},
 		}
-		if kind = machine.SetQuota; x == 0 {
+		kind = machine.SetQuota
+		if x == 0 {
 			kind = machine.RemoveQuota
 		}
 		req = new(emptypb.Empty)

@@ -49,7 +49,8 @@ func (s *fullStore) command(what string, want error, send func(l *member, id uin
 	l, answered := s.leader(), false
 	id := l.newID()
 	l.waiting[id] = func(o outcome) {
-		if answered = true; !errors.Is(o.err, want) {
+		answered = true
+		if !errors.Is(o.err, want) {
 			s.fail("%s: got %v, want %v", what, o.err, want)
 		}
 	}

@@ -75,7 +75,8 @@ func (m *member) requestAdmission(_ context.Context, url string, request []byte)
 	}
 	if m.id == 0 && len(m.cfg.JoinPeers) == 0 {
 		answer := r.n.HandleClaim(request)
-		if life := r.incarnation; r.dead {
+		life := r.incarnation
+		if r.dead {
 			m.w.after(0, func() { r.do(life, func() { r.die(errPowerCut) }) })
 			return nil, errNoResponse
 		}

@@ -128,7 +128,8 @@ func (s *soak) process(ctx context.Context) bool {
 		limit := time.AfterFunc(seedLimit, func() { _ = cmd.Process.Kill() })
 		_, err := fmt.Fprintln(in, seed)
 		err = cmp.Or(err, verdicts.Decode(&v))
-		if slow := !limit.Stop(); err != nil {
+		slow := !limit.Stop()
+		if err != nil {
 			err = errors.Join(err, cmd.Wait())
 			s.fail(fmt.Sprintf("seed %d: its process died (for lack of a verdict within %v: %v): %v\n%s\n%s",
 				seed, seedLimit, slow, err, stderr.String(), replay(seed)))

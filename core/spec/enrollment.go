@@ -168,7 +168,8 @@ func (e *Enrollment) Apply(a Accounts, body []byte, user string, now int64) Outc
 		return Outcome{}
 	}
 	old := e.trust
-	if refusal := e.setTrust(c.SetTrust.Previous, &c.SetTrust.Trust); e.trust == old || !c.SetTrust.Reset {
+	refusal := e.setTrust(c.SetTrust.Previous, &c.SetTrust.Trust)
+	if e.trust == old || !c.SetTrust.Reset {
 		return Outcome{Refusal: refusal}
 	}
 	clear(e.tokens)

@@ -55,7 +55,8 @@ func (e *Enrollment) changeGroup(a Accounts, c *groupChange, now int64) Outcome 
 		*r = rights{Group: c.Name, Ephemeral: r.Ephemeral}
 	}
 	var from string
-	if e.groups[c.Name] = &g; c.Token != "" {
+	e.groups[c.Name] = &g
+	if c.Token != "" {
 		from = e.tokens[c.Token].Group
 		join(&e.tokens[c.Token].rights)
 	}

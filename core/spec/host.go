@@ -110,7 +110,8 @@ func (s *State) HostMay(h Host, req proto.Message) bool {
 // flatten returns the planned operations, including nested ones.
 func (p *plan) flatten() (ops []*pb.RequestOp) {
 	for _, op := range p.ops {
-		if ops = append(ops, op); p.nested[op] != nil {
+		ops = append(ops, op)
+		if p.nested[op] != nil {
 			ops = append(ops, p.nested[op].flatten()...)
 		}
 	}

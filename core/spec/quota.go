@@ -166,7 +166,8 @@ func (s *State) marginQuarters(after *State, prefix string) int64 {
 				// A new queue item may use the margin only if the same write deletes another item.
 				deleted--
 			}
-			if quarters = 3; strings.Contains(key, "/held/work/") {
+			quarters = 3
+			if strings.Contains(key, "/held/work/") {
 				quarters = 4
 			}
 		}

@@ -211,7 +211,8 @@ func dialURL(ctx context.Context, raw string, config func(host string) *tls.Conf
 	if err != nil {
 		return nil, err
 	}
-	if conn = socket.Direct(conn); !secure {
+	conn = socket.Direct(conn)
+	if !secure {
 		return conn, nil
 	}
 	t := tls.Client(conn, config(u.Hostname()))

@@ -141,7 +141,8 @@ func (r *readerRig) step(h *modeltest.History, s modeltest.Step) error {
 		return r.add(r.newEntries(first, 1+rng.IntN(3), rng))
 	case op < 14:
 		ents := r.abandoned
-		if r.abandoned = nil; len(ents) == 0 || ents[0].GetIndex() <= r.committed {
+		r.abandoned = nil
+		if len(ents) == 0 || ents[0].GetIndex() <= r.committed {
 			return nil
 		}
 		h.Logf("bring back the entries from %d", ents[0].GetIndex())

@@ -129,7 +129,8 @@ func (s *Stream) readHistory(view *mvcc.View, from, target int64, limit int) (to
 		s.event = ev
 		s.encoder = encoder{ev: &s.event}
 		s.laggingByKey.visit(ev.KV.Key(), func(w *watcher) {
-			if w.quietAfter = max(w.quietAfter, ev.Rev); w.overflow != 0 || !w.wants(&s.event) {
+			w.quietAfter = max(w.quietAfter, ev.Rev)
+			if w.overflow != 0 || !w.wants(&s.event) {
 				return
 			}
 			gathered++

@@ -136,7 +136,8 @@ func (h *Hub) fanOutLocked(events []mvcc.Event) {
 		ev := &events[i]
 		h.mu.encoder = encoder{ev: ev}
 		h.mu.synced.visit(ev.KV.Key(), func(w *watcher) {
-			if w.bucket.quietAfter = ev.Rev; !w.wants(ev) {
+			w.bucket.quietAfter = ev.Rev
+			if !w.wants(ev) {
 				return
 			}
 			limit := h.liveBudget
@@ -201,7 +202,8 @@ func (h *Hub) deliverLocked(w *watcher) (queued int) {
 // syncLocked adds w to the index, so that it receives live events. Hub.mu and Stream.mu must be held.
 func (h *Hub) syncLocked(w *watcher) {
 	w.synced = true
-	if h.mu.synced.add(w); len(w.bucket.members) == 1 {
+	h.mu.synced.add(w)
+	if len(w.bucket.members) == 1 {
 		w.bucket.quietAfter = h.Rev()
 	}
 }

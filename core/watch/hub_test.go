@@ -392,7 +392,8 @@ func TestWatchersOfAQuietRangeReadNoHistory(t *testing.T) {
 	if !readsHistory(4) || readsHistory(5) {
 		t.Error("only the revisions after the last event are quiet")
 	}
-	if s.compact(t, 6); !readsHistory(5) || readsHistory(6) {
+	s.compact(t, 6)
+	if !readsHistory(5) || readsHistory(6) {
 		t.Error("only a compacted revision must be looked up, and refused")
 	}
 }

@@ -151,7 +151,8 @@ func (h *Hub) overPaused(queued, extra int) bool {
 func (s *Stream) shedLocked() {
 	q := &s.mu.queue
 	for e := q.last(); e != nil && e.kind == kindLive; e = q.last() {
-		if next := e.events[0].Rev; e.w.synced {
+		next := e.events[0].Rev
+		if e.w.synced {
 			s.hub.demoteLocked(e.w, next)
 		} else {
 			e.w.next = next

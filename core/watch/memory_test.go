@@ -173,7 +173,8 @@ func TestOneOwnerCannotTakeAllWatchers(t *testing.T) {
 		if err := create(st, "light", []byte("k")); err != nil {
 			t.Errorf("%s: another owner: %v", name, err)
 		}
-		if st.Close(); len(s.hub.mu.owners) != 0 {
+		st.Close()
+		if len(s.hub.mu.owners) != 0 {
 			t.Errorf("%s: owners are left: %v", name, s.hub.mu.owners)
 		}
 	}

@@ -274,7 +274,8 @@ func (w *world) events(cl *client, r Response) {
 		got := fact{rev: ev.Kv.ModRevision, key: string(ev.Kv.Key), del: ev.Type == mvccpb.Event_DELETE, value: string(ev.Kv.Value)}
 		got.hadPrev = ev.PrevKv != nil
 		got.prev = string(ev.PrevKv.GetValue())
-		if want := f; !cl.req.PrevKV || !got.hadPrev && w.model.compacted[f.rev] {
+		want := f
+		if !cl.req.PrevKV || !got.hadPrev && w.model.compacted[f.rev] {
 			want.prev, want.hadPrev = "", false
 			f = want
 		}

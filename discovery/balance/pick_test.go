@@ -173,7 +173,8 @@ func TestOnlyConsecutiveFailuresCount(t *testing.T) {
 	for i := range 2000 {
 		now = now.Add(time.Duration(rng.IntN(5)) * time.Second)
 		failed := rng.IntN(4) > 0
-		if row++; !failed {
+		row++
+		if !failed {
 			row = 0
 		}
 		e.begin()

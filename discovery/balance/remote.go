@@ -88,7 +88,8 @@ func (t Target) remoteDCs(s *catalog.Snapshot) []string {
 // for the replicas to load. If s does not know the service, the target keeps its endpoints.
 func (b *Balancer) updateLocked(t *target, s *catalog.Snapshot) {
 	known := s.Knows(t.topic())
-	if t.unfollowed.Store(!known); !known {
+	t.unfollowed.Store(!known)
+	if !known {
 		return
 	}
 	missing := !s.LinksKnown() && len(t.remoteDCs(s)) > 0

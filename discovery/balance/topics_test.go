@@ -137,7 +137,8 @@ func TestTargetsPinTheirServicesWhileInUse(t *testing.T) {
 			for of := range b.mu.targets {
 				got = append(got, of.Service)
 			}
-			if slices.Sort(got); !slices.Equal(got, want) {
+			slices.Sort(got)
+			if !slices.Equal(got, want) {
 				t.Errorf("the targets are %q, want %q", got, want)
 			}
 		}

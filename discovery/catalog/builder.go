@@ -252,7 +252,8 @@ func (b *builder) putMember(v *ServiceView, n *InstanceView) (old *InstanceView)
 		return old
 	}
 	old = b.removeMember(v, n.Instance.ID) // from the other list
-	if *list = slices.Insert(*list, i, n); !n.Instance.Worker {
+	*list = slices.Insert(*list, i, n)
+	if !n.Instance.Worker {
 		b.snap.instances++
 	}
 	return old

@@ -585,7 +585,8 @@ func TestAServiceThatMayHaveChangedAndChangedBackHasANewRevision(t *testing.T) {
 		for _, ev := range events {
 			m.Apply(ev)
 		}
-		if m.Commit(rev); m.c.Snapshot().ServiceRev("", "web") != want {
+		m.Commit(rev)
+		if m.c.Snapshot().ServiceRev("", "web") != want {
 			t.Errorf("at %d: unchanged since %d, want %d", rev, m.c.Snapshot().ServiceRev("", "web"), want)
 		}
 	}

@@ -82,7 +82,8 @@ func factsOf(s *Snapshot) facts {
 	}
 	for _, ip := range modelAddrs {
 		for ref := range s.At(ip).All() {
-			if f["at "+ip.String()] += ref.String(); s.Instance(ref.NS, ref.Svc, ref.ID) != nil {
+			f["at "+ip.String()] += ref.String()
+			if s.Instance(ref.NS, ref.Svc, ref.ID) != nil {
 				f["at "+ip.String()] += " on " + s.Instance(ref.NS, ref.Svc, ref.ID).Instance.Node + "\n"
 			}
 		}
@@ -126,7 +127,8 @@ func factsOfKeys(keys map[string]sdk.KV) facts {
 
 func (f facts) index(i *InstanceView) {
 	in := &i.Instance
-	if f["all"] += in.ID; in.Worker {
+	f["all"] += in.ID
+	if in.Worker {
 		if slices.Contains(modelNodes[1:], in.Node) {
 			f.list("workers on "+in.Node, i)
 		}
@@ -142,7 +144,8 @@ func (f facts) index(i *InstanceView) {
 		}
 	}
 	for _, e := range in.Endpoints {
-		if port := "port " + e.Name + "/" + cmp.Or(e.Proto, "tcp"); e.Name != "" {
+		port := "port " + e.Name + "/" + cmp.Or(e.Proto, "tcp")
+		if e.Name != "" {
 			f[port], f[port+" of "+in.NS+in.Svc] = "listed", "offered"
 		}
 	}
@@ -159,7 +162,8 @@ func serviceOfKeys(keys map[string]sdk.KV, n ServiceName) (v *ServiceView, all [
 		if i == nil {
 			continue
 		}
-		if all = append(all, i); i.Instance.Worker {
+		all = append(all, i)
+		if i.Instance.Worker {
 			v.Workers = append(v.Workers, i)
 			continue
 		}
@@ -187,7 +191,8 @@ func serviceOfKeys(keys map[string]sdk.KV, n ServiceName) (v *ServiceView, all [
 	}
 	if t := v.Policy.ProtectThreshold; t > 0 && float64(v.Serving) <= t*float64(v.Serving+len(ill)) {
 		for _, i := range ill {
-			if v.Protected = true; !i.Suspect || mostlySilent(v.Instances, true) {
+			v.Protected = true
+			if !i.Suspect || mostlySilent(v.Instances, true) {
 				i.Serving, v.Serving = true, v.Serving+1
 			}
 		}

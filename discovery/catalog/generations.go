@@ -76,7 +76,8 @@ func (s *ServiceView) retired(match func(*InstanceView) bool) map[*InstanceView]
 	for _, i := range s.Instances {
 		critical := i.Status == discovery.StatusCritical
 		resting := !i.Suspect && (i.Status == discovery.StatusDraining || i.Status == discovery.StatusMaintenance)
-		if p := i.Instance.PriorityOrDefault(); match(i) && (i.Status.Serving() || critical || resting) {
+		p := i.Instance.PriorityOrDefault()
+		if match(i) && (i.Status.Serving() || critical || resting) {
 			byPriority[p] = append(byPriority[p], i)
 			usable[p] = usable[p] || !i.unconfirmed() && (i.Status.Serving() || critical && s.Policy.ProtectThreshold > 0)
 		}

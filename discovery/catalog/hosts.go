@@ -133,7 +133,8 @@ func decodeHost(node string, value []byte) (Host, error) {
 	h := Host{Addr: a.Addr, Lost: a.Lost}
 	if d := a.Details; d != nil {
 		// A record must not make its node appear under the name of another one.
-		if d.Maintenance = nil; discovery.Label(d.Name) != node {
+		d.Maintenance = nil
+		if discovery.Label(d.Name) != node {
 			d.Name = ""
 		}
 		h.details = hostrecord.ShareDetails(d.Encode())

@@ -35,7 +35,8 @@ func (c *Catalog) FollowLinks() {
 		c.stopLinks = func() { cancel(); <-done }
 		go func() {
 			defer close(done)
-			if err := c.followLinks(ctx); ctx.Err() == nil {
+			err := c.followLinks(ctx)
+			if ctx.Err() == nil {
 				c.logger.Warn("cannot watch other data centres", "error", err)
 			}
 		}()

@@ -21,7 +21,8 @@ import (
 
 // dumpLinks formats the remote replicas in a snapshot.
 func dumpLinks(s *Snapshot) (out string) {
-	if _, err := s.In("none"); len(s.Links()) == 0 {
+	_, err := s.In("none")
+	if len(s.Links()) == 0 {
 		return fmt.Sprintf("%q has no links: %.39s\n", s.DC(), err)
 	}
 	for _, l := range s.Links() {
@@ -95,7 +96,8 @@ func TestLinksTranscript(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			out := reported
-			if reported = ""; dumpLinks(c.Snapshot()) != shown {
+			reported = ""
+			if dumpLinks(c.Snapshot()) != shown {
 				shown = dumpLinks(c.Snapshot())
 				out += shown
 			}
@@ -122,7 +124,8 @@ func TestLinksRelistDropsMissingCopies(t *testing.T) {
 		for _, kv := range c.listed {
 			m.Apply(sdk.Event{KV: kv})
 		}
-		if m.Commit(int64(rev)); got != c.want {
+		m.Commit(int64(rev))
+		if got != c.want {
 			t.Errorf("listing %d: got %s, want %s", rev, got, c.want)
 		}
 	}
@@ -134,7 +137,8 @@ func TestLinksRelistDropsMissingCopies(t *testing.T) {
 func TestLinksThatArriveWhileASnapshotIsBuiltAreKept(t *testing.T) {
 	c, old, links := newCatalog(Config{}), NewSnapshot(1), &linkSet{}
 	c.snap.Store(old.withLinks(links))
-	if c.publish(Change{Old: old, New: NewSnapshot(2)}); c.Snapshot().links != links {
+	c.publish(Change{Old: old, New: NewSnapshot(2)})
+	if c.Snapshot().links != links {
 		t.Error("they are lost")
 	}
 }

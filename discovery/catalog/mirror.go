@@ -100,7 +100,8 @@ func (m *mirror) Commit(rev int64) {
 		// Treat every service as changed at rev, unless the store has not changed at all. A service
 		// that looks unchanged may have changed and changed back while the watch was down, and a
 		// client of another member may have seen the intermediate state.
-		if m.b.snap.first = rev; old != nil && old.rev == rev && !m.replaced {
+		m.b.snap.first = rev
+		if old != nil && old.rev == rev && !m.replaced {
 			m.b.snap.first = old.first
 		}
 		ch.New = m.b.publish(rev, time.Now())
@@ -149,7 +150,8 @@ func (m *mirror) Remember(rev int64, at time.Time) {
 // map never shrinks, so the map is rebuilt whenever it has become mostly empty.
 func (m *mirror) dropOrphan(ref discovery.Ref) {
 	m.mostOrphans = max(m.mostOrphans, len(m.orphans))
-	if delete(m.orphans, ref); m.mostOrphans > 64 && len(m.orphans) < m.mostOrphans/4 {
+	delete(m.orphans, ref)
+	if m.mostOrphans > 64 && len(m.orphans) < m.mostOrphans/4 {
 		m.orphans, m.mostOrphans = maps.Collect(maps.All(m.orphans)), 0
 	}
 }
@@ -256,7 +258,8 @@ func (m *mirror) applyInstance(b *builder, ref discovery.Ref, ev sdk.Event, rev 
 		in, err := discovery.DecodeInstance(ref, ev.KV.Value)
 		if err == nil {
 			n := &InstanceView{Instance: in, Rev: rev, Lease: ev.KV.Lease, contact: contact{registered: ev.KV.CreateRevision}}
-			if m.suspects[n.Lease].apply(n); m.dc != "" {
+			m.suspects[n.Lease].apply(n)
+			if m.dc != "" {
 				// A replica has no leases, so any write may be a new registration.
 				n.Instance.DC, n.contact.registered = m.dc, rev
 				useWAN(&n.Instance)

@@ -25,7 +25,8 @@ type modelStore struct {
 
 func (s modelStore) with(ev sdk.Event) modelStore {
 	n := modelStore{rev: s.rev + 1, keys: maps.Clone(s.keys), changed: maps.Clone(s.changed)}
-	if n.keys[ev.KV.Key] = ev.KV; ev.Type == sdk.Delete {
+	n.keys[ev.KV.Key] = ev.KV
+	if ev.Type == sdk.Delete {
 		delete(n.keys, ev.KV.Key)
 	}
 	n.facts = factsOfKeys(n.keys)
@@ -150,7 +151,8 @@ func (m *catalogModel) write(h *modeltest.History, s modeltest.Step, odd []byte)
 // wipe deletes the keys that contain the given substring.
 func (m *catalogModel) wipe(h *modeltest.History, part string) {
 	for _, key := range slices.Sorted(maps.Keys(m.keys)) {
-		if _, ref, _ := discovery.ParseKey(key); strings.Contains(key, part) {
+		_, ref, _ := discovery.ParseKey(key)
+		if strings.Contains(key, part) {
 			m.touched[ServiceName{ref.NS, ref.Svc}] = true
 			m.apply(h, sdk.Event{Type: sdk.Delete, KV: sdk.KV{Key: key, ModRevision: m.rev + 1}})
 		}

@@ -303,7 +303,8 @@ func (c *Catalog) publishExpiry() time.Time {
 		return time.Time{}
 	}
 	ch := Change{Old: s, New: s}
-	if c.expireWhole(&ch); ch.New != s {
+	c.expireWhole(&ch)
+	if ch.New != s {
 		c.publishLocked(ch)
 	}
 	return c.nextExpiry(ch.New)

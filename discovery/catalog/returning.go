@@ -45,7 +45,8 @@ func (c *Catalog) watchOutages(ctx context.Context, ttl time.Duration) (stop fun
 		for retry.Sleep(ctx, ttl/6) {
 			// A lease outlasts any outage below two thirds of its TTL. A registrar tries again after
 			// at most a third.
-			if now := time.Now(); c.Staleness() >= ttl/2 {
+			now := time.Now()
+			if c.Staleness() >= ttl/2 {
 				c.setReprieve(reprieve{now, now.Add(ttl/6 + time.Second), now.Add(ttl/6 + ttl/3 + reconnectTime)})
 			} else if r := c.reprieve; r != (reprieve{}) && now.After(r.until) { // only this goroutine writes it
 				c.setReprieve(reprieve{})
@@ -96,7 +97,8 @@ func (s *Snapshot) withSpared(views map[ServiceName]*ServiceView) *Snapshot {
 		return s
 	}
 	n := *s
-	if n.spared = nil; len(views) > 0 {
+	n.spared = nil
+	if len(views) > 0 {
 		n.spared = &sparedServices{views}
 	}
 	return &n

@@ -152,7 +152,8 @@ func capacity(v *ServiceView, threshold float64, match func(*InstanceView) bool)
 			candidates = append(candidates, i)
 		}
 		if !i.overdue() {
-			if all++; i.Status.Serving() {
+			all++
+			if i.Status.Serving() {
 				healthy++
 			}
 		}

@@ -27,7 +27,8 @@ func webOf(letters string, policy discovery.Service) *Snapshot {
 			s = s.WithHealth(in.Ref(), &discovery.Health{Status: discovery.StatusCritical})
 		}
 	}
-	if policy.NS, policy.Name = "default", "web"; strings.Contains(letters, "!") {
+	policy.NS, policy.Name = "default", "web"
+	if strings.Contains(letters, "!") {
 		policy.ProtectThreshold = 0.5
 	}
 	return s.WithPolicy(policy)
@@ -127,7 +128,8 @@ func TestOnlyAUsableWANAddressReplacesTheEndpoints(t *testing.T) {
 		"fe80::1%eth0": kept, strings.Repeat("a.", 126) + "ab": kept, strings.Repeat("a.", 126) + "a": strings.Repeat("a.", 126) + "a:80/",
 	} {
 		in := discovery.Instance{TaggedAddrs: map[string]string{"wan": wan}, Endpoints: []discovery.Endpoint{{Addr: "10.0.0.1", Port: 80}}}
-		if useWAN(&in); in.Endpoints[0].String() != want {
+		useWAN(&in)
+		if in.Endpoints[0].String() != want {
 			t.Errorf("%q: got %s, want %s", wan, &in.Endpoints[0], want)
 		}
 	}

@@ -44,7 +44,8 @@ func (s *ServiceView) with(serves func(*InstanceView) bool) *ServiceView {
 	n := *s
 	n.Instances, n.Workers = slices.Clone(s.Instances), slices.Clone(s.Workers)
 	changed := false
-	if n.assign(serves, func(*InstanceView) { changed = true }); !changed {
+	n.assign(serves, func(*InstanceView) { changed = true })
+	if !changed {
 		return s
 	}
 	return &n
@@ -54,7 +55,8 @@ func (s *ServiceView) with(serves func(*InstanceView) bool) *ServiceView {
 // instance view that it has replaced.
 func (s *ServiceView) selectAll(replaced func(*InstanceView)) {
 	serves, protect := s.rule(everyInstance, false)
-	if s.Protected = protect; protect {
+	s.Protected = protect
+	if protect {
 		serves, _ = s.rule(everyInstance, true)
 	}
 	s.assign(serves, replaced)
@@ -128,7 +130,8 @@ func shortTiers(all []*InstanceView, candidate func(*InstanceView) bool) tiers {
 	}
 	byPriority, anyOnTime := map[uint32][]*InstanceView{}, false
 	for _, i := range all {
-		if p := i.Instance.PriorityOrDefault(); candidate(i) {
+		p := i.Instance.PriorityOrDefault()
+		if candidate(i) {
 			byPriority[p], anyOnTime = append(byPriority[p], i), anyOnTime || !i.overdue()
 		}
 	}
@@ -136,7 +139,8 @@ func shortTiers(all []*InstanceView, candidate func(*InstanceView) bool) tiers {
 	for _, p := range slices.Sorted(maps.Keys(byPriority)) {
 		confirmed, onTime := 0, false
 		for _, i := range byPriority[p] {
-			if onTime = onTime || !i.overdue(); !i.unconfirmed() {
+			onTime = onTime || !i.overdue()
+			if !i.unconfirmed() {
 				confirmed++
 			}
 		}

@@ -167,7 +167,8 @@ func (u *follower) scheduleLocked(at time.Time) {
 	if !u.mu.due.IsZero() && !at.Before(u.mu.due) || u.ctx.Err() != nil {
 		return
 	}
-	if u.mu.due = at; u.mu.timer != nil {
+	u.mu.due = at
+	if u.mu.timer != nil {
 		u.mu.timer.Reset(time.Until(at))
 		return
 	}

@@ -51,8 +51,10 @@ func (d *draft) put(st *topicState) {
 		return
 	}
 	d.part.topics.set(d.e, st, func(o *topicState) int { return compareTopics(&o.sub.topic, t) })
-	if d.changed = true; old == nil {
-		if d.feed(t, nil, st.items, st.rev); t.kind != kindBase {
+	d.changed = true
+	if old == nil {
+		d.feed(t, nil, st.items, st.rev)
+		if t.kind != kindBase {
 			d.ch.Learned = append(d.ch.Learned, *t)
 		}
 		d.ch.add(t)
@@ -153,7 +155,8 @@ func (b *builder) feedAddr(key string, was, is *item) {
 	case it.Kind == follow.Host:
 		b.addAt(&b.snap.hostAddrs, key, ref)
 	case !sameListener(was.instance(), is.instance()):
-		if b.removeAt(&b.snap.addrs, key, ref); is.instance() != nil {
+		b.removeAt(&b.snap.addrs, key, ref)
+		if is.instance() != nil {
 			b.addAt(&b.snap.addrs, key, ref)
 		}
 	}
@@ -167,7 +170,8 @@ func (b *builder) feedBase(was, is *item) {
 		addCount(b.e, &b.snap.namespaces, it.NS, -1)
 	case it.Kind == follow.Alias:
 		service := it.NS + "/" + it.Svc
-		if b.removeClaim(it.ID, service); is != nil {
+		b.removeClaim(it.ID, service)
+		if is != nil {
 			b.addClaim(it.ID, claim{service, is.policyRev})
 		}
 	}
@@ -201,7 +205,8 @@ func (d *draft) countLocated(it *item, by int) {
 // That item is current, because all topics of a snapshot are at the same revision.
 func (d *draft) count(index *ordered[counted], it *item, by int, compare func(counted) int) {
 	c, _ := index.get(compare)
-	if c.n += by; by > 0 {
+	c.n += by
+	if by > 0 {
 		c.item = it
 	}
 	if c.n > 0 {

@@ -234,7 +234,8 @@ func (f *usedFile) load() {
 	b := newBuilder(nil)
 	for t, saved := range c.topics {
 		sub := u.addLocked(t)
-		if sub.lasting, sub.lastUsed, sub.added = saved.lasting, notAfterNow(saved.used.Add(useStep)), (time.Time{}); usable && saved.known {
+		sub.lasting, sub.lastUsed, sub.added = saved.lasting, notAfterNow(saved.used.Add(useStep)), (time.Time{})
+		if usable && saved.known {
 			sub.state = &topicState{sub: sub, history: c.cluster.History, digest: saved.digest, rev: saved.rev, items: saved.items}
 			b.retainEntries(saved.retained, c.rev)
 			u.staged = append(u.staged, sub)

@@ -137,7 +137,8 @@ func randomWrite(s modeltest.Step) (key, value string) {
 		key = hostrecord.AddressKey(pick(usedNodes...))
 		value = string(hostrecord.Encode(hostrecord.Address{Addr: pick(usedAddrs...), Lost: pick("", "lost") != ""}))
 	default:
-		if key, value = linkstate.CursorKey("eu"), string(linkstate.Cursor{Heard: time.Now()}.Encode()); s[0]>>5 == 0 {
+		key, value = linkstate.CursorKey("eu"), string(linkstate.Cursor{Heard: time.Now()}.Encode())
+		if s[0]>>5 == 0 {
 			return key, ""
 		}
 		return key, value

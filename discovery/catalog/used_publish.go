@@ -73,7 +73,8 @@ func (u *follower) adopt(d *draft, retaining bool, now time.Time) Change {
 		u.saveSoon(now)
 	}
 	ch := d.ch
-	if ch.Old, ch.New = old, u.part; old != nil {
+	ch.Old, ch.New = old, u.part
+	if old != nil {
 		ch.addRelinked()
 	}
 	if ch.New.links == nil && (old == nil || old.links == nil) {

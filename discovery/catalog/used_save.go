@@ -101,7 +101,8 @@ func (f *usedFile) save(end bool) {
 	} else if end {
 		err = j.Sync()
 	}
-	if f.Wrote(err); err != nil {
+	f.Wrote(err)
+	if err != nil {
 		f.mu.journal = nil
 		f.u.saveSoon(time.Now())
 		return

@@ -31,7 +31,8 @@ func (st *topicState) next(sub *subscription, u *follow.Update, f *follow.Frame)
 		n.items = applyUpdate(nil, u)
 	case u.Mode == follow.Delta:
 		n.items = applyUpdate(st.items, u)
-		if n.rev = max(st.rev, u.Rev); !st.hasService() || u.Rev <= st.rev && n.changesService(st) {
+		n.rev = max(st.rev, u.Rev)
+		if !st.hasService() || u.Rev <= st.rev && n.changesService(st) {
 			n.rev = max(n.rev, f.Rev)
 		}
 	case u.Digest == st.digest:

@@ -239,7 +239,8 @@ func (u *follower) detach(s *session) {
 	u.c.publishing.Lock()
 	defer u.c.publishing.Unlock()
 	u.mu.Lock()
-	if u.mu.stream = nil; s.live {
+	u.mu.stream = nil
+	if s.live {
 		u.mu.broken = time.Now()
 	}
 	u.mu.Unlock()
@@ -256,7 +257,8 @@ func (u *follower) sendLocked(fill func(*follow.Request)) {
 		return
 	}
 	fill(&u.mu.outbox)
-	if u.mu.queued = true; !u.mu.sending {
+	u.mu.queued = true
+	if !u.mu.sending {
 		u.mu.sending = true
 		u.startLocked(u.flush)
 	}
@@ -307,7 +309,8 @@ func (s *session) apply(f *follow.Frame, now time.Time) error {
 		u.mu.synced = max(u.mu.synced, f.Synced)
 		u.mu.Unlock()
 	}
-	if s.ack = cmp.Or(f.Ack, s.ack); s.awaited > 0 || !s.live && !f.Current {
+	s.ack = cmp.Or(f.Ack, s.ack)
+	if s.awaited > 0 || !s.live && !f.Current {
 		return nil
 	}
 	reread, err := s.tendRetained(f, now)
@@ -428,7 +431,8 @@ func (s *session) stage(update *follow.Update, f *follow.Frame) error {
 	default:
 		return nil
 	}
-	if sub.answered = true; sub.awaited {
+	sub.answered = true
+	if sub.awaited {
 		sub.awaited = false
 		s.awaited--
 	}

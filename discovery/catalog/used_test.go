@@ -57,12 +57,14 @@ func TestOutageKeepsFollowedServicesAndFailsNewOnesAtOnce(t *testing.T) {
 		h.write("inst web/a 10.0.0.1:80", "inst db/a 10.0.0.1:81")
 		h.start()
 		h.require(svc("web"), svc("none"))
-		if h.pass(20 * time.Second); h.c.Staleness() != 0 || h.c.Err() != nil {
+		h.pass(20 * time.Second)
+		if h.c.Staleness() != 0 || h.c.Err() != nil {
 			t.Fatalf("an idle catalog is %v old: %v", h.c.Staleness(), h.c.Err())
 		}
 		h.disconnect()
 		catalog.Idle(h.c, 30*24*time.Hour)
-		if h.pass(40 * time.Second); h.c.Staleness() < 40*time.Second || h.c.Err() == nil {
+		h.pass(40 * time.Second)
+		if h.c.Staleness() < 40*time.Second || h.c.Err() == nil {
 			t.Errorf("after 40 s, the catalog is %v old: %v", h.c.Staleness(), h.c.Err())
 		}
 		start := time.Now()
@@ -73,7 +75,8 @@ func TestOutageKeepsFollowedServicesAndFailsNewOnesAtOnce(t *testing.T) {
 
 		h.write("inst web/b 10.0.0.2:80")
 		h.connect()
-		if h.pass(20 * time.Second); h.c.Staleness() != 0 || h.c.Err() != nil {
+		h.pass(20 * time.Second)
+		if h.c.Staleness() != 0 || h.c.Err() != nil {
 			t.Errorf("after the outage, the catalog is %v old: %v", h.c.Staleness(), h.c.Err())
 		}
 		h.want("after the outage", "web[a b] none? db[a]", "web", "none", "db")
@@ -181,7 +184,8 @@ func TestRefusedTopicStaysUnknown(t *testing.T) {
 			t.Error("the catalog tries to copy a registry that it may not read")
 		}
 		membertest.Grant(t, root, "app", authpb.Permission_READ, discovery.Prefix)
-		if h.pass(10 * time.Second); h.c.Snapshot().Partial() {
+		h.pass(10 * time.Second)
+		if h.c.Snapshot().Partial() {
 			t.Error("the pinned registry is not copied after the grant")
 		}
 	})
@@ -226,7 +230,8 @@ func TestOldMembersAreCopiedWholeUntilTheyAreUpgraded(t *testing.T) {
 		}
 		h.write("inst web/b 10.0.0.2:80")
 		h.await(golden.Write(t, old.Client(t), "inst web/b 10.0.0.2:80"))
-		if h.pass(time.Second); h.c.Staleness() != 0 || h.c.Err() != nil {
+		h.pass(time.Second)
+		if h.c.Staleness() != 0 || h.c.Err() != nil {
 			t.Errorf("the copy is %v old: %v", h.c.Staleness(), h.c.Err())
 		}
 		h.connect()

@@ -171,7 +171,8 @@ func BenchmarkFollowedChange(b *testing.B) {
 	var before uint64
 	for i := range players {
 		players[i] = newFramePlayer(b, topics...)
-		if players[i].play(1, updates...); i == 0 {
+		players[i].play(1, updates...)
+		if i == 0 {
 			before = heap()
 		}
 	}

@@ -40,7 +40,8 @@ func (s *session) tendRetained(f *follow.Frame, now time.Time) (reread bool, err
 	u := s.u
 	prefixes := u.followRetained(f.Cluster.History)
 	if len(prefixes) == 0 {
-		if u.overrides, s.readRev = nil, 0; s.unwatch == nil {
+		u.overrides, s.readRev = nil, 0
+		if s.unwatch == nil {
 			return false, nil
 		}
 	}
@@ -76,7 +77,8 @@ func (u *follower) followRetained(history string) map[string]bool {
 				continue
 			}
 			// Whoever may follow a service may read its overrides.
-			if prefixes[discovery.NodeOverrideKey("")] = true; t.kind == kindService {
+			prefixes[discovery.NodeOverrideKey("")] = true
+			if t.kind == kindService {
 				prefixes[ref.OverrideKey()], sub.lasting = true, true
 			} else {
 				witnesses = append(witnesses, ServiceTopic(ref.NS, ref.Svc))

@@ -71,7 +71,8 @@ func (u *follower) runWhole(ctx context.Context, w *wholeCopy) {
 		close(w.opened)
 		return
 	}
-	if w.catalog.Store(c); u.followsLinks.Load() {
+	w.catalog.Store(c)
+	if u.followsLinks.Load() {
 		c.FollowLinks()
 	}
 	close(w.opened)
@@ -94,7 +95,8 @@ func (u *follower) relay(w *wholeCopy, c *Catalog, ch Change) {
 	u.c.undecodable.Add(stats.Undecodable - w.counted.Undecodable)
 	u.c.events.Add(stats.Events - w.counted.Events)
 	u.c.resyncs.Add(stats.Resyncs - w.counted.Resyncs)
-	if w.counted = stats; ch.New != nil {
+	w.counted = stats
+	if ch.New != nil {
 		w.latest = ch.New
 	}
 	// At the start, the file of followed topics is committed before anything is served.
@@ -173,7 +175,8 @@ func (u *follower) reviewWhole(now time.Time) {
 		w.stop()
 	}
 	u.mu.Unlock()
-	if w.leaving = unused; unused && s != nil && s.rev > u.rev {
+	w.leaving = unused
+	if unused && s != nil && s.rev > u.rev {
 		u.askStream()
 	}
 }
@@ -222,7 +225,8 @@ func (u *follower) serveWhole(w *wholeCopy, served *Snapshot, ch Change) {
 	case !continues:
 		w.floor = served.rev
 	}
-	if s.first = max(s.first, w.floor); u.c.cfg.Follow == FollowUsed {
+	s.first = max(s.first, w.floor)
+	if u.c.cfg.Follow == FollowUsed {
 		s.follower = u
 	}
 	if continues && ch.New == w.latest && ch.Old == w.served {
@@ -230,7 +234,8 @@ func (u *follower) serveWhole(w *wholeCopy, served *Snapshot, ch Change) {
 	} else {
 		ch = switched(served, &s)
 	}
-	if w.served = w.latest; !continues {
+	w.served = w.latest
+	if !continues {
 		u.saveSoon(time.Now())
 	}
 	u.c.publishLocked(ch)

@@ -91,7 +91,8 @@ func TestChangeWakesOnlyWatchersOfItsService(t *testing.T) {
 	if len(l.woken) != 1 {
 		t.Error("its own doesn't")
 	}
-	if leave(); len(h.watchers) != 0 {
+	leave()
+	if len(h.watchers) != 0 {
 		t.Errorf("left behind: %v", h.watchers)
 	}
 }

@@ -71,7 +71,8 @@ func (h *hub) join(services []catalog.ServiceName, client string) (l *listener, 
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		for _, s := range services {
-			if delete(h.watchers[s], c); len(h.watchers[s]) == 0 {
+			delete(h.watchers[s], c)
+			if len(h.watchers[s]) == 0 {
 				delete(h.watchers, s)
 			}
 		}

@@ -69,7 +69,8 @@ func originalName(v *catalog.ServiceView) string {
 		for _, i := range instances {
 			// GivenName computes a hash, so do not check the same name for every instance.
 			if in := &i.Instance; in.OriginalName != "" && in.OriginalName != checked {
-				if checked = in.OriginalName; in.GivenName() != v.Name {
+				checked = in.OriginalName
+				if in.GivenName() != v.Name {
 					return checked
 				}
 			}
@@ -96,7 +97,8 @@ func (a *API) listNodes(w http.ResponseWriter, q *http.Request) error {
 		host, _ := s.Host(name)
 		n := Node{Node: name, Address: host.Addr}
 		for _, i := range s.Node(name) {
-			if n.Instances++; i.Serving {
+			n.Instances++
+			if i.Serving {
 				n.Serving++
 			}
 		}

@@ -246,7 +246,8 @@ func (m *registryModel) summary(t *testing.T, tag string) error {
 		for service, all := range m.all {
 			for _, r := range all {
 				if is(service, r) {
-					if n++; m.wants(wanted{service: service}, r) {
+					n++
+					if m.wants(wanted{service: service}, r) {
 						serving++
 					}
 				}
@@ -477,7 +478,8 @@ func (m *registryModel) step(t *testing.T, h *modeltest.History, s modeltest.Ste
 		}
 		is := []discovery.Status{0, discovery.StatusPassing, discovery.StatusWarning, discovery.StatusCritical}[s[2]&3]
 		var value []byte
-		if r.health = ""; is != 0 {
+		r.health = ""
+		if is != 0 {
 			r.health, value = is.String(), (&discovery.Health{Status: is}).Encode()
 		}
 		h.Logf("%s/%s is %s", service, id, r.health)

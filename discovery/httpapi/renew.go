@@ -69,7 +69,8 @@ func (a *API) lossError(ctx context.Context, lease int64, losses []discovery.Los
 			continue
 		}
 		taken = append(taken, formatRef(l.Ref))
-		if by = "another program"; l.Now.Instance.Owner != owner {
+		by = "another program"
+		if l.Now.Instance.Owner != owner {
 			by = describeOwner(l.Now.Instance.Owner)
 		}
 	}

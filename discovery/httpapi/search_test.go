@@ -98,7 +98,8 @@ func BenchmarkLists(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				w := httptest.NewRecorder()
-				if mux.ServeHTTP(w, httptest.NewRequestWithContext(b.Context(), http.MethodGet, "/v1/"+path, nil)); w.Code != http.StatusOK {
+				mux.ServeHTTP(w, httptest.NewRequestWithContext(b.Context(), http.MethodGet, "/v1/"+path, nil))
+				if w.Code != http.StatusOK {
 					b.Fatal(w.Code, w.Body)
 				}
 			}

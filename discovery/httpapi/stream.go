@@ -313,7 +313,8 @@ func (s *follower) sites(ctx context.Context, snap *catalog.Snapshot) ([]site, e
 	sites := make([]site, len(s.names))
 	for i, n := range s.names {
 		at := s.api.route(ctx, snap, n, s.filter, s.visible[i])
-		if at.fresh = at.fresh.with(source); at.err != nil {
+		at.fresh = at.fresh.with(source)
+		if at.err != nil {
 			// Mark the result as stale instead of failing. The client must still learn of local
 			// changes, such as the removal of the last local instance.
 			at.fresh.unheard = max(at.fresh.unheard, 1)
@@ -354,7 +355,8 @@ func (s *follower) update(out *bytes.Buffer, snap *catalog.Snapshot, sites []sit
 			httpx.AppendEvent(out, "snapshot", "", Service{Service: n.Name, Namespace: n.NS, Rev: snap.Rev(), Reset: s.reset, Age: age, Instances: at.visibility.describe(now)})
 			s.withheld[i] = false
 		}
-		if s.known[i] = now; out.Len() > before {
+		s.known[i] = now
+		if out.Len() > before {
 			s.stale[i] = age > 0
 		}
 	}

@@ -23,7 +23,8 @@ const topicTimeout = time.Second
 func topicsOf(names ...catalog.ServiceName) []catalog.Topic {
 	topics := make([]catalog.Topic, len(names))
 	for i, n := range names {
-		if topics[i] = catalog.AllTopic(); n != (catalog.ServiceName{}) {
+		topics[i] = catalog.AllTopic()
+		if n != (catalog.ServiceName{}) {
 			topics[i] = catalog.ServiceTopic(n.NS, n.Name)
 		}
 	}

@@ -180,7 +180,8 @@ func TestRequestsRequireOnlyTheirTopicsAndOnlyWithPermission(t *testing.T) {
 			if w := s.do(request); w.Code != http.StatusForbidden || len(s.subscribed) > 0 {
 				t.Errorf("%s without permission: status %d, subscribed to %q", request, w.Code, s.subscribed)
 			}
-			if s.watch("service=web")(); s.Snapshot().Knows(catalog.ServiceTopic("", "web")) {
+			s.watch("service=web")()
+			if s.Snapshot().Knows(catalog.ServiceTopic("", "web")) {
 				t.Error("a stream without permission subscribed to its service")
 			}
 			s.store.faults.Store("closed", "")

@@ -169,7 +169,8 @@ func (c *call) Flush() {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if header := c.Result().Header; !c.begun {
+	header := c.Result().Header
+	if !c.begun {
 		c.begun, c.sent = true, fmt.Sprint(c.Code, " ")
 		for _, name := range slices.Sorted(maps.Keys(header)) {
 			c.sent += name + "=" + header.Get(name) + " "

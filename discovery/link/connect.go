@@ -83,7 +83,8 @@ func (c *replicator) dialBound(ctx context.Context, endpoints []string, origin b
 		return nil, err
 	}
 	conn := src.client.Conn().(binding.Conn)
-	if c.conn = conn; len(endpoints) > 1 {
+	c.conn = conn
+	if len(endpoints) > 1 {
 		ctx, cancel := context.WithCancel(ctx)
 		var monitor sync.WaitGroup
 		monitor.Go(func() { conn.Binding().Monitor(ctx, conn) })

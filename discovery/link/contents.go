@@ -69,7 +69,8 @@ func (c *replicator) load(ctx context.Context, each func(sdk.KV)) (edited bool, 
 func (c *replicator) record(key string, ch change) {
 	e := entryOf(key, ch)
 	c.held.replace(c.counted, key, c.held.entries[key], e)
-	if c.held.entries[key] = e; ch.deleted {
+	c.held.entries[key] = e
+	if ch.deleted {
 		delete(c.held.entries, key)
 	}
 }

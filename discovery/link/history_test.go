@@ -106,7 +106,8 @@ func TestALocalEditIsUndoneAndIsNoRestore(t *testing.T) {
 					eu.put("/config/b", "1")
 					us.link(eu, config)()
 					edit(us)
-					if eu.del("/config/b"); compacted {
+					eu.del("/config/b")
+					if compacted {
 						eu.compact()
 					}
 					us.link(eu, config)

@@ -78,7 +78,8 @@ func Run(ctx context.Context, cfg Config) error {
 		if err == nil {
 			started = true
 			since := time.Now()
-			if err = c.runLocked(ctx); time.Since(since) > maxRetry {
+			err = c.runLocked(ctx)
+			if time.Since(since) > maxRetry {
 				backoff.Reset()
 			}
 		}

@@ -30,7 +30,8 @@ type faultyProxy struct {
 
 func (p *faultyProxy) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	if p.halfList && r.Limit == pageKeys {
-		if r.Limit = 1; r.Key[len(r.Key)-1] == 0 {
+		r.Limit = 1
+		if r.Key[len(r.Key)-1] == 0 {
 			return nil, errors.New("killed")
 		}
 	}

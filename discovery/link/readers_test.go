@@ -67,7 +67,8 @@ type roundTripper func(*http.Request) (*http.Response, error)
 func (f roundTripper) RoundTrip(q *http.Request) (*http.Response, error) { return f(q) }
 
 func (r *readers) dial(q *http.Request) (*http.Response, error) {
-	if r.dialed[q.URL.Host]++; strings.HasPrefix(q.URL.Host, r.dead) {
+	r.dialed[q.URL.Host]++
+	if strings.HasPrefix(q.URL.Host, r.dead) {
 		return nil, &net.OpError{Op: "dial", Err: errors.New("timeout")}
 	}
 	return &http.Response{StatusCode: http.StatusOK}, nil

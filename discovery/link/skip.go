@@ -122,7 +122,8 @@ func (c *replicator) describeGaps(cursor *linkstate.Cursor) {
 func (c *replicator) logSkipped() {
 	logged := map[string]bool{}
 	for key, s := range c.skipped {
-		if logged[key] = true; !c.logged[key] {
+		logged[key] = true
+		if !c.logged[key] {
 			c.log.Warn("skipping a key that this cluster rejected; the other keys are still replicated", "reason", s.reason)
 		}
 	}

@@ -51,7 +51,8 @@ func (l layout) isMark(key string) bool {
 func (c *replicator) completeListed(listed map[string]sdk.KV) {
 	leases, marks := instanceLeases{}, map[int64]*sdk.KV{}
 	for _, kv := range listed {
-		if leases.note(kv); c.isMark(kv.Key) {
+		leases.note(kv)
+		if c.isMark(kv.Key) {
 			lease, _ := discovery.ParseSuspect(kv.Key)
 			marks[lease] = &kv
 		}

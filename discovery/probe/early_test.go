@@ -83,7 +83,8 @@ func TestOnlyRefusalsUnderDefaultThresholdsAreConfirmedEarly(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				app := checkRemoteApp(t, c.cfg, c.check, nil)
-				if <-time.After(59 * s); app.dials.Load() != 6 {
+				<-time.After(59 * s)
+				if app.dials.Load() != 6 {
 					t.Errorf("a healthy application got %d connections in a minute, want 6", app.dials.Load())
 				}
 				app.fail(c.failure)
@@ -105,7 +106,8 @@ func TestExtraProbesEndWhileAnApplicationStaysDown(t *testing.T) {
 		app := checkRemoteApp(t, Config{}, discovery.Check{}, syscall.ECONNREFUSED)
 		<-time.After(time.Minute)
 		app.dials.Store(0)
-		if <-time.After(time.Minute); app.dials.Load() > 7 {
+		<-time.After(time.Minute)
+		if app.dials.Load() > 7 {
 			t.Errorf("got %d connections in a minute", app.dials.Load())
 		}
 	})

@@ -117,7 +117,8 @@ func (a *attempt) exec(ctx context.Context) Result {
 	if err == nil {
 		return passed(out)
 	}
-	if err = explainTimeout(ctx, err); out != "" {
+	err = explainTimeout(ctx, err)
+	if out != "" {
 		err = fmt.Errorf("%w: %s", err, out)
 	}
 	r := failed(err)

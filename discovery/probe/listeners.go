@@ -49,7 +49,8 @@ func (l *listeners) follow(ctx context.Context, w *listenerWatch, d dialOutcome)
 		return
 	}
 	l.forget(w)
-	if w.dialOutcome = d; !isLocal(d.addr.Addr()) {
+	w.dialOutcome = d
+	if !isLocal(d.addr.Addr()) {
 		return
 	}
 	l.mu.Lock()

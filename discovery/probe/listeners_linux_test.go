@@ -148,7 +148,8 @@ func TestReturningListenerIsAHint(t *testing.T) {
 	defer l.wg.Wait()
 	defer l.forget(w)
 	listenOn(t, "tcp4", addr.String())
-	if l.sendHints(); len(w.hints) != 1 || !<-w.hints {
+	l.sendHints()
+	if len(w.hints) != 1 || !<-w.hints {
 		t.Error("got no hint")
 	}
 }

@@ -305,7 +305,8 @@ func (r *Runner) observe(run *activeCheck, res Result, track bool) {
 	if !res.Undecided {
 		if track {
 			run.tracker.Observe(res.Status)
-			if run.failures.extend(!res.Status.Serving(), now); !res.Status.Serving() {
+			run.failures.extend(!res.Status.Serving(), now)
+			if !res.Status.Serving() {
 				run.failedAt = now
 			}
 		}

@@ -54,7 +54,8 @@ func (b *builder) answerShortForm(name string) {
 		}
 		before := b.a.Rcode
 		b.a.Rcode = dns.RcodeSuccess
-		if b.answerService(name, dnsname.ParseConsul(form)); b.a.Rcode == dns.RcodeNameError {
+		b.answerService(name, dnsname.ParseConsul(form))
+		if b.a.Rcode == dns.RcodeNameError {
 			b.a.Rcode = before
 		}
 	}
@@ -90,7 +91,8 @@ func (b *builder) addressesForANY(name string, add func()) {
 	}
 	chain := len(b.a.Chain)
 	for _, b.q.Type = range []uint16{dns.TypeA, dns.TypeAAAA} {
-		if add(); len(b.a.Records) > 0 || len(b.a.Chain) > chain {
+		add()
+		if len(b.a.Records) > 0 || len(b.a.Chain) > chain {
 			return
 		}
 	}

@@ -96,7 +96,8 @@ func (b *builder) browseZone(name string, p dnsname.Name) {
 		}
 	} else {
 		for v := range b.snap.Offering(kind) {
-			if exists = true; !add(v) {
+			exists = true
+			if !add(v) {
 				break
 			}
 		}

@@ -45,7 +45,8 @@ func (b *builder) addSRV(name string, v *catalog.ServiceView, instances []*catal
 				offers = append(offers, offer{rr, nil})
 				continue
 			}
-			if ip, _ := e.IP(); i.Instance.Worker { // which has no name of its own
+			ip, _ := e.IP()
+			if i.Instance.Worker { // which has no name of its own
 				own = b.addrName(ip)
 				rr.Target = own
 			}

@@ -25,7 +25,8 @@ type world struct {
 }
 
 func (w world) ask(z *Zone, q Question) *Answer {
-	if q.Stored = w.stored; z.Contains(q.Name) || IsStored(w.stored, q.Name) {
+	q.Stored = w.stored
+	if z.Contains(q.Name) || IsStored(w.stored, q.Name) {
 		return z.Build(w.snap, q)
 	}
 	return z.BuildReverse(w.snap, q)
@@ -123,7 +124,8 @@ func brief(q Question, a *Answer) string {
 		add(true, record(rr), " →")
 	}
 	for i, rr := range a.Records {
-		if add(true, record(rr)); a.Glue != nil {
+		add(true, record(rr))
+		if a.Glue != nil {
 			for _, glue := range a.Glue[i] {
 				parts[len(parts)-1] += " [" + record(glue) + "]"
 			}

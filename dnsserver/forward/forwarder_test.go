@@ -138,7 +138,8 @@ func TestAnswerIsCachedWithDecreasingTTL(t *testing.T) {
 	if n := u.asked.Load(); n != 1 {
 		t.Errorf("the upstream was queried %d times, want once", n)
 	}
-	if now = now.Add(50 * time.Second); f.Known(q) != nil {
+	now = now.Add(50 * time.Second)
+	if f.Known(q) != nil {
 		t.Error("still cached after its TTL")
 	}
 }
@@ -156,11 +157,13 @@ func TestNegativeAnswersAreNeverServedStale(t *testing.T) {
 	}
 	down := func(m *dns.Msg, _ bool) { m.Rcode = dns.RcodeServerFailure }
 	u.setHandler(down)
-	if now = now.Add(maxNegative); f.Ask(q).Rcode != dns.RcodeServerFailure {
+	now = now.Add(maxNegative)
+	if f.Ask(q).Rcode != dns.RcodeServerFailure {
 		t.Error("a denial outlived its TTL")
 	}
 	u.setHandler(found)
-	if now = now.Add(failureTTL); f.Ask(q).Answers != 2 {
+	now = now.Add(failureTTL)
+	if f.Ask(q).Answers != 2 {
 		t.Error("a new name stays hidden")
 	}
 	u.setHandler(down)
@@ -169,7 +172,8 @@ func TestNegativeAnswersAreNeverServedStale(t *testing.T) {
 	if m := message(t, q, r, now); !r.Stale || len(m.Answer) != 2 || m.Answer[0].Header().Ttl != 30 {
 		t.Errorf("addresses aren't served beyond their TTL: %v", m)
 	}
-	if now = now.Add(maxStale); f.Ask(q).Rcode != dns.RcodeServerFailure {
+	now = now.Add(maxStale)
+	if f.Ask(q).Rcode != dns.RcodeServerFailure {
 		t.Error("a stale answer never expires")
 	}
 }
@@ -190,7 +194,8 @@ func TestFailoverToNextUpstream(t *testing.T) {
 
 func TestTruncatedReplyIsRetriedOverTCP(t *testing.T) {
 	f := open(t, startUpstream(t, func(m *dns.Msg, tcp bool) {
-		if found(m, tcp); !tcp {
+		found(m, tcp)
+		if !tcp {
 			m.Truncated, m.Answer = true, nil
 		}
 	}))

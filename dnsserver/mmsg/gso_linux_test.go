@@ -42,7 +42,8 @@ func TestEqualLengthRepliesAreCoalesced(t *testing.T) {
 				}
 				if refused {
 					for m := range b.queued {
-						if h := &b.sendHdrs[m].hdr; b.queued[m].length > 1 {
+						h := &b.sendHdrs[m].hdr
+						if b.queued[m].length > 1 {
 							// an invalid destination makes the send fail
 							h.Name, h.Namelen = nil, unix.SizeofSockaddrInet6
 						}

@@ -115,7 +115,8 @@ func (h *Host) classify(key []byte) (c HostRule, ref []byte) {
 // isPath reports whether path consists of n DNS labels that are separated by slashes.
 func isPath(path []byte, n int) bool {
 	for label := range bytes.SplitSeq(path, []byte("/")) {
-		if n--; !enroll.IsNodeName(string(label)) {
+		n--
+		if !enroll.IsNodeName(string(label)) {
 			return false
 		}
 	}

@@ -80,7 +80,8 @@ func (o *Observer) Observe(ctx context.Context) iter.Seq2[Event, error] {
 			rev, before := r.Header.Revision, last
 			kv, led := r.First()
 			ev := Event{Revision: rev}
-			if last = summarize(kv); led {
+			last = summarize(kv)
+			if led {
 				ev.Leader = o.leader(kv, rev)
 			}
 			if (first || !last.looksLike(before)) && !yield(ev, nil) {

@@ -156,7 +156,8 @@ func TestCompetingWorkersAckEachItemOnce(t *testing.T) {
 				// Use short waits, so that some of them time out while an item is being assigned.
 				got := must(r.send(fmt.Sprintf("POST queues/q/claim?max_attempts=0&wait=%dms", 1+i*i*10), ""))
 				var a answer
-				if json.NewDecoder(got.Body).Decode(&a); got.StatusCode != 200 {
+				json.NewDecoder(got.Body).Decode(&a)
+				if got.StatusCode != 200 {
 					equal(t, "the status with "+a.Error, got.StatusCode, 204)
 				} else if a.Attempt == 1 && strings.HasSuffix(a.Value, "0") {
 					r.want(204, a.to("nack"))

@@ -51,7 +51,8 @@ func (d *dispatcher) recordEvent(e sdk.Event) {
 	switch {
 	case e.Type == sdk.Delete:
 	case isSlot && len(d.slots) >= maxKnown:
-		if d.moreSlots = true; isBusySlot(e.KV.Key) {
+		d.moreSlots = true
+		if isBusySlot(e.KV.Key) {
 			d.slots = append(slices.Delete(d.slots, 0, 1), e.KV)
 		}
 	default:
@@ -107,7 +108,8 @@ func (d *dispatcher) dispatch(ctx context.Context) error {
 		}
 		hands, looked := r.Results[:len(r.Results)-len(look)], r.Results[len(r.Results)-len(look):]
 		d.rev, d.items, d.slots = r.Header.Revision, looked[0].Get.KVs, looked[1].Get.KVs
-		if d.lastItem, d.moreSlots = "", looked[1].Get.More; looked[0].Get.More {
+		d.lastItem, d.moreSlots = "", looked[1].Get.More
+		if looked[0].Get.More {
 			d.lastItem = d.items[len(d.items)-1].Key
 		}
 		lost := d.isSubstitute && slices.ContainsFunc(hands, func(h sdk.OpResult) bool { return !h.Txn.Succeeded })

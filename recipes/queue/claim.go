@@ -44,7 +44,8 @@ type window struct {
 func (w *window) expect(items, others bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.scarce = !items || others; others {
+	w.scarce = !items || others
+	if others {
 		w.contended = time.Now()
 	}
 }
@@ -143,7 +144,8 @@ func (c *Consumer) claimOnce(ctx context.Context, n int) (some []*Item, found bo
 		if err != nil {
 			return nil, false, err
 		}
-		if c.q.observeRevision(r.Header.Revision); len(r.KVs) == 0 {
+		c.q.observeRevision(r.Header.Revision)
+		if len(r.KVs) == 0 {
 			return nil, false, nil
 		}
 		p, rev = c.choose(n, r.KVs), r.Header.Revision

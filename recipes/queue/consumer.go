@@ -243,7 +243,8 @@ func (c *Consumer) claim(ctx context.Context, n int, first bool) (some []*Item, 
 		if c.claimers.Add(1) <= maxClaimers {
 			some, _, err = c.claimOnce(ctx, n)
 		}
-		if c.claimers.Add(-1); err != nil || len(some) > 0 {
+		c.claimers.Add(-1)
+		if err != nil || len(some) > 0 {
 			return some, err
 		}
 	}

@@ -37,7 +37,8 @@ func (q *Queue) Resume(ctx context.Context, s *sdk.Session, id string) (*Item, e
 			c.limit = q.limitOf(c.marker)
 		}
 		item := c.newItem(state, claim)
-		if far, _ := r.Results[1].Get.First(); state.external {
+		far, _ := r.Results[1].Get.First()
+		if state.external {
 			item.Value = far.Value
 		}
 		return item, nil

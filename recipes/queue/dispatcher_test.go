@@ -75,7 +75,8 @@ func TestDispatcher(t *testing.T) {
 			w := r.join(r.other)
 			call := r.wait(w, 1)
 			r.put("a")
-			if r.join(r.other); compacted {
+			r.join(r.other)
+			if compacted {
 				r.compact()
 			}
 			hear()

@@ -251,7 +251,8 @@ func (i *Item) ack(ctx context.Context) error {
 func (i *Item) Nack(ctx context.Context, delay time.Duration, reason string) error {
 	i.end(ErrSettled)
 	s, limit := i.state, i.c.limit
-	if s.reason = reason; hold.IsBlameless(ctx) {
+	s.reason = reason
+	if hold.IsBlameless(ctx) {
 		limit = 0
 	}
 	requeue := func(ctx context.Context) error { return i.requeue(ctx, s, limit, delay) }

@@ -23,7 +23,8 @@ func (c *Consumer) receiveItem(ctx context.Context, claim sdk.KV) (*Item, error)
 	item := c.newItem(s, claim)
 	for far := s.external; far; {
 		r, err := c.q.client.Get(ctx, c.q.key(items, item.ID))
-		if kv, _ := r.First(); err == nil {
+		kv, _ := r.First()
+		if err == nil {
 			item.Value, far = kv.Value, false
 		} else if !sdk.IsTransient(err) || !retry.Sleep(ctx, 50*time.Millisecond) {
 			c.releaseAsync(item)

@@ -142,7 +142,8 @@ func (q *Queue) orphanSpans(ctx context.Context, rev int64) ([]span, error) {
 	for _, kv := range r.Results[0].Get.KVs {
 		marker := strings.TrimPrefix(kv.Key, q.key(marks))
 		folders = append(folders, q.key(held, marker, "/"))
-		if offers := q.offers(marker); strings.HasPrefix(marker, working) && !isPresent[marker] {
+		offers := q.offers(marker)
+		if strings.HasPrefix(marker, working) && !isPresent[marker] {
 			spans = append(spans, span{offers, sdk.PrefixEnd(offers)})
 		}
 	}

@@ -141,7 +141,8 @@ func (c *Consumer) awaitAssignment(ctx context.Context, w wait) (sdk.KV, error) 
 				late = later()
 			}
 		case <-idle:
-			if idle = nil; c.removeSlot(w.slot) != nil {
+			idle = nil
+			if c.removeSlot(w.slot) != nil {
 				c.deleteSlotKey(w)
 				return sdk.KV{}, nil
 			}
@@ -182,7 +183,8 @@ func (c *Consumer) addSlot(first bool) (slot string, over <-chan assignment, err
 		c.wg.Go(func() { c.listen(heard) })
 	}
 	s.last++
-	if slot = strconv.Itoa(s.last); !first || time.Since(s.served) >= busyTime {
+	slot = strconv.Itoa(s.last)
+	if !first || time.Since(s.served) >= busyTime {
 		slot = standby + slot
 	}
 	ch := make(chan assignment, 1)

@@ -100,7 +100,8 @@ func TestAWaiter(t *testing.T) {
 				pass(moment)
 				r.put("a")
 			}
-			if pass(moment); compacted {
+			pass(moment)
+			if compacted {
 				r.compact()
 				r.At("Range q/held/", recipetest.Busy)
 			}

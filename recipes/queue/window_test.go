@@ -55,7 +55,8 @@ func TestWindowKeepsUntriedItems(t *testing.T) {
 func TestWindowSpreadsUnderContention(t *testing.T) {
 	var w window
 	for _, want := range []int{1, 3, 7, 15, 31, 63, 127, 128, 128} {
-		if w.recordResult(pick{}, nil, 1, 1); w.spread != want {
+		w.recordResult(pick{}, nil, 1, 1)
+		if w.spread != want {
 			t.Fatalf("spread %d, want %d", w.spread, want)
 		}
 	}

@@ -91,7 +91,8 @@ func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 		}
 		if e.fitsInbox() && time.Since(t.crowded) < crowdedTime {
 			seq, err = t.submit(ctx, e)
-			if conflicts = 0; outcome.TooLarge(err) && !errors.Is(err, sdk.ErrUnknownOutcome) {
+			conflicts = 0
+			if outcome.TooLarge(err) && !errors.Is(err, sdk.ErrUnknownOutcome) {
 				e.direct, err = true, nil
 			}
 		} else if seq, err = t.append(ctx, e); seq == 0 && err == nil {

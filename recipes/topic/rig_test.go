@@ -87,7 +87,8 @@ func (r *rig) collect(from topic.Start) (all []topic.Message, end error) {
 	defer time.AfterFunc(2*time.Second, cancel).Stop()
 	defer cancel()
 	for m, err := range r.mine.Subscribe(ctx, from) {
-		if end = err; err == nil {
+		end = err
+		if err == nil {
 			all = append(all, m)
 		}
 		if len(all) > 1000 {

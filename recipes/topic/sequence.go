@@ -81,7 +81,8 @@ func (t *Topic) sequence(ctx context.Context, id string) (seq int64, gone bool, 
 		if next.own > 0 {
 			successor = r.Results[len(r.Results)-1].Get.KVs
 		}
-		if t.finish(ctx, next.receipts, successor); next.own > 0 {
+		t.finish(ctx, next.receipts, successor)
+		if next.own > 0 {
 			return next.own, false, nil
 		}
 		r, err = t.client.Txn(ctx, sdk.Txn{Then: look})

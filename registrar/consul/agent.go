@@ -199,7 +199,8 @@ func (a *API) claim(r *request, old, next *registration, defined definitions) er
 			definers[c.CheckID] = definer
 		}
 	}
-	if next.Definers = nil; len(definers) > 0 {
+	next.Definers = nil
+	if len(definers) > 0 {
 		next.Definers = definers
 	}
 	return nil
@@ -233,7 +234,8 @@ func (a *API) awaitDefined(ctx context.Context, ref discovery.Ref) {
 			return k < 0 && stored == nil
 		}
 		want, got := services[k].Instance, &stored.Instance
-		if want.Epoch, want.StartUnixMS = got.Epoch, got.StartUnixMS; got.State == discovery.StateStarting {
+		want.Epoch, want.StartUnixMS = got.Epoch, got.StartUnixMS
+		if got.State == discovery.StateStarting {
 			want.State = got.State
 		}
 		return bytes.Equal(want.EncodeKnown(), got.EncodeKnown())

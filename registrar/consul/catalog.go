@@ -176,7 +176,8 @@ func (n *externalNode) changes(before []*catalog.InstanceView, named string, now
 		if wanted[c.ref] {
 			return nil, badRequest("service ID %q is too similar to another one on this node: choose another ID", in.OriginalID)
 		}
-		if wanted[c.ref] = true; key != named && bytes.Equal(was.instance, c.instance) && bytes.Equal(was.health, c.health) {
+		wanted[c.ref] = true
+		if key != named && bytes.Equal(was.instance, c.instance) && bytes.Equal(was.health, c.health) {
 			continue
 		}
 		if err := in.Validate(discovery.Naming{}); err != nil {
@@ -288,7 +289,8 @@ func (w *externalWrite) commit(ctx context.Context, txn sdk.Txn, value []byte) e
 	if !done.Succeeded {
 		return errRaced
 	}
-	if w.rev, w.value = done.Header.Revision, value; value != nil {
+	w.rev, w.value = done.Header.Revision, value
+	if value != nil {
 		w.nodeRev = w.rev
 	}
 	return nil

@@ -272,7 +272,8 @@ func (n *externalNode) records(s *externalService, now int64) (discovery.Instanc
 	for _, c := range n.details.Checks {
 		add(hostrecord.NodeCheckPrefix+c.ID, c, hostrecord.NodeCheckReason(c.ID))
 	}
-	if in.Consul = given.Encode(); len(h.Checks) == 0 {
+	in.Consul = given.Encode()
+	if len(h.Checks) == 0 {
 		return in, nil
 	}
 	if old := s.health; old != nil && old.Status == h.Status {

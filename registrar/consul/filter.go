@@ -44,7 +44,8 @@ func filtered[T any](r *request, items []T) ([]T, error) {
 		return nil, badRequest("filter: %v", err)
 	}
 	for i := range items {
-		if f.item.value = reflect.ValueOf(&items[i]).Elem(); matches() {
+		f.item.value = reflect.ValueOf(&items[i]).Elem()
+		if matches() {
 			out = append(out, items[i])
 		}
 		if f.err != nil {
@@ -87,7 +88,8 @@ type variable struct {
 
 // spend counts steps, and reports whether the evaluation may go on.
 func (f *filter) spend(steps int) bool {
-	if f.steps -= steps; f.err == nil {
+	f.steps -= steps
+	if f.err == nil {
 		if f.err = f.ctx.Err(); f.err == nil && f.steps < 0 {
 			f.err = badRequest("filter: evaluation takes more than %d steps per item: nest fewer 'any' and 'all' expressions, or use simpler patterns", stepsPerItem)
 		}

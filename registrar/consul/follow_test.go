@@ -77,7 +77,8 @@ func TestAPartialCatalogAnswersLikeTheModel(t *testing.T) {
 				last := map[string]answer{}
 				for step := range 60 {
 					write, paths := randomWrite(rng), localReads
-					if whole.write(write); step == 45 {
+					whole.write(write)
+					if step == 45 {
 						whole.pass(25 * time.Minute)
 						whole.write("heard eu 0s")
 						whole.pass(6 * time.Second)

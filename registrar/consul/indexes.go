@@ -106,7 +106,8 @@ func (x *indexes) resetLocked(snap *catalog.Snapshot) {
 		x.last[kind] = max(1, snap.Rev()+x.offset)
 	}
 	x.last[linked] = max(x.last[linked], x.replicaIndexLocked())
-	if x.floor = 0; snap.Partial() {
+	x.floor = 0
+	if snap.Partial() {
 		x.floor = x.last[oneService]
 	}
 	for v := range snap.Services("") {
@@ -145,7 +146,8 @@ func (x *indexes) subscribe(t topic) (woken chan struct{}, leave func()) {
 	return woken, func() {
 		x.mu.Lock()
 		defer x.mu.Unlock()
-		if delete(x.waiting[t], woken); len(x.waiting[t]) == 0 {
+		delete(x.waiting[t], woken)
+		if len(x.waiting[t]) == 0 {
 			delete(x.waiting, t)
 		}
 	}

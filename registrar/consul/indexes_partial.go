@@ -41,7 +41,8 @@ func (x *indexes) stampLocked(ch catalog.Change) {
 		x.setLocked(t, now)
 	}
 	for t, wakes := range changed {
-		if x.setLocked(t, now); wakes {
+		x.setLocked(t, now)
+		if wakes {
 			x.wakeLocked(t)
 		}
 	}

@@ -257,7 +257,8 @@ func (a *API) rejectMisspelled(r *request, k keyRange) error {
 // deleteOps returns the operations that delete spans and, if cleanup is set, their flags.
 func deleteOps(spans []keySpan, cleanup bool) (ops []sdk.Op) {
 	for _, s := range spans {
-		if ops = append(ops, s.op(sdk.OpDelete, "")); cleanup {
+		ops = append(ops, s.op(sdk.OpDelete, ""))
+		if cleanup {
 			ops = append(ops, s.op(sdk.OpDelete, flagsPrefix))
 		}
 	}

@@ -46,7 +46,8 @@ func TestListingsHaveOnlyWhatTheCallerMayRead(t *testing.T) {
 		before := r.do("GET kv/config/?keys")
 		all, none := r.watch("kv/config/?keys&"), r.watch("kv/config/shopfloor/?keys&wait=10s&")
 		must(root.Put(r.Context(), "config/shopfloor/secret", nil))
-		if r.blocked(all, none); r.do("GET kv/config/?keys").index() != before.index() {
+		r.blocked(all, none)
+		if r.do("GET kv/config/?keys").index() != before.index() {
 			r.Error("a hidden write has changed the index")
 		}
 		must(root.Delete(r.Context(), "config/tax/", sdk.WithPrefix()))

@@ -129,7 +129,8 @@ func (n *nodeChecks) set(id string, c *savedNodeCheck) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	next := maps.Clone(n.saved)
-	if delete(next, id); c != nil {
+	delete(next, id)
+	if c != nil {
 		next[id] = *c
 	}
 	if reflect.DeepEqual(next, n.saved) && n.invalid[id] == nil {
@@ -164,7 +165,8 @@ func (a *API) registerNodeCheck(r *request, c consuljson.Check) error {
 			return err
 		}
 	}
-	if r.name = cfg.ID; !a.nodeChecks.has(cfg.ID) && slices.ContainsFunc(a.matches(r), func(m match) bool { return m.exact }) {
+	r.name = cfg.ID
+	if !a.nodeChecks.has(cfg.ID) && slices.ContainsFunc(a.matches(r), func(m match) bool { return m.exact }) {
 		return badRequest("CheckID %q belongs to a service of this agent: give each check its own ID", cfg.ID)
 	}
 	if err := a.nodeChecks.set(cfg.ID, &next); err != nil {

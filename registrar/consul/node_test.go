@@ -211,7 +211,8 @@ func TestExternalServicesAreStoredWithoutALease(t *testing.T) {
 		r.do("GET health/service/db?passing").is(200, `"ID":"","Node":"Ext.1","Address":"db.example.org"`, `"external-node":"true"`,
 			`"Tags":["a"],"Address":""`, `"CheckID":"Ping"`, `"Output":"fine"`, `"Type":"tcp"`, "!serfHealth")
 		before := r.storeRevision()
-		if r.do(full).is(200); r.storeRevision() != before {
+		r.do(full).is(200)
+		if r.storeRevision() != before {
 			r.Error("an unchanged registration was written again")
 		}
 

@@ -218,7 +218,8 @@ func (g *registrations) swap(key string, old, next *registration) error {
 		if t[key] != old {
 			return errRaced
 		}
-		if delete(t, key); next == nil {
+		delete(t, key)
+		if next == nil {
 			return nil
 		}
 		for _, other := range t {

@@ -213,7 +213,8 @@ func TestEachChangeNeedsBothKeysAndIsReadBackAtOnce(t *testing.T) {
 		} {
 			began := time.Now()
 			r.do("PUT agent/" + c.change).is(200)
-			if r.do("GET health/service/web").is(200, c.want); time.Since(began) >= storeTimeout {
+			r.do("GET health/service/web").is(200, c.want)
+			if time.Since(began) >= storeTimeout {
 				r.Errorf("%s waited until its timeout", c.change)
 			}
 		}

@@ -76,7 +76,9 @@ func TestOnlyListedHostNamesAreServed(t *testing.T) {
 		}
 		ctx := context.WithValue(r.Context(), http.LocalAddrContextKey, &net.UnixAddr{Net: "unix"})
 		w := httptest.NewRecorder()
-		if api.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "http://other.example/v1/catalog/services", nil)); w.Code != 200 {
+		api.ServeHTTP(w,
+			httptest.NewRequestWithContext(ctx, http.MethodGet, "http://other.example/v1/catalog/services", nil))
+		if w.Code != 200 {
 			r.Errorf("on a Unix socket: got %d %s", w.Code, w.Body)
 		}
 		api.cfg.Hosts = []string{"*"}
@@ -87,7 +89,9 @@ func TestOnlyListedHostNamesAreServed(t *testing.T) {
 func TestAnInterruptedUploadWritesNothing(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		w, body := httptest.NewRecorder(), iotest.TimeoutReader(strings.NewReader("the first half"))
-		if r.api.Load().ServeHTTP(w, httptest.NewRequestWithContext(r.Context(), http.MethodPut, "http://localhost/v1/kv/a", body)); w.Code != 400 {
+		r.api.Load().ServeHTTP(w,
+			httptest.NewRequestWithContext(r.Context(), http.MethodPut, "http://localhost/v1/kv/a", body))
+		if w.Code != 400 {
 			r.Errorf("got %d %s", w.Code, w.Body)
 		}
 		r.do("GET kv?keys").is(200, "=[]")

@@ -149,7 +149,8 @@ func (r *rig) do(line string, headers ...string) answer {
 	parts := strings.SplitN(line, " ", 3)
 	q := httptest.NewRequestWithContext(r.Context(), parts[0], "http://localhost/v1/"+parts[1], strings.NewReader(strings.Join(parts[2:], "")))
 	for i := 0; i < len(headers); i += 2 {
-		if q.Header.Set(headers[i], headers[i+1]); headers[i] == "Host" {
+		q.Header.Set(headers[i], headers[i+1])
+		if headers[i] == "Host" {
 			q.Host = headers[i+1]
 		}
 	}
@@ -230,7 +231,8 @@ func (r *rig) blocked(queries ...chan answer) {
 
 func (r *rig) woken(q chan answer) answer {
 	r.Helper()
-	if r.pass(time.Millisecond); len(q) == 0 {
+	r.pass(time.Millisecond)
+	if len(q) == 0 {
 		r.Fatal("the query still blocks")
 	}
 	return <-q

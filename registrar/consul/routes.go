@@ -110,7 +110,8 @@ func (a *API) intendedPath(given string) string {
 		if !freeText || !slices.ContainsFunc(a.routes, func(r route) bool { return r.path == head }) {
 			continue
 		}
-		if clean = "/v1/" + head + given[i+1:]; head != "agent/service/" { // which begins longer routes
+		clean = "/v1/" + head + given[i+1:]
+		if head != "agent/service/" { // which begins longer routes
 			break
 		}
 	}

@@ -148,7 +148,8 @@ func (a *API) querySessions(r *request, key string, prefix bool, node string) er
 	ctx, index := r.Context(), int64(0)
 	read := func() (sessionListing, error) {
 		l, err := a.readSessions(ctx, key, prefix, b.stale)
-		if index = l.rev + l.offset; !prefix && len(l.entries) == 1 {
+		index = l.rev + l.offset
+		if !prefix && len(l.entries) == 1 {
 			index = l.entries[0].ModifyIndex
 		}
 		return l, err

@@ -184,7 +184,8 @@ func (a *API) bindSession(ctx context.Context, s *consulstate.Session, own strin
 			return readFailure(err)
 		}
 		host, _ := snap.Host(s.Host)
-		if s.External = consulnode.Details(host).External; s.Node == own {
+		s.External = consulnode.Details(host).External
+		if s.Node == own {
 			s.Node = consulnode.Name(snap, own)
 		}
 		if err = verifyChecks(snap, s, isOwn); err == nil || !isOwn {

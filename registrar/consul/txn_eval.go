@@ -235,7 +235,8 @@ func (e *evaluation) set(op keyOp, c *keyChange, lockChanged bool) {
 	// The store cannot delete and create a key in one transaction. Such a key is overwritten
 	// instead, so it keeps its create revision, and its lock record must be reset explicitly.
 	c.needsLock = c.needsLock || c.deleted
-	if k.create = c.before.create; !c.before.exists() {
+	k.create = c.before.create
+	if !c.before.exists() {
 		k.create = e.rev
 	}
 	k.value, k.flags, k.mod, k.leased, c.put = op.Value, op.Flags, e.rev, false, true

@@ -29,7 +29,8 @@ func (m *keyModel) run(ops []keyOp, rev int64) (results []pair, failed []int) {
 		case verbCAS:
 			ok = matches
 		case verbLock:
-			if ok = m.live[op.Session] && (p.Session == "" || p.Session == op.Session); p.Session == "" {
+			ok = m.live[op.Session] && (p.Session == "" || p.Session == op.Session)
+			if p.Session == "" {
 				next.Session, next.LockIndex = op.Session, p.LockIndex+1
 			}
 		case verbUnlock, verbCheckSession:
@@ -96,8 +97,10 @@ func (m *keyModel) randomOps(random *rand.Rand, values ...string) (ops []keyOp) 
 				verbGet, verbGetOrEmpty, verbGetTree, verbCheckIndex, verbCheckSession, verbCheckNotExists),
 			Key: pick("a", "a", "a/b", "-"), Value: []byte(pick(values...)), Flags: random.Uint64N(4) / 3, Session: pick(sessionA, sessionB),
 		}
-		if p := m.keys[op.Key]; random.IntN(5) > 0 {
-			if op.Index = uint64(p.ModifyIndex); p.Session != "" {
+		p := m.keys[op.Key]
+		if random.IntN(5) > 0 {
+			op.Index = uint64(p.ModifyIndex)
+			if p.Session != "" {
 				op.Session = p.Session
 			}
 		}
@@ -138,7 +141,8 @@ func TestTransactionsMatchTheModel(t *testing.T) {
 			}
 		}
 		rival := func() {
-			if check(m.randomOps(random, "rival")); random.IntN(8) == 0 || !m.live[sessionA] {
+			check(m.randomOps(random, "rival"))
+			if random.IntN(8) == 0 || !m.live[sessionA] {
 				toggle(sessionA)
 			}
 			noteRevision()

@@ -68,7 +68,8 @@ func ResumeDir(path, stateFile string, reg *registrar.Registrar, log *slog.Logge
 	state, err := trustedexec.ReadFile(stateFile)
 	trusted := err == nil && state.Untrusted == nil
 	for name, file := range saved {
-		if file.Trusted = file.Trusted && trusted; file.parse(name) != nil {
+		file.Trusted = file.Trusted && trusted
+		if file.parse(name) != nil {
 			file.services, file.checks, file.nodeChecks = nil, nil, nil
 		}
 		d.mu.good[filepath.Join(path, filepath.Base(name))] = file
@@ -152,7 +153,8 @@ func (d *Dir) Reload() {
 	if files != nil {
 		services, more := d.merge(files)
 		nodeChecks, ofNode := d.mergeNodeChecks(files)
-		if errs = slices.Concat(errs, more, ofNode); !d.mu.unsaved {
+		errs = slices.Concat(errs, more, ofNode)
+		if !d.mu.unsaved {
 			d.mu.unsaved = !maps.EqualFunc(files.good, d.mu.good, func(a, b serviceFile) bool { return reflect.DeepEqual(a, b) })
 		}
 		d.logSettingsLocked(files)
@@ -169,7 +171,8 @@ func (d *Dir) Reload() {
 			byName[filepath.Base(path)] = file
 		}
 		err := d.state.Save(byName)
-		if d.mu.unsaved = err != nil; err != nil {
+		d.mu.unsaved = err != nil
+		if err != nil {
 			errs = append(errs, fmt.Errorf("cannot save the last valid version of each service file for use after a restart: %w: free some disk space", err))
 		}
 	}
@@ -232,7 +235,8 @@ func (d *Dir) readLocked() (files *dirContents, errs []error) {
 			file.YieldedTo = other
 			err = fmt.Errorf("an instance or node check was %w by the source %q before the restart", registrar.ErrDuplicate, other)
 		}
-		if file.Owns = d.mu.good[path].Owns; err != nil {
+		file.Owns = d.mu.good[path].Owns
+		if err != nil {
 			keepPrevious(path, file, err)
 		} else {
 			files.good[path] = file

@@ -79,7 +79,8 @@ func (h *host) restart() {
 
 // write replaces a file, or removes it if text is empty, and reloads the directory.
 func (h *host) write(name, text string) {
-	if path := filepath.Join(h.files, name); text == "" {
+	path := filepath.Join(h.files, name)
+	if text == "" {
 		h.must(os.Remove(path))
 	} else {
 		h.must(os.WriteFile(path, []byte(text), 0o600))
@@ -90,7 +91,8 @@ func (h *host) write(name, text string) {
 func (h *host) request(code int, method, id, body string) {
 	h.Helper()
 	w := httptest.NewRecorder()
-	if h.mux.ServeHTTP(w, httptest.NewRequest(method, "/v1/agent/services/"+id, strings.NewReader(body))); w.Code != code {
+	h.mux.ServeHTTP(w, httptest.NewRequest(method, "/v1/agent/services/"+id, strings.NewReader(body)))
+	if w.Code != code {
 		h.Fatalf("%s %s: got %d %s, want %d", method, id, w.Code, w.Body, code)
 	}
 }

@@ -54,7 +54,8 @@ func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, 
 		inPlace = checkErr == nil && old != nil && (errors.Is(err, errLocksOut) || errors.Is(err, syscall.EBUSY) || readOnly(err) && writable(j.Dest, old))
 	}
 	if inPlace {
-		if err = nil; !approved {
+		err = nil
+		if !approved {
 			err = j.withCandidate(data, approve)
 		}
 		if err == nil {

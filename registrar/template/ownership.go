@@ -64,7 +64,8 @@ func (j *job) wantedOwner(old ids) ids {
 func (w *worker) noteOwner(old fs.FileInfo) {
 	now, err := os.Lstat(w.Dest)
 	earlier := w.state.LostOwner
-	if w.state.LostOwner = nil; old == nil || err != nil {
+	w.state.LostOwner = nil
+	if old == nil || err != nil {
 		return
 	}
 	c := ownerChange{Want: w.wantedOwner(idsOf(old)), Got: idsOf(now)}

@@ -33,7 +33,8 @@ func (p *pass) noteLink(dc string) {
 // returns the zero value.
 func computeOrLast[T any](p *pass, key string, q query, compute func() T) (result T, err error) {
 	if q.unavailable == nil {
-		if result = compute(); q.remote {
+		result = compute()
+		if q.remote {
 			p.noteLink(q.dc)
 			p.remote[key], err = json.Marshal(result)
 		}

@@ -72,7 +72,8 @@ func (p *pass) service(args ...string) ([]instance, error) {
 		return []instance{}, err
 	}
 	key, name := serviceKeyPrefix+strings.Join(args, "|"), consulview.Name(q.ns, q.name)
-	if p.read[name] = true; !p.knows(catalog.ServiceTopic(name.NS, name.Name)) {
+	p.read[name] = true
+	if !p.knows(catalog.ServiceTopic(name.NS, name.Name)) {
 		return nil, nil
 	}
 	if list, ok := p.lists[key]; ok && q.unavailable == nil {
@@ -218,7 +219,8 @@ func (p *pass) node(args ...string) (host, error) {
 	if err != nil {
 		return host{}, err
 	}
-	if p.readAll = true; q.unavailable == nil && !p.knows(q.nodeTopics(p.w.cfg.Node)...) {
+	p.readAll = true
+	if q.unavailable == nil && !p.knows(q.nodeTopics(p.w.cfg.Node)...) {
 		return host{}, nil
 	}
 	own := q.name == "" || !q.remote && consulnode.Label(q.name) == p.w.cfg.Node
@@ -265,7 +267,8 @@ func (p *pass) nodes(args ...string) ([]consulview.Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if p.readAll = true; q.unavailable == nil && !p.knows(catalog.AllTopic()) {
+	p.readAll = true
+	if q.unavailable == nil && !p.knows(catalog.AllTopic()) {
 		return nil, nil
 	}
 	return computeOrLast(p, fmt.Sprintf("nodes %q", args), q, func() []consulview.Node {
@@ -288,7 +291,8 @@ func (p *pass) datacenters(onlyReachable ...bool) ([]string, error) {
 		return nil, errors.New("expected at most one argument")
 	}
 	q := query{remote: true}
-	if p.readAll = true; !p.snap.LinksKnown() {
+	p.readAll = true
+	if !p.snap.LinksKnown() {
 		q.unavailable = errors.New("the agent has not loaded the list of linked data centres yet; the agent needs read permission for /muster/far/")
 	}
 	key, names := "datacenters", slices.Sorted(slices.Values(consulview.Datacenters(p.snap)))

@@ -66,7 +66,8 @@ func loadState(dir, dest string, logger *slog.Logger) *fileState {
 	}
 	var r record
 	if err := m.file.Load(r.decode); err == nil {
-		if m.record = r; len(r.Rebooting) > 0 {
+		m.record = r
+		if len(r.Rebooting) > 0 {
 			m.bootEnds = time.Now().Add(bootTime)
 		}
 	} else if !errors.Is(err, fs.ErrNotExist) {

@@ -24,7 +24,8 @@ const (
 func (p *pass) knows(topics ...catalog.Topic) bool {
 	all := true
 	for _, t := range topics {
-		if p.topics[t] = true; !p.snap.Knows(t) {
+		p.topics[t] = true
+		if !p.snap.Knows(t) {
 			all, p.incomplete = false, true
 		}
 	}
@@ -37,7 +38,8 @@ func (w *worker) renderKnown(ctx context.Context, snap *catalog.Snapshot) (p *pa
 	wanted := map[catalog.Topic]bool{}
 	for {
 		p = newPass(ctx, w, snap)
-		if out, err = p.render(); !p.incomplete {
+		out, err = p.render()
+		if !p.incomplete {
 			// A template that failed may not have reached all of its queries.
 			w.pin(p.topics, err == nil)
 			return p, out, err

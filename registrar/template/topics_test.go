@@ -137,7 +137,8 @@ func TestATemplateWithTooManyTopicsFollowsEverything(t *testing.T) {
 	inBubble(t, fmt.Sprintf(`{{range loop %d}}{{range service (print "web" .)}}{{end}}{{end}}`, maxTopics)+listWeb, func(r *rig) {
 		r.register("web1", 0, up)
 		p, _ := r.startPartial()
-		if p.expect("[web1]", "current"); p.catalog.Snapshot().Partial() {
+		p.expect("[web1]", "current")
+		if p.catalog.Snapshot().Partial() {
 			r.Error("the catalog is partial")
 		}
 	})

@@ -189,7 +189,8 @@ func (d *differ) addDeletions(ctx context.Context, names map[int64][]byte) error
 		if rest, differs := names[index/blockKeys]; differs {
 			name = appendName(name[:0], kv.Key)
 			rest, found := bytes.CutPrefix(rest, name)
-			if names[index/blockKeys] = rest; !found {
+			names[index/blockKeys] = rest
+			if !found {
 				deleted = append(deleted, sdk.Event{Type: sdk.Delete, KV: sdk.KV{Key: kv.Key, ModRevision: d.rev}})
 			}
 		}

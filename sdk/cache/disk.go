@@ -191,7 +191,8 @@ func (d *diskCache) flush(force bool) fileState {
 		at = saved // a listing was committed after the confirmation time was read
 	}
 	err := d.copy.Append(u.rev, at, slices.SortedFunc(maps.Values(u.changes), compareEvents))
-	if d.report(err); d.copy == nil {
+	d.report(err)
+	if d.copy == nil {
 		return lost
 	}
 	if err != nil {

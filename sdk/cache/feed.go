@@ -204,7 +204,8 @@ func (f *Feed) setIdentity(id binding.Identity) {
 	if f.observer != nil {
 		f.observer.ObserveHistory(id.History.String(), id.Conflicts(f.identity))
 	}
-	if f.identity = id; f.keys != nil {
+	f.identity = id
+	if f.keys != nil {
 		f.keys.identity = id
 	}
 }

@@ -59,7 +59,8 @@ func TestNewHistoryIsListedAndSaved(t *testing.T) {
 		if v := wait(t, c, 1); value(v) != "new" {
 			t.Errorf("Wait returned %q", value(v))
 		}
-		if pass(time.Second); c.Staleness() != 0 {
+		pass(time.Second)
+		if c.Staleness() != 0 {
 			t.Errorf("stale for %v after the listing", c.Staleness())
 		}
 		c.Close()
@@ -97,14 +98,17 @@ func TestStuckWatchIsStaleAndListedAgain(t *testing.T) {
 		go func() { _ = server.Serve(l) }()
 		t.Cleanup(server.Stop)
 		c := open(t, cache.Config{Client: openClient(t, func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) })})
-		if pass(time.Minute); c.Staleness() != 0 {
+		pass(time.Minute)
+		if c.Staleness() != 0 {
 			t.Errorf("stale for %v while nothing changes", c.Staleness())
 		}
 		store.rev.Store(6)
-		if pass(2 * cache.DefaultPingInterval); c.Staleness() != 2*cache.DefaultPingInterval {
+		pass(2 * cache.DefaultPingInterval)
+		if c.Staleness() != 2*cache.DefaultPingInterval {
 			t.Errorf("stale for %v with a stuck watch, want the time since the change", c.Staleness())
 		}
-		if pass(30 * time.Second); c.Staleness() != 0 || c.View().Rev() != 6 {
+		pass(30 * time.Second)
+		if c.Staleness() != 0 || c.View().Rev() != 6 {
 			t.Errorf("later: revision %d, stale for %v", c.View().Rev(), c.Staleness())
 		}
 	})
@@ -117,7 +121,8 @@ func TestWritesOutsidePrefixKeepCacheCurrent(t *testing.T) {
 		wait(t, c, 0)
 		for range 40 {
 			put(t, client, "other", "")
-			if pass(time.Second); c.Staleness() != 0 {
+			pass(time.Second)
+			if c.Staleness() != 0 {
 				t.Fatalf("stale for %v", c.Staleness())
 			}
 		}
@@ -157,7 +162,8 @@ func TestFileRecordsItsAge(t *testing.T) {
 		c = open(t, cfg)
 		pass(time.Second)
 		store.set(true, 5, "v")
-		if pass(time.Hour); c.Staleness() < time.Hour {
+		pass(time.Hour)
+		if c.Staleness() < time.Hour {
 			t.Errorf("stale for %v after an hour's outage", c.Staleness())
 		}
 		c.Close()
@@ -179,7 +185,8 @@ func TestRolledBackStoreIsListedAgain(t *testing.T) {
 		c := open(t, cache.Config{Source: store})
 		wait(t, c, 100)
 		store.set(false, 50, "rolled back")
-		if pass(cache.DefaultPingInterval); value(c.View()) != "rolled back" || c.Staleness() != 0 {
+		pass(cache.DefaultPingInterval)
+		if value(c.View()) != "rolled back" || c.Staleness() != 0 {
 			t.Errorf("got %q, stale for %v", value(c.View()), c.Staleness())
 		}
 	})

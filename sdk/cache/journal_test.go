@@ -203,7 +203,8 @@ func TestResumedCacheFollowsTheModel(t *testing.T) {
 				change()
 				pass(time.Duration(rnd.IntN(3)) * time.Second)
 			}
-			if r.wantCurrent(c); rnd.IntN(2) == 0 {
+			r.wantCurrent(c)
+			if rnd.IntN(2) == 0 {
 				pass(2 * time.Second)
 				r.wantSaved()
 				r.file = crashCopy(r.T, r.file)
@@ -288,7 +289,8 @@ func TestLostFileIsReplaced(t *testing.T) {
 		must(r, os.MkdirAll(obstacle, 0o700))
 		c := r.start()
 		listed := r.received.Load()
-		if pass(time.Minute); c.FileErrorForTest() == nil || r.received.Load() > listed+10_000 {
+		pass(time.Minute)
+		if c.FileErrorForTest() == nil || r.received.Load() > listed+10_000 {
 			r.Errorf("with a failing disk: %v after %d more bytes", c.FileErrorForTest(), r.received.Load()-listed)
 		}
 		for _, path := range []string{r.file + ".tmp", r.file} {

@@ -56,7 +56,8 @@ func (s clientSource) List(ctx context.Context, fn func(sdk.KV)) (int64, error) 
 			return rev, nil
 		}
 		limit := nextPage(r.KVs)
-		if before := last; failures < 2 {
+		before := last
+		if failures < 2 {
 			switch err := s.streamRest(ctx, rev, &last, deliver); {
 			case err == nil:
 				return rev, nil

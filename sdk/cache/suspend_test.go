@@ -17,7 +17,8 @@ func TestMessagesThatWaitedDuringASuspensionConfirmNothing(t *testing.T) {
 		t.Errorf("the age is %v after a beat that may be a minute old", age)
 	}
 	before := f.mu.freshness
-	if f.recordPing(&before, time.Now(), 7, nil, func() {}); f.Staleness() != 0 {
+	f.recordPing(&before, time.Now(), 7, nil, func() {})
+	if f.Staleness() != 0 {
 		t.Errorf("the age is %v after a ping", f.Staleness())
 	}
 }

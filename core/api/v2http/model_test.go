@@ -216,7 +216,8 @@ func (m *model) do(a *write) {
 	case a.prevValue != "" && m.keys[a.path].value != a.prevValue || a.prevIndex != 0 && m.keys[a.path].modified != a.prevIndex:
 		a.refused = 101
 	case a.method == "DELETE":
-		if a.action = "delete"; conditional {
+		a.action = "delete"
+		if conditional {
 			a.action = "compareAndDelete"
 		}
 		was := m.keys[a.path].lease
@@ -225,7 +226,8 @@ func (m *model) do(a *write) {
 		m.preserveParent(a.path)
 		m.revokeUnused(was)
 	default:
-		if a.action = "update"; conditional {
+		a.action = "update"
+		if conditional {
 			a.action = "compareAndSwap"
 		}
 		m.write(a, a.path, false)
@@ -255,7 +257,8 @@ func (m *model) doDir(a *write, conditional bool) {
 
 // create creates a value or a directory at the request's path.
 func (m *model) create(a *write, action string) {
-	if a.action = action; !a.dir {
+	a.action = action
+	if !a.dir {
 		m.write(a, a.path, true)
 		return
 	}
@@ -281,7 +284,8 @@ func (m *model) write(a *write, key string, newLife bool) {
 	}
 	did := m.put(a.action, key, r, newLife)
 	did.prevRev = max(did.prevRev, a.did.prevRev)
-	if a.did = did; !a.refresh || a.action == "create" {
+	a.did = did
+	if !a.refresh || a.action == "create" {
 		m.events = append(m.events, did)
 	}
 	if a.ttl == "0" {

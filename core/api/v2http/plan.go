@@ -147,13 +147,15 @@ func (p *plan) compare(r *request, s *pathState) error {
 	}
 	p.guard(exists(p.key), noneBelow(p.key))
 	var failed []string
-	if v := string(s.target.file.Value); r.prevValue != "" {
+	v := string(s.target.file.Value)
+	if r.prevValue != "" {
 		p.guard(&pb.Compare{Key: []byte(p.key), Target: pb.Compare_VALUE, TargetUnion: &pb.Compare_Value{Value: []byte(r.prevValue)}})
 		if v != r.prevValue {
 			failed = append(failed, fmt.Sprintf("[%s != %s]", r.prevValue, v))
 		}
 	}
-	if m := s.target.file.ModRevision; r.prevIndex != 0 {
+	m := s.target.file.ModRevision
+	if r.prevIndex != 0 {
 		p.guard(&pb.Compare{Key: []byte(p.key), Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: int64(r.prevIndex)}})
 		if uint64(m) != r.prevIndex {
 			failed = append(failed, fmt.Sprintf("[%d != %d]", r.prevIndex, m))

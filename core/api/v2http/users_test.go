@@ -145,7 +145,8 @@ func TestOnlyAuthErrorsReportInsufficientCredentials(t *testing.T) {
 			for code, want := range map[int]int{401: 401, 403: 401, 503: 503} {
 				w, q := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/v2/"+path, nil)
 				h, _ := s.mux.Handler(q)
-				if h.(access.Refuser).Refuse(w, q, code, errors.New("refused")); w.Code != want {
+				h.(access.Refuser).Refuse(w, q, code, errors.New("refused"))
+				if w.Code != want {
 					s.Errorf("%s: the router's status %d became %d", path, code, w.Code)
 				}
 			}

@@ -81,7 +81,8 @@ func TestAWatcherWithFewPermissionsIsServedUntilTheyEnd(t *testing.T) {
 	change := func(path, body string) {
 		t.Helper()
 		a := m.do(t, exchange{Method: "PUT", Path: "/v2/auth/" + path, Form: &body, Type: "application/json"})
-		if a.read(); a.status > 201 {
+		a.read()
+		if a.status > 201 {
 			t.Fatalf("%s: %s", body, &a.body)
 		}
 	}
@@ -111,7 +112,8 @@ func TestAWatcherWithFewPermissionsIsServedUntilTheyEnd(t *testing.T) {
 		case <-time.After(30 * time.Second):
 			t.Fatalf("the stream of %s stays open", path)
 		}
-		if a.read(); a.status != 200 || a.body.Len() > 0 {
+		a.read()
+		if a.status != 200 || a.body.Len() > 0 {
 			t.Errorf("%s: %d %s", path, a.status, &a.body)
 		}
 	}
@@ -119,7 +121,8 @@ func TestAWatcherWithFewPermissionsIsServedUntilTheyEnd(t *testing.T) {
 	change("roles/r", `{"role":"r","revoke":{"kv":{"read":["/b"]}}}`)
 	endsEmpty(b, "/b")
 	m.ask(t, "DELETE", "/d?recursive=true", "")
-	if a.read(); !strings.Contains(a.body.String(), `"prevNode":{"key":"/d","dir":true`) {
+	a.read()
+	if !strings.Contains(a.body.String(), `"prevNode":{"key":"/d","dir":true`) {
 		t.Errorf("the directory above went: %s", &a.body)
 	}
 	change("users/u", `{"user":"u","password":"new"}`)

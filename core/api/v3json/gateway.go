@@ -180,7 +180,8 @@ func (b *body) Read(p []byte) (int, error) {
 	}
 	n, err := from.Read(p)
 	b.read += int64(n)
-	if b.objects.read(p[:n]); b.objects.mostlyEmpty(b.read) {
+	b.objects.read(p[:n])
+	if b.objects.mostlyEmpty(b.read) {
 		return 0, errEmptyObjects
 	}
 	return n, err

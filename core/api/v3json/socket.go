@@ -117,7 +117,8 @@ func (w *socketWriter) send() error {
 		return nil
 	}
 	line := w.line
-	if w.line = line[:0]; cap(line) > budget.Small {
+	w.line = line[:0]
+	if cap(line) > budget.Small {
 		w.line = nil
 	}
 	return w.conn.Write(w.ctx, websocket.MessageText, line)

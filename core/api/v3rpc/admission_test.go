@@ -58,14 +58,17 @@ func TestTapRejectsWritesWhenOverloaded(t *testing.T) {
 	// Two calls were admitted. Start the handler of the first. The second never starts, as if its
 	// client had disconnected.
 	a.begin(pb.KV_Put_FullMethodName)
-	if free = 1; try(pb.KV_Put_FullMethodName) == nil {
+	free = 1
+	if try(pb.KV_Put_FullMethodName) == nil {
 		t.Error("admitted a write although a pending call has the last free capacity")
 	}
-	if a.reconcile(); try(pb.KV_Put_FullMethodName) == nil {
+	a.reconcile()
+	if try(pb.KV_Put_FullMethodName) == nil {
 		t.Error("settled while the member was busy")
 	}
 	free = 9
-	if a.reconcile(); a.pending() != 0 {
+	a.reconcile()
+	if a.pending() != 0 {
 		t.Errorf("%d are still coming after a quiet time", a.pending())
 	}
 }

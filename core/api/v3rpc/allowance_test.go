@@ -77,7 +77,8 @@ func TestOneUsersStreamsAndWatchersAreBounded(t *testing.T) {
 						if err != nil && !errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) {
 							t.Fatal(err)
 						}
-						if total += admitted; admitted < c.each {
+						total += admitted
+						if admitted < c.each {
 							break
 						}
 					}

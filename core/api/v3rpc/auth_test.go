@@ -235,7 +235,8 @@ func TestEveryCallEnforcesItsAccessRule(t *testing.T) {
 	}
 	row := func(full string) string { return full[strings.LastIndex(full, ".")+1:] }
 	for _, full := range calls {
-		if r := rows[row(full)]; !strings.Contains(full, "Auth/") && !strings.Contains(full, "LeaseRevoke") {
+		r := rows[row(full)]
+		if !strings.Contains(full, "Auth/") && !strings.Contains(full, "LeaseRevoke") {
 			if got := a.outcome(t.Context(), full, r.req); got != 'o' {
 				t.Errorf("%s called anonymously with authentication disabled: %c", full, got)
 			}

@@ -107,7 +107,8 @@ func (before txnCost) add(view *machine.View, r *pb.TxnRequest, earlier []*pb.Pu
 			c.size += opOverhead
 			if o, ok := readOf(op); ok && c.reads <= max(longAnswer, int(view.Used)) {
 				size, seen := rangeSize(view.KV, o)
-				if own := putsSize(puts, o); len(o.End) == 0 {
+				own := putsSize(puts, o)
+				if len(o.End) == 0 {
 					size = max(size, own)
 				} else {
 					size += own

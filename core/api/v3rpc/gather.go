@@ -41,7 +41,8 @@ func (g *gatherer) wait(calm int) {
 	} else if age >= time.Second {
 		g.before, g.callers, g.counted = g.callers, 0, now
 	}
-	if g.callers++; g.next == nil {
+	g.callers++
+	if g.next == nil {
 		left := gatherTime - now.Sub(g.last)
 		if left <= 0 || max(g.callers, g.before) <= calm {
 			g.last = now

@@ -88,7 +88,8 @@ func (g *guard) checkServable(ctx context.Context, m *method) (requireLeader boo
 			return false, rpctypes.ErrGRPCInvalidClientAPIVersion
 		}
 	}
-	if c := g.metrics.clients.get(version); m.Shape == access.Unary {
+	c := g.metrics.clients.get(version)
+	if m.Shape == access.Unary {
 		c.unary.Inc()
 	} else {
 		c.stream.Inc()

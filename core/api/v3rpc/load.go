@@ -95,7 +95,8 @@ func requestCost(request any) (key []byte, c reqstats.Counts) {
 	case *rangeRequest:
 		key, c.BytesIn = r.key, float64(len(r.key)+len(r.end))
 	case *txnRequest:
-		if key = txnKey(&r.TxnRequest); !machine.ReadOnly(&r.TxnRequest) {
+		key = txnKey(&r.TxnRequest)
+		if !machine.ReadOnly(&r.TxnRequest) {
 			c.Writes = 1
 		}
 	case *pb.DeleteRangeRequest:

@@ -51,7 +51,8 @@ func TestLoginObservesConcurrentAuthChanges(t *testing.T) {
 		}
 		a.meanwhile(c.at, c.change)
 		r, err := a.auth.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: "alice", Password: "alice's"})
-		if a.expect(c.change.String(), err, c.want); err != nil {
+		a.expect(c.change.String(), err, c.want)
+		if err != nil {
 			continue
 		}
 		if index := a.node.View().Index; !strings.HasSuffix(r.Token, fmt.Sprint(".", index)) {

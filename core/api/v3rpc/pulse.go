@@ -77,7 +77,8 @@ func (p *pulses) add(st *watch.Stream) (remove func()) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		delete(p.slots[s.slot], s)
-		if delete(p.byConn[conn], s); len(p.byConn[conn]) == 0 {
+		delete(p.byConn[conn], s)
+		if len(p.byConn[conn]) == 0 {
 			delete(p.byConn, conn)
 		}
 		if p.streams--; p.streams == 0 {
@@ -87,7 +88,8 @@ func (p *pulses) add(st *watch.Stream) (remove func()) {
 }
 
 func (p *pulses) moveLocked(s *pulsed, slot int64) {
-	if delete(p.slots[s.slot], s); p.slots[slot] == nil {
+	delete(p.slots[s.slot], s)
+	if p.slots[slot] == nil {
 		p.slots[slot] = map[*pulsed]struct{}{}
 	}
 	s.slot, p.slots[slot][s] = slot, struct{}{}
@@ -105,7 +107,8 @@ func (p *pulses) share(conn string) {
 		if now.Sub(s.sharedAt) < slotTime {
 			return
 		}
-		if s.sharedAt = now; s.slot != next {
+		s.sharedAt = now
+		if s.slot != next {
 			p.moveLocked(s, next)
 		}
 		s.SignalProgress(pulse.BeatID)
@@ -159,7 +162,8 @@ func (p *pulses) run(ctx context.Context, announced pulse.Stamp) {
 func inBatches(streams []*watch.Stream, wake func(*watch.Stream)) {
 	const batchSize = 32
 	for i, st := range streams {
-		if wake(st); (i+1)%batchSize == 0 {
+		wake(st)
+		if (i+1)%batchSize == 0 {
 			runtime.Gosched()
 		}
 	}

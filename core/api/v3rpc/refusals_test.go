@@ -57,7 +57,8 @@ func TestTheTapRefusesOnlyTheCallerThatIsAboveItsShare(t *testing.T) {
 				t.Errorf("after a call of %q the connection is shared: %t, %v", access.From(c.caller).User, !c.shared, err)
 			}
 		}
-		if <-time.After(refusalMemory); a.refuses(heavy, put) {
+		<-time.After(refusalMemory)
+		if a.refuses(heavy, put) {
 			t.Error("the refusal is never forgotten")
 		}
 		a.admitted.Store(100) // a burst takes the remaining capacity before any handler has run
@@ -95,7 +96,8 @@ func TestRefusalsAreSpacedOutUpToALimit(t *testing.T) {
 		p.next = time.Now().Add(time.Hour)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if p.delay(ctx, 10, limit); ctx.Err() != nil {
+		p.delay(ctx, 10, limit)
+		if ctx.Err() != nil {
 			t.Error("a refusal came after the client's deadline")
 		}
 	})

@@ -101,7 +101,8 @@ func (c *factCache) get(v *machine.View, id int64) leaseFacts {
 		c.leases = nil
 	case rev > c.rev:
 		_ = v.KV.Events(c.rev+1, rev, func(e mvcc.Event) bool { // these revisions are not compacted
-			if delete(c.leases, e.KV.Lease()); e.Prev != nil {
+			delete(c.leases, e.KV.Lease())
+			if e.Prev != nil {
 				delete(c.leases, e.Prev.Lease())
 			}
 			return true

@@ -43,7 +43,8 @@ func (l *leaseServer) beginQuery(ctx context.Context) (leave func(), err error) 
 }
 
 func (l *leaseServer) endQuery(leave func()) {
-	if l.queries.Add(-1); leave != nil {
+	l.queries.Add(-1)
+	if leave != nil {
 		leave()
 	}
 }

@@ -105,7 +105,8 @@ type failingRenewals struct {
 
 func (n *failingRenewals) RenewLease(ctx context.Context, id int64) (int64, error) {
 	n.breakable.Store(statusWriterOf(ctx) != nil)
-	if <-time.After(2 * slowRenewal); id == 2 {
+	<-time.After(2 * slowRenewal)
+	if id == 2 {
 		return 0, node.ErrTimeout
 	}
 	return 5, nil

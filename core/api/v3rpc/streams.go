@@ -23,7 +23,8 @@ type openStream struct {
 }
 
 func (o openStream) end(reason error) {
-	if o.cancel(reason); o.transport != nil {
+	o.cancel(reason)
+	if o.transport != nil {
 		_ = o.transport.WriteStatus(status.Convert(reason))
 	}
 }

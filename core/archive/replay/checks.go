@@ -53,7 +53,8 @@ type doubt struct {
 
 // record notes the hash after the entry at index. Indexes must be consecutive.
 func (c *checker) record(index, hash uint64) {
-	if c.last = index; len(c.hashes) == 0 {
+	c.last = index
+	if len(c.hashes) == 0 {
 		c.first = index
 	}
 	if len(c.hashes) < hashWindow {

@@ -62,7 +62,8 @@ func (r *reader) allowForWrongClocks(ctx context.Context, at moment.Moment, time
 		if holds || most > 0 && len(holders) == 0 {
 			best = search{in, s, least, most}
 		}
-		if wrong = wrong || stepped; holds {
+		wrong = wrong || stepped
+		if holds {
 			holders = append(holders, in)
 		}
 	}

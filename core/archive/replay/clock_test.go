@@ -29,7 +29,8 @@ func misdate(t *testing.T, r *rand.Rand, n, first, last int, offset time.Duratio
 	now := h.Now
 	for i := range n {
 		now = now.Add(10 * time.Second)
-		if h.Now, h.written = now, append(h.written, now); first <= i && i <= last {
+		h.Now, h.written = now, append(h.written, now)
+		if first <= i && i <= last {
 			h.Now = now.Add(offset)
 		}
 		h.Entry(put("k", strconv.Itoa(i)))

@@ -67,7 +67,8 @@ func (p *player) apply(ctx context.Context, e archive.Entry) error {
 	}
 	switch {
 	case errors.Is(err, errReached):
-		if p.reached = true; p.commands == before {
+		p.reached = true
+		if p.commands == before {
 			return nil
 		}
 		m.EndEntry(e.Index, e.Term)

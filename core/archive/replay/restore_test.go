@@ -186,7 +186,8 @@ func TestReplayStartsAtTheIndexInsideTheBase(t *testing.T) {
 	h.Entry(put("e", ""))
 	h.Segment()
 	res, notes := mustRestore(t, h, newest, h.Machine.Hash())
-	if wantText(t, notes, b.Name()); res.Commands != 2 {
+	wantText(t, notes, b.Name())
+	if res.Commands != 2 {
 		t.Errorf("applied %d commands, want 2", res.Commands)
 	}
 	_, err := Verify(t.Context(), h.Vault, VerifyOptions{})

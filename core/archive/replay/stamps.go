@@ -63,7 +63,8 @@ func (r *reader) readStamps(ctx context.Context, in archive.Interval, at int64) 
 	useNames := func(before uint64) {
 		for ; len(segments) > 0 && segments[0].Last < before; segments = segments[1:] {
 			segment := segments[0]
-			if place := (cut{index: segment.Last}); segment.Last > index && segment.Time > latest {
+			place := (cut{index: segment.Last})
+			if segment.Last > index && segment.Time > latest {
 				s.spans, s.starts = append(s.spans, moment.Span{Start: segment.Time, End: segment.Time}), append(s.starts, place)
 				index, s.unread[place] = segment.Last, true
 			}

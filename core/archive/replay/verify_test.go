@@ -183,7 +183,8 @@ func TestTheLossOfAnyVerifiedBaseIsNoticed(t *testing.T) {
 	}
 	h.Remove(bases[0].Name())
 	got, _, err := outline(t, h, newest, revision(15))
-	if wantError(t, err, archive.ErrMissing); got != "changes changes 14 15" {
+	wantError(t, err, archive.ErrMissing)
+	if got != "changes changes 14 15" {
 		t.Errorf("the log without the first bases: got %q", got)
 	}
 }

@@ -159,7 +159,8 @@ func (d *download) Read(p []byte) (int, error) {
 	if err != nil && err != io.EOF { // a wrapped EOF is a broken connection
 		d.err = err
 	}
-	if d.n += int64(n); d.progress != nil {
+	d.n += int64(n)
+	if d.progress != nil {
 		d.progress(d.n)
 	}
 	return n, err

@@ -276,7 +276,8 @@ func TestTheManifestIsChecked(t *testing.T) {
 		if err := v.Check(ctx); !errors.Is(err, want) {
 			t.Errorf("%q: %v, want %v", content, err, want)
 		}
-		if _, _ = Create(ctx, folder(dir), plain); string(must(os.ReadFile(path))) != content {
+		_, _ = Create(ctx, folder(dir), plain)
+		if string(must(os.ReadFile(path))) != content {
 			t.Errorf("%q was overwritten", content)
 		}
 	}

@@ -90,7 +90,8 @@ func TestSeekBootstrapsJoinsWaitsOrFails(t *testing.T) {
 			cfg.JoinPeers, cfg.Join, cfg.SeekOnce, cfg.WaitsFor = strings.Fields(tc.list), tc.existing, tc.once, func(string) { reasons++ }
 			cfg.JoinOthers, cfg.JoinExpect = strings.Fields(tc.others), tc.expect
 			cfg.Introduce = func(_ context.Context, url string, request []byte) ([]byte, error) {
-				if applies += url; url == "a" && tc.aSays != nil {
+				applies += url
+				if url == "a" && tc.aSays != nil {
 					return EncodeResponse(tc.aSays, ErrNameTaken), nil
 				}
 				if string(request) == `{"name":"j","visitor":"visitor"}` {

@@ -122,7 +122,8 @@ func ReadStatus(fs vfs.FS, file string) (Status, error) {
 				return err
 			}
 			st.Revision = main
-			if key := keyOf(v); tombstone {
+			key := keyOf(v)
+			if tombstone {
 				delete(live, key)
 			} else {
 				live[key] = struct{}{}

@@ -66,7 +66,8 @@ func startKubelet(c *cluster) *kubelet {
 		}
 	}()
 	c.Cleanup(func() {
-		if <-done; c.Failed() {
+		<-done
+		if c.Failed() {
 			out, _ := c.try("kubectl get pods,pvc -o wide; for log in logs/*; do echo $log; grep -v 'health check failed' $log | uniq -s 40 -w 150 | tail -n 12 | cut -c 1-600; done")
 			c.Log(out)
 		}

@@ -62,7 +62,8 @@ func TestAgentStaysWithItsClusterUntilAnotherIsAccepted(t *testing.T) {
 	for _, c := range []*sdk.Client{f.agent.client, f.agent.callers.Client} {
 		ctx, cancel := context.WithTimeout(f.ctx, 200*time.Millisecond)
 		_, err := c.Put(ctx, "k", nil)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			t.Error("a write succeeded without the agent's cluster")
 		}
 	}

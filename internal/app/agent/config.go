@@ -154,7 +154,8 @@ func (c *settings) validate() error {
 	if err != nil {
 		return fmt.Errorf("--endpoints: %w", err)
 	}
-	if c.access.Endpoints = endpoints; len(endpoints) == 0 {
+	c.access.Endpoints = endpoints
+	if len(endpoints) == 0 {
 		return errors.New("--endpoints is empty: list the members of the cluster")
 	}
 	if err := c.loadIdentity(); err != nil {

@@ -30,7 +30,8 @@ func TestOnlyADrainedAgentDeregistersWhenItStops(t *testing.T) {
 	f.wantOutput("draining", "status")
 	f.wantOutput("drain cancelled", "drain", "--cancel")
 	f.awaitReady()
-	if f.stop(); !strings.Contains(f.registry(), "/web/") {
+	f.stop()
+	if !strings.Contains(f.registry(), "/web/") {
 		t.Fatal("a stop without a drain deregistered the service")
 	}
 	f.wantFailure("no agent answers", "status")
@@ -39,7 +40,8 @@ func TestOnlyADrainedAgentDeregistersWhenItStops(t *testing.T) {
 	// an unknown key must not prevent a drain
 	f.write("agent.yaml", "data-dir: "+f.path("data")+"\nmisspelled: x")
 	f.wantOutput("draining", "drain")
-	if f.stop(); strings.Contains(f.registry(), "/web/") {
+	f.stop()
+	if strings.Contains(f.registry(), "/web/") {
 		t.Errorf("a drained agent left its service registered:\n%s", f.registry())
 	}
 }
@@ -68,7 +70,8 @@ func TestAFailingCheckMakesTheStatusUnready(t *testing.T) {
 	out, err := f.command("status", "-w", "json")
 	f.ok(err)
 	var s agentStatus
-	if f.ok(json.Unmarshal([]byte(out), &s)); s.Ready || s.Node != "h1" || len(s.Listeners) != 1 {
+	f.ok(json.Unmarshal([]byte(out), &s))
+	if s.Ready || s.Node != "h1" || len(s.Listeners) != 1 {
 		t.Errorf("got %s", out)
 	}
 }

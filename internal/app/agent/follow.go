@@ -99,7 +99,8 @@ func (p *followPart) repin() {
 
 func (p *followPart) reload(next part) (func(), error) {
 	return func() {
-		if p.pins.Store(next.(*followPart).pins.Load()); p.catalog != nil {
+		p.pins.Store(next.(*followPart).pins.Load())
+		if p.catalog != nil {
 			p.repin()
 		}
 	}, nil

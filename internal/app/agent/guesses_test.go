@@ -39,7 +39,8 @@ func TestGuessesDoNotLockOutVerifiedPasswords(t *testing.T) {
 		var answered atomic.Int64
 		for i := range 60 {
 			guessers.Go(func() {
-				if guess := fmt.Sprint("wrong-", i); i%2 == 0 {
+				guess := fmt.Sprint("wrong-", i)
+				if i%2 == 0 {
 					_ = logIn(ctx, name, guess)
 				} else {
 					_, _ = c.Token(c.WithToken(ctx, name+":"+guess))

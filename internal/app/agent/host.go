@@ -128,8 +128,10 @@ func (p *hostPart) run(ctx context.Context) error {
 			reloads, p.writer.retryAt = n, time.Time{}
 		}
 		// A renewal alone changes nothing that a survey would find.
-		if surveyed.Renewals, surveyed.Revisions = lease.Renewals, lease.Revisions; due || lease != surveyed {
-			if surveyed = lease; p.survey(lease, now) {
+		surveyed.Renewals, surveyed.Revisions = lease.Renewals, lease.Revisions
+		if due || lease != surveyed {
+			surveyed = lease
+			if p.survey(lease, now) {
 				timer.Reset(confirmAfter)
 			} else {
 				timer.Reset(housekeeping.Interval(surveyEvery))
@@ -231,7 +233,8 @@ func (p *hostPart) stop(ctx context.Context) {
 		info, err := p.agent.client.TimeToLive(ctx, lease.ID, true)
 		left = err == nil && len(info.Keys) == 0
 	}
-	if last.Problems, last.Draining = nil, false; left {
+	last.Problems, last.Draining = nil, false
+	if left {
 		last.Left = hostrecord.Time(now)
 	} else {
 		last.Stopped = hostrecord.Time(now)

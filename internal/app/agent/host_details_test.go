@@ -97,7 +97,8 @@ func TestNodeDetailsAreRecordedAcrossARestart(t *testing.T) {
 	f.done(f.command("reload"))
 	f.await("the new metadata is recorded", func() bool { value, _ := stored(); return strings.Contains(value, `"rack":"r8"`) })
 	f.done(f.command("drain"))
-	if f.stop(); strings.Contains(f.registry(), key) {
+	f.stop()
+	if strings.Contains(f.registry(), key) {
 		t.Errorf("the address remains after a drain:\n%s", f.registry())
 	}
 }

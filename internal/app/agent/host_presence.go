@@ -26,7 +26,8 @@ func (k *presenceKeeper) follow(ctx context.Context, conn grpc.ClientConnInterfa
 		k.cancel()
 		k.running.Wait()
 	}
-	if k.lease = lease; lease != 0 {
+	k.lease = lease
+	if lease != 0 {
 		ctx, k.cancel = context.WithCancel(ctx)
 		k.running.Go(func() { presence.Keep(ctx, conn, lease) })
 	}

@@ -20,7 +20,8 @@ import (
 // hostRecord returns a node's record, which is zero if there is none.
 func (f *fixture) hostRecord(node string) (h hostrecord.Host) {
 	r, err := f.root.Get(f.ctx, hostrecord.HostKey(node))
-	if f.ok(err); len(r.KVs) > 0 {
+	f.ok(err)
+	if len(r.KVs) > 0 {
 		h, err = hostrecord.Decode[hostrecord.Host](r.KVs[0].Value)
 		f.ok(err)
 	}
@@ -47,7 +48,8 @@ func TestHostRecordFollowsStopsAndRestarts(t *testing.T) {
 	if first.Addr != "10.0.0.1" || first.Lease != f.agent.registrar.Status().Lease || !slices.Equal(first.Services, []string{"web"}) {
 		t.Errorf("running: %+v", first)
 	}
-	if f.stop(); f.hostRecord("h1").Stopped.IsZero() || !f.hasAddressKey() {
+	f.stop()
+	if f.hostRecord("h1").Stopped.IsZero() || !f.hasAddressKey() {
 		t.Errorf("stopped:\n%s", f.registry())
 	}
 	f.start(withService)
@@ -55,7 +57,8 @@ func TestHostRecordFollowsStopsAndRestarts(t *testing.T) {
 		t.Errorf("restarted: %+v, first %+v", h, first)
 	}
 	f.done(f.command("drain"))
-	if f.stop(); f.hostRecord("h1").Left.IsZero() || f.hasAddressKey() {
+	f.stop()
+	if f.hostRecord("h1").Left.IsZero() || f.hasAddressKey() {
 		t.Errorf("drained and stopped:\n%s", f.registry())
 	}
 }
@@ -108,7 +111,8 @@ func TestHostWithoutServicesIsRecordedAndLeaves(t *testing.T) {
 	if info, err := f.root.TimeToLive(f.ctx, h.Lease, true); err != nil || len(info.Keys) > 0 || h.Addr != "127.0.0.1" {
 		t.Errorf("record %+v, lease %+v, %v", h, info, err)
 	}
-	if f.stop(); f.hostRecord("h1").Left.IsZero() || f.hasAddressKey() {
+	f.stop()
+	if f.hostRecord("h1").Left.IsZero() || f.hasAddressKey() {
 		t.Errorf("stopped:\n%s", f.registry())
 	}
 }
@@ -119,7 +123,8 @@ func TestHostRecordHasTheEpochOfItsInstances(t *testing.T) {
 	f.awaitReady()
 	h := f.awaitRecorded()
 	r, err := f.root.Get(f.ctx, discovery.Leased()[0], sdk.WithPrefix())
-	if f.ok(err); len(r.KVs) != 1 || !strings.Contains(string(r.KVs[0].Value), fmt.Sprintf(`"epoch":%d`, h.Epoch)) {
+	f.ok(err)
+	if len(r.KVs) != 1 || !strings.Contains(string(r.KVs[0].Value), fmt.Sprintf(`"epoch":%d`, h.Epoch)) {
 		t.Errorf("record %+v, registry:\n%s", h, f.registry())
 	}
 }
@@ -152,7 +157,8 @@ func TestHostWithAnInvalidNameIsNotRecorded(t *testing.T) {
 		if status := f.status(); !strings.Contains(status, "not recorded") || !strings.Contains(status, "--node-name "+valid) {
 			t.Errorf("%s:\n%s", name, status)
 		}
-		if f.stop(); f.hostRecord(name).Process != "" || f.hasAddressKey() {
+		f.stop()
+		if f.hostRecord(name).Process != "" || f.hasAddressKey() {
 			t.Errorf("%s:\n%s", name, f.registry())
 		}
 	}
@@ -162,7 +168,8 @@ func TestHostRecordCanBeSwitchedOff(t *testing.T) {
 	f := newFixture(t)
 	f.start(withService + "host-record: false\n")
 	f.awaitReady()
-	if f.stop(); f.hostRecord("h1").Process != "" || f.hasAddressKey() {
+	f.stop()
+	if f.hostRecord("h1").Process != "" || f.hasAddressKey() {
 		t.Error(f.registry())
 	}
 }
@@ -191,7 +198,8 @@ func TestDeniedHostRecordIsANoteAndIsRetriedAtAReload(t *testing.T) {
 	f.await("the status names the grant", func() bool {
 		return strings.Contains(f.status(), "'muster ctl role grant-permission ROLE readwrite /muster/hosts/h1'")
 	})
-	if f.awaitReady(); f.problems(hostPartName) != "" || !f.hasAddressKey() {
+	f.awaitReady()
+	if f.problems(hostPartName) != "" || !f.hasAddressKey() {
 		t.Errorf("status:\n%s\nregistry:\n%s", f.status(), f.registry())
 	}
 	f.grant("guest", authpb.Permission_READWRITE, hostrecord.HostKey("h1"))
@@ -209,7 +217,8 @@ func TestRenamedHostMarksItsFormerNameAsLeft(t *testing.T) {
 	f.write("agent.yaml", strings.Replace(string(settings), "node-name: h1", "node-name: h2", 1))
 	f.agent, err = f.open()
 	f.ok(err)
-	if f.awaitRecorded(); f.hostRecord("h1").Left.IsZero() || strings.Contains(f.registry(), hostrecord.AddressKey("h1")) {
+	f.awaitRecorded()
+	if f.hostRecord("h1").Left.IsZero() || strings.Contains(f.registry(), hostrecord.AddressKey("h1")) {
 		t.Error(f.registry())
 	}
 }
@@ -220,7 +229,8 @@ func TestHostRecordDelaysAShutdownInAnOutageOnlyBriefly(t *testing.T) {
 	f.awaitRecorded()
 	f.stopMember()
 	began := time.Now()
-	if f.stop(); time.Since(began) > stoppedTimeout+time.Second {
+	f.stop()
+	if time.Since(began) > stoppedTimeout+time.Second {
 		t.Errorf("the shutdown took %v", time.Since(began))
 	}
 }

@@ -109,7 +109,8 @@ func (w *hostWriter) sync(ctx context.Context, want hostrecord.Host, lease hostr
 	w.renewals, w.retryAt = 0, time.Time{}
 	switch {
 	case err == nil:
-		if w.renewals = lease.Renewals; w.stored.Process != want.Process {
+		w.renewals = lease.Renewals
+		if w.stored.Process != want.Process {
 			note = "recorded by another agent"
 		}
 	case errors.Is(err, sdk.ErrPermissionDenied):
@@ -232,7 +233,8 @@ func (w *hostWriter) readRecord(ctx context.Context, own hostrecord.Host) error 
 	w.stored, w.storedRev = h, rev
 	// A running machine can be cloned with its process ID, but a lease that it obtains is its own.
 	if foreign := h.Process != own.Process || h.Lease != own.Lease && h.Lease != w.ownLease; foreign && h.Process != "" && w.ownLease != 0 {
-		if w.rival = nil; h.Left.IsZero() && h.Stopped.IsZero() && h.Lost.IsZero() {
+		w.rival = nil
+		if h.Left.IsZero() && h.Stopped.IsZero() && h.Lost.IsZero() {
 			w.rival = &h
 		}
 	}
@@ -296,7 +298,8 @@ func (w *hostWriter) syncAddress(ctx context.Context, addr string, reread, recor
 		if err != nil {
 			return err
 		}
-		if w.addrKey, w.addrRev = nil, 0; len(r.KVs) > 0 {
+		w.addrKey, w.addrRev = nil, 0
+		if len(r.KVs) > 0 {
 			w.addrKey, w.addrRev = r.KVs[0].Value, r.KVs[0].ModRevision
 		}
 	}

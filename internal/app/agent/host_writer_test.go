@@ -214,7 +214,9 @@ func TestHostWriterCopesWithAFullStore(t *testing.T) {
 		p.want.Services = []string{"web"}
 		p.renew()
 		index := m.View().Index
-		if p.renew(); m.View().Index != index || !strings.Contains(p.status().Summary, "the store is full") || len(p.status().Problems) > 0 {
+		p.renew()
+		if m.View().Index != index || !strings.Contains(p.status().Summary, "the store is full") ||
+			len(p.status().Problems) > 0 {
 			t.Errorf("log index %d, then %d; status %+v", index, m.View().Index, p.status())
 		}
 		p.want.Left = time.Now()

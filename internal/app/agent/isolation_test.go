@@ -59,7 +59,8 @@ func (f *fixture) call(port, credentials, line string, want int) string {
 	f.ok(err)
 	defer r.Body.Close()
 	body, err := io.ReadAll(r.Body)
-	if f.ok(err); r.StatusCode != want {
+	f.ok(err)
+	if r.StatusCode != want {
 		f.Errorf("%s as %.20q: got %d %s; want %d", line, credentials, r.StatusCode, body, want)
 	}
 	return string(body)

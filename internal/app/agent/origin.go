@@ -94,7 +94,8 @@ func historyOfTopics(path string) (id historyid.ID, at time.Time) {
 		if err := errors.Join(err, json.Unmarshal(line, &head)); err != nil {
 			return err
 		}
-		if at = head.Time; frame.Cluster != nil {
+		at = head.Time
+		if frame.Cluster != nil {
 			id, _ = historyid.Parse(frame.Cluster.History) // an invalid ID counts as unknown
 		}
 		return nil

@@ -19,7 +19,8 @@ func (a *agent) checkStart(ctx context.Context) error {
 		err := a.sockets.Check(splitAddress(l.Address))
 		if l.Flag == "dns-listen" {
 			// Whether another Muster process keeps this address is settled at the start.
-			if err = a.checkDNS(l.Address); dnsport.IsHeld(ctx, l.Address) {
+			err = a.checkDNS(l.Address)
+			if dnsport.IsHeld(ctx, l.Address) {
 				continue
 			}
 		}
@@ -44,7 +45,8 @@ func (c *settings) addresses() (list []listener) {
 		case *dnsPart:
 			add("dns-listen", p.server.Listen)
 		case *registrarPart:
-			if add("api-http", p.cfg.API.HTTP); p.cfg.API.Unix != "" {
+			add("api-http", p.cfg.API.HTTP)
+			if p.cfg.API.Unix != "" {
 				add("api-unix", "unix://"+p.cfg.API.Unix)
 			}
 		case *httpPart:

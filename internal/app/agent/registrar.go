@@ -209,7 +209,8 @@ func (p *registrarPart) status() partStatus {
 		out.Problems = append(out.Problems, *clash)
 	}
 	out.Problems = append(out.Problems, s.Problems...)
-	if slices.Sort(out.Problems); s.Error != "" {
+	slices.Sort(out.Problems)
+	if s.Error != "" {
 		out.Problems = append(out.Problems, s.Error)
 		if !strings.Contains(s.Error, registrar.ErrNoAddress.Error()) || strings.Contains(s.Error, discovery.ErrUntold.Error()) {
 			out.attribute(len(out.Problems)-1, causeConnection)

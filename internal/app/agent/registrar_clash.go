@@ -82,7 +82,8 @@ func (d *clashDetector) check(ctx context.Context) {
 			}
 			s = suspectLease{info.Remaining, err == nil && s.remaining > 0 && info.Remaining >= s.remaining}
 		}
-		if suspects[lease] = s; s.renewed && problem == "" {
+		suspects[lease] = s
+		if s.renewed && problem == "" {
 			problem = fmt.Sprintf("another host, at %s, also uses the node name %q: %s", remote[lease], node, d.remedy)
 		}
 	}

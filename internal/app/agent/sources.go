@@ -143,7 +143,8 @@ func (p *dirPart) reload(part) (func(), error) {
 	return func() {
 		p.dir.Reload()
 		err := p.dir.Check()
-		if p.knownBad = neverLoaded(err); err != nil {
+		p.knownBad = neverLoaded(err)
+		if err != nil {
 			p.agent.notApplied(fmt.Errorf("--services-dir: %w", err))
 		}
 	}, nil
@@ -189,7 +190,8 @@ func (p *podPart) validate(*settings) error {
 	if err == nil {
 		p.services, err = source.Pod(data, os.Getenv)
 	}
-	if p.invalid = err; err != nil && len(p.services) == 0 {
+	p.invalid = err
+	if err != nil && len(p.services) == 0 {
 		return fmt.Errorf("--kubernetes-annotations: %w", err)
 	}
 	return nil

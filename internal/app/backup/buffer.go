@@ -79,7 +79,8 @@ func (b *buffer) add(now time.Time, batch source.Batch) {
 		maxTime, changes := examine(e)
 		b.maxTime = max(b.maxTime, maxTime)
 		if changes {
-			if b.changed = e.Index; b.opened.IsZero() {
+			b.changed = e.Index
+			if b.opened.IsZero() {
 				b.opened, b.before = now, b.current
 			}
 		}

@@ -191,7 +191,8 @@ func TestScheduleOverDays(t *testing.T) {
 			}
 		}, []int{0, 2, 4}, daily},
 		"a larger base": {func(hour int, f *facts) {
-			if f.base.Size = 10 * minLogForBase; hour < 5 {
+			f.base.Size = 10 * minLogForBase
+			if hour < 5 {
 				f.logSize += minLogForBase / 120
 			}
 		}, []int{0}, daily},
@@ -212,7 +213,8 @@ func TestScheduleOverDays(t *testing.T) {
 			now := epoch.Add(time.Duration(minute) * time.Minute)
 			c.change(minute/60, &f)
 			for task := s.next(now, f); task != noTask; task = s.next(now, f) {
-				if hours[task] = append(hours[task], minute/60); task == baseTask {
+				hours[task] = append(hours[task], minute/60)
+				if task == baseTask {
 					// The cluster's clock is wrong, which must not matter.
 					f.base.Position, f.unusable, f.logSize = archive.Position{Index: f.changed, Time: 1}, false, 0
 				}

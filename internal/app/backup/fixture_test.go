@@ -188,7 +188,8 @@ func (f *fixture) launch(options ...func(*Config)) *process {
 		p.err = Run(ctx, cfg)
 	}()
 	f.Cleanup(func() {
-		if p.stop(); f.Failed() {
+		p.stop()
+		if f.Failed() {
 			f.Logf("a runner ended with %v:\n%s", p.err, p.log)
 		}
 	})

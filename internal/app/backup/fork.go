@@ -85,7 +85,8 @@ func (w *worker) checkTip(ctx context.Context, own archive.Anchor) {
 			return
 		}
 		for _, s := range segments {
-			if tip = max(tip, s.Last); s.Anchor() == own {
+			tip = max(tip, s.Last)
+			if s.Anchor() == own {
 				continue
 			}
 			if foreign, known := w.isForeign(ctx, s, p.history); foreign {

@@ -164,7 +164,8 @@ func (m *maintainer) takeBase(ctx context.Context) error {
 		return p.uploaded >= base.Index || p.buffer.last >= base.Index && p.isDrained()
 	})
 	// A replay would apply the copy's segments to this base.
-	if m.checkTip(ctx, p.buffer.anchor); m.snapshot().forked == p.timeline {
+	m.checkTip(ctx, p.buffer.anchor)
+	if m.snapshot().forked == p.timeline {
 		return errForked
 	}
 	if err := m.vault.PutBase(ctx, base); err != nil {
@@ -180,7 +181,8 @@ func (m *maintainer) takeBase(ctx context.Context) error {
 	}
 	m.known.recipients, m.staleKey = m.cfg.recipientsDigest(), false
 	m.known.Unlock()
-	if m.list(ctx); m.listing != nil && m.facts().unusable {
+	m.list(ctx)
+	if m.listing != nil && m.facts().unusable {
 		return fmt.Errorf("the timeline cannot be restored from %s, which was just stored: check that nothing else deletes objects", base.Name())
 	}
 	return nil
@@ -251,7 +253,8 @@ func (m *maintainer) prune(ctx context.Context) error {
 		return nil
 	}
 	// The last verified chain may have changed since the listing.
-	if m.list(ctx); m.listing == nil {
+	m.list(ctx)
+	if m.listing == nil {
 		return errors.New("the archive cannot be listed")
 	}
 	if m.isFailing(opResults) {

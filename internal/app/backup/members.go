@@ -81,7 +81,8 @@ func (r *runner) survey(ctx context.Context, after archive.Anchor, history histo
 	for i, endpoint := range endpoints {
 		wg.Go(func() {
 			a := r.ask(ctx, asking, endpoint, after, timeout)
-			if answers[i] = a; a.err == nil && a.hasLeader && a.history == history && endpoint != avoid {
+			answers[i] = a
+			if a.err == nil && a.hasLeader && a.history == history && endpoint != avoid {
 				time.AfterFunc(silenceLimit/10, stop)
 			}
 		})

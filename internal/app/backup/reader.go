@@ -112,7 +112,8 @@ func (r *reader) connect(ctx context.Context) (*feed, error) {
 		if !over {
 			return f, err
 		}
-		if cause = err; errors.Is(err, source.ErrReleased) {
+		cause = err
+		if errors.Is(err, source.ErrReleased) {
 			break // so are the tips of the remaining timelines
 		}
 	}

@@ -81,7 +81,8 @@ func (s *site) review(ctx context.Context) error {
 		s.note(ctx, opList, nil)
 		return nil
 	}
-	if s.note(ctx, opList, err); err != nil {
+	s.note(ctx, opList, err)
+	if err != nil {
 		return err
 	}
 	s.note(ctx, opResults, nil)

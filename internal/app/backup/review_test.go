@@ -27,7 +27,8 @@ func TestTheRecordJudgesTheTimelineThatIsWritten(t *testing.T) {
 		"not inherited": {[]archive.Verification{result(old, 2, true), result(old, 3, false)}, time.Time{}, time.Time{}},
 	} {
 		var r backupstatus.Record
-		if judge(&r, current, c.list); !r.Verified.Equal(c.verified) || !r.VerifyFailed.Equal(c.failed) {
+		judge(&r, current, c.list)
+		if !r.Verified.Equal(c.verified) || !r.VerifyFailed.Equal(c.failed) {
 			t.Errorf("%s: verified at %v, failed at %v", name, r.Verified, r.VerifyFailed)
 		}
 	}

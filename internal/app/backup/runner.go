@@ -129,7 +129,8 @@ func (r *runner) openArchive(ctx context.Context) *vault.Vault {
 		c, err = v.Catalog(ctx)
 	}
 	r.unopened.Store(err != nil)
-	if r.noteStorage(ctx, opList, err); err != nil {
+	r.noteStorage(ctx, opList, err)
+	if err != nil {
 		return nil
 	}
 	if n := len(c.Timelines); n > 0 {

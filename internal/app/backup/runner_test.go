@@ -271,7 +271,8 @@ func TestRunnerNeedsOnlyTheRole(t *testing.T) {
 			"create-role": as("plain", membertest.Password), "--password-file": as("runner", "wrong"), "--enroll-file": as("", ""),
 		} {
 			p := f.launch(option)
-			if <-p.done; p.err == nil || !strings.Contains(p.err.Error(), want) {
+			<-p.done
+			if p.err == nil || !strings.Contains(p.err.Error(), want) {
 				f.Errorf("got %v, want a remedy with %s", p.err, want)
 			}
 		}
@@ -294,7 +295,8 @@ func TestUnwritableDestinationFailsTheStart(t *testing.T) {
 		for _, state := range []string{"new", "existing"} {
 			f.store.fail("put", fs.ErrPermission)
 			began, p := time.Now(), f.launch()
-			if <-p.done; !errors.Is(p.err, fs.ErrPermission) || time.Since(began) > 2*time.Second {
+			<-p.done
+			if !errors.Is(p.err, fs.ErrPermission) || time.Since(began) > 2*time.Second {
 				f.Errorf("%s archive: %v after %v", state, p.err, time.Since(began))
 			}
 			f.store.heal()

@@ -65,7 +65,8 @@ func TestRestartAloneDoesNotClearAFailure(t *testing.T) {
 		p.stop()
 		f.launch()
 		for range 100 {
-			if time.Sleep(100 * time.Millisecond); !f.record().FailingSince.Equal(old.FailingSince) {
+			time.Sleep(100 * time.Millisecond)
+			if !f.record().FailingSince.Equal(old.FailingSince) {
 				f.Fatalf("the record went from %+v to %+v", old, f.record())
 			}
 		}
@@ -150,7 +151,8 @@ func TestDamageIsReportedAndLeadsToANewBase(t *testing.T) {
 		f.must(nil, err)
 		f.must(nil, f.direct.Put(f.Context(), tip.Name(), strings.NewReader("junk"), 4))
 		for range 2 {
-			if time.Sleep(time.Millisecond); f.verify() == nil {
+			time.Sleep(time.Millisecond)
+			if f.verify() == nil {
 				f.Fatal("the verification missed the damage")
 			}
 		}

@@ -61,7 +61,8 @@ func (h *herald) report(ctx context.Context) {
 		return
 	}
 	err := h.write(ctx, since, reason)
-	if h.note(ctx, opRecord, err); err != nil {
+	h.note(ctx, opRecord, err)
+	if err != nil {
 		h.notBefore = now.Add(reviewInterval)
 	}
 }
@@ -91,7 +92,8 @@ func (h *herald) write(ctx context.Context, since time.Time, reason string) erro
 		}
 	}
 	h.sign(&record)
-	if record.Lease, record.Reason = h.session.Lease(), reason; record.FailingSince.IsZero() {
+	record.Lease, record.Reason = h.session.Lease(), reason
+	if record.FailingSince.IsZero() {
 		record.FailingSince = since
 	}
 	_, err = h.client.Txn(ctx, sdk.Txn{

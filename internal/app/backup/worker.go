@@ -201,13 +201,15 @@ func (w *worker) uploadSegment(ctx context.Context) bool {
 		}
 		if err == nil {
 			c.entries = nil
-			if w.checkTip(ctx, segment.Anchor()); w.snapshot().forked == timeline {
+			w.checkTip(ctx, segment.Anchor())
+			if w.snapshot().forked == timeline {
 				w.update(func(p *progress) { p.uploading = false })
 				return true // the base of the next timeline holds the changes
 			}
 			err = w.vault.PutSegment(ctx, segment)
 		}
-		if w.noteStorage(ctx, opUpload, err); err == nil {
+		w.noteStorage(ctx, opUpload, err)
+		if err == nil {
 			break
 		}
 		if !backoff.Wait(ctx) {

@@ -101,7 +101,8 @@ Parts with ordinary grpc-go clients:
 			if err := c.validate(); err != nil {
 				return err
 			}
-			if c.size = fullSize(); c.quick {
+			c.size = fullSize()
+			if c.quick {
 				c.size = quickSize()
 			}
 			c.size.perLoad, c.size.idle = cmp.Or(turn, c.size.perLoad), cmp.Or(idle, c.size.idle)

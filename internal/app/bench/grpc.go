@@ -65,7 +65,8 @@ func (l *grpcLoads) run(cmd *cobra.Command, name string) error {
 		added = m.memory().Resident - unconnected
 	}
 	report, err := grpcload.Run(ctx, cfg, l.period, client)
-	if p.clear(); err != nil {
+	p.clear()
+	if err != nil {
 		return err
 	}
 	res := m.result(name, &report)

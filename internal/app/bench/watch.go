@@ -163,7 +163,8 @@ func (w *watches) run(cmd *cobra.Command, o *options) error {
 	p.clear()
 	unwatch()
 	<-end
-	if err = errors.Join(err, loadErr); ctx.Err() != nil {
+	err = errors.Join(err, loadErr)
+	if ctx.Err() != nil {
 		err = nil // interrupted by the user
 	}
 	if f.delivered.Load() == 0 && err != nil {

@@ -48,7 +48,8 @@ func findMetrics(t *testing.T) map[string]metric {
 			mentioned[string(m[1])] = path
 		}
 		// The table in placeholders.go cannot be evaluated, but it has only etcd's metrics.
-		if dir := filepath.Dir(path); path != filepath.FromSlash(root+"/core/ops/placeholders.go") {
+		dir := filepath.Dir(path)
+		if path != filepath.FromSlash(root+"/core/ops/placeholders.go") {
 			sources[dir] = append(sources[dir], path)
 			declaring[dir] = declaring[dir] || strings.Contains(string(text), "client_golang/prometheus")
 		}
@@ -231,7 +232,8 @@ func (s *source) expand(at site, args arguments, found map[string]metric) {
 		}
 		bound := maps.Clone(args)
 		for i, param := range function.params {
-			if bound[param] = call.Args[i:]; i < len(function.params)-1 {
+			bound[param] = call.Args[i:]
+			if i < len(function.params)-1 {
 				bound[param] = call.Args[i : i+1]
 			}
 		}

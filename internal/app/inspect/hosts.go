@@ -52,7 +52,8 @@ func (a *API) listHosts(ctx context.Context, q *query) (any, error) {
 		if search != "" && !h.Matches(search) {
 			continue
 		}
-		if list.Counts[h.State]++; wanted != "" && h.State != wanted {
+		list.Counts[h.State]++
+		if wanted != "" && h.State != wanted {
 			continue
 		}
 		switch list.Count++; {
@@ -144,7 +145,8 @@ func (a *API) summarizeHosts(ctx context.Context, r *reader, list ...hosts.Host)
 		if key := discovery.NodeOverrideKey(h.Name); r.readable(point(key)) {
 			override = r.at.Get([]byte(key)).Value()
 		}
-		if summaries[i] = h.Summarize(override); h.State == hostrecord.Up && h.Lease != 0 {
+		summaries[i] = h.Summarize(override)
+		if h.State == hostrecord.Up && h.Lease != 0 {
 			leases, live = append(leases, h.Lease), append(live, &summaries[i])
 		}
 	}

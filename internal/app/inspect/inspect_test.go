@@ -58,7 +58,8 @@ func TestFoldersListOnlyReadableKeys(t *testing.T) {
 			if who == ann && !allowed[key] {
 				continue
 			}
-			if total++; search == "" {
+			total++
+			if search == "" {
 				want[folder+strings.SplitAfter(key[len(folder):], "/")[0]]++
 			} else if strings.Contains(key, search) {
 				want[key]++
@@ -86,7 +87,8 @@ func TestFoldersListOnlyReadableKeys(t *testing.T) {
 func kinds(e Explanation) string {
 	var words []string
 	for _, f := range e.Summary {
-		if words = append(words, f.Kind); f.Cause != nil {
+		words = append(words, f.Kind)
+		if f.Cause != nil {
 			words[len(words)-1] += "(" + f.Cause.Kind + ")"
 		}
 	}

@@ -38,7 +38,8 @@ func (a *API) moment(ctx context.Context, q *query) (any, error) {
 	rev, at := q.number("rev", 0, 0, math.MaxInt64), q.Get("at")
 	if at != "" {
 		_, err := moment.ParseTime(at, time.Now().UTC())
-		if q.check("at", err); rev != 0 {
+		q.check("at", err)
+		if rev != 0 {
 			q.reject("at", "give a time or a revision, not both")
 		}
 	}
@@ -81,7 +82,8 @@ func (a *API) revisionAt(ctx context.Context, r *reader, m moment.Moment) (Momen
 	found.Rev = cmp.Or(m.Revision, r.NewestRev)
 	if !m.Time.IsZero() {
 		now := a.clusterTime(ctx)
-		if found.Time = m.Time.UTC(); m.Age != 0 {
+		found.Time = m.Time.UTC()
+		if m.Age != 0 {
 			found.Time = now.Add(-m.Age)
 		}
 		p, silent, err := a.locate(ctx, r, moment.Moment{Time: found.Time, Age: m.Age}, now)
@@ -99,7 +101,8 @@ func (a *API) revisionAt(ctx context.Context, r *reader, m moment.Moment) (Momen
 		case !settled(p, r.NewestRev):
 			return found, a.tooOld(ctx, r, "past_unknown", "time", found.Time)
 		}
-		if found.Rev, found.AsOf, found.Repeated = p.Rev, p.AsOf, p.Repeated; !r.Stale {
+		found.Rev, found.AsOf, found.Repeated = p.Rev, p.AsOf, p.Repeated
+		if !r.Stale {
 			// Other members may have applied writes that are concurrent with this request.
 			found.Rev = min(p.Rev, r.NewestRev)
 		}
@@ -189,7 +192,8 @@ func mergePlaces(places []journal.Place, newest int64) (m journal.Place) {
 		if m.Next != 0 && p.Rev >= m.Next {
 			continue // this member missed the first time that the clock passed
 		}
-		if m.Rev = max(m.Rev, p.Rev); p.AsOf.After(coarse.AsOf) {
+		m.Rev = max(m.Rev, p.Rev)
+		if p.AsOf.After(coarse.AsOf) {
 			coarse = p
 		}
 	}

@@ -136,7 +136,8 @@ func (a *API) queryAll(ctx context.Context, members []membership.Member, q peerQ
 	}
 	wg.Wait()
 	for i, r := range replies {
-		if name := explain.MemberName(members, members[i].ID); errors.Is(r.err, transport.ErrNoQueries) {
+		name := explain.MemberName(members, members[i].ID)
+		if errors.Is(r.err, transport.ErrNoQueries) {
 			missing = append(missing, phrase.New("missing.old", "member", name))
 		} else if r.err != nil {
 			missing = append(missing, phrase.New("missing.unreachable", "member", name))

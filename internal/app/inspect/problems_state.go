@@ -73,7 +73,8 @@ func replicas(at *mvcc.Moment) (copies []linkstate.Copy) {
 		more = false
 		for rec := range at.Live(page(linkstate.Prefix, from)) {
 			c, next, ok := linkstate.RegistryCopy(string(rec.Key()), rec.Value())
-			if from, more = next, true; ok {
+			from, more = next, true
+			if ok {
 				copies = append(copies, c)
 			}
 			break
@@ -89,7 +90,8 @@ func (a *API) queuesWithDeadLetters(r *reader, h history) (queues []problem.Queu
 		}
 		dead := prefix(name + "/dead/")
 		e := queueEntry{Name: []byte(name), Dead: r.at.Count(dead), Claimed: r.at.Count(prefix(name + "/held/work/"))}
-		if r.countOrphans(&e); e.Dead > 0 {
+		r.countOrphans(&e)
+		if e.Dead > 0 {
 			queues = append(queues, problem.Queue{Name: name, Dead: e.Dead, Sample: func() (problem.Start, string) { return h.sampleDeadLetters(dead) }})
 		}
 	}

@@ -75,7 +75,8 @@ func TestProblemsAppearInRoutesAndMetricsAndClear(t *testing.T) {
 	}
 	var series, total float64
 	for _, s := range must(metrics.Gather())[0].GetMetric() {
-		if series++; s.GetLabel()[0].GetValue() != "cluster" {
+		series++
+		if s.GetLabel()[0].GetValue() != "cluster" {
 			total += s.GetGauge().GetValue()
 		}
 	}

@@ -61,7 +61,8 @@ func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 	rev := q.number("rev", 0, 0, math.MaxInt64)
 	if q.Get("at") != "" {
 		_, err = moment.ParseTime(q.Get("at"), time.Now().UTC())
-		if q.check("at", err); rev != 0 {
+		q.check("at", err)
+		if rev != 0 {
 			q.reject("at", "give a time or a revision, not both")
 		}
 	}

@@ -46,7 +46,8 @@ func (a *API) service(ctx context.Context, q *query) (any, error) {
 	list := instanceList{Head: r.Head, Instances: []instance{}}
 	var revs, leases []int64
 	for rec := range r.at.Live(page(below, below+q.Get("from"))) {
-		if ref.ID = string(rec.Key()[len(below):]); len(revs) == limit {
+		ref.ID = string(rec.Key()[len(below):])
+		if len(revs) == limit {
 			list.Next = ref.ID
 			break
 		}

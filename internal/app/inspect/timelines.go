@@ -115,7 +115,8 @@ func (a *API) readService(ctx context.Context, q *query, parameter, name string)
 			return r, others[i], true, nil
 		}
 	}
-	if q.check(parameter, invalid); q.err != nil {
+	q.check(parameter, invalid)
+	if q.err != nil {
 		return nil, ref, false, q.err
 	}
 	if !r.readable(prefix(ref.InstanceKey())) {

@@ -62,7 +62,8 @@ func (a *API) top(ctx context.Context, q *query) (any, error) {
 	top := Top{Missing: missing, Seconds: reqstats.Linger.Seconds()}
 	var users, clients, prefixes []reqstats.Table
 	for _, r := range replies {
-		if l := r.Load; r.err == nil {
+		l := r.Load
+		if r.err == nil {
 			top.Seconds, top.Total.Counts = min(top.Seconds, l.Seconds), top.Total.Plus(l.Total, 1)
 			users, clients, prefixes = append(users, l.Users), append(clients, l.Clients), append(prefixes, l.Prefixes)
 		}

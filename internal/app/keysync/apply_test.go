@@ -186,7 +186,8 @@ func TestAnUnguardedWriteKeepsAConcurrentChange(t *testing.T) {
 		for _, justBefore := range []bool{false, true} {
 			r.put("k", "mistake")
 			p := r.planUndo("k", rev)
-			if race := func() { r.put("k", "theirs", sdk.WithLease(lease)) }; justBefore {
+			race := func() { r.put("k", "theirs", sdk.WithLease(lease)) }
+			if justBefore {
 				r.onNthWrite(1, func(send func() error) error { race(); return send() })
 			} else {
 				race()

@@ -158,7 +158,8 @@ const (
 
 // onlyIfMissing keeps the change only if it brings back a missing record.
 func (c *Change) onlyIfMissing(kind liveKind) {
-	if c.kind = kind; c.Action != Create && c.skip == "" {
+	c.kind = kind
+	if c.Action != Create && c.skip == "" {
 		c.skip = InUse
 	}
 }

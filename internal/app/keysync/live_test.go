@@ -323,7 +323,8 @@ func TestCountersBarriersAndSemaphoresAreNotTakenBack(t *testing.T) {
 		r.put("/app/setting", "2")
 
 		p := r.undo("/app/", rev)
-		if r.expectSkipped(p.Skipped, InUse, 4); len(p.Changes) != 1 || p.Changes[0].Key != "/app/setting" {
+		r.expectSkipped(p.Skipped, InUse, 4)
+		if len(p.Changes) != 1 || p.Changes[0].Key != "/app/setting" {
 			t.Errorf("the changes are %+v; want only that of the setting", p.Changes)
 		}
 		expectNext(3)

@@ -142,7 +142,8 @@ func (m *modelRun) sync(prefix string, rev int64, viaFile, prune, system bool, f
 	m.h.Logf("sync %q to revision %d: file=%t prune=%t system=%t fault=%d", prefix, rev, viaFile, prune, system, fault)
 	ctx, o, want := m.t.Context(), Options{System: system}, maps.Clone(m.past[rev])
 	plan := func() (*Plan, error) { return m.PlanUndo(ctx, prefix, m.At(rev), o) }
-	if prune = prune || !viaFile; viaFile {
+	prune = prune || !viaFile
+	if viaFile {
 		var file strings.Builder
 		m.must(m.Export(ctx, &file, prefix, Options{Revision: rev, System: system}))
 		maps.DeleteFunc(want, func(_ string, e modelEntry) bool { return e.leased })

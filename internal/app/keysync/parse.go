@@ -96,7 +96,8 @@ func (p *parser) entry(line string) error {
 		}
 	}
 	p.parts = strings.TrimSpace(rest) == ""
-	if p.empty = p.parts; !p.parts {
+	p.empty = p.parts
+	if !p.parts {
 		value, rest, ok := cutQuoted(rest)
 		if !ok || rest != "" {
 			return errValue

@@ -142,7 +142,8 @@ func merge(listings []*listing, progress func(keys int), visit func(key string, 
 			return err
 		}
 		for i := range cursors {
-			if entries[i] = nil; cursors[i].more && cursors[i].head.key == key {
+			entries[i] = nil
+			if cursors[i].more && cursors[i].head.key == key {
 				entries[i] = &cursors[i].head
 			}
 		}

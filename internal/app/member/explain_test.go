@@ -139,7 +139,8 @@ func (r explainRig) resolve(service string) string {
 			Records []string
 		}
 	}
-	if r.get("dns?service="+service, &all); len(all.Answers) == 0 {
+	r.get("dns?service="+service, &all)
+	if len(all.Answers) == 0 {
 		return ""
 	}
 	var data []string

@@ -72,12 +72,14 @@ func (p *presenceServer) Hold(stream musterpb.Presence_HoldServer) error {
 	}
 	sending.Lock()
 	err = stream.Send(new(emptypb.Empty))
-	if sending.Unlock(); err == nil {
+	sending.Unlock()
+	if err == nil {
 		err = stream.RecvMsg(new(emptypb.Empty))
 	}
 	sending.Lock()
 	goodbye := err == nil || errors.Is(err, io.EOF)
-	if p.roll.leave(a, goodbye, time.Now()); goodbye {
+	p.roll.leave(a, goodbye, time.Now())
+	if goodbye {
 		return nil
 	}
 	return cmp.Or(stream.Context().Err(), err)

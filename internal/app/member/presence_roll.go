@@ -66,7 +66,8 @@ func (r *roll) join(a *attendee, ttl time.Duration, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	unit := max(time.Second, ttl/30)
-	if a.idle = 2 * unit; len(r.attendees) >= crowd {
+	a.idle = 2 * unit
+	if len(r.attendees) >= crowd {
 		a.idle = max(a.idle, crowdIdle)
 	}
 	a.late, a.grace, a.heard = a.idle+2*unit+rollEvery, a.idle+unit, now
@@ -78,7 +79,8 @@ func (r *roll) join(a *attendee, ttl time.Duration, now time.Time) {
 func (r *roll) leave(a *attendee, goodbye bool, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if a.broken = now; goodbye || a.judged || a.proxied {
+	a.broken = now
+	if goodbye || a.judged || a.proxied {
 		r.remove(a)
 	}
 }
@@ -142,7 +144,8 @@ func (r *roll) settle(missing []*attendee) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, a := range missing {
-		if a.judged = true; !a.broken.IsZero() {
+		a.judged = true
+		if !a.broken.IsZero() {
 			r.remove(a)
 		}
 	}

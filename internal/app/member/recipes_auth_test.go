@@ -53,7 +53,8 @@ func TestWaitingLockCalls(t *testing.T) {
 		t.Helper()
 		for {
 			r, err := root.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
-			if check(r, err); done(r) {
+			check(r, err)
+			if done(r) {
 				return
 			}
 			<-time.After(5 * time.Millisecond)

@@ -80,7 +80,8 @@ func (m *lockModel) play(s modeltest.Step) {
 		m.commits[client] = m.prepare(id, k, value, op < 7)
 	case op < 10 && id != "":
 		m.history.Logf("end %s, by destroying it: %v", id, op == 8)
-		if m.current[client], m.sessions[id].ended = "", time.Now(); op == 8 {
+		m.current[client], m.sessions[id].ended = "", time.Now()
+		if op == 8 {
 			m.session(id, consulstate.Session{Ending: true})
 		} else {
 			m.remove(keyspace.ConsulSessions + id)
@@ -92,7 +93,8 @@ func (m *lockModel) play(s modeltest.Step) {
 	case op == 10:
 		m.history.Logf("put %s, with flags: %v", key, s[3]%3 == 1)
 		ops := []sdk.Op{sdk.OpPut(key, []byte(value))}
-		if m.keys[k].value, m.keys[k].flags = value, ""; s[3]%3 == 1 {
+		m.keys[k].value, m.keys[k].flags = value, ""
+		if s[3]%3 == 1 {
 			ops, m.keys[k].flags = append(ops, sdk.OpPut(keyspace.ConsulFlags+key, []byte(value))), value
 		}
 		m.done(m.client.Txn(m.Context(), sdk.Txn{Then: ops}))
@@ -128,7 +130,8 @@ func (m *lockModel) prepare(id string, k int, value string, acquire bool) func()
 	if acquire {
 		next, ok = l.Acquire(id, m.sessions[id].Session)
 	}
-	if m.history.Logf("%s reads %s to acquire it: %v", id, key, acquire); !ok {
+	m.history.Logf("%s reads %s to acquire it: %v", id, key, acquire)
+	if !ok {
 		return nil
 	}
 	txn := sdk.Txn{
@@ -140,7 +143,8 @@ func (m *lockModel) prepare(id string, k int, value string, acquire bool) func()
 	return func() {
 		res, err := m.client.Txn(m.Context(), txn)
 		m.ok(err)
-		if m.history.Logf("%s writes %s: %v", id, key, res.Succeeded); !res.Succeeded {
+		m.history.Logf("%s writes %s: %v", id, key, res.Succeeded)
+		if !res.Succeeded {
 			return
 		}
 		want := &m.keys[k]
@@ -150,7 +154,8 @@ func (m *lockModel) prepare(id string, k int, value string, acquire bool) func()
 		if want.holder == "" {
 			want.index++
 		}
-		if want.value, want.flags, want.holder = value, value, id; !acquire {
+		want.value, want.flags, want.holder = value, value, id
+		if !acquire {
 			want.holder = ""
 		}
 	}
@@ -163,10 +168,12 @@ func (m *lockModel) compare() error {
 		want := &m.keys[k]
 		l, _, _ := lockOf(v, modelKeyName(k))
 		if s := m.sessions[want.holder]; s != nil && !s.ended.IsZero() && l.Session == "" {
-			if want.holder = ""; s.Delete {
+			want.holder = ""
+			if s.Delete {
 				*want = modelKey{}
 			}
-			if want.freeAt = time.Now().Add(s.LockDelay); s.LockDelay <= shortDelay {
+			want.freeAt = time.Now().Add(s.LockDelay)
+			if s.LockDelay <= shortDelay {
 				want.freeAt = s.ended.Add(s.LockDelay)
 			}
 		}

@@ -88,7 +88,8 @@ func (s *sessionState) follow(v *machine.View) {
 		}
 		return true
 	})
-	if s.rev = v.KV.Rev(); err != nil { // the events were compacted
+	s.rev = v.KV.Rev()
+	if err != nil { // the events were compacted
 		s.load(v)
 	}
 }
@@ -118,7 +119,8 @@ func (s *sessionState) reload(v *machine.View, record string) {
 		return
 	}
 	if session := s.holders[record]; session != "" {
-		if delete(s.held[session], record); len(s.held[session]) == 0 {
+		delete(s.held[session], record)
+		if len(s.held[session]) == 0 {
 			delete(s.held, session)
 			s.examine(session)
 		}

@@ -160,7 +160,8 @@ func TestEndedSessionFreesItsKeys(t *testing.T) {
 		f.wantKeys(keyspace.ConsulLocks, "kept released")
 
 		before = f.rev()
-		if f.pass(time.Minute); f.rev() != before {
+		f.pass(time.Minute)
+		if f.rev() != before {
 			t.Error("the idle leader wrote to the store")
 		}
 	})
@@ -288,7 +289,8 @@ func TestAUsersSessionsAreLimited(t *testing.T) {
 			t.Helper()
 			f.pass(time.Second)
 			res, err := f.client.Get(f.Context(), prefix, sdk.WithPrefix(), sdk.WithCountOnly())
-			if f.ok(err); int(res.Count) != n {
+			f.ok(err)
+			if int(res.Count) != n {
 				t.Errorf("%d sessions under %s, want %d", res.Count, prefix, n)
 			}
 		}

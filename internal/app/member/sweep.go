@@ -109,7 +109,8 @@ func (s *sweeper) sweep(ctx context.Context, now time.Time) {
 	}
 	v := s.node.View()
 	s.state.follow(v, s.journal.Lookup, now)
-	if s.evictRevoked(ctx, v, now); !s.state.isDue(now) {
+	s.evictRevoked(ctx, v, now)
+	if !s.state.isDue(now) {
 		return
 	}
 	registry, err := s.registry(ctx, s.state.instancesRev)

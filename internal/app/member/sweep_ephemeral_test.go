@@ -90,7 +90,8 @@ func TestOnlyTimeWithoutALeaseAndWithALeaderFreesAName(t *testing.T) {
 
 	r.run(hostrecord.Retention-time.Hour, time.Hour)
 	r.want(true, "within the retention period")
-	if r.run(2*time.Hour, time.Hour); r.identity() != nil {
+	r.run(2*time.Hour, time.Hour)
+	if r.identity() != nil {
 		t.Errorf("after the retention period, the identity is %+v", r.identity())
 	}
 }

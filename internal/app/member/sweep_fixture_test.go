@@ -146,7 +146,8 @@ func (f *sweepFixture) wantKeys(prefix, want string) {
 func (f *sweepFixture) wantIdle() {
 	f.Helper()
 	before := f.rev()
-	if f.run(2 * time.Second); f.rev() != before {
+	f.run(2 * time.Second)
+	if f.rev() != before {
 		f.Errorf("the revision rose from %d to %d", before, f.rev())
 	}
 }

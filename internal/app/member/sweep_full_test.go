@@ -66,7 +66,8 @@ func TestSweepPostponesPutsWhileTheReserveIsExhausted(t *testing.T) {
 		f.wantKeys(hostrecord.VanishedPrefix, "")
 		f.setQuota(1 << 30)
 		f.run(sweepRetryAfter + sweepEvery)
-		if f.wantKeys(hostrecord.VanishedPrefix, "web"); expired.Sub(f.host("h1").Lost).Abs() > 3*time.Second {
+		f.wantKeys(hostrecord.VanishedPrefix, "web")
+		if expired.Sub(f.host("h1").Lost).Abs() > 3*time.Second {
 			f.Errorf("lost at %v, want about %v", f.host("h1").Lost, expired)
 		}
 	})

@@ -64,7 +64,8 @@ func (s *hostSweep) reload(v *machine.View, node string, now time.Time) {
 		old.marked = false
 		return
 	}
-	if delete(s.records, node); !recorded {
+	delete(s.records, node)
+	if !recorded {
 		return
 	}
 	if h, err := hostrecord.Decode[hostrecord.Host](r.Value()); err == nil {
@@ -168,7 +169,8 @@ func (s *hostSweep) plan(p *sweepPlan, v *machine.View, registry *catalog.Snapsh
 			h.ended = cmp.Or(h.ended, hostrecord.Time(now))
 		}
 		if h.isOutdated(v, registry, node, leased, now) {
-			if h.outdated = cmp.Or(h.outdated, now); h.Inferred {
+			h.outdated = cmp.Or(h.outdated, now)
+			if h.Inferred {
 				p.add(deletes, sweepChange{key: hostrecord.HostKey(node), rev: h.rev})
 			} else if now.Sub(h.outdated) >= outdatedGrace {
 				s.planRemoval(p, v, node)

@@ -44,7 +44,8 @@ func (e *evictions) follow(users *auth.State, now time.Time) {
 	if users == e.users {
 		return
 	}
-	if e.users = users; e.cutoffs == nil {
+	e.users = users
+	if e.cutoffs == nil {
 		e.cutoffs, e.due = map[string]int64{}, map[string]time.Time{}
 	}
 	if len(e.cutoffs) > len(users.Identities()) {

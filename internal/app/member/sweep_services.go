@@ -77,7 +77,8 @@ func (s *serviceSweep) reload(v *machine.View, name string, now time.Time) {
 	if old := s.records[name]; ok && old != nil && old.rev == r.ModRevision() {
 		return
 	}
-	if delete(s.records, name); !ok {
+	delete(s.records, name)
+	if !ok {
 		return
 	}
 	if record, err := hostrecord.Decode[hostrecord.Vanished](r.Value()); err == nil {

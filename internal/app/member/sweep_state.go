@@ -132,14 +132,16 @@ func (s *sweepState) followRecord(v *machine.View, e mvcc.Event, bySweep bool, f
 		s.departed.follow(v, node, e, bySweep, now)
 	} else {
 		// The address stands for the host only if the host has no record.
-		if node = strings.TrimPrefix(key, hostrecord.AddressPrefix); !forgets {
+		node = strings.TrimPrefix(key, hostrecord.AddressPrefix)
+		if !forgets {
 			return
 		}
 		if _, recorded := hostAt(v, node, e.Rev); recorded {
 			return
 		}
 	}
-	if delete(s.hosts.losses, node); forgets && node != "" {
+	delete(s.hosts.losses, node)
+	if forgets && node != "" {
 		forgotten[node] = e.Rev
 	}
 }
@@ -201,7 +203,8 @@ func (s *sweepState) followInstance(v *machine.View, e mvcc.Event, writeAt func(
 		return
 	}
 	s.services.losses[name] = loss
-	if l, _ := s.earlier.Lookup(record.Lease()); write.How == journal.Expire {
+	l, _ := s.earlier.Lookup(record.Lease())
+	if write.How == journal.Expire {
 		s.hosts.noteExpiry(&in, l, at)
 	} else {
 		s.hosts.noteRevocation(in.Node, record.Lease())

@@ -17,7 +17,8 @@ import (
 func TestSweepLeavesAnUnusedStoreAlone(t *testing.T) {
 	testSweep(t, func(f *sweepFixture) {
 		f.lease()
-		if f.expire(); f.rev() != 1 || f.sweeper.state != nil {
+		f.expire()
+		if f.rev() != 1 || f.sweeper.state != nil {
 			f.Errorf("revision %d, state %v", f.rev(), f.sweeper.state)
 		}
 	})
@@ -105,7 +106,8 @@ func TestSweepDoesNotOverwriteANewerRecord(t *testing.T) {
 		f.record("h1", hostrecord.Host{Lease: lease})
 		f.register("web", "h1", lease)
 		before := f.rev()
-		if f.sweeper.write(f.Context(), v, plan, time.Now()); f.rev() != before {
+		f.sweeper.write(f.Context(), v, plan, time.Now())
+		if f.rev() != before {
 			f.Error("an outdated plan changed the store")
 		}
 	})
@@ -248,7 +250,8 @@ func TestSweepContinuesAfterACompaction(t *testing.T) {
 		f.ok(f.client.Compact(f.Context(), f.rev()))
 		f.run(sweepEvery)
 		f.wantKeys(hostrecord.VanishedPrefix, "")
-		if f.wantKeys(hostrecord.HostPrefix, "h2 h3"); f.host("h2").Lost.IsZero() {
+		f.wantKeys(hostrecord.HostPrefix, "h2 h3")
+		if f.host("h2").Lost.IsZero() {
 			f.Error("h2 is not marked as lost")
 		}
 	})
@@ -292,7 +295,8 @@ func TestSweepDeletesARecordWhoseLeaseALaterProcessHasAdopted(t *testing.T) {
 		f.wantKeys(hostrecord.HostPrefix, "running shared slow")
 		f.wantKeys(hostrecord.AddressPrefix, "running shared slow")
 		f.kept = nil
-		if f.expire(); !f.host("stopped").Inferred {
+		f.expire()
+		if !f.host("stopped").Inferred {
 			f.Errorf("a later loss: %+v", f.host("stopped"))
 		}
 	})
@@ -361,7 +365,8 @@ func TestSweepBatchesAMassLoss(t *testing.T) {
 		}
 		before := f.rev()
 		for _, want := range []int64{maxSweepChanges / maxSweepBatch, hosts / maxSweepBatch, hosts / maxSweepBatch} {
-			if f.run(sweepEvery); f.rev()-before != want {
+			f.run(sweepEvery)
+			if f.rev()-before != want {
 				f.Fatalf("%d transactions, want %d", f.rev()-before, want)
 			}
 		}

@@ -88,7 +88,8 @@ func (s *sweeper) write(ctx context.Context, v *machine.View, p *sweepPlan, now 
 			if err != nil && !s.failing[kind] && s.node.Leader() == s.node.ID() {
 				s.log.Warn("cannot update the records of lost hosts and vanished services; retrying", "error", err)
 			}
-			if s.failing[kind] = err != nil; err != nil {
+			s.failing[kind] = err != nil
+			if err != nil {
 				s.retryAt[kind] = now.Add(sweepRetryAfter)
 				break
 			}

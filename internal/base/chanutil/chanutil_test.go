@@ -39,7 +39,8 @@ func TestIsClosed(t *testing.T) {
 	if IsClosed(c) || IsClosed(nil) {
 		t.Error("an open or nil channel counts as closed")
 	}
-	if close(c); !IsClosed(c) {
+	close(c)
+	if !IsClosed(c) {
 		t.Error("a closed channel counts as open")
 	}
 }

@@ -90,7 +90,8 @@ func parseCalendar(text string, now time.Time) (time.Time, error) {
 	clock, clockLayout := "0:00:00", "15:04:05"
 	m := timeOfDay.FindStringSubmatch(text)
 	if m != nil {
-		if clock, text = m[1]+m[2], strings.Replace(text, m[0], " ", 1); m[2] == "" {
+		clock, text = m[1]+m[2], strings.Replace(text, m[0], " ", 1)
+		if m[2] == "" {
 			clock += ":00"
 		}
 		if m[3] != "" {
@@ -125,7 +126,8 @@ func splitZone(text string, local *time.Location) (date string, zone *time.Locat
 		_, notMonth := time.Parse("Jan", word[:min(3, len(word))])
 		switch m := offset.FindStringSubmatch(word); {
 		case m != nil:
-			if d, _ := time.ParseDuration(m[1] + m[2] + "h0" + m[3] + "m"); zone == nil {
+			d, _ := time.ParseDuration(m[1] + m[2] + "h0" + m[3] + "m")
+			if zone == nil {
 				zone = time.FixedZone("", int(d.Seconds()))
 			}
 		case weekday.MatchString(word) && len(words) == 0 && strings.TrimSpace(text) != word:

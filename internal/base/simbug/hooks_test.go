@@ -31,7 +31,8 @@ func hooks(t *testing.T, name string, src []byte) (all int, entangled []token.Po
 			}
 		case *ast.SelectorExpr:
 			if pkg, ok := n.X.(*ast.Ident); ok && pkg.Name == "simbug" && n.Sel.Name == "On" {
-				if all++; !alone[n] {
+				all++
+				if !alone[n] {
 					entangled = append(entangled, files.Position(n.Pos()))
 				}
 			}

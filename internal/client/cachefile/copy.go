@@ -116,7 +116,8 @@ func (c *Copy) Append(rev int64, at time.Time, changes []sdk.Event) error {
 	record = binary.LittleEndian.AppendUint64(record, uint64(at.UnixNano())) //nolint:gosec // likewise
 	var body []byte
 	for _, ev := range changes {
-		if body = body[:0]; ev.Type != sdk.Delete {
+		body = body[:0]
+		if ev.Type != sdk.Delete {
 			// The first byte distinguishes a key whose fields are all zero from a deletion.
 			body = appendFields(append(body, 0), ev.KV)
 		}

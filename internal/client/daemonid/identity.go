@@ -220,7 +220,8 @@ func (id *Identity) check(ctx context.Context, client *sdk.Client) (answered boo
 	case err != nil:
 		return isRevocation(id.Profile.Problem()) // an expired certificate gets no further than the handshake
 	}
-	if id.refusal.Store(nil); isRevocation(id.Profile.Problem()) {
+	id.refusal.Store(nil)
+	if isRevocation(id.Profile.Problem()) {
 		id.Doubt() // a restore has undone the revocation
 	}
 	// Otherwise replacing the members one by one could leave the identity without an endpoint.
@@ -248,7 +249,8 @@ func (id *Identity) tryToken(ctx context.Context, answered bool) (enrolled bool)
 	if given := id.given.Load(); t == nil || given == nil || given.ID != t.ID { // a reload may have taken it away
 		offer, t = nil, id.tokenForReturn()
 	}
-	if id.pending = t; t == nil || offer == nil && !answered {
+	id.pending = t
+	if t == nil || offer == nil && !answered {
 		return false
 	}
 	oldToken, oldCert := id.TokenID(), id.Certificate()

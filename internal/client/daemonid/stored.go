@@ -86,7 +86,8 @@ func Load(cfg Config) (*Stored, error) {
 	case openErr == nil && p.Kind() != cfg.Kind:
 		return nil, fmt.Errorf("%s holds the identity %s: choose another data directory", cfg.Dir, p.User())
 	case openErr == nil:
-		if s.Profile = p; !errors.Is(err, os.ErrNotExist) {
+		s.Profile = p
+		if !errors.Is(err, os.ErrNotExist) {
 			s.unusable = err
 		}
 		return s, nil

@@ -27,10 +27,12 @@ func TestARefusedChangeOfRightsIsAProblemWhileItsTokenIsConfigured(t *testing.T)
 		for range 2 { // the second round is a restart, which finds the saved refusal
 			id := newIdentity(p, nil, log)
 			id.Offer(&Stored{Token: &token})
-			if id.tryToken(t.Context(), true); (id.TokenProblem() != nil) != want {
+			id.tryToken(t.Context(), true)
+			if (id.TokenProblem() != nil) != want {
 				t.Errorf("%s: got the problem %v, want a problem: %t", code, id.TokenProblem(), want)
 			}
-			if id.Offer(&Stored{}); id.TokenProblem() != nil {
+			id.Offer(&Stored{})
+			if id.TokenProblem() != nil {
 				t.Errorf("%s: got %v without the token", code, id.TokenProblem())
 			}
 		}

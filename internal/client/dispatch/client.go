@@ -140,7 +140,8 @@ func (c *Client) enqueue(ctx context.Context, r *Request) <-chan reply {
 	s.last++
 	w := waiter{replies: replies}
 	if _, bounded := ctx.Deadline(); !bounded {
-		if w.due = time.Now().Add(s.timeout); r.Kind == Wait {
+		w.due = time.Now().Add(s.timeout)
+		if r.Kind == Wait {
 			w.due = w.due.Add(holdTime)
 		}
 	}
@@ -231,7 +232,8 @@ func (c *Client) supervise(ctx context.Context, s *stream) error {
 		case <-tick.C:
 		}
 		c.mu.Lock()
-		if quiet++; s.active {
+		quiet++
+		if s.active {
 			quiet, s.active = 0, false
 		} else if quiet == checks {
 			c.current = nil

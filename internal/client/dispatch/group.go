@@ -82,7 +82,8 @@ func (g *group) run() {
 		case <-g.stop:
 			return
 		case c := <-finished:
-			if running--; c.rev >= g.counts.rev && !c.received.IsZero() {
+			running--
+			if c.rev >= g.counts.rev && !c.received.IsZero() {
 				g.counts = c
 			}
 		case <-g.wake:
@@ -105,7 +106,8 @@ func (g *group) run() {
 				break
 			}
 			running, started = running+1, now
-			if batches <- b; committers < running {
+			batches <- b
+			if committers < running {
 				committers++
 				go g.commitAll(batches, finished)
 			}

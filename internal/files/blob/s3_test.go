@@ -220,7 +220,8 @@ func testIAM(t *testing.T, server *s3test.Server) {
 	s := open(t, location, o)
 	mustPut(t, s, "a", "x")
 	first := requests.Load()
-	if mustPut(t, s, "b", "x"); first == 0 || requests.Load() != first {
+	mustPut(t, s, "b", "x")
+	if first == 0 || requests.Load() != first {
 		t.Errorf("the first Put made %d requests for keys, and both made %d", first, requests.Load())
 	}
 

@@ -176,7 +176,8 @@ func (c *crash) sectors(f *memFile, size int64) []*page {
 		case c.mode == CrashTorn && i == end:
 			n = c.rng.IntN(Sector)
 		}
-		if old := pageOf(f.durable, s.page); out[s.page] == nil || s.page < len(f.durable) && out[s.page] == f.durable[s.page] {
+		old := pageOf(f.durable, s.page)
+		if out[s.page] == nil || s.page < len(f.durable) && out[s.page] == f.durable[s.page] {
 			cp := *old
 			out[s.page] = &cp
 		}

@@ -42,7 +42,8 @@ func (f *memFile) writable(i int) *page {
 		p = new(page)
 	case i < len(f.durable) && f.durable[i] == p:
 		c := f.spare
-		if f.spare = nil; c == nil {
+		f.spare = nil
+		if c == nil {
 			c = new(page)
 		}
 		*c = *p

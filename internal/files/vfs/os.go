@@ -31,7 +31,8 @@ func (osFS) ReadDir(dir string) ([]string, error) {
 		return nil, err
 	}
 	names, err := d.Readdirnames(-1)
-	if cerr := d.Close(); err == nil {
+	cerr := d.Close()
+	if err == nil {
 		err = cerr
 	}
 	slices.Sort(names)

@@ -57,7 +57,8 @@ func (d *decoder) decodeValue(v Value, field string, to reflect.Value) {
 	case reflect.Struct, reflect.Map:
 		want = Section
 	case reflect.Slice:
-		if want = List; v.Kind == Text && to.Type().Elem().Kind() == reflect.String {
+		want = List
+		if v.Kind == Text && to.Type().Elem().Kind() == reflect.String {
 			v = splitList(v)
 		}
 	}

@@ -221,7 +221,8 @@ func TestMonitorFindsMembersAndOtherClusters(t *testing.T) {
 			synctest.Wait()
 			return n.b.Status(n)
 		}
-		if pass("o---", time.Minute); n.probes != 0 {
+		pass("o---", time.Minute)
+		if n.probes != 0 {
 			t.Fatalf("%d probes before any call", n.probes)
 		}
 		n.callAll(t)
@@ -284,7 +285,8 @@ func TestUnwritableFileIsReportedAndRetried(t *testing.T) {
 		n := &network{b: New(cfg), layout: "o"}
 		go n.b.Monitor(t.Context(), n)
 		err := n.call(t, "a")
-		if time.Sleep(time.Minute); err != nil || len(n.b.Status(n).FileErrors) != 1 {
+		time.Sleep(time.Minute)
+		if err != nil || len(n.b.Status(n).FileErrors) != 1 {
 			t.Fatalf("got %v, %+v", err, n.b.Status(n))
 		}
 		if err := os.Mkdir(filepath.Dir(cfg.File), 0o700); err != nil {

@@ -22,7 +22,8 @@ func TestStoredDataDecidesTheFirstCluster(t *testing.T) {
 
 func TestAcceptEndsAProvisionalChoice(t *testing.T) {
 	n := &network{b: New(Config{Policy: Strict}), layout: "o--"}
-	if n.callAll(t); !n.b.Status(n).Provisional {
+	n.callAll(t)
+	if !n.b.Status(n).Provisional {
 		t.Error("a choice by one of three endpoints is not provisional")
 	}
 	if _, _, err := n.b.Accept(t.Context(), n, "a"); err != nil {

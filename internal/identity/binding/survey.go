@@ -66,7 +66,8 @@ func TakeSurvey(ctx context.Context, probe func(context.Context, string) Answer,
 			if a := probe(ctx, endpoint); a.Known() {
 				mu.Lock()
 				defer mu.Unlock()
-				if s.answers[endpoint] = a; enough != nil && enough(s) {
+				s.answers[endpoint] = a
+				if enough != nil && enough(s) {
 					cancel()
 				}
 			}

@@ -83,7 +83,8 @@ func CheckEndpoints(getenv func(string) string, secure bool, parse func(...strin
 func Canonical(endpoint string, secure bool) string {
 	scheme, addr, found := strings.Cut(endpoint, "://")
 	if !found {
-		if scheme, addr = "http", endpoint; secure {
+		scheme, addr = "http", endpoint
+		if secure {
 			scheme = "https"
 		}
 	}

@@ -161,7 +161,8 @@ func (k *keeper) step(ctx context.Context) time.Duration {
 		k.notBefore, k.warned = time.Time{}, time.Time{}
 		return wait
 	}
-	if wait = k.backoff.Next(); isDisowned(err) {
+	wait = k.backoff.Next()
+	if isDisowned(err) {
 		wait = k.pace.refused - rand.N(k.pace.refused/2)
 	}
 	k.notBefore, k.failedFor = time.Now().Add(wait), k.current()

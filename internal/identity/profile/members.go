@@ -92,7 +92,8 @@ func (s *state) renewed(a exchange.Result, moves []string) (*state, error) {
 func (p *Profile) IsCopyAt(ctx context.Context, addresses []string) bool {
 	s := p.current()
 	m := p.machine(s)
-	if m.Addresses = addresses; s.leadsTo(0, addresses) {
+	m.Addresses = addresses
+	if s.leadsTo(0, addresses) {
 		return false
 	}
 	a, _ := m.Renew(ctx) // a refusal names its cluster too

@@ -87,7 +87,8 @@ func TestOpenExplainsDamage(t *testing.T) {
 	} {
 		dir := newDir(t)
 		writeFiles(t, dir, good)
-		if writeFiles(t, dir, change); change == nil {
+		writeFiles(t, dir, change)
+		if change == nil {
 			check(t, os.Remove(filepath.Join(dir, keyFile)))
 		}
 		before := files(t, dir)

@@ -32,7 +32,8 @@ func (c *cluster) logIn(t *testing.T, a *Account, password string) error {
 			return &pb.AuthStatusResponse{AuthRevision: c.revision + 1}, nil
 		},
 		Authenticate: func(ctx context.Context, password string) error {
-			if c.logins++; c.stalls || c.down {
+			c.logins++
+			if c.stalls || c.down {
 				<-ctx.Done()
 				return ctx.Err()
 			}

@@ -85,7 +85,8 @@ func TestRetriesAtABusyMemberSlowDownAcrossCalls(t *testing.T) {
 			gaps := map[time.Duration]bool{}
 			for i, at := range m.logins[1:] {
 				gap, least := at.Sub(m.logins[i]), []time.Duration{1, 1, 2, 4}[min(i, 3)]*time.Second
-				if gaps[gap] = true; gap < least || gap > 2*least {
+				gaps[gap] = true
+				if gap < least || gap > 2*least {
 					t.Errorf("with a timeout of %v, retry %d came after %v", timeout, i+1, gap)
 				}
 			}

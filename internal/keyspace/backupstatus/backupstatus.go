@@ -122,7 +122,8 @@ func (r *Record) normalize() {
 		}
 	}
 	for _, t := range []*time.Time{&r.FailingSince, &r.FirstBackup, &r.Verified, &r.VerifyFailed, &r.BaseFailingSince, &r.Lost, &r.Rekeyed, &r.Shared} {
-		if *t = t.UTC().Truncate(time.Second); t.Year() < 1970 || t.Year() > 9999 {
+		*t = t.UTC().Truncate(time.Second)
+		if t.Year() < 1970 || t.Year() > 9999 {
 			*t = time.Time{}
 		}
 	}

@@ -193,7 +193,8 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 	for _, a := range b.accounts {
 		clients += len(a.holds)
 		for h := range a.holds {
-			if since := h.since.Load(); h.aborted {
+			since := h.since.Load()
+			if h.aborted {
 				used -= h.weight()
 			} else if since != nil && h.abort != nil {
 				candidates = append(candidates, candidate{h, a, now.Sub(*since)})

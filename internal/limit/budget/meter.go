@@ -86,7 +86,8 @@ func (m *Meter) reserve(n int) error {
 	hold.Busy()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.hold, m.reserved = hold, n; m.closed {
+	m.hold, m.reserved = hold, n
+	if m.closed {
 		hold.Close()
 	}
 	return nil

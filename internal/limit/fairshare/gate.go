@@ -54,7 +54,8 @@ func (g *Gate) Enter(ctx context.Context, user string) (leave func(), err error)
 	}
 	l.waiting = append(l.waiting, granted)
 	g.ready.update(l)
-	if g.dispatch(); len(l.waiting) > 0 {
+	g.dispatch()
+	if len(l.waiting) > 0 {
 		g.mu.Unlock()
 		select {
 		case <-granted:

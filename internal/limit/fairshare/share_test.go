@@ -25,7 +25,8 @@ func TestATableEvictsFromItsLargestUser(t *testing.T) {
 	if v, _ := table.Get(-1); v != 7 || len(table.entries) != 4 {
 		t.Errorf("ann's value is %d among %d entries", v, len(table.entries))
 	}
-	if table.Remove(-1); table.Contains(-1) || len(table.users) != 1 {
+	table.Remove(-1)
+	if table.Contains(-1) || len(table.users) != 1 {
 		t.Error("a removed entry left something behind")
 	}
 }
@@ -44,7 +45,8 @@ func TestUsersTakeTurnsAtAGate(t *testing.T) {
 			synctest.Wait()
 		}
 		leave()
-		if synctest.Wait(); !slices.Equal(order, []string{"ann", "bob", "bob"}) || len(g.users) != 0 {
+		synctest.Wait()
+		if !slices.Equal(order, []string{"ann", "bob", "bob"}) || len(g.users) != 0 {
 			t.Errorf("got the order %q, and %d users are left", order, len(g.users))
 		}
 	})
@@ -61,12 +63,14 @@ func TestASecondUserEntersAFullGateUpToAnEqualShare(t *testing.T) {
 			for range 20 {
 				go func() { _, _ = g.Enter(ctx, step.user) }()
 			}
-			if synctest.Wait(); g.Held() != step.held {
+			synctest.Wait()
+			if g.Held() != step.held {
 				t.Errorf("after %s, %d slots are held; want %d", step.user, g.Held(), step.held)
 			}
 		}
 		cancel()
-		if synctest.Wait(); g.Held() != 12 || len(g.users["bob"].waiting) != 0 {
+		synctest.Wait()
+		if g.Held() != 12 || len(g.users["bob"].waiting) != 0 {
 			t.Errorf("after the waiters gave up, %d slots are held", g.Held())
 		}
 	})
@@ -94,7 +98,8 @@ func TestUsersEnterAGateInOrderOfArrival(t *testing.T) {
 		cancel()
 		synctest.Wait()
 		leave()
-		if synctest.Wait(); !slices.Equal(got, want) || len(g.users)+len(g.ready) != 0 {
+		synctest.Wait()
+		if !slices.Equal(got, want) || len(g.users)+len(g.ready) != 0 {
 			t.Errorf("got the order %v; %d users are left, and %d wait", got, len(g.users), len(g.ready))
 		}
 	})
@@ -110,7 +115,8 @@ func TestAUserGateLimitsEachUserSeparately(t *testing.T) {
 		}
 		synctest.Wait()
 		leave()
-		if synctest.Wait(); g.Held() != 4 || len(g.users["bob"].waiting) != 1 || len(g.users["ann"].waiting) != 1 {
+		synctest.Wait()
+		if g.Held() != 4 || len(g.users["bob"].waiting) != 1 || len(g.users["ann"].waiting) != 1 {
 			t.Errorf("%d slots are held, and bob has %+v", g.Held(), g.users["bob"])
 		}
 		cancel()
@@ -126,7 +132,8 @@ func TestPatienceEndsAtTheLimitOrWhenWaitingIsHopeless(t *testing.T) {
 			began := time.Now()
 			ctx, cancel := WithPatience(t.Context(), time.Minute, 2*time.Second, func() bool { return time.Since(began) > hopelessAfter })
 			defer cancel()
-			if <-ctx.Done(); time.Since(began) != want {
+			<-ctx.Done()
+			if time.Since(began) != want {
 				t.Errorf("waited for %v; want %v", time.Since(began), want)
 			}
 		})

@@ -107,7 +107,8 @@ func (t *Table[K, V]) remove(key K) {
 	}
 	delete(t.entries, key)
 	user := element.Value.(*entry[K, V]).user
-	if t.users[user].Remove(element); t.users[user].Len() == 0 {
+	t.users[user].Remove(element)
+	if t.users[user].Len() == 0 {
 		delete(t.users, user)
 	}
 }

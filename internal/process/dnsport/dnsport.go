@@ -63,7 +63,8 @@ type Port struct {
 // its lookups. Each rank is one byte on the wire, and later releases must keep these values.
 func (p *Port) rank() (rank byte) {
 	for _, counts := range []bool{p.Address != Default, p.Forwards, p.Configured || p.Required, p.Member} {
-		if rank *= 2; counts {
+		rank *= 2
+		if counts {
 			rank++
 		}
 	}
@@ -124,7 +125,8 @@ func (p *Port) try(ctx context.Context) (err error) {
 	if err = p.open(); inUse(err) && isShared(p.Address) {
 		switch holder, answered := ask(ctx, p.rank()); {
 		case answered && holder > p.rank():
-			if err = errOutranked; p.Forwards && holder&forwarding == 0 {
+			err = errOutranked
+			if p.Forwards && holder&forwarding == 0 {
 				err = ErrNotForwarded
 			}
 		case answered && holder < p.rank():
@@ -139,7 +141,8 @@ func (p *Port) open() error {
 	if err != nil {
 		return err
 	}
-	if p.stop = stop; isShared(p.Address) {
+	p.stop = stop
+	if isShared(p.Address) {
 		p.rivals = listen()
 	}
 	return nil

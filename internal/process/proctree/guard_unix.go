@@ -104,7 +104,8 @@ func (g *guard) start() (err error) {
 	if err != nil {
 		return fmt.Errorf("cannot start a process group: %w", err)
 	}
-	if g.witness.Store(int64(placeholder)); !g.OnTerminal {
+	g.witness.Store(int64(placeholder))
+	if !g.OnTerminal {
 		g.group = placeholder
 		defer g.dismissWitness()
 	}

@@ -60,7 +60,8 @@ func TestNoDescendantLeavesTheTree(t *testing.T) {
 				t.Errorf("got %+v, want SIGTERM", exit)
 			}
 			tree.Signal(syscall.SIGKILL)
-			if await(t, tree.Gone()); syscall.Kill(pid, 0) == nil {
+			await(t, tree.Gone())
+			if syscall.Kill(pid, 0) == nil {
 				t.Errorf("process %d still runs", pid)
 			}
 		})
@@ -74,7 +75,8 @@ func TestReleasedDescendantsKeepRunning(t *testing.T) {
 		t.Errorf("got %+v, want code 3", exit)
 	}
 	tree.Release()
-	if await(t, tree.Gone()); syscall.Kill(pid, 0) != nil {
+	await(t, tree.Gone())
+	if syscall.Kill(pid, 0) != nil {
 		t.Error("the background process was killed")
 	}
 }
@@ -82,7 +84,8 @@ func TestReleasedDescendantsKeepRunning(t *testing.T) {
 func TestTheGuardEnforcesTheDeadline(t *testing.T) {
 	tree, pid := startScript(t, "setsid "+stubborn+" & wait")
 	tree.SetDeadline(time.Now())
-	if await(t, tree.Gone()); syscall.Kill(pid, 0) == nil || !await(t, tree.Exited()).Late {
+	await(t, tree.Gone())
+	if syscall.Kill(pid, 0) == nil || !await(t, tree.Exited()).Late {
 		t.Error("the tree was not killed for being late")
 	}
 }

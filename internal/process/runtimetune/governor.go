@@ -50,7 +50,8 @@ type quietPeriod time.Duration
 // been suspended.
 func (l *quietPeriod) reached(share float64, elapsed, cpu time.Duration) bool {
 	before := *l
-	if *l += quietPeriod(min(elapsed, calmTime/4)); float64(cpu) > share*float64(elapsed) {
+	*l += quietPeriod(min(elapsed, calmTime/4))
+	if float64(cpu) > share*float64(elapsed) {
 		*l = 0
 	}
 	return before < quietPeriod(calmTime) && *l >= quietPeriod(calmTime)
@@ -65,7 +66,8 @@ type urgency struct {
 // observe takes the running total of urgent requests, and reports whether any arrived during the
 // last urgentTime.
 func (u *urgency) observe(elapsed time.Duration, count uint64) bool {
-	if u.left -= elapsed; count != u.count {
+	u.left -= elapsed
+	if count != u.count {
 		u.count, u.left = count, urgentTime
 	}
 	return u.left > 0
@@ -126,7 +128,8 @@ func (g *Governor) Tick(crowded bool) {
 		return
 	}
 	var runnable, allocated uint64
-	if queue := readMetric("/sched/goroutines/runnable:goroutines"); float64(used) > idleShare*float64(elapsed) {
+	queue := readMetric("/sched/goroutines/runnable:goroutines")
+	if float64(used) > idleShare*float64(elapsed) {
 		runnable, allocated = queue, readMetric("/gc/heap/allocs:bytes")
 	} else if queue >= busyQueue { // the process is starved, not idle
 		g.idle, g.still = 0, 0
@@ -190,7 +193,8 @@ func (g *Governor) apply() {
 	if g.applied != nil && *g.applied == *m {
 		return
 	}
-	if g.applied = m; g.heap != nil {
+	g.applied = m
+	if g.heap != nil {
 		g.heap.setLight(m.light)
 	}
 	switch {
@@ -202,7 +206,8 @@ func (g *Governor) apply() {
 	default:
 		// Use two processors even on one core. With one processor, read requests have to wait
 		// during each log sync, which costs 10 to 24 % of the throughput.
-		if runtime.SetDefaultGOMAXPROCS(); runtime.GOMAXPROCS(0) < 2 {
+		runtime.SetDefaultGOMAXPROCS()
+		if runtime.GOMAXPROCS(0) < 2 {
 			runtime.GOMAXPROCS(2)
 		}
 	}

@@ -90,7 +90,8 @@ func TestEnvironmentOverridesGovernor(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(3))
 	g := New(1 << 30)
 	g.wanted.Store(&mode{light: true})
-	if g.apply(); runtime.GOMAXPROCS(0) != 3 || g.heap != nil {
+	g.apply()
+	if runtime.GOMAXPROCS(0) != 3 || g.heap != nil {
 		t.Errorf("%d processors, heap %v", runtime.GOMAXPROCS(0), g.heap)
 	}
 }

@@ -130,7 +130,8 @@ func TestMembersTakeTurns(t *testing.T) {
 				continue
 			}
 			if place != lastPlace {
-				if turns++; place != (lastPlace+1)%members || now.Sub(last) < collectionTurn*4/5 {
+				turns++
+				if place != (lastPlace+1)%members || now.Sub(last) < collectionTurn*4/5 {
 					t.Errorf("member %d may begin %v after member %d", place, now.Sub(last), lastPlace)
 				}
 			}

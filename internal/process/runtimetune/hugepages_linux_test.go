@@ -41,7 +41,8 @@ func TestHugePagesDoNotBringBackReturnedMemory(t *testing.T) {
 	requireHugePages(t)
 	var all, kept [][]byte
 	for i := range 1000 {
-		if all = append(all, bytes.Repeat([]byte{1}, 128<<10)); i%10 == 0 {
+		all = append(all, bytes.Repeat([]byte{1}, 128<<10))
+		if i%10 == 0 {
 			kept = append(kept, all[i])
 		}
 	}

@@ -118,7 +118,8 @@ func open[T any](s *Store, purpose, address string, inherit func(*os.File) (T, e
 	// The address may be in use by an inherited socket that only the previous configuration needed.
 	// Release such sockets and retry.
 	for errors.Is(err, syscall.EADDRINUSE) {
-		if s.ReleaseUnused(); time.Since(s.released) > releaseTime {
+		s.ReleaseUnused()
+		if time.Since(s.released) > releaseTime {
 			break
 		}
 		time.Sleep(releaseTime / 100)

@@ -55,7 +55,8 @@ func Waiting(ctx context.Context, log *slog.Logger, reason string) (ready func()
 	})
 	return func() {
 		cancel()
-		if wg.Wait(); announced {
+		wg.Wait()
+		if announced {
 			send(log, "STATUS=")
 		}
 		Notify(log, Ready)

@@ -218,7 +218,8 @@ func (c *Cluster) append(b []byte) []byte {
 	b = appendString(b, clusterDC, c.DC)
 	for _, l := range c.Links {
 		b = appendMessage(b, clusterLink, func(b []byte) []byte {
-			if b = appendString(b, linkName, l.Name); !l.Heard.IsZero() {
+			b = appendString(b, linkName, l.Name)
+			if !l.Heard.IsZero() {
 				b = pbwire.AppendInt(b, linkHeard, l.Heard.UnixNano())
 			}
 			return appendString(b, linkCursor, l.Cursor)

@@ -83,7 +83,8 @@ func hold(ctx context.Context, conn grpc.ClientConnInterface, lease int64) (welc
 	defer cancel()
 	stop := context.AfterFunc(ctx, cancel)
 	stream, err := musterpb.NewPresenceClient(conn).Hold(open)
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		return false
 	}
 	hello := Hello{Lease: lease}

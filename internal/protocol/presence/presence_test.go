@@ -60,7 +60,8 @@ func TestKeepBacksOffOnlyFromRefusals(t *testing.T) {
 					cancel()
 				}
 				retry.Sleep(ctx, c.outage)
-				if ended = time.Now(); c.outage > 0 {
+				ended = time.Now()
+				if c.outage > 0 {
 					return nil, context.DeadlineExceeded
 				}
 				return &briefStream{messages: c.messages}, nil

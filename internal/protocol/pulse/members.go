@@ -28,7 +28,8 @@ func (c *MemberCache[T]) Get(t *Tracker, fetch func() (T, error)) (T, error) {
 		return c.list, nil
 	}
 	list, err := fetch()
-	if c.fetchedAt = (time.Time{}); err == nil && s.Epoch != nil {
+	c.fetchedAt = (time.Time{})
+	if err == nil && s.Epoch != nil {
 		c.list, c.state, c.fetchedAt = list, s, time.Now()
 	}
 	return list, err

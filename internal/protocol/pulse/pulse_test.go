@@ -77,7 +77,8 @@ func TestAStaleCacheRarelyPollsAnOverloadedMember(t *testing.T) {
 			t.Errorf("age %v, %d reads in three intervals and later %d in twelve, patient: %t", keys.Staleness(), first, later, c.tracker.Patient())
 		}
 		c.slow.Store(false)
-		if time.Sleep(2 * pulse.Overdue); keys.Staleness() != 0 {
+		time.Sleep(2 * pulse.Overdue)
+		if keys.Staleness() != 0 {
 			t.Errorf("after the overload, the age is %v", keys.Staleness())
 		}
 	})
@@ -97,11 +98,13 @@ func TestARegistrarRepairsItsKeysAndOtherwiseOnlyRenews(t *testing.T) {
 		stored := func() []sdk.KV { return must[sdk.GetResult](t)(admin.Get(t.Context(), key)).KVs }
 		want := stored()[0]
 		must[sdk.PutResult](t)(admin.Put(t.Context(), key, []byte("overwritten"), sdk.WithLease(want.Lease)))
-		if time.Sleep(67 * time.Second); string(stored()[0].Value) != string(want.Value) {
+		time.Sleep(67 * time.Second)
+		if string(stored()[0].Value) != string(want.Value) {
 			t.Error("the overwritten record was not repaired")
 		}
 		must[sdk.DeleteResult](t)(admin.Delete(t.Context(), key))
-		if time.Sleep(registrar.DefaultTTL * 2 / 5); len(stored()) != 1 {
+		time.Sleep(registrar.DefaultTTL * 2 / 5)
+		if len(stored()) != 1 {
 			t.Error("the deleted record was not repaired within one renewal")
 		}
 	})
@@ -122,7 +125,8 @@ func TestARestartedAgentRewritesOneUnchangedInstance(t *testing.T) {
 			defer r.Abandon()
 			time.Sleep(15 * time.Second)
 			for _, kv := range must[sdk.GetResult](t)(c.Get(t.Context(), discovery.Prefix, sdk.WithPrefix())).KVs {
-				if _, ref, _ := discovery.ParseKey(kv.Key); kv.ModRevision > before {
+				_, ref, _ := discovery.ParseKey(kv.Key)
+				if kv.ModRevision > before {
 					written += ref.Svc
 				}
 			}
@@ -156,7 +160,8 @@ func TestAnAuditRevealsOnlyWhatTheUserMayRead(t *testing.T) {
 		if got := audit(); got != want {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
-		if put("blind/a", sdk.WithLease(lease)); audit() != (pulse.Audit{}) {
+		put("blind/a", sdk.WithLease(lease))
+		if audit() != (pulse.Audit{}) {
 			t.Error("the audit covers a key that the user may not read")
 		}
 	})
@@ -197,7 +202,8 @@ func TestARevokedCallerSeesNoLaterWriteAlthoughNothingIsPolled(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		if c.mu.Lock(); len(c.sent) > 0 {
+		c.mu.Lock()
+		if len(c.sent) > 0 {
 			t.Errorf("the agent sent %v", c.sent)
 		}
 		c.mu.Unlock()
@@ -223,7 +229,8 @@ func TestAClientWithoutWatchesLearnsOfChangesAndOfItsRemoval(t *testing.T) {
 		}
 		time.Sleep(3 * pulse.Interval)
 		before, current := c.tracker.Current()
-		if fetched(); !current || len(c.during(30*time.Second)) > 0 || fetched() != 1 {
+		fetched()
+		if !current || len(c.during(30*time.Second)) > 0 || fetched() != 1 {
 			t.Fatalf("current: %t, fetches: %d, requests: %v", current, fetches, c.sent)
 		}
 
@@ -235,7 +242,8 @@ func TestAClientWithoutWatchesLearnsOfChangesAndOfItsRemoval(t *testing.T) {
 		if _, err := m.UpdateMember(t.Context(), m.ID(), []string{"http://127.0.0.1:1"}); err != nil {
 			t.Fatal(err)
 		}
-		if time.Sleep(time.Second); fetched() != 2 {
+		time.Sleep(time.Second)
+		if fetched() != 2 {
 			t.Error("the member list was not fetched after it changed")
 		}
 		must[*pb.AuthUserDeleteResponse](t)(auth.UserDelete(t.Context(), &pb.AuthUserDeleteRequest{Name: "u"}))

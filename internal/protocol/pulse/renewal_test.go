@@ -107,7 +107,8 @@ func TestAuditsFollowEveryChangeOfALease(t *testing.T) {
 					want.Newest = max(want.Newest, kv.ModRevision)
 				}
 			}
-			if must[sdk.Lease](t)(c.KeepAliveOnce(pulse.WithAudit(t.Context(), &got), lease)); got != want {
+			must[sdk.Lease](t)(c.KeepAliveOnce(pulse.WithAudit(t.Context(), &got), lease))
+			if got != want {
 				t.Fatalf("step %d: got %+v, want %+v", step, got, want)
 			}
 		}

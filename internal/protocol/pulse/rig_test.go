@@ -95,7 +95,8 @@ func (c *client) unary(ctx context.Context, method string, req, reply any, cc *g
 }
 
 func (c *client) stream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-	if md, _ := metadata.FromOutgoingContext(ctx); c.old {
+	md, _ := metadata.FromOutgoingContext(ctx)
+	if c.old {
 		delete(md, pulse.Key)
 		delete(md, pulse.AuditKey)
 		ctx = metadata.NewOutgoingContext(ctx, md)

@@ -100,7 +100,8 @@ func (t *Tracker) record(epoch *binding.Epoch, stamp Stamp, first, beat bool) {
 	if s.Epoch == nil || s.Epoch.Replaced() != nil {
 		*s, t.beatAt = State{Breaks: s.Breaks}, time.Time{}
 	}
-	if s.Epoch = epoch; stamp.Index >= s.Index {
+	s.Epoch = epoch
+	if stamp.Index >= s.Index {
 		if !stamp.Same(s.Stamp) {
 			t.signalLocked()
 		}

@@ -122,7 +122,8 @@ func TestOnlyLargeReadsOfAFullAccountAreRefused(t *testing.T) {
 		if err := errors.Join(r.get(heavy, 100), r.get(ForClient(t.Context(), r.budget, "light"), large), r.get(t.Context(), large)); err != nil {
 			t.Error(err)
 		}
-		if empty(); r.budget.Stats().Used != 0 {
+		empty()
+		if r.budget.Stats().Used != 0 {
 			t.Errorf("memory was not released: %+v", r.budget.Stats())
 		}
 	})

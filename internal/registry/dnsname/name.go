@@ -236,7 +236,8 @@ func ParseConsul(labels []string) Name {
 	case last == 0 && labels[0][0] == '_':
 		return Name{Kind: Branch}
 	case last == 1 && labels[0][0] == '_' && labels[1][0] == '_':
-		if p.Svc = labels[0][1:]; labels[1] != "_tcp" {
+		p.Svc = labels[0][1:]
+		if labels[1] != "_tcp" {
 			p.Filters = []Filter{{"tag", labels[1][1:]}}
 		}
 		p.UDP = labels[1] == "_udp"

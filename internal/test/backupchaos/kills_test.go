@@ -134,7 +134,8 @@ func (s *site) injectFaults(rng *rand.Rand, l *load, kills int) map[string]int {
 			counts["lock broken"]++
 		}
 		// A third of the kills interrupt the recovery from the previous one.
-		if l.pause(time.Duration(rng.IntN(300)) * time.Millisecond); rng.IntN(3) > 0 {
+		l.pause(time.Duration(rng.IntN(300)) * time.Millisecond)
+		if rng.IntN(3) > 0 {
 			awaitWrites()
 		}
 		if endOutage != nil && (rng.IntN(2) == 0 || i%10 == 3 || i == kills-1) {
@@ -208,7 +209,8 @@ func checkRestores(t *testing.T, v *vault.Vault, m *model, revisions []int64) {
 					t.Errorf("revision %d: %v", rev, err)
 					return
 				}
-				if compare(t, res.View, m, rev); t.Failed() {
+				compare(t, res.View, m, rev)
+				if t.Failed() {
 					return
 				}
 			}

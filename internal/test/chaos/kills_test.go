@@ -40,7 +40,8 @@ func (l *load) hit(rng *rand.Rand, v victims, count map[killed]int) (hit int) {
 	n := min(len(targets), map[victims]int{anyOne: 1, theLeader: 1, anyTwo: 2, all: len(targets)}[v])
 	for _, m := range targets[:n] {
 		k := m.kill()
-		if count[k]++; k != nobody {
+		count[k]++
+		if k != nobody {
 			hit++
 		}
 	}

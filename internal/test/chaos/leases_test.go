@@ -191,7 +191,8 @@ func (s *leases) check(v *verdict, h *history) {
 		there := false
 		for i, key := range r.keys {
 			for _, k := range h.keys[key] {
-				if there = true; k.version == 0 {
+				there = true
+				if k.version == 0 {
 					ends[i] = k.rev
 				}
 			}

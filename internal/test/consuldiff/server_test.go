@@ -248,7 +248,8 @@ func (s *server) leftovers() (requests []string) {
 	for _, session := range sessions {
 		requests = append(requests, "PUT session/destroy/"+session.ID)
 	}
-	if s.get("kv/?keys", &keys); len(keys) > 0 {
+	s.get("kv/?keys", &keys)
+	if len(keys) > 0 {
 		requests = append(requests, "DELETE kv/?recurse")
 	}
 	s.get("catalog/nodes", &nodes)

@@ -131,7 +131,8 @@ func writeContinuously(t *testing.T, cfg sdk.Config) (progress func()) {
 		for retry.Sleep(t.Context(), 10*time.Millisecond) {
 			ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 			_, err := client.Put(ctx, "written", fmt.Append(nil, written.Load()))
-			if cancel(); err != nil && t.Context().Err() == nil {
+			cancel()
+			if err != nil && t.Context().Err() == nil {
 				t.Errorf("write %d: %v", written.Load(), err)
 			}
 			written.Add(1)

@@ -100,7 +100,8 @@ func TestDNSAddsSidecarPromptlyAndRemovesItAfterKill(t *testing.T) {
 		killed := time.Now()
 		p.Kill()
 		took := awaitAnswer(t, server, fqdn, 0).Sub(killed)
-		if gone = append(gone, took); took > sidecarTTL+time.Second {
+		gone = append(gone, took)
+		if took > sidecarTTL+time.Second {
 			t.Errorf("DNS still returned %s %v after the sidecar was killed (TTL %v)", name, took, sidecarTTL)
 		}
 	}

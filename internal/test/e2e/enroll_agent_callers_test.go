@@ -51,7 +51,8 @@ func TestCallersNeverActAsAnEnrolledHost(t *testing.T) {
 				{"GET", h.etcd + "/v1/inspect/keys?prefix=/app/", ""},
 			} {
 				q := must[*http.Request](t)(http.NewRequestWithContext(within(t, waitTimeout), r.method, "http://"+r.url, strings.NewReader(r.body)))
-				if q.Close = true; authorization != "" {
+				q.Close = true
+				if authorization != "" {
 					q.Header.Set("Authorization", authorization)
 				}
 				response := must[*http.Response](t)(http.DefaultClient.Do(q))

@@ -152,7 +152,8 @@ func TestExistingHostEnrollsWithoutAGapAndDrainsItself(t *testing.T) {
 	awaitAddresses(t, h.dns, "h1-web.web.default.svc.muster.internal", "127.0.0.1")
 
 	for _, action := range []string{"on", "on", "off", "on"} {
-		if h.mustControl(t, "maintenance", action); (admin.get(t, override) != nil) != (action == "on") {
+		h.mustControl(t, "maintenance", action)
+		if (admin.get(t, override) != nil) != (action == "on") {
 			t.Fatalf("maintenance %s had no effect", action)
 		}
 	}

@@ -174,7 +174,8 @@ func TestFounderThatLostItsDiskReturnsWithAToken(t *testing.T) {
 	eventually(t, "the founder's removal", func() bool {
 		client := []string{"ctl", "--endpoints=" + other.URL(other.Client), "--profile=" + c.Profile("default")}
 		for line := range strings.Lines(runProgram(t, nil, "", muster, append(client, "member", "list")...).stdout) {
-			if id, _, _ := strings.Cut(line, ","); strings.Contains(line, m.URL(m.Client)) {
+			id, _, _ := strings.Cut(line, ",")
+			if strings.Contains(line, m.URL(m.Client)) {
 				runProgram(t, nil, "", muster, append(client, "member", "remove", id)...)
 			}
 		}

@@ -145,7 +145,8 @@ func TestOneCommandWakesAProfile(t *testing.T) {
 	l.withToken(c.Token(t, "--for=client", "--role=root")).expect(t, 0, "Enrolled", "enroll")
 	cert := filepath.Join(l.profile("default"), "client.crt")
 	first := read(t, cert)
-	if l.expect(t, 0, "v", "get", "k"); !slices.Equal(read(t, cert), first) {
+	l.expect(t, 0, "v", "get", "k")
+	if !slices.Equal(read(t, cert), first) {
 		t.Error("a new certificate was renewed")
 	}
 	// A command does not wait long for a renewal that it does not need.

@@ -28,7 +28,8 @@ func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 			t.Parallel()
 			c := startCluster(t, 3)
 			r := &exampleRig{t: t, bin: bin, endpoints: strings.Join(c.Endpoints(), ","), admin: connect(t, c.Endpoints()...)}
-			if r.http = c.Members[0].Client; route != "directly" {
+			r.http = c.Members[0].Client
+			if route != "directly" {
 				agent := startClientAgent(t, c)
 				r.endpoints, r.http = agent.etcd, agent.http
 			}

@@ -185,7 +185,8 @@ func (f *passwordFleet) eachHost(do func(i int)) {
 	for i := range f.clients {
 		hosts.Go(func() { do(i) })
 	}
-	if hosts.Wait(); f.Failed() {
+	hosts.Wait()
+	if f.Failed() {
 		f.FailNow()
 	}
 }
@@ -197,7 +198,8 @@ func (f *passwordFleet) persist(call func(context.Context) error) {
 		ctx, cancel := context.WithTimeout(all, 5*time.Second)
 		err := call(ctx)
 		again := sdk.IsTransient(err) || ctx.Err() != nil
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return
 		} else if !again || !retry.Sleep(all, 20*time.Millisecond) {
 			f.Error(err)

@@ -171,7 +171,8 @@ func TestRestartedMemberGivesNoEmptyAnswers(t *testing.T) {
 					if err != nil || r.StatusCode != http.StatusOK {
 						continue
 					}
-					if answered++; !strings.Contains(string(body), "web") || strings.Contains(string(body), "[]") {
+					answered++
+					if !strings.Contains(string(body), "web") || strings.Contains(string(body), "[]") {
 						wrong <- path + ": " + string(body)
 						return
 					}

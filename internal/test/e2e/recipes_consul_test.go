@@ -214,7 +214,8 @@ func (c *sessionClients) check(admin *clientv3.Client) {
 		var sums []int
 		doubtful := 0
 		for _, turn := range turns {
-			if sums = append(sums, turn.sums...); turn.doubtful {
+			sums = append(sums, turn.sums...)
+			if turn.doubtful {
 				doubtful++
 			}
 		}

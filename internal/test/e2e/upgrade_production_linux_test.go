@@ -109,7 +109,8 @@ func keepResolving(t *testing.T, p *cluster.Production) (stop func()) {
 		for silent := 0; ctx.Err() == nil; <-tick.C {
 			for _, h := range agents {
 				got, err := h.Try("dig @127.0.0.1 -p 8600 +short web.svc.muster.internal")
-				if silent++; err == nil {
+				silent++
+				if err == nil {
 					silent = 0
 				}
 				// One agent's restart may end, and the other's begin, between two lookups.

@@ -56,7 +56,8 @@ func runScenario(t *testing.T, dir, name string, env ...string) {
 		"bash", "-c", `. "$0/scenario.sh"; . "$0/$1"`, scripts, name)
 	cmd.Dir, cmd.Env = dir, append(env, "HOME="+dir, fmt.Sprintf("PATH=%s:%s", dir, os.Getenv("PATH")))
 	out, err := cmd.CombinedOutput()
-	if t.Logf("%s", out); err != nil {
+	t.Logf("%s", out)
+	if err != nil {
 		t.Error(err)
 	}
 }

@@ -73,7 +73,8 @@ func (p *podman) call(method, path string, body []byte) (answer fields) {
 		p.t.Fatal(err)
 	}
 	defer r.Body.Close()
-	if json.NewDecoder(r.Body).Decode(&answer); r.StatusCode >= 300 {
+	json.NewDecoder(r.Body).Decode(&answer)
+	if r.StatusCode >= 300 {
 		p.t.Fatalf("%s %s: %v", method, path, answer)
 	}
 	return answer
@@ -186,7 +187,8 @@ func (p *podman) events(w http.ResponseWriter, q *http.Request) {
 		defer r.Body.Close()
 		for dec := json.NewDecoder(r.Body); ; {
 			var event fields
-			if dec.UseNumber(); dec.Decode(&event) != nil {
+			dec.UseNumber()
+			if dec.Decode(&event) != nil {
 				return
 			}
 			p.emit(event)

@@ -119,7 +119,8 @@ func TestTwentyServicesAreRegisteredCheckedResolvedAndScraped(t *testing.T) {
 		server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) { requests.Store(name+q.URL.Path, true) }))
 		defer server.Close()
 		port := server.Listener.Addr().(*net.TCPAddr).Port
-		if want = append(want, fmt.Sprintf("%s:%d PASSING", name, port)); i < 10 {
+		want = append(want, fmt.Sprintf("%s:%d PASSING", name, port))
+		if i < 10 {
 			write(t, dir, name+".yaml", fmt.Sprintf("{name: %s, ports: {http: %d}, checks: [{http: /health}]}", name, port))
 		} else {
 			engine.simulate(engine.create(name, map[string]string{"muster.name": name, "muster.check.http": "/health"}, map[int]int{80: port}), "start", "")

@@ -99,7 +99,8 @@ func (h *sourceHost) expectStatus(code int, request string) {
 	part := strings.SplitN(request+" ", " ", 4)
 	url := "http://" + h.address("http-listen") + strings.TrimSuffix("/v1/agent/services"+part[2], "/")
 	q, _ := http.NewRequestWithContext(h.t.Context(), part[1], url, strings.NewReader(part[3]))
-	if q.Close = true; part[0] != "-" {
+	q.Close = true
+	if part[0] != "-" {
 		q.SetBasicAuth(part[0], "p")
 	}
 	r, err := http.DefaultClient.Do(q)
@@ -107,7 +108,8 @@ func (h *sourceHost) expectStatus(code int, request string) {
 		h.t.Fatal(err)
 	}
 	defer r.Body.Close()
-	if body, _ := io.ReadAll(r.Body); r.StatusCode != code {
+	body, _ := io.ReadAll(r.Body)
+	if r.StatusCode != code {
 		h.t.Errorf("%.100s: got %d %s, want %d", request, r.StatusCode, body, code)
 	}
 }
@@ -139,7 +141,8 @@ func TestServiceDirectoryIsWatchedAndBadFileIsHarmless(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(h.dir, "ran")); err == nil {
 		t.Error("a command ran from a world-writable file")
 	}
-	if os.Chmod(script, 0o644); os.Geteuid() == 0 {
+	os.Chmod(script, 0o644)
+	if os.Geteuid() == 0 {
 		h.awaitInstances("job PASSING", "script PASSING", "web:80 PASSING")
 	}
 	h.agent.Kill()

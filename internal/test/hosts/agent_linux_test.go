@@ -160,7 +160,8 @@ services:
 			"http-listen: unix:/run/lock/api.sock": "ReadWritePaths", "templates: [{contents: x, dest: /run/lock/out}]": "ReadWritePaths",
 			"http-listen: unix:/var/run/muster-agent/api.sock": "", "data-dir: /var/lib/muster-agent\nhttp-listen: unix:/run/lock/api.sock": "ReadWritePaths",
 		} {
-			if m.add("/etc/muster/agent.yaml", setting); reason != "" {
+			m.add("/etc/muster/agent.yaml", setting)
+			if reason != "" {
 				m.fails("sudo muster agent validate", reason)
 			} else {
 				m.run("sudo muster agent validate")

@@ -42,7 +42,8 @@ func badServiceFiles(w *world) {
 	for name := range files {
 		w.must(os.Remove(w.path(h.serviceFile(name))))
 	}
-	if h.badFiles = false; h.reloadIncomplete {
+	h.badFiles = false
+	if h.reloadIncomplete {
 		h.reload()
 	}
 }

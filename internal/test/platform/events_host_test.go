@@ -158,7 +158,8 @@ func clone(w *world) {
 	twin := w.newHost("clone"+strconv.Itoa(len(w.processes)), h.services...)
 	for _, file := range h.stateFiles() {
 		data, err := os.ReadFile(file)
-		if w.must(except(err, os.ErrNotExist)); err == nil { // a temporary file may be gone already
+		w.must(except(err, os.ErrNotExist))
+		if err == nil { // a temporary file may be gone already
 			w.write(twin.name+"/data/"+filepath.Base(file), string(data))
 		}
 	}

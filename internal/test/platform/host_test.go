@@ -167,7 +167,8 @@ func (h *host) reload() {
 	h.w.logf("reload %s", h.name)
 	h.configure(h)
 	_, err := h.w.command("agent", "reload", "--data-dir="+h.name+"/data")
-	if h.reloadIncomplete = h.badFiles; h.badFiles {
+	h.reloadIncomplete = h.badFiles
+	if h.badFiles {
 		if err == nil || !strings.Contains(err.Error(), "reloaded only in part") {
 			h.w.must(fmt.Errorf("a reload beside bad files must be reported as incomplete; got %w", err))
 		}

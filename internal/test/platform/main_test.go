@@ -106,7 +106,8 @@ func TestKnownBugsAreFound(t *testing.T) {
 			}
 			// The same scenario must pass without the bug, or its failure would prove nothing.
 			s := scenario{seed: max(1, *seedFlag), plan: plan}
-			if s.mustPass(t); t.Failed() {
+			s.mustPass(t)
+			if t.Failed() {
 				return
 			}
 			s.bug = bug

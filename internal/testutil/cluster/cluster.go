@@ -48,7 +48,8 @@ func Start(tb testing.TB, n int, flags ...string) *Cluster {
 	}
 	tb.Cleanup(func() {
 		for _, s := range c.Members {
-			if s.Kill(); tb.Failed() {
+			s.Kill()
+			if tb.Failed() {
 				tb.Logf("output of %s:\n%s", s.Name, s.Output)
 			}
 		}

@@ -63,7 +63,8 @@ func (r *report) read(in io.Reader) {
 		defer close(lines)
 		for reader := bufio.NewReader(in); ; {
 			line, err := reader.ReadString('\n')
-			if lines <- line; err != nil {
+			lines <- line
+			if err != nil {
 				return
 			}
 		}
@@ -80,7 +81,8 @@ func (r *report) read(in io.Reader) {
 				return
 			}
 			done := r.done
-			if r.add(line); r.done > done {
+			r.add(line)
+			if r.done > done {
 				quiet.Reset(quietLimit)
 			}
 		}

@@ -34,7 +34,8 @@ FAIL: slow
 `
 	var got strings.Builder
 	r := report{w: &got, total: "4", running: map[string]*run{}}
-	if r.read(strings.NewReader(input)); got.String() != want {
+	r.read(strings.NewReader(input))
+	if got.String() != want {
 		t.Errorf("got\n%s\nwant\n%s", &got, want)
 	}
 }

@@ -37,7 +37,8 @@ func TestStallDetectorRemembersSuspension(t *testing.T) {
 			}
 			<-time.After(time.Second)
 		}
-		if <-time.After(cleanupTime); p.stalled() {
+		<-time.After(cleanupTime)
+		if p.stalled() {
 			t.Error("still stalled")
 		}
 	})

@@ -97,7 +97,8 @@ func replaceIfDenied(ctx context.Context, lease **shortLease, attach func() erro
 func (l *shortLease) grant() {
 	defer close(l.ready)
 	lease, err := l.client.Grant(l.base, ParkTTL)
-	if l.id, l.err = lease.ID, err; err != nil {
+	l.id, l.err = lease.ID, err
+	if err != nil {
 		l.retire()
 		return
 	}
@@ -148,7 +149,8 @@ func (l *shortLease) release() <-chan struct{} {
 	revoked := make(chan struct{})
 	go func() {
 		defer close(revoked)
-		if <-l.ready; l.err == nil {
+		<-l.ready
+		if l.err == nil {
 			_ = l.client.Revoke(l.base, l.id) // on failure, the lease expires
 		}
 	}()

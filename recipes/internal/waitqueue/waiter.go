@@ -226,7 +226,8 @@ func (p *Waiter) acquire(ctx context.Context, get func(context.Context) error) (
 	if errors.Is(err, ErrGone) && !p.cfg.Borrowed {
 		// The key may have been deleted with its lease before the session noticed.
 		_, leaseErr := s.Client().TimeToLive(ctx, s.Lease(), false)
-		if s.Heed(leaseErr); errors.Is(s.Err(), sdk.ErrSessionLost) {
+		s.Heed(leaseErr)
+		if errors.Is(s.Err(), sdk.ErrSessionLost) {
 			p.cleanUp(ctx)
 			return nil, fmt.Errorf("%w: %w", errGoneWithLease, s.Err())
 		}
@@ -436,7 +437,8 @@ func (p *Waiter) change(ctx context.Context, put sdk.Op, done func(sdk.KV) bool)
 		if !ok || kv.CreateRevision != p.Rev {
 			return ErrGone
 		}
-		if p.Mod = kv.ModRevision; done(kv) {
+		p.Mod = kv.ModRevision
+		if done(kv) {
 			p.Header, p.parking.suspects = r.Header, nil
 			return nil
 		}

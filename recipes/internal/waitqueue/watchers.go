@@ -47,7 +47,8 @@ func startWatches(s *sdk.Session) {
 
 // watchKey cancels h.ctx when the held key is deleted or can no longer be watched.
 func (h *Held) watchKey() {
-	if err := AwaitDeletion(h.ctx, h.waiter.cfg.Session.Client(), h.waiter.Key, h.waiter.Rev); h.ctx.Err() == nil {
+	err := AwaitDeletion(h.ctx, h.waiter.cfg.Session.Client(), h.waiter.Key, h.waiter.Rev)
+	if h.ctx.Err() == nil {
 		h.lose(h.ctx, err)
 	}
 }

@@ -32,7 +32,8 @@ func (s Service) setEndpoints(out *registrar.ServiceConfig) error {
 		if names[p.Name] || hasControl(p.Name) {
 			return errors.New("ports: port names must be unique, and have no control characters")
 		}
-		if names[p.Name] = true; p.Default && given.DefaultPort != "" {
+		names[p.Name] = true
+		if p.Default && given.DefaultPort != "" {
 			return errors.New("ports: only one port can be the default")
 		} else if p.Default {
 			given.DefaultPort = portName(p.Name)
@@ -46,7 +47,8 @@ func (s Service) setEndpoints(out *registrar.ServiceConfig) error {
 	}
 	host, port, err := SplitAddress(s.Address)
 	otherPort := port != "" && len(ports) > 0 && !slices.ContainsFunc(ports, func(p consuldef.Port) bool { return strconv.Itoa(int(p.Port)) == port })
-	if out.Addr = host; host != s.Address {
+	out.Addr = host
+	if host != s.Address {
 		given.Address = s.Address
 	}
 	if given.Unlisted = host == "" && s.Address != "" || otherPort; given.Unlisted {

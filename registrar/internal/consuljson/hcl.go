@@ -87,7 +87,8 @@ func scanHCL(data []byte, at *token.Pos) (err error) {
 			*at = t.Pos
 			t.Value() // panics if the literal is invalid
 		}
-		if names++; t.Type != token.IDENT && t.Type != token.STRING {
+		names++
+		if t.Type != token.IDENT && t.Type != token.STRING {
 			names = 0
 		}
 		switch {

@@ -148,7 +148,8 @@ func (s Service) Config() (registrar.ServiceConfig, error) {
 		if out.TaggedAddrs == nil {
 			out.TaggedAddrs = map[string]string{}
 		}
-		if out.TaggedAddrs[name] = a.Address; a.Port != s.Port || out.Consul.Unlisted || len(s.Ports) > 0 {
+		out.TaggedAddrs[name] = a.Address
+		if a.Port != s.Port || out.Consul.Unlisted || len(s.Ports) > 0 {
 			out.TaggedAddrs[name+PortSuffix] = strconv.Itoa(int(a.Port))
 		}
 	}

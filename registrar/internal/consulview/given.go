@@ -82,7 +82,8 @@ func Local(in discovery.Instance) (Entry, consuldef.Service) {
 	e := View{Redacted: true}.Entry(&catalog.InstanceView{Instance: in})
 	// Clients send these names back to the agent, so they keep any control characters.
 	e.Service.ID, e.Service.Service = ServiceID(&in), in.GivenName()
-	if e.Checks = nil; given.NoWeights {
+	e.Checks = nil
+	if given.NoWeights {
 		e.Service.Weights = Weights{1, 1}
 	}
 	return e, given

@@ -129,7 +129,8 @@ func (v View) Node(ns, name string) (node *Node, services []Service) {
 	given := v.NodeName(name)
 	for _, e := range v.Around("", name) {
 		if strings.EqualFold(e.Node.Node, given) || e.Node.ID == name {
-			if node = cmp.Or(node, &e.Node); e.Service.ID != "" && cmp.Or(e.Service.Namespace, discovery.DefaultNamespace) == ns {
+			node = cmp.Or(node, &e.Node)
+			if e.Service.ID != "" && cmp.Or(e.Service.Namespace, discovery.DefaultNamespace) == ns {
 				services = append(services, e.Service)
 			}
 		}

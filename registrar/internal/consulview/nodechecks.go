@@ -69,7 +69,8 @@ func withoutNode(i *catalog.InstanceView) *catalog.InstanceView {
 	}
 	if hasNodeChecks {
 		own.Health = new(*i.Health)
-		if own.Health.Checks = checks; len(checks) == 0 {
+		own.Health.Checks = checks
+		if len(checks) == 0 {
 			own.Health = nil
 		} else if isNodeCheck(i.Health.Reason, 0) {
 			own.Health.Reason = ""

@@ -85,7 +85,8 @@ func (cfg *Config) describe(in *container.InspectResponse, node string, host ...
 	}
 	c.health = probe.Result{Status: discovery.StatusPassing, Output: "the container is running"}
 	if h := in.State.Health; h != nil && h.Status != "" && h.Status != container.NoHealthcheck {
-		if c.health.Output = "the container is " + string(h.Status); h.Status != container.Healthy {
+		c.health.Output = "the container is " + string(h.Status)
+		if h.Status != container.Healthy {
 			c.health.Status = discovery.StatusCritical
 		}
 		for i := range c.services {

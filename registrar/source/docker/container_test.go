@@ -22,7 +22,8 @@ func inspected(t testing.TB, words string) *container.InspectResponse {
 		t.Fatal(err)
 	}
 	for word := range strings.FieldsSeq(words) {
-		if key, value, _ := strings.Cut(word, "="); word[0] == '$' {
+		key, value, _ := strings.Cut(word, "=")
+		if word[0] == '$' {
 			in.Config.Env = append(in.Config.Env, word[1:])
 		} else {
 			in.Config.Labels[key] = value

@@ -54,7 +54,8 @@ func TestTheSourceFollowsTheEnginesAPIVersion(t *testing.T) {
 	}
 	s.refreshHostAddrs(t.Context())
 	for _, v := range []string{"1.43", client.MaxAPIVersion, "1.41"} {
-		if version.Store(v); !s.resync(t.Context()) {
+		version.Store(v)
+		if !s.resync(t.Context()) {
 			t.Fatalf("API %s: %q", v, s.Problems())
 		}
 		if got := reg.Services(); len(got) != 1 || got[0].Instance.Endpoints[0].Port != 8086 {

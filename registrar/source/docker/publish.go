@@ -116,7 +116,8 @@ func (s *Source) healthLocked() *health {
 		// Keep the entry for the full ID even if the container's state is unknown. Services defined
 		// by labels look up that entry, so they keep their last health while the engine is
 		// unreachable. Only a check that does not need the engine can then change their health.
-		if h.known[id] = c.health; !s.isUnknownLocked(id) {
+		h.known[id] = c.health
+		if !s.isUnknownLocked(id) {
 			h.known[id[:min(12, len(id))]], h.known[c.name] = c.health, c.health
 		}
 	}

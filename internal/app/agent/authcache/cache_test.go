@@ -150,7 +150,8 @@ func TestVerdictsFollowTheModel(t *testing.T) {
 				case n < 6 && !w.disconnected:
 					w.do(func() {
 						w.roles = roles{Epoch{Enabled: random.IntN(6) > 0, Revision: w.roles.Revision + 1}, maps.Clone(w.roles.reads)}
-						if w.roles.reads[name] = pick("/", "/a", "/b"); n == 3 {
+						w.roles.reads[name] = pick("/", "/a", "/b")
+						if n == 3 {
 							delete(w.roles.reads, name)
 						}
 						w.written++
@@ -188,7 +189,8 @@ func TestExpiredAndIdleTokensStayInvalidInOutage(t *testing.T) {
 			w := newWorld(t)
 			w.expect(t, "t0", "/a", nil)
 			w.do(func() { w.roles.reads = nil })
-			if <-time.After(10 * time.Second); shown {
+			<-time.After(10 * time.Second)
+			if shown {
 				w.expect(t, "t0", "/a", sdk.ErrUnauthenticated)
 			} else {
 				<-time.After(TokenIdle)

@@ -48,7 +48,8 @@ func (c *Cache) knownID(caller *Caller) string {
 // ID for the cache lookup. Otherwise it returns "" and the result of the check.
 func (c *Cache) checkPassword(ctx context.Context, caller *Caller, q Question, cluster reachability) (id string, err error) {
 	queue, stored := c.hashQueue(caller.Name)
-	if err = ErrUnknown; cluster != unreachable {
+	err = ErrUnknown
+	if cluster != unreachable {
 		timeout := requestTimeout
 		if stored {
 			timeout = fallbackTimeout

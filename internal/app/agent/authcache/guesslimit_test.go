@@ -43,7 +43,8 @@ func TestOnlyUnverifiedPasswordsAreLimited(t *testing.T) {
 		synctest.Wait()
 		try("ann", "new", nil, rpctypes.ErrGRPCNoLeader)
 		close(results)
-		if guesses.Wait(); len(g.queues) != 0 {
+		guesses.Wait()
+		if len(g.queues) != 0 {
 			t.Errorf("%d queues are left", len(g.queues))
 		}
 	})

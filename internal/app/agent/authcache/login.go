@@ -91,7 +91,8 @@ func (c *Callers) Authenticate(ctx context.Context, name, password string, send 
 	if err != nil {
 		return nil, err
 	}
-	if in := c.addLogin(reply.Token, name, password); c.accounts != nil && !offline {
+	in := c.addLogin(reply.Token, name, password)
+	if c.accounts != nil && !offline {
 		c.accounts.enroll(ctx, reply.Token, in, password)
 	}
 	return reply, nil

@@ -21,7 +21,8 @@ func (c *Cache) refreshLoop(ctx context.Context) {
 		case <-c.invalidated:
 		case <-retryTimer:
 		}
-		if retryTimer = nil; !c.checkDefault(ctx) {
+		retryTimer = nil
+		if !c.checkDefault(ctx) {
 			retryTimer = time.After(defaultUserRetry)
 		}
 		c.refresh(ctx)

@@ -19,7 +19,8 @@ func TestVerdictsFromTheFileAreRenewedOnlyForCallersThatReturned(t *testing.T) {
 	for returned, want := range map[bool]error{true: nil, false: sdk.ErrUnavailable} {
 		inWorld(t, func(t *testing.T, w *world) {
 			w.expect(t, "t0", "/a", nil)
-			if w.restart(t); returned {
+			w.restart(t)
+			if returned {
 				w.expect(t, "t0", "/a", nil)
 			}
 			w.do(func() { w.roles.Revision++ })
@@ -79,13 +80,15 @@ func TestAFailedConfirmationIsRepeatedEverySecond(t *testing.T) {
 		wg.Go(func() { c.Run(ctx) })
 		defer wg.Wait()
 		defer cancel()
-		if <-time.After(time.Minute); calls.Load() != 0 {
+		<-time.After(time.Minute)
+		if calls.Load() != 0 {
 			t.Fatal("a cache without a file contacted the cluster before its first check")
 		}
 		if c.Check(ctx, &Caller{}, Question{}) == nil {
 			t.Error("a check without an epoch succeeded")
 		}
-		if <-time.After(10*maxEpochAge + maxEpochAge/2); calls.Load() != 11 {
+		<-time.After(10*maxEpochAge + maxEpochAge/2)
+		if calls.Load() != 11 {
 			t.Errorf("%d confirmations in 10 s; want 11", calls.Load())
 		}
 	})

@@ -93,7 +93,8 @@ func newTracker(cfg *Config) *tracker {
 func (t *tracker) follow(f follower) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.followers = append(t.followers, f); t.latest != nil {
+	t.followers = append(t.followers, f)
+	if t.latest != nil {
 		f(*t.latest, false)
 	}
 }

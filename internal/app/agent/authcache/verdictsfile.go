@@ -56,7 +56,8 @@ func (c *Cache) saveLoop(ctx context.Context) {
 		case <-c.changed:
 		}
 		delay := minSaveInterval
-		if c.file.save(c.snapshot()); c.file.Err() != nil {
+		c.file.save(c.snapshot())
+		if c.file.Err() != nil {
 			delay = saveRetry
 			chanutil.Signal(c.changed)
 		}

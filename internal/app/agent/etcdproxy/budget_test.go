@@ -128,7 +128,8 @@ func TestPausedWatchReleasesStreamAndMissesNoEvents(t *testing.T) {
 	const events = 12
 	var first int64
 	for i := range events {
-		if rev := r.put(fmt.Sprint("k", i), strings.Repeat("v", 100<<10)); i == 0 {
+		rev := r.put(fmt.Sprint("k", i), strings.Repeat("v", 100<<10))
+		if i == 0 {
 			first = rev
 		}
 	}

@@ -72,7 +72,8 @@ func (p *Proxy) callerOf(ctx context.Context) (c caller) {
 	c.history = first(historyid.Key)
 	if client, ok := peer.FromContext(ctx); ok {
 		from, _ := client.Addr.(clientAddr)
-		if c.certificate = from.commonName; c.token == "" && from.local {
+		c.certificate = from.commonName
+		if c.token == "" && from.local {
 			c.token = p.cfg.Callers.LocalToken(func(name string) string { return first(strings.ToLower(name)) })
 		}
 	}

@@ -72,7 +72,8 @@ func (c *prefixCopy) Begin(reset bool) {
 
 func (c *prefixCopy) Apply(ev sdk.Event) {
 	c.dirty = true
-	if kv := ev.KV; ev.Type == sdk.Delete {
+	kv := ev.KV
+	if ev.Type == sdk.Delete {
 		c.keys.Delete(kv.Key)
 	} else {
 		c.keys.Set(kv.Key, &mvccpb.KeyValue{
@@ -149,7 +150,8 @@ func (v *view) evaluate(r *pb.RangeRequest, header *pb.ResponseHeader) *pb.Range
 		}
 		return true
 	})
-	if order := orders[r.SortTarget]; r.SortOrder == pb.RangeRequest_DESCEND {
+	order := orders[r.SortTarget]
+	if r.SortOrder == pb.RangeRequest_DESCEND {
 		slices.SortStableFunc(out.Kvs, func(a, b *mvccpb.KeyValue) int { return order(b, a) })
 	} else if r.SortTarget != pb.RangeRequest_KEY {
 		slices.SortStableFunc(out.Kvs, order)

@@ -117,7 +117,8 @@ func TestAnUnusableAccountsFileAllowsNothing(t *testing.T) {
 		"wrong type": fmt.Appendf(nil, "muster etcd accounts 1 %x\n[]", sha256.Sum256([]byte("[]"))), "directory": nil,
 	} {
 		r.stop()
-		if must(0, os.RemoveAll(file)); data == nil {
+		must(0, os.RemoveAll(file))
+		if data == nil {
 			must(0, os.Mkdir(file, 0o700))
 		} else {
 			must(0, os.WriteFile(file, data, 0o600))

@@ -33,7 +33,8 @@ func (p *Proxy) handle(_ any, s grpc.ServerStream) error {
 	method, _ := grpc.Method(s.Context())
 	c.call = p.newCall(s, p.shapes[method] == access.Unary)
 	defer c.call.close()
-	if s = c.call; strings.HasPrefix(method, "/grpc.health.v1.Health/") {
+	s = c.call
+	if strings.HasPrefix(method, "/grpc.health.v1.Health/") {
 		return p.serveHealth(s, method)
 	}
 	if access.Waits(method) {

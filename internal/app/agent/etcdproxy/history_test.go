@@ -207,7 +207,8 @@ func TestTheSDKNoticesANewHistoryThroughTheProxy(t *testing.T) {
 			r.dropLink()
 		}
 	}
-	if must(client.Put(r.ctx, "k", nil)); client.History() != r.memberHistory() {
+	must(client.Put(r.ctx, "k", nil))
+	if client.History() != r.memberHistory() {
 		t.Errorf("the client is still bound to %q", client.History())
 	}
 }

@@ -217,7 +217,8 @@ func (r *rig) watchDirectly(request *pb.WatchCreateRequest) (events []*mvccpb.Ev
 	s := must(r.direct.Watch(r.ctx))
 	s.Send(createRequest(request))
 	for got := must(s.Recv()); !got.Canceled; got = must(s.Recv()) {
-		if events = append(events, got.Events...); got.WatchId == noWatch {
+		events = append(events, got.Events...)
+		if got.WatchId == noWatch {
 			s.Send(cancelRequest(0))
 		} else {
 			s.Send(progressRequest)

@@ -256,7 +256,8 @@ func (s *watchStream) reconnectOne(ctx context.Context) error {
 		return nil
 	}
 	first, err := s.connect(ctx, w, w.next)
-	if w.stranded = false; err == nil && first.GetCanceled() {
+	w.stranded = false
+	if err == nil && first.GetCanceled() {
 		return s.end(w, first)
 	}
 	return err
@@ -271,7 +272,8 @@ func (s *watchStream) deliver(w *watcher) error {
 		limit = s.progress.rev
 	}
 	s.watches.mu.Lock()
-	if w.woken = false; w.stranded {
+	w.woken = false
+	if w.stranded {
 		s.watches.mu.Unlock()
 		return nil
 	}

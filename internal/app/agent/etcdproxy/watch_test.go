@@ -50,7 +50,8 @@ func TestWatchesOfOneUserShareOneUpstreamWatch(t *testing.T) {
 	for i := range 1000 {
 		start := []int64{0, first, first + 1, 0}[i%4]
 		s, _ := r.watch(tokens[i%3], start)
-		if streams = append(streams, s); start == first {
+		streams = append(streams, s)
+		if start == first {
 			r.wantEvents(s, first, first)
 		}
 		if i%100 == 0 {

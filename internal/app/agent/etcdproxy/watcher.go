@@ -47,12 +47,14 @@ func (w *watcher) wakeLocked() {
 // from its current feed. A feed ends when its last watcher leaves.
 func (w *watcher) moveLocked(to *feed) {
 	if from := w.feed; from != nil {
-		if delete(from.watchers, w); len(from.watchers) == 0 {
+		delete(from.watchers, w)
+		if len(from.watchers) == 0 {
 			from.endLocked(context.Canceled)
 			from.chargeLocked(0)
 		}
 	}
-	if w.feed = to; to != nil {
+	w.feed = to
+	if to != nil {
 		to.watchers[w], w.ticks = struct{}{}, to.ticks
 		w.wakeLocked()
 	}

@@ -10,7 +10,8 @@ func TestOneAccountsWatchesDoNotShutOutAnothers(t *testing.T) {
 	if h.admits("heavy") || !h.admits("light") {
 		t.Errorf("at the limit, the heavy user is admitted: %v, and the light one: %v", h.admits("heavy"), h.admits("light"))
 	}
-	if h.open.Store(maxFeeds); h.admits("light") {
+	h.open.Store(maxFeeds)
+	if h.admits("light") {
 		t.Error("light users are not bounded")
 	}
 }

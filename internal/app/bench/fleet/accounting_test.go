@@ -26,7 +26,8 @@ func TestTheLargestFleetHasTheStatedShape(t *testing.T) {
 			}
 		}
 		used := servicesUsedBy(host, hosts)
-		if slices.Sort(used); len(slices.Compact(used)) != usedServices {
+		slices.Sort(used)
+		if len(slices.Compact(used)) != usedServices {
 			t.Fatalf("host %d uses %v", host, used)
 		}
 		for _, s := range used {
@@ -159,7 +160,8 @@ func TestABriefAbsenceOfAnInstanceIsCounted(t *testing.T) {
 	for _, serving := range []int{20, 19, 20} {
 		tr.count(7, serving)
 	}
-	if tr.addTo(d); d.Incomplete[ordinary] != 1 {
+	tr.addTo(d)
+	if d.Incomplete[ordinary] != 1 {
 		t.Errorf("counted %v", d.Incomplete)
 	}
 }

@@ -333,7 +333,8 @@ func (f *fleet) forLight(ctx context.Context, verb string, hosts []int, atOnce i
 		if !ready {
 			return fmt.Errorf("%s is not ready after %v: see %s", hostName(host), startTimeout, f.shardOf(host).logFile())
 		}
-		if done.Add(1); method == "Restart" {
+		done.Add(1)
+		if method == "Restart" {
 			return nil
 		}
 		return sleep(ctx, 2*(time.Since(began)-patientStart))

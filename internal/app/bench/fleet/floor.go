@@ -59,7 +59,8 @@ func serveFloor(addr string) error {
 				if _, err := io.ReadFull(conn, buffer[:renewalBytes]); err != nil {
 					return
 				}
-				if _, _ = conn.Write(buffer); first {
+				_, _ = conn.Write(buffer)
+				if first {
 					mu.Lock()
 					groups[n%floorGroups] = append(groups[n%floorGroups], conn)
 					mu.Unlock()

@@ -98,7 +98,8 @@ func (g *generator) admit() {
 	g.admitting.Lock()
 	defer g.admitting.Unlock()
 	for calm, deadline := 0, time.Now().Add(time.Second); calm < 3 && time.Now().Before(deadline); calm++ {
-		if time.Sleep(2 * time.Millisecond); readMetric("/sched/goroutines/runnable:goroutines") > 2 {
+		time.Sleep(2 * time.Millisecond)
+		if readMetric("/sched/goroutines/runnable:goroutines") > 2 {
 			calm = -1
 		}
 	}

@@ -151,7 +151,8 @@ func runRole() error {
 func drive() (err error) {
 	o := &options{report: &report{out: os.Stdout, began: time.Now()}}
 	o.declare(pflag.CommandLine)
-	if pflag.Parse(); pflag.NArg() > 0 {
+	pflag.Parse()
+	if pflag.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q: see --help", pflag.Arg(0))
 	}
 	if err := errors.Join(o.validate(), o.assignCores()); err != nil {

@@ -60,7 +60,8 @@ func parseMachineTimes(stat string) (m machineTimes) {
 		default:
 			for i, field := range fields[1 : steal+2] {
 				ticks, _ := strconv.ParseFloat(field, 64)
-				if m.total += ticks; i != idle && i != iowait {
+				m.total += ticks
+				if i != idle && i != iowait {
 					m.busy += ticks
 				}
 			}

@@ -146,7 +146,8 @@ func (h *wireHost) run(ctx context.Context) {
 				home.conn.cancel(id)
 			}
 			h.view.noteEnd()
-			if ring.demote(home.conn); time.Since(home.began) > cache.DefaultMaxBackoff {
+			ring.demote(home.conn)
+			if time.Since(home.began) > cache.DefaultMaxBackoff {
 				reopening.Reset()
 			}
 			home, reopenAt = nil, time.Now().Add(reopening.Next())
@@ -163,7 +164,8 @@ func (h *wireHost) run(ctx context.Context) {
 		if err == nil {
 			next, err = h.maintain(ctx, c)
 		}
-		if h.hold(home); err != nil {
+		h.hold(home)
+		if err != nil {
 			h.log.Debug("preferring another member", "error", err)
 			ring.demote(c)
 			backoff.Wait(ctx)

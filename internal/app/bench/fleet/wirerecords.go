@@ -110,7 +110,8 @@ func (h *wireHost) keepAlive(ctx context.Context, c *wireConn) (ttl int64, err e
 	case <-time.After(callTimeout):
 		err = context.DeadlineExceeded
 	}
-	if h.renewals = r; ttl <= 0 {
+	h.renewals = r
+	if ttl <= 0 {
 		h.renewals = nil
 		c.cancel(r.id)
 	}

@@ -94,7 +94,8 @@ func awaitDialTurn() {
 func (r *wireRing) connect(ctx context.Context) (err error) {
 	for tried := 0; tried < len(r.conns) || len(r.dials) > 0; {
 		var stagger <-chan time.Time
-		if place := (r.current + tried) % len(r.conns); tried < len(r.conns) {
+		place := (r.current + tried) % len(r.conns)
+		if tried < len(r.conns) {
 			if r.conns[place].isOpen() {
 				r.current = place
 				return nil
@@ -104,7 +105,8 @@ func (r *wireRing) connect(ctx context.Context) (err error) {
 		}
 		select {
 		case got := <-r.results:
-			if r.collect(got); got.err == nil {
+			r.collect(got)
+			if got.err == nil {
 				r.current = got.place
 				r.cancelDials()
 				return nil

@@ -79,7 +79,8 @@ func (v *wireView) follow(c *wireConn, ended func(error)) (id uint32) {
 		if err := proto.Unmarshal(b, &m); err != nil || len(m.GetValue()) == 0 {
 			return errors.Join(errors.New("a malformed piece of a frame"), err)
 		}
-		if frame = append(frame, m.GetValue()[1:]...); m.GetValue()[0] == follow.Continued {
+		frame = append(frame, m.GetValue()[1:]...)
+		if m.GetValue()[0] == follow.Continued {
 			return nil
 		}
 		f, err := follow.DecodeFrame(frame)
@@ -155,10 +156,12 @@ func (v *wireView) apply(c *wireConn, f *follow.Frame) error {
 		if t == nil || u.Mode == follow.Denied {
 			return fmt.Errorf("an update of %v: %s", u.Topic, u.Reason)
 		}
-		if t.answered, t.Digest = true, u.Digest; u.Topic.Kind != follow.ServiceTopic {
+		t.answered, t.Digest = true, u.Digest
+		if u.Topic.Kind != follow.ServiceTopic {
 			continue
 		}
-		if t.update(u); v.live {
+		t.update(u)
+		if v.live {
 			v.publish(t, now)
 		}
 	}

@@ -58,7 +58,8 @@ func Run(ctx context.Context, cfg h2load.Config, period time.Duration, client Cl
 	}
 	cfg.Begin()
 	defer cfg.End()
-	if err = repeat(ctx, &cfg, period, operations, &report); ctx.Err() != nil {
+	err = repeat(ctx, &cfg, period, operations, &report)
+	if ctx.Err() != nil {
 		err = nil // ctx has ended: return the partial results instead of an error
 	}
 	return report, err

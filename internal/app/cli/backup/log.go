@@ -117,7 +117,8 @@ func (o *logOptions) run(ctx context.Context, cmd *cobra.Command) error {
 			return err
 		},
 	})
-	if flushErr := out.Flush(); err == nil {
+	flushErr := out.Flush()
+	if err == nil {
 		err = flushErr
 	}
 	if err == nil && checks != (replay.Checks{}) {

@@ -32,7 +32,8 @@ func BenchmarkRestore(b *testing.B) {
 	h.Base()
 	for i := range n {
 		h.Entry(put(i * 7919 % n))
-		if h.States = nil; i%1000 == 0 {
+		h.States = nil
+		if i%1000 == 0 {
 			h.Entry(machine.Command{Kind: machine.HashCheck, Body: machine.EncodeHashCheck(h.Machine.Index(), h.Machine.Hash())})
 			h.Segment()
 		}

@@ -137,7 +137,8 @@ func (o *runOptions) run(ctx context.Context) (err error) {
 		}
 		defer func() { _ = stop() }() // it can fail only to close a connection
 	}
-	if o.Cluster, err = o.cluster.open(ctx, certificates, log); ctx.Err() != nil {
+	o.Cluster, err = o.cluster.open(ctx, certificates, log)
+	if ctx.Err() != nil {
 		return nil //nolint:nilerr // a signal ended the wait for the cluster
 	} else if err != nil {
 		return err

@@ -79,7 +79,8 @@ func (c *check) cleanUp(ctx context.Context, v *invocation, client *sdk.Client) 
 	if err != nil {
 		return wrapFailure(exitError, "FAIL: Cleanup failed during key deletion: ERROR(%s)", err)
 	}
-	if rev := deleted.Header.Revision; c.autoCompact {
+	rev := deleted.Header.Revision
+	if c.autoCompact {
 		fmt.Fprintf(v.out, "Compacting with revision %d\n", rev)
 		if err := client.Compact(ctx, rev, sdk.WithPhysical()); err != nil {
 			return err

@@ -177,7 +177,8 @@ func listServiceNames(ctx context.Context, l *listing, typed string) (names []st
 		}
 		for _, ns := range namespaces {
 			for _, name := range l.children(ctx, dir+ns, typedName) {
-				if name = strings.TrimSuffix(name, "/"); qualified || ns != home+"/" {
+				name = strings.TrimSuffix(name, "/")
+				if qualified || ns != home+"/" {
 					name += "." + strings.TrimSuffix(ns, "/")
 				}
 				names = append(names, name)

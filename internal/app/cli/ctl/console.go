@@ -103,7 +103,8 @@ func (in *inspector) createLogin(ctx context.Context, endpoint string) (login co
 		return login, err
 	}
 	defer r.Body.Close()
-	if login.base = base; r.TLS != nil {
+	login.base = base
+	if r.TLS != nil {
 		login.leaf = r.TLS.PeerCertificates[0]
 	}
 	if r.StatusCode == http.StatusOK {

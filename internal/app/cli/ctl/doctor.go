@@ -75,7 +75,8 @@ func fetchCertificate(ctx context.Context, timeout time.Duration, urls ...string
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		conn, err := d.DialContext(ctx, "tcp", u.Host)
 		cancel()
-		if failed = err; err == nil {
+		failed = err
+		if err == nil {
 			_ = conn.Close() // nothing was written
 		}
 		if leaf != nil {

@@ -30,7 +30,8 @@ func (v *invocation) fetchProblems(ctx context.Context, e *doctor.Exam) (all ins
 			return all, err
 		}
 		page.Problems = slices.Concat(all.Problems, page.Problems)
-		if all = page; page.Next <= query.Get("from") {
+		all = page
+		if page.Next <= query.Get("from") {
 			return all, nil
 		}
 		query.Set("from", page.Next)
@@ -45,7 +46,8 @@ func bestEndpoint(e *doctor.Exam, endpoints []string, secure bool) (best int) {
 			if m.Status == nil || m.Via != endpoint && !slices.Contains(m.ClientURLs, withScheme(endpoint, secure)) {
 				continue
 			}
-			if best = i; m.Status.GetLeader() != 0 {
+			best = i
+			if m.Status.GetLeader() != 0 {
 				return i
 			}
 		}

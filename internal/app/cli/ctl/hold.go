@@ -55,7 +55,8 @@ func (h *holder) acquire(ctx context.Context, ttl int, wait func(context.Context
 
 // use runs the job. Without one, it prints the resource's key and blocks until ctx ends.
 func (h *holder) use(ctx context.Context, r held) error {
-	if h.used = true; len(h.argv) == 0 {
+	h.used = true
+	if len(h.argv) == 0 {
 		h.result = h.keep(ctx, r)
 		return h.result
 	}

@@ -82,7 +82,8 @@ func (v *invocation) identities(ctx context.Context, prefix string) (all []enrol
 		if err != nil {
 			return nil, err
 		}
-		if all = append(all, page.Identities...); !page.More || len(page.Identities) == 0 {
+		all = append(all, page.Identities...)
+		if !page.More || len(page.Identities) == 0 {
 			return all, nil
 		}
 	}

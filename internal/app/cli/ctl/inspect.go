@@ -50,7 +50,8 @@ func (in *inspector) get(ctx context.Context, route string, query url.Values, an
 		if refused := (*failure)(nil); err == nil || errors.As(err, &refused) {
 			return err
 		}
-		if problems = append(problems, endpoint+": "+err.Error()); errors.Is(err, errNoRoute) {
+		problems = append(problems, endpoint+": "+err.Error())
+		if errors.Is(err, errNoRoute) {
 			outdated = append(outdated, endpoint)
 		}
 	}
@@ -95,7 +96,8 @@ func (in *inspector) responding(ctx context.Context) iter.Seq2[string, error] {
 			if errs != nil {
 				return
 			}
-			if in.next = slices.Index(in.g.endpoints, left[first]); !yield(left[first], nil) {
+			in.next = slices.Index(in.g.endpoints, left[first])
+			if !yield(left[first], nil) {
 				return
 			}
 			left = slices.Delete(left, first, first+1)
@@ -142,7 +144,8 @@ wait:
 			if r.quorum {
 				return r.index, nil
 			}
-			if errs[r.index], finished = r.err, finished+1; r.err == nil {
+			errs[r.index], finished = r.err, finished+1
+			if r.err == nil {
 				fallback = min(fallback, r.index)
 			}
 		case <-next:

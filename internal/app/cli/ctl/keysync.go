@@ -166,7 +166,8 @@ func (o *syncFlags) sync(
 		return v.print(r)
 	}
 	again := r.Command
-	if r.Command = ""; v.g.format == "simple" {
+	r.Command = ""
+	if v.g.format == "simple" {
 		if err := v.print(r); err != nil {
 			return err
 		}

@@ -109,7 +109,8 @@ func newNodesResult(in hostReading, withLeft bool) nodesResult {
 			continue
 		}
 		n := line(rec.Instance.Node)
-		if n.Instances++; lines[i].Serving {
+		n.Instances++
+		if lines[i].Serving {
 			n.Serving++
 		}
 	}

@@ -86,7 +86,8 @@ func TestPasswordPromptOnTerminal(t *testing.T) {
 			}
 			got, _ := io.ReadAll(out)
 			err = cmd.Wait()
-			if status := cmd.ProcessState.Sys().(syscall.WaitStatus); c.want == "" {
+			status := cmd.ProcessState.Sys().(syscall.WaitStatus)
+			if c.want == "" {
 				if status.Signal() != syscall.SIGINT && status.ExitStatus() != 130 {
 					t.Errorf("ended with %v, want an interrupt", err)
 				}

@@ -98,10 +98,12 @@ func TestLostRepliesCauseNoSecondRotation(t *testing.T) {
 		if !wasJustRotated(&s, later) {
 			t.Error("a rotation that was not exported is repeated")
 		}
-		if s.Trust.Exported = 1; !wasJustRotated(&s, time.Now()) || wasJustRotated(&s, later) {
+		s.Trust.Exported = 1
+		if !wasJustRotated(&s, time.Now()) || wasJustRotated(&s, later) {
 			t.Error("an exported rotation must be guarded for a day, and no longer")
 		}
-		if s.Exposed = []string{"m2"}; wasJustRotated(&s, time.Now()) {
+		s.Exposed = []string{"m2"}
+		if wasJustRotated(&s, time.Now()) {
 			t.Error("a removed member does not justify another rotation")
 		}
 	})

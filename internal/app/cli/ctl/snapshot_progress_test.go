@@ -49,7 +49,8 @@ func TestFastSnapshotReportsNoProgress(t *testing.T) {
 	if _, err := trackSnapshot(p, "s.db", func() (*pb.SnapshotResponse, error) { return &pb.SnapshotResponse{Blob: []byte("all")}, nil })(); err != nil {
 		t.Fatal(err)
 	}
-	if p.Clear(); out.Len() != 0 {
+	p.Clear()
+	if out.Len() != 0 {
 		t.Errorf("printed %q", out.String())
 	}
 }

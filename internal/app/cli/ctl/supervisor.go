@@ -92,7 +92,8 @@ func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd) (stoppe
 			if len(signals) > 0 {
 				s.stop(ctx)
 			}
-			if gone = s.tree.Gone(); !s.endOrphans() {
+			gone = s.tree.Gone()
+			if !s.endOrphans() {
 				s.tree.Release()
 				<-gone
 				return false, s.result()

@@ -48,7 +48,8 @@ func (r jobRig) stop(args string) {
 	r.Helper()
 	c := r.start(args, quitter)
 	c.awaitOutput("ready")
-	if c.interrupt(); c.wait() != 0 {
+	c.interrupt()
+	if c.wait() != 0 {
 		r.Errorf("%s: %q", args, c.err)
 	}
 }
@@ -90,7 +91,8 @@ func TestJobs(t *testing.T) {
 			pid := printedPID(c)
 			defer syscall.Kill(pid, syscall.SIGKILL)
 			c.awaitOutput("second")
-			if c.interrupt(); c.wait() != 0 || !alive(pid) {
+			c.interrupt()
+			if c.wait() != 0 || !alive(pid) {
 				r.Errorf("the first job's daemon runs: %t; %q", alive(pid), c.err)
 			}
 		},
@@ -136,7 +138,8 @@ func TestJobs(t *testing.T) {
 			cmd.Process.Signal(syscall.SIGTERM)
 			time.Sleep(time.Millisecond)        //nolint:forbidigo // otherwise the kernel merges the signals
 			cmd.Process.Signal(syscall.SIGTERM) // as timeout(1) does
-			if cmd.Wait(); cmd.ProcessState.ExitCode() != 143 || c.err.String() != "" {
+			cmd.Wait()
+			if cmd.ProcessState.ExitCode() != 143 || c.err.String() != "" {
 				r.Errorf("got %v with %q; want 143 and no message", cmd.ProcessState, c.err)
 			}
 			r.run("queue stats idle", "", 0, "consumers: 0")
@@ -208,7 +211,8 @@ func testPipedJobOnTerminal(r jobRig) {
 	keyboard.WriteString("dy\n")
 	pid := printedPID(c)
 	cmd.Process.Signal(syscall.SIGINT)
-	if cmd.Wait(); cmd.ProcessState.ExitCode() != 130 || alive(pid) {
+	cmd.Wait()
+	if cmd.ProcessState.ExitCode() != 130 || alive(pid) {
 		r.Errorf("got %v with %q; the job runs: %t", cmd.ProcessState, c.err, alive(pid))
 	}
 }
@@ -218,7 +222,8 @@ func testKilledJobLeavesTheTerminalUsable(r jobRig) {
 		"stty -echo </dev/tty": func(cmd *exec.Cmd) { cmd.Stdin = nil }, // a password prompt
 		"stty echo": func(cmd *exec.Cmd) { // a pager that quits
 			pager := exec.CommandContext(r.Context(), "stty", "-echo")
-			if pager.Stdin = cmd.Stdin; pager.Run() != nil {
+			pager.Stdin = cmd.Stdin
+			if pager.Run() != nil {
 				r.Error("stty failed")
 			}
 		},
@@ -238,7 +243,8 @@ func testCtrlCArrivesOnce(r jobRig) {
 	cmd, c, keyboard := r.onTerminal("lock once", `trap 'sleep 2 && echo cleaned; exit' INT; echo ready; read a`, nil)
 	c.awaitOutput("ready")
 	keyboard.WriteString("\x03")
-	if cmd.Wait(); !strings.Contains(c.out.String(), "cleaned") {
+	cmd.Wait()
+	if !strings.Contains(c.out.String(), "cleaned") {
 		r.Errorf("got %v with %q and %q; want a finished cleanup", cmd.ProcessState, c.out, c.err)
 	}
 }
@@ -249,7 +255,8 @@ func testJobOnTerminal(r jobRig) {
 	keyboard.WriteString("rea\ndy\n")
 	pid := printedPID(c)
 	keyboard.WriteString("\x03")
-	if cmd.Wait(); cmd.ProcessState.ExitCode() != 130 || alive(pid) {
+	cmd.Wait()
+	if cmd.ProcessState.ExitCode() != 130 || alive(pid) {
 		r.Errorf("got %v with %q; the descendant runs: %t", cmd.ProcessState, c.err, alive(pid))
 	}
 }

@@ -166,7 +166,8 @@ func (t *tokenFlags) request(f *pflag.FlagSet) (req enroll.TokenRequest, err err
 		}
 	}
 	req.Roles = slices.Compact(slices.Sorted(slices.Values(t.roles)))
-	if req.Group = t.group; t.ephemeral {
+	req.Group = t.group
+	if t.ephemeral {
 		req.Ephemeral = t.freeAfter
 	}
 	if req.Kind == enroll.Agent && t.group == "" {

@@ -66,7 +66,8 @@ func (o *topOptions) run(ctx context.Context, v *invocation, _ []string) error {
 	query := url.Values{"limit": {strconv.Itoa(o.limit)}, "depth": {strconv.Itoa(o.depth)}, "sort": {strings.ReplaceAll(o.sort, "-", "_")}}
 	for n := 0; ; n++ {
 		var r loadReport
-		if err := in.get(ctx, "top", query, &r); ctx.Err() != nil {
+		err := in.get(ctx, "top", query, &r)
+		if ctx.Err() != nil {
 			return nil // Ctrl-C is the normal way to exit
 		} else if err != nil {
 			return err

@@ -79,7 +79,8 @@ func (g *globals) resolveEndpoints(ctx context.Context, warnings io.Writer) ([]s
 		}
 	}
 	for i, e := range all {
-		if all[i] = strings.TrimSpace(e); !strings.Contains(e, "://") {
+		all[i] = strings.TrimSpace(e)
+		if !strings.Contains(e, "://") {
 			all[i] = "http://" + all[i]
 		}
 	}

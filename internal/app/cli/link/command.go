@@ -133,7 +133,8 @@ func (o *options) run(ctx context.Context) error {
 	}
 	ready := systemd.Waiting(ctx, log, "waiting for the clusters")
 	for _, s := range []*side{&o.local, &o.from} {
-		if err := s.open(ctx, o.linkName, o.shared.DC, certificates, log); ctx.Err() != nil {
+		err := s.open(ctx, o.linkName, o.shared.DC, certificates, log)
+		if ctx.Err() != nil {
 			return nil //nolint:nilerr // a signal ended the wait for the cluster
 		} else if err != nil {
 			return err

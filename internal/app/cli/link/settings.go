@@ -34,7 +34,8 @@ var credentialFlags = []string{"cacert", "cert", "key", "user", "password-file",
 // bindVariables sets the flags that were not given from their environment variables.
 func bindVariables(f *pflag.FlagSet, getenv func(string) string) error {
 	lookup := config.Prefixed(getenv, variablePrefix)
-	if _, pairs := lookup("keys"); !f.Changed("keys") {
+	_, pairs := lookup("keys")
+	if !f.Changed("keys") {
 		for pair := range strings.FieldsSeq(pairs) {
 			_ = f.Set("keys", pair) // any string is accepted
 		}
@@ -49,7 +50,8 @@ func (o *options) loadSides() error {
 	if err != nil {
 		return err
 	}
-	if from := &o.from.access; o.fromTLS != "" {
+	from := &o.from.access
+	if o.fromTLS != "" {
 		from.CA = cmp.Or(from.CA, filepath.Join(o.fromTLS, "ca.crt"))
 		from.Cert = cmp.Or(from.Cert, filepath.Join(o.fromTLS, "client.crt"))
 		from.Key = cmp.Or(from.Key, filepath.Join(o.fromTLS, "client.key"))

@@ -73,7 +73,8 @@ commands listed there, such as import and rotate, also work here.`,
 func (o *options) command(use, short string, years int, args cobra.PositionalArgs, run func(io.Writer, []string) error) *cobra.Command {
 	var given int
 	cmd := &cobra.Command{Use: use, Short: short, Args: args, RunE: func(cmd *cobra.Command, args []string) error {
-		if o.years = given; years > 0 && given < 1 {
+		o.years = given
+		if years > 0 && given < 1 {
 			return fmt.Errorf("invalid --years %d: must be at least 1", given)
 		}
 		o.notes = cmd.ErrOrStderr()

@@ -62,7 +62,8 @@ func (d directory) wantRevoked(want ...string) {
 		got = append(got, e.SerialNumber.Text(16))
 	}
 	slices.Sort(got)
-	if slices.Sort(want); err != nil || !slices.Equal(got, want) {
+	slices.Sort(want)
+	if err != nil || !slices.Equal(got, want) {
 		d.Fatalf("the list has %v (%v), want %v", got, err, want)
 	}
 }

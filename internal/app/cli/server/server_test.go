@@ -37,7 +37,8 @@ func TestCloseWithinReturnsTheCloseError(t *testing.T) {
 func TestNextStepsUseSudoOnlyForThePackagedProfile(t *testing.T) {
 	for dir, want := range map[string]int{profile.Default: 0, "/home/anne/admin": 0, profile.SystemDir: 5} {
 		var out strings.Builder
-		if printNextSteps(&out, dir); strings.Count(out.String(), "sudo muster ctl") != want {
+		printNextSteps(&out, dir)
+		if strings.Count(out.String(), "sudo muster ctl") != want {
 			t.Errorf("with the profile %s: %s", dir, &out)
 		}
 	}

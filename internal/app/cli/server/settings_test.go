@@ -91,7 +91,8 @@ func TestEquivalentSpellingsGiveEqualSettings(t *testing.T) {
 			"file":     {file: c.name + ": " + c.typed + "\n"},
 		} {
 			got, err := resolveSettings(t, append(give.args, "--allow-insecure", "--initial-advertise-peer-urls=http://127.0.0.1:2380"), give.environ, give.file)
-			if got.InitialCluster = strings.TrimSpace(got.InitialCluster); c.name == "initial-cluster" {
+			got.InitialCluster = strings.TrimSpace(got.InitialCluster)
+			if c.name == "initial-cluster" {
 				// The test compares the parsed form of this setting, so ignore differences in its
 				// text.
 				got.InitialCluster = want.InitialCluster

@@ -67,7 +67,8 @@ func (e *Exam) checkAuthorities(add report) {
 			if !ca.endsSoon(e.Now, caExpiryWarning) {
 				continue
 			}
-			if found = true; first.IsZero() || ca.NotAfter.Before(first) {
+			found = true
+			if first.IsZero() || ca.NotAfter.Before(first) {
 				first = ca.NotAfter
 			}
 		}

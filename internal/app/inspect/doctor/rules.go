@@ -84,7 +84,8 @@ func (e *Exam) checkQuorum(add report) {
 		if m.IsLearner {
 			continue
 		}
-		if voters++; m.Status == nil && !e.isConnected(m) {
+		voters++
+		if m.Status == nil && !e.isConnected(m) {
 			name := m.name()
 			if m.Waits != "" {
 				name += " (which is starting)"

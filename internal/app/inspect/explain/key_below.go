@@ -66,7 +66,8 @@ func (s *builder) findDeletedBelow(prefix string) deletedBelow {
 		if len(d.undoable) == 0 {
 			continue
 		}
-		if b.undoable = append(b.undoable, d); b.largest == nil || d.count >= b.largest.count {
+		b.undoable = append(b.undoable, d)
+		if b.largest == nil || d.count >= b.largest.count {
 			b.largest = d
 		}
 	}
@@ -86,7 +87,8 @@ func (s *builder) addTombstone(byRev map[int64]*deletion, prefix string, tomb mv
 		d = &deletion{rev: tomb.ModRevision()}
 		byRev[d.rev] = d
 	}
-	if d.count++; len(d.samples) < sampleKeys {
+	d.count++
+	if len(d.samples) < sampleKeys {
 		d.samples = append(d.samples, tomb.Key())
 	}
 	if d.rev <= s.Store.CompactRev() || bytes.HasPrefix(tomb.Key(), []byte(systemPrefix)) && !strings.HasPrefix(prefix, systemPrefix) {
@@ -130,7 +132,8 @@ func (s *builder) addDeletedBelow(b *deletedBelow) {
 		if undo.contains(d.rev) {
 			n = len(d.undoable)
 		}
-		if s.Events = append(s.Events, e); n >= most {
+		s.Events = append(s.Events, e)
+		if n >= most {
 			cause, most = &e, n
 		}
 	}

@@ -31,7 +31,8 @@ func (s *builder) chooseUndo(deletions []*deletion) undoSpan {
 	// steps[i] is how many more keys that applies to at deletion i than at the one before.
 	steps, runs := make([]int, len(deletions)+1), make([]int, len(deletions))
 	for i, d := range deletions {
-		if runs[i] = i; i > 0 && s.sameRun(deletions[i-1].rev, d.rev) {
+		runs[i] = i
+		if i > 0 && s.sameRun(deletions[i-1].rev, d.rev) {
 			runs[i] = runs[i-1]
 		}
 		for _, r := range d.undoable {

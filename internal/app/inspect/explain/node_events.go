@@ -71,7 +71,8 @@ func compareHosts(old, now *hostrecord.Host, created bool) (found []difference) 
 	case old == nil:
 		add(info, "node.recorded", "release", release, "address", address)
 	case running && (!old.Lost.IsZero() || !old.Left.IsZero()):
-		if add(good, "node.returned"); byAgent && old.Process == now.Process && now.Process != "" {
+		add(good, "node.returned")
+		if byAgent && old.Process == now.Process && now.Process != "" {
 			note("note.node_same_process")
 		}
 	case old.Process != now.Process && !old.Stopped.IsZero():
@@ -116,7 +117,8 @@ func compareHosts(old, now *hostrecord.Host, created bool) (found []difference) 
 		add(info, "node.left")
 	}
 	if !now.Lost.IsZero() && !now.Lost.Equal(old.Lost) {
-		if add(bad, "node.lost"); !now.LastContact.IsZero() {
+		add(bad, "node.lost")
+		if !now.LastContact.IsZero() {
 			note("note.node_last_contact", "time", now.LastContact)
 		}
 		if now.Inferred {

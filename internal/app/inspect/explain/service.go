@@ -194,7 +194,8 @@ func (s *serviceBuilder) replay(changes []change) {
 	policy := s.policy(at)
 	for _, c := range changes {
 		kind, ref, _ := discovery.ParseKey(c.key())
-		if ids = append(ids, ref.ID); ref.ID == "" || kind == discovery.KindNodeOverride || couplesInstances(policy) {
+		ids = append(ids, ref.ID)
+		if ref.ID == "" || kind == discovery.KindNodeOverride || couplesInstances(policy) {
 			ids = nil // any instance may be affected
 			break
 		}
@@ -226,7 +227,8 @@ func (s *serviceBuilder) catchUp(next *catalog.ServiceView) {
 		return
 	}
 	e := Event{Phrase: phrase.New("instance.affected", "instance", id, "service", hostrecord.ServiceName(next.NS, next.Name)), Level: warn}
-	if s.noteTraffic(&e, last, next); len(e.Notes) > 0 {
+	s.noteTraffic(&e, last, next)
+	if len(e.Notes) > 0 {
 		s.Events = append(s.Events, e)
 	}
 }

@@ -144,7 +144,8 @@ func (s *serviceBuilder) summariseDNS(name string, local *catalog.Snapshot, rout
 	default:
 		for _, rrtype := range []uint16{dns.TypeA, dns.TypeAAAA} {
 			a := ask(rrtype)
-			if addresses += len(a.Records); len(a.Records) > a.Max {
+			addresses += len(a.Records)
+			if len(a.Records) > a.Max {
 				s.addFinding(nil, "service.dns_sample", "type", dns.TypeToString[rrtype], "max", a.Max, "addresses", len(a.Records))
 			}
 		}

@@ -40,7 +40,8 @@ func (s *serviceBuilder) cause(v *catalog.InstanceView) change {
 	key := ref.InstanceKey()
 	switch own := s.override(s.At, ref.OverrideKey()); {
 	case v.Override != nil && v.Override.Admin != "":
-		if key = ref.OverrideKey(); own == nil || own.Admin != v.Override.Admin {
+		key = ref.OverrideKey()
+		if own == nil || own.Admin != v.Override.Admin {
 			key = discovery.NodeOverrideKey(v.Instance.Node)
 		}
 	case v.Status == discovery.StatusSuspect:
@@ -146,7 +147,8 @@ func (s *serviceBuilder) summariseServing(name string, visible *catalog.ServiceV
 	actual := (&serviceBuilder{builder: newBuilder(unrestricted), subject: s.subject}).view(s.At, nil)
 	serving := 0
 	for _, v := range actual.Instances {
-		if id := v.Instance.ID; v.Serving {
+		id := v.Instance.ID
+		if v.Serving {
 			serving++
 		} else if s.concerns(id) && visible.Instance(id).Serving && len(concealed) < s.Limit {
 			concealed = append(concealed, id)

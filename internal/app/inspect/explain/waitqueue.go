@@ -30,7 +30,8 @@ func ParseWaiterKey(key string, lease int64) (name string, etcd, ok bool) {
 	if !ok || slash < 0 || lease == 0 {
 		return "", false, false
 	}
-	if name = key[:slash]; rest == "" {
+	name = key[:slash]
+	if rest == "" {
 		return name, true, true
 	}
 	if above, reads := strings.CutSuffix(name, "/read"); reads {

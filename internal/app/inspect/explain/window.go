@@ -50,7 +50,8 @@ func (w *window) collectKey(at *mvcc.Moment, key []byte) {
 	for r := range at.Versions(key) {
 		if taken > 0 && r.Version() != 0 {
 			last := len(w.changes) - 1
-			if w.changes[last].old = r; w.ignore != nil && w.ignore(w.changes[last]) {
+			w.changes[last].old = r
+			if w.ignore != nil && w.ignore(w.changes[last]) {
 				w.changes, taken = w.changes[:last], taken-1
 			}
 		}

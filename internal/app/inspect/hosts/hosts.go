@@ -112,7 +112,8 @@ func (s Source) registeredNodes() []string {
 func (s Source) derive(name string, a *access) (Host, bool) {
 	h := Host{Name: name, Instances: s.instances(name, a)}
 	if e := Find(s.Records, name); e != nil && a.mayReadRecord(name) {
-		if h.Rev, h.Err = e.Rev, e.Err; e.Err == nil {
+		h.Rev, h.Err = e.Rev, e.Err
+		if e.Err == nil {
 			h.Record = &e.Record
 		}
 	}

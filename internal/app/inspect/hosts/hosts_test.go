@@ -100,7 +100,8 @@ func TestIndexFollowsTheStore(t *testing.T) {
 	store := mvcc.New()
 	write := func(name, release string) {
 		tx := store.Begin()
-		if key := []byte(hostrecord.HostKey(name)); release == "" {
+		key := []byte(hostrecord.HostKey(name))
+		if release == "" {
 			tx.DeleteRange(key, nil, nil)
 		} else {
 			tx.Put(key, hostrecord.Encode(hostrecord.Host{Release: release}), 0)

@@ -38,7 +38,8 @@ func (e *evaluation) checkBackups() {
 		} else if fault, since := b.Late(e.Now, runner); fault != backupstatus.None {
 			e.add(BackupLate, Warning, b.ID, func() Problem {
 				p := b.describeLate(fault)
-				if p.Start = e.recorded(since); since.Equal(end.Since) {
+				p.Start = e.recorded(since)
+				if since.Equal(end.Since) {
 					p.Start = end
 				}
 				return p

@@ -20,7 +20,8 @@ func TestLateAndUnverifiedBackups(t *testing.T) {
 			if change != nil {
 				change(&b.Record)
 			}
-			if w.Backups = []Backup{b}; gone > 0 {
+			w.Backups = []Backup{b}
+			if gone > 0 {
 				w.times["/muster/backup/lock/a1/ab"] = ago(gone)
 			}
 		}

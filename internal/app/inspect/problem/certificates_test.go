@@ -135,7 +135,8 @@ func TestAnUnexportedCAIsAdvice(t *testing.T) {
 	if got := Advice(&w.State); len(got) != 1 {
 		t.Errorf("before the export: got %v", got)
 	}
-	if n.Trust.Exported = 1; Advice(&w.State) != nil {
+	n.Trust.Exported = 1
+	if Advice(&w.State) != nil {
 		t.Error("got advice after the export")
 	}
 }

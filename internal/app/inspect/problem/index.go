@@ -36,7 +36,8 @@ func (x *Index) Unwell(snap *catalog.Snapshot) []*catalog.ServiceView {
 		if !ok {
 			well = isWell(v)
 		}
-		if x.well[v] = well; !well {
+		x.well[v] = well
+		if !well {
 			x.unwell = append(x.unwell, v)
 		}
 	}

@@ -100,7 +100,8 @@ func (w *world) find() []Finding {
 	}
 	w.Now, w.History = noon, w
 	w.Readable = func(r interval.Range) bool { return w.grants == nil || interval.Union(readable...).Covers(r) }
-	if w.Registry = catalog.FromRecords(1, w.records); w.policy != nil {
+	w.Registry = catalog.FromRecords(1, w.records)
+	if w.policy != nil {
 		w.Registry = w.Registry.WithPolicy(*w.policy)
 	}
 	if w.linksUnread {

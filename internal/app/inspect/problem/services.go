@@ -165,7 +165,8 @@ func (e *evaluation) describeDegraded(name string, c *census) Problem {
 	if len(stuck) > 0 {
 		kind, args = kind+"_starting", append(args, "starting", len(stuck))
 	}
-	if p.Problem = phrase.New(kind, args...); len(stuck) > 0 && c.count[failing] == 0 {
+	p.Problem = phrase.New(kind, args...)
+	if len(stuck) > 0 && c.count[failing] == 0 {
 		addInstanceCause(&p, c, changing, e.latestOf(stuck, changing))
 	} else {
 		e.addCause(&p, c)

@@ -73,7 +73,8 @@ func TestDifferentValuesNeverLookEqual(t *testing.T) {
 		}
 		d, sides := Of([]byte(old), []byte(now)), map[string]string{}
 		for _, l := range d.Lines {
-			if sides[l.Op] += l.Text + "\n"; termescape.Text(l.Text) != l.Text {
+			sides[l.Op] += l.Text + "\n"
+			if termescape.Text(l.Text) != l.Text {
 				t.Fatalf("the line %q is not printable", l.Text)
 			}
 		}

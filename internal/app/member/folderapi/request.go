@@ -56,7 +56,8 @@ func parseRequest(rawQuery, required, optional string) (*request, error) {
 func (r *request) set(name, value string) (err error) {
 	switch name {
 	case "prefix":
-		if r.prefix = value; !strings.HasSuffix(value, "/") {
+		r.prefix = value
+		if !strings.HasSuffix(value, "/") {
 			return errors.New("give a folder, which ends in a slash")
 		}
 	case "to":

@@ -166,12 +166,14 @@ func TestOpenStreamOutlivesItsTokenAndUnrelatedRoleChanges(t *testing.T) {
 		before := f.last.Auth
 		r.grant("bob", "/other/")
 		changed := time.Now()
-		if must(r, f.next()); !f.last.Auth.Enabled || f.last.Auth.Revision <= before.Revision || time.Since(changed) > time.Second {
+		must(r, f.next())
+		if !f.last.Auth.Enabled || f.last.Auth.Revision <= before.Revision || time.Since(changed) > time.Second {
 			r.Errorf("%v after a role change, the epoch is %+v; it was %+v", time.Since(changed), f.last.Auth, before)
 		}
 		r.register(instance("default", "web", "a"))
 		must(r, f.subscribe(baseTopic))
-		if must(r, f.sync()); len(f.topics[web].records) != 1 || len(f.topics[baseTopic].records) != 1 {
+		must(r, f.sync())
+		if len(f.topics[web].records) != 1 || len(f.topics[baseTopic].records) != 1 {
 			r.Errorf("the stream no longer works: %+v", f.last)
 		}
 	})
@@ -182,7 +184,8 @@ func TestStreamEndsBeforeItRevealsAChangeAfterARevocation(t *testing.T) {
 		anonymous := r.follow(r.client, web)
 		r = r.withUsers("revoked", "deleted", "password")
 		r.register(instance("default", "web", "first"))
-		if err := r.failure(anonymous); len(anonymous.topics[web].records) != 0 {
+		err := r.failure(anonymous)
+		if len(anonymous.topics[web].records) != 0 {
 			r.Errorf("an anonymous stream was sent a change after users were enabled, and ended with %v", err)
 		}
 		ctx, auth := r.Context(), pb.NewAuthClient(r.client.Conn())

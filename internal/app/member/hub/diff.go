@@ -180,10 +180,12 @@ func (d *differ) replace(t *topic, old, now *follow.Record) {
 		b, oldHash = follow.AppendRecord(b, old)
 	}
 	oldSize := len(b)
-	if b = b[:0]; now != nil {
+	b = b[:0]
+	if now != nil {
 		b, newHash = follow.AppendRecord(b, now)
 	}
-	if d.scratch = b; oldHash == newHash {
+	d.scratch = b
+	if oldHash == newHash {
 		return
 	}
 	out := d.byTopic[t]
@@ -193,7 +195,8 @@ func (d *differ) replace(t *topic, old, now *follow.Record) {
 	}
 	out.digest += newHash - oldHash
 	out.size += len(b) - oldSize
-	if out.body = append(out.body, b...); now == nil {
+	out.body = append(out.body, b...)
+	if now == nil {
 		out.body = follow.AppendRemoved(out.body, old.Key)
 	}
 }

@@ -231,7 +231,8 @@ func (h *Hub) join(f *follower) {
 func (h *Hub) leave(f *follower) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if f.closed = true; f.subs == nil {
+	f.closed = true
+	if f.subs == nil {
 		return
 	}
 	for _, s := range f.subs {

@@ -54,7 +54,8 @@ func (f *follower) nextFrame() *frame {
 	fr := &f.frame
 	fr.reset()
 	for _, s := range f.changed {
-		if s.changed = false; s.ended {
+		s.changed = false
+		if s.ended {
 			continue
 		}
 		if t := s.topic; t.isFarBehind(s.seq) {
@@ -126,7 +127,8 @@ func (f *follower) answerPending(fr *frame) {
 			done++
 		case s.ended:
 		case waiting > 0:
-			if waiting++; f.authorize(s) == nil {
+			waiting++
+			if f.authorize(s) == nil {
 				f.prepare(s)
 			}
 		case f.answer(fr, s):

@@ -139,7 +139,8 @@ func (h *Hub) Run(ctx context.Context, c *catalog.Catalog, m Member) {
 		// The scheduler has no priorities, and each step of a renewal waits behind all woken followers.
 		// Further work therefore waits until they have run.
 		h.wakeBatch(lag)
-		if lag = 0; len(h.work) > 0 {
+		lag = 0
+		if len(h.work) > 0 {
 			yielded := time.Now()
 			runtime.Gosched()
 			lag = time.Since(yielded)

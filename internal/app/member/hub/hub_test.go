@@ -149,7 +149,8 @@ func TestReconnectingClientGetsOnlyWhatItLacks(t *testing.T) {
 		}
 		clear(f.modes)
 		must(r, f.connect(r.Context(), r.client.Conn()))
-		if must(r, f.sync()); f.modes[follow.Complete] != 1 || len(f.topics[web].records) != 202 {
+		must(r, f.sync())
+		if f.modes[follow.Complete] != 1 || len(f.topics[web].records) != 202 {
 			r.Errorf("after a long absence: updates %v, %d instances", f.modes, len(f.topics[web].records))
 		}
 
@@ -172,7 +173,8 @@ func TestRepeatedSubscriptionGetsTheCompleteState(t *testing.T) {
 		r.register(fleet(10, 1)...)
 		f := r.follow(r.client, web)
 		must(r, f.subscribe(web))
-		if must(r, f.sync()); f.modes[follow.Complete] != 2 {
+		must(r, f.sync())
+		if f.modes[follow.Complete] != 2 {
 			r.Errorf("updates %v", f.modes)
 		}
 	})
@@ -230,11 +232,13 @@ func TestDrainWaitsUntilFollowersHaveAppliedIt(t *testing.T) {
 		if unpaid() != 1 {
 			r.Error("the acknowledgement did not count")
 		}
-		if gone.stream.Close(); unpaid() != 0 {
+		gone.stream.Close()
+		if unpaid() != 0 {
 			r.Error("an ended stream still owes an acknowledgement")
 		}
 		r.register(instance("default", "web", "b"))
-		if must(r, f.sync()); f.last.Ack != 0 {
+		must(r, f.sync())
+		if f.last.Ack != 0 {
 			r.Error("an ordinary change asks for an acknowledgement")
 		}
 	})
@@ -248,7 +252,8 @@ func TestStalledReaderIsDroppedAndDelaysNobody(t *testing.T) {
 			big.Version = strings.Repeat("v", 500_000+i)
 			r.register(big)
 			began := time.Now()
-			if must(r, quick.sync()); time.Since(began) > 100*time.Millisecond {
+			must(r, quick.sync())
+			if time.Since(began) > 100*time.Millisecond {
 				r.Fatalf("a change took %v", time.Since(began))
 			}
 		}
@@ -353,14 +358,16 @@ func TestBeatsTravelWithHeartbeatsAndOutlastThem(t *testing.T) {
 		for i := range 5 {
 			before := beats.Load()
 			must(r, f.next())
-			if synctest.Wait(); time.Since(*last.Load()) != 0 || i > 0 && beats.Load() != before+1 {
+			synctest.Wait()
+			if time.Since(*last.Load()) != 0 || i > 0 && beats.Load() != before+1 {
 				r.Errorf("heartbeat %d follows %d beats, the last %v ago", i, beats.Load()-before, time.Since(*last.Load()))
 			}
 		}
 		time.Sleep(pulse.Interval - time.Millisecond)
 		f.stream.Close()
 		before := beats.Load()
-		if time.Sleep(3 * pulse.Interval); beats.Load() != before+3 {
+		time.Sleep(3 * pulse.Interval)
+		if beats.Load() != before+3 {
 			r.Errorf("got %d beats in three intervals without heartbeats", beats.Load()-before)
 		}
 	})

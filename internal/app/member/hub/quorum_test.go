@@ -87,7 +87,8 @@ func withFaults(t *testing.T, tab *budget.Tab, test func(r *faultyRig)) {
 			reserve := func(ctx context.Context) { retry.Sleep(ctx, time.Duration(r.shortage.Load())) }
 			h.Run(ctx, c, remoteMember{tab: tab, streams: &r.streams, reserve: reserve, revision: func(context.Context) (int64, error) {
 				r.reads.Add(1)
-				if time.Sleep(time.Millisecond); r.noQuorum.Load() {
+				time.Sleep(time.Millisecond)
+				if r.noQuorum.Load() {
 					return 0, errors.New("no quorum")
 				}
 				return m.View().KV.Rev(), nil
@@ -115,7 +116,8 @@ func (s laggingSource) Revision(ctx context.Context) (int64, error) {
 func (s laggingSource) Watch(ctx context.Context, rev int64) iter.Seq2[sdk.WatchBatch, error] {
 	return func(yield func(sdk.WatchBatch, error) bool) {
 		for b, err := range s.client.Watch(ctx, discovery.Prefix, sdk.WithPrefix(), sdk.WithRev(rev)) {
-			if retry.Sleep(ctx, time.Duration(s.lag.Load())); !yield(b, err) {
+			retry.Sleep(ctx, time.Duration(s.lag.Load()))
+			if !yield(b, err) {
 				return
 			}
 		}
@@ -133,7 +135,8 @@ func TestMemberWithoutQuorumConfirmsNothing(t *testing.T) {
 		}
 		must(r, f.connect(r.Context(), r.client.Conn()))
 		r.noQuorum.Store(false)
-		if must(r, f.sync()); !f.last.Current || f.last.Age > time.Second {
+		must(r, f.sync())
+		if !f.last.Current || f.last.Age > time.Second {
 			r.Errorf("with a quorum again: %+v", f.last)
 		}
 	})
@@ -152,12 +155,14 @@ func TestCatalogReopensASilentStreamEverLessOften(t *testing.T) {
 			r.streams.Store(0)
 			// The streams end after 10, 20, 40, 80 and 120 s, less the age of the last heartbeat.
 			for _, step := range []struct{ seconds, streams int64 }{{12, 1}, {10, 2}, {20, 3}, {40, 4}, {30, 4}} {
-				if time.Sleep(time.Duration(step.seconds) * time.Second); r.streams.Load() != step.streams || c.Staleness() == 0 {
+				time.Sleep(time.Duration(step.seconds) * time.Second)
+				if r.streams.Load() != step.streams || c.Staleness() == 0 {
 					r.Fatalf("%d new streams and a staleness of %v; want %d and a stale catalog", r.streams.Load(), c.Staleness(), step.streams)
 				}
 			}
 			r.noQuorum.Store(false)
-			if time.Sleep(time.Second); c.Staleness() != 0 {
+			time.Sleep(time.Second)
+			if c.Staleness() != 0 {
 				r.Fatalf("the catalog is still stale: %v", c.Staleness())
 			}
 		}
@@ -188,7 +193,8 @@ func TestLargeAnswerWaitsForMemoryWithoutTimingOut(t *testing.T) {
 		began := time.Now()
 		f := newReplica()
 		must(r, errors.Join(f.connect(r.Context(), r.client.Conn()), f.subscribe(web)))
-		if r.follow(r.client, baseTopic); time.Since(began) > time.Second {
+		r.follow(r.client, baseTopic)
+		if time.Since(began) > time.Second {
 			r.Errorf("a small answer took %v", time.Since(began))
 		}
 		for len(f.pending) > 0 {

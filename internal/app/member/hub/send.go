@@ -27,7 +27,8 @@ func (f *follower) wake() {
 	if f.closed || f.round == 0 {
 		return
 	}
-	if f.again = true; !f.sending {
+	f.again = true
+	if !f.sending {
 		f.sending = true
 		f.sender.Go(f.flush)
 	}
@@ -162,7 +163,8 @@ func (f *follower) keepAlive() (stop func()) {
 		}
 	})
 	return func() {
-		if close(done); !timer.Stop() {
+		close(done)
+		if !timer.Stop() {
 			<-finished
 		}
 	}

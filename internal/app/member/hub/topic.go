@@ -157,7 +157,8 @@ func (h *Hub) build() {
 			break
 		}
 		t := h.unbuilt[0]
-		if h.unbuilt[0], h.unbuilt = nil, h.unbuilt[1:]; len(t.subs) == 0 {
+		h.unbuilt[0], h.unbuilt = nil, h.unbuilt[1:]
+		if len(t.subs) == 0 {
 			continue
 		}
 		h.mu.Unlock()

@@ -40,7 +40,8 @@ func newView(snap *catalog.Snapshot, old *view) *view {
 		v.sites, v.rev = append(v.sites, s), max(v.rev, s.Rev())
 	}
 	if old != nil {
-		if v.shape = old.shape; !sameShape(old.local, snap) {
+		v.shape = old.shape
+		if !sameShape(old.local, snap) {
 			v.shape++
 		} else if slices.EqualFunc(old.sites, v.sites, func(a, b site) bool { return a.cursor == b.cursor }) {
 			v.cluster, v.localCluster = old.cluster, old.localCluster

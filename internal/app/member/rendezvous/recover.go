@@ -62,7 +62,8 @@ func readLog(dir string) (cluster uint64, last wal.Position, _ error) {
 	if err != nil {
 		return 0, last, err
 	}
-	if last = log.Start; len(log.Entries) > 0 {
+	last = log.Start
+	if len(log.Entries) > 0 {
 		e := log.Entries[len(log.Entries)-1]
 		last = wal.Position{Term: e.GetTerm(), Index: e.GetIndex()}
 	}

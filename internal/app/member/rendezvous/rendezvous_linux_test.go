@@ -120,7 +120,8 @@ func (m *member) run(ctx context.Context, settings Settings, cfg server.Config) 
 func (s *set) stop(members ...int) {
 	for _, i := range members {
 		if m := s.members[i]; m != nil {
-			if m.stop(); s.Failed() {
+			m.stop()
+			if s.Failed() {
 				s.Logf("m%d:\n%s", i, m.log)
 			}
 			s.members[i] = nil
@@ -335,7 +336,8 @@ func TestBothEndsNeedAJoinToken(t *testing.T) {
 		if tc.refuses == "" && errors.Join(dialErr, errs["server"]) != nil || tc.refuses != "" && !errors.Is(errs[tc.refuses], transport.ErrToken) {
 			t.Errorf("%+v: %v", tc, errs)
 		}
-		if lis.Close(); conn != nil {
+		lis.Close()
+		if conn != nil {
 			conn.Close()
 		}
 	}

@@ -239,7 +239,8 @@ func (c *conn) observe(stream uint32, hold *budget.Hold) {
 	if c.requests == nil {
 		c.requests = map[uint32]*budget.Hold{}
 	}
-	if c.requests[stream] = hold; hold == nil {
+	c.requests[stream] = hold
+	if hold == nil {
 		delete(c.requests, stream)
 	}
 	c.inProgress.Store(int32(len(c.requests)))

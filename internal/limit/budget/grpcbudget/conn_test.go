@@ -148,7 +148,8 @@ func TestUnreadRepliesClogAConnectionUntilTheyAreRead(t *testing.T) {
 		if err := c.framer.WriteWindowUpdate(1, 2*Tiny); err != nil {
 			t.Fatal(err)
 		}
-		if synctest.Wait(); Clogged(ctx) {
+		synctest.Wait()
+		if Clogged(ctx) {
 			t.Error("still clogged after a reply was read")
 		}
 	})

@@ -92,7 +92,8 @@ func (r *Receiver) Receive(ctx context.Context, m any, single bool) (_ *budget.H
 		}
 	}
 	defer func() {
-		if hold.Busy(); err != nil {
+		hold.Busy()
+		if err != nil {
 			hold.Close()
 		}
 	}()

@@ -25,10 +25,12 @@ func TestABurstDoesNotClogTheConnectionOfAClientThatReads(t *testing.T) {
 			t.Fatal(err)
 		}
 		ctx := <-served
-		if synctest.Wait(); Clogged(ctx) {
+		synctest.Wait()
+		if Clogged(ctx) {
 			t.Error("clogged although the client has just read a reply")
 		}
-		if <-time.After(cloggedTime); !Clogged(ctx) {
+		<-time.After(cloggedTime)
+		if !Clogged(ctx) {
 			t.Error("not clogged although the client has stopped reading")
 		}
 	})

@@ -33,7 +33,8 @@ func TestServiceWithAnUnreadableCheckIsHeldBack(t *testing.T) {
 		services, err := w.Services()
 		var got []string
 		for _, s := range services {
-			if got = append(got, fmt.Sprintf("%s:%d", s.Name, len(s.Checks))); len(s.Meta) > 0 {
+			got = append(got, fmt.Sprintf("%s:%d", s.Name, len(s.Checks)))
+			if len(s.Meta) > 0 {
 				t.Errorf("%+v: published %v", c, s.Meta)
 			}
 		}

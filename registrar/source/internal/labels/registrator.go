@@ -76,7 +76,8 @@ func (w *Workload) portService(p registrar.Port, shared, own attributes) (s regi
 		id, tags = id+":udp", append(tags, "udp")
 	}
 	s, err = attrs.checkedService(name, cmp.Or(attrs["id"], id))
-	if s.Name, s.Tags = name, tags; err != nil {
+	s.Name, s.Tags = name, tags
+	if err != nil {
 		return s, err
 	}
 	for key, value := range attrs {

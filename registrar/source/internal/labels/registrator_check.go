@@ -99,7 +99,8 @@ func (a attributes) consulCheck(kind string) (map[string]any, error) {
 	case "cmd", "script":
 		return nil, errCommand
 	case "http", "https":
-		if check["HTTP"], check["Method"] = a["check_"+kind], a["check_"+kind+"_method"]; a["check_"+kind][0] != '/' {
+		check["HTTP"], check["Method"] = a["check_"+kind], a["check_"+kind+"_method"]
+		if a["check_"+kind][0] != '/' {
 			return nil, fmt.Errorf("SERVICE_CHECK_%s may only connect to the service's own ports: specify a path such as /healthz", strings.ToUpper(kind))
 		}
 	case "tcp":

@@ -76,13 +76,15 @@ func TestRegistratorChecksHaveConsulsMeaning(t *testing.T) {
 		}
 		got := ""
 		for _, c := range services[0].Checks {
-			if got += fmt.Sprintf("%s%s%s %v/%v", c.HTTP, c.TCP, c.GRPC, c.Interval, c.Timeout); c.TTL != 0 {
+			got += fmt.Sprintf("%s%s%s %v/%v", c.HTTP, c.TCP, c.GRPC, c.Interval, c.Timeout)
+			if c.TTL != 0 {
 				got = fmt.Sprint("ttl ", c.TTL)
 			}
 			if c.Redirects {
 				got += " redirects"
 			}
-			if got += " " + c.Method + " " + c.Initial; c.TLS != nil {
+			got += " " + c.Method + " " + c.Initial
+			if c.TLS != nil {
 				got += fmt.Sprint(" tls skip=", c.TLS.SkipVerify)
 			}
 			if c.ID != c.Consul.Type || c.Consul.ID != "service:h1:c1:80" || c.Rise != 1 || c.Fall != 1 {

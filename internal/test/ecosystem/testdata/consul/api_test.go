@@ -57,7 +57,8 @@ func TestServicesChecksAndBlockingQueries(t *testing.T) {
 			if err != nil || meta.LastIndex <= index {
 				t.Fatalf("waiting for %q after index %d: %+v, %v", want, index, meta, err)
 			}
-			if index = meta.LastIndex; len(entries) == 0 && want == "" || len(entries) == 1 && entries[0].Checks.AggregatedStatus() == want {
+			index = meta.LastIndex
+			if len(entries) == 0 && want == "" || len(entries) == 1 && entries[0].Checks.AggregatedStatus() == want {
 				return entries
 			}
 		}

@@ -1,5 +1,5 @@
-# Run `make help` for a list of targets. `make test` and `make check` need only Go: they fetch or
-# install their other tools (see .ci/install).
+# Run `make help` for a list of targets. `make test` needs only Go, make, bash and git. It skips the
+# tests whose other prerequisites are missing, and `make deps` installs those.
 SHELL   := /bin/bash
 GO      ?= go
 BIN     := bin
@@ -13,9 +13,16 @@ LINT    := GOGC=400 GOMEMLIMIT=4GiB $(GO) tool -modfile=.ci/tools.mod golangci-l
 
 # All targets use the release's build flags, so that they share compiled packages. Only the race
 # detector needs cgo. Omitting debug information, which releases and tests do not link, saves a fifth
-# of the time of compiling.
+# of the time of compiling. GOFLAGS is split at spaces, so a path with one goes without .ci/tool.
+TOOLEXEC := $(if $(word 2,$(CURDIR)),,-toolexec=$(CURDIR)/.ci/tool)
 export CGO_ENABLED = 0
-export GOFLAGS := $(sort $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -toolexec=$(CURDIR)/.ci/tool)
+export GOFLAGS := $(sort $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false $(TOOLEXEC))
+# Debian keeps programs such as dnsmasq out of an ordinary user's PATH.
+export PATH := $(PATH):/usr/sbin:/sbin
+
+# No test may reach the servers or directories that the developer's variables name.
+SETTINGS := $(filter MUSTER_% MUSTERCTL_% ETCD_% ETCDCTL_% CONSUL_% AWS_%,$(.VARIABLES))
+unexport DOCKER_HOST $(filter-out MUSTER_E2E_% MUSTER_TEST_%,$(SETTINGS))
 
 # Only the targets under $(BIN) and node_modules are files.
 .PHONY: $(shell awk -F: '/^[a-z-]+:/ { print $$1 }' Makefile)
@@ -49,19 +56,24 @@ quick: ## Run the fast unit tests, without real processes or long simulations
 # and one more package runs beside them. The platform test keeps two cores busy, so it runs alone.
 LONGEST_FIRST = awk '/\/(e2e|ecosystem|docs)$$/ { print; next } { rest = rest $$0 "\n" } END { printf "%s", rest }'
 
-# The simulator only computes, so it uses the time in which other tests wait. Its report comes last.
-test: deps build ## Run all tests and the fixed simulation seeds; SKIP leaves out directories
-	@report=$$(mktemp); nice -n 19 $(MAKE) --silent test-sim >$$report 2>&1 & sim=$$!; \
-	  trap 'kill $$sim 2>/dev/null; rm -f $$report' EXIT; \
-	  $(MAKE) --silent test-packages; failed=$$?; wait $$sim || failed=1; cat $$report; exit $$failed
-
 # Vet is left to lint. Results are not cached, because go test does not notice changes to the binary.
-test-packages race: export MUSTER_E2E_BINARY = $(CURDIR)/$(BIN)/muster
-test-packages: deps build
-	@set -o pipefail; packages=$$($(GO) list $(PKGS) | $(call except,core/simtest internal/test/platform $(SKIP)) | $(LONGEST_FIRST)); \
-	  $(GO) test -json -vet=off -count=1 -timeout 20m -p $$(($(AT_ONCE) + 1)) $$packages | $(GO) run ./internal/testutil/progress $$(wc -w <<<$$packages)
-	@echo "running the platform test, which takes a minute or two"
-	$(GO) test -vet=off -count=1 -timeout 20m ./internal/test/platform
+TEST_JSON = $(GO) test -json -vet=off -count=1 -timeout 20m
+
+# The simulator only computes, so it uses the time in which other tests wait.
+test race: export MUSTER_E2E_BINARY = $(CURDIR)/$(BIN)/muster
+test: try-deps build ## Run all tests that this machine can run; SKIP leaves out directories
+	@set -o pipefail; report=$$(mktemp); trap 'rm -f "$$report"' EXIT; \
+	  packages=$$($(GO) list $(PKGS) | $(call except,core/simtest internal/test/platform $(SKIP)) | $(LONGEST_FIRST)) || exit; \
+	  { \
+	    nice -n 19 $(MAKE) --silent test-sim >"$$report" 2>&1 & sim=$$!; \
+	    trap 'kill $$sim 2>/dev/null' EXIT; \
+	    failed=0; \
+	    $(TEST_JSON) -p $$(($(AT_ONCE) + 1)) $$packages || failed=1; \
+	    $(TEST_JSON) ./internal/test/platform || failed=1; \
+	    wait $$sim || failed=1; \
+	    cat "$$report"; \
+	    exit $$failed; \
+	  } | $(GO) run ./internal/testutil/progress $$(($$(wc -w <<<$$packages) + 1))
 
 test-sim:
 	set -o pipefail; $(GO) test -vet=off -count=1 -timeout 40m -v ./core/simtest | grep -vE '^ *(=== |--- PASS|PASS$$)|^time='
@@ -87,7 +99,7 @@ RACE       = -race -gcflags=golang.org/x/crypto/blowfish=-race=false
 # By default, the detector sleeps for a second at exit, and remaps memory for each large allocation.
 race: export GORACE ?= atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 race: build ## Run the tests of concurrent packages under the race detector (PART=0)
-	CGO_ENABLED=1 MUSTER_TEST_SERVER="$(CURDIR)/$(BIN)/muster server --dns-listen=" $(GO) test -vet=off $(RACE) -count=1 -p $(AT_ONCE) -short -timeout 15m $(RACE_PKGS)
+	CGO_ENABLED=1 MUSTER_TEST_SERVER="\"$$MUSTER_E2E_BINARY\" server --dns-listen=" $(GO) test -vet=off $(RACE) -count=1 -p $(AT_ONCE) -short -timeout 15m $(RACE_PKGS)
 
 # Prints the directories whose tests all run at full size in race. CI does not run them a second time.
 SHORTENED = $(shell git grep -lE 'testing\.Short|testutil/modeltest|cluster\.Suite|go:build .*race|socket\.Direct' -- '*.go' | xargs dirname | sort -u)
@@ -118,8 +130,11 @@ cluster: build ## Run three local members until Ctrl-C
 	    --listen-peer-urls http://127.0.0.1:$${i}2380 --initial-advertise-peer-urls http://127.0.0.1:$${i}2380 \
 	    --join http://127.0.0.1:12380,http://127.0.0.1:22380,http://127.0.0.1:32380 & done; wait
 
-deps: ## Install the tools that tests need: etcdctl, dig, strace, MinIO, sqlite3, age, jq and curl
-	@GO=$(GO) .ci/install
+deps: ## Install the tests' other programs, with sudo unless you are root (FOR=ecosystem)
+	@GO=$(GO) .ci/install --sudo $(FOR)
+
+try-deps:
+	@GO=$(GO) .ci/install || echo "continuing without the tests that need these programs"
 
 # Needs Debian's protobuf-compiler and libprotobuf-dev. The generated files are committed. Those of
 # musterpb are edited to use that package's own registries.
@@ -127,12 +142,12 @@ MUSTERPB = $(patsubst internal/protocol/%,%,$(wildcard internal/protocol/musterp
 PROTO = recipes/rpc/v3lockpb/v3lock recipes/rpc/v3electionpb/v3election
 proto: ## Generate Go code from the .proto files
 	$(GO) build -o $(BIN)/ google.golang.org/protobuf/cmd/protoc-gen-go
-	GOBIN=$(CURDIR)/$(BIN) $(GO) install google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2
-	GOBIN=$(CURDIR)/$(BIN) $(GO) install github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-grpc-gateway@v2.29.0
-	for p in $(PROTO); do d=$$(dirname $$p); mkdir -p $$d/gw; PATH=$(CURDIR)/$(BIN):$$PATH protoc -I recipes/rpc/etcd -I $$d \
+	GOBIN="$(CURDIR)"/$(BIN) $(GO) install google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2
+	GOBIN="$(CURDIR)"/$(BIN) $(GO) install github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-grpc-gateway@v2.29.0
+	for p in $(PROTO); do d=$$(dirname $$p); mkdir -p $$d/gw; PATH="$(CURDIR)"/$(BIN):$$PATH protoc -I recipes/rpc/etcd -I $$d \
 	  --go_out=$$d --go_opt=paths=source_relative --go-grpc_out=$$d --go-grpc_opt=paths=source_relative \
 	  --grpc-gateway_out=$$d/gw --grpc-gateway_opt=paths=source_relative,standalone=true,grpc_api_configuration=$$p.yaml $$p.proto || exit; done
-	cd internal/protocol && protoc -o /dev/null $(MUSTERPB) && PATH=$(CURDIR)/$(BIN):$$PATH protoc --go_out=paths=source_relative:. \
+	cd internal/protocol && protoc -o /dev/null $(MUSTERPB) && PATH="$(CURDIR)"/$(BIN):$$PATH protoc --go_out=paths=source_relative:. \
 	  --go-grpc_out=paths=source_relative,require_unimplemented_servers=false:. $(filter-out %/extensions.proto,$(MUSTERPB))
 	sed -i -e '/protoimpl.TypeBuilder{$$/a TypeRegistry: types,' -e '/protoimpl.DescBuilder{$$/a FileRegistry: files,' internal/protocol/musterpb/*.pb.go
 	gofmt -w internal/protocol/musterpb
@@ -210,7 +225,7 @@ PLATFORM_FROM := $(BIN)/muster-8d35abb
 LEVEL_3 := $(BIN)/muster-d00787f
 $(PREVIOUS) $(PLATFORM_FROM) $(LEVEL_3): $(BIN)/muster-%:
 	set -o pipefail; dir=$$(mktemp -d) && trap 'rm -rf '$$dir EXIT && git archive $* | tar -x -C $$dir && \
-	  cd $$dir && $(GO) build -buildvcs=false -o $(CURDIR)/$@ ./cmd/muster
+	  cd $$dir && $(GO) build -buildvcs=false -o "$(CURDIR)"/$@ ./cmd/muster
 
 platform: build $(PLATFORM_FROM) ## Check lookups on members, agents and a link under random events (TIME=20m SEED=n EVENTS=restore,clone FOLLOW=used)
 	$(GO) test -c -o $(BIN)/platform ./internal/test/platform
@@ -245,7 +260,7 @@ overload: light-user ## Run light-user, then offer ten times the sustainable wri
 	$(GO) test ./internal/test/e2e -run TestOverload -v -count=1 -timeout 0 -args -overload=$(if $(filter-out file,$(origin TIME)),$(TIME),30s)
 
 light-user: $(ETCD) ## Measure a light user beside a heavy one, on Muster and etcd (ONLY=reads/muster)
-	$(GO) test ./internal/test/e2e -run 'TestALightUser/$(ONLY)' -v -count=1 -timeout 0 -args -light-user=8s -light-user-etcd=$(abspath $(ETCD))
+	$(GO) test ./internal/test/e2e -run 'TestALightUser/$(ONLY)' -v -count=1 -timeout 0 -args -light-user=8s -light-user-etcd="$(abspath $(ETCD))"
 
 stalled-clients: ## Measure peak memory with 1,000 stalled clients on each route
 	MUSTER_STALLED_CLIENTS=1000 $(GO) test ./internal/test/e2e -run TestStalledClients -v -count=1 -timeout 90m
@@ -256,15 +271,15 @@ alerts: ## Trigger every alert under a real Prometheus; takes 3 minutes
 
 ##@ Compatibility
 
-compat: deps ## Run the end-to-end tests, including etcd's client and etcdctl
+compat: try-deps ## Run the end-to-end tests, including etcd's client and etcdctl
 	$(GO) test -count=1 -timeout 10m ./internal/test/e2e
 
 upgrades: $(PREVIOUS) $(LEVEL_3) ## Upgrade from every release and go back, under load and with old clients (TIME=1m)
-	$(GO) test ./internal/test/e2e -run 'TestClustersAreUpgraded|TestAProductionUpgrade' -v -count=1 -timeout 0 -args -previous=$(abspath $(PREVIOUS)) -upgrades=$(if $(filter-out file,$(origin TIME)),$(TIME),20s)
-	$(GO) test ./internal/test/e2e -run TestAProductionUpgrade -v -count=1 -timeout 0 -args -previous=$(abspath $(LEVEL_3))
+	$(GO) test ./internal/test/e2e -run 'TestClustersAreUpgraded|TestAProductionUpgrade' -v -count=1 -timeout 0 -args -previous="$(abspath $(PREVIOUS))" -upgrades=$(if $(filter-out file,$(origin TIME)),$(TIME),20s)
+	$(GO) test ./internal/test/e2e -run TestAProductionUpgrade -v -count=1 -timeout 0 -args -previous="$(abspath $(LEVEL_3))"
 
-ecosystem: deps $(BIN)/bench-coredns ## Run unmodified third-party programs against real members (ONLY=regexp)
-	.ci/install ecosystem all
+ecosystem: $(BIN)/bench-coredns ## Run unmodified third-party programs against real members (ONLY=regexp)
+	.ci/install all
 	$(GO) test ./internal/test/ecosystem -run '$(ONLY)' -v -count=1 -timeout 0 -args -all
 	$(if $(filter .,$(ONLY)),$(MAKE) consul-differential TIME=2m)
 	$(if $(filter .,$(ONLY)),$(MAKE) alerts)
@@ -274,33 +289,33 @@ consul-differential: ## Compare with Consul on random requests (TIME=5m SEED=7 A
 	$(GO) test ./internal/test/consuldiff -v -count=1 -timeout 0 -args -seed=$(SEED) -time=$(TIME) $(ARGS)
 
 $(ETCD): internal/app/bench/etcdserver/go.mod internal/app/bench/etcdserver/main.go
-	cd $(<D) && $(GO) build -o $(CURDIR)/$@ .
+	cd $(<D) && $(GO) build -o "$(CURDIR)"/$@ .
 
 COREDNS := $(BIN)/bench-coredns
 
 $(COREDNS): internal/app/bench/corednsserver/go.mod internal/app/bench/corednsserver/main.go
-	cd $(<D) && $(GO) build -o $(CURDIR)/$@ .
+	cd $(<D) && $(GO) build -o "$(CURDIR)"/$@ .
 
 differential: build $(ETCD) ## Compare with etcd 3.7 on random requests and snapshots (TIME=5m SEED=7 ARGS=-tree=123)
 	$(GO) test ./internal/test/differential -run "TestASnapshot|TestEtcdAndMusterAnswerAlike" -v -count=1 -timeout 0 -args \
-	  -etcd=$(CURDIR)/$(ETCD) -muster=$(CURDIR)/$(BIN)/muster -seed=$(SEED) -time=$(TIME) $(ARGS)
+	  -etcd="$(CURDIR)"/$(ETCD) -muster="$(CURDIR)"/$(BIN)/muster -seed=$(SEED) -time=$(TIME) $(ARGS)
 
 differential-record: $(ETCD) ## Record etcd's responses for make test
 	$(GO) test ./internal/test/differential -run TestRecordWhatEtcdAnswers -v -count=1 -args \
-	  -etcd=$(CURDIR)/$(ETCD) -record=$(CURDIR)/internal/test/differential/testdata/etcd-3.7.3.txt
-	$(GO) test ./internal/test/differential -run TestTheGatewayAnswersAsEtcdDid -v -count=1 -args -etcd=$(CURDIR)/$(ETCD) -rewrite
-	cd internal/app/bench/etcdserver && $(GO) run $(CURDIR)/internal/app/member/testdata/etcdmetrics.go > $(CURDIR)/internal/app/member/testdata/etcd-3.7.3-metrics.txt
+	  -etcd="$(CURDIR)"/$(ETCD) -record="$(CURDIR)"/internal/test/differential/testdata/etcd-3.7.3.txt
+	$(GO) test ./internal/test/differential -run TestTheGatewayAnswersAsEtcdDid -v -count=1 -args -etcd="$(CURDIR)"/$(ETCD) -rewrite
+	cd internal/app/bench/etcdserver && $(GO) run "$(CURDIR)"/internal/app/member/testdata/etcdmetrics.go > "$(CURDIR)"/internal/app/member/testdata/etcd-3.7.3-metrics.txt
 
 # The latest patch release of each earlier minor version. The same main.go builds against all.
 EARLIER = 3.5.36 3.6.17
 $(BIN)/etcd-%: internal/app/bench/etcdserver/main.go
 	dir=$$(mktemp -d) && trap 'rm -rf '$$dir EXIT && cp $< $$dir && cd $$dir && $(GO) mod init example.com/etcd && \
-	  $(GO) get go.etcd.io/etcd/server/v3@v$* go.etcd.io/etcd/etcdutl/v3@v$* && $(GO) build -o $(CURDIR)/$@ .
+	  $(GO) get go.etcd.io/etcd/server/v3@v$* go.etcd.io/etcd/etcdutl/v3@v$* && $(GO) build -o "$(CURDIR)"/$@ .
 
 differential-snapshots: build $(ETCD) $(EARLIER:%=$(BIN)/etcd-%) ## Exchange snapshots with each etcd since 3.5, and record etcd's for make test
 	cp $(ETCD) $(BIN)/etcd-3.7.3
-	for v in $(EARLIER) 3.7.3; do $(GO) test ./internal/test/differential -run TestASnapshot -v -count=1 -args -muster=$(CURDIR)/$(BIN)/muster \
-	  -etcd=$(CURDIR)/$(BIN)/etcd-$$v -saved=$(CURDIR)/internal/test/differential/testdata/saved-by-etcd-$$v || exit; done
+	for v in $(EARLIER) 3.7.3; do $(GO) test ./internal/test/differential -run TestASnapshot -v -count=1 -args -muster="$(CURDIR)"/$(BIN)/muster \
+	  -etcd="$(CURDIR)"/$(BIN)/etcd-$$v -saved="$(CURDIR)"/internal/test/differential/testdata/saved-by-etcd-$$v || exit; done
 
 ##@ Benchmarks
 
@@ -326,7 +341,7 @@ MUSTER ?= $(BIN)/muster
 bench-incidents: build ## Count the requests lost in incidents, beside Consul; needs root and takes hours (ONLY=app-crash SYSTEMS=muster RUNS=5 MUSTER=path SEED=n)
 	GO=$(GO) .ci/install incidents
 	$(GO) test -c -o $(BIN)/incidents ./internal/test/incidents
-	@PATH=$(abspath $(BIN)):$$PATH:/usr/sbin MUSTER_E2E_BINARY=$(MUSTER) $(BIN)/incidents -test.run '^TestIncidents$$' -test.timeout 0 \
+	@PATH="$(abspath $(BIN))":$$PATH:/usr/sbin MUSTER_E2E_BINARY=$(MUSTER) $(BIN)/incidents -test.run '^TestIncidents$$' -test.timeout 0 \
 	  -incidents='$(ONLY)' -consul=$(CONSUL) $(SYSTEMS:%=-systems=%) $(RUNS:%=-runs=%) $(CHAOS_SEED) $(ARGS)
 
 packet-loss: build ## Check that 2 % packet loss and busy CPUs take no instance out of traffic; needs root and nft (TIME=30m)
@@ -339,7 +354,7 @@ bench-recipes: build ## Measure queues, topics and locks; takes two minutes (PAR
 	$(BIN)/muster bench recipes --parts $(PARTS) --etcd-recipes $(BIN)/bench-etcd-recipes $(ARGS)
 
 bench-proxy: $(ETCD) ## Compare the agent's CPU time per put with etcd grpc-proxy; measure 1,000 watchers
-	$(GO) test ./internal/test/e2e -count=1 -v -run TestEtcdEndpointCosts -grpc-proxy $(abspath $(ETCD))
+	$(GO) test ./internal/test/e2e -count=1 -v -run TestEtcdEndpointCosts -grpc-proxy "$(abspath $(ETCD))"
 
 bench-backup: ## Measure backup, restore and undo
 	$(GO) test ./internal/test/e2e -count=1 -v -timeout 0 -run TestBackupCost -backup-round 5s
@@ -384,8 +399,8 @@ dist: ## Build reproducible archives, packages, an image and checksums in dist/
 	$(GO) build -buildvcs=true -o $(BIN)/muster ./cmd/muster
 	for a in $(ARCHES); do GOOS=linux GOARCH=$$a $(GO) build -buildvcs=true -ldflags='-s -w' -o $(BIN)/linux-$$a/muster ./cmd/muster || exit; done
 	for p in $(LAPTOPS); do GOOS=$${p%-*} GOARCH=$${p#*-} $(GO) build -buildvcs=true -ldflags='-s -w' -o $(BIN)/$$p/muster ./cmd/muster || exit; done
-	$(DIST) build -o $(CURDIR)/$(BIN)/muster-dist .
-	cd deploy/dist && $(CURDIR)/$(BIN)/muster-dist -out $(CURDIR)/dist -tool $(CURDIR)/$(BIN)/muster $(ARCHES:%=$(CURDIR)/$(BIN)/linux-%/muster) $(LAPTOPS:%=$(CURDIR)/$(BIN)/%/muster)
+	$(DIST) build -o "$(CURDIR)"/$(BIN)/muster-dist .
+	cd deploy/dist && "$(CURDIR)"/$(BIN)/muster-dist -out "$(CURDIR)"/dist -tool "$(CURDIR)"/$(BIN)/muster $(ARCHES:%="$(CURDIR)"/$(BIN)/linux-%/muster) $(LAPTOPS:%="$(CURDIR)"/$(BIN)/%/muster)
 
 dist-smoke: ## Build dist for this machine and test it on an overlay of its root; needs root
 	rm -rf $(BIN)/linux-*
@@ -396,18 +411,22 @@ dist-smoke: ## Build dist for this machine and test it on an overlay of its root
 CLEAN := $(BIN)/clean-root
 dist-test: dist $(PREVIOUS) ## Install, upgrade and remove the packages in a clean root; needs root and debootstrap
 	test -e $(CLEAN)/etc/os-release || { rm -rf $(CLEAN); debootstrap --variant=minbase stable $(CLEAN) $$(apt-get indextargets --format '$$(REPO_URI)' | head -1); }
-	$(DIST) test -count=1 -v . -args -older=$(CURDIR)/$(PREVIOUS) -root=$(CURDIR)/$(CLEAN)
+	$(DIST) test -count=1 -v . -args -older="$(CURDIR)"/$(PREVIOUS) -root="$(CURDIR)"/$(CLEAN)
 
 host-test: $(PREVIOUS) ## Follow the guides on booted Debian hosts, with reboots and kills; needs root (ONLY=regexp)
 	.ci/install hosts
 	$(MAKE) dist ARCHES=$$($(GO) env GOARCH) LAPTOPS=
-	PATH=$$PATH:/usr/sbin MUSTER_E2E_BINARY=$(CURDIR)/$(BIN)/muster $(GO) test ./internal/test/hosts -run '$(ONLY)' -v -count=1 -timeout 30m -parallel 3 -args \
-	  -root=$(CURDIR)/$(BIN)/host-root -dist=$(CURDIR)/dist -previous=$(CURDIR)/$(PREVIOUS)
+	PATH=$$PATH:/usr/sbin MUSTER_E2E_BINARY="$(CURDIR)"/$(BIN)/muster $(GO) test ./internal/test/hosts -run '$(ONLY)' -v -count=1 -timeout 30m -parallel 3 -args \
+	  -root="$(CURDIR)"/$(BIN)/host-root -dist="$(CURDIR)"/dist -previous="$(CURDIR)"/$(PREVIOUS)
 
 chart-test: build $(PREVIOUS) ## Run the Helm chart under Kubernetes' controllers, with a stand-in for the kubelet; needs root
 	@GO=$(GO) .ci/install kubernetes
-	cd deploy/kubernetes/test && $(GO) test -vet=off -count=1 -timeout 30m -v . -args -muster=$(CURDIR)/$(BIN)/muster \
-	  -previous=$(CURDIR)/$(PREVIOUS) -tools=$(CURDIR)/$(BIN)/chart-tools/bin
+	cd deploy/kubernetes/test && $(GO) test -vet=off -count=1 -timeout 30m -v . -args -muster="$(CURDIR)"/$(BIN)/muster \
+	  -previous="$(CURDIR)"/$(PREVIOUS) -tools="$(CURDIR)"/$(BIN)/chart-tools/bin
+
+newcomer-test: build ## Run the README's two commands as an ordinary user in a minimal Debian root; needs root
+	GO=$(GO) .ci/install newcomer
+	GO=$(GO) .ci/newcomer
 
 record-release: NAME = $(shell git rev-parse HEAD | cut -c1-7)
 record-release: ## Record this commit's interfaces and data as the last release, for the compatibility tests

@@ -80,7 +80,7 @@ func TestGuidesWorkOnAUsedCluster(t *testing.T) {
 				h1.Run(fmt.Sprintf("ln -s %s %s", quote(executable(t)), quote(h1.Path("bin/"+applicationName))))
 				// The output shows where a script has failed.
 				output, _ := h1.Try(fmt.Sprintf(`set +e; exec 2>&1; ln -s /var/lib/muster-agent agent
-					docs=%s page=%s work=%s isolated=true secure=true preparation=%s
+					docs=%s page=%s work=%s secure=true preparation=%s
 					export MUSTERCTL_PROFILE=%s MUSTER_ENROLL_TOKEN=%s
 					%s`, quote(docs), page, quote(home), quote(preparation(t, page)),
 					quote(p.Host("laptop").Path("home/.config/muster/profiles/default")), p.Ctl("token", "create", "--for=agent", "--group=fleet", "--uses=2"),

@@ -13,13 +13,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -39,16 +39,9 @@ var (
 	systemPath = regexp.MustCompile(`([\s='"<>])(/etc/|/var/)`)
 )
 
-// exitNeedsNamespace is the exit code of a script that needs to add IP addresses for its hosts but
-// has no network namespace to add them to.
-const exitNeedsNamespace = 77
-
-// Each page runs in its own directory. Pages use the default ports, so they run in parallel only
-// if each can have a network namespace.
+// Each page runs in its own directory and network namespace. Pages use the default ports, so without
+// a namespace they would change the data of a member that the developer is running.
 func TestPagesPrintWhatTheySay(t *testing.T) {
-	if runtime.GOOS != "linux" {
-		t.Skip("the pages' scripts need Linux's unshare")
-	}
 	bin := t.TempDir()
 	built, err := cluster.Build(t.TempDir())
 	if err == nil {
@@ -58,7 +51,6 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 		t.Fatal(err)
 	}
 	program.HideProfiles()
-	isolated := exec.Command("unshare", "-rn", "true").Run() == nil
 	tested := 0
 	for _, page := range append(glob(t, "*/*.md"), glob(t, "../README*.md")...) {
 		steps := readSteps(t, page)
@@ -67,9 +59,13 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 		}
 		tested++
 		t.Run(filepath.Base(page), func(t *testing.T) {
-			if isolated {
-				t.Parallel()
+			t.Parallel()
+			prereq.Namespaces(t)
+			prereq.Programs(t, "curl", "dig", "jq")
+			if page == "start/agent-tutorial.md" {
+				prereq.Programs(t, "dnsmasq", "python3")
 			}
+
 			dir := t.TempDir()
 			if page == "operate/from-etcd.md" {
 				unpackEtcdData(t, filepath.Join(dir, "hosts/m1/var/lib"))
@@ -78,7 +74,7 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 			if page == productionGuide {
 				onSeparateHosts(t, steps)
 			}
-			checkOutput(t, steps, runScript(t, bin, dir, page, isolated, buildScript(dir, setup, steps)))
+			checkOutput(t, steps, runScript(t, bin, dir, page, buildScript(dir, setup, steps)))
 			logIfFailed(t, dir)
 		})
 	}
@@ -216,30 +212,23 @@ func buildScript(dir, setup string, steps []step) string {
 
 // runScript runs the script and returns its output, with the hosts' paths rewritten to those that
 // the page shows.
-func runScript(t *testing.T, bin, dir, page string, isolated bool, script string) string {
+func runScript(t *testing.T, bin, dir, page, script string) string {
 	t.Helper()
 	docs, err := os.Getwd()
 	if err != nil {
 		t.Fatal(err)
 	}
-	script = fmt.Sprintf("PATH=%s:$PATH docs=%s page=%s work=%s isolated=%t secure=false\n%s",
-		quote(bin), quote(docs), quote(page), quote(dir), isolated, script)
-	args := []string{"bash", "-c", script}
-	if isolated {
-		args = append([]string{"unshare", "-rn"}, args...)
-	}
+	script = fmt.Sprintf("PATH=%s:$PATH docs=%s page=%s work=%s secure=false\n%s",
+		quote(bin), quote(docs), quote(page), quote(dir), script)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	cmd := exec.CommandContext(ctx, "unshare", "-rn", "bash", "-c", script)
 	cmd.Dir = dir
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	cmd.WaitDelay = 5 * time.Second
 	if err := cmd.Run(); err != nil {
 		t.Logf("script: %v", err)
-	}
-	if !isolated && cmd.ProcessState.ExitCode() == exitNeedsNamespace {
-		t.Skip("the page's hosts need a network namespace")
 	}
 	return regexp.MustCompile(regexp.QuoteMeta(dir)+`/hosts/[^/]+`).ReplaceAllString(out.String(), "")
 }

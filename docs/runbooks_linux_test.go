@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -23,6 +24,7 @@ func lastRelease(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+	prereq.Commit(t, string(commit[:7]))
 	target := "bin/muster-" + string(commit[:7])
 	if out, err := exec.Command("make", "-C", "..", target).CombinedOutput(); err != nil {
 		t.Fatalf("make %s: %v\n%s", target, err, out)

@@ -19,7 +19,10 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
-var update = flag.Bool("update", false, "rewrite the latest feature level's file in testdata/keyrules")
+// releasedLevel is the feature level of the last release.
+const releasedLevel = 4
+
+var update = flag.Bool("update", false, "rewrite the unreleased feature level's file in testdata/keyrules")
 
 // The test spells out its keys and numbers, so that it shares nothing with the rules.
 const (
@@ -57,7 +60,7 @@ func TestKeyRulesAreFrozen(t *testing.T) {
 		t.Run(fmt.Sprint(level), func(t *testing.T) {
 			t.Parallel()
 			got, path := describeKeyRules(t, level), fmt.Sprintf("testdata/keyrules/level%d.txt", level)
-			if *update && level == machine.Latest {
+			if *update && level > releasedLevel {
 				mustAll(t, os.WriteFile(path, []byte(got), 0o644))
 			}
 			want, err := os.ReadFile(path)

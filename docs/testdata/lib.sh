@@ -1,7 +1,7 @@
-# Functions for the pages' scripts; see README.md. pages_test.go sets $docs, $page, $work,
-# $isolated and $secure.
+# Functions for the pages' scripts; see README.md. pages_test.go sets $docs, $page, $work and
+# $secure.
 
-if $isolated; then ip link set lo up; fi
+ip link set lo up
 
 cleanup() {
   local pid
@@ -85,7 +85,6 @@ register_elsewhere() {
 
 # add_addresses gives the page's network namespace the addresses 10.0.0.0/16.
 add_addresses() {
-  $isolated || exit 77
   ip address replace 10.0.0.100/16 dev lo
 }
 

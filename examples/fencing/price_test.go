@@ -6,12 +6,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 func TestStatementRejectsFormerHolder(t *testing.T) {
-	if _, err := exec.LookPath("sqlite3"); err != nil {
-		t.Skip("sqlite3 is not here: make deps installs it")
-	}
+	prereq.Programs(t, "sqlite3")
 	db := filepath.Join(t.TempDir(), "prices.db")
 	price := "none"
 	for _, step := range []struct {

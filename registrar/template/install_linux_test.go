@@ -13,15 +13,15 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // onOwnThread runs f on a thread that ends with it, so f may change the thread's credentials and
 // mounts.
 func onOwnThread(t *testing.T, f func()) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("the test needs root")
-	}
+	prereq.Root(t)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -47,9 +47,7 @@ func asAgent(t *testing.T, groups []int, f func()) {
 // existingFile returns a file in a directory that belongs to the unprivileged user.
 func existingFile(t *testing.T, own ids, mode fs.FileMode) string {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("the test needs root")
-	}
+	prereq.Root(t)
 	dir := t.TempDir()
 	dest := filepath.Join(dir, "out")
 	must(0, os.Chmod(filepath.Dir(dir), 0o755))
@@ -162,7 +160,7 @@ func TestABindMountedDestinationIsOverwritten(t *testing.T) {
 		}
 	})
 	if refused != nil {
-		t.Skipf("cannot mount: %v", refused)
+		prereq.Missing(t, "no mounts", "give root the capability CAP_SYS_ADMIN")
 	}
 	if got := string(must(os.ReadFile(source))); got != "new" || len(must(os.ReadDir(filepath.Dir(dest)))) != 1 {
 		t.Errorf("the mounted file has %q, or a temporary file is left", got)

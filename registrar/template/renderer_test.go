@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/testutil/followtest"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/registrytest"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
@@ -281,9 +282,7 @@ func TestFunctions(t *testing.T) {
 }
 
 func TestAFileGetsItsOwnerAndKeepsIt(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root may change a file's owner")
-	}
+	prereq.Root(t) // to change a file's owner
 	dest := filepath.Join(t.TempDir(), "out")
 	for _, f := range []File{{Contents: "1", Dest: dest, User: "7", Group: "8", Perms: "0640"}, {Contents: "2", Dest: dest}} {
 		j := must(prepare(f))

@@ -5,6 +5,7 @@
 // The server is the first of these that is available:
 //
 //  1. The command line in MUSTER_TEST_SERVER, such as "/usr/bin/etcd". It must accept etcd's flags.
+//     Put the program's path in double quotes if it contains a space.
 //  2. In Muster's own module, the binary in MUSTER_E2E_BINARY or a build of ./cmd/muster.
 //  3. The muster binary in PATH.
 //  4. A build of the Muster version that the test's module requires. The first build is slow.

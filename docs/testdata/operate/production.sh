@@ -1,5 +1,4 @@
 # production_test.go runs each of the page's commands with exec_on.
-$isolated || exit 77
 . "$docs/testdata/network.sh"
 add_network
 for machine in m1:0.1 m2:0.2 m3:0.3 h1:0.11 h2:0.12 eu1:2.1; do add_host "${machine%:*}" "10.0.${machine#*:}"; done

@@ -1,6 +1,5 @@
 # h1 and h2 listen on the same loopback ports, so each gets a network namespace. Wrappers on the
 # host's PATH run the page's programs in it.
-$isolated || exit 77
 base_path=$PATH:/usr/sbin
 ip link add lan up type bridge
 ip address add 10.0.0.1/24 dev lan

@@ -18,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/app/agent/authcache"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -36,9 +37,7 @@ func newIsolatedFixture(t *testing.T) *fixture {
 		return newFixture(t)
 	}
 	t.Parallel()
-	if exec.Command("unshare", "-rn", "ip", "link", "set", "lo", "up").Run() != nil {
-		t.Skip("needs the ip command, and permission to create network namespaces")
-	}
+	prereq.Namespaces(t)
 	script := fmt.Sprintf(`ip link set lo up; for ip in %s %s %s; do ip address add $ip/32 dev lo; done; exec "$@"`, bridgeIP, containerIP, strangerIP)
 	cmd := exec.CommandContext(t.Context(), "unshare", "-rn", "sh", "-ec", script, "sh", os.Args[0], "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), marker+"=1")

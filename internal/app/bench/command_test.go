@@ -14,6 +14,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -288,10 +289,10 @@ func TestComparisonOfTheProgramWithItself(t *testing.T) {
 }
 
 func TestTheComparisonWithConsulHasAllItsFigures(t *testing.T) {
-	consul, err := exec.LookPath("consul")
-	if err != nil || program == "" {
-		t.Skip("requires the muster binary and consul, which conda-forge provides")
+	if program == "" {
+		t.Skip("skipped with -short: needs the muster binary")
 	}
+	consul := prereq.Installed(t, "consul/bin/consul")
 	// Use the real binary, because the command executes itself to send queries.
 	out, err := exec.CommandContext(t.Context(), program, "bench", "compare-discovery", "--consul", consul, "--rounds=1", "--instances=50", "--registrations=3",
 		"--questions=500", "--watchers=10", "--changes=2", "-w=markdown").Output()

@@ -42,10 +42,10 @@ func TestReleasedAnswersStay(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Setenv("MUSTER_TEST_SERVER", self+" server --dns-listen=")
+		t.Setenv("MUSTER_TEST_SERVER", `"`+self+`" server --dns-listen=`)
 		t.Setenv(asProgram, "1")
 	}
-	s := &serving{program: strings.Fields(os.Getenv("MUSTER_TEST_SERVER"))[0], http: compat.Offer{}, metrics: compat.Offer{}}
+	s := &serving{program: cluster.ServerCommand(t)[0], http: compat.Offer{}, metrics: compat.Offer{}}
 	s.endpoint = mustertest.Start(t, 1).Endpoints()[0]
 	requests, err := os.ReadFile("testdata/released-requests.txt")
 	if err != nil {

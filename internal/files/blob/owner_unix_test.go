@@ -7,13 +7,13 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 func TestRootWritesAsTheFoldersOwner(t *testing.T) {
 	t.Parallel()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	prereq.Root(t)
 	f, outside := newFolder(t, Options{}), t.TempDir()
 	if err := errors.Join(os.Mkdir(f.root, 0o700), os.Chown(f.root, 7, 8), os.Symlink(outside, f.path("link")), putText(t, f, "a/b/c")); err != nil {
 		t.Fatal(err)

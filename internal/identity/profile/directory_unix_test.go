@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 func TestAProfileIsPrivate(t *testing.T) {
@@ -51,9 +53,7 @@ func TestSymbolicLinksDoNotLeadOutOfAProfile(t *testing.T) {
 
 func TestRootKeepsTheOwner(t *testing.T) {
 	t.Parallel()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	prereq.Root(t)
 	const owner = 4242
 	dir := newDir(t)
 	writeFiles(t, dir, nil)

@@ -5,17 +5,16 @@ package trustedexec
 import (
 	"context"
 	"errors"
-	"os"
 	"os/exec"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 func TestOnlyRootControlledFilesAreTrusted(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("changing owners needs root")
-	}
+	prereq.Root(t) // to change owners
 	for script, trusted := range map[string]bool{
 		"true": true, "chmod 1777 d": true, "mv d/f g; ln -s ../g d/f": true,
 		"chown 1 d/f": false, "chmod g+w d/f": false, "chmod o+w d/f": false, "chown 1 d": false, "chmod 777 .": false,

@@ -3,39 +3,24 @@ package chaos
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
 	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
-// sandbox reruns the test in a sandbox with the given seed, and returns true there. If the machine
-// lacks a prerequisite, it skips the short run and fails a long one.
+// sandbox reruns the test in a sandbox with the given seed, and returns true there.
 func sandbox(t *testing.T, seed uint64) bool {
 	t.Helper()
-	if err := checkSandboxSupport(); err != nil {
-		if *stormTime == 0 {
-			t.Skip(err)
-		}
-		t.Fatal(err)
-	}
-	return testcluster.Sandbox(t, fmt.Sprint("-seed=", seed))
-}
-
-// checkSandboxSupport returns an error that names a missing prerequisite, if any.
-func checkSandboxSupport() error {
-	for tool, pkg := range map[string]string{"ip": "iproute2", "nsenter": "util-linux", "unshare": "util-linux"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			return fmt.Errorf("chaos needs the command %s: apt-get install %s", tool, pkg)
-		}
-	}
-	f, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
+	prereq.Namespaces(t)
+	tun, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
 	if err != nil {
-		return fmt.Errorf("chaos needs network devices of its own (%w): run it as root, on a kernel with CONFIG_TUN", err)
+		prereq.Missing(t, "no /dev/net/tun", "run the tests as root, on a kernel with CONFIG_TUN")
 	}
-	return f.Close()
+	tun.Close()
+	return testcluster.Sandbox(t, fmt.Sprint("-seed=", seed))
 }
 
 // A volume is a resizable file system that is removed with the sandbox.

@@ -10,14 +10,13 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -53,21 +52,7 @@ type response struct {
 
 func findConsul(t *testing.T) string {
 	t.Helper()
-	own, err := filepath.Abs("../../../bin/consul/bin/consul")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range []string{own, "consul"} {
-		if path, err := exec.LookPath(name); err == nil {
-			return path
-		}
-	}
-	const missing = "Consul is not installed: .ci/install ecosystem installs it"
-	if *duration > 0 || os.Getenv("CI") != "" {
-		t.Fatal(missing)
-	}
-	t.Skip(missing)
-	return ""
+	return prereq.Installed(t, "consul/bin/consul")
 }
 
 // startConsul starts Consul on loopback. It does not wait for it.

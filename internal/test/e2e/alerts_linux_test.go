@@ -26,6 +26,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -82,7 +83,7 @@ scrape_configs: [{job_name: none, file_sd_configs: [{files: [targets/*.json]}]}]
 	}
 	addr := freePort(t)
 	m.url = "http://" + addr
-	p := start(t, program.NewOutput(), dir, nil, requireTool(t, "prometheus", "prometheus"),
+	p := start(t, program.NewOutput(), dir, nil, prereq.Program(t, "prometheus"),
 		"--config.file="+config, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+addr)
 	if err := p.AwaitLine(within(t, waitTimeout), "Server is ready"); err != nil {
 		t.Fatalf("prometheus %v", err)
@@ -287,7 +288,7 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		m := c.Members[0]
 		watch(m)
 		const syncs = "fsync,fdatasync"
-		start(t, program.NewOutput(), "", nil, requireTool(t, "strace", "strace"),
+		start(t, program.NewOutput(), "", nil, prereq.Program(t, "strace"),
 			"-f", "-p", fmt.Sprint(m.Cmd.Process.Pid), "-e", "trace="+syncs, "-e", "inject="+syncs+":delay_enter=400000")
 		go runLightLoad(t.Context(), connect(t, m.Client))
 		return []string{"MusterDiskSlow"}

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/archive/source"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // nextEntries returns the entries of the next batch that has any.
@@ -74,7 +75,13 @@ func TestLearnerServesBackupsWithoutAQuorum(t *testing.T) {
 
 	var base bytes.Buffer
 	info := must[source.BaseInfo](t)(source.Base(ctx, fromLearner, last.Anchor(), &base))
-	dir, etcdctl := t.TempDir(), requireTool(t, "etcdctl", "etcd-client")
+
+	t.Run("etcd restores the base", func(t *testing.T) { checkEtcdRestores(t, &base, info) })
+}
+
+// checkEtcdRestores uses Debian's etcdctl, because version 3.6 removed these commands.
+func checkEtcdRestores(t *testing.T, base *bytes.Buffer, info source.BaseInfo) {
+	dir, etcdctl := t.TempDir(), prereq.OldEtcdctl(t)
 	file := filepath.Join(dir, "base.db")
 	if err := os.WriteFile(file, base.Bytes(), 0o600); err != nil {
 		t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 	"github.com/miekg/dns"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -115,7 +116,7 @@ func TestDNSAddsSidecarPromptlyAndRemovesItAfterKill(t *testing.T) {
 }
 
 func TestDigGetsTheServiceWithItsAddress(t *testing.T) {
-	dig := requireTool(t, "dig", "bind9-dnsutils")
+	dig := prereq.Program(t, "dig")
 	c := startCluster(t, 1)
 	m := c.Members[0]
 	elsewhere := freePort(t)

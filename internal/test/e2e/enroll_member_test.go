@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // failedStart runs a member that must refuse to start, and requires its error to contain want.
@@ -71,7 +72,7 @@ func TestInitServesCertificateAndPasswordUsers(t *testing.T) {
 			t.Errorf("etcdctl %v: %+v", login, r)
 		}
 	}
-	curl := requireTool(t, "curl", "curl")
+	curl := prereq.Program(t, "curl")
 	for _, login := range []struct {
 		args []string
 		want string

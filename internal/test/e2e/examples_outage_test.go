@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 var examplesOutage = flag.Bool("examples", false, "run the examples through an outage, a rolling restart and a restore")
@@ -22,6 +24,7 @@ func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 	if !*examplesOutage {
 		t.Skip("takes two minutes: make examples-outage")
 	}
+	prereq.Programs(t, "curl", "jq", "python3")
 	bin := buildExamples(t)
 	for _, route := range []string{"directly", "through an agent"} {
 		t.Run(route, func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -16,7 +17,7 @@ import (
 func hangDisk(t *testing.T, m *Member) (release func()) {
 	t.Helper()
 	const syncs = "fsync,fdatasync"
-	strace := start(t, program.NewOutput(), "", nil, requireTool(t, "strace", "strace"),
+	strace := start(t, program.NewOutput(), "", nil, prereq.Program(t, "strace"),
 		"-f", "-p", fmt.Sprint(m.Cmd.Process.Pid), "-e", "trace="+syncs, "-e", "inject="+syncs+":delay_enter=60s")
 	if err := strace.AwaitLine(within(t, waitTimeout), "attached"); err != nil {
 		t.Fatalf("strace %v", err)

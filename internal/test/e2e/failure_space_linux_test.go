@@ -11,6 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -24,6 +25,7 @@ type volume struct {
 
 func newVolume(t *testing.T, size string) *volume {
 	t.Helper()
+	prereq.Namespaces(t)
 	at := t.TempDir()
 	args := []string{"-m", "sh", "-c", `while read -r line; do eval "$line" 2>&1; echo "done $?"; done`}
 	if os.Getuid() != 0 {
@@ -40,7 +42,7 @@ func newVolume(t *testing.T, size string) *volume {
 		t.Fatal(err)
 	}
 	if err := cmd.Start(); err != nil {
-		t.Skipf("cannot create a mount namespace: %v", err)
+		t.Fatalf("cannot create a mount namespace: %v", err)
 	}
 	t.Cleanup(func() {
 		stdin.Close()
@@ -48,7 +50,7 @@ func newVolume(t *testing.T, size string) *volume {
 	})
 	v := &volume{Dir: filepath.Join("/proc", fmt.Sprint(cmd.Process.Pid), "root", at), in: bufio.NewWriter(stdin), out: bufio.NewReader(stdout)}
 	if err := v.do("mount -t tmpfs -o size=" + size + " tmpfs " + at); err != nil {
-		t.Skipf("no file system may be mounted here, not even in a namespace (%v)", err)
+		t.Fatalf("no file system may be mounted here, not even in a namespace (%v)", err)
 	}
 	return v
 }

@@ -3,7 +3,6 @@ package e2e
 import (
 	"flag"
 	"os"
-	"os/exec"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -30,15 +29,4 @@ func TestMain(m *testing.M) {
 	flag.Set("test.parallel", "5") // the parallel tests mostly wait for timers
 	flag.Parse()
 	goleak.VerifyTestMain(cluster.Suite{M: m, Binary: &muster})
-}
-
-// requireTool returns the path of a third-party program. A missing program fails the test instead
-// of skipping it, so that lost coverage is noticed.
-func requireTool(t *testing.T, name, debianPackage string) string {
-	t.Helper()
-	path, err := exec.LookPath(name)
-	if err != nil {
-		t.Fatalf("%s is needed: apt-get install %s (make test does)", name, debianPackage)
-	}
-	return path
 }

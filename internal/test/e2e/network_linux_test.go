@@ -2,20 +2,20 @@ package e2e
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // This test follows docs/operate/tls.md and docs/guides/network.md in order, on four hosts and an
 // operator's machine. Each has its own network namespace and directory.
 func TestNetworkGuidesProduceSecuredCluster(t *testing.T) {
 	t.Parallel()
-	if exec.Command("unshare", "-rnm", "true").Run() != nil {
-		t.Skip("needs permission to create network namespaces")
-	}
+	prereq.Namespaces(t)
+	prereq.Programs(t, "curl", "dig")
 	dir := t.TempDir()
 	if err := os.Symlink(muster, filepath.Join(dir, "muster")); err != nil {
 		t.Fatal(err)

@@ -1,12 +1,12 @@
 package e2e
 
 import (
-	"os"
 	"strings"
 	"testing"
 
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 const recoverCommand = "muster ctl cluster recover --data-dir " + cluster.DataDir
@@ -81,9 +81,7 @@ func TestRecoveryThatAnEarlierReleaseLeftUnfinishedIsFinished(t *testing.T) {
 
 func TestRecoveryByRootKeepsTheOwner(t *testing.T) {
 	t.Parallel()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root, to give files to another user")
-	}
+	prereq.Root(t) // to give files to another user
 	c := startCluster(t, 2)
 	for _, m := range c.Members {
 		m.Kill()

@@ -4,13 +4,13 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // These tests cover common mistakes of new registrar users and the resulting messages.
@@ -92,9 +92,7 @@ func TestRegistrarExitsPromptlyDuringOutage(t *testing.T) {
 // The test runs in a network namespace where a second address on loopback acts as the host's
 // external address.
 func TestRegistrarOnMemberHostRegistersExternalAddress(t *testing.T) {
-	if runtime.GOOS != "linux" || exec.Command("unshare", "-rn", "true").Run() != nil {
-		t.Skip("needs Linux and permission to create a network namespace")
-	}
+	prereq.Namespaces(t)
 	script := `set -e
 ip link set lo up; ip addr add 10.9.8.7/32 dev lo
 $0 server --name m --allow-insecure --listen-client-urls http://0.0.0.0:2379 --advertise-client-urls http://10.9.8.7:2379 > server.log 2>&1 & server=$!

@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/test/compat"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
@@ -74,9 +75,7 @@ func isolated(t *testing.T) bool {
 		}
 		return true
 	}
-	if err := exec.Command("unshare", "-rn", "true").Run(); err != nil {
-		t.Skip("cannot create a network namespace:", err)
-	}
+	prereq.Namespaces(t)
 	runInNamespace(t, variable+"=1")
 	return false
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/coreos/go-systemd/v22/unit"
 
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -208,10 +208,7 @@ func TestSystemdUnitsAndSettingsAreValid(t *testing.T) {
 			}
 		}
 	}
-	analyze, err := exec.LookPath("systemd-analyze")
-	if err != nil {
-		t.Skip("verifying the units requires systemd")
-	}
+	analyze := prereq.Program(t, "systemd-analyze")
 	units, err := filepath.Glob(unitDir + "/*.service")
 	if err != nil || len(units) != 8 {
 		t.Fatalf("units: %v, %v", units, err)

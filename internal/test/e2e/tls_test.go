@@ -32,7 +32,7 @@ func issue(t *testing.T, members ...string) cluster.PKI {
 }
 
 func TestTLSAcceptsValidClientsAndExplainsRejections(t *testing.T) {
-	path := requireTool(t, "etcdctl", "etcd-client")
+	path := buildEtcdctl(t)
 	d := issue(t, "m1")
 	d.Run(t, "issue", "client", "bob")
 	d.Run(t, "revoke", d.Path("bob", "client.crt"))

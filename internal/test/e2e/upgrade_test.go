@@ -18,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/compat"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -30,10 +31,11 @@ const releasesEnv = "MUSTER_E2E_RELEASES"
 // releaseSource extracts a commit into a temporary directory and returns that directory.
 func releaseSource(t *testing.T, commit string) string {
 	t.Helper()
+	prereq.Commit(t, commit)
 	root, source := filepath.Join("..", "..", ".."), t.TempDir()
 	out, err := exec.CommandContext(t.Context(), "bash", "-c", `set -o pipefail; git -C "$1" archive "$2" | tar -x -C "$3"`, "-", root, commit, source).CombinedOutput()
 	if err != nil {
-		t.Fatalf("the release %s can't be read: fetch the whole history (git fetch --unshallow): %v\n%s", commit, err, out)
+		t.Fatalf("extract the release %s: %v\n%s", commit, err, out)
 	}
 	return source
 }
@@ -69,7 +71,7 @@ func TestClustersAreUpgradedUnderLoad(t *testing.T) {
 			}
 			buildRelease(t, release, to)
 		}
-		if exec.Command("unshare", "-rn", "true").Run() == nil {
+		if exec.Command("unshare", "-rn", "ip", "link", "set", "lo", "up").Run() == nil {
 			runInNamespace(t, releasesEnv+"="+dir)
 			return
 		}

@@ -80,7 +80,7 @@ func TestUsersAreReplicatedAndIncludedInSnapshots(t *testing.T) {
 // No member serves a request before authentication is enabled. The password file is used only at
 // bootstrap.
 func TestBootstrapWithAuthEnabled(t *testing.T) {
-	path := requireTool(t, "etcdctl", "etcd-client")
+	path := buildEtcdctl(t)
 	file := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(file, []byte("open sesame\n"), 0o600); err != nil {
 		t.Fatal(err)

@@ -6,6 +6,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // This test runs the unmodified tests of the Kubernetes storage layer. testdata/apiserver replaces
@@ -27,7 +29,7 @@ func TestKubernetesStoragePassesItsOwnTests(t *testing.T) {
 func TestKubernetesAcceptsHelmChart(t *testing.T) {
 	requireAll(t)
 	members := startSecured(t, 1)
-	api := startAPI(t, findAPIServer(t), members)
+	api := startAPI(t, prereq.Installed(t, "kubernetes/bin/kube-apiserver"), members)
 	startTokenController(t, api, members)
 	cmd := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-run=TestAnAPIServer", ".",
 		"-args", "-api="+api.url, "-api-ca="+filepath.Join(members.pki, "ca.crt"), "-api-token=secret")
@@ -51,6 +53,6 @@ users: [{name: u, user: {token: secret}}]
 	if err := os.WriteFile(filepath.Join(home, "config"), config, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	launch(t, home, nil, filepath.Join(filepath.Dir(findAPIServer(t)), "kube-controller-manager"), "--kubeconfig=config", "--secure-port=0", "--leader-elect=false",
+	launch(t, home, nil, filepath.Join(filepath.Dir(prereq.Installed(t, "kubernetes/bin/kube-apiserver")), "kube-controller-manager"), "--kubeconfig=config", "--secure-port=0", "--leader-elect=false",
 		"--controllers=serviceaccount-token-controller", "--service-account-private-key-file", filepath.Join(members.pki, "m0/server.key"))
 }

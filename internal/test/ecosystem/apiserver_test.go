@@ -97,19 +97,6 @@ func (c *secured) requireNoErrors(t *testing.T) {
 	}
 }
 
-// findAPIServer returns the path of kube-apiserver, from .ci/install or PATH.
-func findAPIServer(t *testing.T) string {
-	t.Helper()
-	own, err := filepath.Abs("../../../bin/kubernetes/bin/kube-apiserver")
-	if err == nil {
-		_, err = os.Stat(own)
-	}
-	if err != nil {
-		return findProgram(t, "kube-apiserver")
-	}
-	return own
-}
-
 // apiServer is a running kube-apiserver.
 type apiServer struct {
 	url    string

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -104,16 +105,6 @@ func (c consulPort) run(command ...string) {
 	}
 }
 
-// installedIn returns the path of a program that .ci/install placed under bin.
-func installedIn(t *testing.T, path string) string {
-	t.Helper()
-	path, err := filepath.Abs("../../../bin/" + path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return findProgram(t, path)
-}
-
 // servePage starts a web server and returns its port.
 func servePage(t *testing.T, text string) string {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -131,14 +122,14 @@ func TestConsulsGoClient(t *testing.T) {
 }
 
 func TestConsulsNodeClient(t *testing.T) {
-	requireFile(t, "testdata/consul/node_modules/consul")
+	prereq.File(t, "testdata/consul/node_modules/consul")
 	t.Parallel()
-	onBothAgents(t, func(t *testing.T, c consulPort) { c.run(findProgram(t, "node"), "client.js", c.port()) })
+	onBothAgents(t, func(t *testing.T, c consulPort) { c.run(prereq.Program(t, "node"), "client.js", c.port()) })
 }
 
 // The Python client sends its writes as GET requests, which Consul itself no longer accepts.
 func TestConsulsPythonClient(t *testing.T) {
-	requireFile(t, "/usr/lib/python3/dist-packages/consul/std.py")
+	prereq.File(t, "/usr/lib/python3/dist-packages/consul/std.py")
 	t.Parallel()
 	c := startConsulPort(t, startEndpoint(t, ""), "")
 	c.run("/usr/bin/python3", "client.py", c.port())
@@ -165,7 +156,7 @@ func TestConsulDiscoveryOfPrometheus(t *testing.T) {
 	t.Parallel()
 	c, web := startConsulPort(t, startEndpoint(t, ""), ""), cluster.FreeAddr(t)
 	config := strings.ReplaceAll(codeBlockIn(t, "reference/consul.md", "yaml"), "127.0.0.1:8500", c.addr+", refresh_interval: 1s")
-	launch(t, c.dir, nil, installedIn(t, "prometheus/bin/prometheus"), "--web.listen-address", web, "--storage.tsdb.path", "tsdb",
+	launch(t, c.dir, nil, prereq.Installed(t, "prometheus/bin/prometheus"), "--web.listen-address", web, "--storage.tsdb.path", "tsdb",
 		"--config.file", write(t, c.dir, "prometheus.yml", "global: {scrape_interval: 1s}\n"+config))
 	targets := func() string { return fetch(t, "http://"+web+"/api/v1/targets") }
 	eventually(t, "Prometheus answers", func() bool { return strings.Contains(targets(), "success") })
@@ -184,7 +175,7 @@ func TestConsulProvidersOfTraefik(t *testing.T) {
 	c, web := startConsulPort(t, startEndpoint(t, ""), ""), cluster.FreeAddr(t)
 	c.expect("PUT kv/traefik/http/routers/k/rule Path(`/kv`) => 200")
 	c.expect("PUT kv/traefik/http/routers/k/service web@consulcatalog => 200")
-	launch(t, c.dir, nil, installedIn(t, "traefik/bin/traefik"), "--global.checknewversion=false", "--global.sendanonymoususage=false",
+	launch(t, c.dir, nil, prereq.Installed(t, "traefik/bin/traefik"), "--global.checknewversion=false", "--global.sendanonymoususage=false",
 		"--entrypoints.web.address="+web, "--providers.consul.endpoints="+c.addr,
 		"--providers.consulcatalog.endpoint.address="+c.addr, "--providers.consulcatalog.watch=true", "--providers.consulcatalog.refreshinterval=1h")
 	answers := func(path, want string) {
@@ -218,7 +209,7 @@ func TestConsulTemplateAndTheAgentRenderTheSame(t *testing.T) {
 	} {
 		c.expect("PUT " + call + " => 200")
 	}
-	launch(t, c.dir, []string{"HOME=" + c.dir}, installedIn(t, "consul-template"), "-consul-addr", c.addr, "-template", source+":theirs")
+	launch(t, c.dir, []string{"HOME=" + c.dir}, prereq.Installed(t, "consul-template"), "-consul-addr", c.addr, "-template", source+":theirs")
 	var ours, theirs []byte
 	defer func() { t.Logf("ours:\n%s\ntheirs:\n%s", ours, theirs) }()
 	agreeOn := func(part string) {

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // TestConsulMigrationLosesNothing runs the commands of the migration guide against a real Consul
@@ -16,7 +18,7 @@ import (
 func TestConsulMigrationLosesNothing(t *testing.T) {
 	requireAll(t)
 	dir := t.TempDir()
-	for name, path := range map[string]string{"consul": findConsul(t), "dnsmasq": findProgram(t, "dnsmasq")} {
+	for name, path := range map[string]string{"consul": findConsul(t), "dnsmasq": prereq.Program(t, "dnsmasq")} {
 		if err := os.Symlink(path, filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}
@@ -44,7 +46,8 @@ func TestConsulMigrationLosesNothing(t *testing.T) {
 // that its programs reach no other host and end with it. Programs in dir come first in PATH.
 func runScenario(t *testing.T, dir, name string, env ...string) {
 	t.Helper()
-	findProgram(t, "jq")
+	prereq.Namespaces(t)
+	prereq.Programs(t, "curl", "dig", "jq", "python3")
 	scripts, err := filepath.Abs("testdata/consul")
 	if err == nil {
 		err = os.Symlink(muster, filepath.Join(dir, "muster"))

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -36,7 +37,7 @@ func TestPatroniFailsOverThroughConsulsAPI(t *testing.T) {
 	second, secondAgent := start("second")
 	second.awaitRole(t, "replica")
 
-	out, err := exec.CommandContext(t.Context(), findProgram(t, "patronictl"), "-c", first.config, "switchover",
+	out, err := exec.CommandContext(t.Context(), prereq.Program(t, "patronictl"), "-c", first.config, "switchover",
 		"--master", "first", "--candidate", "second", "--force", "tests").CombinedOutput()
 	if err != nil {
 		t.Fatalf("switchover: %v\n%s", err, out)

@@ -3,11 +3,13 @@ package ecosystem
 import (
 	"path/filepath"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // RabbitMQ boots unclustered and reports itself healthy if its peer discovery fails, so the
 // scenario asks each node for the cluster's members.
 func TestRabbitMQFormsAClusterThroughConsulsAPI(t *testing.T) {
 	requireAll(t)
-	runScenario(t, t.TempDir(), "rabbitmq.sh", "RABBIT="+filepath.Dir(installedIn(t, "rabbitmq/bin/rabbitmq-server")))
+	runScenario(t, t.TempDir(), "rabbitmq.sh", "RABBIT="+filepath.Dir(prereq.Installed(t, "rabbitmq/bin/rabbitmq-server")))
 }

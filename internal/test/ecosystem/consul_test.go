@@ -6,19 +6,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // findConsul returns the path of Consul, from .ci/install or PATH.
 func findConsul(t *testing.T) string {
 	t.Helper()
-	own, err := filepath.Abs("../../../bin/consul/bin/consul")
-	if err == nil {
-		_, err = os.Stat(own)
-	}
-	if err != nil {
-		return findProgram(t, "consul")
-	}
-	return own
+	return prereq.Installed(t, "consul/bin/consul")
 }
 
 // TestConsulMigrationGuide follows the migration guide. It registers the guide's example service in
@@ -26,6 +21,8 @@ func findConsul(t *testing.T) string {
 // client must then export the same file from both.
 func TestConsulMigrationGuide(t *testing.T) {
 	const page = "operate/from-consul.md"
+	prereq.Namespaces(t)
+	prereq.Programs(t, "dig", "jq", "python3")
 	path, dir := findConsul(t), t.TempDir()
 	for _, link := range [][2]string{{path, "consul"}, {muster, "muster"}} {
 		if err := os.Symlink(link[0], filepath.Join(dir, link[1])); err != nil {

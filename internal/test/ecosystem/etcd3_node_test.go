@@ -7,17 +7,19 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // The newest release of npm's etcd3 ships no tests, so this test runs the last published test suite
 // against that release.
 func TestNodesEtcd3PassesItsOwnSuite(t *testing.T) {
-	node := findProgram(t, "node")
+	node := prereq.Program(t, "node")
 	modules, err := filepath.Abs("testdata/node/node_modules")
 	if err != nil {
 		t.Fatal(err)
 	}
-	requireFile(t, filepath.Join(modules, "etcd3"))
+	prereq.File(t, filepath.Join(modules, "etcd3"))
 	forEachEndpoint(t, func(t *testing.T, e testEndpoint, plain bool) {
 		home := installSuite(t, modules, e)
 		tests := []string{"crud", "transactions"}

@@ -5,11 +5,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // Debian's python3-etcd3 package ships no tests, so a script exercises the library's features.
 func TestPythonEtcd3Features(t *testing.T) {
-	requireFile(t, "/usr/lib/python3/dist-packages/etcd3/__init__.py")
+	prereq.File(t, "/usr/lib/python3/dist-packages/etcd3/__init__.py")
 	forEachEndpoint(t, func(t *testing.T, e testEndpoint, plain bool) {
 		host, port, err := net.SplitHostPort(e.addr)
 		if err != nil {

@@ -4,11 +4,12 @@ import (
 	"os/exec"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
 func TestDebiansEtcdctlReadsWhatItWrote(t *testing.T) {
-	etcdctl := findProgram(t, "etcdctl")
+	etcdctl := prereq.OldEtcdctl(t)
 	member := mustertest.Start(t, 1).Endpoints()[0]
 	run := func(args ...string) string {
 		t.Helper()

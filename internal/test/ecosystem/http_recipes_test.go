@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
@@ -20,9 +21,9 @@ import (
 // authenticate. The test fills the queue and holds the lock until both clients are waiting for the
 // lock.
 func TestPythonAndShellShareAQueueAndALockOverHTTP(t *testing.T) {
-	python := findProgram(t, "/usr/bin/python3")
-	findProgram(t, "curl")
-	findProgram(t, "jq")
+	python := prereq.Program(t, "/usr/bin/python3")
+	prereq.Program(t, "curl")
+	prereq.Program(t, "jq")
 	check := func(err error) {
 		t.Helper()
 		if err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -29,7 +30,7 @@ func TestTheIntroductionOutputMatches(t *testing.T) {
 			t.Parallel()
 			command := muster + " ctl"
 			if who == "etcdctl" {
-				command = findProgram(t, "etcdctl")
+				command = prereq.OldEtcdctl(t)
 			}
 			data := filepath.Join(t.TempDir(), "data")
 			one := mustertest.Start(t, 1, "--data-dir", data)

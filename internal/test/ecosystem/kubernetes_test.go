@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // kinds maps object kinds to API paths. Two are built in, and the test defines the third.
@@ -31,7 +33,7 @@ const trees = `{"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResource
 // in turn while objects are written, listed and watched. No object may be lost, no watch may miss a
 // change, and lists must come from the watch cache.
 func TestKubernetesObjectsSurviveRollingRestart(t *testing.T) {
-	server := findAPIServer(t)
+	server := prereq.Installed(t, "kubernetes/bin/kube-apiserver")
 	each, page := 16, 5
 	if *all {
 		each, page = 1667, 500

@@ -18,6 +18,7 @@ import (
 
 	"go.yaml.in/yaml/v4"
 
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -73,7 +74,7 @@ func dashboardQueries(t *testing.T) []string {
 }
 
 func TestPrometheusAcceptsAlertsAndDashboardQueries(t *testing.T) {
-	promtool := findProgram(t, "promtool")
+	promtool := prereq.Program(t, "promtool")
 	// promtool checks only rules, so wrap each query in a recording rule.
 	var rules strings.Builder
 	rules.WriteString("groups:\n- name: dashboard\n  rules:\n")

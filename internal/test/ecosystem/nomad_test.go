@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // nomadConfig keeps Nomad from contacting HashiCorp and the clouds' metadata addresses. Nomad logs
@@ -107,10 +109,9 @@ echo stopped`
 func TestNomadRegistersItsServicesOnce(t *testing.T) {
 	requireAll(t)
 	t.Parallel()
-	nomad, err := filepath.Abs("../../../bin/nomad/bin/nomad")
-	if _, missing := os.Stat(nomad); err != nil || missing != nil {
-		nomad = findProgram(t, "nomad")
-	}
+	prereq.Namespaces(t)
+	prereq.Programs(t, "curl", "python3")
+	nomad := prereq.Installed(t, "nomad/bin/nomad")
 	dir := t.TempDir()
 	for name, path := range map[string]string{"nomad": nomad, "muster": muster} {
 		if err := os.Symlink(path, filepath.Join(dir, name)); err != nil {

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // tofuConfig needs no provider. An apply holds the state's lock while the file "applying" exists.
@@ -34,7 +36,7 @@ output "padding" {
 func TestOpenTofuStateLocking(t *testing.T) {
 	requireAll(t)
 	onBothAgents(t, func(t *testing.T, c consulPort) {
-		tofu, dir := installedIn(t, "opentofu/bin/tofu"), t.TempDir()
+		tofu, dir := prereq.Installed(t, "opentofu/bin/tofu"), t.TempDir()
 		env := []string{"HOME=" + dir, "PATH=" + os.Getenv("PATH"), "CHECKPOINT_DISABLE=1", "TF_INPUT=0"}
 		write(t, dir, "main.tf", fmt.Sprintf(tofuConfig, c.addr))
 		run := func(succeeds bool, args ...string) string {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -45,7 +46,7 @@ func TestPatroniSwitchesOverAndFailsOver(t *testing.T) {
 	second := startDatabase(t, "second", members.Endpoints())
 	second.awaitRole(t, "replica")
 
-	out, err := exec.CommandContext(t.Context(), findProgram(t, "patronictl"), "-c", first.config, "switchover",
+	out, err := exec.CommandContext(t.Context(), prereq.Program(t, "patronictl"), "-c", first.config, "switchover",
 		"--master", "first", "--candidate", "second", "--force", "tests").CombinedOutput()
 	if err != nil {
 		t.Fatalf("switchover: %v\n%s", err, out)
@@ -71,11 +72,8 @@ func startDatabase(t *testing.T, name string, members []string) *database {
 // startDatabaseOn starts a database whose Patroni has the given section for its store.
 func startDatabaseOn(t *testing.T, name, store string) *database {
 	t.Helper()
-	patroni := findProgram(t, "patroni")
-	servers, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
-	if len(servers) == 0 {
-		reportMissing(t, "postgres")
-	}
+	patroni := prereq.Program(t, "patroni")
+	postgres := prereq.File(t, "/usr/lib/postgresql/*/bin/postgres")
 	dir, err := os.MkdirTemp("", "patroni-") //nolint:usetesting // another user must get there
 	if err != nil {
 		t.Fatal(err)
@@ -101,7 +99,7 @@ postgresql:
   pgpass: %s/pgpass
   authentication: {superuser: {username: postgres, password: x}, replication: {username: replicator, password: x}}
   parameters: {fsync: "off", shared_buffers: 16MB, unix_socket_directories: "%[7]s"}
-`, name, api, store, d.port, d.data, filepath.Dir(servers[len(servers)-1]), dir)
+`, name, api, store, d.port, d.data, filepath.Dir(postgres), dir)
 	if err := os.WriteFile(d.config, []byte(config), 0o644); err != nil {
 		t.Fatal(err)
 	}

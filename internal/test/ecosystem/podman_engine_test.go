@@ -18,6 +18,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 type fields = map[string]any
@@ -39,10 +41,8 @@ type podman struct {
 }
 
 func startPodman(t *testing.T) *podman {
-	path := findProgram(t, "podman")
-	if os.Geteuid() != 0 {
-		t.Skip("rootless Podman leaves a process behind")
-	}
+	path := prereq.Program(t, "podman")
+	prereq.Root(t)                             // rootless Podman leaves a process behind
 	dir, err := os.MkdirTemp("/tmp", "podman") //nolint:usetesting // Podman refuses long paths
 	if err != nil {
 		t.Fatal(err)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 func (p *podman) flag() string { return "--docker-host=tcp://" + p.proxy.Listener.Addr().String() }
@@ -109,7 +110,7 @@ func TestEventsAloneRegisterDrainAndRemoveAContainer(t *testing.T) {
 // The files, labels and Prometheus configuration are those of docs/guides/services.md.
 func TestTwentyServicesAreRegisteredCheckedResolvedAndScraped(t *testing.T) {
 	requireAll(t)
-	prometheus, engine, h := findProgram(t, "prometheus"), startPodman(t), newSourceHost(t)
+	prometheus, engine, h := prereq.Program(t, "prometheus"), startPodman(t), newSourceHost(t)
 	dir, resolver := t.TempDir(), cluster.FreeAddr(t)
 	h.start(nil, engine.flag(), "--services-dir="+dir, "--dns-listen="+resolver, "--http-listen=127.0.0.1:0")
 	var want []string

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
@@ -24,14 +25,14 @@ func python(t *testing.T, env []string, args ...string) {
 }
 
 func TestPythonEtcdReadsWritesWatchesAndLocks(t *testing.T) {
-	requireFile(t, "/usr/lib/python3/dist-packages/etcd/client.py")
+	prereq.File(t, "/usr/lib/python3/dist-packages/etcd/client.py")
 	python(t, nil, append([]string{"testdata/python-etcd.py"}, mustertest.Start(t, 3).Endpoints()...)...)
 }
 
 // The program in docs/reference/json.md runs unmodified and waits while another client holds its
 // lock.
 func TestDocumentedPythonReadsLocksAndWatches(t *testing.T) {
-	python := findProgram(t, "python3")
+	python := prereq.Program(t, "python3")
 	client := mustertest.Start(t, 1).Client()
 	session, err := sdk.NewSession(t.Context(), client)
 	if err != nil {
@@ -65,7 +66,7 @@ func TestDocumentedPythonReadsLocksAndWatches(t *testing.T) {
 
 // This test runs the example in docs/guides/login.md as root.
 func TestDocumentedPythonLogsIn(t *testing.T) {
-	python, e := findProgram(t, "python3"), startEndpoint(t, "open sesame")
+	python, e := prereq.Program(t, "python3"), startEndpoint(t, "open sesame")
 	if out, err := exec.CommandContext(t.Context(), muster, "pki", "--dir", e.pki, "issue", "client", "anne").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
@@ -79,8 +80,8 @@ func TestDocumentedPythonLogsIn(t *testing.T) {
 // the responses of etcd versions before 2.3.
 func TestPythonEtcdsOwnTestsPass(t *testing.T) {
 	requireAll(t)
-	requireFile(t, "/usr/lib/python3/dist-packages/etcd/tests/integration/test_simple.py")
-	requireFile(t, "/usr/lib/python3/dist-packages/nose/tools/__init__.py")
+	prereq.File(t, "/usr/lib/python3/dist-packages/etcd/tests/integration/test_simple.py")
+	prereq.File(t, "/usr/lib/python3/dist-packages/nose/tools/__init__.py")
 	dir := t.TempDir()
 	if err := os.Symlink(muster, filepath.Join(dir, "etcd")); err != nil {
 		t.Fatal(err)

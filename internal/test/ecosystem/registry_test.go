@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -56,7 +57,7 @@ func fetch(t *testing.T, url string) string {
 }
 
 func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
-	curl := findProgram(t, "curl")
+	curl := prereq.Program(t, "curl")
 	member := mustertest.Start(t, 1).Endpoints()[0]
 	var lease, rev, id string
 	const one = "/v1/services/web/instances/web-1"
@@ -189,7 +190,7 @@ func TestAGeneratedClientSpeaksToTheRegistry(t *testing.T) {
 
 // A browser's EventSource reconnects automatically and sends the last event ID it received.
 func TestChromiumsEventSourceFollowsAServiceOverARestart(t *testing.T) {
-	chromium := findProgram(t, "chromium")
+	chromium := prereq.Program(t, "chromium")
 	seen := make(chan string, 100)
 	var member string
 	site := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
@@ -304,7 +305,7 @@ func codeBlockIn(t *testing.T, page, language string) string {
 // The programs in docs/reference/http.md run unmodified, register themselves and find each other.
 // Debian's Prometheus scrapes them with the configuration from that page.
 func TestDocumentedServicesFindEachOtherAndAreScraped(t *testing.T) {
-	prometheus := findProgram(t, "prometheus")
+	prometheus := prereq.Program(t, "prometheus")
 	member := mustertest.Start(t, 1).Endpoints()[0]
 	var services []string
 	for _, l := range []struct{ language, program, file string }{{"python", "python3", "hello.py"}, {"js", "node", "hello.js"}, {"java", "java", "Hello.java"}} {

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -100,7 +100,7 @@ func snippet(t *testing.T, heading, written, member string) string {
 // edit function may change the configuration snippet first.
 func (r resolver) run(t *testing.T, member string, edit func(string) string) string {
 	t.Helper()
-	path := findProgram(t, r.program)
+	path := prereq.Program(t, r.program)
 	path, err := filepath.Abs(path)
 	if err != nil {
 		t.Fatal(err)
@@ -310,9 +310,7 @@ func TestNegativeCachingHidesNewServicesOnlyBriefly(t *testing.T) {
 // binary.
 func runIsolated(t *testing.T, script string) string {
 	t.Helper()
-	if runtime.GOOS != "linux" || exec.Command("unshare", "-rnm", "true").Run() != nil {
-		t.Skip("needs Linux and permission to create a network namespace")
-	}
+	prereq.Namespaces(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*startTimeout)
 	defer cancel()
 	// glibc and systemd-resolved consider the network down unless it has a non-loopback address.
@@ -355,7 +353,7 @@ int main(int argc, char **argv) {
 func TestGlibcAndMuslResolveAService(t *testing.T) {
 	dir := t.TempDir()
 	program := filepath.Join(dir, "resolve")
-	if out, err := exec.Command(findProgram(t, "musl-gcc"), "-static", "-o", program, write(t, dir, "resolve.c", resolve)).CombinedOutput(); err != nil {
+	if out, err := exec.Command(prereq.Program(t, "musl-gcc"), "-static", "-o", program, write(t, dir, "resolve.c", resolve)).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	got := runIsolated(t, "getent ahostsv4 web.svc.muster.internal | grep STREAM; "+program+" web.svc.muster.internal")

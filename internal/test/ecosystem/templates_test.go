@@ -7,12 +7,12 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 func TestTemplatesUpdateFilesAndReportStatus(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only a file of root's may name commands")
-	}
+	prereq.Root(t) // only a file of root's may name commands
 	t.Parallel()
 	member := startEndpoint(t, "")
 	c := startConsulPort(t, member, `templates:

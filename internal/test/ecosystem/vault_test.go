@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -21,7 +22,7 @@ type vaultServer struct {
 
 func startVault(t *testing.T, c consulPort) vaultServer {
 	v := vaultServer{t: t, addr: cluster.FreeAddr(t), dir: t.TempDir()}
-	v.process = launch(t, v.dir, []string{"HOME=" + v.dir}, installedIn(t, "vault/bin/vault"), "server", "-config", write(t, v.dir, "vault.hcl", fmt.Sprintf(`
+	v.process = launch(t, v.dir, []string{"HOME=" + v.dir}, prereq.Installed(t, "vault/bin/vault"), "server", "-config", write(t, v.dir, "vault.hcl", fmt.Sprintf(`
 disable_mlock = true
 api_addr      = "http://%[1]s"
 cluster_addr  = "https://%[2]s"
@@ -49,7 +50,7 @@ func (v vaultServer) await(text string) {
 
 func (v vaultServer) run(token string, args ...string) string {
 	v.t.Helper()
-	cmd := exec.CommandContext(v.t.Context(), installedIn(v.t, "vault/bin/vault"), args...)
+	cmd := exec.CommandContext(v.t.Context(), prereq.Installed(v.t, "vault/bin/vault"), args...)
 	cmd.Env = []string{"HOME=" + v.dir, "VAULT_ADDR=http://" + v.addr, "VAULT_TOKEN=" + token}
 	out, err := cmd.CombinedOutput()
 	if err != nil {

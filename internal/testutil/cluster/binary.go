@@ -52,10 +52,20 @@ func BuildWithTag(tag string) (string, error) {
 // mustertest documents the search order.
 func ServerCommand(tb testing.TB) []string {
 	tb.Helper()
-	if command := strings.Fields(os.Getenv(ServerEnv)); len(command) > 0 {
+	if command := splitCommand(os.Getenv(ServerEnv)); len(command) > 0 {
 		return command
 	}
 	return []string{findServer(tb), "server", "--dns-listen="}
+}
+
+// splitCommand splits a command line at spaces. The program's path may be in double quotes.
+func splitCommand(line string) []string {
+	quoted, ok := strings.CutPrefix(line, `"`)
+	if !ok {
+		return strings.Fields(line)
+	}
+	path, args, _ := strings.Cut(quoted, `"`)
+	return append([]string{path}, strings.Fields(args)...)
 }
 
 func findServer(tb testing.TB) string {

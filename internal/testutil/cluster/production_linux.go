@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -63,6 +64,7 @@ func WithProduction(t *testing.T, test func(*Production)) {
 func WithProductionOf(t *testing.T, binary string, test func(*Production)) {
 	t.Helper()
 	WithNetwork(t, binary, func(p *Production) {
+		prereq.Programs(t, "age-keygen")
 		// Shorter elections are the only change to the defaults.
 		p.env = "MUSTER_HEARTBEAT_INTERVAL=50 MUSTER_ELECTION_TIMEOUT=500"
 		p.load()

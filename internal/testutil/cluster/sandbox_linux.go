@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -56,6 +57,7 @@ func Sandbox(t *testing.T, args ...string) bool {
 		check(t, setUpMounts())
 		return true
 	}
+	prereq.Namespaces(t)
 	binary, err := Build(t.TempDir())
 	check(t, err)
 	command, env := rerun(t, binary)
@@ -99,12 +101,11 @@ func setUpMounts() error {
 }
 
 // runInSandbox runs the test again in a process that is root in new user and network namespaces,
-// and reports its result. It needs fewer privileges than Sandbox, and skips the test without them.
+// and reports its result. It needs fewer privileges than Sandbox.
 func runInSandbox(t *testing.T, binary string) {
 	t.Helper()
-	if out, err := exec.Command("unshare", "-rn", "true").CombinedOutput(); err != nil {
-		t.Skipf("the test needs user and network namespaces: %v: %s", err, out)
-	}
+	prereq.Namespaces(t)
+	prereq.Programs(t, "curl", "dig", "jq") // most scripts on the hosts use these
 	command, env := rerun(t, binary)
 	cmd := exec.Command("unshare", slices.Concat([]string{"-rn"}, command, []string{"-test.v"})...)
 	cmd.Env = env

@@ -1,6 +1,10 @@
 package program
 
-import "os"
+import (
+	"os"
+	"regexp"
+	"strings"
+)
 
 // Package profile reads these variables. The first replaces /var/lib/muster/profile. The second
 // names a configuration directory whose profiles are neither read nor written.
@@ -10,10 +14,28 @@ const (
 )
 
 // HideProfiles keeps this process, and children that inherit its environment, away from the
-// developer's profiles. Call it before tests that run ctl or sdk.ConfigFromEnv without [Start]. A
-// test can still use profiles by path, or in a home directory of its own.
+// developer's profiles, and from the variables that name the developer's servers. Call it before
+// tests that run ctl or sdk.ConfigFromEnv without [Start]. A test can still use profiles by path, or
+// in a home directory of its own.
 func HideProfiles() {
+	if os.Getenv(systemProfile) == "" { // otherwise a test has chosen this process's variables
+		unsetSettings()
+	}
+
 	config, _ := os.UserConfigDir()     // empty if there is none to hide
 	_ = os.Setenv(hiddenConfig, config) // fails only for an invalid name
 	_ = os.Setenv(systemProfile, os.DevNull)
+}
+
+// unsetSettings removes the variables that configure Muster, etcd or Consul, except those that
+// configure the tests. The Makefile does the same for all packages.
+func unsetSettings() {
+	setting := regexp.MustCompile(`^(MUSTER|MUSTERCTL|ETCD|ETCDCTL|CONSUL)_`)
+	forTests := regexp.MustCompile(`^(MUSTER_(E2E|TEST|STALLED)_|ETCD_CLIENT_DEBUG)`)
+	for _, entry := range os.Environ() {
+		name, _, _ := strings.Cut(entry, "=")
+		if setting.MatchString(name) && !forTests.MatchString(name) {
+			_ = os.Unsetenv(name) // fails only for an invalid name
+		}
+	}
 }

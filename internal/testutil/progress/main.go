@@ -7,7 +7,8 @@
 //	go test -json PACKAGES | go run ./internal/testutil/progress NUMBER-OF-PACKAGES
 //
 // It prints the output of failed tests, and the packages that are still running after each quiet
-// half minute. Its exit code says nothing about the tests, so use it with the shell's pipefail.
+// half minute. At the end it counts the skipped tests. Its exit code says nothing about the tests,
+// so use it with the shell's pipefail.
 package main
 
 import (
@@ -34,6 +35,7 @@ type event struct {
 // A run holds the state of a package whose tests are running.
 type run struct {
 	passed   int
+	skipped  int
 	reported string  // the test whose success was printed last
 	output   []event // of the package itself, and of the tests that have not passed or been skipped
 }
@@ -45,6 +47,7 @@ type report struct {
 	done    int
 	running map[string]*run
 	failed  []string
+	skips   skips
 }
 
 func main() {
@@ -117,7 +120,12 @@ func (r *report) add(line string) {
 	case ended && e.Test == "":
 		r.endPackage(name, e)
 	case ended && e.Action != "fail":
-		p.passed++
+		if e.Action == "skip" {
+			p.skipped++
+			r.skips.add(e.Test, p.output)
+		} else {
+			p.passed++
+		}
 		p.reported = ""
 		p.output = slices.DeleteFunc(p.output, func(o event) bool { return o.Test == e.Test })
 	}
@@ -127,7 +135,15 @@ func (r *report) endPackage(name string, e event) {
 	r.done++
 	switch e.Action {
 	case "pass":
-		fmt.Fprintf(r.w, "[%d/%s] ok   %s (%.1fs)\n", r.done, r.total, name, e.Elapsed)
+		p := r.running[name]
+		result, note := "ok", ""
+		if p.skipped > 0 {
+			note = fmt.Sprintf(", %d skipped", p.skipped)
+			if p.passed == 0 {
+				result = "skip"
+			}
+		}
+		fmt.Fprintf(r.w, "[%d/%s] %-4s %s (%.1fs%s)\n", r.done, r.total, result, name, e.Elapsed, note)
 	case "fail":
 		r.printOutput(name)
 		fmt.Fprintf(r.w, "[%d/%s] FAIL %s (%.1fs)\n", r.done, r.total, name, e.Elapsed)
@@ -153,16 +169,18 @@ func (r *report) listRunning() {
 		}
 	}
 	if len(names) == 0 {
-		names = []string{"the compiler"}
+		names = []string{"the compiler or a long test"}
 	}
 	fmt.Fprintf(r.w, "[%d/%s] waiting for %s\n", r.done, r.total, strings.Join(names, ", "))
 }
 
-// finish prints the output of the packages that were interrupted, and lists those that failed.
+// finish prints the output of the packages that were interrupted, counts the skipped tests, and
+// lists the packages that failed.
 func (r *report) finish() {
 	for name := range r.running {
 		r.printOutput(name)
 	}
+	r.skips.print(r.w)
 	if len(r.failed) > 0 {
 		fmt.Fprintln(r.w, "FAIL:", strings.Join(r.failed, " "))
 	}

@@ -39,3 +39,26 @@ FAIL: slow
 		t.Errorf("got\n%s\nwant\n%s", &got, want)
 	}
 }
+
+func TestSkippedTestsAreCountedWithTheirRemedy(t *testing.T) {
+	const input = `{"Action":"output","Package":"a","Test":"A","Output":"missing prerequisite: no jq; remedy: add it\n"}
+{"Action":"skip","Package":"a","Test":"Long"}
+{"Action":"skip","Package":"a","Test":"A"}
+{"Action":"pass","Package":"a"}
+{"Action":"output","Package":"b","Test":"B","Output":"  b_test.go:9: missing prerequisite: no dig; remedy: add it\n"}
+{"Action":"skip","Package":"b","Test":"B"}
+{"Action":"pass","Package":"b","Test":"C"}
+{"Action":"pass","Package":"b"}
+`
+	const want = "[1/2] skip a (0.0s, 2 skipped)\n" +
+		"[2/2] ok   b (0.0s, 1 skipped)\n" +
+		"1 test skipped by design: long proofs (see `make help`), and cases for other systems\n" +
+		"2 tests skipped: no dig, no jq\n" +
+		"  remedy: add it\n"
+	var got strings.Builder
+	r := report{w: &got, total: "2", running: map[string]*run{}}
+	r.read(strings.NewReader(input))
+	if got.String() != want {
+		t.Errorf("got\n%s\nwant\n%s", &got, want)
+	}
+}

@@ -7,8 +7,6 @@ package s3test
 import (
 	"context"
 	"fmt"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -20,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster/internal/files/blob"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -45,7 +44,7 @@ type Server struct {
 // should share a server and use a bucket each. Start skips the test if MinIO is not installed.
 func Start(tb testing.TB) *Server {
 	tb.Helper()
-	path := find(tb)
+	path := prereq.Installed(tb, "minio/bin/minio")
 	addr := cluster.FreeAddr(tb)
 	client, err := minio.NewCore(addr, &minio.Options{Creds: credentials.NewStaticV4(AccessKey, SecretKey, ""), Region: "us-east-1", MaxRetries: 1})
 	if err != nil {
@@ -55,26 +54,6 @@ func Start(tb testing.TB) *Server {
 	tb.Cleanup(s.Stop)
 	s.Restart()
 	return s
-}
-
-// find returns the path of MinIO, from bin/ of the enclosing module or from PATH.
-func find(tb testing.TB) string {
-	tb.Helper()
-	dir, _ := os.Getwd() // without it, only PATH is searched
-	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if _, err := os.Stat(filepath.Join(dir, ".ci", "install")); err != nil {
-			continue
-		}
-		if path, err := exec.LookPath(filepath.Join(dir, "bin", "minio", "bin", "minio")); err == nil {
-			return path
-		}
-		break
-	}
-	path, err := exec.LookPath("minio")
-	if err != nil {
-		tb.Skip("MinIO is not installed: run `make deps`")
-	}
-	return path
 }
 
 // Env returns the variables that give a program the server's keys. They also name the server, so

@@ -4,11 +4,10 @@ package recipetest
 import (
 	"context"
 	"net"
-	"os"
-	"path/filepath"
 	"sync/atomic"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -17,28 +16,10 @@ import (
 func OnEach(t *testing.T, test func(*testing.T, *mustertest.Cluster)) {
 	t.Run("muster", func(t *testing.T) { test(t, mustertest.Start(t, 1)) })
 	t.Run("etcd", func(t *testing.T) {
-		etcd := filepath.Join(root(t), "bin", "bench-etcd-server")
-		if _, err := os.Stat(etcd); err != nil {
-			t.Skip("etcd is not available; build it with make bin/bench-etcd-server")
-		}
-		t.Setenv("MUSTER_TEST_SERVER", etcd)
+		etcd := prereq.Installed(t, "bench-etcd-server")
+		t.Setenv("MUSTER_TEST_SERVER", `"`+etcd+`"`)
 		test(t, mustertest.Start(t, 1))
 	})
-}
-
-func root(t *testing.T) string {
-	dir, err := os.Getwd()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for ; ; dir = filepath.Dir(dir) {
-		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
-			return dir
-		}
-		if dir == filepath.Dir(dir) {
-			t.Fatal("cannot find go.mod in the test's directory or its parents")
-		}
-	}
 }
 
 // Session opens a session that is closed when the test ends.

@@ -334,7 +334,7 @@ bench-discovery: build ## Compare the registry with Consul, which conda-forge pa
 	$(BIN)/muster bench compare-discovery --consul $(CONSUL) $(ARGS)
 
 bench-fleet: build $(LEVEL_3) ## Measure up to 10,000 simulated hosts (ARGS='--parts fleet --sizes 1000', or ARGS=--help)
-	$(GO) build -o $(BIN)/bench-fleet ./internal/app/bench/fleet
+	$(GO) build -o $(BIN)/bench-fleet ./internal/test/fleet
 	@$(BIN)/bench-fleet --muster $(BIN)/muster --previous $(LEVEL_3) --consul $(CONSUL) $(ARGS)
 
 MUSTER ?= $(BIN)/muster

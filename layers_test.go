@@ -42,9 +42,10 @@ var trees = []rule{
 	{"dnsserver", "sdk discovery consuldef registry", "the DNS server only reads the registry"},
 	{"registrar", "sdk discovery client consuldef identity keyspace limit process protocol registry", "the registrar is a client of the core"},
 	{"examples", "sdk recipes discovery", "examples use only what users can"},
-	{"app", libraries + " testutil/cluster testutil/program", "programs may use every library, and no library imports them"},
+	{"app", libraries, "programs may use every library, and no library imports them"},
 	{"cmd", "app/cli identity/certclock", "main only runs the root command"},
 	{"testutil", libraries + " app/member/hub", "test helpers know no command"},
+	{"test/fleet", libraries + " app testutil", "the fleet benchmark is a program that is not shipped"},
 	{"test", "", "system tests have no shipped code"},
 }
 
@@ -137,7 +138,6 @@ var layers = []rule{
 	{"internal/app/agent/tcpproxy", "", "the TCP proxy only moves bytes"},
 	{"internal/app/agent/...", `core/access core/api/v3json core/api/v3rpc core/auth core/pki core/server internal/app/agent/...` +
 		clientLibraries, "the agent reaches members only as a client"},
-	{"internal/app/bench/fleet", "internal/app/agent internal/app/bench/... internal/testutil/cluster internal/testutil/program" + clientLibraries, "this separate program runs the agent's own code"},
 	{"internal/app/bench/...", "core/pki internal/app/bench/..." + clientLibraries, "benchmarks measure from outside"},
 	{"internal/app/cli/server", "core/server core/node core/node/etcddata internal/app/member", "the command only configures and runs a member"},
 	{"internal/app/cli/ctl internal/app/cli/ctlv2/...", `core/... internal/app/cli/ctl internal/app/cli/ctlv2/client internal/app/console
@@ -156,6 +156,10 @@ var layers = []rule{
 
 	// Test support. No rule above lets the binary import it.
 	{"internal/testutil/...", "core/... internal/app/member/hub internal/testutil/..." + clientLibraries, "test helpers know no command"},
+	{
+		"internal/test/fleet", "internal/app/agent internal/app/bench/... internal/testutil/..." + clientLibraries,
+		"this separate program runs the agent's own code",
+	},
 	{"internal/test/... .", "", "these hold tests"},
 }
 

@@ -25,11 +25,22 @@ const (
 // into dir without cgo, like a release.
 func Build(dir string) (string, error) {
 	if path := os.Getenv(BinaryEnv); path != "" {
-		return filepath.Abs(path)
+		return asOneWord(path, dir)
 	}
 	cmd := exec.Command("go", "build")
 	cmd.Env = append(cmd.Environ(), "CGO_ENABLED=0")
 	return buildCached(cmd, dir)
+}
+
+// asOneWord returns a program's absolute path. If that has a space, it returns a link in dir instead,
+// because tests put the path into scripts and unit files.
+func asOneWord(path, dir string) (string, error) {
+	path, err := filepath.Abs(path)
+	if err != nil || !strings.Contains(path, " ") {
+		return path, err
+	}
+	link := filepath.Join(dir, filepath.Base(path))
+	return link, os.Symlink(path, link)
 }
 
 // BuildWithTag builds the binary with a build tag, and returns its path in the module's directory

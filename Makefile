@@ -110,8 +110,9 @@ raced-in-full:
 race-compile:
 	CGO_ENABLED=1 $(GO) list $(RACE) -export -test -deps $(RACE_PKGS) >/dev/null
 
-lint: vet-laptops ## Run gofmt, golangci-lint and vet-laptops
+lint: vet-laptops ## Run gofmt, the layout check, golangci-lint and vet-laptops
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); exit 1; }
+	$(GO) run ./internal/testutil/layoutlint $$(cat .ci/last-release)
 	$(LINT) run $(PKGS)
 
 # The packages that run on macOS and Windows: ctl, the SDK and a member for development.

@@ -53,6 +53,7 @@ users: [{name: u, user: {token: secret}}]
 	if err := os.WriteFile(filepath.Join(home, "config"), config, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	launch(t, home, nil, filepath.Join(filepath.Dir(prereq.Installed(t, "kubernetes/bin/kube-apiserver")), "kube-controller-manager"), "--kubeconfig=config", "--secure-port=0", "--leader-elect=false",
+	manager := prereq.Installed(t, "kubernetes/bin/kube-controller-manager")
+	launch(t, home, nil, manager, "--kubeconfig=config", "--secure-port=0", "--leader-elect=false",
 		"--controllers=serviceaccount-token-controller", "--service-account-private-key-file", filepath.Join(members.pki, "m0/server.key"))
 }

@@ -156,7 +156,8 @@ func TestConsulDiscoveryOfPrometheus(t *testing.T) {
 	t.Parallel()
 	c, web := startConsulPort(t, startEndpoint(t, ""), ""), cluster.FreeAddr(t)
 	config := strings.ReplaceAll(codeBlockIn(t, "reference/consul.md", "yaml"), "127.0.0.1:8500", c.addr+", refresh_interval: 1s")
-	launch(t, c.dir, nil, prereq.Installed(t, "prometheus/bin/prometheus"), "--web.listen-address", web, "--storage.tsdb.path", "tsdb",
+	launch(t, c.dir, nil, prereq.Installed(t, "prometheus/bin/prometheus"),
+		"--web.listen-address", web, "--storage.tsdb.path", "tsdb",
 		"--config.file", write(t, c.dir, "prometheus.yml", "global: {scrape_interval: 1s}\n"+config))
 	targets := func() string { return fetch(t, "http://"+web+"/api/v1/targets") }
 	eventually(t, "Prometheus answers", func() bool { return strings.Contains(targets(), "success") })
@@ -175,7 +176,8 @@ func TestConsulProvidersOfTraefik(t *testing.T) {
 	c, web := startConsulPort(t, startEndpoint(t, ""), ""), cluster.FreeAddr(t)
 	c.expect("PUT kv/traefik/http/routers/k/rule Path(`/kv`) => 200")
 	c.expect("PUT kv/traefik/http/routers/k/service web@consulcatalog => 200")
-	launch(t, c.dir, nil, prereq.Installed(t, "traefik/bin/traefik"), "--global.checknewversion=false", "--global.sendanonymoususage=false",
+	launch(t, c.dir, nil, prereq.Installed(t, "traefik/bin/traefik"),
+		"--global.checknewversion=false", "--global.sendanonymoususage=false",
 		"--entrypoints.web.address="+web, "--providers.consul.endpoints="+c.addr,
 		"--providers.consulcatalog.endpoint.address="+c.addr, "--providers.consulcatalog.watch=true", "--providers.consulcatalog.refreshinterval=1h")
 	answers := func(path, want string) {
@@ -209,7 +211,8 @@ func TestConsulTemplateAndTheAgentRenderTheSame(t *testing.T) {
 	} {
 		c.expect("PUT " + call + " => 200")
 	}
-	launch(t, c.dir, []string{"HOME=" + c.dir}, prereq.Installed(t, "consul-template"), "-consul-addr", c.addr, "-template", source+":theirs")
+	launch(t, c.dir, []string{"HOME=" + c.dir}, prereq.Installed(t, "consul-template"),
+		"-consul-addr", c.addr, "-template", source+":theirs")
 	var ours, theirs []byte
 	defer func() { t.Logf("ours:\n%s\ntheirs:\n%s", ours, theirs) }()
 	agreeOn := func(part string) {

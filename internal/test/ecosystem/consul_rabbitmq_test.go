@@ -11,5 +11,6 @@ import (
 // scenario asks each node for the cluster's members.
 func TestRabbitMQFormsAClusterThroughConsulsAPI(t *testing.T) {
 	requireAll(t)
-	runScenario(t, t.TempDir(), "rabbitmq.sh", "RABBIT="+filepath.Dir(prereq.Installed(t, "rabbitmq/bin/rabbitmq-server")))
+	server := prereq.Installed(t, "rabbitmq/bin/rabbitmq-server")
+	runScenario(t, t.TempDir(), "rabbitmq.sh", "RABBIT="+filepath.Dir(server))
 }

@@ -22,7 +22,8 @@ type vaultServer struct {
 
 func startVault(t *testing.T, c consulPort) vaultServer {
 	v := vaultServer{t: t, addr: cluster.FreeAddr(t), dir: t.TempDir()}
-	v.process = launch(t, v.dir, []string{"HOME=" + v.dir}, prereq.Installed(t, "vault/bin/vault"), "server", "-config", write(t, v.dir, "vault.hcl", fmt.Sprintf(`
+	v.process = launch(t, v.dir, []string{"HOME=" + v.dir}, prereq.Installed(t, "vault/bin/vault"),
+		"server", "-config", write(t, v.dir, "vault.hcl", fmt.Sprintf(`
 disable_mlock = true
 api_addr      = "http://%[1]s"
 cluster_addr  = "https://%[2]s"

@@ -102,7 +102,7 @@ var layers = []rule{
 	// Client libraries. They never import the core.
 	{"sdk", "", "the SDK must not link the server"},
 	{"sdk/cache", "sdk", "the cache needs only the SDK"},
-	{"internal/testutil/program internal/testutil/prereq", "", "they only run processes"},
+	{"internal/testutil/program internal/testutil/prereq", "internal/testutil/prereq", "they only run processes"},
 	{
 		"sdk/mustertest internal/testutil/cluster",
 		"sdk internal/testutil/cluster internal/testutil/prereq internal/testutil/program",
@@ -138,6 +138,7 @@ var layers = []rule{
 	{"internal/app/agent/tcpproxy", "", "the TCP proxy only moves bytes"},
 	{"internal/app/agent/...", `core/access core/api/v3json core/api/v3rpc core/auth core/pki core/server internal/app/agent/...` +
 		clientLibraries, "the agent reaches members only as a client"},
+	{"internal/app/demo", "internal/app/console" + clientLibraries, "the demo runs members and agents as processes"},
 	{"internal/app/bench/...", "core/pki internal/app/bench/..." + clientLibraries, "benchmarks measure from outside"},
 	{"internal/app/cli/server", "core/server core/node core/node/etcddata internal/app/member", "the command only configures and runs a member"},
 	{"internal/app/cli/ctl internal/app/cli/ctlv2/...", `core/... internal/app/cli/ctl internal/app/cli/ctlv2/client internal/app/console
@@ -151,7 +152,10 @@ var layers = []rule{
 	{"internal/app/cli/pki", "core/pki core/issuer/... sdk", "the command manages certificates and CAs"},
 	{"internal/app/cli/link", "sdk discovery discovery/link internal/app/agent", "the command only configures and runs links"},
 	{"internal/app/cli/registrar", "discovery registrar internal/app/agent", "the command runs a part of the agent"},
-	{"internal/app/cli", "core/server internal/app/agent internal/app/bench internal/app/cli/...", "the root command assembles the others"},
+	{
+		"internal/app/cli", "core/server internal/app/agent internal/app/bench internal/app/demo internal/app/cli/...",
+		"the root command assembles the others",
+	},
 	{"cmd/muster", "internal/app/cli", "main only runs the root command"},
 
 	// Test support. No rule above lets the binary import it.

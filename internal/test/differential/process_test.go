@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/base/freeport"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
@@ -76,7 +77,7 @@ func startServer(ctx context.Context, name string, command []string, home string
 		s.members = append(s.members, m)
 		for _, addr := range []*string{&m.Client, &m.Peer} {
 			var release func()
-			if *addr, release, err = cluster.Reserve(cluster.Loopback); err != nil {
+			if *addr, release, err = freeport.Reserve(cluster.Loopback); err != nil {
 				return nil, err
 			}
 			m.release = append(m.release, release)

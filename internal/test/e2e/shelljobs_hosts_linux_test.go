@@ -12,10 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/program"
 )
 
 const shellTTL = 3 * time.Second
@@ -101,11 +100,8 @@ func openForTest(t *testing.T, path string, flags int) *os.File {
 // openTerminal returns the program's end of a new pseudo-terminal.
 func openTerminal(t *testing.T) *os.File {
 	t.Helper()
-	fd := int(openForTest(t, "/dev/ptmx", unix.O_NOCTTY).Fd())
-	if err := unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0); err != nil {
-		t.Fatal(err)
-	}
-	return openForTest(t, fmt.Sprint("/dev/pts/", must[int](t)(unix.IoctlGetInt(fd, unix.TIOCGPTN))), unix.O_NOCTTY)
+	_, tty := program.OpenTerminal(t)
+	return tty
 }
 
 // A shellHost runs one ctl process for each job.

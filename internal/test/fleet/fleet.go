@@ -19,6 +19,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/freeport"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
@@ -102,7 +103,7 @@ func (f *fleet) newChild(name string, args ...string) *child {
 // reserve returns free loopback addresses.
 func (f *fleet) reserve(n int) (addrs []string, err error) {
 	for range n {
-		addr, release, err := cluster.Reserve(cluster.Loopback)
+		addr, release, err := freeport.Reserve(cluster.Loopback)
 		if err != nil {
 			return nil, err
 		}

@@ -3,39 +3,12 @@ package cluster
 import (
 	"context"
 	"errors"
-	"net"
-	"net/netip"
 	"os/exec"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 )
-
-func TestPortIsReservedUntilReleased(t *testing.T) {
-	addr, release, err := Reserve(Loopback)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer release()
-	port := int(netip.MustParseAddrPort(addr).Port())
-	if _, _, err := reservePort(Loopback, port); err == nil {
-		t.Fatal("reserved the same port twice")
-	}
-	l, err := net.Listen("tcp", addr)
-	if err != nil {
-		t.Fatalf("cannot listen on a reserved port: %v", err)
-	}
-	release()
-	if _, _, err := reservePort(Loopback, port); err == nil {
-		t.Fatal("reserved a port that is in use")
-	}
-	l.Close()
-	if _, release, err = reservePort(Loopback, port); err != nil {
-		t.Fatalf("cannot reserve a released port: %v", err)
-	}
-	release()
-}
 
 func TestPollEndsOnSuccessOrTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -14,29 +14,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-)
 
-// openTerminal returns both ends of a new pseudo-terminal.
-func openTerminal(t *testing.T) (keyboard, tty *os.File) {
-	t.Helper()
-	keyboard, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
-	if err != nil {
-		t.Skipf("no pseudo-terminals: %v", err)
-	}
-	t.Cleanup(func() { keyboard.Close() })
-	if err := unix.IoctlSetPointerInt(int(keyboard.Fd()), unix.TIOCSPTLCK, 0); err != nil {
-		t.Fatal(err)
-	}
-	n, err := unix.IoctlGetInt(int(keyboard.Fd()), unix.TIOCGPTN)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if tty, err = os.OpenFile(fmt.Sprint("/dev/pts/", n), os.O_RDWR|unix.O_NOCTTY, 0); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { tty.Close() })
-	return keyboard, tty
-}
+	"github.com/musterhq/muster/internal/testutil/program"
+)
 
 func TestPasswordPromptOnTerminal(t *testing.T) {
 	if os.Getenv("CTL_TEST_PROMPT") != "" {
@@ -54,7 +34,7 @@ func TestPasswordPromptOnTerminal(t *testing.T) {
 		"Ctrl-C":  {"ab\x03", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			keyboard, tty := openTerminal(t)
+			keyboard, tty := program.OpenTerminal(t)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
 			cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestPasswordPromptOnTerminal$")

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -186,7 +187,7 @@ func TestJobs(t *testing.T) {
 // onTerminal starts ctl as the foreground process of a new terminal, which is also its
 // descriptor 3. Its input is that terminal. The function before, if set, runs just before the start.
 func (r jobRig) onTerminal(args, script string, before func(*exec.Cmd)) (cmd *exec.Cmd, c *running, keyboard *os.File) {
-	keyboard, tty := openTerminal(r.T)
+	keyboard, tty := program.OpenTerminal(r.T)
 	ctx, cancel := context.WithTimeout(r.Context(), testTimeout)
 	r.Cleanup(cancel)
 	c = &running{t: r.T, out: newScreen(), err: newScreen()}

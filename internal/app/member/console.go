@@ -61,10 +61,17 @@ func (c *consolePart) serveRoot(w http.ResponseWriter, q *http.Request) {
 	w.WriteHeader(http.StatusFound)
 }
 
-// announce logs the console's address on the first of the listeners that a browser can reach.
+// announce logs the console's address, if it has one.
 func (c *consolePart) announce(log *slog.Logger, listeners []string) {
+	if address := c.url(listeners); address != "" {
+		log.Info("serving the web console", "url", address)
+	}
+}
+
+// url returns the console's address on the first of the listeners that a browser can reach, or "".
+func (c *consolePart) url(listeners []string) string {
 	if c.mode == console.Off {
-		return
+		return ""
 	}
 	for _, listener := range listeners {
 		u, err := url.Parse(listener)
@@ -75,7 +82,7 @@ func (c *consolePart) announce(log *slog.Logger, listeners []string) {
 			u.Host = net.JoinHostPort("localhost", u.Port())
 		}
 		u.Path = console.Path
-		log.Info("serving the web console", "url", u.String())
-		return
+		return u.String()
 	}
+	return ""
 }

@@ -72,3 +72,14 @@ func (p *Parts) DNSAnswers() uint64 { return p.dns.queryCount() }
 
 // Announce logs the console's URL, given the member's HTTP listeners.
 func (p *Parts) Announce(log *slog.Logger, listeners []string) { p.console.announce(log, listeners) }
+
+// ConsoleURL returns the console's URL, given the member's HTTP listeners, or "" if it has none.
+func (p *Parts) ConsoleURL(listeners []string) string { return p.console.url(listeners) }
+
+// DNSAddress returns the address at which the member has started to serve DNS, or "".
+func (p *Parts) DNSAddress() string {
+	if s := p.dns.index.dns.Load(); s != nil {
+		return s.Addr().String()
+	}
+	return ""
+}

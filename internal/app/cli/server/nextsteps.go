@@ -3,10 +3,9 @@ package server
 import (
 	"fmt"
 	"io"
-	"strconv"
-	"strings"
 
 	"github.com/musterhq/muster/internal/identity/profile"
+	"github.com/musterhq/muster/internal/process/terminal"
 )
 
 // printNextSteps tells the operator what to do after --init has created a cluster.
@@ -15,11 +14,8 @@ func printNextSteps(w io.Writer, adminProfile string) {
 	if adminProfile == profile.SystemDir {
 		ctl = "sudo " + ctl // the profile belongs to the service's user
 	}
-	if strings.ContainsAny(adminProfile, " \t'\"") {
-		adminProfile = strconv.Quote(adminProfile)
-	}
 	if adminProfile != profile.Default {
-		ctl += " --profile " + adminProfile
+		ctl += " --profile " + terminal.Quote(adminProfile)
 	}
 	// The member keeps running even if no one reads its output.
 	_, _ = fmt.Fprintf(w, `

@@ -60,7 +60,10 @@ each further member with --enroll-file and a token from 'muster ctl token create
 
 Every flag can also be set by an environment variable (such as MUSTER_DATA_DIR
 or ETCD_DATA_DIR, in that order) or in the YAML file named by --config-file.
-Flags override the environment, and the environment overrides the file.`,
+Flags override the environment, and the environment overrides the file.
+
+On a terminal, the member prints its addresses once it is ready. A single member
+on loopback without TLS then logs only warnings, unless a --log flag is given.`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				return config.Usage(fmt.Errorf("unexpected argument %q: this command accepts only flags", args[0]))
@@ -95,6 +98,7 @@ Flags override the environment, and the environment overrides the file.`,
 		if err := parts.CheckDNS(); err != nil {
 			return config.Invalid(err)
 		}
+		hello := planGreeting(&cfg, flags)
 		logs, err := cfg.OpenLog()
 		if err != nil {
 			return err
@@ -128,7 +132,7 @@ Flags override the environment, and the environment overrides the file.`,
 		if err := parts.Mount(&cfg); err != nil {
 			return config.Usage(err)
 		}
-		return run(cmd.Context(), cfg, &parts, unit)
+		return run(cmd.Context(), cfg, &parts, unit, hello)
 	}
 	cmd.AddCommand(validateCommand())
 	return cmd
@@ -182,10 +186,10 @@ func applyEtcdDefaults(cfg *server.Config, flags *server.Flags) (warnings []stri
 // run serves until a signal arrives or the member fails. After shutting down on a signal, the
 // process terminates itself with that signal, as etcd does. A shell then reports exit code 143 or
 // 130, and systemd reports success.
-func run(ctx context.Context, cfg server.Config, p *member.Parts, unit *supervision) error {
+func run(ctx context.Context, cfg server.Config, p *member.Parts, unit *supervision, hello greeting) error {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
-	sig, err := serve(ctx, cfg, p, unit, signals)
+	sig, err := serve(ctx, cfg, p, unit, hello, signals)
 	signal.Stop(signals)
 	if err == nil && sig != nil {
 		raiseSignal(sig)
@@ -207,7 +211,9 @@ func raiseSignal(sig os.Signal) {
 }
 
 // serve runs the member and returns the signal that stopped it, if any.
-func serve(ctx context.Context, cfg server.Config, p *member.Parts, unit *supervision, signals chan os.Signal) (sig os.Signal, failure error) {
+func serve(
+	ctx context.Context, cfg server.Config, p *member.Parts, unit *supervision, hello greeting, signals chan os.Signal,
+) (sig os.Signal, failure error) {
 	load := runtimetune.New(budget.ProcessMemory())
 	load.Urgent = p.DNSAnswers
 	cfg.OnTick, cfg.OnMemoryPressure = load.Tick, load.Squeeze
@@ -257,6 +263,7 @@ func serve(ctx context.Context, cfg server.Config, p *member.Parts, unit *superv
 		case <-ready:
 			unit.ready()
 			p.Announce(cfg.Logger, r.s.HTTPURLs())
+			hello.print(os.Stdout, &cfg, r.s, p)
 			if founded, adminProfile := r.s.Founded(); founded && !cfg.OwnAdminProfile {
 				printNextSteps(os.Stdout, adminProfile)
 			}

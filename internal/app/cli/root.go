@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/internal/app/cli/link"
 	"github.com/musterhq/muster/internal/app/cli/pki"
 	"github.com/musterhq/muster/internal/app/cli/server"
+	"github.com/musterhq/muster/internal/app/demo"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
@@ -166,6 +167,7 @@ func buildCommand(argv []string) (root *cobra.Command, args []string) {
 	serve := server.Command()
 	root.AddCommand(serve, server.Import(), backupCommand(), bench.Command(), link.Command(), pkiCommand(), manCommand(), versionCommand())
 	root.AddCommand(agent.Command(), registrarCommand(), agent.DNSCommand(), agent.GatewayCommand(), agent.GRPCProxyCommand())
+	root.AddCommand(demo.Command())
 	help.Visit(root, checkArgs)
 	if len(args) > 0 && args[0] == "ctl" {
 		command, rest := ctlCommand(false, args[1:])

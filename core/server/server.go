@@ -82,6 +82,9 @@ func (s *Server) InProcess() InProcess {
 	return InProcess{queue: s.mux.grpc, router: s.router, forCaller: s.rpc.ForCaller, ready: s.node.WaitReady, serving: func() {}, hub: s.node.Hub(), rpc: s.rpc, insight: &s.insight}
 }
 
+// DataDir returns the member's data directory.
+func (s *Server) DataDir() string { return s.cfg.dataDir() }
+
 // ClientURLs returns the client listen URLs, with port 0 replaced by the assigned port.
 func (s *Server) ClientURLs() []string { return s.cfg.ListenClientURLs }
 

@@ -26,6 +26,7 @@ func TestAMemberGreetsWithAddressesAndACommandThatWork(t *testing.T) {
 	}
 
 	r.await(t, cluster.ReadyLine)
+	r.await(t, `Data +default\.muster`)
 	mustRequest(t, "", "GET", r.await(t, `Console +http://(\S+)`)[1], "")
 	awaitAddresses(t, r.await(t, `DNS +(\S+)`)[1], "unknown.svc.muster.internal")
 	next := strings.Fields(r.await(t, `muster (ctl .*)`)[1])

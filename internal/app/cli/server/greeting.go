@@ -50,7 +50,7 @@ func (g greeting) print(w io.Writer, cfg *server.Config, s *server.Server, parts
 		{"Clients", strings.Join(s.ClientURLs(), ", ")},
 		{"Console", parts.ConsoleURL(s.HTTPURLs())},
 		{"DNS", parts.DNSAddress()},
-		{"Data", cfg.DataDir},
+		{"Data", s.DataDir()},
 	} {
 		if row[1] != "" {
 			fmt.Fprintf(w, "  %-8s %s\n", row[0], row[1])

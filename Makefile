@@ -27,14 +27,33 @@ unexport DOCKER_HOST $(filter-out MUSTER_E2E_% MUSTER_TEST_%,$(SETTINGS))
 # Only the targets under $(BIN) and node_modules are files.
 .PHONY: $(shell awk -F: '/^[a-z-]+:/ { print $$1 }' Makefile)
 
+# A long proof fails without its prerequisites, because a skipped proof would look like a passed one.
+PROOFS := $(shell awk '/^(compute|system|alone) / && $$2 != "race" { print $$2 }' .ci/proofs)
+$(PROOFS) bench-incidents link-costs record-release: export MUSTERTEST_REQUIRE_ALL = 1
+
 ##@ Development
 
 build: ## Build the static binary bin/muster
 	$(GO) build -o $(BIN)/muster ./cmd/muster
 
+EVERYDAY = build demo cluster quick test lint race check docs deps
 help: ## List the targets; parentheses show example variables
-	@awk '/^##@ / { printf "\n%s\n", substr($$0, 5) } \
-	  /^[a-z-]+:.*## / { name = $$1; sub(/:.*/, "", name); sub(/.*## /, ""); printf "  %-23s %s\n", name, $$0 }' Makefile
+	@awk -v everyday='$(EVERYDAY)' ' \
+	  /^##@ / { rest = rest "\n" substr($$0, 5) "\n" } \
+	  /^[a-z-]+:.*## / { \
+	    name = $$1; sub(/:.*/, "", name); sub(/.*## /, ""); \
+	    line[name] = sprintf("  %-23s %s\n", name, $$0); \
+	    if (!index(" " everyday " ", " " name " ")) rest = rest line[name] \
+	  } \
+	  END { \
+	    print "Everyday"; \
+	    n = split(everyday, first); \
+	    for (i = 1; i <= n; i++) printf "%s", line[first[i]]; \
+	    printf "%s", rest \
+	  }' Makefile
+
+demo: build ## Run a small cluster, break it, and watch the traffic move
+	@$(BIN)/muster demo
 
 # Tests with real processes mostly wait, so run one more package than there are cores.
 AT_ONCE ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1)))
@@ -240,14 +259,14 @@ platform-mutants: ## Check that the platform test finds each known bug
 enrollment: ## Check that 1,000 hosts enroll within a minute while no other request fails
 	$(GO) test ./internal/test/e2e -run TestManyHostsEnroll -v -count=1 -args -enroll-hosts=1000
 
-replacements: ## Check that one token enrolls 200 hosts with recycled names, while members and CAs are replaced
-	$(GO) test ./internal/test/e2e -run TestOneTokenOutlives -v -count=1 -timeout 30m -args -replacements=200
+replacements: ## Check that one token enrolls 200 hosts with recycled names, while members and CAs are replaced (HOSTS=200)
+	$(GO) test ./internal/test/e2e -run TestOneTokenOutlives -v -count=1 -timeout 30m -args -replacements=$(or $(HOSTS),200)
 
-logins: ## Check that 1,000 hosts with passwords log in, and then need no hash after restarts
-	$(GO) test ./internal/test/e2e -run TestHostsHashTheirPasswords -v -count=1 -timeout 30m -args -login-hosts=1000
+logins: ## Check that 1,000 hosts with passwords log in, and then need no hash after restarts (HOSTS=1000)
+	$(GO) test ./internal/test/e2e -run TestHostsHashTheirPasswords -v -count=1 -timeout 30m -args -login-hosts=$(or $(HOSTS),1000)
 
-agent-outage: ## Run agents through a 5-minute outage and 20 rounds of lost registrations
-	$(GO) test ./internal/test/agent -count 1 -v -timeout 20m -run 'ThroughAnOutage|NeverGivesUp' -outage 5m -cycles 20
+agent-outage: ## Run agents through an outage and rounds of lost registrations (TIME=5m ROUNDS=20)
+	$(GO) test ./internal/test/agent -count 1 -v -timeout 20m -run 'ThroughAnOutage|NeverGivesUp' -outage $(if $(filter-out file,$(origin TIME)),$(TIME),5m) -cycles $(or $(ROUNDS),20)
 
 agent-restarts: ## Restart 20 agents in turn under load
 	$(GO) test ./internal/test/agent -count 1 -v -run RollingRestart -agents 20
@@ -263,8 +282,8 @@ overload: light-user ## Run light-user, then offer ten times the sustainable wri
 light-user: $(ETCD) ## Measure a light user beside a heavy one, on Muster and etcd (ONLY=reads/muster)
 	$(GO) test ./internal/test/e2e -run 'TestALightUser/$(ONLY)' -v -count=1 -timeout 0 -args -light-user=8s -light-user-etcd="$(abspath $(ETCD))"
 
-stalled-clients: ## Measure peak memory with 1,000 stalled clients on each route
-	MUSTER_STALLED_CLIENTS=1000 $(GO) test ./internal/test/e2e -run TestStalledClients -v -count=1 -timeout 90m
+stalled-clients: ## Measure peak memory with stalled clients on each route (CLIENTS=1000)
+	MUSTER_STALLED_CLIENTS=$(or $(CLIENTS),1000) $(GO) test ./internal/test/e2e -run TestStalledClients -v -count=1 -timeout 90m
 
 alerts: ## Trigger every alert under a real Prometheus; takes 3 minutes
 	.ci/install ecosystem
@@ -279,9 +298,11 @@ upgrades: $(PREVIOUS) $(LEVEL_3) ## Upgrade from every release and go back, unde
 	$(GO) test ./internal/test/e2e -run 'TestClustersAreUpgraded|TestAProductionUpgrade' -v -count=1 -timeout 0 -args -previous="$(abspath $(PREVIOUS))" -upgrades=$(if $(filter-out file,$(origin TIME)),$(TIME),20s)
 	$(GO) test ./internal/test/e2e -run TestAProductionUpgrade -v -count=1 -timeout 0 -args -previous="$(abspath $(LEVEL_3))"
 
-ecosystem: $(BIN)/bench-coredns ## Run unmodified third-party programs against real members (ONLY=regexp)
+third-parties: $(BIN)/bench-coredns ## Run unmodified third-party programs against real members (ONLY=regexp EXCEPT=regexp)
 	.ci/install all
-	$(GO) test ./internal/test/ecosystem -run '$(ONLY)' -v -count=1 -timeout 0 -args -all
+	$(GO) test ./internal/test/ecosystem -run '$(ONLY)' -skip '$(EXCEPT)' -v -count=1 -timeout 0 -args -all
+
+ecosystem: third-parties ## Run third-parties, consul-differential and alerts
 	$(if $(filter .,$(ONLY)),$(MAKE) consul-differential TIME=2m)
 	$(if $(filter .,$(ONLY)),$(MAKE) alerts)
 
@@ -394,6 +415,7 @@ console-scale: build $(CONSOLE_TOOLS) ## Check that each page loads in 200 ms wi
 ##@ Release
 
 ARCHES ?= amd64 arm64
+NATIVE  = $(shell $(GO) env GOARCH)
 LAPTOPS ?= darwin-amd64 darwin-arm64 windows-amd64 windows-arm64
 DIST    = cd deploy/dist && $(GO)
 dist: ## Build reproducible archives, packages, an image and checksums in dist/
@@ -405,7 +427,7 @@ dist: ## Build reproducible archives, packages, an image and checksums in dist/
 
 dist-smoke: ## Build dist for this machine and test it on an overlay of its root; needs root
 	rm -rf $(BIN)/linux-*
-	$(MAKE) dist ARCHES=$$($(GO) env GOARCH) LAPTOPS=
+	$(MAKE) dist ARCHES=$(NATIVE) LAPTOPS=
 	$(DIST) test -count=1 .
 
 # A minimal Debian root, fetched once. The tests write to an overlay.
@@ -416,7 +438,7 @@ dist-test: dist $(PREVIOUS) ## Install, upgrade and remove the packages in a cle
 
 host-test: $(PREVIOUS) ## Follow the guides on booted Debian hosts, with reboots and kills; needs root (ONLY=regexp)
 	.ci/install hosts
-	$(MAKE) dist ARCHES=$$($(GO) env GOARCH) LAPTOPS=
+	$(MAKE) dist ARCHES=$(NATIVE) LAPTOPS=
 	PATH=$$PATH:/usr/sbin MUSTER_E2E_BINARY="$(CURDIR)"/$(BIN)/muster $(GO) test ./internal/test/hosts -run '$(ONLY)' -v -count=1 -timeout 30m -parallel 3 -args \
 	  -root="$(CURDIR)"/$(BIN)/host-root -dist="$(CURDIR)"/dist -previous="$(CURDIR)"/$(PREVIOUS)
 
@@ -428,6 +450,10 @@ chart-test: build $(PREVIOUS) ## Run the Helm chart under Kubernetes' controller
 newcomer-test: build ## Run the README's two commands as an ordinary user in a minimal Debian root; needs root
 	GO=$(GO) .ci/install newcomer
 	GO=$(GO) .ci/newcomer
+
+release-check: ## Run a bounded version of each long proof, or resume; needs root and about 90 minutes (ONLY=regexp)
+	@GO=$(GO) .ci/install $(if $(filter .,$(ONLY)),all)
+	@.ci/release-check '$(ONLY)'
 
 record-release: NAME = $(shell git rev-parse HEAD | cut -c1-7)
 record-release: ## Record this commit's interfaces and data as the last release, for the compatibility tests

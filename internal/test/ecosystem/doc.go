@@ -5,9 +5,8 @@
 // has a short smoke test that always runs. Longer tests call requireAll and run only in `make
 // ecosystem`.
 //
-// .ci/programs lists the required Debian packages, and .ci/install installs them for CI and `make
-// ecosystem`. `make test` installs nothing and skips the tests of missing programs. In CI (CI=true)
-// and with -all, a missing program is a failure.
+// .ci/programs lists the required Debian packages, and `make deps FOR=ecosystem` installs them.
+// `make test` skips the tests of missing programs. In CI and `make ecosystem`, those tests fail.
 //
 // The npm packages are pinned and installed in testdata/node.
 //

@@ -89,8 +89,7 @@ test: try-deps build ## Run all tests that this machine can run; SKIP leaves out
 	    failed=0; \
 	    $(TEST_JSON) -p $$(($(AT_ONCE) + 1)) $$packages || failed=1; \
 	    $(TEST_JSON) ./internal/test/platform || failed=1; \
-	    wait $$sim || failed=1; \
-	    cat "$$report"; \
+	    if wait $$sim; then grep -E '^(simulated|ok)' "$$report"; else cat "$$report"; failed=1; fi; \
 	    exit $$failed; \
 	  } | $(GO) run ./internal/testutil/progress $$(($$(wc -w <<<$$packages) + 1))
 

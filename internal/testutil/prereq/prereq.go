@@ -101,7 +101,8 @@ func File(tb testing.TB, pattern string) string {
 		tb.Fatal(err)
 	}
 	if len(found) == 0 {
-		Missing(tb, "no "+pattern, installEcosystem)
+		tb.Logf("nothing matches %s", pattern)
+		Missing(tb, "no third-party libraries", installEcosystem)
 	}
 	return found[len(found)-1]
 }

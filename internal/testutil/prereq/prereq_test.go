@@ -29,7 +29,7 @@ func TestAMissingPrerequisiteSkipsUnlessAllAreRequired(t *testing.T) {
 	}{
 		{func(tb testing.TB) { Programs(tb, "dig") }, "no dig", "run `make deps`"},
 		{func(tb testing.TB) { Installed(tb, "absent/bin/absent") }, "no absent", installEcosystem},
-		{func(tb testing.TB) { File(tb, "absent/*") }, "no absent/*", installEcosystem},
+		{func(tb testing.TB) { File(tb, "absent/*") }, "no third-party libraries", installEcosystem},
 		{func(tb testing.TB) { Commit(tb, "0000000") }, "no Git history", "run `git fetch --unshallow`"},
 	} {
 		for required, want := range map[string]string{"": "skip", "1": "fail"} {

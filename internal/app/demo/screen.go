@@ -37,11 +37,11 @@ const (
 
 // A screen draws a site in 80 columns. Only showError is safe for concurrent use.
 type screen struct {
-	site    *site
-	color   bool
-	contact *member
-	samples map[string][]tally // by address, the client's tally at each of the last seconds
-	notice  atomic.Pointer[error]
+	site      *site
+	color     bool
+	contact   *member
+	samples   map[string][]tally // by address, the client's tally at each of the last seconds
+	lastError atomic.Pointer[error]
 }
 
 func newScreen(s *site) *screen {
@@ -49,7 +49,7 @@ func newScreen(s *site) *screen {
 }
 
 // showError shows why the last action failed. A nil error clears the message.
-func (v *screen) showError(err error) { v.notice.Store(&err) }
+func (v *screen) showError(err error) { v.lastError.Store(&err) }
 
 // run redraws the terminal until ctx ends.
 func (v *screen) run(ctx context.Context, out *os.File) {
@@ -60,12 +60,17 @@ func (v *screen) run(ctx context.Context, out *os.File) {
 		}
 		frame++
 
-		_, rows, err := term.GetSize(int(out.Fd()))
+		columns, rows, err := term.GetSize(int(out.Fd()))
 		if err != nil || rows == 0 {
-			rows = screenRows
+			columns, rows = screenColumns, screenRows
 		}
+		lines := v.render(min(rows, screenRows))
+		if columns < screenColumns {
+			lines[0] = v.style(red, "Widen to 80 columns, or press q")
+		}
+
 		// Each line is erased first, because erasing after a full line would take its last character.
-		fmt.Fprint(out, "\x1b[H\x1b[K"+strings.Join(v.render(min(rows, screenRows)), "\r\n\x1b[K")+"\x1b[J")
+		fmt.Fprint(out, "\x1b[H\x1b[K"+strings.Join(lines, "\r\n\x1b[K")+"\x1b[J")
 	}
 }
 
@@ -100,8 +105,8 @@ func (v *screen) render(rows int) []string {
 	lines = append(lines, v.row("all", "", "", anyAddr), "")
 
 	var notice []string
-	if err := v.notice.Load(); err != nil && *err != nil {
-		for part := range slices.Chunk([]rune(strings.ReplaceAll((*err).Error(), "\n", "; ")), screenColumns) {
+	for _, line := range v.notices() {
+		for part := range slices.Chunk([]rune(line), screenColumns) {
 			notice = append(notice, v.style(red, string(part)))
 		}
 	}
@@ -112,6 +117,33 @@ func (v *screen) render(rows int) []string {
 
 	lines = slices.Concat(lines, events, notice, make([]string, rows))
 	return append(lines[:rows-1], v.describeKeys())
+}
+
+// notices explains the failures that will not end by themselves, and the failure of the last action.
+func (v *screen) notices() (lines []string) {
+	used, suspects := 0, 0
+	for _, h := range v.site.hosts {
+		if !v.site.client.uses(h.addr) {
+			continue
+		}
+		used++
+		if instance := v.site.instance(h); instance != nil && instance.Suspect && instance.Serving {
+			suspects++
+		}
+	}
+
+	switch {
+	case used == 0:
+		lines = append(lines, "No host is left in DNS, so all requests fail. Press b.")
+	case suspects > 0:
+		lines = append(lines,
+			"Most hosts are silent, so Muster assumes that only their agents have crashed,",
+			"and has put them back into DNS. This is a known weakness. Press b.")
+	}
+	if err := v.lastError.Load(); err != nil && *err != nil {
+		lines = append(lines, strings.Split((*err).Error(), "\n")...)
+	}
+	return lines
 }
 
 // row returns the table's row for the requests to addr.

@@ -87,6 +87,13 @@ func TestKeysDriveTheDemo(t *testing.T) {
 	explain := strings.Fields(r.await(t, `Explain +muster (.*)`)[1])
 	requireText(t, runProgram(t, nil, "", muster, explain...).stdout, "4 of 4")
 
+	r.keyboard.WriteString("dddd")
+	r.await(t, "No host is left in DNS")
+	r.keyboard.WriteString("b")
+	r.await(t, `Drained host h4 .*\n.*all serving`)
+	r.keyboard.WriteString("hhhh")
+	r.await(t, "Most hosts are silent")
+
 	r.keyboard.WriteString("q")
 	if err := r.Wait(); err != nil {
 		t.Errorf("after q: %v", err)

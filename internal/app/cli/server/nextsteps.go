@@ -11,6 +11,9 @@ import (
 // printNextSteps tells the operator what to do after --init has created a cluster.
 func printNextSteps(w io.Writer, adminProfile string) {
 	ctl := "muster ctl"
+	if terminal.Is(w) {
+		ctl = terminal.Self() + " ctl"
+	}
 	if adminProfile == profile.SystemDir {
 		ctl = "sudo " + ctl // the profile belongs to the service's user
 	}

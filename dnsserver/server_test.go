@@ -18,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 func TestServerAnswersOverUDPAndTCP(t *testing.T) {
@@ -56,7 +57,8 @@ func TestWildcardSocketRepliesFromQueriedAddress(t *testing.T) {
 			// A connected socket accepts replies only from the address that it sent to.
 			conn, err := net.Dial("udp", netip.AddrPortFrom(netip.MustParseAddr(ip), s.Addr().Port()).String())
 			if err != nil {
-				t.Skip(err)
+				t.Log(err)
+				prereq.Missing(t, "no IPv6", "enable IPv6 on the loopback interface")
 			}
 			defer conn.Close()
 			if err := conn.SetDeadline(time.Now().Add(5 * time.Second)); err != nil {

@@ -96,7 +96,7 @@ var runbookEvents = map[string]events{
 		"age-keygen -o": func(r *reader) {
 			r.Host("b1").Stop()
 			r.Host("b1").Wipe()
-			r.Host("b1").Run("echo b2 > /proc/sys/kernel/hostname") // the earlier runner keeps its name
+			r.Host("b1").Run("hostname b2") // the earlier runner keeps its name
 			r.Host("laptop").Run(`muster backup forget /mnt/prod; rm -r /mnt/prod
 				muster ctl pki rotate --again --skip-lagging --grace 1s; echo 'open sesame' > passphrase`)
 		},

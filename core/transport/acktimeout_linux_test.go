@@ -1,11 +1,14 @@
 package transport
 
 import (
+	"errors"
 	"net"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // capture is a listener that also passes each accepted connection to the test.
@@ -34,6 +37,9 @@ func deafen(t *testing.T, conn *net.TCPConn) {
 	err = raw.Control(func(fd uintptr) {
 		failed = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &drop})
 	})
+	if errors.Is(failed, unix.EPERM) {
+		prereq.Missing(t, "no socket filters", prereq.AsRoot)
+	}
 	if err != nil || failed != nil {
 		t.Fatal(err, failed)
 	}

@@ -41,12 +41,21 @@ func only(t *testing.T, dir, pattern string) string {
 	return path
 }
 
+// missing is like prereq.Missing, which this separate module cannot import.
+func missing(t *testing.T, reason string) {
+	t.Helper()
+	if os.Getenv("MUSTERTEST_REQUIRE_ALL") != "" {
+		t.Fatal(reason)
+	}
+	t.Skip(reason)
+}
+
 // runIsolated runs a script in new mount, PID and network namespaces. In the script, $root is the
 // path of a writable copy of the root file system, unless env sets that variable.
 func runIsolated(t *testing.T, script string, env ...string) {
 	t.Helper()
 	if os.Getuid() != 0 {
-		t.Skip("installing packages requires root")
+		missing(t, "installing packages requires root")
 	}
 	cmd := exec.CommandContext(t.Context(), "unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "bash", "-euo", "pipefail", "-c", `
 ip link set lo up
@@ -65,7 +74,7 @@ fi
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s", out)
 	if cmd.ProcessState.ExitCode() == 77 {
-		t.Skip("cannot mount an overlay on the root file system")
+		missing(t, "cannot mount an overlay on the root file system")
 	}
 	if err != nil {
 		t.Error(err)
@@ -162,7 +171,7 @@ test ! -e "$root/etc/muster"
 func TestTheRPMInstallsStartsUpgradesWithDataAndIsErased(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("rpm"); err != nil {
-		t.Skip("rpm isn't here")
+		missing(t, "rpm isn't here")
 	}
 	runIsolated(t, `
 rpm_() { rpm --root "$root" --dbpath /var/lib/rpm "$@"; }

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 func reusePort(fd int) error { return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEPORT, 1) }
@@ -53,7 +54,7 @@ func listenOn(t *testing.T, network, addr string) net.Listener {
 func TestListenersAreFoundAsConnectionsWouldFindThem(t *testing.T) {
 	table, err := openSocketTable()
 	if err != nil || !isLocal(netip.IPv6Loopback()) {
-		t.Skip("sock_diag or IPv6 is unavailable")
+		prereq.Missing(t, "no sock_diag or IPv6", "use a kernel that has both")
 	}
 	defer table.close()
 	for _, c := range []struct {

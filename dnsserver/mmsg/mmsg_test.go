@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -27,7 +29,8 @@ func dial(t testing.TB, to *Conn, host string) *Conn {
 	t.Helper()
 	c, err := Dial(t.Context(), netip.AddrPortFrom(netip.MustParseAddr(host), to.LocalAddr().Port()))
 	if err != nil {
-		t.Skip(err)
+		t.Log(err)
+		prereq.Missing(t, "no IPv6", "enable IPv6 on the loopback interface")
 	}
 	t.Cleanup(func() { _ = c.Close() })
 	if err := c.SetReadDeadline(time.Now().Add(5 * time.Second)); err != nil {

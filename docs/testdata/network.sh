@@ -18,7 +18,7 @@ add_host() {
   local root=$work/hosts/$1
   mkdir -p "$root"/{home,var/lib}
   unshare --net --mount --uts bash -ec '
-    echo "$1" > /proc/sys/kernel/hostname
+    hostname "$1"
     mount --bind "$2/var/lib" /var/lib
     [ ! -d "$3/mnt" ] || mount --bind "$3/mnt" /mnt
     mount --bind "$2" "$3"

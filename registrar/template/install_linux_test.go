@@ -108,7 +108,7 @@ func TestAnOwnerThatReadsThroughTheGroupIsNotLockedOut(t *testing.T) {
 	t.Parallel()
 	u, err := user.Lookup("nobody")
 	if err != nil {
-		t.Skip(err)
+		prereq.Missing(t, "no user nobody", "add that user")
 	}
 	uid, gid := must(strconv.Atoi(u.Uid)), must(strconv.Atoi(u.Gid))
 	if lost, _ := installAsAgent(t, existingFile(t, ids{uid, gid}, 0o640), "new", gid); lost != nil {
@@ -160,7 +160,7 @@ func TestABindMountedDestinationIsOverwritten(t *testing.T) {
 		}
 	})
 	if refused != nil {
-		prereq.Missing(t, "no mounts", "give root the capability CAP_SYS_ADMIN")
+		prereq.Missing(t, "no mounts", prereq.AsRoot)
 	}
 	if got := string(must(os.ReadFile(source))); got != "new" || len(must(os.ReadDir(filepath.Dir(dest)))) != 1 {
 		t.Errorf("the mounted file has %q, or a temporary file is left", got)

@@ -19,7 +19,7 @@ kill $agent; wait $agent
 # A new host enrolls.
 unset MUSTER_ENROLL_TOKEN
 eval "$(example 'muster ctl token create')" || exit
-echo h3 > /proc/sys/kernel/hostname
+hostname h3
 rm -r /var/lib/muster-agent
 $(example 'muster agent --enroll-file' | sed 's/#.*//') > h3.log 2>&1 &
 resolves h3-web.web.default 10.0.0.11

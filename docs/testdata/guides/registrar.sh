@@ -26,7 +26,7 @@ expect '^0' 'muster ctl get /muster/v1/inst/default/api/ --prefix -w json | jq "
 kill $app; wait $app
 
 # The unit runs on a host without an agent, with nothing but its own settings.
-echo h13 > /proc/sys/kernel/hostname
+hostname h13
 setting() { block ini | sed -n "s/^$1=-\?//p"; }
 echo "MUSTER_ENROLL_TOKEN=$MUSTER_ENROLL_TOKEN" > /etc/muster/registrar.env
 env -i PATH="$PATH" $(< "$(setting EnvironmentFile)") $(setting ExecStart | sed 's#/usr/bin/web#application#; s#/usr/bin/##') > unit.log 2>&1 &

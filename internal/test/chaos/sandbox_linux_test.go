@@ -17,7 +17,7 @@ func sandbox(t *testing.T, seed uint64) bool {
 	prereq.Namespaces(t)
 	tun, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
 	if err != nil {
-		prereq.Missing(t, "no /dev/net/tun", "run the tests as root, on a kernel with CONFIG_TUN")
+		prereq.Missing(t, "no /dev/net/tun", prereq.AsRoot)
 	}
 	tun.Close()
 	return testcluster.Sandbox(t, fmt.Sprint("-seed=", seed))

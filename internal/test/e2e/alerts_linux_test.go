@@ -288,7 +288,7 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		m := c.Members[0]
 		watch(m)
 		const syncs = "fsync,fdatasync"
-		start(t, program.NewOutput(), "", nil, prereq.Program(t, "strace"),
+		start(t, program.NewOutput(), "", nil, prereq.Strace(t),
 			"-f", "-p", fmt.Sprint(m.Cmd.Process.Pid), "-e", "trace="+syncs, "-e", "inject="+syncs+":delay_enter=400000")
 		go runLightLoad(t.Context(), connect(t, m.Client))
 		return []string{"MusterDiskSlow"}

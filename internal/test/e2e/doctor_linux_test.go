@@ -84,7 +84,7 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 		}, []string{"There is no quorum", "Not running: m2 and m3.", "Start them"}},
 		{"a slow disk", func(t *testing.T) func(*testing.T) {
 			const syncs = "fsync,fdatasync"
-			strace := start(t, program.NewOutput(), "", nil, prereq.Program(t, "strace"),
+			strace := start(t, program.NewOutput(), "", nil, prereq.Strace(t),
 				"-f", "-p", fmt.Sprint(m2.Cmd.Process.Pid), "-e", "trace="+syncs, "-e", "inject="+syncs+":delay_enter=200000")
 			return func(*testing.T) { strace.Kill() }
 		}, []string{"m2 has a slow disk"}},

@@ -17,7 +17,7 @@ import (
 func hangDisk(t *testing.T, m *Member) (release func()) {
 	t.Helper()
 	const syncs = "fsync,fdatasync"
-	strace := start(t, program.NewOutput(), "", nil, prereq.Program(t, "strace"),
+	strace := start(t, program.NewOutput(), "", nil, prereq.Strace(t),
 		"-f", "-p", fmt.Sprint(m.Cmd.Process.Pid), "-e", "trace="+syncs, "-e", "inject="+syncs+":delay_enter=60s")
 	if err := strace.AwaitLine(within(t, waitTimeout), "attached"); err != nil {
 		t.Fatalf("strace %v", err)

@@ -59,7 +59,7 @@ func newVolume(t *testing.T, size string) *volume {
 func (v *volume) mount(t *testing.T, options string) {
 	t.Helper()
 	_, inside, _ := strings.Cut(v.Dir, "/root")
-	if err := v.do("mount -o remount," + options + " " + inside); err != nil {
+	if err := v.do("mount --options-mode ignore -o remount," + options + " " + inside); err != nil {
 		t.Fatal(err)
 	}
 }

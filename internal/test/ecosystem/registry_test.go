@@ -256,10 +256,7 @@ func TestDocumentedHelpersAcceptEmptyResponse(t *testing.T) {
 			`    public static void main(String[] args) throws Exception { System.out.println(muster("DELETE", "/v1/services/web/instances/one", "").statusCode()); }}`,
 		},
 	} {
-		if _, err := exec.LookPath(l.program); err != nil {
-			t.Logf("without %s, which is not installed", l.program)
-			continue
-		}
+		prereq.Programs(t, l.program)
 		helper, _, found := strings.Cut(codeBlock(t, l.language), l.end)
 		if !found {
 			t.Fatalf("%s does not contain %q", l.file, l.end)
@@ -309,10 +306,7 @@ func TestDocumentedServicesFindEachOtherAndAreScraped(t *testing.T) {
 	member := mustertest.Start(t, 1).Endpoints()[0]
 	var services []string
 	for _, l := range []struct{ language, program, file string }{{"python", "python3", "hello.py"}, {"js", "node", "hello.js"}, {"java", "java", "Hello.java"}} {
-		if _, err := exec.LookPath(l.program); err != nil {
-			t.Logf("without %s, which is not installed", l.program)
-			continue
-		}
+		prereq.Programs(t, l.program)
 		dir := t.TempDir()
 		launch(t, dir, []string{"MUSTER=" + member, "HOME=" + os.Getenv("HOME")}, l.program, write(t, dir, l.file, codeBlock(t, l.language)))
 		services = append(services, strings.TrimSuffix(l.program, "3")+"-hello")

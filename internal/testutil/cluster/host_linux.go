@@ -58,7 +58,7 @@ type Host struct {
 
 // hostSetup prepares a host's namespaces and keeps them alive. Its arguments are the host's name,
 // its root directory and the shared directory.
-const hostSetup = `echo "$1" > /proc/sys/kernel/hostname
+const hostSetup = `hostname "$1"
 mount --bind "$3" /mnt
 mount --bind "$2/var/lib" /var/lib
 mount --bind "$2/etc" /etc

@@ -6,6 +6,7 @@
 package prereq
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -26,11 +27,14 @@ const (
 	separator = "; remedy: "
 )
 
+// AsRoot is the remedy for a missing privilege.
+const AsRoot = "run the tests as root with all capabilities, on a disposable machine"
+
 const installEcosystem = "run `make deps FOR=ecosystem`"
 
 // basicPrograms lists what `make deps` installs.
 var basicPrograms = []string{
-	"age-keygen", "curl", "dig", "dnsmasq", "groff", "ip", "jq", "minio", "python3", "sqlite3", "strace",
+	"age-keygen", "curl", "dig", "dnsmasq", "groff", "hostname", "ip", "jq", "minio", "python3", "sqlite3", "strace",
 }
 
 // Missing ends the test because of a missing prerequisite. The reason is a short phrase such as
@@ -93,6 +97,17 @@ func OldEtcdctl(tb testing.TB) string {
 	return Program(tb, "etcdctl")
 }
 
+// Strace returns the path of an strace that may attach to a process that it has not started.
+func Strace(tb testing.TB) string {
+	tb.Helper()
+	path := Program(tb, "strace")
+	// Opening this process's memory needs the same permission as attaching to it.
+	if exec.Command(path, "sh", "-c", fmt.Sprintf(": < /proc/%d/mem", os.Getpid())).Run() != nil {
+		Missing(tb, "no permission to trace", AsRoot)
+	}
+	return path
+}
+
 // File returns the last path that matches the pattern of a third-party package's file.
 func File(tb testing.TB, pattern string) string {
 	tb.Helper()
@@ -111,7 +126,7 @@ func File(tb testing.TB, pattern string) string {
 func Root(tb testing.TB) {
 	tb.Helper()
 	if os.Geteuid() != 0 {
-		Missing(tb, "not root", "run the tests as root, on a disposable machine")
+		Missing(tb, "not root", AsRoot)
 	}
 }
 
@@ -121,13 +136,17 @@ var canUnshare = sync.OnceValue(func() bool {
 })
 
 // Namespaces requires that `unshare -r` can create network and mount namespaces, and that the
-// program ip can configure them.
+// programs ip and hostname can configure them.
 func Namespaces(tb testing.TB) {
 	tb.Helper()
 	if !canUnshare() {
 		Missing(tb, "no user namespaces", "use a Linux system on which `unshare -rnm true` succeeds")
 	}
-	Program(tb, "ip")
+	// In a user namespace, root loses its access to other users' files.
+	if exec.Command("unshare", "-r", "test", "-w", repository(tb)).Run() != nil {
+		Missing(tb, "another user's clone", "run the tests in a clone of your own")
+	}
+	Programs(tb, "hostname", "ip")
 }
 
 // Commit requires a commit of the repository's history, which a shallow clone lacks.

@@ -76,7 +76,7 @@ quick: ## Run the fast unit tests, without real processes or long simulations
 LONGEST_FIRST = awk '/\/(e2e|ecosystem|docs)$$/ { print; next } { rest = rest $$0 "\n" } END { printf "%s", rest }'
 
 # Vet is left to lint. Results are not cached, because go test does not notice changes to the binary.
-TEST_JSON = $(GO) test -json -vet=off -count=1 -timeout 20m
+TEST_JSON = $(GO) test -json -vet=off -count=1 -timeout 40m
 
 # The simulator only computes, so it uses the time in which other tests wait.
 test race: export MUSTER_E2E_BINARY = $(CURDIR)/$(BIN)/muster

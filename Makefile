@@ -78,14 +78,15 @@ LONGEST_FIRST = awk '/\/(e2e|ecosystem|docs)$$/ { print; next } { rest = rest $$
 # Vet is left to lint. Results are not cached, because go test does not notice changes to the binary.
 TEST_JSON = $(GO) test -json -vet=off -count=1 -timeout 40m
 
-# The simulator only computes, so it uses the time in which other tests wait.
+# The simulator only computes, so it uses the time in which other tests wait. It has its own process
+# group, so that an interruption can end all of it.
 test race: export MUSTER_E2E_BINARY = $(CURDIR)/$(BIN)/muster
 test: try-deps build ## Run all tests that this machine can run; SKIP leaves out directories
 	@set -o pipefail; report=$$(mktemp); trap 'rm -f "$$report"' EXIT; \
 	  packages=$$($(GO) list $(PKGS) | $(call except,core/simtest internal/test/platform $(SKIP)) | $(LONGEST_FIRST)) || exit; \
 	  { \
-	    nice -n 19 $(MAKE) --silent test-sim >"$$report" 2>&1 & sim=$$!; \
-	    trap 'kill $$sim 2>/dev/null' EXIT; \
+	    set -m; nice -n 19 $(MAKE) --silent test-sim </dev/null >"$$report" 2>&1 & sim=$$!; set +m; \
+	    trap 'kill -- -$$sim 2>/dev/null' EXIT; \
 	    failed=0; \
 	    $(TEST_JSON) -p $$(($(AT_ONCE) + 1)) $$packages || failed=1; \
 	    $(TEST_JSON) ./internal/test/platform || failed=1; \
@@ -151,6 +152,9 @@ cluster: build ## Run three local members until Ctrl-C
 
 deps: ## Install the tests' other programs, with sudo unless you are root (FOR=ecosystem)
 	@GO=$(GO) .ci/install --sudo $(FOR)
+
+is-root:
+	@[ "$$EUID" = 0 ] || { echo "make $(MAKECMDGOALS) needs root" >&2; exit 1; }
 
 try-deps:
 	@GO=$(GO) .ci/install || echo "continuing without the tests that need these programs"
@@ -431,27 +435,27 @@ dist-smoke: ## Build dist for this machine and test it on an overlay of its root
 
 # A minimal Debian root, fetched once. The tests write to an overlay.
 CLEAN := $(BIN)/clean-root
-dist-test: dist $(PREVIOUS) ## Install, upgrade and remove the packages in a clean root; needs root and debootstrap
+dist-test: is-root dist $(PREVIOUS) ## Install, upgrade and remove the packages in a clean root; needs root and debootstrap
 	test -e $(CLEAN)/etc/os-release || { rm -rf $(CLEAN); debootstrap --variant=minbase stable $(CLEAN) $$(apt-get indextargets --format '$$(REPO_URI)' | head -1); }
 	$(DIST) test -count=1 -v . -args -older="$(CURDIR)"/$(PREVIOUS) -root="$(CURDIR)"/$(CLEAN)
 
-host-test: $(PREVIOUS) ## Follow the guides on booted Debian hosts, with reboots and kills; needs root (ONLY=regexp)
+host-test: is-root $(PREVIOUS) ## Follow the guides on booted Debian hosts, with reboots and kills; needs root (ONLY=regexp)
 	.ci/install hosts
 	$(MAKE) dist ARCHES=$(NATIVE) LAPTOPS=
 	PATH=$$PATH:/usr/sbin MUSTER_E2E_BINARY="$(CURDIR)"/$(BIN)/muster $(GO) test ./internal/test/hosts -run '$(ONLY)' -v -count=1 -timeout 30m -parallel 3 -args \
 	  -root="$(CURDIR)"/$(BIN)/host-root -dist="$(CURDIR)"/dist -previous="$(CURDIR)"/$(PREVIOUS)
 
-chart-test: build $(PREVIOUS) ## Run the Helm chart under Kubernetes' controllers, with a stand-in for the kubelet; needs root
+chart-test: is-root build $(PREVIOUS) ## Run the Helm chart under Kubernetes' controllers, with a stand-in for the kubelet; needs root
 	@GO=$(GO) .ci/install kubernetes
 	cd deploy/kubernetes/test && $(GO) test -vet=off -count=1 -timeout 30m -v . -args -muster="$(CURDIR)"/$(BIN)/muster \
 	  -previous="$(CURDIR)"/$(PREVIOUS) -tools="$(CURDIR)"/$(BIN)/chart-tools/bin
 
-newcomer-test: build ## Run the README's two commands as an ordinary user in a minimal Debian root; needs root
+newcomer-test: is-root build ## Run the README's two commands as an ordinary user in a minimal Debian root; needs root
 	GO=$(GO) .ci/install newcomer
 	GO=$(GO) .ci/newcomer
 
 release-check: ## Run a bounded version of each long proof, or resume; needs root and about 90 minutes (ONLY=regexp)
-	@GO=$(GO) .ci/install $(if $(filter .,$(ONLY)),all)
+	@GO=$(GO) .ci/install $(if $(filter .,$(ONLY)),all) || echo "the proofs that need these programs will fail"
 	@.ci/release-check '$(ONLY)'
 
 record-release: NAME = $(shell git rev-parse HEAD | cut -c1-7)

@@ -17,8 +17,9 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/tools
       - run: .ci/container make release-check
+      - run: .ci/container make third-parties ONLY=TestKubernetesStorage
       - uses: actions/upload-artifact@v4
-        if: failure()
+        if: always()
         with:
           name: release-check-logs
           path: bin/release-check

@@ -45,7 +45,7 @@ func (s *site) serving(h *host) bool {
 }
 
 // disturbHost applies disturb to the first healthy host, and measures when traffic leaves it. The
-// title has a verb for the host's name.
+// title is a format for the host's name.
 func (s *site) disturbHost(title string, disturb func(*host) error) error {
 	i := slices.IndexFunc(s.hosts, func(h *host) bool { return s.serving(h) && !h.drained })
 	if i < 0 {

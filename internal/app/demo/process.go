@@ -15,7 +15,7 @@ import (
 )
 
 // A process is a command of this binary that can be killed and started again. It does not outlive
-// the demo, even if the demo is killed. Only running is safe for concurrent use.
+// the demo, even if the demo is killed. Only the method running is safe for concurrent use.
 type process struct {
 	name string
 	dir  string

@@ -58,7 +58,7 @@ func TestRootKeepsTheOwner(t *testing.T) {
 	dir := newDir(t)
 	writeFiles(t, dir, nil)
 	if err := os.Chown(dir, owner, owner); err != nil {
-		prereq.Missing(t, "no permission to change owners", prereq.AsRoot)
+		t.Fatal(err)
 	}
 	check(t, enrollAt(t, startMember(t), dir).Renew(t.Context()))
 	for name := range files(t, dir) {

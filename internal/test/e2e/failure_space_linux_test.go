@@ -3,7 +3,6 @@ package e2e
 import (
 	"bufio"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -27,10 +26,7 @@ func newVolume(t *testing.T, size string) *volume {
 	t.Helper()
 	prereq.Namespaces(t)
 	at := t.TempDir()
-	args := []string{"-m", "sh", "-c", `while read -r line; do eval "$line" 2>&1; echo "done $?"; done`}
-	if os.Getuid() != 0 {
-		args = append([]string{"-r"}, args...)
-	}
+	args := []string{"-rm", "sh", "-c", `while read -r line; do eval "$line" 2>&1; echo "done $?"; done`}
 	cmd := exec.Command("unshare", args...)
 	cmd.SysProcAttr = program.WithParent()
 	stdin, err := cmd.StdinPipe()

@@ -72,9 +72,11 @@ func Sandbox(t *testing.T, args ...string) bool {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
-	if err := cmd.Start(); err != nil {
-		t.Fatalf("the test needs namespaces of its own: %v; run it as root", err)
+	err = cmd.Start()
+	if errors.Is(err, syscall.EPERM) {
+		prereq.Missing(t, "no permission to create namespaces", prereq.AsRoot)
 	}
+	check(t, err)
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
 	for {

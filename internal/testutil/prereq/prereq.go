@@ -128,19 +128,22 @@ func Root(tb testing.TB) {
 	if os.Geteuid() != 0 {
 		Missing(tb, "not root", AsRoot)
 	}
+	if os.Chown(tb.TempDir(), 1, 1) != nil { // as in a container without capabilities
+		Missing(tb, "no permission to change owners", AsRoot)
+	}
 }
 
-// Some systems create a user namespace but deny its root all privileges, so the probe uses one.
+// Some systems create a user namespace but deny its root all privileges, so the probe mounts.
 var canUnshare = sync.OnceValue(func() bool {
-	return exec.Command("unshare", "-rnm", "mount", "-t", "tmpfs", "tmpfs", os.TempDir()).Run() == nil
+	return exec.Command("unshare", "-rnpf", "--mount-proc", "true").Run() == nil
 })
 
-// Namespaces requires that `unshare -r` can create network and mount namespaces, and that the
+// Namespaces requires that `unshare -r` can create network, mount and PID namespaces, and that the
 // programs ip and hostname can configure them.
 func Namespaces(tb testing.TB) {
 	tb.Helper()
 	if !canUnshare() {
-		Missing(tb, "no user namespaces", "use a Linux system on which `unshare -rnm true` succeeds")
+		Missing(tb, "no user namespaces", "use a Linux system on which `unshare -rnpf --mount-proc true` succeeds")
 	}
 	// In a user namespace, root loses its access to other users' files.
 	if exec.Command("unshare", "-r", "test", "-w", repository(tb)).Run() != nil {

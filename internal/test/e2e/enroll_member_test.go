@@ -293,7 +293,7 @@ func TestSnapshotIsRestoredBesideAKeyring(t *testing.T) {
 	ring := must[*keyring.Keyring](t)(keyring.Open(keyring.Dir(m.Dir)))
 	os.RemoveAll(m.Dir)
 	must[*keyring.Keyring](t)(keyring.Install(keyring.Dir(m.Dir), ring.Export()))
-	c.Ctl(t, "snapshot", "restore", snapshot, "--data-dir", m.Dir)
+	c.Ctl(t, "snapshot", "restore", snapshot, "--data-dir", m.Dir, restoreElsewhere(t))
 
 	c.Launch(t, m, slices.Concat(listenFlags(m), []string{"--init=" + m.Client})...)
 	m.AwaitReady(t)

@@ -65,3 +65,9 @@ func TestADirectoryRestoredWithTheServersFlagsStartsWithThem(t *testing.T) {
 		}
 	}
 }
+
+// restoreElsewhere returns the flag that gives restored data a peer URL at which nothing listens. A
+// member that starts at another URL probes the stored one, and the default may be the developer's.
+func restoreElsewhere(t *testing.T) string {
+	return "--initial-advertise-peer-urls=http://" + freePort(t)
+}

@@ -58,7 +58,8 @@ func TestClientSurvivesRestoreAndLosesLock(t *testing.T) {
 	}
 
 	file, dir := filepath.Join(t.TempDir(), "backup.db"), filepath.Join(t.TempDir(), "restored")
-	for _, args := range [][]string{{"save", file}, {"restore", file, "--data-dir", dir, "--name=m1"}} {
+	restore := []string{"restore", file, "--data-dir", dir, "--name=m1", restoreElsewhere(t)}
+	for _, args := range [][]string{{"save", file}, restore} {
 		if r := runProgram(t, nil, "", muster, append([]string{"ctl", "--endpoints", old.Client, "snapshot"}, args...)...); r.code != 0 {
 			t.Fatalf("muster ctl snapshot %v: %s", args, r.stderr)
 		}

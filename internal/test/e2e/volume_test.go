@@ -76,7 +76,8 @@ func TestRestoreAndStartUnderEtcdToolNames(t *testing.T) {
 		}
 	}
 	for tool, name := range map[string]string{"etcdutl": "m1", "etcdctl": "default"} {
-		p := start(t, old.Output, home, nil, filepath.Join(home, tool), "snapshot", "restore", "backup.db", "--name="+name)
+		p := start(t, old.Output, home, nil, filepath.Join(home, tool),
+			"snapshot", "restore", "backup.db", "--name="+name, restoreElsewhere(t))
 		if s := p.Wait(t, waitTimeout); !s.Success() {
 			t.Fatalf("%s: %v: %s", tool, s, p.Log())
 		}

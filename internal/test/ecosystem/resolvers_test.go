@@ -353,7 +353,8 @@ int main(int argc, char **argv) {
 func TestGlibcAndMuslResolveAService(t *testing.T) {
 	dir := t.TempDir()
 	program := filepath.Join(dir, "resolve")
-	compile := exec.Command(prereq.Program(t, "musl-gcc"), "-static", "-o", program, write(t, dir, "resolve.c", resolve))
+	compile := exec.Command(prereq.Program(t, "musl-gcc"), "-static", "-o", program,
+		write(t, dir, "resolve.c", resolve))
 	if out, err := compile.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}

@@ -2,6 +2,9 @@ module github.com/musterhq/muster
 
 go 1.26.0
 
+// The Debian roots that tests install there contain Go files.
+ignore ./bin
+
 require (
 	filippo.io/age v1.3.2
 	github.com/anishathalye/porcupine v1.3.1

@@ -454,7 +454,7 @@ newcomer-test: is-root build ## Run the README's two commands as an ordinary use
 	GO=$(GO) .ci/install newcomer
 	GO=$(GO) .ci/newcomer
 
-release-check: ## Run a bounded version of each long proof, or resume; needs root and about 90 minutes (ONLY=regexp)
+release-check: ## Run a bounded version of each long proof, or resume; needs root (ONLY=regexp)
 	@GO=$(GO) .ci/install $(if $(filter .,$(ONLY)),all) || echo "the proofs that need these programs will fail"
 	@.ci/release-check '$(ONLY)'
 

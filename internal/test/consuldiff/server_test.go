@@ -64,7 +64,9 @@ func startConsul(t *testing.T, settings ...string) *server {
 		return port
 	}
 	// Without check_update_interval, a check's new output would take minutes to reach the catalog.
+	// Consul also finds a node by a prefix of its ID, so a random ID could match the node name e1.
 	s := start(t, addr, findConsul(t), "agent", "-dev", "-node", agentNode, "-bind", cluster.Loopback, "-log-level", "warn", "-hcl", fmt.Sprintf(`
+		node_id = "77777777-7777-4777-8777-777777777777"
 		disable_update_check = true
 		disable_coordinates = true
 		check_update_interval = "0s"

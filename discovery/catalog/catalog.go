@@ -87,8 +87,8 @@ type Catalog struct {
 	stopRetention func()
 	retained      *retainedFile // nil unless the catalog has a feed
 
-	reprieve    reprieve // guarded by publishing
-	stopOutages func()   // nil unless the catalog grants reprieves
+	grace       gracePeriod // guarded by publishing
+	stopOutages func()      // nil unless the catalog grants grace periods
 
 	// follower is set under FollowUsed, and then takes the place of the feeds and of retention.
 	follower *follower

@@ -176,7 +176,7 @@ func (c *Catalog) publish(ch Change) {
 
 // publishLocked makes ch.New the current snapshot and notifies the catalog's consumers.
 func (c *Catalog) publishLocked(ch Change) {
-	c.reprieve.apply(&ch)
+	c.grace.apply(&ch)
 	c.snap.Store(ch.New)
 	c.wake()
 	c.publishes.Add(1)

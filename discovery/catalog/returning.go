@@ -18,8 +18,8 @@ import (
 // reconnectTime is the longest time that a client waits between attempts to connect.
 const reconnectTime = 3 * time.Second
 
-// A reprieve is the time that other hosts get to return. The zero value means that there is none.
-type reprieve struct {
+// A gracePeriod is the time that other hosts get to return. The zero value means that there is none.
+type gracePeriod struct {
 	since    time.Time // when the outage was last seen
 	caughtUp time.Time // later changes did not happen during the outage
 	until    time.Time
@@ -36,7 +36,7 @@ func (s *sparedServices) service(n ServiceName) *ServiceView {
 	return s.views[n]
 }
 
-// watchOutages grants reprieves until the returned function is called. ttl is the usual TTL of the
+// watchOutages grants grace periods until the returned function is called. ttl is the usual TTL of the
 // hosts' leases.
 func (c *Catalog) watchOutages(ctx context.Context, ttl time.Duration) (stop func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -47,44 +47,44 @@ func (c *Catalog) watchOutages(ctx context.Context, ttl time.Duration) (stop fun
 			// at most a third.
 			now := time.Now()
 			if c.Staleness() >= ttl/2 {
-				c.setReprieve(reprieve{now, now.Add(ttl/6 + time.Second), now.Add(ttl/6 + ttl/3 + reconnectTime)})
-			} else if r := c.reprieve; r != (reprieve{}) && now.After(r.until) { // only this goroutine writes it
-				c.setReprieve(reprieve{})
+				c.setGracePeriod(gracePeriod{now, now.Add(ttl/6 + time.Second), now.Add(ttl/6 + ttl/3 + reconnectTime)})
+			} else if g := c.grace; g != (gracePeriod{}) && now.After(g.until) { // only this goroutine writes it
+				c.setGracePeriod(gracePeriod{})
 			}
 		}
 	})
 	return func() { cancel(); running.Wait() }
 }
 
-func (c *Catalog) setReprieve(r reprieve) {
+func (c *Catalog) setGracePeriod(g gracePeriod) {
 	c.publishing.Lock()
 	defer c.publishing.Unlock()
-	c.reprieve = r
-	if s := c.snap.Load(); r == (reprieve{}) && s != nil && s.spared != nil {
+	c.grace = g
+	if s := c.snap.Load(); g == (gracePeriod{}) && s != nil && s.spared != nil {
 		c.publishLocked(Change{Old: s, New: s})
 	}
 }
 
 // apply replaces ch.New with a snapshot in which the changed services keep their expired instances,
-// or in which none does if the reprieve is over.
-func (r reprieve) apply(ch *Change) {
-	if ch.Old == nil || r == (reprieve{}) && ch.Old.spared == nil {
+// or in which none does if the grace period is over.
+func (g gracePeriod) apply(ch *Change) {
+	if ch.Old == nil || g == (gracePeriod{}) && ch.Old.spared == nil {
 		return
 	}
 	views, stored := map[ServiceName]*ServiceView{}, ch.New.withSpared(nil)
 	if ch.Old.spared != nil {
 		maps.Copy(views, ch.Old.spared.views)
 	}
-	if r == (reprieve{}) || ch.Old.history != stored.history {
+	if g == (gracePeriod{}) || ch.Old.history != stored.history {
 		ch.Services = slices.DeleteFunc(slices.Clone(ch.Services), func(n ServiceName) bool { return views[n] != nil })
 		ch.Services, ch.New = slices.AppendSeq(ch.Services, maps.Keys(views)), stored
 		return
 	}
 	for _, n := range ch.Services {
-		if views[n] == nil && time.Now().After(r.caughtUp) {
+		if views[n] == nil && time.Now().After(g.caughtUp) {
 			continue
 		}
-		if views[n] = r.spare(ch.Old.Service(n.NS, n.Name), stored.Service(n.NS, n.Name)); views[n] == nil {
+		if views[n] = g.spare(ch.Old.Service(n.NS, n.Name), stored.Service(n.NS, n.Name)); views[n] == nil {
 			delete(views, n)
 		}
 	}
@@ -109,7 +109,7 @@ func (s *Snapshot) withSpared(views map[ServiceName]*ServiceView) *Snapshot {
 //
 // An instance that is no longer listed may have been deregistered. It is spared only if clients have
 // nowhere else to go.
-func (r reprieve) spare(before, now *ServiceView) *ServiceView {
+func (g gracePeriod) spare(before, now *ServiceView) *ServiceView {
 	if before == nil {
 		return nil
 	}
@@ -118,7 +118,7 @@ func (r reprieve) spare(before, now *ServiceView) *ServiceView {
 		v = *now
 	}
 	stranded := v.Serving == 0 && len(v.Policy.Failover) == 0
-	v.Instances, v.Workers, v.RetainedSince = slices.Clone(v.Instances), slices.Clone(v.Workers), r.since
+	v.Instances, v.Workers, v.RetainedSince = slices.Clone(v.Instances), slices.Clone(v.Workers), g.since
 	var ids []string
 	for _, old := range before.Instances {
 		k, listed := findID(v.Instances, old.Instance.ID)

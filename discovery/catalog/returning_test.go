@@ -36,17 +36,17 @@ func TestReconnectedCatalogGivesOtherHostsTimeToReturn(t *testing.T) {
 			return ""
 		}
 		cat.publish(Change{New: leased(c.before), Services: web})
-		r := reprieve{since: time.Now(), caughtUp: time.Now().Add(time.Hour)}
+		r := gracePeriod{since: time.Now(), caughtUp: time.Now().Add(time.Hour)}
 		if c.late {
 			r.caughtUp = r.since.Add(-time.Second)
 		}
-		cat.setReprieve(r)
+		cat.setGracePeriod(r)
 		cat.publish(Change{Old: cat.Snapshot(), New: leased(c.after), Services: web})
 		if got := current(); got != c.want {
 			t.Errorf("%s: got %q after reconnecting, want %q", c.name, got, c.want)
 		}
 		reported = nil
-		cat.setReprieve(reprieve{})
+		cat.setGracePeriod(gracePeriod{})
 		if got := current(); got != c.finally || (c.want != c.finally) != (len(reported) == 1) {
 			t.Errorf("%s: got %q and the change %v in the end, want %q", c.name, got, reported, c.finally)
 		}

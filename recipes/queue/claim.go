@@ -20,7 +20,7 @@ const (
 	// the main cost and the order is approximate anyway.
 	windowTime     = 10 * time.Millisecond
 	windowTimeBusy = 100 * time.Millisecond
-	crowdedTime    = 250 * time.Millisecond
+	contentionTime = 250 * time.Millisecond
 	// choices is the number of candidate items that a consumer tries for each item that it wants.
 	// It needs several, because other consumers may take some of them first.
 	choices = 3
@@ -50,12 +50,12 @@ func (w *window) expect(items, others bool) {
 	}
 }
 
-// crowded reports whether other waiters were seen so recently that items can be assumed to be
+// isContended reports whether other waiters were seen so recently that items can be assumed to be
 // scarce without reading the queue again.
-func (w *window) crowded() bool {
+func (w *window) isContended() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.scarce && time.Since(w.contended) < crowdedTime
+	return w.scarce && time.Since(w.contended) < contentionTime
 }
 
 func (w *window) hasPlenty() bool {

@@ -84,7 +84,7 @@ func (c *Consumer) beginWait(ctx context.Context, first bool) (w wait, err error
 	if w.slot, w.result, err = c.addSlot(first); err != nil {
 		return w, err
 	}
-	look := strings.HasPrefix(w.slot, standby) || !c.window.crowded()
+	look := strings.HasPrefix(w.slot, standby) || !c.window.isContended()
 	if !look && c.waitAtMember(ctx, w.slot, w.presence.Lease()) {
 		return w, nil
 	}

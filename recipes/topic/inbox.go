@@ -27,9 +27,9 @@ const (
 	maxEntryValues = 30
 	maxEntryBytes  = 16 << 10
 
-	// crowdedTime is how long a publisher keeps using the inbox after it last saw another
+	// contentionTime is how long a publisher keeps using the inbox after it last saw another
 	// publisher.
-	crowdedTime = time.Second
+	contentionTime = time.Second
 	// entryTTL bounds how long an inbox entry stays in the store after its publisher has died.
 	entryTTL = 10 * time.Second
 	// takeoverDelay is how long a publisher waits for another publisher to move its inbox entry to
@@ -150,7 +150,7 @@ func (t *Topic) awaitReceipt(ctx context.Context, id string, entries int64) (seq
 			return seq, err
 		}
 	}
-	t.crowded = time.Now()
+	t.contended = time.Now()
 	receipts := make(chan sdk.KV)
 	watching.Go(func() {
 		defer close(receipts)
@@ -172,7 +172,7 @@ func (t *Topic) awaitReceipt(ctx context.Context, id string, entries int64) (seq
 				return 0, nil
 			}
 			if seq, err := strconv.ParseInt(string(kv.Value), 10, 64); err == nil {
-				t.seen, t.crowded = kv.ModRevision, time.Now()
+				t.seen, t.contended = kv.ModRevision, time.Now()
 				return seq, nil
 			}
 		case <-time.After(takeoverDelay + time.Duration(entries)*takeoverDelayPerEntry):

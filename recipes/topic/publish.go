@@ -89,7 +89,7 @@ func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 				return 0, t.describe(err)
 			}
 		}
-		if e.fitsInbox() && time.Since(t.crowded) < crowdedTime {
+		if e.fitsInbox() && time.Since(t.contended) < contentionTime {
 			seq, err = t.submit(ctx, e)
 			conflicts = 0
 			if outcome.TooLarge(err) && !errors.Is(err, sdk.ErrUnknownOutcome) {
@@ -99,7 +99,7 @@ func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 			// One conflict does not indicate contention. It only shows that another client has
 			// published since this client's last call.
 			if conflicts++; conflicts > 1 {
-				t.crowded = time.Now()
+				t.contended = time.Now()
 			}
 		}
 		if seq > 0 {
@@ -191,7 +191,7 @@ func (t *Topic) append(ctx context.Context, e entry) (int64, error) {
 		return 0, fmt.Errorf("%w: cannot check whether the earlier attempt to publish succeeded, because the topic has since been trimmed", sdk.ErrUnknownOutcome)
 	}
 	if r.Results[2].Get.Count > 0 {
-		t.crowded = time.Now()
+		t.contended = time.Now()
 	}
 	return 0, nil
 }

@@ -130,7 +130,7 @@ func (t *Topic) plan(waiting []sdk.KV, own string) (r round, err error) {
 // watches. It also signals the publisher of the first remaining entry to take over.
 func (t *Topic) finish(ctx context.Context, receipts []string, successor []sdk.KV) {
 	if len(receipts)+len(successor) > 1 {
-		t.crowded = time.Now()
+		t.contended = time.Now()
 	}
 	var txn sdk.Txn
 	for _, key := range receipts {

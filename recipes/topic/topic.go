@@ -55,10 +55,10 @@ type Topic struct {
 	raw  []byte        // the field tail as it is stored, or nil if it is not in the store
 	seen int64         // the store's revision in the last response
 
-	halvings int       // how many times the transaction size was halved after a rejection
-	crowded  time.Time // when a conflict with another writer was last seen
-	lease    int64     // lease for inbox entries; 0 if there is none
-	granted  time.Time
+	halvings  int       // how many times the transaction size was halved after a rejection
+	contended time.Time // when a conflict with another writer was last seen
+	lease     int64     // lease for inbox entries; 0 if there is none
+	granted   time.Time
 }
 
 // New returns the topic with the given name. It sends no request. A trailing slash in name is

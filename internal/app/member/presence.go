@@ -22,7 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/protocol/presence"
 )
 
-// Each member watches the agents that hold a stream of package presence to it. The roll decides which
+// Each member watches the agents that hold a stream of package presence to it. The tracker decides which
 // of them are missing, and the marker then marks their leases as suspect. That affects only who gets
 // traffic: a lease still expires after its TTL.
 
@@ -34,19 +34,19 @@ var (
 
 // A presenceServer serves the streams.
 type presenceServer struct {
-	roll    *roll
+	tracker *presenceTracker
 	streams atomic.Pointer[v3rpc.Streams] // nil until the member is ready
 }
 
 func mountPresence(cfg *server.Config) {
-	p, log := &presenceServer{roll: newRoll()}, cfg.Logger
+	p, log := &presenceServer{tracker: newPresenceTracker()}, cfg.Logger
 	cfg.Services = append(cfg.Services, func(r grpc.ServiceRegistrar) { musterpb.RegisterPresenceServer(r, p) })
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
 		p.streams.Store(new(local.Streams()))
-		p.roll.crowded = local.Insight().Crowded
-		local.Insight().AnswerWith(p.roll.answer)
+		p.tracker.crowded = local.Insight().Crowded
+		local.Insight().AnswerWith(p.tracker.answer)
 		local.Serving()
-		m := marker{node: local.Insight().Node(), journal: &local.Insight().Journal, log: log, roll: p.roll}
+		m := marker{node: local.Insight().Node(), journal: &local.Insight().Journal, log: log, tracker: p.tracker}
 		m.run(ctx)
 		return nil
 	})
@@ -78,15 +78,15 @@ func (p *presenceServer) Hold(stream musterpb.Presence_HoldServer) error {
 	}
 	sending.Lock()
 	goodbye := err == nil || errors.Is(err, io.EOF)
-	p.roll.leave(a, goodbye, time.Now())
+	p.tracker.leave(a, goodbye, time.Now())
 	if goodbye {
 		return nil
 	}
 	return cmp.Or(stream.Context().Err(), err)
 }
 
-// admit adds the caller to the roll, provided that it may renew the lease.
-func (p *presenceServer) admit(ctx context.Context, hello presence.Hello, poke func()) (*attendee, error) {
+// admit adds the caller to the tracker, provided that it may renew the lease.
+func (p *presenceServer) admit(ctx context.Context, hello presence.Hello, probe func()) (*trackedHost, error) {
 	streams := p.streams.Load()
 	if streams == nil {
 		return nil, errPresenceStarting
@@ -101,12 +101,12 @@ func (p *presenceServer) admit(ctx context.Context, hello presence.Hello, poke f
 	if err := authorize(v); err != nil || !ok {
 		return nil, cmp.Or(err, errPresenceNoLease)
 	}
-	a := &attendee{
+	a := &trackedHost{
 		lease: hello.Lease, authorize: authorize, proxied: hello.Port != presence.PortOf(conn.RemoteAddr()),
-		poke:    poke,
+		probe:   probe,
 		silence: func() (time.Duration, bool) { return socket.Silence(conn) },
 	}
-	p.roll.join(a, time.Duration(l.TTL)*time.Second, time.Now())
+	p.tracker.join(a, time.Duration(l.TTL)*time.Second, time.Now())
 	_ = socket.Probe(conn, a.idle) // fails only if the connection is closed, which ends the stream
 	return a, nil
 }

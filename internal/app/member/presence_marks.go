@@ -31,9 +31,9 @@ const (
 	crowdAftermath = 15 * time.Second
 	// markSlack is how many seconds an early mark outlives the lease that it marks.
 	markSlack = 5
-	// rollQuestion begins a question to another member, and its answer. The question continues with
+	// presenceQuestion begins a question to another member, and its answer. The question continues with
 	// lease IDs of 8 bytes each, and the answer with those whose holders the member hears.
-	rollQuestion = "presence/1:"
+	presenceQuestion = "presence/1:"
 	// askLater is the answer of a member for which many hosts are waiting.
 	askLater = "presence/1?"
 )
@@ -44,32 +44,32 @@ type markerNode interface {
 	Query(ctx context.Context, member uint64, question []byte) ([]byte, error)
 }
 
-// A marker writes the early marks of package suspicion for the missing attendees of a roll, and
+// A marker writes the early marks of package suspicion for the missing hosts of a tracker, and
 // deletes the marks of those that are present. The marks have a lease of their own, so none is left
 // behind if no member deletes it.
 type marker struct {
 	node    markerNode
 	journal *journal.Journal
 	log     *slog.Logger
-	roll    *roll
+	tracker *presenceTracker
 
 	lastCrowd time.Time // when this member last had a crowd, or was told of one
 }
 
 func (m *marker) run(ctx context.Context) {
 	for {
-		if m.roll.isEmpty() {
+		if m.tracker.isEmpty() {
 			select {
 			case <-ctx.Done():
-			case <-m.roll.joined:
+			case <-m.tracker.joined:
 			}
 		}
 		began := time.Now()
-		if !retry.Sleep(ctx, rollEvery) {
+		if !retry.Sleep(ctx, presenceEvery) {
 			return
 		}
 		if time.Since(began) > maxPause {
-			m.roll.doubt(time.Now())
+			m.tracker.doubt(time.Now())
 		}
 		m.round(ctx)
 	}
@@ -78,15 +78,15 @@ func (m *marker) run(ctx context.Context) {
 func (m *marker) round(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	if m.roll.crowded() {
+	if m.tracker.crowded() {
 		m.lastCrowd = time.Now()
 	}
-	if missing, poked := m.roll.call(time.Now()); poked || len(missing) > 0 {
+	if missing, probed := m.tracker.check(time.Now()); probed || len(missing) > 0 {
 		missing = missing[:min(len(missing), maxSweepChanges)]
 		// A failed write is not repeated, because the evidence would be old by then.
 		leases, decided := m.confirm(ctx, missing)
 		if decided {
-			m.roll.settle(missing)
+			m.tracker.settle(missing)
 		}
 		if len(leases) > 0 {
 			if err := m.mark(ctx, leases); err != nil {
@@ -99,16 +99,16 @@ func (m *marker) round(ctx context.Context) {
 	_ = m.unmark(ctx) // the next round tries again
 }
 
-// confirm returns the leases of the missing attendees that have instances and whose holders no member
+// confirm returns the leases of the missing hosts that have instances and whose holders no member
 // hears. It returns none if this member has no quorum, or if the decision must wait for another member.
-func (m *marker) confirm(ctx context.Context, missing []*attendee) (leases []int64, decided bool) {
+func (m *marker) confirm(ctx context.Context, missing []*trackedHost) (leases []int64, decided bool) {
 	barrier, cancel := context.WithTimeout(ctx, maxPause)
 	defer cancel()
 	if m.node.ReadBarrier(barrier) != nil {
-		m.roll.doubt(time.Now())
+		m.tracker.doubt(time.Now())
 		return nil, true
 	}
-	v, question := m.node.View(), []byte(rollQuestion)
+	v, question := m.node.View(), []byte(presenceQuestion)
 	for _, a := range missing {
 		if holdsInstances(v, a.lease) && a.authorize(v) == nil {
 			leases, question = append(leases, a.lease), binary.BigEndian.AppendUint64(question, uint64(a.lease))
@@ -137,7 +137,7 @@ func (m *marker) confirm(ctx context.Context, missing []*attendee) (leases []int
 		}
 		leases = slices.DeleteFunc(leases, func(id int64) bool { return slices.Contains(heard, id) })
 	}
-	return slices.DeleteFunc(leases, m.roll.hears), true
+	return slices.DeleteFunc(leases, m.tracker.hears), true
 }
 
 func holdsInstances(v *machine.View, lease int64) bool {
@@ -145,7 +145,7 @@ func holdsInstances(v *machine.View, lease int64) bool {
 }
 
 // answer answers another member's question. It returns nil for a question of another kind.
-func (r *roll) answer(question []byte) []byte {
+func (r *presenceTracker) answer(question []byte) []byte {
 	leases, ok := parseLeases(question)
 	if !ok {
 		return nil
@@ -153,7 +153,7 @@ func (r *roll) answer(question []byte) []byte {
 	if r.crowded() {
 		return []byte(askLater)
 	}
-	answer := []byte(rollQuestion)
+	answer := []byte(presenceQuestion)
 	for _, id := range leases {
 		if r.hears(id) {
 			answer = binary.BigEndian.AppendUint64(answer, uint64(id))
@@ -163,7 +163,7 @@ func (r *roll) answer(question []byte) []byte {
 }
 
 func parseLeases(message []byte) (leases []int64, ok bool) {
-	for message, ok = bytes.CutPrefix(message, []byte(rollQuestion)); ok && len(message) >= 8; message = message[8:] {
+	for message, ok = bytes.CutPrefix(message, []byte(presenceQuestion)); ok && len(message) >= 8; message = message[8:] {
 		leases = append(leases, int64(binary.BigEndian.Uint64(message)))
 	}
 	return leases, ok
@@ -193,7 +193,7 @@ func (m *marker) unmark(ctx context.Context) error {
 	var changes []sweepChange
 	marks := mvcc.RangeOptions{Key: []byte(discovery.SuspectMark), End: []byte(sdk.PrefixEnd(discovery.SuspectMark))}
 	err := m.node.View().KV.RangeEach(marks, func(r mvcc.Record) bool {
-		if id, _ := discovery.ParseSuspect(string(r.Key())); r.Lease() != id && m.roll.hears(id) && suspicion.Decode(r.Value()).Early {
+		if id, _ := discovery.ParseSuspect(string(r.Key())); r.Lease() != id && m.tracker.hears(id) && suspicion.Decode(r.Value()).Early {
 			changes = append(changes, sweepChange{key: string(r.Key()), rev: r.ModRevision()})
 		}
 		return true

@@ -43,17 +43,17 @@ func TestFrozenMemberDoesNotPreventEarlyMarks(t *testing.T) {
 		other  fakePeer // is asked after the frozen member
 		marked bool
 	}{
-		"no member hears the host": {func(_ context.Context, q []byte) ([]byte, error) { return newRoll().answer(q), nil }, true},
-		"another member hears it":  {func(_ context.Context, q []byte) ([]byte, error) { return q, nil }, false},
-		"a release without a roll": {func(context.Context, []byte) ([]byte, error) { return nil, nil }, false},
-		"one without queries":      {func(context.Context, []byte) ([]byte, error) { return nil, transport.ErrNoQueries }, false},
+		"no member hears the host":    {func(_ context.Context, q []byte) ([]byte, error) { return newPresenceTracker().answer(q), nil }, true},
+		"another member hears it":     {func(_ context.Context, q []byte) ([]byte, error) { return q, nil }, false},
+		"a release without a tracker": {func(context.Context, []byte) ([]byte, error) { return nil, nil }, false},
+		"one without queries":         {func(context.Context, []byte) ([]byte, error) { return nil, transport.ErrNoQueries }, false},
 	} {
 		testSweep(t, func(f *sweepFixture) {
-			m := marker{node: nodeWithPeers{f.member.Node, []fakePeer{frozen, c.other}}, journal: f.member.Journal, log: f.sweeper.log, roll: newRoll()}
-			a := &attendee{lease: f.lease(), authorize: func(*machine.View) error { return nil }, silence: func() (time.Duration, bool) { return 0, false }}
+			m := marker{node: nodeWithPeers{f.member.Node, []fakePeer{frozen, c.other}}, journal: f.member.Journal, log: f.sweeper.log, tracker: newPresenceTracker()}
+			a := &trackedHost{lease: f.lease(), authorize: func(*machine.View) error { return nil }, silence: func() (time.Duration, bool) { return 0, false }}
 			f.register("web", "h1", a.lease)
-			m.roll.join(a, sweepTTL, time.Now())
-			m.roll.leave(a, false, time.Now())
+			m.tracker.join(a, sweepTTL, time.Now())
+			m.tracker.leave(a, false, time.Now())
 			f.wait(a.grace)
 			began := time.Now()
 			m.round(f.Context())
@@ -67,15 +67,15 @@ func TestFrozenMemberDoesNotPreventEarlyMarks(t *testing.T) {
 func TestACrowdAtAnyMemberPostponesMarks(t *testing.T) {
 	for _, at := range []string{"this member", "another member"} {
 		testSweep(t, func(f *sweepFixture) {
-			crowded, other := true, newRoll()
+			crowded, other := true, newPresenceTracker()
 			peer := func(_ context.Context, q []byte) ([]byte, error) { return other.answer(q), nil }
-			m := marker{node: nodeWithPeers{f.member.Node, []fakePeer{peer}}, journal: f.member.Journal, log: f.sweeper.log, roll: newRoll()}
-			m.roll.crowded = func() bool { return crowded && at == "this member" }
+			m := marker{node: nodeWithPeers{f.member.Node, []fakePeer{peer}}, journal: f.member.Journal, log: f.sweeper.log, tracker: newPresenceTracker()}
+			m.tracker.crowded = func() bool { return crowded && at == "this member" }
 			other.crowded = func() bool { return crowded && at == "another member" }
-			a := &attendee{lease: f.lease(), authorize: func(*machine.View) error { return nil }, silence: func() (time.Duration, bool) { return 0, false }}
+			a := &trackedHost{lease: f.lease(), authorize: func(*machine.View) error { return nil }, silence: func() (time.Duration, bool) { return 0, false }}
 			f.register("web", "h1", a.lease)
-			m.roll.join(a, sweepTTL, time.Now())
-			m.roll.leave(a, false, time.Now())
+			m.tracker.join(a, sweepTTL, time.Now())
+			m.tracker.leave(a, false, time.Now())
 			f.wait(a.grace)
 			for _, crowded = range []bool{true, true, false} {
 				m.round(f.Context())
@@ -107,16 +107,16 @@ func TestAfterACrowdMarksWaitForASlowMember(t *testing.T) {
 	} {
 		testSweep(t, func(f *sweepFixture) {
 			peers := []fakePeer{func(context.Context, []byte) ([]byte, error) { return []byte(askLater), nil }}
-			m := marker{node: nodeWithPeers{f.member.Node, peers}, journal: f.member.Journal, log: f.sweeper.log, roll: newRoll()}
-			m.roll.crowded = func() bool { return c.crowdHere }
-			a := &attendee{lease: f.keptLease(), authorize: func(*machine.View) error { return nil }, silence: func() (time.Duration, bool) { return 0, false }}
+			m := marker{node: nodeWithPeers{f.member.Node, peers}, journal: f.member.Journal, log: f.sweeper.log, tracker: newPresenceTracker()}
+			m.tracker.crowded = func() bool { return c.crowdHere }
+			a := &trackedHost{lease: f.keptLease(), authorize: func(*machine.View) error { return nil }, silence: func() (time.Duration, bool) { return 0, false }}
 			f.register("web", "h1", a.lease)
-			m.roll.join(a, sweepTTL, time.Now())
-			m.roll.leave(a, false, time.Now())
+			m.tracker.join(a, sweepTTL, time.Now())
+			m.tracker.leave(a, false, time.Now())
 			f.wait(a.grace)
 			m.round(f.Context())
 
-			m.roll.crowded, peers[0] = func() bool { return false }, c.other
+			m.tracker.crowded, peers[0] = func() bool { return false }, c.other
 			for range c.after / time.Second {
 				f.wait(time.Second)
 			}

@@ -5,23 +5,23 @@ import (
 	"time"
 )
 
-// A rollRig has one attendee, whose connection the test controls.
+// A rollRig has one host, whose connection the test controls.
 type rollRig struct {
-	*roll
-	a          *attendee
+	*presenceTracker
+	a          *trackedHost
 	start, now time.Time
 	deadSince  time.Time // zero while the host answers
 	closed     bool
-	pokes      int
+	probes     int
 }
 
 func newRollRig(ttl time.Duration, others int) *rollRig {
-	g := &rollRig{roll: newRoll(), start: time.Unix(1e9, 0)}
+	g := &rollRig{tracker: newPresenceTracker(), start: time.Unix(1e9, 0)}
 	g.now = g.start
 	for i := range others {
-		g.join(&attendee{lease: int64(2 + i), silence: func() (time.Duration, bool) { return 0, true }}, ttl, g.now)
+		g.join(&trackedHost{lease: int64(2 + i), silence: func() (time.Duration, bool) { return 0, true }}, ttl, g.now)
 	}
-	g.a = &attendee{lease: 1, poke: func() { g.pokes++ }, silence: func() (time.Duration, bool) {
+	g.a = &trackedHost{lease: 1, probe: func() { g.probes++ }, silence: func() (time.Duration, bool) {
 		if g.deadSince.IsZero() {
 			return 0, !g.closed
 		}
@@ -31,11 +31,11 @@ func newRollRig(ttl time.Duration, others int) *rollRig {
 	return g
 }
 
-// untilMissing returns how long it takes until the attendee is missing, or 0 if limit passes first.
+// untilMissing returns how long it takes until the host is missing, or 0 if limit passes first.
 func (g *rollRig) untilMissing(limit time.Duration) time.Duration {
 	for began := g.now; g.now.Sub(began) < limit; {
-		g.now = g.now.Add(rollEvery)
-		if missing, _ := g.call(g.now); len(missing) > 0 {
+		g.now = g.now.Add(presenceEvery)
+		if missing, _ := g.check(g.now); len(missing) > 0 {
 			g.settle(missing)
 			return g.now.Sub(began)
 		}
@@ -60,14 +60,14 @@ func TestRollFindsMissingHosts(t *testing.T) {
 		{"a short TTL does not hasten it", 5 * s, 0, crash, 3 * s},
 		{"silence with a long TTL", 120 * s, 0, silence, 17250 * time.Millisecond},
 		{"a crash with a long TTL", 120 * s, 0, crash, 12 * s},
-		{"silence in a crowd", 30 * s, crowd, silence, 9250 * time.Millisecond},
-		{"a crash in a crowd", 30 * s, crowd, crash, 7 * s},
+		{"silence among many hosts", 30 * s, maxFastProbedHosts, silence, 9250 * time.Millisecond},
+		{"a crash among many hosts", 30 * s, maxFastProbedHosts, crash, 7 * s},
 		{"a goodbye", 30 * s, 0, func(g *rollRig) { g.closed = true; g.leave(g.a, true, g.now) }, 0},
 		{"the loss of a proxy", 30 * s, 0, func(g *rollRig) { g.a.proxied = true; crash(g) }, 0},
 		{"a move to another member", 30 * s, 0, func(g *rollRig) { g.leave(g.a, false, g.now) }, 0},
 		{"a return", 30 * s, 0, func(g *rollRig) {
 			crash(g)
-			g.join(&attendee{lease: 1, silence: func() (time.Duration, bool) { return 0, true }}, 30*s, g.now)
+			g.join(&trackedHost{lease: 1, silence: func() (time.Duration, bool) { return 0, true }}, 30*s, g.now)
 		}, 0},
 		{"a short interruption", 30 * s, 0, func(g *rollRig) { silence(g); g.untilMissing(5 * s); g.deadSince = time.Time{} }, 0},
 		{"silence while the member is cut off", 30 * s, 0, func(g *rollRig) { silence(g); g.doubt(g.now.Add(4 * s)) }, 0},
@@ -80,8 +80,8 @@ func TestRollFindsMissingHosts(t *testing.T) {
 		if got := g.untilMissing(time.Minute); got != c.want {
 			t.Errorf("%s: missing after %v, want %v", c.name, got, c.want)
 		}
-		if again := g.untilMissing(time.Minute); again != 0 || g.pokes > 1 {
-			t.Errorf("%s: missing again after %v, with %d pokes", c.name, again, g.pokes)
+		if again := g.untilMissing(time.Minute); again != 0 || g.probes > 1 {
+			t.Errorf("%s: missing again after %v, with %d probes", c.name, again, g.probes)
 		}
 	}
 }
@@ -90,7 +90,7 @@ func TestRollTellsOtherMembersWhomItHears(t *testing.T) {
 	g := newRollRig(30*time.Second, 1)
 	g.deadSince = g.now.Add(-time.Minute)
 	const ids = "\x00\x00\x00\x00\x00\x00\x00\x01" + "\x00\x00\x00\x00\x00\x00\x00\x02" + "\x00\x00\x00\x00\x00\x00\x00\x03"
-	if heard, ok := parseLeases(g.answer([]byte(rollQuestion + ids))); !ok || len(heard) != 1 || heard[0] != 2 {
+	if heard, ok := parseLeases(g.answer([]byte(presenceQuestion + ids))); !ok || len(heard) != 1 || heard[0] != 2 {
 		t.Errorf("got %v, %t, want only lease 2", heard, ok)
 	}
 	if got := g.answer([]byte(`{"health":true}`)); got != nil {

@@ -28,9 +28,9 @@ const (
 )
 
 var (
-	errMalformed = status.Error(codes.InvalidArgument, "muster: malformed request on a queue's dispatch stream")
-	errOverrun   = status.Errorf(codes.InvalidArgument, "muster: more than %d unanswered requests on a queue's dispatch stream", maxUnanswered)
-	errCrowded   = status.Error(codes.ResourceExhausted, "muster: too many dispatch streams; use transactions")
+	errMalformed      = status.Error(codes.InvalidArgument, "muster: malformed request on a queue's dispatch stream")
+	errOverrun        = status.Errorf(codes.InvalidArgument, "muster: more than %d unanswered requests on a queue's dispatch stream", maxUnanswered)
+	errTooManyStreams = status.Error(codes.ResourceExhausted, "muster: too many dispatch streams; use transactions")
 )
 
 // Config connects the service to its member.
@@ -137,7 +137,7 @@ func (s *server) receive(p *peer, conn musterpb.Queue_DispatchServer) error {
 	}
 	defer s.streams.Add(-1)
 	if s.streams.Add(1) > maxStreams {
-		return errCrowded
+		return errTooManyStreams
 	}
 	g := s.join(key, store)
 	defer s.leave(key, g)

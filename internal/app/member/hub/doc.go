@@ -9,7 +9,7 @@
 // One that reads nothing for budget.StallTime loses its stream.
 //
 // An isolated change wakes the topic's followers at once. After that, the topic waits for a time
-// that grows with the number of its followers. Large crowds are woken in batches, so that they do
+// that grows with the number of its followers. Many followers are woken in batches, so that they do
 // not delay other topics, renewals or raft.
 //
 // # Subscriptions

@@ -64,7 +64,7 @@ type follower struct {
 	changed []*subscription // answered, and behind their topics; likewise
 
 	sending, again bool // a goroutine is sending; it must look for more when it is done
-	inCrowd        bool // listed in Hub.crowd
+	queued         bool // listed in Hub.wakeQueue
 	enlisted       bool // listed in Hub.enlisted, at the index place
 	place          int
 

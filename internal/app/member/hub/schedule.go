@@ -20,11 +20,11 @@ const (
 	minQuiet         = 50 * time.Millisecond
 	maxQuiet         = 500 * time.Millisecond
 
-	// A crowd of more than crowdSize followers is woken in batches. On a busy member they grow so that
-	// a follower waits about crowdWait. It would leave the member if its heartbeat came too late.
-	crowdSize = 64
-	batchSize = 32
-	crowdWait = 2 * time.Second
+	// More than maxWokenAtOnce followers are woken in batches. On a busy member they grow so that
+	// a follower waits about wakeDelay. It would leave the member if its heartbeat came too late.
+	maxWokenAtOnce = 64
+	batchSize      = 32
+	wakeDelay      = 2 * time.Second
 
 	// authInterval is the least time between two announcements of the authorization epoch, so that
 	// a series of changes to users and roles does not wake every follower each time.
@@ -38,7 +38,7 @@ type schedule struct {
 
 	deferred []*topic // topics that have changed during their quiet time
 
-	crowd []*follower // followers to wake in batches
+	wakeQueue []*follower // followers to wake in batches
 
 	announced   follow.Auth
 	announcedAt time.Time
@@ -78,18 +78,18 @@ func (h *Hub) runDue(now time.Time) (next time.Time) {
 	return next
 }
 
-// wakeBatch wakes the first followers of the crowd. The last batch took the given time.
+// wakeBatch wakes the first followers in the queue. The last batch took the given time.
 func (h *Hub) wakeBatch(took time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	share := int(float64(len(h.crowd)) * took.Seconds() / crowdWait.Seconds())
-	batch := h.crowd[:min(max(batchSize, share), len(h.crowd))]
+	share := int(float64(len(h.wakeQueue)) * took.Seconds() / wakeDelay.Seconds())
+	batch := h.wakeQueue[:min(max(batchSize, share), len(h.wakeQueue))]
 	for _, f := range batch {
-		f.inCrowd = false
+		f.queued = false
 		f.wake()
 	}
 	clear(batch)
-	if h.crowd = h.crowd[len(batch):]; len(h.crowd) > 0 {
+	if h.wakeQueue = h.wakeQueue[len(batch):]; len(h.wakeQueue) > 0 {
 		chanutil.Signal(h.work)
 	}
 }
@@ -136,7 +136,7 @@ func (h *Hub) wakeTopic(t *topic, now time.Time) {
 	for _, s := range t.subs {
 		switch {
 		case !s.changed:
-		case len(t.subs) > crowdSize:
+		case len(t.subs) > maxWokenAtOnce:
 			h.wakeSoon(s.follower)
 		default:
 			s.follower.wake()
@@ -150,12 +150,12 @@ func (h *Hub) wakeAll() {
 	}
 }
 
-// wakeSoon wakes f as part of a crowd.
+// wakeSoon wakes f in a batch.
 func (h *Hub) wakeSoon(f *follower) {
-	if f.inCrowd {
+	if f.queued {
 		return
 	}
-	if f.inCrowd, h.crowd = true, append(h.crowd, f); len(h.crowd) == 1 {
+	if f.queued, h.wakeQueue = true, append(h.wakeQueue, f); len(h.wakeQueue) == 1 {
 		chanutil.Signal(h.work)
 	}
 }

@@ -88,7 +88,7 @@ func crashEverywhere(t *testing.T, opts Options, slot, stride int, check func(*W
 	if *everyFlag {
 		stride = 1
 	}
-	runs, total := 0, plain.members[slot].disk.changes
+	runs, total := 0, 0
 	play := func(c powerCut) {
 		runs++
 		w, err := crashAt(t, opts, slot, c)
@@ -99,8 +99,15 @@ func crashEverywhere(t *testing.T, opts Options, slot, stride int, check func(*W
 			t.Fatalf("no crash occurred at I/O %d of %d", c.at, total)
 		}
 	}
-	for k := 1; k <= total; k++ {
-		for mode := crashMode(vfs.CrashDrop); mode <= crashMode(vfs.CrashTorn); mode++ {
+	for mode := crashMode(vfs.CrashDrop); mode <= crashMode(vfs.CrashTorn); mode++ {
+		// The mode also applies when the script itself stops a member, so it affects the number of I/Os.
+		uncut, err := crashAt(t, opts, slot, powerCut{mode: mode})
+		if err != nil {
+			t.Fatal(err)
+		}
+		total = uncut.members[slot].disk.changes
+
+		for k := 1; k <= total; k++ {
 			if (3*k+int(mode))%stride != 0 {
 				continue
 			}

@@ -201,7 +201,12 @@ func mildFaults() []faultKind {
 			for _, m := range w.members {
 				m.lag = d // delays each member's next apply
 			}
-			w.writeNow(one) // the write gives the members an entry to apply
+			// The write gives the members an entry to apply. A new cluster needs none, and would
+			// rightly refuse it: it holds all writes until it has applied its history ID.
+			isNew := w.now < 10*time.Second && one.up() && !one.n.View().History.Known()
+			if !isNew {
+				w.writeNow(one)
+			}
 			w.after(100*time.Millisecond, func() {
 				for _, m := range w.members {
 					m.lag = 0

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/socket"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -56,7 +56,7 @@ func (r *Reach) Addr() (netip.Addr, error) {
 	} else if r.memberURLs == nil {
 		return netip.Addr{}, fmt.Errorf("the store is on this machine and its member list is unavailable (%w)", err)
 	}
-	remote := slices.DeleteFunc(slices.Clone(r.memberURLs), onLoopback)
+	remote := slices.DeleteFunc(slices.Clone(r.memberURLs), socket.OnLoopback)
 	if len(remote) == 0 {
 		return ip, nil
 	}
@@ -77,7 +77,7 @@ func (r *Reach) localAddr(urls []string) (netip.Addr, error) {
 	var loopback netip.Addr
 	var errs []error
 	for _, u := range urls {
-		ip, err := outbound(hostOf(u))
+		ip, err := outbound(socket.HostOf(u))
 		switch {
 		case err != nil:
 			errs = append(errs, err)
@@ -91,31 +91,6 @@ func (r *Reach) localAddr(urls []string) (netip.Addr, error) {
 		return loopback, nil
 	}
 	return loopback, fmt.Errorf("no route to any member of the cluster: %w", errors.Join(errs...))
-}
-
-// onLoopback reports whether a member's URL is unusable from other machines.
-func onLoopback(u string) bool {
-	host := hostOf(u)
-	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && (ip.IsLoopback() || ip.IsUnspecified())
-}
-
-// hostOf returns the host of a store endpoint, or 127.0.0.1 for a Unix socket.
-func hostOf(endpoint string) string {
-	if u, err := url.Parse(endpoint); err == nil && u.Scheme != "" && u.Host != "" {
-		if strings.HasPrefix(u.Scheme, "unix") {
-			return "127.0.0.1"
-		}
-		return u.Hostname()
-	}
-	if strings.HasPrefix(endpoint, "unix") {
-		return "127.0.0.1"
-	}
-	host, _, err := net.SplitHostPort(endpoint)
-	if err != nil {
-		return endpoint
-	}
-	return host
 }
 
 // routeSource returns the source address of the route to host. Connecting a UDP socket sends no

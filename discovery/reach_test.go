@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/base/socket"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -64,7 +65,7 @@ func TestReachRetriesUntilClientURLsArePublished(t *testing.T) {
 
 func TestHostsOfEndpoints(t *testing.T) {
 	for in, want := range map[string]string{"h:1": "h", "http://h:1": "h", "https://[::1]:1": "::1", "unix:///run/x": "127.0.0.1", "unix:/run/x": "127.0.0.1", "[::1]:2379": "::1"} {
-		if got := hostOf(in); got != want {
+		if got := socket.HostOf(in); got != want {
 			t.Errorf("%s: got %q", in, got)
 		}
 	}

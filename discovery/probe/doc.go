@@ -12,7 +12,7 @@
 // A check starts critical unless Check.Initial says otherwise. Its first good result counts at
 // once, so a service gets traffic as soon as it responds. After that, Rise good results or Fall bad
 // ones in a row change the status. Output is cut at 4 KiB. Probes ignore the proxies in the
-// environment.
+// environment. On Linux, the application does not see the connections of a tcp check without TLS.
 //
 // The first probe comes at a random moment within a second, and the second within one interval,
 // which spreads checks that start together. Later probes keep the interval exactly. Time spent
@@ -32,7 +32,8 @@
 //     count only scheduled probes.
 //   - A check that is critical after a refusal is probed with a backoff that grows to its interval.
 //
-// Timeouts and bad responses count only at the check's interval.
+// Timeouts and bad responses count only at the check's interval. If Check.Fall is 0, the first timeout
+// sets State.TimedOut, also for udp and exec checks.
 //
 // # Concurrency
 //

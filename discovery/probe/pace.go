@@ -27,14 +27,21 @@ type pacer struct {
 	// quickFall and quickRise are set unless the check asks for several results, which must then be
 	// an interval apart.
 	quickFall, quickRise bool
+	// suspectsTimeouts is set if the check leaves Fall to its default, so that one timeout may count.
+	suspectsTimeouts bool
 }
 
 // newPacer returns the pacer of a check that has not been normalized yet.
 func newPacer(c discovery.Check) pacer {
-	if c.Kind != discovery.CheckHTTP && c.Kind != discovery.CheckTCP && c.Kind != discovery.CheckGRPC {
-		return pacer{}
+	p := pacer{suspectsTimeouts: c.Fall == 0 && !c.Consul}
+	switch c.Kind { //nolint:exhaustive // the other kinds do not call the application
+	case discovery.CheckHTTP, discovery.CheckTCP, discovery.CheckGRPC:
+		p.enabled, p.quickFall, p.quickRise = true, c.Fall <= 1, c.Rise <= 1
+		return p
+	case discovery.CheckUDP, discovery.CheckExec:
+		return p
 	}
-	return pacer{enabled: true, quickFall: c.Fall <= 1, quickRise: c.Rise <= 1}
+	return pacer{}
 }
 
 // crashed reports whether enough connections were refused to take the application out of traffic.

@@ -68,8 +68,8 @@ func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 	}
 }
 
-// probe runs one probe within the limit of concurrent probes. Its results are meaningless if ctx is
-// done.
+// probe runs one probe within the limit of concurrent probes, and updates run.timedOut. Its results
+// are meaningless if ctx is done.
 func (r *Runner) probe(ctx context.Context, run *activeCheck) (res Result, dial dialOutcome, wrongAnswer bool) {
 	owner, slots := r.cfg.Owner(run.key), r.slots[run.check.Confined]
 	leave, err := slots.Enter(ctx, owner)
@@ -81,6 +81,14 @@ func (r *Runner) probe(ctx context.Context, run *activeCheck) (res Result, dial 
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, evidenceKey{}, &e), run.check.Timeout)
 	defer cancel()
 	res = r.cfg.Probe(fairshare.WithUser(ctx, func(context.Context) string { return owner }), run.check)
+	deadline, _ := ctx.Deadline()
+	switch {
+	case res.Undecided:
+	case res.Status.Serving():
+		run.timedOut = false
+	case !time.Now().Before(deadline):
+		run.timedOut = run.pacer.suspectsTimeouts
+	}
 	if d := e.dial.Load(); d != nil && !res.Undecided {
 		dial = *d
 	}

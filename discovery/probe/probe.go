@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/redact"
+	"github.com/musterhq/muster/internal/base/socket"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -63,7 +64,7 @@ func (p *Prober) Probe(ctx context.Context, c discovery.Check) Result {
 		a.Options = new(discovery.CheckOptions)
 	}
 	if a.dial == nil {
-		a.dial = (&net.Dialer{Control: a.checkAddr}).DialContext
+		a.dial = (&net.Dialer{Control: a.prepareSocket}).DialContext
 	}
 	if t := a.Options.TLS; t != nil {
 		var err error
@@ -90,8 +91,19 @@ func (p *Prober) Probe(ctx context.Context, c discovery.Check) Result {
 	}
 }
 
+// prepareSocket runs after name resolution and before connecting.
+func (a *attempt) prepareSocket(network, addr string, c syscall.RawConn) error {
+	if err := a.checkAddr(network, addr, c); err != nil {
+		return err
+	}
+	if a.Kind == discovery.CheckTCP && a.Options.TLS == nil {
+		return socket.HalfOpen(c)
+	}
+	return nil
+}
+
 // checkAddr rejects link-local addresses for confined checks, and loopback addresses for remote
-// ones. It runs after name resolution and before connecting.
+// ones.
 func (a *attempt) checkAddr(_, addr string, _ syscall.RawConn) error {
 	// An address without a host, such as ":80", does not parse. It means this host.
 	to, err := netip.ParseAddrPort(addr)

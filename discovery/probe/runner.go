@@ -48,6 +48,9 @@ type State struct {
 	// should affect nothing but traffic. It ends with the first good result, or is confirmed when
 	// the scheduled probes have failed Fall times.
 	Provisional bool
+	// TimedOut is set from a probe's timeout until the next good result, or until the check has failed.
+	// Like Provisional, it should affect nothing but traffic.
+	TimedOut bool
 	// Stuck is set while the check has been failing for longer than a slow start explains. That
 	// takes ten scheduled probes in a row and two minutes, or three probes and ten seconds if the
 	// application gives wrong answers such as HTTP's 404.
@@ -77,9 +80,9 @@ type Config struct {
 	// limit fairly among users. Each user has an equal share of the limit, and a user who is below
 	// that share never waits for another user's probes.
 	Owner func(Key) string
-	// OnChange is called when a check's status or State.Provisional changes, or when State.Decided
-	// becomes true. Until the check's first good result, OnChange is also called when State.Output
-	// or State.Stuck changes. This lets users see why an instance is still starting.
+	// OnChange is called when a check's status, State.Provisional or State.TimedOut changes, or when
+	// State.Decided becomes true. Until the check's first good result, OnChange is also called when
+	// State.Output or State.Stuck changes. This lets users see why an instance is still starting.
 	OnChange func(Key, State)
 	// OnOutput is called when the output of a check that is not passing changes, and OnChange is
 	// not called. The same restrictions apply to it as to OnChange.
@@ -138,6 +141,8 @@ type activeCheck struct {
 	backoff time.Duration
 	// refusals counts refused connections in a row, of scheduled and extra probes alike.
 	refusals int
+	// timedOut is set if a probe has timed out since the last good result, and that may move traffic.
+	timedOut bool
 	// failedAt is the time of the last failure that the Tracker got, possibly in an earlier process.
 	failedAt time.Time
 
@@ -328,6 +333,8 @@ func (r *Runner) observe(run *activeCheck, res Result, track bool) {
 	s.Output, s.Served = res.Output, run.tracker.Served()
 	decided := !s.Decided && (s.Served || s.Provisional || run.tracker.Failing())
 	s.Decided = s.Decided || decided
+	hadTimedOut := s.TimedOut
+	s.TimedOut = run.timedOut && (status.Serving() || !s.Decided)
 	wasStuck := s.Stuck
 	s.Stuck = run.stuck(now)
 	confirmed := wasProvisional && !s.Provisional && !changed
@@ -341,7 +348,8 @@ func (r *Runner) observe(run *activeCheck, res Result, track bool) {
 	if changed {
 		r.cfg.Logger.Info("check changed", "check", run.key.String(), "status", state.Status.String(), "output", Clip(state.Output, discovery.MaxReason))
 	}
-	if r.cfg.OnChange != nil && (changed || confirmed || decided || !state.Served && (outputChanged || state.Stuck != wasStuck)) {
+	startChanged := !state.Served && (outputChanged || state.Stuck != wasStuck)
+	if r.cfg.OnChange != nil && (changed || confirmed || decided || startChanged || state.TimedOut != hadTimedOut) {
 		r.cfg.OnChange(run.key, state)
 	} else if r.cfg.OnOutput != nil && outputChanged && state.Status != discovery.StatusPassing {
 		r.cfg.OnOutput(run.key)

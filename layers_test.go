@@ -137,7 +137,7 @@ var layers = []rule{
 	},
 	{"internal/app/agent/tcpproxy", "", "the TCP proxy only moves bytes"},
 	{"internal/app/agent/...", `core/access core/api/v3json core/api/v3rpc core/auth core/pki core/server internal/app/agent/...` +
-		clientLibraries, "the agent reaches members only as a client"},
+		" internal/app/inspect/phrase" + clientLibraries, "the agent reaches members only as a client"},
 	{"internal/app/demo", "internal/app/console" + clientLibraries, "the demo runs members and agents as processes"},
 	{"internal/app/bench/...", "core/pki internal/app/bench/..." + clientLibraries, "benchmarks measure from outside"},
 	{"internal/app/cli/server", "core/server core/node core/node/etcddata internal/app/member", "the command only configures and runs a member"},

@@ -264,6 +264,10 @@ func (s *Service) Encode() []byte {
 	e.text("empty_answer", s.EmptyAnswer)
 	e.uint("max_answers", uint64(s.MaxAnswers))
 	e.uint("max_addresses", uint64(s.MaxAddresses))
+	if s.BestPriorityOnly {
+		e.key("best_priority_only")
+		e.b = append(e.b, "true"...)
+	}
 	e.texts("failover_dcs", s.Failover)
 	e.float("failover_below", s.FailoverBelow)
 	e.textMap("meta", s.Meta)

@@ -132,6 +132,13 @@ func parseString(v string) (string, error) {
 	return s, nil
 }
 
+func parseBool(v string) (bool, error) {
+	if v != "true" && v != "false" {
+		return false, fmt.Errorf("want true or false, got %s", clip(v))
+	}
+	return v == "true", nil
+}
+
 func parseStrings(v string) ([]string, error) {
 	var out []string
 	err := eachElement(v, func(e string) error {
@@ -442,6 +449,8 @@ func (s *Service) decodeMember(key, val string) (err error) {
 		s.DNSTTL, err = u32(val)
 	case "max_answers", "maxAnswers":
 		s.MaxAnswers, err = u32(val)
+	case "best_priority_only", "bestPriorityOnly":
+		s.BestPriorityOnly, err = parseBool(val)
 	case "max_addresses", "maxAddresses":
 		s.MaxAddresses, err = u32(val)
 	case "protect_threshold", "protectThreshold":

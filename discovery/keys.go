@@ -52,6 +52,8 @@ func (r Ref) OverrideKey() string { return keyspace.Overrides + r.NS + "/" + r.S
 // NoteKey returns the key of the instance's [Note].
 func (r Ref) NoteKey() string { return keyspace.Notes + r.NS + "/" + r.Svc + "/" + r.ID }
 
+func (r Ref) keptKey() string { return keyspace.Kept + r.String() }
+
 // NodeOverrideKey returns the key of the override for a whole node.
 func NodeOverrideKey(node string) string { return keyspace.NodeOverrides + node }
 

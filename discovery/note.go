@@ -103,6 +103,10 @@ func deleteWithNote(ctx context.Context, op Operator, noteKey string, n Note, ke
 // of the removal. A registrar that is still running registers the instance again.
 func Remove(ctx context.Context, op Operator, ref Ref, by, reason string) (int64, error) {
 	rev, _, err := deleteWithNote(ctx, op, ref.NoteKey(), Note{Did: DidDeregister, By: by, Reason: reason}, ref.InstanceKey(), ref.HealthKey())
+	if err == nil && rev == 0 && isKept(ctx, op, ref) {
+		note := Note{Did: DidDeregister, By: by, Reason: reason}
+		rev, _, err = deleteWithNote(ctx, op, ref.NoteKey(), note, ref.keptKey())
+	}
 	if err == nil && rev == 0 {
 		err = fmt.Errorf("%w: %s", ErrNotRegistered, ref)
 	}

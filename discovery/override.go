@@ -153,6 +153,13 @@ const (
 // ErrNotRegistered is returned for an instance that does not exist.
 var ErrNotRegistered = errors.New("instance is not registered")
 
+// isKept reports whether an instance has expired but may still get traffic. It reports false if the
+// user may not read that.
+func isKept(ctx context.Context, s Store, ref Ref) bool {
+	r, err := s.Get(ctx, ref.keptKey())
+	return err == nil && len(r.KVs) > 0
+}
+
 // A Decision is a stored override and the revision at which it was written.
 type Decision struct {
 	Override
@@ -163,6 +170,9 @@ type Decision struct {
 // See ErrRemoved for what happens if the store is full.
 func SetOverride(ctx context.Context, op Operator, ref Ref, o Override, d time.Duration) (Decision, error) {
 	s, err := putOverride(ctx, op, ref.OverrideKey(), o, d, sdk.CmpVersion(ref.InstanceKey(), ">", 0))
+	if errors.Is(err, errConditionFailed) && o.Admin != "" && isKept(ctx, op, ref) {
+		s, err = putOverride(ctx, op, ref.OverrideKey(), o, d)
+	}
 	if errors.Is(err, errConditionFailed) {
 		err = fmt.Errorf("%w: %s", ErrNotRegistered, ref)
 	}

@@ -38,6 +38,9 @@ type Service struct {
 	// MaxAddresses, if not 0, replaces MaxAnswers for A and AAAA records. A value of 1 keeps
 	// clients that sort addresses, such as glibc, from overriding priorities and weights.
 	MaxAddresses uint32
+	// BestPriorityOnly limits each lookup to the best priority that can take traffic, after the
+	// lookup's filters. Otherwise standbys are listed too, and most clients use them like the primary.
+	BestPriorityOnly bool
 	// Failover lists, in order of preference, the linked data centres that take the service's
 	// traffic while too few local instances are healthy.
 	Failover []string

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"slices"
 )
 
 // Status is the outcome of a check, the worst of an instance's checks, or an instance's effective
@@ -21,9 +22,8 @@ const (
 	StatusStarting
 	StatusDraining
 	StatusMaintenance
-	// StatusSuspect means that the instance was last known to be healthy but its host has gone
-	// silent. Either its lease has not expired yet, or the cluster delays the expiry because many
-	// leases became overdue at once.
+	// StatusSuspect means that the instance was last known to be healthy, but its host has gone silent
+	// or one of its checks has timed out.
 	StatusSuspect
 )
 
@@ -85,8 +85,9 @@ type Health struct {
 	// Reports holds the texts last reported to the ttl checks that were defined in Consul's terms,
 	// by check ID. A text may lag by minutes while the statuses stay the same.
 	Reports map[string]string
-	// Provisional lists, in order, the IDs of the critical checks that have failed only by early
-	// detection. Such a failure takes the instance out of traffic, but ends no session.
+	// Provisional lists, in order, the IDs of the checks that have failed only by early detection. Such
+	// a failure moves traffic, but ends no session. A listed check is critical if its application has
+	// crashed. It keeps its healthy status if it has only timed out.
 	Provisional []string
 
 	unknown string
@@ -101,8 +102,7 @@ func (h *Health) KeepUnknown(old *Health) {
 // starting.
 const MaxReason = 120
 
-// SameStatus reports whether h and o have the same Status and Checks. Only a difference in those
-// can affect traffic.
+// SameStatus reports whether h and o have the same Status and Checks.
 func (h *Health) SameStatus(o *Health) bool {
 	if h == nil || o == nil {
 		return h == o
@@ -110,10 +110,24 @@ func (h *Health) SameStatus(o *Health) bool {
 	return h.Status == o.Status && maps.Equal(h.Checks, o.Checks)
 }
 
+// FailsProvisionally reports whether h, which may be nil, has critical checks, and all of their
+// failures are provisional.
+func (h *Health) FailsProvisionally() bool {
+	if h == nil || h.Status.Serving() || len(h.Provisional) == 0 {
+		return false
+	}
+	for id, status := range h.Checks {
+		if !status.Serving() && !slices.Contains(h.Provisional, id) {
+			return false
+		}
+	}
+	return true
+}
+
 // Effective returns the status of an instance, which is the first of these that applies: the status
-// forced by the override, draining, starting, suspect (the host is silent), or the worst check
-// status. An unhealthy instance does not become suspect. h is nil for an instance without checks,
-// which counts as passing, and o is nil if there is no override.
+// forced by the override, draining, starting, suspect (the host is silent or a check has timed out),
+// or the worst check status. An unhealthy instance does not become suspect. h is nil for an instance
+// without checks, which counts as passing, and o is nil if there is no override.
 func Effective(i *Instance, h *Health, o *Override, suspect bool) Status {
 	if st, decided := o.status(); decided {
 		return st
@@ -129,6 +143,8 @@ func Effective(i *Instance, h *Health, o *Override, suspect bool) Status {
 		return StatusSuspect
 	case h == nil:
 		return StatusPassing
+	case h.Status.Serving() && len(h.Provisional) > 0:
+		return StatusSuspect
 	default:
 		return h.Status
 	}

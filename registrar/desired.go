@@ -60,13 +60,23 @@ type healthTracker struct {
 	// does not lapse meanwhile, because that would leave the earlier record in traffic.
 	displacing bool
 	// registered is set while the instance is known to be stored under this registrar's lease.
-	registered  bool
-	status      discovery.Status
-	provisional bool // some check's failure is provisional
-	since       time.Time
-	transitions uint32
-	start       int64 // the value of Instance.StartUnixMS
-	reason      reasonLimiter
+	registered         bool
+	status             discovery.Status
+	provisional        []string // the checks whose failures are provisional
+	failsProvisionally bool     // the instance is critical only because of those
+	since              time.Time
+	transitions        uint32
+	start              int64 // the value of Instance.StartUnixMS
+	reason             reasonLimiter
+	// answered holds the last target of each check that gave a good result.
+	answered map[string]string
+}
+
+func (t *healthTracker) noteAnswered(check, target string) {
+	if t.answered == nil {
+		t.answered = map[string]string{}
+	}
+	t.answered[check] = target
 }
 
 // computeDesired computes the desired records from the definitions and the check states. It reads
@@ -137,15 +147,23 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 	all, failed := true, false
 	for _, id := range slices.Sorted(maps.Keys(d.checks)) {
 		st := states[probe.Key{Instance: d.instance.Ref(), Check: id}]
+		unproven := !st.Decided && !st.Status.Serving()
+		if st.Served {
+			t.noteAnswered(id, d.checks[id].Target)
+		}
+		// Only with the default threshold does a new target fail by its first wrong answer.
+		awaitsFall := d.thresholds[id].fall > 1 || st.TimedOut || t.answered[id] == d.checks[id].Target
+
 		switch {
 		case d.checks[id].Kind == discovery.CheckTTL:
-		case t.passedOnce && st.At.IsZero():
-			// a new or changed check has no effect before its first probe
-			st.Status, st.Provisional = cmp.Or(t.status, discovery.StatusPassing), t.provisional
-		case (t.passedOnce || adopted) && !st.Decided && !st.Status.Serving():
+		case t.passedOnce && (st.At.IsZero() || (unproven && awaitsFall)):
+			// A new or changed check has no effect until it has passed, or has failed often enough.
+			st.Status = cmp.Or(t.status, discovery.StatusPassing)
+			st.Provisional = slices.Contains(t.provisional, id) || t.failsProvisionally
+		case (t.passedOnce || adopted) && unproven:
 			st.Provisional = true // after a restart or reload, the check has not failed often enough yet
 		}
-		if st.Provisional {
+		if st.Provisional || (st.TimedOut && st.Status.Serving()) {
 			v.health.Provisional = append(v.health.Provisional, id)
 		}
 		st.Status = cmp.Or(st.Status, discovery.StatusCritical)
@@ -162,6 +180,7 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 		v.stuck = v.stuck || st.Stuck
 		v.lapsed = v.lapsed || d.lapsed(id, st, now)
 	}
+	maps.DeleteFunc(t.answered, func(id, _ string) bool { return v.health.Checks[id] == discovery.StatusUnknown })
 	v.decided = all || failed
 	return v
 }
@@ -171,7 +190,7 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 // restart does not move instances into or out of traffic.
 func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, now time.Time) {
 	h, reason := v.health, ""
-	t.provisional = len(h.Provisional) > 0
+	t.provisional, t.failsProvisionally = h.Provisional, h.FailsProvisionally()
 	t.wasHealthy = t.wasHealthy || h.Status.Serving()
 	t.passedOnce = t.passedOnce || v.decided && (t.wasHealthy || adopted)
 	// A stuck instance becomes critical, so that its service's protect threshold counts it. It must

@@ -103,3 +103,57 @@ func TestInstanceKeepsItsStartAcrossRestarts(t *testing.T) {
 		}
 	})
 }
+
+func TestFirstTimeoutMakesAnInstanceSuspect(t *testing.T) {
+	for _, c := range []struct {
+		settings, want string
+		off            bool
+	}{
+		{settings: "interval: 10s", want: "web SUSPECT"},
+		{settings: "interval: 10s", want: "web PASSING", off: true},
+		{settings: "interval: 10s, fall: 3", want: "web PASSING"},
+		{settings: "interval: 10s, fall: 1, rise: 1", want: "web CRITICAL"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var hung atomic.Bool
+			check := func(ctx context.Context, _ discovery.Check) probe.Result {
+				if hung.Load() {
+					<-ctx.Done()
+					return probe.Result{Status: discovery.StatusCritical}
+				}
+				return probe.Result{Status: discovery.StatusPassing}
+			}
+			f := newFake()
+			options := Options{Store: f, Probe: check, NoEarlyDetection: c.off}
+			r, err := Open(t.Context(), probedWeb(t, "", c.settings), options)
+			noError(t, err)
+			defer r.Abandon()
+			pass(time.Minute)
+
+			hung.Store(true)
+			pass(16 * time.Second)
+			eventually(t, f, shown(c.want), 0)
+			hung.Store(false)
+			pass(11 * time.Second)
+			eventually(t, f, shown("web PASSING"), 0)
+			hung.Store(true)
+			eventually(t, f, shown("web CRITICAL"), 36*time.Second)
+		})
+	}
+}
+
+func TestFallAppliesRightAfterAReload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, c := newFake(), &checks{}
+		c.set(webAddr, discovery.StatusPassing)
+		r := start(t, f, c, probedWeb(t, "", "interval: 10s, fall: 5"))
+		eventually(t, f, shown("web PASSING"), 2*time.Second)
+
+		c.set(webAddr, discovery.StatusCritical)
+		noError(t, r.Reload(probedWeb(t, "", "interval: 10s, fall: 10")))
+		throughout(t, f, shown("web PASSING"), 80*time.Second)
+		eventually(t, f, shown("web CRITICAL"), 20*time.Second)
+		noError(t, r.Reload(probedWeb(t, "", "interval: 10s, fall: 20")))
+		throughout(t, f, shown("web CRITICAL"), time.Minute)
+	})
+}

@@ -77,5 +77,6 @@ func (r *Registrar) publishLease() {
 		ID: a.lease, Renewals: a.renewals, Failing: a.failures > 0 && !time.Now().Before(a.renewAt), Addr: r.hostAddr,
 		Draining: a.draining, Epoch: a.epoch, FormerNode: r.file.former.Owner, FormerID: r.file.former.id(),
 		Revisions: a.hostRevisions(), NodeChanges: r.nodeChanges.Load(),
+		Copied: r.file.copied, History: a.history.String(),
 	})
 }

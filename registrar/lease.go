@@ -307,6 +307,7 @@ func (a *agent) leave(ctx context.Context) error {
 // registration.
 func (a *agent) save() {
 	m := leaseState{Version: leaseFileVersion, Epoch: a.epoch, Owner: a.owner, Host: a.file.host, Inode: a.file.inode, Draining: a.draining}
+	m.Copied = a.file.copied
 	if a.lease != 0 && a.spare {
 		m.Spare = hex(a.lease)
 	} else if a.lease != 0 {

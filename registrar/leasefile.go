@@ -37,6 +37,8 @@ type leaseState struct {
 	// Stranded lists the old leases that were replaced by a new one but could not be revoked; see
 	// agent.stranded. The IDs are hexadecimal and separated by spaces.
 	Stranded string `json:"stranded,omitempty"`
+	// Copied is set while the machine may be a clone of a running host; see clone.go.
+	Copied bool `json:"copied,omitempty"`
 	// Draining is set by a call to Drain, and cleared by Undrain or Close.
 	Draining bool `json:"draining,omitempty"`
 }
@@ -65,6 +67,7 @@ type leaseFile struct {
 	// leaseState if the file was damaged. In both cases the agent may try to take over the previous
 	// process's lease; see agent.reclaim.
 	unverified *leaseState
+	copied     bool // see leaseState.Copied
 	// former holds the owner and the lease that this host's previous process recorded, if that
 	// process had another node name.
 	former leaseState
@@ -101,7 +104,9 @@ func openLeaseFile(path, owner string, log *slog.Logger) (*leaseFile, leaseState
 	if err != nil || m.Owner != owner {
 		return f, leaseState{}, nil
 	}
+	f.copied = m.Copied
 	if m.Host != "" && f.host != "" && m.Host != f.host {
+		f.copied = true
 		if m.Lease != "" && m.Inode == f.inode {
 			f.unverified = &m
 		} else if m.Lease != "" {

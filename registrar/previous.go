@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -131,7 +132,7 @@ func (a *agent) missedRenewal(ctx context.Context, lease int64) bool {
 		info, err = s.TimeToLive(ctx, lease)
 		return err
 	})
-	return err == nil && info.Remaining+time.Second <= info.Granted/2 // Remaining is rounded down
+	return err == nil && hostrecord.MissedRenewal(info.Remaining, info.Granted)
 }
 
 // revokeStranded retries revoking the old leases that could not be revoked when they were replaced

@@ -50,6 +50,7 @@ func (a *agent) reconcile(ctx context.Context, getDesired func() map[discovery.R
 		return err
 	}
 	a.retireFormer(ctx, desired)
+	a.settleCopy(desired)
 	if reread || a.draining {
 		a.revokeStranded(ctx)
 	}
@@ -148,6 +149,11 @@ func (a *agent) read(ctx context.Context, desired map[discovery.Ref]desiredRecor
 func (a *agent) register(
 	ctx context.Context, desired map[discovery.Ref]desiredRecord, refs []discovery.Ref, records map[discovery.Ref]discovery.Record,
 ) error {
+	refs, err := a.withoutOriginals(ctx, desired, refs)
+	if err != nil || len(refs) == 0 {
+		return err
+	}
+
 	regs := make([]discovery.Registration, 0, len(refs))
 	takenOver := map[discovery.Ref]bool{} // instances that an earlier registrar of this node held
 	for _, ref := range refs {
@@ -165,7 +171,7 @@ func (a *agent) register(
 		regs = append(regs, reg)
 	}
 	var rev int64
-	err := a.callBatch(ctx, len(regs), func(ctx context.Context) (err error) {
+	err = a.callBatch(ctx, len(regs), func(ctx context.Context) (err error) {
 		rev, err = register(ctx, a.store, a.lease, regs)
 		return err
 	})

@@ -40,6 +40,9 @@ type Config struct {
 	Registerer prometheus.Registerer
 	// Connections returns the verified certificates of the open client connections.
 	Connections func() []*x509.Certificate
+	// OnSuccessor, if set, is called when a machine with a valid token must wait for an ephemeral
+	// host's name.
+	OnSuccessor func(ctx context.Context, user string)
 	// WireError converts an error of the node or of its state to a gRPC status.
 	WireError func(error) error
 }

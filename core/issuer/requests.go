@@ -5,6 +5,7 @@ import (
 	"crypto"
 	"crypto/subtle"
 	"crypto/x509"
+	"errors"
 	"time"
 
 	"github.com/musterhq/muster/core/auth"
@@ -125,6 +126,9 @@ func (i *Issuer) redeem(ctx context.Context, v *machine.View, ring *keyring.Keyr
 	// The trial uses a time that the command's cannot precede, so that this member's clock refuses
 	// no valid token.
 	next, err := v.Auth.ApplyChange(change.Encode(), "", min(v.MaxTime, time.Now().UnixNano()), v.KV.Rev())
+	if r, ok := errors.AsType[*enroll.Refusal](err); ok && r.Code == enroll.Unavailable && i.cfg.OnSuccessor != nil {
+		i.cfg.OnSuccessor(ctx, c.user())
+	}
 	if err != nil {
 		return none, err
 	}

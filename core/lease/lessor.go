@@ -82,6 +82,7 @@ type leaseState struct {
 	checkpointed  bool          // the replicated table holds a remaining time
 	checkpointing bool          // a checkpoint is pending
 	suspect       bool          // the lease has expired, but is kept until its deadline
+	renewed       bool          // this leader has granted or renewed the lease
 	timer         bool          // see timer.go
 }
 
@@ -196,7 +197,7 @@ func (l *Lessor) Granted(id, ttl int64, now time.Duration) {
 	if l.term == 0 {
 		return
 	}
-	c := leaseState{ttl: ttl, deadline: now + seconds(ttl)}
+	c := leaseState{ttl: ttl, deadline: now + seconds(ttl), renewed: true}
 	if simbug.On(simbug.ExpireLate) {
 		c.deadline += 20 * time.Second
 	}
@@ -258,10 +259,8 @@ func (l *Lessor) Renew(id int64, now time.Duration) (ttl int64, err error) {
 // prolong restarts a lease's TTL from the time now. If the lease already has a later deadline, as
 // it may after a leader change, that deadline is kept.
 func (l *Lessor) prolong(id int64, c leaseState, now time.Duration) (ttl int64) {
-	if d := now + seconds(c.ttl); d > c.deadline {
-		c.deadline = d
-		l.leases[id] = c
-	}
+	c.deadline, c.renewed = max(c.deadline, now+seconds(c.ttl)), true
+	l.leases[id] = c
 	return c.ttl
 }
 

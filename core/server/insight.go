@@ -34,6 +34,8 @@ type Insight struct {
 	syncs  prometheus.Observer
 	issuer atomic.Pointer[issuer.Issuer]
 
+	onSuccessor atomic.Pointer[func(context.Context, string)]
+
 	mu      sync.Mutex // guards answers
 	answers []func([]byte) []byte
 }
@@ -76,6 +78,15 @@ func (in *Insight) AnswerWith(answer func(question []byte) []byte) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.answers = append(in.answers, answer)
+}
+
+// OnSuccessor sets the function for [issuer.Config.OnSuccessor].
+func (in *Insight) OnSuccessor(f func(ctx context.Context, user string)) { in.onSuccessor.Store(&f) }
+
+func (in *Insight) noteSuccessor(ctx context.Context, user string) {
+	if f := in.onSuccessor.Load(); f != nil {
+		(*f)(ctx, user)
+	}
 }
 
 // Node returns the member's node.

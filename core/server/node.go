@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/api/v3rpc"
+	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
@@ -41,6 +42,8 @@ type Node interface {
 	InOutage() bool
 	// Alive returns nil once the member has shown that it is responsive.
 	Alive(ctx context.Context) error
+	// LateRenewals is [node.Node.LateRenewals].
+	LateRenewals(ctx context.Context, ids []int64) (map[int64]lease.Renewal, error)
 	// Query asks another member for state that is local to that member; see Insight.AnswerWith.
 	Query(ctx context.Context, member uint64, question []byte) ([]byte, error)
 	// Done returns a channel that is closed when the member stops. Err returns why it stopped, or

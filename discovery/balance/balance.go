@@ -42,6 +42,9 @@ type Config struct {
 	// Services names services, such as "web" or "web.shop", that are followed from the start under
 	// catalog.FollowUsed. Their first request then works even if the store has become unreachable.
 	Services []string
+	// NoProbes keeps the balancer from testing whether suspect instances accept connections. They then
+	// get requests only while no instance is confirmed.
+	NoProbes bool
 	Logger   *slog.Logger
 }
 
@@ -73,7 +76,14 @@ func Open(ctx context.Context, cfg Config) (*Balancer, error) {
 	if err != nil {
 		return nil, err
 	}
-	b.catalog, err = catalog.Open(ctx, catalog.Config{LeaseTTL: usualLeaseTTL, Client: cfg.Client, Logger: cfg.Logger, OnChange: b.onChange, Follow: cfg.Follow})
+	probe := catalog.ProbeAll
+	if cfg.NoProbes {
+		probe = catalog.ProbeNone
+	}
+	b.catalog, err = catalog.Open(ctx, catalog.Config{
+		Client: cfg.Client, Logger: cfg.Logger, OnChange: b.onChange,
+		Follow: cfg.Follow, LeaseTTL: usualLeaseTTL, Probe: probe,
+	})
 	if err != nil {
 		return nil, err
 	}

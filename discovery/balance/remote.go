@@ -42,7 +42,7 @@ func (t Target) route(s *catalog.Snapshot) (catalog.Route, error) {
 	if err != nil {
 		return catalog.Route{}, err
 	}
-	route := catalog.Route{Whole: catalog.Site{Service: remote.Service(t.NS, t.Service).Select(matches)}}
+	route := catalog.Route{Whole: catalog.Site{Service: remote.Lookup(t.NS, t.Service).Select(matches)}}
 	if link, _ := s.Link(t.DC); link.Stale {
 		route.StaleSince = link.Heard
 	} else if route.Whole.Service != nil {

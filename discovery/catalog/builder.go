@@ -27,7 +27,7 @@ func newBuilder(from *Snapshot) *builder {
 	b := &builder{e: new(edit), changed: map[ServiceName]*ServiceView{}}
 	if from != nil {
 		b.snap = *from
-		b.snap.spared = nil
+		b.snap.spared, b.snap.probed, b.snap.prober, b.snap.origin = nil, nil, nil, nil
 	}
 	return b
 }
@@ -95,7 +95,10 @@ func (b *builder) reuse(old *Snapshot, rev int64, replaced bool) []ServiceName {
 			changed = append(changed, ServiceName{o.NS, o.Name})
 		}
 	}
-	return changed
+
+	changed = slices.Concat(changed, old.keptServices(), b.snap.keptServices())
+	slices.SortFunc(changed, compareNames)
+	return slices.Compact(changed)
 }
 
 // sameService reports whether two views are equal. Equal revisions are not enough, so it also

@@ -52,6 +52,9 @@ type Config struct {
 	// LeaseTTL, if set, is the usual TTL of the hosts' leases. After an outage, the catalog then
 	// gives hosts that much time to return before it treats them as suspect.
 	LeaseTTL time.Duration
+	// Probe lets the catalog connect to suspect instances, so that [Snapshot.Lookup] can tell dead
+	// hosts from dead agents. See the package documentation.
+	Probe ProbeScope
 }
 
 // Stats holds counters since Open.
@@ -90,6 +93,9 @@ type Catalog struct {
 	grace       gracePeriod // guarded by publishing
 	stopOutages func()      // nil unless the catalog grants grace periods
 
+	prober     *prober // nil unless the catalog probes
+	stopProbes func()
+
 	// follower is set under FollowUsed, and then takes the place of the feeds and of retention.
 	follower *follower
 	// relay is set if the catalog is a follower's whole copy. It is called with every snapshot.
@@ -111,6 +117,9 @@ func Open(ctx context.Context, cfg Config) (*Catalog, error) {
 		return nil, ErrNoSource
 	}
 	c := newCatalog(cfg)
+	if cfg.Probe != ProbeNone {
+		c.prober = newProber(c, (&probeDialer{client: cfg.Client}).dial)
+	}
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
@@ -124,6 +133,9 @@ func Open(ctx context.Context, cfg Config) (*Catalog, error) {
 		if err := c.openFeed(ctx); err != nil {
 			return nil, err
 		}
+	}
+	if c.prober != nil {
+		c.stopProbes = c.prober.start(ctx)
 	}
 	if cfg.LeaseTTL > 0 {
 		c.stopOutages = c.watchOutages(ctx, cfg.LeaseTTL)
@@ -165,6 +177,9 @@ func newCatalog(cfg Config) *Catalog {
 // Close stops the catalog and waits for its goroutines. The last snapshot stays readable. Close may
 // be called more than once.
 func (c *Catalog) Close() error {
+	if c.stopProbes != nil {
+		c.stopProbes()
+	}
 	if c.stopOutages != nil {
 		c.stopOutages()
 	}

@@ -409,7 +409,9 @@ func TestInstancesOfASuspectLeaseAreMarkedAndServedIfNeeded(t *testing.T) {
 		s.txn(pairs(mark, `{"until_unix":1}`))
 		want("serving=1: a=SUSPECT b=PASSING ill=CRITICAL")
 		held("c", 0xa) // this instance is added while its lease is still marked as suspect
-		want("serving=3: a=SUSPECT b=PASSING c=SUSPECT ill=CRITICAL")
+		want("serving=1: a=SUSPECT b=PASSING c=SUSPECT ill=CRITICAL")
+		held("b", 0xa)
+		want("serving=3: a=SUSPECT b=SUSPECT c=SUSPECT ill=CRITICAL")
 		s.txn(nil, mark)
 		want("serving=3: a=PASSING b=PASSING c=PASSING ill=CRITICAL")
 	})

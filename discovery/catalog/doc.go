@@ -13,17 +13,24 @@
 //
 // # Who gets traffic
 //
-// Every reader uses the field Serving of the instances that [Snapshot.Route] or [ServiceView.Select]
-// returns. Among the instances that match the reader's filter, these get traffic:
+// Every reader uses the field Serving of the instances that [Snapshot.Route] returns, or
+// [ServiceView.Select] on the result of [Snapshot.Lookup]. Among the instances of one priority that
+// match the reader's filter:
 //
-//  1. Confirmed instances, which are healthy and not suspect.
-//  2. Suspect instances that were healthy, with their last weight, while the confirmed ones of their
-//     priority are fewer than half of that priority's recent size. The recent size is the largest
-//     number of its healthy instances that were in contact at once, and replacements do not add to it.
-//     Suspect instances get no traffic if a preferred priority has a confirmed instance, or if all
-//     leases of their priority have expired and another priority has a healthy instance on time.
-//     Expired instances that a later generation has replaced count as removed; see generations.go.
-//  3. Critical instances, while the service is protected. Rule 2 applies to the suspect ones.
+//  1. Confirmed instances, which are healthy and not suspect, get traffic.
+//  2. If suspects outnumber or outweigh them, so do the suspects to which the reader can connect.
+//  3. If that leaves nobody, all suspects do, until their leases expire and another priority or data
+//     centre takes over.
+//
+// Critical instances get traffic while the service is protected, and while their failure is
+// provisional and would move the traffic to a standby. The policy BestPriorityOnly then limits the
+// traffic to one priority.
+//
+// # Probes
+//
+// Rule 2 needs Config.Probe. The catalog then connects to one TCP port of each suspect that the rule
+// concerns, at most 20 times a second in all, and sends nothing. The same rule covers the last
+// instances of an agent after they have expired. A new result publishes a Snapshot with the same Rev.
 //
 // # Hosts
 //

@@ -169,15 +169,17 @@ func serviceOfKeys(keys map[string]sdk.KV, n ServiceName) (v *ServiceView, all [
 		}
 		v.Instances = append(v.Instances, i)
 	}
-	// The model's instances have one priority and no creation revisions.
+	// The model's instances have one priority, and nothing probes them.
 	mostlySilent := func(list []*InstanceView, alsoIll bool) bool {
-		balance := 0
+		count, weight := map[bool]float64{}, map[bool]uint32{} // by whether the instances are silent
 		for _, i := range list {
-			if ill := i.Status == discovery.StatusCritical; i.Status.Serving() || ill && alsoIll {
-				balance += map[bool]int{true: 1, false: -1}[i.Status == discovery.StatusSuspect || ill && i.Suspect]
+			if i.Status.Serving() || (i.Status == discovery.StatusCritical && alsoIll) {
+				count[i.Suspect]++
+				weight[i.Suspect] += i.Weight(nil)
 			}
 		}
-		return balance > 0
+		most := count[true] > count[false] || weight[true] > weight[false]
+		return most && count[false] <= v.Policy.ProtectThreshold*(count[false]+count[true])
 	}
 	for _, i := range v.Workers {
 		i.Serving = i.Serving && (i.Status != discovery.StatusSuspect || mostlySilent(v.Workers, false))

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry/kept"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -177,6 +178,9 @@ func (c *Catalog) publish(ch Change) {
 // publishLocked makes ch.New the current snapshot and notifies the catalog's consumers.
 func (c *Catalog) publishLocked(ch Change) {
 	c.grace.apply(&ch)
+	if c.prober != nil {
+		c.prober.apply(&ch)
+	}
 	c.snap.Store(ch.New)
 	c.wake()
 	c.publishes.Add(1)
@@ -208,6 +212,10 @@ func (m *mirror) apply(b *builder, ev sdk.Event) bool {
 	}
 	if node, ok := strings.CutPrefix(ev.KV.Key, hostrecord.AddressPrefix); ok {
 		m.applyHost(b, node, ev)
+		return true
+	}
+	if ref, ok := kept.ParseKey(ev.KV.Key); ok {
+		m.applyKept(b, ref, ev)
 		return true
 	}
 	kind, ref, err := discovery.ParseKey(ev.KV.Key)

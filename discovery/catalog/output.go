@@ -18,12 +18,18 @@ func (c Change) OutputOnly(n ServiceName) bool {
 	if a == nil || b == nil || a.HasPolicy != b.HasPolicy || a.policyRev != b.policyRev || !a.RetainedSince.Equal(b.RetainedSince) {
 		return false
 	}
+	if key := (siteService{"", n}); c.Old.probed.get(key) != c.New.probed.get(key) {
+		return false
+	}
 	newOutput := false
 	same := func(x, y *InstanceView) bool {
 		if x == y {
 			return true
 		}
 		if x.Health == nil || y.Health == nil || y.Status == discovery.StatusStarting {
+			return false
+		}
+		if !slices.Equal(x.Health.Provisional, y.Health.Provisional) {
 			return false
 		}
 		newOutput = newOutput || x.Health.Reason != y.Health.Reason || !maps.Equal(x.Health.Reports, y.Health.Reports)

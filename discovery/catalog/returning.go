@@ -96,12 +96,12 @@ func (s *Snapshot) withSpared(views map[ServiceName]*ServiceView) *Snapshot {
 	if len(views) == 0 && s.spared == nil {
 		return s
 	}
-	n := *s
+	n := s.overlay()
 	n.spared = nil
 	if len(views) > 0 {
 		n.spared = &sparedServices{views}
 	}
-	return &n
+	return n
 }
 
 // spare returns the service now, in which the instances that got traffic before and have expired are

@@ -44,8 +44,8 @@ type Route struct {
 }
 
 // Route applies a service's failover policy (see discovery.Service.Failover). It considers only the
-// instances for which match returns true, and passes each site's service through
-// [ServiceView.Select]. It is a pure function of the snapshot.
+// instances for which match returns true, and obtains each site's service from
+// [Snapshot.Lookup] and [ServiceView.Select]. Its result depends only on the snapshot.
 //
 // If the healthy fraction h of a data centre is below the policy's threshold t, the data centre
 // takes h/t of the traffic and passes the rest down the failover list. Whole is the first data
@@ -95,7 +95,7 @@ func (s *Snapshot) WithLinksOf(dc string, other *Snapshot) *Snapshot {
 
 // chooseSites returns a Route with only the fields Whole and Split set.
 func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool) Route {
-	local := Site{Service: s.Service(ns, name).Select(match), Share: 1}
+	local := Site{Service: s.Lookup(ns, name).Select(match), Share: 1}
 	if local.Service == nil || len(local.Service.Policy.Failover) == 0 {
 		return Route{Whole: local}
 	}
@@ -110,7 +110,12 @@ func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool) 
 		if err != nil || remote == s || remote.Service(ns, name) == nil {
 			continue
 		}
-		site := Site{DC: dc, Service: remote.Service(ns, name).Select(match)}
+		there := remote.Lookup(ns, name)
+		if policy.BestPriorityOnly {
+			there = new(*there)
+			there.Policy.BestPriorityOnly = true
+		}
+		site := Site{DC: dc, Service: there.Select(match)}
 		site.capacity = capacity(site.Service, policy.FailoverBelow, match)
 		switch link, _ := s.Link(dc); {
 		case site.capacity > 0 && link.Stale:
@@ -139,28 +144,25 @@ func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool) 
 
 // capacity returns the fraction of the traffic that a service may take. It ignores instances that
 // are still starting, so that scaling up does not cause a failover. It also ignores those that have
-// expired, as it would if the cluster had removed them, unless too few others remain.
+// expired, as it would if the cluster had removed them, unless they outnumber the healthy ones.
 func capacity(v *ServiceView, threshold float64, match func(*InstanceView) bool) float64 {
-	healthy, all := 0, 0
-	var candidates []*InstanceView
-	anyExpired, retired := slices.ContainsFunc(v.Instances, (*InstanceView).overdue), v.retired(match)
+	healthy, expired, all := 0, 0, 0
 	for _, i := range v.Instances {
-		if i.Status == discovery.StatusStarting || !match(i) || retired[i] {
-			continue
-		}
-		if anyExpired && i.Status.Serving() {
-			candidates = append(candidates, i)
-		}
-		if !i.overdue() {
+		switch {
+		case i.Status == discovery.StatusStarting || i.contact.kept || !match(i):
+		case !i.overdue():
 			all++
 			if i.Status.Serving() {
 				healthy++
 			}
+		case i.Status.Serving():
+			expired++
 		}
 	}
-	if anyExpired && 2*healthy < recentSize(candidates) {
-		all += len(candidates) - healthy
+	if expired > healthy {
+		all += expired
 	}
+
 	if healthy == 0 {
 		return 0
 	}

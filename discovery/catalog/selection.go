@@ -1,42 +1,92 @@
 package catalog
 
 import (
-	"maps"
+	"math"
 	"slices"
 
 	"github.com/musterhq/muster/discovery"
 )
 
-// This file holds the rule that decides which instances get traffic. The rule depends only on
-// stored keys, so all readers of one revision agree, whenever they started.
+// This file decides which instances get traffic. It is pure: the results of the reader's probes are
+// part of the instances. tier.go has the rule for suspects.
 
-// contact holds what the rule needs to know about an instance beyond its status.
+// contact holds what the selection needs to know about an instance beyond its status.
 type contact struct {
 	// registered is the revision that created the instance. suspected is the revision at which it
-	// became suspect. Both are 0 if they are unknown.
+	// became suspect, which followers of release 0.5.0 need. Both are 0 if they are unknown.
 	registered, suspected int64
 	// early is set if the instance is suspect although its lease has not expired yet.
 	early bool
+	// kept is set if the instance is no longer registered; see package kept.
+	kept  bool
+	reach reach
 }
+
+// A reach is what a reader's probes say about an instance.
+type reach uint8
+
+const (
+	notProbed reach = iota
+	presumed        // the first probe is due, and the others of the service have succeeded
+	accepted
+	unreachable
+)
+
+func (r reach) isGood() bool { return r == presumed || r == accepted }
 
 // overdue reports whether the instance's lease has expired.
 func (v *InstanceView) overdue() bool { return v.Suspect && !v.contact.early }
 
 // unconfirmed reports whether the instance is suspect, and no operator has decided its status.
 func (v *InstanceView) unconfirmed() bool {
-	return v.Status == discovery.StatusSuspect || v.Suspect && v.Status == discovery.StatusCritical
+	return v.Status == discovery.StatusSuspect || (v.Suspect && v.Status == discovery.StatusCritical)
 }
 
+// mayBeRestarting reports whether the instance has crashed, and its checks have yet to confirm that.
+func (v *InstanceView) mayBeRestarting() bool {
+	return v.Status == discovery.StatusCritical && !v.overdue() && v.Health.FailsProvisionally()
+}
+
+func (v *InstanceView) priority() uint32 { return v.Instance.PriorityOrDefault() }
+
 // Select returns the service as it is for a client that uses only the instances for which match
-// returns true. A suspect instance gets traffic only while too few others remain, so its field
-// Serving depends on that filter; see the package documentation. Select returns s itself, which may
-// be nil, if the filter makes no difference.
+// returns true. Whether a suspect or a standby gets traffic depends on the other instances, and
+// therefore on that filter; see the package documentation. Select returns s itself, which may be nil,
+// if the filter makes no difference.
 func (s *ServiceView) Select(match func(*InstanceView) bool) *ServiceView {
-	if s == nil || !slices.ContainsFunc(s.Instances, (*InstanceView).unconfirmed) && !slices.ContainsFunc(s.Workers, (*InstanceView).unconfirmed) {
+	if s == nil || !s.dependsOnFilter() {
 		return s
 	}
-	serves, _ := s.rule(match, s.Protected)
-	return s.with(func(i *InstanceView) bool { return match(i) && serves(i) || !match(i) && i.Serving })
+
+	chosen := s.choose(match)
+	if s.probes != nil {
+		s.probes.request(chosen.needsProbes())
+	}
+	return s.with(func(i *InstanceView) bool {
+		if !match(i) {
+			return i.Serving
+		}
+		return chosen.serves(i)
+	})
+}
+
+func (s *ServiceView) dependsOnFilter() bool {
+	undecided := func(i *InstanceView) bool { return i.unconfirmed() || i.mayBeRestarting() }
+	return s.probes != nil || s.Policy.BestPriorityOnly ||
+		slices.ContainsFunc(s.Instances, undecided) || slices.ContainsFunc(s.Workers, undecided)
+}
+
+// candidates returns the instances together with the kept ones that are not listed, sorted by ID.
+func (s *ServiceView) candidates() []*InstanceView {
+	all := s.Instances
+	if s.probes != nil {
+		for _, i := range s.probes.kept {
+			if k, listed := findID(all, i.Instance.ID); !listed {
+				all = slices.Insert(slices.Clip(all), k, i)
+			}
+		}
+	}
+	return all
 }
 
 // with returns the service with the field Serving of each instance set by serves.
@@ -51,21 +101,24 @@ func (s *ServiceView) with(serves func(*InstanceView) bool) *ServiceView {
 	return &n
 }
 
-// selectAll applies the rule to an unpublished service without a filter. It calls replaced with each
-// instance view that it has replaced.
+// selectAll selects among the instances of an unpublished service, without a filter. It calls
+// replaced with each instance view that it has replaced.
 func (s *ServiceView) selectAll(replaced func(*InstanceView)) {
-	serves, protect := s.rule(everyInstance, false)
-	s.Protected = protect
-	if protect {
-		serves, _ = s.rule(everyInstance, true)
+	s.Protected = false
+	chosen := s.choose(everyInstance)
+	if chosen.needsProtection() {
+		s.Protected = true
+		chosen = s.choose(everyInstance)
 	}
-	s.assign(serves, replaced)
+	s.assign(chosen.serves, replaced)
 }
 
 func everyInstance(*InstanceView) bool { return true }
 
+// assign sets the fields Serving of an unpublished service. A kept instance is listed only while it
+// gets traffic.
 func (s *ServiceView) assign(serves func(*InstanceView) bool, replaced func(*InstanceView)) {
-	s.Serving = 0
+	s.Instances, s.Serving = s.candidates(), 0
 	for _, list := range [][]*InstanceView{s.Instances, s.Workers} {
 		for k, i := range list {
 			if serves(i) != i.Serving {
@@ -79,76 +132,131 @@ func (s *ServiceView) assign(serves func(*InstanceView) bool, replaced func(*Ins
 			}
 		}
 	}
+
+	if s.probes != nil {
+		s.Instances = slices.DeleteFunc(s.Instances, func(i *InstanceView) bool { return i.contact.kept && !i.Serving })
+	}
 }
 
-// rule returns a function that reports whether a matching instance gets traffic. It also reports
-// whether so few of the matching instances are healthy that the protect threshold applies.
-func (s *ServiceView) rule(match func(*InstanceView) bool, protected bool) (serves func(*InstanceView) bool, protect bool) {
-	retired := s.retired(match)
-	healthy := func(i *InstanceView) bool { return i.Status.Serving() && match(i) && !retired[i] }
-	tolerated := func(i *InstanceView) bool {
-		return protected && (i.Status.Serving() || i.Status == discovery.StatusCritical) && match(i) && !retired[i]
+// A selection decides about the instances of a service that match a filter.
+type selection struct {
+	service    *ServiceView
+	candidates []*InstanceView
+	match      func(*InstanceView) bool
+	// The tiers of the healthy instances, of the healthy workers, and of the healthy and critical
+	// instances of a protected service.
+	healthy, workers, tolerated tiers
+	// firstUsable is the best priority that has a usable instance, or noPriority. best also considers
+	// the instances that may be restarting.
+	firstUsable, best uint32
+}
+
+const noPriority = math.MaxUint32
+
+func (s *ServiceView) choose(match func(*InstanceView) bool) selection {
+	c := selection{service: s, candidates: s.candidates(), match: match, firstUsable: noPriority, best: noPriority}
+	if !s.dependsOnFilter() {
+		return c
 	}
-	instances, workers, failing := shortTiers(s.Instances, healthy), shortTiers(s.Workers, healthy), shortTiers(s.Instances, tolerated)
-	serves = func(i *InstanceView) bool {
-		switch {
-		case retired[i]:
-			return false
-		case i.Instance.Worker:
-			return i.Status.Serving() && workers.admit(i)
-		case i.Status == discovery.StatusCritical:
-			return protected && failing.admit(i)
+
+	isHealthy := func(i *InstanceView) bool { return i.Status.Serving() && match(i) }
+	c.healthy = newTiers(c.candidates, isHealthy, s.Policy.ProtectThreshold)
+	c.workers = newTiers(s.Workers, isHealthy, s.Policy.ProtectThreshold)
+	if s.Protected {
+		c.tolerated = newTiers(c.candidates, c.isEligible, s.Policy.ProtectThreshold)
+		for priority, t := range c.healthy {
+			t.probesWork = c.tolerated[priority].probesWork
 		}
-		return i.Status.Serving() && instances.admit(i)
 	}
-	if s.Policy.ProtectThreshold == 0 {
-		return serves, false
+
+	for _, i := range c.candidates {
+		switch {
+		case !match(i):
+		case c.isUsable(i):
+			c.firstUsable = min(c.firstUsable, i.priority())
+			c.best = min(c.best, i.priority())
+		case i.mayBeRestarting():
+			c.best = min(c.best, i.priority())
+		}
 	}
+	return c
+}
+
+// hasUsableStatus reports whether the instance is healthy, or critical in a protected service.
+func (c *selection) hasUsableStatus(i *InstanceView) bool {
+	return i.Status.Serving() || (i.Status == discovery.StatusCritical && c.service.Protected && !i.Instance.Worker)
+}
+
+func (c *selection) isEligible(i *InstanceView) bool { return c.hasUsableStatus(i) && c.match(i) }
+
+// tierOf returns the tier that decides about an eligible suspect.
+func (c *selection) tierOf(i *InstanceView) *tier {
+	switch {
+	case i.Instance.Worker:
+		return c.workers[i.priority()]
+	case i.Status == discovery.StatusCritical:
+		return c.tolerated[i.priority()]
+	}
+	return c.healthy[i.priority()]
+}
+
+// isUsable reports whether a matching instance gets traffic if its priority does.
+func (c *selection) isUsable(i *InstanceView) bool {
+	return c.hasUsableStatus(i) && (!i.unconfirmed() || c.tierOf(i).judge(i).serves)
+}
+
+// serves reports whether a matching instance gets traffic.
+func (c *selection) serves(i *InstanceView) bool {
+	switch {
+	case i.Instance.Worker:
+	case c.isHeldBack(i):
+		return false
+	case i.mayBeRestarting() && c.firstUsable != noPriority && i.priority() < c.firstUsable:
+		return true // a short restart must not send the clients to a standby and back
+	}
+	return c.isUsable(i)
+}
+
+func (c *selection) isHeldBack(i *InstanceView) bool {
+	return c.service.Policy.BestPriorityOnly && i.priority() > c.best
+}
+
+// needsProtection reports whether so few instances are healthy that the protect threshold applies.
+// Silence is no failure, so a suspect counts as healthy until its lease has expired.
+func (c *selection) needsProtection() bool {
+	threshold := c.service.Policy.ProtectThreshold
+	if threshold == 0 {
+		return false
+	}
+
 	good, critical := 0, 0
-	for _, i := range s.Instances {
-		if i.Status == discovery.StatusCritical && !retired[i] {
+	for _, i := range c.candidates {
+		switch {
+		case i.Status == discovery.StatusCritical:
 			critical++
-		} else if serves(i) || i.Status.Serving() && !i.overdue() {
+		case i.Status.Serving() && !i.overdue(), c.isUsable(i) && i.contact.reach != unreachable:
 			good++
 		}
 	}
-	return serves, critical > 0 && float64(good) <= s.Policy.ProtectThreshold*float64(good+critical)
+	return critical > 0 && float64(good) <= threshold*float64(good+critical)
 }
 
-// tiers is a set of priorities.
-type tiers map[uint32]bool
+// needsProbes returns the instances whose probes could change the selection.
+func (c *selection) needsProbes() (instances []*InstanceView) {
+	needsWitness := map[uint32]bool{}
+	for _, i := range c.candidates {
+		if i.unconfirmed() && c.isEligible(i) && c.tierOf(i).needsProbes() {
+			instances = append(instances, i)
+			needsWitness[i.priority()] = c.tierOf(i).belowThreshold
+		}
+	}
 
-// admit reports whether i is confirmed, or has one of the priorities.
-func (t tiers) admit(i *InstanceView) bool {
-	return !i.unconfirmed() || t[i.Instance.PriorityOrDefault()]
-}
-
-// shortTiers returns the priorities at which the unconfirmed candidates get traffic.
-func shortTiers(all []*InstanceView, candidate func(*InstanceView) bool) tiers {
-	if !slices.ContainsFunc(all, (*InstanceView).unconfirmed) {
-		return nil
-	}
-	byPriority, anyOnTime := map[uint32][]*InstanceView{}, false
-	for _, i := range all {
-		p := i.Instance.PriorityOrDefault()
-		if candidate(i) {
-			byPriority[p], anyOnTime = append(byPriority[p], i), anyOnTime || !i.overdue()
+	// One confirmed instance shows whether the reader's probes get through at all.
+	for _, i := range c.candidates {
+		if needsWitness[i.priority()] && !i.unconfirmed() && c.isEligible(i) {
+			instances = append(instances, i)
+			needsWitness[i.priority()] = false
 		}
 	}
-	short := tiers{}
-	for _, p := range slices.Sorted(maps.Keys(byPriority)) {
-		confirmed, onTime := 0, false
-		for _, i := range byPriority[p] {
-			onTime = onTime || !i.overdue()
-			if !i.unconfirmed() {
-				confirmed++
-			}
-		}
-		// Traffic moves to another priority only when all leases of this one have expired.
-		short[p] = 2*confirmed < recentSize(byPriority[p]) && (onTime || !anyOnTime)
-		if confirmed > 0 {
-			break // the remaining priorities are standbys, which need no stand-ins
-		}
-	}
-	return short
+	return instances
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster/discovery"
 )
@@ -12,10 +13,9 @@ import (
 // fleet returns the records of the service web. Each word describes one instance with these letters:
 //
 //	p  passing     w  warning     c  critical   d  draining
-//	s  silent since revision 10   o  the same, and its lease has expired
-//	n  registered at revision 20, and otherwise at revision 1
-//	g  started a minute after the others   r  the same, but under an existing key
-//	b  a standby   t  has the tag t   l  silent only since revision 30
+//	s  silent      o  silent, and its lease has expired
+//	e  an early sign: a timeout, or with c a provisional crash
+//	b  a standby   t  has the tag t   l  has a low weight
 func fleet(words string) (records []discovery.Record) {
 	for k, word := range strings.Fields(words) {
 		has := func(letter string) bool { return strings.Contains(word, letter) }
@@ -31,16 +31,10 @@ func fleet(words string) (records []discovery.Record) {
 			r.Suspect, r.SuspectEarly, r.SuspectRev = true, has("s"), 10
 		}
 		if has("l") {
-			r.SuspectRev = 30
+			in.Weight = 5
 		}
-		if has("n") {
-			r.CreateRev = 20
-		}
-		if has("g") {
-			in.StartUnixMS, r.CreateRev = 60_001, 2
-		}
-		if has("r") {
-			in.StartUnixMS, r.CreateRev = 60_001, 0
+		if has("e") {
+			r.Health.Provisional = []string{"http"}
 		}
 		if has("d") {
 			in.State = discovery.StateDraining
@@ -67,41 +61,73 @@ func traffic(v *ServiceView, match func(*InstanceView) bool) (got string) {
 	return got
 }
 
+// probedFleet is like fleet, but also has the results of probes: a for accepted, x for unreachable.
+func probedFleet(words string, policy discovery.Service) *Snapshot {
+	policy.NS, policy.Name = "default", "web"
+	records := fleet(words)
+	b := newBuilder(FromRecords(20, records).WithPolicy(policy))
+	for k, word := range strings.Fields(words) {
+		for letter, result := range map[string]reach{"a": accepted, "x": unreachable} {
+			if strings.Contains(word, letter) {
+				b.updateInstance(records[k].Ref, 20, func(i *InstanceView) { i.contact.reach = result })
+			}
+		}
+	}
+	return b.publish(20, time.Time{})
+}
+
 func TestSilentInstancesGetTrafficOnlyWhileTooFewOthersRemain(t *testing.T) {
 	for _, c := range []struct {
 		name, fleet, want string
 		protect           float64
+		bestOnly          bool
 	}{
 		{name: "one of many", fleet: "p p p ps", want: "+++-"},
 		{name: "half", fleet: "p p ps po", want: "++--"},
-		{name: "most", fleet: "p ps ps po", want: "++++"},
+		{name: "half, although they accept", fleet: "p p psa poa", want: "++--"},
+		{name: "most agents have crashed", fleet: "p psa psa poa", want: "++++"},
+		{name: "most hosts are dead", fleet: "p psx psx pox", want: "+---"},
+		{name: "some of each", fleet: "psa psx pox", want: "+--"},
+		{name: "most, without probes", fleet: "p ps ps po", want: "+---"},
+		{name: "all, behind a firewall", fleet: "psx pox", want: "++"},
 		{name: "the only one", fleet: "po", want: "+"},
-		{name: "registered while silent", fleet: "psn", want: "+"},
-		{name: "replaced", fleet: "po po po po pn pn", want: "----++"},
-		{name: "replaced beforehand", fleet: "po po po po pg pg pg", want: "----+++"},
-		{name: "returned with a new lease", fleet: "po po po po pr pr", want: "++++++"},
-		{name: "a replacement falls silent", fleet: "po po po pg pg pgsl", want: "---++-"},
-		{name: "a replacement expires", fleet: "po po po pg pg pgol", want: "---++-"},
-		{name: "most replacements fail", fleet: "po po po pn cn cn", want: "---+--"},
-		{name: "most replacements are drained", fleet: "po po po pg pgd pgd", want: "---+--"},
-		{name: "all replacements are drained", fleet: "po po pgd pgd", want: "++--"},
-		{name: "all replacements fail", fleet: "po po cg cg", want: "++--"},
-		{name: "all replacements fail under protection", fleet: "po po po cg cg", want: "---++", protect: 0.4},
-		{name: "both generations fall silent together", fleet: "po po po pg pg pgo", want: "++++++"},
-		{name: "hardly replaced", fleet: "po po po po pn", want: "+++++"},
+		{name: "only a canary is confirmed", fleet: "pl psa", want: "++"},
+		{name: "replaced", fleet: "pox pox pox pox p p", want: "----++"},
+		{name: "a replacement falls silent", fleet: "pox pox pox p p psx", want: "---++-"},
+		{name: "most replacements fail", fleet: "pox pox pox p c c", want: "---+--"},
+		{name: "most replacements are drained", fleet: "pox pox pox p pd pd", want: "---+--"},
+		{name: "all replacements are drained", fleet: "po po pd pd", want: "++--"},
+		{name: "all replacements fail", fleet: "po po c c", want: "++--"},
+		{name: "all replacements fail under protection", fleet: "pox pox pox ca c", want: "---++", protect: 0.4},
+		{name: "protected, without probes", fleet: "p ps ps po", want: "++++", protect: 0.5},
+		{name: "protected, behind a firewall", fleet: "px psx psx", want: "+++", protect: 0.5},
+		{name: "protected, but dead", fleet: "pa psx psx", want: "+--", protect: 0.5},
+		{name: "one hangs", fleet: "p p pe", want: "++-"},
+		{name: "all hang", fleet: "pe pe", want: "++"},
+		{name: "a primary restarts", fleet: "ce pb", want: "++"},
+		{name: "one of two primaries restarts", fleet: "ce p pb", want: "-++"},
+		{name: "the only one restarts", fleet: "ce", want: "-"},
+		{name: "a standby restarts", fleet: "p ceb", want: "+-"},
+		{name: "only the standby accepts", fleet: "pox pboa", want: "-+"},
+		{name: "an expired primary accepts", fleet: "poa pb", want: "-+"},
+		{name: "best only", fleet: "p pb", want: "+-", bestOnly: true},
+		{name: "best only, restarting", fleet: "ce pb", want: "+-", bestOnly: true},
+		{name: "best only, silent", fleet: "psx pb", want: "+-", bestOnly: true},
+		{name: "best only, failed", fleet: "c pb", want: "-+", bestOnly: true},
+		{name: "best only, drained", fleet: "pd pb", want: "-+", bestOnly: true},
 		{name: "the old primary", fleet: "ps p c c", want: "-+--"},
 		{name: "silent and failing", fleet: "cs cs ps", want: "--+"},
 		{name: "a standby waits for the expiry", fleet: "ps pb pb", want: "+++"},
 		{name: "a standby takes over", fleet: "po pb", want: "-+"},
-		{name: "a standby is not needed", fleet: "p po po po pb", want: "+++++"},
+		{name: "a standby is not needed", fleet: "p poa poa poa pb", want: "+++++"},
 		{name: "a silent standby", fleet: "p pbs", want: "+-"},
 		{name: "all priorities have expired", fleet: "po pbo", want: "++"},
-		{name: "a wrong check after replacements", fleet: "po po pn cn cn pn", want: "--++++", protect: 0.5},
+		{name: "a wrong check after replacements", fleet: "po po p c c p", want: "--++++", protect: 0.5},
 		{name: "a dead host under protection", fleet: "c c c cs", want: "+++-", protect: 0.5},
 		{name: "silence does not trip the threshold", fleet: "ps p c c", want: "-+--", protect: 0.4},
 		{name: "silence is no failure", fleet: "c ps ps ps", want: "-+++", protect: 0.5},
 	} {
-		s := FromRecords(20, fleet(c.fleet)).WithPolicy(discovery.Service{NS: "default", Name: "web", ProtectThreshold: c.protect})
+		s := probedFleet(c.fleet, discovery.Service{ProtectThreshold: c.protect, BestPriorityOnly: c.bestOnly})
 		v := s.Service("", "web")
 		if got := traffic(v, everyInstance); got != c.want || v.Serving != strings.Count(c.want, "+") {
 			t.Errorf("%s: %s: got %s and %d serving, want %s", c.name, c.fleet, got, v.Serving, c.want)
@@ -116,8 +142,8 @@ func TestSilentInstancesGetTrafficOnlyWhileTooFewOthersRemain(t *testing.T) {
 
 func TestInstancesAreSelectedAfterTheFilter(t *testing.T) {
 	tagged := func(i *InstanceView) bool { return slices.Contains(i.Instance.Tags, "t") }
-	for words, want := range map[string]string{"p p p pts": "+", "ps ps ps ps pt pts": "+-"} {
-		s := FromRecords(20, fleet(words))
+	for words, want := range map[string]string{"p p p pts": "+", "ps ps ps ps pt pts": "+-", "p ptb": "+"} {
+		s := probedFleet(words, discovery.Service{BestPriorityOnly: true})
 		before := traffic(s.Service("", "web"), everyInstance)
 		if got := traffic(s.Route("default", "web", tagged).Whole.Service, tagged); got != want {
 			t.Errorf("%s: got %s, want %s", words, got, want)
@@ -135,7 +161,10 @@ func TestSilentInstanceKeepsItsWarningWeight(t *testing.T) {
 }
 
 func TestSilenceCountsAgainstFailoverOnlyOnceLeasesHaveExpired(t *testing.T) {
-	for words, want := range map[string]float64{"ps ps": 1, "po po": 0, "p po po po": 0.5, "p p po po": 1, "p p ps po po po": 1, "po po po pn pn": 1, "po po po pg pg pgol": 1, "p c c c": 0.5} {
+	for words, want := range map[string]float64{
+		"ps ps": 1, "po po": 0, "p po po po": 0.5, "p p po po": 1, "p p ps po po po": 1, "po po po p p": 0.8,
+		"p c c c": 0.5, "ce": 0, "pe": 1,
+	} {
 		if got := capacity(FromRecords(20, fleet(words)).Service("", "web"), 0.5, everyInstance); got != want {
 			t.Errorf("%s: the data centre takes %v of the traffic, want %v", words, got, want)
 		}

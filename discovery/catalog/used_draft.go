@@ -129,6 +129,10 @@ func (b *builder) noteItem(it *item, rev int64) {
 // The methods below replace the item was with the item is. One of them may be nil.
 
 func (b *builder) feedService(t *Topic, was, is *item, rev int64) {
+	if it := cmp.Or(is, was); it.Kind == follow.Kept {
+		b.putKept(discovery.Ref{NS: t.scope, Svc: t.name, ID: it.ID}, cmp.Or(is, &item{}).kept, rev)
+		return
+	}
 	if sameContent(was, is) || !was.inService() && !is.inService() {
 		return
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry/kept"
 )
 
 // An item is a decoded record of a topic. It is immutable.
@@ -30,6 +31,7 @@ type item struct {
 	view      *InstanceView
 	policy    *discovery.Service
 	summary   *ServiceSummary
+	kept      *kept.Record
 	policyRev int64
 	err       error
 }
@@ -127,6 +129,10 @@ func (it *item) decode(r *follow.Record) error {
 			return err
 		}
 		it.view = v
+	case follow.Kept:
+		var err error
+		it.kept, err = kept.Decode(discovery.Ref{NS: r.NS, Svc: r.Svc, ID: r.ID}, r.Value)
+		return err
 	case follow.Name:
 		var s ServiceSummary
 		if err := json.Unmarshal(r.Value, &s); err != nil {
@@ -168,7 +174,7 @@ func decodeInstanceRecord(r *follow.Record) (*InstanceView, error) {
 		in.DC = r.DC
 	}
 	v := &InstanceView{Instance: in, Lease: r.Lease, Suspect: r.Suspect, Serving: r.Serving, Rev: r.Rev}
-	v.contact = contact{r.Registered, r.Suspected, r.Early}
+	v.contact = contact{registered: r.Registered, suspected: r.Suspected, early: r.Early}
 	if len(r.Health) > 0 {
 		h, err := discovery.DecodeHealth(ref, r.Health)
 		if err != nil {

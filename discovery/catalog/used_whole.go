@@ -192,7 +192,7 @@ func (u *follower) serve(ch Change) {
 		return
 	}
 	switch {
-	case u.part == served || u.part == nil:
+	case served.isOverlayOf(u.part) || u.part == nil:
 		return
 	case served != nil && served.part == nil:
 		if served.history == u.part.history {
@@ -207,8 +207,10 @@ func (u *follower) serve(ch Change) {
 		refused := ch.Refused
 		ch = switched(served, u.part)
 		ch.Refused = refused
-	case ch.New != u.part || ch.Old != served:
+	case ch.New != u.part || !served.isOverlayOf(ch.Old):
 		ch = switched(served, u.part)
+	default:
+		ch.Old = served
 	}
 	u.c.publishLocked(ch)
 }

@@ -33,8 +33,7 @@ type registered struct {
 	// field host is its host's override.
 	health, decided, host string
 	lease                 int64
-	suspect               bool  // the lease is overdue
-	created               int64 // the revision of the first registration
+	suspect               bool // the lease is overdue
 }
 
 func (r registered) status() string {
@@ -133,37 +132,24 @@ type registryModel struct {
 	other   *http.ServeMux // a second, lagging member
 	all     map[string]map[string]registered
 	hosts   map[string]string
-	suspect [2]bool  // which leases are overdue
-	marked  [2]int64 // the revision at which each became overdue
+	suspect [2]bool // which leases are overdue
 	readers [4]*reader
 	tags    map[string]string // response bodies by ETag
 	changed map[string]int64  // the revision of each service's latest change
 }
 
 // wants reports whether a lookup lists an instance. Without a status, it lists a suspect one only if
-// the others that match are fewer than half of the most that were in contact together.
+// no other that matches is confirmed, because nothing probes them.
 func (m *registryModel) wants(w wanted, r registered) bool {
 	if !w.matches(r) || w.status != "" || r.status() != "SUSPECT" {
 		return w.matches(r)
 	}
-	confirmed, size := 0, 0
-	for _, newest := range m.all[w.service] {
-		if !w.matches(newest) {
-			continue
+	for _, other := range m.all[w.service] {
+		if w.matches(other) && !other.suspect {
+			return false
 		}
-		if !newest.suspect {
-			confirmed++
-		}
-		together := 0
-		for _, other := range m.all[w.service] {
-			silent := other.suspect && max(other.created, m.marked[other.lease]) < newest.created
-			if w.matches(other) && other.created <= newest.created && !silent {
-				together++
-			}
-		}
-		size = max(size, together)
 	}
-	return 2*confirmed < size
+	return true
 }
 
 func (m *registryModel) answer(w wanted) string {
@@ -454,9 +440,8 @@ func (m *registryModel) step(t *testing.T, h *modeltest.History, s modeltest.Ste
 	}
 	switch s[0] % 16 {
 	case 0, 1, 2:
-		created := cmp.Or(r.created, m.store.Rev()+1)
 		r = registered{id: id, zone: fmt.Sprint("z", s[2]&1), node: fmt.Sprint("h", s[2]>>1&1), tags: subsetOf(s[3] & 7), health: r.health, decided: r.decided, lease: int64(s[2] >> 2 & 1)}
-		r.host, r.suspect, r.created = m.hosts[r.node], m.suspect[r.lease], created
+		r.host, r.suspect = m.hosts[r.node], m.suspect[r.lease]
 		in := discovery.Instance{
 			ID: id, NS: ref.NS, Svc: service, Node: r.node, Tags: r.tags, Locality: discovery.Locality{Zone: r.zone},
 			Endpoints: []discovery.Endpoint{{Addr: "10.0.0.1", Port: 80}},
@@ -560,7 +545,7 @@ func (m *registryModel) step(t *testing.T, h *modeltest.History, s modeltest.Ste
 // toggle marks a lease as suspect or clears the mark.
 func (m *registryModel) toggle(h *modeltest.History, lease int64) {
 	is := !m.suspect[lease]
-	m.suspect[lease], m.marked[lease] = is, m.store.Rev()+1
+	m.suspect[lease] = is
 	for _, all := range m.all {
 		for id, r := range all {
 			if r.lease == lease {

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/httpx"
@@ -145,6 +147,8 @@ type site struct {
 	// etagSuffix is appended to the ETag, because one revision of the local service can produce
 	// different responses.
 	etagSuffix string
+	// probed is set if probes have changed who gets traffic, which the store's history does not show.
+	probed bool
 	// fresh describes how old this site's data is. It does not include any staleness of
 	// Config.Source, which provides the local data.
 	fresh freshness
@@ -166,11 +170,18 @@ func (a *API) withLinks(ctx context.Context, s, cached *catalog.Snapshot) (*cata
 // route chooses the data centre that serves a service. The service fails over only to data centres
 // whose replicas the caller may read.
 func (a *API) route(ctx context.Context, s *catalog.Snapshot, n catalog.ServiceName, f filter, sees visibility) site {
-	own := s.Service(n.NS, n.Name)
+	own := s.Lookup(n.NS, n.Name)
 	at := site{Site: catalog.Site{DC: dcOf(ctx), Service: f.selectFrom(own)}, visibility: sees, fresh: retained(own)}
 	if own != nil && !own.RetainedSince.IsZero() {
 		// The ETag needs a suffix, because the revision does not change when retention ends.
 		at.etagSuffix = "-retained"
+	}
+	if stored := s.Service(n.NS, n.Name); own != stored {
+		serving := hashServing(at.Service)
+		at.probed = serving != hashServing(f.selectFrom(stored))
+		if at.probed {
+			at.etagSuffix += fmt.Sprintf("-%x", serving)
+		}
 	}
 	if own == nil || len(own.Policy.Failover) == 0 || !f.failsOver() {
 		return at
@@ -205,6 +216,14 @@ func (a *API) route(ctx context.Context, s *catalog.Snapshot, n catalog.ServiceN
 		at.err = errLinksUnread
 	}
 	return at
+}
+
+// hashServing returns a hash of the IDs of the instances that get traffic. s may be nil.
+func hashServing(s *catalog.ServiceView) (sum uint64) {
+	for _, i := range (filter{}).choose(s, fullVisibility) {
+		sum += xxhash.Sum64String(i.Instance.ID)
+	}
+	return sum
 }
 
 // failsOver reports whether the failover policy applies. It does not if the request names a data

@@ -266,14 +266,14 @@ func (s *follower) sendUpdates(ctx context.Context, idle bool) error {
 	}
 	// Remove the blank line after the last event, so that its ID can be added.
 	out.Truncate(out.Len() - 1)
-	fmt.Fprintf(&out, "id: %s\n\n", s.position(snap))
+	fmt.Fprintf(&out, "id: %s\n\n", s.position(snap, sites))
 	return s.events.Send(out.Bytes())
 }
 
 // position returns the stream's current position, which is sent as the ID of the last event.
-func (s *follower) position(snap *catalog.Snapshot) position {
+func (s *follower) position(snap *catalog.Snapshot, sites []site) position {
 	for i, n := range s.names {
-		if s.withheld[i] || retained(snap.Service(n.NS, n.Name)).age > 0 {
+		if s.withheld[i] || sites[i].probed || retained(snap.Service(n.NS, n.Name)).age > 0 {
 			return position{s.rev, noReplay}
 		}
 	}

@@ -72,7 +72,7 @@ func (s visibility) status(v *catalog.InstanceView) discovery.Status {
 		decision = nil
 	}
 	st := discovery.Effective(&v.Instance, health, decision, v.Suspect && s.suspects)
-	if st.Serving() && st != discovery.StatusSuspect && !v.Serving {
+	if st.Serving() && st != discovery.StatusSuspect && st != v.Status && !v.Serving {
 		return discovery.StatusUnknown
 	}
 	return st

@@ -176,7 +176,7 @@ func routeInputOf(s *catalog.Snapshot, dc string, v *catalog.ServiceView) routeI
 		now.heard = link.Heard.UnixNano()
 	}
 	if remote, err := s.In(dc); err == nil {
-		now.service = remote.Service(v.NS, v.Name)
+		now.service = remote.Lookup(v.NS, v.Name)
 	}
 	return now
 }

@@ -160,7 +160,7 @@ func (b *builder) offering(kind catalog.PortKind) (services []*catalog.ServiceVi
 		}
 		if t := catalog.ServiceTopic(s.NS, s.Name); !b.knows(t) {
 			missing, expected = append(missing, t), expected+1
-		} else if v := b.snap.Service(s.NS, s.Name); v != nil {
+		} else if v := b.lookupService(s.NS, s.Name); v != nil {
 			services, expected = append(services, v), expected+countServing(v, kind)
 		}
 	}

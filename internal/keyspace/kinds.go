@@ -11,6 +11,7 @@ const (
 	Health        = Registry + "health/"
 	Held          = Registry + "held/"
 	Suspects      = Registry + "suspect/"
+	Kept          = Registry + "kept/"
 	Services      = Registry + "svc/"
 	Overrides     = Registry + "ovr/"
 	NodeOverrides = Registry + "ovr-node/"
@@ -128,6 +129,11 @@ var Kinds = [...]Kind{
 	{
 		Prefix: Suspects, Path: "LEASE", Writer: "members",
 		Contents: "A marker on a lease whose holder has gone silent.",
+		Host:     HostNever,
+	},
+	{
+		Prefix: Kept, Path: "NS/SERVICE/ID", Writer: "the leader",
+		Contents: "A silent agent's expired instance, which may get traffic while it accepts connections.",
 		Host:     HostNever,
 	},
 	{

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/registry/linkstate"
@@ -54,12 +55,19 @@ func (a *API) lookupService(r *request, kind topicKind, build func([]consulview.
 }
 
 // reselect returns the selection's site as it is after the filters that apply to entries. They
-// decide whether the site's suspect instances are needed.
+// decide whether the site's suspects and standbys are needed.
 func (s selection) reselect() catalog.Site {
-	site, instances := s.site, consulview.Instances(s.site.Service)
-	if !s.request.query.Has("node-meta") && !s.request.query.Has("filter") || !slices.ContainsFunc(instances, func(i *catalog.InstanceView) bool { return i.Suspect }) {
+	site := s.site
+	if !s.request.query.Has("node-meta") && !s.request.query.Has("filter") {
 		return site
 	}
+	dependsOnOthers := func(i *catalog.InstanceView) bool {
+		return i.Suspect || i.Status == discovery.StatusSuspect || i.Serving != i.Status.Serving()
+	}
+	if !slices.ContainsFunc(consulview.Instances(site.Service), dependsOnOthers) {
+		return site
+	}
+
 	entries, err := filtered(s.request, s.narrow(s.At(site)))
 	if err != nil {
 		return site // the expression is invalid, or is for the catalog's form, which has no health

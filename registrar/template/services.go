@@ -31,6 +31,8 @@ type instance struct {
 	// Instance is the ID under which the instance is stored. It is unique in the cluster.
 	Instance, Version string
 	Ports             map[string]int
+	// Priority is higher for a standby than for its primary.
+	Priority int
 	// DC is the data centre that the service has failed over to, if any.
 	DC string `json:",omitempty" yaml:",omitempty"`
 }
@@ -50,6 +52,7 @@ func instanceOf(v consulview.View, i *catalog.InstanceView) instance {
 		Address: cmp.Or(s.Address, n.Address), ServiceTaggedAddresses: s.TaggedAddresses, ID: s.ID, Name: s.Service, Tags: append([]string{}, s.Tags...), Checks: e.Checks,
 		Status: e.Status(), Port: s.Port, Weights: s.Weights, Instance: i.Instance.ID, Version: i.Instance.Version, Ports: map[string]int{},
 	}
+	out.Priority = int(i.Instance.PriorityOrDefault())
 	slices.Sort(out.Tags)
 	if consulview.Drained(i) || slices.ContainsFunc(e.Checks, func(c consulview.Check) bool { return c.CheckID == "_node_maintenance" }) {
 		out.Status = "maintenance"
@@ -90,7 +93,7 @@ func (p *pass) service(args ...string) ([]instance, error) {
 func (p *pass) resolve(key string, q query, name catalog.ServiceName) []instance {
 	p.followed = true
 	tagged := func(i *catalog.InstanceView) bool { return q.tagged(&i.Instance) }
-	route := catalog.Route{Whole: catalog.Site{Service: q.view.Snapshot.Service(name.NS, name.Name).Select(tagged)}}
+	route := catalog.Route{Whole: catalog.Site{Service: q.view.Snapshot.Lookup(name.NS, name.Name).Select(tagged)}}
 	if p.w.Failover && q.failsOver() {
 		route = q.view.Route(name, tagged, func(i *catalog.InstanceView) bool { return q.wants(instanceOf(q.view, i).Status) })
 	}

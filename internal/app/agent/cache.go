@@ -46,7 +46,7 @@ func (a *agent) catalog(ctx context.Context) (*catalog.Catalog, error) {
 	c, err := catalog.Open(ctx, catalog.Config{
 		LeaseTTL: cmp.Or(a.cfg.leaseTTL, registrar.DefaultTTL),
 		Client:   a.client, Logger: a.log, OnChange: a.cache.changed, File: a.cfg.path(registryFile), MaxAge: a.cfg.maxStale,
-		Follow: a.cache.follow.scope, AcceptPartial: true,
+		Follow: a.cache.follow.scope, AcceptPartial: true, Probe: a.cfg.probe,
 	})
 	if err != nil {
 		return nil, err
@@ -59,6 +59,7 @@ func (a *agent) catalog(ctx context.Context) (*catalog.Catalog, error) {
 	a.cache.maxStale = a.cfg.maxStale
 	a.cache.catalog.Store(c)
 	a.report(a.cache.status)
+	a.report(a.cache.suspectsStatus)
 	a.gauge("copy_age_seconds", "Age of the cached registry; 0 while the cache is up to date.", func() float64 { return c.Staleness().Seconds() })
 	a.gauge("copy_revision", "Revision of the cached registry; 0 until the registry has been loaded.", func() float64 { return float64(a.cache.revision()) })
 	a.gauge("copy_services", "Services in the cached registry.", func() float64 { return float64(a.cache.size().services) })

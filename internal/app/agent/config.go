@@ -11,12 +11,14 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/client/connect"
 	"github.com/musterhq/muster/internal/client/daemonid"
 	"github.com/musterhq/muster/internal/files/yamlfile"
 	"github.com/musterhq/muster/internal/identity/clientenv"
 	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/process/trustedexec"
+	"github.com/musterhq/muster/internal/registry/probeflag"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -48,6 +50,8 @@ type settings struct {
 	leaseTTL time.Duration
 	// EarlyDetection lets failures be noticed before a check's interval or a lease's TTL has passed.
 	EarlyDetection bool
+	// probe says to which suspect instances the catalog may connect.
+	probe catalog.ProbeScope
 
 	// untrusted explains why the configuration file may not define commands to run. It is nil if
 	// only root can edit the file.
@@ -69,6 +73,8 @@ func newConfig(parts ...part) *settings {
 	f.StringVar(&c.zone, "dns-zone", discovery.DefaultZone, "DNS zone of the services")
 	f.DurationVar(&c.maxStale, "max-stale", 24*time.Hour, "how long to answer from the cache while the cluster is unreachable")
 	f.BoolVar(&c.EarlyDetection, "early-detection", true, "take a crashed application or a dead host out of traffic within seconds; if false, only check intervals and --lease-ttl apply")
+	c.probe = catalog.ProbeAll
+	probeflag.Add(f, &c.probe)
 	f.StringSliceVar(&c.access.Endpoints, "endpoints", nil, "members of the cluster, host:port or URL (default: those of the enrolled cluster, else "+registrar.DefaultEndpoint+")")
 	c.access.AddFlags(f)
 	c.access.Said = "--cacert, --cert and --key"

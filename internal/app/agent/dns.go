@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/dnsserver/records"
 	"github.com/musterhq/muster/internal/process/dnsport"
 	"github.com/musterhq/muster/internal/process/help"
+	"github.com/musterhq/muster/internal/registry/probeflag"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk/cache"
 )
@@ -222,10 +223,12 @@ docs/guides/dns.md lists all names and shows how to set up Unbound, BIND, dnsmas
 	for _, name := range []string{"follow", "pin", "max-stale", "metrics-listen"} {
 		f.AddFlag(c.schema.flags.Lookup(name))
 	}
+	c.probe = catalog.ProbeHosts
+	probeflag.Add(f, &c.probe)
 	c.log.AddFlags(f)
 	f.BoolVar(&verbose, "verbose", false, "log at debug level")
 	help.Group(cmd, "Getting started", "endpoints listen zone forward")
-	help.Group(cmd, "Answers", "ttl negative-ttl advertise networks rate-limit")
+	help.Group(cmd, "Answers", "ttl negative-ttl advertise networks rate-limit probe-suspects")
 	help.Group(cmd, "Cache", "follow pin max-stale")
 	help.Group(cmd, "Credentials", "cacert cert key user password-file")
 	help.Group(cmd, "Logs and metrics", "metrics-listen verbose log-level log-* enable-log-rotation")

@@ -45,6 +45,7 @@ func Embed(ctx context.Context, cfg EmbedConfig) (*Embedded, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.probe = catalog.ProbeNone // the addresses of simulated hosts belong to others
 	c.dial, c.enroll.read = cfg.Dial, daemonid.TakeVariable(exchange.TokenVariable)
 	if err := c.validate(); err != nil {
 		return nil, err

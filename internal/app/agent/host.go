@@ -90,6 +90,7 @@ func (p *hostPart) start(ctx context.Context, a *agent) error {
 	p.agent = a
 	p.record = hostrecord.Host{Release: release.Version(), Process: rand.Text()[:12], Started: hostrecord.Time(time.Now())}
 	p.record.Follow = a.cache.recordedScope()
+	p.record.EarlyDetection = a.cfg.EarlyDetection
 	p.writer = newHostWriter(a.client, a.log, node, a.registrar.Config().Lease.TTL)
 	p.writer.cloneRemedy = a.cloneRemedy()
 	if isSidecar(a.cfg) {
@@ -198,6 +199,7 @@ func (p *hostPart) survey(lease hostrecord.Lease, now time.Time) (unconfirmed bo
 	h := &p.record
 	h.Addr, h.Lease, h.Epoch, h.Services = lease.Addr, lease.ID, lease.Epoch, slices.Compact(services)
 	h.Draining = lease.Draining
+	h.History = lease.History
 	h.Problems, unconfirmed = p.problems.update(p.statuses, !lease.Failing && p.clusterResponds(), now)
 	return unconfirmed
 }

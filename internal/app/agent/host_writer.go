@@ -64,6 +64,8 @@ type hostWriter struct {
 	ownAddr   string // the address in this process's last write of the address key
 	// rival is the record of another running agent with this node name, or nil.
 	rival *hostrecord.Host
+	// original is the lease of the agent at another address whose record this process first found, or 0.
+	original int64
 
 	services, problems *rate.Limiter
 	renameDone         bool
@@ -99,7 +101,7 @@ func (w *hostWriter) sync(ctx context.Context, want hostrecord.Host, lease hostr
 	renewed, restored := lease.Renewals != w.renewals, w.client.History() != w.history
 	reread := restored || renewed && !w.isConfirmed(want.Addr, lease.Revisions)
 	err := w.syncRecord(ctx, want, reread, draining, now)
-	if err == nil || isRefusal(err) {
+	if (err == nil || isRefusal(err)) && !w.isClone(ctx, lease) {
 		err = errors.Join(err, w.syncAddress(ctx, want.Addr, reread, err == nil))
 	}
 	if err == nil && (renewed || restored) {
@@ -129,6 +131,19 @@ func (w *hostWriter) sync(ctx context.Context, want hostrecord.Host, lease hostr
 	if old := w.note.Swap(&note); err != nil && *old != note {
 		w.log.Warn("cannot write the host record; services are not affected", "reason", note)
 	}
+}
+
+// isClone reports whether this machine is a copy of a host that is still in contact with the cluster.
+// That host then keeps the node's address.
+func (w *hostWriter) isClone(ctx context.Context, lease hostrecord.Lease) bool {
+	if !lease.Copied || w.original == 0 {
+		return false
+	}
+	info, err := w.client.TimeToLive(ctx, w.original, false)
+	if errors.Is(err, sdk.ErrLeaseNotFound) || (err == nil && hostrecord.MissedRenewal(info.Remaining, info.Granted)) {
+		w.original = 0
+	}
+	return w.original != 0
 }
 
 // isConfirmed reports whether the keys still have the revisions that the writer knows. A rival's
@@ -231,6 +246,9 @@ func (w *hostWriter) readRecord(ctx context.Context, own hostrecord.Host) error 
 		return err
 	}
 	w.stored, w.storedRev = h, rev
+	if w.ownLease == 0 && h.Lease != own.Lease && h.Addr != own.Addr && h.Left.IsZero() && h.Stopped.IsZero() {
+		w.original = h.Lease
+	}
 	// A running machine can be cloned with its process ID, but a lease that it obtains is its own.
 	if foreign := h.Process != own.Process || h.Lease != own.Lease && h.Lease != w.ownLease; foreign && h.Process != "" && w.ownLease != 0 {
 		w.rival = nil

@@ -150,6 +150,25 @@ func TestHostWritersReportACloneWithoutFighting(t *testing.T) {
 	})
 }
 
+func TestCloneLeavesTheNodesAddressToItsRunningOriginal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := membertest.Open(t)
+		original, clone := startWriter(t, m, "h1", "10.0.0.1"), startWriter(t, m, "h1", "10.0.0.2")
+		clone.lease.Copied = true
+		original.renew()
+		clone.renew()
+		if _, addr := clone.read("h1"); !strings.Contains(addr, "10.0.0.1") {
+			t.Errorf("while the original runs: %s", addr)
+		}
+
+		original.ok(nil, original.client.Revoke(t.Context(), original.lease.ID))
+		clone.renew()
+		if _, addr := clone.read("h1"); !strings.Contains(addr, "10.0.0.2") {
+			t.Errorf("after the original has gone: %s", addr)
+		}
+	})
+}
+
 func TestDrainingHostWriterYieldsToItsSuccessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := membertest.Open(t)

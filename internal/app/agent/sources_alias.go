@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
@@ -47,28 +46,16 @@ func (p *aliasPart) probe(ctx context.Context, c discovery.Check) probe.Result {
 		if one && v.Instance.ID != id {
 			continue
 		}
-		provisional = provisional || v.Status == discovery.StatusCritical && failsProvisionally(v.Health)
+		provisional = provisional || (v.Status == discovery.StatusCritical && v.Health.FailsProvisionally())
 		if v.Status.Serving() && best != discovery.StatusPassing {
-			if best = v.Status; best == discovery.StatusSuspect {
-				best = discovery.Effective(&v.Instance, v.Health, v.Override, false)
+			best = discovery.StatusPassing // suspicion only moves traffic
+			if v.Health != nil {
+				best = v.Health.Status
 			}
 		}
 	}
 	// An alias check can end sessions, so it waits until its target's failure is confirmed.
 	return probe.Result{Status: best, Undecided: provisional && !best.Serving(), Output: fmt.Sprintf("%s is %s", c.Target, best)}
-}
-
-// failsProvisionally reports whether h has failures, and all of them are provisional.
-func failsProvisionally(h *discovery.Health) bool {
-	if h == nil || len(h.Provisional) == 0 {
-		return false
-	}
-	for id, status := range h.Checks {
-		if !status.Serving() && !slices.Contains(h.Provisional, id) {
-			return false
-		}
-	}
-	return true
 }
 
 // lookUp reads a service from the agent's cached copy of the registry, if another part of the agent

@@ -17,7 +17,7 @@ func TestAliasTargetFailsProvisionallyOnlyWithoutConfirmedFailures(t *testing.T)
 		{&discovery.Health{Checks: checks, Provisional: []string{"a"}}, false},
 		{&discovery.Health{Checks: checks, Provisional: []string{"a", "b"}}, true},
 	} {
-		if got := failsProvisionally(c.health); got != c.want {
+		if got := c.health.FailsProvisionally(); got != c.want {
 			t.Errorf("%+v: got %v, want %v", c.health, got, c.want)
 		}
 	}

@@ -52,7 +52,13 @@ func (s *agentStatus) table(w io.Writer) {
 		termescape.Fprintf(w, "%s\t%s\n", l.Flag, l.Address)
 	}
 	for _, p := range s.Parts {
-		termescape.Fprintf(w, "%s\t%s\n", p.Name, p.Summary)
+		lines := []string{p.Summary}
+		if p.Name == suspectsPart {
+			lines = strings.Split(p.Summary, "\n")
+		}
+		for _, line := range lines {
+			termescape.Fprintf(w, "%s\t%s\n", p.Name, line)
+		}
 		for _, problem := range p.Problems {
 			termescape.Fprintf(w, "\t! %s\n", problem)
 		}

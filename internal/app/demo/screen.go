@@ -136,9 +136,7 @@ func (v *screen) notices() (lines []string) {
 	case used == 0:
 		lines = append(lines, "No host is left in DNS, so all requests fail. Press b.")
 	case suspects > 0:
-		lines = append(lines,
-			"Most hosts are silent, so Muster assumes that only their agents have crashed,",
-			"and has put them back into DNS. This is a known weakness. Press b.")
+		lines = append(lines, "No host is confirmed, so DNS lists the silent ones as a last resort. Press b.")
 	}
 	if err := v.lastError.Load(); err != nil && *err != nil {
 		lines = append(lines, strings.Split((*err).Error(), "\n")...)

@@ -8,9 +8,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/app/console"
 	"github.com/musterhq/muster/internal/app/member/rendezvous"
 	"github.com/musterhq/muster/internal/process/dnsport"
+	"github.com/musterhq/muster/internal/registry/probeflag"
 )
 
 // Parts holds the settings of the extensions that a member serves in addition to the core.
@@ -19,6 +21,7 @@ type Parts struct {
 	Rendezvous rendezvous.Settings
 
 	suspectTime time.Duration
+	probe       catalog.ProbeScope
 	dns         dnsPart
 	console     consolePart
 }
@@ -28,6 +31,7 @@ func DefaultParts() Parts {
 	return Parts{
 		Rendezvous:  rendezvous.Settings{Port: rendezvous.DefaultPort},
 		suspectTime: 10 * time.Minute,
+		probe:       catalog.ProbeHosts,
 		dns:         dnsPart{listen: dnsport.Default, zone: defaultZone},
 		console:     consolePart{mode: console.Auto},
 	}
@@ -39,7 +43,10 @@ func (p *Parts) AddFlags(fs *pflag.FlagSet) {
 	p.Rendezvous.AddFlags(fs)
 	p.console.addFlags(fs)
 	p.dns.addFlags(fs)
-	fs.DurationVar(&p.suspectTime, "suspect-time", p.suspectTime, "grace period for expiring registrations when unusually many would expire at once; they are marked as suspect meanwhile (0: disable)")
+	fs.DurationVar(&p.suspectTime, "suspect-time", p.suspectTime,
+		"how long expired instances may still get traffic if many expire at once, "+
+			"or if they are the last ones of a service whose agents are silent (0: never)")
+	probeflag.Add(fs, &p.probe)
 }
 
 // RequireDNS makes a failure to bind the DNS port fatal. By default it is only a warning.
@@ -59,7 +66,7 @@ func (p *Parts) Mount(cfg *server.Config) error {
 		cfg.Suspects = suspectConfig(p.suspectTime)
 	}
 	mountRecipes(cfg)
-	index := mountRegistry(cfg, p.dns.zone)
+	index := mountRegistry(cfg, p.dns.zone, p.probe)
 	mountInspect(cfg, index)
 	mountSweep(cfg, index, p.suspectTime)
 	mountPresence(cfg)

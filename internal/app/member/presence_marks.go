@@ -2,25 +2,20 @@ package member
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"log/slog"
-	"math/rand/v2"
 	"slices"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/transport"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
 	"github.com/musterhq/muster/internal/registry/linkstate"
-	"github.com/musterhq/muster/sdk"
 )
 
 const (
@@ -29,8 +24,6 @@ const (
 	// crowdAftermath is how long after a crowd a member that does not answer in time is assumed to be
 	// busy with the missing hosts.
 	crowdAftermath = 15 * time.Second
-	// markSlack is how many seconds an early mark outlives the lease that it marks.
-	markSlack = 5
 	// presenceQuestion begins a question to another member, and its answer. The question continues with
 	// lease IDs of 8 bytes each, and the answer with those whose holders the member hears.
 	presenceQuestion = "presence/1:"
@@ -38,17 +31,10 @@ const (
 	askLater = "presence/1?"
 )
 
-// markerNode is the part of a member that the marker uses.
-type markerNode interface {
-	sweepNode
-	Query(ctx context.Context, member uint64, question []byte) ([]byte, error)
-}
-
 // A marker writes the early marks of package suspicion for the missing hosts of a tracker, and
-// deletes the marks of those that are present. The marks have a lease of their own, so none is left
-// behind if no member deletes it.
+// deletes the marks of those that are present.
 type marker struct {
-	node    markerNode
+	node    sweepNode
 	journal *journal.Journal
 	log     *slog.Logger
 	tracker *presenceTracker
@@ -89,7 +75,7 @@ func (m *marker) round(ctx context.Context) {
 			m.tracker.settle(missing)
 		}
 		if len(leases) > 0 {
-			if err := m.mark(ctx, leases); err != nil {
+			if err := m.writer().mark(ctx, m.tracker.marksOf(missing, leases)); err != nil {
 				m.log.Warn("cannot mark the instances of silent hosts as suspect; they get traffic until their leases expire", "hosts", len(leases), "error", err)
 			} else {
 				m.log.Info("marked the instances of silent hosts as suspect", "hosts", len(leases))
@@ -145,17 +131,17 @@ func holdsInstances(v *machine.View, lease int64) bool {
 }
 
 // answer answers another member's question. It returns nil for a question of another kind.
-func (r *presenceTracker) answer(question []byte) []byte {
+func (t *presenceTracker) answer(question []byte) []byte {
 	leases, ok := parseLeases(question)
 	if !ok {
 		return nil
 	}
-	if r.crowded() {
+	if t.crowded() {
 		return []byte(askLater)
 	}
 	answer := []byte(presenceQuestion)
 	for _, id := range leases {
-		if r.hears(id) {
+		if t.hears(id) {
 			answer = binary.BigEndian.AppendUint64(answer, uint64(id))
 		}
 	}
@@ -163,50 +149,38 @@ func (r *presenceTracker) answer(question []byte) []byte {
 }
 
 func parseLeases(message []byte) (leases []int64, ok bool) {
-	for message, ok = bytes.CutPrefix(message, []byte(presenceQuestion)); ok && len(message) >= 8; message = message[8:] {
+	message, ok = bytes.CutPrefix(message, []byte(presenceQuestion))
+	for ; ok && len(message) >= 8; message = message[8:] {
 		leases = append(leases, int64(binary.BigEndian.Uint64(message)))
 	}
 	return leases, ok
 }
 
-// mark marks the leases that have no mark yet.
-func (m *marker) mark(ctx context.Context, leases []int64) error {
-	v, own, value := m.node.View(), &pb.LeaseGrantRequest{ID: 1 + rand.Int64N(1<<62)}, suspicion.Mark{Early: true}.Encode()
-	var changes []sweepChange
-	for _, id := range leases {
-		l, _ := v.Leases.Lookup(id)
-		own.TTL = max(own.TTL, l.TTL+markSlack)
-		changes = append(changes, sweepChange{key: suspectKey(id), value: value, lease: own.ID})
+// marksOf returns the marks for those of the missing hosts that have one of the leases.
+func (t *presenceTracker) marksOf(missing []*trackedHost, leases []int64) map[int64]suspicion.Mark {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	marks := map[int64]suspicion.Mark{}
+	for _, h := range missing {
+		if slices.Contains(leases, h.lease) {
+			marks[h.lease] = suspicion.Mark{Early: true, Heard: cmp.Or(h.broken, h.heard).UTC()}
+		}
 	}
-	if err := proposeAsRoot(ctx, m.node, m.journal, sweepAuthor, machine.LeaseGrant, own); err != nil {
-		return err
-	}
-	return m.write(ctx, changes)
-}
-
-func suspectKey(lease int64) string {
-	return string((&machine.Suspicion{Mark: discovery.SuspectMark}).MarkKey(lease))
+	return marks
 }
 
 // unmark deletes the early marks of the hosts that this member hears.
 func (m *marker) unmark(ctx context.Context) error {
 	var changes []sweepChange
-	marks := mvcc.RangeOptions{Key: []byte(discovery.SuspectMark), End: []byte(sdk.PrefixEnd(discovery.SuspectMark))}
-	err := m.node.View().KV.RangeEach(marks, func(r mvcc.Record) bool {
-		if id, _ := discovery.ParseSuspect(string(r.Key())); r.Lease() != id && m.tracker.hears(id) && suspicion.Decode(r.Value()).Early {
+	for id, r := range marksIn(m.node.View()) {
+		if r.Lease() == id || !m.tracker.hears(id) {
+			continue
+		}
+		if mark := suspicion.Decode(r.Value()); mark.Early && !mark.Overdue {
 			changes = append(changes, sweepChange{key: string(r.Key()), rev: r.ModRevision()})
 		}
-		return true
-	})
-	return errors.Join(err, m.write(ctx, changes))
+	}
+	return m.writer().commitAll(ctx, changes)
 }
 
-func (m *marker) write(ctx context.Context, changes []sweepChange) error {
-	s := sweeper{node: m.node, journal: m.journal}
-	for batch := range slices.Chunk(changes, sweepBatchSize(m.node.View())) {
-		if err := s.commit(ctx, batch); err != nil {
-			return err
-		}
-	}
-	return nil
-}
+func (m *marker) writer() *sweeper { return &sweeper{node: m.node, journal: m.journal} }

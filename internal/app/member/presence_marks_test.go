@@ -37,20 +37,37 @@ func (n nodeWithPeers) Query(ctx context.Context, member uint64, question []byte
 	return n.peers[member](ctx, question)
 }
 
+func (f *sweepFixture) newMarker(peers []fakePeer) marker {
+	node := nodeWithPeers{f.member.Node, peers}
+	return marker{node: node, journal: f.member.Journal, log: f.sweeper.log, tracker: newPresenceTracker()}
+}
+
+func disconnectedHost(lease int64) *trackedHost {
+	return &trackedHost{
+		lease:     lease,
+		authorize: func(*machine.View) error { return nil },
+		silence:   func() (time.Duration, bool) { return 0, false },
+	}
+}
+
 func TestFrozenMemberDoesNotPreventEarlyMarks(t *testing.T) {
 	frozen := func(ctx context.Context, _ []byte) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() }
 	for name, c := range map[string]struct {
 		other  fakePeer // is asked after the frozen member
 		marked bool
 	}{
-		"no member hears the host":    {func(_ context.Context, q []byte) ([]byte, error) { return newPresenceTracker().answer(q), nil }, true},
+		"no member hears the host": {func(_ context.Context, q []byte) ([]byte, error) {
+			return newPresenceTracker().answer(q), nil
+		}, true},
 		"another member hears it":     {func(_ context.Context, q []byte) ([]byte, error) { return q, nil }, false},
 		"a release without a tracker": {func(context.Context, []byte) ([]byte, error) { return nil, nil }, false},
-		"one without queries":         {func(context.Context, []byte) ([]byte, error) { return nil, transport.ErrNoQueries }, false},
+		"one without queries": {func(context.Context, []byte) ([]byte, error) {
+			return nil, transport.ErrNoQueries
+		}, false},
 	} {
 		testSweep(t, func(f *sweepFixture) {
-			m := marker{node: nodeWithPeers{f.member.Node, []fakePeer{frozen, c.other}}, journal: f.member.Journal, log: f.sweeper.log, tracker: newPresenceTracker()}
-			a := &trackedHost{lease: f.lease(), authorize: func(*machine.View) error { return nil }, silence: func() (time.Duration, bool) { return 0, false }}
+			m := f.newMarker([]fakePeer{frozen, c.other})
+			a := disconnectedHost(f.lease())
 			f.register("web", "h1", a.lease)
 			m.tracker.join(a, sweepTTL, time.Now())
 			m.tracker.leave(a, false, time.Now())
@@ -69,10 +86,10 @@ func TestACrowdAtAnyMemberPostponesMarks(t *testing.T) {
 		testSweep(t, func(f *sweepFixture) {
 			crowded, other := true, newPresenceTracker()
 			peer := func(_ context.Context, q []byte) ([]byte, error) { return other.answer(q), nil }
-			m := marker{node: nodeWithPeers{f.member.Node, []fakePeer{peer}}, journal: f.member.Journal, log: f.sweeper.log, tracker: newPresenceTracker()}
+			m := f.newMarker([]fakePeer{peer})
 			m.tracker.crowded = func() bool { return crowded && at == "this member" }
 			other.crowded = func() bool { return crowded && at == "another member" }
-			a := &trackedHost{lease: f.lease(), authorize: func(*machine.View) error { return nil }, silence: func() (time.Duration, bool) { return 0, false }}
+			a := disconnectedHost(f.lease())
 			f.register("web", "h1", a.lease)
 			m.tracker.join(a, sweepTTL, time.Now())
 			m.tracker.leave(a, false, time.Now())
@@ -107,9 +124,9 @@ func TestAfterACrowdMarksWaitForASlowMember(t *testing.T) {
 	} {
 		testSweep(t, func(f *sweepFixture) {
 			peers := []fakePeer{func(context.Context, []byte) ([]byte, error) { return []byte(askLater), nil }}
-			m := marker{node: nodeWithPeers{f.member.Node, peers}, journal: f.member.Journal, log: f.sweeper.log, tracker: newPresenceTracker()}
+			m := f.newMarker(peers)
 			m.tracker.crowded = func() bool { return c.crowdHere }
-			a := &trackedHost{lease: f.keptLease(), authorize: func(*machine.View) error { return nil }, silence: func() (time.Duration, bool) { return 0, false }}
+			a := disconnectedHost(f.keptLease())
 			f.register("web", "h1", a.lease)
 			m.tracker.join(a, sweepTTL, time.Now())
 			m.tracker.leave(a, false, time.Now())

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A rollRig has one host, whose connection the test controls.
-type rollRig struct {
+// A trackerRig has one host, whose connection the test controls.
+type trackerRig struct {
 	*presenceTracker
 	a          *trackedHost
 	start, now time.Time
@@ -15,8 +15,8 @@ type rollRig struct {
 	probes     int
 }
 
-func newRollRig(ttl time.Duration, others int) *rollRig {
-	g := &rollRig{tracker: newPresenceTracker(), start: time.Unix(1e9, 0)}
+func newTrackerRig(ttl time.Duration, others int) *trackerRig {
+	g := &trackerRig{presenceTracker: newPresenceTracker(), start: time.Unix(1e9, 0)}
 	g.now = g.start
 	for i := range others {
 		g.join(&trackedHost{lease: int64(2 + i), silence: func() (time.Duration, bool) { return 0, true }}, ttl, g.now)
@@ -32,7 +32,7 @@ func newRollRig(ttl time.Duration, others int) *rollRig {
 }
 
 // untilMissing returns how long it takes until the host is missing, or 0 if limit passes first.
-func (g *rollRig) untilMissing(limit time.Duration) time.Duration {
+func (g *trackerRig) untilMissing(limit time.Duration) time.Duration {
 	for began := g.now; g.now.Sub(began) < limit; {
 		g.now = g.now.Add(presenceEvery)
 		if missing, _ := g.check(g.now); len(missing) > 0 {
@@ -45,16 +45,16 @@ func (g *rollRig) untilMissing(limit time.Duration) time.Duration {
 
 func TestRollFindsMissingHosts(t *testing.T) {
 	const s = time.Second
-	silence := func(g *rollRig) { g.deadSince = g.now }
-	crash := func(g *rollRig) { g.closed = true; g.leave(g.a, false, g.now) }
+	silence := func(g *trackerRig) { g.deadSince = g.now }
+	crash := func(g *trackerRig) { g.closed = true; g.leave(g.a, false, g.now) }
 	for _, c := range []struct {
 		name   string
 		ttl    time.Duration
 		others int
-		event  func(*rollRig)
+		event  func(*trackerRig)
 		want   time.Duration
 	}{
-		{"nothing happens", 30 * s, 0, func(*rollRig) {}, 0},
+		{"nothing happens", 30 * s, 0, func(*trackerRig) {}, 0},
 		{"silence", 30 * s, 0, silence, 5250 * time.Millisecond},
 		{"a crash", 30 * s, 0, crash, 3 * s},
 		{"a short TTL does not hasten it", 5 * s, 0, crash, 3 * s},
@@ -62,19 +62,33 @@ func TestRollFindsMissingHosts(t *testing.T) {
 		{"a crash with a long TTL", 120 * s, 0, crash, 12 * s},
 		{"silence among many hosts", 30 * s, maxFastProbedHosts, silence, 9250 * time.Millisecond},
 		{"a crash among many hosts", 30 * s, maxFastProbedHosts, crash, 7 * s},
-		{"a goodbye", 30 * s, 0, func(g *rollRig) { g.closed = true; g.leave(g.a, true, g.now) }, 0},
-		{"the loss of a proxy", 30 * s, 0, func(g *rollRig) { g.a.proxied = true; crash(g) }, 0},
-		{"a move to another member", 30 * s, 0, func(g *rollRig) { g.leave(g.a, false, g.now) }, 0},
-		{"a return", 30 * s, 0, func(g *rollRig) {
+		{"a goodbye", 30 * s, 0, func(g *trackerRig) { g.closed = true; g.leave(g.a, true, g.now) }, 0},
+		{"the loss of a proxy", 30 * s, 0, func(g *trackerRig) { g.a.proxied = true; crash(g) }, 0},
+		{"a move to another member", 30 * s, 0, func(g *trackerRig) { g.leave(g.a, false, g.now) }, 0},
+		{"a return", 30 * s, 0, func(g *trackerRig) {
 			crash(g)
 			g.join(&trackedHost{lease: 1, silence: func() (time.Duration, bool) { return 0, true }}, 30*s, g.now)
 		}, 0},
-		{"a short interruption", 30 * s, 0, func(g *rollRig) { silence(g); g.untilMissing(5 * s); g.deadSince = time.Time{} }, 0},
-		{"silence while the member is cut off", 30 * s, 0, func(g *rollRig) { silence(g); g.doubt(g.now.Add(4 * s)) }, 0},
-		{"a break that is found after a pause", 30 * s, 0, func(g *rollRig) { g.doubt(g.now.Add(-s / 2)); crash(g) }, 0},
-		{"the end of a silent connection", 30 * s, 0, func(g *rollRig) { silence(g); g.untilMissing(10 * s); crash(g) }, 0},
+		{"a short interruption", 30 * s, 0, func(g *trackerRig) {
+			silence(g)
+			g.untilMissing(5 * s)
+			g.deadSince = time.Time{}
+		}, 0},
+		{"silence while the member is cut off", 30 * s, 0, func(g *trackerRig) {
+			silence(g)
+			g.doubt(g.now.Add(4 * s))
+		}, 0},
+		{"a break that is found after a pause", 30 * s, 0, func(g *trackerRig) {
+			g.doubt(g.now.Add(-s / 2))
+			crash(g)
+		}, 0},
+		{"the end of a silent connection", 30 * s, 0, func(g *trackerRig) {
+			silence(g)
+			g.untilMissing(10 * s)
+			crash(g)
+		}, 0},
 	} {
-		g := newRollRig(c.ttl, c.others)
+		g := newTrackerRig(c.ttl, c.others)
 		g.untilMissing(10 * s)
 		c.event(g)
 		if got := g.untilMissing(time.Minute); got != c.want {
@@ -87,7 +101,7 @@ func TestRollFindsMissingHosts(t *testing.T) {
 }
 
 func TestRollTellsOtherMembersWhomItHears(t *testing.T) {
-	g := newRollRig(30*time.Second, 1)
+	g := newTrackerRig(30*time.Second, 1)
 	g.deadSince = g.now.Add(-time.Minute)
 	const ids = "\x00\x00\x00\x00\x00\x00\x00\x01" + "\x00\x00\x00\x00\x00\x00\x00\x02" + "\x00\x00\x00\x00\x00\x00\x00\x03"
 	if heard, ok := parseLeases(g.answer([]byte(presenceQuestion + ids))); !ok || len(heard) != 1 || heard[0] != 2 {

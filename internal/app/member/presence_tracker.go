@@ -58,7 +58,9 @@ type presenceTracker struct {
 }
 
 func newPresenceTracker() *presenceTracker {
-	return &presenceTracker{joined: make(chan struct{}, 1), crowded: func() bool { return false }, hosts: map[int64]*trackedHost{}}
+	return &presenceTracker{
+		joined: make(chan struct{}, 1), crowded: func() bool { return false }, hosts: map[int64]*trackedHost{},
+	}
 }
 
 // join adds h, in place of any earlier host with its lease.

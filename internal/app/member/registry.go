@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/lease"
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/discovery"
@@ -27,7 +28,7 @@ import (
 
 // mountRegistry sets up the registry's HTTP API and its Follow stream. It returns the catalog so
 // that the DNS server can use it too.
-func mountRegistry(cfg *server.Config, zone string) *lazyCatalog {
+func mountRegistry(cfg *server.Config, zone string, probe catalog.ProbeScope) *lazyCatalog {
 	cfg.SoughtKey = discovery.Prefix
 	index := &lazyCatalog{since: time.Now(), synced: make(chan struct{}), changed: make(chan struct{}, 1)}
 	log, metrics := cfg.Logger, cfg.Registry
@@ -58,11 +59,13 @@ func mountRegistry(cfg *server.Config, zone string) *lazyCatalog {
 		if err := api.Mount(acceptReadOnlyTokens(local.Handle)); err != nil {
 			return err
 		}
-		return index.follow(ctx, local, followers, catalog.Config{Client: client, Logger: log, OnChange: func(ch catalog.Change) {
+		onChange := func(ch catalog.Change) {
 			followers.Changed(ch)
 			api.Changed(ch)
 			chanutil.Signal(index.changed)
-		}})
+		}
+		settings := catalog.Config{Client: client, Logger: log, OnChange: onChange, Probe: probe}
+		return index.follow(ctx, local, followers, settings)
 	})
 	return index
 }
@@ -90,6 +93,11 @@ func suspectConfig(keep time.Duration) node.SuspectConfig {
 			_, ref, _ := discovery.ParseKey(string(key))
 			in, _ := discovery.DecodeInstance(ref, value) // an invalid record has no node
 			return in.Node
+		},
+		// A backup lists the hosts that have left since it was made.
+		Departed: func(v *machine.View, node string, lease int64) bool {
+			h, ok := hostAt(v, node, v.KV.Rev())
+			return ok && h.Lease == lease && predatesRestore(v, &h)
 		},
 	}
 }

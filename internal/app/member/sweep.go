@@ -2,10 +2,12 @@ package member
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"time"
 
 	"github.com/musterhq/muster/core/journal"
+	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/discovery/catalog"
@@ -18,7 +20,7 @@ import (
 // The leader's sweep maintains the records of package hostrecord that no agent can write: it marks
 // hosts as lost, records vanished services, and deletes old records. It also removes the instances
 // of revoked hosts; see sweep_revoked.go. For the names of ephemeral hosts, see
-// sweep_ephemeral.go.
+// sweep_ephemeral.go, and for the traffic of silent hosts, sweep_silence.go.
 //
 // The sweep reads the store's events since its last round, and then compares what it has learnt
 // with the current view. Each write is conditional on the revision of the key that it replaces, so
@@ -43,6 +45,8 @@ type sweepNode interface {
 	View() *machine.View
 	ReadBarrier(ctx context.Context) error
 	LeaseRemaining(ctx context.Context, id int64) (remaining, granted int64, err error)
+	LateRenewals(ctx context.Context, ids []int64) (map[int64]lease.Renewal, error)
+	Query(ctx context.Context, member uint64, question []byte) ([]byte, error)
 	Propose(ctx context.Context, kind machine.Kind, body []byte, user string, authRevision uint64) (machine.Result, error)
 }
 
@@ -55,6 +59,7 @@ type sweeper struct {
 	registry    func(ctx context.Context, rev int64) (*catalog.Snapshot, error)
 	suspectTime time.Duration
 	limits      sweepLimits
+	successors  successors
 
 	term    uint64 // the term that state belongs to
 	state   *sweepState
@@ -79,6 +84,8 @@ func mountSweep(cfg *server.Config, index *lazyCatalog, suspectTime time.Duratio
 				return index.Snapshot(), err
 			},
 		}
+		local.Insight().AnswerWith(s.successors.answer)
+		local.Insight().OnSuccessor(s.noteSuccessor)
 		for range retry.Ticks(ctx, sweepEvery) {
 			if !local.Insight().Crowded() { // hosts that wait to connect are not absent, and need the time
 				s.sweep(ctx, certclock.Now())
@@ -107,8 +114,16 @@ func (s *sweeper) sweep(ctx context.Context, now time.Time) {
 		from := max(s.journal.Before(now.Add(-replayTime)), v.KV.Rev()-replayRevisions)
 		s.term, s.state = term, newSweepState(v, from, s.limits, s.suspectTime, now)
 	}
+
+	late, err := s.lateRenewals(ctx)
+	if err != nil {
+		return
+	}
 	v := s.node.View()
 	s.state.follow(v, s.journal.Lookup, now)
+	if err := errors.Join(s.handleSilence(ctx, v, late, now), s.endInheritedInstanceDrains(ctx, v)); err != nil {
+		s.log.Warn("cannot update the traffic of silent or replaced hosts; retrying", "error", err)
+	}
 	s.evictRevoked(ctx, v, now)
 	if !s.state.isDue(now) {
 		return

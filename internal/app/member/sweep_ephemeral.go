@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/identity/enroll"
@@ -13,13 +11,16 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
 
-// absences measures how long each ephemeral host has been without a lease. A suspect lease still
-// exists, so suspect time does not count. Neither do outages: each leader starts at zero, and a round
-// counts for at most maxRound, in case the process was paused.
+// absences measures how long each ephemeral host has been without a lease that has not expired.
+// Outages do not count: each leader starts at zero, and a round counts for at most maxRound, in case the
+// process was paused. A host keeps its name during its suspect time, unless a successor waits for it;
+// see sweep_successors.go.
 type absences struct {
 	term  uint64
 	last  time.Time // of the previous round
 	hosts map[auth.HostKey]absence
+	// expired holds the leases that are in their suspect time, by the number of their host.
+	expired map[uint32][]int64
 }
 
 type absence struct {
@@ -33,7 +34,13 @@ const maxRound = 4 * sweepEvery
 // due advances to the time now, and returns the changes that free and forget the hosts in v.
 func (a *absences) due(v *machine.View, now time.Time) (changes []*auth.Change) {
 	before, round := a.hosts, min(now.Sub(a.last), maxRound)
-	a.last, a.hosts = now, nil
+	a.last, a.hosts, a.expired = now, nil, map[uint32][]int64{}
+	for lease := range expiredLeases(v) {
+		if number, ok := keyspace.LeaseOwner(lease); ok {
+			a.expired[number] = append(a.expired[number], lease)
+		}
+	}
+
 	for _, id := range v.Auth.Identities() {
 		if id.Ephemeral == 0 || id.Revoked != 0 {
 			continue
@@ -47,6 +54,8 @@ func (a *absences) due(v *machine.View, now time.Time) (changes []*auth.Change) 
 		}
 		h, known := before[key]
 		switch leased, left := observeHost(v, id); {
+		case known && len(a.expired[id.Number]) > 0:
+			h.lasted += round
 		case leased:
 			h = absence{seen: true}
 		case left && h.seen || h.lasted >= id.Ephemeral:
@@ -102,6 +111,7 @@ func (s *sweeper) releaseNames(ctx context.Context, now time.Time) {
 			s.log.Info("freed the name of an ephemeral host that is gone", "user", c.Free.User)
 		}
 	}
+	s.yieldNames(ctx, v)
 }
 
 func (a *absences) knows(id *enroll.Identity) bool {
@@ -109,16 +119,7 @@ func (a *absences) knows(id *enroll.Identity) bool {
 	return known
 }
 
-// endInheritedDrain ends a drain or maintenance that was meant for the machine that had id's name
-// before. It revokes the lease of maintenance, which would otherwise keep the name taken.
-func (s *sweeper) endInheritedDrain(ctx context.Context, v *machine.View, id *enroll.Identity) error {
-	key := keyspace.NodeOverrides + id.Name
-	r, ok := v.KV.Get([]byte(key))
-	switch g := v.Auth.Grant(id.Token); {
-	case !ok || r.ModRevision() > id.Cutoff, g != nil && g.Name != "": // a reinstalled host keeps its drain
-		return nil
-	case isAbandoned(v, id, r.Lease()):
-		return s.propose(ctx, machine.LeaseRevoke, &pb.LeaseRevokeRequest{ID: r.Lease()})
-	}
-	return s.propose(ctx, machine.Txn, deletionOf(r.ModRevision(), key, keyspace.NodeNotes+id.Name))
+// isLongEnough reports whether an ephemeral host has been absent for long enough to lose its name.
+func (a *absences) isLongEnough(id *enroll.Identity) bool {
+	return id.Ephemeral > 0 && a.hosts[auth.HostKey{User: id.User(), Key: id.Key}].lasted >= id.Ephemeral
 }

@@ -26,6 +26,8 @@ type sweepFixture struct {
 	limits  sweepLimits
 	skew    time.Duration // added to the time that the sweep sees
 	kept    []int64       // the leases that wait renews
+
+	suspectTime time.Duration
 }
 
 func testSweep(t *testing.T, test func(f *sweepFixture)) {
@@ -44,6 +46,7 @@ func (f *sweepFixture) newLeader() {
 	f.Cleanup(func() { f.ok(services.Close()) })
 	f.sweeper = &sweeper{
 		node: f.member.Node, journal: f.member.Journal, log: slog.New(slog.DiscardHandler), limits: f.limits,
+		suspectTime: f.suspectTime,
 		registry: func(ctx context.Context, rev int64) (*catalog.Snapshot, error) {
 			err := services.Await(ctx, rev)
 			return services.Snapshot(), err

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry/linkstate"
@@ -29,6 +29,13 @@ type sweepState struct {
 	services  serviceSweep
 	departed  departures
 	evictions evictions
+	excuses   excuses
+	// withdrawn holds the revision at which a kept instance was removed, unless it merely expired.
+	withdrawn map[discovery.Ref]int64
+	// overridden holds the nodes of the newly written instances that have an override.
+	overridden map[discovery.Ref]string
+	// Overdue hosts are not marked before markRetryAt, and taken addresses not sought before yieldAt.
+	markRetryAt, yieldAt time.Time
 
 	rev          int64 // the last revision whose events were read
 	instancesRev int64 // the last revision that changed an instance
@@ -50,6 +57,8 @@ func newSweepState(v *machine.View, from int64, limits sweepLimits, suspectTime 
 	s := &sweepState{rev: max(from, v.KV.CompactRev()-1, 1), leases: v.Leases, departed: departures{}}
 	s.hosts = hostSweep{limits: limits, suspectTime: suspectTime, elected: now, losses: map[string]*hostrecord.Host{}}
 	s.services = serviceSweep{limit: limits.vanished, losses: map[string]serviceLoss{}}
+	s.excuses.marked = map[int64]time.Time{}
+	s.withdrawn, s.overridden = map[discovery.Ref]int64{}, map[discovery.Ref]string{}
 	s.load(v, now)
 	return s
 }
@@ -58,12 +67,9 @@ func (s *sweepState) load(v *machine.View, now time.Time) {
 	s.changed, s.instancesRev = true, v.KV.Rev()
 	s.hosts.records, s.hosts.orphans, s.services.records = map[string]*sweptHost{}, map[string]time.Time{}, map[string]*sweptService{}
 	for _, prefix := range sweptPrefixes {
-		end, _ := interval.Prefix([]byte(prefix)).End()
-		// Reading the view's own revision cannot fail.
-		_ = v.KV.RangeEach(mvcc.RangeOptions{Key: []byte(prefix), End: []byte(end)}, func(r mvcc.Record) bool {
+		for r := range recordsBelow(v, prefix) {
 			s.reload(v, string(r.Key()), now)
-			return true
-		})
+		}
 	}
 }
 
@@ -73,8 +79,8 @@ func (s *sweepState) reload(v *machine.View, key string, now time.Time) {
 		s.services.reload(v, name, now)
 	} else if node, ok := strings.CutPrefix(key, hostrecord.HostPrefix); ok {
 		s.hosts.reload(v, node, now)
-	} else {
-		s.hosts.reload(v, strings.TrimPrefix(key, hostrecord.AddressPrefix), now)
+	} else if node, ok := strings.CutPrefix(key, hostrecord.AddressPrefix); ok {
+		s.hosts.reload(v, node, now)
 	}
 }
 
@@ -95,6 +101,8 @@ func (s *sweepState) follow(v *machine.View, writeAt func(rev int64) (journal.Wr
 		case hasPrefix(key, instancePrefix):
 			s.changed, s.instancesRev = true, max(s.instancesRev, e.Rev)
 			s.followInstance(v, e, writeAt, now)
+		case hasPrefix(key, keyspace.Kept):
+			s.instancesRev = max(s.instancesRev, e.Rev)
 		case slices.ContainsFunc(sweptPrefixes, func(prefix string) bool { return hasPrefix(key, prefix) }):
 			s.changed = true
 			s.reload(v, string(key), now)
@@ -163,6 +171,16 @@ func (s *sweepState) followInstance(v *machine.View, e mvcc.Event, writeAt func(
 	} else if vanished := s.services.records[name]; vanished != nil && vanished.rev < e.Rev && hasStarted(record) {
 		vanished.returned = true
 	}
+	switch {
+	case !e.Delete:
+		s.noteOverridden(v, ref, record.Value())
+	case write.How != journal.Expire:
+		s.withdrawn[ref] = e.Rev
+	}
+	if l, _ := s.earlier.Lookup(record.Lease()); l.Suspect != 0 && write.Address == sweepAuthor {
+		write.How = journal.Expire // the sweep has only cut the suspect time short
+	}
+
 	// Only the last change of a service's instances counts, except for those already draining.
 	if _, lost := s.services.losses[name]; lost && (!isDraining(e.Prev) || !isDraining(record)) {
 		delete(s.services.losses, name)

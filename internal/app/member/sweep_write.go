@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,11 +13,14 @@ import (
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
 
 // sweptPrefixes lists the only prefixes under which a sweepChange may write.
-var sweptPrefixes = []string{hostrecord.HostPrefix, hostrecord.AddressPrefix, hostrecord.VanishedPrefix, discovery.SuspectMark}
+var sweptPrefixes = []string{
+	hostrecord.HostPrefix, hostrecord.AddressPrefix, hostrecord.VanishedPrefix, discovery.SuspectMark, keyspace.Kept,
+}
 
 const (
 	// maxSweepBatch is the number of changes in one transaction.
@@ -36,6 +38,7 @@ const (
 	vanishedPuts
 	hostPuts
 	addressPuts
+	keptPuts
 	changeKinds
 )
 
@@ -106,6 +109,16 @@ func sweepBatchSize(v *machine.View) int {
 	return maxSweepBatch
 }
 
+// commitAll is like commit, but uses as many transactions as necessary.
+func (s *sweeper) commitAll(ctx context.Context, changes []sweepChange) error {
+	for batch := range slices.Chunk(changes, sweepBatchSize(s.node.View())) {
+		if err := s.commit(ctx, batch); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // commit makes the changes in one transaction, each under its own conditions.
 //
 // Members authorize a replicated write by its user, and root is the only user that always exists.
@@ -152,7 +165,7 @@ func (c *sweepChange) txn() (*pb.TxnRequest, error) {
 		txn.Compare = append(txn.Compare, &pb.Compare{Key: key, RangeEnd: end, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{}})
 	}
 	for ; c != nil; c = c.with {
-		if !slices.ContainsFunc(sweptPrefixes, func(prefix string) bool { return strings.HasPrefix(c.key, prefix) }) {
+		if !c.keep && !machine.HasAnyPrefix(c.key, sweptPrefixes) {
 			return nil, fmt.Errorf("the sweep may not write the key %q", c.key)
 		}
 		key := []byte(c.key)

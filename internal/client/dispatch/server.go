@@ -28,8 +28,9 @@ const (
 )
 
 var (
-	errMalformed      = status.Error(codes.InvalidArgument, "muster: malformed request on a queue's dispatch stream")
-	errOverrun        = status.Errorf(codes.InvalidArgument, "muster: more than %d unanswered requests on a queue's dispatch stream", maxUnanswered)
+	errMalformed = status.Error(codes.InvalidArgument, "muster: malformed request on a queue's dispatch stream")
+	errOverrun   = status.Errorf(codes.InvalidArgument,
+		"muster: more than %d unanswered requests on a queue's dispatch stream", maxUnanswered)
 	errTooManyStreams = status.Error(codes.ResourceExhausted, "muster: too many dispatch streams; use transactions")
 )
 

@@ -65,6 +65,10 @@ type Host struct {
 	Follow string `json:"follow,omitempty"`
 	// Lease is the ID of the lease that the agent renews. The host is up while that lease exists.
 	Lease int64 `json:"lease,omitempty,string"`
+	// History is the cluster's history ID when Lease was granted. Release 0.5.0 omits it.
+	History string `json:"history,omitempty"`
+	// EarlyDetection is set if an overdue renewal may make the host's instances suspect.
+	EarlyDetection bool `json:"early_detection,omitempty"`
 	// Process is a random ID of the agent's process. It reveals two agents that use one node name.
 	Process string `json:"process,omitempty"`
 	// Epoch is the epoch of the process's instances. A greater one reveals a later process.

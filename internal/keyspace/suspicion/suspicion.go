@@ -8,6 +8,7 @@ package suspicion
 
 import (
 	"encoding/json"
+	"time"
 )
 
 // version is the format version of the values that Encode returns.
@@ -17,6 +18,11 @@ const version = 1
 type Mark struct {
 	// Early is set while the lease has not expired.
 	Early bool `json:"early,omitempty"`
+	// Overdue is set if the leader wrote the early mark because of a missed renewal. Only a renewal ends
+	// such a mark, because the connection of a frozen agent looks healthy.
+	Overdue bool `json:"overdue,omitempty"`
+	// Heard is when the host of an early mark was last heard. Release 0.5.0 omits it.
+	Heard time.Time `json:"heard,omitzero"`
 	// Instances holds the keys of the lease's instances. Only the replica of another data centre has
 	// this list, because its keys have no leases.
 	Instances []string `json:"instances,omitempty"`

@@ -26,6 +26,8 @@ const (
 	Alias
 	// Name is a service that exists: NS, Svc and Value (a catalog.ServiceSummary in JSON).
 	Name
+	// Kept is an expired instance that may still get traffic: NS, Svc, ID and Value (for kept.Decode).
+	Kept
 )
 
 // A Key identifies a record within a topic. DC is empty for the local data centre.

@@ -7,12 +7,13 @@
 package musterpb
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
-	wrapperspb "google.golang.org/protobuf/types/known/wrapperspb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	wrapperspb "google.golang.org/protobuf/types/known/wrapperspb"
 )
 
 const (
@@ -162,6 +163,9 @@ const (
 	// A service that exists: ns, service and value. The value is JSON, which the Go type
 	// ServiceSummary of the public package discovery/catalog defines.
 	Record_NAME Record_Kind = 6
+	// An expired instance that may get traffic while it accepts connections: ns, service, id and
+	// value. The value is that of its key below /muster/v1/kept/. It belongs to the SERVICE topic.
+	Record_KEPT Record_Kind = 7
 )
 
 // Enum value maps for Record_Kind.
@@ -174,6 +178,7 @@ var (
 		4: "NAMESPACE",
 		5: "ALIAS",
 		6: "NAME",
+		7: "KEPT",
 	}
 	Record_Kind_value = map[string]int32{
 		"UNSPECIFIED": 0,
@@ -183,6 +188,7 @@ var (
 		"NAMESPACE":   4,
 		"ALIAS":       5,
 		"NAME":        6,
+		"KEPT":        7,
 	}
 )
 
@@ -1034,7 +1040,7 @@ const file_musterpb_registry_proto_rawDesc = "" +
 	"\bCOMPLETE\x10\x01\x12\r\n" +
 	"\tUNCHANGED\x10\x02\x12\n" +
 	"\n" +
-	"\x06DENIED\x10\x03\"\xd3\x04\n" +
+	"\x06DENIED\x10\x03\"\xdd\x04\n" +
 	"\x06Record\x12)\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x15.musterpb.Record.KindR\x04kind\x12\x0e\n" +
 	"\x02dc\x18\x02 \x01(\fR\x02dc\x12\x0e\n" +
@@ -1057,7 +1063,7 @@ const file_musterpb_registry_proto_rawDesc = "" +
 	"\n" +
 	"registered\x18\x12 \x01(\x03R\n" +
 	"registered\x12\x1c\n" +
-	"\tsuspected\x18\x13 \x01(\x03R\tsuspected\"_\n" +
+	"\tsuspected\x18\x13 \x01(\x03R\tsuspected\"i\n" +
 	"\x04Kind\x12\x0f\n" +
 	"\vUNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
@@ -1066,7 +1072,8 @@ const file_musterpb_registry_proto_rawDesc = "" +
 	"\x04HOST\x10\x03\x12\r\n" +
 	"\tNAMESPACE\x10\x04\x12\t\n" +
 	"\x05ALIAS\x10\x05\x12\b\n" +
-	"\x04NAME\x10\x062R\n" +
+	"\x04NAME\x10\x06\x12\b\n" +
+	"\x04KEPT\x10\a2R\n" +
 	"\bRegistry\x12F\n" +
 	"\x06Follow\x12\x1b.google.protobuf.BytesValue\x1a\x1b.google.protobuf.BytesValue(\x010\x01B7Z5github.com/musterhq/muster/internal/protocol/musterpbb\x06proto3"
 
@@ -1082,21 +1089,24 @@ func file_musterpb_registry_proto_rawDescGZIP() []byte {
 	return file_musterpb_registry_proto_rawDescData
 }
 
-var file_musterpb_registry_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_musterpb_registry_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
-var file_musterpb_registry_proto_goTypes = []any{
-	(Topic_Kind)(0),               // 0: musterpb.Topic.Kind
-	(Update_Mode)(0),              // 1: musterpb.Update.Mode
-	(Record_Kind)(0),              // 2: musterpb.Record.Kind
-	(*FollowRequest)(nil),         // 3: musterpb.FollowRequest
-	(*Topic)(nil),                 // 4: musterpb.Topic
-	(*FollowFrame)(nil),           // 5: musterpb.FollowFrame
-	(*Cluster)(nil),               // 6: musterpb.Cluster
-	(*Update)(nil),                // 7: musterpb.Update
-	(*Record)(nil),                // 8: musterpb.Record
-	(*Cluster_Link)(nil),          // 9: musterpb.Cluster.Link
-	(*wrapperspb.BytesValue)(nil), // 10: google.protobuf.BytesValue
-}
+var (
+	file_musterpb_registry_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+	file_musterpb_registry_proto_msgTypes  = make([]protoimpl.MessageInfo, 7)
+	file_musterpb_registry_proto_goTypes   = []any{
+		Topic_Kind(0),                 // 0: musterpb.Topic.Kind
+		Update_Mode(0),                // 1: musterpb.Update.Mode
+		Record_Kind(0),                // 2: musterpb.Record.Kind
+		(*FollowRequest)(nil),         // 3: musterpb.FollowRequest
+		(*Topic)(nil),                 // 4: musterpb.Topic
+		(*FollowFrame)(nil),           // 5: musterpb.FollowFrame
+		(*Cluster)(nil),               // 6: musterpb.Cluster
+		(*Update)(nil),                // 7: musterpb.Update
+		(*Record)(nil),                // 8: musterpb.Record
+		(*Cluster_Link)(nil),          // 9: musterpb.Cluster.Link
+		(*wrapperspb.BytesValue)(nil), // 10: google.protobuf.BytesValue
+	}
+)
+
 var file_musterpb_registry_proto_depIdxs = []int32{
 	4,  // 0: musterpb.FollowRequest.subscribe:type_name -> musterpb.Topic
 	4,  // 1: musterpb.FollowRequest.unsubscribe:type_name -> musterpb.Topic

@@ -10,12 +10,13 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/sdk"
 )
 
 var (
-	// ErrUp means that the host's lease still exists, or that the host is an external node.
+	// ErrUp means that the host's lease has not expired, or that the host is an external node.
 	ErrUp = errors.New("host is up")
 	// ErrNoRecord means that there is nothing to forget.
 	ErrNoRecord = errors.New("no record")
@@ -26,6 +27,7 @@ type Store interface {
 	Get(ctx context.Context, key string, opts ...sdk.Option) (sdk.GetResult, error)
 	Txn(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error)
 	TimeToLive(ctx context.Context, id int64, withKeys bool) (sdk.LeaseInfo, error)
+	Revoke(ctx context.Context, id int64) error
 }
 
 // A Result describes what [Host] deleted.
@@ -39,8 +41,8 @@ type Result struct {
 const batch = 32
 
 // Host deletes a host's record, its address, and the records of the services that vanished with it.
-// It refuses a host that is up or suspect. The instances are those that are registered on the host;
-// they reveal a running agent that writes no record.
+// It refuses a host whose lease has not expired, and ends the suspect time of one whose lease has. The
+// instances are those that are registered on the host; they reveal a running agent that writes no record.
 //
 // Each transaction checks that the keys have not changed since they were read, so a host that
 // returns in the meantime keeps its record. A call that failed midway can be repeated.
@@ -56,9 +58,17 @@ func Host(ctx context.Context, s Store, node string, instances ...*catalog.Insta
 		if a, err := hostrecord.Decode[hostrecord.Address](address.Value); err == nil && a.Details != nil && a.Details.External {
 			return r, fmt.Errorf("%w: %q is an external node, which never expires; remove it and its services with PUT /v1/catalog/deregister on an agent's Consul port", ErrUp, node)
 		}
-		if err := checkGone(ctx, s, node, record.Value, instances); err != nil {
+		expired, err := checkGone(ctx, s, node, record.Value, instances)
+		if err != nil {
 			return r, err
 		}
+		for _, lease := range expired {
+			if err := s.Revoke(ctx, lease); err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) {
+				return r, fmt.Errorf("cannot remove the host's suspect instances below %s: %w", keyspace.Registry, err)
+			}
+			r.Rev = read.Header.Revision
+		}
+
 		vanished, err := vanishedWith(ctx, s, node)
 		if err != nil {
 			return r, err
@@ -93,8 +103,11 @@ func Host(ctx context.Context, s Store, node string, instances ...*catalog.Insta
 }
 
 // checkGone returns ErrUp if the stored record or one of the instances has a lease that shows that
-// the host is running. A malformed record counts as no record.
-func checkGone(ctx context.Context, s Store, node string, stored []byte, instances []*catalog.InstanceView) error {
+// the host is running. A malformed record counts as no record. Otherwise it returns the
+// host's leases that are in their suspect time.
+func checkGone(
+	ctx context.Context, s Store, node string, stored []byte, instances []*catalog.InstanceView,
+) (expired []int64, _ error) {
 	var record *hostrecord.Host
 	leases := map[int64]bool{}
 	if h, err := hostrecord.Decode[hostrecord.Host](stored); err == nil {
@@ -109,14 +122,26 @@ func checkGone(ctx context.Context, s Store, node string, stored []byte, instanc
 		if id == 0 || !relevant {
 			continue
 		}
-		switch _, err := s.TimeToLive(ctx, id, false); {
-		case err == nil:
-			return fmt.Errorf("%w: the lease of %q has not ended; stop the host's agent, and try again when the host is shown as lost or left", ErrUp, node)
-		case !errors.Is(err, sdk.ErrLeaseNotFound):
-			return err
+		info, err := s.TimeToLive(ctx, id, false)
+		switch {
+		case errors.Is(err, sdk.ErrLeaseNotFound):
+		case err != nil:
+			return nil, err
+		case info.Remaining == 0 && hasExpired(ctx, s, id):
+			expired = append(expired, id)
+		default:
+			return nil, fmt.Errorf("%w: the lease of %q has not ended; stop the host's agent, "+
+				"and try again when the host is shown as lost or left", ErrUp, node)
 		}
 	}
-	return nil
+	return expired, nil
+}
+
+// hasExpired reports whether a lease is known to be in its suspect time, in which it holds its own mark.
+func hasExpired(ctx context.Context, s Store, lease int64) bool {
+	r, err := s.Get(ctx, fmt.Sprintf("%s%016x", keyspace.Suspects, uint64(lease)))
+	mark, _ := r.First()
+	return err == nil && mark.Lease == lease
 }
 
 // vanishedWith returns the records of the services whose last instance ran on node.

@@ -92,7 +92,7 @@ func TestKeysDriveTheDemo(t *testing.T) {
 	r.keyboard.WriteString("b")
 	r.await(t, `Drained host h4 .*\n.*all serving`)
 	r.keyboard.WriteString("hhhh")
-	r.await(t, "Most hosts are silent")
+	r.await(t, "No host is confirmed")
 
 	r.keyboard.WriteString("q")
 	if err := r.Wait(); err != nil {

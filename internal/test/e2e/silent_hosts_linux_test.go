@@ -1,8 +1,12 @@
 package e2e
 
 import (
+	"fmt"
+	"net"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
@@ -44,5 +48,81 @@ func TestSilentHostsLeaveLookupsBeforeTheirLeasesExpire(t *testing.T) {
 		if got := laptop.Run("muster ctl explain service web"); strings.Count(got, "stopped answering") < 2 {
 			t.Errorf("explain does not report both silences:\n%s", got)
 		}
+	})
+}
+
+func TestSmallServiceSurvivesItsAgentsWhileItAcceptsConnections(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 1)
+	token := c.TokenFile(t, "--for=agent", "--uses=9")
+	addresses := []string{"127.0.1.1", "127.0.1.2"}
+	var hosts []enrolledHost
+	var applications []net.Listener
+	for n, address := range addresses {
+		l := must[net.Listener](t)(net.Listen("tcp", address+":0"))
+		defer l.Close()
+		const settings = "node-name: h%d\nnode-addr: %s\nlease-ttl: 8s\nservices: [{name: web, ports: {http: %d}}]\n"
+		h := newEnrolledHost(t, fmt.Sprintf(settings, n+1, address, l.Addr().(*net.TCPAddr).Port))
+		h.launch(t, nil, "--enroll-file", token)
+		hosts, applications = append(hosts, h), append(applications, l)
+	}
+	awaitAddresses(t, c.Members[0].DNS, webName, addresses...)
+	c.await(t, "node list", `(?s)h1.* up.*h2.* up`)
+	for _, h := range hosts {
+		h.Kill()
+	}
+	c.await(t, "node list --all", `(?s)h1.*lost.*h2.*lost`)
+
+	// These readers have never seen the instances registered.
+	readers := []string{c.Members[0].DNS}
+	for _, follow := range []string{"all", "used"} {
+		h := newEnrolledHost(t, fmt.Sprintf("node-name: reader-%s\nfollow: %[1]s\n", follow))
+		h.launch(t, nil, "--enroll-file", token)
+		awaitAddresses(t, h.dns, webName, addresses...)
+		h.awaitStatus(t, "default/web/h2-web is in")
+		readers = append(readers, h.dns)
+	}
+	awaitEverywhere := func(want ...string) {
+		t.Helper()
+		for _, reader := range readers {
+			awaitAddresses(t, reader, webName, want...)
+		}
+	}
+	awaitEverywhere(addresses...)
+	c.await(t, "explain service web", "h1-web is in")
+
+	c.run(t, "node revoke h1")
+	awaitEverywhere(addresses[1])
+	_ = applications[1].Close()
+	awaitEverywhere()
+}
+
+func TestRecreatedFleetDoesNotWaitForTheSuspectTime(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 3)
+	token := c.TokenFile(t, "--for=agent", "--ephemeral", "--free-after=1s", "--uses=9")
+	var old []enrolledHost
+	for n := 1; n <= 3; n++ {
+		old = append(old, launchEphemeral(t, token, fmt.Sprint("h", n), fmt.Sprint("127.0.1.", n)))
+	}
+	awaitAddresses(t, c.Members[0].DNS, webName, "127.0.1.1", "127.0.1.2", "127.0.1.3")
+	c.run(t, "service drain web/h1-web")
+	for _, h := range old {
+		h.Kill()
+	}
+	c.await(t, "node list", `(?s)suspect.*suspect.*suspect`)
+
+	launchEphemeral(t, token, "h1", "127.0.2.1")
+	launchEphemeral(t, token, "h2", "127.0.2.2")
+	awaitAddresses(t, c.Members[0].DNS, webName, "127.0.2.1", "127.0.2.2")
+	c.awaitIdentity(t, "agent:h3", "active") // nobody waits for this name
+}
+
+// await runs a command of ctl until its output matches a pattern.
+func (c *managedCluster) await(t *testing.T, command, pattern string) {
+	t.Helper()
+	want := regexp.MustCompile(pattern)
+	cluster.Eventually(t, waitTimeout, 200*time.Millisecond, command+" prints "+pattern, func() bool {
+		return want.MatchString(c.run(t, command))
 	})
 }

@@ -40,6 +40,7 @@ type Member struct {
 	services []func(grpc.ServiceRegistrar)
 	mount    Mount
 	maxLevel machine.Level
+	suspects node.SuspectConfig
 }
 
 // A Mount is called at each start of a member. It returns a function that registers gRPC services,
@@ -50,6 +51,14 @@ type Mount func() (register func(grpc.ServiceRegistrar), run func(context.Contex
 func OpenMounted(t *testing.T, mount Mount) *Member {
 	t.Helper()
 	m := &Member{mount: mount}
+	m.start(t, vfs.NewMem())
+	return m
+}
+
+// OpenWithSuspects is like Open, for a member that keeps leases when many expire at once.
+func OpenWithSuspects(t *testing.T, suspects node.SuspectConfig) *Member {
+	t.Helper()
+	m := &Member{suspects: suspects}
 	m.start(t, vfs.NewMem())
 	return m
 }
@@ -110,7 +119,7 @@ func (m *Member) start(t *testing.T, disk vfs.FS) {
 	var users *authn.Users // set before the first client can log in
 	cfg := config(disk)
 	m.disk, m.Journal, m.Budget = disk, &journal.Journal{}, budget.New(64<<20)
-	cfg.Journal, cfg.MaxLevel = m.Journal, m.maxLevel
+	cfg.Journal, cfg.MaxLevel, cfg.Suspects = m.Journal, m.maxLevel, m.suspects
 	cfg.Machine.LoggedIn = func(l machine.Login) { users.Learn(l.Auth, l.User, l.Digest, time.Unix(0, l.Time)) }
 	n, err := node.Open(t.Context(), cfg)
 	if err != nil {

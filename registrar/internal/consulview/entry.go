@@ -143,8 +143,14 @@ func (v View) Entry(i *catalog.InstanceView) Entry {
 	v.addNodeChecks(&e, i)
 	if !i.Serving && e.Status() != Critical {
 		output := "the instance takes no traffic"
-		if i.Status == discovery.StatusSuspect && !v.Redacted {
+		switch {
+		case v.Redacted || !i.Status.Serving():
+		case i.Status != discovery.StatusSuspect:
+			output += ", because it is a standby"
+		case i.Suspect:
 			output += ", because its host has gone silent"
+		default:
+			output += ", because a check has timed out"
 		}
 		e.Checks = append(e.Checks, e.Check("_ready", discovery.StatusCritical, output))
 	}

@@ -19,7 +19,8 @@ func nodeForgetCommand(g *globals) *cobra.Command {
 		Use:   "forget NODE",
 		Short: "Delete the record of a host that is lost or has left",
 		Long: `Delete the record and the address of a host that is lost or has left, and forget the services that
-vanished with it. A host that is up is refused. If the host's agent starts again, it writes a new
+vanished with it. A suspect host can be forgotten once its lease's TTL has passed, which also removes
+its instances. A host that is up is refused. If the host's agent starts again, it writes a new
 record. A drain of the host is not affected.`,
 		Example: `  muster ctl node forget h12`,
 		RunE: g.runForResult(changesResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {

@@ -25,6 +25,7 @@ show -w json' shows the policy.`,
 		Example: `  muster ctl service set web --dns-ttl 30 --lb least --protect-threshold 0.3 \
     --reason "checks flap"
   muster ctl service set web --failover eu,ap --failover-below 0.3
+  muster ctl service set db --best-priority-only
   muster ctl service set mail --external-name smtp.example.org
   muster ctl service set db.prod --alias db,postgres --max-addresses 1 --wait`,
 	}
@@ -40,6 +41,9 @@ show -w json' shows the policy.`,
 	set["max-answers"] = func(to *discovery.Service) { to.MaxAnswers = s.MaxAnswers }
 	fs.Uint32Var(&s.MaxAddresses, "max-addresses", 0, "maximum number of A or AAAA records in a DNS answer; 1 makes glibc's clients follow priorities and weights (0: as --max-answers)")
 	set["max-addresses"] = func(to *discovery.Service) { to.MaxAddresses = s.MaxAddresses }
+	fs.BoolVar(&s.BestPriorityOnly, "best-priority-only", false,
+		"keep standbys out of all lookups while an instance with a lower priority number can take traffic")
+	set["best-priority-only"] = func(to *discovery.Service) { to.BestPriorityOnly = s.BestPriorityOnly }
 	fs.Float64Var(&s.ProtectThreshold, "protect-threshold", 0, "send traffic to unhealthy instances too when the fraction of healthy instances is at or below this value, from 0 to 1 (0: never)")
 	set["protect-threshold"] = func(to *discovery.Service) { to.ProtectThreshold = s.ProtectThreshold }
 	fs.StringSliceVar(&s.Failover, "failover", nil, "linked data centres to fail over to, in order of preference, when too few local instances are healthy")

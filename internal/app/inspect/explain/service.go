@@ -195,7 +195,7 @@ func (s *serviceBuilder) replay(changes []change) {
 	for _, c := range changes {
 		kind, ref, _ := discovery.ParseKey(c.key())
 		ids = append(ids, ref.ID)
-		if ref.ID == "" || kind == discovery.KindNodeOverride || couplesInstances(policy) {
+		if ref.ID == "" || kind == discovery.KindNodeOverride || couplesInstances(policy) || isEarlySign(c) {
 			ids = nil // any instance may be affected
 			break
 		}
@@ -216,7 +216,9 @@ func (s *serviceBuilder) replay(changes []change) {
 }
 
 // couplesInstances reports whether a change to one instance can affect the traffic of another.
-func couplesInstances(p discovery.Service) bool { return p.ProtectThreshold > 0 || len(p.Failover) > 0 }
+func couplesInstances(p discovery.Service) bool {
+	return p.ProtectThreshold > 0 || len(p.Failover) > 0 || p.BestPriorityOnly
+}
 
 // catchUp adds an event to an instance's timeline if other instances affected its traffic between
 // the last replayed revision and the state next. The timeline omits their changes, so the event has

@@ -104,6 +104,31 @@ func (s *serviceBuilder) summariseTraffic(name string, local *catalog.Snapshot) 
 	return &route
 }
 
+// hasKept reports whether the service has expired instances that may still get traffic.
+func (s *serviceBuilder) hasKept() bool {
+	return s.Catalog != nil && s.Catalog.Kept(catalog.ServiceName{NS: s.subject.NS, Name: s.subject.Svc}) != nil
+}
+
+// summariseSuspects says why each suspect gets traffic from this member now, or gets none.
+func (s *serviceBuilder) summariseSuspects(snap *catalog.Snapshot, route *catalog.Route) {
+	if s.Catalog == nil || route.Whole.DC != "" {
+		return
+	}
+	suspects := snap.Suspects(catalog.ServiceName{NS: s.subject.NS, Name: s.subject.Svc})
+	suspects = slices.DeleteFunc(suspects, func(one catalog.Suspect) bool {
+		return !s.concerns(one.Instance.Instance.ID)
+	})
+
+	probed := false
+	for _, one := range suspects[:min(len(suspects), s.Limit)] {
+		s.addFinding(nil, "suspect."+one.Reason, "instance", one.Instance.Instance.ID)
+		probed = probed || (one.Reason != "not_needed" && one.Reason != "other_priority")
+	}
+	if probed {
+		s.addFinding(nil, "service.probes_differ")
+	}
+}
+
 // summariseFailover says why each data centre in the failover list does not take the traffic.
 func (s *serviceBuilder) summariseFailover(snap *catalog.Snapshot, dcs []string) {
 	for _, dc := range dcs {
@@ -159,14 +184,17 @@ func (s *serviceBuilder) summariseDNS(name string, local *catalog.Snapshot, rout
 // summariseOddInstances reports the healthy instances that clients may nevertheless not use. The
 // argument byAddress says whether DNS answers with addresses rather than with a CNAME.
 func (s *serviceBuilder) summariseOddInstances(now *catalog.ServiceView, byAddress bool) {
-	var noEndpoints, named, weightless []string
+	var standbys, noEndpoints, named, weightless []string
 	hasIP := func(e discovery.Endpoint) bool {
 		_, ok := e.IP()
 		return ok
 	}
 	for _, v := range now.Instances {
 		switch id := v.Instance.ID; {
-		case !v.Serving || !s.concerns(id):
+		case !s.concerns(id):
+		case !v.Serving && v.Status.Serving() && v.Status != discovery.StatusSuspect:
+			standbys = append(standbys, id)
+		case !v.Serving:
 		case !hasEndpoints(v):
 			noEndpoints = append(noEndpoints, id)
 		case byAddress && !slices.ContainsFunc(v.Instance.Endpoints, hasIP):
@@ -180,6 +208,7 @@ func (s *serviceBuilder) summariseOddInstances(now *catalog.ServiceView, byAddre
 			s.addFinding(nil, kind, "instances", ids)
 		}
 	}
+	add("service.standbys", standbys)
 	add("service.no_endpoints", noEndpoints)
 	add("service.srv_only", named)
 	add("service.weightless", weightless)

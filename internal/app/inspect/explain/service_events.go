@@ -188,7 +188,19 @@ func isRefresh(c change) bool {
 	}
 	old, oldErr := discovery.DecodeHealth(ref, c.old.Value())
 	now, nowErr := discovery.DecodeHealth(ref, c.now.Value())
-	return oldErr == nil && nowErr == nil && now.SameStatus(&old) && isPending(&now) == isPending(&old)
+	return oldErr == nil && nowErr == nil && now.SameStatus(&old) && isPending(&now) == isPending(&old) &&
+		hasTimedOut(&now) == hasTimedOut(&old)
+}
+
+func hasTimedOut(h *discovery.Health) bool { return h.Status.Serving() && len(h.Provisional) > 0 }
+
+// isEarlySign reports whether c begins or ends a provisional failure, whose effect depends on the other
+// instances.
+func isEarlySign(c change) bool {
+	return slices.ContainsFunc([][]byte{c.old.Value(), c.now.Value()}, func(value []byte) bool {
+		h, _ := discovery.DecodeHealth(discovery.Ref{}, value) // other records have no such field
+		return len(h.Provisional) > 0
+	})
 }
 
 func (s *serviceBuilder) health(c change, ref discovery.Ref) Event {
@@ -198,6 +210,8 @@ func (s *serviceBuilder) health(c change, ref discovery.Ref) Event {
 		return s.event(c.rev(), info, "instance.health_removed", "instance", ref.ID)
 	case err != nil:
 		return s.unreadable(c, err)
+	case hasTimedOut(&h):
+		return s.event(c.rev(), warn, "instance.timed_out", "instance", ref.ID, "checks", h.Provisional)
 	case h.Status == discovery.StatusPassing:
 		return s.event(c.rev(), good, "instance.healthy", "instance", ref.ID)
 	case isPending(&h):

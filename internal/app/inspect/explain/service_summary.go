@@ -44,8 +44,10 @@ func (s *serviceBuilder) cause(v *catalog.InstanceView) change {
 		if own == nil || own.Admin != v.Override.Admin {
 			key = discovery.NodeOverrideKey(v.Instance.Node)
 		}
-	case v.Status == discovery.StatusSuspect:
+	case v.Status == discovery.StatusSuspect && v.Suspect:
 		key = suspectKey(v.Lease)
+	case v.Status == discovery.StatusSuspect:
+		key = ref.HealthKey()
 	case v.Instance.State < discovery.StateDraining && v.Health != nil && v.Health.Status != discovery.StatusPassing:
 		key = ref.HealthKey()
 	}
@@ -89,12 +91,15 @@ func (s *serviceBuilder) summarise(snap *catalog.Snapshot, unhealthy []unhealthy
 	invalid := s.invalidInstances(now)
 	var route *catalog.Route
 	var concealed []string
-	switch traceless := len(s.removals)+len(invalid) == 0 && !s.cut; {
+	switch traceless := len(s.removals)+len(invalid) == 0 && !s.cut && !s.hasKept(); {
 	case len(now.WithWorkers())+len(s.Events) == 0 && traceless && s.get(s.At, discovery.ServiceKey(now.NS, now.Name)) == nil:
 		s.addFinding(nil, "service.unknown", "service", name)
 	case s.subject.ID != "" && now.Instance(s.subject.ID) == nil && traceless:
 		s.addFinding(nil, "key.unknown", "key", name+"/"+s.subject.ID)
 	case s.complete:
+		if s.Catalog != nil {
+			snap = snap.WithProbesOf(s.Catalog)
+		}
 		route = s.summariseTraffic(name, snap)
 	case s.Catalog != nil:
 		concealed = s.summariseServing(name, now)
@@ -133,6 +138,7 @@ func (s *serviceBuilder) summarise(snap *catalog.Snapshot, unhealthy []unhealthy
 		}
 	}
 	if route != nil {
+		s.summariseSuspects(snap, route)
 		s.summariseDNS(name, snap, route)
 	}
 }
@@ -179,8 +185,10 @@ func (s *serviceBuilder) summariseUnhealthy(u unhealthy, now *catalog.ServiceVie
 		kind = "instance.status"
 	case route != nil && getsTraffic(route, u.Instance.ID):
 		kind = "instance.impaired"
-		if !u.Status.Serving() {
+		if !u.Status.Serving() && route.Whole.Service.Protected {
 			cause.note("note.protected")
+		} else if !u.Status.Serving() {
+			cause.note("note.restarting")
 		}
 		if u.Status == discovery.StatusWarning {
 			cause.note("note.weight", "weight", highestWeight(u.InstanceView))

@@ -50,8 +50,13 @@ func (sees visibility) condition(i *catalog.InstanceView) condition {
 	if !sees.overrides {
 		override = nil
 	}
-	switch status := discovery.Effective(&i.Instance, health, override, false); {
-	case status.Serving() && !i.Serving && i.Status != discovery.StatusSuspect:
+	status := discovery.Effective(&i.Instance, health, override, false)
+	if status == discovery.StatusSuspect { // a check has timed out, but has not failed yet
+		status = health.Status
+	}
+
+	switch {
+	case status.Serving() && !i.Serving && !i.Status.Serving():
 		return concealed
 	case status == discovery.StatusPassing:
 		return passing

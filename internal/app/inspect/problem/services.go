@@ -179,7 +179,7 @@ func (e *evaluation) describeFailover(n catalog.ServiceName, c *census, dc strin
 	suspects, others := 0, c.count[failing]+c.count[withdrawn]+c.count[concealed]
 	var expired Start
 	for _, i := range c.WithWorkers() {
-		if i.Status == discovery.StatusSuspect && c.sees.condition(i) <= warning {
+		if i.Suspect && i.Status == discovery.StatusSuspect && c.sees.condition(i) <= warning {
 			suspects++
 			if mark := fmt.Sprintf("%s%016x", discovery.SuspectMark, uint64(i.Lease)); e.mayReadKey(mark) {
 				expired = expired.later(e.History.Written(mark))

@@ -64,6 +64,7 @@ func (d *differ) compareSites(old, now site, changed changeSet) {
 	namespaces := map[string]bool{}
 	for n := range services {
 		d.compareService(n)
+		d.compareKept(n)
 		if old.HasNamespace(n.NS) != now.HasNamespace(n.NS) && !namespaces[n.NS] {
 			namespaces[n.NS] = true
 			d.compare(base, base, func(s site) *follow.Record { return s.namespace(n.NS) })
@@ -110,6 +111,22 @@ func (d *differ) compareService(n catalog.ServiceName) {
 	if summaryChanged {
 		names := []follow.Topic{{Kind: follow.NamesTopic, DC: d.now.dc}}
 		d.compare(names, names, func(s site) *follow.Record { return s.name(s.Service(n.NS, n.Name)) })
+	}
+}
+
+func (d *differ) compareKept(n catalog.ServiceName) {
+	old, now := d.old.Kept(n), d.now.Kept(n)
+	if slices.Equal(old, now) {
+		return
+	}
+
+	service := []follow.Topic{{Kind: follow.ServiceTopic, NS: n.NS, Name: n.Name}}
+	compared := map[string]bool{}
+	for _, r := range slices.Concat(old, now) {
+		if id := r.Instance.ID; !compared[id] {
+			compared[id] = true
+			d.compare(service, service, func(s site) *follow.Record { return s.kept(n, id) })
+		}
 	}
 }
 

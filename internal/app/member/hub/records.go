@@ -32,6 +32,16 @@ func (s site) instance(v *catalog.InstanceView) *follow.Record {
 	return r
 }
 
+func (s site) kept(n catalog.ServiceName, id string) *follow.Record {
+	for _, r := range s.Kept(n) {
+		if r.Instance.ID == id {
+			key := follow.Key{Kind: follow.Kept, DC: s.dc, NS: n.NS, Svc: n.Name, ID: id}
+			return &follow.Record{Key: key, Value: r.Encode()}
+		}
+	}
+	return nil
+}
+
 func (s site) host(node string) *follow.Record {
 	h, ok := s.Host(node)
 	if !ok {

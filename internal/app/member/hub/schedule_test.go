@@ -7,7 +7,9 @@ import (
 
 func TestBatchesGrowOnlyWhileTheyAreSlow(t *testing.T) {
 	const crowd = 4000
-	for took, want := range map[time.Duration]int{0: batchSize, time.Millisecond: batchSize, wakeDelay / 4: crowd / 4, time.Minute: crowd} {
+	for took, want := range map[time.Duration]int{
+		0: batchSize, time.Millisecond: batchSize, wakeDelay / 4: crowd / 4, time.Minute: crowd,
+	} {
 		h := New()
 		for range crowd {
 			h.wakeSoon(&follower{hub: h})

@@ -121,6 +121,10 @@ func (s site) records(t follow.Topic, emit func(*follow.Record)) {
 		for _, i := range membersOf(v) {
 			emit(s.instance(i))
 		}
+		n := catalog.ServiceName{NS: t.NS, Name: t.Name}
+		for _, r := range s.Kept(n) {
+			emit(s.kept(n, r.Instance.ID))
+		}
 	case follow.NodeTopic:
 		emit(s.host(t.Name))
 		for _, i := range slices.Concat(s.Node(t.Name), s.NodeWorkers(t.Name)) {

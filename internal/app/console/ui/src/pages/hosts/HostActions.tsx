@@ -9,7 +9,7 @@ export function HostActions({ host: { name, state, override } }: { host: Host })
   const target = nodeTarget(name)
   return (
     <>
-      {state !== 'up' && state !== 'suspect' && <ForgetHostAction name={name}>{t('Forget')}</ForgetHostAction>}
+      {state !== 'up' && <ForgetHostAction name={name}>{t('Forget')}</ForgetHostAction>}
       {override && <ResumeAction target={target} />}
       <DrainAction target={target} />
     </>

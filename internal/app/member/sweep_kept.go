@@ -1,0 +1,169 @@
+package member
+
+import (
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry/kept"
+)
+
+const (
+	// keepAhead is how long before a lease expires its instances are copied, so that readers see no gap.
+	keepAhead = 4 * sweepEvery
+	// Only the last maxKeptPerService instances of a service are kept, and maxKept in all. The suspect
+	// time of their leases covers larger losses.
+	maxKeptPerService = 20
+	maxKept           = 1000
+	// returnTime is how long a host that has returned gets to run its checks.
+	returnTime = 3 * time.Second
+)
+
+// A keeper maintains the records of package kept during one round.
+type keeper struct {
+	*sweepState
+	view      *machine.View
+	registry  *catalog.Snapshot
+	addresses *addressOwners
+	late      renewals
+	now       time.Time
+}
+
+// isExpiring reports whether a lease is about to expire for the first time.
+func (late renewals) isExpiring(id int64) bool {
+	r, ok := late[id]
+	return ok && !r.Suspect && r.Remaining <= min(keepAhead, r.TTL/2)
+}
+
+func (late renewals) anyExpiring() bool {
+	for id := range late {
+		if late.isExpiring(id) {
+			return true
+		}
+	}
+	return false
+}
+
+// plan adds the changes of the records to p.
+func (k *keeper) plan(p *sweepPlan) {
+	room := maxKept
+	for stored := range recordsBelow(k.view, keyspace.Kept) {
+		room--
+		// The registry omits a record that cannot be decoded, which may be from a later release.
+		ref, _ := kept.ParseKey(string(stored.Key()))
+		for _, r := range k.registry.Kept(catalog.ServiceName{NS: ref.NS, Name: ref.Svc}) {
+			if r.Instance.ID == ref.ID && (k.withdrawn[ref] > r.Rev || !k.mayKeep(r)) {
+				p.add(deletes, sweepChange{key: kept.Key(ref), rev: stored.ModRevision()})
+			}
+		}
+	}
+
+	for node, h := range k.hosts.records {
+		if !k.late.isExpiring(h.Lease) {
+			continue
+		}
+		for _, i := range k.registry.Node(node) {
+			change := changeOf(k.view, kept.Key(i.Instance.Ref()))
+			if room <= 0 || change.rev != 0 || i.Lease != h.Lease || !k.isAmongLast(i) {
+				continue
+			}
+			instance := changeOf(k.view, i.Instance.Ref().InstanceKey())
+			instance.keep = true
+			if r := k.newRecord(h, i, instance.rev); k.mayKeep(r) {
+				change.value, change.with = r.Encode(), &instance
+				p.add(keptPuts, change)
+				room--
+			}
+		}
+	}
+}
+
+// isAmongLast reports whether i is healthy, and its service has few other healthy instances that stay.
+func (k *keeper) isAmongLast(i *catalog.InstanceView) bool {
+	staying := 0
+	for _, other := range k.registry.Service(i.Instance.NS, i.Instance.Svc).Instances {
+		if other.Status.Serving() && !k.late.isExpiring(other.Lease) {
+			staying++
+		}
+		if staying == maxKeptPerService {
+			return false
+		}
+	}
+	return i.Status.Serving()
+}
+
+func (k *keeper) newRecord(h *sweptHost, i *catalog.InstanceView, rev int64) *kept.Record {
+	renewal := k.late[h.Lease]
+	expiry := k.now.Add(renewal.Remaining).UTC()
+	r := &kept.Record{
+		Instance: i.Instance, Health: i.Health, Lease: i.Lease, Rev: rev, HostAddr: h.Addr,
+		Heard: lastHeard(k.view, i.Lease, expiry), Until: expiry.Add(k.hosts.suspectTime),
+		History: k.view.History.String(),
+	}
+	if i.Override != nil {
+		r.Weight = i.Override.Weight
+	}
+	return r
+}
+
+// mayKeep reports whether readers may send traffic to the instance of r if it accepts connections.
+func (k *keeper) mayKeep(r *kept.Record) bool {
+	in := &r.Instance
+	h := k.hosts.records[in.Node]
+	switch {
+	case k.hosts.suspectTime <= 0, !k.now.Before(r.Until), r.History != k.view.History.String():
+		return false
+	case h == nil, !h.Left.IsZero(), h.Draining: // the host was forgotten, or has left
+		return false
+	case h.Lease != r.Lease && k.now.Sub(h.read) >= returnTime:
+		return false
+	case k.isRevoked(r), k.isDrained(in), k.addresses.isTaken(in, r.Heard):
+		return false
+	case predatesRestore(k.view, &h.Host) && k.hasConfirmedPeer(in):
+		return false // it may have left after the backup was made
+	}
+
+	stored, registered := k.view.KV.Get([]byte(in.Ref().InstanceKey()))
+	if _, leased := k.view.Leases.Lookup(r.Lease); leased {
+		return registered && stored.Lease() == r.Lease && k.late.isExpiring(r.Lease)
+	}
+	return !registered || !hasStarted(stored)
+}
+
+// isRevoked reports whether the host's identity was revoked or replaced after it wrote the instance.
+func (k *keeper) isRevoked(r *kept.Record) bool {
+	id := k.view.Auth.Identity(enroll.User(enroll.Agent, r.Instance.Node))
+	return id != nil && id.Cutoff >= r.Rev
+}
+
+func (k *keeper) isDrained(in *discovery.Instance) bool {
+	return isDrain(k.view, in.Ref().OverrideKey()) || isDrain(k.view, discovery.NodeOverrideKey(in.Node))
+}
+
+// isDrain reports whether key holds an override that stops traffic.
+func isDrain(v *machine.View, key string) bool {
+	r, ok := v.KV.Get([]byte(key))
+	if !ok {
+		return false
+	}
+	o, _ := discovery.DecodeOverride(discovery.Ref{}, r.Value()) // on error, o stops traffic
+	return o.Admin != ""
+}
+
+func (k *keeper) hasConfirmedPeer(in *discovery.Instance) bool {
+	service := k.registry.Service(in.NS, in.Svc)
+	return service != nil && slices.ContainsFunc(service.Instances, func(i *catalog.InstanceView) bool {
+		_, isLate := k.late[i.Lease]
+		return i.Status.Serving() && !i.Suspect && !isLate
+	})
+}
+
+// predatesRestore reports whether a host has not been heard since the cluster was restored.
+func predatesRestore(v *machine.View, h *hostrecord.Host) bool {
+	return h.History != "" && h.History != v.History.String()
+}

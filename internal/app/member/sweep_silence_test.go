@@ -1,0 +1,204 @@
+package member
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/core/journal"
+	"github.com/musterhq/muster/core/node/restore"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry/forget"
+	"github.com/musterhq/muster/internal/testutil/membertest"
+)
+
+const testSuspectTime = 2 * time.Minute
+
+// testSilence is like testSweep, for a member that grants suspect time.
+func testSilence(t *testing.T, name string, test func(f *sweepFixture)) {
+	t.Run(name, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			f := &sweepFixture{T: t, limits: defaultSweepLimits, suspectTime: testSuspectTime}
+			f.member = membertest.OpenWithSuspects(t, suspectConfig(testSuspectTime))
+			f.client = f.member.Client(t)
+			f.newLeader()
+			test(f)
+		})
+	})
+}
+
+// startAgent stores what the agent of the host hN stores, with one instance at 10.0.0.N.
+func (f *sweepFixture) startAgent(node, svc string, lease int64) hostrecord.Host {
+	h := hostrecord.Host{Lease: lease, EarlyDetection: true, History: f.member.View().History.String()}
+	f.record(node, h)
+	f.register(svc, node, lease, at("10.0.0."+node[1:], 80))
+	return h
+}
+
+func at(addr string, port uint32) func(*discovery.Instance) {
+	return func(in *discovery.Instance) { in.Endpoints = []discovery.Endpoint{{Addr: addr, Port: port}} }
+}
+
+func (f *sweepFixture) wantMarked(lease int64, want bool) {
+	f.Helper()
+	if _, got := f.member.View().KV.Get([]byte(suspectKey(lease))); got != want {
+		f.Errorf("marked is %t, want %t", got, want)
+	}
+}
+
+func TestOverdueRenewalMakesAHostSuspect(t *testing.T) {
+	for name, c := range map[string]struct {
+		meanwhile func(*sweepFixture, hostrecord.Host)
+		marked    bool
+	}{
+		"silence":     {func(*sweepFixture, hostrecord.Host) {}, true},
+		"an election": {func(f *sweepFixture, _ hostrecord.Host) { f.newLeader() }, false},
+		"an orderly stop": {func(f *sweepFixture, h hostrecord.Host) {
+			h.Stopped = time.Now()
+			f.record("h1", h)
+		}, false},
+		"a member stalls": {func(f *sweepFixture, _ hostrecord.Host) {
+			f.member.Journal.RecordAbsence(journal.Absence{Member: 7, From: time.Now(), To: time.Now()})
+		}, false},
+	} {
+		testSilence(t, name, func(f *sweepFixture) {
+			h, optedOut := f.startAgent("h1", "web", f.lease()), f.startAgent("h2", "web", f.lease())
+			optedOut.EarlyDetection = false
+			f.record("h2", optedOut)
+			f.run(2 * time.Second)
+			c.meanwhile(f, h)
+			f.run(5500 * time.Millisecond)
+			f.wantMarked(h.Lease, c.marked)
+			f.run(2 * time.Second)
+			f.wantMarked(h.Lease, true)
+			f.wantMarked(optedOut.Lease, false)
+
+			f.kept = []int64{h.Lease, optedOut.Lease}
+			f.run(time.Second)
+			f.wantMarked(h.Lease, false)
+			f.wantKeys(keyspace.Kept, "")
+		})
+	}
+}
+
+func TestAnElectionDoesNotEndAnOverdueMark(t *testing.T) {
+	testSilence(t, "restart", func(f *sweepFixture) {
+		h := f.startAgent("h1", "web", f.lease())
+		f.run(8 * time.Second)
+		f.member.Restart(f.T)
+		f.newLeader()
+		f.run(2 * time.Second)
+		f.wantMarked(h.Lease, true)
+	})
+}
+
+func TestLastInstancesOfAnAgentAreKept(t *testing.T) {
+	ref := discovery.Ref{NS: "default", Svc: "web", ID: "h1"}
+	drain := discovery.Override{Admin: discovery.AdminDrain}
+	for name, end := range map[string]func(f *sweepFixture){
+		"until the suspect time ends": func(f *sweepFixture) { f.run(testSuspectTime) },
+		"until the host returns":      func(f *sweepFixture) { f.startAgent("h1", "web", f.keptLease()) },
+		"until it returns without it": func(f *sweepFixture) { f.record("h1", hostrecord.Host{Lease: f.keptLease()}) },
+		"until it is forgotten":       func(f *sweepFixture) { f.done(forget.Host(f.Context(), f.client, "h1")) },
+		"until a deregistration": func(f *sweepFixture) {
+			f.done(discovery.Remove(f.Context(), f.client, ref, "", ""))
+		},
+		"until its port is taken": func(f *sweepFixture) { f.register("other", "h9", f.keptLease()) },
+		"until its drain": func(f *sweepFixture) {
+			f.done(discovery.SetOverride(f.Context(), f.client, ref, drain, time.Hour))
+		},
+		"until its host's drain": func(f *sweepFixture) {
+			f.done(f.client.Put(f.Context(), discovery.NodeOverrideKey("h1"), drain.Encode()))
+		},
+	} {
+		testSilence(t, name, func(f *sweepFixture) {
+			f.startAgent("h1", "web", f.lease())
+			f.register("without-agent", "h2", f.lease(), at("10.0.0.2", 80))
+			f.run(sweepTTL - time.Second)
+			f.wantKeys(keyspace.Kept, "web/h1")
+			f.expire()
+			f.newLeader()
+			f.wantIdle()
+			f.wantKeys(keyspace.Instances, "")
+			f.wantKeys(keyspace.Kept, "web/h1")
+
+			end(f)
+			f.run(returnTime + time.Second)
+			f.wantKeys(keyspace.Kept, "")
+		})
+	}
+}
+
+func TestInstancesThatEndOnPurposeAreNotKept(t *testing.T) {
+	for name, end := range map[string]func(*sweepFixture, hostrecord.Host){
+		"revoked":      func(f *sweepFixture, h hostrecord.Host) { f.ok(f.client.Revoke(f.Context(), h.Lease)) },
+		"deregistered": func(f *sweepFixture, _ hostrecord.Host) { f.remove(keyspace.Instances + "default/web/h1") },
+		"left": func(f *sweepFixture, h hostrecord.Host) {
+			h.Left = time.Now()
+			f.record("h1", h)
+		},
+	} {
+		testSilence(t, name, func(f *sweepFixture) {
+			h := f.startAgent("h1", "web", f.lease())
+			f.run(sweepTTL - time.Second)
+			end(f, h)
+			f.expire()
+			f.wantKeys(keyspace.Kept, "")
+		})
+	}
+}
+
+// loseThree lets three hosts of web enter their suspect time, after calling meanwhile.
+func (f *sweepFixture) loseThree(meanwhile func()) {
+	for _, node := range []string{"h1", "h2", "h3"} {
+		f.startAgent(node, "web", f.lease())
+	}
+	f.run(2 * time.Second)
+	meanwhile()
+	f.expire()
+}
+
+func TestSuspectTimeBlocksNothing(t *testing.T) {
+	testSilence(t, "addresses", func(f *sweepFixture) {
+		f.register("neighbour", "h7", f.keptLease(), at("10.0.0.1", 80))
+		f.run(time.Second)
+		f.loseThree(func() {
+			f.register("other", "h8", f.keptLease(), at("10.0.0.2", 80))
+			f.register("other", "h9", f.keptLease(), at("10.0.0.3", 81))
+			f.run(6 * time.Second)
+			f.wantKeys(keyspace.Instances+"default/web/", "h1 h2 h3")
+		})
+		f.wantKeys(keyspace.Instances+"default/web/", "h1 h3")
+		f.wantKeys(keyspace.Kept, "")
+	})
+
+	testSilence(t, "forgetting", func(f *sweepFixture) {
+		f.loseThree(func() {
+			f.run(6 * time.Second)
+			if _, err := forget.Host(f.Context(), f.client, "h1"); !errors.Is(err, forget.ErrUp) {
+				f.Errorf("before the TTL has passed: got %v", err)
+			}
+		})
+		f.done(forget.Host(f.Context(), f.client, "h1"))
+		f.run(time.Second)
+		f.wantKeys(keyspace.Instances, "web/h2 web/h3")
+		f.wantKeys(hostrecord.HostPrefix, "h2 h3")
+	})
+
+	testSilence(t, "a restore", func(f *sweepFixture) {
+		f.loseThree(func() {
+			f.member.Replace(f.T, f.member.View(), restore.Options{})
+			f.client = f.member.Client(f.T)
+			f.newLeader()
+			f.run(2 * time.Second)
+		})
+		f.wantKeys(keyspace.Instances, "")
+		f.wantKeys(keyspace.Kept, "web/h1 web/h2 web/h3")
+		f.startAgent("h1", "web", f.keptLease())
+		f.run(time.Second)
+		f.wantKeys(keyspace.Kept, "")
+	})
+}

@@ -1,0 +1,90 @@
+// Package kept defines the records with which a small service survives its agents.
+//
+// Shortly before the lease of a silent agent expires, the leader copies the agent's healthy instances
+// to /muster/v1/kept/<ns>/<svc>/<id>. The instances then expire as usual, so listings, sessions and
+// earlier releases are unaffected. A reader sends traffic to a kept instance only while it can connect
+// to it; see package catalog. The leader deletes the record when that must no longer happen.
+package kept
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/keyspace"
+)
+
+// version is the format version of the values that Encode returns.
+const version = 1
+
+// A Record is an instance as it was when its agent's lease expired.
+type Record struct {
+	Instance discovery.Instance `json:"instance"`
+	Health   *discovery.Health  `json:"health,omitempty"`
+	// Weight is the weight that an operator had set, or 0.
+	Weight uint32 `json:"weight,omitempty"`
+	// Lease and Rev are the lease and the last revision of the instance's key.
+	Lease int64 `json:"lease,string"`
+	Rev   int64 `json:"rev"`
+	// HostAddr is the host's own address.
+	HostAddr string `json:"host_addr,omitempty"`
+	// Heard is when the host was last heard, and Until is when the record ends.
+	Heard time.Time `json:"heard"`
+	Until time.Time `json:"until"`
+	// History is the history ID of the cluster that wrote the record.
+	History string `json:"history,omitempty"`
+}
+
+// Key returns the key of an instance's record.
+func Key(ref discovery.Ref) string { return keyspace.Kept + ref.String() }
+
+// ParseKey is the inverse of Key. It reports false for any other key.
+func ParseKey(key string) (discovery.Ref, bool) {
+	path, ok := strings.CutPrefix(key, keyspace.Kept)
+	if !ok {
+		return discovery.Ref{}, false
+	}
+	_, ref, err := discovery.ParseKey(keyspace.Instances + path)
+	return ref, err == nil
+}
+
+// Encode returns the stored form of r.
+func (r *Record) Encode() []byte {
+	value, _ := json.Marshal(struct { // fails only for a time after the year 9999
+		Version int `json:"v"`
+		*Record
+	}{version, r})
+	return value
+}
+
+// Decode parses the record of the instance ref.
+func Decode(ref discovery.Ref, value []byte) (*Record, error) {
+	var stored struct {
+		Record
+		Version  int             `json:"v"`
+		Instance json.RawMessage `json:"instance"`
+		Health   json.RawMessage `json:"health"`
+	}
+	err := json.Unmarshal(value, &stored)
+	if err != nil {
+		return nil, fmt.Errorf("kept instance %s: %w", ref, err)
+	}
+	if stored.Version != version {
+		return nil, fmt.Errorf("kept instance %s: format version %d is unknown", ref, stored.Version)
+	}
+
+	r := stored.Record
+	if r.Instance, err = discovery.DecodeInstance(ref, stored.Instance); err != nil {
+		return nil, err
+	}
+	if stored.Health != nil {
+		health, err := discovery.DecodeHealth(ref, stored.Health)
+		if err != nil {
+			return nil, err
+		}
+		r.Health = &health
+	}
+	return &r, nil
+}

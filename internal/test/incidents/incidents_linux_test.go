@@ -11,21 +11,26 @@ import (
 type incident struct {
 	list, name, title string
 	musterOnly        bool
+	hosts             int // the number of hosts with the service; 0 means six
 	// prepare, which may be nil, runs before the measurement, and happen at its start.
 	prepare, happen func(*site)
 }
 
 // The lists of incidents, and the headings of their tables.
 const (
-	compared = "compared"
-	lossless = "lossless"
-	reported = "reported"
+	compared  = "compared"
+	lossless  = "lossless"
+	reported  = "reported"
+	small     = "small"
+	generated = "generated"
 )
 
 var headings = map[string]string{
-	compared: "Compared with Consul",
-	lossless: "No request may be lost",
-	reported: "Reported without a goal",
+	compared:  "Compared with Consul",
+	lossless:  "No request may be lost",
+	reported:  "Reported without a goal",
+	small:     "Small services",
+	generated: "Generated",
 }
 
 // Nothing that fails is restarted or repaired, unless the incident says so.
@@ -78,7 +83,7 @@ var incidents = []incident{
 	{list: lossless, name: "rotation", title: "A CA rotation", musterOnly: true, happen: func(s *site) { muster{s}.rotateCAs() }},
 	{list: lossless, name: "restore", title: "A restore", prepare: (*site).backUp, happen: (*site).restore},
 
-	{list: reported, name: "app-hang", title: "An application hangs", happen: func(s *site) { s.check(s.hosts[0].app.Cmd.Process.Signal(syscall.SIGSTOP)) }},
+	{list: reported, name: "app-hang", title: "An application hangs", happen: func(s *site) { s.hang(s.hosts[:1]) }},
 	{list: reported, name: "app-flap", title: "An application is down for 15 s of every 30 s", happen: func(s *site) {
 		for range 3 {
 			s.hosts[0].app.Kill()
@@ -93,6 +98,38 @@ var incidents = []incident{
 			s.deployCheck(h, "/missing")
 		}
 	}},
+	{list: reported, name: "one-returns", title: "The six agents crash, and one returns", happen: func(s *site) {
+		killUnits(s.hosts)
+		time.Sleep(35 * time.Second)
+		s.hosts[0].Start()
+	}},
+
+	{
+		list: small, name: "three-of-five", title: "Three of five hosts die", hosts: 5,
+		happen: func(s *site) { s.powerOff(s.hosts[:3]) },
+	},
+	{
+		list: small, name: "one-of-three", title: "One of three applications hangs", hosts: 3,
+		happen: func(s *site) { s.hang(s.hosts[:1]) },
+	},
+	{
+		list: small, name: "both-agents", title: "Both agents of a service on two hosts crash", hosts: 2,
+		happen: func(s *site) { killUnits(s.hosts) },
+	},
+}
+
+// powerOff detaches the hosts from the network, and kills their processes.
+func (s *site) powerOff(hosts []*host) {
+	for _, h := range hosts {
+		s.check(exec.Command("ip", "link", "set", "v"+h.Name, "nomaster").Run())
+	}
+	killHosts(hosts)
+}
+
+func (s *site) hang(hosts []*host) {
+	for _, h := range hosts {
+		s.check(h.app.Cmd.Process.Signal(syscall.SIGSTOP))
+	}
 }
 
 // killHosts kills the hosts' processes. Their kernels go on refusing connections.

@@ -1,6 +1,7 @@
 package incidents
 
 import (
+	"cmp"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -22,7 +23,7 @@ var (
 	only         = flag.String("incidents", "", "run the incidents whose name or list matches this regular expression")
 	systemNames  = flag.String("systems", "muster,consul,consul-cache", "systems to measure, separated by commas")
 	runs         = flag.Int("runs", 5, "runs of each incident on each system")
-	seed         = flag.Uint64("seed", 0, "seed for the moments at which incidents begin (default: random)")
+	seed         = flag.Uint64("seed", 0, "seed for generated incidents and for when incidents begin (default: random)")
 	atOnce       = flag.Int("at-once", 6, "number of networks that run at the same time")
 	rate         = flag.Int("rate", 20, "requests a second of each client")
 	services     = flag.Int("services", 1, "services on each host, of which only web has a check and clients")
@@ -76,6 +77,10 @@ func TestIncidents(t *testing.T) {
 	if *only == "" {
 		t.Skip("run `make bench-incidents`")
 	}
+	if *seed == 0 {
+		flag.Set("seed", fmt.Sprint(rand.Uint32()))
+	}
+	incidents = append(incidents, generate(10, *seed)...)
 	plan := planRuns(t)
 	if *resultDir != "" {
 		// This is the sandbox of one run, which -test.run selects.
@@ -126,9 +131,6 @@ func planRuns(t *testing.T) (plan []*run) {
 // setUp sets the flags that the sandboxes inherit, and prints what is measured.
 func setUp(t *testing.T) {
 	flag.Set("result-dir", t.TempDir())
-	if *seed == 0 {
-		flag.Set("seed", fmt.Sprint(rand.Uint32()))
-	}
 	binary, err := cluster.Build(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -162,7 +164,7 @@ func printVersion(t *testing.T, binary string) {
 func (r *run) execute(t *testing.T) {
 	file := filepath.Join(*resultDir, r.name())
 	cluster.WithNetwork(t, "", func(network *cluster.Production) {
-		s := newSite(t, network, r.system)
+		s := newSite(t, network, r.system, cmp.Or(r.incident.hosts, 6))
 		data, err := json.Marshal(s.measure(r.incident, systems[r.system].clients, r.phase()))
 		s.check(err)
 		s.check(os.WriteFile(file, data, 0o600))

@@ -25,7 +25,8 @@ func TestEveryFlagIsEitherReloadedOrNeedsARestart(t *testing.T) {
 	old.schema.flags.VisitAll(func(f *pflag.Flag) {
 		next := newConfig(allParts()...)
 		changed := next.schema.flags.Lookup(f.Name).Value
-		if !slices.ContainsFunc([]string{"7777", "true", "false", "used"}, func(v string) bool { return changed.Set(v) == nil && changed.String() != f.Value.String() }) {
+		differs := func(v string) bool { return changed.Set(v) == nil && changed.String() != f.Value.String() }
+		if !slices.ContainsFunc([]string{"7777", "true", "false", "used", "none"}, differs) {
 			t.Fatalf("no other value for --%s", f.Name)
 		}
 		if got := old.schema.needRestart(next.schema); slices.Contains(got, f.Name) == slices.Contains(reloaded, f.Name) {

@@ -150,7 +150,8 @@ func TestServiceTimelineMatchesCatalog(t *testing.T) {
 	m.put(fmt.Sprintf("%s%016x", discovery.SuspectMark, int64(lease)), "{}")
 	m.put(b.HealthKey(), `{"status":"CRITICAL","checks":{"db":"CRITICAL"},"reason":"secret"}`)
 	rev := m.put(discovery.ServiceKey("default", "web"), `{"protect_threshold":0.5}`)
-	const summary = "service.serving instance.impaired(instance.suspect) instance.impaired(instance.check_failed) | "
+	const summary = "service.serving instance.impaired(instance.suspect) instance.impaired(instance.check_failed) " +
+		"suspect.protected service.probes_differ | "
 	expect(t, summary+"instance.registered+dns_in instance.registered+dns_in instance.suspect+dns_out instance.check_failed+dns_out service.policy+dns_in+protected |",
 		kinds(get[Explanation](m, "explain/service?name=web")))
 	must(m.Compact(t.Context(), rev))

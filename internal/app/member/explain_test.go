@@ -188,7 +188,8 @@ func TestExplainAgreesWithDNS(t *testing.T) {
 	r.ok(err)
 	r.put(fmt.Sprintf("%s%016x", discovery.SuspectMark, lease.ID), "{}")
 	r.await("suspect in DNS", "NOERROR 10.0.0.1", func() string { return r.resolve("suspect") })
-	r.await("suspect explained", "serving=1 instance.impaired", func() string { return r.summary("suspect") })
+	const explained = "serving=1 instance.impaired suspect.last_resort probes_differ"
+	r.await("suspect explained", explained, func() string { return r.summary("suspect") })
 
 	const instance = `{"endpoints":[{"addr":"10.0.0.%d","port":80}]}`
 	for i, id := range []string{"a", "b"} {

@@ -107,6 +107,10 @@ func TestLastInstancesOfAnAgentAreKept(t *testing.T) {
 			f.done(discovery.Remove(f.Context(), f.client, ref, "", ""))
 		},
 		"until its port is taken": func(f *sweepFixture) { f.register("other", "h9", f.keptLease()) },
+		"until a standby takes over": func(f *sweepFixture) {
+			standby := func(in *discovery.Instance) { in.Priority = 20 }
+			f.register("web", "h9", f.keptLease(), at("10.0.0.9", 80), standby)
+		},
 		"until its drain": func(f *sweepFixture) {
 			f.done(discovery.SetOverride(f.Context(), f.client, ref, drain, time.Hour))
 		},

@@ -18,7 +18,7 @@
 // match the reader's filter:
 //
 //  1. Confirmed instances, which are healthy and not suspect, get traffic.
-//  2. If suspects outnumber or outweigh them, so do the suspects to which the reader can connect.
+//  2. If suspects outnumber them, so do the suspects to which the reader can connect.
 //  3. If that leaves nobody, all suspects do, until their leases expire and another priority or data
 //     centre takes over.
 //

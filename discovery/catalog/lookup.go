@@ -77,7 +77,7 @@ func (s *Snapshot) WithProbesOf(other *Snapshot) *Snapshot {
 
 // A Suspect says why a suspect instance gets traffic from a reader, or gets none.
 type Suspect struct {
-	// Instance has the field Serving set as for a lookup without filters or failover.
+	// Instance has the field Serving set as for a lookup without filters.
 	Instance *InstanceView
 	// Kept is set if the instance has expired and is no longer registered.
 	Kept bool
@@ -88,13 +88,14 @@ type Suspect struct {
 	//   - "last_resort": no instance is confirmed or accepts connections.
 	//   - "not_needed": enough instances are confirmed.
 	//   - "other_priority": another priority has the traffic.
+	//   - "failed_over": another data centre has the traffic.
 	//   - "unreachable": the reader cannot connect to it.
 	//   - "not_probed": the reader has not probed it, or may not.
 	Reason string
 }
 
 // Suspects returns the instances with the status suspect, sorted by namespace, service and ID. It
-// covers the named services or, if none is named, all services. It causes no probes.
+// covers the named services or, if none is named, all services.
 func (s *Snapshot) Suspects(services ...ServiceName) (suspects []Suspect) {
 	if len(services) == 0 {
 		services = slices.DeleteFunc(s.keptServices(), func(n ServiceName) bool {
@@ -105,30 +106,34 @@ func (s *Snapshot) Suspects(services ...ServiceName) (suspects []Suspect) {
 		}
 	}
 
+	unprobed := s.WithProbesOf(&Snapshot{}) // failover does not depend on probes
 	for _, n := range services {
 		v := s.probed.get(siteService{s.site(), n})
 		if v == nil && hasSuspects(s, n) {
 			v = (&probedService{name: n, stored: s.Service(n.NS, n.Name), kept: s.Kept(n)}).build(nil)
 		}
 		if v != nil {
-			suspects = v.appendSuspects(suspects)
+			suspects = v.appendSuspects(suspects, unprobed.chooseSites(n.NS, n.Name, everyInstance).Whole.DC != "")
 		}
 	}
 	slices.SortFunc(suspects, func(a, b Suspect) int { return compareViews(a.Instance, b.Instance) })
 	return suspects
 }
 
-func (s *ServiceView) appendSuspects(suspects []Suspect) []Suspect {
+func (s *ServiceView) appendSuspects(suspects []Suspect, failedOver bool) []Suspect {
 	chosen := s.choose(everyInstance)
 	for _, i := range chosen.candidates {
 		if i.Status != discovery.StatusSuspect {
 			continue
 		}
-		reason := chosen.tierOf(i).judge(i).reason
-		if chosen.isHeldBack(i) {
-			reason = "other_priority"
+		v := chosen.tierOf(i).judge(i)
+		if failedOver {
+			i, v.reason = new(*i), "failed_over"
+			i.Serving = false
+		} else if v.serves && chosen.isHeldBack(i) {
+			v.reason = "other_priority"
 		}
-		suspects = append(suspects, Suspect{Instance: i, Kept: i.contact.kept, Reason: reason})
+		suspects = append(suspects, Suspect{Instance: i, Kept: i.contact.kept, Reason: v.reason})
 	}
 	return suspects
 }

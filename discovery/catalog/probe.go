@@ -126,10 +126,6 @@ func (p *prober) notice(s *Snapshot, key siteService) {
 	}
 }
 
-func (p *probedService) isAsIn(site *Snapshot) bool {
-	return p.stored == site.Service(p.name.NS, p.name.Name) && slices.Equal(p.kept, site.Kept(p.name))
-}
-
 // rebuild updates the targets and the view of a service.
 func (p *prober) rebuild(key siteService, ch *Change) {
 	service, site := p.services[key], siteOf(ch.New, key.dc)
@@ -148,8 +144,7 @@ func (p *prober) rebuild(key siteService, ch *Change) {
 		return
 	}
 	if !service.isAsIn(site) {
-		service.stored, service.kept = site.Service(key.NS, key.Name), site.Kept(key.ServiceName)
-		service.requested = map[string]bool{}
+		service.follow(site)
 	}
 
 	before := p.views.byName[key]

@@ -19,8 +19,8 @@ type probedService struct {
 	name   ServiceName
 	stored *ServiceView // nil if all instances are kept
 	kept   []*kept.Record
-	// requested holds the IDs of the instances that lookups with filters have needed since the service
-	// last changed.
+	// requested holds the IDs of the instances that lookups with filters have needed since an instance
+	// was last confirmed.
 	requested map[string]bool
 	targets   map[string]*target // by instance ID
 }
@@ -40,6 +40,31 @@ type target struct {
 type probeLink struct {
 	kept    []*InstanceView
 	request func([]*InstanceView)
+}
+
+func (p *probedService) isAsIn(site *Snapshot) bool {
+	return p.stored == site.Service(p.name.NS, p.name.Name) && slices.Equal(p.kept, site.Kept(p.name))
+}
+
+// follow takes the service's new state from site.
+func (p *probedService) follow(site *Snapshot) {
+	before := p.stored
+	p.stored, p.kept = site.Service(p.name.NS, p.name.Name), site.Kept(p.name)
+	if p.requested == nil || countConfirmed(p.stored) > countConfirmed(before) {
+		p.requested = map[string]bool{} // lookups ask again for what they still need
+	}
+}
+
+func countConfirmed(v *ServiceView) (n int) {
+	if v == nil {
+		return 0
+	}
+	for _, i := range v.Instances {
+		if i.Status.Serving() && !i.unconfirmed() {
+			n++
+		}
+	}
+	return n
 }
 
 // build returns the service with its kept instances and the results of the probes.

@@ -114,6 +114,19 @@ func TestProbesAreBoundedAndEnd(t *testing.T) {
 	})
 }
 
+func TestProbesForAFilterOutlastOtherChanges(t *testing.T) {
+	tagged := func(i *InstanceView) bool { return len(i.Instance.Tags) > 0 }
+	testProbes(t, ProbeAll, func(r *probeRig) {
+		r.show("p p pt pts pts", time.Second)
+		r.Snapshot().Lookup("", "web").Select(tagged)
+		synctest.Wait()
+		r.show("p p pt pto pto", time.Minute)
+		if got := traffic(r.Snapshot().Lookup("", "web").Select(tagged), tagged); got != "+++" {
+			r.Errorf("got %s, want all tagged instances", got)
+		}
+	})
+}
+
 func TestSuspectsSayWhyTheyGetTraffic(t *testing.T) {
 	for words, want := range map[string]string{
 		"p ps":     "not_needed",

@@ -1,6 +1,8 @@
 package catalog
 
 import (
+	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -144,9 +146,11 @@ func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool) 
 
 // capacity returns the fraction of the traffic that a service may take. It ignores instances that
 // are still starting, so that scaling up does not cause a failover. It also ignores those that have
-// expired, as it would if the cluster had removed them, unless they outnumber the healthy ones.
+// expired, as it would if the cluster had removed them, unless they outnumber the healthy ones and
+// have not been replaced.
 func capacity(v *ServiceView, threshold float64, match func(*InstanceView) bool) float64 {
 	healthy, expired, all := 0, 0, 0
+	firstSilence := int64(math.MaxInt64)
 	for _, i := range v.Instances {
 		switch {
 		case i.Status == discovery.StatusStarting || i.contact.kept || !match(i):
@@ -157,9 +161,17 @@ func capacity(v *ServiceView, threshold float64, match func(*InstanceView) bool)
 			}
 		case i.Status.Serving():
 			expired++
+			firstSilence = min(firstSilence, cmp.Or(i.contact.suspected, firstSilence))
 		}
 	}
-	if expired > healthy {
+
+	replacements := 0
+	for _, i := range v.Instances {
+		if i.contact.registered > firstSilence && i.Status.Serving() && !i.overdue() && match(i) {
+			replacements++
+		}
+	}
+	if expired-replacements > healthy {
 		all += expired
 	}
 

@@ -13,7 +13,7 @@ import (
 // contact holds what the selection needs to know about an instance beyond its status.
 type contact struct {
 	// registered is the revision that created the instance. suspected is the revision at which it
-	// became suspect, which followers of release 0.5.0 need. Both are 0 if they are unknown.
+	// became suspect. Both are 0 if they are unknown.
 	registered, suspected int64
 	// early is set if the instance is suspect although its lease has not expired yet.
 	early bool
@@ -146,8 +146,8 @@ type selection struct {
 	// The tiers of the healthy instances, of the healthy workers, and of the healthy and critical
 	// instances of a protected service.
 	healthy, workers, tolerated tiers
-	// firstUsable is the best priority that has a usable instance, or noPriority. best also considers
-	// the instances that may be restarting.
+	// firstUsable is the best priority that has a usable healthy instance, or noPriority. best is the
+	// priority that BestPriorityOnly chooses.
 	firstUsable, best uint32
 }
 
@@ -169,17 +169,24 @@ func (s *ServiceView) choose(match func(*InstanceView) bool) selection {
 		}
 	}
 
-	for _, i := range c.candidates {
-		switch {
-		case !match(i):
-		case c.isUsable(i):
-			c.firstUsable = min(c.firstUsable, i.priority())
-			c.best = min(c.best, i.priority())
-		case i.mayBeRestarting():
-			c.best = min(c.best, i.priority())
-		}
+	c.firstUsable = c.bestOf(func(i *InstanceView) bool { return i.Status.Serving() && c.isUsable(i) })
+	if c.firstUsable == noPriority {
+		c.best = c.bestOf(c.isUsable) // the protect threshold must not hide a healthy standby
+	} else {
+		c.best = min(c.firstUsable, c.bestOf((*InstanceView).mayBeRestarting))
 	}
 	return c
+}
+
+// bestOf returns the best priority of the matching instances that meet a condition, or noPriority.
+func (c *selection) bestOf(condition func(*InstanceView) bool) uint32 {
+	best := uint32(noPriority)
+	for _, i := range c.candidates {
+		if i.priority() < best && c.match(i) && condition(i) {
+			best = i.priority()
+		}
+	}
+	return best
 }
 
 // hasUsableStatus reports whether the instance is healthy, or critical in a protected service.
@@ -218,7 +225,7 @@ func (c *selection) serves(i *InstanceView) bool {
 }
 
 func (c *selection) isHeldBack(i *InstanceView) bool {
-	return c.service.Policy.BestPriorityOnly && i.priority() > c.best
+	return c.service.Policy.BestPriorityOnly && i.priority() != c.best
 }
 
 // needsProtection reports whether so few instances are healthy that the protect threshold applies.

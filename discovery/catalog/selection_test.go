@@ -16,6 +16,7 @@ import (
 //	s  silent      o  silent, and its lease has expired
 //	e  an early sign: a timeout, or with c a provisional crash
 //	b  a standby   t  has the tag t   l  has a low weight
+//	n  registered after the others fell silent   k  kept
 func fleet(words string) (records []discovery.Record) {
 	for k, word := range strings.Fields(words) {
 		has := func(letter string) bool { return strings.Contains(word, letter) }
@@ -32,6 +33,9 @@ func fleet(words string) (records []discovery.Record) {
 		}
 		if has("l") {
 			in.Weight = 5
+		}
+		if has("n") {
+			r.CreateRev = 20
 		}
 		if has("e") {
 			r.Health.Provisional = []string{"http"}
@@ -69,7 +73,9 @@ func probedFleet(words string, policy discovery.Service) *Snapshot {
 	for k, word := range strings.Fields(words) {
 		for letter, result := range map[string]reach{"a": accepted, "x": unreachable} {
 			if strings.Contains(word, letter) {
-				b.updateInstance(records[k].Ref, 20, func(i *InstanceView) { i.contact.reach = result })
+				b.updateInstance(records[k].Ref, 20, func(i *InstanceView) {
+					i.contact.reach, i.contact.kept = result, strings.Contains(word, "k")
+				})
 			}
 		}
 	}
@@ -115,6 +121,13 @@ func TestSilentInstancesGetTrafficOnlyWhileTooFewOthersRemain(t *testing.T) {
 		{name: "best only, silent", fleet: "psx pb", want: "+-", bestOnly: true},
 		{name: "best only, failed", fleet: "c pb", want: "-+", bestOnly: true},
 		{name: "best only, drained", fleet: "pd pb", want: "-+", bestOnly: true},
+		{name: "best only, protected", fleet: "c pb", want: "-+", bestOnly: true, protect: 0.5},
+		{name: "best only, all fail", fleet: "c cb", want: "+-", bestOnly: true, protect: 0.5},
+		{name: "both agents crash", fleet: "poka pbsa", want: "+-", bestOnly: true},
+		{name: "a kept primary is dead", fleet: "pokx pbsa", want: "-+", bestOnly: true},
+		{name: "a kept primary delays no standby", fleet: "poka pb", want: "-+"},
+		{name: "a kept instance is no last resort", fleet: "pokx", want: "-"},
+		{name: "the heavier one hangs", fleet: "pl pea", want: "+-"},
 		{name: "the old primary", fleet: "ps p c c", want: "-+--"},
 		{name: "silent and failing", fleet: "cs cs ps", want: "--+"},
 		{name: "a standby waits for the expiry", fleet: "ps pb pb", want: "+++"},
@@ -162,8 +175,8 @@ func TestSilentInstanceKeepsItsWarningWeight(t *testing.T) {
 
 func TestSilenceCountsAgainstFailoverOnlyOnceLeasesHaveExpired(t *testing.T) {
 	for words, want := range map[string]float64{
-		"ps ps": 1, "po po": 0, "p po po po": 0.5, "p p po po": 1, "p p ps po po po": 1, "po po po p p": 0.8,
-		"p c c c": 0.5, "ce": 0, "pe": 1,
+		"ps ps": 1, "po po": 0, "p po po po": 0.5, "p p po po": 1, "p p ps po po po": 1, "po po po pn pn": 1,
+		"po po po po pn": 0.4, "p c c c": 0.5, "ce": 0, "pe": 1,
 	} {
 		if got := capacity(FromRecords(20, fleet(words)).Service("", "web"), 0.5, everyInstance); got != want {
 			t.Errorf("%s: the data centre takes %v of the traffic, want %v", words, got, want)

@@ -8,7 +8,7 @@ import (
 // A tier holds the instances of one priority, and applies the rule for suspects:
 //
 //  1. Confirmed instances get traffic.
-//  2. If suspects outnumber or outweigh them, so do the suspects to which the reader can connect.
+//  2. If suspects outnumber them, so do the suspects to which the reader can connect.
 //  3. If that leaves nobody, all suspects do, until another priority takes over.
 //
 // For example, a service has the instances a to e:
@@ -19,18 +19,21 @@ import (
 //	the other agents crash too       none       a b d e               a b d e    2
 //	a firewall drops the probes      none       none                  a b c d e  3
 //
-// A kept instance counts only while it accepts connections, so rule 3 does not cover it.
+// A kept instance counts only while it accepts connections, so rule 3 does not cover it. Rule 2 also
+// applies if the silent suspects outweigh the confirmed instances, or a canary could get all the traffic.
 type tier struct {
 	// possible also counts the kept instances that would be suspects if they accepted connections.
 	confirmed, suspects, possible tally
 
 	onTime         bool // some instance's lease has not expired
+	inContact      bool // some instance's host is not silent
+	anyKept        bool
 	anyAccepts     bool // some suspect accepts connections
 	probesWork     bool // some probe has succeeded
 	belowThreshold bool // the confirmed fraction is at or below the protect threshold
 	standby        bool // a better priority has a confirmed instance
-	takenOver      bool // all leases have expired, and another priority's have not
-	othersAccept   bool // all leases have expired, and a suspect of some priority accepts connections
+	takenOver      bool // all leases have expired, and another priority has the traffic
+	outranked      bool // all leases have expired, and some suspect is on time or accepts connections
 }
 
 // A tally counts instances and their weights.
@@ -38,7 +41,9 @@ type tally struct{ count, weight uint64 }
 
 func (t *tally) add(i *InstanceView) {
 	t.count++
-	t.weight += uint64(i.Weight(probedEndpoint(i)))
+	if timedOut := i.unconfirmed() && !i.Suspect; !timedOut {
+		t.weight += uint64(i.Weight(probedEndpoint(i)))
+	}
 }
 
 func (t tally) exceeds(other tally) bool { return t.count > other.count || t.weight > other.weight }
@@ -72,8 +77,10 @@ func newTiers(instances []*InstanceView, include func(*InstanceView) bool, thres
 		size := float64(t.confirmed.count + t.suspects.count)
 		t.belowThreshold = threshold > 0 && float64(t.confirmed.count) <= threshold*size
 		t.standby = anyConfirmed
-		t.takenOver = !t.onTime && whole.onTime
-		t.othersAccept = !t.onTime && whole.anyAccepts
+		// An instance is kept only until a standby takes over. If all agents crash, the standby must not
+		// get the traffic just because its lease expires a little later.
+		t.takenOver = !t.onTime && (whole.inContact || (whole.onTime && !t.anyKept))
+		t.outranked = !t.onTime && (whole.onTime || whole.anyAccepts)
 		anyConfirmed = anyConfirmed || t.confirmed.count > 0
 	}
 	return all
@@ -81,6 +88,8 @@ func newTiers(instances []*InstanceView, include func(*InstanceView) bool, thres
 
 func (t *tier) add(i *InstanceView) {
 	t.onTime = t.onTime || !i.overdue()
+	t.inContact = t.inContact || !i.Suspect
+	t.anyKept = t.anyKept || i.contact.kept
 	t.probesWork = t.probesWork || i.contact.reach == accepted
 	if !i.unconfirmed() {
 		t.confirmed.add(i)
@@ -123,7 +132,7 @@ func (t *tier) judge(i *InstanceView) verdict {
 		if reach != unreachable || !t.probesWork {
 			return verdict{true, "protected"}
 		}
-	case t.confirmed.count == 0 && !t.anyAccepts && !t.othersAccept:
+	case t.confirmed.count == 0 && !t.anyAccepts && !t.outranked:
 		return verdict{true, "last_resort"}
 	}
 

@@ -64,20 +64,33 @@ func (s selection) reselect() catalog.Site {
 	dependsOnOthers := func(i *catalog.InstanceView) bool {
 		return i.Suspect || i.Status == discovery.StatusSuspect || i.Serving != i.Status.Serving()
 	}
-	if !slices.ContainsFunc(consulview.Instances(site.Service), dependsOnOthers) {
+	if site.Service == nil {
+		return site
+	}
+	hasKept := s.Snapshot.Kept(catalog.ServiceName{NS: site.Service.NS, Name: site.Service.Name}) != nil
+	if !hasKept && !slices.ContainsFunc(consulview.Instances(site.Service), dependsOnOthers) {
 		return site
 	}
 
-	entries, err := filtered(s.request, s.narrow(s.At(site)))
+	// Only Select knows the kept instances that get no traffic, so let it name the candidates first.
+	candidates := map[*catalog.InstanceView]consulview.Entry{}
+	site.Service.Select(func(i *catalog.InstanceView) bool {
+		if _, known := candidates[i]; !known {
+			candidates[i] = s.Of(s.site).Entry(i)
+		}
+		return false
+	})
+	entries, err := filtered(s.request, s.narrow(slices.Collect(maps.Values(candidates))))
 	if err != nil {
 		return site // the expression is invalid, or is for the catalog's form, which has no health
 	}
+
 	wanted := map[[2]string]bool{}
 	for _, e := range entries {
 		wanted[[2]string{e.Node.Node, e.Service.ID}] = true
 	}
 	site.Service = site.Service.Select(func(i *catalog.InstanceView) bool {
-		e := s.Of(s.site).Entry(i)
+		e := candidates[i]
 		return wanted[[2]string{e.Node.Node, e.Service.ID}]
 	})
 	return site

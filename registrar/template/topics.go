@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/base/retry"
 )
 
 const (
@@ -39,6 +40,10 @@ func (w *worker) renderKnown(ctx context.Context, snap *catalog.Snapshot) (p *pa
 	for {
 		p = newPass(ctx, w, snap)
 		out, err = p.render()
+		if !p.incomplete && w.awaitFirstProbes(ctx, p) {
+			snap = w.cfg.Catalog.Snapshot()
+			continue
+		}
 		if !p.incomplete {
 			// A template that failed may not have reached all of its queries.
 			w.pin(p.topics, err == nil)
@@ -50,6 +55,16 @@ func (w *worker) renderKnown(ctx context.Context, snap *catalog.Snapshot) (p *pa
 			return nil, nil, unknownError(fmt.Sprintf("%v; the output file is left unchanged", err))
 		}
 	}
+}
+
+// awaitFirstProbes waits after the first rendering if that has read suspects, and reports whether it did.
+// The catalog only begins to probe them then, so the file would otherwise be written twice.
+func (w *worker) awaitFirstProbes(ctx context.Context, p *pass) bool {
+	if w.warm || len(p.read) == 0 {
+		return false
+	}
+	w.warm = true
+	return len(p.snap.Suspects(slices.Collect(maps.Keys(p.read))...)) > 0 && retry.Sleep(ctx, time.Second)
 }
 
 func (w *worker) fetch(ctx context.Context, topics map[catalog.Topic]bool) (*catalog.Snapshot, error) {

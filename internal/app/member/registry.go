@@ -97,7 +97,7 @@ func suspectConfig(keep time.Duration) node.SuspectConfig {
 		// A backup lists the hosts that have left since it was made.
 		Departed: func(v *machine.View, node string, lease int64) bool {
 			h, ok := hostAt(v, node, v.KV.Rev())
-			return ok && h.Lease == lease && predatesRestore(v, &h)
+			return ok && h.Lease == lease && predatesRestore(v.History.String(), &h)
 		},
 	}
 }

@@ -22,6 +22,8 @@ const (
 	maxKept           = 1000
 	// returnTime is how long a host that has returned gets to run its checks.
 	returnTime = 3 * time.Second
+	// While minUnheard hosts have not been heard since a restore, they may be unable to reach the cluster.
+	minUnheard = 3
 )
 
 // A keeper maintains the records of package kept during one round.
@@ -32,6 +34,7 @@ type keeper struct {
 	addresses *addressOwners
 	late      renewals
 	now       time.Time
+	unheard   int // the hosts that were up in the backup, and have not been heard since the restore
 }
 
 // isExpiring reports whether a lease is about to expire for the first time.
@@ -51,6 +54,14 @@ func (late renewals) anyExpiring() bool {
 
 // plan adds the changes of the records to p.
 func (k *keeper) plan(p *sweepPlan) {
+	history := k.view.History.String()
+	for _, h := range k.hosts.records {
+		wasUp := h.Left.IsZero() && (h.ended.IsZero() || k.now.Sub(h.ended) < k.hosts.suspectTime)
+		if wasUp && predatesRestore(history, &h.Host) {
+			k.unheard++
+		}
+	}
+
 	room := maxKept
 	for stored := range recordsBelow(k.view, keyspace.Kept) {
 		room--
@@ -124,7 +135,7 @@ func (k *keeper) mayKeep(r *kept.Record) bool {
 		return false
 	case k.isRevoked(r), k.isDrained(in), k.addresses.isTaken(in, r.Heard):
 		return false
-	case predatesRestore(k.view, &h.Host) && k.hasConfirmedPeer(in, 0):
+	case predatesRestore(r.History, &h.Host) && (k.unheard < minUnheard || k.hasConfirmedPeer(in, 0)):
 		return false // it may have left after the backup was made
 	case k.hasConfirmedPeer(in, in.PriorityOrDefault()+1) && !k.hasRegisteredEqual(in):
 		return false // a standby has taken over, and a demoted primary accepts connections too
@@ -174,7 +185,8 @@ func (k *keeper) hasConfirmedPeer(in *discovery.Instance, priority uint32) bool 
 	})
 }
 
-// predatesRestore reports whether a host has not been heard since the cluster was restored.
-func predatesRestore(v *machine.View, h *hostrecord.Host) bool {
-	return h.History != "" && h.History != v.History.String()
+// predatesRestore reports whether a host has not been heard since the cluster was restored, given the
+// current history ID.
+func predatesRestore(history string, h *hostrecord.Host) bool {
+	return h.History != "" && h.History != history
 }

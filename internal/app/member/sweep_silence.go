@@ -51,7 +51,8 @@ func (s *sweeper) handleSilence(ctx context.Context, v *machine.View, late renew
 	owners := &addressOwners{v, registry, s.journal, map[netip.Addr]map[port]time.Time{}}
 	if keeps {
 		var plan sweepPlan
-		(&keeper{state, v, registry, owners, late, now}).plan(&plan)
+		k := keeper{sweepState: state, view: v, registry: registry, addresses: owners, late: late, now: now}
+		k.plan(&plan)
 		s.write(ctx, v, &plan, now)
 	}
 	if yields {

@@ -192,6 +192,15 @@ func TestSuspectTimeBlocksNothing(t *testing.T) {
 		f.wantKeys(hostrecord.HostPrefix, "h2 h3")
 	})
 
+	testSilence(t, "a restore after one host has left", func(f *sweepFixture) {
+		f.startAgent("h1", "web", f.lease())
+		f.member.Replace(f.T, f.member.View(), restore.Options{})
+		f.client = f.member.Client(f.T)
+		f.newLeader()
+		f.run(2 * sweepTTL)
+		f.wantKeys(keyspace.Kept, "")
+	})
+
 	testSilence(t, "a restore", func(f *sweepFixture) {
 		f.loseThree(func() {
 			f.member.Replace(f.T, f.member.View(), restore.Options{})

@@ -6,7 +6,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
@@ -67,7 +66,7 @@ func TestSmallServiceSurvivesItsAgentsWhileItAcceptsConnections(t *testing.T) {
 		hosts, applications = append(hosts, h), append(applications, l)
 	}
 	awaitAddresses(t, c.Members[0].DNS, webName, addresses...)
-	c.await(t, "node list", `(?s)h1.* up.*h2.* up`)
+	c.await(t, "node list -w table", `(?s)h1.* up.*h2.* up`)
 	for _, h := range hosts {
 		h.Kill()
 	}
@@ -110,7 +109,7 @@ func TestRecreatedFleetDoesNotWaitForTheSuspectTime(t *testing.T) {
 	for _, h := range old {
 		h.Kill()
 	}
-	c.await(t, "node list", `(?s)suspect.*suspect.*suspect`)
+	c.await(t, "node list -w table", `(?s)suspect.*suspect.*suspect`)
 
 	launchEphemeral(t, token, "h1", "127.0.2.1")
 	launchEphemeral(t, token, "h2", "127.0.2.2")
@@ -121,8 +120,5 @@ func TestRecreatedFleetDoesNotWaitForTheSuspectTime(t *testing.T) {
 // await runs a command of ctl until its output matches a pattern.
 func (c *managedCluster) await(t *testing.T, command, pattern string) {
 	t.Helper()
-	want := regexp.MustCompile(pattern)
-	cluster.Eventually(t, waitTimeout, 200*time.Millisecond, command+" prints "+pattern, func() bool {
-		return want.MatchString(c.run(t, command))
-	})
+	c.awaitOutput(t, regexp.MustCompile(pattern).MatchString, strings.Fields(command)...)
 }

@@ -147,6 +147,9 @@ func newInstanceLine(rec discovery.Record, selected *catalog.InstanceView) insta
 	l.Record, l.Health, l.Override = &rec.Instance, rec.Health, rec.Override
 	if rec.Health != nil {
 		l.Reason = rec.Health.Reason
+		if rec.Health.Status.Serving() && len(rec.Health.Provisional) > 0 {
+			l.Reason = strings.Join(rec.Health.Provisional, ", ") + ": no response within the timeout"
+		}
 	}
 	if rec.Override != nil {
 		l.Reason = formatOverride(*rec.Override)

@@ -90,7 +90,8 @@ func (s *serviceBuilder) summariseTraffic(name string, local *catalog.Snapshot) 
 	route := snap.Route(now.NS, now.Name, hasEndpoints)
 	site := route.Whole
 	if site.DC == "" {
-		s.addFinding(nil, "service.serving", "service", name, "serving", countInDNS(site.Service), "instances", len(now.Instances))
+		s.addFinding(nil, "service.serving",
+			"service", name, "serving", countInDNS(site.Service), "instances", len(site.Service.Instances))
 	} else {
 		s.addFinding(nil, "service.failed_over", "service", name, "dc", site.DC, "serving", countInDNS(site.Service))
 		s.addFinding(nil, "service.healthy", "service", name, "healthy", healthy, "instances", len(now.Instances))

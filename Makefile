@@ -186,9 +186,9 @@ clean: ## Remove bin/ and dist/
 # The packages that check histories against a model.
 MODELS = $(shell grep -rl --include='*_test.go' muster/internal/testutil/modeltest core discovery dnsserver recipes | xargs -n1 dirname | sort -u | sed 's|^|./|')
 
-models: ## Check random histories against the sequential models (TIME=5m)
+models: ## Check random histories against the sequential models (TIME=5m HISTORIES=200)
 	$(GO) test $(MODELS) -run TheModel -count=1 -timeout 0 -args -models=$(TIME)
-	$(GO) test ./internal/app/agent/etcdproxy -run RandomHistories -count=1 -timeout 0 -args -histories 200
+	$(GO) test ./internal/app/agent/etcdproxy -run RandomHistories -count=1 -timeout 0 -args -histories $(or $(HISTORIES),200)
 
 mutants: ## Check that the models and the simulator find the known bugs that show quickly
 	$(GO) test -vet=off -count=1 -timeout 40m -tags simbugs -short -run 'TestMutants|TheModel' $(sort ./core/simtest $(MODELS))

@@ -51,6 +51,7 @@ type agent struct {
 	// uses that lease. It is reset to 0 once the lease has ended.
 	shared   int64
 	draining bool  // whether the lease file records a drain
+	stopped  bool  // the registrar has stopped, and leaves its lease behind
 	saveErr  error // result of the last write of the lease file
 	rejected map[discovery.Ref]*rejection
 	lapses   map[discovery.Ref]time.Time // see noteLapses

@@ -15,22 +15,28 @@ import (
 func (a *agent) withoutOriginals(
 	ctx context.Context, desired map[discovery.Ref]desiredRecord, refs []discovery.Ref,
 ) (allowed []discovery.Ref, err error) {
-	if !a.file.copied {
+	if _, canAsk := a.store.(leaseTimer); !a.file.copied || !canAsk {
 		return refs, nil
 	}
 
+	running := map[int64]bool{} // by lease
 	for _, ref := range refs {
-		original, err := a.runningOriginal(ctx, ref, desired[ref])
+		w := desired[ref]
+		rec, earlier, err := a.earlierRecord(ctx, ref)
 		if err != nil {
 			return nil, err
 		}
-		if original == nil {
+		elsewhere := earlier && rec.Lease != a.former.id && !sameAddresses(&rec.Instance, &w.instance)
+		if _, asked := running[rec.Lease]; elsewhere && !asked {
+			running[rec.Lease] = !a.missedRenewal(ctx, rec.Lease) && !a.isLeftBehind(ctx, rec.Lease)
+		}
+		if !elsewhere || !running[rec.Lease] {
 			allowed = append(allowed, ref)
 			continue
 		}
 
-		a.conflicts[ref], a.holders[ref] = desired[ref].instance.State, a.owner
-		reason := fmt.Sprintf("a running host with the node name %q has it at %s", a.owner, endpoints(original))
+		a.conflicts[ref], a.holders[ref] = w.instance.State, a.owner
+		reason := fmt.Sprintf("a running host with the node name %q has it at %s", a.owner, endpoints(&rec.Instance))
 		if a.logged[ref] != reason {
 			a.logged[ref] = reason
 			a.logger.Warn("not registering an instance yet; if this machine is a copy, give it another node name",
@@ -40,21 +46,34 @@ func (a *agent) withoutOriginals(
 	return allowed, nil
 }
 
-// runningOriginal returns the stored instance if another machine with this node name holds it and is in
-// contact with the cluster, and otherwise nil.
-func (a *agent) runningOriginal(ctx context.Context, ref discovery.Ref, w desiredRecord) (*discovery.Instance, error) {
-	var original *discovery.Instance
-	_, canAsk := a.store.(leaseTimer)
-	if _, own := a.stored[ref]; own || !canAsk {
-		return original, nil
+// isLeftBehind reports whether the last process that held a lease is the one that wrote the lease file and
+// then stopped, as before a reboot. A later process writes its epoch to one of the lease's instances.
+func (a *agent) isLeftBehind(ctx context.Context, lease int64) bool {
+	if lease != a.file.ended.id() {
+		return false
+	}
+	keys, err := a.keysOf(ctx, lease)
+	if err != nil {
+		return false
 	}
 
-	rec, earlier, err := a.earlierRecord(ctx, ref)
-	elsewhere := earlier && rec.Lease != a.former.id && !sameAddresses(&rec.Instance, &w.instance)
-	if elsewhere && !a.missedRenewal(ctx, rec.Lease) {
-		original = &rec.Instance
+	adopted := false
+	err = a.callBatch(ctx, len(keys), func(ctx context.Context) error {
+		records, err := a.store.Fetch(ctx, refsOf(keys)...)
+		for _, rec := range records {
+			adopted = adopted || rec.Instance.Epoch > a.file.ended.Epoch
+		}
+		return err
+	})
+	return err == nil && !adopted
+}
+
+// noteStopped records in the lease file that the registrar leaves its lease behind.
+func (a *agent) noteStopped() {
+	if a.lease != 0 && !a.spare {
+		a.stopped = true
+		a.save()
 	}
-	return original, err
 }
 
 // settleCopy records that this machine is no clone, or has replaced its original.

@@ -39,3 +39,30 @@ func TestCloneWaitsUntilItsOriginalIsSilent(t *testing.T) {
 		wantClone(true)
 	})
 }
+
+func TestRebootAtANewAddressIsNoClone(t *testing.T) {
+	const web, newAddr = "{name: web, ports: {http: 80}}", "192.0.2.99"
+	for _, originalReturns := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			s, file, copied := newStrictStore(), leasePath(t), leasePath(t)
+			original := s.open(t, file, web)
+			pass(time.Second)
+			original.Abandon()
+			data, err := os.ReadFile(file)
+			noError(t, err, os.WriteFile(copied, data, 0o600))
+			if originalReturns {
+				s.open(t, file, web)
+				pass(time.Second)
+			}
+
+			s.open(t, copied, web, func(c *Config) { c.Node.Addr = newAddr })
+			pass(time.Second)
+			eventually(t, s.fake, shown("web PASSING"), 0)
+			for _, rec := range s.snapshot() {
+				if got := rec.Instance.Endpoints[0].Addr; (got == newAddr) == originalReturns {
+					t.Errorf("the original returns: %t; the instance is at %s", originalReturns, got)
+				}
+			}
+		})
+	}
+}

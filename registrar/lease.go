@@ -307,7 +307,7 @@ func (a *agent) leave(ctx context.Context) error {
 // registration.
 func (a *agent) save() {
 	m := leaseState{Version: leaseFileVersion, Epoch: a.epoch, Owner: a.owner, Host: a.file.host, Inode: a.file.inode, Draining: a.draining}
-	m.Copied = a.file.copied
+	m.Copied, m.Stopped = a.file.copied, a.stopped
 	if a.lease != 0 && a.spare {
 		m.Spare = hex(a.lease)
 	} else if a.lease != 0 {

@@ -39,6 +39,8 @@ type leaseState struct {
 	Stranded string `json:"stranded,omitempty"`
 	// Copied is set while the machine may be a clone of a running host; see clone.go.
 	Copied bool `json:"copied,omitempty"`
+	// Stopped is set if the process that wrote the file has ended in an orderly way.
+	Stopped bool `json:"stopped,omitempty"`
 	// Draining is set by a call to Drain, and cleared by Undrain or Close.
 	Draining bool `json:"draining,omitempty"`
 }
@@ -68,6 +70,8 @@ type leaseFile struct {
 	// process's lease; see agent.reclaim.
 	unverified *leaseState
 	copied     bool // see leaseState.Copied
+	// ended holds the content of a file from another machine or boot, if its writer had stopped.
+	ended leaseState
 	// former holds the owner and the lease that this host's previous process recorded, if that
 	// process had another node name.
 	former leaseState
@@ -107,6 +111,9 @@ func openLeaseFile(path, owner string, log *slog.Logger) (*leaseFile, leaseState
 	f.copied = m.Copied
 	if m.Host != "" && f.host != "" && m.Host != f.host {
 		f.copied = true
+		if m.Stopped {
+			f.ended = m
+		}
 		if m.Lease != "" && m.Inode == f.inode {
 			f.unverified = &m
 		} else if m.Lease != "" {

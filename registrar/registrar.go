@@ -466,6 +466,7 @@ func (r *Registrar) Close(ctx context.Context) error {
 // lease expires, unless a registrar with the same lease file adopts the lease first.
 func (r *Registrar) Abandon() {
 	if r.stop(true) {
+		r.agent.noteStopped()
 		r.file.close()
 	}
 }

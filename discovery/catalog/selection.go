@@ -160,10 +160,10 @@ func (s *ServiceView) choose(match func(*InstanceView) bool) selection {
 	}
 
 	isHealthy := func(i *InstanceView) bool { return i.Status.Serving() && match(i) }
-	c.healthy = newTiers(c.candidates, isHealthy, s.Policy.ProtectThreshold)
-	c.workers = newTiers(s.Workers, isHealthy, s.Policy.ProtectThreshold)
+	c.healthy = newTiers(c.candidates, isHealthy, &s.Policy)
+	c.workers = newTiers(s.Workers, isHealthy, &s.Policy)
 	if s.Protected {
-		c.tolerated = newTiers(c.candidates, c.isEligible, s.Policy.ProtectThreshold)
+		c.tolerated = newTiers(c.candidates, c.isEligible, &s.Policy)
 		for priority, t := range c.healthy {
 			t.probesWork = c.tolerated[priority].probesWork
 		}

@@ -124,6 +124,7 @@ func TestSilentInstancesGetTrafficOnlyWhileTooFewOthersRemain(t *testing.T) {
 		{name: "best only, protected", fleet: "c pb", want: "-+", bestOnly: true, protect: 0.5},
 		{name: "best only, all fail", fleet: "c cb", want: "+-", bestOnly: true, protect: 0.5},
 		{name: "both agents crash", fleet: "poka pbsa", want: "+-", bestOnly: true},
+		{name: "all agents crash", fleet: "poa pbsa", want: "+-", bestOnly: true},
 		{name: "a kept primary is dead", fleet: "pokx pbsa", want: "-+", bestOnly: true},
 		{name: "a kept primary delays no standby", fleet: "poka pb", want: "-+"},
 		{name: "a kept instance is no last resort", fleet: "pokx", want: "-"},

@@ -3,6 +3,8 @@ package catalog
 import (
 	"maps"
 	"slices"
+
+	"github.com/musterhq/muster/discovery"
 )
 
 // A tier holds the instances of one priority, and applies the rule for suspects:
@@ -53,7 +55,7 @@ type tiers map[uint32]*tier
 
 // newTiers returns the tiers of the instances for which include returns true. It returns nil if no
 // instance is suspect.
-func newTiers(instances []*InstanceView, include func(*InstanceView) bool, threshold float64) tiers {
+func newTiers(instances []*InstanceView, include func(*InstanceView) bool, policy *discovery.Service) tiers {
 	if !slices.ContainsFunc(instances, (*InstanceView).unconfirmed) {
 		return nil
 	}
@@ -71,15 +73,16 @@ func newTiers(instances []*InstanceView, include func(*InstanceView) bool, thres
 		whole.add(i)
 	}
 
-	anyConfirmed := false
+	threshold, anyConfirmed := policy.ProtectThreshold, false
 	for _, priority := range slices.Sorted(maps.Keys(all)) {
 		t := all[priority]
 		size := float64(t.confirmed.count + t.suspects.count)
 		t.belowThreshold = threshold > 0 && float64(t.confirmed.count) <= threshold*size
 		t.standby = anyConfirmed
-		// An instance is kept only until a standby takes over. If all agents crash, the standby must not
-		// get the traffic just because its lease expires a little later.
-		t.takenOver = !t.onTime && (whole.inContact || (whole.onTime && !t.anyKept))
+		// If all agents crash, a standby must not get the traffic just because its lease expires a little
+		// later. Waiting is safe where the leader removes a primary whose standby has taken over.
+		waitsForContact := t.anyKept || policy.BestPriorityOnly
+		t.takenOver = !t.onTime && (whole.inContact || (whole.onTime && !waitsForContact))
 		t.outranked = !t.onTime && (whole.onTime || whole.anyAccepts)
 		anyConfirmed = anyConfirmed || t.confirmed.count > 0
 	}

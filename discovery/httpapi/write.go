@@ -11,6 +11,8 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/registry/kept"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -248,10 +250,23 @@ func (a *API) deregister(w http.ResponseWriter, q *http.Request) error {
 	rec, err := a.getOwned(q.Context(), registry, ref, "")
 	if err == nil && rec.Rev != 0 {
 		err = registry.Evict(q.Context(), rec.Lease, ref)
+	} else if err == nil {
+		err = a.removeKept(q.Context(), ref)
 	}
 	if err != nil {
 		return err
 	}
 	w.WriteHeader(http.StatusNoContent)
 	return nil
+}
+
+// removeKept ends the traffic of an instance that has expired but is kept. It needs no permission for an
+// instance that is not.
+func (a *API) removeKept(ctx context.Context, ref discovery.Ref) error {
+	r, err := a.cfg.Client.Get(asMember(ctx), kept.Key(ref))
+	if errors.Is(err, sdk.ErrPermissionDenied) || (err == nil && len(r.KVs) == 0) {
+		return nil
+	}
+	_, err = a.cfg.Client.Txn(ctx, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(kept.Key(ref))}})
+	return explainDenial(err, keyspace.Kept)
 }

@@ -16,9 +16,7 @@ import (
 
 var (
 	// programRecord matches the records that agents, links, backup runners and the leader write.
-	programRecord = prefixes{
-		keyspace.Hosts, keyspace.Vanished, keyspace.Links, keyspace.Backups, keyspace.Addresses, keyspace.Kept,
-	}
+	programRecord = prefixes{keyspace.Hosts, keyspace.Vanished, keyspace.Links, keyspace.Backups, keyspace.Addresses}
 	// clusterRecord matches the records that describe one cluster, and mean nothing in another.
 	clusterRecord = prefixes{
 		keyspace.Hosts, keyspace.Vanished, keyspace.Links, keyspace.Backups, keyspace.Replicas, keyspace.DataCentre,
@@ -131,7 +129,7 @@ func (k *protector) classify(c *Change, use usage) {
 		return
 	}
 	switch {
-	case strings.HasPrefix(c.Key, replicaPrefix):
+	case strings.HasPrefix(c.Key, replicaPrefix), strings.HasPrefix(c.Key, keyspace.Kept):
 		c.skip = InUse
 	case isNumber && use == counted:
 		c.kind, k.sequences[c.Key] = sequence, c

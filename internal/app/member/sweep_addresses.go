@@ -1,7 +1,6 @@
 package member
 
 import (
-	"context"
 	"net/netip"
 	"time"
 
@@ -102,30 +101,4 @@ func lastHeard(v *machine.View, id int64, expiry time.Time) time.Time {
 		})
 	}
 	return heard
-}
-
-// yieldAddresses removes the expired instances whose ports have been taken.
-func (s *sweeper) yieldAddresses(ctx context.Context, owners *addressOwners) error {
-	v := owners.view
-	for id := range expiredLeases(v) {
-		l, _ := v.Leases.Lookup(id)
-		for _, key := range v.Leases.Keys(id) {
-			kind, ref, _ := discovery.ParseKey(string(key))
-			i := owners.registry.Instance(ref.NS, ref.Svc, ref.ID)
-			if kind != discovery.KindInstance || i == nil || !i.Suspect {
-				continue
-			}
-			taken := owners.lastRegistration(&i.Instance)
-			if taken.IsZero() || !taken.After(lastHeard(v, id, time.Unix(l.Suspect, 0).Add(-s.suspectTime))) {
-				continue
-			}
-
-			deletion := deletionOf(changeOf(v, string(key)).rev, ref.InstanceKey(), ref.HealthKey())
-			if err := s.propose(ctx, machine.Txn, deletion); err != nil {
-				return err
-			}
-			s.log.Info("removed a silent instance, because a newer one has its port", "instance", ref.String())
-		}
-	}
-	return nil
 }

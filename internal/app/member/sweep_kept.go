@@ -32,6 +32,7 @@ type keeper struct {
 	view      *machine.View
 	registry  *catalog.Snapshot
 	addresses *addressOwners
+	takeovers *takeovers
 	late      renewals
 	now       time.Time
 	unheard   int // the hosts that were up in the backup, and have not been heard since the restore
@@ -135,10 +136,10 @@ func (k *keeper) mayKeep(r *kept.Record) bool {
 		return false
 	case k.isRevoked(r), k.isDrained(in), k.addresses.isTaken(in, r.Heard):
 		return false
-	case predatesRestore(r.History, &h.Host) && (k.unheard < minUnheard || k.hasConfirmedPeer(in, 0)):
+	case predatesRestore(r.History, &h.Host) && (k.unheard < minUnheard || k.hasConfirmedPeer(in)):
 		return false // it may have left after the backup was made
-	case k.hasConfirmedPeer(in, in.PriorityOrDefault()+1) && !k.hasRegisteredEqual(in):
-		return false // a standby has taken over, and a demoted primary accepts connections too
+	case k.takeovers.byStandby(in), k.takeovers.byDataCentre(in):
+		return false
 	}
 
 	stored, registered := k.view.KV.Get([]byte(in.Ref().InstanceKey()))
@@ -168,21 +169,9 @@ func isDrain(v *machine.View, key string) bool {
 	return o.Admin != ""
 }
 
-// hasRegisteredEqual reports whether another healthy instance has the priority of in.
-func (k *keeper) hasRegisteredEqual(in *discovery.Instance) bool {
-	return slices.ContainsFunc(k.registry.Service(in.NS, in.Svc).Instances, func(i *catalog.InstanceView) bool {
-		return i.Status.Serving() && i.Instance.ID != in.ID && i.Instance.PriorityOrDefault() == in.PriorityOrDefault()
-	})
-}
-
-// hasConfirmedPeer reports whether the service of in has a confirmed instance whose priority number is at
-// least the given one.
-func (k *keeper) hasConfirmedPeer(in *discovery.Instance, priority uint32) bool {
+func (k *keeper) hasConfirmedPeer(in *discovery.Instance) bool {
 	service := k.registry.Service(in.NS, in.Svc)
-	return service != nil && slices.ContainsFunc(service.Instances, func(i *catalog.InstanceView) bool {
-		_, isLate := k.late[i.Lease]
-		return i.Status.Serving() && !i.Suspect && !isLate && i.Instance.PriorityOrDefault() >= priority
-	})
+	return service != nil && slices.ContainsFunc(service.Instances, k.late.confirms)
 }
 
 // predatesRestore reports whether a host has not been heard since the cluster was restored, given the

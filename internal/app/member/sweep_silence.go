@@ -23,7 +23,7 @@ import (
 // markSlack is how many seconds an early mark outlives the lease that it marks.
 const markSlack = 5
 
-// handleSilence does the work of sweep_overdue.go, sweep_kept.go and sweep_addresses.go. late must be
+// handleSilence marks overdue hosts, keeps their last instances and removes replaced ones. late must be
 // older than v. What fails is due again in a later round.
 func (s *sweeper) handleSilence(ctx context.Context, v *machine.View, late renewals, now time.Time) error {
 	state := s.state
@@ -49,17 +49,53 @@ func (s *sweeper) handleSilence(ctx context.Context, v *machine.View, late renew
 		return err
 	}
 	owners := &addressOwners{v, registry, s.journal, map[netip.Addr]map[port]time.Time{}}
+	taken := &takeovers{v, registry, late, map[serviceTier]bool{}}
 	if keeps {
 		var plan sweepPlan
-		k := keeper{sweepState: state, view: v, registry: registry, addresses: owners, late: late, now: now}
+		k := keeper{
+			sweepState: state, view: v, registry: registry, addresses: owners, takeovers: taken, late: late, now: now,
+		}
 		k.plan(&plan)
 		s.write(ctx, v, &plan, now)
 	}
 	if yields {
 		state.yieldAt = now.Add(time.Duration(v.Suspects) * time.Millisecond) // the search visits each lease
-		err = s.yieldAddresses(ctx, owners)
+		err = s.removeReplaced(ctx, owners, taken)
 	}
 	return errors.Join(markErr, err)
+}
+
+// removeReplaced removes the expired instances whose ports have been taken, and the expired primaries
+// whose standbys have taken over under the policy BestPriorityOnly.
+func (s *sweeper) removeReplaced(ctx context.Context, owners *addressOwners, taken *takeovers) error {
+	v := owners.view
+	for id := range expiredLeases(v) {
+		l, _ := v.Leases.Lookup(id)
+		for _, key := range v.Leases.Keys(id) {
+			kind, ref, _ := discovery.ParseKey(string(key))
+			i := owners.registry.Instance(ref.NS, ref.Svc, ref.ID)
+			if kind != discovery.KindInstance || i == nil || !i.Suspect {
+				continue
+			}
+
+			var reason string
+			switch at := owners.lastRegistration(&i.Instance); {
+			case !at.IsZero() && at.After(lastHeard(v, id, time.Unix(l.Suspect, 0).Add(-s.suspectTime))):
+				reason = "a newer instance has its address and port"
+			case owners.registry.Service(ref.NS, ref.Svc).Policy.BestPriorityOnly && taken.byStandby(&i.Instance):
+				reason = "a standby has taken over"
+			default:
+				continue
+			}
+
+			deletion := deletionOf(changeOf(v, string(key)).rev, ref.InstanceKey(), ref.HealthKey())
+			if err := s.propose(ctx, machine.Txn, deletion); err != nil {
+				return err
+			}
+			s.log.Info("removed an expired instance", "instance", ref.String(), "reason", reason)
+		}
+	}
+	return nil
 }
 
 // mark writes early marks for the leases that have no mark yet. The marks have a lease of their own,

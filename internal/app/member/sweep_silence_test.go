@@ -179,6 +179,15 @@ func TestSuspectTimeBlocksNothing(t *testing.T) {
 		f.wantKeys(keyspace.Kept, "")
 	})
 
+	testSilence(t, "a standby", func(f *sweepFixture) {
+		f.register("web", "h9", f.keptLease(), at("10.0.0.9", 80), func(in *discovery.Instance) { in.Priority = 20 })
+		f.loseThree(func() {})
+		f.wantKeys(keyspace.Instances+"default/web/", "h1 h2 h3 h9")
+		f.done(f.client.Put(f.Context(), discovery.ServiceKey("default", "web"), []byte(`{"best_priority_only":true}`)))
+		f.run(time.Second)
+		f.wantKeys(keyspace.Instances+"default/web/", "h9")
+	})
+
 	testSilence(t, "forgetting", func(f *sweepFixture) {
 		f.loseThree(func() {
 			f.run(6 * time.Second)

@@ -34,7 +34,7 @@ type sweepState struct {
 	withdrawn map[discovery.Ref]int64
 	// overridden holds the nodes of the newly written instances that have an override.
 	overridden map[discovery.Ref]string
-	// Overdue hosts are not marked before markRetryAt, and taken addresses not sought before yieldAt.
+	// Overdue hosts are not marked before markRetryAt, and replaced instances not sought before yieldAt.
 	markRetryAt, yieldAt time.Time
 
 	rev          int64 // the last revision whose events were read

@@ -24,7 +24,7 @@ func TestPacketLoss(t *testing.T) {
 		t.Skip("run `make packet-loss`")
 	}
 	cluster.WithNetwork(t, "", func(network *cluster.Production) {
-		s := newSite(t, network, "muster")
+		s := newSite(t, network, "muster", 6)
 		m, hosts := muster{s}, slices.Concat(s.servers, s.hosts, []*host{s.client})
 		m.ctl(fmt.Sprintf("service show web | grep -c PASSING | grep -x %d", len(s.hosts)))
 		first := m.ctl("put /loss begins -w json | jq .header.revision")

@@ -30,7 +30,11 @@ import (
 	"github.com/musterhq/muster/internal/protocol/follow"
 )
 
-func init() { stalledSuites = append(stalledSuites, stalledSuite{"member-grpc", startStalledGRPC}) }
+func init() {
+	stalledSuites = append(stalledSuites,
+		stalledSuite{"member-grpc", func(t *testing.T) stalledTarget { return startStalledGRPC(t, false) }},
+		stalledSuite{"member-grpc-waits", func(t *testing.T) stalledTarget { return startStalledGRPC(t, true) }})
+}
 
 // A largeCall is a call with a large or unbounded response. Methods that have no largeCall are
 // tested with generic clients, which work for any method.
@@ -99,12 +103,17 @@ func followRequest(ns, name string) proto.Message {
 	return wrapperspb.Bytes(r.Encode()[0])
 }
 
-func startStalledGRPC(t *testing.T) stalledTarget {
+// startStalledGRPC starts a member for the routes with many waiting calls, or for all others. Waiting
+// calls may take a third of a member's memory, so their member is told how much it has.
+func startStalledGRPC(t *testing.T, waits bool) stalledTarget {
 	password := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(password, []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	m := newMember(t, "stalled", "--initial-root-password-file="+password, "--bcrypt-cost=4", "--unsafe-no-fsync", "--auth-token-ttl=86400")
+	if waits {
+		m.Env = append(m.Env, "GOMEMLIMIT=256MiB")
+	}
 	m.Start(t)
 	root := loginGRPC(t, m.Client, "root")
 	for _, name := range []string{"heavy", "light"} {
@@ -144,10 +153,12 @@ func startStalledGRPC(t *testing.T) stalledTarget {
 		add(largeCall{method: method, variant: "generic", request: new(emptypb.Empty)})
 		routes = append(routes, stalledRoute{name: method + " (upload)", quick: row.Name == "Put", stall: stallUpload(m.Client, method, heavy.token)})
 	}
-	routes = append(routes, heavy.crowds(t, m.Client)...)
 	// This call comes last because the revisions that it creates increase the amount of stored
 	// data.
 	add(largeCall{method: "etcdserverpb.KV/Put", variant: "prev_kv", request: &pb.PutRequest{Key: []byte("/previous"), IgnoreValue: true, PrevKv: true}})
+	if waits {
+		routes = heavy.crowds(t, m.Client)
+	}
 
 	dataBytes := func() int64 {
 		status := new(pb.StatusResponse)

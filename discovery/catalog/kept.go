@@ -35,7 +35,11 @@ func (b *builder) putKept(ref discovery.Ref, r *kept.Record, rev int64) {
 		records = append(records, r)
 	}
 
+	if b.snap.Kept(n) != nil {
+		addCount(b.e, &b.snap.namespaces, n.NS, -1)
+	}
 	if len(records) > 0 {
+		addCount(b.e, &b.snap.namespaces, n.NS, 1)
 		b.snap.kept.set(b.e, n.String(), records)
 	} else {
 		b.snap.kept.remove(b.e, n.String())

@@ -13,7 +13,8 @@ import (
 // A ServiceSummary describes a service without its instances.
 type ServiceSummary struct {
 	NS, Name string
-	// HasPolicy, HasInstances and HasWorkers report what the service consists of.
+	// HasPolicy, HasInstances and HasWorkers report what the service consists of. None is set if
+	// it has only expired instances that [Snapshot.Lookup] may still return.
 	HasPolicy, HasInstances, HasWorkers bool
 	// Tags is the sorted union of the tags of the instances and workers.
 	Tags []string
@@ -40,7 +41,14 @@ func (s *Snapshot) Names(ns string) iter.Seq[ServiceSummary] {
 			}
 			return
 		}
-		for v := range s.Services(ns) {
+		views := slices.Collect(s.Services(ns))
+		for _, n := range s.keptServices() {
+			if (ns == "" || n.NS == ns) && s.Service(n.NS, n.Name) == nil {
+				views = append(views, &ServiceView{NS: n.NS, Name: n.Name})
+			}
+		}
+		slices.SortFunc(views, func(a, b *ServiceView) int { return compareNames(a.name(), b.name()) })
+		for _, v := range views {
 			if !yield(v.Summary()) {
 				return
 			}
@@ -51,10 +59,11 @@ func (s *Snapshot) Names(ns string) iter.Seq[ServiceSummary] {
 // Named reports whether a service exists. A partial snapshot must know [NamesTopic], but need not
 // know the service. An empty ns means the default namespace.
 func (s *Snapshot) Named(ns, name string) bool {
-	if s.Service(ns, name) != nil {
+	n := ServiceName{cmp.Or(ns, discovery.DefaultNamespace), name}
+	if s.Service(ns, name) != nil || s.Kept(n) != nil {
 		return true
 	}
-	_, ok := s.listedNames().find(ServiceName{cmp.Or(ns, discovery.DefaultNamespace), name})
+	_, ok := s.listedNames().find(n)
 	return ok
 }
 

@@ -77,6 +77,9 @@ func TestSmallServiceSurvivesItsAgentsWhileItAcceptsConnections(t *testing.T) {
 	for _, follow := range []string{"all", "used"} {
 		h := newEnrolledHost(t, fmt.Sprintf("node-name: reader-%s\nfollow: %[1]s\n", follow))
 		h.launch(t, nil, "--enroll-file", token)
+		for n := range 400 { // so many misses make the agent consult the list of names
+			awaitAddresses(t, h.dns, fmt.Sprintf("no%d-%s", n, webName))
+		}
 		awaitAddresses(t, h.dns, webName, addresses...)
 		h.awaitStatus(t, "default/web/h2-web is in")
 		readers = append(readers, h.dns)

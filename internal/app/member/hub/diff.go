@@ -76,7 +76,7 @@ var base = []follow.Topic{{Kind: follow.BaseTopic}}
 
 func (d *differ) compareService(n catalog.ServiceName) {
 	old, now := d.old.Service(n.NS, n.Name), d.now.Service(n.NS, n.Name)
-	if old == now && d.moved == nil {
+	if old == now && now != nil && d.moved == nil { // kept instances alone can give a service a name
 		return
 	}
 	summaryChanged := old == nil || now == nil || old.HasPolicy != now.HasPolicy
@@ -110,7 +110,7 @@ func (d *differ) compareService(n catalog.ServiceName) {
 	}
 	if summaryChanged {
 		names := []follow.Topic{{Kind: follow.NamesTopic, DC: d.now.dc}}
-		d.compare(names, names, func(s site) *follow.Record { return s.name(s.Service(n.NS, n.Name)) })
+		d.compare(names, names, func(s site) *follow.Record { return s.name(n) })
 	}
 }
 

@@ -1,6 +1,7 @@
 package hub
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/netip"
 	"slices"
@@ -67,11 +68,16 @@ func (s site) alias(v *catalog.ServiceView, alias string) *follow.Record {
 	}
 }
 
-func (s site) name(v *catalog.ServiceView) *follow.Record {
-	if v == nil {
+func (s site) name(n catalog.ServiceName) *follow.Record {
+	if !s.Named(n.NS, n.Name) {
 		return nil
 	}
-	summary, _ := json.Marshal(v.Summary()) // plain values always marshal
+	v := cmp.Or(s.Service(n.NS, n.Name), &catalog.ServiceView{NS: n.NS, Name: n.Name})
+	return s.summary(v.Summary())
+}
+
+func (s site) summary(v catalog.ServiceSummary) *follow.Record {
+	summary, _ := json.Marshal(v) // plain values always marshal
 	return &follow.Record{Key: follow.Key{Kind: follow.Name, DC: s.dc, NS: v.NS, Svc: v.Name}, Value: summary}
 }
 

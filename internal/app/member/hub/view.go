@@ -139,8 +139,8 @@ func (s site) records(t follow.Topic, emit func(*follow.Record)) {
 			emit(s.instance(s.Instance(ref.NS, ref.Svc, ref.ID)))
 		}
 	case follow.NamesTopic:
-		for v := range s.Services("") {
-			emit(s.name(v))
+		for v := range s.Names("") {
+			emit(s.summary(v))
 		}
 	}
 }

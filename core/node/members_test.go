@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -437,11 +438,20 @@ func TestTransferLeaderNeedsLeaderAndReachableVoter(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		first.stop(t)
+		ended := first.Done()
+		var stopping sync.WaitGroup
+		stopping.Go(func() { first.stop(t) })
+		synctest.Wait()
 		leader := leaderOf(t, rest...)
 		if took := time.Since(began); took > first.cfg.Tick {
 			t.Errorf("a leader that was closed had a successor only after %v", took)
 		}
+		select {
+		case <-ended:
+			t.Error("the former leader did not stay to reject the writes that were on their way")
+		case <-time.After(rejectionTicks * first.cfg.Tick):
+		}
+		stopping.Wait()
 		if err := others(rest, leader)[0].TransferLeader(soon(t), leader.ID()); !errors.Is(err, ErrNotLeader) {
 			t.Errorf("called on a follower: %v", err)
 		}

@@ -81,9 +81,6 @@ func (g *guard) authorizeWith(ctx context.Context, a access.Access, lastKnown bo
 		if !named {
 			caller = access.Caller{Reads: from.Reads}
 		}
-		if !named && lastKnown && a == access.User {
-			a = access.Keys // a component that reads keys may also see the cluster's description
-		}
 		ctx, err = g.authorizer.AuthorizeAs(ctx, a, caller)
 	case origin:
 		creds.CommonName, creds.Key = from.Conn.CommonName, from.Conn.Key

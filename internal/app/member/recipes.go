@@ -96,9 +96,11 @@ func serveRecipes(ctx context.Context, local server.InProcess, api *httpapi.API)
 }
 
 // openLocalClient opens an in-process SDK client of this member.
-func openLocalClient(ctx context.Context, local server.InProcess, part access.Part) (*sdk.Client, error) {
+func openLocalClient(ctx context.Context, local server.InProcess, part access.Part,
+	options ...grpc.DialOption,
+) (*sdk.Client, error) {
 	return sdk.Open(ctx, sdk.Config{
 		Endpoints: []string{"http://in-process:0"}, Dial: local.Dial(part), Logger: slog.New(slog.DiscardHandler),
-		Internal: clientinfo.Options{Dial: grpcbudget.ReplyMeter{}.DialOptions()},
+		Internal: clientinfo.Options{Dial: append(grpcbudget.ReplyMeter{}.DialOptions(), options...)},
 	})
 }

@@ -7,6 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
@@ -35,7 +38,8 @@ func mountRegistry(cfg *server.Config, zone string, probe catalog.ProbeScope) *l
 	followers := hub.New()
 	cfg.Services = append(cfg.Services, followers.Register)
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) (err error) {
-		client, err := openLocalClient(ctx, local, access.Part{Name: "registry", Reads: linkstate.Reserved})
+		part := access.Part{Name: "registry", Reads: linkstate.Reserved}
+		client, err := openLocalClient(ctx, local, part, withMemberURLs(local))
 		if err != nil {
 			return err
 		}
@@ -68,6 +72,23 @@ func mountRegistry(cfg *server.Config, zone string, probe catalog.ProbeScope) *l
 		return index.follow(ctx, local, followers, settings)
 	})
 	return index
+}
+
+// withMemberURLs answers a client's MemberList calls with the URLs that this member knows. The catalog
+// needs them to decide which addresses it may probe, and the API lets a component read only keys.
+func withMemberURLs(local server.InProcess) grpc.DialOption {
+	return grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, request, reply any,
+		conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption,
+	) error {
+		list, ok := reply.(*pb.MemberListResponse)
+		if !ok {
+			return invoke(ctx, method, request, reply, conn, options...)
+		}
+		for _, m := range local.Insight().Node().View().Members {
+			list.Members = append(list.Members, &pb.Member{ID: m.ID, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs})
+		}
+		return nil
+	})
 }
 
 // acceptReadOnlyTokens wraps a function that mounts routes, so that their GET requests accept

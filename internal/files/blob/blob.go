@@ -17,6 +17,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
+// maxPutAttempts bounds the attempts of a Put whose directory a concurrent Delete removes.
+const maxPutAttempts = 10
+
 // A Store holds objects. It is safe for concurrent use.
 //
 // An object's name consists of elements separated by slashes. No element may be empty, start with a

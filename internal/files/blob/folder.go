@@ -100,7 +100,8 @@ func (f *folder) Put(ctx context.Context, name string, r io.ReaderAt, size int64
 				})
 			}
 			// A concurrent Delete may have removed the directory while it was empty.
-			if raced := errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist); !raced || attempt == 10 {
+			raced := errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist)
+			if !raced || attempt == maxPutAttempts {
 				return err
 			}
 		}

@@ -23,6 +23,8 @@ type bucket struct {
 	prefix   string // empty, or ends in a slash
 	partSize int64
 	endpoint string
+	// deletesBegun and deletesEnded count the calls of Delete.
+	deletesBegun, deletesEnded atomic.Int64
 }
 
 func (b *bucket) String() string { return strings.TrimSuffix("s3://"+b.name+"/"+b.prefix, "/") }
@@ -121,7 +123,9 @@ func (b *bucket) Delete(ctx context.Context, name string) error {
 	ctx, dog, err := b.begin(ctx)
 	defer dog.stop()
 	if err == nil {
+		b.deletesBegun.Add(1)
 		err = b.client.Load().RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{})
+		b.deletesEnded.Add(1)
 	}
 	// Unlike Amazon, some providers report that the object is missing.
 	if minio.ToErrorResponse(err).Code == minio.NoSuchKey {

@@ -36,14 +36,25 @@ func (b *bucket) Put(ctx context.Context, name string, r io.ReaderAt, size int64
 	defer source.end()
 	ctx, dog, err := b.begin(ctx)
 	defer dog.stop()
-	switch {
-	case err != nil:
-	case size <= b.partSize:
-		err = b.putWhole(ctx, dog, b.prefix+name, source, size)
-	default:
-		err = b.putParts(ctx, dog, b.prefix+name, source, size)
+	if err != nil {
+		return b.explain(ctx, "write", name, err)
 	}
-	return b.explain(ctx, "write", name, err)
+
+	upload := b.putWhole
+	if size > b.partSize {
+		upload = b.putParts
+	}
+	for attempt := 1; ; attempt++ {
+		earlierDeletes := b.deletesEnded.Load()
+		err = upload(ctx, dog, b.prefix+name, source, size)
+		// A server that stores objects as files removes empty directories. MinIO then fails a concurrent
+		// upload to that directory with one of these codes.
+		code := minio.ToErrorResponse(err).Code
+		raced := b.deletesBegun.Load() > earlierDeletes && (code == minio.AccessDenied || code == minio.NoSuchKey)
+		if !raced || attempt == maxPutAttempts {
+			return b.explain(ctx, "write", name, err)
+		}
+	}
 }
 
 func (b *bucket) putWhole(ctx context.Context, dog *watchdog, key string, r io.ReaderAt, size int64) error {

@@ -51,6 +51,7 @@ func TestS3(t *testing.T) {
 		{"a private CA is trusted on request", testPrivateCA},
 		{"the credentials file is read again after a rejection", testKeysFile},
 		{"the metadata service is asked only with the flag", testIAM},
+		{"a denied upload is repeated only if a delete ran beside it", testPutBesideDelete},
 		{"a broken download is an error", testBrokenDownload},
 		{"calls end when the server freezes or stops", testOutage},
 	} {
@@ -162,6 +163,32 @@ func testErrors(t *testing.T, server *s3test.Server) {
 				blob.IsPermanent(err) != c.permanent || errors.Is(err, fs.ErrPermission) != c.denied || errors.Is(err, fs.ErrNotExist) {
 				t.Errorf("%s = %v (permanent: %v), want %q (permanent: %v, denied: %v)", method, err, blob.IsPermanent(err), c.want, c.permanent, c.denied)
 			}
+		}
+	}
+}
+
+func testPutBesideDelete(t *testing.T, server *s3test.Server) {
+	for _, deletes := range []bool{true, false} {
+		var denied atomic.Bool
+		stores := make(chan blob.Store, 1)
+		o := server.Options()
+		o.Endpoint = serve(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.Method != http.MethodPut || denied.Swap(true) {
+				relay(server).ServeHTTP(w, r)
+				return
+			}
+			if deletes {
+				if err := (<-stores).Delete(r.Context(), "a/old"); err != nil {
+					t.Error(err)
+				}
+			}
+			http.Error(w, "<Error><Code>AccessDenied</Code></Error>", http.StatusForbidden)
+		})
+
+		s := open(t, server.Bucket(t), o)
+		stores <- s
+		if err := put(t.Context(), s, "a/new", []byte("data")); (err == nil) != deletes {
+			t.Errorf("beside a delete: %t: got %v", deletes, err)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/recipes/barrier"
 	"github.com/musterhq/muster/recipes/counter"
@@ -370,6 +371,17 @@ func TestOverridesComeBackUntilTheirDeadlines(t *testing.T) {
 		r.expect(discovery.NodeOverrideKey(""), want)
 		<-time.After(2 * time.Minute)
 		r.expect(discovery.NodeOverrideKey(""), nil)
+	})
+}
+
+func TestAnUndoDoesNotReviveKeptInstances(t *testing.T) {
+	withRig(t, func(_ *testing.T, r *rig) {
+		r.put(keyspace.Kept+"default/db/old-primary", "{}")
+		rev := r.rev()
+		r.clear("/")
+
+		r.expectSkipped(r.undo(SystemPrefix, rev).Skipped, InUse, 1)
+		r.expect(keyspace.Kept, nil)
 	})
 }
 

@@ -44,6 +44,7 @@ func (f *sweepFixture) newLeader() {
 	services, err := catalog.Open(f.Context(), catalog.Config{Client: f.client})
 	f.ok(err)
 	f.Cleanup(func() { f.ok(services.Close()) })
+	services.FollowLinks()
 	f.sweeper = &sweeper{
 		node: f.member.Node, journal: f.member.Journal, log: slog.New(slog.DiscardHandler), limits: f.limits,
 		suspectTime: f.suspectTime,

@@ -12,7 +12,10 @@ import (
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry/forget"
+	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/registrytest"
+	"github.com/musterhq/muster/sdk"
 )
 
 const testSuspectTime = 2 * time.Minute
@@ -36,6 +39,20 @@ func (f *sweepFixture) startAgent(node, svc string, lease int64) hostrecord.Host
 	f.record(node, h)
 	f.register(svc, node, lease, at("10.0.0."+node[1:], 80))
 	return h
+}
+
+// offerFailover lets a service fail over to a linked data centre that has one instance.
+func (f *sweepFixture) offerFailover(svc, dc string) {
+	remote := discovery.Instance{NS: "default", Svc: svc, ID: "far", Node: "far"}
+	at("10.2.0.7", 80)(&remote)
+	key, value := registrytest.Registered(remote)
+	policy := discovery.Service{NS: "default", Name: svc, Failover: []string{dc}}
+	f.done(f.client.Txn(f.Context(), sdk.Txn{Then: []sdk.Op{
+		sdk.OpPut(linkstate.NameKey, []byte("us")),
+		sdk.OpPut(linkstate.Key(dc, key), value),
+		sdk.OpPut(linkstate.CursorKey(dc), linkstate.Cursor{Heard: time.Now()}.Encode()),
+		sdk.OpPut(discovery.ServiceKey("default", svc), policy.Encode()),
+	}}))
 }
 
 func at(addr string, port uint32) func(*discovery.Instance) {
@@ -111,6 +128,7 @@ func TestLastInstancesOfAnAgentAreKept(t *testing.T) {
 			standby := func(in *discovery.Instance) { in.Priority = 20 }
 			f.register("web", "h9", f.keptLease(), at("10.0.0.9", 80), standby)
 		},
+		"until it fails over": func(f *sweepFixture) { f.offerFailover("web", "eu") },
 		"until its drain": func(f *sweepFixture) {
 			f.done(discovery.SetOverride(f.Context(), f.client, ref, drain, time.Hour))
 		},

@@ -3,6 +3,7 @@ package e2e
 import (
 	"fmt"
 	"net"
+	"net/url"
 	"regexp"
 	"strings"
 	"testing"
@@ -97,6 +98,35 @@ func TestSmallServiceSurvivesItsAgentsWhileItAcceptsConnections(t *testing.T) {
 	awaitEverywhere(addresses[1])
 	_ = applications[1].Close()
 	awaitEverywhere()
+}
+
+func TestFiltersFindAKeptInstanceBesideConfirmedOnes(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 1)
+	c.run(t, "user add app:secret")
+	c.run(t, "user grant-role app root")
+	token := c.TokenFile(t, "--for=agent", "--uses=9")
+	var hosts []enrolledHost
+	for n, tag := range []string{"primary", "replica"} {
+		address := fmt.Sprint("127.0.1.", n+1)
+		l := must[net.Listener](t)(net.Listen("tcp", address+":0"))
+		defer l.Close()
+		const settings = "node-name: %s\nnode-addr: %s\nlease-ttl: 8s\n" +
+			"services: [{name: web, ports: {http: %d}, tags: [%[1]s]}]\n"
+		h := newEnrolledHost(t, fmt.Sprintf(settings, tag, address, l.Addr().(*net.TCPAddr).Port))
+		h.launch(t, nil, "--enroll-file", token)
+		hosts = append(hosts, h)
+	}
+	awaitAddresses(t, c.Members[0].DNS, webName, "127.0.1.1", "127.0.1.2")
+	c.await(t, "node list -w table", `(?s)primary.* up.*replica.* up`)
+	hosts[0].Kill()
+	c.await(t, "node list --all", `primary.*lost`)
+
+	query := "/v1/health/service/web?passing&filter=" + url.QueryEscape(`"primary" in Service.Tags`)
+	eventually(t, "Consul's API returns the primary", func() bool {
+		_, got := requestAs(t, "app:secret", "GET", hosts[1].consul+query, "")
+		return strings.Contains(got, "127.0.1.1")
+	})
 }
 
 func TestRecreatedFleetDoesNotWaitForTheSuspectTime(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/registry/kept"
 )
 
 // A catalog that was cut off from the cluster was probably not alone. When it reconnects, it finds
@@ -84,7 +85,8 @@ func (g gracePeriod) apply(ch *Change) {
 		if views[n] == nil && time.Now().After(g.caughtUp) {
 			continue
 		}
-		if views[n] = g.spare(ch.Old.Service(n.NS, n.Name), stored.Service(n.NS, n.Name)); views[n] == nil {
+		views[n] = g.spare(ch.Old.Service(n.NS, n.Name), stored.Service(n.NS, n.Name), stored.Kept(n))
+		if views[n] == nil {
 			delete(views, n)
 		}
 	}
@@ -105,11 +107,11 @@ func (s *Snapshot) withSpared(views map[ServiceName]*ServiceView) *Snapshot {
 }
 
 // spare returns the service now, in which the instances that got traffic before and have expired are
-// silent instead. It returns nil if none of them would get traffic. Either argument may be nil.
+// silent instead. It returns nil if none of them would get traffic. Either service may be nil.
 //
-// An instance that is no longer listed may have been deregistered. It is spared only if clients have
-// nowhere else to go.
-func (g gracePeriod) spare(before, now *ServiceView) *ServiceView {
+// An instance that is no longer listed may have been deregistered. It is spared only if it is kept, or
+// if clients have nowhere else to go.
+func (g gracePeriod) spare(before, now *ServiceView, records []*kept.Record) *ServiceView {
 	if before == nil {
 		return nil
 	}
@@ -122,7 +124,11 @@ func (g gracePeriod) spare(before, now *ServiceView) *ServiceView {
 	var ids []string
 	for _, old := range before.Instances {
 		k, listed := findID(v.Instances, old.Instance.ID)
-		if !old.Serving || old.Lease == 0 || old.overdue() || listed && !v.Instances[k].overdue() || !listed && !stranded {
+		if !old.Serving || old.Lease == 0 || old.overdue() || (listed && !v.Instances[k].overdue()) {
+			continue
+		}
+		isKept := slices.ContainsFunc(records, func(r *kept.Record) bool { return r.Instance.ID == old.Instance.ID })
+		if !listed && !isKept && !stranded {
 			continue
 		}
 		if !listed {

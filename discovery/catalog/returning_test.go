@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry/kept"
 )
 
 func TestReconnectedCatalogGivesOtherHostsTimeToReturn(t *testing.T) {
@@ -50,5 +51,15 @@ func TestReconnectedCatalogGivesOtherHostsTimeToReturn(t *testing.T) {
 		if got := current(); got != c.finally || (c.want != c.finally) != (len(reported) == 1) {
 			t.Errorf("%s: got %q and the change %v in the end, want %q", c.name, got, reported, c.finally)
 		}
+	}
+}
+
+func TestReconnectedCatalogWaitsForAKeptPrimary(t *testing.T) {
+	records := fleet("pb p")
+	records[1].Lease = 1
+	before, after := FromRecords(5, records).Service("", "web"), FromRecords(6, records[:1]).Service("", "web")
+	v := gracePeriod{since: time.Now()}.spare(before, after, []*kept.Record{{Instance: records[1].Instance}})
+	if v == nil || traffic(v, everyInstance) != "++" {
+		t.Errorf("got %+v, want traffic for both instances", v)
 	}
 }

@@ -34,6 +34,7 @@ func (s *sweeper) handleSilence(ctx context.Context, v *machine.View, late renew
 		}
 	}
 
+	state.silences.update(state.hosts.records, late, now)
 	maps.DeleteFunc(state.withdrawn, func(ref discovery.Ref, _ int64) bool {
 		return changeOf(v, kept.Key(ref)).rev == 0
 	})
@@ -49,7 +50,7 @@ func (s *sweeper) handleSilence(ctx context.Context, v *machine.View, late renew
 		return err
 	}
 	owners := &addressOwners{v, registry, s.journal, map[netip.Addr]map[port]time.Time{}}
-	taken := &takeovers{v, registry, late, map[serviceTier]bool{}}
+	taken := &takeovers{v, registry, late, state.silences, map[serviceTier]bool{}}
 	if keeps {
 		var plan sweepPlan
 		k := keeper{

@@ -206,6 +206,18 @@ func TestSuspectTimeBlocksNothing(t *testing.T) {
 		f.wantKeys(keyspace.Instances+"default/web/", "h9")
 	})
 
+	testSilence(t, "a standby that returns from the same outage", func(f *sweepFixture) {
+		f.done(f.client.Put(f.Context(), discovery.ServiceKey("default", "web"), []byte(`{"best_priority_only":true}`)))
+		h := f.startAgent("h9", "web", f.lease())
+		f.register("web", "h9", h.Lease, at("10.0.0.9", 80), func(in *discovery.Instance) { in.Priority = 20 })
+		f.loseThree(func() {})
+		f.kept = []int64{h.Lease}
+		f.run(outageAftermath - time.Second)
+		f.wantKeys(keyspace.Instances+"default/web/", "h1 h2 h3 h9")
+		f.run(3 * time.Second)
+		f.wantKeys(keyspace.Instances+"default/web/", "h9")
+	})
+
 	testSilence(t, "forgetting", func(f *sweepFixture) {
 		f.loseThree(func() {
 			f.run(6 * time.Second)

@@ -30,6 +30,7 @@ type sweepState struct {
 	departed  departures
 	evictions evictions
 	excuses   excuses
+	silences  silences
 	// withdrawn holds the revision at which a kept instance was removed, unless it merely expired.
 	withdrawn map[discovery.Ref]int64
 	// overridden holds the nodes of the newly written instances that have an override.
@@ -58,6 +59,7 @@ func newSweepState(v *machine.View, from int64, limits sweepLimits, suspectTime 
 	s.hosts = hostSweep{limits: limits, suspectTime: suspectTime, elected: now, losses: map[string]*hostrecord.Host{}}
 	s.services = serviceSweep{limit: limits.vanished, losses: map[string]serviceLoss{}}
 	s.excuses.marked = map[int64]time.Time{}
+	s.silences = silences{}
 	s.withdrawn, s.overridden = map[discovery.Ref]int64{}, map[discovery.Ref]string{}
 	s.load(v, now)
 	return s

@@ -112,7 +112,8 @@ func startStalledGRPC(t *testing.T, waits bool) stalledTarget {
 	}
 	m := newMember(t, "stalled", "--initial-root-password-file="+password, "--bcrypt-cost=4", "--unsafe-no-fsync", "--auth-token-ttl=86400")
 	if waits {
-		m.Env = append(m.Env, "GOMEMLIMIT=256MiB")
+		// The variable replaces the member's own limit, which leaves 64 of its 256 MiB for code and sockets.
+		m.Env = append(m.Env, "GOMEMLIMIT=192MiB")
 	}
 	m.Start(t)
 	root := loginGRPC(t, m.Client, "root")

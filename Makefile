@@ -282,6 +282,10 @@ ETCD := $(BIN)/bench-etcd-server
 overload: light-user ## Run light-user, then offer ten times the sustainable write rate (TIME=1m)
 	$(GO) test ./internal/test/e2e -run TestOverload -v -count=1 -timeout 0 -args -overload=$(if $(filter-out file,$(origin TIME)),$(TIME),30s)
 
+recovery-under-load: build ## Check that members with little spare CPU time recover; needs root (ARGS='--phases freeze')
+	$(GO) build -o $(BIN)/bench-fleet ./internal/test/fleet
+	@$(BIN)/bench-fleet --muster $(BIN)/muster --parts recovery $(ARGS)
+
 light-user: $(ETCD) ## Measure a light user beside a heavy one, on Muster and etcd (ONLY=reads/muster)
 	$(GO) test ./internal/test/e2e -run 'TestALightUser/$(ONLY)' -v -count=1 -timeout 0 -args -light-user=8s -light-user-etcd="$(abspath $(ETCD))"
 

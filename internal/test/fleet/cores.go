@@ -48,4 +48,7 @@ func (o *options) assignCores() error {
 // addServer records that a child is a server. It must not have started yet.
 func (f *fleet) addServer(c *child) {
 	c.cores, f.servers = f.coresOfServers, append(f.servers, c)
+	if f.group != nil {
+		c.args = f.group.Command(c.args...)
+	}
 }

@@ -30,6 +30,8 @@
 //     growth, beside the hosts of the previous size.
 //   - passwords counts the password hashes and lost leases of hosts that log in with passwords.
 //   - consul runs the same workload on Consul and Muster, with real agents only.
+//   - recovery limits the members' CPU time so that light clients with an agent's timers fill three
+//     quarters of it, and then disturbs the members. It fails unless the fleet recovers in time.
 //
 // # Measurements
 //

@@ -8,6 +8,8 @@ import (
 	"time"
 )
 
+const leasesLost = ": leases lost"
+
 // withLeases runs an event, and reports the leases that it has cost beyond the expected number. A
 // lease that was marked as suspect counts as lost, even if it was renewed later.
 func (f *fleet) withLeases(ctx context.Context, what string, expected int, event func() (*window, error)) error {
@@ -36,7 +38,7 @@ func (f *fleet) withLeases(ctx context.Context, what string, expected int, event
 	f.report.describe(w)
 	f.report.note("requests per host: %s", w.counters.describeRequests(hosts))
 	f.report.add(
-		plain(what+": leases lost", float64(lost-expected), "").atMost(0).during(w),
+		plain(what+leasesLost, float64(lost-expected), "").atMost(0).during(w),
 		plain(what+": password hashes", w.counters.hashes(), ""),
 		plain(what+": listings and whole topics per host", w.counters.listings()/hosts, ""),
 		plain(what+": download per host", w.counters.sum(sentMetric)/hosts/1e3, "kB"),
@@ -95,20 +97,22 @@ func (f *fleet) spread(ctx context.Context) error {
 	return f.forLight(ctx, "spread", f.light, f.atOnce, "Return", func(host int) any { return host })
 }
 
-// freezeMembers stops all members for a while, as a stall of their hypervisor or network would. All
-// hosts then reconnect at once.
-func (f *fleet) freezeMembers(ctx context.Context) error {
-	const length = 15 * time.Second // longer than the time after which a host drops its connection
+const freezeTime = 15 * time.Second
+
+// freeze stops all members for a while, as a stall of their hypervisor would.
+func (f *fleet) freeze(ctx context.Context) error {
 	signalAll := func(signal syscall.Signal) {
 		for _, m := range f.members.list {
 			m.signal(signal)
 		}
 	}
-	return f.measureOutage(ctx, "all members frozen for 15 s", length, func() error {
-		signalAll(syscall.SIGSTOP)
-		defer signalAll(syscall.SIGCONT)
-		return sleep(ctx, length)
-	})
+	signalAll(syscall.SIGSTOP)
+	defer signalAll(syscall.SIGCONT)
+	return sleep(ctx, freezeTime)
+}
+
+func (f *fleet) freezeMembers(ctx context.Context) error {
+	return f.measureOutage(ctx, "all members frozen for 15 s", freezeTime, func() error { return f.freeze(ctx) })
 }
 
 // changeRole changes a role that no host has, during the ordinary workload.

@@ -63,7 +63,9 @@ type (
 
 // serveGenerator serves the driver on the inherited descriptor 3 until the driver closes it.
 func serveGenerator() error {
-	housekeeping.SlowDown(time.Minute)
+	if os.Getenv(realTimersVariable) == "" {
+		housekeeping.SlowDown(time.Minute)
+	}
 	g := &generator{hosts: map[int]simulatedHost{}, log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))}
 	conn, err := net.FileConn(os.NewFile(3, "driver"))
 	if err != nil {
@@ -213,6 +215,16 @@ func (g *generator) Begin(s schedule, _ *none) error { //nolint:unparam // net/r
 func (g *generator) Awaiting(_ none, hosts *int) error { //nolint:unparam // net/rpc needs the result
 	for _, h := range g.all() {
 		if t := h.state().tracker.Load(); t != nil && !t.complete() {
+			*hosts++
+		}
+	}
+	return nil
+}
+
+// Unwell counts the light clients that are stale or not registered.
+func (g *generator) Unwell(_ none, hosts *int) error { //nolint:unparam // net/rpc needs the result
+	for _, h := range g.all() {
+		if light, ok := h.(*lightClient); ok && !light.isWell() {
 			*hosts++
 		}
 	}

@@ -72,6 +72,11 @@ func (h *lightClient) require(ctx context.Context) error {
 	return err
 }
 
+func (h *lightClient) isWell() bool {
+	a := h.agent.Load()
+	return a.Registered() && a.Catalog().Staleness() == 0
+}
+
 func (h *lightClient) stop() error { return h.agent.Load().Close() }
 
 func (h *lightClient) apply(c change) error {

@@ -22,6 +22,7 @@ import (
 const (
 	roleVariable                = "FLEET_ROLE"
 	pprofVariable               = "FLEET_PPROF"
+	realTimersVariable          = "FLEET_REAL_TIMERS"
 	roleGenerator               = "generator"
 	roleAgent                   = "agent"
 	roleFloor, roleFloorClients = "floor", "floor-clients"
@@ -30,9 +31,15 @@ const (
 const followAll = "all"
 
 var (
-	partNames  = []string{"check", "costs", "fleet", "passwords", "consul"}
-	parts      = map[string]func(context.Context, *options) error{"check": runCheck, "costs": runCosts, "fleet": runFleet, "passwords": runPasswords, "consul": runConsul}
-	phaseNames = []string{"baseline", "idle", "churn", "common", "large", "whole-disk", "download", "leader", "freeze", "role", "restart", "vanish", "members"}
+	partNames = []string{"check", "costs", "fleet", "passwords", "consul", "recovery"}
+	parts     = map[string]func(context.Context, *options) error{
+		"check": runCheck, "costs": runCosts, "fleet": runFleet, "passwords": runPasswords, "consul": runConsul,
+		"recovery": runRecovery,
+	}
+	phaseNames = []string{
+		"baseline", "idle", "churn", "common", "large", "whole-disk", "download", "leader", "freeze", "halve", "role",
+		"restart", "vanish", "members",
+	}
 )
 
 type options struct {
@@ -61,9 +68,9 @@ type options struct {
 
 func (o *options) declare(f *pflag.FlagSet) {
 	f.SortFlags = false
-	f.StringSliceVar(&o.parts, "parts", partNames, "parts to run")
+	f.StringSliceVar(&o.parts, "parts", partNames[:len(partNames)-1], "parts to run; recovery needs root")
 	f.IntSliceVar(&o.sizes, "sizes", []int{1000, 3000, 10_000}, "numbers of hosts through which the fleet grows")
-	f.StringSliceVar(&o.phases, "phases", phaseNames, "phases of the parts fleet and passwords to run")
+	f.StringSliceVar(&o.phases, "phases", phaseNames, "phases of the parts fleet, passwords and recovery to run")
 	f.IntVar(&o.runs, "runs", 1, "number of times to run the phases idle, churn and leader on each fleet, and to measure costs")
 	f.StringVar(&o.follow, "follow", "used", "mode of the hosts: used, or all, which fits only a few hundred hosts")
 	f.Float64Var(&o.rate, "rate", 100, "changes per second")

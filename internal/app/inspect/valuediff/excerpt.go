@@ -46,7 +46,14 @@ func SameExceptLineEndings(old, now []byte) bool {
 
 // SameExceptSpace reports whether two values are texts that differ at most in white space.
 func SameExceptSpace(old, now []byte) bool {
-	return !isBinary(old) && !isBinary(now) && withoutSpace(string(old)) == withoutSpace(string(now))
+	if isBinary(old) || isBinary(now) {
+		return false
+	}
+	same, _ := commonEnds(old, now)
+	for same < len(old) && !utf8.RuneStart(old[same]) {
+		same--
+	}
+	return withoutSpace(string(old[same:])) == withoutSpace(string(now[same:]))
 }
 
 func withoutSpace(s string) string {

@@ -101,7 +101,11 @@ func indent(v []byte) []byte {
 
 // commonEnds returns the lengths of the common prefix and suffix of a and b, which do not overlap.
 func commonEnds[S string | []byte](a, b S) (prefix, suffix int) {
+	const block = 256 // comparing blocks is much faster than comparing bytes
 	n := min(len(a), len(b))
+	for prefix+block <= n && string(a[prefix:prefix+block]) == string(b[prefix:prefix+block]) {
+		prefix += block
+	}
 	for prefix < n && a[prefix] == b[prefix] {
 		prefix++
 	}

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -55,6 +56,12 @@ func (p *gatewayPart) start(ctx context.Context, a *agent) error {
 		return err
 	}
 	proxy := &tcpproxy.Proxy{Endpoints: members, RetryDelay: p.retry, Logger: a.log}
+	if a.identity != nil && p.domain == "" {
+		proxy.Current = func() []string {
+			current, _ := hostPorts(a.access().Endpoints) // a member may also have a Unix socket
+			return current
+		}
+	}
 	a.spawn(ctx, func(ctx context.Context) error { return proxy.Serve(ctx, l) })
 	a.spawn(ctx, func(ctx context.Context) error {
 		if err := proxy.Check(ctx); err != nil {
@@ -73,16 +80,22 @@ func (p *gatewayPart) members(ctx context.Context, endpoints []string) (members 
 			return nil, fmt.Errorf("--discovery-srv: %s has no records of members with TLS (--insecure-discovery accepts others): %w", p.domain, err)
 		}
 	}
+	return hostPorts(endpoints)
+}
+
+// hostPorts returns the endpoints that have the form host:port, and an error if there are others.
+func hostPorts(endpoints []string) (members []string, invalid error) {
 	for _, e := range endpoints {
 		if _, rest, ok := strings.Cut(e, "://"); ok {
 			e = strings.TrimSuffix(rest, "/")
 		}
 		if _, _, err := net.SplitHostPort(e); err != nil {
-			return nil, fmt.Errorf("--endpoints: %q is not host:port", e)
+			invalid = cmp.Or(invalid, fmt.Errorf("--endpoints: %q is not host:port", e))
+			continue
 		}
 		members = append(members, e)
 	}
-	return members, nil
+	return members, invalid
 }
 
 // GatewayCommand returns the `muster gateway` command, which runs the agent with only the TCP proxy

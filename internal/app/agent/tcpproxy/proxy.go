@@ -18,7 +18,9 @@ const dialTimeout = 3 * time.Second
 
 // Proxy forwards each connection to one of the endpoints, in round-robin order.
 type Proxy struct {
-	Endpoints  []string      // host:port
+	Endpoints []string // host:port
+	// Current, if set, returns the endpoints for each connection in place of Endpoints.
+	Current    func() []string
 	RetryDelay time.Duration // how long an endpoint is tried last after it has failed
 	Logger     *slog.Logger
 
@@ -68,7 +70,8 @@ func (p *Proxy) forward(ctx context.Context, client net.Conn) {
 	}
 	member := p.dial(ctx)
 	if member == nil {
-		p.Logger.Warn("no endpoint can be reached", "remote-addr", client.RemoteAddr().String(), "endpoints", p.Endpoints)
+		p.Logger.Warn("no endpoint can be reached", "remote-addr", client.RemoteAddr().String(),
+			"endpoints", p.endpoints())
 		return
 	}
 	defer member.Close()
@@ -138,12 +141,20 @@ func (p *Proxy) dial(ctx context.Context) net.Conn {
 	return nil
 }
 
+func (p *Proxy) endpoints() []string {
+	if p.Current != nil {
+		return p.Current()
+	}
+	return p.Endpoints
+}
+
 func (p *Proxy) dialOrder(now time.Time) (healthy []string) {
+	endpoints := p.endpoints()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var failed []string
-	for i := range p.Endpoints {
-		e := p.Endpoints[(p.mu.next+i)%len(p.Endpoints)]
+	for i := range endpoints {
+		e := endpoints[(p.mu.next+i)%len(endpoints)]
 		if now.Before(p.mu.retryAt[e]) {
 			failed = append(failed, e)
 		} else {

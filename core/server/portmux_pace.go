@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/socket"
 )
 
@@ -53,6 +54,15 @@ func (c *clientConn) awaitTurn(ctx context.Context) error {
 	// The wait is not the client's fault. The new deadline is generous, because closing the
 	// connection now would waste the member's work.
 	return c.SetDeadline(time.Now().Add(2 * c.mux.timeout))
+}
+
+// awaitServing holds the handshake of a gRPC client until the member serves such clients. They would
+// otherwise delay its start with handshakes, and then give up waiting and repeat them.
+func (c *clientConn) awaitServing() bool {
+	if c.mux.serving != nil && !chanutil.IsClosed(c.mux.serving) {
+		c.endTurn()
+	}
+	return c.mux.waitUntilServing()
 }
 
 // endTurn ends the handshake's turn, if it has one.

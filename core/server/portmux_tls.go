@@ -45,6 +45,9 @@ func (m *muxTLS) handshake(c *clientConn, timeout time.Duration) (t *tls.Conn, e
 	t = tls.Server(c, &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (_ *tls.Config, err error) {
+			if slices.Equal(hello.SupportedProtos, []string{"h2"}) && !c.awaitServing() {
+				return nil, errAbandoned
+			}
 			if err := c.awaitTurn(m.ctx); err != nil { // a ClientHello of several records has lost its turn
 				return nil, err
 			}

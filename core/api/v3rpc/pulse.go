@@ -26,8 +26,8 @@ const (
 	beatSlots = 20
 	// slotTime is also the longest delay of a notice to an idle stream.
 	slotTime = pulse.Interval / beatSlots
-	// beatTimeout limits the quorum read. A later beat would be overdue.
-	beatTimeout = pulse.Overdue - pulse.Interval
+	// beatTimeout limits the quorum read. Even a late beat keeps clients from leaving a slow member.
+	beatTimeout = 2 * pulse.Interval
 )
 
 // pulses sends beats and notices to the watch streams that asked for them; see package pulse. Its
@@ -40,6 +40,7 @@ type pulses struct {
 	slots   [beatSlots]map[*pulsed]struct{}
 	due     int64                           // the number of the last slot that was due
 	byConn  map[string]map[*pulsed]struct{} // by the client's address
+	fresh   map[*pulsed]struct{}            // the streams that have had no beat
 	streams int
 	stop    context.CancelFunc // ends the goroutine
 	running sync.WaitGroup
@@ -49,6 +50,7 @@ type pulses struct {
 type pulsed struct {
 	*watch.Stream
 	slot     int64
+	opened   time.Time
 	sharedAt time.Time // when it last got a beat from pulses.share
 }
 
@@ -58,26 +60,27 @@ var slotSeed = maphash.MakeSeed()
 // connection share a slot, so that their beats can share a packet.
 func (p *pulses) add(st *watch.Stream) (remove func()) {
 	st.Signal(pulse.NoticeID)
-	s, conn := &pulsed{Stream: st}, st.Client
+	s, conn := &pulsed{Stream: st, opened: time.Now()}, st.Client
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.moveLocked(s, int64(maphash.String(slotSeed, st.Client)%beatSlots))
 	if p.streams++; p.streams == 1 {
 		var ctx context.Context
 		ctx, p.stop = context.WithCancel(context.Background())
-		p.byConn = map[string]map[*pulsed]struct{}{}
+		p.byConn, p.fresh = map[string]map[*pulsed]struct{}{}, map[*pulsed]struct{}{}
 		stamp := p.stamp(p.node.View())
 		p.running.Go(func() { p.run(ctx, stamp) })
 	}
 	if p.byConn[conn] == nil {
 		p.byConn[conn] = map[*pulsed]struct{}{}
 	}
-	p.byConn[conn][s] = struct{}{}
+	p.byConn[conn][s], p.fresh[s] = struct{}{}, struct{}{}
 	return func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		delete(p.slots[s.slot], s)
 		delete(p.byConn[conn], s)
+		delete(p.fresh, s)
 		if len(p.byConn[conn]) == 0 {
 			delete(p.byConn, conn)
 		}
@@ -130,6 +133,20 @@ func (p *pulses) appendSlots(streams []*watch.Stream, first, last int64, after t
 	return streams
 }
 
+// appendFresh appends the new streams. They get a beat before their slot, because it ends their clients'
+// outage. A stream's watcher gets one slot's time to arrive first.
+func (p *pulses) appendFresh(streams []*watch.Stream) []*watch.Stream {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for s := range p.fresh {
+		if time.Since(s.opened) >= slotTime {
+			streams = append(streams, s.Stream)
+			delete(p.fresh, s)
+		}
+	}
+	return streams
+}
+
 func (p *pulses) run(ctx context.Context, announced pulse.Stamp) {
 	start, tick := time.Now(), time.NewTicker(slotTime)
 	defer tick.Stop()
@@ -150,7 +167,8 @@ func (p *pulses) run(ctx context.Context, announced pulse.Stamp) {
 		p.mu.Lock()
 		p.due = due
 		p.mu.Unlock()
-		if streams = p.appendSlots(streams[:0], next, due, time.Now().Add(-pulse.Interval/2)); len(streams) > 0 && !p.confirm(ctx) {
+		streams = p.appendFresh(p.appendSlots(streams[:0], next, due, time.Now().Add(-pulse.Interval/2)))
+		if len(streams) > 0 && !p.confirm(ctx) {
 			continue
 		}
 		inBatches(streams, func(st *watch.Stream) { st.SignalProgress(pulse.BeatID) })

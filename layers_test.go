@@ -66,6 +66,7 @@ var layers = []rule{
 	{"core/access core/pki core/journal core/reqstats core/ops core/api/v3json", "", "these declare the interfaces that they need"},
 	{"core/wal core/mvcc core/lease core/auth core/membership", "", "the parts of the state are independent"},
 	{"core/authn", "core/auth core/access", "authentication does not depend on the request"},
+	{"core/overload", "", "the detector sees only its samples"},
 	{"core/machine", "core/mvcc core/lease core/auth core/membership", "the state machine knows no log, disk or network"},
 	{"core/checkpoint", "core/mvcc core/lease core/membership core/machine", "a checkpoint is the state as a file"},
 	{"core/archive", "core/machine", "the archive format knows commands, but no storage"},
@@ -89,6 +90,7 @@ var layers = []rule{
 	},
 	{"core/node/nodetest", "core/machine core/membership core/node/snapshot", "only tests import it"},
 	{"core/node", `core/node/datadir core/node/snapshot core/node/join core/node/bootstrap core/pki core/wal core/mvcc core/lease core/auth
+		core/overload
 		core/membership core/machine core/checkpoint core/watch core/replica core/transport core/journal`, "a node knows no client API"},
 	{"core/api/v3rpc", `core/access core/authn core/node core/node/snapshot core/machine core/watch core/checkpoint core/mvcc core/lease core/auth
 		core/membership core/journal core/reqstats core/wal core/archive core/archive/source/wire`, "wire formats end here"},
@@ -97,7 +99,7 @@ var layers = []rule{
 	{"core/server", "core/...", "the server assembles the core and knows no extension"},
 	{"core/door core/gateway", "core/access core/api/v3json", "these only keep old import paths valid"},
 	{"core/simtest", `core/node/... core/replica core/machine core/watch core/spec core/wal core/checkpoint core/mvcc core/lease core/auth
-		core/membership core/transport`, "the simulator steps the code that the server runs"},
+		core/membership core/transport core/overload`, "the simulator steps the code that the server runs"},
 
 	// Client libraries. They never import the core.
 	{"sdk", "", "the SDK must not link the server"},

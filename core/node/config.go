@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/join"
+	"github.com/musterhq/muster/core/overload"
 	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/core/watch"
@@ -72,9 +73,9 @@ type Config struct {
 	Vouch func(conn net.Conn, urls []string) error
 	// Outdated, if not nil, says when to replace a connection to a peer; see transport.Config.
 	Outdated func() <-chan struct{}
-	// Crowded, if not nil, reports whether many clients are waiting for the member. They cannot renew
-	// their leases meanwhile, so none expires. It must not block.
-	Crowded func() bool
+	// Load, if not nil, describes the clients that wait for the member; see package overload. It must not
+	// block.
+	Load func() overload.Sample
 
 	Tick          time.Duration // heartbeat interval, default 100 ms
 	ElectionTicks int           // default 10
@@ -138,7 +139,7 @@ type Config struct {
 // Metrics holds optional callbacks, which must be fast and safe for concurrent use.
 type Metrics struct {
 	// Tick is called by the loop at each raft tick.
-	Tick     func()
+	Tick     func(overload.State)
 	LogSync  func(time.Duration)
 	LogWrite func(d time.Duration, bytes int)
 	// CheckpointSync is called for each sync of a checkpoint being written or received, and

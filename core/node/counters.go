@@ -1,6 +1,9 @@
 package node
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+	"time"
+)
 
 // Counters are totals since this process started.
 type Counters struct {
@@ -8,6 +11,8 @@ type Counters struct {
 
 	LeasesGranted, LeasesRevoked uint64 // applied locally; revocations include expiries
 	LeasesRenewed, LeasesExpired uint64 // counted only while this member leads
+	// LeasesPaused is for how long this member, as the leader, was too busy to let leases expire.
+	LeasesPaused time.Duration
 
 	FailedReads    uint64 // read batches that no leader confirmed
 	LateHeartbeats uint64 // heartbeats sent at least one interval late
@@ -19,13 +24,14 @@ type counters struct {
 	granted, revoked            atomic.Uint64
 	renewed, expired            atomic.Uint64
 	failedReads, lateHeartbeats atomic.Uint64
+	paused                      atomic.Int64
 }
 
 func (c *counters) read() Counters {
 	return Counters{
 		Puts: c.puts.Load(), Deletes: c.deletes.Load(), Txns: c.txns.Load(),
 		LeasesGranted: c.granted.Load(), LeasesRevoked: c.revoked.Load(),
-		LeasesRenewed: c.renewed.Load(), LeasesExpired: c.expired.Load(),
+		LeasesRenewed: c.renewed.Load(), LeasesExpired: c.expired.Load(), LeasesPaused: time.Duration(c.paused.Load()),
 		FailedReads: c.failedReads.Load(), LateHeartbeats: c.lateHeartbeats.Load(),
 	}
 }

@@ -22,6 +22,7 @@
 //	confchange.go  membership changes and their safety rules
 //	applygate.go   delays a membership change until its commit is on disk
 //	contacts.go    failure detection: which members were heard recently
+//	strain.go      whether the member is overloaded or stuck
 //	transfer.go    leader transfer: on request, before a removal, when the disk hangs
 //	hashcheck.go   hash checks, and which member has diverged
 //	history.go     gives a new or restored cluster its history ID before it serves

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3"
+
+	"github.com/musterhq/muster/core/overload"
 )
 
 // keepAlive keeps renewing a lease through the member with the ID "at", for the duration "long".
@@ -94,14 +96,17 @@ func TestALeaseLivesWhileItsRenewalWaitsForTheMachine(t *testing.T) {
 }
 
 func TestLeaseClockStopsWhileClientsWaitToConnect(t *testing.T) {
-	crowded := true
-	c := newGroup(t, 3, func(cfg *StepperConfig) { cfg.Crowded = func() bool { return crowded } })
+	waiting := overload.Sample{Handshakes: overload.Hosts}
+	c := newGroup(t, 3, func(cfg *StepperConfig) { cfg.Load = func() overload.Sample { return waiting } })
 	c.tick()
 	c.grant(7, 3)
 	for range 100 {
 		c.tick()
 	}
-	crowded = false
+	waiting.Handshakes = 0
+	for end := c.now + overload.Linger; c.now < end; {
+		c.tick()
+	}
 	for range 25 {
 		c.tick()
 	}

@@ -25,7 +25,8 @@ type reads struct {
 	sent        []uint64 // IDs of the requests for that batch; empty if none is in flight
 	age         int      // ticks since the latest request was sent
 	// Confirmed reads that wait for their index to be applied, in index order.
-	ready []readBatch
+	ready   []readBatch
+	highest uint64 // the highest confirmed index
 
 	// deferred holds the followers' MsgReadIndex requests until this leader is allowed to confirm
 	// reads (see sendNext). Only the latest request of each follower is kept, because a follower
@@ -166,6 +167,7 @@ func (r *reads) confirm(rs raft.ReadState) {
 	if len(r.sent) == 0 || !matches {
 		return // a response to an abandoned request
 	}
+	r.highest = max(r.highest, rs.Index)
 	r.ready = append(r.ready, readBatch{rs.Index, slices.Clone(r.unconfirmed)})
 	r.unconfirmed, r.sent = r.unconfirmed[:0], r.sent[:0]
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"runtime"
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -39,6 +40,9 @@ type Stats struct {
 	// FeatureLevel is the cluster's feature level. OwnFeatureLevel is the highest level that this
 	// member supports.
 	FeatureLevel, OwnFeatureLevel uint8
+
+	Overloaded   bool
+	LeasesPaused time.Duration
 }
 
 // Instruments are the metrics that a member updates directly. They are safe for concurrent use.
@@ -191,6 +195,10 @@ func statRows(cfg Config) []row {
 	counter("etcd_debugging_lease_revoked_total", "The total number of revoked leases.", func(s *Stats) float64 { return float64(s.LeasesRevoked) })
 	counter("etcd_debugging_lease_renewed_total", "The number of renewed leases seen by the leader.", func(s *Stats) float64 { return float64(s.LeasesRenewed) })
 	gauge("muster_leases_suspect", "Number of expired leases that are not revoked yet because too many service registrations would be removed at once.", func(s *Stats) float64 { return float64(s.LeasesSuspect) })
+	gauge("muster_server_overloaded", "Whether many hosts are waiting for this member. 1 if so, 0 otherwise.",
+		func(s *Stats) float64 { return flag(s.Overloaded) })
+	counter("muster_leases_paused_seconds_total", "Time for which this leader was too busy to let leases expire.",
+		func(s *Stats) float64 { return s.LeasesPaused.Seconds() })
 	counter("etcd_debugging_server_lease_expired_total", "The total number of expired leases.", func(s *Stats) float64 { return float64(s.LeasesExpired) })
 	gauge("muster_disk_free_bytes", "Bytes available to the member in the file system of its data directory.", func(*Stats) float64 {
 		free, _ := Disk(cfg.DataDir)

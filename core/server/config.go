@@ -167,8 +167,8 @@ type Config struct {
 	// serving. Each must return within a few seconds.
 	BeforeClose []func()
 
-	// OnTick, if set, is called on each raft tick. It must return quickly. The argument is like the
-	// result of [Insight.Crowded], but is true for even a few hosts, and for as long as they wait.
+	// OnTick, if set, is called on each raft tick. It must return quickly. The argument is the field
+	// Queued of package overload's State.
 	OnTick func(crowded bool)
 	// OnMemoryPressure, if set, is called after OnTick on each tick while client requests use much
 	// of the memory budget.

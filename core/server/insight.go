@@ -98,8 +98,8 @@ func (in *Insight) Place() (place, of int) {
 	return max(0, slices.IndexFunc(members, func(m membership.Member) bool { return m.ID == id })), len(members)
 }
 
-// Crowded reports whether many hosts are waiting for the member.
-func (in *Insight) Crowded() bool { return in.server.mux.isCrowded() }
+// ExcusesSilence reports whether the member is so overloaded that a host's silence proves nothing.
+func (in *Insight) ExcusesSilence() bool { return in.server.node.Overload().ExcusesSilence }
 
 // Permit returns the permissions that the caller in ctx has in view v. A range request is checked
 // against the same permissions.

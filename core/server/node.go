@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/ops"
+	"github.com/musterhq/muster/core/overload"
 	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/core/watch"
@@ -28,6 +29,8 @@ type Node interface {
 	// Bootstrapping reports whether the member was opened as an initial member with an empty log.
 	Bootstrapping() bool
 	Hub() *watch.Hub
+	Overload() overload.State
+	Stuck() bool
 	// ReadLog returns a reader of the log that starts at the index first.
 	ReadLog(first uint64) *wal.Reader
 	// Room returns how many more writes the member can accept now, and its limit on pending writes.
@@ -173,6 +176,7 @@ func (m opsMember) Stats() ops.Stats {
 		Puts: st.Puts, Deletes: st.Deletes, Txns: st.Txns,
 		LeasesGranted: st.LeasesGranted, LeasesRevoked: st.LeasesRevoked,
 		LeasesSuspect: v.Suspects, LeasesRenewed: st.LeasesRenewed, LeasesExpired: st.LeasesExpired,
+		LeasesPaused: st.LeasesPaused, Overloaded: st.Overloaded,
 		ReadIndexesFailed: st.FailedReads, HeartbeatSendFailure: st.LateHeartbeats,
 		ApplyingSnapshot: st.Restoring,
 		DivergedMembers:  uint64(len(v.Diverged)),

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/ops"
+	"github.com/musterhq/muster/core/overload"
 	"github.com/musterhq/muster/internal/base/idleticker"
 	"github.com/musterhq/muster/internal/limit/budget"
 )
@@ -128,9 +129,9 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	if err := s.cfg.configureJoin(&nc); err != nil {
 		return nil, err
 	}
-	nc.WaitsFor, nc.Crowded = s.startup.WaitsFor, s.mux.isCrowded
+	nc.WaitsFor, nc.Load = s.startup.WaitsFor, s.mux.load
 	if tick := s.cfg.OnTick; tick != nil {
-		nc.Metrics.Tick = func() { tick(s.mux.hasQueue()) }
+		nc.Metrics.Tick = func(load overload.State) { tick(load.Queued) }
 	}
 	s.insight.attach(s, &nc, instruments)
 	recordFollowerStats(&nc.Metrics, &s.followers)

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/overload"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/idleticker"
 	"github.com/musterhq/muster/internal/base/logbudget"
@@ -48,7 +49,6 @@ type portMux struct {
 	handshakes *fairshare.Gate // keyed by host; see handshakeTurns
 	reads      readQueue
 	smallReads readQueue
-	crowd      crowdClock
 	rejections logbudget.Budget
 	grpc, http *connQueue
 	// Closed once the gRPC server is ready; if nil, connections do not wait for it.
@@ -81,6 +81,11 @@ func newPortMux(log *slog.Logger, maxConns int, addr net.Addr, received, sent pr
 	return m
 }
 
+// load describes the clients that are waiting for the member.
+func (m *portMux) load() overload.Sample {
+	return overload.Sample{Handshakes: m.handshakes.Waiting(), ReadDelay: max(m.reads.delay(), m.smallReads.delay())}
+}
+
 // protocols describes the connections that a listener accepts.
 type protocols struct {
 	plain, secure      bool
@@ -104,7 +109,7 @@ func (m *portMux) accept(lis net.Listener, protos protocols) {
 	for n := 1; ; n++ {
 		// Let the new connections' goroutines run, so that thousands never queue ahead of raft. With
 		// smaller batches, a busy member's crowd would wait unnoticed in the kernel.
-		if n%(crowd/2) == 0 {
+		if n%(overload.Hosts/2) == 0 {
 			runtime.Gosched()
 		}
 		conn, err := lis.Accept()

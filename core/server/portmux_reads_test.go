@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/overload"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 )
 
@@ -115,11 +116,11 @@ func TestInputThatWaitsForLongMakesACrowd(t *testing.T) {
 		m := &portMux{handshakes: fairshare.NewGate(2), log: slog.New(slog.DiscardHandler)}
 		m.smallReads.waiting = []waitingRead{{since: time.Now()}}
 		<-time.After(3 * time.Second)
-		if m.isCrowded() {
+		if new(overload.Detector).Observe(0, m.load()).ExcusesSilence {
 			t.Error("a member that still answers within its clients' timeouts would keep dead clients' leases")
 		}
 		<-time.After(2 * time.Second)
-		if !m.isCrowded() {
+		if !new(overload.Detector).Observe(0, m.load()).ExcusesSilence {
 			t.Error("leases would expire while their renewals time out")
 		}
 	})

@@ -118,6 +118,7 @@ func newMember(w *World, slot int) *member {
 		Suspects:         suspects(w.shape.keep),
 		NoStrictReconfig: w.shape.lax,
 		HealthInterval:   time.Second,
+		Load:             w.load,
 		ConnectedSince:   m.connectedSince,
 		Logger:           w.log.With("member", m.name),
 		Wall:             func() time.Time { return time.Unix(0, m.wall()) },

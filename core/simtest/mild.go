@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
+	"github.com/musterhq/muster/core/overload"
 )
 
 // In a mild run, at most one member or link is faulty at a time (or two of five members). Sometimes
@@ -81,6 +82,10 @@ func (k *leaseHolder) send(start func(*member, uint64), retry func()) {
 		f.mustLive = false // the client stops renewing, so the lease is now allowed to expire
 		return
 	}
+	if w.now < w.crowded {
+		w.after(tick, retry)
+		return
+	}
 	m, called, over := w.healthyMember(), w.now, false
 	life, id := m.incarnation, m.newID()
 	m.waiting[id] = func(o outcome) {
@@ -141,6 +146,14 @@ func (m *member) mustNotLead(term uint64) {
 	if hangs := m.w.now - m.writeStart; m.writing && hangs > 3*electionTicks*tick && m.n.Step.Term() == term && m.n.Step.Role() == raft.StateLeader {
 		m.w.fail("%s is still the leader although a disk write has been stuck for %v", m.name, hangs)
 	}
+}
+
+// load describes the clients that wait for each member.
+func (w *World) load() (s overload.Sample) {
+	if w.now < w.crowded && !w.calm {
+		s.Handshakes = overload.Hosts
+	}
+	return s
 }
 
 // markFaulty marks the member as unreliable for d.
@@ -212,6 +225,9 @@ func mildFaults() []faultKind {
 					m.lag = 0
 				}
 			})
+		}),
+		one("overload", 2, 9*time.Second, 14*time.Second, func(w *World, m *member, d time.Duration) {
+			m.faulty, w.crowded, w.busy = false, w.now+d, w.now+d+recovery
 		}),
 		one("short crash", 2, 100*time.Millisecond, 3*time.Second, func(w *World, m *member, d time.Duration) { w.crashFor(m, d) }),
 		one("short pause", 3, 100*time.Millisecond, 6*time.Second, func(w *World, m *member, d time.Duration) {

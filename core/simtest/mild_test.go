@@ -18,3 +18,10 @@ func TestLeaseRenewedThroughHealthyMajoritySurvives(t *testing.T) {
 		})
 	}
 }
+
+func TestLeasesOutlastAnOverloadAndExpireAfterwards(t *testing.T) {
+	stats, err := Run(t, Options{Seed: 1, mild: true, Clients: 2, kinds: []string{"overload"}})
+	if err != nil || stats.Faults["overload"] < 2 {
+		t.Fatalf("after the faults %v: %v", stats.Faults, err)
+	}
+}

@@ -149,6 +149,7 @@ type World struct {
 	faults   int           // number of faults drawn
 	quiet    time.Duration // in mild runs, no new fault starts before this time
 	busy     time.Duration // in mild runs, responses may be slow until this time
+	crowded  time.Duration // in mild runs, lease holders wait to connect until this time
 	injected []injectedFault
 	oracle   oracle
 	history  []*call

@@ -112,6 +112,14 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the calls to {{ $labels.grpc_method }} fail at {{ $labels.instance }}"
           description: "The calls fail with server-side errors, not because the requests are invalid."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterrequestsfail
+      - alert: MusterOverloaded
+        expr: muster_server_overloaded == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Many hosts are waiting for {{ $labels.instance }}"
+          description: "For up to five minutes, dead hosts keep their traffic, and if this member leads, no lease or lock expires."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musteroverloaded
       - alert: MusterLeasesSuspect
         expr: muster_leases_suspect > 0
         for: 1m

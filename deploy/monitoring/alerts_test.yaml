@@ -164,6 +164,14 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{alertname="MusterRequestsFail"}', value: 1}]
+  - name: MusterOverloaded
+    interval: 1m
+    input_series:
+      - {series: 'muster_server_overloaded{job="muster",instance="m1"}', values: 0x5 1x10}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="MusterOverloaded"}', value: 1}]
   - name: MusterLeasesSuspect
     interval: 1m
     input_series:

@@ -28,6 +28,7 @@ import (
 // interceptors. The KV fast paths call it through guard.hot, which does not allocate.
 type guard struct {
 	node       Node
+	stuck      func() bool // Config.Stuck
 	authorizer *access.Authorizer
 	carrier    carrier
 	methods    map[string]*method
@@ -97,12 +98,16 @@ func (g *guard) checkServable(ctx context.Context, m *method) (requireLeader boo
 	return g.checkLeader(ctx, m)
 }
 
+// followsLeader reports whether the member has a leader and is not stuck. Clients wait for a slow
+// member, so one that is stuck must send them away.
+func (g *guard) followsLeader() bool { return g.node.Leader() != 0 && (g.stuck == nil || !g.stuck()) }
+
 // checkLeader rejects a call that requires a leader while there is none. For a method that is
 // served from local state, it also waits until the member has caught up after starting.
 func (g *guard) checkLeader(ctx context.Context, m *method) (requireLeader bool, err error) {
 	if v := headerOf(ctx).requireLeader; len(v) > 0 && v[0] == rpctypes.MetadataHasLeader {
 		requireLeader = true
-		if g.node.Leader() == 0 {
+		if !g.followsLeader() {
 			return true, rpctypes.ErrGRPCNoLeader
 		}
 	}
@@ -329,7 +334,7 @@ func (g *guard) watchLeader(ctx context.Context, every time.Duration, crowded fu
 	missing := 0
 	for range retry.Ticks(ctx, every) {
 		g.admission.reconcile()
-		if g.node.Leader() != 0 {
+		if g.followsLeader() {
 			missing = 0
 			continue
 		}

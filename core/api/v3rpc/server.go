@@ -83,6 +83,8 @@ type Config struct {
 	ElectionTimeout time.Duration
 	// Crowded, if not nil, reports whether many clients are waiting for the member.
 	Crowded func() bool
+	// Stuck, if not nil, reports whether the member has stopped applying what its leader commits.
+	Stuck func() bool
 	// WarnAfter is how long a unary call may take before it is logged. The default is 300 ms. A
 	// negative value disables the logging.
 	WarnAfter time.Duration
@@ -172,7 +174,7 @@ func NewServer(cfg Config) (*Server, error) {
 	g := &guard{
 		node: cfg.Node, authorizer: cfg.Authorizer, carrier: newCarrier(),
 		metrics: m, log: cfg.Logger, warnAfter: cfg.WarnAfter, methods: map[string]*method{},
-		traces: newTraces(cfg.Traces),
+		traces: newTraces(cfg.Traces), stuck: cfg.Stuck,
 	}
 	for _, row := range access.Methods() {
 		r := m.resolve(row)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -277,6 +278,26 @@ func TestStreamsOutlastAnElectionDuringACrowd(t *testing.T) {
 		if took := time.Since(began); took < crowdTime || took > crowdTime+maxLeaderlessTimeouts*time.Second {
 			t.Errorf("the stream ended after %v, and the crowd after %v", took, crowdTime)
 		}
+	})
+}
+
+func TestAStuckMemberSendsAwayClientsThatRequireALeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var stuck atomic.Bool
+		conn, _ := serve(t, newFakeNode(t, machine.Config{}), func(c *Config) { c.Stuck = stuck.Load })
+		ctx := metadata.AppendToOutgoingContext(t.Context(),
+			rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+		stream, err := pb.NewLeaseClient(conn).LeaseKeepAlive(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+
+		stuck.Store(true)
+		_, err = pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k")})
+		sameStatus(t, err, rpctypes.ErrGRPCNoLeader)
+		_, err = stream.Recv()
+		sameStatus(t, err, rpctypes.ErrGRPCNoLeader)
 	})
 }
 

@@ -96,7 +96,10 @@ func (a *API) localHealth() *health {
 			Watchers: last.watchers, SyncMS: milliseconds(syncTime),
 		},
 		Now: time.Now(), Leader: st.Leader, Quota: st.Quota, Errors: slices.Concat(st.Errors, alarms(v)),
-		Vitals: doctor.Vitals{Connected: st.ConnectedPeers, Diverged: v.Diverged, Sync: syncTime, Level: int(machine.Latest), Suspects: v.Suspects},
+		Vitals: doctor.Vitals{
+			Connected: st.ConnectedPeers, Diverged: v.Diverged, Sync: syncTime, Level: int(machine.Latest),
+			Suspects: v.Suspects, Overloaded: st.Overloaded,
+		},
 	}
 	h.Vitals.Release = h.Release
 	h.Vitals.ClusterLevel, h.Vitals.MaxLevel = int(v.Level), a.member.MaxFeatureLevel()

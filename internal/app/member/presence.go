@@ -43,7 +43,7 @@ func mountPresence(cfg *server.Config) {
 	cfg.Services = append(cfg.Services, func(r grpc.ServiceRegistrar) { musterpb.RegisterPresenceServer(r, p) })
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
 		p.streams.Store(new(local.Streams()))
-		p.tracker.crowded = local.Insight().Crowded
+		p.tracker.crowded = local.Insight().ExcusesSilence
 		local.Insight().AnswerWith(p.tracker.answer)
 		local.Serving()
 		m := marker{node: local.Insight().Node(), journal: &local.Insight().Journal, log: log, tracker: p.tracker}

@@ -87,7 +87,7 @@ func mountSweep(cfg *server.Config, index *lazyCatalog, suspectTime time.Duratio
 		local.Insight().AnswerWith(s.successors.answer)
 		local.Insight().OnSuccessor(s.noteSuccessor)
 		for range retry.Ticks(ctx, sweepEvery) {
-			if !local.Insight().Crowded() { // hosts that wait to connect are not absent, and need the time
+			if !local.Insight().ExcusesSilence() { // hosts that wait to connect are not absent, and need the time
 				s.sweep(ctx, certclock.Now())
 			}
 		}

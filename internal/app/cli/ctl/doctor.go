@@ -165,10 +165,12 @@ func computeVitals(before, after metrics) *doctor.Vitals {
 		DiskSize:  int64(after.value("muster_disk_size_bytes")),
 		Level:     int(after.value("muster_server_feature_level")),
 		Suspects:  int(after.value("muster_leases_suspect")),
-		History:   int64(after.value("muster_mvcc_history_bytes")),
-		Retention: after.label("muster_server_auto_compaction", "retention"),
-		Release:   after.label("muster_server_release", "release"),
-		CAs:       after.authorities(),
+
+		Overloaded: after.value("muster_server_overloaded") > 0,
+		History:    int64(after.value("muster_mvcc_history_bytes")),
+		Retention:  after.label("muster_server_auto_compaction", "retention"),
+		Release:    after.label("muster_server_release", "release"),
+		CAs:        after.authorities(),
 
 		ClusterLevel: int(after.value("muster_cluster_feature_level")),
 		MaxLevel:     int(after.value("muster_server_max_feature_level")),

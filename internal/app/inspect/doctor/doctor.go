@@ -60,6 +60,8 @@ type Vitals struct {
 	DiskSize  int64         `json:"disk_size"`
 	Level     int           `json:"level"` // highest supported feature level
 	Suspects  int           `json:"suspects"`
+	// Overloaded is set while many hosts wait for the member.
+	Overloaded bool `json:"overloaded,omitempty"`
 	// ClusterLevel is the cluster's feature level. MaxLevel is the member's --max-feature-level.
 	ClusterLevel int `json:"cluster_level,omitempty"`
 	MaxLevel     int `json:"max_level,omitempty"`
@@ -90,7 +92,10 @@ type Trouble struct {
 // Diagnose returns a summary and the problems found, most severe first.
 func (e *Exam) Diagnose() (phrase.Phrase, []Trouble) {
 	troubles := []Trouble{}
-	for _, rule := range []func(report){e.checkQuorum, e.checkAbsent, e.checkURLs, e.checkCorruption, e.checkSpace, e.checkSuspects, e.checkDisks, e.checkClocks, e.checkCertificates, e.checkAuthorities, e.checkVersions} {
+	for _, rule := range []func(report){
+		e.checkQuorum, e.checkAbsent, e.checkURLs, e.checkCorruption, e.checkSpace, e.checkOverload, e.checkSuspects,
+		e.checkDisks, e.checkClocks, e.checkCertificates, e.checkAuthorities, e.checkVersions,
+	} {
 		rule(func(kind string, args ...any) {
 			troubles = append(troubles, Trouble{phrase.New("trouble."+kind, args...), phrase.New("remedy."+kind, args...)})
 		})

@@ -253,6 +253,7 @@ func TestAlarmsAndDisksAreReportedFromTheirThresholds(t *testing.T) {
 		"another error":        {reports("a", "etcdserver: no leader"), ""},
 		"one suspect":          {suspects("a", 1), "suspects(1)"},
 		"the highest count":    {all(suspects("ac", 2), suspects("b", 5)), "suspects(5)"},
+		"overloaded":           {on("b", func(m *Member) { m.Vitals.Overloaded = true }), "overloaded(b)"},
 		"fast enough":          {syncs("a", 100*time.Millisecond-1), ""},
 		"slow":                 {all(syncs("a", 100*time.Millisecond), syncs("c", 1234567*time.Microsecond)), "slow_disk(100ms|a) slow_disk(1.235s|c)"},
 		"five percent free":    {disk("a", 100, 2000), ""},

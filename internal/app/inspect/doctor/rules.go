@@ -169,6 +169,14 @@ func (e *Exam) checkCorruption(add report) {
 	}
 }
 
+func (e *Exam) checkOverload(add report) {
+	for _, m := range e.measured() {
+		if m.Vitals.Overloaded {
+			add("overloaded", "member", m.name())
+		}
+	}
+}
+
 func (e *Exam) checkSuspects(add report) {
 	suspects := 0
 	for _, m := range e.measured() {

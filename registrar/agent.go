@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
 )
@@ -63,6 +64,7 @@ type agent struct {
 	lease      int64
 	grantedTTL time.Duration // the TTL that the store granted
 	renewAt    time.Time
+	renewal    *renewal // the renewal whose result has not been applied, or nil
 	stored     map[discovery.Ref]storedRecord
 	// synced is set while the field "stored" matches the store. If it is false, the next pass
 	// rereads all records.
@@ -102,12 +104,24 @@ func (a *agent) call(ctx context.Context, fn func(context.Context) error) error 
 // callBatch is like the method call, but extends the timeout for a batch of n instances. A batch
 // takes one transaction per 50 instances.
 func (a *agent) callBatch(ctx context.Context, n int, fn func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, a.timeout()+time.Duration(n/50)*100*time.Millisecond)
+	bounded, cancel := a.withTimeout(ctx, a.timeout()+time.Duration(n/50)*100*time.Millisecond)
 	defer cancel()
 	if a.historyChanged() {
 		return errNewHistory
 	}
-	err := fn(ctx)
+	return a.noteResult(a.renewDuring(ctx, func() error { return fn(bounded) }))
+}
+
+// withTimeout returns the context for a store call. The SDK's client waits longer for a slow member.
+func (a *agent) withTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if a.usesClient() {
+		return context.WithCancel(clientinfo.Background(ctx, timeout))
+	}
+	return context.WithTimeout(ctx, timeout)
+}
+
+// noteResult records the result of a store call, and returns the error for its caller.
+func (a *agent) noteResult(err error) error {
 	if err == nil || isRejection(err) {
 		a.lastContact.Store(time.Now().UnixNano())
 	}
@@ -217,7 +231,7 @@ func (a *agent) runPass(ctx context.Context, desired func() map[discovery.Ref]de
 	}
 	for range 1 + maxRestarts {
 		a.leaseChecked = false
-		if err = a.ensureLease(ctx, now); err == nil {
+		if err = a.ensureLease(ctx, now, func() { a.reportHealth(ctx, desired, now) }); err == nil {
 			err = a.reconcile(ctx, desired, now)
 		}
 		if err == nil && (a.hasOldTTL() || a.hasOldKey()) && a.replaceLease(ctx, desired(), now) == nil {

@@ -12,14 +12,13 @@ import (
 // Members answer a renewal with an audit of the lease's keys; see package pulse. While audits show
 // nothing new, the registrar needs no other request.
 
-// withAudit returns the context for a renewal, which stores its audit in a.audit. For
+// withAudit returns the context for a renewal, which stores its audit in into. For
 // `muster agent`, the audit also has the revisions of the host's record and address.
-func (a *agent) withAudit(ctx context.Context) context.Context {
-	a.audit = pulse.Audit{}
+func (a *agent) withAudit(ctx context.Context, into *pulse.Audit) context.Context {
 	if !a.auditsHost() {
-		return pulse.WithAudit(ctx, &a.audit)
+		return pulse.WithAudit(ctx, into)
 	}
-	return pulse.WithAudit(ctx, &a.audit, hostrecord.HostKey(a.owner), hostrecord.AddressKey(a.owner))
+	return pulse.WithAudit(ctx, into, hostrecord.HostKey(a.owner), hostrecord.AddressKey(a.owner))
 }
 
 func (a *agent) auditsHost() bool { return a.keepLease && enroll.IsNodeName(a.owner) }

@@ -38,7 +38,7 @@ func (a *agent) holdSpare(ctx context.Context, now func() time.Time) time.Time {
 	}
 	var err error
 	if a.lease != 0 && !now().Before(a.renewAt) {
-		err = a.renew(ctx, now)
+		err = a.renew(ctx, now, nil)
 	}
 	if errors.Is(err, sdk.ErrLeaseNotFound) || errors.Is(err, errNewHistory) || errors.Is(err, errLeaseDenied) {
 		a.dropLease()

@@ -65,15 +65,16 @@ func (a *agent) storeHistory() historyid.ID {
 // historyChanged reports whether the cluster was restored or replaced after the lease was granted.
 func (a *agent) historyChanged() bool { return a.lease != 0 && a.history.Conflicts(a.storeHistory()) }
 
-// ensureLease obtains a lease if there is none, or renews the lease if a renewal is due.
-func (a *agent) ensureLease(ctx context.Context, now func() time.Time) error {
+// ensureLease obtains a lease if there is none, or renews the lease if a renewal is due. For
+// meanwhile, see renew.
+func (a *agent) ensureLease(ctx context.Context, now func() time.Time, meanwhile func()) error {
 	if a.lease == 0 {
 		return a.grant(ctx, now)
 	}
 	if now().Before(a.renewAt) {
 		return nil
 	}
-	if err := a.renew(ctx, now); err != nil {
+	if err := a.renew(ctx, now, meanwhile); err != nil {
 		return err
 	}
 	if current := a.storeHistory(); !a.history.Known() && current.Known() {
@@ -119,25 +120,6 @@ func (a *agent) grant(ctx context.Context, now func() time.Time) error {
 	a.save()
 	a.logger.Info("lease granted", "lease", l.ID, "ttl", l.TTL)
 	return nil
-}
-
-func (a *agent) renew(ctx context.Context, now func() time.Time) error {
-	sent := now()
-	err := a.call(ctx, func(ctx context.Context) error {
-		l, err := a.store.KeepAlive(a.withAudit(ctx), a.lease)
-		if err == nil && l.TTL > 0 {
-			a.grantedTTL = l.TTL
-		}
-		return err
-	})
-	if errors.Is(err, sdk.ErrPermissionDenied) {
-		return errLeaseDenied
-	}
-	if err == nil {
-		a.renewAt = sent.Add(renewAfter(a.grantedTTL, a.random()))
-		a.renewals++
-	}
-	return err
 }
 
 // leaseKeys returns the keys that the lease holds.

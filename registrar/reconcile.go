@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -55,6 +56,19 @@ func (a *agent) reconcile(ctx context.Context, getDesired func() map[discovery.R
 		a.revokeStranded(ctx)
 	}
 	return nil
+}
+
+// reportHealth writes the changes of health that are due. It leaves any error to the next reconcile.
+func (a *agent) reportHealth(ctx context.Context, get func() map[discovery.Ref]desiredRecord, now func() time.Time) {
+	if !a.synced || a.failures > 0 {
+		return
+	}
+	desired := get()
+	refs := diff(desired, a.stored, a.conflicts, now()).health
+	refs = slices.DeleteFunc(refs, func(ref discovery.Ref) bool { return a.rejected[ref] != nil })
+	if len(refs) > 0 && a.setHealth(ctx, desired, refs, now) != nil {
+		a.synced = false
+	}
 }
 
 func (a *agent) deregister(ctx context.Context, refs []discovery.Ref) error {

@@ -215,6 +215,7 @@ func (r *Registrar) wakeAgent() { chanutil.Signal(r.wake) }
 // run is the agent's goroutine.
 func (r *Registrar) run(ctx context.Context) {
 	defer close(r.ended)
+	defer r.agent.dropRenewal()
 	lastLogged := ""
 	for ctx.Err() == nil {
 		// Resolve the addresses first, so that the checks run even if the store is unreachable.

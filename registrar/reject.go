@@ -99,7 +99,7 @@ func (a *agent) isolate(
 	if errors.Is(err, sdk.ErrPermissionDenied) && !a.leaseChecked || !now().Before(a.renewAt) {
 		a.leaseChecked = true
 		renewAt := a.renewAt
-		if err := a.renew(ctx, now); err != nil {
+		if err := a.renew(ctx, now, nil); err != nil {
 			return err
 		}
 		if now().Before(renewAt) {

@@ -27,6 +27,10 @@
 // stream is silent for 2 s. A catalog that follows only the services in use receives a heartbeat
 // every 5 s instead, and moves within about 7 s.
 //
+// Watches, caches, catalogs and registrars wait for a member of Muster that is slow but alive. While
+// members refuse them, they share one backoff of up to 5 s. A client closes its unused connections to
+// other members within a minute.
+//
 // # Cluster identity
 //
 // A client binds to the first cluster that responds: to its cluster ID and, if the members report

@@ -41,13 +41,21 @@ type failover struct {
 	pulse    pulse.Tracker
 	kept     atomic.Pointer[keptStream]
 
+	failure      atomic.Pointer[Error]     // the last failure since an answer, or nil; see pace.go
+	failedAt     atomic.Pointer[time.Time] // the time of the first such failure
+	handshakes   chan struct{}             // a semaphore; see paceHandshake
+	hasChoice    atomic.Bool               // there are several endpoints
+	mayBeDialing atomic.Bool               // cancelOtherDials may have work
+
 	mu struct {
 		sync.Mutex
 		members []*member
 		side    map[string]*member // members used only by ConnTo
 		ring    []*member          // the members in the order of preference
-		changed chan struct{}      // closed and replaced when any connection changes state
+		changed chan struct{}      // closed and replaced when a connection changes state or the backoff ends
 		closed  bool
+		pace    pace
+		tidy    *time.Timer // nil until it is first needed
 	}
 }
 
@@ -59,6 +67,8 @@ func newFailover(root context.Context, cfg Config, log *slog.Logger) (*failover,
 	f := &failover{cfg: cfg, tlsCreds: secured, log: log, root: root, binding: newBinding(&cfg)}
 	f.auth.account = cmp.Or(cfg.Internal.Account, signin.NewAccount())
 	f.mu.changed = make(chan struct{})
+	f.handshakes = make(chan struct{}, 1)
+	f.mu.pace.pauses = retry.Backoff{First: firstPause, Max: maxPause, Jitter: 0.25}
 	f.mu.side = make(map[string]*member)
 	if err := f.setEndpoints(cfg.Endpoints); err != nil {
 		return nil, errors.Join(err, f.close())
@@ -69,6 +79,7 @@ func newFailover(root context.Context, cfg Config, log *slog.Logger) (*failover,
 func (f *failover) signal() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.tidyLaterLocked()
 	close(f.mu.changed)
 	f.mu.changed = make(chan struct{})
 }
@@ -76,6 +87,9 @@ func (f *failover) signal() {
 func (f *failover) close() error {
 	f.mu.Lock()
 	f.mu.closed = true
+	if f.mu.tidy != nil {
+		f.mu.tidy.Stop()
+	}
 	all := slices.AppendSeq(f.mu.members, maps.Values(f.mu.side))
 	f.mu.members, f.mu.ring, f.mu.side = nil, nil, nil
 	f.mu.Unlock()
@@ -142,13 +156,14 @@ func (f *failover) swap(parsed []endpoint) (removed []*member, err error) {
 			removed = slices.Delete(slices.Clone(removed), i, i+1)
 			continue
 		}
-		m, err := newMember(f.root, e, f.cfg, f.tlsCreds, f.log, f.signal)
+		m, err := f.newMember(f.root, e, false)
 		if err != nil {
 			return fresh, err
 		}
 		next, fresh = append(next, m), append(fresh, m)
 	}
 	f.mu.members, f.mu.ring = next, slices.Clone(next)
+	f.hasChoice.Store(len(next) > 1)
 	rand.Shuffle(len(next), func(i, j int) { f.mu.ring[i], f.mu.ring[j] = f.mu.ring[j], f.mu.ring[i] })
 	return removed, nil
 }
@@ -172,7 +187,7 @@ func (f *failover) memberFor(name string) (*member, error) {
 	if m := f.mu.side[name]; m != nil {
 		return m, nil
 	}
-	m, err := newMember(f.root, e, f.cfg, f.tlsCreds, f.log, f.signal)
+	m, err := f.newMember(f.root, e, false)
 	if err == nil {
 		f.mu.side[name] = m
 	}
@@ -193,6 +208,7 @@ func (f *failover) demote(m *member, cause error) {
 func (f *failover) rotateLocked(to int) {
 	if to > 0 {
 		f.mu.ring = slices.Concat(f.mu.ring[to:], f.mu.ring[:to])
+		f.tidyLaterLocked()
 	}
 }
 
@@ -209,7 +225,7 @@ func (f *failover) prefer(m *member) {
 func (f *failover) membersExcept(m *member) []*member {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(f.mu.members), func(other *member) bool { return other == m })
+	return slices.DeleteFunc(slices.Clone(f.mu.ring), func(other *member) bool { return other == m })
 }
 
 // pick waits for a usable member. It returns the preferred member if that one is connected, and
@@ -217,9 +233,9 @@ func (f *failover) membersExcept(m *member) []*member {
 // members, so that the call reports that connection's error.
 func (f *failover) pick(ctx context.Context) (*member, error) {
 	start := time.Now()
-	for waited := false; ; waited = true {
+	for {
 		m, changed, err := f.choose(time.Since(start))
-		if m != nil && waited {
+		if m != nil {
 			f.cancelOtherDials(m)
 		}
 		if m != nil || err != nil {
@@ -227,20 +243,6 @@ func (f *failover) pick(ctx context.Context) (*member, error) {
 		}
 		if err := wait(ctx, dialStagger, changed); err != nil {
 			return nil, err
-		}
-	}
-}
-
-// cancelOtherDials stops connecting to the members that have never had a call, if m is usable. When
-// thousands of clients connect, handshakes take longer than dialStagger, and each client would
-// otherwise cost every member a handshake.
-func (f *failover) cancelOtherDials(m *member) {
-	f.mu.Lock()
-	usable := m.ready() && !time.Now().Before(m.avoid)
-	f.mu.Unlock()
-	if usable {
-		for _, other := range f.membersExcept(m) {
-			other.cc.cancelDial()
 		}
 	}
 }

@@ -278,7 +278,7 @@ func (f *failover) Probe(ctx context.Context, endpoint string) binding.Answer {
 	m := members[i]
 	if !m.ready() {
 		var err error
-		if m, err = newMember(ctx, m.endpoint, f.cfg, f.tlsCreds, f.log, func() {}); err != nil {
+		if m, err = f.newMember(ctx, m.endpoint, true); err != nil {
 			return binding.Answer{}
 		}
 		defer m.close() //nolint:errcheck // nothing was written

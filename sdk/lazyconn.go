@@ -2,6 +2,7 @@ package sdk
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -18,23 +19,23 @@ var errConnClosed = status.Error(codes.Canceled, "sdk: the connection is closed"
 type lazyConn struct {
 	create func() (*grpc.ClientConn, error)
 
-	cc   atomic.Pointer[grpc.ClientConn] // written under mu
-	used atomic.Bool                     // set under mu by the first call; cc is then final
-	mu   sync.Mutex
-	err  error
+	cc    atomic.Pointer[grpc.ClientConn] // written under mu
+	calls atomic.Int64                    // the unfinished calls; raised under mu
+	used  atomic.Bool                     // a call has begun since the last releaseIfUnused
+	mu    sync.Mutex
+	err   error
 }
 
-// get returns the connection for a call.
-func (l *lazyConn) get() (*grpc.ClientConn, error) {
-	if l.used.Load() {
-		return l.cc.Load(), nil
-	}
+// begin returns the connection for a call. The caller must call end, even after an error.
+func (l *lazyConn) begin() (*grpc.ClientConn, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	cc, err := l.openLocked()
-	l.used.Store(err == nil)
-	return cc, err
+	l.calls.Add(1)
+	l.used.Store(true)
+	return l.openLocked()
 }
+
+func (l *lazyConn) end() { l.calls.Add(-1) }
 
 func (l *lazyConn) openLocked() (*grpc.ClientConn, error) {
 	if l.cc.Load() == nil && l.err == nil {
@@ -47,7 +48,8 @@ func (l *lazyConn) openLocked() (*grpc.ClientConn, error) {
 
 // Invoke implements grpc.ClientConnInterface.
 func (l *lazyConn) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
-	cc, err := l.get()
+	cc, err := l.begin()
+	defer l.end()
 	if err != nil {
 		return err
 	}
@@ -56,11 +58,16 @@ func (l *lazyConn) Invoke(ctx context.Context, method string, args, reply any, o
 
 // NewStream implements grpc.ClientConnInterface.
 func (l *lazyConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-	cc, err := l.get()
-	if err != nil {
-		return nil, err
+	cc, err := l.begin()
+	end := sync.OnceFunc(l.end)
+	var s grpc.ClientStream
+	if err == nil {
+		s, err = cc.NewStream(ctx, desc, method, append(slices.Clip(opts), grpc.OnFinish(func(error) { end() }))...)
 	}
-	return cc.NewStream(ctx, desc, method, opts...)
+	if err != nil {
+		end()
+	}
+	return s, err
 }
 
 func (l *lazyConn) state() connectivity.State {
@@ -81,27 +88,37 @@ func (l *lazyConn) connect() bool {
 	return err == nil
 }
 
-// cancelDial stops dialing, unless a call has used the connection. The connection is then idle.
+// cancelDial stops dialing, unless a call waits for the connection. The connection is then idle.
 func (l *lazyConn) cancelDial() {
+	if l.state() != connectivity.Ready {
+		l.release()
+	}
+}
+
+// releaseIfUnused closes the connection if it has had no call since the last time.
+func (l *lazyConn) releaseIfUnused() {
+	if !l.used.Swap(false) {
+		l.release()
+	}
+}
+
+// release closes the connection unless a call is using it. The next call creates another.
+func (l *lazyConn) release() {
+	var cc *grpc.ClientConn
 	l.mu.Lock()
-	cc := l.cc.Load()
-	unneeded := !l.used.Load() && l.state() == connectivity.Connecting
-	if unneeded {
-		l.cc.Store(nil)
+	if l.calls.Load() == 0 && l.err == nil {
+		cc = l.cc.Swap(nil)
 	}
 	l.mu.Unlock()
-	if unneeded {
-		_ = cc.Close() // nothing was written
+	if cc != nil {
+		_ = cc.Close() // no write is pending
 	}
 }
 
 func (l *lazyConn) close() error {
 	l.mu.Lock()
 	cc := l.cc.Load()
-	if cc == nil {
-		l.err = errConnClosed
-	}
-	l.used.Store(cc != nil) // keeps cancelDial from replacing it
+	l.err = errConnClosed
 	l.mu.Unlock()
 	if cc == nil {
 		return nil

@@ -53,6 +53,7 @@ func (c *Client) Grant(ctx context.Context, ttl time.Duration, opts ...Option) (
 	if err != nil {
 		return Lease{}, err
 	}
+	c.conn.noteLease(ctx, resp.GetTTL())
 	return Lease{ID: resp.GetID(), TTL: time.Duration(resp.GetTTL()) * time.Second}, nil
 }
 
@@ -72,12 +73,14 @@ func (c *Client) Revoke(ctx context.Context, id int64) error {
 func (c *Client) KeepAliveOnce(ctx context.Context, id int64) (Lease, error) {
 	ctx, cancel := c.conn.withDefaultTimeout(ctx)
 	defer cancel()
+	search, endSearch := c.conn.withSearchTimeout(ctx)
+	defer endSearch()
 	for attempt := 0; ; attempt++ {
 		l, err := c.keepAlive(ctx, id)
 		if err == nil || ctx.Err() != nil || !c.conn.canReopen(ctx, err) {
 			return l, err
 		}
-		if !c.conn.backoff(ctx, attempt) {
+		if !c.conn.backoff(search, attempt) {
 			return Lease{}, err
 		}
 	}
@@ -87,13 +90,11 @@ func (c *Client) KeepAliveOnce(ctx context.Context, id int64) (Lease, error) {
 // one, but holds no resources between renewals and always goes to a working member. A client with
 // many sessions batches their renewals instead; see renewer. For agents, see keptStream.
 func (c *Client) keepAlive(ctx context.Context, id int64) (Lease, error) {
-	renew, limit := c.conn.renewOnNewStream, c.conn.withAttemptTimeout
+	renew := c.conn.renewOnNewStream
 	if _, audited := pulse.Audited(ctx); audited && c.conn.pulse.Patient() {
-		// Beats reveal a frozen member. Leaving one that is merely slow would cost the cluster a
-		// handshake for each host, and so prolong the overload.
-		renew, limit = c.conn.renewOnKeptStream, context.WithCancel
+		renew = c.conn.renewOnKeptStream
 	}
-	ctx, cancel := limit(ctx)
+	ctx, cancel := c.conn.withAttemptTimeout(ctx)
 	defer cancel()
 	resp, err := renew(ctx, id)
 	if err != nil {
@@ -103,6 +104,7 @@ func (c *Client) keepAlive(ctx context.Context, id int64) (Lease, error) {
 		return Lease{}, newError(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, "",
 			status.Error(codes.NotFound, "etcdserver: requested lease not found"))
 	}
+	c.conn.noteLease(ctx, resp.GetTTL())
 	return Lease{ID: resp.GetID(), TTL: time.Duration(resp.GetTTL()) * time.Second}, nil
 }
 

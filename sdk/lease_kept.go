@@ -49,7 +49,7 @@ func (f *failover) renewOnKeptStream(ctx context.Context, id int64) (*pb.LeaseKe
 		err = k.open(lasting, f, request)
 	}
 	if err == nil {
-		err = k.RecvMsg(resp)
+		err = k.receive(ctx, resp)
 	}
 	if !stop() && err != nil {
 		err = newError(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, k.memberName(), status.FromContextError(ctx.Err()).Err())
@@ -68,6 +68,22 @@ func (k *keptStream) open(ctx context.Context, f *failover, first *pb.LeaseKeepA
 	if err == nil {
 		k.stream, _ = opened.(*stream)
 		_ = k.SendMsg(first) // if this fails, RecvMsg returns the cause
+	}
+	return err
+}
+
+// receive waits for the answer to a renewal, or until the client leaves the member.
+func (k *keptStream) receive(ctx context.Context, resp *pb.LeaseKeepAliveResponse) error {
+	monitored, finish := k.f.monitorCall(ctx, k.m)
+	stop := context.AfterFunc(monitored, func() {
+		if ctx.Err() == nil {
+			k.cancel(nil)
+		}
+	})
+	err := k.RecvMsg(resp)
+	stop()
+	if err = finish(err); errors.Is(err, errFrozen) {
+		return newError(ctx, k.method, k.m.name, err)
 	}
 	return err
 }

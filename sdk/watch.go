@@ -176,8 +176,8 @@ func (r *request) watch(next int64) *pb.WatchRequest {
 }
 
 // run watches on one stream until it breaks or the consumer leaves.
-func (w *watcher) run(ctx context.Context, f *failover) error {
-	ctx, cancel := context.WithCancelCause(ctx)
+func (w *watcher) run(ctx context.Context, f *failover) (err error) {
+	ctx, cancel := context.WithCancelCause(clientinfo.Background(ctx, 0))
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	defer cancel(nil)
@@ -186,7 +186,7 @@ func (w *watcher) run(ctx context.Context, f *failover) error {
 	}
 	defer context.AfterFunc(w.epoch.Context(), func() { cancel(nil) })()
 	ctx, stamps := pulse.NewReceiver(ctx, f)
-	defer stamps.Close()
+	defer func() { stamps.Close(err) }()
 	s, err := pb.NewWatchClient(f).Watch(ctx)
 	if err != nil {
 		return err

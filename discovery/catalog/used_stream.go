@@ -57,6 +57,9 @@ func (u *follower) streamErr() error {
 	u.mu.RLock()
 	f := u.mu.usedFreshness
 	u.mu.RUnlock()
+	if !f.heard.IsZero() && time.Since(f.heard) > follow.Silence {
+		return cmp.Or(f.err, errUnconfirmed)
+	}
 	if f.failed || u.staleness(u.c.Snapshot()) > 0 {
 		return f.err
 	}
@@ -91,8 +94,8 @@ func (u *follower) run() {
 	// New topics fail while there is no stream, so the wait is no longer than a ping interval.
 	backoff := retry.Jittered(first, max(first, min(limit, u.pingInterval())))
 	history := "" // as last reported by a member
-	for silences := 0; u.ctx.Err() == nil; {
-		s := session{u: u, history: history, patience: follow.Patience(silences)}
+	for u.ctx.Err() == nil {
+		s := session{u: u, history: history}
 		began := time.Now()
 		err := s.follow()
 		history = s.history
@@ -101,11 +104,6 @@ func (u *follower) run() {
 		}
 		if s.live && time.Since(s.started) > first {
 			backoff.Reset()
-		}
-		if s.live {
-			silences = 0
-		} else if errors.Is(err, follow.ErrSilent) {
-			silences++
 		}
 		if status.Code(err) == codes.Unimplemented {
 			u.fallBack(first)
@@ -153,10 +151,9 @@ func (u *follower) recordFailure(err error, wasLive bool) {
 type session struct {
 	u *follower
 	// history is the history ID of the topics whose digests are offered, or "" for any.
-	history  string
-	started  time.Time
-	patience time.Duration // see follow.Patience
-	epoch    *binding.Epoch
+	history string
+	started time.Time
+	epoch   *binding.Epoch
 	// awaited counts the subscriptions that must be answered before anything is published. Until
 	// then, the topics are at different revisions.
 	awaited int
@@ -174,7 +171,6 @@ func (s *session) follow() error {
 		return err
 	}
 	defer stream.Close()
-	stream.Outlast(s.patience)
 	s.started = time.Now()
 	s.subscribe(stream)
 	defer u.detach(s)

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
 )
@@ -33,8 +34,7 @@ type Config struct {
 	Source Source
 	Logger *slog.Logger
 	// PingInterval is how often the feed checks that the store is reachable. Unless it is below the
-	// default, the feed sends no requests while the member confirms that on its own. If such a
-	// member is connected but repeatedly too slow, the checks slow down to every sixth interval.
+	// default, the feed sends no requests to members that confirm that on their own.
 	PingInterval time.Duration
 	// MinBackoff and MaxBackoff bound the jittered wait after a failed attempt to load the keys.
 	MinBackoff, MaxBackoff time.Duration
@@ -163,7 +163,7 @@ func Follow(ctx context.Context, cfg Config, m Mirror) (*Feed, error) {
 		f.mirror = f.openFile(m)
 	}
 	ctx, f.cancel = context.WithCancel(context.WithoutCancel(ctx))
-	f.wg.Go(func() { f.run(f.askForBeats(ctx), m) })
+	f.wg.Go(func() { f.run(clientinfo.Background(f.askForBeats(ctx), 0), m) })
 	f.wg.Go(func() { f.ping(ctx) })
 	if f.file != nil {
 		f.wg.Go(func() { f.file.run(ctx) })

@@ -3,10 +3,13 @@ package cache
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/musterhq/muster/internal/base/chanutil"
+	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
 )
@@ -22,9 +25,6 @@ const (
 	// minLag is how long a watch may take to reach the revision that a ping reported. After that
 	// time, the watch counts as lagging.
 	minLag = 2 * time.Second
-	// While a stale feed waits for a beat, it leaves out one more ping after each failure but the
-	// first, up to maxSkippedPings.
-	maxSkippedPings = 5
 	// refusalMemory is longer than the SDK retries a refused watch. A new watch that has not failed
 	// by then was accepted, although it may not respond while the store is idle.
 	refusalMemory = 20 * time.Second
@@ -55,6 +55,8 @@ type freshness struct {
 	behind   bool
 
 	beatAt time.Time // when the watch last received a beat; see package pulse
+	// breaks is pulse.State.Breaks as of the last beat or answered ping.
+	breaks int
 }
 
 func (s *freshness) ok() bool {
@@ -177,57 +179,73 @@ func (f *Feed) recordBeat(rev int64) {
 		return
 	}
 	before := f.mu.freshness
-	f.mu.beatAt = time.Now()
+	f.mu.beatAt, f.mu.breaks = time.Now(), f.breaks()
 	f.mu.Unlock()
 	f.recordPing(&before, time.Now(), max(rev, before.rev), nil, func() {})
 }
 
-// ping reads the store's revision at intervals, except while beats arrive. A watch alone cannot
-// distinguish an idle store from an unreachable one.
+func (f *Feed) breaks() int {
+	s, _ := pulse.Of(f.cfg.Client.Conn()).Current()
+	return s.Breaks
+}
+
+// ping checks at intervals that the store is reachable. A watch alone cannot distinguish an idle store
+// from an unreachable one.
 func (f *Feed) ping(ctx context.Context) {
-	const grace = pulse.Overdue - pulse.Interval
-	timer := time.NewTimer(f.cfg.PingInterval)
-	defer timer.Stop()
-	for failures, skipped := 0, 0; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-timer.C:
-		}
-		f.mu.Lock()
-		before := f.mu.freshness
-		f.mu.Unlock()
-		start, timeout := time.Now(), f.cfg.PingInterval
-		if sinceBeat := start.Sub(before.beatAt); sinceBeat < timeout+grace {
-			timer.Reset(timeout + grace - sinceBeat)
-			continue
-		} else if sinceBeat < 2*timeout {
-			timeout -= grace // still notice an outage within two intervals
-		}
-		timer.Reset(f.cfg.PingInterval)
-		if !f.awaitsBeat(&before) {
-			failures = 0
-		} else if skipped < min(failures, maxSkippedPings) {
-			skipped++
-			continue
-		} else {
-			failures++
-		}
-		skipped = 0
-		pingCtx, cancel := context.WithTimeout(ctx, timeout)
-		rev, err := f.cfg.Source.Revision(pingCtx)
-		cancel()
-		if ctx.Err() != nil {
-			return
-		}
-		f.recordPing(&before, start, rev, err, f.Ask)
+	for next := time.Now().Add(f.cfg.PingInterval); retry.Sleep(ctx, time.Until(next)); {
+		next = f.check(ctx)
 	}
 }
 
-// awaitsBeat reports whether the feed already counts as stale, and a beat may tell it when that
-// ends. Frequent pings would add to the load of members that are too slow to answer.
-func (f *Feed) awaitsBeat(s *freshness) bool {
-	return !s.pingOK && s.feedOK && !s.beatAt.IsZero() && pulse.Of(f.cfg.Client.Conn()).Listening()
+// check reads the store's revision unless the member sends beats. It returns when it is next due.
+func (f *Feed) check(ctx context.Context) (next time.Time) {
+	f.mu.Lock()
+	before, suspended := f.mu.freshness, f.suspendedLocked()
+	f.mu.Unlock()
+	start, interval := time.Now(), f.cfg.PingInterval
+	overdue, late := before.beatAt.Add(interval+pulse.Overdue-pulse.Interval), before.beatAt.Add(2*interval)
+	if start.Before(overdue) {
+		return overdue
+	}
+
+	var silence error
+	if !before.beatAt.IsZero() && !suspended {
+		silence = pulse.Of(f.cfg.Client.Conn()).Silence()
+	}
+	switch {
+	case silence == nil:
+		pingCtx, cancel := context.WithTimeout(ctx, interval)
+		defer cancel()
+		rev, err := f.cfg.Source.Revision(pingCtx)
+		if ctx.Err() == nil {
+			f.recordPing(&before, start, rev, err, f.Ask)
+		}
+	case f.breaks() != before.breaks && pulse.Of(f.cfg.Client.Conn()).Listening():
+		f.checkNewStream(ctx, &before)
+	case start.Before(late):
+		return late
+	default:
+		if !errors.Is(silence, sdk.ErrUnavailable) {
+			silence = fmt.Errorf("%w: %w", sdk.ErrUnavailable, silence)
+		}
+		f.recordPing(&before, start, 0, silence, nil)
+	}
+	return start.Add(interval)
+}
+
+// checkNewStream reads the store's revision once for a new stream that has had no beat. If the store was
+// rolled back, that beat would never come.
+func (f *Feed) checkNewStream(ctx context.Context, before *freshness) {
+	start, breaks := time.Now(), f.breaks()
+	rev, err := f.cfg.Source.Revision(clientinfo.Background(ctx, f.cfg.PingInterval))
+	if err == nil {
+		f.mu.Lock()
+		f.mu.breaks = breaks
+		f.mu.Unlock()
+	}
+	if ctx.Err() == nil {
+		f.recordPing(before, start, rev, err, f.Ask)
+	}
 }
 
 // recordPing records the result of a ping that began at the given time. The first argument is the

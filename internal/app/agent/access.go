@@ -20,13 +20,13 @@ import (
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/identity/signin"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
 )
 
 const (
-	// loginTimeout is the time limit of one login. It is shorter than the overall timeout of
-	// authStatus, so that authStatus still has time to retry without logging in.
+	// loginTimeout is the time limit of one login.
 	loginTimeout = 3 * time.Second
 	// refusedAfter is the number of consecutive login timeouts after which the agent assumes that
 	// the cluster rejects its credentials.
@@ -97,10 +97,9 @@ func (a *agent) history() historyid.ID { return binding.Of(a.client.Conn()).Curr
 // connection that updates the registry cache. That way, after an outage, the cached permissions can
 // be confirmed as soon as the registry cache receives new data.
 func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) {
-	own, cancel := context.WithTimeout(ctx, loginTimeout)
-	defer cancel()
+	ctx = clientinfo.Background(ctx, loginTimeout)
 	var trailer metadata.MD
-	r, err := pb.NewAuthClient(a.client.Conn()).AuthStatus(own, &pb.AuthStatusRequest{}, grpc.Trailer(&trailer))
+	r, err := pb.NewAuthClient(a.client.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{}, grpc.Trailer(&trailer))
 	if a.identity != nil {
 		a.identity.Observe(profile.Generation(trailer))
 	}
@@ -112,6 +111,10 @@ func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) 
 	if refused {
 		a.credentials.failures.Store(refusedAfter)
 	}
+	e, ok := errors.AsType[*sdk.Error](err)
+	if ok && e.Method == pb.Auth_AuthStatus_FullMethodName && sdk.IsTransient(e) {
+		return nil, err // the agent's credentials are not the cause
+	}
 	// Try again without logging in, since AuthStatus needs no login. If this call succeeds, the
 	// first call must have failed at the login. This detects a wrong password even if members
 	// throttle the user's logins so much that they time out.
@@ -120,6 +123,16 @@ func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) 
 		a.credentials.failures.Add(1)
 	}
 	return r, err
+}
+
+// silence implements [authcache.Config.Silence]. An agent with a password polls while it has no stream,
+// because a login that keeps timing out looks like an outage.
+func (a *agent) silence() error {
+	tracker := pulse.Of(a.client.Conn())
+	if a.access().User != "" && !tracker.Listening() {
+		return nil
+	}
+	return tracker.Silence()
 }
 
 // reportAccess adds two sections to the agent's status: its own credentials and its callers'

@@ -59,6 +59,7 @@ func (a *agent) openCallers(ctx context.Context, store sdk.Config) (err error) {
 	}
 	a.callers = authcache.NewCallers(authcache.Config{
 		File: a.cfg.path("permits"), AuthStatus: a.authStatus, Pushed: authcache.Pushed(pulse.Of(a.client.Conn())),
+		Silence: a.silence,
 		Version: a.cache.revision, History: a.history, Usual: authcache.Question{Key: discovery.Prefix}, Logger: a.log, Local: a.local(),
 	}, a.client, user)
 	store.Username, store.Password, store.PasswordFrom, store.Tokens = "", "", nil, a.callers

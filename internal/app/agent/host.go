@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/process/housekeeping"
 	"github.com/musterhq/muster/internal/process/release"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 )
 
 const (
@@ -26,7 +27,7 @@ const (
 	surveyEvery = 2 * time.Second
 	// probeDiskEvery is how often a survey includes the status that writes to the disk.
 	probeDiskEvery = 10 * time.Second
-	// recordTimeout limits one round of reading and writing the records.
+	// recordTimeout is the timeout of each read and write of the records.
 	recordTimeout = 5 * time.Second
 	// leftTimeout and stoppedTimeout limit how long the last write of the records delays a shutdown
 	// during an outage that the agent has not noticed yet. A host that cannot record that it has
@@ -142,10 +143,8 @@ func (p *hostPart) run(ctx context.Context) error {
 			presence.follow(ctx, p.agent.client.Conn(), lease.ID)
 		}
 		if lease.ID != 0 && !lease.Failing {
-			round, cancel := context.WithTimeout(ctx, recordTimeout)
 			p.writer.facts = p.agent.nodeFacts()
-			p.writer.sync(round, p.record, lease, lease.Draining, now)
-			cancel()
+			p.writer.sync(clientinfo.Background(ctx, recordTimeout), p.record, lease, lease.Draining, now)
 		}
 		select {
 		case <-ctx.Done():

@@ -101,6 +101,6 @@ func openLocalClient(ctx context.Context, local server.InProcess, part access.Pa
 ) (*sdk.Client, error) {
 	return sdk.Open(ctx, sdk.Config{
 		Endpoints: []string{"http://in-process:0"}, Dial: local.Dial(part), Logger: slog.New(slog.DiscardHandler),
-		Internal: clientinfo.Options{Dial: append(grpcbudget.ReplyMeter{}.DialOptions(), options...)},
+		Internal: clientinfo.Options{InProcess: true, Dial: append(grpcbudget.ReplyMeter{}.DialOptions(), options...)},
 	})
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/identity/profile"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
 )
@@ -205,8 +206,7 @@ func (id *Identity) setEndpoints(clients []*sdk.Client, endpoints []string) {
 // check lists the members, which only an accepted identity may do. It reports whether the cluster
 // has said if it accepts the identity. It needs no request while beats show that nothing changed.
 func (id *Identity) check(ctx context.Context, client *sdk.Client) (answered bool) {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
-	defer cancel()
+	ctx = clientinfo.Background(ctx, checkTimeout)
 	r, err := id.accepted.Get(pulse.Of(client.Conn()), func() (*pb.MemberListResponse, error) {
 		return pb.NewClusterClient(client.Conn()).MemberList(ctx, &pb.MemberListRequest{})
 	})

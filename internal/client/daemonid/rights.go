@@ -6,6 +6,7 @@ import (
 	"reflect"
 
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
@@ -34,8 +35,7 @@ func (id *Identity) followRights(ctx context.Context, client *sdk.Client, tracke
 	if !id.rightsAreDue(tracker) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
-	defer cancel()
+	ctx = clientinfo.Background(ctx, checkTimeout)
 	old := id.Rights()
 	r, err := enrolladmin.Call(ctx, client.Conn(), enrolladmin.IdentityRights, enroll.Empty{})
 	switch {

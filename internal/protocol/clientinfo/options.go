@@ -13,6 +13,8 @@ type Options struct {
 	Binding *binding.Binding
 	// Account, if set, is used for the logins of the configured user.
 	Account *signin.Account
+	// InProcess is set for a member's clients of itself.
+	InProcess bool
 	// Dial is added to the options of each connection.
 	Dial []grpc.DialOption
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -15,7 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
-// ErrSilent means that the member sent nothing for the time given by [Silence].
+// ErrSilent means that the member sent nothing for [clientinfo.MaxWait].
 var ErrSilent = clientinfo.ErrSilent
 
 // A Stream is the client's end of one call. It starts no goroutines and does not reconnect.
@@ -25,8 +26,9 @@ type Stream struct {
 	conn     musterpb.Registry_FollowClient
 	watchdog *time.Timer // runs while Recv waits
 	cluster  *Cluster
-	// patientUntil is the time before which the member's silence does not end the stream.
-	patientUntil time.Time
+	// awake fires when Recv has waited for Silence, and stores the time in woke.
+	awake *time.Timer
+	woke  atomic.Pointer[time.Time]
 
 	sending sync.Mutex
 }
@@ -35,26 +37,19 @@ type Stream struct {
 // before the first request. With the connection of an SDK client, a failed or silent member is
 // avoided by the next call to Open.
 func Open(ctx context.Context, conn grpc.ClientConnInterface) (*Stream, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
+	ctx, cancel := context.WithCancelCause(clientinfo.Background(ctx, 0))
 	opened, err := musterpb.NewRegistryClient(conn).Follow(ctx)
 	if err != nil {
 		cancel(nil)
 		return nil, err
 	}
 	s := &Stream{ctx: ctx, cancel: cancel, conn: opened}
-	s.watchdog = time.AfterFunc(Silence, func() { cancel(ErrSilent) })
+	s.watchdog = time.AfterFunc(clientinfo.MaxWait, func() { cancel(ErrSilent) })
 	s.watchdog.Stop()
+	s.awake = time.AfterFunc(Silence, func() { s.woke.Store(new(time.Now())) })
+	s.awake.Stop()
 	return s, nil
 }
-
-// Patience returns for how long a new stream should outlast its member's silence, if the given number
-// of streams in a row have ended with [ErrSilent] before they were confirmed. The members are then
-// likely to be overloaded, and each new stream adds to their work.
-func Patience(silences int) time.Duration { return Silence << min(silences, 2) }
-
-// Outlast keeps the member's silence from ending the stream for the given time. It must not be
-// called concurrently with Recv.
-func (s *Stream) Outlast(d time.Duration) { s.patientUntil = time.Now().Add(d) }
 
 // Close ends the stream and interrupts Send and Recv. It may be called more than once.
 func (s *Stream) Close() { s.cancel(nil) }
@@ -88,18 +83,28 @@ func (s *Stream) Recv() (Frame, error) {
 	return f, nil
 }
 
+// wasSuspended reports whether a long wait was due to this process, and not to a slow member.
+func (s *Stream) wasSuspended(began time.Time) bool {
+	const slack = time.Second
+	waited, woke := time.Since(began), s.woke.Load()
+	onTime := woke != nil && (woke.Sub(began)-Silence).Abs() < slack
+	return waited > clientinfo.MaxWait || (waited > Silence+slack && !onTime)
+}
+
 func (s *Stream) recv() (Frame, error) {
 	defer s.watchdog.Stop()
+	defer s.awake.Stop()
 	var whole []byte
 	for more := true; more; {
-		began, limit := time.Now(), max(Silence, time.Until(s.patientUntil))
-		s.watchdog.Reset(limit)
+		began := time.Now()
+		s.watchdog.Reset(clientinfo.MaxWait)
+		s.awake.Reset(Silence)
 		m, err := s.conn.Recv()
 		if err != nil {
 			return Frame{}, err
 		}
-		if time.Since(began) > limit {
-			return Frame{}, ErrSilent // the process was suspended, so the message may be old
+		if s.wasSuspended(began) {
+			return Frame{}, ErrSilent // the message may be old
 		}
 		piece := m.GetValue()
 		switch {

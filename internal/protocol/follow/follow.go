@@ -14,7 +14,7 @@ const Version = 1
 const (
 	// Heartbeat is how often a member that has a quorum confirms that a stream is current.
 	Heartbeat = 5 * time.Second
-	// Silence is how long a client waits for a message before it gives up on the member.
+	// Silence is how long a client waits for a message before its data counts as stale.
 	Silence = 10 * time.Second
 )
 

@@ -24,6 +24,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
@@ -82,7 +83,7 @@ func hold(ctx context.Context, conn grpc.ClientConnInterface, lease int64) (welc
 	open, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	stop := context.AfterFunc(ctx, cancel)
-	stream, err := musterpb.NewPresenceClient(conn).Hold(open)
+	stream, err := musterpb.NewPresenceClient(conn).Hold(clientinfo.Background(open, 0))
 	stop()
 	if err != nil {
 		return false

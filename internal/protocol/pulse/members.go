@@ -9,9 +9,8 @@ import (
 // the list may have been behind the one that sent the stamp.
 const memberListAge = 10 * time.Minute
 
-// A MemberCache holds the result of listing the members, for as long as beats show that the members
-// are unchanged and that the cluster still accepts the client. It is safe for concurrent use, and
-// its zero value is ready.
+// A MemberCache holds the result of listing the members, until a stamp shows that they have changed or
+// the cluster refuses the client. It is safe for concurrent use, and its zero value is ready.
 type MemberCache[T any] struct {
 	mu        sync.Mutex // guards the fields below, and is held while the list is fetched
 	list      T
@@ -24,7 +23,9 @@ func (c *MemberCache[T]) Get(t *Tracker, fetch func() (T, error)) (T, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s, current := t.Current()
-	if current && time.Since(c.fetchedAt) < memberListAge && s.Members == c.state.Members && s.Breaks == c.state.Breaks {
+	unchanged := !c.fetchedAt.IsZero() && s.Members == c.state.Members && c.state.Epoch.Replaced() == nil
+	due := current && time.Since(c.fetchedAt) >= memberListAge
+	if unchanged && !due && t.Silence() != nil {
 		return c.list, nil
 	}
 	list, err := fetch()

@@ -59,21 +59,16 @@ func TestCachesStayCurrentAndNoticeAnOutageWithinTwoIntervals(t *testing.T) {
 	})
 }
 
-func TestAStaleCacheRarelyPollsAnOverloadedMember(t *testing.T) {
+func TestAStaleCacheNeverPollsAnOverloadedMember(t *testing.T) {
 	bubble(t, func(t *testing.T, m *membertest.Member) {
 		c := connect(t, m, "", false)
-		// With a second endpoint, a ping would make a random number of attempts.
-		if err := c.SetEndpoints("a:1"); err != nil {
-			t.Fatal(err)
-		}
 		keys := c.cache(t, "a/")
 		time.Sleep(pulse.Overdue)
 		c.slow.Store(true)
-		// The first ping follows the overdue beat, and its failure does not delay the second.
 		first := c.during(3*cache.DefaultPingInterval + time.Millisecond)["Range"]
 		time.Sleep(2 * time.Minute)
 		later := c.during(12 * cache.DefaultPingInterval)["Range"]
-		if keys.Staleness() == 0 || first != 2 || later != 2 || !c.tracker.Patient() {
+		if keys.Staleness() == 0 || first != 0 || later != 0 || !c.tracker.Patient() {
 			t.Errorf("age %v, %d reads in three intervals and later %d in twelve, patient: %t", keys.Staleness(), first, later, c.tracker.Patient())
 		}
 		c.slow.Store(false)

@@ -7,10 +7,13 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 )
 
 type beatKey struct{}
@@ -44,6 +47,7 @@ func NewReceiver(ctx context.Context, conn any) (context.Context, *Receiver) {
 	if !ok {
 		return ctx, nil
 	}
+	Of(conn).receivers.Add(1)
 	return metadata.AppendToOutgoingContext(ctx, Key, Version), &Receiver{tracker: Of(conn), binding: binding.Of(conn), onBeat: onBeat}
 }
 
@@ -70,6 +74,8 @@ func (r *Receiver) Receive(resp *pb.WatchResponse) (skip bool) {
 	}
 	if r.epoch != nil {
 		r.tracker.Cover(r.epoch, rev, r.stamp.AuthEnabled, r.stamp.AuthRevision)
+	} else {
+		r.tracker.streamEnded(false, nil) // the member has accepted the stream, but sends no beats
 	}
 	if stamped && beat {
 		r.onBeat(rev)
@@ -77,23 +83,28 @@ func (r *Receiver) Receive(resp *pb.WatchResponse) (skip bool) {
 	return id == NoticeID || id == BeatID && !beat
 }
 
-// Close must be called when the stream has ended.
-func (r *Receiver) Close() {
-	if r != nil && r.epoch != nil {
-		r.tracker.streamEnded()
+// Close must be called when the stream has ended or could not be opened, with the reason.
+func (r *Receiver) Close(err error) {
+	if r == nil {
+		return
 	}
+	if code := status.Code(err); code != codes.Unavailable && code != codes.DeadlineExceeded {
+		err = nil // this is a refusal, or the client no longer listens
+	}
+	r.tracker.receivers.Add(-1)
+	r.tracker.streamEnded(r.epoch != nil, err)
 }
 
 // maxKeepDelay is the longest interval at which Keep tries a cluster that sends no beats.
 const maxKeepDelay = 5 * time.Minute
 
 // Keep keeps the tracker of conn current until ctx ends. Whenever the client has no watch that
-// receives beats, Keep holds a stream without watchers for that purpose.
+// asks for beats, Keep holds a stream without watchers for that purpose.
 func Keep(ctx context.Context, conn grpc.ClientConnInterface) {
 	tracker := Of(conn)
 	backoff := retry.Jittered(Interval, maxKeepDelay)
 	for backoff.Wait(ctx); ctx.Err() == nil; backoff.Wait(ctx) {
-		if tracker.openStreams() > 0 || listen(ctx, conn) {
+		if tracker.receivers.Load() > 0 || tracker.Silence() != nil || listen(clientinfo.Background(ctx, 0), conn) {
 			backoff.Reset()
 		}
 	}
@@ -105,7 +116,7 @@ func listen(ctx context.Context, conn grpc.ClientConnInterface) bool {
 	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
 	defer cancel()
 	ctx, r := NewReceiver(WithBeats(ctx, func(int64) {}), conn)
-	defer r.Close()
+	defer r.Close(nil) // Keep waits long before its next attempt, so polls must find the end of an outage
 	r.created = true
 	silence := time.AfterFunc(Overdue, cancel)
 	defer silence.Stop()
@@ -114,7 +125,7 @@ func listen(ctx context.Context, conn grpc.ClientConnInterface) bool {
 		var resp *pb.WatchResponse
 		if resp, err = stream.Recv(); err == nil {
 			r.Receive(resp)
-			silence.Reset(2 * Interval)
+			silence.Reset(clientinfo.MaxWait)
 		}
 	}
 	return r.epoch != nil

@@ -1,6 +1,7 @@
 package pulse
 
 import (
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,14 +12,17 @@ import (
 // A Tracker holds the latest stamp that a client has received. It is safe for concurrent use, and
 // its zero value is ready.
 type Tracker struct {
-	patient atomic.Bool
-	outage  atomic.Pointer[Outage]
+	patient   atomic.Bool
+	outage    atomic.Pointer[Outage]
+	receivers atomic.Int64 // streams that ask for beats, including those that are being opened
 
-	mu      sync.Mutex // guards the fields below
-	state   State
-	beatAt  time.Time // zero if a stream has ended since the last beat
-	streams int       // open streams that have received a stamp
-	changed chan struct{}
+	mu       sync.Mutex // guards the fields below
+	state    State
+	beatAt   time.Time // zero if a stream has ended since the last beat
+	streams  int       // open streams that have received a stamp
+	broken   error     // the outage that has ended those streams, or nil
+	brokenAt time.Time
+	changed  chan struct{}
 }
 
 // State holds the latest stamp that a Tracker has received.
@@ -29,8 +33,7 @@ type State struct {
 	// Through is a revision of the store. The stamp reflects all changes of users and roles that
 	// preceded that revision.
 	Through int64
-	// Breaks counts the streams that have ended. While it is unchanged, the cluster still accepts the
-	// credentials with which they were opened.
+	// Breaks counts the streams that have ended.
 	Breaks int
 }
 
@@ -38,12 +41,36 @@ type State struct {
 // Client.Conn.
 func Of(conn any) *Tracker { return conn.(interface{ Pulse() *Tracker }).Pulse() }
 
-// Current returns the state, and reports whether a member is keeping it current. If not, the caller
-// must poll.
+// Current returns the state, and reports whether a member is keeping it current.
 func (t *Tracker) Current() (State, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.state, !t.beatAt.IsZero() && time.Since(t.beatAt) < Overdue && t.state.Epoch.Replaced() == nil
+}
+
+var errLate = errors.New("the member has not confirmed that it is current: it is slow, frozen or unreachable")
+
+// Silence explains a missing beat. If it returns an error, the next beat will end the outage, and the
+// caller must not poll. It returns nil if the cluster sends no beats, or refuses the client.
+func (t *Tracker) Silence() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case t.state.Epoch == nil || t.state.Epoch.Replaced() != nil:
+		return nil
+	case t.streams > 0:
+		return errLate
+	}
+	if t.receivers.Load() == 0 && time.Since(t.brokenAt) > Interval {
+		return nil // nobody is trying to open another stream
+	}
+	return t.broken
+}
+
+// HasHeard reports whether the client has ever received a stamp.
+func (t *Tracker) HasHeard() bool {
+	s, _ := t.Current()
+	return s.Epoch != nil
 }
 
 // Changed returns a channel that is closed when the stamp next changes, or a stream ends.
@@ -79,11 +106,13 @@ func (t *Tracker) Cover(epoch *binding.Epoch, rev int64, authEnabled bool, authR
 // receive beats.
 func (t *Tracker) SetPatient() { t.patient.Store(true) }
 
+// ReliesOnBeats reports whether SetPatient was called.
+func (t *Tracker) ReliesOnBeats() bool { return t.patient.Load() }
+
 // Patient reports whether SetPatient was called and the client is listening for beats.
 func (t *Tracker) Patient() bool { return t.patient.Load() && t.Listening() }
 
-// Listening reports whether the client has an open stream to a member that sends beats. If its beats
-// are late, that member may be overloaded, and it will catch up sooner if clients do not poll.
+// Listening reports whether the client has an open stream to a member that sends beats.
 func (t *Tracker) Listening() bool { return t.openStreams() > 0 }
 
 // record notes a stamp from a stream. A member that lags does not set the stamp back.
@@ -112,9 +141,16 @@ func (t *Tracker) record(epoch *binding.Epoch, stamp Stamp, first, beat bool) {
 	}
 }
 
-func (t *Tracker) streamEnded() {
+// streamEnded notes that a stream will bring no more beats. outage is nil unless that is temporary.
+func (t *Tracker) streamEnded(hadStamp bool, outage error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if hadStamp || t.broken != nil {
+		t.broken, t.brokenAt = outage, time.Now()
+	}
+	if !hadStamp {
+		return
+	}
 	t.streams--
 	t.state.Breaks++
 	t.beatAt = time.Time{}

@@ -372,6 +372,10 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		watch(c.Members...)
 		return []string{"MusterUpgradeUnfinished"}
 	},
+	"a flood of handshakes": func(t *testing.T, watch func(...*Member)) []string {
+		watch(startOverloadedMember(t))
+		return []string{"MusterOverloaded"}
+	},
 	"a crowd of connections": func(t *testing.T, watch func(...*Member)) []string {
 		m := newMember(t, "m1", slowElectionFlags...)
 		m.Program = filepath.Join(t.TempDir(), "few-files")

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
@@ -29,7 +30,6 @@ type wireView struct {
 	watchdog  *time.Timer
 	confirmed time.Time // when the member last said that the stream is current
 	live      bool      // the stream has answered all topics, and been confirmed
-	silences  int       // see follow.Patience
 }
 
 type wireTopic struct {
@@ -60,11 +60,7 @@ func (v *wireView) follow(c *wireConn, ended func(error)) (id uint32) {
 	}
 	v.conn, v.live, v.confirmed = c, false, time.Time{}
 	var frame []byte
-	patientUntil := time.Now().Add(follow.Patience(v.silences))
-	watchdog := time.AfterFunc(time.Until(patientUntil), func() {
-		v.noteSilence()
-		ended(nil)
-	})
+	watchdog := time.AfterFunc(clientinfo.MaxWait, func() { ended(nil) })
 	end := func(err error) {
 		watchdog.Stop()
 		ended(err)
@@ -74,7 +70,7 @@ func (v *wireView) follow(c *wireConn, ended func(error)) (id uint32) {
 	}
 	v.watchdog = watchdog
 	v.stream = c.open(musterpb.Registry_Follow_FullMethodName, requireLeader, requestMessage(r), false, &wireStream{end: end, receive: func(b []byte) error {
-		watchdog.Reset(max(follow.Silence, time.Until(patientUntil)))
+		watchdog.Reset(clientinfo.MaxWait)
 		var m wrapperspb.BytesValue
 		if err := proto.Unmarshal(b, &m); err != nil || len(m.GetValue()) == 0 {
 			return errors.Join(errors.New("a malformed piece of a frame"), err)
@@ -96,14 +92,6 @@ func (v *wireView) noteEnd() {
 	defer v.mu.Unlock()
 	v.watchdog.Stop()
 	v.conn, v.confirmed = nil, time.Time{}
-}
-
-func (v *wireView) noteSilence() {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if !v.live {
-		v.silences++
-	}
 }
 
 // add adds a topic, and reports whether it is new.
@@ -170,7 +158,7 @@ func (v *wireView) apply(c *wireConn, f *follow.Frame) error {
 	}
 	// Like an agent, the host uses a new stream's updates only once they are complete.
 	if !v.live && v.isCurrent() {
-		v.live, v.silences = true, 0
+		v.live = true
 		for _, t := range v.topics {
 			if t.Topic.Kind == follow.ServiceTopic {
 				v.publish(t, now)

@@ -10,10 +10,10 @@ import (
 func Pushed(t *pulse.Tracker) func() (Epoch, int64, bool) {
 	return func() (Epoch, int64, bool) {
 		s, ok := t.Current()
-		if !ok {
+		if s.Epoch == nil {
 			return Epoch{}, 0, false
 		}
-		return Epoch{s.Epoch.Cluster, s.AuthEnabled, s.AuthRevision, s.Epoch.History}, s.Through, true
+		return Epoch{s.Epoch.Cluster, s.AuthEnabled, s.AuthRevision, s.Epoch.History}, s.Through, ok
 	}
 }
 
@@ -33,8 +33,8 @@ func (t *tracker) confirmPushed(version position) (confirmed, outdated bool) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	// Only a request ends an outage, because it also checks the agent's login.
-	if t.latest == nil || t.cluster != reachable || t.confirmedAt.IsZero() {
+	// After a request has failed, only another ends the outage, because it also checks the agent's login.
+	if t.latest == nil || (t.cluster != reachable && !t.awaitsPush) || t.confirmedAt.IsZero() {
 		return false, false
 	}
 	if t.latest.Epoch != epoch {
@@ -42,5 +42,31 @@ func (t *tracker) confirmPushed(version position) (confirmed, outdated bool) {
 		return false, epoch.Revision > t.latest.Revision
 	}
 	t.confirmedAt, t.version = time.Now(), version
+	if t.awaitsPush {
+		t.cluster, t.err, t.awaitsPush = reachable, nil, false
+		t.publishLocked(*t.latest, true)
+		t.down.Store(false)
+	}
 	return true, false
+}
+
+// awaitPush reports whether a request is needless, because pushes are only late and nothing has changed.
+// It records an outage if they stay away.
+func (t *tracker) awaitPush(version position) bool {
+	if t.cfg.Silence == nil {
+		return false
+	}
+	silence := t.cfg.Silence()
+	epoch, through, current := t.cfg.Pushed()
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	covered := version == t.version || (through >= version.revision && epoch.History == version.history)
+	if silence == nil || current || !covered || t.latest == nil || t.latest.Epoch != epoch {
+		return false
+	}
+	if t.cluster != reachable || time.Since(t.confirmedAt) >= maxIdleEpochAge {
+		t.cluster, t.err, t.awaitsPush = unreachable, silence, true
+	}
+	return true
 }

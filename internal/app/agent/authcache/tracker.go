@@ -79,6 +79,7 @@ type tracker struct {
 	version     position  // version of the cached registry at confirmedAt
 	cluster     reachability
 	err         error // the result of the last confirmation
+	awaitsPush  bool  // the cluster counts as unreachable because its pushes are late
 }
 
 // A follower is called whenever the epoch has been read or confirmed. The argument resumed is set
@@ -216,8 +217,31 @@ func (t *tracker) run(ctx context.Context) {
 			}
 			due = outdated || t.cluster != reachable || version != t.version || time.Since(t.confirmedAt) >= maxIdleEpochAge
 			t.mu.Unlock()
+			due = due && !t.awaitPush(version)
 		}
 	}
+}
+
+// readPatiently reads the epoch. After requestTimeout the cluster counts as unreachable, but the request
+// goes on if it has its own limit.
+func (t *tracker) readPatiently(ctx context.Context) (reading, error) {
+	if t.cfg.Silence == nil {
+		bounded, cancel := context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
+		return t.read(bounded, t.cfg.AuthStatus)
+	}
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	timeout := time.AfterFunc(requestTimeout, func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if ctx.Err() == nil {
+			t.cluster, t.err = unreachable, context.DeadlineExceeded
+		}
+	})
+	defer timeout.Stop()
+	return t.read(ctx, t.cfg.AuthStatus)
 }
 
 func (t *tracker) confirm(ctx context.Context) {
@@ -225,10 +249,8 @@ func (t *tracker) confirm(ctx context.Context) {
 	defer close(t.round)
 	t.round = make(chan struct{})
 	t.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
 	version, began := t.position(), time.Now()
-	r, err := t.read(ctx, t.cfg.AuthStatus)
+	r, err := t.readPatiently(ctx)
 	if status.Code(err) == codes.Unimplemented {
 		err = nil // the member runs a release that does not support authentication
 	}
@@ -237,6 +259,7 @@ func (t *tracker) confirm(ctx context.Context) {
 	defer t.mu.Unlock()
 	resumed := t.cluster != reachable || t.confirmedAt.IsZero()
 	t.confirmedAt, t.version, t.cluster, t.err = began, version, reachable, err
+	t.awaitsPush = false
 	if err != nil {
 		t.cluster = unreachable
 		return

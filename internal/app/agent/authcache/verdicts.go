@@ -54,6 +54,9 @@ type Config struct {
 	// Pushed, if set, returns the epoch that a member has pushed, and a revision of the store such
 	// that the epoch reflects all earlier changes. It returns false while no member pushes epochs.
 	Pushed func() (epoch Epoch, through int64, ok bool)
+	// Silence, if set, returns why pushes are late, or nil if none can be expected. AuthStatus must then
+	// limit its own time.
+	Silence func() error
 	// Version returns a number that changes whenever the agent's cached registry changes.
 	Version func() int64
 	// History, if set, returns the history ID of the agent's cluster, which changes when the

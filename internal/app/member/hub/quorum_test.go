@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
@@ -130,7 +131,7 @@ func TestMemberWithoutQuorumConfirmsNothing(t *testing.T) {
 		r.noQuorum.Store(true)
 		must(r, f.subscribe(baseTopic))
 		began := time.Now()
-		if err := f.next(); !errors.Is(err, follow.ErrSilent) || time.Since(began) != follow.Silence {
+		if err := f.next(); !errors.Is(err, follow.ErrSilent) || time.Since(began) != clientinfo.MaxWait {
 			r.Fatalf("after %v: %v, %+v", time.Since(began), err, f.last)
 		}
 		must(r, f.connect(r.Context(), r.client.Conn()))
@@ -142,7 +143,7 @@ func TestMemberWithoutQuorumConfirmsNothing(t *testing.T) {
 	})
 }
 
-func TestCatalogReopensASilentStreamEverLessOften(t *testing.T) {
+func TestCatalogWaitsForASlowMemberAndReportsItsAge(t *testing.T) {
 	withFaults(t, nil, func(r *faultyRig) {
 		c, err := catalog.Open(r.Context(), catalog.Config{Client: r.client, Follow: catalog.FollowUsed})
 		must(r, err)
@@ -153,8 +154,8 @@ func TestCatalogReopensASilentStreamEverLessOften(t *testing.T) {
 			time.Sleep(time.Minute)
 			r.noQuorum.Store(true)
 			r.streams.Store(0)
-			// The streams end after 10, 20, 40, 80 and 120 s, less the age of the last heartbeat.
-			for _, step := range []struct{ seconds, streams int64 }{{12, 1}, {10, 2}, {20, 3}, {40, 4}, {30, 4}} {
+			// The streams end after 30, 60 and 90 s, less the age of the last heartbeat.
+			for _, step := range []struct{ seconds, streams int64 }{{12, 0}, {10, 0}, {20, 1}, {40, 2}, {30, 3}} {
 				time.Sleep(time.Duration(step.seconds) * time.Second)
 				if r.streams.Load() != step.streams || c.Staleness() == 0 {
 					r.Fatalf("%d new streams and a staleness of %v; want %d and a stale catalog", r.streams.Load(), c.Staleness(), step.streams)

@@ -1,0 +1,181 @@
+package pulse_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/sdk"
+)
+
+// A slowNetwork delays what a member sends to a client with three endpoints, and loses nothing.
+type slowNetwork struct {
+	delay       atomic.Int64
+	thaws       sync.Map     // for each endpoint, the time before which nothing arrives
+	last        atomic.Value // the endpoint that was dialed last
+	dials, open atomic.Int64
+}
+
+var slowEndpoints = []string{"a:1", "b:1", "c:1"}
+
+func (n *slowNetwork) freeze(d time.Duration, endpoints ...string) {
+	for _, endpoint := range endpoints {
+		n.thaws.Store(endpoint, time.Now().Add(d))
+	}
+}
+
+type packet struct {
+	data []byte
+	due  time.Time
+}
+
+type slowConn struct {
+	net.Conn
+	ctx     context.Context
+	close   func()
+	packets chan packet
+	rest    []byte
+}
+
+func (n *slowNetwork) wrap(conn net.Conn, endpoint string) net.Conn {
+	n.dials.Add(1)
+	n.open.Add(1)
+	n.last.Store(endpoint)
+	ctx, cancel := context.WithCancel(context.Background())
+	c := &slowConn{Conn: conn, ctx: ctx, close: cancel, packets: make(chan packet, 1000)}
+	go func() {
+		defer n.open.Add(-1)
+		defer close(c.packets)
+		for {
+			data := make([]byte, 4096)
+			size, err := conn.Read(data)
+			if err != nil {
+				return
+			}
+			due := time.Now().Add(time.Duration(n.delay.Load()))
+			if thaw, ok := n.thaws.Load(endpoint); ok && thaw.(time.Time).After(due) {
+				due = thaw.(time.Time)
+			}
+			c.packets <- packet{data[:size], due}
+		}
+	}()
+	return c
+}
+
+func (c *slowConn) Read(p []byte) (int, error) {
+	if len(c.rest) == 0 {
+		next, ok := <-c.packets
+		if !ok || !retry.Sleep(c.ctx, time.Until(next.due)) {
+			return 0, errors.New("the connection is closed")
+		}
+		c.rest = next.data
+	}
+	n := copy(p, c.rest)
+	c.rest = c.rest[n:]
+	return n, nil
+}
+
+func (c *slowConn) Close() error {
+	c.close()
+	return c.Conn.Close()
+}
+
+func connectSlowly(t *testing.T, m *membertest.Member) (*client, *slowNetwork) {
+	c, n := &client{sent: map[string]int{}}, new(slowNetwork)
+	cfg := sdk.Config{Endpoints: slowEndpoints, Dial: func(ctx context.Context, addr string) (net.Conn, error) {
+		conn, err := m.Dial(ctx, addr)
+		if err != nil {
+			return nil, err
+		}
+		return n.wrap(conn, addr), nil
+	}}
+	cfg.Internal.Dial = []grpc.DialOption{grpc.WithUnaryInterceptor(c.unary), grpc.WithStreamInterceptor(c.stream)}
+	c.Client = must[*sdk.Client](t)(sdk.Open(t.Context(), cfg))
+	t.Cleanup(func() { c.Close() })
+	c.tracker = pulse.Of(c.Conn())
+	c.tracker.SetPatient()
+	return c, n
+}
+
+func TestHealthGetsThroughWhileAnswersAreSlow(t *testing.T) {
+	bubble(t, func(t *testing.T, m *membertest.Member) {
+		c, network := connectSlowly(t, m)
+		r := host(t, c)
+		lease := leaseOfHost(t, m)
+		network.delay.Store(int64(6 * time.Second))
+		time.Sleep(time.Minute)
+		if sent := c.during(time.Minute); len(sent) != 1 || sent["LeaseKeepAlive"] > 7 || network.open.Load() != 1 {
+			t.Errorf("the agent sent %v, and has %d connections", sent, network.open.Load())
+		}
+
+		// The reports meet the renewals at different moments.
+		check := probe.Key{Instance: discovery.Ref{NS: "default", Svc: "web", ID: "one"}, Check: "ttl"}
+		for n := range 10 {
+			status := []discovery.Status{discovery.StatusCritical, discovery.StatusPassing}[n%2]
+			if err := r.Report(check, status, ""); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second)
+			stored, _ := m.View().KV.Get([]byte(check.Instance.HealthKey()))
+			if !strings.Contains(string(stored.Value()), status.String()) {
+				t.Errorf("a second after the report %s, the health is %s", status, stored.Value())
+			}
+			time.Sleep(62 * time.Second)
+		}
+
+		// Writes that follow each other without a gap do not hold up the renewals.
+		background(t, func(ctx context.Context) {
+			for port := uint32(81); retry.Sleep(ctx, time.Second); port++ {
+				setPort(t, r, port)
+			}
+		})
+		if sent := c.during(2 * time.Minute); sent["LeaseKeepAlive"] < 11 || leaseOfHost(t, m) != lease {
+			t.Errorf("the agent sent %v, and has the lease %x instead of %x", sent, leaseOfHost(t, m), lease)
+		}
+	})
+}
+
+func TestAPauseOfAllMembersCostsNoConnectionAndNoPoll(t *testing.T) {
+	bubble(t, func(t *testing.T, m *membertest.Member) {
+		c, network := connectSlowly(t, m)
+		host(t, c)
+		network.dials.Store(0)
+		network.freeze(15*time.Second, slowEndpoints...)
+		sent := c.during(75 * time.Second)
+		if sent["Range"] > 0 || network.dials.Load() > 3 || network.open.Load() != 1 {
+			t.Errorf("sent %v, dialed %d times and has %d connections", sent, network.dials.Load(), network.open.Load())
+		}
+	})
+}
+
+func TestAnAgentLeavesOneFrozenMemberAndClosesItsConnection(t *testing.T) {
+	bubble(t, func(t *testing.T, m *membertest.Member) {
+		c, network := connectSlowly(t, m)
+		host(t, c)
+		keys := c.cache(t, "b/")
+		network.freeze(20*time.Second, network.last.Load().(string))
+		written := must[sdk.PutResult](t)(m.Client(t).Put(t.Context(), "b/1", nil))
+
+		ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
+		defer cancel()
+		if _, err := keys.Wait(ctx, written.Header.Revision); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(time.Minute)
+		if network.dials.Load() != 2 || network.open.Load() != 1 {
+			t.Errorf("dialed %d times and has %d connections", network.dials.Load(), network.open.Load())
+		}
+	})
+}

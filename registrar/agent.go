@@ -112,10 +112,18 @@ func (a *agent) callBatch(ctx context.Context, n int, fn func(context.Context) e
 	return a.noteResult(a.renewDuring(ctx, func() error { return fn(bounded) }))
 }
 
-// withTimeout returns the context for a store call. The SDK's client waits longer for a slow member.
+// minPatientTTL is the shortest lease that leaves time to wait for a member. One that is cut off from
+// the others takes several seconds to say so.
+const minPatientTTL = 20 * time.Second
+
+// withTimeout returns the context for a store call. The SDK's client waits longer for a slow member, if
+// the lease allows that.
 func (a *agent) withTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if a.usesClient() {
-		return context.WithCancel(clientinfo.Background(ctx, timeout))
+		ctx = clientinfo.Background(ctx, timeout)
+	}
+	if a.usesClient() && a.ttl >= minPatientTTL {
+		return context.WithCancel(ctx)
 	}
 	return context.WithTimeout(ctx, timeout)
 }

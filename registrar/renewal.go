@@ -104,7 +104,7 @@ func (a *agent) renew(ctx context.Context, now func() time.Time, meanwhile func(
 	return err
 }
 
-// renewDuring runs a call, and renews the lease if that becomes due meanwhile. It leaves a failed
+// renewDuring runs a call, and renews the lease if that becomes due meanwhile. It leaves a refused
 // renewal to the next pass.
 func (a *agent) renewDuring(ctx context.Context, call func() error) error {
 	if !a.usesClient() || a.lease == 0 {
@@ -126,9 +126,13 @@ func (a *agent) renewDuring(ctx context.Context, call func() error) error {
 			return err
 		case <-r.done:
 		}
-		if r.err != nil {
+		switch {
+		case r.err == nil:
+			a.noteRenewal(r)
+		case sdk.IsTransient(r.err):
+			a.dropRenewal()
+		default:
 			return <-result
 		}
-		a.noteRenewal(r)
 	}
 }

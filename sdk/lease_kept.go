@@ -82,7 +82,7 @@ func (k *keptStream) receive(ctx context.Context, resp *pb.LeaseKeepAliveRespons
 	})
 	err := k.RecvMsg(resp)
 	stop()
-	if err = finish(err); errors.Is(err, errFrozen) {
+	if err = finish(err); errors.Is(err, errFrozen) || errors.Is(err, errMoved) {
 		return newError(ctx, k.method, k.m.name, err)
 	}
 	return err

@@ -56,11 +56,11 @@ func departureOr(ctx context.Context, err error) error {
 // its timeout.
 func (f *failover) backgroundCall(ctx context.Context) *dependent {
 	timeout := f.timeoutOf(ctx)
-	return &dependent{silence: min(timeout/2, idleAfter), mayBePatient: timeout >= pulse.Interval}
+	return &dependent{silence: min(timeout/2, idleAfter), mayBePatient: timeout >= pulse.Interval, isCall: true}
 }
 
 // monitorCall returns the context for a call on m, and a function that must be given the call's error.
-// That function returns errFrozen if a background call has ended because m froze.
+// That function returns the reason if a background call has ended because the client left m.
 func (f *failover) monitorCall(ctx context.Context, m *member) (_ context.Context, finish func(error) error) {
 	if !f.inBackground(ctx) {
 		return ctx, func(err error) error { return err }

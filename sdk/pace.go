@@ -73,9 +73,13 @@ func (f *failover) noteFailure(ctx context.Context, m *member, method string, er
 	if f.failure.Swap(newError(ctx, method, m.name, err)) == nil {
 		f.failedAt.Store(new(time.Now()))
 	}
-	slow := strings.HasPrefix(status.Convert(err).Message(), rpctypes.ErrorDesc(rpctypes.ErrGRPCTimeout))
+	message := status.Convert(err).Message()
+	slow := strings.HasPrefix(message, rpctypes.ErrorDesc(rpctypes.ErrGRPCTimeout))
 	if !slow || !f.inBackground(ctx) {
 		f.demote(m, err)
+	}
+	if message == rpctypes.ErrorDesc(rpctypes.ErrGRPCNoLeader) && f.hasChoice.Load() {
+		m.liveness.end(errMoved, func(d *dependent) bool { return d.isCall }) // they would only time out
 	}
 }
 

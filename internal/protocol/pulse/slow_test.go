@@ -10,13 +10,16 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -176,6 +179,54 @@ func TestAnAgentLeavesOneFrozenMemberAndClosesItsConnection(t *testing.T) {
 		time.Sleep(time.Minute)
 		if network.dials.Load() != 2 || network.open.Load() != 1 {
 			t.Errorf("dialed %d times and has %d connections", network.dials.Load(), network.open.Load())
+		}
+	})
+}
+
+func TestAShortLeaseDoesNotWaitForAMemberThatHoldsItsRenewal(t *testing.T) {
+	bubble(t, func(t *testing.T, m *membertest.Member) {
+		c := connect(t, m, "", false)
+		c.cache(t, "a/")
+		var cfg registrar.Config
+		cfg.Node.Name, cfg.Lease.TTL, cfg.Store.Endpoints = "h", 12*time.Second, []string{"127.0.0.1:1"}
+		options := registrar.Options{Store: registrar.NewStore(c.Client)}
+		r := must[*registrar.Registrar](t)(registrar.Open(t.Context(), cfg, options))
+		defer r.Abandon()
+		setPort(t, r, 80)
+		time.Sleep(time.Second)
+
+		// The first renewal is due after 4 s, and times out after 2 s.
+		c.deaf.Store(true)
+		if sent := c.during(6 * time.Second); sent["LeaseKeepAlive"] != 2 {
+			t.Errorf("the agent sent %v", sent)
+		}
+	})
+}
+
+func TestBackgroundCallsLeaveAMemberThatReportsNoLeader(t *testing.T) {
+	bubble(t, func(t *testing.T, m *membertest.Member) {
+		// The first member holds writes and refuses reads, as when it is cut off from the others.
+		var cutOff atomic.Pointer[grpc.ClientConn]
+		intercept := func(ctx context.Context, method string, request, reply any, cc *grpc.ClientConn,
+			next grpc.UnaryInvoker, opts ...grpc.CallOption,
+		) error {
+			if cutOff.CompareAndSwap(nil, cc) {
+				<-ctx.Done()
+			} else if cutOff.Load() == cc {
+				return rpctypes.ErrGRPCNoLeader
+			}
+			return next(ctx, method, request, reply, cc, opts...)
+		}
+		cfg := sdk.Config{Endpoints: slowEndpoints, Dial: m.Dial}
+		cfg.Internal.Dial = []grpc.DialOption{grpc.WithUnaryInterceptor(intercept)}
+		c := must[*sdk.Client](t)(sdk.Open(t.Context(), cfg))
+		defer c.Close()
+
+		began := time.Now()
+		time.AfterFunc(time.Second, func() { _, _ = c.Get(t.Context(), "k") })
+		_, err := c.Put(clientinfo.Background(t.Context(), 0), "k", nil)
+		if took := time.Since(began); took > 2*time.Second {
+			t.Errorf("the write ended after %v: %v", took, err)
 		}
 	})
 }

@@ -93,7 +93,6 @@ func TestTheDNSPortsOwnerDoesNotDependOnTheStartOrder(t *testing.T) {
 		m.Configure("MUSTER_INIT=10.0.0.1")
 		m.Start()
 		m.Run("muster ctl token create --for agent > token; cp /etc/muster/server.env base.env")
-		t.Cleanup(func() { m.Try("kill $(cat pid)") })
 		startAgent := func(flags string) {
 			m.Run("muster agent --enroll-file token --data-dir agent " + flags + " > agent.log 2>&1 & echo $! > pid")
 			m.Await("grep 'agent is ready' agent.log")

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -83,6 +84,7 @@ func (p *Production) AddHost(name, addr string) *Host {
 	})
 	check(t, holder.AwaitLine(t.Context(), "mounted"))
 	pid := holder.Cmd.Process.Pid
+	t.Cleanup(func() { check(t, killProcessesBeside(pid)) })
 	check(t, os.WriteFile(h.Shell(), fmt.Appendf(nil, "#!/bin/sh\nexec nsenter --target %d --net --mount --uts "+
 		"env -i --chdir=%[2]s HOME=%[2]s PATH=%s %s bash --norc -c \"$1\"\n",
 		pid, quote(h.Path("home")), quote(h.Path("bin")+":"+os.Getenv("PATH")), p.env), 0o700))
@@ -91,6 +93,27 @@ func (p *Production) AddHost(name, addr string) *Host {
 		nsenter --target %[2]d --net sh -ec 'ip address add %[5]s/16 dev eth0; ip link set eth0 up; ip link set lo up'`, name, pid, ip[2], ip[3], addr))
 	p.hosts[name] = h
 	return h
+}
+
+// killProcessesBeside kills the other processes on the host of the given one, and waits until they have
+// ended. What a test has started in the background could otherwise write to a directory during its removal.
+func killProcessesBeside(holder int) error {
+	const link = "/proc/%d/ns/uts"
+	host, err := os.Readlink(fmt.Sprintf(link, holder))
+	if err != nil {
+		return err
+	}
+	return Poll(context.Background(), hostTimeout, 10*time.Millisecond, func() error {
+		entries, err := os.ReadDir("/proc")
+		for _, entry := range entries {
+			pid, _ := strconv.Atoi(entry.Name()) // no process has the ID 0
+			if namespace, _ := os.Readlink(fmt.Sprintf(link, pid)); namespace == host && pid != holder {
+				_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended meanwhile
+				err = fmt.Errorf("process %d is still running", pid)
+			}
+		}
+		return err
+	})
 }
 
 func (h *Host) makeDirs() {

@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/identity/signin"
-	"github.com/musterhq/muster/internal/protocol/clientinfo"
 )
 
 // A TokenSource supplies the token of each call from the call's context. It must be safe for
@@ -77,7 +76,6 @@ func (a *authenticator) token(ctx context.Context, f *failover, m *member) (stri
 	if t, ok := a.cachedToken(); ok {
 		return t, nil
 	}
-	ctx = clientinfo.Foreground(ctx) // logins have their own backoff
 	return a.logIn(ctx, f, m, cfg.Username, func() string { return a.password(cfg) })
 }
 

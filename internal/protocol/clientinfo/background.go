@@ -19,11 +19,6 @@ func Background(ctx context.Context, timeout time.Duration) context.Context {
 	return context.WithValue(ctx, backgroundKey{}, timeout)
 }
 
-// Foreground undoes Background.
-func Foreground(ctx context.Context) context.Context {
-	return context.WithValue(ctx, backgroundKey{}, nil)
-}
-
 // InBackground reports whether ctx comes from Background, and returns its timeout.
 func InBackground(ctx context.Context) (timeout time.Duration, ok bool) {
 	timeout, ok = ctx.Value(backgroundKey{}).(time.Duration)

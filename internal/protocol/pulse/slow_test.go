@@ -230,3 +230,23 @@ func TestBackgroundCallsLeaveAMemberThatReportsNoLeader(t *testing.T) {
 		}
 	})
 }
+
+func TestABackgroundCallWaitsForASlowLogin(t *testing.T) {
+	bubble(t, func(t *testing.T, m *membertest.Member) {
+		m.EnableAuth(t)
+		slow := func(ctx context.Context, method string, request, reply any, cc *grpc.ClientConn,
+			next grpc.UnaryInvoker, opts ...grpc.CallOption,
+		) error {
+			retry.Sleep(ctx, 6*time.Second)
+			return next(ctx, method, request, reply, cc, opts...)
+		}
+		cfg := sdk.Config{Endpoints: slowEndpoints, Dial: m.Dial, Username: "root", Password: membertest.Password}
+		cfg.Internal.Dial = []grpc.DialOption{grpc.WithUnaryInterceptor(slow)}
+		c := must[*sdk.Client](t)(sdk.Open(t.Context(), cfg))
+		defer c.Close()
+
+		if _, err := c.Put(clientinfo.Background(t.Context(), 0), "k", nil); err != nil {
+			t.Error(err)
+		}
+	})
+}

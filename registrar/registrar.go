@@ -18,7 +18,6 @@ import (
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
-	"github.com/musterhq/muster/internal/process/housekeeping"
 )
 
 // Options holds a Registrar's dependencies and optional settings. Only Store is required.
@@ -261,7 +260,7 @@ func (r *Registrar) wait(ctx context.Context, next time.Time) {
 	defer timer.Stop()
 	var poll <-chan time.Time
 	if _, ok := a.store.(historyReporter); ok && (a.lease != 0 || a.failures > 0) {
-		ticker := time.NewTicker(housekeeping.Interval(historyPoll))
+		ticker := time.NewTicker(historyPoll)
 		defer ticker.Stop()
 		poll = ticker.C
 	}

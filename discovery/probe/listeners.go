@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/idleticker"
-	"github.com/musterhq/muster/internal/process/housekeeping"
 )
 
 // listenerPoll is how often the kernel is asked about the watched listeners.
@@ -83,7 +82,7 @@ func (l *listeners) forget(w *listenerWatch) {
 func (l *listeners) run(ctx context.Context) {
 	var ticker idleticker.Ticker
 	ticks := make(chan time.Time, 1)
-	l.wg.Go(func() { ticker.Run(ctx, housekeeping.Interval(listenerPoll), ticks) })
+	l.wg.Go(func() { ticker.Run(ctx, listenerPoll, ticks) })
 	for {
 		select {
 		case <-ctx.Done():

@@ -12,7 +12,6 @@ import (
 
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/client/cachefile"
-	"github.com/musterhq/muster/internal/process/housekeeping"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -121,7 +120,7 @@ func (d *diskCache) unlock() { <-d.busy }
 
 // run keeps the file up to date until ctx ends.
 func (d *diskCache) run(ctx context.Context) {
-	tick := time.NewTicker(housekeeping.Interval(saveEvery))
+	tick := time.NewTicker(saveEvery)
 	defer tick.Stop()
 	for {
 		select {

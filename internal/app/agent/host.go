@@ -17,7 +17,6 @@ import (
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
-	"github.com/musterhq/muster/internal/process/housekeeping"
 	"github.com/musterhq/muster/internal/process/release"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 )
@@ -136,7 +135,7 @@ func (p *hostPart) run(ctx context.Context) error {
 			if p.survey(lease, now) {
 				timer.Reset(confirmAfter)
 			} else {
-				timer.Reset(housekeeping.Interval(surveyEvery))
+				timer.Reset(surveyEvery)
 			}
 		}
 		if p.agent.cfg.EarlyDetection && !lease.Failing {

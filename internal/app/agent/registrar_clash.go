@@ -14,7 +14,6 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/process/housekeeping"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -51,7 +50,7 @@ type suspectLease struct {
 }
 
 func (d *clashDetector) run(ctx context.Context) error {
-	for retry.Sleep(ctx, housekeeping.Interval(clashPoll)) {
+	for retry.Sleep(ctx, clashPoll) {
 		d.check(ctx)
 	}
 	return nil

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/chanutil"
-	"github.com/musterhq/muster/internal/process/housekeeping"
 )
 
 const (
@@ -129,7 +128,6 @@ func (b *Binding) Monitor(ctx context.Context, c Conn) {
 		if epoch = b.Current(); !epoch.Known() {
 			continue
 		}
-		tick.Reset(housekeeping.Interval(time.Second))
 		endpoints := slices.DeleteFunc(c.Endpoints(), func(e string) bool { return time.Now().Before(due[e]) })
 		began := time.Now()
 		s := takeSurvey(ctx, c, endpoints, nil)

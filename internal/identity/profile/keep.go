@@ -16,7 +16,6 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/identity/enroll"
-	"github.com/musterhq/muster/internal/process/housekeeping"
 )
 
 // A pace holds the intervals of Keep.
@@ -117,7 +116,7 @@ func (p *Profile) keep(ctx context.Context, log *slog.Logger, generation func(co
 	k := keeper{Profile: p, pace: pace, log: orDiscard(log), backoff: retry.Jittered(pace.firstRetry, pace.lastRetry)}
 	for ctx.Err() == nil {
 		select {
-		case <-time.After(min(k.step(ctx), housekeeping.Interval(pace.look))):
+		case <-time.After(min(k.step(ctx), pace.look)):
 		case <-p.wake:
 		case <-ctx.Done():
 		}

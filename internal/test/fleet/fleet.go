@@ -43,8 +43,7 @@ type fleet struct {
 	firstWire int
 	released  bool // see hostSpec.Released
 
-	group      *cgroup.Group // of the servers, or nil
-	realTimers bool          // light clients run their local checks as often as real agents do
+	group *cgroup.Group // of the servers, or nil
 
 	real   []*realAgent
 	probes []*realAgent // real agents without instances, which are measured separately
@@ -229,9 +228,6 @@ func (f *fleet) addShard(ctx context.Context) error {
 	s := &shard{child: f.newChild(fmt.Sprint("generator-", len(f.shards)))}
 	// One thread is enough, and several would spin on the cores that the members need.
 	s.env = []string{"GOMAXPROCS=1", fmt.Sprint("GOGC=", generatorGCPercent)}
-	if f.realTimers {
-		s.env = append(s.env, realTimersVariable+"=1")
-	}
 	if err := f.runInCopy(s.child, roleGenerator); err != nil {
 		return err
 	}

@@ -16,8 +16,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/process/housekeeping"
-	"github.com/musterhq/muster/internal/process/runtimetune"
 )
 
 // A generator is the server in a process that runs simulated hosts. Its exported methods are remote
@@ -63,9 +61,6 @@ type (
 
 // serveGenerator serves the driver on the inherited descriptor 3 until the driver closes it.
 func serveGenerator() error {
-	if os.Getenv(realTimersVariable) == "" {
-		housekeeping.SlowDown(time.Minute)
-	}
 	g := &generator{hosts: map[int]simulatedHost{}, log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))}
 	conn, err := net.FileConn(os.NewFile(3, "driver"))
 	if err != nil {
@@ -282,7 +277,6 @@ func (g *generator) Pause(allowance int64, _ *none) error { //nolint:unparam // 
 	if readMetric(objects)-readMetric(live) > allowance/4 {
 		runtime.GC()
 	}
-	runtimetune.UseHugePages()
 	unused := readMetric("/memory/classes/heap/free:bytes") + readMetric("/memory/classes/heap/released:bytes")
 	debug.SetMemoryLimit(readMetric("/memory/classes/total:bytes") - unused + allowance)
 	return nil

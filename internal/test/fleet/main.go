@@ -22,7 +22,6 @@ import (
 const (
 	roleVariable                = "FLEET_ROLE"
 	pprofVariable               = "FLEET_PPROF"
-	realTimersVariable          = "FLEET_REAL_TIMERS"
 	roleGenerator               = "generator"
 	roleAgent                   = "agent"
 	roleFloor, roleFloorClients = "floor", "floor-clients"

@@ -39,11 +39,10 @@ func runRecovery(ctx context.Context, o *options) error {
 		return err
 	}
 	defer f.close()
-	if f.group, err = cgroup.New(); err != nil {
+	if f.group, err = cgroup.New("cpu"); err != nil {
 		return err
 	}
 	f.onClose(func() { _ = f.group.Remove() })
-	f.realTimers = true
 
 	r, column := &recovery{fleet: f}, fmt.Sprint(o.lightClients, " hosts")
 	o.report.beginTable(fmt.Sprintf("Recovery of members that use %.0f %% of their CPU limit", 100*recoveryLoad))

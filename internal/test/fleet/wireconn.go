@@ -14,15 +14,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
-	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/historyid"
-	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 )
 
 const (
@@ -30,8 +28,6 @@ const (
 	streamWindow, connWindow = 64 << 10, 4 << 20
 	initialWindow            = 65535
 	maxFrame                 = 16 << 10
-	// An agent closes a connection that stays silent despite its health checks and a ping.
-	wireSilence = 13 * time.Second
 )
 
 // A wireConn is a gRPC connection that handles all messages on one goroutine. That makes a message
@@ -83,23 +79,8 @@ func newWireConn(ctx context.Context, conn *tls.Conn) (*wireConn, error) {
 	return c, nil
 }
 
-// monitor checks the connection whenever it falls silent, until done is closed.
-func (c *wireConn) monitor(done chan struct{}) {
-	next := pulse.Overdue
-	silence := time.Since(time.Unix(0, c.heard.Load()))
-	switch {
-	case silence >= wireSilence:
-		c.close()
-		return
-	case silence >= pulse.Overdue:
-		ignore := &wireStream{receive: func([]byte) error { return nil }, end: func(error) {}}
-		c.open(healthpb.Health_Check_FullMethodName, nil, new(healthpb.HealthCheckRequest), true, ignore)
-		next = wireSilence
-	case chanutil.IsClosed(done):
-		return
-	}
-	time.AfterFunc(next-silence, func() { c.monitor(done) })
-}
+// silence returns the time since the last frame arrived.
+func (c *wireConn) silence() time.Duration { return time.Since(time.Unix(0, c.heard.Load())) }
 
 func (c *wireConn) isOpen() bool { return c != nil && !chanutil.IsClosed(c.ended) }
 
@@ -174,10 +155,7 @@ func (c *wireConn) writeMessage(id uint32, m proto.Message, last bool) error {
 
 // call makes a call with one response. The response must not be used after an error.
 func (c *wireConn) call(ctx context.Context, method string, metadata []string, request, response proto.Message) error {
-	timeout := callTimeout
-	if txn, ok := request.(*pb.TxnRequest); !ok || len(txn.GetCompare()) == 0 {
-		timeout /= 2 // a read leaves time for another member
-	}
+	const timeout = clientinfo.MaxWait
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	ended := make(chan error, 1)

@@ -9,6 +9,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,8 +30,13 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// callTimeout is how long an agent waits for a write or a renewal.
-const callTimeout = 5 * time.Second
+const (
+	// goodbyeTimeout is how long an agent that stops waits for its presence stream to end.
+	goodbyeTimeout = 5 * time.Second
+	// The SDK's pauses between background requests that fail, and its time for returning to one connection.
+	firstPause, maxPause = 250 * time.Millisecond, 5 * time.Second
+	tidyAfter            = 15 * time.Second
+)
 
 var requireLeader = []string{rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader}
 
@@ -132,13 +138,13 @@ type wireStreams struct {
 
 func (s *wireStreams) end(error) { s.once.Do(func() { close(s.ended) }) }
 
-// run does the host's work until ctx ends. Like the SDK, it prefers another member after a failure,
-// but keeps its connections, and leaves its streams where they are for as long as they work.
+// run does the host's work until ctx ends. Like the SDK, it waits for a slow member, prefers another
+// after a failure, and returns to one connection later.
 func (h *wireHost) run(ctx context.Context) {
 	ring := newWireRing(h)
 	defer ring.close()
 	var home *wireStreams
-	backoff, timer := retry.Jittered(100*time.Millisecond, 3*time.Second), time.NewTimer(0)
+	backoff, timer := retry.Backoff{First: firstPause, Max: maxPause, Jitter: 0.25}, time.NewTimer(0)
 	reopening, reopenAt := retry.Jittered(cache.DefaultMinBackoff, cache.DefaultMaxBackoff), time.Now()
 	for ctx.Err() == nil {
 		if home != nil && chanutil.IsClosed(home.ended) {
@@ -157,7 +163,7 @@ func (h *wireHost) run(ctx context.Context) {
 			home = &wireStreams{conn: c, began: time.Now(), ended: make(chan struct{})}
 			home.ids = []uint32{h.view.follow(c, home.end), h.watchRecords(c, home.end)}
 			c.heard.Store(home.began.UnixNano()) // a connection without streams is silent for a good reason
-			c.monitor(home.ended)
+			ring.monitor(ctx, c, ring.current, home.ended)
 			h.moved.Store(ring.hasMoved())
 		}
 		var next time.Time
@@ -166,13 +172,16 @@ func (h *wireHost) run(ctx context.Context) {
 		}
 		h.hold(home)
 		if err != nil {
-			h.log.Debug("preferring another member", "error", err)
-			ring.demote(c)
+			h.log.Debug("a call has failed", "error", err)
+			if !strings.Contains(err.Error(), rpctypes.ErrorDesc(rpctypes.ErrGRPCTimeout)) {
+				ring.demote(c)
+			}
 			backoff.Wait(ctx)
 			continue
 		}
 		h.registered.Store(true)
 		backoff.Reset()
+		ring.noteAnswer()
 		var ended chan struct{}
 		if home != nil {
 			ended = home.ended
@@ -207,7 +216,7 @@ func (h *wireHost) hold(s *wireStreams) {
 		s.conn.closeSend(id)
 		select {
 		case <-ended:
-		case <-time.After(callTimeout):
+		case <-time.After(goodbyeTimeout):
 		}
 	}
 }

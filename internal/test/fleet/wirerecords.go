@@ -107,7 +107,7 @@ func (h *wireHost) keepAlive(ctx context.Context, c *wireConn) (ttl int64, err e
 	select {
 	case ttl = <-r.ttls:
 	case err = <-r.failed:
-	case <-time.After(callTimeout):
+	case <-time.After(registrar.DefaultTTL / 2):
 		err = context.DeadlineExceeded
 	}
 	h.renewals = r

@@ -6,13 +6,19 @@ import (
 	"errors"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 // The SDK's times for a handshake, and for the wait before it also dials the next member.
 const dialTimeout, dialStagger = 20 * time.Second, 250 * time.Millisecond
+
+// The SDK's limits for the time between two handshakes.
+const minHandshakeGap, maxHandshakeGap = 2 * time.Second, 15 * time.Second
 
 // A wireRing chooses the member for a wire host's calls, as the SDK does.
 type wireRing struct {
@@ -21,6 +27,12 @@ type wireRing struct {
 	current int
 	dials   map[int]context.CancelFunc // by place, until the result has been collected
 	results chan dialResult
+	movedAt time.Time
+
+	// The fields below are shared with the dials and the monitor.
+	replacement atomic.Pointer[dialResult] // a member that has answered while the preferred one was silent
+	handshakes  chan struct{}              // a semaphore
+	failedAt    atomic.Pointer[time.Time]  // nil unless the host has an outage
 }
 
 type dialResult struct {
@@ -31,7 +43,10 @@ type dialResult struct {
 
 func newWireRing(h *wireHost) *wireRing {
 	n := len(h.members)
-	return &wireRing{host: h, conns: make([]*wireConn, n), dials: map[int]context.CancelFunc{}, results: make(chan dialResult, n)}
+	return &wireRing{
+		host: h, conns: make([]*wireConn, n), dials: map[int]context.CancelFunc{},
+		results: make(chan dialResult, n), handshakes: make(chan struct{}, 1),
+	}
 }
 
 // address returns the member at a place in the ring. The hosts of one member have different orders.
@@ -55,14 +70,30 @@ func (r *wireRing) close() {
 // demote prefers the next member, if c belongs to the preferred one.
 func (r *wireRing) demote(c *wireConn) {
 	if r.conns[r.current] == c {
-		r.current = (r.current + 1) % len(r.conns)
+		r.current, r.movedAt = (r.current+1)%len(r.conns), time.Now()
+		r.failedAt.CompareAndSwap(nil, new(time.Now()))
 	}
 }
 
-// pick returns a connection, after the calls with which an agent checks a new one.
+// noteAnswer ends the outage, and closes the other connections if the host has stayed with one member.
+func (r *wireRing) noteAnswer() {
+	r.failedAt.Store(nil)
+	r.cancelDials()
+	for place, c := range r.conns {
+		if place != r.current && time.Since(r.movedAt) >= tidyAfter {
+			c.close()
+		}
+	}
+}
+
+// pick returns a connection, after the call with which an agent checks a new one.
 func (r *wireRing) pick(ctx context.Context) (c *wireConn, err error) {
 	for len(r.results) > 0 {
 		r.collect(<-r.results)
+	}
+	if found := r.replacement.Swap(nil); found != nil {
+		r.conns[found.place].close()
+		r.conns[found.place], r.current = found.conn, found.place
 	}
 	if !r.conns[r.current].isOpen() {
 		if err := r.connect(ctx); err != nil {
@@ -70,9 +101,7 @@ func (r *wireRing) pick(ctx context.Context) (c *wireConn, err error) {
 		}
 	}
 	if c = r.conns[r.current]; !c.checked {
-		if err = c.call(ctx, pb.Maintenance_Status_FullMethodName, nil, new(pb.StatusRequest), new(pb.StatusResponse)); err == nil {
-			err = c.call(ctx, pb.Cluster_MemberList_FullMethodName, nil, new(pb.MemberListRequest), new(pb.MemberListResponse))
-		}
+		err = c.call(ctx, pb.Maintenance_Status_FullMethodName, nil, new(pb.StatusRequest), new(pb.StatusResponse))
 		c.checked = err == nil
 	}
 	return c, err
@@ -135,6 +164,10 @@ func (r *wireRing) beginDial(ctx context.Context, place int) {
 
 func (r *wireRing) collect(got dialResult) {
 	delete(r.dials, got.place)
+	if r.conns[got.place].isOpen() { // the monitor was faster
+		got.conn.close()
+		return
+	}
 	r.conns[got.place] = got.conn
 }
 
@@ -149,5 +182,21 @@ func (r *wireRing) dial(ctx context.Context, member string) (*wireConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newWireConn(ctx, tls.Client(conn, r.host.tls))
+	if !chanutil.Acquire(ctx, r.handshakes) {
+		return nil, errors.Join(ctx.Err(), conn.Close())
+	}
+
+	gap := minHandshakeGap
+	if at := r.failedAt.Load(); at != nil {
+		gap = min(max(time.Since(*at), gap), maxHandshakeGap)
+	}
+	release := sync.OnceFunc(func() { <-r.handshakes })
+	timer := time.AfterFunc(gap, release)
+	c, err := newWireConn(ctx, tls.Client(conn, r.host.tls))
+	if err != nil {
+		release()
+	} else {
+		timer.Reset(minHandshakeGap)
+	}
+	return c, err
 }

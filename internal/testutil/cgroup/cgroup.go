@@ -1,4 +1,4 @@
-// Package cgroup limits the CPU time of child processes. It needs root on Linux.
+// Package cgroup limits the CPU time or the memory of child processes. It needs root on Linux.
 package cgroup
 
 import (
@@ -16,9 +16,9 @@ type Group struct {
 	v1  bool
 }
 
-// New creates a group without a limit.
-func New() (*Group, error) {
-	parent := filepath.Join(root, "cpu")
+// New creates a group without a limit. The controller is "cpu" or "memory".
+func New(controller string) (*Group, error) {
+	parent := filepath.Join(root, controller)
 	_, err := os.Stat(filepath.Join(parent, "tasks"))
 	g := &Group{v1: err == nil}
 	if !g.v1 {
@@ -44,6 +44,14 @@ func (g *Group) LimitCPU(cores float64) error {
 		return errors.Join(g.set("cpu.cfs_period_us", period), g.set("cpu.cfs_quota_us", quota))
 	}
 	return g.set("cpu.max", quota, period)
+}
+
+// LimitMemory has a process killed if the group needs more than the given number of bytes.
+func (g *Group) LimitMemory(bytes int) error {
+	if g.v1 {
+		return g.set("memory.limit_in_bytes", bytes)
+	}
+	return g.set("memory.max", bytes)
 }
 
 func (g *Group) set(file string, values ...any) error {

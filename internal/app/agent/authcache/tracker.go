@@ -14,7 +14,6 @@ import (
 
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/historyid"
-	"github.com/musterhq/muster/internal/process/housekeeping"
 )
 
 const (
@@ -198,7 +197,7 @@ func (t *tracker) run(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
-	tick := time.NewTicker(housekeeping.Interval(maxEpochAge))
+	tick := time.NewTicker(maxEpochAge)
 	defer tick.Stop()
 	for due := true; ctx.Err() == nil; {
 		if due {

@@ -21,9 +21,6 @@ import (
 const (
 	// questionTimeout limits each question to another member.
 	questionTimeout = 400 * time.Millisecond
-	// crowdAftermath is how long after a crowd a member that does not answer in time is assumed to be
-	// busy with the missing hosts.
-	crowdAftermath = 15 * time.Second
 	// presenceQuestion begins a question to another member, and its answer. The question continues with
 	// lease IDs of 8 bytes each, and the answer with those whose holders the member hears.
 	presenceQuestion = "presence/1:"
@@ -38,8 +35,6 @@ type marker struct {
 	journal *journal.Journal
 	log     *slog.Logger
 	tracker *presenceTracker
-
-	lastCrowd time.Time // when this member last had a crowd, or was told of one
 }
 
 func (m *marker) run(ctx context.Context) {
@@ -64,9 +59,6 @@ func (m *marker) run(ctx context.Context) {
 func (m *marker) round(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	if m.tracker.crowded() {
-		m.lastCrowd = time.Now()
-	}
 	if missing, probed := m.tracker.check(time.Now()); probed || len(missing) > 0 {
 		missing = missing[:min(len(missing), maxSweepChanges)]
 		// A failed write is not repeated, because the evidence would be old by then.
@@ -104,15 +96,10 @@ func (m *marker) confirm(ctx context.Context, missing []*trackedHost) (leases []
 		if other.ID == m.node.ID() || len(leases) == 0 {
 			continue
 		}
-		asked := time.Now()
 		query, cancel := context.WithTimeout(ctx, questionTimeout)
 		answer, err := m.node.Query(query, other.ID, question)
 		cancel()
 		if string(answer) == askLater {
-			m.lastCrowd = time.Now()
-			return nil, false
-		}
-		if err != nil && time.Since(asked) >= questionTimeout && time.Since(m.lastCrowd) < crowdAftermath {
 			return nil, false
 		}
 		// A member that does not answer deletes the mark later if it hears the host. One of an earlier

@@ -2,8 +2,6 @@ package member
 
 import (
 	"context"
-	"errors"
-	"os"
 	"slices"
 	"testing"
 	"time"
@@ -104,43 +102,21 @@ func TestACrowdAtAnyMemberPostponesMarks(t *testing.T) {
 	}
 }
 
-// Hosts close their connections to a slow member, and move to members that are just as slow.
-func TestAfterACrowdMarksWaitForASlowMember(t *testing.T) {
-	slow := func(context.Context, []byte) ([]byte, error) {
-		time.Sleep(questionTimeout)        //nolint:forbidigo // advances the fake clock
-		return nil, os.ErrDeadlineExceeded // the socket's timer may fire before the context's
-	}
-	down := func(context.Context, []byte) ([]byte, error) { return nil, errors.New("not connected") }
-	for name, c := range map[string]struct {
-		crowdHere bool // otherwise the crowd is at the other member
-		after     time.Duration
-		other     fakePeer
-		marked    bool
-	}{
-		"the crowd was at this member":  {true, 0, slow, false},
-		"the crowd was at the slow one": {false, 0, slow, false},
-		"the crowd was long ago":        {true, crowdAftermath, slow, true},
-		"the other member is down":      {true, 0, down, true},
-	} {
-		testSweep(t, func(f *sweepFixture) {
-			peers := []fakePeer{func(context.Context, []byte) ([]byte, error) { return []byte(askLater), nil }}
-			m := f.newMarker(peers)
-			m.tracker.crowded = func() bool { return c.crowdHere }
-			a := disconnectedHost(f.keptLease())
-			f.register("web", "h1", a.lease)
-			m.tracker.join(a, sweepTTL, time.Now())
-			m.tracker.leave(a, false, time.Now())
-			f.wait(a.grace)
-			m.round(f.Context())
+func TestMarksWaitWhileAnotherMemberIsOverloaded(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		answer := askLater
+		m := f.newMarker([]fakePeer{func(context.Context, []byte) ([]byte, error) { return []byte(answer), nil }})
+		a := disconnectedHost(f.keptLease())
+		f.register("web", "h1", a.lease)
+		m.tracker.join(a, sweepTTL, time.Now())
+		m.tracker.leave(a, false, time.Now())
+		f.wait(a.grace)
 
-			m.tracker.crowded, peers[0] = func() bool { return false }, c.other
-			for range c.after / time.Second {
-				f.wait(time.Second)
-			}
+		for _, answer = range []string{askLater, presenceQuestion} {
 			m.round(f.Context())
-			if _, marked := f.member.View().KV.Get([]byte(suspectKey(a.lease))); marked != c.marked {
-				f.Errorf("%s: marked is %t, want %t", name, marked, c.marked)
+			if _, marked := f.member.View().KV.Get([]byte(suspectKey(a.lease))); marked != (answer != askLater) {
+				f.Errorf("after the answer %q, marked is %t", answer, marked)
 			}
-		})
-	}
+		}
+	})
 }

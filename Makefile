@@ -286,6 +286,9 @@ recovery-under-load: build ## Check that members with little spare CPU time reco
 	$(GO) build -o $(BIN)/bench-fleet ./internal/test/fleet
 	@$(BIN)/bench-fleet --muster $(BIN)/muster --parts recovery $(ARGS)
 
+crowd: ## Check that a member with 256 MiB survives reconnecting TLS clients; needs root (CLIENTS=3200)
+	$(GO) test ./internal/test/e2e -run TestASmallMemberSurvivesACrowd -v -count=1 -args -crowd=$(or $(CLIENTS),3200)
+
 light-user: $(ETCD) ## Measure a light user beside a heavy one, on Muster and etcd (ONLY=reads/muster)
 	$(GO) test ./internal/test/e2e -run 'TestALightUser/$(ONLY)' -v -count=1 -timeout 0 -args -light-user=8s -light-user-etcd="$(abspath $(ETCD))"
 

@@ -7,8 +7,6 @@ import "time"
 const (
 	// Hosts is the number of hosts with waiting handshakes that makes an overload.
 	Hosts = 64
-	// fewHosts is the number of such hosts that suggests that a fleet has begun to reconnect.
-	fewHosts = 4
 	// readDelay is the wait of clients' input that also makes an overload. Thousands of busy clients
 	// cause shorter waits, and must not keep leases from expiring.
 	readDelay = 5 * time.Second
@@ -21,14 +19,12 @@ const (
 
 // A Sample describes the clients that wait for a member.
 type Sample struct {
-	Handshakes int           // the number of hosts whose TLS handshakes wait
+	Handshakes int           // the number of hosts whose TLS handshakes wait, or that were just refused
 	ReadDelay  time.Duration // how long the oldest input has waited
 }
 
 // A State is the decision of a Detector.
 type State struct {
-	// Queued is set during an overload, and while one may be beginning.
-	Queued     bool
 	Overloaded bool
 	// ExcusesSilence is set during an overload, until the Allowance is spent.
 	ExcusesSilence bool
@@ -56,7 +52,6 @@ func (d *Detector) Observe(now time.Duration, s Sample) State {
 	}
 	overloaded := now < d.until
 	return State{
-		Queued:         overloaded || s.Handshakes >= fewHosts,
 		Overloaded:     overloaded,
 		ExcusesSilence: overloaded && d.spent < Allowance,
 	}

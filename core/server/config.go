@@ -167,8 +167,8 @@ type Config struct {
 	// serving. Each must return within a few seconds.
 	BeforeClose []func()
 
-	// OnTick, if set, is called on each raft tick. It must return quickly. The argument is the field
-	// Queued of package overload's State.
+	// OnTick, if set, is called on each raft tick. It must return quickly. The argument reports whether
+	// the member is overloaded.
 	OnTick func(crowded bool)
 	// OnMemoryPressure, if set, is called after OnTick on each tick while client requests use much
 	// of the memory budget.

@@ -16,7 +16,6 @@ import (
 	"github.com/musterhq/muster/core/issuer"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/core/pki"
@@ -91,12 +90,6 @@ func (in *Insight) noteSuccessor(ctx context.Context, user string) {
 
 // Node returns the member's node.
 func (in *Insight) Node() Node { return in.server.node }
-
-// Place returns the member's place in the list of members, from 0, and the length of that list.
-func (in *Insight) Place() (place, of int) {
-	members, id := in.server.node.View().Members, in.server.node.ID()
-	return max(0, slices.IndexFunc(members, func(m membership.Member) bool { return m.ID == id })), len(members)
-}
 
 // ExcusesSilence reports whether the member is so overloaded that a host's silence proves nothing.
 func (in *Insight) ExcusesSilence() bool { return in.server.node.Overload().ExcusesSilence }

@@ -97,7 +97,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	if tick, pressed := s.cfg.OnTick, s.cfg.OnMemoryPressure; tick != nil && pressed != nil {
 		s.cfg.OnTick = func(crowded bool) {
 			tick(crowded)
-			if s.budget.Pressed() || s.budget.Inbound().Pressed() {
+			if s.budget.Pressed() || s.budget.Inbound().Pressed() || s.mux.memory.isTight(len(s.mux.slots)) {
 				pressed()
 			}
 		}
@@ -131,7 +131,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	}
 	nc.WaitsFor, nc.Load = s.startup.WaitsFor, s.mux.load
 	if tick := s.cfg.OnTick; tick != nil {
-		nc.Metrics.Tick = func(load overload.State) { tick(load.Queued) }
+		nc.Metrics.Tick = func(load overload.State) { tick(load.Overloaded) }
 	}
 	s.insight.attach(s, &nc, instruments)
 	recordFollowerStats(&nc.Metrics, &s.followers)

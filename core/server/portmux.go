@@ -47,6 +47,7 @@ type portMux struct {
 	ticker     *idleticker.Ticker
 	slots      chan struct{}   // semaphore with one slot per connection
 	handshakes *fairshare.Gate // keyed by host; see handshakeTurns
+	memory     memoryGuard
 	reads      readQueue
 	smallReads readQueue
 	rejections logbudget.Budget
@@ -78,12 +79,16 @@ func newPortMux(log *slog.Logger, maxConns int, addr net.Addr, received, sent pr
 	}
 	m.mu.sniffing = map[net.Conn]struct{}{}
 	m.hosts.conns = map[netip.Addr]int{}
+	m.memory.init()
 	return m
 }
 
 // load describes the clients that are waiting for the member.
 func (m *portMux) load() overload.Sample {
-	return overload.Sample{Handshakes: m.handshakes.Waiting(), ReadDelay: max(m.reads.delay(), m.smallReads.delay())}
+	return overload.Sample{
+		Handshakes: max(m.handshakes.Waiting(), m.memory.refusedHosts()),
+		ReadDelay:  max(m.reads.delay(), m.smallReads.delay()),
+	}
 }
 
 // protocols describes the connections that a listener accepts.

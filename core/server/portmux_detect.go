@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"crypto/tls"
 	"encoding/binary"
 	"errors"
@@ -40,12 +41,15 @@ func (m *portMux) detectProtocol(c *clientConn, protos protocols) (conn net.Conn
 			}
 			return nil, false, errPlainText
 		}
+		ctx, cancel := context.WithTimeout(context.Background(), maxWait)
+		defer cancel()
 		c.client = m.turns.Conn(c, access.Client{})
-		return c.client, isHTTP2, nil
+		return c.client, isHTTP2, c.awaitMemory(ctx)
 	}
 	t, enroller, err := m.tls.handshake(c, m.timeout)
 	if err != nil {
-		if !clientLeft(err) && !errors.Is(err, errNoTurn) { // the client must receive the alert
+		refused := errors.Is(err, errNoTurn) || errors.Is(err, errNoMemory)
+		if !clientLeft(err) && !refused { // the client must receive the alert
 			pki.Drain(c.Conn)
 		}
 		return nil, false, err

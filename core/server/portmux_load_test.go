@@ -57,9 +57,6 @@ func TestACrowdNeedsManyHostsAndCountsForALimitedTime(t *testing.T) {
 			if present := observe().Overloaded; present != (c.hosts == fleet) {
 				t.Errorf("%s: present is %t", c.name, present)
 			}
-			if queued := observe().Queued; queued != (c.hosts > 1) {
-				t.Errorf("%s: queued is %t", c.name, queued)
-			}
 			leave()
 			if (counted - c.want).Abs() > step {
 				t.Errorf("%s: crowded for %v, want %v", c.name, counted, c.want)

@@ -51,6 +51,9 @@ func (c *clientConn) awaitTurn(ctx context.Context) error {
 	if socket.PeerClosed(c.Conn) {
 		return errAbandoned
 	}
+	if err := c.awaitMemory(ctx); err != nil {
+		return err
+	}
 	// The wait is not the client's fault. The new deadline is generous, because closing the
 	// connection now would waste the member's work.
 	return c.SetDeadline(time.Now().Add(2 * c.mux.timeout))

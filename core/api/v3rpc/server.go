@@ -218,11 +218,17 @@ const (
 	headerList = 64 << 10
 )
 
-func options(cfg Config, g *guard, l *limits) []grpc.ServerOption {
-	buffer := writeBuffer
-	if cfg.Encrypted {
-		buffer = tlsWriteBuffer
+// WriteBuffer returns the size of the buffer that a connection holds while it writes. A small member
+// makes more system calls for large responses, so that an event for all clients fits in its memory.
+func WriteBuffer(encrypted bool) int64 {
+	affordable := max(budget.SystemMemory()>>16, 4<<10)
+	if encrypted {
+		return min(affordable, tlsWriteBuffer)
 	}
+	return min(affordable, writeBuffer)
+}
+
+func options(cfg Config, g *guard, l *limits) []grpc.ServerOption {
 	opts := []grpc.ServerOption{
 		grpc.ForceServerCodecV2(newCodec()),
 		grpc.InTapHandle(g.admission.tap),
@@ -236,7 +242,7 @@ func options(cfg Config, g *guard, l *limits) []grpc.ServerOption {
 		grpc.MaxConcurrentStreams(cfg.MaxConcurrentStreams),
 		grpc.NumStreamWorkers(streamWorkers),
 		grpcbudget.ServerPool(),
-		grpc.WriteBufferSize(buffer),
+		grpc.WriteBufferSize(int(WriteBuffer(cfg.Encrypted))),
 		// Disable gRPC's read buffer, which it would keep for every connection. See
 		// socket.Buffered.
 		grpc.ReadBufferSize(0),

@@ -18,7 +18,10 @@ var initialLimit = debug.SetMemoryLimit(-1)
 
 // ProcessMemory returns how many bytes this process may use: the smallest of the host's memory, the
 // limits of the process's control groups, and GOMEMLIMIT.
-func ProcessMemory() int64 { return min(systemMemory(os.DirFS("/")), initialLimit) }
+func ProcessMemory() int64 { return min(SystemMemory(), initialLimit) }
+
+// SystemMemory is like ProcessMemory, but ignores GOMEMLIMIT, which a process can exceed and survive.
+func SystemMemory() int64 { return systemMemory(os.DirFS("/")) }
 
 func systemMemory(root fs.FS) int64 {
 	// A missing file sets no limit, and neither does the word "max".

@@ -23,11 +23,7 @@
 // small heap, and gigabytes of garbage with a large one. A collection need not trace the store, but
 // it does trace the registry and the connections. A heap is therefore large if its objects with
 // pointers exceed 32 MiB. Its headroom is twice their size, or two thirds of the unused memory if that
-// is less. The members then take turns to collect early, and requests are spared the work. While a
-// fleet reconnects, and if memory allows, any heap's headroom doubles and no collection begins early.
-//
-// A member of a fleet mostly waits for memory, because each packet touches the objects of another
-// connection. A large heap is therefore moved to huge pages.
+// is less.
 //
 // While clients hold much of the memory budget, a soft memory limit reduces garbage
 // (Governor.Squeeze). A small heap always has that limit, because GOGC lags behind a burst.
@@ -35,7 +31,9 @@
 // Other settings were measured and rejected. A timer slack of 0.5 ms makes a lone put 21 % cheaper,
 // but can delay a read by a millisecond. For a store alone, huge pages save 6 to 9 %, which is near
 // the noise, and grow the heap in steps of 2 MiB. Under load, 16 MiB of headroom costs at least 20 %
-// more CPU time. Neither 160 MiB nor profile-guided optimization gains anything.
+// more CPU time. Neither 160 MiB nor profile-guided optimization gains anything. With 3,000 hosts
+// at a quarter of a core, early collections, huge pages and sparing requests the collector's work
+// together save 6 % of the CPU time, and shorten a failover from 5 s to 3 s.
 //
 // The settings are process-wide, so only a main package should create a Governor. Setting
 // GOMAXPROCS or GOGC in the environment disables the corresponding adjustment. On systems other

@@ -24,8 +24,6 @@ const (
 	busyGarbage = 40 << 20
 	calmTime    = 2 * time.Second
 	urgentTime  = time.Minute // how long a second processor is kept after an urgent request
-	// collectionTurn is the time that each member has for a collection, which begins in its first fifth.
-	collectionTurn = 10 * time.Second
 )
 
 // A policy decides whether the process should run in light mode or in busy mode.
@@ -78,9 +76,6 @@ type Governor struct {
 	// Urgent returns a running total of the latency-sensitive requests, which must not wait behind
 	// other work. The field may be nil. Set it before Start.
 	Urgent func() uint64
-	// Place returns the member's place among the members, from 0, and their number. Members take
-	// turns to collect a large heap. The field may be nil. Set it before Start.
-	Place func() (place, of int)
 
 	ownsProcs bool
 	heap      *heap // nil if GOGC is set
@@ -114,9 +109,8 @@ func New(memory int64) *Governor {
 func (g *Governor) Start() { g.started.Store(true) }
 
 // Tick samples the load and updates the mode. Call it several times a second, from one goroutine.
-// It does not block, so that goroutine may be the raft loop. The argument says whether hosts are
-// queuing up for the member, as when a fleet reconnects.
-func (g *Governor) Tick(crowded bool) {
+// It does not block, so that goroutine may be the raft loop.
+func (g *Governor) Tick() {
 	cpu, known := processCPU()
 	now := time.Now()
 	first, elapsed, used := g.at.IsZero(), now.Sub(g.at), cpu-g.cpu
@@ -146,39 +140,9 @@ func (g *Governor) Tick(crowded bool) {
 	// light load, do so only if much more than the normal headroom can be reclaimed. Requests would
 	// need the headroom again, so returning it would only delay them.
 	idle, still := g.idle.reached(idleShare, elapsed, used), g.still.reached(stillShare, elapsed, used)
-	switch {
-	case g.heap == nil:
-	case still || idle && g.heap.hasMuchGarbage():
+	if g.heap != nil && (still || idle && g.heap.hasMuchGarbage()) {
 		g.heap.returnGarbage()
-	default:
-		spare := float64(allocated-before) < busyGarbage*elapsed.Seconds()
-		if g.heap.isDue(crowded, g.hasTurn(now)) {
-			// The number of processors cannot change during the collection, and one is too few.
-			g.policy.calm, g.mode.light = 0, false
-			g.wanted.Store(new(g.mode))
-			pauses := readPauses()
-			go func() {
-				g.apply()
-				g.heap.collect(pauses, spare)
-			}()
-		} else if spare {
-			g.heap.spareGoroutines()
-		}
-		if !crowded {
-			g.heap.keepHugePages()
-		}
 	}
-}
-
-// hasTurn reports whether the member may begin a long collection. If members collected together, no
-// quorum would be quick, and members on one machine would compete for its processors.
-func (g *Governor) hasTurn(now time.Time) bool {
-	if g.Place == nil {
-		return true
-	}
-	place, of := g.Place()
-	since := time.Duration(now.UnixNano()) % (time.Duration(max(of, 1)) * collectionTurn)
-	return since/collectionTurn == time.Duration(place) && since%collectionTurn < collectionTurn/5
 }
 
 // A mode is the result of the policy.

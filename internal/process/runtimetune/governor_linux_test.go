@@ -54,7 +54,7 @@ func TestTheRuntimeFollowsTheLoad(t *testing.T) {
 		t.Helper()
 		for began := time.Now(); ; {
 			<-time.After(100 * time.Millisecond)
-			g.Tick(false)
+			g.Tick()
 			procs, room := runtime.GOMAXPROCS(0), readMetric("/gc/heap/goal:bytes")-live
 			if (procs == 1) == one && room > headroom*3/4 && room < headroom*5/4 {
 				return
@@ -104,7 +104,7 @@ func TestTickDoesNotWaitForTheRuntime(t *testing.T) {
 	g.Start()
 	g.applying.Lock()
 	defer g.applying.Unlock()
-	for g.Urgent = func() uint64 { return 1 }; g.wanted.Load() == nil; g.Tick(false) {
+	for g.Urgent = func() uint64 { return 1 }; g.wanted.Load() == nil; g.Tick() {
 		<-time.After(60 * time.Millisecond)
 	}
 }

@@ -1,12 +1,12 @@
 package runtimetune
 
 import (
+	"math"
 	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -19,24 +19,15 @@ const (
 	// largeScan is the size of the objects with pointers from which a heap counts as large. A member
 	// with 1,000 hosts has that many, and a collection takes it a quarter of a second.
 	largeScan = 32 << 20
-	// crowdFactor gives the heap room for the reconnections of a failed member's hosts.
-	crowdFactor    = 2
-	hugePagesEvery = 5 * time.Second
 )
 
 // tracingHeadroom returns the headroom that keeps the cost of tracing the given number of bytes in
-// proportion to the allocations. Early collections leave about half of it unused. A small heap needs
-// only the mode's headroom.
+// proportion to the allocations. A small heap needs only the mode's headroom.
 func tracingHeadroom(scanned uint64) uint64 {
 	if scanned < largeScan {
 		return 0
 	}
 	return scanned * 2
-}
-
-// crowdHeadroom returns the headroom of a busy member while a fleet reconnects.
-func crowdHeadroom(scanned uint64) uint64 {
-	return crowdFactor * max(busyHeadroom, tracingHeadroom(scanned))
 }
 
 // heap adjusts GOGC after each collection, so that the next cycle has the mode's headroom.
@@ -46,20 +37,9 @@ type heap struct {
 	percent int
 	// scanned is the size of the objects with pointers, as of shortly after the last collection.
 	scanned uint64
-	// pauses and collected are the results of readPauses and the count of allocated bytes at that time.
-	pauses, collected uint64
 	// allocated is the runtime's count of allocated bytes at the last time that memory was returned
 	// to the system.
 	allocated uint64
-	// collecting is set from when isDue returns true until collect returns.
-	collecting atomic.Bool
-	earning    atomic.Bool // set while the goroutine of spareGoroutines runs
-	widened    bool        // the headroom is multiplied by crowdFactor until the next collection
-	// paging is set while UseHugePages runs. It last ended at pagedAt, and began when paged bytes had
-	// been allocated.
-	paging  bool
-	pagedAt time.Time
-	paged   uint64
 
 	ownsLimit     bool  // GOMEMLIMIT is not set, so this package may set the memory limit
 	memory        int64 // what the runtime may use
@@ -83,8 +63,7 @@ func (h *heap) afterCollection() {
 func (h *heap) noteCollection() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.scanned, h.widened = readMetric("/gc/scan/heap:bytes"), false
-	h.pauses, h.collected = readPauses(), readMetric("/gc/heap/allocs:bytes")
+	h.scanned = readMetric("/gc/scan/heap:bytes")
 	h.adjustLocked()
 	h.limitLocked()
 }
@@ -111,25 +90,6 @@ func (h *heap) returnGarbage() {
 	}
 }
 
-// keepHugePages moves the heap to huge pages in the background, if it has many pointers and is in
-// use. Memory that an idle process has returned stays free.
-func (h *heap) keepHugePages() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.scanned < largeScan || h.paging || time.Since(h.pagedAt) < hugePagesEvery {
-		return
-	}
-	if allocated := readMetric("/gc/heap/allocs:bytes"); allocated-max(h.allocated, h.paged) >= busyHeadroom {
-		h.paging, h.paged = true, allocated
-		go func() {
-			UseHugePages()
-			h.mu.Lock()
-			defer h.mu.Unlock()
-			h.paging, h.pagedAt = false, time.Now()
-		}()
-	}
-}
-
 func (h *heap) scannedBytes() uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -139,9 +99,6 @@ func (h *heap) scannedBytes() uint64 {
 func (h *heap) adjustLocked() {
 	live := readMetric("/gc/heap/live:bytes")
 	h.percent = gcPercent(live, h.scanned, h.light)
-	if h.widened {
-		h.percent *= crowdFactor
-	}
 	if h.scanned >= largeScan {
 		h.percent = min(h.percent, h.affordablePercent(live, readMetric("/gc/scan/stack:bytes"), otherMemory()))
 	}
@@ -152,7 +109,7 @@ func (h *heap) adjustLocked() {
 // the collector from thrashing. The runtime applies GOGC to the live heap and the scanned stacks.
 func (h *heap) affordablePercent(live, stacks, other uint64) int {
 	headroom := max(int64(live)/6, h.spareMemory(int64(live), int64(other)))
-	return int(min(100*float64(headroom)/float64(live+stacks), farGoal))
+	return int(min(100*float64(headroom)/float64(live+stacks), math.MaxInt32))
 }
 
 // gcPercent returns the GOGC value that lets the heap grow by the mode's headroom.

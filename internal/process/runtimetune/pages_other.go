@@ -2,8 +2,5 @@
 
 package runtimetune
 
-// UseHugePages does nothing on this system.
-func UseHugePages() {}
-
 // UnmapIdleCode does nothing on this system.
 func UnmapIdleCode() {}

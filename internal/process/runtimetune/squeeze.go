@@ -51,14 +51,12 @@ func (h *heap) limitLocked() {
 // well above the memory in use, so that the collector does not thrash. The second argument is the
 // result of otherMemory.
 func (h *heap) memoryLimit(live, other int64) int64 {
-	const leastHeadroom = 32 << 20
+	// A member that is nearly full borrows from outsideMemory, and then collects more often.
+	leastHeadroom := min(max(h.memory+outsideMemory/2-other-live, 8<<20), 32<<20)
 	// A fleet's streams squeeze a member for good. While there is memory to spare, that must not
 	// multiply its collections.
 	scanned := min(h.scanned, uint64(live))
 	wanted := tracingHeadroom(scanned)
-	if h.widened {
-		wanted = crowdHeadroom(scanned)
-	}
 	headroom := min(int64(wanted), h.spareMemory(live, other))
 	return max(squeezedMemory, other+live+max(leastHeadroom, live/6, headroom))
 }
@@ -71,7 +69,3 @@ func otherMemory() uint64 {
 	return readMetric("/memory/classes/total:bytes") - readMetric("/memory/classes/heap/released:bytes") -
 		readMetric("/memory/classes/heap/free:bytes") - readMetric("/memory/classes/heap/objects:bytes")
 }
-
-// fits reports whether the process has the memory for a heap with the given goal, which a collection
-// may exceed by a tenth.
-func (h *heap) fits(goal uint64) bool { return int64(goal+goal/10+otherMemory()) <= h.memory }

@@ -72,24 +72,6 @@ func TestASqueezeLeavesAFleetsMemberTheHeadroomThatFits(t *testing.T) {
 	}
 }
 
-// The streams of 1,000 hosts squeeze a member whose heap is not yet large.
-func TestACrowdWidensASqueezedSmallHeapIfThatFits(t *testing.T) {
-	const live, other = 90, 70 // MiB
-	for _, c := range []struct {
-		memory, want int64
-		widened      bool
-	}{
-		{4000, 32, false},
-		{4000, 128, true},
-		{256, 64, true},
-	} {
-		h := &heap{scanned: 30 << 20, memory: c.memory << 20, widened: c.widened}
-		if got := h.memoryLimit(live<<20, other<<20)>>20 - live - other; got != c.want {
-			t.Errorf("%+v: the headroom is %d MiB", c, got)
-		}
-	}
-}
-
 func TestTheSmallestMemberHasNoMemoryToSpareForGarbage(t *testing.T) {
 	if !runsAlone(t) {
 		return
@@ -98,8 +80,16 @@ func TestTheSmallestMemberHasNoMemoryToSpareForGarbage(t *testing.T) {
 	h := newHeap(256 << 20)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.scanned, h.widened = largeScan, true
+	h.scanned = largeScan
 	if limit := h.memoryLimit(live, other); limit != squeezedMemory {
 		t.Errorf("the limit is %d MiB; want %d", limit>>20, squeezedMemory>>20)
+	}
+}
+
+func TestANearlyFullMemberKeepsItsGarbageWithinItsMemory(t *testing.T) {
+	const memory, live, other = 256 << 20, 80 << 20, 125 << 20
+	h := &heap{memory: memory - outsideMemory}
+	if limit := h.memoryLimit(live, other); limit > memory-outsideMemory/2 {
+		t.Errorf("the limit is %d MiB", limit>>20)
 	}
 }

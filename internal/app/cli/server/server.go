@@ -216,7 +216,8 @@ func serve(
 ) (sig os.Signal, failure error) {
 	load := runtimetune.New(budget.ProcessMemory())
 	load.Urgent = p.DNSAnswers
-	cfg.OnTick, cfg.OnMemoryPressure = load.Tick, load.Squeeze
+	cfg.OnTick = func(bool) { load.Tick() }
+	cfg.OnMemoryPressure = load.Squeeze
 	// A signal also cancels the recovery of the store at startup.
 	opening, opened := context.WithCancel(ctx)
 	type result struct {
@@ -256,7 +257,6 @@ func serve(
 	}
 
 	unit.member.Store(r.s)
-	load.Place = r.s.InProcess().Insight().Place
 	ready := r.s.Ready()
 	for serving := true; serving; {
 		select {

@@ -239,7 +239,15 @@ func (a *agent) runPass(ctx context.Context, desired func() map[discovery.Ref]de
 	}
 	for range 1 + maxRestarts {
 		a.leaseChecked = false
-		if err = a.ensureLease(ctx, now, func() { a.reportHealth(ctx, desired, now) }); err == nil {
+		// With a short lease, a slow member may never let the agent read its records again.
+		reported := false
+		report := func() {
+			if a.synced || !reported {
+				a.reportHealth(ctx, desired, now)
+			}
+			reported = true
+		}
+		if err = a.ensureLease(ctx, now, report); err == nil {
 			err = a.reconcile(ctx, desired, now)
 		}
 		if err == nil && (a.hasOldTTL() || a.hasOldKey()) && a.replaceLease(ctx, desired(), now) == nil {

@@ -60,9 +60,6 @@ func (a *agent) reconcile(ctx context.Context, getDesired func() map[discovery.R
 
 // reportHealth writes the changes of health that are due. It leaves any error to the next reconcile.
 func (a *agent) reportHealth(ctx context.Context, get func() map[discovery.Ref]desiredRecord, now func() time.Time) {
-	if !a.synced {
-		return
-	}
 	desired := get()
 	refs := diff(desired, a.stored, a.conflicts, now()).health
 	refs = slices.DeleteFunc(refs, func(ref discovery.Ref) bool { return a.rejected[ref] != nil })

@@ -250,3 +250,65 @@ func TestABackgroundCallWaitsForASlowLogin(t *testing.T) {
 		}
 	})
 }
+
+func TestACacheNoticesARevertedStoreThatSendsNoBeat(t *testing.T) {
+	bubble(t, func(t *testing.T, m *membertest.Member) {
+		var network membertest.Network
+		network.Set("a:1", m)
+		cfg := sdk.Config{Endpoints: []string{"a:1"}, Dial: network.Dial}
+		c := &client{Client: must[*sdk.Client](t)(sdk.Open(t.Context(), cfg))}
+		t.Cleanup(func() { c.Close() })
+		keys, older := c.cache(t, "a/"), m.Clone(t)
+		for range 5 {
+			must[sdk.PutResult](t)(c.Put(t.Context(), "a/1", nil))
+		}
+		time.Sleep(time.Minute)
+
+		network.Set("a:1", older)
+		time.Sleep(time.Minute)
+		if n := keys.View().Len(); n != 0 || keys.Staleness() != 0 {
+			t.Errorf("the cache has %d keys, and is %v old", n, keys.Staleness())
+		}
+	})
+}
+
+func TestAClientStopsDialingOnceAMemberHasAnswered(t *testing.T) {
+	bubble(t, func(t *testing.T, m *membertest.Member) {
+		c, network := connectSlowly(t, m)
+		network.freeze(time.Second, slowEndpoints[0])
+		network.freeze(5*time.Second, slowEndpoints[1:]...)
+		must[sdk.PutResult](t)(c.Put(t.Context(), "k", nil))
+		time.Sleep(time.Second)
+		if open := network.open.Load(); open != 1 {
+			t.Errorf("the client has %d connections", open)
+		}
+	})
+}
+
+func TestHealthGetsThroughASlowMemberOnAShortLease(t *testing.T) {
+	bubble(t, func(t *testing.T, m *membertest.Member) {
+		c, network := connectSlowly(t, m)
+		c.cache(t, "a/")
+		var cfg registrar.Config
+		cfg.Node.Name, cfg.Lease.TTL, cfg.Store.Endpoints = "h", 15*time.Second, []string{"127.0.0.1:1"}
+		options := registrar.Options{Store: registrar.NewStore(c.Client)}
+		r := must[*registrar.Registrar](t)(registrar.Open(t.Context(), cfg, options))
+		defer r.Abandon()
+		setPort(t, r, 80)
+		time.Sleep(time.Second)
+		network.delay.Store(int64(6 * time.Second))
+		setPort(t, r, 81) // its outcome stays unknown
+		time.Sleep(20 * time.Second)
+		setPort(t, r, 80)
+
+		check := probe.Key{Instance: discovery.Ref{NS: "default", Svc: "web", ID: "one"}, Check: "ttl"}
+		if err := r.Report(check, discovery.StatusCritical, ""); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(20 * time.Second)
+		stored, ok := m.View().KV.Get([]byte(check.Instance.HealthKey()))
+		if ok && !strings.Contains(string(stored.Value()), discovery.StatusCritical.String()) {
+			t.Errorf("the health is %s", stored.Value())
+		}
+	})
+}

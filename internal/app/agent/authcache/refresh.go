@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -38,7 +39,7 @@ func (c *Cache) checkDefault(ctx context.Context) bool {
 		return true
 	}
 	id := c.knownID(caller)
-	err := c.fetchVerdict(ctx, requestTimeout, id, caller, c.cfg.Usual)
+	err := c.fetchPatiently(ctx, id, caller, c.cfg.Usual)
 	if errors.Is(err, sdk.ErrUnauthenticated) && caller.Configured {
 		c.cfg.Logger.Error("the cluster refuses the default user's name or password", "user", caller.Name)
 		return false
@@ -46,6 +47,11 @@ func (c *Cache) checkDefault(ctx context.Context) bool {
 	// This lookup associates the caller with its cached decisions that were loaded from the file.
 	c.lookup(id, caller, c.cfg.Usual)
 	return isVerdict(err)
+}
+
+// fetchPatiently is fetchVerdict for a decision that no caller waits for. It also reaches a slow cluster.
+func (c *Cache) fetchPatiently(ctx context.Context, id string, caller *Caller, q Question) error {
+	return c.fetchVerdict(clientinfo.Background(ctx, requestTimeout), clientinfo.MaxWait, id, caller, q)
 }
 
 // staleVerdict identifies a cached decision from an earlier epoch.
@@ -66,7 +72,7 @@ func (c *Cache) refresh(ctx context.Context) {
 			next := left[0]
 			users[user] = left[1:]
 			caller := c.callerIfStale(next)
-			if caller != nil && !isVerdict(c.fetchVerdict(ctx, requestTimeout, next.id, caller, next.q)) || len(left) == 1 {
+			if caller != nil && !isVerdict(c.fetchPatiently(ctx, next.id, caller, next.q)) || len(left) == 1 {
 				delete(users, user)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -76,6 +77,8 @@ type authStatusFunc = func(context.Context) (*pb.AuthStatusResponse, error)
 // A Cache stores the cluster's permission decisions, called verdicts, for the callers of the
 // agent's HTTP APIs.
 type Cache struct {
+	timedOut atomic.Pointer[time.Time] // when the check of a known token last did
+
 	cfg         Config
 	tracker     *tracker
 	local       *Caller // nil without Config.Local
@@ -246,7 +249,14 @@ func (c *Cache) Check(ctx context.Context, caller *Caller, q Question) error {
 	case !known:
 		return c.fetchVerdict(ctx, requestTimeout, id, caller, q)
 	}
+	if at := c.timedOut.Load(); at != nil && time.Since(*at) < maxTokenAge {
+		return old.err() // the token's check would only time out again
+	}
+	began := time.Now()
 	err := c.fetchVerdict(ctx, fallbackTimeout, id, caller, q)
+	if !isVerdict(err) && time.Since(began) >= fallbackTimeout {
+		c.timedOut.Store(new(time.Now()))
+	}
 	if !isVerdict(err) {
 		if old, known = c.lookup(id, caller, q); known {
 			return old.err()

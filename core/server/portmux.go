@@ -133,8 +133,8 @@ func (m *portMux) accept(lis net.Listener, protos protocols) {
 			continue
 		}
 		backoff.Reset()
-		host := hostOf(conn)
-		if err := m.acquireSlot(host); err != nil {
+		c := &clientConn{sniffed: sniffed{Conn: conn}, mux: m, host: hostOf(conn)}
+		if err := c.admit(); err != nil {
 			if m.rejections.Spend(time.Now()) {
 				m.log.Warn("rejected connection on client endpoint", "remote-addr", conn.RemoteAddr().String(),
 					"error", err, "limit", cap(m.slots))
@@ -142,7 +142,7 @@ func (m *portMux) accept(lis net.Listener, protos protocols) {
 			conn.Close()
 			continue
 		}
-		m.wg.Go(func() { m.route(&clientConn{sniffed: sniffed{Conn: conn}, mux: m, host: host}, protos) })
+		m.wg.Go(func() { m.route(c, protos) })
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"math"
+	"net"
 	"net/netip"
 	"runtime"
 	"runtime/metrics"
@@ -32,7 +33,8 @@ const (
 	acceptReserve = handshakeReserve + 8<<20
 )
 
-var errNoMemory = errors.New("the member has no memory for more connections: raise its memory limit, or use fewer clients")
+var errNoMemory = errors.New("the member has no memory for more connections: " +
+	"raise its memory limit, or use fewer clients")
 
 // A memoryGuard refuses new connections before they get the process killed.
 type memoryGuard struct {
@@ -54,11 +56,33 @@ func (g *memoryGuard) init() {
 	g.refused = map[netip.Addr]time.Time{}
 }
 
+// admit reserves a slot for a new connection, if there is one and the memory allows.
+func (c *clientConn) admit() error {
+	if !c.isOperators() {
+		if err := c.mux.memory.admit(c.host, len(c.mux.slots)+1, acceptReserve); err != nil {
+			return err
+		}
+	}
+	return c.mux.acquireSlot(c.host)
+}
+
+// isOperators reports whether c is one of the first connections from the member's own machine. Those are
+// never refused for memory, so that a full member can be examined.
+func (c *clientConn) isOperators() bool {
+	const spared = 16
+	if local, ok := c.LocalAddr().(*net.TCPAddr); ok && local.AddrPort().Addr() != c.host {
+		return false
+	}
+	c.mux.hosts.Lock()
+	defer c.mux.hosts.Unlock()
+	return c.mux.hosts.conns[c.host] <= spared
+}
+
 // awaitMemory returns nil when the member has the memory to serve c. Close to the limit, it waits to
 // see how much the preceding connections take.
 func (c *clientConn) awaitMemory(ctx context.Context) error {
 	g := &c.mux.memory
-	for conns := len(c.mux.slots); conns > assuredConns; conns = len(c.mux.slots) {
+	for conns := len(c.mux.slots); conns > assuredConns && !c.isOperators(); conns = len(c.mux.slots) {
 		expected := min(g.growing.Load(), int64(conns)) * connGrowth
 		if g.leaves(conns, handshakeReserve+expected) {
 			g.growing.Add(1)

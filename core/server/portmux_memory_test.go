@@ -4,6 +4,7 @@ import (
 	"errors"
 	"log/slog"
 	"math"
+	"net"
 	"net/netip"
 	"testing"
 	"testing/synctest"
@@ -14,17 +15,20 @@ import (
 
 func TestConnectionsAreRefusedOnlyWhileMemoryIsShort(t *testing.T) {
 	m := newPortMux(slog.New(slog.DiscardHandler), defaultMaxConns, nil, nil, nil)
-	host := func(n int) netip.Addr { return netip.AddrFrom4([4]byte{127, 0, 0, byte(n)}) }
+	from := func(n int) *clientConn {
+		host := netip.AddrFrom4([4]byte{127, 1, 0, byte(n)})
+		return &clientConn{sniffed: sniffed{Conn: toLoopback{}}, mux: m, host: host}
+	}
 	m.memory.limit = 0
 	for n := range assuredConns {
-		if err := m.acquireSlot(host(n)); err != nil {
+		if err := from(n).admit(); err != nil {
 			t.Fatalf("connection %d: %v", n, err)
 		}
 	}
 
 	for _, hosts := range []int{1, overload.Hosts} {
 		for n := range 2 * overload.Hosts {
-			if err := m.acquireSlot(host(n % hosts)); !errors.Is(err, errNoMemory) {
+			if err := from(n % hosts).admit(); !errors.Is(err, errNoMemory) {
 				t.Fatalf("without memory: %v", err)
 			}
 		}
@@ -34,13 +38,19 @@ func TestConnectionsAreRefusedOnlyWhileMemoryIsShort(t *testing.T) {
 	}
 
 	m.memory.limit = math.MaxInt64
-	if err := m.acquireSlot(host(1)); err != nil {
+	if err := from(1).admit(); err != nil {
 		t.Fatalf("with memory: %v", err)
 	}
 
 	m.memory.limit = 0
-	if err := (&clientConn{mux: m}).awaitTurn(t.Context()); !errors.Is(err, errNoMemory) {
+	if err := from(1).awaitTurn(t.Context()); !errors.Is(err, errNoMemory) {
 		t.Errorf("the memory ran out while a handshake was waiting, and it got %v", err)
+	}
+
+	local := from(1)
+	local.host = netip.MustParseAddr("127.0.0.1")
+	if err := errors.Join(local.admit(), local.awaitMemory(t.Context())); err != nil {
+		t.Errorf("from the member's own machine: %v", err)
 	}
 }
 
@@ -56,3 +66,7 @@ func TestAHandshakeWaitsForAStartingMemberWithoutItsTurn(t *testing.T) {
 		}
 	})
 }
+
+type toLoopback struct{ net.Conn }
+
+func (toLoopback) LocalAddr() net.Addr { return &net.TCPAddr{IP: net.IP{127, 0, 0, 1}} }

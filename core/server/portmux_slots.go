@@ -17,10 +17,6 @@ var errTooMany = errors.New("too many connections")
 
 // acquireSlot reserves a connection slot for host.
 func (m *portMux) acquireSlot(host netip.Addr) error {
-	if err := m.memory.admit(host, len(m.slots)+1, acceptReserve); err != nil {
-		return err
-	}
-
 	m.hosts.Lock()
 	defer m.hosts.Unlock()
 	if m.hosts.conns[host] >= m.maxPerHost() {

@@ -26,7 +26,9 @@ func openFromHost(t *testing.T, n int, member string) *sdk.Client {
 	c := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{
 		Endpoints: []string{"https://" + member},
 		TLS:       &tls.Config{InsecureSkipVerify: true},
-		Dial:      func(ctx context.Context, addr string) (net.Conn, error) { return from.DialContext(ctx, "tcp", addr) },
+		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
+			return from.DialContext(ctx, "tcp", addr)
+		},
 	}))
 	t.Cleanup(func() { _ = c.Close() })
 	return c

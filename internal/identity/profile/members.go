@@ -69,7 +69,11 @@ func (s *state) renewed(a exchange.Result, moves []string) (*state, error) {
 		a.Cluster, a.Endpoints, a.Rights = s.Cluster, nil, s.Rights
 		return s.with(&a, s.key)
 	}
-	next, err := s.with(&a, s.key)
+	r := s.record
+	if moved {
+		r.Entrance = "" // it leads to the previous cluster
+	}
+	next, err := r.with(&a, s.key)
 	if err != nil {
 		return nil, err
 	}

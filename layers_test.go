@@ -94,7 +94,11 @@ var layers = []rule{
 		core/membership core/machine core/checkpoint core/watch core/replica core/transport core/journal`, "a node knows no client API"},
 	{"core/api/v3rpc", `core/access core/authn core/node core/node/snapshot core/machine core/watch core/checkpoint core/mvcc core/lease core/auth
 		core/membership core/journal core/reqstats core/wal core/archive core/archive/source/wire`, "wire formats end here"},
-	{"core/issuer/...", "core/issuer/... core/access core/auth core/machine core/membership core/node core/pki", "the issuer knows the replicated state, but no listener"},
+	{
+		"core/issuer/...",
+		"core/issuer/... core/access core/auth core/machine core/membership core/mvcc core/node core/pki",
+		"the issuer knows the replicated state, but no listener",
+	},
 	{"core/api/v2http", "core/machine core/access", "the v2 API acts through the v3 services"},
 	{"core/server", "core/...", "the server assembles the core and knows no extension"},
 	{"core/door core/gateway", "core/access core/api/v3json", "these only keep old import paths valid"},
@@ -126,7 +130,11 @@ var layers = []rule{
 
 	// Programs.
 	{"internal/app/console", "", "the console is static files that call the HTTP APIs"},
-	{"internal/app/keysync", "sdk discovery core/machine core/mvcc internal/app/inspect/phrase internal/app/inspect/valuediff", "commands and the console share how keys are undone, exported and imported"},
+	{
+		"internal/app/keysync", `sdk discovery dnsserver/records core/machine core/mvcc
+		internal/app/inspect/phrase internal/app/inspect/valuediff`,
+		"commands and the console share how keys are undone, exported and imported",
+	},
 	{"internal/app/inspect/...", "core/... internal/app/inspect/..." + clientLibraries, "inspection reads a member's state and knows no command"},
 	{
 		"internal/app/member/folderapi", "core/access core/mvcc core/server sdk internal/app/inspect/... internal/app/keysync",

@@ -142,6 +142,9 @@ func (c Cluster) PlanImport(ctx context.Context, f *File, prune bool, o Options)
 		g.prefix = f.Folder() // the caller needs no permission for other keys
 	}
 	p, err := c.plan(ctx, g, o)
+	if err == nil {
+		p.Refusal = cmp.Or(checkRecords(p.Changes), p.Refusal)
+	}
 	if err == nil && f.droppedFlags > 0 {
 		p.Warnings = append(p.Warnings, Warning{Kind: FlagsDropped, Count: f.droppedFlags})
 	}

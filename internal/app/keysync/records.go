@@ -1,0 +1,55 @@
+package keysync
+
+import (
+	"strings"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/sdk"
+)
+
+// checkRecords refuses changes that would store one of Muster's own records in a form that its readers ignore.
+func checkRecords(changes []Change) error {
+	for _, c := range changes {
+		if c.Action == Delete || strings.HasSuffix(c.Key, "/") { // a v2 directory
+			continue
+		}
+		err := checkRecord(c.Key, c.New)
+		// Other programs store DNS records too, so only a working one is protected.
+		if err != nil && (!strings.HasPrefix(c.Key, records.Prefix) || checkRecord(c.Key, c.Old) == nil) {
+			return refuse(sdk.ErrInvalid, "%s is not a valid record: %v; correct it in the file", Display(c.Key), err)
+		}
+	}
+	return nil
+}
+
+func checkRecord(key string, value []byte) error {
+	kind, ref, err := discovery.ParseKey(key)
+	switch {
+	case err != nil:
+	case kind == discovery.KindService:
+		var s discovery.Service
+		if s, err = discovery.DecodeService(ref.NS, ref.Svc, value); err == nil {
+			err = s.Validate()
+		}
+	case kind == discovery.KindInstance:
+		_, err = discovery.DecodeInstance(ref, value)
+	case kind == discovery.KindHealth:
+		_, err = discovery.DecodeHealth(ref, value)
+	case kind == discovery.KindOverride, kind == discovery.KindNodeOverride:
+		_, err = discovery.DecodeOverride(ref, value)
+	case strings.HasPrefix(key, keyspace.Addresses):
+		_, err = hostrecord.Decode[hostrecord.Address](value)
+	case strings.HasPrefix(key, keyspace.Hosts):
+		_, err = hostrecord.Decode[hostrecord.Host](value)
+	case strings.HasPrefix(key, keyspace.Vanished):
+		_, err = hostrecord.Decode[hostrecord.Vanished](value)
+	case key == keyspace.DataCentre+"name":
+		_, err = discovery.ParseDC(string(value))
+	case strings.HasPrefix(key, records.Prefix):
+		_, err = records.Decode(key, value)
+	}
+	return err
+}

@@ -13,6 +13,7 @@ const productionGuide = "operate/production.md"
 
 // runbookPages run on the production fixture, and have no script in testdata.
 var runbookPages = []string{
+	"operate/damage.md",
 	"operate/addresses.md", "operate/backup.md", "operate/host-groups.md", "operate/members.md", "operate/recover.md", "operate/snapshots.md", "operate/upgrade.md",
 }
 

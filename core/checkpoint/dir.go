@@ -182,8 +182,8 @@ func (d *Dir) Newest() (Info, error) {
 	if len(damaged) == 0 && !d.anyDamaged() {
 		return Info{}, fmt.Errorf("%w in %s", ErrNone, d.cfg.Dir)
 	}
-	return Info{}, fmt.Errorf("%w: no intact checkpoint is left in %s; restore this member from a snapshot, or remove and re-add it: %w",
-		ErrCorrupt, d.cfg.Dir, errors.Join(damaged...))
+	return Info{}, fmt.Errorf("%w: no intact checkpoint is left in %s: %w",
+		ErrCorrupt, d.cfg.Dir, cmp.Or(errors.Join(damaged...), errors.New("see the log")))
 }
 
 func (d *Dir) anyDamaged() bool {

@@ -136,8 +136,8 @@ func TestDamagedNewestIsLoggedKeptAndSkipped(t *testing.T) {
 	// The error must never be ErrNone, even on a second call, or the member would bootstrap a new
 	// cluster.
 	for range 2 {
-		if _, err := d.Newest(); !errors.Is(err, checkpoint.ErrCorrupt) || !strings.Contains(err.Error(), "restore this member") {
-			t.Errorf("all damaged: got %v, want ErrCorrupt with a remedy", err)
+		if _, err := d.Newest(); !errors.Is(err, checkpoint.ErrCorrupt) {
+			t.Errorf("all damaged: got %v, want ErrCorrupt", err)
 		}
 	}
 }

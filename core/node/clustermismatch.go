@@ -2,11 +2,15 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/musterhq/muster/core/node/join"
+	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/internal/base/retry"
 )
 
@@ -24,6 +28,47 @@ const TwoClusters = "two clusters: "
 type clusterMismatch struct {
 	unanswered []string // URLs that remain to be probed
 	message    atomic.Pointer[string]
+	rival      atomic.Pointer[rival] // the latest
+}
+
+// A rival is a member with other data that takes this member for its peer.
+type rival struct {
+	transport.Caller
+	calledAt time.Time
+}
+
+// rivalMemory is several times a refused member's pause between dials.
+const rivalMemory = 5 * time.Second
+
+var errOtherData = errors.New("this member has other data of the same cluster: " +
+	"it was reverted or restored; see " + runbook)
+
+// screenCaller notes a rival, and refuses it if the transport would not. A rival never stops a member that
+// has served, because that member may hold the only copy of acknowledged writes.
+func (n *Node) screenCaller(c transport.Caller) (err error) {
+	if c.ClusterID == n.Member.ClusterID {
+		// No member can be added without the only voter.
+		changed, v := n.tail.changed.Load(), n.View()
+		if v.Index < changed || !isOnlyVoter(v, n.Member.ID) || n.MemberStatus(c.ID) != transport.Unknown {
+			return nil
+		}
+		err = errOtherData
+	}
+	n.mismatch.rival.Store(&rival{c, time.Now()})
+	return err
+}
+
+// errors returns the errors for this member's status.
+func (s *clusterMismatch) errors() []string {
+	if text := s.message.Load(); text != nil {
+		return []string{*text}
+	}
+	if r := s.rival.Load(); r != nil && time.Since(r.calledAt) < rivalMemory {
+		return []string{fmt.Sprintf(
+			"%sthe member at %s (cluster %s) has other data, and takes this member for its peer",
+			TwoClusters, strings.Join(r.URLs, ","), formatID(r.ClusterID))}
+	}
+	return nil
 }
 
 // The method record handles the first response from a URL in s.unanswered. It reports a mismatch if

@@ -93,6 +93,11 @@ type Config struct {
 	// Suspects selects the leases that are kept past their expiry when too many expire at once.
 	Suspects SuspectConfig
 
+	// IgnoreOldCluster lets a restored or reverted member start beside its old cluster.
+	IgnoreOldCluster bool
+	// NeedsToken tells errors that this member would need an enrollment token to join again, and
+	// EnrollsItself that it would get one unaided.
+	NeedsToken, EnrollsItself bool
 	// NoStrictReconfig skips the quorum checks for changes requested through this member.
 	NoStrictReconfig bool
 	// HealthInterval is how long members must have been connected before the

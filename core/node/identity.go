@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node/join"
 	"github.com/musterhq/muster/core/transport"
@@ -30,8 +31,8 @@ import (
 var (
 	ErrDuplicateMember = errors.New("this member is already running elsewhere: the data directory is a copy of the running member's directory, and two processes must not vote under one ID; " +
 		"to add a member, move the directory aside and run `muster ctl member add`, or start with --join")
-	ErrOldData = errors.New("the log lacks entries that this member has acknowledged: the directory is an older copy, or its disk has lost writes; " +
-		"move the directory aside and, unless the member is started with --join, run `muster ctl member replace`")
+	ErrOldData = errors.New("the log lacks entries that this member has acknowledged: " +
+		"the directory is an older copy, or its disk has lost writes")
 	ErrOtherCluster = errors.New("the data directory holds a single-member cluster, but the flags refer to another cluster: to join that cluster, move the data directory aside; to keep this data, remove the flags that name the other cluster's members")
 )
 
@@ -87,13 +88,30 @@ func (r *recovered) alone() bool {
 	return len(v.Members) == 1 && !slices.ContainsFunc(r.entries, func(e *raftpb.Entry) bool { return e.GetIndex() > v.Index && addsMember(e) })
 }
 
+// onlyVoter is like alone, but allows learners.
+func (r *recovered) onlyVoter() bool {
+	v := r.machine.Publish()
+	addsVoter := func(e *raftpb.Entry) bool {
+		return e.GetIndex() > v.Index && hasConfChange(e, raftpb.ConfChangeType_ConfChangeAddNode)
+	}
+	return isOnlyVoter(v, r.id) && !slices.ContainsFunc(r.entries, addsVoter)
+}
+
+func isOnlyVoter(v *machine.View, id uint64) bool {
+	return slices.Equal(v.ConfState.GetVoters(), []uint64{id}) && len(v.ConfState.GetVotersOutgoing()) == 0
+}
+
 func addsMember(e *raftpb.Entry) bool {
+	return hasConfChange(e, raftpb.ConfChangeType_ConfChangeAddNode, raftpb.ConfChangeType_ConfChangeAddLearnerNode)
+}
+
+func hasConfChange(e *raftpb.Entry, types ...raftpb.ConfChangeType) bool {
 	if e.GetType() == raftpb.EntryType_EntryNormal {
 		return false
 	}
 	cc, err := decodeConfChange(e)
 	return err != nil || slices.ContainsFunc(cc.GetChanges(), func(c *raftpb.ConfChangeSingle) bool {
-		return c.GetType() == raftpb.ConfChangeType_ConfChangeAddNode || c.GetType() == raftpb.ConfChangeType_ConfChangeAddLearnerNode
+		return slices.Contains(types, c.GetType())
 	})
 }
 

@@ -88,3 +88,35 @@ func TestClusterMismatchIsReportedOnceOtherClusterStarts(t *testing.T) {
 		}
 	})
 }
+
+func TestARevertedMemberElectsNoLeaderThatLacksItsWrites(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		reverted, behind, current := c[0], c[1], c[2]
+		reverted.stop(t)
+		older := t.TempDir()
+		if err := os.CopyFS(older, os.DirFS(reverted.cfg.Dir)); err != nil {
+			t.Fatal(err)
+		}
+		reverted.restart(t)
+		reverted.ready(t)
+		behind.stop(t)
+		<-time.After(10 * time.Second)
+		if err := current.put(t, "acknowledged", "v"); err != nil {
+			t.Fatal(err)
+		}
+
+		reverted.stop(t)
+		current.stop(t)
+		reverted.cfg.Dir = older
+		current.cfg.ElectionTicks = 100 // the others campaign first
+		for _, m := range []*member{current, reverted, behind} {
+			m.restart(t)
+		}
+		behind.ready(t)
+		if _, ok := behind.View().KV.Get([]byte("acknowledged")); !ok {
+			t.Error("the write is lost")
+		}
+	})
+}

@@ -97,6 +97,9 @@ func (m *Member) describe() (join.Info, error) {
 	if simbug.On(simbug.MetForgotten) {
 		info.Ran = m.tail.namedAfter(v.Index)
 	}
+	if v.History.Known() {
+		info.History = v.History.String()
+	}
 	if v.Level > machine.FirstLevel {
 		info.Version = join.InfoVersion
 	}

@@ -55,17 +55,46 @@ func LockStopped(fs vfs.FS, dir string) (io.Closer, error) {
 // must hold the lock from LockStopped.
 func Salvage(fs vfs.FS, dir string) (Stopped, error) {
 	s, err := readStopped(fs, dir, true)
-	if errors.Is(err, wal.ErrCorrupt) || errors.Is(err, checkpoint.ErrCorrupt) {
-		err = fmt.Errorf("%w; without a quorum, keep this directory, and recover another member or restore a backup", err)
+	if isDamage(err) {
+		err = fmt.Errorf("%w; without a quorum, keep this directory, and recover another member or restore a backup, "+
+			"unless --rescue finds newer data here; see %s", err, runbook)
+	}
+	return s, err
+}
+
+// Rescue is like Salvage, but returns what precedes any damage to the log. The ID is 0 if the whole log is lost.
+func Rescue(fs vfs.FS, dir string) (s Stopped, err error) {
+	m, rec, err := loadStopped(fs, dir)
+	if m != nil && isDamage(err) {
+		s.Damage = err
+		rec, err = wal.ReadIntact(wal.Config{FS: fs, Dir: filepath.Join(dir, datadir.Log)}, m.Publish().Index)
+		if isDamage(err) || errors.Is(err, wal.ErrNotExist) {
+			rec, err = new(wal.Recovered), nil
+		}
+	}
+	if err == nil {
+		damage := s.Damage
+		if s, err = replayStopped(dir, m, rec, true); errors.Is(err, ErrLogGap) {
+			damage, err = err, nil
+		}
+		s.Damage = damage
+	}
+
+	if s.Damage != nil && s.View != nil && s.View.Index <= datadir.FirstPosition.Index && s.View.KV.Rev() <= 1 {
+		err = s.Damage
+	}
+	if isDamage(err) {
+		err = fmt.Errorf("%w; no data can be rescued here: use another member or a backup; see %s", err, runbook)
 	}
 	return s, err
 }
 
 // Stopped is the state in the directory of a stopped member.
 type Stopped struct {
-	View *machine.View
-	ID   uint64
-	Last wal.Position // last entry in the log
+	View   *machine.View
+	ID     uint64
+	Last   wal.Position // last entry in the log
+	Damage error        // what Rescue has skipped, or nil
 }
 
 // readStopped returns a stopped member's state after applying the committed entries of its log. If
@@ -75,6 +104,10 @@ func readStopped(fs vfs.FS, dir string, all bool) (Stopped, error) {
 	if err != nil {
 		return Stopped{}, err
 	}
+	return replayStopped(dir, m, rec, all)
+}
+
+func replayStopped(dir string, m *machine.Machine, rec *wal.Recovered, all bool) (_ Stopped, err error) {
 	v := m.Publish()
 	s := Stopped{View: v, ID: rec.Metadata.NodeID, Last: wal.Position{Index: v.Index, Term: v.Term}}
 	if slices.Contains(v.RemovedMembers, s.ID) {
@@ -87,8 +120,7 @@ func readStopped(fs vfs.FS, dir string, all bool) (Stopped, error) {
 	if n := len(entries); n > 0 {
 		s.Last = wal.Position{Index: entries[n-1].GetIndex(), Term: entries[n-1].GetTerm()}
 	}
-	alone := slices.Equal(v.ConfState.GetVoters(), []uint64{s.ID}) && len(v.ConfState.GetVotersOutgoing()) == 0
-	if !all && !alone {
+	if !all && !isOnlyVoter(v, s.ID) {
 		entries = slices.DeleteFunc(entries, func(e *raftpb.Entry) bool { return e.GetIndex() > rec.HardState.GetCommit() })
 	}
 	a := &Applier{Machine: m, Hub: nopHub{}, Self: s.ID, FirstID: math.MaxUint64, Publish: func(v *machine.View) { s.View = v }}
@@ -106,6 +138,9 @@ func loadStopped(fs vfs.FS, dir string) (*machine.Machine, *wal.Recovered, error
 		return nil, nil, err
 	}
 	if names, _ := fs.ReadDir(filepath.Join(dir, datadir.Checkpoints)); len(names) == 0 {
+		if rec, err := wal.Read(cfg.walConfig()); err == nil && rec.Start.Index > 0 {
+			return nil, nil, fmt.Errorf("%s: %w", dir, ErrNoCheckpoint)
+		}
 		return nil, nil, fmt.Errorf("%s: %w", dir, ErrNoMember)
 	}
 	ckpts, err := checkpoint.OpenDir(cfg.checkpointConfig())

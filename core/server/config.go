@@ -79,6 +79,8 @@ type Config struct {
 	// ForceNewCluster turns this member into a new single-member cluster, keeping the member's
 	// data. It takes effect only once, even if it is still set at later starts.
 	ForceNewCluster bool
+	// IgnoreOldCluster lets a restored, recovered or reverted member serve beside its old cluster.
+	IgnoreOldCluster bool
 	// MaxFeatureLevel, if not 0, keeps the cluster's feature level from rising above it, so that the
 	// members can return to an earlier release. It is never saved.
 	MaxFeatureLevel uint8

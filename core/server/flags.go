@@ -61,6 +61,8 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) *Flags {
 	fs.IntVar(&c.Traces.PerMillion, "distributed-tracing-sampling-rate", c.Traces.PerMillion, "number of calls to trace per million; calls that the client already traces are always traced")
 	fs.BoolVar(&c.EnableV2, "enable-v2", c.EnableV2, "serve etcd's v2 API under /v2/ on the client port")
 	fs.BoolVar(&c.MemoryLock, "memory-mlock", c.MemoryLock, "lock the process in memory to prevent swapping (requires CAP_IPC_LOCK and unlimited locked memory)")
+	fs.BoolVar(&c.IgnoreOldCluster, "ignore-old-cluster", c.IgnoreOldCluster,
+		"serve restored or reverted data even while the old cluster runs, so that clients may write to both")
 	fs.BoolVar(&c.ForceNewCluster, "force-new-cluster", c.ForceNewCluster, "drop all other members and start a new cluster from this member's data, like 'muster ctl cluster recover'; remove the flag afterwards; it is not applied again while before-recovery.db is in the data directory")
 	fs.Uint8Var(&c.MaxFeatureLevel, "max-feature-level", c.MaxFeatureLevel, "keep the cluster's feature `level` from rising above this, so that an upgrade can be taken back; "+
 		"set it on all members, and remove it to finish the upgrade (0: no limit)")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/api/v3rpc"
+	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
@@ -93,6 +94,8 @@ func nodeConfig(c *Config, peers []net.Listener, in *ops.Instruments) (node.Conf
 	nc.Watch = watch.Config{Logger: c.Logger}
 	nc.Suspects = c.Suspects
 	nc.MaxLevel = machine.Level(c.MaxFeatureLevel)
+	nc.IgnoreOldCluster = c.IgnoreOldCluster
+	nc.NeedsToken, nc.EnrollsItself = keyring.Exists(c.keyringDir()), c.OwnAdminProfile
 	nc.NoSync = c.UnsafeNoFsync
 	nc.NoStrictReconfig = !c.StrictReconfigCheck
 	nc.MaxPending = int(c.MaxPendingRequests)

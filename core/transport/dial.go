@@ -116,37 +116,6 @@ func RejectConns(listeners []net.Listener) (stop func()) {
 	return AcceptUntilStopped(listeners, func(conn net.Conn) { _ = conn.Close() })
 }
 
-// ServeInfo answers FetchInfo requests on the listeners with the bytes in info, and rejects other
-// connections. It is meant for a member that has no Transport yet. It runs until the returned
-// function is called.
-func ServeInfo(ctx context.Context, listeners []net.Listener, tokens Tokens, info []byte) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	serve := func(conn net.Conn) error {
-		defer conn.Close()
-		defer context.AfterFunc(ctx, func() { conn.Close() })()
-		if err := errors.Join(conn.SetDeadline(time.Now().Add(dialTimeout)), tokens.verify(conn)); err != nil {
-			return err
-		}
-		h, err := readHello(conn)
-		if err != nil {
-			return err
-		}
-		if h.kind != infoConn {
-			return writeStatus(conn, statusRefused, "the member at this URL has not joined a cluster yet")
-		}
-		return errors.Join(writeStatus(conn, statusOK, ""), sendFrame(conn, info))
-	}
-	ended := AcceptUntilStopped(listeners, func(conn net.Conn) {
-		wg.Go(func() { _ = serve(conn) }) // the dialing peer sees any failure and retries
-	})
-	return func() {
-		ended()
-		cancel()
-		wg.Wait()
-	}
-}
-
 // AcceptUntilStopped accepts connections and passes each one to the serve callback. Calling the
 // returned function stops the accepting but leaves the listeners open.
 func AcceptUntilStopped(listeners []net.Listener, serve func(net.Conn)) (stop func()) {

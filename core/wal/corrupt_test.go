@@ -102,7 +102,7 @@ func TestEveryFlippedByteIsRefusedOrHarmless(t *testing.T) {
 	}
 }
 
-func TestDamageBelowTheWatermarkIsRefusedNamingTheRemedy(t *testing.T) {
+func TestDamageBelowTheWatermarkIsRefusedNamingThePlace(t *testing.T) {
 	mem, names := filled(t, false)
 	b := readFile(t, mem, names[1])
 	clear(b[512:1024]) // erase the sector that holds the first batch of the last segment
@@ -111,7 +111,7 @@ func TestDamageBelowTheWatermarkIsRefusedNamingTheRemedy(t *testing.T) {
 	if !errors.Is(err, wal.ErrCorrupt) {
 		t.Fatalf("got %v, want ErrCorrupt", err)
 	}
-	for _, want := range []string{names[1], "offset 512", "restore this member"} {
+	for _, want := range []string{names[1], "offset 512"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("error %q doesn't say %q", err, want)
 		}

@@ -52,6 +52,46 @@ func Read(cfg Config) (*Recovered, error) {
 	return r.contents(), nil
 }
 
+// ReadIntact is like Read, but also accepts a damaged log. It returns the intact entries that continue
+// the log after the given index. The error is that of Read if no segment is readable.
+func ReadIntact(cfg Config, after uint64) (*Recovered, error) {
+	rec, damage := Read(cfg)
+	if !errors.Is(damage, ErrCorrupt) {
+		return rec, damage
+	}
+	names, err := cfg.FS.ReadDir(cfg.Dir)
+	if err != nil {
+		return nil, err
+	}
+
+	r := &recovery{cfg: cfg}
+	for _, name := range names {
+		h, size, err := r.readHeader(name)
+		if err != nil || h.name() != name {
+			continue
+		}
+		if h.pos.Index <= after || len(r.segs) == 0 {
+			r.segs = nil // damage in earlier segments does not matter
+		} else if last := r.segs[len(r.segs)-1]; h.reset || h.seq != last.seq+1 || h.md != last.md {
+			break
+		}
+		r.segs = append(r.segs, segment{header: h, name: name, size: size})
+	}
+	if len(r.segs) == 0 {
+		return nil, damage
+	}
+
+	r.start = r.segs[0].pos
+	r.state = state{last: r.start, hard: r.segs[0].hard}
+	for i := 0; err == nil && i < len(r.segs); i++ {
+		err = r.replay(i)
+	}
+	if err != nil && !errors.Is(err, ErrCorrupt) {
+		return nil, err
+	}
+	return r.contents(), nil
+}
+
 func read(cfg Config) (*recovery, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -100,7 +140,7 @@ type batch struct {
 }
 
 func (r *recovery) corrupt(name string, off int64, format string, args ...any) error {
-	return fmt.Errorf("%w: %s at offset %d: %s (don't edit the file; restore this member from a backup, or remove it from the cluster, move its data directory aside and add it again)",
+	return fmt.Errorf("%w: %s at offset %d: %s",
 		ErrCorrupt, filepath.Join(r.cfg.Dir, name), off, fmt.Sprintf(format, args...))
 }
 

@@ -13,7 +13,7 @@
 //     in its directory, so later starts fail too.
 //
 // A restored cluster is exempt, because it is created deliberately while old members may still be
-// up. Its directory has no datadir.Bootstrap file.
+// up. Its directory has no datadir.Bootstrap file, and it only waits while they have a quorum.
 package bootstrap
 
 import (

@@ -66,6 +66,9 @@ func Acquire(fs vfs.FS, dir string) (io.Closer, error) {
 	return lock, nil
 }
 
+// ErrBadCounter means that the file Starts is damaged.
+var ErrBadCounter = errors.New("the file is damaged")
+
 // CountStart increments the counter of how often the member has started. It returns the new count,
 // shifted into the high bits. The member uses the result as the base for the IDs that it generates
 // until it stops.
@@ -73,7 +76,7 @@ func CountStart(fs vfs.FS, dir string) (uint64, error) {
 	name := filepath.Join(dir, Starts)
 	b, err := ReadFile(fs, name)
 	if err == nil && len(b) != 8 {
-		err = fmt.Errorf("the file has %d bytes instead of 8", len(b))
+		err = fmt.Errorf("%w: it has %d bytes instead of 8", ErrBadCounter, len(b))
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		// Fail instead of restarting the count at 1, which would cause IDs to be reused.
@@ -94,6 +97,15 @@ func CountStart(fs vfs.FS, dir string) (uint64, error) {
 		return 0, fmt.Errorf("start counter: %w", err)
 	}
 	return n << 40, nil
+}
+
+// DropBadCounter removes a damaged start counter. That is safe only when a new cluster begins.
+func DropBadCounter(fs vfs.FS, dir string) error {
+	name := filepath.Join(dir, Starts)
+	if info, err := fs.Stat(name); err == nil && info.Size != 8 {
+		return fs.Remove(name)
+	}
+	return nil
 }
 
 // overwrite rewrites a small file in place, which works on a full disk.

@@ -29,6 +29,8 @@ const (
 	// Namesake is a marker file that exists if a joining member was refused because a running member
 	// has its name. It is deleted with Joiner.
 	Namesake = "namesake"
+	// Outdated is a marker file that exists if another member has shown this data to be an older copy.
+	Outdated = "outdated"
 )
 
 // An Action is what happens to a file when its directory is given to a new cluster.
@@ -61,6 +63,7 @@ var rules = map[string]Rule{
 	Claims:         {Remove, Remove},
 	Joiner:         {Remove, Remove},
 	Namesake:       {Remove, Remove},
+	Outdated:       {Remove, Remove},
 	Logins:         {Remove, Remove},
 	"import.tmp":   {Remove, Remove}, // left by an interrupted import of release 0.4.0 or earlier
 }

@@ -25,6 +25,8 @@ type Info struct {
 	ClusterID uint64        `json:"cluster"`
 	Self      uint64        `json:"self"`  // the responding member
 	Index     uint64        `json:"index"` // the responder's applied index
+	// History is the history ID, if that is known. Releases up to 0.5.0 omit it.
+	History string `json:"history,omitempty"`
 	// Settled is true if the responder's log has no unapplied membership change.
 	Settled bool                `json:"settled"`
 	Members []membership.Member `json:"members"`

@@ -41,33 +41,69 @@ type Survivor struct {
 	Revision    int64
 	LastHeard   time.Time // the leader's timestamp on the latest command in the log
 	Others      []membership.Member
+	Damage      error `json:"-"` // why later entries are missing, or nil
+}
+
+// A Mode says which directories may be recovered. The zero value accepts only an intact member that has peers.
+type Mode struct {
+	// Rescue also accepts a damaged log, and a cluster's only member.
+	Rescue bool
+	// Name identifies the member if its whole log is lost.
+	Name string
+}
+
+// read returns the state in a locked directory.
+func (o Mode) read(fs vfs.FS, dir string) (node.Stopped, error) {
+	if !o.Rescue {
+		return node.Salvage(fs, dir)
+	}
+	st, err := node.Rescue(fs, dir)
+	if err != nil || st.ID != 0 {
+		return st, err
+	}
+	var names []string
+	for _, m := range st.View.Members {
+		// A member that has only just joined has no name in its first checkpoint.
+		if len(st.View.Members) == 1 || o.Name != "" && (m.Name == o.Name || m.Name == "" && st.ID == 0) {
+			st.ID = m.ID
+		}
+		names = append(names, m.Name)
+	}
+	if st.ID == 0 {
+		return st, fmt.Errorf("%w; give the member's name with --name, one of %q", st.Damage, names)
+	}
+	return st, nil
 }
 
 // Survey reads the data directory of a stopped member and describes its contents. It includes log
 // entries that are not known to be committed, because the lost members may have acknowledged those
 // writes to clients.
-func Survey(fs vfs.FS, dir string) (Survivor, error) {
+func Survey(fs vfs.FS, dir string) (Survivor, error) { return Mode{}.Survey(fs, dir) }
+
+// Survey is like the function [Survey], in this mode.
+func (o Mode) Survey(fs vfs.FS, dir string) (Survivor, error) {
 	lock, err := node.LockStopped(fs, dir)
 	if err != nil {
 		return Survivor{}, err
 	}
-	s, _, err := survey(fs, dir)
+	s, _, err := o.survey(fs, dir)
 	return s, errors.Join(err, lock.Close())
 }
 
 // survey describes the member in a locked directory, and returns its state.
-func survey(fs vfs.FS, dir string) (s Survivor, v *machine.View, err error) {
+func (o Mode) survey(fs vfs.FS, dir string) (s Survivor, v *machine.View, err error) {
 	if datadir.Recovering(fs, dir) {
 		return resume(fs, dir)
 	}
-	st, err := node.Salvage(fs, dir)
+	st, err := o.read(fs, dir)
 	if err != nil {
 		return s, nil, err
 	}
 	s = Survivor{ID: st.ID, Term: st.Last.Term, Index: st.Last.Index, Revision: st.View.KV.Rev(), LastHeard: time.Unix(0, st.View.MaxTime)}
+	s.Damage = st.Damage
 	for _, m := range st.View.Members {
 		if m.ID == st.ID {
-			s.Name, s.PeerURLs = m.Name, m.PeerURLs
+			s.Name, s.PeerURLs = cmp.Or(m.Name, o.Name), m.PeerURLs
 		} else {
 			s.Others = append(s.Others, m)
 		}
@@ -75,7 +111,7 @@ func survey(fs vfs.FS, dir string) (s Survivor, v *machine.View, err error) {
 	switch {
 	case s.PeerURLs == nil:
 		err = fmt.Errorf("%s: %w", dir, node.ErrRemoved)
-	case len(s.Others) == 0:
+	case len(s.Others) == 0 && !o.Rescue:
 		err = fmt.Errorf("%s: %w", dir, ErrAlone)
 	}
 	return s, st.View, err
@@ -117,12 +153,19 @@ func loadSaved(fs vfs.FS, dir string) (*machine.View, error) {
 // changes nothing. An interrupted one can be rerun, and no member starts in the directory until it
 // finishes.
 func Recover(ctx context.Context, fs vfs.FS, dir string, opts restore.Options) (s Survivor, revision int64, err error) {
+	return Mode{}.Recover(ctx, fs, dir, opts)
+}
+
+// Recover is like the function [Recover], in this mode.
+func (o Mode) Recover(
+	ctx context.Context, fs vfs.FS, dir string, opts restore.Options,
+) (s Survivor, revision int64, err error) {
 	lock, err := node.LockStopped(fs, dir)
 	if err != nil {
 		return s, 0, err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	s, v, err := survey(fs, dir)
+	s, v, err := o.survey(fs, dir)
 	if err != nil {
 		return s, 0, err
 	}

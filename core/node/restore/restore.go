@@ -82,6 +82,7 @@ const enrollmentAdvice = `Enrollment is as it was when this data was saved:
   - Identities that were revoked since then are valid again. Check 'muster ctl identity list', and revoke them again.
   - Machines that enrolled since then must enroll again.
   - Tokens that had uses left were dropped. Create new ones with 'muster ctl token create'.
+    From feature level 5, those for several hosts are only suspended: see 'muster ctl token reinstate'.
 `
 
 // Snapshot restores a snapshot file into cfg.Dir, for an initial member of a new cluster. All
@@ -234,6 +235,9 @@ func (j *job) restore(ctx context.Context) (revision int64, err error) {
 func (j *job) write(ctx context.Context, column func(datadir.Rule) datadir.Action) (revision int64, err error) {
 	if err := clean(j.FS, j.Dir, column); err != nil {
 		return 0, fmt.Errorf("data directory: %w", err)
+	}
+	if err := datadir.DropBadCounter(j.FS, j.Dir); err != nil {
+		return 0, err
 	}
 	// The checkpoint comes first, because the log preallocates less on a disk that is nearly full.
 	ckpts, err := checkpoint.OpenDir(checkpoint.Config{FS: j.FS, Dir: filepath.Join(j.Dir, datadir.Checkpoints), Logger: j.Logger})

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"path/filepath"
 	"strings"
@@ -30,6 +31,7 @@ func clusterCommand(g *globals) *cobra.Command {
 func clusterRecoverCommand(g *globals) *cobra.Command {
 	var dir string
 	var dry bool
+	var mode recovery.Mode
 	cmd := &cobra.Command{
 		Use:   "recover --data-dir DIR",
 		Short: "Turn a surviving member into a new single-member cluster",
@@ -43,7 +45,10 @@ highest term and, among those, the highest index.
 All writes in the member's log are kept, even if they may not have been acknowledged. The revision
 is advanced to a value derived from the clock, and earlier revisions are marked compacted, so that
 watchers resynchronize and fencing tokens keep increasing. The previous state is saved as
-before-recovery.db.`,
+before-recovery.db.
+
+--rescue also accepts a damaged log, of which it keeps what precedes the damage, and a cluster's only
+member. Copy the directory first, because the damaged files are deleted.`,
 		Example: `  sudo -u muster muster ctl cluster recover --data-dir /var/lib/muster/data \
     --dry-run
   sudo -u muster muster ctl cluster recover --data-dir /var/lib/muster/data`,
@@ -53,13 +58,18 @@ before-recovery.db.`,
 				return badArgs("--data-dir is required: specify the stopped member's data directory, which is <name>.muster by default")
 			}
 			if dry {
-				s, err := recovery.Survey(vfs.OS(), dir)
+				s, err := mode.Survey(vfs.OS(), dir)
 				if err == nil {
 					v.printSurvivor(&s)
 				}
+				if err == nil && mode.Rescue {
+					v.notef("If no other member and no backup has newer data, copy the directory, " +
+						"and repeat this command without --dry-run.\n")
+				}
 				return err
 			}
-			s, revision, err := recovery.Recover(ctx, vfs.OS(), dir, restore.Options{AdvanceRevision: true, Advise: v.advise})
+			opts := restore.Options{AdvanceRevision: true, Advise: v.advise}
+			s, revision, err := mode.Recover(ctx, vfs.OS(), dir, opts)
 			if err != nil {
 				return err
 			}
@@ -67,7 +77,7 @@ before-recovery.db.`,
 				v.notef("Warning: cannot give the new files to the member's user (%v). Do that with 'chown -R' before you start the member.\n", err)
 			}
 			v.printSurvivor(&s)
-			others := strings.Join(s.OthersNames(), " and ")
+			others := cmp.Or(strings.Join(s.OthersNames(), " and "), "any other members")
 			_, err = termescape.Fprintf(v.out, `
 %[1]s is now a new single-member cluster, which begins at revision %[2]d or higher. Its previous state is in %[3]s.
 Start it as usual. Move the data directories of %[4]s aside before they start again: with their old data
@@ -81,11 +91,18 @@ they would continue as the old cluster. With empty data directories they can joi
 	}
 	cmd.Flags().StringVar(&dir, "data-dir", "", "the stopped member's data directory")
 	cmd.Flags().BoolVar(&dry, "dry-run", false, "report the member's state and the writes that may be lost, without changing anything")
+	cmd.Flags().BoolVar(&mode.Rescue, "rescue", false, "use the readable data of a damaged or reverted member")
+	cmd.Flags().StringVar(&mode.Name, "name", "", "with --rescue, the member's name, in case its whole log is lost")
 	return cmd
 }
 
 func (v *invocation) printSurvivor(s *recovery.Survivor) {
 	heard := s.LastHeard.UTC().Format(time.RFC3339)
 	termescape.Fprintf(v.out, "Member %s has all log entries up to term %d, index %d (revision %d). Its last write was at %s.\n", s.Name, s.Term, s.Index, s.Revision, heard)
-	termescape.Fprintf(v.out, "Any later writes that %s acknowledged without this member may be lost.\n", strings.Join(s.OthersNames(), " and "))
+	if s.Damage != nil {
+		termescape.Fprintf(v.out, "Its later entries, if any, are lost: %v.\n", s.Damage)
+	}
+	if others := strings.Join(s.OthersNames(), " and "); others != "" {
+		termescape.Fprintf(v.out, "Any later writes that %s acknowledged without this member may be lost.\n", others)
+	}
 }

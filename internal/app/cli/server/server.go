@@ -78,7 +78,8 @@ on loopback without TLS then logs only warnings, unless a --log flag is given.`,
 	flags := addFlags(&cfg, &parts, cmd.Flags())
 	help.Group(cmd, "Getting started", "init cluster-address enroll-file name data-dir config-file")
 	help.Group(cmd, "Addresses", "listen-client-urls advertise-client-urls listen-peer-urls initial-advertise-peer-urls listen-* allow-insecure host-whitelist cors socket-*")
-	help.Group(cmd, "Cluster", "join join-token-file initial-cluster* heartbeat-interval election-timeout max-learners strict-reconfig-check force-new-cluster max-feature-level")
+	help.Group(cmd, "Cluster", "join join-token-file initial-cluster* heartbeat-interval election-timeout "+
+		"max-learners strict-reconfig-check force-new-cluster ignore-old-cluster max-feature-level")
 	help.Group(cmd, "Members with identical settings", "join-others join-expect join-enroll join-port recover-*")
 	help.Group(cmd, "Client TLS", "cert-file key-file trusted-ca-file client-* auto-tls tls-* cipher-suites self-signed-cert-validity")
 	help.Group(cmd, "Peer TLS", "peer-cert-file peer-key-file peer-trusted-ca-file peer-*")

@@ -1,0 +1,46 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/musterhq/muster/core/checkpoint"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/node/datadir"
+	"github.com/musterhq/muster/core/wal"
+)
+
+// runbook is the page for all damage to a member's data.
+const runbook = "docs/operate/damage.md"
+
+func isDamage(err error) bool {
+	return slices.ContainsFunc([]error{
+		ErrLogGap, ErrNoCheckpoint, ErrNoLog, ErrOldData,
+		wal.ErrCorrupt, checkpoint.ErrCorrupt, machine.ErrBadCheckpoint, datadir.ErrBadCounter,
+	}, func(damage error) bool { return errors.Is(err, damage) })
+}
+
+// withRunbook adds the remedy to an error that reports damaged or outdated data.
+func (c *Config) withRunbook(err error) error {
+	if !isDamage(err) {
+		return err
+	}
+	return fmt.Errorf("%w; if the other members have a quorum, replace this one: %s; "+
+		"otherwise find the newest readable data: stop all members, and run "+
+		"'muster ctl cluster recover --data-dir %s --rescue --name %s --dry-run' or its equivalent on each; see %s",
+		err, c.replacement(), c.Dir, c.Name, runbook)
+}
+
+// replacement returns the steps that give this member the data of the others.
+func (c *Config) replacement() string {
+	steps := "move " + c.Dir + " and any --wal-dir aside, "
+	switch {
+	case c.EnrollsItself, len(c.JoinPeers) > 0 && !c.NeedsToken:
+		return steps + "and start it again"
+	case c.NeedsToken:
+		return steps + "and start it without --init, and with MUSTER_ENROLL_TOKEN set to a token from " +
+			"'muster ctl token create --for member --name " + c.Name + "'"
+	}
+	return steps + "run 'muster ctl member replace " + c.Name + "', and start it with the settings that this prints"
+}

@@ -1,0 +1,216 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/core/node/bootstrap"
+	"github.com/musterhq/muster/core/node/datadir"
+	"github.com/musterhq/muster/core/node/join"
+	"github.com/musterhq/muster/core/transport"
+	"github.com/musterhq/muster/internal/base/retry"
+)
+
+// Raft protects a member only if it needs the votes of its old peers. A restored member does not, and
+// neither does one whose disk was reverted to when it was the only voter. Their data may not even name
+// those peers, but the peers keep dialing. Such a member therefore listens for them before it starts raft.
+
+const (
+	// callerTime covers a peer's pause between dials, and one lost packet.
+	callerTime = 1500 * time.Millisecond
+	// oldQuorumGone is how long an old cluster must lack a quorum, so that a restart does not count.
+	oldQuorumGone = 10 * time.Second
+)
+
+// A callerSet collects callers. It is safe for concurrent use.
+type callerSet struct {
+	mu  sync.Mutex
+	set map[[2]uint64]transport.Caller
+}
+
+func (s *callerSet) add(c transport.Caller) {
+	const limit = 64
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.set) < limit {
+		s.set[[2]uint64{c.ClusterID, c.ID}] = c
+	}
+}
+
+// take returns the callers since the last call.
+func (s *callerSet) take() []transport.Caller {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer clear(s.set)
+	return slices.Collect(maps.Values(s.set))
+}
+
+// checkOldCluster waits while a restored member's old cluster has a quorum. It returns ErrOldData if a
+// member that could serve alone has an outdated copy of its cluster's data.
+func (n *Node) checkOldCluster(ctx context.Context) error {
+	if err := n.checkOutdatedMark(); err != nil {
+		return err
+	}
+	mayBeReverted := n.onlyVoter && !n.IsNewLoneCluster()
+	if n.cfg.IgnoreOldCluster || len(n.cfg.PeerListeners) == 0 || !n.restored && !mayBeReverted {
+		return nil
+	}
+
+	callers := &callerSet{set: map[[2]uint64]transport.Caller{}}
+	port := transport.Config{Listeners: n.cfg.PeerListeners, Tokens: n.cfg.Tokens, VerifyPeer: n.cfg.Vouch}
+	defer transport.NoteCallers(ctx, port, callers.add)()
+	listen := callerTime
+	if !slices.ContainsFunc(n.cfg.PeerListeners, isReachable) {
+		listen = bootstrap.GracePeriod
+	}
+	// Connections have waited in the kernel while the data was loaded.
+	if !retry.Sleep(ctx, max(listen-n.now(), bootstrap.GracePeriod/2)) {
+		return ctx.Err()
+	}
+
+	if n.restored {
+		return n.awaitOldQuorum(ctx, callers)
+	}
+	return n.checkReverted(ctx, callers.take())
+}
+
+// isReachable reports whether other machines can connect to l.
+func isReachable(l net.Listener) bool {
+	addr, ok := l.Addr().(*net.TCPAddr)
+	return ok && !addr.IP.IsLoopback()
+}
+
+// describeMembers returns what the members at the URLs report, whatever their release.
+func (n *Node) describeMembers(ctx context.Context, urls []string) []join.Info {
+	ctx, cancel := context.WithTimeout(ctx, join.ProbeTimeout)
+	defer cancel()
+	cfg := n.cfg.joinConfig()
+	cfg.Speaks = math.MaxUint8
+	infos, _ := join.FetchAll(ctx, cfg, join.EachURL(urls))
+	return join.WithMembers(infos)
+}
+
+// awaitOldQuorum returns once no other cluster that has dialed this member has a quorum.
+func (n *Node) awaitOldQuorum(ctx context.Context, callers *callerSet) error {
+	var urls []string
+	var seen, logged time.Time
+	for {
+		recent := slices.DeleteFunc(callers.take(), func(c transport.Caller) bool {
+			return c.ClusterID == n.Member.ClusterID && !n.onlyVoter // it was restored together with this member
+		})
+		for _, c := range recent {
+			urls = transport.MergeURLs(urls, c.URLs)
+		}
+		if hasQuorum(recent, n.describeMembers(ctx, urls), n.Member.ClusterID, n.onlyVoter) {
+			seen = time.Now()
+		}
+		if time.Since(seen) > oldQuorumGone {
+			return ctx.Err()
+		}
+
+		if time.Since(logged) > time.Minute {
+			logged = time.Now()
+			n.reportOldQuorum(urls)
+		}
+		if !retry.Sleep(ctx, time.Second) {
+			return ctx.Err()
+		}
+	}
+}
+
+func (n *Node) reportOldQuorum(urls []string) {
+	at := strings.Join(urls, ",")
+	n.cfg.WaitsFor("the old cluster at " + at + " to stop, because this member has other data; see its log")
+	n.cfg.Logger.Error("this member was restored or recovered, but its old cluster still has a quorum; "+
+		"not serving, because clients would write to two clusters",
+		"old-members", at,
+		"to-rejoin-them", "stop this member, "+n.cfg.replacement(),
+		"to-replace-their-data", "stop the old members, and this member starts by itself",
+		"to-run-both", "start this member with --ignore-old-cluster", "see", runbook)
+}
+
+// hasQuorum reports whether a majority of some cluster's voters have called or answered. Answers from the
+// cluster own count only if countOwn is set.
+func hasQuorum(callers []transport.Caller, infos []join.Info, own uint64, countOwn bool) bool {
+	running := map[[2]uint64]bool{}
+	for _, c := range callers {
+		running[[2]uint64{c.ClusterID, c.ID}] = true
+	}
+	for _, info := range infos {
+		running[[2]uint64{info.ClusterID, info.Self}] = countOwn || info.ClusterID != own
+	}
+	if len(infos) == 0 {
+		return len(callers) > 1 // the size of their cluster is unknown
+	}
+
+	return slices.ContainsFunc(infos, func(info join.Info) bool {
+		margin := 0
+		for _, m := range info.Members {
+			switch {
+			case m.IsLearner:
+			case running[[2]uint64{info.ClusterID, m.ID}]:
+				margin++
+			default:
+				margin--
+			}
+		}
+		return margin > 0
+	})
+}
+
+// checkReverted returns ErrOldData if a caller knows more of this cluster than its only voter does.
+func (n *Node) checkReverted(ctx context.Context, callers []transport.Caller) error {
+	for _, c := range callers {
+		if c.ClusterID != n.Member.ClusterID || n.MemberStatus(c.ID) == transport.Removed {
+			continue
+		}
+		isAhead := n.alone
+		for _, info := range n.describeMembers(ctx, c.URLs) {
+			isAhead = !n.hasOtherHistory(info) && (isAhead || info.Index > n.logEnd)
+		}
+		if isAhead {
+			marked := datadir.ReplaceFile(n.cfg.FS, n.cfg.Dir, datadir.Outdated, n.outdatedMark())
+			return errors.Join(n.revertedError("the member at "+strings.Join(c.URLs, ",")), marked)
+		}
+	}
+	return nil
+}
+
+// hasOtherHistory tells apart two restores of one snapshot, which have the same cluster ID.
+func (n *Node) hasOtherHistory(info join.Info) bool {
+	own := n.View().History
+	return own.Known() && info.History != "" && info.History != own.String()
+}
+
+func (n *Node) revertedError(witness string) error {
+	return fmt.Errorf("%s: %w (%s has newer data; --ignore-old-cluster would serve without that)",
+		n.cfg.Dir, ErrOldData, witness)
+}
+
+// outdatedMark returns the content of datadir.Outdated: the format's version and the cluster's ID.
+func (n *Node) outdatedMark() []byte { return []byte("1 " + formatID(n.Member.ClusterID)) }
+
+// checkOutdatedMark keeps a reverted member from serving at a later start, when its peers may be down.
+func (n *Node) checkOutdatedMark() error {
+	path := filepath.Join(n.cfg.Dir, datadir.Outdated)
+	mark, err := datadir.ReadFile(n.cfg.FS, path)
+	switch {
+	case errors.Is(err, os.ErrNotExist):
+		return nil
+	case err != nil:
+		return err
+	case n.cfg.IgnoreOldCluster || !slices.Equal(mark, n.outdatedMark()):
+		return n.cfg.FS.Remove(path)
+	}
+	return n.revertedError("at an earlier start, this member found that another")
+}

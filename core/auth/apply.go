@@ -18,7 +18,11 @@ func (s *State) Apply(r *pb.InternalRaftRequest) (*State, error) {
 	if id, _ := s.identityOf(managedUser(r)); id != nil && id.Group != "" {
 		return nil, fmt.Errorf("%w: its roles are those of the host group %s; see 'muster ctl host-group'", ErrIdentity, id.Group)
 	} else if id != nil {
-		return nil, fmt.Errorf("%w: to remove it, run 'muster ctl identity revoke %s'; to change its roles, give it a token from 'muster ctl token create --for %s --name %s --role ROLE'", ErrIdentity, id.User(), id.Kind, id.Name)
+		return nil, fmt.Errorf("%w: to remove it, run 'muster ctl identity revoke %s'; "+
+			"'user grant-role' and 'user revoke-role' change its roles from feature level 5 "+
+			"(see --max-feature-level), "+
+			"and so does a token from 'muster ctl token create --for %s --name %s --role ROLE'",
+			ErrIdentity, id.User(), id.Kind, id.Name)
 	}
 	switch {
 	case r.AuthEnable != nil:

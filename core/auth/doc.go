@@ -35,8 +35,8 @@
 //     allowed.
 //   - Each change of users or roles raises Revision. A caller authenticated at an earlier revision
 //     gets ErrOldRevision, so no permission outlives its revocation.
-//   - Enrollment raises Revision only when a client loses its key, or when a host group or a host's
-//     place in one changes. To detect other changes, compare the pointers to two states.
+//   - Enrollment raises Revision only when a client loses its key, or when a role, a host group or a
+//     host's place in one changes. To detect other changes, compare the pointers to two states.
 //   - A user and an identity never have the same name.
 //   - While authentication is enabled, the user root exists and has the role root, so the cluster
 //     always has an administrator.

@@ -33,6 +33,14 @@ type Change struct {
 	// Otherwise they change nothing.
 	Free   *HostKey `json:"free,omitempty"`
 	Forget *HostKey `json:"forget,omitempty"`
+	// SetRole creates a role, or replaces its permissions. etcd's requests cannot do that in one step.
+	SetRole   *enroll.Role          `json:"set_role,omitempty"`
+	Reinstate *enroll.Reinstatement `json:"reinstate,omitempty"`
+}
+
+// UsesLevel5 reports whether c has a part that feature level 5 introduced.
+func (c *Change) UsesLevel5() bool {
+	return c.SetRole != nil || c.Reinstate != nil || c.Group != nil && c.Group.Replace
 }
 
 // UsesLevel4 reports whether c has a part that feature level 4 introduced.
@@ -108,7 +116,7 @@ func DecodeChange(body []byte) (*Change, error) {
 func (c *Change) count() (n int) {
 	for _, set := range [...]bool{
 		c.CreateToken != nil, c.RevokeToken != "", c.Redeem != nil, c.Add != nil, c.Revoke != "", c.Report != nil, c.SetTrust != nil, c.AddLoginKey != "",
-		c.Group != nil, c.Free != nil, c.Forget != nil,
+		c.Group != nil, c.Free != nil, c.Forget != nil, c.SetRole != nil, c.Reinstate != nil,
 	} {
 		if set {
 			n++
@@ -154,7 +162,7 @@ func (s *State) ApplyChange(body []byte, user string, now, rev int64) (*State, e
 			return nil, err
 		}
 	}
-	if !s.Enabled && (c.CreateToken != nil || c.Redeem != nil) {
+	if !s.Enabled && (c.CreateToken != nil || c.Redeem != nil || c.Reinstate != nil) {
 		return nil, refuse(enroll.Malformed, "enrollment tokens need authentication, which is disabled in this cluster: run 'muster ctl auth enable'")
 	}
 	now = max(now, 1) // in a record, the time 0 means "never"
@@ -175,6 +183,10 @@ func (s *State) ApplyChange(body []byte, user string, now, rev int64) (*State, e
 		return s.addLoginKey(c.AddLoginKey)
 	case c.Group != nil:
 		return s.changeGroup(c.Group, now)
+	case c.SetRole != nil:
+		return s.setRole(c.SetRole)
+	case c.Reinstate != nil:
+		return s.reinstate(c.Reinstate, now)
 	case c.Free != nil:
 		return s.free(c.Free, now), nil
 	case c.Forget != nil:

@@ -55,8 +55,10 @@ func (s *State) changeGroup(c *enroll.GroupChange, now int64) (*State, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c.Create && old != nil && groupDigest(&g) != groupDigest(old) { // a repetition succeeds
-		return nil, refuse(enroll.NameTaken, "the host group %s exists: change it with 'muster ctl host-group grant' or 'withdraw'", c.Name)
+	if c.Create && !c.Replace && old != nil && groupDigest(&g) != groupDigest(old) { // a repetition succeeds
+		return nil, refuse(enroll.NameTaken,
+			"the host group %s exists: change it with 'muster ctl host-group grant' or 'withdraw', or use 'set'",
+			c.Name)
 	}
 	n := s.next()
 	e := &n.enrolled

@@ -133,14 +133,7 @@ func (r *enrollmentRun) rollHost(d *dice, other enroll.Digest) *auth.HostKey {
 }
 
 func (r *enrollmentRun) accounts() spec.Accounts {
-	a := spec.Accounts{Enabled: r.state.Enabled, Users: map[string][]string{}}
-	for _, u := range r.state.Users() {
-		a.Users[string(u.Name)] = u.Roles
-	}
-	for _, role := range r.state.Roles() {
-		a.Roles = append(a.Roles, string(role.Name))
-	}
-	return a
+	return spec.NewAccounts(r.state.Enabled, r.state.Users(), r.state.Roles())
 }
 
 // checkStanding checks that all identities of an earlier state are unchanged if the standing is.
@@ -155,6 +148,9 @@ func (r *enrollmentRun) checkStanding(before *auth.State) error {
 
 func (r *enrollmentRun) change(d *dice) (failure error) {
 	c, user := r.rollChange(d), roll(d, "root", "root", "root", "root", "root", "", "", "client:a", "agent:a")
+	if roll(d, 0, 1, 2, 3, 4, 5, 6) == 0 {
+		c = r.rollLevel5(d)
+	}
 	want := r.model.Apply(r.accounts(), c.Encode(), user, r.now)
 	r.h.Logf("%s by %q: %+v", c.Encode()[1:], user, want)
 	r.seen[want.Refusal] = true
@@ -171,10 +167,14 @@ func (r *enrollmentRun) change(d *dice) (failure error) {
 		return fmt.Errorf("the outcome is %+v (%w)", got, err)
 	case records(r.state) != before:
 		return errors.New("the previous state was modified")
+	case c.SetRole != nil: // roles are not among the records
 	case (next == r.state) != same, (next.Sum() == r.state.Sum()) != same:
 		return fmt.Errorf("the state changed from %v to %v; want unchanged = %t", r.state, next, same)
 	}
 	r.state = next
+	if err == nil && c.SetRole != nil {
+		return r.checkRole(c.SetRole)
+	}
 	return nil
 }
 
@@ -244,8 +244,14 @@ func (r *enrollmentRun) compare(d *dice) error {
 func (r *enrollmentRun) step(s modeltest.Step) (err error) {
 	d := dice(s[1])<<16 | dice(s[2])<<8 | dice(s[3])
 	switch {
-	case s[0] < 220:
+	case s[0] < 200:
 		err = r.change(&d)
+	case s[0] < 218:
+		err = r.changeRole(&d)
+	case s[0] < 220:
+		r.h.Logf("restore a backup of level 5")
+		r.model.RestoreAndSuspend()
+		r.state = r.state.WithTokensSuspended()
 	case s[0] < 240:
 		err = r.manage(&d)
 	case s[0] < 255:
@@ -315,4 +321,57 @@ func FuzzChange(f *testing.F) {
 			t.Fatalf("%v is restored as %v, %v", next, again, err)
 		}
 	})
+}
+
+func (r *enrollmentRun) rollLevel5(d *dice) (c auth.Change) {
+	switch grants := r.state.Grants(); roll(d, "role", "group", "token", "token") {
+	case "role":
+		c.SetRole = &enroll.Role{Name: roll(d, "r", "r", "r", "root")}
+		for range roll(d, 0, 1, 2) {
+			p := enroll.Permission{Type: roll[int32](d, 0, 0, 2, 3), Key: []byte("b")}
+			p.End = []byte(roll(d, "", "c", "a"))
+			c.SetRole.Permissions = append(c.SetRole.Permissions, p)
+		}
+	case "group":
+		c.Group = rollGroupChange(d, "0")
+		c.Group.Replace = true
+	default:
+		c.Reinstate = &enroll.Reinstatement{Token: "x", TTL: roll(d, 0, 0, time.Hour, -1)}
+		for range min(len(grants), 8) {
+			if g := roll(d, grants...); g.IsShared() || c.Reinstate.Token == "x" {
+				c.Reinstate.Token = g.ID
+			}
+		}
+	}
+	return c
+}
+
+func (r *enrollmentRun) checkRole(role *enroll.Role) error {
+	var want []spec.Permission
+	for _, p := range role.Permissions {
+		want = append(want, spec.Permission(p))
+	}
+	if got := r.accounts().Permissions[role.Name]; !spec.SamePermissions(got, want) {
+		return fmt.Errorf("the role has the permissions %v", got)
+	}
+	return nil
+}
+
+// changeRole grants or withdraws a role of an identity.
+func (r *enrollmentRun) changeRole(d *dice) error {
+	user, role, grant := roll(d, modelUsers...), roll(d, "r", "root"), roll(d, true, false)
+	if !r.model.Has(user) {
+		return nil
+	}
+	request := &pb.InternalRaftRequest{AuthUserRevokeRole: &pb.AuthUserRevokeRoleRequest{Name: user, Role: role}}
+	if grant {
+		request = &pb.InternalRaftRequest{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: user, Role: role}}
+	}
+	r.h.Logf("%v", request)
+	next, err := r.state.ApplyWithIdentities(request)
+	if want := r.model.ChangeRole(r.accounts(), user, role, grant); want != (err == nil) {
+		return fmt.Errorf("the error is %w; want accepted = %t", err, want)
+	}
+	r.state = cmp.Or(next, r.state)
+	return nil
 }

@@ -43,6 +43,12 @@ func grantDigest(g *enroll.Grant) uint64 {
 	b = appendStrings(appendStrings(b, g.Roles...), g.Services...)
 	b = appendNumbers(b, int64(g.Uses), int64(g.Used), g.Created, g.Expires, g.Revoked)
 	b = appendAddresses(appendLevel4Rights(b, &g.Rights), g.Addresses)
+	if g.Suspended {
+		b = append(b, "suspended"...)
+	}
+	if g.Extended != 0 {
+		b = appendNumbers(append(b, "extended"...), g.Extended)
+	}
 	return xxhash.Sum64(appendNumbers(b, g.Serial))
 }
 

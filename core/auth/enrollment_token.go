@@ -88,7 +88,12 @@ func (s *State) redeem(r *Redemption, now, rev int64) (*State, error) {
 	case g.Used >= g.Uses:
 		return nil, refuse(enroll.TokenSpent, "the enrollment token %s is spent (used %d of %d times): %s", g.ID, g.Used, g.Uses, s.replaceToken(g, old))
 	case now >= g.Expires:
-		return nil, refuse(enroll.TokenExpired, "the enrollment token %s expired at %s: %s", g.ID, formatTime(g.Expires), s.replaceToken(g, old))
+		return nil, refuse(enroll.TokenExpired, "the enrollment token %s expired at %s: %s",
+			g.ID, formatTime(g.Expires), s.reviveToken(g, old))
+	case g.Suspended:
+		return nil, refuse(enroll.TokenUnknown,
+			"the enrollment token %s is suspended, like all that predate a restore: %s",
+			g.ID, s.reviveToken(g, old))
 	case admitted && g.Name == "":
 		// The machine enrolled with another token, but failed to store its certificate.
 		return s, nil

@@ -39,6 +39,8 @@ var (
 	// ErrIdentity rejects a user management request that names an enrolled identity. etcd has no
 	// such error.
 	ErrIdentity = errors.New("the name belongs to an enrolled identity, not to a user")
+	// ErrRoleRefused rejects a change of roles that enrollment forbids. etcd has no such error.
+	ErrRoleRefused = errors.New("the roles cannot be changed")
 	// ErrMalformed means that a request is invalid. A correct member never proposes such a request.
 	ErrMalformed = errors.New("malformed auth request")
 )

@@ -77,6 +77,22 @@ func (s adminServer) GroupChange(ctx context.Context, r *payload) (*payload, err
 	return handle(ctx, s, enrolladmin.GroupChange, r, needsTrust|needsAuth, s.changeGroup)
 }
 
+func (s adminServer) GroupSet(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.GroupSet, r, needsTrust|needsAuth, s.setGroup)
+}
+
+func (s adminServer) RoleSet(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.RoleSet, r, 0, s.setRole)
+}
+
+func (s adminServer) RoleHolders(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.RoleHolders, r, 0, listHolders)
+}
+
+func (s adminServer) TokenReinstate(ctx context.Context, r *payload) (*payload, error) {
+	return handle(ctx, s, enrolladmin.TokenReinstate, r, needsTrust|needsAuth, s.reinstateToken)
+}
+
 func (s adminServer) TrustStatus(ctx context.Context, r *payload) (*payload, error) {
 	return handle(ctx, s, enrolladmin.TrustStatus, r, needsTrust, func(ctx context.Context, v *machine.View, _ enroll.Empty) (enroll.Status, error) {
 		return s.status(ctx, v)

@@ -76,6 +76,18 @@ func (i *Issuer) revokeToken(ctx context.Context, v *machine.View, id string) (e
 	return i.latestGrant(g), nil
 }
 
+func (i *Issuer) reinstateToken(ctx context.Context, v *machine.View, r enroll.Reinstatement) (enroll.Grant, error) {
+	old := v.Auth.Grant(r.Token)
+	if old == nil { // the ID stays out of the log, because it may be a whole token
+		return enroll.Grant{}, refuse(enroll.TokenUnknown, "no token has this ID: see 'muster ctl token list --all'")
+	}
+	if err := i.propose(ctx, access.From(ctx), &auth.Change{Reinstate: &r}); err != nil {
+		return enroll.Grant{}, err
+	}
+	i.audit(ctx, "reinstated an enrollment token", "token", r.Token, "ttl", r.TTL)
+	return i.latestGrant(old), nil
+}
+
 // latestGrant returns the record of g in the current view, or g if the record is already gone.
 func (i *Issuer) latestGrant(g *enroll.Grant) enroll.Grant {
 	s := i.node.View().Auth

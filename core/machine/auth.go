@@ -30,7 +30,11 @@ func (m *Machine) applyAuth(body []byte, want bool) ([]byte, error) {
 	if err := proto.Unmarshal(body, &r); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrMalformed, err)
 	}
-	next, err := m.auth.Apply(&r)
+	apply := m.auth.Apply
+	if m.level >= RightsSince {
+		apply = m.auth.ApplyWithIdentities
+	}
+	next, err := apply(&r)
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,10 @@ import (
 // there are also host groups, ephemeral hosts and stable addresses.
 const EnrollmentSince, HostGroupsSince Level = 3, 4
 
+// RightsSince is the feature level from which an identity's roles can change, roles and host groups can be
+// replaced, and a restore suspends shared tokens.
+const RightsSince Level = 5
+
 // applyEnrollment changes the enrollment tables. No alarm blocks it: the tables count against no
 // quota, and a full or disputed cluster must still be able to revoke an identity.
 func (m *Machine) applyEnrollment(c *Encoded, want bool) ([]byte, error) {

@@ -60,6 +60,7 @@ func errorCode(err error) uint64 {
 		38: auth.ErrInvalidManagement, 39: auth.ErrRootUserNotExist, 40: auth.ErrRootRoleNotExist,
 		41: auth.ErrNotEnabled, 42: auth.ErrFailed, 43: auth.ErrMalformed,
 		44: ErrQuotaExceeded, 45: ErrQuotaInvalid, 46: ErrQuotaNotFound, 47: auth.ErrIdentity,
+		49: auth.ErrRoleRefused,
 	} {
 		if known != nil && errors.Is(err, known) {
 			return uint64(code)

@@ -19,7 +19,7 @@ const (
 	FirstLevel Level = 1
 	// Latest is the highest level that this release supports. Level 4 is frozen, because release
 	// 0.5.0 has it: any change to what the state machine does with a command needs level 5.
-	Latest Level = 4
+	Latest Level = 5
 )
 
 // EtcdVersion returns the etcd cluster version that a cluster at this level reports to clients.

@@ -69,7 +69,11 @@ func RestoreAsNewCluster(cfg Config, src Source, bump int64, markCompacted bool,
 	m.members, m.confState = fresh.members, fresh.confState
 	m.members.SetMaxLearners(int(m.settings.MaxLearners))
 	m.alarms, m.full, m.disputed, m.clusterVersion = nil, false, false, ""
-	m.auth = m.auth.WithoutUnspentTokens()
+	if m.level >= RightsSince {
+		m.auth = m.auth.WithTokensSuspended()
+	} else {
+		m.auth = m.auth.WithoutUnspentTokens()
+	}
 	m.history.History, m.advance = 0, pendingAdvance{}
 	// The content hash stays, because the data is unchanged.
 	m.index, m.term, m.hash, m.recent = 0, 0, 0, hashLog{}

@@ -25,7 +25,7 @@ import (
 )
 
 // adminName is the name of the identity in the admin profile.
-const adminName = "admin"
+const adminName = enroll.AdminName
 
 // adminProfileDir returns the directory that --admin-profile selects.
 func (c *Config) adminProfileDir() (string, error) {

@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/core/spec"
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
@@ -31,6 +29,10 @@ func (c *client) enrollmentOp(m *member, value string) {
 	user, key := enroll.User(kind, name), enroll.Sum([]byte(value))
 	if id := s.Identity(user); id != nil && c.w.chance(0.3) {
 		key = id.Key
+	}
+	if m.n.View().Level >= machine.RightsSince && c.w.chance(0.2) {
+		c.rightsOp(m, user)
+		return
 	}
 	var change auth.Change
 	grouped := m.n.View().Level >= machine.HostGroupsSince
@@ -96,11 +98,7 @@ func nextTrust(old *enroll.Trust, ca []byte) *auth.TrustChange {
 // changeEnrollment applies an Enrollment command to the specification, and also to the auth state
 // that the oracle checks permissions with.
 func (t *oracle) changeEnrollment(w *World, c machine.Command) answer {
-	accounts := spec.Accounts{Enabled: t.users.Enabled, Users: map[string][]string{}, Roles: roleNames(t.users.Roles()), Leases: t.spec.RunningLeases()}
-	for _, u := range t.users.Users() {
-		accounts.Users[string(u.Name)] = u.Roles
-	}
-	want := t.enrollment.Apply(accounts, c.Body, c.User, c.Time)
+	want := t.enrollment.Apply(t.accounts(), c.Body, c.User, c.Time)
 	if next, err := t.users.ApplyChange(c.Body, c.User, c.Time, 0); err == nil {
 		if raised := next.Revision != t.users.Revision; raised != want.RaisesRevision {
 			w.fail("%s raised the auth revision: %t, want %t", c.Body[1:], raised, want.RaisesRevision)
@@ -114,13 +112,6 @@ func (t *oracle) changeEnrollment(w *World, c machine.Command) answer {
 	}
 	w.stats.Seen["enrollment accepted"]++
 	return answer{resp: &pb.AuthEnableResponse{}} // any message with only a header
-}
-
-func roleNames(roles []*authpb.Role) (names []string) {
-	for _, r := range roles {
-		names = append(names, string(r.Name))
-	}
-	return names
 }
 
 // sameRefusal reports whether got is a refusal with the code of want.

@@ -33,6 +33,9 @@ type Accounts struct {
 	Users   map[string][]string // the roles of each user
 	Roles   []string
 	Leases  map[int64]int64 // see State.RunningLeases
+
+	WithPassword []string                // the users who have one
+	Permissions  map[string][]Permission // of each role
 }
 
 // An Outcome is the result of a change.
@@ -78,6 +81,8 @@ type token struct {
 	Addresses                 []string
 	Uses, Used                int
 	Created, Expires, Revoked int64
+	Extended                  int64
+	Suspended                 bool
 
 	earlier []*token // the tokens that existed when this one was created
 }
@@ -120,6 +125,11 @@ type enrollmentChange struct {
 	AddLoginKey  string `json:"add_login_key"`
 	Group        *groupChange
 	Free, Forget *struct{ User, Key string }
+	SetRole      *declaredRole `json:"set_role"`
+	Reinstate    *struct {
+		Token string
+		TTL   int64
+	}
 }
 
 // Apply applies the body of a command, which must hold exactly one change.
@@ -133,7 +143,7 @@ func (e *Enrollment) Apply(a Accounts, body []byte, user string, now int64) Outc
 		return Outcome{Refusal: Denied}
 	}
 	switch {
-	case !a.Enabled && (c.CreateToken != nil || c.Redeem != nil):
+	case !a.Enabled && (c.CreateToken != nil || c.Redeem != nil || c.Reinstate != nil):
 		return Outcome{Refusal: "malformed"}
 	case c.CreateToken != nil:
 		return Outcome{Refusal: e.createToken(a, c.CreateToken.Grant, c.CreateToken.TTL, user, now)}
@@ -156,6 +166,10 @@ func (e *Enrollment) Apply(a Accounts, body []byte, user string, now int64) Outc
 		return Outcome{Refusal: e.addLoginKey(c.AddLoginKey)}
 	case c.Group != nil:
 		return e.changeGroup(a, c.Group, now)
+	case c.SetRole != nil:
+		return setRole(a, c.SetRole)
+	case c.Reinstate != nil:
+		return Outcome{Refusal: e.reinstate(c.Reinstate.Token, c.Reinstate.TTL, now)}
 	case c.Free != nil:
 		if e.Check(c.Free.User, c.Free.Key) == "" {
 			e.identities[c.Free.User].freeIfGone(a.Leases, now)

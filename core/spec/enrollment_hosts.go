@@ -17,6 +17,7 @@ var groupSyntax = regexp.MustCompile(`^` + dnsLabel + `$`)
 type groupChange struct {
 	Name, Token     string
 	Create, Delete  bool
+	Replace         bool
 	Grant, Withdraw rights
 	Hosts           []string
 }
@@ -42,7 +43,7 @@ func (e *Enrollment) changeGroup(a Accounts, c *groupChange, now int64) Outcome 
 	switch t := e.tokens[c.Token]; {
 	case !validLists(a, "agent", g.Roles, g.Services), !validLists(a, "agent", g.LocalRoles, nil), slices.Contains(g.LocalRoles, "muster-backup"):
 		return Outcome{Refusal: "malformed"}
-	case c.Create && old != nil && !reflect.DeepEqual(*old, g):
+	case c.Create && !c.Replace && old != nil && !reflect.DeepEqual(*old, g):
 		return Outcome{Refusal: "name-taken"}
 	case slices.ContainsFunc(c.Hosts, func(node string) bool { return e.live("agent:"+node) == nil }):
 		return Outcome{Refusal: "identity-unknown"}
@@ -78,7 +79,9 @@ func edited(list, add, remove []string) []string {
 
 func (e *Enrollment) usesGroup(name string, now int64) bool {
 	return slices.ContainsFunc(sortedValues(e.identities), func(id *identity) bool { return id.Group == name && id.Revoked == 0 && id.Freed == 0 }) ||
-		slices.ContainsFunc(sortedValues(e.tokens), func(t *token) bool { return t.Group == name && t.hasUses() && now < t.Expires })
+		slices.ContainsFunc(sortedValues(e.tokens), func(t *token) bool {
+			return t.Group == name && t.hasUses() && !t.Suspended && now < t.Expires
+		})
 }
 
 // live returns the identity with the user name, or nil if there is none or it is revoked.

@@ -92,6 +92,8 @@ func (e *Enrollment) redeem(a Accounts, r *redemption, now int64) Outcome {
 		refusal = "token-spent"
 	case now >= t.Expires:
 		refusal = "token-expired"
+	case t.Suspended:
+		refusal = "token-unknown"
 	case keyRefusal == "" && t.Name == "": // a repetition with another token
 	case keyRefusal == "identity-revoked":
 		refusal = keyRefusal

@@ -110,6 +110,7 @@ var detailedErrors = [...]struct {
 	{machine.ErrQuotaNotFound, codes.NotFound, "muster: "},
 	{machine.ErrHostRule, codes.PermissionDenied, "etcdserver: "},
 	{machine.ErrLevelHeld, codes.FailedPrecondition, "muster: "},
+	{auth.ErrRoleRefused, codes.FailedPrecondition, "muster: "},
 	{auth.ErrIdentity, codes.FailedPrecondition, "muster: "},
 	{authn.ErrCertificate, codes.Unauthenticated, "muster: "},
 }

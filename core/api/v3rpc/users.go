@@ -12,10 +12,10 @@ import (
 // their permissions are recomputed after each change. The member that receives a request enforces
 // the limits. Entries that already exceed them are kept.
 const (
-	maxUsers        = 100_000 // also the limit on roles
+	maxUsers        = auth.MaxUsers
 	maxRolesPerUser = 1_000
-	maxPermissions  = 10_000 // per role
-	maxNameBytes    = 4 << 10
+	maxPermissions  = auth.MaxPermissions
+	maxNameBytes    = auth.MaxNameBytes
 )
 
 // checkAuthLimits returns an error if a change would exceed the limits on users and roles.

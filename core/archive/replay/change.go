@@ -185,6 +185,12 @@ func describeEnrollment(body []byte) (action, detail string) {
 		return "token create", strings.TrimSpace(fmt.Sprintf("%s for %s %s", g.ID, g.Kind, g.Name))
 	case c.RevokeToken != "":
 		return "token revoke", c.RevokeToken
+	case c.Reinstate != nil:
+		return "token reinstate", c.Reinstate.Token
+	case c.SetRole != nil:
+		return "role set", c.SetRole.Name
+	case c.Group != nil:
+		return "host-group change", c.Group.Name
 	case c.Redeem != nil:
 		id := enroll.Identity{Kind: c.Redeem.Kind, Name: c.Redeem.Name}
 		return "identity enroll", id.User() + " with token " + c.Redeem.Token

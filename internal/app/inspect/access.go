@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"slices"
+	"time"
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/internal/app/inspect/explain"
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 type identity struct {
@@ -114,4 +117,24 @@ func (a *API) may(ctx context.Context, q *query) (any, error) {
 	}
 	v.Why = phrase.New(kind, "user", user, "roles", v.Roles)
 	return v, nil
+}
+
+type holderList struct {
+	Holders []enroll.Holder `json:"holders"`
+	More    bool            `json:"more"`
+}
+
+// holders lists the holders of a role. Without one, it lists those of all roles, except for the users.
+func (a *API) holders(ctx context.Context, q *query) (any, error) {
+	r, err := a.read(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	if !r.root {
+		return nil, newError(http.StatusForbidden, "root")
+	}
+	role := q.Get("role")
+	all := r.view.Auth.Holders(role, time.Now().UnixNano())
+	all = slices.DeleteFunc(all, func(h enroll.Holder) bool { return role == "" && h.Kind == "user" })
+	return holderList{all[:min(len(all), MaxLimit)], len(all) > MaxLimit}, nil
 }

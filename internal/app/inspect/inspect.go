@@ -90,6 +90,7 @@ func Serve(ctx context.Context, local server.InProcess, cfg Config) error {
 	for path, r := range map[string]route{
 		"whoami":          {a.whoami, ""},
 		"may":             {a.may, "user action key prefix"},
+		"holders":         {a.holders, "role"},
 		"overview":        {a.overview, ""},
 		"problems":        {a.problems, "kind" + page},
 		"samples":         {a.charts, ""},

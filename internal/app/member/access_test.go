@@ -79,6 +79,7 @@ func routes() map[string]route {
 		"GET /v1/inspect/whoami":          {"oooo", "/v1/inspect/whoami", ""},
 		"POST /v1/inspect/login":          {"oooo", "/v1/inspect/login", `{"name": "root", "password": "secret"}`},
 		"GET /v1/inspect/may":             {"-xoo", "/v1/inspect/may?user=alice&key=k", ""},
+		"GET /v1/inspect/holders":         {"-xxo", "/v1/inspect/holders", ""},
 		"GET /v1/inspect/top":             {"-xxo", "/v1/inspect/top", ""},
 		"GET /v1/inspect/history":         {"-xoo", "/v1/inspect/history?key=/app/k", ""},
 		"GET /v1/inspect/leases":          {"-xxo", "/v1/inspect/leases?id=7", ""},

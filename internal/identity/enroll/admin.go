@@ -49,6 +49,8 @@ type GroupChange struct {
 	Name   string `json:"name"`
 	Create bool   `json:"create,omitempty"`
 	Delete bool   `json:"delete,omitempty"`
+	// Replace lets Create replace the rights of an existing group. It needs feature level 5.
+	Replace bool `json:"replace,omitempty"`
 	// Grant and Withdraw hold the roles, services and local roles to add and to remove.
 	Grant    Rights `json:"grant,omitzero"`
 	Withdraw Rights `json:"withdraw,omitzero"`

@@ -144,7 +144,13 @@ type Grant struct {
 	Serial uint64 `json:"serial,omitempty"`
 	// Addresses are those in the token. They are recorded from feature level 4.
 	Addresses []string `json:"addresses,omitempty"`
+	// From feature level 5, a restore suspends a shared token until it is reinstated. Extended is when
+	// that last gave the token a new lifetime.
+	Suspended bool  `json:"suspended,omitempty"`
+	Extended  int64 `json:"extended,omitempty"`
 }
 
 // IsUsable reports whether the token can enroll another machine at the time now.
-func (g *Grant) IsUsable(now int64) bool { return g.Revoked == 0 && g.Used < g.Uses && now < g.Expires }
+func (g *Grant) IsUsable(now int64) bool {
+	return g.Revoked == 0 && !g.Suspended && g.Used < g.Uses && now < g.Expires
+}

@@ -39,7 +39,15 @@ const (
 	TrustExported  Method[enroll.Digest, enroll.Empty]               = musterpb.Enrollment_TrustExported_FullMethodName
 	TrustLifetime  Method[time.Duration, enroll.Status]              = musterpb.Enrollment_TrustLifetime_FullMethodName
 	TrustAddresses Method[[]string, enroll.Status]                   = musterpb.Enrollment_TrustAddresses_FullMethodName
+
+	GroupSet       Setter[enroll.Rights]                      = musterpb.Enrollment_GroupSet_FullMethodName
+	RoleSet        Setter[enroll.Role]                        = musterpb.Enrollment_RoleSet_FullMethodName
+	RoleHolders    Method[string, []enroll.Holder]            = musterpb.Enrollment_RoleHolders_FullMethodName
+	TokenReinstate Method[enroll.Reinstatement, enroll.Grant] = musterpb.Enrollment_TokenReinstate_FullMethodName
 )
+
+// A Setter is a method that creates or replaces a T.
+type Setter[T enroll.Role | enroll.Rights] = Method[enroll.SetRequest[T], enroll.SetResponse[T]]
 
 // Call calls a method. It returns the connection's errors unchanged.
 func Call[Req, Resp any](ctx context.Context, conn grpc.ClientConnInterface, m Method[Req, Resp], req Req) (Resp, error) {

@@ -29,6 +29,10 @@ const (
 	Enrollment_IdentityRights_FullMethodName = "/musterpb.Enrollment/IdentityRights"
 	Enrollment_GroupList_FullMethodName      = "/musterpb.Enrollment/GroupList"
 	Enrollment_GroupChange_FullMethodName    = "/musterpb.Enrollment/GroupChange"
+	Enrollment_GroupSet_FullMethodName       = "/musterpb.Enrollment/GroupSet"
+	Enrollment_RoleSet_FullMethodName        = "/musterpb.Enrollment/RoleSet"
+	Enrollment_RoleHolders_FullMethodName    = "/musterpb.Enrollment/RoleHolders"
+	Enrollment_TokenReinstate_FullMethodName = "/musterpb.Enrollment/TokenReinstate"
 	Enrollment_TrustStatus_FullMethodName    = "/musterpb.Enrollment/TrustStatus"
 	Enrollment_TrustAdvance_FullMethodName   = "/musterpb.Enrollment/TrustAdvance"
 	Enrollment_TrustAdopt_FullMethodName     = "/musterpb.Enrollment/TrustAdopt"
@@ -76,6 +80,8 @@ const (
 //	  "uses": number, "used"?: number,
 //	  "by"?: string,             the user who created the token
 //	  "created": time, "expires": time, "revoked"?: time,
+//	  "suspended"?: bool,        by a restore
+//	  "extended"?: time,         when it last got a new lifetime
 //	  "serial"?: number          the token's position in the order of creation
 //	}
 //
@@ -168,6 +174,28 @@ type EnrollmentClient interface {
 	//	           "withdraw"?: Rights, "hosts"?: [string], "token"?: string}
 	//	Response: Group
 	GroupChange(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
+	// GroupSet creates a host group or replaces its rights. A change needs feature level 5. "running" lists
+	// the withdrawn services that have instances; unless "force" is set, nothing was changed then.
+	//
+	//	Request:  {"want": Rights, "dry_run"?: bool, "force"?: bool}
+	//	Response: {"before"?: Rights, "changed"?: bool, "running"?: [string]}
+	GroupSet(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
+	// RoleSet is like GroupSet for a role, and needs no CAs. Types are those of etcd's permissions.
+	//
+	//	Role = {"name": string, "permissions"?: [{"type"?: number, "key": bytes, "end"?: bytes}]}
+	RoleSet(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
+	// RoleHolders lists the holders of a role, or of all roles if its name is empty. It needs no CAs.
+	//
+	//	Request:  string
+	//	Response: [{"kind": "user" | "identity" | "group" | "token", "name": string,
+	//	            "roles"?: [string], "local_roles"?: [string], "group"?: string}]
+	RoleHolders(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
+	// TokenReinstate makes a token for several hosts usable again, or for longer. It needs authentication and
+	// feature level 5.
+	//
+	//	Request:  {"token": string, "ttl"?: duration}
+	//	Response: Grant
+	TokenReinstate(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
 	// TrustStatus describes the CAs and the progress of a rotation.
 	//
 	//	Request:  {}
@@ -297,6 +325,46 @@ func (c *enrollmentClient) GroupChange(ctx context.Context, in *wrapperspb.Bytes
 	return out, nil
 }
 
+func (c *enrollmentClient) GroupSet(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(wrapperspb.BytesValue)
+	err := c.cc.Invoke(ctx, Enrollment_GroupSet_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *enrollmentClient) RoleSet(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(wrapperspb.BytesValue)
+	err := c.cc.Invoke(ctx, Enrollment_RoleSet_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *enrollmentClient) RoleHolders(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(wrapperspb.BytesValue)
+	err := c.cc.Invoke(ctx, Enrollment_RoleHolders_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *enrollmentClient) TokenReinstate(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(wrapperspb.BytesValue)
+	err := c.cc.Invoke(ctx, Enrollment_TokenReinstate_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *enrollmentClient) TrustStatus(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(wrapperspb.BytesValue)
@@ -405,6 +473,8 @@ func (c *enrollmentClient) TrustAddresses(ctx context.Context, in *wrapperspb.By
 //	  "uses": number, "used"?: number,
 //	  "by"?: string,             the user who created the token
 //	  "created": time, "expires": time, "revoked"?: time,
+//	  "suspended"?: bool,        by a restore
+//	  "extended"?: time,         when it last got a new lifetime
 //	  "serial"?: number          the token's position in the order of creation
 //	}
 //
@@ -497,6 +567,28 @@ type EnrollmentServer interface {
 	//	           "withdraw"?: Rights, "hosts"?: [string], "token"?: string}
 	//	Response: Group
 	GroupChange(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
+	// GroupSet creates a host group or replaces its rights. A change needs feature level 5. "running" lists
+	// the withdrawn services that have instances; unless "force" is set, nothing was changed then.
+	//
+	//	Request:  {"want": Rights, "dry_run"?: bool, "force"?: bool}
+	//	Response: {"before"?: Rights, "changed"?: bool, "running"?: [string]}
+	GroupSet(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
+	// RoleSet is like GroupSet for a role, and needs no CAs. Types are those of etcd's permissions.
+	//
+	//	Role = {"name": string, "permissions"?: [{"type"?: number, "key": bytes, "end"?: bytes}]}
+	RoleSet(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
+	// RoleHolders lists the holders of a role, or of all roles if its name is empty. It needs no CAs.
+	//
+	//	Request:  string
+	//	Response: [{"kind": "user" | "identity" | "group" | "token", "name": string,
+	//	            "roles"?: [string], "local_roles"?: [string], "group"?: string}]
+	RoleHolders(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
+	// TokenReinstate makes a token for several hosts usable again, or for longer. It needs authentication and
+	// feature level 5.
+	//
+	//	Request:  {"token": string, "ttl"?: duration}
+	//	Response: Grant
+	TokenReinstate(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
 	// TrustStatus describes the CAs and the progress of a rotation.
 	//
 	//	Request:  {}
@@ -548,45 +640,75 @@ type UnimplementedEnrollmentServer struct{}
 func (UnimplementedEnrollmentServer) TokenCreate(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method TokenCreate not implemented")
 }
+
 func (UnimplementedEnrollmentServer) TokenList(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method TokenList not implemented")
 }
+
 func (UnimplementedEnrollmentServer) TokenRevoke(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method TokenRevoke not implemented")
 }
+
 func (UnimplementedEnrollmentServer) IdentityList(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method IdentityList not implemented")
 }
+
 func (UnimplementedEnrollmentServer) IdentityRevoke(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method IdentityRevoke not implemented")
 }
+
 func (UnimplementedEnrollmentServer) IdentityRights(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method IdentityRights not implemented")
 }
+
 func (UnimplementedEnrollmentServer) GroupList(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method GroupList not implemented")
 }
+
 func (UnimplementedEnrollmentServer) GroupChange(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method GroupChange not implemented")
 }
+
+func (UnimplementedEnrollmentServer) GroupSet(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
+	return nil, status.Error(codes.Unimplemented, "method GroupSet not implemented")
+}
+
+func (UnimplementedEnrollmentServer) RoleSet(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
+	return nil, status.Error(codes.Unimplemented, "method RoleSet not implemented")
+}
+
+func (UnimplementedEnrollmentServer) RoleHolders(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
+	return nil, status.Error(codes.Unimplemented, "method RoleHolders not implemented")
+}
+
+func (UnimplementedEnrollmentServer) TokenReinstate(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
+	return nil, status.Error(codes.Unimplemented, "method TokenReinstate not implemented")
+}
+
 func (UnimplementedEnrollmentServer) TrustStatus(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method TrustStatus not implemented")
 }
+
 func (UnimplementedEnrollmentServer) TrustAdvance(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method TrustAdvance not implemented")
 }
+
 func (UnimplementedEnrollmentServer) TrustAdopt(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method TrustAdopt not implemented")
 }
+
 func (UnimplementedEnrollmentServer) TrustExport(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method TrustExport not implemented")
 }
+
 func (UnimplementedEnrollmentServer) TrustExported(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method TrustExported not implemented")
 }
+
 func (UnimplementedEnrollmentServer) TrustLifetime(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method TrustLifetime not implemented")
 }
+
 func (UnimplementedEnrollmentServer) TrustAddresses(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
 	return nil, status.Error(codes.Unimplemented, "method TrustAddresses not implemented")
 }
@@ -750,6 +872,78 @@ func _Enrollment_GroupChange_Handler(srv interface{}, ctx context.Context, dec f
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(EnrollmentServer).GroupChange(ctx, req.(*wrapperspb.BytesValue))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Enrollment_GroupSet_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(wrapperspb.BytesValue)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(EnrollmentServer).GroupSet(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Enrollment_GroupSet_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(EnrollmentServer).GroupSet(ctx, req.(*wrapperspb.BytesValue))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Enrollment_RoleSet_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(wrapperspb.BytesValue)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(EnrollmentServer).RoleSet(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Enrollment_RoleSet_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(EnrollmentServer).RoleSet(ctx, req.(*wrapperspb.BytesValue))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Enrollment_RoleHolders_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(wrapperspb.BytesValue)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(EnrollmentServer).RoleHolders(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Enrollment_RoleHolders_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(EnrollmentServer).RoleHolders(ctx, req.(*wrapperspb.BytesValue))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Enrollment_TokenReinstate_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(wrapperspb.BytesValue)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(EnrollmentServer).TokenReinstate(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Enrollment_TokenReinstate_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(EnrollmentServer).TokenReinstate(ctx, req.(*wrapperspb.BytesValue))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -918,6 +1112,22 @@ var Enrollment_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GroupChange",
 			Handler:    _Enrollment_GroupChange_Handler,
+		},
+		{
+			MethodName: "GroupSet",
+			Handler:    _Enrollment_GroupSet_Handler,
+		},
+		{
+			MethodName: "RoleSet",
+			Handler:    _Enrollment_RoleSet_Handler,
+		},
+		{
+			MethodName: "RoleHolders",
+			Handler:    _Enrollment_RoleHolders_Handler,
+		},
+		{
+			MethodName: "TokenReinstate",
+			Handler:    _Enrollment_TokenReinstate_Handler,
 		},
 		{
 			MethodName: "TrustStatus",

@@ -62,14 +62,21 @@ func statusMessage(err error) string {
 // optionalQueryTimeout limits a query whose answer only adds to a command's output.
 const optionalQueryTimeout = 2 * time.Second
 
-// issuesCertificates reports whether the cluster is known to issue its own certificates.
-func (v *invocation) issuesCertificates(ctx context.Context) bool {
+// queryOptional is callEnrollment for such a query.
+func queryOptional[Req, Resp any](
+	ctx context.Context, v *invocation, m enrolladmin.Method[Req, Resp], req Req,
+) (resp Resp, _ error) {
 	if _, err := v.open(ctx); err != nil {
-		return false
+		return resp, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, optionalQueryTimeout)
 	defer cancel()
-	s, err := callEnrollment(ctx, v, enrolladmin.TrustStatus, enroll.Empty{})
+	return callEnrollment(ctx, v, m, req)
+}
+
+// issuesCertificates reports whether the cluster is known to issue its own certificates.
+func (v *invocation) issuesCertificates(ctx context.Context) bool {
+	s, err := queryOptional(ctx, v, enrolladmin.TrustStatus, enroll.Empty{})
 	return err == nil && s.Trust.Generation > 0
 }
 

@@ -33,25 +33,22 @@ address or through a Unix socket.`,
 		hostGroupEditCommand(g, &cobra.Command{Use: "add", Short: "Add a host group", Example: `  muster ctl host-group add shop --services web,pay`}),
 		hostGroupEditCommand(g, &cobra.Command{Use: "grant", Short: "Give a group more services or roles", Example: `  muster ctl host-group grant shop --role templates`}),
 		hostGroupEditCommand(g, &cobra.Command{Use: "withdraw", Short: "Take services or roles from a group", Example: `  muster ctl host-group withdraw shop --services pay`}),
-		hostGroupJoinCommand(g), hostGroupListCommand(g), hostGroupDeleteCommand(g),
+		hostGroupSetCommand(g), hostGroupJoinCommand(g), hostGroupListCommand(g), hostGroupDeleteCommand(g),
 	)
 	return cmd
 }
 
 // hostGroupEditCommand completes the command add, grant or withdraw.
 func hostGroupEditCommand(g *globals, cmd *cobra.Command) *cobra.Command {
-	var given enroll.Rights
+	var given groupRights
 	verb := cmd.Name()
 	cmd.Use += " GROUP"
 	cmd.RunE = g.runForResult(hostGroupsResult{}, func(ctx context.Context, v *invocation, args []string) (_ result, err error) {
 		if len(args) != 1 {
 			return nil, badArgs("host-group %s needs one argument, the group's name", verb)
 		}
-		if err := checkNotEmpty(v.cmd.Flags(), map[string][]string{"services": given.Services, "role": given.Roles, "local-role": given.LocalRoles}); err != nil {
-			return nil, err
-		}
-		r := given
-		if r.Services, err = parseServices(given.Services); err != nil {
+		r, err := given.parse(v)
+		if err != nil {
 			return nil, err
 		}
 		c := enroll.GroupChange{Name: args[0], Create: verb == "add", Grant: r}
@@ -66,15 +63,35 @@ func hostGroupEditCommand(g *globals, cmd *cobra.Command) *cobra.Command {
 		}
 		group, err := callEnrollment(ctx, v, enrolladmin.GroupChange, c)
 		if err == nil && len(c.Grant.LocalRoles) > 0 {
-			v.notef("Warning: every program and user on these hosts now has the local roles. So do the clients of a proxy or tunnel that runs there and leads to the agent.\n")
+			v.notef(warningLocalRoles)
 		}
 		return newHostGroupsResult(group), err
 	})
+	given.register(cmd)
+	return cmd
+}
+
+const warningLocalRoles = "Warning: every program and user on these hosts now has the local roles. " +
+	"So do the clients of a proxy or tunnel that runs there and leads to the agent.\n"
+
+// groupRights holds the flags that list a group's rights.
+type groupRights enroll.Rights
+
+func (given *groupRights) parse(v *invocation) (r enroll.Rights, err error) {
+	r = enroll.Rights(*given)
+	lists := map[string][]string{"services": r.Services, "role": r.Roles, "local-role": r.LocalRoles}
+	if err := checkNotEmpty(v.cmd.Flags(), lists); err != nil {
+		return r, err
+	}
+	r.Services, err = parseServices(r.Services)
+	return r, err
+}
+
+func (given *groupRights) register(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringSliceVar(&given.Services, "services", nil, "services that the hosts may register: "+serviceForms+"; * means all")
 	f.StringSliceVar(&given.Roles, "role", nil, "role of the agents themselves, as for templates that read keys; may be repeated")
 	f.StringSliceVar(&given.LocalRoles, "local-role", nil, "role of the programs that call their agent without credentials; may be repeated")
-	return cmd
 }
 
 // checkNotEmpty rejects a flag that was given an empty value. An unset shell variable must not select
@@ -102,25 +119,18 @@ func (v *invocation) checkWithdrawal(ctx context.Context, c enroll.GroupChange) 
 	if missing := lostRights(c.Withdraw, has); missing != "" {
 		return &failure{code: exitError, text: fmt.Sprintf("the group %s does not have %s", c.Name, missing), hint: hint}
 	}
-	if slices.ContainsFunc(c.Withdraw.Services, func(s string) bool { return allowsService(kept, s) }) {
+	if slices.ContainsFunc(c.Withdraw.Services, func(s string) bool { return enroll.AllowsService(kept, s) }) {
 		return &failure{code: exitError, text: "a pattern with * would still allow these services: withdraw it too, and grant the services to keep", hint: hint}
 	}
 	return nil
 }
 
-// allowsService reports whether one of the patterns covers another, in the form of Rights.Services.
-func allowsService(patterns []string, pattern string) bool {
-	ns, _, _ := strings.Cut(pattern, "/")
-	return slices.ContainsFunc(patterns, func(p string) bool { return p == pattern || p == ns+"/*" || p == allServices })
-}
-
 // lostRights describes the rights in old that next lacks. It returns "" if there are none.
 func lostRights(old, next enroll.Rights) string {
-	missing := func(from, in []string) []string {
-		return slices.DeleteFunc(slices.Clone(from), func(role string) bool { return slices.Contains(in, role) })
-	}
-	lost := enroll.Rights{Roles: missing(old.Roles, next.Roles), LocalRoles: missing(old.LocalRoles, next.LocalRoles)}
-	lost.Services = slices.DeleteFunc(slices.Clone(old.Services), func(s string) bool { return allowsService(next.Services, s) })
+	lost := enroll.Rights{Roles: missingFrom(old.Roles, next.Roles)}
+	lost.LocalRoles = missingFrom(old.LocalRoles, next.LocalRoles)
+	isKept := func(s string) bool { return enroll.AllowsService(next.Services, s) }
+	lost.Services = slices.DeleteFunc(slices.Clone(old.Services), isKept)
 	return strings.TrimPrefix(newRightsRow(lost).summary(), "-")
 }
 

@@ -167,9 +167,7 @@ read-only console login.`,
 	}
 }
 
-func isAdministrator(id *enroll.Identity) bool {
-	return id.Revoked == 0 && slices.Contains(id.Roles, rootRole)
-}
+func isAdministrator(id *enroll.Identity) bool { return id.IsAdmin() }
 
 // isLastAdministrator reports whether no identity other than id has the root role.
 func (v *invocation) isLastAdministrator(ctx context.Context, id *enroll.Identity) (bool, error) {
@@ -207,6 +205,10 @@ func (v *invocation) guardAdministrator(ctx context.Context, id *enroll.Identity
 
 // revokeIdentity revokes id, and says what remains to be done.
 func (v *invocation) revokeIdentity(ctx context.Context, id *enroll.Identity) error {
+	var remaining string
+	if id.IsAdmin() {
+		remaining = v.rootAccessAfter(ctx, id.User())
+	}
 	resp, err := callEnrollment(ctx, v, enrolladmin.IdentityRevoke, id.User())
 	if err != nil {
 		return err
@@ -224,6 +226,7 @@ func (v *invocation) revokeIdentity(ctx context.Context, id *enroll.Identity) er
 	}
 	if id.Kind == enroll.Client {
 		v.warnOfTokensBy(ctx, id.User())
+		v.advise(remaining)
 	}
 	return err
 }

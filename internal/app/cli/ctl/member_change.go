@@ -92,13 +92,13 @@ func memberRemoveCommand(g *globals) *cobra.Command {
 reuse the machine, move that directory aside and add the member again.`,
 		Example: `  muster ctl member remove 8e9e05c52164694d`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
-			enrolled := false
+			var remaining string
 			err := v.changeMember(ctx, args, "removed from", func(ctx context.Context, c pb.ClusterClient, id uint64) (changedMembers, error) {
-				enrolled = v.issuesCertificates(ctx) // the endpoint may be the member to remove, so ask first
+				remaining = v.rootAccessAfterMember(ctx, id) // the endpoint may be the member to remove, so ask first
 				return call(ctx, v, c.MemberRemove, &pb.MemberRemoveRequest{ID: id})
 			})
-			if err == nil && enrolled {
-				v.notef(adviceRemovedMember)
+			if err == nil {
+				v.advise(remaining)
 			}
 			return err
 		}),

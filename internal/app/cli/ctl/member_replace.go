@@ -72,10 +72,11 @@ func (v *invocation) replace(ctx context.Context, which, name, peerURLs string) 
 		urls = strings.Split(peerURLs, ",")
 	}
 	name = cmp.Or(name, old.GetName())
-	enrolled, removed := v.issuesCertificates(ctx), false
+	remaining := v.rootAccessAfterMember(ctx, old.GetID())
+	enrolled, removed := remaining != "", false
 	defer func() {
 		if enrolled && removed {
-			v.notef(adviceRemovedMember)
+			v.advise(remaining)
 		}
 	}()
 	remove := func() error {

@@ -13,11 +13,12 @@ import (
 
 // The states of tokens and identities.
 const (
-	stateActive  = "active"
-	stateSpent   = "spent"
-	stateExpired = "expired"
-	stateRevoked = "revoked"
-	stateFreed   = "freed"
+	stateActive    = "active"
+	stateSpent     = "spent"
+	stateExpired   = "expired"
+	stateRevoked   = "revoked"
+	stateSuspended = "suspended"
+	stateFreed     = "freed"
 )
 
 // rightsRow holds rights in the form in which they are printed. Services are written as in
@@ -92,6 +93,8 @@ func newTokenRow(g *enroll.Grant, now time.Time) tokenRow {
 		r.State = stateSpent
 	case now.UnixNano() >= g.Expires:
 		r.State = stateExpired
+	case g.Suspended:
+		r.State = stateSuspended
 	}
 	return r
 }

@@ -8,6 +8,8 @@ import (
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 )
 
 func roleCommand(g *globals) *cobra.Command {
@@ -21,6 +23,7 @@ set of keys. Any access that no role grants is denied.`,
   muster ctl role get app`,
 	}
 	cmd.AddCommand(roleAddCommand(g), roleDeleteCommand(g), roleGetCommand(g), roleListCommand(g), roleGrantCommand(g), roleRevokeCommand(g))
+	cmd.AddCommand(roleSetCommand(g), roleHoldersCommand(g))
 	return cmd
 }
 
@@ -28,11 +31,16 @@ func roleDeleteCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "delete <role name>",
 		Short:   "Delete a role",
-		Long:    `Delete a role and revoke it from all users.`,
+		Long:    `Delete a role, and name the users, identities, host groups and tokens that lose it.`,
 		Example: `  muster ctl role delete app`,
 		RunE: g.runWithArgs(1, "role delete command requires role name as its argument", func(ctx context.Context, v *invocation, args []string) error {
-			return callAuthAndPrint(ctx, v, pb.AuthClient.RoleDelete, &pb.AuthRoleDeleteRequest{Role: args[0]},
+			holders, _ := queryOptional(ctx, v, enrolladmin.RoleHolders, args[0])
+			err := callAuthAndPrint(ctx, v, pb.AuthClient.RoleDelete, &pb.AuthRoleDeleteRequest{Role: args[0]},
 				confirmation[*pb.AuthRoleDeleteResponse](fmt.Sprintf("Role %s deleted", args[0])))
+			if err == nil {
+				v.noteLostRole(holders)
+			}
+			return err
 		}),
 	}
 }

@@ -1,7 +1,6 @@
 package ctl
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -12,12 +11,13 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/sdk"
 )
 
 func roleAddCommand(g *globals) *cobra.Command {
-	var purpose string
-	var prefixes, services []string
+	var purpose rolePurpose
 	cmd := &cobra.Command{
 		Use:   "add <role name>",
 		Short: "Add a role",
@@ -28,42 +28,78 @@ func roleAddCommand(g *globals) *cobra.Command {
   --for viewer   read all keys, or only the registry and those under --prefix
   --for metrics  look up all services, as a scraper does to find its targets
 
-The result is an ordinary role. With --for, repeating the command adds to it.`,
+The result is an ordinary role. With --for, repeating the command adds to it.
+To take rights away, use 'role set'.`,
 		Example: `  muster ctl role add app
   muster ctl role add shop --for app --prefix shop/ --services web,pay
   muster ctl role add support --for viewer`,
 		RunE: g.runWithArgs(1, "role add command requires role name as its argument", func(ctx context.Context, v *invocation, args []string) error {
 			created := confirmation[*pb.AuthRoleAddResponse](fmt.Sprintf("Role %s created", args[0]))
-			if err := checkNotEmpty(v.cmd.Flags(), map[string][]string{"for": {purpose}, "prefix": prefixes, "services": services}); err != nil {
-				return err
-			}
-			if purpose == "" && len(prefixes)+len(services) == 0 {
-				return callAuthAndPrint(ctx, v, pb.AuthClient.RoleAdd, &pb.AuthRoleAddRequest{Name: args[0]}, created)
-			}
-			role, err := roleFor(args[0], purpose, prefixes, services)
+			role, err := purpose.role(v, args[0])
 			if err != nil {
 				return err
+			}
+			if purpose.name == "" {
+				return callAuthAndPrint(ctx, v, pb.AuthClient.RoleAdd, &pb.AuthRoleAddRequest{Name: args[0]}, created)
 			}
 			ctx, client, err := v.openLimited(ctx)
 			if err != nil {
 				return err
 			}
-			grants, err := role.createRole(ctx, pb.NewAuthClient(client.Conn()))
+			auth := pb.NewAuthClient(client.Conn())
+			added, err := role.createRole(ctx, auth)
 			if err != nil {
 				return err
 			}
-			v.notef("Role %s may:\n", role.name)
-			for _, grant := range grants {
-				v.notef("  %s\n", grant)
+			whole, err := auth.RoleGet(ctx, &pb.AuthRoleGetRequest{Role: role.name})
+			if err != nil {
+				return err
 			}
+			v.noteRights(role.name, added, describeRole(enroll.NewRole(role.name, whole.GetPerm())))
 			return v.print(created(&pb.AuthRoleAddResponse{}))
 		}),
 	}
-	cmd.Flags().StringVar(&purpose, "for", "", "grant the permissions of an app, a viewer or a metrics scraper")
-	cmd.Flags().StringArrayVar(&prefixes, "prefix", nil, "key `prefix` that an app may write, or a viewer may read; may be repeated")
-	cmd.Flags().StringSliceVar(&services, "services", nil, "services that an app may register: "+serviceForms)
-	complete(cmd, "for", "app", "viewer", "metrics")
+	purpose.register(cmd)
 	return cmd
+}
+
+func (v *invocation) noteRights(role string, added, all []string) {
+	kept := missingFrom(all, added)
+	v.notef("Role %s may:\n", role)
+	for _, right := range added {
+		v.notef("  %s\n", right)
+	}
+	for _, right := range kept {
+		v.notef("  %s (as before)\n", right)
+	}
+	if len(kept) > 0 {
+		v.notef("Warning: the role has kept its earlier rights. To replace them, use 'muster ctl role set'.\n")
+	}
+}
+
+// rolePurpose holds the flags that describe a usual role.
+type rolePurpose struct {
+	name               string
+	prefixes, services []string
+}
+
+func (p *rolePurpose) register(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringVar(&p.name, "for", "", "grant the permissions of an app, a viewer or a metrics scraper")
+	f.StringArrayVar(&p.prefixes, "prefix", nil,
+		"key `prefix` that an app may write, or a viewer may read; may be repeated")
+	f.StringSliceVar(&p.services, "services", nil, "services that an app may register: "+serviceForms)
+	complete(cmd, "for", "app", "viewer", "metrics")
+}
+
+// role returns the role that the flags describe. Without flags, it has no permissions.
+func (p *rolePurpose) role(v *invocation, name string) (prefixRole, error) {
+	given := map[string][]string{"for": {p.name}, "prefix": p.prefixes, "services": p.services}
+	err := checkNotEmpty(v.cmd.Flags(), given)
+	if err != nil || p.name == "" && len(p.prefixes)+len(p.services) == 0 {
+		return prefixRole{name: name}, err
+	}
+	return roleFor(name, p.name, p.prefixes, p.services)
 }
 
 // roleFor returns the role that the flags of "role add" describe.
@@ -106,16 +142,44 @@ func (r prefixRole) createRole(ctx context.Context, auth pb.AuthClient) (grants 
 	if _, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: r.name}); err != nil && !isEtcdError(err, rpctypes.ErrGRPCRoleAlreadyExist) {
 		return nil, err
 	}
-	for _, prefix := range slices.Concat(r.read, r.write) {
-		perm, verb := new(authpb.Permission), "read"
-		perm.Key, perm.RangeEnd, _ = permissionRange([]string{prefix}, true, false) // any prefix is valid
-		if slices.Contains(r.write, prefix) {
-			perm.PermType, verb = authpb.Permission_READWRITE, "write"
-		}
+	for _, perm := range r.permissions() {
 		if _, err := auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{Name: r.name, Perm: perm}); err != nil {
 			return nil, err
 		}
-		grants = append(grants, verb+" "+cmp.Or(prefix, "all keys"))
 	}
-	return grants, nil
+	return describeRole(enroll.NewRole(r.name, r.permissions())), nil
+}
+
+func (r prefixRole) permissions() (list []*authpb.Permission) {
+	for _, prefix := range slices.Concat(r.read, r.write) {
+		perm := new(authpb.Permission)
+		perm.Key, perm.RangeEnd, _ = permissionRange([]string{prefix}, true, false) // any prefix is valid
+		if slices.Contains(r.write, prefix) {
+			perm.PermType = authpb.Permission_READWRITE
+		}
+		list = append(list, perm)
+	}
+	return list
+}
+
+// describeRole returns a line such as "read PREFIX" for each permission.
+func describeRole(r *enroll.Role) (rights []string) {
+	verbs := map[authpb.Permission_Type]string{
+		authpb.Permission_READ: "read", authpb.Permission_WRITE: "only write", authpb.Permission_READWRITE: "write",
+	}
+	for _, p := range r.Permissions {
+		keys, end := string(p.Key), string(p.End)
+		switch {
+		case end == "":
+			keys = "the key " + keys
+		case end == "\x00" && keys <= "\x00":
+			keys = "all keys"
+		case end == "\x00":
+			keys = "all keys from " + keys
+		case end != sdk.PrefixEnd(keys):
+			keys = "the keys from " + keys + " up to " + end
+		}
+		rights = append(rights, verbs[authpb.Permission_Type(p.Type)]+" "+keys)
+	}
+	return rights
 }

@@ -24,7 +24,7 @@ identity, whose certificate then renews itself. These commands require the root 
 		Example: `  muster ctl token create --for agent --services web,db > token
   muster ctl token list`,
 	}
-	cmd.AddCommand(tokenCreateCommand(g), tokenListCommand(g), tokenRevokeCommand(g))
+	cmd.AddCommand(tokenCreateCommand(g), tokenListCommand(g), tokenRevokeCommand(g), tokenReinstateCommand(g))
 	return cmd
 }
 
@@ -53,7 +53,7 @@ The cluster does not keep the tokens themselves, so they cannot be shown again.`
 			return r, nil
 		}),
 	}
-	cmd.Flags().BoolVar(&all, "all", false, "include spent, expired and revoked tokens")
+	cmd.Flags().BoolVar(&all, "all", false, "include spent, expired, suspended and revoked tokens")
 	return cmd
 }
 
@@ -82,6 +82,47 @@ with 'identity revoke'. Only the token's ID is sent to the cluster.`,
 			return tokensResult{Tokens: []tokenRow{newTokenRow(&grant, time.Now())}, revoked: true}, nil
 		}),
 	}
+}
+
+func tokenReinstateCommand(g *globals) *cobra.Command {
+	var r enroll.Reinstatement
+	cmd := &cobra.Command{
+		Use:   "reinstate ID|TOKEN",
+		Short: "Make a fleet's token work again, or for longer",
+		Long: `Extend a token for several hosts, up to 30 days after its expiry, or end its suspension after a
+restore or recovery. Its secret, rights and uses stay the same, so machine images need no change.
+A revoked token cannot be reinstated.
+
+Without --ttl, a suspended token keeps an expiry that is still ahead. Any other gets its previous
+lifetime again.`,
+		Example: `  muster ctl token reinstate 3f9a1c07be52 --ttl 90d`,
+		RunE: g.runForResult(tokensResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
+			var err error
+			if len(args) != 1 {
+				return nil, badArgs("token reinstate needs one argument, the token or its ID")
+			}
+			if r.TTL <= 0 && v.cmd.Flags().Changed("ttl") {
+				return nil, badArgs("--ttl must be positive")
+			}
+			if r.Token, err = tokenID(args[0]); err != nil {
+				return nil, err
+			}
+			before, err := callEnrollment(ctx, v, enrolladmin.TokenList, enroll.Empty{})
+			if err != nil {
+				return nil, err
+			}
+
+			grant, err := callEnrollment(ctx, v, enrolladmin.TokenReinstate, r)
+			wasSuspended := func(g enroll.Grant) bool { return g.ID == r.Token && g.Suspended }
+			if err == nil && slices.ContainsFunc(before, wasSuspended) {
+				v.notef("Warning: the cluster was restored or recovered, so later revocations are unknown. "+
+					"If this token was revoked after the data was saved, run\n  muster ctl token revoke %s\n", r.Token)
+			}
+			return tokensResult{Tokens: []tokenRow{newTokenRow(&grant, time.Now())}}, err
+		}),
+	}
+	cmd.Flags().DurationVar(&r.TTL, "ttl", 0, "time until the token expires, up to 365d")
+	return cmd
 }
 
 // tokenID returns the ID of a token that is given by its ID or its text. Its errors do not quote

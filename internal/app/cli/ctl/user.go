@@ -78,10 +78,12 @@ func userDeleteCommand(g *globals) *cobra.Command {
 		Long:    `Delete a user. The user's access ends immediately.`,
 		Example: `  muster ctl user delete alice`,
 		RunE: g.runWithArgs(1, "user delete command requires user name as its argument", func(ctx context.Context, v *invocation, args []string) error {
+			remaining := v.rootAccessAfter(ctx, args[0])
 			err := callAuthAndPrint(ctx, v, pb.AuthClient.UserDelete, &pb.AuthUserDeleteRequest{Name: args[0]},
 				confirmation[*pb.AuthUserDeleteResponse](fmt.Sprintf("User %s deleted", args[0])))
 			if err == nil {
 				v.warnOfTokensBy(ctx, args[0])
+				v.advise(remaining)
 			}
 			return err
 		}),
@@ -167,7 +169,7 @@ func userGrantRoleCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "grant-role <user name> <role name>",
 		Short:   "Grant a role to a user",
-		Long:    `Grant a role to a user.`,
+		Long:    `Grant a role to a user, or to an enrolled identity such as client:anne.`,
 		Example: `  muster ctl user grant-role alice app`,
 		RunE: g.runWithArgs(2, "user grant command requires user name and role name as its argument", func(ctx context.Context, v *invocation, args []string) error {
 			return callAuthAndPrint(ctx, v, pb.AuthClient.UserGrantRole, &pb.AuthUserGrantRoleRequest{User: args[0], Role: args[1]},
@@ -178,13 +180,27 @@ func userGrantRoleCommand(g *globals) *cobra.Command {
 
 func userRevokeRoleCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
-		Use:     "revoke-role <user name> <role name>",
-		Short:   "Revoke a role from a user",
-		Long:    `Revoke a role from a user. This takes effect immediately, including for running watches.`,
+		Use:   "revoke-role <user name> <role name>",
+		Short: "Revoke a role from a user",
+		Long: `Revoke a role from a user or an enrolled identity. This takes effect immediately, including for
+running watches.`,
 		Example: `  muster ctl user revoke-role alice app`,
 		RunE: g.runWithArgs(2, "user revoke-role requires user name and role name as its argument", func(ctx context.Context, v *invocation, args []string) error {
-			return callAuthAndPrint(ctx, v, pb.AuthClient.UserRevokeRole, &pb.AuthUserRevokeRoleRequest{Name: args[0], Role: args[1]},
+			remaining := v.tokensWithRole(ctx, args[0], args[1])
+			if args[1] == rootRole {
+				remaining += v.rootAccessAfter(ctx, args[0])
+			}
+			request := &pb.AuthUserRevokeRoleRequest{Name: args[0], Role: args[1]}
+			err := callAuthAndPrint(ctx, v, pb.AuthClient.UserRevokeRole, request,
 				confirmation[*pb.AuthUserRevokeRoleResponse](fmt.Sprintf("Role %s is revoked from user %s", args[1], args[0])))
+			if err != nil {
+				return err
+			}
+			if args[1] == rootRole {
+				v.warnOfTokensBy(ctx, args[0])
+			}
+			v.advise(remaining)
+			return nil
 		}),
 	}
 }

@@ -20,6 +20,9 @@ func Advice(s *State) (advice []doctor.Trouble) {
 	if n := s.Enrollment; n != nil && n.Trust.Generation != 0 && n.Trust.Phase == enroll.Steady && n.Trust.Exported == 0 {
 		advice = append(advice, doctor.Trouble{Problem: phrase.New("advice.not_exported"), Remedy: phrase.New("remedy.not_exported")})
 	}
+	if s.Enrollment != nil {
+		advice = append(advice, s.Enrollment.adviseOnRevokedAdmins()...)
+	}
 	if agents, instances := s.wholeCopies(); int64(agents)*int64(instances) > maxCopiedInstances {
 		advice = append(advice, doctor.Trouble{
 			Problem: phrase.New("advice.follow_used", "hosts", agents, "instances", instances), Remedy: phrase.New("remedy.follow_used"),

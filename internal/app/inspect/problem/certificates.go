@@ -29,6 +29,7 @@ type Enrollment struct {
 	// Status is the zero value if the cluster has no CAs. Its laggards may be missing.
 	enroll.Status
 	Identities []*enroll.Identity
+	Tokens     []*enroll.Grant
 	// StrandedTokens holds the IDs of the usable tokens that lead to no member.
 	StrandedTokens []string
 	// UnconfirmedAddresses is set if the stable addresses date from before a restore or recovery.
@@ -61,6 +62,8 @@ func (e *evaluation) checkCertificates() {
 	}
 	e.checkRenewals()
 	e.checkRotation()
+	e.checkFleetTokens()
+	e.checkAdminProfile()
 	if len(n.Exposed) > 0 {
 		e.add(Certificate, Warning, "exposed", func() Problem {
 			return Problem{Problem: phrase.New("problem.ca_exposed", "members", n.Exposed), Cause: phrase.New("cause.ca_exposed"), Remedy: phrase.New("remedy.ca_exposed")}

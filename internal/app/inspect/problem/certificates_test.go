@@ -140,3 +140,27 @@ func TestAnUnexportedCAIsAdvice(t *testing.T) {
 		t.Error("got advice after the export")
 	}
 }
+
+func TestOnlyTokensThatAFleetStillNeedsAreProblems(t *testing.T) {
+	token := func(id string, age, left time.Duration, used int) *enroll.Grant {
+		return &enroll.Grant{
+			ID: id, Kind: enroll.Agent, Uses: 100, Used: used,
+			Created: noon.Add(-age).UnixNano(), Expires: noon.Add(left).UnixNano(),
+		}
+	}
+	with := func(tokens ...*enroll.Grant) func(*world) { return func(w *world) { w.managed(day).Tokens = tokens } }
+	expired, revoked := token("a", 91*day, -day, 5), token("a", 91*day, -day, 5)
+	nearlySpent := token("a", day, 90*day, 95)
+	revoked.Revoked, nearlySpent.Ephemeral = 1, time.Minute
+	const reported = "certificate/token/a"
+	run(t, map[string]scenario{
+		"young":               {stage: with(token("a", 70*day, 20*day, 5))},
+		"expiring":            {stage: with(token("a", 80*day, 10*day, 5)), ids: reported, has: []string{"reinstate"}},
+		"expired":             {stage: with(expired), ids: reported},
+		"nearly spent":        {stage: with(nearlySpent), ids: reported, has: []string{"Uses left: 5"}},
+		"revoked":             {stage: with(revoked)},
+		"made for a rollout":  {stage: with(token("a", 2*time.Hour, -time.Hour, 5))},
+		"replaced":            {stage: with(expired, token("b", day, 89*day, 1))},
+		"an unused successor": {stage: with(expired, token("b", day, 89*day, 0)), ids: reported},
+	})
+}

@@ -47,6 +47,7 @@ test('changes beside keys', async (t) => {
     await change('Grant role', 'Grant')
     await tab.type('Key', '/app/x')
     await tab.sees('Yes: bob')
+    await tab.sees('No holders.')
     await change('Revoke “Read · prefix /app/” from app', 'Revoke')
     await tab.sees('No: no role of bob')
     await change('Delete', 'Delete')

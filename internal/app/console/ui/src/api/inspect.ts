@@ -165,8 +165,17 @@ type Answers = Record<`explain/${Subject}`, Explanation> & {
   queues: Paged & { queues: Queue[] }
   service: Head & { instances: Registration[] }
   dns: { server: string; answers: Answer[]; filtered?: boolean }
+  holders: { holders: RoleHolder[]; more: boolean }
   may: { allowed: boolean; why: Phrase }
   top: { seconds: number; total: Usage; users: Usage[]; clients: Usage[]; prefixes: Usage[]; missing: Phrase[] }
+}
+
+export type RoleHolder = {
+  kind: 'user' | 'identity' | 'group' | 'token'
+  name: string
+  roles?: string[]
+  local_roles?: string[]
+  group?: string
 }
 
 export const inspect = <R extends keyof Answers>(route: R, query: Query, signal: AbortSignal) =>

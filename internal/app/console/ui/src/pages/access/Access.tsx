@@ -3,9 +3,11 @@ import { readOnly, session } from '../../api/session'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
 import { useLoad } from '../../lib/useLoad'
+import { Card } from '../../parts/Card'
 import { Loaded } from '../../parts/Loaded'
 import { Notice } from '../../parts/Notice'
 import { Page } from '../../parts/Page'
+import { Holders } from './Holders'
 import { May } from './May'
 import { Roles } from './Roles'
 import { Users } from './Users'
@@ -32,6 +34,11 @@ export function Access() {
           <>
             {users.length > 0 && <May users={users} />}
             <Users users={users} roles={roles} editable={editable} />
+            {root && (
+              <Card title={t('Identities, host groups and tokens')}>
+                <Holders grantable={editable ? roles : undefined} />
+              </Card>
+            )}
             <Roles roles={roles} editable={editable} />
           </>
         )}

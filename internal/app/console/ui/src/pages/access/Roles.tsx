@@ -9,6 +9,7 @@ import { Empty } from '../../parts/Empty'
 import { Table } from '../../parts/Table'
 import { AddRole } from './AddRole'
 import { GrantPermission } from './GrantPermission'
+import { Holders } from './Holders'
 import { RolePermissions } from './RolePermissions'
 
 const deletion = (role: string) => (
@@ -20,6 +21,7 @@ const deletion = (role: string) => (
     action={() => changeAccess('role/delete', { role })}
   >
     <p>{t('Clients that depend on it lose their access at once.')}</p>
+    <Holders role={role} />
   </Confirm>
 )
 

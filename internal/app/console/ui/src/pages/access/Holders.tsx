@@ -1,0 +1,71 @@
+import { changeAccess } from '../../api/auth'
+import { inspect, type RoleHolder } from '../../api/inspect'
+import { ctl } from '../../lib/ctl'
+import { t } from '../../lib/i18n'
+import { visible } from '../../lib/text'
+import { useLoad } from '../../lib/useLoad'
+import { Action } from '../../parts/Action'
+import { Badge } from '../../parts/Badge'
+import { Empty } from '../../parts/Empty'
+import { Loaded } from '../../parts/Loaded'
+import { Notice } from '../../parts/Notice'
+import { Table } from '../../parts/Table'
+import { Grant } from './Grant'
+import { GrantRole } from './GrantRole'
+
+type Props = { role?: string; grantable?: string[] }
+
+const kindOf = ({ kind }: RoleHolder) => ({ user: t('User'), identity: t('Identity'), group: t('Host group'), token: t('Token') })[kind]
+
+/** Lists the holders of one role, or of all. If there are roles to grant, identities can be edited. */
+export function Holders({ role, grantable }: Props) {
+  const answer = useLoad((signal) => inspect('holders', { role }, signal), [role])
+  const isEditable = (holder: RoleHolder) => !!grantable && holder.kind === 'identity' && !holder.group
+
+  const rolesOf = (holder: RoleHolder) => (
+    <div class="row">
+      {holder.roles?.map((name) => (
+        <Grant
+          key={name}
+          what={visible(name)}
+          holder={holder.name}
+          editable={isEditable(holder)}
+          command={ctl('user revoke-role', [holder.name, name])}
+          revoke={() => changeAccess('user/revoke', { name: holder.name, role: name })}
+        />
+      ))}
+      {holder.local_roles?.map((name) => (
+        <Badge key={`local ${name}`}>{t('{role}, for local programs', { role: visible(name) })}</Badge>
+      ))}
+    </div>
+  )
+  const actions = (holder: RoleHolder) =>
+    isEditable(holder) && <Action opens={<GrantRole user={holder.name} roles={grantable ?? []} />}>{t('Grant role')}</Action>
+
+  return (
+    <Loaded from={answer}>
+      {({ holders, more }) => (
+        <>
+          <Table
+            label={role ? t('Holders') : t('Identities, host groups and tokens')}
+            rows={holders}
+            id={(holder) => `${holder.kind} ${holder.name}`}
+            empty={<Empty icon="access">{t('No holders.')}</Empty>}
+            columns={[
+              { title: t('Name'), cell: (holder) => <strong>{visible(holder.name)}</strong> },
+              { title: t('Kind'), cell: kindOf },
+              { title: t('Roles'), cell: rolesOf },
+              { title: t('Host group'), cell: (holder) => holder.group },
+              !!grantable && { title: t('Actions'), kind: 'actions', cell: actions },
+            ]}
+          />
+          {more && (
+            <Notice>
+              {t('There are more. To list all, run:')} <code>{ctl('role holders', role ? [role] : [])}</code>
+            </Notice>
+          )}
+        </>
+      )}
+    </Loaded>
+  )
+}

@@ -1,0 +1,27 @@
+package enroll
+
+import "slices"
+
+// AdminName is the name of the client in the admin profile, which --init and --new-admin-profile write on
+// a member's machine.
+const AdminName = "admin"
+
+// IsAdmin reports whether the identity has the root role, and is not revoked.
+func (i *Identity) IsAdmin() bool { return i.Revoked == 0 && slices.Contains(i.Roles, "root") }
+
+// FindAdminProfile returns the identity of the admin profile, or nil if that has no root access. If --init
+// wrote the profile, first is the member whose name enrolled first. Otherwise any member may have written it.
+func FindAdminProfile(ids []*Identity) (admin, first *Identity) {
+	for _, id := range ids {
+		if id.Kind == Client && id.Name == AdminName && id.Token == "" && id.IsAdmin() {
+			admin = id
+		}
+		if id.Kind == Member && (first == nil || id.Number < first.Number) {
+			first = id
+		}
+	}
+	if admin == nil || admin.Number > 2 || len(admin.Former) > 0 {
+		return admin, nil
+	}
+	return admin, first
+}

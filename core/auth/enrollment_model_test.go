@@ -368,8 +368,8 @@ func (r *enrollmentRun) changeRole(d *dice) error {
 		request = &pb.InternalRaftRequest{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: user, Role: role}}
 	}
 	r.h.Logf("%v", request)
-	next, err := r.state.ApplyWithIdentities(request)
-	if want := r.model.ChangeRole(r.accounts(), user, role, grant); want != (err == nil) {
+	next, err := r.state.ApplyWithIdentities(request, r.now)
+	if want := r.model.ChangeRole(r.accounts(), user, role, grant, r.now); want != (err == nil) {
 		return fmt.Errorf("the error is %w; want accepted = %t", err, want)
 	}
 	r.state = cmp.Or(next, r.state)

@@ -32,6 +32,9 @@ func identityDigest(id *enroll.Identity) uint64 {
 		b = append(b, "reset"...)
 	}
 	b = appendLevel4Rights(b, &id.Rights)
+	if id.Demoted != 0 {
+		b = appendNumbers(append(b, "demoted"...), id.Demoted)
+	}
 	if id.Freed != 0 {
 		b = appendNumbers(append(b, "freed"...), id.Freed)
 	}

@@ -21,13 +21,13 @@ const (
 
 // ApplyWithIdentities is Apply from feature level 5. It also grants and withdraws the roles of identities,
 // and leaves a cluster an administrator.
-func (s *State) ApplyWithIdentities(r *pb.InternalRaftRequest) (next *State, err error) {
+func (s *State) ApplyWithIdentities(r *pb.InternalRaftRequest, now int64) (next *State, err error) {
 	grant, revoke := r.AuthUserGrantRole, r.AuthUserRevokeRole
 	id := s.Identity(cmp.Or(grant.GetUser(), revoke.GetName()))
 	if id == nil || id.Group != "" {
 		next, err = s.Apply(r)
 	} else {
-		next, err = s.editRoles(*id, cmp.Or(grant.GetRole(), revoke.GetRole()), grant != nil)
+		next, err = s.editRoles(*id, cmp.Or(grant.GetRole(), revoke.GetRole()), grant != nil, now)
 	}
 
 	// Without an admin profile, the administrators may have manually issued certificates.
@@ -39,7 +39,7 @@ func (s *State) ApplyWithIdentities(r *pb.InternalRaftRequest) (next *State, err
 	return next, err
 }
 
-func (s *State) editRoles(id enroll.Identity, role string, grant bool) (_ *State, err error) {
+func (s *State) editRoles(id enroll.Identity, role string, grant bool, now int64) (_ *State, err error) {
 	switch has := slices.Contains(id.Roles, role); {
 	case id.Revoked != 0:
 		return nil, fmt.Errorf("%w: %s is revoked: to enroll it again, %s",
@@ -54,6 +54,9 @@ func (s *State) editRoles(id enroll.Identity, role string, grant bool) (_ *State
 		return nil, ErrRoleNotGranted
 	default:
 		id.Roles = slices.DeleteFunc(slices.Clone(id.Roles), func(r string) bool { return r == role })
+		if role == Root {
+			id.Demoted = now
+		}
 	}
 	if id.Rights, err = s.checkLists(id.Kind, id.Rights); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrRoleRefused, err)

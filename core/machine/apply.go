@@ -108,7 +108,7 @@ func (m *Machine) execute(c *Encoded, index, term uint64, want bool) ([]byte, er
 	case RemoveQuota:
 		return m.applyRemoveQuota(body, want)
 	case AuthChange:
-		return m.applyAuth(body, want)
+		return m.applyAuth(body, c.Time, want)
 	case Enrollment:
 		return m.applyEnrollment(c, want)
 	case Authenticate:

@@ -25,14 +25,14 @@ type Login struct {
 	Time int64
 }
 
-func (m *Machine) applyAuth(body []byte, want bool) ([]byte, error) {
+func (m *Machine) applyAuth(body []byte, now int64, want bool) ([]byte, error) {
 	var r pb.InternalRaftRequest
 	if err := proto.Unmarshal(body, &r); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrMalformed, err)
 	}
 	apply := m.auth.Apply
 	if m.level >= RightsSince {
-		apply = m.auth.ApplyWithIdentities
+		apply = func(r *pb.InternalRaftRequest) (*auth.State, error) { return m.auth.ApplyWithIdentities(r, now) }
 	}
 	next, err := apply(&r)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 
 // A member's flags may refer to one cluster while its data belongs to another; see identity.go. The
 // cluster that the flags refer to may not be running yet, so the member keeps probing the URLs in
-// its flags. Once the member finds a mismatch, it keeps reporting it until it stops. The problem
+// its flags. It reports a mismatch for as long as the other cluster answers. The problem
 // would otherwise go unnoticed, because each of the two clusters looks healthy.
 
 // TwoClusters is the prefix of the status error that a member reports when its flags refer to
@@ -41,7 +41,7 @@ type rival struct {
 const rivalMemory = 5 * time.Second
 
 var errOtherData = errors.New("this member has other data of the same cluster: " +
-	"it was reverted or restored; see " + runbook)
+	"it was reverted or restored; see " + Runbook)
 
 // screenCaller notes a rival, and refuses it if the transport would not. A rival never stops a member that
 // has served, because that member may hold the only copy of acknowledged writes.
@@ -60,27 +60,29 @@ func (n *Node) screenCaller(c transport.Caller) (err error) {
 
 // errors returns the errors for this member's status.
 func (s *clusterMismatch) errors() []string {
-	if text := s.message.Load(); text != nil {
-		return []string{*text}
-	}
 	if r := s.rival.Load(); r != nil && time.Since(r.calledAt) < rivalMemory {
 		return []string{fmt.Sprintf(
 			"%sthe member at %s (cluster %s) has other data, and takes this member for its peer",
 			TwoClusters, strings.Join(r.URLs, ","), formatID(r.ClusterID))}
 	}
+	if text := s.message.Load(); text != nil {
+		return []string{*text}
+	}
 	return nil
 }
 
-// The method record handles the first response from a URL in s.unanswered. It reports a mismatch if
+// The method record handles a response from a URL in s.unanswered. It reports a mismatch if
 // the responding member belongs to another cluster.
 func (s *clusterMismatch) record(cfg *Config, clusterID uint64, info *join.Info) {
-	s.unanswered = slices.DeleteFunc(s.unanswered, func(u string) bool { return u == info.At })
 	if info.ClusterID == clusterID {
+		s.unanswered = slices.DeleteFunc(s.unanswered, func(u string) bool { return u == info.At })
 		return
 	}
 	text := fmt.Sprintf("%sthis member's flags refer to cluster %s at %s, but its data belongs to cluster %s",
 		TwoClusters, formatID(info.ClusterID), info.At, formatID(clusterID))
-	s.message.Store(&text)
+	if s.message.Swap(&text) != nil {
+		return
+	}
 	cfg.Logger.Error("two clusters: this member's flags and its data directory refer to different clusters; staying in the cluster of the data directory",
 		"cluster-id", formatID(clusterID), "other-cluster-id", formatID(info.ClusterID), "other-at", info.At,
 		"remedy", "remove the other cluster's URL from --join or --initial-cluster or, to join that cluster, move the data directory aside")
@@ -95,7 +97,13 @@ func (n *Node) probeUnknownURLs() {
 		ctx, cancel := context.WithTimeout(n.ctx, join.ProbeTimeout)
 		infos, _ := join.FetchAll(ctx, n.cfg.joinConfig(), join.EachURL(s.unanswered))
 		cancel()
-		for _, info := range join.WithMembers(infos) {
+		infos = join.WithMembers(infos)
+		if slices.ContainsFunc(infos, func(i join.Info) bool { return i.ClusterID != n.Member.ClusterID }) {
+			backoff.Reset()
+		} else {
+			s.message.Store(nil)
+		}
+		for _, info := range infos {
 			if info.ClusterID == n.Member.ClusterID {
 				n.peers.AddURLs(info.Self, []string{info.At})
 			}

@@ -8,11 +8,12 @@ import (
 	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/datadir"
+	"github.com/musterhq/muster/core/node/join"
 	"github.com/musterhq/muster/core/wal"
 )
 
-// runbook is the page for all damage to a member's data.
-const runbook = "docs/operate/damage.md"
+// Runbook is the page for all damage to a member's data.
+const Runbook = "docs/operate/damage.md"
 
 func isDamage(err error) bool {
 	return slices.ContainsFunc([]error{
@@ -23,13 +24,16 @@ func isDamage(err error) bool {
 
 // withRunbook adds the remedy to an error that reports damaged or outdated data.
 func (c *Config) withRunbook(err error) error {
+	if errors.Is(err, join.ErrLostData) {
+		return fmt.Errorf("%w; see %s", err, Runbook)
+	}
 	if !isDamage(err) {
 		return err
 	}
 	return fmt.Errorf("%w; if the other members have a quorum, replace this one: %s; "+
 		"otherwise find the newest readable data: stop all members, and run "+
 		"'muster ctl cluster recover --data-dir %s --rescue --name %s --dry-run' or its equivalent on each; see %s",
-		err, c.replacement(), c.Dir, c.Name, runbook)
+		err, c.replacement(), c.Dir, c.Name, Runbook)
 }
 
 // replacement returns the steps that give this member the data of the others.

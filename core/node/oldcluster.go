@@ -130,13 +130,13 @@ func (n *Node) awaitOldQuorum(ctx context.Context, callers *callerSet) error {
 
 func (n *Node) reportOldQuorum(urls []string) {
 	at := strings.Join(urls, ",")
-	n.cfg.WaitsFor("the old cluster at " + at + " to stop, because this member has other data; see its log")
+	n.cfg.WaitsFor("it was restored, and waits for its old cluster at " + at + " to stop; see " + Runbook)
 	n.cfg.Logger.Error("this member was restored or recovered, but its old cluster still has a quorum; "+
 		"not serving, because clients would write to two clusters",
 		"old-members", at,
 		"to-rejoin-them", "stop this member, "+n.cfg.replacement(),
-		"to-replace-their-data", "stop the old members, and this member starts by itself",
-		"to-run-both", "start this member with --ignore-old-cluster", "see", runbook)
+		"to-replace-their-data", "stop all old members; this member starts as soon as they lack a quorum for 10 s",
+		"to-run-both", "start this member with --ignore-old-cluster", "see", Runbook)
 }
 
 // hasQuorum reports whether a majority of some cluster's voters have called or answered. Answers from the

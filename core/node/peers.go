@@ -97,6 +97,7 @@ func (m *Member) describe() (join.Info, error) {
 	if simbug.On(simbug.MetForgotten) {
 		info.Ran = m.tail.namedAfter(v.Index)
 	}
+	info.Restored = m.restored || m.alone && m.guard == nil
 	if v.History.Known() {
 		info.History = v.History.String()
 	}

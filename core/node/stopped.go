@@ -57,7 +57,7 @@ func Salvage(fs vfs.FS, dir string) (Stopped, error) {
 	s, err := readStopped(fs, dir, true)
 	if isDamage(err) {
 		err = fmt.Errorf("%w; without a quorum, keep this directory, and recover another member or restore a backup, "+
-			"unless --rescue finds newer data here; see %s", err, runbook)
+			"unless --rescue finds newer data here; see %s", err, Runbook)
 	}
 	return s, err
 }
@@ -84,7 +84,7 @@ func Rescue(fs vfs.FS, dir string) (s Stopped, err error) {
 		err = s.Damage
 	}
 	if isDamage(err) {
-		err = fmt.Errorf("%w; no data can be rescued here: use another member or a backup; see %s", err, runbook)
+		err = fmt.Errorf("%w; no data can be rescued here: use another member or a backup; see %s", err, Runbook)
 	}
 	return s, err
 }

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/internal/files/vfs"
 )
 
@@ -33,7 +34,9 @@ func (c *Config) linkWALDir() error {
 		return nil
 	}
 	if files, err := vfs.OS().ReadDir(want); err == nil && len(files) > 0 {
-		return fmt.Errorf("--wal-dir %s: the directory is not empty and does not belong to the data directory %s: choose another directory", want, c.DataDir)
+		return fmt.Errorf("--wal-dir %s: the directory is not empty "+
+			"and does not belong to the data directory %s: "+
+			"choose another directory, or, if the data directory was lost, see %s", want, c.DataDir, node.Runbook)
 	}
 	for _, dir := range []string{want, c.DataDir} {
 		if err := vfs.EnsureDir(vfs.OS(), dir); err != nil {

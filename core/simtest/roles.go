@@ -39,10 +39,10 @@ func (c *client) rightsOp(m *member, user string) {
 }
 
 // changeRole applies r to the specification, if it changes the roles of an identity.
-func (t *oracle) changeRole(r *pb.InternalRaftRequest) {
+func (t *oracle) changeRole(r *pb.InternalRaftRequest, now int64) {
 	grant, revoke := r.AuthUserGrantRole, r.AuthUserRevokeRole
 	user, role := cmp.Or(grant.GetUser(), revoke.GetName()), cmp.Or(grant.GetRole(), revoke.GetRole())
-	t.enrollment.ChangeRole(t.accounts(), user, role, grant != nil)
+	t.enrollment.ChangeRole(t.accounts(), user, role, grant != nil, now)
 }
 
 func (t *oracle) accounts() spec.Accounts {

@@ -122,8 +122,8 @@ func (m *member) commandOf(id uint64, kind machine.Kind, body []byte) *machine.C
 // only for the keys of puts; core/machine's tests cover the other requests.
 func (t *oracle) authorized(by machine.Command, req proto.Message) (_ answer, done bool) {
 	if r, ok := req.(*pb.InternalRaftRequest); ok {
-		t.changeRole(r)
-		next, err := t.users.ApplyWithIdentities(r) // clients name identities only from level 5
+		t.changeRole(r, by.Time)
+		next, err := t.users.ApplyWithIdentities(r, by.Time) // clients name identities only from level 5
 		if err == nil {
 			t.users = next
 			if r.AuthRoleDelete != nil {

@@ -61,6 +61,7 @@ type identity struct {
 	rights
 	Number                   int
 	Enrolled, Revoked, Freed int64
+	Demoted                  int64
 	Reset                    bool // revoked by a reset of the CAs
 	stored
 

@@ -12,7 +12,7 @@ import (
 // This file specifies feature level 5: identities' roles, declared roles, and suspended tokens.
 
 // ChangeRole grants an identity a role, or withdraws it, and reports whether that is accepted.
-func (e *Enrollment) ChangeRole(a Accounts, user, role string, grant bool) bool {
+func (e *Enrollment) ChangeRole(a Accounts, user, role string, grant bool, now int64) bool {
 	id := e.live(user)
 	if id == nil || id.Group != "" {
 		return false
@@ -32,6 +32,9 @@ func (e *Enrollment) ChangeRole(a Accounts, user, role string, grant bool) bool 
 		return false
 	}
 	id.Roles = without(id.Roles, role)
+	if role == "root" {
+		id.Demoted = now
+	}
 	return true
 }
 

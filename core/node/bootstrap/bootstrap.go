@@ -25,6 +25,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/core/checkpoint"
@@ -161,6 +162,21 @@ func checkNeverRan(ctx context.Context, cfg *join.Config, self uint64) error {
 	// they may not have started yet.
 	if slices.ContainsFunc(infos, func(i join.Info) bool { return i.HasRun(self) }) {
 		return fmt.Errorf("member %s (%q): %w", membership.FormatID(self), cfg.Name, join.ErrLostData)
+	}
+	return checkNoSuccessor(cfg, infos)
+}
+
+// checkNoSuccessor returns an error if an initial member has been recovered or restored without this one.
+// The others would otherwise form an empty cluster beside it.
+func checkNoSuccessor(cfg *join.Config, infos []join.Info) error {
+	own := cfg.InitialCluster[cfg.Name]
+	isSelf := func(m membership.Member) bool { return slices.Contains(m.PeerURLs, own[0]) }
+	for _, info := range infos {
+		if info.Restored && !slices.ContainsFunc(info.Members, isSelf) {
+			return fmt.Errorf("the peer at %s belongs to a restored or recovered cluster: to join it, run "+
+				"'muster ctl member add %s --peer-urls=%s', and start this member with the settings that this prints; "+
+				"to create an empty cluster instead, stop that peer first", info.At, cfg.Name, strings.Join(own, ","))
+		}
 	}
 	return nil
 }

@@ -27,6 +27,9 @@ type Info struct {
 	Index     uint64        `json:"index"` // the responder's applied index
 	// History is the history ID, if that is known. Releases up to 0.5.0 omit it.
 	History string `json:"history,omitempty"`
+	// Restored is true if the responder started with restored data, or alone in a cluster that it did not
+	// bootstrap alone. Those releases omit it too.
+	Restored bool `json:"restored,omitempty"`
 	// Settled is true if the responder's log has no unapplied membership change.
 	Settled bool                `json:"settled"`
 	Members []membership.Member `json:"members"`

@@ -128,7 +128,11 @@ func clean(fs vfs.FS, dir string, column func(datadir.Rule) datadir.Action) erro
 		case datadir.Remove:
 			err = fs.Remove(path)
 		case datadir.Empty:
-			err = removeFiles(fs, path)
+			if _, err = fs.Stat(path); errors.Is(err, os.ErrNotExist) {
+				err = fs.Remove(path) // a link to a lost disk
+			} else {
+				err = removeFiles(fs, path)
+			}
 		case datadir.Keep, datadir.Refuse:
 		}
 		if err != nil {

@@ -1,6 +1,8 @@
 package keysync
 
 import (
+	"encoding/json"
+	"fmt"
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
@@ -17,6 +19,9 @@ func checkRecords(changes []Change) error {
 			continue
 		}
 		err := checkRecord(c.Key, c.New)
+		if err == nil && strings.HasPrefix(c.Key, keyspace.Services) {
+			err = checkFieldNames(c)
+		}
 		// Other programs store DNS records too, so only a working one is protected.
 		if err != nil && (!strings.HasPrefix(c.Key, records.Prefix) || checkRecord(c.Key, c.Old) == nil) {
 			return refuse(sdk.ErrInvalid, "%s is not a valid record: %v; correct it in the file", Display(c.Key), err)
@@ -52,4 +57,27 @@ func checkRecord(key string, value []byte) error {
 		_, err = records.Decode(key, value)
 	}
 	return err
+}
+
+// checkFieldNames refuses a policy that trades a field for an unknown one, as a misspelling does. An unknown
+// field alone may come from a later release.
+func checkFieldNames(c Change) error {
+	fields := func(value []byte) (byName map[string]json.RawMessage) {
+		_ = json.Unmarshal(value, &byName) // a missing record has no fields
+		return byName
+	}
+	_, ref, _ := discovery.ParseKey(c.Key) // checkRecord has accepted the key and the value
+	policy, _ := discovery.DecodeService(ref.NS, ref.Svc, c.New)
+	var unknown discovery.Service
+	unknown.KeepUnknown(&policy)
+
+	before, after := fields(c.Old), fields(c.New)
+	for gained := range fields(unknown.Encode()) {
+		for lost := range before {
+			if before[gained] == nil && after[lost] == nil {
+				return fmt.Errorf("it has the unknown field %.40q, and lacks %.40q", gained, lost)
+			}
+		}
+	}
+	return nil
 }

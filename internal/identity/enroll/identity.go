@@ -81,6 +81,8 @@ type Identity struct {
 	Token    string `json:"token,omitempty"` // ID of the token that it enrolled with
 	Enrolled int64  `json:"enrolled"`
 	Revoked  int64  `json:"revoked,omitempty"` // zero unless it was revoked
+	// Demoted is when the root role was last withdrawn from it, from feature level 5.
+	Demoted int64 `json:"demoted,omitempty"`
 	// Freed is when an ephemeral host left or was given up as lost. Until it returns, any token may
 	// take its name.
 	Freed int64 `json:"freed,omitempty"`

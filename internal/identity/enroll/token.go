@@ -43,6 +43,9 @@ var (
 
 // A Token lets a machine find and verify a cluster, and enroll in it.
 type Token struct {
+	// Entrances holds those of Addresses that the user has added. They are not encoded.
+	Entrances []string
+
 	Pin       Digest // of the client CA's key
 	ID        string // hexadecimal; not secret
 	Secret    []byte

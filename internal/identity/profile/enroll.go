@@ -93,7 +93,7 @@ func (p *Profile) needsToken(ctx context.Context, t enroll.Token, log *slog.Logg
 
 // redeem enrolls a new key in place of old, which may be nil.
 func redeem(ctx context.Context, dir string, old *state, t enroll.Token, name string, log *slog.Logger) (*Profile, error) {
-	r := record{Kind: t.Kind, Token: t.ID}
+	r := record{Kind: t.Kind, Token: t.ID, Entrances: t.Entrances}
 	for _, address := range t.Addresses {
 		r.Endpoints = append(r.Endpoints, "https://"+address)
 	}

@@ -71,7 +71,7 @@ func (s *state) renewed(a exchange.Result, moves []string) (*state, error) {
 	}
 	r := s.record
 	if moved {
-		r.Entrance = "" // it leads to the previous cluster
+		r.Entrances = nil // they lead to the previous cluster
 	}
 	next, err := r.with(&a, s.key)
 	if err != nil {

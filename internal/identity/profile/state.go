@@ -37,8 +37,8 @@ type record struct {
 	Cluster uint64 `json:"cluster,omitempty,string"`
 	// Members holds the sorted client URLs that the cluster last listed. Endpoints may hold more.
 	Members []string `json:"members,omitempty"`
-	// Entrance is the address through which a client enrolled, if the cluster did not list it.
-	Entrance string `json:"entrance,omitempty"`
+	// Entrances holds the addresses that were given for the enrollment, and that the cluster does not list.
+	Entrances []string `json:"entrances,omitempty"`
 	// Refused is the last token for this name that the cluster has refused. It is not tried again.
 	Refused *refusedToken `json:"refused,omitempty"`
 	// Lineage holds the pins of the cluster's CAs, including retired ones. They are not trusted, and
@@ -100,7 +100,6 @@ func newState(r record, key *ecdsa.PrivateKey) (*state, error) {
 
 // with returns the state that results if a machine with record r and key receives resp.
 func (r record) with(resp *exchange.Result, key *ecdsa.PrivateKey) (*state, error) {
-	enrolls := r.Version == 0
 	r.Version, r.Name, r.Rights, r.Cluster = formatVersion, resp.Name, resp.Rights, resp.Cluster
 	r.Generation, r.Certificate, r.CAs = resp.Generation, resp.Certificate, resp.CAs
 	r.Obtained, r.Reported = certclock.Now().UTC(), false
@@ -112,13 +111,11 @@ func (r record) with(resp *exchange.Result, key *ecdsa.PrivateKey) (*state, erro
 				r.Endpoints = append(r.Endpoints, "https://"+address)
 			}
 		}
-	}
-	// It may be a load balancer or a NAT, and the only address that works from here.
-	if enrolls && r.Kind == enroll.Client && !r.lists(resp.Address) {
-		r.Entrance = resp.Address
-	}
-	if r.Entrance != "" && !r.lists(r.Entrance) {
-		r.Endpoints = slices.Concat([]string{"https://" + r.Entrance}, r.Endpoints)
+		// They may be load balancers or a NAT, and the only addresses that work from here.
+		r.Entrances = slices.DeleteFunc(slices.Clone(r.Entrances), r.lists)
+		for _, address := range r.Entrances {
+			r.Endpoints = append(r.Endpoints, "https://"+address)
+		}
 	}
 	if len(resp.Chain) > 0 {
 		r.Lineage = nil

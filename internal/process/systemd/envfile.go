@@ -14,7 +14,7 @@ var (
 	assignment = regexp.MustCompile(`^([A-Za-z_]\w*)[ \t]*=`)
 	// A byte order mark costs only the first line.
 	comment = regexp.MustCompile(`^[\x{feff}\x{a0} \t]*([#;][^\r\n]*)?([\r\n]|$)`)
-	setting = regexp.MustCompile(`(^|[\r\n])[ \t]*(MUSTER|ETCD)_\w+[ \t]*=`)
+	setting = regexp.MustCompile(`(MUSTER|ETCD)_[A-Z0-9_]+[ \t]*=`)
 )
 
 // ReadEnvironmentFile returns the variables that systemd reads from a unit's EnvironmentFile, in the form
@@ -62,7 +62,7 @@ func cutEntry(text string) (variable, rest string, err error) {
 	switch source := text[len(name[0])-1 : len(text)-len(rest)]; {
 	case err != nil:
 	case setting.MatchString(source):
-		err = errors.New("systemd takes the next setting for a part of this value: check its quotes and backslashes")
+		err = errors.New("systemd takes a setting for a part of this value: check quotes, backslashes and line ends")
 	case !utf8.ValidString(value):
 		err = errors.New("systemd rejects the file, because this value is not UTF-8")
 	}

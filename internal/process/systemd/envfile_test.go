@@ -13,6 +13,7 @@ func TestASettingThatSystemdWouldLoseIsAnError(t *testing.T) {
 	const hold, lost = "MUSTER_MAX_FEATURE_LEVEL=3", "an error"
 	for text, want := range map[string]string{
 		"\ufeff" + hold:               lost,
+		"A=shop" + hold:               lost,
 		"\u00a0" + hold:               lost,
 		"A=\"shop\n" + hold:           lost,
 		"A='shop\n" + hold + "\nB='":  lost,

@@ -88,6 +88,7 @@ const (
 //	Identity = {                 an enrolled machine or client, whose user name is KIND:NAME
 //	  "kind": Kind, "name": string,
 //	  "key": digest,             of its public key
+//	  "demoted"?: time,          when the root role was last withdrawn from it
 //	  "number": number,          unique in the cluster
 //	  Rights,
 //	  "token"?: string,          the ID of the token that it enrolled with
@@ -481,6 +482,7 @@ func (c *enrollmentClient) TrustAddresses(ctx context.Context, in *wrapperspb.By
 //	Identity = {                 an enrolled machine or client, whose user name is KIND:NAME
 //	  "kind": Kind, "name": string,
 //	  "key": digest,             of its public key
+//	  "demoted"?: time,          when the root role was last withdrawn from it
 //	  "number": number,          unique in the cluster
 //	  Rights,
 //	  "token"?: string,          the ID of the token that it enrolled with

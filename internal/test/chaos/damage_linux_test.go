@@ -177,6 +177,9 @@ func TestARestoredMemberWaitsForItsOldQuorumOnlyUntilItHasServed(t *testing.T) {
 		restoreAlone(m1)
 		m1.Configure("MUSTER_IGNORE_OLD_CLUSTER=true")
 		m1.Start()
+		m2.Kill()
+		p.Host("m3").Kill()
+		laptop.Await(ctl + " put alone now; ! " + ctl + " doctor | grep 'two clusters'")
 	})
 }
 
@@ -192,7 +195,8 @@ func TestWithoutAQuorumTheDataBeforeTheDamageIsRescued(t *testing.T) {
 			m.Kill()
 		}
 
-		for _, damage := range []string{"LC_ALL=C sed -i s/DAMAGED/damaged/ log/*", "rm log/*; : > starts"} {
+		const lostDisk = "rm -r log; ln -s /lost/wal log; : > starts"
+		for _, damage := range []string{"LC_ALL=C sed -i s/DAMAGED/damaged/ log/*", lostDisk} {
 			m1.Run("cd " + dataDir + "; " + damage)
 			rescue := launchUntil(t, m1, `'(muster ctl cluster recover .*?) --dry-run'`)[1]
 			m1.Kill()

@@ -239,3 +239,18 @@ func TestMemberReportsClusterMismatchUntilFlagsAreFixed(t *testing.T) {
 		t.Errorf("after correcting the flags, the member still reports %s", r.stderr)
 	}
 }
+
+func TestEmptyMembersDoNotBootstrapBesideTheirRecoveredPeer(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 3)
+	for _, m := range c.Members {
+		m.Kill()
+	}
+	survivor, empty := c.Members[0], c.Members[1]
+	survivor.Args = append(survivor.Args, "--force-new-cluster")
+	survivor.Start(t)
+
+	empty.Args = append(empty.Args, "--data-dir="+t.TempDir())
+	empty.Launch(t)
+	eventually(t, "the member refuses", func() bool { return strings.Contains(empty.Log(), "muster ctl member add") })
+}

@@ -60,14 +60,18 @@ func TestRightsAreDeclaredGrantedAndWithdrawn(t *testing.T) {
 		s.ctl(readSecret, "permission denied")
 
 		s.ctl("user grant-role client:carol root", "exit 0")
+		s.ctl("user revoke-role client:carol root", "pki rotate")
 		s.ctl("identity revoke client:carol", "identity revoke client:admin", "pki rotate")
 		s.Await("muster ctl doctor | grep 'export of the CA keys.*client:carol'")
+		s.ctl("user revoke-role bob root", "exit 0")
 		s.ctl("user revoke-role client:admin root", "exit 0")
 		s.ctl("user revoke-role client:anne root", "last administrator", "exit 1")
 
 		s.ctl("service set web --dns-ttl 30", "exit 0")
 		s.Run(`muster ctl export /muster/v1/svc/ -o policies; sed -i 's/"dns_ttl":30/"dns_ttl":"45s"/' policies`)
 		s.ctl("import policies --yes", "is not a valid record")
+		s.Run(`sed -i 's/"dns_ttl":"45s"/"dns_tll":45/' policies`)
+		s.ctl("import policies --yes", `unknown field "dns_tll"`)
 		s.ctl("get /muster/v1/svc/default/web", `"dns_ttl":30`)
 	})
 }

@@ -83,7 +83,11 @@ member. Copy the directory first, because the damaged files are deleted.`,
 Start it as usual. Move the data directories of %[4]s aside before they start again: with their old data
 they would continue as the old cluster. With empty data directories they can join the new cluster.
 `, s.Name, revision, filepath.Join(dir, datadir.BeforeRecovery), others)
-			if keyring.Exists(keyring.Dir(dir)) {
+			switch {
+			case len(s.Others) == 0:
+			case !keyring.Exists(keyring.Dir(dir)):
+				v.notef("Note: unless they have --join, add each of them with 'muster ctl member add' first.\n")
+			default:
 				v.notef("Note: each of them needs a token from 'muster ctl token create --for member --name NAME'. On the member that created the cluster, the token replaces --init.\n")
 			}
 			return err

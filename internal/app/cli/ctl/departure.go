@@ -21,6 +21,10 @@ func (v *invocation) rootAccessAfter(ctx context.Context, user string) string {
 	if !slices.ContainsFunc(admins, func(h enroll.Holder) bool { return h.Name == user }) {
 		return ""
 	}
+	return v.rootAccessAfterAdmin(ctx, user)
+}
+
+func (v *invocation) rootAccessAfterAdmin(ctx context.Context, user string) string {
 	status, _ := queryOptional(ctx, v, enrolladmin.TrustStatus, enroll.Empty{})
 	ids := v.clientsAndMembers(ctx)
 	var text string

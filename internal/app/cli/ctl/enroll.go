@@ -104,6 +104,7 @@ func (v *invocation) readClientToken(file, dir string) (t enroll.Token, err erro
 	}
 	if v.g.flags.Changed("endpoints") { // a tunnel, perhaps; the token's pin verifies it
 		t.Addresses = exchange.Addresses(slices.Concat(t.Addresses, v.g.endpoints))
+		t.Entrances = exchange.Addresses(v.g.endpoints)
 	}
 	return t, nil
 }

@@ -206,8 +206,8 @@ func (v *invocation) guardAdministrator(ctx context.Context, id *enroll.Identity
 // revokeIdentity revokes id, and says what remains to be done.
 func (v *invocation) revokeIdentity(ctx context.Context, id *enroll.Identity) error {
 	var remaining string
-	if id.IsAdmin() {
-		remaining = v.rootAccessAfter(ctx, id.User())
+	if id.IsAdmin() || id.Demoted != 0 {
+		remaining = v.rootAccessAfterAdmin(ctx, id.User())
 	}
 	resp, err := callEnrollment(ctx, v, enrolladmin.IdentityRevoke, id.User())
 	if err != nil {

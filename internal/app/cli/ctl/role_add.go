@@ -151,7 +151,7 @@ func (r prefixRole) createRole(ctx context.Context, auth pb.AuthClient) (grants 
 }
 
 func (r prefixRole) permissions() (list []*authpb.Permission) {
-	for _, prefix := range slices.Concat(r.read, r.write) {
+	for _, prefix := range slices.Concat(missingFrom(r.read, r.write), r.write) {
 		perm := new(authpb.Permission)
 		perm.Key, perm.RangeEnd, _ = permissionRange([]string{prefix}, true, false) // any prefix is valid
 		if slices.Contains(r.write, prefix) {

@@ -46,14 +46,15 @@ The cluster does not keep the tokens themselves, so they cannot be shown again.`
 			slices.SortStableFunc(grants, func(a, b enroll.Grant) int { return cmp.Compare(a.Created, b.Created) })
 			r := tokensResult{Tokens: []tokenRow{}}
 			for i := range grants {
-				if row := newTokenRow(&grants[i], time.Now()); all || row.State == stateActive {
+				if row := newTokenRow(&grants[i], time.Now()); all || row.State == stateActive ||
+					row.State == stateSuspended {
 					r.Tokens = append(r.Tokens, row)
 				}
 			}
 			return r, nil
 		}),
 	}
-	cmd.Flags().BoolVar(&all, "all", false, "include spent, expired, suspended and revoked tokens")
+	cmd.Flags().BoolVar(&all, "all", false, "include spent, expired and revoked tokens")
 	return cmd
 }
 

@@ -21,7 +21,7 @@ func Advice(s *State) (advice []doctor.Trouble) {
 		advice = append(advice, doctor.Trouble{Problem: phrase.New("advice.not_exported"), Remedy: phrase.New("remedy.not_exported")})
 	}
 	if s.Enrollment != nil {
-		advice = append(advice, s.Enrollment.adviseOnRevokedAdmins()...)
+		advice = append(advice, s.Enrollment.adviseOnFormerAdmins()...)
 	}
 	if agents, instances := s.wholeCopies(); int64(agents)*int64(instances) > maxCopiedInstances {
 		advice = append(advice, doctor.Trouble{

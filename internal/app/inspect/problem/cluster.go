@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/internal/app/inspect/doctor"
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
 )
 
@@ -72,4 +73,9 @@ func troubleCause(name string) phrase.Phrase {
 		return phrase.New("cause.store_size")
 	}
 	return phrase.New("cause.member_report")
+}
+
+// IsCritical reports whether a trouble of the cluster is critical.
+func IsCritical(t doctor.Trouble) bool {
+	return slices.Contains(criticalTroubles, strings.TrimPrefix(t.Problem.Kind, "trouble."))
 }

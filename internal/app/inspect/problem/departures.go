@@ -36,12 +36,16 @@ func (e *evaluation) checkAdminProfile() {
 	}
 }
 
-// adviseOnRevokedAdmins names the root access that revoked administrators may have copied.
-func (n *Enrollment) adviseOnRevokedAdmins() (advice []doctor.Trouble) {
+// adviseOnFormerAdmins names the root access that former administrators may have copied.
+func (n *Enrollment) adviseOnFormerAdmins() (advice []doctor.Trouble) {
 	advise := func(since time.Time, problem, remedy, profile string) {
 		var users []string
 		for _, id := range n.Identities {
-			if id.Revoked > since.UnixNano() && !id.Reset && id.Token != "" && slices.Contains(id.Roles, "root") {
+			left := id.Demoted
+			if slices.Contains(id.Roles, "root") {
+				left = id.Revoked
+			}
+			if left > since.UnixNano() && !id.Reset && id.Token != "" {
 				users = append(users, id.User())
 			}
 		}

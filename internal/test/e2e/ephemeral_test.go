@@ -161,7 +161,10 @@ func TestOneTokenOutlivesHostsMembersAndCAs(t *testing.T) {
 		m.AwaitReady(t)
 	}
 	c.awaitOutput(t, func(out string) bool { return out == "" }, "identity", "list", "--kind=agent")
-	c.awaitOutput(t, func(out string) bool { return strings.Contains(out, "All is well") }, "doctor")
+	eventually(t, "only the first member's admin profile is a problem", func() bool {
+		out := c.TryCtl(t, "doctor").stdout
+		return strings.Contains(out, "need attention: 1.") && strings.Contains(out, "identity revoke client:admin")
+	})
 }
 
 // replaceMembers replaces each member in turn by one with another name and other addresses.

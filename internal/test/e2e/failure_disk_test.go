@@ -76,7 +76,7 @@ func TestCorruptLogRecordIsReportedWithFileAndOffset(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 { // the second attempt to start must fail with the same error
-		requireStartFails(t, m, 1, filepath.Base(file), "offset", "corrupt", "restore")
+		requireStartFails(t, m, 1, filepath.Base(file), "offset", "corrupt", "damage.md")
 	}
 	after, err := os.ReadFile(file)
 	if err != nil || !bytes.Equal(before, after) {

@@ -11,10 +11,10 @@ import (
 
 // A finding is a problem and its remedy.
 type finding struct {
-	Problem  string `json:"problem"`
-	Remedy   string `json:"remedy"`
-	Critical bool   `json:"critical,omitempty"`
-	id       string // the ID of the same problem in a member's list; empty for the cluster's problems
+	Problem  string           `json:"problem"`
+	Remedy   string           `json:"remedy"`
+	Severity problem.Severity `json:"severity,omitempty"`
+	id       string           // the ID of the same problem in a member's list; empty for the cluster's problems
 }
 
 // A diagnosis is the result of the doctor command. Its findings are ordered by decreasing severity.
@@ -45,7 +45,7 @@ func diagnose(e *doctor.Exam) diagnosis {
 	summary, troubles := e.Diagnose()
 	d := diagnosis{Findings: []finding{}, Retention: e.Retentions(), summary: summary.Text, releases: e.MixedReleases()}
 	for _, t := range troubles {
-		f := finding{Problem: t.Problem.Text, Remedy: t.Remedy.Text, Critical: problem.IsCritical(t)}
+		f := finding{Problem: t.Problem.Text, Remedy: t.Remedy.Text, Severity: problem.SeverityOf(t)}
 		d.Findings = append(d.Findings, f)
 	}
 	for state, remedy := range e.Holds {

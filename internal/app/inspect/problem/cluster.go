@@ -75,7 +75,10 @@ func troubleCause(name string) phrase.Phrase {
 	return phrase.New("cause.member_report")
 }
 
-// IsCritical reports whether a trouble of the cluster is critical.
-func IsCritical(t doctor.Trouble) bool {
-	return slices.Contains(criticalTroubles, strings.TrimPrefix(t.Problem.Kind, "trouble."))
+// SeverityOf returns the severity of a trouble of the cluster.
+func SeverityOf(t doctor.Trouble) Severity {
+	if slices.Contains(criticalTroubles, strings.TrimPrefix(t.Problem.Kind, "trouble.")) {
+		return Critical
+	}
+	return Warning
 }

@@ -24,7 +24,7 @@ func (e *evaluation) checkFleetTokens() {
 	for _, g := range e.Enrollment.fleetTokens() {
 		expiry := time.Unix(0, g.Expires)
 		state, remedy := "", "remedy.token_reinstate"
-		switch left := expiry.Sub(e.Enrollment.Now); {
+		switch left := expiry.Sub(e.Now); {
 		case left < -tokenMemory:
 			continue
 		case g.Used >= g.Uses && (g.Ephemeral == 0 || left < 0): // all of its hosts have enrolled

@@ -59,6 +59,7 @@ func (s *State) withIdentity(id enroll.Identity, now, rev int64) (*State, error)
 		id.Number = e.lastNumber
 	} else {
 		id.Number, id.Fence, id.Cutoff, id.Former = old.Number, old.Fence, old.Cutoff, old.Former
+		id.Demoted = old.Demoted
 		// If a token only changes the rights, no machine loses the name, so newer tokens stay valid.
 		if old.Revoked == 0 && (g == nil || old.Key != id.Key) {
 			id.Fence = e.lastSerial

@@ -68,7 +68,11 @@ func (n *Node) checkOldCluster(ctx context.Context) error {
 
 	callers := &callerSet{set: map[[2]uint64]transport.Caller{}}
 	port := transport.Config{Listeners: n.cfg.PeerListeners, Tokens: n.cfg.Tokens, VerifyPeer: n.cfg.Vouch}
-	defer transport.NoteCallers(ctx, port, callers.add)()
+	var info []byte
+	if n.restored || n.guard == nil { // its emptied peers must not bootstrap meanwhile
+		info, _ = n.Info() // fails only while raft runs
+	}
+	defer transport.NoteCallers(ctx, port, info, callers.add)()
 	listen := callerTime
 	if !slices.ContainsFunc(n.cfg.PeerListeners, isReachable) {
 		listen = bootstrap.GracePeriod
@@ -130,7 +134,8 @@ func (n *Node) awaitOldQuorum(ctx context.Context, callers *callerSet) error {
 
 func (n *Node) reportOldQuorum(urls []string) {
 	at := strings.Join(urls, ",")
-	n.cfg.WaitsFor("it was restored, and waits for its old cluster at " + at + " to stop; see " + Runbook)
+	n.cfg.WaitsFor("it was restored, and waits for its old cluster at " + at + " to stop; " +
+		"unless it is meant to replace that cluster, stop it and see " + Runbook)
 	n.cfg.Logger.Error("this member was restored or recovered, but its old cluster still has a quorum; "+
 		"not serving, because clients would write to two clusters",
 		"old-members", at,

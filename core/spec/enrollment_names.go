@@ -140,6 +140,7 @@ func (e *Enrollment) enroll(id *identity) (o Outcome) {
 		return o
 	}
 	id.Number, id.barred, id.oldKeys = old.Number, slices.Concat(old.barred, id.barred), old.oldKeys
+	id.Demoted = old.Demoted
 	if tookFreeName := old.Revoked == 0 && old.Freed != 0 && t != nil && t.Name == ""; old.Key != id.Key && !tookFreeName {
 		id.oldKeys = append(id.oldKeys, old.Key)
 	}

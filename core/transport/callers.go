@@ -19,8 +19,12 @@ func (h hello) caller() Caller { return Caller{h.cluster, h.from, h.urls} }
 
 // NoteCallers reports the callers on cfg.Listeners, and closes their connections. It is for a member that
 // has no Transport yet, and runs until the returned function is called. note is called concurrently.
-func NoteCallers(ctx context.Context, cfg Config, note func(Caller)) (stop func()) {
+// Unless info is nil, it is served as by ServeInfo.
+func NoteCallers(ctx context.Context, cfg Config, info []byte, note func(Caller)) (stop func()) {
 	return serveHellos(ctx, cfg.Listeners, cfg.Tokens, func(conn net.Conn, h hello) error {
+		if h.kind == infoConn && info != nil {
+			return errors.Join(writeStatus(conn, statusOK, ""), sendFrame(conn, info))
+		}
 		if h.kind == streamConn && (cfg.VerifyPeer == nil || cfg.VerifyPeer(conn, h.urls) == nil) {
 			note(h.caller())
 		}

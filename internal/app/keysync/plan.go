@@ -143,7 +143,7 @@ func (c Cluster) PlanImport(ctx context.Context, f *File, prune bool, o Options)
 	}
 	p, err := c.plan(ctx, g, o)
 	if err == nil {
-		p.Refusal = cmp.Or(checkRecords(p.Changes), p.Refusal)
+		p.Refusal = cmp.Or(p.checkRecords(), p.Refusal)
 	}
 	if err == nil && f.droppedFlags > 0 {
 		p.Warnings = append(p.Warnings, Warning{Kind: FlagsDropped, Count: f.droppedFlags})

@@ -13,19 +13,23 @@ import (
 )
 
 // checkRecords refuses changes that would store one of Muster's own records in a form that its readers ignore.
-func checkRecords(changes []Change) error {
-	for _, c := range changes {
+func (p *Plan) checkRecords() error {
+	ignored := Warning{Kind: UnknownFields}
+	for _, c := range p.Changes {
 		if c.Action == Delete || strings.HasSuffix(c.Key, "/") { // a v2 directory
 			continue
 		}
 		err := checkRecord(c.Key, c.New)
 		if err == nil && strings.HasPrefix(c.Key, keyspace.Services) {
-			err = checkFieldNames(c)
+			err = checkFieldNames(c, &ignored)
 		}
 		// Other programs store DNS records too, so only a working one is protected.
 		if err != nil && (!strings.HasPrefix(c.Key, records.Prefix) || checkRecord(c.Key, c.Old) == nil) {
 			return refuse(sdk.ErrInvalid, "%s is not a valid record: %v; correct it in the file", Display(c.Key), err)
 		}
+	}
+	if ignored.Count > 0 {
+		p.Warnings = append(p.Warnings, ignored)
 	}
 	return nil
 }
@@ -60,8 +64,8 @@ func checkRecord(key string, value []byte) error {
 }
 
 // checkFieldNames refuses a policy that trades a field for an unknown one, as a misspelling does. An unknown
-// field alone may come from a later release.
-func checkFieldNames(c Change) error {
+// field alone may come from a later release, and is only added to the warning.
+func checkFieldNames(c Change, ignored *Warning) error {
 	fields := func(value []byte) (byName map[string]json.RawMessage) {
 		_ = json.Unmarshal(value, &byName) // a missing record has no fields
 		return byName
@@ -73,8 +77,12 @@ func checkFieldNames(c Change) error {
 
 	before, after := fields(c.Old), fields(c.New)
 	for gained := range fields(unknown.Encode()) {
+		if before[gained] != nil {
+			continue
+		}
+		ignored.add(gained)
 		for lost := range before {
-			if before[gained] == nil && after[lost] == nil {
+			if after[lost] == nil {
 				return fmt.Errorf("it has the unknown field %.40q, and lacks %.40q", gained, lost)
 			}
 		}

@@ -30,6 +30,8 @@ const (
 	FlagsHidden WarningKind = "flags-hidden"
 	// FlagsDropped means that Count keys lose their flags, because they move out of Consul's view.
 	FlagsDropped WarningKind = "flags-dropped"
+	// UnknownFields means that service policies gain Count fields that this release ignores.
+	UnknownFields WarningKind = "unknown-fields"
 	// DoubleSlash means that Count keys get two slashes in a row, because they move into a folder
 	// from a prefix that does not end in a slash. Examples holds the new keys.
 	DoubleSlash WarningKind = "double-slash"
@@ -72,6 +74,9 @@ func (w Warning) String() string {
 		return "this user may not read " + flagsPrefix + ", so any Consul flags of these keys are not preserved"
 	case FlagsDropped:
 		return fmt.Sprintf("Consul's API cannot see keys that begin with a slash, so the flags of %s are dropped", Keys(w.Count))
+	case UnknownFields:
+		return fmt.Sprintf("service policies have fields that this release ignores (%s); check their spelling",
+			examples)
 	case DoubleSlash:
 		return fmt.Sprintf("the file's prefix does not end in a slash but the new one does, which doubles a slash in %s (%s); drop the new prefix's slash",
 			Keys(w.Count), examples)

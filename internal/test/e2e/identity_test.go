@@ -248,7 +248,8 @@ func TestEmptyMembersDoNotBootstrapBesideTheirRecoveredPeer(t *testing.T) {
 	}
 	survivor, empty := c.Members[0], c.Members[1]
 	survivor.Args = append(survivor.Args, "--force-new-cluster")
-	survivor.Start(t)
+	survivor.Launch(t)
+	eventually(t, "it has recovered", func() bool { return strings.Contains(survivor.Log(), "new single-member") })
 
 	empty.Args = append(empty.Args, "--data-dir="+t.TempDir())
 	empty.Launch(t)

@@ -63,6 +63,9 @@ func TestRightsAreDeclaredGrantedAndWithdrawn(t *testing.T) {
 		s.ctl("user revoke-role client:carol root", "pki rotate")
 		s.ctl("identity revoke client:carol", "identity revoke client:admin", "pki rotate")
 		s.Await("muster ctl doctor | grep 'export of the CA keys.*client:carol'")
+		s.enroll("dave", "root")
+		s.enroll("dave", "support")
+		s.Await("muster ctl doctor | grep 'export of the CA keys.*client:dave'")
 		s.ctl("user revoke-role bob root", "exit 0")
 		s.ctl("user revoke-role client:admin root", "exit 0")
 		s.ctl("user revoke-role client:anne root", "last administrator", "exit 1")
@@ -72,6 +75,8 @@ func TestRightsAreDeclaredGrantedAndWithdrawn(t *testing.T) {
 		s.ctl("import policies --yes", "is not a valid record")
 		s.Run(`sed -i 's/"dns_ttl":"45s"/"dns_tll":45/' policies`)
 		s.ctl("import policies --yes", `unknown field "dns_tll"`)
+		s.Run(`sed -i 's/"dns_tll"/"dns_ttl":30,&/' policies`)
+		s.ctl("import policies", "check their spelling")
 		s.ctl("get /muster/v1/svc/default/web", `"dns_ttl":30`)
 	})
 }

@@ -242,6 +242,7 @@ func (t *tokenFlags) inherit(ctx context.Context, v *invocation, req *enroll.Tok
 			v.notef("Warning: %s is the last identity with the root role, and loses that role when this token is used. "+
 				"Enroll another first, with 'token create --for client --role root', or you may have to restart a member with --new-admin-profile.\n", old.User())
 		}
+		v.advise(v.rootAccessAfterAdmin(ctx, old.User()))
 	}
 	return t.checkRoles(req.Kind, req.Roles)
 }

@@ -1,6 +1,7 @@
 package problem
 
 import (
+	"cmp"
 	"crypto/x509"
 	"slices"
 	"time"
@@ -38,12 +39,20 @@ func (e *evaluation) checkAdminProfile() {
 
 // adviseOnFormerAdmins names the root access that former administrators may have copied.
 func (n *Enrollment) adviseOnFormerAdmins() (advice []doctor.Trouble) {
+	hadRoot := map[string]bool{} // by name, for as long as the tokens are remembered
+	for _, g := range n.Tokens {
+		if g.Used > 0 && slices.Contains(g.Roles, "root") {
+			hadRoot[g.Name] = true
+		}
+	}
 	advise := func(since time.Time, problem, remedy, profile string) {
 		var users []string
 		for _, id := range n.Identities {
 			left := id.Demoted
 			if slices.Contains(id.Roles, "root") {
 				left = id.Revoked
+			} else if id.Kind == enroll.Client && hadRoot[id.Name] {
+				left = cmp.Or(left, id.Enrolled) // a token has taken the role
 			}
 			if left > since.UnixNano() && !id.Reset && id.Token != "" {
 				users = append(users, id.User())

@@ -139,7 +139,7 @@ func (n *Node) reportOldQuorum(urls []string) {
 	n.cfg.Logger.Error("this member was restored or recovered, but its old cluster still has a quorum; "+
 		"not serving, because clients would write to two clusters",
 		"old-members", at,
-		"to-rejoin-them", "stop this member, "+n.cfg.replacement(),
+		"if-they-have-the-current-data", "stop this member, "+n.cfg.replacement(),
 		"to-replace-their-data", "stop all old members; this member starts as soon as they lack a quorum for 10 s",
 		"to-run-both", "start this member with --ignore-old-cluster", "see", Runbook)
 }

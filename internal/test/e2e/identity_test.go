@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/core/transport"
 )
 
 // addMember adds a member through cl and returns it, configured with the flags to join.
@@ -249,7 +250,10 @@ func TestEmptyMembersDoNotBootstrapBesideTheirRecoveredPeer(t *testing.T) {
 	survivor, empty := c.Members[0], c.Members[1]
 	survivor.Args = append(survivor.Args, "--force-new-cluster")
 	survivor.Launch(t)
-	eventually(t, "it has recovered", func() bool { return strings.Contains(survivor.Log(), "new single-member") })
+	eventually(t, "it answers its peers", func() bool {
+		_, err := transport.FetchInfo(t.Context(), "http://"+survivor.Peer, nil)
+		return err == nil
+	})
 
 	empty.Args = append(empty.Args, "--data-dir="+t.TempDir())
 	empty.Launch(t)

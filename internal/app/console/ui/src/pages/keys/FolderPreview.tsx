@@ -33,7 +33,7 @@ function describeWarning({ kind, count, examples = [] }: Warning) {
     'numbers-unknown': t('Topics and counters whose numbers may repeat, because their history is no longer kept: {count} ({names})', args),
     'empty-file': t('The file has no keys, so this only deletes.'),
     'flags-hidden': t('You may not read Consul flags, so any flags of these keys are not preserved.'),
-    'unknown-fields': t('Fields of service policies that this release ignores, and that may be misspelt: {examples}', args),
+    'unknown-fields': t('Fields of service policies that this release ignores, and that may be misspelt: {names}', args),
     'flags-dropped': t('Keys that lose their Consul flags, because Consul cannot see keys that begin with a slash: {count}', args),
     'double-slash': t('Keys that get a double slash, because the prefix of the file does not end in a slash: {count} ({names})', args),
     'v2-hidden': t('Keys that v2 clients will see as directories, until the keys below them are gone: {count} ({names})', args),

@@ -8,14 +8,13 @@
 // lease, registers 17.2 instances, and uses 20 services.
 //
 // The next 200 hosts are light clients: the agent's own code, without listeners (see agent.Embed)
-// and with its data directory in memory. A light client sends what an agent sends, but runs its
-// local checks only once a minute (see package housekeeping), and shares decoded instances with the
-// other clients in its process. Figures for an agent therefore come from the real agents alone.
+// and with its data directory in memory. A light client sends what an agent sends, but shares decoded
+// instances with the other clients in its process. Figures for an agent therefore come from
+// the real agents alone.
 //
 // All further hosts are wire hosts, which speak the protocol directly. They cost so little that one
-// core can run 10,000. They imitate an agent's requests and its choice of a member. They lack the
-// reads with which an agent probes a silent member, and they stay with a slow member until its next
-// failure if no other has connected in time. Study outages with light clients too.
+// core can run 10,000. They imitate an agent's requests and its choice of a member, also during an
+// outage, but a generator dials for one of them at a time. Study outages with light clients too.
 //
 // Generators run at a lower priority than the real processes, so busy members can starve them. With
 // --server-cores, the servers and the hosts have separate cores instead. Use that to measure storms.

@@ -124,7 +124,7 @@ read-only console login.`,
 			} else if id == nil {
 				return &failure{code: exitError, text: fmt.Sprintf("there is no identity %q", args[0]), hint: "'identity list' shows the identities"}
 			}
-			if !force && isAdministrator(id) {
+			if !force && id.IsAdmin() {
 				if err := v.guardAdministrator(ctx, id); err != nil {
 					return err
 				}
@@ -167,15 +167,14 @@ read-only console login.`,
 	}
 }
 
-func isAdministrator(id *enroll.Identity) bool { return id.IsAdmin() }
-
 // isLastAdministrator reports whether no identity other than id has the root role.
 func (v *invocation) isLastAdministrator(ctx context.Context, id *enroll.Identity) (bool, error) {
 	clients, err := v.identities(ctx, enroll.User(enroll.Client, ""))
 	if err != nil {
 		return false, err
 	}
-	return !slices.ContainsFunc(clients, func(other enroll.Identity) bool { return other.Name != id.Name && isAdministrator(&other) }), nil
+	isOther := func(other enroll.Identity) bool { return other.Name != id.Name && other.IsAdmin() }
+	return !slices.ContainsFunc(clients, isOther), nil
 }
 
 // guardAdministrator returns an error if revoking id could lock the operator out.

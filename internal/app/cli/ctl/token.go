@@ -34,6 +34,7 @@ func tokenListCommand(g *globals) *cobra.Command {
 		Use:   "list",
 		Short: "List the tokens that can still be used",
 		Long: `List the tokens that can still be used: ID, kind, name, state, uses, expiry, rights and creator.
+The list includes those that a restore has suspended.
 The cluster does not keep the tokens themselves, so they cannot be shown again.`,
 		Example: `  muster ctl token list -w table
   muster ctl token list --all -w json`,

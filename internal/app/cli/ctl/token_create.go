@@ -233,7 +233,7 @@ func (t *tokenFlags) inherit(ctx context.Context, v *invocation, req *enroll.Tok
 			return err
 		}
 	}
-	if old != nil && isAdministrator(old) && !slices.Contains(req.Roles, rootRole) {
+	if old != nil && old.IsAdmin() && !slices.Contains(req.Roles, rootRole) {
 		last, err := v.isLastAdministrator(ctx, old)
 		if err != nil {
 			return err

@@ -31,15 +31,12 @@ func (e *evaluation) checkCluster() {
 		if noQuorum && (name == "down" || name == "starting" || name == "frozen") || full && strings.HasPrefix(name, "quota") {
 			continue // the lost quorum names the members, and the alarm covers the store's size
 		}
-		kind, severity, subject := Cluster, Warning, name
+		kind, severity, subject := Cluster, SeverityOf(t.Trouble), name
 		if name == "starting" {
 			subject = "down" // a member's outage keeps its ID until the member is back
 		}
 		if slices.Contains(quotaTroubles, name) {
 			kind, subject = Quota, "store"
-		}
-		if slices.Contains(criticalTroubles, name) {
-			severity = Critical
 		}
 		for _, part := range []string{args["member"], cmp.Or(args["url"], args["endpoint"])} {
 			if part != "" {

@@ -411,6 +411,9 @@ func sameError(got, want error) bool {
 	}
 	// The specification's auth errors wrap Muster's own sentinel errors.
 	if cause := errors.Unwrap(want); cause != nil {
+		if sentinel := errors.Unwrap(cause); sentinel != nil { // it names an identity
+			return errors.Is(got, sentinel) && got.Error() == cause.Error()
+		}
 		return errors.Is(got, cause)
 	}
 	for _, pair := range [...]struct{ ours, etcds error }{

@@ -119,6 +119,7 @@ type recovery struct {
 	obsolete []string // segments that a Reset made obsolete
 
 	buf      []byte // content of the segment being read
+	used     int64  // length of buf without its trailing zeros
 	start    Position
 	state    state
 	maxIndex uint64 // highest index in the batch being read
@@ -273,8 +274,8 @@ func (r *recovery) replay(i int) error {
 // checkTail determines what follows the last segment's valid batches: nothing, a write that a crash
 // interrupted (a torn tail), or corruption.
 func (r *recovery) checkTail(seg *segment, end, watermark int64, seed uint32) error {
-	tail := len(trimZeros(r.buf[end:])) // ignore the preallocated zeros
-	for off := end; off < end+int64(tail); off += batchAlign {
+	tail := r.used - end
+	for off := end; off < r.used; off += batchAlign {
 		if h, err := parseBatchHeader(r.buf, off, seed); err == nil && h.watermark > end {
 			return r.corrupt(seg.name, end, "no valid batch found, although all data before offset %d had been synced to disk", h.watermark)
 		}
@@ -301,13 +302,38 @@ func trimZeros(b []byte) []byte {
 	return bytes.TrimRight(b, "\x00")
 }
 
-// load reads a whole segment into buf.
+// A sparseFile knows from which offset on it has never been written.
+type sparseFile interface {
+	Written() (end int64, ok bool)
+}
+
+// holeSample is how much of the unwritten space is read anyway. Some file systems have reported
+// holes in recently written data.
+const holeSample = 256 << 10
+
+// load fills buf with a whole segment. It skips the preallocated space, because reading that would
+// take most of the CPU time that a small member needs to start.
 func (r *recovery) load(f io.ReaderAt, size int64) error {
+	if sparse, ok := f.(sparseFile); ok {
+		if end, ok := sparse.Written(); ok && end+holeSample < size {
+			r.buf = make([]byte, size)
+			if err := r.fill(f, end+holeSample); err != nil || r.used <= end {
+				return err
+			}
+		}
+	}
+
 	if int64(cap(r.buf)) < size {
 		r.buf = make([]byte, size)
 	}
 	r.buf = r.buf[:size]
-	n, err := f.ReadAt(r.buf, 0)
+	return r.fill(f, size)
+}
+
+// fill reads the first size bytes of f into buf.
+func (r *recovery) fill(f io.ReaderAt, size int64) error {
+	n, err := f.ReadAt(r.buf[:size], 0)
+	r.used = int64(len(trimZeros(r.buf[:n])))
 	if errors.Is(err, io.EOF) && int64(n) == size {
 		err = nil
 	}

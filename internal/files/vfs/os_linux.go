@@ -38,3 +38,13 @@ func freeBytes(dir string) (uint64, error) {
 	}
 	return st.Bavail * uint64(st.Bsize), nil
 }
+
+// Written returns the offset of a hole that extends to the end of the file. It moves the file's offset.
+func (f osFile) Written() (end int64, ok bool) {
+	end, err := f.Seek(0, unix.SEEK_HOLE)
+	if err != nil {
+		return 0, false
+	}
+	_, err = f.Seek(end, unix.SEEK_DATA)
+	return end, errors.Is(err, unix.ENXIO)
+}

@@ -259,6 +259,8 @@ func TestAlarmsAndDisksAreReportedFromTheirThresholds(t *testing.T) {
 		"five percent free":    {disk("a", 100, 2000), ""},
 		"less free":            {disk("b", 99, 2000), "full_disk(99 B|b|2.0 kB)"},
 		"nothing free":         {disk("b", 0, 2000), "full_disk(0 B|b|2.0 kB)"},
+		"large disk":           {disk("b", 11e9, 271e9), ""},
+		"large disk, full":     {disk("b", 9e8, 271e9), "full_disk(900 MB|b|271 GB)"},
 		"unknown size":         {disk("abc", 0, 0), ""},
 		"slow and full":        {all(syncs("c", time.Second), disk("c", 1, 2000)), "slow_disk(1s|c) full_disk(1 B|c|2.0 kB)"},
 	}.check(t)

@@ -22,6 +22,7 @@ const (
 	// trip.
 	maxClockSkew = 3 * time.Second
 	minDiskFree  = 0.05 // minimum free fraction of the file system
+	logRoom      = 1e9  // bytes that the log may take
 )
 
 // A report function adds a problem of the given kind to the result. The problem's description and
@@ -193,7 +194,9 @@ func (e *Exam) checkDisks(add report) {
 		if v.Sync >= slowSync {
 			add("slow_disk", "member", m.name(), "duration", v.Sync.Round(time.Millisecond))
 		}
-		if float64(v.DiskFree) < minDiskFree*float64(v.DiskSize) {
+		// A small fraction of a large disk may still hold all of the member's files a second time.
+		needed := logRoom + 3*m.Status.GetDbSize()
+		if v.DiskFree < needed && float64(v.DiskFree) < minDiskFree*float64(v.DiskSize) {
 			add("full_disk", "member", m.name(), "free", phrase.Bytes(v.DiskFree), "size", phrase.Bytes(v.DiskSize))
 		}
 	}

@@ -102,7 +102,7 @@ func (s *Session) Close(ctx context.Context) error {
 		return nil
 	}
 	outcome := make(chan error, 1)
-	go func() { outcome <- s.revoke(context.WithoutCancel(ctx)) }()
+	go func() { outcome <- s.revokeUntilClosed(ctx) }()
 	least := time.NewTimer(closeGrace)
 	defer least.Stop()
 	select {
@@ -116,6 +116,21 @@ func (s *Session) Close(ctx context.Context) error {
 	case <-least.C:
 		return fmt.Errorf("sdk: revoke lease %x: %w; still retrying in the background", s.id, context.Cause(ctx))
 	}
+}
+
+// revokeUntilClosed is like revoke, but ends with the client instead of with ctx.
+func (s *Session) revokeUntilClosed(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	if s.client != nil {
+		defer context.AfterFunc(s.client.revoker.ctx, cancel)() //nolint:contextcheck // the client's lifetime
+	}
+
+	err := s.revoke(ctx)
+	if err != nil && ctx.Err() != nil {
+		return fmt.Errorf("sdk: revoke lease %x: %w", s.id, ErrClosed)
+	}
+	return err
 }
 
 // revoke retries revoking the lease until the outcome is known or the TTL has passed. After the

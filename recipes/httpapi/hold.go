@@ -60,6 +60,7 @@ func leaseOf(s *sdk.Session) sdk.Lease { return sdk.Lease{ID: s.Lease(), TTL: s.
 type acquired struct {
 	response interface{ setSafeFor(time.Time, bool) } // a *hold or a *claimedItem
 	verify   func(context.Context) error
+	abandon  func(context.Context) // if set, called when the client closes its stream
 }
 
 // grant creates a session on a new lease and calls acquire with that session. Afterwards the lease
@@ -121,6 +122,8 @@ func (c *call) grantOnce(ctx context.Context, acquire func(*sdk.Session) (acquir
 		// The hold has ended although the client did not release it. Keep the lease, because the
 		// client may need the remaining TTL to stop its work.
 		s.Orphan()
+	} else if got.abandon != nil {
+		got.abandon(ctx)
 	}
 	return err
 }

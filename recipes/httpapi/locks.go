@@ -32,7 +32,8 @@ func (c *call) lock(ctx context.Context) error {
 		if err != nil {
 			return acquired{}, err
 		}
-		return acquired{holdOf(sdk.Token{Revision: place.Rev}, leaseOf(s), place.Key), place.Verify}, nil
+		response := holdOf(sdk.Token{Revision: place.Rev}, leaseOf(s), place.Key)
+		return acquired{response: response, verify: place.Verify}, nil
 	})
 }
 
@@ -68,7 +69,7 @@ func (c *call) acquirePermits(ctx context.Context) error {
 		if err != nil {
 			return acquired{}, err
 		}
-		return acquired{holdOf(permit.Token(), leaseOf(s), permit.Key()), permit.Verify}, nil
+		return acquired{response: holdOf(permit.Token(), leaseOf(s), permit.Key()), verify: permit.Verify}, nil
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/musterhq/muster/internal/base/httpx"
+	holding "github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -97,7 +98,11 @@ func (c *call) claim(ctx context.Context) error {
 		}
 		value := payloadOf(item.Value)
 		item.Value = nil // free the value; item is retained for as long as the claim lasts
-		return acquired{&claimedItem{item.ID, value, item.Attempt, *holdOf(item.Token(), leaseOf(s), "")}, item.Verify}, nil
+		return acquired{
+			response: &claimedItem{item.ID, value, item.Attempt, *holdOf(item.Token(), leaseOf(s), "")},
+			verify:   item.Verify,
+			abandon:  func(ctx context.Context) { delayAbandoned(ctx, item) },
+		}, nil
 	})
 	if errors.Is(err, errBusy) {
 		if c.events.Started() {
@@ -106,6 +111,14 @@ func (c *call) claim(ctx context.Context) error {
 		return c.respond(nil, nil)
 	}
 	return err
+}
+
+// delayAbandoned treats a closed connection like a nack. It has no effect after an ack or a nack. If it
+// fails, the end of the lease returns the item.
+func delayAbandoned(ctx context.Context, item *queue.Item) {
+	if after := holding.RetryDelay(item.Attempt); after > 0 {
+		_ = item.Nack(ctx, after, "the worker closed its connection")
+	}
 }
 
 // withItem renews the lease named in the request, finds the item claimed under that lease, and
@@ -135,7 +148,11 @@ func (c *call) ack(ctx context.Context) error {
 
 func (c *call) nack(ctx context.Context) error {
 	return c.withItem(ctx, func(s *sdk.Session, item *queue.Item) error {
-		return c.finishItem(ctx, s, item.Nack(ctx, c.duration(delay), c.query.Get(reason.name)))
+		after := holding.RetryDelay(item.Attempt)
+		if c.query.Has(nackDelay.name) {
+			after = c.duration(nackDelay)
+		}
+		return c.finishItem(ctx, s, item.Nack(ctx, after, c.query.Get(reason.name)))
 	})
 }
 

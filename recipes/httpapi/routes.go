@@ -63,6 +63,11 @@ var (
 		name: "max_attempts", doc: "The number of attempts after which an item becomes a dead letter; 0 means no limit. The default is 10 for a claim; a nack uses the limit of its claim.",
 		kind: number, maximum: math.MaxInt32, fallback: queue.DefaultMaxAttempts,
 	}
+	nackDelay = &param{
+		name: "delay", kind: duration, maximum: year,
+		doc: "The time until the item can be claimed again. " +
+			"The default is 0 after the first attempt, and then 2 s, doubling up to 5 minutes.",
+	}
 
 	pageLimit = &param{name: "limit", doc: "The maximum number of items in the response; 50 by default.", kind: number, minimum: 1, maximum: 1000, fallback: 50}
 	after     = &param{name: "after", doc: "List only the items whose ID sorts after this one."}
@@ -119,7 +124,7 @@ func routes() []route {
 		{method: post, path: item + "/ack", id: "ackItem", summary: "Acknowledge a processed item and remove it", query: held, empty: done, serve: (*call).ack},
 		{
 			method: post, path: item + "/nack", id: "nackItem", summary: "Requeue an item",
-			query: []*param{lease, delay, reason, maxAttempts}, empty: done, serve: (*call).nack,
+			query: []*param{lease, nackDelay, reason, maxAttempts}, empty: done, serve: (*call).nack,
 		},
 		{
 			method: get, path: queues + "/dead", id: "listDeadLetters", summary: "List a queue's dead letters",

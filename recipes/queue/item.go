@@ -150,7 +150,7 @@ func (i *Item) overdue() {
 		for {
 			s := i.state
 			s.reason = "time for work was over"
-			err := i.requeue(i.c.ctx, s, i.c.limit, 0)
+			err := i.requeue(i.c.ctx, s, i.c.limit, hold.RetryDelay(i.Attempt))
 			if !unresolved(err) || !retry.Sleep(i.c.ctx, 50*time.Millisecond) {
 				return
 			}

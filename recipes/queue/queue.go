@@ -50,7 +50,7 @@ func WithStrictOrder() Option { return Option{func(q *Queue) { q.strict = true }
 
 // WithWorkTime makes the queue requeue an item that is not acked or extended within d, even if the
 // consumer's session is alive. Use it for work that can hang. By default a claim lasts as long as
-// the session.
+// the session. From its second attempt on, such an item is delayed as by [Work].
 func WithWorkTime(d time.Duration) Option { return Option{func(q *Queue) { q.workTime = d }} }
 
 // A Queue is a named work queue. Producers and operators use it directly; consumers call

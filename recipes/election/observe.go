@@ -40,11 +40,12 @@ func NewObserver(c *sdk.Client, name string, opts ...Option) *Observer {
 	return &Observer{client: c, prefix: prefix(name), epoch: configure(opts).epoch}
 }
 
-// Leader returns the current leader with a linearizable read, and reports whether there is one.
+// Leader returns the current leader with a linearizable read, and reports whether there is one. There
+// is none while the key of a longer name, such as NAME/other, blocks the candidates.
 func (o *Observer) Leader(ctx context.Context) (Leader, bool, error) {
 	r, err := o.read(ctx)
 	kv, ok := r.First()
-	if err != nil || !ok {
+	if err != nil || !ok || await.IsNested(o.prefix, kv.Key) {
 		return Leader{}, false, err
 	}
 	return *o.leader(kv, r.Header.Revision), true, nil
@@ -80,16 +81,20 @@ func (o *Observer) Observe(ctx context.Context) iter.Seq2[Event, error] {
 			rev, before := r.Header.Revision, last
 			kv, led := r.First()
 			ev := Event{Revision: rev}
-			last = summarize(kv)
-			if led {
-				ev.Leader = o.leader(kv, rev)
+			blocked := led && await.IsNested(o.prefix, kv.Key)
+			last = summary{}
+			if led && !blocked {
+				ev.Leader, last = o.leader(kv, rev), summarize(kv)
 			}
 			if (first || !last.looksLike(before)) && !yield(ev, nil) {
 				return
 			}
-			if !led {
+			switch {
+			case blocked:
+				err = waitqueue.AwaitRelease(ctx, o.client, kv, rev)
+			case !led:
 				err = await.Event(ctx, o.client, o.prefix, rev, nil, sdk.WithPrefix(), sdk.WithFilterDelete())
-			} else {
+			default:
 				var left bool
 				if left, err = o.follow(ctx, &last, rev, yield); left {
 					return

@@ -115,9 +115,11 @@ func (r *reader) lock(name string) lockEntry {
 		return places
 	}
 	n := line.Holders()
+	holders := slices.DeleteFunc(slices.Clone(line.Places[:n]), line.IsNested)
 	l := lockEntry{
-		Name: []byte(name), Kind: line.Kind(), HolderCount: n, WaiterCount: int(r.count(explain.WaitQueueKeys(name))) - n,
-		Holders: show(line.Places[:n]), Waiters: show(line.Places[n:]),
+		Name: []byte(name), Kind: line.Kind(),
+		HolderCount: len(holders), WaiterCount: int(r.count(explain.WaitQueueKeys(name))) - n,
+		Holders: show(holders), Waiters: show(line.Places[n:]),
 	}
 	if l.Kind == "semaphore" {
 		l.Limit = line.Limit

@@ -22,14 +22,7 @@ var (
 
 // Blocked is the error of a call that stopped waiting while another key, Key, was ahead of it in
 // the queue.
-type Blocked struct {
-	Key string
-	Err error
-}
-
-func (b *Blocked) Error() string { return fmt.Sprintf("%v (behind key %q)", b.Err, b.Key) }
-
-func (b *Blocked) Unwrap() error { return b.Err }
+type Blocked = await.Blocked
 
 // CheckLeased returns ErrUnrelated if kv has no lease. Every holder and waiter has one, so such a
 // key would block the queue forever. It cannot be skipped, because etcd's clients wait for it.

@@ -3,6 +3,7 @@ package waitqueue
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"time"
 
 	"github.com/musterhq/muster/internal/base/ctxutil"
@@ -59,7 +60,10 @@ func (t Task) Backoff(ctx context.Context) error {
 }
 
 func (t Task) attempt(ctx context.Context, s *sdk.Session) (started bool, lost, err error) {
-	h, err := t.Acquire(await.WithPrivateSession(ctx), s)
+	acquiring := await.WithForeignReport(await.WithPrivateSession(ctx), func(key string) {
+		slog.WarnContext(ctx, "waiting for a key that belongs to another name", "name", t.Name, "key", key)
+	})
+	h, err := t.Acquire(acquiring, s)
 	if err != nil {
 		return false, nil, err
 	}

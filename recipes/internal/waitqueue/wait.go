@@ -33,13 +33,18 @@ func (p *Waiter) wait(ctx context.Context) error {
 			return nil
 		}
 		if checkHead {
-			if err := CheckLeased(r.Results[1].Get.KVs[0]); err != nil {
+			head := r.Results[1].Get.KVs[0]
+			if err := CheckLeased(head); err != nil {
 				return err
+			}
+			if head.Key != ahead.Key {
+				await.ReportForeign(ctx, p.cfg.Prefix, head.Key)
 			}
 		}
 		if err := CheckLeased(ahead); err != nil && p.cfg.Strict {
 			return err
 		}
+		await.ReportForeign(ctx, p.cfg.Prefix, ahead.Key)
 		err = p.Block(ctx, func(ctx context.Context) error {
 			return AwaitRelease(ctx, p.cfg.Session.Client(), ahead, r.Header.Revision)
 		})

@@ -48,6 +48,9 @@ func Lock(src Source, name string) (Timeline, error) {
 // address is not enough to tell it from other clients on the same host, the result is the entry's
 // key.
 func (s *lockBuilder) holder(place mvcc.Record) string {
+	if s.queue.IsNested(place) {
+		return string(place.Key())
+	}
 	if _, ok := IsWaiterRecord(place); !ok || parseAddress(s.memory.Writes[place.CreateRevision()].Address).Port() == 0 {
 		return string(place.Key())
 	}

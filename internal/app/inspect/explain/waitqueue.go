@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"slices"
@@ -92,6 +93,11 @@ func (l *WaitQueue) Mode(place mvcc.Record) string {
 		return lane
 	}
 	return ""
+}
+
+// IsNested reports whether an entry belongs to a longer name. It blocks the others all the same.
+func (l *WaitQueue) IsNested(place mvcc.Record) bool {
+	return l.Mode(place) == "" && bytes.ContainsRune(place.Key()[len(l.Name)+1:], '/')
 }
 
 // Kind infers the recipe from the keys: "lock", "rwlock", "semaphore" or "election".

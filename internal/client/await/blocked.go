@@ -1,0 +1,47 @@
+package await
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/musterhq/muster/internal/keyspace"
+)
+
+// Blocked is the error of a call that stopped waiting while another key, Key, was ahead of it in
+// the queue.
+type Blocked struct {
+	Key string
+	Err error
+}
+
+func (b *Blocked) Error() string { return fmt.Sprintf("%v (behind key %q)", b.Err, b.Key) }
+
+func (b *Blocked) Unwrap() error { return b.Err }
+
+// IsNested reports whether a key under the prefix of a lock or election belongs to a longer name.
+func IsNested(prefix, key string) bool { return strings.Contains(strings.TrimPrefix(key, prefix), "/") }
+
+// IsForeign reports whether a key under the prefix of a lock or election is not one of its holders or
+// waiters. As in etcd, such a key blocks them anyway.
+func IsForeign(prefix, key string) bool {
+	return IsNested(prefix, key) || keyspace.WaiterLease(key) == 0
+}
+
+type foreignKey struct{}
+
+// WithForeignReport returns a context whose waiters call report before they wait for a foreign key. It
+// does not replace a function that ctx already has.
+func WithForeignReport(ctx context.Context, report func(key string)) context.Context {
+	if ctx.Value(foreignKey{}) != nil {
+		return ctx
+	}
+	return context.WithValue(ctx, foreignKey{}, report)
+}
+
+// ReportForeign calls the function of [WithForeignReport] if the key is foreign.
+func ReportForeign(ctx context.Context, prefix, key string) {
+	if report, ok := ctx.Value(foreignKey{}).(func(string)); ok && IsForeign(prefix, key) {
+		report(key)
+	}
+}

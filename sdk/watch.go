@@ -243,6 +243,7 @@ func (w *watcher) run(ctx context.Context, f *failover) (err error) {
 		}
 		created = created || resp.GetCreated()
 		if resp.GetCanceled() {
+			clientinfo.NoteCancellation(ctx, resp)
 			err := cancelError(ctx, resp)
 			if classify(err, true, true) == reauthenticate {
 				f.auth.forget()

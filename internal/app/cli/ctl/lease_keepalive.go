@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 )
 
-// retryInterval is the delay before a failed renewal or watch is retried.
+// retryInterval is the delay before a failed renewal is retried.
 const retryInterval = 200 * time.Millisecond
 
 func leaseKeepAliveCommand(g *globals) *cobra.Command {

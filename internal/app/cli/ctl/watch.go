@@ -1,15 +1,18 @@
 package ctl
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/musterhq/muster/internal/base/termescape"
 )
@@ -35,11 +38,13 @@ func watchCommand(g *globals) *cobra.Command {
 		Use:   "watch KEY [RANGE_END] [-- COMMAND [ARG...]]",
 		Short: "Watch a key or a range of keys for changes",
 		Long: `Watch a key, or the keys from KEY up to but not including RANGE_END, until Ctrl-C. After a lost
-connection, the watch resumes without missing or repeating events.
+connection, the watch resumes without missing or repeating events. It fails if it may have missed
+events that have been compacted.
 
 COMMAND runs once for each event, with ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY
-and ETCD_WATCH_VALUE in its environment (all but the first are quoted). KEY and RANGE_END may also
-be set by ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END.
+and ETCD_WATCH_VALUE in its environment (all but the first are quoted). If the quoted value exceeds
+128 KiB, that variable is empty, and the value is on standard input. KEY and RANGE_END may also be
+set by ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END.
 
 With -i, lines of the form "watch [FLAGS] KEY [RANGE_END] [-- COMMAND]" are read from standard
 input, and the line "progress" requests a progress notification for all watches.`,
@@ -52,23 +57,20 @@ input, and the line "progress" requests a progress notification for all watches.
 			if key == "" && end != "" {
 				return badArgs("ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END=%q", end)
 			}
-			conn, err := v.conn(ctx)
-			if err != nil {
+			if _, err := v.open(ctx); err != nil {
 				return err
 			}
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
-			s := newWatchStream(conn, v.err)
 			show := &watchPrinter{v: v}
 			if interactive {
-				return v.watchInteractively(ctx, s, show)
+				return v.watchInteractively(ctx, show)
 			}
 			w, err := o.watch(args, v.cmd.ArgsLenAtDash(), key, end)
 			if err != nil {
 				return err
 			}
-			s.add(ctx, w)
-			return s.run(ctx, show.response)
+			return w.run(ctx, show)
 		}),
 	}
 	o.register(cmd.Flags())
@@ -105,19 +107,26 @@ func (o *watchFlags) watch(args []string, dash int, envKey, envEnd string) (*wat
 	if err != nil {
 		return nil, err
 	}
-	return &watch{
-		create: &pb.WatchCreateRequest{Key: key, RangeEnd: end, StartRevision: o.rev, PrevKv: o.prevKV, ProgressNotify: o.progress},
-		exec:   command,
-	}, nil
+	return &watch{watchFlags: *o, key: string(key), end: string(end), exec: command, ask: make(chan struct{}, 1)}, nil
 }
 
 // A watchPrinter prints watch responses and runs the watches' commands.
 type watchPrinter struct {
 	v           *invocation
 	interactive bool
+	mu          sync.Mutex // serializes the watches' output and commands
+}
+
+func (s *watchPrinter) disconnected(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	termescape.Fprintf(s.v.err, "Warning: the watch is disconnected: %s%s; trying again\n",
+		message(err), lastCause(err.Error()))
 }
 
 func (s *watchPrinter) response(ctx context.Context, w *watch, resp *pb.WatchResponse) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	switch {
 	case resp.GetCanceled():
 		termescape.Fprintf(s.v.err, "watch was canceled (%s)\n", cancelReason(resp))
@@ -141,8 +150,8 @@ func (s *watchPrinter) response(ctx context.Context, w *watch, resp *pb.WatchRes
 		cmd.Env = append(os.Environ(),
 			fmt.Sprintf("ETCD_WATCH_REVISION=%d", resp.GetHeader().GetRevision()),
 			fmt.Sprintf("ETCD_WATCH_EVENT_TYPE=%q", e.GetType()),
-			fmt.Sprintf("ETCD_WATCH_KEY=%q", e.GetKv().GetKey()),
-			fmt.Sprintf("ETCD_WATCH_VALUE=%q", e.GetKv().GetValue()))
+			fmt.Sprintf("ETCD_WATCH_KEY=%q", e.GetKv().GetKey()))
+		s.passValue(cmd, e.GetKv())
 		cmd.Stdout, cmd.Stderr = s.v.out, s.v.err
 		if err := cmd.Run(); err != nil {
 			if ctx.Err() != nil {
@@ -153,6 +162,17 @@ func (s *watchPrinter) response(ctx context.Context, w *watch, resp *pb.WatchRes
 		}
 	}
 	return nil
+}
+
+// passValue gives cmd a key's value in a variable or, beyond Linux's limit for those, as its input.
+func (s *watchPrinter) passValue(cmd *exec.Cmd, kv *mvccpb.KeyValue) {
+	variable := fmt.Sprintf("ETCD_WATCH_VALUE=%q", kv.GetValue())
+	if len(variable) >= 128<<10 {
+		variable, cmd.Stdin = "ETCD_WATCH_VALUE=", bytes.NewReader(kv.GetValue())
+		fmt.Fprintf(s.v.err, "Warning: the value of %q is too large for ETCD_WATCH_VALUE; it is on standard input\n",
+			kv.GetKey())
+	}
+	cmd.Env = append(cmd.Env, variable)
 }
 
 // cancelReason returns the reason for a canceled watch. For a compaction, it is the error that a

@@ -14,15 +14,31 @@ import (
 	"github.com/musterhq/muster/internal/base/termescape"
 )
 
+// A watchSet runs the watches of the interactive mode.
+type watchSet struct {
+	show    *watchPrinter
+	fail    context.CancelCauseFunc
+	watches []*watch
+	running sync.WaitGroup
+}
+
+func (s *watchSet) add(ctx context.Context, w *watch) {
+	s.watches = append(s.watches, w)
+	s.running.Go(func() {
+		if err := w.run(ctx, s.show); err != nil {
+			s.fail(err)
+		}
+	})
+}
+
 // watchInteractively reads watch commands from standard input. As in etcdctl, the end of the input
 // is an error.
-func (v *invocation) watchInteractively(ctx context.Context, s *watchStream, show *watchPrinter) error {
+func (v *invocation) watchInteractively(ctx context.Context, show *watchPrinter) error {
 	show.interactive = true
 	ctx, cancel := context.WithCancelCause(ctx)
-	var streaming sync.WaitGroup
-	defer streaming.Wait()
+	s := &watchSet{show: show, fail: cancel}
+	defer s.running.Wait()
 	defer cancel(nil)
-	streaming.Go(func() { cancel(s.run(ctx, show.response)) })
 
 	lines := make(chan string)
 	ended := make(chan error, 1)
@@ -61,7 +77,7 @@ func (v *invocation) watchInteractively(ctx context.Context, s *watchStream, sho
 }
 
 // watchLine executes one line of input.
-func (v *invocation) watchLine(ctx context.Context, s *watchStream, line string) error {
+func (v *invocation) watchLine(ctx context.Context, s *watchSet, line string) error {
 	words, err := splitWords(line)
 	if err != nil {
 		return err
@@ -73,7 +89,9 @@ func (v *invocation) watchLine(ctx context.Context, s *watchStream, line string)
 	key, end := watchRange()
 	switch {
 	case words[0] == "progress":
-		s.progress(ctx)
+		for _, w := range s.watches {
+			w.requestProgress()
+		}
 		return nil
 	case words[0] != "watch":
 		termescape.Fprintf(v.err, "Invalid command %s (only support watch)\n", line)

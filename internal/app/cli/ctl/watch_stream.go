@@ -3,211 +3,112 @@ package ctl
 import (
 	"context"
 	"errors"
-	"io"
-	"strings"
+	"sync/atomic"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/base/chanutil"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
+	"github.com/musterhq/muster/sdk"
 )
 
-// A watchStream multiplexes watches on one gRPC stream, and resumes them if the stream breaks. The
-// SDK uses one stream per watch, but the interactive "progress" command needs all watches on the
-// same stream.
-//
-// The goroutine that calls run owns all state. Other goroutines send it requests over a channel.
-type watchStream struct {
-	client   pb.WatchClient
-	warnings io.Writer
-	requests chan *watch // new watches; a nil value requests a progress notification
-	watches  []*watch    // indexed by watch ID minus 1; a canceled watch is nil
-}
+// warningInterval is the time between the warnings of a watch that stays disconnected.
+const warningInterval = time.Minute
 
-// A watch is one watch on a watchStream.
-//
-// Invariant: all events below create.StartRevision have been delivered, and none at or above it.
-// Without --rev, StartRevision is 0 until the watch is created.
+// A watch presents the SDK's watch as the responses that etcdctl prints.
 type watch struct {
-	create *pb.WatchCreateRequest
-	exec   []string
+	watchFlags
+	key, end string
+	exec     []string
+
+	ask   chan struct{} // requests a progress notification
+	asked atomic.Bool   // the next one must be printed
 }
 
-func newWatchStream(conn grpc.ClientConnInterface, warnings io.Writer) *watchStream {
-	return &watchStream{client: pb.NewWatchClient(conn), warnings: warnings, requests: make(chan *watch, 1)}
+func (w *watch) requestProgress() {
+	w.asked.Store(true)
+	chanutil.Signal(w.ask)
 }
 
-// add starts a watch.
-func (s *watchStream) add(ctx context.Context, w *watch) {
-	select {
-	case s.requests <- w:
-	case <-ctx.Done():
+func (w *watch) options() []sdk.Option {
+	opts := []sdk.Option{sdk.WithRev(w.rev), sdk.WithProgressOn(w.ask)}
+	if w.end != "" {
+		opts = append(opts, sdk.WithRange(w.end))
 	}
+	if w.prevKV {
+		opts = append(opts, sdk.WithPrevKV())
+	}
+	if w.progress {
+		opts = append(opts, sdk.WithProgressNotify())
+	}
+	return opts
 }
 
-// progress requests a progress notification for all watches.
-func (s *watchStream) progress(ctx context.Context) { s.add(ctx, nil) }
-
-// A watchHandler handles a watch's events, progress notifications and cancellation.
-type watchHandler func(context.Context, *watch, *pb.WatchResponse) error
-
-// run watches until ctx is done, fn fails or the server returns a permanent error.
-func (s *watchStream) run(ctx context.Context, fn watchHandler) error {
-	warned := false
-	for {
-		responded, err := s.runOnce(ctx, fn)
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
+// run watches until ctx ends, the printer fails or the watch is canceled.
+func (w *watch) run(ctx context.Context, show *watchPrinter) error {
+	var warned time.Time
+	var canceled *pb.WatchResponse // the SDK retries some cancellations
+	watching := clientinfo.WithCancellation(ctx, func(resp *pb.WatchResponse) { canceled = resp })
+	watching = clientinfo.WithResume(watching, func(_ context.Context, err error) context.Context {
+		if (sdk.IsTransient(err) || status.Code(err) == codes.Unavailable) && time.Since(warned) > warningInterval {
+			warned = time.Now()
+			show.disconnected(err)
 		}
-		if !isRetryable(err) {
+		return nil
+	})
+
+	for batch, err := range show.v.client.Watch(watching, w.key, w.options()...) {
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case err != nil && canceled != nil:
+			return show.response(ctx, w, canceled)
+		case errors.Is(err, sdk.ErrCompacted):
+			const reason = "the cluster was restored or replaced"
+			return show.response(ctx, w, &pb.WatchResponse{Canceled: true, CancelReason: reason})
+		case err != nil:
 			return err
 		}
-		if responded {
-			warned = false
+
+		canceled, warned = nil, time.Time{}
+		if batch.Progress && !w.asked.Swap(false) && !w.progress {
+			continue
 		}
-		if !warned {
-			termescape.Fprintf(s.warnings, "Warning: the watch is disconnected: %s%s; trying again\n", message(err), lastCause(err.Error()))
-			warned = true
+		if err := show.response(ctx, w, responseOf(batch)); err != nil {
+			return err
 		}
-		retry.Sleep(ctx, retryInterval)
 	}
+	return context.Cause(ctx)
 }
 
-// isRetryable reports whether a stream that failed with err should be reopened.
-func isRetryable(err error) bool {
-	switch status.Code(err) {
-	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.Internal, codes.ResourceExhausted:
-		return true
+func responseOf(b sdk.WatchBatch) *pb.WatchResponse {
+	h := b.Header
+	resp := &pb.WatchResponse{
+		Header: &pb.ResponseHeader{
+			ClusterId: h.ClusterID, MemberId: h.MemberID, Revision: h.Revision,
+			RaftTerm: h.RaftTerm,
+		},
 	}
-	return false
+	for _, e := range b.Events {
+		event := &mvccpb.Event{Kv: keyValueOf(&e.KV), PrevKv: keyValueOf(e.Prev)}
+		if e.Type == sdk.Delete {
+			event.Type = mvccpb.Event_DELETE
+		}
+		resp.Events = append(resp.Events, event)
+	}
+	return resp
 }
 
-// runOnce runs the watches on one stream until the stream breaks. It also reports whether the
-// server sent any response.
-func (s *watchStream) runOnce(ctx context.Context, fn watchHandler) (responded bool, err error) {
-	streaming, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := s.client.Watch(streaming)
-	if err != nil {
-		return false, err
-	}
-	for i, w := range s.watches {
-		if w != nil {
-			s.create(stream, i)
-		}
-	}
-	responses, failed := make(chan *pb.WatchResponse), make(chan error, 1)
-	go receive(streaming, stream, responses, failed)
-	for {
-		select {
-		case w := <-s.requests:
-			if w == nil {
-				send(stream, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
-				continue
-			}
-			s.watches = append(s.watches, w)
-			s.create(stream, len(s.watches)-1)
-		case resp := <-responses:
-			responded = true
-			if err := s.dispatch(ctx, resp, fn); err != nil {
-				return responded, err
-			}
-		case err := <-failed:
-			return responded, err
-		case <-ctx.Done():
-			return responded, ctx.Err()
-		}
-	}
-}
-
-// receive forwards responses until the stream fails or ctx is done.
-func receive(ctx context.Context, stream pb.Watch_WatchClient, responses chan<- *pb.WatchResponse, failed chan<- error) {
-	for {
-		resp, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			err = status.Error(codes.Unavailable, "the member has closed the stream")
-		}
-		if err != nil {
-			failed <- err
-			return
-		}
-		select {
-		case responses <- resp:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-func (s *watchStream) create(stream pb.Watch_WatchClient, i int) {
-	s.watches[i].create.WatchId = int64(i + 1)
-	send(stream, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: s.watches[i].create}})
-}
-
-// send sends a request. It ignores errors, because the stream's Recv method returns the reason for
-// a failure.
-func send(stream pb.Watch_WatchClient, req *pb.WatchRequest) { _ = stream.Send(req) }
-
-// dispatch updates the watches that resp belongs to and passes it to fn.
-func (s *watchStream) dispatch(ctx context.Context, resp *pb.WatchResponse, fn watchHandler) error {
-	rev := resp.GetHeader().GetRevision()
-	if resp.GetWatchId() < 0 && !resp.GetCanceled() {
-		// The response to a progress request applies to every watch.
-		for _, w := range s.watches {
-			if w == nil {
-				continue
-			}
-			w.create.StartRevision = max(w.create.StartRevision, rev+1)
-			if err := fn(ctx, w, resp); err != nil {
-				return err
-			}
-		}
+func keyValueOf(kv *sdk.KV) *mvccpb.KeyValue {
+	if kv == nil {
 		return nil
 	}
-	w, i := s.find(resp)
-	if w == nil {
-		return nil
+	return &mvccpb.KeyValue{
+		Key: []byte(kv.Key), Value: kv.Value, Lease: kv.Lease,
+		CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version,
 	}
-	switch {
-	case resp.GetCanceled():
-		if strings.Contains(resp.GetCancelReason(), "no leader") {
-			return status.Error(codes.Unavailable, "etcdserver: no leader")
-		}
-		s.watches[i] = nil
-	case resp.GetCreated():
-		if w.create.GetStartRevision() == 0 {
-			w.create.StartRevision = rev + 1
-		}
-		return nil
-	case len(resp.GetEvents()) == 0:
-		w.create.StartRevision = max(w.create.StartRevision, rev+1)
-	default:
-		events := resp.GetEvents()
-		// Drop events that this watch has already delivered.
-		for len(events) > 0 && events[0].GetKv().GetModRevision() < w.create.GetStartRevision() {
-			events = events[1:]
-		}
-		if len(events) == 0 {
-			return nil
-		}
-		resp.Events = events
-		w.create.StartRevision = events[len(events)-1].GetKv().GetModRevision() + 1
-	}
-	return fn(ctx, w, resp)
-}
-
-// find returns the watch that resp belongs to, and its index. The server reports a failed creation
-// with the watch ID -1. Such a response belongs to the most recent watch.
-func (s *watchStream) find(resp *pb.WatchResponse) (*watch, int) {
-	i := int(resp.GetWatchId()) - 1
-	if i < 0 {
-		i = len(s.watches) - 1
-	}
-	if i < 0 || i >= len(s.watches) {
-		return nil, 0
-	}
-	return s.watches[i], i
 }

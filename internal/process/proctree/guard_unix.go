@@ -9,6 +9,7 @@ import (
 	"math"
 	"os"
 	"os/signal"
+	"runtime"
 	"slices"
 	"strconv"
 	"sync/atomic"
@@ -51,6 +52,10 @@ func init() {
 	}
 	defer syscall.Exit(0)
 	// The placeholder waits to be killed; see start.
+	if os.Args[1] == "group" {
+		dieAtOnce(syscall.SIGINT)
+		dieAtOnce(syscall.SIGTERM)
+	}
 	for parent := os.Getppid(); os.Args[1] == "group" && parent != 1 && parent == os.Getppid(); {
 		time.Sleep(time.Second)
 	}
@@ -67,17 +72,22 @@ type guard struct {
 	// witness is the ID of the placeholder, until it is collected. On a terminal, its death shows
 	// that a signal was sent to the owner's whole process group.
 	witness atomic.Int64
+	// stops receives SIGINT and SIGTERM, which only a sender that signals every process sends here.
+	stops   chan os.Signal
 	reports *gob.Encoder
 }
 
 func runGuard(owner *os.File) {
 	// Catch these signals instead of ignoring them, because the command would inherit that.
-	for _, s := range []os.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM} {
+	stops, others := make(chan os.Signal, 1), make(chan os.Signal, 1)
+	for s, caught := range map[os.Signal]chan os.Signal{
+		syscall.SIGINT: stops, syscall.SIGTERM: stops, syscall.SIGHUP: others, syscall.SIGQUIT: others,
+	} {
 		if !signal.Ignored(s) {
-			signal.Notify(make(chan os.Signal, 1), s)
+			signal.Notify(caught, s)
 		}
 	}
-	g, messages := &guard{reports: gob.NewEncoder(owner)}, gob.NewDecoder(owner)
+	g, messages := &guard{stops: stops, reports: gob.NewEncoder(owner)}, gob.NewDecoder(owner)
 	if messages.Decode(&g.launch) != nil {
 		return
 	}
@@ -120,10 +130,23 @@ func (g *guard) start() (err error) {
 	return nil
 }
 
-func (g *guard) dismissWitness() {
-	if pid := g.witness.Swap(0); pid != 0 {
-		_ = syscall.Kill(int(pid), syscall.SIGKILL) // cannot fail before the process is collected
+// dismissWitness kills the placeholder, and reports whether it was still alive.
+func (g *guard) dismissWitness() (alive bool) {
+	pid := int(g.witness.Swap(0))
+	if pid == 0 {
+		return false
 	}
+	_ = syscall.Kill(pid, syscall.SIGKILL) // cannot fail before the process is collected
+	var status syscall.WaitStatus
+	_, err := syscall.Wait4(pid, &status, 0, nil)
+	return err == nil && status.Signal() == syscall.SIGKILL
+}
+
+// wasSignalled returns [Exit.Signalled] for a command that has just exited.
+func (g *guard) wasSignalled() bool {
+	undisturbed := g.dismissWitness() && runtime.GOOS == "linux" // see dieAtOnce
+	flushSignals()
+	return len(g.stops) > 0 || (g.OnTerminal && !undisturbed)
 }
 
 // readOrders relays the owner's orders. The owner's exit counts as an order to kill.
@@ -153,8 +176,9 @@ func (g *guard) reap(exits chan<- Exit) {
 			}
 			return
 		case pid == g.pid:
-			g.dismissWitness()
-			exits <- exitOf(status)
+			exit := exitOf(status)
+			exit.Signalled = g.wasSignalled()
+			exits <- exit
 		default:
 			g.witness.CompareAndSwap(int64(pid), 0)
 		}
@@ -176,13 +200,14 @@ func (g *guard) serve(orders <-chan order, exits <-chan Exit) {
 	// A process may fork between being listed and being killed, so killing takes several rounds.
 	kill, backoff := time.NewTimer(never), retry.Backoff{First: 2 * time.Millisecond, Max: time.Second}
 	var interrupt <-chan time.Time
+	exited := false
 	for {
 		select {
 		case exit, ok := <-exits:
 			if !ok {
 				return
 			}
-			exit.Late = late
+			exit.Late, exited = late, true
 			g.report(exit)
 		case <-deadline.C:
 			late = true
@@ -200,6 +225,10 @@ func (g *guard) serve(orders <-chan order, exits <-chan Exit) {
 				return
 			case o.Signal == syscall.SIGKILL:
 				kill.Reset(0)
+			case o.Signal == syscall.SIGHUP:
+				if !exited {
+					signalAll([]int{g.pid}, o.Signal)
+				}
 			case o.Signal != 0:
 				targets := g.targets(false)
 				if o.Signal == syscall.SIGINT && g.OnTerminal {

@@ -27,6 +27,9 @@ type Exit struct {
 	Code   int            // as a shell reports it
 	Signal syscall.Signal // the signal that ended the command, or 0
 	Late   bool           // the deadline had passed
+	// Signalled is set if the command may have received SIGINT or SIGTERM together with its owner, as
+	// from a terminal or a service manager.
+	Signalled bool
 }
 
 func (e Exit) String() string {

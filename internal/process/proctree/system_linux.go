@@ -6,6 +6,7 @@ import (
 	"os"
 	"strconv"
 	"syscall"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -18,6 +19,16 @@ func adoptDescendants(attr *syscall.SysProcAttr) {
 	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // only emulators lack it
 	attr.Pdeathsig = syscall.SIGKILL
 	_ = os.WriteFile("/proc/self/comm", []byte(guardName), 0) // only /proc shows the name
+}
+
+// dieAtOnce removes the runtime's handler of a signal. The kernel then records the signal as the cause of
+// death while it is being sent, so a later SIGKILL cannot hide it.
+func dieAtOnce(s syscall.Signal) {
+	const maskSize = 8
+	var defaultAction [4]uint64
+	//nolint:gosec // package os/signal cannot restore the default action
+	_, _, _ = unix.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(s),
+		uintptr(unsafe.Pointer(&defaultAction)), 0, maskSize, 0, 0)
 }
 
 // descendants lists the descendants of this process, parents first. It includes other guards and

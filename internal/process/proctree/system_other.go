@@ -8,4 +8,6 @@ const getTermios, setTermios = syscall.TIOCGETA, syscall.TIOCSETA
 
 func adoptDescendants(*syscall.SysProcAttr) {}
 
+func dieAtOnce(syscall.Signal) {}
+
 func descendants(bool) (pids []int, ok bool) { return nil, false }

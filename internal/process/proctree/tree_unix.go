@@ -131,7 +131,8 @@ func flushSignals() {
 }
 
 // Signal sends s to all processes of the tree. SIGKILL is repeated until none is left. SIGINT is
-// not sent to processes that have received Ctrl-C already.
+// not sent to processes that have received Ctrl-C already. SIGHUP goes only to the command, because a
+// daemon's children would die of it.
 func (t *Tree) Signal(s syscall.Signal) { t.send(order{Signal: s}) }
 
 // SetDeadline sets the time at which the tree is killed, even if this process is suspended then.

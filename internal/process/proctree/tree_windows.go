@@ -24,7 +24,7 @@ func Start(cmd *exec.Cmd, _ bool, _ time.Time) (*Tree, error) {
 	go func() {
 		defer close(t.gone)
 		_ = cmd.Wait() // the result is in cmd.ProcessState
-		t.exited <- Exit{Code: cmd.ProcessState.ExitCode()}
+		t.exited <- Exit{Code: cmd.ProcessState.ExitCode(), Signalled: true}
 	}()
 	return t, nil
 }

@@ -24,7 +24,8 @@ Ctrl-C, then resign. With -l, print each new leader instead.
 
 With COMMAND, run it while leader. If the leadership is lost, stop COMMAND and campaign again. When
 COMMAND exits by itself, resign and exit with its exit code. COMMAND gets the same environment,
-input and signals as under 'muster ctl lock'.`,
+input and signals as under 'muster ctl lock'. SIGHUP is passed on to it, and a standby ignores
+SIGHUP. A terminal that closes ends both.`,
 		Example: `  muster ctl elect primary 10.0.0.7:8080
   muster ctl elect scheduler "$(hostname)" --ttl 10 -- ./scheduler
   muster ctl elect primary -l`,
@@ -61,6 +62,9 @@ input and signals as under 'muster ctl lock'.`,
 func (h *holder) campaign(ctx context.Context, client *sdk.Client, name, value string, ttl time.Duration) error {
 	campaigning, finish := context.WithCancel(ctx)
 	defer finish()
+	if len(h.argv) > 0 {
+		h.reloads = catchReloads(campaigning)
+	}
 	err := election.Run(campaigning, client, name, []byte(value), func(_ context.Context, l *election.Leadership) error {
 		err := h.use(ctx, l)
 		lost := errors.Is(err, sdk.ErrSessionLost) || errors.Is(err, election.ErrNotLeader)

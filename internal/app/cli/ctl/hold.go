@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/sdk"
 )
@@ -16,8 +17,9 @@ import (
 // resource until it is interrupted.
 type holder struct {
 	*invocation
-	argv   []string // the job, if any
-	noWait bool     // fail during an outage
+	argv    []string // the job, if any
+	noWait  bool     // fail during an outage
+	reloads <-chan struct{}
 
 	used   bool  // the resource was acquired
 	result error // the result of its use
@@ -61,7 +63,7 @@ func (h *holder) use(ctx context.Context, r held) error {
 		return h.result
 	}
 	job := h.job(h.argv, "ETCD_LOCK_KEY="+r.Key(), fmt.Sprint("ETCD_LOCK_REV=", r.Token().Revision), "MUSTER_LOCK_TOKEN="+r.Token().String())
-	_, h.result = h.supervise(ctx, r.Context(), job)
+	_, h.result = h.supervise(ctx, r.Context(), job, signalPolicy{reloads: h.reloads})
 	return h.result
 }
 
@@ -82,9 +84,14 @@ func (h *holder) keep(ctx context.Context, r held) error {
 	}
 }
 
-// withWarnings returns a context in which recipes warn of outages. Unless wait is set, they give up
-// instead.
+const adviceNames = "every key under NAME/ blocks NAME, so use a name that has no other keys below it"
+
+// withWarnings returns a context in which recipes warn of foreign keys and of outages. Unless wait is
+// set, they give up in an outage.
 func (v *invocation) withWarnings(ctx context.Context, wait bool) context.Context {
+	ctx = await.WithForeignReport(ctx, func(key string) {
+		fmt.Fprintf(v.err, "Warning: waiting for the key %q, which belongs to another name; %s\n", key, adviceNames)
+	})
 	warned := false
 	return hold.WithHooks(ctx, hold.Hooks{
 		Retry: func(err error) bool {

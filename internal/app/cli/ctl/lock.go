@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,6 +17,10 @@ import (
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
 )
+
+// cronTTL is the default TTL with --min-hold, in seconds. No other host repeats such a job, so it must
+// survive the 15 s that an agent may take to restart. A job survives a little over a third of its TTL.
+const cronTTL = 55
 
 func lockCommand(g *globals) *cobra.Command {
 	var ttl int
@@ -52,6 +57,9 @@ COMMAND inherits standard input. If it has flags, put '--' before it.`,
 			if v.cmd.Flags().Changed("min-hold") && minHold < time.Second {
 				return badArgs("lock: --min-hold must be at least 1s")
 			}
+			if minHold > 0 && !v.cmd.Flags().Changed("ttl") {
+				ttl = cronTTL
+			}
 			h := &holder{invocation: v, argv: args[1:], noWait: noWait || minHold > 0}
 			opts := []lock.Option{lock.WithSessionKey(), lock.WithTTL(time.Duration(ttl) * time.Second)}
 			if h.noWait {
@@ -65,21 +73,26 @@ COMMAND inherits standard input. If it has flags, put '--' before it.`,
 					return h.use(ctx, l)
 				}, opts...)
 			})
-			return v.skipIfLocked(err)
+			return v.skipIfLocked(args[0], err)
 		}),
 	}
 	f := cmd.Flags()
-	f.IntVar(&ttl, "ttl", 10, "seconds until the lock is free again if this process dies")
+	f.IntVar(&ttl, "ttl", 10,
+		fmt.Sprintf("seconds until the lock is free again if this process dies; %d with --min-hold", cronTTL))
 	f.BoolVar(&noWait, "no-wait", false, "exit with code 75 if the lock is taken, and fail if the cluster is unreachable")
 	f.DurationVar(&minHold, "min-hold", 0, "keep the lock taken for this long after acquiring it, even if COMMAND ends sooner; implies --no-wait")
 	return cmd
 }
 
 // skipIfLocked gives a lock that has another holder its own exit code.
-func (v *invocation) skipIfLocked(err error) error {
+func (v *invocation) skipIfLocked(name string, err error) error {
+	blocked, _ := errors.AsType[*await.Blocked](err)
 	switch {
 	case !errors.Is(err, lock.ErrLocked), errors.Is(err, await.ErrUnrelated):
 		return err
+	case blocked != nil && await.IsForeign(strings.TrimSuffix(name, "/")+"/", blocked.Key):
+		text := fmt.Sprintf("the lock %q is blocked by the key %q, which belongs to another name", name, blocked.Key)
+		return &failure{code: exitError, text: text, hint: "nothing was run; " + adviceNames}
 	case !terminal.Is(v.err):
 		return reported{err, exitLocked} // cron would mail a message from every other host
 	}

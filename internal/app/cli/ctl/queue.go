@@ -3,6 +3,7 @@ package ctl
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"iter"
 	"strings"
@@ -51,8 +52,8 @@ func queuePutCommand(g *globals) *cobra.Command {
 are put atomically.
 
 Items are delivered by priority, and then in order. --delay is measured by the servers' clock: an
-item is never early, and at most about two seconds late. Repeating a --dedup-id within five minutes
-puts nothing and prints the ID of the first item.`,
+item is never early, and at most about two seconds late. Repeating the command with the same
+--dedup-id within five minutes puts nothing, and prints the IDs of the earlier items.`,
 		Example: `  muster ctl queue put mail "to: alice"
   muster ctl queue put images --priority 5 < photo.jpg
   muster ctl queue put reports weekly --delay 1h --dedup-id "report-$(date +%V)"`,
@@ -65,9 +66,12 @@ puts nothing and prints the ID of the first item.`,
 				return err
 			}
 			var ms []queue.Message
-			for _, value := range values {
+			for i, value := range values {
 				one := m
 				one.Value = value
+				if i > 0 && m.DedupID != "" {
+					one.DedupID = fmt.Sprintf("%s (value %d)", m.DedupID, i+1)
+				}
 				ms = append(ms, one)
 			}
 			return v.withQueue(ctx, args[0], func(ctx context.Context, q *queue.Queue) error {

@@ -28,6 +28,7 @@ type queueWorker struct {
 	noWait      bool
 	retryAfter  time.Duration
 	maxAttempts int
+	stopping    signalPolicy
 
 	name    string
 	command []string
@@ -44,9 +45,12 @@ Without COMMAND, the item is completed as soon as it is printed, so a pipe can l
 
 COMMAND gets the environment variables MUSTER_ITEM (the value, if it is text under 100 KiB),
 MUSTER_ITEM_ID, MUSTER_ITEM_ATTEMPT (starting at 1) and MUSTER_ITEM_TOKEN. The token increases with
-each delivery of the item: pass it to any resource that must reject earlier workers. COMMAND gets
-the same signals as under 'muster ctl lock', and its item is then returned to the queue, whatever
-its exit code. If the worker is stopped or COMMAND cannot be started, the attempt is not counted.
+each delivery of the item: pass it to any resource that must reject earlier workers.
+
+On SIGINT or SIGTERM, a running COMMAND may finish for --grace-period, or until a second signal. It
+then gets the same signals as under 'muster ctl lock'. After a signal, even one from systemd or a
+terminal, the item is returned to the queue whatever the exit code; see --trust-exit-code. That
+attempt is not counted, nor is one in which COMMAND cannot be started.
 
 With --forever, items are taken until Ctrl-C or SIGTERM, even if COMMAND fails. Any number of
 workers can run at once. An item that fails --max-attempts times becomes a dead letter; see 'queue
@@ -79,7 +83,9 @@ dead'.`,
 	f := cmd.Flags()
 	f.BoolVar(&t.forever, "forever", false, "keep taking items until interrupted")
 	f.BoolVar(&t.noWait, "no-wait", false, "fail instead of waiting if no item is ready")
-	f.DurationVar(&t.retryAfter, "retry-after", 0, "delay before a failed item can be taken again")
+	f.DurationVar(&t.retryAfter, "retry-after", 0,
+		"fixed delay before a failed item can be taken again (default: none at first, then 2s, doubling up to 5m)")
+	t.stopping.register(f, "item")
 	f.IntVar(&t.maxAttempts, "max-attempts", queue.DefaultMaxAttempts, "attempts before an item becomes a dead letter (0: unlimited)")
 	f.IntVar(&t.ttl, "ttl", 10, "seconds until the item is requeued if this process dies")
 	return cmd
@@ -158,9 +164,10 @@ func (t *queueWorker) process(ctx context.Context, item *queue.Item) (settled bo
 	}
 	job := t.job(t.command, "MUSTER_ITEM_ID="+item.ID, fmt.Sprint("MUSTER_ITEM_ATTEMPT=", item.Attempt), "MUSTER_ITEM_TOKEN="+item.Token().String())
 	passItem(job, item.Value)
-	stopped, err := t.supervise(ctx, item.Context(), job)
+	stopped, err := t.supervise(ctx, item.Context(), job, t.stopping)
 	if stopped {
-		fmt.Fprintf(t.err, "Warning: item %s: the command was stopped; the item was returned to the queue\n", item.ID)
+		fmt.Fprintf(t.err, "Warning: item %s: the command was stopped; the item was returned to the queue%s\n",
+			item.ID, explainDoubt(err))
 	}
 	if stopped || errors.Is(err, errNotStarted) {
 		return false, err
@@ -208,7 +215,10 @@ const deadLetter = "the item is now a dead letter; see 'queue dead'"
 
 // nack reports a failed attempt, and returns a description of what becomes of the item.
 func (t *queueWorker) nack(ctx context.Context, item *queue.Item, failed error) (fate string, err error) {
-	fate, delay := "the item was returned to the queue", t.retryAfter
+	fate, delay := "the item was returned to the queue", hold.RetryDelay(item.Attempt)
+	if t.retryAfter != 0 || t.cmd.Flags().Changed("retry-after") {
+		delay = t.retryAfter
+	}
 	last := t.maxAttempts > 0 && item.Attempt >= t.maxAttempts
 	// Shells and wrappers exit with these codes if they cannot start a program. A typing error must
 	// make no dead letters. The item may be to blame too, so it must not block the others.

@@ -3,11 +3,15 @@ package ctl
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"os/signal"
 	"syscall"
 	"time"
+
+	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/internal/process/proctree"
@@ -24,6 +28,10 @@ const (
 	killTTLDivisor = 10 // SIGKILL is sent TTL/10 before the deadline
 	// orphanGrace is how long processes may outlive a command that was stopped.
 	orphanGrace = 10 * time.Second
+	// defaultGracePeriod ends before Docker kills a container, 10 s after SIGTERM.
+	defaultGracePeriod = 8 * time.Second
+	// hurriedGrace is the time until SIGKILL if a second signal ends the grace period.
+	hurriedGrace = 2 * time.Second
 )
 
 // errNotStarted is the cause of the failure of a command that could not be started.
@@ -36,15 +44,44 @@ func (v *invocation) job(argv []string, vars ...string) *exec.Cmd {
 	return cmd
 }
 
+// A signalPolicy says what signals to ctl mean for its job. By default, they are passed on at once.
+type signalPolicy struct {
+	grace         time.Duration // how long SIGINT and SIGTERM are held back
+	trustExitCode bool
+	reloads       <-chan struct{} // see catchReloads
+}
+
+// register adds the flags of a command that runs a job for each unit of work.
+func (p *signalPolicy) register(f *pflag.FlagSet, unit string) {
+	f.DurationVar(&p.grace, "grace-period", defaultGracePeriod,
+		"how long a running COMMAND may continue after SIGINT or SIGTERM, before it gets that signal")
+	f.BoolVar(&p.trustExitCode, "trust-exit-code", false,
+		"treat the "+unit+" as finished whenever COMMAND exits with 0, even after a signal")
+}
+
+// explainDoubt returns the end of the warning about a stopped job with the given result.
+func explainDoubt(result error) string {
+	if result != nil {
+		return ""
+	}
+	return ", because exit code 0 after a signal does not show that it finished " +
+		"(see --trust-exit-code; under systemd, set KillMode=mixed)"
+}
+
 // A supervisor keeps a command's processes from outliving the resource that they work under.
 type supervisor struct {
-	tree    *proctree.Tree
-	held    context.Context
-	session *sdk.Session // nil if nothing can be lost
+	signalPolicy
+	warnings io.Writer
+	tree     *proctree.Tree
+	held     context.Context
+	session  *sdk.Session // nil if nothing can be lost
 
 	exit      proctree.Exit
-	stoppedAt time.Time // when ctl's own signal was passed on
-	failed    error     // if set, replaces the command's result
+	cause     signaled         // ctl's own signal
+	stoppedAt time.Time        // when that arrived
+	graceOver <-chan time.Time // nil unless it is being held back
+	passedOn  bool
+	failed    error // if set, replaces the command's result
 	kill      <-chan time.Time
 }
 
@@ -53,15 +90,15 @@ type supervisor struct {
 // come from interruptible.
 //
 // The error carries the command's exit code. If stopped is true, ctx has ended, and the work must
-// be considered unfinished: many programs exit with 0 on SIGTERM.
-func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd) (stopped bool, err error) {
+// be considered unfinished: the command got a signal, and many programs then exit with 0.
+func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd, p signalPolicy) (stopped bool, err error) {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
 	defer signal.Stop(signals)
 	if ctx.Err() != nil {
 		return true, waitError(ctx, nil)
 	}
-	s := &supervisor{held: held, session: hold.Session(held)}
+	s := &supervisor{signalPolicy: p, warnings: v.err, held: held, session: hold.Session(held)}
 	if held.Err() != nil {
 		return false, holdEnded(held, s.session, "session expired")
 	}
@@ -69,6 +106,9 @@ func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd) (stoppe
 	var checks <-chan time.Time
 	if s.session != nil {
 		deadline, checks = s.session.Deadline(), time.Tick(s.checkInterval())
+	}
+	if len(s.reloads) > 0 {
+		<-s.reloads // it arrived before the command ran
 	}
 	if s.tree, err = proctree.Start(cmd, terminal.Is(v.in), deadline); err != nil {
 		return false, &failure{code: exitError, text: err.Error(), hint: errNotStarted.Error() + "; check its path and permissions", cause: errNotStarted}
@@ -81,6 +121,10 @@ func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd) (stoppe
 			s.stop(ctx)
 		case <-signals:
 			s.stop(ctx)
+		case <-s.graceOver:
+			s.passOn()
+		case <-s.reloads:
+			s.tree.Signal(syscall.SIGHUP)
 		case <-lost:
 			lost = nil
 			s.checkSession()
@@ -92,6 +136,9 @@ func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd) (stoppe
 			if len(signals) > 0 {
 				s.stop(ctx)
 			}
+			if s.graceOver != nil && (s.exit.Signalled || s.exit.Signal != 0) {
+				s.passOn()
+			}
 			gone = s.tree.Gone()
 			if !s.endOrphans() {
 				s.tree.Release()
@@ -99,23 +146,39 @@ func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd) (stoppe
 				return false, s.result()
 			}
 		case <-gone:
-			return !s.stoppedAt.IsZero(), s.result()
+			err := s.result()
+			return s.passedOn && (err != nil || !s.trustExitCode), err
 		}
 	}
 }
 
-// stop passes the signal that ctl has received on to the tree. A later signal kills the tree.
+// stop handles a signal that ctl has received. The first begins the grace period, and a later one
+// kills the tree.
 func (s *supervisor) stop(ctx context.Context) {
 	<-ctx.Done() // the signal may not have reached ctx yet
-	cause := signaled{syscall.SIGTERM}
-	errors.As(context.Cause(ctx), &cause)
-	if s.stoppedAt.IsZero() {
+	s.cause = signaled{syscall.SIGTERM}
+	errors.As(context.Cause(ctx), &s.cause)
+	switch {
+	case s.stoppedAt.IsZero() && s.grace > 0:
+		s.stoppedAt, s.graceOver = time.Now(), time.After(s.grace)
+		fmt.Fprintf(s.warnings, "Waiting up to %v for the command to finish; a second signal stops it.\n", s.grace)
+	case s.stoppedAt.IsZero():
 		s.stoppedAt = time.Now()
-		s.tree.Signal(cause.signal)
-	} else if time.Since(s.stoppedAt) > repeatTime {
-		s.failed = cause
+		s.passOn()
+	case time.Since(s.stoppedAt) <= repeatTime:
+	case !s.passedOn:
+		s.stoppedAt, s.kill = time.Now(), time.After(hurriedGrace)
+		s.passOn()
+	default:
+		s.failed = s.cause
 		s.tree.Signal(syscall.SIGKILL)
 	}
+}
+
+// passOn sends ctl's signal to the tree.
+func (s *supervisor) passOn() {
+	s.passedOn, s.graceOver = true, nil
+	s.tree.Signal(s.cause.signal)
 }
 
 func (s *supervisor) checkInterval() time.Duration {
@@ -156,7 +219,8 @@ func (s *supervisor) endOrphans() bool {
 	case s.held.Err() != nil:
 		s.failed = holdEnded(s.held, s.session, "session expired while the command ran")
 		s.tree.Signal(syscall.SIGKILL)
-	case !s.stoppedAt.IsZero():
+	case s.kill != nil: // after a second signal
+	case s.passedOn:
 		s.kill = time.After(orphanGrace)
 	case s.exit.Signal != 0:
 		s.terminate(orphanGrace)

@@ -65,6 +65,7 @@ the servers' memory forever. All publishers should use the same limits.`,
 func topicSubscribeCommand(g *globals) *cobra.Command {
 	var from, cursor string
 	var count int
+	var stopping signalPolicy
 	cmd := &cobra.Command{
 		Use:   "subscribe NAME [-- COMMAND [ARG...]]",
 		Short: "Print messages as they are published, or run a command for each",
@@ -75,8 +76,8 @@ trimmed before they could be handled are reported on stderr.
 resumes from the position saved under that name, or from the oldest message on first use.
 
 COMMAND gets the message on standard input, and its number in MUSTER_MESSAGE_SEQ. The position is
-saved only after COMMAND has succeeded, and not if it was stopped. If COMMAND fails, the subscriber
-exits with its exit code.
+saved only after COMMAND has succeeded. If COMMAND fails, the subscriber exits with its exit code.
+Signals are handled as in 'muster ctl queue take'.
 
 Without COMMAND, the position is saved as soon as a message is printed. A reader behind a pipe
 therefore loses its unread messages when it stops.`,
@@ -116,7 +117,9 @@ therefore loses its unread messages when it stops.`,
 					job := v.job(command, fmt.Sprint("MUSTER_MESSAGE_SEQ=", m.Seq))
 					job.Stdin = bytes.NewReader(m.Value)
 					var stopped bool
-					if stopped, err = v.supervise(ctx, context.WithoutCancel(ctx), job); stopped {
+					if stopped, err = v.supervise(ctx, context.WithoutCancel(ctx), job, stopping); stopped {
+						fmt.Fprintf(v.err, "Warning: message %d: the command was stopped; it counts as unread%s\n",
+							m.Seq, explainDoubt(err))
 						return nil
 					}
 					n++
@@ -141,6 +144,7 @@ therefore loses its unread messages when it stops.`,
 	cmd.Flags().StringVar(&from, "from", "now", "where to begin: now, oldest, or a revision")
 	cmd.Flags().StringVar(&cursor, "cursor", "", "name under which the read position is saved, so that a later run resumes from there")
 	cmd.Flags().IntVar(&count, "count", 0, "exit after this many messages (0: unlimited)")
+	stopping.register(cmd.Flags(), "message")
 	complete(cmd, "from", "now", "oldest")
 	return cmd
 }

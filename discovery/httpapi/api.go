@@ -46,6 +46,8 @@ type Config struct {
 	Source Source
 	Client Client
 	Naming discovery.Naming
+	// DefaultNode, if set, returns the node for a registration of the caller in ctx that names none.
+	DefaultNode func(ctx context.Context) string
 	// Permit returns an error unless the caller in ctx may read the keys with the given prefix. If
 	// nil, all reads are allowed.
 	Permit func(ctx context.Context, prefix string) error

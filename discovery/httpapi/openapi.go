@@ -21,12 +21,7 @@ func buildOpenAPI(rs []route) []byte {
 	failure := object{"description": "Error. The body describes the problem and its remedy.", "content": object{"application/json": object{"schema": schemas.Of(reflect.TypeOf(problem{}))}}}
 	for _, r := range rs {
 		op := object{"operationId": r.id, "summary": r.summary, "responses": object{"default": failure}}
-		var params []any
-		for part := range strings.SplitSeq(r.path, "/") {
-			if name, ok := strings.CutPrefix(part, "{"); ok {
-				params = append(params, object{"name": strings.TrimSuffix(name, "}"), "in": "path", "required": true, "schema": object{"type": "string"}})
-			}
-		}
+		params := openapi.PathParameters(r.path)
 		for _, p := range r.query {
 			params = append(params, object{"name": p.name, "in": "query", "required": p.required, "description": p.doc, "schema": p.schema()})
 		}

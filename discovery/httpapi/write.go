@@ -51,6 +51,9 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 	if err != nil {
 		return err
 	}
+	if r.Node == "" && a.cfg.DefaultNode != nil {
+		r.Node = a.cfg.DefaultNode(q.Context())
+	}
 	reg := discovery.Registration{Instance: r.instance(ref)}
 	markZeros(&reg.Instance, raw)
 	if reg.Health, err = r.health(); err != nil {

@@ -36,11 +36,7 @@ func OpenAPI() []byte {
 }
 
 func (r *route) parameters() (all []object) {
-	for _, name := range []string{"name", "id"} {
-		if strings.Contains(r.path, "{"+name+"}") {
-			all = append(all, object{"name": name, "in": "path", "required": true, "schema": object{"type": "string"}})
-		}
-	}
+	all = openapi.PathParameters(r.path)
 	for _, p := range r.query {
 		schema := object{"type": "string"}
 		if p.kind == number {

@@ -27,6 +27,12 @@ const (
 	maxDiscard = 1 << 20
 )
 
+const (
+	servicesPath = "/v1/agent/services"
+	servicePath  = servicesPath + "/{id}"
+	checkPath    = servicePath + "/checks/{check}"
+)
+
 // A handler serves one request. It returns the value to send as the response body, or nil for an
 // empty response.
 type handler func(q *http.Request, body []byte) (any, error)
@@ -34,10 +40,10 @@ type handler func(q *http.Request, body []byte) (any, error)
 // Mount calls mount for each route, with a pattern in the syntax of http.ServeMux.
 func (a *API) Mount(mount func(pattern string, h http.Handler) error) error {
 	return errors.Join(
-		mount("GET /v1/agent/services", newRoute(a.list)),
-		mount("PUT /v1/agent/services/{id}", newRoute(a.register)),
-		mount("DELETE /v1/agent/services/{id}", newRoute(a.deregister)),
-		mount("PUT /v1/agent/services/{id}/checks/{check}", newRoute(a.report)),
+		mount("GET "+servicesPath, newRoute(a.list)),
+		mount("PUT "+servicePath, newRoute(a.register)),
+		mount("DELETE "+servicePath, newRoute(a.deregister)),
+		mount("PUT "+checkPath, newRoute(a.report)),
 	)
 }
 
@@ -92,6 +98,15 @@ type serviceInfo struct {
 	Checks    map[string]string `json:"checks,omitempty"`
 }
 
+type hostServices struct {
+	Services []serviceInfo `json:"services"`
+}
+
+type checkUpdate struct {
+	Status string `json:"status,omitempty" doc:"passing (the default), warning or critical."`
+	Output string `json:"output,omitempty"`
+}
+
 // localID returns the ID that identifies a service in request paths.
 func localID(s registrar.Service) string { return cmp.Or(s.Instance.OriginalID, s.Instance.ID) }
 
@@ -107,7 +122,7 @@ func (a *API) list(q *http.Request, _ []byte) (any, error) {
 		}
 		all = append(all, d)
 	}
-	return map[string]any{"services": all}, nil
+	return hostServices{all}, nil
 }
 
 // permit checks that the caller could write the instance directly to the store, with the caller's
@@ -213,7 +228,7 @@ func (a *API) replace(q *http.Request, e *entry) error {
 
 // report sets the status of a ttl check of a service from any source.
 func (a *API) report(q *http.Request, body []byte) (any, error) {
-	var update struct{ Status, Output string }
+	var update checkUpdate
 	err := httpx.DecodeJSON(body, &update)
 	status, known := map[string]discovery.Status{
 		"": discovery.StatusPassing, "passing": discovery.StatusPassing, "warning": discovery.StatusWarning, "critical": discovery.StatusCritical,

@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
+	"github.com/musterhq/muster/core/api/v3json"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/httpapi"
 	"github.com/musterhq/muster/internal/app/agent/authcache"
 	recipeapi "github.com/musterhq/muster/recipes/httpapi"
+	"github.com/musterhq/muster/registrar/source"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -33,10 +36,12 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 	a.router = a.newRouter()
 	api := httpapi.New(httpapi.Config{
 		Source: services, Client: registryClient{a.callers.Client, a.client, services}, Naming: discovery.Naming{Zone: a.cfg.zone}, Logger: a.log,
-		Permit: a.mayLookUp, Await: services.Await, MaxStale: a.cfg.maxStale,
+		Permit: a.mayLookUp, Await: services.Await, MaxStale: a.cfg.maxStale, DefaultNode: a.defaultNode,
 	})
-	if err := api.Include(recipeapi.OpenAPI()); err != nil {
-		return err
+	for _, document := range a.otherRoutes() {
+		if err := api.Include(document); err != nil {
+			return err
+		}
 	}
 	a.onChange(api.Changed)
 	for _, address := range p.listen {
@@ -47,6 +52,46 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 		a.serveHTTP(ctx, l, a.router)
 	}
 	return api.Mount(a.router.Mount)
+}
+
+// otherRoutes returns the OpenAPI documents of the other parts. Keys are served by the etcd endpoint,
+// or else by the members.
+func (a *agent) otherRoutes() [][]byte {
+	documents := [][]byte{recipeapi.OpenAPI()}
+	keys := httpURLs(a.client.Endpoints(), a.cfg.access.TLS || a.cfg.access.CA+a.cfg.access.Cert != "")
+	for _, p := range a.cfg.parts {
+		if services, ok := p.(*serviceAPIPart); ok && services.on {
+			documents = append(documents, source.DescribeAPI())
+		}
+		if etcd, ok := p.(*etcdPart); ok {
+			keys = append(httpURLs(etcd.listen, etcd.tls.Used()), keys...)
+		}
+	}
+	return append(documents, v3json.OpenAPI(keys...))
+}
+
+// httpURLs returns the URLs of those addresses that are not Unix sockets.
+func httpURLs(addresses []string, secure bool) (urls []string) {
+	for _, address := range addresses {
+		switch {
+		case strings.Contains(address, "unix:"):
+		case strings.Contains(address, "://"):
+			urls = append(urls, address)
+		case secure:
+			urls = append(urls, "https://"+address)
+		default:
+			urls = append(urls, "http://"+address)
+		}
+	}
+	return urls
+}
+
+// defaultNode returns this host for a caller with local roles, which may name no other.
+func (a *agent) defaultNode(ctx context.Context) string {
+	if caller := authcache.CallerOf(ctx); caller != nil && a.callers.IsLocal(caller.Token) {
+		return a.cfg.node
+	}
+	return ""
 }
 
 // mayLookUp authorizes each response and event that is served from the cache.

@@ -1,8 +1,9 @@
 // Package openapi derives the schemas of an OpenAPI document from Go types. Names come from json
-// tags, descriptions from doc tags.
+// or yaml tags, descriptions from doc tags.
 package openapi
 
 import (
+	"maps"
 	"reflect"
 	"strings"
 )
@@ -16,11 +17,16 @@ type Schemas struct {
 	// EncodedAs maps a struct type that has its own MarshalJSON method to the struct type that the
 	// method actually encodes.
 	EncodedAs map[reflect.Type]reflect.Type
+	// Scalars holds the schemas of other types with their own encoding.
+	Scalars map[reflect.Type]map[string]any
 }
 
 // Of returns the schema of t. For a struct, it adds the schema to All and returns a reference to
 // it.
 func (c Schemas) Of(t reflect.Type) object {
+	if s, ok := c.Scalars[t]; ok {
+		return maps.Clone(s)
+	}
 	switch t.Kind() {
 	case reflect.Pointer:
 		return c.Of(t.Elem())
@@ -68,10 +74,13 @@ func (c Schemas) addFields(t reflect.Type, properties object) (required []string
 			required = append(required, c.addFields(f.Type, properties)...)
 			continue
 		}
-		if !f.IsExported() {
+		if !f.IsExported() || f.Tag.Get("yaml") == "-" {
 			continue
 		}
 		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+		if setting := f.Tag.Get("yaml"); setting != "" {
+			name, options = setting, "omitempty"
+		}
 		s := c.Of(f.Type)
 		if doc := f.Tag.Get("doc"); doc != "" {
 			s["description"] = doc

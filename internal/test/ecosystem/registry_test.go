@@ -94,6 +94,11 @@ func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
 		{"", "DELETE", one, "", ""},
 		{"/v1/leases/{lease}", "DELETE", "/v1/leases/LEASE", "", ""},
 		{"", "GET", "/v1/datacenters", "", `"datacenters"`},
+		{"", "POST", "/v3/kv/put", `{"key":"YQ==","value":"MQ=="}`, `"revision"`},
+		{"", "POST", "/v3/kv/range", `{"key":"YQ=="}`, `"value":"MQ=="`},
+		{"", "POST", "/v3/kv/txn", `{}`, `"succeeded":true`},
+		{"", "POST", "/v3/kv/deleterange", `{"key":"YQ=="}`, `"deleted":"1"`},
+		{"", "POST", "/v3/watch", `{"create_request":{"key":"YQ=="}}`, `"created":true`},
 		{"", "POST", "/v1/console/codes", "", `{}`},
 		{"", "POST", "/v1/console/login", `{"code":"unknown"}`, `{"error":"the login URL has expired`},
 		{"", "POST", "/v1/console/import/preview?prefix=shop/", `[{"key":"shop/a","value":"MQ=="}]`, `"created":1`},
@@ -130,7 +135,7 @@ func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
 		}
 		tried[c.method+" "+c.route] = true
 		path := strings.NewReplacer("LEASE", lease, "REV", rev, "{id}", id, "{name}", "my-"+strings.Split(c.path, "/")[2]).Replace(c.path)
-		stream := strings.HasPrefix(c.want, "event:")
+		stream := strings.HasPrefix(c.want, "event:") || c.path == "/v3/watch"
 		args := []string{"--silent", "--show-error", "--fail-with-body", "--max-time", "20", "-X", c.method, member + path}
 		if c.body != "" {
 			args = append(args, "-d", c.body)

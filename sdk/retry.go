@@ -137,6 +137,18 @@ func readOnly(t *pb.TxnRequest) bool {
 	return true
 }
 
+// isSerializable reports whether t consists of serializable reads, and has at least one.
+func isSerializable(t *pb.TxnRequest) bool {
+	for _, branch := range [][]*pb.RequestOp{t.GetSuccess(), t.GetFailure()} {
+		for _, op := range branch {
+			if !op.GetRequestRange().GetSerializable() && !isSerializable(op.GetRequestTxn()) {
+				return false
+			}
+		}
+	}
+	return len(t.GetSuccess())+len(t.GetFailure()) > 0
+}
+
 // needsLeader reports whether a member without a leader should reject the call instead of blocking.
 // It is false for calls that a member serves locally.
 func needsLeader(method string, args any) bool {
@@ -144,6 +156,9 @@ func needsLeader(method string, args any) bool {
 	case method == pb.KV_Range_FullMethodName:
 		r, ok := args.(*pb.RangeRequest)
 		return !ok || !r.GetSerializable()
+	case method == pb.KV_Txn_FullMethodName:
+		t, ok := args.(*pb.TxnRequest)
+		return !ok || !isSerializable(t)
 	case method == pb.Cluster_MemberList_FullMethodName:
 		r, ok := args.(*pb.MemberListRequest)
 		return !ok || r.GetLinearizable()

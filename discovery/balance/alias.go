@@ -26,7 +26,9 @@ type customRecords struct {
 func (b *Balancer) lookupAlias(ctx context.Context, alias, dc string) (catalog.ServiceName, bool) {
 	r := &b.records
 	r.once.Do(func() {
-		r.cache, _ = cache.Open(ctx, cache.Config{Client: b.cfg.Client, Prefix: dnsname.RecordKey(b.suffix[1:]) + "/"})
+		r.cache, _ = cache.Open(ctx, cache.Config{
+			Client: b.cfg.Client, Prefix: dnsname.RecordKey(b.suffix[1:]) + "/", NoStaleStart: b.cfg.NoStaleStart,
+		})
 		r.until = time.Now().Add(loadTimeout)
 	})
 	until, ready := r.until, func() bool { return r.cache == nil || r.cache.View() != nil || r.cache.Err() != nil }

@@ -45,7 +45,10 @@ type Config struct {
 	// NoProbes keeps the balancer from testing whether suspect instances accept connections. They then
 	// get requests only while no instance is confirmed.
 	NoProbes bool
-	Logger   *slog.Logger
+	// NoStaleStart makes the first requests wait for a quorum. By default, a balancer that starts during
+	// an outage uses the instances that a member or its agent last knew.
+	NoStaleStart bool
+	Logger       *slog.Logger
 }
 
 // A Balancer tracks the instances of services and distributes requests among them.
@@ -82,7 +85,7 @@ func Open(ctx context.Context, cfg Config) (*Balancer, error) {
 	}
 	b.catalog, err = catalog.Open(ctx, catalog.Config{
 		Client: cfg.Client, Logger: cfg.Logger, OnChange: b.onChange,
-		Follow: cfg.Follow, LeaseTTL: usualLeaseTTL, Probe: probe,
+		Follow: cfg.Follow, LeaseTTL: usualLeaseTTL, Probe: probe, NoStaleStart: cfg.NoStaleStart,
 	})
 	if err != nil {
 		return nil, err

@@ -42,6 +42,9 @@ type Config struct {
 	// MaxAge is the age after which File, or the replica of another data centre, is no longer used.
 	// The default is 24 hours.
 	MaxAge time.Duration
+	// NoStaleStart makes a catalog without a File wait for a quorum. By default, it starts with stale
+	// data during an outage, as a [cache.Cache] does. That needs permission for the whole registry.
+	NoStaleStart bool
 	// Follow says how much of the registry the catalog keeps. [FollowUsed] needs Client, and makes
 	// snapshots partial: see [Snapshot.Knows] and [Catalog.Require].
 	Follow Scope
@@ -152,7 +155,7 @@ func (c *Catalog) openFeed(ctx context.Context) error {
 	}
 	c.retained = newRetainedFile(cfg.File, c.logger)
 	c.feed, err = cache.Follow(ctx, cache.Config{
-		Client: cfg.Client, Prefix: discovery.Prefix, Source: source, Logger: c.logger,
+		Client: cfg.Client, Prefix: discovery.Prefix, Source: source, Logger: c.logger, NoStaleStart: cfg.NoStaleStart,
 		PingInterval: cfg.PingInterval, MinBackoff: cfg.MinBackoff, MaxBackoff: cfg.MaxBackoff, File: cfg.File, MaxAge: cfg.MaxAge,
 	}, newMirror(c))
 	if err != nil {
@@ -231,7 +234,7 @@ func (c *Catalog) Err() error {
 		return c.feed.Err()
 	}
 	s := c.Snapshot()
-	if whole := c.follower.source(s); whole != nil {
+	if whole := c.follower.source(s); whole != nil && (s != nil || !c.follower.startsStale()) {
 		return whole.Err()
 	}
 	if err := c.follower.streamErr(); err != nil || c.follower.staleness(s) == 0 {

@@ -52,7 +52,7 @@ func (c *Catalog) followLinks(ctx context.Context) error {
 		return ctx.Err()
 	}
 	cfg := cache.Config{
-		Client: c.cfg.Client, Prefix: linkstate.Prefix, Logger: c.logger,
+		Client: c.cfg.Client, Prefix: linkstate.Prefix, Logger: c.logger, NoStaleStart: c.cfg.NoStaleStart,
 		PingInterval: c.cfg.PingInterval, MinBackoff: c.cfg.MinBackoff, MaxBackoff: c.cfg.MaxBackoff, MaxAge: c.cfg.MaxAge,
 	}
 	if c.cfg.File != "" {

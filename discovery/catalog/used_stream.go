@@ -93,6 +93,7 @@ func (u *follower) run() {
 	}
 	// New topics fail while there is no stream, so the wait is no longer than a ping interval.
 	backoff := retry.Jittered(first, max(first, min(limit, u.pingInterval())))
+	defer time.AfterFunc(staleStartDelay, u.startStale).Stop()
 	history := "" // as last reported by a member
 	for u.ctx.Err() == nil {
 		s := session{u: u, history: history}

@@ -164,7 +164,7 @@ func (s *session) watchOverrides() {
 	)
 	for _, prefix := range []string{discovery.NodeOverrideKey(""), keyspace.Overrides} {
 		watches.Go(func() {
-			c, err := cache.Open(ctx, cache.Config{Client: s.u.c.cfg.Client, Prefix: prefix})
+			c, err := cache.Open(ctx, cache.Config{Client: s.u.c.cfg.Client, Prefix: prefix, NoStaleStart: true})
 			if err != nil { // only if ctx has ended
 				return
 			}

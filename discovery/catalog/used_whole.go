@@ -7,11 +7,15 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/sdk"
 )
 
-// A follower also copies the whole registry in three cases: while AllTopic is in use, while the
-// members cannot serve topics, and after a start with only a whole copy's file. The stream stays
-// open meanwhile, so that the followed topics are current when the copy ends.
+// A follower also copies the whole registry in four cases: while AllTopic is in use, while the
+// members cannot serve topics, after a start with only a whole copy's file, and after a start without
+// a quorum. The stream stays open meanwhile, so that the followed topics are current when the copy ends.
+
+// staleStartDelay is how long a new follower waits for its stream. It outlasts a normal election.
+const staleStartDelay = 3 * time.Second
 
 // fileLead is by how much the file of followed topics may be more recent than that of the whole
 // copy for the latter to be preferred, if it was being served. Each records the time about once a
@@ -125,6 +129,23 @@ func (u *follower) fallBack(spread time.Duration) {
 		u.mu.Unlock()
 		u.c.wake()
 	}
+}
+
+// startStale starts the whole copy if there is no snapshot yet. Unlike topics, it needs no quorum.
+func (u *follower) startStale() {
+	if u.c.Snapshot() == nil && u.startsStale() {
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		u.startWholeLocked()
+	}
+}
+
+// startsStale reports whether a follower without a snapshot wants a whole copy only for its stale data.
+// Its user may lack the permission for that.
+func (u *follower) startsStale() bool {
+	u.mu.RLock()
+	defer u.mu.RUnlock()
+	return !u.c.cfg.NoStaleStart && !u.mu.fallback && (u.mu.err == nil || sdk.IsTransient(u.mu.err))
 }
 
 // wholeCatalog returns the catalog of the whole copy, or nil.

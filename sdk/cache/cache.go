@@ -22,7 +22,7 @@ type View struct {
 	keys *btree.Map[string, sdk.KV]
 
 	identity binding.Identity
-	fromFile bool // loaded from Config.File
+	fromFile bool // loaded from Config.File, or by a stale start
 }
 
 // Rev returns the view's revision.
@@ -108,7 +108,7 @@ const progressDelay = 20 * time.Millisecond
 
 // Wait blocks until there is a view at revision rev or later, and returns that view. If ctx ends
 // first, it returns the context's error. To get a view that includes a write, pass the write's
-// revision. With rev 0, any view qualifies, including one from [Config.File].
+// revision. With rev 0, any view qualifies, including a stale one.
 //
 // Wait keeps waiting during an outage. However, it returns the errors [sdk.ErrUnauthenticated],
 // [sdk.ErrPermissionDenied], [sdk.ErrWatchCanceled] and [sdk.ErrClosed] at once. The cache keeps

@@ -35,6 +35,11 @@
 //
 // # Starting without the store
 //
+// A new cache that has received nothing after three seconds makes a serializable read, unless
+// [Config.NoStaleStart] is set. A member serves that without a quorum, and an agent from its copy of
+// --etcd-prefixes. Staleness and Err report the outage until the first listing replaces that data. Only
+// an agent reports the age of its data; otherwise Staleness counts from Open.
+//
 // With [Config.File], the cache is also saved to disk. Changes are appended to a journal every few
 // seconds and merged into the file on Close, or when the journal is large or old. A program that
 // starts while the store is unreachable uses the saved data, and Staleness reports its age. The

@@ -43,8 +43,10 @@ type Config struct {
 	// damaged or belongs to another prefix is moved aside. The directory must exist, and caches
 	// must not share a file. Changes are appended to a second file, named File + ".journal".
 	File string
-	// MaxAge is the age beyond which File is ignored at startup.
+	// MaxAge is the age beyond which File or an agent's copy is ignored at startup.
 	MaxAge time.Duration
+	// NoStaleStart makes a new cache wait for a quorum, unless it has a File. See the package comment.
+	NoStaleStart bool
 }
 
 // ErrNoSource reports that the configuration has neither a Client nor a Source.
@@ -73,7 +75,7 @@ func (cfg Config) withDefaults() (Config, error) {
 	return cfg, nil
 }
 
-// A Mirror is a data structure that a [Feed] keeps up to date. One goroutine calls its methods.
+// A Mirror is a data structure that a [Feed] keeps up to date. Calls of its methods never overlap.
 type Mirror interface {
 	// Begin starts a change and discards any uncommitted one. If reset is true, a full listing
 	// follows, and the change starts from an empty state.
@@ -84,10 +86,12 @@ type Mirror interface {
 	Commit(rev int64)
 }
 
-// A Rememberer is a Mirror that distinguishes data loaded from Config.File from live data.
+// A Rememberer is a Mirror that distinguishes stale data from live data. Other mirrors get no stale
+// data except that of Config.File.
 type Rememberer interface {
-	// Remember is called instead of Commit for the data that is loaded from Config.File. That data
-	// was current at the given time. The call happens before Follow returns.
+	// Remember is called instead of Commit for data that was current at the given time or earlier.
+	// For Config.File, the call happens before Follow returns. Without a usable file, it happens if the
+	// feed starts during an outage.
 	//
 	// The first listing from the store replaces this data. If the cluster was restored or replaced
 	// since the file was written, the listing's revision is unrelated to rev.
@@ -124,7 +128,9 @@ type Feed struct {
 	// executes Feed.run uses it.
 	identity binding.Identity
 	// mustList is set while the mirror's state must not be resumed. The same goroutine uses it.
-	mustList bool
+	mustList       bool
+	remembered     bool   // the mirror has received stale data
+	stopStaleStart func() // see beginStaleStart
 
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
@@ -163,7 +169,7 @@ func Follow(ctx context.Context, cfg Config, m Mirror) (*Feed, error) {
 		f.mirror = f.openFile(m)
 	}
 	ctx, f.cancel = context.WithCancel(context.WithoutCancel(ctx))
-	f.wg.Go(func() { f.run(clientinfo.Background(f.askForBeats(ctx), 0), m) })
+	f.wg.Go(func() { f.run(ctx, m) })
 	f.wg.Go(func() { f.ping(ctx) })
 	if f.file != nil {
 		f.wg.Go(func() { f.file.run(ctx) })
@@ -215,6 +221,7 @@ func (f *Feed) remember(m Mirror, id binding.Identity, rev int64, at time.Time) 
 	f.mu.Lock()
 	f.mu.confirmed = at
 	f.mu.Unlock()
+	f.remembered = true
 	f.setIdentity(id)
 	if r, ok := m.(Rememberer); ok {
 		r.Remember(rev, at)
@@ -233,6 +240,9 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 	log := f.cfg.Logger
 	backoff := retry.Jittered(f.cfg.MinBackoff, f.cfg.MaxBackoff)
 	f.bridgeOutage(ctx)
+	f.beginStaleStart(ctx, m)
+	defer f.endStaleStart()
+	ctx = clientinfo.Background(f.askForBeats(ctx), 0)
 	for ctx.Err() == nil {
 		var permissions <-chan struct{}
 		if f.cfg.Client != nil {
@@ -252,6 +262,7 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 		}
 		f.recordFailure(err)
 		if errors.Is(err, errResync) || errors.Is(err, sdk.ErrPermissionDenied) {
+			f.endStaleStart()
 			f.mustList = true
 		}
 		switch {
@@ -297,8 +308,17 @@ func (f *Feed) list(ctx context.Context) (*binding.Epoch, error) {
 	default:
 	}
 	start, before := time.Now(), f.binding.Current()
-	f.mirror.Begin(true)
-	rev, err := f.cfg.Source.List(ctx, func(kv sdk.KV) { f.mirror.Apply(sdk.Event{Type: sdk.Put, KV: kv}) })
+	begin := sync.OnceFunc(func() {
+		f.endStaleStart()
+		f.mirror.Begin(true)
+	})
+	if f.stopStaleStart == nil {
+		begin()
+	}
+	rev, err := f.cfg.Source.List(ctx, func(kv sdk.KV) {
+		begin()
+		f.mirror.Apply(sdk.Event{Type: sdk.Put, KV: kv})
+	})
 	epoch := f.binding.Current()
 	if before.Replaced() != nil {
 		return nil, errReplaced // The listing may mix pages from before and after a restore.
@@ -306,6 +326,7 @@ func (f *Feed) list(ctx context.Context) (*binding.Epoch, error) {
 	if err != nil {
 		return nil, err
 	}
+	begin()
 	f.setIdentity(epoch.Identity)
 	f.mirror.Commit(rev)
 	f.mu.Lock()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -106,10 +107,14 @@ func (s clientSource) stream(ctx context.Context, req *pb.RangeRequest, fn func(
 			return err
 		}
 		for _, kv := range part.GetRangeResponse().GetKvs() {
-			fn(sdk.KV{
-				Key: string(kv.GetKey()), Value: kv.GetValue(), CreateRevision: kv.GetCreateRevision(),
-				ModRevision: kv.GetModRevision(), Version: kv.GetVersion(), Lease: kv.GetLease(),
-			})
+			fn(kvFrom(kv))
 		}
+	}
+}
+
+func kvFrom(kv *mvccpb.KeyValue) sdk.KV {
+	return sdk.KV{
+		Key: string(kv.GetKey()), Value: kv.GetValue(), CreateRevision: kv.GetCreateRevision(),
+		ModRevision: kv.GetModRevision(), Version: kv.GetVersion(), Lease: kv.GetLease(),
 	}
 }

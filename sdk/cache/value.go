@@ -32,6 +32,8 @@ type ValueConfig[T any] struct {
 	Validate func(T) error
 	// Default, if set, is the value while the key does not exist.
 	Default *T
+	// NoStaleStart makes [OpenValue] wait for a quorum.
+	NoStaleStart bool
 	// Logger receives log messages about invalid values and outages. If it is nil, nothing is
 	// logged.
 	Logger *slog.Logger
@@ -61,10 +63,12 @@ type valueState[T any] struct {
 	next chan struct{} // closed when the state is replaced
 }
 
-// OpenValue reads the key and then tracks its changes until Close is called. During an outage, it
-// waits until ctx ends. The following errors are returned at once: [ErrNoValue], [ErrInvalidValue],
-// [sdk.ErrUnauthenticated] and [sdk.ErrPermissionDenied]. ctx has no effect after OpenValue
-// returns.
+// OpenValue reads the key and then tracks its changes until Close is called. The following errors are
+// returned at once: [ErrNoValue], [ErrInvalidValue], [sdk.ErrUnauthenticated] and
+// [sdk.ErrPermissionDenied]. ctx has no effect after OpenValue returns.
+//
+// During an outage, it starts with a stale value if a member or an agent has a valid one; see
+// [Value.Staleness]. Otherwise it waits until ctx ends, because the key may exist in the cluster.
 func OpenValue[T any](ctx context.Context, cfg ValueConfig[T]) (*Value[T], error) {
 	switch {
 	case cfg.Client == nil:
@@ -78,7 +82,8 @@ func OpenValue[T any](ctx context.Context, cfg ValueConfig[T]) (*Value[T], error
 	v.mu.state = &valueState[T]{next: make(chan struct{})}
 	source := clientSource{client: cfg.Client, prefix: cfg.Key, single: true}
 	var err error
-	if v.feed, err = Follow(ctx, Config{Source: source, Prefix: cfg.Key, Logger: cfg.Logger}, &valueMirror[T]{Value: v, cfg: cfg}); err != nil {
+	feed := Config{Source: source, Prefix: cfg.Key, Logger: cfg.Logger, NoStaleStart: cfg.NoStaleStart}
+	if v.feed, err = Follow(ctx, feed, &valueMirror[T]{Value: v, cfg: cfg}); err != nil {
 		return nil, err
 	}
 	v.closed, v.cancel = context.WithCancel(context.WithoutCancel(ctx))
@@ -170,6 +175,16 @@ func (m *valueMirror[T]) Commit(int64) {
 		m.mu.state = s
 		m.mu.Unlock()
 		close(old.next)
+	}
+}
+
+// Remember accepts only a valid value. Stale data does not show that the key is missing or invalid.
+func (m *valueMirror[T]) Remember(rev int64, _ time.Time) {
+	if len(m.pending) == 0 {
+		return
+	}
+	if _, err := m.decode(m.pending[0]); err == nil {
+		m.Commit(rev)
 	}
 }
 

@@ -47,6 +47,7 @@ func (a *agent) catalog(ctx context.Context) (*catalog.Catalog, error) {
 		LeaseTTL: cmp.Or(a.cfg.leaseTTL, registrar.DefaultTTL),
 		Client:   a.client, Logger: a.log, OnChange: a.cache.changed, File: a.cfg.path(registryFile), MaxAge: a.cfg.maxStale,
 		Follow: a.cache.follow.scope, AcceptPartial: true, Probe: a.cfg.probe,
+		NoStaleStart: true, // --max-stale needs the age of the data
 	})
 	if err != nil {
 		return nil, err

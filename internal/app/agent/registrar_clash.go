@@ -122,7 +122,7 @@ func (d *clashDetector) nodeRecords(ctx context.Context, node string, own int64)
 // scan reads the node's instances. It reads the whole registry only from members that are too old
 // to select them.
 func (d *clashDetector) scan(ctx context.Context, node string, own int64) ([]discovery.Record, error) {
-	c, err := catalog.Open(ctx, catalog.Config{Client: d.client, Follow: catalog.FollowUsed})
+	c, err := catalog.Open(ctx, catalog.Config{Client: d.client, Follow: catalog.FollowUsed, NoStaleStart: true})
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/api/v3json"
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
@@ -57,7 +58,7 @@ func mountRegistry(cfg *server.Config, zone string, probe catalog.ProbeScope) *l
 			Source: index, Client: client, Naming: discovery.Naming{Zone: zone}, Logger: log,
 			Permit: readAuthorizer(local), Stand: local.Stand, Await: index.await, Owed: undelivered(local, followers), Deaf: legacyReaders(local), MaxStale: cache.DefaultMaxAge,
 		})
-		if err := api.Include(recipeapi.OpenAPI()); err != nil {
+		if err := errors.Join(api.Include(recipeapi.OpenAPI()), api.Include(v3json.OpenAPI())); err != nil {
 			return err
 		}
 		if err := api.Mount(acceptReadOnlyTokens(local.Handle)); err != nil {
@@ -68,7 +69,7 @@ func mountRegistry(cfg *server.Config, zone string, probe catalog.ProbeScope) *l
 			api.Changed(ch)
 			chanutil.Signal(index.changed)
 		}
-		settings := catalog.Config{Client: client, Logger: log, OnChange: onChange, Probe: probe}
+		settings := catalog.Config{Client: client, Logger: log, OnChange: onChange, Probe: probe, NoStaleStart: true}
 		return index.follow(ctx, local, followers, settings)
 	})
 	return index

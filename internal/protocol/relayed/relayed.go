@@ -37,3 +37,6 @@ func DialOption() grpc.DialOption {
 			return invoke(metadata.AppendToOutgoingContext(ctx, Key, "1"), method, request, reply, cc, opts...)
 		})
 }
+
+// AgeKey is the response metadata key for the age of the agent's copy, in seconds.
+const AgeKey = "muster-age"

@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/client/cachefile"
 	"github.com/musterhq/muster/internal/files/statefile"
+	relaymark "github.com/musterhq/muster/internal/protocol/relayed"
 	"github.com/musterhq/muster/sdk/cache"
 )
 
@@ -35,7 +36,7 @@ const pollInterval = 2 * time.Second
 const accountsFile = "etcd-accounts"
 
 // ageHeader is the response metadata key for the age of a stale response, in seconds.
-const ageHeader = "muster-age"
+const ageHeader = relaymark.AgeKey
 
 // The type local serves reads from the proxy's cached prefixes.
 type local struct {

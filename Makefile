@@ -233,8 +233,8 @@ chaos: ## Inject all fault types; needs root or user namespaces (TIME=10m SEED=n
 discovery-chaos: ## Inject faults into 3 members and 20 agents with 2,000 instances (TIME=10m)
 	$(GO) test ./internal/test/chaos -run TestRegistryUnder -v -count=1 -timeout 0 -args -registry=$(if $(filter-out file,$(origin TIME)),$(TIME),10m) $(CHAOS_SEED)
 
-recipes-chaos: ## Run all recipes, Consul's session locks and shell jobs under faults (TIME=5m each)
-	$(GO) test ./internal/test/e2e -run 'TestRecipesUnderFaults|TestSessionLocksUnderFaults|TestShellJobsUnderFaults' -v -count=1 -timeout 0 -args -recipes=$(TIME) $(ARGS)
+recipes-chaos: ## Run all recipes, Consul's locks, shell jobs and four languages' clients under faults (TIME=5m each)
+	$(GO) test ./internal/test/e2e -run 'TestRecipesUnderFaults|TestSessionLocksUnderFaults|TestShellJobsUnderFaults|TestClientsGive' -v -count=1 -timeout 0 -args -recipes=$(TIME) $(ARGS)
 
 link-chaos: ## Partition, freeze, restore and recreate three linked clusters
 	$(GO) test ./internal/app/cli/link -run TestThreeLinked -v -count=1 -args -chaos
@@ -412,6 +412,17 @@ $(CONSOLE_TOOLS): internal/app/console/ui/package-lock.json
 console-test: build $(CONSOLE_TOOLS) ## Type-check the console and test it in a browser; needs Node.js and Chromium
 	$(CONSOLE) run check
 	$(CONSOLE) test
+
+PYTHON_FILES = examples/python/muster.py examples/http-recipes/worker.py internal/test/e2e/testdata/apps/app.py
+NODE_FILES   = examples/node/muster.mjs internal/test/e2e/testdata/apps/app.mjs
+NODE_BIN     = internal/app/console/ui/node_modules/.bin
+lint-clients: $(CONSOLE_TOOLS) ## Lint and type-check the Python and Node clients; needs make deps FOR=ecosystem
+	flake8 --max-line-length 120 $(PYTHON_FILES)
+	mypy --strict --python-version 3.10 --cache-dir $(BIN)/mypy $(PYTHON_FILES)
+	shellcheck internal/test/e2e/testdata/apps/app.sh
+	$(NODE_BIN)/tsc --project .ci
+	$(NODE_BIN)/oxlint --deny correctness --deny suspicious $(NODE_FILES)
+	$(NODE_BIN)/prettier --config internal/app/console/ui/package.json --check $(NODE_FILES)
 
 console-matrix: ## Run console-test in both languages and themes, with and without authentication
 	CONSOLE_MATRIX=1 $(MAKE) console-test

@@ -31,8 +31,9 @@ func preparation(t *testing.T, page string) (commands string) {
 
 // guidesNotRun holds the reason for each guide that TestGuidesWorkOnAUsedCluster leaves out.
 var guidesNotRun = map[string]string{
-	"guides/containers.md": "'make host-test' runs it on the fixture, and 'make chart-test' its pod",
-	"guides/go.md":         "TestTheGoProgramsRunInAnotherModule runs it on the fixture",
+	"guides/containers.md":  "'make host-test' runs it on the fixture, and 'make chart-test' its pod",
+	"guides/python-node.md": "TestThePythonAndNodeProgramsRunWithLocalRoles runs it on the fixture",
+	"guides/go.md":          "TestTheGoProgramsRunInAnotherModule runs it on the fixture",
 }
 
 // hasTest reports whether a guide has commands with their output, or a script that runs its other

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"flag"
+	"fmt"
 	"os"
 	"testing"
 
@@ -14,6 +15,14 @@ import (
 var muster string
 
 func TestMain(m *testing.M) {
+	if os.Getenv(goClientEnv) != "" {
+		if err := runGoClient(os.Args[1]); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
+
 	if spec := os.Getenv(recipeWorkerEnv); spec != "" {
 		os.Exit(recipeWorker(spec)) // a client process of the recipe tests
 	}

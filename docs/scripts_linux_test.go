@@ -1,0 +1,52 @@
+package docs
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
+)
+
+func TestThePythonAndNodeProgramsRunWithLocalRoles(t *testing.T) {
+	t.Parallel()
+	prereq.Programs(t, "python3", "node")
+	cluster.WithProduction(t, func(p *cluster.Production) {
+		const page = "guides/python-node.md"
+		h2 := p.Host("h2")
+		p.Host("laptop").Run(preparation(t, page))
+		h2.Configure("MUSTER_HTTP_LISTEN=127.0.0.1:8521", "MUSTER_ETCD_LISTEN=127.0.0.1:2379")
+		h2.Stop()
+		h2.Start()
+		h2.Await("muster ctl get app/limit")
+
+		text, _ := os.ReadFile(page) // preparation has read it
+		for _, l := range []struct{ block, library, program, file, instance string }{
+			{"python", "python/muster.py", "python3", "app.py", "python-1"},
+			{"js", "node/muster.mjs", "node", "app.mjs", "node-1"},
+		} {
+			code := regexp.MustCompile("(?s)```" + l.block + "\n(.*?)```").FindStringSubmatch(string(text))[1]
+			library, _ := filepath.Abs("../examples/" + l.library)
+			h2.Run(fmt.Sprintf("cp %s .; printf %%s %s > %s", quote(library), quote(code), l.file))
+
+			app := cluster.NewDaemon(l.file)
+			app.Attach(t)
+			command := "MUSTER=http://127.0.0.1:8521 exec " + l.program + " " + l.file
+			if err := app.Exec("sh", h2.Shell(), command); err != nil {
+				t.Fatal(err)
+			}
+			for _, want := range []string{"the limit is", "holding the lock", "10.0.0.11:", "to: ann"} {
+				app.Await(t, time.Minute, want)
+			}
+			registration := "muster ctl get --print-value-only /muster/v1/inst/default/web/" + l.instance
+			h2.Run(registration + " | grep h2")
+			if state := app.Terminate(t, time.Minute); !state.Success() || h2.Run(registration) != "" {
+				t.Errorf("%s ended with %v, or is still registered", l.file, state)
+			}
+		}
+	})
+}

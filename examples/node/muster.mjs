@@ -3,18 +3,22 @@
 //
 // Locks and claims are held by leases. A connection cannot hold them safely, because Node closes the
 // connection of an unread response when it collects that as garbage.
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { randomUUID } from 'node:crypto'
 import { setMaxListeners } from 'node:events'
 import http from 'node:http'
 import https from 'node:https'
+import { constants } from 'node:os'
 import { text } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
 
 const TIMEOUT = 10 // seconds for an ordinary request
 const WAIT = 50 // seconds for a waiting request; many proxies close a silent connection after 60
 const STALE_AFTER = 3 // seconds after which a first read settles for stale data
+const REPEAT = 0.25 // seconds within which two signals count as one; timeout(1) sends two
 
 /** @typedef {{ token: string, revision: number, lease: string, ttl: number }} Grant */
+/** @typedef {{ instances: { endpoints?: { name?: string, addr: string, port: number }[] }[] }} Service */
 /** @typedef {{ body?: unknown, timeout?: number, signal?: AbortSignal }} RequestOptions */
 /**
  * The state of a key. The value is undefined if the key does not exist, which is never stale.
@@ -95,6 +99,9 @@ export class Item extends Hold {
 export class Client {
   #stop = new AbortController()
   #login
+  #working = new AsyncLocalStorage()
+  /** @type {Map<string, Service>} */
+  #found = new Map()
 
   /**
    * The options default to environment variables:
@@ -125,8 +132,19 @@ export class Client {
 
   /** Calls stop on SIGINT or SIGTERM. A second signal ends the program. */
   stopOnSignal() {
-    process.once('SIGINT', () => this.stop())
-    process.once('SIGTERM', () => this.stop())
+    let first = Infinity
+    /** @param {NodeJS.Signals} signal */
+    const handle = (signal) => {
+      first = Math.min(first, now())
+      if (now() - first > REPEAT) process.exit(128 + constants.signals[signal])
+      this.stop()
+    }
+    process.on('SIGINT', handle).on('SIGTERM', handle)
+  }
+
+  /** A handler's own waits continue after stop, so that it can finish its item. */
+  get #interruption() {
+    return this.#working.getStore() ? undefined : this.stopped
   }
 
   /**
@@ -138,12 +156,19 @@ export class Client {
   }
 
   /**
-   * Returns HOST:PORT of each instance that gets traffic. An agent also answers during an outage.
+   * Returns HOST:PORT of each instance that gets traffic. During an outage, they may be outdated.
    * @param {string} service
    */
   async lookup(service, port = '') {
-    /** @type {{ instances: { endpoints?: { name?: string, addr: string, port: number }[] }[] }} */
-    const found = await this.#retry(() => this.request('GET', `/v1/services/${quote(service)}`), TIMEOUT)
+    /** @returns {Promise<Service>} */
+    const ask = () =>
+      this.request('GET', `/v1/services/${quote(service)}`, { timeout: STALE_AFTER }).catch((error) => {
+        if (!isTransient(error) || !this.#found.has(service)) throw error
+        return this.#found.get(service)
+      })
+
+    const found = await this.#retry(ask, 2 * TIMEOUT)
+    this.#found.set(service, found)
     return found.instances
       .flatMap((instance) => instance.endpoints?.find((e) => !port || e.name === port) ?? [])
       .map((e) => (e.addr.includes(':') ? `[${e.addr}]:${e.port}` : `${e.addr}:${e.port}`))
@@ -263,7 +288,7 @@ export class Client {
     if (!(await this.#keep(path, item))) return
     let verdict = `${path}/ack?lease=${item.lease}`
     try {
-      await handle(item)
+      await this.#working.run(true, handle, item)
     } catch (error) {
       warn(`item ${item.id}, attempt ${item.attempt}: ${error}`)
       verdict = `${path}/nack?${new URLSearchParams({ lease: item.lease, reason: String(error).slice(0, 500) })}`
@@ -293,7 +318,7 @@ export class Client {
 
   /** @param {string} path @param {number} wait */
   #waitFor(path, wait) {
-    const options = { timeout: wait + TIMEOUT, signal: wait > 0 ? this.stopped : undefined }
+    const options = { timeout: wait + TIMEOUT, signal: wait > 0 ? this.#interruption : undefined }
     return this.#retry(() => this.request('POST', `${path}&wait=${wait}`, options))
   }
 
@@ -339,7 +364,7 @@ export class Client {
   async #read(key, stale, timeout) {
     const body = { key: encode(key), serializable: stale }
     /** @type {{ header: { revision: string }, kvs?: [{ value?: string }] }} */
-    const found = await this.request('POST', '/v3/kv/range', { body, timeout, signal: this.stopped })
+    const found = await this.request('POST', '/v3/kv/range', { body, timeout, signal: this.#interruption })
     return { value: found.kvs && (found.kvs[0].value ?? ''), stale, revision: BigInt(found.header.revision) }
   }
 
@@ -372,7 +397,7 @@ export class Client {
         return await call()
       } catch (error) {
         if (!isTransient(error) || (limit && now() - began > limit)) throw error
-        if (!limit) this.stopped.throwIfAborted()
+        if (!limit) this.#interruption?.throwIfAborted()
         if (!warned) warn(`${error}; trying again`)
       }
       await sleep(pause())

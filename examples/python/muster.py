@@ -3,10 +3,12 @@
 docs/guides/python-node.md shows how to use it. A Client may be shared by threads.
 """
 
+import asyncio
 import base64
 import contextlib
 import dataclasses
 import http.client
+import inspect
 import json
 import logging
 import os
@@ -25,6 +27,7 @@ log = logging.getLogger("muster")
 TIMEOUT = 10  # seconds for an ordinary request
 WAIT = 50  # seconds for a waiting request; many proxies close a silent connection after 60
 STALE_AFTER = 3  # seconds after which a first read settles for stale data
+REPEAT = 0.25  # seconds within which two signals count as one; timeout(1) sends two
 
 
 class Error(Exception):
@@ -99,6 +102,8 @@ class Client:
         if login and ":" not in login:
             login += ":" + os.environ.get("MUSTERCTL_PASSWORD", "")
         self._headers = {"Authorization": "Basic " + _encode(login)} if login else {}
+        self._found: dict[str, Any] = {}  # the last lookup of each service
+        self._thread = threading.local()
         self.stopped = False
 
     def stop(self) -> None:
@@ -107,9 +112,12 @@ class Client:
 
     def stop_on_signal(self) -> None:
         """Calls stop on SIGINT or SIGTERM. A second signal ends the program."""
+        times: list[float] = []
 
         def handle(number: int, _frame: object) -> None:
-            signal.signal(number, signal.SIG_DFL)
+            times.append(time.monotonic())
+            if times[-1] - times[0] > REPEAT:
+                os._exit(128 + number)
             self.stop()
 
         signal.signal(signal.SIGINT, handle)
@@ -121,8 +129,17 @@ class Client:
             return json.loads(response.read() or "null")
 
     def lookup(self, service: str, port: str = "") -> list[str]:
-        """Returns HOST:PORT of each instance that gets traffic. An agent also answers during an outage."""
-        found = self._retry(lambda: self.request("GET", f"/v1/services/{_quote(service)}"), TIMEOUT)
+        """Returns HOST:PORT of each instance that gets traffic. During an outage, they may be outdated."""
+
+        def ask() -> Any:
+            try:
+                self._found[service] = self.request("GET", f"/v1/services/{_quote(service)}", None, STALE_AFTER)
+            except Error as error:
+                if not error.transient or service not in self._found:
+                    raise
+            return self._found[service]
+
+        found = self._retry(ask, 2 * TIMEOUT)
         addresses = []
         for instance in found["instances"]:
             for e in [e for e in instance.get("endpoints") or [] if port in ("", e.get("name"))][:1]:
@@ -198,10 +215,11 @@ class Client:
         if status == 404:
             raise Lost(f"the lock {name} was taken away")
 
-    def put(self, queue: str, value: bytes) -> str:
+    def put(self, queue: str, value: bytes | str) -> str:
         """Adds one item to a queue, even if it must repeat the request, and returns its ID."""
         path = f"/v1/queues/{_quote(queue)}/items?dedup_id={uuid.uuid4()}"
-        return str(self._retry(lambda: self.request("POST", path, value), WAIT)["id"])
+        body = value.encode() if isinstance(value, str) else bytes(memoryview(value))
+        return str(self._retry(lambda: self.request("POST", path, body), WAIT)["id"])
 
     def work(self, queue: str, handle: Callable[[Item], object], ttl: int = 30) -> None:
         """Calls handle for each item until stop is called. After an exception, the item is retried later."""
@@ -218,7 +236,7 @@ class Client:
             return
         with self._renewing(path, item):
             try:
-                handle(item)
+                self._call(handle, item)
                 verdict = f"{path}/ack?lease={item.lease}"
             except Exception as error:
                 log.warning("item %s, attempt %d: %r", item.id, item.attempt, error)
@@ -228,6 +246,21 @@ class Client:
                 self._retry(lambda: self.request("POST", verdict), WAIT)
             except Error as error:
                 log.warning("item %s may be delivered again: %s", item.id, error)
+
+    def _call(self, handle: Callable[[Item], object], item: Item) -> None:
+        self._thread.working = True
+        try:
+            result = handle(item)
+            if inspect.iscoroutine(result):
+                asyncio.run(result)
+            elif inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+                raise TypeError("the handler must finish its work before it returns")
+        finally:
+            self._thread.working = False
+
+    def _must_stop(self) -> bool:
+        """A handler's own waits continue, so that it can finish its item."""
+        return self.stopped and not getattr(self._thread, "working", False)
 
     def _acquire(self, path: str, ttl: int) -> Hold:
         wait = 0  # the first answer names a key of another name that is in the way
@@ -315,7 +348,7 @@ class Client:
             except Error as error:
                 if not error.transient or (limit and time.monotonic() - began > limit):
                     raise
-                if self.stopped and not limit:
+                if self._must_stop() and not limit:
                     raise Stopped from error
                 if not warned:
                     log.warning("%s; trying again", error)
@@ -348,7 +381,7 @@ class Client:
         with selectors.DefaultSelector() as selector:
             selector.register(connection.sock, selectors.EVENT_READ)
             while not selector.select(0.1):
-                if self.stopped:
+                if self._must_stop():
                     raise Stopped
                 if time.monotonic() > deadline:
                     raise TimeoutError("timed out")

@@ -34,6 +34,7 @@ type launch struct {
 	Self, Path string // the programs of the guard and of the command
 	Args       []string
 	OnTerminal bool          // keep the command in the owner's process group, so that it can read
+	Witnessed  bool          // see StartWitnessed
 	Deadline   time.Duration // see clock
 }
 
@@ -47,7 +48,7 @@ type order struct {
 // The guard runs from init, so that it skips the initialization of most other packages, and stays
 // on the main thread, to which Linux ties the command's parent-death signal.
 func init() {
-	if len(os.Args) != 2 || os.Args[0] != guardName {
+	if len(os.Args) < 2 || os.Args[0] != guardName {
 		return
 	}
 	defer syscall.Exit(0)
@@ -110,13 +111,20 @@ func (g *guard) report(message any) {
 func (g *guard) start() (err error) {
 	// A placeholder founds the command's process group. If the command led it, setsid(1) would fork
 	// and exit at once, and setsid(2) would fail. On a terminal, it stays in the owner's group.
-	placeholder, err := syscall.ForkExec(g.Self, []string{guardName, "group"}, &syscall.ProcAttr{Sys: &syscall.SysProcAttr{Setpgid: !g.OnTerminal}})
+	args := []string{guardName, "group"}
+	if g.Witnessed {
+		args = append(args, g.Args...) // for pkill -f
+	}
+	placeholder, err := syscall.ForkExec(g.Self, args,
+		&syscall.ProcAttr{Sys: &syscall.SysProcAttr{Setpgid: !g.OnTerminal}})
 	if err != nil {
 		return fmt.Errorf("cannot start a process group: %w", err)
 	}
 	g.witness.Store(int64(placeholder))
 	if !g.OnTerminal {
 		g.group = placeholder
+	}
+	if !g.OnTerminal && !g.Witnessed {
 		defer g.dismissWitness()
 	}
 	attr := &syscall.SysProcAttr{Setpgid: !g.OnTerminal, Pgid: g.group}
@@ -144,9 +152,10 @@ func (g *guard) dismissWitness() (alive bool) {
 
 // wasSignalled returns [Exit.Signalled] for a command that has just exited.
 func (g *guard) wasSignalled() bool {
-	undisturbed := g.dismissWitness() && runtime.GOOS == "linux" // see dieAtOnce
+	alive := g.dismissWitness()
 	flushSignals()
-	return len(g.stops) > 0 || (g.OnTerminal && !undisturbed)
+	mayBeDying := g.OnTerminal && runtime.GOOS != "linux" // see dieAtOnce
+	return g.Witnessed && (len(g.stops) > 0 || !alive || mayBeDying)
 }
 
 // readOrders relays the owner's orders. The owner's exit counts as an order to kill.

@@ -27,6 +27,16 @@ type Tree struct {
 // Start runs the program of cmd, with its arguments, environment and standard streams. On a
 // terminal, it shares this process's group. See [Tree.SetDeadline] for the deadline.
 func Start(cmd *exec.Cmd, onTerminal bool, deadline time.Time) (*Tree, error) {
+	return startTree(cmd, onTerminal, false, deadline)
+}
+
+// StartWitnessed is like Start, but also reports [Exit.Signalled]. That costs an idle process, which has
+// the command's process group and arguments.
+func StartWitnessed(cmd *exec.Cmd, onTerminal bool, deadline time.Time) (*Tree, error) {
+	return startTree(cmd, onTerminal, true, deadline)
+}
+
+func startTree(cmd *exec.Cmd, onTerminal, witnessed bool, deadline time.Time) (*Tree, error) {
 	if cmd.Err != nil {
 		return nil, cmd.Err
 	}
@@ -39,7 +49,10 @@ func Start(cmd *exec.Cmd, onTerminal bool, deadline time.Time) (*Tree, error) {
 		return nil, fmt.Errorf("cannot start the guard process: %w", err)
 	}
 	t := &Tree{orders: gob.NewEncoder(conn), exited: make(chan Exit, 1), gone: make(chan struct{})}
-	t.send(launch{Self: guard.Path, Path: cmd.Path, Args: cmd.Args, OnTerminal: onTerminal, Deadline: toClock(deadline)})
+	t.send(launch{
+		Self: guard.Path, Path: cmd.Path, Args: cmd.Args,
+		OnTerminal: onTerminal, Witnessed: witnessed, Deadline: toClock(deadline),
+	})
 	reports := gob.NewDecoder(conn)
 	var failure string
 	// If the guard is killed, the kernel kills the command.

@@ -29,6 +29,11 @@ func Start(cmd *exec.Cmd, _ bool, _ time.Time) (*Tree, error) {
 	return t, nil
 }
 
+// StartWitnessed is the same as Start, because the console signals every command.
+func StartWitnessed(cmd *exec.Cmd, onTerminal bool, deadline time.Time) (*Tree, error) {
+	return Start(cmd, onTerminal, deadline)
+}
+
 // Signal kills the command, unless s is SIGINT, which the console has already sent.
 func (t *Tree) Signal(s syscall.Signal) {
 	if s != syscall.SIGINT {

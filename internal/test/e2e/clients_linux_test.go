@@ -165,7 +165,7 @@ func (c *clients) whileBusy(item string, fault func()) {
 	c.put(item)
 	c.await("work", "start "+item, 1)
 	fault()
-	c.host.Run("rm busy")
+	c.host.Run("rm -f busy")
 	c.await("work", "done "+item, 1)
 }
 
@@ -175,7 +175,8 @@ func (c *clients) stopBusyWorkers() {
 		for _, w := range workers {
 			w.Signal(c.T, syscall.SIGTERM)
 		}
-		c.lengthen(5 * time.Second)
+		c.lengthen(4 * time.Second)
+		c.host.Run("muster ctl lock apps/done -- sh -c 'rm busy; sleep 1'")
 	})
 	for _, w := range workers {
 		if state := w.Wait(c.T, time.Minute); !state.Success() {

@@ -28,6 +28,20 @@ func TestRoutineOperations(t *testing.T) {
 			r.run("queue take retry --no-wait", "exit 7", 7, "")
 			r.run("queue stats retry", "", 0, "delayed: 1")
 		},
+		"a signal to the job's group is noticed": func(r jobRig) {
+			r.run("queue put group item", "", 0, "")
+			c := r.start("queue take group --grace-period 1h", "trap 'exit 0' TERM; echo $$ ready; sleep 600 & wait")
+			group, _ := syscall.Getpgid(printedPID(c))
+			c.interrupt()
+			c.err.wait("Waiting")
+			if group == syscall.Getpgrp() { // on a terminal, the job shares this test's group
+				syscall.Kill(printedPID(c), syscall.SIGKILL)
+			} else {
+				syscall.Kill(-group, syscall.SIGTERM)
+			}
+			c.wait()
+			r.run("queue stats group", "", 0, "ready: 1")
+		},
 		"a dedup ID covers all values": func(r jobRig) {
 			for range 2 {
 				r.run("queue put batch a b b --dedup-id x", "", 0, "")

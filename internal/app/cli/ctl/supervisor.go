@@ -8,11 +8,13 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"runtime"
 	"syscall"
 	"time"
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/internal/process/proctree"
 	"github.com/musterhq/muster/internal/process/terminal"
@@ -110,7 +112,11 @@ func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd, p signa
 	if len(s.reloads) > 0 {
 		<-s.reloads // it arrived before the command ran
 	}
-	if s.tree, err = proctree.Start(cmd, terminal.Is(v.in), deadline); err != nil {
+	start := proctree.Start
+	if s.grace > 0 {
+		start = proctree.StartWitnessed
+	}
+	if s.tree, err = start(cmd, terminal.Is(v.in), deadline); err != nil {
 		return false, &failure{code: exitError, text: err.Error(), hint: errNotStarted.Error() + "; check its path and permissions", cause: errNotStarted}
 	}
 	var gone <-chan struct{}
@@ -133,7 +139,10 @@ func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd, p signa
 		case <-s.kill:
 			s.tree.Signal(syscall.SIGKILL)
 		case s.exit = <-s.tree.Exited():
-			if len(signals) > 0 {
+			if s.exit.Signalled && runtime.GOOS == "linux" {
+				retry.Sleep(ctx, repeatTime) // the sender may signal ctl last
+			}
+			if len(signals) > 0 || (ctx.Err() != nil && s.stoppedAt.IsZero()) {
 				s.stop(ctx)
 			}
 			if s.graceOver != nil && (s.exit.Signalled || s.exit.Signal != 0) {

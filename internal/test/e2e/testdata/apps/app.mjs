@@ -16,7 +16,7 @@ if (role === 'work') {
     note(`start ${item.value}`)
     if (existsSync('down')) throw new Error('down')
     while (existsSync('busy')) await sleep(100)
-    note(`done ${item.value}`)
+    await client.lock('apps/done', () => note(`done ${item.value}`)) // a stop must not end this wait
   })
 } else if (role === 'lock') {
   while (!client.stopped.aborted) {

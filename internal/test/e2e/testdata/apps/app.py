@@ -15,13 +15,14 @@ def note(line: str) -> None:
         log.write(line + "\n")
 
 
-def handle(item: muster.Item) -> None:
+async def handle(item: muster.Item) -> None:
     note(f"start {item.value.decode()}")
     if os.path.exists("down"):
         raise ConnectionError("down")
     while os.path.exists("busy"):
         time.sleep(0.1)
-    note(f"done {item.value.decode()}")
+    with client.lock("apps/done"):  # a stop must not end this wait
+        note(f"done {item.value.decode()}")
 
 
 if role == "work":

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -52,8 +53,12 @@ func (u *follower) startWholeLocked() *wholeCopy {
 // wholeLauncher returns the value of launchWhole. A copy outlives the call that needs it, so it runs
 // under the follower's ctx.
 func (u *follower) wholeLauncher(ctx context.Context) func() *wholeCopy {
+	opened := time.Now()
 	return func() *wholeCopy {
 		ctx, stop := context.WithCancel(ctx)
+		if u.c.Snapshot() == nil {
+			ctx = clientinfo.WithBeginning(ctx, opened)
+		}
 		w := &wholeCopy{opened: make(chan struct{}), stop: stop}
 		u.startLocked(func() { u.runWhole(ctx, w) })
 		return w

@@ -6,6 +6,7 @@ docs/guides/python-node.md shows how to use it. A Client may be shared by thread
 import asyncio
 import base64
 import contextlib
+import contextvars
 import dataclasses
 import http.client
 import inspect
@@ -23,6 +24,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 log = logging.getLogger("muster")
+_working = contextvars.ContextVar("working", default=False)  # set within a queue's handler
 
 TIMEOUT = 10  # seconds for an ordinary request
 WAIT = 50  # seconds for a waiting request; many proxies close a silent connection after 60
@@ -103,7 +105,6 @@ class Client:
             login += ":" + os.environ.get("MUSTERCTL_PASSWORD", "")
         self._headers = {"Authorization": "Basic " + _encode(login)} if login else {}
         self._found: dict[str, Any] = {}  # the last lookup of each service
-        self._thread = threading.local()
         self.stopped = False
 
     def stop(self) -> None:
@@ -133,7 +134,8 @@ class Client:
 
         def ask() -> Any:
             try:
-                self._found[service] = self.request("GET", f"/v1/services/{_quote(service)}", None, STALE_AFTER)
+                timeout = STALE_AFTER if service in self._found else TIMEOUT
+                self._found[service] = self.request("GET", f"/v1/services/{_quote(service)}", None, timeout)
             except Error as error:
                 if not error.transient or service not in self._found:
                     raise
@@ -223,6 +225,10 @@ class Client:
 
     def work(self, queue: str, handle: Callable[[Item], object], ttl: int = 30) -> None:
         """Calls handle for each item until stop is called. After an exception, the item is retried later."""
+        with contextlib.suppress(RuntimeError):  # there is no event loop
+            asyncio.get_running_loop()
+            raise TypeError("work blocks: in an event loop, call it with asyncio.to_thread")
+
         path = f"/v1/queues/{_quote(queue)}"
         with contextlib.suppress(Stopped):
             while not self.stopped:
@@ -248,7 +254,7 @@ class Client:
                 log.warning("item %s may be delivered again: %s", item.id, error)
 
     def _call(self, handle: Callable[[Item], object], item: Item) -> None:
-        self._thread.working = True
+        _working.set(True)
         try:
             result = handle(item)
             if inspect.iscoroutine(result):
@@ -256,11 +262,11 @@ class Client:
             elif inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
                 raise TypeError("the handler must finish its work before it returns")
         finally:
-            self._thread.working = False
+            _working.set(False)
 
     def _must_stop(self) -> bool:
         """A handler's own waits continue, so that it can finish its item."""
-        return self.stopped and not getattr(self._thread, "working", False)
+        return self.stopped and not _working.get()
 
     def _acquire(self, path: str, ttl: int) -> Hold:
         wait = 0  # the first answer names a key of another name that is in the way

@@ -54,6 +54,7 @@ func init() {
 	defer syscall.Exit(0)
 	// The placeholder waits to be killed; see start.
 	if os.Args[1] == "group" {
+		signal.Ignore(syscall.SIGHUP, syscall.SIGQUIT)
 		dieAtOnce(syscall.SIGINT)
 		dieAtOnce(syscall.SIGTERM)
 	}

@@ -162,10 +162,12 @@ export class Client {
   async lookup(service, port = '') {
     /** @returns {Promise<Service>} */
     const ask = () =>
-      this.request('GET', `/v1/services/${quote(service)}`, { timeout: this.#found.has(service) ? STALE_AFTER : TIMEOUT }).catch((error) => {
-        if (!isTransient(error) || !this.#found.has(service)) throw error
-        return this.#found.get(service)
-      })
+      this.request('GET', `/v1/services/${quote(service)}`, { timeout: this.#found.has(service) ? STALE_AFTER : TIMEOUT }).catch(
+        (error) => {
+          if (!isTransient(error) || !this.#found.has(service)) throw error
+          return this.#found.get(service)
+        },
+      )
 
     const found = await this.#retry(ask, 2 * TIMEOUT)
     this.#found.set(service, found)

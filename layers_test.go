@@ -64,15 +64,17 @@ var layers = []rule{
 	// The core.
 	{"core/spec", "", "the specification shares no code with what it specifies"},
 	{"core/access core/pki core/journal core/reqstats core/ops core/api/v3json", "", "these declare the interfaces that they need"},
+	{"core/history", "", "the history stores events and knows no command"},
+	{"core/describe", "core/auth core/history core/machine core/membership", "a description needs only the command"},
 	{"core/wal core/mvcc core/lease core/auth core/membership", "", "the parts of the state are independent"},
-	{"core/authn", "core/auth core/access", "authentication does not depend on the request"},
+	{"core/authn", "core/auth core/access core/history", "authentication does not depend on the request"},
 	{"core/overload", "", "the detector sees only its samples"},
 	{"core/machine", "core/mvcc core/lease core/auth core/membership", "the state machine knows no log, disk or network"},
 	{"core/checkpoint", "core/mvcc core/lease core/membership core/machine", "a checkpoint is the state as a file"},
 	{"core/archive", "core/machine", "the archive format knows commands, but no storage"},
 	{"core/archive/vault", "core/archive", "the vault stores objects and does not interpret entries"},
 	{"core/archive/replay", `core/archive core/archive/vault core/auth core/checkpoint core/machine core/membership core/mvcc core/node
-		core/node/snapshot`, "a replay applies entries as a member does, and knows no command"},
+		core/node/snapshot core/describe`, "a replay applies entries as a member does, and knows no command"},
 	{"core/archive/replay/replaytest", "core/archive/... core/machine core/membership core/node/snapshot", "only tests import it"},
 	{"core/archive/source/...", "core/archive core/archive/source/wire core/auth", "the backup service's client knows no member and no storage"},
 	{"core/watch", "core/mvcc", "watches know events and history, but not raft"},
@@ -90,13 +92,15 @@ var layers = []rule{
 	},
 	{"core/node/nodetest", "core/machine core/membership core/node/snapshot", "only tests import it"},
 	{"core/node", `core/node/datadir core/node/snapshot core/node/join core/node/bootstrap core/pki core/wal core/mvcc core/lease core/auth
-		core/overload
+		core/overload core/describe core/history
 		core/membership core/machine core/checkpoint core/watch core/replica core/transport core/journal`, "a node knows no client API"},
 	{"core/api/v3rpc", `core/access core/authn core/node core/node/snapshot core/machine core/watch core/checkpoint core/mvcc core/lease core/auth
+		core/describe core/history
 		core/membership core/journal core/reqstats core/wal core/archive core/archive/source/wire`, "wire formats end here"},
 	{
 		"core/issuer/...",
-		"core/issuer/... core/access core/auth core/machine core/membership core/mvcc core/node core/pki",
+		`core/issuer/... core/access core/auth core/machine core/membership core/mvcc core/node core/pki
+		core/describe core/history`,
 		"the issuer knows the replicated state, but no listener",
 	},
 	{"core/api/v2http", "core/machine core/access", "the v2 API acts through the v3 services"},

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/archive/replay/replaytest"
 	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/describe"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/internal/base/moment"
@@ -83,8 +84,8 @@ func TestLogOmitsTheDigestsOfTokensAndKeys(t *testing.T) {
 		"identity enroll agent:web1 with token t1": {Redeem: &auth.Redemption{Token: "t1", Kind: enroll.Agent, Name: "web1", Secret: secret, Key: secret}},
 		"identity revoke agent:web1":               {Revoke: "agent:web1"},
 	} {
-		if action, detail := describeEnrollment(c.Encode()); action+" "+detail != want {
-			t.Errorf("got %q %q, want %q", action, detail, want)
+		if d := describe.Enrollment(&c); d.Action+" "+d.Detail != want {
+			t.Errorf("got %q %q, want %q", d.Action, d.Detail, want)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/core/archive"
+	"github.com/musterhq/muster/core/describe"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/internal/base/moment"
@@ -134,7 +135,10 @@ func (p *player) After(c machine.Encoded, res machine.Result) error {
 	if p.changed != nil && (res.Err == nil || len(events) > 0) {
 		cmd := c.Decode()
 		change := Change{Timeline: p.base.Timeline, Revision: res.Rev, Time: time.Unix(0, p.stamp), User: cmd.User, Events: events}
-		if change.Action, change.Detail = describe(cmd, p.machine, events, leases); change.Action != "" {
+		effects := describe.Effects{ChangedKeys: len(events) > 0, Leases: leases}
+		effects.TxnSucceeded = c.Kind == machine.Txn && effects.ChangedKeys && p.machine.TxnSucceeded()
+		if d := describe.Command(cmd, effects); d.Action != "" {
+			change.Action, change.Detail = d.Action, d.Detail
 			if err := p.changed(cut{p.next.index, p.next.command - 1}, change); err != nil {
 				return callerError{err}
 			}

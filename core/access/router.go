@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,6 +47,8 @@ type RouterConfig struct {
 	// Carry, if set, derives a context from a request's context. In-process calls made with the
 	// derived context run with the identity of the request's caller.
 	Carry func(context.Context) context.Context
+	// Refused, if set, is called when the Authorizer refuses a request to the route with the given path.
+	Refused func(path, user, from string, err error)
 	// Budget bounds the memory and work of all requests. Nil means no bound.
 	Budget *budget.Budget
 }
@@ -236,6 +239,7 @@ func (r *Router) dispatch(w http.ResponseWriter, q *http.Request, row *mount) {
 	if r.cfg.Authorizer.NeedsCaller(row.Access) {
 		ctx, err := r.authorize(q, row, c)
 		if err != nil {
+			r.noteRefusal(cmp.Or(ctx, q.Context()), row, c, err)
 			writeAuthError(w, q, row.Handler, err)
 			return
 		}
@@ -254,6 +258,16 @@ func (r *Router) dispatch(w http.ResponseWriter, q *http.Request, row *mount) {
 		q.Body = &timedBody{ReadCloser: http.MaxBytesReader(w, q.Body, r.bodyLimit(row)), control: http.NewResponseController(w)}
 	}
 	r.serve(w, q, row)
+}
+
+func (r *Router) noteRefusal(ctx context.Context, row *mount, c *Conn, err error) {
+	user := From(ctx).User
+	if user == "" && c != nil {
+		user = c.CommonName
+	}
+	if r.cfg.Refused != nil {
+		r.cfg.Refused(row.Path, user, Remote(ctx), err)
+	}
 }
 
 func writeAuthError(w http.ResponseWriter, q *http.Request, h http.Handler, err error) {

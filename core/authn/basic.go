@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/internal/base/simbug"
 )
 
@@ -50,6 +51,7 @@ func (b *Basic) authenticate(ctx context.Context, a Attempt, catchUp func(contex
 		if err := b.guard.Check(ctx, state, a); err != nil {
 			return access.Caller{}, err
 		}
+		b.guard.History.Tally(history.Event{Kind: history.Login, Action: "login", User: name, From: a.From})
 		b.addToCache(digest, string(state.User(name).Password))
 	}
 	return access.Caller{User: name, Revision: state.Revision}, nil

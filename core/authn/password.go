@@ -21,6 +21,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/limit/fairshare"
@@ -44,6 +45,9 @@ var ErrNoPassword = errors.New("auth: authentication failed, password was given 
 // a single shared queue instead. Only a bounded number of logins from each queue compete for the
 // hashing slots, so a flood of logins delays only those in the same queue.
 type Guard struct {
+	// History, if not nil, records wrong passwords, and the logins that issue no token.
+	History *history.Log
+
 	cost  int
 	log   *slog.Logger
 	slots chan struct{} // semaphore for concurrent hashing
@@ -193,6 +197,11 @@ func (g *Guard) Check(ctx context.Context, s *auth.State, a Attempt) error {
 		// Truncate the name for the log: it can be as long as a whole request.
 		name := fmt.Sprintf("%.100s", a.Name)
 		g.log.Warn("a login was refused", "user", name, "from", a.From, "error", err)
+		e := history.Event{Kind: history.Refusal, Action: "login refused", User: name, From: a.From}
+		if s.User(a.Name) == nil {
+			e.User, e.Detail = "", "for an unknown user" // the name may be a password in the wrong field
+		}
+		g.History.Tally(e)
 	}
 	return err
 }

@@ -13,6 +13,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/describe"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
@@ -216,9 +218,18 @@ func codeOf(c enroll.Code) codes.Code {
 
 // audit logs an operator's action, with the caller and its address.
 func (i *Issuer) audit(ctx context.Context, message string, args ...any) {
-	from := ""
+	i.log.Info(message, append([]any{"by", access.From(ctx).User, "from", callerAddress(ctx)}, args...)...)
+}
+
+// auditChange is like audit, with the fields that describe c.
+func (i *Issuer) auditChange(ctx context.Context, message string, c *auth.Change, args ...any) {
+	i.audit(ctx, message, append(describe.Enrollment(c).Fields, args...)...)
+}
+
+// callerAddress returns the caller's address, or "".
+func callerAddress(ctx context.Context) string {
 	if p, ok := peer.FromContext(ctx); ok {
-		from = p.Addr.String()
+		return p.Addr.String()
 	}
-	i.log.Info(message, append([]any{"by", access.From(ctx).User, "from", from}, args...)...)
+	return ""
 }

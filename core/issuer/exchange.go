@@ -17,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/identity/certclock"
@@ -168,6 +169,13 @@ func (i *Issuer) recordRefusal(c *call, err error) *enroll.Refusal {
 		r = &enroll.Refusal{Code: enroll.Unavailable, Message: fmt.Sprintf("member %s cannot answer now: %v", i.cfg.Name, err)}
 	}
 	i.metrics.refusals.WithLabelValues(string(r.Code)).Inc()
+	if r.Code != enroll.Unavailable {
+		detail := fmt.Sprintf("for %.70q: %s", c.Name, r.Code)
+		i.cfg.History.Tally(history.Event{
+			Kind: history.Refusal, Action: "enrollment refused", Detail: detail,
+			From: c.from,
+		})
+	}
 	if i.limits.lines.take("", logInterval, time.Now()) {
 		args := []any{"from", c.from, "kind", c.Kind, "name", c.Name, "code", r.Code, "reason", r.Message}
 		if i.node.View().Auth.Grant(c.Token) != nil { // anything else might be a secret

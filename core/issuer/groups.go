@@ -34,7 +34,7 @@ func (i *Issuer) changeGroup(ctx context.Context, _ *machine.View, c enroll.Grou
 	}
 	s := i.node.View().Auth
 	g := enroll.GroupInfo{Rights: s.Resolve(enroll.Rights{Group: c.Name}), Hosts: countHosts(s)[c.Name]}
-	i.audit(ctx, "changed a host group", "group", c.Name, "deleted", c.Delete, "services", g.Services, "roles", g.Roles, "local-roles", g.LocalRoles,
-		"joined-hosts", c.Hosts, "joined-token", c.Token)
+	i.auditChange(ctx, "changed a host group", &auth.Change{Group: &c},
+		"services", g.Services, "roles", g.Roles, "local-roles", g.LocalRoles)
 	return g, nil
 }

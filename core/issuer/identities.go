@@ -69,7 +69,7 @@ func (i *Issuer) revokeIdentity(ctx context.Context, v *machine.View, user strin
 		return r, err
 	}
 	if id.Revoked == 0 {
-		i.audit(ctx, "revoked an identity", "user", user)
+		i.auditChange(ctx, "revoked an identity", &auth.Change{Revoke: user})
 	}
 	state := i.node.View().Auth
 	r.Identity = *cmp.Or(state.Identity(user), id)

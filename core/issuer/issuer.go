@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
@@ -25,9 +26,11 @@ import (
 
 // Config configures an Issuer. Dir, Name and Node are required.
 type Config struct {
-	Dir   string   // the keyring's directory, which need not exist
-	Name  string   // the member's name
-	Hosts []string // the names and addresses in the member's certificates
+	// History, if not nil, records exports of the CA keys and refused enrollments.
+	History *history.Log
+	Dir     string   // the keyring's directory, which need not exist
+	Name    string   // the member's name
+	Hosts   []string // the names and addresses in the member's certificates
 	// ManualFiles is set if the member uses TLS files other than the keyring's. Such a member holds
 	// up a rotation.
 	ManualFiles bool
@@ -217,7 +220,9 @@ func (i *Issuer) propose(ctx context.Context, by access.Caller, c *auth.Change) 
 	if err := i.allow(ctx, c); err != nil {
 		return err
 	}
-	_, err := i.node.Propose(node.WithAddress(ctx, "enrollment"), machine.Enrollment, c.Encode(), by.User, by.Revision)
+	res, err := i.node.Propose(node.WithAddress(ctx, "enrollment"), machine.Enrollment, c.Encode(), by.User,
+		by.Revision)
+	i.cfg.History.Attribute(res.ID, callerAddress(ctx))
 	return err
 }
 

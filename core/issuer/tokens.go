@@ -41,11 +41,11 @@ func (i *Issuer) createToken(ctx context.Context, v *machine.View, r enroll.Toke
 	if v.Level >= machine.HostGroupsSince {
 		grant.Addresses = token.Addresses
 	}
-	if err := i.propose(ctx, access.From(ctx), &auth.Change{CreateToken: &auth.NewToken{Grant: grant, TTL: r.TTL}}); err != nil {
+	change := &auth.Change{CreateToken: &auth.NewToken{Grant: grant, TTL: r.TTL}}
+	if err := i.propose(ctx, access.From(ctx), change); err != nil {
 		return enroll.TokenResponse{}, err
 	}
-	i.audit(ctx, "created an enrollment token", "token", grant.ID, "kind", grant.Kind, "name", grant.Name,
-		"group", grant.Group, "roles", grant.Roles, "services", grant.Services, "ephemeral", grant.Ephemeral, "uses", grant.Uses, "ttl", r.TTL)
+	i.auditChange(ctx, "created an enrollment token", change)
 	response := enroll.TokenResponse{Token: token.Encode(), Grant: i.latestGrant(&grant)}
 	if OwnAddresses(v) == nil {
 		response.Withheld = v.Auth.Trust().Addresses
@@ -71,7 +71,7 @@ func (i *Issuer) revokeToken(ctx context.Context, v *machine.View, id string) (e
 		if err := i.propose(ctx, access.From(ctx), &auth.Change{RevokeToken: id}); err != nil {
 			return enroll.Grant{}, err
 		}
-		i.audit(ctx, "revoked an enrollment token", "token", id)
+		i.auditChange(ctx, "revoked an enrollment token", &auth.Change{RevokeToken: id})
 	}
 	return i.latestGrant(g), nil
 }
@@ -84,7 +84,7 @@ func (i *Issuer) reinstateToken(ctx context.Context, v *machine.View, r enroll.R
 	if err := i.propose(ctx, access.From(ctx), &auth.Change{Reinstate: &r}); err != nil {
 		return enroll.Grant{}, err
 	}
-	i.audit(ctx, "reinstated an enrollment token", "token", r.Token, "ttl", r.TTL)
+	i.auditChange(ctx, "reinstated an enrollment token", &auth.Change{Reinstate: &r})
 	return i.latestGrant(old), nil
 }
 

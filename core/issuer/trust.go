@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/pki"
@@ -86,6 +87,10 @@ func (i *Issuer) export(ctx context.Context, v *machine.View, _ enroll.Empty) (e
 		return enroll.Keyring{}, err
 	}
 	i.audit(ctx, "exported the CA keys", "generation", ring.Trust().Generation)
+	i.cfg.History.Record(history.Event{
+		Kind: history.Export, Action: "pki export", Detail: "of the CA keys",
+		User: access.From(ctx).User, From: callerAddress(ctx),
+	})
 	export := ring.Export()
 	export.Trust.Exported = certclock.Now().UnixNano() // for a cluster that imports the file
 	return export, nil

@@ -63,6 +63,9 @@ type Write struct {
 // A Journal records who wrote each recent revision, and when. Each member has its own. The zero
 // value is empty and ready to use.
 type Journal struct {
+	// OnAttribute, if set, is called by Attribute, also for a command that has created no revision.
+	OnAttribute func(command uint64, address string)
+
 	mu       sync.Mutex
 	pages    [pages]*page
 	absences []Absence
@@ -140,6 +143,9 @@ func (j *Journal) recyclePageLocked(rev int64) *page {
 // that revision. This matters for a command that changed nothing: its rev was created by an earlier
 // command, so Attribute leaves it alone.
 func (j *Journal) Attribute(rev int64, member, command uint64, address string) {
+	if j.OnAttribute != nil {
+		j.OnAttribute(command, address)
+	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	p := j.pageLocked(rev)

@@ -201,3 +201,9 @@ func (m *Machine) Background(n int) (more bool) {
 	}
 	return more
 }
+
+// Events returns what TakeEvents would, without taking it.
+func (m *Machine) Events() []mvcc.Event { return m.events }
+
+// AuthEnabled reports whether authentication is enabled.
+func (m *Machine) AuthEnabled() bool { return m.auth.Enabled }

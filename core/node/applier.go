@@ -36,7 +36,8 @@ type Applier struct {
 	// Restore loads the checkpoint at an index.
 	Restore func(index uint64) (*machine.Machine, error)
 	// Journal, if not nil, records who created each revision, and when.
-	Journal *journal.Journal
+	Journal  *journal.Journal
+	Recorder *Recorder // may be nil
 
 	rev     int64             // last revision recorded in the journal
 	initial bool              // the machine holds the cluster's initial state
@@ -112,7 +113,11 @@ func (a *Applier) applyConfChange(e *raftpb.Entry, cc *raftpb.ConfChangeV2, done
 		conf = a.nextConf(cc)
 		done.ConfChanges = append(done.ConfChanges, cc)
 	}
+	members := a.Machine.Members()
 	res := a.Machine.ApplyConfChange(e.GetIndex(), e.GetTerm(), cc, conf)
+	if c, err := machine.ParseCommand(cc.GetContext()); err == nil && a.Recorder != nil {
+		a.record(e.GetIndex(), &c, res.Err, nil, members)
+	}
 	if member, id, ok := entryID(e); ok && member == a.Self && id >= a.FirstID {
 		a.results = append(a.results, res)
 	}
@@ -134,7 +139,11 @@ func (a *Applier) applyCommands(index, term uint64, data []byte, o Observer) (tx
 				return txns, err
 			}
 		}
+		earlier := len(a.Machine.Events())
 		res := a.Machine.Apply(index, term, c.Bytes, want)
+		if a.Recorder != nil {
+			a.record(index, &c, res.Err, a.Machine.Events()[earlier:], nil)
+		}
 		if o != nil {
 			if err := o.After(c, res); err != nil {
 				return txns, err
@@ -186,6 +195,9 @@ func (a *Applier) restore(s *raftpb.Snapshot) error {
 	view := m.Publish()
 	a.Publish(view)
 	a.resumeJournal(view)
+	if a.Recorder != nil {
+		a.Recorder.Log.SkipTo(view.Index, view.MaxTime)
+	}
 	a.Hub.Reset(view.KV.Rev())
 	return nil
 }

@@ -136,6 +136,8 @@ type Config struct {
 	// Journal, if not nil, records who created each revision and when, and the periods in which
 	// members were unresponsive.
 	Journal *journal.Journal
+	// Recorder, if not nil, keeps the member's history. The member opens and closes its Log.
+	Recorder *Recorder
 	// Answer handles requests that other members send with Node.Query. If it is nil, such requests
 	// are rejected.
 	Answer func(question []byte) []byte

@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	dto "github.com/prometheus/client_model/go"
 )
 
 // Member is the interface that the handlers need from the member.
@@ -41,6 +42,8 @@ type Config struct {
 	CheckTimeout time.Duration
 	Registry     *prometheus.Registry // if nil, a new registry is used
 	Logger       *slog.Logger         // nil disables logging
+	// Named, if set, returns the further metrics that the sender of a scrape may see.
+	Named func(*http.Request) []*dto.MetricFamily
 }
 
 // Ops serves the operational endpoints.
@@ -94,10 +97,20 @@ func (o *Ops) RegisterProfiles(mux Mux) {
 	mux.Handle("/debug/pprof/trace", http.HandlerFunc(pprof.Trace))
 }
 
+func (o *Ops) serveMetrics(w http.ResponseWriter, q *http.Request) {
+	gather := func() ([]*dto.MetricFamily, error) {
+		families, err := o.cfg.Registry.Gather()
+		if o.cfg.Named != nil {
+			families = append(families, o.cfg.Named(q)...)
+		}
+		return families, err
+	}
+	promhttp.HandlerFor(prometheus.GathererFunc(gather), promhttp.HandlerOpts{}).ServeHTTP(w, q)
+}
+
 // RegisterMetrics mounts the endpoints of a metrics listener: metrics and health checks.
 func (o *Ops) RegisterMetrics(mux Mux) {
-	mux.Handle("/metrics", promhttp.InstrumentMetricHandler(o.cfg.Registry,
-		promhttp.HandlerFor(o.cfg.Registry, promhttp.HandlerOpts{})))
+	mux.Handle("/metrics", promhttp.InstrumentMetricHandler(o.cfg.Registry, http.HandlerFunc(o.serveMetrics)))
 	mux.Handle("/health", http.HandlerFunc(o.serveHealth))
 	for _, probe := range []probe{o.livez(), o.readyz()} {
 		mux.Handle(probe.path, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { o.serveProbe(w, r, probe) }))

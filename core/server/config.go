@@ -14,6 +14,8 @@ import (
 
 	"github.com/musterhq/muster/core/api/v3json"
 	"github.com/musterhq/muster/core/authn"
+	"github.com/musterhq/muster/core/history"
+	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/ops"
@@ -89,6 +91,11 @@ type Config struct {
 	// Founders configures discovery of the initial members, an alternative to InitialCluster.
 	Founders                           Founders
 	HeartbeatInterval, ElectionTimeout time.Duration
+	HistoryRetention                   time.Duration
+	// HistoryKeys and DescribeKey configure the member's [node.Recorder].
+	HistoryKeys []string
+	DescribeKey func(*history.Event, mvcc.Event) bool
+
 	// QuotaBackendBytes, MaxTxnOps, MaxRequestBytes and MaxLearners are cluster-wide: the leader's
 	// values apply to all members. 0 keeps the cluster's current value. A new cluster starts with
 	// machine.DefaultSettings.
@@ -194,6 +201,7 @@ const (
 func Default() Config {
 	return Config{
 		Name:                        "default",
+		HistoryRetention:            history.DefaultRetention,
 		ListenClientURLs:            []string{defaultClientURL},
 		ListenPeerURLs:              []string{defaultPeerURL},
 		InitialClusterState:         "new",

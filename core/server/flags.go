@@ -53,6 +53,10 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) *Flags {
 	fs.IntVar(&c.BcryptCost, "bcrypt-cost", c.BcryptCost, fmt.Sprintf("bcrypt cost of password hashes, %d to %d; each increment doubles the time that a login takes", authn.MinCost, authn.MaxCost))
 	fs.BoolVar(&c.EnableGRPCGateway, "enable-grpc-gateway", c.EnableGRPCGateway, "serve the API as JSON over HTTP under /v3/")
 	config.LogFlags(fs, &c.LogLevel, &c.LogFormat, &c.LogOutputs, &c.EnableLogRotation, &c.LogRotation)
+	fs.DurationVar(&c.HistoryRetention, "history-retention", c.HistoryRetention,
+		"how long to keep the events that 'muster ctl history' lists; each kind also has a limit of 32 MiB")
+	fs.StringSliceVar(&c.HistoryKeys, "history-keys", c.HistoryKeys,
+		"key prefixes whose changes the history also records, without their values")
 	fs.BoolVar(&c.EnablePprof, "enable-pprof", c.EnablePprof, "serve Go runtime profiles under /debug/pprof/ on the client port")
 	fs.BoolVar(&c.EnableDistributedTracing, "enable-distributed-tracing", c.EnableDistributedTracing, "send traces of client calls, including keys, to an OpenTelemetry collector")
 	fs.StringVar(&c.Traces.Collector, "distributed-tracing-address", c.Traces.Collector, "host:port of the trace collector (OTLP over gRPC)")

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"slices"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/authn"
+	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/core/issuer"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
@@ -28,11 +30,13 @@ import (
 // permissions: the component must use Permit to check that a caller may see what it returns.
 type Insight struct {
 	Journal journal.Journal
+	History *history.Log
 
 	server *Server
 	syncs  prometheus.Observer
 	issuer atomic.Pointer[issuer.Issuer]
 
+	named       atomic.Pointer[func(context.Context) []*dto.MetricFamily]
 	onSuccessor atomic.Pointer[func(context.Context, string)]
 
 	mu      sync.Mutex // guards answers
@@ -46,7 +50,10 @@ func (p InProcess) Insight() *Insight { return p.insight }
 // must be called before the node is opened.
 func (in *Insight) attach(s *Server, nc *node.Config, instruments *ops.Instruments) {
 	in.server, in.syncs = s, instruments.WALFsync
+	in.History = history.New(cmp.Or(s.cfg.HistoryRetention, history.DefaultRetention), s.log)
+	in.Journal.OnAttribute = in.History.Attribute
 	nc.Journal = &in.Journal
+	nc.Recorder = &node.Recorder{Log: in.History, Prefixes: s.cfg.HistoryKeys, DescribeKey: s.cfg.DescribeKey}
 	nc.Replacing = func(ctx context.Context, name string) error {
 		if i := in.issuer.Load(); i != nil {
 			return i.Replacing(ctx, name)

@@ -152,6 +152,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 
 	// Create the services for clients and operators.
 	s.passwords = authn.NewGuard(s.cfg.BcryptCost, s.log)
+	s.passwords.History = s.insight.History
 	s.tickets = authn.NewTickets()
 	if err := errors.Join(s.registerLoginMetrics(registry), s.announceHold(registry)); err != nil {
 		return nil, err
@@ -177,7 +178,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 		Version: EtcdVersion, ClusterVersion: clusterVersion, StorageVersion: storageVersion,
 		DataDir:      s.cfg.DataDir,
 		CheckTimeout: 5*time.Second + 2*s.cfg.ElectionTimeout,
-		Registry:     registry, Logger: s.log,
+		Registry:     registry, Logger: s.log, Named: s.namedMetrics,
 	})
 	if err != nil {
 		return nil, err

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/authn"
+	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/internal/limit/budget"
 )
@@ -20,8 +22,19 @@ func (s *Server) newRouter() *access.Router {
 		Authorizer: s.accessControl, Room: s.node.Room, Carry: s.rpc.ForCaller, Basic: s.authenticateBasic,
 		Hosts: s.cfg.knownHosts(), Known: s.isOwnHost,
 		Message: int64(s.maxRequestBytes()) + 512<<10,
-		Origins: s.cfg.CORS, Budget: s.budget,
+		Origins: s.cfg.CORS, Budget: s.budget, Refused: s.noteRefusal,
 	})
+}
+
+// noteRefusal records an HTTP request that was refused for its permissions or its certificate.
+func (s *Server) noteRefusal(path, user, from string, err error) {
+	for _, reason := range []error{access.ErrForbidden, authn.ErrCertificate} {
+		if errors.Is(err, reason) {
+			s.insight.History.Tally(history.Event{
+				Kind: history.Refusal, Action: "refused", Detail: path + ": " + reason.Error(), User: user, From: from,
+			})
+		}
+	}
 }
 
 func (s *Server) newMux(in *ops.Instruments) *portMux {

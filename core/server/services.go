@@ -48,6 +48,7 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) v3rpc.Config {
 		Traces:     traces,
 		Node:       s.node,
 		Journal:    &s.insight.Journal,
+		History:    s.insight.History,
 		ReadLog:    s.node.ReadLog,
 		Budget:     s.budget,
 		Crowded:    s.insight.ExcusesSilence,

@@ -135,6 +135,9 @@ func (c *Config) validateLimits() []error {
 	if c.ElectionTimeout > 50*time.Second {
 		bad("election-timeout", "%v is too long: use at most 50000 milliseconds", c.ElectionTimeout)
 	}
+	if c.HistoryRetention < 0 {
+		bad("history-retention", "must not be negative: use a time such as 30d")
+	}
 	if c.QuotaBackendBytes < 0 {
 		bad("quota-backend-bytes", "must not be negative: use 0 to keep the cluster's current quota, initially 2 GiB")
 	}

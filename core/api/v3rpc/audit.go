@@ -2,25 +2,27 @@ package v3rpc
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"path"
+	"strings"
 
-	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
-	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/authn"
+	"github.com/musterhq/muster/core/describe"
+	"github.com/musterhq/muster/core/history"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
-// audit logs a change to users or roles with the caller, the caller's address and the outcome. It
-// logs only names and keys from the request, so that a new secret field cannot leak.
+// audit logs a change to users or roles with the caller, the caller's address and the outcome.
 func (a *authServer) audit(ctx context.Context, r *pb.InternalRaftRequest, err error) {
-	attrs := []slog.Attr{slog.String("by", access.From(ctx).User), slog.String("from", a.remote(ctx))}
-	r.ProtoReflect().Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		attrs = append(attrs, slog.String("change", string(f.Name())))
-		attrs = append(attrs, subjectAttrs(v.Message().Interface())...)
-		return true
-	})
+	fields := append([]any{"by", access.From(ctx).User, "from", a.remote(ctx)}, describe.Auth(r).Fields...)
 	if err != nil {
 		level := slog.LevelWarn
 		if p, ok := peer.FromContext(ctx); ok && p.Addr == (access.Part{Name: "founding"}) {
@@ -28,33 +30,56 @@ func (a *authServer) audit(ctx context.Context, r *pb.InternalRaftRequest, err e
 			// succeeds.
 			level = slog.LevelDebug
 		}
-		a.log.LogAttrs(ctx, level, "failed to change users or roles", append(attrs, slog.Any("error", err))...)
+		a.log.Log(ctx, level, "failed to change users or roles", append(fields, "error", err)...)
 		return
 	}
-	a.log.LogAttrs(ctx, slog.LevelInfo, "users and roles changed", attrs...)
+	a.log.InfoContext(ctx, "users and roles changed", fields...)
 }
 
-// subjectAttrs returns log attributes for the user, role and key range that r refers to.
-func subjectAttrs(r any) (attrs []slog.Attr) {
-	if m, ok := r.(interface{ GetName() string }); ok {
-		attrs = append(attrs, slog.String("name", m.GetName()))
+// event returns an event of the history for the call in ctx.
+func (c carrier) event(ctx context.Context, kind history.Kind, action, detail string) history.Event {
+	return history.Event{Kind: kind, Action: action, Detail: detail, User: access.From(ctx).User, From: c.remote(ctx)}
+}
+
+// noteExport records a stream that has been admitted, if it copies all data.
+func (g *guard) noteExport(ctx context.Context, m *method) {
+	switch m.full {
+	case pb.Maintenance_Snapshot_FullMethodName:
+		g.history.Record(g.carrier.event(ctx, history.Export, "snapshot save", ""))
+	case musterpb.Backup_Base_FullMethodName, musterpb.Backup_Log_FullMethodName:
+		g.history.Tally(g.carrier.event(ctx, history.Export, "backup", strings.ToLower(path.Base(m.full))))
 	}
-	if m, ok := r.(interface{ GetUser() string }); ok {
-		attrs = append(attrs, slog.String("user", m.GetUser()))
+}
+
+// noteRefusal records a call that has failed for its credentials or permissions. Tokens expire
+// routinely, so an invalid one is not recorded.
+func (g *guard) noteRefusal(ctx context.Context, m *method, err error) {
+	code, reason := status.Code(err), "permission denied"
+	switch {
+	case code == codes.PermissionDenied:
+	case code == codes.Unauthenticated && strings.Contains(err.Error(), authn.ErrCertificate.Error()):
+		reason = authn.ErrCertificate.Error()
+	case code == codes.InvalidArgument && errors.Is(err, rpctypes.ErrGRPCUserEmpty):
+		reason = "no credentials"
+	default:
+		return
 	}
-	if m, ok := r.(interface{ GetRole() string }); ok {
-		attrs = append(attrs, slog.String("role", m.GetRole()))
+
+	e := g.carrier.event(ctx, history.Refusal, "refused", path.Base(m.full)+": "+reason)
+	if p, ok := peer.FromContext(ctx); ok && code == codes.Unauthenticated {
+		if from, direct := p.Addr.(origin); direct {
+			e.User = from.Conn.CommonName
+		}
 	}
-	if m, ok := r.(interface{ GetPerm() *authpb.Permission }); ok {
-		p := m.GetPerm()
-		attrs = append(attrs, slog.String("permission", p.GetPermType().String()),
-			slog.String("key", string(p.GetKey())), slog.String("range-end", string(p.GetRangeEnd())))
+	if g.history.Tally(e) && code == codes.Unauthenticated {
+		g.log.Warn("refused a client certificate", "call", m.full, "user", e.User, "from", e.From, "error", err)
 	}
-	if m, ok := r.(interface {
-		GetKey() []byte
-		GetRangeEnd() []byte
-	}); ok {
-		attrs = append(attrs, slog.String("key", string(m.GetKey())), slog.String("range-end", string(m.GetRangeEnd())))
+}
+
+// noteWatchRefusal is noteRefusal for one watch of a stream, whose context has no caller. g may be nil.
+func (g *guard) noteWatchRefusal(ctx context.Context, err error) {
+	if g != nil && g.history != nil {
+		ctx, _ = g.authorizeFor(ctx, access.Keys)
+		g.noteRefusal(ctx, g.methods[pb.Watch_Watch_FullMethodName], err)
 	}
-	return attrs
 }

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/core/reqstats"
 	"github.com/musterhq/muster/internal/base/logbudget"
 	"github.com/musterhq/muster/internal/base/retry"
@@ -34,6 +35,7 @@ type guard struct {
 	methods    map[string]*method
 	metrics    *metrics
 	log        *slog.Logger
+	history    *history.Log // may be nil
 	warnAfter  time.Duration
 	streams    streamSet
 	admission  *admission
@@ -169,6 +171,8 @@ func (g *guard) finish(ctx context.Context, m *method, start time.Time, err erro
 	took := time.Since(start)
 	if err == nil {
 		m.sent.Inc()
+	} else {
+		g.noteRefusal(ctx, m, err)
 	}
 	m.done(err, took)
 	if took > g.warnAfter && g.warnAfter > 0 {
@@ -225,8 +229,10 @@ func (g *guard) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInf
 func (g *guard) serveStream(srv any, ss grpc.ServerStream, m *method, handler grpc.StreamHandler) error {
 	ctx, requireLeader, err := g.admit(ss.Context(), m)
 	if err != nil {
+		g.noteRefusal(ctx, m, err)
 		return err
 	}
+	g.noteExport(ctx, m)
 	caller := &streamAuth{authenticate: func() (access.Caller, error) {
 		ctx, err := g.authorizeFor(ss.Context(), cmp.Or(m.Access.Request(), m.Access))
 		return access.From(ctx), err

@@ -2,6 +2,7 @@ package v3rpc
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"strconv"
@@ -13,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/authn"
+	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/base/pbwire"
 	"github.com/musterhq/muster/internal/identity/signin"
@@ -98,6 +100,10 @@ func (a *authServer) logIn(ctx context.Context, name string, verify func(*auth.S
 			f, _, err := pbwire.Next(res.Body)
 			return f.Uint, err
 		})
+		if err == nil {
+			from := cmp.Or(a.remote(ctx), access.Remote(ctx))
+			a.history.Tally(history.Event{Kind: history.Login, Action: "login", User: name, From: from})
+		}
 		if !errors.Is(err, auth.ErrOldRevision) {
 			return token, err
 		}

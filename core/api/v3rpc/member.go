@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
@@ -23,6 +24,7 @@ type member struct {
 	id   identity
 
 	journal   *journal.Journal // may be nil
+	history   *history.Log     // likewise
 	carrier   carrier
 	admission *admission
 }

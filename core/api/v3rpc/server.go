@@ -27,6 +27,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/authn"
+	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/limit/budget"
@@ -50,6 +51,8 @@ type Config struct {
 	ProbeKey string
 	// Journal is the node's journal, to which the server adds client addresses. It may be nil.
 	Journal *journal.Journal
+	// History, if not nil, records refusals, logins and downloads of all data.
+	History *history.Log
 	// ReadLog returns a reader of the node's log. If nil, backups fail with Unimplemented.
 	ReadLog func(first uint64) *wal.Reader
 	// Users authenticates callers. The node's state machine must notify it of logins.
@@ -174,7 +177,7 @@ func NewServer(cfg Config) (*Server, error) {
 	g := &guard{
 		node: cfg.Node, authorizer: cfg.Authorizer, carrier: newCarrier(),
 		metrics: m, log: cfg.Logger, warnAfter: cfg.WarnAfter, methods: map[string]*method{},
-		traces: newTraces(cfg.Traces), stuck: cfg.Stuck,
+		traces: newTraces(cfg.Traces), stuck: cfg.Stuck, history: cfg.History,
 	}
 	for _, row := range access.Methods() {
 		r := m.resolve(row)
@@ -263,7 +266,7 @@ func (s *Server) register(cfg Config, g *guard) error {
 		node: cfg.Node,
 		id:   newIdentity(cfg.ClusterID, cfg.MemberID),
 
-		journal: cfg.Journal, carrier: g.carrier, admission: g.admission,
+		journal: cfg.Journal, history: cfg.History, carrier: g.carrier, admission: g.admission,
 	}
 	if w, ok := cfg.Watch.(*WatchServer); ok {
 		w.guard, w.pulses = g, &s.pulses

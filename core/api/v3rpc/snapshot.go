@@ -9,6 +9,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/history"
+	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node/snapshot"
 )
 
@@ -56,6 +59,7 @@ func (m *maintenanceServer) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequ
 	if err := m.node.TransferLeader(ctx, r.TargetID); err != nil {
 		return nil, toStatus(err)
 	}
+	m.history.Record(m.carrier.event(ctx, history.Member, "move-leader", "to "+membership.FormatID(r.TargetID)))
 	return &pb.MoveLeaderResponse{}, nil
 }
 
@@ -89,7 +93,8 @@ func (m *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, s grpc.ServerStreami
 		return toStatus(err)
 	}
 	out := &snapshotStream{stream: s, version: m.storageVersion, remaining: plan.Size() - sha256.Size, buf: make([]byte, 0, snapshotChunk)}
-	m.log.Info("sending database snapshot to client", "total-bytes", out.remaining, "revision", v.KV.Rev())
+	m.log.Info("sending database snapshot to client", "total-bytes", out.remaining, "revision", v.KV.Rev(),
+		"by", access.From(s.Context()).User, "from", m.carrier.remote(s.Context()))
 	if _, err := plan.Write(out); err != nil {
 		return toStatus(err)
 	}

@@ -250,6 +250,7 @@ func (s *WatchServer) create(ctx context.Context, st *watch.Stream, now *machine
 		}
 		if err != nil {
 			st.Refuse(err)
+			s.guard.noteWatchRefusal(ctx, err)
 			return
 		}
 	}

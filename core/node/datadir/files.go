@@ -10,6 +10,7 @@ const (
 	Checkpoints = "checkpoints" // written by core/checkpoint; also holds the saved journals
 	Keyring     = "pki"         // written by core/issuer/keyring
 	OldKeyring  = "pki.old-"    // followed by a time: a keyring that a new enrollment replaced
+	History     = "history"     // written by core/history
 	Logins      = "logins"      // digests of the valid login tokens
 
 	// Restoring is a marker file that exists while a restore, import or recovery is in progress.
@@ -54,6 +55,7 @@ var rules = map[string]Rule{
 	Lock:           {Keep, Keep},
 	Starts:         {Keep, Keep},
 	Keyring:        {Keep, Keep}, // the CA keys may have been imported first
+	History:        {Keep, Keep},
 	OldKeyring:     {Keep, Keep},
 	Restoring:      {Keep, Keep},   // until all else is done
 	BeforeRecovery: {Keep, Refuse}, // it may be the only copy of a cluster's data

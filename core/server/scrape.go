@@ -1,0 +1,43 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	dto "github.com/prometheus/client_model/go"
+
+	"github.com/musterhq/muster/core/access"
+)
+
+// scrapeLoginTime is how long a scrape may wait for the check of its password.
+const scrapeLoginTime = 3 * time.Second
+
+// ExportNamed sets the source of the metrics that depend on the permissions of the caller in ctx.
+func (in *Insight) ExportNamed(gather func(ctx context.Context) []*dto.MetricFamily) {
+	in.named.Store(&gather)
+}
+
+// namedMetrics returns the metrics for a scraper that may read keys. Earlier releases ignored a scrape's
+// credentials, which may be meant for a proxy, so wrong ones yield a metric instead of an error.
+func (s *Server) namedMetrics(q *http.Request) []*dto.MetricFamily {
+	gather := s.insight.named.Load()
+	if gather == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(q.Context(), scrapeLoginTime)
+	defer cancel()
+
+	switch ctx, err := s.router.AuthorizeScrape(q.WithContext(ctx), s.cfg.TLS.Verifies()); {
+	case err == nil:
+		return (*gather)(ctx)
+	case errors.Is(err, access.ErrUnauthenticated):
+		return nil
+	}
+	return []*dto.MetricFamily{{
+		Name: new("muster_scrape_login_failed"), Type: dto.MetricType_GAUGE.Enum(),
+		Help:   new("1 if the scrape's credentials were refused, so that it lacks the series that name services."),
+		Metric: []*dto.Metric{{Gauge: &dto.Gauge{Value: new(1.0)}}},
+	}}
+}

@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/registry/verdict"
 )
 
 func (a *API) listServices(w http.ResponseWriter, q *http.Request) error {
@@ -46,7 +47,7 @@ func (a *API) listServices(w http.ResponseWriter, q *http.Request) error {
 func summarize(v *catalog.ServiceView) Summary {
 	out := Summary{
 		Service: v.Name, Namespace: v.NS, Instances: len(v.Instances), Serving: v.Serving, Workers: len(v.Workers),
-		Protected: v.Protected, OriginalName: originalName(v),
+		Verdict: string(verdict.Of(v)), Protected: v.Protected, OriginalName: originalName(v),
 	}
 	for _, i := range v.Instances {
 		switch i.Status {

@@ -154,6 +154,9 @@ type Summary struct {
 	Serving   int    `json:"serving" doc:"The number of instances that get traffic."`
 	Workers   int    `json:"workers,omitempty" doc:"The number of additional instances without endpoints."`
 
+	// Verdict is the state of the service, judged by its confirmed instances and workers.
+	Verdict string `json:"verdict" doc:"healthy, degraded, silent, down, withdrawn, changing or empty."`
+
 	Passing      int    `json:"passing" doc:"The number of instances with the status PASSING."`
 	Warning      int    `json:"warning" doc:"The number of instances with the status WARNING."`
 	Critical     int    `json:"critical" doc:"The number of instances with the status CRITICAL, even if they get traffic."`

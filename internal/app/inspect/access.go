@@ -69,7 +69,7 @@ func allowedRanges(state *auth.State, user string, allowedParts func(*auth.Acces
 	return ranges
 }
 
-type verdict struct {
+type permissionAnswer struct {
 	Allowed bool          `json:"allowed"`
 	Why     phrase.Phrase `json:"why"`
 	Roles   []string      `json:"roles"`
@@ -92,7 +92,7 @@ func (a *API) may(ctx context.Context, q *query) (any, error) {
 	if err != nil {
 		return nil, newError(http.StatusNotFound, "no_user", "user", user)
 	}
-	v, kind := verdict{Roles: []string{}}, "may.denied"
+	v, kind := permissionAnswer{Roles: []string{}}, "may.denied"
 	switch {
 	case !state.Enabled:
 		v.Allowed, kind = true, "may.users_off"

@@ -21,6 +21,7 @@ import (
 	"errors"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -64,6 +65,7 @@ type API struct {
 	unwell      problem.Index
 	surveys     surveyor
 	sightings   sightings
+	incidents   incidentTracker
 }
 
 // A Registry is the member's in-memory copy of the service registry.
@@ -79,7 +81,7 @@ type Config struct {
 	Metrics  prometheus.Registerer // may be nil
 }
 
-// Serve mounts the routes and samples the member's counters until ctx is done.
+// Serve mounts the routes and samples the member's counters and problems until ctx is done.
 func Serve(ctx context.Context, local server.InProcess, cfg Config) error {
 	member := local.Insight()
 	a := &API{
@@ -93,6 +95,7 @@ func Serve(ctx context.Context, local server.InProcess, cfg Config) error {
 		"holders":         {a.holders, "role"},
 		"overview":        {a.overview, ""},
 		"problems":        {a.problems, "kind" + page},
+		"events":          {a.events, "since until kind service host user" + page},
 		"samples":         {a.charts, ""},
 		"top":             {a.top, "limit depth sort"},
 		"revision":        {a.revision, moment},
@@ -126,7 +129,13 @@ func Serve(ctx context.Context, local server.InProcess, cfg Config) error {
 		defer cfg.Metrics.Unregister(collector{a})
 	}
 	member.AnswerWith(a.handlePeerQuery)
+	member.ExportNamed(a.namedMetrics)
 	local.Serving()
+
+	var recorders sync.WaitGroup
+	defer recorders.Wait()
+	recorders.Go(func() { a.recordIncidents(ctx) })
+	recorders.Go(func() { a.shareEvents(ctx) })
 	a.takeSamples(ctx)
 	return nil
 }

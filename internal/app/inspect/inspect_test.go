@@ -238,7 +238,7 @@ func TestMayNamesTheRoleThatDecides(t *testing.T) {
 		"user=ann&action=admin":          "false may.not_root []",
 		"action=admin":                   "true may.root [root]",
 	} {
-		v := get[verdict](root, "may?"+q)
+		v := get[permissionAnswer](root, "may?"+q)
 		expect(t, q+" "+want, q, v.Allowed, v.Why.Kind, v.Roles)
 	}
 	expect(t, "refused.no_user", get[ErrorBody](root, "may?user=eve&key=k").Kind)

@@ -105,6 +105,9 @@ func (a *API) localHealth() *health {
 	h.Vitals.ClusterLevel, h.Vitals.MaxLevel = int(v.Level), a.member.MaxFeatureLevel()
 	h.Vitals.History, h.Vitals.Retention = v.KV.HistoryBytes(), a.member.Retention()
 	h.Vitals.DiskFree, h.Vitals.DiskSize = a.member.Disk()
+	if err := a.member.History.Err(); err != nil {
+		h.Vitals.HistoryError = err.Error()
+	}
 	for url, c := range a.member.Certificates() {
 		h.Certificates = append(h.Certificates, doctor.DescribeCertificate(url, c))
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/transport"
@@ -30,6 +31,9 @@ type peerQuery struct {
 	Clock  bool      `json:"clock,omitempty"`  // asks the member to fill in reply.Clock
 	// Query asks the member to fill in reply.Range.
 	Query moment.Query `json:"query,omitzero"`
+
+	History *history.Query  `json:"history,omitempty"` // asks the member to fill in reply.History
+	Events  []history.Event `json:"events,omitempty"`  // for the member to record
 }
 
 type reply struct {
@@ -42,6 +46,7 @@ type reply struct {
 	Range    journal.Range     `json:"range,omitzero"`
 	Reach    time.Time         `json:"reach,omitzero"`
 	Clock    time.Time         `json:"clock,omitzero"`
+	History  *history.Part     `json:"history,omitempty"`
 
 	err      error // set if the query failed
 	received time.Time
@@ -84,6 +89,10 @@ func (a *API) localReply(q peerQuery) (r reply) {
 	if q.Health {
 		r.Health = a.localHealth()
 	}
+	if q.History != nil {
+		r.History = new(a.member.History.Read(*q.History, a.incidents.observed()))
+	}
+	a.member.History.Add(q.Events...)
 	return r
 }
 

@@ -76,9 +76,9 @@ func isRoot(ctx context.Context, v *machine.View) bool {
 // diagnose applies the rules to the keys of v that the permit allows and, for root, to enrollment.
 // The survey may be nil.
 func (a *API) diagnose(v *machine.View, permit machine.Permit, root bool, s *survey) diagnosis {
-	r := &reader{view: v, permit: permit, root: root}
-	r.at, _ = v.KV.At(0) // the current revision always exists
+	r := currentReader(v, permit, root)
 	state, notes := a.problemState(r, s)
+	a.addQueues(state, r)
 	d := diagnosis{found: problem.Find(state)}
 	d.Head = Head{Rev: v.KV.Rev(), NewestRev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Stale: a.lacksQuorum(s)}
 	d.Restricted, d.Missing = !r.readable(prefix(linkstate.Reserved)), notes

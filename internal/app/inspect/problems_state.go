@@ -19,9 +19,9 @@ import (
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
-// problemState collects the input of the rules, and notes on what they cannot check.
+// problemState collects the input of the rules except for the queues, and notes on what they cannot check.
 func (a *API) problemState(r *reader, s *survey) (*problem.State, []phrase.Phrase) {
-	h := history{a, r.at, a.sample()}
+	h := dater{a, r.at, a.sample()}
 	state, notes := &problem.State{Now: time.Now(), Readable: r.readable, History: h}, []phrase.Phrase{}
 	if a.lacksQuorum(s) {
 		state.Now = h.lastCurrent(time.Unix(0, r.view.MaxTime))
@@ -42,7 +42,7 @@ func (a *API) problemState(r *reader, s *survey) (*problem.State, []phrase.Phras
 	if r.root {
 		state.Enrollment = enrollmentFacts(r.view, s)
 	}
-	state.Links, state.Quotas, state.Queues = replicas(r.at), r.view.Quotas, a.queuesWithDeadLetters(r, h)
+	state.Links, state.Quotas = replicas(r.at), r.view.Quotas
 	backups, malformed, tooMany := r.backups()
 	state.Backups, notes = backups, append(notes, tooMany...)
 	malformed = slices.Concat(malformedKeys(r, hostrecord.HostPrefix, state.Hosts.Records), malformedKeys(r, hostrecord.VanishedPrefix, state.Vanished), malformed)
@@ -83,7 +83,15 @@ func replicas(at *mvcc.Moment) (copies []linkstate.Copy) {
 	return copies
 }
 
-func (a *API) queuesWithDeadLetters(r *reader, h history) (queues []problem.Queue) {
+// addQueues adds the queues to a state. Their index reads every changed key, so it is updated only on
+// demand.
+func (a *API) addQueues(state *problem.State, r *reader) {
+	if !r.view.HasAlarm(pb.AlarmType_CORRUPT) {
+		state.Queues = a.queuesWithDeadLetters(r, dater{a, r.at, a.sample()})
+	}
+}
+
+func (a *API) queuesWithDeadLetters(r *reader, h dater) (queues []problem.Queue) {
 	for _, name := range a.queues.update(r.view.KV, r.at) {
 		if !r.readable(prefix(name + "/")) {
 			continue
@@ -98,8 +106,8 @@ func (a *API) queuesWithDeadLetters(r *reader, h history) (queues []problem.Queu
 	return queues
 }
 
-// A history dates the revisions of one state. It implements [problem.History].
-type history struct {
+// A dater dates the revisions of one state. It implements [problem.History].
+type dater struct {
 	api     *API
 	at      *mvcc.Moment
 	samples []sample
@@ -107,7 +115,7 @@ type history struct {
 
 // when returns the time of a revision. If the journal no longer has the revision, the member's
 // samples show a time by which it had been written.
-func (h history) when(rev int64) problem.Start {
+func (h dater) when(rev int64) problem.Start {
 	if rev == 0 {
 		return problem.Start{}
 	}
@@ -123,11 +131,11 @@ func (h history) when(rev int64) problem.Start {
 	return problem.Start{}
 }
 
-func (h history) Written(key string) problem.Start {
+func (h dater) Written(key string) problem.Start {
 	return h.when(h.at.Get([]byte(key)).ModRevision())
 }
 
-func (h history) Deleted(p string) problem.Start {
+func (h dater) Deleted(p string) problem.Start {
 	var last int64
 	for rec := range h.at.Deleted(prefix(p)) {
 		last = max(last, rec.ModRevision())
@@ -135,7 +143,7 @@ func (h history) Deleted(p string) problem.Start {
 	return h.when(last)
 }
 
-func (h history) Starting(ref discovery.Ref) problem.Start {
+func (h dater) Starting(ref discovery.Ref) problem.Start {
 	const maxRead = 100
 	var first int64
 	read := 0
@@ -151,7 +159,7 @@ func (h history) Starting(ref discovery.Ref) problem.Start {
 	return h.when(first)
 }
 
-func (h history) NodeOverride(node string) []byte {
+func (h dater) NodeOverride(node string) []byte {
 	if rec := h.at.Get([]byte(discovery.NodeOverrideKey(node))); rec != nil {
 		return rec.Value()
 	}
@@ -159,7 +167,7 @@ func (h history) NodeOverride(node string) []byte {
 }
 
 // sampleDeadLetters implements [problem.Queue.Sample]. It reads a bounded number of dead letters.
-func (h history) sampleDeadLetters(keys interval.Range) (oldest problem.Start, reason string) {
+func (h dater) sampleDeadLetters(keys interval.Range) (oldest problem.Start, reason string) {
 	const maxRead = 1000
 	var first, last mvcc.Record
 	read := 0
@@ -183,7 +191,7 @@ func (h history) sampleDeadLetters(keys interval.Range) (oldest problem.Start, r
 
 // lastCurrent returns the last time at which the member's state is known to have been current,
 // given the time of the last entry that it applied.
-func (h history) lastCurrent(applied time.Time) time.Time {
+func (h dater) lastCurrent(applied time.Time) time.Time {
 	for _, s := range slices.Backward(h.samples) {
 		if s.hasLeader && s.time.After(applied) {
 			return s.time
@@ -193,7 +201,7 @@ func (h history) lastCurrent(applied time.Time) time.Time {
 }
 
 // leaderlessSince returns the time since which every sample has found no leader, or the zero time.
-func (h history) leaderlessSince() (since time.Time) {
+func (h dater) leaderlessSince() (since time.Time) {
 	for _, s := range slices.Backward(h.samples) {
 		if s.hasLeader {
 			break
@@ -204,7 +212,7 @@ func (h history) leaderlessSince() (since time.Time) {
 }
 
 // troubleStart returns when a trouble of the cluster began, if a record shows that.
-func (h history) troubleStart(t doctor.Trouble, s *survey) problem.Start {
+func (h dater) troubleStart(t doctor.Trouble, s *survey) problem.Start {
 	switch t.Problem.Kind {
 	case "trouble.no_quorum", "trouble.no_leader":
 		return problem.Start{Since: h.leaderlessSince(), AtLeast: true}

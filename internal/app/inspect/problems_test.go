@@ -190,7 +190,7 @@ func TestSightingsForgetProblemsThatMayHaveCleared(t *testing.T) {
 
 func TestSamplesDateWhatTheJournalHasForgotten(t *testing.T) {
 	at := func(seconds int64) time.Time { return time.Unix(1800000000+seconds, 0).UTC() }
-	h := history{api: &API{member: new(server.Insight), started: at(0), startRev: 5}, samples: []sample{
+	h := dater{api: &API{member: new(server.Insight), started: at(0), startRev: 5}, samples: []sample{
 		{time: at(10), rev: 7}, {time: at(20), rev: 9, hasLeader: true}, {time: at(30), rev: 9}, {time: at(40), rev: 9},
 	}}
 	h.api.member.Journal.Note(9, at(15).UnixNano(), journal.Put, 1, 1, nil)

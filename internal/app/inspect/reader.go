@@ -55,6 +55,13 @@ type reader struct {
 	ctxErr func() error
 }
 
+// currentReader returns a reader of the newest revision of v.
+func currentReader(v *machine.View, permit machine.Permit, root bool) *reader {
+	r := &reader{view: v, permit: permit, root: root}
+	r.at, _ = v.KV.At(0) // the current revision always exists
+	return r
+}
+
 // read returns a reader for the state that the query parameters "rev" and "at" select. It fails if
 // any parameter of q that has been parsed so far was invalid.
 func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {

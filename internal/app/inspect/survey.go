@@ -89,6 +89,13 @@ type surveyor struct {
 	running chan struct{} // closed when the current survey ends; nil if none is running
 }
 
+// latest returns the last survey that has ended, or nil.
+func (s *surveyor) latest() *survey {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.last
+}
+
 // recentSurvey starts a survey unless one is running, and returns its result. If the survey is
 // delayed, it returns the previous one instead, provided that this ended at most maxAge ago. It
 // returns nil if there is no result after the timeout.

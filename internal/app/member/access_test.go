@@ -92,6 +92,7 @@ func routes() map[string]route {
 		"GET /v1/inspect/samples":         {"-ooo", "/v1/inspect/samples", ""},
 		"GET /v1/inspect/revision":        {"-ooo", "/v1/inspect/revision", ""},
 		"GET /v1/inspect/moment":          {"-ooo", "/v1/inspect/moment", ""},
+		"GET /v1/inspect/events":          {"-ooo", "/v1/inspect/events", ""},
 		"GET /v1/inspect/problems":        {"-ooo", "/v1/inspect/problems", ""},
 		// These routes succeed for any authenticated caller, but omit what the caller may not read.
 		"GET /v1/inspect/keys":    {"-ooo", "/v1/inspect/keys", ""},

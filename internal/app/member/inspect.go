@@ -10,6 +10,7 @@ import (
 // mountInspect makes the member serve the routes that the console, `muster ctl explain` and `muster
 // ctl top` use.
 func mountInspect(cfg *server.Config, index *lazyCatalog) {
+	recordRegistry(cfg)
 	metrics := cfg.Registry
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
 		return inspect.Serve(ctx, local, inspect.Config{DNS: index.dns.Load, Registry: index, Metrics: metrics})

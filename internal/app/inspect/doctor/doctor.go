@@ -60,6 +60,8 @@ type Vitals struct {
 	DiskSize  int64         `json:"disk_size"`
 	Level     int           `json:"level"` // highest supported feature level
 	Suspects  int           `json:"suspects"`
+	// HistoryError says why the member cannot write its history of events.
+	HistoryError string `json:"history_error,omitempty"`
 	// Overloaded is set while many hosts wait for the member.
 	Overloaded bool `json:"overloaded,omitempty"`
 	// ClusterLevel is the cluster's feature level. MaxLevel is the member's --max-feature-level.

@@ -194,6 +194,9 @@ func (e *Exam) checkDisks(add report) {
 		if v.Sync >= slowSync {
 			add("slow_disk", "member", m.name(), "duration", v.Sync.Round(time.Millisecond))
 		}
+		if v.HistoryError != "" {
+			add("history_unwritable", "member", m.name(), "error", v.HistoryError)
+		}
 		// A small fraction of a large disk may still hold all of the member's files a second time.
 		needed := logRoom + 3*m.Status.GetDbSize()
 		if v.DiskFree < needed && float64(v.DiskFree) < minDiskFree*float64(v.DiskSize) {

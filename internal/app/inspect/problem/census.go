@@ -3,6 +3,7 @@ package problem
 import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry/verdict"
 )
 
 // A visibility says which of a service's keys the caller may read. The registry's HTTP API makes
@@ -23,25 +24,23 @@ func (e *evaluation) visibility(n catalog.ServiceName) visibility {
 	}
 }
 
-// A condition is the part that an instance plays in the rules.
-type condition int
+type condition = verdict.Condition
 
 const (
-	passing    condition = iota
-	warning              // gets traffic although a check warns
-	failing              // critical, or with records that cannot be decoded
-	withdrawn            // drained or put into maintenance by an operator
-	changing             // starting or draining by itself, as in a deployment
-	concealed            // gets no traffic, for a reason that the caller may not read
-	conditions           // the number of conditions
+	passing   = verdict.Passing
+	warning   = verdict.Warning
+	silent    = verdict.Unconfirmed
+	failing   = verdict.Failing
+	withdrawn = verdict.Drained
+	changing  = verdict.Deploying
+	concealed = verdict.Concealed
 )
 
 // condition classifies an instance by what the caller may read. Whether an instance gets traffic is
-// never secret, because DNS shows it. A suspect instance keeps its last known health, because the
-// mass expiry is a problem of its own.
+// never secret, because DNS shows it. Neither is that it is suspect.
 func (sees visibility) condition(i *catalog.InstanceView) condition {
-	if i.Status == discovery.StatusPassing {
-		return passing
+	if i.Status == discovery.StatusPassing || i.Status == discovery.StatusSuspect {
+		return verdict.ConditionOf(i.Status, nil)
 	}
 	health, override := i.Health, i.Override
 	if !sees.health {
@@ -51,30 +50,17 @@ func (sees visibility) condition(i *catalog.InstanceView) condition {
 		override = nil
 	}
 	status := discovery.Effective(&i.Instance, health, override, false)
-	if status == discovery.StatusSuspect { // a check has timed out, but has not failed yet
-		status = health.Status
-	}
-
-	switch {
-	case status.Serving() && !i.Serving && !i.Status.Serving():
+	if status.Serving() && !i.Serving && !i.Status.Serving() {
 		return concealed
-	case status == discovery.StatusPassing:
-		return passing
-	case status == discovery.StatusWarning:
-		return warning
-	case status == discovery.StatusCritical, status == discovery.StatusUnknown:
-		return failing
-	case override != nil && override.Admin != "":
-		return withdrawn
 	}
-	return changing
+	return verdict.ConditionOf(status, override)
 }
 
 // A census counts a service's instances and workers by their condition.
 type census struct {
 	*catalog.ServiceView
 	sees  visibility
-	count [conditions]int
+	count verdict.Count
 }
 
 func takeCensus(v *catalog.ServiceView, sees visibility) *census {

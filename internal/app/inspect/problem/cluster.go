@@ -44,15 +44,13 @@ func (e *evaluation) checkCluster() {
 			}
 		}
 		if name == "suspects" {
-			e.massExpiry = t.Since
+			e.massExpiry, e.suspects = t.Since, &t
+			continue
 		}
 		e.add(kind, severity, subject, func() Problem {
-			p := Problem{Start: t.Start, Member: args["member"], Problem: t.Problem, Cause: troubleCause(name), Remedy: t.Remedy}
-			if name == "suspects" && len(e.expiredHosts) > 0 {
-				p.Nodes = hostNames(e.expiredHosts)
-				p.Cause = phrase.New("cause.suspects_lost", "nodes", p.Nodes)
+			return Problem{
+				Start: t.Start, Member: args["member"], Problem: t.Problem, Cause: troubleCause(name), Remedy: t.Remedy,
 			}
-			return p
 		})
 	}
 }

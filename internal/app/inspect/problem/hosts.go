@@ -48,6 +48,9 @@ func (e *evaluation) checkHosts() {
 	}
 	e.checkLost(lost)
 	e.checkStuck(stuck)
+	for _, h := range stuck {
+		e.checkRefused(h)
+	}
 }
 
 // plannedAbsence returns a host's drain or maintenance, or nil if the caller sees none.
@@ -121,6 +124,7 @@ func (e *evaluation) addLoss(group []host, vanishedOn map[string][]catalog.Servi
 		}
 	}
 	for name := range names {
+		e.lostHost[name] = true
 		switch n := splitService(name); {
 		case !e.lacksInstances(n) || !isService(n) || !e.accountsFor(group, n):
 			l.others = append(l.others, name)
@@ -129,7 +133,7 @@ func (e *evaluation) addLoss(group []host, vanishedOn map[string][]catalog.Servi
 		case e.failoverHidden(e.Registry.Service(n.NS, n.Name)) && e.vanishedRecord(n) != nil:
 			l.others = append(l.others, name) // the service's own entry says that it may have failed over
 		default:
-			l.gone, e.explained[n] = append(l.gone, name), true
+			l.gone, e.explained[n], e.down[name] = append(l.gone, name), true, true
 		}
 	}
 	if len(l.gone)+len(l.remote) == 0 && group[0].revoked.IsZero() && e.duringMassExpiry(group[0]) && e.duringMassExpiry(group[len(group)-1]) {
@@ -240,6 +244,29 @@ func hostNames(group []host) (names []string) {
 	}
 	slices.Sort(names)
 	return names
+}
+
+// checkRefused reports the services that have no instance because the cluster refuses that of h.
+func (e *evaluation) checkRefused(h host) {
+	for _, name := range h.Services {
+		n := splitService(name)
+		i := slices.IndexFunc(h.Problems,
+			func(p hostrecord.Problem) bool { return strings.Contains(p.Text, n.String()+"/") })
+		if i < 0 || !isService(n) || e.explained[n] || !e.lacksInstances(n) || e.vanishedRecord(n) != nil ||
+			e.failoverTarget(e.Registry.Service(n.NS, n.Name)) != "" {
+			continue
+		}
+		e.explained[n] = true
+		e.addOutage(ServiceDown, name, false, func() Problem {
+			refusal := h.Problems[i]
+			return Problem{
+				Service: name, Node: h.name, Start: e.recorded(refusal.Since),
+				Problem: phrase.New("problem.service_refused", "service", name, "node", h.name),
+				Cause:   phrase.New("cause.agent_stuck", "part", quote(refusal.Part), "text", quote(refusal.Text)),
+				Remedy:  phrase.New("remedy.agent_stuck", "node", h.name),
+			}
+		})
+	}
 }
 
 // checkStuck reports each agent by itself, unless many have the same first problem.

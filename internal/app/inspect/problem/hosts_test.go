@@ -57,7 +57,8 @@ func TestLossOfADrainedHostIsNoProblem(t *testing.T) {
 		"drained": {stage: func(w *world) { lose(w); w.drainHost("h7"); w.add("web/a", pass, 9) }},
 		"with the last instance": {
 			stage: func(w *world) { lose(w); w.drainHost("h7"); w.vanish("default/web", "h7", 5) },
-			ids:   "!service_vanished/web", has: []string{"set to drain: ann took it out of traffic until 2026-03-01T13:00:00Z (kernel)"},
+			ids:   "service_vanished/web",
+			has:   []string{"set to drain: ann took it out of traffic until 2026-03-01T13:00:00Z (kernel)"},
 		},
 		"drain has ended":    {stage: func(w *world) { lose(w); w.add("web/a", pass, 9) }, ids: "host_lost/h7", has: []string{since(5)}},
 		"malformed override": {stage: func(w *world) { lose(w); w.add("web/a", pass, 9); w.overrides["h7"] = []byte("{") }, ids: "host_lost/h7"},

@@ -122,6 +122,8 @@ type Finding struct {
 	// Position is the finding's sort key. It stays valid as a place in the list after the problem
 	// has cleared.
 	Position string
+	// Planned is set if an operator has taken a service out of traffic. That is no incident.
+	Planned bool
 
 	describe func() Problem
 }
@@ -135,9 +137,15 @@ func newFinding(kind Kind, severity Severity, subject string, describe func() Pr
 // Describe returns the problem with its time, cause and remedy. Its Start is zero if no record says
 // when it began.
 func (f Finding) Describe() Problem {
+	p := f.DescribeInFull()
+	p.Services, p.Nodes = p.Services[:min(len(p.Services), maxNames)], p.Nodes[:min(len(p.Nodes), maxNames)]
+	return p
+}
+
+// DescribeInFull is like Describe, but lists all services and hosts.
+func (f Finding) DescribeInFull() Problem {
 	p := f.describe()
 	p.ID, p.Kind, p.Severity = f.ID, f.Kind, f.Severity
-	p.Services, p.Nodes = p.Services[:min(len(p.Services), maxNames)], p.Nodes[:min(len(p.Nodes), maxNames)]
 	return p
 }
 
@@ -184,12 +192,16 @@ type Trouble struct {
 }
 
 // Find returns the problems in s, most severe first.
-func Find(s *State) []Finding {
+func Find(s *State) []Finding { return evaluate(s).found }
+
+func evaluate(s *State) *evaluation {
 	e := &evaluation{State: s, wholeRegistry: s.mayReadPrefix(linkstate.Reserved), explained: map[catalog.ServiceName]bool{}, remote: map[string][]string{}}
+	e.down, e.lostHost = map[string]bool{}, map[string]bool{}
 	// A rule may take over the consequences of its problems from the rules that follow it.
 	e.checkCluster()
 	e.checkHosts()
 	e.checkServices()
+	e.checkMassExpiry()
 	e.checkVanished()
 	e.checkLinks()
 	e.checkQuotas()
@@ -197,7 +209,7 @@ func Find(s *State) []Finding {
 	e.checkCertificates()
 	e.checkBackups()
 	slices.SortFunc(e.found, func(a, b Finding) int { return strings.Compare(a.Position, b.Position) })
-	return e.found
+	return e
 }
 
 // An evaluation is the state of one call of Find.
@@ -213,10 +225,26 @@ type evaluation struct {
 	// the lost hosts that the problem of those leases covers.
 	massExpiry   time.Time
 	expiredHosts []host
+	// suspects is the trouble of those leases, and silenced holds the services that it covers.
+	suspects *Trouble
+	silenced []*census
+	// down holds the services that a critical problem covers, and lostHost those that ran on a lost host.
+	down, lostHost map[string]bool
 }
 
 func (e *evaluation) add(kind Kind, severity Severity, subject string, describe func() Problem) {
 	e.found = append(e.found, newFinding(kind, severity, subject, describe))
+}
+
+// addOutage adds a problem for a service that has no healthy instance.
+func (e *evaluation) addOutage(kind Kind, service string, planned bool, describe func() Problem) {
+	severity := Critical
+	if planned {
+		severity = Warning
+	}
+	f := newFinding(kind, severity, service, describe)
+	f.Planned, e.down[service] = planned, !planned
+	e.found = append(e.found, f)
 }
 
 func (s *State) mayReadPrefix(p string) bool { return s.Readable(interval.Prefix([]byte(p))) }

@@ -2,7 +2,6 @@ package problem
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry/linkstate"
+	"github.com/musterhq/muster/internal/registry/verdict"
 )
 
 // Grace is how long an instance may start or drain before it counts as stuck.
@@ -35,7 +35,8 @@ func (e *evaluation) checkService(n catalog.ServiceName, c *census) {
 	}
 	// A deployment may replace all instances at once, so it is no problem until it takes too long.
 	// A service that had vanished is not being deployed, and stays down until an instance is healthy.
-	deploying := c.count[changing] > 0 && c.count[failing]+c.count[withdrawn]+c.count[concealed] == 0 &&
+	deploying := c.count[changing] > 0 && c.count.Verdict() != verdict.Silent &&
+		c.count.Sum(failing, withdrawn, concealed) == 0 &&
 		(dc != "" || c.healthy() == 0) && e.vanishedRecord(n) == nil && !e.stuck(c)
 	switch {
 	case e.explained[n]:
@@ -47,12 +48,18 @@ func (e *evaluation) checkService(n catalog.ServiceName, c *census) {
 			}
 		}
 		e.add(ServiceFailedOver, Warning, name, func() Problem { return e.describeFailover(n, c, dc) })
+	case c.count.Verdict() == verdict.Silent:
+		e.checkSilent(name, c)
 	case c.total() > 0 && c.healthy() == 0 && !deploying:
-		e.add(ServiceDown, Critical, name, func() Problem { return e.describeDown(name, c) })
+		// A drain does not excuse the loss of the instances that were meant to take over.
+		planned := c.count[withdrawn] > 0 && c.count.Verdict() != verdict.Down && !e.lostHost[name] && !e.stuck(c)
+		e.addOutage(ServiceDown, name, planned, func() Problem { return e.describeDown(name, c) })
 	case c.total() == 0 && e.vanishedRecord(n) == nil && e.failoverExhausted(c.ServiceView):
-		e.add(ServiceDown, Critical, name, func() Problem { return e.describeExhausted(name, c.ServiceView) })
+		e.addOutage(ServiceDown, name, false, func() Problem { return e.describeExhausted(name, c.ServiceView) })
 	case c.count[failing]+c.count[warning] > 0 || len(e.stuckStarting(c)) > 0:
 		e.add(ServiceDegraded, Warning, name, func() Problem { return e.describeDegraded(name, c) })
+	case c.count[silent] > 0:
+		e.checkSilent(name, c)
 	}
 }
 
@@ -85,6 +92,8 @@ func (e *evaluation) began(i *catalog.InstanceView, c condition) Start {
 			return start
 		}
 		return Start{e.History.Written(ref.HealthKey()).Since, true}
+	case silent:
+		return e.silentSince(i)
 	case withdrawn:
 		if onNode(i) {
 			return e.History.Written(discovery.NodeOverrideKey(i.Instance.Node))
@@ -178,16 +187,13 @@ func (e *evaluation) describeFailover(n catalog.ServiceName, c *census, dc strin
 	name := hostrecord.ServiceName(n.NS, n.Name)
 	suspects, others := 0, c.count[failing]+c.count[withdrawn]+c.count[concealed]
 	var expired Start
-	for _, i := range c.WithWorkers() {
-		if i.Suspect && i.Status == discovery.StatusSuspect && c.sees.condition(i) <= warning {
-			suspects++
-			if mark := fmt.Sprintf("%s%016x", discovery.SuspectMark, uint64(i.Lease)); e.mayReadKey(mark) {
-				expired = expired.later(e.History.Written(mark))
-			}
+	for _, i := range c.in(silent) {
+		if i.Suspect {
+			suspects, expired = suspects+1, expired.later(e.silentSince(i))
 		}
 	}
 	p := Problem{Service: name, DC: dc, Start: e.lastLoss(c), Problem: phrase.New("problem.service_failed_over",
-		"service", name, "dc", dc, "healthy", c.healthy()-suspects, "instances", c.total())}
+		"service", name, "dc", dc, "healthy", c.healthy(), "instances", c.total())}
 	// The cause is the latest loss or, if the times are unknown, the commonest.
 	bySilence := suspects > others
 	if others > 0 && !p.Since.IsZero() && !expired.Since.IsZero() {
@@ -197,7 +203,7 @@ func (e *evaluation) describeFailover(n catalog.ServiceName, c *census, dc strin
 		p.Start = p.later(expired)
 	}
 	// The failover may have begun before the last loss, or only when the policy was set.
-	p.AtLeast = p.AtLeast || c.healthy() > 0
+	p.AtLeast = p.AtLeast || c.healthy()+c.count[silent] > 0
 	if key := discovery.ServiceKey(n.NS, n.Name); !p.Since.IsZero() && e.mayReadKey(key) {
 		p.Start = p.later(Start{e.History.Written(key).Since, true})
 	}
@@ -308,7 +314,7 @@ func (e *evaluation) checkVanished() {
 		if entry.Err != nil || !isService(n) || e.explained[n] || !e.lacksInstances(n) {
 			continue
 		}
-		e.add(ServiceVanished, Critical, name, func() Problem {
+		e.addOutage(ServiceVanished, name, e.plannedAbsence(entry.Record.Node) != nil, func() Problem {
 			p := Problem{
 				Service: name, Start: e.recorded(entry.Record.Since), Problem: e.outage(e.Registry.Service(ns, svc), "problem.service_vanished", "service", name),
 				Cause: e.vanishedCause(&entry.Record), Remedy: phrase.New("remedy.service_vanished", "service", name),

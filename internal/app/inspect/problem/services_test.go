@@ -49,7 +49,7 @@ func TestServiceIsDownWithoutAHealthyInstance(t *testing.T) {
 		"host in maintenance": {stage: func(w *world) {
 			w.add("web/a", pass, 9).Override = (*discovery.Override)(nil).OnNode("h1", &discovery.Override{Admin: discovery.AdminMaintenance, Reason: "disk"})
 			w.times[discovery.NodeOverrideKey("h1")] = ago(3)
-		}, ids: down, has: []string{since(3), "into maintenance", "disk", "node resume h1"}},
+		}, ids: "service_down/web", has: []string{since(3), "into maintenance", "disk", "node resume h1"}},
 		"stuck starting": {stage: func(w *world) { w.add("web/a", starting, 3) }, ids: down, has: []string{since(3), "not finished starting"}},
 		"vanished and starting": {
 			stage: func(w *world) { w.vanish("default/web", "h1", 5); w.add("web/a", starting, 0) },
@@ -91,7 +91,6 @@ func TestRoutineChangesAreNoProblem(t *testing.T) {
 		"drained and failing":    {stage: func(w *world) { w.add("web/a", pass, 9); w.drain(w.add("web/b", crit, 1), 2) }},
 		"starting and failing":   {stage: func(w *world) { w.add("web/a", crit, 1).Instance.State = discovery.StateStarting }},
 		"weight set":             {stage: func(w *world) { w.add("web/a", pass, 9).Override = &discovery.Override{Weight: 5} }},
-		"suspect":                {stage: func(w *world) { w.add("web/a", pass, 9).Suspect = true }},
 		"only a policy":          {stage: func(w *world) { w.policy = &discovery.Service{NS: "default", Name: "web"} }},
 		"vanished and back":      {stage: func(w *world) { w.vanish("default/web", "h1", 5); w.add("web/a", pass, 0) }},
 		"drained while starting": {stage: func(w *world) { w.add("web/a", pass, 9); w.drain(w.add("web/b", starting, 9), 9) }},

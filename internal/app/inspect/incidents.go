@@ -1,0 +1,152 @@
+package inspect
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/core/history"
+	"github.com/musterhq/muster/internal/app/inspect/problem"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/keyspace"
+)
+
+const (
+	incidentInterval = 5 * time.Second
+	// calmSurveyLife is how long a survey serves for incidents while this member notices no change in
+	// the cluster. Each survey costs a handshake with every peer.
+	calmSurveyLife = time.Minute
+	// startTime is how long a starting member lets the others start too.
+	startTime = 30 * time.Second
+)
+
+// recordIncidents applies the rules for problems until ctx ends, and records their results.
+func (a *API) recordIncidents(ctx context.Context) {
+	starting, cancel := context.WithTimeout(ctx, startTime)
+	defer cancel()
+	_ = a.node.WaitReady(starting) // a lasting lack of a quorum is an incident
+
+	var s *survey
+	var signs string
+	var expired time.Time
+	for retry.Sleep(ctx, incidentInterval) {
+		now := a.signsOfTrouble()
+		if s == nil || now != signs || len(s.missing) > 0 || time.Since(s.ended) > calmSurveyLife {
+			s, signs = a.takeSurvey(ctx), now
+		}
+		if ctx.Err() != nil {
+			return
+		}
+
+		v := a.node.View()
+		state, _ := a.problemState(currentReader(v, v.PermitReads(""), true), s)
+		current := !a.lacksQuorum(s) && state.Registry != nil
+		a.member.History.Add(a.incidents.update(problem.Find(state), current, time.Now().UTC())...)
+		if time.Since(expired) > time.Hour {
+			expired = time.Now()
+			a.member.History.Expire()
+		}
+	}
+}
+
+// signsOfTrouble summarizes what this member knows of the cluster without a survey.
+func (a *API) signsOfTrouble() string {
+	v, vitals := a.node.View(), a.localHealth().Vitals
+	return fmt.Sprint(a.node.Leader(), len(v.Members), len(v.Alarms), len(vitals.Connected), vitals.Suspects)
+}
+
+// An incidentTracker turns lists of problems into incidents.
+type incidentTracker struct {
+	mu   sync.Mutex
+	byID map[string]*incident // those that are ongoing, or may recur
+	last time.Time            // of the last current list
+}
+
+type incident struct {
+	history.Event
+	lasted time.Duration
+}
+
+// update returns the incidents that have changed. A list that is not current says nothing about services
+// and hosts.
+func (t *incidentTracker) update(found []problem.Finding, current bool, now time.Time) (changed []history.Event) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.byID == nil {
+		t.byID = map[string]*incident{}
+	}
+
+	seen := map[string]bool{}
+	for _, f := range found {
+		if !f.Planned && (current || f.Kind == problem.Cluster) {
+			seen[f.ID] = true
+			if t.observe(f, now) {
+				changed = append(changed, t.byID[f.ID].Event)
+			}
+		}
+	}
+	for id, i := range t.byID {
+		switch {
+		case i.State == history.Ended && now.Sub(i.Until) > history.RecurrenceTime:
+			delete(t.byID, id)
+		case i.State == history.Ongoing && !seen[id] && current:
+			i.State = history.Ended
+			changed = append(changed, i.Event)
+		}
+	}
+	if current {
+		t.last = now
+	}
+	return changed
+}
+
+func (t *incidentTracker) observe(f problem.Finding, now time.Time) (changed bool) {
+	i := t.byID[f.ID]
+	switch {
+	case i == nil || i.State == history.Ended:
+		e := describeIncident(f, now)
+		if e.Time.Before(t.last) { // it was not yet a problem then
+			e.Time = t.last
+		}
+		if i == nil {
+			i = &incident{Event: e}
+			t.byID[f.ID] = i
+		}
+		i.Widen(e)
+		i.State, i.Until, i.Count, changed = history.Ongoing, e.Time, i.Count+1, true
+	case string(f.Severity) != i.Severity, f.Kind == problem.HostLost, f.Kind == problem.Cluster:
+		changed = i.Widen(describeIncident(f, now))
+	}
+	i.lasted += max(0, now.Sub(i.Until))
+	i.Until, i.Seconds = now, max(1, int64(i.lasted/time.Second))
+	return changed
+}
+
+func describeIncident(f problem.Finding, now time.Time) history.Event {
+	p := f.DescribeInFull()
+	names := func(list ...string) []string { return slices.DeleteFunc(list, func(s string) bool { return s == "" }) }
+	e := history.Event{
+		Time: now, ID: p.ID, Kind: history.Incident, Action: string(p.Kind), Severity: string(p.Severity),
+		Detail:   p.Problem.Text + " " + p.Cause.Text,
+		Services: names(append(p.Services, p.Service)...), Hosts: names(append(p.Nodes, p.Node, p.Member)...),
+	}
+	if !p.Since.IsZero() && p.Since.Before(now) {
+		e.Time = p.Since.UTC()
+	}
+	if p.Kind != problem.Certificate && p.Kind != problem.Quota && p.Cause.Kind != "cause.host_revoked" {
+		e.Key = []byte(keyspace.Root)
+	}
+	return e
+}
+
+// observed returns the incidents that are ongoing or have just ended.
+func (t *incidentTracker) observed() (events []history.Event) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, i := range t.byID {
+		events = append(events, i.Event)
+	}
+	return events
+}

@@ -1,0 +1,69 @@
+package problem
+
+import (
+	"testing"
+
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+)
+
+func (w *world) addExpired(name string) {
+	r := w.add(name, pass, 9)
+	r.Suspect, r.Lease = true, suspectLease
+}
+
+func TestSilentIsNotHealthy(t *testing.T) {
+	run(t, map[string]scenario{
+		"lease still runs": {
+			stage: func(w *world) { w.add("web/a", pass, 9).Suspect = true },
+			ids:   "service_degraded/web",
+		},
+		"lease expired": {
+			stage: func(w *world) { w.addExpired("web/a") }, ids: "!service_down/web",
+			has: []string{"h1"},
+		},
+		"one of two": {ids: "service_degraded/web", stage: func(w *world) {
+			w.addExpired("web/a")
+			w.add("web/b", pass, 9)
+		}},
+		"mass expiry": {ids: "!cluster/suspects", has: []string{`"cart"`, `"pay"`}, stage: func(w *world) {
+			w.trouble("suspects")
+			w.addExpired("cart/a")
+			w.addExpired("pay/a")
+		}},
+		"mass expiry with a survivor": {ids: "cluster/suspects", stage: func(w *world) {
+			w.trouble("suspects")
+			w.addExpired("web/a")
+			w.add("web/b", pass, 9)
+		}},
+	})
+}
+
+func TestDrainExcusesOnlyItsOwnInstances(t *testing.T) {
+	run(t, map[string]scenario{
+		"all drained": {stage: func(w *world) { w.drain(w.add("web/a", pass, 9), 1) }, ids: "service_down/web"},
+		"the other is silent": {ids: "!service_down/web", stage: func(w *world) {
+			w.drain(w.add("web/a", pass, 9), 1)
+			w.addExpired("web/b")
+		}},
+		"the other is lost": {ids: "!service_down/web host_lost/h7", stage: func(w *world) {
+			w.drain(w.add("web/a", pass, 9), 1)
+			w.host("h7", hostrecord.Host{Lease: 7, Services: []string{"web"}, Lost: ago(1)})
+		}},
+	})
+}
+
+func TestServiceIsDownIfItsOnlyInstanceIsRefused(t *testing.T) {
+	refusal := []hostrecord.Problem{{Part: "registrar", Text: "default/web/a: permission denied", Since: ago(9)}}
+	run(t, map[string]scenario{"refused": {ids: "!service_down/web agent_stuck/h1", stage: func(w *world) {
+		w.host("h1", hostrecord.Host{Lease: liveLease, Services: []string{"web"}, Problems: refusal})
+	}}})
+}
+
+func TestVanishedServiceKeepsItsStatus(t *testing.T) {
+	var w world
+	w.vanish("default/pay", "h7", 5)
+	w.find()
+	if _, got := FindWithServices(&w.State); len(got) != 1 || got[0].Name != "pay" || !got[0].Down {
+		t.Errorf("got %+v, want pay to be down", got)
+	}
+}

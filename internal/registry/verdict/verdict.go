@@ -1,0 +1,96 @@
+// Package verdict judges a service by its confirmed instances. The problems, the metrics, the console
+// and "service list" all use it. It does not decide which instances get traffic.
+package verdict
+
+import (
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+)
+
+// A Condition is the part that an instance plays in the verdict.
+type Condition int
+
+// The conditions of an instance.
+const (
+	Passing     Condition = iota
+	Warning               // gets traffic although a check warns
+	Unconfirmed           // its host has gone silent, or a check has timed out
+	Failing               // critical, or with records that cannot be decoded
+	Drained               // drained or put into maintenance by an operator
+	Deploying             // starting or draining by itself
+	Concealed             // gets no traffic, for a reason that the caller may not read
+	conditions
+)
+
+// ConditionOf classifies an instance by its effective status and its override, which may be nil.
+func ConditionOf(status discovery.Status, override *discovery.Override) Condition {
+	switch {
+	case status == discovery.StatusPassing:
+		return Passing
+	case status == discovery.StatusWarning:
+		return Warning
+	case status == discovery.StatusSuspect:
+		return Unconfirmed
+	case status == discovery.StatusCritical, status == discovery.StatusUnknown:
+		return Failing
+	case override != nil && override.Admin != "":
+		return Drained
+	}
+	return Deploying
+}
+
+// A Count holds the number of a service's instances in each condition.
+type Count [conditions]int
+
+// Sum returns the number of instances in any of the given conditions.
+func (c *Count) Sum(of ...Condition) (n int) {
+	for _, condition := range of {
+		n += c[condition]
+	}
+	return n
+}
+
+// A Verdict is the state of a service.
+type Verdict string
+
+// The verdicts. A service has a healthy instance only in the first two.
+const (
+	Healthy   Verdict = "healthy"
+	Degraded  Verdict = "degraded"  // some instances fail, warn or are unconfirmed
+	Silent    Verdict = "silent"    // some are unconfirmed, and none is known to fail
+	Down      Verdict = "down"      // some fail
+	Withdrawn Verdict = "withdrawn" // operators have drained all
+	Changing  Verdict = "changing"  // some are starting or draining by themselves
+	Empty     Verdict = "empty"
+	Vanished  Verdict = "vanished" // empty, with a record of an accident
+)
+
+// Verdict returns the state of the service.
+func (c *Count) Verdict() Verdict {
+	switch healthy := c.Sum(Passing, Warning) > 0; {
+	case healthy && c.Sum(Failing, Warning, Unconfirmed) > 0:
+		return Degraded
+	case healthy:
+		return Healthy
+	case c.Sum(Failing, Concealed) > 0:
+		return Down
+	case c[Unconfirmed] > 0:
+		return Silent
+	case c[Deploying] > 0:
+		return Changing
+	case c[Drained] > 0:
+		return Withdrawn
+	}
+	return Empty
+}
+
+// Of returns the verdict on a service, including its workers.
+func Of(v *catalog.ServiceView) Verdict {
+	var c Count
+	for _, list := range [][]*catalog.InstanceView{v.Instances, v.Workers} {
+		for _, i := range list {
+			c[ConditionOf(i.Status, i.Override)]++
+		}
+	}
+	return c.Verdict()
+}

@@ -82,7 +82,8 @@ interrupted by the server, 75 lock taken, 128 invalid arguments, 130 and 143 ter
 	add(groupConcurrency, lockCommand(g), electCommand(g), semaphoreCommand(g), barrierCommand(g), groupCommand(g),
 		queueCommand(g), topicCommand(g))
 	add(groupCluster, memberCommand(g), clusterCommand(g), endpointCommand(g), moveLeaderCommand(g), alarmCommand(g), quotaCommand(g), pkiCommand(g), snapshotCommand(g),
-		defragCommand(g), downgradeCommand(g), doctorCommand(g), explainCommand(g), topCommand(g), consoleCommand(g))
+		defragCommand(g), downgradeCommand(g), doctorCommand(g), historyCommand(g),
+		explainCommand(g), topCommand(g), consoleCommand(g))
 	add(groupUsers, authCommand(g), userCommand(g), roleCommand(g), tokenCommand(g), identityCommand(g), hostGroupCommand(g), enrollCommand(g), profileCommand(g))
 	add(groupServices, serviceCommand(g), nodeCommand(g), dcCommand(g), dnsCommand(g))
 	add(groupUtility, makeMirrorCommand(g), checkCommand(g), versionCommand(g), completionCommand(g), optionsCommand(g))

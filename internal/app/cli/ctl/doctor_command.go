@@ -3,6 +3,7 @@ package ctl
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -10,9 +11,10 @@ import (
 )
 
 func doctorCommand(g *globals) *cobra.Command {
-	var services bool
+	var services, follow bool
+	var delay time.Duration
 	cmd := &cobra.Command{
-		Use:   "doctor",
+		Use:   "doctor [--follow [-- COMMAND [ARG...]]]",
 		Short: "Diagnose problems of the cluster, services and hosts, and suggest remedies",
 		Long: `Diagnose problems of the cluster, services and hosts, and suggest remedies. The command queries
 every member of the cluster, reads its metrics twice, 1.5 seconds apart, and checks its
@@ -23,13 +25,29 @@ If --endpoints is a tunnel or a proxy, the members that this machine cannot reac
 the others report.
 
 The exit code is 1 if the cluster or a link to another data centre has a problem. With --services,
-it is also 1 if there is any other problem, or if the services could not be checked.`,
+it is also 1 if there is any other problem, or if the services could not be checked.
+
+With --follow, check every 5 seconds until Ctrl-C, and report the problems that begin, change or end.
+An unreachable cluster is a problem too. COMMAND gets each report as JSON on standard input, and is
+run again if it fails or takes over a minute.`,
 		Example: `  muster ctl doctor
   muster ctl doctor --services
+  muster ctl doctor --follow -- curl -fsS --json @- https://chat.example/hook
   muster ctl --endpoints https://10.0.0.1:2379 --cacert ca.crt \
     --cert client.crt --key client.key doctor -w json`,
-		Args: noArgs(g),
-		RunE: g.runPrinting(diagnosis{}, func(ctx context.Context, v *invocation, _ []string) error {
+		Args: func(cmd *cobra.Command, args []string) error {
+			if follow {
+				return nil
+			}
+			return noArgs(g)(cmd, args)
+		},
+		RunE: g.runPrinting(diagnosis{}, func(ctx context.Context, v *invocation, args []string) error {
+			if delay < 0 || (!follow && v.cmd.Flags().Changed("for")) {
+				return badArgs("--for needs --follow, and must not be negative")
+			}
+			if follow {
+				return v.followProblems(ctx, delay, args)
+			}
 			e, err := v.examine(ctx)
 			if err != nil {
 				return err
@@ -62,5 +80,8 @@ it is also 1 if there is any other problem, or if the services could not be chec
 		}),
 	}
 	cmd.Flags().BoolVar(&services, "services", false, "also exit with code 1 for problems of services, hosts, queues, prefix quotas and enrollment")
+	cmd.Flags().BoolVar(&follow, "follow", false, "keep checking, and print each change or pass it to COMMAND")
+	cmd.Flags().DurationVar(&delay, "for", 30*time.Second,
+		"with --follow, how long a problem must be present or absent before that is reported")
 	return cmd
 }

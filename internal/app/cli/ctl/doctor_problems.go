@@ -20,9 +20,12 @@ func (v *invocation) inspectorFor(e *doctor.Exam) *inspector {
 	return &inspector{g: v.g, cfg: v.cfg, tls: security, next: bestEndpoint(e, v.g.endpoints, security != nil)}
 }
 
-// fetchProblems returns all pages of a member's list of problems.
-func (v *invocation) fetchProblems(ctx context.Context, e *doctor.Exam) (all inspect.Problems, err error) {
-	in := v.inspectorFor(e)
+func (v *invocation) fetchProblems(ctx context.Context, e *doctor.Exam) (inspect.Problems, error) {
+	return v.inspectorFor(e).problems(ctx)
+}
+
+// problems returns all pages of a member's list of problems.
+func (in *inspector) problems(ctx context.Context) (all inspect.Problems, err error) {
 	query := url.Values{"limit": {strconv.Itoa(inspect.MaxLimit)}}
 	for {
 		var page inspect.Problems
@@ -92,7 +95,7 @@ func (d *diagnosis) addProblems(list inspect.Problems, err error) {
 }
 
 func concernsCluster(p problem.Problem) bool {
-	return p.Kind == problem.Cluster || p.ID == problem.StoreQuotaID
+	return (p.Kind == problem.Cluster && p.Problem.Kind != "problem.services_silent") || p.ID == problem.StoreQuotaID
 }
 
 // unprinted returns the problems that are not printed as warnings about quotas.

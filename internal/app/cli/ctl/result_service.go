@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry/verdict"
 )
 
 type serviceLine struct {
@@ -34,7 +35,10 @@ type serviceLine struct {
 	// get traffic.
 	Suspect int `json:"suspect,omitempty"`
 	// VanishedSince is when a service without instances lost its last one by accident.
-	VanishedSince time.Time `json:"vanished_since,omitzero"`
+	VanishedSince time.Time       `json:"vanished_since,omitzero"`
+	Verdict       verdict.Verdict `json:"verdict"`
+
+	conditions verdict.Count
 }
 
 // healthNote describes the conditions that the fields Serving and Instances do not reveal, or
@@ -46,6 +50,9 @@ func (s serviceLine) healthNote() string {
 	}
 	if s.Suspect > 0 {
 		notes = append(notes, fmt.Sprintf("%d suspect", s.Suspect))
+	}
+	if s.Serving > 0 && (s.Verdict == verdict.Silent || s.Verdict == verdict.Down) {
+		notes = append(notes, string(s.Verdict)+": no instance is confirmed")
 	}
 	if !s.VanishedSince.IsZero() {
 		notes = append(notes, "vanished at "+s.VanishedSince.Format(time.RFC3339))
@@ -121,6 +128,8 @@ func (r servicesResult) table() (header []string, rows [][]string) {
 }
 
 type instanceLine struct {
+	condition verdict.Condition
+
 	ID        string              `json:"id"`
 	Status    string              `json:"status"`
 	Serving   bool                `json:"serving"`
@@ -139,11 +148,12 @@ type instanceLine struct {
 func newInstanceLine(rec discovery.Record, selected *catalog.InstanceView) instanceLine {
 	l := instanceLine{ID: rec.Ref.ID, Lease: rec.Lease, Revision: rec.Rev, Endpoints: []string{}}
 	if rec.Err != nil {
-		l.Status, l.Reason = discovery.StatusUnknown.String(), rec.Err.Error()
+		l.Status, l.Reason, l.condition = discovery.StatusUnknown.String(), rec.Err.Error(), verdict.Failing
 		return l
 	}
 	status := discovery.Effective(&rec.Instance, rec.Health, rec.Override, rec.Suspect)
 	l.Status, l.Serving, l.Node = status.String(), status.Serving() && selected != nil && selected.Serving, rec.Instance.Node
+	l.condition = verdict.ConditionOf(status, rec.Override)
 	l.Record, l.Health, l.Override = &rec.Instance, rec.Health, rec.Override
 	if rec.Health != nil {
 		l.Reason = rec.Health.Reason

@@ -110,6 +110,8 @@ func roleFor(name, purpose string, prefixes, services []string) (r prefixRole, _
 		return r, badArgs("specify the role's purpose with --for app, viewer or metrics")
 	case purpose != "app" && len(services) > 0, purpose == "metrics" && len(prefixes) > 0:
 		return r, badArgs("only --for app takes --services, and --for metrics takes no --prefix")
+	case purpose == "metrics":
+		r.read = append(r.read, keyspace.Hosts, keyspace.Vanished)
 	case purpose == "viewer" && len(prefixes) == 0:
 		r.read = []string{""}
 	case purpose == "viewer":

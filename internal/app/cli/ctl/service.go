@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry/verdict"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -68,6 +69,8 @@ may read /muster/vanished/. 'service forget' removes such an entry.`,
 // count adds an instance to the counts in its service's line of output.
 func (s *serviceLine) count(l instanceLine) {
 	s.Instances++
+	s.conditions[l.condition]++
+	s.Verdict = s.conditions.Verdict()
 	if l.Record != nil && l.Record.GivenName() != l.Record.Svc {
 		s.Original = cmp.Or(s.Original, l.Record.GivenName())
 	}
@@ -100,7 +103,7 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string, wor
 	count := func(ns, name string) *serviceLine {
 		k := [2]string{ns, name}
 		if counts[k] == nil {
-			counts[k] = &serviceLine{Namespace: ns, Name: name}
+			counts[k] = &serviceLine{Namespace: ns, Name: name, Verdict: verdict.Empty}
 		}
 		return counts[k]
 	}
@@ -135,7 +138,7 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string, wor
 	}
 	for n, since := range vanished {
 		if line := count(n.NS, n.Name); line.Instances == 0 {
-			line.VanishedSince = since
+			line.VanishedSince, line.Verdict = since, verdict.Vanished
 		}
 	}
 	for _, s := range counts {

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/registry/linkstate"
+	"github.com/musterhq/muster/internal/registry/verdict"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -59,7 +60,7 @@ func (v *invocation) listServicesIn(ctx context.Context, dc, namespace string, w
 	}
 	r := servicesResult{Revision: remote.Rev(), Services: []serviceLine{}}
 	for s := range remote.Services(namespace) {
-		line := serviceLine{Namespace: s.NS, Name: s.Name, Protected: s.Protected}
+		line := serviceLine{Namespace: s.NS, Name: s.Name, Protected: s.Protected, Verdict: verdict.Empty}
 		for _, i := range remoteInstances(s, workers) {
 			line.count(i)
 		}

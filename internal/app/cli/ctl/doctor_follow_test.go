@@ -1,0 +1,39 @@
+package ctl
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/app/inspect"
+	"github.com/musterhq/muster/internal/app/inspect/problem"
+)
+
+func TestFollowerReportsEachChangeOnce(t *testing.T) {
+	// Each character is a poll that finds a warning, a critical problem, none, or a stale list.
+	for polls, want := range map[string]string{
+		"cc.....":        "",
+		"ccccc....":      "began@3 ended@7",
+		"cc.cc.cc.cc":    "began@4",
+		"wwwwcc":         "began@3 changed@4",
+		"cccc??????cccc": "began@3",
+	} {
+		f := follower{delay: 3 * time.Second, known: map[string]*followed{}}
+		var got []string
+		for i, poll := range polls {
+			list := inspect.Problems{Head: inspect.Head{Stale: poll == '?'}}
+			if severity, ok := map[rune]problem.Severity{'w': problem.Warning, 'c': problem.Critical}[poll]; ok {
+				list.Problems = []problem.Problem{{ID: "service_down/web", Severity: severity}}
+			}
+			f.observe(list, time.Unix(int64(i), 0))
+			for _, c := range f.notice().Changes {
+				got = append(got, fmt.Sprint(c.State, "@", i))
+			}
+			f.delivered()
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("%s: got %q, want %q", polls, got, want)
+		}
+	}
+}

@@ -155,6 +155,7 @@ type Answers = Record<`explain/${Subject}`, Explanation> & {
   problems: Paged & { summary: Phrase; problems: Problem[]; restricted?: boolean; advice?: { problem: Phrase; remedy: Phrase }[] }
   hosts: Paged & { counts: Record<HostState, number>; hosts: Host[] }
   host: Head & { host: Host; instances: HostInstance[] }
+  events: { events: HistoryEvent[]; next?: string; restricted?: boolean; stale?: boolean; missing: Phrase[] }
   samples: Samples
   revision: Head & { time?: string }
   keys: Paged & { entries: { key: string; folder?: boolean; count?: number; size?: number }[] }
@@ -168,6 +169,21 @@ type Answers = Record<`explain/${Subject}`, Explanation> & {
   holders: { holders: RoleHolder[]; more: boolean }
   may: { allowed: boolean; why: Phrase }
   top: { seconds: number; total: Usage; users: Usage[]; clients: Usage[]; prefixes: Usage[]; missing: Phrase[] }
+}
+
+export type HistoryEvent = {
+  time: string
+  id: string
+  kind: 'incident' | 'change' | 'access' | 'member' | 'host' | 'export' | 'login' | 'refusal'
+  action: string
+  detail?: string
+  user?: string
+  from?: string
+  automatic?: boolean
+  count?: number
+  severity?: 'critical' | 'warning'
+  state?: 'ongoing' | 'ended' | 'interrupted'
+  seconds?: number
 }
 
 export type RoleHolder = {

@@ -11,6 +11,7 @@ export type Counts = { instances: number; serving: number }
 export type Summary = Counts & {
   service: string
   namespace: string
+  verdict: 'healthy' | 'degraded' | 'silent' | 'down' | 'withdrawn' | 'changing' | 'empty' | 'vanished'
   workers?: number
   passing?: number
   warning?: number

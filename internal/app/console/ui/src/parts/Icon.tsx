@@ -9,6 +9,7 @@ const paths = {
   elections: 'M5 21V4h14l-3 4.5 3 4.5H5',
   queues: 'M4 6h16M4 12h16M4 18h9M17 15l3 3-3 3',
   explain: 'M9 18h6M10 21h4M9 15c0-2-3-3-3-6a6 6 0 0 1 12 0c0 3-3 4-3 6z',
+  history: 'M4 12a8 8 0 1 0 2.5-5.8L4 8.5M4 4v4.5h4.5M12 8v4l3 2',
   top: 'M5 20V5M10 20V9M15 20v-7M20 20v-3',
   access: 'M16 8a4 4 0 1 1-8 0 4 4 0 0 1 8 0M4 21c0-8 16-8 16 0',
   members: 'M4 4h16v6H4zM4 14h16v6H4zM8 7h.1M8 17h.1',

@@ -5,6 +5,7 @@ import { Elections } from '../pages/coordination/Elections'
 import { Locks } from '../pages/coordination/Locks'
 import { Queues } from '../pages/coordination/Queues'
 import { Explain } from '../pages/explain/Explain'
+import { History } from '../pages/history/History'
 import { Hosts } from '../pages/hosts/Hosts'
 import { Keys } from '../pages/keys/Keys'
 import { Leases } from '../pages/leases/Leases'
@@ -47,6 +48,7 @@ export const groups = (): { title: string; pages: Entry[] }[] => [
   {
     title: t('Investigate'),
     pages: [
+      { name: 'history', title: t('History'), key: 'y', View: History },
       { name: 'live', title: t('Live changes'), key: 'c', View: Live },
       { name: 'explain', title: t('Explain'), key: 'x', View: Explain },
       { name: 'top', title: t('Top'), key: 't', View: Top },

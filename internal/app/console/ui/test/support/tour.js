@@ -80,6 +80,8 @@ export async function tour(tab, look) {
   await tab.type('From revision', '1')
   await tab.keys('Enter')
   await stop('live', '/shop/flags/summer-sale')
+  await jump('history')
+  await stop('history', 'Last week')
   await jump('top')
   await stop('top', 'Sort by')
   await tab.keys('?')

@@ -10,6 +10,7 @@ import { Notice } from '../../parts/Notice'
 import { Pager } from '../../parts/Pager'
 import { withCommands } from '../../parts/WithCommands'
 import { ProblemItem } from './ProblemItem'
+import { RecentIncidents } from './RecentIncidents'
 import { useProblems } from './useProblems'
 
 const kindNames = (): Record<ProblemKind, string> => ({
@@ -64,6 +65,7 @@ export function Problems() {
           <Icon name={state === 'well' ? 'check' : state === 'problems' ? 'alert' : 'info'} />
           {headline}
         </h2>
+        <RecentIncidents />
         {(kind || cursor.at || data?.next) && (
           <select aria-label={t('Kind')} value={kind} onChange={(event) => adjust({ kind: event.currentTarget.value })}>
             <option value="">{t('All problems')}</option>

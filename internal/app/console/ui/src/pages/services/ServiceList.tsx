@@ -13,7 +13,7 @@ import { Loaded } from '../../parts/Loaded'
 import { Meter } from '../../parts/Meter'
 import { Notice } from '../../parts/Notice'
 import { Table } from '../../parts/Table'
-import { bySeverity, Count, ServiceBadge, type ServiceRow, serviceTone } from './serviceHealth'
+import { bySeverity, Count, ServiceBadge, serviceTone } from './serviceHealth'
 
 /** The length of a DNS label without the hash suffix. */
 const longestLabelText = 54
@@ -26,11 +26,11 @@ function toRows(
   vanished: Pick<Summary, 'service' | 'namespace' | 'original_name'>[],
   matches: (name: string) => boolean,
 ) {
-  const rows = new Map<string, ServiceRow>(listed.map((row) => [nameOf(row), row]))
+  const rows = new Map<string, Summary>(listed.map((row) => [nameOf(row), row]))
   for (const gone of vanished) {
     const row = rows.get(nameOf(gone))
     if (row ? !row.instances && !row.workers : matches(nameOf(gone)))
-      rows.set(nameOf(gone), { ...gone, instances: 0, serving: 0, vanished: true })
+      rows.set(nameOf(gone), { ...gone, instances: 0, serving: 0, verdict: 'vanished' })
   }
   return [...rows.values()].sort(bySeverity)
 }

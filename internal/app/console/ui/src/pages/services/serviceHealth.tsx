@@ -3,52 +3,39 @@ import { number } from '../../lib/format'
 import { t } from '../../lib/i18n'
 import { Badge, type Tone } from '../../parts/Badge'
 
-export type ServiceRow = Summary & { vanished?: boolean }
-
-/** The conditions of a service, most severe first. */
-const conditions = ['vanished', 'down', 'protected', 'partly', 'warning', 'serving', 'workers'] as const
-type Condition = (typeof conditions)[number]
-
-const tones: Record<Condition, Tone> = {
+/** The tone of each of the member's verdicts, most severe first. */
+const tones: Record<Summary['verdict'], Tone> = {
   vanished: 'bad',
   down: 'bad',
-  protected: 'warn',
-  partly: 'warn',
-  warning: 'warn',
-  serving: 'good',
-  workers: 'plain',
+  silent: 'bad',
+  withdrawn: 'warn',
+  changing: 'warn',
+  degraded: 'warn',
+  empty: 'plain',
+  healthy: 'good',
 }
+const order = Object.keys(tones)
 
-function conditionOf(row: ServiceRow): Condition {
-  if (row.vanished) return 'vanished'
-  if (row.instances === 0 && row.workers) return 'workers'
-  if (row.protected) return 'protected'
-  if (row.serving === 0) return 'down'
-  if (row.serving < row.instances) return 'partly'
-  return row.warning ? 'warning' : 'serving'
-}
+export const serviceTone = (row: Summary) => tones[row.verdict]
 
-/** A protected service without a healthy instance is down, although its instances get traffic. */
-export const serviceTone = (row: ServiceRow) => (row.protected && !row.passing && !row.warning ? 'bad' : tones[conditionOf(row)])
+/** Orders services so that the most severe verdict comes first. */
+export const bySeverity = (a: Summary, b: Summary) => order.indexOf(a.verdict) - order.indexOf(b.verdict)
 
-/** Orders services so that the most severe condition comes first. */
-export const bySeverity = (a: ServiceRow, b: ServiceRow) =>
-  Number(serviceTone(b) === 'bad') - Number(serviceTone(a) === 'bad') ||
-  conditions.indexOf(conditionOf(a)) - conditions.indexOf(conditionOf(b))
-
-export function ServiceBadge({ row }: { row: ServiceRow }) {
-  const words: Record<Condition, string> = {
+export function ServiceBadge({ row }: { row: Summary }) {
+  const partly = row.serving < row.instances && t('Partly serving')
+  const words: Record<Summary['verdict'], string> = {
     vanished: t('Vanished'),
     down: t('Not serving'),
-    protected: t('Protected'),
-    partly: t('Partly serving'),
-    warning: t('Warning'),
-    serving: t('Serving'),
-    workers: t('Workers only'),
+    silent: t('Silent'),
+    withdrawn: t('Withdrawn'),
+    changing: t('Not serving'),
+    degraded: partly || t('Warning'),
+    empty: t('Not serving'),
+    healthy: partly || (row.instances ? t('Serving') : t('Workers only')),
   }
   return (
     <>
-      <Badge tone={serviceTone(row)}>{words[conditionOf(row)]}</Badge>
+      <Badge tone={serviceTone(row)}>{row.protected ? t('Protected') : words[row.verdict]}</Badge>
       {row.protected && <small class="aside">{t('Critical instances get traffic')}</small>}
     </>
   )

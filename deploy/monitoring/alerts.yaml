@@ -121,7 +121,7 @@ groups:
           description: "For up to five minutes, dead hosts keep their traffic, and if this member leads, no lease or lock expires."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musteroverloaded
       - alert: MusterLeasesSuspect
-        expr: muster_leases_suspect > 0
+        expr: max by (job) (muster_leases_suspect) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -218,26 +218,14 @@ groups:
           summary: "{{ $labels.instance }} cannot renew its certificate"
           description: "Its log gives the reason. The current certificate works until it expires."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterrenewalfailing
-      # The next two alerts ignore members without a leader, whose view is out of date. They omit the
+      # The next alert ignores members without a leader, whose view is out of date. It omits the
       # kinds cluster, quota, link_stale and backup_*, which have alerts of their own.
-      - alert: MusterServiceDown
-        expr: |
-          max by (job) (
-            sum by (job, instance) (muster_problems{kind=~"service_down|service_vanished|host_lost", severity="critical"})
-              and on (job, instance) etcd_server_has_leader == 1
-          ) > 0
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.job }} has services without a healthy instance (problems: {{ $value }})"
-          description: "Run muster ctl doctor to see the services, the causes and the fixes."
-          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterservicedown
       - alert: MusterProblemPersists
         # If Prometheus scrapes the agents, MusterAgentProblem covers the kind agent_stuck.
         expr: |
           max by (job, kind) (
             (
-              muster_problems{kind=~"service_degraded|service_failed_over|host_lost|dead_letters|certificate", severity="warning"}
+              muster_problems{kind=~"service_.*|host_lost|dead_letters|certificate", severity="warning"}
                 or (muster_problems{kind="agent_stuck"} unless on () muster_agent_problems)
             ) and on (job, instance) etcd_server_has_leader == 1
           ) > 0
@@ -264,3 +252,47 @@ groups:
           summary: "{{ $labels.job }} has backups that are not known to be restorable: {{ $value }}"
           description: "A verification failed or is overdue. Run muster ctl doctor to see the archive, the cause and the fix."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterbackupunverified
+      - alert: MusterScrapeLoginFails
+        expr: min by (job) (muster_scrape_login_failed) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} refuses the credentials of Prometheus"
+          description: "Alerts cannot name the services that are down."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterscrapeloginfails
+  - name: muster-services
+    interval: 5s
+    rules:
+      # A member without a leader counts only if no member has one. Prometheus adds the prefix exported_ if
+      # the target has a label of the same name, as under Kubernetes.
+      - record: service:muster_service_down:max
+        expr: |
+          max by (job, namespace, service, team, exported_namespace, exported_service) (
+            muster_service_down
+              unless on (job, instance) (etcd_server_has_leader == 0 and on (job) etcd_server_has_leader == 1)
+          )
+      - alert: MusterServiceDown
+        # The second part fires without a name if Prometheus may not read that of any service that is down.
+        expr: |
+          service:muster_service_down:max > 0
+          or on (job)
+          max by (job) (
+            sum by (job, instance) (
+              muster_problems{kind=~"service_down|service_vanished|host_lost", severity="critical"}
+                or (muster_problems{kind="cluster", severity="critical"} and on (job, instance) muster_leases_suspect > 0)
+            ) and on (job, instance) etcd_server_has_leader == 1
+          ) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ or $labels.exported_service $labels.service "A service" }} has no healthy instance in {{ $labels.job }}'
+          description: "Run muster ctl doctor to see the causes and the fixes."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterservicedown
+      - alert: MusterServiceUnstable
+        # Three changes mean a second outage.
+        expr: avg_over_time(service:muster_service_down:max[5m]) > 0.25 and changes(service:muster_service_down:max[5m]) >= 3
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ or $labels.exported_service $labels.service }} keeps going down in {{ $labels.job }}"
+          description: "It was down for {{ $value | humanizePercentage }} of five minutes. Run muster ctl history --kind incident."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterserviceunstable

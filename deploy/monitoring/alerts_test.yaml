@@ -392,3 +392,38 @@ tests:
       - expr: count by (alertname, kind) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{alertname="MusterProblemPersists",kind="certificate"}', value: 1}]
+  - name: MusterServiceDown fires once for each named service
+    interval: 15s
+    input_series:
+      - {series: 'etcd_server_has_leader{job="muster",instance="m1"}', values: 1x60}
+      - {series: 'etcd_server_has_leader{job="muster",instance="m2"}', values: 1x60}
+      - {series: 'muster_service_down{job="muster",instance="m1",namespace="default",service="pay",team="shop"}', values: 1x60}
+      - {series: 'muster_service_down{job="muster",instance="m2",namespace="default",service="pay",team="shop"}', values: 1x60}
+      - {series: 'muster_service_down{job="muster",instance="m1",namespace="default",service="cart",team="shop"}', values: 0x4 1x50}
+      - {series: 'muster_service_down{job="muster",instance="m1",namespace="default",service="over",team="shop"}', values: 0 1x8 0x50}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="service_down",severity="critical"}', values: 2x60}
+    promql_expr_test:
+      - expr: count by (alertname, service, team) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="MusterServiceDown",service="pay",team="shop"}', value: 1}
+          - {labels: '{alertname="MusterServiceDown",service="cart",team="shop"}', value: 1}
+  - name: MusterServiceUnstable
+    interval: 15s
+    input_series:
+      - {series: 'etcd_server_has_leader{job="muster",instance="m1"}', values: 1x60}
+      - {series: 'muster_service_down{job="muster",instance="m1",namespace="default",service="pay",team="shop"}', values: 0 1 1 1 1 0 0 0 0 1 1 1 1 0 0 0 0 0}
+    promql_expr_test:
+      - expr: count by (alertname, service, team) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="MusterServiceUnstable",service="pay",team="shop"}', value: 1}
+  - name: MusterScrapeLoginFails
+    interval: 15s
+    input_series:
+      - {series: 'muster_scrape_login_failed{job="muster",instance="m1"}', values: 1x60}
+    promql_expr_test:
+      - expr: count by (alertname, service, team) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="MusterScrapeLoginFails"}', value: 1}

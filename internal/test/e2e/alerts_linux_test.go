@@ -41,7 +41,7 @@ const ruleSpeedup = 20
 const alertHoldTime = 20 * time.Second
 
 func speedUpRules(rules string) string {
-	return regexp.MustCompile(`(for: |\[|:)(\d+[smh])\b`).ReplaceAllStringFunc(rules, func(s string) string {
+	return regexp.MustCompile(`(for: |interval: |\[|:)(\d+[smh])\b`).ReplaceAllStringFunc(rules, func(s string) string {
 		i := strings.IndexAny(s, "0123456789")
 		d, err := time.ParseDuration(s[i:])
 		if err != nil {
@@ -77,7 +77,10 @@ func startMonitoring(t *testing.T, rules ...string) *monitoring {
 	if err := os.WriteFile(config, []byte(`
 global: {scrape_interval: 2s, scrape_timeout: 2s, evaluation_interval: 1s}
 rule_files: [rules*.yaml]
-scrape_configs: [{job_name: none, file_sd_configs: [{files: [targets/*.json]}]}]
+scrape_configs:
+  - job_name: none
+    file_sd_configs: [{files: [targets/*.json]}]
+    basic_auth: {username: root, password: wrong}
 `), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -224,6 +227,26 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 			put(t, client, in.Ref().HealthKey(), string(health.Encode()))
 		}
 		return []string{"MusterServiceDown", "MusterProblemPersists"}
+	},
+	"a crash loop": func(t *testing.T, watch func(...*Member)) []string {
+		c := startStableCluster(t, 1)
+		watch(c.Members...)
+		client := connect(t, c.Endpoints()...)
+		in := discovery.Instance{NS: "default", Svc: "web", ID: "a"}
+		in.Endpoints = []discovery.Endpoint{{Addr: "127.0.0.1", Port: 80}}
+		put(t, client, in.Ref().InstanceKey(), string(in.Encode()))
+		for _, status := range slices.Repeat([]discovery.Status{discovery.StatusCritical, discovery.StatusPassing}, 4) {
+			put(t, client, in.Ref().HealthKey(), string((&discovery.Health{Status: status}).Encode()))
+			<-time.After(time.Minute / ruleSpeedup)
+		}
+		return []string{"MusterServiceUnstable"}
+	},
+	"a wrong password": func(t *testing.T, watch func(...*Member)) []string {
+		c := startStableCluster(t, 1)
+		watch(c.Members...)
+		runProgram(t, nil, "", muster, "ctl", "--endpoints="+c.Members[0].Client, "user", "add", "root:secret")
+		runProgram(t, nil, "", muster, "ctl", "--endpoints="+c.Members[0].Client, "auth", "enable")
+		return []string{"MusterScrapeLoginFails"}
 	},
 	"a backup runner that died": func(t *testing.T, watch func(...*Member)) []string {
 		c := startStableCluster(t, 1)

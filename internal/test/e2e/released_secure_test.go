@@ -47,6 +47,7 @@ var secureSamples = []string{
 	"h3/agent/registry.copy.retained",
 	"m1/lock", "h4/agent/lease.json.checks", "refused/namesake",
 	"recovering/restoring", "recovering/before-recovery.db",
+	"m1/history/state", "m1/history/access-*.v1.jsonl",
 }
 
 // The samples' certificates are issued at this time, and their readers' clocks are set to an hour
@@ -358,9 +359,12 @@ func (s *secureSite) openSecureCluster(release string) {
 		awaitAddresses(t, server, "late.svc.muster.internal", "10.0.0.1")
 	}
 
-	s.server("--data-dir=m1")
+	s.server("--data-dir=m1 --history-retention=800000h")
 	if release != "d00787f" { // 0.4.0
 		s.openLevel4Samples()
+	}
+	if release != "d00787f" && !strings.HasPrefix(release, "26490a0") { // 0.4.0 and 0.5.0 kept no history
+		s.admin("history --since=2025-01-01T00:00:00Z --kind=access", "token create")
 	}
 	s.admin("identity list", "h1", "b1", "admin")
 	s.admin("quota list", "/app/")

@@ -42,10 +42,14 @@ func alerts(t *testing.T) []alert {
 	var rules struct {
 		Groups []struct{ Rules []alert }
 	}
-	if err := yaml.Unmarshal(text, &rules); err != nil || len(rules.Groups) != 1 || len(rules.Groups[0].Rules) < 10 {
+	if err := yaml.Unmarshal(text, &rules); err != nil || len(rules.Groups) == 0 || len(rules.Groups[0].Rules) < 10 {
 		t.Fatalf("alerts.yaml: %v, %+v", err, rules)
 	}
-	return rules.Groups[0].Rules
+	var all []alert
+	for _, g := range rules.Groups {
+		all = append(all, g.Rules...)
+	}
+	return slices.DeleteFunc(all, func(a alert) bool { return a.Alert == "" }) // a recording rule
 }
 
 // dashboardQueries returns the queries of the dashboard's panels.
@@ -139,11 +143,12 @@ func TestMonitoredMetricsChange(t *testing.T) {
 	for _, q := range dashboardQueries(t) {
 		wanted = append(wanted, metricsOf(q)...)
 	}
-	// These series exist only for certain members, links, agents, quotas or certificates.
+	// These series exist only for certain members, links, agents, quotas, certificates, services or scrapers.
 	// internal/test/e2e covers them.
 	wanted = slices.DeleteFunc(wanted, func(name string) bool {
 		return name == "muster_server_diverged" || strings.HasPrefix(name, "muster_link_") || strings.HasPrefix(name, "muster_agent_") ||
-			strings.HasPrefix(name, "muster_quota_") || strings.HasPrefix(name, "muster_certificate_")
+			strings.HasPrefix(name, "muster_quota_") || strings.HasPrefix(name, "muster_certificate_") ||
+			name == "muster_service_down" || name == "muster_scrape_login_failed"
 	})
 	slices.Sort(wanted)
 	wanted = slices.Compact(wanted)

@@ -160,18 +160,16 @@ export class Client {
    * @param {string} service
    */
   async lookup(service, port = '') {
-    /** @returns {Promise<Service>} */
-    const ask = () =>
-      this.request('GET', `/v1/services/${quote(service)}`, { timeout: this.#found.has(service) ? STALE_AFTER : TIMEOUT }).catch(
-        (error) => {
-          if (!isTransient(error) || !this.#found.has(service)) throw error
-          return this.#found.get(service)
-        },
-      )
+    const ask = async () => this.#found.set(service, await this.request('GET', `/v1/services/${quote(service)}`))
+    if (!this.#found.has(service)) await this.#retry(ask, 2 * TIMEOUT)
+    else {
+      // A late answer serves the next lookup.
+      await Promise.race([ask(), delay(STALE_AFTER * 1000, undefined, { ref: false })]).catch((error) => {
+        if (!isTransient(error)) throw error
+      })
+    }
 
-    const found = await this.#retry(ask, 2 * TIMEOUT)
-    this.#found.set(service, found)
-    return found.instances
+    return (this.#found.get(service)?.instances ?? [])
       .flatMap((instance) => instance.endpoints?.find((e) => !port || e.name === port) ?? [])
       .map((e) => (e.addr.includes(':') ? `[${e.addr}]:${e.port}` : `${e.addr}:${e.port}`))
   }
@@ -227,7 +225,7 @@ export class Client {
       return found?.value === undefined ? this.#read(key, false, TIMEOUT) : found
     }
 
-    while (!this.stopped.aborted) {
+    while (!this.#interruption?.aborted) {
       const found = await this.#retry(read).catch(ignoreStop)
       if (!found) return
       if (found.value !== last?.value || found.stale !== last?.stale) {
@@ -376,7 +374,7 @@ export class Client {
    */
   async #awaitChange(key, revision) {
     const body = { create_request: { key: encode(key), start_revision: String(revision + 1n) } }
-    const changed = this.#send('POST', '/v3/watch', { body, timeout: WAIT, signal: this.stopped }, async (response) => {
+    const changed = this.#send('POST', '/v3/watch', { body, timeout: WAIT, signal: this.#interruption }, async (response) => {
       let received = ''
       for await (const chunk of response) {
         received += chunk
@@ -384,7 +382,7 @@ export class Client {
       }
       return received.includes('"events":')
     })
-    if (!(await changed.catch(() => false))) await sleep(pause(), this.stopped)
+    if (!(await changed.catch(() => false))) await sleep(pause(), this.#interruption)
   }
 
   /**

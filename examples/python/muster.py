@@ -132,18 +132,16 @@ class Client:
     def lookup(self, service: str, port: str = "") -> list[str]:
         """Returns HOST:PORT of each instance that gets traffic. During an outage, they may be outdated."""
 
-        def ask() -> Any:
-            try:
-                timeout = STALE_AFTER if service in self._found else TIMEOUT
-                self._found[service] = self.request("GET", f"/v1/services/{_quote(service)}", None, timeout)
-            except Error as error:
-                if not error.transient or service not in self._found:
-                    raise
-            return self._found[service]
+        def ask() -> None:
+            self._found[service] = self.request("GET", f"/v1/services/{_quote(service)}")
 
-        found = self._retry(ask, 2 * TIMEOUT)
+        if service not in self._found:
+            self._retry(ask, 2 * TIMEOUT)
+        else:
+            _try_briefly(ask)  # a late answer serves the next lookup
+
         addresses = []
-        for instance in found["instances"]:
+        for instance in self._found[service]["instances"]:
             for e in [e for e in instance.get("endpoints") or [] if port in ("", e.get("name"))][:1]:
                 addresses.append(f"[{e['addr']}]:{e['port']}" if ":" in e["addr"] else f"{e['addr']}:{e['port']}")
         return addresses
@@ -194,7 +192,7 @@ class Client:
             return self._read(key, False, STALE_AFTER if may_be_stale else TIMEOUT)
 
         with contextlib.suppress(Stopped):
-            while not self.stopped:
+            while not self._must_stop():
                 setting, revision = self._retry(read)
                 if setting != last:
                     last = setting
@@ -230,21 +228,21 @@ class Client:
             raise TypeError("work blocks: in an event loop, call it with asyncio.to_thread")
 
         path = f"/v1/queues/{_quote(queue)}"
-        with contextlib.suppress(Stopped):
+        with contextlib.suppress(Stopped), contextlib.closing(asyncio.new_event_loop()) as loop:
             while not self.stopped:
                 grant = self._retry(lambda: self._wait_for(f"{path}/claim?ttl={ttl}", WAIT))
                 if grant:
                     item = Item(grant)
-                    self._process(f"{path}/items/{item.id}", item, handle)
+                    self._process(f"{path}/items/{item.id}", item, lambda i: self._call(handle, i, loop))
 
     def _process(self, path: str, item: Item, handle: Callable[[Item], object]) -> None:
         if not self._confirm(path, item):
             return
         with self._renewing(path, item):
             try:
-                self._call(handle, item)
+                handle(item)
                 verdict = f"{path}/ack?lease={item.lease}"
-            except Exception as error:
+            except (Exception, asyncio.CancelledError) as error:
                 log.warning("item %s, attempt %d: %r", item.id, item.attempt, error)
                 verdict = f"{path}/nack?lease={item.lease}&reason={_quote(repr(error)[:500])}"
 
@@ -253,12 +251,12 @@ class Client:
             except Error as error:
                 log.warning("item %s may be delivered again: %s", item.id, error)
 
-    def _call(self, handle: Callable[[Item], object], item: Item) -> None:
+    def _call(self, handle: Callable[[Item], object], item: Item, loop: asyncio.AbstractEventLoop) -> None:
         _working.set(True)
         try:
             result = handle(item)
             if inspect.iscoroutine(result):
-                asyncio.run(result)
+                loop.run_until_complete(result)
             elif inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
                 raise TypeError("the handler must finish its work before it returns")
         finally:
@@ -342,7 +340,7 @@ class Client:
 
         listener = threading.Thread(target=listen, daemon=True)
         listener.start()
-        while listener.is_alive() and not self.stopped:
+        while listener.is_alive() and not self._must_stop():
             listener.join(0.1)
 
     def _retry(self, call: Callable[[], Any], limit: float | None = None) -> Any:
@@ -409,6 +407,23 @@ def _repeating(delay: float, step: Callable[[], float]) -> Iterator[None]:
     finally:
         done.set()
         thread.join()
+
+
+def _try_briefly(call: Callable[[], None]) -> None:
+    """Waits up to STALE_AFTER for a call, which then continues in a thread. Ignores an outage."""
+    errors: list[Error] = []
+
+    def run() -> None:
+        try:
+            call()
+        except Error as error:
+            errors.append(error)
+
+    thread = threading.Thread(target=run, daemon=True)
+    thread.start()
+    thread.join(STALE_AFTER)
+    if errors and not errors[0].transient:
+        raise errors[0]
 
 
 def _pause() -> float:

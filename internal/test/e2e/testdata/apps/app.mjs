@@ -16,7 +16,9 @@ if (role === 'work') {
     note(`start ${item.value}`)
     if (existsSync('down')) throw new Error('down')
     while (existsSync('busy')) await sleep(100)
-    await client.lock('apps/done', () => note(`done ${item.value}`)) // a stop must not end this wait
+    // A stop must not end these waits.
+    if ((await client.watch('apps/limit').next()).done) return
+    await client.lock('apps/done', () => note(`done ${item.value}`))
   })
 } else if (role === 'lock') {
   while (!client.stopped.aborted) {

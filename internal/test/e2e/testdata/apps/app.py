@@ -21,7 +21,8 @@ async def handle(item: muster.Item) -> None:
         raise ConnectionError("down")
     while os.path.exists("busy"):
         time.sleep(0.1)
-    with client.lock("apps/done"):  # a stop must not end this wait
+    next(client.watch("apps/limit"))  # a stop must end neither this wait nor the next
+    with client.lock("apps/done"):
         note(f"done {item.value.decode()}")
 
 

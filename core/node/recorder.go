@@ -29,10 +29,22 @@ type Recorder struct {
 	Prefixes []string
 	// DescribeKey, if set, may improve the event for such a key, or return false to drop it.
 	DescribeKey func(*history.Event, mvcc.Event) bool
+
+	member string // its name
+}
+
+// close records the member's stop, which distinguishes it from a crash.
+func (r *Recorder) close() {
+	r.Log.Record(history.Event{
+		Kind: history.Member, Action: "member stop", Detail: r.member,
+		Hosts: []string{r.member},
+	})
+	r.Log.Close()
 }
 
 // openHistory opens the history of a member that starts from the checkpoint v.
 func (m *Member) openHistory(cfg *Config, v *machine.View) {
+	cfg.Recorder.member = cfg.Name
 	log, start := cfg.Recorder.Log, history.Restart
 	e := history.Event{Kind: history.Member, Action: "member start", Detail: cfg.Name, Hosts: []string{cfg.Name}}
 	switch {

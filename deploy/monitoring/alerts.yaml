@@ -227,6 +227,7 @@ groups:
             (
               muster_problems{kind=~"service_.*|host_lost|dead_letters|certificate", severity="warning"}
                 or (muster_problems{kind="agent_stuck"} unless on () muster_agent_problems)
+                or muster_problem{subject=~"history_unwritable/.*"}
             ) and on (job, instance) etcd_server_has_leader == 1
           ) > 0
         for: 10m

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/describe"
 	"github.com/musterhq/muster/core/history"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
@@ -52,11 +53,11 @@ func (g *guard) noteExport(ctx context.Context, m *method) {
 }
 
 // noteRefusal records a call that has failed for its credentials or permissions. Tokens expire
-// routinely, so an invalid one is not recorded.
+// routinely, so an invalid one is not recorded. Neither is the lease ID that every agent first tries to choose.
 func (g *guard) noteRefusal(ctx context.Context, m *method, err error) {
 	code, reason := status.Code(err), "permission denied"
 	switch {
-	case code == codes.PermissionDenied:
+	case code == codes.PermissionDenied && !strings.Contains(err.Error(), string(keyspace.ErrChosenID)):
 	case code == codes.Unauthenticated && strings.Contains(err.Error(), authn.ErrCertificate.Error()):
 		reason = authn.ErrCertificate.Error()
 	case code == codes.InvalidArgument && errors.Is(err, rpctypes.ErrGRPCUserEmpty):

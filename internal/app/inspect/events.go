@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/history"
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/app/inspect/explain"
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/base/moment"
@@ -48,6 +49,9 @@ func (a *API) events(ctx context.Context, q *query) (any, error) {
 		}
 		wanted.Readable = append(wanted.Readable, [2][]byte{[]byte(keys.Begin()), []byte(end)})
 	}
+	if wanted.Service != "" {
+		wanted.ServiceHosts = a.hostsRunning(q.service("service"), currentReader(v, permit, wanted.Root))
+	}
 
 	var parts []history.Part
 	replies, missing := a.queryAll(ctx, v.Members, peerQuery{History: &wanted})
@@ -76,6 +80,21 @@ func (a *API) events(ctx context.Context, q *query) (any, error) {
 	}
 	list.Events, list.Restricted, list.Missing = page, !wanted.Root, missing
 	return list, nil
+}
+
+// hostsRunning returns the hosts of a service's instances, if the caller may read those.
+func (a *API) hostsRunning(ref discovery.Ref, r *reader) (hosts []string) {
+	const limit = 1000 // fits into a query
+	registry := a.registry.Snapshot()
+	if registry == nil || !r.readable(prefix(discovery.Ref{NS: ref.NS, Svc: ref.Svc}.InstanceKey())) {
+		return nil
+	}
+	if service := registry.Service(ref.NS, ref.Svc); service != nil {
+		for _, i := range service.WithWorkers() {
+			hosts = append(hosts, i.Instance.Node)
+		}
+	}
+	return hosts[:min(len(hosts), limit)]
 }
 
 func describeGap(member string, g history.Gap) phrase.Phrase {

@@ -33,7 +33,7 @@ func (a *API) recordIncidents(ctx context.Context) {
 	var expired time.Time
 	for retry.Sleep(ctx, incidentInterval) {
 		now := a.signsOfTrouble()
-		if s == nil || now != signs || len(s.missing) > 0 || time.Since(s.ended) > calmSurveyLife {
+		if s == nil || now != signs || len(s.missing)+len(s.troubles) > 0 || time.Since(s.ended) > calmSurveyLife {
 			s, signs = a.takeSurvey(ctx), now
 		}
 		if ctx.Err() != nil {
@@ -54,7 +54,8 @@ func (a *API) recordIncidents(ctx context.Context) {
 // signsOfTrouble summarizes what this member knows of the cluster without a survey.
 func (a *API) signsOfTrouble() string {
 	v, vitals := a.node.View(), a.localHealth().Vitals
-	return fmt.Sprint(a.node.Leader(), len(v.Members), len(v.Alarms), len(vitals.Connected), vitals.Suspects)
+	return fmt.Sprint(a.node.Leader(), len(v.Members), len(v.Alarms), len(vitals.Connected), vitals.Suspects,
+		vitals.HistoryError)
 }
 
 // An incidentTracker turns lists of problems into incidents.
@@ -66,7 +67,7 @@ type incidentTracker struct {
 
 type incident struct {
 	history.Event
-	lasted time.Duration
+	lasted, recorded time.Duration // its length, and that in its last record
 }
 
 // update returns the incidents that have changed. A list that is not current says nothing about services
@@ -121,7 +122,12 @@ func (t *incidentTracker) observe(f problem.Finding, now time.Time) (changed boo
 	}
 	i.lasted += max(0, now.Sub(i.Until))
 	i.Until, i.Seconds = now, max(1, int64(i.lasted/time.Second))
-	return changed
+	// The member may be killed at any time. Growing intervals keep the records of a long incident few.
+	if !changed && i.lasted-i.recorded <= i.lasted/10 {
+		return false
+	}
+	i.recorded = i.lasted
+	return true
 }
 
 func describeIncident(f problem.Finding, now time.Time) history.Event {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/app/inspect/doctor"
 	"github.com/musterhq/muster/internal/app/inspect/hosts"
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
@@ -159,8 +160,25 @@ func (h dater) Starting(ref discovery.Ref) problem.Start {
 	return h.when(first)
 }
 
-func (h dater) NodeOverride(node string) []byte {
-	if rec := h.at.Get([]byte(discovery.NodeOverrideKey(node))); rec != nil {
+func (h dater) RemovedSince(n catalog.ServiceName, key string) (removed []discovery.Instance) {
+	since := h.at.Get([]byte(key))
+	for tombstone := range h.at.Deleted(prefix(discovery.Ref{NS: n.NS, Svc: n.Name}.InstanceKey())) {
+		_, ref, err := discovery.ParseKey(string(tombstone.Key()))
+		if err != nil || since == nil || tombstone.ModRevision() < since.ModRevision() {
+			continue
+		}
+		for version := range h.at.Versions(tombstone.Key()) {
+			if in, err := discovery.DecodeInstance(ref, version.Value()); err == nil {
+				removed = append(removed, in)
+				break
+			}
+		}
+	}
+	return removed
+}
+
+func (h dater) Value(key string) []byte {
+	if rec := h.at.Get([]byte(key)); rec != nil {
 		return rec.Value()
 	}
 	return nil

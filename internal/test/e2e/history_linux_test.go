@@ -35,7 +35,7 @@ const curlWithCA = "curl -fsS --cacert .config/muster/profiles/default/ca.crt "
 
 // setPayHealth registers an instance of the service pay with the given status.
 func setPayHealth(p *cluster.Production, status discovery.Status) {
-	in := discovery.Instance{NS: "default", Svc: "pay", ID: "a"}
+	in := discovery.Instance{NS: "default", Svc: "pay", ID: "a", Node: "h2"}
 	in.Endpoints = []discovery.Endpoint{{Addr: "10.0.0.9", Port: 80}}
 	p.Ctl("put", in.Ref().HealthKey(), string((&discovery.Health{Status: status, Reason: "no database"}).Encode()))
 	p.Ctl("put", in.Ref().InstanceKey(), string(in.Encode()))
@@ -81,7 +81,7 @@ func TestHistoryExplainsANight(t *testing.T) {
 		m3.Configure("MUSTER_ENROLL_TOKEN=" + laptop.Await("muster ctl token create --for member --name m3"))
 		m3.Start()
 		night := []string{
-			`\|service_down .*pay.*no database`, `agent:h2\|agent stop`, `agent:h2\|agent start`, `bob\|node drain h2`,
+			`\|service_down .*pay.*no database`, `agent:h2\|agent leave`, `agent:h2\|agent start`, `bob\|node drain h2`,
 			`client:anne\|service weight pay/a weight=5`, `client:anne\|role add support`,
 			`client:anne\|user add carol`,
 			`bob\|host-group grant fleet local-roles=support`, `carol\|refused Put`, `carol\|login refused`,
@@ -89,6 +89,10 @@ func TestHistoryExplainsANight(t *testing.T) {
 			`member:m3\|identity enroll`,
 		}
 		expectOnce(t, laptop.Await(query), night...)
+		expectOnce(t, laptop.Run(query+" --service pay"), `bob\|node drain h2`)
+		if got := p.Ctl("history", "--kind=refusal"); strings.Contains(got, "LeaseGrant") {
+			t.Errorf("healthy agents were refused:\n%s", got)
+		}
 		laptop.Run(query + " --kind member | grep election")
 		p.Host("m1").Run("! grep -rE 'hunter|private-value' " + cluster.DataDir + "/history")
 		if got := laptop.Await(query + " --user carol:hunter2"); strings.Contains(got, `"action"`) {
@@ -134,5 +138,14 @@ func TestOutageIsNamedToThoseWhoMayReadIt(t *testing.T) {
 		p.Host("m3").Kill()
 		laptop.Await(scrape + " | grep '^etcd_server_has_leader 0'")
 		laptop.Await(named)
+	})
+}
+
+func TestHistoryNamesARevokedCaller(t *testing.T) {
+	t.Parallel()
+	cluster.WithProduction(t, func(p *cluster.Production) {
+		p.Host("m1").Run("muster ctl identity revoke client:anne")
+		p.Host("laptop").Await("! muster ctl get greeting")
+		p.Host("m1").Await("muster ctl history --kind refusal --by client:anne | grep 10.0.0.50")
 	})
 }

@@ -130,7 +130,14 @@ type followed struct {
 func (f *follower) observe(list inspect.Problems, now time.Time) {
 	elapsed, present := now.Sub(f.polled), map[string]bool{}
 	f.polled = now
+	// Only a complete and current list shows that a problem has ended or eased.
+	complete := !list.Stale && list.Summary.Kind != "cluster.unchecked" &&
+		!slices.ContainsFunc(list.Missing, func(p phrase.Phrase) bool { return p.Kind == "missing.registry" })
+	affected := map[string]bool{}
 	for _, p := range list.Problems {
+		for _, service := range criticalServices(p) {
+			affected[service] = true
+		}
 		k := f.known[p.ID]
 		if k == nil {
 			k = &followed{}
@@ -138,20 +145,33 @@ func (f *follower) observe(list inspect.Problems, now time.Time) {
 		} else {
 			k.seenFor += elapsed
 		}
-		k.Problem, k.present, k.goneFor, present[p.ID] = p, true, 0, true
+		k.present, k.goneFor, present[p.ID] = true, 0, true
+		if complete || k.Severity != problem.Critical {
+			k.Problem = p
+		}
 	}
 
-	// Only a complete and current list shows that a problem has ended.
-	complete := !list.Stale && list.Summary.Kind != "cluster.unchecked" &&
-		!slices.ContainsFunc(list.Missing, func(p phrase.Phrase) bool { return p.Kind == "missing.registry" })
 	for id, k := range f.known {
-		if !present[id] && complete {
+		// An outage is not over when another problem, such as the loss of its host, takes its place.
+		replaced := slices.ContainsFunc(criticalServices(k.Problem),
+			func(service string) bool { return affected[service] })
+		if !present[id] && complete && !replaced {
 			k.present, k.goneFor = false, k.goneFor+elapsed
 		}
 		if k.seenFor < f.delay && k.goneFor > 3*f.delay {
 			delete(f.known, id)
 		}
 	}
+}
+
+func criticalServices(p problem.Problem) []string {
+	switch {
+	case p.Severity != problem.Critical:
+		return nil
+	case p.Service != "":
+		return []string{p.Service}
+	}
+	return p.Services
 }
 
 // state returns the change to report for a problem, or "".

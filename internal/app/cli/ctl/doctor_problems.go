@@ -95,7 +95,8 @@ func (d *diagnosis) addProblems(list inspect.Problems, err error) {
 }
 
 func concernsCluster(p problem.Problem) bool {
-	return (p.Kind == problem.Cluster && p.Problem.Kind != "problem.services_silent") || p.ID == problem.StoreQuotaID
+	onlyMembersKnow := p.Problem.Kind == "problem.services_silent" || p.Problem.Kind == "trouble.history_unwritable"
+	return (p.Kind == problem.Cluster && !onlyMembersKnow) || p.ID == problem.StoreQuotaID
 }
 
 // unprinted returns the problems that are not printed as warnings about quotas.

@@ -140,7 +140,11 @@ func (e eventLine) simple(t *text) {
 		notes = append(notes, fmt.Sprint(e.Count, " times"))
 	}
 	if e.Kind == history.Incident {
-		what, notes = e.Detail, append(notes, fmt.Sprint("for ", time.Duration(e.Seconds)*time.Second), string(e.State))
+		length := (time.Duration(e.Seconds) * time.Second).String()
+		if e.State == history.Interrupted {
+			length = "at least " + length
+		}
+		what, notes = e.Detail, append(notes, "for "+length, string(e.State))
 	}
 	if e.From != "" {
 		notes = append(notes, "from "+e.From)

@@ -120,7 +120,7 @@ func (r servicesResult) table() (header []string, rows [][]string) {
 			row = append(row, s.Waiting)
 		}
 		if noted {
-			row = append(row, s.healthNote())
+			row = append(row, cmp.Or(s.healthNote(), string(s.Verdict)))
 		}
 		rows = append(rows, row)
 	}

@@ -53,18 +53,6 @@ func (e *evaluation) checkHosts() {
 	}
 }
 
-// plannedAbsence returns a host's drain or maintenance, or nil if the caller sees none.
-func (e *evaluation) plannedAbsence(node string) *discovery.Override {
-	value := e.History.NodeOverride(node)
-	if value == nil || !e.mayReadKey(discovery.NodeOverrideKey(node)) {
-		return nil
-	}
-	if o, err := discovery.DecodeOverride(discovery.Ref{ID: node}, value); err == nil && o.Admin != "" {
-		return &o
-	}
-	return nil
-}
-
 // lostAt returns when a host was lost. The leader sets Lost a moment after the loss.
 func (e *evaluation) lostAt(h host) time.Time { return cmp.Or(h.Lost, e.Now) }
 
@@ -126,7 +114,7 @@ func (e *evaluation) addLoss(group []host, vanishedOn map[string][]catalog.Servi
 	for name := range names {
 		e.lostHost[name] = true
 		switch n := splitService(name); {
-		case !e.lacksInstances(n) || !isService(n) || !e.accountsFor(group, n):
+		case !e.lacksInstances(n) || !isService(n) || !e.accountsFor(group, n) || e.vanishedAsPlanned(n):
 			l.others = append(l.others, name)
 		case e.failoverTarget(e.Registry.Service(n.NS, n.Name)) != "":
 			l.remote, e.explained[n] = append(l.remote, name), true

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/app/inspect/hosts"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
@@ -60,8 +61,15 @@ func TestLossOfADrainedHostIsNoProblem(t *testing.T) {
 			ids:   "service_vanished/web",
 			has:   []string{"set to drain: ann took it out of traffic until 2026-03-01T13:00:00Z (kernel)"},
 		},
-		"drain has ended":    {stage: func(w *world) { lose(w); w.add("web/a", pass, 9) }, ids: "host_lost/h7", has: []string{since(5)}},
-		"malformed override": {stage: func(w *world) { lose(w); w.add("web/a", pass, 9); w.overrides["h7"] = []byte("{") }, ids: "host_lost/h7"},
+		"drain has ended": {
+			stage: func(w *world) { lose(w); w.add("web/a", pass, 9) }, ids: "host_lost/h7",
+			has: []string{since(5)},
+		},
+		"malformed override": {stage: func(w *world) {
+			lose(w)
+			w.add("web/a", pass, 9)
+			w.overrides[discovery.NodeOverrideKey("h7")] = []byte("{")
+		}, ids: "host_lost/h7"},
 		"unreadable override": {stage: func(w *world) {
 			lose(w)
 			w.drainHost("h7")

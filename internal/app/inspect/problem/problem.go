@@ -181,8 +181,10 @@ type History interface {
 	// Starting returns the time since which an instance has been starting. An agent that restarts
 	// writes the instance again, which does not change that time.
 	Starting(ref discovery.Ref) Start
-	// NodeOverride returns the current value of a node's override key, or nil.
-	NodeOverride(node string) []byte
+	// Value returns the current value of a key, or nil.
+	Value(key string) []byte
+	// RemovedSince returns the instances of a service that were removed after the last write to key.
+	RemovedSince(n catalog.ServiceName, key string) []discovery.Instance
 }
 
 // A Trouble is a problem of the cluster, with its start if that is known.

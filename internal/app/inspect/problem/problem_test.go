@@ -36,7 +36,8 @@ type world struct {
 	times   map[string]time.Time // of the last write to a key, or of the last deletion under a prefix
 	grants  []string             // the readable prefixes; nil allows all
 
-	overrides map[string][]byte // by node
+	overrides map[string][]byte    // by key
+	removed   []discovery.Instance // since the last drain
 
 	linksUnread bool // the member has not loaded the replicas of other data centres
 }
@@ -46,12 +47,14 @@ func (w *world) Deleted(prefix string) Start { return Start{Since: w.times[prefi
 
 func (w *world) Starting(ref discovery.Ref) Start { return w.Written(ref.InstanceKey()) }
 
-func (w *world) NodeOverride(node string) []byte { return w.overrides[node] }
+func (w *world) Value(key string) []byte { return w.overrides[key] }
+
+func (w *world) RemovedSince(catalog.ServiceName, string) []discovery.Instance { return w.removed }
 
 // drainHost drains a host that has no instances.
 func (w *world) drainHost(node string) {
 	o := discovery.Override{Admin: discovery.AdminDrain, By: "ann", Reason: "kernel", UntilUnix: ago(-60).Unix()}
-	w.overrides[node] = o.Encode()
+	w.overrides[discovery.NodeOverrideKey(node)] = o.Encode()
 }
 
 // add registers an instance, named as in "web/a", on the host h1. The result is valid until the

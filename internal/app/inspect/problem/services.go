@@ -52,7 +52,7 @@ func (e *evaluation) checkService(n catalog.ServiceName, c *census) {
 		e.checkSilent(name, c)
 	case c.total() > 0 && c.healthy() == 0 && !deploying:
 		// A drain does not excuse the loss of the instances that were meant to take over.
-		planned := c.count[withdrawn] > 0 && c.count.Verdict() != verdict.Down && !e.lostHost[name] && !e.stuck(c)
+		planned := !e.lostHost[name] && e.withdrawnAsPlanned(n, c)
 		e.addOutage(ServiceDown, name, planned, func() Problem { return e.describeDown(name, c) })
 	case c.total() == 0 && e.vanishedRecord(n) == nil && e.failoverExhausted(c.ServiceView):
 		e.addOutage(ServiceDown, name, false, func() Problem { return e.describeExhausted(name, c.ServiceView) })
@@ -314,7 +314,7 @@ func (e *evaluation) checkVanished() {
 		if entry.Err != nil || !isService(n) || e.explained[n] || !e.lacksInstances(n) {
 			continue
 		}
-		e.addOutage(ServiceVanished, name, e.plannedAbsence(entry.Record.Node) != nil, func() Problem {
+		e.addOutage(ServiceVanished, name, e.vanishedAsPlanned(n), func() Problem {
 			p := Problem{
 				Service: name, Start: e.recorded(entry.Record.Since), Problem: e.outage(e.Registry.Service(ns, svc), "problem.service_vanished", "service", name),
 				Cause: e.vanishedCause(&entry.Record), Remedy: phrase.New("remedy.service_vanished", "service", name),

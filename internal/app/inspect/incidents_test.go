@@ -1,0 +1,27 @@
+package inspect
+
+import (
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/core/history"
+	"github.com/musterhq/muster/internal/app/inspect/problem"
+)
+
+func TestLongIncidentIsRecordedRarelyButNearlyWhole(t *testing.T) {
+	const day = 24 * time.Hour
+	start := time.Now()
+	ongoing := &incident{Event: history.Event{State: history.Ongoing, Time: start, Until: start}}
+	tracker := incidentTracker{byID: map[string]*incident{"down": ongoing}}
+	var records []history.Event
+	for at := start; at.Sub(start) <= day; at = at.Add(incidentInterval) {
+		records = append(records, tracker.update([]problem.Finding{{ID: "down"}}, true, at)...)
+	}
+	if n := len(records); n == 0 || n > 100 || records[n-1].Until.Sub(start) < day*9/10 {
+		t.Errorf("got the records %+v", records)
+	}
+
+	if got := tracker.update(nil, false, start.Add(day)); len(got) > 0 {
+		t.Errorf("a stale list ended the incident: %+v", got)
+	}
+}

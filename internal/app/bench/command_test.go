@@ -295,7 +295,7 @@ func TestTheComparisonWithConsulHasAllItsFigures(t *testing.T) {
 	consul := prereq.Installed(t, "consul/bin/consul")
 	// Use the real binary, because the command executes itself to send queries.
 	out, err := exec.CommandContext(t.Context(), program, "bench", "compare-discovery", "--consul", consul, "--rounds=1", "--instances=50", "--registrations=3",
-		"--questions=500", "--watchers=10", "--changes=2", "-w=markdown").Output()
+		"--questions=500", "--watchers=10", "--changes=2", "-w=markdown").CombinedOutput()
 	if err != nil || bytes.Count(out, []byte("\n| ")) != 7 || bytes.Contains(out, []byte("NaN")) {
 		t.Errorf("%v\n%s", err, out)
 	}

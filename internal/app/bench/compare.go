@@ -312,7 +312,8 @@ func (c *comparison) generate(ctx context.Context, args ...string) (*result, err
 // loadDNS measures the performance of DNS queries to the server s. The argument total is the number
 // of queries. A warm-up of total/10 queries runs first.
 func (c *comparison) loadDNS(ctx context.Context, s *serverProcess, name, qtype string, total int) (*result, error) {
-	args := []string{"dns", name, "--type", qtype, "--server", s.dns, "--server-pid", strconv.Itoa(s.pid()), "--total"}
+	args := []string{"dns", name, "--type", qtype, "--server", s.dns, "--server-pid", strconv.Itoa(s.pid())}
+	args = append(args, "--timeout=5s", "--total") // only CPU time is measured, so a late answer counts
 	if _, err := c.generate(ctx, append(args, strconv.Itoa(max(total/10, 1)))...); err != nil {
 		return nil, err
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/internal/app/bench/h2load"
 	"github.com/musterhq/muster/internal/app/bench/process"
+	"github.com/musterhq/muster/internal/base/freeport"
 )
 
 // A serverProcess is a server under test. It runs with default settings, in its own directory and
@@ -87,16 +87,16 @@ func newCluster(kind, binary, dir string, core, n int) (members []*serverProcess
 	return members, nil
 }
 
-// freeAddrs returns n loopback addresses with unused ports.
+// freeAddrs returns n loopback addresses with unused ports, which stay reserved while a server starts.
 func freeAddrs(n int) ([]string, error) {
 	var addrs []string
 	for range n {
-		ln, err := net.Listen("tcp", "127.0.0.1:0")
+		addr, release, err := freeport.Reserve("127.0.0.1")
 		if err != nil {
 			return nil, err
 		}
-		defer ln.Close()
-		addrs = append(addrs, ln.Addr().String())
+		time.AfterFunc(startTimeout, release)
+		addrs = append(addrs, addr)
 	}
 	return addrs, nil
 }

@@ -57,8 +57,8 @@ type Event struct {
 
 	Services []string `json:"services,omitempty"`
 	Hosts    []string `json:"hosts,omitempty"`
-	// Key is the key that a reader must be allowed to read, or their prefix for an incident. If it is
-	// empty, only root may see the event.
+	// Key is the key that a reader must be allowed to read, or their prefix for an incident or a count
+	// of keys. If it is empty, only root may see the event.
 	Key []byte `json:"key,omitempty"`
 
 	Count int `json:"count,omitempty"` // of occurrences, if repetitions are counted

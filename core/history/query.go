@@ -27,8 +27,6 @@ type Query struct {
 	Service string    `json:"service,omitempty"`
 	Host    string    `json:"host,omitempty"`
 	User    string    `json:"user,omitempty"`
-	// ServiceHosts lists where Service runs. A change of one of these hosts, such as a drain, concerns it too.
-	ServiceHosts []string `json:"service_hosts,omitempty"`
 
 	// Unless Root is set, the reader may see only the events whose keys are in one of the ranges.
 	Root     bool        `json:"root,omitempty"`
@@ -42,15 +40,10 @@ type Query struct {
 // Matches reports whether the query selects e, on any page.
 func (q *Query) Matches(e *Event) bool {
 	return slices.Contains(q.Kinds, e.Kind) && q.overlaps(e.Time, later(e.Time, e.Until)) &&
-		(q.Service == "" || q.concernsService(e)) &&
+		(q.Service == "" || slices.Contains(e.Services, q.Service)) &&
 		(q.Host == "" || slices.Contains(e.Hosts, q.Host)) &&
 		(q.User == "" || e.User == q.User) &&
 		(q.Root || q.mayRead(e))
-}
-
-func (q *Query) concernsService(e *Event) bool {
-	return slices.Contains(e.Services, q.Service) ||
-		(e.Kind == Change && len(e.Hosts) == 1 && slices.Contains(q.ServiceHosts, e.Hosts[0]))
 }
 
 func (q *Query) overlaps(from, to time.Time) bool {
@@ -59,7 +52,7 @@ func (q *Query) overlaps(from, to time.Time) bool {
 
 func (q *Query) mayRead(e *Event) bool {
 	keys := interval.Point(e.Key)
-	if e.Kind == Incident {
+	if e.Kind == Incident || e.Count > 0 {
 		keys = interval.Prefix(e.Key)
 	}
 	return len(e.Key) > 0 &&
@@ -129,7 +122,6 @@ type search struct {
 	// A line is decoded only if it sorts between first and last, and contains all of names.
 	first, last []byte
 	names       [][]byte
-	service     []byte // like a name, except in a change
 }
 
 func newSearch(q Query, limit int) *search {
@@ -140,10 +132,7 @@ func newSearch(q Query, limit int) *search {
 			s.last = linePrefix(end.Add(time.Second))
 		}
 	}
-	if q.Service != "" {
-		s.service, _ = json.Marshal(q.Service)
-	}
-	for _, name := range []string{q.Host, q.User} {
+	for _, name := range []string{q.Service, q.Host, q.User} {
 		if name != "" {
 			quoted, _ := json.Marshal(name)
 			s.names = append(s.names, quoted)
@@ -223,6 +212,5 @@ func (s *search) scanLines(kind Kind, data []byte) (intact bool) {
 func (s *search) mayMatch(kind Kind, line []byte) bool {
 	mayLast := kind == Incident && s.floor.Equal(s.Since) // it may have begun before the query's period
 	return (mayLast || bytes.Compare(line, s.first) >= 0) && bytes.Compare(line, s.last) < 0 &&
-		(kind == Change || bytes.Contains(line, s.service)) &&
 		!slices.ContainsFunc(s.names, func(name []byte) bool { return !bytes.Contains(line, name) })
 }

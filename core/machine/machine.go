@@ -207,3 +207,11 @@ func (m *Machine) Events() []mvcc.Event { return m.events }
 
 // AuthEnabled reports whether authentication is enabled.
 func (m *Machine) AuthEnabled() bool { return m.auth.Enabled }
+
+// Value returns the current value of a key, or nil.
+func (m *Machine) Value(key string) []byte {
+	if record, ok := m.kv.Get([]byte(key)); ok {
+		return record.Value()
+	}
+	return nil
+}

@@ -117,3 +117,9 @@ func (s *Store) mustBeIdle(op string) {
 		panic("mvcc: " + op + " inside a transaction")
 	}
 }
+
+// Get returns the newest version of key, if the key exists.
+func (s *Store) Get(key []byte) (Record, bool) {
+	current := snapshot{h: &s.h, root: s.index.root}
+	return current.get(key)
+}

@@ -28,7 +28,7 @@ type Recorder struct {
 	// Prefixes selects the keys whose changes are recorded.
 	Prefixes []string
 	// DescribeKey, if set, may improve the event for such a key, or return false to drop it.
-	DescribeKey func(*history.Event, mvcc.Event) bool
+	DescribeKey func(*history.Event, mvcc.Event, *machine.Machine) bool
 
 	member string // its name
 }
@@ -61,7 +61,7 @@ func (m *Member) openHistory(cfg *Config, v *machine.View) {
 // record adds a command that has just been applied to the history. keys holds its changes, and before
 // the members that a membership change has found. It allocates nothing for an ordinary write.
 func (a *Applier) record(index uint64, c *machine.Encoded, err error, keys []mvcc.Event, before []membership.Member) {
-	events := a.Recorder.keyEvents(keys)
+	events := a.Recorder.keyEvents(keys, a.Machine)
 	if err == nil && describe.IsAdministrative(c.Kind) {
 		d := describe.Command(c.Decode(), describe.Effects{Members: before})
 		if routine := c.Kind == machine.Compact && isAutomatic(c.Decode()); d.Kind != "" && !routine {
@@ -94,15 +94,15 @@ func isAutomatic(c machine.Command) bool {
 	return c.Kind == machine.LeaseExpire || (c.User == auth.Root && c.AuthRevision == 0 && c.Kind != machine.ConfChange)
 }
 
-func (r *Recorder) keyEvents(changes []mvcc.Event) (events []history.Event) {
-	omitted := 0
+func (r *Recorder) keyEvents(changes []mvcc.Event, m *machine.Machine) (events []history.Event) {
+	var rest history.Event
 	for _, change := range changes {
 		key := change.KV.Key()
 		if !r.selects(key) {
 			continue
 		}
 		if len(events) == maxKeyEvents {
-			omitted++
+			countKey(&rest, change)
 			continue
 		}
 
@@ -111,15 +111,31 @@ func (r *Recorder) keyEvents(changes []mvcc.Event) (events []history.Event) {
 		if change.Delete {
 			e.Action = "delete"
 		}
-		if r.DescribeKey == nil || r.DescribeKey(e, change) {
+		if r.DescribeKey == nil || r.DescribeKey(e, change, m) {
 			events = append(events, *e)
 		}
 	}
-	if omitted > 0 {
-		detail := fmt.Sprintf("%d more keys in the same request", omitted)
-		events = append(events, history.Event{Kind: history.Change, Action: "change", Detail: detail})
+	if rest.Count > 0 {
+		rest.Detail = fmt.Sprintf("further keys that begin with %q", rest.Key)
+		events = append(events, rest)
 	}
 	return events
+}
+
+// countKey adds a change to an event that stands for many keys with a common prefix.
+func countKey(e *history.Event, change mvcc.Event) {
+	const maxPrefix = 1000
+	key := change.KV.Key()
+	if e.Count == 0 {
+		e.Kind, e.Action, e.Key = history.Change, "delete", bytes.Clone(key[:min(len(key), maxPrefix)])
+	}
+	if !change.Delete {
+		e.Action = "change"
+	}
+	for !bytes.HasPrefix(key, e.Key) {
+		e.Key = e.Key[:len(e.Key)-1]
+	}
+	e.Count++
 }
 
 func (r *Recorder) selects(key []byte) bool {

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/core/api/v3json"
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/history"
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/restore"
@@ -94,7 +95,7 @@ type Config struct {
 	HistoryRetention                   time.Duration
 	// HistoryKeys and DescribeKey configure the member's [node.Recorder].
 	HistoryKeys []string
-	DescribeKey func(*history.Event, mvcc.Event) bool
+	DescribeKey func(*history.Event, mvcc.Event, *machine.Machine) bool
 
 	// QuotaBackendBytes, MaxTxnOps, MaxRequestBytes and MaxLearners are cluster-wide: the leader's
 	// values apply to all members. 0 keeps the cluster's current value. A new cluster starts with

@@ -9,6 +9,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/ops"
 )
 
 // scrapeLoginTime is how long a scrape may wait for the check of its password.
@@ -35,9 +36,8 @@ func (s *Server) namedMetrics(q *http.Request) []*dto.MetricFamily {
 	case errors.Is(err, access.ErrUnauthenticated):
 		return nil
 	}
-	return []*dto.MetricFamily{{
-		Name: new("muster_scrape_login_failed"), Type: dto.MetricType_GAUGE.Enum(),
-		Help:   new("1 if the scrape's credentials were refused, so that it lacks the series that name services."),
-		Metric: []*dto.Metric{{Gauge: &dto.Gauge{Value: new(1.0)}}},
-	}}
+	failed := ops.NewGauges("muster_scrape_login_failed",
+		"1 if the scrape's credentials were refused, so that it lacks the series that name services.")
+	failed.Add(1)
+	return []*dto.MetricFamily{failed.Family}
 }

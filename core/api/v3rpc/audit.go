@@ -48,7 +48,8 @@ func (g *guard) noteExport(ctx context.Context, m *method) {
 	case pb.Maintenance_Snapshot_FullMethodName:
 		g.history.Record(g.carrier.event(ctx, history.Export, "snapshot save", ""))
 	case musterpb.Backup_Base_FullMethodName, musterpb.Backup_Log_FullMethodName:
-		g.history.Tally(g.carrier.event(ctx, history.Export, "backup", strings.ToLower(path.Base(m.full))))
+		g.history.Tally(g.carrier.event(ctx, history.Export, "backup read",
+			"of the "+strings.ToLower(path.Base(m.full))))
 	}
 }
 

@@ -13,6 +13,10 @@ type metricSection struct{ title, prefixes, intro string }
 // metricSections lists the headings in order. A metric belongs to the longest prefix of its name.
 var metricSections = []metricSection{
 	{"Members", "server_ cluster_ disk_ leases_ mvcc_ problems watch_", "Every member exports these."},
+	{
+		"Services and problems", "service_ problem scrape_",
+		"These depend on the scrape's [credentials](../operate/alerts.md#alerts-that-name-the-service).",
+	},
 	{"Prefix quotas", "quota_", `Members export these for each [quota](../operate/quotas.md).`},
 	{"Enrollment", "enrollment", "Members export these once they have counted something."},
 	{"Followers", "follow_", `Members export these about the clients that follow a part of the registry, such as agents with "--follow=used".`},

@@ -171,6 +171,9 @@ type site struct {
 
 func (s *source) findMetrics(found map[string]metric) {
 	for _, call := range s.calls {
+		if types.ExprString(call.Fun) == "ops.NewGauges" {
+			s.expand(site{call.Pos(), "gauge", call.Args[0], call.Args[1], call.Args[2:]}, arguments{}, found)
+		}
 		if prometheusName(call.Fun) == "NewDesc" {
 			s.expand(site{call.Pos(), "", call.Args[0], call.Args[1], call.Args[2:4]}, arguments{}, found)
 		}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/history"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/app/inspect/explain"
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/base/moment"
@@ -49,9 +48,6 @@ func (a *API) events(ctx context.Context, q *query) (any, error) {
 		}
 		wanted.Readable = append(wanted.Readable, [2][]byte{[]byte(keys.Begin()), []byte(end)})
 	}
-	if wanted.Service != "" {
-		wanted.ServiceHosts = a.hostsRunning(q.service("service"), currentReader(v, permit, wanted.Root))
-	}
 
 	var parts []history.Part
 	replies, missing := a.queryAll(ctx, v.Members, peerQuery{History: &wanted})
@@ -73,28 +69,17 @@ func (a *API) events(ctx context.Context, q *query) (any, error) {
 		last := page[len(page)-1]
 		list.Next = last.Time.Format(time.RFC3339Nano) + " " + last.ID
 	}
+	seesHosts := currentReader(v, permit, wanted.Root).readable(prefix(hostrecord.HostPrefix))
 	for i, e := range page {
 		if !wanted.Root && e.User != caller {
 			page[i].From = ""
 		}
+		if e.Kind == history.Change && len(e.Hosts) > 0 && !seesHosts {
+			page[i].Services = nil // they are from the host's record
+		}
 	}
 	list.Events, list.Restricted, list.Missing = page, !wanted.Root, missing
 	return list, nil
-}
-
-// hostsRunning returns the hosts of a service's instances, if the caller may read those.
-func (a *API) hostsRunning(ref discovery.Ref, r *reader) (hosts []string) {
-	const limit = 1000 // fits into a query
-	registry := a.registry.Snapshot()
-	if registry == nil || !r.readable(prefix(discovery.Ref{NS: ref.NS, Svc: ref.Svc}.InstanceKey())) {
-		return nil
-	}
-	if service := registry.Service(ref.NS, ref.Svc); service != nil {
-		for _, i := range service.WithWorkers() {
-			hosts = append(hosts, i.Instance.Node)
-		}
-	}
-	return hosts[:min(len(hosts), limit)]
 }
 
 func describeGap(member string, g history.Gap) phrase.Phrase {

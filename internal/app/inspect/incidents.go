@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -81,7 +82,8 @@ func (t *incidentTracker) update(found []problem.Finding, current bool, now time
 
 	seen := map[string]bool{}
 	for _, f := range found {
-		if !f.Planned && (current || f.Kind == problem.Cluster) {
+		joining := strings.HasPrefix(f.ID, "cluster/never_started/")
+		if !f.Planned && !joining && (current || f.Kind == problem.Cluster) {
 			seen[f.ID] = true
 			if t.observe(f, now) {
 				changed = append(changed, t.byID[f.ID].Event)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/history"
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/discovery"
@@ -23,7 +24,7 @@ func recordRegistry(cfg *server.Config) {
 }
 
 // describeKey leaves the event of an invalid record as that of a plain key.
-func describeKey(e *history.Event, change mvcc.Event) bool {
+func describeKey(e *history.Event, change mvcc.Event, m *machine.Machine) bool {
 	if node, ok := strings.CutPrefix(string(e.Key), keyspace.Hosts); ok {
 		e.Kind, e.Action, e.Detail, e.Hosts = history.Host, hostAction(change), node, []string{node}
 		return e.Action != "" && enroll.IsNodeName(node)
@@ -34,7 +35,8 @@ func describeKey(e *history.Event, change mvcc.Event) bool {
 	switch {
 	case err != nil:
 	case kind == discovery.KindNodeOverride:
-		e.Hosts = []string{ref.ID}
+		host, _ := hostrecord.Decode[hostrecord.Host](m.Value(hostrecord.HostKey(ref.ID))) // zero without an agent
+		e.Hosts, e.Services = []string{ref.ID}, host.Services
 		describeOverride(e, "node", ref.ID, change)
 	case kind == discovery.KindOverride:
 		e.Services = []string{service}

@@ -3,6 +3,7 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
+	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
@@ -35,7 +36,7 @@ const curlWithCA = "curl -fsS --cacert .config/muster/profiles/default/ca.crt "
 
 // setPayHealth registers an instance of the service pay with the given status.
 func setPayHealth(p *cluster.Production, status discovery.Status) {
-	in := discovery.Instance{NS: "default", Svc: "pay", ID: "a", Node: "h2"}
+	in := discovery.Instance{NS: "default", Svc: "pay", ID: "a"}
 	in.Endpoints = []discovery.Endpoint{{Addr: "10.0.0.9", Port: 80}}
 	p.Ctl("put", in.Ref().HealthKey(), string((&discovery.Health{Status: status, Reason: "no database"}).Encode()))
 	p.Ctl("put", in.Ref().InstanceKey(), string(in.Encode()))
@@ -55,7 +56,7 @@ func TestHistoryExplainsANight(t *testing.T) {
 		}
 		p.Host("h2").Stop()
 		p.Host("h2").Start()
-		laptop.Run(`muster ctl --user bob:secret node drain h2 --by someone-else
+		laptop.Run(`muster ctl --user bob:secret node drain h1 --by someone-else
 			muster ctl service weight pay/a --to 5
 			muster ctl role add support
 			muster ctl user add carol:hunter2
@@ -81,7 +82,7 @@ func TestHistoryExplainsANight(t *testing.T) {
 		m3.Configure("MUSTER_ENROLL_TOKEN=" + laptop.Await("muster ctl token create --for member --name m3"))
 		m3.Start()
 		night := []string{
-			`\|service_down .*pay.*no database`, `agent:h2\|agent leave`, `agent:h2\|agent start`, `bob\|node drain h2`,
+			`\|service_down .*pay.*no database`, `agent:h2\|agent leave`, `agent:h2\|agent start`, `bob\|node drain h1`,
 			`client:anne\|service weight pay/a weight=5`, `client:anne\|role add support`,
 			`client:anne\|user add carol`,
 			`bob\|host-group grant fleet local-roles=support`, `carol\|refused Put`, `carol\|login refused`,
@@ -89,7 +90,7 @@ func TestHistoryExplainsANight(t *testing.T) {
 			`member:m3\|identity enroll`,
 		}
 		expectOnce(t, laptop.Await(query), night...)
-		expectOnce(t, laptop.Run(query+" --service pay"), `bob\|node drain h2`)
+		expectOnce(t, laptop.Run(query+" --service web"), `bob\|node drain h1`)
 		if got := p.Ctl("history", "--kind=refusal"); strings.Contains(got, "LeaseGrant") {
 			t.Errorf("healthy agents were refused:\n%s", got)
 		}
@@ -148,4 +149,18 @@ func TestHistoryNamesARevokedCaller(t *testing.T) {
 		p.Host("laptop").Await("! muster ctl get greeting")
 		p.Host("m1").Await("muster ctl history --kind refusal --by client:anne | grep 10.0.0.50")
 	})
+}
+
+func TestHistoryCountsTheKeysOfALargeDeletion(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 1, "--history-keys=/config/")
+	client, endpoint := connect(t, c.Endpoints()...), "--endpoints="+c.Members[0].Client
+	for i := 100; i < 300; i++ {
+		put(t, client, fmt.Sprint("/config/", i), "v")
+	}
+	runProgram(t, nil, "", muster, "ctl", endpoint, "del", "--prefix", "/config/")
+	out := must[[]byte](t)(exec.Command(muster, "ctl", endpoint, "history", "--kind=change").Output())
+	if want := `delete further keys that begin with "/config/2" (72 times`; !strings.Contains(string(out), want) {
+		t.Errorf("no %s in:\n%s", want, out)
+	}
 }

@@ -33,7 +33,7 @@ func TestNotices(t *testing.T) {
 		{name: "all-hosts", happen: func(s *site) { s.powerOff(s.hosts) }},
 		{name: "only-host", hosts: 1, happen: func(s *site) { s.powerOff(s.hosts) }},
 		{name: "only-host-drained", list: lossless, hosts: 1, happen: func(s *site) {
-			muster{s}.ctl("node drain --force h1")
+			muster{s}.ctl("node drain h1")
 			s.powerOff(s.hosts)
 		}},
 	}

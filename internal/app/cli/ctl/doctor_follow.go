@@ -153,8 +153,9 @@ func (f *follower) observe(list inspect.Problems, now time.Time) {
 
 	for id, k := range f.known {
 		// An outage is not over when another problem, such as the loss of its host, takes its place.
-		replaced := slices.ContainsFunc(criticalServices(k.Problem),
-			func(service string) bool { return affected[service] })
+		replaced := affected[k.Service] ||
+			slices.ContainsFunc(criticalServices(k.Problem),
+				func(service string) bool { return affected[service] })
 		if !present[id] && complete && !replaced {
 			k.present, k.goneFor = false, k.goneFor+elapsed
 		}

@@ -19,6 +19,7 @@ func TestFollowerReportsEachChangeOnce(t *testing.T) {
 		"cc.cc.cc.cc":    "began@4",
 		"ccccWc":         "began@3",
 		"cccchhhhh...":   "began@3 began@7 ended@11 ended@11",
+		"wwwwhhhhh":      "began@3 began@7",
 		"wwwwcc":         "began@3 changed@4",
 		"cccc??????cccc": "began@3",
 	} {

@@ -133,7 +133,7 @@ func (c *watchClient) fence() (before []*pb.WatchResponse) {
 	}
 }
 
-func describe(r *pb.WatchResponse) string {
+func formatEvents(r *pb.WatchResponse) string {
 	out := fmt.Sprintf("id=%d rev=%d", r.WatchId, r.Header.Revision)
 	if r.Created {
 		out += " created"
@@ -204,7 +204,7 @@ func watchTranscript(t *testing.T, conn *grpc.ClientConn, hub *watch.Hub) string
 	say := func(what string) {
 		fmt.Fprintf(&out, "# %s\n", what)
 		for _, r := range c.quiet(hub) {
-			out.WriteString(describe(r) + "\n")
+			out.WriteString(formatEvents(r) + "\n")
 		}
 	}
 	type create = pb.WatchCreateRequest

@@ -198,7 +198,7 @@ func TestWatchReplyMatchesProtobufEncoding(t *testing.T) {
 			t.Fatal(err)
 		}
 		if string(again) != string(wire) {
-			t.Errorf("not the canonical encoding of %v", describe(got))
+			t.Errorf("not the canonical encoding of %v", formatEvents(got))
 		}
 	}
 }
@@ -214,7 +214,7 @@ func TestWatchersSurviveCloseSend(t *testing.T) {
 	}
 	c.put("k", "1")
 	if r := c.next(); len(r.Events) != 1 {
-		t.Errorf("got %s", describe(r))
+		t.Errorf("got %s", formatEvents(r))
 	}
 }
 
@@ -275,7 +275,7 @@ func TestProgressIsNotifiedOnceAnIntervalUnlessThereWereEvents(t *testing.T) {
 		start := time.Now()
 		for range 2 {
 			if r := c.next(); len(r.Events) != 0 || r.Header.Revision != 1 {
-				t.Errorf("got %s", describe(r))
+				t.Errorf("got %s", formatEvents(r))
 			}
 		}
 		if d := time.Since(start); d < 10*time.Minute || d >= 11*time.Minute {
@@ -283,14 +283,14 @@ func TestProgressIsNotifiedOnceAnIntervalUnlessThereWereEvents(t *testing.T) {
 		}
 		c.put("a", "1")
 		if r := c.next(); r.WatchId != 0 || len(r.Events) != 1 {
-			t.Errorf("got %s", describe(r))
+			t.Errorf("got %s", formatEvents(r))
 		}
 		start = time.Now()
 		if r := c.next(); r.WatchId != 1 || len(r.Events) != 0 || r.Header.Revision != 2 {
-			t.Errorf("got %s", describe(r))
+			t.Errorf("got %s", formatEvents(r))
 		}
 		if r := c.next(); r.WatchId != 0 || len(r.Events) != 0 {
-			t.Errorf("got %s", describe(r))
+			t.Errorf("got %s", formatEvents(r))
 		}
 		if d := time.Since(start); d < 20*time.Minute || d >= 22*time.Minute {
 			t.Errorf("elided progress came after %v", d)

@@ -20,11 +20,11 @@ import (
 // recordRegistry makes the history record drains, policies, and the starts and stops of agents.
 func recordRegistry(cfg *server.Config) {
 	own := []string{keyspace.Overrides, keyspace.NodeOverrides, keyspace.Services, keyspace.Hosts}
-	cfg.HistoryKeys, cfg.DescribeKey = slices.Concat(cfg.HistoryKeys, own), describeKey
+	cfg.HistoryKeys, cfg.DescribeKey = slices.Concat(cfg.HistoryKeys, own), describeRegistryKey
 }
 
-// describeKey leaves the event of an invalid record as that of a plain key.
-func describeKey(e *history.Event, change mvcc.Event, m *machine.Machine) bool {
+// describeRegistryKey leaves the event of an invalid record as that of a plain key.
+func describeRegistryKey(e *history.Event, change mvcc.Event, m *machine.Machine) bool {
 	if node, ok := strings.CutPrefix(string(e.Key), keyspace.Hosts); ok {
 		e.Kind, e.Action, e.Detail, e.Hosts = history.Host, hostAction(change), node, []string{node}
 		return e.Action != "" && enroll.IsNodeName(node)

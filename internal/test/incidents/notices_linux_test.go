@@ -53,6 +53,7 @@ func TestNotices(t *testing.T) {
 }
 
 func (s *site) checkNotices(in incident, outage bool) {
+	s.spawnSelf(s.client, "client balancer "+s.serviceName()) // keeps the CAs of the profile current
 	received := s.startMonitoring()
 	if in.prepare != nil {
 		in.prepare(s)

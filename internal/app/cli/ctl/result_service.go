@@ -51,9 +51,6 @@ func (s serviceLine) healthNote() string {
 	if s.Suspect > 0 {
 		notes = append(notes, fmt.Sprintf("%d suspect", s.Suspect))
 	}
-	if s.Serving > 0 && (s.Verdict == verdict.Silent || s.Verdict == verdict.Down) {
-		notes = append(notes, string(s.Verdict)+": no instance is confirmed")
-	}
 	if !s.VanishedSince.IsZero() {
 		notes = append(notes, "vanished at "+s.VanishedSince.Format(time.RFC3339))
 	}
@@ -114,13 +111,22 @@ func (r servicesResult) table() (header []string, rows [][]string) {
 	if noted {
 		header = append(header, "health")
 	}
+	unwell := slices.ContainsFunc(r.Services, func(s serviceLine) bool {
+		return s.Verdict != verdict.Healthy && s.Verdict != verdict.Empty
+	})
+	if unwell {
+		header = append(header, "verdict")
+	}
 	for _, s := range r.Services {
 		row := []string{s.Namespace, s.Name, strconv.Itoa(s.Serving), strconv.Itoa(s.Instances)}
 		if waiting {
 			row = append(row, s.Waiting)
 		}
 		if noted {
-			row = append(row, cmp.Or(s.healthNote(), string(s.Verdict)))
+			row = append(row, s.healthNote())
+		}
+		if unwell {
+			row = append(row, string(s.Verdict))
 		}
 		rows = append(rows, row)
 	}

@@ -85,7 +85,9 @@ on loopback without TLS then logs only warnings, unless a --log flag is given.`,
 	help.Group(cmd, "Peer TLS", "peer-cert-file peer-key-file peer-trusted-ca-file peer-*")
 	help.Group(cmd, "Authentication", "admin-profile new-admin-profile initial-root-password-file auth-* bcrypt-cost")
 	help.Group(cmd, "Services, DNS and the console", "dns-listen dns-* console suspect-time probe-suspects")
-	help.Group(cmd, "Storage and compaction", "quota-backend-bytes auto-compaction-* initial-auto-compaction-retention wal-dir snapshot-count memory-mlock unsafe-no-fsync")
+	help.Group(cmd, "Storage and compaction",
+		"quota-backend-bytes auto-compaction-* initial-auto-compaction-retention "+
+			"history-* wal-dir snapshot-count memory-mlock unsafe-no-fsync")
 	help.Group(cmd, "Requests", "max-* grpc-* watch-* enable-grpc-gateway enable-v2")
 	help.Group(cmd, "Logs and metrics", "log-level log-* enable-log-rotation warning-* metrics enable-pprof")
 	help.Group(cmd, "Traces", "enable-distributed-tracing distributed-*")

@@ -3,7 +3,6 @@
 //
 // Locks and claims are held by leases. A connection cannot hold them safely, because Node closes the
 // connection of an unread response when it collects that as garbage.
-import { AsyncLocalStorage } from 'node:async_hooks'
 import { randomUUID } from 'node:crypto'
 import { setMaxListeners } from 'node:events'
 import http from 'node:http'
@@ -99,7 +98,8 @@ export class Item extends Hold {
 export class Client {
   #stop = new AbortController()
   #login
-  #working = new AsyncLocalStorage()
+  #handlers = 0
+  #finished = new AbortController() // aborted when the last handler has returned after stop
   /** @type {Map<string, Service>} */
   #found = new Map()
 
@@ -122,12 +122,13 @@ export class Client {
     this.#login = login && !login.includes(':') ? `${login}:${process.env.MUSTERCTL_PASSWORD ?? ''}` : login
     /** Aborted by stop. */
     this.stopped = this.#stop.signal
-    setMaxListeners(0, this.stopped)
+    setMaxListeners(0, this.stopped, this.#finished.signal)
   }
 
-  /** Makes work and watch return, and other waiting calls throw Stopped. Running work continues. */
+  /** Lets running handlers finish. Then work and watch return, and other waiting calls throw Stopped. */
   stop() {
     this.#stop.abort(new Stopped('the client was stopped'))
+    if (this.#handlers === 0) this.#finished.abort(this.stopped.reason)
   }
 
   /** Calls stop on SIGINT or SIGTERM. A second signal ends the program. */
@@ -142,9 +143,9 @@ export class Client {
     process.on('SIGINT', handle).on('SIGTERM', handle)
   }
 
-  /** A handler's own waits continue after stop, so that it can finish its item. */
+  /** Waits continue while a handler runs, even one whose claim arrived with the stop. */
   get #interruption() {
-    return this.#working.getStore() ? undefined : this.stopped
+    return this.#handlers > 0 && this.#finished.signal.aborted ? undefined : this.#finished.signal
   }
 
   /**
@@ -275,7 +276,7 @@ export class Client {
     const path = `/v1/queues/${quote(queue)}`
     try {
       while (!this.stopped.aborted) {
-        const grant = await this.#waitFor(`${path}/claim?ttl=${ttl}`, WAIT)
+        const grant = await this.#waitFor(`${path}/claim?ttl=${ttl}`, WAIT, this.stopped)
         if (grant) await this.#process(`${path}/items/${grant.id}`, new Item(grant), handle)
       }
     } catch (error) {
@@ -287,12 +288,15 @@ export class Client {
   async #process(path, item, handle) {
     if (!(await this.#keep(path, item))) return
     let verdict = `${path}/ack?lease=${item.lease}`
+    this.#handlers++
     try {
-      await this.#working.run(true, handle, item)
+      await handle(item)
     } catch (error) {
       warn(`item ${item.id}, attempt ${item.attempt}: ${error}`)
       verdict = `${path}/nack?${new URLSearchParams({ lease: item.lease, reason: String(error).slice(0, 500) })}`
     }
+    this.#handlers--
+    if (this.stopped.aborted) this.stop()
 
     try {
       await this.#retry(() => this.request('POST', verdict), WAIT)
@@ -317,9 +321,13 @@ export class Client {
   }
 
   /** @param {string} path @param {number} wait */
-  #waitFor(path, wait) {
-    const options = { timeout: wait + TIMEOUT, signal: wait > 0 ? this.#interruption : undefined }
-    return this.#retry(() => this.request('POST', `${path}&wait=${wait}`, options))
+  #waitFor(path, wait, signal = this.#interruption) {
+    const options = { timeout: wait + TIMEOUT, signal: wait > 0 ? signal : undefined }
+    return this.#retry(() =>
+      this.request('POST', `${path}&wait=${wait}`, options).catch((error) => {
+        throw options.signal?.reason ?? error
+      }),
+    )
   }
 
   /**

@@ -6,7 +6,6 @@ docs/guides/python-node.md shows how to use it. A Client may be shared by thread
 import asyncio
 import base64
 import contextlib
-import contextvars
 import dataclasses
 import http.client
 import inspect
@@ -24,7 +23,6 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 log = logging.getLogger("muster")
-_working = contextvars.ContextVar("working", default=False)  # set within a queue's handler
 
 TIMEOUT = 10  # seconds for an ordinary request
 WAIT = 50  # seconds for a waiting request; many proxies close a silent connection after 60
@@ -105,10 +103,11 @@ class Client:
             login += ":" + os.environ.get("MUSTERCTL_PASSWORD", "")
         self._headers = {"Authorization": "Basic " + _encode(login)} if login else {}
         self._found: dict[str, Any] = {}  # the last lookup of each service
+        self._handling: set[Item] = set()
         self.stopped = False
 
     def stop(self) -> None:
-        """Makes work and watch return, and other waiting calls raise Stopped. Running work continues."""
+        """Lets running handlers finish. Then work and watch return, and other waiting calls raise Stopped."""
         self.stopped = True
 
     def stop_on_signal(self) -> None:
@@ -230,7 +229,7 @@ class Client:
         path = f"/v1/queues/{_quote(queue)}"
         with contextlib.suppress(Stopped), contextlib.closing(asyncio.new_event_loop()) as loop:
             while not self.stopped:
-                grant = self._retry(lambda: self._wait_for(f"{path}/claim?ttl={ttl}", WAIT))
+                grant = self._retry(lambda: self._wait_for(f"{path}/claim?ttl={ttl}", WAIT, lambda: self.stopped))
                 if grant:
                     item = Item(grant)
                     self._process(f"{path}/items/{item.id}", item, lambda i: self._call(handle, i, loop))
@@ -252,7 +251,7 @@ class Client:
                 log.warning("item %s may be delivered again: %s", item.id, error)
 
     def _call(self, handle: Callable[[Item], object], item: Item, loop: asyncio.AbstractEventLoop) -> None:
-        _working.set(True)
+        self._handling.add(item)
         try:
             result = handle(item)
             if inspect.iscoroutine(result):
@@ -260,17 +259,17 @@ class Client:
             elif inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
                 raise TypeError("the handler must finish its work before it returns")
         finally:
-            _working.set(False)
+            self._handling.remove(item)
 
     def _must_stop(self) -> bool:
-        """A handler's own waits continue, so that it can finish its item."""
-        return self.stopped and not _working.get()
+        """Waits continue while a handler runs, because it may need them to finish its item."""
+        return self.stopped and not self._handling
 
     def _acquire(self, path: str, ttl: int) -> Hold:
         wait = 0  # the first answer names a key of another name that is in the way
         while True:
             try:
-                hold = Hold(self._retry(lambda: self._wait_for(f"{path}?ttl={ttl}", wait)))
+                hold = Hold(self._retry(lambda: self._wait_for(f"{path}?ttl={ttl}", wait, self._must_stop)))
                 if self._confirm(path, hold):
                     return hold
             except Error as error:
@@ -280,8 +279,8 @@ class Client:
                     log.warning("%s", error)
             wait = WAIT
 
-    def _wait_for(self, path: str, wait: int) -> Any:
-        with self._open("POST", f"{path}&wait={wait}", None, wait + TIMEOUT, stoppable=wait > 0) as response:
+    def _wait_for(self, path: str, wait: int, stop: Callable[[], bool]) -> Any:
+        with self._open("POST", f"{path}&wait={wait}", None, wait + TIMEOUT, stop if wait else None) as response:
             return json.loads(response.read() or "null")
 
     def _renew(self, path: str, hold: Hold) -> float:
@@ -361,7 +360,7 @@ class Client:
 
     @contextlib.contextmanager
     def _open(
-        self, method: str, path: str, body: Any, timeout: float, stoppable: bool = False
+        self, method: str, path: str, body: Any, timeout: float, stop: Callable[[], bool] | None = None
     ) -> Iterator[http.client.HTTPResponse]:
         url = urllib.parse.urlsplit(self.keys_url if path.startswith("/v3/") else self.url)
         connect = http.client.HTTPSConnection if url.scheme == "https" else http.client.HTTPConnection
@@ -371,8 +370,8 @@ class Client:
         try:
             with contextlib.closing(connect(url.netloc, timeout=timeout)) as connection:
                 connection.request(method, path, body, self._headers)
-                if stoppable:
-                    self._await_response(connection, timeout)
+                if stop:
+                    self._await_response(connection, timeout, stop)
                 response = connection.getresponse()
                 if response.status >= 300:
                     raise Error(response.status, response.read().decode(errors="replace").strip())
@@ -380,12 +379,12 @@ class Client:
         except (OSError, http.client.HTTPException, json.JSONDecodeError) as error:
             raise Error(0, f"{url.netloc}: {error}") from error
 
-    def _await_response(self, connection: http.client.HTTPConnection, timeout: float) -> None:
+    def _await_response(self, connection: http.client.HTTPConnection, timeout: float, stop: Callable[[], bool]) -> None:
         deadline = time.monotonic() + timeout
         with selectors.DefaultSelector() as selector:
             selector.register(connection.sock, selectors.EVENT_READ)
             while not selector.select(0.1):
-                if self._must_stop():
+                if stop():
                     raise Stopped
                 if time.monotonic() > deadline:
                     raise TimeoutError("timed out")

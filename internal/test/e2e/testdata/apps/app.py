@@ -3,6 +3,7 @@ import contextlib
 import os
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import muster
 
@@ -21,7 +22,8 @@ async def handle(item: muster.Item) -> None:
         raise ConnectionError("down")
     while os.path.exists("busy"):
         time.sleep(0.1)
-    next(client.watch("apps/limit"))  # a stop must end neither this wait nor the next
+    with ThreadPoolExecutor() as pool:  # a stop must end neither this wait nor the next
+        pool.submit(lambda: next(client.watch("apps/limit"))).result()
     with client.lock("apps/done"):
         note(f"done {item.value.decode()}")
 

@@ -173,7 +173,7 @@ func TestDamageCostsOnlyItsLine(t *testing.T) {
 
 func TestReaderSeesOnlyEventsOfReadableKeys(t *testing.T) {
 	l := open(t, vfs.NewMem(), "/h", Bootstrap)
-	l.Record(Event{Kind: Change, Action: "own", Key: []byte("/m/a")})
+	l.Record(Event{Kind: Change, Action: "own", Key: []byte("/m/a"), Hosts: []string{"h1"}, Services: []string{"pay"}})
 	l.Record(Event{Kind: Change, Action: "foreign", Key: []byte("/m/b")})
 	l.Record(Event{Kind: Incident, Action: "incident", Key: []byte("/m/")})
 	l.Record(Event{Kind: Access, Action: "grant"})
@@ -181,6 +181,11 @@ func TestReaderSeesOnlyEventsOfReadableKeys(t *testing.T) {
 	expect(t, q, "own", l)
 	l.flush()
 	expect(t, q, "own", l)
+
+	q.Service = "pay"
+	expect(t, q, "own", l)
+	q.HidePlacement = true
+	expect(t, q, "", l)
 }
 
 func TestViewsOfAnIncidentAreJoined(t *testing.T) {

@@ -31,6 +31,8 @@ type Query struct {
 	// Unless Root is set, the reader may see only the events whose keys are in one of the ranges.
 	Root     bool        `json:"root,omitempty"`
 	Readable [][2][]byte `json:"readable,omitempty"`
+	// HidePlacement removes the services from the changes of hosts.
+	HidePlacement bool `json:"hide_placement,omitempty"`
 
 	// The result has the last Limit events before a place, or before the end if that is zero.
 	Before Place `json:"before,omitzero"`
@@ -151,6 +153,9 @@ func linePrefix(t time.Time) []byte {
 }
 
 func (s *search) offer(e Event) {
+	if s.HidePlacement && e.Kind == Change && len(e.Hosts) > 0 {
+		e.Services = nil
+	}
 	if s.Matches(&e) && s.isDue(&e) {
 		s.found = append(s.found, e)
 	}

@@ -12,8 +12,15 @@ import (
 	"github.com/musterhq/muster/core/ops"
 )
 
-// scrapeLoginTime is how long a scrape may wait for the check of its password.
-const scrapeLoginTime = 3 * time.Second
+// scrapeLoginTime returns how long a scrape may wait for the check of its password. Wrong ones are
+// delayed, which must not make the member seem down.
+func scrapeLoginTime(q *http.Request) time.Duration {
+	const limit = 3 * time.Second
+	if timeout, err := time.ParseDuration(q.Header.Get("X-Prometheus-Scrape-Timeout-Seconds") + "s"); err == nil {
+		return min(timeout/3, limit)
+	}
+	return limit
+}
 
 // ExportNamed sets the source of the metrics that depend on the permissions of the caller in ctx.
 func (in *Insight) ExportNamed(gather func(ctx context.Context) []*dto.MetricFamily) {
@@ -27,7 +34,7 @@ func (s *Server) namedMetrics(q *http.Request) []*dto.MetricFamily {
 	if gather == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(q.Context(), scrapeLoginTime)
+	ctx, cancel := context.WithTimeout(q.Context(), scrapeLoginTime(q))
 	defer cancel()
 
 	switch ctx, err := s.router.AuthorizeScrape(q.WithContext(ctx), s.cfg.TLS.Verifies()); {

@@ -48,6 +48,7 @@ func (a *API) events(ctx context.Context, q *query) (any, error) {
 		}
 		wanted.Readable = append(wanted.Readable, [2][]byte{[]byte(keys.Begin()), []byte(end)})
 	}
+	wanted.HidePlacement = !currentReader(v, permit, wanted.Root).readable(prefix(hostrecord.HostPrefix))
 
 	var parts []history.Part
 	replies, missing := a.queryAll(ctx, v.Members, peerQuery{History: &wanted})
@@ -69,13 +70,9 @@ func (a *API) events(ctx context.Context, q *query) (any, error) {
 		last := page[len(page)-1]
 		list.Next = last.Time.Format(time.RFC3339Nano) + " " + last.ID
 	}
-	seesHosts := currentReader(v, permit, wanted.Root).readable(prefix(hostrecord.HostPrefix))
 	for i, e := range page {
 		if !wanted.Root && e.User != caller {
 			page[i].From = ""
-		}
-		if e.Kind == history.Change && len(e.Hosts) > 0 && !seesHosts {
-			page[i].Services = nil // they are from the host's record
 		}
 	}
 	list.Events, list.Restricted, list.Missing = page, !wanted.Root, missing

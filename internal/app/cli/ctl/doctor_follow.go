@@ -135,7 +135,7 @@ func (f *follower) observe(list inspect.Problems, now time.Time) {
 		!slices.ContainsFunc(list.Missing, func(p phrase.Phrase) bool { return p.Kind == "missing.registry" })
 	affected := map[string]bool{}
 	for _, p := range list.Problems {
-		for _, service := range criticalServices(p) {
+		for _, service := range servicesOut(p) {
 			affected[service] = true
 		}
 		k := f.known[p.ID]
@@ -154,7 +154,7 @@ func (f *follower) observe(list inspect.Problems, now time.Time) {
 	for id, k := range f.known {
 		// An outage is not over when another problem, such as the loss of its host, takes its place.
 		replaced := affected[k.Service] ||
-			slices.ContainsFunc(criticalServices(k.Problem),
+			slices.ContainsFunc(servicesOut(k.Problem),
 				func(service string) bool { return affected[service] })
 		if !present[id] && complete && !replaced {
 			k.present, k.goneFor = false, k.goneFor+elapsed
@@ -165,14 +165,15 @@ func (f *follower) observe(list inspect.Problems, now time.Time) {
 	}
 }
 
-func criticalServices(p problem.Problem) []string {
+// servicesOut returns the services that a problem may leave without a healthy instance.
+func servicesOut(p problem.Problem) []string {
 	switch {
-	case p.Severity != problem.Critical:
-		return nil
-	case p.Service != "":
+	case p.Kind == problem.ServiceDown, p.Kind == problem.ServiceVanished:
 		return []string{p.Service}
+	case p.Severity == problem.Critical:
+		return p.Services
 	}
-	return p.Services
+	return nil
 }
 
 // state returns the change to report for a problem, or "".

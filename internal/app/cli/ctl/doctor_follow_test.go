@@ -11,8 +11,8 @@ import (
 )
 
 func TestFollowerReportsEachChangeOnce(t *testing.T) {
-	// Each character is a poll that finds a warning, a critical problem, a lost host or none.
-	// The lists of "?" and "W" are stale.
+	// Each character is a poll that finds a warning, a critical problem, a lost host, a vanished
+	// service or none. The lists of "?" and "W" are stale.
 	for polls, want := range map[string]string{
 		"cc.....":        "",
 		"ccccc....":      "began@3 ended@7",
@@ -20,6 +20,7 @@ func TestFollowerReportsEachChangeOnce(t *testing.T) {
 		"ccccWc":         "began@3",
 		"cccchhhhh...":   "began@3 began@7 ended@11 ended@11",
 		"wwwwhhhhh":      "began@3 began@7",
+		"wwwwvvvvv":      "began@3 began@7",
 		"wwwwcc":         "began@3 changed@4",
 		"cccc??????cccc": "began@3",
 	} {
@@ -32,6 +33,11 @@ func TestFollowerReportsEachChangeOnce(t *testing.T) {
 				list.Problems = []problem.Problem{{ID: "service_down/web", Severity: problem.Warning, Service: "web"}}
 			case 'c':
 				list.Problems = []problem.Problem{{ID: "service_down/web", Severity: problem.Critical, Service: "web"}}
+			case 'v':
+				list.Problems = []problem.Problem{{
+					ID: "service_vanished/web", Kind: problem.ServiceVanished,
+					Service: "web",
+				}}
 			case 'h':
 				list.Problems = []problem.Problem{{
 					ID: "host_lost/h1", Severity: problem.Critical,

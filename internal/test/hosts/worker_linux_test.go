@@ -8,7 +8,7 @@ import (
 func TestStoppingABusyWorkerLosesNothing(t *testing.T) {
 	withMachine(t, func(m *machine) {
 		m.install()
-		m.Ctl("role", "add", "jobs", "--for", "app", "--prefix", "mail/")
+		m.Ctl("role", "add", "jobs", "--for", "app", "--prefix", "jobs/")
 		m.Ctl("host-group", "grant", "fleet", "--local-role", "jobs")
 		m.enrollAgent("etcd-listen: 127.0.0.1:2379")
 		const work = "; touch /tmp/started; sleep 3; echo $MUSTER_ITEM >> /srv/sent"
@@ -25,12 +25,12 @@ func TestStoppingABusyWorkerLosesNothing(t *testing.T) {
 			{"control-group", "-- sh /srv/finishes", 2},
 		} {
 			name := fmt.Sprint("worker", i)
-			m.Ctl("queue", "put", "mail", name)
+			m.Ctl("queue", "put", "jobs", name)
 			m.addUnit(name, m.block("docs/guides/shell.md", "Stopping a worker", 1,
-				"mixed", c.killMode, "-- /usr/local/bin/send-mail", c.args))
+				"take mail", "take jobs", "mixed", c.killMode, "-- /usr/local/bin/send-mail", c.args))
 			m.eventually("rm /tmp/started")
 			m.run("systemctl restart " + name)
-			m.eventually("muster ctl queue stats mail | xargs | grep 'ready: 0 working: 0 delayed: 0 dead: 0'")
+			m.eventually("muster ctl queue stats jobs | xargs | grep 'ready: 0 working: 0 delayed: 0 dead: 0'")
 			m.run(fmt.Sprintf("systemctl stop %s; cat /srv/sent; test $(grep -c %[1]s /srv/sent) = %d", name, c.sent))
 			if repeated := i > 1; repeated {
 				m.run("rm /tmp/started; journalctl -u " + name + " | grep KillMode=mixed")

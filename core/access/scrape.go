@@ -11,10 +11,10 @@ import (
 // AuthorizeScrape authenticates a request to a public route, which may have arrived on a port without
 // protection. It returns an error unless the caller could also read from the client port. If that port
 // requires a certificate, needsCertificate must be set.
-func (r *Router) AuthorizeScrape(q *http.Request, needsCertificate bool) (context.Context, error) {
+func (r *Router) AuthorizeScrape(ctx context.Context, q *http.Request, needsCertificate bool) (context.Context, error) {
 	c := connOf(q)
 	if r.cfg.Authorizer.NeedsCaller(User) {
-		return r.authorize(q, &mount{Route: Route{Access: User, Outage: httpx.LastKnownUsers}}, c)
+		return r.authorize(q.WithContext(ctx), &mount{Route: Route{Access: User, Outage: httpx.LastKnownUsers}}, c)
 	}
 
 	secure := (q.TLS != nil && len(q.TLS.VerifiedChains) > 0) || (c != nil && c.Secure)
@@ -23,5 +23,5 @@ func (r *Router) AuthorizeScrape(q *http.Request, needsCertificate bool) (contex
 	if (c != nil && c.NeedsLogin) || (!secure && (needsCertificate || mayBeRebound)) {
 		return nil, ErrUnauthenticated
 	}
-	return q.Context(), nil
+	return ctx, nil
 }

@@ -101,13 +101,13 @@ func TestEventsWaitForAFullDisk(t *testing.T) {
 			l.Record(Event{Kind: Refusal})
 		}
 		l.Record(Event{Kind: Access, Action: "grant", User: "ann"})
-		time.Sleep(2 * flushDelay)
+		<-time.After(2 * flushDelay)
 		if !vfs.IsFull(l.Err()) {
 			t.Errorf("got the error %v, want that of the disk", l.Err())
 		}
 
 		full.Store(false)
-		time.Sleep(2 * flushDelay)
+		<-time.After(2 * flushDelay)
 		q := everything()
 		q.User = "ann"
 		expect(t, q, "grant dropped", open(t, disk, "/h", Restart))
@@ -122,13 +122,13 @@ func TestRefusalsDisplaceOnlyRefusals(t *testing.T) {
 			for range fileSize / maxText {
 				l.Record(Event{Kind: Refusal, Detail: strings.Repeat("x", 2*maxText)})
 			}
-			time.Sleep(2 * flushDelay)
+			<-time.After(2 * flushDelay)
 		}
 		q := everything()
 		q.User = "ann"
 		expect(t, q, "grant trimmed", l)
 
-		time.Sleep(DefaultRetention + 2*fileSpan)
+		<-time.After(DefaultRetention + 2*fileSpan)
 		l.Expire()
 		expect(t, q, "trimmed trimmed", l)
 	})
@@ -140,7 +140,7 @@ func TestRepetitionsAreCounted(t *testing.T) {
 		for port := range 50 {
 			l.Tally(Event{Kind: Refusal, Action: "refused", From: fmt.Sprint("10.0.0.5:", port)})
 		}
-		time.Sleep(2 * tallyTime)
+		<-time.After(2 * tallyTime)
 		shared, _ := l.Outbox(0, 10)
 		peer.Add(shared...)
 		if page := expect(t, everything(), "refused", peer); page[0].Count != 50 {

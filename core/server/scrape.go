@@ -37,7 +37,7 @@ func (s *Server) namedMetrics(q *http.Request) []*dto.MetricFamily {
 	ctx, cancel := context.WithTimeout(q.Context(), scrapeLoginTime(q))
 	defer cancel()
 
-	switch ctx, err := s.router.AuthorizeScrape(q.WithContext(ctx), s.cfg.TLS.Verifies()); {
+	switch ctx, err := s.router.AuthorizeScrape(ctx, q, s.cfg.TLS.Verifies()); {
 	case err == nil:
 		return (*gather)(ctx)
 	case errors.Is(err, access.ErrUnauthenticated):

@@ -100,7 +100,7 @@ func (c goClient) serve(ctx context.Context) error {
 		return nil, net.ErrClosed
 	}})
 	request, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://web.svc.muster.internal/", nil)
-	if _, err := transport.RoundTrip(request); !errors.Is(err, net.ErrClosed) { //nolint:bodyclose // there is none
+	if _, err := transport.RoundTrip(request); !errors.Is(err, net.ErrClosed) {
 		return err
 	}
 

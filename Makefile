@@ -376,7 +376,7 @@ bench-incidents: build ## Count the requests lost in incidents, beside Consul; n
 	@PATH="$(abspath $(BIN))":$$PATH:/usr/sbin MUSTER_E2E_BINARY=$(MUSTER) $(BIN)/incidents -test.run '^TestIncidents$$' -test.timeout 0 \
 	  -incidents='$(ONLY)' -consul=$(CONSUL) $(SYSTEMS:%=-systems=%) $(RUNS:%=-runs=%) $(CHAOS_SEED) $(ARGS)
 
-notices: build ## Check which incidents reach Alertmanager's receiver; needs root and takes 8 minutes
+notices: build ## Check which incidents reach Alertmanager's receiver; needs root and takes 9 minutes
 	GO=$(GO) .ci/install incidents
 	PATH=$$PATH:/usr/sbin $(GO) test ./internal/test/incidents -run TestNotices -v -count=1 -timeout 0 -parallel 5 -args -notices
 

@@ -30,7 +30,7 @@ func missingGrant(w *world) {
 	w.write(h.serviceFile("cache"), "{name: cache, ports: {tcp: 6379}}")
 	// the command may fail because the registration is denied
 	_, _ = w.command("agent", "reload", "--data-dir="+h.name+"/data")
-	h.stuck = required
+	h.stuck, h.forbidden = required, "cache"
 	w.during(nobody, func() {
 		h.expectProblem("")
 		w.flip(w.webOn(h))
@@ -43,7 +43,7 @@ func missingGrant(w *world) {
 		w.meanwhile()
 	})
 	w.must(os.Remove(w.path(h.serviceFile("cache"))))
-	h.stuck = 0
+	h.stuck, h.forbidden = 0, ""
 }
 
 func changedPassword(w *world) {

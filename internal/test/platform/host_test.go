@@ -39,6 +39,8 @@ type host struct {
 	left bool
 	// stuck says whether a fault other than those below must be listed as a problem of the agent.
 	stuck need
+	// forbidden names a service whose only instance the agent may not register.
+	forbidden string
 	// lockedOut means that the agent cannot write, so its healthy instances may expire.
 	lockedOut bool
 	// recordRefused means that the agent may not have written its host record since a refusal.

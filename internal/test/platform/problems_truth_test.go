@@ -88,6 +88,9 @@ func (w *world) registryProblems() problemSet {
 		case h.stuck != 0:
 			want[warning("agent_stuck", h.name)] = h.stuck
 		}
+		if h.forbidden != "" && !h.lost() {
+			want[critical("service_down", h.forbidden)] = required
+		}
 	}
 	if w.shortLived && len(w.excuses) > 0 {
 		// A delay of a few seconds makes such a certificate overdue.
@@ -118,6 +121,10 @@ func (w *world) serviceProblems(canFailOver bool) problemSet {
 		switch down := w.serving(w.local, service, false) == ""; {
 		case down && service == "api" && canFailOver:
 			want[warning("service_failed_over", service, "eu")] = needFor(all)
+		case down && len(failing) < len(all) && needFor(failing) == allowed:
+			// Drains are the cause. The severity depends on whether another instance was lost since.
+			want[warning("service_down", service)] = allowed
+			want[critical("service_down", service)] = allowed
 		case down:
 			want[critical("service_down", service)] = needFor(all)
 		case len(failing) > 0:

@@ -32,6 +32,9 @@ function recordEntries() {
 const raises = ({ kind, subject }, problem) =>
   problem.kind === kind && Object.entries(subject).every(([name, value]) => problem[name] === value)
 
+/** Until a dead host's lease expires, it is not lost, and its services are listed as silent. */
+const isSilent = ({ kind, text }) => kind === 'service_degraded' && text.includes('does not hear from these hosts: rack7')
+
 test('incidents with real processes', async (t) => {
   // A busy machine's disk is slow, which the members would rightly list as a further problem.
   const cluster = await Cluster.start({ size: 3, flags: ['--unsafe-no-fsync'] })
@@ -144,8 +147,6 @@ test('incidents with real processes', async (t) => {
   await t.test('each incident, including the lost host, was one entry from its start to its repair', async () => {
     const all = [staleLink, ...incidents]
     const shown = (await appearances()).filter((seen, i) => (i >= beforeIncidents && !isStarting(seen, i)) || raises(staleLink, seen))
-    // Until the host's lease expires, it is not lost, and its services are listed as silent.
-    const isSilent = ({ kind, text }) => kind === 'service_degraded' && text.includes('does not hear from these hosts: rack7')
     const names = shown
       .filter((seen) => !isSilent(seen))
       .map((appeared) => all.find((incident) => raises(incident, appeared))?.name ?? appeared.text)

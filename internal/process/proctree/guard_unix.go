@@ -57,6 +57,9 @@ func init() {
 		signal.Ignore(syscall.SIGHUP, syscall.SIGQUIT)
 		dieAtOnce(syscall.SIGINT)
 		dieAtOnce(syscall.SIGTERM)
+		// Whoever stops the owner by name may name the command too. The command's own name would mislead
+		// a command that looks for other copies of itself.
+		takeOwnersName()
 	}
 	for parent := os.Getppid(); os.Args[1] == "group" && parent != 1 && parent == os.Getppid(); {
 		time.Sleep(time.Second)

@@ -28,7 +28,7 @@ type Exit struct {
 	Signal syscall.Signal // the signal that ended the command, or 0
 	Late   bool           // the deadline had passed
 	// Signalled is set if the command may have received SIGINT or SIGTERM together with its owner, as
-	// from a terminal or a service manager. A signal to its process ID alone goes unnoticed.
+	// from a terminal, a service manager or killall. A signal to the command alone goes unnoticed.
 	Signalled bool
 }
 

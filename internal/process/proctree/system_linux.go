@@ -18,7 +18,20 @@ const getTermios, setTermios = unix.TCGETS, unix.TCSETS
 func adoptDescendants(attr *syscall.SysProcAttr) {
 	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // only emulators lack it
 	attr.Pdeathsig = syscall.SIGKILL
-	_ = os.WriteFile("/proc/self/comm", []byte(guardName), 0) // only /proc shows the name
+	setName(guardName)
+}
+
+// setName sets the name by which killall and pkill find this process.
+func setName(name string) {
+	_ = os.WriteFile("/proc/self/comm", []byte(name), 0) // only /proc shows the name
+}
+
+// takeOwnersName gives a child of the guard the name of the guard's owner.
+func takeOwnersName() {
+	owner, _ := inspect(os.Getppid())
+	if name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", owner)); err == nil {
+		setName(string(bytes.TrimSpace(name)))
+	}
 }
 
 // dieAtOnce removes the runtime's handler of a signal. The kernel then records the signal as the cause of

@@ -31,7 +31,7 @@ func Start(cmd *exec.Cmd, onTerminal bool, deadline time.Time) (*Tree, error) {
 }
 
 // StartWitnessed is like Start, but also reports [Exit.Signalled]. That costs an idle process, which has
-// the command's process group and arguments.
+// the command's process group and arguments, and this process's name.
 func StartWitnessed(cmd *exec.Cmd, onTerminal bool, deadline time.Time) (*Tree, error) {
 	return startTree(cmd, onTerminal, true, deadline)
 }

@@ -94,6 +94,7 @@ func testStoppedWorkers(r jobRig) {
 		{"kill twice", "", returned},
 		{"Ctrl-C", "", returned},
 		{"Ctrl-C", "--trust-exit-code", completed},
+		{"killall", "", returned},
 		{"systemd", "", returned},
 		{"systemd", "--trust-exit-code", completed},
 	} {
@@ -119,6 +120,9 @@ func testStoppedWorkers(r jobRig) {
 			worker.err.wait("Waiting")
 			<-time.After(2 * repeatTime)
 			cmd.Process.Signal(syscall.SIGTERM)
+		case "killall":
+			syscall.Kill(r.awaitNamesake(cmd.Process.Pid, guard), syscall.SIGTERM)
+			syscall.Kill(job, syscall.SIGTERM)
 		case "systemd":
 			syscall.Kill(guard, syscall.SIGTERM)
 			syscall.Kill(job, syscall.SIGTERM)
@@ -130,6 +134,23 @@ func testStoppedWorkers(r jobRig) {
 		}
 		r.run("queue stats "+name, "", 0, c.want)
 	}
+}
+
+// awaitNamesake returns the child of parent that killall would signal together with the process pid.
+func (r jobRig) awaitNamesake(pid, parent int) (namesake int) {
+	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
+	want := fmt.Sprintf(" (%s) S %d ", strings.TrimSpace(string(name)), parent)
+	cluster.Eventually(r.T, testTimeout, 10*time.Millisecond, "a process has ctl's name", func() bool {
+		paths, _ := filepath.Glob("/proc/[0-9]*/stat")
+		for _, path := range paths {
+			if stat, _ := os.ReadFile(path); strings.Contains(string(stat), want) {
+				_, err := fmt.Sscan(string(stat), &namesake)
+				return err == nil
+			}
+		}
+		return false
+	})
+	return namesake
 }
 
 func testReloadAndHangUp(r jobRig) {

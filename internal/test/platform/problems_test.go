@@ -102,14 +102,18 @@ func (w *world) compareProblems(m *member, want problemSet) error {
 	listed, counts := map[problem]bool{}, map[problem]int{}
 	for _, entry := range list.Problems {
 		counts[problem{severity: entry.Severity, kind: entry.Kind}]++
-		switch p := entry.reduce(); {
+		p := entry.reduce()
+		if loose := (problem{anySeverity, p.kind, p.subject}); want[loose] != 0 {
+			p = loose
+		}
+		switch {
 		case slices.Contains(machineTroubles, entry.trouble()):
 		case want[p] == 0 || listed[p]:
 			errs = append(errs, fmt.Errorf("extra problem %q: %s %s", p, entry.Problem.Text, entry.Cause.Text))
 		case entry.Since.Before(w.began) || entry.Since.After(time.Now()) || entry.Cause.Text == "" || entry.Remedy.Text == "":
 			errs = append(errs, fmt.Errorf("problem %q lacks a plausible start, a cause or a remedy: %+v", p, entry))
 		}
-		listed[entry.reduce()] = true
+		listed[p] = true
 	}
 	for p, n := range want {
 		if n == required && !listed[p] {

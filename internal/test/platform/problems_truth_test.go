@@ -11,6 +11,9 @@ import (
 // A problem is an entry of the members' problem list, without its texts and times.
 type problem struct{ severity, kind, subject string }
 
+// anySeverity in an expected problem matches a warning and a critical entry.
+const anySeverity = ""
+
 func (p problem) String() string {
 	return strings.TrimSpace(p.severity + " " + p.kind + " " + p.subject)
 }
@@ -123,8 +126,7 @@ func (w *world) serviceProblems(canFailOver bool) problemSet {
 			want[warning("service_failed_over", service, "eu")] = needFor(all)
 		case down && len(failing) < len(all) && needFor(failing) == allowed:
 			// Drains are the cause. The severity depends on whether another instance was lost since.
-			want[warning("service_down", service)] = allowed
-			want[critical("service_down", service)] = allowed
+			want[problem{anySeverity, "service_down", service}] = needFor(all)
 		case down:
 			want[critical("service_down", service)] = needFor(all)
 		case len(failing) > 0:

@@ -295,8 +295,6 @@ export class Client {
       warn(`item ${item.id}, attempt ${item.attempt}: ${error}`)
       verdict = `${path}/nack?${new URLSearchParams({ lease: item.lease, reason: String(error).slice(0, 500) })}`
     }
-    this.#handlers--
-    if (this.stopped.aborted) this.stop()
 
     try {
       await this.#retry(() => this.request('POST', verdict), WAIT)
@@ -304,6 +302,8 @@ export class Client {
       warn(`item ${item.id} may be delivered again: ${error}`)
     }
     item.end()
+    this.#handlers--
+    if (this.stopped.aborted) this.stop()
   }
 
   /** @param {string} path @param {number} ttl */

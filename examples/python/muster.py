@@ -230,13 +230,17 @@ class Client:
         with contextlib.suppress(Stopped), contextlib.closing(asyncio.new_event_loop()) as loop:
             while not self.stopped:
                 grant = self._retry(lambda: self._wait_for(f"{path}/claim?ttl={ttl}", WAIT, lambda: self.stopped))
-                if grant:
-                    item = Item(grant)
-                    self._process(f"{path}/items/{item.id}", item, lambda i: self._call(handle, i, loop))
+                if not grant:
+                    continue
+                item = Item(grant)
+                if self._confirm(f"{path}/items/{item.id}", item):
+                    self._handling.add(item)
+                    try:
+                        self._process(f"{path}/items/{item.id}", item, lambda i: self._call(handle, i, loop))
+                    finally:
+                        self._handling.remove(item)
 
     def _process(self, path: str, item: Item, handle: Callable[[Item], object]) -> None:
-        if not self._confirm(path, item):
-            return
         with self._renewing(path, item):
             try:
                 handle(item)
@@ -251,15 +255,11 @@ class Client:
                 log.warning("item %s may be delivered again: %s", item.id, error)
 
     def _call(self, handle: Callable[[Item], object], item: Item, loop: asyncio.AbstractEventLoop) -> None:
-        self._handling.add(item)
-        try:
-            result = handle(item)
-            if inspect.iscoroutine(result):
-                loop.run_until_complete(result)
-            elif inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-                raise TypeError("the handler must finish its work before it returns")
-        finally:
-            self._handling.remove(item)
+        result = handle(item)
+        if inspect.iscoroutine(result):
+            loop.run_until_complete(result)
+        elif inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+            raise TypeError("the handler must finish its work before it returns")
 
     def _must_stop(self) -> bool:
         """Waits continue while a handler runs, because it may need them to finish its item."""

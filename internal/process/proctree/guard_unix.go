@@ -23,6 +23,9 @@ import (
 // owner by name leaves the guard to clean up.
 const guardName = "job-guard"
 
+// placeholderVariable is set in the environment of the guard's placeholder.
+const placeholderVariable = "JOB_GUARD_PLACEHOLDER"
+
 // witnessTime is how long the witness may take to die of Ctrl-C.
 const witnessTime = 500 * time.Millisecond
 
@@ -33,6 +36,7 @@ const never time.Duration = math.MaxInt64
 type launch struct {
 	Self, Path string // the programs of the guard and of the command
 	Args       []string
+	OwnerArgs  []string
 	OnTerminal bool          // keep the command in the owner's process group, so that it can read
 	Witnessed  bool          // see StartWitnessed
 	Deadline   time.Duration // see clock
@@ -48,25 +52,30 @@ type order struct {
 // The guard runs from init, so that it skips the initialization of most other packages, and stays
 // on the main thread, to which Linux ties the command's parent-death signal.
 func init() {
+	if os.Getenv(placeholderVariable) != "" {
+		awaitKill()
+		syscall.Exit(0)
+	}
 	if len(os.Args) < 2 || os.Args[0] != guardName {
 		return
 	}
 	defer syscall.Exit(0)
-	// The placeholder waits to be killed; see start.
-	if os.Args[1] == "group" {
-		signal.Ignore(syscall.SIGHUP, syscall.SIGQUIT)
-		dieAtOnce(syscall.SIGINT)
-		dieAtOnce(syscall.SIGTERM)
-		// Whoever stops the owner by name may name the command too. The command's own name would mislead
-		// a command that looks for other copies of itself.
-		takeOwnersName()
-	}
-	for parent := os.Getppid(); os.Args[1] == "group" && parent != 1 && parent == os.Getppid(); {
-		time.Sleep(time.Second)
-	}
 	if fd, err := strconv.Atoi(os.Args[1]); err == nil {
 		syscall.CloseOnExec(fd)
 		runGuard(os.NewFile(uintptr(fd), "owner"))
+	}
+}
+
+// awaitKill is all that the placeholder does; see start. It returns if the guard has died.
+func awaitKill() {
+	signal.Ignore(syscall.SIGHUP, syscall.SIGQUIT)
+	dieAtOnce(syscall.SIGINT)
+	dieAtOnce(syscall.SIGTERM)
+	if os.Args[0] != guardName {
+		takeOwnersName()
+	}
+	for parent := os.Getppid(); parent != 1 && parent == os.Getppid(); {
+		time.Sleep(time.Second)
 	}
 }
 
@@ -117,10 +126,14 @@ func (g *guard) start() (err error) {
 	// and exit at once, and setsid(2) would fail. On a terminal, it stays in the owner's group.
 	args := []string{guardName, "group"}
 	if g.Witnessed {
-		args = append(args, g.Args...) // for pkill -f
+		// Whoever stops the owner by name or by pattern may select the command too. The command's own
+		// name would mislead a command that looks for other copies of itself.
+		args = g.OwnerArgs
 	}
-	placeholder, err := syscall.ForkExec(g.Self, args,
-		&syscall.ProcAttr{Sys: &syscall.SysProcAttr{Setpgid: !g.OnTerminal}})
+	placeholder, err := syscall.ForkExec(g.Self, args, &syscall.ProcAttr{
+		Env: []string{placeholderVariable + "=1"},
+		Sys: &syscall.SysProcAttr{Setpgid: !g.OnTerminal},
+	})
 	if err != nil {
 		return fmt.Errorf("cannot start a process group: %w", err)
 	}

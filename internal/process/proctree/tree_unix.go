@@ -31,7 +31,7 @@ func Start(cmd *exec.Cmd, onTerminal bool, deadline time.Time) (*Tree, error) {
 }
 
 // StartWitnessed is like Start, but also reports [Exit.Signalled]. That costs an idle process, which has
-// the command's process group and arguments, and this process's name.
+// the command's process group, and this process's name and arguments.
 func StartWitnessed(cmd *exec.Cmd, onTerminal bool, deadline time.Time) (*Tree, error) {
 	return startTree(cmd, onTerminal, true, deadline)
 }
@@ -50,7 +50,7 @@ func startTree(cmd *exec.Cmd, onTerminal, witnessed bool, deadline time.Time) (*
 	}
 	t := &Tree{orders: gob.NewEncoder(conn), exited: make(chan Exit, 1), gone: make(chan struct{})}
 	t.send(launch{
-		Self: guard.Path, Path: cmd.Path, Args: cmd.Args,
+		Self: guard.Path, Path: cmd.Path, Args: cmd.Args, OwnerArgs: os.Args,
 		OnTerminal: onTerminal, Witnessed: witnessed, Deadline: toClock(deadline),
 	})
 	reports := gob.NewDecoder(conn)

@@ -166,7 +166,7 @@ func (t *queueWorker) process(ctx context.Context, item *queue.Item) (settled bo
 	passItem(job, item.Value)
 	stopped, err := t.supervise(ctx, item.Context(), job, t.stopping)
 	if stopped {
-		fmt.Fprintf(t.err, "Warning: item %s: the command was stopped; the item was returned to the queue%s\n",
+		fmt.Fprintf(t.err, "Warning: item %s: the worker was stopped; the item was returned to the queue%s\n",
 			item.ID, explainDoubt(err))
 	}
 	if stopped || errors.Is(err, errNotStarted) {

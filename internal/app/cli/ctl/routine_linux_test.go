@@ -150,6 +150,11 @@ func (r jobRig) awaitNamesake(pid, parent int) (namesake int) {
 		}
 		return false
 	})
+
+	wantArgs, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+	if got, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", namesake)); string(got) != string(wantArgs) {
+		r.Errorf("pidof and pkill -f see %q, want %q", got, wantArgs)
+	}
 	return namesake
 }
 

@@ -66,8 +66,8 @@ func explainDoubt(result error) string {
 	if result != nil {
 		return ""
 	}
-	return ", because exit code 0 after a signal does not show that it finished " +
-		"(see --trust-exit-code; under systemd, set KillMode=mixed)"
+	return ", because the command may have exited with 0 on a signal, without finishing " +
+		"(see --trust-exit-code; signal only ctl's process ID, and under systemd, set KillMode=mixed)"
 }
 
 // A supervisor keeps a command's processes from outliving the resource that they work under.

@@ -118,7 +118,7 @@ therefore loses its unread messages when it stops.`,
 					job.Stdin = bytes.NewReader(m.Value)
 					var stopped bool
 					if stopped, err = v.supervise(ctx, context.WithoutCancel(ctx), job, stopping); stopped {
-						fmt.Fprintf(v.err, "Warning: message %d: the command was stopped; it counts as unread%s\n",
+						fmt.Fprintf(v.err, "Warning: message %d: the subscriber was stopped; it counts as unread%s\n",
 							m.Seq, explainDoubt(err))
 						return nil
 					}

@@ -76,6 +76,10 @@ type Config struct {
 	TCPIdle                 time.Duration
 
 	// If Logger is nil, logs are discarded. If Registerer is nil, no metrics are registered.
+	// AltZone and OnlyPassing are as in [answer.Config].
+	AltZone     string
+	OnlyPassing bool
+
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
 	// Seed returns seeds for the loops' random number generators. The default uses crypto/rand.
@@ -147,7 +151,7 @@ func (cfg *Config) newZone(addr netip.AddrPort) (*answer.Zone, error) {
 		addrs = []netip.Addr{addr.Addr()}
 	}
 	z, err := answer.NewZone(answer.Config{
-		Zone: cfg.Zone, Addrs: addrs,
+		Zone: cfg.Zone, AltZone: cfg.AltZone, OnlyPassing: cfg.OnlyPassing, Addrs: addrs,
 		TTL: uint32(cfg.TTL / time.Second), NegativeTTL: uint32(cfg.NegativeTTL / time.Second),
 		MaxAnswers: cfg.MaxAnswers, MaxSRV: cfg.MaxSRV,
 	})

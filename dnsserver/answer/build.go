@@ -97,7 +97,7 @@ type builder struct {
 }
 
 func (b *builder) build(name string) {
-	b.last = name
+	b.last, b.z = name, b.z.closest(name)
 	if !b.z.Contains(name) && IsStored(b.table(), name) {
 		b.answerStored(name)
 		return
@@ -204,6 +204,7 @@ func (b *builder) answerService(name string, p dnsname.Name) {
 		all = b.consulInstances(v)
 	}
 	chosen, found := selectInstances(all, p)
+	chosen = b.withoutWarnings(chosen, p)
 	serving := slices.ContainsFunc(chosen, func(i *catalog.InstanceView) bool { return i.Serving })
 	external := v.Policy.ExternalName != "" && len(p.Filters) == 0
 	switch {

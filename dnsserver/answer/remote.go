@@ -131,7 +131,7 @@ func (b *builder) enter(dc string) error {
 func (b *builder) failover(v *catalog.ServiceView, p dnsname.Name) *catalog.ServiceView {
 	matches := func(i *catalog.InstanceView) bool {
 		_, found := selectInstances([]*catalog.InstanceView{i}, p)
-		return found
+		return found && !b.leavesOut(i, p)
 	}
 	if len(v.Policy.Failover) == 0 || b.named || p.Kind == dnsname.Instance || p.Kind == dnsname.PortInstance || servesWithoutPort(v, p) {
 		return v.Select(matches)

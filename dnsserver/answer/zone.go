@@ -40,6 +40,11 @@ type Config struct {
 	// policy sets a limit. Larger sets are sampled by weight. Zero means 16 addresses, and 64 SRV
 	// records over UDP or all of them over TCP.
 	MaxAnswers, MaxSRV int
+	// AltZone, if set, is a second zone with the same names. Reverse lookups return names in Zone.
+	AltZone string
+	// OnlyPassing leaves instances in the warning state out of a service's records. Their own names
+	// still resolve.
+	OnlyPassing bool
 }
 
 // Zone answers questions about one zone.
@@ -52,10 +57,26 @@ type Zone struct {
 	// wholeSRV is the limit on SRV records when Question.Whole is set. It is the configured MaxSRV
 	// without the default applied, so it is 0 if MaxSRV is unset.
 	wholeSRV int
+	// twin is the other one of Config.Zone and Config.AltZone, or nil.
+	twin *Zone
 }
 
 // NewZone validates cfg, applies its defaults and returns the zone.
 func NewZone(cfg Config) (*Zone, error) {
+	z, err := newZone(cfg)
+	if err != nil || cfg.AltZone == "" {
+		return z, err
+	}
+
+	cfg.Zone = cfg.AltZone
+	if z.twin, err = newZone(cfg); err != nil {
+		return nil, err
+	}
+	z.twin.twin = z
+	return z, nil
+}
+
+func newZone(cfg Config) (*Zone, error) {
 	cfg.Zone = cmp.Or(cfg.Zone, DefaultZone)
 	origin := strings.ToLower(dns.Fqdn(cfg.Zone))
 	if err := checkOrigin(origin); err != nil {
@@ -97,10 +118,20 @@ func checkOrigin(origin string) error {
 // Origin returns the zone's name, absolute and in lower case.
 func (z *Zone) Origin() string { return z.origin }
 
-// Contains reports whether a name is the zone's own name or lies within the zone. The name must be
-// absolute and in lower case.
-func (z *Zone) Contains(name string) bool {
+// Contains reports whether a name is the zone's own name or lies within the zone, or within
+// Config.AltZone. The name must be absolute and in lower case.
+func (z *Zone) Contains(name string) bool { return z.closest(name).encloses(name) }
+
+func (z *Zone) encloses(name string) bool {
 	return name == z.origin || strings.HasSuffix(name, z.suffix)
+}
+
+// closest returns the twin if name belongs to it, and otherwise z. Either may lie within the other.
+func (z *Zone) closest(name string) *Zone {
+	if t := z.twin; t != nil && t.encloses(name) && (!z.encloses(name) || len(t.origin) > len(z.origin)) {
+		return t
+	}
+	return z
 }
 
 // parseName parses a name inside the zone.

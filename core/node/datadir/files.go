@@ -32,6 +32,8 @@ const (
 	Namesake = "namesake"
 	// Outdated is a marker file that exists if another member has shown this data to be an older copy.
 	Outdated = "outdated"
+	// ForeignDNS is a marker file that exists while the default DNS address is left to another program.
+	ForeignDNS = "foreign-dns"
 )
 
 // An Action is what happens to a file when its directory is given to a new cluster.
@@ -56,6 +58,7 @@ var rules = map[string]Rule{
 	Starts:         {Keep, Keep},
 	Keyring:        {Keep, Keep}, // the CA keys may have been imported first
 	History:        {Keep, Keep},
+	ForeignDNS:     {Keep, Keep},
 	OldKeyring:     {Keep, Keep},
 	Restoring:      {Keep, Keep},   // until all else is done
 	BeforeRecovery: {Keep, Refuse}, // it may be the only copy of a cluster's data

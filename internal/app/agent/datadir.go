@@ -24,6 +24,7 @@ var stateFiles = []string{
 	"*.copy", "*.copy.far", "*.copy.used", "*.copy.retained", "*.journal",
 	"lease.json", "lease.json.lock", "lease.json.checks",
 	"*-services.json", "services-dir.json", "consul-checks.json", "template-*.json",
+	"consul-maintenance.json", "consul-copies.json", "foreign-dns",
 }
 
 // isStateFile reports whether name is that of a state file, or of the temporary file that replaces

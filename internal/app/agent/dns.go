@@ -27,6 +27,9 @@ import (
 // hostCacheBytes limits the DNS response cache of an agent, which serves only one host.
 const hostCacheBytes = 4 << 20
 
+// onlyPassingDetail is the key of --dns-only-passing in the details of the status.
+const onlyPassingDetail = "only_passing"
+
 // dnsPart serves DNS from the cached registry.
 type dnsPart struct {
 	// standalone is set for `muster dns`. The server is then always enabled and sized for many
@@ -50,6 +53,10 @@ func (p *dnsPart) declare(s *schema) {
 
 func (p *dnsPart) addFlags(f *pflag.FlagSet) {
 	f.StringSliceVar(&p.advertise, p.flag("advertise"), nil, "addresses to return for ns.dns.<zone> (default: the listening address)")
+	f.StringVar(&p.server.AltZone, p.flag("alt-zone"), "",
+		"second DNS zone with the same names, like Consul's alt_domain")
+	f.BoolVar(&p.server.OnlyPassing, p.flag("only-passing"), false,
+		"leave instances in the warning state out of DNS answers")
 	f.DurationVar(&p.server.TTL, p.flag("ttl"), 5*time.Second, "TTL of answers for services that do not set one")
 	f.DurationVar(&p.server.NegativeTTL, p.flag("negative-ttl"), 5*time.Second, "TTL of negative answers")
 	f.StringSliceVar(&p.forward, p.flag("forward"), nil, "resolvers to which queries outside the zone are forwarded, as IP or IP:port (default: none)")
@@ -87,7 +94,10 @@ func (p *dnsPart) validate(c *settings) (err error) {
 // port describes the agent's claim to its DNS address, which is empty if it serves no DNS. An
 // enrolled agent wants the default address.
 func (p *dnsPart) port(c *settings, enrolled bool) *dnsport.Port {
-	port := &dnsport.Port{Address: p.server.Listen, Required: true, Forwards: len(p.forward) > 0, Configured: c.zone != discovery.DefaultZone}
+	port := &dnsport.Port{
+		Address: p.server.Listen, Required: true, Forwards: len(p.forward) > 0, Marker: c.path("foreign-dns"),
+		Configured: c.zone != discovery.DefaultZone || p.server.AltZone != "" || p.server.OnlyPassing,
+	}
 	if enrolled && !c.schema.flags.Changed("dns-listen") {
 		port.Address, port.Required = dnsport.Default, false
 	}
@@ -123,12 +133,18 @@ func (p *dnsPart) start(ctx context.Context, a *agent) error {
 	a.report(func() partStatus {
 		if err := port.Err(); err != nil {
 			status := partStatus{Name: "dns", Summary: "not served, because " + port.Address + " is not available; --dns-listen sets another address"}
-			if errors.Is(err, dnsport.ErrNotForwarded) {
+			switch {
+			case errors.Is(err, dnsport.ErrForeign):
+				status.Summary = fmt.Sprintf("not served on %s, because %v", port.Address, err)
+			case errors.Is(err, dnsport.ErrNotForwarded):
 				status.addProblem(false, "%v", err)
+			case p.server.OnlyPassing || p.server.AltZone != "":
+				status.Summary += "; give the process that serves it the same --dns-only-passing and --dns-alt-zone"
 			}
 			return status
 		}
 		status := stored.status()
+		status.Details = map[string]any{onlyPassingDetail: cfg.OnlyPassing}
 		if err := feed.FileError(); err != nil {
 			status.Problems = append(status.Problems, strings.Split(err.Error(), "\n")...)
 		}
@@ -228,7 +244,7 @@ docs/guides/dns.md lists all names and shows how to set up Unbound, BIND, dnsmas
 	c.log.AddFlags(f)
 	f.BoolVar(&verbose, "verbose", false, "log at debug level")
 	help.Group(cmd, "Getting started", "endpoints listen zone forward")
-	help.Group(cmd, "Answers", "ttl negative-ttl advertise networks rate-limit probe-suspects")
+	help.Group(cmd, "Answers", "ttl negative-ttl only-passing alt-zone advertise networks rate-limit probe-suspects")
 	help.Group(cmd, "Cache", "follow pin max-stale")
 	help.Group(cmd, "Credentials", "cacert cert key user password-file")
 	help.Group(cmd, "Logs and metrics", "metrics-listen verbose log-level log-* enable-log-rotation")

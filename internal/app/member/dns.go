@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"path/filepath"
 	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/dnsserver"
 	"github.com/musterhq/muster/dnsserver/records"
@@ -24,8 +26,10 @@ const defaultZone = "muster.internal."
 type dnsPart struct {
 	index *lazyCatalog // set by mount
 
-	listen, zone      string
-	forward, networks []string
+	listen, zone, altZone string
+	onlyPassing           bool
+	marker                string // see dnsport.Port
+	forward, networks     []string
 	// required makes a conflict with another program's port fatal. With the default address it is
 	// only a warning, so that several members can run on one machine.
 	required bool
@@ -34,6 +38,8 @@ type dnsPart struct {
 func (d *dnsPart) addFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&d.listen, "dns-listen", d.listen, "address on which to serve DNS over UDP and TCP (empty: disable DNS)")
 	fs.StringVar(&d.zone, "dns-zone", d.zone, "DNS zone of the services")
+	fs.StringVar(&d.altZone, "dns-alt-zone", "", "second DNS zone with the same names, like Consul's alt_domain")
+	fs.BoolVar(&d.onlyPassing, "dns-only-passing", false, "leave instances in the warning state out of DNS answers")
 	fs.Var(server.List(&d.forward, "addresses"), "dns-forward", "resolvers to which queries outside the zone are forwarded (default: refuse such queries)")
 	fs.Var(server.List(&d.networks, "networks"), "dns-networks", "trusted networks, which may use --dns-forward and have no rate limit (default: loopback and private networks)")
 }
@@ -64,6 +70,7 @@ func (d *dnsPart) check() error {
 // config returns the settings of the DNS server.
 func (d *dnsPart) config() (cfg dnsserver.Config, err error) {
 	cfg = dnsserver.Config{Listen: d.listen, Zone: d.zone, Source: d.index}
+	cfg.AltZone, cfg.OnlyPassing = d.altZone, d.onlyPassing
 	if cfg.Forward, err = dnsserver.ParseForward(d.forward); err != nil {
 		return cfg, fmt.Errorf("--dns-forward: %w", err)
 	}
@@ -83,7 +90,7 @@ func (d *dnsPart) queryCount() uint64 {
 
 // mount makes the member answer DNS from its catalog.
 func (d *dnsPart) mount(cfg *server.Config, index *lazyCatalog) error {
-	d.index = index
+	d.index, d.marker = index, filepath.Join(cfg.DataDir, datadir.ForeignDNS)
 	cfg.Logged = append(cfg.Logged, "dns-listen", d.listen, "dns-zone", d.zone, "dns-forward", d.forward, "dns-networks", d.networks)
 	if d.listen == "" {
 		return nil
@@ -113,8 +120,9 @@ func (d *dnsPart) serve(ctx context.Context, local server.InProcess, cfg dnsserv
 	defer client.Close()
 	cfg.Records = records.NewFollower()
 	port := &dnsport.Port{
-		Address: d.listen, Required: d.required, Log: cfg.Logger,
-		Member: true, Forwards: len(d.forward) > 0, Configured: d.zone != defaultZone,
+		Address: d.listen, Required: d.required, Marker: d.marker, Log: cfg.Logger,
+		Member: true, Forwards: len(d.forward) > 0, Configured: d.zone != defaultZone || d.altZone != "" ||
+			d.onlyPassing,
 		Open: func() (func() error, error) {
 			s, err := dnsserver.Open(ctx, cfg)
 			if err != nil {

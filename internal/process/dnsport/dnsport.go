@@ -4,6 +4,10 @@
 // their starts does not matter, it belongs to the running process with the highest rank. The holder
 // listens on a Unix socket, where it exchanges ranks with a process that finds the address in use,
 // and gives way to a higher one. The others try again every second.
+//
+// A holder that does not listen there is another program, such as Consul, which must find the address
+// free when it restarts. A process that has met one binds the address again only if the operator
+// names it, or once a Muster process has held it.
 package dnsport
 
 import (
@@ -11,12 +15,14 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"os"
 	"slices"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/files/statefile"
 )
 
 // Default is the default address of a DNS server.
@@ -26,6 +32,8 @@ const (
 	pollInterval = time.Second
 	// handoverTime is how long the holder, and systemd on its behalf, may take to close the sockets.
 	handoverTime = 3 * time.Second
+	// restartTime is how long systemd may keep the sockets of a holder that is restarting.
+	restartTime = time.Minute
 )
 
 // covering lists the other addresses that cannot be bound beside Default.
@@ -33,6 +41,10 @@ var covering = []string{"0.0.0.0:8600", "[::]:8600", ":8600"}
 
 // errOutranked means that another Muster process has the address and keeps it.
 var errOutranked = errors.New("another Muster process on this host serves DNS at this address")
+
+// ErrForeign means that the address is left to another program, which may be stopped at present.
+var ErrForeign = errors.New("another program, such as Consul, has used this address: once it is gone for good, " +
+	"claim the address with --dns-listen " + Default)
 
 // ErrNotForwarded means that the process would forward queries, but the holder of the address does not.
 var ErrNotForwarded = errors.New("another Muster process on this host serves DNS at this address, and does not forward other names: give it --dns-forward too")
@@ -52,7 +64,12 @@ type Port struct {
 	Open func() (stop func() error, err error)
 	// Release, if set, is called after the server has stopped to give way.
 	Release func()
-	Log     *slog.Logger
+	// Marker is the path of a file that exists while the address is left to another program.
+	Marker string
+	Log    *slog.Logger
+
+	foreign bool      // the address is left to another program
+	met     time.Time // when a Muster process last held the address
 
 	stop   func() error // nil unless the server runs
 	rivals net.Listener // nil unless the server runs and other processes can ask for its address
@@ -88,16 +105,21 @@ func (p *Port) Err() error { return *p.err.Load() }
 // Take starts the server if it can have the address. It returns an error only if the process should
 // fail.
 func (p *Port) Take(ctx context.Context) error {
-	err := p.try(ctx)
+	_, err := os.Stat(p.Marker)
+	p.foreign = err == nil
+
+	err = p.try(ctx)
 	// The holder may be restarting, while systemd keeps its sockets.
-	if isShared(p.Address) && (p.Required || p.Forwards || p.Configured) {
+	if isShared(p.Address) && (p.Required || p.Forwards || p.Configured || p.met.IsZero()) {
 		err = whileInUse(ctx, err, func() error { return p.try(ctx) })
 	}
+	err = p.settle(ctx, err)
+
 	switch _, isNetwork := errors.AsType[*net.OpError](err); {
 	case err == nil:
 	case errors.Is(err, errOutranked) && p.Address == Default:
 		p.Log.Info("not serving DNS", "address", p.Address, "reason", err)
-	case errors.Is(err, ErrNotForwarded):
+	case errors.Is(err, ErrNotForwarded), errors.Is(err, ErrForeign):
 		p.Log.Warn("not serving DNS", "address", p.Address, "reason", err)
 	case isNetwork && !p.Required:
 		p.Log.Warn("cannot start the DNS server; choose another --dns-listen, or set it to an empty string to disable DNS", "error", err)
@@ -120,20 +142,56 @@ func whileInUse(ctx context.Context, err error, attempt func() error) error {
 }
 
 // try starts the server, after asking the holder of the address to give way if necessary.
-func (p *Port) try(ctx context.Context) (err error) {
-	defer p.err.Store(&err)
-	if err = p.open(); inUse(err) && isShared(p.Address) {
-		switch holder, answered := ask(ctx, p.rank()); {
-		case answered && holder > p.rank():
-			err = errOutranked
-			if p.Forwards && holder&forwarding == 0 {
-				err = ErrNotForwarded
-			}
-		case answered && holder < p.rank():
-			err = whileInUse(ctx, err, p.open)
+func (p *Port) try(ctx context.Context) error {
+	if p.foreign && !p.Required {
+		if !isMuster(ctx) {
+			return ErrForeign
 		}
+		p.setForeign(false)
 	}
+
+	err := p.open()
+	if !inUse(err) || !isShared(p.Address) {
+		return err
+	}
+	holder, answered := ask(ctx, p.rank())
+	if answered || isMuster(ctx) {
+		p.met = time.Now()
+	}
+	switch {
+	case !answered || holder == p.rank():
+		return err
+	case holder < p.rank():
+		return whileInUse(ctx, err, p.open)
+	case p.Forwards && holder&forwarding == 0:
+		return ErrNotForwarded
+	}
+	return errOutranked
+}
+
+// settle records the final result of try, and returns it as Err does.
+func (p *Port) settle(ctx context.Context, err error) error {
+	switch {
+	case !isShared(p.Address) || ctx.Err() != nil:
+	case err == nil && p.foreign:
+		p.setForeign(false)
+	case inUse(err) && !p.Required && time.Since(p.met) > restartTime:
+		p.setForeign(true)
+		err = ErrForeign
+	}
+	p.err.Store(&err)
 	return err
+}
+
+func (p *Port) setForeign(foreign bool) {
+	p.foreign = foreign
+	marker := statefile.File{Path: p.Marker, Loss: "after a restart, DNS may get the wrong address", Log: p.Log}
+	// The file logs its failures.
+	if foreign {
+		_ = marker.Save([]byte(`{"version":1}`))
+	} else {
+		_ = marker.Remove()
+	}
 }
 
 func (p *Port) open() error {
@@ -148,7 +206,7 @@ func (p *Port) open() error {
 	return nil
 }
 
-// Keep gives the address to processes with a higher rank, and takes it when it is free. It returns
+// Keep gives the address to processes with a higher rank, and takes it when they stop. It returns
 // the function that ends this and stops the server.
 func (p *Port) Keep(ctx context.Context) (stop func() error) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -158,7 +216,7 @@ func (p *Port) Keep(ctx context.Context) (stop func() error) {
 		for isShared(p.Address) && ctx.Err() == nil {
 			switch {
 			case p.stop == nil:
-				if retry.Sleep(ctx, pollInterval) && p.try(ctx) == nil {
+				if retry.Sleep(ctx, pollInterval) && p.settle(ctx, p.try(ctx)) == nil {
 					p.Log.Info("took over the DNS address", "address", p.Address)
 				}
 			case p.rivals != nil && awaitHigher(ctx, p.rivals, p.rank()):
@@ -177,6 +235,7 @@ func (p *Port) Keep(ctx context.Context) (stop func() error) {
 
 func (p *Port) giveWay() {
 	p.err.Store(&errOutranked)
+	p.met = time.Now()
 	p.Log.Info("leaving DNS to another Muster process on this host", "address", p.Address)
 	if err := p.Close(); err != nil {
 		p.Log.Warn("cannot stop the DNS server", "error", err)

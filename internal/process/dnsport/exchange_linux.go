@@ -2,6 +2,7 @@ package dnsport
 
 import (
 	"context"
+	"errors"
 	"net"
 	"os"
 	"syscall"
@@ -16,6 +17,15 @@ const socket = "@muster-dns-1"
 func listen() net.Listener {
 	l, _ := net.Listen("unix", socket)
 	return l
+}
+
+// isMuster reports whether the holder is a Muster process, even one that hangs or has another user.
+func isMuster(ctx context.Context) bool {
+	conn, err := new(net.Dialer).DialContext(ctx, "unix", socket)
+	if err == nil {
+		conn.Close()
+	}
+	return err == nil || errors.Is(err, syscall.EAGAIN)
 }
 
 // ask tells the holder a rank, and returns the holder's.

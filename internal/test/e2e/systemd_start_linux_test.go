@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -132,5 +133,48 @@ func TestTheDNSPortsOwnerDoesNotDependOnTheStartOrder(t *testing.T) {
 		}
 		startAgent("--dns-forward 10.0.0.9")
 		m.Await("muster agent status --data-dir agent | grep '!.*does not forward'")
+	})
+}
+
+func TestAnotherProgramKeepsTheDNSPortUntilItIsClaimed(t *testing.T) {
+	t.Parallel()
+	prereq.Programs(t, "python3")
+	cluster.WithNetwork(t, "", func(p *cluster.Production) {
+		m := p.AddHost("m1", "10.0.0.1")
+		start := func(name, command, ready string) {
+			m.Run(command + " > " + name + ".log 2>&1 & echo $! > " + name + ".pid")
+			m.Await("grep '" + ready + "' " + name + ".log")
+		}
+		stop := func(name string) {
+			m.Run("kill $(cat " + name + ".pid)")
+			m.Await("! test -e /proc/$(cat " + name + ".pid)/fd/0")
+		}
+		const (
+			other  = "python3 -um http.server -b 127.0.0.1 8600"
+			agent  = "muster agent --enroll-file token --data-dir agent"
+			isFree = `for _ in $(seq 15); do test -z "$(ss -Hlnut 'sport = 8600')"; sleep 0.1; done`
+			serves = "dig @127.0.0.1 -p 8600 +time=1 muster.internal SOA | grep NOERROR"
+		)
+
+		start("other", other, "Serving")
+		m.Configure("MUSTER_INIT=10.0.0.1")
+		m.Start()
+		m.Run("muster ctl token create --for agent > token")
+		start("agent", agent, "agent is ready")
+		stop("other")
+		m.Run(isFree)
+
+		stop("agent")
+		m.Stop()
+		m.Start()
+		start("agent", agent, "agent is ready")
+		m.Run(isFree + "; muster agent status --data-dir agent | grep 'claim.*--dns-listen 127.0.0.1:8600'")
+
+		// One claim is enough for the whole host.
+		stop("agent")
+		start("agent", agent+" --dns-listen 127.0.0.1:8600", "agent is ready")
+		m.Await(serves + "; ! test -e " + cluster.DataDir + "/foreign-dns")
+		stop("agent")
+		m.Await(serves)
 	})
 }

@@ -194,17 +194,6 @@ func (p *Proxy) forwardStream(ctx context.Context, s grpc.ServerStream, c caller
 	}
 }
 
-func (p *Proxy) listMembers(ctx context.Context, c caller, r *pb.MemberListRequest) (*pb.MemberListResponse, error) {
-	list := new(pb.MemberListResponse)
-	err := p.invoke(ctx, c, pb.Cluster_MemberList_FullMethodName, r, list)
-	if p.cfg.AdvertiseURL != "" {
-		for _, m := range list.Members {
-			m.ClientURLs = []string{p.cfg.AdvertiseURL}
-		}
-	}
-	return list, err
-}
-
 func (p *Proxy) authenticate(ctx context.Context, c caller, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	return p.cfg.Callers.Authenticate(ctx, r.Name, r.Password, func(ctx context.Context) (*pb.AuthenticateResponse, error) {
 		reply := new(pb.AuthenticateResponse)

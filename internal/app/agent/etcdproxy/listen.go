@@ -100,6 +100,7 @@ func (p *Proxy) routeConn(conn net.Conn, port Port, calls, requests *handoff) {
 // ends.
 func peek(conn net.Conn, n int) (*clientConn, string) {
 	c := &clientConn{Conn: conn, reader: bufio.NewReaderSize(conn, n), addr: clientAddr{Addr: conn.RemoteAddr()}}
+	c.addr.called = conn.LocalAddr()
 	from, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
 	c.addr.local = conn.LocalAddr().Network() == "unix" || from.Addr().Unmap().IsLoopback()
 	first, _ := c.reader.Peek(n)
@@ -120,6 +121,7 @@ func (c *clientConn) RemoteAddr() net.Addr       { return c.addr }
 // connection to get the name in the client's certificate.
 type clientAddr struct {
 	net.Addr
+	called     net.Addr // the proxy's end of the connection
 	commonName string
 	tls        *tls.Conn // nil for plain text
 	local      bool      // the client is on this host, and has presented no certificate

@@ -2,7 +2,6 @@ package etcdproxy
 
 import (
 	"context"
-	"crypto/tls"
 	"log/slog"
 	"math"
 	"net"
@@ -35,7 +34,7 @@ type web struct {
 	gateway *v3json.Gateway
 }
 
-type secureKey struct{}
+type clientKey struct{}
 
 func openWeb(p *Proxy) (*web, error) {
 	inside := p.newHandoff(access.Part{Name: "gateway"})
@@ -76,14 +75,17 @@ func openWeb(p *Proxy) (*web, error) {
 		WriteTimeout: budget.StallTime, ErrorLog: slog.NewLogLogger(p.cfg.Logger.Handler(), slog.LevelWarn),
 		BaseContext: func(net.Listener) context.Context { return p.ctx },
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			if t := c.RemoteAddr().(clientAddr).tls; t != nil {
-				return context.WithValue(ctx, secureKey{}, new(t.ConnectionState()))
-			}
-			return ctx
+			return context.WithValue(ctx, clientKey{}, c.RemoteAddr())
 		},
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-			// Set q.TLS, because the router checks the Host header only for requests without TLS.
-			q.TLS, _ = q.Context().Value(secureKey{}).(*tls.ConnectionState)
+			from := q.Context().Value(clientKey{}).(clientAddr)
+			if from.tls != nil {
+				// The router checks the Host header only for requests without TLS.
+				q.TLS = new(from.tls.ConnectionState())
+			}
+			if strings.HasSuffix(q.URL.Path, "/member/list") {
+				q.Header.Set("Grpc-Metadata-"+endpointKey, from.calledURL())
+			}
 			router.ServeHTTP(w, q)
 		}),
 	}}, router.Err()

@@ -95,6 +95,7 @@ var services = map[string]string{
 	"lib/systemd/system/muster-backup.service":      "../systemd/muster-backup.service",
 	"lib/systemd/system/muster-dns.service":         "../systemd/muster-dns.service",
 	"lib/systemd/system/muster-link@.service":       "../systemd/muster-link@.service",
+	"lib/systemd/system/muster-lookup-hold.service": "../systemd/muster-lookup-hold.service",
 	"lib/systemd/system/muster-lookup.service":      "../systemd/muster-lookup.service",
 	"lib/systemd/system/muster-registrar.service":   "../systemd/muster-registrar.service",
 	"lib/sysusers.d/muster.conf":                    "../systemd/sysusers.d/muster.conf",

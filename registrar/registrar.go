@@ -104,6 +104,8 @@ type Registrar struct {
 		// The field holds maps each source of definitions to the reasons that the source passed to
 		// HoldBack.
 		holds map[string]map[string]string
+		// maintenance is the argument of SetMaintenance.
+		maintenance map[discovery.Ref]string
 		// The field batches counts the batches that the method Batch has opened and that are still
 		// open. The field "leaving" holds the definitions that were removed while a batch was open.
 		batches int

@@ -167,7 +167,7 @@ func (r *Registrar) rebuildWith(nodeDefs map[string]nodeDefinition) error {
 	defs := map[discovery.Ref]definition{}
 	var errs []error
 	add := func(source string, s ServiceConfig) {
-		d, err := r.defineService(&cfg, source, s)
+		d, err := r.defineService(&cfg, source, r.withMaintenance(s, cfg.Node.Name))
 		errs = append(errs, err)
 		if err == nil {
 			d.heldBack = r.holdReason(&d.instance)
@@ -304,8 +304,9 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 		var stored *storedRecord
 		if h, ok := a.stored[ref]; ok {
 			stored = &h
-		} else if r.starting() {
-			w.pending = true // a source that starts later may have a failing node check
+		}
+		if r.starting() && (stored == nil || stored.state == discovery.StateDraining) {
+			w.pending = true // a source that starts later may have a failing node check, or a maintenance
 		}
 		w.addNodeChecks(nodeChecks, stored, r.defining.batches > 0)
 		out[ref] = w

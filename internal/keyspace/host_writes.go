@@ -93,7 +93,8 @@ func (h *Host) checkOverride(store Store, w Write) error {
 		return refuse("an operator has set an override on node %s: end it with 'muster ctl node resume %s'", h.Node, h.Node)
 	}
 	if !w.Delete && !h.Owns(w.Lease) {
-		return refuse("the override of node %s needs a lease that was granted to that node", h.Node)
+		return refuse("the override of node %s needs a lease that was granted to that node: "+
+			"on the host, use 'muster agent maintenance' or 'consul maint'", h.Node)
 	}
 	return nil
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/aliases"
@@ -152,6 +151,9 @@ func (a *API) edit(r *request, ns, id string, defined definitions, change func(o
 		}
 		if err == nil && next != nil {
 			err = cmp.Or(a.avoidNodeChecks(r, old, defined), a.claim(r, old, next, defined))
+		}
+		if err == nil && (next == nil || defined.service || !reflect.DeepEqual(old.Service, next.Service)) {
+			err = a.takeOverService(r, ns, id, defined.checks)
 		}
 		if err == nil {
 			err = a.registrations.swap(key, old, next)
@@ -333,15 +335,4 @@ func (a *API) deregister(r *request) error {
 		return a.registrations.forget(key)
 	}
 	return a.editKnown(r, r.name, definitions{}, func(registration) *registration { return nil })
-}
-
-func (a *API) maintenance(r *request) error {
-	enable, err := r.flag("enable")
-	if err != nil || !r.query.Has("enable") {
-		return badRequest("Missing value for enable: add ?enable=true or ?enable=false")
-	}
-	return a.editKnown(r, r.name, definitions{}, func(reg registration) *registration {
-		reg.Maintenance, reg.Reason = enable, probe.Clip(r.query.Get("reason"), discovery.MaxText)
-		return &reg
-	})
 }

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -19,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/client/httpstatus"
+	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
@@ -55,6 +57,16 @@ type Config struct {
 	// MaxStale is how long lookups continue while the cluster is unreachable. Zero means 24 hours.
 	MaxStale time.Duration
 	Logger   *slog.Logger
+	// MaintenanceClient, if set, returns the client that stores the node's maintenance for the caller in
+	// ctx, once MayWrite has allowed that. The default is Client.
+	MaintenanceClient func(ctx context.Context) *sdk.Client
+}
+
+// placeFile puts a state file beside File, if that is set.
+func (cfg Config) placeFile(f *statefile.File, name, loss string) {
+	if cfg.File != "" {
+		f.Path, f.Loss, f.Log = filepath.Join(filepath.Dir(cfg.File), name), loss, cfg.Logger
+	}
 }
 
 // API is an http.Handler for Consul's HTTP API. It must not be mounted on an http.ServeMux, which
@@ -75,6 +87,8 @@ type API struct {
 
 	registrations registrations
 	nodeChecks    nodeChecks
+	paused        pausedServices
+	authors       authors
 	catalogWrites nodeLocks
 	stop          context.CancelFunc
 	wg            sync.WaitGroup
@@ -96,6 +110,10 @@ func Open(ctx context.Context, cfg Config) (*API, error) {
 	a.routes = routes() //nolint:contextcheck // each request has its own context
 	cfg.Logger.Debug("mounted Consul routes", "patterns", patterns(a.routes))
 	a.freeSlots.Store(maxRequests)
+	a.authors.load(cfg)
+	if err := a.paused.load(cfg); err != nil {
+		return nil, err
+	}
 	if err := a.nodeChecks.load(cfg); err != nil {
 		return nil, err
 	}
@@ -104,6 +122,7 @@ func Open(ctx context.Context, cfg Config) (*API, error) {
 	}
 	ctx, a.stop = context.WithCancel(context.WithoutCancel(ctx))
 	a.wg.Go(func() { a.registrations.reap(ctx) })
+	a.wg.Go(func() { a.paused.reap(ctx) })
 	a.wg.Go(func() { a.nodeChecks.retry(ctx) })
 	a.wg.Go(func() { a.watchStaleness(ctx) })
 	return a, nil
@@ -133,6 +152,8 @@ type request struct {
 	name  string // the rest of the path: a service, a node, an id or a key
 	// remote is set if the caller is on another host or in a container; see Config.Admit.
 	remote bool
+	// copying is set if the request comes from API.Copy instead of a client.
+	copying bool
 	// pins holds the function that releases each pinned topic. It is nil unless the request blocks.
 	pins map[catalog.Topic]func()
 }

@@ -162,6 +162,9 @@ func (a *API) report(r *request, status discovery.Status, output string) error {
 		return err
 	}
 	ref := s.Instance.Ref()
+	if err := a.takeOver(r, ref.NS, reportOf(s, c.Check.ID)); err != nil {
+		return err
+	}
 	given, _ := consuldef.Decode(s.Instance.Consul)
 	output = consulview.LimitOutput(output, given.Checks[c.Check.ID].MaxOutput)
 	err = a.cfg.Registrar.Report(probe.Key{Instance: ref, Check: c.Check.ID}, status, output)
@@ -200,10 +203,7 @@ func (a *API) deregisterCheck(r *request) error {
 		return err
 	}
 	if id, ok := strings.CutPrefix(r.name, "_service_maintenance:"); ok && len(a.matches(r)) == 0 {
-		return a.editKnown(r, id, definitions{}, func(reg registration) *registration {
-			reg.Maintenance, reg.Reason = false, ""
-			return &reg
-		})
+		return a.setServiceMaintenance(r, id, false, "")
 	}
 	s, c, err := a.findCheck(r)
 	if err != nil {

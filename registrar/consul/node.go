@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -11,9 +13,12 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar/internal/consulview"
+	"github.com/musterhq/muster/sdk"
 )
 
 // storedNode returns the name of this agent's node in the registry.
@@ -96,10 +101,18 @@ func (a *API) setMaintenance(r *request, enable bool) error {
 	node := a.storedNode()
 	ctx, cancel := context.WithTimeout(r.Context(), catalogWriteTimeout)
 	defer cancel()
-	if err := a.cfg.MayWrite(ctx, discovery.NodeOverrideKey(node)); err != nil {
+	if err := a.mayMaintain(ctx); err != nil {
 		return err
 	}
-	got, err := a.cfg.Client.Get(ctx, discovery.NodeOverrideKey(node))
+	if err := a.takeOverOnNode(r, consuldef.KindMaintenance, ""); err != nil {
+		return err
+	}
+
+	client := a.cfg.Client
+	if a.cfg.MaintenanceClient != nil {
+		client = a.cfg.MaintenanceClient(ctx)
+	}
+	got, err := client.Get(ctx, discovery.NodeOverrideKey(node))
 	if err != nil {
 		return err
 	}
@@ -111,18 +124,30 @@ func (a *API) setMaintenance(r *request, enable bool) error {
 	case enable == (old.Admin == discovery.AdminMaintenance):
 	case enable:
 		reason := probe.Clip(strings.ToValidUTF8(r.query.Get("reason"), ""), discovery.MaxText)
-		set, err = discovery.SetNodeOverride(ctx, a.cfg.Client, node, maintenanceOver(old, by, reason), discovery.MaxOverride)
+		set, err = discovery.SetNodeOverride(ctx, client, node, maintenanceOver(old, by, reason), discovery.MaxOverride)
 		rev = set.Rev
 	case left >= time.Second:
-		set, err = discovery.SetNodeOverride(ctx, a.cfg.Client, node, drain, left)
+		set, err = discovery.SetNodeOverride(ctx, client, node, drain, left)
 		rev = set.Rev
 	default:
-		rev, err = discovery.EndNodeOverride(ctx, a.cfg.Client, node, by, "")
+		rev, err = discovery.EndNodeOverride(ctx, client, node, by, "")
 	}
 	if err == nil {
 		a.awaitRevision(ctx, rev)
 	}
 	return err
+}
+
+// mayMaintain checks that the caller may begin and end the maintenance of this agent's node.
+func (a *API) mayMaintain(ctx context.Context) error {
+	err := a.cfg.MayWrite(ctx, discovery.NodeOverrideKey(a.storedNode()))
+	if !errors.Is(err, sdk.ErrPermissionDenied) {
+		return err
+	}
+	return statusError(http.StatusForbidden, "Permission denied: for maintenance, a local role needs "+
+		"'muster ctl role grant-permission ROLE readwrite --prefix %[1]s', which covers only its own host; "+
+		"a user needs readwrite on %[1]s%[3]s and %[2]s%[3]s",
+		keyspace.NodeOverrides, keyspace.NodeNotes, a.storedNode())
 }
 
 // drainMember holds the drain that a maintenance has replaced, because a node has only one

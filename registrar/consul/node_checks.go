@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/limit/fairshare"
@@ -56,11 +56,8 @@ type nodeChecks struct {
 
 func (n *nodeChecks) load(cfg Config) error {
 	n.registrar = cfg.Registrar
-	if cfg.File != "" {
-		n.file = statefile.Table[savedNodeCheck]{Field: "checks", File: statefile.File{
-			Path: filepath.Join(filepath.Dir(cfg.File), nodeChecksFile), Loss: "some node checks may have to be registered again", Log: cfg.Logger,
-		}}
-	}
+	n.file.Field = "checks"
+	cfg.placeFile(&n.file.File, nodeChecksFile, "some node checks may have to be registered again")
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	err := n.applyLocked(n.file.Load())
@@ -169,6 +166,9 @@ func (a *API) registerNodeCheck(r *request, c consuljson.Check) error {
 	if !a.nodeChecks.has(cfg.ID) && slices.ContainsFunc(a.matches(r), func(m match) bool { return m.exact }) {
 		return badRequest("CheckID %q belongs to a service of this agent: give each check its own ID", cfg.ID)
 	}
+	if err := a.takeOverOnNode(r, consuldef.KindNodeCheck, cfg.ID); err != nil {
+		return err
+	}
 	if err := a.nodeChecks.set(cfg.ID, &next); err != nil {
 		return err
 	}
@@ -216,6 +216,9 @@ func (a *API) reportNodeCheck(r *request, status discovery.Status, output string
 	if !runs {
 		return false, nil
 	}
+	if err := a.takeOverOnNode(r, consuldef.KindReport, c.ID); err != nil {
+		return true, err
+	}
 	if c.Check.Consul != nil {
 		output = consulview.LimitOutput(output, c.Check.Consul.MaxOutput)
 	}
@@ -239,6 +242,9 @@ func (a *API) deregisterNodeCheck(r *request) (handled bool, err error) {
 	}
 	if c, _ := a.runningNodeCheck(r.name); !a.nodeChecks.has(r.name) && c.Source != "" {
 		return true, badRequest("check ID %q is defined by the agent's configuration source %q: remove the check there", r.name, c.Source)
+	}
+	if err := a.takeOverOnNode(r, consuldef.KindNodeCheck, r.name); err != nil {
+		return true, err
 	}
 	if err := a.nodeChecks.set(r.name, nil); err != nil {
 		return true, err

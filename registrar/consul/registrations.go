@@ -161,7 +161,7 @@ func (a *API) Problems() []string {
 	for _, key := range slices.Sorted(maps.Keys(left)) {
 		problems = append(problems, fmt.Sprintf("%q was not restored: %v: register it again or deregister it", key, left[key].err))
 	}
-	return append(problems, a.nodeChecks.problems()...)
+	return slices.Concat(problems, a.nodeChecks.problems(), a.paused.file.Problems(), a.authors.file.Problems())
 }
 
 func (g *registrations) set(t table) error {

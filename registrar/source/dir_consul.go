@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 )
@@ -21,10 +22,11 @@ var errEmptied = errors.New("the file defines no service, because it has become 
 
 // consulParts holds what only files in Consul's formats can contain.
 type consulParts struct {
-	nodeChecks []registrar.NodeCheckConfig
-	settings   []string // the names of settings for Consul's agent
-	unknown    []string // the keys that are neither definitions nor known settings
-	blank      bool
+	nodeChecks  []registrar.NodeCheckConfig
+	settings    []string // the names of settings for Consul's agent
+	unknown     []string // the keys that are neither definitions nor known settings
+	significant []consuldef.Setting
+	blank       bool
 }
 
 // parseConsul parses a file in one of Consul's formats. On success, it reduces Data to the
@@ -44,6 +46,7 @@ func (f *serviceFile) parseConsul(isHCL bool) error {
 		f.nodeChecks[i].Trust = f.trust()
 	}
 	f.Data, f.settings, f.unknown, f.blank = file.Definitions, file.Settings, file.Unknown, file.Blank
+	f.significant = file.Significant
 	return nil
 }
 
@@ -59,26 +62,21 @@ func (d *Dir) logSettingsLocked(files *dirContents) {
 			continue
 		}
 		d.log.Info("skipping the settings of Consul's agent", "file", path, "settings", strings.Join(settings, ","))
-		for _, name := range settings {
-			if remedy := lostFeature(name); remedy != "" {
-				d.log.Warn("a setting of Consul's agent has no effect", "file", path, "setting", name, "remedy", remedy)
-			}
-		}
 	}
 }
 
-// lostFeature returns advice for a setting on which applications may depend, or "" for a setting
-// that only concerns how Consul itself runs.
-func lostFeature(setting string) string {
-	switch setting {
-	case "connect", "config_entries":
-		return "there is no service mesh: connect to the addresses of services directly"
-	case "watches":
-		return "use a template with a command, or run 'consul watch' against --consul-listen"
-	case "node_meta":
-		return "set --node-meta"
+// ConsulSettings lists the settings of Consul's agent in the directory on which applications may
+// depend. The Dir applies none of them. It is for Muster's own programs.
+func (d *Dir) ConsulSettings() (settings []consuldef.Setting) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, path := range slices.Sorted(maps.Keys(d.mu.good)) {
+		for _, s := range d.mu.good[path].significant {
+			s.File = path
+			settings = append(settings, s)
+		}
 	}
-	return ""
+	return settings
 }
 
 // sourceOfNodeCheck returns the source that defines a node check, or "" if none does.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/app/agent/authcache"
 	"github.com/musterhq/muster/registrar/consul"
 	"github.com/musterhq/muster/sdk"
 )
@@ -89,7 +90,8 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 		return err
 	}
 	api, err := consul.Open(ctx, consul.Config{
-		Catalog: services, Registrar: a.registrar, Client: a.callers.Client, MayRead: a.callers.MayRead, MayWrite: a.mayRegister,
+		Catalog: services, Registrar: a.registrar, Client: a.callers.Client,
+		MayRead: a.mayReadOrCopy, MayWrite: a.mayRegisterOrCopy, MaintenanceClient: a.maintenanceClient,
 		File: a.cfg.path("consul-services.json"), Hosts: a.cfg.callers.hosts, MaxStale: a.cfg.maxStale, Logger: a.log,
 		Identify: identify, NodeName: a.cfg.givenNode, Admit: p.remote.admitter(a.callers), Reload: a.reloadForCaller,
 		Revision: func(ctx context.Context) (int64, error) {
@@ -101,6 +103,7 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 		return err
 	}
 	a.onStop(func() error { api.Close(); return nil })
+	a.serveCopies(api)
 	p.changes.deliverTo(api.Changed)
 	a.reportSource(consul.Source, "Consul's API", api.Problems)
 	p.remote.report(a, p.listen)
@@ -118,4 +121,13 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 		}})
 	}
 	return nil
+}
+
+// maintenanceClient implements consul.Config.MaintenanceClient. The cluster tells a host's own
+// maintenance from an operator's by its lease, which only the agent can get.
+func (a *agent) maintenanceClient(ctx context.Context) *sdk.Client {
+	if isCopy(ctx) || authcache.CallerOf(ctx).IsLocal() {
+		return a.client
+	}
+	return a.callers.Client
 }

@@ -73,10 +73,15 @@ func (p *controlPart) start(ctx context.Context, a *agent) error {
 // procedure returns a handler that calls do with a JSON request and writes its result as JSON.
 // Errors are written as plain text.
 func procedure[In, Out any](do func(context.Context, In) (Out, error)) http.HandlerFunc {
+	return procedureUpTo(httpx.SmallBody, do)
+}
+
+// procedureUpTo is like procedure, for requests of up to limit bytes.
+func procedureUpTo[In, Out any](limit int64, do func(context.Context, In) (Out, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, q *http.Request) {
 		var in In
 		var out Out
-		body, err := httpx.ReadBody(http.MaxBytesReader(w, q.Body, httpx.SmallBody))
+		body, err := httpx.ReadBody(http.MaxBytesReader(w, q.Body, limit))
 		if err == nil && len(bytes.TrimSpace(body)) > 0 {
 			err = httpx.DecodeJSON(body, &in)
 		}

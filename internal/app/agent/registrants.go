@@ -16,8 +16,15 @@ import (
 // only to the registrar. An instance that the registrar already has can still be changed or
 // removed.
 func (a *agent) mayRegister(ctx context.Context, key string) error {
-	if err := a.callers.MayWrite(ctx, key); err != nil || a.identity == nil {
+	if err := a.callers.MayWrite(ctx, key); err != nil {
 		return err
+	}
+	return a.hostMayRegister(key)
+}
+
+func (a *agent) hostMayRegister(key string) error {
+	if a.identity == nil {
+		return nil
 	}
 	rights := a.identity.Rights()
 	host := keyspace.Host{Node: a.identity.Name(), Services: rights.Services, Group: rights.Group}

@@ -133,6 +133,8 @@ func (p *dirPart) start(ctx context.Context, a *agent) error {
 	a.serving = append(a.serving, p.dir.Reload, a.registrar.Batch())
 	a.spawn(ctx, p.dir.Run)
 	a.reportSource(source.DirName, p.path, p.dir.Problems)
+	a.spawn(ctx, p.warnOfSettings)
+	a.report(p.settingsStatus)
 	return nil
 }
 

@@ -65,7 +65,7 @@ func (s *partStatus) addProblem(unready bool, format string, args ...any) {
 }
 
 // report adds an entry to `muster agent status`. The function status must be safe for concurrent
-// use.
+// use. A status without a name is left out.
 func (a *agent) report(status func() partStatus) { a.reporters = append(a.reporters, status) }
 
 // partStatuses returns the current status of each part of the agent. Any goroutine may call it once
@@ -76,7 +76,9 @@ func (a *agent) partStatuses() (parts []partStatus) {
 		if s.summarize != nil {
 			s.Summary = s.summarize()
 		}
-		parts = append(parts, s)
+		if s.Name != "" {
+			parts = append(parts, s)
+		}
 	}
 	if failed := a.reloaded.Load(); failed != nil {
 		parts = append(parts, *failed)

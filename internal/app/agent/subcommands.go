@@ -53,7 +53,7 @@ func (s *agentStatus) table(w io.Writer) {
 	}
 	for _, p := range s.Parts {
 		lines := []string{p.Summary}
-		if p.Name == suspectsPart {
+		if p.Name == suspectsPart || p.Name == settingsPart {
 			lines = strings.Split(p.Summary, "\n")
 		}
 		for _, line := range lines {

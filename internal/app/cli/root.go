@@ -167,7 +167,7 @@ func buildCommand(argv []string) (root *cobra.Command, args []string) {
 	serve := server.Command()
 	root.AddCommand(serve, server.Import(), backupCommand(), bench.Command(), link.Command(), pkiCommand(), manCommand(), versionCommand())
 	root.AddCommand(agent.Command(), registrarCommand(), agent.DNSCommand(), agent.GatewayCommand(), agent.GRPCProxyCommand())
-	root.AddCommand(demo.Command())
+	root.AddCommand(demo.Command(), agent.FromConsulCommand())
 	help.Visit(root, checkArgs)
 	if len(args) > 0 && args[0] == "ctl" {
 		command, rest := ctlCommand(false, args[1:])

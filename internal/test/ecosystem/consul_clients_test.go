@@ -30,6 +30,9 @@ type consulPort struct {
 func startConsulPort(t *testing.T, member testEndpoint, config string, flags ...string) consulPort {
 	t.Helper()
 	c := consulPort{t: t, dir: t.TempDir()}
+	if member.home != "" {
+		flags = append(flags, "--enroll-file", filepath.Join(member.home, "token"), "--dns-listen=")
+	}
 	c.process = launch(t, c.dir, nil, append([]string{
 		muster, "agent", "--endpoints", member.addr, "--data-dir", "data", "--consul-listen", "127.0.0.1:0",
 		"--config", write(t, c.dir, "agent.yaml", "node: {name: h1, addr: 127.0.0.1}\n"+config),
@@ -47,7 +50,7 @@ func startConsulPort(t *testing.T, member testEndpoint, config string, flags ...
 // onBothAgents runs a test against a Muster agent. With -all it also runs the test against a real
 // Consul agent, to confirm that the test expects what Consul really does.
 func onBothAgents(t *testing.T, test func(*testing.T, consulPort)) {
-	t.Run("muster", func(t *testing.T) { test(t, startConsulPort(t, startEndpoint(t, ""), "")) })
+	onOpenAndSecure(t, func(t *testing.T, member testEndpoint) { test(t, startConsulPort(t, member, "")) })
 	t.Run("consul", func(t *testing.T) {
 		requireAll(t)
 		c := consulPort{t: t, addr: cluster.FreeAddr(t), dir: t.TempDir()}
@@ -131,7 +134,11 @@ func TestConsulsNodeClient(t *testing.T) {
 func TestConsulsPythonClient(t *testing.T) {
 	prereq.File(t, "/usr/lib/python3/dist-packages/consul/std.py")
 	t.Parallel()
-	c := startConsulPort(t, startEndpoint(t, ""), "")
+	onOpenAndSecure(t, runPythonClient)
+}
+
+func runPythonClient(t *testing.T, member testEndpoint) {
+	c := startConsulPort(t, member, "")
 	c.run("/usr/bin/python3", "client.py", c.port())
 }
 
@@ -154,7 +161,11 @@ func TestConsulCallsOfFabioSpringAndRegistrator(t *testing.T) {
 func TestConsulDiscoveryOfPrometheus(t *testing.T) {
 	requireAll(t)
 	t.Parallel()
-	c, web := startConsulPort(t, startEndpoint(t, ""), ""), cluster.FreeAddr(t)
+	onOpenAndSecure(t, runPrometheus)
+}
+
+func runPrometheus(t *testing.T, member testEndpoint) {
+	c, web := startConsulPort(t, member, ""), cluster.FreeAddr(t)
 	config := strings.ReplaceAll(codeBlockIn(t, "reference/consul.md", "yaml"), "127.0.0.1:8500", c.addr+", refresh_interval: 1s")
 	launch(t, c.dir, nil, prereq.Installed(t, "prometheus/bin/prometheus"),
 		"--web.listen-address", web, "--storage.tsdb.path", "tsdb",
@@ -173,7 +184,11 @@ func TestConsulDiscoveryOfPrometheus(t *testing.T) {
 func TestConsulProvidersOfTraefik(t *testing.T) {
 	requireAll(t)
 	t.Parallel()
-	c, web := startConsulPort(t, startEndpoint(t, ""), ""), cluster.FreeAddr(t)
+	onOpenAndSecure(t, runTraefik)
+}
+
+func runTraefik(t *testing.T, member testEndpoint) {
+	c, web := startConsulPort(t, member, ""), cluster.FreeAddr(t)
 	c.expect("PUT kv/traefik/http/routers/k/rule Path(`/kv`) => 200")
 	c.expect("PUT kv/traefik/http/routers/k/service web@consulcatalog => 200")
 	launch(t, c.dir, nil, prereq.Installed(t, "traefik/bin/traefik"),
@@ -200,11 +215,18 @@ func TestConsulProvidersOfTraefik(t *testing.T) {
 func TestConsulTemplateAndTheAgentRenderTheSame(t *testing.T) {
 	requireAll(t)
 	t.Parallel()
+	onOpenAndSecure(t, runConsulTemplate)
+}
+
+func runConsulTemplate(t *testing.T, member testEndpoint) {
+	if member.home != "" { // the agent's templates read with its own roles
+		member.administer(t, "muster ctl host-group grant fleet --role apps")
+	}
 	source, err := filepath.Abs("testdata/consul/all.tmpl")
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := startConsulPort(t, startEndpoint(t, ""), fmt.Sprintf("templates: [{source: %q, dest: ours}]", source))
+	c := startConsulPort(t, member, fmt.Sprintf("templates: [{source: %q, dest: ours}]", source))
 	for _, call := range []string{
 		`agent/service/register {"Name":"web","ID":"w2","Port":81,"Tags":["b","a"],"Meta":{"team":"search"}}`,
 		`agent/service/register {"Name":"Db_1","Port":5432,"Check":{"TTL":"1h"}}`, "kv/app/limit 5", "kv/app/empty", "kv/app/db/host x",

@@ -23,23 +23,42 @@ func TestConsulMigrationLosesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	local := []string{"/etc/consul.d", "consul.d", "/opt/consul", "consul-data", "--enroll-file token", ""}
+	for name, script := range migrationSteps(t, local...) {
+		write(t, dir, name, script)
+	}
+	write(t, dir, "web.json", codeBlockIn(t, "operate/from-consul.md", "json"))
+	runScenario(t, dir, "migration.sh")
+}
+
+// migrationSteps returns the shell code of the migration guide. The arguments are pairs of a text and
+// its replacement.
+func migrationSteps(t *testing.T, replace ...string) map[string]string {
+	t.Helper()
 	page, err := os.ReadFile("../../../docs/operate/from-consul.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	names := []string{"copy-keys", "start-agent", "copy-host", "keep-copying", "copy-external", "compare", "list-locks", "copy-keys-again"}
+	names := []string{
+		"prepare", "copy-keys", "start-agent", "keep-copying", "copy-external", "compare", "list-locks",
+		"copy-keys-again", "copy-once",
+	}
 	blocks := regexp.MustCompile("(?s)```(?:ba)?sh\n(.*?)```").FindAllStringSubmatch(string(page), -1)
 	if len(blocks) != len(names) {
 		t.Fatalf("the guide has %d scripts, want %q", len(blocks), names)
 	}
-	local := strings.NewReplacer("/etc/consul.d", "consul.d", "/opt/consul", "consul-data")
+
+	steps, local := map[string]string{}, strings.NewReplacer(append(replace, "sudo -E ", "")...)
 	for i, name := range names {
-		if err := os.Chmod(write(t, dir, name, local.Replace(blocks[i][1])), 0o700); err != nil {
-			t.Fatal(err)
-		}
+		steps[name] = strings.TrimSpace(local.Replace(blocks[i][1]))
 	}
-	write(t, dir, "web.json", codeBlockIn(t, "operate/from-consul.md", "json"))
-	runScenario(t, dir, "migration.sh")
+	return steps
+}
+
+// TestCopyAndCompareWithConsul checks what `muster from-consul` leaves alone, and what it reports.
+func TestCopyAndCompareWithConsul(t *testing.T) {
+	t.Parallel()
+	runScenario(t, t.TempDir(), "copy.sh", "CONSUL="+findConsul(t))
 }
 
 // runScenario runs a script of testdata/consul in dir, in its own network and PID namespaces, so

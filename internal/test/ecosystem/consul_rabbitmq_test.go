@@ -12,5 +12,7 @@ import (
 func TestRabbitMQFormsAClusterThroughConsulsAPI(t *testing.T) {
 	requireAll(t)
 	server := prereq.Installed(t, "rabbitmq/bin/rabbitmq-server")
-	runScenario(t, t.TempDir(), "rabbitmq.sh", "RABBIT="+filepath.Dir(server))
+	inOpenAndSecureScripts(t, func(t *testing.T, env ...string) {
+		runScenario(t, t.TempDir(), "rabbitmq.sh", append(env, "RABBIT="+filepath.Dir(server))...)
+	})
 }

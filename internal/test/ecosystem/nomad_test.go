@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -84,11 +85,18 @@ job "shop" {
 const nomadScript = `export PATH=$PWD:$PATH HOME=$PWD XDG_CONFIG_HOME=$PWD
 trap 'tail -n 15 *.log >&2; grep ERROR nomad.log >&2' EXIT
 await() { for i in $(seq 600); do eval "$1" > /dev/null 2>&1 && return; sleep 0.2; done; echo "timed out: $1"; exit 1; }
-start() { muster agent --data-dir agent --node-name h1 --node-addr 127.0.0.1 --consul-listen 127.0.0.1:8500 >> agent.log 2>&1 & agent=$!; await "curl -sf $api/catalog/services"; }
+start() {
+  muster agent $AGENT_FLAGS --data-dir agent --node-name h1 --node-addr 127.0.0.1 \
+    --consul-listen 127.0.0.1:8500 >> agent.log 2>&1 &
+  agent=$!
+  await "curl -sf $api/catalog/services"
+}
 api=127.0.0.1:8500/v1
 ip link set lo up
 mount -t tmpfs none /sys/fs/cgroup || exit 1 # or Nomad would leave control groups on the host
-muster server > server.log 2>&1 &
+muster server $SERVER_FLAGS > server.log 2>&1 &
+await "muster ctl role list"
+eval "$SET_UP" > set-up.log
 start
 nomad agent -dev -config nomad.hcl > nomad.log 2>&1 &
 await 'nomad node status | grep ready'
@@ -109,6 +117,10 @@ echo stopped`
 func TestNomadRegistersItsServicesOnce(t *testing.T) {
 	requireAll(t)
 	t.Parallel()
+	inOpenAndSecureScripts(t, runNomad)
+}
+
+func runNomad(t *testing.T, env ...string) {
 	prereq.Namespaces(t)
 	prereq.Programs(t, "curl", "python3")
 	nomad := prereq.Installed(t, "nomad/bin/nomad")
@@ -123,7 +135,7 @@ func TestNomadRegistersItsServicesOnce(t *testing.T) {
 	// As root, Nomad would give its directories to a user that the namespace does not have.
 	cmd := exec.CommandContext(t.Context(), "unshare", "--map-user=1000", "--map-group=1000", "--keep-caps",
 		"--net", "--kill-child", "--pid", "--fork", "--mount-proc", "bash", "-c", nomadScript)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "TMPDIR="+dir)
+	cmd.Dir, cmd.Env = dir, slices.Concat(os.Environ(), env, []string{"TMPDIR=" + dir})
 	var log strings.Builder
 	cmd.Stderr = &log
 	if out, err := cmd.Output(); err != nil || string(out) != "stopped\n" {

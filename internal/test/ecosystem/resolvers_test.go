@@ -335,29 +335,9 @@ for i in $(seq 200); do $0 ctl service show web 2> /dev/null | grep -q PASSING &
 	return string(out)
 }
 
-const resolve = `
-#include <netdb.h>
-#include <stdio.h>
-#include <arpa/inet.h>
-int main(int argc, char **argv) {
-	struct addrinfo *found = 0, hints = {.ai_socktype = SOCK_STREAM};
-	int err = getaddrinfo(argv[1], "80", &hints, &found);
-	if (err) { printf("%s\n", gai_strerror(err)); return 1; }
-	char ip[99];
-	for (; found; found = found->ai_next)
-		if (found->ai_family == AF_INET)
-			puts(inet_ntop(AF_INET, &((struct sockaddr_in *)found->ai_addr)->sin_addr, ip, sizeof ip));
-}`
-
 // Both C libraries query A and AAAA records together. musl fails if either query returns NXDOMAIN.
 func TestGlibcAndMuslResolveAService(t *testing.T) {
-	dir := t.TempDir()
-	program := filepath.Join(dir, "resolve")
-	compile := exec.Command(prereq.Program(t, "musl-gcc"), "-static", "-o", program,
-		write(t, dir, "resolve.c", resolve))
-	if out, err := compile.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
+	program := prereq.MuslLookup(t)
 	got := runIsolated(t, "getent ahostsv4 web.svc.muster.internal | grep STREAM; "+program+" web.svc.muster.internal")
 	if f := strings.Fields(got); len(f) < 3 || f[0] != "127.0.0.1" || f[len(f)-1] != "127.0.0.1" {
 		t.Errorf("glibc and musl found %q", got)

@@ -18,6 +18,8 @@ type testEndpoint struct {
 	pki  string // directory written by `muster pki`, with ca.crt, m1/server.crt and m1/server.key
 	// user and password are empty if authentication is disabled.
 	user, password string
+	// home is set by startSecure. It holds the admin profile and the hosts' token.
+	home string
 }
 
 // forEachEndpoint runs a test in plain text without authentication, and over TLS with

@@ -71,6 +71,21 @@ func (m *machine) addEarlyLookup(names string) {
 	m.addUnit("lookup", "[Unit]\nAfter=network.target nss-lookup.target\n[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/usr/bin/getent hosts "+names)
 }
 
+// resolvesDuringShutdown reboots the host, and requires a unit that is slow to stop to resolve the names.
+func (m *machine) resolvesDuringShutdown(names string) {
+	m.t.Helper()
+	m.addUnit("slow", `[Unit]
+After=network.target nss-lookup.target
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=/bin/true
+ExecStop=/bin/sh -ec 'sleep 7; getent hosts `+names+`; touch /root/resolved'`)
+	m.shutDown()
+	m.boot()
+	m.run("rm resolved; systemctl disable slow")
+}
+
 // importImages stands in for a registry, which the network lacks. Both images hold only busybox.
 func (m *machine) importImages() {
 	m.t.Helper()

@@ -5,6 +5,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 func TestAMemberAndAnAgentShareAHost(t *testing.T) {
@@ -32,6 +34,9 @@ func TestAMemberAndAnAgentShareAHost(t *testing.T) {
 			m.eventually("getent hosts web.svc.muster.internal")
 		}
 		m.survives(check)
+		m.shell("cp '" + prereq.MuslLookup(t) + "' root/usr/bin/musl-lookup")
+		m.run("for _ in $(seq 40); do resolvectl flush-caches; musl-lookup web.svc.muster.internal; done")
+		m.resolvesDuringShutdown("fixed.muster.internal " + siteName)
 		m.run("docker run --rm busybox nslookup -type=a " + siteName + " | grep 192.0.2.80")
 		for _, order := range []string{"restart muster-agent", "restart muster", "restart muster muster-agent", "stop muster; systemctl restart muster-agent; systemctl start muster"} {
 			m.run("systemctl reset-failed muster muster-agent; systemctl " + order) // systemd allows only five starts in ten seconds

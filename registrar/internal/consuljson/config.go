@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/files/textfile"
 )
 
@@ -18,6 +19,8 @@ type ConfigFile struct {
 	Definitions []byte
 	// Settings lists the names of the settings of Consul's agent in the file.
 	Settings []string
+	// Significant lists the settings that are not known to be harmless.
+	Significant []consuldef.Setting
 	// Unknown lists the other keys. Each is misspelled, or is a setting of a newer Consul.
 	Unknown []string
 	// Blank is set if the file has no content, not even a comment.
@@ -51,8 +54,11 @@ func SplitConfig(data []byte, isHCL bool) (file ConfigFile, err error) {
 		case name == "service" || name == "services" || name == "check" || name == "checks":
 			definitions[name] = flattenEach(tree[key])
 			dropTokens(definitions[name])
-		case isSetting(name):
+		case isListed(known, name):
+			setting := map[string]any{name: tree[key]}
+			flattenFields(setting)
 			file.Settings = append(file.Settings, name)
+			file.Significant = append(file.Significant, significant(name, setting[name])...)
 		default:
 			file.Unknown = append(file.Unknown, key)
 			misplaced = misplaced || name == "name" || hasName(tree[key])
@@ -132,23 +138,3 @@ func flattenFields(object map[string]any) {
 		object[key] = flattenEach(v)
 	}
 }
-
-// isSetting reports whether name is a top-level setting in Consul's agent configuration reference,
-// or one of the internal settings that Consul also accepts.
-func isSetting(name string) bool {
-	for pattern := range strings.FieldsSeq(settings) {
-		if prefix, ok := strings.CutSuffix(pattern, "*"); name == pattern || ok && strings.HasPrefix(name, prefix) {
-			return true
-		}
-	}
-	return false
-}
-
-const settings = `
-	ae_interval check_deregister_interval_min check_reap_interval segment_* sync_coordinate_*
-	acl acl_* addresses advertise_* alt_domain audit auto_* autopilot bind_addr bootstrap bootstrap_expect ca_file ca_path cache cert_file
-	check_output_max_size check_update_interval client_addr cloud config_entries connect data_dir datacenter default_* disable_* discard_check_output
-	discovery_max_stale dns_config domain enable_* encrypt encrypt_* experiments gossip_* http_config key_file leave_on_terminate license_* limits
-	locality log_* max_query_time node_* non_voting_server partition peering performance pid_file ports primary_* protocol raft_* read_replica
-	reconnect_* recursors rejoin_after_leave reporting retry_* rpc segment segments serf_* server server_* session_ttl_min skip_leave_on_interrupt
-	start_join start_join_wan syslog_facility telemetry tls tls_* translate_wan_addrs ui ui_* unix_sockets use_streaming_backend verify_* watches xds`

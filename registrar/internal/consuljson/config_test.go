@@ -141,3 +141,24 @@ func FuzzConsulConfig(f *testing.F) {
 		}
 	})
 }
+
+func TestOnlyHarmlessSettingsAreLeftOut(t *testing.T) {
+	for text, want := range map[string]string{
+		`acl { tokens { agent = "c" } } ports { dns = 8600 }`:                   "",
+		`dns_config { only_passing = false allow_stale = true } recursors = []`: "",
+		`connect { enabled = false } translate_wan_addrs = true`:                "translate_wan_addrs=true",
+		`dns_config { only_passing = true use_cache = true }`:                   "dns_config.only_passing=true",
+		`{"dns_config": {"allow_stale": false}}`:                                "dns_config.allow_stale=false",
+		`{"dns_config": {"newer": 1}}`:                                          "dns_config.newer=1",
+		`watches = [{type = "nodes"}]`:                                          "watches=",
+	} {
+		file, err := SplitConfig([]byte(text), true)
+		got := ""
+		for _, s := range file.Significant {
+			got += s.Name + "=" + s.Value
+		}
+		if err != nil || got != want {
+			t.Errorf("%s: got %q, %v; want %q", text, got, err, want)
+		}
+	}
+}

@@ -54,6 +54,9 @@ func (c *Callers) LocalTokenFor(q *http.Request) string {
 // IsLocal reports whether token is the result of LocalToken.
 func (c *Callers) IsLocal(token string) bool { return c.local != nil && token == c.local.Token }
 
+// IsLocal reports whether the caller, which may be nil, has the host's local roles.
+func (cl *Caller) IsLocal() bool { return cl != nil && cl.localUser != "" }
+
 // localToken returns the token of the local programs, or "" while the host has no local roles. The
 // token never expires, so its login is kept in use.
 func (c *Callers) localToken() string {

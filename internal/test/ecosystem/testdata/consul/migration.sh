@@ -38,9 +38,9 @@ must 'consul kv put app/folder/ "" && consul kv put -flags 18446744073709551615 
 put agent/service/register '{"Name": "api", "ID": "api:1", "Address": "10.0.0.8", "Port": 8080, "Tags": ["z", "a"], "Meta": {"v": "1"},
   "Weights": {"Passing": 5, "Warning": 2}, "Checks": [{"TTL": "15s", "Notes": "beat"},
   {"CheckID": "api http", "Name": "API", "HTTP": "http://10.0.0.8:8080/healthz", "Interval": "1s", "Header": {"X": ["y"]}}]}'
-put agent/service/register '{"Name": "api", "ID": "resting", "Address": "10.0.0.9", "Port": 8080}'
+put agent/service/register '{"Name": "api", "ID": "resting", "Weights": {"Passing": 2, "Warning": 1}, "Address": "10.0.0.9", "Port": 8080}'
 put 'agent/service/maintenance/resting?enable=true&reason=new+disk'
-put agent/service/register '{"Name": "api", "ID": "broken", "Address": "10.0.0.7", "Port": 1, "Check": {"TCP": "10.0.0.7:1", "Interval": "1s"}}'
+put agent/service/register '{"Name": "api", "ID": "broken", "Weights": {"Passing": 2, "Warning": 1}, "Address": "10.0.0.7", "Port": 1, "Check": {"TCP": "10.0.0.7:1", "Interval": "1s"}}'
 put agent/service/register '{"Name": "Short_Lived", "Port": 82, "Check": {"TTL": "10m"}}'
 put agent/check/update/service:Short_Lived '{"Status": "warning", "Output": "slow"}'
 put agent/check/register '{"Name": "disk", "TTL": "10m", "Status": "passing"}'
@@ -67,24 +67,25 @@ while :; do answers >> answers.log; sleep 0.05; done &
 more_answers() { local n=$(($(wc -l < answers.log) + 10)); await "((\$(wc -l < answers.log) >= $n))"; }
 touch answers.log
 
-muster server --dns-zone consul --dns-listen 127.0.0.1:8601 > server.log 2>&1 &
+muster server --dns-zone consul --dns-listen 127.0.0.1:8602 > server.log 2>&1 &
 await 'muster ctl endpoint health'
 must '. ./copy-keys'
 eval "exec $(cat start-agent)" > agent.log 2>&1 &
 agent=$!
 await 'get 8501 agent/self'
-must './copy-host consul-data'
-bash keep-copying > copying.log 2>&1 &
+must '. ./copy-once'
+eval "exec $(cat keep-copying)" > copying.log 2>&1 &
 copying=$!
-must ./copy-external
+must '. ./copy-external'
 in_step() { await '. ./compare && diff <(definitions 8500) <(definitions 8501)'; }
 in_step
 must 'diff <(external 8500) <(external 8501)'
-must '. ./compare; [ "$(instances 8501 "" | wc -l)" = 8 ]'
+instances() { get 8501 catalog/services | jq -r 'keys[]' | while read -r name; do get 8501 "health/service/$name" | jq -c '.[]'; done; }
+must '[ "$(instances | wc -l)" = 8 ]'
 
-forward_to 8601
+forward_to 8602
 kill -HUP $dnsmasq
-await 'grep "nameserver 127.0.0.1#8601" dnsmasq.log'
+await 'grep "nameserver 127.0.0.1#8602" dnsmasq.log'
 more_answers
 
 # Consul keeps changing while the lookups go to Muster.
@@ -107,7 +108,7 @@ must '. ./copy-keys-again'
 consul kv export > keys.json
 definitions 8500 > definitions.json
 kill $copying
-must './copy-host consul-data'
+must '. ./copy-once'
 kill $consul
 wait $consul
 kill $agent

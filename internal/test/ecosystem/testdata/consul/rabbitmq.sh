@@ -3,10 +3,11 @@ PATH=$RABBIT/../lib/rabbitmq/sbin:$RABBIT:$PATH
 export LANG=C.UTF-8 RABBITMQ_ENABLED_PLUGINS_FILE=$PWD/plugins RABBITMQ_MNESIA_BASE=$PWD/data RABBITMQ_LOG_BASE=$PWD RABBITMQ_LOGS=-
 echo '[rabbitmq_peer_discovery_consul].' > plugins
 (umask 077; echo secret > .erlang.cookie)
-muster server > server.log 2>&1 &
+muster server $SERVER_FLAGS > server.log 2>&1 &
 await 'muster ctl endpoint health'
+await "$SET_UP"
 for i in 1 2; do
-  muster agent --data-dir agent$i --node-name h$i --node-addr 127.0.0.$i --consul-listen 127.0.0.1:850$i > agent$i.log 2>&1 &
+  muster agent $AGENT_FLAGS --data-dir agent$i --node-name h$i --node-addr 127.0.0.$i --consul-listen 127.0.0.1:850$i > agent$i.log 2>&1 &
   await "curl -sSf 127.0.0.1:850$i/v1/agent/self"
   cat > rabbit$i.conf <<CONF
 listeners.tcp.default = 127.0.0.$i:567$i

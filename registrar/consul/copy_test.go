@@ -1,0 +1,136 @@
+package consul
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/registrar"
+)
+
+// inConsul returns the service web and a report for its check, as a program has just written them.
+func (r *rig) inConsul(port int, status string) (service, report consuldef.Original) {
+	r.pass(time.Second)
+	service = consuldef.Original{
+		Subject: consuldef.Subject{Kind: consuldef.KindService, Service: "web"}, Written: time.Now(),
+		Definition: fmt.Appendf(nil, `{"ID":"web","Service":"web","Port":%d,"Tags":[]}`, port),
+		Checks:     []json.RawMessage{[]byte(`{"CheckID":"service:web","TTL":"1h"}`)},
+	}
+	report = consuldef.Original{Subject: reportFor("web", "service:web"), Written: time.Now(), Status: status}
+	r.pass(time.Second)
+	return service, report
+}
+
+func (r *rig) copyAll(originals ...consuldef.Original) string {
+	result := must(r.api.Load().Copy(context.WithValue(r.Context(), tokenKey{}, ""), originals))
+	r.pass(2 * time.Second)
+	return strings.Join(append(result.Changes, result.Problems...), "; ")
+}
+
+func TestACopyYieldsToClientsUntilTheyGoBack(t *testing.T) {
+	const register = `PUT agent/service/register {"Name":"web","Port":2,"Check":{"TTL":"1h","Status":"passing"}}`
+	for name, c := range map[string]struct{ before, after, want string }{
+		"moved before the copy": {before: register, want: `"Port":2`},
+		"registers again":       {after: register, want: `"Port":2`},
+		"only reports":          {after: "PUT agent/check/pass/service:web", want: `"Port":1`},
+		"deregisters":           {after: "PUT agent/service/deregister/web", want: "!Port"},
+	} {
+		for _, goesBack := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, " ", goesBack), func(t *testing.T) {
+				inBubble(t, func(r *rig) {
+					service, report := r.inConsul(1, "passing")
+					for _, request := range []string{c.before, c.after} {
+						if request != "" {
+							r.do(request).is(200)
+						}
+						r.copyAll(service, report)
+					}
+					r.stop()
+					r.start()
+					report.Status = "critical" // the TTL has expired in Consul
+					r.copyAll(service, report)
+					r.do("GET health/service/web?passing").is(200, c.want)
+
+					want := c.want
+					if goesBack {
+						r.copyAll(r.inConsul(3, "warning"))
+						r.do("GET health/service/web").is(200, `"Port":3`, `"Status":"warning"`)
+						want = "!Port"
+					}
+					r.copyAll()
+					r.do("GET health/service/web").is(200, want)
+				})
+			})
+		}
+	}
+}
+
+func TestACopyChangesOnlyWithEvidence(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		service, report := r.inConsul(1, "passing")
+		script := service
+		script.Checks = []json.RawMessage{[]byte(`{"CheckID":"a","ScriptArgs":["/bin/true"],"Interval":"1s"}`)}
+		unknown := consuldef.Original{Subject: service.Subject, Incomplete: true}
+		for _, step := range []struct {
+			original consuldef.Original
+			want     string
+		}{{service, "copied"}, {service, ""}, {unknown, ""}, {script, "cannot"}} {
+			if got, _, _ := strings.Cut(r.copyAll(step.original, report), " "); got != step.want {
+				r.Errorf("the result begins with %q, want %q", got, step.want)
+			}
+			r.stop()
+			r.start()
+			r.do("GET health/service/web?passing").is(200, `"Port":1`)
+		}
+	})
+}
+
+func TestACopyEndsOnlyItsOwnMaintenance(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		service, report := r.inConsul(1, "passing")
+		for _, c := range [][2]string{{"web", "service/maintenance/web"}, {"", "maintenance"}} {
+			maintenance := consuldef.Original{Subject: consuldef.Subject{
+				Kind:    consuldef.KindMaintenance,
+				Service: c[0],
+			}}
+			r.copyAll(service, report, maintenance)
+			r.do("GET health/service/web?passing").is(200, "!Port")
+			r.copyAll(service, report)
+			r.do("GET health/service/web?passing").is(200, "Port")
+
+			r.do("PUT agent/" + c[1] + "?enable=true").is(200)
+			r.copyAll(service, report, maintenance)
+			r.copyAll(service, report)
+			r.do("GET health/service/web?passing").is(200, "!Port")
+			r.do("PUT agent/" + c[1] + "?enable=false").is(200)
+		}
+	})
+}
+
+func TestMaintenanceOfAnotherSourcesServiceLastsAsLongAsTheService(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		define := func(services ...registrar.ServiceConfig) {
+			if err := r.cfg.Registrar.Set("files", services); err != nil {
+				r.Fatal(err)
+			}
+			r.pass(2 * reapEvery)
+		}
+		db := registrar.ServiceConfig{Foreign: true, Name: "db", ID: "db", Consul: new(consuldef.Service)}
+		define(db)
+		r.do("PUT agent/service/maintenance/db?enable=true", "X-Consul-Token", "default/web").is(403)
+		r.do("PUT agent/service/maintenance/db?enable=true&reason=disk").is(200)
+
+		r.stop()
+		r.start()
+		r.pass(2 * reapEvery)
+		define(db)
+		r.do("GET health/service/db").is(200, "_service_maintenance:db", "disk")
+		define()
+		define(db)
+		r.do("GET health/service/db?passing").is(200, `"ID":"db"`)
+	})
+}

@@ -57,4 +57,8 @@ type Original struct {
 }
 
 // A CopyResult has a line for each change that a copy has made, and for each that it could not make.
-type CopyResult struct{ Changes, Problems []string }
+type CopyResult struct {
+	Changes, Problems []string
+	// More means that further changes are left to the next copy.
+	More bool
+}

@@ -2,6 +2,7 @@ package consul
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -21,7 +22,7 @@ import (
 // For each subject, the later write counts. A copy is therefore neither updated nor removed after a
 // client has written it here, until a program writes it to Consul again.
 func (a *API) Copy(ctx context.Context, originals []consuldef.Original) (consuldef.CopyResult, error) {
-	c := &copier{API: a, originals: map[consuldef.Subject]consuldef.Original{}}
+	c := &copier{API: a, began: time.Now(), originals: map[consuldef.Subject]consuldef.Original{}}
 	for _, o := range originals {
 		c.originals[o.Subject] = o
 	}
@@ -55,6 +56,7 @@ func (a *API) Copy(ctx context.Context, originals []consuldef.Original) (consuld
 // A copier holds the state of one call of Copy.
 type copier struct {
 	*API
+	began     time.Time
 	originals map[consuldef.Subject]consuldef.Original
 	services  map[string]*registrar.Service // by Consul's ID
 	checks    map[consuldef.Subject]runningCheck
@@ -94,9 +96,12 @@ func (c *copier) attempt(ctx context.Context, s consuldef.Subject, verb, past st
 	}
 	c.authors.mu.Lock()
 	defer c.authors.mu.Unlock()
-	if changed, err := step(ctx, s); err != nil {
+	switch changed, err := step(ctx, s); {
+	case errors.Is(err, errLater):
+		c.result.More = true
+	case err != nil:
 		c.result.Problems = append(c.result.Problems, fmt.Sprintf("cannot %s %v: %v", verb, s, err))
-	} else if changed {
+	case changed:
 		c.result.Changes = append(c.result.Changes, fmt.Sprintf("%s %v", past, s))
 	}
 }
@@ -105,6 +110,9 @@ func (c *copier) attempt(ctx context.Context, s consuldef.Subject, verb, past st
 func (c *copier) followLocked(ctx context.Context, s consuldef.Subject) (changed bool, _ error) {
 	o := c.originals[s]
 	if _, known := c.authors.taken[s]; !known && c.hasOwnLocked(ctx, o) {
+		if s.Kind == consuldef.KindMaintenance {
+			return false, nil // Consul's may outlast it
+		}
 		c.authors.setLocked(s, time.Now())
 	}
 	if c.authors.taken[s].After(o.Written) {

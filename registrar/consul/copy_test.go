@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -78,13 +80,42 @@ func TestACopyChangesOnlyWithEvidence(t *testing.T) {
 		for _, step := range []struct {
 			original consuldef.Original
 			want     string
-		}{{service, "copied"}, {service, ""}, {unknown, ""}, {script, "cannot"}} {
+		}{{service, "copied"}, {service, ""}, {unknown, ""}} {
 			if got, _, _ := strings.Cut(r.copyAll(step.original, report), " "); got != step.want {
 				r.Errorf("the result begins with %q, want %q", got, step.want)
 			}
 			r.stop()
 			r.start()
 			r.do("GET health/service/web?passing").is(200, `"Port":1`)
+		}
+
+		if got := r.copyAll(script, report); !strings.Contains(got, "leave it out") {
+			r.Errorf("a script check gave %q", got)
+		}
+		r.do("GET health/service/web").is(200, "!Port")
+	})
+}
+
+func TestSlowRegistrationsDoNotHoldUpHeartbeats(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		service, report := r.inConsul(1, "passing")
+		all := []consuldef.Original{service, report}
+		for i := range 3 {
+			o := consuldef.Original{Definition: fmt.Appendf(nil, `{"Service":"s%d"}`, i)}
+			o.Kind, o.Service = consuldef.KindService, fmt.Sprint("s", i)
+			all = append(all, o)
+		}
+		api := r.api.Load()
+		api.cfg.MayWrite = func(context.Context, string) error {
+			<-time.After(copyTime)
+			return nil
+		}
+
+		for left := 3; left >= 0; left-- {
+			if got := must(api.Copy(r.Context(), all)); len(got.Changes) != 1 || got.More != (left > 0) {
+				r.Fatalf("got %+v, with %d services left", got, left)
+			}
+			r.do("GET agent/health/service/id/web").is(200)
 		}
 	})
 }
@@ -132,5 +163,27 @@ func TestMaintenanceOfAnotherSourcesServiceLastsAsLongAsTheService(t *testing.T)
 		define()
 		define(db)
 		r.do("GET health/service/db?passing").is(200, `"ID":"db"`)
+	})
+}
+
+func TestVersion1OfTheCopiesAndMaintenanceFilesOpens(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.do(`PUT agent/service/register {"Name":"copied"}`).is(200)
+		r.do(`PUT agent/service/register {"Name":"moved"}`).is(200)
+		r.stop()
+		for name, text := range map[string]string{
+			"consul-copies.json": `{"version":1,"subjects":{"a":{"kind":"service","service":"copied"},
+				"b":{"kind":"service","service":"moved","taken":"2000-01-01T00:00:00Z"}}}`,
+			"consul-maintenance.json": `{"version":1,"services":{"default/moved/h1-moved":
+				{"ref":{"NS":"default","Svc":"moved","ID":"h1-moved"},"source":"files","reason":"disk"}}}`,
+		} {
+			if err := os.WriteFile(filepath.Join(r.dir, name), []byte(text), 0o600); err != nil {
+				r.Fatal(err)
+			}
+		}
+
+		r.start()
+		r.copyAll()
+		r.do("GET health/state/any").is(200, "!copied", "_service_maintenance:moved", "disk")
 	})
 }

@@ -2,18 +2,28 @@ package consul
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )
 
 // This file makes the writes of a copy, with the code that serves clients. The caller holds authors.mu.
+
+// copyTime is how long one copy may spend on services, so that a burst of them lets no TTL expire.
+const copyTime = 500 * time.Millisecond
+
+var errLater = errors.New("the next copy makes this change")
+
+func (c *copier) isOverdue() bool { return len(c.result.Changes) > 0 && time.Since(c.began) > copyTime }
 
 // hastyRequest returns a request that has ended, so that its write does not wait for the catalog and
 // hold up the heartbeats.
@@ -27,17 +37,28 @@ func (c *copier) registration(id string) *registration {
 	return (*c.registrations.table.Load())[tableKey(discovery.DefaultNamespace, id)]
 }
 
+// copyService copies a service. If its definition is refused, an earlier copy must not get traffic with
+// outdated tags and checks.
 func (c *copier) copyService(ctx context.Context, o consuldef.Original) (changed bool, _ error) {
+	changed, err := c.defineService(ctx, o)
+	if _, refused := errors.AsType[*httpx.Error](err); refused {
+		_, failure := c.removeService(o.Service)
+		err = cmp.Or(failure, fmt.Errorf("%w; Muster's lookups leave it out", err))
+	}
+	return changed, err
+}
+
+func (c *copier) defineService(ctx context.Context, o consuldef.Original) (changed bool, _ error) {
 	var listed consuljson.CatalogService
 	if err := consuljson.Unmarshal(o.Definition, &listed); err != nil {
-		return false, err
+		return false, badRequest("%v", err)
 	}
 	next, defined := registration{Service: listed.Service}, definitions{service: true}
 	next.Service.Namespace = discovery.DefaultNamespace
 	for _, data := range o.Checks {
 		var check consuljson.Check
 		if err := consuljson.Unmarshal(data, &check); err != nil {
-			return false, err
+			return false, badRequest("%v", err)
 		}
 		next.Service = next.Service.With(check)
 		defined.checks = append(defined.checks, check.CheckID)
@@ -47,6 +68,10 @@ func (c *copier) copyService(ctx context.Context, o consuldef.Original) (changed
 	if old != nil && sameJSON(old.Service, next.Service) {
 		return false, nil
 	}
+	if c.isOverdue() {
+		return false, errLater
+	}
+
 	// A new service must get no traffic before its maintenance is copied.
 	maintenance := consuldef.Subject{Kind: consuldef.KindMaintenance, Service: o.Service}
 	if m, ok := c.originals[maintenance]; ok && old == nil {
@@ -78,7 +103,13 @@ func (c *copier) removeService(id string) (changed bool, _ error) {
 		return true, c.registrations.forget(key)
 	}
 	old := c.registration(id)
-	return old != nil, c.registrations.swap(key, old, nil)
+	if old == nil {
+		return false, nil
+	}
+	if c.isOverdue() {
+		return false, errLater
+	}
+	return true, c.registrations.swap(key, old, nil)
 }
 
 func (c *copier) copyNodeCheck(ctx context.Context, o consuldef.Original) (changed bool, _ error) {

@@ -126,7 +126,9 @@ func (p *pausedServices) dropUndefined(services map[string]pausedService) {
 	}
 
 	for _, s := range p.registrar.Services() {
-		delete(gone, s.Instance.Ref().String())
+		if s.Source != Source { // a registration has its own maintenance
+			delete(gone, s.Instance.Ref().String())
+		}
 	}
 	for key := range gone {
 		delete(services, key)

@@ -38,7 +38,7 @@ func TestConfigFileErrorsNameTheSetting(t *testing.T) {
 	for text, want := range map[string]string{
 		"[a]":                       "the file is",
 		"\ndns-lisen: x":            `line 2: unknown setting "dns-lisen"`,
-		"dns: {lisen: x}":           "valid keys are advertise, forward, listen",
+		"dns: {lisen: x}":           "valid keys are advertise, alt-zone, forward, listen",
 		"dns: on":                   "dns is a section",
 		"dns-ttl: [1]":              "specify a single value",
 		"dns-ttl: {a: b}":           "specify a single value",

@@ -27,8 +27,8 @@ import (
 // hostCacheBytes limits the DNS response cache of an agent, which serves only one host.
 const hostCacheBytes = 4 << 20
 
-// onlyPassingDetail is the key of --dns-only-passing in the details of the status.
-const onlyPassingDetail = "only_passing"
+// The keys in the details of the status.
+const onlyPassingDetail, forwardsDetail = "only_passing", "forwards"
 
 // dnsPart serves DNS from the cached registry.
 type dnsPart struct {
@@ -144,7 +144,7 @@ func (p *dnsPart) start(ctx context.Context, a *agent) error {
 			return status
 		}
 		status := stored.status()
-		status.Details = map[string]any{onlyPassingDetail: cfg.OnlyPassing}
+		status.Details = map[string]any{onlyPassingDetail: cfg.OnlyPassing, forwardsDetail: port.Forwards}
 		if err := feed.FileError(); err != nil {
 			status.Problems = append(status.Problems, strings.Split(err.Error(), "\n")...)
 		}

@@ -18,8 +18,8 @@ type migratingAgent struct{ controlClient }
 
 func (m *migratingAgent) AddFlags(cmd *cobra.Command) { m.addFlags(cmd, controlTimeout) }
 
-func (m *migratingAgent) Copy(ctx context.Context, all []consuldef.Original) (r consuldef.CopyResult, err error) {
-	err = m.call(ctx, "copy-consul", all, &r)
+func (m *migratingAgent) Copy(ctx context.Context, q fromconsul.CopyRequest) (r consuldef.CopyResult, err error) {
+	err = m.call(ctx, "copy-consul", q, &r)
 	return r, err
 }
 
@@ -45,6 +45,9 @@ func (m *migratingAgent) Settings(ctx context.Context) (s fromconsul.Settings, _
 		case "dns":
 			details, _ := p.Details.(map[string]any)
 			s.OnlyPassing, _ = details[onlyPassingDetail].(bool)
+			s.Forwards, _ = details[forwardsDetail].(bool)
+		case copyPart:
+			s.Copying = true
 		case settingsPart:
 			s.Warnings = strings.Split(p.Summary, "\n")
 		}

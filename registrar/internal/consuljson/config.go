@@ -55,10 +55,10 @@ func SplitConfig(data []byte, isHCL bool) (file ConfigFile, err error) {
 			definitions[name] = flattenEach(tree[key])
 			dropTokens(definitions[name])
 		case isListed(known, name):
-			setting := map[string]any{name: tree[key]}
+			setting := map[string]any{"value": tree[key]}
 			flattenFields(setting)
 			file.Settings = append(file.Settings, name)
-			file.Significant = append(file.Significant, significant(name, setting[name])...)
+			file.Significant = append(file.Significant, significant(name, setting["value"])...)
 		default:
 			file.Unknown = append(file.Unknown, key)
 			misplaced = misplaced || name == "name" || hasName(tree[key])

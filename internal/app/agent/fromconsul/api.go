@@ -55,7 +55,8 @@ func consulAPI() (*api, error) {
 
 	a := newAPI("Consul", address, security)
 	a.token = os.Getenv("CONSUL_HTTP_TOKEN")
-	a.remedy = "set CONSUL_HTTP_TOKEN to a token that may read the agent, and all nodes and services; sudo needs -E"
+	a.remedy = "set CONSUL_HTTP_TOKEN to a token that may read the agent, and all nodes, services and prepared " +
+		"queries; sudo needs -E"
 	if path := os.Getenv("CONSUL_HTTP_TOKEN_FILE"); path != "" {
 		if a.token, err = connect.ReadPassword(path); err != nil {
 			return nil, fmt.Errorf("CONSUL_HTTP_TOKEN_FILE: %w", err)
@@ -126,7 +127,7 @@ func (a *api) call(ctx context.Context, method, path string, body []byte, into a
 type agentSelf struct {
 	Config      struct{ Datacenter, NodeName, NodeID, Revision string }
 	DebugConfig struct {
-		DNSAddrs                []string
+		DNSAddrs, DNSRecursors  []string
 		DNSDomain, DNSAltDomain string
 		DNSOnlyPassing          bool
 	}

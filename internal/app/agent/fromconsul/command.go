@@ -16,13 +16,21 @@ type Agent interface {
 	// AddFlags adds the flags that locate the agent.
 	AddFlags(cmd *cobra.Command)
 	Settings(ctx context.Context) (Settings, error)
-	Copy(ctx context.Context, all []consuldef.Original) (consuldef.CopyResult, error)
+	Copy(ctx context.Context, q CopyRequest) (consuldef.CopyResult, error)
+}
+
+// A CopyRequest holds all that Consul's agent has.
+type CopyRequest struct {
+	Originals []consuldef.Original
+	Following bool // further requests will follow
 }
 
 // Settings describes a running Agent.
 type Settings struct {
-	API, DNS    string // the addresses of Consul's API and of DNS; empty if they are not served
-	OnlyPassing bool
+	API, DNS              string // the addresses of Consul's API and of DNS; empty if they are not served
+	OnlyPassing, Forwards bool
+	// Copying reports whether a copy from Consul is running.
+	Copying bool
 	// Warnings has a line for each of Consul's settings that has no effect.
 	Warnings []string
 }
@@ -32,7 +40,7 @@ var errNoAPI = errors.New("the agent does not serve Consul's API: restart it wit
 const variablesHelp = `
 
 It reaches Consul as Consul's own client does, with CONSUL_HTTP_ADDR, CONSUL_HTTP_TOKEN, CONSUL_HTTP_TOKEN_FILE and
-the variables for TLS. The token needs read access to the agent, and to all nodes and services.`
+the variables for TLS. The token needs read access to the agent, and to all nodes, services and prepared queries.`
 
 // Command returns the `muster from-consul` command.
 func Command(agent Agent) *cobra.Command {

@@ -34,6 +34,10 @@ has no local role that may look up all services, set MUSTER_HTTP_TOKEN to NAME:P
 			for _, warning := range s.settings.Warnings {
 				termescape.Fprintf(cmd.ErrOrStderr(), "Warning: Consul's setting %s\n", warning)
 			}
+			if !s.settings.Copying {
+				cmd.PrintErrln("Warning: 'muster from-consul copy' is not running on this host, so Muster will miss " +
+					"its changes, and its TTL checks will expire.")
+			}
 			return s.compare(cmd.Context(), services, cmd.OutOrStdout())
 		},
 	}
@@ -49,9 +53,16 @@ func (s systems) compare(ctx context.Context, named []string, out io.Writer) err
 		return err
 	}
 	defer resolvers.close()
-	differences, err := s.compareAgents(ctx, resolvers, len(named) == 0)
+	differences, err := s.compareAgents(ctx, resolvers)
 	if err != nil {
 		return err
+	}
+	if len(named) == 0 {
+		missing, err := s.missingNames(ctx)
+		if err != nil {
+			return err
+		}
+		differences = append(differences, missing...)
 	}
 
 	termescape.Fprintf(out, "Services to compare: %d\n", len(services))
@@ -100,7 +111,7 @@ func (s systems) listServices(ctx context.Context, named []string) ([]string, er
 }
 
 // compareAgents returns the differences that belong to no service, or may not show in one yet.
-func (s systems) compareAgents(ctx context.Context, r *resolvers, withQueries bool) (differences []string, _ error) {
+func (s systems) compareAgents(ctx context.Context, r *resolvers) (differences []string, _ error) {
 	var self agentSelf
 	if err := s.muster.get(ctx, "agent/self", &self); err != nil {
 		return nil, err
@@ -114,22 +125,12 @@ func (s systems) compareAgents(ctx context.Context, r *resolvers, withQueries bo
 	note("this node's name", s.self.Config.NodeName, self.Config.NodeName, "set --node-name")
 	if len(r.zones) > 0 {
 		note("only_passing", s.self.DebugConfig.DNSOnlyPassing, s.settings.OnlyPassing, "see --dns-only-passing")
+		if recursors := s.self.DebugConfig.DNSRecursors; len(recursors) > 0 && !s.settings.Forwards {
+			note("recursors", recursors, "none", "set --dns-forward")
+		}
 	}
 	unserved, err := r.dropUnservedZones(ctx)
-	differences = append(differences, unserved...)
-	if err != nil || !withQueries {
-		return differences, err
-	}
-
-	var queries []struct{ Name string }
-	if err := s.consul.get(ctx, "query", &queries); err != nil && !errors.Is(err, errDenied) {
-		return nil, err
-	}
-	for _, q := range queries {
-		differences = append(differences, fmt.Sprintf("prepared query %q: only in Consul: "+
-			"make its clients look up the service, and delete it", q.Name))
-	}
-	return differences, nil
+	return append(differences, unserved...), err
 }
 
 func describe(subject string, theirs, ours any) string {

@@ -74,6 +74,9 @@ func (r *resolvers) compareService(
 ) (differences []string, _ error) {
 	names := []string{service + ".service."}
 	for _, i := range instances {
+		if i.isOnDeadNode() {
+			continue
+		}
 		names = append(names, i.Node.Node+".node.")
 		for _, tag := range i.Service.Tags {
 			names = append(names, tag+"."+names[0])

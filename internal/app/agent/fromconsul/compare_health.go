@@ -7,6 +7,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/musterhq/muster/internal/registry/consulnode"
 )
 
 // An instance is an entry of /v1/health/service.
@@ -33,6 +35,12 @@ func (a *api) instances(ctx context.Context, service string) (map[string]instanc
 	}
 	return named, err
 }
+
+func (c check) showsDeadNode() bool { return c.CheckID == consulnode.Serf && c.Status == "critical" }
+
+// isOnDeadNode reports whether the instance's agent is gone. Consul lists such an instance for days, whereas
+// Muster removes it.
+func (i instance) isOnDeadNode() bool { return slices.ContainsFunc(i.Checks, check.showsDeadNode) }
 
 func (i instance) status() string {
 	for _, status := range []string{"critical", "warning"} {
@@ -75,6 +83,7 @@ func compareInstances(service string, theirs, ours map[string]instance) (differe
 		their, inConsul := theirs[name]
 		our, inMuster := ours[name]
 		switch {
+		case !inMuster && their.isOnDeadNode():
 		case !inMuster:
 			differences = append(differences, fmt.Sprintf("%s: only in Consul, as %s", subject, their.status()))
 		case !inConsul:

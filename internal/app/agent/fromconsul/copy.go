@@ -71,11 +71,14 @@ type copier struct {
 }
 
 func (c *copier) runOnce(ctx context.Context) error {
-	result, err := c.copyAll(ctx)
-	if err != nil {
-		return err
+	for more := true; more; {
+		result, err := c.copyAll(ctx, false)
+		if err != nil {
+			return err
+		}
+		c.print(result)
+		more = result.More
 	}
-	c.print(result)
 	if !c.complete {
 		return errIncomplete
 	}
@@ -87,7 +90,7 @@ func (c *copier) follow(ctx context.Context) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	for first := true; ; first = false {
-		result, err := c.copyAll(ctx)
+		result, err := c.copyAll(ctx, true)
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -100,20 +103,24 @@ func (c *copier) follow(ctx context.Context) error {
 			result.Problems = []string{"nothing is copied or removed for now: " + err.Error()}
 		}
 		c.print(result)
-		retry.Sleep(ctx, copyInterval)
+		if !result.More {
+			retry.Sleep(ctx, copyInterval)
+		}
 	}
 }
 
-func (c *copier) copyAll(ctx context.Context) (result consuldef.CopyResult, _ error) {
+func (c *copier) copyAll(ctx context.Context, following bool) (result consuldef.CopyResult, _ error) {
 	originals, problems, err := c.read(ctx)
 	if len(problems) > 0 && retry.Sleep(ctx, writeTime) {
+		earlier := problems
 		originals, problems, err = c.read(ctx)
+		problems = slices.DeleteFunc(problems, func(p string) bool { return !slices.Contains(earlier, p) })
 	}
 	if err != nil {
 		return result, err
 	}
 
-	if result, err = c.agent.Copy(ctx, originals); err != nil {
+	if result, err = c.agent.Copy(ctx, CopyRequest{originals, following}); err != nil {
 		if s, failure := c.agent.Settings(ctx); failure == nil && s.API == "" {
 			err = errNoAPI
 		}
@@ -141,7 +148,7 @@ func (c *copier) print(result consuldef.CopyResult) {
 		}
 	}
 
-	complete := len(result.Problems) == 0
+	complete := len(result.Problems) == 0 && !result.More
 	if complete && !c.complete {
 		termescape.Fprintf(c.out, "The copy is up to date.\n")
 	}

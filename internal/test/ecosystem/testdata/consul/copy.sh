@@ -27,6 +27,7 @@ data_dir = "consul-data"
 disable_update_check = true
 performance { raft_multiplier = 1 }
 acl { enabled = true default_policy = "deny" tokens { master = "root" default = "root" } }
+recursors = ["127.0.0.1:1"]
 alt_domain = "site.test"
 dns_config { only_passing = true }
 service { name = "filed" port = 80 }
@@ -47,17 +48,21 @@ put agent/check/pass/service:primary
 put agent/check/warn/service:standby
 put 'agent/service/maintenance/filed?enable=true'
 put agent/service/register '{"Name": "named", "ID": "heavy", "Port": 2, "Weights": {"Passing": 9, "Warning": 1}}'
+put catalog/register '{"Node": "bastion", "Address": "10.0.0.3"}'
+put catalog/register '{"Node": "dead", "Address": "10.0.0.4", "Service": {"Service": "db"}, "Check": {"Name": "serfHealth"}}'
 must copy
 move agent/service/register '{"Name": "moved", "Port": 3}'
 put agent/service/register '{"Name": "late", "Port": 4}'
 refuses compare 'only_passing: Consul has true' 'zone site.test.: only in Consul' 'db.service.consul. A: .*10.0.0.2' \
-  'moved on h1: only in Muster' 'late on h1: only in Consul' 'setting alt_domain has no effect' 'named on h1: weight'
+  'moved on h1: only in Muster' 'late on h1: only in Consul' 'setting alt_domain has no effect' 'named on h1: weight' \
+  'recursors: Consul has' 'node bastion: only in Consul' 'copy. is not running'
+must '! grep dead refusal.log'
 put agent/service/deregister/heavy
 must 'grep "WARN.*dns_config.only_passing" agent.log'
 
 kill $agent
 wait $agent
-start_agent --dns-only-passing --dns-alt-zone site.test
+start_agent --dns-only-passing --dns-alt-zone site.test --dns-forward 127.0.0.1:1
 must copy
 await 'compare db filed late named'
 must '! grep -E "WARN.*(only_passing|alt_domain)" agent.log'

@@ -6,9 +6,9 @@ default_token=22222222-2222-2222-2222-222222222222
 as_root() { CONSUL_HTTP_TOKEN=root "$@"; }
 put() { curl -sS --fail-with-body -X PUT "127.0.0.1:8500/v1/$1" -d "${2-}" "${@:3}"; }
 start() { "${@:2}" > "$1.log" 2>&1 & echo $! > "$1.pid"; }
+# Consul 1.7.3 sometimes logs its first signal and keeps running.
 stop() {
-  kill "$(cat "$1.pid")"
-  while [ -e "/proc/$(cat "$1.pid")/fd/1" ]; do sleep 0.05; done
+  while [ -e "/proc/$(cat "$1.pid")/fd/1" ] && kill "$(cat "$1.pid")"; do sleep 1; done
 }
 start_consul() { start consul consul agent -config-dir /etc/consul.d; }
 
@@ -31,6 +31,7 @@ HCL
   echo well > healthz
   start web python3 -m http.server 8080
   echo 'server=/consul/127.0.0.1#8600' > upstream
+  echo nobody:x:0:0::/:/bin/false > /etc/passwd
   start dnsmasq dnsmasq --no-daemon --conf-file=/dev/null --no-resolv --no-hosts --cache-size=0 --servers-file=upstream \
     --listen-address=127.0.0.1 --bind-interfaces
 }
@@ -47,7 +48,6 @@ create_tokens() {
 # The program api registers once, and from then on only sends heartbeats.
 start_api() {
   put agent/service/register '{"Name": "api", "Port": 8080, "Check": {"TTL": "30s"}}'
-  as_root consul reload
   start api send_heartbeats
 }
 send_heartbeats() { while :; do put agent/check/pass/service:api || :; sleep 0.5; done; }

@@ -41,7 +41,8 @@ func (c *copier) registration(id string) *registration {
 // outdated tags and checks.
 func (c *copier) copyService(ctx context.Context, o consuldef.Original) (changed bool, _ error) {
 	changed, err := c.defineService(ctx, o)
-	if _, refused := errors.AsType[*httpx.Error](err); refused {
+	fromFile := c.services[o.Service] != nil && c.registration(o.Service) == nil
+	if _, refused := errors.AsType[*httpx.Error](err); refused && !fromFile {
 		_, failure := c.removeService(o.Service)
 		err = cmp.Or(failure, fmt.Errorf("%w; Muster's lookups leave it out", err))
 	}

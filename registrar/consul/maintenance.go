@@ -3,8 +3,10 @@ package consul
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"sync"
 
@@ -15,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consulview"
+	"github.com/musterhq/muster/sdk"
 )
 
 // maintenance serves /v1/agent/service/maintenance.
@@ -38,6 +41,10 @@ func (a *API) setServiceMaintenance(r *request, id string, enable bool, reason s
 		})
 	} else {
 		err = a.pause(r, &local[k], enable, reason)
+	}
+	if errors.Is(err, sdk.ErrPermissionDenied) {
+		return statusError(http.StatusForbidden, "Permission denied: the caller must be allowed to register the "+
+			"service: run 'muster ctl role add ROLE --for app --services NAME'")
 	}
 	if err != nil {
 		return err

@@ -100,6 +100,9 @@ func (r *controlClient) call(ctx context.Context, name string, in, out any) erro
 	defer reply.Body.Close()
 	if reply.StatusCode != http.StatusOK {
 		text, err := io.ReadAll(reply.Body)
+		if string(text) == "404 page not found\n" {
+			return errors.New("the running agent lacks this command: restart it with this release")
+		}
 		return errors.Join(errors.New(strings.TrimSpace(string(text))), err)
 	}
 	answer := json.NewDecoder(reply.Body)

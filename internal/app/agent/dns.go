@@ -96,7 +96,7 @@ func (p *dnsPart) validate(c *settings) (err error) {
 func (p *dnsPart) port(c *settings, enrolled bool) *dnsport.Port {
 	port := &dnsport.Port{
 		Address: p.server.Listen, Required: true, Forwards: len(p.forward) > 0, Marker: c.path("foreign-dns"),
-		Configured: c.zone != discovery.DefaultZone || p.server.AltZone != "" || p.server.OnlyPassing,
+		Configured: c.zone != discovery.DefaultZone, OnlyPassing: p.server.OnlyPassing, AltZone: p.server.AltZone != "",
 	}
 	if enrolled && !c.schema.flags.Changed("dns-listen") {
 		port.Address, port.Required = dnsport.Default, false
@@ -136,10 +136,8 @@ func (p *dnsPart) start(ctx context.Context, a *agent) error {
 			switch {
 			case errors.Is(err, dnsport.ErrForeign):
 				status.Summary = fmt.Sprintf("not served on %s, because %v", port.Address, err)
-			case errors.Is(err, dnsport.ErrNotForwarded):
+			case errors.Is(err, dnsport.ErrNotForwarded), errors.Is(err, dnsport.ErrOtherAnswers):
 				status.addProblem(false, "%v", err)
-			case p.server.OnlyPassing || p.server.AltZone != "":
-				status.Summary += "; give the process that serves it the same --dns-only-passing and --dns-alt-zone"
 			}
 			return status
 		}

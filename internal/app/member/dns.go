@@ -121,8 +121,8 @@ func (d *dnsPart) serve(ctx context.Context, local server.InProcess, cfg dnsserv
 	cfg.Records = records.NewFollower()
 	port := &dnsport.Port{
 		Address: d.listen, Required: d.required, Marker: d.marker, Log: cfg.Logger,
-		Member: true, Forwards: len(d.forward) > 0, Configured: d.zone != defaultZone || d.altZone != "" ||
-			d.onlyPassing,
+		Member: true, Forwards: len(d.forward) > 0, Configured: d.zone != defaultZone,
+		OnlyPassing: d.onlyPassing, AltZone: d.altZone != "",
 		Open: func() (func() error, error) {
 			s, err := dnsserver.Open(ctx, cfg)
 			if err != nil {

@@ -49,6 +49,13 @@ var ErrForeign = errors.New("another program, such as Consul, has used this addr
 // ErrNotForwarded means that the process would forward queries, but the holder of the address does not.
 var ErrNotForwarded = errors.New("another Muster process on this host serves DNS at this address, and does not forward other names: give it --dns-forward too")
 
+// ErrOtherAnswers means that the holder of the address lacks a setting that changes answers.
+var ErrOtherAnswers = errors.New("another Muster process on this host serves DNS at this address, " +
+	"and gives other answers: give it the same --dns-only-passing and --dns-alt-zone")
+
+// A claim is what two processes tell each other. Release 0.5.0 sends only the rank.
+type claim struct{ rank, settings byte }
+
 // forwarding is the part of a rank that stands for Port.Forwards.
 const forwarding = 4
 
@@ -60,6 +67,8 @@ type Port struct {
 	// Forwards, Configured and Member raise the rank, in falling order of weight. Configured means
 	// that the operator has changed the DNS settings, which Required implies.
 	Forwards, Configured, Member bool
+	// OnlyPassing and AltZone report those settings of the server. Each implies Configured.
+	OnlyPassing, AltZone bool
 	// Open starts the DNS server, and returns the function that stops it.
 	Open func() (stop func() error, err error)
 	// Release, if set, is called after the server has stopped to give way.
@@ -78,14 +87,21 @@ type Port struct {
 
 // rank puts first a server that other hosts can reach, and then one that the host may need for all
 // its lookups. Each rank is one byte on the wire, and later releases must keep these values.
-func (p *Port) rank() (rank byte) {
-	for _, counts := range []bool{p.Address != Default, p.Forwards, p.Configured || p.Required, p.Member} {
-		rank *= 2
-		if counts {
-			rank++
+func (p *Port) rank() byte {
+	return bits(p.Address != Default, p.Forwards, p.Configured || p.Required || p.OnlyPassing || p.AltZone, p.Member)
+}
+
+func (p *Port) claim() claim { return claim{p.rank(), bits(p.OnlyPassing, p.AltZone)} }
+
+// bits returns the number with the given binary digits.
+func bits(digits ...bool) (n byte) {
+	for _, set := range digits {
+		n *= 2
+		if set {
+			n++
 		}
 	}
-	return rank
+	return n
 }
 
 func isShared(address string) bool { return address == Default || slices.Contains(covering, address) }
@@ -95,7 +111,7 @@ func IsHeld(ctx context.Context, address string) bool {
 	if !isShared(address) {
 		return false
 	}
-	_, answered := ask(ctx, 0)
+	_, answered := ask(ctx, claim{})
 	return answered
 }
 
@@ -119,7 +135,7 @@ func (p *Port) Take(ctx context.Context) error {
 	case err == nil:
 	case errors.Is(err, errOutranked) && p.Address == Default:
 		p.Log.Info("not serving DNS", "address", p.Address, "reason", err)
-	case errors.Is(err, ErrNotForwarded), errors.Is(err, ErrForeign):
+	case needsOperator(err):
 		p.Log.Warn("not serving DNS", "address", p.Address, "reason", err)
 	case isNetwork && !p.Required:
 		p.Log.Warn("cannot start the DNS server; choose another --dns-listen, or set it to an empty string to disable DNS", "error", err)
@@ -127,6 +143,10 @@ func (p *Port) Take(ctx context.Context) error {
 		return err
 	}
 	return nil
+}
+
+func needsOperator(err error) bool {
+	return errors.Is(err, ErrNotForwarded) || errors.Is(err, ErrOtherAnswers) || errors.Is(err, ErrForeign)
 }
 
 func inUse(err error) bool { return errors.Is(err, syscall.EADDRINUSE) }
@@ -154,17 +174,19 @@ func (p *Port) try(ctx context.Context) error {
 	if !inUse(err) || !isShared(p.Address) {
 		return err
 	}
-	holder, answered := ask(ctx, p.rank())
+	holder, answered := ask(ctx, p.claim())
 	if answered || isMuster(ctx) {
 		p.met = time.Now()
 	}
 	switch {
-	case !answered || holder == p.rank():
+	case !answered || holder.rank == p.rank():
 		return err
-	case holder < p.rank():
+	case holder.rank < p.rank():
 		return whileInUse(ctx, err, p.open)
-	case p.Forwards && holder&forwarding == 0:
+	case p.Forwards && holder.rank&forwarding == 0:
 		return ErrNotForwarded
+	case p.claim().settings&^holder.settings != 0:
+		return ErrOtherAnswers
 	}
 	return errOutranked
 }
@@ -216,10 +238,10 @@ func (p *Port) Keep(ctx context.Context) (stop func() error) {
 		for isShared(p.Address) && ctx.Err() == nil {
 			switch {
 			case p.stop == nil:
-				if retry.Sleep(ctx, pollInterval) && p.settle(ctx, p.try(ctx)) == nil {
-					p.Log.Info("took over the DNS address", "address", p.Address)
+				if retry.Sleep(ctx, pollInterval) {
+					p.tryAgain(ctx)
 				}
-			case p.rivals != nil && awaitHigher(ctx, p.rivals, p.rank()):
+			case p.rivals != nil && awaitHigher(ctx, p.rivals, p.claim()):
 				p.giveWay()
 			default:
 				return
@@ -230,6 +252,16 @@ func (p *Port) Keep(ctx context.Context) (stop func() error) {
 		cancel()
 		<-done
 		return p.Close()
+	}
+}
+
+func (p *Port) tryAgain(ctx context.Context) {
+	before := p.Err()
+	switch err := p.settle(ctx, p.try(ctx)); {
+	case err == nil:
+		p.Log.Info("took over the DNS address", "address", p.Address)
+	case needsOperator(err) && !errors.Is(err, before):
+		p.Log.Warn("not serving DNS", "address", p.Address, "reason", err)
 	}
 }
 

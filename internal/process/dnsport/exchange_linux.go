@@ -10,7 +10,7 @@ import (
 )
 
 // socket is an abstract address, which belongs to the network namespace, as a port does. Its number
-// is the protocol's version: each side sends its rank as one byte.
+// is the protocol's version: each side sends its claim, with a byte for each field.
 const socket = "@muster-dns-1"
 
 // listen returns the holder's listener, or nil if the socket is in use.
@@ -28,42 +28,42 @@ func isMuster(ctx context.Context) bool {
 	return err == nil || errors.Is(err, syscall.EAGAIN)
 }
 
-// ask tells the holder a rank, and returns the holder's.
-func ask(ctx context.Context, rank byte) (holder byte, answered bool) {
+// ask tells the holder a claim, and returns the holder's.
+func ask(ctx context.Context, own claim) (holder claim, answered bool) {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", socket)
 	if err != nil {
-		return 0, false
+		return claim{}, false
 	}
-	return exchange(conn, rank)
+	return exchange(conn, own)
 }
 
 // awaitHigher answers other processes until one has a higher rank, and reports whether one did.
-func awaitHigher(ctx context.Context, l net.Listener, rank byte) bool {
+func awaitHigher(ctx context.Context, l net.Listener, own claim) bool {
 	defer context.AfterFunc(ctx, func() { l.Close() })()
 	for {
 		conn, err := l.Accept()
 		if err != nil {
 			return false
 		}
-		if other, answered := exchange(conn, rank); answered && other > rank {
+		if other, answered := exchange(conn, own); answered && other.rank > own.rank {
 			return true
 		}
 	}
 }
 
-// exchange sends a rank and closes conn. It returns the other side's rank, unless that side belongs
+// exchange sends a claim and closes conn. It returns the other side's, unless that side belongs
 // to another user, who must not be able to take over the host's DNS.
-func exchange(conn net.Conn, rank byte) (other byte, answered bool) {
+func exchange(conn net.Conn, own claim) (other claim, answered bool) {
 	defer conn.Close()
 	if !isTrusted(conn) || conn.SetDeadline(time.Now().Add(handoverTime)) != nil {
-		return 0, false
+		return claim{}, false
 	}
-	message := []byte{rank}
-	if _, err := conn.Write(message); err != nil {
-		return 0, false
+	if _, err := conn.Write([]byte{own.rank, own.settings}); err != nil {
+		return claim{}, false
 	}
-	_, err := conn.Read(message)
-	return message[0], err == nil
+	var message [2]byte
+	_, err := conn.Read(message[:])
+	return claim{message[0], message[1]}, err == nil
 }
 
 func isTrusted(conn net.Conn) (trusted bool) {

@@ -133,6 +133,9 @@ func TestTheDNSPortsOwnerDoesNotDependOnTheStartOrder(t *testing.T) {
 		}
 		startAgent("--dns-forward 10.0.0.9")
 		m.Await("muster agent status --data-dir agent | grep '!.*does not forward'")
+		stopAgent()
+		startAgent("--dns-only-passing")
+		m.Await("muster agent status --data-dir agent | grep '!.*gives other answers'")
 	})
 }
 

@@ -82,7 +82,7 @@ job "shop" {
 
 // nomadScript deploys the job, which succeeds only if Nomad finds its checks passing. It restarts
 // the agent, and waits for two periodic comparisons, so that one of them has certainly finished.
-const nomadScript = `export PATH=$PWD:$PATH HOME=$PWD XDG_CONFIG_HOME=$PWD
+const nomadScript = `export PATH=$PWD:$PATH HOME=$PWD XDG_CONFIG_HOME=$PWD/config
 trap 'tail -n 15 *.log >&2; grep ERROR nomad.log >&2' EXIT
 await() { for i in $(seq 600); do eval "$1" > /dev/null 2>&1 && return; sleep 0.2; done; echo "timed out: $1"; exit 1; }
 start() {

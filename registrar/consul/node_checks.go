@@ -146,8 +146,18 @@ func (n *nodeChecks) set(id string, c *savedNodeCheck) error {
 // checks, which affect all of its services.
 func (a *API) nodeKey() string { return hostrecord.AddressKey(a.storedNode()) }
 
+func (a *API) mayChangeNodeChecks(r *request) error {
+	err := a.cfg.MayWrite(r.Context(), a.nodeKey())
+	if errors.Is(err, sdk.ErrPermissionDenied) {
+		return statusError(http.StatusForbidden, "Permission denied: a node check needs "+
+			"'muster ctl role grant-permission ROLE readwrite %s'; for a local role, use '--prefix %s'",
+			a.nodeKey(), hostrecord.AddressPrefix)
+	}
+	return err
+}
+
 func (a *API) registerNodeCheck(r *request, c consuljson.Check) error {
-	if err := a.cfg.MayWrite(r.Context(), a.nodeKey()); err != nil {
+	if err := a.mayChangeNodeChecks(r); err != nil {
 		return err
 	}
 	next := savedNodeCheck{Check: c, Registrant: fairshare.User(r.Context()), Remote: r.remote}
@@ -203,7 +213,7 @@ func (a *API) namesNodeCheck(r *request) (bool, error) {
 	if _, runs := a.runningNodeCheck(r.name); !runs && !a.nodeChecks.has(r.name) {
 		return false, nil
 	}
-	err := a.cfg.MayWrite(r.Context(), a.nodeKey())
+	err := a.mayChangeNodeChecks(r)
 	return err == nil || len(a.matches(r)) == 0, err
 }
 

@@ -91,7 +91,8 @@ func (a *agent) equivalentOf(s consuldef.Setting) (remedy string, done bool) {
 		_, err := netip.ParseAddr(s.Value) // it may be a template
 		return "set --node-addr", node.Addr == s.Value || (err != nil && flags.Changed("node-addr"))
 	case "client_addr", "addresses", "ports.dns", "ports.http", "ports.https":
-		return "once Consul has stopped, give its addresses to --consul-listen and --dns-listen", false
+		return "before Consul stops, move its clients to --consul-listen and --dns-listen; " +
+			"for other addresses than loopback, see docs/guides/consul-port.md", false
 	case "acl.enabled":
 		return "enroll the agent in a secure cluster", a.identity != nil || a.cfg.access.User != ""
 	case "connect", "config_entries", "ports.grpc":

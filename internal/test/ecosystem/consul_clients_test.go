@@ -220,7 +220,7 @@ func TestConsulTemplateAndTheAgentRenderTheSame(t *testing.T) {
 
 func runConsulTemplate(t *testing.T, member testEndpoint) {
 	if member.home != "" { // the agent's templates read with its own roles
-		member.administer(t, "muster ctl host-group grant fleet --role apps")
+		member.administer(t, "muster ctl role add all --for viewer && muster ctl host-group grant fleet --role all")
 	}
 	source, err := filepath.Abs("testdata/consul/all.tmpl")
 	if err != nil {

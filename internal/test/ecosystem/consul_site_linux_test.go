@@ -64,6 +64,7 @@ func (h siteHost) retireConsul() {
 	h.run(h.guide["copy-once"] + "; stop consul")
 	h.restartAgent("127.0.0.1:8500,127.0.0.1:8501")
 	h.await("grep 'copying has ended' copy.log")
+	h.await("beat")
 	h.run("more_requests")
 }
 

@@ -78,6 +78,7 @@ func TestLocalRolesHaveNoDeadEnds(t *testing.T) {
 	member, etcd := startSecure(t), cluster.FreeAddr(t)
 	c := startConsulPort(t, member, "", "--etcd-listen", etcd)
 
+	c.expect(`PUT agent/check/register {"Name":"disk","TTL":"1h"} => 403 --prefix /muster/v1/node/`)
 	const grant = "muster ctl role grant-permission ROLE readwrite --prefix /muster/v1/ovr-node/"
 	c.expect("PUT agent/maintenance?enable=true => 403 '" + grant + "'")
 	member.administer(t, strings.Replace(grant, "ROLE", "apps", 1))

@@ -94,6 +94,7 @@ start() {
 api=127.0.0.1:8500/v1
 ip link set lo up
 mount -t tmpfs none /sys/fs/cgroup || exit 1 # or Nomad would leave control groups on the host
+mount -t tmpfs none /run || exit 1 # or it would connect to the host's Docker
 muster server $SERVER_FLAGS > server.log 2>&1 &
 await "muster ctl role list"
 eval "$SET_UP" > set-up.log

@@ -40,7 +40,8 @@ var errNoAPI = errors.New("the agent does not serve Consul's API: restart it wit
 const variablesHelp = `
 
 It reaches Consul as Consul's own client does, with CONSUL_HTTP_ADDR, CONSUL_HTTP_TOKEN, CONSUL_HTTP_TOKEN_FILE and
-the variables for TLS. The token needs read access to the agent, and to all nodes, services and prepared queries.`
+the variables for TLS, such as CONSUL_CACERT, but not CONSUL_CAPATH.
+The token needs read access to the agent, and to all nodes, services and prepared queries.`
 
 // Command returns the `muster from-consul` command.
 func Command(agent Agent) *cobra.Command {

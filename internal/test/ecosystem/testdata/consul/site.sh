@@ -39,7 +39,7 @@ HCL
 create_tokens() {
   local reads='agent_prefix "" {policy="read"} node_prefix "" {policy="read"} query_prefix "" {policy="read"}'
   as_root consul acl policy create -name reader -rules "$reads"' service_prefix "" {policy="read"}'
-  as_root consul acl policy create -name apps -rules "$reads"' service_prefix "" {policy="write"}'
+  as_root consul acl policy create -name apps -rules 'node_prefix "" {policy="write"} service_prefix "" {policy="write"}'
   as_root consul acl token create -policy-name reader -secret $CONSUL_HTTP_TOKEN
   as_root consul acl token create -policy-name apps -secret $default_token
   put catalog/register '{"Node": "db1", "Address": "10.0.1.1", "Service": {"Service": "db", "Port": 5432}}' -H 'X-Consul-Token: root'
@@ -48,9 +48,11 @@ create_tokens() {
 # The program api registers once, and from then on only sends heartbeats.
 start_api() {
   put agent/service/register '{"Name": "api", "Port": 8080, "Check": {"TTL": "30s"}}'
+  put agent/check/register '{"Name": "disk", "TTL": "30s"}'
   start api send_heartbeats
 }
-send_heartbeats() { while :; do put agent/check/pass/service:api || :; sleep 0.5; done; }
+beat() { put agent/check/pass/service:api && put agent/check/pass/disk; }
+send_heartbeats() { while :; do beat || :; sleep 0.5; done; }
 
 forward_to() {
   echo "server=/consul/127.0.0.1#$1" > upstream

@@ -88,6 +88,7 @@ func (c *copier) defineService(ctx context.Context, o consuldef.Original) (chang
 		}
 		return &next, nil
 	}
+	//nolint:contextcheck // the request carries it
 	return true, c.edit(hastyRequest(ctx), discovery.DefaultNamespace, o.Service, defined, replace)
 }
 
@@ -120,6 +121,7 @@ func (c *copier) copyNodeCheck(ctx context.Context, o consuldef.Original) (chang
 		if err := consuljson.Unmarshal(data, &check); err != nil {
 			return false, err
 		}
+		//nolint:contextcheck // the request carries it
 		if err := c.registerNodeCheck(hastyRequest(ctx), check); err != nil {
 			return false, err
 		}
@@ -141,6 +143,7 @@ func (c *copier) copyMaintenance(ctx context.Context, id string, enable bool, re
 	case enable && c.inMaintenance(ctx, id), id != "" && c.services[id] == nil:
 		return false, nil
 	case id != "":
+		//nolint:contextcheck // the request carries it
 		return true, c.setServiceMaintenance(hastyRequest(ctx), id, enable, reason)
 	}
 
@@ -148,6 +151,7 @@ func (c *copier) copyMaintenance(ctx context.Context, id string, enable bool, re
 	defer cancel()
 	r := copyRequest(ctx)
 	r.query.Set("reason", reason)
+	//nolint:contextcheck // the request carries it
 	return true, c.setMaintenance(r, enable)
 }
 

@@ -54,7 +54,7 @@ func (p *dnsPart) declare(s *schema) {
 func (p *dnsPart) addFlags(f *pflag.FlagSet) {
 	f.StringSliceVar(&p.advertise, p.flag("advertise"), nil, "addresses to return for ns.dns.<zone> (default: the listening address)")
 	f.StringVar(&p.server.AltZone, p.flag("alt-zone"), "",
-		"second DNS zone with the same names, like Consul's alt_domain")
+		"additional DNS zone of the services (Consul's alt_domain)")
 	f.BoolVar(&p.server.OnlyPassing, p.flag("only-passing"), false,
 		"leave instances in the warning state out of DNS answers")
 	f.DurationVar(&p.server.TTL, p.flag("ttl"), 5*time.Second, "TTL of answers for services that do not set one")

@@ -38,7 +38,7 @@ type dnsPart struct {
 func (d *dnsPart) addFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&d.listen, "dns-listen", d.listen, "address on which to serve DNS over UDP and TCP (empty: disable DNS)")
 	fs.StringVar(&d.zone, "dns-zone", d.zone, "DNS zone of the services")
-	fs.StringVar(&d.altZone, "dns-alt-zone", "", "second DNS zone with the same names, like Consul's alt_domain")
+	fs.StringVar(&d.altZone, "dns-alt-zone", "", "additional DNS zone of the services (Consul's alt_domain)")
 	fs.BoolVar(&d.onlyPassing, "dns-only-passing", false, "leave instances in the warning state out of DNS answers")
 	fs.Var(server.List(&d.forward, "addresses"), "dns-forward", "resolvers to which queries outside the zone are forwarded (default: refuse such queries)")
 	fs.Var(server.List(&d.networks, "networks"), "dns-networks", "trusted networks, which may use --dns-forward and have no rate limit (default: loopback and private networks)")

@@ -101,8 +101,8 @@ func (a *API) setMaintenance(r *request, enable bool) error {
 	node := a.storedNode()
 	ctx, cancel := context.WithTimeout(r.Context(), catalogWriteTimeout)
 	defer cancel()
-	if err := a.mayMaintain(ctx); err != nil {
-		return err
+	if err := a.cfg.MayWrite(ctx, discovery.NodeOverrideKey(node)); err != nil {
+		return a.nameGrants(err)
 	}
 	if err := a.takeOverOnNode(r, consuldef.KindMaintenance, ""); err != nil {
 		return err
@@ -134,19 +134,20 @@ func (a *API) setMaintenance(r *request, enable bool) error {
 	}
 	if err == nil {
 		a.awaitRevision(ctx, rev)
+	} else if client == a.cfg.Client {
+		err = a.nameGrants(err)
 	}
 	return err
 }
 
-// mayMaintain checks that the caller may begin and end the maintenance of this agent's node.
-func (a *API) mayMaintain(ctx context.Context) error {
-	err := a.cfg.MayWrite(ctx, discovery.NodeOverrideKey(a.storedNode()))
+// nameGrants replaces a denial with the grants that the maintenance of this agent's node needs.
+func (a *API) nameGrants(err error) error {
 	if !errors.Is(err, sdk.ErrPermissionDenied) {
 		return err
 	}
 	return statusError(http.StatusForbidden, "Permission denied: for maintenance, a local role needs "+
-		"'muster ctl role grant-permission ROLE readwrite --prefix %[1]s', which covers only its own host; "+
-		"a user needs readwrite on %[1]s%[3]s and %[2]s%[3]s",
+		"'muster ctl role grant-permission ROLE readwrite --prefix %[1]s', which covers only its own host "+
+		"unless a user has that role; a user needs readwrite on %[1]s%[3]s and %[2]s%[3]s",
 		keyspace.NodeOverrides, keyspace.NodeNotes, a.storedNode())
 }
 

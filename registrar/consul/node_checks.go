@@ -150,7 +150,8 @@ func (a *API) mayChangeNodeChecks(r *request) error {
 	err := a.cfg.MayWrite(r.Context(), a.nodeKey())
 	if errors.Is(err, sdk.ErrPermissionDenied) {
 		return statusError(http.StatusForbidden, "Permission denied: a node check needs "+
-			"'muster ctl role grant-permission ROLE readwrite %s'; for a local role, use '--prefix %s'",
+			"'muster ctl role grant-permission ROLE readwrite %s'; for a local role that no user has, "+
+			"use '--prefix %s'",
 			a.nodeKey(), hostrecord.AddressPrefix)
 	}
 	return err

@@ -62,7 +62,7 @@ func (h siteHost) moveLookups(port string) {
 
 func (h siteHost) retireConsul() {
 	h.run(h.guide["copy-once"] + "; stop consul")
-	h.restartAgent("127.0.0.1:8500,127.0.0.1:8501")
+	h.restartAgent("127.0.0.1:8501,http://127.0.0.1:8500")
 	h.await("grep 'copying has ended' copy.log")
 	h.await("beat")
 	h.run("more_requests")

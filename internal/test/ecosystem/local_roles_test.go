@@ -91,7 +91,8 @@ func TestLocalRolesHaveNoDeadEnds(t *testing.T) {
 	member.administer(t, "muster ctl node drain h1 --maintenance")
 	c.expect("PUT agent/maintenance?enable=false => 403 an operator")
 
-	member.administer(t, "muster ctl user add bob:secret")
+	member.administer(t, "muster ctl user add bob:secret && muster ctl user grant-role bob apps")
+	c.expect("PUT agent/maintenance?enable=false&token=bob:secret => 403 /muster/v1/note-node/h1")
 	agentURL, memberURL := "http://"+etcd, "https://"+member.addr
 	list := "curl -sS " + agentURL + "/v3/cluster/member/list -d {}"
 	for code, want := range map[string]string{

@@ -210,7 +210,7 @@ func TestSystemdUnitsAndSettingsAreValid(t *testing.T) {
 	}
 	analyze := prereq.Program(t, "systemd-analyze")
 	units, err := filepath.Glob(unitDir + "/*.service")
-	if err != nil || len(units) != 8 {
+	if err != nil || len(units) != 9 {
 		t.Fatalf("units: %v, %v", units, err)
 	}
 	for _, path := range units {

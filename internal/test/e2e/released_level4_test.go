@@ -79,7 +79,7 @@ func (s *secureSite) openLevel4Samples() {
 	s.admin("identity list", "h4", "ephemeral")
 	s.admin("pki address", sampleAddress)
 
-	s.agent("h4", "").Await(s.T, waitTimeout, "registered an instance")
+	s.agent("h4", "--dns-listen=").Await(s.T, waitTimeout, "registered an instance")
 	eventually(s.T, "h4 is no longer suspect", func() bool { return s.admin(suspectMarks) == "" })
 
 	s.run("ctl cluster recover --data-dir=recovering")

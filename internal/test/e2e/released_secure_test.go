@@ -48,6 +48,7 @@ var secureSamples = []string{
 	"m1/lock", "h4/agent/lease.json.checks", "refused/namesake",
 	"recovering/restoring", "recovering/before-recovery.db",
 	"m1/history/state", "m1/history/access-*.v1.jsonl",
+	"h5/agent/foreign-dns", "h5/agent/consul-copies.json", "h5/agent/consul-maintenance.json",
 }
 
 // The samples' certificates are issued at this time, and their readers' clocks are set to an hour
@@ -266,6 +267,7 @@ func (s *secureSite) recordSecureCluster() {
 	}
 	h1.Kill() // a clean stop would merge the journals
 	h2.Kill()
+	s.recordMovingHost()
 	s.recordFleet()
 
 	browser := s.adminTLS()
@@ -363,8 +365,9 @@ func (s *secureSite) openSecureCluster(release string) {
 	if release != "d00787f" { // 0.4.0
 		s.openLevel4Samples()
 	}
-	if release != "d00787f" && !strings.HasPrefix(release, "26490a0") { // 0.4.0 and 0.5.0 kept no history
+	if release != "d00787f" && !strings.HasPrefix(release, "26490a0") { // 0.4.0 and 0.5.0 lack these files
 		s.admin("history --since=2025-01-01T00:00:00Z --kind=access", "token create")
+		s.openMovingHost()
 	}
 	s.admin("identity list", "h1", "b1", "admin")
 	s.admin("quota list", "/app/")

@@ -117,12 +117,7 @@ func (c Config) saltFor(h header) uint64 {
 // some space.
 func (c Config) create(h header, payloads [][]byte, room int64, makeRoom func()) (_ vfs.File, _ segment, end int64, err error) {
 	h.salt = c.saltFor(h)
-	seed := crcSeed(h.salt, h.seq)
-	content := h.encode()
-	for _, p := range payloads {
-		b := append(make([]byte, batchHeaderSize, batchHeaderSize+len(p)+batchAlign), p...)
-		content = append(content, frameBatch(b, seed, int64(len(content)), headerSize, kindData)...)
-	}
+	content := encodeSegment(h, payloads)
 	end = int64(len(content))
 
 	temp := filepath.Join(c.Dir, tempName)
@@ -235,4 +230,23 @@ func (l *Log) beginSegment(h header, payloads [][]byte, room int64) error {
 	l.file, l.crc = f, crcSeed(seg.salt, seg.seq)
 	l.off, l.synced = end, end
 	return nil
+}
+
+// encodeSegment returns a header and its batches. A restart copies megabytes of them, so it allocates their
+// space at once.
+func encodeSegment(h header, payloads [][]byte) []byte {
+	size := int64(headerSize)
+	for _, p := range payloads {
+		size += padded(batchHeaderSize + len(p))
+	}
+
+	seed := crcSeed(h.salt, h.seq)
+	content := append(make([]byte, 0, size), h.encode()...)
+	batch := make([]byte, batchHeaderSize)
+	for _, p := range payloads {
+		batch = append(batch[:batchHeaderSize], p...)
+		batch = frameBatch(batch, seed, int64(len(content)), headerSize, kindData)
+		content = append(content, batch...)
+	}
+	return content
 }

@@ -243,3 +243,12 @@ func (v *View) WrittenSince(rev int64) iter.Seq[[]byte] {
 		v.h.each(v.h.seekRev(rev), func(_ position, _ uint64, e entry) bool { return e.tombstone() || yield(e.key()) })
 	}
 }
+
+// StoredVersions returns the number of versions and tombstones in memory.
+func (v *View) StoredVersions() int64 {
+	n := v.h.tail.len()
+	for _, c := range v.h.sealed {
+		n += c.len()
+	}
+	return int64(n)
+}

@@ -14,7 +14,7 @@ import (
 
 const (
 	previewBytes = 80
-	maxSearched  = 500_000 // maximum number of keys that one search examines
+	maxSearched  = 500_000 // maximum number of keys that one search examines in key order
 	maxBytes     = 4 << 20 // maximum total size of the keys and values in a page
 )
 
@@ -76,7 +76,7 @@ func (a *API) keys(ctx context.Context, q *query) (any, error) {
 	seen, size := 0, 0
 	for from, jump := q.Get("from"), true; jump; {
 		jump = false
-		for rec := range r.permitted(page(folder, from), r.at.Live) {
+		for rec := range r.candidates(page(folder, from), search) {
 			key := rec.Key()
 			if seen++; len(list.Entries) == limit || seen > maxSearched || size > maxBytes {
 				list.Next = key

@@ -14,7 +14,6 @@ import (
 	"github.com/musterhq/muster/internal/app/inspect/explain"
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/base/moment"
-	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
 
@@ -128,23 +127,4 @@ func (q *query) time(name, fallback string) time.Time {
 	t, err := moment.ParseTime(text, time.Now().UTC())
 	q.check(name, err)
 	return t
-}
-
-// shareEvents sends the events that only this member has seen to its peers, so that they outlast it.
-func (a *API) shareEvents(ctx context.Context) {
-	const batch = 200 // fits into a query
-	cursors := map[uint64]int{}
-	for range retry.Ticks(ctx, time.Second) {
-		for _, m := range a.node.View().Members {
-			events, next := a.member.History.Outbox(cursors[m.ID], batch)
-			if m.ID == a.node.ID() || len(events) == 0 {
-				continue
-			}
-			sending, cancel := context.WithTimeout(ctx, peerTimeout)
-			if _, err := a.queryMember(sending, m.ID, peerQuery{Events: events}); err == nil {
-				cursors[m.ID] = next
-			}
-			cancel()
-		}
-	}
 }

@@ -34,7 +34,7 @@ func (a *API) recordIncidents(ctx context.Context) {
 	var expired time.Time
 	for retry.Sleep(ctx, incidentInterval) {
 		now := a.signsOfTrouble()
-		if s == nil || now != signs || len(s.missing)+len(s.troubles) > 0 || time.Since(s.ended) > calmSurveyLife {
+		if s == nil || now != signs || s.isOutdated(a.node.Overload().Overloaded) {
 			s, signs = a.takeSurvey(ctx), now
 		}
 		if ctx.Err() != nil {
@@ -50,6 +50,13 @@ func (a *API) recordIncidents(ctx context.Context) {
 			a.member.History.Expire()
 		}
 	}
+}
+
+// isOutdated reports whether a survey must be repeated although this member has noticed no change.
+// Troubles are followed closely, except by an overloaded member, whose surveys would prolong them.
+func (s *survey) isOutdated(overloaded bool) bool {
+	troubled := len(s.missing)+len(s.troubles) > 0
+	return troubled && !overloaded || time.Since(s.ended) > calmSurveyLife
 }
 
 // signsOfTrouble summarizes what this member knows of the cluster without a survey.

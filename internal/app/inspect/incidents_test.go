@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/history"
+	"github.com/musterhq/muster/internal/app/inspect/doctor"
 	"github.com/musterhq/muster/internal/app/inspect/problem"
 )
 
@@ -23,5 +24,19 @@ func TestLongIncidentIsRecordedRarelyButNearlyWhole(t *testing.T) {
 
 	if got := tracker.update(nil, false, start.Add(day)); len(got) > 0 {
 		t.Errorf("a stale list ended the incident: %+v", got)
+	}
+}
+
+func TestOverloadedMemberSurveysRarely(t *testing.T) {
+	s := survey{ended: time.Now(), troubles: make([]doctor.Trouble, 1)}
+	if !s.isOutdated(false) {
+		t.Error("a member with time to spare does not follow a trouble")
+	}
+	if s.isOutdated(true) {
+		t.Error("an overloaded member repeats a new survey")
+	}
+	s.ended = s.ended.Add(-2 * calmSurveyLife)
+	if !s.isOutdated(true) {
+		t.Error("an overloaded member keeps an old survey")
 	}
 }

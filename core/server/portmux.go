@@ -57,6 +57,9 @@ type portMux struct {
 	received prometheus.Counter
 	sent     prometheus.Counter
 	timeout  time.Duration
+	// These are set before serving is closed; see yieldToStart.
+	ready    <-chan struct{}
+	crowdDue time.Time
 
 	wg sync.WaitGroup
 	mu struct {

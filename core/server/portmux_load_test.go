@@ -75,3 +75,33 @@ func TestAHandshakeIsRefusedBeforeItsClientGivesUp(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyACrowdWaitsForAMemberToBecomeReady(t *testing.T) {
+	const fleet, never = 2 * overload.Hosts, time.Hour
+	for _, c := range []struct {
+		name                 string
+		hosts                int
+		arrival, ready, want time.Duration
+	}{
+		{"a crowd", fleet, 0, 3 * time.Second, 3 * time.Second},
+		{"a crowd at a ready member", fleet, 2 * time.Second, time.Second, 0},
+		{"a crowd without a quorum", fleet, time.Second, never, headStart - time.Second},
+		{"a later crowd without a quorum", fleet, time.Minute, never, 0},
+		{"a few hosts without a quorum", 8, 0, never, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := &portMux{handshakes: fairshare.NewGate(2), serving: make(chan struct{})}
+			ready := make(chan struct{})
+			defer time.AfterFunc(c.ready, func() { close(ready) }).Stop()
+			m.admit(ready)
+			<-time.After(c.arrival)
+			defer queueHandshakes(t, m, c.hosts)()
+
+			began := time.Now()
+			m.yieldToStart(t.Context())
+			if got := time.Since(began); got != c.want {
+				t.Errorf("%s: waited %v, want %v", c.name, got, c.want)
+			}
+		})
+	}
+}

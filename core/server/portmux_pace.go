@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/musterhq/muster/core/overload"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/socket"
 )
@@ -47,6 +48,7 @@ func (c *clientConn) awaitTurn(ctx context.Context) error {
 	// A turn never blocks. Without yielding, each handshake would end its turn before the next one
 	// asked for it, and all of them would wait in the scheduler's queue ahead of other work.
 	runtime.Gosched()
+	c.mux.yieldToStart(ctx)
 	c.mux.reads.wait(sender{host: c.host, connecting: true}, minReads)
 	if socket.PeerClosed(c.Conn) {
 		return errAbandoned
@@ -57,6 +59,29 @@ func (c *clientConn) awaitTurn(ctx context.Context) error {
 	// The wait is not the client's fault. The new deadline is generous, because closing the
 	// connection now would waste the member's work.
 	return c.SetDeadline(time.Now().Add(2 * c.mux.timeout))
+}
+
+// headStart limits how long a crowd waits for a member to become ready, which it may never do.
+const headStart = 10 * time.Second
+
+// admit lets gRPC clients in. The member must close ready when it has finished its start.
+func (m *portMux) admit(ready <-chan struct{}) {
+	m.ready, m.crowdDue = ready, time.Now().Add(headStart)
+	close(m.serving)
+}
+
+// yieldToStart holds a turn, and so all handshakes, while a crowd waits for a member that is not ready.
+// The start takes several rounds with its peers. A crowd would make each of them last seconds, and
+// repeat its own requests meanwhile.
+func (m *portMux) yieldToStart(ctx context.Context) {
+	if !chanutil.IsClosed(m.serving) || chanutil.IsClosed(m.ready) || m.handshakes.Waiting() < overload.Hosts {
+		return
+	}
+	select {
+	case <-m.ready:
+	case <-time.After(time.Until(m.crowdDue)):
+	case <-ctx.Done():
+	}
 }
 
 // awaitServing holds the handshake of a gRPC client until the member serves such clients. They would

@@ -59,7 +59,7 @@ func (s *Server) admitClients() {
 		s.wg.Go(func() { clients.sweepClients(s.ctx) })
 	}
 	s.startup.clients.switchTo(s.router)
-	close(s.mux.serving)
+	s.mux.admit(s.ready)
 	for i, lis := range s.listeners.client {
 		s.log.Info("serving client traffic", "address", lis.Addr().String(), "url", s.cfg.ListenClientURLs[i])
 	}

@@ -231,3 +231,27 @@ func BenchmarkDayAmongAMillionEvents(b *testing.B) {
 		}
 	}
 }
+
+func TestOnlyTheLastIntactRecordOfAnIncidentIsDecoded(t *testing.T) {
+	const records = 100
+	const line = `{"time":"2026-01-01T00:00:0%dZ","id":%q,"kind":"incident","action":"down","seconds":%d}` + "\n"
+	var data []byte
+	for seconds := 1; seconds <= records; seconds++ {
+		data = fmt.Appendf(data, line, 0, "web", seconds)
+		data = fmt.Appendf(data, line, 0, "web2", seconds)
+		data = fmt.Appendf(data, line, 1, "web", seconds)
+	}
+	data[len(data)-2] = '?'
+
+	s := newSearch(everything(), maxIncidents)
+	if s.scanLines(Incident, data) {
+		t.Error("the damage is not reported")
+	}
+	var got []int64
+	for _, e := range s.found {
+		got = append(got, e.Seconds)
+	}
+	if want := []int64{records, records, records - 1}; !slices.Equal(got, want) {
+		t.Errorf("got the lengths %v, want %v", got, want)
+	}
+}

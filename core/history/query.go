@@ -196,15 +196,24 @@ func (s *search) scan(in series) (gaps []Gap) {
 
 func (s *search) scanLines(kind Kind, data []byte) (intact bool) {
 	intact = true
+	offered := map[string]bool{} // by an incident's time and ID, with which its many records begin
 	lines := bytes.Split(data, []byte{'\n'})
 	for _, line := range slices.Backward(lines[:len(lines)-1]) { // the last one is empty, or is being written
 		if bytes.HasPrefix(line, []byte(lineStart)) && !s.mayMatch(kind, line) {
 			continue
 		}
+		place, _, _ := bytes.Cut(line, []byte(`,"kind":`))
+		if offered[string(place)] {
+			continue
+		}
+
 		var e Event
 		if json.Unmarshal(line, &e) != nil {
 			intact = false
 			continue
+		}
+		if kind == Incident {
+			offered[string(place)] = true
 		}
 		if e.State == Ongoing {
 			e.State = Interrupted

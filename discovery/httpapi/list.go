@@ -26,7 +26,8 @@ func (a *API) listServices(w http.ResponseWriter, q *http.Request) error {
 	}
 	spaces := lowerNonEmpty(q.URL.Query()["namespace"])
 	ctx := q.Context()
-	for v := range s.Services("") {
+	all := slices.Collect(s.Services(""))
+	for _, v := range all {
 		if len(spaces) > 0 && !slices.Contains(spaces, v.NS) || !workers && !v.HasPolicy && len(v.Instances) == 0 || !wanted.matches(v) {
 			continue
 		}
@@ -37,7 +38,7 @@ func (a *API) listServices(w http.ResponseWriter, q *http.Request) error {
 		}
 		out.Services = append(out.Services, summarize(v))
 	}
-	if err := a.setAge(w, dcOf(q.Context()), allRetained(s)); err != nil {
+	if err := a.setAge(w, dcOf(q.Context()), retained(all...)); err != nil {
 		return err
 	}
 	httpx.WriteJSON(w, http.StatusOK, out)

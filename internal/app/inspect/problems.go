@@ -56,6 +56,7 @@ func (a *API) problems(ctx context.Context, q *query) (any, error) {
 		return nil, newError(http.StatusUnauthorized, "login")
 	}
 	d := a.diagnose(v, permit, isRoot(ctx, v), s)
+	d.Advice = problem.Advice(d.state)
 	if kind != "all" {
 		d.found = slices.DeleteFunc(d.found, func(f problem.Finding) bool { return string(f.Kind) != kind })
 	}
@@ -64,7 +65,8 @@ func (a *API) problems(ctx context.Context, q *query) (any, error) {
 
 // A diagnosis is the result of the rules for one caller.
 type diagnosis struct {
-	Problems // without a page of problems
+	Problems // without a page of problems or advice
+	state    *problem.State
 	found    []problem.Finding
 }
 
@@ -79,10 +81,9 @@ func (a *API) diagnose(v *machine.View, permit machine.Permit, root bool, s *sur
 	r := currentReader(v, permit, root)
 	state, notes := a.problemState(r, s)
 	a.addQueues(state, r)
-	d := diagnosis{found: problem.Find(state)}
+	d := diagnosis{state: state, found: problem.Find(state)}
 	d.Head = Head{Rev: v.KV.Rev(), NewestRev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Stale: a.lacksQuorum(s)}
 	d.Restricted, d.Missing = !r.readable(prefix(linkstate.Reserved)), notes
-	d.Advice = problem.Advice(state)
 	switch {
 	case d.Stale:
 		d.Summary = phrase.New("cluster.troubled_stale", "count", len(d.found))

@@ -19,7 +19,8 @@ func TestSearchesInBothOrdersAgreeWithRange(t *testing.T) {
 		for batch := range slices.Chunk(rng.Perm(4*maxMatches), 100) {
 			var ops []clientv3.Op
 			for _, i := range batch {
-				if key := fmt.Sprintf("/%d/k%d", i%4, i); rng.IntN(5) == 0 {
+				key := fmt.Sprintf("/%d/k%d", i%4, i)
+				if rng.IntN(5) == 0 {
 					ops = append(ops, clientv3.OpDelete(key))
 				} else {
 					ops = append(ops, clientv3.OpPut(key, "77"))

@@ -237,7 +237,7 @@ recipes-chaos: ## Run all recipes, Consul's locks, shell jobs and four languages
 	$(GO) test ./internal/test/e2e -run 'TestRecipesUnderFaults|TestSessionLocksUnderFaults|TestShellJobsUnderFaults|TestClientsGive' -v -count=1 -timeout 0 -args -recipes=$(TIME) $(ARGS)
 
 link-chaos: ## Partition, freeze, restore and recreate three linked clusters
-	$(GO) test ./internal/app/cli/link -run TestThreeLinked -v -count=1 -args -chaos
+	$(GO) test ./internal/app/cli/link -run TestThreeLinked -v -count=1 -timeout 30m -args -chaos
 
 # The last release's binary, for upgrade tests.
 PREVIOUS := $(BIN)/muster-$(shell cut -c1-7 .ci/last-release)

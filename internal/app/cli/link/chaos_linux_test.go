@@ -19,16 +19,47 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-var chaos = flag.Bool("chaos", false, "cut, freeze, restore and refound three linked clusters, which takes two minutes")
+var chaos = flag.Bool("chaos", false, "cut, freeze, restore and refound three linked clusters, which takes ten minutes")
+
+// rounds is the number of times that the faults are repeated, each time with new clusters. One round
+// cannot judge the goal, because the p99 of two identical clusters can differ by more than it allows.
+const rounds = 7
 
 func TestThreeLinkedClustersAreCutFrozenRestoredAndRefounded(t *testing.T) {
 	if !*chaos {
 		t.Skip("make link-chaos")
 	}
-	w := enter(t)
-	if w == nil {
+	if !cluster.Sandbox(t, "-test.v") {
 		return
 	}
+	var linked, unlinked []time.Duration
+	for i := range rounds {
+		t.Run(fmt.Sprint("round ", i+1), func(t *testing.T) {
+			times := runFaults(t)
+			logLookups(t, times[0], times[1])
+			linked = append(linked, times[0]...)
+			unlinked = append(unlinked, times[1]...)
+		})
+		if t.Failed() {
+			return
+		}
+	}
+	logLookups(t, linked, unlinked)
+	if p99(linked) > p99(unlinked)*11/10 {
+		t.Error("links slow down local lookups by more than 1.1 ×")
+	}
+}
+
+func logLookups(t *testing.T, linked, unlinked []time.Duration) {
+	t.Helper()
+	a, b := p99(linked), p99(unlinked)
+	t.Logf("p99 of %d local lookups: %v linked, %v unlinked, %.3f ×", len(linked), a, b, float64(a)/float64(b))
+}
+
+// runFaults takes three linked clusters through the faults, and checks that each replica then equals
+// its source. It returns the durations of local lookups at a linked cluster and at an unlinked one.
+func runFaults(t *testing.T) [2][]time.Duration {
+	w := newWorld(t)
 	us, eu, ap, alone := w.site("us"), w.site("eu"), w.site("ap"), w.site("alone")
 	links := [][2]*site{{us, eu}, {us, ap}, {eu, us}, {eu, ap}, {ap, us}, {ap, eu}}
 	for _, s := range []*site{us, eu, ap} {
@@ -119,11 +150,8 @@ func TestThreeLinkedClustersAreCutFrozenRestoredAndRefounded(t *testing.T) {
 				maps.Equal(to.under("/"+from.name+"/config/"), from.under("/config/"))
 		})
 	}
-	linked, unlinked := p99(times[0]), p99(times[1])
-	t.Logf("all 12 replicas equal their sources; p99 of %d local lookups: %v linked, %v unlinked, %.2f ×", len(times[0]), linked, unlinked, float64(linked)/float64(unlinked))
-	if linked > unlinked*11/10 {
-		t.Error("links slow down local lookups by more than 1.1 ×")
-	}
+	t.Log("all 12 replicas equal their sources")
+	return times
 }
 
 func (s *site) link(from *site, flags string) *cluster.Daemon {

@@ -31,12 +31,18 @@ func enter(t *testing.T) *world {
 	if !cluster.Sandbox(t, "-test.v") {
 		return nil
 	}
+	return newWorld(t)
+}
+
+// newWorld creates a world that lasts until t ends. It must be called in a sandbox.
+func newWorld(t *testing.T) *world {
 	w := &world{T: t, dir: t.TempDir()}
 	var err error
 	w.muster, err = cluster.Build(w.dir)
 	w.ok(nil, err)
 	w.sh(`ip link set lo up
 		for n in 8 9; do ip link add br$n type bridge; ip addr add 10.$n.0.100/24 dev br$n; ip link set br$n up; done`)
+	t.Cleanup(func() { w.sh("ip link del br8; ip link del br9") })
 	return w
 }
 
@@ -83,6 +89,7 @@ func (w *world) site(name string) *site {
 			ip -n $d addr add 10.$n.0.$i/24 dev eth$n; ip -n $d link set eth$n up
 		done
 		test -d pki || muster pki init; muster pki issue member $d 10.9.0.$i 10.8.0.100`, name, w.sites)
+	w.Cleanup(func() { w.sh("ip link del %s8; ip link del %[1]s9; ip netns del %[1]s", name) })
 	var err error
 	s.client, err = sdk.Open(w.Context(), sdk.Config{Endpoints: []string{s.near + ":2379"}, AnyCluster: true})
 	w.ok(nil, err)

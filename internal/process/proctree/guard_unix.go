@@ -66,7 +66,7 @@ func init() {
 	}
 }
 
-// awaitKill is all that the placeholder does; see start. It returns if the guard has died.
+// awaitKill is all that the placeholder does; see startPlaceholder. It returns if the guard has died.
 func awaitKill() {
 	signal.Ignore(syscall.SIGHUP, syscall.SIGQUIT)
 	dieAtOnce(syscall.SIGINT)
@@ -74,7 +74,9 @@ func awaitKill() {
 	if os.Args[0] != guardName {
 		takeOwnersName()
 	}
-	for parent := os.Getppid(); parent != 1 && parent == os.Getppid(); {
+	parent := os.Getppid()
+	_ = syscall.Close(0) // tells the guard that this process is ready
+	for parent != 1 && parent == os.Getppid() {
 		time.Sleep(time.Second)
 	}
 }
@@ -122,18 +124,7 @@ func (g *guard) report(message any) {
 }
 
 func (g *guard) start() (err error) {
-	// A placeholder founds the command's process group. If the command led it, setsid(1) would fork
-	// and exit at once, and setsid(2) would fail. On a terminal, it stays in the owner's group.
-	args := []string{guardName, "group"}
-	if g.Witnessed {
-		// Whoever stops the owner by name or by pattern may select the command too. The command's own
-		// name would mislead a command that looks for other copies of itself.
-		args = g.OwnerArgs
-	}
-	placeholder, err := syscall.ForkExec(g.Self, args, &syscall.ProcAttr{
-		Env: []string{placeholderVariable + "=1"},
-		Sys: &syscall.SysProcAttr{Setpgid: !g.OnTerminal},
-	})
+	placeholder, err := g.startPlaceholder()
 	if err != nil {
 		return fmt.Errorf("cannot start a process group: %w", err)
 	}
@@ -153,6 +144,34 @@ func (g *guard) start() (err error) {
 	// Leave the owner's process group, which may be suspended or killed as a whole.
 	_ = syscall.Setpgid(0, 0) // fails only for a session leader
 	return nil
+}
+
+// startPlaceholder starts the process that founds the command's process group. If the command led it,
+// setsid(1) would fork and exit at once, and setsid(2) would fail. On a terminal, the placeholder
+// stays in the owner's group.
+func (g *guard) startPlaceholder() (pid int, err error) {
+	args := []string{guardName, "group"}
+	if g.Witnessed {
+		// Whoever stops the owner by name or by pattern may select the command too. The command's own
+		// name would mislead a command that looks for other copies of itself.
+		args = g.OwnerArgs
+	}
+	ready, starting, err := os.Pipe()
+	if err != nil {
+		return 0, err
+	}
+	defer ready.Close()
+	pid, err = syscall.ForkExec(g.Self, args, &syscall.ProcAttr{
+		Env:   []string{placeholderVariable + "=1"},
+		Files: []uintptr{starting.Fd()},
+		Sys:   &syscall.SysProcAttr{Setpgid: !g.OnTerminal},
+	})
+	_ = starting.Close()
+	if g.Witnessed {
+		// A witness can miss a signal while it starts. The pipe closes once it is ready or dead.
+		_, _ = ready.Read(make([]byte, 1))
+	}
+	return pid, err
 }
 
 // dismissWitness kills the placeholder, and reports whether it was still alive.

@@ -113,3 +113,21 @@ func TestANestedTreeIsLeftToItsOwner(t *testing.T) {
 		}
 	}
 }
+
+func TestASignalIsWitnessedFromTheStart(t *testing.T) {
+	if inForeground(os.Getpid()) {
+		t.Skip("on a terminal, the command shares this test's process group")
+	}
+	for i := range 200 {
+		// The loop varies the signal's time over the first milliseconds.
+		script := fmt.Sprintf("trap 'exit 0' TERM; n=%d; while [ $((n -= 1)) -gt 0 ]; do :; done; kill 0", 5*i)
+		tree, err := StartWitnessed(exec.Command("sh", "-c", script), false, time.Time{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if exit := await(t, tree.Exited()); exit != (Exit{Signalled: true}) {
+			t.Errorf("command %d: got %+v, want code 0 and Signalled", i, exit)
+		}
+		await(t, tree.Gone())
+	}
+}

@@ -5,7 +5,6 @@ package proctree
 import (
 	"encoding/gob"
 	"errors"
-	"fmt"
 	"math"
 	"os"
 	"os/signal"
@@ -107,6 +106,16 @@ func runGuard(owner *os.File) {
 	if messages.Decode(&g.launch) != nil {
 		return
 	}
+	if err := g.startPlaceholder(); err != nil {
+		g.report("cannot start a process group: " + err.Error())
+		return
+	}
+	if exit, stopped := g.stoppedEarly(); stopped {
+		g.dismissWitness()
+		g.report("")
+		g.report(exit)
+		return
+	}
 	if err := g.start(); err != nil {
 		g.dismissWitness()
 		g.report(err.Error())
@@ -124,14 +133,6 @@ func (g *guard) report(message any) {
 }
 
 func (g *guard) start() (err error) {
-	placeholder, err := g.startPlaceholder()
-	if err != nil {
-		return fmt.Errorf("cannot start a process group: %w", err)
-	}
-	g.witness.Store(int64(placeholder))
-	if !g.OnTerminal {
-		g.group = placeholder
-	}
 	if !g.OnTerminal && !g.Witnessed {
 		defer g.dismissWitness()
 	}
@@ -149,7 +150,7 @@ func (g *guard) start() (err error) {
 // startPlaceholder starts the process that founds the command's process group. If the command led it,
 // setsid(1) would fork and exit at once, and setsid(2) would fail. On a terminal, the placeholder
 // stays in the owner's group.
-func (g *guard) startPlaceholder() (pid int, err error) {
+func (g *guard) startPlaceholder() error {
 	args := []string{guardName, "group"}
 	if g.Witnessed {
 		// Whoever stops the owner by name or by pattern may select the command too. The command's own
@@ -158,20 +159,43 @@ func (g *guard) startPlaceholder() (pid int, err error) {
 	}
 	ready, starting, err := os.Pipe()
 	if err != nil {
-		return 0, err
+		return err
 	}
 	defer ready.Close()
-	pid, err = syscall.ForkExec(g.Self, args, &syscall.ProcAttr{
+	pid, err := syscall.ForkExec(g.Self, args, &syscall.ProcAttr{
 		Env:   []string{placeholderVariable + "=1"},
 		Files: []uintptr{starting.Fd()},
 		Sys:   &syscall.SysProcAttr{Setpgid: !g.OnTerminal},
 	})
 	_ = starting.Close()
+	if err != nil {
+		return err
+	}
+	g.witness.Store(int64(pid))
+	if !g.OnTerminal {
+		g.group = pid
+	}
 	if g.Witnessed {
 		// A witness can miss a signal while it starts. The pipe closes once it is ready or dead.
 		_, _ = ready.Read(make([]byte, 1))
 	}
-	return pid, err
+	return nil
+}
+
+// stoppedEarly reports whether a witnessed command was signalled before it existed. It must not start
+// then, because the signal counts as delivered. Its result is that of a command that died at once.
+func (g *guard) stoppedEarly() (exit Exit, stopped bool) {
+	if !g.Witnessed {
+		return Exit{}, false
+	}
+	flushSignals()
+	if len(g.stops) == 0 {
+		return Exit{}, false
+	}
+	s, _ := (<-g.stops).(syscall.Signal)
+	exit = killedBy(s)
+	exit.Signalled = true
+	return exit, true
 }
 
 // dismissWitness kills the placeholder, and reports whether it was still alive.

@@ -1,6 +1,9 @@
 package proctree
 
 import (
+	"bytes"
+	"encoding/gob"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -129,5 +132,33 @@ func TestASignalIsWitnessedFromTheStart(t *testing.T) {
 			t.Errorf("command %d: got %+v, want code 0 and Signalled", i, exit)
 		}
 		await(t, tree.Gone())
+	}
+}
+
+func TestACommandDoesNotStartAfterASignalThatItMissed(t *testing.T) {
+	cmd := exec.Command("echo", slices.Repeat([]string{strings.Repeat("x", 1000)}, 1000)...)
+	var output, message bytes.Buffer
+	cmd.Stdout = &output
+	guard, conn, err := startGuard(cmd)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	gob.NewEncoder(&message).Encode(launch{
+		Self: guard.Path, Path: cmd.Path, Args: cmd.Args, OwnerArgs: os.Args, Witnessed: true, Deadline: never,
+	})
+	// The message exceeds the socket's buffer, so the guard is running when this write returns.
+	conn.Write(message.Next(message.Len() - 1))
+	guard.Process.Signal(syscall.SIGTERM)
+	conn.Write(message.Bytes())
+
+	var failure string
+	var exit Exit
+	reports := gob.NewDecoder(conn)
+	if err := errors.Join(reports.Decode(&failure), reports.Decode(&exit), guard.Wait()); err != nil {
+		t.Fatal(failure, err)
+	}
+	if exit != (Exit{Code: 143, Signal: syscall.SIGTERM, Signalled: true}) || output.Len() > 0 {
+		t.Errorf("got %+v and %d bytes of output, want SIGTERM and none", exit, output.Len())
 	}
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/app/member/hub"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	recipeapi "github.com/musterhq/muster/recipes/httpapi"
@@ -184,12 +185,28 @@ func (i *lazyCatalog) follow(ctx context.Context, local server.InProcess, follow
 	if _, err := services.WaitSynced(ctx); err == nil {
 		close(i.synced)
 	}
-	if services.Await(ctx, 0) == nil { // waits for the end of an outage
+	if awaitCurrent(ctx, services) {
 		local.Serving()
 		followers.Run(ctx, services, hub.Local(local.Streams()))
 	}
 	<-ctx.Done()
 	return services.Close()
+}
+
+// awaitCurrent waits until the catalog is current, and so for the end of an outage. It returns false
+// if ctx ends first.
+func awaitCurrent(ctx context.Context, services *catalog.Catalog) bool {
+	if services.Await(ctx, 0) != nil {
+		return false
+	}
+	// A snapshot is published a moment before it counts as current.
+	backoff := retry.Backoff{First: time.Millisecond, Max: time.Second}
+	for services.Staleness() > 0 {
+		if !backoff.Wait(ctx) {
+			return false
+		}
+	}
+	return true
 }
 
 // WaitSynced blocks until the catalog has loaded the services.

@@ -90,24 +90,37 @@ func (c *Cluster) Endpoints() []string {
 	return addrs
 }
 
-// AwaitServing waits until every member answers a linearizable read.
+// AwaitServing waits until every member answers a linearizable read, and knows the client URLs of all.
 func (c *Cluster) AwaitServing(tb testing.TB) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), startTimeout)
 	defer cancel()
 	for i, s := range c.Members {
-		if err := readOnce(ctx, s.URL(s.Client)); err != nil {
+		if err := c.awaitMember(ctx, s.URL(s.Client)); err != nil {
 			tb.Fatalf("member %d is not serving: %v\n%s", i, err, s.Log())
 		}
 	}
 }
 
-func readOnce(ctx context.Context, endpoint string) error {
+func (c *Cluster) awaitMember(ctx context.Context, endpoint string) error {
 	client, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{endpoint}})
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	_, err = client.Get(ctx, "mustertest")
-	return err
+	if _, err := client.Get(ctx, "mustertest"); err != nil {
+		return err
+	}
+	// A member answers reads before it has published its URLs.
+	return Poll(ctx, startTimeout, 10*time.Millisecond, func() error {
+		members, err := client.MemberList(ctx)
+		if err != nil {
+			return err
+		}
+		published := slices.DeleteFunc(members, func(m sdk.Member) bool { return len(m.ClientURLs) == 0 })
+		if len(published) < len(c.Members) {
+			return fmt.Errorf("only %d of %d members have published client URLs", len(published), len(c.Members))
+		}
+		return nil
+	})
 }

@@ -119,9 +119,21 @@ func requireRemedy(t *testing.T, m *Member) {
 	}
 }
 
-func hashes(t *testing.T, endpoints []string) map[string]bool {
+// requireSameHistory checks that the members have the same hash. It compares them at one revision,
+// because agents and members may write in the meantime.
+func (c *Cluster) requireSameHistory(t *testing.T) {
 	t.Helper()
-	r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+strings.Join(endpoints, ","), "endpoint", "hashkv", "--write-out=simple")
+	revision := get(t, connect(t, c.Endpoints()...), "x").Header.Revision
+	c.CatchUp(t)
+	if all := hashes(t, c.Endpoints(), revision); len(all) != 1 {
+		t.Errorf("at revision %d the members have the hashes %v", revision, all)
+	}
+}
+
+// hashes returns the endpoints' distinct hashes at a revision, or at each one's latest if it is 0.
+func hashes(t *testing.T, endpoints []string, revision int64) map[string]bool {
+	t.Helper()
+	r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+strings.Join(endpoints, ","), "endpoint", "hashkv", fmt.Sprintf("--rev=%d", revision), "--write-out=simple")
 	if r.code != 0 {
 		t.Fatalf("hashkv: %s", r.stderr)
 	}
@@ -142,10 +154,7 @@ func TestDivergedMemberStopsAndPrintsRemedy(t *testing.T) {
 	c := startCluster(t, 3, "--strict-reconfig-check=false")
 	cl := connect(t, c.Endpoints()...)
 	put(t, cl, disputedKey, trueValue)
-	c.CatchUp(t)
-	if all := hashes(t, c.Endpoints()); len(all) != 1 {
-		t.Errorf("members with the same data have different hashes: %v", all)
-	}
+	c.requireSameHistory(t)
 	leader := c.Leader(t, cl)
 	odd := c.Members[0]
 	if odd == leader {
@@ -184,10 +193,7 @@ func TestDivergedMemberStopsAndPrintsRemedy(t *testing.T) {
 	odd.Args = append(odd.Args, "--initial-cluster-state=existing")
 	odd.Start(t)
 	put(t, connect(t, odd.Client), "again", "three")
-	c.CatchUp(t)
-	if all := hashes(t, c.Endpoints()); len(all) != 1 {
-		t.Errorf("after the remedy the members have the hashes %v", all)
-	}
+	c.requireSameHistory(t)
 }
 
 func TestHashTieSuspendsServiceUntilDivergedLeaderStops(t *testing.T) {
@@ -225,7 +231,7 @@ func TestHashTieSuspendsServiceUntilDivergedLeaderStops(t *testing.T) {
 		_, err = one.Put(within(t, waitTimeout), "k", "v")
 		requireError(t, "put to "+m.Name, err, rpctypes.ErrCorrupt)
 	}
-	if all := hashes(t, two.Endpoints()); len(all) != 2 {
+	if all := hashes(t, two.Endpoints(), 0); len(all) != 2 {
 		t.Errorf("members that disagree have the hashes %v", all)
 	}
 

@@ -101,9 +101,7 @@ func (l *load) finish(t *testing.T, c *Cluster) {
 	for _, m := range c.Members {
 		l.requireStored(t, m.Name, connect(t, m.Client))
 	}
-	if all := hashes(t, c.Endpoints()); len(all) != 1 {
-		t.Errorf("the members have the hashes %v", all)
-	}
+	c.requireSameHistory(t)
 }
 
 // halt stops the load and checks that its lease was never lost.

@@ -72,7 +72,15 @@ request() {
   done
   echo arrived
 }
-keep_requesting() { while :; do request || :; sleep 0.1; done; }
+keep_requesting() {
+  until [ -e client.stop ]; do request || :; sleep 0.1; done
+  rm client.stop
+}
+# stop_requesting lets the client finish its request. A signal would leave an error in its log.
+stop_requesting() {
+  touch client.stop
+  while [ -e client.stop ]; do sleep 0.1; done
+}
 more_requests() {
   local wanted=$(($(wc -l < client.log) + 5))
   until (($(wc -l < client.log) >= wanted)); do sleep 0.1; done

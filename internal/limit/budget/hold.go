@@ -11,7 +11,8 @@ import (
 // A grace period is how long a client may go without progress before it is aborted. The periods
 // apply only while the budget is full.
 const (
-	// slowGrace is the grace period if no other account needs memory, or if there are few clients.
+	// slowGrace is the grace period if no other account needs memory. Unless an account is starved,
+	// it also applies if there are few clients, and to an account within its share.
 	slowGrace      = 8 * time.Second
 	grace          = 2 * time.Second
 	graceOverShare = 500 * time.Millisecond // applies if the account has more than an equal share
@@ -228,7 +229,8 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 			if now.Sub(c.account.completed) < slowGrace {
 				allowed = StallTime
 			}
-		case clients <= fewClients && !starved && used < 2*b.limit:
+		case (clients <= fewClients || !over) && !starved && used < 2*b.limit:
+			// An account within its share does not give way to the callers of a larger one.
 			allowed = slowGrace
 		case spare && clients > fewClients && (len(b.accounts) > 1 || used >= 2*b.limit):
 			allowed = graceOverShare

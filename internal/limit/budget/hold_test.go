@@ -1,6 +1,7 @@
 package budget
 
 import (
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -49,5 +50,51 @@ func TestALoneAccountsStalledClientsStayWithinTheBudget(t *testing.T) {
 		if s := b.Stats(); s.Waiting != 0 || s.Reclaimed == 0 || s.Used >= s.Limit {
 			t.Errorf("stats %+v", s)
 		}
+	})
+}
+
+// queueCallers makes more than fewClients callers of an account wait for memory.
+func queueCallers(t *testing.T, b *Budget, account string) {
+	for range 2 * fewClients {
+		go func() { _, _ = timeToAcquire(t, b, account) }()
+	}
+	synctest.Wait()
+}
+
+func TestAnAccountWithinItsShareMayPauseWhileALargerOneWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := New(150)
+		fill(b, "heavy")
+		queueCallers(t, b, "heavy")
+
+		light := b.Open("light", func() { t.Error("the light account was aborted") })
+		light.Charge(1)
+		<-time.After(2 * grace)
+		light.Close()
+		<-time.After(time.Minute)
+	})
+}
+
+func TestStalledAccountsWithinTheirSharesMakeRoomForANewOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := New(1500)
+		// The server is still building these responses, so they cannot be aborted.
+		building := fill(b, "heavy")
+		for _, h := range building {
+			h.Busy()
+		}
+		for i := range 25 {
+			var h *Hold
+			h = b.Open(strconv.Itoa(i), func() { h.Close() })
+			h.Charge(10)
+		}
+
+		if waited, err := timeToAcquire(t, b, "new"); waited != grace || err != nil {
+			t.Errorf("waited %v, want %v: %v", waited, grace, err)
+		}
+		for _, h := range building {
+			h.Close()
+		}
+		<-time.After(time.Minute)
 	})
 }

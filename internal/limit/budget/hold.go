@@ -11,8 +11,7 @@ import (
 // A grace period is how long a client may go without progress before it is aborted. The periods
 // apply only while the budget is full.
 const (
-	// slowGrace is the grace period if no other account needs memory. Unless an account is starved,
-	// it also applies if there are few clients, and to an account within its share.
+	// slowGrace is the grace period if memory is not needed urgently; see chooseVictims.
 	slowGrace      = 8 * time.Second
 	grace          = 2 * time.Second
 	graceOverShare = 500 * time.Millisecond // applies if the account has more than an equal share
@@ -191,7 +190,9 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 	for q := range b.waiting {
 		clients += q.waiters.Len()
 	}
+	var largest int64
 	for _, a := range b.accounts {
+		largest = max(largest, a.used)
 		clients += len(a.holds)
 		for h := range a.holds {
 			since := h.since.Load()
@@ -214,6 +215,8 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 		}
 		allowed, over := grace, c.account.used > b.share()
 		spare := over && c.hold != oldest[c.account]
+		// If another account holds most of the budget, aborting this one would gain little.
+		bystander := !over && largest > max(c.account.used, b.limit/2)
 		switch {
 		case c.hold.relayed:
 			allowed = StallTime
@@ -229,8 +232,7 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 			if now.Sub(c.account.completed) < slowGrace {
 				allowed = StallTime
 			}
-		case (clients <= fewClients || !over) && !starved && used < 2*b.limit:
-			// An account within its share does not give way to the callers of a larger one.
+		case (clients <= fewClients || bystander) && !starved && used < 2*b.limit:
 			allowed = slowGrace
 		case spare && clients > fewClients && (len(b.accounts) > 1 || used >= 2*b.limit):
 			allowed = graceOverShare

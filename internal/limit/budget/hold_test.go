@@ -83,11 +83,7 @@ func TestStalledAccountsWithinTheirSharesMakeRoomForANewOne(t *testing.T) {
 		for _, h := range building {
 			h.Busy()
 		}
-		for i := range 25 {
-			var h *Hold
-			h = b.Open(strconv.Itoa(i), func() { h.Close() })
-			h.Charge(10)
-		}
+		stallAccounts(b, 25)
 
 		if waited, err := timeToAcquire(t, b, "new"); waited != grace || err != nil {
 			t.Errorf("waited %v, want %v: %v", waited, grace, err)
@@ -97,4 +93,28 @@ func TestStalledAccountsWithinTheirSharesMakeRoomForANewOne(t *testing.T) {
 		}
 		<-time.After(time.Minute)
 	})
+}
+
+func TestManySmallStalledAccountsMakeRoomForABusyOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := New(1500)
+		first := b.Open("busy", nil)
+		first.Charge(100)
+		stallAccounts(b, 90)
+
+		if waited, err := timeToAcquire(t, b, "busy"); waited != grace || err != nil {
+			t.Errorf("waited %v, want %v: %v", waited, grace, err)
+		}
+		first.Close()
+		<-time.After(time.Minute)
+	})
+}
+
+// stallAccounts opens a small Hold for each of n accounts. Each Hold closes itself when aborted.
+func stallAccounts(b *Budget, n int) {
+	for i := range n {
+		var h *Hold
+		h = b.Open(strconv.Itoa(i), func() { h.Close() })
+		h.Charge(10)
+	}
 }

@@ -216,7 +216,7 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 		allowed, over := grace, c.account.used > b.share()
 		spare := over && c.hold != oldest[c.account]
 		// If another account holds most of the budget, aborting this one would gain little.
-		bystander := !over && largest > max(c.account.used, b.limit/2)
+		bystander := !over && largest > max(c.account.used, b.limit*3/4) && !c.hold.delaysOthers()
 		switch {
 		case c.hold.relayed:
 			allowed = StallTime

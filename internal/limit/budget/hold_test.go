@@ -99,13 +99,40 @@ func TestManySmallStalledAccountsMakeRoomForABusyOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(1500)
 		first := b.Open("busy", nil)
-		first.Charge(100)
-		stallAccounts(b, 90)
+		first.Charge(300)
+		b.Open("busy", nil).Charge(300)
+		stallAccounts(b, 40)
 
 		if waited, err := timeToAcquire(t, b, "busy"); waited != grace || err != nil {
 			t.Errorf("waited %v, want %v: %v", waited, grace, err)
 		}
 		first.Close()
+		<-time.After(time.Minute)
+	})
+}
+
+func TestAStalledOversizeResponseGivesUpItsSlotBesideAHeavyAccount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := New(150)
+		b.LimitOversize()
+		aborted := make(chan struct{})
+		stalled := b.Open("a", func() { close(aborted) })
+		if err := stalled.Acquire(t.Context(), 60); err != nil {
+			t.Fatal(err)
+		}
+		next := b.Open("a", nil)
+		go func() { _ = next.Acquire(t.Context(), 60) }()
+		b.Open("heavy", nil).Charge(40)
+		b.Open("heavy", nil).Charge(40)
+		queueCallers(t, b, "heavy")
+
+		began := time.Now()
+		<-aborted
+		if waited := time.Since(began); waited != grace {
+			t.Errorf("aborted after %v, want %v", waited, grace)
+		}
+		stalled.Close()
+		next.Close()
 		<-time.After(time.Minute)
 	})
 }

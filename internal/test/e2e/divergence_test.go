@@ -133,7 +133,8 @@ func (c *Cluster) requireSameHistory(t *testing.T) {
 // hashes returns the endpoints' distinct hashes at a revision, or at each one's latest if it is 0.
 func hashes(t *testing.T, endpoints []string, revision int64) map[string]bool {
 	t.Helper()
-	r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+strings.Join(endpoints, ","), "endpoint", "hashkv", fmt.Sprintf("--rev=%d", revision), "--write-out=simple")
+	r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+strings.Join(endpoints, ","),
+		"endpoint", "hashkv", fmt.Sprintf("--rev=%d", revision), "--write-out=simple")
 	if r.code != 0 {
 		t.Fatalf("hashkv: %s", r.stderr)
 	}

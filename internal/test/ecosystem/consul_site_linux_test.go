@@ -127,7 +127,8 @@ func TestAConsulSiteWithACLsMovesToProduction(t *testing.T) {
 		}
 		for _, h := range hosts {
 			h.Run("consul kv get app/greeting | grep goodbye; consul lock app/lock true")
-			t.Log(h.Name, h.run("more_requests; stop_requesting; sort client.log | uniq -c; ! grep -vx arrived client.log"))
+			h.run("more_requests; stop_requesting")
+			t.Log(h.Name, h.run("sort client.log | uniq -c; ! grep -vx arrived client.log"))
 		}
 
 		for _, subject := range []string{"", "-service web-1"} {

@@ -287,7 +287,8 @@ func TestReverseLookupThroughResolver(t *testing.T) {
 }
 
 // Resolvers cache negative answers. Even so, a service that was queried before it was registered
-// must resolve within six seconds of its registration.
+// must resolve six seconds after that query. The TTL is five seconds, and Unbound still serves an
+// answer during the second in which its TTL is zero.
 func TestNegativeCachingHidesNewServicesOnlyBriefly(t *testing.T) {
 	requireAll(t)
 	register, port := startRegistry(t)
@@ -299,8 +300,13 @@ func TestNegativeCachingHidesNewServicesOnlyBriefly(t *testing.T) {
 			if m := lookup(t, at, name, dns.TypeA); m.Rcode != dns.RcodeNameError {
 				t.Fatalf("lookup before registration: %v", m)
 			}
+			expired := time.After(6 * time.Second)
 			register(svc, "a", "10.0.0.3")
-			waitUntil(t, 6*time.Second, "the new service is found", func() bool { return len(addresses(lookup(t, at, name, dns.TypeA))) > 0 })
+
+			<-expired
+			if m := lookup(t, at, name, dns.TypeA); len(addresses(m)) == 0 {
+				t.Errorf("lookup after the negative answer expired: %v", m)
+			}
 		})
 	}
 }

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
+import { until } from './support/cluster.js'
 import { entry } from './support/incident.js'
 import { setUp, Tab } from './support/tab.js'
 
@@ -69,6 +70,22 @@ test('an outage, with authentication enabled', async (t) => {
     assert.doesNotMatch(await tab.front.innerText(), /All is well/)
   })
 })
+
+for (const fault of ['times out', 'is reset']) {
+  test(`no banner shows when a single heartbeat ${fault}`, async (t) => {
+    const { tab } = await setUp(t)
+    const banners = []
+    await tab.page.route('**/v1/inspect/whoami', async (route) => {
+      banners.push(await banner(tab, 'unreachable').count())
+      if (banners.length > 1) await route.continue()
+      else if (fault === 'is reset') await route.abort('connectionreset')
+    })
+
+    await until(() => banners.length >= 3)
+    await tab.page.unrouteAll({ behavior: 'ignoreErrors' })
+    assert.deepEqual(banners.slice(0, 3), [0, 0, 0])
+  })
+}
 
 test('a restart of the member asks for the password and keeps an unsaved edit', async (t) => {
   const { cluster, tab } = await setUp(t, { prepare, user: 'root', at: 'keys?key=greeting' })

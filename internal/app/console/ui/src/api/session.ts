@@ -22,12 +22,23 @@ type Settings = { mode: 'auto' | 'full' | 'read-only'; local: boolean }
 
 export const session = signal<Identity & Settings>()
 
-/** How long a member may take to answer before the console treats it as unreachable or as lacking a quorum. */
+/** How long a member may take to answer before the console gives up on the request. */
 const promptly = 3000
+
+/** Repeats an unanswered request once, because a pause of the browser or a change of its network also ends a request. */
+async function fetchIdentity() {
+  const ask = () => get<Identity>('/v1/inspect/whoami', {}, AbortSignal.timeout(promptly))
+  try {
+    return await ask()
+  } catch (error) {
+    if (!hasStatus(error, 0)) throw error
+    return ask()
+  }
+}
 
 async function whoami() {
   try {
-    const identity = await get<Identity>('/v1/inspect/whoami', {}, AbortSignal.timeout(promptly))
+    const identity = await fetchIdentity()
     batch(() => {
       reachable.value = true
       quorum.value = identity.quorum !== false

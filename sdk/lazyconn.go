@@ -77,6 +77,15 @@ func (l *lazyConn) state() connectivity.State {
 	return connectivity.Idle
 }
 
+// awaitReady waits for a dial in progress, and reports whether the connection is ready. gRPC can
+// complete a connection's first call before it reports the end of the dial.
+func (l *lazyConn) awaitReady(ctx context.Context) bool {
+	if cc := l.cc.Load(); cc != nil {
+		cc.WaitForStateChange(ctx, connectivity.Connecting)
+	}
+	return l.state() == connectivity.Ready
+}
+
 // connect starts dialing, and reports false if the connection is unusable.
 func (l *lazyConn) connect() bool {
 	l.mu.Lock()

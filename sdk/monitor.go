@@ -164,7 +164,7 @@ func (f *failover) findReplacement(ctx context.Context, m *member, timeout time.
 			}
 			other.cc.cancelDial() // skips the backoff of an earlier attempt
 			check, stop := context.WithTimeout(ctx, patience)
-			responds := other.responds(check) && other.ready()
+			responds := other.responds(check) && other.cc.awaitReady(check)
 			if check.Err() != nil {
 				patience = slowHealthTimeout
 			}

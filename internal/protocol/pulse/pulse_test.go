@@ -262,6 +262,9 @@ func TestOrdinaryWatchesGetNoBeats(t *testing.T) {
 		if r, err := must[pb.Watch_WatchClient](t)(pb.NewWatchClient(c.Conn()).Watch(ctx)).Recv(); err == nil {
 			t.Errorf("got %v", r)
 		}
+
+		c.mu.Lock()
+		defer c.mu.Unlock()
 		if c.sent["Check"] == 0 {
 			t.Error("no health check guarded the ordinary watch")
 		}

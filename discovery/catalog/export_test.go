@@ -17,6 +17,18 @@ func Idle(c *Catalog, d time.Duration) {
 	}
 }
 
+// AfterLaunch makes the goroutine that starts a whole copy for c call fn, with the follower locked.
+func AfterLaunch(c *Catalog, fn func()) {
+	u := c.follower
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	launch := u.launchWhole
+	u.launchWhole = func() *wholeCopy {
+		defer fn()
+		return launch()
+	}
+}
+
 // Holds is like Knows, but does not count as a use.
 func Holds(s *Snapshot, t Topic) bool { return s.part == nil || s.part.topic(t) != nil }
 

@@ -28,7 +28,7 @@ type follower struct {
 	file    *usedFile // nil if nothing is saved
 	// opened is closed once the files have been loaded and the better one is served.
 	opened chan struct{}
-	// launchWhole starts a whole copy. Call it under mu.
+	// launchWhole starts a whole copy and stores it in whole. Call it under mu.
 	launchWhole func() *wholeCopy
 
 	all          subscription // records the use of AllTopic

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -239,6 +240,20 @@ func TestOldMembersAreCopiedWholeUntilTheyAreUpgraded(t *testing.T) {
 		h.want("after the upgrade", "web[a b] db?", "web", "db")
 		if h.c.Following().Fallback || h.c.Staleness() != 0 {
 			t.Errorf("Following() = %+v, Staleness() = %v", h.c.Following(), h.c.Staleness())
+		}
+	})
+}
+
+func TestWholeCopyIsServedIfItLoadsBeforeItsLaunchReturns(t *testing.T) {
+	inCluster(t, func(t *testing.T, h *followedCluster) {
+		h.write("inst web/a 10.0.0.1:80")
+		h.network.Set("a:1", h.member.Clone(t)) // has no hub
+		h.cfg.File = ""
+		h.start()
+		catalog.AfterLaunch(h.c, synctest.Wait)
+		h.pass(time.Second)
+		if s := h.c.Snapshot(); s == nil || s.Service("default", "web") == nil {
+			t.Error("the copy is not served")
 		}
 	})
 }

@@ -45,9 +45,7 @@ func (u *follower) startWholeLocked() *wholeCopy {
 	if w := u.whole.Load(); w != nil {
 		return w
 	}
-	w := u.launchWhole()
-	u.whole.Store(w)
-	return w
+	return u.launchWhole()
 }
 
 // wholeLauncher returns the value of launchWhole. A copy outlives the call that needs it, so it runs
@@ -60,6 +58,7 @@ func (u *follower) wholeLauncher(ctx context.Context) func() *wholeCopy {
 			ctx = clientinfo.WithBeginning(ctx, opened)
 		}
 		w := &wholeCopy{opened: make(chan struct{}), stop: stop}
+		u.whole.Store(w) // before it runs, or relay could ignore its first snapshot
 		u.startLocked(func() { u.runWhole(ctx, w) })
 		return w
 	}

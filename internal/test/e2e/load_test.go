@@ -14,11 +14,12 @@ import (
 
 // A load writes continuously and keeps a lease alive until it is stopped.
 type load struct {
-	lease   clientv3.LeaseID
-	stop    context.CancelFunc
-	kept    chan error // receives the result of the keepalive loop
-	done    sync.WaitGroup
-	writers [4]writer
+	lease    clientv3.LeaseID
+	stop     context.CancelFunc
+	stopPuts context.CancelFunc
+	kept     chan error // receives the result of the keepalive loop
+	done     sync.WaitGroup
+	writers  [4]writer
 }
 
 // writer writes one key after another.
@@ -37,7 +38,8 @@ func startLoad(t *testing.T, c *Cluster) *load {
 func startLoadThrough(t *testing.T, cl *clientv3.Client) *load {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
-	l := &load{stop: stop, kept: make(chan error, 1)}
+	putCtx, stopPuts := context.WithCancel(ctx)
+	l := &load{stop: stop, stopPuts: stopPuts, kept: make(chan error, 1)}
 	l.lease = must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, waitTimeout), 20)).ID
 	put(t, cl, "held", "", clientv3.WithLease(l.lease))
 	alive := must[<-chan *clientv3.LeaseKeepAliveResponse](t)(cl.KeepAlive(ctx, l.lease))
@@ -50,7 +52,7 @@ func startLoadThrough(t *testing.T, cl *clientv3.Client) *load {
 		close(l.kept)
 	}()
 	for i := range l.writers {
-		l.done.Go(func() { l.writers[i].run(ctx, cl, i) })
+		l.done.Go(func() { l.writers[i].run(putCtx, cl, i) })
 	}
 	return l
 }
@@ -78,7 +80,7 @@ func (l *load) written() (n int64) {
 	return n
 }
 
-// longest returns the longest wait of any writer. Call it only after finish.
+// longest returns the longest wait of any writer. Call it only after haltWriters.
 func (l *load) longest() (d time.Duration) {
 	for i := range l.writers {
 		d = max(d, l.writers[i].longest)
@@ -96,12 +98,19 @@ func (l *load) awaitProgress(t *testing.T) {
 // finish stops the load and checks that every member has all acknowledged writes.
 func (l *load) finish(t *testing.T, c *Cluster) {
 	t.Helper()
-	l.halt(t)
+	l.haltWriters()
 	c.CatchUp(t)
 	for _, m := range c.Members {
 		l.requireStored(t, m.Name, connect(t, m.Client))
 	}
 	c.requireSameHistory(t)
+	l.halt(t)
+}
+
+// haltWriters stops the writers. The lease stays alive, because requireStored looks for its key.
+func (l *load) haltWriters() {
+	l.stopPuts()
+	l.done.Wait()
 }
 
 // halt stops the load and checks that its lease was never lost.

@@ -57,7 +57,7 @@ func TestAProductionUpgradeIsTakenBack(t *testing.T) {
 		p.Host("m2").Kill() // one member goes back without a final checkpoint
 		install(*previousRelease, "m2", "b1", "h2", "h1", "m3", "m1")
 		stopLookups()
-		load.halt(t)
+		load.haltWriters()
 		for _, m := range p.Members() {
 			load.requireStored(t, m.Name, productionClient(t, p, m.URL()))
 		}
@@ -80,6 +80,7 @@ func TestAProductionUpgradeIsTakenBack(t *testing.T) {
 		}
 		drill.Start(t)
 		load.requireStored(t, "the restored archive", asUser(t, drill.Client, "bob", "secret"))
+		load.halt(t)
 	})
 }
 

@@ -248,7 +248,7 @@ func TestWholeCopyIsServedIfItLoadsBeforeItsLaunchReturns(t *testing.T) {
 	inCluster(t, func(t *testing.T, h *followedCluster) {
 		h.write("inst web/a 10.0.0.1:80")
 		h.network.Set("a:1", h.member.Clone(t)) // has no hub
-		h.cfg.File = ""
+		h.cfg.File = ""                         // saving needs the follower's lock, so synctest.Wait would hang
 		h.start()
 		catalog.AfterLaunch(h.c, synctest.Wait)
 		h.pass(time.Second)

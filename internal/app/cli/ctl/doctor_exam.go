@@ -76,7 +76,7 @@ func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 func (x examiner) examineEndpoint(ctx context.Context, list *pb.MemberListResponse, endpoint string) (stray doctor.Stray, m doctor.Member) {
 	u := withScheme(endpoint, x.secure)
 	known := slices.ContainsFunc(list.GetMembers(), func(m *pb.Member) bool { return slices.Contains(m.ClientURLs, u) })
-	switch st, err := x.statusAt(ctx, endpoint); {
+	switch st, why, err := x.statusAt(ctx, endpoint); {
 	case err == nil && st.GetHeader().GetClusterId() != list.GetHeader().GetClusterId():
 		stray.Endpoint = endpoint
 	case known:
@@ -87,38 +87,63 @@ func (x examiner) examineEndpoint(ctx context.Context, list *pb.MemberListRespon
 			m.Vitals, m.Ahead = computeVitals(before, after), ahead
 		}
 	case !x.g.profileEndpoints: // a profile may still list a former member
-		stray = doctor.Stray{Endpoint: endpoint, Error: rootCause(err), Waits: x.g.startupStatus(ctx, endpoint)}
+		stray = doctor.Stray{Endpoint: endpoint, Error: rootCause(err), Waits: why.waits}
 	}
 	return stray, m
 }
 
-// statusAt is like status, but gives up after --dial-timeout if the endpoint is unreachable.
-func (x examiner) statusAt(ctx context.Context, endpoint string) (*pb.StatusResponse, error) {
+// statusAt is like status, but gives up after --dial-timeout if the endpoint is unreachable. If a
+// reachable endpoint gives no status, it also reports why.
+func (x examiner) statusAt(ctx context.Context, endpoint string) (*pb.StatusResponse, absence, error) {
 	base, transport := connect.HTTP(endpoint, nil, x.g.dialTimeout)
 	_, address, _ := strings.Cut(base, "://")
 	if _, _, err := net.SplitHostPort(address); err == nil {
 		conn, err := transport.DialContext(ctx, "tcp", address)
 		if err != nil {
-			return nil, err
+			return nil, absence{}, err
 		}
 		_ = conn.Close() // nothing was sent
 	}
-	return x.status(ctx, x.statuses, endpoint)
+
+	// The probes overlap a slow call, so that a frozen member does not cost two timeouts.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	probe := sync.OnceValue(func() absence { return x.probeAbsence(ctx, endpoint) })
+	early := time.AfterFunc(time.Second, func() { probe() })
+	defer early.Stop()
+	st, err := x.status(ctx, x.statuses, endpoint)
+	if err != nil {
+		return nil, probe(), err
+	}
+	return st, absence{}, nil
+}
+
+// An absence is the reason why an endpoint that accepts connections gives no status.
+type absence struct {
+	stalled bool
+	waits   string // what a starting member is waiting for
+}
+
+// probeAbsence asks whether the member at endpoint is frozen or starting. The member has all of
+// --command-timeout to answer, because a slow member must not be reported as frozen.
+func (x examiner) probeAbsence(ctx context.Context, endpoint string) (why absence) {
+	var wg sync.WaitGroup
+	wg.Go(func() { why.waits = x.g.startupStatus(ctx, endpoint, max(x.g.commandTimeout, hintTimeout)) })
+	why.stalled = isStalled(ctx, x.web, withScheme(endpoint, x.secure))
+	wg.Wait()
+	return why
 }
 
 // examineMember fills in p by querying the member's client URLs.
 func (x examiner) examineMember(ctx context.Context, p *doctor.Member) {
 	p.Error = "the member has not published a client URL"
 	for _, u := range p.ClientURLs {
-		st, err := x.statusAt(ctx, u)
+		st, why, err := x.statusAt(ctx, u)
 		switch {
 		case x.statuses != x.client && isInvalidToken(err):
 			p.Error, p.Older = "the member's release requires a login, which needs a quorum", true
 		case err != nil:
-			var probe sync.WaitGroup
-			probe.Go(func() { p.Waits = x.g.startupStatus(ctx, u) })
-			p.Error, p.Stalled = rootCause(err), isStalled(ctx, x.web, u)
-			probe.Wait()
+			p.Error, p.Stalled, p.Waits = rootCause(err), why.stalled, why.waits
 		case st.GetHeader().GetMemberId() != p.ID:
 			p.Error, p.Elsewhere = "a different member responds at this member's client URL", st.GetHeader().GetMemberId()
 		default:

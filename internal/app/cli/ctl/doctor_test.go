@@ -42,6 +42,7 @@ type fakeMember struct {
 	metrics   string
 	httpCode  int
 	clock     time.Duration
+	httpDelay time.Duration
 	syncTime  float64 // seconds per log sync
 	keyCopy   *linkstate.Cursor
 	writes    atomic.Int64
@@ -76,6 +77,11 @@ func (p *fakeMember) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResp
 }
 
 func (p *fakeMember) serveHTTP(w http.ResponseWriter, q *http.Request) {
+	select {
+	case <-time.After(p.httpDelay):
+	case <-q.Context().Done():
+		return
+	}
 	if q.URL.Path == "/readyz" {
 		if p.starting != "" {
 			fmt.Fprint(w, startingPrefix+p.starting)
@@ -132,6 +138,7 @@ func TestDoctorReportsMemberProblems(t *testing.T) {
 	t.Parallel()
 	refused := status.Error(codes.FailedPrecondition, "it is broken")
 	const fullDisk = "muster_disk_free_bytes 1\nmuster_disk_size_bytes 1000\n"
+	const slow = 1500 * time.Millisecond
 	unreached := func(p []*fakeMember) { p[0].metrics, p[2].statusErr = p[1].metrics, refused }
 	var cases sync.WaitGroup // each case waits for scrapeInterval, so they run concurrently
 	defer cases.Wait()
@@ -164,6 +171,20 @@ func TestDoctorReportsMemberProblems(t *testing.T) {
 		"link":              {ail: func(p []*fakeMember) { p[0].keyCopy = &linkstate.Cursor{} }, findings: 1, want: "The replica of data centre eu in to has not finished its initial sync."},
 		"as fields":         {ail: func(p []*fakeMember) { p[0].metrics += fullDisk }, format: "fields", findings: 1, want: "\"Problem\" : \"The disk of m1 is full"},
 		"as JSON":           {format: "json", want: `{"findings":[]}`},
+		"slow, not frozen": {ail: func(p []*fakeMember) {
+			unreached(p)
+			p[2].httpDelay = slow
+		}, findings: 1, want: "it is broken)."},
+		"slow and starting": {ail: func(p []*fakeMember) {
+			unreached(p)
+			p[2].starting = "its log"
+			p[2].httpDelay = slow
+		}, findings: 1, want: "m3 is starting: its log."},
+		"slow starting endpoint": {ail: func(p []*fakeMember) {
+			p[3].statusErr = refused
+			p[3].starting = "peers"
+			p[3].httpDelay = slow
+		}, also: 3, findings: 1, want: "is starting: peers."},
 		"history": {ail: func(p []*fakeMember) {
 			p[1].used = 600
 			p[1].metrics += "muster_mvcc_history_bytes 500\nmuster_server_auto_compaction{retention=\"0\"} 1\n"

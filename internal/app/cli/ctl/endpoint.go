@@ -167,7 +167,7 @@ func (v *invocation) health(ctx context.Context, client *sdk.Client, endpoint st
 			h.advice, h.refused = []string{advice}, true
 		} else if !AsEtcdctl(os.Args[0]) && v.g.guessesEndpoint() && strings.Contains(h.Error, "connection refused") {
 			h.advice, h.refused = []string{guessAdvice()}, true
-		} else if waits := v.g.startupStatus(ctx, endpoint); waits != "" {
+		} else if waits := v.g.startupStatus(ctx, endpoint, hintTimeout); waits != "" {
 			h.Error, h.advice = startingPrefix+waits, nil
 		} else if errors.Is(err, sdk.ErrNoLeader) {
 			h.advice = []string{adviceNoLeader}
@@ -227,7 +227,7 @@ index, applied index, errors, downgrade target and whether a downgrade is in pro
 				})
 				if err != nil {
 					reason := message(err)
-					if waits := v.g.startupStatus(ctx, e); waits != "" {
+					if waits := v.g.startupStatus(ctx, e, hintTimeout); waits != "" {
 						reason = startingPrefix + waits
 					}
 					fmt.Fprintf(v.err, "Failed to get the status of endpoint %s (%s)\n", e, reason)

@@ -6,17 +6,15 @@ import (
 	"net/http/httptrace"
 	"os"
 	"sync/atomic"
-	"time"
 )
 
-// isStalled reports whether endpoint accepts a connection and then sends nothing. The kernel
-// accepts connections for a process that does not run.
+// isStalled reports whether endpoint accepts a connection and then sends nothing until web times
+// out. The kernel accepts connections for a process that does not run.
 func isStalled(ctx context.Context, web *http.Client, endpoint string) bool {
 	var connected atomic.Bool
-	limited, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
 	trace := &httptrace.ClientTrace{ConnectDone: func(_, _ string, err error) { connected.Store(err == nil) }}
-	q, err := http.NewRequestWithContext(httptrace.WithClientTrace(limited, trace), http.MethodGet, endpoint+"/version", http.NoBody)
+	ctx = httptrace.WithClientTrace(ctx, trace)
+	q, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint+"/version", http.NoBody)
 	if err != nil {
 		return false
 	}

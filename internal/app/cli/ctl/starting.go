@@ -17,9 +17,12 @@ import (
 // core/ops.
 const startingPrefix = "this member is starting: "
 
+// hintTimeout limits a request that only adds detail to an error.
+const hintTimeout = time.Second
+
 // startupStatus returns what the member at endpoint is waiting for, or "" if it is not starting or
 // is unreachable.
-func (g *globals) startupStatus(ctx context.Context, endpoint string) string {
+func (g *globals) startupStatus(ctx context.Context, endpoint string, timeout time.Duration) string {
 	config, err := g.tlsConfig()
 	if err != nil || strings.HasPrefix(endpoint, "unix") {
 		return ""
@@ -29,7 +32,7 @@ func (g *globals) startupStatus(ctx context.Context, endpoint string) string {
 	if err != nil {
 		return ""
 	}
-	web := &http.Client{Timeout: time.Second, Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
+	web := &http.Client{Timeout: timeout, Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
 	r, err := web.Do(q)
 	if err != nil {
 		return ""
@@ -44,7 +47,7 @@ func (g *globals) startupStatus(ctx context.Context, endpoint string) string {
 func (g *globals) startupHint(ctx context.Context) string {
 	var all []string
 	for _, e := range g.endpoints {
-		if waits := g.startupStatus(ctx, e); waits != "" {
+		if waits := g.startupStatus(ctx, e, hintTimeout); waits != "" {
 			all = append(all, fmt.Sprintf("the member at %s is starting: %s", e, waits))
 		}
 	}

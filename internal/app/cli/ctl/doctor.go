@@ -41,6 +41,7 @@ func (v *invocation) scrapeMetrics(ctx context.Context, web *http.Client, endpoi
 	if err != nil {
 		return nil, 0
 	}
+	sent := time.Now().Truncate(time.Second)
 	resp, err := web.Do(req)
 	if err != nil {
 		return nil, 0
@@ -48,7 +49,13 @@ func (v *invocation) scrapeMetrics(ctx context.Context, web *http.Client, endpoi
 	defer resp.Body.Close()
 	ahead := time.Duration(0)
 	if date, err := http.ParseTime(resp.Header.Get("Date")); err == nil {
-		ahead = date.Sub(time.Now().Truncate(time.Second))
+		// A correct clock may show any time between the request and its response.
+		received := time.Now().Truncate(time.Second)
+		if date.After(received) {
+			ahead = date.Sub(received)
+		} else if date.Before(sent) {
+			ahead = date.Sub(sent)
+		}
 	}
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	families, err := parser.TextToMetricFamilies(resp.Body)

@@ -77,6 +77,7 @@ func (p *fakeMember) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResp
 }
 
 func (p *fakeMember) serveHTTP(w http.ResponseWriter, q *http.Request) {
+	w.Header().Set("Date", time.Now().Add(p.clock).UTC().Format(http.TimeFormat))
 	select {
 	case <-time.After(p.httpDelay):
 	case <-q.Context().Done():
@@ -88,7 +89,6 @@ func (p *fakeMember) serveHTTP(w http.ResponseWriter, q *http.Request) {
 		}
 		return
 	}
-	w.Header().Set("Date", time.Now().Add(p.clock).UTC().Format(http.TimeFormat))
 	w.WriteHeader(p.httpCode)
 	fmt.Fprint(w, p.metrics+syncMetric(p.writes.Load(), p.syncTime*float64(p.writes.Load())))
 }
@@ -171,6 +171,13 @@ func TestDoctorReportsMemberProblems(t *testing.T) {
 		"link":              {ail: func(p []*fakeMember) { p[0].keyCopy = &linkstate.Cursor{} }, findings: 1, want: "The replica of data centre eu in to has not finished its initial sync."},
 		"as fields":         {ail: func(p []*fakeMember) { p[0].metrics += fullDisk }, format: "fields", findings: 1, want: "\"Problem\" : \"The disk of m1 is full"},
 		"as JSON":           {format: "json", want: `{"findings":[]}`},
+		"slow, with the right time": {ail: func(p []*fakeMember) {
+			p[2].httpDelay = 4 * time.Second
+		}, want: "All is well"},
+		"slow, with the clock behind": {ail: func(p []*fakeMember) {
+			p[2].clock = -time.Minute
+			p[2].httpDelay = slow
+		}, findings: 1, want: "behind the others"},
 		"slow, not frozen": {ail: func(p []*fakeMember) {
 			unreached(p)
 			p[2].httpDelay = slow

@@ -53,8 +53,8 @@ run again if it fails or takes over a minute.`,
 				return err
 			}
 			found := diagnose(e)
-			found.Findings = append(found.Findings, v.linkFindings(ctx)...)
-			found.Quotas = v.quotaNotes(ctx)
+			found.Findings = append(found.Findings, v.linkFindings(ctx, v.readTimeout(e))...)
+			found.Quotas = v.quotaNotes(ctx, v.readTimeout(e))
 			found.QuotaHistory = quotaHistory(found.Quotas, found.Retention)
 			found.addProblems(v.fetchProblems(ctx, e))
 			if note := remoteNote(e); note != "" {

@@ -185,6 +185,17 @@ func (x examiner) askPeers(ctx context.Context, e *doctor.Exam) {
 	}
 }
 
+// readTimeout returns how long to wait for a read from the examined cluster. The wait is short if
+// there is no leader, because the read or its login may need one.
+func (v *invocation) readTimeout(e *doctor.Exam) time.Duration {
+	for _, m := range e.Members {
+		if m.Status.GetLeader() != 0 {
+			return max(v.g.commandTimeout, scrapeInterval)
+		}
+	}
+	return scrapeInterval
+}
+
 // remoteNote returns a sentence about the members that could not be queried from here, or "".
 func remoteNote(e *doctor.Exam) string {
 	if !e.IsRemote() {

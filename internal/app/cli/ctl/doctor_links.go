@@ -12,8 +12,8 @@ import (
 // linkFindings reports the links to other data centres that have stale data or are delaying
 // deletes. It reports nothing if it cannot read the links' state. The user may simply lack
 // permission, and any problem of the local cluster is covered by other findings.
-func (v *invocation) linkFindings(ctx context.Context) []finding {
-	ctx, cancel := context.WithTimeout(ctx, scrapeInterval)
+func (v *invocation) linkFindings(ctx context.Context, timeout time.Duration) []finding {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	copies, _ := linkstate.Copies(ctx, v.client, sdk.WithSerializable())
 	return copyFindings(copies, time.Now())

@@ -3,6 +3,7 @@ package ctl
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/internal/app/inspect/problem"
 )
@@ -17,8 +18,8 @@ type quotaNote struct {
 
 // quotaNotes returns the quotas that the user may see. It returns none if the quotas cannot be
 // read, because other findings report the cause.
-func (v *invocation) quotaNotes(ctx context.Context) (notes []quotaNote) {
-	ctx, cancel := context.WithTimeout(ctx, scrapeInterval)
+func (v *invocation) quotaNotes(ctx context.Context, timeout time.Duration) (notes []quotaNote) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	quotas, _ := v.listQuotas(ctx)
 	for i, row := range newQuotasResult(quotas).Quotas {

@@ -43,6 +43,7 @@ type fakeMember struct {
 	httpCode  int
 	clock     time.Duration
 	httpDelay time.Duration
+	readDelay time.Duration
 	syncTime  float64 // seconds per log sync
 	keyCopy   *linkstate.Cursor
 	writes    atomic.Int64
@@ -69,6 +70,7 @@ func (p *fakeMember) LeaseRevoke(context.Context, *pb.LeaseRevokeRequest) (*pb.L
 }
 
 func (p *fakeMember) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	<-time.After(p.readDelay)
 	resp := &pb.RangeResponse{Header: p.header()}
 	if p.keyCopy != nil && r.Serializable && string(r.Key) == linkstate.StatePrefix {
 		resp.Kvs = []*mvccpb.KeyValue{{Key: []byte(linkstate.KeysState("eu", "to") + "cursor"), Value: p.keyCopy.Encode()}}
@@ -178,6 +180,10 @@ func TestDoctorReportsMemberProblems(t *testing.T) {
 			p[2].clock = -time.Minute
 			p[2].httpDelay = slow
 		}, findings: 1, want: "behind the others"},
+		"slow, with a broken link": {ail: func(p []*fakeMember) {
+			p[0].keyCopy = &linkstate.Cursor{}
+			p[0].readDelay = slow
+		}, findings: 1, want: "has not finished its initial sync."},
 		"slow, not frozen": {ail: func(p []*fakeMember) {
 			unreached(p)
 			p[2].httpDelay = slow

@@ -52,12 +52,14 @@ func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 		wg.Go(func() { p.Certificates = fetchCertificates(ctx, slices.Concat(m.ClientURLs, m.PeerURLs)) })
 	}
 	strays, detours := make([]doctor.Stray, len(v.g.endpoints)), make([]doctor.Member, len(v.g.endpoints))
+	hasLeader := make([]bool, len(v.g.endpoints))
 	for i, endpoint := range v.g.endpoints {
-		wg.Go(func() { strays[i], detours[i] = x.examineEndpoint(ctx, list, endpoint) })
+		wg.Go(func() { strays[i], detours[i], hasLeader[i] = x.examineEndpoint(ctx, list, endpoint) })
 	}
 	wg.Wait()
 	stop()
 	writer.Wait()
+	e.EndpointHasLeader = slices.Contains(hasLeader, true)
 	e.Strays = slices.DeleteFunc(strays, func(s doctor.Stray) bool { return s.Endpoint == "" })
 	for _, m := range e.Members {
 		i := slices.IndexFunc(detours, func(d doctor.Member) bool { return d.Status.GetHeader().GetMemberId() == m.ID })
@@ -72,11 +74,15 @@ func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 }
 
 // examineEndpoint returns a stray if something is wrong with one of the command's endpoints.
-// Otherwise it returns the member that answers there, unless the endpoint is a client URL.
-func (x examiner) examineEndpoint(ctx context.Context, list *pb.MemberListResponse, endpoint string) (stray doctor.Stray, m doctor.Member) {
+// Otherwise it returns the member that answers there, unless the endpoint is a client URL. It also
+// reports whether the endpoint knows of a leader.
+func (x examiner) examineEndpoint(
+	ctx context.Context, list *pb.MemberListResponse, endpoint string,
+) (stray doctor.Stray, m doctor.Member, hasLeader bool) {
 	u := withScheme(endpoint, x.secure)
 	known := slices.ContainsFunc(list.GetMembers(), func(m *pb.Member) bool { return slices.Contains(m.ClientURLs, u) })
-	switch st, why, err := x.statusAt(ctx, endpoint); {
+	st, why, err := x.statusAt(ctx, endpoint)
+	switch {
 	case err == nil && st.GetHeader().GetClusterId() != list.GetHeader().GetClusterId():
 		stray.Endpoint = endpoint
 	case known:
@@ -89,7 +95,7 @@ func (x examiner) examineEndpoint(ctx context.Context, list *pb.MemberListRespon
 	case !x.g.profileEndpoints: // a profile may still list a former member
 		stray = doctor.Stray{Endpoint: endpoint, Error: rootCause(err), Waits: why.waits}
 	}
-	return stray, m
+	return stray, m, st.GetLeader() != 0
 }
 
 // statusAt is like status, but gives up after --dial-timeout if the endpoint is unreachable. If a
@@ -186,12 +192,10 @@ func (x examiner) askPeers(ctx context.Context, e *doctor.Exam) {
 }
 
 // readTimeout returns how long to wait for a read from the examined cluster. The wait is short if
-// there is no leader, because the read or its login may need one.
+// no endpoint has a leader, because the read or its login may need one.
 func (v *invocation) readTimeout(e *doctor.Exam) time.Duration {
-	for _, m := range e.Members {
-		if m.Status.GetLeader() != 0 {
-			return max(v.g.commandTimeout, scrapeInterval)
-		}
+	if e.EndpointHasLeader {
+		return max(v.g.commandTimeout, scrapeInterval)
 	}
 	return scrapeInterval
 }

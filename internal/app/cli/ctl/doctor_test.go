@@ -19,8 +19,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster/internal/app/inspect/doctor"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
@@ -30,10 +32,12 @@ type fakeMember struct {
 	pb.UnimplementedMaintenanceServer
 	pb.UnimplementedLeaseServer
 	pb.UnimplementedKVServer
+	musterpb.UnimplementedQuotaServer
 
 	*pb.Member
 	url       string
 	cluster   uint64
+	leader    uint64
 	members   []*pb.Member
 	listErr   error
 	statusErr error
@@ -46,6 +50,8 @@ type fakeMember struct {
 	readDelay time.Duration
 	syncTime  float64 // seconds per log sync
 	keyCopy   *linkstate.Cursor
+	quotas    []*musterpb.PrefixQuota
+	quotaWait atomic.Int64 // how long the last caller of QuotaList was prepared to wait
 	writes    atomic.Int64
 }
 
@@ -61,7 +67,7 @@ func (p *fakeMember) MemberList(_ context.Context, r *pb.MemberListRequest) (*pb
 }
 
 func (p *fakeMember) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
-	return &pb.StatusResponse{Header: p.header(), Leader: 1, DbSizeInUse: p.used, DbSizeQuota: 1000}, p.statusErr
+	return &pb.StatusResponse{Header: p.header(), Leader: p.leader, DbSizeInUse: p.used, DbSizeQuota: 1000}, p.statusErr
 }
 
 func (p *fakeMember) LeaseRevoke(context.Context, *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
@@ -76,6 +82,13 @@ func (p *fakeMember) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResp
 		resp.Kvs = []*mvccpb.KeyValue{{Key: []byte(linkstate.KeysState("eu", "to") + "cursor"), Value: p.keyCopy.Encode()}}
 	}
 	return resp, nil
+}
+
+func (p *fakeMember) QuotaList(ctx context.Context, _ *emptypb.Empty) (*musterpb.PrefixQuotas, error) {
+	deadline, _ := ctx.Deadline()
+	p.quotaWait.Store(int64(time.Until(deadline)))
+	<-time.After(p.readDelay)
+	return &musterpb.PrefixQuotas{Quotas: p.quotas}, nil
 }
 
 func (p *fakeMember) serveHTTP(w http.ResponseWriter, q *http.Request) {
@@ -105,11 +118,12 @@ func newFakeMembers(t *testing.T) (all []*fakeMember, serve func()) {
 	var servers []*httptest.Server
 	var members []*pb.Member
 	for id := range uint64(4) {
-		p, rpc := &fakeMember{cluster: 7, httpCode: http.StatusOK}, grpc.NewServer()
+		p, rpc := &fakeMember{cluster: 7, leader: 1, httpCode: http.StatusOK}, grpc.NewServer()
 		pb.RegisterClusterServer(rpc, p)
 		pb.RegisterMaintenanceServer(rpc, p)
 		pb.RegisterLeaseServer(rpc, p)
 		pb.RegisterKVServer(rpc, p)
+		musterpb.RegisterQuotaServer(rpc, p)
 		s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 			if q.ProtoMajor == 2 {
 				rpc.ServeHTTP(w, q)
@@ -184,6 +198,10 @@ func TestDoctorReportsMemberProblems(t *testing.T) {
 			p[0].keyCopy = &linkstate.Cursor{}
 			p[0].readDelay = slow
 		}, findings: 1, want: "has not finished its initial sync."},
+		"slow, with a quota": {ail: func(p []*fakeMember) {
+			p[0].quotas = []*musterpb.PrefixQuota{{Prefix: []byte("/app/"), LimitBytes: -1, LimitKeys: 10}}
+			p[0].readDelay = slow
+		}, want: `The quota on "/app/" is below its limit`},
 		"slow, not frozen": {ail: func(p []*fakeMember) {
 			unreached(p)
 			p[2].httpDelay = slow
@@ -223,6 +241,27 @@ func TestDoctorReportsMemberProblems(t *testing.T) {
 				t.Errorf("%s: exit code %d, want %d findings with %q:\n%s%s", name, code, c.findings, c.want, &out, &errOut)
 			}
 		})
+	}
+}
+
+func TestDoctorWaitsBrieflyForAnEndpointThatIsCutOff(t *testing.T) {
+	t.Parallel()
+	p, serve := newFakeMembers(t)
+	p[0].leader = 0
+	p[0].metrics = "etcd_network_active_peers{Local=\"1\",Remote=\"2\"} 0\n"
+	p[1].leader = 2
+	p[1].metrics = "etcd_network_active_peers{Local=\"2\",Remote=\"3\"} 1\n"
+	p[2].leader = 2
+	p[2].metrics = "etcd_network_active_peers{Local=\"3\",Remote=\"2\"} 1\n"
+	serve()
+
+	var out strings.Builder
+	args := []string{"--endpoints", p[0].url, "--command-timeout=20s", "--dial-timeout=20s", "doctor"}
+	if code := execute(t.Context(), args, nil, &out, &out); code != exitError || !strings.Contains(out.String(), "m1") {
+		t.Errorf("exit code %d, want a finding about m1:\n%s", code, &out)
+	}
+	if wait := time.Duration(p[0].quotaWait.Load()); wait > scrapeInterval {
+		t.Errorf("the timeout of the quota read is %v, want at most %v", wait, scrapeInterval)
 	}
 }
 

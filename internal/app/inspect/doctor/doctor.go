@@ -26,6 +26,8 @@ type Exam struct {
 	// Inside is set if a member collected the facts from its peers. In that case the client URLs
 	// were not tested.
 	Inside bool
+
+	EndpointHasLeader bool // one of the command's endpoints knows of a leader
 }
 
 // A Member is a cluster member and its responses.

@@ -117,7 +117,7 @@ func (x examiner) statusAt(ctx context.Context, endpoint string) (*pb.StatusResp
 	probe := sync.OnceValue(func() absence { return x.probeAbsence(ctx, endpoint) })
 	early := time.AfterFunc(time.Second, func() { probe() })
 	defer early.Stop()
-	st, err := x.status(ctx, x.statuses, endpoint)
+	st, err := x.localStatus(ctx, x.statuses, endpoint)
 	if err != nil {
 		return nil, probe(), err
 	}

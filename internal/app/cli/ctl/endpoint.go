@@ -223,7 +223,7 @@ index, applied index, errors, downgrade target and whether a downgrade is in pro
 			var failures []error
 			for _, e := range endpoints {
 				_, resp, err := callForDiagnosis(ctx, v, func(ctx context.Context, c *sdk.Client) (*pb.StatusResponse, error) {
-					return v.status(ctx, c, e)
+					return v.localStatus(ctx, c, e)
 				})
 				if err != nil {
 					reason := message(err)

@@ -34,10 +34,7 @@ func callForDiagnosis[Resp any](
 		if err == nil || errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrPermissionDenied) {
 			return client, resp, err
 		}
-		cfg := v.cfg
-		cfg.Username, cfg.Password, cfg.PasswordFrom = "", "", nil
-		cfg.Tokens = basicToken("Basic " + base64.StdEncoding.EncodeToString([]byte(v.cfg.Username+":"+v.cfg.Password)))
-		if v.direct, err = sdk.Open(ctx, cfg); err != nil {
+		if v.direct, err = v.openDirect(ctx); err != nil {
 			return nil, resp, err
 		}
 	}
@@ -48,6 +45,29 @@ func callForDiagnosis[Resp any](
 	}
 	resp, err = request(ctx, client)
 	return client, resp, err
+}
+
+// openDirect opens a client that sends the user's password with each call instead of logging in.
+func (v *invocation) openDirect(ctx context.Context) (*sdk.Client, error) {
+	cfg := v.cfg
+	cfg.Username, cfg.Password, cfg.PasswordFrom = "", "", nil
+	cfg.Tokens = basicToken("Basic " + base64.StdEncoding.EncodeToString([]byte(v.cfg.Username+":"+v.cfg.Password)))
+	return sdk.Open(ctx, cfg)
+}
+
+// localStatus is like status, but also works for a member that is cut off. Such a member has not
+// learned of the user's login, but can check the password.
+func (v *invocation) localStatus(ctx context.Context, client *sdk.Client, endpoint string) (*pb.StatusResponse, error) {
+	st, err := v.status(ctx, client, endpoint)
+	if !isInvalidToken(err) || v.cfg.Username == "" || client == v.direct {
+		return st, err
+	}
+	direct, err := v.openDirect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer direct.Close()
+	return v.status(ctx, direct, endpoint)
 }
 
 // localMembers returns the local member list of some member, and a client that can call Status. It

@@ -1,0 +1,52 @@
+package ctl
+
+import (
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
+)
+
+// isolateMember restarts m where its peers cannot reach it, and waits until it answers a client
+// with the given flags.
+func isolateMember(t *testing.T, m *cluster.Server, flags ...string) {
+	t.Helper()
+	m.Stop(t)
+	m.Args = append(slices.Clone(m.Args), "--listen-peer-urls="+m.URL(cluster.FreeAddr(t)))
+	m.Launch(t)
+	args := append([]string{"endpoint", "status", "--endpoints", m.Client}, flags...)
+	cluster.Eventually(t, testTimeout, 20*time.Millisecond, "the member to start", func() bool {
+		return execute(t.Context(), args, nil, io.Discard, io.Discard) == 0
+	})
+}
+
+// A member that is cut off has not learned of the login that the others granted.
+func TestAMemberThatIsCutOffAnswersAUserWithAPassword(t *testing.T) {
+	t.Parallel()
+	c := cluster.Start(t, 3, "--bcrypt-cost", "4")
+	run := func(endpoint, args string) (int, string) {
+		out := newScreen()
+		flags := []string{"--endpoints", endpoint, "--command-timeout=20s"}
+		return execute(t.Context(), append(flags, strings.Fields(args)...), strings.NewReader(""), out, out), out.String()
+	}
+	healthy, cutOff := c.Members[0], c.Members[2]
+	for _, args := range []string{"user add root:secret", "user grant-role root root", "auth enable", "--user root:secret put k v"} {
+		if code, said := run(cutOff.Client, args); code != 0 {
+			t.Fatalf("%s: %s", args, said)
+		}
+	}
+
+	isolateMember(t, cutOff, "--user=root:secret")
+
+	for args, want := range map[string]string{
+		"doctor":                    cutOff.Name + " answers clients, but the other members cannot reach it",
+		"endpoint status --cluster": cutOff.Client + ", ",
+	} {
+		if _, said := run(healthy.Client, "--user root:secret "+args); !strings.Contains(said, want) {
+			t.Errorf("%s: %q does not say %q", args, said, want)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -30,10 +31,13 @@ func TestAMemberThatIsCutOffAnswersAUserWithAPassword(t *testing.T) {
 	run := func(endpoint, args string) (int, string) {
 		out := newScreen()
 		flags := []string{"--endpoints", endpoint, "--command-timeout=20s"}
-		return execute(t.Context(), append(flags, strings.Fields(args)...), strings.NewReader(""), out, out), out.String()
+		code := execute(t.Context(), append(flags, strings.Fields(args)...), strings.NewReader(""), out, out)
+		return code, out.String()
 	}
 	healthy, cutOff := c.Members[0], c.Members[2]
-	for _, args := range []string{"user add root:secret", "user grant-role root root", "auth enable", "--user root:secret put k v"} {
+	for _, args := range []string{
+		"user add root:secret", "user grant-role root root", "auth enable", "--user root:secret put k v",
+	} {
 		if code, said := run(cutOff.Client, args); code != 0 {
 			t.Fatalf("%s: %s", args, said)
 		}
@@ -48,5 +52,28 @@ func TestAMemberThatIsCutOffAnswersAUserWithAPassword(t *testing.T) {
 		if _, said := run(healthy.Client, "--user root:secret "+args); !strings.Contains(said, want) {
 			t.Errorf("%s: %q does not say %q", args, said, want)
 		}
+	}
+}
+
+func TestAMemberThatIsCutOffCanBeReplaced(t *testing.T) {
+	t.Parallel()
+	c := cluster.Start(t, 3)
+	old := c.Members[2]
+	isolateMember(t, old)
+
+	peerURL := old.URL(cluster.FreeAddr(t))
+	args := []string{
+		"--endpoints", c.Members[0].Client, "--command-timeout=20s",
+		"member", "replace", old.Name, "--peer-urls", peerURL,
+	}
+	out := newScreen()
+	var replacing sync.WaitGroup
+	t.Cleanup(replacing.Wait)
+	replacing.Go(func() { execute(t.Context(), args, nil, out, out) })
+	cluster.Eventually(t, testTimeout, 20*time.Millisecond, "the new member to be added", func() bool {
+		return strings.Contains(out.String(), "Start the new member")
+	})
+	if strings.Contains(out.String(), old.Peer) {
+		t.Errorf("the settings still name the old member:\n%s", out.String())
 	}
 }

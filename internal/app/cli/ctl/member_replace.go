@@ -28,7 +28,7 @@ func memberReplaceCommand(g *globals) *cobra.Command {
 		Short: "Replace a failed member, or move a member to another host",
 		Long: `Replace a failed member, or move a member to another host. The command adds the new member as a
 learner, prints the settings to start it with, and promotes it once it has caught up. The old member
-is removed first, unless it is still running and the new one has different peer URLs; in that case
+is removed first, unless it is still serving and the new one has different peer URLs; in that case
 it is removed after the promotion. The new member must start with an empty data directory.
 
 Members started with --join or --enroll-file do not need this command: one that starts with an empty
@@ -180,11 +180,11 @@ func (v *invocation) findMember(ctx context.Context, cluster pb.ClusterClient, w
 	return nil, &failure{code: exitError, text: fmt.Sprintf("no member has the name or ID %q", which), hint: "'member list' shows the members"}
 }
 
-// isServing reports whether m responds at one of its client URLs.
+// isServing reports whether m responds at one of its client URLs and has a leader.
 func (v *invocation) isServing(ctx context.Context, m *pb.Member) bool {
 	return slices.ContainsFunc(m.GetClientURLs(), func(u string) bool {
-		_, err := v.status(ctx, v.client, u)
-		return err == nil
+		st, err := v.status(ctx, v.client, u)
+		return err == nil && st.GetLeader() != 0
 	})
 }
 

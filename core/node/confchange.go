@@ -317,6 +317,11 @@ func (ch *changes) checkChange(c membership.Change, lax bool) error {
 			if ch.contacts.votersInContact(set) <= voters/2 {
 				return ErrUnhealthy
 			}
+		case !ch.contacts.hasConnection(c.Member.ID):
+			// The member can send but not receive, so it is not one of the connected voters.
+			if connected <= voters/2 {
+				return ErrUnhealthy
+			}
 		case connected-1 < 1+(voters-1)/2:
 			return ErrUnhealthy
 		}

@@ -75,9 +75,11 @@ func strictRules(voters string, op membership.Op, at int) error {
 	case op == membership.Remove:
 		rest := voters[:at] + voters[at+1:]
 		started, healthy = majority(rest, named), majority(voters, heard)
-		if strings.Contains(heard, voters[at:at+1]) {
-			// As in etcd, if the voter being removed is in contact, it is assumed to be one of the
-			// connected voters.
+		if voters[at] == 'h' {
+			healthy = majority(voters, steady) && majority(rest, steady)
+		} else if strings.Contains(heard, voters[at:at+1]) {
+			// As in etcd, if the voter being removed has a connection, it is assumed to be one of the
+			// steady voters.
 			healthy = majority(voters[1:], steady)
 		}
 	case op != membership.UpdatePeer && len(voters) > 1:

@@ -61,7 +61,12 @@ func (c *contacts) inContact(id uint64) bool {
 	if c.now-c.leaderSince > c.cfg.ElectionTimeout {
 		return false
 	}
-	if c.cfg.ConnectedSince == nil {
+	return c.hasConnection(id)
+}
+
+// hasConnection reports whether this member can send to member id, which may be itself.
+func (c *contacts) hasConnection(id uint64) bool {
+	if id == c.cfg.ID || c.cfg.ConnectedSince == nil {
 		return true
 	}
 	_, ok := c.cfg.ConnectedSince(id)

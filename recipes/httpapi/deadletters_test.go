@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 type deadPage struct {
@@ -33,6 +34,23 @@ func (r rig) deadPage(query string) (p deadPage) {
 		r.Fatalf("%s: %s, %v", query, response.Status, err)
 	}
 	return p
+}
+
+// retryAll retries all dead letters of the queue q and returns their number. It repeats a request
+// that ran out of time, as the API asks.
+func (r rig) retryAll() (retried int) {
+	r.Helper()
+	for {
+		began := time.Now()
+		result := r.want(200, `POST queues/q/dead/retry {"all":true}`)
+		retried += result.Retried
+		if !result.More {
+			return retried
+		}
+		if took := time.Since(began); took < 3*time.Second {
+			r.Fatalf("the request stopped after %v, with time left", took)
+		}
+	}
 }
 
 func TestDeadLettersAreListedInPages(t *testing.T) {
@@ -68,7 +86,7 @@ func TestDeadLettersAreRetriedByIDOrAllAtOnce(t *testing.T) {
 	item := r.want(200, "POST queues/q/claim")
 	equal(t, "value and attempt", fmt.Sprint(item.Value, item.Attempt), "first1")
 
-	equal(t, "retried", r.want(200, `POST queues/q/dead/retry {"all":true}`).Retried, 110)
+	equal(t, "retried", r.retryAll(), 110)
 	equal(t, "ready items", r.want(200, "GET queues/q").Ready, 110)
 	equal(t, "retried", r.want(200, `POST queues/q/dead/retry {"all":true}`).Retried, 0)
 }

@@ -63,6 +63,7 @@ type answer struct {
 	Base64                                               []byte `json:"value_base64"`
 	Revision, Attempt, Seq, Missed, Ready, Working, Dead int64
 	Retried                                              int
+	More                                                 bool
 	eventID                                              string
 }
 

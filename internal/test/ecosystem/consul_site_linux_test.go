@@ -108,6 +108,8 @@ func TestAConsulSiteWithACLsMovesToProduction(t *testing.T) {
 			h.run("more_requests; start_consul")
 			h.await(h.guide["compare"])
 		}
+		// Consul's server refuses tokens while it starts, and its clients cache the refusal.
+		client.await(client.guide["compare"])
 
 		t.Log("one host retires Consul, and goes back")
 		client.retireConsul()

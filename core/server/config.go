@@ -149,6 +149,8 @@ type Config struct {
 	retentionSet bool // retention was set explicitly, even to 0
 	// The channel filling is signalled repeatedly while the store is more than half full.
 	filling chan struct{}
+	// Open reads the limits on memory, unless a test has set them.
+	memory memoryLimits
 
 	// Logged holds extra key-value pairs for the startup log line. They describe the etcd settings
 	// that Muster ignores and the settings of mounted components.

@@ -42,6 +42,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 		cfg.OpenNode = openNode
 	}
 	cfg.ticker = new(idleticker.Ticker)
+	cfg.memory = cmp.Or(cfg.memory, readMemoryLimits())
 	if err := cfg.findAddress(ctx); err != nil {
 		return nil, err
 	}

@@ -1,0 +1,25 @@
+package server
+
+import (
+	"runtime"
+
+	"github.com/musterhq/muster/internal/limit/budget"
+)
+
+// memoryLimits holds the bytes of memory that a member has. Zero means unknown.
+type memoryLimits struct {
+	system  int64 // of the host or its control group
+	process int64 // the smaller of system and GOMEMLIMIT
+}
+
+// readMemoryLimits returns the limits of this process. Only Linux reports the system's memory.
+func readMemoryLimits() memoryLimits {
+	m := memoryLimits{system: budget.SystemMemory(), process: budget.ProcessMemory()}
+	switch {
+	case runtime.GOOS == "linux":
+		return m
+	case m.process < m.system:
+		return memoryLimits{process: m.process}
+	}
+	return memoryLimits{}
+}

@@ -155,7 +155,10 @@ func loadStopped(fs vfs.FS, dir string) (*machine.Machine, *wal.Recovered, error
 	if err != nil {
 		return nil, nil, err
 	}
-	rec, err := wal.Read(cfg.walConfig())
+
+	wcfg := cfg.walConfig()
+	wcfg.Checkpoint = info.Index
+	rec, err := wal.Read(wcfg)
 	if errors.Is(err, wal.ErrNotExist) {
 		err = fmt.Errorf("%s: %w", dir, ErrNoLog)
 	}

@@ -55,6 +55,7 @@ func Read(cfg Config) (*Recovered, error) {
 // ReadIntact is like Read, but also accepts a damaged log. It returns the intact entries that continue
 // the log after the given index. The error is that of Read if no segment is readable.
 func ReadIntact(cfg Config, after uint64) (*Recovered, error) {
+	cfg.Checkpoint = after
 	rec, damage := Read(cfg)
 	if !errors.Is(damage, ErrCorrupt) {
 		return rec, damage
@@ -81,8 +82,7 @@ func ReadIntact(cfg Config, after uint64) (*Recovered, error) {
 		return nil, damage
 	}
 
-	r.start = r.segs[0].pos
-	r.state = state{last: r.start, hard: r.segs[0].hard}
+	r.begin()
 	for i := 0; err == nil && i < len(r.segs); i++ {
 		err = r.replay(i)
 	}
@@ -124,10 +124,12 @@ type recovery struct {
 	state    state
 	maxIndex uint64 // highest index in the batch being read
 	entries  []*raftpb.Entry
+	loaded   int64 // size of the entries' data
+	terms    index // holds only the terms, including those of the entries before start
 	slab     []entrySlab
 	repaired string
 
-	lastBatches []batch // valid batches of the last segment
+	lastBatches []batch // valid batches of the last segment that resume may copy
 	end         int64   // file offset just after the last valid batch
 	numDurable  int     // how many of the batches in lastBatches are known to be durable
 }
@@ -188,9 +190,15 @@ func (r *recovery) findSegments() error {
 				s.md.NodeID, s.md.ClusterID, prev.md.NodeID, prev.md.ClusterID)
 		}
 	}
+	r.begin()
+	return nil
+}
+
+// begin prepares to replay the first segment.
+func (r *recovery) begin() {
 	r.start = r.segs[0].pos
 	r.state = state{last: r.start, hard: r.segs[0].hard}
-	return nil
+	r.terms.noteTerm(r.start)
 }
 
 func (r *recovery) open(name string, read func(f io.ReaderAt, size int64) error) error {
@@ -258,7 +266,10 @@ func (r *recovery) replay(i int) error {
 		seg.max = max(seg.max, b.max)
 		watermark = max(watermark, h.watermark)
 		if last {
-			r.lastBatches = append(r.lastBatches, b)
+			r.keepBatch(b, watermark)
+		}
+		if r.cfg.OnLoad != nil {
+			r.cfg.OnLoad(r.loaded)
 		}
 		off = next
 	}
@@ -270,6 +281,18 @@ func (r *recovery) replay(i int) error {
 	}
 	return nil
 }
+
+// keepBatch adds a batch of the last segment, and drops those that resume will not copy.
+func (r *recovery) keepBatch(b batch, watermark int64) {
+	r.lastBatches = append(r.lastBatches, b)
+	for !r.isSmall(b.off) && r.lastBatches[0].off < watermark {
+		r.lastBatches[0] = batch{}
+		r.lastBatches = r.lastBatches[1:]
+	}
+}
+
+// isSmall reports whether a last segment that ends at the given offset is copied entirely.
+func (r *recovery) isSmall(end int64) bool { return end-headerSize <= r.cfg.SegmentSize/8 }
 
 // checkTail determines what follows the last segment's valid batches: nothing, a write that a crash
 // interrupted (a torn tail), or corruption.
@@ -314,19 +337,20 @@ const holeSample = 256 << 10
 // load fills buf with a whole segment. It skips the preallocated space, because reading that would
 // take most of the CPU time that a small member needs to start.
 func (r *recovery) load(f io.ReaderAt, size int64) error {
+	if int64(cap(r.buf)) < size {
+		r.buf = make([]byte, size)
+	} else {
+		r.buf = r.buf[:size]
+		clear(r.buf)
+	}
+
 	if sparse, ok := f.(sparseFile); ok {
 		if end, ok := sparse.Written(); ok && end+holeSample < size {
-			r.buf = make([]byte, size)
 			if err := r.fill(f, end+holeSample); err != nil || r.used <= end {
 				return err
 			}
 		}
 	}
-
-	if int64(cap(r.buf)) < size {
-		r.buf = make([]byte, size)
-	}
-	r.buf = r.buf[:size]
 	return r.fill(f, size)
 }
 
@@ -340,48 +364,6 @@ func (r *recovery) fill(f io.ReaderAt, size int64) error {
 	return err
 }
 
-func (r *recovery) hardState(h hardState) { r.state.hard = h }
-
-// entrySlab holds an entry together with the values that its pointer fields point to, so that they
-// take one allocation.
-type entrySlab struct {
-	entry       raftpb.Entry
-	term, index uint64
-	typ         raftpb.EntryType
-}
-
-func (r *recovery) entry(pos Position, typ raftpb.EntryType, data []byte) error {
-	first := r.segs[0]
-	switch {
-	case pos.Index == 0, pos.Index > r.state.last.Index+1:
-		return fmt.Errorf("entry %d is out of sequence after entry %d", pos.Index, r.state.last.Index)
-	case pos.Index <= r.start.Index && (first.seq == 1 || first.reset):
-		return fmt.Errorf("entry %d precedes the log's start at %d", pos.Index, r.start.Index)
-	}
-	r.maxIndex = max(r.maxIndex, pos.Index)
-	r.state.last = pos
-	if pos.Index <= r.start.Index {
-		// An entry at or before the log's start is possible in one case only. This segment
-		// overwrote the last entries of an earlier segment, and ReleaseBefore later removed that
-		// earlier segment. The new entries then count as released too: do not keep them, just move
-		// the log's start.
-		r.start, r.entries = pos, nil
-		return nil
-	}
-	if len(r.slab) == 0 {
-		r.slab = make([]entrySlab, 64)
-	}
-	s := &r.slab[0]
-	r.slab = r.slab[1:]
-	s.term, s.index, s.typ = pos.Term, pos.Index, typ
-	s.entry.Term, s.entry.Index, s.entry.Type = &s.term, &s.index, &s.typ
-	if len(data) > 0 {
-		s.entry.Data = data
-	}
-	r.entries = append(r.entries[:pos.Index-r.start.Index-1], &s.entry)
-	return nil
-}
-
 // resume copies the batches that are not known to be durable into a new segment, and opens that
 // segment for appending.
 func (r *recovery) resume() (*Log, error) {
@@ -392,7 +374,7 @@ func (r *recovery) resume() (*Log, error) {
 	if len(carried) > 0 {
 		h.pos, h.hard, h.prevEnd = carried[0].before.last, carried[0].before.hard, carried[0].off
 	}
-	replace := r.end-headerSize <= r.cfg.SegmentSize/8
+	replace := r.isSmall(r.end)
 	if replace {
 		carried, h = r.lastBatches, old.header
 	}
@@ -433,10 +415,7 @@ func (r *recovery) resume() (*Log, error) {
 // completeIndex adds the log's terms to its index, and the batches that were copied into its last
 // segment.
 func (r *recovery) completeIndex(l *Log, carried []batch) {
-	l.index.terms = []Position{r.start}
-	for _, e := range r.entries {
-		l.index.noteTerm(Position{e.GetIndex(), e.GetTerm()})
-	}
+	l.index.terms = r.terms.terms
 	off := int64(headerSize)
 	for _, b := range carried {
 		if len(b.payload) > 0 {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -58,7 +59,7 @@ func (s *Settings) isOld(id uint64) bool { return slices.Contains(s.oldIDs(), id
 
 // readLog returns the ID of the cluster whose data is in dir, and the end of its log.
 func readLog(dir string) (cluster uint64, last wal.Position, _ error) {
-	log, err := wal.Read(wal.Config{FS: vfs.OS(), Dir: filepath.Join(dir, datadir.Log)})
+	log, err := wal.Read(wal.Config{FS: vfs.OS(), Dir: filepath.Join(dir, datadir.Log), Checkpoint: math.MaxUint64})
 	if err != nil {
 		return 0, last, err
 	}

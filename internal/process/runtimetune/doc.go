@@ -26,7 +26,8 @@
 // is less.
 //
 // While clients hold much of the memory budget, a soft memory limit reduces garbage
-// (Governor.Squeeze). A small heap always has that limit, because GOGC lags behind a burst.
+// (Governor.Squeeze). A small heap always has that limit, because GOGC lags behind a burst. At other
+// times, the limit is the process's memory.
 //
 // Other settings were measured and rejected. A timer slack of 0.5 ms makes a lone put 21 % cheaper,
 // but can delay a read by a millisecond. For a store alone, huge pages save 6 to 9 %, which is near

@@ -30,35 +30,53 @@ func (g *Governor) Squeeze() {
 	}
 }
 
-// limitLocked sets the runtime's soft memory limit while a call of Squeeze is in effect or the heap
-// is small, and removes the limit afterwards.
+// limitLocked sets the runtime's soft memory limit. It is tight while a call of Squeeze is in effect or
+// the heap is small, and otherwise only keeps garbage within the process's memory.
 //
 // A small heap has a high GOGC value, which is lowered only some time after a collection has found
 // the heap larger. Without a limit, a burst could grow the heap to many times its size meanwhile.
 func (h *heap) limitLocked() {
+	if !h.ownsLimit {
+		return
+	}
+
 	live, other := int64(readMetric("/gc/heap/live:bytes")), int64(otherMemory())
 	small := h.percent > 100 && other+live+busyHeadroom <= squeezedMemory
-	if h.ownsLimit && (small || time.Now().Before(h.squeezedUntil)) {
-		h.limited = true
-		debug.SetMemoryLimit(h.memoryLimit(live, other))
-	} else if h.limited {
-		h.limited = false
-		debug.SetMemoryLimit(math.MaxInt64)
+	h.limited = small || time.Now().Before(h.squeezedUntil)
+
+	limit := h.ceiling(live, other)
+	if h.limited {
+		limit = min(limit, h.memoryLimit(live, other))
 	}
+	debug.SetMemoryLimit(limit)
+}
+
+// ceiling returns the limit that keeps garbage and free pages from getting the process killed. A heap
+// that is mostly the store is cheap to collect, and needs little headroom. A process that runs
+// although it has outgrown its memory is swapping, and more collections would only slow it down.
+func (h *heap) ceiling(live, other int64) int64 {
+	if h.memory <= 0 || other+live > h.memory+outsideMemory {
+		return math.MaxInt64
+	}
+	return max(h.memory, other+live+max(h.leastHeadroom(live, other), min(live, 2*int64(h.scanned))/6))
+}
+
+// leastHeadroom returns the garbage that any limit allows. A member that is nearly full borrows from
+// outsideMemory, and then collects more often.
+func (h *heap) leastHeadroom(live, other int64) int64 {
+	return min(max(h.memory+outsideMemory/2-other-live, 8<<20), 32<<20)
 }
 
 // memoryLimit returns the soft memory limit for a live heap of the given size. The limit is always
 // well above the memory in use, so that the collector does not thrash. The second argument is the
 // result of otherMemory.
 func (h *heap) memoryLimit(live, other int64) int64 {
-	// A member that is nearly full borrows from outsideMemory, and then collects more often.
-	leastHeadroom := min(max(h.memory+outsideMemory/2-other-live, 8<<20), 32<<20)
 	// A fleet's streams squeeze a member for good. While there is memory to spare, that must not
 	// multiply its collections.
 	scanned := min(h.scanned, uint64(live))
 	wanted := tracingHeadroom(scanned)
 	headroom := min(int64(wanted), h.spareMemory(live, other))
-	return max(squeezedMemory, other+live+max(leastHeadroom, live/6, headroom))
+	return max(squeezedMemory, other+live+max(h.leastHeadroom(live, other), live/6, headroom))
 }
 
 // spareMemory returns the memory that garbage may take.

@@ -29,8 +29,8 @@ type Config struct {
 	// LoggedIn is called for each applied login, including during log replay. It must return
 	// quickly.
 	LoggedIn func(Login)
-	// Filling is called after each command if the store then uses more than half of its quota. It
-	// must return quickly.
+	// Filling is called whenever the store has grown by another MiB, and after each command above
+	// NearlyFullAt. It must return quickly.
 	Filling func()
 }
 

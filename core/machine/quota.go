@@ -68,10 +68,19 @@ func (m *Machine) settleQuota(before int64) {
 	if m.full {
 		m.clearFull()
 	}
-	if m.filling != nil && m.settings.Quota >= 0 && m.used() > m.settings.Quota/2 {
+	if m.filling == nil {
+		return
+	}
+
+	used, s := m.used(), &m.settings
+	if used>>20 > before>>20 || (s.Quota >= 0 && used > NearlyFullAt(s.Quota, s.MaxRequestBytes)) {
 		m.filling()
 	}
 }
+
+// NearlyFullAt returns the usage above which less than a quarter of the quota is free, or too little
+// for the largest request.
+func NearlyFullAt(quota, maxRequest int64) int64 { return quota - max(quota/4, maxRequest) }
 
 // ClearsAt returns the usage at or below which the NOSPACE alarm is cleared automatically.
 func ClearsAt(quota int64) int64 { return quota - quota/8 }

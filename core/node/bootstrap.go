@@ -18,6 +18,10 @@ func (m *Member) IsNewLoneCluster() bool { return m.guard != nil && m.guard.New 
 // It is false for a joining member and for a member with restored or imported data.
 func (m *Member) Bootstrapping() bool { return m.bootstrapping }
 
+// FromEtcd is like Bootstrapping for a member with data that was imported or restored from etcd. Any
+// data that Muster has served differs from that by having a leader's time in it.
+func (m *Member) FromEtcd() bool { return m.fromEtcd }
+
 // HandleForeignPeer is called when a member of another cluster tries to connect and addresses this
 // member by its ID. urls are that member's peer URLs. If HandleForeignPeer returns an error, this
 // member must stop.

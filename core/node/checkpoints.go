@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -15,8 +16,6 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 )
 
-const minCheckpointLog = 256 << 20
-
 // smallData is the state size below which checkpoints are cheap enough to take at any frequency.
 const smallData = 16 << 20
 
@@ -27,18 +26,26 @@ const (
 	maxCheckpointBackoff = 5 * time.Minute
 )
 
-// maybeCheckpoint starts a checkpoint if the log has grown enough since the last one. It is called
-// between apply tasks, so the view never holds a partly applied entry.
+// isCheckpointDue reports whether v should be saved. That is usually because the log has grown, but
+// also when the store has shrunk from a size with which the member might not start again.
+func (n *Node) isCheckpointDue(v *machine.View) bool {
+	grown := n.logBytes.Load() >= cmp.Or(n.cfg.CheckpointBytes, max(n.cfg.logMemory(), v.Used/4))
+	entries := n.cfg.CheckpointEntries
+	counted := entries > 0 && v.Used < smallData && v.Index-n.checkpointed.Load() >= entries
+	saved := n.checkpointedUsed.Load()
+	shrunk := n.cfg.Memory > 0 && saved > n.cfg.Memory/2 && v.Used < saved/2
+	return grown || counted || shrunk || n.needsSpare.Load()
+}
+
+// maybeCheckpoint starts a checkpoint if one is due. It is called between apply tasks, so the view
+// never holds a partly applied entry.
 func (n *Node) maybeCheckpoint() {
 	v := n.View()
-	due := n.cfg.CheckpointBytes
-	if due == 0 {
-		due = max(minCheckpointLog, v.Used/4)
-	}
-	counted := n.cfg.CheckpointEntries > 0 && v.Used < smallData && v.Index-n.checkpointed.Load() >= n.cfg.CheckpointEntries
-	if n.logBytes.Load() < due && !counted && !n.needsSpare.Load() || n.now() < time.Duration(n.checkpointRetryAt.Load()) || !n.checkpointing.CompareAndSwap(false, true) {
+	waits := n.now() < time.Duration(n.checkpointRetryAt.Load())
+	if waits || !n.isCheckpointDue(v) || !n.checkpointing.CompareAndSwap(false, true) {
 		return
 	}
+
 	covered := n.logBytes.Load()
 	n.wg.Go(func() {
 		defer n.checkpointing.Store(false)
@@ -53,6 +60,7 @@ func (n *Node) maybeCheckpoint() {
 		n.checkpointFailures = 0
 		n.logBytes.Add(-covered)
 		n.checkpointed.Store(v.Index)
+		n.checkpointedUsed.Store(v.Used)
 		n.needsSpare.Store(n.Checkpoints.NeedsSpare())
 	})
 }
@@ -112,6 +120,10 @@ func (p *peerHandler) ReceiveSnapshot(ctx context.Context, from uint64, header [
 	p.cfg.Logger.Info("receiving a checkpoint", "from", formatID(from), "index", m.GetSnapshot().GetMetadata().GetIndex())
 	if err := p.Install(ctx, m, body); err != nil {
 		return err
+	}
+
+	if saved := p.Checkpoints.List(); len(saved) > 0 && !p.Has(m) {
+		p.cfg.newLoadCheck().checkCheckpoint(saved[0].Size)
 	}
 	p.inbox.post(event{message: RaftMessage(m), from: from})
 	return nil

@@ -106,8 +106,14 @@ type Config struct {
 
 	NoSync bool // unsafe: acknowledge before anything is on disk
 
-	// CheckpointBytes is the log growth that triggers a checkpoint. The default is the larger of
-	// 256 MiB and a quarter of the data size.
+	// Memory is how many bytes the process may use, or 0 if that is unknown; see memory.go.
+	Memory int64
+	// InitialQuota, if not 0, replaces the default quota if this member is the first leader of a
+	// cluster that was created empty.
+	InitialQuota int64
+
+	// CheckpointBytes is the log growth that triggers a checkpoint. The default is 256 MiB or an
+	// eighth of Memory, whichever is less, but at least a quarter of the data size.
 	CheckpointBytes int64
 	// CheckpointEntries, if not 0, is the number of log entries that triggers a checkpoint. It
 	// applies only while the data is smaller than 16 MiB.

@@ -1,6 +1,27 @@
 package node
 
-import "github.com/musterhq/muster/core/machine"
+import (
+	"cmp"
+
+	"github.com/musterhq/muster/core/machine"
+)
+
+// proposeInitialQuota sets the quota of a cluster that was created empty. A leader calls it before it
+// proposes a history ID or a cluster version, which both mark the cluster as no longer new. If the
+// command is lost, then so are those, and the next leader proposes its own.
+func (s *Stepper) proposeInitialQuota(v *machine.View) {
+	isNew := v.ClusterVersion == "" && v.History.Lineage == 0 && v.KV.Rev() <= 1
+	quota := cmp.Or(s.cfg.Settings.Quota, s.cfg.InitialQuota)
+	isUnset := v.Settings.Quota == machine.DefaultSettings().Quota
+	if !isNew || !isUnset || s.cfg.InitialQuota == 0 || quota == v.Settings.Quota {
+		return
+	}
+
+	s.proposeInternal(machine.SetSettings, machine.Settings{Quota: quota}.Encode())
+	if s.cfg.Settings.Quota == 0 {
+		s.cfg.Logger.Info("setting the new cluster's quota to what fits in memory", "quota-backend-bytes", quota)
+	}
+}
 
 // proposeSettings proposes the leader's flags as the cluster's settings, once per term. Limits that
 // affect results are replicated so that all members reject the same requests. For example, a higher

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"fmt"
 
 	"go.etcd.io/raft/v3"
@@ -37,7 +38,7 @@ func newWindow(c *Config) *Window {
 	w := &Window{
 		first: c.Start, hard: c.HardState, conf: c.ConfState,
 		snapshot: c.Snapshot, pins: map[uint64]uint64{},
-		keep: c.KeepBytes, maxBytes: c.KeepBytes + maxPinnedBytes,
+		keep: c.KeepBytes, maxBytes: c.KeepBytes + cmp.Or(c.PinnedBytes, 256<<20),
 	}
 	w.append(c.Entries)
 	return w
@@ -161,7 +162,4 @@ func (w *Window) trim(applied uint64) {
 const (
 	entryOverhead = 16        // approximate encoding overhead per entry
 	keepAlone     = 256 << 10 // bytes of applied entries kept in a single-member cluster
-	// maxPinnedBytes limits the size of the log entries that are kept for followers catching up
-	// from a checkpoint.
-	maxPinnedBytes = 256 << 20
 )

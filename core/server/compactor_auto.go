@@ -14,9 +14,11 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
-// retentionAuto is the retention setting that compacts only when the store approaches its quota.
+// retentionAuto is the retention setting that compacts only when the store approaches its quota,
+// or the most that fits in a member's memory.
 const retentionAuto = "auto"
 
 func isAuto(retention string) bool {
@@ -27,7 +29,8 @@ func isAuto(retention string) bool {
 type storeUsage struct {
 	used, history, quota int64
 	maxRequest, reserved int64
-	noSpace              bool // the NOSPACE alarm is raised
+	capacity             int64 // what fits in the memory of every member, or 0 if that is unknown
+	noSpace              bool  // the NOSPACE alarm is raised
 }
 
 func usageOf(v *machine.View) storeUsage {
@@ -38,12 +41,30 @@ func usageOf(v *machine.View) storeUsage {
 }
 
 // excess returns how many bytes of the oldest history to discard, or 0.
+func (f storeUsage) excess() int64 { return max(f.excessOverQuota(), f.excessOverMemory()) }
+
+// excessOverMemory is the part of excess for members that have no room for their quota. History may
+// take the capacity that live data leaves, and is then cut to half of that. It may always take an
+// eighth of the capacity, so that watchers can catch up in a store that has outgrown its members.
+func (f storeUsage) excessOverMemory() int64 {
+	if f.capacity == 0 || (f.quota >= 0 && f.quota <= f.capacity) {
+		return 0
+	}
+
+	live := f.used - f.history
+	if allowed := max(f.capacity-live, f.capacity/8); f.history > allowed {
+		return f.history - allowed/2
+	}
+	return 0
+}
+
+// excessOverQuota is the part of excess that keeps the store within its quota.
 //
 // Compaction starts when three quarters of the quota are used. It starts earlier if the largest
 // allowed request would not fit in the last quarter. However, history is always allowed to use half
 // of the space that is not taken by live data. This lets watchers catch up even in a nearly full
 // store.
-func (f storeUsage) excess() int64 {
+func (f storeUsage) excessOverQuota() int64 {
 	if f.quota < 0 {
 		return 0
 	}
@@ -61,7 +82,7 @@ func (f storeUsage) excess() int64 {
 		}
 		return 0
 	}
-	if f.used > max(f.quota-max(f.quota/4, f.maxRequest), live+(f.quota-live)/2) {
+	if f.used > max(machine.NearlyFullAt(f.quota, f.maxRequest), live+(f.quota-live)/2) {
 		return half
 	}
 	return 0
@@ -76,6 +97,8 @@ func (s *Server) startCompaction(registry prometheus.Registerer) error {
 	if err := registry.Register(historyCollector{s}); err != nil {
 		return fmt.Errorf("cannot register the compaction metrics: %w", err)
 	}
+	s.insight.AnswerWith(s.answerCapacity)
+
 	switch {
 	case keep.Auto:
 		s.wg.Go(func() { s.compactUnderPressure(s.ctx) })
@@ -83,11 +106,18 @@ func (s *Server) startCompaction(registry prometheus.Registerer) error {
 		s.wg.Go(func() { runCompactor(s.ctx, s.node, keep, s.log) })
 	case !s.cfg.retentionSet:
 		s.wg.Go(func() { s.compactUnderPressure(s.ctx) })
-		if s.cfg.recordsAutoCompaction() && s.node.Bootstrapping() && !s.cfg.managed.founding {
+		if s.cfg.recordsAutoCompaction() && s.isNewCluster() && !s.cfg.managed.founding {
 			s.wg.Go(func() { s.recordAutoCompaction(s.ctx) })
 		}
 	}
 	return nil
+}
+
+// isNewCluster reports whether this member starts a cluster that has no retention of its own yet,
+// because it is empty or has etcd's data.
+func (s *Server) isNewCluster() bool {
+	n, ok := s.node.(interface{ FromEtcd() bool })
+	return s.node.Bootstrapping() || (ok && n.FromEtcd())
 }
 
 // recordsAutoCompaction reports whether a new cluster gets "auto" as its default retention.
@@ -144,23 +174,31 @@ func (s *Server) recordAutoCompaction(ctx context.Context) {
 	s.log.Warn("cannot confirm that the cluster stored the --initial-auto-compaction-retention setting", "error", err, "remedy", "set --auto-compaction-retention auto on all members")
 }
 
-// compactUnderPressure implements the "auto" retention setting. It acts only while this member is
-// the leader and the store is at least half full.
+// compactUnderPressure implements the "auto" retention setting. It compacts only while this member
+// is the leader.
 func (s *Server) compactUnderPressure(ctx context.Context) {
 	// settle is the time allowed for the write that woke the loop to appear in the node's view.
 	const settle = 2 * time.Millisecond
+	members := newCapacities(s.node, budget.StoreCapacity(s.cfg.memory.process))
+	s.wg.Go(func() { members.run(ctx) })
+
 	for woken := false; ; {
 		v := s.node.View()
-		if n := usageOf(v).excess(); n > 0 && s.node.Leader() == s.node.ID() && s.retentionInForce() == retentionAuto {
-			if !compactTo(ctx, s.node, v.KV.RevisionReleasing(n), s.log) && !retry.Sleep(ctx, time.Second) {
-				return
+		usage := usageOf(v)
+		if s.retentionInForce() == retentionAuto {
+			usage.capacity = members.smallest(v)
+			if n := usage.excess(); n > 0 && s.node.Leader() == s.node.ID() {
+				if !compactTo(ctx, s.node, v.KV.RevisionReleasing(n), s.log) && !retry.Sleep(ctx, time.Second) {
+					return
+				}
 			}
 		}
-		// While the store is more than half full, also poll with a timer. Writes normally wake this
-		// loop, but a full store rejects them. Without the timer, a member that becomes the leader
-		// of a full store would never compact.
+
+		// While the store is large, also poll with a timer. Writes normally wake this loop, but a full
+		// store rejects them. Without the timer, a member that becomes the leader of a full store
+		// would never compact.
 		var again <-chan time.Time
-		if quota := v.Settings.Quota; woken || quota >= 0 && v.Used > quota/2 {
+		if woken || usage.used > budget.MinStoreCapacity || (usage.quota >= 0 && usage.used > usage.quota/2) {
 			again = time.After(time.Second)
 		}
 		select {

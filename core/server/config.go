@@ -99,7 +99,7 @@ type Config struct {
 
 	// QuotaBackendBytes, MaxTxnOps, MaxRequestBytes and MaxLearners are cluster-wide: the leader's
 	// values apply to all members. 0 keeps the cluster's current value. A new cluster starts with
-	// machine.DefaultSettings.
+	// machine.DefaultSettings, but with no larger a quota than fits in memory.
 	QuotaBackendBytes                       int64
 	MaxTxnOps, MaxRequestBytes, MaxLearners uint
 
@@ -117,8 +117,8 @@ type Config struct {
 	WatchProgressNotifyInterval                 time.Duration
 	WarningUnaryRequestDuration                 time.Duration
 	Metrics                                     string // "basic" or "extensive"
-	// InitialAutoCompactionRetention applies only if this member bootstraps a new cluster. If the
-	// field is "auto", then "auto" becomes that cluster's default retention.
+	// InitialAutoCompactionRetention applies only if this member starts a new cluster, empty or with
+	// etcd's data. If the field is "auto", then "auto" becomes that cluster's default retention.
 	InitialAutoCompactionRetention string
 	// AuthToken is the type of token issued at login: "simple", or "jwt" followed by options.
 	AuthToken  string
@@ -147,7 +147,7 @@ type Config struct {
 	ignoredFlagErrs []error // invalid values of ignored flags
 
 	retentionSet bool // retention was set explicitly, even to 0
-	// The channel filling is signalled repeatedly while the store is more than half full.
+	// The channel filling is signalled when the store may need a compaction.
 	filling chan struct{}
 	// Open reads the limits on memory, unless a test has set them.
 	memory memoryLimits

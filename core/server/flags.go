@@ -36,15 +36,22 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) *Flags {
 	fs.Uint64Var(&c.SnapshotCount, "snapshot-count", c.SnapshotCount, "write a checkpoint after this many log entries; applies only while checkpoints are smaller than 16 MiB (0: decide by log size only)")
 	fs.Var(millis(&c.HeartbeatInterval), "heartbeat-interval", "time between the leader's heartbeats, in milliseconds")
 	fs.Var(millis(&c.ElectionTimeout), "election-timeout", "time without a leader before an election starts, in milliseconds")
-	fs.Int64Var(&c.QuotaBackendBytes, "quota-backend-bytes", c.QuotaBackendBytes, clusterWideUsage("data size in bytes, including history, above which writes are rejected", defaults.Quota))
+	fs.Int64Var(&c.QuotaBackendBytes, "quota-backend-bytes", c.QuotaBackendBytes,
+		"data size in bytes, including history, above which writes are rejected; the leader's value applies to "+
+			"the whole cluster (0: keep the current value, initially what fits in memory, up to 2 GiB)")
 	fs.UintVar(&c.MaxTxnOps, "max-txn-ops", c.MaxTxnOps, clusterWideUsage("maximum number of operations in a transaction", defaults.MaxTxnOps))
 	fs.UintVar(&c.MaxRequestBytes, "max-request-bytes", c.MaxRequestBytes, clusterWideUsage("maximum size of a request in bytes", defaults.MaxRequestBytes))
 	fs.UintVar(&c.MaxPendingRequests, "max-pending-requests", c.MaxPendingRequests, "maximum number of writes in progress on this member; further writes fail with \"too many requests\"")
 	fs.BoolVar(&c.StrictReconfigCheck, "strict-reconfig-check", c.StrictReconfigCheck, "reject membership changes that could cause a loss of quorum")
 	fs.UintVar(&c.MaxLearners, "max-learners", c.MaxLearners, clusterWideUsage("maximum number of learners in the cluster", defaults.MaxLearners))
 	fs.Var(config.Word(&c.AutoCompactionMode), "auto-compaction-mode", "unit of --auto-compaction-retention: periodic (time) or revision")
-	fs.StringVar(&c.AutoCompactionRetention, "auto-compaction-retention", c.AutoCompactionRetention, "how much key history to keep: 'auto' (as much as fits in the quota), a duration such as 30m, a number of hours, or a number of revisions in revision mode (0: keep all)")
-	fs.StringVar(&c.InitialAutoCompactionRetention, "initial-auto-compaction-retention", c.InitialAutoCompactionRetention, "default --auto-compaction-retention to store in a new cluster: 'auto', or 0 for no automatic compaction; ignored if the cluster already exists")
+	fs.StringVar(&c.AutoCompactionRetention, "auto-compaction-retention", c.AutoCompactionRetention,
+		"how much key history to keep: 'auto' (as much as fits in the quota and in memory), "+
+			"a duration such as 30m, a number of hours, or a number of revisions in revision mode (0: keep all)")
+	fs.StringVar(&c.InitialAutoCompactionRetention, "initial-auto-compaction-retention",
+		c.InitialAutoCompactionRetention,
+		"default --auto-compaction-retention to store in a new cluster that is empty or has etcd's data: "+
+			"'auto', or 0 for no automatic compaction; ignored if the cluster already exists")
 	fs.DurationVar(&c.WatchProgressNotifyInterval, "watch-progress-notify-interval", c.WatchProgressNotifyInterval, "interval between progress notifications to idle watchers that request them")
 	fs.DurationVar(&c.WarningUnaryRequestDuration, "warning-unary-request-duration", c.WarningUnaryRequestDuration, "log a warning for requests that take longer than this")
 	fs.Var(config.Word(&c.Metrics), "metrics", "level of detail of the metrics: 'basic', or 'extensive' to add per-method latency histograms and all Go runtime metrics")

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/core/watch"
 	"github.com/musterhq/muster/internal/base/chanutil"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 // Node is the part of a raft member that the server uses. *node.Node implements it.
@@ -91,6 +92,8 @@ func nodeConfig(c *Config, peers []net.Listener, in *ops.Instruments) (node.Conf
 		Logger:  c.Logger,
 		Filling: func() { chanutil.Signal(c.filling) },
 	}
+	nc.Memory = c.memory.process
+	nc.InitialQuota = min(budget.StoreCapacity(c.memory.system), machine.DefaultSettings().Quota)
 	nc.Watch = watch.Config{Logger: c.Logger}
 	nc.Suspects = c.Suspects
 	nc.MaxLevel = machine.Level(c.MaxFeatureLevel)

@@ -139,7 +139,7 @@ func (c *Config) validateLimits() []error {
 		bad("history-retention", "must not be negative: use a time such as 30d")
 	}
 	if c.QuotaBackendBytes < 0 {
-		bad("quota-backend-bytes", "must not be negative: use 0 to keep the cluster's current quota, initially 2 GiB")
+		bad("quota-backend-bytes", "must not be negative: use 0 to keep the cluster's current quota")
 	}
 	// Members cannot decode cluster settings that exceed the following limits.
 	if c.MaxTxnOps > math.MaxInt32 {

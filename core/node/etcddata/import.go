@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/raft/v3/raftpb"
@@ -64,7 +63,7 @@ func etcdState(cfg *restore.Config, dir, file string) (*machine.View, error) {
 		return nil, err
 	}
 	for _, e := range entries {
-		if err := applyEtcd(m, e, time.Now()); err != nil {
+		if err := applyEtcd(m, e); err != nil {
 			return nil, fmt.Errorf("entry %d of etcd's log: %w", e.GetIndex(), err)
 		}
 		m.EndEntry(e.GetIndex(), e.GetTerm())
@@ -72,8 +71,9 @@ func etcdState(cfg *restore.Config, dir, file string) (*machine.View, error) {
 	return m.Publish(), nil
 }
 
-// applyEtcd applies an entry of etcd's WAL. Requests that etcd rejected are rejected here too.
-func applyEtcd(m *machine.Machine, e *raftpb.Entry, now time.Time) error {
+// applyEtcd applies an entry of etcd's WAL. Requests that etcd rejected are rejected here too. The
+// command has no time, which is how a member recognizes etcd's data; see node.Member.FromEtcd.
+func applyEtcd(m *machine.Machine, e *raftpb.Entry) error {
 	r := &pb.InternalRaftRequest{}
 	if e.GetType() != raftpb.EntryType_EntryNormal || len(e.GetData()) == 0 || proto.Unmarshal(e.GetData(), r) != nil {
 		// Skip membership entries, since the new cluster has its own members. Also skip entries
@@ -90,7 +90,8 @@ func applyEtcd(m *machine.Machine, e *raftpb.Entry, now time.Time) error {
 		return err
 	}
 	c := machine.Command{
-		Kind: kind, ID: 1, Member: 1, User: r.GetHeader().GetUsername(), AuthRevision: r.GetHeader().GetAuthRevision(), Time: now.UnixNano(), Body: body,
+		Kind: kind, ID: 1, Member: 1, Body: body,
+		User: r.GetHeader().GetUsername(), AuthRevision: r.GetHeader().GetAuthRevision(),
 	}
 	if res := m.Apply(e.GetIndex(), e.GetTerm(), c.AppendTo(nil), false); machine.IsFatal(res.Err) {
 		return res.Err

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/etcddata"
 	"github.com/musterhq/muster/core/node/nodetest"
 	"github.com/musterhq/muster/core/node/restore"
@@ -77,6 +78,9 @@ func TestImportAppliesNewerWALEntries(t *testing.T) {
 		cfg := restore.Config{FS: disk, Dir: "/data", Name: "m", InitialCluster: map[string][]string{"m": {"http://m:1"}}, SegmentBytes: 1 << 14}
 		if rev, err := etcddata.Import(t.Context(), cfg, "/etcd"); rev != c.rev || !errors.Is(err, c.err) {
 			t.Errorf("%s: revision %d, %v; want %d, %v", c.what, rev, err, c.rev, c.err)
+		}
+		if v, err := node.StoppedState(disk, "/data"); c.err == nil && (err != nil || v.MaxTime != 0) {
+			t.Errorf("%s: the result is not recognizable as etcd's data: %v", c.what, err)
 		}
 	}
 	disk := vfs.NewMem()

@@ -210,6 +210,9 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 		return nil, err
 	}
 
+	if err := registry.Register(memoryCollector{s.cfg.memory}); err != nil {
+		return nil, fmt.Errorf("cannot register the memory metrics: %w", err)
+	}
 	if err := s.startCompaction(registry); err != nil {
 		return nil, err
 	}

@@ -104,6 +104,8 @@ func (a *API) localHealth() *health {
 	h.Vitals.Release = h.Release
 	h.Vitals.ClusterLevel, h.Vitals.MaxLevel = int(v.Level), a.member.MaxFeatureLevel()
 	h.Vitals.History, h.Vitals.Retention = v.KV.HistoryBytes(), a.member.Retention()
+	h.Vitals.Compacted = v.KV.CompactRev() > 0
+	h.Vitals.MemoryUsed, h.Vitals.MemoryLimit, h.Vitals.Capacity = a.member.Memory()
 	h.Vitals.DiskFree, h.Vitals.DiskSize = a.member.Disk()
 	if err := a.member.History.Err(); err != nil {
 		h.Vitals.HistoryError = err.Error()

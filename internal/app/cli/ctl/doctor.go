@@ -179,6 +179,11 @@ func computeVitals(before, after metrics) *doctor.Vitals {
 		Release:    after.label("muster_server_release", "release"),
 		CAs:        after.authorities(),
 
+		Compacted:   after.value("etcd_debugging_mvcc_compact_revision") > 0,
+		MemoryUsed:  int64(after.value("muster_server_memory_used_bytes")),
+		MemoryLimit: int64(after.value("muster_server_memory_limit_bytes")),
+		Capacity:    int64(after.value("muster_server_store_capacity_bytes")),
+
 		ClusterLevel: int(after.value("muster_cluster_feature_level")),
 		MaxLevel:     int(after.value("muster_server_max_feature_level")),
 	}

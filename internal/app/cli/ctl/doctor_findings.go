@@ -48,6 +48,9 @@ func diagnose(e *doctor.Exam) diagnosis {
 		f := finding{Problem: t.Problem.Text, Remedy: t.Remedy.Text, Severity: problem.SeverityOf(t)}
 		d.Findings = append(d.Findings, f)
 	}
+	if state, remedy := e.QuotaAdvice(); state != "" {
+		d.Advice = append(d.Advice, finding{Problem: state, Remedy: remedy})
+	}
 	for state, remedy := range e.Holds {
 		d.Advice = append(d.Advice, finding{Problem: state, Remedy: remedy})
 	}

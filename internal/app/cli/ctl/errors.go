@@ -255,7 +255,8 @@ const (
 	adviceLogin         = "specify --user NAME:PASSWORD, or --user NAME to be prompted for the password"
 	adviceNoLeader      = "the cluster has no leader: more than half of the voting members must be running and connected; check them" +
 		" with 'endpoint status --cluster' and start those that are down; 'muster ctl doctor' works without a quorum, even with authentication"
-	adviceNoSpace = "the store is full: discard old revisions with 'compaction', delete keys, or raise --quota-backend-bytes; " +
+	adviceNoSpace = "the store is full: discard old revisions with 'compaction', delete keys, " +
+		"or raise --quota-backend-bytes if the members' memory allows (see 'doctor'); " +
 		"the NOSPACE alarm (see 'alarm list') clears automatically once there is free space; " +
 		"if the alarm was raised manually, clear it with 'alarm disarm'"
 	adviceCorrupt = "the members' data differ, or the CORRUPT alarm was raised manually; " +

@@ -74,6 +74,13 @@ type Vitals struct {
 	// reports neither field.
 	History   int64  `json:"history,omitempty"`
 	Retention string `json:"retention,omitempty"`
+	// Compacted is set if the store has ever been compacted.
+	Compacted bool `json:"compacted,omitempty"`
+	// MemoryUsed excludes garbage. Capacity is the size of the largest store that fits the machine;
+	// unlike MemoryLimit, it ignores GOMEMLIMIT. Each is 0 if unknown, as in releases up to 0.6.0.
+	MemoryUsed  int64 `json:"memory_used,omitempty"`
+	MemoryLimit int64 `json:"memory_limit,omitempty"`
+	Capacity    int64 `json:"capacity,omitempty"`
 	// Release is the member's release of Muster. Releases up to 0.3.0 and etcd do not report it.
 	Release string `json:"release,omitempty"`
 	// CAs holds the validity of the CAs with which the member verifies clients and peers.
@@ -97,8 +104,8 @@ type Trouble struct {
 func (e *Exam) Diagnose() (phrase.Phrase, []Trouble) {
 	troubles := []Trouble{}
 	for _, rule := range []func(report){
-		e.checkQuorum, e.checkAbsent, e.checkURLs, e.checkCorruption, e.checkSpace, e.checkOverload, e.checkSuspects,
-		e.checkDisks, e.checkClocks, e.checkCertificates, e.checkAuthorities, e.checkVersions,
+		e.checkQuorum, e.checkAbsent, e.checkURLs, e.checkCorruption, e.checkSpace, e.checkMemory, e.checkOverload,
+		e.checkSuspects, e.checkDisks, e.checkClocks, e.checkCertificates, e.checkAuthorities, e.checkVersions,
 	} {
 		rule(func(kind string, args ...any) {
 			troubles = append(troubles, Trouble{phrase.New("trouble."+kind, args...), phrase.New("remedy."+kind, args...)})

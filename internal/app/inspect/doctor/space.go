@@ -84,5 +84,7 @@ func (e *Exam) checkSpace(add report) {
 	case auto: // no warning: the leader compacts before the store is full
 	case share >= nearQuota, share >= halfQuota && history > live && slices.Contains(retentions, "0"):
 		add("quota_history", args...)
+	default:
+		e.checkUncompacted(add)
 	}
 }

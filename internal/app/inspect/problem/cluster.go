@@ -35,6 +35,9 @@ func (e *evaluation) checkCluster() {
 		if name == "starting" {
 			subject = "down" // a member's outage keeps its ID until the member is back
 		}
+		if name == "uncompacted" || strings.HasPrefix(name, "memory_") {
+			subject = "memory" // a shortage keeps its ID when it worsens or its cause changes
+		}
 		if slices.Contains(quotaTroubles, name) {
 			kind, subject = Quota, "store"
 		}

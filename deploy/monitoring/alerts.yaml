@@ -70,6 +70,36 @@ groups:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota"
           description: "The cluster is rejecting writes, or soon will."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterspacegone
+      - alert: MusterMemoryLow
+        # A store above its capacity may still run, but not survive a snapshot from the leader.
+        expr: >
+          muster_server_memory_used_bytes / muster_server_memory_limit_bytes > 0.75
+          or (
+            etcd_mvcc_db_total_size_in_use_in_bytes
+              - (muster_mvcc_history_bytes and ignoring (retention) muster_server_auto_compaction{retention="auto"})
+            or etcd_mvcc_db_total_size_in_use_in_bytes
+          ) / muster_server_store_capacity_bytes > 1.125
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} may run out of memory"
+          description: "The member may be killed, and fail to start again. Run muster ctl doctor to see the cause."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#mustermemorylow
+      - alert: MusterHistoryUncompacted
+        # The last condition spares a store that a client compacts, as Kubernetes' API server does.
+        expr: >
+          muster_mvcc_history_bytes > etcd_mvcc_db_total_size_in_use_in_bytes / 2
+          and etcd_mvcc_db_total_size_in_use_in_bytes / (
+            muster_server_store_capacity_bytes < etcd_server_quota_backend_bytes or etcd_server_quota_backend_bytes > 0
+          ) > 0.5
+          and ignoring (retention) muster_server_auto_compaction{retention="0"}
+          unless changes(etcd_debugging_mvcc_compact_revision[1h]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of history that nothing compacts"
+          description: "The history grows until writes are rejected or the member runs out of memory."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterhistoryuncompacted
       - alert: MusterPrefixQuotaLow
         expr: |
           max by (job, prefix) (muster_quota_used_bytes / (muster_quota_limit_bytes > 0)) > 0.9

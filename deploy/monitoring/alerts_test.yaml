@@ -256,6 +256,67 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{alertname="MusterSpaceLow"}', value: 3}]
+  - name: MusterMemoryLow ignores a full store that fits, and history under auto
+    interval: 1m
+    input_series:
+      - {series: 'muster_server_memory_used_bytes{job="muster",instance="clients"}', values: 80x40}
+      - {series: 'muster_server_memory_limit_bytes{job="muster",instance="clients"}', values: 100x40}
+      - {series: 'muster_server_memory_used_bytes{job="muster",instance="full"}', values: 70x40}
+      - {series: 'muster_server_memory_limit_bytes{job="muster",instance="full"}', values: 100x40}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="muster",instance="full"}', values: 34x40}
+      - {series: 'muster_server_store_capacity_bytes{job="muster",instance="full"}', values: 32x40}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="muster",instance="auto"}', values: 120x40}
+      - {series: 'muster_mvcc_history_bytes{job="muster",instance="auto"}', values: 20x40}
+      - {series: 'muster_server_store_capacity_bytes{job="muster",instance="auto"}', values: 100x40}
+      - {series: 'muster_server_auto_compaction{job="muster",instance="auto",retention="auto"}', values: 1x40}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="muster",instance="live"}', values: 120x40}
+      - {series: 'muster_mvcc_history_bytes{job="muster",instance="live"}', values: 5x40}
+      - {series: 'muster_server_store_capacity_bytes{job="muster",instance="live"}', values: 100x40}
+      - {series: 'muster_server_auto_compaction{job="muster",instance="live",retention="auto"}', values: 1x40}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="muster",instance="hourly"}', values: 120x40}
+      - {series: 'muster_mvcc_history_bytes{job="muster",instance="hourly"}', values: 20x40}
+      - {series: 'muster_server_store_capacity_bytes{job="muster",instance="hourly"}', values: 100x40}
+      - {series: 'muster_server_auto_compaction{job="muster",instance="hourly",retention="1h0m0s"}', values: 1x40}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="MusterMemoryLow",instance="clients"}', value: 1}
+          - {labels: '{alertname="MusterMemoryLow",instance="live"}', value: 1}
+          - {labels: '{alertname="MusterMemoryLow",instance="hourly"}', value: 1}
+  - name: MusterHistoryUncompacted uses the smaller limit, and ignores stores that are compacted
+    interval: 1m
+    input_series:
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="muster",instance="memory"}', values: 60x40}
+      - {series: 'muster_mvcc_history_bytes{job="muster",instance="memory"}', values: 50x40}
+      - {series: 'muster_server_store_capacity_bytes{job="muster",instance="memory"}', values: 100x40}
+      - {series: 'etcd_server_quota_backend_bytes{job="muster",instance="memory"}', values: 900x40}
+      - {series: 'muster_server_auto_compaction{job="muster",instance="memory",retention="0"}', values: 1x40}
+      - {series: 'etcd_debugging_mvcc_compact_revision{job="muster",instance="memory"}', values: 7x40}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="muster",instance="quota"}', values: 60x40}
+      - {series: 'muster_mvcc_history_bytes{job="muster",instance="quota"}', values: 50x40}
+      - {series: 'muster_server_store_capacity_bytes{job="muster",instance="quota"}', values: 900x40}
+      - {series: 'etcd_server_quota_backend_bytes{job="muster",instance="quota"}', values: 100x40}
+      - {series: 'muster_server_auto_compaction{job="muster",instance="quota",retention="0"}', values: 1x40}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="muster",instance="kube"}', values: 60x40}
+      - {series: 'muster_mvcc_history_bytes{job="muster",instance="kube"}', values: 50x40}
+      - {series: 'etcd_server_quota_backend_bytes{job="muster",instance="kube"}', values: 100x40}
+      - {series: 'muster_server_auto_compaction{job="muster",instance="kube",retention="0"}', values: 1x40}
+      - {series: 'etcd_debugging_mvcc_compact_revision{job="muster",instance="kube"}', values: 7+1x40}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="muster",instance="hourly"}', values: 60x40}
+      - {series: 'muster_mvcc_history_bytes{job="muster",instance="hourly"}', values: 50x40}
+      - {series: 'etcd_server_quota_backend_bytes{job="muster",instance="hourly"}', values: 100x40}
+      - {series: 'muster_server_auto_compaction{job="muster",instance="hourly",retention="1h0m0s"}', values: 1x40}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="muster",instance="live"}', values: 60x40}
+      - {series: 'muster_mvcc_history_bytes{job="muster",instance="live"}', values: 20x40}
+      - {series: 'etcd_server_quota_backend_bytes{job="muster",instance="live"}', values: 100x40}
+      - {series: 'muster_server_auto_compaction{job="muster",instance="live",retention="0"}', values: 1x40}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="MusterHistoryUncompacted",instance="memory"}', value: 1}
+          - {labels: '{alertname="MusterHistoryUncompacted",instance="quota"}', value: 1}
   - name: MusterLinkKeysSkipped
     interval: 1m
     input_series:

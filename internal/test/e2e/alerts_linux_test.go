@@ -327,6 +327,18 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		}
 		return []string{"MusterSpaceLow", "MusterSpaceGone"}
 	},
+	"history that outgrows the memory": func(t *testing.T, watch func(...*Member)) []string {
+		m := newMember(t, "m1", "--quota-backend-bytes=80000000")
+		m.Env = append(m.Env, "GOMEMLIMIT=64MiB")
+		m.Start(t)
+		watch(m)
+
+		cl := connect(t, m.Client)
+		for range 48 {
+			put(t, cl, "k", strings.Repeat("x", 1<<20))
+		}
+		return []string{"MusterMemoryLow", "MusterHistoryUncompacted"}
+	},
 	"a full prefix": func(t *testing.T, watch func(...*Member)) []string {
 		c := startStableCluster(t, 1)
 		watch(c.Members...)

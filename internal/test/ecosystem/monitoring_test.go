@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -150,6 +151,11 @@ func TestMonitoredMetricsChange(t *testing.T) {
 			strings.HasPrefix(name, "muster_quota_") || strings.HasPrefix(name, "muster_certificate_") ||
 			name == "muster_service_down" || name == "muster_scrape_login_failed"
 	})
+	if runtime.GOOS != "linux" { // only Linux reports the system's memory
+		wanted = slices.DeleteFunc(wanted, func(name string) bool {
+			return name == "muster_server_memory_limit_bytes" || name == "muster_server_store_capacity_bytes"
+		})
+	}
 	slices.Sort(wanted)
 	wanted = slices.Compact(wanted)
 	c := mustertest.Start(t, 3, "--dns-listen=127.0.0.1:0", "--metrics=extensive")
@@ -183,6 +189,9 @@ func TestMonitoredMetricsChange(t *testing.T) {
 			}
 		}
 		break
+	}
+	if err := client.Compact(ctx, 2); err != nil {
+		t.Fatal(err)
 	}
 	for seen["etcd_debugging_server_lease_expired_total"] == 0 && ctx.Err() == nil {
 		scrape(leader)

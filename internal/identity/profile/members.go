@@ -96,7 +96,7 @@ func (s *state) renewed(a exchange.Result, moves []string) (*state, error) {
 func (p *Profile) IsCopyAt(ctx context.Context, addresses []string) bool {
 	s := p.current()
 	m := p.machine(s)
-	m.Addresses = addresses
+	m.Addresses, m.Certificate = addresses, nil
 	if s.leadsTo(0, addresses) {
 		return false
 	}

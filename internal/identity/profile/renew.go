@@ -40,7 +40,8 @@ func (p *Profile) machine(s *state) exchange.Machine {
 	p.mu.Unlock()
 	return exchange.Machine{
 		Kind: s.Kind, Name: s.Name, Key: s.key, Addresses: p.addresses(), Pins: s.pins(), Generation: s.Generation,
-		Rank: func(a *exchange.Result) int { return s.rank(a, moves) },
+		Certificate: s.issued.Certificate,
+		Rank:        func(a *exchange.Result) int { return s.rank(a, moves) },
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -85,7 +86,9 @@ type Machine struct {
 	Addresses  []string        // host:port
 	Pins       []enroll.Digest // of the CAs that the machine trusts
 	Generation uint64          // of those CAs
-	// Rank, if set, orders the answers. One of rank 0 is used at once. Otherwise all members are
+	// Certificate, if set, is the one that a renewal replaces.
+	Certificate *x509.Certificate
+	// Rank, if set, orders the answers. One of rank 0 is used promptly. Otherwise all members are
 	// asked, and the answer with the lowest rank is used.
 	Rank func(*Result) int
 }
@@ -94,11 +97,20 @@ type Machine struct {
 //
 // A lower generation than the machine's would bring back a retired CA, or drop a new one. Renew
 // accepts it only if the quorum has confirmed it, as happens after a restore.
+//
+// A member without a quorum cannot check its clock, and may be cut off because of it. Renew does
+// not let such a member replace a valid certificate with a misdated one.
 func (m Machine) Renew(ctx context.Context) (Result, error) {
 	r := m.round(enroll.Request{Generation: m.Generation})
 	r.check = func(resp *enroll.Response) error {
 		if resp.Generation < m.Generation && !resp.Confirmed {
 			return fmt.Errorf("the member lags: its CAs are of generation %d, and this machine has %d", resp.Generation, m.Generation)
+		}
+
+		if !resp.Confirmed && resp.Generation == m.Generation && m.Certificate != nil && isValidNow(m.Certificate) {
+			if err := checkDates(resp.Certificate, m.Certificate); err != nil {
+				return err
+			}
 		}
 		return checkIssued(resp, m.Kind, m.Name, m.Key)
 	}
@@ -113,5 +125,5 @@ func (m Machine) Report(ctx context.Context, stored enroll.Stored) error {
 
 func (m Machine) round(req enroll.Request) *round {
 	req.Kind, req.Name = m.Kind, m.Name
-	return &round{addresses: m.Addresses, pins: m.Pins, key: m.Key, request: req, rank: m.Rank}
+	return &round{addresses: m.Addresses, pins: m.Pins, key: m.Key, request: req, rank: m.Rank, held: m.Certificate}
 }

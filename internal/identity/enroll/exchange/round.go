@@ -1,9 +1,11 @@
 package exchange
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -58,6 +60,7 @@ type round struct {
 	request   enroll.Request
 	check     func(*enroll.Response) error // rejects unusable responses
 	rank      func(*Result) int            // see Machine.Rank
+	held      *x509.Certificate            // see Machine.Certificate
 }
 
 // An attempt is the outcome of a round's exchange with one address.
@@ -65,10 +68,15 @@ type attempt struct {
 	Result
 	sent bool
 	err  error
+
+	rank, doubt int // see round.assess
 }
 
 // run returns the first usable response or final refusal, and otherwise an [UnansweredError]. It
 // tries the addresses in random order, to spread the machines over the members.
+//
+// After a misdated certificate, the other members get a short time to do better. If none does, this
+// machine's own clock is probably wrong, and the certificate is used.
 func (r *round) run(ctx context.Context) (Result, error) {
 	cert, err := selfSigned(r.key)
 	if err != nil {
@@ -86,6 +94,7 @@ func (r *round) run(ctx context.Context) (Result, error) {
 	defer next.Stop()
 	failed := &UnansweredError{Strangers: n > 0}
 	var fallback *attempt
+	var settle <-chan time.Time
 	for len(failed.causes) < n {
 		select {
 		case <-next.C:
@@ -95,15 +104,21 @@ func (r *round) run(ctx context.Context) (Result, error) {
 				wg.Go(func() { done <- r.try(ctx, address, cert, verified) })
 				next.Reset(dialPatience)
 			}
+		case <-settle:
+			return fallback.Result, fallback.err
 		case <-verified:
 			next.Reset(patience(ctx))
 		case a := <-done:
 			var refusal *enroll.Refusal
 			if a.err == nil || errors.As(a.err, &refusal) && refusal.Final() {
-				if r.rank == nil || r.rank(&a.Result) == 0 {
+				a.rank, a.doubt = r.assess(&a.Result)
+				if a.rank == 0 && a.doubt == 0 {
 					return a.Result, a.err
 				}
-				if fallback == nil || r.rank(&a.Result) < r.rank(&fallback.Result) {
+				if a.rank == 0 && settle == nil {
+					settle = time.After(2 * patience(ctx))
+				}
+				if fallback == nil || cmp.Or(a.rank-fallback.rank, a.doubt-fallback.doubt) < 0 {
 					fallback = &a
 				}
 			}
@@ -121,6 +136,24 @@ func (r *round) run(ctx context.Context) (Result, error) {
 	}
 	slices.Sort(failed.causes)
 	return Result{}, failed
+}
+
+// assess returns the rank of an answer, and the doubt about its certificate's dates, which orders
+// the answers of one rank. For both, 0 is best.
+func (r *round) assess(a *Result) (rank, doubt int) {
+	if r.rank != nil {
+		rank = r.rank(a)
+	}
+
+	switch {
+	case checkDates(a.Certificate, r.held) == nil:
+		return rank, 0
+	case checkDates(a.Certificate, nil) == nil:
+		return rank, 1
+	case a.Confirmed:
+		return rank, 2
+	}
+	return rank, 3
 }
 
 // patience returns answerPatience, or less if another member would then have too little time.

@@ -11,8 +11,10 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
@@ -99,6 +101,25 @@ func Check(r *enroll.Response, kind enroll.Kind, key crypto.PublicKey) (Issued, 
 		return Issued{}, errors.New("the generation of the CAs is missing")
 	}
 	return issued, nil
+}
+
+// checkDates returns an error if the certificate der suggests a wrong clock: it is not valid here
+// and now, or it ends over an hour before held, which may be nil. [Check] finds other faults.
+func checkDates(der []byte, held *x509.Certificate) error {
+	cert, _ := x509.ParseCertificate(der) // nil on failure
+	if cert == nil || (isValidNow(cert) && (held == nil || held.NotAfter.Sub(cert.NotAfter) <= time.Hour)) {
+		return nil
+	}
+
+	format := func(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+	return fmt.Errorf("the member issued a certificate for %s to %s, but the time here is %s: "+
+		"correct the clock of that member or of this machine",
+		format(cert.NotBefore), format(cert.NotAfter), format(certclock.Now()))
+}
+
+func isValidNow(cert *x509.Certificate) bool {
+	now := certclock.Now()
+	return !now.Before(cert.NotBefore) && !now.After(cert.NotAfter)
 }
 
 // Addresses returns host:port for each of the endpoints that may use TLS over TCP.

@@ -98,6 +98,9 @@ func (c *Command) AppendTo(b []byte) []byte {
 // size returns the length of the encoded command.
 func (c *Command) size() int { return commandFixed + len(c.User) + len(c.Body) }
 
+// KindOf returns the kind of a command that starts at encoded[0].
+func KindOf(encoded []byte) Kind { return Kind(encoded[1]) }
+
 // StampTime sets the time of a command that starts at encoded[0].
 func StampTime(encoded []byte, t int64) {
 	binary.LittleEndian.PutUint64(encoded[timeOffset:], uint64(t))

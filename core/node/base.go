@@ -61,7 +61,7 @@ func (b *base) proposeCommands(commands ...machine.Command) uint64 {
 		b.send(b.leader, &Message{kind: msgForward, content: &content{seq: b.cfg.NextID(), batch: batch.Data}})
 		return id
 	}
-	batch.stamp(b.wall)
+	batch.stamp(b.wall, b.cfg.ClockSkew)
 	if b.r.Propose(batch.Data) != nil {
 		return 0
 	}

@@ -136,8 +136,14 @@ type Config struct {
 	Metrics Metrics
 	Wall    func() time.Time // default time.Now
 
+	// ConfirmInterval is how often an idle member advances [Node.CurrentAt]. The default and the
+	// maximum are 5 s.
+	ConfirmInterval time.Duration
+
 	// ConnectedSince is passed to StepperConfig.ConnectedSince. Open sets it.
 	ConnectedSince func(id uint64) (time.Duration, bool)
+	// clockSkew is passed to StepperConfig.ClockSkew. Open sets it.
+	clockSkew func() time.Duration
 
 	// Journal, if not nil, records who created each revision and when, and the periods in which
 	// members were unresponsive.
@@ -202,6 +208,9 @@ func (c *Config) setDefaults() error {
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.WaitsFor == nil {
 		c.WaitsFor = func(string) {}
+	}
+	if c.ConfirmInterval <= 0 || c.ConfirmInterval > confirmInterval {
+		c.ConfirmInterval = confirmInterval
 	}
 	if c.Wall == nil {
 		c.Wall = time.Now

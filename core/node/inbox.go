@@ -50,8 +50,9 @@ type waiter struct {
 
 // A barrier is a batch of linearizable reads that complete together.
 type barrier struct {
-	done chan struct{}
-	err  error
+	done  chan struct{}
+	err   error
+	began int64 // Unix nanoseconds
 }
 
 const maxBatchBytes = 1 << 20 // size at which a new batch is started

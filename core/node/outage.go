@@ -46,6 +46,15 @@ func (n *Node) WaitReadable(ctx context.Context) (current time.Time, _ error) {
 	return time.Time{}, n.WaitReady(ctx)
 }
 
+// CurrentAt returns when the member's last successful read barrier began, by its own clock. Every
+// entry that it has yet to apply was committed after that time.
+func (n *Node) CurrentAt() time.Time {
+	if n.solo.Load() {
+		return n.cfg.Wall()
+	}
+	return time.Unix(0, n.current.Load())
+}
+
 // watchQuorum detects an outage until the member is ready. From then on it records the times at
 // which a quorum confirms the member's data, so that a later start knows the age of that data.
 func (n *Node) watchQuorum() {
@@ -65,7 +74,7 @@ func (n *Node) watchQuorum() {
 		if n.Leader() != 0 && !n.solo.Load() && n.ReadBarrier(n.ctx) == nil {
 			n.recordConfirmed(began)
 		}
-		retry.Sleep(n.ctx, confirmInterval)
+		retry.Sleep(n.ctx, n.cfg.ConfirmInterval)
 	}
 }
 

@@ -92,6 +92,7 @@ type member struct {
 	tune    func(*Config)
 	idle    bool          // do not call Run
 	speaks  machine.Level // if set, the member acts as an earlier release
+	ahead   atomic.Int64  // nanoseconds that are added to the node's clock
 
 	address string // of the exchange
 	service *grpc.ServiceDesc
@@ -285,6 +286,7 @@ func (m *member) start(join bool) {
 		PeerListeners: []net.Listener{tls.NewListener(peers, id.Server())}, Dial: dial, ClientURLs: []string{"https://" + m.address},
 		Tick: 20 * time.Millisecond, ElectionTicks: 50, HealthInterval: time.Millisecond, Logger: slog.New(slog.DiscardHandler),
 		Machine: machine.Config{Speaks: m.speaks},
+		Wall:    func() time.Time { return time.Now().Add(time.Duration(m.ahead.Load())) },
 		// A test's clients share the member's scheduler, so their number must not decide a timeout.
 		RequestTimeout: m.c.requestTimeout,
 		Answer: func(q []byte) (reply []byte) {

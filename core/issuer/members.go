@@ -51,7 +51,7 @@ func (i *Issuer) refreshCertificates() (due time.Time, err error) {
 	i.files.Lock()
 	defer i.files.Unlock()
 	ring := i.ring.Load()
-	issued, err := ring.Refresh(i.cfg.Name, i.cfg.Hosts)
+	issued, err := ring.RefreshAhead(i.cfg.Name, i.cfg.Hosts, max(i.node.ClockSkew(), 0))
 	if err != nil {
 		i.failures.Add(1)
 		err = fmt.Errorf("cannot renew this member's certificates: %w", err)

@@ -125,7 +125,7 @@ func (i *Issuer) redeem(ctx context.Context, v *machine.View, ring *keyring.Keyr
 	change := &auth.Change{Redeem: &auth.Redemption{Token: c.Token, Secret: enroll.Sum(c.Secret), Kind: c.Kind, Name: c.Name, Key: c.digest}}
 	// The trial uses a time that the command's cannot precede, so that this member's clock refuses
 	// no valid token.
-	next, err := v.Auth.ApplyChange(change.Encode(), "", min(v.MaxTime, time.Now().UnixNano()), v.KV.Rev())
+	next, err := v.Auth.ApplyChange(change.Encode(), "", min(v.MaxTime, i.node.AgreedTime().UnixNano()), v.KV.Rev())
 	if r, ok := errors.AsType[*enroll.Refusal](err); ok && r.Code == enroll.Unavailable && i.cfg.OnSuccessor != nil {
 		i.cfg.OnSuccessor(ctx, c.user())
 	}
@@ -199,7 +199,7 @@ func (i *Issuer) equipMember(ctx context.Context, v *machine.View, c *call) (non
 func (i *Issuer) issue(v *machine.View, ring *keyring.Keyring, id *enroll.Identity, key crypto.PublicKey) (r enroll.Response, notAfter time.Time, err error) {
 	t := ring.Trust()
 	cert, err := ring.ClientCA().Sign(pki.Leaf{
-		Subject: enroll.Subject(id.Kind, id.Name), Key: key,
+		Subject: enroll.Subject(id.Kind, id.Name), Key: key, Skew: i.node.ClockSkew(),
 		Usages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}, Valid: time.Duration(t.Lifetime),
 	})
 	if err != nil {

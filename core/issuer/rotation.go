@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
@@ -46,7 +47,8 @@ func (i *Issuer) advance(ctx context.Context, v *machine.View, r enroll.AdvanceR
 
 // startRotation generates new CAs, and makes them trusted beside t.Current.
 func (i *Issuer) startRotation(ctx context.Context, by access.Caller, t *enroll.Trust) error {
-	authority, keys, err := keyring.NewAuthority()
+	// The CAs must have begun by this member's clock and by the majority's.
+	authority, keys, err := keyring.NewAuthorityAt(certclock.Now().Add(-max(i.node.ClockSkew(), 0)))
 	if err != nil {
 		return err
 	}

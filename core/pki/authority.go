@@ -48,11 +48,16 @@ type Issued struct {
 
 // NewAuthority creates a self-signed CA.
 func NewAuthority(name string, valid time.Duration) (*Authority, error) {
+	return NewAuthorityAt(name, certclock.Now(), valid)
+}
+
+// NewAuthorityAt is like [NewAuthority], with now as the current time.
+func NewAuthorityAt(name string, now time.Time, valid time.Duration) (*Authority, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
 	}
-	t, err := template(name, valid)
+	t, err := template(name, now, valid)
 	if err != nil {
 		return nil, err
 	}
@@ -79,12 +84,11 @@ func LoadAuthority(certFile, keyFile string) (*Authority, error) {
 	return &Authority{p.Leaf, key}, nil
 }
 
-func template(name string, valid time.Duration) (*x509.Certificate, error) {
+func template(name string, now time.Time, valid time.Duration) (*x509.Certificate, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
 		return nil, err
 	}
-	now := certclock.Now()
 	return &x509.Certificate{
 		SerialNumber: serial,
 		Subject:      pkix.Name{CommonName: name},
@@ -96,7 +100,7 @@ func template(name string, valid time.Duration) (*x509.Certificate, error) {
 // Issue signs a certificate with a new key. A certificate with hosts is valid for both servers and
 // clients, as a member needs; one without hosts is valid only for clients.
 func (a *Authority) Issue(r Request) (*Issued, error) {
-	t, err := template(r.CommonName, r.Valid)
+	t, err := template(r.CommonName, certclock.Now(), r.Valid)
 	if err != nil {
 		return nil, err
 	}

@@ -50,6 +50,9 @@ type Leaf struct {
 	Usages  []x509.ExtKeyUsage
 	Hosts   []string // host names and IP addresses
 	Valid   time.Duration
+	// Skew is how far this machine's clock is ahead. The certificate ends by the corrected clock,
+	// and has begun by both.
+	Skew time.Duration
 }
 
 // Backdate returns how long before its issue a certificate from [Authority.Sign] becomes valid, to
@@ -58,13 +61,13 @@ func Backdate(valid time.Duration) time.Duration { return min(valid/10, time.Hou
 
 // Sign issues a certificate, which expires no later than the CA.
 func (a *Authority) Sign(l Leaf) (*x509.Certificate, error) {
-	now := certclock.Now()
+	now := certclock.Now().Add(-l.Skew)
 	if now.After(a.cert.NotAfter) {
 		return nil, fmt.Errorf("the CA %q expired on %s: check the system clock", a.cert.Subject, a.cert.NotAfter.Format(time.DateOnly))
 	}
 	t := &x509.Certificate{
 		Subject: l.Subject, KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: l.Usages,
-		NotBefore: now.Add(-Backdate(l.Valid)), NotAfter: now.Add(l.Valid),
+		NotBefore: now.Add(min(l.Skew, 0) - Backdate(l.Valid)), NotAfter: now.Add(l.Valid),
 	}
 	if t.NotAfter.After(a.cert.NotAfter) {
 		t.NotAfter = a.cert.NotAfter

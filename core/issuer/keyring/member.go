@@ -97,6 +97,12 @@ func (k *Keyring) IssueMember(name string, hosts []string) error {
 
 // Refresh is like [Keyring.IssueMember], and also describes the certificates.
 func (k *Keyring) Refresh(name string, hosts []string) (Issued, error) {
+	return k.RefreshAhead(name, hosts, 0)
+}
+
+// RefreshAhead is like [Keyring.Refresh] for a member whose clock is ahead by skew. Issued.Renew is
+// by that clock.
+func (k *Keyring) RefreshAhead(name string, hosts []string, skew time.Duration) (Issued, error) {
 	key, err := k.memberKey()
 	if err != nil {
 		return Issued{}, err
@@ -118,6 +124,7 @@ func (k *Keyring) Refresh(name string, hosts []string) (Issued, error) {
 		Subject: enroll.Subject(enroll.Member, name), Key: key.Public(), Hosts: canonicalHosts(hosts),
 		Usages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		Valid:  time.Duration(k.content.Trust.Lifetime),
+		Skew:   skew,
 	}
 	server, newServer, err := k.refreshLeaf(serverCertFile, k.client, want)
 	if err != nil {
@@ -129,7 +136,8 @@ func (k *Keyring) Refresh(name string, hosts []string) (Issued, error) {
 	}
 	return Issued{
 		Key: enroll.KeyOf(server), Renewed: newServer || newPeer,
-		NotAfter: earlier(server.NotAfter, peer.NotAfter), Renew: earlier(dueAt(server, k.client), dueAt(peer, k.peer)),
+		NotAfter: earlier(server.NotAfter, peer.NotAfter),
+		Renew:    earlier(dueAt(server, k.client), dueAt(peer, k.peer)).Add(skew),
 	}, nil
 }
 
@@ -171,7 +179,7 @@ func isCurrent(c *x509.Certificate, ca *pki.Authority, want pki.Leaf) bool {
 	excess := c.NotAfter.Sub(c.NotBefore) - want.Valid - pki.Backdate(want.Valid)
 	sameLifetime := excess.Abs() <= time.Second || excess < 0 && c.NotAfter.Equal(ca.Certificate().NotAfter)
 	key, ok := c.PublicKey.(*ecdsa.PublicKey)
-	now := certclock.Now()
+	now := certclock.Now().Add(-want.Skew)
 	return ok && key.Equal(want.Key) && c.Subject.CommonName == want.Subject.CommonName && sameLifetime &&
 		slices.Equal(canonicalHosts(hosts), want.Hosts) && !now.Before(c.NotBefore) && now.Before(dueAt(c, ca)) &&
 		c.CheckSignatureFrom(ca.Certificate()) == nil

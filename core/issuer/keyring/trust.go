@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
@@ -24,11 +25,16 @@ const caLifetime = 10 * MaxLifetime
 
 // NewAuthority generates a client CA and a peer CA, and returns them with their keys.
 func NewAuthority() (a enroll.Authority, keys [][]byte, err error) {
+	return NewAuthorityAt(certclock.Now())
+}
+
+// NewAuthorityAt is like [NewAuthority], with now as the current time.
+func NewAuthorityAt(now time.Time) (a enroll.Authority, keys [][]byte, err error) {
 	// Distinct names let verifiers tell the CAs apart during a rotation.
 	suffix := strings.ToLower(rand.Text()[:8])
 	var certs [][]byte
 	for _, name := range []string{"muster client CA ", "muster peer CA "} {
-		ca, err := pki.NewAuthority(name+suffix, caLifetime)
+		ca, err := pki.NewAuthorityAt(name+suffix, now, caLifetime)
 		if err != nil {
 			return a, nil, err
 		}

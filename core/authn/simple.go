@@ -43,9 +43,12 @@ type session struct {
 	user string
 	// password is the user's password hash at login. The session ends when the hash changes or the
 	// user is deleted.
-	password string
-	revision uint64       // an auth revision at which the user had that password
-	used     atomic.Int64 // time of the last use, in Unix nanoseconds
+	password   string
+	revision   uint64       // an auth revision at which the user had that password
+	used       atomic.Int64 // time of the last use, in Unix nanoseconds
+	usedUptime atomic.Int64 // the same moment, by sessions.uptime
+	// replayed is set until the first use, if only its timestamp showed the login to be recent.
+	replayed atomic.Bool
 }
 
 // sessions holds the simple tokens known to this member. As in etcd, each member expires tokens on
@@ -55,13 +58,20 @@ type sessions struct {
 	now  func() time.Time
 	keep int // the most sessions that a sweep keeps; up to twice as many exist between sweeps
 
+	uptime func() time.Duration // monotonic
+	latest func() time.Time     // see Config.LatestStamp; may be nil
+
 	mu      sync.RWMutex // guards the fields below
 	known   map[string]*session
 	sweepAt int // expired sessions are next removed when the number of sessions reaches this value
 }
 
 func newSessions(ttl time.Duration, now func() time.Time) *sessions {
-	return &sessions{ttl: ttl, now: now, keep: maxKept, known: map[string]*session{}, sweepAt: minSweep}
+	origin := now()
+	return &sessions{
+		ttl: ttl, now: now, keep: maxKept, known: map[string]*session{}, sweepAt: minSweep,
+		uptime: func() time.Duration { return now().Sub(origin) },
+	}
 }
 
 const (
@@ -70,17 +80,11 @@ const (
 	maxKept = 1 << 17
 )
 
-// add records a login made at the given time. It ignores a login that has already expired, as
-// happens when the log is replayed.
-func (s *sessions) add(digest []byte, n *session, at time.Time) {
-	if s.now().Sub(at) <= s.ttl {
-		s.put(digest, n, s.now())
-	}
-}
-
 // put records a session that was last used at the given time.
 func (s *sessions) put(digest []byte, n *session, used time.Time) {
 	n.used.Store(used.UnixNano())
+	n.usedUptime.Store(int64(s.uptime() - s.now().Sub(used)))
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.known) >= s.sweepAt {
@@ -127,7 +131,13 @@ func (s *sessions) unexpired() map[string]*session {
 }
 
 func (s *sessions) expired(n *session) bool {
-	return s.now().UnixNano()-n.used.Load() > int64(s.ttl)
+	now := s.now()
+	if n.replayed.Load() && s.latest != nil && s.latest().Sub(now) > s.ttl {
+		return true // a leader's clock was ahead, which makes old logins look recent
+	}
+
+	// The wall clock may be set back, and the monotonic clock stops during a suspend.
+	return max(now.UnixNano()-n.used.Load(), int64(s.uptime())-n.usedUptime.Load()) > int64(s.ttl)
 }
 
 // find returns the session of a token, or nil, and restarts its TTL.
@@ -139,6 +149,9 @@ func (s *sessions) find(random string) *session {
 	if n == nil || s.expired(n) {
 		return nil
 	}
+
 	n.used.Store(s.now().UnixNano())
+	n.usedUptime.Store(int64(s.uptime()))
+	n.replayed.Store(false)
 	return n
 }

@@ -34,6 +34,13 @@ type Config struct {
 	// SimpleTTL is the lifetime of an unused simple token. The default is DefaultTTL.
 	SimpleTTL time.Duration
 	Now       func() time.Time // default time.Now
+
+	// CurrentAt returns a time, by Now, after which all unapplied entries were committed.
+	CurrentAt func() time.Time
+	// LatestStamp returns the highest timestamp that the member has applied.
+	LatestStamp func() time.Time
+	// ClockSkew returns how far Now is ahead of the majority of the members' clocks.
+	ClockSkew func() time.Duration
 }
 
 // Users authenticates callers and issues tokens. It implements access.Users.
@@ -50,14 +57,24 @@ func NewUsers(cfg Config) (*Users, error) {
 		cfg.Now = time.Now
 	}
 	u := &Users{cfg: cfg, sessions: newSessions(cmp.Or(cfg.SimpleTTL, DefaultTTL), cfg.Now), unknown: newUnknownCertificates()}
+	u.sessions.latest = cfg.LatestStamp
+
 	kind, options, err := parseToken(cfg.Token)
 	if err == nil && kind == "jwt" {
-		u.signer, err = newSigner(options, cfg.Now)
+		u.signer, err = newSigner(options, u.agreedTime)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("token type %q: %w", kind, err)
 	}
 	return u, nil
+}
+
+// agreedTime returns the time for signed tokens, whose expiry other members must agree on.
+func (u *Users) agreedTime() time.Time {
+	if u.cfg.ClockSkew == nil {
+		return u.cfg.Now()
+	}
+	return u.cfg.Now().Add(-u.cfg.ClockSkew())
 }
 
 // parseToken parses the value of etcd's --auth-token flag into the kind of token and its options.
@@ -179,8 +196,20 @@ func (u *Users) Issue(name string, s *auth.State, record func(digest []byte) (in
 
 // Learn records a login that was read from the log. The argument at is the time of the login, and s
 // is the auth state after the login's log entry.
+//
+// The time at is from the leader's clock, which may be wrong. A member that was current within the
+// TTL knows without it that the login has not expired. Only a member that replays its log, or
+// catches up after a longer absence, has to rely on it.
 func (u *Users) Learn(s *auth.State, name string, digest []byte, at time.Time) {
-	if user := s.User(name); user != nil {
-		u.sessions.add(digest, &session{user: name, password: string(user.Password), revision: s.Revision}, at)
+	now := u.cfg.Now()
+	recent := func(t time.Time) bool { return now.Sub(t).Abs() <= u.sessions.ttl }
+	current := u.cfg.CurrentAt != nil && recent(u.cfg.CurrentAt())
+	user := s.User(name)
+	if user == nil || (!current && !recent(at)) {
+		return
 	}
+
+	login := &session{user: name, password: string(user.Password), revision: s.Revision}
+	login.replayed.Store(!current)
+	u.sessions.put(digest, login, now)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/core/overload"
 	"github.com/musterhq/muster/internal/base/idleticker"
@@ -142,9 +143,13 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	if err := s.cfg.forceNewCluster(ctx); err != nil {
 		return nil, err
 	}
+	nc.ConfirmInterval = time.Duration(s.cfg.AuthTokenTTL) * time.Second / 3 // see authn.Users.Learn
 	nc.Machine.LoggedIn = func(l machine.Login) { s.users.Learn(l.Auth, l.User, l.Digest, time.Unix(0, l.Time)) }
 	if s.node, err = s.cfg.OpenNode(ctx, nc); err != nil {
 		return nil, err
+	}
+	if n, ok := s.node.(*node.Node); ok {
+		s.clock.node.Store(n)
 	}
 	if err := s.awaitReplay(ctx); err != nil {
 		return nil, err

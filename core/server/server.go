@@ -33,6 +33,7 @@ type Server struct {
 	cfg           Config
 	log           *slog.Logger
 	node          Node
+	clock         nodeClock
 	users         *authn.Users
 	tickets       *authn.Tickets
 	passwords     *authn.Guard

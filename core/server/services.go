@@ -24,6 +24,8 @@ func (s *Server) newUsers() (*authn.Users, error) {
 		CatchUp:   func(ctx context.Context) error { return s.node.ReadBarrier(ctx) },
 		Token:     s.cfg.AuthToken,
 		SimpleTTL: time.Duration(s.cfg.AuthTokenTTL) * time.Second,
+
+		CurrentAt: s.clock.currentAt, LatestStamp: s.clock.latestStamp, ClockSkew: s.clock.skew,
 	})
 	if err != nil {
 		return nil, config.Invalid(fmt.Errorf("--auth-token: %w", err))

@@ -88,6 +88,7 @@ func mountSweep(cfg *server.Config, index *lazyCatalog, suspectTime time.Duratio
 		local.Insight().OnSuccessor(s.noteSuccessor)
 		for range retry.Ticks(ctx, sweepEvery) {
 			if !local.Insight().ExcusesSilence() { // hosts that wait to connect are not absent, and need the time
+				s.absent.skew = local.Insight().ClockSkew()
 				s.sweep(ctx, certclock.Now())
 			}
 		}

@@ -17,7 +17,8 @@ import (
 // see sweep_successors.go.
 type absences struct {
 	term  uint64
-	last  time.Time // of the previous round
+	last  time.Time     // of the previous round
+	skew  time.Duration // how far the leader's clock is ahead of the majority's
 	hosts map[auth.HostKey]absence
 	// expired holds the leases that are in their suspect time, by the number of their host.
 	expired map[uint32][]int64
@@ -47,7 +48,7 @@ func (a *absences) due(v *machine.View, now time.Time) (changes []*auth.Change) 
 		}
 		key := auth.HostKey{User: id.User(), Key: id.Key}
 		if id.Freed != 0 {
-			if now.Sub(time.Unix(0, id.Freed)) >= hostrecord.Retention {
+			if now.Sub(time.Unix(0, id.Freed))-max(a.skew, 0) >= hostrecord.Retention {
 				changes = append(changes, &auth.Change{Forget: new(key)})
 			}
 			continue
@@ -90,7 +91,7 @@ func observeHost(v *machine.View, id *enroll.Identity) (leased, left bool) {
 func (s *sweeper) releaseNames(ctx context.Context, now time.Time) {
 	v := s.node.View()
 	if term := s.node.Term(); term != s.absent.term || !v.Auth.Enabled {
-		s.absent = absences{term: term}
+		s.absent = absences{term: term, skew: s.absent.skew}
 	}
 	if !v.Auth.Enabled { // leases then have no owners
 		return

@@ -113,3 +113,16 @@ func TestTheHostRecordShowsDeparturesAndOlderLeases(t *testing.T) {
 	r.run(time.Second, time.Second)
 	r.want(true, "once the draining host's lease has ended")
 }
+
+func TestAFastLeaderForgetsNoHostEarly(t *testing.T) {
+	r := newAbsenceRig(t)
+	r.run(70*time.Second, time.Second)
+	r.want(true, "after a minute")
+
+	r.absent.skew = 2 * hostrecord.Retention
+	r.now = r.now.Add(r.absent.skew)
+	r.run(time.Minute, time.Second)
+	if r.identity() == nil {
+		t.Error("a fast leader forgot the host")
+	}
+}

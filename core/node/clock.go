@@ -73,7 +73,7 @@ func (n *Node) watchClocks() {
 	var lastSkew time.Duration
 	var readings []int64
 
-	for n.cfg.Answer != nil && retry.Sleep(n.ctx, n.cfg.Tick) {
+	for n.cfg.Answer != nil && retry.Sleep(n.ctx, n.clockPoll()) {
 		// After a jump the readings may be at fault, because a suspend stops the monotonic clock.
 		skew := n.ClockSkew()
 		jumped := (skew - lastSkew).Abs() > moment.Skew
@@ -92,6 +92,15 @@ func (n *Node) watchClocks() {
 		}
 		n.clocks.Store(findBounds(readings, clocks/2+1))
 	}
+}
+
+// clockPoll returns how long watchClocks sleeps. A member that has just started needs its readings
+// soon. Later, frequent wake-ups would be much of an idle member's CPU time.
+func (n *Node) clockPoll() time.Duration {
+	if n.clocks.Load() == nil && n.now() < clockInterval && !n.solo.Load() {
+		return n.cfg.Tick
+	}
+	return n.cfg.electionTimeout()
 }
 
 // readClock returns c with a new reading, if one is due or forced and the voter answers.

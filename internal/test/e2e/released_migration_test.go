@@ -40,7 +40,7 @@ func (s *secureSite) recordMovingHost() {
 
 // openMovingHost reads the samples. No other agent may have the default DNS port.
 func (s *secureSite) openMovingHost() {
-	h5 := s.agent("h5", "")
+	h5 := s.agent("h5", "--max-stale=800000h")
 	s.awaitMovingHost("/v1/agent/checks", "repair")
 	h5.Await(s.T, waitTimeout, "has used this address")
 

@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -49,6 +51,9 @@ var secureSamples = []string{
 	"recovering/restoring", "recovering/before-recovery.db",
 	"m1/history/state", "m1/history/access-*.v1.jsonl",
 	"h5/agent/foreign-dns", "h5/agent/consul-copies.json", "h5/agent/consul-maintenance.json",
+	"pair/p1/lock", "pair/reverted/outdated", "pair/refused/namesake",
+	"pod/admin/profile.json", "pod/data.replaced-*/log/*.wal",
+	"silent/checkpoints/*.db", "h7/agent/lease.json.checks",
 }
 
 // The samples' certificates are issued at this time, and their readers' clocks are set to an hour
@@ -120,9 +125,15 @@ func (s *secureSite) admin(args string, wants ...string) string {
 	return s.run("ctl --profile=./admin "+args, wants...)
 }
 
+func (s *secureSite) launchServer(args string) *process {
+	s.Helper()
+	const command = "server --dns-listen= --bcrypt-cost=4 --auth-token-ttl=2000000000 "
+	return s.start("", command+strings.Join(cluster.FastElections, " ")+" "+args)
+}
+
 func (s *secureSite) server(args string) *process {
 	s.Helper()
-	p := s.start("", "server --dns-listen= --bcrypt-cost=4 --auth-token-ttl=2000000000 "+strings.Join(cluster.FastElections, " ")+" "+args)
+	p := s.launchServer(args)
 	p.Await(s.T, waitTimeout, cluster.ReadyLine)
 	return p
 }
@@ -153,6 +164,12 @@ func (s *secureSite) write(name, content string) {
 }
 
 func (s *secureSite) read(name string) string { return string(read(s.T, filepath.Join(s.dir, name))) }
+
+// replace substitutes text for each match of pattern in a file.
+func (s *secureSite) replace(name, pattern, text string) {
+	s.Helper()
+	s.write(name, regexp.MustCompile(pattern).ReplaceAllLiteralString(s.read(name), text))
+}
 
 func (s *secureSite) awaitFile(pattern string) {
 	s.Helper()
@@ -201,6 +218,9 @@ func TestRecordReleasedSecureData(t *testing.T) {
 	s := &secureSite{T: t, dir: t.TempDir(), now: samplesIssued}
 	s.recordSecureCluster()
 	s.recordRestoredCluster()
+	s.recordPair()
+	s.recordPod()
+	s.recordSilentHosts()
 	for _, command := range []string{"pki init", "pki issue client ben", "pki revoke ben"} {
 		s.run(command)
 	}
@@ -269,6 +289,7 @@ func (s *secureSite) recordSecureCluster() {
 	h2.Kill()
 	s.recordMovingHost()
 	s.recordFleet()
+	s.recordLevel5Samples()
 
 	browser := s.adminTLS()
 	browser.Certificates = nil
@@ -337,11 +358,19 @@ func TestFilesOfEarlierSecureClustersOpen(t *testing.T) {
 			}
 			s.openOffline()
 			s.openSecureCluster(release)
+			if hasLevel5(release) {
+				s.openPair()
+				s.openPod()
+				s.openSilentHosts()
+			}
 			s.openRestoredCluster()
 			s.requireNothingDiscarded()
 		})
 	}
 }
+
+// hasLevel5 reports whether a release with a secureArchive is later than 0.4.0 and 0.5.0.
+func hasLevel5(release string) bool { return release != "d00787f" && release != "26490a0" }
 
 // openOffline reads the files that need no running member.
 func (s *secureSite) openOffline() {
@@ -365,8 +394,8 @@ func (s *secureSite) openSecureCluster(release string) {
 	if release != "d00787f" { // 0.4.0
 		s.openLevel4Samples()
 	}
-	if release != "d00787f" && !strings.HasPrefix(release, "26490a0") { // 0.4.0 and 0.5.0 lack these files
-		s.admin("history --since=2025-01-01T00:00:00Z --kind=access", "token create")
+	if hasLevel5(release) {
+		s.openLevel5Samples()
 		s.openMovingHost()
 	}
 	s.admin("identity list", "h1", "b1", "admin")
@@ -402,6 +431,7 @@ func (s *secureSite) openSecureCluster(release string) {
 			return s.start("", "agent status --ready --data-dir "+name+"/agent").Wait(t, waitTimeout).Success()
 		})
 	}
+	s.requireTicketAccepted()
 
 	revision := regexp.MustCompile(`"Revision" : (\d+)`).FindStringSubmatch(s.admin("put /app/b 2 -w fields", "Revision"))[1]
 	recipient := regexp.MustCompile(`(?m)^AGE-SECRET-KEY\S+`).FindString(s.read("age.key"))
@@ -411,11 +441,31 @@ func (s *secureSite) openSecureCluster(release string) {
 	})
 }
 
+// requireTicketAccepted checks that h2 logs in as its default user with the saved ticket.
+func (s *secureSite) requireTicketAccepted() {
+	mustRequest(s.T, "", "GET", "127.0.0.1:8502/v1/kv/jobs/leader", "")
+
+	client := http.Client{Transport: &http.Transport{TLSClientConfig: s.adminTLS(), DisableKeepAlives: true}}
+	r, err := client.Get("https://" + secureMember + "/metrics")
+	if err != nil {
+		s.Fatal(err)
+	}
+	defer r.Body.Close()
+
+	accepted := regexp.MustCompile(`\nmuster_server_login_tickets_accepted_total [1-9]`)
+	if !accepted.Match(must[[]byte](s.T)(io.ReadAll(r.Body))) {
+		s.Error("the member has accepted no login ticket")
+	}
+}
+
 func (s *secureSite) openRestoredCluster() {
 	t := s.T
+	// Retained instances expire by the real clock, so their time is moved to the present.
+	s.replace("h3/agent/registry.copy.retained", `"since":"[^"]+"`, `"since":"`+time.Now().Format(time.RFC3339)+`"`)
 	s.agent("h3", "")
+	awaitAddresses(t, "127.0.0.1:8603", "lost.svc.muster.internal", "10.0.0.9")
+
 	m := s.plainServer("running")
-	// Retained instances expire by the real clock, so the agent need only accept their file.
 	awaitAddresses(t, "127.0.0.1:8603", "unknown.svc.muster.internal")
 	// The member admits only the host that has the name in its file of claims.
 	s.stop(s.server(joiningFlags))
@@ -431,7 +481,9 @@ func (s *secureSite) openRestoredCluster() {
 func (s *secureSite) requireNothingDiscarded() {
 	complaint := regexp.MustCompile(`.*(cannot (read|load|decode) |unusable|damaged|unknown (format )?version).*`)
 	for _, p := range s.started {
-		if line := complaint.FindString(p.Log()); line != "" {
+		// An agent's status says this until the agent has connected. It is not about a file.
+		log := strings.ReplaceAll(p.Log(), "cannot read from the cluster", "")
+		if line := complaint.FindString(log); line != "" {
 			s.Errorf("%v: %s", p.Cmd.Args[1:], line)
 		}
 	}

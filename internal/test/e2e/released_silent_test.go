@@ -1,0 +1,110 @@
+package e2e
+
+import (
+	"fmt"
+	"net"
+	"os/exec"
+	"regexp"
+	"strconv"
+	"syscall"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/keyspace/suspicion"
+)
+
+// This file records and opens the samples of hosts that have gone silent. Release 0.6.0 added them
+// to secureArchive.
+
+const (
+	// A long suspect time keeps the kept instance usable however old it becomes.
+	silentMember = "silent --suspect-time=800000h"
+	frozenAddr   = "10.0.0.6"
+	frozenConfig = "endpoints: [" + plainMember + "]\nlease-ttl: 10s\nnode: {name: h6, addr: " + frozenAddr + "}\n" +
+		"services: [{name: last, ports: {http: 8080}}]\n"
+	failingConfig = "endpoints: [" + plainMember + "]\nnode: {name: h7, addr: 10.0.0.7}\n" +
+		"services: [{name: failing, ports: {http: 80}, checks: [{tcp: '127.0.0.1:1', interval: 1s, fall: 100}]}]\n"
+	failingChecks = "h7/agent/lease.json.checks"
+)
+
+// recordSilentHosts leaves a member that has seen h6 freeze until its lease expired, and h7 die
+// while its check was failing.
+func (s *secureSite) recordSilentHosts() {
+	m := s.plainServer(silentMember)
+	cl := connect(s.T, plainMember)
+	awaitKeys := func(prefix string) {
+		eventually(s.T, prefix+" exists", func() bool { return get(s.T, cl, prefix, clientv3.WithPrefix()).Count > 0 })
+	}
+	s.write("h6/agent.yaml", frozenConfig)
+	s.write("h7/agent.yaml", failingConfig)
+	h6, h7 := s.agent("h6", ""), s.agent("h7", "")
+
+	awaitKeys(keyspace.Instances + "default/last/")
+	awaitKeys(hostrecord.HostKey("h6"))
+	h6.Signal(s.T, syscall.SIGSTOP)
+	awaitKeys(keyspace.Kept)
+	awaitKeys(hostrecord.VanishedKey("default", "last"))
+	h6.Kill()
+
+	eventually(s.T, "the check has failed repeatedly", func() bool { return s.savedFailures() >= 5 })
+	h7.Kill()
+	awaitKeys(keyspace.Suspects)
+	s.stop(m)
+}
+
+// savedFailures returns the number of consecutive failures in the history of h7's check.
+func (s *secureSite) savedFailures() int {
+	match := regexp.MustCompile(`failures\\":(\d+)`).FindStringSubmatch(s.read(failingChecks))
+	if match == nil {
+		return 0
+	}
+	return must[int](s.T)(strconv.Atoi(match[1]))
+}
+
+func (s *secureSite) openSilentHosts() {
+	out, err := exec.Command("ip", "address", "replace", frozenAddr+"/32", "dev", "lo").CombinedOutput()
+	if err != nil {
+		s.Fatalf("%v: %s", err, out)
+	}
+	application := must[net.Listener](s.T)(net.Listen("tcp", frozenAddr+":8080"))
+	defer application.Close()
+
+	// A cluster on loopback would not probe the application.
+	m := s.plainServer(silentMember + " --dns-listen=127.0.0.1:8606 --allow-insecure " +
+		"--listen-client-urls=http://0.0.0.0:3379 --advertise-client-urls=http://" + frozenAddr + ":3379")
+	awaitAddresses(s.T, "127.0.0.1:8606", "last.svc.muster.internal", frozenAddr) // the kept instance
+	s.checkSilenceRecords(connect(s.T, plainMember))
+
+	before := s.savedFailures()
+	h7 := s.agent("h7", "")
+	eventually(s.T, "the check has run", func() bool { return s.savedFailures() != before })
+	if after := s.savedFailures(); after < before {
+		s.Errorf("the check has counted %d failures, want more than the saved %d", after, before)
+	}
+	h7.Kill()
+	s.stop(m)
+}
+
+// checkSilenceRecords decodes what the member wrote about h6 and h7.
+func (s *secureSite) checkSilenceRecords(cl *clientv3.Client) {
+	host, err := hostrecord.Decode[hostrecord.Host](get(s.T, cl, hostrecord.HostKey("h6")).Kvs[0].Value)
+	if err != nil || host.Lost.IsZero() || host.History == "" || !host.EarlyDetection {
+		s.Errorf("the record of the lost host: got %+v, %v", host, err)
+	}
+	stored := get(s.T, cl, hostrecord.VanishedKey("default", "last"))
+	if v, err := hostrecord.Decode[hostrecord.Vanished](stored.Kvs[0].Value); err != nil || v.Node != "h6" {
+		s.Errorf("the record of the vanished service: got %+v, %v", v, err)
+	}
+
+	// The mark of h6 has ended with its lease, so only earlier revisions have it.
+	var marks string
+	for rev := stored.Header.Revision; rev > 0; rev-- {
+		for _, kv := range get(s.T, cl, keyspace.Suspects, clientv3.WithPrefix(), clientv3.WithRev(rev)).Kvs {
+			m := suspicion.Decode(kv.Value)
+			marks += fmt.Sprintf("early=%t overdue=%t heard=%t\n", m.Early, m.Overdue, !m.Heard.IsZero())
+		}
+	}
+	requireText(s.T, marks, "early=true overdue=true heard=true", "early=true overdue=false heard=true")
+}

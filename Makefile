@@ -244,9 +244,11 @@ PREVIOUS := $(BIN)/muster-$(shell cut -c1-7 .ci/last-release)
 # The platform test upgrades from 0.3.0, whose members have no history ID and whose agents write no
 # host record.
 PLATFORM_FROM := $(BIN)/muster-8d35abb
-# Release 0.4.0 is the last with a lower feature level, and the baseline of the fleet benchmark.
+# Release 0.5.0 is the last with a lower feature level.
+LEVEL_4 := $(BIN)/muster-26490a0
+# Release 0.4.0 is the last without host groups, and the baseline of the fleet benchmark.
 LEVEL_3 := $(BIN)/muster-d00787f
-$(PREVIOUS) $(PLATFORM_FROM) $(LEVEL_3): $(BIN)/muster-%:
+$(PREVIOUS) $(PLATFORM_FROM) $(LEVEL_4) $(LEVEL_3): $(BIN)/muster-%:
 	set -o pipefail; dir=$$(mktemp -d) && trap 'rm -rf '$$dir EXIT && git archive $* | tar -x -C $$dir && \
 	  cd $$dir && $(GO) build -buildvcs=false -o "$(CURDIR)"/$@ ./cmd/muster
 
@@ -304,8 +306,10 @@ alerts: ## Trigger every alert under a real Prometheus; takes 3 minutes
 compat: try-deps ## Run the end-to-end tests, including etcd's client and etcdctl
 	$(GO) test -count=1 -timeout 10m ./internal/test/e2e
 
-upgrades: $(PREVIOUS) $(LEVEL_3) ## Upgrade from every release and go back, under load and with old clients (TIME=1m)
+upgrades: $(PREVIOUS) $(LEVEL_4) $(LEVEL_3) ## Upgrade from every release and go back, under load and with old clients (TIME=1m)
 	$(GO) test ./internal/test/e2e -run 'TestClustersAreUpgraded|TestAProductionUpgrade' -v -count=1 -timeout 0 -args -previous="$(abspath $(PREVIOUS))" -upgrades=$(if $(filter-out file,$(origin TIME)),$(TIME),20s)
+	$(GO) test ./internal/test/e2e -run TestAProductionUpgrade -v -count=1 -timeout 0 -args \
+	  -previous="$(abspath $(LEVEL_4))"
 	$(GO) test ./internal/test/e2e -run TestAProductionUpgrade -v -count=1 -timeout 0 -args -previous="$(abspath $(LEVEL_3))"
 
 third-parties: $(BIN)/bench-coredns ## Run unmodified third-party programs against real members (ONLY=regexp EXCEPT=regexp)

@@ -20,7 +20,7 @@ import (
 )
 
 // releasedLevel is the feature level of the last release.
-const releasedLevel = 4
+const releasedLevel = 5
 
 var update = flag.Bool("update", false, "rewrite the unreleased feature level's file in testdata/keyrules")
 

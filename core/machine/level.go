@@ -17,8 +17,8 @@ type Level uint8
 const (
 	// FirstLevel is the level of a new cluster, regardless of what its members support.
 	FirstLevel Level = 1
-	// Latest is the highest level that this release supports. Level 4 is frozen, because release
-	// 0.5.0 has it: any change to what the state machine does with a command needs level 5.
+	// Latest is the highest level that this release supports. Level 5 is frozen, because release
+	// 0.6.0 has it: any change to what the state machine does with a command needs level 6.
 	Latest Level = 5
 )
 

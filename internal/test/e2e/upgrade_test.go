@@ -16,6 +16,7 @@ import (
 	"github.com/miekg/dns"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/test/compat"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
@@ -27,6 +28,13 @@ var upgradeTime = flag.Duration("upgrades", 0, "how long to switch members betwe
 // releasesEnv names the environment variable that holds the directory of the earlier releases'
 // binaries. The test sets it when it reruns itself in a network namespace.
 const releasesEnv = "MUSTER_E2E_RELEASES"
+
+// While the last release has the latest feature level, only an upgrade from an earlier one raises
+// the level and closes the way back.
+const (
+	lastReleaseLevel  = 5
+	lowerLevelRelease = "26490a0" // 0.5.0
+)
 
 // releaseSource extracts a commit into a temporary directory and returns that directory.
 func releaseSource(t *testing.T, commit string) string {
@@ -63,6 +71,9 @@ func TestClustersAreUpgradedUnderLoad(t *testing.T) {
 		releases := compat.Releases(t)
 		if *upgradeTime == 0 {
 			releases = []string{string(read(t, filepath.Join("..", "..", "..", ".ci", "last-release"))[:7])}
+			if machine.Latest == lastReleaseLevel {
+				releases = append(releases, lowerLevelRelease)
+			}
 		}
 		for _, release := range releases {
 			to := filepath.Join(dir, release)

@@ -1,4 +1,5 @@
 // Package cgroup limits the CPU time or the memory of child processes. It needs root on Linux.
+// It works with both versions of control groups, and changes only the groups that it has created.
 package cgroup
 
 import (
@@ -8,8 +9,6 @@ import (
 	"path/filepath"
 )
 
-const root = "/sys/fs/cgroup"
-
 // A Group is a control group.
 type Group struct {
 	dir string
@@ -18,14 +17,13 @@ type Group struct {
 
 // New creates a group without a limit. The controller is "cpu" or "memory".
 func New(controller string) (*Group, error) {
-	parent := filepath.Join(root, controller)
-	_, err := os.Stat(filepath.Join(parent, "tasks"))
-	g := &Group{v1: err == nil}
-	if !g.v1 {
-		parent = root
+	parent, v1, err := findParent(os.DirFS("/"), controller)
+	if err != nil {
+		return nil, err
 	}
 
-	if g.dir, err = os.MkdirTemp(parent, "muster-"); err != nil {
+	g := &Group{v1: v1}
+	if g.dir, err = os.MkdirTemp("/"+parent, "muster-"); err != nil {
 		return nil, fmt.Errorf("cannot create a control group, which needs root: %w", err)
 	}
 	return g, nil
@@ -46,16 +44,15 @@ func (g *Group) LimitCPU(cores float64) error {
 	return g.set("cpu.max", quota, period)
 }
 
-// LimitMemory has a process killed if the group needs more than the given number of bytes.
-func (g *Group) LimitMemory(bytes int) error {
-	if g.v1 {
-		return g.set("memory.limit_in_bytes", bytes)
-	}
-	return g.set("memory.max", bytes)
-}
-
 func (g *Group) set(file string, values ...any) error {
-	return os.WriteFile(filepath.Join(g.dir, file), fmt.Append(nil, values...), 0o600)
+	// With O_CREATE, a missing file would be reported as a missing permission.
+	f, err := os.OpenFile(filepath.Join(g.dir, file), os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+
+	_, err = fmt.Fprint(f, values...)
+	return errors.Join(err, f.Close())
 }
 
 // Remove removes the group, whose processes must have ended.

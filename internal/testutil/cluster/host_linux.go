@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -54,7 +55,8 @@ type Host struct {
 	t      *testing.T
 	root   string
 	unit   unit
-	daemon *Daemon // runs the unit
+	daemon *Daemon  // runs the unit
+	prefix []string // precedes the unit's command line
 }
 
 // hostSetup prepares a host's namespaces and keeps them alive. Its arguments are the host's name,
@@ -191,7 +193,8 @@ func (h *Host) Launch() {
 		return
 	}
 	u := h.unit
-	check(h.t, h.daemon.Exec("sh", h.Shell(), fmt.Sprintf("set -a; [ ! -e %[1]s ] || . %[1]s; %s", u.envFile, u.command)))
+	code := fmt.Sprintf("set -a; [ ! -e %[1]s ] || . %[1]s; %s", u.envFile, u.command)
+	check(h.t, h.daemon.Exec(slices.Concat(h.prefix, []string{"sh", h.Shell(), code})...))
 }
 
 // Start is like Launch, but also waits until the program is ready. A member needs a quorum for that.

@@ -92,6 +92,24 @@ func WithNetwork(t *testing.T, binary string, test func(*Production)) {
 	test(p)
 }
 
+// Create builds and starts the production fixture on the empty network of [WithNetwork]. It uses no
+// cached copy, so it suits tests of what a cluster records about the machines that create it.
+//
+// The function prefix is called once for each member. It returns a command that executes its
+// arguments, for example in a control group, through which that member is always started.
+func (p *Production) Create(prefix func(member string) []string) {
+	p.t.Helper()
+	prereq.Programs(p.t, "age-keygen")
+
+	p.addHosts()
+	for _, m := range p.Members() {
+		m.prefix = prefix(m.Name)
+	}
+
+	p.use()
+	p.start()
+}
+
 // addNetwork creates the hosts' network, and serves the health check of the service web on it.
 func (p *Production) addNetwork() {
 	mustRun(p.t, "sh", "-ec", "ip link set lo up; ip link add br0 up address 02:00:0a:00:00:64 type bridge; ip address add "+testAddr+"/16 dev br0")

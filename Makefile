@@ -248,7 +248,9 @@ PLATFORM_FROM := $(BIN)/muster-8d35abb
 LEVEL_4 := $(BIN)/muster-26490a0
 # Release 0.4.0 is the last without host groups, and the baseline of the fleet benchmark.
 LEVEL_3 := $(BIN)/muster-d00787f
-$(PREVIOUS) $(PLATFORM_FROM) $(LEVEL_4) $(LEVEL_3): $(BIN)/muster-%:
+# Release 0.6.0 is the last whose quota and compaction ignore a member's memory.
+AGEING_FROM := $(BIN)/muster-3364262
+$(sort $(PREVIOUS) $(PLATFORM_FROM) $(LEVEL_4) $(LEVEL_3) $(AGEING_FROM)): $(BIN)/muster-%:
 	set -o pipefail; dir=$$(mktemp -d) && trap 'rm -rf '$$dir EXIT && git archive $* | tar -x -C $$dir && \
 	  cd $$dir && $(GO) build -buildvcs=false -o "$(CURDIR)"/$@ ./cmd/muster
 
@@ -290,6 +292,10 @@ recovery-under-load: build ## Check that members with little spare CPU time reco
 
 crowd: ## Check that a member with 256 MiB survives reconnecting TLS clients; needs root (CLIENTS=3200)
 	$(GO) test ./internal/test/e2e -run TestASmallMemberSurvivesACrowd -v -count=1 -args -crowd=$(or $(CLIENTS),3200)
+
+ageing: $(AGEING_FROM) ## Check that members with 512 MiB survive history, a full store and an upgrade; needs root
+	$(GO) test ./internal/test/e2e -run TestSmallMembers -v -count=1 -timeout 30m -args \
+	  -ageing -ageing-from="$(abspath $(AGEING_FROM))"
 
 light-user: $(ETCD) ## Measure a light user beside a heavy one, on Muster and etcd (ONLY=reads/muster)
 	$(GO) test ./internal/test/e2e -run 'TestALightUser/$(ONLY)' -v -count=1 -timeout 0 -args -light-user=8s -light-user-etcd="$(abspath $(ETCD))"

@@ -121,7 +121,8 @@ type Config struct {
 	// PaceBytes limits the write rate of a checkpoint, in bytes per second (default 64 MiB/s).
 	PaceBytes int64
 
-	// SegmentBytes is the size of the log's segments (default 64 MiB).
+	// SegmentBytes is the size of the log's segments. The default is 64 MiB, or less below 2 GiB of
+	// Memory, because a start reads whole segments.
 	SegmentBytes int64
 	// FlushBytes is how much unsynced log data is buffered before it is written (default 4 MiB).
 	FlushBytes int
@@ -193,6 +194,7 @@ func (c *Config) setDefaults() error {
 	if c.ElectionTicks < 2 {
 		return fmt.Errorf("election timeout of %d ticks is too short: use at least 5 heartbeat intervals", c.ElectionTicks)
 	}
+	c.SegmentBytes = cmp.Or(c.SegmentBytes, c.logMemory()/4&^(1<<20-1))
 	c.PaceBytes = cmp.Or(c.PaceBytes, 64<<20)
 	c.HealthInterval = cmp.Or(c.HealthInterval, 5*time.Second)
 	if c.Ask == nil {

@@ -31,6 +31,9 @@
 //   - consul runs the same workload on Consul and Muster, with real agents only.
 //   - recovery limits the members' CPU time so that light clients with an agent's timers fill three
 //     quarters of it, and then disturbs the members. It fails unless the fleet recovers in time.
+//   - memory limits each member to --member-memory. At each size, it fills the history until
+//     compaction is about to start, kills the leader and restarts it. It reports the members' peak
+//     memory, and fails if the kernel kills one of them.
 //
 // # Measurements
 //

@@ -43,7 +43,8 @@ type fleet struct {
 	firstWire int
 	released  bool // see hostSpec.Released
 
-	group *cgroup.Group // of the servers, or nil
+	group    *cgroup.Group    // of the servers, or nil
+	memories []*cgroup.Memory // one for each server, or nil
 
 	real   []*realAgent
 	probes []*realAgent // real agents without instances, which are measured separately

@@ -30,10 +30,10 @@ const (
 const followAll = "all"
 
 var (
-	partNames = []string{"check", "costs", "fleet", "passwords", "consul", "recovery"}
+	partNames = []string{"check", "costs", "fleet", "passwords", "consul", "recovery", "memory"}
 	parts     = map[string]func(context.Context, *options) error{
 		"check": runCheck, "costs": runCosts, "fleet": runFleet, "passwords": runPasswords, "consul": runConsul,
-		"recovery": runRecovery,
+		"recovery": runRecovery, "memory": runMemory,
 	}
 	phaseNames = []string{
 		"baseline", "idle", "churn", "common", "large", "whole-disk", "download", "leader", "freeze", "halve", "role",
@@ -56,6 +56,7 @@ type options struct {
 	shardSize, atOnce, restartAtOnce      int
 	serverCores                           int
 	coresOfServers, coresOfHosts          string // lists for taskset, or empty
+	memberMemory                          int    // in MiB
 	garbage                               int64  // in MiB
 
 	idleTime, churnTime, specialTime, diskTime time.Duration
@@ -67,7 +68,7 @@ type options struct {
 
 func (o *options) declare(f *pflag.FlagSet) {
 	f.SortFlags = false
-	f.StringSliceVar(&o.parts, "parts", partNames[:len(partNames)-1], "parts to run; recovery needs root")
+	f.StringSliceVar(&o.parts, "parts", partNames[:len(partNames)-2], "parts to run; recovery and memory need root")
 	f.IntSliceVar(&o.sizes, "sizes", []int{1000, 3000, 10_000}, "numbers of hosts through which the fleet grows")
 	f.StringSliceVar(&o.phases, "phases", phaseNames, "phases of the parts fleet, passwords and recovery to run")
 	f.IntVar(&o.runs, "runs", 1, "number of times to run the phases idle, churn and leader on each fleet, and to measure costs")
@@ -75,6 +76,7 @@ func (o *options) declare(f *pflag.FlagSet) {
 	f.Float64Var(&o.rate, "rate", 100, "changes per second")
 	f.BoolVar(&o.checks, "checks", true, "give each instance a ttl check, and so a health record")
 	f.IntVar(&o.serverCores, "server-cores", 0, "confine all servers together to this many cores, and the hosts to the others; 0 shares all cores")
+	f.IntVar(&o.memberMemory, "member-memory", 512, "MiB of memory that each member has in the part memory")
 	f.IntVar(&o.agents, "agents", 30, "number of real agents")
 	f.IntVar(&o.lightClients, "light-clients", 200, "number of simulated hosts that run the agent's code; in the part fleet, the others are wire hosts")
 	f.IntVar(&o.largeFollowers, "large-followers", 30, "number of hosts that follow the service of 5,000 instances")
@@ -115,6 +117,8 @@ func (o *options) validate() error {
 		return fmt.Errorf("--sizes must rise, and it and --password-hosts must be between %d and 60000", baselineHosts)
 	case o.agents < 1 || o.agents >= baselineHosts:
 		return fmt.Errorf("--agents must be between 1 and %d", baselineHosts-1)
+	case o.memberMemory < 1:
+		return errors.New("--member-memory must be positive")
 	case o.follow != followAll && o.follow != "used":
 		return errors.New("--follow must be used or all")
 	case o.rate <= 0 || min(o.runs, o.atOnce, o.restartAtOnce, o.shardSize, o.largeFollowers) < 1:

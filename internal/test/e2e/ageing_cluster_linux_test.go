@@ -28,12 +28,15 @@ type smallCluster struct {
 	client   *sdk.Client
 	direct   map[string]*sdk.Client // each uses only the member of that name
 	memories map[string]*cgroup.Memory
+
+	expectedKills map[string]int64
 }
 
 // withSmallCluster is like [cluster.WithProductionOf].
 func withSmallCluster(t *testing.T, binary string, test func(*smallCluster)) {
 	cluster.WithNetwork(t, binary, func(p *cluster.Production) {
 		c := &smallCluster{Production: p, t: t, direct: map[string]*sdk.Client{}, memories: map[string]*cgroup.Memory{}}
+		c.expectedKills = map[string]int64{}
 		c.runPhase("creation", func() { p.Create(c.limitMember) })
 
 		c.client = c.openClient(p.Config())
@@ -94,7 +97,7 @@ func (c *smallCluster) endPhase(name string, began time.Time) {
 }
 
 func (c *smallCluster) wasKilled(m *cluster.Host) bool {
-	return must[int64](c.t)(c.memories[m.Name].CountOOMKills()) > 0
+	return must[int64](c.t)(c.memories[m.Name].CountOOMKills()) > c.expectedKills[m.Name]
 }
 
 // await waits for a condition, but gives up once a client has failed or a member has been killed.

@@ -24,6 +24,7 @@ const sampleInterval = 20 * time.Millisecond
 func (g *Group) LimitMemory(bytes int) error {
 	if g.v1 {
 		return errors.Join(
+			g.limitSwap("memory.memsw.limit_in_bytes", -1), // it may never be the lower one
 			g.set("memory.limit_in_bytes", bytes),
 			g.set("memory.swappiness", 0),
 			g.limitSwap("memory.memsw.limit_in_bytes", bytes),

@@ -3,6 +3,7 @@ package machine
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
@@ -420,7 +421,13 @@ func (w *writeTx) commit() {
 	if len(w.m.quotas.touched) > 0 {
 		w.m.settleCharges()
 	}
-	w.m.events = append(w.m.events, events...)
+
+	// Copy the shorter list, because the events of one deletion can be as large as the store.
+	if len(events) > len(w.m.events) {
+		w.m.events = slices.Insert(events, 0, w.m.events...)
+	} else {
+		w.m.events = append(w.m.events, events...)
+	}
 }
 
 var _ leaseReader = (*lease.Table)(nil)

@@ -1,6 +1,9 @@
 package mvcc
 
-import "slices"
+import (
+	"math"
+	"slices"
+)
 
 // A Tx is a write transaction, which creates at most one revision. It cannot be rolled back, so
 // callers must validate a request before they write. A Tx is valid until Commit, after which the
@@ -122,22 +125,40 @@ func (t *Tx) DeleteRange(key, end []byte, visit func(prev Record)) int64 {
 		t.delete(s.h.newest(ref), visit)
 		return 1
 	}
+
 	// The tree must not change under an iterator, so the references are collected first.
+	n := t.collectLive(key, end, math.MaxInt)
+	// The events of small keys are as large as the keys, so a member has no memory for a second copy
+	// of them. The spare capacity lets the caller add those of other transactions.
+	t.events = slices.Grow(t.events, n+n/16)
+	for left := n; ; t.collectLive(key, end, maxScratch) {
+		for _, ref := range t.scratch {
+			old := s.h.newest(ref)
+			t.delete(old, visit)
+			key = old.key()
+		}
+		if left -= len(t.scratch); left == 0 {
+			return int64(n)
+		}
+	}
+}
+
+// maxScratch is how many keys DeleteRange deletes after each scan.
+const maxScratch = 1 << 12
+
+// collectLive counts the live keys of a range, up to limit. It puts the references of the first
+// maxScratch into t.scratch.
+func (t *Tx) collectLive(key, end []byte, limit int) (n int) {
 	t.scratch = t.scratch[:0]
 	v := t.view()
 	v.scan(key, end, func(ref uint64) bool {
 		if ref&tombItem == 0 {
-			t.scratch = append(t.scratch, ref)
+			if n++; n <= maxScratch {
+				t.scratch = append(t.scratch, ref)
+			}
 		}
-		return true
+		return n < limit
 	})
-	for _, ref := range t.scratch {
-		t.delete(s.h.newest(ref), visit)
-	}
-	n := int64(len(t.scratch))
-	if cap(t.scratch) > 1<<16 {
-		t.scratch = nil // do not retain the memory of a huge delete
-	}
 	return n
 }
 
@@ -208,6 +229,6 @@ func (t *Tx) Commit() (rev int64, events []Event) {
 	if len(t.events) > 0 {
 		s.rev++
 	}
-	events, t.events = slices.Clip(t.events), nil
+	events, t.events = t.events, nil
 	return s.rev, events
 }

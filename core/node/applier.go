@@ -57,12 +57,27 @@ func (a *Applier) Run(t *replica.ApplyTask) (ApplyDone, []machine.Result, error)
 	if t.Restore != nil {
 		return done, nil, a.restore(t.Restore)
 	}
+
 	for _, e := range t.Entries {
+		if len(a.Machine.Events()) > maxPendingEvents {
+			a.publishChanges(&done)
+		}
 		if err := a.applyEntry(e, &done, nil); err != nil {
 			return done, nil, err
 		}
 	}
+
 	done.Leases, done.Checked = a.Machine.TakeLeaseEffects(), a.Machine.TakeChecks()
+	a.publishChanges(&done)
+	return done, a.results, nil
+}
+
+// maxPendingEvents is the number of events above which they are published before the task ends. One
+// task of a replay can have a million.
+const maxPendingEvents = 1 << 14
+
+// publishChanges publishes a view, and then notifies the hub of the events, which it counts in done.
+func (a *Applier) publishChanges(done *ApplyDone) {
 	view := a.Machine.Publish()
 	a.Publish(view)
 	events := a.Machine.TakeEvents()
@@ -74,7 +89,6 @@ func (a *Applier) Run(t *replica.ApplyTask) (ApplyDone, []machine.Result, error)
 		}
 	}
 	a.Hub.Notify(view.KV.Rev(), events)
-	return done, a.results, nil
 }
 
 // applyEntry applies one entry and adds its effects to done. The observer may be nil.

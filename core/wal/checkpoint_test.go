@@ -38,13 +38,14 @@ func TestOpenLoadsLittleOfWhatACheckpointCovers(t *testing.T) {
 
 		start := rec.Start.Index
 		if start > cfg.Checkpoint || rec.Start.Term != terms[start] || len(rec.Entries) != int(last-start) {
-			t.Fatalf("seed %d: %d entries after %+v, for checkpoint %d", seed, len(rec.Entries), rec.Start, cfg.Checkpoint)
+			t.Fatalf("seed %d: %d entries after %+v", seed, len(rec.Entries), rec.Start)
 		}
 		if want := int64(8+last-cfg.Checkpoint) * mib; peak != want {
 			t.Errorf("seed %d: loaded %d bytes, want %d", seed, peak, want)
 		}
 		for i, e := range rec.Entries {
-			if index := start + uint64(i) + 1; e.GetIndex() != index || e.GetTerm() != terms[index] || len(e.Data) != mib {
+			index := start + uint64(i) + 1
+			if e.GetIndex() != index || e.GetTerm() != terms[index] || len(e.Data) != mib {
 				t.Errorf("seed %d: entry %d is wrong", seed, index)
 			}
 		}

@@ -51,14 +51,14 @@ func (h *heap) limitLocked() {
 	debug.SetMemoryLimit(limit)
 }
 
-// ceiling returns the limit that keeps garbage and free pages from getting the process killed. A heap
-// that is mostly the store is cheap to collect, and needs little headroom. A process that runs
-// although it has outgrown its memory is swapping, and more collections would only slow it down.
+// ceiling returns the limit that keeps garbage and free pages from getting the process killed. A
+// process that runs although it has outgrown its memory is swapping, and more collections would only
+// slow it down.
 func (h *heap) ceiling(live, other int64) int64 {
 	if h.memory <= 0 || other+live > h.memory+outsideMemory {
 		return math.MaxInt64
 	}
-	return max(h.memory, other+live+max(h.leastHeadroom(live, other), min(live, 2*int64(h.scanned))/6))
+	return max(h.memory, other+live+h.leastHeadroom(live, other))
 }
 
 // leastHeadroom returns the garbage that any limit allows. A member that is nearly full borrows from

@@ -96,7 +96,7 @@ func TestANearlyFullMemberKeepsItsGarbageWithinItsMemory(t *testing.T) {
 
 func TestGarbageBesideALargeStoreStaysWithinTheMemory(t *testing.T) {
 	const other = 20 // MiB
-	h := &heap{memory: 512<<20 - outsideMemory, scanned: 4 << 20}
+	h := &heap{memory: 512<<20 - outsideMemory}
 	for live, want := range map[int64]int64{200: 448, 420: 472, 470: 498, 600: math.MaxInt64 >> 20} {
 		if got := h.ceiling(live<<20, other<<20) >> 20; got != want {
 			t.Errorf("with %d MiB in use, the limit is %d MiB; want %d", live, got, want)

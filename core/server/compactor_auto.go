@@ -43,11 +43,16 @@ func usageOf(v *machine.View) storeUsage {
 // excess returns how many bytes of the oldest history to discard, or 0.
 func (f storeUsage) excess() int64 { return max(f.excessOverQuota(), f.excessOverMemory()) }
 
-// excessOverMemory is the part of excess for members that have no room for their quota. History may
+// lacksMemory reports whether a member is known to have no room for the quota.
+func (f storeUsage) lacksMemory() bool {
+	return f.capacity > 0 && (f.quota < 0 || f.quota > f.capacity)
+}
+
+// excessOverMemory is the part of excess that keeps the store within the capacity. History may
 // take the capacity that live data leaves, and is then cut to half of that. It may always take an
 // eighth of the capacity, so that watchers can catch up in a store that has outgrown its members.
 func (f storeUsage) excessOverMemory() int64 {
-	if f.capacity == 0 || (f.quota >= 0 && f.quota <= f.capacity) {
+	if !f.lacksMemory() {
 		return 0
 	}
 
@@ -182,13 +187,14 @@ func (s *Server) compactUnderPressure(ctx context.Context) {
 	members := newCapacities(s.node, budget.StoreCapacity(s.cfg.memory.process))
 	s.wg.Go(func() { members.run(ctx) })
 
+	var spared sparedDeletion
 	for woken := false; ; {
 		v := s.node.View()
 		usage := usageOf(v)
 		if s.retentionInForce() == retentionAuto {
 			usage.capacity = members.smallest(v)
-			if n := usage.excess(); n > 0 && s.node.Leader() == s.node.ID() {
-				if !compactTo(ctx, s.node, v.KV.RevisionReleasing(n), s.log) && !retry.Sleep(ctx, time.Second) {
+			if target := spared.chooseTarget(v.KV, usage); target > 0 && s.node.Leader() == s.node.ID() {
+				if !compactTo(ctx, s.node, target, s.log) && !retry.Sleep(ctx, time.Second) {
 					return
 				}
 			}

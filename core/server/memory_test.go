@@ -26,7 +26,8 @@ func TestHistoryYieldsToMemory(t *testing.T) {
 		"outgrown, little history":  {200, 16, 2048, 128, 0},
 		"outgrown, more history":    {200, 17, 2048, 128, 9},
 	} {
-		u := storeUsage{used: (c.live + c.history) * m, history: c.history * m, quota: c.quota * m, capacity: c.capacity * m}
+		u := storeUsage{used: (c.live + c.history) * m, history: c.history * m, quota: c.quota * m}
+		u.capacity = c.capacity * m
 		if got := u.excess(); got != c.want*m {
 			t.Errorf("%s: discards %d MiB, want %d", name, got/m, c.want)
 		}

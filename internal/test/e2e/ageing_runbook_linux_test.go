@@ -33,6 +33,7 @@ func TestSmallMembersThatCannotStartAreBroughtBackByTheRunbook(t *testing.T) {
 		}
 		for _, m := range c.Members() {
 			m.Install(muster)
+			m.Configure("MUSTER_AUTO_COMPACTION_RETENTION=0")
 			c.setMemory(m, memory)
 			c.requireKillAtStart(m)
 		}

@@ -79,17 +79,18 @@ func (e *Exam) checkMemory(add report) {
 }
 
 // checkUncompacted reports history that will outgrow the smallest member, until checkMemory takes
-// over. It spares a store that has been compacted, because a client such as Kubernetes' API server
-// may do that regularly.
+// over. It waits longer for a store that has been compacted, because a client such as Kubernetes' API
+// server may do that regularly.
 func (e *Exam) checkUncompacted(add report) {
 	m := e.smallest()
-	if m == nil || m.Vitals.Compacted || !slices.Contains(e.Retentions(), "0") {
+	if m == nil || !slices.Contains(e.Retentions(), "0") {
 		return
 	}
 
 	used, live, _ := e.storeSizes(m)
 	history, capacity := used-live, m.Vitals.Capacity
-	if history > live && used >= capacity/2 && !exceeds(used, capacity) {
+	isLarge := fills(used, capacity) || (!m.Vitals.Compacted && used >= capacity/2)
+	if history > live && isLarge && !exceeds(used, capacity) {
 		add("uncompacted", "member", m.name(), "room", phrase.BinaryBytes(capacity),
 			"live", phrase.BinaryBytes(live), "history", phrase.BinaryBytes(history))
 	}
@@ -123,11 +124,11 @@ func (e *Exam) adviseSmallerQuota(m *Member) (state, remedy string) {
 	state = fmt.Sprintf("The quota of %s is too large for the memory of %s, which has room for a store of %s.",
 		phrase.BinaryBytes(m.Status.GetDbSizeQuota()), m.name(), phrase.BinaryBytes(capacity))
 
-	switch used, live, kept := e.storeSizes(m); {
+	switch _, live, kept := e.storeSizes(m); {
 	case fills(live, capacity):
 		return state, fmt.Sprintf("The live data is too large for such a quota. Give each member at least %s "+
 			"of memory, or delete keys. Then run this command again.", memoryFor(kept, m.Vitals.MemoryUsed))
-	case fills(used, capacity):
+	case fills(kept, capacity):
 		return state, fmt.Sprintf("First discard the history with `muster ctl compaction %d`. Then set "+setQuota,
 			m.Status.GetHeader().GetRevision(), capacity)
 	}
@@ -140,7 +141,7 @@ func (e *Exam) adviseLargerQuota(quota, used int64) (state, remedy string) {
 	const usualQuota = 2 << 30
 	size := max(quota, used)
 	larger := max(usualQuota, 2*size)
-	state = fmt.Sprintf("The quota of %s is filling up", phrase.BinaryBytes(quota))
+	state = fmt.Sprintf("The quota of %s is mostly used", phrase.BinaryBytes(quota))
 
 	known := 0
 	for _, m := range e.measured() {

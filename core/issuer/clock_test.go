@@ -2,6 +2,7 @@ package issuer
 
 import (
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -95,4 +96,32 @@ func TestCertificatesAreDatedByTheMajorityOfTheClocks(t *testing.T) {
 
 	ca := must(x509.ParseCertificate(c.advanceTo(enroll.Trusting).Trust.Other.Client))
 	want("a fast member's CA starts", ca.NotBefore, -8*time.Hour)
+}
+
+func TestASlowMemberThatKnowsOnlyAQuorumsClocksRefusesAnExpiredToken(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	slow, right := c.members[0], c.members[1]
+	request := enroll.TokenRequest{Kind: enroll.Agent, Uses: 1, TTL: time.Millisecond}
+	expired := must(enroll.ParseToken(admin(right, enrolladmin.TokenCreate, request).Token))
+	valid := right.token(enroll.Agent, "", 1)
+
+	c.members[2].stop()
+	right.ahead.Store(int64(time.Minute))
+	slow.ahead.Store(int64(-time.Hour))
+	slow.restart()
+	eventually(t, func() error {
+		if _, known := slow.node.LatestTime(); known && slow.isLeader() {
+			return nil
+		}
+		transferred := right.node.TransferLeader(soon(t), slow.node.ID())
+		return errors.Join(errors.New("the slow member does not lead"), transferred)
+	})
+
+	if r := slow.send(must(newKey()), redeeming(expired, "late")); codeIn(r) != enroll.TokenExpired {
+		t.Errorf("an expired token got %v", r.Refusal)
+	}
+	if r := slow.send(must(newKey()), redeeming(valid, "punctual")); r.Refusal != nil {
+		t.Errorf("a valid token is refused: %v", r.Refusal)
+	}
 }

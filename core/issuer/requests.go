@@ -123,9 +123,15 @@ func (i *Issuer) redeem(ctx context.Context, v *machine.View, ring *keyring.Keyr
 		}
 	}
 	change := &auth.Change{Redeem: &auth.Redemption{Token: c.Token, Secret: enroll.Sum(c.Secret), Kind: c.Kind, Name: c.Name, Key: c.digest}}
-	// The trial uses a time that the command's cannot precede, so that this member's clock refuses
-	// no valid token.
-	next, err := v.Auth.ApplyChange(change.Encode(), "", min(v.MaxTime, i.node.AgreedTime().UnixNano()), v.KV.Rev())
+
+	// The command's time may be from a slow leader that has not been outvoted, so the trial must refuse
+	// an expired token. Without the other clocks, it uses a time that the command's cannot precede, so
+	// that this member's clock alone refuses no valid token.
+	now, known := i.node.LatestTime()
+	if !known {
+		now = min(v.MaxTime, now)
+	}
+	next, err := v.Auth.ApplyChange(change.Encode(), "", now, v.KV.Rev())
 	if r, ok := errors.AsType[*enroll.Refusal](err); ok && r.Code == enroll.Unavailable && i.cfg.OnSuccessor != nil {
 		i.cfg.OnSuccessor(ctx, c.user())
 	}

@@ -46,6 +46,13 @@ func (n *Node) ClockSkew() time.Duration {
 // AgreedTime returns the current time, corrected by [Node.ClockSkew].
 func (n *Node) AgreedTime() time.Time { return n.cfg.Wall().Add(-n.ClockSkew()) }
 
+// LatestTime returns the latest time that it can be, provided that a majority of three or more voters
+// have correct clocks. Unlike ClockSkew, it needs only the clocks of a quorum, including this one.
+func (n *Node) LatestTime() (unixNano int64, known bool) {
+	reading := n.quorumClock.Load()
+	return max(n.AgreedTime().UnixNano(), reading+int64(n.now())), reading != 0
+}
+
 // withClockAnswer extends a Config.Answer to clockQuestion. It returns nil for nil.
 func (n *Node) withClockAnswer(answer func([]byte) []byte) func([]byte) []byte {
 	if answer == nil {
@@ -91,6 +98,7 @@ func (n *Node) watchClocks() {
 			}
 		}
 		n.clocks.Store(findBounds(readings, clocks/2+1))
+		n.quorumClock.Store(findQuorumClock(readings, clocks))
 	}
 }
 
@@ -133,4 +141,15 @@ func findBounds(readings []int64, majority int) *clockBounds {
 
 	slices.Sort(readings)
 	return &clockBounds{earliest: readings[len(readings)-majority], latest: readings[majority-1]}
+}
+
+// findQuorumClock returns the latest among the earliest readings that form a quorum with this member's
+// clock. It returns 0 if there are too few readings, or too few clocks to outvote one.
+func findQuorumClock(readings []int64, clocks int) int64 {
+	if clocks < 3 || len(readings) < clocks/2 {
+		return 0
+	}
+
+	slices.Sort(readings)
+	return readings[clocks/2-1]
 }

@@ -13,15 +13,7 @@ func (v *View) RevisionReleasing(n int64) int64 {
 		return v.rev
 	}
 	return first + int64(sort.Search(int(v.rev-first), func(i int) bool {
-		return v.BytesReleasedAt(first+int64(i)) >= n
+		e, ok := v.h.entryBefore(v.h.seekRev(first + int64(i) + 1))
+		return ok && e.released()-v.released >= n
 	}))
-}
-
-// BytesReleasedAt returns how many bytes a compaction at rev would release.
-func (v *View) BytesReleasedAt(rev int64) int64 {
-	e, ok := v.h.entryBefore(v.h.seekRev(rev + 1))
-	if !ok {
-		return 0
-	}
-	return max(e.released()-v.released, 0)
 }

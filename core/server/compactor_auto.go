@@ -187,14 +187,14 @@ func (s *Server) compactUnderPressure(ctx context.Context) {
 	members := newCapacities(s.node, budget.StoreCapacity(s.cfg.memory.process))
 	s.wg.Go(func() { members.run(ctx) })
 
-	var spared sparedDeletion
+	var grace deletionGrace
 	for woken := false; ; {
 		v := s.node.View()
 		usage := usageOf(v)
 		if s.retentionInForce() == retentionAuto {
 			usage.capacity = members.smallest(v)
-			if target := spared.chooseTarget(v.KV, usage); target > 0 && s.node.Leader() == s.node.ID() {
-				if !compactTo(ctx, s.node, target, s.log) && !retry.Sleep(ctx, time.Second) {
+			if n := grace.excess(usage); n > 0 && s.node.Leader() == s.node.ID() {
+				if !compactTo(ctx, s.node, v.KV.RevisionReleasing(n), s.log) && !retry.Sleep(ctx, time.Second) {
 					return
 				}
 			}

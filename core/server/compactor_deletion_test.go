@@ -1,55 +1,30 @@
 package server
 
-import (
-	"fmt"
-	"testing"
+import "testing"
 
-	"github.com/musterhq/muster/core/mvcc"
-)
-
-func TestALargeDeletionIsCompactedOnlyWhenItsSpaceIsNeeded(t *testing.T) {
-	const k = 1 << 10
+func TestDeletedKeysAreCompactedOnlyWhenTheirSpaceIsNeeded(t *testing.T) {
+	// Each step is the live data and the history, in MiB. Only the last one must cause a compaction.
 	for name, c := range map[string]struct {
-		quota, capacity int64
-		spared          bool
+		quota int64
+		steps [][2]int64
 	}{
-		"outgrown memory":   {2048 * k, 96 * k, true},
-		"most of the quota": {128 * k, 128 * k, true},
-		"a full store":      {104 * k, 128 * k, false},
+		"one deletion":           {2048, [][2]int64{{200, 0}, {150, 51}, {150, 59}, {150, 60}}},
+		"several deletions":      {2048, [][2]int64{{200, 0}, {190, 10}, {180, 20}, {170, 30}, {170, 39}}},
+		"small keys":             {2048, [][2]int64{{200, 0}, {150, 70}, {150, 78}, {150, 79}}},
+		"new keys afterwards":    {2048, [][2]int64{{200, 0}, {0, 200}, {9, 200}}},
+		"most of the quota":      {128, [][2]int64{{100, 0}, {60, 40}, {0, 100}, {0, 109}}},
+		"a nearly full store":    {128, [][2]int64{{120, 0}, {0, 120}}},
+		"rewrites":               {128, [][2]int64{{10, 86}, {10, 87}}},
+		"rewrites and a removal": {128, [][2]int64{{10, 86}, {9, 89}}},
+		"an upgrade":             {2048, [][2]int64{{10, 300}}},
 	} {
-		store := mvcc.New()
-		add := func(prefix string, keys int) {
-			for i := range keys {
-				tx := store.Begin()
-				tx.Put(fmt.Append(nil, prefix, i), make([]byte, 4*k), 0)
-				tx.Commit()
+		var grace deletionGrace
+		for i, step := range c.steps {
+			live, history := step[0]<<20, step[1]<<20
+			usage := storeUsage{used: live + history, history: history, quota: c.quota << 20, capacity: 128 << 20}
+			if got := grace.excess(usage); (got > 0) != (i == len(c.steps)-1) {
+				t.Errorf("%s: discards %d bytes at step %d", name, got, i)
 			}
-		}
-		var spared sparedDeletion
-		compact := func() int64 {
-			v := store.Publish()
-			usage := storeUsage{used: store.Bytes(), history: v.HistoryBytes(), quota: c.quota, capacity: c.capacity}
-			if target := spared.chooseTarget(v, usage); target > 0 {
-				if err := store.Compact(target); err != nil {
-					t.Fatalf("%s: %v", name, err)
-				}
-			}
-			return store.CompactRev()
-		}
-
-		add("a", 1)
-		add("a", 24)
-		tx := store.Begin()
-		tx.DeleteRange([]byte("a"), []byte("b"), nil)
-		deletion, _ := tx.Commit()
-		compact()
-		if got := compact() < deletion; got != c.spared {
-			t.Errorf("%s: spared is %v", name, got)
-		}
-
-		add("b", 3)
-		if compact() < deletion {
-			t.Errorf("%s: the deletion is still kept after the store has grown", name)
 		}
 	}
 }

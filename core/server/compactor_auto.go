@@ -191,6 +191,9 @@ func (s *Server) compactUnderPressure(ctx context.Context) {
 	for woken := false; ; {
 		v := s.node.View()
 		usage := usageOf(v)
+		if usage.quota >= 0 { // a new leader is about to raise the quota to its own
+			usage.quota = max(usage.quota, s.cfg.QuotaBackendBytes)
+		}
 		if s.retentionInForce() == retentionAuto {
 			usage.capacity = members.smallest(v)
 			if n := grace.excess(usage); n > 0 && s.node.Leader() == s.node.ID() {

@@ -1,6 +1,10 @@
 package server
 
-import "testing"
+import (
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
 
 func TestDeletedKeysAreCompactedOnlyWhenTheirSpaceIsNeeded(t *testing.T) {
 	// Each step is the live data and the history, in MiB. Only the last one must cause a compaction.
@@ -26,5 +30,26 @@ func TestDeletedKeysAreCompactedOnlyWhenTheirSpaceIsNeeded(t *testing.T) {
 				t.Errorf("%s: discards %d bytes at step %d", name, got, i)
 			}
 		}
+	}
+}
+
+func TestRaisingTheQuotaKeepsTheHistoryThatFitsInIt(t *testing.T) {
+	t.Parallel()
+	cfg, _ := testConfig(t)
+	cfg.QuotaBackendBytes = 4 << 20
+	s := openReady(t, cfg)
+	kv := pb.NewKVClient(client(t, s))
+	for range 7 {
+		if _, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 512<<10)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	closeServer(t, s)
+
+	cfg.QuotaBackendBytes, cfg.AutoCompactionRetention = 8<<20, retentionAuto
+	s = openReady(t, cfg)
+	waitUntil(t, "the new quota", func() bool { return s.node.View().Settings.Quota == cfg.QuotaBackendBytes })
+	if rev := s.node.View().KV.CompactRev(); rev > 0 {
+		t.Errorf("the store was compacted at revision %d", rev)
 	}
 }

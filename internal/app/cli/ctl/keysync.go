@@ -231,7 +231,8 @@ func refusalFailure(err error) error {
 	case errors.Is(err, sdk.ErrPermissionDenied):
 		hint += "; grant the permission through a role, or use another --user"
 	case errors.Is(err, sdk.ErrNoSpace):
-		hint += "; raise --quota-backend-bytes, or save the old keys with 'export --at' before you free space with 'compaction'"
+		hint += "; first save the old keys with 'export --at', because they may be compacted soon; " +
+			"then raise --quota-backend-bytes or free space with 'compaction'"
 	}
 	return &failure{code: exitError, text: err.Error(), hint: hint, cause: err}
 }

@@ -73,9 +73,6 @@ func (c *smallCluster) upgradeLargeStore(keys int64) {
 		c.awaitCompaction(before.Header.Revision, max(capacity, before.DBSizeInUse+capacity/2))
 	})
 	c.runPhase("second rollback", func() {
-		if c.catchUp(c.Host("m1")).DBSizeInUse > capacity {
-			install(muster) // the guide's restart, which shortens the log
-		}
 		install(*ageingFrom)
 		c.AwaitService()
 	})

@@ -34,8 +34,19 @@ on it are measured too. Ctrl-C stops the run and prints the results so far.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return config.Usage(err) })
-	cmd.AddCommand(putCommand(), rangeCommand(), watchCommand(), leaseCommand(), grpcCommand(), dnsCommand(), queueCommand(), topicCommand(),
-		recipesCommand(), discoveryCommand(), compareCommand(), compareDNSCommand(), compareDiscoveryCommand(), compareBlockingCommand(), soakCommand())
+
+	cmd.AddCommand(putCommand(), rangeCommand(), watchCommand(), leaseCommand(), grpcCommand(), dnsCommand(),
+		queueCommand(), topicCommand(), discoveryCommand())
+
+	// These commands produce docs/design/measurements.md, and say nothing about the user's cluster.
+	for _, laboratory := range []*cobra.Command{
+		compareCommand(), compareDNSCommand(), compareDiscoveryCommand(), compareBlockingCommand(),
+		recipesCommand(), soakCommand(),
+	} {
+		laboratory.Hidden = true
+		cmd.AddCommand(laboratory)
+	}
+
 	for _, load := range cmd.Commands() {
 		if load.Flags().Lookup("total") != nil {
 			help.Group(load, "Run", "total duration rate clients conns seed server-pid write-out")

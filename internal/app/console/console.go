@@ -20,6 +20,10 @@ const Path = "/console/"
 // Disabled is the error text of a member that serves no console.
 const Disabled = "the web console is disabled on this member: see --console and --enable-grpc-gateway"
 
+// ProgramVariable names the environment variable in which the demo gives its members the program
+// for [Handler]. It is not a setting, so it lacks their prefix.
+const ProgramVariable = "_MUSTER_DEMO_PROGRAM"
+
 // policy is the Content-Security-Policy. The page may only load its own files and send requests to
 // the member that served it.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; " +
@@ -44,12 +48,14 @@ const chunkPrefix = "chunk-"
 
 // settings is the body of settings.json, which the page loads first.
 type settings struct {
-	Mode  Mode `json:"mode"`
-	Local bool `json:"local"`
+	Mode    Mode   `json:"mode"`
+	Local   bool   `json:"local"`
+	Program string `json:"program,omitempty"`
 }
 
-// Handler returns a handler that serves the console's files under [Path].
-func Handler(mode Mode) http.Handler {
+// Handler returns a handler that serves the console's files under [Path]. If program is not empty,
+// it replaces "muster" in the commands that the console suggests to a browser on the member's host.
+func Handler(mode Mode, program string) http.Handler {
 	mux := http.NewServeMux()
 	files, _ := fs.ReadDir(dist, "dist") // the directory is embedded, so it exists
 	for _, f := range files {
@@ -59,9 +65,15 @@ func Handler(mode Mode) http.Handler {
 		}
 		mux.Handle("GET "+Path+pattern, serveFile(f.Name()))
 	}
+
 	mux.HandleFunc("GET "+Path+"settings.json", func(w http.ResponseWriter, q *http.Request) {
-		httpx.WriteJSON(w, http.StatusOK, settings{Mode: mode, Local: isLocal(q)})
+		s := settings{Mode: mode, Local: isLocal(q)}
+		if s.Local {
+			s.Program = program
+		}
+		httpx.WriteJSON(w, http.StatusOK, s)
 	})
+
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		h := w.Header()
 		h.Set("Content-Security-Policy", policy)

@@ -17,7 +17,7 @@ import (
 
 func serve(mode Mode, q *http.Request) *httptest.ResponseRecorder {
 	w := httptest.NewRecorder()
-	Handler(mode).ServeHTTP(w, q)
+	Handler(mode, "").ServeHTTP(w, q)
 	return w
 }
 
@@ -116,6 +116,22 @@ func TestTheEditorIsAChunkThatBrowsersMayCache(t *testing.T) {
 	}
 	if w := serve(Off, q); w.Code != http.StatusNotFound || w.Header().Get("Cache-Control") != "no-store" {
 		t.Errorf("with the console disabled: got %d, %v", w.Code, w.Header())
+	}
+}
+
+func TestOnlyALocalBrowserLearnsTheProgram(t *testing.T) {
+	for from, want := range map[string]string{
+		"127.0.0.1:5000": `{"mode":"auto","local":true,"program":"/src/bin/muster"}`,
+		"192.0.2.9:5000": `{"mode":"auto","local":false}`,
+	} {
+		q := httptest.NewRequest(http.MethodGet, Path+"settings.json", nil)
+		q.RemoteAddr, q.Host = from, "localhost:2379"
+		w := httptest.NewRecorder()
+		Handler(Auto, "/src/bin/muster").ServeHTTP(w, q)
+
+		if got := strings.TrimSpace(w.Body.String()); got != want {
+			t.Errorf("from %s: got %s, want %s", from, got, want)
+		}
 	}
 }
 

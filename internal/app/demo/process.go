@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/musterhq/muster/internal/app/console"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/process/proctree"
 )
@@ -47,7 +48,9 @@ func (p *process) start() error {
 
 	cmd := exec.Command(self, p.args...)
 	cmd.Stdout, cmd.Stderr = log, log
-	cmd.Env = []string{"HOME=" + p.dir} // the user's variables may name a real cluster
+	// The user's variables may name a real cluster, and the user's PATH may lack this binary.
+	cmd.Env = []string{"HOME=" + p.dir, console.ProgramVariable + "=" + self}
+
 	tree, err := proctree.Start(cmd, false, time.Time{})
 	if err != nil {
 		return fmt.Errorf("cannot start %s: %w", p.name, err)

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -32,13 +33,15 @@ func (c *consolePart) mount(cfg *server.Config) error {
 		}
 		c.mode = console.Off
 	}
+
 	cfg.Logged = append(cfg.Logged, "console", c.mode.String())
 	cfg.Background = append(cfg.Background, func(_ context.Context, local server.InProcess) error {
 		// The console's static files need no login. The page logs in when it calls the APIs.
+		files := console.Handler(c.mode, os.Getenv(console.ProgramVariable))
 		login := &consoleLogin{member: local.Insight(), off: c.mode == console.Off}
 		return errors.Join(
 			login.mount(local),
-			local.Handle(console.Path, httpx.Route{Handler: console.Handler(c.mode), Access: httpx.Public}),
+			local.Handle(console.Path, httpx.Route{Handler: files, Access: httpx.Public}),
 			local.Handle("/{$}", httpx.Route{Handler: http.HandlerFunc(c.serveRoot), Access: httpx.Public}))
 	}, func(ctx context.Context, local server.InProcess) error {
 		var disabled error

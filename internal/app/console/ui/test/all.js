@@ -16,6 +16,7 @@ import './datacenters.js'
 import './streams.js'
 import './security.js'
 import './loginUrl.js'
+import './demo.js'
 import './text.js'
 import './libraries.js'
 

@@ -38,7 +38,7 @@ test('the overview names a trouble and its remedy, and preferences outlast the p
   const { cluster, tab } = await setUp(t, { size: 2 })
   cluster.members[1].process.kill('SIGKILL')
   await tab.sees('There is no quorum')
-  await tab.sees('muster ctl cluster recover')
+  await tab.sees(`muster ctl --endpoints=${cluster.url} cluster recover`)
   for (const command of ['dark', 'chinese']) await tab.keys('Control+k', ...command, 'Enter')
   await tab.sees('没有多数派')
   await tab.page.reload()

@@ -18,7 +18,7 @@ type Identity = {
   readable?: KeyRange[]
   writable?: KeyRange[]
 }
-type Settings = { mode: 'auto' | 'full' | 'read-only'; local: boolean }
+type Settings = { mode: 'auto' | 'full' | 'read-only'; local: boolean; program?: string }
 
 export const session = signal<Identity & Settings>()
 
@@ -56,7 +56,7 @@ let ordinaryToken: string | undefined
 
 export async function identify() {
   const token = getToken()
-  const [identity, { mode, local }] = await Promise.all([whoami(), get<Settings>('/console/settings.json', {})])
+  const [identity, { mode, local, program }] = await Promise.all([whoami(), get<Settings>('/console/settings.json', {})])
   if (token !== getToken()) return
   if (identity.users_on && !identity.user) throw refusal('', 401)
   if (!identity.read_only) ordinaryToken = token
@@ -65,7 +65,7 @@ export async function identify() {
   batch(() => {
     // One user's dialog is not for another user. An edit survives when authentication is enabled or disabled.
     if (identity.user && session.value?.user && identity.user !== session.value.user) closeDialog()
-    session.value = { ...identity, mode, local }
+    session.value = { ...identity, mode, local, program }
     limitedLogin.value = Boolean(identity.read_only)
     expired.value = false
   })
@@ -79,8 +79,8 @@ export async function checkSession() {
   if (expired.value) return identity.users_on ? undefined : identify()
   if (identity.users_on && !identity.user) throw refusal('', 401)
   if (!session.value) return
-  const { mode, local } = session.value
-  if (JSON.stringify({ ...identity, mode, local }) !== JSON.stringify(session.value)) await identify()
+  const { mode, local, program } = session.value
+  if (JSON.stringify({ ...identity, mode, local, program }) !== JSON.stringify(session.value)) await identify()
 }
 
 /** An ordinary login needs a quorum. Without one, the member issues a limited token. */

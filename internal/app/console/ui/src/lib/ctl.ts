@@ -11,15 +11,27 @@ function quote(word: Word) {
   return /['\\]/.test(text) ? `$'${text.replaceAll("'", '\\x27')}'` : `'${text}'`
 }
 
+const program = () => quote(session.value?.program ?? 'muster')
+const endpoints = /^http:\/\/(127\.0\.0\.1|localhost):2379$/.test(location.origin) ? undefined : location.origin
+
+/**
+ * Completes a suggested command, so that it reaches this member.
+ * With authentication, it adds no address, because the user's profile or environment names the members along with the credentials.
+ */
+export function runnable(command: string) {
+  const needsAddress = endpoints && session.value?.users_on === false && !command.includes('--endpoints')
+  const flag = needsAddress ? ` --endpoints=${quote(location.origin)}` : ''
+  return command.replace(/^muster( ctl| registrar run)?(?= )/, (_, client?: string) => program() + (client ? client + flag : ''))
+}
+
 /** Leaves out flags without a value. Returns undefined if an argument has a NUL byte, at which a shell would cut it off. */
 export function ctl(command: string, args: Word[] = [], flags: Flags = {}) {
   const bytes = args.map((arg) => (typeof arg === 'string' ? encode(arg) : arg))
   if (bytes.some((arg) => arg.includes(0))) return undefined
-  const endpoints = /^http:\/\/(127\.0\.0\.1|localhost):2379$/.test(location.origin) ? undefined : location.origin
   const options = Object.entries<Flags[string]>({ ...flags, endpoints, user: session.value?.user })
     .filter(([, value]) => value)
     .map(([name, value]) => (value === true ? `--${name}` : `--${name}=${quote(String(value))}`))
   const words = bytes.map(quote)
   const looksLikeFlag = bytes.some((arg) => arg[0] === 0x2d)
-  return ['muster ctl', command, ...(looksLikeFlag ? [...options, '--', ...words] : [...words, ...options])].join(' ')
+  return [program(), 'ctl', command, ...(looksLikeFlag ? [...options, '--', ...words] : [...words, ...options])].join(' ')
 }

@@ -1,3 +1,4 @@
+import { runnable } from '../lib/ctl'
 import { Icon, type IconName } from './Icon'
 
 /** Stands where there is nothing to list. The example is a command that makes the first entry. */
@@ -6,7 +7,7 @@ export function Empty({ icon = 'search', example, children }: { icon?: IconName;
     <div class="empty">
       <Icon name={icon} />
       <p>{children}</p>
-      {example && <code>{example}</code>}
+      {example && <code>{runnable(example)}</code>}
     </div>
   )
 }

@@ -1,6 +1,6 @@
 import { listUsersAndRoles } from '../../api/auth'
 import { readOnly, session } from '../../api/session'
-import { ctl } from '../../lib/ctl'
+import { ctl, runnable } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
 import { useLoad } from '../../lib/useLoad'
 import { Card } from '../../parts/Card'
@@ -25,7 +25,7 @@ export function Access() {
       {!users_on && (
         <Notice tone="warn">
           {t('Authentication is off: every client may do everything. To turn it on, add the user root and run:')}{' '}
-          <code>muster ctl auth enable</code>
+          <code>{runnable('muster ctl auth enable')}</code>
         </Notice>
       )}
       {!root && <Notice>{t('Without the root role you see only yourself and your own roles.')}</Notice>}

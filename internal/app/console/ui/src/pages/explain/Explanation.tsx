@@ -7,6 +7,7 @@ import { Card } from '../../parts/Card'
 import { Choice } from '../../parts/Choice'
 import { Loaded } from '../../parts/Loaded'
 import { Notice } from '../../parts/Notice'
+import { withCommands } from '../../parts/WithCommands'
 import { Timeline } from './Timeline'
 
 export function Explanation({ kind, name, at, rev }: { kind: Subject; name: string; at: string; rev?: string }) {
@@ -43,7 +44,7 @@ export function Explanation({ kind, name, at, rev }: { kind: Subject; name: stri
             <ul class="padded stack">
               {summary.map(({ cause, ...phrase }) => (
                 <li>
-                  <strong>{say(phrase)}</strong>
+                  <strong>{phrase.kind === 'key.below_undo' && !name.includes('`') ? withCommands(say(phrase)) : say(phrase)}</strong>
                   {cause && <p class={`cause ${cause.level}`}>{[cause, ...cause.notes].map(say).join('\n')}</p>}
                 </li>
               ))}

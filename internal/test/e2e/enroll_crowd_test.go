@@ -26,9 +26,10 @@ import (
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/speed"
 )
 
-var enrollHosts = flag.Int("enroll-hosts", 0, "how many hosts must enroll within a minute; 0: 50 hosts, without the time limit")
+var enrollHosts = flag.Int("enroll-hosts", 0, "how many hosts enroll; 0: 50 hosts, without the speed goal")
 
 func TestManyHostsEnrollWhileNoOtherRequestFails(t *testing.T) {
 	t.Parallel()
@@ -46,9 +47,10 @@ func TestManyHostsEnrollWhileNoOtherRequestFails(t *testing.T) {
 	took := time.Since(began)
 	stop()
 
-	t.Logf("%d hosts enrolled and made a call in %v", hosts, took.Round(time.Millisecond))
-	if *enrollHosts > 0 && took > time.Minute {
-		t.Error("that is more than a minute")
+	const goal = time.Minute
+	t.Logf("%d hosts enrolled and made a call in %v (goal %v)", hosts, took.Round(time.Millisecond), goal)
+	if err := speed.Check(took, goal); *enrollHosts > 0 && err != nil {
+		t.Error(err)
 	}
 	if listed := strings.Count(c.Ctl(t, "identity", "list", "--kind=agent"), "host-"); listed != hosts {
 		t.Errorf("the cluster lists %d hosts, want %d", listed, hosts)

@@ -24,6 +24,7 @@ import (
 	"github.com/musterhq/muster/internal/app/bench/h2load"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/speed"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
 )
@@ -102,7 +103,7 @@ func startComparedEtcd(t *testing.T) (addr string) {
 }
 
 // runBeside measures the light user's requests with and without the heavy user's load. It prints
-// both results and returns the goals that were missed.
+// both results and returns the checks that failed.
 func runBeside(t *testing.T, load heavyLoad, heavyAddr, lightAddr string) (missed []string) {
 	t.Helper()
 	token := prepareUsers(t, heavyAddr, load)
@@ -125,19 +126,22 @@ func runBeside(t *testing.T, load heavyLoad, heavyAddr, lightAddr string) (misse
 
 	var table strings.Builder
 	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprint(w, "light user\trequests\tsuccess\tidle median\tmedian\tp99\t\n")
+	fmt.Fprint(w, "light user\trequests\tsuccess\tidle median\tmedian\tgoal\tp99\t\n")
 	for i, op := range ops {
 		alone, m := idle[i].quantile(50), loaded[i]
 		success := 1 - float64(len(m.failures))/float64(len(m.times))
-		fmt.Fprintf(w, "%s\t%d\t%.1f %%\t%v\t%v\t%v\t\n", op.name, len(m.times), 100*success, alone, m.quantile(50), m.quantile(99))
+		goal := max(longestMedian, mostSlowdown*alone)
+		fmt.Fprintf(w, "%s\t%d\t%.1f %%\t%v\t%v\t%v\t%v\t\n",
+			op.name, len(m.times), 100*success, alone, m.quantile(50), goal, m.quantile(99))
+
 		if len(idle[i].failures) > 0 {
 			t.Errorf("%s fails without load: %v", op.name, idle[i].failures[0])
 		}
 		if success < leastSuccess {
 			missed = append(missed, fmt.Sprintf("%s: %d of %d failed, the first: %v", op.name, len(m.failures), len(m.times), m.failures[0]))
 		}
-		if goal := max(longestMedian, mostSlowdown*alone); m.quantile(50) >= goal {
-			missed = append(missed, fmt.Sprintf("%s: the median is %v; want less than %v", op.name, m.quantile(50), goal))
+		if err := speed.Check(m.quantile(50), goal); err != nil {
+			missed = append(missed, fmt.Sprintf("%s: the median request %v", op.name, err))
 		}
 	}
 	_ = w.Flush() // writes to memory cannot fail

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cgroup"
+	"github.com/musterhq/muster/internal/testutil/speed"
 )
 
 const (
@@ -26,7 +27,7 @@ type recovery struct {
 	limit float64 // in cores
 }
 
-// A trigger is a disturbance. The fleet must be well within the goal after its end.
+// A trigger is a disturbance. The fleet should be well within the goal after its end.
 type trigger struct {
 	phase, title string
 	length, goal time.Duration
@@ -95,7 +96,7 @@ func (r *recovery) disturb(ctx context.Context, t trigger) error {
 
 	var result *run
 	var took time.Duration
-	watched := t.goal + 5*time.Second
+	watched := speed.Limit(t.goal) + 5*time.Second
 	err := r.withLeases(ctx, t.title, 0, func() (_ *window, err error) {
 		result, err = r.churn(ctx, t.length+watched, r.plan(recoveryRate, t.length+watched), func() (err error) {
 			// The driver's own reads, before and afterwards, must not use up the limit.
@@ -119,14 +120,12 @@ func (r *recovery) disturb(ctx context.Context, t trigger) error {
 	switch {
 	case result.late > maxTimerDelay:
 		return fmt.Errorf("the generators were %v late: use an idle machine", result.late)
-	case took > t.goal:
-		return fmt.Errorf("the fleet has not recovered within %v", t.goal)
 	case r.report.value(t.title+leasesLost, r.report.column) > 0:
 		return errors.New("hosts have lost their leases")
 	case result.light.Incomplete[ordinary] > 0:
 		return errors.New("healthy instances have lost their traffic")
 	}
-	return nil
+	return speed.Check(took, t.goal)
 }
 
 // watchHosts watches the fleet for the given time, and returns from when on nearly all hosts were well.

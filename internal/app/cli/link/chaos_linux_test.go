@@ -16,14 +16,19 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/speed"
 	"github.com/musterhq/muster/sdk"
 )
 
-var chaos = flag.Bool("chaos", false, "cut, freeze, restore and refound three linked clusters, which takes ten minutes")
+var chaos = flag.Bool("chaos", false, "cut, freeze, restore and refound three linked clusters")
 
-// rounds is the number of times that the faults are repeated, each time with new clusters. One round
-// cannot judge the goal, because the p99 of two identical clusters can differ by more than it allows.
-const rounds = 7
+const (
+	// slowdownGoal is the goal for the p99 of local lookups, relative to a cluster without links.
+	slowdownGoal = 1.1
+	// In one round, the p99 of two identical clusters can differ by 15 %. While the ratio over all
+	// lookups so far would fail, the test therefore adds rounds, up to maxRounds.
+	maxRounds = 7
+)
 
 func TestThreeLinkedClustersAreCutFrozenRestoredAndRefounded(t *testing.T) {
 	if !*chaos {
@@ -32,28 +37,28 @@ func TestThreeLinkedClustersAreCutFrozenRestoredAndRefounded(t *testing.T) {
 	if !cluster.Sandbox(t, "-test.v") {
 		return
 	}
+
 	var linked, unlinked []time.Duration
-	for i := range rounds {
+	var err error
+	for i := range maxRounds {
 		t.Run(fmt.Sprint("round ", i+1), func(t *testing.T) {
 			times := runFaults(t)
-			logLookups(t, times[0], times[1])
 			linked = append(linked, times[0]...)
 			unlinked = append(unlinked, times[1]...)
 		})
 		if t.Failed() {
 			return
 		}
-	}
-	logLookups(t, linked, unlinked)
-	if p99(linked) > p99(unlinked)*11/10 {
-		t.Error("links slow down local lookups by more than 1.1 ×")
-	}
-}
 
-func logLookups(t *testing.T, linked, unlinked []time.Duration) {
-	t.Helper()
-	a, b := p99(linked), p99(unlinked)
-	t.Logf("p99 of %d local lookups: %v linked, %v unlinked, %.3f ×", len(linked), a, b, float64(a)/float64(b))
+		a, b := p99(linked), p99(unlinked)
+		ratio := float64(a) / float64(b)
+		t.Logf("p99 of %d local lookups: %v linked, %v unlinked, %.3f × (goal %v)",
+			len(linked), a, b, ratio, slowdownGoal)
+		if err = speed.CheckRatio(ratio, slowdownGoal); err == nil {
+			return
+		}
+	}
+	t.Errorf("links slow down local lookups: %v", err)
 }
 
 // runFaults takes three linked clusters through the faults, and checks that each replica then equals

@@ -80,6 +80,7 @@ func TestAConsulSiteWithACLsMovesToProduction(t *testing.T) {
 		server.await("as_root consul kv put app/greeting hello")
 		server.await("create_tokens")
 		for _, h := range hosts {
+			h.await("register_web")
 			h.await("start_api")
 		}
 		for _, h := range hosts {

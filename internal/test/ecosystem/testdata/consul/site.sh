@@ -16,7 +16,6 @@ set_up() {
   local role='retry_join = ["10.0.0.7"] retry_interval = "1s"'
   [ "$ADDR" != 10.0.0.7 ] || role='server = true bootstrap = true'
   mkdir /etc/consul.d
-  cp web.json /etc/consul.d
   cat > /etc/consul.d/consul.hcl <<HCL
 $role
 node_name = "$NAME"
@@ -43,6 +42,13 @@ create_tokens() {
   as_root consul acl token create -policy-name reader -secret $CONSUL_HTTP_TOKEN
   as_root consul acl token create -policy-name apps -secret $default_token
   put catalog/register '{"Node": "db1", "Address": "10.0.1.1", "Service": {"Service": "db", "Port": 5432}}' -H 'X-Consul-Token: root'
+}
+
+# register_web must follow create_tokens. Consul's agent repeats a refused registration only at its
+# next full sync, up to two minutes later.
+register_web() {
+  cp web.json /etc/consul.d
+  as_root consul reload
 }
 
 # The program api registers once, and from then on only sends heartbeats.

@@ -26,10 +26,15 @@ const (
 	maxCheckpointBackoff = 5 * time.Minute
 )
 
+// checkpointInterval returns by how many bytes the log grows between two checkpoints.
+func (n *Node) checkpointInterval(v *machine.View) int64 {
+	return cmp.Or(n.cfg.CheckpointBytes, max(n.cfg.logMemory(), v.Used/4))
+}
+
 // isCheckpointDue reports whether v should be saved. That is usually because the log has grown, but
 // also when the store has shrunk from a size with which the member might not start again.
 func (n *Node) isCheckpointDue(v *machine.View) bool {
-	grown := n.logBytes.Load() >= cmp.Or(n.cfg.CheckpointBytes, max(n.cfg.logMemory(), v.Used/4))
+	grown := n.logBytes.Load() >= n.checkpointInterval(v)
 	entries := n.cfg.CheckpointEntries
 	counted := entries > 0 && v.Used < smallData && v.Index-n.checkpointed.Load() >= entries
 	saved := n.checkpointedUsed.Load()
@@ -57,8 +62,14 @@ func (n *Node) maybeCheckpoint() {
 			n.cfg.Logger.Error("checkpoint failed; the log keeps growing until one succeeds", "error", err, "next-try-in", delay.String())
 			return
 		}
+
+		// Only the next checkpoint releases the covered entries. If this one came late, the next
+		// comes early, so that the files return to two intervals. Releases up to 0.6.0 load them all.
+		interval := n.checkpointInterval(v)
+		late := min(max(covered-interval, 0), interval)
+		n.logBytes.Add(late - covered)
+
 		n.checkpointFailures = 0
-		n.logBytes.Add(-covered)
 		n.checkpointed.Store(v.Index)
 		n.checkpointedUsed.Store(v.Used)
 		n.needsSpare.Store(n.Checkpoints.NeedsSpare())

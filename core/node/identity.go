@@ -36,13 +36,17 @@ var (
 	ErrOtherCluster = errors.New("the data directory holds a single-member cluster, but the flags refer to another cluster: to join that cluster, move the data directory aside; to keep this data, remove the flags that name the other cluster's members")
 )
 
-// checkIdentity returns an error if the flags show that the data directory belongs to another
-// member. Flags may be outdated, so the directory is rejected only if its cluster ID, member name
-// and URLs all differ from the flags.
+// checkIdentity returns an error if the member has been removed, or if the flags show that the data
+// directory belongs to another member. Flags may be outdated, so the directory is rejected only if
+// its cluster ID, member name and URLs all differ from the flags.
 //
 // There is one exception. If the member's URLs changed before it published its name, the directory
 // is accepted as long as the flags list another member of the same cluster.
 func (r *recovered) checkIdentity(cfg *Config) error {
+	if slices.Contains(r.machine.Publish().RemovedMembers, r.id) {
+		return fmt.Errorf("%s: %w", cfg.Dir, ErrRemoved)
+	}
+
 	_, self, clusterID, err := initialMembers(cfg)
 	if err != nil || clusterID == r.clusterID || self == r.id {
 		return nil

@@ -6,15 +6,17 @@ import (
 	"github.com/musterhq/muster/internal/limit/budget"
 )
 
-// logMemory returns the size of the log entries that the member can afford to hold in memory. A start
-// loads all entries since the last checkpoint, and a leader retains those that follow a checkpoint
-// which it sends.
+// logShare is the ratio of a member's memory to the part that log entries may take.
+const logShare = 8
+
+// logMemory returns the growth of the log that makes a checkpoint due, so that a start can usually load
+// all later entries. A leader retains as much for a follower to which it sends a checkpoint.
 func (c *Config) logMemory() int64 {
 	const least, most = 16 << 20, 256 << 20
 	if c.Memory == 0 {
 		return most
 	}
-	return min(max(c.Memory/8, least), most)
+	return min(max(c.Memory/logShare, least), most)
 }
 
 // A loadCheck warns once when a member is about to load more than may fit in its memory. The kernel

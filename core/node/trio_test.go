@@ -13,7 +13,6 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/replica"
 )
@@ -50,10 +49,6 @@ type frame struct {
 }
 
 // discardHub ignores notifications.
-type discardHub struct{}
-
-func (discardHub) Notify(int64, []mvcc.Event) {}
-func (discardHub) Reset(int64)                {}
 
 func newTrio(t testing.TB) *trio {
 	t.Helper()

@@ -93,6 +93,7 @@ type member struct {
 	// been removed.
 	removalNotified int
 	written         uint64          // highest log index on its disk, checkpoints included
+	committed       uint64          // highest commit index that it has tried to write
 	seen            listing         // member list at the last check
 	startRev        int64           // highest revision known to any client when the member started
 	withholdName    bool            // do not publish its name
@@ -165,6 +166,7 @@ func (m *member) start() {
 	m.known = addresses{announced: map[uint64][]string{}}
 	m.named, m.solo, m.seen = false, false, listing{}
 	m.startRev = max(m.w.acked, m.w.shown)
+	m.cfg.Memory = m.chooseMemory()
 	n, err := node.OpenMember(context.Background(), m.cfg, func(n *node.Member) node.Hub {
 		v := n.View()
 		m.hub = watch.NewHub(v.KV.Rev(), func() *mvcc.View { return n.View().KV }, watch.Config{StreamBudget: m.w.shape.streamBudget})
@@ -184,6 +186,11 @@ func (m *member) start() {
 	m.w.log.Info("start", "member", m.name, "at", m.w.now, "applied", n.View().Index)
 	m.w.oracle.checkMembers(m.w, m)
 	m.w.saved.checkLoaded(m.w, m)
+	if saved := n.Checkpoints.List(); len(saved) > 0 && n.View().Index > saved[0].Index {
+		m.w.stats.Seen["log replayed from its files"]++
+		m.w.oracle.applied(m.w, m)
+	}
+
 	m.updatePeers()
 	m.jobs = m.newJobs(m.incarnation)
 	m.scheduleTick()
@@ -199,6 +206,16 @@ func (m *member) start() {
 		lead()
 	}
 	m.publishName(m.incarnation)
+}
+
+// chooseMemory gives every third start of an unscripted run too little memory for its log. The oracle
+// must already know the entries, because it does not see those that a member applies while it opens.
+func (m *member) chooseMemory() int64 {
+	turn := m.w.opts.Seed + uint64(m.incarnation)
+	if m.w.opts.script != nil || turn%3 != 0 || m.committed > m.w.oracle.lastIndex {
+		return 0
+	}
+	return 1 << (10 + turn%7)
 }
 
 // handleStartError handles a failure to open the member. If an injected fault explains the error,
@@ -469,6 +486,10 @@ func (m *member) write() {
 	tasks := m.writes
 	m.writes, m.spare = m.spare[:0], nil
 	m.w.note('l', m.slot, nil)
+	for _, t := range tasks {
+		m.committed = max(m.committed, t.HardState.GetCommit())
+	}
+
 	if err := m.n.Write(tasks); err != nil {
 		m.die(err)
 		return

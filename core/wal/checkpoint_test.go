@@ -60,3 +60,37 @@ func TestOpenLoadsLittleOfWhatACheckpointCovers(t *testing.T) {
 		must(t, l.Close())
 	}
 }
+
+func TestOpenSkipsOnlyCommittedEntriesThatContinueACheckpoint(t *testing.T) {
+	const first, commit, last, size = 5, 20, 24, 10_000
+	cfg := config(vfs.NewMem(), 64<<10)
+	l, err := wal.Create(cfg, md, wal.Position{Index: first, Term: 1})
+	must(t, err)
+	for index := uint64(first + 1); index <= last; index++ {
+		hard := &raftpb.HardState{Term: new(uint64(1)), Commit: new(min(index-1, commit))}
+		must(t, l.Append(hard, []*raftpb.Entry{entry(index, 1, strings.Repeat("x", size))}), l.Sync())
+	}
+	must(t, l.Close())
+
+	for name, c := range map[string]struct {
+		checkpoint uint64
+		maxLoad    int64
+		start      uint64
+		skipped    int64 // entries
+	}{
+		"no limit":         {8, 0, first, 0},
+		"enough memory":    {8, 30 * size, first, 0},
+		"little memory":    {8, 7 * size, 18, 10},
+		"uncommitted tail": {8, size, commit, 12},
+		"later checkpoint": {22, size, commit, 0},
+		"gap":              {first - 1, size, first, 0},
+		"no checkpoint":    {0, size, first, 0},
+	} {
+		cfg.Checkpoint, cfg.MaxLoad = c.checkpoint, c.maxLoad
+		l, rec := reopen(t, cfg)
+		if rec.Start.Index != c.start || len(rec.Entries) != int(last-c.start) || rec.Skipped/size != c.skipped {
+			t.Errorf("%s: %d entries after %+v, and %d bytes skipped", name, len(rec.Entries), rec.Start, rec.Skipped)
+		}
+		must(t, l.Close())
+	}
+}

@@ -20,6 +20,7 @@ type Recovered struct {
 	HardState *raftpb.HardState // nil if none was ever appended
 	Start     Position          // the log position just before the first entry
 	Entries   []*raftpb.Entry   // the entries, with consecutive indexes
+	Skipped   int64             // size of the entries from Config.Checkpoint to Start; see Config.MaxLoad
 	Repaired  string            // describes the incomplete write that was discarded, if any
 }
 
@@ -109,7 +110,10 @@ func read(cfg Config) (*recovery, error) {
 }
 
 func (r *recovery) contents() *Recovered {
-	return &Recovered{Metadata: r.segs[0].md, HardState: r.state.hard.proto(), Start: r.start, Entries: r.entries, Repaired: r.repaired}
+	return &Recovered{
+		Metadata: r.segs[0].md, HardState: r.state.hard.proto(),
+		Start: r.start, Entries: r.entries, Skipped: r.skipped, Repaired: r.repaired,
+	}
 }
 
 // recovery holds the state of Open while it reads the log.
@@ -125,6 +129,7 @@ type recovery struct {
 	maxIndex uint64 // highest index in the batch being read
 	entries  []*raftpb.Entry
 	loaded   int64 // size of the entries' data
+	skipped  int64 // see Recovered.Skipped
 	terms    index // holds only the terms, including those of the entries before start
 	slab     []entrySlab
 	repaired string
@@ -269,7 +274,7 @@ func (r *recovery) replay(i int) error {
 			r.keepBatch(b, watermark)
 		}
 		if r.cfg.OnLoad != nil {
-			r.cfg.OnLoad(r.loaded)
+			r.cfg.OnLoad(r.loaded + r.skipped)
 		}
 		off = next
 	}

@@ -10,7 +10,13 @@ import (
 // files reach back to the older checkpoint, and may hold more than the member has memory.
 const keepBefore = 8 << 20
 
-func (r *recovery) hardState(h hardState) { r.state.hard = h }
+// entryMemory is roughly the memory that an entry takes in addition to its data.
+const entryMemory = 128
+
+func (r *recovery) hardState(h hardState) {
+	r.state.hard = h
+	r.skipCommitted()
+}
 
 // entrySlab holds an entry together with the values that its pointer fields point to, so that they
 // take one allocation.
@@ -56,19 +62,32 @@ func (r *recovery) entry(pos Position, typ raftpb.EntryType, data []byte) error 
 	}
 	r.entries = append(r.entries[:kept], &s.entry)
 	r.loaded += int64(len(data))
-	if pos.Index <= r.cfg.Checkpoint {
+	for pos.Index <= r.cfg.Checkpoint && r.loaded-int64(len(r.entries[0].Data)) >= keepBefore {
 		r.forgetOldest()
 	}
 	return nil
 }
 
-// forgetOldest moves the start past the entries that exceed keepBefore.
-func (r *recovery) forgetOldest() {
-	for r.loaded-int64(len(r.entries[0].Data)) >= keepBefore {
-		e := r.entries[0]
-		r.start = Position{e.GetIndex(), e.GetTerm()}
-		r.loaded -= int64(len(e.Data))
-		e.Data = nil // its slab stays in memory
-		r.entries = r.entries[1:]
+// skipCommitted forgets the committed entries that exceed Config.MaxLoad.
+func (r *recovery) skipCommitted() {
+	// Unless the log continues a checkpoint, the caller has no state to which they could be applied.
+	if r.cfg.MaxLoad == 0 || r.cfg.Checkpoint == 0 || r.segs[0].pos.Index > r.cfg.Checkpoint {
+		return
 	}
+
+	for r.start.Index < r.state.hard.commit && r.loaded+int64(len(r.entries))*entryMemory > r.cfg.MaxLoad {
+		if r.start.Index >= r.cfg.Checkpoint {
+			r.skipped += int64(len(r.entries[0].Data)) + entryMemory
+		}
+		r.forgetOldest()
+	}
+}
+
+// forgetOldest moves the start past the first entry.
+func (r *recovery) forgetOldest() {
+	e := r.entries[0]
+	r.start = Position{e.GetIndex(), e.GetTerm()}
+	r.loaded -= int64(len(e.Data))
+	e.Data = nil // its slab stays in memory
+	r.entries = r.entries[1:]
 }

@@ -4,9 +4,11 @@ import (
 	"errors"
 	"flag"
 	"math"
+	"path/filepath"
 	"testing"
 
 	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -72,7 +74,9 @@ func (c *smallCluster) upgradeLargeStore(keys int64) {
 		c.writeLargeValues("/new/", 100, 300<<20)
 		c.awaitCompaction(before.Header.Revision, max(capacity, before.DBSizeInUse+capacity/2))
 	})
+	c.runPhase("crash", func() { c.restartAll((*cluster.Host).Kill) })
 	c.runPhase("second rollback", func() {
+		c.awaitShortLogs()
 		install(*ageingFrom)
 		c.AwaitService()
 	})
@@ -85,6 +89,17 @@ func (c *smallCluster) awaitCompaction(rev, size int64) {
 		c.await(m.Name+" has compacted its history", func() bool {
 			_, err := c.direct[m.Name].Get(c.t.Context(), "greeting", sdk.WithRev(rev))
 			return errors.Is(err, sdk.ErrCompacted) && c.catchUp(m).DBSizeInUse <= size
+		})
+	}
+}
+
+// awaitShortLogs waits until the checkpoints have caught up with the writes, as the upgrade guide asks.
+func (c *smallCluster) awaitShortLogs() {
+	const segmentSize = smallMemory / 32
+	for _, m := range c.Members() {
+		c.await(m.Name+" has a log of at most a third of its memory", func() bool {
+			segments := must[[]string](c.t)(filepath.Glob(m.Path("var/lib/muster/data/log/*.wal")))
+			return len(segments) > 0 && len(segments)*segmentSize <= smallMemory/3
 		})
 	}
 }

@@ -1,0 +1,65 @@
+package node
+
+import (
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+
+	"github.com/musterhq/muster/core/node/datadir"
+	"github.com/musterhq/muster/internal/files/vfs"
+)
+
+func TestAMemberStartsWithALogThatExceedsItsMemory(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const memory, interval = 16 << 20, 4 << 20
+		disk := &tightFS{FS: vfs.OS()}
+		m := newClusterOn(t, 1, func(c *Config) {
+			c.FS, c.NoSync = disk, true
+			c.Memory, c.CheckpointBytes, c.SegmentBytes = memory, interval, 2<<20
+		})[0]
+
+		disk.tight.Store(true)
+		for range 5 {
+			m.rewrite(t, 4)
+			m.compact(t)
+		}
+		want := m.View().KV.Rev()
+		m.stop(t)
+		disk.tight.Store(false)
+
+		cfg := m.cfg
+		if err := cfg.setDefaults(); err != nil {
+			t.Fatal(err)
+		}
+		rec, err := recoverState(t.Context(), &cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		loaded := 0
+		for _, e := range rec.entries {
+			loaded += len(e.Data)
+		}
+		if rec.replayBytes < memory || loaded > memory/logShare {
+			t.Errorf("a start loads %d of %d bytes", loaded, rec.replayBytes)
+		}
+		if rec.log.Close() != nil || rec.unlock.Close() != nil {
+			t.Fatal("cannot release the directory")
+		}
+
+		m.restart(t)
+		m.ready(t)
+		if got := m.View().KV.Rev(); got != want || len(m.get(t, "k")) != 1<<20 {
+			t.Fatalf("the member has revision %d, want %d", got, want)
+		}
+
+		// Less than an interval of further writes releases the long log.
+		for range 3 {
+			m.rewrite(t, 1)
+		}
+		segments, err := filepath.Glob(filepath.Join(cfg.Dir, datadir.Log, "*.wal"))
+		if err != nil || len(segments) > 6 {
+			t.Errorf("the log has %d segments, %v", len(segments), err)
+		}
+	})
+}

@@ -95,10 +95,10 @@ func isReachable(l net.Listener) bool {
 }
 
 // describeMembers returns what the members at the URLs report, whatever their release.
-func (n *Node) describeMembers(ctx context.Context, urls []string) []join.Info {
+func (c *Config) describeMembers(ctx context.Context, urls []string) []join.Info {
 	ctx, cancel := context.WithTimeout(ctx, join.ProbeTimeout)
 	defer cancel()
-	cfg := n.cfg.joinConfig()
+	cfg := c.joinConfig()
 	cfg.Speaks = math.MaxUint8
 	infos, _ := join.FetchAll(ctx, cfg, join.EachURL(urls))
 	return join.WithMembers(infos)
@@ -115,7 +115,7 @@ func (n *Node) awaitOldQuorum(ctx context.Context, callers *callerSet) error {
 		for _, c := range recent {
 			urls = transport.MergeURLs(urls, c.URLs)
 		}
-		if hasQuorum(recent, n.describeMembers(ctx, urls), n.Member.ClusterID, n.onlyVoter) {
+		if hasQuorum(recent, n.cfg.describeMembers(ctx, urls), n.Member.ClusterID, n.onlyVoter) {
 			seen = time.Now()
 		}
 		if time.Since(seen) > oldQuorumGone {
@@ -180,7 +180,7 @@ func (n *Node) checkReverted(ctx context.Context, callers []transport.Caller) er
 			continue
 		}
 		isAhead := n.alone
-		for _, info := range n.describeMembers(ctx, c.URLs) {
+		for _, info := range n.cfg.describeMembers(ctx, c.URLs) {
 			isAhead = !n.hasOtherHistory(info) && (isAhead || info.Index > n.logEnd)
 		}
 		if isAhead {
@@ -192,8 +192,8 @@ func (n *Node) checkReverted(ctx context.Context, callers []transport.Caller) er
 }
 
 // hasOtherHistory tells apart two restores of one snapshot, which have the same cluster ID.
-func (n *Node) hasOtherHistory(info join.Info) bool {
-	own := n.View().History
+func (m *Member) hasOtherHistory(info join.Info) bool {
+	own := m.View().History
 	return own.Known() && info.History != "" && info.History != own.String()
 }
 

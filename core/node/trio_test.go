@@ -48,8 +48,6 @@ type frame struct {
 	bytes    []byte
 }
 
-// discardHub ignores notifications.
-
 func newTrio(t testing.TB) *trio {
 	t.Helper()
 	return newGroup(t, 3)

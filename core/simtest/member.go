@@ -194,6 +194,10 @@ func (m *member) start() {
 	m.updatePeers()
 	m.jobs = m.newJobs(m.incarnation)
 	m.scheduleTick()
+	if n.NeedsVoteFloor() {
+		m.learnVoteFloor()
+	}
+
 	if m.needsSpare = n.Checkpoints.NeedsSpare(); m.needsSpare {
 		m.checkpoint()
 	}

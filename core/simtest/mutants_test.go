@@ -73,6 +73,7 @@ var mutants = map[simbug.Bug]mutant{
 	simbug.JoinUnvouched:      {seeds: 5, narrow: freedURL},
 	simbug.ClaimForgotten:     {seeds: 5, narrow: addedAndLost},
 	simbug.MetForgotten:       {seeds: 5, narrow: bootstrappedAndLost},
+	simbug.NoVoteFloor:        {seeds: 5, narrow: revertedVoter},
 	simbug.TailUnsynced:       {seeds: 20, narrow: cutWhileStarting},
 	simbug.OneCheckpoint:      {seeds: 20, narrow: damaging},
 	simbug.ReadUnapplied:      {seeds: 20},

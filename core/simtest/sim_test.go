@@ -37,7 +37,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// fixedSeeds and mildSeeds are the numbers of seeds that `make test` runs. When a seed exposes a
+// fixedSeeds and mildSeeds are the numbers of seeds that `make test ALL=1` runs. When a seed exposes a
 // bug, add it to the regressions list below.
 const (
 	fixedSeeds = 50

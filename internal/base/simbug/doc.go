@@ -118,6 +118,8 @@ const (
 	// an initial member that never published its name bootstraps again, although its peers have
 	// already been in contact with it
 	MetForgotten Bug = "met-forgotten"
+	// a member with a reverted disk helps to elect a leader that lacks committed entries
+	NoVoteFloor Bug = "no-vote-floor"
 	// a member that bootstrapped alone ignores probes from an older cluster
 	FoundAgain Bug = "found-again"
 	// a bootstrap is aborted because some members have not started yet and a previous cluster still
@@ -262,6 +264,7 @@ func Simulated() []Bug {
 		LearnerVotes, LearnerReads, PromoteUnready, PromotionLost, KeepsVote, RemovedStays, RemovedForgotten, IDReuse,
 		ChangeAtProposal, ChangeAckEarly, ChangeUnconfirmed, ChangeToldRefused, ChangeTwice, SecondChange, ChangeBeforeTerm,
 		ForgetCommit, RefusedCounts, ConfStale, ChangeFromPast, JoinUnvouched, VouchEarly, MoveUnseen, ClaimForgotten, MetForgotten, FoundAgain, OlderStops, SoloEarly,
+		NoVoteFloor,
 		IndexAhead, IndexBehind, DropTombstone, RevisionFalls, TxnRangeLocal, CompactTooFar, CompactTwice, AlarmsLost, SettingsLost, PutWithoutLease,
 		LevelUnheard, LeaseKeyOutlives, LeaseKeysStay, AccessForgotten, QuotasLost, QuotaGross,
 		CatchUpGap, JoinGap, OverflowGap, ReplayOld, FutureGetsOld, ProgressAhead, PrevIsNew, AfterCancel, CancelEarly,

@@ -38,7 +38,29 @@ func TestReleaseCheckListsEveryLongProof(t *testing.T) {
 	}
 }
 
-func TestReleaseCheckResumesUntilTheCommitChanges(t *testing.T) {
+// Otherwise a proof's result would survive a change to its own test.
+func TestReleaseCheckKnowsTheTestsOfEachProof(t *testing.T) {
+	makefile := read(t, "Makefile")
+	entry := regexp.MustCompile(`(?m)^(?:compute|system|alone) (\S+).* : (.*)`)
+	tested := regexp.MustCompile(`\$\(GO\) test .*? ?\./([a-z0-9/]+)`)
+
+	checked := 0
+	for _, m := range entry.FindAllStringSubmatch(read(t, ".ci/proofs"), -1) {
+		recipe := regexp.MustCompile(`\n` + m[1] + `:.*(\n\t.*)+`).FindString(makefile)
+		for _, pkg := range tested.FindAllStringSubmatch(recipe, -1) {
+			checked++
+			covers := func(dir string) bool { return strings.HasPrefix(pkg[1]+"/", dir+"/") }
+			if !slices.ContainsFunc(strings.Fields(m[2]), covers) {
+				t.Errorf("add %s to the line for %s in .ci/proofs", pkg[1], m[1])
+			}
+		}
+	}
+	if checked < 20 {
+		t.Errorf("found %d packages only: the search is broken", checked)
+	}
+}
+
+func TestReleaseCheckResumesUntilTheInputsChange(t *testing.T) {
 	prereq.Programs(t, "timeout")
 	dir := t.TempDir()
 	shell := func(code string) ([]byte, error) {
@@ -48,9 +70,9 @@ func TestReleaseCheckResumesUntilTheCommitChanges(t *testing.T) {
 		return cmd.CombinedOutput()
 	}
 	const commit = "git add .; git -c user.name=test -c user.email=test@example.com commit -qm test --allow-empty"
-	const setUp = `git init -q; mkdir .ci bin; echo /bin > .gitignore
+	const setUp = `git init -q; mkdir .ci bin a b; echo /bin > .gitignore
 		echo "$script" > .ci/release-check
-		printf 'system first\nalone second N=2\ncovered third by first\n' > .ci/proofs
+		printf 'system first : a\nalone second N=2 : b\ncovered third by first\n' > .ci/proofs
 		printf 'first:; printf 1 >> bin/ran; test -e bin/fixed\nsecond:; printf $N >> bin/ran\n' > Makefile
 	`
 
@@ -63,6 +85,13 @@ func TestReleaseCheckResumesUntilTheCommitChanges(t *testing.T) {
 		{"true", "", true},
 		{"touch uncommitted", "", false},
 		{commit, "12", true},
+		{commit, "", true},
+		{"touch guide.md a/notes.md other_test.go;" + commit, "", true},
+		{`echo '"../guide.md"' > b/b_test.go;` + commit, "2", true},
+		{"echo text > guide.md;" + commit, "2", true},
+		{"touch a/a_test.go;" + commit, "1", true},
+		{"touch a/a.go;" + commit, "12", true},
+		{"rm a/a.go;" + commit, "", true},
 	} {
 		if out, err := shell(step.change + "; : > bin/ran"); err != nil {
 			t.Fatalf("%v: %s", err, out)

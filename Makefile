@@ -36,7 +36,7 @@ $(PROOFS) bench-incidents link-costs record-release: export MUSTERTEST_REQUIRE_A
 build: ## Build the static binary bin/muster
 	$(GO) build -o $(BIN)/muster ./cmd/muster
 
-EVERYDAY = build demo cluster quick test lint race check docs deps
+EVERYDAY = build demo cluster test lint race check docs deps
 help: ## List the targets; parentheses show example variables
 	@awk -v everyday='$(EVERYDAY)' ' \
 	  /^##@ / { rest = rest "\n" substr($$0, 5) "\n" } \
@@ -62,44 +62,58 @@ AT_ONCE ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1)))
 # expression for a whole directory name, relative to the module's root.
 except = grep -vE $(foreach dir,$(1),-e '^github.com/musterhq/muster/$(dir)$$')
 
-# quick leaves out the packages whose tests start the binary, and these slow ones.
-SLOW = core/(server|simtest) internal/app/agent(/etcdproxy)? internal/app/bench(/.*)? internal/app/cli/(registrar|server) \
-       internal/app/(console|member) internal/test/.*
-QUICK_PKGS = $(shell $(GO) list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(PKGS) | \
-  grep -vE 'mustertest|recipetest|testutil/cluster|s3test| \[\] \[\]$$' | cut -d' ' -f1 | $(call except,$(SLOW)))
+# Vet is left to lint.
+TEST_JSON = $(GO) test -json -vet=off -timeout 40m
+PROGRESS  = $(GO) run ./internal/testutil/progress
 
-quick: ## Run the fast unit tests, without real processes or long simulations
-	@$(GO) test -vet=off -count=1 -short -timeout 5m -p $(AT_ONCE) $(QUICK_PKGS)
+test: test-$(if $(filter-out 0,$(ALL)),all,short) ## Run the short tests; ALL=1 runs all that this machine can run
+
+# The short run leaves out what is not the product, and the packages whose tests run the go command.
+NOT_SHORT  = docs examples/.* core/(simtest|spec) internal/test(util)?/.* internal/app/(console|bench(/.*)?)
+SHORT_PKGS = $(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(PKGS) | \
+  grep -vx github.com/musterhq/muster | $(call except,$(NOT_SHORT)))
+
+# Go's test cache knows the variables that a test reads, but not the sources of a binary that it runs.
+# Tests therefore get a copy whose path has its hash. The last two packages are never cached.
+test-short: build
+	@set -o pipefail; packages=($(SHORT_PKGS)); \
+	  copy=$(BIN)/tested/$$(git hash-object $(BIN)/muster) || exit; \
+	  cmp -s $(BIN)/muster $$copy/muster || { rm -rf $(BIN)/tested; mkdir -p $$copy; cp $(BIN)/muster $$copy; } || exit; \
+	  export MUSTER_E2E_BINARY="$$PWD/$$copy/muster"; \
+	  export MUSTER_TEST_SERVER="\"$$MUSTER_E2E_BINARY\" server --dns-listen="; \
+	  { \
+	    $(TEST_JSON) -short -p $$(($(AT_ONCE) + 1)) "$${packages[@]}"; failed=$$?; \
+	    $(TEST_JSON) -count=1 . ./internal/test/smoke && exit $$failed; \
+	  } | $(PROGRESS) $$(($${#packages[@]} + 2))
+	@echo "The short tests passed. 'make test ALL=1' adds their long versions, the simulator, the end-to-end and"
+	@echo "fault tests, upgrades, third-party programs, and the tests of the manual, the examples and the tools."
 
 # The end-to-end, ecosystem and documentation tests take longest and often wait, so they start first,
 # and one more package runs beside them. The platform test keeps two cores busy, so it runs alone.
 LONGEST_FIRST = awk '/\/(e2e|ecosystem|docs)$$/ { print; next } { rest = rest $$0 "\n" } END { printf "%s", rest }'
 
-# Vet is left to lint. Results are not cached, because go test does not notice changes to the binary.
-TEST_JSON = $(GO) test -json -vet=off -count=1 -timeout 40m
-
 # The simulator only computes, so it uses the time in which other tests wait. It has its own process
-# group, so that an interruption can end all of it.
-test race: export MUSTER_E2E_BINARY = $(CURDIR)/$(BIN)/muster
-test: try-deps build ## Run all tests that this machine can run; SKIP leaves out directories
+# group, so that an interruption can end all of it. No result is cached. SKIP leaves out directories.
+test-all race: export MUSTER_E2E_BINARY = $(CURDIR)/$(BIN)/muster
+test-all: try-deps build
 	@set -o pipefail; report=$$(mktemp); trap 'rm -f "$$report"' EXIT; \
 	  packages=$$($(GO) list $(PKGS) | $(call except,core/simtest internal/test/platform $(SKIP)) | $(LONGEST_FIRST)) || exit; \
 	  { \
 	    set -m; nice -n 19 $(MAKE) --silent test-sim </dev/null >"$$report" 2>&1 & sim=$$!; set +m; \
 	    trap 'kill -- -$$sim 2>/dev/null' EXIT; \
 	    failed=0; \
-	    $(TEST_JSON) -p $$(($(AT_ONCE) + 1)) $$packages || failed=1; \
-	    $(TEST_JSON) ./internal/test/platform || failed=1; \
+	    $(TEST_JSON) -count=1 -p $$(($(AT_ONCE) + 1)) $$packages || failed=1; \
+	    $(TEST_JSON) -count=1 ./internal/test/platform || failed=1; \
 	    if wait $$sim; then grep -E '^(simulated|ok)' "$$report"; else cat "$$report"; failed=1; fi; \
 	    exit $$failed; \
-	  } | $(GO) run ./internal/testutil/progress $$(($$(wc -w <<<$$packages) + 1))
+	  } | $(PROGRESS) -slowest=10 $$(($$(wc -w <<<$$packages) + 1))
 
 test-sim:
 	set -o pipefail; $(GO) test -vet=off -count=1 -timeout 40m -v ./core/simtest | grep -vE '^ *(=== |--- PASS|PASS$$)|^time='
 
 # The race detector has nothing to check in packages that only drive other processes, or whose
 # tests run the code on one goroutine. Remove a package from SEQUENTIAL when that changes.
-EXTERNAL   = docs internal/app/cli/registrar internal/test/(e2e|chaos|backupchaos|platform|incidents|hosts|differential|consuldiff|ecosystem|agent)
+EXTERNAL   = docs internal/app/cli/registrar internal/test/(e2e|smoke|chaos|backupchaos|platform|incidents|hosts|differential|consuldiff|ecosystem|agent)
 SEQUENTIAL = core/(auth|lease|machine|membership|replica|simtest|spec|wal) internal/(app/console|base/interval|files/yamlfile)
 CONCURRENT = $(shell $(GO) list $(PKGS) | grep -vx github.com/musterhq/muster | $(call except,$(EXTERNAL) $(SEQUENTIAL)))
 # These packages take most of the race run's time. PART, from 0 to 4, selects one column of them.
@@ -118,7 +132,10 @@ RACE       = -race -gcflags=golang.org/x/crypto/blowfish=-race=false
 # By default, the detector sleeps for a second at exit, and remaps memory for each large allocation.
 race: export GORACE ?= atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 race: build ## Run the tests of concurrent packages under the race detector (PART=0)
-	CGO_ENABLED=1 MUSTER_TEST_SERVER="\"$$MUSTER_E2E_BINARY\" server --dns-listen=" $(GO) test -vet=off $(RACE) -count=1 -p $(AT_ONCE) -short -timeout 15m $(RACE_PKGS)
+	@set -o pipefail; packages=($$($(GO) list $(RACE_PKGS))) || exit; \
+	  CGO_ENABLED=1 MUSTER_TEST_SERVER="\"$$MUSTER_E2E_BINARY\" server --dns-listen=" \
+	  $(TEST_JSON) $(RACE) -count=1 -p $(AT_ONCE) -short -timeout 15m "$${packages[@]}" | \
+	  $(PROGRESS) -slowest=10 $${#packages[@]}
 
 # Prints the directories whose tests all run at full size in race. CI does not run them a second time.
 SHORTENED = $(shell git grep -lE 'testing\.Short|testutil/modeltest|cluster\.Suite|go:build .*race|socket\.Direct' -- '*.go' | xargs dirname | sort -u)
@@ -140,7 +157,7 @@ vet-laptops: ## Vet the portable packages for macOS and Windows
 	$(GO) build -modfile=.ci/tools.mod -o $(BIN)/vet .ci/vet.go
 	for os in darwin windows; do GOGC=300 GOOS=$$os $(BIN)/vet $(PORTABLE) || exit; done
 
-check: lint build test race mutants ## Run lint, test, race and mutants
+check: lint build test-all race mutants ## Run lint, all tests, race and mutants
 
 cluster: build ## Run three local members until Ctrl-C
 	@$(BIN)/muster server --help >/dev/null
@@ -150,7 +167,9 @@ cluster: build ## Run three local members until Ctrl-C
 	    --listen-peer-urls http://127.0.0.1:$${i}2380 --initial-advertise-peer-urls http://127.0.0.1:$${i}2380 \
 	    --join http://127.0.0.1:12380,http://127.0.0.1:22380,http://127.0.0.1:32380 & done; wait
 
+# A cached result would still skip the tests that need these programs.
 deps: ## Install the tests' other programs, with sudo unless you are root (FOR=ecosystem)
+	@$(GO) clean -testcache
 	@GO=$(GO) .ci/install --sudo $(FOR)
 
 is-root:
@@ -263,7 +282,7 @@ platform-mutants: ## Check that the platform test finds each known bug
 	$(GO) test -c -o $(BIN)/platform ./internal/test/platform
 	@MUSTER_E2E_BINARY=$(BIN)/muster-simbugs $(BIN)/platform -test.run '^TestKnownBugs' -test.v -test.timeout 0 -mutants $(CHAOS_SEED) $(ARGS)
 
-enrollment: ## Check that 1,000 hosts enroll within a minute while no other request fails
+enrollment: ## Check that 1,000 hosts enroll while no other request fails; the goal is a minute
 	$(GO) test ./internal/test/e2e -run TestManyHostsEnroll -v -count=1 -args -enroll-hosts=1000
 
 replacements: ## Check that one token enrolls 200 hosts with recycled names, while members and CAs are replaced (HOSTS=200)
@@ -342,7 +361,7 @@ differential: build $(ETCD) ## Compare with etcd 3.7 on random requests and snap
 	$(GO) test ./internal/test/differential -run "TestASnapshot|TestEtcdAndMusterAnswerAlike" -v -count=1 -timeout 0 -args \
 	  -etcd="$(CURDIR)"/$(ETCD) -muster="$(CURDIR)"/$(BIN)/muster -seed=$(SEED) -time=$(TIME) $(ARGS)
 
-differential-record: $(ETCD) ## Record etcd's responses for make test
+differential-record: $(ETCD) ## Record etcd's responses for the tests
 	$(GO) test ./internal/test/differential -run TestRecordWhatEtcdAnswers -v -count=1 -args \
 	  -etcd="$(CURDIR)"/$(ETCD) -record="$(CURDIR)"/internal/test/differential/testdata/etcd-3.7.3.txt
 	$(GO) test ./internal/test/differential -run TestTheGatewayAnswersAsEtcdDid -v -count=1 -args -etcd="$(CURDIR)"/$(ETCD) -rewrite
@@ -354,7 +373,7 @@ $(BIN)/etcd-%: internal/app/bench/etcdserver/main.go
 	dir=$$(mktemp -d) && trap 'rm -rf '$$dir EXIT && cp $< $$dir && cd $$dir && $(GO) mod init example.com/etcd && \
 	  $(GO) get go.etcd.io/etcd/server/v3@v$* go.etcd.io/etcd/etcdutl/v3@v$* && $(GO) build -o "$(CURDIR)"/$@ .
 
-differential-snapshots: build $(ETCD) $(EARLIER:%=$(BIN)/etcd-%) ## Exchange snapshots with each etcd since 3.5, and record etcd's for make test
+differential-snapshots: build $(ETCD) $(EARLIER:%=$(BIN)/etcd-%) ## Exchange snapshots with each etcd since 3.5, and record etcd's for the tests
 	cp $(ETCD) $(BIN)/etcd-3.7.3
 	for v in $(EARLIER) 3.7.3; do $(GO) test ./internal/test/differential -run TestASnapshot -v -count=1 -args -muster="$(CURDIR)"/$(BIN)/muster \
 	  -etcd="$(CURDIR)"/$(BIN)/etcd-$$v -saved="$(CURDIR)"/internal/test/differential/testdata/saved-by-etcd-$$v || exit; done
@@ -444,7 +463,7 @@ console-matrix: ## Run console-test in both languages and themes, with and witho
 console-pictures: build $(CONSOLE_TOOLS) ## Save a screenshot of each page in bin/console-pictures
 	$(CONSOLE) run pictures
 
-console-scale: build $(CONSOLE_TOOLS) ## Check that each page loads in 200 ms with a million keys and 10,000 hosts
+console-scale: build $(CONSOLE_TOOLS) ## Load each page with a million keys and 10,000 hosts; the goal is 200 ms
 	$(CONSOLE) run scale
 
 ##@ Release

@@ -15,7 +15,10 @@ import (
 func TestPagesForContributorsNamePathsThatExist(t *testing.T) {
 	path := regexp.MustCompile("`((?:core|sdk|recipes|discovery|dnsserver|registrar|cmd|internal|examples|docs)(?:/[a-z0-9_.-]+)+)`")
 	named := 0
-	for _, page := range []string{"ARCHITECTURE.md", "CONTRIBUTING.md", "docs/design/where.md", "docs/design/decisions.md"} {
+	for _, page := range []string{
+		"ARCHITECTURE.md", "CONTRIBUTING.md",
+		"docs/design/where.md", "docs/design/decisions.md", "docs/design/testing.md",
+	} {
 		for _, m := range path.FindAllStringSubmatch(read(t, page), -1) {
 			named++
 			if _, err := os.Stat(m[1]); err != nil {

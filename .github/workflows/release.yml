@@ -1,4 +1,4 @@
-# Builds a tagged release into a draft, which a maintainer publishes. CONTRIBUTING.md has the steps.
+# Builds a tagged release into a draft, which a maintainer publishes. See docs/design/testing.md.
 name: Release
 on:
   push:

@@ -4,7 +4,7 @@
 // TestEveryRevisionIsRestoredExactly kills members and runners at random and interrupts the
 // storage, while clients change keys, leases, users, roles and quotas. It then restores random
 // revisions and compares them with a model. The archive must have no gap, and must pass
-// 'muster backup verify'. make test runs a short version, and make backup-chaos KILLS=200 SEED=n a
+// 'muster backup verify'. make test ALL=1 runs a short version, and make backup-chaos KILLS=200 SEED=n a
 // long one. A seed determines the faults and requests, but not their timing.
 //
 // TestLosingAllMembersLosesSeconds runs only in the long version. It measures the age of the oldest

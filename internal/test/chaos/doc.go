@@ -16,7 +16,7 @@
 //     half of the agents at once. Package platform extends this test to all APIs, links, access
 //     control and restores.
 //
-// make test runs a short version of each. The flag -faults=REGEXP selects kinds of fault; for a
+// make test ALL=1 runs a short version of each. The flag -faults=REGEXP selects kinds of fault; for a
 // soak test use -faults='cut|hear|slow|loss|stopped|hand over', which terminate no process. The
 // flag -keep keeps the logs and data of a successful run.
 //
@@ -60,7 +60,7 @@
 // has a network namespace with a TUN device, and the test forwards the packets (see cluster.Wire).
 // This provides the features of tc's netem, separately for each direction, on kernels that lack
 // netem. The sandbox requires root, or user namespaces and a world-accessible /dev/net/tun.
-// If these are missing, make chaos reports the missing prerequisite, and make test skips TestStorm.
+// If these are missing, make chaos reports the missing prerequisite, and make test ALL=1 skips TestStorm.
 //
 // A time namespace gives each process its own monotonic and boot-time clocks. The wall clock cannot
 // be changed for a single process: it has no namespace, and a static binary makes no library call

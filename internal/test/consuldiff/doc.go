@@ -1,7 +1,7 @@
 // Package consuldiff sends the same requests to a real Consul and to a Muster agent's Consul port,
 // and requires the same responses.
 //
-// The package contains only tests. make test runs a few sequences if Consul is installed (see
+// The package contains only tests. make test ALL=1 runs a few sequences if Consul is installed (see
 // .ci/install). This command, which make ecosystem includes, runs many:
 //
 //	make consul-differential TIME=5m SEED=7

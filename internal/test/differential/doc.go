@@ -11,11 +11,11 @@
 // that member has caught up. Forwarding a request must not change its response.
 //
 // A failing program is shrunk and printed with the command that reproduces it, such as
-// make differential SEED=7 ARGS=-tree=123. make test does not run etcd. It compares Muster with the
+// make differential SEED=7 ARGS=-tree=123. make test ALL=1 does not run etcd. It compares Muster with the
 // responses of etcd 3.7.3 that make differential-record saved in testdata/etcd-3.7.3.txt.
 //
 // make differential-snapshots moves users, roles and leases by snapshot from each etcd release
-// since 3.5 to Muster and back. It saves etcd's snapshots for make test.
+// since 3.5 to Muster and back. It saves etcd's snapshots for make test ALL=1.
 //
 // # How it works
 //

@@ -6,7 +6,7 @@
 // ecosystem`.
 //
 // .ci/programs lists the required Debian packages, and `make deps FOR=ecosystem` installs them.
-// `make test` skips the tests of missing programs. In CI and `make ecosystem`, those tests fail.
+// `make test ALL=1` skips the tests of missing programs. In CI and `make ecosystem`, those tests fail.
 //
 // The npm packages are pinned and installed in testdata/node.
 //

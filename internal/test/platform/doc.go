@@ -54,7 +54,7 @@
 //
 // # Running it
 //
-//	make test                                  each short event once, with fixed seeds
+//	make test ALL=1                            each short event once, with fixed seeds
 //	make platform TIME=20m [SEED=n]            fresh seeds with all events
 //	make platform SEED=n EVENTS=restore,clone  one scenario
 //	make platform EVENTS=enroll,rotation       one enrolled scenario

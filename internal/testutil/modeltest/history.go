@@ -63,7 +63,7 @@ type Play func(t *testing.T, h *History) error
 // Size sets the length and number of histories.
 type Size struct {
 	Steps int // steps per history
-	Runs  int // the number of histories that `make test` runs
+	Runs  int // the number of histories that `make test ALL=1` runs
 	// BugRuns limits the number of histories that may be run to detect each known bug. If Runs is
 	// larger, the limit is Runs.
 	BugRuns int

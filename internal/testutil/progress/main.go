@@ -4,17 +4,18 @@
 //
 // Usage:
 //
-//	go test -json PACKAGES | go run ./internal/testutil/progress NUMBER-OF-PACKAGES
+//	go test -json PACKAGES | go run ./internal/testutil/progress [-slowest=N] NUMBER-OF-PACKAGES
 //
 // It prints the output of failed tests, and the packages that are still running after each quiet
-// half minute. At the end it counts the skipped tests. Its exit code says nothing about the tests,
-// so use it with the shell's pipefail.
+// half minute. At the end it counts the skipped tests, and lists the N slowest packages and tests.
+// Its exit code says nothing about the tests, so use it with the shell's pipefail.
 package main
 
 import (
 	"bufio"
 	"cmp"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"io"
 	"maps"
@@ -48,14 +49,19 @@ type report struct {
 	running map[string]*run
 	failed  []string
 	skips   skips
+	timings timings
+	slowest int // how many timings to print
 }
 
 func main() {
-	if len(os.Args) != 2 {
-		fmt.Fprintln(os.Stderr, "usage: go test -json PACKAGES | progress NUMBER-OF-PACKAGES")
+	slowest := flag.Int("slowest", 0, "list this many of the slowest packages and tests")
+	flag.Parse()
+	if flag.NArg() != 1 {
+		fmt.Fprintln(os.Stderr, "usage: go test -json PACKAGES | progress [-slowest=N] NUMBER-OF-PACKAGES")
 		os.Exit(2)
 	}
-	r := report{w: os.Stdout, total: os.Args[1], running: map[string]*run{}}
+
+	r := report{w: os.Stdout, total: flag.Arg(0), running: map[string]*run{}, slowest: *slowest}
 	r.read(os.Stdin)
 }
 
@@ -108,6 +114,8 @@ func (r *report) add(line string) {
 		p = new(run)
 		r.running[name] = p
 	}
+
+	r.timings.add(name, e)
 	switch ended := e.Action == "pass" || e.Action == "skip" || e.Action == "fail"; {
 	case e.Action == "output" && !strings.HasPrefix(e.Output, "=== "):
 		// The go command attributes a crash to the test that ended last, even if that test passed.
@@ -143,7 +151,12 @@ func (r *report) endPackage(name string, e event) {
 				result = "skip"
 			}
 		}
-		fmt.Fprintf(r.w, "[%d/%s] %-4s %s (%.1fs%s)\n", r.done, r.total, result, name, e.Elapsed, note)
+
+		took := fmt.Sprintf("%.1fs", e.Elapsed)
+		if slices.ContainsFunc(p.output, func(o event) bool { return strings.Contains(o.Output, "\t(cached)") }) {
+			took = "cached"
+		}
+		fmt.Fprintf(r.w, "[%d/%s] %-4s %s (%s%s)\n", r.done, r.total, result, name, took, note)
 	case "fail":
 		r.printOutput(name)
 		fmt.Fprintf(r.w, "[%d/%s] FAIL %s (%.1fs)\n", r.done, r.total, name, e.Elapsed)
@@ -180,6 +193,8 @@ func (r *report) finish() {
 	for name := range r.running {
 		r.printOutput(name)
 	}
+
+	r.timings.print(r.w, r.slowest)
 	r.skips.print(r.w)
 	if len(r.failed) > 0 {
 		fmt.Fprintln(r.w, "FAIL:", strings.Join(r.failed, " "))

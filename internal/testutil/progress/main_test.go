@@ -62,3 +62,33 @@ func TestSkippedTestsAreCountedWithTheirRemedy(t *testing.T) {
 		t.Errorf("got\n%s\nwant\n%s", &got, want)
 	}
 }
+
+func TestTheSlowestPackagesAndTestsAreListed(t *testing.T) {
+	const input = `{"Action":"pass","Package":"a","Test":"Quick","Elapsed":1}
+{"Action":"pass","Package":"a","Test":"Parallel/one","Elapsed":7}
+{"Action":"pass","Package":"a","Test":"Parallel/two","Elapsed":6}
+{"Action":"pass","Package":"a","Test":"Parallel"}
+{"Action":"pass","Package":"a","Elapsed":8}
+{"Action":"output","Package":"b","Output":"ok  \tb\t(cached)\n"}
+{"Action":"pass","Package":"b"}
+{"Action":"fail","Package":"c","Test":"Bad","Elapsed":5}
+{"Action":"fail","Package":"c","Elapsed":9}
+`
+	const want = `[1/3] ok   a (8.0s)
+[2/3] ok   b (cached)
+[3/3] FAIL c (9.0s)
+slowest packages:
+     9.0s c
+     8.0s a
+slowest tests:
+     7.0s a Parallel
+     5.0s c Bad
+FAIL: c
+`
+	var got strings.Builder
+	r := report{w: &got, total: "3", running: map[string]*run{}, slowest: 2}
+	r.read(strings.NewReader(input))
+	if got.String() != want {
+		t.Errorf("got\n%s\nwant\n%s", &got, want)
+	}
+}

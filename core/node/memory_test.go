@@ -139,3 +139,16 @@ func TestOnlyTheFirstLeaderSetsTheInitialQuota(t *testing.T) {
 		})
 	}
 }
+
+func TestTheInitialQuotaArrivesWithTheLeadersOtherSettings(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const quota, ops = 1 << 30, 150
+		m := newClusterOn(t, 3, func(c *Config) {
+			c.InitialQuota, c.Machine.Settings = 128<<20, machine.Settings{Quota: quota, MaxTxnOps: ops}
+		})[0]
+		if got := m.View().Settings; got.Quota != quota || got.MaxTxnOps != ops {
+			t.Errorf("a ready member has the settings %+v", got)
+		}
+	})
+}

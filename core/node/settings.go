@@ -17,7 +17,9 @@ func (s *Stepper) proposeInitialQuota(v *machine.View) {
 		return
 	}
 
-	s.proposeInternal(machine.SetSettings, machine.Settings{Quota: quota}.Encode())
+	settings := s.cfg.Settings // a leader's flags take effect together
+	settings.Quota = quota
+	s.proposeInternal(machine.SetSettings, settings.Encode())
 	if s.cfg.Settings.Quota == 0 {
 		s.cfg.Logger.Info("setting the new cluster's quota to what fits in memory", "quota-backend-bytes", quota)
 	}

@@ -66,19 +66,22 @@ except = grep -vE $(foreach dir,$(1),-e '^github.com/musterhq/muster/$(dir)$$')
 TEST_JSON = $(GO) test -json -vet=off -timeout 40m
 PROGRESS  = $(GO) run ./internal/testutil/progress
 
-test: test-$(if $(filter-out 0,$(ALL)),all,short) ## Run the short tests; ALL=1 runs all that this machine can run
+test: test-$(if $(filter-out 0,$(ALL)),all,short) ## Run the short tests; ALL=1 runs all that this machine can (PKGS=./sdk)
 
 # The short run leaves out what is not the product, and the packages whose tests run the go command.
-NOT_SHORT  = docs examples/.* core/(simtest|spec) internal/test(util)?/.* internal/app/(console|bench(/.*)?)
-SHORT_PKGS = $(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(PKGS) | \
-  grep -vx github.com/musterhq/muster | $(call except,$(NOT_SHORT)))
+NOT_SHORT = docs examples/.* core/(simtest|spec) internal/test(util)?/.* internal/app/(console|bench(/.*)?)
+TESTED    = $(BIN)/tested
 
 # Go's test cache knows the variables that a test reads, but not the sources of a binary that it runs.
-# Tests therefore get a copy whose path has its hash. The last two packages are never cached.
-test-short: build
-	@set -o pipefail; packages=($(SHORT_PKGS)); \
-	  copy=$(BIN)/tested/$$(git hash-object $(BIN)/muster) || exit; \
-	  cmp -s $(BIN)/muster $$copy/muster || { rm -rf $(BIN)/tested; mkdir -p $$copy; cp $(BIN)/muster $$copy; } || exit; \
+# Tests therefore get a copy whose path has its hash, and which does not change with each commit. The
+# last two packages are never cached.
+test-short:
+	$(GO) build -buildvcs=false -o $(TESTED)/muster ./cmd/muster
+	@set -o pipefail; listed=$$($(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(PKGS)) || exit; \
+	  packages=($$(grep github.com/musterhq/muster/ <<<"$$listed" | $(call except,$(NOT_SHORT)))) || \
+	    { echo "$(PKGS) has no short tests: run 'go test -count=1 $(PKGS)'" >&2; exit 1; }; \
+	  copy=$(TESTED)/$$(git hash-object $(TESTED)/muster) || exit; \
+	  cmp -s $(TESTED)/muster $$copy/muster || { rm -rf $(TESTED)/*/; mkdir $$copy; cp $(TESTED)/muster $$copy; } || exit; \
 	  export MUSTER_E2E_BINARY="$$PWD/$$copy/muster"; \
 	  export MUSTER_TEST_SERVER="\"$$MUSTER_E2E_BINARY\" server --dns-listen="; \
 	  { \
@@ -86,7 +89,7 @@ test-short: build
 	    $(TEST_JSON) -count=1 . ./internal/test/smoke && exit $$failed; \
 	  } | $(PROGRESS) $$(($${#packages[@]} + 2))
 	@echo "The short tests passed. 'make test ALL=1' adds their long versions, the simulator, the end-to-end and"
-	@echo "fault tests, upgrades, third-party programs, and the tests of the manual, the examples and the tools."
+	@echo "fault tests, upgrades, third-party programs, and the tests of the console, manual, examples and benchmarks."
 
 # The end-to-end, ecosystem and documentation tests take longest and often wait, so they start first,
 # and one more package runs beside them. The platform test keeps two cores busy, so it runs alone.
@@ -115,7 +118,7 @@ test-sim:
 # tests run the code on one goroutine. Remove a package from SEQUENTIAL when that changes.
 EXTERNAL   = docs internal/app/cli/registrar internal/test/(e2e|smoke|chaos|backupchaos|platform|incidents|hosts|differential|consuldiff|ecosystem|agent)
 SEQUENTIAL = core/(auth|lease|machine|membership|replica|simtest|spec|wal) internal/(app/console|base/interval|files/yamlfile)
-CONCURRENT = $(shell $(GO) list $(PKGS) | grep -vx github.com/musterhq/muster | $(call except,$(EXTERNAL) $(SEQUENTIAL)))
+CONCURRENT = $(shell $(GO) list -e $(PKGS) | grep -vx github.com/musterhq/muster | $(call except,$(EXTERNAL) $(SEQUENTIAL)))
 # These packages take most of the race run's time. PART, from 0 to 4, selects one column of them.
 COSTLY     = discovery/link    recipes/queue           internal/app/agent/etcdproxy internal/app/member       core/api/v3rpc \
              core/node         core/server             core/issuer                  registrar/consul          internal/app/agent \

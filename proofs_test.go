@@ -73,7 +73,7 @@ func TestReleaseCheckResumesUntilTheInputsChange(t *testing.T) {
 	const setUp = `git init -q; mkdir .ci bin a b; echo /bin > .gitignore
 		echo "$script" > .ci/release-check
 		printf 'system first : a\nalone second N=2 : b\ncovered third by first\n' > .ci/proofs
-		printf 'first:; printf 1 >> bin/ran; test -e bin/fixed\nsecond:; printf $N >> bin/ran\n' > Makefile
+		printf 'first:; printf 1 >> bin/ran; . bin/fixed\nsecond:; printf $N >> bin/ran\n' > Makefile
 	`
 
 	for _, step := range []struct {
@@ -92,6 +92,8 @@ func TestReleaseCheckResumesUntilTheInputsChange(t *testing.T) {
 		{"touch a/a_test.go;" + commit, "1", true},
 		{"touch a/a.go;" + commit, "12", true},
 		{"rm a/a.go;" + commit, "", true},
+		{"echo 'echo edit >> b/b.go' > bin/fixed; touch b/b.go;" + commit, "12", false},
+		{": > bin/fixed; git checkout -q .", "12", true},
 	} {
 		if out, err := shell(step.change + "; : > bin/ran"); err != nil {
 			t.Fatalf("%v: %s", err, out)
@@ -99,6 +101,23 @@ func TestReleaseCheckResumesUntilTheInputsChange(t *testing.T) {
 		out, err := shell("bash .ci/release-check")
 		if ran := read(t, filepath.Join(dir, "bin", "ran")); ran != step.ran || (err == nil) != step.passes {
 			t.Errorf("%+v: ran %q, with the error %v:\n%s", step, ran, err, out)
+		}
+	}
+}
+
+func TestMakeTestFailsIfItHasNothingToRun(t *testing.T) {
+	// This go command builds nothing, and passes any test.
+	dir := t.TempDir()
+	const script = `case $1 in build) mkdir -p "${4%/*}"; : >"$4" ;; env | list) exec go "$@" ;; esac`
+	if err := os.WriteFile(filepath.Join(dir, "go"), []byte(script), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	for packages, passes := range map[string]bool{"./sdk": true, "./sdk ./misspelt": false, "./docs": false} {
+		cmd := exec.CommandContext(t.Context(), "make", "test-short", "GO=sh "+dir+"/go", "BIN="+dir, "PKGS="+packages)
+		cmd.Env = append(cmd.Environ(), "MAKEFLAGS=")
+		if out, err := cmd.CombinedOutput(); (err == nil) != passes {
+			t.Errorf("PKGS=%s ended with %v:\n%s", packages, err, out)
 		}
 	}
 }

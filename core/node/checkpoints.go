@@ -26,15 +26,23 @@ const (
 	maxCheckpointBackoff = 5 * time.Minute
 )
 
-// checkpointInterval returns by how many bytes the log grows between two checkpoints.
-func (n *Node) checkpointInterval(v *machine.View) int64 {
-	return cmp.Or(n.cfg.CheckpointBytes, max(n.cfg.logMemory(), v.Used/4))
+// releaseDelay is the time that a backup runner gets to read an overlong log before it is released early.
+const releaseDelay = 30 * time.Second
+
+// hasLogGrown reports whether the log has grown by an interval since the newest checkpoint, or by two
+// since the older one. The latter follows a late checkpoint, and matters because releases up to 0.6.0
+// load both parts.
+func (n *Node) hasLogGrown(v *machine.View) bool {
+	interval := cmp.Or(n.cfg.CheckpointBytes, max(n.cfg.logMemory(), v.Used/4))
+	grown := n.logBytes.Load()
+	isOverlong := grown+n.coveredBytes.Load() >= 2*interval
+	return grown >= interval || (isOverlong && n.now() >= time.Duration(n.checkpointedAt.Load())+releaseDelay)
 }
 
 // isCheckpointDue reports whether v should be saved. That is usually because the log has grown, but
 // also when the store has shrunk from a size with which the member might not start again.
 func (n *Node) isCheckpointDue(v *machine.View) bool {
-	grown := n.logBytes.Load() >= n.checkpointInterval(v)
+	grown := n.hasLogGrown(v)
 	entries := n.cfg.CheckpointEntries
 	counted := entries > 0 && v.Used < smallData && v.Index-n.checkpointed.Load() >= entries
 	saved := n.checkpointedUsed.Load()
@@ -63,13 +71,10 @@ func (n *Node) maybeCheckpoint() {
 			return
 		}
 
-		// Only the next checkpoint releases the covered entries. If this one came late, the next
-		// comes early, so that the files return to two intervals. Releases up to 0.6.0 load them all.
-		interval := n.checkpointInterval(v)
-		late := min(max(covered-interval, 0), interval)
-		n.logBytes.Add(late - covered)
-
 		n.checkpointFailures = 0
+		n.logBytes.Add(-covered)
+		n.checkpointedAt.Store(int64(n.now()))
+		n.coveredBytes.Store(covered)
 		n.checkpointed.Store(v.Index)
 		n.checkpointedUsed.Store(v.Used)
 		n.needsSpare.Store(n.Checkpoints.NeedsSpare())

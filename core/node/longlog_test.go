@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/internal/files/vfs"
@@ -53,10 +54,14 @@ func TestAMemberStartsWithALogThatExceedsItsMemory(t *testing.T) {
 			t.Fatalf("the member has revision %d, want %d", got, want)
 		}
 
-		// Less than an interval of further writes releases the long log.
-		for range 3 {
-			m.rewrite(t, 1)
+		m.rewrite(t, 1)
+		m.rewrite(t, 1)
+		if _, err := m.ReadLog(datadir.FirstPosition.Index + 1).Next(m.View().Index); err != nil {
+			t.Errorf("a backup has no time to read the long log: %v", err)
 		}
+
+		<-time.After(releaseDelay)
+		m.rewrite(t, 1)
 		segments, err := filepath.Glob(filepath.Join(cfg.Dir, datadir.Log, "*.wal"))
 		if err != nil || len(segments) > 6 {
 			t.Errorf("the log has %d segments, %v", len(segments), err)

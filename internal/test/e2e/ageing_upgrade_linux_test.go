@@ -20,9 +20,11 @@ func TestSmallMembersWithLargeStoresAreUpgradedAndTakenBack(t *testing.T) {
 	}
 
 	t.Run("history", func(t *testing.T) {
+		t.Parallel()
 		withSmallCluster(t, *ageingFrom, func(c *smallCluster) { c.upgradeLargeStore(100) })
 	})
 	t.Run("live data", func(t *testing.T) {
+		t.Parallel()
 		withSmallCluster(t, *ageingFrom, func(c *smallCluster) { c.upgradeLargeStore(math.MaxInt64) })
 	})
 }

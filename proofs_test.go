@@ -70,9 +70,9 @@ func TestReleaseCheckResumesUntilTheInputsChange(t *testing.T) {
 		return cmd.CombinedOutput()
 	}
 	const commit = "git add .; git -c user.name=test -c user.email=test@example.com commit -qm test --allow-empty"
-	const setUp = `git init -q; mkdir .ci bin a b; echo /bin > .gitignore
+	const setUp = `git init -q; mkdir -p .ci bin core/a b; echo /bin > .gitignore
 		echo "$script" > .ci/release-check
-		printf 'system first : a\nalone second N=2 : b\ncovered third by first\n' > .ci/proofs
+		printf 'system first : core/a\nalone second N=2 : b\ncovered third by first\n' > .ci/proofs
 		printf 'first:; printf 1 >> bin/ran; . bin/fixed\nsecond:; printf $N >> bin/ran\n' > Makefile
 	`
 
@@ -86,12 +86,12 @@ func TestReleaseCheckResumesUntilTheInputsChange(t *testing.T) {
 		{"touch uncommitted", "", false},
 		{commit, "12", true},
 		{commit, "", true},
-		{"touch guide.md a/notes.md other_test.go;" + commit, "", true},
+		{"touch guide.md core/a/notes.md other_test.go;" + commit, "", true},
 		{`echo '"../guide.md"' > b/b_test.go;` + commit, "2", true},
 		{"echo text > guide.md;" + commit, "2", true},
-		{"touch a/a_test.go;" + commit, "1", true},
-		{"touch a/a.go;" + commit, "12", true},
-		{"rm a/a.go;" + commit, "", true},
+		{"touch core/a/a_test.go;" + commit, "1", true},
+		{"touch core/a/a.go;" + commit, "12", true},
+		{"rm core/a/a.go;" + commit, "", true},
 		{"echo 'echo edit >> b/b.go' > bin/fixed; touch b/b.go;" + commit, "12", false},
 		{": > bin/fixed; git checkout -q .", "12", true},
 	} {

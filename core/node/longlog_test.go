@@ -60,6 +60,14 @@ func TestAMemberStartsWithALogThatExceedsItsMemory(t *testing.T) {
 			t.Errorf("a backup has no time to read the long log: %v", err)
 		}
 
+		// The log stays overlong through a stop without a checkpoint.
+		disk.tight.Store(true)
+		m.stop(t)
+		disk.tight.Store(false)
+		m.cfg.CheckpointBytes = 2 * interval // more than the log has grown since the checkpoint
+		m.restart(t)
+		m.ready(t)
+
 		<-time.After(releaseDelay)
 		m.rewrite(t, 1)
 		segments, err := filepath.Glob(filepath.Join(cfg.Dir, datadir.Log, "*.wal"))

@@ -20,6 +20,7 @@ type Recovered struct {
 	HardState *raftpb.HardState // nil if none was ever appended
 	Start     Position          // the log position just before the first entry
 	Entries   []*raftpb.Entry   // the entries, with consecutive indexes
+	Covered   int64             // size of the entries up to Config.Checkpoint in the files
 	Skipped   int64             // size of the entries from Config.Checkpoint to Start; see Config.MaxLoad
 	Repaired  string            // describes the incomplete write that was discarded, if any
 }
@@ -112,7 +113,7 @@ func read(cfg Config) (*recovery, error) {
 func (r *recovery) contents() *Recovered {
 	return &Recovered{
 		Metadata: r.segs[0].md, HardState: r.state.hard.proto(),
-		Start: r.start, Entries: r.entries, Skipped: r.skipped, Repaired: r.repaired,
+		Start: r.start, Entries: r.entries, Covered: r.covered, Skipped: r.skipped, Repaired: r.repaired,
 	}
 }
 
@@ -129,6 +130,7 @@ type recovery struct {
 	maxIndex uint64 // highest index in the batch being read
 	entries  []*raftpb.Entry
 	loaded   int64 // size of the entries' data
+	covered  int64 // see Recovered.Covered
 	skipped  int64 // see Recovered.Skipped
 	terms    index // holds only the terms, including those of the entries before start
 	slab     []entrySlab

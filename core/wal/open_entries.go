@@ -38,6 +38,10 @@ func (r *recovery) entry(pos Position, typ raftpb.EntryType, data []byte) error 
 	r.maxIndex = max(r.maxIndex, pos.Index)
 	r.state.last = pos
 	r.terms.noteTerm(pos)
+	if pos.Index <= r.cfg.Checkpoint {
+		r.covered += int64(len(data))
+	}
+
 	if pos.Index <= r.start.Index {
 		// This entry overwrites one that was forgotten, or one in a segment that ReleaseBefore later
 		// removed. It is not needed either, so it only moves the start.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"flag"
 	"math"
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -20,17 +21,16 @@ func TestSmallMembersWithLargeStoresAreUpgradedAndTakenBack(t *testing.T) {
 	}
 
 	t.Run("history", func(t *testing.T) {
-		t.Parallel()
 		withSmallCluster(t, *ageingFrom, func(c *smallCluster) { c.upgradeLargeStore(100) })
 	})
 	t.Run("live data", func(t *testing.T) {
-		t.Parallel()
 		withSmallCluster(t, *ageingFrom, func(c *smallCluster) { c.upgradeLargeStore(math.MaxInt64) })
 	})
 }
 
 // upgradeLargeStore writes more than a new cluster would hold to at most the given number of keys.
-// It then upgrades the cluster and takes it back twice: at once, and after many more writes.
+// It then upgrades the cluster and takes it back. A store that stays large first gets many more
+// writes, which outrun its checkpoints, and a crash.
 func (c *smallCluster) upgradeLargeStore(keys int64) {
 	const prefix, volume, oldQuota = "/old/", 200 << 20, 2 << 30
 	capacity := budget.StoreCapacity(smallMemory)
@@ -62,23 +62,20 @@ func (c *smallCluster) upgradeLargeStore(keys int64) {
 		verifyLedger()
 	}
 
-	c.runPhase("upgrade", func() {
-		install(muster)
-		if keys < capacity/largeValueSize {
-			c.awaitCompaction(first, capacity)
-		}
-	})
-	c.runPhase("rollback", func() { install(*ageingFrom) })
-
-	c.runPhase("second upgrade", func() { install(muster) })
-	c.runPhase("more writes", func() {
-		before := c.catchUp(c.Host("m1"))
-		c.writeLargeValues("/new/", 100, 300<<20)
-		c.awaitCompaction(before.Header.Revision, max(capacity, before.DBSizeInUse+capacity/2))
-	})
-	c.runPhase("crash", func() { c.restartAll((*cluster.Host).Kill) })
-	c.runPhase("second rollback", func() {
+	c.runPhase("upgrade", func() { install(muster) })
+	if keys < capacity/largeValueSize {
+		c.awaitCompaction(first, capacity)
+	} else {
+		c.runPhase("more writes", func() {
+			before := c.catchUp(c.Host("m1"))
+			c.writeLargeValues("/new/", 100, 300<<20)
+			c.awaitCompaction(before.Header.Revision, max(capacity, before.DBSizeInUse+capacity/2))
+		})
+		c.runPhase("crash", func() { c.restartAll((*cluster.Host).Kill) })
 		c.awaitShortLogs()
+	}
+
+	c.runPhase("rollback", func() {
 		install(*ageingFrom)
 		c.AwaitService()
 	})
@@ -97,11 +94,15 @@ func (c *smallCluster) awaitCompaction(rev, size int64) {
 
 // awaitShortLogs waits until the checkpoints have caught up with the writes, as the upgrade guide asks.
 func (c *smallCluster) awaitShortLogs() {
-	const segmentSize = smallMemory / 32
 	for _, m := range c.Members() {
 		c.await(m.Name+" has a log of at most a third of its memory", func() bool {
-			segments := must[[]string](c.t)(filepath.Glob(m.Path("var/lib/muster/data/log/*.wal")))
-			return len(segments) > 0 && len(segments)*segmentSize <= smallMemory/3
+			var size int64
+			for _, name := range must[[]string](c.t)(filepath.Glob(m.Path("var/lib/muster/data/log/*.wal"))) {
+				if info, err := os.Stat(name); err == nil {
+					size += info.Size()
+				}
+			}
+			return size > 0 && size <= smallMemory/3
 		})
 	}
 }

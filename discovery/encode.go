@@ -270,6 +270,7 @@ func (s *Service) Encode() []byte {
 	}
 	e.texts("failover_dcs", s.Failover)
 	e.float("failover_below", s.FailoverBelow)
+	e.uint("min_healthy", uint64(s.MinHealthy))
 	e.textMap("meta", s.Meta)
 	e.text("by", s.By)
 	e.text("reason", s.Reason)

@@ -451,6 +451,8 @@ func (s *Service) decodeMember(key, val string) (err error) {
 		s.MaxAnswers, err = u32(val)
 	case "best_priority_only", "bestPriorityOnly":
 		s.BestPriorityOnly, err = parseBool(val)
+	case "min_healthy", "minHealthy":
+		s.MinHealthy, err = u32(val)
 	case "max_addresses", "maxAddresses":
 		s.MaxAddresses, err = u32(val)
 	case "protect_threshold", "protectThreshold":

@@ -47,6 +47,9 @@ type Service struct {
 	// FailoverBelow is the fraction of healthy instances, from 0 to 1, below which failover begins.
 	// If it is 0, failover begins when no instance is healthy.
 	FailoverBelow float64
+	// MinHealthy is the number of healthy instances that the service should have. Fewer are reported as
+	// a problem, however the others left, and failing instances beyond it are not. It changes no lookup.
+	MinHealthy uint32
 	// Meta holds arbitrary key-value pairs.
 	Meta map[string]string
 	// By, Reason and AtUnixMS are the author, reason and time (in Unix milliseconds) of the last

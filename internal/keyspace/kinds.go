@@ -185,7 +185,7 @@ var Kinds = [...]Kind{
 	},
 	{
 		Prefix: Vanished, Path: "NS/SERVICE", Writer: "the leader",
-		Contents: "A service that has lost its last instance.",
+		Contents: "A service that has lost its last instance, or has been down for 30 s.",
 		Host:     HostNever, Swept: true,
 	},
 	{

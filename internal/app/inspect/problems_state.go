@@ -10,7 +10,6 @@ import (
 
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/app/inspect/doctor"
 	"github.com/musterhq/muster/internal/app/inspect/hosts"
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
@@ -23,7 +22,8 @@ import (
 // problemState collects the input of the rules except for the queues, and notes on what they cannot check.
 func (a *API) problemState(r *reader, s *survey) (*problem.State, []phrase.Phrase) {
 	h := dater{a, r.at, a.sample()}
-	state, notes := &problem.State{Now: time.Now(), Readable: r.readable, History: h}, []phrase.Phrase{}
+	state, notes := &problem.State{Now: time.Now(), Readable: r.readable}, []phrase.Phrase{}
+	state.History = problem.StoredHistory{At: r.at, When: h.when}
 	if a.lacksQuorum(s) {
 		state.Now = h.lastCurrent(time.Unix(0, r.view.MaxTime))
 	}
@@ -107,7 +107,7 @@ func (a *API) queuesWithDeadLetters(r *reader, h dater) (queues []problem.Queue)
 	return queues
 }
 
-// A dater dates the revisions of one state. It implements [problem.History].
+// A dater dates the revisions of one state.
 type dater struct {
 	api     *API
 	at      *mvcc.Moment
@@ -130,58 +130,6 @@ func (h dater) when(rev int64) problem.Start {
 		return problem.Start{Since: h.samples[i].time.UTC(), AtLeast: true}
 	}
 	return problem.Start{}
-}
-
-func (h dater) Written(key string) problem.Start {
-	return h.when(h.at.Get([]byte(key)).ModRevision())
-}
-
-func (h dater) Deleted(p string) problem.Start {
-	var last int64
-	for rec := range h.at.Deleted(prefix(p)) {
-		last = max(last, rec.ModRevision())
-	}
-	return h.when(last)
-}
-
-func (h dater) Starting(ref discovery.Ref) problem.Start {
-	const maxRead = 100
-	var first int64
-	read := 0
-	for rec := range h.at.Versions([]byte(ref.InstanceKey())) {
-		// A tombstone cannot be decoded.
-		if in, err := discovery.DecodeInstance(ref, rec.Value()); err != nil || in.State != discovery.StateStarting {
-			break
-		}
-		if first, read = rec.ModRevision(), read+1; read == maxRead {
-			return problem.Start{Since: h.when(first).Since, AtLeast: true}
-		}
-	}
-	return h.when(first)
-}
-
-func (h dater) RemovedSince(n catalog.ServiceName, key string) (removed []discovery.Instance) {
-	since := h.at.Get([]byte(key))
-	for tombstone := range h.at.Deleted(prefix(discovery.Ref{NS: n.NS, Svc: n.Name}.InstanceKey())) {
-		_, ref, err := discovery.ParseKey(string(tombstone.Key()))
-		if err != nil || since == nil || tombstone.ModRevision() < since.ModRevision() {
-			continue
-		}
-		for version := range h.at.Versions(tombstone.Key()) {
-			if in, err := discovery.DecodeInstance(ref, version.Value()); err == nil {
-				removed = append(removed, in)
-				break
-			}
-		}
-	}
-	return removed
-}
-
-func (h dater) Value(key string) []byte {
-	if rec := h.at.Get([]byte(key)); rec != nil {
-		return rec.Value()
-	}
-	return nil
 }
 
 // sampleDeadLetters implements [problem.Queue.Sample]. It reads a bounded number of dead letters.

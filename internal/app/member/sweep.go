@@ -126,14 +126,17 @@ func (s *sweeper) sweep(ctx context.Context, now time.Time) {
 		s.log.Warn("cannot update the traffic of silent or replaced hosts; retrying", "error", err)
 	}
 	s.evictRevoked(ctx, v, now)
-	if !s.state.isDue(now) {
-		return
-	}
 	registry, err := s.registry(ctx, s.state.instancesRev)
 	if err != nil {
 		return
 	}
-	s.write(ctx, v, s.state.plan(v, registry, now), now)
+	if s.state.isDue(now) {
+		s.write(ctx, v, s.state.plan(v, registry, now), now)
+	}
+
+	var outages sweepPlan // a transaction cannot hold two changes of one key
+	s.state.planOutages(&outages, v, registry, s.journal, now)
+	s.write(ctx, v, &outages, now)
 }
 
 func isUnused(v *machine.View) bool {

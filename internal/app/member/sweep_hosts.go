@@ -34,6 +34,9 @@ type hostSweep struct {
 	orphans map[string]time.Time
 	// losses holds a record to infer for each host whose latest change was an expiry.
 	losses map[string]*hostrecord.Host
+	// forgotten holds the services that lost hosts may still list although they were forgotten, each
+	// with the revision of that deletion.
+	forgotten map[string]int64
 }
 
 type sweptHost struct {
@@ -158,6 +161,7 @@ func (h *sweptHost) isOutdated(v *machine.View, registry *catalog.Snapshot, node
 // outdatedGrace to pass.
 func (s *hostSweep) plan(p *sweepPlan, v *machine.View, registry *catalog.Snapshot, now time.Time) (waiting bool) {
 	s.planInferred(p, v, registry, now)
+	s.planForgotten(p, v)
 	var lost, left []agedRecord
 	for node, h := range s.records {
 		l, leased := v.Leases.Lookup(h.Lease)
@@ -230,6 +234,43 @@ func (s *hostSweep) planInferred(p *sweepPlan, v *machine.View, registry *catalo
 		c.value = hostrecord.Encode(*h)
 		p.add(hostPuts, c)
 	}
+}
+
+func (s *hostSweep) noteForgotten(n catalog.ServiceName, rev int64) {
+	s.forgotten[hostrecord.ServiceName(n.NS, n.Name)] = rev
+}
+
+// planForgotten removes forgotten services from the records of lost hosts, whose problems would
+// otherwise continue the outages.
+func (s *hostSweep) planForgotten(p *sweepPlan, v *machine.View) {
+	if len(s.forgotten) == 0 {
+		return
+	}
+	listed := map[string]int64{}
+	for node, h := range s.records {
+		if h.Lost.IsZero() {
+			continue
+		}
+		rest := slices.DeleteFunc(slices.Clone(h.Services), func(name string) bool {
+			rev, ok := s.forgotten[name]
+			if !ok {
+				return false
+			}
+			if then, _ := hostAt(v, node, rev); !then.Lost.Equal(h.Lost) {
+				return false // this is a later loss
+			}
+			listed[name] = rev
+			return true
+		})
+		if len(rest) == len(h.Services) {
+			continue
+		}
+		r, _ := v.KV.Get([]byte(hostrecord.HostKey(node)))
+		if value, err := hostrecord.SetServices(r.Value(), rest); err == nil {
+			p.add(hostPuts, sweepChange{key: hostrecord.HostKey(node), rev: h.rev, value: value})
+		}
+	}
+	s.forgotten = listed
 }
 
 func (s *hostSweep) planStamp(p *sweepPlan, v *machine.View, node string, h *sweptHost) {

@@ -21,9 +21,10 @@ type serviceSweep struct {
 }
 
 type sweptService struct {
+	hostrecord.Vanished
 	rev      int64
 	since    time.Time
-	returned bool // the service has had an instance past starting since the record was written
+	returned bool // the service has had an instance that ends the record
 }
 
 type serviceLoss struct {
@@ -82,7 +83,10 @@ func (s *serviceSweep) reload(v *machine.View, name string, now time.Time) {
 		return
 	}
 	if record, err := hostrecord.Decode[hostrecord.Vanished](r.Value()); err == nil {
-		s.records[name] = &sweptService{rev: r.ModRevision(), since: notAfter(record.Since, now), returned: anyInstance(v, name, hasStarted)}
+		s.records[name] = &sweptService{
+			Vanished: record, rev: r.ModRevision(), since: notAfter(record.Since, now),
+			returned: !record.Outage && anyInstance(v, name, hasStarted),
+		}
 	}
 }
 
@@ -118,6 +122,29 @@ func hasStarted(r mvcc.Record) bool {
 	return err != nil || in.State != discovery.StateStarting
 }
 
+// wasHealthy reports whether a stored instance took traffic when it was written. It may be gone before
+// the next round.
+func wasHealthy(v *machine.View, ref discovery.Ref, r mvcc.Record) bool {
+	in, err := discovery.DecodeInstance(ref, r.Value())
+	healthy := err == nil && discovery.Effective(&in, nil, nil, false).Serving()
+	at, err := v.KV.At(r.ModRevision())
+	if !healthy || err != nil {
+		return false
+	}
+	for _, key := range []string{ref.OverrideKey(), discovery.NodeOverrideKey(in.Node)} {
+		if at.Get([]byte(key)) != nil {
+			return false
+		}
+	}
+
+	stored := at.Get([]byte(ref.HealthKey()))
+	if stored == nil {
+		return true
+	}
+	health, err := discovery.DecodeHealth(ref, stored.Value())
+	return err == nil && health.Status.Serving() && len(health.Provisional) == 0
+}
+
 // isDraining reports whether a stored instance is draining. r may be nil.
 func isDraining(r mvcc.Record) bool {
 	if r == nil {
@@ -139,6 +166,9 @@ func (s *serviceSweep) plan(p *sweepPlan, v *machine.View, now time.Time) {
 		if anyInstance(v, name, stays) || now.Sub(loss.Since) >= hostrecord.Retention {
 			delete(s.losses, name)
 		} else if !hasInstances(v, name) && p.hasRoom(vanishedPuts) {
+			if r := s.records[name]; r != nil && r.Outage && !r.returned {
+				loss.Outage, loss.Since = true, r.Since
+			}
 			c := changeOf(v, hostrecord.VanishedPrefix+name)
 			c.value, c.withoutInstances = hostrecord.Encode(loss.Vanished), name
 			p.add(vanishedPuts, c)

@@ -27,6 +27,7 @@ import (
 type sweepState struct {
 	hosts     hostSweep
 	services  serviceSweep
+	outages   outageSweep
 	departed  departures
 	evictions evictions
 	excuses   excuses
@@ -57,6 +58,7 @@ const restPerHost = 200 * time.Microsecond
 func newSweepState(v *machine.View, from int64, limits sweepLimits, suspectTime time.Duration, now time.Time) *sweepState {
 	s := &sweepState{rev: max(from, v.KV.CompactRev()-1, 1), leases: v.Leases, departed: departures{}}
 	s.hosts = hostSweep{limits: limits, suspectTime: suspectTime, elected: now, losses: map[string]*hostrecord.Host{}}
+	s.hosts.forgotten = map[string]int64{}
 	s.services = serviceSweep{limit: limits.vanished, losses: map[string]serviceLoss{}}
 	s.excuses.marked = map[int64]time.Time{}
 	s.silences = silences{}
@@ -135,6 +137,10 @@ func (s *sweepState) followRecord(v *machine.View, e mvcc.Event, bySweep bool, f
 		if !e.Delete || forgets {
 			delete(s.services.losses, name)
 		}
+		if forgets {
+			delete(s.outages.down, serviceNamed(name))
+			s.hosts.noteForgotten(serviceNamed(name), e.Rev)
+		}
 		return
 	}
 	node, isHost := strings.CutPrefix(key, hostrecord.HostPrefix)
@@ -170,8 +176,8 @@ func (s *sweepState) followInstance(v *machine.View, e mvcc.Event, writeAt func(
 	if e.Delete {
 		record = e.Prev
 		write, _ = writeAt(e.Rev)
-	} else if vanished := s.services.records[name]; vanished != nil && vanished.rev < e.Rev && hasStarted(record) {
-		vanished.returned = true
+	} else if r := s.services.records[name]; r != nil && r.rev < e.Rev && hasStarted(record) {
+		r.returned = r.returned || !r.Outage || wasHealthy(v, ref, record)
 	}
 	switch {
 	case !e.Delete:

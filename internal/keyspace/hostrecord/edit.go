@@ -49,15 +49,23 @@ func ServiceName(ns, svc string) string {
 // StampLost returns an encoded Host with Lost and LastContact set. It keeps the fields that this
 // release does not know, because an agent may be newer than the leader.
 func StampLost(value []byte, lost, lastContact time.Time) ([]byte, error) {
-	return stamp(value, Host{Lost: lost, LastContact: lastContact})
+	return merge(value, Encode(Host{Lost: lost, LastContact: lastContact}))
 }
 
 // StampLeft is like [StampLost], but sets Left.
-func StampLeft(value []byte, left time.Time) ([]byte, error) { return stamp(value, Host{Left: left}) }
+func StampLeft(value []byte, left time.Time) ([]byte, error) {
+	return merge(value, Encode(Host{Left: left}))
+}
 
-func stamp(value []byte, times Host) ([]byte, error) {
+// SetServices is like [StampLost], but sets Services.
+func SetServices(value []byte, services []string) ([]byte, error) {
+	field, _ := json.Marshal(map[string][]string{"services": services}) // strings can always be encoded
+	return merge(value, field)
+}
+
+func merge(value, changes []byte) ([]byte, error) {
 	var fields map[string]json.RawMessage
-	for _, part := range [][]byte{value, Encode(times)} {
+	for _, part := range [][]byte{value, changes} {
 		if err := json.Unmarshal(part, &fields); err != nil {
 			return nil, fmt.Errorf("malformed record: %w", err)
 		}

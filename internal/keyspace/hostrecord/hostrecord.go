@@ -3,7 +3,7 @@
 //
 //	/muster/v1/node/<node>        Address    the host's own address, and its [Details]
 //	/muster/hosts/<node>          Host       the host's release, services and problems
-//	/muster/vanished/<ns>/<svc>   Vanished   a service that lost its last instance
+//	/muster/vanished/<ns>/<svc>   Vanished   a service that lost its last healthy instance
 //
 // None of the keys has a lease. An agent writes its Address and Host when they change, never as a
 // heartbeat. The leader marks a Host as lost or left, writes Vanished, and deletes records after
@@ -134,14 +134,18 @@ func (h *Host) State(leaseExists, leaseSuspect bool) State {
 	return Up
 }
 
-// Vanished records that a service lost its last instance without a deregistration. The leader
-// deletes it when the service has an instance that is past starting.
+// Vanished records that a service lost its last instance without a deregistration, or that it has an
+// outage. The leader deletes the former when the service has an instance that is past starting.
 type Vanished struct {
 	Since    time.Time `json:"since"`
 	Instance string    `json:"instance"`       // ID of the last instance
 	Node     string    `json:"node,omitempty"` // host of the last instance, if it named one
 	// Cause says what removed the instance. It is empty if the instance's lease ended.
 	Cause string `json:"cause,omitempty"`
+	// Outage is set once the service has been down for 30 s. It may still have instances, and only a
+	// healthy one or a failover ends the record. Instance is empty if only the service's policy expects
+	// one. Release 0.6.0 ignores the field.
+	Outage bool `json:"outage,omitempty"`
 	// Revoked is set if a client revoked the instance's lease.
 	Revoked bool `json:"revoked,omitempty"`
 	// OriginalName, Addr and Tags are those of the last instance, so that a search still finds the
@@ -155,7 +159,8 @@ type Vanished struct {
 const (
 	CauseDeleted      = "deleted"       // a client deleted the instance's key
 	CauseChecksFailed = "checks_failed" // deregister_after removed the instance
-	CauseCrashed      = "crashed"       // the command of `muster registrar run` failed
+	CauseCrashed      = "crashed"       // a container or the command of `muster registrar run` failed
+	CauseOutage       = "outage"        // the instance is still registered, or left during the outage
 )
 
 // A Record is one of the stored types.

@@ -84,6 +84,19 @@ func (c *Count) Verdict() Verdict {
 	return Empty
 }
 
+// Expecting is like Verdict, for a service whose policy has the given MinHealthy.
+func (c *Count) Expecting(minHealthy uint32) Verdict {
+	switch v := c.Verdict(); {
+	case minHealthy == 0, v == Silent, v == Withdrawn:
+		return v
+	case c[Passing] >= int(minHealthy):
+		return Healthy
+	case c.Sum(Passing, Warning) > 0:
+		return Degraded
+	}
+	return Down
+}
+
 // Of returns the verdict on a service, including its workers.
 func Of(v *catalog.ServiceView) Verdict {
 	var c Count
@@ -92,5 +105,5 @@ func Of(v *catalog.ServiceView) Verdict {
 			c[ConditionOf(i.Status, i.Override)]++
 		}
 	}
-	return c.Verdict()
+	return c.Expecting(v.Policy.MinHealthy)
 }

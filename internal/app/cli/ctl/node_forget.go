@@ -3,14 +3,17 @@ package ctl
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/internal/registry/forget"
+	"github.com/musterhq/muster/internal/registry/verdict"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -56,9 +59,10 @@ func serviceForgetCommand(g *globals) *cobra.Command {
 	var namespace string
 	cmd := &cobra.Command{
 		Use:   "forget SERVICE",
-		Short: "Stop reporting a vanished service as a problem",
-		Long: `Stop reporting a vanished service as a problem. A service has vanished if its last instance was not
-deregistered but ended with its lease. The service's policy is not affected.`,
+		Short: "Stop reporting a service's outage as a problem",
+		Long: `Stop reporting a service that has vanished, or that was drained or deregistered during an outage.
+A service has vanished if its last instance left by accident. Instances that still fail, and the
+policy --min-healthy, are not affected and keep the service down.`,
 		Example: `  muster ctl service forget web
   muster ctl service forget web.shop`,
 		RunE: g.runForResult(changesResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
@@ -73,6 +77,7 @@ deregistered but ended with its lease. The service's policy is not affected.`,
 			if err != nil {
 				return nil, err
 			}
+			defer v.warnStillDown(ctx, ns, name)
 			if _, err := forget.Service(ctx, client, ns, name); err != nil {
 				return nil, withWriteHint(err, hostrecord.VanishedKey(ns, name))
 			}
@@ -81,6 +86,24 @@ deregistered but ended with its lease. The service's policy is not affected.`,
 	}
 	cmd.Flags().StringVar(&namespace, "namespace", "", "namespace to use if the service name does not include one (default \"default\")")
 	return cmd
+}
+
+// warnStillDown says why a forgotten service remains a problem, if it does and the user may know.
+func (v *invocation) warnStillDown(ctx context.Context, ns, name string) {
+	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: v.client, Workers: true})
+	records, _, err := registry.List(ctx, ns, name)
+	if err != nil {
+		return
+	}
+	policy, _, _ := registry.GetService(ctx, ns, name)
+	count := countConditions(records)[catalog.ServiceName{NS: ns, Name: name}]
+
+	switch service := hostrecord.ServiceName(ns, name); {
+	case count.Verdict() == verdict.Down, count.Verdict() == verdict.Silent:
+		fmt.Fprintf(v.err, "Warning: %s is still down; drain or remove its instances, and forget it again\n", service)
+	case count.Expecting(policy.MinHealthy) == verdict.Down:
+		fmt.Fprintf(v.err, "Warning: %s is still expected; run 'service set %[1]s --min-healthy 0'\n", service)
+	}
 }
 
 // withWriteHint names the keys that a command needs, if err is a permission error.

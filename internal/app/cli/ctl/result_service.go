@@ -34,6 +34,8 @@ type serviceLine struct {
 	// Suspect counts the instances whose hosts have gone silent. Serving counts those that
 	// get traffic.
 	Suspect int `json:"suspect,omitempty"`
+	// MinHealthy is the number of healthy instances that the service's policy expects.
+	MinHealthy uint32 `json:"min_healthy,omitempty"`
 	// VanishedSince is when a service without instances lost its last one by accident.
 	VanishedSince time.Time       `json:"vanished_since,omitzero"`
 	Verdict       verdict.Verdict `json:"verdict"`
@@ -50,6 +52,9 @@ func (s serviceLine) healthNote() string {
 	}
 	if s.Suspect > 0 {
 		notes = append(notes, fmt.Sprintf("%d suspect", s.Suspect))
+	}
+	if s.MinHealthy > 0 && s.Verdict != verdict.Healthy {
+		notes = append(notes, fmt.Sprintf("%d expected", s.MinHealthy))
 	}
 	if !s.VanishedSince.IsZero() {
 		notes = append(notes, "vanished at "+s.VanishedSince.Format(time.RFC3339))

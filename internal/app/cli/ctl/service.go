@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -94,10 +95,13 @@ func (s *serviceLine) count(l instanceLine) {
 // listServices returns the services with their instance counts. It includes services that have no
 // instances, but have a policy or have vanished.
 func listServices(ctx context.Context, client *sdk.Client, namespace string, workers bool) (servicesResult, error) {
-	records, rev, err := discovery.NewRegistry(discovery.RegistryConfig{Store: client, Workers: workers}).List(ctx, namespace, "")
+	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: client, Workers: true})
+	records, rev, err := registry.List(ctx, namespace, "")
 	if err != nil {
 		return servicesResult{}, err
 	}
+	conditions := countConditions(records) // workers count towards a minimum even if they are not listed
+	records = slices.DeleteFunc(records, func(r discovery.Record) bool { return r.Instance.Worker && !workers })
 	r := servicesResult{Revision: rev, Services: []serviceLine{}}
 	counts := make(map[[2]string]*serviceLine)
 	count := func(ns, name string) *serviceLine {
@@ -130,15 +134,22 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string, wor
 			line := count(ref.NS, ref.Svc)
 			policy, err := discovery.DecodeService(ref.NS, ref.Svc, kv.Value)
 			line.Protected = err == nil && line.Critical > 0 && isProtected(policy, byService[line])
+			if policy.MinHealthy > 0 {
+				all := conditions[catalog.ServiceName{NS: ref.NS, Name: ref.Svc}]
+				line.MinHealthy, line.Verdict = policy.MinHealthy, all.Expecting(policy.MinHealthy)
+			}
 		}
 	}
 	vanished, err := readVanished(ctx, client, namespace)
 	if err != nil {
 		return servicesResult{}, err
 	}
-	for n, since := range vanished {
-		if line := count(n.NS, n.Name); line.Instances == 0 {
-			line.VanishedSince, line.Verdict = since, verdict.Vanished
+	for n, record := range vanished {
+		switch line, all := count(n.NS, n.Name), conditions[n]; {
+		case all.Verdict() == verdict.Empty && (!record.Outage || record.Instance != ""):
+			line.VanishedSince, line.Verdict = record.Since, verdict.Vanished
+		case record.Outage && all.Sum(verdict.Passing, verdict.Warning, verdict.Unconfirmed) == 0:
+			line.Verdict = verdict.Down
 		}
 	}
 	for _, s := range counts {
@@ -148,9 +159,22 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string, wor
 	return r, nil
 }
 
-// readVanished returns when each vanished service of a namespace, or of all namespaces, lost its
-// last instance. The result is empty for a user who may not read these records.
-func readVanished(ctx context.Context, client *sdk.Client, namespace string) (map[catalog.ServiceName]time.Time, error) {
+func countConditions(records []discovery.Record) map[catalog.ServiceName]verdict.Count {
+	counts := map[catalog.ServiceName]verdict.Count{}
+	for _, r := range records {
+		n := catalog.ServiceName{NS: r.Ref.NS, Name: r.Ref.Svc}
+		count := counts[n]
+		count[verdict.ConditionOf(discovery.Effective(&r.Instance, r.Health, r.Override, r.Suspect), r.Override)]++
+		counts[n] = count
+	}
+	return counts
+}
+
+// readVanished returns the records of the vanished services and outages of a namespace, or of all
+// namespaces. The result is empty for a user who may not read them.
+func readVanished(
+	ctx context.Context, client *sdk.Client, namespace string,
+) (map[catalog.ServiceName]hostrecord.Vanished, error) {
 	prefix := hostrecord.VanishedPrefix
 	if namespace != "" {
 		prefix = hostrecord.VanishedKey(namespace, "")
@@ -159,12 +183,12 @@ func readVanished(ctx context.Context, client *sdk.Client, namespace string) (ma
 	if err != nil && !errors.Is(err, sdk.ErrPermissionDenied) {
 		return nil, err
 	}
-	vanished := map[catalog.ServiceName]time.Time{}
+	vanished := map[catalog.ServiceName]hostrecord.Vanished{}
 	for _, kv := range records.KVs {
 		ns, name, _ := strings.Cut(strings.TrimPrefix(kv.Key, hostrecord.VanishedPrefix), "/")
 		record, err := hostrecord.Decode[hostrecord.Vanished](kv.Value)
 		if err == nil && enroll.IsNodeName(ns) && enroll.IsNodeName(name) { // services are named like nodes
-			vanished[catalog.ServiceName{NS: ns, Name: name}] = record.Since
+			vanished[catalog.ServiceName{NS: ns, Name: name}] = record
 		}
 	}
 	return vanished, nil

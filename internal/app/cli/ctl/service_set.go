@@ -26,6 +26,7 @@ show -w json' shows the policy.`,
     --reason "checks flap"
   muster ctl service set web --failover eu,ap --failover-below 0.3
   muster ctl service set db --best-priority-only
+  muster ctl service set pay --min-healthy 2
   muster ctl service set mail --external-name smtp.example.org
   muster ctl service set db.prod --alias db,postgres --max-addresses 1 --wait`,
 	}
@@ -50,6 +51,9 @@ show -w json' shows the policy.`,
 	set["failover"] = func(to *discovery.Service) { to.Failover = s.Failover }
 	fs.Float64Var(&s.FailoverBelow, "failover-below", 0, "fail over when the fraction of healthy instances is below this value, from 0 to 1 (0: only when no instance is healthy)")
 	set["failover-below"] = func(to *discovery.Service) { to.FailoverBelow = s.FailoverBelow }
+	fs.Uint32Var(&s.MinHealthy, "min-healthy", 0,
+		"report a problem while fewer instances are healthy, however they left; changes no lookup (0: no minimum)")
+	set["min-healthy"] = func(to *discovery.Service) { to.MinHealthy = s.MinHealthy }
 	fs.StringSliceVar(&s.Aliases, "alias", nil, "additional DNS names for the service, relative to the DNS zone")
 	set["alias"] = func(to *discovery.Service) { to.Aliases = s.Aliases }
 	fs.StringToStringVar(&s.Meta, "meta", nil, "arbitrary metadata, as KEY=VALUE,…")

@@ -61,10 +61,15 @@ type Source struct {
 
 // Source returns the Source for a member's view. Both registry and readable may be nil.
 func (x *Index) Source(v *machine.View, registry *catalog.Snapshot, readable func(interval.Range) bool) Source {
-	return Source{Records: x.Hosts(v), Registry: registry, Readable: readable, Lease: func(id int64) (exists, suspect bool) {
+	return Source{Records: x.Hosts(v), Registry: registry, Readable: readable, Lease: LeasesIn(v)}
+}
+
+// LeasesIn returns the value of Source.Lease for a member's view.
+func LeasesIn(v *machine.View) func(id int64) (exists, suspect bool) {
+	return func(id int64) (exists, suspect bool) {
 		l, exists := v.Leases.Lookup(id)
 		return exists, l.Suspect != 0
-	}}
+	}
 }
 
 // List returns the hosts that the caller may see, sorted by name.

@@ -112,7 +112,6 @@ func (e *evaluation) addLoss(group []host, vanishedOn map[string][]catalog.Servi
 		}
 	}
 	for name := range names {
-		e.lostHost[name] = true
 		switch n := splitService(name); {
 		case !e.lacksInstances(n) || !isService(n) || !e.accountsFor(group, n) || e.vanishedAsPlanned(n):
 			l.others = append(l.others, name)

@@ -18,7 +18,7 @@ type Index struct {
 	unwell []*catalog.ServiceView
 }
 
-// Unwell returns the services that have no instance, or an instance that is not passing, or that
+// Unwell returns the services that have too few instances, or one that is not passing, or that
 // may fail over. The snapshot may be nil. The caller must not modify the result.
 func (x *Index) Unwell(snap *catalog.Snapshot) []*catalog.ServiceView {
 	if snap == nil {
@@ -49,5 +49,6 @@ func isWell(v *catalog.ServiceView) bool {
 	if len(v.Instances) == 0 && (len(v.Workers) == 0 || len(v.Policy.Failover) > 0) {
 		return false
 	}
-	return !slices.ContainsFunc(v.Instances, impaired) && !slices.ContainsFunc(v.Workers, impaired)
+	return len(v.Instances)+len(v.Workers) >= int(v.Policy.MinHealthy) &&
+		!slices.ContainsFunc(v.Instances, impaired) && !slices.ContainsFunc(v.Workers, impaired)
 }

@@ -46,7 +46,7 @@ func (e *evaluation) lostSinceDrain(n catalog.ServiceName, drainKey string) bool
 
 // withdrawnAsPlanned reports whether only drains have left a service without a healthy instance.
 func (e *evaluation) withdrawnAsPlanned(n catalog.ServiceName, c *census) bool {
-	if c.count[withdrawn] == 0 || c.count.Verdict() == verdict.Down || e.stuck(c) {
+	if c.count[withdrawn] == 0 || c.count.Verdict() == verdict.Down || e.stuck(c) || e.inOutage(n) {
 		return false
 	}
 	last := &e.latest(c, withdrawn).Instance
@@ -56,7 +56,7 @@ func (e *evaluation) withdrawnAsPlanned(n catalog.ServiceName, c *census) bool {
 // vanishedAsPlanned reports whether a service was drained before it vanished.
 func (e *evaluation) vanishedAsPlanned(n catalog.ServiceName) bool {
 	record := e.vanishedRecord(n)
-	if record == nil {
+	if record == nil || record.Outage || e.minHealthy(n) > 0 {
 		return false
 	}
 	key := e.drainKey(n, record.Instance, record.Node)

@@ -198,7 +198,7 @@ func Find(s *State) []Finding { return evaluate(s).found }
 
 func evaluate(s *State) *evaluation {
 	e := &evaluation{State: s, wholeRegistry: s.mayReadPrefix(linkstate.Reserved), explained: map[catalog.ServiceName]bool{}, remote: map[string][]string{}}
-	e.down, e.lostHost = map[string]bool{}, map[string]bool{}
+	e.down = map[string]bool{}
 	// A rule may take over the consequences of its problems from the rules that follow it.
 	e.checkCluster()
 	e.checkHosts()
@@ -230,8 +230,8 @@ type evaluation struct {
 	// suspects is the trouble of those leases, and silenced holds the services that it covers.
 	suspects *Trouble
 	silenced []*census
-	// down holds the services that a critical problem covers, and lostHost those that ran on a lost host.
-	down, lostHost map[string]bool
+	// down holds the services that a critical problem covers.
+	down map[string]bool
 }
 
 func (e *evaluation) add(kind Kind, severity Severity, subject string, describe func() Problem) {

@@ -35,7 +35,8 @@ func (e *evaluation) checkService(n catalog.ServiceName, c *census) {
 	}
 	// A deployment may replace all instances at once, so it is no problem until it takes too long.
 	// A service that had vanished is not being deployed, and stays down until an instance is healthy.
-	deploying := c.count[changing] > 0 && c.count.Verdict() != verdict.Silent &&
+	expected := e.minHealthy(n)
+	deploying := expected == 0 && c.count[changing] > 0 && c.count.Verdict() != verdict.Silent &&
 		c.count.Sum(failing, withdrawn, concealed) == 0 &&
 		(dc != "" || c.healthy() == 0) && e.vanishedRecord(n) == nil && !e.stuck(c)
 	switch {
@@ -43,7 +44,8 @@ func (e *evaluation) checkService(n catalog.ServiceName, c *census) {
 	case dc != "" && !deploying:
 		if c.total() == 0 {
 			e.explained[n] = true
-			if link, _ := e.Registry.Link(dc); link.Stale && e.vanishedRecord(n) == nil && e.mayReadKey(linkstate.CursorKey(dc)) {
+			if link, _ := e.Registry.Link(dc); link.Stale && expected == 0 && e.vanishedRecord(n) == nil &&
+				e.mayReadKey(linkstate.CursorKey(dc)) {
 				return // nothing failed here, and the link's problem lists the service
 			}
 		}
@@ -51,11 +53,16 @@ func (e *evaluation) checkService(n catalog.ServiceName, c *census) {
 	case c.count.Verdict() == verdict.Silent:
 		e.checkSilent(name, c)
 	case c.total() > 0 && c.healthy() == 0 && !deploying:
-		// A drain does not excuse the loss of the instances that were meant to take over.
-		planned := !e.lostHost[name] && e.withdrawnAsPlanned(n, c)
-		e.addOutage(ServiceDown, name, planned, func() Problem { return e.describeDown(name, c) })
+		e.addOutage(ServiceDown, name, e.withdrawnAsPlanned(n, c), func() Problem { return e.describeDown(name, c) })
+	case c.total() == 0 && expected > 0:
+		if record := e.vanishedRecord(n); record == nil || record.Instance == "" {
+			e.addOutage(ServiceDown, name, false, func() Problem { return e.describeShortage(n, c) })
+		}
 	case c.total() == 0 && e.vanishedRecord(n) == nil && e.failoverExhausted(c.ServiceView):
 		e.addOutage(ServiceDown, name, false, func() Problem { return e.describeExhausted(name, c.ServiceView) })
+	case c.healthy() < expected:
+		e.add(ServiceDegraded, Warning, name, func() Problem { return e.describeShortage(n, c) })
+	case expected > 0 && c.count[passing] >= expected:
 	case c.count[failing]+c.count[warning] > 0 || len(e.stuckStarting(c)) > 0:
 		e.add(ServiceDegraded, Warning, name, func() Problem { return e.describeDegraded(name, c) })
 	case c.count[silent] > 0:
@@ -126,11 +133,18 @@ func (e *evaluation) firstFailure(c *census) (first Start) {
 
 // lastLoss returns when the service last lost a healthy instance, or the zero Start if the time is
 // unknown for some instance.
-func (e *evaluation) lastLoss(c *census) (last Start) {
-	// No instance has been healthy since the service vanished, and it may have been down before.
-	if record := e.vanishedRecord(catalog.ServiceName{NS: c.NS, Name: c.Name}); record != nil && c.total() > 0 {
-		return Start{e.recorded(record.Since).Since, true}
+func (e *evaluation) lastLoss(c *census) Start {
+	last := e.lastChange(c)
+	record := e.vanishedRecord(catalog.ServiceName{NS: c.NS, Name: c.Name})
+	if record == nil || c.healthy() > 0 || (!last.Since.IsZero() && last.Since.Sub(record.Since) < time.Second) {
+		return last
 	}
+	// No instance has been healthy since the record's time, and the service may have been down before.
+	return Start{e.recorded(record.Since).Since, true}
+}
+
+// lastChange is like lastLoss, but knows only the instances.
+func (e *evaluation) lastChange(c *census) (last Start) {
 	decisive := []condition{failing, withdrawn, concealed}
 	if c.count[failing]+c.count[withdrawn]+c.count[concealed] == 0 {
 		decisive = []condition{changing}
@@ -161,6 +175,10 @@ func (e *evaluation) describeDown(name string, c *census) Problem {
 	}
 	p := Problem{Service: name, Start: e.lastLoss(c), Problem: e.outage(c.ServiceView, kind, "service", name, "instances", c.total())}
 	e.addCause(&p, c)
+	if c.count[withdrawn] == c.total() && e.inOutage(catalog.ServiceName{NS: c.NS, Name: c.Name}) {
+		i := &e.latest(c, withdrawn).Instance
+		p.Remedy = phrase.New(p.Remedy.Kind+"_outage", "service", name, "instance", i.ID, "node", i.Node)
+	}
 	return p
 }
 
@@ -314,10 +332,16 @@ func (e *evaluation) checkVanished() {
 		if entry.Err != nil || !isService(n) || e.explained[n] || !e.lacksInstances(n) {
 			continue
 		}
+		if entry.Record.Outage && entry.Record.Instance == "" {
+			continue // only the policy expects an instance
+		}
 		e.addOutage(ServiceVanished, name, e.vanishedAsPlanned(n), func() Problem {
 			p := Problem{
 				Service: name, Start: e.recorded(entry.Record.Since), Problem: e.outage(e.Registry.Service(ns, svc), "problem.service_vanished", "service", name),
 				Cause: e.vanishedCause(&entry.Record), Remedy: phrase.New("remedy.service_vanished", "service", name),
+			}
+			if e.minHealthy(n) > 0 {
+				p.Remedy = phrase.New("remedy.service_vanished_expected", "service", name)
 			}
 			if enroll.IsNodeName(entry.Record.Node) {
 				p.Node = entry.Record.Node
@@ -337,7 +361,7 @@ func (e *evaluation) vanishedRecord(n catalog.ServiceName) *hostrecord.Vanished 
 }
 
 func (e *evaluation) vanishedCause(r *hostrecord.Vanished) phrase.Phrase {
-	if o := e.plannedAbsence(r.Node); o != nil {
+	if o := e.plannedAbsence(r.Node); o != nil && !r.Outage {
 		kind, args := withOverride("cause.host_withdrawn", []any{"instance", quote(r.Instance), "node", quote(r.Node), "admin", quote(o.Admin)}, o)
 		return phrase.New(kind, args...)
 	}
@@ -349,6 +373,8 @@ func (e *evaluation) vanishedCause(r *hostrecord.Vanished) phrase.Phrase {
 		kind = "cause.instance_lapsed"
 	case r.Cause == hostrecord.CauseCrashed:
 		kind = "cause.instance_crashed"
+	case r.Cause == hostrecord.CauseOutage:
+		kind = "cause.instance_left"
 	case r.Revoked:
 		kind = "cause.instance_revoked"
 	}

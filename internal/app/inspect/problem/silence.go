@@ -18,7 +18,7 @@ func (e *evaluation) checkSilent(name string, c *census) {
 		return !i.Suspect || (exists && !expired)
 	}
 	expired := !slices.ContainsFunc(c.in(silent), inContact)
-	e.down[name] = expired && c.healthy() == 0
+	e.down[name] = c.healthy() == 0 && (expired || e.inOutage(splitService(name)))
 	switch {
 	case expired && e.suspects != nil:
 		e.silenced = append(e.silenced, c)
@@ -30,20 +30,31 @@ func (e *evaluation) checkSilent(name string, c *census) {
 }
 
 func (e *evaluation) describeSilent(name string, c *census) Problem {
-	kind, last := "problem.service_partly_silent", e.latest(c, silent)
+	kind := "problem.service_partly_silent"
 	if c.healthy() == 0 {
 		kind = "problem.service_silent"
 	}
 	p := Problem{
-		Service: name, Start: e.began(last, silent), Nodes: silentHosts(c),
+		Service: name, Start: e.began(e.latest(c, silent), silent),
 		Problem: phrase.New(kind, "service", name, "silent", c.count[silent], "instances", c.total()),
-		Cause:   phrase.New("cause.instance_silent", "instance", last.Instance.ID),
-		Remedy:  phrase.New("remedy.service_silent", "service", name),
 	}
-	if len(p.Nodes) > 0 {
-		p.Cause = phrase.New("cause.hosts_silent", "nodes", p.Nodes)
-	}
+	e.addSilenceCause(&p, c)
 	return p
+}
+
+func (e *evaluation) addSilenceCause(p *Problem, c *census) {
+	if p.Nodes = e.silentHosts(c); len(p.Nodes) > 0 {
+		p.Cause = phrase.New("cause.hosts_silent", "nodes", p.Nodes)
+		p.Remedy = phrase.New("remedy.service_silent", "service", p.Service)
+		return
+	}
+
+	kind, last := "cause.instance_silent", &e.latest(c, silent).Instance
+	if last.Node != "" {
+		kind += "_on"
+	}
+	p.Cause = phrase.New(kind, "instance", last.ID, "node", quote(last.Node))
+	p.Remedy = phrase.New("remedy.program_silent", "service", p.Service)
 }
 
 // silentSince returns when an instance's lease was marked as suspect, if the caller may know.
@@ -54,10 +65,23 @@ func (e *evaluation) silentSince(i *catalog.InstanceView) Start {
 	return Start{}
 }
 
-func silentHosts(services ...*census) (names []string) {
+// hasSilentAgent reports whether the agent of an instance's host is known to be silent. A program that
+// renews its own lease says nothing about its host.
+func (e *evaluation) hasSilentAgent(i *catalog.InstanceView) bool {
+	if !i.Suspect || i.Instance.Node == "" {
+		return false
+	}
+	h, _ := e.Hosts.Get(i.Instance.Node)
+	if h.Record == nil || h.Record.Inferred {
+		return i.Instance.Owner == i.Instance.Node
+	}
+	return i.Lease == h.Record.Lease || h.State != hostrecord.Up
+}
+
+func (e *evaluation) silentHosts(services ...*census) (names []string) {
 	for _, c := range services {
 		for _, i := range c.in(silent) {
-			if i.Suspect && i.Instance.Node != "" {
+			if e.hasSilentAgent(i) {
 				names = append(names, quote(i.Instance.Node))
 			}
 		}
@@ -84,7 +108,7 @@ func (e *evaluation) checkMassExpiry() {
 
 	e.add(Cluster, severity, t.name(), func() Problem {
 		p := Problem{Start: t.Start, Problem: t.Problem, Cause: troubleCause(t.name()), Remedy: t.Remedy}
-		lost, hosts := hostNames(e.expiredHosts), silentHosts(e.silenced...)
+		lost, hosts := hostNames(e.expiredHosts), e.silentHosts(e.silenced...)
 		p.Services, p.Nodes = slices.Concat(unknown, others), slices.Concat(lost, hosts)
 		if len(lost) > 0 {
 			p.Cause = phrase.New("cause.suspects_lost", "nodes", lost)
@@ -94,6 +118,10 @@ func (e *evaluation) checkMassExpiry() {
 		}
 		if len(unknown) > 0 && len(hosts) > 0 {
 			p.Cause = phrase.New("cause.hosts_silent", "nodes", p.Nodes)
+		}
+		if len(p.Services) > 0 && len(p.Nodes) == 0 {
+			p.Cause = phrase.New("cause.programs_silent")
+			p.Remedy = phrase.New("remedy.program_silent", "service", p.Services[0])
 		}
 		return p
 	})

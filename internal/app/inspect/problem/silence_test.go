@@ -65,7 +65,29 @@ func TestDrainExcusesOnlyItsOwnInstances(t *testing.T) {
 		"the other is lost": {ids: "!service_down/web host_lost/h7", stage: func(w *world) {
 			w.drain(w.add("web/a", pass, 9), 1)
 			w.host("h7", hostrecord.Host{Lease: 7, Services: []string{"web"}, Lost: ago(1)})
+			w.removed = []discovery.Instance{{ID: "b", Node: "h7"}}
 		}},
+		"the other was lost long before": {ids: "service_down/web host_lost/h7", stage: func(w *world) {
+			w.drain(w.add("web/a", pass, 9), 1)
+			w.host("h7", hostrecord.Host{Lease: 7, Services: []string{"web"}, Lost: ago(900)})
+		}},
+	})
+}
+
+func TestHostIsSilentOnlyIfItsAgentIs(t *testing.T) {
+	const blame = "does not hear from these hosts: h1"
+	stage := func(agent int64, troubles ...string) func(*world) {
+		return func(w *world) {
+			w.trouble(troubles...)
+			w.addExpired("web/a")
+			w.host("h1", hostrecord.Host{Lease: agent})
+		}
+	}
+	run(t, map[string]scenario{
+		"program":  {stage: stage(liveLease), ids: "!service_down/web", lacks: blame},
+		"programs": {stage: stage(liveLease, "suspects"), ids: "!cluster/suspects", lacks: "h1"},
+		"agent":    {stage: stage(suspectLease), ids: "!service_down/web", has: []string{blame}},
+		"agents":   {stage: stage(suspectLease, "suspects"), ids: "!cluster/suspects", has: []string{blame}},
 	})
 }
 

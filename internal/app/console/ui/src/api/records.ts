@@ -36,7 +36,7 @@ export async function listVanished(signal: AbortSignal) {
   return found
 }
 
-export type Vanished = { since?: string; node?: string; original_name?: string; addr?: string; tags?: string[] }
+export type Vanished = { since?: string; node?: string; original_name?: string; addr?: string; tags?: string[]; outage?: boolean }
 
 /** Returns the record of a vanished service, or null if there is none. Malformed fields are omitted. */
 export async function readVanished(service: string, signal: AbortSignal): Promise<Vanished | null> {
@@ -61,13 +61,14 @@ const asText = (field: unknown) => (typeof field === 'string' ? field : undefine
 
 function parseVanished(value: Bytes): Vanished {
   try {
-    const { since, node, original_name, addr, tags } = JSON.parse(decode(value) ?? '') as Record<string, unknown>
+    const { since, node, original_name, addr, tags, outage } = JSON.parse(decode(value) ?? '') as Record<string, unknown>
     return {
       since: asText(since),
       node: asText(node),
       original_name: asText(original_name),
       addr: asText(addr),
       tags: Array.isArray(tags) ? tags.filter((tag) => typeof tag === 'string') : undefined,
+      outage: outage === true,
     }
   } catch {
     return {}

@@ -20,17 +20,21 @@ const longestLabelText = 54
 
 const fold = (text: string) => text.normalize('NFC').toLowerCase()
 
+const looksPlanned = (row: Summary) => row.verdict === 'withdrawn' || row.verdict === 'changing'
+
 /** Adds the vanished services, which the registry no longer lists, and sorts the result. */
 function toRows(
   listed: Summary[],
   vanished: Pick<Summary, 'service' | 'namespace' | 'original_name'>[],
   matches: (name: string) => boolean,
+  inOutage: (name: string) => boolean,
 ) {
   const rows = new Map<string, Summary>(listed.map((row) => [nameOf(row), row]))
   for (const gone of vanished) {
     const row = rows.get(nameOf(gone))
     if (row ? !row.instances && !row.workers : matches(nameOf(gone)))
       rows.set(nameOf(gone), { ...gone, instances: 0, serving: 0, verdict: 'vanished' })
+    else if (row && looksPlanned(row) && inOutage(nameOf(gone))) rows.set(nameOf(gone), { ...row, verdict: 'down' })
   }
   return [...rows.values()].sort(bySeverity)
 }
@@ -50,8 +54,8 @@ function resemblesOriginalName(service: string, text: string) {
 export function ServiceList({ dc, filter, onlyTroubled }: { dc?: string; filter: string; onlyTroubled: boolean }) {
   const services = useLoad((signal) => listServices(dc, signal, filter), [dc, filter], { every: dc ? 3000 : undefined, keep: true })
   const vanished = useLoad(async (signal) => (dc ? [] : listVanished(signal)), [dc], { every: 3000 })
-  const searching = Boolean(filter && vanished.data?.length)
-  const records = useLoad(async (signal) => (searching ? readAllVanished(signal) : undefined), [searching], { every: 3000 })
+  const detailed = Boolean(vanished.data?.length && (filter || services.data?.some(looksPlanned)))
+  const records = useLoad(async (signal) => (detailed ? readAllVanished(signal) : undefined), [detailed], { every: 3000 })
   const all = useMemo(() => {
     const text = fold(filter.trim())
     const recordOf = (name: string) => records.data?.get(vanishedKey(name)) ?? {}
@@ -61,7 +65,7 @@ export function ServiceList({ dc, filter, onlyTroubled }: { dc?: string; filter:
       return fields.some((field) => field && fold(field).includes(text)) || (!original_name && resemblesOriginalName(name, text))
     }
     const gone = (vanished.data ?? []).map((s) => ({ ...s, original_name: recordOf(nameOf(s)).original_name }))
-    return toRows(services.data ?? [], gone, matches)
+    return toRows(services.data ?? [], gone, matches, (name) => Boolean(recordOf(name).outage))
   }, [services.data, vanished.data, records.data, filter])
   if (hasStatus(services.error, 403)) {
     return (

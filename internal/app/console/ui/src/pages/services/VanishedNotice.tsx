@@ -17,7 +17,7 @@ export function VanishedNotice({ service }: { service: string }) {
       title={
         <>
           <Badge tone="bad">{t('Vanished')}</Badge>
-          {t('The last instance left by accident.')}
+          {data.outage ? t('The service is down and has no instance.') : t('The last instance left by accident.')}
         </>
       }
       actions={<ForgetServiceAction name={service} />}

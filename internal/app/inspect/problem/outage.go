@@ -1,0 +1,85 @@
+package problem
+
+import (
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/app/inspect/phrase"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry/verdict"
+)
+
+// Outages returns the services that a critical problem covers, each with the time at which it lost
+// its last healthy instance, if that is known. The registry must be loaded.
+func Outages(s *State) map[catalog.ServiceName]Start {
+	e := evaluate(s)
+	outages := map[catalog.ServiceName]Start{}
+	for name, down := range e.down {
+		if !down {
+			continue
+		}
+		n := splitService(name)
+		v := s.Registry.Service(n.NS, n.Name)
+		if v == nil {
+			v = &catalog.ServiceView{NS: n.NS, Name: n.Name}
+		}
+
+		c := takeCensus(v, e.visibility(n))
+		outages[n] = e.lastLoss(c)
+		if c.count.Verdict() == verdict.Silent {
+			outages[n] = outages[n].later(e.silentSince(e.latest(c, silent)))
+		}
+	}
+	return outages
+}
+
+// Recovered reports whether a service has a healthy instance or has failed over. Either ends an outage.
+func Recovered(registry *catalog.Snapshot, n catalog.ServiceName) bool {
+	e := evaluation{State: &State{Registry: registry}, wholeRegistry: true}
+	v := registry.Service(n.NS, n.Name)
+	return v != nil && (takeCensus(v, e.visibility(n)).healthy() > 0 || e.failoverTarget(v) != "")
+}
+
+// inOutage reports whether the leader has recorded an outage of the service, which nothing excuses.
+func (e *evaluation) inOutage(n catalog.ServiceName) bool {
+	record := e.vanishedRecord(n)
+	return record != nil && record.Outage
+}
+
+// minHealthy returns the number of healthy instances that a service's policy expects. It returns 0 if
+// the caller may not read the policy.
+func (e *evaluation) minHealthy(n catalog.ServiceName) int {
+	v := e.Registry.Service(n.NS, n.Name)
+	if v == nil || v.Policy.MinHealthy == 0 || !e.mayReadKey(discovery.ServiceKey(n.NS, n.Name)) {
+		return 0
+	}
+	return int(v.Policy.MinHealthy)
+}
+
+// describeShortage describes a service that has fewer healthy instances than its policy expects.
+func (e *evaluation) describeShortage(n catalog.ServiceName, c *census) Problem {
+	name := hostrecord.ServiceName(n.NS, n.Name)
+	args := []any{"service", name, "healthy", c.healthy(), "min", e.minHealthy(n)}
+	p := Problem{
+		Service: name, Problem: phrase.New("problem.service_short", args...), Start: e.lastLoss(c),
+		Cause: phrase.New("cause.service_short"), Remedy: phrase.New("remedy.service_short", args...),
+	}
+	if !e.inOutage(n) {
+		p.Start = p.later(e.History.Written(discovery.ServiceKey(n.NS, n.Name)))
+	}
+	p.AtLeast = true
+	if c.total() == 0 {
+		p.Problem = e.outage(c.ServiceView, "problem.service_missing", args...)
+		p.Cause = phrase.New("cause.service_absent")
+	}
+
+	for _, cond := range []condition{withdrawn, failing, concealed, changing} {
+		if c.count[cond] > 0 {
+			addInstanceCause(&p, c, cond, e.latest(c, cond))
+			return p
+		}
+	}
+	if c.count[silent] > 0 {
+		e.addSilenceCause(&p, c)
+	}
+	return p
+}

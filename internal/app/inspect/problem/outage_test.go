@@ -1,0 +1,62 @@
+package problem
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry/verdict"
+)
+
+func TestServiceIsJudgedByItsMinimum(t *testing.T) {
+	type statuses = []discovery.Status
+	const degraded, down = "service_degraded/web", "!service_down/web"
+	for name, c := range map[string]struct {
+		min       uint32
+		instances statuses
+		ids, text string
+		verdict   verdict.Verdict
+	}{
+		"enough":        {2, statuses{pass, pass}, "", "", verdict.Healthy},
+		"replicas":      {1, statuses{pass, crit, starting}, "", "", verdict.Healthy},
+		"primary warns": {1, statuses{warn, starting}, degraded, "1 warning", verdict.Degraded},
+		"one has left":  {2, statuses{pass}, degraded, "--min-healthy N", verdict.Degraded},
+		"one fails":     {2, statuses{pass, crit}, degraded, "output of i1", verdict.Degraded},
+		"all have left": {1, nil, down, "its minimum is 1", verdict.Down},
+		"only replicas": {1, statuses{crit, crit}, down, "0 of 2", verdict.Down},
+		"deployment":    {1, statuses{draining, starting}, down, "0 of 2", verdict.Down},
+		"no minimum":    {0, statuses{draining, starting}, "", "", verdict.Changing},
+	} {
+		var staged *world
+		run(t, map[string]scenario{name: {ids: c.ids, has: []string{c.text}, stage: func(w *world) {
+			staged, w.policy = w, &discovery.Service{NS: "default", Name: "web", MinHealthy: c.min}
+			for i, status := range c.instances {
+				w.add(fmt.Sprint("web/i", i), status, 1)
+			}
+		}}})
+		if got := verdict.Of(staged.Registry.Service("default", "web")); got != c.verdict {
+			t.Errorf("%s: the verdict is %s, want %s", name, got, c.verdict)
+		}
+	}
+}
+
+func TestRecordedOutageHasNoExcuse(t *testing.T) {
+	during := func(stage func(*world)) func(*world) {
+		return func(w *world) {
+			w.vanish("default/web", "h1", 5)
+			w.Vanished[0].Record.Outage = true
+			stage(w)
+		}
+	}
+	const down = "!service_down/web"
+	run(t, map[string]scenario{
+		"drained": {
+			stage: during(func(w *world) { w.drain(w.add("web/a", pass, 9), 1) }),
+			ids:   down, has: []string{since(5), "service resume web/a", "service forget web"},
+		},
+		"failing":     {stage: during(func(w *world) { w.add("web/a", crit, 5) }), ids: down, lacks: "at_least"},
+		"silent":      {stage: during(func(w *world) { w.add("web/a", pass, 9).Suspect = true }), ids: down},
+		"powered off": {stage: during(func(w *world) { w.drainHost("h1") }), ids: "!service_vanished/web"},
+		"healthy":     {stage: during(func(w *world) { w.add("web/a", pass, 0) })},
+	})
+}

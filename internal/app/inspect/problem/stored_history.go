@@ -1,0 +1,73 @@
+package problem
+
+import (
+	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/base/interval"
+)
+
+// StoredHistory is the [History] of a store.
+type StoredHistory struct {
+	At *mvcc.Moment
+	// When returns the time of a revision, which may be 0.
+	When func(rev int64) Start
+}
+
+// Written implements [History].
+func (h StoredHistory) Written(key string) Start {
+	return h.When(h.At.Get([]byte(key)).ModRevision())
+}
+
+// Deleted implements [History].
+func (h StoredHistory) Deleted(p string) Start {
+	var last int64
+	for rec := range h.At.Deleted(interval.Prefix([]byte(p))) {
+		last = max(last, rec.ModRevision())
+	}
+	return h.When(last)
+}
+
+// Starting implements [History].
+func (h StoredHistory) Starting(ref discovery.Ref) Start {
+	const maxRead = 100
+	var first int64
+	read := 0
+	for rec := range h.At.Versions([]byte(ref.InstanceKey())) {
+		// A tombstone cannot be decoded.
+		if in, err := discovery.DecodeInstance(ref, rec.Value()); err != nil || in.State != discovery.StateStarting {
+			break
+		}
+		if first, read = rec.ModRevision(), read+1; read == maxRead {
+			return Start{Since: h.When(first).Since, AtLeast: true}
+		}
+	}
+	return h.When(first)
+}
+
+// RemovedSince implements [History].
+func (h StoredHistory) RemovedSince(n catalog.ServiceName, key string) (removed []discovery.Instance) {
+	since := h.At.Get([]byte(key))
+	instances := interval.Prefix([]byte(discovery.Ref{NS: n.NS, Svc: n.Name}.InstanceKey()))
+	for tombstone := range h.At.Deleted(instances) {
+		_, ref, err := discovery.ParseKey(string(tombstone.Key()))
+		if err != nil || since == nil || tombstone.ModRevision() < since.ModRevision() {
+			continue
+		}
+		for version := range h.At.Versions(tombstone.Key()) {
+			if in, err := discovery.DecodeInstance(ref, version.Value()); err == nil {
+				removed = append(removed, in)
+				break
+			}
+		}
+	}
+	return removed
+}
+
+// Value implements [History].
+func (h StoredHistory) Value(key string) []byte {
+	if rec := h.At.Get([]byte(key)); rec != nil {
+		return rec.Value()
+	}
+	return nil
+}

@@ -1,0 +1,138 @@
+package member
+
+import (
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/app/inspect/hosts"
+	"github.com/musterhq/muster/internal/app/inspect/problem"
+	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry/forget"
+	"github.com/musterhq/muster/sdk"
+)
+
+// problems applies the rules as a member does for root, and reports whether a problem is critical.
+func (f *sweepFixture) problems() (ids []string, pages bool) {
+	v := f.member.View()
+	registry, err := f.sweeper.registry(f.Context(), v.KV.Rev())
+	f.ok(err)
+
+	var index hosts.Index
+	now := time.Now().Add(f.skew)
+	for _, found := range problem.Find(&problem.State{
+		Now: now, Registry: registry, Unwell: new(problem.Index).Unwell(registry),
+		Hosts: index.Source(v, registry, nil), Vanished: index.Vanished(v),
+		History:  new(outageSweep).history(v, f.member.Journal, now),
+		Readable: func(interval.Range) bool { return true },
+	}) {
+		ids, pages = append(ids, found.Describe().ID), pages || found.Severity == problem.Critical
+	}
+	return ids, pages
+}
+
+func (f *sweepFixture) wantPage(want bool) {
+	f.Helper()
+	if ids, got := f.problems(); got != want {
+		f.Fatalf("critical is %t, want %t; the problems are %v", got, want, ids)
+	}
+}
+
+func webOn(node string) discovery.Ref { return discovery.Ref{NS: "default", Svc: "web", ID: node} }
+
+func (f *sweepFixture) setHealth(node string, lease int64, status discovery.Status) {
+	health := discovery.Health{Status: status, SinceUnixMS: time.Now().UnixMilli()}
+	f.done(f.client.Put(f.Context(), webOn(node).HealthKey(), health.Encode(), sdk.WithLease(lease)))
+}
+
+func (f *sweepFixture) override(key, admin string) {
+	o := discovery.Override{Admin: admin}
+	f.done(f.client.Put(f.Context(), key, o.Encode()))
+}
+
+func (f *sweepFixture) expect(minHealthy uint32) {
+	policy := discovery.Service{NS: "default", Name: "web", MinHealthy: minHealthy}
+	f.done(f.client.Put(f.Context(), discovery.ServiceKey("default", "web"), policy.Encode()))
+}
+
+// startFailing starts a host whose instance of web fails its check.
+func (f *sweepFixture) startFailing(node string) {
+	lease := f.keptLease()
+	f.record(node, hostrecord.Host{Lease: lease, Services: []string{"web"}})
+	f.register("web", node, lease)
+	f.setHealth(node, lease, discovery.StatusCritical)
+}
+
+func TestOutageEnds(t *testing.T) {
+	for name, end := range map[string]func(f *sweepFixture){
+		"healthy instance": func(f *sweepFixture) { f.register("web", "h2", f.keptLease()) },
+		"failover":         func(f *sweepFixture) { f.offerFailover("web", "eu") },
+		"service forget":   func(f *sweepFixture) { f.done(forget.Service(f.Context(), f.client, "default", "web")) },
+		"node forget":      func(f *sweepFixture) { f.forget("h1") },
+		"retention":        func(f *sweepFixture) { f.skew = hostrecord.Retention },
+		"short job": func(f *sweepFixture) {
+			f.override(discovery.NodeOverrideKey("h1"), discovery.AdminDrain)
+			f.remove(f.register("web", "h2", f.keptLease()))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testSweep(t, func(f *sweepFixture) {
+				f.startFailing("h1")
+				f.run(outageAfter + time.Second)
+				f.kept = nil
+				f.expire()
+				f.wantPage(true)
+				f.wantIdle()
+
+				end(f)
+				f.run(time.Second)
+				f.wantPage(false)
+				f.newLeader()
+				f.wantIdle()
+				f.wantKeys(hostrecord.VanishedPrefix, "")
+			})
+		})
+	}
+}
+
+func TestOutageSurvivesForgettingOneOfItsHosts(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		f.startFailing("h1")
+		f.startFailing("h2")
+		f.run(outageAfter + time.Second)
+		f.kept = f.kept[1:]
+		f.expire()
+		f.override(discovery.NodeOverrideKey("h2"), discovery.AdminDrain)
+		f.forget("h1")
+		f.run(time.Second)
+		f.wantPage(true)
+	})
+}
+
+func TestShortFailuresDoNotAddUpToAnOutage(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		f.startFailing("h1")
+		for range 3 {
+			f.run(outageAfter - 2*time.Second)
+			f.wantKeys(hostrecord.VanishedPrefix, "")
+			f.setHealth("h1", f.kept[0], discovery.StatusPassing)
+			f.run(sweepEvery)
+			f.setHealth("h1", f.kept[0], discovery.StatusCritical)
+		}
+	})
+}
+
+func TestOutageOfAMissingServiceEndsWithItsMinimum(t *testing.T) {
+	testSweep(t, func(f *sweepFixture) {
+		f.expect(1)
+		f.run(outageAfter + time.Second)
+		f.wantPage(true)
+		f.wantIdle()
+
+		f.expect(0)
+		f.run(time.Second)
+		f.wantPage(false)
+		f.wantKeys(hostrecord.VanishedPrefix, "")
+	})
+}

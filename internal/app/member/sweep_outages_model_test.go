@@ -163,10 +163,14 @@ func responses() events {
 	return all
 }
 
-// testPrograms runs a test for each source and event. The program is healthy at first.
+// testPrograms runs a test for each source and event, or with -short for one source of each event. The
+// program is healthy at first.
 func testPrograms(t *testing.T, e events, test func(p *program, event func(*program), rng *rand.Rand)) {
 	for i, name := range slices.Sorted(maps.Keys(sources)) {
 		for j, event := range e.names() {
+			if testing.Short() && j%len(sources) != i {
+				continue
+			}
 			t.Run(name+"/"+event, func(t *testing.T) {
 				testSweep(t, func(f *sweepFixture) {
 					f.Logf("seed %d", *outageSeed)

@@ -327,6 +327,7 @@ func TestSweepDeletesOldRecords(t *testing.T) {
 		f.register("db", "restricted", f.keptLease())
 		f.register("web", "inferred", f.lease())
 		f.expire()
+		f.run(outageAfter)
 		f.skew = hostrecord.Retention - time.Hour
 		f.wantIdle()
 		f.skew += 2 * time.Hour

@@ -33,6 +33,9 @@ func Booting(ctx context.Context) bool {
 	return state == "starting\n" || state == "initializing\n"
 }
 
+// ShuttingDown reports whether systemd is shutting the host down or rebooting it.
+func ShuttingDown(ctx context.Context) bool { return query(ctx, "is-system-running") == "stopping\n" }
+
 // Waiting is called before a start that may have to wait for the cluster, and returns the function
 // that reports readiness. If the wait is long, 'systemctl status' shows the reason.
 //

@@ -24,8 +24,13 @@ const (
 	KeyDeleted         // a client deleted the key by its name
 	RangeDeleted       // a client deleted a range of keys
 	ChecksFailed       // a check was critical for as long as deregister_after allows
-	Crashed            // the command of `muster registrar run` failed
+	Crashed            // a container, or the command of `muster registrar run`, failed
 )
+
+// IsCleanExit reports whether an exit code means success, or an end by SIGINT or SIGTERM.
+// Terminals, service managers and container engines may send those signals without a registrar's
+// knowledge.
+func IsCleanExit(code int) bool { return code == 0 || code == 130 || code == 143 }
 
 // IsAccident reports whether nobody meant to remove an instance that has the given epoch and was
 // not draining. A record without an epoch has no registrar, so deleting its key is a way to

@@ -9,6 +9,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/musterhq/muster/internal/protocol/removal"
 )
 
 // A child is the wrapped command, running in its own process group.
@@ -101,10 +103,8 @@ func (c *child) exitError() error {
 	}
 }
 
-// crashed reports whether the command failed. An end by SIGTERM or SIGINT is no failure, because
-// service managers and terminals send those signals to the command itself. Call it only after c.done
-// is closed.
-func (c *child) crashed() bool {
-	exit, failed := errors.AsType[*ExitError](c.exitError())
-	return failed && exit.Code != 128+int(syscall.SIGTERM) && exit.Code != 128+int(syscall.SIGINT)
+// failed reports whether the command's exit was not clean. Call it only after c.done is closed.
+func (c *child) failed() bool {
+	exit, ok := errors.AsType[*ExitError](c.exitError())
+	return ok && !removal.IsCleanExit(exit.Code)
 }

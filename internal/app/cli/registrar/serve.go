@@ -80,7 +80,7 @@ func serve(ctx context.Context, s service) error {
 			return l.run(context.WithoutCancel(ctx), syscall.SIGTERM)
 		case <-exited(cmd):
 			s.logger.Info("command ended; deregistering")
-			if cmd.crashed() {
+			if cmd.failed() && !l.isRequested(ctx) {
 				ctx = removal.WithCause(ctx, removal.Crashed)
 			}
 			return l.finish(context.WithoutCancel(ctx), l.timeout)
@@ -122,6 +122,25 @@ type shutdown struct {
 	signals <-chan os.Signal
 	logger  *slog.Logger
 	timeout time.Duration
+}
+
+// signalLag is how long after the command's exit a stop signal still explains that exit.
+const signalLag = 250 * time.Millisecond
+
+// isRequested reports whether the command, which has just exited, was told to stop. A service
+// manager signals all processes of a unit, and the command may react first.
+func (l *shutdown) isRequested(ctx context.Context) bool {
+	timeout := time.After(signalLag)
+	for {
+		select {
+		case sig := <-l.signals:
+			if sig == syscall.SIGTERM || sig == syscall.SIGINT {
+				return true
+			}
+		case <-timeout:
+			return ctx.Err() != nil || systemd.ShuttingDown(ctx)
+		}
+	}
 }
 
 // run performs the shutdown. A second SIGTERM or SIGINT skips the waits, and a third kills the

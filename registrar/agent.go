@@ -55,7 +55,8 @@ type agent struct {
 	stopped  bool  // the registrar has stopped, and leaves its lease behind
 	saveErr  error // result of the last write of the lease file
 	rejected map[discovery.Ref]*rejection
-	lapses   map[discovery.Ref]time.Time // see noteLapses
+	lapses   map[discovery.Ref]time.Time   // see noteLapses
+	crashes  map[discovery.Ref]crashReport // see noteCrashes
 
 	keepLease bool // hold a lease even without services; see host.go
 	spare     bool // the lease, if there is one, has never had keys

@@ -110,6 +110,9 @@ type Registrar struct {
 		// open. The field "leaving" holds the definitions that were removed while a batch was open.
 		batches int
 		leaving map[discovery.Ref]definition
+		// crashes holds the instances that SetAfterCrash has named, until they are removed or
+		// return.
+		crashes map[discovery.Ref]crashReport
 	}
 
 	mu struct { // guards the state shared between the agent's goroutine and Registrar's methods
@@ -157,6 +160,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	r.opened, r.mu.cfg, r.mu.provided = time.Now(), cfg, map[discovery.CheckKind]probeFunc{}
 	r.defining.sources, r.defining.addrs = map[string]map[discovery.Ref]ServiceConfig{}, map[string]string{}
 	r.defining.holds, r.defining.leaving = map[string]map[string]string{}, map[discovery.Ref]definition{}
+	r.defining.crashes = map[discovery.Ref]crashReport{}
 	actx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	r.cancel = cancel
 	r.agent = &agent{

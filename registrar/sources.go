@@ -27,6 +27,13 @@ var ErrDuplicate = errors.New("already defined")
 //
 // After a restart, a source's stored instances are kept until its first Set, for up to a minute.
 func (r *Registrar) Set(source string, services []ServiceConfig) error {
+	return r.SetAfterCrash(source, services, nil)
+}
+
+// SetAfterCrash is like [Registrar.Set], but also names the instances that are missing from
+// services because their programs crashed. The cluster reports an outage if such an instance was
+// the last of its service. Instances that are still defined, or are not registered, are ignored.
+func (r *Registrar) SetAfterCrash(source string, services []ServiceConfig, crashed []discovery.Ref) error {
 	if source == "" {
 		return invalid("a source name is required")
 	}
@@ -51,6 +58,10 @@ func (r *Registrar) Set(source string, services []ServiceConfig) error {
 		return nil
 	} else if err := checkShares(source, old, next); ok && err != nil {
 		return err
+	}
+	for _, ref := range crashed {
+		_, defined := r.defining.sources[source][ref]
+		r.defining.crashes[ref] = crashReport{inherited: !defined}
 	}
 	r.defining.sources[source] = next
 	defer r.wakeAgent()
@@ -172,6 +183,7 @@ func (r *Registrar) rebuildWith(nodeDefs map[string]nodeDefinition) error {
 		if err == nil {
 			d.heldBack = r.holdReason(&d.instance)
 			defs[d.instance.Ref()] = d
+			delete(r.defining.crashes, d.instance.Ref())
 		}
 	}
 	for _, source := range slices.Sorted(maps.Keys(r.defining.sources)) {
@@ -277,6 +289,7 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 		}
 	}
 	a.noteLapses(defs, states)
+	a.noteCrashes(r.defining.crashes, defs)
 	for ref, t := range a.trackers {
 		_, t.registered = a.stored[ref]
 	}

@@ -44,10 +44,14 @@ func signalName(s string) string {
 	return cmp.Or(names[s], strings.TrimPrefix(strings.ToUpper(s), "SIG"))
 }
 
+func (c *runningContainer) stopSignals() []string {
+	return []string{c.stopSignal, "TERM", "INT", "KILL"}
+}
+
 // isStopping reports whether the container has received a stop signal since it last started.
 // Signals that tell a program to reload do not count.
 func (c *runningContainer) isStopping(signalled map[signal]time.Time) bool {
-	return slices.ContainsFunc([]string{c.stopSignal, "TERM", "INT", "KILL"}, func(name string) bool {
+	return slices.ContainsFunc(c.stopSignals(), func(name string) bool {
 		return signalled[signal{c.id, name}].After(c.started)
 	})
 }
@@ -97,6 +101,24 @@ func (cfg *Config) describe(in *container.InspectResponse, node string, host ...
 		c.health = probe.Result{Status: discovery.StatusCritical, Output: "the container is " + string(in.State.Status)}
 	}
 	return c, true
+}
+
+// describeExited returns what describe returned while the container ran, except for addresses and
+// health. The engine no longer reports the ports, so they come from the container's configuration.
+func (cfg *Config) describeExited(in container.InspectResponse, node string) runningContainer {
+	config, host := *in.Config, cmp.Or(in.HostConfig, new(container.HostConfig))
+	if host.NetworkMode != "host" && cfg.Network == "" && !host.PublishAllPorts {
+		config.ExposedPorts = network.PortSet{}
+		for p := range host.PortBindings {
+			config.ExposedPorts[p] = struct{}{}
+		}
+	}
+
+	// With host networking, every port has an address.
+	in.Config, in.HostConfig = &config, &container.HostConfig{NetworkMode: "host"}
+	in.State = &container.State{Running: true, StartedAt: in.State.StartedAt}
+	c, _ := cfg.describe(&in, node)
+	return c
 }
 
 func portOf(p network.Port) registrar.Port {

@@ -65,6 +65,31 @@ func (s *Source) negotiate(ctx context.Context) *client.Client {
 	return next
 }
 
+// isStoppedByUser asks Podman's own API whether a user has stopped or signalled a container,
+// because Podman often omits the stop event. It returns false for other engines.
+func (s *Source) isStoppedByUser(ctx context.Context, id string) bool {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+
+	host := client.DummyHost
+	if addr, ok := strings.CutPrefix(s.cfg.Host, "tcp://"); ok {
+		host = addr
+	}
+	url := "http://" + host + "/v4.0.0/libpod/containers/" + id + "/json"
+	q, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return false
+	}
+	r, err := s.transport.RoundTrip(q)
+	if err != nil {
+		return false
+	}
+	defer r.Body.Close()
+
+	var in struct{ State struct{ StoppedByUser bool } }
+	return json.NewDecoder(r.Body).Decode(&in) == nil && in.State.StoppedByUser
+}
+
 // A trimmer reduces the engine's descriptions of containers to the fields that this package reads.
 // Docker's library rejects a whole description if it cannot parse one field, and engines report
 // some fields, such as ranges of ports, in whatever form the image or the user gave them.
@@ -89,14 +114,15 @@ func (t trimmer) RoundTrip(q *http.Request) (*http.Response, error) {
 	return r, nil
 }
 
-// A description holds the fields of an inspection that describe needs.
+// A description holds the fields of an inspection that this package reads.
 type description struct {
 	ID    string `json:"Id"`
 	Name  string
 	State *struct {
-		Status, StartedAt           string
-		Running, Paused, Restarting bool
-		Health                      *struct{ Status string }
+		Status, StartedAt, FinishedAt          string
+		Running, Paused, Restarting, OOMKilled bool
+		ExitCode                               int
+		Health                                 *struct{ Status string }
 	}
 	Config *struct {
 		Image, StopSignal string
@@ -105,7 +131,11 @@ type description struct {
 		Labels            map[string]string
 		ExposedPorts      map[string]struct{}
 	}
-	HostConfig      struct{ NetworkMode string }
+	HostConfig struct {
+		NetworkMode     string
+		PublishAllPorts bool
+		PortBindings    map[string][]struct{}
+	}
 	NetworkSettings struct {
 		Ports    map[string]json.RawMessage
 		Networks map[string]*struct{ IPAddress, GlobalIPv6Address string }
@@ -116,7 +146,8 @@ type description struct {
 func trim(body []byte, isList bool) ([]byte, error) {
 	if isList {
 		var list []struct {
-			ID string `json:"Id"`
+			ID    string `json:"Id"`
+			State string
 		}
 		if err := json.Unmarshal(body, &list); err != nil {
 			return nil, err
@@ -131,11 +162,16 @@ func trim(body []byte, isList bool) ([]byte, error) {
 		d.Config.ExposedPorts = expandRanges(d.Config.ExposedPorts, namedPorts(slices.AppendSeq(slices.Clone(d.Config.Env), maps.Keys(d.Config.Labels))))
 	}
 	// Engines list published ports one by one, so a range here has no binding.
-	maps.DeleteFunc(d.NetworkSettings.Ports, func(port string, _ json.RawMessage) bool {
+	deleteInvalidPorts(d.NetworkSettings.Ports)
+	deleteInvalidPorts(d.HostConfig.PortBindings)
+	return json.Marshal(d)
+}
+
+func deleteInvalidPorts[V any](ports map[string]V) {
+	maps.DeleteFunc(ports, func(port string, _ V) bool {
 		_, err := network.ParsePort(port)
 		return err != nil
 	})
-	return json.Marshal(d)
 }
 
 // maxRangePorts bounds the ports that are taken from one container's ranges. It is far above the

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -61,7 +62,7 @@ func (e *faultyEngine) RoundTrip(q *http.Request) (*http.Response, error) {
 	case strings.HasSuffix(q.URL.Path, "/containers/json"):
 		list := []container.Summary{}
 		for id, b := range e.boxes {
-			if !b.unlisted {
+			if !b.unlisted || (!b.State.Running && q.URL.Query().Has("all")) {
 				list = append(list, container.Summary{ID: id})
 			}
 		}
@@ -93,6 +94,9 @@ type host struct {
 	reg    *registrar.Registrar
 	source *Source
 	stop   func()
+
+	leaseFile    string
+	shuttingDown atomic.Bool
 }
 
 // withHost runs the function "test" on a host whose resyncs are an hour apart, so that a resync
@@ -100,26 +104,36 @@ type host struct {
 func withHost(t *testing.T, test func(h *host)) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &host{T: t, faultyEngine: &faultyEngine{boxes: map[string]*box{}}, client: membertest.Open(t).Client(t)}
-		var err error
-		h.reg, err = registrar.Open(t.Context(), registrar.Config{Node: registrar.NodeConfig{Name: "h1", Addr: "10.0.0.1"}}, registrar.Options{
-			Store: registrar.NewStore(h.client),
-			Probe: func(context.Context, discovery.Check) probe.Result {
-				return probe.Result{Status: discovery.StatusPassing}
-			},
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer h.reg.Abandon()
-		addr := "unix://" + t.TempDir() + "/none"
-		if h.source, err = New(Config{Host: addr, Resync: time.Hour}, h.reg, slog.New(slog.DiscardHandler)); err == nil {
-			h.source.engine, err = client.New(client.WithHost(addr), client.WithAPIVersion("1.41"), client.WithHTTPClient(&http.Client{Transport: h.faultyEngine}))
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		h.leaseFile = t.TempDir() + "/lease"
+		h.open(t)
+		defer func() { h.reg.Abandon() }()
 		test(h)
 	})
+}
+
+// open creates the registrar and the Source, as a starting agent does.
+func (h *host) open(t *testing.T) {
+	var err error
+	cfg := registrar.Config{Node: registrar.NodeConfig{Name: "h1", Addr: "10.0.0.1"}}
+	cfg.Lease.File = h.leaseFile
+	h.reg, err = registrar.Open(t.Context(), cfg, registrar.Options{
+		Store: registrar.NewStore(h.client),
+		Probe: func(context.Context, discovery.Check) probe.Result {
+			return probe.Result{Status: discovery.StatusPassing}
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	addr := "unix://" + t.TempDir() + "/none"
+	if h.source, err = New(Config{Host: addr, Resync: time.Hour}, h.reg, slog.New(slog.DiscardHandler)); err == nil {
+		h.source.engine, err = client.New(client.WithHost(addr), client.WithAPIVersion("1.41"),
+			client.WithHTTPClient(&http.Client{Transport: h.faultyEngine}))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	h.source.shuttingDown = func(context.Context) bool { return h.shuttingDown.Load() }
 }
 
 func (h *host) run() {

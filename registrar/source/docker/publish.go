@@ -41,8 +41,10 @@ func (s *Source) publishLocked() {
 		problems = append(problems, problem)
 	}
 	if s.mu.synced {
-		if err := s.reg.Set(Name, services); err != nil {
+		if err := s.reg.SetAfterCrash(Name, services, s.crashedLocked()); err != nil {
 			problems = append(problems, err.Error())
+		} else {
+			clear(s.mu.exits)
 		}
 	}
 	for i, p := range problems {

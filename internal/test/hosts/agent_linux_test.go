@@ -6,6 +6,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
 
 // webService is the agent's definition of the service that startWeb runs.
@@ -124,6 +126,43 @@ func TestContainersAreRegisteredAndResolveServicesOnEveryNetwork(t *testing.T) {
 			m.eventually("muster agent checks | grep 'open.*PASSING'; muster agent checks | grep 'closed.*nothing listens'")
 			m.awaitAnswer("closed", "")
 		})
+	})
+}
+
+func TestOnlyACrashedContainerIsAnOutage(t *testing.T) {
+	withMachine(t, func(m *machine) {
+		m.install()
+		m.Ctl("host-group", "grant", "fleet", "--services", "stopped,killed,removed,crashed,transient,unseen,bystander")
+		m.enrollAgent("")
+		m.importImages()
+		m.run(m.block("docs/guides/containers.md", "Socket access", 1))
+
+		// As PID 1, sleep ignores SIGTERM, so every container exits with 137.
+		start := func(name, flags string) {
+			m.run("docker run -d --stop-timeout 1 -p 80 -l muster.enable=true --name " + name + " " + flags +
+				" busybox sleep 9999")
+			m.awaitAnswer(name, hostAddr)
+		}
+		const crash = `crash() { kill -9 "$(docker inspect -f '{{.State.Pid}}' $1)"; }; `
+		// The crashes come last, so that the leader has judged the other exits when it reports
+		// them.
+		for _, c := range []struct{ name, flags, end string }{
+			{"stopped", "", "docker stop stopped"},
+			{"killed", "", "docker kill killed"},
+			{"removed", "", "docker rm -f removed"},
+			{"bystander", "", "systemctl restart docker"},
+			{"crashed", "", "docker kill -s HUP crashed; crash crashed"},
+			{"transient", "--rm", "crash transient"},
+			{"unseen", "", "systemctl stop muster-agent; crash unseen; systemctl start muster-agent"},
+		} {
+			start(c.name, c.flags)
+			m.run(crash + c.end)
+			m.awaitAnswer(c.name, "")
+		}
+
+		m.Host("m1").Await(`test "$(muster ctl get --prefix --keys-only ` + hostrecord.VanishedPrefix +
+			` | sed 's,.*/,,' | xargs)" = 'crashed transient unseen'`)
+		m.Host("m1").Await("{ muster ctl doctor --services || true; } | grep transient")
 	})
 }
 

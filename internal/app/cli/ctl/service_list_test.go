@@ -57,3 +57,36 @@ func TestServiceListRevealsSuspectAndVanishedEntries(t *testing.T) {
 		t.Errorf("the JSON output lacks a field: %s", got)
 	}
 }
+
+func TestServiceListAppliesOutagesAndMinimums(t *testing.T) {
+	cluster := mustertest.Start(t, 1, "--unsafe-no-fsync")
+	expect := func(args, want string) {
+		t.Helper()
+		var out strings.Builder
+		execute(t.Context(), strings.Fields("--endpoints "+cluster.Endpoints()[0]+" "+args), nil, &out, &out)
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("%s: no %q in %s", args, want, &out)
+		}
+	}
+	put := func(key string, value []byte) {
+		if _, err := cluster.Client().Put(t.Context(), key, value); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	expect("service set mail --min-healthy 1", "mail: set")
+	expect("service list -w json", `"verdict":"down"`)
+	expect("service forget mail", "--min-healthy 0")
+
+	worker := discovery.Instance{NS: "default", Svc: "mail", ID: "a", Worker: true}
+	put(worker.Ref().InstanceKey(), worker.Encode())
+	expect("service list -w json", `"verdict":"healthy"`)
+
+	drain := discovery.Override{Admin: discovery.AdminDrain}
+	put(worker.Ref().OverrideKey(), drain.Encode())
+	expect("service list -w json", `"verdict":"withdrawn"`)
+
+	outage := hostrecord.Vanished{Since: time.Now(), Instance: "a", Outage: true}
+	put(hostrecord.VanishedKey("default", "mail"), hostrecord.Encode(outage))
+	expect("service list -w json", `"verdict":"down"`)
+}

@@ -66,12 +66,16 @@ func (n *Node) maybeCheckpoint() {
 		if err := n.takeCheckpoint(n.ctx, v, n.pace); err != nil && n.ctx.Err() == nil {
 			delay := retry.Backoff{First: minCheckpointBackoff, Max: maxCheckpointBackoff}.Delay(n.checkpointFailures)
 			n.checkpointFailures++
+			if n.checkpointFailures > 1 {
+				n.checkpointFailure.Store(new(err.Error()))
+			}
 			n.checkpointRetryAt.Store(int64(n.now() + delay))
 			n.cfg.Logger.Error("checkpoint failed; the log keeps growing until one succeeds", "error", err, "next-try-in", delay.String())
 			return
 		}
 
 		n.checkpointFailures = 0
+		n.checkpointFailure.Store(nil)
 		n.logBytes.Add(-covered)
 		n.checkpointedAt.Store(int64(n.now()))
 		n.coveredBytes.Store(covered)
@@ -79,6 +83,14 @@ func (n *Node) maybeCheckpoint() {
 		n.checkpointedUsed.Store(v.Used)
 		n.needsSpare.Store(n.Checkpoints.NeedsSpare())
 	})
+}
+
+// checkpointError returns why a checkpoint that is due keeps failing, or "".
+func (n *Node) checkpointError(v *machine.View) string {
+	if text := n.checkpointFailure.Load(); text != nil && n.isCheckpointDue(v) {
+		return *text
+	}
+	return ""
 }
 
 // takeCheckpoint saves v as a checkpoint, and then releases the part of the log that no retained
@@ -133,6 +145,11 @@ func (p *peerHandler) ReceiveSnapshot(ctx context.Context, from uint64, header [
 	if m.GetFrom() != from {
 		return errBadMessage
 	}
+	if m.GetSnapshot().GetMetadata().GetIndex() > p.View().Index { // an older one brings no progress
+		p.readMonitor.receiving.Add(1)
+		defer p.readMonitor.receiving.Add(-1)
+	}
+
 	p.cfg.Logger.Info("receiving a checkpoint", "from", formatID(from), "index", m.GetSnapshot().GetMetadata().GetIndex())
 	if err := p.Install(ctx, m, body); err != nil {
 		return err

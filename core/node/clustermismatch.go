@@ -20,8 +20,14 @@ import (
 // would otherwise go unnoticed, because each of the two clusters looks healthy.
 
 // TwoClusters is the prefix of the status error that a member reports when its flags refer to
-// another cluster.
+// another cluster, or when it dials or is dialed by a member of one.
 const TwoClusters = "two clusters: "
+
+// ForeignPeer returns the status error of a member that finds another cluster in place of the peer
+// with the given ID. Clients match the text, so it must not change.
+func ForeignPeer(id uint64) string {
+	return TwoClusters + "the peer URL of member " + formatID(id) + " leads to another cluster"
+}
 
 // clusterMismatch tracks the peer URLs that appear in this member's flags but do not belong to any
 // member of its cluster.
@@ -40,8 +46,7 @@ type rival struct {
 // rivalMemory is several times a refused member's pause between dials.
 const rivalMemory = 5 * time.Second
 
-var errOtherData = errors.New("this member has other data of the same cluster: " +
-	"it was reverted or restored; see " + Runbook)
+var errOtherData = errors.New(transport.OtherData + ": it was reverted or restored; see " + Runbook)
 
 // screenCaller notes a rival, and refuses it if the transport would not. A rival never stops a member that
 // has served, because that member may hold the only copy of acknowledged writes.

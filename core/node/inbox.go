@@ -53,6 +53,8 @@ type barrier struct {
 	done  chan struct{}
 	err   error
 	began int64 // Unix nanoseconds
+
+	position raftPosition // when it began
 }
 
 const maxBatchBytes = 1 << 20 // size at which a new batch is started

@@ -32,6 +32,10 @@ const (
 	oldQuorumGone = 10 * time.Second
 )
 
+// AwaitsOldCluster starts the startup status of a restored member whose old cluster has a quorum.
+// Clients match the text, so it must not change.
+const AwaitsOldCluster = "it was restored, and waits for its old cluster at "
+
 // A callerSet collects callers. It is safe for concurrent use.
 type callerSet struct {
 	mu  sync.Mutex
@@ -134,7 +138,7 @@ func (n *Node) awaitOldQuorum(ctx context.Context, callers *callerSet) error {
 
 func (n *Node) reportOldQuorum(urls []string) {
 	at := strings.Join(urls, ",")
-	n.cfg.WaitsFor("it was restored, and waits for its old cluster at " + at + " to stop; " +
+	n.cfg.WaitsFor(AwaitsOldCluster + at + " to stop; " +
 		"unless it is meant to replace that cluster, stop it and see " + Runbook)
 	n.cfg.Logger.Error("this member was restored or recovered, but its old cluster still has a quorum; "+
 		"not serving, because clients would write to two clusters",

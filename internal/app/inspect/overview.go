@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/internal/app/inspect/doctor"
@@ -69,6 +70,8 @@ type progress struct {
 	Used     int64     `json:"used_bytes"`
 	Watchers int64     `json:"watchers"`
 	SyncMS   float64   `json:"sync_ms"`
+
+	Reads node.ReadState `json:"reads,omitempty"`
 }
 
 // health is the state that a member reports to its peers.
@@ -93,13 +96,17 @@ func (a *API) localHealth() *health {
 	h := &health{
 		progress: progress{
 			Version: server.EtcdVersion, Release: ownRelease(), Started: a.started, Term: st.Term, Applied: st.AppliedIndex, Rev: st.Revision, Used: st.InUse,
-			Watchers: last.watchers, SyncMS: milliseconds(syncTime),
+			Watchers: last.watchers, SyncMS: milliseconds(syncTime), Reads: st.Reads,
 		},
 		Now: time.Now(), Leader: st.Leader, Quota: st.Quota, Errors: slices.Concat(st.Errors, alarms(v)),
 		Vitals: doctor.Vitals{
 			Connected: st.ConnectedPeers, Diverged: v.Diverged, Sync: syncTime, Level: int(machine.Latest),
-			Suspects: v.Suspects, Overloaded: st.Overloaded,
+			Suspects: v.Suspects, Overloaded: st.Overloaded, CheckpointError: st.CheckpointError,
 		},
+	}
+	since := dater{samples: samples}.leaderlessSince()
+	if st.Leader == 0 && !since.IsZero() && last.time.Sub(since) >= sampleEvery {
+		h.Reads = cmp.Or(h.Reads, node.NotServing) // a member without a leader attempts no reads
 	}
 	h.Vitals.Release = h.Release
 	h.Vitals.ClusterLevel, h.Vitals.MaxLevel = int(v.Level), a.member.MaxFeatureLevel()
@@ -190,6 +197,7 @@ func toDoctorMember(m membership.Member, r reply) *doctor.Member {
 		e.Status = &pb.StatusResponse{
 			Header: &pb.ResponseHeader{Revision: h.Rev}, Version: h.Version, Leader: h.Leader, Errors: h.Errors, DbSizeInUse: h.Used, DbSizeQuota: h.Quota,
 		}
+		e.Reads = h.Reads
 		e.Vitals, e.Certificates, e.Ahead = &h.Vitals, h.Certificates, h.Now.Sub(r.received).Round(time.Second)
 	}
 	return e

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/internal/app/inspect/doctor"
 	"github.com/musterhq/muster/internal/app/inspect/explain"
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
@@ -37,6 +38,7 @@ type survey struct {
 	troubles    []doctor.Trouble
 	rotation    enroll.Status        // zero unless the CAs are being rotated
 	absentSince map[string]time.Time // by name, for the members that the leader does not hear from
+	behind      bool                 // this member does not serve
 }
 
 func (s *survey) hasTrouble(kinds ...string) bool {
@@ -49,7 +51,7 @@ func (s *survey) hasTrouble(kinds ...string) bool {
 func (a *API) takeSurvey(ctx context.Context) *survey {
 	deadline := time.Now().Add(a.peerWait())
 	s := a.surveyOnce(ctx)
-	if s.hasTrouble("trouble.silent", "trouble.peer_url") && s.ended.Before(deadline) {
+	if s.hasTrouble("trouble.silent", "trouble.peer_url", "trouble.not_serving") && s.ended.Before(deadline) {
 		defer yieldIfSlow(ctx)()
 		if retry.Sleep(ctx, settleTime) {
 			return a.surveyOnce(ctx)
@@ -69,17 +71,23 @@ func (a *API) surveyOnce(ctx context.Context) *survey {
 	exam := doctor.Exam{Now: certclock.Now(), Inside: true}
 	for i, r := range s.replies {
 		exam.Members = append(exam.Members, toDoctorMember(members[i], r))
+		if members[i].ID == a.node.ID() {
+			s.behind = exam.Members[i].Reads == node.NotServing
+		}
 		for _, absence := range r.Absences {
 			s.absentSince[explain.MemberName(members, absence.Member)] = absence.From.UTC()
 		}
 	}
 	s.summary, s.troubles = exam.Diagnose()
+	if gaps := exam.Gaps(); len(gaps) > 0 && len(s.troubles) == 0 {
+		s.summary, s.missing = phrase.New("cluster.unchecked"), append(s.missing, gaps...)
+	}
 	return s
 }
 
 // lacksQuorum reports whether this member's state may be behind the cluster's. The survey may be nil.
 func (a *API) lacksQuorum(s *survey) bool {
-	return a.node.Leader() == 0 || s != nil && s.hasTrouble("trouble.no_quorum")
+	return a.node.Leader() == 0 || (s != nil && (s.behind || s.hasTrouble("trouble.no_quorum")))
 }
 
 // A surveyor lets concurrent requests share one survey.

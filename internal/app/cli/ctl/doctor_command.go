@@ -3,6 +3,7 @@ package ctl
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,6 +21,9 @@ func doctorCommand(g *globals) *cobra.Command {
 every member of the cluster, reads its metrics twice, 1.5 seconds apart, and checks its
 certificates. It also lists the problems of services, hosts, queues and quotas that you may read.
 For root, it adds the problems of enrolled machines and the CA. It changes no data.
+
+A member serves if a linearizable read through it succeeds. If a check could not run, the summary
+says so instead of "All is well".
 
 If --endpoints is a tunnel or a proxy, the members that this machine cannot reach are judged by what
 the others report.
@@ -53,18 +57,21 @@ run again if it fails or takes over a minute.`,
 				return err
 			}
 			found := diagnose(e)
-			found.Findings = append(found.Findings, v.linkFindings(ctx, v.readTimeout(e))...)
-			found.Quotas = v.quotaNotes(ctx, v.readTimeout(e))
+			links, err := v.linkFindings(ctx, v.readTimeout(e))
+			found.Findings = append(found.Findings, links...)
+			found.addFailure("Links to other data centres", err)
+			found.Quotas, err = v.quotaNotes(ctx, v.readTimeout(e))
+			found.addFailure("Prefix quotas", err)
 			found.QuotaHistory = quotaHistory(found.Quotas, found.Retention)
 			found.addProblems(v.fetchProblems(ctx, e))
 			if note := remoteNote(e); note != "" {
-				found.gaps = append(found.gaps, note)
+				found.notes = append(found.notes, note)
 			}
 			if err := v.print(found); err != nil {
 				return err
 			}
 			if g.format != "simple" {
-				for _, gap := range found.gaps {
+				for _, gap := range slices.Concat(found.gaps, found.notes) {
 					_, _ = termescape.Fprintf(v.err, "%s\n", gap) // the result has been printed
 				}
 			}

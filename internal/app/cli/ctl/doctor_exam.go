@@ -10,11 +10,13 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
-	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/internal/app/inspect/doctor"
 	"github.com/musterhq/muster/internal/client/connect"
 	"github.com/musterhq/muster/internal/identity/certclock"
+	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -24,6 +26,7 @@ type examiner struct {
 	statuses *sdk.Client // can call Status without a quorum
 	web      *http.Client
 	secure   bool
+	cluster  uint64 // the ID of the examined cluster
 }
 
 // examine queries the members at their client URLs, and at the command's other endpoints, which may
@@ -40,15 +43,17 @@ func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 		return nil, wrapFailure(exitArgs, "", err)
 	}
 	// Reusing connections keeps both scrapes at the same member behind a load balancer.
-	x := examiner{v, client, &http.Client{Timeout: v.g.commandTimeout, Transport: &http.Transport{TLSClientConfig: security}}, security != nil}
+	web := &http.Client{Timeout: v.g.commandTimeout, Transport: &http.Transport{TLSClientConfig: security}}
+	x := examiner{v, client, web, security != nil, list.GetHeader().GetClusterId()}
 	defer x.web.CloseIdleConnections()
 	writing, stop := context.WithCancel(ctx)
 	var wg, writer sync.WaitGroup
 	writer.Go(func() { generateLogWrites(writing, pb.NewLeaseClient(v.client.Conn())) })
-	for _, m := range list.GetMembers() {
+	urls := make([]string, len(list.GetMembers())) // where each member itself has answered
+	for i, m := range list.GetMembers() {
 		p := &doctor.Member{Member: m}
 		e.Members = append(e.Members, p)
-		wg.Go(func() { x.examineMember(ctx, p) })
+		wg.Go(func() { urls[i] = x.examineMember(ctx, p) })
 		wg.Go(func() { p.Certificates = fetchCertificates(ctx, slices.Concat(m.ClientURLs, m.PeerURLs)) })
 	}
 	strays, detours := make([]doctor.Stray, len(v.g.endpoints)), make([]doctor.Member, len(v.g.endpoints))
@@ -61,14 +66,18 @@ func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 	writer.Wait()
 	e.EndpointHasLeader = slices.Contains(hasLeader, true)
 	e.Strays = slices.DeleteFunc(strays, func(s doctor.Stray) bool { return s.Endpoint == "" })
-	for _, m := range e.Members {
+	for n, m := range e.Members {
 		i := slices.IndexFunc(detours, func(d doctor.Member) bool { return d.Status.GetHeader().GetMemberId() == m.ID })
 		if m.Status == nil && i >= 0 {
 			d := &detours[i]
 			m.Via, m.Status, m.Vitals, m.Ahead, m.Stalled = d.Via, d.Status, d.Vitals, d.Ahead, false
 			m.Certificates = append(m.Certificates, d.Certificates...)
+			if d.Vitals != nil { // a proxy may send a read to any member
+				urls[n] = d.Via
+			}
 		}
 	}
+	x.testReads(ctx, e, urls)
 	x.askPeers(ctx, e)
 	return e, nil
 }
@@ -82,10 +91,11 @@ func (x examiner) examineEndpoint(
 	u := withScheme(endpoint, x.secure)
 	known := slices.ContainsFunc(list.GetMembers(), func(m *pb.Member) bool { return slices.Contains(m.ClientURLs, u) })
 	st, why, err := x.statusAt(ctx, endpoint)
+	foreign := err == nil && st.GetHeader().GetClusterId() != x.cluster
 	switch {
-	case err == nil && st.GetHeader().GetClusterId() != list.GetHeader().GetClusterId():
-		stray.Endpoint = endpoint
 	case known:
+	case foreign:
+		stray = doctor.Stray{Endpoint: endpoint, Related: len(doctor.TwoClusters(st)) > 0 || x.isRelated(ctx, endpoint)}
 	case err == nil:
 		m.Via, m.Status, m.Certificates = endpoint, st, fetchCertificates(ctx, []string{u})
 		// A proxy relays Status, but has metrics of its own.
@@ -95,7 +105,23 @@ func (x examiner) examineEndpoint(
 	case !x.g.profileEndpoints: // a profile may still list a former member
 		stray = doctor.Stray{Endpoint: endpoint, Error: rootCause(err), Waits: why.waits}
 	}
-	return stray, m, st.GetLeader() != 0
+	return stray, m, st.GetLeader() != 0 && !foreign
+}
+
+// isRelated reports whether the cluster at endpoint has the lineage of the examined one.
+func (x examiner) isRelated(ctx context.Context, endpoint string) bool {
+	conn, err := x.statuses.ConnTo(endpoint)
+	if err != nil {
+		return false
+	}
+
+	// The header arrives even if the other cluster refuses the login. An invalid ID is unknown.
+	var header metadata.MD
+	ctx = metadata.AppendToOutgoingContext(ctx, historyid.Key, historyid.Query)
+	_, _ = pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}, grpc.Header(&header))
+	other, _ := historyid.Parse(strings.Join(header[historyid.Key], ""))
+	own, _ := historyid.Parse(x.statuses.History())
+	return own.Known() && own.Lineage == other.Lineage
 }
 
 // statusAt is like status, but gives up after --dial-timeout if the endpoint is unreachable. If a
@@ -140,8 +166,9 @@ func (x examiner) probeAbsence(ctx context.Context, endpoint string) (why absenc
 	return why
 }
 
-// examineMember fills in p by querying the member's client URLs.
-func (x examiner) examineMember(ctx context.Context, p *doctor.Member) {
+// examineMember fills in p by querying the member's client URLs. It returns the URL at which the
+// member has answered, or "".
+func (x examiner) examineMember(ctx context.Context, p *doctor.Member) string {
 	p.Error = "the member has not published a client URL"
 	for _, u := range p.ClientURLs {
 		st, why, err := x.statusAt(ctx, u)
@@ -150,14 +177,17 @@ func (x examiner) examineMember(ctx context.Context, p *doctor.Member) {
 			p.Error, p.Older = "the member's release requires a login, which needs a quorum", true
 		case err != nil:
 			p.Error, p.Stalled, p.Waits = rootCause(err), why.stalled, why.waits
+		case st.GetHeader().GetClusterId() != x.cluster:
+			p.Error, p.Elsewhere, p.OtherCluster = errOtherMember.Error(), st.GetHeader().GetMemberId(), true
 		case st.GetHeader().GetMemberId() != p.ID:
 			p.Error, p.Elsewhere = "a different member responds at this member's client URL", st.GetHeader().GetMemberId()
 		default:
 			before, after, ahead := x.scrapeTwice(ctx, u)
 			p.Status, p.Error, p.Stalled, p.Ahead, p.Vitals = st, "", false, ahead, computeVitals(before, after)
-			return
+			return u
 		}
 	}
+	return ""
 }
 
 func (x examiner) scrapeTwice(ctx context.Context, endpoint string) (before, after metrics, ahead time.Duration) {
@@ -165,30 +195,6 @@ func (x examiner) scrapeTwice(ctx context.Context, endpoint string) (before, aft
 	time.Sleep(scrapeInterval)
 	after, _ = x.scrapeMetrics(ctx, x.web, endpoint)
 	return before, after, ahead
-}
-
-// askPeers has a member query those that this machine cannot reach. The members' connections alone
-// do not reveal a frozen member, and a proxy may hide them.
-func (x examiner) askPeers(ctx context.Context, e *doctor.Exam) {
-	if !e.IsRemote() {
-		return
-	}
-	var overview struct {
-		Members []struct {
-			ID        string
-			Reachable bool
-		}
-	}
-	if x.inspectorFor(e).get(ctx, "overview", nil, &overview) != nil {
-		return // etcd and early releases lack the route
-	}
-	for _, m := range e.Members {
-		for _, seen := range overview.Members {
-			if m.Status == nil && seen.ID == membership.FormatID(m.ID) {
-				m.AnswersPeers = &seen.Reachable
-			}
-		}
-	}
 }
 
 // readTimeout returns how long to wait for a read from the examined cluster. The wait is short if

@@ -1,12 +1,18 @@
 package ctl
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/musterhq/muster/internal/app/inspect/doctor"
+	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/app/inspect/problem"
+	"github.com/musterhq/muster/sdk"
 )
 
 // A finding is a problem and its remedy.
@@ -38,6 +44,7 @@ type diagnosis struct {
 	summary  string
 	releases string   // set if the members run different releases
 	gaps     []string // sentences that say what could not be checked
+	notes    []string // sentences about the scope of the checks, which do not change the summary
 	complete bool     // the services were checked against the cluster's current state
 }
 
@@ -47,6 +54,14 @@ func diagnose(e *doctor.Exam) diagnosis {
 	for _, t := range troubles {
 		f := finding{Problem: t.Problem.Text, Remedy: t.Remedy.Text, Severity: problem.SeverityOf(t)}
 		d.Findings = append(d.Findings, f)
+	}
+	if slices.ContainsFunc(troubles, func(t doctor.Trouble) bool { return t.Remedy.Kind == "remedy.two_clusters" }) {
+		d.gaps = append(d.gaps, "Each of the other checks covered only one of the two clusters.")
+	}
+	if len(troubles) == 0 {
+		for _, gap := range e.Gaps() {
+			d.gaps = append(d.gaps, gap.Text)
+		}
 	}
 	if state, remedy := e.QuotaAdvice(); state != "" {
 		d.Advice = append(d.Advice, finding{Problem: state, Remedy: remedy})
@@ -60,12 +75,24 @@ func diagnose(e *doctor.Exam) diagnosis {
 	return d
 }
 
+// addFailure records that subject was not checked because of err, which may be nil. What the user
+// may not read, or the server does not have, is outside the scope of the checks.
+func (d *diagnosis) addFailure(subject string, err error) {
+	if err != nil && !errors.Is(err, sdk.ErrPermissionDenied) && status.Code(err) != codes.Unimplemented {
+		d.gaps = append(d.gaps, subject+" were not checked: "+message(err))
+	}
+}
+
 func (d diagnosis) simple(t *text) {
 	for _, f := range d.Findings {
 		t.printf("%s\n  %s\n", f.Problem, f.Remedy)
 	}
 	if len(d.Findings) == 0 {
 		switch n := d.otherProblems(); {
+		case len(d.gaps) > 0 && n > 0:
+			t.printf("The check was incomplete. Problems that need attention: %d.\n", n)
+		case len(d.gaps) > 0:
+			t.printf("%s\n", phrase.New("cluster.unchecked").Text)
 		case slices.ContainsFunc(d.Problems, concernsCluster):
 			t.printf("Problems that need attention: %d.\n", n)
 		case n > 0:
@@ -75,7 +102,7 @@ func (d diagnosis) simple(t *text) {
 		}
 	}
 	printProblems(t, d.unprinted())
-	printEach(t, "%s\n", d.gaps)
+	printEach(t, "%s\n", slices.Concat(d.gaps, d.notes))
 	if len(d.Findings) == 0 {
 		if d.releases != "" {
 			t.printf("The members run different releases with the same feature level: %s.\n", d.releases)

@@ -10,13 +10,12 @@ import (
 )
 
 // linkFindings reports the links to other data centres that have stale data or are delaying
-// deletes. It reports nothing if it cannot read the links' state. The user may simply lack
-// permission, and any problem of the local cluster is covered by other findings.
-func (v *invocation) linkFindings(ctx context.Context, timeout time.Duration) []finding {
+// deletes.
+func (v *invocation) linkFindings(ctx context.Context, timeout time.Duration) ([]finding, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	copies, _ := linkstate.Copies(ctx, v.client, sdk.WithSerializable())
-	return copyFindings(copies, time.Now())
+	copies, err := linkstate.Copies(ctx, v.client, sdk.WithSerializable())
+	return copyFindings(copies, time.Now()), err
 }
 
 // copyFindings returns the most serious problem of each linked data centre or replicated prefix.

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/internal/app/inspect"
 	"github.com/musterhq/muster/internal/app/inspect/doctor"
 	"github.com/musterhq/muster/internal/app/inspect/problem"
@@ -41,17 +42,23 @@ func (in *inspector) problems(ctx context.Context) (all inspect.Problems, err er
 	}
 }
 
-// bestEndpoint returns the index of the endpoint to ask first: that of a member which has a leader
-// or, failing that, which answered at all.
+// bestEndpoint returns the index of the endpoint to ask first: that of a member which serves or,
+// failing that, which has a leader or has answered at all.
 func bestEndpoint(e *doctor.Exam, endpoints []string, secure bool) (best int) {
+	bestRank := 0
 	for i, endpoint := range slices.Backward(endpoints) {
 		for _, m := range e.Members {
 			if m.Status == nil || m.Via != endpoint && !slices.Contains(m.ClientURLs, withScheme(endpoint, secure)) {
 				continue
 			}
-			best = i
-			if m.Status.GetLeader() != 0 {
-				return i
+			rank := 1
+			if m.Reads == node.Serving && !m.IsLearner {
+				rank = 3
+			} else if m.Status.GetLeader() != 0 {
+				rank = 2
+			}
+			if rank >= bestRank {
+				best, bestRank = i, rank
 			}
 		}
 	}
@@ -63,10 +70,10 @@ func (d *diagnosis) addProblems(list inspect.Problems, err error) {
 	const unchecked = "Services, hosts and queues were not checked: "
 	switch {
 	case errors.Is(err, errNoRoute):
-		d.gaps = []string{unchecked + "the server is etcd, or a member or agent of Muster 0.3.0 or earlier."}
+		d.gaps = append(d.gaps, unchecked+"the server is etcd, or a member or agent of Muster 0.3.0 or earlier.")
 		return
 	case err != nil:
-		d.gaps = []string{unchecked + message(err)}
+		d.gaps = append(d.gaps, unchecked+message(err))
 		return
 	}
 	// A member finds the same troubles of the cluster as this command, but may name them differently.
@@ -85,17 +92,22 @@ func (d *diagnosis) addProblems(list inspect.Problems, err error) {
 		d.gaps = append(d.gaps, "Services, hosts and queues were checked against the last known state of a member without a quorum.")
 	}
 	if list.Restricted {
-		d.gaps = append(d.gaps, "Only the services, hosts and queues that your roles may read were checked.")
+		d.notes = append(d.notes, "Only the services, hosts and queues that your roles may read were checked.")
 	}
 	for _, note := range list.Missing {
-		if note.Kind == "missing.registry" || note.Kind == "missing.malformed" || note.Kind == "missing.backups" {
+		explained := troubled && note.Args["member"] != ""
+		if !explained && !slices.Contains(d.gaps, note.Text) {
 			d.gaps, d.complete = append(d.gaps, note.Text), d.complete && note.Kind != "missing.registry"
 		}
+	}
+	if list.Summary.Kind == "cluster.unchecked" && len(list.Missing) == 0 {
+		d.gaps = append(d.gaps, "The members' own health reports did not arrive in time.")
 	}
 }
 
 func concernsCluster(p problem.Problem) bool {
-	onlyMembersKnow := p.Problem.Kind == "problem.services_silent" || p.Problem.Kind == "trouble.history_unwritable"
+	onlyMembersKnow := slices.Contains(
+		[]string{"problem.services_silent", "trouble.history_unwritable", "trouble.checkpoint_failing"}, p.Problem.Kind)
 	return (p.Kind == problem.Cluster && !onlyMembersKnow) || p.ID == problem.StoreQuotaID
 }
 

@@ -16,12 +16,11 @@ type quotaNote struct {
 	warning *finding // nil in the state "ok"
 }
 
-// quotaNotes returns the quotas that the user may see. It returns none if the quotas cannot be
-// read, because other findings report the cause.
-func (v *invocation) quotaNotes(ctx context.Context, timeout time.Duration) (notes []quotaNote) {
+// quotaNotes returns the quotas that the user may see.
+func (v *invocation) quotaNotes(ctx context.Context, timeout time.Duration) (notes []quotaNote, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	quotas, _ := v.listQuotas(ctx)
+	quotas, err := v.listQuotas(ctx)
 	for i, row := range newQuotasResult(quotas).Quotas {
 		n := quotaNote{quotaRow: row, State: "ok"}
 		if f, ok := problem.PrefixQuota(quotas[i]); ok {
@@ -33,7 +32,7 @@ func (v *invocation) quotaNotes(ctx context.Context, timeout time.Duration) (not
 		}
 		notes = append(notes, n)
 	}
-	return notes
+	return notes, err
 }
 
 // quotaHistory returns a warning if quotas are set and some member has automatic compaction

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"path"
 	"reflect"
 	"strings"
 	"sync"
@@ -53,6 +54,13 @@ type fakeMember struct {
 	quotas    []*musterpb.PrefixQuota
 	quotaWait atomic.Int64 // how long the last caller of QuotaList was prepared to wait
 	writes    atomic.Int64
+
+	routes    map[string]string // responses of the inspection API
+	readErr   error             // for linearizable reads
+	linkErr   error
+	quotaErr  error
+	advancing bool // the applied index grows
+	applied   atomic.Uint64
 }
 
 func (p *fakeMember) header() *pb.ResponseHeader {
@@ -67,7 +75,11 @@ func (p *fakeMember) MemberList(_ context.Context, r *pb.MemberListRequest) (*pb
 }
 
 func (p *fakeMember) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
-	return &pb.StatusResponse{Header: p.header(), Leader: p.leader, DbSizeInUse: p.used, DbSizeQuota: 1000}, p.statusErr
+	st := &pb.StatusResponse{Header: p.header(), Leader: p.leader, DbSizeInUse: p.used, DbSizeQuota: 1000}
+	if p.advancing {
+		st.RaftAppliedIndex = p.applied.Add(1)
+	}
+	return st, p.statusErr
 }
 
 func (p *fakeMember) LeaseRevoke(context.Context, *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
@@ -81,14 +93,17 @@ func (p *fakeMember) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	if p.keyCopy != nil && r.Serializable && string(r.Key) == linkstate.StatePrefix {
 		resp.Kvs = []*mvccpb.KeyValue{{Key: []byte(linkstate.KeysState("eu", "to") + "cursor"), Value: p.keyCopy.Encode()}}
 	}
-	return resp, nil
+	if !r.Serializable {
+		return resp, p.readErr
+	}
+	return resp, p.linkErr
 }
 
 func (p *fakeMember) QuotaList(ctx context.Context, _ *emptypb.Empty) (*musterpb.PrefixQuotas, error) {
 	deadline, _ := ctx.Deadline()
 	p.quotaWait.Store(int64(time.Until(deadline)))
 	<-time.After(p.readDelay)
-	return &musterpb.PrefixQuotas{Quotas: p.quotas}, nil
+	return &musterpb.PrefixQuotas{Quotas: p.quotas}, p.quotaErr
 }
 
 func (p *fakeMember) serveHTTP(w http.ResponseWriter, q *http.Request) {
@@ -96,6 +111,10 @@ func (p *fakeMember) serveHTTP(w http.ResponseWriter, q *http.Request) {
 	select {
 	case <-time.After(p.httpDelay):
 	case <-q.Context().Done():
+		return
+	}
+	if body, ok := p.routes[path.Base(q.URL.Path)]; ok {
+		fmt.Fprint(w, body)
 		return
 	}
 	if q.URL.Path == "/readyz" {
@@ -179,8 +198,12 @@ func TestDoctorReportsMemberProblems(t *testing.T) {
 		"unlisted endpoint": {also: 3, want: "All is well"},
 		"dead endpoint":     {ail: func(p []*fakeMember) { p[3].statusErr = refused }, also: 3, findings: 1, want: "it is broken), and it is not the client URL"},
 		"starting endpoint": {ail: func(p []*fakeMember) { p[3].statusErr, p[3].starting = refused, "peers" }, also: 3, findings: 1, want: "is starting: peers."},
-		"garbled metrics":   {ail: func(p []*fakeMember) { p[1].metrics += fullDisk + "<html>\n" }, want: "All is well"},
-		"refused metrics":   {ail: func(p []*fakeMember) { p[1].metrics, p[1].httpCode = fullDisk, http.StatusForbidden }, want: "All is well"},
+		"garbled metrics": {ail: func(p []*fakeMember) {
+			p[1].metrics += fullDisk + "<html>\n"
+		}, want: "incomplete.\nThe metrics of m2"},
+		"refused metrics": {ail: func(p []*fakeMember) {
+			p[1].metrics, p[1].httpCode = fullDisk, http.StatusForbidden
+		}, want: "incomplete.\nThe metrics of m2"},
 		"slow when written": {ail: func(p []*fakeMember) { p[0].syncTime = 0.5 }, findings: 1, want: "m1 has a slow disk: a write to its log took 500ms"},
 		"clock":             {ail: func(p []*fakeMember) { p[1].clock = time.Hour }, findings: 1, want: "ahead of the others"},
 		"sorted by name":    {ail: func(p []*fakeMember) { p[0].metrics += fullDisk; p[2].metrics += fullDisk }, findings: 2, want: "directory.\nThe disk of m3 is full"},
@@ -222,6 +245,9 @@ func TestDoctorReportsMemberProblems(t *testing.T) {
 		}, findings: 1, want: "500 B of history (retention: 0). When the quota is exhausted, writes are refused.\n  Start all members with --auto-compaction-retention auto"},
 	} {
 		p, serve := newFakeMembers(t)
+		if c.format == "" {
+			p[0].routes = map[string]string{"problems": "{}"}
+		}
 		if c.ail != nil {
 			c.ail(p)
 		}

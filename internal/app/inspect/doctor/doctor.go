@@ -8,7 +8,6 @@ package doctor
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -44,6 +43,10 @@ type Member struct {
 	Stalled bool
 	// Elsewhere is the ID of a different member that responded at this member's URL, or 0.
 	Elsewhere uint64
+	// OtherCluster is set if a member of another cluster responded at this member's URL.
+	OtherCluster bool
+	// Reads says whether linearizable reads through the member succeed.
+	Reads node.ReadState
 	// Older is set if the member runs a release that does not support peer queries.
 	Older  bool
 	Vitals *Vitals // nil if unavailable
@@ -64,6 +67,8 @@ type Vitals struct {
 	Suspects  int           `json:"suspects"`
 	// HistoryError says why the member cannot write its history of events.
 	HistoryError string `json:"history_error,omitempty"`
+	// CheckpointError says why the member's checkpoints keep failing.
+	CheckpointError string `json:"checkpoint_error,omitempty"`
 	// Overloaded is set while many hosts wait for the member.
 	Overloaded bool `json:"overloaded,omitempty"`
 	// ClusterLevel is the cluster's feature level. MaxLevel is the member's --max-feature-level.
@@ -92,6 +97,7 @@ type Stray struct {
 	Endpoint string
 	Error    string // why the endpoint failed; empty if it belongs to another cluster
 	Waits    string // the startup status, if the endpoint's member is starting
+	Related  bool   // its cluster and the examined one descend from the same data
 }
 
 // A Trouble is a problem and its remedy.
@@ -100,16 +106,37 @@ type Trouble struct {
 	Remedy  phrase.Phrase `json:"remedy"`
 }
 
-// Diagnose returns a summary and the problems found, most severe first.
+// Diagnose returns a summary and the problems found, most severe first. A summary that all is well
+// holds only if there are no [Exam.Gaps].
 func (e *Exam) Diagnose() (phrase.Phrase, []Trouble) {
 	troubles := []Trouble{}
+	withRemedy := func(remedy string) report {
+		return func(kind string, args ...any) {
+			troubles = append(troubles, Trouble{
+				phrase.New("trouble."+kind, args...), phrase.New("remedy."+cmp.Or(remedy, kind), args...),
+			})
+		}
+	}
+	add := withRemedy("")
+
+	// Advice to start, replace or reconnect a member would favour one of two clusters.
+	e.checkTwoClusters(withRemedy("two_clusters"))
+	own, addMembership := e.withoutOtherCluster(), add
+	if len(troubles) > 0 {
+		addMembership = withRemedy("two_clusters_first")
+	}
+	if len(own.Members) == len(e.Members) {
+		own.checkQuorum(addMembership)
+	}
+	own.checkAbsent(addMembership)
+	own.checkURLs(addMembership)
+	own.checkServing(addMembership)
+
 	for _, rule := range []func(report){
-		e.checkQuorum, e.checkAbsent, e.checkURLs, e.checkCorruption, e.checkSpace, e.checkMemory, e.checkOverload,
-		e.checkSuspects, e.checkDisks, e.checkClocks, e.checkCertificates, e.checkAuthorities, e.checkVersions,
+		own.checkCorruption, own.checkSpace, own.checkMemory, own.checkOverload, own.checkSuspects, own.checkDisks,
+		own.checkClocks, own.checkCertificates, own.checkAuthorities, own.checkVersions,
 	} {
-		rule(func(kind string, args ...any) {
-			troubles = append(troubles, Trouble{phrase.New("trouble."+kind, args...), phrase.New("remedy."+kind, args...)})
-		})
+		rule(add)
 	}
 	if len(troubles) > 0 {
 		return phrase.New("cluster.troubled", "count", len(troubles)), troubles
@@ -136,15 +163,4 @@ func (e *Exam) IsRemote() bool {
 
 func (m *Member) name() string {
 	return cmp.Or(m.Name, membership.FormatID(m.ID))
-}
-
-// TwoClusters returns the errors in a member's status that report a second cluster. A member
-// reports such an error when its flags point to one cluster and its data belongs to another.
-func TwoClusters(st *pb.StatusResponse) (found []string) {
-	for _, text := range st.GetErrors() {
-		if text, ok := strings.CutPrefix(text, node.TwoClusters); ok {
-			found = append(found, text)
-		}
-	}
-	return found
 }

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
 )
 
@@ -78,6 +79,12 @@ func (e *Exam) hasConnection(m *Member) bool {
 	return slices.ContainsFunc(e.measured(), func(o *Member) bool { return o != m && slices.Contains(o.Vitals.Connected, m.ID) })
 }
 
+// isCutOff reports whether m responds, although the other members cannot reach it.
+func (e *Exam) isCutOff(m *Member) bool {
+	hasWitness := slices.ContainsFunc(e.measured(), func(o *Member) bool { return o != m })
+	return m.Status != nil && !e.isConnected(m) && hasWitness
+}
+
 func (e *Exam) checkQuorum(add report) {
 	voters := 0
 	var missing []string
@@ -144,21 +151,23 @@ func (e *Exam) checkURLs(add report) {
 		}
 	}
 	for _, m := range e.Members {
-		for _, text := range TwoClusters(m.Status) {
-			add("two_clusters", "member", m.name(), "detail", text)
-		}
 		switch silent := m.Status == nil && e.isConnected(m) && !m.Older; {
 		case silent && e.Inside && m.Waits != "":
 			add("starting", "member", m.name(), "waits", m.Waits)
 		case silent && e.ignoresPeers(m):
 			add("silent", "member", m.name(), "error", m.Error)
+		case silent && (m.Reads == node.CatchingUp || m.Reads == node.NotServing):
+			// It cannot check a login that it has not applied.
 		case (silent || m.Via != "") && (!e.IsRemote() || m.Elsewhere != 0):
 			other := "nobody"
 			if i := slices.IndexFunc(e.Members, func(o *Member) bool { return o.ID == m.Elsewhere }); i >= 0 {
 				other = e.Members[i].name()
 			}
+			if m.OtherCluster {
+				other = "another cluster"
+			}
 			add("client_url", "member", m.name(), "urls", strings.Join(m.ClientURLs, ","), "other", other)
-		case m.Status != nil && !e.isConnected(m) && slices.ContainsFunc(e.measured(), func(o *Member) bool { return o != m }):
+		case e.isCutOff(m):
 			add("peer_url", "member", m.name(), "urls", strings.Join(m.PeerURLs, ","), "id", membership.FormatID(m.ID))
 		}
 	}
@@ -196,6 +205,9 @@ func (e *Exam) checkDisks(add report) {
 		}
 		if v.HistoryError != "" {
 			add("history_unwritable", "member", m.name(), "error", v.HistoryError)
+		}
+		if v.CheckpointError != "" {
+			add("checkpoint_failing", "member", m.name(), "error", v.CheckpointError)
 		}
 		// A small fraction of a large disk may still hold all of the member's files a second time.
 		needed := logRoom + 3*m.Status.GetDbSize()

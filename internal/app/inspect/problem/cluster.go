@@ -12,8 +12,11 @@ import (
 
 // The troubles, as named by package doctor, that are not warnings about the cluster.
 var (
-	criticalTroubles = []string{"no_quorum", "no_leader", "corrupt", "diverged", "two_clusters", "no_space", "no_space_auto", "full_disk", "certificate_expired", "managed_expired"}
-	quotaTroubles    = []string{"no_space", "no_space_auto", "quota", "quota_live", "quota_history"}
+	criticalTroubles = []string{
+		"no_quorum", "no_leader", "corrupt", "diverged", "two_clusters", "two_clusters_member", "two_clusters_endpoint",
+		"no_space", "no_space_auto", "full_disk", "certificate_expired", "managed_expired",
+	}
+	quotaTroubles = []string{"no_space", "no_space_auto", "quota", "quota_live", "quota_history"}
 )
 
 // StoreQuotaID is the ID of the problem that the whole store is full or nearly full.
@@ -34,6 +37,9 @@ func (e *evaluation) checkCluster() {
 		kind, severity, subject := Cluster, SeverityOf(t.Trouble), name
 		if name == "starting" {
 			subject = "down" // a member's outage keeps its ID until the member is back
+		}
+		if name == "two_clusters_member" {
+			subject = "two_clusters" // as the other cluster names it
 		}
 		if name == "uncompacted" || strings.HasPrefix(name, "memory_") {
 			subject = "memory" // a shortage keeps its ID when it worsens or its cause changes
@@ -61,7 +67,8 @@ func (e *evaluation) checkCluster() {
 // troubleCause returns the observation from which a trouble was concluded.
 func troubleCause(name string) phrase.Phrase {
 	switch name {
-	case "no_quorum", "no_leader", "down", "silent", "peer_url", "never_started", "suspects", "versions":
+	case "no_quorum", "no_leader", "down", "silent", "peer_url", "never_started", "suspects", "versions",
+		"two_clusters_member":
 		return phrase.New("cause." + name)
 	case "frozen":
 		return phrase.New("cause.silent")

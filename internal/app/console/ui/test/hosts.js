@@ -181,6 +181,16 @@ test('hosts and services', async (t) => {
     await cluster.ctl('del', '/muster/vanished/shop/other')
   })
 
+  await t.test('a drain does not hide an outage', async () => {
+    await cluster.ctl('service', 'drain', 'db/db-2')
+    await cluster.put('/muster/vanished/default/db', JSON.stringify({ v: 1, since: new Date(), instance: 'db-2', node: 'h2', outage: true }))
+    await tab.visit('services')
+    await tab.sees('Not serving', row('db'))
+    await cluster.ctl('service', 'forget', 'db')
+    await tab.sees('Withdrawn', row('db'))
+    await cluster.ctl('service', 'resume', 'db/db-2')
+  })
+
   await t.test('a lost host is found by its state, and keeps its services', async () => {
     await tab.visit('hosts')
     await tab.press('Lost 1')

@@ -60,6 +60,12 @@ type Event struct {
 	// Key is the key that a reader must be allowed to read, or their prefix for an incident or a count
 	// of keys. If it is empty, only root may see the event.
 	Key []byte `json:"key,omitempty"`
+	// Views describe the event to those who may not read Key, the most detailed first. They are
+	// stored, but no query returns them.
+	Views []View `json:"views,omitempty"`
+	// Covered is set if another event reports this one to those who may read Key, as a lost host
+	// does the outages of its services.
+	Covered bool `json:"covered,omitempty"`
 
 	Count int `json:"count,omitempty"` // of occurrences, if repetitions are counted
 
@@ -68,6 +74,15 @@ type Event struct {
 	State    State     `json:"state,omitempty"`
 	Until    time.Time `json:"until,omitzero"`    // when it was last seen
 	Seconds  int64     `json:"seconds,omitempty"` // the total length of its occurrences
+	// Observer names the member if the problem is known to have existed only in its view.
+	Observer string `json:"observer,omitempty"`
+}
+
+// A View replaces an event's detail and hosts for those who may read all of its keys.
+type View struct {
+	Keys   []string `json:"keys"` // one that ends in a slash is a prefix
+	Detail string   `json:"detail"`
+	Hosts  []string `json:"hosts,omitempty"`
 }
 
 // A State says whether an incident is over.
@@ -93,6 +108,11 @@ func (e Event) bounded() Event {
 	e.Services, e.Hosts = e.Services[:min(len(e.Services), maxNames)], e.Hosts[:min(len(e.Hosts), maxNames)]
 	if len(e.Key) > maxText {
 		e.Key = nil
+	}
+
+	e.Views = slices.Clone(e.Views)
+	for i, v := range e.Views {
+		e.Views[i].Detail, e.Views[i].Hosts = shorten(v.Detail, maxText), v.Hosts[:min(len(v.Hosts), maxNames)]
 	}
 	return e
 }

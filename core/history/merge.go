@@ -44,9 +44,10 @@ func (e *Event) complete(other Event) {
 
 // joinIncidents joins the records of one problem that overlap or are close.
 func joinIncidents(records []Event) (joined []Event) {
-	slices.SortFunc(records, func(a, b Event) int { return cmp.Or(cmp.Compare(a.ID, b.ID), a.Time.Compare(b.Time)) })
+	order := func(a, b Event) int { return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Observer, b.Observer)) }
+	slices.SortFunc(records, func(a, b Event) int { return cmp.Or(order(a, b), a.Time.Compare(b.Time)) })
 	for _, e := range records {
-		if n := len(joined); n > 0 && joined[n-1].ID == e.ID && e.Time.Sub(joined[n-1].Until) < RecurrenceTime {
+		if n := len(joined); n > 0 && order(joined[n-1], e) == 0 && e.Time.Sub(joined[n-1].Until) < RecurrenceTime {
 			joined[n-1].join(e)
 		} else {
 			joined = append(joined, e)
@@ -76,9 +77,12 @@ func (e *Event) Widen(other Event) (changed bool) {
 
 	worse := other.Severity == "critical" && e.Severity != other.Severity
 	if worse || (wider && e.Severity == other.Severity) {
-		e.Severity, e.Detail = other.Severity, other.Detail
+		e.Severity, e.Detail, e.Key, e.Views = other.Severity, other.Detail, other.Key, other.Views
 	}
-	return wider || worse
+
+	uncovered := e.Covered && !other.Covered
+	e.Covered = e.Covered && other.Covered
+	return wider || worse || uncovered
 }
 
 func union(a, b []string) []string {

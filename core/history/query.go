@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/internal/base/interval"
@@ -57,8 +58,37 @@ func (q *Query) mayRead(e *Event) bool {
 	if e.Kind == Incident || e.Count > 0 {
 		keys = interval.Prefix(e.Key)
 	}
-	return len(e.Key) > 0 &&
-		slices.ContainsFunc(q.Readable, func(r [2][]byte) bool { return interval.Of(r[0], r[1]).Covers(keys) })
+	return len(e.Key) > 0 && q.covers(keys)
+}
+
+func (q *Query) covers(keys interval.Range) bool {
+	return slices.ContainsFunc(q.Readable, func(r [2][]byte) bool { return interval.Of(r[0], r[1]).Covers(keys) })
+}
+
+// redact reduces e to what the reader may see, and reports whether the reader gets the event.
+func (q *Query) redact(e *Event) bool {
+	views, covered := e.Views, e.Covered
+	e.Views, e.Covered = nil, false
+	if q.HidePlacement && e.Kind == Change && len(e.Hosts) > 0 {
+		e.Services = nil
+	}
+	if q.Root || q.mayRead(e) {
+		return !covered
+	}
+
+	isHidden := func(key string) bool {
+		if strings.HasSuffix(key, "/") {
+			return !q.covers(interval.Prefix([]byte(key)))
+		}
+		return !q.covers(interval.Point([]byte(key)))
+	}
+	for _, v := range views {
+		if len(v.Keys) > 0 && !slices.ContainsFunc(v.Keys, isHidden) {
+			e.Key, e.Detail, e.Hosts = []byte(v.Keys[0]), v.Detail, v.Hosts
+			return true
+		}
+	}
+	return false
 }
 
 func (q *Query) isDue(e *Event) bool {
@@ -153,10 +183,7 @@ func linePrefix(t time.Time) []byte {
 }
 
 func (s *search) offer(e Event) {
-	if s.HidePlacement && e.Kind == Change && len(e.Hosts) > 0 {
-		e.Services = nil
-	}
-	if s.Matches(&e) && s.isDue(&e) {
+	if s.redact(&e) && s.Matches(&e) && s.isDue(&e) {
 		s.found = append(s.found, e)
 	}
 	if len(s.found) > s.Limit+s.Limit/2 {

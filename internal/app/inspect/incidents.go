@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/history"
+	"github.com/musterhq/muster/internal/app/inspect/explain"
 	"github.com/musterhq/muster/internal/app/inspect/problem"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/keyspace"
@@ -43,8 +44,9 @@ func (a *API) recordIncidents(ctx context.Context) {
 
 		v := a.node.View()
 		state, _ := a.problemState(currentReader(v, v.PermitReads(""), true), s)
-		current := !a.lacksQuorum(s) && state.Registry != nil
-		a.member.History.Add(a.incidents.update(problem.Find(state), current, time.Now().UTC())...)
+		r := newReview(state, explain.MemberName(v.Members, a.node.ID()), !a.lacksQuorum(s) && state.Registry != nil)
+		a.member.History.Add(a.incidents.update(r, time.Now().UTC())...)
+		a.member.History.Add(a.incidents.correctOwnView(s.replies, r.member)...)
 		if time.Since(expired) > time.Hour {
 			expired = time.Now()
 			a.member.History.Expire()
@@ -70,17 +72,21 @@ func (a *API) signsOfTrouble() string {
 type incidentTracker struct {
 	mu   sync.Mutex
 	byID map[string]*incident // those that are ongoing, or may recur
-	last time.Time            // of the last current list
+	last time.Time            // of the last current review
+	// quorumSince is the start of the unbroken series of current reviews, or zero.
+	quorumSince time.Time
 }
 
 type incident struct {
 	history.Event
 	lasted, recorded time.Duration // its length, and that in its last record
+	// outages holds the services whose outage prolongs the incident after another problem has taken
+	// its place.
+	outages []string
 }
 
-// update returns the incidents that have changed. A list that is not current says nothing about services
-// and hosts.
-func (t *incidentTracker) update(found []problem.Finding, current bool, now time.Time) (changed []history.Event) {
+// update returns the incidents that have changed.
+func (t *incidentTracker) update(r *review, now time.Time) (changed []history.Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.byID == nil {
@@ -88,11 +94,11 @@ func (t *incidentTracker) update(found []problem.Finding, current bool, now time
 	}
 
 	seen := map[string]bool{}
-	for _, f := range found {
+	for _, f := range r.found {
 		joining := strings.HasPrefix(f.ID, "cluster/never_started/")
-		if !f.Planned && !joining && (current || f.Kind == problem.Cluster) {
+		if !f.Planned && !joining && (r.current || (f.Kind == problem.Cluster && !blamesPeer(f))) {
 			seen[f.ID] = true
-			if t.observe(f, now) {
+			if t.observe(r, f, now) {
 				changed = append(changed, t.byID[f.ID].Event)
 			}
 		}
@@ -101,22 +107,24 @@ func (t *incidentTracker) update(found []problem.Finding, current bool, now time
 		switch {
 		case i.State == history.Ended && now.Sub(i.Until) > history.RecurrenceTime:
 			delete(t.byID, id)
-		case i.State == history.Ongoing && !seen[id] && current:
-			i.State = history.Ended
-			changed = append(changed, i.Event)
+		case i.State == history.Ongoing && !seen[id] && r.current:
+			if i.outages = r.selectDown(i.outages); len(i.outages) == 0 {
+				i.State = history.Ended
+			}
+			if i.State == history.Ended || i.prolong(now, false) {
+				changed = append(changed, i.Event)
+			}
 		}
 	}
-	if current {
-		t.last = now
-	}
+	t.noteQuorumLocked(r.current, now)
 	return changed
 }
 
-func (t *incidentTracker) observe(f problem.Finding, now time.Time) (changed bool) {
+func (t *incidentTracker) observe(r *review, f problem.Finding, now time.Time) (changed bool) {
 	i := t.byID[f.ID]
 	switch {
 	case i == nil || i.State == history.Ended:
-		e := describeIncident(f, now)
+		e := r.describe(f, now)
 		if e.Time.Before(t.last) { // it was not yet a problem then
 			e.Time = t.last
 		}
@@ -126,27 +134,43 @@ func (t *incidentTracker) observe(f problem.Finding, now time.Time) (changed boo
 		}
 		i.Widen(e)
 		i.State, i.Until, i.Count, changed = history.Ongoing, e.Time, i.Count+1, true
-	case string(f.Severity) != i.Severity, f.Kind == problem.HostLost, f.Kind == problem.Cluster:
-		changed = i.Widen(describeIncident(f, now))
+	case string(f.Severity) != i.Severity, f.Kind == problem.HostLost, f.Kind == problem.Cluster,
+		i.Covered && !r.covered[f.ID]:
+		changed = i.Widen(r.describe(f, now))
 	}
+
+	if f.Service() != "" {
+		i.outages = i.Services
+	} else if f.Severity == problem.Critical {
+		i.outages = r.selectDown(i.Services)
+	}
+	return i.prolong(now, changed)
+}
+
+// prolong notes that the incident still lasts, and reports whether it must be recorded again.
+func (i *incident) prolong(now time.Time, changed bool) bool {
 	i.lasted += max(0, now.Sub(i.Until))
 	i.Until, i.Seconds = now, max(1, int64(i.lasted/time.Second))
 	// The member may be killed at any time. Growing intervals keep the records of a long incident few.
-	if !changed && i.lasted-i.recorded <= i.lasted/10 {
+	interval := i.lasted / 10
+	if i.Covered {
+		interval = i.lasted / 2 // one failure may cover thousands of services
+	}
+	if !changed && i.lasted-i.recorded <= interval {
 		return false
 	}
 	i.recorded = i.lasted
 	return true
 }
 
-func describeIncident(f problem.Finding, now time.Time) history.Event {
+func (r *review) describe(f problem.Finding, now time.Time) history.Event {
 	p := f.DescribeInFull()
-	names := func(list ...string) []string { return slices.DeleteFunc(list, func(s string) bool { return s == "" }) }
 	e := history.Event{
 		Time: now, ID: p.ID, Kind: history.Incident, Action: string(p.Kind), Severity: string(p.Severity),
-		Detail:   p.Problem.Text + " " + p.Cause.Text,
-		Services: names(append(p.Services, p.Service)...), Hosts: names(append(p.Nodes, p.Node, p.Member)...),
+		Detail: detailOf(p), Services: joinNames(p.Services, p.Service), Hosts: hostsOf(p),
+		Views: r.views(f), Covered: r.covered[f.ID],
 	}
+	describeOwnView(&e, p, r.member)
 	if !p.Since.IsZero() && p.Since.Before(now) {
 		e.Time = p.Since.UTC()
 	}
@@ -154,6 +178,15 @@ func describeIncident(f problem.Finding, now time.Time) history.Event {
 		e.Key = []byte(keyspace.Root)
 	}
 	return e
+}
+
+func detailOf(p problem.Problem) string { return p.Problem.Text + " " + p.Cause.Text }
+
+func hostsOf(p problem.Problem) []string { return joinNames(p.Nodes, p.Node, p.Member) }
+
+// joinNames returns the names that are not empty.
+func joinNames(names []string, more ...string) []string {
+	return slices.DeleteFunc(slices.Concat(names, more), func(s string) bool { return s == "" })
 }
 
 // observed returns the incidents that are ongoing or have just ended.

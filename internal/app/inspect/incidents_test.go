@@ -16,13 +16,14 @@ func TestLongIncidentIsRecordedRarelyButNearlyWhole(t *testing.T) {
 	tracker := incidentTracker{byID: map[string]*incident{"down": ongoing}}
 	var records []history.Event
 	for at := start; at.Sub(start) <= day; at = at.Add(incidentInterval) {
-		records = append(records, tracker.update([]problem.Finding{{ID: "down"}}, true, at)...)
+		r := &review{found: []problem.Finding{{ID: "down"}}, current: true}
+		records = append(records, tracker.update(r, at)...)
 	}
 	if n := len(records); n == 0 || n > 100 || records[n-1].Until.Sub(start) < day*9/10 {
 		t.Errorf("got the records %+v", records)
 	}
 
-	if got := tracker.update(nil, false, start.Add(day)); len(got) > 0 {
+	if got := tracker.update(&review{}, start.Add(day)); len(got) > 0 {
 		t.Errorf("a stale list ended the incident: %+v", got)
 	}
 }

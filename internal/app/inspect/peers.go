@@ -47,6 +47,8 @@ type reply struct {
 	Reach    time.Time         `json:"reach,omitzero"`
 	Clock    time.Time         `json:"clock,omitzero"`
 	History  *history.Part     `json:"history,omitempty"`
+	// QuorumFor is how long the member has had a quorum without a break. It accompanies Health.
+	QuorumFor time.Duration `json:"quorum_for,omitempty"`
 
 	err      error // set if the query failed
 	received time.Time
@@ -88,6 +90,7 @@ func (a *API) localReply(q peerQuery) (r reply) {
 	}
 	if q.Health {
 		r.Health = a.localHealth()
+		r.QuorumFor = a.incidents.quorumFor(time.Now())
 	}
 	if q.History != nil {
 		r.History = new(a.member.History.Read(*q.History, a.incidents.observed()))

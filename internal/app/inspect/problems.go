@@ -25,6 +25,8 @@ type Problems struct {
 	Count    int               `json:"count"`
 	Problems []problem.Problem `json:"problems"`
 	Next     string            `json:"next,omitempty"`
+	// Down names all services that a critical problem covers. A problem names only a few.
+	Down []string `json:"down,omitempty"`
 	// Restricted is set if the caller may not read all of Muster's own keys, so that the list may
 	// omit problems of services, hosts or links.
 	Restricted bool            `json:"restricted,omitempty"`
@@ -81,7 +83,8 @@ func (a *API) diagnose(v *machine.View, permit machine.Permit, root bool, s *sur
 	r := currentReader(v, permit, root)
 	state, notes := a.problemState(r, s)
 	a.addQueues(state, r)
-	d := diagnosis{state: state, found: problem.Find(state)}
+	d := diagnosis{state: state}
+	d.found, d.Down = problem.FindWithOutages(state)
 	d.Head = Head{Rev: v.KV.Rev(), NewestRev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Stale: a.lacksQuorum(s)}
 	d.Restricted, d.Missing = !r.readable(prefix(linkstate.Reserved)), notes
 	switch {

@@ -33,7 +33,7 @@ The history survives compaction, restarts and the loss of a member, and needs no
 do not answer, and gaps in their records, are reported on stderr.
 
 Only root sees everything. Others see the changes of keys that they may read, and the incidents
-if they may read all of /muster/.
+of services that they may read.
 
 --user logs in, as always. If it names an identity, such as client:bob, it stands for --by.`,
 		Example: `  muster ctl history --since 12h

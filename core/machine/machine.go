@@ -215,3 +215,6 @@ func (m *Machine) Value(key string) []byte {
 	}
 	return nil
 }
+
+// Count returns the number of keys that exist in [key, end).
+func (m *Machine) Count(key, end string) int64 { return m.kv.Count([]byte(key), []byte(end)) }

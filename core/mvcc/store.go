@@ -118,6 +118,13 @@ func (s *Store) mustBeIdle(op string) {
 	}
 }
 
+// Count returns the number of keys that exist in [key, end).
+func (s *Store) Count(key, end []byte) int64 {
+	current := snapshot{h: &s.h, root: s.index.root}
+	from, to := current.ranks(key, end)
+	return to - from
+}
+
 // Get returns the newest version of key, if the key exists.
 func (s *Store) Get(key []byte) (Record, bool) {
 	current := snapshot{h: &s.h, root: s.index.root}

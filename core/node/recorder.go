@@ -29,6 +29,8 @@ type Recorder struct {
 	Prefixes []string
 	// DescribeKey, if set, may improve the event for such a key, or return false to drop it.
 	DescribeKey func(*history.Event, mvcc.Event, *machine.Machine) bool
+	// DescribeChanges, if set, returns further events for a command, whatever keys it has changed.
+	DescribeChanges func(machine.Encoded, []mvcc.Event, *machine.Machine) []history.Event
 
 	member string // its name
 }
@@ -62,6 +64,9 @@ func (m *Member) openHistory(cfg *Config, v *machine.View) {
 // the members that a membership change has found. It allocates nothing for an ordinary write.
 func (a *Applier) record(index uint64, c *machine.Encoded, err error, keys []mvcc.Event, before []membership.Member) {
 	events := a.Recorder.keyEvents(keys, a.Machine)
+	if a.Recorder.DescribeChanges != nil {
+		events = append(events, a.Recorder.DescribeChanges(*c, keys, a.Machine)...)
+	}
 	if err == nil && describe.IsAdministrative(c.Kind) {
 		d := describe.Command(c.Decode(), describe.Effects{Members: before})
 		if routine := c.Kind == machine.Compact && isAutomatic(c.Decode()); d.Kind != "" && !routine {

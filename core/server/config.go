@@ -93,9 +93,10 @@ type Config struct {
 	Founders                           Founders
 	HeartbeatInterval, ElectionTimeout time.Duration
 	HistoryRetention                   time.Duration
-	// HistoryKeys and DescribeKey configure the member's [node.Recorder].
-	HistoryKeys []string
-	DescribeKey func(*history.Event, mvcc.Event, *machine.Machine) bool
+	// HistoryKeys, DescribeKey and DescribeChanges configure the member's [node.Recorder].
+	HistoryKeys     []string
+	DescribeKey     func(*history.Event, mvcc.Event, *machine.Machine) bool
+	DescribeChanges func(machine.Encoded, []mvcc.Event, *machine.Machine) []history.Event
 
 	// QuotaBackendBytes, MaxTxnOps, MaxRequestBytes and MaxLearners are cluster-wide: the leader's
 	// values apply to all members. 0 keeps the cluster's current value. A new cluster starts with

@@ -53,7 +53,10 @@ func (in *Insight) attach(s *Server, nc *node.Config, instruments *ops.Instrumen
 	in.History = history.New(cmp.Or(s.cfg.HistoryRetention, history.DefaultRetention), s.log)
 	in.Journal.OnAttribute = in.History.Attribute
 	nc.Journal = &in.Journal
-	nc.Recorder = &node.Recorder{Log: in.History, Prefixes: s.cfg.HistoryKeys, DescribeKey: s.cfg.DescribeKey}
+	nc.Recorder = &node.Recorder{
+		Log: in.History, Prefixes: s.cfg.HistoryKeys,
+		DescribeKey: s.cfg.DescribeKey, DescribeChanges: s.cfg.DescribeChanges,
+	}
 	nc.Replacing = func(ctx context.Context, name string) error {
 		if i := in.issuer.Load(); i != nil {
 			return i.Replacing(ctx, name)

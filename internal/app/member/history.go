@@ -17,10 +17,12 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
 
-// recordRegistry makes the history record drains, policies, and the starts and stops of agents.
+// recordRegistry makes the history record drains, policies, deregistrations, and the starts and
+// stops of agents.
 func recordRegistry(cfg *server.Config) {
 	own := []string{keyspace.Overrides, keyspace.NodeOverrides, keyspace.Services, keyspace.Hosts}
 	cfg.HistoryKeys, cfg.DescribeKey = slices.Concat(cfg.HistoryKeys, own), describeRegistryKey
+	cfg.DescribeChanges = new(removalRecorder).describe
 }
 
 // describeRegistryKey leaves the event of an invalid record as that of a plain key.

@@ -1,0 +1,55 @@
+package e2e
+
+import (
+	"fmt"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+)
+
+func TestHistoryNamesWhoDeregistered(t *testing.T) {
+	t.Parallel()
+	m := startCluster(t, 1).Members[0]
+	ctl := func(args string) string {
+		cmd := exec.Command(muster, strings.Fields("ctl --endpoints="+m.Client+" "+args)...)
+		return string(must[[]byte](t)(cmd.Output()))
+	}
+	for _, args := range []string{
+		"user add root:pw", "user add bob:pw", "user grant-role bob root", "user add sam:pw", "role add shop",
+		"role grant-permission shop read /muster/v1/inst/default/pay/ --prefix", "user grant-role sam shop",
+		"put " + hostrecord.VanishedKey("default", "old") + " {", "auth enable",
+	} {
+		ctl(args)
+	}
+	owner, bob := api("http://root:pw@"+m.Client), api("http://bob:pw@"+m.Client)
+	const registration = `{"endpoints": [{"addr": "127.0.0.1", "port": 80}], "ttl": 600}`
+	for _, id := range []string{"ctl", "http", "key1", "key2"} {
+		owner.register(t, "pay/instances/"+id, registration)
+	}
+	for i := range 10 {
+		for _, service := range []string{"pay", "cron"} {
+			name := fmt.Sprint(service, "/instances/routine", i)
+			owner.want(t, 204, "DELETE", "/v1/services/"+name+"?lease="+owner.register(t, name, registration).Lease, "")
+		}
+	}
+
+	ctl("--user=bob:pw service deregister pay/ctl --reason=private --by=ann")
+	bob.want(t, 204, "DELETE", "/v1/services/pay/instances/http", "")
+	ctl("--user=bob:pw del --prefix /muster/v1/inst/default/pay/")
+	ctl("--user=bob:pw service forget old")
+
+	const removed = `bob\|service deregister pay/`
+	all := ctl("--user=root:pw history --kind=change -w json")
+	expectOnce(t, all, removed+`ctl reason="private"`, `root\|service deregister cron/routine0`, `bob\|service forget`)
+	if strings.Contains(all, "pay/routine") || strings.Count(all, "cron/routine") > 6 { // the hour may have changed
+		t.Errorf("routine deregistrations fill the history:\n%s", all)
+	}
+
+	team := ctl("--user=sam:pw history --kind=change -w json")
+	expectOnce(t, team, removed+"ctl$", removed+"http$", removed+"key1 and 1 more$")
+	if strings.Contains(team, "private") || strings.Contains(team, "cron") {
+		t.Errorf("the team got:\n%s", team)
+	}
+}

@@ -134,6 +134,9 @@ func (f *follower) observe(list inspect.Problems, now time.Time) {
 	complete := !list.Stale && list.Summary.Kind != "cluster.unchecked" &&
 		!slices.ContainsFunc(list.Missing, func(p phrase.Phrase) bool { return p.Kind == "missing.registry" })
 	affected := map[string]bool{}
+	for _, service := range list.Down { // releases up to 0.6.0 name them only in the problems
+		affected[service] = true
+	}
 	for _, p := range list.Problems {
 		for _, service := range servicesOut(p) {
 			affected[service] = true
@@ -196,12 +199,14 @@ func (f *follower) notice() (n notice) {
 	var lines []string
 	for _, id := range slices.Sorted(maps.Keys(f.known)) {
 		p, state := f.known[id].Problem, f.state(f.known[id])
-		switch state {
-		case "":
+		if state == "" {
 			continue
-		case "ended":
+		}
+
+		p = withoutMentions(p)
+		if state == "ended" {
 			lines = append(lines, "resolved: "+p.Problem.Text)
-		default:
+		} else {
 			lines = append(lines, fmt.Sprintf("%s: %s %s", p.Severity, p.Problem.Text, p.Cause.Text))
 		}
 		n.Changes = append(n.Changes, problemChange{state, p})

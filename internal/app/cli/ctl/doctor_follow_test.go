@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/app/inspect"
+	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/app/inspect/problem"
 )
 
@@ -52,6 +53,36 @@ func TestFollowerReportsEachChangeOnce(t *testing.T) {
 		}
 		if strings.Join(got, " ") != want {
 			t.Errorf("%s: got %q, want %q", polls, got, want)
+		}
+	}
+}
+
+func TestOutageThatNoProblemNamesIsNotResolved(t *testing.T) {
+	f := follower{known: map[string]*followed{}}
+	f.observe(inspect.Problems{Problems: []problem.Problem{{ID: "service_down/web", Service: "web"}}}, time.Unix(0, 0))
+	f.delivered()
+	for ended, down := range []string{"web", "pay"} {
+		f.observe(inspect.Problems{Down: []string{down}}, time.Unix(1, 0))
+		if got := f.notice(); len(got.Changes) != ended {
+			t.Errorf("while %s is down, got %+v", down, got)
+		}
+	}
+}
+
+func TestNoticeMentionsNobody(t *testing.T) {
+	const harmless = "ann@example.com got <nil> from /?a=1&b=2, and 1 < 2"
+	for output, want := range map[string]string{
+		"<!channel> <!subteam^S1> <@U1> <#C1>": "‹!channel> ‹!subteam^S1> ‹(at)U1> ‹#C1>",
+		"@all _@ops_ .@ann @@bob &#64;all":     "(at)all _(at)ops_ .(at)ann (at)(at)bob & #64;all",
+		"x@everyone <@&1>":                     "x(at)everyone ‹(at)&1>",
+		"<AT>General</AT> <users/all>":         "‹AT>General</AT> ‹users/all>",
+		harmless:                               harmless,
+	} {
+		text := phrase.New("cause.instance_critical_output", "instance", "a", "output", output)
+		f := follower{known: map[string]*followed{}}
+		f.observe(inspect.Problems{Problems: []problem.Problem{{Problem: text, Cause: text}}}, time.Unix(0, 0))
+		if n := f.notice(); strings.Count(n.Text, want) != 2 || n.Changes[0].Cause.Args["output"] != want {
+			t.Errorf("got %+v, want %q", n, want)
 		}
 	}
 }

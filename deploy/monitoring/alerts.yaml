@@ -257,7 +257,7 @@ groups:
             (
               muster_problems{kind=~"service_.*|host_lost|dead_letters|certificate", severity="warning"}
                 or (muster_problems{kind="agent_stuck"} unless on () muster_agent_problems)
-                or muster_problem{subject=~"history_unwritable/.*"}
+                or muster_problem{subject=~"(history_unwritable|checkpoint_failing|not_serving)/.*"}
             ) and on (job, instance) etcd_server_has_leader == 1
           ) > 0
         for: 10m
@@ -295,11 +295,11 @@ groups:
     interval: 5s
     rules:
       # A member without a leader counts only if no member has one. Prometheus adds the prefix exported_ if
-      # the target has a label of the same name, as under Kubernetes.
+      # the target has a label of the same name, as under Kubernetes. The service's team replaces the target's.
       - record: service:muster_service_down:max
         expr: |
           max by (job, namespace, service, team, exported_namespace, exported_service) (
-            muster_service_down
+            label_replace(muster_service_down, "team", "$1", "exported_team", "(.+)")
               unless on (job, instance) (etcd_server_has_leader == 0 and on (job) etcd_server_has_leader == 1)
           )
       - alert: MusterServiceDown
@@ -327,3 +327,28 @@ groups:
           summary: "{{ or $labels.exported_service $labels.service }} keeps going down in {{ $labels.job }}"
           description: "It was down for {{ $value | humanizePercentage }} of five minutes. Run muster ctl history --kind incident."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterserviceunstable
+      - alert: MusterProblemCritical
+        # Count the critical problems, and subtract those for which MusterServiceDown, MusterDiverged and
+        # MusterSpaceGone page. MusterNoLeader covers the members without a leader.
+        expr: |
+          sum by (job, kind) (
+            max by (job, kind, severity) (
+              muster_problems{kind!~"service_down|service_vanished|host_lost", severity="critical"}
+                and on (job, instance) etcd_server_has_leader == 1
+            )
+            or -label_replace(
+              group by (job) (muster_leases_suspect > 0) or group by (job, Member) (muster_server_diverged > 0),
+              "kind", "cluster", "", ""
+            )
+            or -label_replace(
+              group by (job) (etcd_mvcc_db_total_size_in_use_in_bytes / (etcd_server_quota_backend_bytes > 0) > 0.95),
+              "kind", "quota", "", ""
+            )
+          ) > 0
+        # The alarm of a store that was full only for a moment stays for a minute.
+        for: 75s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has critical problems of the kind {{ $labels.kind }}: {{ $value }}"
+          description: "Run muster ctl doctor to see the problems, the causes and the fixes."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterproblemcritical

@@ -353,8 +353,7 @@ tests:
     input_series:
       - {series: 'etcd_server_has_leader{job="muster",instance="m1"}', values: 1x40}
       - {series: 'etcd_server_has_leader{job="muster",instance="m2"}', values: 0x40}
-      - {series: 'muster_problems{job="muster",instance="m1",kind="cluster",severity="critical"}', values: 1x40}
-      - {series: 'muster_problems{job="muster",instance="m1",kind="quota",severity="critical"}', values: 1x40}
+      - {series: 'muster_problems{job="muster",instance="m2",kind="cluster",severity="critical"}', values: 1x40}
       - {series: 'muster_problems{job="muster",instance="m1",kind="link_stale",severity="warning"}', values: 1x40}
       - {series: 'muster_problems{job="muster",instance="m1",kind="agent_stuck",severity="warning"}', values: 1x40}
       - {series: 'muster_agent_problems{job="agents",instance="h1",part="dns"}', values: 1x40}
@@ -488,3 +487,69 @@ tests:
         eval_time: 12m
         exp_samples:
           - {labels: '{alertname="MusterScrapeLoginFails"}', value: 1}
+  - name: MusterProblemCritical needs no login
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="muster",instance="m1"}', values: 1x15}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="cluster",severity="critical"}', values: 1x15}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="quota",severity="critical"}', values: 1x15}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="link_stale",severity="critical"}', values: 1x15}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="certificate",severity="critical"}', values: 0x15}
+    promql_expr_test:
+      - expr: count by (alertname, kind) (ALERTS{alertstate="firing",severity="critical"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="MusterProblemCritical",kind="cluster"}', value: 1}
+          - {labels: '{alertname="MusterProblemCritical",kind="quota"}', value: 1}
+          - {labels: '{alertname="MusterProblemCritical",kind="link_stale"}', value: 1}
+  - name: a cause that has its own alert pages once
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="muster",instance="m1"}', values: 1x15}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="cluster",severity="critical"}', values: 2x15}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="quota",severity="critical"}', values: 1x15}
+      - {series: 'muster_server_diverged{job="muster",instance="m1",Member="3"}', values: 1x15}
+      - {series: 'muster_leases_suspect{job="muster",instance="m1"}', values: 60x15}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="muster",instance="m1"}', values: 99x15}
+      - {series: 'etcd_server_quota_backend_bytes{job="muster",instance="m1"}', values: 100x15}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",severity="critical"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="MusterDiverged"}', value: 1}
+          - {labels: '{alertname="MusterServiceDown"}', value: 1}
+          - {labels: '{alertname="MusterSpaceGone"}', value: 1}
+  - name: such a cause hides no other
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="muster",instance="m1"}', values: 1x15}
+      - {series: 'muster_problems{job="muster",instance="m1",kind="cluster",severity="critical"}', values: 2x15}
+      - {series: 'muster_server_diverged{job="muster",instance="m1",Member="3"}', values: 1x15}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",severity="critical"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="MusterDiverged"}', value: 1}
+          - {labels: '{alertname="MusterProblemCritical"}', value: 1}
+  - name: a service's team replaces the target's
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="muster",instance="m1"}', values: 1x15}
+      - {series: 'muster_service_down{job="muster",instance="m1",service="pay",team="platform",exported_team="shop"}', values: 1x15}
+      - {series: 'muster_service_down{job="muster",instance="m1",service="web",team="platform"}', values: 1x15}
+    promql_expr_test:
+      - expr: count by (alertname, service, team) (ALERTS{alertstate="firing",severity="critical"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="MusterServiceDown",service="pay",team="shop"}', value: 1}
+          - {labels: '{alertname="MusterServiceDown",service="web",team="platform"}', value: 1}
+  - name: MusterProblemPersists for failing checkpoints
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="muster",instance="m1"}', values: 1x15}
+      - {series: 'muster_problem{job="muster",instance="m1",kind="cluster",severity="warning",subject="checkpoint_failing/m1"}', values: 1x15}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",severity="warning"})
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="MusterProblemPersists"}', value: 1}

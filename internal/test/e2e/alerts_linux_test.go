@@ -344,7 +344,7 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		watch(c.Members...)
 		runProgram(t, nil, "", muster, "ctl", "--endpoints="+c.Members[0].Client, "quota", "set", "/shop/", "--keys=1")
 		put(t, connect(t, c.Endpoints()...), "/shop/a", "apple")
-		return []string{"MusterPrefixQuotaLow"}
+		return []string{"MusterPrefixQuotaLow", "MusterProblemCritical"}
 	},
 	"a full disk": func(t *testing.T, watch func(...*Member)) []string {
 		v := newVolume(t, "400m")

@@ -410,7 +410,7 @@ bench-incidents: build ## Count the requests lost in incidents, beside Consul; n
 
 notices: build ## Check which incidents reach Alertmanager's receiver; needs root and takes 9 minutes
 	GO=$(GO) .ci/install incidents
-	PATH=$$PATH:/usr/sbin $(GO) test ./internal/test/incidents -run TestNotices -v -count=1 -timeout 0 -parallel 5 -args -notices
+	PATH=$$PATH:/usr/sbin $(GO) test ./internal/test/incidents -run TestNotices -v -count=1 -timeout 0 -parallel 6 -args -notices
 
 packet-loss: build ## Check that 2 % packet loss and busy CPUs take no instance out of traffic; needs root and nft (TIME=30m)
 	GO=$(GO) .ci/install incidents

@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -24,6 +25,16 @@ const noticeLimit = 2 * time.Minute
 // outages names the benchmark's incidents that leave web without a confirmed instance.
 var outages = []string{"agents-crash", "wrong-check", "both-agents"}
 
+// responses holds, by incident, what the paged person does. None of it repairs the service.
+var responses = map[string]func(*site){
+	"drained-failure": func(s *site) { muster{s}.ctl("node drain h1") },
+	// The service is deregistered as it stops, and never starts again.
+	"failed-restart": func(s *site) {
+		s.write(s.hosts[0], "/etc/muster/agent.yaml", "services: []")
+		s.hosts[0].Run("muster agent reload" + agentDataDir)
+	},
+}
+
 func TestNotices(t *testing.T) {
 	if !*notices {
 		t.Skip("run `make notices`")
@@ -32,6 +43,8 @@ func TestNotices(t *testing.T) {
 	more := []incident{
 		{name: "all-hosts", happen: func(s *site) { s.powerOff(s.hosts) }},
 		{name: "only-host", hosts: 1, happen: func(s *site) { s.powerOff(s.hosts) }},
+		{name: "drained-failure", hosts: 1, happen: func(s *site) { s.hosts[0].app.Kill() }},
+		{name: "failed-restart", hosts: 1, happen: func(s *site) { s.hosts[0].app.Kill() }},
 		{name: "only-host-drained", list: lossless, hosts: 1, happen: func(s *site) {
 			muster{s}.ctl("node drain h1")
 			s.powerOff(s.hosts)
@@ -68,6 +81,10 @@ func (s *site) checkNotices(in incident, outage bool) {
 			case labels["severity"] != "critical":
 			case outage && labels["service"] == "web" && labels["team"] == "shop":
 				s.t.Logf("%s arrived after %.0f s", labels["alertname"], time.Since(start).Seconds())
+				if respond := responses[in.name]; respond != nil {
+					respond(s)
+					s.checkStillFiring()
+				}
 				return
 			case labels["alertname"] == "MusterMemberDown" &&
 				(in.name == "leader-killed" || in.name == "leader-frozen"):
@@ -79,6 +96,17 @@ func (s *site) checkNotices(in incident, outage bool) {
 				s.t.Errorf("no critical notice named web within %v", noticeLimit)
 			}
 			return
+		}
+	}
+}
+
+// checkStillFiring requires the alert for web to outlast two scrapes and a drain delay. It queries
+// Prometheus, because Alertmanager reports a resolution only after its group interval.
+func (s *site) checkStillFiring() {
+	const query = `curl -fsS 127.0.0.1:9090/api/v1/query -d 'query=ALERTS{service="web",team="shop"}'`
+	for start := time.Now(); time.Since(start) < 45*time.Second; time.Sleep(3 * time.Second) {
+		if got := s.client.Run(query); !strings.Contains(got, `"MusterServiceDown","alertstate":"firing"`) {
+			s.t.Fatalf("the alert resolved %.0f s after the response: %s", time.Since(start).Seconds(), got)
 		}
 	}
 }

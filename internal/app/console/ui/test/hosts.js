@@ -183,7 +183,10 @@ test('hosts and services', async (t) => {
 
   await t.test('a drain does not hide an outage', async () => {
     await cluster.ctl('service', 'drain', 'db/db-2')
-    await cluster.put('/muster/vanished/default/db', JSON.stringify({ v: 1, since: new Date(), instance: 'db-2', node: 'h2', outage: true }))
+    await cluster.put(
+      '/muster/vanished/default/db',
+      JSON.stringify({ v: 1, since: new Date(), instance: 'db-2', node: 'h2', outage: true }),
+    )
     await tab.visit('services')
     await tab.sees('Not serving', row('db'))
     await cluster.ctl('service', 'forget', 'db')

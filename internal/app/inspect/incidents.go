@@ -108,7 +108,7 @@ func (t *incidentTracker) update(r *review, now time.Time) (changed []history.Ev
 		case i.State == history.Ended && now.Sub(i.Until) > history.RecurrenceTime:
 			delete(t.byID, id)
 		case i.State == history.Ongoing && !seen[id] && r.current:
-			if i.outages = r.selectDown(i.outages); len(i.outages) == 0 {
+			if i.outages = r.selectDown(i.outages); len(i.outages) == 0 || r.isCauseGone(&i.Event) {
 				i.State = history.Ended
 			}
 			if i.State == history.Ended || i.prolong(now, false) {
@@ -139,9 +139,7 @@ func (t *incidentTracker) observe(r *review, f problem.Finding, now time.Time) (
 		changed = i.Widen(r.describe(f, now))
 	}
 
-	if f.Service() != "" {
-		i.outages = i.Services
-	} else if f.Severity == problem.Critical {
+	if f.Severity == problem.Critical {
 		i.outages = r.selectDown(i.Services)
 	}
 	return i.prolong(now, changed)

@@ -2,12 +2,14 @@ package inspect
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/app/inspect/problem"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
 
 // audiences lists what the typical readers of a service may read. Each includes the next. The
@@ -65,6 +67,15 @@ func (r *review) isDown(service string) bool {
 
 func (r *review) selectDown(services []string) []string {
 	return slices.DeleteFunc(slices.Clone(services), func(s string) bool { return !r.isDown(s) })
+}
+
+// isCauseGone reports whether an incident that is no longer found was about something other than a
+// service, and none of its hosts is still lost.
+func (r *review) isCauseGone(e *history.Event) bool {
+	return !strings.HasPrefix(e.Action, "service_") && !slices.ContainsFunc(e.Hosts, func(name string) bool {
+		h, _ := r.state.Hosts.Get(name)
+		return h.State == hostrecord.Lost
+	})
 }
 
 // findFor returns the problems that an audience sees, by ID. It omits the cluster's troubles, so

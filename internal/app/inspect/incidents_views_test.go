@@ -149,7 +149,7 @@ func TestIncidentOutlastsAChangeOfItsKind(t *testing.T) {
 	f.expect("host_lost/h1 ongoing, service_down/pay ongoing", keyspace.Root)
 
 	f.review(problem.State{Vanished: stateWithLostHost().Vanished}, true, cart)
-	f.expect("host_lost/h1 ongoing, service_down/pay ongoing, service_vanished/pay ongoing", keyspace.Root)
+	f.expect("host_lost/h1 ended, service_down/pay ongoing, service_vanished/pay ongoing", keyspace.Root)
 
 	f.review(problem.State{}, true, cart, recordWithStatus("pay", discovery.StatusPassing))
 	f.expect("host_lost/h1 ended, service_down/pay ended, service_vanished/pay ended", keyspace.Root)

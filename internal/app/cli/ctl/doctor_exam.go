@@ -95,7 +95,8 @@ func (x examiner) examineEndpoint(
 	switch {
 	case known:
 	case foreign:
-		stray = doctor.Stray{Endpoint: endpoint, Related: len(doctor.TwoClusters(st)) > 0 || x.isRelated(ctx, endpoint)}
+		stray.Endpoint = endpoint
+		stray.Related, _ = x.isRelated(ctx, endpoint, st)
 	case err == nil:
 		m.Via, m.Status, m.Certificates = endpoint, st, fetchCertificates(ctx, []string{u})
 		// A proxy relays Status, but has metrics of its own.
@@ -108,11 +109,15 @@ func (x examiner) examineEndpoint(
 	return stray, m, st.GetLeader() != 0 && !foreign
 }
 
-// isRelated reports whether the cluster at endpoint has the lineage of the examined one.
-func (x examiner) isRelated(ctx context.Context, endpoint string) bool {
+// isRelated reports whether the cluster at endpoint has the lineage of the examined one, or reports two
+// clusters in its status st.
+func (x examiner) isRelated(ctx context.Context, endpoint string, st *pb.StatusResponse) (related, known bool) {
+	if len(doctor.TwoClusters(st)) > 0 {
+		return true, true
+	}
 	conn, err := x.statuses.ConnTo(endpoint)
 	if err != nil {
-		return false
+		return false, false
 	}
 
 	// The header arrives even if the other cluster refuses the login. An invalid ID is unknown.
@@ -121,7 +126,7 @@ func (x examiner) isRelated(ctx context.Context, endpoint string) bool {
 	_, _ = pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}, grpc.Header(&header))
 	other, _ := historyid.Parse(strings.Join(header[historyid.Key], ""))
 	own, _ := historyid.Parse(x.statuses.History())
-	return own.Known() && own.Lineage == other.Lineage
+	return own.Known() && own.Lineage == other.Lineage, own.Known() && other.Known()
 }
 
 // statusAt is like status, but gives up after --dial-timeout if the endpoint is unreachable. If a
@@ -179,6 +184,8 @@ func (x examiner) examineMember(ctx context.Context, p *doctor.Member) string {
 			p.Error, p.Stalled, p.Waits = rootCause(err), why.stalled, why.waits
 		case st.GetHeader().GetClusterId() != x.cluster:
 			p.Error, p.Elsewhere, p.OtherCluster = errOtherMember.Error(), st.GetHeader().GetMemberId(), true
+			related, known := x.isRelated(ctx, u, st)
+			p.Unrelated = known && !related
 		case st.GetHeader().GetMemberId() != p.ID:
 			p.Error, p.Elsewhere = "a different member responds at this member's client URL", st.GetHeader().GetMemberId()
 		default:

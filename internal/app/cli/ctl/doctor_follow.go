@@ -137,6 +137,10 @@ func (f *follower) observe(list inspect.Problems, now time.Time) {
 	for _, service := range list.Down { // releases up to 0.6.0 name them only in the problems
 		affected[service] = true
 	}
+	down := maps.Clone(affected)
+	isDown := func(service string) bool { return down[service] }
+	waited := f.unreportedOutages(down)
+
 	for _, p := range list.Problems {
 		for _, service := range servicesOut(p) {
 			affected[service] = true
@@ -149,7 +153,14 @@ func (f *follower) observe(list inspect.Problems, now time.Time) {
 			k.seenFor += elapsed
 		}
 		k.present, k.goneFor, present[p.ID] = true, 0, true
-		if complete || k.Severity != problem.Critical {
+		for _, service := range servicesOut(p) {
+			if earlier, ok := waited[service]; ok {
+				k.seenFor = max(k.seenFor, earlier+elapsed)
+			}
+		}
+
+		handedOver := p.Severity != problem.Critical && slices.ContainsFunc(servicesOut(k.Problem), isDown)
+		if (complete && !handedOver) || k.Severity != problem.Critical {
 			k.Problem = p
 		}
 	}
@@ -166,6 +177,20 @@ func (f *follower) observe(list inspect.Problems, now time.Time) {
 			delete(f.known, id)
 		}
 	}
+}
+
+// unreportedOutages returns how long the services in down have waited for their notices. A problem that
+// takes over an outage continues that delay.
+func (f *follower) unreportedOutages(down map[string]bool) map[string]time.Duration {
+	waited := map[string]time.Duration{}
+	for _, k := range f.known {
+		for _, service := range servicesOut(k.Problem) {
+			if down[service] && k.reported == nil && k.Severity == problem.Critical {
+				waited[service] = max(waited[service], k.seenFor)
+			}
+		}
+	}
+	return waited
 }
 
 // servicesOut returns the services that a problem may leave without a healthy instance.

@@ -86,3 +86,26 @@ func TestNoticeMentionsNobody(t *testing.T) {
 		}
 	}
 }
+
+func TestNoticeFollowsAnOutageFromProblemToProblem(t *testing.T) {
+	lost := problem.Problem{ID: "host_lost/h1", Severity: problem.Critical, Services: []string{"web"}}
+	eased := problem.Problem{ID: lost.ID, Severity: problem.Warning}
+	down := problem.Problem{ID: "down", Kind: problem.ServiceDown, Severity: problem.Critical, Service: "web"}
+	for want, polls := range map[string][][]problem.Problem{
+		"down began@2":         {{lost}, {lost}, {down}},
+		"host_lost/h1 began@2": {{lost}, {lost}, {lost}, {eased, down}},
+	} {
+		f := follower{delay: 2 * time.Second, known: map[string]*followed{}}
+		var got []string
+		for i, poll := range polls {
+			f.observe(inspect.Problems{Problems: poll, Down: []string{"web"}}, time.Unix(int64(i), 0))
+			for _, c := range f.notice().Changes {
+				got = append(got, fmt.Sprintf("%s %s@%d", c.ID, c.State, i))
+			}
+			f.delivered()
+		}
+		if strings.Join(got, ", ") != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -44,7 +44,8 @@ type Member struct {
 	// Elsewhere is the ID of a different member that responded at this member's URL, or 0.
 	Elsewhere uint64
 	// OtherCluster is set if a member of another cluster responded at this member's URL.
-	OtherCluster bool
+	// Unrelated is then set if that cluster is known not to be a copy of this one.
+	OtherCluster, Unrelated bool
 	// Reads says whether linearizable reads through the member succeed.
 	Reads node.ReadState
 	// Older is set if the member runs a release that does not support peer queries.

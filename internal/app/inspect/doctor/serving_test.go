@@ -29,6 +29,9 @@ func TestNoRemedyFavoursOneOfTwoClusters(t *testing.T) {
 		"from inside": {all(inside, down("c"), refused), member},
 		"same IDs":    {all(cut("c"), refused, reports("c", node.TwoClusters+"x")), member},
 		"no quorum":   {all(refused, down("bc"), leaderless("a")), member + deferred},
+		"reused address": {
+			all(down("c"), on("c", func(m *Member) { m.OtherCluster, m.Unrelated = true, true })), "down:down",
+		},
 		"waiting":     {all(down("c"), on("c", func(m *Member) { m.Waits = node.AwaitsOldCluster })), member},
 		"new address": {all(down("c"), strays(Stray{Endpoint: "x", Related: true})), endpoint + deferred},
 		"unrelated":   {all(down("c"), strays(Stray{Endpoint: "x"})), "down:down foreign_endpoint:foreign_endpoint"},

@@ -26,7 +26,7 @@ func (e *Exam) isForeign(m *Member) bool {
 	if slices.ContainsFunc(e.Members, refused) {
 		return true
 	}
-	replaced := m.OtherCluster || strings.HasPrefix(m.Waits, node.AwaitsOldCluster)
+	replaced := (m.OtherCluster && !m.Unrelated) || strings.HasPrefix(m.Waits, node.AwaitsOldCluster)
 	return replaced && m.Status == nil && !e.isConnected(m)
 }
 

@@ -1,12 +1,18 @@
 package problem
 
 import (
+	"time"
+
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry/verdict"
 )
+
+// OutageAfter is how long a service must be down before the leader records its outage. It equals the
+// delay of alerts and notices, so that stopping a program just before its drain leaves no record.
+const OutageAfter = 30 * time.Second
 
 // Outages returns the services that a critical problem covers, each with the time at which it lost
 // its last healthy instance, if that is known. The registry must be loaded.

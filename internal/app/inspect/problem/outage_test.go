@@ -60,3 +60,22 @@ func TestRecordedOutageHasNoExcuse(t *testing.T) {
 		"healthy":     {stage: during(func(w *world) { w.add("web/a", pass, 0) })},
 	})
 }
+
+func TestDrainOfAPrimaryIsAWarningUnderAMinimum(t *testing.T) {
+	stage := func(drained, other discovery.Status, minutes int) func(*world) {
+		return func(w *world) {
+			w.policy = &discovery.Service{NS: "default", Name: "web", MinHealthy: 1}
+			w.drain(w.add("web/a", drained, 0), 5)
+			w.add("web/b", other, minutes)
+		}
+	}
+	const down = "service_down/web"
+	run(t, map[string]scenario{
+		"failing replica":            {stage: stage(pass, crit, 5), ids: down},
+		"replica that never passed":  {stage: stage(pass, starting, 9), ids: down},
+		"stopped after the drain":    {stage: stage(crit, crit, 9), ids: down},
+		"the successor fails":        {stage: stage(pass, crit, 4), ids: "!" + down},
+		"the replica was drained":    {stage: stage(crit, crit, 5), ids: "!" + down},
+		"the successor never starts": {stage: stage(pass, starting, 4), ids: "!" + down},
+	})
+}

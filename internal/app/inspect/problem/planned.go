@@ -46,11 +46,34 @@ func (e *evaluation) lostSinceDrain(n catalog.ServiceName, drainKey string) bool
 
 // withdrawnAsPlanned reports whether only drains have left a service without a healthy instance.
 func (e *evaluation) withdrawnAsPlanned(n catalog.ServiceName, c *census) bool {
-	if c.count[withdrawn] == 0 || c.count.Verdict() == verdict.Down || e.stuck(c) || e.inOutage(n) {
+	if c.count[withdrawn] == 0 || e.inOutage(n) {
+		return false
+	}
+	if (c.count.Verdict() == verdict.Down || e.stuck(c)) && !e.hasOnlyStandbysLeft(n, c) {
 		return false
 	}
 	last := &e.latest(c, withdrawn).Instance
 	return !e.lostSinceDrain(n, e.drainKey(n, last.ID, last.Node))
+}
+
+// hasOnlyStandbysLeft reports whether a service has a minimum, and its undrained instances were unhealthy
+// before the last drain without causing an outage. The replicas of a primary are like that.
+func (e *evaluation) hasOnlyStandbysLeft(n catalog.ServiceName, c *census) bool {
+	if e.minHealthy(n) == 0 || !c.sees.health || c.count[silent] > 0 {
+		return false
+	}
+	last, margin := e.latest(c, withdrawn), OutageAfter
+	if discovery.Effective(&last.Instance, last.Health, nil, false).Serving() {
+		margin = 0 // the service was up until this drain
+	}
+
+	drained := e.began(last, withdrawn).Since
+	for _, cond := range []condition{failing, changing} {
+		if i := e.latest(c, cond); i != nil && drained.Sub(e.began(i, cond).Since) < margin {
+			return false
+		}
+	}
+	return true
 }
 
 // vanishedAsPlanned reports whether a service was drained before it vanished.

@@ -183,7 +183,8 @@ type History interface {
 	Starting(ref discovery.Ref) Start
 	// Value returns the current value of a key, or nil.
 	Value(key string) []byte
-	// RemovedSince returns the instances of a service that were removed after the last write to key.
+	// RemovedSince returns the instances of a service that were removed after the last write to key,
+	// and after its last outage ended or was forgotten.
 	RemovedSince(n catalog.ServiceName, key string) []discovery.Instance
 }
 

@@ -72,10 +72,7 @@ func (e *evaluation) hasSilentAgent(i *catalog.InstanceView) bool {
 		return false
 	}
 	h, _ := e.Hosts.Get(i.Instance.Node)
-	if h.Record == nil || h.Record.Inferred {
-		return i.Instance.Owner == i.Instance.Node
-	}
-	return i.Lease == h.Record.Lease || h.State != hostrecord.Up
+	return h.Record != nil && !h.Record.Inferred && (i.Lease == h.Record.Lease || h.State != hostrecord.Up)
 }
 
 func (e *evaluation) silentHosts(services ...*census) (names []string) {
@@ -119,7 +116,7 @@ func (e *evaluation) checkMassExpiry() {
 		if len(unknown) > 0 && len(hosts) > 0 {
 			p.Cause = phrase.New("cause.hosts_silent", "nodes", p.Nodes)
 		}
-		if len(p.Services) > 0 && len(p.Nodes) == 0 {
+		if len(p.Services) > 0 && len(hosts) == 0 && e.mayReadPrefix(hostrecord.HostPrefix) {
 			p.Cause = phrase.New("cause.programs_silent")
 			p.Remedy = phrase.New("remedy.program_silent", "service", p.Services[0])
 		}

@@ -86,8 +86,12 @@ func TestHostIsSilentOnlyIfItsAgentIs(t *testing.T) {
 	run(t, map[string]scenario{
 		"program":  {stage: stage(liveLease), ids: "!service_down/web", lacks: blame},
 		"programs": {stage: stage(liveLease, "suspects"), ids: "!cluster/suspects", lacks: "h1"},
-		"agent":    {stage: stage(suspectLease), ids: "!service_down/web", has: []string{blame}},
-		"agents":   {stage: stage(suspectLease, "suspects"), ids: "!cluster/suspects", has: []string{blame}},
+		"no agent": {ids: "!service_down/web", lacks: blame, stage: func(w *world) {
+			w.addExpired("web/a")
+			w.records[0].Instance.Owner = "h1"
+		}},
+		"agent":  {stage: stage(suspectLease), ids: "!service_down/web", has: []string{blame}},
+		"agents": {stage: stage(suspectLease, "suspects"), ids: "!cluster/suspects", has: []string{blame}},
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
 
 // StoredHistory is the [History] of a store.
@@ -48,10 +49,15 @@ func (h StoredHistory) Starting(ref discovery.Ref) Start {
 // RemovedSince implements [History].
 func (h StoredHistory) RemovedSince(n catalog.ServiceName, key string) (removed []discovery.Instance) {
 	since := h.At.Get([]byte(key))
+	var settled int64
+	for tombstone := range h.At.Deleted(interval.Point([]byte(hostrecord.VanishedKey(n.NS, n.Name)))) {
+		settled = tombstone.ModRevision()
+	}
+
 	instances := interval.Prefix([]byte(discovery.Ref{NS: n.NS, Svc: n.Name}.InstanceKey()))
 	for tombstone := range h.At.Deleted(instances) {
 		_, ref, err := discovery.ParseKey(string(tombstone.Key()))
-		if err != nil || since == nil || tombstone.ModRevision() < since.ModRevision() {
+		if err != nil || since == nil || tombstone.ModRevision() < max(since.ModRevision(), settled) {
 			continue
 		}
 		for version := range h.At.Versions(tombstone.Key()) {

@@ -43,6 +43,8 @@ type responder struct {
 	age     time.Duration
 	ageText string
 	expired bool
+	// provisional is set while snap and stored are provisional; see provisionalSource.
+	provisional bool
 	// recordsStaleness is a copy of Config.RecordsStaleness. recordsAge holds the value that this
 	// function last returned.
 	recordsStaleness func() time.Duration
@@ -78,18 +80,14 @@ func newResponder(z *answer.Zone, cfg *Config, g *guard, f *forward.Forwarder, t
 // sync loads the latest snapshot. It is called once per batch, after the queries have arrived, so
 // that each reply reflects every change that the server knew of when the query arrived.
 func (r *responder) sync() {
-	if snap := r.source.Snapshot(); snap != r.snap {
-		r.snap = snap
-		r.gen++
-	}
-	if r.records != nil && r.records.Table() != r.stored {
-		r.stored = r.records.Table()
+	snap, stored, age := r.readSource()
+	if snap != r.snap || stored != r.stored {
+		r.snap, r.stored = snap, stored
 		r.gen++
 	}
 	if r.recordsStaleness != nil && r.stored != nil {
 		r.recordsAge = r.recordsStaleness()
 	}
-	age := r.source.Staleness()
 	r.stale, r.expired = age > 0, age > r.maxStale
 	if age = age.Truncate(time.Second); r.stale && (age != r.age || r.ageText == "") {
 		r.age, r.ageText = age, "age "+age.String()
@@ -195,7 +193,7 @@ func (r *responder) build(out []byte, class byte) int {
 	case !inZone && !stored && !answer.IsReverse(name):
 		return r.serveExternal(out)
 	case r.snap == nil:
-		return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "the service index is not synced yet")
+		return r.replyNotSynced(out)
 	case r.expired:
 		return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "the service index is too old")
 	}
@@ -204,7 +202,13 @@ func (r *responder) build(out []byte, class byte) int {
 	var a *answer.Answer
 	if inZone || stored {
 		a = r.zone.Build(r.snap, question)
-	} else if a = r.zone.BuildReverse(r.snap, question); a == nil {
+	} else {
+		a = r.zone.BuildReverse(r.snap, question)
+	}
+	if r.provisional && !isPositive(a) {
+		return r.replyNotSynced(out)
+	}
+	if a == nil {
 		return r.serveExternal(out)
 	}
 	if a.Missing != nil {

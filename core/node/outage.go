@@ -46,6 +46,32 @@ func (n *Node) WaitReadable(ctx context.Context) (current time.Time, _ error) {
 	return time.Time{}, n.WaitReady(ctx)
 }
 
+// ConfirmedBeforeRestart returns when the data of a restarted voter was last known to be current.
+// It returns the zero time for any other member, or if the age of the data is unknown.
+//
+// A cluster's only voter records neither that time nor how much of its log is committed. It needs
+// no peer to become ready, so the call waits for that.
+func (n *Node) ConfirmedBeforeRestart(ctx context.Context) time.Time {
+	if n.bootstrapping || n.restored || n.IsLearner() {
+		return time.Time{}
+	}
+	if n.onlyVoter {
+		ctx, cancel := context.WithTimeout(ctx, n.cfg.RequestTimeout)
+		defer cancel()
+		if n.WaitReady(ctx) != nil {
+			return time.Time{}
+		}
+	}
+
+	switch at := n.lastConfirmed(); {
+	case chanutil.IsClosed(n.ready):
+		return n.origin
+	case n.mayServeAlone() && at.Before(n.origin): // otherwise the clock was set back
+		return at
+	}
+	return time.Time{}
+}
+
 // CurrentAt returns when the member's last successful read barrier began, by its own clock. Every
 // entry that it has yet to apply was committed after that time.
 func (n *Node) CurrentAt() time.Time {

@@ -45,6 +45,8 @@ type Node interface {
 	// WaitReadable and InOutage concern a start without a quorum; see [node.Node.InOutage].
 	WaitReadable(ctx context.Context) (current time.Time, _ error)
 	InOutage() bool
+	// ConfirmedBeforeRestart is [node.Node.ConfirmedBeforeRestart].
+	ConfirmedBeforeRestart(ctx context.Context) time.Time
 	// Alive returns nil once the member has shown that it is responsive.
 	Alive(ctx context.Context) error
 	// LateRenewals is [node.Node.LateRenewals].

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver"
 	"github.com/musterhq/muster/dnsserver/records"
 	"github.com/musterhq/muster/internal/process/dnsport"
@@ -24,7 +25,9 @@ const defaultZone = "muster.internal."
 
 // dnsPart holds the settings of the member's DNS server.
 type dnsPart struct {
-	index *lazyCatalog // set by mount
+	// These two are set by mount.
+	index *lazyCatalog
+	probe catalog.ProbeScope
 
 	listen, zone, altZone string
 	onlyPassing           bool
@@ -89,8 +92,8 @@ func (d *dnsPart) queryCount() uint64 {
 }
 
 // mount makes the member answer DNS from its catalog.
-func (d *dnsPart) mount(cfg *server.Config, index *lazyCatalog) error {
-	d.index, d.marker = index, filepath.Join(cfg.DataDir, datadir.ForeignDNS)
+func (d *dnsPart) mount(cfg *server.Config, index *lazyCatalog, probe catalog.ProbeScope) error {
+	d.index, d.probe, d.marker = index, probe, filepath.Join(cfg.DataDir, datadir.ForeignDNS)
 	cfg.Logged = append(cfg.Logged, "dns-listen", d.listen, "dns-zone", d.zone, "dns-forward", d.forward, "dns-networks", d.networks)
 	if d.listen == "" {
 		return nil
@@ -111,14 +114,21 @@ func (d *dnsPart) mount(cfg *server.Config, index *lazyCatalog) error {
 }
 
 // serve serves DNS until ctx is done. It binds the port before it waits for the catalog, so that a
-// port conflict is reported immediately.
+// port conflict is reported immediately, but after it has loaded any provisional data.
 func (d *dnsPart) serve(ctx context.Context, local server.InProcess, cfg dnsserver.Config) (err error) {
 	client, err := openLocalClient(ctx, local, access.Part{Name: "dns", Reads: records.Prefix})
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	cfg.Records = records.NewFollower()
+
+	source := &dnsSource{lazyCatalog: d.index}
+	defer source.dropProvisional()
+	if err := source.loadProvisional(ctx, local, d.probe); err != nil && ctx.Err() == nil {
+		cfg.Logger.Warn("cannot answer DNS queries until this member has caught up", "error", err)
+	}
+
+	cfg.Source, cfg.Records = source, records.NewFollower()
 	port := &dnsport.Port{
 		Address: d.listen, Required: d.required, Marker: d.marker, Log: cfg.Logger,
 		Member: true, Forwards: len(d.forward) > 0, Configured: d.zone != defaultZone,
@@ -148,10 +158,9 @@ func (d *dnsPart) serve(ctx context.Context, local server.InProcess, cfg dnsserv
 		return err
 	}
 	defer feed.Close()
-	select {
-	case <-cfg.Records.Known():
+	if awaitDNSData(ctx, d.index.Load(), cfg.Records) == nil {
+		source.dropProvisional()
 		local.Serving()
-	case <-ctx.Done():
 	}
 	<-ctx.Done()
 	return nil

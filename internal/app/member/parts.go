@@ -71,7 +71,7 @@ func (p *Parts) Mount(cfg *server.Config) error {
 	mountSweep(cfg, index, p.suspectTime)
 	mountPresence(cfg)
 	mountSessions(cfg, index)
-	return errors.Join(p.console.mount(cfg), p.dns.mount(cfg, index))
+	return errors.Join(p.console.mount(cfg), p.dns.mount(cfg, index, p.probe))
 }
 
 // DNSAnswers returns the number of DNS queries answered so far. Call it only after Mount.

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 )
@@ -76,6 +77,36 @@ func TestMemberOfAClusterThatNeverServedServesNothingAlone(t *testing.T) {
 		retry.Sleep(t.Context(), time.Minute)
 		if m.InOutage() || m.CatchUp(soon(t)) == nil {
 			t.Error("the member serves reads without a history ID")
+		}
+	})
+}
+
+func TestOnlyARestartedMemberHasConfirmedData(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		old := newCluster(t, 1)[0]
+		if err := old.put(t, "k", "v"); err != nil {
+			t.Fatal(err)
+		}
+		if at := old.ConfirmedBeforeRestart(t.Context()); !at.IsZero() {
+			t.Errorf("a new member's data was confirmed at %v", at)
+		}
+		old.kill(t)
+		old.restart(t)
+		at := old.ConfirmedBeforeRestart(t.Context())
+		if _, ok := old.View().KV.Get([]byte("k")); !ok || at.IsZero() {
+			t.Errorf("the only voter's data was confirmed at %v, and has the last write: %t", at, ok)
+		}
+
+		m := prepare(t, "a", "b", "c")[0]
+		_, err := restore.Snapshot(t.Context(), restoring(&m.cfg), snapshotOf(t, old), restore.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.open(t)
+		m.recordConfirmed(time.Now().Add(-time.Minute)) // a restore keeps the lock file
+		if at := m.ConfirmedBeforeRestart(t.Context()); !at.IsZero() {
+			t.Errorf("a restored member's data was confirmed at %v", at)
 		}
 	})
 }

@@ -18,7 +18,8 @@
 // match the reader's filter:
 //
 //  1. Confirmed instances, which are healthy and not suspect, get traffic.
-//  2. If suspects outnumber them, so do the suspects to which the reader can connect.
+//  2. If suspects outnumber them, so do the suspects whose hosts are in contact, and those to which
+//     the reader can connect.
 //  3. If that leaves nobody, all suspects do, until their leases expire and another priority or data
 //     centre takes over.
 //
@@ -28,7 +29,7 @@
 //
 // # Probes
 //
-// Rule 2 needs Config.Probe. The catalog then connects to one TCP port of each suspect that the rule
+// If Config.Probe is set, the catalog connects to one TCP port of each suspect that rule 2
 // concerns, at most 20 times a second in all, and sends nothing. The same rule covers the last
 // instances of an agent after they have expired. A new result publishes a Snapshot with the same Rev.
 //

@@ -83,6 +83,7 @@ type Suspect struct {
 	Kept bool
 	// Reason is one of these, and later releases may add others:
 	//   - "accepts": it accepts the reader's connections.
+	//   - "in_contact": a check has timed out, but its host is in contact.
 	//   - "probing": its first probe is due.
 	//   - "protected": the service's protect threshold applies.
 	//   - "last_resort": no instance is confirmed or accepts connections.

@@ -65,6 +65,7 @@ func TestWatcherSeesNoIntermediateAnswers(t *testing.T) {
 		"hosts die":             {"p p p p p", "p p psx psx psx", "+++++ ++---"},
 		"some of each":          {"p p p p p", "p ps ps psx psx", "+++++ +++--"},
 		"a survivor is drained": {"p p pox pox", "p pd pox pox", "++-- +---"},
+		"slow, with a firewall": {"px px px px", "px pex pex pex", "++++"},
 		"one agent returns":     {"ps ps ps ps", "p ps ps ps", "++++"},
 	} {
 		testProbes(t, ProbeAll, func(r *probeRig) {
@@ -131,6 +132,7 @@ func TestSuspectsSayWhyTheyGetTraffic(t *testing.T) {
 	for words, want := range map[string]string{
 		"p ps":     "not_needed",
 		"p ps psx": "accepts unreachable",
+		"p pe pex": "accepts in_contact",
 		"psx":      "last_resort",
 		"po pb":    "other_priority",
 	} {

@@ -10,7 +10,8 @@ import (
 // A tier holds the instances of one priority, and applies the rule for suspects:
 //
 //  1. Confirmed instances get traffic.
-//  2. If suspects outnumber them, so do the suspects to which the reader can connect.
+//  2. If suspects outnumber them, so do the suspects whose hosts are in contact, and those to which
+//     the reader can connect.
 //  3. If that leaves nobody, all suspects do, until another priority takes over.
 //
 // For example, a service has the instances a to e:
@@ -23,6 +24,9 @@ import (
 //
 // A kept instance counts only while it accepts connections, so rule 3 does not cover it. Rule 2 also
 // applies if the silent suspects outweigh the confirmed instances, or a canary could get all the traffic.
+//
+// A suspect whose host is in contact has a slow check and may hang, so it does not prevent rule 3.
+// It is still probed, because a success shows that the other probes do not fail at a firewall.
 type tier struct {
 	// possible also counts the kept instances that would be suspects if they accepted connections.
 	confirmed, suspects, possible tally
@@ -30,7 +34,7 @@ type tier struct {
 	onTime         bool // some instance's lease has not expired
 	inContact      bool // some instance's host is not silent
 	anyKept        bool
-	anyAccepts     bool // some suspect accepts connections
+	anyAccepts     bool // some silent suspect accepts connections
 	probesWork     bool // some probe has succeeded
 	belowThreshold bool // the confirmed fraction is at or below the protect threshold
 	standby        bool // a better priority has a confirmed instance
@@ -99,7 +103,7 @@ func (t *tier) add(i *InstanceView) {
 		return
 	}
 
-	t.anyAccepts = t.anyAccepts || i.contact.reach.isGood()
+	t.anyAccepts = t.anyAccepts || (i.Suspect && i.contact.reach.isGood())
 	t.possible.add(i)
 	if !i.contact.kept || i.contact.reach.isGood() {
 		t.suspects.add(i)
@@ -129,12 +133,14 @@ func (t *tier) judge(i *InstanceView) verdict {
 		return verdict{false, "not_needed"}
 	case reach == accepted:
 		return verdict{true, "accepts"}
+	case !i.Suspect:
+		return verdict{true, "in_contact"}
 	case reach == presumed:
 		return verdict{true, "probing"}
+	case reach == unreachable && t.probesWork:
+		// No firewall explains the failure.
 	case t.belowThreshold:
-		if reach != unreachable || !t.probesWork {
-			return verdict{true, "protected"}
-		}
+		return verdict{true, "protected"}
 	case t.confirmed.count == 0 && !t.anyAccepts && !t.outranked:
 		return verdict{true, "last_resort"}
 	}

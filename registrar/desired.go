@@ -68,15 +68,6 @@ type healthTracker struct {
 	transitions        uint32
 	start              int64 // the value of Instance.StartUnixMS
 	reason             reasonLimiter
-	// answered holds the last target of each check that gave a good result.
-	answered map[string]string
-}
-
-func (t *healthTracker) noteAnswered(check, target string) {
-	if t.answered == nil {
-		t.answered = map[string]string{}
-	}
-	t.answered[check] = target
 }
 
 // computeDesired computes the desired records from the definitions and the check states. It reads
@@ -148,15 +139,10 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 	for _, id := range slices.Sorted(maps.Keys(d.checks)) {
 		st := states[probe.Key{Instance: d.instance.Ref(), Check: id}]
 		unproven := !st.Decided && !st.Status.Serving()
-		if st.Served {
-			t.noteAnswered(id, d.checks[id].Target)
-		}
-		// Only with the default threshold does a new target fail by its first wrong answer.
-		awaitsFall := d.thresholds[id].fall > 1 || st.TimedOut || t.answered[id] == d.checks[id].Target
 
 		switch {
 		case d.checks[id].Kind == discovery.CheckTTL:
-		case t.passedOnce && (st.At.IsZero() || (unproven && awaitsFall)):
+		case t.passedOnce && (st.At.IsZero() || unproven):
 			// A new or changed check has no effect until it has passed, or has failed often enough.
 			st.Status = cmp.Or(t.status, discovery.StatusPassing)
 			st.Provisional = slices.Contains(t.provisional, id) || t.failsProvisionally
@@ -180,7 +166,6 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 		v.stuck = v.stuck || st.Stuck
 		v.lapsed = v.lapsed || d.lapsed(id, st, now)
 	}
-	maps.DeleteFunc(t.answered, func(id, _ string) bool { return v.health.Checks[id] == discovery.StatusUnknown })
 	v.decided = all || failed
 	return v
 }

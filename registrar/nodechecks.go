@@ -207,8 +207,8 @@ func (w *desiredRecord) addNodeChecks(checks []NodeCheck, stored *storedRecord, 
 			status = c.State.Status
 			w.failed = w.failed || !status.Serving()
 		case known: // a restart must not move instances into or out of traffic
-		case stored != nil && c.State.At.IsZero():
-			continue // a new check has no effect on a running instance before its first probe
+		case stored != nil:
+			continue // a new check has no effect on a running instance until it is decided
 		default:
 			status = c.State.Status
 		}

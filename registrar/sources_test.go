@@ -116,7 +116,8 @@ func TestAChangedCheckTakesNothingOutOfTrafficBeforeItHasRun(t *testing.T) {
 		set(t, r, "a", `{name: web, checks: [{tcp: "10.0.0.1:80", interval: 3s}]}`)
 		throughout(t, f, shown("web PASSING"), 5*time.Second)
 		set(t, r, "a", `{name: web, checks: [{tcp: "10.0.0.1:81"}]}`)
-		eventually(t, f, shown("web CRITICAL"), time.Second)
+		throughout(t, f, shown("web PASSING"), 9*time.Second)
+		eventually(t, f, shown("web CRITICAL"), 14*time.Second)
 	})
 }
 

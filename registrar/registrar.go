@@ -113,6 +113,9 @@ type Registrar struct {
 		// crashes holds the instances that SetAfterCrash has named, until they are removed or
 		// return.
 		crashes map[discovery.Ref]crashReport
+		// passed holds, for each check, when it or what it replaced was last seen to pass. It is
+		// updated whenever the definitions change; see verify.go.
+		passed map[probe.Key]time.Time
 	}
 
 	mu struct { // guards the state shared between the agent's goroutine and Registrar's methods

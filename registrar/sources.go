@@ -199,7 +199,9 @@ func (r *Registrar) rebuildWith(nodeDefs map[string]nodeDefinition) error {
 	}
 	all := withNodeChecks(r.withLeaving(defs), nodeDefs)
 	r.setRegistrants(all)
-	if err := r.runner.Set(checksOf(all)); errors.Is(err, probe.ErrClosed) {
+	checks := checksOf(all)
+	r.notePassing(checks, defs)
+	if err := r.runner.Set(checks); errors.Is(err, probe.ErrClosed) {
 		return ErrClosed
 	} else if err != nil {
 		return err

@@ -40,6 +40,10 @@ type checkStatus struct {
 	Output string    `json:"output"`
 }
 
+type verifyRequest struct {
+	Timeout time.Duration `json:"timeout"` // 0 means no limit
+}
+
 type drainRequest struct {
 	Wait   bool `json:"wait"`
 	Cancel bool `json:"cancel"`
@@ -64,6 +68,7 @@ func (p *controlPart) start(ctx context.Context, a *agent) error {
 	a.control.Handle("POST /status", procedure(func(context.Context, struct{}) (agentStatus, error) { return p.status(), nil }))
 	a.control.Handle("POST /checks", procedure(func(context.Context, struct{}) ([]checkStatus, error) { return p.checks(), nil }))
 	a.control.Handle("POST /reload", procedure(p.reload))
+	a.control.Handle("POST /reload-verify", procedure(p.reloadAndVerify))
 	a.control.Handle("POST /drain", procedure(p.drain))
 	a.control.Handle("POST /maintenance", procedure(p.maintenance))
 	a.serveHTTP(ctx, l, a.control)
@@ -120,6 +125,23 @@ func (p *controlPart) reload(context.Context, struct{}) (string, error) {
 		return "", &httpx.Error{Status: http.StatusConflict, Err: err}
 	}
 	return "reloaded", nil
+}
+
+// reloadAndVerify is a procedure of its own, so that an agent that cannot verify does not reload.
+func (p *controlPart) reloadAndVerify(ctx context.Context, q verifyRequest) (string, error) {
+	if q.Timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, q.Timeout)
+		defer cancel()
+	}
+
+	if _, err := p.reload(ctx, struct{}{}); err != nil {
+		return "", err
+	}
+	if err := p.agent.registrar.VerifyChecks(ctx); err != nil {
+		return "", httpx.Errorf(http.StatusConflict, "the configuration was applied and stays in effect, but %w", err)
+	}
+	return "reloaded and verified", nil
 }
 
 func (p *controlPart) drain(ctx context.Context, q drainRequest) (string, error) {

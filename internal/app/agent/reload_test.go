@@ -3,6 +3,8 @@ package agent
 import (
 	"errors"
 	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -152,4 +154,27 @@ func TestAReloadDoesNotMoveAServiceToAFileWithAMistake(t *testing.T) {
 	}
 	f.ok(os.WriteFile(file, []byte(web), 0o600))
 	f.done(f.command("reload"))
+}
+
+func TestAVerifiedReloadFailsUntilAWrongCheckIsCorrected(t *testing.T) {
+	mux := http.NewServeMux()
+	mux.HandleFunc("/health", func(http.ResponseWriter, *http.Request) {})
+	app := httptest.NewServer(mux)
+	defer app.Close()
+	checking := func(path string) string {
+		return "services: [{name: web, ports: {http: 80}, checks: [{http: '" + app.URL + path + "'}]}]\n"
+	}
+	f := newFixture(t)
+	f.start(checking("/health"))
+	f.awaitReady()
+
+	f.configure(checking("/missing"))
+	f.wantFailure("404", "reload", "--verify")
+	f.done(f.command("reload"))
+	f.wantFailure("was applied", "reload", "--verify")
+
+	f.configure(checking("/health"))
+	f.done(f.command("reload", "--verify"))
+	f.configure("dns-lisen: x")
+	f.wantFailure("unknown setting", "reload", "--verify")
 }

@@ -115,15 +115,25 @@ The drain ends when the agent stops cleanly. To keep a host out of traffic acros
 
 func reloadCommand() *cobra.Command {
 	var r controlClient
+	var verify bool
 	cmd := &cobra.Command{
-		Use:     "reload",
-		Short:   "Make the running agent read its configuration again",
-		Long:    "Reloads the configuration like SIGHUP and reports the result. Nothing changes if the configuration or a credential file is\ninvalid, or if a changed setting needs a restart.",
-		Example: "  muster agent reload",
+		Use:   "reload",
+		Short: "Make the running agent read its configuration again",
+		Long: `Reloads the configuration like SIGHUP and reports the result. Nothing changes if the configuration or a
+credential file is invalid, or if a changed setting needs a restart.`,
+		Example: "  muster agent reload\n  muster agent reload --verify",
 		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return r.print(cmd, "reload", nil) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if !verify {
+				return r.print(cmd, "reload", nil)
+			}
+			// The agent gives up first, so that it can name the checks without a result.
+			return r.print(cmd, "reload-verify", verifyRequest{Timeout: r.timeout - r.timeout/10})
+		},
 	}
 	r.addFlags(cmd, controlTimeout)
+	cmd.Flags().BoolVar(&verify, "verify", false,
+		"wait for the changed checks, and exit with 1 if one that passed now fails; the change stays applied")
 	return cmd
 }
 

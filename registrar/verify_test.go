@@ -1,0 +1,56 @@
+package registrar
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestVerifyFailsOnlyIfAChangeBreaksWhatPassed(t *testing.T) {
+	const bad = "checks: [{http: /bad}]"
+	for name, c := range map[string]struct{ before, after, want string }{
+		"no change":          {goodCheck, goodCheck, ""},
+		"another good path":  {goodCheck, "checks: [{http: /good2}]", ""},
+		"a ttl check":        {goodCheck, "checks: [{ttl: 1h}]", ""},
+		"no checks":          {goodCheck, "checks: []", ""},
+		"a new instance":     {goodCheck, goodCheck + "}, {name: web, id: b, ports: {http: 81}, " + bad, ""},
+		"it failed before":   {bad, "checks: [{http: /worse}, {tcp: http}]", ""},
+		"a wrong path":       {goodCheck, bad, "no good"},
+		"initially passing":  {goodCheck, "checks: [{http: /bad, initial: passing, fall: 9}]", "no good"},
+		"a renamed check":    {goodCheck, "checks: [{http: /bad, id: other}]", "other: no good"},
+		"a renamed instance": {goodCheck, "id: other, " + bad, "no good"},
+		"the first check":    {"checks: []", bad, "no good"},
+		"a timeout":          {goodCheck, "checks: [{http: /slow}]", "no good"},
+		"no result in time":  {goodCheck, "checks: [{http: /slow, interval: 2m, timeout: 1m}]", "no result"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, _ := runWeb(t, c.before)
+			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+			defer cancel()
+
+			for attempt := range 2 {
+				noError(t, r.Reload(webWith(t, c.after)))
+				got := errorText(r.VerifyChecks(ctx))
+				if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+					t.Errorf("%s, attempt %d: got %q, want %q", name, attempt, got, c.want)
+				}
+			}
+
+			pass(verifyWindow + time.Second)
+			noError(t, r.Reload(webWith(t, c.after)))
+			noError(t, r.VerifyChecks(t.Context()))
+		})
+	}
+}
+
+func TestVerifyCoversNodeChecks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, _ := runWeb(t, goodCheck)
+		addWrongNodeCheck(t, r)
+		if err := r.VerifyChecks(t.Context()); err == nil {
+			t.Error("a failing node check was verified")
+		}
+	})
+}

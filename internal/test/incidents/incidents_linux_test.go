@@ -93,11 +93,13 @@ var incidents = []incident{
 		}
 	}},
 	{list: reported, name: "most-killed", title: "Four of the six hosts die", happen: func(s *site) { killHosts(s.hosts[:4]) }},
-	{list: reported, name: "wrong-check", title: "A wrong check is deployed everywhere", happen: func(s *site) {
-		for _, h := range s.hosts {
-			s.deployCheck(h, "/missing")
-		}
-	}},
+	{list: reported, name: "wrong-check", title: "A wrong check is deployed everywhere", happen: deployWrongCheck},
+	{
+		list: reported, name: "wrong-check-protected", musterOnly: true,
+		title:   "A wrong check is deployed everywhere, with `--protect-threshold 0.01`",
+		prepare: func(s *site) { muster{s}.protectService() },
+		happen:  deployWrongCheck,
+	},
 	{list: reported, name: "one-returns", title: "The six agents crash, and one returns", happen: func(s *site) {
 		killUnits(s.hosts)
 		time.Sleep(35 * time.Second)
@@ -116,6 +118,12 @@ var incidents = []incident{
 		list: small, name: "both-agents", title: "Both agents of a service on two hosts crash", hosts: 2,
 		happen: func(s *site) { killUnits(s.hosts) },
 	},
+}
+
+func deployWrongCheck(s *site) {
+	for _, h := range s.hosts {
+		s.deployCheck(h, "/missing")
+	}
 }
 
 // powerOff detaches the hosts from the network, and kills their processes.

@@ -71,6 +71,8 @@ func (m muster) deployCheck(h *host, path string) {
 	h.Run("muster agent reload" + agentDataDir)
 }
 
+func (m muster) protectService() { m.ctl("service set web --protect-threshold 0.01") }
+
 func (m muster) drain(h *host)  { m.ctl("node drain --wait " + h.Name) }
 func (m muster) resume(h *host) { m.ctl("node resume " + h.Name) }
 

@@ -22,7 +22,7 @@ func serviceSetCommand(g *globals) *cobra.Command {
 		Long: `Set a service's policy. The policy applies to all instances, and can be set before any is
 registered. Settings without a flag are unchanged, and an empty value resets a setting. 'service
 show -w json' shows the policy.`,
-		Example: `  muster ctl service set web --dns-ttl 30 --lb least --protect-threshold 0.3 \
+		Example: `  muster ctl service set web --dns-ttl 30 --lb least --protect-threshold 0.01 \
     --reason "checks flap"
   muster ctl service set web --failover eu,ap --failover-below 0.3
   muster ctl service set db --best-priority-only

@@ -146,7 +146,12 @@ var layers = []rule{
 	},
 	{"internal/app/member/rendezvous", "core/...", "the rendezvous only decides how a member starts"},
 	{
-		"internal/app/member", "core/... internal/app/member/rendezvous internal/app/member/folderapi internal/app/console internal/app/inspect/... internal/app/member/hub" + clientLibraries,
+		"internal/app/member/sweep", "core/... sdk discovery discovery/catalog internal/app/inspect/...",
+		"the leader's rules know none of a member's other parts",
+	},
+	{
+		"internal/app/member",
+		"core/... internal/app/member/... internal/app/console internal/app/inspect/..." + clientLibraries,
 		"a member mounts extensions on the core and knows neither the agent nor commands",
 	},
 	{"internal/app/agent/tcpproxy", "", "the TCP proxy only moves bytes"},

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/app/console"
 	"github.com/musterhq/muster/internal/app/member/rendezvous"
+	"github.com/musterhq/muster/internal/app/member/sweep"
 	"github.com/musterhq/muster/internal/process/dnsport"
 	"github.com/musterhq/muster/internal/registry/probeflag"
 )
@@ -68,7 +70,10 @@ func (p *Parts) Mount(cfg *server.Config) error {
 	mountRecipes(cfg)
 	index := mountRegistry(cfg, p.dns.zone, p.probe)
 	mountInspect(cfg, index)
-	mountSweep(cfg, index, p.suspectTime)
+	sweep.Mount(cfg, func(ctx context.Context, rev int64) (*catalog.Snapshot, error) {
+		err := index.await(ctx, rev)
+		return index.Snapshot(), err
+	}, p.suspectTime)
 	mountPresence(cfg)
 	mountSessions(cfg, index)
 	return errors.Join(p.console.mount(cfg), p.dns.mount(cfg, index, p.probe))

@@ -11,27 +11,23 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/journal"
-	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/transport"
+	"github.com/musterhq/muster/internal/app/member/sweep"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
-	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
 const (
 	// questionTimeout limits each question to another member.
 	questionTimeout = 400 * time.Millisecond
-	// presenceQuestion begins a question to another member, and its answer. The question continues with
-	// lease IDs of 8 bytes each, and the answer with those whose holders the member hears.
-	presenceQuestion = "presence/1:"
-	// askLater is the answer of a member for which many hosts are waiting.
-	askLater = "presence/1?"
+	// maxMarks limits the marks of one round.
+	maxMarks = 2000
 )
 
 // A marker writes the early marks of package suspicion for the missing hosts of a tracker, and
 // deletes the marks of those that are present.
 type marker struct {
-	node    sweepNode
+	node    sweep.Node
 	journal *journal.Journal
 	log     *slog.Logger
 	tracker *presenceTracker
@@ -60,21 +56,21 @@ func (m *marker) round(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	if missing, probed := m.tracker.check(time.Now()); probed || len(missing) > 0 {
-		missing = missing[:min(len(missing), maxSweepChanges)]
+		missing = missing[:min(len(missing), maxMarks)]
 		// A failed write is not repeated, because the evidence would be old by then.
 		leases, decided := m.confirm(ctx, missing)
 		if decided {
 			m.tracker.settle(missing)
 		}
 		if len(leases) > 0 {
-			if err := m.writer().mark(ctx, m.tracker.marksOf(missing, leases)); err != nil {
+			if err := sweep.Mark(ctx, m.node, m.journal, m.tracker.marksOf(missing, leases)); err != nil {
 				m.log.Warn("cannot mark the instances of silent hosts as suspect; they get traffic until their leases expire", "hosts", len(leases), "error", err)
 			} else {
 				m.log.Info("marked the instances of silent hosts as suspect", "hosts", len(leases))
 			}
 		}
 	}
-	_ = m.unmark(ctx) // the next round tries again
+	_ = sweep.Unmark(ctx, m.node, m.journal, m.tracker.hears) // the next round tries again
 }
 
 // confirm returns the leases of the missing hosts that have instances and whose holders no member
@@ -86,9 +82,9 @@ func (m *marker) confirm(ctx context.Context, missing []*trackedHost) (leases []
 		m.tracker.doubt(time.Now())
 		return nil, true
 	}
-	v, question := m.node.View(), []byte(presenceQuestion)
+	v, question := m.node.View(), []byte(sweep.PresenceQuery)
 	for _, a := range missing {
-		if holdsInstances(v, a.lease) && a.authorize(v) == nil {
+		if sweep.HoldsInstances(v, a.lease) && a.authorize(v) == nil {
 			leases, question = append(leases, a.lease), binary.BigEndian.AppendUint64(question, uint64(a.lease))
 		}
 	}
@@ -99,7 +95,7 @@ func (m *marker) confirm(ctx context.Context, missing []*trackedHost) (leases []
 		query, cancel := context.WithTimeout(ctx, questionTimeout)
 		answer, err := m.node.Query(query, other.ID, question)
 		cancel()
-		if string(answer) == askLater {
+		if string(answer) == sweep.AskLater {
 			return nil, false
 		}
 		// A member that does not answer deletes the mark later if it hears the host. One of an earlier
@@ -113,10 +109,6 @@ func (m *marker) confirm(ctx context.Context, missing []*trackedHost) (leases []
 	return slices.DeleteFunc(leases, m.tracker.hears), true
 }
 
-func holdsInstances(v *machine.View, lease int64) bool {
-	return slices.ContainsFunc(v.Leases.Keys(lease), func(key []byte) bool { return bytes.HasPrefix(key, []byte(linkstate.Instances)) })
-}
-
 // answer answers another member's question. It returns nil for a question of another kind.
 func (t *presenceTracker) answer(question []byte) []byte {
 	leases, ok := parseLeases(question)
@@ -124,9 +116,9 @@ func (t *presenceTracker) answer(question []byte) []byte {
 		return nil
 	}
 	if t.crowded() {
-		return []byte(askLater)
+		return []byte(sweep.AskLater)
 	}
-	answer := []byte(presenceQuestion)
+	answer := []byte(sweep.PresenceQuery)
 	for _, id := range leases {
 		if t.hears(id) {
 			answer = binary.BigEndian.AppendUint64(answer, uint64(id))
@@ -136,7 +128,7 @@ func (t *presenceTracker) answer(question []byte) []byte {
 }
 
 func parseLeases(message []byte) (leases []int64, ok bool) {
-	message, ok = bytes.CutPrefix(message, []byte(presenceQuestion))
+	message, ok = bytes.CutPrefix(message, []byte(sweep.PresenceQuery))
 	for ; ok && len(message) >= 8; message = message[8:] {
 		leases = append(leases, int64(binary.BigEndian.Uint64(message)))
 	}
@@ -155,19 +147,3 @@ func (t *presenceTracker) marksOf(missing []*trackedHost, leases []int64) map[in
 	}
 	return marks
 }
-
-// unmark deletes the early marks of the hosts that this member hears.
-func (m *marker) unmark(ctx context.Context) error {
-	var changes []sweepChange
-	for id, r := range marksIn(m.node.View()) {
-		if r.Lease() == id || !m.tracker.hears(id) {
-			continue
-		}
-		if mark := suspicion.Decode(r.Value()); mark.Early && !mark.Overdue {
-			changes = append(changes, sweepChange{key: string(r.Key()), rev: r.ModRevision()})
-		}
-	}
-	return m.writer().commitAll(ctx, changes)
-}
-
-func (m *marker) writer() *sweeper { return &sweeper{node: m.node, journal: m.journal} }

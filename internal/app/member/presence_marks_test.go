@@ -2,6 +2,7 @@ package member
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"testing"
 	"time"
@@ -9,18 +10,20 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/transport"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/app/member/sweep"
 )
 
 type fakePeer func(ctx context.Context, question []byte) ([]byte, error)
 
 // A nodeWithPeers lists further members, whose IDs are their indexes in peers.
 type nodeWithPeers struct {
-	sweepNode
+	sweep.Node
 	peers []fakePeer
 }
 
 func (n nodeWithPeers) View() *machine.View {
-	v := *n.sweepNode.View()
+	v := *n.Node.View()
 	v.Members = slices.Clone(v.Members)
 	for id := range n.peers {
 		v.Members = append(v.Members, membership.Member{ID: uint64(id)})
@@ -35,9 +38,15 @@ func (n nodeWithPeers) Query(ctx context.Context, member uint64, question []byte
 	return n.peers[member](ctx, question)
 }
 
-func (f *sweepFixture) newMarker(peers []fakePeer) marker {
+func (f *memberFixture) newMarker(peers []fakePeer) marker {
 	node := nodeWithPeers{f.member.Node, peers}
-	return marker{node: node, journal: f.member.Journal, log: f.sweeper.log, tracker: newPresenceTracker()}
+	log := slog.New(slog.DiscardHandler)
+	return marker{node: node, journal: f.member.Journal, log: log, tracker: newPresenceTracker()}
+}
+
+func (f *memberFixture) isMarked(lease int64) bool {
+	_, ok := f.member.View().KV.Get((&machine.Suspicion{Mark: discovery.SuspectMark}).MarkKey(lease))
+	return ok
 }
 
 func disconnectedHost(lease int64) *trackedHost {
@@ -63,16 +72,16 @@ func TestFrozenMemberDoesNotPreventEarlyMarks(t *testing.T) {
 			return nil, transport.ErrNoQueries
 		}, false},
 	} {
-		testSweep(t, func(f *sweepFixture) {
+		withMember(t, func(f *memberFixture) {
 			m := f.newMarker([]fakePeer{frozen, c.other})
 			a := disconnectedHost(f.lease())
 			f.register("web", "h1", a.lease)
-			m.tracker.join(a, sweepTTL, time.Now())
+			m.tracker.join(a, testTTL, time.Now())
 			m.tracker.leave(a, false, time.Now())
 			f.wait(a.grace)
 			began := time.Now()
 			m.round(f.Context())
-			if _, marked := f.member.View().KV.Get([]byte(suspectKey(a.lease))); marked != c.marked || time.Since(began) > time.Second {
+			if marked := f.isMarked(a.lease); marked != c.marked || time.Since(began) > time.Second {
 				f.Errorf("%s: marked is %t after %v, want %t within a second", name, marked, time.Since(began), c.marked)
 			}
 		})
@@ -81,7 +90,7 @@ func TestFrozenMemberDoesNotPreventEarlyMarks(t *testing.T) {
 
 func TestACrowdAtAnyMemberPostponesMarks(t *testing.T) {
 	for _, at := range []string{"this member", "another member"} {
-		testSweep(t, func(f *sweepFixture) {
+		withMember(t, func(f *memberFixture) {
 			crowded, other := true, newPresenceTracker()
 			peer := func(_ context.Context, q []byte) ([]byte, error) { return other.answer(q), nil }
 			m := f.newMarker([]fakePeer{peer})
@@ -89,12 +98,12 @@ func TestACrowdAtAnyMemberPostponesMarks(t *testing.T) {
 			other.crowded = func() bool { return crowded && at == "another member" }
 			a := disconnectedHost(f.lease())
 			f.register("web", "h1", a.lease)
-			m.tracker.join(a, sweepTTL, time.Now())
+			m.tracker.join(a, testTTL, time.Now())
 			m.tracker.leave(a, false, time.Now())
 			f.wait(a.grace)
 			for _, crowded = range []bool{true, true, false} {
 				m.round(f.Context())
-				if _, marked := f.member.View().KV.Get([]byte(suspectKey(a.lease))); marked == crowded {
+				if marked := f.isMarked(a.lease); marked == crowded {
 					f.Errorf("marked is %t while crowded is %t at %s", marked, crowded, at)
 				}
 			}
@@ -103,18 +112,18 @@ func TestACrowdAtAnyMemberPostponesMarks(t *testing.T) {
 }
 
 func TestMarksWaitWhileAnotherMemberIsOverloaded(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
-		answer := askLater
+	withMember(t, func(f *memberFixture) {
+		answer := sweep.AskLater
 		m := f.newMarker([]fakePeer{func(context.Context, []byte) ([]byte, error) { return []byte(answer), nil }})
 		a := disconnectedHost(f.keptLease())
 		f.register("web", "h1", a.lease)
-		m.tracker.join(a, sweepTTL, time.Now())
+		m.tracker.join(a, testTTL, time.Now())
 		m.tracker.leave(a, false, time.Now())
 		f.wait(a.grace)
 
-		for _, answer = range []string{askLater, presenceQuestion} {
+		for _, answer = range []string{sweep.AskLater, sweep.PresenceQuery} {
 			m.round(f.Context())
-			if _, marked := f.member.View().KV.Get([]byte(suspectKey(a.lease))); marked != (answer != askLater) {
+			if marked := f.isMarked(a.lease); marked != (answer != sweep.AskLater) {
 				f.Errorf("after the answer %q, marked is %t", answer, marked)
 			}
 		}

@@ -3,6 +3,8 @@ package member
 import (
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/app/member/sweep"
 )
 
 // A trackerRig has one host, whose connection the test controls.
@@ -104,7 +106,7 @@ func TestRollTellsOtherMembersWhomItHears(t *testing.T) {
 	g := newTrackerRig(30*time.Second, 1)
 	g.deadSince = g.now.Add(-time.Minute)
 	const ids = "\x00\x00\x00\x00\x00\x00\x00\x01" + "\x00\x00\x00\x00\x00\x00\x00\x02" + "\x00\x00\x00\x00\x00\x00\x00\x03"
-	if heard, ok := parseLeases(g.answer([]byte(presenceQuestion + ids))); !ok || len(heard) != 1 || heard[0] != 2 {
+	if heard, ok := parseLeases(g.answer([]byte(sweep.PresenceQuery + ids))); !ok || len(heard) != 1 || heard[0] != 2 {
 		t.Errorf("got %v, %t, want only lease 2", heard, ok)
 	}
 	if got := g.answer([]byte(`{"health":true}`)); got != nil {

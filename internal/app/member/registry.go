@@ -13,7 +13,6 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/api/v3json"
 	"github.com/musterhq/muster/core/lease"
-	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/discovery"
@@ -21,6 +20,7 @@ import (
 	"github.com/musterhq/muster/discovery/httpapi"
 	"github.com/musterhq/muster/dnsserver"
 	"github.com/musterhq/muster/internal/app/member/hub"
+	"github.com/musterhq/muster/internal/app/member/sweep"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/base/retry"
@@ -118,10 +118,7 @@ func suspectConfig(keep time.Duration) node.SuspectConfig {
 			return in.Node
 		},
 		// A backup lists the hosts that have left since it was made.
-		Departed: func(v *machine.View, node string, lease int64) bool {
-			h, ok := hostAt(v, node, v.KV.Rev())
-			return ok && h.Lease == lease && predatesRestore(v.History.String(), &h)
-		},
+		Departed: sweep.IsUnheardSinceRestore,
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/core/watch"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/app/member/sweep"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/keyspace"
@@ -34,9 +35,17 @@ const (
 	maxReapBytes = 32 << 10
 )
 
+const (
+	// The reaper makes at most maxReaperChanges in a round, and maxReaperBatch in a transaction.
+	maxReaperChanges = 2000
+	maxReaperBatch   = 100
+	// reaperRetryAfter is the delay after a refused write.
+	reaperRetryAfter = 5 * time.Second
+)
+
 // A sessionReaper maintains sessions and locks while its member is the leader.
 type sessionReaper struct {
-	node    sweepNode
+	node    sweep.Node
 	journal *journal.Journal
 	log     *slog.Logger
 	// registry returns a snapshot of the registry at revision rev or later.
@@ -179,7 +188,7 @@ func hasSessions(v *machine.View) bool {
 // write makes the changes in batches, and reports whether any batch was accepted.
 func (r *sessionReaper) write(ctx context.Context, v *machine.View, changes []reapChange) (accepted bool) {
 	// A nested transaction may have only the operations that its parent leaves over.
-	size := maxSweepBatch
+	size := maxReaperBatch
 	if limit := int(v.Settings.MaxTxnOps); limit > 0 {
 		size = max(1, min(size, limit-maxChangeOps))
 	}
@@ -203,7 +212,7 @@ func (r *sessionReaper) commit(ctx context.Context, changes []reapChange) (accep
 	for _, c := range changes {
 		all.Success = append(all.Success, opTxn(c.txn))
 	}
-	err := proposeAsRoot(ctx, r.node, r.journal, reaperAuthor, machine.Txn, &all)
+	err := sweep.ProposeAsRoot(ctx, r.node, r.journal, reaperAuthor, machine.Txn, &all)
 	if err == nil || ctx.Err() != nil || r.node.Leader() != r.node.ID() {
 		return err == nil
 	}
@@ -212,7 +221,7 @@ func (r *sessionReaper) commit(ctx context.Context, changes []reapChange) (accep
 		return r.commit(ctx, changes[half:]) || accepted
 	}
 	now := time.Now()
-	r.state.postpone(changes[0].record, now.Add(sweepRetryAfter))
+	r.state.postpone(changes[0].record, now.Add(reaperRetryAfter))
 	if now.Sub(r.warnedAt) > time.Minute {
 		r.warnedAt = now
 		r.log.Warn("cannot free a lock of a Consul session; retrying", "record", changes[0].record, "error", err)

@@ -89,7 +89,7 @@ func (s *sessionState) hasFailing(registry *catalog.Snapshot, now time.Time) boo
 // be at least as new as the sessions. The records are deleted, which a full store accepts.
 func (s *sessionState) planFailing(registry *catalog.Snapshot, now time.Time) (changes []reapChange) {
 	for record, b := range s.bound {
-		if len(changes) < maxSweepChanges && b.hasFailed(registry, now) {
+		if len(changes) < maxReaperChanges && b.hasFailed(registry, now) {
 			changes = append(changes, deleteRecord(record, b.rev))
 		}
 	}

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"slices"
@@ -78,7 +79,7 @@ func (s *sessionState) follow(v *machine.View) {
 	}
 	err := v.KV.Events(s.rev+1, v.KV.Rev(), func(e mvcc.Event) bool {
 		switch key := e.KV.Key(); {
-		case hasPrefix(key, keyspace.ConsulSessions), hasPrefix(key, keyspace.ConsulLocks):
+		case bytes.HasPrefix(key, []byte(keyspace.ConsulSessions)), bytes.HasPrefix(key, []byte(keyspace.ConsulLocks)):
 			s.reload(v, string(key))
 		case e.Delete && len(s.holders) > 0:
 			record := keyspace.ConsulLocks + string(key)
@@ -151,7 +152,7 @@ func isConsulKey(key string) bool { return key != "" && key[0] != '/' }
 func (s *sessionState) plan(v *machine.View, now time.Time) (changes []reapChange) {
 	s.due = time.Time{}
 	for record, p := range s.pending {
-		if len(changes) == maxSweepChanges {
+		if len(changes) == maxReaperChanges {
 			break
 		}
 		if !now.Before(p.notBefore) {

@@ -23,16 +23,17 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// sessionFixture is a member on a simulated clock, with the helpers of sweepFixture.
+// sessionFixture is a member on a simulated clock, with the helpers of memberFixture.
 type sessionFixture struct {
-	*sweepFixture
+	*memberFixture
 	services *catalog.Catalog
 	changed  chan struct{}
 	stop     func()
 }
 
 func openSessionFixture(t *testing.T) *sessionFixture {
-	f := &sessionFixture{sweepFixture: &sweepFixture{T: t, member: membertest.Open(t)}, changed: make(chan struct{}, 1), stop: func() {}}
+	f := &sessionFixture{memberFixture: &memberFixture{T: t, member: membertest.Open(t)}}
+	f.changed, f.stop = make(chan struct{}, 1), func() {}
 	f.client = f.member.Client(t)
 	var err error
 	f.services, err = catalog.Open(t.Context(), catalog.Config{Client: f.client, OnChange: func(catalog.Change) { chanutil.Signal(f.changed) }})
@@ -137,7 +138,7 @@ func TestEndedSessionFreesItsKeys(t *testing.T) {
 		f.hold("overwritten", consulstate.Session{}, lease)
 		f.hold("kept", consulstate.Session{})
 		own := f.lease()
-		f.pass(sweepTTL - time.Second)
+		f.pass(testTTL - time.Second)
 		f.done(f.client.KeepAliveOnce(f.Context(), own))
 		f.done(f.client.Put(f.Context(), "overwritten", []byte("w"), sdk.WithLease(own)))
 		f.want("released", "v index=1 flags=7 held")
@@ -331,7 +332,7 @@ func TestANewLeaderEndsTheNewestSessionsBeyondTheLimit(t *testing.T) {
 func TestKeysAreFreedInAFullStore(t *testing.T) {
 	testSessions(t, func(f *sessionFixture) {
 		var ids []string
-		for i := range 2*maxSweepBatch + 1 {
+		for i := range 2*maxReaperBatch + 1 {
 			ids = append(ids, fmt.Sprint("k", i))
 			f.hold(ids[i], consulstate.Session{LockDelay: time.Second, Delete: i == 0})
 		}
@@ -355,7 +356,7 @@ func TestKeysAreFreedInAFullStore(t *testing.T) {
 		}
 		f.want(long, "v index=1 flags=7 held")
 		alarm(pb.AlarmRequest_DEACTIVATE)
-		f.pass(sweepRetryAfter)
+		f.pass(reaperRetryAfter)
 		f.want(long, "v index=1 flags=7")
 	})
 }

@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"cmp"
@@ -22,12 +22,12 @@ import (
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
-// sweepState holds the records and pending losses that the leader has read from the store. Its
+// state holds the records and pending losses that the leader has read from the store. Its
 // methods do no I/O and read no clock.
-type sweepState struct {
-	hosts     hostSweep
-	services  serviceSweep
-	outages   outageSweep
+type state struct {
+	hosts     hostRecords
+	services  serviceRecords
+	outages   outageRecords
 	departed  departures
 	evictions evictions
 	excuses   excuses
@@ -53,13 +53,13 @@ type sweepState struct {
 // changes. It has no effect below 2,500 hosts, and delays a record by up to 2 s with 10,000.
 const restPerHost = 200 * time.Microsecond
 
-// newSweepState returns a state that knows the records in v, and will read the events after the
+// newState returns a state that knows the records in v, and will read the events after the
 // revision from.
-func newSweepState(v *machine.View, from int64, limits sweepLimits, suspectTime time.Duration, now time.Time) *sweepState {
-	s := &sweepState{rev: max(from, v.KV.CompactRev()-1, 1), leases: v.Leases, departed: departures{}}
-	s.hosts = hostSweep{limits: limits, suspectTime: suspectTime, elected: now, losses: map[string]*hostrecord.Host{}}
+func newState(v *machine.View, from int64, limits limits, suspectTime time.Duration, now time.Time) *state {
+	s := &state{rev: max(from, v.KV.CompactRev()-1, 1), leases: v.Leases, departed: departures{}}
+	s.hosts = hostRecords{limits: limits, suspectTime: suspectTime, elected: now, losses: map[string]*hostrecord.Host{}}
 	s.hosts.forgotten = map[string]int64{}
-	s.services = serviceSweep{limit: limits.vanished, losses: map[string]serviceLoss{}}
+	s.services = serviceRecords{limit: limits.vanished, losses: map[string]serviceLoss{}}
 	s.excuses.marked = map[int64]time.Time{}
 	s.silences = silences{}
 	s.withdrawn, s.overridden = map[discovery.Ref]int64{}, map[discovery.Ref]string{}
@@ -67,7 +67,7 @@ func newSweepState(v *machine.View, from int64, limits sweepLimits, suspectTime 
 	return s
 }
 
-func (s *sweepState) load(v *machine.View, now time.Time) {
+func (s *state) load(v *machine.View, now time.Time) {
 	s.changed, s.instancesRev = true, v.KV.Rev()
 	s.hosts.records, s.hosts.orphans, s.services.records = map[string]*sweptHost{}, map[string]time.Time{}, map[string]*sweptService{}
 	for _, prefix := range sweptPrefixes {
@@ -78,7 +78,7 @@ func (s *sweepState) load(v *machine.View, now time.Time) {
 }
 
 // reload updates the state from the current value of a key that has one of sweptPrefixes.
-func (s *sweepState) reload(v *machine.View, key string, now time.Time) {
+func (s *state) reload(v *machine.View, key string, now time.Time) {
 	if name, ok := strings.CutPrefix(key, hostrecord.VanishedPrefix); ok {
 		s.services.reload(v, name, now)
 	} else if node, ok := strings.CutPrefix(key, hostrecord.HostPrefix); ok {
@@ -90,8 +90,11 @@ func (s *sweepState) reload(v *machine.View, key string, now time.Time) {
 
 var instancePrefix = discovery.Leased()[0]
 
-// follow reads the events up to v's revision. The function writeAt looks up the journal.
-func (s *sweepState) follow(v *machine.View, writeAt func(rev int64) (journal.Write, bool), now time.Time) {
+// A writeLookup returns the write that created a revision, if the journal has it.
+type writeLookup func(rev int64) (journal.Write, bool)
+
+// follow reads the events up to v's revision.
+func (s *state) follow(v *machine.View, writeAt writeLookup, now time.Time) {
 	s.earlier, s.leases = s.leases, v.Leases
 	defer s.departed.prune(v, now)
 	if s.rev == v.KV.Rev() {
@@ -111,7 +114,7 @@ func (s *sweepState) follow(v *machine.View, writeAt func(rev int64) (journal.Wr
 			s.changed = true
 			s.reload(v, string(key), now)
 			write, _ := writeAt(e.Rev)
-			s.followRecord(v, e, write.Address == sweepAuthor, forgotten, now)
+			s.followRecord(v, e, write.Address == ownAuthor, forgotten, now)
 		}
 		return true
 	}
@@ -125,13 +128,13 @@ func (s *sweepState) follow(v *machine.View, writeAt func(rev int64) (journal.Wr
 	})
 }
 
-// sweepAuthor is the address that the journal has for the writes of this member's sweep.
-var sweepAuthor = access.Part{Name: "sweep"}.String()
+// ownAuthor is the address that the journal has for the writes of this member's sweep.
+var ownAuthor = access.Part{Name: "sweep"}.String()
 
 // followRecord settles the losses that precede a change of a record, and adds the host to forgotten
 // if the change forgets it. A loss is settled once it is written, even if the record is deleted
 // later. A loss that is still unwritten is settled if someone else deletes the record.
-func (s *sweepState) followRecord(v *machine.View, e mvcc.Event, bySweep bool, forgotten map[string]int64, now time.Time) {
+func (s *state) followRecord(v *machine.View, e mvcc.Event, bySweep bool, forgotten map[string]int64, now time.Time) {
 	key, forgets := string(e.KV.Key()), e.Delete && !bySweep
 	if name, ok := strings.CutPrefix(key, hostrecord.VanishedPrefix); ok {
 		if !e.Delete || forgets {
@@ -166,7 +169,7 @@ func hasPrefix(key []byte, prefix string) bool {
 	return len(key) >= len(prefix) && string(key[:len(prefix)]) == prefix
 }
 
-func (s *sweepState) followInstance(v *machine.View, e mvcc.Event, writeAt func(rev int64) (journal.Write, bool), now time.Time) {
+func (s *state) followInstance(v *machine.View, e mvcc.Event, writeAt writeLookup, now time.Time) {
 	_, ref, err := discovery.ParseKey(string(e.KV.Key()))
 	if err != nil {
 		return
@@ -185,7 +188,7 @@ func (s *sweepState) followInstance(v *machine.View, e mvcc.Event, writeAt func(
 	case write.How != journal.Expire:
 		s.withdrawn[ref] = e.Rev
 	}
-	if l, _ := s.earlier.Lookup(record.Lease()); l.Suspect != 0 && write.Address == sweepAuthor {
+	if l, _ := s.earlier.Lookup(record.Lease()); l.Suspect != 0 && write.Address == ownAuthor {
 		write.How = journal.Expire // the sweep has only cut the suspect time short
 	}
 
@@ -248,7 +251,7 @@ func isCleanExit(in *discovery.Instance, how journal.How) bool {
 
 // isDue reports whether plan may find something to do. The end of a lease without keys makes no
 // event, so any change of the leases counts.
-func (s *sweepState) isDue(now time.Time) bool {
+func (s *state) isDue(now time.Time) bool {
 	if len(s.hosts.records)+len(s.hosts.orphans)+len(s.hosts.losses)+len(s.services.records)+len(s.services.losses) == 0 {
 		return false
 	}
@@ -257,12 +260,12 @@ func (s *sweepState) isDue(now time.Time) bool {
 }
 
 // plan returns the changes to make. A change that is not made is planned again in the next round.
-func (s *sweepState) plan(v *machine.View, registry *catalog.Snapshot, now time.Time) *sweepPlan {
-	p := &sweepPlan{}
+func (s *state) plan(v *machine.View, registry *catalog.Snapshot, now time.Time) *plan {
+	p := &plan{}
 	s.services.plan(p, v, now)
 	waiting := s.hosts.plan(p, v, registry, now)
 	s.changed, s.due = waiting || !p.isEmpty(), now.Add(time.Minute)
-	if rest := time.Duration(len(s.hosts.records)) * restPerHost; !s.changed && rest > sweepEvery {
+	if rest := time.Duration(len(s.hosts.records)) * restPerHost; !s.changed && rest > roundEvery {
 		s.restUntil = now.Add(rest)
 	}
 	return p

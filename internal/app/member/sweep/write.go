@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"context"
@@ -17,16 +17,16 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
 
-// sweptPrefixes lists the only prefixes under which a sweepChange may write.
+// sweptPrefixes lists the only prefixes under which a keyChange may write.
 var sweptPrefixes = []string{
 	hostrecord.HostPrefix, hostrecord.AddressPrefix, hostrecord.VanishedPrefix, discovery.SuspectMark, keyspace.Kept,
 }
 
 const (
-	// maxSweepBatch is the number of changes in one transaction.
-	maxSweepBatch = 100
-	// sweepRetryAfter is the delay after a refused or failed write.
-	sweepRetryAfter = 5 * time.Second
+	// maxBatch is the number of changes in one transaction.
+	maxBatch = 100
+	// retryAfter is the delay after a refused or failed write.
+	retryAfter = 5 * time.Second
 )
 
 // A changeKind groups the changes that may share a transaction. A full store still accepts deletes,
@@ -42,77 +42,83 @@ const (
 	changeKinds
 )
 
-// A sweepChange puts or deletes a key, provided that the key still has the revision rev.
-type sweepChange struct {
+// A keyChange puts or deletes a key, provided that the key still has the revision rev.
+type keyChange struct {
 	key   string
 	rev   int64  // 0 if the key must not exist
 	value []byte // nil deletes the key
 	lease int64  // the lease to attach the key to, if any
 	keep  bool   // only check the revision
 	// with is another change that is made together with this one, or not at all.
-	with *sweepChange
+	with *keyChange
 	// withoutInstances, if set, names a service as "ns/svc" that must have no instances.
 	withoutInstances string
 }
 
 // changeOf returns a change that deletes the key as it is in v.
-func changeOf(v *machine.View, key string) sweepChange {
-	c := sweepChange{key: key}
+func changeOf(v *machine.View, key string) keyChange {
+	c := keyChange{key: key}
 	if r, ok := v.KV.Get([]byte(key)); ok {
 		c.rev = r.ModRevision()
 	}
 	return c
 }
 
-// A sweepPlan holds the changes of one round, by kind.
-type sweepPlan [changeKinds][]sweepChange
+// A plan holds the changes of one round, by kind.
+type plan [changeKinds][]keyChange
 
-func (p *sweepPlan) hasRoom(kind changeKind) bool { return len(p[kind]) < maxSweepChanges }
+func (p *plan) hasRoom(kind changeKind) bool { return len(p[kind]) < maxChanges }
 
-func (p *sweepPlan) add(kind changeKind, c sweepChange) {
+func (p *plan) add(kind changeKind, c keyChange) {
 	if p.hasRoom(kind) {
 		p[kind] = append(p[kind], c)
 	}
 }
 
-func (p *sweepPlan) isEmpty() bool {
-	return !slices.ContainsFunc(p[:], func(changes []sweepChange) bool { return len(changes) > 0 })
+func (p *plan) isEmpty() bool {
+	return !slices.ContainsFunc(p[:], func(changes []keyChange) bool { return len(changes) > 0 })
 }
 
 // write makes the planned changes. While the store is full, puts use the reserve above the quota.
 // Changes that are refused wait in the sweep's state.
-func (s *sweeper) write(ctx context.Context, v *machine.View, p *sweepPlan, now time.Time) {
+func (s *Sweeper) write(ctx context.Context, v *machine.View, p *plan, now time.Time) {
 	for kind, changes := range p {
 		if now.Before(s.retryAt[kind]) {
 			continue
 		}
-		for batch := range slices.Chunk(changes, sweepBatchSize(v)) {
+		for batch := range slices.Chunk(changes, batchSize(v)) {
 			err := s.commit(ctx, batch)
 			if err != nil && !s.failing[kind] && s.node.Leader() == s.node.ID() {
 				s.log.Warn("cannot update the records of lost hosts and vanished services; retrying", "error", err)
 			}
 			s.failing[kind] = err != nil
 			if err != nil {
-				s.retryAt[kind] = now.Add(sweepRetryAfter)
+				s.retryAt[kind] = now.Add(retryAfter)
 				break
 			}
 		}
 	}
 }
 
-// sweepBatchSize returns the number of changes that fit in one transaction.
-func sweepBatchSize(v *machine.View) int {
+// batchSize returns the number of changes that fit in one transaction.
+func batchSize(v *machine.View) int {
 	// A nested transaction may have only the operations that its parent leaves over.
 	if limit := int(v.Settings.MaxTxnOps); limit > 0 {
-		return max(1, min(maxSweepBatch, limit-2))
+		return max(1, min(maxBatch, limit-2))
 	}
-	return maxSweepBatch
+	return maxBatch
+}
+
+// A writer replicates changes in the name of the sweep.
+type writer struct {
+	node    Node
+	journal *journal.Journal
 }
 
 // commitAll is like commit, but uses as many transactions as necessary.
-func (s *sweeper) commitAll(ctx context.Context, changes []sweepChange) error {
-	for batch := range slices.Chunk(changes, sweepBatchSize(s.node.View())) {
-		if err := s.commit(ctx, batch); err != nil {
+func (w writer) commitAll(ctx context.Context, changes []keyChange) error {
+	for batch := range slices.Chunk(changes, batchSize(w.node.View())) {
+		if err := w.commit(ctx, batch); err != nil {
 			return err
 		}
 	}
@@ -124,7 +130,7 @@ func (s *sweeper) commitAll(ctx context.Context, changes []sweepChange) error {
 // Members authorize a replicated write by its user, and root is the only user that always exists.
 // The sweep therefore writes as root, and txn confines it to sweptPrefixes. Members admit the
 // puts to the reserve only because they are root's and nested; see keyspace.IsRecord.
-func (s *sweeper) commit(ctx context.Context, changes []sweepChange) error {
+func (w writer) commit(ctx context.Context, changes []keyChange) error {
 	var all pb.TxnRequest
 	for _, c := range changes {
 		txn, err := c.txn()
@@ -133,16 +139,18 @@ func (s *sweeper) commit(ctx context.Context, changes []sweepChange) error {
 		}
 		all.Success = append(all.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: txn}})
 	}
-	return s.propose(ctx, machine.Txn, &all)
+	return w.propose(ctx, machine.Txn, &all)
 }
 
 // propose replicates a request as root.
-func (s *sweeper) propose(ctx context.Context, kind machine.Kind, request proto.Message) error {
-	return proposeAsRoot(ctx, s.node, s.journal, sweepAuthor, kind, request)
+func (w writer) propose(ctx context.Context, kind machine.Kind, request proto.Message) error {
+	return ProposeAsRoot(ctx, w.node, w.journal, ownAuthor, kind, request)
 }
 
-// proposeAsRoot replicates a request as root, and records its author in the journal.
-func proposeAsRoot(ctx context.Context, node sweepNode, j *journal.Journal, author string, kind machine.Kind, request proto.Message) error {
+// ProposeAsRoot replicates a request as root, and records its author in the journal.
+func ProposeAsRoot(
+	ctx context.Context, node Node, j *journal.Journal, author string, kind machine.Kind, request proto.Message,
+) error {
 	body, err := proto.Marshal(request)
 	if err != nil {
 		return err
@@ -158,7 +166,7 @@ func proposeAsRoot(ctx context.Context, node sweepNode, j *journal.Journal, auth
 	return err
 }
 
-func (c *sweepChange) txn() (*pb.TxnRequest, error) {
+func (c *keyChange) txn() (*pb.TxnRequest, error) {
 	txn := &pb.TxnRequest{}
 	if c.withoutInstances != "" {
 		key, end := instancesOf(c.withoutInstances)

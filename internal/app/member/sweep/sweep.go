@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"context"
@@ -17,28 +17,17 @@ import (
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
-// The leader's sweep maintains the records of package hostrecord that no agent can write: it marks
-// hosts as lost, records vanished services, and deletes old records. It also removes the instances
-// of revoked hosts; see sweep_revoked.go. For the names of ephemeral hosts, see
-// sweep_ephemeral.go, and for the traffic of silent hosts, sweep_silence.go.
-//
-// The sweep reads the store's events since its last round, and then compares what it has learnt
-// with the current view. Each write is conditional on the revision of the key that it replaces, so
-// a deposed leader does no harm. A new leader reads the recent events again. Its predecessor's
-// writes are among those events, so it knows which losses are already recorded. It judges each loss
-// by the host's record as of that revision and by the later events, never by the current record.
-
 const (
-	sweepEvery = 500 * time.Millisecond
+	roundEvery = 500 * time.Millisecond
 	// A new leader reads the events of the last replayTime, but at most replayRevisions.
 	replayTime      = 15 * time.Minute
 	replayRevisions = 100_000
-	// maxSweepChanges limits the changes of one kind in one round.
-	maxSweepChanges = 2000
+	// maxChanges limits the changes of one kind in one round.
+	maxChanges = 2000
 )
 
-// sweepNode is the part of a member that the sweep uses.
-type sweepNode interface {
+// Node is the part of a member that the sweep uses.
+type Node interface {
 	ID() uint64
 	Leader() uint64
 	Term() uint64
@@ -50,54 +39,57 @@ type sweepNode interface {
 	Propose(ctx context.Context, kind machine.Kind, body []byte, user string, authRevision uint64) (machine.Result, error)
 }
 
-// A sweeper runs the sweep while its member is the leader.
-type sweeper struct {
-	node    sweepNode
-	journal *journal.Journal
-	log     *slog.Logger
-	// registry returns a snapshot of the registry at revision rev or later.
-	registry    func(ctx context.Context, rev int64) (*catalog.Snapshot, error)
+// A Sweeper runs the sweep while its member is the leader.
+type Sweeper struct {
+	writer
+	log         *slog.Logger
+	registry    Registry
 	suspectTime time.Duration
-	limits      sweepLimits
+	limits      limits
 	successors  successors
 
 	term    uint64 // the term that state belongs to
-	state   *sweepState
+	state   *state
 	absent  absences
 	retryAt [changeKinds]time.Time
 	failing [changeKinds]bool
 }
 
-// sweepLimits bounds the number of records. Beyond a limit, the oldest records are deleted.
-type sweepLimits struct{ lost, left, vanished int }
+// limits bounds the number of records. Beyond a limit, the oldest records are deleted.
+type limits struct{ lost, left, vanished int }
 
-var defaultSweepLimits = sweepLimits{lost: 20_000, left: 1000, vanished: 10_000}
+var defaultLimits = limits{lost: 20_000, left: 1000, vanished: 10_000}
 
-func mountSweep(cfg *server.Config, index *lazyCatalog, suspectTime time.Duration) {
+// A Registry returns a snapshot of the registry at revision rev or later.
+type Registry = func(ctx context.Context, rev int64) (*catalog.Snapshot, error)
+
+// New returns a sweeper that does nothing until [Sweeper.Round] is called.
+func New(node Node, j *journal.Journal, log *slog.Logger, registry Registry, suspectTime time.Duration) *Sweeper {
+	return &Sweeper{
+		writer: writer{node, j}, log: log, registry: registry, suspectTime: suspectTime, limits: defaultLimits,
+	}
+}
+
+// Mount adds the sweep to a member's background tasks.
+func Mount(cfg *server.Config, registry Registry, suspectTime time.Duration) {
 	log := cfg.Logger
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
 		local.Serving()
-		s := sweeper{
-			node: local.Insight().Node(), journal: &local.Insight().Journal, log: log, suspectTime: suspectTime, limits: defaultSweepLimits,
-			registry: func(ctx context.Context, rev int64) (*catalog.Snapshot, error) {
-				err := index.await(ctx, rev)
-				return index.Snapshot(), err
-			},
-		}
+		s := New(local.Insight().Node(), &local.Insight().Journal, log, registry, suspectTime)
 		local.Insight().AnswerWith(s.successors.answer)
 		local.Insight().OnSuccessor(s.noteSuccessor)
-		for range retry.Ticks(ctx, sweepEvery) {
+		for range retry.Ticks(ctx, roundEvery) {
 			if !local.Insight().ExcusesSilence() { // hosts that wait to connect are not absent, and need the time
 				s.absent.skew = local.Insight().ClockSkew()
-				s.sweep(ctx, certclock.Now())
+				s.Round(ctx, certclock.Now())
 			}
 		}
 		return nil
 	})
 }
 
-// sweep runs one round.
-func (s *sweeper) sweep(ctx context.Context, now time.Time) {
+// Round applies all rules once. It must not be called concurrently.
+func (s *Sweeper) Round(ctx context.Context, now time.Time) {
 	if s.node.Leader() != s.node.ID() {
 		s.state = nil
 		return
@@ -113,7 +105,7 @@ func (s *sweeper) sweep(ctx context.Context, now time.Time) {
 		}
 		v := s.node.View()
 		from := max(s.journal.Before(now.Add(-replayTime)), v.KV.Rev()-replayRevisions)
-		s.term, s.state = term, newSweepState(v, from, s.limits, s.suspectTime, now)
+		s.term, s.state = term, newState(v, from, s.limits, s.suspectTime, now)
 	}
 
 	late, err := s.lateRenewals(ctx)
@@ -134,7 +126,7 @@ func (s *sweeper) sweep(ctx context.Context, now time.Time) {
 		s.write(ctx, v, s.state.plan(v, registry, now), now)
 	}
 
-	var outages sweepPlan // a transaction cannot hold two changes of one key
+	var outages plan // a transaction cannot hold two changes of one key
 	s.state.planOutages(&outages, v, registry, s.journal, now)
 	s.write(ctx, v, &outages, now)
 }

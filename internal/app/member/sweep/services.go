@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"time"
@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/protocol/removal"
 )
 
-// serviceSweep maintains the records of vanished services. Its maps are keyed by "ns/svc".
-type serviceSweep struct {
+// serviceRecords maintains the records of vanished services. Its maps are keyed by "ns/svc".
+type serviceRecords struct {
 	limit   int
 	records map[string]*sweptService
 	// losses holds the services whose latest change was the end of an instance's lease, or one of
@@ -73,7 +73,7 @@ func describeLastInstance(in *discovery.Instance) hostrecord.Vanished {
 
 // reload reads a service's record. A record that cannot be decoded may be from a later release, and
 // is left alone.
-func (s *serviceSweep) reload(v *machine.View, name string, now time.Time) {
+func (s *serviceRecords) reload(v *machine.View, name string, now time.Time) {
 	r, ok := v.KV.Get([]byte(hostrecord.VanishedPrefix + name))
 	if old := s.records[name]; ok && old != nil && old.rev == r.ModRevision() {
 		return
@@ -159,7 +159,7 @@ func isDraining(r mvcc.Record) bool {
 }
 
 // plan adds the changes of the records to p.
-func (s *serviceSweep) plan(p *sweepPlan, v *machine.View, now time.Time) {
+func (s *serviceRecords) plan(p *plan, v *machine.View, now time.Time) {
 	stays := func(r mvcc.Record) bool { return !isDraining(r) }
 	for name, loss := range s.losses {
 		// A loss waits while only draining instances remain.
@@ -180,12 +180,12 @@ func (s *serviceSweep) plan(p *sweepPlan, v *machine.View, now time.Time) {
 			continue
 		}
 		if r.returned {
-			p.add(deletes, sweepChange{key: hostrecord.VanishedPrefix + name, rev: r.rev})
+			p.add(deletes, keyChange{key: hostrecord.VanishedPrefix + name, rev: r.rev})
 		} else {
 			aged = append(aged, agedRecord{name, r.since})
 		}
 	}
 	for _, r := range overdue(aged, s.limit, now) {
-		p.add(deletes, sweepChange{key: hostrecord.VanishedPrefix + r.name, rev: s.records[r.name].rev})
+		p.add(deletes, keyChange{key: hostrecord.VanishedPrefix + r.name, rev: s.records[r.name].rev})
 	}
 }

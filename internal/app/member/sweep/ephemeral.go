@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 // absences measures how long each ephemeral host has been without a lease that has not expired.
 // Outages do not count: each leader starts at zero, and a round counts for at most maxRound, in case the
 // process was paused. A host keeps its name during its suspect time, unless a successor waits for it;
-// see sweep_successors.go.
+// see successors.go.
 type absences struct {
 	term  uint64
 	last  time.Time     // of the previous round
@@ -30,7 +30,7 @@ type absence struct {
 	seen bool
 }
 
-const maxRound = 4 * sweepEvery
+const maxRound = 4 * roundEvery
 
 // due advances to the time now, and returns the changes that free and forget the hosts in v.
 func (a *absences) due(v *machine.View, now time.Time) (changes []*auth.Change) {
@@ -88,7 +88,7 @@ func observeHost(v *machine.View, id *enroll.Identity) (leased, left bool) {
 }
 
 // releaseNames frees and forgets ephemeral hosts. What it cannot finish is due again in the next round.
-func (s *sweeper) releaseNames(ctx context.Context, now time.Time) {
+func (s *Sweeper) releaseNames(ctx context.Context, now time.Time) {
 	v := s.node.View()
 	if term := s.node.Term(); term != s.absent.term || !v.Auth.Enabled {
 		s.absent = absences{term: term, skew: s.absent.skew}

@@ -1,12 +1,15 @@
-package member
+package sweep
 
 import (
 	"errors"
+	"path"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/core/journal"
+	"github.com/musterhq/muster/core/lease"
+	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
@@ -21,11 +24,16 @@ import (
 const testSuspectTime = 2 * time.Minute
 
 // testSilence is like testSweep, for a member that grants suspect time.
-func testSilence(t *testing.T, name string, test func(f *sweepFixture)) {
+func testSilence(t *testing.T, name string, test func(f *fixture)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			f := &sweepFixture{T: t, limits: defaultSweepLimits, suspectTime: testSuspectTime}
-			f.member = membertest.OpenWithSuspects(t, suspectConfig(testSuspectTime))
+			f := &fixture{T: t, limits: defaultLimits, suspectTime: testSuspectTime}
+			f.member = membertest.OpenWithSuspects(t, node.SuspectConfig{
+				Below: discovery.Leased(), Mark: discovery.SuspectMark, Keep: testSuspectTime,
+				Breaker:  lease.Breaker{Share: 0.15, Least: 20, Owners: 2, Hosts: 3},
+				HostOf:   func(key, _ []byte) string { return path.Base(string(key)) },
+				Departed: IsUnheardSinceRestore,
+			})
 			f.client = f.member.Client(t)
 			f.newLeader()
 			test(f)
@@ -34,7 +42,7 @@ func testSilence(t *testing.T, name string, test func(f *sweepFixture)) {
 }
 
 // startAgent stores what the agent of the host hN stores, with one instance at 10.0.0.N.
-func (f *sweepFixture) startAgent(node, svc string, lease int64) hostrecord.Host {
+func (f *fixture) startAgent(node, svc string, lease int64) hostrecord.Host {
 	h := hostrecord.Host{Lease: lease, EarlyDetection: true, History: f.member.View().History.String()}
 	f.record(node, h)
 	f.register(svc, node, lease, at("10.0.0."+node[1:], 80))
@@ -42,7 +50,7 @@ func (f *sweepFixture) startAgent(node, svc string, lease int64) hostrecord.Host
 }
 
 // offerFailover lets a service fail over to a linked data centre that has one instance.
-func (f *sweepFixture) offerFailover(svc, dc string) {
+func (f *fixture) offerFailover(svc, dc string) {
 	remote := discovery.Instance{NS: "default", Svc: svc, ID: "far", Node: "far"}
 	at("10.2.0.7", 80)(&remote)
 	key, value := registrytest.Registered(remote)
@@ -59,7 +67,7 @@ func at(addr string, port uint32) func(*discovery.Instance) {
 	return func(in *discovery.Instance) { in.Endpoints = []discovery.Endpoint{{Addr: addr, Port: port}} }
 }
 
-func (f *sweepFixture) wantMarked(lease int64, want bool) {
+func (f *fixture) wantMarked(lease int64, want bool) {
 	f.Helper()
 	if _, got := f.member.View().KV.Get([]byte(suspectKey(lease))); got != want {
 		f.Errorf("marked is %t, want %t", got, want)
@@ -68,20 +76,20 @@ func (f *sweepFixture) wantMarked(lease int64, want bool) {
 
 func TestOverdueRenewalMakesAHostSuspect(t *testing.T) {
 	for name, c := range map[string]struct {
-		meanwhile func(*sweepFixture, hostrecord.Host)
+		meanwhile func(*fixture, hostrecord.Host)
 		marked    bool
 	}{
-		"silence":     {func(*sweepFixture, hostrecord.Host) {}, true},
-		"an election": {func(f *sweepFixture, _ hostrecord.Host) { f.newLeader() }, false},
-		"an orderly stop": {func(f *sweepFixture, h hostrecord.Host) {
+		"silence":     {func(*fixture, hostrecord.Host) {}, true},
+		"an election": {func(f *fixture, _ hostrecord.Host) { f.newLeader() }, false},
+		"an orderly stop": {func(f *fixture, h hostrecord.Host) {
 			h.Stopped = time.Now()
 			f.record("h1", h)
 		}, false},
-		"a member stalls": {func(f *sweepFixture, _ hostrecord.Host) {
+		"a member stalls": {func(f *fixture, _ hostrecord.Host) {
 			f.member.Journal.RecordAbsence(journal.Absence{Member: 7, From: time.Now(), To: time.Now()})
 		}, false},
 	} {
-		testSilence(t, name, func(f *sweepFixture) {
+		testSilence(t, name, func(f *fixture) {
 			h, optedOut := f.startAgent("h1", "web", f.lease()), f.startAgent("h2", "web", f.lease())
 			optedOut.EarlyDetection = false
 			f.record("h2", optedOut)
@@ -102,7 +110,7 @@ func TestOverdueRenewalMakesAHostSuspect(t *testing.T) {
 }
 
 func TestAnElectionDoesNotEndAnOverdueMark(t *testing.T) {
-	testSilence(t, "restart", func(f *sweepFixture) {
+	testSilence(t, "restart", func(f *fixture) {
 		h := f.startAgent("h1", "web", f.lease())
 		f.run(8 * time.Second)
 		f.member.Restart(f.T)
@@ -115,31 +123,31 @@ func TestAnElectionDoesNotEndAnOverdueMark(t *testing.T) {
 func TestLastInstancesOfAnAgentAreKept(t *testing.T) {
 	ref := discovery.Ref{NS: "default", Svc: "web", ID: "h1"}
 	drain := discovery.Override{Admin: discovery.AdminDrain}
-	for name, end := range map[string]func(f *sweepFixture){
-		"until the suspect time ends": func(f *sweepFixture) { f.run(testSuspectTime) },
-		"until the host returns":      func(f *sweepFixture) { f.startAgent("h1", "web", f.keptLease()) },
-		"until it returns without it": func(f *sweepFixture) { f.record("h1", hostrecord.Host{Lease: f.keptLease()}) },
-		"until it is forgotten":       func(f *sweepFixture) { f.done(forget.Host(f.Context(), f.client, "h1")) },
-		"until a deregistration": func(f *sweepFixture) {
+	for name, end := range map[string]func(f *fixture){
+		"until the suspect time ends": func(f *fixture) { f.run(testSuspectTime) },
+		"until the host returns":      func(f *fixture) { f.startAgent("h1", "web", f.keptLease()) },
+		"until it returns without it": func(f *fixture) { f.record("h1", hostrecord.Host{Lease: f.keptLease()}) },
+		"until it is forgotten":       func(f *fixture) { f.done(forget.Host(f.Context(), f.client, "h1")) },
+		"until a deregistration": func(f *fixture) {
 			f.done(discovery.Remove(f.Context(), f.client, ref, "", ""))
 		},
-		"until its port is taken": func(f *sweepFixture) { f.register("other", "h9", f.keptLease()) },
-		"until a standby takes over": func(f *sweepFixture) {
+		"until its port is taken": func(f *fixture) { f.register("other", "h9", f.keptLease()) },
+		"until a standby takes over": func(f *fixture) {
 			standby := func(in *discovery.Instance) { in.Priority = 20 }
 			f.register("web", "h9", f.keptLease(), at("10.0.0.9", 80), standby)
 		},
-		"until it fails over": func(f *sweepFixture) { f.offerFailover("web", "eu") },
-		"until its drain": func(f *sweepFixture) {
+		"until it fails over": func(f *fixture) { f.offerFailover("web", "eu") },
+		"until its drain": func(f *fixture) {
 			f.done(discovery.SetOverride(f.Context(), f.client, ref, drain, time.Hour))
 		},
-		"until its host's drain": func(f *sweepFixture) {
+		"until its host's drain": func(f *fixture) {
 			f.done(f.client.Put(f.Context(), discovery.NodeOverrideKey("h1"), drain.Encode()))
 		},
 	} {
-		testSilence(t, name, func(f *sweepFixture) {
+		testSilence(t, name, func(f *fixture) {
 			f.startAgent("h1", "web", f.lease())
 			f.register("without-agent", "h2", f.lease(), at("10.0.0.2", 80))
-			f.run(sweepTTL - time.Second)
+			f.run(testTTL - time.Second)
 			f.wantKeys(keyspace.Kept, "web/h1")
 			f.expire()
 			f.newLeader()
@@ -155,17 +163,17 @@ func TestLastInstancesOfAnAgentAreKept(t *testing.T) {
 }
 
 func TestInstancesThatEndOnPurposeAreNotKept(t *testing.T) {
-	for name, end := range map[string]func(*sweepFixture, hostrecord.Host){
-		"revoked":      func(f *sweepFixture, h hostrecord.Host) { f.ok(f.client.Revoke(f.Context(), h.Lease)) },
-		"deregistered": func(f *sweepFixture, _ hostrecord.Host) { f.remove(keyspace.Instances + "default/web/h1") },
-		"left": func(f *sweepFixture, h hostrecord.Host) {
+	for name, end := range map[string]func(*fixture, hostrecord.Host){
+		"revoked":      func(f *fixture, h hostrecord.Host) { f.ok(f.client.Revoke(f.Context(), h.Lease)) },
+		"deregistered": func(f *fixture, _ hostrecord.Host) { f.remove(keyspace.Instances + "default/web/h1") },
+		"left": func(f *fixture, h hostrecord.Host) {
 			h.Left = time.Now()
 			f.record("h1", h)
 		},
 	} {
-		testSilence(t, name, func(f *sweepFixture) {
+		testSilence(t, name, func(f *fixture) {
 			h := f.startAgent("h1", "web", f.lease())
-			f.run(sweepTTL - time.Second)
+			f.run(testTTL - time.Second)
 			end(f, h)
 			f.expire()
 			f.wantKeys(keyspace.Kept, "")
@@ -174,7 +182,7 @@ func TestInstancesThatEndOnPurposeAreNotKept(t *testing.T) {
 }
 
 // loseThree lets three hosts of web enter their suspect time, after calling meanwhile.
-func (f *sweepFixture) loseThree(meanwhile func()) {
+func (f *fixture) loseThree(meanwhile func()) {
 	for _, node := range []string{"h1", "h2", "h3"} {
 		f.startAgent(node, "web", f.lease())
 	}
@@ -184,7 +192,7 @@ func (f *sweepFixture) loseThree(meanwhile func()) {
 }
 
 func TestSuspectTimeBlocksNothing(t *testing.T) {
-	testSilence(t, "addresses", func(f *sweepFixture) {
+	testSilence(t, "addresses", func(f *fixture) {
 		f.register("neighbour", "h7", f.keptLease(), at("10.0.0.1", 80))
 		f.run(time.Second)
 		f.loseThree(func() {
@@ -197,7 +205,7 @@ func TestSuspectTimeBlocksNothing(t *testing.T) {
 		f.wantKeys(keyspace.Kept, "")
 	})
 
-	testSilence(t, "a standby", func(f *sweepFixture) {
+	testSilence(t, "a standby", func(f *fixture) {
 		f.register("web", "h9", f.keptLease(), at("10.0.0.9", 80), func(in *discovery.Instance) { in.Priority = 20 })
 		f.loseThree(func() {})
 		f.wantKeys(keyspace.Instances+"default/web/", "h1 h2 h3 h9")
@@ -206,7 +214,7 @@ func TestSuspectTimeBlocksNothing(t *testing.T) {
 		f.wantKeys(keyspace.Instances+"default/web/", "h9")
 	})
 
-	testSilence(t, "a standby that returns from the same outage", func(f *sweepFixture) {
+	testSilence(t, "a standby that returns from the same outage", func(f *fixture) {
 		f.done(f.client.Put(f.Context(), discovery.ServiceKey("default", "web"), []byte(`{"best_priority_only":true}`)))
 		h := f.startAgent("h9", "web", f.lease())
 		f.register("web", "h9", h.Lease, at("10.0.0.9", 80), func(in *discovery.Instance) { in.Priority = 20 })
@@ -218,7 +226,7 @@ func TestSuspectTimeBlocksNothing(t *testing.T) {
 		f.wantKeys(keyspace.Instances+"default/web/", "h9")
 	})
 
-	testSilence(t, "forgetting", func(f *sweepFixture) {
+	testSilence(t, "forgetting", func(f *fixture) {
 		f.loseThree(func() {
 			f.run(6 * time.Second)
 			if _, err := forget.Host(f.Context(), f.client, "h1"); !errors.Is(err, forget.ErrUp) {
@@ -231,16 +239,16 @@ func TestSuspectTimeBlocksNothing(t *testing.T) {
 		f.wantKeys(hostrecord.HostPrefix, "h2 h3")
 	})
 
-	testSilence(t, "a restore after one host has left", func(f *sweepFixture) {
+	testSilence(t, "a restore after one host has left", func(f *fixture) {
 		f.startAgent("h1", "web", f.lease())
 		f.member.Replace(f.T, f.member.View(), restore.Options{})
 		f.client = f.member.Client(f.T)
 		f.newLeader()
-		f.run(2 * sweepTTL)
+		f.run(2 * testTTL)
 		f.wantKeys(keyspace.Kept, "")
 	})
 
-	testSilence(t, "a restore", func(f *sweepFixture) {
+	testSilence(t, "a restore", func(f *fixture) {
 		f.loseThree(func() {
 			f.member.Replace(f.T, f.member.View(), restore.Options{})
 			f.client = f.member.Client(f.T)

@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"cmp"
@@ -24,9 +24,9 @@ const expirySlack = time.Minute
 // intervals at which expiries are noticed.
 const electionSlack = 2500 * time.Millisecond
 
-// hostSweep maintains the host records and address keys. Its maps are keyed by node name.
-type hostSweep struct {
-	limits      sweepLimits
+// hostRecords maintains the host records and address keys. Its maps are keyed by node name.
+type hostRecords struct {
+	limits      limits
 	suspectTime time.Duration
 	elected     time.Time // when this leader began to sweep
 	records     map[string]*sweptHost
@@ -56,7 +56,7 @@ type sweptHost struct {
 
 // reload reads a host's keys. A record that cannot be decoded may be from a later release, and is
 // left alone.
-func (s *hostSweep) reload(v *machine.View, node string, now time.Time) {
+func (s *hostRecords) reload(v *machine.View, node string, now time.Time) {
 	r, recorded := v.KV.Get([]byte(hostrecord.HostKey(node)))
 	if _, addressed := v.KV.Get([]byte(hostrecord.AddressKey(node))); addressed && !recorded && !isExternal(v, node) {
 		s.orphans[node] = now
@@ -80,7 +80,7 @@ func (s *hostSweep) reload(v *machine.View, node string, now time.Time) {
 
 // lastContact estimates the last renewal of a lease that expired at the given time. The host has
 // been up since joined, which may be zero. The result is zero if there is no sound estimate.
-func (s *hostSweep) lastContact(l lease.Lease, joined, expired time.Time) time.Time {
+func (s *hostRecords) lastContact(l lease.Lease, joined, expired time.Time) time.Time {
 	if l.ID == 0 {
 		return time.Time{}
 	}
@@ -96,7 +96,7 @@ func (s *hostSweep) lastContact(l lease.Lease, joined, expired time.Time) time.T
 }
 
 // noteExpiry records that an instance expired with the lease l, which is zero if it is unknown.
-func (s *hostSweep) noteExpiry(in *discovery.Instance, l lease.Lease, at time.Time) {
+func (s *hostRecords) noteExpiry(in *discovery.Instance, l lease.Lease, at time.Time) {
 	if _, _, err := discovery.ParseKey(discovery.NodeOverrideKey(in.Node)); err != nil {
 		return // the instance has no valid node name
 	}
@@ -111,7 +111,7 @@ func (s *hostSweep) noteExpiry(in *discovery.Instance, l lease.Lease, at time.Ti
 }
 
 // noteRevocation records that a lease was revoked, so its TTL says nothing about its last renewal.
-func (s *hostSweep) noteRevocation(node string, id int64) {
+func (s *hostRecords) noteRevocation(node string, id int64) {
 	delete(s.losses, node)
 	if h := s.records[node]; h != nil && h.Lease == id {
 		h.lease = lease.Lease{}
@@ -159,7 +159,7 @@ func (h *sweptHost) isOutdated(v *machine.View, registry *catalog.Snapshot, node
 
 // plan adds the changes of the hosts' keys to p. It reports whether a change is waiting for
 // outdatedGrace to pass.
-func (s *hostSweep) plan(p *sweepPlan, v *machine.View, registry *catalog.Snapshot, now time.Time) (waiting bool) {
+func (s *hostRecords) plan(p *plan, v *machine.View, registry *catalog.Snapshot, now time.Time) (waiting bool) {
 	s.planInferred(p, v, registry, now)
 	s.planForgotten(p, v)
 	var lost, left []agedRecord
@@ -175,7 +175,7 @@ func (s *hostSweep) plan(p *sweepPlan, v *machine.View, registry *catalog.Snapsh
 		if h.isOutdated(v, registry, node, leased, now) {
 			h.outdated = cmp.Or(h.outdated, now)
 			if h.Inferred {
-				p.add(deletes, sweepChange{key: hostrecord.HostKey(node), rev: h.rev})
+				p.add(deletes, keyChange{key: hostrecord.HostKey(node), rev: h.rev})
 			} else if now.Sub(h.outdated) >= outdatedGrace {
 				s.planRemoval(p, v, node)
 			}
@@ -215,7 +215,7 @@ func (s *hostSweep) plan(p *sweepPlan, v *machine.View, registry *catalog.Snapsh
 	return waiting
 }
 
-func (s *hostSweep) planInferred(p *sweepPlan, v *machine.View, registry *catalog.Snapshot, now time.Time) {
+func (s *hostRecords) planInferred(p *plan, v *machine.View, registry *catalog.Snapshot, now time.Time) {
 	for node, h := range s.losses {
 		c := changeOf(v, hostrecord.HostKey(node))
 		if c.rev != 0 || hasInstance(v, registry, node, nil) || now.Sub(h.Lost) >= hostrecord.Retention {
@@ -236,13 +236,13 @@ func (s *hostSweep) planInferred(p *sweepPlan, v *machine.View, registry *catalo
 	}
 }
 
-func (s *hostSweep) noteForgotten(n catalog.ServiceName, rev int64) {
+func (s *hostRecords) noteForgotten(n catalog.ServiceName, rev int64) {
 	s.forgotten[hostrecord.ServiceName(n.NS, n.Name)] = rev
 }
 
 // planForgotten removes forgotten services from the records of lost hosts, whose problems would
 // otherwise continue the outages.
-func (s *hostSweep) planForgotten(p *sweepPlan, v *machine.View) {
+func (s *hostRecords) planForgotten(p *plan, v *machine.View) {
 	if len(s.forgotten) == 0 {
 		return
 	}
@@ -267,29 +267,29 @@ func (s *hostSweep) planForgotten(p *sweepPlan, v *machine.View) {
 		}
 		r, _ := v.KV.Get([]byte(hostrecord.HostKey(node)))
 		if value, err := hostrecord.SetServices(r.Value(), rest); err == nil {
-			p.add(hostPuts, sweepChange{key: hostrecord.HostKey(node), rev: h.rev, value: value})
+			p.add(hostPuts, keyChange{key: hostrecord.HostKey(node), rev: h.rev, value: value})
 		}
 	}
 	s.forgotten = listed
 }
 
-func (s *hostSweep) planStamp(p *sweepPlan, v *machine.View, node string, h *sweptHost) {
+func (s *hostRecords) planStamp(p *plan, v *machine.View, node string, h *sweptHost) {
 	r, _ := v.KV.Get([]byte(hostrecord.HostKey(node)))
 	contact := cmp.Or(h.Stopped, s.lastContact(h.lease, h.Joined, h.ended))
 	if value, err := hostrecord.StampLost(r.Value(), h.ended, notAfter(contact, h.ended)); err == nil {
-		p.add(hostPuts, sweepChange{key: hostrecord.HostKey(node), rev: h.rev, value: value})
+		p.add(hostPuts, keyChange{key: hostrecord.HostKey(node), rev: h.rev, value: value})
 	}
 }
 
 // planDeparture does what a draining agent could not do when it stopped: it marks the record as
 // left and deletes the address key.
-func (s *hostSweep) planDeparture(p *sweepPlan, v *machine.View, node string, h *sweptHost) {
+func (s *hostRecords) planDeparture(p *plan, v *machine.View, node string, h *sweptHost) {
 	r, _ := v.KV.Get([]byte(hostrecord.HostKey(node)))
 	value, err := hostrecord.StampLeft(r.Value(), h.ended)
 	if err != nil {
 		return
 	}
-	c := sweepChange{key: hostrecord.HostKey(node), rev: h.rev, value: value}
+	c := keyChange{key: hostrecord.HostKey(node), rev: h.rev, value: value}
 	if a, ok := addressOf(v, node); ok && a.Addr == h.Addr {
 		c.with = new(changeOf(v, hostrecord.AddressKey(node)))
 	}
@@ -298,14 +298,14 @@ func (s *hostSweep) planDeparture(p *sweepPlan, v *machine.View, node string, h 
 
 // planMark marks the address key of a lost host. The key has its own transaction, because a quota
 // on the registry must not keep the host record from being written.
-func (s *hostSweep) planMark(p *sweepPlan, v *machine.View, node string, h *sweptHost) {
+func (s *hostRecords) planMark(p *plan, v *machine.View, node string, h *sweptHost) {
 	a, ok := addressOf(v, node)
 	if h.marked = !ok || a.Lost || isExternal(v, node); h.marked {
 		return
 	}
 	a.Lost = true
 	c := changeOf(v, hostrecord.AddressKey(node))
-	c.value, c.with = hostrecord.Encode(a), &sweepChange{key: hostrecord.HostKey(node), rev: h.rev, keep: true}
+	c.value, c.with = hostrecord.Encode(a), &keyChange{key: hostrecord.HostKey(node), rev: h.rev, keep: true}
 	p.add(addressPuts, c)
 }
 
@@ -330,8 +330,8 @@ func isExternal(v *machine.View, node string) bool {
 }
 
 // planRemoval deletes a host's record together with its address key.
-func (s *hostSweep) planRemoval(p *sweepPlan, v *machine.View, node string) {
-	c := sweepChange{key: hostrecord.HostKey(node), rev: s.records[node].rev}
+func (s *hostRecords) planRemoval(p *plan, v *machine.View, node string) {
+	c := keyChange{key: hostrecord.HostKey(node), rev: s.records[node].rev}
 	if !isExternal(v, node) { // an external node may have taken the name of a host that has left
 		c.with = new(changeOf(v, hostrecord.AddressKey(node)))
 	}

@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"context"
@@ -19,6 +19,8 @@ const (
 	successorNews = "successor/1:"
 	// successorPatience is how long a machine counts as waiting. It tries again every few seconds.
 	successorPatience = 15 * time.Second
+	// successorTimeout limits the delivery of the message.
+	successorTimeout = 400 * time.Millisecond
 )
 
 // successors records which names of ephemeral hosts other machines wait for. It is safe for
@@ -51,20 +53,20 @@ func (w *successors) waiting() (users []string) {
 
 // noteSuccessor tells the leader that a machine with a valid token waits to become user. It is safe
 // for concurrent use.
-func (s *sweeper) noteSuccessor(ctx context.Context, user string) {
+func (s *Sweeper) noteSuccessor(ctx context.Context, user string) {
 	message, leader := []byte(successorNews+user), s.node.Leader()
 	if leader == s.node.ID() {
 		s.successors.answer(message)
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
+	ctx, cancel := context.WithTimeout(ctx, successorTimeout)
 	defer cancel()
 	_, _ = s.node.Query(ctx, leader, message) // the machine tries again
 }
 
 // yieldNames ends the suspect time of the hosts that have been absent for long enough, and whose names
 // other machines wait for.
-func (s *sweeper) yieldNames(ctx context.Context, v *machine.View) {
+func (s *Sweeper) yieldNames(ctx context.Context, v *machine.View) {
 	for _, user := range s.successors.waiting() {
 		id := v.Auth.Identity(user)
 		if id == nil || !s.absent.isLongEnough(id) {
@@ -82,7 +84,7 @@ func (s *sweeper) yieldNames(ctx context.Context, v *machine.View) {
 
 // endInheritedInstanceDrains ends the drains of instances that an ephemeral host has registered, if
 // they were meant for the machine that had its name before.
-func (s *sweeper) endInheritedInstanceDrains(ctx context.Context, v *machine.View) error {
+func (s *Sweeper) endInheritedInstanceDrains(ctx context.Context, v *machine.View) error {
 	for ref, node := range s.state.overridden {
 		id := v.Auth.Identity(enroll.User(enroll.Agent, node))
 		drain := changeOf(v, ref.OverrideKey())
@@ -98,7 +100,7 @@ func (s *sweeper) endInheritedInstanceDrains(ctx context.Context, v *machine.Vie
 }
 
 // noteOverridden records a newly written instance if it has an override.
-func (s *sweepState) noteOverridden(v *machine.View, ref discovery.Ref, value []byte) {
+func (s *state) noteOverridden(v *machine.View, ref discovery.Ref, value []byte) {
 	if _, ok := v.KV.Get([]byte(ref.OverrideKey())); !ok {
 		return
 	}
@@ -116,7 +118,7 @@ func isInherited(v *machine.View, id *enroll.Identity, rev int64) bool {
 
 // endInheritedDrain ends a drain or maintenance that was meant for the machine that had id's name
 // before. It revokes the lease of maintenance, which would otherwise keep the name taken.
-func (s *sweeper) endInheritedDrain(ctx context.Context, v *machine.View, id *enroll.Identity) error {
+func (s *Sweeper) endInheritedDrain(ctx context.Context, v *machine.View, id *enroll.Identity) error {
 	key := keyspace.NodeOverrides + id.Name
 	r, ok := v.KV.Get([]byte(key))
 	switch {

@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"testing"
@@ -8,7 +8,7 @@ import (
 )
 
 func TestSweepKeepsExternalNodes(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.record("reused", hostrecord.Host{Left: hostrecord.Time(time.Now())})
 		external := hostrecord.Encode(hostrecord.Address{Addr: "192.0.2.1", Details: &hostrecord.Details{External: true}})
 		for _, node := range []string{"ext", "reused"} {

@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"testing"
@@ -14,7 +14,7 @@ import (
 )
 
 // problems applies the rules as a member does for root, and reports whether a problem is critical.
-func (f *sweepFixture) problems() (ids []string, pages bool) {
+func (f *fixture) problems() (ids []string, pages bool) {
 	v := f.member.View()
 	registry, err := f.sweeper.registry(f.Context(), v.KV.Rev())
 	f.ok(err)
@@ -24,7 +24,7 @@ func (f *sweepFixture) problems() (ids []string, pages bool) {
 	for _, found := range problem.Find(&problem.State{
 		Now: now, Registry: registry, Unwell: new(problem.Index).Unwell(registry),
 		Hosts: index.Source(v, registry, nil), Vanished: index.Vanished(v),
-		History:  new(outageSweep).history(v, f.member.Journal, now),
+		History:  new(outageRecords).history(v, f.member.Journal, now),
 		Readable: func(interval.Range) bool { return true },
 	}) {
 		ids, pages = append(ids, found.Describe().ID), pages || found.Severity == problem.Critical
@@ -32,7 +32,7 @@ func (f *sweepFixture) problems() (ids []string, pages bool) {
 	return ids, pages
 }
 
-func (f *sweepFixture) wantPage(want bool) {
+func (f *fixture) wantPage(want bool) {
 	f.Helper()
 	if ids, got := f.problems(); got != want {
 		f.Fatalf("critical is %t, want %t; the problems are %v", got, want, ids)
@@ -41,23 +41,23 @@ func (f *sweepFixture) wantPage(want bool) {
 
 func webOn(node string) discovery.Ref { return discovery.Ref{NS: "default", Svc: "web", ID: node} }
 
-func (f *sweepFixture) setHealth(node string, lease int64, status discovery.Status) {
+func (f *fixture) setHealth(node string, lease int64, status discovery.Status) {
 	health := discovery.Health{Status: status, SinceUnixMS: time.Now().UnixMilli()}
 	f.done(f.client.Put(f.Context(), webOn(node).HealthKey(), health.Encode(), sdk.WithLease(lease)))
 }
 
-func (f *sweepFixture) override(key, admin string) {
+func (f *fixture) override(key, admin string) {
 	o := discovery.Override{Admin: admin}
 	f.done(f.client.Put(f.Context(), key, o.Encode()))
 }
 
-func (f *sweepFixture) expect(minHealthy uint32) {
+func (f *fixture) expect(minHealthy uint32) {
 	policy := discovery.Service{NS: "default", Name: "web", MinHealthy: minHealthy}
 	f.done(f.client.Put(f.Context(), discovery.ServiceKey("default", "web"), policy.Encode()))
 }
 
 // startFailing starts a host whose instance of web fails its check.
-func (f *sweepFixture) startFailing(node string) {
+func (f *fixture) startFailing(node string) {
 	lease := f.keptLease()
 	f.record(node, hostrecord.Host{Lease: lease, Services: []string{"web"}})
 	f.register("web", node, lease)
@@ -65,19 +65,19 @@ func (f *sweepFixture) startFailing(node string) {
 }
 
 func TestOutageEnds(t *testing.T) {
-	for name, end := range map[string]func(f *sweepFixture){
-		"healthy instance": func(f *sweepFixture) { f.register("web", "h2", f.keptLease()) },
-		"failover":         func(f *sweepFixture) { f.offerFailover("web", "eu") },
-		"service forget":   func(f *sweepFixture) { f.done(forget.Service(f.Context(), f.client, "default", "web")) },
-		"node forget":      func(f *sweepFixture) { f.forget("h1") },
-		"retention":        func(f *sweepFixture) { f.skew = hostrecord.Retention },
-		"short job": func(f *sweepFixture) {
+	for name, end := range map[string]func(f *fixture){
+		"healthy instance": func(f *fixture) { f.register("web", "h2", f.keptLease()) },
+		"failover":         func(f *fixture) { f.offerFailover("web", "eu") },
+		"service forget":   func(f *fixture) { f.done(forget.Service(f.Context(), f.client, "default", "web")) },
+		"node forget":      func(f *fixture) { f.forget("h1") },
+		"retention":        func(f *fixture) { f.skew = hostrecord.Retention },
+		"short job": func(f *fixture) {
 			f.override(discovery.NodeOverrideKey("h1"), discovery.AdminDrain)
 			f.remove(f.register("web", "h2", f.keptLease()))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testSweep(t, func(f *sweepFixture) {
+			testSweep(t, func(f *fixture) {
 				f.startFailing("h1")
 				f.run(outageAfter + time.Second)
 				f.kept = nil
@@ -97,7 +97,7 @@ func TestOutageEnds(t *testing.T) {
 }
 
 func TestOutageSurvivesForgettingOneOfItsHosts(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.startFailing("h1")
 		f.startFailing("h2")
 		f.run(outageAfter + time.Second)
@@ -111,20 +111,20 @@ func TestOutageSurvivesForgettingOneOfItsHosts(t *testing.T) {
 }
 
 func TestShortFailuresDoNotAddUpToAnOutage(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.startFailing("h1")
 		for range 3 {
 			f.run(outageAfter - 2*time.Second)
 			f.wantKeys(hostrecord.VanishedPrefix, "")
 			f.setHealth("h1", f.kept[0], discovery.StatusPassing)
-			f.run(sweepEvery)
+			f.run(roundEvery)
 			f.setHealth("h1", f.kept[0], discovery.StatusCritical)
 		}
 	})
 }
 
 func TestOutageOfAMissingServiceEndsWithItsMinimum(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.expect(1)
 		f.run(outageAfter + time.Second)
 		f.wantPage(true)

@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"fmt"
@@ -15,7 +15,7 @@ import (
 )
 
 func TestSweepLeavesAnUnusedStoreAlone(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.lease()
 		f.expire()
 		if f.rev() != 1 || f.sweeper.state != nil {
@@ -25,7 +25,7 @@ func TestSweepLeavesAnUnusedStoreAlone(t *testing.T) {
 }
 
 func TestSweepMarksALostHostOnce(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		began, stopped := time.Now(), hostrecord.Time(time.Now().Add(-time.Second))
 		f.record("crashed", hostrecord.Host{Lease: f.lease()})
 		f.record("stopped", hostrecord.Host{Lease: f.lease(), Stopped: stopped})
@@ -35,7 +35,8 @@ func TestSweepMarksALostHostOnce(t *testing.T) {
 			f.done(f.client.Put(f.Context(), hostrecord.HostKey(fmt.Sprint("unreadable", len(value))), []byte(value)))
 		}
 		f.expire()
-		if h := f.host("crashed"); h.Lost.Sub(began.Add(sweepTTL)).Abs() > time.Second || h.LastContact.Sub(began).Abs() > time.Second {
+		if h := f.host("crashed"); h.Lost.Sub(began.Add(testTTL)).Abs() > time.Second ||
+			h.LastContact.Sub(began).Abs() > time.Second {
 			f.Errorf("a host that was last heard at %v: %+v", began, h)
 		}
 		if h := f.host("stopped"); h.Lost.IsZero() || !h.LastContact.Equal(stopped) {
@@ -56,7 +57,7 @@ func TestSweepMarksALostHostOnce(t *testing.T) {
 }
 
 func TestSweepMarksADrainingHostAsLeftWhenItsLeaseEnds(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.record("gone", hostrecord.Host{Lease: f.lease(), Addr: "10.0.0.1", Draining: true})
 		f.record("running", hostrecord.Host{Lease: f.keptLease(), Addr: "10.0.0.1", Draining: true})
 		f.expire()
@@ -74,7 +75,7 @@ func TestSweepMarksADrainingHostAsLeftWhenItsLeaseEnds(t *testing.T) {
 }
 
 func TestSweepDoesNotTakeAnElectionForAContact(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		joined := time.Now().Add(-time.Hour)
 		f.record("silent", hostrecord.Host{Lease: f.lease(), Joined: joined})
 		f.record("heard", hostrecord.Host{Lease: f.keptLease(), Joined: joined})
@@ -88,12 +89,12 @@ func TestSweepDoesNotTakeAnElectionForAContact(t *testing.T) {
 }
 
 func TestSweepDoesNotOverwriteANewerRecord(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		lease := f.lease()
 		f.record("h1", hostrecord.Host{Lease: lease})
 		f.register("web", "h1", lease)
 		f.run(time.Second)
-		f.wait(sweepTTL)
+		f.wait(testTTL)
 		v, state := f.member.View(), f.sweeper.state
 		state.follow(v, f.member.Journal.Lookup, time.Now())
 		registry, err := f.sweeper.registry(f.Context(), v.KV.Rev())
@@ -114,7 +115,7 @@ func TestSweepDoesNotOverwriteANewerRecord(t *testing.T) {
 }
 
 func TestSweepRecordsOnlyServicesThatWentUnannounced(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		owner := func(name string) func(*discovery.Instance) {
 			return func(in *discovery.Instance) { in.Owner, in.Node = name, "" }
 		}
@@ -144,14 +145,14 @@ func TestSweepRecordsOnlyServicesThatWentUnannounced(t *testing.T) {
 
 		f.register("expired", "h1", f.keptLease())
 		f.remove(f.register("revoked", "h9", f.lease())) // comes and goes between two rounds
-		f.run(sweepEvery)
+		f.run(roundEvery)
 		f.wantKeys(hostrecord.VanishedPrefix, "expired-http worker")
 		f.wantKeys(hostrecord.HostPrefix, "h2 h4 h8")
 	})
 }
 
 func TestSweepRecordsHowToFindAVanishedService(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		read := func(svc string) hostrecord.Vanished {
 			return readRecord[hostrecord.Vanished](f, hostrecord.VanishedKey("default", svc))
 		}
@@ -179,7 +180,7 @@ func TestSweepRecordsHowToFindAVanishedService(t *testing.T) {
 }
 
 func TestSweepDoesNotTakeAV2DirectoryForAnInstance(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.done(f.client.Put(f.Context(), instancePrefix+"default/web/", nil))
 		f.register("web", "h1", f.lease())
 		f.expire()
@@ -188,7 +189,7 @@ func TestSweepDoesNotTakeAV2DirectoryForAnInstance(t *testing.T) {
 }
 
 func TestSweepKeepsAVanishedServiceUntilAnInstanceHasStarted(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.register("web", "h1", f.lease())
 		f.expire()
 		lease := f.keptLease()
@@ -198,20 +199,21 @@ func TestSweepKeepsAVanishedServiceUntilAnInstanceHasStarted(t *testing.T) {
 		f.run(time.Second)
 		f.wantKeys(hostrecord.VanishedPrefix, "web")
 		f.register("web", "h1", lease)
-		f.run(sweepEvery)
+		f.run(roundEvery)
 		f.wantKeys(hostrecord.VanishedPrefix, "")
 	})
 }
 
 func TestSweepInfersAHostOnlyWhenAllItsInstancesHaveExpired(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		lease := f.lease()
 		f.register("web", "old", lease)
 		f.register("db", "old", lease, func(in *discovery.Instance) { in.NS = "shop" })
 		f.register("web", "busy", f.lease())
 		other := f.register("db", "busy", f.keptLease())
 		f.expire()
-		if h := f.host("old"); !h.Inferred || !slices.Equal(h.Services, []string{"db.shop", "web"}) || h.Lost.Sub(h.LastContact) != sweepTTL {
+		if h := f.host("old"); !h.Inferred || !slices.Equal(h.Services, []string{"db.shop", "web"}) ||
+			h.Lost.Sub(h.LastContact) != testTTL {
 			f.Errorf("got %+v", h)
 		}
 		f.remove(other)
@@ -222,16 +224,16 @@ func TestSweepInfersAHostOnlyWhenAllItsInstancesHaveExpired(t *testing.T) {
 }
 
 func TestSweepOfANewLeaderFinishesTheWorkButRevivesNothing(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.register("forgotten", "h1", f.lease())
 		f.expire()
 		f.remove(hostrecord.VanishedKey("default", "forgotten"))
 		f.remove(hostrecord.HostKey("h1"))
 		f.register("missed", "h2", f.lease())
 		f.record("h3", hostrecord.Host{Lease: f.lease()})
-		f.wait(2 * sweepTTL)
+		f.wait(2 * testTTL)
 		f.newLeader()
-		f.run(sweepEvery)
+		f.run(roundEvery)
 		f.wantKeys(hostrecord.VanishedPrefix, "missed")
 		f.wantKeys(hostrecord.HostPrefix, "h2 h3")
 		if h := f.host("h3"); h.Lost.IsZero() || !h.LastContact.IsZero() {
@@ -241,14 +243,14 @@ func TestSweepOfANewLeaderFinishesTheWorkButRevivesNothing(t *testing.T) {
 }
 
 func TestSweepContinuesAfterACompaction(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.register("web", "h1", f.lease())
 		f.expire()
 		f.register("web", "h1", f.keptLease())
 		f.record("h2", hostrecord.Host{Lease: 1})
 		f.record("h3", hostrecord.Host{Lease: 1})
 		f.ok(f.client.Compact(f.Context(), f.rev()))
-		f.run(sweepEvery)
+		f.run(roundEvery)
 		f.wantKeys(hostrecord.VanishedPrefix, "")
 		f.wantKeys(hostrecord.HostPrefix, "h2 h3")
 		if f.host("h2").Lost.IsZero() {
@@ -258,7 +260,7 @@ func TestSweepContinuesAfterACompaction(t *testing.T) {
 }
 
 func TestSweepDeletesARecordThatARunningAgentNoLongerWrites(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.record("downgraded", hostrecord.Host{Lease: 1})
 		f.record("dead", hostrecord.Host{Lease: 1})
 		f.record("reused", hostrecord.Host{Lease: 1, Left: time.Now()})
@@ -274,7 +276,7 @@ func TestSweepDeletesARecordThatARunningAgentNoLongerWrites(t *testing.T) {
 }
 
 func TestSweepDeletesARecordWhoseLeaseALaterProcessHasAdopted(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		now := time.Now()
 		start := func(node string, h hostrecord.Host, epoch uint64, owner string) int64 {
 			h.Lease, h.Epoch = f.keptLease(), 5
@@ -303,10 +305,10 @@ func TestSweepDeletesARecordWhoseLeaseALaterProcessHasAdopted(t *testing.T) {
 }
 
 func TestSweepDeletesTheRecordOfAStoppedAgentWhoseLeaseIsRenewed(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.record("adopted", hostrecord.Host{Lease: f.keptLease(), Stopped: time.Now().Add(-time.Hour)})
 		f.record("running", hostrecord.Host{Lease: f.keptLease()})
-		f.run(sweepTTL + expirySlack)
+		f.run(testTTL + expirySlack)
 		f.wantKeys(hostrecord.HostPrefix, "adopted running")
 		f.run(time.Minute + 2*outdatedGrace)
 		f.wantKeys(hostrecord.HostPrefix, "running")
@@ -315,7 +317,7 @@ func TestSweepDeletesTheRecordOfAStoppedAgentWhoseLeaseIsRenewed(t *testing.T) {
 }
 
 func TestSweepDeletesOldRecords(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.record("up", hostrecord.Host{Lease: f.keptLease()})
 		f.record("lost", hostrecord.Host{Lease: f.lease()})
 		// a wrong clock
@@ -339,8 +341,8 @@ func TestSweepDeletesOldRecords(t *testing.T) {
 }
 
 func TestSweepBoundsTheNumberOfRecords(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
-		f.limits = sweepLimits{lost: 2, left: 1, vanished: 2}
+	testSweep(t, func(f *fixture) {
+		f.limits = limits{lost: 2, left: 1, vanished: 2}
 		f.newLeader()
 		for i := range 4 {
 			f.record(fmt.Sprint("pod", i), hostrecord.Host{Lease: 1, Left: time.Now()})
@@ -355,8 +357,8 @@ func TestSweepBoundsTheNumberOfRecords(t *testing.T) {
 }
 
 func TestSweepBatchesAMassLoss(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
-		const hosts = maxSweepChanges + 300
+	testSweep(t, func(f *fixture) {
+		const hosts = maxChanges + 300
 		for first := 0; first < hosts; first += 100 {
 			var txn sdk.Txn
 			for i := range 100 {
@@ -365,8 +367,8 @@ func TestSweepBatchesAMassLoss(t *testing.T) {
 			f.done(f.client.Txn(f.Context(), txn))
 		}
 		before := f.rev()
-		for _, want := range []int64{maxSweepChanges / maxSweepBatch, hosts / maxSweepBatch, hosts / maxSweepBatch} {
-			f.run(sweepEvery)
+		for _, want := range []int64{maxChanges / maxBatch, hosts / maxBatch, hosts / maxBatch} {
+			f.run(roundEvery)
 			if f.rev()-before != want {
 				f.Fatalf("%d transactions, want %d", f.rev()-before, want)
 			}
@@ -375,7 +377,7 @@ func TestSweepBatchesAMassLoss(t *testing.T) {
 }
 
 func TestSweepWorksWithAuthenticationAndOnlyUnderItsPrefixes(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.client = f.member.EnableAuth(f.T)
 		f.newLeader()
 		f.register("web", "h1", f.lease())
@@ -384,9 +386,9 @@ func TestSweepWorksWithAuthenticationAndOnlyUnderItsPrefixes(t *testing.T) {
 		if write, _ := f.member.Journal.Lookup(f.rev()); write.Address != "in-process:sweep" {
 			f.Errorf("the journal has %+v", write)
 		}
-		outside := sweepChange{key: "/app/k", value: []byte("v")}
-		for _, c := range []sweepChange{outside, {key: hostrecord.HostKey("h2"), with: &outside}} {
-			if err := f.sweeper.commit(f.Context(), []sweepChange{c}); err == nil {
+		outside := keyChange{key: "/app/k", value: []byte("v")}
+		for _, c := range []keyChange{outside, {key: hostrecord.HostKey("h2"), with: &outside}} {
+			if err := f.sweeper.commit(f.Context(), []keyChange{c}); err == nil {
 				f.Errorf("%+v was committed", c)
 			}
 		}
@@ -394,15 +396,15 @@ func TestSweepWorksWithAuthenticationAndOnlyUnderItsPrefixes(t *testing.T) {
 }
 
 func TestSweepClearsALossWhenTheHostReturnsAfterARestore(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.register("web", "h1", f.lease())
 		f.member.Replace(f.T, f.member.View(), restore.Options{})
 		f.client = f.member.Client(f.T)
 		f.newLeader()
-		f.run(2 * sweepTTL)
+		f.run(2 * testTTL)
 		f.wantKeys(hostrecord.HostPrefix, "h1")
 		f.register("web", "h1", f.keptLease())
-		f.run(sweepEvery)
+		f.run(roundEvery)
 		f.wantKeys(hostrecord.HostPrefix, "")
 		f.wantKeys(hostrecord.VanishedPrefix, "")
 	})

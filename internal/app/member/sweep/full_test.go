@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"errors"
@@ -13,12 +13,12 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-func (f *sweepFixture) setQuota(bytes int64) {
+func (f *fixture) setQuota(bytes int64) {
 	f.done(f.member.Node.Propose(f.Context(), machine.SetSettings, machine.Settings{Quota: bytes}.Encode(), "", 0))
 }
 
 // fillStore lowers the quota and raises the NOSPACE alarm.
-func (f *sweepFixture) fillStore() {
+func (f *fixture) fillStore() {
 	f.setQuota(1)
 	if _, err := f.client.Put(f.Context(), "k", nil); !errors.Is(err, sdk.ErrNoSpace) || !f.member.View().HasAlarm(pb.AlarmType_NOSPACE) {
 		f.Fatalf("the store is not full: %v", err)
@@ -26,7 +26,7 @@ func (f *sweepFixture) fillStore() {
 }
 
 // fillReserve fills the store and the part of the reserve that the sweep may use.
-func (f *sweepFixture) fillReserve() {
+func (f *fixture) fillReserve() {
 	f.fillStore()
 	const size = keyspace.MaxReservePut / 2
 	for range keyspace.ReserveSize(1) / 2 / size {
@@ -35,7 +35,7 @@ func (f *sweepFixture) fillReserve() {
 }
 
 func TestSweepRecordsLossesWhileTheStoreIsFull(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.record("h1", hostrecord.Host{Lease: f.lease()})
 		f.register("web", "h2", f.lease())
 		f.fillStore()
@@ -50,7 +50,7 @@ func TestSweepRecordsLossesWhileTheStoreIsFull(t *testing.T) {
 }
 
 func TestSweepPostponesPutsWhileTheReserveIsExhausted(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		lease := f.lease()
 		f.record("h1", hostrecord.Host{Lease: lease})
 		f.register("web", "h1", lease)
@@ -58,14 +58,14 @@ func TestSweepPostponesPutsWhileTheReserveIsExhausted(t *testing.T) {
 		f.fillReserve()
 		f.expire()
 		expired, before := time.Now(), f.member.View().Index
-		f.run(2 * sweepRetryAfter)
+		f.run(2 * retryAfter)
 		if entries := f.member.View().Index - before; entries > 2*uint64(changeKinds) {
 			f.Errorf("the sweep did not back off: the log grew by %d entries", entries)
 		}
 		f.wantKeys(hostrecord.HostPrefix, "h1")
 		f.wantKeys(hostrecord.VanishedPrefix, "")
 		f.setQuota(1 << 30)
-		f.run(sweepRetryAfter + sweepEvery)
+		f.run(retryAfter + roundEvery)
 		f.wantKeys(hostrecord.VanishedPrefix, "web")
 		if expired.Sub(f.host("h1").Lost).Abs() > 3*time.Second {
 			f.Errorf("lost at %v, want about %v", f.host("h1").Lost, expired)

@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"context"
@@ -61,7 +61,7 @@ func (e *evictions) follow(users *auth.State, now time.Time) {
 }
 
 // evictRevoked carries out the evictions that are due.
-func (s *sweeper) evictRevoked(ctx context.Context, v *machine.View, now time.Time) {
+func (s *Sweeper) evictRevoked(ctx context.Context, v *machine.View, now time.Time) {
 	e := &s.state.evictions
 	e.follow(v.Auth, now)
 	for user, due := range e.due {
@@ -75,7 +75,7 @@ func (s *sweeper) evictRevoked(ctx context.Context, v *machine.View, now time.Ti
 			}
 			if err != nil {
 				s.log.Warn("cannot remove the instances of a revoked host; retrying", "node", id.Name, "error", err)
-				e.due[user] = now.Add(sweepRetryAfter)
+				e.due[user] = now.Add(retryAfter)
 				return
 			}
 		}
@@ -85,7 +85,7 @@ func (s *sweeper) evictRevoked(ctx context.Context, v *machine.View, now time.Ti
 
 // evict removes the instances that date from before id's cutoff. It revokes their lease if that ends
 // nothing else of value, so that the host is recorded as lost. Otherwise it deletes them.
-func (s *sweeper) evict(ctx context.Context, id *enroll.Identity) error {
+func (s *Sweeper) evict(ctx context.Context, id *enroll.Identity) error {
 	registry, err := s.registry(ctx, s.state.instancesRev)
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func (s *sweeper) evict(ctx context.Context, id *enroll.Identity) error {
 
 // isRenewedByOthers reports whether a lease is not the host's, and was renewed after the host had
 // lost its access.
-func (s *sweeper) isRenewedByOthers(ctx context.Context, id *enroll.Identity, l lease.Lease) (bool, error) {
+func (s *Sweeper) isRenewedByOthers(ctx context.Context, id *enroll.Identity, l lease.Lease) (bool, error) {
 	if number, ok := keyspace.LeaseOwner(l.ID); ok && number == id.Number || l.Suspect != 0 {
 		return false, nil
 	}
@@ -139,7 +139,7 @@ func (s *sweeper) isRenewedByOthers(ctx context.Context, id *enroll.Identity, l 
 
 // markLost records a revoked host as lost if the lease that its record names has survived evict. It
 // leaves the lease alone, because a host may name any lease, even an empty one of another host.
-func (s *sweeper) markLost(ctx context.Context, id *enroll.Identity, now time.Time) error {
+func (s *Sweeper) markLost(ctx context.Context, id *enroll.Identity, now time.Time) error {
 	v, key := s.node.View(), hostrecord.HostKey(id.Name)
 	r, ok := v.KV.Get([]byte(key))
 	if !ok || r.ModRevision() > id.Cutoff {
@@ -155,7 +155,7 @@ func (s *sweeper) markLost(ctx context.Context, id *enroll.Identity, now time.Ti
 	if err != nil {
 		return err
 	}
-	return s.commit(ctx, []sweepChange{{key: key, rev: r.ModRevision(), value: value}})
+	return s.commit(ctx, []keyChange{{key: key, rev: r.ModRevision(), value: value}})
 }
 
 // isAbandoned reports whether a lease was granted to the host, and has no key from after its cutoff.

@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"context"
@@ -15,24 +15,24 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-const sweepTTL = 10 * time.Second
+const testTTL = 10 * time.Second
 
-// sweepFixture is a member on a simulated clock. Its sweep runs only when the test calls run.
-type sweepFixture struct {
+// fixture is a member on a simulated clock. Its sweep runs only when the test calls run.
+type fixture struct {
 	*testing.T
 	member  *membertest.Member
 	client  *sdk.Client
-	sweeper *sweeper
-	limits  sweepLimits
+	sweeper *Sweeper
+	limits  limits
 	skew    time.Duration // added to the time that the sweep sees
 	kept    []int64       // the leases that wait renews
 
 	suspectTime time.Duration
 }
 
-func testSweep(t *testing.T, test func(f *sweepFixture)) {
+func testSweep(t *testing.T, test func(f *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &sweepFixture{T: t, member: membertest.Open(t), limits: defaultSweepLimits}
+		f := &fixture{T: t, member: membertest.Open(t), limits: defaultLimits}
 		f.client = f.member.Client(t)
 		f.newLeader()
 		test(f)
@@ -40,32 +40,30 @@ func testSweep(t *testing.T, test func(f *sweepFixture)) {
 }
 
 // newLeader replaces the sweeper with one that has no state, as after an election.
-func (f *sweepFixture) newLeader() {
+func (f *fixture) newLeader() {
 	services, err := catalog.Open(f.Context(), catalog.Config{Client: f.client})
 	f.ok(err)
 	f.Cleanup(func() { f.ok(services.Close()) })
 	services.FollowLinks()
-	f.sweeper = &sweeper{
-		node: f.member.Node, journal: f.member.Journal, log: slog.New(slog.DiscardHandler), limits: f.limits,
-		suspectTime: f.suspectTime,
-		registry: func(ctx context.Context, rev int64) (*catalog.Snapshot, error) {
-			err := services.Await(ctx, rev)
-			return services.Snapshot(), err
-		},
+	registry := func(ctx context.Context, rev int64) (*catalog.Snapshot, error) {
+		err := services.Await(ctx, rev)
+		return services.Snapshot(), err
 	}
+	f.sweeper = New(f.member.Node, f.member.Journal, slog.New(slog.DiscardHandler), registry, f.suspectTime)
+	f.sweeper.limits = f.limits
 }
 
-func (f *sweepFixture) ok(err error) {
+func (f *fixture) ok(err error) {
 	f.Helper()
 	if err != nil {
 		f.Fatal(err)
 	}
 }
 
-func (f *sweepFixture) done(_ any, err error) { f.Helper(); f.ok(err) }
+func (f *fixture) done(_ any, err error) { f.Helper(); f.ok(err) }
 
 // wait lets time pass without a sweep.
-func (f *sweepFixture) wait(d time.Duration) {
+func (f *fixture) wait(d time.Duration) {
 	for _, lease := range f.kept {
 		f.done(f.client.KeepAliveOnce(f.Context(), lease))
 	}
@@ -73,29 +71,29 @@ func (f *sweepFixture) wait(d time.Duration) {
 }
 
 // run lets time pass while the sweep runs.
-func (f *sweepFixture) run(d time.Duration) {
+func (f *fixture) run(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); {
-		f.wait(sweepEvery)
-		f.sweeper.sweep(f.Context(), time.Now().Add(f.skew))
+		f.wait(roundEvery)
+		f.sweeper.Round(f.Context(), time.Now().Add(f.skew))
 	}
 }
 
 // expire runs the sweep until two seconds after the leases that are not kept have expired.
-func (f *sweepFixture) expire() { f.run(sweepTTL + 2*time.Second) }
+func (f *fixture) expire() { f.run(testTTL + 2*time.Second) }
 
-func (f *sweepFixture) lease() int64 {
-	l, err := f.client.Grant(f.Context(), sweepTTL)
+func (f *fixture) lease() int64 {
+	l, err := f.client.Grant(f.Context(), testTTL)
 	f.ok(err)
 	return l.ID
 }
 
-func (f *sweepFixture) keptLease() int64 {
+func (f *fixture) keptLease() int64 {
 	f.kept = append(f.kept, f.lease())
 	return f.kept[len(f.kept)-1]
 }
 
 // register stores an instance of svc whose ID, node and owner are node.
-func (f *sweepFixture) register(svc, node string, lease int64, edits ...func(*discovery.Instance)) string {
+func (f *fixture) register(svc, node string, lease int64, edits ...func(*discovery.Instance)) string {
 	in := discovery.Instance{NS: "default", Svc: svc, ID: node, Node: node, Owner: node, Endpoints: []discovery.Endpoint{{Addr: "10.0.0.1", Port: 80}}}
 	for _, edit := range edits {
 		edit(&in)
@@ -106,17 +104,17 @@ func (f *sweepFixture) register(svc, node string, lease int64, edits ...func(*di
 }
 
 // record stores a host's record and address, as its agent does.
-func (f *sweepFixture) record(node string, h hostrecord.Host) {
+func (f *fixture) record(node string, h hostrecord.Host) {
 	f.done(f.client.Txn(f.Context(), sdk.Txn{Then: []sdk.Op{
 		sdk.OpPut(hostrecord.HostKey(node), hostrecord.Encode(h)), sdk.OpPut(hostrecord.AddressKey(node), hostrecord.Encode(hostrecord.Address{Addr: "10.0.0.1"})),
 	}}))
 }
 
-func (f *sweepFixture) remove(key string) { f.done(f.client.Delete(f.Context(), key)) }
+func (f *fixture) remove(key string) { f.done(f.client.Delete(f.Context(), key)) }
 
-func (f *sweepFixture) rev() int64 { return f.member.View().KV.Rev() }
+func (f *fixture) rev() int64 { return f.member.View().KV.Rev() }
 
-func readRecord[R hostrecord.Record](f *sweepFixture, key string) R {
+func readRecord[R hostrecord.Record](f *fixture, key string) R {
 	f.Helper()
 	stored, ok := f.member.View().KV.Get([]byte(key))
 	if !ok {
@@ -127,13 +125,13 @@ func readRecord[R hostrecord.Record](f *sweepFixture, key string) R {
 	return r
 }
 
-func (f *sweepFixture) host(node string) hostrecord.Host {
+func (f *fixture) host(node string) hostrecord.Host {
 	f.Helper()
 	return readRecord[hostrecord.Host](f, hostrecord.HostKey(node))
 }
 
 // wantKeys checks the names of the keys under a prefix.
-func (f *sweepFixture) wantKeys(prefix, want string) {
+func (f *fixture) wantKeys(prefix, want string) {
 	f.Helper()
 	r, err := f.client.Get(f.Context(), prefix, sdk.WithPrefix())
 	f.ok(err)
@@ -147,7 +145,7 @@ func (f *sweepFixture) wantKeys(prefix, want string) {
 }
 
 // wantIdle checks that the sweep writes nothing for a while.
-func (f *sweepFixture) wantIdle() {
+func (f *fixture) wantIdle() {
 	f.Helper()
 	before := f.rev()
 	f.run(2 * time.Second)

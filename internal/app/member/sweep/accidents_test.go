@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"testing"
@@ -11,26 +11,26 @@ import (
 )
 
 func TestSweepTellsAnAccidentFromADeregistration(t *testing.T) {
-	type step func(f *sweepFixture, lease int64)
+	type step func(f *fixture, lease int64)
 	ref := discovery.Ref{NS: "default", Svc: "web", ID: "h1"}
 	maintained := func(in *discovery.Instance) { in.Epoch = 1 }
 	deregister := func(c removal.Cause) step {
-		return func(f *sweepFixture, l int64) {
+		return func(f *fixture, l int64) {
 			f.ok(discovery.NewRegistry(discovery.RegistryConfig{Store: f.client}).Deregister(removal.WithCause(f.Context(), c), l, ref))
 		}
 	}
 	deletePrefix := func(prefix string) step {
-		return func(f *sweepFixture, _ int64) { f.done(f.client.Delete(f.Context(), prefix, sdk.WithPrefix())) }
+		return func(f *fixture, _ int64) { f.done(f.client.Delete(f.Context(), prefix, sdk.WithPrefix())) }
 	}
 	inTxn := func(op sdk.Op) step {
-		return func(f *sweepFixture, _ int64) { f.done(f.client.Txn(f.Context(), sdk.Txn{Then: []sdk.Op{op}})) }
+		return func(f *fixture, _ int64) { f.done(f.client.Txn(f.Context(), sdk.Txn{Then: []sdk.Op{op}})) }
 	}
 	var (
-		deleteKey step = func(f *sweepFixture, _ int64) { f.remove(ref.InstanceKey()) }
-		byHand    step = func(f *sweepFixture, _ int64) { f.register("web", "h1", 0) }
-		drain     step = func(f *sweepFixture, l int64) { f.register("web", "h1", l, maintained, draining) }
-		restart   step = func(f *sweepFixture, l int64) { f.register("web", "h1", l, maintained) }
-		operator  step = func(f *sweepFixture, _ int64) { f.done(discovery.Remove(f.Context(), f.client, ref, "ann", "")) }
+		deleteKey step = func(f *fixture, _ int64) { f.remove(ref.InstanceKey()) }
+		byHand    step = func(f *fixture, _ int64) { f.register("web", "h1", 0) }
+		drain     step = func(f *fixture, l int64) { f.register("web", "h1", l, maintained, draining) }
+		restart   step = func(f *fixture, l int64) { f.register("web", "h1", l, maintained) }
+		operator  step = func(f *fixture, _ int64) { f.done(discovery.Remove(f.Context(), f.client, ref, "ann", "")) }
 	)
 	for name, c := range map[string]struct {
 		steps []step
@@ -50,12 +50,12 @@ func TestSweepTellsAnAccidentFromADeregistration(t *testing.T) {
 		"by hand, prefix deleted":     {[]step{byHand, deletePrefix(instancePrefix)}, hostrecord.CauseDeleted},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testSweep(t, func(f *sweepFixture) {
+			testSweep(t, func(f *fixture) {
 				lease := f.keptLease()
 				f.record("h1", hostrecord.Host{Lease: lease, Epoch: 1})
 				restart(f, lease)
 				for _, step := range c.steps {
-					f.run(sweepEvery)
+					f.run(roundEvery)
 					step(f, lease)
 				}
 				f.run(time.Second)

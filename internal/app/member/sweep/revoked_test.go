@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"testing"
@@ -12,25 +12,25 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-func (f *sweepFixture) change(c auth.Change) {
+func (f *fixture) change(c auth.Change) {
 	f.Helper()
 	f.done(f.member.Node.Propose(f.Context(), machine.Enrollment, c.Encode(), "", 0))
 }
 
-func (f *sweepFixture) enroll(node, key string) {
+func (f *fixture) enroll(node, key string) {
 	f.Helper()
 	f.change(auth.Change{Add: &enroll.Identity{Kind: enroll.Agent, Name: node, Key: enroll.Sum([]byte(key))}})
 }
 
 // endlessLease grants a lease with the given ID that outlasts any test.
-func (f *sweepFixture) endlessLease(id int64) int64 {
+func (f *fixture) endlessLease(id int64) int64 {
 	f.Helper()
 	f.done(f.client.Grant(f.Context(), 9_000_000_000*time.Second, sdk.WithLeaseID(id)))
 	return id
 }
 
 func TestSweepRemovesTheInstancesOfRevokedAndReplacedHosts(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		// A fresh cluster numbers its identities from 1.
 		own1, own2 := f.endlessLease((&keyspace.Host{Number: 1}).LeaseID(0, false)), f.endlessLease((&keyspace.Host{Number: 2}).LeaseID(0, false))
 		shared := f.endlessLease(7)
@@ -70,7 +70,7 @@ func TestSweepRemovesTheInstancesOfRevokedAndReplacedHosts(t *testing.T) {
 }
 
 func TestSweepSparesAForeignLeaseThatIsStillRenewed(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.done(f.client.Grant(f.Context(), time.Minute, sdk.WithLeaseID(7)))
 		f.kept = append(f.kept, 7)
 		f.register("live", "h1", 7)
@@ -83,7 +83,7 @@ func TestSweepSparesAForeignLeaseThatIsStillRenewed(t *testing.T) {
 }
 
 func TestSweepMarksARevokedHostAsLostWithoutEndingALeaseThatItOnlyNames(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		shared := f.endlessLease(7)
 		for _, node := range []string{"h1", "h2"} {
 			f.record(node, hostrecord.Host{Lease: shared})

@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"flag"
@@ -33,7 +33,7 @@ var sources = map[string]source{
 
 // A program is the only instance of web, on the host h1. Its methods write what its source would.
 type program struct {
-	*sweepFixture
+	*fixture
 	source
 	agent, held int64 // the leases of the agent and of the instance, or 0
 }
@@ -172,9 +172,9 @@ func testPrograms(t *testing.T, e events, test func(p *program, event func(*prog
 				continue
 			}
 			t.Run(name+"/"+event, func(t *testing.T) {
-				testSweep(t, func(f *sweepFixture) {
+				testSweep(t, func(f *fixture) {
 					f.Logf("seed %d", *outageSeed)
-					p := &program{sweepFixture: f, source: sources[name]}
+					p := &program{fixture: f, source: sources[name]}
 					p.repair()
 					test(p, e[event], rand.New(rand.NewPCG(*outageSeed, uint64(i*len(e)+j))))
 				})

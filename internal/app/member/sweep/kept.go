@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"slices"
@@ -15,7 +15,7 @@ import (
 
 const (
 	// keepAhead is how long before a lease expires its instances are copied, so that readers see no gap.
-	keepAhead = 4 * sweepEvery
+	keepAhead = 4 * roundEvery
 	// Only the last maxKeptPerService instances of a service are kept, and maxKept in all. The suspect
 	// time of their leases covers larger losses.
 	maxKeptPerService = 20
@@ -28,7 +28,7 @@ const (
 
 // A keeper maintains the records of package kept during one round.
 type keeper struct {
-	*sweepState
+	*state
 	view      *machine.View
 	registry  *catalog.Snapshot
 	addresses *addressOwners
@@ -54,7 +54,7 @@ func (late renewals) anyExpiring() bool {
 }
 
 // plan adds the changes of the records to p.
-func (k *keeper) plan(p *sweepPlan) {
+func (k *keeper) plan(p *plan) {
 	history := k.view.History.String()
 	for _, h := range k.hosts.records {
 		wasUp := h.Left.IsZero() && (h.ended.IsZero() || k.now.Sub(h.ended) < k.hosts.suspectTime)
@@ -70,7 +70,7 @@ func (k *keeper) plan(p *sweepPlan) {
 		ref, _ := kept.ParseKey(string(stored.Key()))
 		for _, r := range k.registry.Kept(catalog.ServiceName{NS: ref.NS, Name: ref.Svc}) {
 			if r.Instance.ID == ref.ID && (k.withdrawn[ref] > r.Rev || !k.mayKeep(r)) {
-				p.add(deletes, sweepChange{key: kept.Key(ref), rev: stored.ModRevision()})
+				p.add(deletes, keyChange{key: kept.Key(ref), rev: stored.ModRevision()})
 			}
 		}
 	}
@@ -178,4 +178,10 @@ func (k *keeper) hasConfirmedPeer(in *discovery.Instance) bool {
 // current history ID.
 func predatesRestore(history string, h *hostrecord.Host) bool {
 	return h.History != "" && h.History != history
+}
+
+// IsUnheardSinceRestore reports whether a host holds a lease only because a restored backup says so.
+func IsUnheardSinceRestore(v *machine.View, node string, lease int64) bool {
+	h, ok := hostAt(v, node, v.KV.Rev())
+	return ok && h.Lease == lease && predatesRestore(v.History.String(), &h)
 }

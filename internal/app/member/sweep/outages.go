@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"cmp"
@@ -26,10 +26,10 @@ const (
 	restPerService = 200 * time.Microsecond
 )
 
-// outageSweep records the outages that have lasted, and ends them. The rules of package problem decide
+// outageRecords records the outages that have lasted, and ends them. The rules of package problem decide
 // which services are down. Those rules cannot tell a drained or removed failure from planned work
 // without the record.
-type outageSweep struct {
+type outageRecords struct {
 	unwell   problem.Index
 	vanished hosts.Index
 	// down holds the outages without a record. It is nil before a leader's first search.
@@ -47,8 +47,8 @@ func serviceNamed(name string) catalog.ServiceName {
 }
 
 // planOutages adds the changes of the outages' records to p.
-func (s *sweepState) planOutages(
-	p *sweepPlan, v *machine.View, registry *catalog.Snapshot, j *journal.Journal, now time.Time,
+func (s *state) planOutages(
+	p *plan, v *machine.View, registry *catalog.Snapshot, j *journal.Journal, now time.Time,
 ) {
 	if now.Before(s.outages.restUntil) {
 		return
@@ -59,7 +59,7 @@ func (s *sweepState) planOutages(
 		switch service := registry.Service(n.NS, n.Name); {
 		case !r.Outage:
 		case problem.Recovered(registry, n), r.Instance == "" && !expectsInstances(service):
-			p.add(deletes, sweepChange{key: hostrecord.VanishedPrefix + name, rev: r.rev})
+			p.add(deletes, keyChange{key: hostrecord.VanishedPrefix + name, rev: r.rev})
 		default:
 			s.planRecord(p, name, service, r.since)
 		}
@@ -87,7 +87,7 @@ func expectsInstances(service *catalog.ServiceView) bool {
 
 // planRecord writes the record of an outage, unless it is current. The record names an instance that
 // remains, so that forgetting another host does not end the outage. The service may be nil.
-func (s *sweepState) planRecord(p *sweepPlan, name string, service *catalog.ServiceView, since time.Time) {
+func (s *state) planRecord(p *plan, name string, service *catalog.ServiceView, since time.Time) {
 	var remaining []*catalog.InstanceView
 	if service != nil {
 		remaining = service.WithWorkers()
@@ -109,11 +109,11 @@ func (s *sweepState) planRecord(p *sweepPlan, name string, service *catalog.Serv
 	}
 	record.Outage, record.Since = true, hostrecord.Time(since)
 	p.add(vanishedPuts,
-		sweepChange{key: hostrecord.VanishedPrefix + name, rev: old.rev, value: hostrecord.Encode(record)})
+		keyChange{key: hostrecord.VanishedPrefix + name, rev: old.rev, value: hostrecord.Encode(record)})
 }
 
 // search updates o.down.
-func (o *outageSweep) search(
+func (o *outageRecords) search(
 	v *machine.View, registry *catalog.Snapshot, records map[string]*sweptService, j *journal.Journal, now time.Time,
 ) {
 	isSettled := func(n catalog.ServiceName) bool {
@@ -150,7 +150,7 @@ func (o *outageSweep) search(
 }
 
 // history returns the history for one search. A revision of unknown age counts from its first use.
-func (o *outageSweep) history(v *machine.View, j *journal.Journal, now time.Time) problem.History {
+func (o *outageRecords) history(v *machine.View, j *journal.Journal, now time.Time) problem.History {
 	at, _ := v.KV.At(0) // the current revision always exists
 	known := o.dates
 	o.dates = map[int64]time.Time{}

@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"context"
@@ -12,6 +12,9 @@ import (
 
 // A member cannot watch the connection of a host that is behind a proxy, or that has died with its
 // member. The leader therefore also marks a host as suspect when the renewal of its lease is overdue.
+
+// maxAnswerDelay is how soon the other members must answer to count as keeping up.
+const maxAnswerDelay = time.Second
 
 // overdueAfter returns the silence after which a renewal is overdue. An agent renews after a third of
 // the TTL, and may need three seconds to connect to another member first.
@@ -31,7 +34,7 @@ type excuses struct {
 type renewals map[int64]lease.Renewal
 
 // lateRenewals asks the member about the leases of all recorded hosts.
-func (s *sweeper) lateRenewals(ctx context.Context) (renewals, error) {
+func (s *Sweeper) lateRenewals(ctx context.Context) (renewals, error) {
 	ids := make([]int64, 0, len(s.state.hosts.records))
 	for _, h := range s.state.hosts.records {
 		if h.Lost.IsZero() {
@@ -45,7 +48,7 @@ func (s *sweeper) lateRenewals(ctx context.Context) (renewals, error) {
 }
 
 // markOverdue marks the hosts whose renewals are overdue, and deletes such marks after a renewal.
-func (s *sweeper) markOverdue(ctx context.Context, v *machine.View, late renewals, now time.Time) error {
+func (s *Sweeper) markOverdue(ctx context.Context, v *machine.View, late renewals, now time.Time) error {
 	e := &s.state.excuses
 	if now.Sub(e.lastRound) > maxRound {
 		e.trouble = now
@@ -56,12 +59,12 @@ func (s *sweeper) markOverdue(ctx context.Context, v *machine.View, late renewal
 		return !isLate
 	})
 
-	var renewed []sweepChange
+	var renewed []keyChange
 	for id, r := range marksIn(v) {
 		if _, isLate := late[id]; isLate {
 			e.marked[id] = now
 		} else if mark := suspicion.Decode(r.Value()); mark.Overdue && s.isRenewed(ctx, id) {
-			renewed = append(renewed, sweepChange{key: string(r.Key()), rev: r.ModRevision()})
+			renewed = append(renewed, keyChange{key: string(r.Key()), rev: r.ModRevision()})
 		}
 	}
 	if err := s.commitAll(ctx, renewed); err != nil {
@@ -77,17 +80,17 @@ func (s *sweeper) markOverdue(ctx context.Context, v *machine.View, late renewal
 		return nil
 	}
 	s.log.Info("marking the instances of hosts with overdue renewals as suspect", "hosts", len(marks))
-	return s.mark(ctx, marks)
+	return Mark(ctx, s.node, s.journal, marks)
 }
 
 // isRenewed reports whether a lease was renewed recently or has ended. No host record need name it.
-func (s *sweeper) isRenewed(ctx context.Context, id int64) bool {
+func (s *Sweeper) isRenewed(ctx context.Context, id int64) bool {
 	late, err := s.node.LateRenewals(ctx, []int64{id})
 	return err == nil && len(late) == 0
 }
 
 // overdueMarks returns the marks to write, by lease.
-func (s *sweeper) overdueMarks(v *machine.View, late renewals, now time.Time) map[int64]suspicion.Mark {
+func (s *Sweeper) overdueMarks(v *machine.View, late renewals, now time.Time) map[int64]suspicion.Mark {
 	if len(late) == 0 {
 		return nil
 	}
@@ -100,12 +103,12 @@ func (s *sweeper) overdueMarks(v *machine.View, late renewals, now time.Time) ma
 	marks := map[int64]suspicion.Mark{}
 	for _, h := range s.state.hosts.records {
 		r, isLate := late[h.Lease]
-		if !isLate || !h.EarlyDetection || r.Remaining == 0 || len(marks) == maxSweepChanges {
+		if !isLate || !h.EarlyDetection || r.Remaining == 0 || len(marks) == maxChanges {
 			continue
 		}
 		// An agent that stops in an orderly way writes its record.
 		silence := min(r.TTL-r.Remaining, now.Sub(h.read))
-		if min(silence, calm, now.Sub(e.marked[h.Lease])) >= overdueAfter(r.TTL) && holdsInstances(v, h.Lease) {
+		if min(silence, calm, now.Sub(e.marked[h.Lease])) >= overdueAfter(r.TTL) && HoldsInstances(v, h.Lease) {
 			marks[h.Lease] = suspicion.Mark{Early: true, Overdue: true, Heard: now.Add(-silence).UTC()}
 		}
 	}
@@ -114,19 +117,19 @@ func (s *sweeper) overdueMarks(v *machine.View, late renewals, now time.Time) ma
 
 // membersKeepUp reports whether the members that are in contact answer promptly. Otherwise a renewal
 // may be waiting at one of them.
-func (s *sweeper) membersKeepUp(ctx context.Context, v *machine.View) bool {
+func (s *Sweeper) membersKeepUp(ctx context.Context, v *machine.View) bool {
 	absent := map[uint64]bool{s.node.ID(): true}
 	for _, absence := range s.journal.Absences() {
-		absent[absence.Member] = absent[absence.Member] || time.Since(absence.To) < maxPause
+		absent[absence.Member] = absent[absence.Member] || time.Since(absence.To) < maxAnswerDelay
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, maxPause)
+	ctx, cancel := context.WithTimeout(ctx, maxAnswerDelay)
 	defer cancel()
 	for _, other := range v.Members {
 		if absent[other.ID] {
 			continue
 		}
-		if answer, _ := s.node.Query(ctx, other.ID, []byte(presenceQuestion)); string(answer) == askLater {
+		if answer, _ := s.node.Query(ctx, other.ID, []byte(PresenceQuery)); string(answer) == AskLater {
 			return false
 		}
 	}

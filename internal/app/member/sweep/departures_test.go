@@ -1,4 +1,4 @@
-package member
+package sweep
 
 import (
 	"testing"
@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/registry/forget"
 )
 
-func (f *sweepFixture) forget(node string) {
+func (f *fixture) forget(node string) {
 	f.Helper()
 	f.done(forget.Host(f.Context(), f.client, node))
 }
@@ -19,34 +19,34 @@ func draining(in *discovery.Instance) { in.State = discovery.StateDraining }
 // Each case begins with the host h1, which runs the only instance of web. The leader that saw the
 // events, its successor, and a leader that finds them unread must all write the same records.
 func TestSweepJudgesALossByTheRecordsOfItsTime(t *testing.T) {
-	type step func(f *sweepFixture, lease int64)
+	type step func(f *fixture, lease int64)
 	var (
-		leave    step = func(f *sweepFixture, l int64) { f.record("h1", hostrecord.Host{Lease: l, Left: time.Now()}) }
-		adopt    step = func(f *sweepFixture, l int64) { f.record("h1", hostrecord.Host{Lease: l}) }
-		rejoin   step = func(f *sweepFixture, _ int64) { f.record("h1", hostrecord.Host{Lease: f.keptLease()}) }
-		drop     step = func(f *sweepFixture, _ int64) { f.forget("h1") }
-		remove   step = func(f *sweepFixture, _ int64) { f.remove(hostrecord.HostKey("h1")) }
-		expire   step = func(f *sweepFixture, _ int64) { f.expire() }
-		compact  step = func(f *sweepFixture, _ int64) { f.ok(f.client.Compact(f.Context(), f.rev())) }
-		resume   step = func(f *sweepFixture, _ int64) { f.remove(discovery.NodeOverrideKey("h1")) }
-		maintain step = func(f *sweepFixture, _ int64) {
+		leave    step = func(f *fixture, l int64) { f.record("h1", hostrecord.Host{Lease: l, Left: time.Now()}) }
+		adopt    step = func(f *fixture, l int64) { f.record("h1", hostrecord.Host{Lease: l}) }
+		rejoin   step = func(f *fixture, _ int64) { f.record("h1", hostrecord.Host{Lease: f.keptLease()}) }
+		drop     step = func(f *fixture, _ int64) { f.forget("h1") }
+		remove   step = func(f *fixture, _ int64) { f.remove(hostrecord.HostKey("h1")) }
+		expire   step = func(f *fixture, _ int64) { f.expire() }
+		compact  step = func(f *fixture, _ int64) { f.ok(f.client.Compact(f.Context(), f.rev())) }
+		resume   step = func(f *fixture, _ int64) { f.remove(discovery.NodeOverrideKey("h1")) }
+		maintain step = func(f *fixture, _ int64) {
 			o := discovery.Override{Admin: discovery.AdminMaintenance}
 			f.done(f.client.Put(f.Context(), discovery.NodeOverrideKey("h1"), o.Encode()))
 		}
-		drain step = func(f *sweepFixture, l int64) { f.register("web", "h1", l, draining) }
+		drain step = func(f *fixture, l int64) { f.register("web", "h1", l, draining) }
 		// The host h0 runs another instance of web.
-		oldServes step = func(f *sweepFixture, _ int64) { f.register("web", "h0", f.keptLease()) }
-		oldDrains step = func(f *sweepFixture, _ int64) { f.register("web", "h0", f.keptLease(), draining) }
-		oldGoes   step = func(f *sweepFixture, _ int64) {
+		oldServes step = func(f *fixture, _ int64) { f.register("web", "h0", f.keptLease()) }
+		oldDrains step = func(f *fixture, _ int64) { f.register("web", "h0", f.keptLease(), draining) }
+		oldGoes   step = func(f *fixture, _ int64) {
 			f.remove(discovery.Ref{NS: "default", Svc: "web", ID: "h0"}.InstanceKey())
 		}
-		oldExpires step = func(f *sweepFixture, _ int64) { f.kept = nil; f.expire() }
+		oldExpires step = func(f *fixture, _ int64) { f.kept = nil; f.expire() }
 		// A later process that writes no record adopts the lease.
-		downgrade step = func(f *sweepFixture, l int64) {
+		downgrade step = func(f *fixture, l int64) {
 			f.register("web", "h1", l, func(in *discovery.Instance) { in.Epoch = 9 })
 		}
 		// Another program registers an instance on the host, and its lease is revoked later.
-		outlive step = func(f *sweepFixture, _ int64) {
+		outlive step = func(f *fixture, _ int64) {
 			f.register("web", "h1", f.keptLease(), func(in *discovery.Instance) { in.ID = "other" })
 			f.expire()
 			f.ok(f.client.Revoke(f.Context(), f.kept[0]))
@@ -86,7 +86,7 @@ func TestSweepJudgesALossByTheRecordsOfItsTime(t *testing.T) {
 	} {
 		for mode, swept := range map[string]bool{"swept": true, "unswept": false} {
 			t.Run(name+"/"+mode, func(t *testing.T) {
-				testSweep(t, func(f *sweepFixture) {
+				testSweep(t, func(f *fixture) {
 					if !swept {
 						f.sweeper.node = follower{f.sweeper.node}
 					}
@@ -94,7 +94,7 @@ func TestSweepJudgesALossByTheRecordsOfItsTime(t *testing.T) {
 					adopt(f, lease)
 					f.register("web", "h1", lease)
 					for _, step := range c.steps {
-						f.run(sweepEvery)
+						f.run(roundEvery)
 						step(f, lease)
 					}
 					f.run(time.Second)
@@ -109,17 +109,17 @@ func TestSweepJudgesALossByTheRecordsOfItsTime(t *testing.T) {
 }
 
 // A follower is a member that knows no leader, and therefore does not sweep.
-type follower struct{ sweepNode }
+type follower struct{ Node }
 
 func (follower) Leader() uint64 { return 0 }
 
 func TestSweepReportsAHostThatRanOnAfterItsRecordWasDeleted(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		lease := f.keptLease()
 		f.record("h1", hostrecord.Host{Lease: lease})
 		f.register("web", "h1", lease)
 		f.remove(hostrecord.HostKey("h1"))
-		f.run(2*sweepTTL + expirySlack)
+		f.run(2*testTTL + expirySlack)
 		f.kept = nil
 		f.expire()
 		f.wantKeys(hostrecord.VanishedPrefix, "web")
@@ -128,7 +128,7 @@ func TestSweepReportsAHostThatRanOnAfterItsRecordWasDeleted(t *testing.T) {
 }
 
 func TestSweepDropsThePendingLossesThatAreForgotten(t *testing.T) {
-	testSweep(t, func(f *sweepFixture) {
+	testSweep(t, func(f *fixture) {
 		f.register("again", "h0", f.lease())
 		f.expire()
 		f.register("again", "h0", f.lease(), func(in *discovery.Instance) { in.State = discovery.StateStarting })
@@ -141,14 +141,14 @@ func TestSweepDropsThePendingLossesThatAreForgotten(t *testing.T) {
 		f.record("restricted", hostrecord.Host{})
 		f.remove(hostrecord.HostKey("restricted"))
 		f.register("restricted", "restricted", f.lease())
-		f.run(sweepEvery)
+		f.run(roundEvery)
 		f.fillReserve()
-		f.run(sweepTTL + 2*outdatedGrace)
+		f.run(testTTL + 2*outdatedGrace)
 		f.forget("forgotten")
 		f.forget("restricted")
 		f.done(forget.Service(f.Context(), f.client, "default", "again"))
 		f.setQuota(1 << 30)
-		f.wait(sweepRetryAfter)
+		f.wait(retryAfter)
 		f.run(time.Second)
 		f.wantKeys(hostrecord.VanishedPrefix, "kept outdated")
 		f.wantKeys(hostrecord.HostPrefix, "h0 kept")

@@ -1,0 +1,25 @@
+// Package sweep holds the leader's rules for hosts and services. They maintain what no agent can
+// write, because it is silent or gone.
+//
+// # Rules
+//
+//   - A host whose renewal is overdue becomes suspect, unless a member may be at fault (overdue.go).
+//   - The last instances of a service are kept when their agents' leases expire (kept.go).
+//   - An expired instance ends when others have taken over its traffic (takeovers.go), or when its
+//     address has a new owner (addresses.go).
+//   - A host whose lease ends is recorded as lost (hosts.go), unless it has left (departures.go).
+//   - A service that loses its last instance is recorded as vanished (services.go), and one without
+//     a healthy instance as having an outage (outages.go).
+//   - Those records are deleted when they are too old or too many (state.go).
+//   - The instances of a revoked or replaced host are removed (revoked.go).
+//   - An absent ephemeral host loses its name (ephemeral.go), and does so sooner if another machine
+//     waits for it. That machine inherits no drain (successors.go).
+//
+// # Rounds
+//
+// The sweep reads the store's events since its last round, and then compares what it has learnt
+// with the current view. Each write is conditional on the revision of the key that it replaces, so
+// a deposed leader does no harm. A new leader reads the recent events again. Its predecessor's
+// writes are among those events, so it knows which losses are already recorded. It judges each loss
+// by the host's record as of that revision and by the later events, never by the current record.
+package sweep

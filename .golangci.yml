@@ -48,7 +48,7 @@ linters:
   exclusions:
     rules:
       # Only the deterministic packages must not read the clock.
-      - path-except: ^internal/base/interval/|^core/(mvcc|lease|membership|machine|spec|replica|simtest)/|^dnsserver/answer/|_test\.go$
+      - path-except: ^internal/base/interval/|^core/(mvcc|lease|membership|machine|spec|replica|simtest)/|^dnsserver/answer/|^internal/app/member/sweep/(addresses|departures|evidence|hosts|kept|overdue|peers|services|state|takeovers)\.go$|_test\.go$
         linters: [forbidigo]
         text: pass the time as an argument
       - path: _test\.go$

@@ -2,27 +2,36 @@ package sweep
 
 import (
 	"net/netip"
+	"slices"
 	"time"
 
-	"github.com/musterhq/muster/core/journal"
-	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/keyspace/suspicion"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
 
-// Clouds give a dead host's address to a new host, whose ports then accept the readers' probes. Once
-// its lease has expired, a silent instance therefore yields to one that was registered at the same
-// port after it fell silent. Live hosts can share an address, so an older instance proves nothing.
+// Clouds give a dead host's address to a new host, whose ports then accept the readers' probes.
+// Once its lease has expired, a silent instance therefore yields to a host with its address, or an
+// instance with its address and port, that first appeared after it fell silent. Live hosts can
+// share an address, so an older one proves nothing.
 
-// addressOwners finds out who listens at an address, as of one view.
+// addressOwners finds out who listens at an address, during one round.
 type addressOwners struct {
-	view     *machine.View
-	registry *catalog.Snapshot
-	journal  *journal.Journal
+	*evidence
+	hosts map[string][]string // the names of the hosts that are in contact, by address
 	// newest holds, for each address that was asked for, when each port was last registered.
 	newest map[netip.Addr]map[port]time.Time
+}
+
+func newAddressOwners(e *evidence, hosts map[string]*sweptHost) *addressOwners {
+	a := &addressOwners{e, map[string][]string{}, map[netip.Addr]map[port]time.Time{}}
+	for node, h := range hosts {
+		_, isLate := e.late[h.Lease]
+		if _, leased := e.view.Leases.Lookup(h.Lease); leased && !isLate {
+			a.hosts[h.Addr] = append(a.hosts[h.Addr], node)
+		}
+	}
+	return a
 }
 
 type port struct {
@@ -30,24 +39,21 @@ type port struct {
 	number uint32
 }
 
-// isTaken reports whether another instance was registered at a port of in after the time heard.
+// isTaken reports whether an endpoint of in has had a new owner since the time heard.
 func (a *addressOwners) isTaken(in *discovery.Instance, heard time.Time) bool {
-	_, returned := a.registeredAt(a.registry.Instance(in.NS, in.Svc, in.ID))
-	return !returned && a.lastRegistration(in).After(heard)
-}
-
-// lastRegistration returns when a host in contact last registered one of the ports of in, or zero.
-func (a *addressOwners) lastRegistration(in *discovery.Instance) (last time.Time) {
-	for _, e := range in.Endpoints {
-		ip, ok := e.IP()
-		if !ok {
-			continue
-		}
-		if at := a.portsAt(ip)[port{e.Proto, e.Port}]; at.After(last) {
-			last = at
-		}
+	if _, returned := a.registeredAt(a.registry.Instance(in.NS, in.Svc, in.ID)); returned {
+		return false
 	}
-	return last
+
+	isNewHost := func(node string) bool {
+		appeared, _ := a.createdAt(hostrecord.HostKey(node))
+		return node != in.Node && appeared.After(heard)
+	}
+	return slices.ContainsFunc(in.Endpoints, func(e discovery.Endpoint) bool {
+		ip, isIP := e.IP()
+		hasNewInstance := isIP && a.portsAt(ip)[port{e.Proto, e.Port}].After(heard)
+		return hasNewInstance || slices.ContainsFunc(a.hosts[e.Addr], isNewHost)
+	})
 }
 
 func (a *addressOwners) portsAt(ip netip.Addr) map[port]time.Time {
@@ -78,27 +84,5 @@ func (a *addressOwners) registeredAt(i *catalog.InstanceView) (at time.Time, inC
 	if i == nil || i.Suspect {
 		return time.Time{}, false
 	}
-	r, ok := a.view.KV.Get([]byte(i.Instance.Ref().InstanceKey()))
-	if !ok {
-		return time.Time{}, false
-	}
-	write, _ := a.journal.Lookup(r.CreateRevision())
-	return write.Time, true
-}
-
-// lastHeard returns when the holder of a lease with the given time of expiry was last heard.
-func lastHeard(v *machine.View, id int64, expiry time.Time) time.Time {
-	l, _ := v.Leases.Lookup(id)
-	heard := expiry.Add(-time.Duration(l.TTL) * time.Second)
-	key := []byte(suspectKey(id))
-	if mark, ok := v.KV.Get(key); ok {
-		// The expiry overwrites an early mark. If that version is compacted, the estimate stands.
-		_ = v.KV.RangeEach(mvcc.RangeOptions{Key: key, Rev: mark.CreateRevision()}, func(first mvcc.Record) bool {
-			if at := suspicion.Decode(first.Value()).Heard; !at.IsZero() {
-				heard = at
-			}
-			return false
-		})
-	}
-	return heard
+	return a.createdAt(i.Instance.Ref().InstanceKey())
 }

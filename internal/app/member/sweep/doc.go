@@ -15,6 +15,9 @@
 //   - An absent ephemeral host loses its name (ephemeral.go), and does so sooner if another machine
 //     waits for it. That machine inherits no drain (successors.go).
 //
+// The first three are functions of the store, the renewals and the time. silence.go gathers those
+// inputs and writes the results.
+//
 // # Rounds
 //
 // The sweep reads the store's events since its last round, and then compares what it has learnt

@@ -1,6 +1,7 @@
 package sweep
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -29,12 +30,9 @@ const (
 // A keeper maintains the records of package kept during one round.
 type keeper struct {
 	*state
-	view      *machine.View
-	registry  *catalog.Snapshot
+	*evidence
 	addresses *addressOwners
 	takeovers *takeovers
-	late      renewals
-	now       time.Time
 	unheard   int // the hosts that were up in the backup, and have not been heard since the restore
 }
 
@@ -51,6 +49,15 @@ func (late renewals) anyExpiring() bool {
 		}
 	}
 	return false
+}
+
+// planKept returns the changes of the records of kept instances.
+func (s *state) planKept(e *evidence, owners *addressOwners) *plan {
+	k := keeper{state: s, evidence: e, addresses: owners, takeovers: newTakeovers(e, s.hosts.suspectTime, s.spareKept)}
+	p := &plan{}
+	k.plan(p)
+	s.spareKept = k.takeovers.after
+	return p
 }
 
 // plan adds the changes of the records to p.
@@ -138,7 +145,7 @@ func (k *keeper) mayKeep(r *kept.Record) bool {
 		return false
 	case predatesRestore(r.History, &h.Host) && (k.unheard < minUnheard || k.hasConfirmedPeer(in)):
 		return false // it may have left after the backup was made
-	case k.takeovers.byStandby(in), k.takeovers.byDataCentre(in):
+	case k.takeovers.isReplaced(in, k.suspectedAt(r), false), k.takeovers.byDataCentre(in):
 		return false
 	}
 
@@ -147,6 +154,12 @@ func (k *keeper) mayKeep(r *kept.Record) bool {
 		return registered && stored.Lease() == r.Lease && k.late.isExpiring(r.Lease)
 	}
 	return !registered || !hasStarted(stored)
+}
+
+// suspectedAt returns when the instance of r became suspect, or else when its lease expires.
+func (k *keeper) suspectedAt(r *kept.Record) time.Time {
+	marked, _ := k.createdAt(suspectKey(r.Lease))
+	return cmp.Or(marked, r.Until.Add(-k.hosts.suspectTime))
 }
 
 // isRevoked reports whether the host's identity was revoked or replaced after it wrote the instance.
@@ -171,7 +184,7 @@ func isDrain(v *machine.View, key string) bool {
 
 func (k *keeper) hasConfirmedPeer(in *discovery.Instance) bool {
 	service := k.registry.Service(in.NS, in.Svc)
-	return service != nil && slices.ContainsFunc(service.Instances, k.late.confirms)
+	return service != nil && slices.ContainsFunc(service.Instances, k.confirms)
 }
 
 // predatesRestore reports whether a host has not been heard since the cluster was restored, given the

@@ -1,10 +1,10 @@
 package sweep
 
 import (
-	"context"
 	"maps"
 	"time"
 
+	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
@@ -12,9 +12,6 @@ import (
 
 // A member cannot watch the connection of a host that is behind a proxy, or that has died with its
 // member. The leader therefore also marks a host as suspect when the renewal of its lease is overdue.
-
-// maxAnswerDelay is how soon the other members must answer to count as keeping up.
-const maxAnswerDelay = time.Second
 
 // overdueAfter returns the silence after which a renewal is overdue. An agent renews after a third of
 // the TTL, and may need three seconds to connect to another member first.
@@ -33,23 +30,8 @@ type excuses struct {
 // renewals holds the state of the hosts' leases that were not renewed recently, by ID.
 type renewals map[int64]lease.Renewal
 
-// lateRenewals asks the member about the leases of all recorded hosts.
-func (s *Sweeper) lateRenewals(ctx context.Context) (renewals, error) {
-	ids := make([]int64, 0, len(s.state.hosts.records))
-	for _, h := range s.state.hosts.records {
-		if h.Lost.IsZero() {
-			ids = append(ids, h.Lease)
-		}
-	}
-	if len(ids) == 0 {
-		return renewals{}, nil
-	}
-	return s.node.LateRenewals(ctx, ids)
-}
-
-// markOverdue marks the hosts whose renewals are overdue, and deletes such marks after a renewal.
-func (s *Sweeper) markOverdue(ctx context.Context, v *machine.View, late renewals, now time.Time) error {
-	e := &s.state.excuses
+// follow begins a round. It returns the deletions of the overdue marks whose leases are not in late.
+func (e *excuses) follow(v *machine.View, late renewals, now time.Time) map[int64]keyChange {
 	if now.Sub(e.lastRound) > maxRound {
 		e.trouble = now
 	}
@@ -59,49 +41,32 @@ func (s *Sweeper) markOverdue(ctx context.Context, v *machine.View, late renewal
 		return !isLate
 	})
 
-	var renewed []keyChange
+	renewed := map[int64]keyChange{}
 	for id, r := range marksIn(v) {
 		if _, isLate := late[id]; isLate {
 			e.marked[id] = now
-		} else if mark := suspicion.Decode(r.Value()); mark.Overdue && s.isRenewed(ctx, id) {
-			renewed = append(renewed, keyChange{key: string(r.Key()), rev: r.ModRevision()})
+		} else if suspicion.Decode(r.Value()).Overdue {
+			renewed[id] = keyChange{key: string(r.Key()), rev: r.ModRevision()}
 		}
 	}
-	if err := s.commitAll(ctx, renewed); err != nil {
-		return err
-	}
-
-	marks := s.overdueMarks(v, late, now)
-	if len(marks) == 0 {
-		return nil
-	}
-	if !s.membersKeepUp(ctx, v) {
-		e.trouble = now
-		return nil
-	}
-	s.log.Info("marking the instances of hosts with overdue renewals as suspect", "hosts", len(marks))
-	return Mark(ctx, s.node, s.journal, marks)
-}
-
-// isRenewed reports whether a lease was renewed recently or has ended. No host record need name it.
-func (s *Sweeper) isRenewed(ctx context.Context, id int64) bool {
-	late, err := s.node.LateRenewals(ctx, []int64{id})
-	return err == nil && len(late) == 0
+	return renewed
 }
 
 // overdueMarks returns the marks to write, by lease.
-func (s *Sweeper) overdueMarks(v *machine.View, late renewals, now time.Time) map[int64]suspicion.Mark {
+func (s *state) overdueMarks(
+	v *machine.View, late renewals, absences []journal.Absence, now time.Time,
+) map[int64]suspicion.Mark {
 	if len(late) == 0 {
 		return nil
 	}
-	e := &s.state.excuses
+	e := &s.excuses
 	calm := now.Sub(e.trouble)
-	for _, absence := range s.journal.Absences() {
-		calm = min(calm, time.Since(absence.From).Abs())
+	for _, absence := range absences {
+		calm = min(calm, now.Sub(absence.From).Abs())
 	}
 
 	marks := map[int64]suspicion.Mark{}
-	for _, h := range s.state.hosts.records {
+	for _, h := range s.hosts.records {
 		r, isLate := late[h.Lease]
 		if !isLate || !h.EarlyDetection || r.Remaining == 0 || len(marks) == maxChanges {
 			continue
@@ -113,25 +78,4 @@ func (s *Sweeper) overdueMarks(v *machine.View, late renewals, now time.Time) ma
 		}
 	}
 	return marks
-}
-
-// membersKeepUp reports whether the members that are in contact answer promptly. Otherwise a renewal
-// may be waiting at one of them.
-func (s *Sweeper) membersKeepUp(ctx context.Context, v *machine.View) bool {
-	absent := map[uint64]bool{s.node.ID(): true}
-	for _, absence := range s.journal.Absences() {
-		absent[absence.Member] = absent[absence.Member] || time.Since(absence.To) < maxAnswerDelay
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, maxAnswerDelay)
-	defer cancel()
-	for _, other := range v.Members {
-		if absent[other.ID] {
-			continue
-		}
-		if answer, _ := s.node.Query(ctx, other.ID, []byte(PresenceQuery)); string(answer) == AskLater {
-			return false
-		}
-	}
-	return ctx.Err() == nil && s.node.ReadBarrier(ctx) == nil
 }

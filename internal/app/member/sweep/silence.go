@@ -5,7 +5,6 @@ import (
 	"errors"
 	"iter"
 	"maps"
-	"net/netip"
 	"time"
 
 	"github.com/musterhq/muster/core/machine"
@@ -27,13 +26,18 @@ func (s *Sweeper) handleSilence(ctx context.Context, v *machine.View, late renew
 		}
 	}
 
-	state.silences.update(state.hosts.records, late, now)
 	maps.DeleteFunc(state.withdrawn, func(ref discovery.Ref, _ int64) bool {
 		return changeOf(v, kept.Key(ref)).rev == 0
 	})
 	keptCount, _ := v.KV.Entries([]byte(keyspace.Kept), []byte(sdk.PrefixEnd(keyspace.Kept)))
 	keeps := keptCount > 0 || late.anyExpiring()
 	yields := v.Suspects > 0 && !now.Before(state.yieldAt)
+	if !keeps {
+		state.spareKept = nil
+	}
+	if v.Suspects == 0 {
+		state.spareExpired = nil
+	}
 	if !keeps && !yields {
 		return markErr
 	}
@@ -42,54 +46,95 @@ func (s *Sweeper) handleSilence(ctx context.Context, v *machine.View, late renew
 	if err != nil {
 		return err
 	}
-	owners := &addressOwners{v, registry, s.journal, map[netip.Addr]map[port]time.Time{}}
-	taken := &takeovers{v, registry, late, state.silences, map[serviceTier]bool{}}
+	e := &evidence{view: v, registry: registry, late: late, writeAt: s.journal.Lookup, now: now}
+	owners := newAddressOwners(e, state.hosts.records)
 	if keeps {
-		var plan plan
-		k := keeper{
-			state: state, view: v, registry: registry, addresses: owners, takeovers: taken, late: late, now: now,
-		}
-		k.plan(&plan)
-		s.write(ctx, v, &plan, now)
+		s.write(ctx, v, state.planKept(e, owners), now)
 	}
 	if yields {
 		state.yieldAt = now.Add(time.Duration(v.Suspects) * time.Millisecond) // the search visits each lease
-		err = s.removeReplaced(ctx, owners, taken)
+		err = s.removeReplaced(ctx, v, state.findReplaced(e, owners))
 	}
 	return errors.Join(markErr, err)
 }
 
-// removeReplaced removes the expired instances whose ports have been taken, and the expired primaries
-// whose standbys have taken over under the policy BestPriorityOnly.
-func (s *Sweeper) removeReplaced(ctx context.Context, owners *addressOwners, taken *takeovers) error {
-	v := owners.view
-	for id := range expiredLeases(v) {
-		l, _ := v.Leases.Lookup(id)
-		for _, key := range v.Leases.Keys(id) {
-			kind, ref, _ := discovery.ParseKey(string(key))
-			i := owners.registry.Instance(ref.NS, ref.Svc, ref.ID)
-			if kind != discovery.KindInstance || i == nil || !i.Suspect {
-				continue
-			}
-
-			var reason string
-			switch at := owners.lastRegistration(&i.Instance); {
-			case !at.IsZero() && at.After(lastHeard(v, id, time.Unix(l.Suspect, 0).Add(-s.suspectTime))):
-				reason = "a newer instance has its address and port"
-			case owners.registry.Service(ref.NS, ref.Svc).Policy.BestPriorityOnly && taken.byStandby(&i.Instance):
-				reason = "a standby has taken over"
-			default:
-				continue
-			}
-
-			deletion := deletionOf(changeOf(v, string(key)).rev, ref.InstanceKey(), ref.HealthKey())
-			if err := s.propose(ctx, machine.Txn, deletion); err != nil {
-				return err
-			}
-			s.log.Info("removed an expired instance", "instance", ref.String(), "reason", reason)
+func (s *Sweeper) removeReplaced(ctx context.Context, v *machine.View, replaced []replacement) error {
+	for _, r := range replaced {
+		key := r.ref.InstanceKey()
+		if err := s.propose(ctx, machine.Txn, deletionOf(changeOf(v, key).rev, key, r.ref.HealthKey())); err != nil {
+			return err
 		}
+		s.log.Info("removed an expired instance", "instance", r.ref.String(), "reason", r.reason)
 	}
 	return nil
+}
+
+// lateRenewals asks the member about the leases of all recorded hosts.
+func (s *Sweeper) lateRenewals(ctx context.Context) (renewals, error) {
+	ids := make([]int64, 0, len(s.state.hosts.records))
+	for _, h := range s.state.hosts.records {
+		if h.Lost.IsZero() {
+			ids = append(ids, h.Lease)
+		}
+	}
+	if len(ids) == 0 {
+		return renewals{}, nil
+	}
+	return s.node.LateRenewals(ctx, ids)
+}
+
+// markOverdue marks the hosts whose renewals are overdue, and deletes such marks after a renewal.
+func (s *Sweeper) markOverdue(ctx context.Context, v *machine.View, late renewals, now time.Time) error {
+	var renewed []keyChange
+	for id, deletion := range s.state.excuses.follow(v, late, now) {
+		if s.isRenewed(ctx, id) {
+			renewed = append(renewed, deletion)
+		}
+	}
+	if err := s.commitAll(ctx, renewed); err != nil {
+		return err
+	}
+
+	marks := s.state.overdueMarks(v, late, s.journal.Absences(), now)
+	if len(marks) == 0 {
+		return nil
+	}
+	if !s.membersKeepUp(ctx, v) {
+		s.state.excuses.trouble = now
+		return nil
+	}
+	s.log.Info("marking the instances of hosts with overdue renewals as suspect", "hosts", len(marks))
+	return Mark(ctx, s.node, s.journal, marks)
+}
+
+// isRenewed reports whether a lease was renewed recently or has ended. No host record need name it.
+func (s *Sweeper) isRenewed(ctx context.Context, id int64) bool {
+	late, err := s.node.LateRenewals(ctx, []int64{id})
+	return err == nil && len(late) == 0
+}
+
+// maxAnswerDelay is how soon the other members must answer to count as keeping up.
+const maxAnswerDelay = time.Second
+
+// membersKeepUp reports whether the members that are in contact answer promptly. Otherwise a renewal
+// may be waiting at one of them.
+func (s *Sweeper) membersKeepUp(ctx context.Context, v *machine.View) bool {
+	absent := map[uint64]bool{s.node.ID(): true}
+	for _, absence := range s.journal.Absences() {
+		absent[absence.Member] = absent[absence.Member] || time.Since(absence.To) < maxAnswerDelay
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, maxAnswerDelay)
+	defer cancel()
+	for _, other := range v.Members {
+		if absent[other.ID] {
+			continue
+		}
+		if answer, _ := s.node.Query(ctx, other.ID, []byte(PresenceQuery)); string(answer) == AskLater {
+			return false
+		}
+	}
+	return ctx.Err() == nil && s.node.ReadBarrier(ctx) == nil
 }
 
 // recordsBelow iterates over the keys that have a prefix.

@@ -1,14 +1,19 @@
 package sweep
 
 import (
+	"context"
 	"errors"
 	"path"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/lease"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/discovery"
@@ -135,6 +140,7 @@ func TestLastInstancesOfAnAgentAreKept(t *testing.T) {
 		"until a standby takes over": func(f *fixture) {
 			standby := func(in *discovery.Instance) { in.Priority = 20 }
 			f.register("web", "h9", f.keptLease(), at("10.0.0.9", 80), standby)
+			f.run(takeoverTime)
 		},
 		"until it fails over": func(f *fixture) { f.offerFailover("web", "eu") },
 		"until its drain": func(f *fixture) {
@@ -208,6 +214,7 @@ func TestSuspectTimeBlocksNothing(t *testing.T) {
 	testSilence(t, "a standby", func(f *fixture) {
 		f.register("web", "h9", f.keptLease(), at("10.0.0.9", 80), func(in *discovery.Instance) { in.Priority = 20 })
 		f.loseThree(func() {})
+		f.run(takeoverTime)
 		f.wantKeys(keyspace.Instances+"default/web/", "h1 h2 h3 h9")
 		f.done(f.client.Put(f.Context(), discovery.ServiceKey("default", "web"), []byte(`{"best_priority_only":true}`)))
 		f.run(time.Second)
@@ -220,7 +227,7 @@ func TestSuspectTimeBlocksNothing(t *testing.T) {
 		f.register("web", "h9", h.Lease, at("10.0.0.9", 80), func(in *discovery.Instance) { in.Priority = 20 })
 		f.loseThree(func() {})
 		f.kept = []int64{h.Lease}
-		f.run(outageAftermath - time.Second)
+		f.run(takeoverTime - time.Second)
 		f.wantKeys(keyspace.Instances+"default/web/", "h1 h2 h3 h9")
 		f.run(3 * time.Second)
 		f.wantKeys(keyspace.Instances+"default/web/", "h9")
@@ -261,4 +268,50 @@ func TestSuspectTimeBlocksNothing(t *testing.T) {
 		f.run(time.Second)
 		f.wantKeys(keyspace.Kept, "")
 	})
+}
+
+func TestInstancesOfARevokedHostAreNotKept(t *testing.T) {
+	for name, delay := range map[string]time.Duration{"before the expiry": time.Second, "after it": 2 * testTTL} {
+		testSilence(t, name, func(f *fixture) {
+			for _, node := range []string{"h1", "h2"} {
+				f.enroll(node, node)
+				f.startAgent(node, "web", f.lease())
+			}
+			f.run(delay)
+			f.change(auth.Change{Revoke: "agent:h1"})
+			f.expire()
+			f.wantKeys(keyspace.Kept, "web/h2")
+		})
+	}
+}
+
+// A nodeWithPeer lists a second member, whose answers come from a function.
+type nodeWithPeer struct {
+	Node
+	answer func(context.Context) string
+}
+
+func (n nodeWithPeer) View() *machine.View {
+	v := *n.Node.View()
+	v.Members = append(slices.Clone(v.Members), membership.Member{ID: 7})
+	return &v
+}
+
+func (n nodeWithPeer) Query(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
+	return []byte(n.answer(ctx)), ctx.Err()
+}
+
+func TestHostsAreNotOverdueWhileAMemberIsSlow(t *testing.T) {
+	for name, answer := range map[string]func(context.Context) string{
+		"prompt":  func(context.Context) string { return PresenceQuery },
+		"crowded": func(context.Context) string { return AskLater },
+		"slow":    func(ctx context.Context) string { <-ctx.Done(); return "" },
+	} {
+		testSilence(t, name, func(f *fixture) {
+			f.sweeper.node = nodeWithPeer{f.member.Node, answer}
+			h := f.startAgent("h1", "web", f.lease())
+			f.run(testTTL - time.Second)
+			f.wantMarked(h.Lease, name == "prompt")
+		})
+	}
 }

@@ -31,7 +31,8 @@ type state struct {
 	departed  departures
 	evictions evictions
 	excuses   excuses
-	silences  silences
+	// spareKept and spareExpired cover the kept instances and those in their suspect time.
+	spareKept, spareExpired spareTimes
 	// withdrawn holds the revision at which a kept instance was removed, unless it merely expired.
 	withdrawn map[discovery.Ref]int64
 	// overridden holds the nodes of the newly written instances that have an override.
@@ -61,7 +62,6 @@ func newState(v *machine.View, from int64, limits limits, suspectTime time.Durat
 	s.hosts.forgotten = map[string]int64{}
 	s.services = serviceRecords{limit: limits.vanished, losses: map[string]serviceLoss{}}
 	s.excuses.marked = map[int64]time.Time{}
-	s.silences = silences{}
 	s.withdrawn, s.overridden = map[discovery.Ref]int64{}, map[discovery.Ref]string{}
 	s.load(v, now)
 	return s

@@ -1,73 +1,110 @@
 package sweep
 
 import (
-	"maps"
 	"time"
 
-	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 )
 
-// takeovers finds the expired instances whose traffic a standby or another data centre has taken, as of
-// one view. A demoted primary accepts connections too, and would get writes again whenever its successor
-// restarted. Its suspect time must therefore end.
+// A replaced database accepts connections too, and would get writes again whenever its successor
+// restarted. A silent instance therefore ends once its peers have made it unnecessary for
+// takeoverTime. Its peers are the instances that have all of its tags and port names.
+//
+//	silent      confirmed                  the silent ones
+//	a           b                          end
+//	a b         c                          stay, because they outnumber c
+//	a b         c, of another priority     end
+//	a (leader)  b (replica) c (replica)    stay, because a lookup of the tag finds only a
+
+// takeoverTime is also how long after one host others may still be returning from the same outage.
+const takeoverTime = 25 * time.Second
+
+// spareTimes holds since when each silent instance has been unnecessary.
+type spareTimes map[discovery.Ref]time.Time
+
+// takeovers finds the silent instances whose traffic others have taken, during one round.
 type takeovers struct {
-	view     *machine.View
-	registry *catalog.Snapshot
-	late     renewals
-	silences silences
-	known    map[serviceTier]bool // the results of byStandby
+	*evidence
+	suspectTime   time.Duration
+	before, after spareTimes // the results of the previous search and of this one
+	known         map[peerQuery]*peers
 }
 
-type serviceTier struct {
-	service  *catalog.ServiceView
-	priority uint32
+func newTakeovers(e *evidence, suspectTime time.Duration, before spareTimes) *takeovers {
+	return &takeovers{e, suspectTime, before, spareTimes{}, map[peerQuery]*peers{}}
 }
 
-// outageAftermath is how long after one host others may still be returning from the same outage.
-const outageAftermath = 25 * time.Second
-
-// silences holds when each host was last silent or lost, for outageAftermath.
-type silences map[string]time.Time
-
-func (a silences) update(hosts map[string]*sweptHost, late renewals, now time.Time) {
-	maps.DeleteFunc(a, func(_ string, at time.Time) bool { return now.Sub(at).Abs() > outageAftermath })
-	for node, h := range hosts {
-		if r := late[h.Lease]; r.Remaining < r.TTL/3 || !h.Lost.IsZero() {
-			a[node] = now
+// isReplaced reports whether in has been unnecessary for takeoverTime. It cannot have lost its
+// traffic before the time suspected.
+//
+// If inMassExpiry is set, the network is probably at fault, and the survivors have replaced nobody.
+// Only peers that were registered after the silence began count then.
+func (t *takeovers) isReplaced(in *discovery.Instance, suspected time.Time, inMassExpiry bool) bool {
+	service := t.registry.Service(in.NS, in.Svc)
+	if service == nil {
+		return false
+	}
+	p := t.peersOf(service, in.PriorityOrDefault(), labelsOf(in), inMassExpiry)
+	if service.Policy.BestPriorityOnly { // the policy declares any standby a replacement
+		if all := t.peersOf(service, in.PriorityOrDefault(), nil, false); all.standbyServes() {
+			p = all
 		}
 	}
+
+	// The time starts at the last change, so that it does not start again with each leader.
+	var since time.Time
+	switch {
+	case p.standbyServes():
+		since = t.timeOf(p.changed)
+	case p.hasPrimary, !p.suspects.exceeds(p.confirmed):
+		since = latest(t.timeOf(p.changed), suspected)
+	default:
+		return false
+	}
+	if earlier, ok := t.before[in.Ref()]; ok {
+		since = earlier
+	}
+	t.after[in.Ref()] = since
+	return t.now.Sub(since) >= takeoverTime
 }
 
-// confirms reports whether i is healthy, and its host is in contact and renews its lease.
-func (late renewals) confirms(i *catalog.InstanceView) bool {
-	_, isLate := late[i.Lease]
-	return i.Status.Serving() && !i.Suspect && !isLate
-}
-
-// byStandby reports whether all leases at the priority of in have expired, and a standby is confirmed.
-// A standby that has just returned does not count, because the same outage may have cut off the primary.
-func (t *takeovers) byStandby(in *discovery.Instance) bool {
-	tier := serviceTier{t.registry.Service(in.NS, in.Svc), in.PriorityOrDefault()}
-	if result, ok := t.known[tier]; ok || tier.service == nil {
-		return result
+func latest(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
 	}
-
-	onTime, hasStandby := false, false
-	for _, i := range tier.service.Instances {
-		if i.Instance.PriorityOrDefault() > tier.priority {
-			hasStandby = hasStandby || (t.late.confirms(i) && t.silences[i.Instance.Node].IsZero())
-		} else if l, _ := t.view.Leases.Lookup(i.Lease); l.Suspect == 0 {
-			onTime = onTime || i.Status.Serving() || i.Health.FailsProvisionally()
-		}
-	}
-	t.known[tier] = hasStandby && !onTime
-	return t.known[tier]
+	return b
 }
 
 // byDataCentre reports whether the service of in has failed over.
 func (t *takeovers) byDataCentre(in *discovery.Instance) bool {
 	unprobed := t.registry.WithProbesOf(&catalog.Snapshot{}) // this is no lookup, and must cause no probes
 	return unprobed.Route(in.NS, in.Svc, func(*catalog.InstanceView) bool { return true }).Whole.DC != ""
+}
+
+// A replacement is the reason for which an expired instance is removed.
+type replacement struct {
+	ref    discovery.Ref
+	reason string
+}
+
+// findReplaced returns the instances whose suspect time must end.
+func (s *state) findReplaced(e *evidence, owners *addressOwners) (found []replacement) {
+	t := newTakeovers(e, s.hosts.suspectTime, s.spareExpired)
+	for id := range expiredLeases(e.view) {
+		l, _ := e.view.Leases.Lookup(id)
+		heard := lastHeard(e.view, id, t.expiryOf(l))
+		for _, key := range e.view.Leases.Keys(id) {
+			kind, ref, _ := discovery.ParseKey(string(key))
+			switch i := e.registry.Instance(ref.NS, ref.Svc, ref.ID); {
+			case kind != discovery.KindInstance, i == nil, !i.Suspect:
+			case owners.isTaken(&i.Instance, heard):
+				found = append(found, replacement{ref, "its address has a new owner"})
+			case !i.Instance.Worker && t.isReplaced(&i.Instance, heard, true):
+				found = append(found, replacement{ref, "other instances have taken over"})
+			}
+		}
+	}
+	s.spareExpired = t.after
+	return found
 }

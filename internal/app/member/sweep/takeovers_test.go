@@ -1,0 +1,111 @@
+package sweep
+
+import (
+	"fmt"
+	"path"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+)
+
+func TestKeptInstanceEndsOnceItIsReplaced(t *testing.T) {
+	type edit = func(*discovery.Instance)
+	plain := func(*discovery.Instance) {}
+	standby := func(in *discovery.Instance) { in.Priority = 20 }
+	named := func(in *discovery.Instance) { in.Endpoints[0].Name = "sql" }
+	tagged := func(tags ...string) edit { return func(in *discovery.Instance) { in.Tags = tags } }
+	for name, c := range map[string]struct {
+		old, successor edit
+		stays          bool
+	}{
+		"the same priority":         {plain, plain, false},
+		"a better priority":         {standby, plain, false},
+		"a worse priority":          {plain, standby, false},
+		"further tags":              {tagged("primary"), tagged("primary", "v2"), false},
+		"a further port name":       {plain, named, false},
+		"registered by the SDK":     {plain, func(in *discovery.Instance) { in.Owner = "sdk" }, false},
+		"a replica":                 {tagged("primary"), tagged("replica"), true},
+		"a standby without the tag": {tagged("primary"), standby, true},
+		"a missing port name":       {named, plain, true},
+		"a canary":                  {plain, func(in *discovery.Instance) { in.Weight = 1 }, true},
+		"a draining one":            {plain, func(in *discovery.Instance) { in.State = discovery.StateDraining }, true},
+	} {
+		testSilence(t, name, func(f *fixture) {
+			f.register("db", "h1", f.startAgent("h1", "db", f.lease()).Lease, c.old)
+			f.expire()
+			f.register("db", "h2", f.keptLease(), at("10.0.0.2", 80), c.successor)
+			f.run(takeoverTime - 2*time.Second)
+			f.newLeader()
+			f.run(time.Second)
+			f.wantKeys(keyspace.Kept, "db/h1")
+
+			f.run(2 * time.Second)
+			if c.stays {
+				f.wantKeys(keyspace.Kept, "db/h1")
+			} else {
+				f.wantKeys(keyspace.Kept, "")
+			}
+		})
+	}
+}
+
+func TestTakeoverTimeRestartsOnlyIfTheInstanceIsNeeded(t *testing.T) {
+	for status, want := range map[discovery.Status]string{
+		discovery.StatusPassing: "", discovery.StatusCritical: "db/h1",
+	} {
+		testSilence(t, fmt.Sprint(status), func(f *fixture) {
+			f.startAgent("h1", "db", f.lease())
+			f.expire()
+			f.startAgent("h2", "db", f.keptLease())
+			successor := discovery.Ref{NS: "default", Svc: "db", ID: "h2"}
+			for _, health := range []discovery.Health{{Status: status}, {Status: discovery.StatusPassing}} {
+				f.run(takeoverTime / 3)
+				f.done(f.client.Put(f.Context(), successor.HealthKey(), health.Encode()))
+			}
+			f.run(takeoverTime / 2)
+			f.wantKeys(keyspace.Kept, want)
+		})
+	}
+}
+
+func TestOnlyNewInstancesReplaceThoseOfAMassExpiry(t *testing.T) {
+	testSilence(t, "three of six", func(f *fixture) {
+		start := func(nodes ...string) {
+			for _, node := range nodes {
+				f.startAgent(node, "web", f.keptLease())
+			}
+			f.run(takeoverTime + time.Second)
+		}
+		start("h4", "h5", "h6")
+		f.loseThree(func() {})
+		start("h7", "h8")
+		f.wantKeys(keyspace.Instances+"default/web/", "h1 h2 h3 h4 h5 h6 h7 h8")
+		start("h9")
+		f.wantKeys(keyspace.Instances+"default/web/", "h4 h5 h6 h7 h8 h9")
+	})
+}
+
+func TestExpiredInstanceYieldsItsAddressToANewHost(t *testing.T) {
+	for prefix, nodes := range map[string][]string{
+		keyspace.Kept: {"h1", "h2"}, keyspace.Instances: {"h1", "h2", "h3"},
+	} {
+		testSilence(t, path.Base(prefix), func(f *fixture) {
+			f.record("neighbour", hostrecord.Host{Addr: "10.0.0.2", Lease: f.keptLease()})
+			f.run(2 * time.Second)
+			for _, node := range nodes {
+				f.startAgent(node, "web", f.lease())
+			}
+			f.expire()
+
+			f.record("neighbour", hostrecord.Host{Addr: "10.0.0.2", Lease: f.keptLease()}) // it restarts
+			f.record("new", hostrecord.Host{Addr: "10.0.0.1", Lease: f.keptLease()})
+			f.newLeader()
+			f.run(time.Second)
+			f.wantKeys(prefix+"default/web/", strings.Join(nodes[1:], " "))
+		})
+	}
+}

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -12,10 +13,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/protocol/follow"
-	"github.com/musterhq/muster/sdk"
 )
 
 // An incident plays random events in a world, and compares a real catalog's answers with the truth.
@@ -27,7 +29,6 @@ import (
 //   - anything from anything else, while there is no quorum;
 //   - a host that left after a backup and one that has yet to reconnect after the restore.
 type incident struct {
-	*testing.T
 	world
 	rand          *rand.Rand
 	shape, reader string
@@ -35,7 +36,13 @@ type incident struct {
 	agenda        map[int][]func()
 	lastEvent     int
 
-	mu      sync.Mutex // guards the world, which the probes read
+	isSmall bool // web is a large part of the cluster
+	backup  *machine.View
+
+	mu      sync.Mutex // guards network, which the probes read
+	network []simHost
+
+	rev     int64 // the reader's revision
 	mirror  *mirror
 	catalog *Catalog
 	items   []*item // what a reader under FollowUsed has received
@@ -65,9 +72,14 @@ var hostEvents = map[string]func(in *incident, h *simHost, n int){
 	"same address": func(_ *incident, h *simHost, _ int) { h.off, h.addressTaken = true, true },
 	"crash":        func(in *incident, h *simHost, _ int) { h.app, h.appSince = crashed, in.now },
 	"hang":         func(in *incident, h *simHost, _ int) { h.app, h.appSince = hung, in.now },
-	"restart": func(in *incident, h *simHost, _ int) {
-		h.app, h.appSince = crashed, in.now
-		in.after(3, func() { h.app = answering })
+	"restart":      restartApp,
+	"move": func(in *incident, h *simHost, _ int) { // the old application keeps running
+		h.agentDown = true
+		in.after(20, func() {
+			in.addHost()
+			successor := in.hosts[len(in.hosts)-1]
+			in.after(45, func() { restartApp(in, successor, 0) })
+		})
 	},
 	"agents crash": func(_ *incident, h *simHost, _ int) { h.agentDown = true },
 	"agents return": func(in *incident, h *simHost, n int) {
@@ -77,25 +89,33 @@ var hostEvents = map[string]func(in *incident, h *simHost, n int){
 	"cut off wholly": func(_ *incident, h *simHost, _ int) { h.isolated = true },
 }
 
-func TestGeneratedIncidents(t *testing.T) {
-	for seed := range uint64(incidentCount) {
-		synctest.Test(t, func(t *testing.T) { newIncident(t, seed).play() })
-	}
+func restartApp(in *incident, h *simHost, _ int) {
+	h.app, h.appSince = crashed, in.now
+	in.after(3, func() { h.app = answering })
 }
 
-const incidentCount = 2000
+// PlayIncident plays the incident of a seed. It must be called in a synctest bubble.
+func PlayIncident(t *testing.T, seed uint64, rules LeaderRules) {
+	in := newIncident(seed)
+	in.T, in.rules = t, rules
+	in.play()
+}
 
 func pick[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
 
-func newIncident(t *testing.T, seed uint64) *incident {
+func newIncident(seed uint64) *incident {
 	r := rand.New(rand.NewPCG(seed, 0))
-	in := &incident{T: t, rand: r, agenda: map[int][]func(){}}
+	in := &incident{rand: r, agenda: map[int][]func(){}}
 	in.shape = pick(r, "equal", "weighted", "zones", "standby", "failover")
 	in.reader = pick(r, "agent or balancer", "follows used", "member", "restarts")
-	in.otherInstances = pick(r, 0, 1000)
+	in.isSmall = pick(r, true, false)
 	size := pick(r, 1, 2, 3, 5, 8, 20)
-	if seed%50 == 0 {
+	if seed%50 == 49 {
 		size = 200
+	}
+	moves := seed%10 == 0 // chance alone seldom replaces a service's only instance
+	if moves {
+		size, in.shape = 1, "equal"
 	}
 	for range size {
 		in.addHost()
@@ -103,7 +123,11 @@ func newIncident(t *testing.T, seed uint64) *incident {
 	in.story = []string{fmt.Sprintf("seed %d: %d hosts, %s, reader %q", seed, size, in.shape, in.reader)}
 
 	at := 2
-	names := append(slices.Sorted(maps.Keys(hostEvents)), "agents crash", "quorum lost", "restore")
+	if moves {
+		in.after(at, func() { in.happen("move") })
+		at += 70 // until the successor has restarted
+	}
+	names := append(slices.Sorted(maps.Keys(hostEvents)), "agents crash", "move", "election", "quorum lost", "restore")
 	for range 1 + r.IntN(3) {
 		name := pick(r, names...)
 		in.after(at, func() { in.happen(name) })
@@ -140,10 +164,19 @@ func (in *incident) happen(name string) {
 	case "quorum lost":
 		in.noQuorum = true
 		in.after(40, func() { in.noQuorum = false })
+		in.after(40, in.elect)
 	case "restore": // to a moment at which all hosts were healthy
-		for _, h := range in.hosts {
-			h.stored, h.heard, h.restored, h.drained = simRecord{addr: h.addr, registered: true}, in.now, true, false
+		in.member.Replace(in.T, in.backup, restore.Options{})
+		in.elect()
+		for k, h := range in.hosts {
+			h.stored, h.restored, h.drained, h.addressTaken, h.replaced = simRecord{}, true, false, false, false
+			if k < in.backup.Leases.Len() {
+				h.lease = int64(k + 1)
+			}
 		}
+		in.startReader()
+	case "election":
+		in.elect()
 	default:
 		chosen = in.rand.Perm(len(in.hosts))[:1+in.rand.IntN(len(in.hosts))]
 		for n, k := range chosen {
@@ -157,8 +190,8 @@ func (in *incident) dial(ctx context.Context, addr string) reach {
 	in.mu.Lock()
 	ip := strings.TrimSuffix(addr, ":80")
 	h := simHost{off: true}
-	if k := slices.IndexFunc(in.hosts, func(h *simHost) bool { return h.addr == ip }); k >= 0 {
-		h = *in.hosts[k]
+	if k := slices.IndexFunc(in.network, func(h simHost) bool { return h.addr == ip }); k >= 0 {
+		h = in.network[k]
 	}
 	in.mu.Unlock()
 
@@ -192,23 +225,26 @@ func (in *incident) startReader() {
 		in.mirror = newMirror(newCatalog(Config{}))
 	}
 
-	policy := discovery.Service{NS: simWeb.NS, Name: simWeb.Name, BestPriorityOnly: in.shape == "standby"}
-	if in.shape == "failover" {
-		policy.Failover = []string{"eu"}
-	}
-	stored := sdk.KV{Key: discovery.ServiceKey(policy.NS, policy.Name), Value: policy.Encode()}
-	in.deliver(true, append(in.listing(), sdk.Event{Type: sdk.Put, KV: stored}))
+	in.rev, in.items = 0, nil
+	in.deliver()
 	in.stop = in.catalog.prober.start(in.Context())
 }
 
-func (in *incident) deliver(resync bool, events []sdk.Event) {
-	in.mirror.Begin(resync)
-	for _, ev := range events {
-		in.mirror.Apply(ev)
-	}
-	in.mirror.Commit(in.rev)
-	if in.mirror.c != in.catalog {
+func (in *incident) deliver() {
+	before := in.rev
+	in.rev = in.feed(in.mirror, before)
+	if in.rev != before && in.mirror.c != in.catalog {
 		in.relay(in.mirror.c.Snapshot())
+	}
+}
+
+// publishHosts lets the probes see the hosts as they are now.
+func (in *incident) publishHosts() {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.network = in.network[:0]
+	for _, h := range in.hosts {
+		in.network = append(in.network, *h)
 	}
 }
 
@@ -234,33 +270,36 @@ func (in *incident) relay(s *Snapshot) {
 }
 
 func (in *incident) play() {
+	in.open(in.isSmall)
+	policy := discovery.Service{NS: simWeb.NS, Name: simWeb.Name, BestPriorityOnly: in.shape == "standby"}
+	if in.shape == "failover" {
+		policy.Failover = []string{"eu"}
+	}
+	in.put(discovery.ServiceKey(policy.NS, policy.Name), policy.Encode(), 0)
 	in.advance()
+	in.backup = in.member.View()
 	in.startReader()
 	defer func() { in.stop() }()
-	eu := NewSnapshot(1, discovery.Instance{NS: simWeb.NS, Svc: simWeb.Name, ID: "far"})
-	linked := &Snapshot{links: &linkSet{[]Link{{Name: "eu", Heard: time.Now(), snap: eu}}}}
 	inZone := func(i *InstanceView) bool { return i.Instance.Locality.Zone == "" }
 
 	for len(in.agenda) > 0 || in.calm() < failureDelay+10 {
-		in.mu.Lock()
 		for _, do := range in.agenda[in.now] {
 			do()
 			in.lastEvent = in.now
 		}
 		delete(in.agenda, in.now)
-		events := in.advance()
-		in.mu.Unlock()
-		if len(events) > 0 {
-			in.deliver(false, events)
-		}
+		in.publishHosts()
+		in.advance()
+		in.deliver()
 
 		lookUp := func() Site {
-			return in.catalog.Snapshot().WithLinksOf("us", linked).Route(simWeb.NS, simWeb.Name, inZone).Whole
+			return in.catalog.Snapshot().WithLinksOf("us", in.linked).Route(simWeb.NS, simWeb.Name, inZone).Whole
 		}
 		lookUp()
 		retry.Sleep(in.Context(), time.Second)
 		synctest.Wait()
-		if fault := in.judge(lookUp()); fault != "" {
+		site := lookUp()
+		if fault := cmp.Or(in.judgeKept(site), in.judge(site)); fault != "" {
 			in.Fatalf("%s\n%d s: %s", strings.Join(in.story, "\n"), in.now, fault)
 		}
 	}
@@ -312,6 +351,54 @@ func (in *incident) judge(site Site) string {
 		}
 		if !h.answers() && !in.isExcused(h, live) {
 			return h.name + " is dead"
+		}
+	}
+	return ""
+}
+
+// judgeKept returns what is wrong with the leader's choice of kept instances, or "". It must be called
+// every second, and judges only services whose instances are interchangeable.
+func (in *incident) judgeKept(site Site) string {
+	const takeoverTime = 25 + 2
+	if in.noQuorum || (in.shape != "equal" && in.shape != "zones") {
+		return ""
+	}
+
+	// The leader may doubt a host before it is marked, so there are two counts of the confirmed ones.
+	healthy, unmarked, inContact := 0, 0, 0
+	for _, h := range in.hosts {
+		if r := h.stored; (r.registered || r.kept) && !r.critical && !r.drained {
+			healthy++
+			if !r.silent && !r.provisional {
+				unmarked++
+				if h.inContact() {
+					inContact++
+				}
+			}
+		}
+	}
+
+	for _, h := range in.hosts {
+		if h.inContact() || h.restored {
+			h.spareFor, h.replaced, h.needed = 0, false, !h.restored
+			continue
+		}
+		r := h.stored
+		if i := site.Service.Instance(h.name); h.replaced && i != nil && i.Serving {
+			return h.name + " was replaced, but has returned without its agent"
+		}
+		h.needed = h.needed && !r.critical && !h.drained && !h.addressTaken
+		if h.needed && !r.registered && !r.kept {
+			return h.name + " is needed, but was not kept"
+		}
+
+		h.spareFor++
+		if r.registered || 2*inContact < healthy {
+			h.spareFor = 0
+		}
+		h.replaced = h.replaced || h.spareFor > takeoverTime
+		if r.silent && (2*unmarked >= healthy || healthy > 20) { // only the last 20 are kept
+			h.needed = false
 		}
 	}
 	return ""

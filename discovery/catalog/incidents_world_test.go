@@ -2,21 +2,24 @@ package catalog
 
 import (
 	"fmt"
-	"slices"
+	"strings"
+	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/core/lease"
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
 	"github.com/musterhq/muster/internal/registry/kept"
-	"github.com/musterhq/muster/sdk"
 )
 
-// This file models the hosts of the service web, and what their agents and the members store about
-// them. Times are whole seconds, and each delay is the longest that the defaults allow.
+// This file models the hosts of the service web, their agents, and a member's watch on their
+// connections. Times are whole seconds, and each delay is the longest that the defaults allow.
 const (
 	crashDelay   = 2
 	silenceDelay = 6
-	overdueDelay = 15
 	timeoutDelay = 15
 	leaseTTL     = 30
 	failureDelay = 35
@@ -44,7 +47,13 @@ type simHost struct {
 	skew                     int // by how much its silence is noticed earlier
 	restored                 bool
 
-	stored, published simRecord
+	lease, markLease int64 // the agent's lease, and that of its early mark
+	renewed          int
+	stored           simRecord
+
+	spareFor int  // for how long the confirmed instances have sufficed without this one
+	needed   bool // they have never sufficed since it became suspect
+	replaced bool // it must get no traffic until its agent returns
 }
 
 func (h *simHost) inContact() bool { return !h.off && !h.agentDown && !h.cutFromMembers && !h.isolated }
@@ -59,118 +68,114 @@ type simRecord struct {
 	critical, provisional    bool
 }
 
-// A world holds the hosts and the state of the cluster.
+// A world holds the hosts and the cluster.
 type world struct {
-	hosts []*simHost
-	now   int
-	// otherInstances is the number of instances of other services, which decides about suspect time.
-	otherInstances int
-	noQuorum       bool
-	rev            int64
+	simCluster
+	hosts    []*simHost
+	now      int
+	noQuorum bool
 }
 
-// advance lets a second pass, and returns the changes of the registry.
-func (w *world) advance() (events []sdk.Event) {
+func (h *simHost) ref() discovery.Ref {
+	return discovery.Ref{NS: simWeb.NS, Svc: simWeb.Name, ID: h.name}
+}
+
+func (h *simHost) markKey() string { return fmt.Sprintf("%s%016x", discovery.SuspectMark, h.lease) }
+
+// advance does one second's work of the agents and the cluster.
+func (w *world) advance() {
 	w.now++
-	silent, confirmed := 0, 0
-	for _, h := range w.hosts {
-		if w.noQuorum || h.inContact() {
-			h.heard = w.now
-		}
-		if h.stored.silent {
-			silent++
-		} else if h.stored.registered && !h.stored.critical && !h.stored.drained {
-			confirmed++
-		}
-	}
-	if w.noQuorum {
-		return nil
+	if w.noQuorum { // no lease expires
+		w.member.View().Leases.Each(func(l lease.Lease) bool {
+			if l.Suspect == 0 {
+				w.renew(l.ID)
+			}
+			return true
+		})
+		return
 	}
 
-	w.rev++
-	many := silent >= 3 && silent*100 > 15*(len(w.hosts)+w.otherInstances)
-	for k, h := range w.hosts {
+	for _, h := range w.hosts {
+		if h.drained {
+			w.put(discovery.NodeOverrideKey(h.name), (&discovery.Override{Admin: discovery.AdminDrain}).Encode(), 0)
+		}
 		if h.inContact() {
 			w.report(h)
 		} else {
-			w.miss(h, many, confirmed)
-		}
-		if h.stored != h.published {
-			h.published = h.stored
-			events = append(events, w.eventsOf(k)...)
+			w.miss(h)
 		}
 	}
-	return events
+	w.round(w.Context(), time.Now())
+
+	for _, h := range w.hosts {
+		r := &h.stored
+		l, leased := w.member.View().Leases.Lookup(h.lease)
+		r.registered, r.kept = w.has(h.ref().InstanceKey()), w.has(kept.Key(h.ref()))
+		r.silent, r.expired, r.drained = !leased || w.has(h.markKey()), !leased || l.Suspect != 0, h.drained
+	}
 }
 
 // report does the work of a host's agent.
 func (w *world) report(h *simHost) {
+	returns := h.lease == 0 || h.heard < w.now-1 || h.restored
+	if returns || w.now-h.renewed >= leaseTTL/3 {
+		if !w.renew(h.lease) {
+			h.lease = w.grant(leaseTTL)
+		}
+		h.renewed = w.now
+	}
+	if _, marked := w.member.View().Leases.Lookup(h.markLease); marked {
+		w.propose(machine.LeaseRevoke, &pb.LeaseRevokeRequest{ID: h.markLease})
+	}
+	h.heard, h.restored = w.now, false
+
 	failedFor := w.now - h.appSince
 	noticed := (h.app == crashed && failedFor >= crashDelay) || (h.app == hung && failedFor >= timeoutDelay)
 	failed := h.app != answering && (failedFor >= failureDelay || (h.stored.critical && !h.stored.provisional))
-	h.restored = false
-	h.stored = simRecord{
-		addr: h.addr, registered: true, drained: h.drained,
-		critical: failed || (noticed && h.app == crashed), provisional: noticed && !failed,
+	before := h.stored
+	h.stored.addr = h.addr
+	h.stored.critical, h.stored.provisional = failed || (noticed && h.app == crashed), noticed && !failed
+	if returns || h.stored != before {
+		w.register(h)
 	}
 }
 
-// miss does the members' work for a silent host.
-func (w *world) miss(h *simHost, many bool, confirmed int) {
-	r, silence := &h.stored, w.now-h.heard+h.skew
-	r.drained = h.drained && !h.restored
-	r.silent = r.silent || silence >= overdueDelay || (silence >= silenceDelay && !h.stopped && !h.restored)
-	if r.registered && !r.expired && silence >= leaseTTL {
-		r.expired, r.registered = true, many && !h.restored
-		r.kept = !r.registered && !r.critical && confirmed < 20
-	}
-
-	if r.expired && h.addressTaken {
-		r.registered, r.kept = false, false
-	}
-	if r.drained || (h.restored && confirmed > 0) {
-		r.kept = false
-	}
-}
-
-// eventsOf returns the events that bring the keys of host k up to date.
-func (w *world) eventsOf(k int) (events []sdk.Event) {
-	h, lease := w.hosts[k], int64(k+1)
-	r := h.stored
+func (w *world) register(h *simHost) {
 	in := discovery.Instance{
-		NS: discovery.DefaultNamespace, Svc: "web", ID: h.name, Node: h.name, Owner: h.name,
+		NS: simWeb.NS, Svc: simWeb.Name, ID: h.name, Node: h.name, Owner: h.name,
 		Weight: h.weight, Priority: h.priority, Locality: discovery.Locality{Zone: h.zone},
-		Endpoints: []discovery.Endpoint{{Addr: r.addr, Port: 80, Proto: "tcp"}},
+		Endpoints: []discovery.Endpoint{{Addr: h.addr, Port: 80, Proto: "tcp"}},
 	}
 	health := discovery.Health{Status: discovery.StatusPassing}
-	if r.critical {
+	if h.stored.critical {
 		health.Status = discovery.StatusCritical
 	}
-	if r.provisional {
+	if h.stored.provisional {
 		health.Provisional = []string{"http"}
 	}
 
-	set := func(key string, exists bool, encode func() []byte) {
-		ev := sdk.Event{Type: sdk.Delete, KV: sdk.KV{Key: key, ModRevision: w.rev}}
-		if exists {
-			ev.Type, ev.KV.Value, ev.KV.Lease = sdk.Put, encode(), lease
-		}
-		events = append(events, ev)
-	}
-	address := func() []byte { return hostrecord.Encode(hostrecord.Address{Addr: r.addr}) }
-	set(hostrecord.AddressKey(h.name), r.addr != "", address)
-	set(in.Ref().InstanceKey(), r.registered, in.Encode)
-	set(in.Ref().HealthKey(), r.registered, health.Encode)
-	set(discovery.NodeOverrideKey(h.name), r.drained, (&discovery.Override{Admin: discovery.AdminDrain}).Encode)
-	set(fmt.Sprintf("%s%016x", discovery.SuspectMark, lease), r.silent, suspicion.Mark{Early: !r.expired}.Encode)
-	set(kept.Key(in.Ref()), r.kept, (&kept.Record{Instance: in, Lease: lease, HostAddr: r.addr}).Encode)
-	return events
+	w.recordHost(h.name, h.addr, h.lease)
+	w.put(in.Ref().InstanceKey(), in.Encode(), h.lease)
+	w.put(in.Ref().HealthKey(), health.Encode(), h.lease)
 }
 
-// listing returns all keys of the hosts.
-func (w *world) listing() (events []sdk.Event) {
-	for k := range w.hosts {
-		events = append(events, w.eventsOf(k)...)
+func (w *world) recordHost(name, addr string, id int64) {
+	record := hostrecord.Host{Addr: addr, Lease: id, EarlyDetection: true, History: w.member.View().History.String()}
+	w.put(hostrecord.HostKey(name), hostrecord.Encode(record), 0)
+	w.put(hostrecord.AddressKey(name), hostrecord.Encode(hostrecord.Address{Addr: addr}), 0)
+}
+
+// miss marks a host whose connection has gone silent, and records the new owner of its address.
+func (w *world) miss(h *simHost) {
+	silence := w.now - h.heard
+	if silence+h.skew >= silenceDelay && h.stored.registered && !h.stopped && !h.restored && !h.stored.silent {
+		mark := suspicion.Mark{Early: true, Heard: time.Now().Add(-time.Duration(silence) * time.Second)}
+		h.markLease = w.grant(leaseTTL + 5)
+		w.put(h.markKey(), mark.Encode(), h.markLease)
 	}
-	return slices.DeleteFunc(events, func(ev sdk.Event) bool { return ev.Type == sdk.Delete })
+	if owner := "owner-" + strings.ReplaceAll(h.addr, ".", "-"); h.addressTaken && !w.has(hostrecord.HostKey(owner)) {
+		id := w.grant(3600)
+		w.renew(id)
+		w.recordHost(owner, h.addr, id)
+	}
 }

@@ -125,7 +125,8 @@ COSTLY     = discovery/link    recipes/queue           internal/app/agent/etcdpr
              recipes/httpapi   internal/app/backup     internal/app/cli/ctl         sdk                       core/mvcc \
              internal/app/cli  dnsserver               core/api/v2http              core/archive/replay       internal/app/inspect \
              discovery/httpapi discovery/catalog       internal/app/agent/authcache internal/app/keysync      registrar \
-             recipes/topic     internal/app/member/hub core/authn                   internal/app/bench/h2load registrar/template
+             recipes/topic     internal/app/member/hub core/authn                   internal/app/bench/h2load registrar/template \
+             internal/app/member/sweep
 OTHER_PARTS = $(if $(PART),$(shell printf '%s\n' $(COSTLY) | awk '(NR - 1) % 5 != $(PART)'))
 $(if $(filter-out 0 1 2 3 4,$(PART)),$(error PART must be between 0 and 4))
 RACE_PKGS  = $(filter-out $(OTHER_PARTS:%=github.com/musterhq/muster/%),$(CONCURRENT))

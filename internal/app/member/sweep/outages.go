@@ -17,9 +17,7 @@ import (
 )
 
 const (
-	// outageAfter is how long a service must be down before its outage is recorded. It equals the delay
-	// of alerts and notices, so that stopping a program just before its drain leaves no record.
-	outageAfter = 30 * time.Second
+	outageAfter = problem.OutageAfter
 	// outageGap is how long an outage may go unseen, as between a removal and its record.
 	outageGap = 3 * time.Second
 	// restPerService is how long the search for outages rests for each service that it has examined.

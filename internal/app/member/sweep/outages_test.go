@@ -136,3 +136,17 @@ func TestOutageOfAMissingServiceEndsWithItsMinimum(t *testing.T) {
 		f.wantKeys(hostrecord.VanishedPrefix, "")
 	})
 }
+
+func TestForgettingEndsAnOutageThatFollowedADrain(t *testing.T) {
+	testSweep(t, func(f *fixture) {
+		f.register("web", "h1", f.keptLease())
+		f.override(webOn("h1").OverrideKey(), discovery.AdminDrain)
+		f.remove(f.register("web", "h2", f.keptLease()))
+		f.run(outageAfter + time.Second)
+		f.wantPage(true)
+
+		f.done(forget.Service(f.Context(), f.client, "default", "web"))
+		f.run(outageAfter + time.Second)
+		f.wantPage(false)
+	})
+}

@@ -146,13 +146,21 @@ func (e *Exam) Diagnose() (phrase.Phrase, []Trouble) {
 	if len(e.Members) == 1 {
 		kind = "cluster.well_alone"
 	}
+	voters := 0
 	for _, m := range e.Members {
+		if !m.IsLearner {
+			voters++
+		}
 		if m.Status.GetLeader() == m.ID || m.Status == nil && e.isLeader(m) {
 			leader = m.name()
 		}
 		rev = max(rev, m.Status.GetHeader().GetRevision())
 	}
-	return phrase.New(kind, "members", len(e.Members), "leader", leader, "rev", rev), troubles
+	args := []any{"members", len(e.Members), "leader", leader, "rev", rev}
+	if voters < len(e.Members) {
+		kind, args = "cluster.well_learners", append(args, "voters", voters)
+	}
+	return phrase.New(kind, args...), troubles
 }
 
 // IsRemote reports whether members responded, but none at its client URLs, as through a tunnel. The

@@ -77,5 +77,9 @@ func TestDrainOfAPrimaryIsAWarningUnderAMinimum(t *testing.T) {
 		"the successor fails":        {stage: stage(pass, crit, 4), ids: "!" + down},
 		"the replica was drained":    {stage: stage(crit, crit, 5), ids: "!" + down},
 		"the successor never starts": {stage: stage(pass, starting, 4), ids: "!" + down},
+		"the primary has crashed": {ids: "!" + down, stage: func(w *world) {
+			stage(crit, crit, 9)(w)
+			w.records[0].Health.SinceUnixMS = ago(9).UnixMilli()
+		}},
 	})
 }

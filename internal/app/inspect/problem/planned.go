@@ -56,24 +56,28 @@ func (e *evaluation) withdrawnAsPlanned(n catalog.ServiceName, c *census) bool {
 	return !e.lostSinceDrain(n, e.drainKey(n, last.ID, last.Node))
 }
 
-// hasOnlyStandbysLeft reports whether a service has a minimum, and its undrained instances were unhealthy
-// before the last drain without causing an outage. The replicas of a primary are like that.
+// hasOnlyStandbysLeft reports whether a service has a minimum, and an instance was drained while it was
+// healthy and the undrained ones were not. The replicas of a primary are like that.
 func (e *evaluation) hasOnlyStandbysLeft(n catalog.ServiceName, c *census) bool {
 	if e.minHealthy(n) == 0 || !c.sees.health || c.count[silent] > 0 {
 		return false
 	}
-	last, margin := e.latest(c, withdrawn), OutageAfter
-	if discovery.Effective(&last.Instance, last.Health, nil, false).Serving() {
-		margin = 0 // the service was up until this drain
-	}
-
-	drained := e.began(last, withdrawn).Since
+	var lastFailure Start
 	for _, cond := range []condition{failing, changing} {
-		if i := e.latest(c, cond); i != nil && drained.Sub(e.began(i, cond).Since) < margin {
-			return false
+		if i := e.latest(c, cond); i != nil {
+			lastFailure = lastFailure.later(e.began(i, cond))
 		}
 	}
-	return true
+
+	return slices.ContainsFunc(c.in(withdrawn), func(i *catalog.InstanceView) bool {
+		drained := e.began(i, withdrawn).Since
+		if discovery.Effective(&i.Instance, i.Health, nil, false).Serving() {
+			return !drained.Before(lastFailure.Since)
+		}
+		// Its program may have been stopped just before the drain, or at any time after it.
+		shortlyBefore := drained.Add(-OutageAfter)
+		return e.began(i, failing).Since.After(shortlyBefore) && lastFailure.Since.Before(shortlyBefore)
+	})
 }
 
 // vanishedAsPlanned reports whether a service was drained before it vanished.

@@ -64,9 +64,19 @@ func (m *mirror) applyKept(b *builder, ref discovery.Ref, ev sdk.Event) {
 // viewOfKept returns a kept instance as a suspect without traffic.
 func viewOfKept(r *kept.Record) *InstanceView {
 	v := &InstanceView{Instance: r.Instance, Health: r.Health, Lease: r.Lease, Rev: r.Rev, Suspect: true}
-	v.Status, v.contact.kept = discovery.StatusSuspect, true
+	v.Status, v.contact.kept, v.contact.displaced = discovery.StatusSuspect, true, r.Displaced
 	if r.Weight != 0 {
 		v.Override = &discovery.Override{Weight: r.Weight}
 	}
 	return v
+}
+
+// matches applies the filter. A displaced instance matches only if it is selected by its tags or zone.
+func (c *selection) matches(i *InstanceView) bool {
+	if !i.contact.displaced {
+		return c.match(i)
+	}
+	bare := *i
+	bare.Instance = *kept.Bare(i.Instance)
+	return c.match(i) && !c.match(&bare)
 }

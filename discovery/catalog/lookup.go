@@ -84,6 +84,7 @@ type Suspect struct {
 	// Reason is one of these, and later releases may add others:
 	//   - "accepts": it accepts the reader's connections.
 	//   - "in_contact": a check has timed out, but its host is in contact.
+	//   - "displaced": it is kept only for lookups by its tags or zone.
 	//   - "probing": its first probe is due.
 	//   - "protected": the service's protect threshold applies.
 	//   - "last_resort": no instance is confirmed or accepts connections.
@@ -127,7 +128,10 @@ func (s *ServiceView) appendSuspects(suspects []Suspect, failedOver bool) []Susp
 		if i.Status != discovery.StatusSuspect {
 			continue
 		}
-		v := chosen.tierOf(i).judge(i)
+		v := verdict{reason: "displaced"}
+		if chosen.matches(i) {
+			v = chosen.tierOf(i).judge(i)
+		}
 		if failedOver {
 			i, v.reason = new(*i), "failed_over"
 			i.Serving = false

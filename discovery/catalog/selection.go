@@ -18,8 +18,8 @@ type contact struct {
 	// early is set if the instance is suspect although its lease has not expired yet.
 	early bool
 	// kept is set if the instance is no longer registered; see package kept.
-	kept  bool
-	reach reach
+	kept, displaced bool
+	reach           reach
 }
 
 // A reach is what a reader's probes say about an instance.
@@ -159,7 +159,7 @@ func (s *ServiceView) choose(match func(*InstanceView) bool) selection {
 		return c
 	}
 
-	isHealthy := func(i *InstanceView) bool { return i.Status.Serving() && match(i) }
+	isHealthy := func(i *InstanceView) bool { return i.Status.Serving() && c.matches(i) }
 	c.healthy = newTiers(c.candidates, isHealthy, &s.Policy)
 	c.workers = newTiers(s.Workers, isHealthy, &s.Policy)
 	if s.Protected {
@@ -182,7 +182,7 @@ func (s *ServiceView) choose(match func(*InstanceView) bool) selection {
 func (c *selection) bestOf(condition func(*InstanceView) bool) uint32 {
 	best := uint32(noPriority)
 	for _, i := range c.candidates {
-		if i.priority() < best && c.match(i) && condition(i) {
+		if i.priority() < best && c.matches(i) && condition(i) {
 			best = i.priority()
 		}
 	}
@@ -194,7 +194,7 @@ func (c *selection) hasUsableStatus(i *InstanceView) bool {
 	return i.Status.Serving() || (i.Status == discovery.StatusCritical && c.service.Protected && !i.Instance.Worker)
 }
 
-func (c *selection) isEligible(i *InstanceView) bool { return c.hasUsableStatus(i) && c.match(i) }
+func (c *selection) isEligible(i *InstanceView) bool { return c.hasUsableStatus(i) && c.matches(i) }
 
 // tierOf returns the tier that decides about an eligible suspect.
 func (c *selection) tierOf(i *InstanceView) *tier {
@@ -216,7 +216,7 @@ func (c *selection) isUsable(i *InstanceView) bool {
 func (c *selection) serves(i *InstanceView) bool {
 	switch {
 	case i.Instance.Worker:
-	case c.isHeldBack(i):
+	case c.isHeldBack(i), i.contact.displaced && !c.matches(i):
 		return false
 	case i.mayBeRestarting() && c.firstUsable != noPriority && i.priority() < c.firstUsable:
 		return true // a short restart must not send the clients to a standby and back

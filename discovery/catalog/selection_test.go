@@ -16,7 +16,7 @@ import (
 //	s  silent      o  silent, and its lease has expired
 //	e  an early sign: a timeout, or with c a provisional crash
 //	b  a standby   t  has the tag t   l  has a low weight
-//	n  registered after the others fell silent   k  kept
+//	n  registered after the others fell silent   k  kept   r  displaced
 func fleet(words string) (records []discovery.Record) {
 	for k, word := range strings.Fields(words) {
 		has := func(letter string) bool { return strings.Contains(word, letter) }
@@ -75,6 +75,7 @@ func probedFleet(words string, policy discovery.Service) *Snapshot {
 			if strings.Contains(word, letter) {
 				b.updateInstance(records[k].Ref, 20, func(i *InstanceView) {
 					i.contact.reach, i.contact.kept = result, strings.Contains(word, "k")
+					i.contact.displaced = strings.Contains(word, "r")
 				})
 			}
 		}
@@ -190,6 +191,16 @@ func TestSilenceCountsAgainstFailoverOnlyOnceLeasesHaveExpired(t *testing.T) {
 	} {
 		if got := capacity(FromRecords(20, fleet(words)).Service("", "web"), 0.5, everyInstance); got != want {
 			t.Errorf("%s: the data centre takes %v of the traffic, want %v", words, got, want)
+		}
+	}
+}
+
+func TestDisplacedInstanceServesOnlyLookupsByItsTag(t *testing.T) {
+	isTagged := func(i *InstanceView) bool { return len(i.Instance.Tags) > 0 }
+	for words, want := range map[string]string{"okat c": "+- +", "okatr c": "-- +"} {
+		v := probedFleet(words, discovery.Service{}).Service("default", "web")
+		if got := traffic(v, everyInstance) + " " + traffic(v.Select(isTagged), isTagged); got != want {
+			t.Errorf("%s: got %q, want %q", words, got, want)
 		}
 	}
 }

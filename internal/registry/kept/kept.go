@@ -35,6 +35,16 @@ type Record struct {
 	Until time.Time `json:"until"`
 	// History is the history ID of the cluster that wrote the record.
 	History string `json:"history,omitempty"`
+	// Displaced is set once others have replaced the instance, except in the lookups that select it by
+	// its tags or zone. Release 0.6.0 ignores the field.
+	Displaced bool `json:"displaced,omitempty"`
+}
+
+// Bare returns an instance without its tags and zone. A lookup that matches the result does not get a
+// displaced instance.
+func Bare(in discovery.Instance) *discovery.Instance {
+	in.Tags, in.Locality.Zone = nil, ""
+	return &in
 }
 
 // Key returns the key of an instance's record.

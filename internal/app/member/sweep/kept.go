@@ -31,9 +31,10 @@ const (
 type keeper struct {
 	*state
 	*evidence
-	addresses *addressOwners
-	takeovers *takeovers
-	unheard   int // the hosts that were up in the backup, and have not been heard since the restore
+	addresses  *addressOwners
+	takeovers  *takeovers
+	unfiltered *takeovers // ignores tags and zones
+	unheard    int        // the hosts that were up in the backup, and have not been heard since the restore
 }
 
 // isExpiring reports whether a lease is about to expire for the first time.
@@ -54,9 +55,10 @@ func (late renewals) anyExpiring() bool {
 // planKept returns the changes of the records of kept instances.
 func (s *state) planKept(e *evidence, owners *addressOwners) *plan {
 	k := keeper{state: s, evidence: e, addresses: owners, takeovers: newTakeovers(e, s.hosts.suspectTime, s.spareKept)}
+	k.unfiltered = newTakeovers(e, s.hosts.suspectTime, s.spareUnfiltered)
 	p := &plan{}
 	k.plan(p)
-	s.spareKept = k.takeovers.after
+	s.spareKept, s.spareUnfiltered = k.takeovers.after, k.unfiltered.after
 	return p
 }
 
@@ -76,8 +78,15 @@ func (k *keeper) plan(p *plan) {
 		// The registry omits a record that cannot be decoded, which may be from a later release.
 		ref, _ := kept.ParseKey(string(stored.Key()))
 		for _, r := range k.registry.Kept(catalog.ServiceName{NS: ref.NS, Name: ref.Svc}) {
-			if r.Instance.ID == ref.ID && (k.withdrawn[ref] > r.Rev || !k.mayKeep(r)) {
-				p.add(deletes, keyChange{key: kept.Key(ref), rev: stored.ModRevision()})
+			switch change := (keyChange{key: kept.Key(ref), rev: stored.ModRevision()}); {
+			case r.Instance.ID != ref.ID:
+			case k.withdrawn[ref] > r.Rev, !k.mayKeep(r):
+				p.add(deletes, change)
+			case !r.Displaced && k.unfiltered.isReplaced(kept.Bare(r.Instance), k.suspectedAt(r), false):
+				displaced := *r
+				displaced.Displaced = true
+				change.value = displaced.Encode()
+				p.add(keptPuts, change)
 			}
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry/kept"
 )
 
 // peers sums up the instances that a lookup finds, as seen from one priority. It follows the
@@ -39,12 +40,15 @@ func (t tally) exceeds(other tally) bool {
 	return other.count == 0 || t.count > other.count || t.weight > other.weight
 }
 
-// A label is a tag or a port name by which a lookup can select instances.
-type label struct{ tag, port string }
+// A label is a tag, a zone or a port name by which a lookup can select instances.
+type label struct{ tag, zone, port string }
 
 func labelsOf(in *discovery.Instance) (labels []label) {
 	for _, tag := range in.Tags {
 		labels = append(labels, label{tag: tag})
+	}
+	if zone := in.Locality.Zone; zone != "" {
+		labels = append(labels, label{zone: zone})
 	}
 	for _, e := range in.Endpoints {
 		if e.Name != "" {
@@ -56,6 +60,9 @@ func labelsOf(in *discovery.Instance) (labels []label) {
 
 func hasLabels(in *discovery.Instance, labels []label) bool {
 	return !slices.ContainsFunc(labels, func(l label) bool {
+		if l.zone != "" {
+			return in.Locality.Zone != l.zone
+		}
 		if l.port == "" {
 			return !slices.Contains(in.Tags, l.tag)
 		}
@@ -103,6 +110,9 @@ func (t *takeovers) peersOf(service *catalog.ServiceView, priority uint32, label
 		}
 	}
 	for _, r := range t.registry.Kept(catalog.ServiceName{NS: service.NS, Name: service.Name}) {
+		if r.Displaced && hasLabels(kept.Bare(r.Instance), labels) {
+			continue
+		}
 		if i := service.Instance(r.Instance.ID); hasLabels(&r.Instance, labels) && (i == nil || !i.Status.Serving()) {
 			p.addSuspect(&catalog.InstanceView{
 				Instance: r.Instance, Health: r.Health, Status: discovery.StatusSuspect,

@@ -33,7 +33,7 @@ func (s *Sweeper) handleSilence(ctx context.Context, v *machine.View, late renew
 	keeps := keptCount > 0 || late.anyExpiring()
 	yields := v.Suspects > 0 && !now.Before(state.yieldAt)
 	if !keeps {
-		state.spareKept = nil
+		state.spareKept, state.spareUnfiltered = nil, nil
 	}
 	if v.Suspects == 0 {
 		state.spareExpired = nil

@@ -9,13 +9,13 @@ import (
 
 // A replaced database accepts connections too, and would get writes again whenever its successor
 // restarted. A silent instance therefore ends once its peers have made it unnecessary for
-// takeoverTime. Its peers are the instances that have all of its tags and port names.
+// takeoverTime. Its peers are the instances that have its zone and all of its tags and port names.
 //
 //	silent      confirmed                  the silent ones
 //	a           b                          end
 //	a b         c                          stay, because they outnumber c
 //	a b         c, of another priority     end
-//	a (leader)  b (replica) c (replica)    stay, because a lookup of the tag finds only a
+//	a (leader)  b (replica) c (replica)    stay, but only for lookups of the tag
 
 // takeoverTime is also how long after one host others may still be returning from the same outage.
 const takeoverTime = 25 * time.Second
@@ -100,11 +100,17 @@ func (s *state) findReplaced(e *evidence, owners *addressOwners) (found []replac
 			case kind != discovery.KindInstance, i == nil, !i.Suspect:
 			case owners.isTaken(&i.Instance, heard):
 				found = append(found, replacement{ref, "its address has a new owner"})
-			case !i.Instance.Worker && t.isReplaced(&i.Instance, heard, true):
+			case !i.Instance.Worker && t.isReplaced(&i.Instance, heard, !s.hosts.hasStopped(i)):
 				found = append(found, replacement{ref, "other instances have taken over"})
 			}
 		}
 	}
 	s.spareExpired = t.after
 	return found
+}
+
+// hasStopped reports whether the agent of an instance shut down, which no network fault explains.
+func (s *hostRecords) hasStopped(i *catalog.InstanceView) bool {
+	h := s.records[i.Instance.Node]
+	return h != nil && h.Lease == i.Lease && !h.Stopped.IsZero()
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry/kept"
 )
 
 func TestKeptInstanceEndsOnceItIsReplaced(t *testing.T) {
@@ -30,6 +31,7 @@ func TestKeptInstanceEndsOnceItIsReplaced(t *testing.T) {
 		"registered by the SDK":     {plain, func(in *discovery.Instance) { in.Owner = "sdk" }, false},
 		"a replica":                 {tagged("primary"), tagged("replica"), true},
 		"a standby without the tag": {tagged("primary"), standby, true},
+		"another zone":              {func(in *discovery.Instance) { in.Locality.Zone = "a" }, plain, true},
 		"a missing port name":       {named, plain, true},
 		"a canary":                  {plain, func(in *discovery.Instance) { in.Weight = 1 }, true},
 		"a draining one":            {plain, func(in *discovery.Instance) { in.State = discovery.StateDraining }, true},
@@ -44,10 +46,16 @@ func TestKeptInstanceEndsOnceItIsReplaced(t *testing.T) {
 			f.wantKeys(keyspace.Kept, "db/h1")
 
 			f.run(2 * time.Second)
-			if c.stays {
-				f.wantKeys(keyspace.Kept, "db/h1")
-			} else {
+			if !c.stays {
 				f.wantKeys(keyspace.Kept, "")
+				return
+			}
+			ref := discovery.Ref{NS: "default", Svc: "db", ID: "h1"}
+			stored, _ := f.member.View().KV.Get([]byte(kept.Key(ref)))
+			r, err := kept.Decode(ref, stored.Value())
+			f.ok(err)
+			if want := len(r.Instance.Tags) > 0 || r.Instance.Locality.Zone != ""; r.Displaced != want {
+				f.Errorf("displaced is %t, want %t", r.Displaced, want)
 			}
 		})
 	}
@@ -86,6 +94,25 @@ func TestOnlyNewInstancesReplaceThoseOfAMassExpiry(t *testing.T) {
 		f.wantKeys(keyspace.Instances+"default/web/", "h1 h2 h3 h4 h5 h6 h7 h8")
 		start("h9")
 		f.wantKeys(keyspace.Instances+"default/web/", "h4 h5 h6 h7 h8 h9")
+	})
+}
+
+func TestEarlierInstancesReplaceThoseOfStoppedAgents(t *testing.T) {
+	testSilence(t, "three of six", func(f *fixture) {
+		for _, node := range []string{"h4", "h5", "h6"} {
+			f.startAgent(node, "web", f.keptLease())
+		}
+		f.run(takeoverTime)
+		f.loseThree(func() {
+			for _, node := range []string{"h1", "h2", "h3"} {
+				h := f.host(node)
+				h.Stopped = time.Now()
+				f.record(node, h)
+			}
+		})
+		f.run(takeoverTime)
+		f.wantKeys(keyspace.Instances+"default/web/", "h4 h5 h6")
+		f.wantKeys(keyspace.Kept, "")
 	})
 }
 

@@ -41,6 +41,22 @@ func isPositive(a *answer.Answer) bool {
 	return a != nil && (len(a.Records) > 0 || (len(a.Chain) > 0 && len(a.Authority) == 0))
 }
 
+// hasOtherFamily reports whether q asks for the IPv6 addresses of a name that has IPv4 addresses, or the
+// reverse. Clients such as nginx send both queries, and fail if either fails.
+func (r *responder) hasOtherFamily(q answer.Question) bool {
+	switch {
+	case answer.IsReverse(q.Name):
+		return false
+	case q.Type == dns.TypeA:
+		q.Type = dns.TypeAAAA
+	case q.Type == dns.TypeAAAA:
+		q.Type = dns.TypeA
+	default:
+		return false
+	}
+	return isPositive(r.zone.Build(r.snap, q))
+}
+
 func (r *responder) replyNotSynced(out []byte) int {
 	const reason = "the service index is not synced yet"
 	return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, reason)

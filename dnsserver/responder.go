@@ -205,7 +205,7 @@ func (r *responder) build(out []byte, class byte) int {
 	} else {
 		a = r.zone.BuildReverse(r.snap, question)
 	}
-	if r.provisional && !isPositive(a) {
+	if r.provisional && !isPositive(a) && !r.hasOtherFamily(question) {
 		return r.replyNotSynced(out)
 	}
 	if a == nil {

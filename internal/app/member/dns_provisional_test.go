@@ -130,7 +130,8 @@ func TestRestartedMemberGivesOnlyPositiveAnswersAtOnce(t *testing.T) {
 		r.first.Launch(t)
 		r.want("stale", "A db.svc", "SRV db.svc", "A h1.node", "PTR 9.0.0.127.in-addr.arpa.",
 			"A db.service.eu", "TXT note.example.", "A out", "SOA "+defaultZone)
-		r.want("SERVFAIL", "A none.svc", "AAAA db.svc", "A dangling", "PTR 8.0.0.127.in-addr.arpa.")
+		r.want("NOERROR", "AAAA db.svc")
+		r.want("SERVFAIL", "A none.svc", "AAAA none.svc", "A dangling", "PTR 8.0.0.127.in-addr.arpa.")
 
 		for _, m := range r.Members[1:] {
 			m.Launch(t)

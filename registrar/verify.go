@@ -74,7 +74,7 @@ func (r *Registrar) notePassing(checks map[probe.Key]discovery.Check, next map[d
 		switch s := states[key]; {
 		case !s.Served && s.Deadline.IsZero():
 			return r.defining.passed[key]
-		case s.Status.Serving():
+		case s.Status.Serving(), s.Provisional: // a deployment may have just restarted the application
 			return now
 		}
 		return time.Time{}

@@ -3,9 +3,13 @@ package registrar
 import (
 	"context"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/probe"
 )
 
 func TestVerifyFailsOnlyIfAChangeBreaksWhatPassed(t *testing.T) {
@@ -51,6 +55,30 @@ func TestVerifyCoversNodeChecks(t *testing.T) {
 		addWrongNodeCheck(t, r)
 		if err := r.VerifyChecks(t.Context()); err == nil {
 			t.Error("a failing node check was verified")
+		}
+	})
+}
+
+func TestVerifyCoversAnApplicationThatHasJustBeenRestarted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var stopped atomic.Bool
+		check := func(ctx context.Context, c discovery.Check) probe.Result {
+			if stopped.Load() {
+				return (&probe.Prober{Dial: refuse}).Probe(ctx, c)
+			}
+			return probe.Result{Status: discovery.StatusPassing}
+		}
+		f := newFake()
+		r, err := Open(t.Context(), webWith(t, "checks: [{tcp: http}]"), Options{Store: f, Probe: check})
+		noError(t, err)
+		defer r.Abandon()
+		pass(time.Minute)
+
+		stopped.Store(true)
+		eventually(t, f, shown("web CRITICAL"), 15*time.Second)
+		noError(t, r.Reload(webWith(t, "checks: [{tcp: '10.0.0.1:81'}]")))
+		if err := r.VerifyChecks(t.Context()); err == nil {
+			t.Error("a failing check was verified")
 		}
 	})
 }

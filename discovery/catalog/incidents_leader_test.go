@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/membertest"
 )
 
-var incidentCount = flag.Uint64("incidents", 60, "number of generated incidents; -short plays a fifth")
+var incidentCount = flag.Uint64("incidents", 200, "number of generated incidents; -short plays a fifth")
 
 // The test is outside package catalog, which package sweep imports.
 func TestGeneratedIncidents(t *testing.T) {

@@ -209,6 +209,9 @@ func (c *selection) tierOf(i *InstanceView) *tier {
 
 // isUsable reports whether a matching instance gets traffic if its priority does.
 func (c *selection) isUsable(i *InstanceView) bool {
+	if i.contact.displaced && !c.matches(i) {
+		return false
+	}
 	return c.hasUsableStatus(i) && (!i.unconfirmed() || c.tierOf(i).judge(i).serves)
 }
 
@@ -216,7 +219,7 @@ func (c *selection) isUsable(i *InstanceView) bool {
 func (c *selection) serves(i *InstanceView) bool {
 	switch {
 	case i.Instance.Worker:
-	case c.isHeldBack(i), i.contact.displaced && !c.matches(i):
+	case c.isHeldBack(i):
 		return false
 	case i.mayBeRestarting() && c.firstUsable != noPriority && i.priority() < c.firstUsable:
 		return true // a short restart must not send the clients to a standby and back

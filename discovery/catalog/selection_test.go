@@ -203,4 +203,9 @@ func TestDisplacedInstanceServesOnlyLookupsByItsTag(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", words, got, want)
 		}
 	}
+
+	protected := probedFleet("okatr c", discovery.Service{ProtectThreshold: 0.01}).Service("default", "web")
+	if got := traffic(protected, everyInstance); got != "-+" {
+		t.Errorf("with a protect threshold: got %q", got)
+	}
 }

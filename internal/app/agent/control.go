@@ -141,7 +141,7 @@ func (p *controlPart) reloadAndVerify(ctx context.Context, q verifyRequest) (str
 	if err := p.agent.registrar.VerifyChecks(ctx); err != nil {
 		return "", httpx.Errorf(http.StatusConflict, "the configuration was applied and stays in effect, but %w", err)
 	}
-	return "reloaded and verified", nil
+	return "reloaded, and no check that passed now fails", nil
 }
 
 func (p *controlPart) drain(ctx context.Context, q drainRequest) (string, error) {

@@ -54,11 +54,11 @@ func (late renewals) anyExpiring() bool {
 
 // planKept returns the changes of the records of kept instances.
 func (s *state) planKept(e *evidence, owners *addressOwners) *plan {
-	k := keeper{state: s, evidence: e, addresses: owners, takeovers: newTakeovers(e, s.hosts.suspectTime, s.spareKept)}
-	k.unfiltered = newTakeovers(e, s.hosts.suspectTime, s.spareUnfiltered)
+	k := keeper{state: s, evidence: e, addresses: owners, takeovers: newTakeovers(e, &s.hosts, s.spareKept.exact)}
+	k.unfiltered = newTakeovers(e, &s.hosts, s.spareKept.bare)
 	p := &plan{}
 	k.plan(p)
-	s.spareKept, s.spareUnfiltered = k.takeovers.after, k.unfiltered.after
+	s.spareKept = spares{k.takeovers.after, k.unfiltered.after}
 	return p
 }
 
@@ -80,9 +80,9 @@ func (k *keeper) plan(p *plan) {
 		for _, r := range k.registry.Kept(catalog.ServiceName{NS: ref.NS, Name: ref.Svc}) {
 			switch change := (keyChange{key: kept.Key(ref), rev: stored.ModRevision()}); {
 			case r.Instance.ID != ref.ID:
-			case k.withdrawn[ref] > r.Rev, !k.mayKeep(r):
+			case k.withdrawn[ref] > stored.CreateRevision(), !k.mayKeep(r):
 				p.add(deletes, change)
-			case !r.Displaced && k.unfiltered.isReplaced(kept.Bare(r.Instance), k.suspectedAt(r), false):
+			case !r.Displaced && k.unfiltered.isReplaced(kept.Bare(r.Instance), k.suspectedAt(r), allPeers):
 				displaced := *r
 				displaced.Displaced = true
 				change.value = displaced.Encode()
@@ -102,7 +102,7 @@ func (k *keeper) plan(p *plan) {
 			}
 			instance := changeOf(k.view, i.Instance.Ref().InstanceKey())
 			instance.keep = true
-			if r := k.newRecord(h, i, instance.rev); k.mayKeep(r) {
+			if r := k.newKept(k.view, h, i, k.now.Add(k.late[h.Lease].Remaining)); k.mayKeep(r) {
 				change.value, change.with = r.Encode(), &instance
 				p.add(keptPuts, change)
 				room--
@@ -125,13 +125,12 @@ func (k *keeper) isAmongLast(i *catalog.InstanceView) bool {
 	return i.Status.Serving()
 }
 
-func (k *keeper) newRecord(h *sweptHost, i *catalog.InstanceView, rev int64) *kept.Record {
-	renewal := k.late[h.Lease]
-	expiry := k.now.Add(renewal.Remaining).UTC()
+// newKept returns the record for an instance whose lease expires at the given time.
+func (s *state) newKept(v *machine.View, h *sweptHost, i *catalog.InstanceView, expiry time.Time) *kept.Record {
 	r := &kept.Record{
-		Instance: i.Instance, Health: i.Health, Lease: i.Lease, Rev: rev, HostAddr: h.Addr,
-		Heard: lastHeard(k.view, i.Lease, expiry), Until: expiry.Add(k.hosts.suspectTime),
-		History: k.view.History.String(),
+		Instance: i.Instance, Health: i.Health, Lease: i.Lease, Rev: changeOf(v, i.Instance.Ref().InstanceKey()).rev,
+		Heard: lastHeard(v, i.Lease, expiry.UTC()), Until: expiry.UTC().Add(s.hosts.suspectTime),
+		HostAddr: h.Addr, History: v.History.String(),
 	}
 	if i.Override != nil {
 		r.Weight = i.Override.Weight
@@ -154,15 +153,19 @@ func (k *keeper) mayKeep(r *kept.Record) bool {
 		return false
 	case predatesRestore(r.History, &h.Host) && (k.unheard < minUnheard || k.hasConfirmedPeer(in)):
 		return false // it may have left after the backup was made
-	case k.takeovers.isReplaced(in, k.suspectedAt(r), false), k.takeovers.byDataCentre(in):
+	case k.takeovers.isReplaced(in, k.suspectedAt(r), allPeers), k.takeovers.byDataCentre(in):
 		return false
 	}
 
 	stored, registered := k.view.KV.Get([]byte(in.Ref().InstanceKey()))
-	if _, leased := k.view.Leases.Lookup(r.Lease); leased {
+	absent := !registered || !hasStarted(stored)
+	switch l, leased := k.view.Leases.Lookup(r.Lease); {
+	case leased && r.Displaced && absent: // see findReplaced
+		return l.Suspect != 0 || !h.Stopped.IsZero() || k.now.Sub(h.read) < returnTime
+	case leased:
 		return registered && stored.Lease() == r.Lease && k.late.isExpiring(r.Lease)
 	}
-	return !registered || !hasStarted(stored)
+	return absent
 }
 
 // suspectedAt returns when the instance of r became suspect, or else when its lease expires.

@@ -75,13 +75,33 @@ type peerQuery struct {
 	service  *catalog.ServiceView
 	priority uint32
 	labels   string
-	onlyNew  bool
+	scope    peerScope
 }
 
-// peersOf sums up the instances of a service that have the labels. If onlyNew is set, it ignores
-// the confirmed ones that were registered before the first expired one went silent.
-func (t *takeovers) peersOf(service *catalog.ServiceView, priority uint32, labels []label, onlyNew bool) *peers {
-	query := peerQuery{service, priority, fmt.Sprintf("%q", labels), onlyNew}
+// A peerScope says which confirmed instances can replace a silent one.
+type peerScope int
+
+const (
+	allPeers peerScope = iota
+	// newPeers were registered after the silence began. If many leases expire together, the network is
+	// probably at fault, and the survivors have replaced nobody.
+	newPeers
+	// steadyPeers also includes the survivors, for agents that were shut down together. It excludes
+	// those that have returned from the same shutdown.
+	steadyPeers
+)
+
+func (t *takeovers) isInScope(i *catalog.InstanceView, scope peerScope, firstSilence time.Time) bool {
+	if at, _ := t.createdAt(i.Instance.Ref().InstanceKey()); scope == allPeers || at.After(firstSilence) {
+		return true
+	}
+	h := t.hosts.records[i.Instance.Node]
+	return scope == steadyPeers && (h == nil || !h.Started.After(firstSilence))
+}
+
+// peersOf sums up the instances of a service that have the labels.
+func (t *takeovers) peersOf(service *catalog.ServiceView, priority uint32, labels []label, scope peerScope) *peers {
+	query := peerQuery{service, priority, fmt.Sprintf("%q", labels), scope}
 	if p := t.known[query]; p != nil {
 		return p
 	}
@@ -105,7 +125,7 @@ func (t *takeovers) peersOf(service *catalog.ServiceView, priority uint32, label
 	for _, i := range found {
 		if !t.confirms(i) {
 			p.addSuspect(i, priority)
-		} else if at, _ := t.createdAt(i.Instance.Ref().InstanceKey()); !onlyNew || at.After(firstSilence) {
+		} else if t.isInScope(i, scope, firstSilence) {
 			p.addConfirmed(i, priority)
 		}
 	}
@@ -125,7 +145,7 @@ func (t *takeovers) peersOf(service *catalog.ServiceView, priority uint32, label
 
 // expiryOf returns when a lease that is in its suspect time expired.
 func (t *takeovers) expiryOf(l lease.Lease) time.Time {
-	return time.Unix(l.Suspect, 0).Add(-t.suspectTime)
+	return time.Unix(l.Suspect, 0).Add(-t.hosts.suspectTime)
 }
 
 func (p *peers) addSuspect(i *catalog.InstanceView, priority uint32) {

@@ -7,6 +7,8 @@ import (
 	"maps"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/discovery"
@@ -29,14 +31,13 @@ func (s *Sweeper) handleSilence(ctx context.Context, v *machine.View, late renew
 	maps.DeleteFunc(state.withdrawn, func(ref discovery.Ref, _ int64) bool {
 		return changeOf(v, kept.Key(ref)).rev == 0
 	})
-	keptCount, _ := v.KV.Entries([]byte(keyspace.Kept), []byte(sdk.PrefixEnd(keyspace.Kept)))
-	keeps := keptCount > 0 || late.anyExpiring()
+	keeps := countKept(v) > 0 || late.anyExpiring()
 	yields := v.Suspects > 0 && !now.Before(state.yieldAt)
 	if !keeps {
-		state.spareKept, state.spareUnfiltered = nil, nil
+		state.spareKept = spares{}
 	}
 	if v.Suspects == 0 {
-		state.spareExpired = nil
+		state.spareExpired = spares{}
 	}
 	if !keeps && !yields {
 		return markErr
@@ -58,10 +59,20 @@ func (s *Sweeper) handleSilence(ctx context.Context, v *machine.View, late renew
 	return errors.Join(markErr, err)
 }
 
+func countKept(v *machine.View) int64 {
+	live, _ := v.KV.Entries([]byte(keyspace.Kept), []byte(sdk.PrefixEnd(keyspace.Kept)))
+	return live
+}
+
 func (s *Sweeper) removeReplaced(ctx context.Context, v *machine.View, replaced []replacement) error {
 	for _, r := range replaced {
 		key := r.ref.InstanceKey()
-		if err := s.propose(ctx, machine.Txn, deletionOf(changeOf(v, key).rev, key, r.ref.HealthKey())); err != nil {
+		txn := deletionOf(changeOf(v, key).rev, key, r.ref.HealthKey())
+		if r.keep != nil {
+			put := &pb.PutRequest{Key: []byte(kept.Key(r.ref)), Value: r.keep.Encode()}
+			txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}})
+		}
+		if err := s.propose(ctx, machine.Txn, txn); err != nil {
 			return err
 		}
 		s.log.Info("removed an expired instance", "instance", r.ref.String(), "reason", r.reason)

@@ -32,8 +32,7 @@ type state struct {
 	evictions evictions
 	excuses   excuses
 	// spareKept and spareExpired cover the kept instances and those in their suspect time.
-	// spareUnfiltered is like spareKept, for lookups without a tag or zone.
-	spareKept, spareUnfiltered, spareExpired spareTimes
+	spareKept, spareExpired spares
 	// withdrawn holds the revision at which a kept instance was removed, unless it merely expired.
 	withdrawn map[discovery.Ref]int64
 	// overridden holds the nodes of the newly written instances that have an override.

@@ -5,6 +5,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry/kept"
 )
 
 // A replaced database accepts connections too, and would get writes again whenever its successor
@@ -23,31 +24,31 @@ const takeoverTime = 25 * time.Second
 // spareTimes holds since when each silent instance has been unnecessary.
 type spareTimes map[discovery.Ref]time.Time
 
+// spares holds those times for all lookups, and for the lookups that name no tag or zone.
+type spares struct{ exact, bare spareTimes }
+
 // takeovers finds the silent instances whose traffic others have taken, during one round.
 type takeovers struct {
 	*evidence
-	suspectTime   time.Duration
+	hosts         *hostRecords
 	before, after spareTimes // the results of the previous search and of this one
 	known         map[peerQuery]*peers
 }
 
-func newTakeovers(e *evidence, suspectTime time.Duration, before spareTimes) *takeovers {
-	return &takeovers{e, suspectTime, before, spareTimes{}, map[peerQuery]*peers{}}
+func newTakeovers(e *evidence, hosts *hostRecords, before spareTimes) *takeovers {
+	return &takeovers{e, hosts, before, spareTimes{}, map[peerQuery]*peers{}}
 }
 
 // isReplaced reports whether in has been unnecessary for takeoverTime. It cannot have lost its
 // traffic before the time suspected.
-//
-// If inMassExpiry is set, the network is probably at fault, and the survivors have replaced nobody.
-// Only peers that were registered after the silence began count then.
-func (t *takeovers) isReplaced(in *discovery.Instance, suspected time.Time, inMassExpiry bool) bool {
+func (t *takeovers) isReplaced(in *discovery.Instance, suspected time.Time, scope peerScope) bool {
 	service := t.registry.Service(in.NS, in.Svc)
 	if service == nil {
 		return false
 	}
-	p := t.peersOf(service, in.PriorityOrDefault(), labelsOf(in), inMassExpiry)
+	p := t.peersOf(service, in.PriorityOrDefault(), labelsOf(in), scope)
 	if service.Policy.BestPriorityOnly { // the policy declares any standby a replacement
-		if all := t.peersOf(service, in.PriorityOrDefault(), nil, false); all.standbyServes() {
+		if all := t.peersOf(service, in.PriorityOrDefault(), nil, allPeers); all.standbyServes() {
 			p = all
 		}
 	}
@@ -86,31 +87,42 @@ func (t *takeovers) byDataCentre(in *discovery.Instance) bool {
 type replacement struct {
 	ref    discovery.Ref
 	reason string
+	keep   *kept.Record // takes the place of the instance, if set
 }
 
 // findReplaced returns the instances whose suspect time must end.
 func (s *state) findReplaced(e *evidence, owners *addressOwners) (found []replacement) {
-	t := newTakeovers(e, s.hosts.suspectTime, s.spareExpired)
+	t, bare := newTakeovers(e, &s.hosts, s.spareExpired.exact), newTakeovers(e, &s.hosts, s.spareExpired.bare)
+	room := maxKept - countKept(e.view)
 	for id := range expiredLeases(e.view) {
 		l, _ := e.view.Leases.Lookup(id)
 		heard := lastHeard(e.view, id, t.expiryOf(l))
 		for _, key := range e.view.Leases.Keys(id) {
 			kind, ref, _ := discovery.ParseKey(string(key))
-			switch i := e.registry.Instance(ref.NS, ref.Svc, ref.ID); {
-			case kind != discovery.KindInstance, i == nil, !i.Suspect:
+			i := e.registry.Instance(ref.NS, ref.Svc, ref.ID)
+			if kind != discovery.KindInstance || i == nil || !i.Suspect {
+				continue
+			}
+			h, scope := s.hosts.records[i.Instance.Node], newPeers
+			hasAgent := h != nil && h.Lease == id
+			if hasAgent && !h.Stopped.IsZero() {
+				scope = steadyPeers
+			}
+
+			const takenOver = "other instances have taken over"
+			switch {
 			case owners.isTaken(&i.Instance, heard):
-				found = append(found, replacement{ref, "its address has a new owner"})
-			case !i.Instance.Worker && t.isReplaced(&i.Instance, heard, !s.hosts.hasStopped(i)):
-				found = append(found, replacement{ref, "other instances have taken over"})
+				found = append(found, replacement{ref, "its address has a new owner", nil})
+			case i.Instance.Worker:
+			case t.isReplaced(&i.Instance, heard, scope):
+				found = append(found, replacement{ref, takenOver, nil})
+			case hasAgent && room > 0 && i.Status.Serving() && bare.isReplaced(kept.Bare(i.Instance), heard, scope):
+				r := s.newKept(e.view, h, i, t.expiryOf(l))
+				r.Displaced = true
+				found, room = append(found, replacement{ref, takenOver, r}), room-1
 			}
 		}
 	}
-	s.spareExpired = t.after
+	s.spareExpired = spares{t.after, bare.after}
 	return found
-}
-
-// hasStopped reports whether the agent of an instance shut down, which no network fault explains.
-func (s *hostRecords) hasStopped(i *catalog.InstanceView) bool {
-	h := s.records[i.Instance.Node]
-	return h != nil && h.Lease == i.Lease && !h.Stopped.IsZero()
 }

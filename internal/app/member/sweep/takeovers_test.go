@@ -98,22 +98,43 @@ func TestOnlyNewInstancesReplaceThoseOfAMassExpiry(t *testing.T) {
 }
 
 func TestEarlierInstancesReplaceThoseOfStoppedAgents(t *testing.T) {
-	testSilence(t, "three of six", func(f *fixture) {
-		for _, node := range []string{"h4", "h5", "h6"} {
-			f.startAgent(node, "web", f.keptLease())
-		}
-		f.run(takeoverTime)
-		f.loseThree(func() {
-			for _, node := range []string{"h1", "h2", "h3"} {
-				h := f.host(node)
-				h.Stopped = time.Now()
-				f.record(node, h)
+	old, others := []string{"h1", "h2", "h3"}, []string{"h4", "h5", "h6"}
+	for name, c := range map[string]struct {
+		tags             []string
+		othersRestart    bool
+		registered, kept string
+	}{
+		"same tags":  {registered: "h4 h5 h6"},
+		"other tags": {tags: []string{"v1"}, registered: "h4 h5 h6", kept: "h1 h2 h3"},
+		"an upgrade": {othersRestart: true, registered: "h1 h2 h3 h4 h5 h6"},
+	} {
+		testSilence(t, name, func(f *fixture) {
+			for _, node := range others {
+				f.startAgent(node, "web", f.keptLease())
 			}
+			f.run(takeoverTime)
+			f.loseThree(func() {
+				for _, node := range old {
+					h := f.host(node)
+					h.Stopped = time.Now()
+					f.record(node, h)
+					f.register("web", node, h.Lease, func(in *discovery.Instance) { in.Tags = c.tags })
+				}
+			})
+			for _, node := range others {
+				if h := f.host(node); c.othersRestart {
+					h.Started = time.Now()
+					f.record(node, h)
+				}
+			}
+
+			f.run(takeoverTime)
+			f.newLeader()
+			f.run(2 * returnTime)
+			f.wantKeys(keyspace.Instances+"default/web/", c.registered)
+			f.wantKeys(keyspace.Kept+"default/web/", c.kept)
 		})
-		f.run(takeoverTime)
-		f.wantKeys(keyspace.Instances+"default/web/", "h4 h5 h6")
-		f.wantKeys(keyspace.Kept, "")
-	})
+	}
 }
 
 func TestExpiredInstanceYieldsItsAddressToANewHost(t *testing.T) {

@@ -15,11 +15,11 @@ func TestTheDoctorNamesAFollowerThatNearsItsMemory(t *testing.T) {
 
 	small := c.Members[(slices.Index(c.Members, leader)+1)%3]
 	small.Stop(t)
-	small.Env = append(small.Env, "GOMEMLIMIT=64MiB")
+	small.Env = append(small.Env, "GOMEMLIMIT=128MiB") // the log's buffers alone can fill most of 64 MiB
 	small.Start(t)
 
 	cl := connect(t, leader.Client)
-	for range 48 {
+	for range 96 {
 		put(t, cl, "k", strings.Repeat("x", 1<<20))
 	}
 
@@ -28,7 +28,7 @@ func TestTheDoctorNamesAFollowerThatNearsItsMemory(t *testing.T) {
 		return metric(t, leader, `muster_problems{kind="cluster",severity="warning"}`) == 1
 	})
 
-	if _, err := cl.Compact(within(t, waitTimeout), 49); err != nil {
+	if _, err := cl.Compact(within(t, waitTimeout), 97); err != nil {
 		t.Fatal(err)
 	}
 	awaitDoctorOutput(t, args, "All is well")

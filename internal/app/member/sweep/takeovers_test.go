@@ -122,7 +122,8 @@ func TestEarlierInstancesReplaceThoseOfStoppedAgents(t *testing.T) {
 				}
 			})
 			for _, node := range others {
-				if h := f.host(node); c.othersRestart {
+				if c.othersRestart {
+					h := f.host(node)
 					h.Started = time.Now()
 					f.record(node, h)
 				}

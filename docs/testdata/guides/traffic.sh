@@ -4,8 +4,12 @@ request_as "$MUSTERCTL_PROFILE" -X PUT https://10.0.0.1:2379/v1/services/db/inst
 start_enrolled_agent
 expect ^2 'dig @127.0.0.1 -p 8600 +short db.svc.muster.internal | wc -l'
 
-eval "$(example 'muster ctl service set')"
+eval "$(example 'muster ctl service set db')"
 resolves db 10.0.0.7
 expect 'standbys out of traffic: db-2' 'muster ctl explain service db'
 muster ctl service drain db/db-1
 resolves db 10.0.0.8
+
+register_elsewhere web web-1 10.0.0.9
+eval "$(example 'muster ctl service set web')"
+expect '"protect_threshold":0.01' 'muster ctl service show web -w json'

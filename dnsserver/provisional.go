@@ -11,7 +11,8 @@ import (
 )
 
 // A provisionalSource is a Source that starts with data from before a restart. That data may lack
-// names that clients have already resolved elsewhere, so it gives only positive answers.
+// names that clients have already resolved elsewhere, so it denies no name. Its only empty answer
+// is for the other address family of a name that has addresses.
 type provisionalSource interface {
 	// Provisional returns the data and its age, or a nil snapshot if the data no longer applies.
 	Provisional() (*catalog.Snapshot, *records.Table, time.Duration)

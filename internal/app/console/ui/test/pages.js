@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { fillShop } from './support/shop.js'
+import { fillShop, outagesRecorded } from './support/shop.js'
 import { setUp } from './support/tab.js'
 import { tour } from './support/tour.js'
 
@@ -13,6 +13,7 @@ for (const { usersOn, ...options } of process.env.CONSOLE_MATRIX ? matrix : matr
   const how = `${options.locale}, ${options.colorScheme}, users ${usersOn ? 'on' : 'off'}${options.viewport ? ', narrow' : ''}`
   test(`every page works by keyboard and passes axe: ${how}`, async (t) => {
     const { cluster, tab } = await setUp(t, { ...options, prepare: (cluster) => fillShop(cluster, usersOn) })
+    await outagesRecorded(cluster)
     const before = await cluster.call('/v1/inspect/revision')
     const findings = []
 

@@ -56,7 +56,7 @@ export async function stageIncident(cluster) {
     const has = (kind, node) => problems.some((problem) => problem.kind === kind && problem.node === node)
     return has('host_lost', 'h7') && has('service_down', 'h8') && has('agent_stuck', 'h8')
   })
-  // The store is quiet only after the leader has recorded the loss.
+  // The leader records the loss a moment later.
   await until(() => cluster.get('/muster/vanished/default/shipping'))
   await until(async () => JSON.parse((await cluster.get('/muster/v1/node/h7')).text).lost)
 }

@@ -55,3 +55,9 @@ export async function fillShop(cluster, usersOn) {
   await Promise.all([stageIncident(cluster), coordination(cluster)])
   await keys(cluster)
 }
+
+/** Waits for the leader's last writes about the shop: it records each outage once that has lasted 30 s. */
+export async function outagesRecorded(cluster) {
+  for (const service of ['mailer', 'search', 'shipping'])
+    await until(async () => JSON.parse((await cluster.get(`/muster/vanished/default/${service}`))?.text ?? '{}').outage)
+}

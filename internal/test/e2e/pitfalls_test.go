@@ -73,6 +73,10 @@ func TestSuspectInstancesAreMarkedAndEventuallyRemoved(t *testing.T) {
 		eventually(t, what, func() bool { renew(); return ok() })
 		return time.Since(began)
 	}
+	isFree := func() bool { return len(get(t, cl, "lock/x").Kvs) == 0 }
+	if took := await("the lock is free", isFree); took > (ttl+2)*time.Second {
+		t.Errorf("the lock's lease of %d s ended after %v", ttl, took)
+	}
 	half := agents / 2 * each
 	await("half of them are suspect", func() bool { return a.statuses(t, "web")["SUSPECT"] == half })
 	if got := a.statuses(t, "web"); got["serving"] != half || got["PASSING"] != half {
@@ -89,9 +93,6 @@ func TestSuspectInstancesAreMarkedAndEventuallyRemoved(t *testing.T) {
 	}
 	if r := must[*clientv3.StatusResponse](t)(cl.Status(within(t, waitTimeout), m.Client)); len(r.Errors) != 0 {
 		t.Errorf("status has %q", r.Errors)
-	}
-	if took := await("the lock is free", func() bool { return len(get(t, cl, "lock/x").Kvs) == 0 }); took > (ttl+2)*time.Second {
-		t.Errorf("the lock's lease of %d s ended after %v", ttl, took)
 	}
 	// One instance resumes renewing, and another registers again.
 	renewing = append(renewing, leases[agents/2])

@@ -52,6 +52,9 @@ then gets the same signals as under 'muster ctl lock'. After a signal, even one 
 terminal, the item is returned to the queue whatever the exit code; see --trust-exit-code. That
 attempt is not counted, nor is one in which COMMAND cannot be started.
 
+Docker kills a container 10 s after SIGTERM, so the default leaves COMMAND 2 s to clean up. Set
+--grace-period to your supervisor's stop timeout minus the clean-up time, with a second to spare.
+
 With --forever, items are taken until Ctrl-C or SIGTERM, even if COMMAND fails. Any number of
 workers can run at once. An item that fails --max-attempts times becomes a dead letter; see 'queue
 dead'.`,

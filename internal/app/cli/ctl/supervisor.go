@@ -56,7 +56,8 @@ type signalPolicy struct {
 // register adds the flags of a command that runs a job for each unit of work.
 func (p *signalPolicy) register(f *pflag.FlagSet, unit string) {
 	f.DurationVar(&p.grace, "grace-period", defaultGracePeriod,
-		"how long a running COMMAND may continue after SIGINT or SIGTERM, before it gets that signal")
+		"how long a running COMMAND may continue after SIGINT or SIGTERM, before it gets that signal; "+
+			"set it to your supervisor's stop timeout minus the time that COMMAND needs to clean up")
 	f.BoolVar(&p.trustExitCode, "trust-exit-code", false,
 		"treat the "+unit+" as finished whenever COMMAND exits with 0, even after a signal")
 }

@@ -80,9 +80,9 @@
 // If there is a consumer for every ready item, the member stores a new item as already claimed by
 // the most recent waiter. It leaves every 33rd item to the dispatcher, so that other consumers get
 // work too. To pair items with waiters, the member keeps a wait in memory for up to 50 ms before
-// writing its key. No stream is used with strict order, agents, etcd or older members. Calls that
-// may be for different users share neither a stream nor a transaction: those of a client with a
-// token source (sdk.Config.Tokens), and those whose context has outgoing gRPC metadata.
+// writing its key. No stream is used with strict order, etcd, or older members or agents. Calls
+// that may be for different users share neither a stream nor a transaction: those of a client with
+// a token source (sdk.Config.Tokens), and those whose context has outgoing gRPC metadata.
 //
 // # Concurrency
 //

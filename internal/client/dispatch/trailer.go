@@ -6,13 +6,13 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// trailerKey names the gRPC trailer that reports which requests were not executed. A trailer is
+// TrailerKey names the gRPC trailer that reports which requests were not executed. A trailer is
 // needed because a member sends no more messages to a caller whose login is no longer valid.
 //
 // The value is a sequence of varints. The first is the sequence number of the last request that the
 // member accepted. The rest are the sequence numbers of declined requests whose replies were not
 // sent.
-const trailerKey = "muster-declined-bin"
+const TrailerKey = "muster-declined-bin"
 
 // drainTime bounds how long a failed stream waits for the outcomes of its requests.
 const drainTime = time.Second
@@ -43,12 +43,12 @@ func (p *peer) trailer(unsent []byte) metadata.MD {
 			value = appendNumbers(value, r.seq)
 		}
 	}
-	return metadata.Pairs(trailerKey, string(value))
+	return metadata.Pairs(TrailerKey, string(value))
 }
 
 // declineListed declines the requests on s that the trailer reports as not executed.
 func (c *Client) declineListed(s *stream, trailer metadata.MD) {
-	values := trailer.Get(trailerKey)
+	values := trailer.Get(TrailerKey)
 	if len(values) != 1 {
 		return
 	}

@@ -29,11 +29,11 @@ const (
 //
 // Queue lets a member combine the writes of a busy work queue's clients. It is only a shortcut:
 // each request stands for a transaction that the client can send itself, and runs with the caller's
-// permissions. Only members serve it. Package recipes/queue describes a queue's keys.
+// permissions. Agents relay it to a member. Package recipes/queue describes a queue's keys.
 type QueueClient interface {
 	// Dispatch carries the requests for one queue. The client's first message is the queue's prefix,
 	// which ends with a slash. The member confirms it with an empty message, if the caller may read
-	// the queue. Each later message holds one or more whole requests or replies.
+	// the queue. Each later message holds any number of whole requests or replies.
 	//
 	// These are not protobuf. A number is an unsigned varint, and a string is such a number followed
 	// by that many bytes. All fields are always present, in this order, and unused ones are zero:
@@ -98,11 +98,11 @@ type Queue_DispatchClient = grpc.BidiStreamingClient[wrapperspb.BytesValue, wrap
 //
 // Queue lets a member combine the writes of a busy work queue's clients. It is only a shortcut:
 // each request stands for a transaction that the client can send itself, and runs with the caller's
-// permissions. Only members serve it. Package recipes/queue describes a queue's keys.
+// permissions. Agents relay it to a member. Package recipes/queue describes a queue's keys.
 type QueueServer interface {
 	// Dispatch carries the requests for one queue. The client's first message is the queue's prefix,
 	// which ends with a slash. The member confirms it with an empty message, if the caller may read
-	// the queue. Each later message holds one or more whole requests or replies.
+	// the queue. Each later message holds any number of whole requests or replies.
 	//
 	// These are not protobuf. A number is an unsigned varint, and a string is such a number followed
 	// by that many bytes. All fields are always present, in this order, and unused ones are zero:

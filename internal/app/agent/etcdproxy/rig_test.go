@@ -45,6 +45,7 @@ type rig struct {
 	user            string                 // the user that the proxy logs in as
 	bindingFile     string
 	link            atomic.Pointer[net.Conn]
+	services        []func(grpc.ServiceRegistrar) // added to the member by the next bootstrap
 }
 
 type stubs struct {
@@ -83,6 +84,7 @@ func (r *rig) bootstrap() {
 	cfg.ListenClientURLs, cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}, []string{"http://127.0.0.1:0"}
 	cfg.Logger, cfg.Registry = r.cfg.Logger, prometheus.NewRegistry()
 	cfg.WatchProgressNotifyInterval = 500 * time.Millisecond
+	cfg.Services = r.services
 	s := must(server.Open(r.ctx, cfg))
 	r.Cleanup(func() { s.Close(context.WithoutCancel(r.ctx)) })
 	<-s.Ready()

@@ -1,20 +1,25 @@
-// A Muster client for Node.js 18 or later, without dependencies. Copy this file into your program.
+// A Muster client for Node.js 18 or later, without dependencies. Install it, or copy this file.
 // docs/guides/python-node.md shows how to use it.
 //
 // Locks and claims are held by leases. A connection cannot hold them safely, because Node closes the
 // connection of an unread response when it collects that as garbage.
 import { randomUUID } from 'node:crypto'
 import { setMaxListeners } from 'node:events'
+import { existsSync, readFileSync } from 'node:fs'
 import http from 'node:http'
 import https from 'node:https'
 import { constants } from 'node:os'
 import { text } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
+import tls from 'node:tls'
 
 const TIMEOUT = 10 // seconds for an ordinary request
 const WAIT = 50 // seconds for a waiting request; many proxies close a silent connection after 60
 const STALE_AFTER = 3 // seconds after which a first read settles for stale data
 const REPEAT = 0.25 // seconds within which two signals count as one; timeout(1) sends two
+const RELEASE_WAIT = 8 // seconds for which a release delays its caller; supervisors kill after 10
+const RELEASE_LIMIT = 600 // seconds for which it then continues in the background; leases outlast an outage
+const VERIFY_EVERY = 3 // seconds between requests that verify that the agent still has a registration
 
 /** @typedef {{ token: string, revision: number, lease: string, ttl: number }} Grant */
 /** @typedef {{ instances: { endpoints?: { name?: string, addr: string, port: number }[] }[] }} Service */
@@ -54,7 +59,7 @@ export class Hold {
     this.revision = grant.revision
     this.lease = grant.lease
     this.ttl = grant.ttl
-    /** Aborted when it is no longer safe to act. */
+    /** Aborted when it is no longer safe to act. @type {AbortSignal} */
     this.signal = this.#lost.signal
   }
 
@@ -98,6 +103,8 @@ export class Item extends Hold {
 export class Client {
   #stop = new AbortController()
   #login
+  #tls
+  #lateReleases = 0
   #handlers = 0
   #finished = new AbortController() // aborted when the last handler has returned after stop
   /** @type {Map<string, Service>} */
@@ -106,13 +113,14 @@ export class Client {
   /**
    * The options default to environment variables:
    *
-   *     url      MUSTER          a member, or the agent's http-listen
-   *     keysUrl  MUSTER_KEYS     the agent's etcd-listen; by default url, with port 2379 in place of 8521
-   *     login    MUSTERCTL_USER  NAME:PASSWORD; programs with local roles need none
+   *     url      MUSTER            a member, or the agent's http-listen
+   *     keysUrl  MUSTER_KEYS       the agent's etcd-listen; by default url, with port 2379 in place of 8521
+   *     login    MUSTERCTL_USER    NAME:PASSWORD; programs with local roles need none
+   *     ca       MUSTERCTL_CACERT  a PEM file; the option replaces the default CAs, and the variable adds to them
    *
-   * @param {{ url?: string, keysUrl?: string, login?: string }} options
+   * @param {{ url?: string, keysUrl?: string, login?: string, ca?: string }} options
    */
-  constructor({ url = process.env.MUSTER, keysUrl = process.env.MUSTER_KEYS, login = process.env.MUSTERCTL_USER } = {}) {
+  constructor({ url = process.env.MUSTER, keysUrl = process.env.MUSTER_KEYS, login = process.env.MUSTERCTL_USER, ca } = {}) {
     this.url = url || 'http://127.0.0.1:2379'
     this.keysUrl = keysUrl || this.url.replace(':8521', ':2379')
     if (![this.url, this.keysUrl].every((u) => /^https?:\/\//.test(u))) {
@@ -120,7 +128,8 @@ export class Client {
     }
 
     this.#login = login && !login.includes(':') ? `${login}:${process.env.MUSTERCTL_PASSWORD ?? ''}` : login
-    /** Aborted by stop. */
+    this.#tls = [this.url, this.keysUrl].some((u) => u.startsWith('https:')) ? loadCA(ca) : undefined
+    /** Aborted by stop. @type {AbortSignal} */
     this.stopped = this.#stop.signal
     setMaxListeners(0, this.stopped, this.#finished.signal)
   }
@@ -177,24 +186,17 @@ export class Client {
 
   /**
    * Keeps an instance registered until the returned function is called. It does not wait for an outage to end.
+   * With check, the agent keeps the instance out of lookups while nothing listens on the port.
    * @param {string} service @param {string} instance @param {string} addr @param {number} port
-   * @param {Record<string, unknown>} fields
+   * @param {{ check?: boolean, [field: string]: unknown }} fields
    */
   async register(service, instance, addr, port, fields = {}) {
-    const path = `/v1/services/${quote(service)}/instances/${quote(instance)}`
-    const body = { endpoints: [{ name: 'http', addr, port }], ...fields }
-    /** @type {{ lease: string, renew_every: number } | undefined} */
-    let grant
-
+    const registration = new Registration(this, String(service), String(instance), addr, port, { ...fields })
     const refresh = async (first = false) => {
       try {
-        if (grant) await this.request('POST', `/v1/leases/${grant.lease}/renew`)
-        else grant = await this.request('PUT', path, { body, timeout: first ? STALE_AFTER : TIMEOUT })
-        return Number(grant?.renew_every)
+        return await registration.refresh(first ? STALE_AFTER : TIMEOUT)
       } catch (error) {
         if (first && !isTransient(error)) throw error
-        // After 409, another program has the ID. Registering again would take it away.
-        if (statusOf(error) === 404) grant = undefined
         warn(`registration of ${service}: ${error}`)
         return pause()
       }
@@ -205,7 +207,7 @@ export class Client {
     return async () => {
       done.abort()
       await refreshing
-      if (grant) await this.#release(`/v1/leases/${grant.lease}`)
+      await this.#release(service, (timeout) => registration.remove(timeout))
     }
   }
 
@@ -246,15 +248,14 @@ export class Client {
   async lock(name, job, { ttl = 30 } = {}) {
     const path = `/v1/locks/${quote(name)}`
     const hold = await this.#acquire(path, ttl)
-    let result, status
+    let result, missing
     try {
       result = await job(hold)
       hold.check()
     } finally {
-      hold.end()
-      status = await this.#release(`${path}?lease=${hold.lease}`)
+      missing = await this.#unlock(path, hold)
     }
-    if (status === 404) throw new Lost(`the lock ${name} was taken away`)
+    if (missing) throw new Lost(`the lock ${name} was taken away`)
     return result
   }
 
@@ -312,7 +313,13 @@ export class Client {
     for (let wait = 0; ; wait = WAIT) {
       try {
         const hold = new Hold(await this.#waitFor(`${path}?ttl=${ttl}`, wait))
-        if (await this.#keep(path, hold)) return hold
+        let held = false
+        try {
+          held = await this.#keep(path, hold)
+        } finally {
+          if (!held) await this.#unlock(path, hold)
+        }
+        if (held) return hold
       } catch (error) {
         if (statusOf(error) !== 409 || String(error).includes('unrelated key')) throw error
         if (String(error).includes('behind key')) warn(String(error))
@@ -344,7 +351,10 @@ export class Client {
     }
     /** @param {unknown} error */
     const failed = (error) => {
-      if (!isTransient(error)) hold.end()
+      if (!isTransient(error) && hold.held()) {
+        warn(`renewal of lease ${hold.lease}: ${error}`)
+        if (statusOf(error)) hold.end() // a bad certificate does not end the lease
+      }
       return pause()
     }
 
@@ -357,15 +367,41 @@ export class Client {
     }
   }
 
-  /** @param {string} path */
-  async #release(path) {
-    try {
-      await this.request('DELETE', path)
-      return 204
-    } catch (error) {
-      warn(`DELETE ${path}: ${error}`) // the lease expires by itself
-      return statusOf(error)
+  /** @param {string} path @param {Hold} hold */
+  #unlock(path, hold) {
+    hold.end()
+    return this.#release(path, (timeout) => this.request('DELETE', `${path}?lease=${hold.lease}`, { timeout }))
+  }
+
+  /**
+   * Repeats remove through an outage, and reports whether there was nothing to remove.
+   * @param {string} name @param {(timeout: number) => Promise<unknown>} remove
+   */
+  async #release(name, remove) {
+    /** @type {number[]} */
+    const statuses = []
+    /** @param {number} limit @param {boolean} ref whether to keep the program running */
+    const settle = async (limit, ref) => {
+      for (const deadline = now() + limit; now() < deadline;) {
+        if (statuses.length > 0) await delay(pause() * 500, undefined, { ref })
+        try {
+          await remove(Math.min(Math.max(deadline - now(), 0.5), TIMEOUT / 2))
+          return true
+        } catch (error) {
+          if (![404, ...statuses].includes(statusOf(error))) warn(`release of ${name}: ${error}`)
+          statuses.push(statusOf(error))
+          if (!isTransient(error)) return true
+        }
+      }
+      return false
     }
+
+    // Nested calls must not each wait for the same outage.
+    if (!(await settle(this.#lateReleases > 0 ? 0.5 : RELEASE_WAIT, true))) {
+      this.#lateReleases++
+      void settle(RELEASE_LIMIT, false).then(() => this.#lateReleases--)
+    }
+    return statuses[0] === 404 // a later 404 may be the effect of an earlier attempt
   }
 
   /** @param {string} key @param {boolean} stale @param {number} timeout */
@@ -419,7 +455,8 @@ export class Client {
    */
   async #send(method, path, { body, timeout = TIMEOUT, signal }, read) {
     const url = new URL(path, path.startsWith('/v3/') ? this.keysUrl : this.url)
-    const request = (url.protocol === 'https:' ? https : http).request(url, { method, signal, auth: this.#login, agent: false })
+    const options = { method, signal, auth: this.#login, agent: false, secureContext: this.#tls }
+    const request = (url.protocol === 'https:' ? https : http).request(url, options)
     const timer = setTimeout(() => request.destroy(new Error('timed out')), timeout * 1000)
     try {
       /** @type {http.IncomingMessage} */
@@ -431,12 +468,107 @@ export class Client {
       if (status >= 300) throw new MusterError(status, (await text(response)).trim())
       return await read(response)
     } catch (error) {
-      throw error instanceof MusterError ? error : new MusterError(0, `${url.host}: ${error}`)
+      if (error instanceof MusterError) throw error
+      const failure = new MusterError(0, `${url.host}: ${error}`)
+      const rejection = request.socket instanceof tls.TLSSocket && request.socket.authorizationError
+      if ((rejection && rejection === Object(error).code) || /alert.*certificate/.test(String(error))) {
+        failure.message += ': check the certificate, and ca or MUSTERCTL_CACERT'
+        failure.transient = false
+      }
+      throw failure
     } finally {
       clearTimeout(timer)
       request.destroy()
     }
   }
+}
+
+/** An instance that the agent checks, or else one that a lease keeps. */
+class Registration {
+  /** @type {{ lease: string, renew_every: number } | undefined} */
+  grant
+  defined = false
+
+  /**
+   * @param {Client} client @param {string} service @param {string} instance @param {string} addr @param {number} port
+   * @param {Record<string, unknown>} fields
+   */
+  constructor(client, service, instance, addr, port, { check, ttl, ...fields }) {
+    this.client = client
+    this.check = Boolean(check)
+    this.path = `/v1/services/${quote(service)}/instances/${quote(instance)}`
+    /** @type {Record<string, unknown>} */
+    this.body = { endpoints: [{ name: 'http', addr, port }], ttl, ...fields }
+
+    // An agent's IDs must be unique across services. The check's ID identifies this registration.
+    const [name, ...ns] = service.toLowerCase().split('.')
+    const id = instance.startsWith(`${service}-`) ? instance : `${service}-${instance}`
+    this.agentPath = `/v1/agent/services/${quote(id.toLowerCase())}`
+    this.checkId = `port-${randomUUID().slice(0, 8)}`
+    const checks = [{ id: this.checkId, tcp: 'http' }, fields.checks ?? []].flat()
+    this.definition = { name, ns: ns.join('.'), addr, ports: { http: port }, deregister_after: '1m', ...fields, checks }
+  }
+
+  /**
+   * Returns the seconds before the next call. It never takes the ID back from a later program.
+   * @param {number} timeout @returns {Promise<number>}
+   */
+  async refresh(timeout) {
+    try {
+      if (this.check) {
+        if (!this.defined || (await this.findOwner(timeout)) === 'nobody') {
+          await this.client.request('PUT', this.agentPath, { body: this.definition, timeout })
+          this.defined = true
+        }
+        return VERIFY_EVERY
+      }
+      if (this.grant) await this.client.request('POST', `/v1/leases/${this.grant.lease}/renew`)
+      else this.grant = await this.client.request('PUT', this.path, { body: this.body, timeout })
+      return Number(this.grant?.renew_every)
+    } catch (error) {
+      if (statusOf(error) === 404 && this.check) {
+        warn("only an agent's services API can check a port; registering without the check")
+        this.check = false
+        delete this.body.deregister_after
+        return this.refresh(timeout)
+      }
+      if (statusOf(error) === 404) this.grant = undefined
+      throw error
+    }
+  }
+
+  /** @param {number} timeout */
+  async remove(timeout) {
+    if (this.grant) await this.client.request('DELETE', `/v1/leases/${this.grant.lease}`, { timeout })
+    else if (this.check && (await this.findOwner(timeout)) === 'self') {
+      await this.client.request('DELETE', this.agentPath, { timeout })
+    }
+  }
+
+  /**
+   * Reports to the check, which gets 409 if it exists. A list would need permission to read all services.
+   * @param {number} timeout
+   */
+  async findOwner(timeout) {
+    try {
+      await this.client.request('PUT', `${this.agentPath}/checks/${this.checkId}`, { timeout })
+    } catch (error) {
+      if (statusOf(error) === 404) return String(error).includes('no such check') ? 'other' : 'nobody'
+      if (statusOf(error) !== 409) throw error
+    }
+    return 'self'
+  }
+}
+
+/** @param {string} [ca] */
+function loadCA(ca) {
+  const path = ca || process.env.MUSTERCTL_CACERT
+  if (!path) return undefined
+  const trusted = [readFileSync(path, 'utf8')]
+  const extra = process.env.NODE_EXTRA_CA_CERTS ?? ''
+  if (!ca) trusted.push(...tls.rootCertificates)
+  if (!ca && existsSync(extra)) trusted.push(readFileSync(extra, 'utf8'))
+  return tls.createSecureContext({ ca: trusted })
 }
 
 /**

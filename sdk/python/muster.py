@@ -1,25 +1,32 @@
-"""A Muster client for Python 3.10 or later, without dependencies. Copy this file into your program.
+"""A Muster client for Python 3.10 or later, without dependencies. Install it, or copy this file.
 
-docs/guides/python-node.md shows how to use it. A Client may be shared by threads.
+docs/guides/python-node.md shows how to use it. A Client may be shared by threads and used after a fork.
+Only the process that made a registration, or took a lock or item, renews and releases it.
 """
 
 import asyncio
 import base64
 import contextlib
 import dataclasses
+import functools
 import http.client
 import inspect
 import json
 import logging
+import mmap
 import os
 import random
 import selectors
 import signal
+import socket
+import ssl
+import sys
 import threading
 import time
 import urllib.parse
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import Future
 from typing import Any
 
 log = logging.getLogger("muster")
@@ -28,6 +35,14 @@ TIMEOUT = 10  # seconds for an ordinary request
 WAIT = 50  # seconds for a waiting request; many proxies close a silent connection after 60
 STALE_AFTER = 3  # seconds after which a first read settles for stale data
 REPEAT = 0.25  # seconds within which two signals count as one; timeout(1) sends two
+
+_RELEASE_WAIT = 8  # seconds for which a release delays its caller; supervisors kill after 10
+_RELEASE_LIMIT = 600  # seconds for which it then continues in the background; leases outlast an outage
+_VERIFY_EVERY = 3  # seconds between requests that verify that the agent still has a registration
+_SIGNALS = (signal.SIGINT, signal.SIGTERM)
+
+# The event loop, task and name of each lock that a coroutine holds or awaits, through any client.
+_task_locks: dict[object, tuple[asyncio.AbstractEventLoop, object, str]] = {}
 
 
 class Error(Exception):
@@ -63,7 +78,16 @@ class Hold:
         self.revision: int = grant["revision"]  # the token as a number
         self.lease: str = grant["lease"]
         self.ttl: int = grant["ttl"]
-        self.deadline = 0.0  # by time.monotonic
+        self._deadline = _SharedFloat(0)
+
+    @property
+    def deadline(self) -> float:
+        """The end of the hold, by time.monotonic. A forked child sees its parent's renewals and release."""
+        return float(self._deadline.cell[0])
+
+    @deadline.setter
+    def deadline(self, value: float) -> None:
+        self._deadline.cell[0] = value
 
     def held(self) -> bool:
         return time.monotonic() < self.deadline
@@ -87,12 +111,13 @@ class Item(Hold):
 class Client:
     """A client of a member or of this host's agent. The arguments default to environment variables:
 
-    url       MUSTER          a member, or the agent's http-listen
-    keys_url  MUSTER_KEYS     the agent's etcd-listen; by default url, with port 2379 in place of 8521
-    login     MUSTERCTL_USER  NAME:PASSWORD; programs with local roles need none
+    url       MUSTER            a member, or the agent's http-listen
+    keys_url  MUSTER_KEYS       the agent's etcd-listen; by default url, with port 2379 in place of 8521
+    login     MUSTERCTL_USER    NAME:PASSWORD; programs with local roles need none
+    ca        MUSTERCTL_CACERT  a PEM file; the argument replaces the default CAs, and the variable adds to them
     """
 
-    def __init__(self, url: str = "", keys_url: str = "", login: str = "") -> None:
+    def __init__(self, url: str = "", keys_url: str = "", login: str = "", ca: str | os.PathLike[str] = "") -> None:
         self.url = url or os.environ.get("MUSTER") or "http://127.0.0.1:2379"
         self.keys_url = keys_url or os.environ.get("MUSTER_KEYS") or self.url.replace(":8521", ":2379")
         if not all(u.startswith(("http://", "https://")) for u in (self.url, self.keys_url)):
@@ -103,25 +128,38 @@ class Client:
             login += ":" + os.environ.get("MUSTERCTL_PASSWORD", "")
         self._headers = {"Authorization": "Basic " + _encode(login)} if login else {}
         self._found: dict[str, Any] = {}  # the last lookup of each service
-        self._handling: set[Item] = set()
-        self.stopped = False
+        self._tls = _load_ca(ca) if any(u.startswith("https:") for u in (self.url, self.keys_url)) else None
+        self._handling: dict[Item, int] = {}  # the process that handles each item
+        self._stopped_in = 0  # the process that called stop
+        self._suspended: _StopHandler | None = None  # the parent's handler, in a forked child
+        self._late_release = threading.Thread()
+
+    @property
+    def stopped(self) -> bool:
+        """Whether stop was called. A forked child that reads this can stop by itself, so signals call stop again."""
+        if self._suspended and threading.current_thread() is threading.main_thread():
+            if all(signal.getsignal(n) == self._suspended.previous[n] for n in _SIGNALS):
+                self.stop_on_signal()
+            self._suspended = None
+        return bool(self._stopped_in)
+
+    @stopped.setter
+    def stopped(self, value: bool) -> None:
+        self._stopped_in = os.getpid() if value else 0
 
     def stop(self) -> None:
         """Lets running handlers finish. Then work and watch return, and other waiting calls raise Stopped."""
         self.stopped = True
 
     def stop_on_signal(self) -> None:
-        """Calls stop on SIGINT or SIGTERM. A second signal ends the program."""
-        times: list[float] = []
+        """Calls stop on SIGINT or SIGTERM. A second signal ends the program.
 
-        def handle(number: int, _frame: object) -> None:
-            times.append(time.monotonic())
-            if times[-1] - times[0] > REPEAT:
-                os._exit(128 + number)
-            self.stop()
-
-        signal.signal(signal.SIGINT, handle)
-        signal.signal(signal.SIGTERM, handle)
+        A forked child has the earlier signal handlers, until its main thread calls work or reads stopped.
+        """
+        _restore_signals_at_fork()
+        handler = _StopHandler(self)
+        for number in _SIGNALS:
+            signal.signal(number, handler)
 
     def request(self, method: str, path: str, body: Any = None, timeout: float = TIMEOUT) -> Any:
         """Sends one request to any route of /v1/openapi.json. A body other than bytes is sent as JSON."""
@@ -146,34 +184,27 @@ class Client:
         return addresses
 
     @contextlib.contextmanager
-    def register(self, service: str, instance: str, addr: str, port: int, **fields: Any) -> Iterator[None]:
-        """Keeps an instance registered until the block ends. It does not wait for an outage to end."""
-        path = f"/v1/services/{_quote(service)}/instances/{_quote(instance)}"
-        body = {"endpoints": [{"name": "http", "addr": addr, "port": port}], **fields}
-        grant: dict[str, Any] = {}
+    def register(
+        self, service: str, instance: str, addr: str, port: int, *, check: bool = False, **fields: Any
+    ) -> Iterator[None]:
+        """Keeps an instance registered until the block ends. It does not wait for an outage to end.
+
+        With check, the agent keeps the instance out of lookups while nothing listens on the port.
+        """
+        registration = _Registration(self, service, instance, addr, port, check, fields)
 
         def refresh(first: bool = False) -> float:
             try:
-                if grant:
-                    self.request("POST", f"/v1/leases/{grant['lease']}/renew")
-                else:
-                    grant.update(self.request("PUT", path, body, STALE_AFTER if first else TIMEOUT))
-                return float(grant["renew_every"])
+                return registration.refresh(STALE_AFTER if first else TIMEOUT)
             except Error as error:
                 if first and not error.transient:
                     raise
-                # After 409, another program has the ID. Registering again would take it away.
-                if error.status == 404:
-                    grant.clear()
                 log.warning("registration of %s: %s", service, error)
                 return _pause()
 
-        try:
-            with _repeating(refresh(first=True), refresh):
-                yield
-        finally:
-            if grant:
-                self._release(f"/v1/leases/{grant['lease']}")
+        delay = refresh(first=True)
+        with _finally(lambda: self._release(service, registration.remove)), _repeating(delay, refresh):
+            yield
 
     def watch(self, key: str, allow_stale: bool = True) -> Iterator[Setting]:
         """Yields the key's state, and then the latest one after each change, through any outage."""
@@ -201,18 +232,53 @@ class Client:
 
     @contextlib.contextmanager
     def lock(self, name: str, ttl: int = 30) -> Iterator[Hold]:
-        """Waits for a lock, and holds it until the block ends. Raises Lost if it was lost meanwhile."""
-        path = f"/v1/locks/{_quote(name)}"
-        hold = self._acquire(path, ttl)
+        """Waits for a lock, and holds it until the block ends. Raises Lost if it was lost meanwhile.
+
+        In a coroutine, use lock_async. This call raises RuntimeError if its wait would freeze another task's lock.
+        """
+        with _track_task_lock(name) as deadline, contextlib.ExitStack() as stack:
+            try:
+                hold = stack.enter_context(self._lock(name, ttl, lambda: time.monotonic() >= deadline))
+            except Stopped:
+                if self._must_stop():
+                    raise
+                raise RuntimeError(
+                    f"waiting for {name} would freeze this event loop's locks: use 'async with client.lock_async(...)'"
+                ) from None
+            yield hold
+
+    @contextlib.asynccontextmanager
+    async def lock_async(self, name: str, ttl: int = 30) -> AsyncIterator[Hold]:
+        """Is like lock, but does not block the event loop. A cancelled task leaves the wait queue."""
+        grant: Future[Any] = Future()
+        end: Future[Any] = Future()  # its result is an error or None
+        granted, ended = asyncio.wrap_future(grant), asyncio.wrap_future(end)
+        done, owner = threading.Event(), os.getpid()
+
+        def run() -> None:
+            try:
+                with self._lock(name, ttl, done.is_set) as hold:
+                    grant.set_result(hold)
+                    done.wait()
+                end.set_result(None)
+            except Exception as error:
+                end.set_result(error)
+
+        # In the loop's executor, waiters could take all the threads that the holder needs.
+        threading.Thread(target=run, daemon=True).start()
         try:
-            with self._renewing(path, hold):
-                yield hold
-                hold.check()
+            with _track_task_lock(name), _finally(done.set):
+                await asyncio.wait([granted, ended], return_when=asyncio.FIRST_COMPLETED)
+                if granted.done():
+                    yield granted.result()
         finally:
-            hold.deadline = 0
-            status = self._release(f"{path}?lease={hold.lease}")
-        if status == 404:
-            raise Lost(f"the lock {name} was taken away")
+            if os.getpid() == owner:
+                try:
+                    await asyncio.shield(ended)
+                finally:
+                    await asyncio.shield(ended)  # asyncio.run cancels all tasks just before the program exits
+        if ended.done() and (error := ended.result()):
+            raise error
 
     def put(self, queue: str, value: bytes | str) -> str:
         """Adds one item to a queue, even if it must repeat the request, and returns its ID."""
@@ -227,32 +293,38 @@ class Client:
             raise TypeError("work blocks: in an event loop, call it with asyncio.to_thread")
 
         path = f"/v1/queues/{_quote(queue)}"
-        with contextlib.suppress(Stopped), contextlib.closing(asyncio.new_event_loop()) as loop:
+        with contextlib.suppress(Stopped), _new_event_loop() as loop:
             while not self.stopped:
                 grant = self._retry(lambda: self._wait_for(f"{path}/claim?ttl={ttl}", WAIT, lambda: self.stopped))
                 if not grant:
                     continue
                 item = Item(grant)
                 if self._confirm(f"{path}/items/{item.id}", item):
-                    self._handling.add(item)
+                    self._handling[item] = os.getpid()
                     try:
                         self._process(f"{path}/items/{item.id}", item, lambda i: self._call(handle, i, loop))
                     finally:
-                        self._handling.remove(item)
+                        del self._handling[item]
 
     def _process(self, path: str, item: Item, handle: Callable[[Item], object]) -> None:
+        owner = os.getpid()
         with self._renewing(path, item):
             try:
                 handle(item)
                 verdict = f"{path}/ack?lease={item.lease}"
             except (Exception, asyncio.CancelledError) as error:
+                if os.getpid() != owner:
+                    raise
                 log.warning("item %s, attempt %d: %r", item.id, item.attempt, error)
                 verdict = f"{path}/nack?lease={item.lease}&reason={_quote(repr(error)[:500])}"
+            if os.getpid() != owner:
+                sys.exit()  # a child that the handler forked must not become a second worker
 
             try:
                 self._retry(lambda: self.request("POST", verdict), WAIT)
             except Error as error:
                 log.warning("item %s may be delivered again: %s", item.id, error)
+        item.deadline = 0
 
     def _call(self, handle: Callable[[Item], object], item: Item, loop: asyncio.AbstractEventLoop) -> None:
         result = handle(item)
@@ -263,35 +335,64 @@ class Client:
 
     def _must_stop(self) -> bool:
         """Waits continue while a handler runs, because it may need them to finish its item."""
-        return self.stopped and not self._handling
+        return self._stopped_in not in (0, *self._handling.values())
 
-    def _acquire(self, path: str, ttl: int) -> Hold:
+    @contextlib.contextmanager
+    def _lock(self, name: str, ttl: int, cancelled: Callable[[], bool]) -> Iterator[Hold]:
+        path = f"/v1/locks/{_quote(name)}"
+        confirmed = missing = False
+
+        def stop() -> bool:
+            return self._must_stop() or cancelled()
+
+        def release() -> None:
+            nonlocal missing
+            hold.deadline = 0
+            missing = self._release(name, functools.partial(self.request, "DELETE", f"{path}?lease={hold.lease}", None))
+
+        while not confirmed:
+            hold, owner = self._acquire(path, ttl, stop), os.getpid()
+            with _finally(release):
+                if confirmed := self._confirm(path, hold, stop):
+                    with self._renewing(path, hold):
+                        yield hold
+                        if os.getpid() == owner:
+                            hold.check()
+        if missing:
+            raise Lost(f"the lock {name} was taken away")
+
+    def _acquire(self, path: str, ttl: int, stop: Callable[[], bool]) -> Hold:
         wait = 0  # the first answer names a key of another name that is in the way
-        while True:
+        while not (wait and stop()):
             try:
-                hold = Hold(self._retry(lambda: self._wait_for(f"{path}?ttl={ttl}", wait, self._must_stop)))
-                if self._confirm(path, hold):
-                    return hold
+                if grant := self._retry(lambda: self._wait_for(f"{path}?ttl={ttl}", wait, stop), stop=stop):
+                    return Hold(grant)
             except Error as error:
                 if error.status != 409 or "unrelated key" in str(error):
                     raise
                 if "behind key" in str(error):
                     log.warning("%s", error)
             wait = WAIT
+        raise Stopped
 
     def _wait_for(self, path: str, wait: int, stop: Callable[[], bool]) -> Any:
-        with self._open("POST", f"{path}&wait={wait}", None, wait + TIMEOUT, stop if wait else None) as response:
-            return json.loads(response.read() or "null")
+        try:
+            with self._open("POST", f"{path}&wait={wait}", None, wait + TIMEOUT, stop if wait else None) as response:
+                return json.loads(response.read() or "null")
+        except Error as error:
+            if wait and stop():
+                raise Stopped from error
+            raise
 
     def _renew(self, path: str, hold: Hold) -> float:
         """Returns the new deadline. It counts from the request, because the response may be late."""
         sent = time.monotonic()
         return sent + float(self.request("POST", f"{path}/renew?lease={hold.lease}", None, hold.ttl / 3)["safe_for"])
 
-    def _confirm(self, path: str, hold: Hold) -> bool:
+    def _confirm(self, path: str, hold: Hold, stop: Callable[[], bool] | None = None) -> bool:
         """Sets the first deadline. The grant cannot, because its request has waited for an unknown time."""
         try:
-            hold.deadline = self._retry(lambda: self._renew(path, hold))
+            hold.deadline = self._retry(lambda: self._renew(path, hold), stop=stop)
         except Error as error:
             if error.status != 404:
                 raise
@@ -303,20 +404,40 @@ class Client:
                 deadline = self._renew(path, hold) if hold.held() else 0
                 hold.deadline = deadline if hold.held() else 0  # a loss is final
             except Error as error:
-                if error.transient:
+                if not error.transient:
+                    log.warning("renewal of lease %s: %s", hold.lease, error)
+                if error.transient or not error.status:  # a bad certificate does not end the lease
                     return _pause()
                 hold.deadline = 0
             return hold.ttl / 4
 
         return _repeating(hold.ttl / 4, renew)
 
-    def _release(self, path: str) -> int:
-        try:
-            self.request("DELETE", path)
-            return 204
-        except Error as error:
-            log.warning("DELETE %s: %s", path, error)  # the lease expires by itself
-            return error.status
+    def _release(self, name: str, remove: Callable[[float], object]) -> bool:
+        """Repeats remove, which takes a timeout, through an outage. Reports whether there was nothing to remove."""
+        statuses: list[int] = []
+
+        def settle(limit: float) -> bool:
+            deadline = time.monotonic() + limit
+            while (left := deadline - time.monotonic()) > 0:
+                try:
+                    remove(min(left, TIMEOUT / 2))
+                    return True
+                except Error as error:
+                    if error.status not in (404, *statuses):
+                        log.warning("release of %s: %s", name, error)
+                    statuses.append(error.status)
+                    if not error.transient:
+                        return True
+                time.sleep(_pause() / 2)
+            return False
+
+        # Nested blocks must not each wait for the same outage.
+        if not settle(0.5 if self._late_release.is_alive() else _RELEASE_WAIT) and not sys.is_finalizing():
+            late = self._late_release = threading.Thread(target=settle, args=(_RELEASE_LIMIT,), daemon=True)
+            with contextlib.suppress(RuntimeError):  # the program is exiting
+                late.start()
+        return statuses == [404]  # a later 404 may be the effect of an earlier attempt
 
     def _read(self, key: str, stale: bool, timeout: float) -> tuple[Setting, int]:
         found = self.request("POST", "/v3/kv/range", {"key": _encode(key), "serializable": stale}, timeout)
@@ -342,7 +463,7 @@ class Client:
         while listener.is_alive() and not self._must_stop():
             listener.join(0.1)
 
-    def _retry(self, call: Callable[[], Any], limit: float | None = None) -> Any:
+    def _retry(self, call: Callable[[], Any], limit: float = 0, stop: Callable[[], bool] | None = None) -> Any:
         """Repeats a call through an outage: for limit seconds if that is set, and otherwise until stop."""
         began, warned = time.monotonic(), False
         while True:
@@ -351,7 +472,7 @@ class Client:
             except Error as error:
                 if not error.transient or (limit and time.monotonic() - began > limit):
                     raise
-                if self._must_stop() and not limit:
+                if (stop or self._must_stop)() and not limit:
                     raise Stopped from error
                 if not warned:
                     log.warning("%s; trying again", error)
@@ -363,31 +484,217 @@ class Client:
         self, method: str, path: str, body: Any, timeout: float, stop: Callable[[], bool] | None = None
     ) -> Iterator[http.client.HTTPResponse]:
         url = urllib.parse.urlsplit(self.keys_url if path.startswith("/v3/") else self.url)
-        connect = http.client.HTTPSConnection if url.scheme == "https" else http.client.HTTPConnection
+        connect: Callable[..., http.client.HTTPConnection] = http.client.HTTPConnection
+        if url.scheme == "https":
+            connect = functools.partial(http.client.HTTPSConnection, context=self._tls)
         if body is not None and not isinstance(body, bytes):
             body = json.dumps(body).encode()
 
         try:
             with contextlib.closing(connect(url.netloc, timeout=timeout)) as connection:
                 connection.request(method, path, body, self._headers)
-                if stop:
-                    self._await_response(connection, timeout, stop)
-                response = connection.getresponse()
-                if response.status >= 300:
-                    raise Error(response.status, response.read().decode(errors="replace").strip())
-                yield response
+                sock = connection.sock
+                with http.client.HTTPResponse(sock, method=method) as response, _finally(lambda: _hang_up(sock)):
+                    if stop:
+                        _await_response(sock, response, timeout, stop)
+                    response.begin()
+                    if response.status >= 300:
+                        raise Error(response.status, response.read().decode(errors="replace").strip())
+                    yield response
         except (OSError, http.client.HTTPException, json.JSONDecodeError) as error:
+            if isinstance(error, ssl.SSLError) and "CERTIFICATE" in str(error):
+                failure = Error(0, f"{url.netloc}: {error}: check the certificate, and ca or MUSTERCTL_CACERT")
+                failure.transient = False
+                raise failure from error
             raise Error(0, f"{url.netloc}: {error}") from error
 
-    def _await_response(self, connection: http.client.HTTPConnection, timeout: float, stop: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + timeout
-        with selectors.DefaultSelector() as selector:
-            selector.register(connection.sock, selectors.EVENT_READ)
-            while not selector.select(0.1):
-                if stop():
-                    raise Stopped
-                if time.monotonic() > deadline:
-                    raise TimeoutError("timed out")
+
+class _Registration:
+    """An instance that the agent checks, or else one that a lease keeps."""
+
+    def __init__(
+        self, client: Client, service: str, instance: str, addr: str, port: int, check: bool, fields: dict[str, Any]
+    ) -> None:
+        self.request, self.check = client.request, check
+        self.path = f"/v1/services/{_quote(service)}/instances/{_quote(instance)}"
+        self.body = {"endpoints": [{"name": "http", "addr": addr, "port": port}], **fields}
+        self.grant: dict[str, Any] = {}
+
+        # An agent's IDs must be unique across services. The check's ID identifies this registration.
+        name, _, ns = service.lower().partition(".")
+        self.agent_path = "/v1/agent/services/" + _quote(f"{service}-{instance.removeprefix(service + '-')}".lower())
+        self.check_id = f"port-{uuid.uuid4().hex[:8]}"
+        checks = [{"id": self.check_id, "tcp": "http"}, *fields.get("checks", [])]
+        defaults = {"name": name, "ns": ns, "addr": addr, "ports": {"http": port}, "deregister_after": "1m"}
+        self.definition = {**defaults, **fields, "checks": checks}
+        self.definition.pop("ttl", None)
+        self.defined = False
+
+    def refresh(self, timeout: float) -> float:
+        """Returns the delay before the next call. It never takes the ID back from a later program."""
+        try:
+            if self.check:
+                if not self.defined or self.find_owner(timeout) == "nobody":
+                    self.request("PUT", self.agent_path, self.definition, timeout)
+                    self.defined = True
+                return _VERIFY_EVERY
+            if self.grant:
+                self.request("POST", f"/v1/leases/{self.grant['lease']}/renew")
+            else:
+                self.grant = self.request("PUT", self.path, self.body, timeout)
+            return float(self.grant["renew_every"])
+        except Error as error:
+            if error.status == 404 and self.check:
+                log.warning("only an agent's services API can check a port; registering without the check")
+                self.check = False
+                self.body.pop("deregister_after", None)
+                return self.refresh(timeout)
+            if error.status == 404:
+                self.grant = {}
+            raise
+
+    def remove(self, timeout: float) -> None:
+        if self.grant:
+            self.request("DELETE", f"/v1/leases/{self.grant['lease']}", None, timeout)
+        elif self.check and self.find_owner(timeout) == "self":
+            self.request("DELETE", self.agent_path, None, timeout)
+
+    def find_owner(self, timeout: float) -> str:
+        """Reports to the check, which gets 409 if it exists. A list would need permission to read all services."""
+        try:
+            self.request("PUT", f"{self.agent_path}/checks/{self.check_id}", None, timeout)
+        except Error as error:
+            if error.status == 404:
+                return "other" if "no such check" in str(error) else "nobody"
+            if error.status != 409:
+                raise
+        return "self"
+
+
+class _SharedFloat:
+    """A number that forked children share. Pickling it makes a copy."""
+
+    def __init__(self, value: float) -> None:
+        self.cell: Any = memoryview(mmap.mmap(-1, 8)).cast("d")
+        self.cell[0] = value
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _SharedFloat, (self.cell[0],)
+
+
+class _StopHandler:
+    """The signal handler of stop_on_signal."""
+
+    def __init__(self, client: Client) -> None:
+        self.client = client
+        self.previous = {n: signal.getsignal(n) or signal.SIG_DFL for n in _SIGNALS}
+        self.first = float("inf")
+
+    def __call__(self, number: int, _frame: object) -> None:
+        self.first = min(self.first, time.monotonic())
+        if time.monotonic() - self.first > REPEAT:
+            os._exit(128 + number)
+        self.client.stop()
+
+
+@functools.cache
+def _restore_signals_at_fork() -> None:
+    """Removes each _StopHandler from children. Signals are blocked until then, or Python would discard them."""
+    saved = threading.local()
+
+    def block() -> None:
+        saved.mask = signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
+
+    def unblock() -> None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, saved.mask)
+
+    def restore() -> None:
+        for number in _SIGNALS:
+            while isinstance(handler := signal.getsignal(number), _StopHandler):
+                signal.signal(number, handler.previous[number])
+                handler.client._suspended = handler
+        unblock()
+
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(before=block, after_in_parent=unblock, after_in_child=restore)
+
+
+@contextlib.contextmanager
+def _finally(clean_up: Callable[[], object]) -> Iterator[None]:
+    """Calls clean_up when the block ends, except in a child that was forked inside it."""
+    owner = os.getpid()
+    try:
+        yield
+    finally:
+        if os.getpid() == owner:
+            clean_up()
+
+
+@contextlib.contextmanager
+def _new_event_loop() -> Iterator[asyncio.AbstractEventLoop]:
+    """Yields a loop that a forked child never closes, which would remove sockets from the parent's epoll set."""
+    loop = asyncio.new_event_loop()
+    with _finally(loop.close):
+        setattr(loop, "close", lambda: None)  # the loop's finalizer calls it
+        yield loop
+
+
+@contextlib.contextmanager
+def _track_task_lock(name: str) -> Iterator[float]:
+    """Records a coroutine's lock, and yields the time until which a wait for it may block this thread."""
+    key, limit = object(), float("inf")
+    with contextlib.suppress(RuntimeError):  # there is no event loop
+        loop, task = asyncio.get_running_loop(), asyncio.current_task()
+        for other_loop, other_task, other_name in list(_task_locks.values()):
+            if other_loop is loop and other_name == name:
+                limit = 0
+            elif other_loop is loop and other_task is not task:
+                limit = min(limit, STALE_AFTER)
+        _task_locks[key] = loop, task, name
+    try:
+        yield time.monotonic() + limit
+    finally:
+        _task_locks.pop(key, None)
+
+
+def _await_response(
+    sock: socket.socket, response: http.client.HTTPResponse, timeout: float, stop: Callable[[], bool]
+) -> None:
+    """Waits for a response to begin. After stop, it cancels the request, but a grant may be on its way."""
+    deadline = time.monotonic() + timeout
+    sock.setblocking(False)
+    with selectors.DefaultSelector() as selector:
+        selector.register(sock, selectors.EVENT_READ)
+        while not stop():
+            with contextlib.suppress(ssl.SSLWantReadError):  # TLS session tickets also make a socket readable
+                if selector.select(0.1):
+                    response.fp.peek(1)
+                    sock.settimeout(timeout)
+                    return
+            if time.monotonic() > deadline:
+                raise TimeoutError("timed out")
+    _hang_up(sock)
+    sock.settimeout(1)
+
+
+def _hang_up(sock: socket.socket) -> None:
+    """Ends a request. Unlike close, it works while a forked child has the socket, and leaves it readable."""
+    with contextlib.suppress(OSError):
+        socket.socket.shutdown(sock, socket.SHUT_WR)  # the method of SSLSocket would stop decrypting
+
+
+def _load_ca(ca: str | os.PathLike[str]) -> ssl.SSLContext | None:
+    path = ca or os.environ.get("MUSTERCTL_CACERT")
+    if not path:
+        return None
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    if not ca:
+        context.load_default_certs()
+    try:
+        context.load_verify_locations(path)
+    except OSError as error:
+        raise ValueError(f"cannot load the CA file {path}: {error}") from error
+    return context
 
 
 @contextlib.contextmanager
@@ -401,11 +708,8 @@ def _repeating(delay: float, step: Callable[[], float]) -> Iterator[None]:
 
     thread = threading.Thread(target=repeat, args=(delay,), daemon=True)
     thread.start()
-    try:
+    with _finally(lambda: thread.join(TIMEOUT)), _finally(done.set):
         yield
-    finally:
-        done.set()
-        thread.join()
 
 
 def _try_briefly(call: Callable[[], None]) -> None:

@@ -526,7 +526,7 @@ class _Registration:
         self.check_id = f"port-{uuid.uuid4().hex[:8]}"
         checks = [{"id": self.check_id, "tcp": "http"}, *fields.get("checks", [])]
         defaults = {"name": name, "ns": ns, "addr": addr, "ports": {"http": port}, "deregister_after": "1m"}
-        self.definition = {**defaults, **fields, "checks": checks}
+        self.definition: dict[str, Any] = {**defaults, **fields, "checks": checks}
         self.definition.pop("ttl", None)
         self.defined = False
 

@@ -24,13 +24,16 @@ func TestThePythonAndNodeProgramsRunWithLocalRoles(t *testing.T) {
 		h2.Start()
 		h2.Await("muster ctl get app/limit")
 
+		h2.Run(`mkdir -p node_modules/muster-client; cd node_modules/muster-client
+			ln -s ../../muster.mjs .; echo '{"exports": "./muster.mjs"}' > package.json`)
+
 		text, _ := os.ReadFile(page) // preparation has read it
 		for _, l := range []struct{ block, library, program, file, instance string }{
 			{"python", "python/muster.py", "python3", "app.py", "python-1"},
 			{"js", "node/muster.mjs", "node", "app.mjs", "node-1"},
 		} {
 			code := regexp.MustCompile("(?s)```" + l.block + "\n(.*?)```").FindStringSubmatch(string(text))[1]
-			library, _ := filepath.Abs("../examples/" + l.library)
+			library, _ := filepath.Abs("../sdk/" + l.library)
 			h2.Run(fmt.Sprintf("cp %s .; printf %%s %s > %s", quote(library), quote(code), l.file))
 
 			app := cluster.NewDaemon(l.file)
@@ -42,11 +45,13 @@ func TestThePythonAndNodeProgramsRunWithLocalRoles(t *testing.T) {
 			for _, want := range []string{"the limit is", "holding the lock", "10.0.0.11:", "to: ann"} {
 				app.Await(t, time.Minute, want)
 			}
-			registration := "muster ctl get --print-value-only /muster/v1/inst/default/web/" + l.instance
-			h2.Run(registration + " | grep h2")
-			if state := app.Terminate(t, time.Minute); !state.Success() || h2.Run(registration) != "" {
-				t.Errorf("%s ended with %v, or is still registered", l.file, state)
+			registration := "muster ctl get --print-value-only /muster/v1/inst/default/web/h2-web-" + l.instance
+			h2.Await(registration + " | grep h2")
+			h2.Await("curl -f 127.0.0.1:8521/v1/services/web | grep " + l.instance)
+			if state := app.Terminate(t, time.Minute); !state.Success() {
+				t.Errorf("%s ended with %v", l.file, state)
 			}
+			h2.Await("value=$(" + registration + `) && test -z "$value"`)
 		}
 	})
 }

@@ -60,7 +60,7 @@ type clients struct {
 
 func newClients(t *testing.T, p *cluster.Production) *clients {
 	apps := must[string](t)(filepath.Abs("testdata/apps"))
-	library := must[string](t)(filepath.Abs("../../../examples/python"))
+	library := must[string](t)(filepath.Abs("../../../sdk/python"))
 	c := &clients{T: t, p: p, host: p.Host("h2"), running: map[string][]*cluster.Daemon{}, commands: map[string]string{
 		"go":     fmt.Sprintf("%s=1 %q", goClientEnv, must[string](t)(os.Executable())),
 		"shell":  fmt.Sprintf("sh %q/app.sh", apps),

@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { appendFileSync, existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Client, Lost, Stopped } from '../../../../../examples/node/muster.mjs'
+import { Client, Lost, Stopped } from '../../../../../sdk/node/muster.mjs'
 
 const role = process.argv[2]
 const client = new Client()

@@ -1,0 +1,168 @@
+"""The cases of TestThePythonClientSurvivesForksAndEventLoops. MUSTER names the server."""
+import asyncio
+import multiprocessing
+import os
+import pickle
+import signal
+import sys
+import threading
+import time
+import unittest
+import uuid
+
+import muster
+
+forking = multiprocessing.get_context("fork")
+
+
+def eventually(condition):
+    deadline = time.monotonic() + 20
+    while not condition():
+        assert time.monotonic() < deadline, "timed out"
+        time.sleep(0.02)
+
+
+class Case(unittest.TestCase):
+    def setUp(self):
+        self.client, self.name = muster.Client(), "n" + uuid.uuid4().hex
+        for number in signal.SIGINT, signal.SIGTERM:
+            self.addCleanup(signal.signal, number, signal.getsignal(number))
+
+    def contenders(self):
+        keys = {"key": muster._encode(self.name + "/"), "range_end": muster._encode(self.name + "0")}
+        return int(self.client.request("POST", "/v3/kv/range", keys).get("count", 0))
+
+    def start(self, target):
+        child = forking.Process(target=target)
+        child.start()
+        self.addCleanup(child.kill)
+        return child
+
+    def assert_exit(self, child, code):
+        child.join(30)
+        self.assertEqual(child.exitcode, code)
+
+
+class Forks(Case):
+    endings = (lambda: None, sys.exit, lambda: 1 / 0)
+
+    def test_a_child_releases_no_lock_or_registration(self):
+        def run():
+            with self.client.register(self.name, "one", "127.0.0.1", 1), self.client.lock(self.name):
+                eventually(lambda: self.client.lookup(self.name))
+                for end in self.endings:
+                    if os.fork() == 0:
+                        return end()
+                    os.wait()
+                assert self.contenders() == 1 and self.client.lookup(self.name)
+
+        self.assert_exit(self.start(run), 0)
+        self.assertEqual(self.contenders(), 0)
+
+    def test_a_child_leaves_the_item_and_the_event_loop_alone(self):
+        def handle(item):
+            for end in self.endings:
+                if os.fork() == 0:
+                    return end()
+                os.wait()
+            working.append(self.client.request("GET", f"/v1/queues/{self.name}")["working"])
+            self.client.stop()
+            return asyncio.to_thread(time.sleep, 0.1)  # must wake the loop
+
+        def run():
+            self.client.work(self.name, handle)
+            assert working == [1]
+
+        working = []
+        self.client.put(self.name, "item")
+        self.assert_exit(self.start(run), 0)
+
+    def test_a_child_sees_its_parents_release(self):
+        with self.client.lock(self.name, ttl=90) as hold:
+            pickle.loads(pickle.dumps(hold)).check()
+            self.assert_exit(self.start(hold.check), 0)
+            child = self.start(lambda: eventually(lambda: not hold.held()))
+        self.assert_exit(child, 0)
+
+    def test_a_child_can_be_terminated_at_once(self):
+        self.client.stop_on_signal()
+        for _ in range(10):
+            child = self.start(lambda: time.sleep(60))
+            child.terminate()
+            self.assert_exit(child, -signal.SIGTERM)
+
+    def test_a_child_that_works_finishes_its_item_after_a_signal(self):
+        def handle(item):
+            signal.raise_signal(signal.SIGTERM)
+            with self.client.lock(self.name + "-lock"):
+                pass
+
+        self.client.stop_on_signal()
+        self.client.put(self.name, "item")
+        self.assert_exit(self.start(lambda: self.client.work(self.name, handle)), 0)
+        self.assertFalse(any(self.client.request("GET", f"/v1/queues/{self.name}").values()))
+
+    def test_an_inherited_socket_keeps_no_waiter(self):
+        def wait():
+            with self.assertRaises(muster.Stopped), self.client.lock(self.name):
+                pass
+
+        with self.client.lock(self.name):
+            threading.Thread(target=wait, daemon=True).start()
+            eventually(lambda: self.contenders() == 2)
+            self.start(lambda: time.sleep(60))
+            self.client.stop()
+            eventually(lambda: self.contenders() == 1)
+
+
+class EventLoops(Case, unittest.IsolatedAsyncioTestCase):
+    async def block(self, name):
+        with muster.Client().lock(name):
+            pass
+
+    async def wait(self):
+        async with self.client.lock_async(self.name, ttl=90) as hold:
+            await asyncio.to_thread(hold.check)
+            holder = self.client.request("GET", f"/v1/locks/{self.name}")
+            self.assertEqual(holder["token"], hold.token)
+
+    async def test_a_blocking_wait_does_not_freeze_a_holder(self):
+        self.client.request("POST", f"/v1/locks/{self.name}-taken?ttl=90")
+        with self.client.lock(self.name):
+            await asyncio.create_task(self.block(self.name + "-free"))
+            for name in self.name, self.name + "-taken":
+                with self.assertRaisesRegex(RuntimeError, "lock_async"):
+                    await asyncio.create_task(self.block(name))
+
+    async def test_a_blocking_wait_for_another_program_works(self):
+        self.client.request("POST", f"/v1/locks/{self.name}?ttl=4")
+        with self.client.lock(self.name + "-outer"):
+            await self.block(self.name)
+
+    async def test_tasks_take_turns(self):
+        await asyncio.gather(*(self.wait() for _ in range(40)))
+
+    async def test_a_cancelled_waiter_leaves(self):
+        async with self.client.lock_async(self.name):
+            began = time.monotonic()
+            with self.assertRaises(asyncio.TimeoutError):
+                await asyncio.wait_for(self.wait(), 0.5)
+            self.assertLess(time.monotonic() - began, 20)
+            eventually(lambda: self.contenders() == 1)
+
+    async def test_a_grant_after_cancellation_is_released(self):
+        for delay in range(10):
+            async with self.client.lock_async(self.name):
+                task = asyncio.create_task(self.wait())
+                await asyncio.sleep(delay / 100)
+            task.cancel()
+            await asyncio.wait([task])
+            eventually(lambda: self.contenders() == 0)
+
+    async def test_a_loss_is_reported(self):
+        with self.assertRaises(muster.Lost):
+            async with self.client.lock_async(self.name) as hold:
+                self.client.request("DELETE", f"/v1/locks/{self.name}?lease={hold.lease}")
+
+
+unittest.main()

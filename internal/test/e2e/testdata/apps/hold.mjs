@@ -1,0 +1,16 @@
+// Usage: hold.mjs NAME PORT lease|check [CA]. Holds a registration and a lock until a signal.
+import { once } from 'node:events'
+import { Client } from '../../../../../sdk/node/muster.mjs'
+
+const [name, port, mode, ca] = process.argv.slice(2)
+const client = new Client({ ca })
+client.stopOnSignal()
+
+async function hold() {
+  console.log('holding')
+  await once(client.stopped, 'abort')
+}
+
+const deregister = await client.register(name, 'one', '127.0.0.1', Number(port), { check: mode === 'check', ttl: 300 })
+await client.lock(name + port, hold, { ttl: 300 })
+await deregister()

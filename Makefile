@@ -450,16 +450,23 @@ console-test: build $(CONSOLE_TOOLS) ## Type-check the console and test it in a 
 	$(CONSOLE) run check
 	$(CONSOLE) test
 
-PYTHON_FILES = examples/python/muster.py examples/http-recipes/worker.py internal/test/e2e/testdata/apps/app.py
-NODE_FILES   = examples/node/muster.mjs internal/test/e2e/testdata/apps/app.mjs
+PYTHON_FILES = sdk/python/muster.py examples/http-recipes/worker.py internal/test/e2e/testdata/apps/app.py \
+               internal/test/compat/testdata/describe.py
+NODE_FILES   = sdk/node/muster.mjs internal/test/e2e/testdata/apps/app.mjs
 NODE_BIN     = internal/app/console/ui/node_modules/.bin
 lint-clients: $(CONSOLE_TOOLS) ## Lint and type-check the Python and Node clients; needs make deps FOR=ecosystem
-	flake8 --max-line-length 120 $(PYTHON_FILES)
+	flake8 --max-line-length 120 $(PYTHON_FILES) sdk/python/setup.py
 	mypy --strict --python-version 3.10 --cache-dir $(BIN)/mypy $(PYTHON_FILES)
 	shellcheck internal/test/e2e/testdata/apps/app.sh
+	$(NODE_BIN)/tsc --project .ci/tsconfig.types.json
+	@diff -u sdk/node/muster.d.mts $(BIN)/types/muster.d.mts || { echo "run 'make client-types'" >&2; exit 1; }
 	$(NODE_BIN)/tsc --project .ci
 	$(NODE_BIN)/oxlint --deny correctness --deny suspicious $(NODE_FILES)
 	$(NODE_BIN)/prettier --config internal/app/console/ui/package.json --check $(NODE_FILES)
+
+client-types: $(CONSOLE_TOOLS) ## Generate the Node client's TypeScript declarations from its JSDoc
+	$(NODE_BIN)/tsc --project .ci/tsconfig.types.json
+	cp $(BIN)/types/muster.d.mts sdk/node
 
 console-matrix: ## Run console-test in both languages and themes, with and without authentication
 	CONSOLE_MATRIX=1 $(MAKE) console-test
@@ -476,21 +483,21 @@ ARCHES ?= amd64 arm64
 NATIVE  = $(shell $(GO) env GOARCH)
 LAPTOPS ?= darwin-amd64 darwin-arm64 windows-amd64 windows-arm64
 DIST    = cd deploy/dist && $(GO)
-dist: ## Build reproducible archives, packages, an image and checksums in dist/
+dist: ## Build reproducible archives, packages, clients, an image and checksums in dist/
 	$(GO) build -buildvcs=true -o $(BIN)/muster ./cmd/muster
 	for a in $(ARCHES); do GOOS=linux GOARCH=$$a $(GO) build -buildvcs=true -ldflags='-s -w' -o $(BIN)/linux-$$a/muster ./cmd/muster || exit; done
 	for p in $(LAPTOPS); do GOOS=$${p%-*} GOARCH=$${p#*-} $(GO) build -buildvcs=true -ldflags='-s -w' -o $(BIN)/$$p/muster ./cmd/muster || exit; done
 	$(DIST) build -o "$(CURDIR)"/$(BIN)/muster-dist .
 	cd deploy/dist && "$(CURDIR)"/$(BIN)/muster-dist -out "$(CURDIR)"/dist -tool "$(CURDIR)"/$(BIN)/muster $(ARCHES:%="$(CURDIR)"/$(BIN)/linux-%/muster) $(LAPTOPS:%="$(CURDIR)"/$(BIN)/%/muster)
 
-dist-smoke: ## Build dist for this machine and test it on an overlay of its root; needs root
+dist-smoke: $(CONSOLE_TOOLS) ## Build dist for this machine and test it on an overlay of its root; needs root
 	rm -rf $(BIN)/linux-*
 	$(MAKE) dist ARCHES=$(NATIVE) LAPTOPS=
 	$(DIST) test -count=1 .
 
 # A minimal Debian root, fetched once. The tests write to an overlay.
 CLEAN := $(BIN)/clean-root
-dist-test: is-root dist $(PREVIOUS) ## Install, upgrade and remove the packages in a clean root; needs root and debootstrap
+dist-test: is-root dist $(PREVIOUS) $(CONSOLE_TOOLS) ## Install, upgrade and remove the packages in a clean root; needs root and debootstrap
 	test -e $(CLEAN)/etc/os-release || { rm -rf $(CLEAN); debootstrap --variant=minbase stable $(CLEAN) $$(apt-get indextargets --format '$$(REPO_URI)' | head -1); }
 	$(DIST) test -count=1 -v . -args -older="$(CURDIR)"/$(PREVIOUS) -root="$(CURDIR)"/$(CLEAN)
 

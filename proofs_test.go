@@ -14,7 +14,7 @@ import (
 
 // notProofs lists the targets that prove nothing, outside the sections for development and benchmarks.
 var notProofs = strings.Fields(`sim sim-shrink differential-record differential-snapshots console-pictures
-	dist release-check record-release`)
+	client-types dist release-check record-release`)
 
 func TestReleaseCheckListsEveryLongProof(t *testing.T) {
 	listed := map[string]bool{}

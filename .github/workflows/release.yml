@@ -12,10 +12,12 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - name: Check that the changelog and the chart name this version
+      - name: Check that the changelog, the chart and the clients name this version
         run: |
           grep -Fx "## ${GITHUB_REF_NAME#v}" CHANGELOG.md
           grep -Fx "appVersion: ${GITHUB_REF_NAME#v}" deploy/kubernetes/muster/Chart.yaml
+          grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" sdk/python/pyproject.toml
+          grep -Fx "  \"version\": \"${GITHUB_REF_NAME#v}\"," sdk/node/package.json
   ci:
     needs: version
     uses: ./.github/workflows/ci.yml

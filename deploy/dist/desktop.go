@@ -4,8 +4,10 @@ import (
 	"archive/zip"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 )
 
 // writeDesktop writes the archive and the bill of materials for macOS or Windows.
@@ -42,21 +44,27 @@ func (r *release) writeZip(path, name string) error {
 	if err != nil {
 		return err
 	}
+	return r.zipFiles(path, map[string][]byte{
+		name + "/CHANGELOG.md": changes,
+		name + "/LICENSES.txt": licences,
+		name + "/muster.exe":   program,
+	})
+}
+
+// zipFiles writes a zip archive with the files in lexical order.
+func (r *release) zipFiles(path string, files map[string][]byte) error {
 	f, err := os.Create(path)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
 	z := zip.NewWriter(f)
-	for _, file := range []struct {
-		name string
-		data []byte
-	}{{"CHANGELOG.md", changes}, {"LICENSES.txt", licences}, {"muster.exe", program}} {
-		w, err := z.CreateHeader(&zip.FileHeader{Name: name + "/" + file.name, Method: zip.Deflate, Modified: r.time})
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		w, err := z.CreateHeader(&zip.FileHeader{Name: name, Method: zip.Deflate, Modified: r.time})
 		if err != nil {
 			return err
 		}
-		if _, err := w.Write(file.data); err != nil {
+		if _, err := w.Write(files[name]); err != nil {
 			return err
 		}
 	}

@@ -1,5 +1,6 @@
 // Command dist builds a release from muster binaries: archives, packages for Debian, RPM and
-// Alpine, a container image, a bill of materials for each binary, and checksums.
+// Alpine, a container image, a bill of materials for each binary, the packages of the Python and
+// Node clients, and checksums.
 //
 // It must be run from deploy/dist, with one binary per platform as arguments. For macOS and
 // Windows it builds only archives. The version, timestamp and module list come from each binary's
@@ -64,6 +65,14 @@ func run(out, tool string, binaries []string) (err error) {
 		if err := writeImages(out, images); err != nil {
 			return fmt.Errorf("image: %w", err)
 		}
+	}
+
+	r, err := readRelease(binaries[0])
+	if err != nil {
+		return err
+	}
+	if err := r.writeClients(out); err != nil {
+		return fmt.Errorf("clients: %w", err)
 	}
 	return writeSums(out)
 }

@@ -157,7 +157,11 @@ func (r *release) stage(dir, tool string) error {
 	if err := writeManPages(tool, filepath.Join(dir, "share/man/man1")); err != nil {
 		return err
 	}
-	// Make modes and times independent of this machine's umask and clock.
+	return r.normalizeFiles(dir)
+}
+
+// normalizeFiles makes the modes and times in dir independent of this machine's umask and clock.
+func (r *release) normalizeFiles(dir string) error {
 	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err

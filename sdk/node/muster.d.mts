@@ -1,0 +1,155 @@
+export type Grant = {
+    token: string;
+    revision: number;
+    lease: string;
+    ttl: number;
+};
+export type Service = {
+    instances: {
+        endpoints?: {
+            name?: string;
+            addr: string;
+            port: number;
+        }[];
+    }[];
+};
+export type RequestOptions = {
+    body?: unknown;
+    timeout?: number;
+    signal?: AbortSignal;
+};
+export type Setting = {
+    value: Buffer | undefined;
+    stale: boolean;
+};
+/** @typedef {{ token: string, revision: number, lease: string, ttl: number }} Grant */
+/** @typedef {{ instances: { endpoints?: { name?: string, addr: string, port: number }[] }[] }} Service */
+/** @typedef {{ body?: unknown, timeout?: number, signal?: AbortSignal }} RequestOptions */
+/**
+ * The state of a key. The value is undefined if the key does not exist, which is never stale.
+ * @typedef {{ value: Buffer | undefined, stale: boolean }} Setting
+ */
+/** A failed request. The status is 0 if there was no response. */
+export declare class MusterError extends Error {
+    status: number;
+    transient: boolean;
+    /** @param {number} status @param {string} message */
+    constructor(status: number, message: string);
+}
+/** A lock or claim may now belong to another program. */
+export declare class Lost extends Error {
+}
+/** The client was stopped while it waited. */
+export declare class Stopped extends Error {
+}
+/** A lock or claim. Pass its token to resources that must reject earlier holders. */
+export declare class Hold {
+    #private;
+    token: string;
+    /** The token as a number. */
+    revision: number;
+    lease: string;
+    ttl: number;
+    /** Aborted when it is no longer safe to act. @type {AbortSignal} */
+    signal: AbortSignal;
+    /** @param {Grant} grant */
+    constructor(grant: Grant);
+    /** Reads the clock, because no timer fires while the program is busy or suspended. */
+    held(): boolean;
+    /** Throws Lost unless it is safe to act. Call it before each step of the work. */
+    check(): void;
+    /** @param {number} deadline */
+    extend(deadline: number): void;
+    end(): void;
+}
+/** A claimed item of a queue. It can be delivered more than once. */
+export declare class Item extends Hold {
+    id: string;
+    attempt: number;
+    value: Buffer<ArrayBuffer>;
+    /** @param {Grant & { id: string, attempt: number, value?: string, value_base64?: string }} grant */
+    constructor(grant: Grant & {
+        id: string;
+        attempt: number;
+        value?: string;
+        value_base64?: string;
+    });
+}
+/** A client of a member or of this host's agent. */
+export declare class Client {
+    #private;
+    url: string;
+    keysUrl: string;
+    /** Aborted by stop. @type {AbortSignal} */
+    stopped: AbortSignal;
+    /**
+     * The options default to environment variables:
+     *
+     *     url      MUSTER            a member, or the agent's http-listen
+     *     keysUrl  MUSTER_KEYS       the agent's etcd-listen; by default url, with port 2379 in place of 8521
+     *     login    MUSTERCTL_USER    NAME:PASSWORD; programs with local roles need none
+     *     ca       MUSTERCTL_CACERT  a PEM file; the option replaces the default CAs, and the variable adds to them
+     *
+     * @param {{ url?: string, keysUrl?: string, login?: string, ca?: string }} options
+     */
+    constructor({ url, keysUrl, login, ca }?: {
+        url?: string;
+        keysUrl?: string;
+        login?: string;
+        ca?: string;
+    });
+    /** Lets running handlers finish. Then work and watch return, and other waiting calls throw Stopped. */
+    stop(): void;
+    /** Calls stop on SIGINT or SIGTERM. A second signal ends the program. */
+    stopOnSignal(): void;
+    /**
+     * Sends one request to any route of /v1/openapi.json. A body other than a Buffer is sent as JSON.
+     * @param {string} method @param {string} path @param {RequestOptions} options
+     */
+    request(method: string, path: string, options?: RequestOptions): Promise<any>;
+    /**
+     * Returns HOST:PORT of each instance that gets traffic. During an outage, they may be outdated.
+     * @param {string} service
+     */
+    lookup(service: string, port?: string): Promise<string[]>;
+    /**
+     * Keeps an instance registered until the returned function is called. It does not wait for an outage to end.
+     * With check, the agent keeps the instance out of lookups while nothing listens on the port.
+     * @param {string} service @param {string} instance @param {string} addr @param {number} port
+     * @param {{ check?: boolean, [field: string]: unknown }} fields
+     */
+    register(service: string, instance: string, addr: string, port: number, fields?: {
+        check?: boolean;
+        [field: string]: unknown;
+    }): Promise<() => Promise<void>>;
+    /**
+     * Yields the key's state, and then the latest one after each change, through any outage.
+     * @param {string} key
+     * @returns {AsyncGenerator<Setting, void>}
+     */
+    watch(key: string, { allowStale }?: {
+        allowStale?: boolean | undefined;
+    }): AsyncGenerator<Setting, void>;
+    /**
+     * Waits for a lock, and holds it while job runs. Throws Lost if it was lost meanwhile.
+     * @template T
+     * @param {string} name @param {(hold: Hold) => T | Promise<T>} job
+     * @returns {Promise<T>}
+     */
+    lock<T>(name: string, job: (hold: Hold) => T | Promise<T>, { ttl }?: {
+        ttl?: number | undefined;
+    }): Promise<T>;
+    /**
+     * Adds one item to a queue, even if it must repeat the request, and returns its ID.
+     * @param {string} queue @param {string | Uint8Array} value
+     * @returns {Promise<string>}
+     */
+    put(queue: string, value: string | Uint8Array): Promise<string>;
+    /**
+     * Calls handle for each item until stop is called. After an exception, the item is retried later.
+     * @param {string} queue @param {(item: Item) => unknown} handle
+     */
+    work(queue: string, handle: (item: Item) => unknown, { ttl }?: {
+        ttl?: number | undefined;
+    }): Promise<void>;
+}

@@ -1,9 +1,9 @@
 // Package compat checks that the current code still provides everything that earlier releases did:
-// exported Go names, commands, flags, configuration keys, HTTP routes, JSON fields and metrics.
-// Only tests import it.
+// exported Go names, commands, flags, configuration keys, HTTP routes, JSON fields, metrics, and
+// the interfaces of the Python and Node clients. Only tests import it.
 //
 //   - Each subdirectory records one release. It has a text file for each [Kind], with one name and
-//     its definition per line.
+//     its definition per line. The clients' files are empty before 0.6.0.
 //   - [Hold] fails a test for each name that was removed or changed, and explains the effect.
 //   - stored.tar.gz contains a member's data, a snapshot and a registrar's lease file, and
 //     stored.txt lists their contents. Package internal/test/e2e opens them.

@@ -29,6 +29,8 @@ var (
 	Config   = Kind{"config", "processes configured with it fail to start or behave differently"}
 	HTTP     = Kind{"http", "HTTP clients that use it fail or miss data"}
 	Metrics  = Kind{"metrics", "dashboards and alerts that query it get no data"}
+	Python   = Kind{"python", "Python programs that use it fail or no longer type-check"}
+	Node     = Kind{"node", "Node programs that use it fail or no longer type-check"}
 )
 
 // An Offer maps each name that a program provides to its definition.

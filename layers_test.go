@@ -159,7 +159,8 @@ var layers = []rule{
 		" internal/app/inspect/phrase" + clientLibraries, "the agent reaches members only as a client"},
 	{"internal/app/demo", "internal/app/console" + clientLibraries, "the demo runs members and agents as processes"},
 	{"internal/app/bench/...", "core/pki internal/app/bench/..." + clientLibraries, "benchmarks measure from outside"},
-	{"internal/app/cli/server", "core/server core/node core/node/etcddata internal/app/member", "the command only configures and runs a member"},
+	{"internal/app/cli/server", `core/server core/node core/node/etcddata internal/app/member
+		internal/app/inspect/phrase`, "the command only configures and runs a member"},
 	{"internal/app/cli/ctl internal/app/cli/ctlv2/...", `core/... internal/app/cli/ctl internal/app/cli/ctlv2/client internal/app/console
 		internal/app/cli/archiveflags internal/app/keysync internal/app/cli/restoreflags
 		internal/app/inspect/...` + clientLibraries, "ctl is a client, except for offline work on data directories"},

@@ -1,18 +1,24 @@
-// Package etcddata imports the data directory of a stopped etcd 3.5 or later: its database, plus
+// Package etcddata imports the data directory of a stopped etcd 3.4 or later: its database, plus
 // any newer entries in its WAL. The database alone lacks the last writes before a crash. The
 // package has its own WAL reader, because etcd's depends on its whole server module.
+//
+// etcd's v2 store is reported but not imported, because its keys could collide with v3 keys.
 package etcddata
 
 import (
 	"cmp"
 	"context"
+	"encoding/base64"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/raft/v3/raftpb"
+	"golang.org/x/crypto/bcrypt"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/machine"
@@ -24,28 +30,56 @@ import (
 // ErrNotEtcd means that the directory is not an etcd data directory.
 var ErrNotEtcd = errors.New("not an etcd data directory: specify etcd's --data-dir, which contains a directory named member")
 
+// A Report accounts for the source of an import.
+type Report struct {
+	Revision                   int64
+	Keys, Leases, Users, Roles int
+
+	// What was not imported:
+	Alarms []string // sorted types
+	V2     V2
+}
+
 // Import initializes cfg.Dir for an initial member of a new cluster. It reads the data from dir,
 // the data directory of a stopped etcd, and does not modify that directory. The store keeps etcd's
-// revision, which Import returns. The cfg argument has the same meaning as for restore.Snapshot.
-func Import(ctx context.Context, cfg restore.Config, dir string) (revision int64, err error) {
+// revision. The cfg argument has the same meaning as for restore.Snapshot.
+func Import(ctx context.Context, cfg restore.Config, dir string) (_ Report, err error) {
 	cfg.FS = cmp.Or(cfg.FS, vfs.OS())
+	if info, err := cfg.FS.Stat(dir); err == nil && !info.IsDir {
+		return Report{}, fmt.Errorf("%s: %w; for a snapshot file, which holds no v2 keys, "+
+			"use 'muster ctl snapshot restore'", dir, ErrNotEtcd)
+	}
 	file := filepath.Join(dir, "member", "snap", "db")
 	if _, err := cfg.FS.Stat(file); errors.Is(err, os.ErrNotExist) {
-		return 0, fmt.Errorf("%s: %w", dir, ErrNotEtcd)
+		return Report{}, fmt.Errorf("%s: %w", dir, ErrNotEtcd)
 	}
 	lock, err := cfg.FS.Lock(file) // a running etcd holds this lock
 	if errors.Is(err, vfs.ErrLocked) {
-		return 0, fmt.Errorf("%s is in use: stop etcd first", dir)
+		return Report{}, fmt.Errorf("%s is in use: stop etcd first", dir)
 	}
 	if err != nil {
-		return 0, err
+		return Report{}, err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
 	view, err := etcdState(&cfg, dir, file)
 	if err != nil {
-		return 0, err
+		return Report{}, err
 	}
-	return restore.State(ctx, cfg, view, restore.Options{})
+
+	r := Report{
+		Keys: int(view.KV.Keys()), Leases: view.Leases.Len(),
+		Users: len(view.Auth.Users()), Roles: len(view.Auth.Roles()),
+	}
+	for _, t := range []pb.AlarmType{pb.AlarmType_CORRUPT, pb.AlarmType_NOSPACE} {
+		if view.HasAlarm(t) {
+			r.Alarms = append(r.Alarms, t.String())
+		}
+	}
+	if view.ClusterVersion < "3.6" { // later versions do not start with v2 keys
+		r.V2 = readV2(cfg.FS, filepath.Join(dir, "member"))
+	}
+	r.Revision, err = restore.State(ctx, cfg, view, restore.Options{})
+	return r, err
 }
 
 func etcdState(cfg *restore.Config, dir, file string) (*machine.View, error) {
@@ -54,7 +88,11 @@ func etcdState(cfg *restore.Config, dir, file string) (*machine.View, error) {
 		return nil, err
 	}
 	defer src.Close() //nolint:errcheck // it was only read
-	m, err := machine.Restore(cfg.Machine, src)
+
+	// The requests in the log have passed etcd's limits, which may be higher than Muster's.
+	unlimited := cfg.Machine
+	unlimited.Settings.Quota, unlimited.Settings.MaxTxnOps = 1<<50, math.MaxInt32
+	m, err := machine.Restore(unlimited, src)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
@@ -62,29 +100,55 @@ func etcdState(cfg *restore.Config, dir, file string) (*machine.View, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	p := replayer{m: m, alarms: slices.Clone(m.Publish().Alarms)}
 	for _, e := range entries {
-		if err := applyEtcd(m, e); err != nil {
+		if err := p.apply(e); err != nil {
 			return nil, fmt.Errorf("entry %d of etcd's log: %w", e.GetIndex(), err)
 		}
 		m.EndEntry(e.GetIndex(), e.GetTerm())
 	}
-	return m.Publish(), nil
+
+	view := *m.Publish()
+	view.Alarms = p.alarms
+	if view.Settings.MaxTxnOps == math.MaxInt32 { // otherwise the data has Muster's earlier settings
+		defaults := machine.DefaultSettings()
+		view.Settings.Quota, view.Settings.MaxTxnOps = defaults.Quota, defaults.MaxTxnOps
+	}
+	return &view, nil
 }
 
-// applyEtcd applies an entry of etcd's WAL. Requests that etcd rejected are rejected here too. The
+// A replayer applies etcd's WAL to a machine. etcd 3.4 does not advance its database's index for
+// rejected requests, so there can be entries to apply even after a clean stop.
+type replayer struct {
+	m      *machine.Machine
+	alarms []machine.RaisedAlarm // etcd's; the machine clears NOSPACE by itself
+}
+
+// apply applies an entry of etcd's WAL. Requests that etcd rejected are rejected here too. The
 // command has no time, which is how a member recognizes etcd's data; see node.Member.FromEtcd.
-func applyEtcd(m *machine.Machine, e *raftpb.Entry) error {
+func (p *replayer) apply(e *raftpb.Entry) error {
 	r := &pb.InternalRaftRequest{}
 	if e.GetType() != raftpb.EntryType_EntryNormal || len(e.GetData()) == 0 || proto.Unmarshal(e.GetData(), r) != nil {
 		// Skip membership entries, since the new cluster has its own members. Also skip entries
-		// that do not parse. They belong to the v2 store of etcd 3.5, which holds only membership
-		// data.
+		// that do not parse. They belong to the v2 store.
 		return nil
 	}
 	kind, request := etcdCommand(r)
-	if request == nil {
+	if request == nil || p.lacksSpace(r) {
 		return nil
 	}
+	if a := r.GetAlarm(); a.GetAction() != pb.AlarmRequest_GET {
+		alarm := machine.RaisedAlarm{Member: a.MemberID, Type: a.Alarm}
+		p.alarms = slices.DeleteFunc(p.alarms, func(b machine.RaisedAlarm) bool { return b == alarm })
+		if a.Action == pb.AlarmRequest_ACTIVATE {
+			p.alarms = append(p.alarms, alarm)
+		}
+	}
+	if err := hashPassword(r); err != nil {
+		return err
+	}
+
 	body, err := proto.Marshal(request)
 	if err != nil {
 		return err
@@ -93,8 +157,39 @@ func applyEtcd(m *machine.Machine, e *raftpb.Entry) error {
 		Kind: kind, ID: 1, Member: 1, Body: body,
 		User: r.GetHeader().GetUsername(), AuthRevision: r.GetHeader().GetAuthRevision(),
 	}
-	if res := m.Apply(e.GetIndex(), e.GetTerm(), c.AppendTo(nil), false); machine.IsFatal(res.Err) {
+	if res := p.m.Apply(e.GetIndex(), e.GetTerm(), c.AppendTo(nil), false); machine.IsFatal(res.Err) {
 		return res.Err
+	}
+	return nil
+}
+
+// lacksSpace reports whether etcd rejected r because of a NOSPACE alarm.
+func (p *replayer) lacksSpace(r *pb.InternalRaftRequest) bool {
+	if !slices.ContainsFunc(p.alarms, func(a machine.RaisedAlarm) bool { return a.Type == pb.AlarmType_NOSPACE }) {
+		return false
+	}
+	ops := slices.Concat(r.GetTxn().GetSuccess(), r.GetTxn().GetFailure())
+	return r.GetPut() != nil || r.GetLeaseGrant() != nil ||
+		slices.ContainsFunc(ops, func(op *pb.RequestOp) bool { return op.GetRequestPut() != nil })
+}
+
+// hashPassword replaces a plaintext password, as etcd 3.4 logs it, with its hash.
+func hashPassword(r *pb.InternalRaftRequest) error {
+	plain := cmp.Or(r.GetAuthUserAdd().GetPassword(), r.GetAuthUserChangePassword().GetPassword())
+	if plain == "" {
+		return nil
+	}
+	const maxLen = 72 // bcrypt ignores the rest
+	hash, err := bcrypt.GenerateFromPassword([]byte(plain[:min(len(plain), maxLen)]), bcrypt.DefaultCost)
+	if err != nil {
+		return err
+	}
+
+	encoded := base64.StdEncoding.EncodeToString(hash)
+	if add := r.GetAuthUserAdd(); add != nil {
+		add.Password, add.HashedPassword = "", encoded
+	} else {
+		r.AuthUserChangePassword.Password, r.AuthUserChangePassword.HashedPassword = "", encoded
 	}
 	return nil
 }
@@ -110,6 +205,8 @@ func etcdCommand(r *pb.InternalRaftRequest) (machine.Kind, proto.Message) {
 		return machine.Txn, r.GetTxn()
 	case r.GetCompaction() != nil:
 		return machine.Compact, r.GetCompaction()
+	case r.GetAlarm() != nil:
+		return machine.Alarm, r.GetAlarm()
 	case r.GetLeaseGrant() != nil:
 		return machine.LeaseGrant, r.GetLeaseGrant()
 	case r.GetLeaseRevoke() != nil:

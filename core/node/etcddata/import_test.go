@@ -19,7 +19,26 @@ import (
 )
 
 // log returns an etcd WAL file with a put for each index.
-func log(t *testing.T, indexes ...uint64) (b []byte) {
+func log(t *testing.T, indexes ...uint64) []byte {
+	t.Helper()
+	request := marshal(t, &pb.InternalRaftRequest{Put: &pb.PutRequest{Key: []byte("from the log")}})
+	var entries []*raftpb.Entry
+	for _, index := range indexes {
+		entries = append(entries, &raftpb.Entry{Index: &index, Term: proto.Uint64(1), Data: request})
+	}
+	return logOf(t, entries)
+}
+
+func marshal(t *testing.T, m proto.Message) []byte {
+	t.Helper()
+	b, err := proto.Marshal(m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func logOf(t *testing.T, entries []*raftpb.Entry) (b []byte) {
 	t.Helper()
 	sum := uint32(0)
 	record := func(kind uint64, data []byte) {
@@ -35,16 +54,8 @@ func log(t *testing.T, indexes ...uint64) (b []byte) {
 		b = append(b, make([]byte, padding)...)
 	}
 	record(4, nil)
-	for _, index := range indexes {
-		request, err := proto.Marshal(&pb.InternalRaftRequest{Put: &pb.PutRequest{Key: []byte("from the log")}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		entry, err := proto.Marshal(&raftpb.Entry{Type: raftpb.EntryType_EntryNormal.Enum(), Index: &index, Term: proto.Uint64(1), Data: request})
-		if err != nil {
-			t.Fatal(err)
-		}
-		record(2, entry)
+	for _, e := range entries {
+		record(2, marshal(t, e))
 	}
 	return b
 }
@@ -76,8 +87,8 @@ func TestImportAppliesNewerWALEntries(t *testing.T) {
 		nodetest.WriteFile(t, disk, "/etcd/member/snap/db", nodetest.Snapshot(t))
 		nodetest.WriteFile(t, disk, "/etcd/member/wal/0000000000000000-0000000000000000.wal", c.log)
 		cfg := restore.Config{FS: disk, Dir: "/data", Name: "m", InitialCluster: map[string][]string{"m": {"http://m:1"}}, SegmentBytes: 1 << 14}
-		if rev, err := etcddata.Import(t.Context(), cfg, "/etcd"); rev != c.rev || !errors.Is(err, c.err) {
-			t.Errorf("%s: revision %d, %v; want %d, %v", c.what, rev, err, c.rev, c.err)
+		if r, err := etcddata.Import(t.Context(), cfg, "/etcd"); r.Revision != c.rev || !errors.Is(err, c.err) {
+			t.Errorf("%s: revision %d, %v; want %d, %v", c.what, r.Revision, err, c.rev, c.err)
 		}
 		if v, err := node.StoppedState(disk, "/data"); c.err == nil && (err != nil || v.MaxTime != 0) {
 			t.Errorf("%s: the result is not recognizable as etcd's data: %v", c.what, err)

@@ -12,7 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/core/node/restore"
+	"github.com/musterhq/muster/core/node/snapshot"
 	"github.com/musterhq/muster/internal/app/cli/restoreflags"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 func snapshotRestoreCommand(g *globals) *cobra.Command {
@@ -61,6 +63,10 @@ is restored twice. --bump-revision adds a fixed amount instead; 0 keeps the revi
 			}
 			return target.Restore(v.out, v.err, func(cfg restore.Config, opts restore.Options) (int64, error) {
 				opts.SkipHashCheck = skipHash
+				if hadV2Store(file) {
+					v.advise("Note: an etcd snapshot holds no v2 keys. " +
+						"'muster import' reports those of a data directory.\n")
+				}
 				return restore.Snapshot(ctx, cfg, file, opts)
 			})
 		}),
@@ -68,6 +74,18 @@ is restored twice. --bump-revision adds a fixed amount instead; 0 keeps the revi
 	flags.Add(cmd.Flags())
 	cmd.Flags().BoolVar(&skipHash, "skip-hash-check", false, "accept a file whose checksum is wrong or missing, such as one copied from a data directory")
 	return cmd
+}
+
+// hadV2Store reports whether a snapshot is from an etcd that could serve the v2 API. Muster's
+// snapshots have no cluster version.
+func hadV2Store(file string) bool {
+	src, err := snapshot.Open(vfs.OS(), file, true)
+	if err != nil {
+		return false // the restore reports it
+	}
+	defer src.Close() //nolint:errcheck // it was only read
+	version, found, _ := src.Get("cluster", "clusterVersion")
+	return found && string(version) < "3.6"
 }
 
 // spool copies r to a new file in dir, because a snapshot is not read in order.

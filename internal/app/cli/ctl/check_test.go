@@ -102,6 +102,32 @@ func testMirror(t *testing.T, client *sdk.Client, endpoint string) {
 		t.Errorf("after an interrupt, the command exited with %d: %s", code, r.err)
 	}
 
+	if strings.Contains(r.err.String(), "lease") {
+		t.Errorf("a warning without leased keys: %s", r.err)
+	}
+
+	// Leased keys cause one warning, whether the initial copy or a later change has them.
+	lease, err := client.Grant(t.Context(), time.Hour)
+	if err != nil {
+		t.Fatal(err)
+	}
+	leased := sdk.WithLease(lease.ID)
+	write(sdk.OpPut("early/a", nil, leased), sdk.OpPut("late/a", nil))
+	for prefix, first := range map[string]string{"early/": "early/a", "late/": "late/b"} {
+		r = start(t, endpoint, strings.NewReader(""), "make-mirror", endpoint, "--prefix", prefix, "--dest-prefix=to/")
+		await("PUT to/a=")
+		write(sdk.OpPut(prefix+"b", nil, leased), sdk.OpPut(prefix+"c", nil, leased))
+		await("PUT to/b=", "PUT to/c=")
+		r.interrupt()
+		r.wait()
+		if got := r.err.String(); strings.Count(got, "leased keys") != 1 || !strings.Contains(got, first) {
+			t.Errorf("got %q; want one warning that names %s", got, first)
+		}
+	}
+	if err := client.Revoke(t.Context(), lease.ID); err != nil {
+		t.Fatal(err)
+	}
+
 	// make-mirror does not copy the keys under keyspace.WaiterMarks, either in the initial copy or
 	// in later changes.
 	write(sdk.OpPut(keyspace.WaiterMarks+"2/job/a/m", nil), sdk.OpPut("_muster/x", []byte("1")))

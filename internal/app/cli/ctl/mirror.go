@@ -29,6 +29,7 @@ type mirror struct {
 	timeout      time.Duration // time limit of each request
 	notes        io.Writer
 	noted        sync.Once
+	warned       sync.Once // of leased keys
 }
 
 const (
@@ -44,7 +45,8 @@ func makeMirrorCommand(g *globals) *cobra.Command {
 		Short: "Copy keys to another cluster and keep them up to date",
 		Long: `Copy keys to another cluster and replicate their changes until interrupted. Each revision is applied
 as one transaction, up to --max-txn-ops. Leases are not copied: a key is deleted at the destination
-when it is deleted at the source. Keys that exist only at the destination are kept.
+when it is deleted at the source. Once the mirror stops, leased keys never expire there, so the command
+warns of the first one. Keys that exist only at the destination are kept. etcd's v2 keys are not copied.
 
 Keys that would do harm at the destination are not copied: those of queue consumers and delays,
 which would hold items forever, and the markers of lock waiters. Nor are the source's records of its
@@ -142,7 +144,7 @@ func (m *mirror) run(ctx context.Context) error {
 			if ev.Type == sdk.Delete {
 				ops = append(ops, sdk.OpDelete(m.destKey(ev.KV.Key)))
 			} else {
-				ops = append(ops, sdk.OpPut(m.destKey(ev.KV.Key), ev.KV.Value))
+				ops = append(ops, m.putOp(ev.KV))
 			}
 		}
 		if err := m.write(ctx, ops); err != nil {
@@ -171,7 +173,7 @@ func (m *mirror) copyAll(ctx context.Context) (rev int64, err error) {
 		var ops []sdk.Op
 		for _, kv := range page.KVs {
 			if !m.skips(kv.Key) {
-				ops = append(ops, sdk.OpPut(m.destKey(kv.Key), kv.Value))
+				ops = append(ops, m.putOp(kv))
 			}
 			key = kv.Key + "\x00"
 		}
@@ -192,6 +194,18 @@ func (m *mirror) skips(key string) bool {
 		fmt.Fprintf(m.notes, "Skipping keys that belong to the source cluster or its clients, such as %s; see --help.\n", keysync.Display(key))
 	})
 	return true
+}
+
+// putOp returns the operation that copies kv, and warns of the first key that loses its lease.
+func (m *mirror) putOp(kv sdk.KV) sdk.Op {
+	if kv.Lease != 0 {
+		m.warned.Do(func() {
+			fmt.Fprintf(m.notes, "Warning: leased keys, such as %s, are copied without their leases.\n"+
+				"  Let the leases end before you stop the mirror, or the copies will never expire.\n",
+				keysync.Display(kv.Key))
+		})
+	}
+	return sdk.OpPut(m.destKey(kv.Key), kv.Value)
 }
 
 // destKey returns the name of key at the destination.

@@ -4,7 +4,6 @@ package docs
 
 import (
 	"bytes"
-	"compress/bzip2"
 	"context"
 	"errors"
 	"fmt"
@@ -67,10 +66,11 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 			}
 
 			dir := t.TempDir()
-			if page == "operate/from-etcd.md" {
-				unpackEtcdData(t, filepath.Join(dir, "hosts/m1/var/lib"))
-			}
 			setup := attachHooks(t, page, steps)
+			if page == "operate/from-etcd.md" {
+				prereq.OldEtcdctl(t)
+				setup = "etcd=" + quote(prereq.Installed(t, "debian-etcd")) + setup
+			}
 			if page == productionGuide {
 				onSeparateHosts(t, steps)
 			}
@@ -268,22 +268,4 @@ func outputPattern(lines []string) string {
 		pattern += strings.ReplaceAll(regexp.QuoteMeta(line), "…", "[^\n]*") + "\n"
 	}
 	return pattern + "$"
-}
-
-// unpackEtcdData creates dir/etcd, the data directory of an etcd that was killed.
-func unpackEtcdData(t *testing.T, dir string) {
-	t.Helper()
-	packed, err := os.Open("../internal/test/e2e/testdata/etcd/killed-3.7.3.tar.bz2")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer packed.Close()
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.Command("tar", "-x", "--one-top-level=etcd")
-	cmd.Dir, cmd.Stdin = dir, bzip2.NewReader(packed)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
 }

@@ -114,7 +114,8 @@ systemctl() {
     'stop muster' | 'disable --now muster') signal "$host" TERM ;;
     'restart muster') systemctl stop muster; systemctl start muster ;;
     'is-active muster') if [ -e "$root/pid" ]; then echo active; else echo inactive; fi ;;
-    'disable --now etcd') ;;
+    'enable --now --no-block etcd') start_etcd ;; # the page's script defines it
+    'disable --now etcd') signal "$host" TERM ;;
     *) echo "systemctl $*: not simulated"; return 1 ;;
   esac
 }

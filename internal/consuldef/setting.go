@@ -1,5 +1,8 @@
 package consuldef
 
+// TagOverride names the Setting for a service with enable_tag_override. Its value is the ID.
+const TagOverride = "service.enable_tag_override"
+
 // A Setting is a setting of Consul's agent on which applications may depend.
 type Setting struct {
 	File string

@@ -235,6 +235,10 @@ func (g *registrations) swap(key string, old, next *registration) error {
 				}
 			}
 		}
+		if next.Service.EnableTagOverride && (old == nil || !old.Service.EnableTagOverride) {
+			g.logger.Warn("enable_tag_override has no effect: Muster's catalog cannot change a service's tags",
+				"id", key, "remedy", "to change them, register the service again at /v1/agent/service/register")
+		}
 		t[key] = next
 		return nil
 	})

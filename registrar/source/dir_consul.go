@@ -47,6 +47,11 @@ func (f *serviceFile) parseConsul(isHCL bool) error {
 	}
 	f.Data, f.settings, f.unknown, f.blank = file.Definitions, file.Settings, file.Unknown, file.Blank
 	f.significant = file.Significant
+	for _, s := range f.services {
+		if s.Consul.TagOverride {
+			f.significant = append(f.significant, consuldef.Setting{Name: consuldef.TagOverride, Value: consulID(s)})
+		}
+	}
 	return nil
 }
 

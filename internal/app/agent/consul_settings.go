@@ -3,6 +3,7 @@ package agent
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -97,12 +98,20 @@ func (a *agent) equivalentOf(s consuldef.Setting) (remedy string, done bool) {
 		return "enroll the agent in a secure cluster", a.identity != nil || a.cfg.access.User != ""
 	case "connect", "config_entries", "ports.grpc":
 		return "there is no service mesh: connect to the addresses of services directly", false
+	case consuldef.TagOverride:
+		return tagOverrideRemedy(s.Value), false
 	case "watches":
 		return "use a template with a command, or run 'consul watch' against --consul-listen", false
 	case "retry_join_wan", "start_join_wan":
 		return "link the data centres with 'muster link'", false
 	}
 	return "check that no program depends on it", false
+}
+
+func tagOverrideRemedy(id string) string {
+	return fmt.Sprintf("the catalog cannot change the tags of service %q: change them in its file, "+
+		"or remove it from the file (delete a file that becomes empty) "+
+		"and register it at /v1/agent/service/register with each change", id)
 }
 
 // mayBeIn reports whether the agent's data centre has the given name, or is not known yet.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"strings"
@@ -13,6 +14,8 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/process/systemd"
 	"github.com/musterhq/muster/registrar"
@@ -65,7 +68,7 @@ the unit's user and groups, so that it also finds files that the agent may not u
 			if err := errors.Join(err, c.checkFiles(), c.checkHost(&host)); err != nil {
 				return err
 			}
-			if err := c.checkDefinitions(cmd.Context(), &host); err != nil {
+			if err := c.checkDefinitions(cmd.Context(), &host, cmd.ErrOrStderr()); err != nil {
 				return fmt.Errorf("the agent would start without these: %w", err)
 			}
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), strings.TrimPrefix(c.file+": the settings are valid", ": "))
@@ -95,7 +98,7 @@ func (c *settings) checkHost(host *config.HostCheck) error {
 
 // checkDefinitions returns the errors of the templates and service files, each of which stops only
 // itself.
-func (c *settings) checkDefinitions(ctx context.Context, host *config.HostCheck) error {
+func (c *settings) checkDefinitions(ctx context.Context, host *config.HostCheck, warnings io.Writer) error {
 	var errs []error
 	var services registrar.Config
 	for _, p := range c.parts {
@@ -104,7 +107,7 @@ func (c *settings) checkDefinitions(ctx context.Context, host *config.HostCheck)
 			services = p.cfg
 		case *dirPart:
 			if p.path != "" {
-				errs = append(errs, checkServiceFiles(ctx, p.path, services))
+				errs = append(errs, checkServiceFiles(ctx, p.path, services, warnings))
 			}
 		case *templatePart:
 			errs = append(errs, template.Validate(p.files))
@@ -119,7 +122,7 @@ func (c *settings) checkDefinitions(ctx context.Context, host *config.HostCheck)
 }
 
 // checkServiceFiles loads a directory into a registrar that reaches no cluster and runs no check.
-func checkServiceFiles(ctx context.Context, dir string, cfg registrar.Config) error {
+func checkServiceFiles(ctx context.Context, dir string, cfg registrar.Config, warnings io.Writer) error {
 	offline := func(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed }
 	client, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{registrar.DefaultEndpoint}, Dial: offline, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -135,8 +138,16 @@ func checkServiceFiles(ctx context.Context, dir string, cfg registrar.Config) er
 		return err
 	}
 	defer r.Abandon()
+
+	files := source.OpenDir(dir, r, slog.New(slog.DiscardHandler))
+	for _, s := range files.ConsulSettings() {
+		if s.Name == consuldef.TagOverride { // only a running agent can judge the others
+			remedy := tagOverrideRemedy(s.Value)
+			termescape.Fprintf(warnings, "Warning: %s: %s has no effect: %s\n", s.File, s.Name, remedy)
+		}
+	}
 	var errs []error
-	for _, problem := range source.OpenDir(dir, r, slog.New(slog.DiscardHandler)).Problems() {
+	for _, problem := range files.Problems() {
 		errs = append(errs, errors.New(problem))
 	}
 	return errors.Join(errs...)

@@ -44,7 +44,7 @@ func (s Subject) String() string {
 // An Original is the state of a Subject in Consul.
 type Original struct {
 	Subject
-	// Incomplete means that Consul may have the subject, but the fields below are not known.
+	// Incomplete means that Consul may have the subject, but the fields below are not all known.
 	Incomplete bool
 	// Written is when a program last wrote the subject, or zero if none has.
 	Written time.Time

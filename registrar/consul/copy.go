@@ -42,7 +42,11 @@ func (a *API) Copy(ctx context.Context, originals []consuldef.Original) (consuld
 			}
 		}
 		for _, o := range originals {
-			if !o.Incomplete && o.Kind == kind {
+			switch {
+			case o.Kind != kind:
+			case c.isFromFile(o.Subject):
+				c.attempt(ctx, o.Subject, "copy", "copied", c.compareWithFile)
+			case !o.Incomplete:
 				c.attempt(ctx, o.Subject, "copy", "copied", c.followLocked)
 			}
 		}

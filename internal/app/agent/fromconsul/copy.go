@@ -66,6 +66,8 @@ type copier struct {
 	dir           string
 	out, warnings io.Writer
 
+	catalog map[string]definition // the host's services, as Consul's servers listed them last
+
 	problems []string // those that were printed last
 	complete bool     // whether that was printed last
 }
@@ -132,6 +134,7 @@ func (c *copier) copyAll(ctx context.Context, following bool) (result consuldef.
 func (c *copier) read(ctx context.Context) (originals []consuldef.Original, problems []string, _ error) {
 	h, err := readHost(ctx, c.consul, c.dir)
 	if err == nil {
+		c.overrideTags(ctx, h)
 		originals, problems = h.originals()
 	}
 	return originals, problems, err

@@ -18,6 +18,7 @@ import (
 // Neither is enough. The API lacks the definitions of checks and the times of writes, and leaves entries
 // out during a reload or for a narrow token. The files lack the current state.
 type host struct {
+	name     string
 	services map[string]definition
 	checks   map[string]check
 
@@ -42,6 +43,7 @@ func readHost(ctx context.Context, consul *api, dir string) (h host, _ error) {
 	if err := checkDataDir(dir, self.Config.NodeID); err != nil {
 		return h, err
 	}
+	h.name = self.Config.NodeName
 
 	// The reports come first, so that an old status never gets the time of a newer report.
 	if h.savedReports, err = readFiles(filepath.Join(dir, "checks", "state")); err != nil {

@@ -61,6 +61,28 @@ func TestCopyAndCompareWithConsul(t *testing.T) {
 	runScenario(t, t.TempDir(), "copy.sh", "CONSUL="+findConsul(t))
 }
 
+// TestAFailoverByTagsIsReportedOrFollowed also checks the guide's roles and token.
+func TestAFailoverByTagsIsReportedOrFollowed(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	for name, script := range migrationSteps(t, "/etc/consul.d", "consul.d", "/opt/consul", "consul-data") {
+		write(t, dir, name, script)
+	}
+	runScenario(t, dir, "failover.sh", "CONSUL="+findConsul(t))
+}
+
+func TestTheConsulGuideMovesReadersOfKeysWithTheirWriters(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/operate/from-consul.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const order = `(?s)Leave programs that read keys at Consul.*Stop the programs that write.*--prune` +
+		`.*Point the programs that read keys.*Point the writers.*programs that register and also look up`
+	if !regexp.MustCompile(order).Match(page) {
+		t.Errorf("the guide's steps do not match %s", order)
+	}
+}
+
 // runScenario runs a script of testdata/consul in dir, in its own network and PID namespaces, so
 // that its programs reach no other host and end with it. Programs in dir come first in PATH.
 func runScenario(t *testing.T, dir, name string, env ...string) {

@@ -157,6 +157,12 @@ func (p *replayer) apply(e *raftpb.Entry) error {
 		Kind: kind, ID: 1, Member: 1, Body: body,
 		User: r.GetHeader().GetUsername(), AuthRevision: r.GetHeader().GetAuthRevision(),
 	}
+	if kind == machine.LeaseGrant || kind == machine.LeaseRevoke {
+		// etcd checks only the permissions for a lease's keys, so an empty lease needs no login.
+		if v := p.m.Publish(); len(v.Leases.Keys(r.GetLeaseRevoke().GetID())) == 0 {
+			c.User, c.AuthRevision = "root", v.Auth.Revision
+		}
+	}
 	if res := p.m.Apply(e.GetIndex(), e.GetTerm(), c.AppendTo(nil), false); machine.IsFatal(res.Err) {
 		return res.Err
 	}

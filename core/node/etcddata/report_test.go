@@ -162,3 +162,25 @@ func TestImportAppliesATransactionAboveTheDefaultLimit(t *testing.T) {
 		t.Errorf("got %d keys and %+v; want 204 and the default settings", r.Keys, view.Settings)
 	}
 }
+
+func TestImportNeedsNoLoginForAnEmptyLease(t *testing.T) {
+	root := &pb.RequestHeader{Username: "root", AuthRevision: 100}
+	var log [][]byte
+	for _, r := range []*pb.InternalRaftRequest{
+		{AuthUserAdd: &pb.AuthUserAddRequest{Name: "root", Password: "secret"}},
+		{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}},
+		{AuthEnable: &pb.AuthEnableRequest{}},
+		{LeaseGrant: &pb.LeaseGrantRequest{ID: 101, TTL: 60}},
+		{LeaseGrant: &pb.LeaseGrantRequest{ID: 102, TTL: 60}, Header: root},
+		{Put: &pb.PutRequest{Key: []byte("leased"), Lease: 101}, Header: root},
+		{LeaseRevoke: &pb.LeaseRevokeRequest{ID: 101}},
+		{LeaseRevoke: &pb.LeaseRevokeRequest{ID: 102}},
+	} {
+		log = append(log, marshal(t, r))
+	}
+
+	r, view := importLog(t, nil, log...)
+	if _, kept := view.Leases.Lookup(102); kept || r.Keys != 5 || !view.Auth.Enabled {
+		t.Errorf("got %d keys, and the empty lease is kept: %t; want 5 and false", r.Keys, kept)
+	}
+}

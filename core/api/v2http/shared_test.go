@@ -94,6 +94,16 @@ func TestV3KeysWithValidPathsAreVisible(t *testing.T) {
 	}
 }
 
+func TestATakenInOrderNameIsReported(t *testing.T) {
+	t.Parallel()
+	m := start(t)
+	first, _ := m.ask(t, "POST", "/queue", "value=job")
+	m.put(t, fmt.Sprintf("/queue/%020d", first.Node.Modified+2), "copied")
+	if _, refused := m.ask(t, "POST", "/queue", "value=job"); refused.Code != 105 {
+		t.Errorf("got %+v, want code 105", refused)
+	}
+}
+
 func TestConcurrentWritersLoseNoUpdates(t *testing.T) {
 	t.Parallel()
 	m := start(t)

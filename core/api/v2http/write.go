@@ -70,6 +70,10 @@ func (h *Handler) write(ctx context.Context, method string, r *request) (out out
 		switch {
 		case err != nil:
 			return out, err // the outcome is unknown, so keep the lease
+		case !done.Succeeded && method == http.MethodPost && done.Header.Revision == s.header.Revision:
+			// Nothing has changed, so a client has put a key with the next in-order name.
+			out.unused = []unusedLease{{lease: lease}}
+			return out, newError(codeExists, p.key, s.header.Revision)
 		case !done.Succeeded && s.restricted:
 			if s, err = h.readRestricted(ctx, r.path); err != nil {
 				return out, err

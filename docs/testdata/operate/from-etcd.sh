@@ -58,10 +58,13 @@ expect 'holds no v2 keys.*snapshot restore' 'muster import etcd.db --data-dir un
 v2 /service/main/leader -X PUT -d value=m1 -d ttl=3600
 v2 /deleted/key -X DELETE
 v2 "$(v2 /queue -d value=x | jq -r .node.key)" -X DELETE
+v2 /tasks -d value=old
 #: after user list
 listing | diff before - || exit
 #: before make-mirror
 expect '^\{"a": "b&c"\}.$' 'client get /service/ --prefix --print-value-only'
+v2 /tasks -u root:secret -d value=new
+expect '^old.new.$' 'client get /tasks/0 --prefix --print-value-only'
 # The mirror is an alternative to the import, so etcd takes m1's address again.
 on m1 systemctl stop muster
 on m1 start_etcd

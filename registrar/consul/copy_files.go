@@ -19,8 +19,9 @@ import (
 const filesSource = "files"
 
 const fileRemedy = "make the file agree and run 'consul reload'; or, if a program changes the service, register it " +
-	"with its checks at Consul's /v1/agent/service/register, remove it from the file " +
-	"(delete a file that becomes empty), and run 'consul reload'"
+	"with its checks at Consul's /v1/agent/service/register, " + removeFromFile
+
+const removeFromFile = "remove it from the file (delete a file that becomes empty), and run 'consul reload'"
 
 func (c *copier) isFromFile(s consuldef.Subject) bool {
 	service := c.services[s.Service]
@@ -55,14 +56,16 @@ func (c *copier) compareWithFile(ctx context.Context, s consuldef.Subject) (chan
 		note(weights.Passing == ours.Weights.Passing, "weight %d instead of %d", weights.Passing, ours.Weights.Passing)
 		note(maps.Equal(theirs.Meta, ours.Meta), "meta %q instead of %q", theirs.Meta, ours.Meta)
 	}
+
+	remedy := fileRemedy
 	if len(o.Checks) > 0 {
 		differences = append(differences, "a program has registered checks for it")
+		remedy = removeFromFile
 	}
-
 	if len(differences) == 0 {
 		return false, nil
 	}
-	return false, fmt.Errorf("a file defines it, but %s: %s", strings.Join(differences, ", and "), fileRemedy)
+	return false, fmt.Errorf("a file defines it, but %s: %s", strings.Join(differences, ", and "), remedy)
 }
 
 // sameAddress compares two addresses of a service, where an empty one means the node's.

@@ -192,22 +192,26 @@ export class Client {
    */
   async register(service, instance, addr, port, fields = {}) {
     const registration = new Registration(this, String(service), String(instance), addr, port, { ...fields })
+    const done = new AbortController()
     const refresh = async (first = false) => {
       try {
-        return await registration.refresh(first ? STALE_AFTER : TIMEOUT)
+        return await registration.refresh(first ? STALE_AFTER : TIMEOUT, done.signal)
       } catch (error) {
         if (first && !isTransient(error)) throw error
-        warn(`registration of ${service}: ${error}`)
+        if (!done.signal.aborted) warn(`registration of ${service}: ${error}`)
         return pause()
       }
     }
 
-    const done = new AbortController()
     const refreshing = repeat(await refresh(true), refresh, done.signal)
     return async () => {
       done.abort()
-      await refreshing
-      await this.#release(service, (timeout) => registration.remove(timeout))
+      await this.#release(service, async (timeout) => {
+        const deadline = now() + timeout
+        // A running refresh may create the entry.
+        if (await Promise.race([refreshing, delay(timeout * 1000, true, { ref: false })])) throw new MusterError(0, 'timed out')
+        await registration.remove(deadline)
+      })
     }
   }
 
@@ -343,9 +347,10 @@ export class Client {
    * @param {string} path @param {Hold} hold
    */
   async #keep(path, hold) {
-    const renew = async () => {
+    /** @param {AbortSignal} [signal] */
+    const renew = async (signal) => {
       const sent = now() // the response may be late
-      const renewal = await this.request('POST', `${path}/renew?lease=${hold.lease}`, { timeout: hold.ttl / 3 })
+      const renewal = await this.request('POST', `${path}/renew?lease=${hold.lease}`, { timeout: hold.ttl / 3, signal })
       hold.extend(sent + renewal.safe_for)
       return hold.ttl / 4
     }
@@ -359,7 +364,7 @@ export class Client {
     }
 
     try {
-      void repeat(await this.#retry(renew), () => renew().catch(failed), hold.signal)
+      void repeat(await this.#retry(renew), () => renew(hold.signal).catch(failed), hold.signal)
       return hold.held()
     } catch (error) {
       if (statusOf(error) !== 404) throw error
@@ -399,7 +404,10 @@ export class Client {
     // Nested calls must not each wait for the same outage.
     if (!(await settle(this.#lateReleases > 0 ? 0.5 : RELEASE_WAIT, true))) {
       this.#lateReleases++
-      void settle(RELEASE_LIMIT, false).then(() => this.#lateReleases--)
+      // A request would keep the program running, so it first gets time to exit.
+      void delay(2000, undefined, { ref: false })
+        .then(() => settle(RELEASE_LIMIT, false))
+        .then(() => this.#lateReleases--)
     }
     return statuses[0] === 404 // a later 404 may be the effect of an earlier attempt
   }
@@ -488,6 +496,7 @@ class Registration {
   /** @type {{ lease: string, renew_every: number } | undefined} */
   grant
   defined = false
+  warned = false
 
   /**
    * @param {Client} client @param {string} service @param {string} instance @param {string} addr @param {number} port
@@ -502,7 +511,7 @@ class Registration {
 
     // An agent's IDs must be unique across services. The check's ID identifies this registration.
     const [name, ...ns] = service.toLowerCase().split('.')
-    const id = instance.startsWith(`${service}-`) ? instance : `${service}-${instance}`
+    const id = `${service}-${instance}`
     this.agentPath = `/v1/agent/services/${quote(id.toLowerCase())}`
     this.checkId = `port-${randomUUID().slice(0, 8)}`
     const checks = [{ id: this.checkId, tcp: 'http' }, fields.checks ?? []].flat()
@@ -511,18 +520,24 @@ class Registration {
 
   /**
    * Returns the seconds before the next call. It never takes the ID back from a later program.
-   * @param {number} timeout @returns {Promise<number>}
+   * @param {number} timeout @param {AbortSignal} signal cancels the requests that create nothing
+   * @returns {Promise<number>}
    */
-  async refresh(timeout) {
+  async refresh(timeout, signal) {
     try {
       if (this.check) {
-        if (!this.defined || (await this.findOwner(timeout)) === 'nobody') {
+        const owner = this.defined ? await this.findOwner(timeout, signal) : 'nobody'
+        if (owner === 'other' && !this.warned) {
+          warn(`a later registration has replaced ${this.agentPath}: give each copy its own ID`)
+          this.warned = true
+        }
+        if (owner === 'nobody') {
           await this.client.request('PUT', this.agentPath, { body: this.definition, timeout })
           this.defined = true
         }
         return VERIFY_EVERY
       }
-      if (this.grant) await this.client.request('POST', `/v1/leases/${this.grant.lease}/renew`)
+      if (this.grant) await this.client.request('POST', `/v1/leases/${this.grant.lease}/renew`, { signal })
       else this.grant = await this.client.request('PUT', this.path, { body: this.body, timeout })
       return Number(this.grant?.renew_every)
     } catch (error) {
@@ -530,28 +545,29 @@ class Registration {
         warn("only an agent's services API can check a port; registering without the check")
         this.check = false
         delete this.body.deregister_after
-        return this.refresh(timeout)
+        return this.refresh(timeout, signal)
       }
       if (statusOf(error) === 404) this.grant = undefined
       throw error
     }
   }
 
-  /** @param {number} timeout */
-  async remove(timeout) {
+  /** @param {number} deadline */
+  async remove(deadline) {
+    const timeout = Math.max(deadline - now(), 0)
     if (this.grant) await this.client.request('DELETE', `/v1/leases/${this.grant.lease}`, { timeout })
     else if (this.check && (await this.findOwner(timeout)) === 'self') {
-      await this.client.request('DELETE', this.agentPath, { timeout })
+      await this.client.request('DELETE', this.agentPath, { timeout: Math.max(deadline - now(), 0) })
     }
   }
 
   /**
    * Reports to the check, which gets 409 if it exists. A list would need permission to read all services.
-   * @param {number} timeout
+   * @param {number} timeout @param {AbortSignal} [signal]
    */
-  async findOwner(timeout) {
+  async findOwner(timeout, signal) {
     try {
-      await this.client.request('PUT', `${this.agentPath}/checks/${this.checkId}`, { timeout })
+      await this.client.request('PUT', `${this.agentPath}/checks/${this.checkId}`, { timeout, signal })
     } catch (error) {
       if (statusOf(error) === 404) return String(error).includes('no such check') ? 'other' : 'nobody'
       if (statusOf(error) !== 409) throw error

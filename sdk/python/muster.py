@@ -39,6 +39,7 @@ REPEAT = 0.25  # seconds within which two signals count as one; timeout(1) sends
 _RELEASE_WAIT = 8  # seconds for which a release delays its caller; supervisors kill after 10
 _RELEASE_LIMIT = 600  # seconds for which it then continues in the background; leases outlast an outage
 _VERIFY_EVERY = 3  # seconds between requests that verify that the agent still has a registration
+_PID_LIMIT = 1 << 22  # Linux's PID_MAX_LIMIT
 _SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 # The event loop, task and name of each lock that a coroutine holds or awaits, through any client.
@@ -128,19 +129,25 @@ class Client:
             login += ":" + os.environ.get("MUSTERCTL_PASSWORD", "")
         self._headers = {"Authorization": "Basic " + _encode(login)} if login else {}
         self._found: dict[str, Any] = {}  # the last lookup of each service
+        self._ca = ca and os.path.abspath(ca)
         self._tls = _load_ca(ca) if any(u.startswith("https:") for u in (self.url, self.keys_url)) else None
         self._handling: dict[Item, int] = {}  # the process that handles each item
         self._stopped_in = 0  # the process that called stop
-        self._suspended: _StopHandler | None = None  # the parent's handler, in a forked child
+        self._polled_in = 0  # the process whose main thread has read stopped
+        self._loops: list[int] = []  # the process of each watch or work that runs in a main thread
         self._late_release = threading.Thread()
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {**vars(self), "_tls": bool(self._tls), "_late_release": None, "_loops": []}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state, _late_release=threading.Thread())
+        self._tls = _load_ca(self._ca) if state["_tls"] else None
 
     @property
     def stopped(self) -> bool:
-        """Whether stop was called. A forked child that reads this can stop by itself, so signals call stop again."""
-        if self._suspended and threading.current_thread() is threading.main_thread():
-            if all(signal.getsignal(n) == self._suspended.previous[n] for n in _SIGNALS):
-                self.stop_on_signal()
-            self._suspended = None
+        """Whether stop was called. A forked child that reads this can stop by itself, so terminate calls stop."""
+        self._polled_in = _main_thread_pid() or self._polled_in
         return bool(self._stopped_in)
 
     @stopped.setter
@@ -154,9 +161,8 @@ class Client:
     def stop_on_signal(self) -> None:
         """Calls stop on SIGINT or SIGTERM. A second signal ends the program.
 
-        A forked child has the earlier signal handlers, until its main thread calls work or reads stopped.
+        A forked child does the same, but terminate ends it, unless its main thread uses watch, work or stopped.
         """
-        _restore_signals_at_fork()
         handler = _StopHandler(self)
         for number in _SIGNALS:
             signal.signal(number, handler)
@@ -202,8 +208,18 @@ class Client:
                 log.warning("registration of %s: %s", service, error)
                 return _pause()
 
+        refresher: threading.Thread
+
+        def remove(timeout: float) -> None:
+            deadline = time.monotonic() + timeout
+            if not registration.grant:  # a running refresh may create the entry
+                refresher.join(timeout)
+                if refresher.is_alive():
+                    raise Error(0, "timed out")
+            registration.remove(deadline)
+
         delay = refresh(first=True)
-        with _finally(lambda: self._release(service, registration.remove)), _repeating(delay, refresh):
+        with _finally(lambda: self._release(service, remove)), _repeating(delay, refresh) as refresher:
             yield
 
     def watch(self, key: str, allow_stale: bool = True) -> Iterator[Setting]:
@@ -221,7 +237,7 @@ class Client:
                 may_be_stale = False
             return self._read(key, False, STALE_AFTER if may_be_stale else TIMEOUT)
 
-        with contextlib.suppress(Stopped):
+        with contextlib.suppress(Stopped), self._looping():
             while not self._must_stop():
                 setting, revision = self._retry(read)
                 if setting != last:
@@ -293,7 +309,7 @@ class Client:
             raise TypeError("work blocks: in an event loop, call it with asyncio.to_thread")
 
         path = f"/v1/queues/{_quote(queue)}"
-        with contextlib.suppress(Stopped), _new_event_loop() as loop:
+        with contextlib.suppress(Stopped), self._looping(), _new_event_loop() as loop:
             while not self.stopped:
                 grant = self._retry(lambda: self._wait_for(f"{path}/claim?ttl={ttl}", WAIT, lambda: self.stopped))
                 if not grant:
@@ -324,7 +340,6 @@ class Client:
                 self._retry(lambda: self.request("POST", verdict), WAIT)
             except Error as error:
                 log.warning("item %s may be delivered again: %s", item.id, error)
-        item.deadline = 0
 
     def _call(self, handle: Callable[[Item], object], item: Item, loop: asyncio.AbstractEventLoop) -> None:
         result = handle(item)
@@ -332,6 +347,10 @@ class Client:
             loop.run_until_complete(result)
         elif inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
             raise TypeError("the handler must finish its work before it returns")
+
+    def _looping(self) -> contextlib.AbstractContextManager[None]:
+        self._loops.append(pid := _main_thread_pid())
+        return _finally(lambda: self._loops.remove(pid))
 
     def _must_stop(self) -> bool:
         """Waits continue while a handler runs, because it may need them to finish its item."""
@@ -398,20 +417,27 @@ class Client:
                 raise
         return hold.held()
 
-    def _renewing(self, path: str, hold: Hold) -> contextlib.AbstractContextManager[None]:
+    @contextlib.contextmanager
+    def _renewing(self, path: str, hold: Hold) -> Iterator[None]:
+        guard = threading.Lock()  # a renewal can outlast the block
+
+        def set_deadline(deadline: float) -> None:
+            with guard:
+                hold.deadline = deadline if hold.held() else 0  # a loss is final
+
         def renew() -> float:
             try:
-                deadline = self._renew(path, hold) if hold.held() else 0
-                hold.deadline = deadline if hold.held() else 0  # a loss is final
+                set_deadline(self._renew(path, hold) if hold.held() else 0)
             except Error as error:
-                if not error.transient:
+                if not error.transient and hold.held():
                     log.warning("renewal of lease %s: %s", hold.lease, error)
                 if error.transient or not error.status:  # a bad certificate does not end the lease
                     return _pause()
                 hold.deadline = 0
             return hold.ttl / 4
 
-        return _repeating(hold.ttl / 4, renew)
+        with _finally(lambda: set_deadline(0)), _repeating(hold.ttl / 4, renew):
+            yield
 
     def _release(self, name: str, remove: Callable[[float], object]) -> bool:
         """Repeats remove, which takes a timeout, through an outage. Reports whether there was nothing to remove."""
@@ -429,7 +455,7 @@ class Client:
                     statuses.append(error.status)
                     if not error.transient:
                         return True
-                time.sleep(_pause() / 2)
+                time.sleep(min(_pause() / 2, _time_left(deadline)))
             return False
 
         # Nested blocks must not each wait for the same outage.
@@ -522,19 +548,23 @@ class _Registration:
 
         # An agent's IDs must be unique across services. The check's ID identifies this registration.
         name, _, ns = service.lower().partition(".")
-        self.agent_path = "/v1/agent/services/" + _quote(f"{service}-{instance.removeprefix(service + '-')}".lower())
+        self.agent_path = "/v1/agent/services/" + _quote(f"{service}-{instance}".lower())
         self.check_id = f"port-{uuid.uuid4().hex[:8]}"
         checks = [{"id": self.check_id, "tcp": "http"}, *fields.get("checks", [])]
         defaults = {"name": name, "ns": ns, "addr": addr, "ports": {"http": port}, "deregister_after": "1m"}
         self.definition: dict[str, Any] = {**defaults, **fields, "checks": checks}
         self.definition.pop("ttl", None)
-        self.defined = False
+        self.defined = self.warned = False
 
     def refresh(self, timeout: float) -> float:
         """Returns the delay before the next call. It never takes the ID back from a later program."""
         try:
             if self.check:
-                if not self.defined or self.find_owner(timeout) == "nobody":
+                owner = self.find_owner(timeout) if self.defined else "nobody"
+                if owner == "other" and not self.warned:
+                    log.warning("a later registration has replaced %s: give each copy its own ID", self.agent_path)
+                    self.warned = True
+                if owner == "nobody":
                     self.request("PUT", self.agent_path, self.definition, timeout)
                     self.defined = True
                 return _VERIFY_EVERY
@@ -553,11 +583,11 @@ class _Registration:
                 self.grant = {}
             raise
 
-    def remove(self, timeout: float) -> None:
-        if self.grant:
-            self.request("DELETE", f"/v1/leases/{self.grant['lease']}", None, timeout)
-        elif self.check and self.find_owner(timeout) == "self":
-            self.request("DELETE", self.agent_path, None, timeout)
+    def remove(self, deadline: float) -> None:
+        if grant := self.grant:
+            self.request("DELETE", f"/v1/leases/{grant['lease']}", None, _time_left(deadline))
+        elif self.check and self.find_owner(_time_left(deadline)) == "self":
+            self.request("DELETE", self.agent_path, None, _time_left(deadline))
 
     def find_owner(self, timeout: float) -> str:
         """Reports to the check, which gets 409 if it exists. A list would need permission to read all services."""
@@ -586,37 +616,59 @@ class _StopHandler:
     """The signal handler of stop_on_signal."""
 
     def __init__(self, client: Client) -> None:
-        self.client = client
+        self.client, self.owner, self.was_terminated = client, os.getpid(), _track_terminations()
         self.previous = {n: signal.getsignal(n) or signal.SIG_DFL for n in _SIGNALS}
-        self.first = float("inf")
+        self.first: dict[bool, float] = {}  # terminate lets a loop finish even after a signal to the group
 
     def __call__(self, number: int, _frame: object) -> None:
-        self.first = min(self.first, time.monotonic())
-        if time.monotonic() - self.first > REPEAT:
+        client, pid, now = self.client, os.getpid(), time.monotonic()
+        terminated = pid != self.owner and self.was_terminated()
+        if terminated and pid not in (client._polled_in, *client._loops):
+            signal.signal(number, self.previous[signal.Signals(number)])
+            return signal.raise_signal(number)
+
+        if now - self.first.setdefault(terminated and pid in client._loops, now) > REPEAT:
             os._exit(128 + number)
-        self.client.stop()
+        client.stop()
+        if pid != self.owner and not terminated:  # a handler's child may need its waits to finish the item
+            client._stopped_in = [pid, *client._handling.values()][-1]
 
 
 @functools.cache
-def _restore_signals_at_fork() -> None:
-    """Removes each _StopHandler from children. Signals are blocked until then, or Python would discard them."""
-    saved = threading.local()
+def _track_terminations() -> Callable[[], bool]:
+    """Returns a function that tells a forked child whether this program has signalled it, as terminate does.
 
-    def block() -> None:
-        saved.mask = signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
+    A Python signal handler cannot see the sender, so the sender leaves a note in shared memory.
+    """
+    if not hasattr(os, "register_at_fork"):
+        return lambda: False
+    sent: Any = memoryview(mmap.mmap(-1, 8 * _PID_LIMIT)).cast("d")  # times by PID; unused pages take no memory
+    saved = threading.local()
+    born = 0.0  # an earlier note is for another process with this PID
+
+    def note(event: str, args: tuple[Any, ...]) -> None:
+        if event == "os.kill" and args[0] > 0 and args[1] in _SIGNALS:
+            sent[args[0] % _PID_LIMIT] = time.monotonic()
+
+    def block() -> None:  # Python discards the signals that a child gets during the fork
+        saved.time, saved.mask = time.monotonic(), signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
 
     def unblock() -> None:
         signal.pthread_sigmask(signal.SIG_SETMASK, saved.mask)
 
-    def restore() -> None:
-        for number in _SIGNALS:
-            while isinstance(handler := signal.getsignal(number), _StopHandler):
-                signal.signal(number, handler.previous[number])
-                handler.client._suspended = handler
+    def begin() -> None:
+        nonlocal born
+        born = saved.time
         unblock()
 
-    if hasattr(os, "register_at_fork"):
-        os.register_at_fork(before=block, after_in_parent=unblock, after_in_child=restore)
+    sys.addaudithook(note)
+    os.register_at_fork(before=block, after_in_parent=unblock, after_in_child=begin)
+    return lambda: float(sent[os.getpid() % _PID_LIMIT]) >= born
+
+
+def _main_thread_pid() -> int:
+    """Returns the process ID, or 0 in other threads than the main one."""
+    return os.getpid() if threading.current_thread() is threading.main_thread() else 0
 
 
 @contextlib.contextmanager
@@ -698,7 +750,7 @@ def _load_ca(ca: str | os.PathLike[str]) -> ssl.SSLContext | None:
 
 
 @contextlib.contextmanager
-def _repeating(delay: float, step: Callable[[], float]) -> Iterator[None]:
+def _repeating(delay: float, step: Callable[[], float]) -> Iterator[threading.Thread]:
     """Calls step in a thread until the block ends. Each call returns the delay before the next."""
     done = threading.Event()
 
@@ -708,8 +760,8 @@ def _repeating(delay: float, step: Callable[[], float]) -> Iterator[None]:
 
     thread = threading.Thread(target=repeat, args=(delay,), daemon=True)
     thread.start()
-    with _finally(lambda: thread.join(TIMEOUT)), _finally(done.set):
-        yield
+    with _finally(done.set):
+        yield thread
 
 
 def _try_briefly(call: Callable[[], None]) -> None:
@@ -727,6 +779,10 @@ def _try_briefly(call: Callable[[], None]) -> None:
     thread.join(STALE_AFTER)
     if errors and not errors[0].transient:
         raise errors[0]
+
+
+def _time_left(deadline: float) -> float:
+    return max(deadline - time.monotonic(), 0.01)
 
 
 def _pause() -> float:

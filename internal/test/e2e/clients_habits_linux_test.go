@@ -14,6 +14,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -134,7 +135,7 @@ func TestThePythonClientSurvivesForksAndEventLoops(t *testing.T) {
 
 	for _, d := range []*cluster.Daemon{
 		h.start(h.memberURL, "python3", "testdata/apps/habits.py"),
-		h.start(secure, "python3", "testdata/apps/habits.py", "-k", "waiter"),
+		h.start(secure, "python3", "testdata/apps/habits.py", "-k", "waiter", "-k", "copied"),
 	} {
 		if state := d.Wait(t, 3*time.Minute); !state.Success() {
 			t.Errorf("the cases ended with %v", state)
@@ -176,6 +177,35 @@ func TestScriptsRetryReleases(t *testing.T) {
 	})
 }
 
+func TestScriptsDoNotAwaitAFrozenRenewal(t *testing.T) {
+	t.Parallel()
+	forEachHoldScript(t, func(h holdScript) {
+		var frozen atomic.Bool
+		var waiting atomic.Int32
+		proxy := httputil.NewSingleHostReverseProxy(must[*url.URL](h.T)(url.Parse(h.agentURL)))
+		proxy.Transport = &http.Transport{DisableKeepAlives: true}
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+			if !frozen.Load() {
+				proxy.ServeHTTP(w, q)
+				return
+			}
+			waiting.Add(1)
+			<-h.Context().Done()
+		}))
+		h.Cleanup(server.Close)
+
+		h.env = append(h.env, "TTL=24")
+		d := h.hold(server.URL, "1", "check")
+		frozen.Store(true)
+		cluster.Eventually(h.T, time.Minute, 50*time.Millisecond, "both renewals wait", func() bool {
+			return waiting.Load() >= 2
+		})
+		if state := d.Terminate(h.T, 15*time.Second); !state.Success() {
+			h.Errorf("the program ended with %v", state)
+		}
+	})
+}
+
 func TestScriptsTrustACAAndReportOtherCertificates(t *testing.T) {
 	t.Parallel()
 	forEachHoldScript(t, func(h holdScript) {
@@ -207,6 +237,7 @@ func TestScriptsRegisterWithACheck(t *testing.T) {
 		h.Log("a program leaves its successor's entry alone")
 		old := h.hold(h.agentURL, "1", "check")
 		d = h.hold(h.agentURL, port, "check")
+		old.Await(h.T, time.Minute, "a later registration has replaced")
 		d.Pause(h.T)
 		h.stop(old)
 		h.await("/v1/agent/services", "web-one", true)
@@ -233,6 +264,11 @@ func TestScriptsRegisterWithACheck(t *testing.T) {
 		h.awaitListed(port, false)
 		h.stop(h.hold(h.agentURL, "1", "check"))
 		h.await("/v1/agent/services", "web-one", false)
+
+		h.Log("the IDs one and web-one differ")
+		h.env = append(h.env, "ID=web-one")
+		h.hold(h.agentURL, "1", "check")
+		h.await("/v1/agent/services", `"web-web-one"`, true)
 	})
 }
 
@@ -248,7 +284,7 @@ func TestGunicornStaysInLookupsThroughReloads(t *testing.T) {
 	if err := os.WriteFile(config, []byte(strings.ReplaceAll(code, "8000", port)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	d := h.start(h.agentURL, "gunicorn", "--config", config, "--workers=2", "--graceful-timeout=2",
+	d := h.start(h.agentURL, "gunicorn", "--config", config, "--workers=2", "--graceful-timeout=60",
 		"wsgiref.simple_server:demo_app")
 	h.awaitListed(port, true)
 
@@ -262,6 +298,15 @@ func TestGunicornStaysInLookupsThroughReloads(t *testing.T) {
 			return time.Now().After(end) && strings.Contains(d.Log(), "Worker exiting")
 		})
 	}
-	h.stop(d)
+
+	// An unfinished request delays the exit. It has been accepted once a later one is answered.
+	slow := must[net.Conn](t)(net.Dial("tcp", "127.0.0.1:"+port))
+	defer slow.Close()
+	(&scriptHost{T: t, agentURL: "http://127.0.0.1:" + port}).await("/", "Hello", true)
+	d.Signal(t, syscall.SIGTERM)
 	h.await("/v1/agent/services", "web", false)
+	slow.Close()
+	if state := d.Wait(t, 2*time.Minute); !state.Success() {
+		t.Errorf("the server ended with %v", state)
+	}
 }

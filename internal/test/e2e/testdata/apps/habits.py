@@ -1,5 +1,6 @@
 """The cases of TestThePythonClientSurvivesForksAndEventLoops. MUSTER names the server."""
 import asyncio
+import copy
 import multiprocessing
 import os
 import pickle
@@ -101,6 +102,48 @@ class Forks(Case):
         self.client.put(self.name, "item")
         self.assert_exit(self.start(lambda: self.client.work(self.name, handle)), 0)
         self.assertFalse(any(self.client.request("GET", f"/v1/queues/{self.name}").values()))
+
+    def test_children_survive_a_group_signal_but_not_terminate(self):
+        def finish():
+            os.killpg(0, signal.SIGTERM)
+            next(self.client.watch(self.name))
+
+        def run():
+            def handle(item):
+                result = pool.map_async(time.sleep, [0.5, 0.5])
+                idle = self.start(lambda: time.sleep(60))
+                self.assert_exit(self.start(finish), 0)
+                idle.terminate()
+                self.assert_exit(idle, -signal.SIGTERM)
+                done.extend(result.get(10))
+
+            os.setsid()
+            self.client.stop_on_signal()
+            with forking.Pool(2) as pool:
+                pool.apply_async(time.sleep, [60])
+                self.client.work(self.name, handle)
+            assert done
+
+        done = []
+        self.client.put(self.name, "item")
+        self.assert_exit(self.start(run), 0)
+
+    def test_terminate_is_orderly_only_during_a_watch(self):
+        self.client.stop_on_signal()
+        ready = forking.Semaphore(0)
+        for code, target in (
+            (0, lambda: [ready.release() for _ in self.client.watch(self.name)]),
+            (-signal.SIGTERM, lambda: (next(self.client.watch(self.name)), ready.release(), eventually(bool))),
+        ):
+            child = self.start(target)
+            ready.acquire(timeout=20)
+            child.terminate()
+            self.assert_exit(child, code)
+
+    def test_a_client_can_be_copied(self):
+        for client in pickle.loads(pickle.dumps(self.client)), copy.deepcopy(self.client):
+            with client.lock(self.name):
+                pass
 
     def test_an_inherited_socket_keeps_no_waiter(self):
         def wait():

@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { Client } from '../../../../../sdk/node/muster.mjs'
 
 const [name, port, mode, ca] = process.argv.slice(2)
+const { ID = 'one', TTL = 300 } = process.env
 const client = new Client({ ca })
 client.stopOnSignal()
 
@@ -11,6 +12,6 @@ async function hold() {
   await once(client.stopped, 'abort')
 }
 
-const deregister = await client.register(name, 'one', '127.0.0.1', Number(port), { check: mode === 'check', ttl: 300 })
-await client.lock(name + port, hold, { ttl: 300 })
+const deregister = await client.register(name, ID, '127.0.0.1', Number(port), { check: mode === 'check', ttl: 300 })
+await client.lock(name + port, hold, { ttl: Number(TTL) })
 await deregister()

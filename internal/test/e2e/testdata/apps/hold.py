@@ -1,4 +1,5 @@
 """Usage: hold.py NAME PORT lease|check [CA]. Holds a registration and a lock until a signal."""
+import os
 import sys
 import time
 
@@ -7,8 +8,8 @@ import muster
 name, port, mode, *ca = sys.argv[1:]
 client = muster.Client(ca="".join(ca))
 client.stop_on_signal()
-with client.register(name, "one", "127.0.0.1", int(port), check=mode == "check", ttl=300):
-    with client.lock(name + port, ttl=300):
+with client.register(name, os.getenv("ID", "one"), "127.0.0.1", int(port), check=mode == "check", ttl=300):
+    with client.lock(name + port, ttl=int(os.getenv("TTL", 300))):
         print("holding", flush=True)
         while not client.stopped:
             time.sleep(0.05)

@@ -580,11 +580,15 @@ class Registration {
 function loadCA(ca) {
   const path = ca || process.env.MUSTERCTL_CACERT
   if (!path) return undefined
-  const trusted = [readFileSync(path, 'utf8')]
+  const pem = readFileSync(path, 'utf8')
+  const secure = tls.createSecureContext(ca ? { ca: pem } : {})
+  if (ca) return secure
+
+  // This keeps the default CAs, which may be the system's, but older versions drop the extra ones.
   const extra = process.env.NODE_EXTRA_CA_CERTS ?? ''
-  if (!ca) trusted.push(...tls.rootCertificates)
-  if (!ca && existsSync(extra)) trusted.push(readFileSync(extra, 'utf8'))
-  return tls.createSecureContext({ ca: trusted })
+  secure.context.addCACert(pem)
+  if (existsSync(extra)) secure.context.addCACert(readFileSync(extra, 'utf8'))
+  return secure
 }
 
 /**

@@ -616,14 +616,15 @@ class _StopHandler:
     """The signal handler of stop_on_signal."""
 
     def __init__(self, client: Client) -> None:
-        self.client, self.owner, self.was_terminated = client, os.getpid(), _track_terminations()
+        self.client, self.owner, self.terminated_at = client, os.getpid(), _track_terminations()
         self.previous = {n: signal.getsignal(n) or signal.SIG_DFL for n in _SIGNALS}
         self.first: dict[bool, float] = {}  # terminate lets a loop finish even after a signal to the group
+        self.last = 0.0
 
     def __call__(self, number: int, _frame: object) -> None:
         client, pid, now = self.client, os.getpid(), time.monotonic()
-        terminated = pid != self.owner and self.was_terminated()
-        if terminated and pid not in (client._polled_in, *client._loops):
+        terminated, self.last = pid != self.owner and self.terminated_at() > 0, now
+        if terminated and not self.stops_itself():
             signal.signal(number, self.previous[signal.Signals(number)])
             return signal.raise_signal(number)
 
@@ -633,21 +634,31 @@ class _StopHandler:
         if pid != self.owner and not terminated:  # a handler's child may need its waits to finish the item
             client._stopped_in = [pid, *client._handling.values()][-1]
 
+    def stops_itself(self) -> bool:
+        return os.getpid() in (self.owner, self.client._polled_in, *self.client._loops)
+
+    def end_if_stuck(self) -> None:
+        """Ends a terminated child whose main thread is in native code, where Python runs no handler."""
+        while signal.getsignal(signal.SIGTERM) is self:
+            if self.last < self.terminated_at() < time.monotonic() - REPEAT and not self.stops_itself():
+                os._exit(128 + signal.SIGTERM)
+            time.sleep(REPEAT)
+
 
 @functools.cache
-def _track_terminations() -> Callable[[], bool]:
-    """Returns a function that tells a forked child whether this program has signalled it, as terminate does.
+def _track_terminations() -> Callable[[], float]:
+    """Returns a function that tells a forked child when this program signalled it, as terminate does, or 0.
 
     A Python signal handler cannot see the sender, so the sender leaves a note in shared memory.
     """
     if not hasattr(os, "register_at_fork"):
-        return lambda: False
+        return lambda: 0
     sent: Any = memoryview(mmap.mmap(-1, 8 * _PID_LIMIT)).cast("d")  # times by PID; unused pages take no memory
     saved = threading.local()
     born = 0.0  # an earlier note is for another process with this PID
 
     def note(event: str, args: tuple[Any, ...]) -> None:
-        if event == "os.kill" and args[0] > 0 and args[1] in _SIGNALS:
+        if event in ("os.kill", "os.killpg") and 0 < args[0] != os.getpgrp() and args[1] in _SIGNALS:
             sent[args[0] % _PID_LIMIT] = time.monotonic()
 
     def block() -> None:  # Python discards the signals that a child gets during the fork
@@ -659,11 +670,15 @@ def _track_terminations() -> Callable[[], bool]:
     def begin() -> None:
         nonlocal born
         born = saved.time
+        handler = signal.getsignal(signal.SIGTERM)
+        if isinstance(handler, _StopHandler):
+            with contextlib.suppress(RuntimeError):  # no more threads can start
+                threading.Thread(target=handler.end_if_stuck, daemon=True).start()
         unblock()
 
     sys.addaudithook(note)
     os.register_at_fork(before=block, after_in_parent=unblock, after_in_child=begin)
-    return lambda: float(sent[os.getpid() % _PID_LIMIT]) >= born
+    return lambda: at if (at := float(sent[os.getpid() % _PID_LIMIT])) >= born else 0
 
 
 def _main_thread_pid() -> int:

@@ -1,6 +1,7 @@
 """The cases of TestThePythonClientSurvivesForksAndEventLoops. MUSTER names the server."""
 import asyncio
 import copy
+import hashlib
 import multiprocessing
 import os
 import pickle
@@ -84,6 +85,20 @@ class Forks(Case):
             self.assert_exit(self.start(hold.check), 0)
             child = self.start(lambda: eventually(lambda: not hold.held()))
         self.assert_exit(child, 0)
+
+    def test_terminate_ends_a_child_in_native_code(self):
+        def compute():
+            started.set()
+            hashlib.pbkdf2_hmac("sha256", b"", b"", 1 << 30)
+
+        self.client.stop_on_signal()
+        started, child = forking.Event(), forking.Process(target=compute)
+        child.start()
+        self.addCleanup(child.kill)
+        started.wait()
+        child.join(0.2)  # lets it enter the call
+        child.terminate()
+        eventually(lambda: not child.is_alive())
 
     def test_a_child_can_be_terminated_at_once(self):
         self.client.stop_on_signal()

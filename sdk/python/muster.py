@@ -639,15 +639,16 @@ class _StopHandler:
 
     def end_if_stuck(self) -> None:
         """Ends a terminated child whose main thread is in native code, where Python runs no handler."""
-        while signal.getsignal(signal.SIGTERM) is self:
-            if self.last < self.terminated_at() < time.monotonic() - REPEAT and not self.stops_itself():
+        while (signal.getsignal(signal.SIGTERM), self.previous[signal.SIGTERM]) == (self, signal.SIG_DFL):
+            overdue = self.last < self.terminated_at() < time.monotonic() - REPEAT
+            if overdue and not self.stops_itself() and signal.SIGTERM not in signal.sigpending():
                 os._exit(128 + signal.SIGTERM)
             time.sleep(REPEAT)
 
 
 @functools.cache
 def _track_terminations() -> Callable[[], float]:
-    """Returns a function that tells a forked child when this program signalled it, as terminate does, or 0.
+    """Returns a function that tells a forked child when this program sent it SIGTERM, as terminate does, or 0.
 
     A Python signal handler cannot see the sender, so the sender leaves a note in shared memory.
     """
@@ -658,7 +659,7 @@ def _track_terminations() -> Callable[[], float]:
     born = 0.0  # an earlier note is for another process with this PID
 
     def note(event: str, args: tuple[Any, ...]) -> None:
-        if event in ("os.kill", "os.killpg") and 0 < args[0] != os.getpgrp() and args[1] in _SIGNALS:
+        if event in ("os.kill", "os.killpg") and 0 < args[0] != os.getpgrp() and args[1] == signal.SIGTERM:
             sent[args[0] % _PID_LIMIT] = time.monotonic()
 
     def block() -> None:  # Python discards the signals that a child gets during the fork

@@ -86,6 +86,15 @@ class Forks(Case):
             child = self.start(lambda: eventually(lambda: not hold.held()))
         self.assert_exit(child, 0)
 
+    def test_a_child_may_defer_its_termination(self):
+        def save():
+            signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+            os.kill(os.getpid(), signal.SIGTERM)
+            time.sleep(4 * muster.REPEAT)
+
+        self.client.stop_on_signal()
+        self.assert_exit(self.start(save), 0)
+
     def test_terminate_ends_a_child_in_native_code(self):
         def compute():
             started.set()

@@ -20,7 +20,7 @@ const lockFile = "lock"
 // directory may also hold the operator's own files, which the agent leaves alone. Each test that
 // runs an agent fails if the agent has written a file that is missing here.
 var stateFiles = []string{
-	lockFile, bindingFile, "permits", "etcd-accounts", "*.ticket",
+	lockFile, bindingFile, registeredFile, "permits", "etcd-accounts", "*.ticket",
 	"*.copy", "*.copy.far", "*.copy.used", "*.copy.retained", "*.journal",
 	"lease.json", "lease.json.lock", "lease.json.checks",
 	"*-services.json", "services-dir.json", "consul-checks.json", "template-*.json",

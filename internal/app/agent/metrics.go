@@ -65,6 +65,9 @@ func (a *agent) mountMetrics(handle func(string, http.Handler)) {
 // mountHealth adds the routes for monitoring.
 func (a *agent) mountHealth(handle func(string, http.Handler)) {
 	a.mountMetrics(handle)
+	if isSidecar(a.cfg) {
+		handle("GET /registered", newSidecarProbe(a))
+	}
 	handle("GET /readyz", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		if err := a.checkReady(a.partStatuses()); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)

@@ -37,6 +37,7 @@ storage:
   size: 8Gi
   className: "" # defaults to the cluster's default storage class
 
+# If this is empty, each member requests 100m of CPU and 256Mi of memory.
 resources: {}
 #  requests: {cpu: 500m, memory: 1Gi}
 
@@ -74,6 +75,39 @@ backup:
   #  MUSTER_BACKUP_IDENTITY: /etc/muster/backup/age.key
   # A runner that verifies needs about as much memory as a member.
   resources: {}
+  podAnnotations: {}
+
+# Turn this off to run only agents, for a cluster whose members are elsewhere.
+members:
+  enabled: true
+
+# An agent on each node, which registers the node's pods. See docs/guides/kubernetes.md.
+agents:
+  enabled: false
+  # The Secret whose key "token" enrolls the agents. It defaults to RELEASE-agent-token with secure,
+  # and if there are neither members nor endpoints.
+  enrollSecret: ""
+  # The members' client URLs. Defaults to the addresses in the token, or to the chart's Service.
+  endpoints: []
+  # Instead of a token, a Secret with the agents' client certificate: tls.crt, tls.key and ca.crt.
+  tlsSecret: ""
+  # An entry FROM:TO lets the pods of the Kubernetes namespace FROM set the annotation muster.ns to TO.
+  allowNamespaces: []
+  # The node's directory for the identity and the lease.
+  hostPath: "" # defaults to /var/lib/muster-agents/NAMESPACE/RELEASE
+  # The port for /metrics and /readyz on the node's address, without TLS.
+  metricsPort: 8522
+  # Any flag of `muster agent --help`, in upper case with underscores and the prefix MUSTER_.
+  env: {}
+  #  MUSTER_LEASE_TTL: 60s
+  # If this is empty, each agent requests 50m of CPU and 64Mi of memory.
+  resources: {}
+  priorityClassName: system-node-critical
+  # On a node without an agent, a pod with the readiness gate never becomes ready.
+  nodeSelector: {}
+  tolerations: [{operator: Exists}]
+  securityContext: {}
+  podLabels: {}
   podAnnotations: {}
 
 # The Kubernetes cluster's DNS domain, so that clients can use fully qualified names.

@@ -94,3 +94,18 @@ func TestTwoAliasesShareNoPods(t *testing.T) {
 		}
 	}
 }
+
+func TestMembersHaveDefaultRequestsOnlyWithoutResources(t *testing.T) {
+	for _, c := range []struct{ values, want string }{
+		{"", "100m 256Mi"},
+		{"resources: null", "100m 256Mi"},
+		{"resources: {requests: {cpu: 2}}", "2 0"},
+		{"resources: {limits: {memory: 200Mi}}", "0 0"}, // a request above the limit would be invalid
+	} {
+		set, _ := objectsOf(t, c.values)
+		requests := set.Spec.Template.Spec.Containers[0].Resources.Requests
+		if got := fmt.Sprint(requests.Cpu(), requests.Memory()); got != c.want {
+			t.Errorf("%q: got %s, want %s", c.values, got, c.want)
+		}
+	}
+}

@@ -8,6 +8,17 @@
 {{- end }}
 {{- $_ := set $.Release $key $.Chart.Name }}
 {{- end }}
+{{- if not (include "muster.hasMembers" .) }}
+{{- if not (.Values.agents | default dict).enabled }}
+{{- fail "members.enabled=false leaves nothing to install: set agents.enabled=true" }}
+{{- end }}
+{{- if (.Values.backup | default dict).enabled }}
+{{- fail "backup.enabled needs the chart's own members: run the backup where the members are" }}
+{{- end }}
+{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace $name | default dict | dig "spec" "replicas" 0 }}
+{{- fail "members.enabled=false would delete the running members: stop them first with replicas=0, or install the agents as a second release" }}
+{{- end }}
+{{- end }}
 {{- if and .Values.secure .Values.tls.enabled }}
 {{- fail "secure and tls.enabled: set only one; secure creates its own certificates" }}
 {{- end }}

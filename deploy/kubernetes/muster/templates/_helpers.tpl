@@ -6,6 +6,11 @@
 {{- .Values.fullnameOverride | default $name | trunc 45 | trimSuffix "-" }}
 {{- end }}
 
+{{- /* Empty if the release has only agents. */}}
+{{- define "muster.hasMembers" -}}
+{{ if dig "enabled" true (.Values.members | default dict) }}true{{ end }}
+{{- end }}
+
 {{- /* What the last installation or upgrade recorded, even if it has been uninstalled. */}}
 {{- define "muster.earlier" -}}
 {{- lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-volumes" (include "muster.name" .)) | default dict | dig "data" dict | toYaml }}

@@ -9,6 +9,7 @@ spec:
   {{- end }}
   {{- end }}
 {{- end -}}
+{{- if include "muster.hasMembers" . }}
 # For clients.
 apiVersion: v1
 kind: Service
@@ -50,3 +51,4 @@ spec:
     - {name: peer, port: 2380, targetPort: peer}
     - {name: metrics, port: 2381, targetPort: metrics}
     - {name: join, port: 2382, targetPort: join}
+{{- end }}

@@ -1,3 +1,4 @@
+{{- if include "muster.hasMembers" . }}
 {{- $name := include "muster.name" . }}
 {{- $recovery := .Values.recovery | default dict }}
 # A member reads these settings when it starts, so changing them restarts no pod.
@@ -40,3 +41,4 @@ data:
   app: {{ include "muster.app" . | quote }}
   # The number of members, also while they are stopped.
   replicas: {{ int .Values.replicas | default (include "muster.earlier" . | fromYaml).replicas | default 0 | quote }}
+{{- end }}

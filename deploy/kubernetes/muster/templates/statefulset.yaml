@@ -1,4 +1,5 @@
 {{- include "muster.checkValues" . }}
+{{- if include "muster.hasMembers" . }}
 {{- include "muster.checkChange" . }}
 {{- $name := include "muster.name" . }}
 {{- $scheme := include "muster.scheme" . }}
@@ -130,9 +131,12 @@ spec:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
-          {{- with .Values.resources }}
-          resources: {{- toYaml . | nindent 12 }}
+          {{- /* Not in values.yaml, where Helm would merge these requests with a user's lower limits. */}}
+          {{- $resources := deepCopy (.Values.resources | default dict) }}
+          {{- if not (or $resources.requests $resources.limits) }}
+          {{- $_ := set $resources "requests" (dict "cpu" "100m" "memory" "256Mi") }}
           {{- end }}
+          resources: {{- toYaml $resources | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/muster}
             - {name: join, mountPath: /etc/muster/join, readOnly: true}
@@ -177,3 +181,4 @@ spec:
         {{- end }}
         resources:
           requests: {storage: {{ .Values.storage.size }}}
+{{- end }}

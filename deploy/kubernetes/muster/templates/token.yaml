@@ -1,4 +1,4 @@
-{{- if not .Values.joinTokenSecret }}
+{{- if and (include "muster.hasMembers" .) (not .Values.joinTokenSecret) }}
 {{- $name := include "muster.tokenSecret" . }}
 {{- $earlier := include "muster.earlierToken" . }}
 {{- if not $earlier }}

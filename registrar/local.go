@@ -106,6 +106,17 @@ func (r *Registrar) Provide(kind discovery.CheckKind, fn func(context.Context, d
 	r.mu.provided[kind] = fn
 }
 
+// Recheck probes the instances' container checks and their unhealthy checks now, without waiting
+// for the results. Call it when a probe that was installed with Provide has a new result.
+func (r *Registrar) Recheck(instances ...discovery.Ref) {
+	defs := r.definitions()
+	for _, ref := range instances {
+		for id := range defs[ref].checks {
+			r.runner.Recheck(probe.Key{Instance: ref, Check: id})
+		}
+	}
+}
+
 type probeFunc = func(context.Context, discovery.Check) probe.Result
 
 // withLocalProbes returns a probe that runs alias and container checks itself, and passes all other

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 )
 
@@ -24,10 +25,16 @@ func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 	watch := &listenerWatch{hints: make(chan bool, 1)}
 	defer r.listeners.forget(watch)
 	for {
+		decisive := false // the result counts even if the probe is an extra one
 		select {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
+		case <-run.recheck:
+			if decisive = c.Kind == discovery.CheckContainer; !decisive && run.serving() {
+				continue
+			}
+			run.backoff = confirmGap
 		case listening := <-watch.hints:
 			if !run.wantsProbe(listening) {
 				continue
@@ -44,7 +51,7 @@ func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 		}
 		wasCrashed := run.crashed()
 		run.noteRefusal(res, dial.refused)
-		if track := !extra || run.tracksExtra(res); track || wasCrashed || run.crashed() {
+		if track := !extra || decisive || run.tracksExtra(res); track || wasCrashed || run.crashed() {
 			r.observe(run, res, track)
 		}
 		switch {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 )
 
@@ -130,6 +131,7 @@ type activeCheck struct {
 	done    chan struct{}
 	reports chan Result
 	applied chan struct{} // signalled after each report has been applied to the state
+	recheck chan struct{} // see Runner.Recheck
 
 	tracker *Tracker
 	damper  damper
@@ -276,6 +278,7 @@ func (r *Runner) start(k Key, c discovery.Check, p pacer, earlier State) *active
 	ctx, cancel := context.WithCancel(r.ctx)
 	run := &activeCheck{key: k, check: c, cancel: cancel, done: make(chan struct{}), reports: make(chan Result), tracker: NewTracker(c.Rise, c.Fall)}
 	run.applied, run.damper.hold, run.pacer = make(chan struct{}), c.Damp, p
+	run.recheck = make(chan struct{}, 1)
 	run.tracker.consul, run.tracker.warnAfter = c.Consul, c.WarnAfter
 	if c.Initial.Serving() && earlier.Status != discovery.StatusCritical {
 		run.tracker.status = c.Initial
@@ -383,6 +386,16 @@ func (r *Runner) Report(k Key, s discovery.Status, output string) error {
 	case <-run.done:
 		r.awaitSet() // Set may be restarting the check with a new definition
 		return r.Report(k, s, output)
+	}
+}
+
+// Recheck asks for an extra probe of a container check, or of another probed check that is not
+// healthy. It does not wait for the result.
+func (r *Runner) Recheck(k Key) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if run := r.mu.checks[k]; run != nil {
+		chanutil.Signal(run.recheck)
 	}
 }
 

@@ -118,7 +118,7 @@ func suspectConfig(keep time.Duration) node.SuspectConfig {
 			return in.Node
 		},
 		// A backup lists the hosts that have left since it was made.
-		Departed: sweep.IsUnheardSinceRestore,
+		Departed: sweep.MustExpire,
 	}
 }
 

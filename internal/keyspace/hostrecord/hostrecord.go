@@ -69,6 +69,9 @@ type Host struct {
 	History string `json:"history,omitempty"`
 	// EarlyDetection is set if an overdue renewal may make the host's instances suspect.
 	EarlyDetection bool `json:"early_detection,omitempty"`
+	// Kubernetes is set if the agent registers the pods of a Kubernetes node. Their addresses are
+	// reused, so the host's instances do not outlast its lease. Release 0.6.0 ignores the field.
+	Kubernetes bool `json:"kubernetes,omitempty"`
 	// Process is a random ID of the agent's process. It reveals two agents that use one node name.
 	Process string `json:"process,omitempty"`
 	// Epoch is the epoch of the process's instances. A greater one reveals a later process.
@@ -119,12 +122,16 @@ const (
 	Left    State = "left"
 )
 
+// IsEmptyNode reports whether the host is a Kubernetes node without services. Autoscalers delete
+// such nodes without stopping their agents.
+func (h *Host) IsEmptyNode() bool { return h.Kubernetes && len(h.Services)+h.MoreServices == 0 }
+
 // State returns the host's state, given whether h.Lease exists and whether that lease is suspect.
-// A host is lost, or has left if it was draining, as soon as its lease is gone, even before the
-// leader has set h.Lost or h.Left.
+// A host is lost, or has left if it was draining or an empty node, as soon as its lease is gone,
+// even before the leader has set h.Lost or h.Left.
 func (h *Host) State(leaseExists, leaseSuspect bool) State {
 	switch {
-	case !h.Left.IsZero(), h.Draining && !leaseExists:
+	case !h.Left.IsZero(), h.Draining && !leaseExists, h.IsEmptyNode() && h.Lost.IsZero() && !leaseExists:
 		return Left
 	case !h.Lost.IsZero() || !leaseExists:
 		return Lost

@@ -147,6 +147,8 @@ func (k *keeper) mayKeep(r *kept.Record) bool {
 		return false
 	case h == nil, !h.Left.IsZero(), h.Draining: // the host was forgotten, or has left
 		return false
+	case h.Kubernetes: // an unrelated pod may accept connections at the address
+		return false
 	case h.Lease != r.Lease && k.now.Sub(h.read) >= returnTime:
 		return false
 	case k.isRevoked(r), k.isDrained(in), k.addresses.isTaken(in, r.Heard):
@@ -209,4 +211,10 @@ func predatesRestore(history string, h *hostrecord.Host) bool {
 func IsUnheardSinceRestore(v *machine.View, node string, lease int64) bool {
 	h, ok := hostAt(v, node, v.KV.Rev())
 	return ok && h.Lease == lease && predatesRestore(v.History.String(), &h)
+}
+
+// MustExpire reports whether a host's expired lease gets no suspect time, even if many expire at once.
+func MustExpire(v *machine.View, node string, lease int64) bool {
+	h, _ := hostAt(v, node, v.KV.Rev())
+	return (h.Kubernetes && h.Lease == lease) || IsUnheardSinceRestore(v, node, lease)
 }

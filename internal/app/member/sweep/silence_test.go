@@ -37,7 +37,7 @@ func testSilence(t *testing.T, name string, test func(f *fixture)) {
 				Below: discovery.Leased(), Mark: discovery.SuspectMark, Keep: testSuspectTime,
 				Breaker:  lease.Breaker{Share: 0.15, Least: 20, Owners: 2, Hosts: 3},
 				HostOf:   func(key, _ []byte) string { return path.Base(string(key)) },
-				Departed: IsUnheardSinceRestore,
+				Departed: MustExpire,
 			})
 			f.client = f.member.Client(t)
 			f.newLeader()

@@ -50,7 +50,7 @@ shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server
 	help.Group(cmd, "HTTP API", "http-listen default-user default-password-file cors host-whitelist")
 	help.Group(cmd, "Consul's API", "consul-listen consul-* allow-insecure default-user-networks")
 	help.Group(cmd, "etcd's API", "etcd-listen etcd-prefixes etcd-*")
-	help.Group(cmd, "Containers", "docker*")
+	help.Group(cmd, "Containers", "docker* kubernetes kubernetes-allow-ns")
 	help.Group(cmd, "TCP gateway", "gateway-listen gateway-*")
 	help.Group(cmd, "Credentials without enrollment", "cacert cert key user password-file")
 	help.Group(cmd, "Logs and metrics", "metrics-listen log-level log-* enable-log-rotation")

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/app/agent/kube"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
@@ -91,6 +92,7 @@ func (p *hostPart) start(ctx context.Context, a *agent) error {
 	p.record = hostrecord.Host{Release: release.Version(), Process: rand.Text()[:12], Started: hostrecord.Time(time.Now())}
 	p.record.Follow = a.cache.recordedScope()
 	p.record.EarlyDetection = a.cfg.EarlyDetection
+	p.record.Kubernetes = isKubernetesNode(a.cfg)
 	p.writer = newHostWriter(a.client, a.log, node, a.registrar.Config().Lease.TTL)
 	p.writer.cloneRemedy = a.cloneRemedy()
 	if isSidecar(a.cfg) {
@@ -191,7 +193,16 @@ func (p *hostPart) survey(lease hostrecord.Lease, now time.Time) (unconfirmed bo
 	}
 	var services []string
 	for _, s := range a.registrar.Services() {
+		if p.record.Kubernetes && s.Instance.State == discovery.StateDraining {
+			continue // the node may be deleted as soon as its last pod has terminated
+		}
 		services = append(services, hostrecord.ServiceName(s.Instance.NS, s.Instance.Svc))
+	}
+	if p.record.Kubernetes && a.registrar.Awaits(kube.Name) { // a node is not empty while its agent restarts
+		for _, name := range a.registrar.Status().Registered {
+			ref := strings.Split(name, "/")
+			services = append(services, hostrecord.ServiceName(ref[0], ref[1]))
+		}
 	}
 	slices.Sort(services)
 	h := &p.record

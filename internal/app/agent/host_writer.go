@@ -211,6 +211,8 @@ func (w *hostWriter) isDue(want *hostrecord.Host, now time.Time) bool {
 	switch {
 	case !bytes.Equal(hostrecord.Encode(rest), hostrecord.Encode(*want)):
 		return true
+	case w.stored.IsEmptyNode() != want.IsEmptyNode():
+		return true // it decides whether the end of the lease is a loss
 	case len(w.stored.Problems) == 0 && len(want.Problems) > 0:
 		return true // a flapping problem is still limited, because its removal is
 	case !sameProblems(w.stored.Problems, want.Problems) && w.problems.TokensAt(now) >= 1:

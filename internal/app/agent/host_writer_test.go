@@ -249,3 +249,16 @@ func TestHostWriterCopesWithAFullStore(t *testing.T) {
 func lostAddress(addr string) []byte {
 	return hostrecord.Encode(hostrecord.Address{Addr: addr, Lost: true})
 }
+
+func TestEmptyingAKubernetesNodeIsNotRateLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := startWriter(t, membertest.Open(t), "h1", "10.0.0.1")
+		p.want.Kubernetes = true
+		for i := range 3 * changeBurst {
+			p.want.Services = []string{"web"}[:i%2]
+			if p.renew() == 0 {
+				t.Fatalf("change %d was not written", i)
+			}
+		}
+	})
+}

@@ -67,7 +67,7 @@ func (p *registrarPart) validate(c *settings) error {
 	if isSidecar(c) {
 		p.cfg.Node.Name = cmp.Or(p.cfg.Node.Name, podNodeName(os.Getenv("POD_NAME")))
 	} else if isKubernetesNode(c) {
-		p.cfg.Node.Name = cmp.Or(p.cfg.Node.Name, podNodeName(os.Getenv("NODE_NAME")))
+		p.cfg.Node.Name = cmp.Or(p.cfg.Node.Name, discovery.Label(os.Getenv("NODE_NAME")))
 	}
 	if err := p.cfg.Normalize(); err != nil {
 		return err

@@ -31,7 +31,8 @@ func preparation(t *testing.T, page string) (commands string) {
 
 // guidesNotRun holds the reason for each guide that TestGuidesWorkOnAUsedCluster leaves out.
 var guidesNotRun = map[string]string{
-	"guides/containers.md":  "'make host-test' runs it on the fixture, and 'make chart-test' its pod",
+	"guides/containers.md":  "'make host-test' runs it on the fixture, and 'make kubelet-test' its pod",
+	"guides/kubernetes.md":  "'make kubelet-test' runs it on a real node",
 	"guides/python-node.md": "TestThePythonAndNodeProgramsRunWithLocalRoles runs it on the fixture",
 	"guides/go.md":          "TestTheGoProgramsRunInAnotherModule runs it on the fixture",
 }

@@ -193,6 +193,24 @@ func TestReleaseOfTheLastChart(t *testing.T) {
 	c.refused("helm install tls deploy/kubernetes/muster --set replicas=0", "data of a tls release")
 }
 
+// enrollingPod uses the README's token. The documented sidecar needs a real kubelet.
+const enrollingPod = `
+apiVersion: v1
+kind: Pod
+metadata: {name: web-0}
+spec:
+  enableServiceLinks: false
+  containers:
+    - {name: web, image: nginx}
+    - name: registrar
+      image: REGISTRY/muster:VERSION
+      args: [registrar, run, --name=web, --port=80, --data-dir=/var/lib/muster/identity]
+      env:
+        - {name: MUSTER_ENROLL_TOKEN, valueFrom: {secretKeyRef: {name: muster-pods, key: token}}}
+      volumeMounts: [{name: identity, mountPath: /var/lib/muster}]
+  volumes: [{name: identity, emptyDir: {}}]
+`
+
 // A secure release follows the README from the installation to the loss of all volumes.
 func TestSecureRelease(t *testing.T) {
 	if !isolate(t) {
@@ -209,7 +227,7 @@ func TestSecureRelease(t *testing.T) {
 
 	c.step("enroll a pod, and recreate it after a deletion and after a crash")
 	c.follow("--ephemeral")
-	create := "kubectl create -f - << EOF\n" + c.readme("kind: Pod") + "EOF"
+	create := "kubectl create -f - << EOF\n" + enrollingPod + "EOF"
 	resolves := func() {
 		t.Helper()
 		c.await("kubectl get pod web-0 -o jsonpath='{.status.phase}'", "Running")

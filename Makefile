@@ -512,6 +512,11 @@ chart-test: is-root build $(PREVIOUS) ## Run the Helm chart under Kubernetes' co
 	cd deploy/kubernetes/test && $(GO) test -vet=off -count=1 -timeout 30m -v . -args -muster="$(CURDIR)"/$(BIN)/muster \
 	  -previous="$(CURDIR)"/$(PREVIOUS) -tools="$(CURDIR)"/$(BIN)/chart-tools/bin
 
+kubelet-test: is-root ## Follow the Kubernetes guide on a real node, and count lost requests; needs root and cgroup v1
+	@GO=$(GO) .ci/install kubelet
+	$(MAKE) dist ARCHES=$(NATIVE) LAPTOPS=
+	deploy/kubernetes/kubelet-test/run $(BIN)/kubelet $(BIN)/muster dist/muster-*-image.tar
+
 newcomer-test: is-root build ## Run the README's two commands as an ordinary user in a minimal Debian root; needs root
 	GO=$(GO) .ci/install newcomer
 	GO=$(GO) .ci/newcomer

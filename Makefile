@@ -425,6 +425,9 @@ bench-recipes: build ## Measure queues, topics and locks; takes two minutes (PAR
 bench-proxy: $(ETCD) ## Compare the agent's CPU time per put with etcd grpc-proxy; measure 1,000 watchers
 	$(GO) test ./internal/test/e2e -count=1 -v -run TestEtcdEndpointCosts -grpc-proxy "$(abspath $(ETCD))"
 
+bench-pods: build ## Measure an agent with 110 pods, simulated through Kubernetes' API server; needs make deps FOR=ecosystem
+	MUSTER_E2E_BINARY="$(CURDIR)"/$(BIN)/muster $(GO) test ./internal/test/ecosystem -count=1 -v -run TestFullNodeCosts -pods 110
+
 bench-backup: ## Measure backup, restore and undo
 	$(GO) test ./internal/test/e2e -count=1 -v -timeout 0 -run TestBackupCost -backup-round 5s
 	$(GO) test ./internal/test/e2e -count=1 -v -run TestUndoRestoresManyKeys -undo-keys 100000

@@ -36,6 +36,9 @@ func (p *metricsPart) start(ctx context.Context, a *agent) error {
 	}
 	mux := http.NewServeMux()
 	a.mountHealth(mux.Handle)
+	if isSidecar(a.cfg) {
+		mux.Handle("GET /registered", newSidecarProbe(a))
+	}
 	a.serveHTTP(ctx, l, mux)
 	return nil
 }
@@ -65,9 +68,6 @@ func (a *agent) mountMetrics(handle func(string, http.Handler)) {
 // mountHealth adds the routes for monitoring.
 func (a *agent) mountHealth(handle func(string, http.Handler)) {
 	a.mountMetrics(handle)
-	if isSidecar(a.cfg) {
-		handle("GET /registered", newSidecarProbe(a))
-	}
 	handle("GET /readyz", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		if err := a.checkReady(a.partStatuses()); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)

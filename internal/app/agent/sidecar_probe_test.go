@@ -21,26 +21,40 @@ func TestSidecarIsReadyFromItsRegistrationOn(t *testing.T) {
 	defer func() { f.stop(); f.stopMember() }()
 	start := func(annotation string) {
 		f.write("pod", "muster.web.port=\"80\"\n"+annotation)
-		f.start(withHTTP + "kubernetes-annotations: $DIR/pod\n")
+		f.start(withHTTP + "metrics-listen: 127.0.0.1:0\nkubernetes-annotations: $DIR/pod\n")
+	}
+	want := func(code int) {
+		t.Helper()
+		url := "http://" + f.address("metrics-listen") + "/registered"
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+		f.ok(err)
+		resp, err := http.DefaultClient.Do(req)
+		f.ok(err)
+		defer resp.Body.Close()
+		if resp.StatusCode != code {
+			t.Errorf("got %s, want %d", resp.Status, code)
+		}
 	}
 
 	start(`muster.db.check.htp="/"`)
 	f.awaitReady()
-	f.wantCode("/registered", "", http.StatusServiceUnavailable)
+	want(http.StatusServiceUnavailable)
 
 	start(`muster.db.check.ttl="1h"`)
 	f.awaitProblem("services", "db is not registered yet")
-	f.wantCode("/registered", "", http.StatusServiceUnavailable)
+	want(http.StatusServiceUnavailable)
 
 	start("")
-	f.awaitCode("/registered", "", http.StatusOK)
+	f.awaitReady()
+	f.awaitStored("!/db/")
+	want(http.StatusOK)
 
 	f.stopMember()
-	f.wantCode("/registered", "", http.StatusOK)
+	want(http.StatusOK)
 	start("")
-	f.wantCode("/registered", "", http.StatusOK)
+	want(http.StatusOK)
 
 	t.Setenv("POD_IP", "127.0.0.8") // another pod, with the same volume
 	start("")
-	f.wantCode("/registered", "", http.StatusServiceUnavailable)
+	want(http.StatusServiceUnavailable)
 }

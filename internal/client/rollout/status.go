@@ -1,0 +1,167 @@
+package rollout
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/musterhq/muster/internal/keyspace/configrecord"
+	"github.com/musterhq/muster/sdk"
+)
+
+// abandonedAfter is how long a rollout's next step may be overdue.
+const abandonedAfter = 5 * time.Minute
+
+// Status is the state of a key and its readers at one revision.
+type Status struct {
+	Key      string
+	Cluster  uint64
+	Revision int64
+	// Stored is zero if the key does not exist.
+	Stored configrecord.Value
+	// Offer is the rollout in progress, and Ignored an offer that is not valid, for example after a
+	// put or a restore. At most one is set.
+	Offer, Ignored *configrecord.Offer
+	// Readers is sorted by rank.
+	Readers []Reader
+}
+
+// A Reader is a process that follows a key.
+type Reader struct {
+	configrecord.Report
+	// Record is the key of the report, and Rank its create revision.
+	Record string
+	Rank   int64
+	// Malformed is true if the report cannot be decoded. Such a reader counts as silent.
+	Malformed bool
+}
+
+// String returns the reader's host and program.
+func (r Reader) String() string {
+	if r.Malformed {
+		return "the malformed report " + strconv.Quote(r.Record)
+	}
+	return r.Host + " " + r.Program
+}
+
+// Abandoned reports whether a rollout is in progress whose next step is long overdue.
+func (s Status) Abandoned(now time.Time) bool {
+	return s.Offer != nil && now.Sub(time.Unix(s.Offer.Due, 0)) > abandonedAfter
+}
+
+// Silent returns the readers that have yet to answer the rollout's current step.
+func (s Status) Silent() []Reader {
+	if s.Offer == nil {
+		return nil
+	}
+	return filter(s.upTo(s.Offer.Ask), func(r Reader) bool { return r.Step != s.Offer.Step })
+}
+
+// Using returns the readers that use a revision of the key, or the offer with that ID.
+func (s Status) Using(revision int64) []Reader {
+	return filter(s.Readers, func(r Reader) bool { return r.Using == revision })
+}
+
+// upTo returns the readers with at most the given rank.
+func (s Status) upTo(rank int64) []Reader {
+	return filter(s.Readers, func(r Reader) bool { return r.Rank <= rank })
+}
+
+func filter(readers []Reader, keep func(Reader) bool) []Reader {
+	return slices.DeleteFunc(slices.Clone(readers), func(r Reader) bool { return !keep(r) })
+}
+
+// Read returns the status of key. It fails unless the caller may read the key itself, because a
+// reader's error may quote the value.
+func Read(ctx context.Context, c *sdk.Client, key string) (Status, error) {
+	if err := configrecord.CheckKey(key); err != nil {
+		return Status{}, err
+	}
+
+	r, err := c.Txn(ctx, sdk.Txn{Then: statusOps(key)})
+	if err != nil {
+		return Status{}, fmt.Errorf("read %s and its records under %s: %w", key, configrecord.Root, err)
+	}
+	return parseStatus(key, r), nil
+}
+
+// List returns the status of each key under prefix that has an offer or a reader, in key order. It
+// omits keys that the caller may not read.
+func List(ctx context.Context, c *sdk.Client, prefix string) ([]Status, error) {
+	keys := make(map[string]bool)
+	for _, root := range []string{configrecord.Offers, configrecord.Reports} {
+		r, err := c.Get(ctx, root+prefix, sdk.WithPrefix(), sdk.WithKeysOnly())
+		if err != nil {
+			return nil, err
+		}
+		for _, kv := range r.KVs {
+			if key, ok := configrecord.KeyOf(kv.Key); ok {
+				keys[key] = true
+			}
+		}
+	}
+
+	var list []Status
+	for _, key := range slices.Sorted(maps.Keys(keys)) {
+		switch s, err := Read(ctx, c, key); {
+		case err == nil:
+			list = append(list, s)
+		case !errors.Is(err, sdk.ErrPermissionDenied):
+			return nil, err
+		}
+	}
+	return list, nil
+}
+
+func statusOps(key string) []sdk.Op {
+	return viewOps(key, sdk.OpGet(configrecord.ReportPrefix(key), sdk.WithPrefix()))
+}
+
+// parseStatus decodes the result of a transaction that begins with statusOps.
+func parseStatus(key string, r sdk.TxnResult) Status {
+	v, reports := parseView(r)
+	return newStatus(key, r.Header.Revision, v, reports)
+}
+
+func newStatus(key string, revision int64, v configrecord.View, reports []sdk.KV) Status {
+	s := Status{Key: key, Cluster: v.Cluster, Revision: revision, Stored: v.Stored}
+	if v.Offer.ValidFor(v.Cluster, v.Stored.Revision) {
+		s.Offer = v.Offer
+	} else {
+		s.Ignored = v.Offer
+	}
+
+	for _, kv := range reports {
+		if kv.Lease == 0 {
+			continue // no reader wrote it, and it would block every rollout
+		}
+		report, ok := configrecord.ParseReport(kv.Value)
+		s.Readers = append(s.Readers, Reader{Report: report, Record: kv.Key, Rank: kv.CreateRevision, Malformed: !ok})
+	}
+	slices.SortStableFunc(s.Readers, func(a, b Reader) int { return cmp.Compare(a.Rank, b.Rank) })
+	return s
+}
+
+// viewOps returns the reads of a key, its offer and the given reports.
+func viewOps(key string, reports sdk.Op) []sdk.Op {
+	return []sdk.Op{sdk.OpGet(key), sdk.OpGet(configrecord.OfferKey(key)), reports}
+}
+
+// parseView decodes the results of viewOps. It does not set the rank.
+func parseView(r sdk.TxnResult) (v configrecord.View, reports []sdk.KV) {
+	v = configrecord.View{Cluster: r.Header.ClusterID, Stored: storedValue(*r.Results[0].Get)}
+	if kv, ok := r.Results[1].Get.First(); ok {
+		v.Offer = configrecord.ParseOffer(kv.Value, kv.CreateRevision, kv.ModRevision)
+	}
+	return v, r.Results[2].Get.KVs
+}
+
+func storedValue(r sdk.GetResult) configrecord.Value {
+	kv, _ := r.First()
+	return configrecord.Value{Data: kv.Value, Revision: kv.ModRevision}
+}

@@ -1,0 +1,149 @@
+// Package configrecord defines the records of a staged rollout of one key, and the rule by which a
+// reader selects its value. It does no I/O. docs/reference/config-protocol.md describes the
+// protocol, and package rollout runs it.
+package configrecord
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"unicode"
+)
+
+// The prefixes of the records. They are outside /muster/, which every viewer may read. The key
+// follows the prefix unchanged, so that a role can cover the records of a prefix of keys.
+const (
+	Root    = "_muster/config/"
+	Offers  = Root + "next/"
+	Reports = Root + "readers/"
+)
+
+const (
+	// Version is the format of offers and reports.
+	Version = 1
+	// MaxValue is the size in bytes of the largest value that can be offered. Every reader fetches
+	// the offer at every step.
+	MaxValue = 256 << 10
+
+	maxText = 500 // characters
+
+	// separator ends the key in a report's name. With a slash, the reports of "app" would be
+	// readable by a role for "app/".
+	separator = "#"
+)
+
+// CheckKey returns an error if key cannot have rollouts.
+func CheckKey(key string) error {
+	if key == "" || strings.Contains(key, separator) || strings.HasPrefix(key, Root) {
+		return fmt.Errorf("the key of a setting must not be empty, contain %q or begin with %s: %q",
+			separator, Root, key)
+	}
+	return nil
+}
+
+// OfferKey returns the name of key's offer.
+func OfferKey(key string) string { return Offers + key }
+
+// ReportPrefix returns the prefix of key's reports. Each reader appends a random ID.
+func ReportPrefix(key string) string { return Reports + key + separator }
+
+// KeyOf returns the key to which the named offer or report belongs.
+func KeyOf(record string) (key string, ok bool) {
+	if rest, isReport := strings.CutPrefix(record, Reports); isReport {
+		key, _, ok = strings.Cut(rest, separator)
+	} else {
+		key, ok = strings.CutPrefix(record, Offers)
+	}
+	return key, ok && CheckKey(key) == nil
+}
+
+// An Offer is a proposed value and the progress of its rollout.
+type Offer struct {
+	// ID and Step are the create revision and the mod revision of the record.
+	ID   int64 `json:"-"`
+	Step int64 `json:"-"`
+
+	Version int    `json:"v"`
+	Value   []byte `json:"value"`
+	// Cluster and Base are the cluster ID and the key's mod revision for which the offer is valid.
+	Cluster uint64 `json:"cluster,string"`
+	Base    int64  `json:"base"`
+	// Admit is the highest rank that uses the value, and Ask the highest that must answer.
+	Admit int64 `json:"admit"`
+	Ask   int64 `json:"ask"`
+	// Failure, if set, is the reason why the offer is being withdrawn.
+	Failure string `json:"failure,omitempty"`
+
+	// Admitted is the number of readers that Admit covered when it was last raised.
+	Admitted int `json:"admitted"`
+	// Confirm is true if the admitted readers' pause is over.
+	Confirm bool `json:"confirm,omitempty"`
+	// Due is the Unix time in seconds at which the step was written, plus the publisher's pause.
+	Due int64 `json:"due"`
+}
+
+// ParseOffer decodes a record with the given revisions. A malformed offer is never valid.
+func ParseOffer(data []byte, created, modified int64) *Offer {
+	var o Offer
+	if json.Unmarshal(data, &o) != nil {
+		o = Offer{Version: o.Version}
+	}
+	o.ID, o.Step = created, modified
+	return &o
+}
+
+// ValidFor reports whether o, which may be nil, applies to the given mod revision of its key.
+func (o *Offer) ValidFor(cluster uint64, revision int64) bool {
+	return o != nil && o.Version == Version && o.Cluster == cluster && o.Base == revision && revision != 0
+}
+
+// Encode returns the stored form of o.
+func (o Offer) Encode() []byte {
+	if o.Value == nil {
+		o.Value = []byte{} // readers expect a string
+	}
+	data, _ := json.Marshal(o) // no field can fail
+	return data
+}
+
+// A Report is a reader's state. It identifies values by revision, since even a hash would reveal a
+// value that can be guessed.
+type Report struct {
+	Version int    `json:"v"`
+	Host    string `json:"host"`
+	Program string `json:"program"`
+	// Using is the [Value.Revision] of the value in use, or 0 if there is none.
+	Using int64 `json:"using"`
+	// Step is the [Offer.Step] that the report answers, or 0.
+	Step int64 `json:"step"`
+	// Refusal is the reader's error for the offer, and Error its error for the stored value.
+	Refusal string `json:"refusal,omitempty"`
+	Error   string `json:"error,omitempty"`
+}
+
+// ParseReport decodes a report and makes its texts printable. It returns the zero Report and false
+// if the record is malformed or has another version.
+func ParseReport(data []byte) (Report, bool) {
+	var r Report
+	if json.Unmarshal(data, &r) != nil || r.Version != Version {
+		return Report{}, false
+	}
+	r.Host, r.Program, r.Refusal, r.Error = oneLine(r.Host), oneLine(r.Program), oneLine(r.Refusal), oneLine(r.Error)
+	return r, true
+}
+
+// Encode returns the stored form of r.
+func (r Report) Encode() []byte {
+	data, _ := json.Marshal(r) // no field can fail
+	return data
+}
+
+// oneLine shortens s to maxText characters, and replaces unprintable ones with spaces.
+func oneLine(s string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return ' '
+	}, fmt.Sprintf("%.*s", maxText, s))
+}

@@ -23,8 +23,8 @@ func roleSetCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set <role name>",
 		Short: "Create a role, or replace all of its permissions",
-		Long: `Create a role, or replace all of its permissions in one step. Its holders keep it. --for, --prefix
-and --services are as for 'role add', and --read and --write add other prefixes.` + setHelp,
+		Long: `Create a role, or replace all of its permissions in one step. Its holders keep it. --for, --prefix,
+--services, --config and --publish are as for 'role add', and --read and --write add other prefixes.` + setHelp,
 		Example: `  muster ctl role set support --for viewer --prefix docs/
   muster ctl role set shop --for app --services web --read config/ --dry-run`,
 	}
@@ -41,8 +41,9 @@ and --services are as for 'role add', and --read and --write add other prefixes.
 		}
 		role.read, role.write = slices.Concat(role.read, read), slices.Concat(role.write, write)
 		if r.Want = *enroll.NewRole(args[0], role.permissions()); len(r.Want.Permissions) == 0 {
-			return nil, badArgs("role set needs --for, --read or --write")
+			return nil, badArgs("role set needs --for, --read or --write, or else --config or --publish")
 		}
+		purpose.warnOfWritableSettings(v, role.permissions())
 		return set(ctx, v, enrolladmin.RoleSet, r, setResult{kind: "Role", Name: args[0]}, describeRole)
 	})
 	purpose.register(cmd)

@@ -28,18 +28,24 @@ func roleAddCommand(g *globals) *cobra.Command {
   --for viewer   read all keys, or only the registry and those under --prefix
   --for metrics  look up all services, as a scraper does to find its targets
 
-The result is an ordinary role. With --for, repeating the command adds to it.
+These grants for 'config publish' work with or without --for:
+
+  --config PREFIX   read the settings under PREFIX, and try offered values
+  --publish PREFIX  write and publish those settings, as a CI job does
+
+The result is an ordinary role. With these flags, repeating the command adds to it.
 To take rights away, use 'role set'.`,
 		Example: `  muster ctl role add app
   muster ctl role add shop --for app --prefix shop/ --services web,pay
-  muster ctl role add support --for viewer`,
+  muster ctl role add support --for viewer
+  muster ctl role add ci --publish settings/`,
 		RunE: g.runWithArgs(1, "role add command requires role name as its argument", func(ctx context.Context, v *invocation, args []string) error {
 			created := confirmation[*pb.AuthRoleAddResponse](fmt.Sprintf("Role %s created", args[0]))
 			role, err := purpose.role(v, args[0])
 			if err != nil {
 				return err
 			}
-			if purpose.name == "" {
+			if len(role.permissions()) == 0 {
 				return callAuthAndPrint(ctx, v, pb.AuthClient.RoleAdd, &pb.AuthRoleAddRequest{Name: args[0]}, created)
 			}
 			ctx, client, err := v.openLimited(ctx)
@@ -47,6 +53,9 @@ To take rights away, use 'role set'.`,
 				return err
 			}
 			auth := pb.NewAuthClient(client.Conn())
+			if role, err = purpose.keepWrites(ctx, auth, role); err != nil {
+				return err
+			}
 			added, err := role.createRole(ctx, auth)
 			if err != nil {
 				return err
@@ -56,6 +65,7 @@ To take rights away, use 'role set'.`,
 				return err
 			}
 			v.noteRights(role.name, added, describeRole(enroll.NewRole(role.name, whole.GetPerm())))
+			purpose.warnOfWritableSettings(v, whole.GetPerm())
 			return v.print(created(&pb.AuthRoleAddResponse{}))
 		}),
 	}
@@ -81,6 +91,7 @@ func (v *invocation) noteRights(role string, added, all []string) {
 type rolePurpose struct {
 	name               string
 	prefixes, services []string
+	configGrants
 }
 
 func (p *rolePurpose) register(cmd *cobra.Command) {
@@ -89,17 +100,23 @@ func (p *rolePurpose) register(cmd *cobra.Command) {
 	f.StringArrayVar(&p.prefixes, "prefix", nil,
 		"key `prefix` that an app may write, or a viewer may read; may be repeated")
 	f.StringSliceVar(&p.services, "services", nil, "services that an app may register: "+serviceForms)
+	p.configGrants.register(f)
 	complete(cmd, "for", "app", "viewer", "metrics")
 }
 
 // role returns the role that the flags describe. Without flags, it has no permissions.
 func (p *rolePurpose) role(v *invocation, name string) (prefixRole, error) {
-	given := map[string][]string{"for": {p.name}, "prefix": p.prefixes, "services": p.services}
-	err := checkNotEmpty(v.cmd.Flags(), given)
-	if err != nil || p.name == "" && len(p.prefixes)+len(p.services) == 0 {
-		return prefixRole{name: name}, err
+	given := map[string][]string{
+		"for": {p.name}, "prefix": p.prefixes, "services": p.services, "config": p.config, "publish": p.publish,
 	}
-	return roleFor(name, p.name, p.prefixes, p.services)
+	role, err := prefixRole{name: name}, checkNotEmpty(v.cmd.Flags(), given)
+	if err == nil && (p.name != "" || len(p.prefixes)+len(p.services) > 0) {
+		role, err = roleFor(name, p.name, p.prefixes, p.services)
+	}
+	if err != nil {
+		return role, err
+	}
+	return p.extend(role)
 }
 
 // roleFor returns the role that the flags of "role add" describe.

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// abandonedAfter is how long a rollout's next step may be overdue.
-const abandonedAfter = 5 * time.Minute
+// abandonedAfter is how long a rollout's next step may be overdue. It allows for clock skew.
+const abandonedAfter = 4 * repeatAfter
 
 // Status is the state of a key and its readers at one revision.
 type Status struct {
@@ -39,6 +39,8 @@ type Reader struct {
 	Rank   int64
 	// Malformed is true if the report cannot be decoded. Such a reader counts as silent.
 	Malformed bool
+
+	modified int64
 }
 
 // String returns the reader's host and program.
@@ -122,13 +124,14 @@ func statusOps(key string) []sdk.Op {
 	return viewOps(key, sdk.OpGet(configrecord.ReportPrefix(key), sdk.WithPrefix()))
 }
 
-// parseStatus decodes the result of a transaction that begins with statusOps.
+// parseStatus decodes the result of a transaction that ends with statusOps.
 func parseStatus(key string, r sdk.TxnResult) Status {
 	v, reports := parseView(r)
-	return newStatus(key, r.Header.Revision, v, reports)
+	return NewStatus(key, r.Header.Revision, v, reports)
 }
 
-func newStatus(key string, revision int64, v configrecord.View, reports []sdk.KV) Status {
+// NewStatus builds a status from records that were read at one revision. It ignores v.Rank.
+func NewStatus(key string, revision int64, v configrecord.View, reports []sdk.KV) Status {
 	s := Status{Key: key, Cluster: v.Cluster, Revision: revision, Stored: v.Stored}
 	if v.Offer.ValidFor(v.Cluster, v.Stored.Revision) {
 		s.Offer = v.Offer
@@ -141,7 +144,9 @@ func newStatus(key string, revision int64, v configrecord.View, reports []sdk.KV
 			continue // no reader wrote it, and it would block every rollout
 		}
 		report, ok := configrecord.ParseReport(kv.Value)
-		s.Readers = append(s.Readers, Reader{Report: report, Record: kv.Key, Rank: kv.CreateRevision, Malformed: !ok})
+		s.Readers = append(s.Readers, Reader{
+			Report: report, Record: kv.Key, Rank: kv.CreateRevision, Malformed: !ok, modified: kv.ModRevision,
+		})
 	}
 	slices.SortStableFunc(s.Readers, func(a, b Reader) int { return cmp.Compare(a.Rank, b.Rank) })
 	return s
@@ -152,13 +157,14 @@ func viewOps(key string, reports sdk.Op) []sdk.Op {
 	return []sdk.Op{sdk.OpGet(key), sdk.OpGet(configrecord.OfferKey(key)), reports}
 }
 
-// parseView decodes the results of viewOps. It does not set the rank.
+// parseView decodes a transaction that ends with viewOps. It does not set the rank.
 func parseView(r sdk.TxnResult) (v configrecord.View, reports []sdk.KV) {
-	v = configrecord.View{Cluster: r.Header.ClusterID, Stored: storedValue(*r.Results[0].Get)}
-	if kv, ok := r.Results[1].Get.First(); ok {
+	results := r.Results[len(r.Results)-3:]
+	v = configrecord.View{Cluster: r.Header.ClusterID, Stored: storedValue(*results[0].Get)}
+	if kv, ok := results[1].Get.First(); ok {
 		v.Offer = configrecord.ParseOffer(kv.Value, kv.CreateRevision, kv.ModRevision)
 	}
-	return v, r.Results[2].Get.KVs
+	return v, results[2].Get.KVs
 }
 
 func storedValue(r sdk.GetResult) configrecord.Value {

@@ -1,0 +1,297 @@
+package rollout
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/internal/keyspace/configrecord"
+)
+
+const (
+	// repeatAfter is how long after its pause a waiting publisher repeats a step. That shows that
+	// the rollout is not abandoned, and renews the other readers' answers.
+	repeatAfter = 30 * time.Second
+	// returnTimeout limits each stage of a withdrawal, so that a reader that hangs does not keep
+	// the others on a bad value.
+	returnTimeout = 30 * time.Second
+)
+
+type verb int
+
+const (
+	wait verb = iota
+	writeOffer
+	deleteOffer
+	commit
+	finish
+)
+
+// An action is a publisher's next move. A write is valid only for the Status that it was planned
+// from.
+type action struct {
+	verb  verb
+	offer configrecord.Offer // for writeOffer
+	err   error              // for finish
+}
+
+// A planner makes the decisions of one call of Publish or Abort. It never assumes that a write has
+// succeeded, but learns that from the next Status.
+//
+// With readers of ranks 1 to 3, the offer's Admit and Ask go through these steps, where c marks
+// Confirm:
+//
+//	0,1c  1,1  (pause)  1,2c  2,2  (pause)  2,3c  3,3  (pause)  3,3c  commit
+type planner struct {
+	Options
+	value  []byte
+	abort  bool
+	result Result
+
+	// cluster and base are set once the planner has proposed or adopted an offer, and last is the
+	// latest Status that had that offer.
+	cluster uint64
+	base    int64
+	last    Status
+
+	// contact is the revision since which the planner has been in contact with the cluster. Answers
+	// to earlier steps may be arbitrarily old.
+	contact                           int64
+	stageBegan, stepBegan, pauseBegan time.Time
+
+	failure     string
+	cannotWrite bool // the cluster has rejected a step of the withdrawal
+	overwritten bool // the offer was seen to be invalid, so it was not committed
+}
+
+// next returns the action for s.
+func (p *planner) next(s Status, now time.Time) action {
+	if p.contact == 0 {
+		p.contact, p.stageBegan = s.Revision, now
+	}
+
+	if o := s.Ignored; o != nil {
+		if o.Version > configrecord.Version && !p.abort {
+			return action{verb: finish, err: ErrBusy}
+		}
+		p.overwritten = p.overwritten || (p.base != 0 && o.Base == p.base)
+		return action{verb: deleteOffer}
+	}
+
+	switch {
+	case p.base != 0 && (s.Cluster != p.cluster || s.Stored.Revision != p.base):
+		return p.finishChanged(s)
+	case p.last.Offer != nil && (s.Offer == nil || s.Offer.ID != p.last.Offer.ID):
+		return p.finishWithdrawn(s, now)
+	case s.Offer == nil:
+		return p.propose(s, now)
+	case !p.abort && s.Offer.Failure == "" && !bytes.Equal(s.Offer.Value, p.value):
+		return action{verb: finish, err: ErrBusy}
+	}
+
+	p.failure = cmp.Or(s.Offer.Failure, p.failure, p.findFailure(s))
+	p.track(s, now)
+	if p.failure != "" {
+		return p.withdraw(s, now)
+	}
+	return p.advance(s, now)
+}
+
+// propose begins a rollout. The first step admits nobody.
+func (p *planner) propose(s Status, now time.Time) action {
+	switch {
+	case p.abort:
+		return action{verb: finish, err: ErrNoRollout}
+	case s.Stored.Revision == 0:
+		return action{verb: finish, err: ErrNoKey}
+	case bytes.Equal(s.Stored.Data, p.value):
+		p.result = Result{Revision: s.Stored.Revision, Unchanged: true, Readers: len(s.Readers)}
+		return action{verb: finish}
+	case len(s.Readers) == 0:
+		return action{verb: finish, err: ErrNoReaders}
+	}
+
+	p.cluster, p.base = s.Cluster, s.Stored.Revision
+	return p.write(configrecord.Offer{
+		Version: configrecord.Version, Value: p.value, Cluster: p.cluster, Base: p.base,
+		Ask: s.Readers[0].Rank, Confirm: true,
+	}, now)
+}
+
+// track adopts the offer of s, and notes when its step and its stage began.
+func (p *planner) track(s Status, now time.Time) {
+	o, last := s.Offer, cmp.Or(p.last.Offer, &configrecord.Offer{})
+	if o.Step != last.Step {
+		p.stepBegan = now
+	}
+	if o.Admit != last.Admit || o.Ask != last.Ask || o.Confirm != last.Confirm {
+		p.stageBegan, p.pauseBegan = now, time.Time{}
+	}
+
+	p.result.Resumed = p.result.Resumed || p.base == 0
+	p.result.Used = max(p.result.Used, len(s.Using(o.ID)))
+	if p.failure == "" || p.last.Offer == nil {
+		p.result.Readers = len(s.upTo(o.ID))
+	}
+	p.cluster, p.base, p.last = s.Cluster, o.Base, s
+}
+
+// findFailure returns the reason to withdraw the offer of s, if there is one.
+func (p *planner) findFailure(s Status) string {
+	o := s.Offer
+	admitted := s.upTo(o.Admit)
+	for _, r := range admitted {
+		switch {
+		case r.Step >= o.ID && r.Refusal != "":
+			return fmt.Sprintf("%s refused it: %s", r, r.Refusal)
+		case r.Step == o.Step && r.Using != o.ID:
+			return fmt.Sprintf("%s did not apply it", r)
+		}
+	}
+
+	// A new report has a higher rank than all earlier ones, so it cannot hide a loss.
+	if len(admitted) < o.Admitted {
+		who := "a reader"
+		if lost := missing(p.last.upTo(o.Admit), s); len(lost) > 0 {
+			who = lost[0].String()
+		}
+		return who + " stopped or lost contact after it was offered the value"
+	}
+
+	if p.abort {
+		return "the rollout was aborted"
+	}
+	return ""
+}
+
+// advance moves a healthy rollout forward.
+func (p *planner) advance(s Status, now time.Time) action {
+	o := *s.Offer
+	if o.Step <= p.contact {
+		return p.write(o, now)
+	}
+
+	if silent := s.Silent(); len(silent) > 0 {
+		switch {
+		case p.Timeout > 0 && p.pauseBegan.IsZero() && now.Sub(p.stageBegan) >= p.Timeout:
+			p.failure = fmt.Sprintf("%s did not answer within %v", silent[0], p.Timeout)
+			return p.withdraw(s, now)
+		case now.Sub(p.stepBegan) >= p.Pause+repeatAfter:
+			return p.write(o, now)
+		case p.pauseBegan.IsZero():
+			return action{verb: wait}
+		}
+	}
+
+	if !o.Confirm {
+		p.pauseBegan = cmp.Or(p.pauseBegan, now)
+		if now.Sub(p.pauseBegan) < p.Pause {
+			return action{verb: wait}
+		}
+	}
+
+	// Readers that joined after the offer take no part, so the rollout ends.
+	eligible, asked := s.upTo(o.ID), len(s.upTo(o.Ask))
+	switch {
+	case len(eligible) == 0:
+		p.failure = "all readers left before any was offered the value"
+		return p.withdraw(s, now)
+	case o.Confirm && asked > o.Admitted:
+		o.Admit, o.Admitted, o.Confirm = o.Ask, asked, false
+	case o.Confirm && asked == len(eligible):
+		return action{verb: commit}
+	case o.Admitted == 0:
+		o.Ask, o.Confirm = eligible[0].Rank, true
+	default:
+		n := min(asked+stageSize(s), len(eligible))
+		o.Ask, o.Confirm = eligible[n-1].Rank, true
+	}
+	return p.write(o, now)
+}
+
+// withdraw returns the admitted readers to the stored value, the latest stage first.
+func (p *planner) withdraw(s Status, now time.Time) action {
+	o := *s.Offer
+	returning := filter(s.Silent(), func(r Reader) bool { return r.Rank > o.Admit })
+	switch {
+	case p.cannotWrite:
+		return action{verb: deleteOffer}
+	case o.Failure == "":
+		o.Failure, o.Ask = p.failure, o.Admit
+	case len(returning) > 0 && now.Sub(p.stageBegan) < returnTimeout:
+		return action{verb: wait}
+	case o.Admit == 0:
+		return action{verb: deleteOffer}
+	}
+
+	admitted := s.upTo(o.Admit)
+	o.Admit = 0
+	if keep := len(admitted) - stageSize(s); keep > 0 {
+		o.Admit = admitted[keep].Rank - 1
+	}
+	return p.write(o, now)
+}
+
+func (p *planner) write(o configrecord.Offer, now time.Time) action {
+	o.Due = now.Add(p.Pause).Unix()
+	return action{verb: writeOffer, offer: o}
+}
+
+// finishChanged ends a rollout whose key has changed, by a commit or otherwise.
+func (p *planner) finishChanged(s Status) action {
+	intact := !p.abort && !p.overwritten && p.failure == "" && s.Cluster == p.cluster
+	if !intact || s.Stored.Revision == 0 || !bytes.Equal(s.Stored.Data, p.value) {
+		return action{verb: finish, err: ErrSuperseded}
+	}
+
+	p.result.Revision = s.Stored.Revision
+	if o := p.last.Offer; o != nil {
+		p.result.Unconfirmed = missing(p.last.upTo(o.Admit), s)
+	}
+	return action{verb: finish}
+}
+
+// finishWithdrawn ends a rollout whose offer is gone although the key is unchanged.
+func (p *planner) finishWithdrawn(s Status, now time.Time) action {
+	o := p.last.Offer
+	if !p.abort && !bytes.Equal(o.Value, p.value) {
+		// This was the interrupted withdrawal of another value, which only stood in the way.
+		*p = planner{Options: p.Options, value: p.value}
+		return p.next(s, now)
+	}
+
+	// A reader whose last answer is to an earlier step may still be applying the offer.
+	p.result.Unconfirmed = filter(s.upTo(o.Ask), func(r Reader) bool {
+		return r.Malformed || r.Using == o.ID || (r.Step >= o.ID && r.Step < o.Step)
+	})
+	if p.abort {
+		return action{verb: finish}
+	}
+	return action{verb: finish, err: &WithdrawnError{Reason: cmp.Or(p.failure, "another command withdrew it")}}
+}
+
+// noteOutage records that a request failed with a transient error.
+func (p *planner) noteOutage() { p.contact = 0 }
+
+// noteRejection records that the cluster rejected a, for example because of a quota. It reports
+// whether the planner has another way to end the rollout.
+func (p *planner) noteRejection(a action, err error) bool {
+	if p.last.Offer == nil || (a.verb != writeOffer && a.verb != commit) {
+		return false
+	}
+	p.cannotWrite = p.failure != ""
+	p.failure = cmp.Or(p.failure, "the cluster rejected a write: "+err.Error())
+	return true
+}
+
+// stageSize returns a quarter of the readers that take part, rounded up.
+func stageSize(s Status) int { return max(1, (len(s.upTo(s.Offer.ID))+3)/4) }
+
+// missing returns those of the readers that are not in s.
+func missing(readers []Reader, s Status) []Reader {
+	return filter(readers, func(r Reader) bool {
+		return !slices.ContainsFunc(s.Readers, func(other Reader) bool { return other.Rank == r.Rank })
+	})
+}

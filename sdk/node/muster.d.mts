@@ -131,6 +131,14 @@ export declare class Client {
         allowStale?: boolean | undefined;
     }): AsyncGenerator<Setting, void>;
     /**
+     * Calls apply with the key's value, and returns. Until stop, it then applies new and offered values, one at a time.
+     * To reject a value, apply throws before it changes anything. For the first value, this call throws too.
+     * @param {string} key @param {(value: Buffer) => unknown} apply may be async
+     */
+    config(key: string, apply: (value: Buffer) => unknown, { program }?: {
+        program?: string | undefined;
+    }): Promise<void>;
+    /**
      * Waits for a lock, and holds it while job runs. Throws Lost if it was lost meanwhile.
      * @template T
      * @param {string} name @param {(hold: Hold) => T | Promise<T>} job

@@ -8,7 +8,8 @@ import { setMaxListeners } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
 import http from 'node:http'
 import https from 'node:https'
-import { constants } from 'node:os'
+import { constants, hostname } from 'node:os'
+import { basename } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
 import tls from 'node:tls'
@@ -20,6 +21,8 @@ const REPEAT = 0.25 // seconds within which two signals count as one; timeout(1)
 const RELEASE_WAIT = 8 // seconds for which a release delays its caller; supervisors kill after 10
 const RELEASE_LIMIT = 600 // seconds for which it then continues in the background; leases outlast an outage
 const VERIFY_EVERY = 3 // seconds between requests that verify that the agent still has a registration
+const REPORT_TTL = 10 // seconds after which a rollout notices that a reader has crashed
+const CONFIG_ROOT = '_muster/config/'
 
 /** @typedef {{ token: string, revision: number, lease: string, ttl: number }} Grant */
 /** @typedef {{ instances: { endpoints?: { name?: string, addr: string, port: number }[] }[] }} Service */
@@ -224,13 +227,7 @@ export class Client {
     /** @type {{ value?: string, stale: boolean } | undefined} */
     let last
     const began = now()
-
-    const read = async () => {
-      if (!allowStale || last) return this.#read(key, false, TIMEOUT)
-      if (now() - began < STALE_AFTER) return this.#read(key, false, STALE_AFTER)
-      const found = await this.#read(key, true, TIMEOUT).catch(() => undefined)
-      return found?.value === undefined ? this.#read(key, false, TIMEOUT) : found
-    }
+    const read = () => (allowStale && !last ? this.#readFirst(key, began) : this.#read(key, false, TIMEOUT))
 
     while (!this.#interruption?.aborted) {
       const found = await this.#retry(read).catch(ignoreStop)
@@ -239,8 +236,27 @@ export class Client {
         last = found
         yield { value: found.value === undefined ? undefined : Buffer.from(found.value, 'base64'), stale: found.stale }
       }
-      if (!found.stale) await this.#awaitChange(key, found.revision)
+      if (!found.stale) await this.#awaitChange([{ key: encode(key) }], found.revision)
     }
+  }
+
+  /**
+   * Calls apply with the key's value, and returns. Until stop, it then applies new and offered values, one at a time.
+   * To reject a value, apply throws before it changes anything. For the first value, this call throws too.
+   * @param {string} key @param {(value: Buffer) => unknown} apply may be async
+   */
+  async config(key, apply, { program = basename(process.argv[1] ?? 'node') } = {}) {
+    if (!key || key.includes('#') || key.startsWith(CONFIG_ROOT)) {
+      throw new TypeError(`the key of a setting must not be empty, contain # or begin with ${CONFIG_ROOT}`)
+    }
+    const began = now()
+    const { value, modified } = await this.#retry(() => this.#readFirst(key, began))
+    if (value === undefined) throw new MusterError(404, `${key} does not exist: create it with 'muster ctl put'`)
+
+    await apply(Buffer.from(value, 'base64'))
+    const reader = new ConfigReader(this, key, apply, String(program), new Value(value, modified), this.#finished.signal)
+    void reader.keepLease()
+    void this.#follow(reader)
   }
 
   /**
@@ -286,6 +302,33 @@ export class Client {
       }
     } catch (error) {
       ignoreStop(error)
+    }
+  }
+
+  /** @param {ConfigReader} reader */
+  async #follow(reader) {
+    const [key, offer, report] = reader.records // the report is deleted if its lease expires
+    while (!reader.signal.aborted) {
+      try {
+        const revision = await this.#retry(() => reader.answer())
+        reader.warning = ''
+        await this.#awaitChange([key, offer, { ...report, filters: ['NOPUT'] }], revision)
+      } catch (error) {
+        if (!reader.signal.aborted) await this.#followKeyAlone(reader, error)
+      }
+    }
+  }
+
+  /** @param {ConfigReader} reader @param {unknown} cause */
+  async #followKeyAlone(reader, cause) {
+    try {
+      const { value, modified, revision } = await this.#retry(() => this.#read(reader.key, false, TIMEOUT))
+      reader.warnOnce(`takes no part in rollouts, which need a role with --config: ${cause}`)
+      await reader.select(new Value(), new Value(value, modified))
+      await this.#awaitChange(reader.records.slice(0, 1), revision, TIMEOUT)
+    } catch (error) {
+      reader.warnOnce(`keeps its last value: ${error}`)
+      await sleep(pause(), reader.signal)
     }
   }
 
@@ -412,21 +455,33 @@ export class Client {
     return statuses[0] === 404 // a later 404 may be the effect of an earlier attempt
   }
 
+  /**
+   * Is like #read, but settles for a stale value once STALE_AFTER has passed since began.
+   * @param {string} key @param {number} began
+   */
+  async #readFirst(key, began) {
+    if (now() - began < STALE_AFTER) return this.#read(key, false, STALE_AFTER)
+    const found = await this.#read(key, true, TIMEOUT).catch(() => undefined)
+    return found?.value === undefined ? this.#read(key, false, TIMEOUT) : found
+  }
+
   /** @param {string} key @param {boolean} stale @param {number} timeout */
   async #read(key, stale, timeout) {
     const body = { key: encode(key), serializable: stale }
-    /** @type {{ header: { revision: string }, kvs?: [{ value?: string }] }} */
+    /** @type {{ header: { revision: string }, kvs?: [{ value?: string, mod_revision: string }] }} */
     const found = await this.request('POST', '/v3/kv/range', { body, timeout, signal: this.#interruption })
-    return { value: found.kvs && (found.kvs[0].value ?? ''), stale, revision: BigInt(found.header.revision) }
+    const kv = found.kvs?.[0]
+    return { value: kv && (kv.value ?? ''), modified: kv?.mod_revision, stale, revision: BigInt(found.header.revision) }
   }
 
   /**
-   * Returns when the key may have changed. Reading it again also covers compactions and restores.
-   * @param {string} key @param {bigint} revision
+   * Returns when a watched key may have changed. Reading it again also covers compactions and restores.
+   * @param {object[]} watches @param {bigint} revision
    */
-  async #awaitChange(key, revision) {
-    const body = { create_request: { key: encode(key), start_revision: String(revision + 1n) } }
-    const changed = this.#send('POST', '/v3/watch', { body, timeout: WAIT, signal: this.#interruption }, async (response) => {
+  async #awaitChange(watches, revision, timeout = WAIT) {
+    const requests = watches.map((w) => JSON.stringify({ create_request: { ...w, start_revision: String(revision + 1n) } }))
+    const body = Buffer.from(requests.join(''))
+    const changed = this.#send('POST', '/v3/watch', { body, timeout, signal: this.#interruption }, async (response) => {
       let received = ''
       for await (const chunk of response) {
         received += chunk
@@ -573,6 +628,132 @@ class Registration {
       if (statusOf(error) !== 409) throw error
     }
     return 'self'
+  }
+}
+
+/** A stored or offered value, in base64. The revision 0 stands for none. */
+class Value {
+  constructor(data = '', revision = '0', offered = false) {
+    this.data = data
+    this.revision = Number(revision)
+    this.offered = offered
+    this.id = `${offered} ${revision} ${data}` // a restored cluster may repeat revisions
+  }
+}
+
+/** Takes part in a key's rollouts, as docs/reference/config-protocol.md describes. */
+class ConfigReader {
+  /** The reason for each rejected value's ID. @type {Map<string, string>} */
+  rejected = new Map()
+  lease = ''
+  warning = ''
+
+  /**
+   * @param {Client} client @param {string} key @param {(value: Buffer) => unknown} apply
+   * @param {string} program @param {Value} first @param {AbortSignal} signal
+   */
+  constructor(client, key, apply, program, first, signal) {
+    this.client = client
+    this.key = key
+    this.apply = apply
+    this.signal = signal
+    this.identity = { v: 1, host: hostname(), program }
+    const names = [key, `${CONFIG_ROOT}next/${key}`, `${CONFIG_ROOT}readers/${key}#${randomUUID()}`]
+    this.records = names.map((name) => ({ key: encode(name) }))
+    this.inUse = first
+    this.fallback = first
+  }
+
+  /** Reads the records, selects a value and reports it. Returns the revision of the read. */
+  async answer() {
+    /** @type {{ header: Record<string, string>, responses: { response_range: { kvs?: Record<string, string>[] } }[] }} */
+    const { header, responses } = await this.post('kv/txn', { success: this.records.map((r) => ({ request_range: r })) })
+    const [key, record, own] = responses.map((r) => r.response_range.kvs?.[0])
+    const stored = new Value(key?.value, key?.mod_revision)
+
+    let offered = new Value()
+    let step = 0
+    const offer = parseOffer(record?.value)
+    const rank = Number(own?.create_revision ?? Infinity)
+    if (key && offer && offer.cluster === header.cluster_id && offer.base === stored.revision && rank <= offer.ask) {
+      const value = new Value(offer.value, record?.create_revision, true)
+      if (rank <= offer.admit && (!offer.failure || value.id === this.inUse.id)) offered = value
+      step = Number(record?.mod_revision)
+    }
+
+    await this.select(offered, stored)
+    const errors = { refusal: this.rejected.get(offered.id), error: this.rejected.get(stored.id) }
+    const report = encode(JSON.stringify({ ...this.identity, using: this.inUse.revision, step, ...errors }))
+    if (own?.value !== report || own.lease !== this.lease) await this.write(report)
+    return BigInt(header.revision)
+  }
+
+  /** @param {Value} offered @param {Value} stored */
+  async select(offered, stored) {
+    const candidates = [offered, stored, this.fallback]
+    this.rejected = new Map([...this.rejected].filter(([id]) => candidates.some((v) => v.id === id)))
+    for (const value of candidates) {
+      if (!value.revision || this.rejected.has(value.id)) continue
+      try {
+        if (value.data !== this.inUse.data) await this.apply.call(undefined, Buffer.from(value.data, 'base64'))
+        this.inUse = value
+        if (!value.offered) this.fallback = value
+        return
+      } catch (error) {
+        this.rejected.set(value.id, String(error).slice(0, 500) || 'no reason given')
+        warn(`rejected revision ${value.revision} of ${this.key}: ${this.rejected.get(value.id)}`)
+      }
+    }
+  }
+
+  /** @param {string} report */
+  async write(report) {
+    this.lease ||= (await this.post('lease/grant', { TTL: REPORT_TTL })).ID
+    try {
+      await this.post('kv/put', { ...this.records[2], value: report, lease: this.lease })
+    } catch (error) {
+      if (error instanceof MusterError && error.status === 404) {
+        this.lease = '' // it has expired
+        error.transient = true
+      }
+      throw error
+    }
+  }
+
+  /** Renews the lease until stop, also while apply runs, and then revokes it. If that fails, it soon expires. */
+  async keepLease() {
+    const renew = async () => {
+      // A report that cannot be updated must expire.
+      if (this.lease && !this.warning) await this.post('lease/keepalive', { ID: this.lease }, REPORT_TTL / 3)
+      return REPORT_TTL / 4
+    }
+    await repeat(REPORT_TTL / 4, () => renew().catch(pause), this.signal)
+    if (this.lease) await this.client.request('POST', '/v3/lease/revoke', { body: { ID: this.lease }, timeout: 1 }).catch(() => {})
+  }
+
+  /** @param {string} route @param {object} body */
+  post(route, body, timeout = TIMEOUT) {
+    return this.client.request('POST', `/v3/${route}`, { body, timeout, signal: this.signal })
+  }
+
+  /** @param {string} warning */
+  warnOnce(warning) {
+    if (warning !== this.warning && !this.signal.aborted) warn(`the reader of ${this.key} ${warning}`)
+    this.warning = warning
+  }
+}
+
+/**
+ * Returns undefined if the record is missing or malformed, or has another version.
+ * @returns {{ value: string, cluster: string, base: number, admit: number, ask: number, failure?: string } | undefined}
+ */
+function parseOffer(record = '') {
+  try {
+    const offer = JSON.parse(Buffer.from(record, 'base64').toString())
+    const isBase64 = Buffer.from(offer.value, 'base64').toString('base64') === offer.value
+    return offer.v === 1 && isBase64 && [offer.admit, offer.ask].every(Number.isInteger) ? offer : undefined
+  } catch {
+    return undefined
   }
 }
 

@@ -5,6 +5,7 @@ Only the process that made a registration, or took a lock or item, renews and re
 """
 
 import asyncio
+import atexit
 import base64
 import contextlib
 import dataclasses
@@ -39,6 +40,8 @@ REPEAT = 0.25  # seconds within which two signals count as one; timeout(1) sends
 _RELEASE_WAIT = 8  # seconds for which a release delays its caller; supervisors kill after 10
 _RELEASE_LIMIT = 600  # seconds for which it then continues in the background; leases outlast an outage
 _VERIFY_EVERY = 3  # seconds between requests that verify that the agent still has a registration
+_REPORT_TTL = 10  # seconds after which a rollout notices that a reader has crashed
+_CONFIG_ROOT = "_muster/config/"
 _PID_LIMIT = 1 << 22  # Linux's PID_MAX_LIMIT
 _SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
@@ -227,24 +230,34 @@ class Client:
         last: Setting | None = None
         began = time.monotonic()
 
-        def read() -> tuple[Setting, int]:
-            may_be_stale = allow_stale and last is None
-            if may_be_stale and time.monotonic() - began >= STALE_AFTER:
-                with contextlib.suppress(Error):
-                    setting, revision = self._read(key, True, TIMEOUT)
-                    if setting.value is not None:
-                        return setting, revision
-                may_be_stale = False
-            return self._read(key, False, STALE_AFTER if may_be_stale else TIMEOUT)
+        def read() -> tuple[Setting, int, int]:
+            return self._read_first(key, began) if allow_stale and last is None else self._read(key, False, TIMEOUT)
 
         with contextlib.suppress(Stopped), self._looping():
             while not self._must_stop():
-                setting, revision = self._retry(read)
+                setting, revision, _ = self._retry(read)
                 if setting != last:
                     last = setting
                     yield setting
                 if not setting.stale:
-                    self._await_change(key, revision)
+                    self._await_change([{"key": _encode(key)}], revision)
+
+    def config(self, key: str, apply: Callable[[bytes], object], *, program: str = "") -> None:
+        """Calls apply with the key's value, and returns. Until stop, a thread then applies new and offered values.
+
+        To reject a value, apply raises an exception before it changes anything. For the first value, this call
+        raises it too. A forked child gets no new values unless it makes its own call.
+        """
+        if not key or "#" in key or key.startswith(_CONFIG_ROOT):
+            raise ValueError(f"the key of a setting must not be empty, contain # or begin with {_CONFIG_ROOT}")
+        setting, _, modified = self._retry(functools.partial(self._read_first, key, time.monotonic()))
+        if setting.value is None:
+            raise Error(404, f"{key} does not exist: create it with 'muster ctl put'")
+
+        _require_finished(apply(setting.value), "apply")
+        reader = _ConfigReader(self, key, apply, program, _Value(setting.value, modified))
+        atexit.register(reader.leave)
+        threading.Thread(target=reader.follow, daemon=True).start()
 
     @contextlib.contextmanager
     def lock(self, name: str, ttl: int = 30) -> Iterator[Hold]:
@@ -345,8 +358,8 @@ class Client:
         result = handle(item)
         if inspect.iscoroutine(result):
             loop.run_until_complete(result)
-        elif inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-            raise TypeError("the handler must finish its work before it returns")
+        else:
+            _require_finished(result, "the handler")
 
     def _looping(self) -> contextlib.AbstractContextManager[None]:
         self._loops.append(pid := _main_thread_pid())
@@ -465,17 +478,29 @@ class Client:
                 late.start()
         return statuses == [404]  # a later 404 may be the effect of an earlier attempt
 
-    def _read(self, key: str, stale: bool, timeout: float) -> tuple[Setting, int]:
-        found = self.request("POST", "/v3/kv/range", {"key": _encode(key), "serializable": stale}, timeout)
-        value = base64.b64decode(found["kvs"][0].get("value", "")) if "kvs" in found else None
-        return Setting(value, stale), int(found["header"]["revision"])
+    def _read_first(self, key: str, began: float) -> tuple[Setting, int, int]:
+        """Is like _read, but settles for a stale value once STALE_AFTER has passed since began."""
+        if time.monotonic() - began < STALE_AFTER:
+            return self._read(key, False, STALE_AFTER)
+        with contextlib.suppress(Error):
+            found = self._read(key, True, TIMEOUT)
+            if found[0].value is not None:
+                return found
+        return self._read(key, False, TIMEOUT)
 
-    def _await_change(self, key: str, revision: int) -> None:
-        """Returns when the key may have changed. Reading it again also covers compactions and restores."""
-        body = {"create_request": {"key": _encode(key), "start_revision": revision + 1}}
+    def _read(self, key: str, stale: bool, timeout: float) -> tuple[Setting, int, int]:
+        """Returns the key's state, the cluster's revision, and the key's mod revision or 0."""
+        found = self.request("POST", "/v3/kv/range", {"key": _encode(key), "serializable": stale}, timeout)
+        kv = found.get("kvs", [{}])[0]
+        value = base64.b64decode(kv.get("value", "")) if kv else None
+        return Setting(value, stale), int(found["header"]["revision"]), int(kv.get("mod_revision", 0))
+
+    def _await_change(self, watches: list[dict[str, Any]], revision: int, timeout: float = WAIT) -> None:
+        """Returns when a watched key may have changed. Reading it again also covers compactions and restores."""
+        body = "".join(json.dumps({"create_request": {**w, "start_revision": revision + 1}}) for w in watches).encode()
 
         def listen() -> None:
-            with contextlib.suppress(Error), self._open("POST", "/v3/watch", body, WAIT) as response:
+            with contextlib.suppress(Error), self._open("POST", "/v3/watch", body, timeout) as response:
                 for line in response:
                     result = json.loads(line).get("result", {})
                     if "events" in result:
@@ -601,6 +626,128 @@ class _Registration:
         return "self"
 
 
+@dataclasses.dataclass(frozen=True)
+class _Value:
+    """A stored or offered value. The revision 0 stands for none."""
+
+    data: bytes = b""
+    revision: int = 0
+    offered: bool = False
+
+
+class _ConfigReader:
+    """Takes part in a key's rollouts, as docs/reference/config-protocol.md describes."""
+
+    def __init__(self, client: Client, key: str, apply: Callable[[bytes], object], program: str, first: _Value) -> None:
+        self.client, self.key, self.apply, self.owner = client, key, apply, os.getpid()
+        self.identity = {"v": 1, "host": socket.gethostname(), "program": program or os.path.basename(sys.argv[0])}
+        names = key, f"{_CONFIG_ROOT}next/{key}", f"{_CONFIG_ROOT}readers/{key}#{uuid.uuid4().hex}"
+        self.records: list[dict[str, Any]] = [{"key": _encode(name)} for name in names]
+        self.in_use = self.fallback = first
+        self.rejected: dict[_Value, str] = {}
+        self.lease = self.warning = ""
+        self.left = False
+
+    def follow(self) -> None:
+        with contextlib.suppress(Stopped), _finally(self.leave), _repeating(_REPORT_TTL / 4, self.renew):
+            while not (self.left or self.client._must_stop()):
+                try:
+                    revision = self.client._retry(self.answer)
+                except Error as error:
+                    self.follow_key_alone(error)
+                    continue
+                self.warning = ""
+                key, offer, report = self.records  # the report is deleted if its lease expires
+                self.client._await_change([key, offer, {**report, "filters": ["NOPUT"]}], revision)
+
+    def follow_key_alone(self, cause: Error) -> None:
+        try:
+            setting, revision, modified = self.client._retry(lambda: self.client._read(self.key, False, TIMEOUT))
+        except Error as error:
+            self.warn_once(f"keeps its last value: {error}")
+            return time.sleep(_pause())
+        self.warn_once(f"takes no part in rollouts, which need a role with --config: {cause}")
+        self.select(_Value(), _Value(setting.value or b"", modified))
+        self.client._await_change(self.records[:1], revision, TIMEOUT)
+
+    def warn_once(self, warning: str) -> None:
+        if warning != self.warning:
+            log.warning("the reader of %s %s", self.key, warning)
+        self.warning = warning
+
+    def answer(self) -> int:
+        """Reads the records, selects a value and reports it. Returns the revision of the read."""
+        found = self.client.request("POST", "/v3/kv/txn", {"success": [{"request_range": r} for r in self.records]})
+        key, record, own = (r["response_range"].get("kvs", [{}])[0] for r in found["responses"])
+        stored = _Value(base64.b64decode(key.get("value", "")), int(key.get("mod_revision", 0)))
+
+        offered, step = _Value(), 0
+        with contextlib.suppress(KeyError, TypeError, ValueError):  # a record is missing, or the offer is malformed
+            offer, rank = json.loads(base64.b64decode(record["value"])), int(own["create_revision"])
+            value = _Value(base64.b64decode(offer["value"], validate=True), int(record["create_revision"]), True)
+            expected = 1, found["header"]["cluster_id"], int(key["mod_revision"])
+            if (offer["v"], offer["cluster"], offer["base"]) == expected and rank <= offer["ask"]:
+                if rank <= offer["admit"] and (not offer.get("failure") or value == self.in_use):
+                    offered = value
+                step = int(record["mod_revision"])
+
+        self.select(offered, stored)
+        errors = {name: self.rejected[v] for name, v in (("refusal", offered), ("error", stored)) if v in self.rejected}
+        report = _encode(json.dumps({**self.identity, "using": self.in_use.revision, "step": step, **errors}))
+        if (own.get("value"), own.get("lease")) != (report, self.lease):
+            self.write(report)
+        return int(found["header"]["revision"])
+
+    def select(self, offered: _Value, stored: _Value) -> None:
+        candidates = offered, stored, self.fallback
+        self.rejected = {v: reason for v, reason in self.rejected.items() if v in candidates}
+        for value in candidates:
+            if value.revision and value not in self.rejected and self.try_apply(value):
+                self.in_use = value
+                if not value.offered:
+                    self.fallback = value
+                return
+
+    def try_apply(self, value: _Value) -> bool:
+        try:
+            if value.data != self.in_use.data:
+                _require_finished(self.apply(value.data), "apply")
+        except BaseException as error:  # sys.exit would end only this thread
+            if os.getpid() != self.owner:
+                raise
+            self.rejected[value] = f"{type(error).__name__}: {error}"[:500]
+            log.warning("rejected revision %d of %s: %s", value.revision, self.key, self.rejected[value])
+        if os.getpid() != self.owner:
+            sys.exit()  # a child that apply forked must not report for its parent
+        return value not in self.rejected
+
+    def write(self, report: str) -> None:
+        if self.left:
+            raise Stopped
+        self.lease = self.lease or self.client.request("POST", "/v3/lease/grant", {"TTL": _REPORT_TTL})["ID"]
+        try:
+            self.client.request("POST", "/v3/kv/put", {**self.records[2], "value": report, "lease": self.lease})
+        except Error as error:
+            if error.status == 404:  # the lease has expired
+                self.lease, error.transient = "", True
+            raise
+
+    def renew(self) -> float:
+        try:
+            if (lease := self.lease) and not self.warning:  # a report that cannot be updated must expire
+                self.client.request("POST", "/v3/lease/keepalive", {"ID": lease}, _REPORT_TTL / 3)
+        except Error:
+            return _pause()
+        return _REPORT_TTL / 4
+
+    def leave(self) -> None:
+        self.left = True
+        if (lease := self.lease) and os.getpid() == self.owner:
+            with contextlib.suppress(Error):  # the lease soon expires
+                self.client.request("POST", "/v3/lease/revoke", {"ID": lease}, 1)
+            self.lease = ""
+
+
 class _SharedFloat:
     """A number that forked children share. Pickling it makes a copy."""
 
@@ -639,7 +786,8 @@ class _StopHandler:
 
     def end_if_stuck(self) -> None:
         """Ends a terminated child whose main thread is in native code, where Python runs no handler."""
-        while (signal.getsignal(signal.SIGTERM), self.previous[signal.SIGTERM]) == (self, signal.SIG_DFL):
+        handler: object = self  # mypy does not see that getsignal can return it
+        while signal.getsignal(signal.SIGTERM) is handler and self.previous[signal.SIGTERM] == signal.SIG_DFL:
             overdue = self.last < self.terminated_at() < time.monotonic() - REPEAT
             if overdue and not self.stops_itself() and signal.SIGTERM not in signal.sigpending():
                 os._exit(128 + signal.SIGTERM)
@@ -795,6 +943,11 @@ def _try_briefly(call: Callable[[], None]) -> None:
     thread.join(STALE_AFTER)
     if errors and not errors[0].transient:
         raise errors[0]
+
+
+def _require_finished(result: object, name: str) -> None:
+    if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise TypeError(f"{name} must finish its work before it returns")
 
 
 def _time_left(deadline: float) -> float:

@@ -97,25 +97,30 @@ func (v *Value[T]) follow(ctx context.Context, cfg Config[T], started chan<- err
 		}
 	}
 
+	apply := func(raw configrecord.Value) error {
+		value, err := cfg.load(raw)
+		if err != nil {
+			cfg.Logger.Warn("rejected a value", "key", cfg.Key, "offered", raw.Offered, "error", err)
+			return err
+		}
+		v.value.Store(&value)
+		return nil
+	}
+
+	var selector configrecord.Selector
 	err := rollout.Follow(ctx, rollout.ReaderConfig{
 		Client: cfg.Client, Key: cfg.Key, Program: cfg.Program, Logger: cfg.Logger,
-		Apply: func(_ context.Context, raw configrecord.Value) error {
-			value, err := cfg.load(raw)
-			if err == nil {
-				v.value.Store(&value)
+		Select: func(view configrecord.View) configrecord.Report {
+			report := selector.Select(view, apply)
+			switch err := selector.Err(view.Stored); {
+			case view.Stored.Revision == 0:
+				setErr(fmt.Errorf("%w: %q; create it with `muster ctl put`", ErrNoValue, cfg.Key))
+			case err == nil:
+				setErr(nil)
+			case !view.Stale: // otherwise the value may have been repaired
+				setErr(fmt.Errorf("%w of %q: %w", ErrInvalidValue, cfg.Key, err))
 			}
-			return err
-		},
-		Observe: func(_ configrecord.Value, err error) {
-			switch {
-			case ctx.Err() != nil:
-				return
-			case errors.Is(err, rollout.ErrNoKey):
-				err = fmt.Errorf("%w: %q; create it with `muster ctl put`", ErrNoValue, cfg.Key)
-			case err != nil:
-				err = fmt.Errorf("%w of %q: %w", ErrInvalidValue, cfg.Key, err)
-			}
-			setErr(err)
+			return report
 		},
 	})
 	if ctx.Err() == nil {
@@ -152,7 +157,7 @@ func (cfg Config[T]) load(raw configrecord.Value) (T, error) {
 
 func (cfg Config[T]) decode(raw configrecord.Value) (value T, err error) {
 	if cfg.Decode != nil {
-		return cfg.Decode(raw.Data)
+		return cfg.Decode(bytes.Clone(raw.Data)) // it may modify its input
 	}
 	if err := json.Unmarshal(raw.Data, &value); err != nil {
 		return value, err

@@ -29,7 +29,7 @@ const (
 	firstBackoff, maxBackoff = 100 * time.Millisecond, 10 * time.Second
 )
 
-// ReaderConfig configures [Follow]. Client, Key and Apply are required.
+// ReaderConfig configures [Follow]. Client, Key and Select are required.
 type ReaderConfig struct {
 	Client *sdk.Client
 	Key    string
@@ -37,29 +37,24 @@ type ReaderConfig struct {
 	Host, Program string
 	Logger        *slog.Logger
 
-	// Apply puts a value into use. If it fails, the previous value must stay in effect. It is not
-	// called for the data in use, and therefore not at a commit.
-	Apply func(context.Context, configrecord.Value) error
-	// Observe, if set, is called after each selection, before it is reported. The error is
-	// [ErrNoKey], or Apply's error for the stored value.
-	Observe func(inUse configrecord.Value, err error)
-	// Retry, if set, receives a signal when a rejected stored value should be applied again.
+	// Select puts a value of the view into use, by the rule of [configrecord.Selector], and returns
+	// the report. Follow adds the version, host and program. The lease is renewed while it runs.
+	Select func(configrecord.View) configrecord.Report
+	// Retry, if set, receives a signal when Select would return another report.
 	Retry <-chan struct{}
 }
 
 // A follower is the state of Follow. Its other goroutines share only wake and lease.
 type follower struct {
 	ReaderConfig
-	record   string
-	selector configrecord.Selector
-	view     configrecord.View
-	wake     chan struct{}
-	lease    atomic.Int64 // 0 if there is none
+	record string
+	wake   chan struct{}
+	lease  atomic.Int64 // 0 if there is none
 	// watchRecords starts the watches of the records, once the reader is known to have access.
 	watchRecords func()
 }
 
-// Follow applies the key's values and takes part in its rollouts. It calls the callbacks in the
+// Follow applies the key's values and takes part in its rollouts. It calls Select in the
 // calling goroutine, and returns when ctx ends, the client is closed, or the first read of the key
 // fails permanently.
 func Follow(ctx context.Context, cfg ReaderConfig) error {
@@ -100,19 +95,19 @@ func Follow(ctx context.Context, cfg ReaderConfig) error {
 func (f *follower) start(ctx context.Context) error {
 	backoff := retry.Jittered(firstBackoff, time.Second)
 	for timeout := max(staleStartDelay-clientinfo.Waited(ctx), time.Second); ; timeout = requestTimeout {
-		err := f.readKey(ctx, timeout)
+		stored, err := f.readKey(ctx, timeout)
 		if err == nil {
-			f.selectValue(ctx)
-			f.observe()
+			f.Select(configrecord.View{Stored: stored})
 		}
 		if !isTransient(err) {
 			return err
 		}
 
-		// Stale data does not show that the key is missing or invalid, so only a success counts.
-		if f.readKey(ctx, requestTimeout, sdk.WithSerializable()) == nil && f.selectValue(ctx).Using != 0 {
+		// Stale data does not show that the key is missing.
+		stored, _ = f.readKey(ctx, requestTimeout, sdk.WithSerializable())
+		if stored.Revision != 0 {
 			f.Logger.Warn("the cluster does not answer; starting with a value that may be stale", "error", err)
-			f.observe()
+			f.Select(configrecord.View{Stored: stored, Stale: true})
 			return nil
 		}
 		if !backoff.Wait(ctx) {
@@ -150,9 +145,6 @@ func (f *follower) run(ctx context.Context) error {
 		case <-again:
 		case <-f.wake:
 		case <-f.Retry:
-			f.selector.RetryStored()
-			f.selectValue(ctx) // a retry needs no cluster
-			f.observe()
 		}
 	}
 }
@@ -160,11 +152,12 @@ func (f *follower) run(ctx context.Context) error {
 // refresh reads the records, selects a value and reports it.
 func (f *follower) refresh(ctx context.Context) error {
 	r, err := send(ctx, f.Client, sdk.Txn{Then: viewOps(f.Key, sdk.OpGet(f.record))})
-	if err != nil {
-		if errors.Is(err, sdk.ErrPermissionDenied) && f.readKey(ctx, requestTimeout) == nil {
-			f.selectValue(ctx)
-			f.observe()
+	if errors.Is(err, sdk.ErrPermissionDenied) {
+		if stored, err := f.readKey(ctx, requestTimeout); err == nil {
+			f.Select(configrecord.View{Stored: stored})
 		}
+	}
+	if err != nil {
 		return err
 	}
 	f.watchRecords()
@@ -175,48 +168,16 @@ func (f *follower) refresh(ctx context.Context) error {
 		previous = reports[0]
 	}
 	view.Rank = previous.CreateRevision
-	f.view = view
-
-	report := f.selectValue(ctx)
-	f.observe()
-	return f.writeReport(ctx, report, previous)
+	return f.writeReport(ctx, f.Select(view), previous)
 }
 
-// readKey replaces the view with one that has only the stored value.
-func (f *follower) readKey(ctx context.Context, timeout time.Duration, opts ...sdk.Option) error {
+// readKey returns the stored value, which is zero after an error.
+func (f *follower) readKey(ctx context.Context, timeout time.Duration, opts ...sdk.Option) (configrecord.Value, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	r, err := f.Client.Get(ctx, f.Key, opts...)
-	if err == nil {
-		f.view = configrecord.View{Stored: storedValue(r)}
-	}
-	return err
-}
-
-func (f *follower) selectValue(ctx context.Context) configrecord.Report {
-	return f.selector.Select(f.view, func(v configrecord.Value) error {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-
-		v.Data = bytes.Clone(v.Data) // a parser may modify its input
-		err := f.Apply(ctx, v)
-		if err != nil {
-			f.Logger.Warn("rejected a value", "revision", v.Revision, "offered", v.Offered, "error", err)
-		}
-		return err
-	})
-}
-
-func (f *follower) observe() {
-	err := f.selector.Err(f.view.Stored)
-	if f.view.Stored.Revision == 0 {
-		err = ErrNoKey
-	}
-	if f.Observe != nil {
-		f.Observe(f.selector.InUse(), err)
-	}
+	return storedValue(r), err
 }
 
 // writeReport replaces the previous report if it differs. The comparison keeps a delayed write from

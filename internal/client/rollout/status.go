@@ -3,9 +3,7 @@ package rollout
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -90,34 +88,6 @@ func Read(ctx context.Context, c *sdk.Client, key string) (Status, error) {
 		return Status{}, fmt.Errorf("read %s and its records under %s: %w", key, configrecord.Root, err)
 	}
 	return parseStatus(key, r), nil
-}
-
-// List returns the status of each key under prefix that has an offer or a reader, in key order. It
-// omits keys that the caller may not read.
-func List(ctx context.Context, c *sdk.Client, prefix string) ([]Status, error) {
-	keys := make(map[string]bool)
-	for _, root := range []string{configrecord.Offers, configrecord.Reports} {
-		r, err := c.Get(ctx, root+prefix, sdk.WithPrefix(), sdk.WithKeysOnly())
-		if err != nil {
-			return nil, err
-		}
-		for _, kv := range r.KVs {
-			if key, ok := configrecord.KeyOf(kv.Key); ok {
-				keys[key] = true
-			}
-		}
-	}
-
-	var list []Status
-	for _, key := range slices.Sorted(maps.Keys(keys)) {
-		switch s, err := Read(ctx, c, key); {
-		case err == nil:
-			list = append(list, s)
-		case !errors.Is(err, sdk.ErrPermissionDenied):
-			return nil, err
-		}
-	}
-	return list, nil
 }
 
 func statusOps(key string) []sdk.Op {

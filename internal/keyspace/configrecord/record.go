@@ -128,14 +128,19 @@ func ParseReport(data []byte) (Report, bool) {
 	if json.Unmarshal(data, &r) != nil || r.Version != Version {
 		return Report{}, false
 	}
-	r.Host, r.Program, r.Refusal, r.Error = oneLine(r.Host), oneLine(r.Program), oneLine(r.Refusal), oneLine(r.Error)
-	return r, true
+	return r.normalize(), true
 }
 
-// Encode returns the stored form of r.
+// Encode returns the stored form of r, with the current version and shortened texts.
 func (r Report) Encode() []byte {
-	data, _ := json.Marshal(r) // no field can fail
+	data, _ := json.Marshal(r.normalize()) // no field can fail
 	return data
+}
+
+func (r Report) normalize() Report {
+	r.Version = Version
+	r.Host, r.Program, r.Refusal, r.Error = oneLine(r.Host), oneLine(r.Program), oneLine(r.Refusal), oneLine(r.Error)
+	return r
 }
 
 // oneLine shortens s to maxText characters, and replaces unprintable ones with spaces.

@@ -27,6 +27,23 @@ type View struct {
 	Offer   *Offer
 	// Rank is the create revision of the reader's report, or 0 if it has none.
 	Rank int64
+	// Stale is true if the view was read without a quorum.
+	Stale bool
+}
+
+// Admitted returns the offered value if the reader should use it, and the step if it must answer.
+// During a withdrawal, only a reader that already uses the offer is admitted.
+func (v View) Admitted(inUse Value) (offered Value, step int64) {
+	o := v.Offer
+	if !o.ValidFor(v.Cluster, v.Stored.Revision) || v.Rank == 0 || v.Rank > o.Ask {
+		return Value{}, 0
+	}
+
+	offered = Value{Data: o.Value, Revision: o.ID, Offered: true}
+	if v.Rank > o.Admit || (o.Failure != "" && !inUse.Equal(offered)) {
+		return Value{}, o.Step
+	}
+	return offered, o.Step
 }
 
 // A Selector decides which value a reader uses. The zero Selector uses none yet.
@@ -46,17 +63,7 @@ type rejection struct {
 // data that is in use, or for a value that apply has rejected. The caller adds its host and program
 // to the report.
 func (s *Selector) Select(v View, apply func(Value) error) Report {
-	report := Report{Version: Version}
-
-	var offered Value
-	if o := v.Offer; o.ValidFor(v.Cluster, v.Stored.Revision) && v.Rank > 0 && v.Rank <= o.Ask {
-		report.Step = o.Step
-		value := Value{Data: o.Value, Revision: o.ID, Offered: true}
-		if v.Rank <= o.Admit && (o.Failure == "" || s.inUse.Equal(value)) {
-			offered = value
-		}
-	}
-
+	offered, step := v.Admitted(s.inUse)
 	candidates := []Value{offered, v.Stored, s.fallback}
 	s.rejected = slices.DeleteFunc(s.rejected, func(r rejection) bool {
 		return !slices.ContainsFunc(candidates, r.value.Equal)
@@ -67,9 +74,10 @@ func (s *Selector) Select(v View, apply func(Value) error) Report {
 		}
 	}
 
-	report.Using = s.inUse.Revision
-	report.Refusal, report.Error = describe(s.Err(offered)), describe(s.Err(v.Stored))
-	return report
+	return Report{
+		Using: s.inUse.Revision, Step: step,
+		Refusal: describe(s.Err(offered)), Error: describe(s.Err(v.Stored)),
+	}
 }
 
 // use tries to put v into use, and reports whether it succeeded.
@@ -92,9 +100,6 @@ func (s *Selector) use(v Value, apply func(Value) error) bool {
 	return true
 }
 
-// InUse returns the value in use.
-func (s *Selector) InUse() Value { return s.inUse }
-
 // Err returns the error with which v was rejected, if v was a candidate of the last Select.
 func (s *Selector) Err(v Value) error {
 	for _, r := range s.rejected {
@@ -105,14 +110,9 @@ func (s *Selector) Err(v Value) error {
 	return nil
 }
 
-// RetryStored makes the next Select try rejected stored values again. An offer's refusal is final.
-func (s *Selector) RetryStored() {
-	s.rejected = slices.DeleteFunc(s.rejected, func(r rejection) bool { return !r.value.Offered })
-}
-
 func describe(err error) string {
 	if err == nil {
 		return ""
 	}
-	return cmp.Or(oneLine(err.Error()), "no reason given")
+	return cmp.Or(err.Error(), "no reason given")
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/keyspace/configrecord"
 )
 
 // This file and its siblings live_*.go apply one rule to live records, which are the keys that the
@@ -20,7 +21,7 @@ var (
 	// clusterRecord matches the records that describe one cluster, and mean nothing in another.
 	clusterRecord = prefixes{
 		keyspace.Hosts, keyspace.Vanished, keyspace.Links, keyspace.Backups, keyspace.Replicas, keyspace.DataCentre,
-		keyspace.Suspects, keyspace.Kept,
+		keyspace.Suspects, keyspace.Kept, configrecord.Root,
 	}
 
 	// participant matches what follows NAME/ in the key of a recipe's client: LEASE-NONCE.

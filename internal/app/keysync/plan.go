@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/keyspace/configrecord"
 )
 
 // An Action is what a plan does to a key.
@@ -54,7 +55,7 @@ const (
 	FlagsKey     Reason = "consul-flags"  // it stores another key's flags, which belong to that key
 	ConsulLock   Reason = "consul-lock"   // it is a Consul session or lock record, or a session holds it
 	ChangedLater Reason = "changed-later" // it changed after the span of revisions that is undone
-	InUse        Reason = "in-use"        // it is a live record, and is not missing
+	InUse        Reason = "in-use"        // it is a live record that is not missing, or must stay so
 	Expired      Reason = "expired"       // its deadline has passed, or its topic has trimmed it
 	NumberTaken  Reason = "number-taken"  // it is a message whose sequence number a newer one has
 	Partial      Reason = "partial"       // it needs another key of its queue or topic, which stays missing
@@ -309,6 +310,8 @@ func reservedReason(prefix, key string, system bool) Reason {
 	switch {
 	case strings.HasPrefix(key, SystemPrefix) && !system && !strings.HasPrefix(prefix, SystemPrefix):
 		return System
+	case strings.HasPrefix(key, configrecord.Root): // readers would apply an offer that came back
+		return InUse
 	case strings.HasPrefix(key, flagsPrefix):
 		return FlagsKey
 	case strings.HasPrefix(key, keyspace.ConsulLocks), strings.HasPrefix(key, keyspace.ConsulSessions):

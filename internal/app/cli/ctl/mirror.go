@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/internal/app/keysync"
+	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -52,6 +53,7 @@ Keys that would do harm at the destination are not copied: those of queue consum
 which would hold items forever, and the markers of lock waiters. Nor are the source's records of its
 hosts, links, backups and data centre, unless --prefix is inside /muster/. All other keys replace
 those of the destination, so give a --prefix if that is in use. To share services, use 'muster link'.
+The offers and reports of 'config publish' are never copied.
 
 The number of changes applied is printed every 30 seconds. To resume after an interruption, set
 --rev to the revision after the last one copied.`,
@@ -187,7 +189,9 @@ func (m *mirror) copyAll(ctx context.Context) (rev int64, err error) {
 // records is copied if the prefix asks for it, or if it gets a name that means nothing to Muster.
 func (m *mirror) skips(key string) bool {
 	asked := strings.HasPrefix(m.prefix, keysync.SystemPrefix)
-	if !keysync.IsLocal(key) || strings.HasPrefix(key, keysync.SystemPrefix) && (asked || m.destKey(key) != key) {
+	harmless := !keysync.IsLocal(key) ||
+		(strings.HasPrefix(key, keysync.SystemPrefix) && (asked || m.destKey(key) != key))
+	if harmless && !strings.HasPrefix(m.destKey(key), configrecord.Root) {
 		return false
 	}
 	m.noted.Do(func() {

@@ -103,6 +103,7 @@ func Serve(ctx context.Context, local server.InProcess, cfg Config) error {
 		"keys":            {a.keys, "prefix flat search" + page + moment},
 		"deleted":         {a.deleted, "prefix" + page + moment},
 		"history":         {a.history, "key limit" + moment},
+		"config":          {a.showSetting, "key limit"},
 		"leases":          {a.leases, "id" + page},
 		"locks":           {a.locks, "prefix elections" + page},
 		"queues":          {a.listQueues, "prefix" + page},

@@ -82,7 +82,7 @@ func isRoot(ctx context.Context, v *machine.View) bool {
 func (a *API) diagnose(v *machine.View, permit machine.Permit, root bool, s *survey) diagnosis {
 	r := currentReader(v, permit, root)
 	state, notes := a.problemState(r, s)
-	a.addQueues(state, r)
+	a.addRecipes(state, r)
 	d := diagnosis{state: state}
 	d.found, d.Down = problem.FindWithOutages(state)
 	d.Head = Head{Rev: v.KV.Rev(), NewestRev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Stale: a.lacksQuorum(s)}

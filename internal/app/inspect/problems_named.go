@@ -32,7 +32,7 @@ func (a *API) namedMetrics(ctx context.Context) []*dto.MetricFamily {
 	}
 	r := currentReader(v, permit, isRoot(ctx, v))
 	state, _ := a.problemState(r, a.surveys.latest()) // the scrape has just begun a survey
-	a.addQueues(state, r)
+	a.addRecipes(state, r)
 	found, services := problem.FindWithServices(state)
 
 	problems := ops.NewGauges("muster_problem", "1 for each current problem that the scraper may see.",

@@ -19,7 +19,8 @@ import (
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
-// problemState collects the input of the rules except for the queues, and notes on what they cannot check.
+// problemState collects the input of the rules except for the recipes, and notes on what they
+// cannot check.
 func (a *API) problemState(r *reader, s *survey) (*problem.State, []phrase.Phrase) {
 	h := dater{a, r.at, a.sample()}
 	state, notes := &problem.State{Now: time.Now(), Readable: r.readable}, []phrase.Phrase{}
@@ -84,11 +85,12 @@ func replicas(at *mvcc.Moment) (copies []linkstate.Copy) {
 	return copies
 }
 
-// addQueues adds the queues to a state. Their index reads every changed key, so it is updated only on
-// demand.
-func (a *API) addQueues(state *problem.State, r *reader) {
+// addRecipes adds the queues and the settings to a state. The history must not call it: the queues'
+// index reads every changed key, and every viewer would see the errors of a setting's readers.
+func (a *API) addRecipes(state *problem.State, r *reader) {
 	if !r.view.HasAlarm(pb.AlarmType_CORRUPT) {
 		state.Queues = a.queuesWithDeadLetters(r, dater{a, r.at, a.sample()})
+		state.Settings = a.unsettledSettings(r)
 	}
 }
 

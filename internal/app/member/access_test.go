@@ -81,6 +81,7 @@ func routes() map[string]route {
 		"GET /v1/inspect/may":             {"-xoo", "/v1/inspect/may?user=alice&key=k", ""},
 		"GET /v1/inspect/holders":         {"-xxo", "/v1/inspect/holders", ""},
 		"GET /v1/inspect/top":             {"-xxo", "/v1/inspect/top", ""},
+		"GET /v1/inspect/config":          {"-xoo", "/v1/inspect/config?key=/app/k", ""},
 		"GET /v1/inspect/history":         {"-xoo", "/v1/inspect/history?key=/app/k", ""},
 		"GET /v1/inspect/leases":          {"-xxo", "/v1/inspect/leases?id=7", ""},
 		"GET /v1/inspect/service":         {"-xoo", "/v1/inspect/service?name=web", ""},

@@ -78,7 +78,7 @@ interrupted by the server, 75 lock taken, 128 invalid arguments, 130 and 143 ter
 		}
 	}
 	add(groupKV, getCommand(g), putCommand(g), delCommand(g), txnCommand(g), watchCommand(g), leaseCommand(g), compactionCommand(g),
-		undoCommand(g), exportCommand(g), importCommand(g))
+		undoCommand(g), exportCommand(g), importCommand(g), configCommand(g))
 	add(groupConcurrency, lockCommand(g), electCommand(g), semaphoreCommand(g), barrierCommand(g), groupCommand(g),
 		queueCommand(g), topicCommand(g))
 	add(groupCluster, memberCommand(g), clusterCommand(g), endpointCommand(g), moveLeaderCommand(g), alarmCommand(g), quotaCommand(g), pkiCommand(g), snapshotCommand(g),

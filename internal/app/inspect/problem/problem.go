@@ -24,6 +24,7 @@ import (
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
@@ -43,6 +44,8 @@ const (
 	ServiceDegraded   Kind = "service_degraded"
 	AgentStuck        Kind = "agent_stuck"
 	DeadLetters       Kind = "dead_letters"
+	ConfigRejected    Kind = "config_rejected"
+	ConfigAbandoned   Kind = "config_abandoned"
 	Certificate       Kind = "certificate"
 	BackupLate        Kind = "backup_late"
 	BackupUnverified  Kind = "backup_unverified"
@@ -51,7 +54,7 @@ const (
 // Kinds lists all kinds, in the order in which problems of equal severity are listed.
 var Kinds = []Kind{
 	Cluster, ServiceDown, HostLost, ServiceVanished, ServiceFailedOver, LinkStale, Quota, ServiceDegraded, AgentStuck, DeadLetters, Certificate,
-	BackupLate, BackupUnverified,
+	BackupLate, BackupUnverified, ConfigRejected, ConfigAbandoned,
 }
 
 // A Severity says how urgent a problem is.
@@ -90,6 +93,7 @@ type Problem struct {
 	DC       string   `json:"dc,omitempty"`
 	Queue    []byte   `json:"queue,omitempty"`
 	Prefix   []byte   `json:"prefix,omitempty"`
+	Key      []byte   `json:"key,omitempty"`
 }
 
 // A Start says when a condition began. The zero value means that the time is unknown.
@@ -168,6 +172,8 @@ type State struct {
 	Quotas   []machine.PrefixQuota
 	Queues   []Queue  // the queues with dead letters that the caller may read
 	Backups  []Backup // the archives whose records the caller may read
+	// Settings holds the settings that may have a problem, if the caller may read them.
+	Settings []rollout.Status
 	// Enrollment is nil unless the cluster has CAs and the caller is root.
 	Enrollment *Enrollment
 }
@@ -209,6 +215,7 @@ func evaluate(s *State) *evaluation {
 	e.checkLinks()
 	e.checkQuotas()
 	e.checkQueues()
+	e.checkSettings()
 	e.checkCertificates()
 	e.checkBackups()
 	slices.SortFunc(e.found, func(a, b Finding) int { return strings.Compare(a.Position, b.Position) })

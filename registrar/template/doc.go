@@ -23,6 +23,8 @@
 //     (ownership.go).
 //   - Each installed file is followed by a successful reload. A failed reload is retried, even
 //     after a restart.
+//   - A file holds at most one offered value of the function "config", and only while its earlier
+//     content is saved. The offer is accepted only after the reload has succeeded (offer.go).
 //
 // Commands run without a shell. The caller must take them from a file that only an administrator
 // can write.

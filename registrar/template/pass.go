@@ -35,6 +35,7 @@ type pass struct {
 	dropped    map[string][]droppedInstance
 	remote     map[string]json.RawMessage
 	keys       map[span][]sdk.KV
+	settings   map[string]int64 // the revision of each value that "config" has returned
 	kept       []string
 	stale      []string
 
@@ -52,7 +53,7 @@ func newPass(ctx context.Context, w *worker, snap *catalog.Snapshot) *pass {
 	return &pass{
 		ctx: ctx, w: w, snap: snap, heldKeys: w.keys.rev != 0, read: map[catalog.ServiceName]bool{}, topics: map[catalog.Topic]bool{},
 		lists: map[string][]instance{}, rebooting: map[string]bool{}, remote: map[string]json.RawMessage{}, keys: map[span][]sdk.KV{},
-		now: time.Now(), dropped: map[string][]droppedInstance{},
+		now: time.Now(), dropped: map[string][]droppedInstance{}, settings: map[string]int64{},
 	}
 }
 
@@ -60,7 +61,7 @@ func (p *pass) funcs() template.FuncMap {
 	pad := scratch{}
 	return template.FuncMap{
 		"service": p.service, "services": p.services, "node": p.node, "nodes": p.nodes, "datacenters": p.datacenters,
-		"key": p.key, "keyExists": p.keyExists, "keyOrDefault": p.keyOrDefault,
+		"key": p.key, "keyExists": p.keyExists, "keyOrDefault": p.keyOrDefault, "config": p.config,
 		"ls": p.lister(false, false), "safeLs": p.lister(false, true), "tree": p.lister(true, false), "safeTree": p.lister(true, true),
 		"executeTemplate": p.executeTemplate, "scratch": func() scratch { return pad },
 	}

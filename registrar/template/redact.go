@@ -37,6 +37,9 @@ var (
 	quoted = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 )
 
+// redactOnly is an empty span, under which a redactor gets values that are not those of a key.
+var redactOnly = span{key: "/", end: "/"}
+
 // A redactor removes secrets from messages. It treats the values of all keys that a rendering has
 // read as secrets.
 type redactor struct {

@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"iter"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,7 +22,7 @@ import (
 type Config struct {
 	// Catalog supplies the services. Its changes must be passed to [Renderer.Changed].
 	Catalog *catalog.Catalog
-	// Client reads keys and the registry's history.
+	// Client reads keys and the registry's history, and reports to the rollouts of settings.
 	Client *sdk.Client
 	// Node is this host's name.
 	Node string
@@ -27,7 +30,8 @@ type Config struct {
 	// yet. While it drains, a file keeps this host's instances if no others are left.
 	Registrar *registrar.Registrar
 	// StateDir, if set, is an existing directory for state that must survive a restart: the expired
-	// or failing instances that files still list, and the reloads that are pending.
+	// or failing instances that files still list, the reloads that are pending, and the files to
+	// restore after an offer.
 	StateDir string
 	Logger   *slog.Logger
 }
@@ -113,7 +117,9 @@ func (r *Renderer) start(ctx context.Context, jobs []job) error {
 	workers := make([]*worker, len(jobs))
 	for i, j := range jobs {
 		workers[i] = newWorker(&r.cfg, j, previous[j.Dest])
+		delete(previous, j.Dest)
 	}
+	retireAll(ctx, maps.Values(previous))
 	r.workers.Store(&workers)
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var running sync.WaitGroup
@@ -127,14 +133,23 @@ func (r *Renderer) start(ctx context.Context, jobs []job) error {
 	return nil
 }
 
-// Close stops rendering and leaves the files in place. A running reload command has a few seconds
-// to finish.
+func retireAll(ctx context.Context, workers iter.Seq[*worker]) {
+	var retiring sync.WaitGroup
+	for w := range workers {
+		retiring.Go(func() { w.retire(ctx) })
+	}
+	retiring.Wait()
+}
+
+// Close stops rendering and leaves the files in place, except that it restores a file that holds an
+// offered value. A running reload command has a few seconds to finish.
 func (r *Renderer) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.stop != nil {
 		r.stop()
 		r.stop = nil
+		retireAll(context.Background(), slices.Values(*r.workers.Load()))
 	}
 }
 

@@ -33,6 +33,29 @@ test('keys', async (t) => {
     assert.deepEqual([saved.text, saved.lease], ['mine', lease])
   })
 
+  await t.test('a setting shows who uses which value, and its problem links to it', async () => {
+    await cluster.put('limits', 'bad')
+    const { header } = await cluster.call('/v3/kv/range', { key: base64('limits') })
+    const stored = Number((await cluster.get('limits')).mod_revision)
+    const lease = await cluster.lease()
+    const report = (host, fields) =>
+      cluster.put(`_muster/config/readers/limits#${host}`, JSON.stringify({ v: 1, host, program: 'shop', ...fields }), lease)
+    const row = (host) => tab.page.getByRole('row').filter({ hasText: host })
+    await report('old-host', { using: 1, error: 'trailing comma' })
+    await report('new-host', { using: stored })
+    await tab.visit('overview')
+    await tab.press('limits', tab.page.locator('[data-kind=config_rejected] [data-field=links]'))
+    await tab.sees('rejects the stored value: trailing comma', row('old-host'))
+    await tab.sees('stored value', row('new-host'))
+
+    const offer = { v: 1, value: base64('good'), cluster: header.cluster_id, base: stored, due: Math.floor(Date.now() / 1000) }
+    await cluster.put('_muster/config/next/limits', JSON.stringify(offer))
+    await report('new-host', { using: Number((await cluster.get('_muster/config/next/limits')).create_revision) })
+    await tab.sees('1 of 2 readers use it')
+    await tab.sees('offered value', row('new-host'))
+    await cluster.ctl('del', '_muster/config/', '--prefix')
+  })
+
   await t.test('a key is created, deleted, seen in the past and restored', async () => {
     await tab.press('New key')
     await tab.type('Key', 'shared-id')

@@ -36,6 +36,8 @@ export type ProblemKind =
   | 'agent_stuck'
   | 'link_stale'
   | 'dead_letters'
+  | 'config_rejected'
+  | 'config_abandoned'
   | 'quota'
   | 'cluster'
   | 'certificate'
@@ -59,6 +61,16 @@ export type Problem = {
   dc?: string
   queue?: string
   prefix?: string
+  key?: string
+}
+
+export type SettingReader = {
+  rank: number
+  host: string
+  program: string
+  uses: 'stored' | 'offered' | 'earlier' | 'none' | 'unknown'
+  summary: Phrase
+  notes?: Phrase[]
 }
 
 export type HostState = 'up' | 'suspect' | 'lost' | 'left' | 'unknown'
@@ -165,6 +177,7 @@ type Answers = Record<`explain/${Subject}`, Explanation> & {
   locks: Paged & { locks: Lock[] }
   queues: Paged & { queues: Queue[] }
   service: Head & { instances: Registration[] }
+  config: Head & { count: number; readers: SettingReader[]; rollout?: { state: string; summary: Phrase } }
   dns: { server: string; answers: Answer[]; filtered?: boolean }
   holders: { holders: RoleHolder[]; more: boolean }
   may: { allowed: boolean; why: Phrase }

@@ -16,6 +16,7 @@ import { History } from './History'
 import { KeyCard } from './KeyCard'
 import { KeyList } from './KeyList'
 import { moveInTree } from './moveInTree'
+import { Readers } from './Readers'
 import { RevisionSlider } from './RevisionSlider'
 
 export function Keys() {
@@ -62,6 +63,7 @@ export function Keys() {
         </nav>
         <div id="selection" class="stack" tabIndex={-1}>
           {key && <KeyCard key={`value ${key}`} name={key} rev={rev} />}
+          {key && !rev && <Readers key={`readers ${key}`} name={key} />}
           {key && <History key={`history ${key}`} name={key} rev={rev} />}
           {!key && shownFolder && <FolderCard folder={shownFolder} rev={rev} />}
           {!key && !shownFolder && (

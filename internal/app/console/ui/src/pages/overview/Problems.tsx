@@ -22,6 +22,8 @@ const kindNames = (): Record<ProblemKind, string> => ({
   agent_stuck: t('Stuck agents'),
   link_stale: t('Stale links'),
   dead_letters: t('Dead letters'),
+  config_rejected: t('Rejected settings'),
+  config_abandoned: t('Abandoned rollouts'),
   quota: t('Quota'),
   cluster: t('Cluster'),
   certificate: t('Certificates'),

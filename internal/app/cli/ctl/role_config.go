@@ -30,7 +30,7 @@ func (c *configGrants) extend(r prefixRole) (prefixRole, error) {
 	for _, p := range slices.Concat(c.config, c.publish) {
 		for _, own := range []string{keyspace.Root, configrecord.Root} {
 			if interval.Prefix([]byte(p)).Overlaps(interval.Prefix([]byte(own))) {
-				return r, badArgs("the prefix %s overlaps Muster's own keys under %s: use one such as settings/", p, own)
+				return r, badArgs("the prefix %s overlaps Muster's keys under %s: use one such as settings/", p, own)
 			}
 		}
 		if err := configrecord.CheckKey(p); err != nil {

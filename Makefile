@@ -453,14 +453,15 @@ console-test: build $(CONSOLE_TOOLS) ## Type-check the console and test it in a 
 	$(CONSOLE) run check
 	$(CONSOLE) test
 
-PYTHON_FILES = sdk/python/muster.py examples/http-recipes/worker.py internal/test/e2e/testdata/apps/app.py \
+CLIENT_APPS  = internal/test/e2e/testdata/apps
+PYTHON_FILES = sdk/python/muster.py examples/http-recipes/worker.py $(wildcard $(CLIENT_APPS)/*.py) \
                internal/test/compat/testdata/describe.py
-NODE_FILES   = sdk/node/muster.mjs internal/test/e2e/testdata/apps/app.mjs
+NODE_FILES   = sdk/node/muster.mjs $(wildcard $(CLIENT_APPS)/*.mjs)
 NODE_BIN     = internal/app/console/ui/node_modules/.bin
 lint-clients: $(CONSOLE_TOOLS) ## Lint and type-check the Python and Node clients; needs make deps FOR=ecosystem
 	flake8 --max-line-length 120 $(PYTHON_FILES) sdk/python/setup.py
 	mypy --strict --python-version 3.10 --cache-dir $(BIN)/mypy $(PYTHON_FILES)
-	shellcheck internal/test/e2e/testdata/apps/app.sh
+	shellcheck $(CLIENT_APPS)/app.sh examples/publish/publish.sh
 	$(NODE_BIN)/tsc --project .ci/tsconfig.types.json
 	@diff -u sdk/node/muster.d.mts $(BIN)/types/muster.d.mts || { echo "run 'make client-types'" >&2; exit 1; }
 	$(NODE_BIN)/tsc --project .ci

@@ -637,7 +637,11 @@ class Value {
     this.data = data
     this.revision = Number(revision)
     this.offered = offered
-    this.id = `${offered} ${revision} ${data}` // a restored cluster may repeat revisions
+  }
+
+  /** Includes the data, because a restored cluster may repeat revisions. */
+  get id() {
+    return `${this.offered} ${this.revision} ${this.data}`
   }
 }
 

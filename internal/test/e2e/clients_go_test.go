@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/balance"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/recipes/config"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
@@ -40,7 +41,9 @@ func runGoClient(role string) (err error) {
 	}
 	defer c.Close()
 
-	roles := map[string]func(context.Context) error{"work": c.work, "lock": c.lock, "watch": c.watch, "serve": c.serve}
+	roles := map[string]func(context.Context) error{
+		"work": c.work, "lock": c.lock, "watch": c.watch, "serve": c.serve, "config": c.config,
+	}
 	return roles[role](ctx)
 }
 
@@ -84,6 +87,22 @@ func (c goClient) watch(ctx context.Context) error {
 	for value := range limit.Changes(ctx) {
 		fmt.Fprintln(c.log, "value", value)
 	}
+	return nil
+}
+
+func (c goClient) config(ctx context.Context) error {
+	setting, err := config.Open(ctx, config.Config[int]{Client: c.Client, Key: os.Args[2], Apply: func(rate int) error {
+		fmt.Println("rate", rate)
+		if rate == 13 {
+			os.Exit(1)
+		}
+		return nil
+	}})
+	if err != nil {
+		return err
+	}
+	defer setting.Close()
+	<-ctx.Done()
 	return nil
 }
 

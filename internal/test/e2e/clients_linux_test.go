@@ -24,6 +24,8 @@ import (
 //	lock   its fencing token, five times in each turn; two processes compete
 //	watch  "value N" for each value of a key
 //	serve  "found ADDRESS" for the service web; it also registers an instance of app
+//
+// Except in the shell, a further program reads a published setting, as reader.py describes.
 func TestClientsGiveTheSameGuarantees(t *testing.T) {
 	t.Parallel()
 	prereq.Programs(t, "python3", "node", "jq", "curl")
@@ -34,13 +36,18 @@ func TestClientsGiveTheSameGuarantees(t *testing.T) {
 			run  func()
 		}{
 			{"a start", func() { c.start("work", "lock", "lock", "watch", "serve") }},
+			{"readers without rights to offers", c.startReadersWithoutRights},
 			{"an orderly stop", c.stopBusyWorkers},
 			{"a failing dependency", c.failDependency},
 			{"a restart of the agent", c.restartAgent},
 			{"restarts of the members", c.restartMembers},
+			{"an invalid setting", c.publishInvalidSetting},
+			{"a setting that crashes its reader", c.publishCrashingSetting},
+			{"a good setting", func() { c.publishGoodSetting(3) }},
 			{"a compaction", c.compact},
 			{"a start without a quorum", func() { c.startWithout(p.Members()[1:]) }},
 			{"a start without members", func() { c.startWithout(p.Members()) }},
+			{"a good setting after the outages", func() { c.publishGoodSetting(4) }},
 		} {
 			t.Log(time.Now().Format(time.TimeOnly), scenario.name)
 			scenario.run()
@@ -56,6 +63,10 @@ type clients struct {
 	commands map[string]string            // by language
 	running  map[string][]*cluster.Daemon // by role
 	limit    int                          // the value of the watched key
+
+	readers     map[string]string // the commands that read a setting, by language
+	readerCount int               // in each language
+	rate        int               // the last published value
 }
 
 func newClients(t *testing.T, p *cluster.Production) *clients {
@@ -67,12 +78,20 @@ func newClients(t *testing.T, p *cluster.Production) *clients {
 		"python": fmt.Sprintf("PYTHONPATH=%q python3 -B %q/app.py", library, apps),
 		"node":   fmt.Sprintf("node --expose-gc %q/app.mjs", apps),
 	}}
+	c.readers = map[string]string{
+		"go":     c.commands["go"] + " config",
+		"python": fmt.Sprintf("PYTHONPATH=%q python3 -B %q/reader.py", library, apps),
+		"node":   fmt.Sprintf("node %q/reader.mjs", apps),
+	}
 
 	p.Host("laptop").Run(`muster ctl role add apps --for app --services app --prefix apps/
 		muster ctl host-group grant fleet --services app --role apps --local-role apps
+		muster ctl role add settings
+		muster ctl role grant-permission settings read settings/ --prefix
+		muster ctl host-group grant fleet --role settings --local-role settings
 		muster ctl put apps/limit 0`)
 	c.host.Configure("MUSTER_HTTP_LISTEN=127.0.0.1:8521", "MUSTER_ETCD_LISTEN=127.0.0.1:2379",
-		"MUSTER_ETCD_PREFIXES=apps/limit,/muster/v1/")
+		"MUSTER_ETCD_PREFIXES=apps/limit,settings/,/muster/v1/")
 	c.host.Stop()
 	c.host.Start()
 	c.host.Await("muster ctl get apps/limit; curl -f 127.0.0.1:8521/v1/services/web | grep 10.0.0.11")
@@ -253,6 +272,8 @@ func (c *clients) startWithout(members []*cluster.Host) {
 		c.host.Run("rm *." + role)
 		c.start(role)
 	}
+	c.addReaders()
+	c.awaitRate(c.rate, c.readerCount)
 	c.await("watch", fmt.Sprintln("value", c.limit), 1)
 	c.await("serve", "found 10.0.0.11:", 1)
 	for _, m := range members {

@@ -1,5 +1,8 @@
 """The cases of TestThePythonClientSurvivesForksAndEventLoops. MUSTER names the server."""
+# mypy: allow-untyped-defs, allow-untyped-calls, no-check-untyped-defs
 import asyncio
+import atexit
+import base64
 import copy
 import hashlib
 import multiprocessing
@@ -180,6 +183,49 @@ class Forks(Case):
             self.start(lambda: time.sleep(60))
             self.client.stop()
             eventually(lambda: self.contenders() == 1)
+
+
+class Settings(Case):
+    def setUp(self):
+        super().setUp()
+        self.addCleanup(self.client.stop)
+        self.put("first")
+
+    def put(self, value):
+        self.client.request("POST", "/v3/kv/put", {"key": muster._encode(self.name), "value": muster._encode(value)})
+
+    def reports(self):
+        prefix = "_muster/config/readers/" + self.name
+        keys = {"key": muster._encode(prefix + "#"), "range_end": muster._encode(prefix + "$")}
+        return self.client.request("POST", "/v3/kv/range", keys).get("kvs", [])
+
+    def test_a_child_has_its_own_report(self):
+        def run():
+            self.client.config(self.name, len)
+            eventually(lambda: len(self.reports()) == 2)
+            atexit._run_exitfuncs()  # as in a worker of gunicorn
+
+        self.client.config(self.name, len)
+        eventually(self.reports)
+        before = self.reports()
+        self.assert_exit(self.start(run), 0)
+        self.assertEqual(self.reports(), before)
+
+    def test_a_child_of_apply_does_not_answer(self):
+        def apply(value):
+            if value == b"fork" and (child := os.fork()):
+                os.waitpid(child, 0)
+                sys.exit("refused")
+
+        self.client.config(self.name, apply)
+        eventually(self.reports)
+        self.put("fork")
+        eventually(lambda: b"refused" in base64.b64decode(self.reports()[0]["value"]))
+        self.assertEqual(self.reports()[0]["version"], "2")
+
+    def test_an_unfinished_apply_is_no_success(self):
+        with self.assertRaisesRegex(TypeError, "must finish"):
+            self.client.config(self.name, lambda value: (yield))
 
 
 class EventLoops(Case, unittest.IsolatedAsyncioTestCase):

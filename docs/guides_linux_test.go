@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 var secureBlock = regexp.MustCompile("(?s)```sh secure\n(.*?)```")
@@ -64,6 +65,9 @@ func TestGuidesWorkOnAUsedCluster(t *testing.T) {
 		}
 		t.Run(filepath.Base(page), func(t *testing.T) {
 			t.Parallel()
+			if page == "guides/config.md" {
+				prereq.Programs(t, "python3", "node")
+			}
 			cluster.WithProduction(t, func(p *cluster.Production) {
 				h1 := p.Host("h1")
 				h1.Run("sed -i 's/^services:.*/services: []/' /etc/muster/agent.yaml; muster agent reload --data-dir /var/lib/muster-agent")

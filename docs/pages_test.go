@@ -61,6 +61,9 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 			t.Parallel()
 			prereq.Namespaces(t)
 			prereq.Programs(t, "curl", "dig", "jq")
+			if page == "guides/config.md" {
+				prereq.Programs(t, "python3", "node")
+			}
 			if page == "start/agent-tutorial.md" {
 				prereq.Programs(t, "dnsmasq", "python3")
 			}

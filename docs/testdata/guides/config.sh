@@ -1,0 +1,27 @@
+start_server
+start_enrolled_agent --etcd-listen 127.0.0.1:2379
+unset MUSTER_ENROLL_TOKEN
+eventually curl -f 127.0.0.1:2379/v3/kv/range -H 'Muster-Bytes: text' -d '{"key": "app/limits"}'
+mkdir -p node_modules/muster-client
+cp "$docs"/../sdk/node/{muster.mjs,package.json} node_modules/muster-client
+cp "$docs/../sdk/python/muster.py" "$docs/../examples/publish/publish.sh" .
+block python > shop.py
+block js > cart.mjs
+grep -F "$(block go)" "$docs/../examples/publish/main.go" || exit
+#: background python3 shop.py
+#: before node cart.mjs
+expect shop.py 'muster ctl config status app/limits'
+#: background node cart.mjs
+#: before "rate": 0
+expect cart.mjs 'muster ctl config status app/limits'
+#: retry config status
+#: before "rate": 9
+if $secure; then eval "$(block sh)"; fi
+#: after ./publish.sh
+# A canceled job fails, and withdraws its offer.
+echo '{"rate": 10}' > limits.json
+./publish.sh app/limits limits.json --pause 1h > job.log 2>&1 &
+eventually grep '1 of 2' job.log
+kill $!
+if wait $!; then exit 1; fi
+expect '^$' 'muster ctl get _muster/config/next/app/limits'

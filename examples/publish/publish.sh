@@ -1,0 +1,10 @@
+#!/bin/sh
+# Usage: publish.sh KEY FILE [FLAG...]
+#
+# A CI job that publishes a setting. It fails unless the value is stored, and withdraws its offer if
+# it is canceled. MUSTERCTL_PROFILE names a profile whose role has --publish for the key.
+trap 'kill $! 2> /dev/null; wait; muster ctl config abort "$1"; exit 1' INT TERM
+
+# The shell runs a trap during wait, but not during a foreground command.
+muster ctl config publish "$@" &
+wait $!

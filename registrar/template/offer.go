@@ -19,7 +19,7 @@ import (
 //  3. Unless the offer is committed, install a file without it, which makes the command due again.
 //  4. Delete record.Committed.
 //
-// A process that starts with record.Committed set cannot know the outcome, so it restores that file.
+// A process that starts with record.Committed cannot know the outcome, so it restores that file.
 
 // A committedFile is the destination as it was before an offer.
 type committedFile struct {

@@ -15,7 +15,7 @@ import (
 // maxSettings bounds the keys that one template reads with "config", since each needs a lease.
 const maxSettings = 32
 
-// config returns the value of a key, or the value that is offered for it if the file is trying that.
+// config returns the value of a key, or its offered value if the file is trying that.
 func (p *pass) config(key string) (string, error) {
 	if err := configrecord.CheckKey(key); err != nil {
 		return "", err
@@ -78,7 +78,7 @@ type setting struct {
 	}
 }
 
-// exchange passes the state of the rollout to the worker, and returns the worker's last report. Until
+// exchange passes the rollout's state to the worker, and returns the worker's last report. Until
 // the worker has a verdict, that answers an earlier step, and so counts as silence.
 func (s *setting) exchange(v configrecord.View) (report configrecord.Report, stepped bool) {
 	s.mu.Lock()

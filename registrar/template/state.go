@@ -53,7 +53,7 @@ type record struct {
 	Remote map[string]json.RawMessage `json:"remote,omitempty"`
 	// LostOwner is set while the file has an owner or group that locks out its former reader.
 	LostOwner *ownerChange `json:"lost_owner,omitempty"`
-	// Committed is set only while the file may hold an offered value, because it can contain secrets.
+	// Committed is set only while the file may hold an offer, because it can contain secrets.
 	// Earlier releases ignore it and drop it when they save, so it cannot return outdated.
 	Committed *committedFile `json:"committed,omitempty"`
 }

@@ -207,7 +207,7 @@ clean: ## Remove bin/ and dist/
 ##@ Simulation, models and fuzzing
 
 # The packages that check histories against a model.
-MODELS = $(shell grep -rl --include='*_test.go' muster/internal/testutil/modeltest core discovery dnsserver recipes | xargs -n1 dirname | sort -u | sed 's|^|./|')
+MODELS = $(shell grep -rl --include='*_test.go' muster/internal/testutil/modeltest core discovery dnsserver recipes internal/client | xargs -n1 dirname | sort -u | sed 's|^|./|')
 
 models: ## Check random histories against the sequential models (TIME=5m HISTORIES=200)
 	$(GO) test $(MODELS) -run TheModel -count=1 -timeout 0 -args -models=$(TIME)
@@ -427,6 +427,9 @@ bench-proxy: $(ETCD) ## Compare the agent's CPU time per put with etcd grpc-prox
 
 bench-pods: build ## Measure an agent with 110 pods, simulated through Kubernetes' API server; needs make deps FOR=ecosystem
 	MUSTER_E2E_BINARY="$(CURDIR)"/$(BIN)/muster $(GO) test ./internal/test/ecosystem -count=1 -v -run TestFullNodeCosts -pods 110
+
+bench-config: ## Measure the time and the writes of a setting's rollout (READERS=1000 BYTES=1024)
+	$(GO) test ./recipes/config -count=1 -v -run TestRolloutCost -readers $(or $(READERS),1000) -bytes $(or $(BYTES),1024)
 
 bench-backup: ## Measure backup, restore and undo
 	$(GO) test ./internal/test/e2e -count=1 -v -timeout 0 -run TestBackupCost -backup-round 5s

@@ -52,7 +52,7 @@ type Result struct {
 	Revision int64
 	// Unchanged is true if the key already had the value, and Resumed if the offer already existed.
 	Unchanged, Resumed bool
-	// Readers is the number of readers that took part, and Used the most that reported using the offer.
+	// Readers is the number of readers that took part, and Used the most that used the offer.
 	Readers, Used int
 	// Unconfirmed lists, after a withdrawal, the remaining readers that were not seen to return.
 	// After a commit, it lists those that confirmed the value and have left since.

@@ -35,7 +35,10 @@ var trees = []rule{
 	{"protocol", "identity keyspace/. limit", "what clients and members send each other knows neither side"},
 	{"core", "identity keyspace/. limit protocol process/config", "the core knows no client library, no program and no record's format"},
 	{"sdk", "identity keyspace process protocol client/cachefile testutil/cluster", "the SDK must not link the server"},
-	{"client", "sdk identity keyspace/. limit process protocol", "helpers for clients are built on the SDK alone"},
+	{
+		"client", "sdk identity keyspace/. keyspace/configrecord limit process protocol",
+		"helpers for clients are built on the SDK alone",
+	},
 	{"recipes", "sdk client identity keyspace limit protocol testutil/prereq", "recipes are clients of the core"},
 	{"registry", "sdk discovery identity keyspace", "helpers for the registry's readers are built on its records and catalog"},
 	{"discovery", "sdk recipes/lock client consuldef identity keyspace limit process protocol registry", "the registry is a client of the core"},

@@ -9,7 +9,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
@@ -74,9 +73,6 @@ func (cfg Config) Validate() error {
 		return errors.New("replicating keys requires a source prefix and a destination prefix in UTF-8, such as /config/ and /eu/config/")
 	case cfg.To != "" && (overlap(cfg.From, linkstate.Reserved) || overlap(cfg.To, linkstate.Reserved)):
 		return fmt.Errorf("the prefix mapping %q=%q overlaps %s, which is reserved for Muster: choose narrower prefixes", cfg.From, cfg.To, linkstate.Reserved)
-	case cfg.To != "" && (overlap(cfg.From, configrecord.Root) || overlap(cfg.To, configrecord.Root)):
-		return fmt.Errorf("the prefix mapping %q=%q overlaps %s, which holds offered settings: choose other prefixes",
-			cfg.From, cfg.To, configrecord.Root)
 	}
 	return cfg.Source.Validate()
 }

@@ -221,8 +221,6 @@ func TestInvalidLinkIsRejectedWithoutWrites(t *testing.T) {
 			"is replicated from eu":      keys("/a/", "/eu/"),
 			"already the replica of":     keys("/a/", "/eu/config/"),
 			"cannot be replicated again": keys("/us/", "/x/"),
-			"overlaps _muster/config/":   keys("_muster/", "/x/"),
-			"holds offered settings":     keys("/a/", "_muster/config/next/"),
 			"overlaps /muster/":          keys("/a/", "/"),
 			"a destination prefix":       keys("/a/", ""),
 		} {

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 )
 
-// registeredFile names the pod that has passed the sidecar's probe.
+// registeredFile holds a format version, and names the pod that has passed the sidecar's probe.
 const registeredFile = "pod-registered"
 
 // sidecarProbe serves a sidecar's readiness probe. It fails until all of the pod's services are
@@ -21,7 +21,7 @@ type sidecarProbe struct {
 }
 
 func newSidecarProbe(a *agent) *sidecarProbe {
-	p := &sidecarProbe{agent: a, pod: os.Getenv("POD_NAME") + " " + os.Getenv("POD_IP")}
+	p := &sidecarProbe{agent: a, pod: "v1 " + os.Getenv("POD_NAME") + " " + os.Getenv("POD_IP")}
 	saved, err := os.ReadFile(a.cfg.path(registeredFile))
 	p.passed.Store(err == nil && string(saved) == p.pod)
 	return p

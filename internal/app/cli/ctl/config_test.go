@@ -1,7 +1,6 @@
 package ctl
 
 import (
-	"context"
 	"errors"
 	"strings"
 	"sync"
@@ -52,12 +51,12 @@ func (r settingRig) expect(c *running, code int, texts ...string) {
 
 // follow starts readers that refuse the value "bad", and hang on "slow".
 func (r settingRig) follow(c *sdk.Client, hosts ...string) {
-	apply := func(ctx context.Context, v configrecord.Value) error {
+	apply := func(v configrecord.Value) error {
 		switch string(v.Data) {
 		case "bad":
 			return errors.New("trailing comma")
 		case "slow":
-			<-ctx.Done()
+			<-r.t.Context().Done()
 		}
 		return nil
 	}
@@ -65,7 +64,9 @@ func (r settingRig) follow(c *sdk.Client, hosts ...string) {
 	var readers sync.WaitGroup
 	r.t.Cleanup(readers.Wait)
 	for i, host := range hosts {
-		cfg := rollout.ReaderConfig{Client: c, Key: "app/k", Host: host, Program: "shop", Apply: apply}
+		var selector configrecord.Selector
+		cfg := rollout.ReaderConfig{Client: c, Key: "app/k", Host: host, Program: "shop"}
+		cfg.Select = func(v configrecord.View) configrecord.Report { return selector.Select(v, apply) }
 		readers.Go(func() { rollout.Follow(r.t.Context(), cfg) })
 		awaitKeys(r.t, c, configrecord.ReportPrefix("app/k"), i+1)
 	}

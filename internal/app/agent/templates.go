@@ -53,7 +53,7 @@ func (p *templatePart) start(ctx context.Context, a *agent) error {
 	if err != nil {
 		return err
 	}
-	a.onStop(func() error { r.Close(); return nil })
+	a.onStop(func() error { r.Close(); return nil }) //nolint:contextcheck // restoring a file outlasts ctx
 	a.onChange(r.Changed)
 	a.report(func() partStatus { return templateStatus(r.Status()) })
 	a.loaded = append(a.loaded, func() bool {

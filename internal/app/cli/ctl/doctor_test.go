@@ -164,6 +164,9 @@ func newFakeMembers(t *testing.T) (all []*fakeMember, serve func()) {
 	return all, func() {
 		for i, s := range servers {
 			all[i].members = []*pb.Member{members[2], members[0], members[1]}
+			if i == 3 && all[i].cluster != all[0].cluster { // the doctor may examine either endpoint's cluster
+				all[i].members, all[i].leader = members[3:], all[i].ID
+			}
 			s.Start()
 		}
 	}

@@ -96,6 +96,7 @@ func (n *kubeNode) checkBadPodsAreExplained(live *testPod) {
 	reasons := map[*testPod]string{}
 	for annotations, reason := range map[string]string{
 		`muster.name: web, muster.port: http`:                                     "expected a number",
+		`muster.name: web.shop, muster.port: "8080"`:                              "contains a dot",
 		`muster.name: web`:                                                        "needs muster.name and muster.port",
 		`muster.name: web, muster.port: "8081"`:                                   "port-8081",
 		`muster.name: refused, muster.port: "8080"`:                               "cannot be stored",

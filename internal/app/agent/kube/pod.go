@@ -121,9 +121,11 @@ func (p *pod) confine(s *registrar.ServiceConfig, cfg *Config) error {
 	s.Meta["k8s_pod"], s.Meta["k8s_namespace"], s.Meta["k8s_node"] = p.Metadata.Name, own, cfg.Node
 
 	switch grant := own + ":" + s.NS; {
+	case strings.Contains(s.Name, "."): // the registrar would map web.shop to a name that nobody looks up
+		return errors.New("muster.name contains a dot: omit the namespace, which is the pod's")
 	case s.NS != own && !slices.Contains(cfg.AllowNS, grant):
 		return fmt.Errorf("muster.ns is not the pod's namespace: remove it, or give the agents "+
-			"--kubernetes-allow-ns %.130q", grant)
+			"--kubernetes-allow-ns %.130q (agents.allowNamespaces in the chart)", grant)
 	case !strings.HasPrefix(s.ID, p.instanceID()):
 		return errors.New("a pod cannot choose its instance ID: remove muster.id")
 	case slices.ContainsFunc(s.Checks, func(c registrar.CheckConfig) bool { return c.Alias != "" || c.TTL != 0 }):

@@ -143,7 +143,8 @@ func (s *survey) findObstacle(ctx context.Context, e entry) string {
 func (s *survey) findFailingCheck(e entry) (obstacle string) {
 	for key, state := range s.checks() {
 		if !state.Status.Serving() && slices.Contains(e.Refs, key.Instance) {
-			obstacle = max(obstacle, fmt.Sprintf("the check %s of the service %s fails", key.Check, key.Instance.Svc))
+			const format = "the check %s of the service %s fails: see 'muster ctl service show %[2]s.%s'"
+			obstacle = max(obstacle, fmt.Sprintf(format, key.Check, key.Instance.Svc, key.Instance.NS))
 		}
 	}
 	return obstacle

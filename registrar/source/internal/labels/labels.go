@@ -110,7 +110,9 @@ func tooMany(services int) error {
 	return fmt.Errorf("the labels define %d services: at most %d are allowed", services, maxServices)
 }
 
-var errCommand = errors.New("labels cannot define exec or container checks: add a HEALTHCHECK to the container, and its result is used automatically")
+var errCommand = errors.New("labels cannot define exec or container checks: " +
+	"add a HEALTHCHECK to the container, and its result is used automatically; " +
+	"under 'muster agent --kubernetes', add a readiness probe")
 
 func (w *Workload) build(groups map[string]map[string]string) (services []registrar.ServiceConfig, err error) {
 	if len(groups) > maxServices {

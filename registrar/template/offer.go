@@ -226,8 +226,8 @@ func (w *worker) retire(ctx context.Context) {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reloadGrace)
-	defer cancel()
+	// Only the template's timeout applies, because a killed restart can leave the program stopped.
+	ctx = context.WithoutCancel(ctx)
 	err := w.restore(ctx)
 	if err == nil {
 		err = w.reload(ctx)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -294,4 +295,20 @@ func TestAReturnIsReportedOnlyAfterItsCommandHasSucceeded(t *testing.T) {
 		r.expect("old", "current")
 		r.expectReport(true, "")
 	})
+}
+
+// This test takes real time, because a bubble's clock stands still while a command runs.
+func TestAStoppingWorkerWaitsForTheCommandOfARestoredFile(t *testing.T) {
+	t.Parallel()
+	dir, logger := t.TempDir(), slog.New(slog.DiscardHandler)
+	w := &worker{cfg: &Config{Logger: logger}, settings: &settings{restored: true}}
+	w.Dest, w.Timeout = filepath.Join(dir, "out"), time.Minute
+	w.Command = Command{"sleep", fmt.Sprint(2*reloadGrace.Seconds() + 1)}
+	w.state = loadState(dir, w.Dest, logger)
+	w.markReloadDue()
+
+	w.retire(t.Context())
+	if w.state.ReloadDue {
+		t.Error("the command was killed before its timeout")
+	}
 }

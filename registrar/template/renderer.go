@@ -142,7 +142,7 @@ func retireAll(ctx context.Context, workers iter.Seq[*worker]) {
 }
 
 // Close stops rendering and leaves the files in place, except that it restores a file that holds an
-// offered value. A running reload command has a few seconds to finish.
+// offered value and waits for its command. A command that is already running has a few seconds.
 func (r *Renderer) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -3,6 +3,7 @@ package inspect
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -30,7 +31,7 @@ type SettingReader struct {
 	Rank     int64           `json:"rank"`
 	Host     string          `json:"host"`
 	Program  string          `json:"program"`
-	Uses     string          `json:"uses"` // stored, offered, earlier, none or unknown
+	Uses     string          `json:"uses"` // stored, offered, earlier, unreturned, none or unknown
 	Revision int64           `json:"revision"`
 	Summary  phrase.Phrase   `json:"summary"`
 	Notes    []phrase.Phrase `json:"notes,omitempty"`
@@ -65,6 +66,8 @@ func describeReader(s rollout.Status, r rollout.Reader, silent bool) SettingRead
 	switch {
 	case r.Malformed:
 		d.Uses, d.Program = "unknown", r.Record
+	case s.Unreturned(r):
+		d.Uses = "unreturned"
 	case r.Using == 0:
 		d.Uses = "none"
 	case r.Using == s.Stored.Revision:
@@ -134,16 +137,17 @@ func (a *API) readSetting(r *reader, key string) (rollout.Status, bool) {
 	return rollout.NewStatus(key, r.at.Rev(), v, kvs), true
 }
 
-// unsettledSettings returns the settings that have an offer or may have a reader with an error. It
+// unsettledSettings returns the settings that have an offer or may have a reader with a problem. It
 // runs at each scrape, so it does not decode the reports of the others.
 func (a *API) unsettledSettings(r *reader) (list []rollout.Status) {
 	seen := map[string]bool{}
 	for rec := range r.at.Live(prefix(configrecord.Root)) {
-		if !bytes.HasPrefix(rec.Key(), []byte(configrecord.Offers)) && !bytes.Contains(rec.Value(), []byte(`"error"`)) {
+		key, ok := configrecord.KeyOf(string(rec.Key()))
+		if !ok || seen[key] {
 			continue
 		}
 
-		if key, ok := configrecord.KeyOf(string(rec.Key())); ok && !seen[key] {
+		if stored := r.at.Get([]byte(key)); stored != nil && !isSettled(rec.Value(), stored.ModRevision()) {
 			seen[key] = true
 			if s, ok := a.readSetting(r, key); ok {
 				list = append(list, s)
@@ -151,4 +155,11 @@ func (a *API) unsettledSettings(r *reader) (list []rollout.Status) {
 		}
 	}
 	return list
+}
+
+// isSettled reports whether record is a report of the given revision, with no step and no error.
+func isSettled(record []byte, revision int64) bool {
+	_, rest, ok := bytes.Cut(record, fmt.Appendf(nil, `"using":%d`, revision))
+	return ok && bytes.IndexAny(rest, ",}") == 0 &&
+		!bytes.Contains(record, []byte(`"error"`)) && bytes.Contains(record, []byte(`"step":0`))
 }

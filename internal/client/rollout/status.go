@@ -62,6 +62,12 @@ func (s Status) Silent() []Reader {
 	return filter(s.upTo(s.Offer.Ask), func(r Reader) bool { return r.Step != s.Offer.Step })
 }
 
+// Unreturned reports whether r's report still refers to a withdrawn offer. That is briefly true of a
+// healthy reader too.
+func (s Status) Unreturned(r Reader) bool {
+	return s.Offer == nil && s.Stored.Revision != 0 && max(r.Step, r.Using) > s.Stored.Revision
+}
+
 // Using returns the readers that use a revision of the key, or the offer with that ID.
 func (s Status) Using(revision int64) []Reader {
 	return filter(s.Readers, func(r Reader) bool { return r.Using == revision })

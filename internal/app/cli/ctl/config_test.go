@@ -106,6 +106,8 @@ func TestPublishReportsEachOutcome(t *testing.T) {
 	r.run("", "config status app/k", 0, "has not answered")
 	c.interrupt()
 	c.wait()
+	r.run("", "del "+configrecord.OfferKey("app/k"), 0)
+	r.run("", "config status app/k", 0, "h1 shop: has not returned from a rollout", "h2 shop: stored value")
 }
 
 func TestAnInterruptedPublishIsResumedOrAborted(t *testing.T) {

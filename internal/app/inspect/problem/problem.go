@@ -44,6 +44,7 @@ const (
 	ServiceDegraded   Kind = "service_degraded"
 	AgentStuck        Kind = "agent_stuck"
 	DeadLetters       Kind = "dead_letters"
+	ConfigStuck       Kind = "config_stuck"
 	ConfigRejected    Kind = "config_rejected"
 	ConfigAbandoned   Kind = "config_abandoned"
 	Certificate       Kind = "certificate"
@@ -54,7 +55,7 @@ const (
 // Kinds lists all kinds, in the order in which problems of equal severity are listed.
 var Kinds = []Kind{
 	Cluster, ServiceDown, HostLost, ServiceVanished, ServiceFailedOver, LinkStale, Quota, ServiceDegraded, AgentStuck, DeadLetters, Certificate,
-	BackupLate, BackupUnverified, ConfigRejected, ConfigAbandoned,
+	BackupLate, BackupUnverified, ConfigRejected, ConfigAbandoned, ConfigStuck,
 }
 
 // A Severity says how urgent a problem is.

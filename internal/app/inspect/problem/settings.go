@@ -3,6 +3,7 @@ package problem
 import (
 	"net/url"
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/base/termescape"
@@ -10,19 +11,62 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 )
 
+// readerGrace is how long a reader may take to apply the stored value.
+const readerGrace = 2 * time.Minute
+
 func (e *evaluation) checkSettings() {
 	for _, s := range e.Settings {
 		if s.Abandoned(e.Now) {
 			e.add(ConfigAbandoned, Warning, url.PathEscape(s.Key), func() Problem { return e.describeAbandoned(s) })
 		}
 
-		rejecting := slices.DeleteFunc(slices.Clone(s.Readers), func(r rollout.Reader) bool { return r.Error == "" })
+		e.checkStuckReaders(s)
+
+		rejecting := slices.DeleteFunc(slices.Clone(s.Readers), func(r rollout.Reader) bool { return !rejects(s, r) })
 		if len(rejecting) > 0 && s.Stored.Revision != 0 {
 			e.add(ConfigRejected, Warning, url.PathEscape(s.Key), func() Problem {
 				return e.describeRejected(s, rejecting)
 			})
 		}
 	}
+}
+
+// rejects reports whether r has an error that a withdrawn offer does not explain.
+func rejects(s rollout.Status, r rollout.Reader) bool {
+	return r.Error != "" && (s.Offer != nil || r.Using <= s.Stored.Revision)
+}
+
+func (e *evaluation) checkStuckReaders(s rollout.Status) {
+	if s.Offer != nil || s.Stored.Revision == 0 {
+		return
+	}
+
+	changed := e.History.Written(s.Key).later(e.History.Deleted(configrecord.OfferKey(s.Key)))
+	for _, r := range s.Readers {
+		if r.Malformed || rejects(s, r) || (r.Step == 0 && (r.Using == 0 || r.Using == s.Stored.Revision)) {
+			continue
+		}
+		start := changed.later(e.History.Written(r.Record))
+		if r.Error == "" && (start.Since.IsZero() || e.Now.Sub(start.Since) < readerGrace) {
+			continue
+		}
+
+		e.add(ConfigStuck, Warning, url.PathEscape(s.Key), func() Problem { return describeStuck(s, r, start) })
+		return
+	}
+}
+
+func describeStuck(s rollout.Status, r rollout.Reader, start Start) Problem {
+	p := Problem{
+		Key: []byte(s.Key), Start: start,
+		Problem: phrase.New("problem.config_stuck", "key", quote(s.Key), "reader", quote(r.String())),
+		Cause:   phrase.New("cause.config_behind"),
+		Remedy:  phrase.New("remedy.config_stuck", "key", termescape.ShellWord(s.Key)),
+	}
+	if r.Step != 0 || s.Unreturned(r) {
+		p.Cause = phrase.New("cause.config_unreturned")
+	}
+	return p
 }
 
 func (e *evaluation) describeAbandoned(s rollout.Status) Problem {

@@ -36,6 +36,7 @@ export type ProblemKind =
   | 'agent_stuck'
   | 'link_stale'
   | 'dead_letters'
+  | 'config_stuck'
   | 'config_rejected'
   | 'config_abandoned'
   | 'quota'
@@ -68,7 +69,7 @@ export type SettingReader = {
   rank: number
   host: string
   program: string
-  uses: 'stored' | 'offered' | 'earlier' | 'none' | 'unknown'
+  uses: 'stored' | 'offered' | 'earlier' | 'unreturned' | 'none' | 'unknown'
   summary: Phrase
   notes?: Phrase[]
 }

@@ -22,6 +22,7 @@ const kindNames = (): Record<ProblemKind, string> => ({
   agent_stuck: t('Stuck agents'),
   link_stale: t('Stale links'),
   dead_letters: t('Dead letters'),
+  config_stuck: t('Stuck readers'),
   config_rejected: t('Rejected settings'),
   config_abandoned: t('Abandoned rollouts'),
   quota: t('Quota'),

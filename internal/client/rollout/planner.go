@@ -49,6 +49,7 @@ type planner struct {
 	value  []byte
 	abort  bool
 	result Result
+	trials trials
 
 	// cluster and base are set once the planner has proposed or adopted an offer, and last is the
 	// latest Status that had that offer.
@@ -131,6 +132,8 @@ func (p *planner) track(s Status, now time.Time) {
 	}
 
 	p.result.Resumed = p.result.Resumed || p.base == 0
+	p.trials.observe(p.last, s)
+	p.result.Offered = max(p.result.Offered, o.Admitted)
 	p.result.Used = max(p.result.Used, len(s.Using(o.ID)))
 	if p.failure == "" || p.last.Offer == nil {
 		p.result.Readers = len(s.upTo(o.ID))
@@ -177,6 +180,7 @@ func (p *planner) advance(s Status, now time.Time) action {
 		switch {
 		case p.Timeout > 0 && p.pauseBegan.IsZero() && now.Sub(p.stageBegan) >= p.Timeout:
 			p.failure = fmt.Sprintf("%s did not answer within %v", silent[0], p.Timeout)
+			p.trials.assumeUsed(silent)
 			return p.withdraw(s, now)
 		case now.Sub(p.stepBegan) >= p.Pause+repeatAfter:
 			return p.write(o, now)
@@ -266,6 +270,7 @@ func (p *planner) finishWithdrawn(s Status, now time.Time) action {
 	p.result.Unconfirmed = filter(s.upTo(o.Ask), func(r Reader) bool {
 		return r.Malformed || r.Using == o.ID || (r.Step >= o.ID && r.Step < o.Step)
 	})
+	p.trials.summarize(&p.result, s)
 	if p.abort {
 		return action{verb: finish}
 	}

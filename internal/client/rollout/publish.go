@@ -52,8 +52,13 @@ type Result struct {
 	Revision int64
 	// Unchanged is true if the key already had the value, and Resumed if the offer already existed.
 	Unchanged, Resumed bool
-	// Readers is the number of readers that took part, and Used the most that used the offer.
+	// Readers is the number of readers that took part, and Used how many used the offer. After a
+	// withdrawal, Used includes the admitted readers that left or stayed silent.
 	Readers, Used int
+	// Offered is the number of readers that were admitted.
+	Offered int
+	// Left lists, after a withdrawal, the admitted readers that left before they were seen to return.
+	Left []Reader
 	// Unconfirmed lists, after a withdrawal, the remaining readers that were not seen to return.
 	// After a commit, it lists those that confirmed the value and have left since.
 	Unconfirmed []Reader

@@ -38,8 +38,9 @@ The command does not ask for confirmation. If it is interrupted, repeat it to re
 Progress goes to standard error. With -w json, the field "outcome" is published, unchanged, previewed,
 withdrawn, superseded, not-started or unknown.
 
-Exit codes: 0 the key has the value, or --dry-run; 1 the rollout failed; 3 the file is unreadable
-or too large; 75 another value is being published; 130 and 143 interrupted.`,
+Exit codes: 0 published, unchanged or previewed; 1 the rollout failed, or a put ended it, even with
+the same value; 3 the file is unreadable or too large; 75 another value is being published;
+130 and 143 interrupted.`,
 		Example: `  muster ctl config publish app/limits limits.json
   render-limits | muster ctl config publish app/limits - --pause 1m -w json`,
 	}

@@ -64,6 +64,7 @@ func (r *rolloutRun) drive(ctx context.Context, operation func(context.Context) 
 	done, err := operation(ctx)
 	r.result.Revision, r.result.Readers, r.result.Used = done.Revision, done.Readers, done.Used
 	r.result.Resumed, r.result.Unconfirmed = done.Resumed, readerNames(done.Unconfirmed)
+	r.result.Offered, r.result.Left = done.Offered, readerNames(done.Left)
 	if err == nil {
 		return nil
 	}
@@ -71,6 +72,9 @@ func (r *rolloutRun) drive(ctx context.Context, operation func(context.Context) 
 	r.result.Outcome = outcomeOf(err, progress.step != 0)
 	if r.result.Outcome == outcomeUnknown {
 		r.v.notef("The rollout was not seen to end, so readers may be using either value.\n")
+		if errors.Is(err, sdk.ErrPermissionDenied) {
+			return err // the same credentials can neither resume nor abort
+		}
 		r.v.notef("  To resume: %s\n", r.commandLine(r.v.cmd.Name(), r.local, r.args...))
 		if r.v.cmd.Name() != "abort" {
 			r.v.notef("  To abort:  %s\n", r.commandLine("abort", nil, r.result.Key))

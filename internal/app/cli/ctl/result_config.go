@@ -29,13 +29,15 @@ type rolloutResult struct {
 	Resumed     bool             `json:"resumed,omitempty"`
 	Readers     int              `json:"readers"`
 	Used        int              `json:"used"`
+	Offered     int              `json:"offered"`
+	Left        []string         `json:"left,omitempty"`
 	Unconfirmed []string         `json:"unconfirmed,omitempty"`
 	Diff        []valuediff.Line `json:"diff,omitempty"`
 	Truncated   bool             `json:"truncated,omitempty"`
 }
 
 func (r rolloutResult) simple(t *text) {
-	unconfirmed := "were not seen to return to the stored value"
+	unconfirmed := "were not seen to return to the stored value, so restart them"
 	switch r.Outcome {
 	case outcomePublished:
 		t.printf("Published %s at revision %d; %d of %d readers confirmed it.\n", r.Key, r.Revision, r.Used, r.Readers)
@@ -46,8 +48,13 @@ func (r rolloutResult) simple(t *text) {
 		t.printf("Nothing was offered. %s has %s.\n", r.Key, phrase.Count(r.Readers, "reader"))
 	case outcomeWithdrawn:
 		t.printf("%s is unchanged; %d of %d readers used the new value.\n", r.Key, r.Used, r.Readers)
+		t.printf("It was offered to %s.\n", phrase.Count(r.Offered, "reader"))
 	case outcomeNoRollout:
 		t.printf("%s has no rollout in progress.\n", r.Key)
+	}
+	if len(r.Left) > 0 {
+		t.printf("Warning: these readers left, and were not seen to return to the stored value: %s.\n",
+			abridgeNames(r.Left))
 	}
 	if len(r.Unconfirmed) > 0 {
 		t.printf("Warning: these readers %s: %s.\n", unconfirmed, abridgeNames(r.Unconfirmed))
@@ -57,6 +64,8 @@ func (r rolloutResult) simple(t *text) {
 func (r rolloutResult) fields(t *text) {
 	t.printf("\"Key\" : %q\n\"Outcome\" : %q\n\"Error\" : %q\n", r.Key, r.Outcome, r.Error)
 	t.printf("\"Revision\" : %d\n\"Readers\" : %d\n\"Used\" : %d\n", r.Revision, r.Readers, r.Used)
+	t.printf("\"Offered\" : %d\n", r.Offered)
+	printEach(t, "\"Left\" : %q\n", r.Left)
 	printEach(t, "\"Unconfirmed\" : %q\n", r.Unconfirmed)
 }
 

@@ -5,6 +5,8 @@
 # it is canceled. MUSTERCTL_PROFILE names a profile whose role has --publish for the key.
 trap 'kill $! 2> /dev/null; wait; muster ctl config abort "$1"; exit 1' INT TERM
 
-# The shell runs a trap during wait, but not during a foreground command.
-muster ctl config publish "$@" &
+# The shell runs a trap during wait, but not during a foreground command. A background command
+# reads /dev/null unless its input is redirected.
+exec 3<&0
+muster ctl config publish "$@" <&3 &
 wait $!

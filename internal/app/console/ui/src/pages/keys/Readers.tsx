@@ -8,7 +8,14 @@ import { Loaded } from '../../parts/Loaded'
 import { Notice } from '../../parts/Notice'
 import { Table } from '../../parts/Table'
 
-const tones: Record<SettingReader['uses'], Tone> = { stored: 'good', offered: 'info', earlier: 'warn', none: 'bad', unknown: 'plain' }
+const tones: Record<SettingReader['uses'], Tone> = {
+  stored: 'good',
+  offered: 'info',
+  earlier: 'warn',
+  unreturned: 'warn',
+  none: 'bad',
+  unknown: 'plain',
+}
 
 /** Shows who uses which value of a key. It shows nothing for a key without readers or a rollout. */
 export function Readers({ name }: { name: Key }) {

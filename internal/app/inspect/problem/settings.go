@@ -41,12 +41,15 @@ func (e *evaluation) checkStuckReaders(s rollout.Status) {
 		return
 	}
 
-	changed := e.History.Written(s.Key).later(e.History.Deleted(configrecord.OfferKey(s.Key)))
+	ended := e.History.Deleted(configrecord.OfferKey(s.Key))
 	for _, r := range s.Readers {
 		if r.Malformed || rejects(s, r) || (r.Step == 0 && (r.Using == 0 || r.Using == s.Stored.Revision)) {
 			continue
 		}
-		start := changed.later(e.History.Written(r.Record))
+		start := ended.later(e.History.Written(r.Record))
+		if r.Step == 0 || s.Ignored != nil { // otherwise it has missed the rollout's end, which no put excuses
+			start = start.later(e.History.Written(s.Key))
+		}
 		if r.Error == "" && (start.Since.IsZero() || e.Now.Sub(start.Since) < readerGrace) {
 			continue
 		}

@@ -20,6 +20,7 @@ func TestAReaderIsStuckOnlyAfterAWhile(t *testing.T) {
 	const stuck = "config_stuck/k"
 	run(t, map[string]scenario{
 		"hung":           {stage: stage(report{Using: 5, Step: 7}, 9, 3), ids: stuck, has: []string{"not returned"}},
+		"hung, then put": {stage: stage(report{Using: 2, Step: 4}, 0, 3), ids: stuck},
 		"failed return":  {stage: stage(report{Using: 7, Error: "x"}, 9, 0), ids: stuck},
 		"behind":         {stage: stage(report{Using: 2}, 3, 9), ids: stuck, has: []string{"earlier"}},
 		"settled":        {stage: stage(report{Using: 5}, 9, 9)},

@@ -36,17 +36,17 @@ func (s *State) Apply(r *pb.InternalRaftRequest) (*State, error) {
 	case r.AuthUserChangePassword != nil:
 		return s.changePassword(r.AuthUserChangePassword)
 	case r.AuthUserGrantRole != nil:
-		return s.grantRole(r.AuthUserGrantRole.User, r.AuthUserGrantRole.Role)
+		return s.withSameCredentials(s.grantRole(r.AuthUserGrantRole.User, r.AuthUserGrantRole.Role))
 	case r.AuthUserRevokeRole != nil:
-		return s.revokeRole(r.AuthUserRevokeRole.Name, r.AuthUserRevokeRole.Role)
+		return s.withSameCredentials(s.revokeRole(r.AuthUserRevokeRole.Name, r.AuthUserRevokeRole.Role))
 	case r.AuthRoleAdd != nil:
-		return s.addRole(r.AuthRoleAdd.Name)
+		return s.withSameCredentials(s.addRole(r.AuthRoleAdd.Name))
 	case r.AuthRoleDelete != nil:
-		return s.deleteRole(r.AuthRoleDelete.Role)
+		return s.withSameCredentials(s.deleteRole(r.AuthRoleDelete.Role))
 	case r.AuthRoleGrantPermission != nil:
-		return s.grantPermission(r.AuthRoleGrantPermission.Name, r.AuthRoleGrantPermission.Perm)
+		return s.withSameCredentials(s.grantPermission(r.AuthRoleGrantPermission.Name, r.AuthRoleGrantPermission.Perm))
 	case r.AuthRoleRevokePermission != nil:
-		return s.revokePermission(r.AuthRoleRevokePermission)
+		return s.withSameCredentials(s.revokePermission(r.AuthRoleRevokePermission))
 	}
 	return nil, fmt.Errorf("%w: the request contains no change to users or roles", ErrMalformed)
 }

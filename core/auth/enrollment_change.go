@@ -182,9 +182,9 @@ func (s *State) ApplyChange(body []byte, user string, now, rev int64) (*State, e
 	case c.AddLoginKey != "":
 		return s.addLoginKey(c.AddLoginKey)
 	case c.Group != nil:
-		return s.changeGroup(c.Group, now)
+		return s.withSameCredentials(s.changeGroup(c.Group, now))
 	case c.SetRole != nil:
-		return s.setRole(c.SetRole)
+		return s.withSameCredentials(s.setRole(c.SetRole))
 	case c.Reinstate != nil:
 		return s.reinstate(c.Reinstate, now)
 	case c.Free != nil:

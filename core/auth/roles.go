@@ -64,7 +64,7 @@ func (s *State) editRoles(id enroll.Identity, role string, grant bool, now int64
 
 	n := s.next()
 	n.enrolled.putIdentity(&id)
-	return n, nil
+	return s.withSameCredentials(n, nil)
 }
 
 // hasAdmin reports whether an identity, or a user with a password, has the root role.

@@ -60,6 +60,9 @@ type State struct {
 	roles []*authpb.Role // sorted by name
 	sum   uint64         // sum of the digests of all records
 
+	// rightsChanges counts the latest revisions that changed only rights. Like added, it is not stored.
+	rightsChanges uint64
+
 	enrolled enrollment
 
 	access *accessCache
@@ -211,8 +214,28 @@ func Restore(enabled bool, revision uint64, users []*authpb.User, roles []*authp
 func (s *State) next() *State {
 	n := *s
 	n.Revision++
+	n.rightsChanges = 0
 	n.access = new(accessCache)
 	return &n
+}
+
+// withSameCredentials marks next, the result of a change to s, as differing only in rights. It returns its
+// arguments.
+func (s *State) withSameCredentials(next *State, err error) (*State, error) {
+	if err == nil && next != s {
+		next.rightsChanges = s.rightsChanges + next.Revision - s.Revision
+	}
+	return next, err
+}
+
+// Advance returns the newest revision for which an authentication at the given revision still holds. That
+// is s.Revision if only rights have changed since, and no user, password or key. The result can differ
+// between members, so it must not be used in applying a command.
+func (s *State) Advance(revision uint64) uint64 {
+	if revision < s.Revision && s.Revision-revision <= s.rightsChanges {
+		return s.Revision
+	}
+	return revision
 }
 
 // amend returns a shallow copy of s with the same revision, for a change to the enrollment tables.

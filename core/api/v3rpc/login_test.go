@@ -102,8 +102,29 @@ func TestARequestIsRefusedIfARevocationOvertakesIt(t *testing.T) {
 	} {
 		a.apply(grantApp)
 		a.meanwhile(1, revokeApp)
-		a.expect(name, call(), rpctypes.ErrGRPCAuthOldRevision)
+		a.expect(name, call(), rpctypes.ErrGRPCPermissionDenied)
 		a.expect(name+" again", call(), rpctypes.ErrGRPCPermissionDenied)
+	}
+}
+
+func TestARequestOutlastsAChangeOfRightsButNotOfItsPassword(t *testing.T) {
+	for _, name := range []string{"range", "put"} {
+		a := newAuthFixture(t)
+		a.enable()
+		a.apply(grantApp)
+		alice, key := a.as("alice"), []byte("a/1")
+		call := func() error {
+			if name == "put" {
+				return errorOf(a.kv.Put(alice, &pb.PutRequest{Key: key}))
+			}
+			return errorOf(a.kv.Range(alice, &pb.RangeRequest{Key: key}))
+		}
+
+		a.meanwhile(1, &pb.InternalRaftRequest{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "unrelated"}})
+		a.expect(name, call(), nil)
+		change := &pb.AuthUserChangePasswordRequest{Name: "alice"}
+		a.meanwhile(1, &pb.InternalRaftRequest{AuthUserChangePassword: change})
+		a.expect(name+" with the old password", call(), rpctypes.ErrGRPCAuthOldRevision)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
@@ -85,7 +86,7 @@ func (m *member) submit(ctx context.Context, kind machine.Kind, body []byte, cal
 	if caller.User == "" {
 		ctx = chargeAddress(ctx, writer)
 	}
-	res, err := m.node.Propose(ctx, kind, body, caller.User, caller.Revision)
+	res, err := m.propose(ctx, kind, body, caller)
 	if errors.Is(err, node.ErrTooManyRequests) {
 		return res, m.admission.refuse(ctx, len(body))
 	}
@@ -96,6 +97,22 @@ func (m *member) submit(ctx context.Context, kind machine.Kind, body []byte, cal
 		}
 	}
 	return res, err
+}
+
+// propose proposes a command, and proposes it again if a change of rights has overtaken it. The state
+// machine refuses such a command without effect, even if the change concerns someone else.
+func (m *member) propose(ctx context.Context, kind machine.Kind, body []byte, c access.Caller) (machine.Result, error) {
+	for {
+		res, err := m.node.Propose(ctx, kind, body, c.User, c.Revision)
+		if !errors.Is(err, auth.ErrOldRevision) {
+			return res, err
+		}
+		newer := m.node.View().Auth.Advance(c.Revision)
+		if newer == c.Revision {
+			return res, err
+		}
+		c.Revision = newer
+	}
 }
 
 // checkSize returns an error if size exceeds the cluster's request size limit.

@@ -142,6 +142,10 @@ var layers = []rule{
 		internal/app/inspect/phrase internal/app/inspect/valuediff`,
 		"commands and the console share how keys are undone, exported and imported",
 	},
+	{
+		"internal/app/settings", "sdk discovery dnsserver/records core/auth core/machine core/api/v3rpc",
+		"a settings file is applied by a client, which first checks it with the members' rules",
+	},
 	{"internal/app/inspect/...", "core/... internal/app/inspect/..." + clientLibraries, "inspection reads a member's state and knows no command"},
 	{
 		"internal/app/member/folderapi", "core/access core/mvcc core/server sdk internal/app/inspect/... internal/app/keysync",
@@ -165,7 +169,7 @@ var layers = []rule{
 	{"internal/app/cli/server", `core/server core/node core/node/etcddata internal/app/member
 		internal/app/inspect/phrase`, "the command only configures and runs a member"},
 	{"internal/app/cli/ctl internal/app/cli/ctlv2/...", `core/... internal/app/cli/ctl internal/app/cli/ctlv2/client internal/app/console
-		internal/app/cli/archiveflags internal/app/keysync internal/app/cli/restoreflags
+		internal/app/cli/archiveflags internal/app/keysync internal/app/settings internal/app/cli/restoreflags
 		internal/app/inspect/...` + clientLibraries, "ctl is a client, except for offline work on data directories"},
 	{"internal/app/cli/restoreflags", "core/issuer/keyring core/machine core/node/restore core/server", "it turns flags into a restore's configuration"},
 	{"internal/app/cli/archiveflags", "core/archive/... internal/app/inspect/phrase", "it turns flags into an open archive"},

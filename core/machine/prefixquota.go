@@ -137,6 +137,27 @@ func (t *quotaTable) checkNew(prefix string) error {
 	return nil
 }
 
+func checkLimits(l Amount) error {
+	if min(l.Bytes, l.Keys) < Unchanged || max(l.Bytes, l.Keys) > maxQuotaLimit {
+		return fmt.Errorf("%w: a limit must be between 0 and %d", ErrQuotaInvalid, int64(maxQuotaLimit))
+	}
+	return nil
+}
+
+// TryQuota returns the error with which a cluster that has the sorted quotas would refuse to set one. If
+// there is none, it inserts a new prefix into the slice.
+func TryQuota(quotas []PrefixQuota, prefix string, limits Amount) ([]PrefixQuota, error) {
+	t := quotaTable{list: quotas}
+	i, found := t.search(prefix)
+	if err := checkLimits(limits); err != nil || found {
+		return quotas, err
+	}
+	if err := t.checkNew(prefix); err != nil {
+		return quotas, err
+	}
+	return slices.Insert(quotas, i, PrefixQuota{Prefix: prefix}), nil
+}
+
 // charge adds delta to the usage of the quota that covers key, if there is one.
 func (m *Machine) charge(key []byte, delta Amount) {
 	t := &m.quotas
@@ -204,8 +225,8 @@ func (m *Machine) applySetQuota(body []byte, want bool) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if l := set.Limit; min(l.Bytes, l.Keys) < Unchanged || max(l.Bytes, l.Keys) > maxQuotaLimit {
-		return nil, fmt.Errorf("%w: a limit must be between 0 and %d", ErrQuotaInvalid, int64(maxQuotaLimit))
+	if err := checkLimits(set.Limit); err != nil {
+		return nil, err
 	}
 	t := &m.quotas
 	i, found := t.search(set.Prefix)

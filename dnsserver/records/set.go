@@ -98,6 +98,27 @@ func (s set) encode(value string, ttl uint32) ([]byte, error) {
 	return stored, nil
 }
 
+// Encode validates the arguments of [Set], and returns the keys and values that it would store.
+func Encode(name, rrtype string, ttl uint32, values ...string) ([]sdk.KV, error) {
+	s, err := newSet(name, rrtype)
+	if err != nil {
+		return nil, err
+	}
+	if len(values) == 0 || len(values) > maxSet || (s.rrtype == "CNAME" && len(values) > 1) {
+		return nil, fmt.Errorf("%w: got %d values: specify exactly one for a CNAME, or 1 to %d for any other type",
+			ErrInvalid, len(values), maxSet)
+	}
+
+	kvs := make([]sdk.KV, len(values))
+	for i, value := range values {
+		kvs[i].Key = s.key(i)
+		if kvs[i].Value, err = s.encode(value, ttl); err != nil {
+			return nil, err
+		}
+	}
+	return kvs, nil
+}
+
 // Set atomically replaces the values of the given name and record type. It replaces only values
 // that earlier calls to Set stored, and keeps records written by other programs. For a PTR record,
 // name may be an IP address. ttl is in seconds; 0 selects the DNS server's default.
@@ -106,16 +127,14 @@ func Set(ctx context.Context, c *sdk.Client, name, rrtype string, ttl uint32, va
 	if err != nil {
 		return err
 	}
-	if len(values) == 0 || len(values) > maxSet || s.rrtype == "CNAME" && len(values) > 1 {
-		return fmt.Errorf("%w: got %d values: specify exactly one for a CNAME, or 1 to %d for any other type", ErrInvalid, len(values), maxSet)
+	kvs, err := Encode(name, rrtype, ttl, values...)
+	if err != nil {
+		return err
 	}
+
 	t := sdk.Txn{Then: []sdk.Op{sdk.OpDelete(s.key(len(values)), sdk.WithRange(s.key(99)))}}
-	for i, value := range values {
-		stored, err := s.encode(value, ttl)
-		if err != nil {
-			return err
-		}
-		t.Then = append(t.Then, sdk.OpPut(s.key(i), stored))
+	for _, kv := range kvs {
+		t.Then = append(t.Then, sdk.OpPut(kv.Key, kv.Value))
 	}
 	for other := range examples {
 		if other != s.rrtype && slices.Contains([]string{other, s.rrtype}, "CNAME") {

@@ -178,6 +178,9 @@ func resolve(n *yaml.Node) (Value, error) {
 		return v, &Error{Line: n.Line, Problem: fmt.Sprintf("%s is not supported", n.Tag), Remedy: "replace the tag with a literal value"}
 	}
 	v.Kind, v.Text = Text, n.Value
+	if n.Tag == "!!binary" && n.Decode(&v.Text) != nil {
+		return v, &Error{Line: n.Line, Problem: "the text after !!binary is not base64", Remedy: "remove the tag"}
+	}
 	v.Quoted = n.Style&(yaml.DoubleQuotedStyle|yaml.SingleQuotedStyle|yaml.LiteralStyle|yaml.FoldedStyle) != 0
 	return v, nil
 }

@@ -65,3 +65,20 @@ func Call[Req, Resp any](ctx context.Context, conn grpc.ClientConnInterface, m M
 	}
 	return resp, nil
 }
+
+// ListIdentities returns the identities whose user names begin with prefix. It gets each page from a
+// function that calls IdentityList.
+func ListIdentities(
+	prefix string, list func(enroll.IdentityQuery) (enroll.IdentityPage, error),
+) (all []enroll.Identity, _ error) {
+	for q := (enroll.IdentityQuery{Prefix: prefix}); ; q.After = all[len(all)-1].User() {
+		page, err := list(q)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, page.Identities...)
+		if !page.More || len(page.Identities) == 0 {
+			return all, nil
+		}
+	}
+}

@@ -47,7 +47,8 @@ the command fails unless --endpoints or MUSTERCTL_ENDPOINTS is set.
 Without these flags, commands connect with this user's profile, if there is one; see 'profile --help'.
 
 Exit codes: 0 success, 1 failure, 2 no connection, 3 invalid input, 4 unsupported flag value, 5
-interrupted by the server, 75 lock taken, 128 invalid arguments, 130 and 143 terminated by a signal.`,
+interrupted by the server, 10 difference found by --check, 75 lock taken, 128 invalid arguments, 130
+and 143 terminated by a signal.`,
 		Example: `  # write a key, read it and watch it
   muster ctl put greeting hello
   muster ctl get greeting
@@ -83,7 +84,7 @@ interrupted by the server, 75 lock taken, 128 invalid arguments, 130 and 143 ter
 		queueCommand(g), topicCommand(g))
 	add(groupCluster, memberCommand(g), clusterCommand(g), endpointCommand(g), moveLeaderCommand(g), alarmCommand(g), quotaCommand(g), pkiCommand(g), snapshotCommand(g),
 		defragCommand(g), downgradeCommand(g), doctorCommand(g), historyCommand(g),
-		explainCommand(g), topCommand(g), consoleCommand(g))
+		explainCommand(g), topCommand(g), consoleCommand(g), settingsCommand(g), applyCommand(g))
 	add(groupUsers, authCommand(g), userCommand(g), roleCommand(g), tokenCommand(g), identityCommand(g), hostGroupCommand(g), enrollCommand(g), profileCommand(g))
 	add(groupServices, serviceCommand(g), nodeCommand(g), dcCommand(g), dnsCommand(g))
 	add(groupUtility, makeMirrorCommand(g), checkCommand(g), versionCommand(g), completionCommand(g), optionsCommand(g))

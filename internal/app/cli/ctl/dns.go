@@ -47,6 +47,7 @@ func onRecords(g *globals, shape result, least, most int, do func(context.Contex
 
 func dnsSetCommand(g *globals) *cobra.Command {
 	var ttl uint32
+	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "set NAME TYPE VALUE...",
 		Short: "Set the DNS records of one type for a name",
@@ -54,15 +55,35 @@ func dnsSetCommand(g *globals) *cobra.Command {
 NS, PTR, SRV or TXT. NAME is a fully qualified name, in Muster's zone or any other.
 
 An NS record makes Muster authoritative for the zone NAME, so queries for unknown names in the zone
-get NXDOMAIN instead of being forwarded. The record's values are the addresses of the DNS servers.`,
+get NXDOMAIN instead of being forwarded. The record's values are the addresses of the DNS servers.` + skipHelp,
 		Example: `  muster ctl dns set db.muster.internal A 10.0.0.5 10.0.0.6 --ttl 1m
   muster ctl dns set shop.example.org CNAME web.svc.muster.internal
   muster ctl dns set example.org MX '10 mail.example.org'
   muster ctl dns set 10.0.0.5 PTR db.muster.internal`,
-		RunE: onRecords(g, recordCount{}, 3, 1<<20, func(ctx context.Context, _ *invocation, c *sdk.Client, args []string) (result, error) {
-			return recordCount{"set", int64(len(args) - 2)}, records.Set(ctx, c, args[0], args[1], ttl, args[2:]...)
-		}),
 	}
+	cmd.RunE = g.runPrinting(recordCount{}, func(ctx context.Context, v *invocation, args []string) error {
+		if len(args) < 3 {
+			return badArgs("usage: dns %s", cmd.Use)
+		}
+		ctx, _, err := v.openLimited(ctx)
+		if err != nil {
+			return err
+		}
+		difference, err := v.settings().SetRecords(ctx, args[0], args[1], ttl, args[2:], dryRun)
+		if errors.Is(err, records.ErrInvalid) {
+			return badArgs("%v", err)
+		} else if err != nil {
+			return err
+		}
+
+		r := recordCount{"set", int64(len(args) - 2)}
+		e := setEffect{strings.ToUpper(args[1]) + " records of " + args[0], difference, dryRun}
+		return v.printSet(r, e, struct {
+			recordCount
+			setEffect
+		}{r, e})
+	})
+	addDryRunFlag(cmd, &dryRun)
 	cmd.Flags().Uint32Var(&ttl, "ttl", 0, "how long resolvers may cache the answer, such as 60 or 5m (0: the same TTL as service records)")
 	return cmd
 }

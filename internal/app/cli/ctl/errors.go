@@ -31,6 +31,9 @@ const (
 	exitArgs        = 128
 )
 
+// exitDrift is the exit code of --check if the cluster differs from the file.
+const exitDrift = 10
+
 // exitLocked is the exit code of "lock --no-wait" if the lock is taken. It is EX_TEMPFAIL.
 const exitLocked = 75
 

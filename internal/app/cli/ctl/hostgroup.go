@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/internal/app/settings"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 	"github.com/musterhq/muster/internal/registry/consulnode"
@@ -127,8 +128,8 @@ func (v *invocation) checkWithdrawal(ctx context.Context, c enroll.GroupChange) 
 
 // lostRights describes the rights in old that next lacks. It returns "" if there are none.
 func lostRights(old, next enroll.Rights) string {
-	lost := enroll.Rights{Roles: missingFrom(old.Roles, next.Roles)}
-	lost.LocalRoles = missingFrom(old.LocalRoles, next.LocalRoles)
+	lost := enroll.Rights{Roles: settings.MissingFrom(old.Roles, next.Roles)}
+	lost.LocalRoles = settings.MissingFrom(old.LocalRoles, next.LocalRoles)
 	isKept := func(s string) bool { return enroll.AllowsService(next.Services, s) }
 	lost.Services = slices.DeleteFunc(slices.Clone(old.Services), isKept)
 	return strings.TrimPrefix(newRightsRow(lost).summary(), "-")

@@ -1,7 +1,6 @@
 package ctl
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -9,11 +8,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 
-	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 )
@@ -76,17 +71,10 @@ The state "expired" means that a machine has not renewed its certificate. It can
 }
 
 // identities returns the identities whose user names start with prefix, including revoked ones.
-func (v *invocation) identities(ctx context.Context, prefix string) (all []enroll.Identity, _ error) {
-	for q := (enroll.IdentityQuery{Prefix: prefix}); ; q.After = all[len(all)-1].User() {
-		page, err := callEnrollment(ctx, v, enrolladmin.IdentityList, q)
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, page.Identities...)
-		if !page.More || len(page.Identities) == 0 {
-			return all, nil
-		}
-	}
+func (v *invocation) identities(ctx context.Context, prefix string) ([]enroll.Identity, error) {
+	return enrolladmin.ListIdentities(prefix, func(q enroll.IdentityQuery) (enroll.IdentityPage, error) {
+		return callEnrollment(ctx, v, enrolladmin.IdentityList, q)
+	})
 }
 
 // findIdentity returns the identity with the given user name, or nil.
@@ -189,14 +177,10 @@ func (v *invocation) guardAdministrator(ctx context.Context, id *enroll.Identity
 			hint: "enroll another first, with 'token create --for client --role root', or add --force",
 		}
 	}
-	var trailer metadata.MD
-	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(ctx, v3rpc.WhoAmIKey, "1"), v.g.commandTimeout)
-	defer cancel()
-	_, err = pb.NewAuthClient(v.client.Conn()).UserGet(ctx, &pb.AuthUserGetRequest{Name: id.User()}, grpc.Trailer(&trailer))
-	switch caller := trailer.Get(v3rpc.WhoAmIKey); {
-	case len(caller) == 0:
+	switch caller, err := v.settings().Caller(ctx); {
+	case err != nil:
 		return err
-	case cmp.Or(caller...) == id.User():
+	case caller == id.User():
 		return &failure{code: exitError, text: id.User() + " is the identity that this command uses", hint: "run the command as another administrator, or add --force"}
 	}
 	return nil

@@ -2,9 +2,7 @@ package ctl
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -34,6 +32,7 @@ topics and the other records of running programs only get what they lack, even w
   consul kv export | muster ctl import - --yes`,
 	}
 	o.register(cmd)
+	o.registerCheck(cmd)
 	cmd.Flags().StringVar(&o.prefix, "prefix", "", "write the keys under this prefix instead of the file's own")
 	cmd.Flags().StringVar(&o.sourcePrefix, "source-prefix", "", "the `prefix` that was exported, which Consul's files do not record")
 	cmd.Flags().BoolVar(&o.prune, "prune", false, "also delete the keys under the prefix that the file lacks")
@@ -48,7 +47,7 @@ topics and the other records of running programs only get what they lack, even w
 		if args[0] == "-" {
 			r.Source = "standard input"
 		}
-		file, err := parseKeyFile(v, args[0])
+		file, err := parseInput(v, args[0], keysync.Parse)
 		if err != nil {
 			return &failure{code: exitInput, text: fmt.Sprintf("%s: %v", r.Source, err), hint: "nothing was changed", cause: err}
 		}
@@ -64,18 +63,6 @@ topics and the other records of running programs only get what they lack, even w
 		})
 	})
 	return cmd
-}
-
-func parseKeyFile(v *invocation, name string) (*keysync.File, error) {
-	if name == "-" {
-		return keysync.Parse(v.in)
-	}
-	f, err := os.Open(name)
-	if err != nil {
-		return nil, errors.Unwrap(err) // the caller names the file
-	}
-	defer f.Close()
-	return keysync.Parse(f)
 }
 
 // place applies --source-prefix and --prefix to the file.

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,9 +19,10 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// syncFlags holds the flags that undo and import share.
+// syncFlags holds the flags that undo, import and apply share.
 type syncFlags struct {
 	yes, system bool
+	checkOnly   bool
 	limit       int
 	// local and global hold the flags on the command line, for the commands that are suggested.
 	local, global []typedFlag
@@ -31,12 +33,23 @@ type typedFlag struct{ name, words string }
 const systemFlag = "include-system"
 
 func (o *syncFlags) register(cmd *cobra.Command) {
+	o.registerYes(cmd)
 	f := cmd.Flags()
-	f.BoolVarP(&o.yes, "yes", "y", false, "apply the changes instead of only showing them")
 	f.BoolVar(&o.system, systemFlag, false, "include Muster's own keys under "+keysync.SystemPrefix)
 	f.IntVar(&o.limit, "limit", 20, "list at most this many changes, or all if it is 0; -w json lists all unless this flag is given")
+}
+
+func (o *syncFlags) registerYes(cmd *cobra.Command) {
+	cmd.Flags().BoolVarP(&o.yes, "yes", "y", false, "apply the changes instead of only showing them")
 	cmd.PreRun = o.record
 }
+
+func (o *syncFlags) registerCheck(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&o.checkOnly, "check", false, "change nothing, and exit with 10 if there is a difference")
+}
+
+// errDrift is the result of --check for a difference, which the output has described.
+var errDrift error = reported{errors.New("the cluster differs from the file"), exitDrift}
 
 // record is a PreRun function. It records the flags before variables set any, because the variables
 // apply again anyway.
@@ -47,8 +60,9 @@ func (o *syncFlags) record(cmd *cobra.Command, _ []string) {
 // typedFlags returns the flags that are set, as shell words. It leaves out secrets and the flags
 // that only affect the output.
 func typedFlags(flags *pflag.FlagSet) (typed []typedFlag) {
+	omitted := []string{"password", "auth-jwt-token", "write-out", "limit", "yes", "check"}
 	flags.VisitAll(func(f *pflag.Flag) {
-		if !f.Changed || slices.Contains([]string{"password", "auth-jwt-token", "write-out", "limit", "yes"}, f.Name) {
+		if !f.Changed || slices.Contains(omitted, f.Name) {
 			return
 		}
 		values := []string{f.Value.String()}
@@ -116,6 +130,9 @@ func (g *globals) runSync(fn func(context.Context, *invocation, []string) error)
 }
 
 func (o *syncFlags) check() error {
+	if o.checkOnly && o.yes {
+		return badArgs("--check changes nothing, so it cannot be used with --yes")
+	}
 	if o.limit < 0 {
 		return badArgs("--limit must not be negative")
 	}
@@ -157,6 +174,10 @@ func (o *syncFlags) sync(
 	r.Preview = plan.Preview(limit)
 	if plan.Refusal != nil {
 		r.Error = plan.Refusal.Error()
+	}
+	// A scheduled check may lack the permission or the space to repair what it finds.
+	if o.checkOnly && len(plan.Changes) > 0 && !errors.Is(plan.Refusal, sdk.ErrInvalid) {
+		return cmp.Or(v.print(r), errDrift)
 	}
 	if plan.Refusal != nil || len(plan.Changes) == 0 {
 		r.Command = ""

@@ -1,8 +1,9 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
-	"strconv"
+	"slices"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
@@ -11,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/base/parse"
+	"github.com/musterhq/muster/internal/app/settings"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
@@ -31,58 +32,73 @@ record the failure or drain of a registered service instance are still accepted.
 
 func quotaSetCommand(g *globals) *cobra.Command {
 	var bytes, keys string
+	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "set <prefix>",
 		Short: "Set the quota of a prefix",
-		Long: `Set the quota of a prefix. An omitted limit is left unchanged, or is unlimited in a new quota. Setting a limit below the
-current usage deletes nothing, and a limit of 0 allows no growth. Quotas cannot overlap. The command requires the root role.`,
+		Long: `Set the quota of a prefix. An omitted limit is left unchanged, or is unlimited in a new quota.
+Setting a limit below the current usage deletes nothing, and a limit of 0 allows no growth. Quotas
+cannot overlap. The command requires the root role.` + skipHelp,
 		Example: `  muster ctl quota set /shop/ --bytes 100MiB --keys 100000
   muster ctl quota set /shop/ --keys unlimited`,
 	}
 	cmd.Flags().StringVar(&bytes, "bytes", "", "limit on the total length of keys and values, such as 100MiB, or 'unlimited'")
 	cmd.Flags().StringVar(&keys, "keys", "", "limit on the number of keys, or 'unlimited'")
-	cmd.RunE = g.runForResult(quotasResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
+	addDryRunFlag(cmd, &dryRun)
+	cmd.RunE = g.runPrinting(quotasResult{}, func(ctx context.Context, v *invocation, args []string) (err error) {
 		if len(args) != 1 {
-			return nil, badArgs("quota set needs one argument, the key prefix")
+			return badArgs("quota set needs one argument, the key prefix")
 		}
-		q := &musterpb.PrefixQuota{Prefix: []byte(args[0])}
-		var err error
-		if q.LimitBytes, err = quotaLimit(cmd, "bytes", bytes, "a size such as 100MiB", parse.Size); err != nil {
-			return nil, err
+		var limits machine.Amount
+		if limits.Bytes, err = quotaLimit(cmd, "bytes", bytes); err != nil {
+			return err
 		}
-		if q.LimitKeys, err = quotaLimit(cmd, "keys", keys, "a whole number such as 100000", parseKeyCount); err != nil {
-			return nil, err
+		if limits.Keys, err = quotaLimit(cmd, "keys", keys); err != nil {
+			return err
 		}
-		if q.LimitBytes == machine.Unchanged && q.LimitKeys == machine.Unchanged {
-			return nil, badArgs("quota set needs --bytes, --keys or both")
+		if limits.Bytes == machine.Unchanged && limits.Keys == machine.Unchanged {
+			return badArgs("quota set needs --bytes, --keys or both")
 		}
-		set, err := callQuota(ctx, v, musterpb.QuotaClient.QuotaSet, q)
-		return newQuotasResult(set), err
+		return v.setQuota(ctx, args[0], limits, dryRun)
 	})
 	return cmd
 }
 
-// quotaLimit parses the limit in a flag. It returns machine.Unchanged if the flag is not set.
-func quotaLimit(cmd *cobra.Command, flag, value, want string, parse func(string) (int64, error)) (int64, error) {
-	switch {
-	case !cmd.Flags().Changed(flag):
-		return machine.Unchanged, nil
-	case value == unlimited:
-		return machine.Unlimited, nil
+func (v *invocation) setQuota(ctx context.Context, prefix string, limits machine.Amount, dryRun bool) error {
+	all, err := v.listQuotas(ctx)
+	if err != nil {
+		return err
 	}
-	n, err := parse(value)
-	if err != nil || n < 0 {
-		return 0, badArgs("invalid --%s %q: specify %s, or %s", flag, value, want, unlimited)
+	stored := slices.DeleteFunc(slices.Clone(all), func(q machine.PrefixQuota) bool { return q.Prefix != prefix })
+	difference := settings.CompareQuota(cmp.Or(stored...).Limit, len(stored) > 0, limits)
+
+	if dryRun {
+		_, err = machine.TryQuota(all, prefix, limits)
+	} else if difference.Changed {
+		q := &musterpb.PrefixQuota{Prefix: []byte(prefix), LimitBytes: limits.Bytes, LimitKeys: limits.Keys}
+		stored, err = callQuota(ctx, v, musterpb.QuotaClient.QuotaSet, q)
 	}
-	return n, nil
+	if err != nil {
+		return err
+	}
+
+	r, e := newQuotasResult(stored), setEffect{"Quota on " + prefix, difference, dryRun}
+	return v.printSet(r, e, struct {
+		quotasResult
+		setEffect
+	}{r, e})
 }
 
-func parseKeyCount(s string) (int64, error) {
-	digits, err := parse.Count(s)
-	if err != nil {
-		return 0, err
+// quotaLimit parses the limit in a flag. It returns machine.Unchanged if the flag is not set.
+func quotaLimit(cmd *cobra.Command, flag, value string) (int64, error) {
+	if !cmd.Flags().Changed(flag) {
+		return machine.Unchanged, nil
 	}
-	return strconv.ParseInt(digits, 10, 64)
+	n, err := settings.ParseLimit(flag, value)
+	if err != nil {
+		return 0, badArgs("invalid --%s %q: %v", flag, value, err)
+	}
+	return n, nil
 }
 
 func quotaListCommand(g *globals) *cobra.Command {

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/app/settings"
 	"github.com/musterhq/muster/internal/identity/enroll"
-	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
 
 // The states of tokens and identities.
@@ -32,18 +32,8 @@ type rightsRow struct {
 }
 
 func newRightsRow(r enroll.Rights) rightsRow {
-	row := rightsRow{Roles: append([]string{}, r.Roles...), Services: []string{}}
+	row := rightsRow{Roles: append([]string{}, r.Roles...), Services: settings.ServiceNames(r.Services)}
 	row.Group, row.LocalRoles, row.FreeAfter = r.Group, r.LocalRoles, r.Ephemeral.Seconds()
-	for _, pattern := range r.Services {
-		switch ns, name, _ := strings.Cut(pattern, "/"); {
-		case pattern == allServices:
-			row.Services = append(row.Services, "*")
-		case name == "*":
-			row.Services = append(row.Services, "*."+ns)
-		default:
-			row.Services = append(row.Services, hostrecord.ServiceName(ns, name))
-		}
-	}
 	return row
 }
 

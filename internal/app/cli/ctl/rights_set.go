@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/app/settings"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 )
@@ -44,7 +45,7 @@ func roleSetCommand(g *globals) *cobra.Command {
 			return nil, badArgs("role set needs --for, --read or --write, or else --config or --publish")
 		}
 		purpose.warnOfWritableSettings(v, role.permissions())
-		return set(ctx, v, enrolladmin.RoleSet, r, setResult{kind: "Role", Name: args[0]}, describeRole)
+		return set(ctx, v, enrolladmin.RoleSet, r, "Role", args[0], settings.DescribeRole)
 	})
 	purpose.register(cmd)
 	cmd.Flags().StringArrayVar(&read, "read", nil, "key `prefix` that the role may read; may be repeated")
@@ -72,9 +73,8 @@ is withdrawn. The group keeps its hosts and tokens.` + setHelp,
 			return nil, err
 		}
 		r.Want.Group = args[0]
-		done, err := set(ctx, v, enrolladmin.GroupSet, r, setResult{kind: "Host group", Name: args[0]}, describeGroup)
-		isLocal := func(right string) bool { return strings.HasPrefix(right, localRole) }
-		if err == nil && !r.DryRun && slices.ContainsFunc(done.Added, isLocal) {
+		done, err := set(ctx, v, enrolladmin.GroupSet, r, "Host group", args[0], settings.DescribeGroup)
+		if err == nil && !r.DryRun && slices.ContainsFunc(done.Added, isLocalRole) {
 			v.notef(warningLocalRoles)
 		}
 		return done, err
@@ -85,20 +85,21 @@ is withdrawn. The group keeps its hosts and tokens.` + setHelp,
 }
 
 func addSetFlags[T enroll.Role | enroll.Rights](cmd *cobra.Command, r *enroll.SetRequest[T]) {
-	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "show the difference, and change nothing")
+	addDryRunFlag(cmd, &r.DryRun)
 	cmd.Flags().BoolVar(&r.Force, "force", false, "withdraw even a service that has instances")
 }
 
-// set sends a request, and completes done with its effect. describe returns one line for each right.
+// set sends a request, and returns its effect. describe returns one line for each right.
 func set[T enroll.Role | enroll.Rights](
 	ctx context.Context, v *invocation, m enrolladmin.Setter[T],
-	r enroll.SetRequest[T], done setResult, describe func(*T) []string,
+	r enroll.SetRequest[T], kind, name string, describe func(*T) []string,
 ) (setResult, error) {
+	done := setResult{Name: name, setEffect: setEffect{subject: kind + " " + name}}
 	response, err := callEnrollment(ctx, v, m, r)
 	if err != nil {
 		return done, err
 	}
-	done.Running = newRightsRow(enroll.Rights{Services: response.Running}).Services
+	done.Running = settings.ServiceNames(response.Running)
 	if len(done.Running) > 0 && !r.Force {
 		text := "this would withdraw services that have instances: " + strings.Join(done.Running, ", ")
 		if !r.DryRun {
@@ -111,61 +112,9 @@ func set[T enroll.Role | enroll.Rights](
 	if response.Before != nil {
 		before = describe(response.Before)
 	}
-	after := describe(&r.Want)
-	done.Changed, done.Created, done.DryRun = response.Changed, response.Before == nil, r.DryRun
-	done.Added, done.Withdrawn = missingFrom(after, before), missingFrom(before, after)
+	done.Difference = settings.Compare(response.Before != nil, before, describe(&r.Want))
+	done.Changed, done.DryRun = response.Changed, r.DryRun
 	return done, nil
 }
 
-// missingFrom returns the items that other lacks. The result is never nil.
-func missingFrom(items, other []string) []string {
-	return slices.DeleteFunc(append([]string{}, items...), func(s string) bool { return slices.Contains(other, s) })
-}
-
-const localRole = "local role "
-
-func describeGroup(r *enroll.Rights) (rights []string) {
-	row := newRightsRow(*r)
-	lists := map[string][]string{"service ": row.Services, "role ": row.Roles, localRole: row.LocalRoles}
-	for kind, names := range lists {
-		for _, name := range names {
-			rights = append(rights, kind+name)
-		}
-	}
-	slices.Sort(rights)
-	return slices.Compact(rights)
-}
-
-// setResult is the result of "role set" and "host-group set".
-type setResult struct {
-	kind      string
-	Name      string   `json:"name"`
-	Changed   bool     `json:"changed"`
-	Created   bool     `json:"created"`
-	DryRun    bool     `json:"dry_run"`
-	Added     []string `json:"added"`
-	Withdrawn []string `json:"withdrawn"`
-	Running   []string `json:"running_services"`
-}
-
-func (r setResult) simple(t *text) {
-	verb := "unchanged"
-	if r.Created {
-		verb = "created"
-	} else if r.Changed {
-		verb = "updated"
-	}
-	if r.DryRun && r.Changed {
-		verb = "would be " + verb
-	}
-	t.printf("%s %s %s\n", r.kind, r.Name, verb)
-	printEach(t, "+ %s\n", r.Added)
-	printEach(t, "- %s\n", r.Withdrawn)
-}
-
-func (r setResult) fields(t *text) {
-	t.printf("\"Name\" : %q\n\"Changed\" : %t\n", r.Name, r.Changed)
-	t.printf("\"Created\" : %t\n\"DryRun\" : %t\n", r.Created, r.DryRun)
-	printEach(t, "\"Added\" : %q\n", r.Added)
-	printEach(t, "\"Withdrawn\" : %q\n", r.Withdrawn)
-}
+func isLocalRole(right string) bool { return strings.HasPrefix(right, settings.LocalRole) }

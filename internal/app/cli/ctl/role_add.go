@@ -3,17 +3,14 @@ package ctl
 import (
 	"context"
 	"fmt"
-	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/musterhq/muster/internal/app/settings"
 	"github.com/musterhq/muster/internal/identity/enroll"
-	"github.com/musterhq/muster/internal/keyspace"
-	"github.com/musterhq/muster/sdk"
 )
 
 func roleAddCommand(g *globals) *cobra.Command {
@@ -64,7 +61,7 @@ To take rights away, use 'role set'.`,
 			if err != nil {
 				return err
 			}
-			v.noteRights(role.name, added, describeRole(enroll.NewRole(role.name, whole.GetPerm())))
+			v.noteRights(role.name, added, settings.DescribeRole(enroll.NewRole(role.name, whole.GetPerm())))
 			purpose.warnOfWritableSettings(v, whole.GetPerm())
 			return v.print(created(&pb.AuthRoleAddResponse{}))
 		}),
@@ -74,7 +71,7 @@ To take rights away, use 'role set'.`,
 }
 
 func (v *invocation) noteRights(role string, added, all []string) {
-	kept := missingFrom(all, added)
+	kept := settings.MissingFrom(all, added)
 	v.notef("Role %s may:\n", role)
 	for _, right := range added {
 		v.notef("  %s\n", right)
@@ -109,44 +106,13 @@ func (p *rolePurpose) role(v *invocation, name string) (prefixRole, error) {
 	given := map[string][]string{
 		"for": {p.name}, "prefix": p.prefixes, "services": p.services, "config": p.config, "publish": p.publish,
 	}
-	role, err := prefixRole{name: name}, checkNotEmpty(v.cmd.Flags(), given)
-	if err == nil && (p.name != "" || len(p.prefixes)+len(p.services) > 0) {
-		role, err = roleFor(name, p.name, p.prefixes, p.services)
+	if err := checkNotEmpty(v.cmd.Flags(), given); err != nil {
+		return prefixRole{}, err
 	}
-	if err != nil {
-		return role, err
-	}
-	return p.extend(role)
-}
-
-// roleFor returns the role that the flags of "role add" describe.
-func roleFor(name, purpose string, prefixes, services []string) (r prefixRole, _ error) {
-	r = prefixRole{name: name, read: []string{keyspace.Registry, keyspace.Replicas}}
-	switch {
-	case purpose != "app" && purpose != "viewer" && purpose != "metrics":
-		return r, badArgs("specify the role's purpose with --for app, viewer or metrics")
-	case purpose != "app" && len(services) > 0, purpose == "metrics" && len(prefixes) > 0:
-		return r, badArgs("only --for app takes --services, and --for metrics takes no --prefix")
-	case purpose == "metrics":
-		r.read = append(r.read, keyspace.Hosts, keyspace.Vanished)
-	case purpose == "viewer" && len(prefixes) == 0:
-		r.read = []string{""}
-	case purpose == "viewer":
-		r.read = append([]string{keyspace.Root, keyspace.DNSRecords}, prefixes...)
-	case purpose == "app" && len(prefixes) == 0:
-		r.write = []string{name + "/"}
-	default:
-		r.write = slices.Clone(prefixes)
-	}
-	if i := slices.IndexFunc(r.write, func(p string) bool { return strings.HasPrefix(keyspace.Instances, p) }); i >= 0 {
-		return r, badArgs("--prefix %s includes %s, so the app could change every service: use a prefix of its own, such as %s/", r.write[i], keyspace.Instances, name)
-	}
-	patterns, err := parseServices(services)
-	for _, pattern := range patterns {
-		path, _, _ := strings.Cut(pattern+"/", "*")
-		r.write = append(r.write, keyspace.Instances+path, keyspace.Health+path, keyspace.Held+path)
-	}
-	return r, err
+	r, err := settings.Purpose{
+		For: p.name, Prefixes: p.prefixes, Services: p.services, Config: p.config, Publish: p.publish,
+	}.Expand(name)
+	return prefixRole{name, r.Read, r.Write}, wrapFailure(exitArgs, "", err)
 }
 
 // A prefixRole is a role with the key prefixes that it may read, and those that it may also write.
@@ -166,39 +132,9 @@ func (r prefixRole) createRole(ctx context.Context, auth pb.AuthClient) (grants 
 			return nil, err
 		}
 	}
-	return describeRole(enroll.NewRole(r.name, r.permissions())), nil
+	return settings.DescribeRole(enroll.NewRole(r.name, r.permissions())), nil
 }
 
-func (r prefixRole) permissions() (list []*authpb.Permission) {
-	for _, prefix := range slices.Concat(missingFrom(r.read, r.write), r.write) {
-		perm := new(authpb.Permission)
-		perm.Key, perm.RangeEnd, _ = permissionRange([]string{prefix}, true, false) // any prefix is valid
-		if slices.Contains(r.write, prefix) {
-			perm.PermType = authpb.Permission_READWRITE
-		}
-		list = append(list, perm)
-	}
-	return list
-}
-
-// describeRole returns a line such as "read PREFIX" for each permission.
-func describeRole(r *enroll.Role) (rights []string) {
-	verbs := map[authpb.Permission_Type]string{
-		authpb.Permission_READ: "read", authpb.Permission_WRITE: "only write", authpb.Permission_READWRITE: "write",
-	}
-	for _, p := range r.Permissions {
-		keys, end := string(p.Key), string(p.End)
-		switch {
-		case end == "":
-			keys = "the key " + keys
-		case end == "\x00" && keys <= "\x00":
-			keys = "all keys"
-		case end == "\x00":
-			keys = "all keys from " + keys
-		case end != sdk.PrefixEnd(keys):
-			keys = "the keys from " + keys + " up to " + end
-		}
-		rights = append(rights, verbs[authpb.Permission_Type(p.Type)]+" "+keys)
-	}
-	return rights
+func (r prefixRole) permissions() []*authpb.Permission {
+	return settings.Prefixes{Read: r.read, Write: r.write}.Permissions()
 }

@@ -9,9 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/musterhq/muster/internal/app/settings"
 	"github.com/musterhq/muster/internal/base/interval"
-	"github.com/musterhq/muster/internal/keyspace"
-	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -25,35 +24,11 @@ func (c *configGrants) register(f *pflag.FlagSet) {
 		"key `prefix` of settings that the role may write and publish; may be repeated")
 }
 
-// extend returns r with the permissions for the settings and their records.
-func (c *configGrants) extend(r prefixRole) (prefixRole, error) {
-	for _, p := range slices.Concat(c.config, c.publish) {
-		for _, own := range []string{keyspace.Root, configrecord.Root} {
-			if interval.Prefix([]byte(p)).Overlaps(interval.Prefix([]byte(own))) {
-				return r, badArgs("the prefix %s overlaps Muster's keys under %s: use one such as settings/", p, own)
-			}
-		}
-		if err := configrecord.CheckKey(p); err != nil {
-			return r, badArgs("%v", err)
-		}
-	}
-
-	for _, p := range c.config {
-		r.read = append(r.read, p, configrecord.Offers+p)
-		r.write = append(r.write, configrecord.Reports+p)
-	}
-	for _, p := range c.publish {
-		r.read = append(r.read, configrecord.Reports+p)
-		r.write = append(r.write, p, configrecord.Offers+p)
-	}
-	return r, nil
-}
-
 // keepWrites returns r with write access to those of the grants' prefixes that the stored role may
 // write. A grant replaces the permission for the same range, but "role add" must only add.
 func (c *configGrants) keepWrites(ctx context.Context, auth pb.AuthClient, r prefixRole) (prefixRole, error) {
-	grants, err := c.extend(prefixRole{})
-	if err != nil || len(grants.read) == 0 {
+	grants, err := settings.Purpose{Config: c.config, Publish: c.publish}.Expand(r.name)
+	if err != nil || len(grants.Read) == 0 {
 		return r, err
 	}
 
@@ -63,7 +38,7 @@ func (c *configGrants) keepWrites(ctx context.Context, auth pb.AuthClient, r pre
 	}
 	for _, perm := range stored.GetPerm() {
 		p := string(perm.Key)
-		isReplaced := slices.Contains(grants.read, p) && string(perm.RangeEnd) == sdk.PrefixEnd(p)
+		isReplaced := slices.Contains(grants.Read, p) && string(perm.RangeEnd) == sdk.PrefixEnd(p)
 		if isReplaced && perm.PermType != authpb.Permission_READ {
 			r.write = append(r.write, p)
 		}
@@ -73,7 +48,7 @@ func (c *configGrants) keepWrites(ctx context.Context, auth pb.AuthClient, r pre
 
 // warnOfWritableSettings warns if a reader's other permissions let it bypass a rollout.
 func (c *configGrants) warnOfWritableSettings(v *invocation, permissions []*authpb.Permission) {
-	for _, p := range missingFrom(c.config, c.publish) {
+	for _, p := range settings.MissingFrom(c.config, c.publish) {
 		writes := func(perm *authpb.Permission) bool {
 			return perm.PermType != authpb.Permission_READ &&
 				interval.Of(perm.Key, perm.RangeEnd).Overlaps(interval.Prefix([]byte(p)))

@@ -3,11 +3,13 @@ package ctl
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/app/settings"
 	"github.com/musterhq/muster/internal/process/help"
 )
 
@@ -15,13 +17,14 @@ func serviceSetCommand(g *globals) *cobra.Command {
 	var namespace string
 	var wait waitFlag
 	var d overrideFlags
-	var s discovery.Service
+	var s settings.Policy
+	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "set SERVICE",
 		Short: "Set a service's DNS, load-balancing and failover policy",
 		Long: `Set a service's policy. The policy applies to all instances, and can be set before any is
 registered. Settings without a flag are unchanged, and an empty value resets a setting. 'service
-show -w json' shows the policy.`,
+show -w json' shows the policy.` + skipHelp + ` A new --reason counts as one.`,
 		Example: `  muster ctl service set web --dns-ttl 30 --lb least --protect-threshold 0.01 \
     --reason "checks flap"
   muster ctl service set web --failover eu,ap --failover-below 0.3
@@ -31,40 +34,30 @@ show -w json' shows the policy.`,
   muster ctl service set db.prod --alias db,postgres --max-addresses 1 --wait`,
 	}
 	fs := cmd.Flags()
-	set := map[string]func(to *discovery.Service){}
-	text := func(to *string, name, usage string, apply func(*discovery.Service)) {
-		fs.StringVar(to, name, "", usage)
-		set[name] = apply
-	}
 	fs.Uint32Var(&s.DNSTTL, "dns-ttl", 0, "seconds for which resolvers may cache answers (0: the server's default)")
-	set["dns-ttl"] = func(to *discovery.Service) { to.DNSTTL = s.DNSTTL }
 	fs.Uint32Var(&s.MaxAnswers, "max-answers", 0, "maximum number of address, SRV or PTR records in a DNS answer (0: the server's default)")
-	set["max-answers"] = func(to *discovery.Service) { to.MaxAnswers = s.MaxAnswers }
 	fs.Uint32Var(&s.MaxAddresses, "max-addresses", 0, "maximum number of A or AAAA records in a DNS answer; 1 makes glibc's clients follow priorities and weights (0: as --max-answers)")
-	set["max-addresses"] = func(to *discovery.Service) { to.MaxAddresses = s.MaxAddresses }
 	fs.BoolVar(&s.BestPriorityOnly, "best-priority-only", false,
 		"keep standbys out of all lookups while an instance with a lower priority number can take traffic")
-	set["best-priority-only"] = func(to *discovery.Service) { to.BestPriorityOnly = s.BestPriorityOnly }
 	fs.Float64Var(&s.ProtectThreshold, "protect-threshold", 0, "send traffic to unhealthy instances too when the fraction of healthy instances is at or below this value, from 0 to 1 (0: never)")
-	set["protect-threshold"] = func(to *discovery.Service) { to.ProtectThreshold = s.ProtectThreshold }
 	fs.StringSliceVar(&s.Failover, "failover", nil, "linked data centres to fail over to, in order of preference, when too few local instances are healthy")
-	set["failover"] = func(to *discovery.Service) { to.Failover = s.Failover }
 	fs.Float64Var(&s.FailoverBelow, "failover-below", 0, "fail over when the fraction of healthy instances is below this value, from 0 to 1 (0: only when no instance is healthy)")
-	set["failover-below"] = func(to *discovery.Service) { to.FailoverBelow = s.FailoverBelow }
 	fs.Uint32Var(&s.MinHealthy, "min-healthy", 0,
 		"report a problem while fewer instances are healthy, however they left; changes no lookup (0: no minimum)")
-	set["min-healthy"] = func(to *discovery.Service) { to.MinHealthy = s.MinHealthy }
 	fs.StringSliceVar(&s.Aliases, "alias", nil, "additional DNS names for the service, relative to the DNS zone")
-	set["alias"] = func(to *discovery.Service) { to.Aliases = s.Aliases }
 	fs.StringToStringVar(&s.Meta, "meta", nil, "arbitrary metadata, as KEY=VALUE,…")
-	set["meta"] = func(to *discovery.Service) { to.Meta = s.Meta }
-	text(&s.LBPolicy, "lb", "how clients choose among the instances: "+strings.Join(discovery.LBPolicies, ", "), func(to *discovery.Service) { to.LBPolicy = s.LBPolicy })
-	text(&s.Affinity, "affinity", "request attribute, such as a header name, to use as the hash key for --lb ring and --lb maglev", func(to *discovery.Service) { to.Affinity = s.Affinity })
-	text(&s.ExternalName, "external-name", "make the service an alias for this external host name", func(to *discovery.Service) { to.ExternalName = s.ExternalName })
-	text(&s.EmptyAnswer, "empty-answer", "DNS response when no instance is serving: nodata (default) or nxdomain", func(to *discovery.Service) { to.EmptyAnswer = s.EmptyAnswer })
+	fs.StringVar(&s.LBPolicy, "lb", "",
+		"how clients choose among the instances: "+strings.Join(discovery.LBPolicies, ", "))
+	fs.StringVar(&s.Affinity, "affinity", "",
+		"request attribute, such as a header name, to use as the hash key for --lb ring and --lb maglev")
+	fs.StringVar(&s.ExternalName, "external-name", "",
+		"make the service an alias for this external host name")
+	fs.StringVar(&s.EmptyAnswer, "empty-answer", "",
+		"DNS response when no instance is serving: nodata (default) or nxdomain")
 	fs.StringVar(&namespace, "namespace", "", "namespace to use if the service name does not include one (default \"default\")")
 	d.addAuthorFlags(fs)
 	wait.addFlag(fs)
+	addDryRunFlag(cmd, &dryRun)
 
 	cmd.RunE = g.runPrinting(changesResult{}, func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) != 1 {
@@ -77,36 +70,33 @@ show -w json' shows the policy.`,
 		for i, dc := range s.Failover {
 			s.Failover[i] = strings.ToLower(dc)
 		}
-		var changes []func(*discovery.Service)
-		for flag, apply := range set {
-			if fs.Changed(flag) {
-				changes = append(changes, apply)
-			}
-		}
-		if len(changes) == 0 {
+		s.Fields = slices.DeleteFunc(settings.PolicyFields(), func(flag string) bool { return !fs.Changed(flag) })
+		if len(s.Fields) == 0 {
 			return badArgs("service set needs at least one setting, such as --dns-ttl 30")
 		}
 		changeCtx, client, err := v.openLimited(ctx)
 		if err != nil {
 			return err
 		}
-		store := &discovery.Noted{Store: client}
+
 		author := d.override(discovery.Override{})
-		_, err = discovery.NewRegistry(discovery.RegistryConfig{Store: store}).ChangeService(changeCtx, ns, name, func(to *discovery.Service) {
-			for _, apply := range changes {
-				apply(to)
-			}
-			to.By, to.Reason = author.By, author.Reason
-		})
-		if errors.Is(err, discovery.ErrInvalid) {
-			return badArgs("%v", err)
-		}
+		s.NS, s.Name, s.By, s.Reason = ns, name, author.By, author.Reason
+		difference, rev, err := v.settings().SetPolicy(changeCtx, s, dryRun)
 		if err != nil {
-			return err
+			return invalidAsUsage(err)
 		}
 		v.warnUnlinked(changeCtx, s.Failover)
-		err = wait.await(ctx, v, client, []string{name + "." + ns}, store.Rev)
-		return errors.Join(err, v.print(changesResult{Changes: []changeLine{{args[0], "set"}}}))
+
+		r, e := changesResult{Changes: []changeLine{}}, setEffect{"Service " + args[0], difference, dryRun}
+		if !dryRun {
+			// An equal value may come from a command that was interrupted while it waited.
+			err = wait.await(ctx, v, client, []string{name + "." + ns}, rev)
+			r.Changes = []changeLine{{args[0], "set"}}
+		}
+		return errors.Join(err, v.printSet(r, e, struct {
+			changesResult
+			setEffect
+		}{r, e}))
 	})
 	help.Group(cmd, "Load balancing", "lb affinity protect-threshold failover*")
 	help.Group(cmd, "DNS", "dns-ttl alias external-name empty-answer max-*")

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/core/archive/source"
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/app/settings"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
@@ -18,8 +18,7 @@ import (
 )
 
 const (
-	rootRole    = "root"
-	allServices = "*/*"
+	rootRole = "root"
 	// serviceForms describes the values of --services.
 	serviceForms = "NAME, NAME.NAMESPACE, *.NAMESPACE, or NAMESPACE/NAME if the name has a dot"
 )
@@ -286,51 +285,12 @@ func (t *tokenFlags) keepRights(ctx context.Context, v *invocation, old *enroll.
 // parseServicePatterns is parseServices for a token, which allows all services by default.
 func parseServicePatterns(values []string) ([]string, error) {
 	if len(values) == 0 {
-		return []string{allServices}, nil
+		return []string{settings.AllServices}, nil
 	}
 	return parseServices(values)
 }
 
-// parseServices converts the values of --services to the form of Rights.Services.
 func parseServices(values []string) ([]string, error) {
-	var patterns []string
-	for _, value := range values {
-		value = strings.TrimSpace(value)
-		ns, name := splitServicePattern(value)
-		switch {
-		case ns == "*" && name == "*":
-			patterns = append(patterns, allServices)
-		case name == "" || !isNamespace(ns) || name != "*" && strings.Contains(name, "*"):
-			return nil, badArgs("invalid service %q in --services: specify NAME, NAME.NAMESPACE or *.NAMESPACE", value)
-		case name == "*":
-			patterns = append(patterns, ns+"/*")
-		default:
-			patterns = append(patterns, ns+"/"+discovery.Label(name))
-		}
-	}
-	if slices.Contains(patterns, allServices) {
-		return []string{allServices}, nil
-	}
-	return slices.Compact(slices.Sorted(slices.Values(patterns))), nil
-}
-
-// splitServicePattern splits one value of --services. A value that does not end in a namespace is
-// a free-text name, as in Consul's service definitions.
-func splitServicePattern(value string) (ns, name string) {
-	value = strings.ToLower(value)
-	if value == "*" || value == "*.*" {
-		return "*", "*"
-	}
-	if ns, name, ok := strings.Cut(value, "/"); ok {
-		return ns, name
-	}
-	if name, ns, ok := strings.Cut(value, "."); ok && (ns == "" || isNamespace(ns)) {
-		return ns, name
-	}
-	return discovery.DefaultNamespace, value
-}
-
-func isNamespace(s string) bool {
-	_, _, err := discovery.ParseService("web." + s)
-	return err == nil
+	patterns, err := settings.ParseServices(values)
+	return patterns, wrapFailure(exitArgs, "", err)
 }

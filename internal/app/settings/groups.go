@@ -1,0 +1,102 @@
+package settings
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/internal/files/yamlfile"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
+)
+
+func parseGroup(f yamlfile.Field) (string, enroll.Rights, error) {
+	var e struct {
+		Services   []string `yaml:"services"`
+		Roles      []string `yaml:"role"`
+		LocalRoles []string `yaml:"local-role"`
+	}
+	if err := f.Decode(&e); err != nil {
+		return f.Name, enroll.Rights{}, err
+	}
+	services, err := ParseServices(e.Services)
+	return f.Name, enroll.Rights{Group: f.Name, Services: services, Roles: e.Roles, LocalRoles: e.LocalRoles}, err
+}
+
+func printGroup(g enroll.Rights) string {
+	var f fields
+	f.addList("services", ServiceNames(g.Services))
+	f.addList("role", g.Roles)
+	f.addList("local-role", g.LocalRoles)
+	return f.block()
+}
+
+// LocalRole begins the description of a group's local role.
+const LocalRole = "local role "
+
+// DescribeGroup returns a line such as "service web" for each right of a group.
+func DescribeGroup(g *enroll.Rights) []string {
+	return union(label("service ", ServiceNames(g.Services)), label("role ", g.Roles), label(LocalRole, g.LocalRoles))
+}
+
+func label(kind string, names []string) (lines []string) {
+	for _, name := range names {
+		lines = append(lines, kind+name)
+	}
+	return lines
+}
+
+func (p *rightsPlanner) planGroups() {
+	for _, name := range sortedKeys(p.want.groups) {
+		p.planGroup(object{Groups, name}, p.want.groups[name])
+	}
+	for _, name := range unlisted(p.have.groups, p.want.groups) {
+		if o, have := (object{Groups, name}), p.have.groups[name]; p.prune(o.deletion(DescribeGroup(&have))) {
+			p.deleteGroup(o)
+		}
+	}
+}
+
+func (p *rightsPlanner) planGroup(o object, want enroll.Rights) {
+	have, exists := p.have.groups[o.name]
+	d := Compare(exists, DescribeGroup(&have), DescribeGroup(&want))
+	if !p.change(o, d) {
+		return
+	}
+	p.after.groups[o.name] = want
+
+	both := enroll.Rights{
+		Group: o.name, Services: union(have.Services, want.Services),
+		Roles: union(have.Roles, want.Roles), LocalRoles: union(have.LocalRoles, want.LocalRoles),
+	}
+	create := func(g enroll.Rights) auth.Change {
+		return auth.Change{Group: &enroll.GroupChange{Name: o.name, Create: true, Grant: g}}
+	}
+	p.reject(o, cmp.Or(p.checkRoles(union(want.Roles, want.LocalRoles)), p.checkChanges(create(want), create(both))))
+
+	if d.Created || len(d.Added) > 0 {
+		p.addStep(grantRoles, o, setRights(p.Cluster, enrolladmin.GroupSet, both))
+	}
+	if len(d.Withdrawn) > 0 {
+		p.addStep(revokeRoles, o, setRights(p.Cluster, enrolladmin.GroupSet, want))
+	}
+}
+
+func (p *rightsPlanner) deleteGroup(o object) {
+	if p.have.hosts[o.name] > 0 {
+		p.refusef("the host group %s cannot be pruned while it has hosts: "+
+			"list it, or move them with 'muster ctl host-group join'", o.name)
+	}
+	for _, t := range p.have.tokens {
+		if t.Group == o.name {
+			p.refusef("the host group %s cannot be pruned while it has a token: "+
+				"list it, or run 'muster ctl token revoke %s'", o.name, t.ID)
+		}
+	}
+
+	delete(p.after.groups, o.name)
+	p.addStep(revokeRoles, o, func(ctx context.Context) error {
+		_, err := callAdmin(ctx, p.Cluster, enrolladmin.GroupChange, enroll.GroupChange{Name: o.name, Delete: true})
+		return ignore(err, "does not exist")
+	})
+}

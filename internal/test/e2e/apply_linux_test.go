@@ -1,0 +1,178 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/sdk"
+)
+
+func (s adminShell) write(name, text string) {
+	s.t.Helper()
+	if err := os.WriteFile(s.Path("home/"+name), []byte(text), 0o600); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s adminShell) apply(sections, flags string, texts ...string) {
+	s.t.Helper()
+	s.write("part.yaml", "version: 1\n"+sections+"\nend: true\n")
+	s.ctl("apply part.yaml "+flags, texts...)
+}
+
+func TestASettingsFileReportsAndRepairsManualChanges(t *testing.T) {
+	t.Parallel()
+	cluster.WithProduction(t, func(p *cluster.Production) {
+		s := adminShell{t, p.Host("laptop")}
+		s.ctl("role set shop --for app", "exit 0")
+		s.enroll("carol", "shop")
+		s.Run("muster ctl settings > cluster.yaml")
+		s.ctl("apply cluster.yaml --check", "exit 0")
+		for _, change := range []string{
+			"role grant-permission shop read secret", "role add other", "user grant-role client:carol root",
+			"host-group grant fleet --local-role shop", "host-group add other", "service set web --lb rr",
+			"dns set db.example.org A 10.0.0.5", "quota remove /shop/",
+		} {
+			s.ctl(change, "exit 0")
+			s.ctl("apply cluster.yaml --check", "exit 10")
+			s.ctl("apply cluster.yaml --prune --yes", "Applied 1 change.")
+			s.Run("muster ctl settings | cmp - cluster.yaml")
+		}
+
+		s.apply("holders: {client:anne: [shop]}", "--yes", "your own root role", "exit 3")
+		s.apply("holders: {bob: []}", "--yes --user bob:secret", "your own root role", "exit 3")
+		s.apply("holders: {carol: [shop]}", "--prune --yes", "write client:carol", "exit 3")
+		s.apply("holders: {agent:h1: [shop]}", "--yes", "its group fleet", "exit 3")
+		s.apply("holders: {member:m1: [shop]}", "--yes", "a member cannot have roles", "exit 3")
+		s.apply("host-groups: {}", "--prune --yes", "while it has hosts", "exit 1\n")
+		s.apply("host-groups: {fleet: {services: db}}", "--yes", "have instances (web)", "exit 1\n")
+		s.apply("quotas: {}", "--check --profile ./carol", "root role", "exit 1\n")
+		s.Run("muster ctl token create --for client --name eve --role shop > token")
+		s.apply("roles: {}\nholders: {}", "--prune --yes", "grants shop to client:eve", "holders (token ", "exit 1\n")
+		s.Run(`muster ctl token revoke "$(cat token)"; muster ctl settings | cmp - cluster.yaml`)
+
+		s.apply("roles: {}\nholders: {}", "--prune --yes", "your own roles are never pruned", "Applied 3 changes")
+		s.ctl("--user bob:secret get greeting", "permission denied")
+		s.ctl("put greeting again", "OK")
+		p.Host("m1").Run("muster ctl identity list")
+		p.AwaitBackup()
+
+		s.ctl("service set web --dns-ttl 1", "exit 0")
+		p.Host("m3").Stop()
+		s.Await("muster ctl put greeting hello")
+		s.ctl("service set web --dns-ttl 1 --wait=1s", "unchanged", "has not yet reached member m3")
+	})
+}
+
+func TestAClientLosesNoRequestWhileItsRightsMove(t *testing.T) {
+	t.Parallel()
+	cluster.WithProduction(t, func(p *cluster.Production) {
+		s := adminShell{t, p.Host("laptop")}
+		s.ctl("user add app:secret", "exit 0")
+		// The rights move to another role that the client has, and then to a new one.
+		move := func(to, other string) {
+			s.apply(fmt.Sprintf(`roles: {%[1]s: {for: app, prefix: shop/, services: web}, %[2]s: {read: docs/}}
+host-groups: {fleet: {services: web, local-role: [%[1]s, %[2]s]}}
+holders: {client:anne: root, app: [%[1]s, %[2]s]}`, to, other), "--prune --yes", "exit 0")
+		}
+		move("a", "b")
+
+		cfg := p.Config()
+		cfg.Username, cfg.Password = "app", "secret"
+		client := must[*sdk.Client](t)(sdk.Open(t.Context(), cfg))
+		defer client.Close()
+		const enqueue = "curl -fsS 127.0.0.1:8521/v1/queues/shop%2Fjobs/items -d item"
+		listenEverywhere(p.Host("h1"))
+		p.Host("h1").Await(enqueue)
+
+		moving, stop := context.WithCancel(t.Context())
+		var callers sync.WaitGroup
+		defer callers.Wait()
+		defer stop()
+		for _, request := range []func() error{
+			func() error { _, err := client.Put(t.Context(), "shop/key", nil); return err },
+			func() error { _, err := client.Get(t.Context(), "shop/key"); return err },
+			func() error { _, err := p.Host("h1").Try(enqueue); return err },
+			func() error {
+				_, err := s.Try("curl -fsS --cacert .config/muster/profiles/default/ca.crt -u app:secret -d item " +
+					p.Host("m2").URL() + "/v1/queues/shop%2Fjobs/items")
+				return err
+			},
+		} {
+			callers.Go(func() {
+				for n := 0; moving.Err() == nil; n++ {
+					if err := request(); err != nil {
+						t.Errorf("request %d: %v", n, err)
+						return
+					}
+				}
+			})
+		}
+		for range 5 {
+			move("b", "a")
+			move("c", "d")
+			move("a", "b")
+		}
+	})
+}
+
+func TestTheAnsibleTaskChangesTheClusterOnlyOnce(t *testing.T) {
+	t.Parallel()
+	prereq.Programs(t, "ansible-playbook")
+	cluster.WithProduction(t, func(p *cluster.Production) {
+		s := adminShell{t, p.Host("laptop")}
+		blocks := strings.Split(string(must[[]byte](t)(os.ReadFile("../../../docs/operate/apply.md"))), "```yaml\n")
+		for i, name := range []string{"cluster.yaml", "task.yaml"} {
+			text, _, _ := strings.Cut(blocks[i+1], "```")
+			s.write(name, text)
+		}
+		s.write("play.yaml", "- {hosts: localhost, gather_facts: false, tasks: [import_tasks: task.yaml]}")
+		s.ctl("dc name ams1", "exit 0")
+
+		const state = "muster ctl settings; muster ctl auth status; muster ctl get /muster/v1/svc/ --prefix"
+		for _, run := range []struct {
+			flags, report string
+			writes        bool
+		}{{"--check", "changed=1", false}, {"", "changed=1", true}, {"", "changed=0", false}} {
+			before := s.Run(state)
+			out := s.Run("LC_ALL=C.UTF-8 ANSIBLE_REMOTE_TMP=$HOME/tmp ansible-playbook play.yaml " + run.flags)
+			if wrote := s.Run(state) != before; wrote != run.writes || !strings.Contains(out, run.report) {
+				t.Fatalf("want %+v, but the cluster changed: %t\n%s", run, wrote, out)
+			}
+		}
+		s.ctl("apply cluster.yaml --check", "exit 0")
+		p.Host("h2").Await("dig @127.0.0.1 -p 8600 +short db.example.org | grep 10.0.0.5")
+	})
+}
+
+func TestTheSettingsOfAClusterFromEtcdMatchIt(t *testing.T) {
+	t.Parallel()
+	m := newMember(t, "m1")
+	run := func(input string, args ...string) string {
+		t.Helper()
+		r := runProgram(t, nil, input, muster, args...)
+		if r.code != 0 {
+			t.Fatalf("%s: exit code %d\n%s%s", args, r.code, r.stdout, r.stderr)
+		}
+		return r.stdout
+	}
+	run("", "import", unpackEtcd(t, "testdata/etcd/killed-3.5.36.tar.bz2"),
+		"--data-dir="+m.Dir, "--name=m1", "--initial-advertise-peer-urls=http://"+m.Peer)
+	m.Start(t)
+
+	ctl := func(input, args string) string {
+		return run(input, strings.Fields("ctl --user=root:secret --endpoints="+m.Client+" "+args)...)
+	}
+	file := ctl("", "settings")
+	ctl(file, "apply - --check")
+	ctl("", "role delete app")
+	ctl(file, "apply - --prune --yes")
+	ctl("", "--user=anne:pass put app/9 v9")
+	ctl(file, "apply - --check")
+}

@@ -42,7 +42,8 @@ func (c *Config) adminProfileDir() (string, error) {
 func (c *Config) adminProfileChoice() string { return cmp.Or(c.AdminProfile, profile.Default) }
 
 // writeAdminProfile lists a new key as the identity client:admin, and writes its profile. It changes
-// nothing if there is a working admin profile already, and never destroys another profile.
+// nothing if there is a working admin profile already, and never destroys another profile. A key
+// that has lost the root role is replaced, so that copies of it do not regain the role.
 func (s *Server) writeAdminProfile() error {
 	if err := s.untilDone("reading the identities", s.node.ReadBarrier); err != nil {
 		return err
@@ -71,14 +72,15 @@ func (s *Server) writeAdminProfile() error {
 	}
 	switch use {
 	case profileWorks:
-		s.log.Info("keeping the admin profile, whose identity is still valid; its endpoints are updated if necessary", "directory", dir)
+		s.log.Info("keeping the admin profile, which still has the root role; its endpoints are updated if necessary",
+			"directory", dir)
 		return nil
+	case profileDemoted:
+		s.log.Warn("replacing the admin profile, which has lost the root role", "directory", dir)
 	case profileObsolete:
-		aside := dir + ".old-" + time.Now().UTC().Format("20060102T150405.000Z")
-		if err := os.Rename(dir, aside); err != nil {
-			return fmt.Errorf("cannot move the previous profile aside: %w: set --admin-profile to another name or directory", err)
+		if err := s.moveProfileAside(dir); err != nil {
+			return err
 		}
-		s.log.Warn("moved the previous profile for this address aside", "from", dir, "to", aside)
 	}
 	_, err = profile.Replace(dir, enroll.Client, func(key crypto.PublicKey) (resp enroll.Response, err error) {
 		err = s.untilDone("adding the administrator", func(ctx context.Context) (err error) {
@@ -98,6 +100,18 @@ func (s *Server) writeAdminProfile() error {
 	return nil
 }
 
+// moveProfileAside frees dir for a new profile.
+func (s *Server) moveProfileAside(dir string) error {
+	aside := dir + ".old-" + time.Now().UTC().Format("20060102T150405.000Z")
+	if err := os.Rename(dir, aside); err != nil {
+		return fmt.Errorf("cannot move the previous profile aside: %w: "+
+			"set --admin-profile to another name or directory", err)
+	}
+
+	s.log.Warn("moved the previous profile aside", "from", dir, "to", aside)
+	return nil
+}
+
 // maxProfiles bounds the search for an unused name.
 const maxProfiles = 100
 
@@ -107,6 +121,7 @@ type profileUse int
 const (
 	profileAbsent   profileUse = iota
 	profileWorks               // it is this cluster's current admin profile
+	profileDemoted             // it is that profile, but has lost the root role
 	profileRevoked             // it is a former admin profile of this cluster
 	profileObsolete            // it belongs to an earlier cluster at this member's address
 	profileTaken               // it may still be useful to someone
@@ -128,6 +143,9 @@ func (s *Server) classifyProfile(dir string) profileUse {
 	case !p.LeadsTo(s.node.ClusterID(), urls):
 		// This may be a restored copy of the profile's cluster, with the same CAs and identities.
 	case users.Admits(admin, enroll.KeyOf(p.Certificate())):
+		if !users.Identity(admin).IsAdmin() {
+			return profileDemoted
+		}
 		return profileWorks
 	case ours && p.User() == admin && p.ClusterID() == s.node.ClusterID():
 		return profileRevoked
@@ -208,7 +226,10 @@ func answeringEndpoint(ctx context.Context, p *profile.Profile, except []string)
 // refreshAdminProfile renews the admin profile in dir if the members have changed. The administrator
 // can then reach the cluster while this member is down, or after it has moved.
 func (s *Server) refreshAdminProfile(dir string, endpoints []string) error {
-	if dir == "" || s.classifyProfile(dir) != profileWorks {
+	if dir == "" {
+		return nil
+	}
+	if use := s.classifyProfile(dir); use != profileWorks && use != profileDemoted {
 		return nil
 	}
 	p, err := profile.Open(dir)

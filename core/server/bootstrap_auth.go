@@ -88,7 +88,7 @@ func (s *Server) openClientPort(password string) {
 		}
 	}
 	s.admitClients()
-	if s.cfg.NewAdminProfile && !s.founded {
+	if s.cfg.NewAdminProfile && !s.founded && !s.cfg.OwnAdminProfile {
 		// After a reset of the CAs, the old profile seems to work until the reset is replicated.
 		_ = s.issuer.Bootstrap(s.ctx) // the issuer retries, and reports its own problems
 		if err := s.writeAdminProfile(); err != nil && s.ctx.Err() == nil {

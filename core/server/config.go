@@ -64,7 +64,7 @@ type Config struct {
 	EnrollFile, EnrollToken string
 	// AdminProfile is the name or directory of the profile that Init and NewAdminProfile write.
 	AdminProfile string
-	// NewAdminProfile replaces the administrator's key, unless AdminProfile still works.
+	// NewAdminProfile replaces the administrator's key, unless AdminProfile still has root access.
 	NewAdminProfile bool
 	// OwnAdminProfile makes AdminProfile the profile of an administrator that belongs to this
 	// member. The member creates and renews it, and it ends when the member is removed.

@@ -49,7 +49,8 @@ func (c *Config) addManagedFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.EnrollToken, enrollTokenFlag, c.EnrollToken, "the enrollment token; accepted only from the environment or the configuration file")
 	fs.Lookup(enrollTokenFlag).Hidden = true
 	fs.StringVar(&c.AdminProfile, "admin-profile", c.AdminProfile, "`name` or directory of the profile that --init and --new-admin-profile write (default: the user's default profile)")
-	fs.BoolVar(&c.NewAdminProfile, "new-admin-profile", c.NewAdminProfile, "write a new admin profile unless the existing one still works; the previous admin profile stops working")
+	fs.BoolVar(&c.NewAdminProfile, "new-admin-profile", c.NewAdminProfile,
+		"write a new admin profile unless the existing one has root access; the previous admin profile stops working")
 }
 
 const enrollTokenFlag = "enroll-token"

@@ -312,3 +312,14 @@ func TestAStoppingWorkerWaitsForTheCommandOfARestoredFile(t *testing.T) {
 		t.Error("the command was killed before its timeout")
 	}
 }
+
+func TestAReportStatesTheTemplatesLongestWait(t *testing.T) {
+	withSetting(t, readA, func(r *rig) {
+		r.file.Wait.Min = time.Minute
+		r.start()
+		r.expect("old", "current")
+		if s := must(rollout.Read(r.Context(), r.client, "a")); len(s.Readers) != 1 || s.Readers[0].Wait != 240 {
+			r.Errorf("got the readers %#v, want one that waits for 240 s", s.Readers)
+		}
+	})
+}

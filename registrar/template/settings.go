@@ -153,7 +153,7 @@ func (w *worker) report(ctx context.Context, err error) {
 		if applied {
 			s.using = revision
 		}
-		r := configrecord.Report{Using: s.using, Step: s.step, Refusal: s.refusal}
+		r := configrecord.Report{Using: s.using, Step: s.step, Refusal: s.refusal, Wait: int32(w.Wait.Max.Seconds())}
 		if err != nil && !isWaiting(err) && revision != 0 && revision != s.using {
 			r.Error = err.Error()
 		}

@@ -119,6 +119,8 @@ type Report struct {
 	// Refusal is the reader's error for the offer, and Error its error for the stored value.
 	Refusal string `json:"refusal,omitempty"`
 	Error   string `json:"error,omitempty"`
+	// Wait is how many seconds the reader may deliberately delay a stored value.
+	Wait int32 `json:"wait,omitempty"`
 }
 
 // ParseReport decodes a report and makes its texts printable. It returns the zero Report and false

@@ -183,6 +183,9 @@ type State struct {
 type History interface {
 	// Written returns the time of the last write to an existing key.
 	Written(key string) Start
+	// WrittenAfter returns the time of an existing key's first write after rev, or of its last write
+	// if there is none. Writes before a deletion do not count.
+	WrittenAfter(key string, rev int64) Start
 	// Deleted returns the time of the last deletion of a key with the prefix.
 	Deleted(prefix string) Start
 	// Starting returns the time since which an instance has been starting. An agent that restarts

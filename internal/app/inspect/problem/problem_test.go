@@ -45,6 +45,8 @@ type world struct {
 func (w *world) Written(key string) Start    { return Start{Since: w.times[key]} }
 func (w *world) Deleted(prefix string) Start { return Start{Since: w.times[prefix]} }
 
+func (w *world) WrittenAfter(key string, _ int64) Start { return w.Written(key) }
+
 func (w *world) Starting(ref discovery.Ref) Start { return w.Written(ref.InstanceKey()) }
 
 func (w *world) Value(key string) []byte { return w.overrides[key] }

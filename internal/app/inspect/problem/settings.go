@@ -46,11 +46,12 @@ func (e *evaluation) checkStuckReaders(s rollout.Status) {
 		if r.Malformed || rejects(s, r) || (r.Step == 0 && (r.Using == 0 || r.Using == s.Stored.Revision)) {
 			continue
 		}
-		start := ended.later(e.History.Written(r.Record))
+		start, grace := ended.later(e.History.Written(r.Record)), readerGrace
 		if r.Step == 0 || s.Ignored != nil { // otherwise it has missed the rollout's end, which no put excuses
-			start = start.later(e.History.Written(s.Key))
+			start = start.later(e.History.WrittenAfter(s.Key, max(r.Using, r.Step)))
+			grace += time.Duration(r.Wait) * time.Second
 		}
-		if r.Error == "" && (start.Since.IsZero() || e.Now.Sub(start.Since) < readerGrace) {
+		if r.Error == "" && (start.Since.IsZero() || e.Now.Sub(start.Since) < grace) {
 			continue
 		}
 

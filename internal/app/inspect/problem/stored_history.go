@@ -20,6 +20,29 @@ func (h StoredHistory) Written(key string) Start {
 	return h.When(h.At.Get([]byte(key)).ModRevision())
 }
 
+// WrittenAfter implements [History]. If that write is compacted or too far back, the earliest one
+// that was read gives a bound.
+func (h StoredHistory) WrittenAfter(key string, rev int64) Start {
+	const maxRead = 1000
+	first, read := h.At.Get([]byte(key)).ModRevision(), 0
+	for rec := range h.At.Versions([]byte(key)) {
+		if rec.ModRevision() <= rev {
+			return h.When(first)
+		}
+
+		first, read = rec.ModRevision(), read+1
+		if first == rec.CreateRevision() {
+			return h.When(first)
+		}
+		if read == maxRead {
+			break
+		}
+	}
+
+	since := h.When(first).Since
+	return Start{Since: since, AtLeast: !since.IsZero()}
+}
+
 // Deleted implements [History].
 func (h StoredHistory) Deleted(p string) Start {
 	var last int64

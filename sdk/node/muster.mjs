@@ -323,7 +323,8 @@ export class Client {
   async #followKeyAlone(reader, cause) {
     try {
       const { value, modified, revision } = await this.#retry(() => this.#read(reader.key, false, TIMEOUT))
-      reader.warnOnce(`takes no part in rollouts, which need a role with --config: ${cause}`)
+      const advice = 'for access, use `muster ctl role add ROLE --config PREFIX`'
+      reader.warnOnce(`takes no part in rollouts (${advice}): ${cause}`)
       await reader.select(new Value(), new Value(value, modified))
       await this.#awaitChange(reader.records.slice(0, 1), revision, TIMEOUT)
     } catch (error) {

@@ -666,7 +666,8 @@ class _ConfigReader:
         except Error as error:
             self.warn_once(f"keeps its last value: {error}")
             return time.sleep(_pause())
-        self.warn_once(f"takes no part in rollouts, which need a role with --config: {cause}")
+        advice = "for access, use `muster ctl role add ROLE --config PREFIX`"
+        self.warn_once(f"takes no part in rollouts ({advice}): {cause}")
         self.select(_Value(), _Value(setting.value or b"", modified))
         self.client._await_change(self.records[:1], revision, TIMEOUT)
 

@@ -246,7 +246,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot renew its certificate"
-          description: "Its log gives the reason. The current certificate works until it expires."
+          description: "Its log gives the reason. The current certificate works until it expires, and can also be renewed after that."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterrenewalfailing
       # The next alert ignores members without a leader, whose view is out of date. It omits the
       # kinds cluster, quota, link_stale and backup_*, which have alerts of their own.

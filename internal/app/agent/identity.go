@@ -142,6 +142,9 @@ func (a *agent) identityStatus() partStatus {
 	d := identityDetails{a.identity.User(), a.identity.Rights(), a.identity.NotAfter()}
 	s := partStatus{Name: "identity", Details: d}
 	s.Summary = fmt.Sprintf("%s; services: %s; certificate until %s", d.User, describeServices(d.Services), d.NotAfter.UTC().Format(time.RFC3339))
+	if a.revocation() == "" {
+		s.Summary += " (renewable after expiry)"
+	}
 	if d.Group != "" {
 		s.Summary += fmt.Sprintf("; group %s; local roles: %s", d.Group, cmp.Or(strings.Join(d.LocalRoles, ","), "none"))
 	}

@@ -221,7 +221,7 @@ func (p *Profile) Problem() error {
 	case failed != nil && expired:
 		return fmt.Errorf("%w (the certificate expired at %s, and can still be renewed)", failed, format(cert.NotAfter))
 	case failed != nil:
-		return fmt.Errorf("%w (the certificate expires at %s)", failed, format(cert.NotAfter))
+		return fmt.Errorf("%w (the certificate expires at %s, and can be renewed later)", failed, format(cert.NotAfter))
 	case !s.validAt(now) && (s.skewed() || !expired):
 		return fmt.Errorf("the certificate of %s is valid from %s to %s, but the time here is %s: correct the clock of this machine or of the members",
 			p.User(), format(cert.NotBefore), format(cert.NotAfter), format(now))

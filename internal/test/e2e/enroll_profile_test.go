@@ -171,6 +171,9 @@ func TestOneCommandWakesAProfile(t *testing.T) {
 	l.with(c.Env...).expect(t, 0, "expired", "profile", "show")
 	c.Launch(t, m)
 	m.AwaitReady(t)
+	wantText(t, c.Ctl(t, "identity", "list"), ", expired certificate (renewable), ")
+	wantText(t, c.Ctl(t, "identity", "list", "-w=json"), `"expired"`)
+	wantText(t, c.Ctl(t, "profile", "show"), "until the identity is revoked", "(renewable after expiry)")
 	wake("after 400 days")
 }
 

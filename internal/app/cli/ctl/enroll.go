@@ -30,6 +30,7 @@ func enrollCommand(g *globals) *cobra.Command {
 		Long: `Trade a token from 'muster ctl token create --for client' for a profile: a directory with a key,
 a certificate, and the cluster's CAs and endpoints. 'muster ctl' and Go programs that call
 sdk.ConfigFromEnv find the profile and renew its certificate. Other clients can use its PEM files.
+The profile works until its identity is revoked, because even an expired certificate is renewed.
 
 The token is read from --enroll-file, or else from MUSTER_ENROLL_TOKEN. --profile says where to save
 the profile. The command is safe to repeat. It replaces a profile only if its identity was revoked.

@@ -33,7 +33,7 @@ func identityListCommand(g *globals) *cobra.Command {
 		Use:   "list",
 		Short: "List the identities",
 		Long: `List the identities: name, state, time of enrollment, expiry of the certificate, rights and token.
-The state "expired" means that a machine has not renewed its certificate. It can still do so.
+An identity has access until it is revoked, because it can renew even an expired certificate.
 "freed" means that an ephemeral host has gone; it may return until another takes its name.`,
 		Example: `  muster ctl identity list -w table
   muster ctl identity list --kind agent --token 3f9a1c07be52`,

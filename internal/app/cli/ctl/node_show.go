@@ -126,7 +126,11 @@ func (r nodeResult) rows() (rows [][]string) {
 	if id := r.Identity; id != nil {
 		add("Identity", id.User+localTime(", enrolled ", id.Enrolled)+localTime(", revoked ", id.Revoked))
 		add("Rights", id.summary())
-		add("Certificate", localTime("valid until ", id.Expires))
+		certificate := localTime("expires ", id.Expires)
+		if certificate != "" && id.Revoked.IsZero() {
+			certificate += renewableNote
+		}
+		add("Certificate", certificate)
 	}
 	if !h.Recorded {
 		add("Record", cmp.Or(h.Malformed, "not available; the host is known only through its instances"))

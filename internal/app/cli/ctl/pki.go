@@ -70,7 +70,10 @@ func pkiLifetimeCommand(g *globals) *cobra.Command {
 		Use:   "lifetime [DURATION]",
 		Short: "Show or set how long certificates are valid",
 		Long: `Show or set how long the certificates that the cluster issues are valid, from 10s to 365d. They are
-renewed around half of that time. After a change, connected machines renew theirs at once.`,
+renewed around half of that time. After a change, connected machines renew theirs at once.
+
+The lifetime does not limit access, because an expired certificate can be renewed. To end access,
+use 'identity revoke'.`,
 		Example: `  muster ctl pki lifetime
   muster ctl pki lifetime 7d`,
 		RunE: g.runForResult(lifetimeResult{}, func(ctx context.Context, v *invocation, args []string) (_ result, err error) {

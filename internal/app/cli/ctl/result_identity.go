@@ -61,7 +61,14 @@ func (r identitiesResult) fields(t *text) {
 
 func (r identitiesResult) table() (header []string, rows [][]string) {
 	for _, id := range r.Identities {
-		rows = append(rows, []string{id.User, id.State, localTime("", id.Enrolled), cmp.Or(localTime("", id.Expires), "-"), id.summary(), cmp.Or(id.Token, "-")})
+		state := id.State
+		if state == stateExpired {
+			state = "expired certificate (renewable)"
+		}
+		rows = append(rows, []string{
+			id.User, state, localTime("", id.Enrolled), cmp.Or(localTime("", id.Expires), "-"),
+			id.summary(), cmp.Or(id.Token, "-"),
+		})
 	}
 	return []string{"identity", "state", "enrolled", "certificate expires", "rights", "token"}, rows
 }

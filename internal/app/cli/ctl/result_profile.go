@@ -8,6 +8,10 @@ import (
 	"github.com/musterhq/muster/internal/identity/profile"
 )
 
+// renewableNote follows the date of an enrolled identity's certificate, which a reader might
+// otherwise take for the end of its access.
+const renewableNote = " (renewable after expiry)"
+
 // profileResult is the result of "enroll", "profile show" and "profile renew".
 type profileResult struct {
 	Name       string    `json:"name"`
@@ -42,7 +46,8 @@ func (r profileResult) simple(t *text) {
 		{"Identity", r.Identity},
 		{"Roles", cmp.Or(strings.Join(r.Roles, ", "), "none")},
 		{"Endpoints", strings.Join(r.Endpoints, ",")},
-		{"Expires", localTime("", r.Expires)},
+		{"Access", "until the identity is revoked"},
+		{"Cert", localTime("expires ", r.Expires) + renewableNote},
 		{"Renews", "when used after " + localTime("", r.Renews)},
 		{"CA file", r.CA},
 		{"Cert file", r.Cert},
@@ -88,9 +93,14 @@ func (r profilesResult) table() (header []string, rows [][]string) {
 		if p.Active {
 			active = stateActive
 		}
+		expires := "-"
+		if !p.Expires.IsZero() {
+			expires = localTime("", p.Expires) + renewableNote
+		}
 		rows = append(rows, []string{
-			p.Name, active, cmp.Or(p.Identity, "-"), cmp.Or(strings.Join(p.Endpoints, ","), "-"), cmp.Or(localTime("", p.Expires), "-"), cmp.Or(p.Problem, "-"),
+			p.Name, active, cmp.Or(p.Identity, "-"), cmp.Or(strings.Join(p.Endpoints, ","), "-"),
+			expires, cmp.Or(p.Problem, "-"),
 		})
 	}
-	return []string{"name", "active", "identity", "endpoints", "expires", "problem"}, rows
+	return []string{"name", "active", "identity", "endpoints", "certificate expires", "problem"}, rows
 }

@@ -118,6 +118,7 @@ func (r tokenCreated) describe(v *invocation) {
 		who = "one " + string(r.Kind)
 	}
 	v.notef("Token %s enrolls %s, and expires at %s.\n", r.ID, who, localTime("", r.Expires))
+	v.notef("A machine that enrolls with it has access until its identity is revoked.\n")
 	if r.Group != "" {
 		v.notef("The hosts join the group %s, whose rights 'muster ctl host-group' changes.\n", r.Group)
 	}

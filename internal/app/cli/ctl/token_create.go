@@ -42,7 +42,8 @@ func tokenCreateCommand(g *globals) *cobra.Command {
 		Use:   "create --for member|agent|link|client|backup",
 		Short: "Create a token",
 		Long: `Create a token. Only the token is printed on standard output; its ID, its expiry and the command
-that uses it are printed on standard error. Keep the token secret until it is spent.
+that uses it are printed on standard error. Keep the token secret until it is spent. Its expiry
+limits only the enrollment: a machine that has enrolled has access until it is revoked.
 
 An agent may read the registry, and register its own host's instances of the --services. A client,
 such as an application or an operator's laptop, has the permissions of its roles. A member receives

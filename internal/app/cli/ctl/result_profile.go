@@ -93,13 +93,9 @@ func (r profilesResult) table() (header []string, rows [][]string) {
 		if p.Active {
 			active = stateActive
 		}
-		expires := "-"
-		if !p.Expires.IsZero() {
-			expires = localTime("", p.Expires) + renewableNote
-		}
 		rows = append(rows, []string{
 			p.Name, active, cmp.Or(p.Identity, "-"), cmp.Or(strings.Join(p.Endpoints, ","), "-"),
-			expires, cmp.Or(p.Problem, "-"),
+			cmp.Or(localTime("", p.Expires), "-"), cmp.Or(p.Problem, "-"),
 		})
 	}
 	return []string{"name", "active", "identity", "endpoints", "certificate expires", "problem"}, rows

@@ -287,6 +287,20 @@ func TestARestoreThatKeepsRevisionsRevivesNoOffer(t *testing.T) {
 	r.want("resumed", must(r.publish(rate2)).Resumed, "false")
 }
 
+func TestACopyOfAWithdrawnOfferReachesNoReader(t *testing.T) {
+	withRig(t, 2, func(r *rig) {
+		r.interrupt(1)
+		record := must(r.client.Get(r.Context(), configrecord.OfferKey(key))).KVs[0]
+		must(rollout.Abort(r.Context(), r.client, key, r.options))
+
+		must(r.client.Put(r.Context(), record.Key, record.Value))
+		<-time.After(time.Second)
+		r.wantApplied("[1 2 1] [1]")
+		must(r.publish(rate3))
+		r.wantApplied("[1 2 1 3] [1 3]")
+	})
+}
+
 func TestAMalformedReportIsSilentUnlessItHasNoLease(t *testing.T) {
 	withRig(t, 1, func(r *rig) {
 		record := configrecord.ReportPrefix(key) + "x"

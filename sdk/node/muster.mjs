@@ -678,7 +678,7 @@ class ConfigReader {
 
     let offered = new Value()
     let step = 0
-    const offer = parseOffer(record?.value)
+    const offer = parseOffer(record)
     const rank = Number(own?.create_revision ?? Infinity)
     if (key && offer && offer.cluster === header.cluster_id && offer.base === stored.revision && rank <= offer.ask) {
       const value = new Value(offer.value, record?.create_revision, true)
@@ -749,12 +749,14 @@ class ConfigReader {
 }
 
 /**
- * Returns undefined if the record is missing or malformed, or has another version.
+ * Returns undefined if the record is missing, malformed or a copy, or has another version.
+ * @param {Record<string, string>} record
  * @returns {{ value: string, cluster: string, base: number, admit: number, ask: number, failure?: string } | undefined}
  */
-function parseOffer(record = '') {
+function parseOffer(record = {}) {
   try {
-    const offer = JSON.parse(Buffer.from(record, 'base64').toString())
+    const offer = JSON.parse(Buffer.from(record.value, 'base64').toString())
+    if (offer.created && offer.created !== Number(record.create_revision)) return undefined
     const isBase64 = Buffer.from(offer.value, 'base64').toString('base64') === offer.value
     return offer.v === 1 && isBase64 && [offer.admit, offer.ask].every(Number.isInteger) ? offer : undefined
   } catch {

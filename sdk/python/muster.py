@@ -686,8 +686,9 @@ class _ConfigReader:
         with contextlib.suppress(KeyError, TypeError, ValueError):  # a record is missing, or the offer is malformed
             offer, rank = json.loads(base64.b64decode(record["value"])), int(own["create_revision"])
             value = _Value(base64.b64decode(offer["value"], validate=True), int(record["create_revision"]), True)
-            expected = 1, found["header"]["cluster_id"], int(key["mod_revision"])
-            if (offer["v"], offer["cluster"], offer["base"]) == expected and rank <= offer["ask"]:
+            expected = 1, found["header"]["cluster_id"], int(key["mod_revision"]), value.revision
+            actual = offer["v"], offer["cluster"], offer["base"], offer.get("created", value.revision)
+            if actual == expected and rank <= offer["ask"]:
                 if rank <= offer["admit"] and (not offer.get("failure") or value == self.in_use):
                     offered = value
                 step = int(record["mod_revision"])

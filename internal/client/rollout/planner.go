@@ -239,7 +239,7 @@ func (p *planner) withdraw(s Status, now time.Time) action {
 }
 
 func (p *planner) write(o configrecord.Offer, now time.Time) action {
-	o.Due = now.Add(p.Pause).Unix()
+	o.Created, o.Due = o.ID, now.Add(p.Pause).Unix()
 	return action{verb: writeOffer, offer: o}
 }
 

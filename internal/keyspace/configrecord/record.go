@@ -68,6 +68,8 @@ type Offer struct {
 	// Cluster and Base are the cluster ID and the key's mod revision for which the offer is valid.
 	Cluster uint64 `json:"cluster,string"`
 	Base    int64  `json:"base"`
+	// Created repeats ID after the first step, so that a copy of the record is not valid.
+	Created int64 `json:"created,omitempty"`
 	// Admit is the highest rank that uses the value, and Ask the highest that must answer.
 	Admit int64 `json:"admit"`
 	Ask   int64 `json:"ask"`
@@ -94,7 +96,8 @@ func ParseOffer(data []byte, created, modified int64) *Offer {
 
 // ValidFor reports whether o, which may be nil, applies to the given mod revision of its key.
 func (o *Offer) ValidFor(cluster uint64, revision int64) bool {
-	return o != nil && o.Version == Version && o.Cluster == cluster && o.Base == revision && revision != 0
+	return o != nil && o.Version == Version && o.Cluster == cluster && o.Base == revision && revision != 0 &&
+		(o.Created == 0 || o.Created == o.ID)
 }
 
 // Encode returns the stored form of o.

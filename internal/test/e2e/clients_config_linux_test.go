@@ -165,7 +165,9 @@ func TestScriptsUseOnlyValidOffers(t *testing.T) {
 
 		r.Log("it returns from an offer that becomes invalid")
 		key := configrecord.OfferKey("rate")
-		for _, field := range []string{`"v":2`, `"cluster":"1"`, `"base":1`, `"ask":1`, `"value":"?"`, "malformed"} {
+		for _, field := range []string{
+			`"v":2`, `"cluster":"1"`, `"base":1`, `"created":1`, `"ask":1`, `"value":"?"`, "malformed",
+		} {
 			offered := r.offer("2", nil)
 			r.awaitReport(offered, offered)
 			record := must[sdk.GetResult](r.T)(r.client.Get(r.Context(), key)).KVs[0].Value

@@ -253,6 +253,7 @@ func (p *planner) finishChanged(s Status) action {
 	p.result.Revision = s.Stored.Revision
 	if o := p.last.Offer; o != nil {
 		p.result.Unconfirmed = missing(p.last.upTo(o.Admit), s)
+		p.result.Unasked = len(s.Readers) - len(s.upTo(o.ID))
 	}
 	return action{verb: finish}
 }

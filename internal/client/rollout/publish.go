@@ -57,6 +57,8 @@ type Result struct {
 	Readers, Used int
 	// Offered is the number of readers that were admitted.
 	Offered int
+	// Unasked is the number of readers that joined during the rollout, and got the value at its commit.
+	Unasked int
 	// Left lists, after a withdrawal, the admitted readers that left before they were seen to return.
 	Left []Reader
 	// Unconfirmed lists, after a withdrawal, the remaining readers that were not seen to return.

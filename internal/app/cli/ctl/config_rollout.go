@@ -64,7 +64,7 @@ func (r *rolloutRun) drive(ctx context.Context, operation func(context.Context) 
 	done, err := operation(ctx)
 	r.result.Revision, r.result.Readers, r.result.Used = done.Revision, done.Readers, done.Used
 	r.result.Resumed, r.result.Unconfirmed = done.Resumed, readerNames(done.Unconfirmed)
-	r.result.Offered, r.result.Left = done.Offered, readerNames(done.Left)
+	r.result.Offered, r.result.Unasked, r.result.Left = done.Offered, done.Unasked, readerNames(done.Left)
 	if err == nil {
 		return nil
 	}
@@ -108,7 +108,8 @@ func (r *rolloutRun) addHint(err error) error {
 	case errors.Is(err, rollout.ErrNoKey):
 		return withHint(exitError, err, "check the key's spelling; a setting gets its first value with 'put'")
 	case errors.Is(err, rollout.ErrNoReaders):
-		return withHint(exitError, err, "readers need a role with --config; 'put' writes the key without a check")
+		return withHint(exitError, err, "'put' writes the key without a check, also for readers that cannot start; "+
+			"running ones need a role with --config")
 	case errors.Is(err, rollout.ErrBusy):
 		return withHint(exitLocked, err, "wait for it to end, or run: "+r.commandLine("abort", nil, r.result.Key))
 	case errors.Is(err, rollout.ErrTooLarge):

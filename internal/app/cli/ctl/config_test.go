@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/sdk"
@@ -17,11 +18,12 @@ type settingRig struct {
 	t        *testing.T
 	endpoint string
 	client   *sdk.Client
+	hung     chan struct{} // receives a signal when a reader hangs
 }
 
 func newSettingRig(t *testing.T) settingRig {
 	cluster := mustertest.Start(t, 1)
-	r := settingRig{t, cluster.Endpoints()[0], cluster.Client()}
+	r := settingRig{t, cluster.Endpoints()[0], cluster.Client(), make(chan struct{}, 1)}
 	r.run("", "put app/k old", 0)
 	return r
 }
@@ -56,6 +58,7 @@ func (r settingRig) follow(c *sdk.Client, hosts ...string) {
 		case "bad":
 			return errors.New("trailing comma")
 		case "slow":
+			chanutil.Signal(r.hung)
 			<-r.t.Context().Done()
 		}
 		return nil
@@ -103,6 +106,7 @@ func TestPublishReportsEachOutcome(t *testing.T) {
 	r.expect(c, exitError, `"outcome":"superseded"`)
 
 	c = r.publishUntil("slow", "Waiting for an answer from h1 shop.")
+	<-r.hung
 	r.run("", "config status app/k", 0, "has not answered")
 	c.interrupt()
 	c.wait()
@@ -129,6 +133,34 @@ func TestAnInterruptedPublishIsResumedOrAborted(t *testing.T) {
 
 	interrupt()
 	r.run("new", publishAtOnce, 0, "Resuming", "Published")
+}
+
+func TestPublishCountsTheReadersThatItDidNotAsk(t *testing.T) {
+	r := newSettingRig(t)
+	r.follow(r.client, "h1")
+	c := r.publishUntil("new", "1 of 1 readers")
+	c.interrupt()
+	c.wait()
+
+	r.follow(r.client, "late")
+	awaitKeys(t, r.client, configrecord.ReportPrefix("app/k"), 2)
+	r.run("new", publishAtOnce, 0, "1 of 1 readers confirmed", "1 other reader started during the rollout")
+}
+
+func TestAbortFailsIfAReaderLeavesWithoutReturning(t *testing.T) {
+	r := newSettingRig(t)
+	r.follow(r.client, "h1")
+	c := r.start("slow", publishAtOnce)
+	<-r.hung
+	c.interrupt()
+	c.wait()
+
+	c = r.start("", "config abort app/k")
+	if !c.err.wait("Withdrawing") {
+		t.Fatalf("the withdrawal did not begin: %s", c.err)
+	}
+	r.run("", "del --prefix "+configrecord.ReportPrefix("app/k"), 0)
+	r.expect(c, exitError, "h1 shop", "may still use the withdrawn value")
 }
 
 func TestOnlyAPublishersRoleChangesASetting(t *testing.T) {

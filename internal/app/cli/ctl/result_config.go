@@ -30,6 +30,7 @@ type rolloutResult struct {
 	Readers     int              `json:"readers"`
 	Used        int              `json:"used"`
 	Offered     int              `json:"offered"`
+	Unasked     int              `json:"unasked,omitempty"`
 	Left        []string         `json:"left,omitempty"`
 	Unconfirmed []string         `json:"unconfirmed,omitempty"`
 	Diff        []valuediff.Line `json:"diff,omitempty"`
@@ -37,11 +38,9 @@ type rolloutResult struct {
 }
 
 func (r rolloutResult) simple(t *text) {
-	unconfirmed := "were not seen to return to the stored value, so restart them"
 	switch r.Outcome {
 	case outcomePublished:
 		t.printf("Published %s at revision %d; %d of %d readers confirmed it.\n", r.Key, r.Revision, r.Used, r.Readers)
-		unconfirmed = "left as the key was written"
 	case outcomeUnchanged:
 		t.printf("%s already has this value.\n", r.Key)
 	case outcomePreviewed:
@@ -56,15 +55,25 @@ func (r rolloutResult) simple(t *text) {
 		t.printf("Warning: these readers left, and were not seen to return to the stored value: %s.\n",
 			abridgeNames(r.Left))
 	}
-	if len(r.Unconfirmed) > 0 {
-		t.printf("Warning: these readers %s: %s.\n", unconfirmed, abridgeNames(r.Unconfirmed))
+	if r.Unasked > 0 {
+		t.printf("Warning: %s started during the rollout, and got the value without a trial.\n",
+			phrase.Count(r.Unasked, "other reader"))
+	}
+
+	switch names := abridgeNames(r.Unconfirmed); {
+	case len(r.Unconfirmed) == 0:
+	case r.Outcome == outcomePublished:
+		t.printf("Warning: these readers left as the key was written: %s.\n", names)
+	default:
+		t.printf("Warning: these readers were not seen to return to the stored value: %s.\n", names)
+		t.printf("If 'config status' shows that the stored value fails too, correct it first. Then restart them.\n")
 	}
 }
 
 func (r rolloutResult) fields(t *text) {
 	t.printf("\"Key\" : %q\n\"Outcome\" : %q\n\"Error\" : %q\n", r.Key, r.Outcome, r.Error)
 	t.printf("\"Revision\" : %d\n\"Readers\" : %d\n\"Used\" : %d\n", r.Revision, r.Readers, r.Used)
-	t.printf("\"Offered\" : %d\n", r.Offered)
+	t.printf("\"Offered\" : %d\n\"Unasked\" : %d\n", r.Offered, r.Unasked)
 	printEach(t, "\"Left\" : %q\n", r.Left)
 	printEach(t, "\"Unconfirmed\" : %q\n", r.Unconfirmed)
 }

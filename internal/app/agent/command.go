@@ -44,7 +44,8 @@ shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server
 	}
 	addSettingFlags(cmd, commandLine)
 	help.Group(cmd, "Getting started", "enroll-file endpoints service services-dir config data-dir")
-	help.Group(cmd, "This host and its services", "node-* lease-* early-detection host-record services-api api-* kubernetes-annotations")
+	help.Group(cmd, "This host and its services",
+		"node-* lease-* expire-with-lease early-detection host-record services-api api-* kubernetes-annotations")
 	help.Group(cmd, "DNS", "dns-listen dns-forward dns-*")
 	help.Group(cmd, "Cache", "follow pin max-stale probe-suspects")
 	help.Group(cmd, "HTTP API", "http-listen default-user default-password-file cors host-whitelist")

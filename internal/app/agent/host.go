@@ -41,6 +41,7 @@ const (
 // last part, so it stops first, while the registrar still holds the lease.
 type hostPart struct {
 	on     bool
+	expire bool
 	agent  *agent
 	lease  atomic.Pointer[hostrecord.Lease]
 	wake   chan struct{}
@@ -56,9 +57,14 @@ type hostPart struct {
 
 func (p *hostPart) declare(s *schema) {
 	s.flags.BoolVar(&p.on, "host-record", true, "store this host's address, release, services and problems in the cluster, so that the loss of the host is reported")
+	s.flags.BoolVar(&p.expire, "expire-with-lease", false, "let no instance outlast the lease, even if it accepts "+
+		"connections; for addresses that are reused, such as a pod's (implied by --kubernetes)")
 }
 
 func (p *hostPart) prepare(_ context.Context, a *agent) error {
+	if p.expire && !p.on {
+		return errors.New("--expire-with-lease needs --host-record, from which the members learn of it")
+	}
 	if !p.on {
 		return nil
 	}
@@ -93,6 +99,7 @@ func (p *hostPart) start(ctx context.Context, a *agent) error {
 	p.record.Follow = a.cache.recordedScope()
 	p.record.EarlyDetection = a.cfg.EarlyDetection
 	p.record.Kubernetes = isKubernetesNode(a.cfg)
+	p.record.ExpireWithLease = p.expire || p.record.Kubernetes
 	p.writer = newHostWriter(a.client, a.log, node, a.registrar.Config().Lease.TTL)
 	p.writer.cloneRemedy = a.cloneRemedy()
 	if isSidecar(a.cfg) {

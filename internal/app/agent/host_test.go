@@ -91,7 +91,7 @@ func TestSidecarRecordsThePodsAddressAndNamesItsRemedyForAClash(t *testing.T) {
 	f.write("pod", `muster.name="web"`)
 	const sidecar = "kubernetes-annotations: $DIR/pod\nlease-ttl: 5s\n"
 	f.start(sidecar)
-	if h := f.awaitRecorded(); h.Addr != "10.1.0.7" {
+	if h := f.awaitRecorded(); h.Addr != "10.1.0.7" || h.ExpireWithLease {
 		t.Errorf("got %+v", h)
 	}
 	f.configure(sidecar + "node-addr: 10.0.0.1\n")
@@ -114,6 +114,19 @@ func TestHostWithoutServicesIsRecordedAndLeaves(t *testing.T) {
 	f.stop()
 	if f.hostRecord("h1").Left.IsZero() || f.hasAddressKey() {
 		t.Errorf("stopped:\n%s", f.registry())
+	}
+}
+
+func TestOnlyTheHostRecordCanAskToExpireWithTheLease(t *testing.T) {
+	f := newFixture(t)
+	f.configure("expire-with-lease: true\nhost-record: false\n")
+	if _, err := f.open(); err == nil || !strings.Contains(err.Error(), "needs --host-record") {
+		t.Fatalf("without a host record: got %v", err)
+	}
+
+	f.start("expire-with-lease: true\n")
+	if h := f.awaitRecorded(); !h.ExpireWithLease || h.IsEmptyNode() {
+		t.Errorf("got %+v", h)
 	}
 }
 

@@ -69,8 +69,10 @@ type Host struct {
 	History string `json:"history,omitempty"`
 	// EarlyDetection is set if an overdue renewal may make the host's instances suspect.
 	EarlyDetection bool `json:"early_detection,omitempty"`
-	// Kubernetes is set if the agent registers the pods of a Kubernetes node. Their addresses are
-	// reused, so the host's instances do not outlast its lease. Release 0.6.0 ignores the field.
+	// ExpireWithLease is set if the host's instances must not outlast its lease, because their
+	// addresses are reused. Release 0.6.0 ignores this field and the next.
+	ExpireWithLease bool `json:"expire_with_lease,omitempty"`
+	// Kubernetes is set if the agent registers the pods of a Kubernetes node.
 	Kubernetes bool `json:"kubernetes,omitempty"`
 	// Process is a random ID of the agent's process. It reveals two agents that use one node name.
 	Process string `json:"process,omitempty"`

@@ -26,6 +26,7 @@ func TestAgentRegistersItsNodesPods(t *testing.T) {
 	t.Parallel()
 	withKubeNode(t, func(n *kubeNode) {
 		n.await("muster ctl node list", `n1.*\bup\b`)
+		n.await("muster ctl get /muster/hosts/n1", `"expire_with_lease":true`)
 		n.stopAgent() // an empty node gives up its ephemeral name, and must get it back
 		n.startAgent()
 		live := n.startPod("live", webAnnotations, gatedSpec, true)

@@ -147,7 +147,7 @@ func (k *keeper) mayKeep(r *kept.Record) bool {
 		return false
 	case h == nil, !h.Left.IsZero(), h.Draining: // the host was forgotten, or has left
 		return false
-	case h.Kubernetes: // an unrelated pod may accept connections at the address
+	case h.ExpireWithLease: // an unrelated program may accept connections at the address
 		return false
 	case h.Lease != r.Lease && k.now.Sub(h.read) >= returnTime:
 		return false
@@ -216,5 +216,5 @@ func IsUnheardSinceRestore(v *machine.View, node string, lease int64) bool {
 // MustExpire reports whether a host's expired lease gets no suspect time, even if many expire at once.
 func MustExpire(v *machine.View, node string, lease int64) bool {
 	h, _ := hostAt(v, node, v.KV.Rev())
-	return (h.Kubernetes && h.Lease == lease) || IsUnheardSinceRestore(v, node, lease)
+	return (h.ExpireWithLease && h.Lease == lease) || IsUnheardSinceRestore(v, node, lease)
 }

@@ -11,21 +11,21 @@ import (
 
 func TestPodsDoNotOutlastTheirNodesLease(t *testing.T) {
 	for _, hosts := range []int{1, 5} { // the last instance is kept; five hosts get suspect time
-		for _, kubernetes := range []bool{false, true} {
-			testSilence(t, fmt.Sprint(hosts, kubernetes), func(f *fixture) {
+		for _, expire := range []bool{false, true} {
+			testSilence(t, fmt.Sprint(hosts, expire), func(f *fixture) {
 				for i := range hosts {
 					node := fmt.Sprint("h", i+1)
 					h := f.startAgent(node, "web", f.lease())
-					h.Kubernetes, h.Services = kubernetes, []string{"web"}
+					h.ExpireWithLease, h.Services = expire, []string{"web"}
 					f.record(node, h)
 				}
 				f.expire()
 
 				v := f.member.View()
-				if gone := countKept(v) == 0 && v.Suspects == 0; gone != kubernetes {
+				if gone := countKept(v) == 0 && v.Suspects == 0; gone != expire {
 					f.Errorf("%d instances are kept, and %d leases are suspect", countKept(v), v.Suspects)
 				}
-				if kubernetes {
+				if expire {
 					f.wantKeys(keyspace.Vanished, "web")
 				}
 			})

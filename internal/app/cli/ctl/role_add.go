@@ -45,6 +45,9 @@ To take rights away, use 'role set'.`,
 			if len(role.permissions()) == 0 {
 				return callAuthAndPrint(ctx, v, pb.AuthClient.RoleAdd, &pb.AuthRoleAddRequest{Name: args[0]}, created)
 			}
+			if err := checkFormat(v.g.format, created(nil)); err != nil {
+				return err
+			}
 			ctx, client, err := v.openLimited(ctx)
 			if err != nil {
 				return err

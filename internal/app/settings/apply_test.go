@@ -150,6 +150,25 @@ func TestRandomClustersArePrintedAndRestored(t *testing.T) {
 	}
 }
 
+func TestALeaverAndANewcomerGetNoRightThatTheyHaveInNeitherVersion(t *testing.T) {
+	r := newRig(t)
+	file := func(read, holder string) string {
+		const format = "version: 1\nroles: {team: {read: %s}}\nholders: {%s: team}\nend: true\n"
+		return fmt.Sprintf(format, read, holder)
+	}
+	for _, text := range []string{file("b/", "ann"), file("c/", "bob")} {
+		err := r.Apply(t.Context(), r.plan(text), func(done int) {
+			now := rights(must[*state](t)(r.read(t.Context(), nil)).sections)
+			if extra := MissingFrom(now, []string{"ann reads b/", "bob reads c/"}); len(extra) > 0 {
+				t.Errorf("after step %d: %q", done, extra)
+			}
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 func BenchmarkCheck(b *testing.B) {
 	var text strings.Builder
 	text.WriteString("version: 1\nroles:\n")

@@ -5,8 +5,8 @@
 // cluster, and [Cluster.Apply] makes the changes. The commands that set one object share the
 // comparisons.
 //
-// A plan is not atomic, but planning and applying again is always safe. All rights are added before
-// any is withdrawn, so a right that both versions have is never missing, wherever a run stops.
+// A plan is not atomic, but planning and applying again is always safe. A holder gets all of its new rights
+// before it loses any, so a right that it has in both versions is never missing, wherever a run stops.
 //
 // docs/operate/apply.md describes the file.
 package settings

@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/parse"
@@ -140,6 +141,16 @@ func (p *parser) requireValues(v yamlfile.Value) {
 		}
 		p.requireValues(item)
 	}
+}
+
+// requireTexts does the same for a quoted variable in an entry of rights, where "" has no meaning.
+func requireTexts(entry yamlfile.Field) error {
+	for _, f := range entry.Fields {
+		if f.Kind == yamlfile.Text && strings.TrimSpace(f.Text) == "" {
+			return fieldError(f, "the value is empty", "to mean none, remove the field")
+		}
+	}
+	return nil
 }
 
 func (p *parser) parseField(f yamlfile.Field) (err error) {

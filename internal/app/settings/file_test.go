@@ -82,6 +82,8 @@ func TestMistakesNameTheirLine(t *testing.T) {
 		{"roles:\n root: {}", "line 3: roles: root: this role is built in"},
 		{"roles:\n a:\n  permissions:\n  - {type: read, key: b, end: a}", "line 5: permissions: the range holds no"},
 		{"roles:\n a: {permissions: [{type: read, prefix: true}]}", "line 3: permissions: the key is missing"},
+		{"roles:\n a: {for: ''}", "line 3: for: the value is empty"},
+		{"host-groups:\n g: {local-role: ''}", "line 3: local-role: the value is empty"},
 		{"holders:\n bob: ''", "line 3: holders: bob: the value is empty"},
 		{"services:\n web:\n  dns-ttl: -1\n  lb: best", `line 5: lb: "best" is unknown`},
 		{"services:\n web: {}\n Web.default: {}", "line 4: services: Web.default: line 3 has another spelling"},

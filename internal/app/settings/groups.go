@@ -16,7 +16,7 @@ func parseGroup(f yamlfile.Field) (string, enroll.Rights, error) {
 		Roles      []string `yaml:"role"`
 		LocalRoles []string `yaml:"local-role"`
 	}
-	if err := f.Decode(&e); err != nil {
+	if err := cmp.Or(f.Decode(&e), requireTexts(f)); err != nil {
 		return f.Name, enroll.Rights{}, err
 	}
 	services, err := ParseServices(e.Services)
@@ -74,11 +74,12 @@ func (p *rightsPlanner) planGroup(o object, want enroll.Rights) {
 	}
 	p.reject(o, cmp.Or(p.checkRoles(union(want.Roles, want.LocalRoles)), p.checkChanges(create(want), create(both))))
 
+	grant, revoke := p.phasesFor(d, union(have.Roles, have.LocalRoles), union(want.Roles, want.LocalRoles))
 	if d.Created || len(d.Added) > 0 {
-		p.addStep(grantRoles, o, setRights(p.Cluster, enrolladmin.GroupSet, both))
+		p.addStep(grant, o, setRights(p.Cluster, enrolladmin.GroupSet, both))
 	}
 	if len(d.Withdrawn) > 0 {
-		p.addStep(revokeRoles, o, setRights(p.Cluster, enrolladmin.GroupSet, want))
+		p.addStep(revoke, o, setRights(p.Cluster, enrolladmin.GroupSet, want))
 	}
 }
 

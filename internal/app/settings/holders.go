@@ -25,6 +25,7 @@ func parseHolder(f yamlfile.Field) (name string, roles []string, _ error) {
 }
 
 func (p *rightsPlanner) planHolders() {
+	awaiting := map[string]string{} // by role, a holder that does not exist
 	for _, name := range sortedKeys(p.want.holders) {
 		o, want := object{Holders, name}, p.want.holders[name]
 		have, exists := p.have.holders[name]
@@ -32,13 +33,16 @@ func (p *rightsPlanner) planHolders() {
 		p.reject(o, cmp.Or(p.checkRoles(MissingFrom(want, have)), p.checkHolder(name, have, want)))
 		if !exists {
 			p.warnf("line %d: %s is skipped, because no user or identity has that name", p.want.lines[o], name)
+			for _, role := range want {
+				awaiting[role] = name
+			}
 		} else if p.change(o, Compare(true, have, want)) {
 			p.setHolder(o, have, want)
 		}
 	}
 
 	for _, name := range unlisted(p.have.holders, p.want.holders) {
-		p.pruneHolder(object{Holders, name}, p.have.holders[name])
+		p.pruneHolder(object{Holders, name}, p.have.holders[name], awaiting)
 	}
 	if p.want.holders != nil {
 		p.warnOfTokens()
@@ -72,42 +76,55 @@ func (p *rightsPlanner) checkHolder(name string, have, want []string) error {
 }
 
 func (p *rightsPlanner) setHolder(o object, have, want []string) {
-	for _, role := range MissingFrom(want, have) {
-		p.addStep(grantRoles, o, func(ctx context.Context) error {
+	d := Compare(true, have, want)
+	grant, revoke := p.phasesFor(d, have, want)
+	for _, role := range d.Added {
+		p.addStep(grant, o, func(ctx context.Context) error {
 			_, err := p.auth().UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: o.name, Role: role})
 			return err
 		})
 	}
-	for _, role := range MissingFrom(have, want) {
-		p.addStep(revokeRoles, o, func(ctx context.Context) error {
+	for _, role := range d.Withdrawn {
+		p.addStep(revoke, o, func(ctx context.Context) error {
 			_, err := p.auth().UserRevokeRole(ctx, &pb.AuthUserRevokeRoleRequest{Name: o.name, Role: role})
 			return ignore(err, rpctypes.ErrorDesc(rpctypes.ErrGRPCRoleNotGranted))
 		})
 	}
 }
 
-func (p *rightsPlanner) pruneHolder(o object, have []string) {
+func (p *rightsPlanner) pruneHolder(o object, have []string, awaiting map[string]string) {
 	kept := p.have.builtInRoles(o.name, p.have.identities[o.name], have)
 	switch d := Compare(true, have, kept); {
 	case !d.Changed:
 	case o.name == p.have.caller:
 		p.plan.Unlisted = append(p.plan.Unlisted, o.change(d))
 		p.warnf("your own roles are never pruned: list %s under holders", o.name)
+	case p.have.identities[o.name].Kind == enroll.Client && isOnlyBackup(have):
+		p.plan.Unlisted = append(p.plan.Unlisted, o.change(d))
+		p.warnf("%s may be a backup runner, and is never pruned: list it under holders, with [] if it is none", o.name)
 	case p.prune(o.change(d)):
 		p.after.holders[o.name] = kept
 		p.setHolder(o, have, kept)
+
+		if i := slices.IndexFunc(d.Withdrawn, func(role string) bool { return awaiting[role] != "" }); i >= 0 {
+			heir := awaiting[d.Withdrawn[i]]
+			p.refusef("line %d: the role %s would go from %s to %s, which does not exist: correct the name, "+
+				"or list %[3]s with []", p.want.lines[object{Holders, heir}], d.Withdrawn[i], o.name, heir)
+		}
 	}
 }
+
+func isOnlyBackup(roles []string) bool { return slices.Equal(roles, []string{auth.BackupRole}) }
 
 // builtInRoles returns those of a holder's roles that Muster itself grants, and that need no entry. For a
 // user, id is zero.
 func (s *state) builtInRoles(name string, id enroll.Identity, roles []string) (builtIn []string) {
 	isAdminProfile := id.Kind == enroll.Client && id.Token == ""
-	isRunner := len(roles) == 1 || strings.HasPrefix(id.Name, auth.BackupNamePrefix)
+	isRunner := id.Kind == enroll.Client && strings.HasPrefix(id.Name, auth.BackupNamePrefix)
 	for _, role := range roles {
 		switch {
 		case role == auth.Root && (name == auth.Root || isAdminProfile),
-			role == auth.BackupRole && id.Kind == enroll.Client && isRunner,
+			role == auth.BackupRole && isRunner,
 			s.isLinkRole(role) && (id.Kind == enroll.Link || name == role):
 			builtIn = append(builtIn, role)
 		}
@@ -120,7 +137,8 @@ func (p *rightsPlanner) warnOfTokens() {
 	for _, t := range p.have.tokens {
 		user := enroll.User(t.Kind, t.Name)
 		builtIn := p.have.builtInRoles(user, enroll.Identity{Kind: t.Kind, Name: t.Name, Token: t.ID}, t.Roles)
-		if extra := MissingFrom(t.Roles, union(builtIn, p.want.holders[user])); len(extra) > 0 && t.Group == "" {
+		extra := MissingFrom(t.Roles, union(builtIn, p.want.holders[user]))
+		if len(extra) > 0 && t.Group == "" && (t.Name != "" || !isOnlyBackup(t.Roles)) {
 			if t.Name == "" {
 				user = "any new " + string(t.Kind)
 			}

@@ -51,6 +51,11 @@ func (p permissions) grant(r keyRange, t authpb.Permission_Type) {
 	p[r] = t
 }
 
+// covers reports whether p has each permission of other.
+func (p permissions) covers(other permissions) bool {
+	return maps.Equal(p, newPermissions(p.list(), other.list()))
+}
+
 func (p permissions) ranges() []keyRange {
 	return slices.SortedFunc(maps.Keys(p), func(a, b keyRange) int {
 		return cmp.Or(cmp.Compare(a.key, b.key), cmp.Compare(a.end, b.end))

@@ -61,7 +61,8 @@ func EmptyPlan() Plan {
 type phase int
 
 const (
-	widenRoles phase = iota
+	revokeFirst phase = iota // see phasesFor
+	widenRoles
 	grantRoles
 	removeQuotas // first, because quotas cannot overlap
 	setQuotas
@@ -69,6 +70,7 @@ const (
 	deleteKeys
 	revokeRoles
 	narrowRoles
+	grantLast
 	phases
 )
 

@@ -95,13 +95,32 @@ func (p *rightsPlanner) planRoles() {
 			p.reject(o, errUnionTooLarge)
 		}
 
-		if !exists || !maps.Equal(both, have) {
+		if !exists || !have.covers(want) {
 			p.addStep(widenRoles, o, setRights(p.Cluster, enrolladmin.RoleSet, *enroll.NewRole(name, both.list())))
 		}
-		if !maps.Equal(both, want) {
+		if !want.covers(have) {
 			p.addStep(narrowRoles, o, setRights(p.Cluster, enrolladmin.RoleSet, *enroll.NewRole(name, want.list())))
 		}
 	}
+}
+
+// phasesFor returns when a holder or a group gets and loses roles. One that only gains or only loses
+// rights needs no union, in which a role would give it rights that it has in neither version.
+func (p *rightsPlanner) phasesFor(d Difference, before, after []string) (grant, revoke phase) {
+	widens := func(role string) bool { return !p.have.roles[role].covers(p.after.roles[role]) }
+	narrows := func(role string) bool { return !p.after.roles[role].covers(p.have.roles[role]) }
+	grant, revoke = grantRoles, revokeRoles
+	if slices.Contains(slices.Concat(d.Added, d.Withdrawn), auth.Root) {
+		return grant, revoke // there must always be an administrator
+	}
+
+	if len(d.Added) == 0 && !slices.ContainsFunc(after, widens) {
+		revoke = revokeFirst
+	}
+	if len(d.Withdrawn) == 0 && !slices.ContainsFunc(before, narrows) {
+		grant = grantLast
+	}
+	return grant, revoke
 }
 
 func (p *rightsPlanner) pruneRoles() {
@@ -120,6 +139,7 @@ func (p *rightsPlanner) pruneRoles() {
 			p.refusef("the role %s cannot be pruned while it has holders (%s): list it, or take it from them",
 				name, strings.Join(held, ", "))
 		}
+		delete(p.after.roles, name)
 		p.addStep(narrowRoles, o, func(ctx context.Context) error {
 			_, err := p.auth().RoleDelete(ctx, &pb.AuthRoleDeleteRequest{Role: name})
 			return ignore(err, rpctypes.ErrorDesc(rpctypes.ErrGRPCRoleNotFound))

@@ -50,6 +50,10 @@ func parseRole(f yamlfile.Field) (string, permissions, error) {
 		return f.Name, nil, errors.New("prefix is empty: list a prefix, or remove the field to get the default")
 	}
 
+	if err := requireTexts(f); err != nil {
+		return f.Name, nil, err
+	}
+
 	r, err := Purpose{e.For, e.Prefix, e.Services, e.Config, e.Publish}.Expand(f.Name)
 	if err != nil {
 		return f.Name, nil, err

@@ -45,6 +45,11 @@ func TestASettingsFileReportsAndRepairsManualChanges(t *testing.T) {
 			s.Run("muster ctl settings | cmp - cluster.yaml")
 		}
 
+		s.ctl("user grant-role client:carol muster-backup", "exit 0")
+		s.ctl("user revoke-role client:carol shop", "exit 0")
+		s.apply("holders: {client:anne: root, bob: root}", "--check --prune", "carol may be a backup runner", "exit 10")
+		s.ctl("apply cluster.yaml --yes", "Applied 1 change.")
+
 		s.apply("holders: {client:anne: [shop]}", "--yes", "your own root role", "exit 3")
 		s.apply("holders: {bob: []}", "--yes --user bob:secret", "your own root role", "exit 3")
 		s.apply("holders: {carol: [shop]}", "--prune --yes", "write client:carol", "exit 3")

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -39,6 +40,9 @@ func settingsCommand(g *globals) *cobra.Command {
 
 			var tree any
 			if g.format == "json" {
+				if strings.Contains(text, "!!binary ") {
+					return errors.New("JSON cannot hold a key or name that is not UTF-8: omit -w json")
+				}
 				if err := yamlfile.Unmarshal([]byte(text), &tree); err != nil {
 					return err
 				}
@@ -78,8 +82,8 @@ as 'settings' prints. If FILE is -, read standard input.
 
 The command shows what would change; --yes applies it. The whole file is checked first. A missing
 section is left alone. What a section does not list, and the fields that a service omits, count as a
-difference for --check, but only --prune removes them. A run adds all rights before it withdraws
-any, and is safe to repeat. With -w json, "changed" says whether it changes, or would change,
+difference for --check, but only --prune removes them. A holder gets its new rights before it
+loses any, and a run is safe to repeat. With -w json, "changed" says whether it changes, or would change,
 anything.`,
 		Example: `  muster ctl apply cluster.yaml
   muster ctl apply cluster.yaml --prune --yes

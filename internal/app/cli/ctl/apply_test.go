@@ -39,6 +39,7 @@ func TestAMistakeInASettingsFileChangesNothing(t *testing.T) {
 	r.requireNoChange(func() {
 		r.apply(valid, "", 0, "create role new", "To apply 2 changes")
 		r.apply(valid, "--check --yes", exitArgs)
+		r.run(r.Context(), "role add new --for viewer -w table", exitFeature, "table")
 		r.apply(valid+"holders: {bob: [nwe]}", "--yes", exitInput, `line 4: holders: bob: the role "nwe"`)
 		r.apply(valid+"host-groups: {g: {local-role: root}}", "--yes", exitInput, "line 4", "cannot be local roles")
 		r.apply(valid+"host-groups: {g: {}}", "--yes", exitError, "enrollment is not set up")
@@ -47,6 +48,7 @@ func TestAMistakeInASettingsFileChangesNothing(t *testing.T) {
 		r.apply(valid+"dc: eu", "--yes", exitInput, "this cluster has no name")
 		r.apply(valid, "--prune --yes", exitError, "old cannot be pruned while it has holders (bob)")
 		r.apply(valid, "--prune --check", exitDrift, "old cannot be pruned")
+		r.apply("holders: {bbo: old}", "--prune --yes", exitError, "line 2", "from bob to bbo, which does not exist")
 	})
 
 	r.ok("dc name us")
@@ -57,6 +59,31 @@ func TestAMistakeInASettingsFileChangesNothing(t *testing.T) {
 	r.apply(valid+"dc: us\nholders: {eve: new}\nquotas: {a/b: {}}", "--prune --yes", 0, "eve is skipped")
 	r.input = r.ok("settings -w json")
 	r.ok("apply - --check")
+
+	r.ok("role grant-permission new read \xff")
+	r.run(r.Context(), "settings -w json", exitError, "not UTF-8")
+}
+
+func TestARunningServiceIsGuardedHoweverItsRoleGoes(t *testing.T) {
+	r := newApplyRig(t)
+	r.ok("user add ann --no-password")
+	r.ok("user add bob --no-password")
+	const pay = "roles: {pay: {for: app, services: pay}}\n"
+	r.apply(pay+"holders: {ann: pay, bob: pay}", "--yes", 0)
+	r.put("{}", "/muster/v1/inst/default/pay/1")
+
+	r.requireNoChange(func() {
+		for _, file := range []string{
+			"roles: {pay: {for: app}}",
+			"roles: {new: {for: app}}\nholders: {ann: new, bob: new}",
+			pay + "holders: {}",
+		} {
+			r.apply(file, "--prune --yes", exitError, "role pay would lose services that have instances (pay)")
+		}
+	})
+	r.apply(pay+"holders: {ann: pay}", "--prune --yes", 0)
+	r.apply("roles: {new: {for: app, services: pay}}\nholders: {ann: new}", "--prune --yes", 0)
+	r.apply("roles: {}\nholders: {}", "--prune --yes --force", 0)
 }
 
 func TestApplyRespectsOtherWriters(t *testing.T) {

@@ -191,7 +191,7 @@ func TestALossWithoutAPublisherFailsTheResumedRollout(t *testing.T) {
 		r.interrupt(2)
 		r.readers[0].Close()
 		r.open(r.client, nil)
-		r.wantWithdrawn(rate2, "a reader stopped")
+		r.want("left", r.wantWithdrawn(rate2, "a reader stopped").Left, "[an unknown reader]")
 		r.wantApplied("[1 2] [1 2 1] [1] [1]")
 	})
 }

@@ -60,6 +60,7 @@ type Result struct {
 	// Unasked is the number of readers that joined during the rollout, and got the value at its commit.
 	Unasked int
 	// Left lists, after a withdrawal, the admitted readers that left before they were seen to return.
+	// One that left before the call is the zero Reader.
 	Left []Reader
 	// Unconfirmed lists, after a withdrawal, the remaining readers that were not seen to return.
 	// After a commit, it lists those that confirmed the value and have left since.

@@ -43,6 +43,9 @@ type Reader struct {
 
 // String returns the reader's host and program.
 func (r Reader) String() string {
+	if r == (Reader{}) {
+		return "an unknown reader"
+	}
 	if r.Malformed {
 		return "the malformed report " + strconv.Quote(r.Record)
 	}

@@ -88,7 +88,7 @@ func (r *rolloutRun) abort(ctx context.Context, key string) error {
 	r.result.Outcome = outcomeWithdrawn
 	if len(r.result.Unconfirmed)+len(r.result.Left) > 0 {
 		return withHint(exitError, errors.New("some readers may still use the withdrawn value"),
-			"see which with: "+r.commandLine("status", nil, key))
+			"one that is cut off returns when it reconnects; see the others with: "+r.commandLine("status", nil, key))
 	}
 	return nil
 }

@@ -66,7 +66,7 @@ func (r rolloutResult) simple(t *text) {
 		t.printf("Warning: these readers left as the key was written: %s.\n", names)
 	default:
 		t.printf("Warning: these readers were not seen to return to the stored value: %s.\n", names)
-		t.printf("If 'config status' shows that the stored value fails too, correct it first. Then restart them.\n")
+		t.printf("Restart them, but if 'config status' shows that the stored value fails, first 'put' a good one.\n")
 	}
 }
 

@@ -157,7 +157,10 @@ func (c *Config) checkClusterAddresses() error {
 	case err != nil:
 		return fmt.Errorf("--cluster-address: %w", err)
 	case !c.managed.founding:
-		if k, err := keyring.Open(c.keyringDir()); err == nil && !slices.Equal(k.Trust().Addresses, addresses) {
+		k, err := keyring.Open(c.keyringDir())
+		// The cluster may have more addresses, such as a load balancer's, which the advice would remove.
+		isMissing := func(address string) bool { return !slices.Contains(k.Trust().Addresses, address) }
+		if err == nil && slices.ContainsFunc(addresses, isMissing) {
 			c.managed.warnings = append(c.managed.warnings, "ignoring --cluster-address, which applies only to a new cluster: run 'muster ctl pki address "+strings.Join(addresses, " ")+"'")
 		}
 	}

@@ -144,6 +144,26 @@ func savedMember(t *testing.T, args ...string) string {
 	return dir
 }
 
+func TestOnlyAnAddressThatTheClusterLacksGivesAWarning(t *testing.T) {
+	dir := savedMember(t, "--init=127.0.0.1")
+	k, err := keyring.Open(keyring.Dir(dir))
+	if err != nil {
+		t.Fatal(err)
+	}
+	content := k.Export()
+	content.Trust.Addresses = []string{"balancer.test:2379", "inside.test:2379"}
+	if _, err := keyring.Install(keyring.Dir(dir), content); err != nil {
+		t.Fatal(err)
+	}
+
+	for address, want := range map[string]int{"inside.test": 0, "other.test": 1} {
+		cfg, err := prepared(t, dir, nil, "--cluster-address="+address)
+		if err != nil || len(cfg.managed.warnings) != want {
+			t.Errorf("%s: got %v and the warnings %q, want %d", address, err, cfg.managed.warnings, want)
+		}
+	}
+}
+
 func TestSavedSettingsYieldToExplicitOnes(t *testing.T) {
 	dir := savedMember(t, "--init=127.0.0.1", "--name=m1", "--listen-client-urls=https://0.0.0.0:4000", "--client-cert-auth")
 	const saved = "[0.0.0.0:4000] [127.0.0.1:4000] [127.0.0.1:4001] [127.0.0.1:4001]"

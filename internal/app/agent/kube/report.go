@@ -30,7 +30,8 @@ const (
 
 	notRegistered     = "NotRegistered"
 	containersUnready = "the pod's containers are not ready"
-	unconfirmed       = "Muster's cluster has not confirmed the registration: see 'muster agent status' in the agent's pod"
+	unconfirmed       = "Muster's cluster has not confirmed the registration: " +
+		"see 'muster agent status' in the agent's pod"
 )
 
 // A report is the state of the writes to one pod.

@@ -191,7 +191,8 @@ func TestALossWithoutAPublisherFailsTheResumedRollout(t *testing.T) {
 		r.interrupt(2)
 		r.readers[0].Close()
 		r.open(r.client, nil)
-		r.want("left", r.wantWithdrawn(rate2, "a reader stopped").Left, "[an unknown reader]")
+		result := r.wantWithdrawn(rate2, "a reader stopped")
+		r.want("result", []any{result.Used, result.Readers, result.Left}, "[2 3 [an unknown reader]]")
 		r.wantApplied("[1 2] [1 2 1] [1] [1]")
 	})
 }

@@ -46,7 +46,7 @@ func (ts *trials) assumeUsed(readers []Reader) {
 // summarize completes the result of a withdrawal that has ended with s.
 func (ts *trials) summarize(result *Result, s Status) {
 	unclear := make([]Reader, max(0, result.Offered-len(*ts))) // these left before the publisher started
-	result.Used = len(unclear)
+	result.Used, result.Readers = len(unclear), result.Readers+len(unclear)
 	for _, rank := range slices.Sorted(maps.Keys(*ts)) {
 		t := (*ts)[rank]
 		if t.used || !t.clear {

@@ -25,7 +25,7 @@ func parseHolder(f yamlfile.Field) (name string, roles []string, _ error) {
 }
 
 func (p *rightsPlanner) planHolders() {
-	awaiting := map[string]string{} // by role, a holder that does not exist
+	var skipped []string
 	for _, name := range sortedKeys(p.want.holders) {
 		o, want := object{Holders, name}, p.want.holders[name]
 		have, exists := p.have.holders[name]
@@ -33,16 +33,14 @@ func (p *rightsPlanner) planHolders() {
 		p.reject(o, cmp.Or(p.checkRoles(MissingFrom(want, have)), p.checkHolder(name, have, want)))
 		if !exists {
 			p.warnf("line %d: %s is skipped, because no user or identity has that name", p.want.lines[o], name)
-			for _, role := range want {
-				awaiting[role] = name
-			}
+			skipped = append(skipped, name)
 		} else if p.change(o, Compare(true, have, want)) {
 			p.setHolder(o, have, want)
 		}
 	}
 
 	for _, name := range unlisted(p.have.holders, p.want.holders) {
-		p.pruneHolder(object{Holders, name}, p.have.holders[name], awaiting)
+		p.pruneHolder(object{Holders, name}, p.have.holders[name], skipped)
 	}
 	if p.want.holders != nil {
 		p.warnOfTokens()
@@ -92,7 +90,7 @@ func (p *rightsPlanner) setHolder(o object, have, want []string) {
 	}
 }
 
-func (p *rightsPlanner) pruneHolder(o object, have []string, awaiting map[string]string) {
+func (p *rightsPlanner) pruneHolder(o object, have, skipped []string) {
 	kept := p.have.builtInRoles(o.name, p.have.identities[o.name], have)
 	switch d := Compare(true, have, kept); {
 	case !d.Changed:
@@ -106,12 +104,23 @@ func (p *rightsPlanner) pruneHolder(o object, have []string, awaiting map[string
 		p.after.holders[o.name] = kept
 		p.setHolder(o, have, kept)
 
-		if i := slices.IndexFunc(d.Withdrawn, func(role string) bool { return awaiting[role] != "" }); i >= 0 {
-			heir := awaiting[d.Withdrawn[i]]
-			p.refusef("line %d: the role %s would go from %s to %s, which does not exist: correct the name, "+
-				"or list %[3]s with []", p.want.lines[object{Holders, heir}], d.Withdrawn[i], o.name, heir)
+		if i := slices.IndexFunc(skipped, func(name string) bool { return isMisspelling(name, o.name) }); i >= 0 {
+			p.refusef("line %d: %s does not exist, and %s would lose its roles: correct the name, or list %[3]s with []",
+				p.want.lines[object{Holders, skipped[i]}], skipped[i], o.name)
 		}
 	}
+}
+
+// isMisspelling reports whether two names differ only in case, in one byte, or by two swapped bytes.
+func isMisspelling(a, b string) bool {
+	a, b = strings.ToLower(a), strings.ToLower(b)
+	for a != "" && b != "" && a[0] == b[0] {
+		a, b = a[1:], b[1:]
+	}
+	for a != "" && b != "" && a[len(a)-1] == b[len(b)-1] {
+		a, b = a[:len(a)-1], b[:len(b)-1]
+	}
+	return max(len(a), len(b)) < 2 || (len(a) == 2 && len(b) == 2 && a[0] == b[1] && a[1] == b[0])
 }
 
 func isOnlyBackup(roles []string) bool { return slices.Equal(roles, []string{auth.BackupRole}) }

@@ -42,20 +42,39 @@ func (p *rightsPlanner) checkWithCluster(ctx context.Context) error {
 	})
 
 	for i, o := range objects {
-		if len(running[i]) == 0 || p.Force {
-			continue
-		}
-		who := "the holders of the role " + o.name
-		if o.section == Groups {
-			who = "the host group " + o.name
-		}
-		if line, listed := p.want.lines[o]; listed {
-			who = fmt.Sprintf("line %d: %s", line, who)
-		}
-		p.refusef("%s would lose services that have instances (%s): stop them first, or add --force",
-			who, strings.Join(ServiceNames(running[i]), ", "))
+		p.guardServices(o, running[i])
 	}
 	return err
+}
+
+// guardServices refuses to withdraw the services that run under a role or a group. The cluster does
+// not say which holder has registered an instance, so a doubtful case gets only a warning.
+func (p *rightsPlanner) guardServices(o object, running []string) {
+	who, lost, doubtful := "the host group "+o.name, running, []string(nil)
+	if o.section == Roles {
+		who, lost = "holders of the role "+o.name, nil
+		for _, service := range running {
+			switch loses, keepsRole := p.findLoss(o.name, service); {
+			case !loses:
+			case keepsRole || !p.anyoneMayRegister(service):
+				lost = append(lost, service)
+			default:
+				doubtful = append(doubtful, service)
+			}
+		}
+	}
+	if line, listed := p.want.lines[o]; listed {
+		who = fmt.Sprintf("line %d: %s", line, who)
+	}
+
+	if len(lost) > 0 && !p.Force {
+		p.refusef("%s would lose services that have instances (%s): stop them first, or add --force",
+			who, strings.Join(ServiceNames(lost), ", "))
+	}
+	if len(doubtful) > 0 {
+		p.warnf("%s lose the right to register %s; any instance that they have registered will end",
+			who, strings.Join(ServiceNames(doubtful), ", "))
+	}
 }
 
 // withdrawnRoles returns the roles, except root, that a holder or a group loses.
@@ -88,48 +107,48 @@ func (p *rightsPlanner) tryRole(ctx context.Context, name string) (running []str
 	if _, err := try(p.after.roles[name]); err != nil || len(p.have.roles[name]) == 0 {
 		return nil, err
 	}
-
-	running, err := try(nil) // all that the role now lets run
-	return slices.DeleteFunc(running, func(service string) bool { return p.holdersKeep(name, service) }), err
+	return try(nil) // all that the role now lets run
 }
 
-// holdersKeep reports whether the present holders of a role may still register a service afterwards,
-// as when it moves to another of their roles. While the role grants the service, one holder of several
-// may lose it, so that a person who leaves needs no --force.
-func (p *rightsPlanner) holdersKeep(role, service string) bool {
-	var keeping, losing int
-	for name, g := range p.have.groups {
-		after := p.after.groups[name]
-		for _, roles := range [][2][]string{{g.Roles, after.Roles}, {g.LocalRoles, after.LocalRoles}} {
-			switch {
-			case !slices.Contains(roles[0], role) || p.have.hosts[name] == 0:
-			case p.mayRegister(roles[1], service):
-				keeping++
-			default:
-				return false
-			}
+// findLoss reports whether a present holder of a role may no longer register a service afterwards, not
+// even through another role, and whether such a holder still has the role.
+func (p *rightsPlanner) findLoss(role, service string) (loses, keepsRole bool) {
+	check := func(before, after []string) {
+		if slices.Contains(before, role) && !slices.Contains(after, auth.Root) && !p.mayRegister(after, service) {
+			loses, keepsRole = true, keepsRole || slices.Contains(after, role)
 		}
 	}
-
 	for name, roles := range p.have.holders {
-		switch {
-		case !slices.Contains(roles, role):
-		case p.mayRegister(p.after.holders[name], service):
-			keeping++
-		default:
-			losing++
-		}
+		check(roles, p.after.holders[name])
 	}
-	return losing == 0 || (keeping > 0 && p.mayRegister([]string{role}, service))
+	for name, g := range p.have.groups {
+		check(g.Roles, p.after.groups[name].Roles)
+		check(g.LocalRoles, p.after.groups[name].LocalRoles)
+	}
+	return loses, keepsRole
 }
 
-// mayRegister reports whether the roles allow a service's instances once the plan is applied.
+// anyoneMayRegister reports whether anyone but an administrator may register a service afterwards.
+func (p *rightsPlanner) anyoneMayRegister(service string) bool {
+	for _, g := range p.after.groups {
+		if enroll.AllowsService(g.Services, service) || p.mayRegister(union(g.Roles, g.LocalRoles), service) {
+			return true
+		}
+	}
+	for name, roles := range p.after.holders {
+		if enroll.AllowsService(p.have.identities[name].Services, service) || p.mayRegister(roles, service) {
+			return true
+		}
+	}
+	return false
+}
+
+// mayRegister reports whether the roles, apart from root, allow a service's instances afterwards.
 func (p *rightsPlanner) mayRegister(roles []string, service string) bool {
 	var granted []*authpb.Permission
 	for _, name := range roles {
 		granted = append(granted, p.after.roles[name].list()...)
 	}
 	prefix := keyspace.Instances + service + "/"
-	return slices.Contains(roles, auth.Root) ||
-		auth.Granted(granted...).Write([]byte(prefix), []byte(sdk.PrefixEnd(prefix))) == nil
+	return auth.Granted(granted...).Write([]byte(prefix), []byte(sdk.PrefixEnd(prefix))) == nil
 }

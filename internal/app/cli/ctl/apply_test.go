@@ -48,7 +48,10 @@ func TestAMistakeInASettingsFileChangesNothing(t *testing.T) {
 		r.apply(valid+"dc: eu", "--yes", exitInput, "this cluster has no name")
 		r.apply(valid, "--prune --yes", exitError, "old cannot be pruned while it has holders (bob)")
 		r.apply(valid, "--prune --check", exitDrift, "old cannot be pruned")
-		r.apply("holders: {bbo: old}", "--prune --yes", exitError, "line 2", "from bob to bbo, which does not exist")
+		for _, name := range []string{"bbo", "Bob", "bo", "boob", "nob"} {
+			r.apply("holders: {"+name+": old}", "--prune --yes", exitError, "line 2: "+name+" does not exist, and bob")
+		}
+		r.apply("holders: {ben: old}", "--prune", 0, "ben is skipped", "To apply 1 change")
 	})
 
 	r.ok("dc name us")
@@ -81,8 +84,10 @@ func TestARunningServiceIsGuardedHoweverItsRoleGoes(t *testing.T) {
 			r.apply(file, "--prune --yes", exitError, "role pay would lose services that have instances (pay)")
 		}
 	})
-	r.apply(pay+"holders: {ann: pay}", "--prune --yes", 0)
-	r.apply("roles: {new: {for: app, services: pay}}\nholders: {ann: new}", "--prune --yes", 0)
+	const doubt = "lose the right to register pay"
+	r.apply("roles: {new: {for: app, services: pay}}\nholders: {ann: new}", "--prune --yes", 0, doubt)
+	r.apply("holders: {bob: new}", "--prune --yes", 0, doubt)
+	r.apply(pay+"holders: {bob: pay}", "--prune --yes -w json", 0, `"warnings":[]`)
 	r.apply("roles: {}\nholders: {}", "--prune --yes --force", 0)
 }
 

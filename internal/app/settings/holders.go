@@ -105,8 +105,9 @@ func (p *rightsPlanner) pruneHolder(o object, have, skipped []string) {
 		p.setHolder(o, have, kept)
 
 		if i := slices.IndexFunc(skipped, func(name string) bool { return isMisspelling(name, o.name) }); i >= 0 {
-			p.refusef("line %d: %s does not exist, and %s would lose its roles: correct the name, or list %[3]s with []",
-				p.want.lines[object{Holders, skipped[i]}], skipped[i], o.name)
+			line := p.want.lines[object{Holders, skipped[i]}]
+			p.refusef("line %d: %s does not exist, and %s would lose its roles: "+
+				"correct the name, or list %[3]s with []", line, skipped[i], o.name)
 		}
 	}
 }

@@ -32,6 +32,7 @@ type exampleRig struct {
 	down     bool       // the cluster has no quorum
 	services []*process // processes that must run until the test stops them
 	balancer *process
+	readers  []*process // the readers of the published setting
 	names    int
 	totalDir string // where the HTTP workers keep their total
 	total    int    // the expected sum of the HTTP workers' items
@@ -53,6 +54,7 @@ var exampleServices = examples{
 	"election": (*exampleRig).election,
 	"lock":     (*exampleRig).lock,
 	"monitor":  (*exampleRig).monitor,
+	"publish":  (*exampleRig).publish,
 	"workers":  (*exampleRig).workers,
 }
 

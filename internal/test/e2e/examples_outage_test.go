@@ -82,17 +82,33 @@ func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 	}
 }
 
+func TestEveryExampleHasACheck(t *testing.T) {
+	for _, dir := range goExamples(t) {
+		if name := filepath.Base(dir); exampleServices[name] == nil && exampleCommands[name] == nil {
+			t.Errorf("examples/%s has no check: add it to exampleServices or exampleCommands", name)
+		}
+	}
+}
+
+// goExamples returns the directories of the examples that are written in Go.
+func goExamples(t *testing.T) (dirs []string) {
+	t.Helper()
+	for _, file := range must[[]string](t)(filepath.Glob("../../../examples/*/main.go")) {
+		dirs = append(dirs, filepath.Dir(file))
+	}
+	if len(dirs) == 0 {
+		t.Fatal("found no examples")
+	}
+	return dirs
+}
+
 // buildExamples copies the examples into a new module, set up as described in docs/guides/go.md,
 // builds them, and returns the directory of the binaries.
 func buildExamples(t *testing.T) string {
 	t.Helper()
 	root, module, bin := must[string](t)(filepath.Abs("../../..")), t.TempDir(), t.TempDir()
-	for _, file := range must[[]string](t)(filepath.Glob(filepath.Join(root, "examples", "*", "main.go"))) {
-		name := filepath.Base(filepath.Dir(file))
-		if exampleServices[name] == nil && exampleCommands[name] == nil {
-			t.Errorf("examples/%s has no check: add it to exampleServices or exampleCommands", name)
-		}
-		if err := os.CopyFS(filepath.Join(module, name), os.DirFS(filepath.Dir(file))); err != nil {
+	for _, dir := range goExamples(t) {
+		if err := os.CopyFS(filepath.Join(module, filepath.Base(dir)), os.DirFS(dir)); err != nil {
 			t.Fatal(err)
 		}
 	}

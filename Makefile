@@ -301,7 +301,7 @@ agent-outage: ## Run agents through an outage and rounds of lost registrations (
 agent-restarts: ## Restart 20 agents in turn under load
 	$(GO) test ./internal/test/agent -count 1 -v -run RollingRestart -agents 20
 
-examples-outage: ## Run the examples through an outage, a rolling restart and a restore; takes 2 minutes
+examples-outage: ## Run the examples through an outage, a rolling restart and a restore; takes 3 minutes
 	$(GO) test ./internal/test/e2e -run TestExamplesSurvive -v -count=1 -timeout 0 -args -examples $(ARGS)
 
 ETCD := $(BIN)/bench-etcd-server

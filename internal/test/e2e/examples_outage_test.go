@@ -22,7 +22,7 @@ const outageTime = 40 * time.Second
 // of each is started during the outage. `make examples-outage` runs this test.
 func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 	if !*examplesOutage {
-		t.Skip("takes two minutes: make examples-outage")
+		t.Skip("takes three minutes: make examples-outage")
 	}
 	prereq.Programs(t, "curl", "jq", "python3")
 	bin := buildExamples(t)

@@ -27,7 +27,7 @@ func daemons() map[string][]string {
 		"registrar run": {"registrar", "run", cluster, "--name=web", "--port=80", "--node=h1", "--addr=127.0.0.1"},
 		"gateway":       {"gateway", "start", "--endpoints=127.0.0.1:1", "--listen-addr=" + port},
 		"grpc-proxy":    {"grpc-proxy", "start", cluster, "--listen-addr=" + port},
-		"link":          {"link", "eu", cluster, "--from=unix://other.sock"},
+		"link":          {"link", "eu", cluster, "--data-dir=d", "--from=unix://other.sock"},
 	}
 }
 

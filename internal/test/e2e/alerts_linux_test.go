@@ -184,7 +184,8 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		own := "--endpoints=" + us.Members[0].Client
 		runProgram(t, nil, "", muster, "ctl", own, "dc", "name", "us")
 		for range 2 {
-			link := start(t, program.NewOutput(), t.TempDir(), nil, muster, "link", "eu", own, "--from="+startStableCluster(t, 1).Members[0].Client)
+			link := start(t, program.NewOutput(), t.TempDir(), nil, muster, "link", "eu", own, "--data-dir=link",
+				"--from="+startStableCluster(t, 1).Members[0].Client)
 			link.Await(t, time.Minute, "loaded all keys from the source")
 			link.Kill()
 		}
@@ -196,7 +197,8 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		own := "--endpoints=" + us.Members[0].Client
 		runProgram(t, nil, "", muster, "ctl", own, "dc", "name", "us")
 		put(t, connect(t, eu.Endpoints()...), "from/large", strings.Repeat("x", 500_000))
-		start(t, program.NewOutput(), t.TempDir(), nil, muster, "link", "eu", own, "--from="+eu.Members[0].Client, "--keys=from/=to/")
+		start(t, program.NewOutput(), t.TempDir(), nil, muster, "link", "eu", own, "--data-dir=link",
+			"--from="+eu.Members[0].Client, "--keys=from/=to/")
 		return []string{"MusterLinkKeysSkipped"}
 	},
 	"an agent without its cluster": func(t *testing.T, watch func(...*Member)) []string {

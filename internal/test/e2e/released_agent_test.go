@@ -60,7 +60,7 @@ func newSampleSite(t *testing.T, dir string) *sampleSite {
 func (s *sampleSite) startLink(t *testing.T) {
 	t.Helper()
 	s.link = start(t, program.NewOutput(), "", nil, muster, "link", "eu", "--endpoints", s.us.Client, "--user", rootLogin,
-		"--from", s.eu.Client, "--keys", "/shared/=/eu/shared/")
+		"--from", s.eu.Client, "--keys", "/shared/=/eu/shared/", "--data-dir", t.TempDir())
 }
 
 // mustCtl runs a command of muster ctl that must succeed, and returns its output.

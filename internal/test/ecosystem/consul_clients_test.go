@@ -307,7 +307,7 @@ func TestConsulClientsAndTemplatesSeeALinkedDataCentre(t *testing.T) {
 	here := startConsulPort(t, us, `templates: [{contents: '{{range service "web@eu"}}{{.Port}}{{end}}', dest: out}]`)
 	there := startConsulPort(t, eu, "")
 	here.run(muster, "ctl", "--endpoints", us.addr, "dc", "name", "us")
-	launch(t, here.dir, nil, muster, "link", "eu", "--from", eu.addr, "--endpoints", us.addr)
+	launch(t, here.dir, nil, muster, "link", "eu", "--data-dir", "link", "--from", eu.addr, "--endpoints", us.addr)
 	here.expect(`GET catalog/datacenters => 200 \["us","eu"\]`)
 	here.expect(`GET health/service/web?dc=eu => 200 ^\[\]`)
 	for _, port := range []string{"81", "82"} {

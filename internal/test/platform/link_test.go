@@ -35,10 +35,12 @@ func (w *world) newLink() *link {
 	access := slices.Concat([]string{"--endpoints=" + strings.Join(w.local.endpoints(), ",")},
 		w.credentials("copy-eu").ClientFlags(""), w.credentials("link-us").ClientFlags("from-"))
 	if w.enrolled() {
-		access = []string{"--data-dir=link", "--name=link", "--enroll-file=" + w.local.linkTokenFile(), "--from-enroll-file=" + w.remote.linkTokenFile()}
+		access = []string{
+			"--name=link", "--enroll-file=" + w.local.linkTokenFile(), "--from-enroll-file=" + w.remote.linkTokenFile(),
+		}
 	}
 	return &link{proxy: proxy, process: w.newProcess("link", append([]string{
-		"link", "eu", "--from=https://" + proxy.Endpoints[0], "--keys=/config/=/eu/config/",
+		"link", "eu", "--data-dir=link", "--from=https://" + proxy.Endpoints[0], "--keys=/config/=/eu/config/",
 	}, access...)...)}
 }
 

@@ -160,7 +160,8 @@ func runFaults(t *testing.T) [2][]time.Duration {
 }
 
 func (s *site) link(from *site, flags string) *cluster.Daemon {
-	return s.start(fmt.Sprintf("link %s --keys /config/=/%[1]s/config/ --from https://%s:2379 --from-cacert pki/ca.crt %s", from.name, from.wan, flags))
+	return s.start(fmt.Sprintf(`link %s --data-dir link --keys /config/=/%[1]s/config/
+		--from https://%s:2379 --from-cacert pki/ca.crt %s`, from.name, from.wan, flags))
 }
 
 func (s *site) answers(name, want string) time.Duration {

@@ -46,7 +46,7 @@ func TestWhatALinkCosts(t *testing.T) {
 	}
 
 	crossed := eu.meter()
-	us.start("link eu --from-cacert pki/ca.crt --from https://" + w.delayed(eu.wan+":2379"))
+	us.start("link eu --data-dir link --from-cacert pki/ca.crt --from https://" + w.delayed(eu.wan+":2379"))
 	row("First copy of 10,000 instances, time", 5, us.answers("s999.svc.eu.dc", "10.2.").Seconds(), "s")
 	row("First copy of 10,000 instances, traffic", 10, crossed()/1e6, "MB")
 	row("A reader's heap per remote instance", 1.5, us.heap("eu")/instances/1e3, "KB")

@@ -51,7 +51,8 @@ func checkReleasedLookups(t *testing.T, old string) {
 	mustCtl(t, us.Client, "dns", "set", "printer.muster.internal", "A", "10.0.0.9")
 	startLink := func(binary string) *process {
 		env := []string{"MUSTER_LINK_DATA_DIR=" + t.TempDir()}
-		return start(t, program.NewOutput(), "", env, binary, "link", "eu", "--endpoints", us.Client, "--from", eu.Client)
+		return start(t, program.NewOutput(), "", env, binary,
+			"link", "eu", "--endpoints", us.Client, "--from", eu.Client)
 	}
 	link := startLink(old)
 	want := lookUpWith(t, old, us, func(answers string) bool { return !strings.Contains(answers, ": []") })

@@ -35,13 +35,13 @@ func (w *world) newLink() *link {
 	access := slices.Concat([]string{"--endpoints=" + strings.Join(w.local.endpoints(), ",")},
 		w.credentials("copy-eu").ClientFlags(""), w.credentials("link-us").ClientFlags("from-"))
 	if w.enrolled() {
-		access = []string{
-			"--name=link", "--enroll-file=" + w.local.linkTokenFile(), "--from-enroll-file=" + w.remote.linkTokenFile(),
-		}
+		access = []string{"--data-dir=link", "--name=link", "--enroll-file=" + w.local.linkTokenFile(), "--from-enroll-file=" + w.remote.linkTokenFile()}
 	}
-	return &link{proxy: proxy, process: w.newProcess("link", append([]string{
-		"link", "eu", "--data-dir=link", "--from=https://" + proxy.Endpoints[0], "--keys=/config/=/eu/config/",
-	}, access...)...)}
+	p := w.newProcess("link", append([]string{
+		"link", "eu", "--from=https://" + proxy.Endpoints[0], "--keys=/config/=/eu/config/",
+	}, access...)...)
+	p.daemon.Env = append(p.daemon.Env, "MUSTER_LINK_DATA_DIR=link") // the oldest links lack --data-dir
+	return &link{proxy: proxy, process: p}
 }
 
 func (l *link) connect() {

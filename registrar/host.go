@@ -57,10 +57,16 @@ func (a *agent) holdSpare(ctx context.Context, now func() time.Time) time.Time {
 
 // publishLease passes the lease and the host's address to the agent.
 func (r *Registrar) publishLease() {
+	a := r.agent
+	failing := a.failures > 0 && !time.Now().Before(a.renewAt)
+	if r.onHeld != nil && !failing {
+		r.onHeld(a.lease)
+	}
 	if r.observe == nil {
 		return
 	}
-	a, spec := r.agent, r.Config().Node.Addr
+
+	spec := r.Config().Node.Addr
 	switch {
 	case !isAddrSpec(spec):
 		r.hostAddr, r.hostSpec = spec, spec
@@ -74,7 +80,7 @@ func (r *Registrar) publishLease() {
 		}
 	}
 	r.observe(hostrecord.Lease{
-		ID: a.lease, Renewals: a.renewals, Failing: a.failures > 0 && !time.Now().Before(a.renewAt), Addr: r.hostAddr,
+		ID: a.lease, Renewals: a.renewals, Failing: failing, Addr: r.hostAddr,
 		Draining: a.draining, Epoch: a.epoch, FormerNode: r.file.former.Owner, FormerID: r.file.former.id(),
 		Revisions: a.hostRevisions(), NodeChanges: r.nodeChanges.Load(),
 		Copied: r.file.copied, History: a.history.String(),

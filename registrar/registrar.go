@@ -67,6 +67,7 @@ type Registrar struct {
 	opened  time.Time
 	wake    chan struct{}
 	rights  <-chan struct{} // see hostrecord.Hooks
+	onHeld  func(id int64)  // likewise; may be nil
 	cancel  context.CancelFunc
 	ended   chan struct{} // closed when the agent's goroutine has ended
 
@@ -166,7 +167,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	}
 	r := &Registrar{store: opts.Store, logger: opts.Logger, file: file, wake: make(chan struct{}, 1), ended: make(chan struct{})}
 	r.mayFollow, r.observe, r.started = opts.MayFollow, opts.Internal.OnLease, make(chan struct{})
-	r.rights = opts.Internal.Rights
+	r.rights, r.onHeld = opts.Internal.Rights, opts.Internal.OnHeld
 	r.opened, r.mu.cfg, r.mu.provided = time.Now(), cfg, map[discovery.CheckKind]probeFunc{}
 	r.defining.sources, r.defining.addrs = map[string]map[discovery.Ref]ServiceConfig{}, map[string]string{}
 	r.defining.holds, r.defining.leaving = map[string]map[string]string{}, map[discovery.Ref]definition{}

@@ -247,13 +247,14 @@ type RegistrarConfig struct {
 	EarlyDetection bool
 }
 
-// OpenRegistrar starts the agent with only the registrar, alias checks and metrics. It is for
-// `muster registrar`, which does its own signal handling. Only the wait for the first enrollment ends
-// with ctx. The callback runs after the API has started to listen and before anything is registered.
+// OpenRegistrar starts the agent with only the registrar, alias checks, presence and metrics. It is
+// for `muster registrar`, which does its own signal handling. Only the wait for the first enrollment
+// ends with ctx. The callback runs after the API has started to listen and before anything is
+// registered.
 func OpenRegistrar(ctx context.Context, cfg RegistrarConfig, log *slog.Logger, before func(apiURL string) error) (r *registrar.Registrar, stop func() error, err error) {
 	p := &registrarPart{beforeOpen: before}
 	metrics := new(metricsPart)
-	c := newConfig(metrics, p, new(aliasPart))
+	c := newConfig(metrics, p, new(aliasPart), new(presencePart))
 	metrics.listen, c.EarlyDetection = cfg.MetricsListen, cfg.EarlyDetection
 	p.cfg, c.node, c.enroll.stored, c.enroll.anyEndpoints = cfg.Config, cfg.Node.Name, cfg.Identity, cfg.AnyEndpoints
 	c.useStore(cfg.Store)

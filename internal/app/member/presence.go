@@ -22,9 +22,9 @@ import (
 	"github.com/musterhq/muster/internal/protocol/presence"
 )
 
-// Each member watches the agents that hold a stream of package presence to it. The tracker decides which
-// of them are missing, and the marker then marks their leases as suspect. That affects only who gets
-// traffic: a lease still expires after its TTL.
+// Each member watches the agents and registrars that hold a stream of package presence to it. The
+// tracker decides which of them are missing, and the marker then marks their leases as suspect. That
+// affects only who gets traffic: a lease still expires after its TTL.
 
 var (
 	errPresenceStarting = status.Error(codes.Unavailable, "muster: the member is starting")
@@ -103,7 +103,7 @@ func (p *presenceServer) admit(ctx context.Context, hello presence.Hello, probe 
 	}
 	a := &trackedHost{
 		lease: hello.Lease, authorize: authorize, proxied: hello.Port != presence.PortOf(conn.RemoteAddr()),
-		probe:   probe,
+		registrar: hello.Registrar, probe: probe,
 		silence: func() (time.Duration, bool) { return socket.Silence(conn) },
 	}
 	p.tracker.join(a, time.Duration(l.TTL)*time.Second, time.Now())

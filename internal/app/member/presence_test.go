@@ -113,3 +113,32 @@ func TestRollTellsOtherMembersWhomItHears(t *testing.T) {
 		t.Errorf("another question got the answer %q", got)
 	}
 }
+
+func TestAgentsAndRegistrarsHaveTheirOwnFastPlaces(t *testing.T) {
+	for _, manyAreRegistrars := range []bool{false, true} {
+		tracker, now := newPresenceTracker(), time.Unix(1e9, 0)
+		join := func(lease int64, registrar bool) *trackedHost {
+			h := &trackedHost{lease: lease, registrar: registrar}
+			tracker.join(h, 30*time.Second, now)
+			return h
+		}
+
+		var many []*trackedHost
+		for lease := range int64(1000) {
+			many = append(many, join(lease, manyAreRegistrars), join(lease, manyAreRegistrars))
+		}
+		if h := join(-1, !manyAreRegistrars); h.idle == slowProbeAfter {
+			t.Errorf("registrar=%t: probed slowly because of the other kind", h.registrar)
+		}
+		if h := join(-2, manyAreRegistrars); h.idle != slowProbeAfter {
+			t.Errorf("registrar=%t: probed after %v among 1,000 of its kind", h.registrar, h.idle)
+		}
+
+		for _, h := range many {
+			tracker.leave(h, true, now)
+		}
+		if h := join(-3, manyAreRegistrars); h.idle == slowProbeAfter {
+			t.Errorf("registrar=%t: probed slowly after the others have left", h.registrar)
+		}
+	}
+}

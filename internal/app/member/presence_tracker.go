@@ -15,16 +15,19 @@ const (
 	// The kernel repeats the message several times meanwhile, so that lost packets do not matter.
 	probeTimeout = 900 * time.Millisecond
 	// Beyond maxFastProbedHosts hosts, the kernel probes a host only after slowProbeAfter. An agent's other streams
-	// are seldom silent for that long, so those hosts cost no packets.
+	// are seldom silent for that long, so those hosts cost no packets. Agents and registrars are
+	// counted separately.
 	maxFastProbedHosts = 400
 	slowProbeAfter     = 6 * time.Second
 	// maxPause is the longest delay of a round after which a member still trusts what it saw.
 	maxPause = time.Second
 )
 
-// A trackedHost is an agent that holds a stream for its lease, or whose stream has just broken.
+// A trackedHost is an agent or registrar that holds a stream for its lease, or whose stream has just
+// broken.
 type trackedHost struct {
 	lease     int64
+	registrar bool
 	authorize func(*machine.View) error
 	// proxied is set if the connection ends at a proxy. Its loss then says nothing about the host.
 	proxied bool
@@ -52,6 +55,8 @@ type presenceTracker struct {
 
 	mu    sync.Mutex
 	hosts map[int64]*trackedHost // by lease
+	// registrars is how many of the hosts are registrars.
+	registrars int
 	// doubted is when the member was last paused or without a quorum. Hosts that went silent before
 	// then may have been unable to reach it, so only the expiry of their leases counts against them.
 	doubted time.Time
@@ -67,9 +72,19 @@ func newPresenceTracker() *presenceTracker {
 func (t *presenceTracker) join(h *trackedHost, ttl time.Duration, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if earlier := t.hosts[h.lease]; earlier != nil {
+		t.remove(earlier)
+	}
+
+	others := len(t.hosts) - t.registrars
+	if h.registrar {
+		others = t.registrars
+		t.registrars++
+	}
+
 	unit := max(time.Second, ttl/30)
 	h.idle = 2 * unit
-	if len(t.hosts) >= maxFastProbedHosts {
+	if others >= maxFastProbedHosts {
 		h.idle = max(h.idle, slowProbeAfter)
 	}
 	h.late, h.grace, h.heard = h.idle+2*unit+presenceEvery, h.idle+unit, now
@@ -88,8 +103,13 @@ func (t *presenceTracker) leave(h *trackedHost, goodbye bool, now time.Time) {
 }
 
 func (t *presenceTracker) remove(h *trackedHost) {
-	if t.hosts[h.lease] == h {
-		delete(t.hosts, h.lease)
+	if t.hosts[h.lease] != h {
+		return
+	}
+
+	delete(t.hosts, h.lease)
+	if h.registrar {
+		t.registrars--
 	}
 }
 

@@ -34,6 +34,9 @@ type Hooks struct {
 	// OnLease, if set, is called after each round of the registrar's work, and must not block. The
 	// registrar then holds a lease even while it has no services.
 	OnLease func(Lease)
+	// OnHeld, if set, is called after each round with the lease's ID, or 0 if there is none. It must
+	// not block, and is not called while a renewal is overdue.
+	OnHeld func(id int64)
 	// Key, if set, returns the host's key. When that changes, the registrar moves its instances to a
 	// new lease, because the cluster removes what a host's former key registered.
 	Key func() string

@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // A fakeConn opens streams by calling a function.
@@ -65,10 +67,41 @@ func TestKeepBacksOffOnlyFromRefusals(t *testing.T) {
 					return nil, context.DeadlineExceeded
 				}
 				return &briefStream{messages: c.messages}, nil
-			}}, 1)
+			}}, Hello{Lease: 1})
 			if pause < c.want/2 || pause > c.want {
 				t.Errorf("%s: paused for %v, want %v to %v", name, pause, c.want/2, c.want)
 			}
 		})
+	}
+}
+
+// A helloStream receives one message.
+type helloStream struct {
+	musterpb.Presence_HoldServer
+	message string
+}
+
+func (s helloStream) Recv() (*wrapperspb.BytesValue, error) {
+	return wrapperspb.Bytes([]byte(s.message)), nil
+}
+
+func TestARegistrarsHelloExtendsAnAgents(t *testing.T) {
+	const agent = "\x00\x00\x00\x00\x00\x00\x00\x07" + "\x01\x02"
+	for message, want := range map[string]Hello{
+		agent:          {Lease: 7, Port: 258},
+		agent + "\x01": {Lease: 7, Port: 258, Registrar: true},
+	} {
+		if got := string(want.Message().GetValue()); got != message {
+			t.Errorf("%+v is sent as %q, want %q", want, got, message)
+		}
+		for _, later := range []string{"", "\x00later"} {
+			if got, err := ReceiveHello(helloStream{message: message + later}); err != nil || got != want {
+				t.Errorf("%q: got %+v, %v, want %+v", message+later, got, err, want)
+			}
+		}
+	}
+
+	if _, err := ReceiveHello(helloStream{message: agent[1:]}); err == nil {
+		t.Error("a short message was accepted")
 	}
 }

@@ -65,7 +65,13 @@ func launch(t *testing.T, as string, args ...string) *program {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &program{cmd: exec.Command(exe, args...), out: make(chan string, 10000)}
+	return start(t, as, exec.Command(exe, args...))
+}
+
+// start is like launch, for a command that executes the test binary.
+func start(t *testing.T, as string, cmd *exec.Cmd) *program {
+	t.Helper()
+	p := &program{cmd: cmd, out: make(chan string, 10000)}
 	p.cmd.Env = append(os.Environ(), "MUSTER_TEST_AS="+as)
 	r, w := io.Pipe()
 	p.cmd.Stdout, p.cmd.Stderr = w, w
@@ -102,7 +108,7 @@ func launch(t *testing.T, as string, args ...string) *program {
 		if t.Failed() {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			t.Logf("output of %v:\n%s", args, strings.Join(p.all, "\n"))
+			t.Logf("output of %v:\n%s", cmd.Args[1:], strings.Join(p.all, "\n"))
 		}
 	})
 	return p
@@ -141,6 +147,13 @@ func (p *program) end(t *testing.T) int {
 			t.Fatal("it doesn't end")
 		}
 	}
+}
+
+// printed reports whether the output so far contains the text.
+func (p *program) printed(text string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return strings.Contains(strings.Join(p.all, "\n"), text)
 }
 
 func (p *program) signal(t *testing.T, s syscall.Signal) {

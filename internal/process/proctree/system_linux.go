@@ -1,14 +1,13 @@
 package proctree
 
 import (
-	"bytes"
-	"fmt"
 	"os"
-	"strconv"
 	"syscall"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/musterhq/muster/internal/process/procinfo"
 )
 
 const getTermios, setTermios = unix.TCGETS, unix.TCSETS
@@ -28,9 +27,9 @@ func setName(name string) {
 
 // takeOwnersName gives a child of the guard the name of the guard's owner.
 func takeOwnersName() {
-	owner, _ := inspect(os.Getppid())
-	if name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", owner)); err == nil {
-		setName(string(bytes.TrimSpace(name)))
+	guard, _ := procinfo.Read(os.Getppid())
+	if owner, ok := procinfo.Read(guard.Parent); ok {
+		setName(owner.Name)
 	}
 }
 
@@ -48,18 +47,14 @@ func dieAtOnce(s syscall.Signal) {
 // their trees only if nested is set. It returns false if /proc is missing or shows another PID
 // namespace.
 func descendants(nested bool) (pids []int, ok bool) {
-	entries, err := os.ReadDir("/proc")
-	if self, _ := os.Readlink("/proc/self"); err != nil || self != strconv.Itoa(os.Getpid()) {
+	processes, ok := procinfo.List()
+	if !ok {
 		return nil, false
 	}
 	children := map[int][]int{}
-	for _, entry := range entries {
-		pid, err := strconv.Atoi(entry.Name())
-		if err != nil {
-			continue
-		}
-		if parent, isGuard := inspect(pid); nested || !isGuard {
-			children[parent] = append(children[parent], pid)
+	for _, p := range processes {
+		if nested || p.Name != guardName {
+			children[p.Parent] = append(children[p.Parent], p.ID)
 		}
 	}
 	pids = children[os.Getpid()]
@@ -67,16 +62,4 @@ func descendants(nested bool) (pids []int, ok bool) {
 		pids = append(pids, children[pids[i]]...)
 	}
 	return pids, true
-}
-
-// inspect returns the ID of a process's parent, or 0 if the process has exited.
-func inspect(pid int) (parent int, isGuard bool) {
-	// The format is "PID (NAME) STATE PARENT …", and NAME may contain any character.
-	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
-	if len(fields) < 2 {
-		return 0, false
-	}
-	parent, _ = strconv.Atoi(string(fields[1]))
-	return parent, bytes.Contains(stat, []byte("("+guardName+")"))
 }

@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
@@ -35,4 +37,41 @@ func withSafeRemedy(err error, node string) error {
 		"beside another registrar, use the same --data-dir, and give each copy of a service its own --id; "+
 		"otherwise, %s. A token made with --name revokes the name's holder, so use one only if there is none "+
 		"or its data directory is lost", enroll.User(enroll.Agent, node), cause, separate)
+}
+
+// daemonizeTime is how soon after its start a clean exit suggests that the command has daemonized.
+const daemonizeTime = 10 * time.Second
+
+// warnIfUnchecked warns of a command that gets traffic before it listens. A check cannot be the
+// default, because the port may be nominal or translated, and the service would never be listed.
+func (s *service) warnIfUnchecked() {
+	if len(s.command) == 0 || len(s.cfg.Services[0].Checks) > 0 {
+		return
+	}
+
+	var names []string
+	for name, port := range s.cfg.Services[0].Ports {
+		if port.Proto == "tcp" {
+			names = append(names, name)
+		}
+	}
+	if len(names) == 0 {
+		return
+	}
+
+	check := "tcp"
+	if len(names) > 1 {
+		check += ":" + slices.Max(names) // one port may have no name
+	}
+	s.logger.Warn("the service has no health check, so it gets traffic before the command listens; add --check " +
+		check + ", or --check tcp:127.0.0.1:PORT if the command listens on another port than the registered one")
+}
+
+// warnIfDaemonized warns of a server whose command, which has just exited, may have left it running in
+// the background.
+func (s *service) warnIfDaemonized(cmd *child) {
+	if len(s.cfg.Services[0].Ports) > 0 && cmd.exitError() == nil && time.Since(cmd.started) < daemonizeTime {
+		s.logger.Warn("the command exited with 0 soon after its start; if it daemonizes, its service runs " +
+			"unregistered: keep it in the foreground, as with nginx -g 'daemon off;'")
+	}
 }

@@ -1,22 +1,27 @@
 package registrar
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"os/exec"
 	"sync"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/musterhq/muster/internal/process/systemd"
 	"github.com/musterhq/muster/internal/protocol/removal"
 )
 
 // A child is the wrapped command, running in its own process group.
 type child struct {
-	pid  int
-	done chan struct{} // closed after the command has exited and mu.status is set
+	pid     int
+	started time.Time
+	done    chan struct{} // closed after the command has exited and mu.status is set
 
 	mu struct { // its lock prevents sending a signal to a process that was already reaped
 		sync.Mutex
@@ -43,11 +48,12 @@ func startChild(argv, env []string) (*child, error) {
 		// reads from the terminal.
 		attr.Foreground, attr.Ctty = true, int(os.Stdin.Fd()) //nolint:gosec // a file descriptor
 	}
+	path, argv = systemd.Delegate(path, argv)
 	p, err := os.StartProcess(path, argv, &os.ProcAttr{Env: env, Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}, Sys: attr})
 	if err != nil {
 		return nil, &ExitError{Code: 126, Why: fmt.Sprintf("command: %v", err)}
 	}
-	c := &child{pid: p.Pid, done: make(chan struct{})}
+	c := &child{pid: p.Pid, started: time.Now(), done: make(chan struct{})}
 	_ = p.Release() // the reap method waits for the process instead
 	go c.reap()
 	return c, nil
@@ -60,8 +66,7 @@ func inForeground(f *os.File) bool {
 }
 
 // reap waits for child processes until the wrapped command has exited. If this process is PID 1, it
-// also inherits orphans and must reap them. Orphans that exit after the command need no reaping,
-// because this process is about to exit too.
+// also inherits orphans and must reap them. Those that exit later are left to reapOrphans.
 func (c *child) reap() {
 	defer close(c.done)
 	for {
@@ -77,6 +82,13 @@ func (c *child) reap() {
 	}
 }
 
+// reapOrphans reaps the child processes that have exited. Call it only after the command has exited.
+func reapOrphans() {
+	for pid := 1; pid > 0; {
+		pid, _ = unix.Wait4(-1, nil, unix.WNOHANG, nil) // it fails if there are no children
+	}
+}
+
 // recordExit stores the command's status. If its last signal was SIGHUP, its process group gets
 // that signal now, so that a wrapper script does not leave its program behind.
 func (c *child) recordExit(ws unix.WaitStatus) {
@@ -85,25 +97,63 @@ func (c *child) recordExit(ws unix.WaitStatus) {
 
 	c.mu.ended, c.mu.status = true, ws
 	if c.mu.hungUp {
-		_ = unix.Kill(-c.pid, syscall.SIGHUP) // the group may be empty
+		group(c.pid).signal(syscall.SIGHUP)
 	}
 }
 
-// signal sends s to the command's process group. SIGHUP goes to the command alone, because it asks a
-// server to reload, but would kill the server's workers.
+// signal forwards s to the command's process group. SIGHUP goes to the command alone, because it asks a
+// server to reload, but would kill the server's workers. So does the watchdog's SIGABRT.
 func (c *child) signal(s syscall.Signal) {
+	c.whileRunning(func() {
+		switch s {
+		case syscall.SIGHUP, syscall.SIGABRT:
+			c.mu.hungUp = s == syscall.SIGHUP
+			_ = unix.Kill(c.pid, s)
+		case syscall.SIGUSR1, syscall.SIGUSR2:
+			group(c.pid).signalHandlers(s)
+		default:
+			group(c.pid).signal(s)
+		}
+	})
+}
+
+// whileRunning calls send, which signals the command, unless the command has exited.
+func (c *child) whileRunning(send func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	switch {
-	case c.mu.ended:
-	case s == syscall.SIGHUP:
-		c.mu.hungUp = true
-		_ = unix.Kill(c.pid, s)
-	default:
+	if !c.mu.ended {
 		c.mu.hungUp = false // workers may outlive the command while they finish their requests
-		_ = unix.Kill(-c.pid, s)
+		send()
 	}
+}
+
+// stop stops the command, and kills its group if the command has not exited by the deadline. The
+// returned function reports whether other processes of the group are still stopping.
+func (c *child) stop(p stopPolicy, received syscall.Signal, deadline time.Time, log *slog.Logger) func() bool {
+	s, stopping := cmp.Or(p.signal, received), func() bool { return false }
+	c.whileRunning(func() {
+		if p.mixed {
+			_ = unix.Kill(c.pid, s)
+		} else {
+			stopping = group(c.pid).stop(s)
+		}
+	})
+
+	timeout := time.Until(deadline)
+	select {
+	case <-c.done:
+	case <-time.After(timeout):
+		log.Warn("command didn't stop in time; killing it", "timeout", timeout.Round(time.Millisecond))
+		c.signal(syscall.SIGKILL)
+		<-c.done
+		return func() bool { return false }
+	}
+
+	if p.mixed {
+		return group(c.pid).stop(s)
+	}
+	return stopping
 }
 
 // exitError returns an error with the command's exit code, or nil if the code is 0. Call it only

@@ -54,7 +54,9 @@ func (f *storeFlags) add(cmd *cobra.Command) {
 	fs.StringVar(&f.user, "user", "", "user to log in as, with --password-file")
 	fs.StringVar(&f.passwordFile, "password-file", "", "file whose first line is the user's password")
 	fs.StringVar(&f.agent.MetricsListen, "metrics-listen", "", "address on which to serve /metrics, /livez and /readyz (default: none)")
-	fs.BoolVar(&f.agent.EarlyDetection, "early-detection", true, "take a crashed application out of traffic within seconds; if false, checks run only at their intervals")
+	fs.BoolVar(&f.agent.EarlyDetection, "early-detection", true,
+		"take a crashed application or registrar out of traffic within seconds; "+
+			"if false, only checks at their intervals and the lease's expiry do")
 	f.log = config.DefaultLog()
 	f.log.AddFlags(fs)
 	help.Group(cmd, "Cluster", "enroll-file data-dir endpoints cacert cert key user password-file")

@@ -7,11 +7,14 @@
 // # The wrapped command
 //
 // The command runs in its own process group, to which signals are forwarded. SIGHUP goes to the
-// command alone, and reaches the group only if the command exits before the next signal. The first SIGTERM or
-// SIGINT is forwarded only after the instances have been drained, a second one is forwarded
-// immediately, and a third kills the command. All children are reaped, as PID 1 must do. The exit
-// code is that of the command, or 128 plus the signal that terminated it. An [ExitError] carries
-// the code to main.
+// command alone, and reaches the group only if the command exits before the next signal. SIGUSR1 and
+// SIGUSR2 spare the members that they would kill, unless they also kill the command.
+//
+// The first stop signal is forwarded only after the instances have been drained, a second one is
+// forwarded immediately, and a third kills the command. When the command has exited, the registrar
+// deregisters, and then waits for the members of the group that the signal can stop. It kills none of
+// them. All children are reaped, as PID 1 must do. The exit code is that of the command, or 128 plus
+// the signal that terminated it. An [ExitError] carries the code to main.
 //
 // # Startup errors
 //

@@ -39,6 +39,7 @@ type runFlags struct {
 	worker                            bool
 	rise, fall                        int
 	leaseFile, apiUnix, apiHTTP       string
+	stopSignal, killMode              string
 }
 
 func runCommand() *cobra.Command {
@@ -51,21 +52,26 @@ func runCommand() *cobra.Command {
 The exit code is that of the command. Without a command, the service stays registered until SIGTERM.
 If the command fails and was the service's last instance, 'muster ctl doctor' reports the service as vanished.
 
-SIGTERM and SIGINT drain the instance and are forwarded to the command after --drain-delay. A second signal
-is forwarded immediately, and a third kills the command. A delay under 6s lowers the service's DNS TTL, so that
-cached answers expire before the command stops. SIGHUP goes to the command alone, and not to its workers.
+SIGTERM and SIGINT drain the instance. After --drain-delay they go to the command's process group, and the registrar
+waits for that group. A second signal is forwarded immediately, and a third kills the command. A delay under 6s lowers
+the service's DNS TTL, so that cached answers expire before the command stops. nginx needs --stop-signal QUIT, and a
+Node cluster --kill-mode mixed. SIGHUP goes to the command alone. If the command handles SIGUSR1 or SIGUSR2, that
+signal spares the children that do not.
 
 The registrar can run as PID 1 of a container. A systemd unit needs KillMode=mixed and SuccessExitStatus=143.
-With Type=notify the command itself must report readiness, so the unit also needs NotifyAccess=all.
+The command reports readiness, feeds the watchdog and gets the unit's sockets. With Type=notify or WatchdogSec,
+the unit therefore also needs NotifyAccess=all.
 
 Checks: http:/path requests the path on the port named http (or the only port), and http://host:port/path requests that
 URL. tcp connects to the only port, tcp:NAME to a named port, and tcp:host:port to that address. With ttl:10s, the command
 must send PUT $MUSTER_REGISTRAR_URL/v1/pass/ttl (or warn, or fail) at least every 10 seconds. A service with checks is
-listed as STARTING and gets no traffic until all of them have passed.`,
+listed as STARTING and gets no traffic until all of them have passed. Without one, it gets traffic at once.`,
 		Example: `  muster registrar run --name web --port http=8080 \
     --check http:/healthz -- ./web --listen :8080
   muster registrar run --name db --port 5432 --check tcp --tag primary \
     --meta team=x -- postgres
+  muster registrar run --name www --port 80 --check http:/ \
+    --stop-signal QUIT -- nginx -g 'daemon off;'
   muster registrar run --name job --port metrics=9100 --check ttl:30s -- ./job
   muster registrar run --name printer --addr 10.0.0.9 --port 9100`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -82,6 +88,10 @@ listed as STARTING and gets no traffic until all of them have passed.`,
 			if err != nil {
 				return config.Usage(err)
 			}
+			stop, err := parseStopPolicy(f.stopSignal, f.killMode)
+			if err != nil {
+				return config.Usage(err)
+			}
 			if len(args) > 0 { // without a command, the registrar does not decide when the service stops
 				cfg.Services[0].DNSTTLHint = dnsTTLHint(f.delay)
 			}
@@ -95,7 +105,7 @@ listed as STARTING and gets no traffic until all of them have passed.`,
 				return config.Usage(err)
 			}
 			store.agent.Config = cfg
-			return serve(cmd.Context(), service{cfg: store.agent, command: args, logger: logger})
+			return serve(cmd.Context(), service{cfg: store.agent, command: args, stop: stop, logger: logger})
 		},
 	}
 	fs := cmd.Flags()
@@ -120,13 +130,21 @@ listed as STARTING and gets no traffic until all of them have passed.`,
 	fs.IntVar(&f.fall, "fall", 0, "consecutive failed checks needed to mark the service unhealthy (default 3; unless this flag is set above 1, refused connections take the service out of traffic within seconds)")
 	fs.DurationVar(&f.ttl, "ttl", 0, "how long the service stays registered if this process crashes (default 30s)")
 	fs.DurationVar(&f.delay, "drain-delay", runDrainDelay, "time between draining the service and stopping the command")
-	fs.DurationVar(&f.timeout, "stop-timeout", 0, "time to wait for the command to stop before killing it (default 30s)")
+	fs.DurationVar(&f.timeout, "stop-timeout", 0,
+		"time to wait for the command and its process group to stop; only a command that still runs is then killed, "+
+			"with its group (default 30s)")
+	fs.StringVar(&f.stopSignal, "stop-signal", "",
+		"signal that stops the command gracefully, and that also starts the drain: "+stopSignalNames+
+			" (default the signal received)")
+	fs.StringVar(&f.killMode, "kill-mode", "group",
+		"who gets the stop signal: the command's process group (group), or the command and, once it has exited, "+
+			"its group (mixed)")
 	fs.StringVar(&f.leaseFile, "lease-file", "", "file in which to save the lease ID, so that the lease can be reused after a crash")
 	fs.StringVar(&f.apiUnix, "api-unix", "", "Unix socket on which to accept the command's status updates for ttl checks")
 	fs.StringVar(&f.apiHTTP, "api-http", "", "loopback host:port on which to accept the command's status updates for ttl checks (default a free port, if there is a ttl check)")
 	help.Group(cmd, "Service", "name port worker addr ns id node tag meta version weight priority")
 	help.Group(cmd, "Health checks", "check check-* fall rise early-detection api-*")
-	help.Group(cmd, "Stopping", "drain-delay stop-timeout ttl lease-file")
+	help.Group(cmd, "Stopping", "drain-delay stop-signal kill-mode stop-timeout ttl lease-file")
 	store.add(cmd)
 	return cmd
 }

@@ -1,0 +1,61 @@
+package registrar
+
+import (
+	"os"
+	"slices"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/musterhq/muster/internal/process/procinfo"
+)
+
+// A group is the command's process group. Its ID is that of the command.
+type group int
+
+// members returns the group's processes, or false if they are not known.
+func (g group) members() ([]procinfo.Process, bool) {
+	all, ok := procinfo.List()
+	return slices.DeleteFunc(all, func(p procinfo.Process) bool { return p.Group != int(g) }), ok
+}
+
+func (g group) signal(s syscall.Signal) {
+	_ = unix.Kill(-int(g), s) // the group may be empty
+}
+
+// signalHandlers sends s to the members that handle it, and so kills none. If s would kill the command
+// itself, all members get it, so that a wrapper does not leave its program behind.
+func (g group) signalHandlers(s syscall.Signal) {
+	members, _ := g.members()
+	commandSurvives := slices.ContainsFunc(members, func(p procinfo.Process) bool {
+		return p.ID == int(g) && (p.Handles(s) || p.Ignores(s))
+	})
+	if !commandSurvives {
+		g.signal(s)
+		return
+	}
+
+	for _, p := range members {
+		if p.ID == int(g) || p.Handles(s) {
+			_ = unix.Kill(p.ID, s) // it may have exited
+		}
+	}
+}
+
+// stop sends s to the group. The returned function reports whether any member that can be expected to
+// exit is still running.
+func (g group) stop(s syscall.Signal) (running func() bool) {
+	// List the members first, because a stopping program may ignore further signals or start a job.
+	members, known := g.members()
+	members = slices.DeleteFunc(members, func(p procinfo.Process) bool {
+		unaffected := p.Ignores(s) || (s == syscall.SIGWINCH && !p.Handles(s))
+		return unaffected || unix.Kill(p.ID, 0) != nil
+	})
+	g.signal(s)
+
+	if !known && os.Getpid() == 1 {
+		// The exit of PID 1 kills all processes, and it leaves no zombie that could prolong the wait.
+		return func() bool { return unix.Kill(-int(g), 0) == nil }
+	}
+	return func() bool { return slices.ContainsFunc(members, procinfo.Process.Running) }
+}

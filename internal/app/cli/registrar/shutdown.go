@@ -1,0 +1,153 @@
+package registrar
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/musterhq/muster/internal/process/systemd"
+	lib "github.com/musterhq/muster/registrar"
+)
+
+const (
+	// hurryTimeout bounds deregistration after a second signal.
+	hurryTimeout = time.Second
+	// groupPoll is how often a shutdown checks whether the command's process group has stopped.
+	groupPoll = 20 * time.Millisecond
+)
+
+// A shutdown drains the services, stops the command and deregisters.
+type shutdown struct {
+	reg     *lib.Registrar
+	cmd     *child
+	policy  stopPolicy
+	signals <-chan os.Signal
+	logger  *slog.Logger
+	timeout time.Duration
+}
+
+// signalLag is how long after the command's exit a stop signal still explains that exit.
+const signalLag = 250 * time.Millisecond
+
+// isRequested reports whether the command, which has just exited, was told to stop. A service
+// manager signals all processes of a unit, and the command may react first.
+func (l *shutdown) isRequested(ctx context.Context) bool {
+	timeout := time.After(signalLag)
+	for {
+		select {
+		case sig := <-l.signals:
+			if l.policy.isRequest(sig) {
+				return true
+			}
+		case <-timeout:
+			return ctx.Err() != nil || systemd.ShuttingDown(ctx)
+		}
+	}
+}
+
+// run performs the shutdown. A second stop signal skips the drain delay, and a third kills the command.
+func (l *shutdown) run(ctx context.Context, sig syscall.Signal) error {
+	l.logger.Info("draining", "signal", sig.String())
+	if l.cmd == nil {
+		systemd.Notify(l.logger, systemd.Stopping)
+	}
+	dctx, hurry := context.WithCancel(ctx)
+	defer hurry()
+	hurried := make(chan struct{})
+	stopWatching := make(chan struct{})
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer close(stopWatching)
+	wg.Go(func() {
+		n := 0
+		for {
+			select {
+			case s := <-l.signals:
+				again, isSignal := s.(syscall.Signal)
+				switch {
+				case l.policy.isRequest(s):
+					switch n++; n {
+					case 1:
+						hurry()
+						close(hurried)
+					case 2:
+						if l.cmd == nil {
+							os.Exit(1) // third signal: skip deregistration
+						}
+						l.cmd.signal(syscall.SIGKILL)
+					default:
+						os.Exit(1)
+					}
+				case isSignal && l.cmd != nil && again != syscall.SIGCHLD:
+					l.cmd.signal(again)
+				}
+			case <-exited(l.cmd):
+				hurry() // the command has exited, so skip the drain delay
+				return
+			case <-stopWatching:
+				return
+			}
+		}
+	})
+	if err := l.reg.Drain(dctx); err != nil && dctx.Err() == nil {
+		l.logger.Warn("cannot drain the services; continuing the shutdown", "error", err)
+	}
+	if l.cmd != nil {
+		awaitGroup := l.stopCommand(sig)
+		wg.Wait() // the goroutine must not take the signal that ends the wait
+		defer awaitGroup()
+	}
+	timeout := l.timeout
+	select {
+	case <-hurried:
+		timeout = hurryTimeout
+	default:
+	}
+	return l.finish(ctx, timeout)
+}
+
+// finish deregisters the services and returns the command's exit error.
+func (l *shutdown) finish(ctx context.Context, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if err := l.reg.Close(ctx); err != nil {
+		l.logger.Warn("cannot deregister the services; they will be removed when their lease expires", "error", err)
+	} else {
+		l.logger.Info("deregistered")
+	}
+	if l.cmd != nil {
+		return l.cmd.exitError()
+	}
+	return nil
+}
+
+// stopCommand returns when the command has exited. The returned function waits for the rest of its
+// process group, because a wrapper may exit while its program is still finishing requests.
+func (l *shutdown) stopCommand(sig syscall.Signal) (awaitGroup func()) {
+	deadline := time.Now().Add(l.timeout)
+	stopping := l.cmd.stop(l.policy, sig, deadline, l.logger)
+	return func() {
+		reapOrphans()
+		if !stopping() {
+			return
+		}
+
+		l.logger.Info("waiting for the command's other processes to stop")
+		for timeout := time.After(time.Until(deadline)); stopping(); reapOrphans() {
+			select {
+			case s := <-l.signals:
+				if l.policy.isRequest(s) {
+					return
+				}
+			case <-timeout:
+				l.logger.Warn("the command's other processes didn't stop in time; raise --stop-timeout to wait longer",
+					"timeout", l.timeout)
+				return
+			case <-time.After(groupPoll):
+			}
+		}
+	}
+}

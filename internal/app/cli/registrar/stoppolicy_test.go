@@ -1,0 +1,19 @@
+package registrar
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestAnUnknownStopSignalOrKillModeListsTheChoices(t *testing.T) {
+	for _, c := range []struct{ signal, mode, want string }{
+		{"KILL", "group", stopSignalNames},
+		{"HUP", "group", stopSignalNames},
+		{"3", "group", stopSignalNames},
+		{"", "process", "group or mixed"},
+	} {
+		if _, err := parseStopPolicy(c.signal, c.mode); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%+v: got %v", c, err)
+		}
+	}
+}

@@ -1,0 +1,90 @@
+// Package procinfo reads the state of processes from Linux's /proc. Elsewhere it finds no process.
+package procinfo
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"syscall"
+)
+
+// A Process is the state of a process at the time when it was read.
+type Process struct {
+	ID, Parent, Group int
+	Name              string
+
+	started uint64 // distinguishes processes that get the same ID
+	zombie  bool
+	// These are sets of signals. Bit 0 stands for signal 1.
+	blocked, ignored, caught uint64
+}
+
+// List returns all visible processes. It returns false if /proc is missing or shows another PID
+// namespace.
+func List() (processes []Process, ok bool) {
+	entries, err := os.ReadDir("/proc")
+	if self, _ := os.Readlink("/proc/self"); err != nil || self != strconv.Itoa(os.Getpid()) {
+		return nil, false
+	}
+
+	for _, entry := range entries {
+		pid, err := strconv.Atoi(entry.Name())
+		if err != nil {
+			continue
+		}
+		if p, ok := Read(pid); ok {
+			processes = append(processes, p)
+		}
+	}
+	return processes, true
+}
+
+// Read returns a process, or false if it does not exist.
+func Read(pid int) (Process, bool) {
+	// The format is "PID (NAME) STATE PARENT …", and NAME may contain any character.
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	_, rest, _ := strings.Cut(string(stat), "(")
+	end := strings.LastIndexByte(rest, ')')
+	fields := strings.Fields(rest[end+1:])
+	if end < 0 || len(fields) < 32 {
+		return Process{}, false
+	}
+
+	field := func(n int) uint64 { // numbered as in proc_pid_stat(5)
+		value, _ := strconv.ParseUint(fields[n-3], 10, 64)
+		return value
+	}
+	return Process{
+		ID: pid, Parent: int(field(4)), Group: int(field(5)), Name: rest[:end], started: field(22),
+		// The state is that of the main thread, which others may outlive.
+		zombie:  fields[0] == "Z" && field(20) <= 1,
+		blocked: field(32), ignored: field(33), caught: field(34),
+	}, true
+}
+
+// Running reports whether p has still not exited.
+func (p Process) Running() bool {
+	now, ok := Read(p.ID)
+	return ok && now.started == p.started && !now.zombie
+}
+
+// Ignores reports whether p had told the kernel to discard s.
+func (p Process) Ignores(s syscall.Signal) bool { return p.ignored&bit(s) != 0 }
+
+// Handles reports whether p catches or blocks s, or waits in sigwait. The kernel shows the awaited
+// signals as unblocked, so any such wait counts.
+func (p Process) Handles(s syscall.Signal) bool {
+	if (p.caught|p.blocked)&bit(s) != 0 {
+		return true
+	}
+
+	waitsIn, _ := os.ReadFile(fmt.Sprintf("/proc/%d/wchan", p.ID))
+	if strings.Contains(string(waitsIn), "sigtimedwait") {
+		return true
+	}
+	now, _ := Read(p.ID) // the wait may have just ended
+	return now.blocked&bit(s) != 0
+}
+
+func bit(s syscall.Signal) uint64 { return 1 << (s - 1) }

@@ -1,6 +1,9 @@
 package hosts
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 // sidecarWeb is the guide's program. It reports readiness, survives SIGHUP and dies of SIGTERM.
 const sidecarWeb = `#!/bin/sh
@@ -16,6 +19,63 @@ func TestTheGuidesSidecarsDrainAndRestart(t *testing.T) {
 		m.checkSidecarUnit()
 		m.checkSidecarContainer()
 	})
+}
+
+// watchedWeb follows sd_watchdog_enabled(3). It hangs once the file /srv/hang exists.
+const watchedWeb = `#!/bin/sh
+trap 'mv /srv/hang /srv/aborted; exit 1' ABRT
+busybox httpd -f -p 8080 -h /srv &
+systemd-notify --ready
+while :; do
+	[ "$WATCHDOG_PID" != $$ ] || [ -e /srv/hang ] || systemd-notify WATCHDOG=1
+	sleep 0.5
+done`
+
+func TestTheGuidesSidecarPassesOnItsWatchdogAndSocket(t *testing.T) {
+	withMachine(t, func(m *machine) {
+		m.install()
+		m.Host("h1").Run("muster agent drain --data-dir /var/lib/muster-agent")
+		m.add("/srv/index.html", "backend")
+		m.add("/etc/muster/registrar.env", "MUSTER_ENROLL_TOKEN="+m.Ctl("token", "create", "--for", "agent"))
+		unit := m.block("docs/guides/registrar.md", "Run a service under systemd", 1)
+		m.checkSidecarWatchdog(unit)
+		m.checkSidecarSocket(unit)
+	})
+}
+
+func (m *machine) checkSidecarWatchdog(unit string) {
+	m.add("/usr/bin/web", watchedWeb)
+	m.run("chmod +x /usr/bin/web")
+	m.addUnit("web", strings.Replace(unit, "[Service]", "[Service]\nWatchdogSec=6", 1))
+	m.awaitAnswer("web", hostAddr)
+
+	m.run("sleep 13") // two intervals of the watchdog
+	if restarts := m.run("systemctl show -P NRestarts web"); restarts != "0" {
+		m.t.Errorf("the healthy service was restarted %s times", restarts)
+	}
+
+	m.run("touch /srv/hang")
+	m.eventually(`test -e /srv/aborted && test "$(systemctl show -P NRestarts web)" = 1 && curl -fsS localhost:8080`)
+	m.awaitAnswer("web", hostAddr)
+	m.run("systemctl disable --now web")
+	m.awaitAnswer("web", "")
+}
+
+// checkSidecarSocket runs systemd's own proxy, which serves only sockets that were passed to it.
+func (m *machine) checkSidecarSocket(unit string) {
+	m.run("systemd-run busybox httpd -f -p 127.0.0.1:8081 -h /srv")
+	m.add("/etc/systemd/system/activated.socket", "[Socket]\nListenStream=8080")
+	m.add("/etc/systemd/system/activated.service", strings.NewReplacer(
+		"Type=notify", "Type=exec",
+		"/usr/bin/web --listen :8080", "/lib/systemd/systemd-socket-proxyd 127.0.0.1:8081",
+	).Replace(unit))
+	m.eventually("curl -fsS localhost:8081")
+	m.run("systemctl start activated.socket")
+
+	if got := m.run("curl -fsS -m 60 localhost:8080"); got != "backend" {
+		m.t.Errorf("the request that activated the service got %q", got)
+	}
+	m.awaitAnswer("web", hostAddr)
 }
 
 func (m *machine) checkSidecarUnit() {

@@ -3,6 +3,7 @@ package registrar
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -62,6 +63,25 @@ func TestAStopWaitsForTheProgramBehindAWrapper(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestPID1WaitsForItsGroupWithoutProc(t *testing.T) {
+	t.Parallel()
+	prereq.Namespaces(t)
+	server, finish := slowServer(t, "TERM")
+	cmd := exec.Command(os.Args[0], online(t)(server+"wait", "--stop-timeout=1h")...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{ // /proc still shows the test's namespace
+		Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWPID,
+		UidMappings: []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}},
+	}
+	p := start(t, "registrar", cmd)
+	p.await(t, "server runs")
+
+	p.signal(t, syscall.SIGTERM)
+	p.await(t, "waiting for the command's other processes")
+	finish()
+	p.await(t, "server finished")
+	p.end(t)
 }
 
 func TestTheWaitForTheGroupEndsWithoutKilling(t *testing.T) {

@@ -85,7 +85,9 @@ LEVEL_4 := $(BIN)/muster-26490a0
 LEVEL_3 := $(BIN)/muster-d00787f
 # Release 0.6.0 is the last whose quota and compaction ignore a member's memory.
 AGEING_FROM := $(BIN)/muster-3364262
-$(sort $(PREVIOUS) $(PLATFORM_FROM) $(LEVEL_4) $(LEVEL_3) $(AGEING_FROM)): $(BIN)/muster-%:
+# Release 0.7.0 is the last without auditors.
+BEFORE_AUDITORS := $(BIN)/muster-f36195b
+$(sort $(PREVIOUS) $(PLATFORM_FROM) $(LEVEL_4) $(LEVEL_3) $(AGEING_FROM) $(BEFORE_AUDITORS)): $(BIN)/muster-%:
 	GO=$(GO) .ci/build-version muster $* $@
 
 platform: build $(PLATFORM_FROM) ## Check lookups on members, agents and a link under random events (TIME=20m SEED=n EVENTS=restore,clone FOLLOW=used)
@@ -162,8 +164,10 @@ load-balancer: build ## Check what a site behind HAProxy loses when its member f
 compat: try-deps ## Run the end-to-end tests, including etcd's client and etcdctl
 	$(GO) test -count=1 -timeout 10m ./internal/test/e2e
 
-upgrades: $(PREVIOUS) $(AGEING_FROM) $(LEVEL_4) $(LEVEL_3) ## Upgrade from every release and go back, under load and with old clients (TIME=1m)
+upgrades: $(PREVIOUS) $(BEFORE_AUDITORS) $(AGEING_FROM) $(LEVEL_4) $(LEVEL_3) ## Upgrade from every release and go back, under load and with old clients (TIME=1m)
 	$(GO) test ./internal/test/e2e -run 'TestClustersAreUpgraded|TestAProductionUpgrade' -v -count=1 -timeout 0 -args -previous="$(abspath $(PREVIOUS))" -upgrades=$(call time-or,20s)
+	$(GO) test ./internal/test/e2e -run TestAProductionUpgrade -v -count=1 -timeout 0 -args \
+	  -previous="$(abspath $(BEFORE_AUDITORS))"
 	$(GO) test ./internal/test/e2e -run TestAProductionUpgrade -v -count=1 -timeout 0 -args \
 	  -previous="$(abspath $(AGEING_FROM))"
 	$(GO) test ./internal/test/e2e -run TestAProductionUpgrade -v -count=1 -timeout 0 -args \

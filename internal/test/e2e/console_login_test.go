@@ -20,6 +20,7 @@ type consoleAnswer struct {
 	status             int
 	Token, User, Error string
 	ReadOnly           bool `json:"read_only"`
+	Code               any  // a login URL's code, or an error's
 }
 
 // askConsole sends a request as the console does. It uses POST if there is a body.

@@ -13,7 +13,7 @@ import (
 )
 
 // This file records and opens the samples of agents in Kubernetes: h8 serves a node, and h9 is a
-// pod's sidecar. Release 0.7.0 added them to secureArchive.
+// pod's sidecar. Release 0.7.0 added them to secureArchive, and 0.8.0 a pod with a readiness gate.
 
 const (
 	samplePods = `{"metadata": {"resourceVersion": "1"}, "items": [{
@@ -21,6 +21,14 @@ const (
 			"annotations": {"muster.name": "cart", "muster.port": "8080"}},
 		"status": {"phase": "Running", "podIP": "10.0.8.1",
 			"conditions": [{"type": "ContainersReady", "status": "True"}]}}]}`
+	// gatedPod is an event for a pod of the same service, whose gate has the given status.
+	gatedPod = `{"type": "MODIFIED", "object": {
+		"metadata": {"namespace": "default", "name": "gated", "uid": "9876543210", "resourceVersion": "2",
+			"annotations": {"muster.name": "cart", "muster.port": "8080"}},
+		"spec": {"restartPolicy": "Always", "readinessGates": [{"conditionType": "example.org/lb"}]},
+		"status": {"phase": "Running", "podIP": "10.0.8.3", "containerStatuses": [{"state": {}}],
+			"conditions": [{"type": "ContainersReady", "status": "True"},
+				{"type": "example.org/lb", "status": %q}]}}}`
 	sidecarProbeAddr = "127.0.0.1:8539"
 )
 
@@ -51,11 +59,14 @@ func (s *secureSite) startPodSidecar() *process {
 	return p
 }
 
-// servePods serves samplePods, and writes a service account that trusts the server.
+// servePods serves samplePods, and then a pod whose gate passes and fails. It writes a service
+// account that trusts the server.
 func (s *secureSite) servePods() *httptest.Server {
 	list := func(w http.ResponseWriter, r *http.Request) {
 		if !r.URL.Query().Has("watch") {
 			fmt.Fprint(w, samplePods)
+		} else if r.URL.Query().Get("resourceVersion") == "1" {
+			fmt.Fprintf(w, gatedPod+gatedPod, "True", "False")
 		}
 	}
 	api := &httptest.Server{
@@ -82,23 +93,37 @@ func (s *secureSite) recordPodAgents() {
 	h8, h9 := s.podAgent("h8", "--kubernetes"), s.startPodSidecar()
 	awaitAddresses(s.T, "127.0.0.1:8608", "cart.svc.muster.internal", "10.0.8.1")
 	s.awaitFile("h8/agent/pod-services.json")
+	eventually(s.T, "h8 has saved that the gate is no longer true", func() bool {
+		saved := s.read("h8/agent/pod-services.json")
+		return strings.Contains(saved, "PassedGates") && strings.Contains(saved, `"False"`)
+	})
 	h8.Kill()
 	h9.Kill()
 	s.stop(m)
 }
 
 // openPodAgents starts h9 without a member and h8 without an API server, so both need their files.
-func (s *secureSite) openPodAgents() {
+func (s *secureSite) openPodAgents(release string) {
 	s.startPodSidecar().Kill()
 
 	defer s.startApplication("10.0.8.1").Close()
 	m := s.plainServer("pods")
 	h8 := s.podAgent("h8", "--kubernetes")
-	eventually(s.T, "h8 has resumed its pod", func() bool {
+	want := "services from the pods of h8: 1"
+	if hasAuditors(release) {
+		want = "services from the pods of h8: 2"
+		defer s.startApplication("10.0.8.3").Close() // only its gate keeps it out of lookups
+	}
+	eventually(s.T, "h8 has resumed its pods", func() bool {
 		status := s.start("", "agent status --data-dir=h8/agent")
 		status.Wait(s.T, waitTimeout)
-		return strings.Contains(status.Log(), "services from the pods of h8: 1")
+		return strings.Contains(status.Log(), want)
 	})
+	if hasAuditors(release) {
+		eventually(s.T, "the gate keeps its pod out", func() bool {
+			return strings.Contains(s.run(plainCtl+"service show cart"), "example.org/lb is no longer true")
+		})
+	}
 	awaitAddresses(s.T, "127.0.0.1:8608", "cart.svc.muster.internal", "10.0.8.1")
 	h8.Kill()
 	s.stop(m)

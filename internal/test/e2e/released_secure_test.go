@@ -55,6 +55,7 @@ var secureSamples = []string{
 	"pod/admin/profile.json", "pod/data.replaced-*/log/*.wal",
 	"silent/checkpoints/*.db", "h7/agent/lease.json.checks",
 	"settings.yaml", "rollout/log/*.wal", "h8/agent/pod-services.json", "h9/agent/pod-registered",
+	"manual/login", "linked/us/log/*.wal",
 }
 
 // The samples' certificates are issued at this time, and their readers' clocks are set to an hour
@@ -189,7 +190,7 @@ func (s *secureSite) adminTLS() *tls.Config {
 }
 
 // publishInCrowd lets publishers compete, so that they use the inbox, until done returns true.
-func publishInCrowd(t *testing.T, name string, done func() bool) {
+func publishInCrowd(t *testing.T, name string, done func() bool, opts ...topic.Option) {
 	t.Helper()
 	client := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{plainMember}}))
 	defer client.Close()
@@ -197,7 +198,7 @@ func publishInCrowd(t *testing.T, name string, done func() bool) {
 		var crowd sync.WaitGroup
 		for range 8 {
 			crowd.Go(func() {
-				if _, err := topic.New(client, name).Publish(t.Context(), []byte("from "+name)); err != nil {
+				if _, err := topic.New(client, name, opts...).Publish(t.Context(), []byte("from "+name)); err != nil {
 					t.Error(err)
 				}
 			})
@@ -205,6 +206,24 @@ func publishInCrowd(t *testing.T, name string, done func() bool) {
 		crowd.Wait()
 		return done()
 	})
+}
+
+// recordInboxEntry copies an entry from the inbox of one topic to that of another. An entry lives for
+// milliseconds, so the copy stands in for one whose publisher has died.
+func recordInboxEntry(t *testing.T, cl *clientv3.Client, from, to string, opts ...topic.Option) {
+	t.Helper()
+	entries := cl.Watch(t.Context(), from+"/inbox/",
+		clientv3.WithPrefix(), clientv3.WithFilterDelete(), clientv3.WithRev(1))
+	publishInCrowd(t, from, func() bool { return len(entries) > 0 }, opts...)
+
+	entry := (<-entries).Events[0].Kv
+	put(t, cl, strings.Replace(string(entry.Key), from, to, 1), string(entry.Value))
+}
+
+// openInboxEntry checks that publishers deliver the entry that recordInboxEntry has left.
+func (s *secureSite) openInboxEntry(cl *clientv3.Client, from, to string) {
+	publishInCrowd(s.T, to, func() bool { return get(s.T, cl, to+"/inbox/", clientv3.WithPrefix()).Count == 0 })
+	s.run(plainCtl+"topic subscribe "+to+" --from=oldest --count=9", "from "+from)
 }
 
 // TestRecordReleasedSecureData saves the files that the other recordings lack. It runs only as part
@@ -224,6 +243,8 @@ func TestRecordReleasedSecureData(t *testing.T) {
 	s.recordSilentHosts()
 	s.recordPodAgents()
 	s.recordRollout()
+	s.recordBoundLogin()
+	s.recordKeyLink()
 	for _, command := range []string{"pki init", "pki issue client ben", "pki revoke ben"} {
 		s.run(command)
 	}
@@ -312,11 +333,8 @@ func (s *secureSite) recordRestoredCluster() {
 	t := s.T
 	m := s.plainServer("plain")
 	cl := connect(t, plainMember)
-	entries := cl.Watch(t.Context(), "crowd/inbox/", clientv3.WithPrefix(), clientv3.WithFilterDelete(), clientv3.WithRev(1))
-	publishInCrowd(t, "crowd", func() bool { return len(entries) > 0 })
-	// An entry lives for milliseconds, so a copy stands in for one whose publisher has died.
-	entry := (<-entries).Events[0].Kv
-	put(t, cl, strings.Replace(string(entry.Key), "crowd", "news", 1), string(entry.Value))
+	recordInboxEntry(t, cl, "crowd", "news")
+	recordInboxEntry(t, cl, "limited", "digest", topic.WithMaxBytes(1<<20)) // an entry of version 2
 	s.run("ctl --endpoints=" + plainMember + " snapshot save plain.db")
 
 	registerAt(t, "", &Member{Member: cluster.Member{Client: plainMember}}, "lost", "10.0.0.9", "1h")
@@ -365,14 +383,19 @@ func TestFilesOfEarlierSecureClustersOpen(t *testing.T) {
 			if hasLevel5(release) {
 				s.openPair()
 				s.openPod()
-				s.openSilentHosts()
+				s.openSilentHosts(release)
 			}
 			if hasRollouts(release) {
 				s.openSettingsFile()
-				s.openPodAgents()
-				s.openRollout()
+				s.openPodAgents(release)
+				s.openRollout(release)
 			}
-			s.openRestoredCluster()
+			if hasAuditors(release) {
+				s.admin("settings", "for: auditor")
+				s.openBoundLogin()
+				s.openKeyLink()
+			}
+			s.openRestoredCluster(release)
 			s.requireNothingDiscarded()
 		})
 	}
@@ -383,6 +406,9 @@ func hasLevel5(release string) bool { return release != "d00787f" && release != 
 
 // hasRollouts reports whether a release with a secureArchive is later than 0.6.0.
 func hasRollouts(release string) bool { return hasLevel5(release) && release != "3364262" }
+
+// hasAuditors reports whether a release with a secureArchive is later than 0.7.0.
+func hasAuditors(release string) bool { return hasRollouts(release) && release != "f36195b" }
 
 // openOffline reads the files that need no running member.
 func (s *secureSite) openOffline() {
@@ -470,7 +496,7 @@ func (s *secureSite) requireTicketAccepted() {
 	}
 }
 
-func (s *secureSite) openRestoredCluster() {
+func (s *secureSite) openRestoredCluster(release string) {
 	t := s.T
 	// Retained instances expire by the real clock, so their time is moved to the present.
 	s.replace("h3/agent/registry.copy.retained", `"since":"[^"]+"`, `"since":"`+time.Now().Format(time.RFC3339)+`"`)
@@ -485,8 +511,10 @@ func (s *secureSite) openRestoredCluster() {
 
 	s.plainServer("restored")
 	cl := connect(t, plainMember)
-	publishInCrowd(t, "news", func() bool { return get(t, cl, "news/inbox/", clientv3.WithPrefix()).Count == 0 })
-	s.run("ctl --endpoints="+plainMember+" topic subscribe news --from=oldest --count=9", "from crowd")
+	s.openInboxEntry(cl, "crowd", "news")
+	if hasAuditors(release) {
+		s.openInboxEntry(cl, "limited", "digest")
+	}
 }
 
 // requireNothingDiscarded fails if a program has carried on without one of its files.

@@ -7,6 +7,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/testutil/cluster"
@@ -15,16 +17,19 @@ import (
 )
 
 // This file records and opens the samples of a settings file, a rollout and an outage. Release
-// 0.7.0 added them to secureArchive.
+// 0.7.0 added them to secureArchive, and 0.8.0 an auditor, an offer's options, a sidecar and a drain.
 
 const (
 	plainCtl      = "ctl --endpoints=" + plainMember + " "
 	sampleSetting = "app/rate"
+	sidecarKey    = keyspace.Instances + "default/shop/b"
+	drainKey      = hostrecord.DrainPrefix + "default/shop"
 )
 
 func (s *secureSite) recordSettingsFile() {
 	s.admin("dns set printer.example.org A 10.0.0.9")
-	s.write("settings.yaml", s.admin("settings", "reports", "shop", "printer.example.org", "/app/"))
+	s.admin("role add audit --for=auditor")
+	s.write("settings.yaml", s.admin("settings", "for: auditor", "reports", "shop", "printer.example.org", "/app/"))
 }
 
 func (s *secureSite) openSettingsFile() { s.admin("apply settings.yaml --check") }
@@ -38,6 +43,8 @@ func (s *secureSite) recordRollout() {
 		return get(s.T, cl, hostrecord.VanishedKey("default", "absent")).Count > 0
 	})
 
+	sidecar := s.recordDrainedSidecar(cl)
+
 	put(s.T, cl, sampleSetting, "1")
 	client := must[*sdk.Client](s.T)(sdk.Open(s.Context(), sdk.Config{Endpoints: []string{plainMember}}))
 	defer client.Close()
@@ -50,11 +57,40 @@ func (s *secureSite) recordRollout() {
 	stored := s.readReport(cl, 0).Using
 
 	s.write("rate.json", "2")
-	publisher := s.start("", plainCtl+"config publish "+sampleSetting+" rate.json --pause=10m")
+	publisher := s.start("", plainCtl+"config publish "+sampleSetting+" rate.json --pause=10m "+
+		"--service=shop --allow-exits --no-diff")
 	eventually(s.T, "the reader uses the offer", func() bool { return s.readReport(cl, 0).Using != stored })
 	publisher.Kill()
 	s.write("rollout.revision", fmt.Sprint(get(s.T, cl, sampleSetting).Header.Revision))
+	s.stop(sidecar)
 	s.stop(m)
+}
+
+// recordDrainedSidecar starts a sidecar, and drains another instance while their service has its
+// minimum.
+func (s *secureSite) recordDrainedSidecar(cl *clientv3.Client) *process {
+	sidecar := s.start("", "registrar run --endpoints="+plainMember+" --data-dir=sidecar --name=shop --id=b "+
+		"--addr=127.0.0.1 --port=8080 -- sleep 600")
+	registerAt(s.T, "", &Member{Member: cluster.Member{Client: plainMember}}, "shop", "10.0.0.9", "1h")
+	eventually(s.T, "the sidecar is registered", func() bool { return get(s.T, cl, sidecarKey).Count > 0 })
+
+	s.run(plainCtl + "service set shop --min-healthy=2")
+	s.run(plainCtl + "service drain shop/a")
+	eventually(s.T, "the drain is recorded", func() bool { return get(s.T, cl, drainKey).Count > 0 })
+	return sidecar
+}
+
+func (s *secureSite) openDrainedSidecar(cl *clientv3.Client, rev int64) {
+	kv := get(s.T, cl, drainKey, clientv3.WithRev(rev)).Kvs[0]
+	if d, err := hostrecord.Decode[hostrecord.Drain](kv.Value); err != nil || d.Healthy != 2 || d.Created == 0 {
+		s.Errorf("the record of the drain: got %+v, %v", d, err)
+	}
+
+	kv = get(s.T, cl, sidecarKey, clientv3.WithRev(rev)).Kvs[0]
+	in, err := discovery.DecodeInstance(discovery.Ref{NS: "default", Svc: "shop", ID: "b"}, kv.Value)
+	if err != nil || in.DNSTTLHint != 1 {
+		s.Errorf("the sidecar's instance: got %+v, %v", in, err)
+	}
 }
 
 // readReport returns the report of the setting's reader at a revision, or the zero Report.
@@ -66,7 +102,7 @@ func (s *secureSite) readReport(cl *clientv3.Client, rev int64) (report configre
 	return report
 }
 
-func (s *secureSite) openRollout() {
+func (s *secureSite) openRollout(release string) {
 	m := s.plainServer("rollout")
 	cl := connect(s.T, plainMember)
 	// The records expire, so they are read at the recorded revision.
@@ -80,6 +116,12 @@ func (s *secureSite) openRollout() {
 	}
 	if report := s.readReport(cl, rev); report.Using != offer.ID {
 		s.Errorf("the report: got %+v, want one that uses revision %d", report, offer.ID)
+	}
+	if hasAuditors(release) {
+		if !offer.HideErrors || offer.Exits == nil || offer.Scope == nil || len(offer.Scope.Programs) != 1 {
+			s.Errorf("the offer's options: got %+v", offer)
+		}
+		s.openDrainedSidecar(cl, rev)
 	}
 
 	kv = get(s.T, cl, hostrecord.VanishedKey("default", "absent"), clientv3.WithRev(rev)).Kvs[0]

@@ -5,25 +5,30 @@ import (
 	"net"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strconv"
 	"syscall"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
+	"github.com/musterhq/muster/internal/registry/kept"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 // This file records and opens the samples of hosts that have gone silent. Release 0.6.0 added them
-// to secureArchive.
+// to secureArchive, and 0.8.0 a replaced instance.
 
 const (
 	// A long suspect time keeps the kept instance usable however old it becomes.
 	silentMember = "silent --suspect-time=800000h"
 	frozenAddr   = "10.0.0.6"
 	frozenConfig = "endpoints: [" + plainMember + "]\nlease-ttl: 10s\nnode: {name: h6, addr: " + frozenAddr + "}\n" +
-		"services: [{name: last, ports: {http: 8080}}]\n"
+		"services: [{name: last, ports: {http: 8080}}, {name: db, ports: {http: 8080}, tags: [primary, a]}]\n"
 	failingConfig = "endpoints: [" + plainMember + "]\nnode: {name: h7, addr: 10.0.0.7}\n" +
 		"services: [{name: failing, ports: {http: 80}, checks: [{tcp: '127.0.0.1:1', interval: 1s, fall: 100}]}]\n"
 	failingChecks = "h7/agent/lease.json.checks"
@@ -42,16 +47,36 @@ func (s *secureSite) recordSilentHosts() {
 	h6, h7 := s.agent("h6", ""), s.agent("h7", "")
 
 	awaitKeys(keyspace.Instances + "default/last/")
+	awaitKeys(keyspace.Instances + "default/db/")
 	awaitKeys(hostrecord.HostKey("h6"))
 	h6.Signal(s.T, syscall.SIGSTOP)
 	awaitKeys(keyspace.Kept)
 	awaitKeys(hostrecord.VanishedKey("default", "last"))
 	h6.Kill()
+	s.recordReplacement(cl)
 
 	eventually(s.T, "the check has failed repeatedly", func() bool { return s.savedFailures() >= 5 })
 	h7.Kill()
 	awaitKeys(keyspace.Suspects)
 	s.stop(m)
+}
+
+// recordReplacement lets another primary take some lookups from the kept instance of db.
+func (s *secureSite) recordReplacement(cl *clientv3.Client) {
+	mustRequest(s.T, "", "PUT", plainMember+"/v1/services/db/instances/new",
+		`{"endpoints": [{"name": "http", "addr": "10.0.0.9", "port": 80}], "tags": ["primary", "b"], "ttl": "1h"}`)
+	cluster.Eventually(s.T, 2*time.Minute, time.Second, "the replacement is recorded", func() bool {
+		return s.hasReplacement(cl)
+	})
+}
+
+// hasReplacement reports whether the records of h6 and its kept instance show that db has recovered.
+func (s *secureSite) hasReplacement(cl *clientv3.Client) bool {
+	ref := discovery.Ref{NS: "default", Svc: "db", ID: "h6-db"}
+	record := must[*kept.Record](s.T)(kept.Decode(ref, get(s.T, cl, kept.Key(ref)).Kvs[0].Value))
+	stored := get(s.T, cl, hostrecord.HostKey("h6")).Kvs[0]
+	host := must[hostrecord.Host](s.T)(hostrecord.Decode[hostrecord.Host](stored.Value))
+	return len(record.Replacements) == 1 && record.Replacements[0].ID == "new" && slices.Contains(host.Recovered, "db")
 }
 
 // savedFailures returns the number of consecutive failures in the history of h7's check.
@@ -72,14 +97,18 @@ func (s *secureSite) startApplication(addr string) net.Listener {
 	return must[net.Listener](s.T)(net.Listen("tcp", addr+":8080"))
 }
 
-func (s *secureSite) openSilentHosts() {
+func (s *secureSite) openSilentHosts(release string) {
 	defer s.startApplication(frozenAddr).Close()
 
 	// A cluster on loopback would not probe the application.
 	m := s.plainServer(silentMember + " --dns-listen=127.0.0.1:8606 --allow-insecure " +
 		"--listen-client-urls=http://0.0.0.0:3379 --advertise-client-urls=http://" + frozenAddr + ":3379")
 	awaitAddresses(s.T, "127.0.0.1:8606", "last.svc.muster.internal", frozenAddr) // the kept instance
-	s.checkSilenceRecords(connect(s.T, plainMember))
+	cl := connect(s.T, plainMember)
+	s.checkSilenceRecords(cl)
+	if hasAuditors(release) && !s.hasReplacement(cl) {
+		s.Error("the records of h6 have lost the replacement of db")
+	}
 
 	before := s.savedFailures()
 	h7 := s.agent("h7", "")

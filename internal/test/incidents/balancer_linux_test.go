@@ -183,8 +183,7 @@ func (s *site) addBranch(access, config string, member *host) *branch {
 		s.awaitBalancer(b, others, "DOWN")
 	}
 
-	s.startApp(h)
-	s.startAgent(h)
+	s.startHost(h)
 	token := muster{s}.ctl("token create --for client --role root --name job-" + h.Name)
 	h.Run("muster ctl enroll --enroll-file - <<< " + token)
 	b.job = s.spawn(h, lockedJob)

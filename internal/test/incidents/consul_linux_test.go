@@ -46,7 +46,8 @@ func (c consul) startClientHost() {
 	c.site.spawn(h, "exec consul-template -template '/etc/nginx/upstream.tmpl:/etc/nginx/upstream.conf:"+reloadNginx+"'")
 }
 
-func (c consul) startAgent(h *host) {
+func (c consul) startHost(h *host) {
+	c.site.startApp(h)
 	c.install(h, "")
 	c.defineServices(h, "/health")
 	h.Start()

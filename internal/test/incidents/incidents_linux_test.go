@@ -18,19 +18,21 @@ type incident struct {
 
 // The lists of incidents, and the headings of their tables.
 const (
-	compared  = "compared"
-	lossless  = "lossless"
-	reported  = "reported"
-	small     = "small"
-	generated = "generated"
+	compared   = "compared"
+	lossless   = "lossless"
+	reported   = "reported"
+	small      = "small"
+	containers = "containers"
+	generated  = "generated"
 )
 
 var headings = map[string]string{
-	compared:  "Compared with Consul",
-	lossless:  "No request may be lost",
-	reported:  "Reported without a goal",
-	small:     "Small services",
-	generated: "Generated",
+	compared:   "Compared with Consul",
+	lossless:   "No request may be lost",
+	reported:   "Reported without a goal",
+	small:      "Small services",
+	containers: "Sidecars and agents",
+	generated:  "Generated",
 }
 
 // Nothing that fails is restarted or repaired, unless the incident says so.
@@ -118,7 +120,25 @@ var incidents = []incident{
 		list: small, name: "both-agents", title: "Both agents of a service on two hosts crash", hosts: 2,
 		happen: func(s *site) { killUnits(s.hosts) },
 	},
+
+	// With agents, the host's agent dies with its application, as a sidecar does.
+	{
+		list: containers, name: "container-killed", title: "A container is killed",
+		happen: func(s *site) { killHosts(s.hosts[:1]) },
+	},
+	{
+		list: containers, name: "power-lost", title: "A host loses power",
+		happen: func(s *site) { s.powerOff(s.hosts[:1]) },
+	},
 }
+
+// runsOn reports whether the incident can happen to the named system.
+func (in incident) runsOn(system string) bool {
+	return measures(system, in.list) && (system == "muster" || !in.musterOnly)
+}
+
+// measures reports whether the named system takes part in a list of incidents.
+func measures(system, list string) bool { return system != "sidecars" || list == containers }
 
 func deployWrongCheck(s *site) {
 	for _, h := range s.hosts {
@@ -144,7 +164,9 @@ func (s *site) hang(hosts []*host) {
 func killHosts(hosts []*host) {
 	for _, h := range hosts {
 		h.Kill()
-		h.app.Kill()
+		if h.app != nil {
+			h.app.Kill()
+		}
 	}
 }
 

@@ -21,7 +21,7 @@ import (
 
 var (
 	only         = flag.String("incidents", "", "run the incidents whose name or list matches this regular expression")
-	systemNames  = flag.String("systems", "muster,consul,consul-cache", "systems to measure, separated by commas")
+	systemNames  = flag.String("systems", "muster,sidecars,consul,consul-cache", "comma-separated systems to measure")
 	runs         = flag.Int("runs", 5, "runs of each incident on each system")
 	seed         = flag.Uint64("seed", 0, "seed for generated incidents and for when incidents begin (default: random)")
 	atOnce       = flag.Int("at-once", 6, "number of networks that run at the same time")
@@ -37,6 +37,7 @@ var systems = map[string]struct {
 	clients []string
 }{
 	"muster":       {func(s *site) system { return muster{s} }, []string{"DNS", "balancer", "nginx"}},
+	"sidecars":     {func(s *site) system { return sidecars{muster{s}} }, []string{"DNS", "balancer", "nginx"}},
 	"consul":       {func(s *site) system { return consul{site: s} }, []string{"DNS", "nginx"}},
 	"consul-cache": {func(s *site) system { return consul{site: s, dnsCache: true} }, []string{"DNS", "nginx"}},
 }
@@ -114,9 +115,9 @@ func planRuns(t *testing.T) (plan []*run) {
 		for _, in := range incidents {
 			for system := range strings.SplitSeq(*systemNames, ",") {
 				if _, ok := systems[system]; !ok {
-					t.Fatalf("unknown system %q: use muster, consul or consul-cache", system)
+					t.Fatalf("unknown system %q: use muster, sidecars, consul or consul-cache", system)
 				}
-				if slices.ContainsFunc([]string{in.name, in.list}, selected.MatchString) && (system == "muster" || !in.musterOnly) {
+				if slices.ContainsFunc([]string{in.name, in.list}, selected.MatchString) && in.runsOn(system) {
 					plan = append(plan, &run{incident: in, system: system, number: number})
 				}
 			}

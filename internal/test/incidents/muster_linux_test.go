@@ -41,13 +41,19 @@ func (m muster) startClientHost() {
 	m.site.write(h, "/etc/muster/agent.yaml", fmt.Sprintf(`dns-listen: 127.0.0.1:53
 templates: [{source: /etc/nginx/upstream.tmpl, dest: /etc/nginx/upstream.conf, command: %s}]`, reloadNginx))
 	m.enroll(h)
-	// The balancer uses this profile.
+	m.enrollBalancer()
+}
+
+// enrollBalancer gives the client host the profile that the balancer uses.
+func (m muster) enrollBalancer() {
+	h := m.site.client
 	m.ctl("role add lookup")
 	m.ctl("role grant-permission lookup read /muster/ --prefix")
 	h.Run("muster ctl enroll --enroll-file - <<< " + m.ctl("token create --for client --name balancer --role lookup"))
 }
 
-func (m muster) startAgent(h *host) {
+func (m muster) startHost(h *host) {
+	m.site.startApp(h)
 	m.defineServices(h, "/health")
 	m.enroll(h)
 }

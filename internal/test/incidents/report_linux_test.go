@@ -43,7 +43,7 @@ func printTables(w io.Writer, plan []*run) {
 		header, row := []string{headings[in.list]}, []string{in.title}
 		for _, client := range []string{"DNS", "nginx", "balancer"} {
 			for system := range strings.SplitSeq(*systemNames, ",") {
-				if slices.Contains(systems[system].clients, client) {
+				if measures(system, in.list) && slices.Contains(systems[system].clients, client) {
 					header, row = append(header, client+", "+system), append(row, cell(plan, in, system, client))
 				}
 			}

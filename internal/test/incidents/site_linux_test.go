@@ -19,10 +19,11 @@ import (
 type system interface {
 	// startServers starts the cluster.
 	startServers()
-	// startClientHost starts the client host's agent on port 53, and renders upstreamTemplate.
+	// startClientHost lets the client host's programs find web. An agent does that by serving port 53
+	// and rendering upstreamTemplate.
 	startClientHost()
-	// startAgent starts a new host's agent, with web and the host's other services.
-	startAgent(h *host)
+	// startHost starts a new host's application, and registers web and the host's other services.
+	startHost(h *host)
 	// deployCheck makes a host's agent check another path of the application.
 	deployCheck(h *host, path string)
 	// drain takes a host out of traffic and waits for the clients, until resume is called.
@@ -50,10 +51,10 @@ type site struct {
 	client  *host
 }
 
-// A host is a machine whose unit is a server or an agent.
+// A host is a machine whose unit is a server, an agent or a container.
 type host struct {
 	*cluster.Host
-	app *program.Process
+	app *program.Process // nil if the application runs in the container
 }
 
 const (
@@ -65,6 +66,7 @@ const (
 	nginxConfig = `daemon off; user root root; pid /etc/nginx/pid; events {}
 http { access_log off; include upstream.conf; server { listen 127.0.0.1:80; location / { proxy_pass http://web; } } }`
 	reloadNginx = "nginx -e stderr -s reload"
+	appIsUp     = "curl -fsS http://127.0.0.1:8080/"
 )
 
 // newServers returns a site that has only its servers.
@@ -116,15 +118,14 @@ func (s *site) addHosts(n int) {
 		i := len(s.hosts) + 1
 		h := &host{Host: s.network.AddHost(fmt.Sprint("h", i), fmt.Sprint("10.0.1.", i))}
 		s.hosts = append(s.hosts, h)
-		s.startApp(h)
-		s.startAgent(h)
+		s.startHost(h)
 	}
 }
 
 // startApp starts a host's application, and waits until it answers.
 func (s *site) startApp(h *host) {
 	h.app = s.spawnSelf(h, "application")
-	h.Await("curl -fsS http://127.0.0.1:8080/")
+	h.Await(appIsUp)
 }
 
 var requestLine = regexp.MustCompile(`(?m)^{"Due".*\n`)
@@ -142,11 +143,16 @@ func (s *site) spawn(h *host, code string) *program.Process {
 	return p
 }
 
-// spawnSelf starts the test binary on a host. TestMain interprets the arguments.
+// spawnSelf starts the test binary on a host.
 func (s *site) spawnSelf(h *host, args string) *program.Process {
+	return s.spawn(h, "exec "+s.selfCommand(args))
+}
+
+// selfCommand returns the command line of the test binary. TestMain interprets the arguments.
+func (s *site) selfCommand(args string) string {
 	self, err := os.Executable()
 	s.check(err)
-	return s.spawn(h, fmt.Sprintf("exec %q -rate=%d %s", self, *rate, args))
+	return fmt.Sprintf("%q -rate=%d %s", self, *rate, args)
 }
 
 // stop ends a host's unit with SIGTERM. Unlike Host.Stop, it accepts Consul's exit code 1.

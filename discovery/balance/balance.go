@@ -162,8 +162,9 @@ type target struct {
 
 	mu struct {
 		sync.Mutex
-		group *group
-		next  chan struct{} // closed when group is replaced
+		group  *group
+		roster roster
+		next   chan struct{} // closed when group is replaced
 	}
 }
 
@@ -173,8 +174,8 @@ func (t *target) state() (*group, <-chan struct{}) {
 	return t.mu.group, t.mu.next
 }
 
-// update rebuilds the target's endpoint group from the snapshot s. Addresses that remain in the
-// group keep their statistics.
+// update rebuilds the target's endpoint group from the snapshot s. An address keeps its statistics
+// until it is deregistered or its process restarts.
 //
 // The argument pending is true while the replicas of other data centres are still loading. In that
 // case, if the target has no endpoints, requests keep waiting because the group is not marked as
@@ -182,10 +183,8 @@ func (t *target) state() (*group, <-chan struct{}) {
 func (t *target) update(s *catalog.Snapshot, cfg Config, pending bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	old := make(map[string]*endpoint, len(t.mu.group.endpoints))
-	for _, e := range t.mu.group.endpoints {
-		old[e.addr] = e
-	}
+	old := t.mu.roster
+	t.mu.roster = make(roster, len(old))
 	of := t.widen(s)
 	route, err := of.route(s)
 	service := route.Whole.Service
@@ -202,7 +201,11 @@ func (t *target) update(s *catalog.Snapshot, cfg Config, pending bool) {
 	for _, at := range route.Split {
 		part := &group{policy: g.policy}
 		t.fillLocked(part, of.listeners(at.Service), cfg, old)
-		g.sites = append(g.sites, site{part, at.DC, at.Share, t.mu.group.avoidUntilOf(at.DC)})
+		avoidUntil := t.mu.group.avoidUntilOf(at.DC)
+		if t.mu.roster.liftsPenalty(of.listeners(at.Service), old) {
+			avoidUntil.Store(0) // the connection may have failed only because of the old process
+		}
+		g.sites = append(g.sites, site{part, at.DC, at.Share, avoidUntil})
 		for _, e := range part.endpoints {
 			g.add(e)
 		}
@@ -224,8 +227,10 @@ func (g *group) add(e *endpoint) {
 	}
 }
 
-// fillLocked adds endpoints to a new group, reusing those in old.
-func (t *target) fillLocked(g *group, found listeners, cfg Config, old map[string]*endpoint) {
+// fillLocked enters instances in the target's roster, which replaces old, and adds the endpoints of
+// the serving ones to a new group.
+func (t *target) fillLocked(g *group, found listeners, cfg Config, old roster) {
+	t.mu.roster.enter(found, old)
 	for i, at := range found {
 		o := placement{weight: max(float64(i.Weight(at)), leastWeight), priority: i.Instance.PriorityOrDefault(), distance: distance(&cfg.Locality, &i.Instance.Locality)}
 		if i.Serving || i.Status == discovery.StatusCritical || i.Status == discovery.StatusSuspect {
@@ -234,18 +239,14 @@ func (t *target) fillLocked(g *group, found listeners, cfg Config, old map[strin
 		if !i.Serving {
 			continue
 		}
-		addr := address(at)
-		e := old[addr]
-		if e == nil {
-			e = &endpoint{addr: addr}
-			if t.mu.group.known {
-				e.added = time.Now()
-			}
-			old[addr] = e
-		}
+		e := t.mu.roster[hostPort{at.Addr, at.Port}].endpoint
+		previous := old[hostPort{at.Addr, at.Port}]
 		g.add(e)
 		e.mu.Lock()
 		e.placement = o
+		if t.mu.group.known && (e != previous.endpoint || !previous.serving) {
+			e.added = time.Now()
+		}
 		e.mu.Unlock()
 	}
 }

@@ -44,6 +44,23 @@
 // deadline was shorter than the fastest response so far. Time-outs eject no instance while all the
 // others are failing too.
 //
+// # Restarts
+//
+// An instance that restarts at its address counts as new: it loses its ejection and latency, and
+// gRPC connects to it at once. The balancer recognizes a restart by the record's start time, which
+// [discovery.Announce] and a sidecar set. An agent's record outlasts the process, so there the sign
+// is that critical checks pass again. A record without a start time needs a new lease. Neither the
+// health that a process reports nor a restart of its agent ends an ejection.
+//
+// # gRPC connections
+//
+// A channel connects to every serving instance. If a call's priority or hash key selects one that
+// is still connecting, the call waits for up to 1.5 s and at most half of its remaining time, and
+// then goes to the next choice. Later calls skip that instance until it is connected, unless they
+// can wait more than twice as long. Among equals, even in different zones, a call takes a ready
+// connection. It never waits for one that has failed, or whose server fails the health check that
+// the service config asks for with healthCheckConfig.
+//
 // # Other data centres
 //
 // web.svc.eu.dc.muster.internal and muster:///web?dc=eu use only the linked data centre eu. Other

@@ -23,14 +23,17 @@ const (
 	failureCost = time.Second
 )
 
-// An endpoint is one destination address and its local statistics.
+// An endpoint is the address of one process, and its local statistics.
 type endpoint struct {
 	addr string
-	// added is when the endpoint first appeared. It is zero if the endpoint was already there when
-	// the target was first looked up.
-	added time.Time
 
-	mu           sync.Mutex
+	mu sync.Mutex
+	// added is when the endpoint last began to serve. It is zero if the endpoint was already serving
+	// when the target was first looked up.
+	added time.Time
+	// stall is shared by all gRPC channels, so that they do not each wait for a dead host.
+	stall stall
+
 	placement    placement
 	outstanding  int
 	latency      time.Duration // 0 if unknown
@@ -60,6 +63,7 @@ type candidate struct {
 	outstanding int
 	latency     time.Duration
 	ejected     bool
+	connecting  bool // the request would have to wait for a gRPC connection
 }
 
 func (e *endpoint) candidate(now time.Time) candidate {
@@ -91,6 +95,13 @@ func (e *endpoint) failing(now time.Time) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.failures > 0 && now.Sub(e.measured) < minEjection
+}
+
+// isPenalized reports whether the endpoint is ejected, or its last request or connection failed.
+func (e *endpoint) isPenalized() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.failures > 0 || time.Now().Before(e.ejectedUntil) || e.stall != stall{}
 }
 
 // end records a request's outcome and reports whether the endpoint should be ejected.

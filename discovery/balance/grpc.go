@@ -8,11 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/attributes"
-	"google.golang.org/grpc/balancer"
-	"google.golang.org/grpc/balancer/base"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/resolver"
-	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/discovery"
 )
@@ -100,8 +96,8 @@ const loadTimeout = 5 * time.Second
 
 // A destination is the attribute of an address that identifies its endpoint, even behind a proxy.
 type destination struct {
-	target *target
-	addr   string
+	target   *target
+	endpoint *endpoint
 }
 
 type destinationKey struct{}
@@ -113,7 +109,7 @@ func pushAddresses(ctx context.Context, t *target, names []string, cc resolver.C
 		if g.known {
 			var s resolver.State
 			for _, e := range g.endpoints {
-				to := attributes.New(destinationKey{}, destination{t, e.addr})
+				to := attributes.New(destinationKey{}, destination{t, e})
 				s.Addresses = append(s.Addresses, resolver.Address{Addr: e.addr, Attributes: to})
 			}
 			s.Attributes = attributes.New(resolvedKey{}, &resolved{names, s.Addresses})
@@ -125,51 +121,4 @@ func pushAddresses(ctx context.Context, t *target, names []string, cc resolver.C
 			return
 		}
 	}
-}
-
-func init() {
-	balancer.Register(proxyAwareBuilder{base.NewBalancerBuilder("muster", pickerBuilder{}, base.Config{})})
-}
-
-type pickerBuilder struct{}
-
-// Build implements base.PickerBuilder.
-func (pickerBuilder) Build(info base.PickerBuildInfo) balancer.Picker {
-	p := picker{ready: make(map[string]balancer.SubConn, len(info.ReadySCs))}
-	for sc, at := range info.ReadySCs {
-		to, _ := at.Address.Attributes.Value(destinationKey{}).(destination)
-		p.target, p.ready[to.addr] = to.target, sc
-	}
-	if p.target == nil {
-		return base.NewErrPicker(balancer.ErrNoSubConnAvailable)
-	}
-	return p
-}
-
-// picker chooses among the ready connections.
-type picker struct {
-	target *target
-	ready  map[string]balancer.SubConn
-}
-
-// Pick implements balancer.Picker.
-func (p picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
-	g, _ := p.target.state()
-	e := g.choose(time.Now(), keyOf(info.Ctx), func(e *endpoint) bool { return p.ready[e.addr] != nil })
-	if e == nil {
-		// This error makes gRPC wait for the next picker.
-		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable
-	}
-	e.begin()
-	began := time.Now()
-	return balancer.PickResult{SubConn: p.ready[e.addr], Done: func(d balancer.DoneInfo) {
-		switch code := status.Code(d.Err); {
-		case code == codes.DeadlineExceeded && !d.BytesReceived:
-			p.target.recordTimeout(e, began)
-		case code == codes.DeadlineExceeded, code == codes.Canceled: // the usual ends of a stream
-			e.abandon()
-		default:
-			p.target.recordResult(e, began, code == codes.Unavailable)
-		}
-	}}, nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
 )
 
@@ -99,7 +100,11 @@ func TestGRPCTimeoutsEjectASilentInstance(t *testing.T) {
 		"cancelled":                {balancer.DoneInfo{Err: status.Error(codes.Canceled, "")}, ""},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			p := picker{targetOf("a", "b"), map[string]balancer.SubConn{"a": struct{ balancer.SubConn }{}}}
+			tg := targetOf("a", "b")
+			p := picker{target: tg, conns: map[*endpoint]conn{
+				tg.mu.group.endpoints[0]: {state: connectivity.Ready},
+				tg.mu.group.endpoints[1]: {state: connectivity.TransientFailure},
+			}}
 			for range maxFailures {
 				picked, err := p.Pick(balancer.PickInfo{Ctx: t.Context()})
 				if err != nil {

@@ -29,14 +29,26 @@ type group struct {
 
 // choose returns an endpoint that usable accepts, or nil if there is none.
 func (g *group) choose(now time.Time, key string, usable func(*endpoint) bool) *endpoint {
+	return g.chooseReady(now, key, usable, func(*endpoint) bool { return true })
+}
+
+// isKeyed reports whether key decides where a request goes.
+func (g *group) isKeyed(key string) bool {
+	return key != "" && (g.policy == "ring" || g.policy == "maglev")
+}
+
+// chooseReady is like choose, but among equals it prefers the endpoints that are ready. It returns
+// another only if the key selects it, or if no endpoint of the best priority is ready.
+func (g *group) chooseReady(now time.Time, key string, usable, ready func(*endpoint) bool) *endpoint {
 	if g.sites != nil {
-		return g.chooseSite(now, key, usable)
+		return g.chooseSite(now, key, usable, ready)
 	}
 	all := make([]candidate, 0, len(g.endpoints))
 	healthy := 0
 	for _, e := range g.endpoints {
 		if usable(e) {
 			s := e.candidate(now)
+			s.connecting = !ready(e)
 			all = append(all, s)
 			if !s.ejected {
 				healthy++
@@ -53,21 +65,25 @@ func (g *group) choose(now time.Time, key string, usable func(*endpoint) bool) *
 	for _, s := range all {
 		first = min(first, s.priority)
 	}
-	all = g.nearest(slices.DeleteFunc(all, func(s candidate) bool { return s.priority != first }))
+	all = slices.DeleteFunc(all, func(s candidate) bool { return s.priority != first })
+	if g.isKeyed(key) {
+		return pickByKey(g.nearest(all), key)
+	}
+
+	fallback := all[0].endpoint
+	if all = slices.DeleteFunc(all, func(s candidate) bool { return s.connecting }); len(all) == 0 {
+		return fallback
+	}
+	all = g.nearest(all)
 	switch g.policy {
 	case "rr":
 		return pickRoundRobin(all, func(s candidate) float64 { return s.share / s.weight })
 	case "wrr":
 		return pickRoundRobin(all, func(s candidate) float64 { return s.share })
-	case "random":
+	case "random", "ring", "maglev":
 		return pickRandom(all).endpoint
 	case "least":
 		return pickLeastLoaded(all)
-	case "ring", "maglev":
-		if key == "" {
-			return pickRandom(all).endpoint
-		}
-		return pickByKey(all, key)
 	default:
 		return pickFaster(pickRandom(all), pickRandom(all))
 	}

@@ -119,23 +119,33 @@ func (g *group) avoidUntilOf(dc string) *atomic.Int64 {
 }
 
 // chooseSite picks a site at random, weighted by share, and returns one of its endpoints. If that
-// site has no usable endpoint, the other sites are tried in circular order.
-func (g *group) chooseSite(now time.Time, key string, usable func(*endpoint) bool) *endpoint {
+// site has no usable endpoint, the other sites are tried in circular order. Unless the key decides,
+// the sites that have a share are equals, so a ready endpoint in any of them is preferred.
+func (g *group) chooseSite(now time.Time, key string, usable, ready func(*endpoint) bool) *endpoint {
 	at := rand.Float64()
-	if key != "" && (g.policy == "ring" || g.policy == "maglev") {
+	if g.isKeyed(key) {
 		at = float64(xxhash.Sum64String(key)>>11) / (1 << 53)
 	}
 	first := max(0, slices.IndexFunc(g.sites, func(s site) bool { at -= s.share; return at < 0 }))
 	healthy := func(e *endpoint) bool { return usable(e) && !e.candidate(now).ejected }
+	var connecting *endpoint
 	for i := range g.sites {
-		if s := g.sites[(first+i)%len(g.sites)]; s.avoidUntil.Load() <= now.UnixNano() {
-			if e := s.choose(now, key, healthy); e != nil {
-				return e
-			}
+		s := g.sites[(first+i)%len(g.sites)]
+		if s.avoidUntil.Load() > now.UnixNano() || (connecting != nil && s.share == 0) {
+			continue
 		}
+		e := s.chooseReady(now, key, healthy, ready)
+		if e != nil && (ready(e) || g.isKeyed(key)) {
+			return e
+		}
+		connecting = cmp.Or(connecting, e)
 	}
+	if connecting != nil {
+		return connecting
+	}
+
 	for _, s := range g.sites {
-		if e := s.choose(now, key, usable); e != nil {
+		if e := s.chooseReady(now, key, usable, ready); e != nil {
 			return e
 		}
 	}

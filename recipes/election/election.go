@@ -71,8 +71,8 @@ func prefix(name string) string {
 
 // Campaign registers a candidate with the given value and blocks until that candidate is elected.
 // If ctx or the session ends first, Campaign withdraws the candidate and returns the cause. If the
-// withdrawal cannot reach the cluster within 5 s, it continues in the background until the session
-// ends.
+// withdrawal cannot reach the cluster within 5 s, it continues in the background, for at most ten
+// minutes after the session has ended.
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
 	p, err := waitqueue.Enter(ctx, waitqueue.Config{
 		Session: e.session, Prefix: e.prefix, Lane: e.lane, Value: value, Shared: e.shared, Strict: true, Park: true,

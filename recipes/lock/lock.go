@@ -60,7 +60,8 @@ func NewMutex(s *sdk.Session, name string, opts ...Option) *Mutex {
 
 // Lock blocks until it acquires the lock. Waiters are served in order of arrival. If ctx or the
 // session ends first, Lock withdraws from the queue and returns the cause. If the cluster is
-// unreachable for 5 s, the withdrawal continues in the background until the session ends.
+// unreachable for 5 s, the withdrawal continues in the background, for at most ten minutes after
+// the session has ended.
 func (m *Mutex) Lock(ctx context.Context) (*Lock, error) {
 	p, err := waitqueue.Enter(ctx, m.queueConfig())
 	return m.newLock(p, err)

@@ -20,7 +20,8 @@
 //
 // A Waiter is used by one goroutine at a time, except for Guard and Verify. A Held is safe for
 // concurrent use. Background goroutines watch a held key and finish a cleanup that an outage
-// delayed. They end with the session, unless Config.Borrowed is set.
+// delayed. They end with the session, unless the key is parked or Config.Borrowed is set. Such a
+// cleanup goes on until the cluster answers, the client is closed or ten minutes have passed.
 //
 // # Failures
 //

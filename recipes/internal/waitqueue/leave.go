@@ -18,7 +18,7 @@ const (
 	// ended.
 	writeGrace = 250 * time.Millisecond
 	// lateTime limits how long to watch for a delayed request that recreates a key. It also limits
-	// how long to retry deleting a key if Config.Borrowed is set.
+	// how long to retry deleting a key that does not end with its session.
 	lateTime = 10 * time.Minute
 )
 
@@ -59,7 +59,8 @@ func (p *Waiter) remove(ctx context.Context) error {
 
 // cleanUp deletes the waiter's key after a failed call. If that takes longer than cleanupTime, the
 // deletion continues in the background. Otherwise the key would remain for as long as the session
-// lives.
+// lives. A parked key even outlives the session, and a cluster that recovers from an outage extends
+// its short lease, so it would block the queue for another ParkTTL.
 func (p *Waiter) cleanUp(ctx context.Context) {
 	s := p.cfg.Session
 	short := p.parking.lease
@@ -84,9 +85,11 @@ func (p *Waiter) cleanUp(ctx context.Context) {
 		ctx, cancel = context.WithTimeout(ctx, lateTime)
 	case s.Err() != nil && !p.parked():
 		return // no need to delete the key: it expires with the session's lease
-	case s.Err() != nil:
-		limit = writeGrace
-		ctx, cancel = context.WithTimeout(ctx, limit)
+	case p.parked():
+		if s.Err() != nil {
+			limit = writeGrace
+		}
+		ctx, cancel = outlive(ctx, s, letExpire)
 	// Stop retrying soon, because a later call on the session may use the same key.
 	case p.cfg.Shared:
 		ctx, cancel = context.WithTimeout(ctx, cleanupTime)
@@ -102,7 +105,8 @@ func (p *Waiter) cleanUp(ctx context.Context) {
 	go func() {
 		defer cancel()
 		defer finish()
-		for {
+		for refused := false; ; {
+			next := time.Now().Add(time.Second / 2)
 			attempt, stop := context.WithTimeout(ctx, cleanupTime)
 			err := remove(attempt)
 			stop()
@@ -113,10 +117,14 @@ func (p *Waiter) cleanUp(ctx context.Context) {
 				letExpire()
 				// The error is permanent, such as a lost permission, so let the call return at
 				// once. Keep trying to delete the key in the background, in case the permission is
-				// granted again.
+				// granted again. The cluster has answered, so stop at the end of the session.
 				finish()
+				if p.parked() && !refused {
+					defer context.AfterFunc(s.Context(), cancel)()
+				}
+				refused = true
 			}
-			if !retry.Sleep(ctx, time.Second/2) {
+			if !retry.Sleep(ctx, time.Until(next)) {
 				letExpire()
 				return
 			}
@@ -127,5 +135,22 @@ func (p *Waiter) cleanUp(ctx context.Context) {
 	select {
 	case <-done:
 	case <-timeout.C:
+	}
+}
+
+// outlive returns a child of ctx that ends lateTime after the session. It calls overdue if the child
+// is still in use writeGrace after the end of the session.
+func outlive(ctx context.Context, s *sdk.Session, overdue func()) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(s.Context(), func() {
+		defer cancel()
+		if retry.Sleep(ctx, writeGrace) {
+			overdue()
+			retry.Sleep(ctx, lateTime-writeGrace)
+		}
+	})
+	return ctx, func() {
+		stop()
+		cancel()
 	}
 }

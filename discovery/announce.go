@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -33,16 +33,20 @@ const (
 type Announcement struct {
 	client   *sdk.Client
 	opts     []sdk.SessionOption
+	store    Store
 	registry *Registry
 	ref      Ref
+	term     *term // nil unless the instance ends with a leadership
 
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	// writeLock is held while the record is written. It also guards the session field.
-	writeLock chan struct{}
-	session   *sdk.Session
+	// writeLock is held while the record is written. It also guards the next three fields.
+	writeLock  chan struct{}
+	session    *sdk.Session
+	registered bool // the record has been written at least once
+	displaced  bool // a conflict has been logged, and the record has not been written since
 
 	mu struct {
 		sync.Mutex
@@ -64,35 +68,52 @@ type Announcement struct {
 // returned at once.
 //
 // The lease TTL is 15 s unless set with sdk.WithTTL; a process that dies stays registered for that
-// long.
+// long. Close revokes the lease, even one adopted with sdk.WithSessionLease. To share a leader's
+// lease, use [AnnounceLeader].
 //
 // An endpoint without an address gets the local address used to reach the cluster, which is
 // 127.0.0.1 only if all members are on loopback. An empty ID defaults to the host name and the
-// first port. A process that restarts with the same ID takes over its old record.
+// first port. A host name of more than 57 characters is cut, and gets a hash of the whole name.
+//
+// A process that starts later with the same ID takes the record over. If the earlier one still runs,
+// it logs a warning with [slog.Default], and registers again once the ID is free.
 func Announce(ctx context.Context, c *sdk.Client, in Instance, opts ...sdk.SessionOption) (*Announcement, error) {
+	a := &Announcement{client: c, store: persistentStore{c}}
+	a.opts = append([]sdk.SessionOption{sdk.WithTTL(announceTTL)}, opts...)
+	if err := a.start(ctx, in); err != nil {
+		return nil, err
+	}
+	return a, nil
+}
+
+// start completes the instance, registers it for the first time and keeps it registered.
+func (a *Announcement) start(ctx context.Context, in Instance) error {
+	host, _ := os.Hostname() // empty on failure
 	in.Owner, in.Epoch, in.StartUnixMS = announcer, uint64(time.Now().UnixMicro()), time.Now().UnixMilli()
 	if in.ID == "" && len(in.Endpoints) > 0 {
-		in.ID = hostLabel() + "-" + strconv.FormatUint(uint64(in.Endpoints[0].Port), 10)
+		in.ID = hostLabel(host) + "-" + strconv.FormatUint(uint64(in.Endpoints[0].Port), 10)
 	}
 	if in.ID == "" && in.Worker {
-		in.ID = hostLabel()
+		in.ID = hostLabel(host)
 	}
-	if err := retryTransient(ctx, func(ctx context.Context) error { return fillAddrs(ctx, c, &in) }); err != nil {
-		return nil, fmt.Errorf("announce %s: endpoints: no address found: %w; set the address explicitly", in.Svc, err)
+	err := retryTransient(ctx, func(ctx context.Context) error { return fillAddrs(ctx, a.client, &in) })
+	if err != nil {
+		return fmt.Errorf("announce %s: endpoints: no address found: %w; set the address explicitly", in.Svc, err)
 	}
 	in.Normalize()
-	a := &Announcement{
-		client: c, opts: append([]sdk.SessionOption{sdk.WithTTL(announceTTL)}, opts...),
-		registry: NewRegistry(RegistryConfig{Store: c}), ref: in.Ref(), writeLock: make(chan struct{}, 1),
-	}
+	a.registry, a.ref, a.writeLock = NewRegistry(RegistryConfig{Store: a.store}), in.Ref(), make(chan struct{}, 1)
 	a.mu.reg.Instance = in
 	if err := in.Validate(Naming{}); err != nil {
-		return nil, fmt.Errorf("announce %s: %w", a.ref, err) // fail before a lease is granted
+		return fmt.Errorf("announce %s: %w", a.ref, err) // fail before a lease is granted
 	}
 	a.ctx, a.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	if a.term != nil {
+		go a.withdrawAtEnd()
+	}
+
 	var s *sdk.Session
 	var rev int64
-	err := retryTransient(ctx, func(ctx context.Context) (err error) {
+	err = retryTransient(ctx, func(ctx context.Context) (err error) {
 		began, previous := time.Now(), a.session
 		live := previous != nil && previous.Err() == nil
 		s, rev, err = a.register(ctx)
@@ -104,10 +125,10 @@ func Announce(ctx context.Context, c *sdk.Client, in Instance, opts ...sdk.Sessi
 		return err
 	})
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("announce %s: %w", a.ref, err), a.Close(ctx))
+		return errors.Join(fmt.Errorf("announce %s: %w", a.ref, err), a.Close(ctx))
 	}
 	a.wg.Go(func() { a.keepRegistered(a.ctx, s, rev) })
-	return a, nil
+	return nil
 }
 
 // retryTransient repeats a step of the first registration until it succeeds, it fails permanently
@@ -164,28 +185,13 @@ func fillAddrs(ctx context.Context, c *sdk.Client, in *Instance) error {
 	return nil
 }
 
-// hostLabel returns the host name as a DNS label, short enough to append a port.
-func hostLabel() string {
-	name, _ := os.Hostname()
-	name = strings.Map(func(r rune) rune {
-		if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' {
-			return r
-		}
-		return '-'
-	}, strings.ToLower(name))
-	if name = strings.Trim(name[:min(len(name), MaxLabel-6)], "-"); name == "" {
-		return "host"
-	}
-	return name
-}
-
 // Ref returns the name of the instance.
 func (a *Announcement) Ref() Ref { return a.ref }
 
 // Report sets the health of the instance. The instance gets traffic while its status is passing or
-// warning. If the store is unreachable, Report returns an error and the status is written later. If
-// the store is too full to record a failing status, the instance is deregistered until the store
-// has free space.
+// warning. If a member does not respond, Report tries another. If the store is unreachable, Report
+// returns an error and the status is written later. If the store is too full to record a failing
+// status, the instance is deregistered until the store has free space.
 func (a *Announcement) Report(ctx context.Context, status Status, reason string) error {
 	return a.change(ctx, func(r *Registration) {
 		h := Health{Status: status, SinceUnixMS: time.Now().UnixMilli(), Reason: reason[:min(len(reason), MaxReason)]}
@@ -197,7 +203,7 @@ func (a *Announcement) Report(ctx context.Context, status Status, reason string)
 }
 
 // Drain takes the instance out of traffic permanently. DNS answers may be cached for a few seconds,
-// so keep serving for that long before calling Close.
+// so keep serving for that long before calling Close. Failures are handled as by Report.
 func (a *Announcement) Drain(ctx context.Context) error {
 	return a.change(ctx, func(r *Registration) { r.Instance.State = StateDraining })
 }
@@ -228,6 +234,9 @@ func (a *Announcement) change(ctx context.Context, apply func(*Registration)) er
 func (a *Announcement) Close(ctx context.Context) error {
 	a.cancel()
 	a.wg.Wait()
+	if a.term != nil {
+		return a.awaitWithdrawal(ctx)
+	}
 	if chanutil.TryAcquire(a.writeLock) {
 		return a.closeSession(ctx)
 	}
@@ -254,7 +263,7 @@ func (a *Announcement) closeSession(ctx context.Context) error {
 		// Deregister before revoking the lease, because readers cannot distinguish a revoked lease
 		// from an expired one. If deregistration fails, the revocation still removes the record.
 		once, cancel := context.WithTimeout(ctx, time.Second)
-		_ = a.registry.Deregister(once, a.session.Lease(), a.ref)
+		_ = NewRegistry(RegistryConfig{Store: a.client}).Deregister(once, a.session.Lease(), a.ref)
 		cancel()
 	}
 	return a.session.Close(ctx)
@@ -267,28 +276,32 @@ func (a *Announcement) register(ctx context.Context) (s *sdk.Session, rev int64,
 		return nil, 0, ctx.Err()
 	}
 	defer func() { <-a.writeLock }()
+	if a.term != nil && a.term.leader.Context().Err() != nil {
+		return nil, 0, a.term.leader.Verify(ctx)
+	}
 	if a.ctx.Err() != nil {
 		return nil, 0, fmt.Errorf("announcement of %s is closed", a.ref)
 	}
-	s = a.session
-	if s == nil || s.Err() != nil {
-		if s != nil {
-			// do not revoke the old lease; the new record will replace the one attached to it
-			s.Orphan()
-		}
-		if s, err = sdk.NewSession(ctx, a.client, a.opts...); err != nil {
-			return nil, 0, err
-		}
-		a.session = s
+	if s, err = a.openSession(ctx); err != nil {
+		return nil, 0, err
 	}
+
 	a.mu.Lock()
 	reg, version := a.mu.reg, a.mu.changed
 	a.mu.Unlock()
-	if err := a.registry.Register(ctx, s.Lease(), reg); err != nil {
+	if a.term != nil {
+		if reg.Prev, err = a.prepareLeaderWrite(ctx); err != nil {
+			return nil, 0, err
+		}
+	}
+	err = a.registry.Register(ctx, s.Lease(), reg)
+	a.logDisplacement(ctx, err)
+	if err != nil {
 		s.Heed(err)
 		return nil, 0, err
 	}
-	r, err := a.client.Get(ctx, a.ref.InstanceKey(), sdk.WithKeysOnly())
+
+	r, err := a.store.Get(ctx, a.ref.InstanceKey(), sdk.WithKeysOnly())
 	if err != nil {
 		return nil, 0, err
 	}
@@ -296,6 +309,43 @@ func (a *Announcement) register(ctx context.Context) (s *sdk.Session, rev int64,
 	defer a.mu.Unlock()
 	a.mu.written = version
 	return s, r.Header.Revision, nil
+}
+
+// openSession returns the session for the record. It replaces a lost session, unless that is a
+// leader's. The caller must hold writeLock.
+func (a *Announcement) openSession(ctx context.Context) (*sdk.Session, error) {
+	if a.term != nil {
+		return a.term.session, nil
+	}
+	if a.session != nil {
+		if a.session.Err() == nil {
+			return a.session, nil
+		}
+		// Do not revoke the old lease; the new record will replace the one attached to it.
+		a.session.Orphan()
+	}
+
+	s, err := sdk.NewSession(ctx, a.client, a.opts...)
+	if err == nil {
+		a.session = s
+	}
+	return s, err
+}
+
+// logDisplacement logs if the result of a write shows that another process has taken the record over
+// or given it up. The caller must hold writeLock.
+func (a *Announcement) logDisplacement(ctx context.Context, err error) {
+	switch {
+	case errors.Is(err, ErrConflict) && a.registered && !a.displaced:
+		a.displaced = true
+		slog.WarnContext(ctx, "discovery: this process gets no traffic, because another has registered with its ID",
+			"instance", a.ref.String(), "err", err)
+	case err == nil:
+		if a.displaced {
+			slog.InfoContext(ctx, "discovery: this process is registered again", "instance", a.ref.String())
+		}
+		a.registered, a.displaced = true, false
+	}
 }
 
 // keepRegistered registers the instance again whenever its record is lost or outdated.

@@ -13,7 +13,8 @@
 //   - [Ref] names an instance and builds its keys.
 //   - [Registry] registers, deregisters and lists instances in batches.
 //   - [Reach] finds the address at which other hosts can reach this machine.
-//   - [Announce] keeps an instance registered while a program runs.
+//   - [Announce] keeps an instance registered while a program runs, and [AnnounceLeader] while it
+//     leads an election.
 //
 // # Stored form
 //

@@ -142,7 +142,7 @@ type Instance struct {
 	// set only if Svc and ID had to be derived from them; see Label and LocalID.
 	OriginalName, OriginalID string
 	// Source says where the agent found the instance's definition, such as "docker". It is empty
-	// for the configuration file.
+	// for the configuration file. AnnounceLeader sets it to name the election and the term.
 	Source string
 	// Consul is set if the instance was defined in Consul's terms. It is a JSON object that lets
 	// Consul's API show the definition as it was given. Its contents are private to Muster.

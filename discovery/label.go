@@ -1,6 +1,7 @@
 package discovery
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"strings"
@@ -16,7 +17,7 @@ func Label(name string) string {
 	if name == "" || isName(name) && !isReserved(name) {
 		return name
 	}
-	return hashedLabel(name, name)
+	return hashedLabel(name, name, MaxLabel)
 }
 
 // LocalID maps a case-sensitive, free-text ID that is unique on one node to an instance ID. The
@@ -27,16 +28,35 @@ func LocalID(node, id string) string {
 	if isName(joined) {
 		return joined
 	}
-	return hashedLabel(strings.ToLower(joined), node+"/"+id)
+	return hashedLabel(strings.ToLower(joined), node+"/"+id, MaxLabel)
 }
 
-// hashedLabel builds a DNS label from two parts. The first is the runs of letters and digits in
-// text, joined by hyphens. The second is a hash of the argument identity.
-func hashedLabel(text, identity string) string {
+// maxHostLabel leaves room in a label for a hyphen and a port.
+const maxHostLabel = MaxLabel - len("-65535")
+
+// hostLabel maps a host name to the first part of a default instance ID. A name that must be cut
+// gets a hash suffix, because the names of replicas often differ only at the end.
+func hostLabel(host string) string {
+	host = strings.ToLower(host)
+	label := strings.Map(func(r rune) rune {
+		if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' {
+			return r
+		}
+		return '-'
+	}, host)
+	if len(label) > maxHostLabel {
+		return hashedLabel(label, host, maxHostLabel)
+	}
+	return cmp.Or(strings.Trim(label, "-"), "host")
+}
+
+// hashedLabel builds a DNS label of at most limit bytes from two parts. The first is the runs of
+// letters and digits in text, joined by hyphens. The second is a hash of the argument identity.
+func hashedLabel(text, identity string, limit int) string {
 	sum := sha256.Sum256([]byte(identity))
 	suffix := "-" + hex.EncodeToString(sum[:4])
 	words := strings.Join(strings.FieldsFunc(text, func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') }), "-")
-	words = strings.TrimSuffix(words[:min(len(words), MaxLabel-len(suffix))], "-")
+	words = strings.TrimSuffix(words[:min(len(words), limit-len(suffix))], "-")
 	return strings.TrimPrefix(words+suffix, "-")
 }
 

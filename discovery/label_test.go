@@ -13,6 +13,28 @@ func TestLabelMappingIsStable(t *testing.T) {
 	}
 }
 
+func TestHostLabelGetsAHashOnlyWhenCut(t *testing.T) {
+	fits := strings.Repeat("a", 57)
+	for host, want := range map[string]string{
+		"": "host", "_": "host", "Web_1.example.com.": "web-1-example-com", "a--b": "a--b", fits: fits,
+		"é" + fits[1:]: fits[1:], fits + "b": fits[:48] + "-ba96a2d4", fits + "B": fits[:48] + "-ba96a2d4",
+	} {
+		if got := hostLabel(host); got != want {
+			t.Errorf("%q: got %q, want %q", host, got, want)
+		}
+	}
+
+	const pod = "payments-platform-settlement-reconciler-worker-7d9f8b6c5d-"
+	seen := map[string]bool{}
+	for _, host := range []string{pod + "x7k2p", pod + "b9qwd", pod + "a.b", pod + "a-b", strings.Repeat("_", 60)} {
+		label := hostLabel(host)
+		if seen[label] || !isName(label+"-65535") {
+			t.Errorf("%q maps to %q, which is taken or leaves no room for a port", host, label)
+		}
+		seen[label] = true
+	}
+}
+
 func TestDistinctNamesMapToDistinctLabels(t *testing.T) {
 	long, seen := strings.Repeat("a-", 100), map[string]string{}
 	for _, name := range []string{"web-1", "web_1", "web.1", "web 1", "svc", "*", "-", "-a", "日本", "\xff", long + "x", long + "y"} {

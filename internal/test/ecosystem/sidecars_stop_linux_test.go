@@ -84,7 +84,8 @@ func (s gatedServer) check(t *testing.T, p *cluster.Production) {
 	p.Ctl("host-group", "grant", "fleet", "--services", "shop")
 	g := startGate(t)
 
-	hosts := []*cluster.Host{s.addHost(t, p, 1, "unshare --pid --fork --kill-child --mount-proc"), s.addHost(t, p, 2, "")}
+	const asPID1 = "unshare --pid --fork --kill-child --mount-proc"
+	hosts := []*cluster.Host{s.addHost(t, p, 1, asPID1), s.addHost(t, p, 2, "")}
 	start := func(h *cluster.Host) {
 		h.Start()
 		m1.Await("dig @127.0.0.1 -p 8600 +short shop.svc.muster.internal | grep -x " + h.Addr)

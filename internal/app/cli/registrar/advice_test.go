@@ -30,7 +30,7 @@ func TestOnlyACommandWithAnUncheckedTCPPortGetsAWarning(t *testing.T) {
 
 		s.warnIfUnchecked()
 		if got := log.String(); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
-			t.Errorf("ports %q, checks %q, command %q: got %q, want %q", c.flags.ports, c.flags.checks, c.command, got, c.want)
+			t.Errorf("%q, %q, %q: got %q, want %q", c.flags.ports, c.flags.checks, c.command, got, c.want)
 		}
 	}
 }

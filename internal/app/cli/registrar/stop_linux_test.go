@@ -179,9 +179,8 @@ time.sleep(60)`
 		signal       syscall.Signal
 		name, action string
 	}{{syscall.SIGUSR1, "USR1", ":"}, {syscall.SIGUSR2, "USR2", ":"}, {syscall.SIGUSR1, "USR1", ""}} {
-		script := fmt.Sprintf("trap '%s' %s; for kind in plain catcher waiter; do %s -c '%s' $kind SIG%[2]s & done; %[5]s",
-			c.action, c.name, python, child, idle)
-		p := launch(t, "registrar", sidecar(script)...)
+		children := fmt.Sprintf("for k in plain catcher waiter; do %s -c '%s' $k SIG%s & done", python, child, c.name)
+		p := launch(t, "registrar", sidecar(fmt.Sprintf("trap '%s' %s; %s; %s", c.action, c.name, children, idle))...)
 		for range 3 {
 			p.await(t, " runs")
 		}

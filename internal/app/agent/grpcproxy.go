@@ -80,6 +80,8 @@ func (g *grpcProxy) declare(f *pflag.FlagSet) {
 		renamed.Name = name
 		f.AddFlag(&renamed)
 	}
+	f.Lookup("advertise-client-url").Usage = "client URL to report in member lists, " +
+		"such as a name that several proxies share (default: the address that the client dialed)"
 	p := &g.part
 	f.StringSliceVar(&p.listen, "listen-addr", []string{"127.0.0.1:23790"}, "addresses to listen on for clients")
 	f.StringSliceVar(&g.cfg.access.Endpoints, "endpoints", []string{registrar.DefaultEndpoint}, "the members' client addresses")

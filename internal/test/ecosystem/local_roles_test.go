@@ -97,7 +97,7 @@ func TestLocalRolesHaveNoDeadEnds(t *testing.T) {
 	list := "curl -sS " + agentURL + "/v3/cluster/member/list -d {}"
 	for code, want := range map[string]string{
 		list:                    agentURL,
-		list + " -u bob:secret": memberURL,
+		list + " -u bob:secret": agentURL,
 		"ETCDCTL_API=3 " + prereq.OldEtcdctl(t) + " member list --endpoints " + agentURL: agentURL,
 		"XDG_CONFIG_HOME=$HOME muster ctl member list --endpoints " + agentURL:           memberURL,
 	} {

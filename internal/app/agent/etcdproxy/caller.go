@@ -59,7 +59,7 @@ type caller struct {
 }
 
 func (p *Proxy) callerOf(ctx context.Context) (c caller) {
-	first := func(name string) string { return cmp.Or(metadata.ValueFromIncomingContext(ctx, name)...) }
+	first := func(name string) string { return firstValue(ctx, name) }
 	if c.token = first(rpctypes.TokenFieldNameGRPC); c.token == "" {
 		c.token = strings.TrimPrefix(first(rpctypes.TokenFieldNameSwagger), "Bearer ")
 	}

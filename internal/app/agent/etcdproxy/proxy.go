@@ -37,7 +37,10 @@ type Config struct {
 	// MaxStale is how long the cache serves reads while the cluster is unreachable.
 	MaxStale time.Duration
 	// AdvertiseURL, if set, replaces the client URLs in member lists.
-	AdvertiseURL    string
+	AdvertiseURL string
+	// ListSelf makes member lists give all of etcd's clients the URL that they have dialed, and not
+	// only those clients that could not use the members. AdvertiseURL takes precedence.
+	ListSelf        bool
 	MaxRequestBytes int
 	// Hosts and Origins are the host names and browser origins that HTTP requests may have, as in
 	// access.RouterConfig.

@@ -84,7 +84,7 @@ func openWeb(p *Proxy) (*web, error) {
 				q.TLS = new(from.tls.ConnectionState())
 			}
 			if strings.HasSuffix(q.URL.Path, "/member/list") {
-				q.Header.Set("Grpc-Metadata-"+endpointKey, from.calledURL())
+				q.Header.Set("Grpc-Metadata-"+endpointKey, from.requestedURL(q))
 			}
 			router.ServeHTTP(w, q)
 		}),

@@ -49,6 +49,9 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if err := os.Symlink(executable(t), filepath.Join(bin, applicationName)); err != nil {
+		t.Fatal(err)
+	}
 	program.HideProfiles()
 	tested := 0
 	for _, page := range append(glob(t, "*/*.md"), glob(t, "../README*.md")...) {

@@ -50,6 +50,7 @@ type failover struct {
 	isStable   atomic.Pointer[func(endpoint string) bool] // recognizes the cluster's stable addresses
 	leaderless atomic.Bool                                // "no leader" was reported since the last answer
 	redialer   redialer
+	dials      dialBudget
 
 	mu struct {
 		sync.Mutex
@@ -270,6 +271,7 @@ func (f *failover) choose(waited time.Duration) (*member, <-chan struct{}, error
 	var second, failing *member
 	pending := false
 	for i, m := range f.mu.ring {
+		isDue := !pending || waited >= time.Duration(i)*dialStagger
 		switch {
 		case m.ready() && !now.Before(m.avoid):
 			f.rotateLocked(i)
@@ -278,7 +280,7 @@ func (f *failover) choose(waited time.Duration) (*member, <-chan struct{}, error
 			if second == nil {
 				second = m
 			}
-		case m.pending(!pending || waited >= time.Duration(i)*dialStagger):
+		case m.pending(isDue && m.idle() && f.mayDialLocked()):
 			pending = true
 		case failing == nil:
 			failing = m

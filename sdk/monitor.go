@@ -144,6 +144,7 @@ func (f *failover) monitor(ctx context.Context, m *member) {
 		} else if other := f.findReplacement(ctx, m, timeout); other != nil {
 			f.demote(m, errFrozen)
 			f.prefer(other)
+			f.cancelOtherDials(other)
 			m.liveness.end(errFrozen, func(*dependent) bool { return true })
 		}
 	}
@@ -151,7 +152,7 @@ func (f *failover) monitor(ctx context.Context, m *member) {
 
 // findReplacement sends m a health check. After the timeout, it asks one other member at a time, and
 // returns the first that responds. It returns nil once m has sent anything, or has got another
-// connection.
+// connection. Unanswered handshakes stay open while m is silent; see dialBudget.
 func (f *failover) findReplacement(ctx context.Context, m *member, timeout time.Duration) *member {
 	var checking sync.WaitGroup
 	defer checking.Wait()
@@ -167,13 +168,24 @@ func (f *failover) findReplacement(ctx context.Context, m *member, timeout time.
 		checking.Go(func() { f.redialWhileSilent(ctx, m, timeout, isSilent) })
 	}
 
+	defer func() {
+		if !isSilent() {
+			f.cancelOtherDials(m)
+		}
+	}()
+
 	patience := healthTimeout
 	for pause := timeout; retry.Sleep(ctx, pause); pause = idleAfter {
-		for _, other := range f.membersExcept(m) {
-			if !isSilent() {
+		for _, other := range f.candidates(m) {
+			if !isSilent() || ctx.Err() != nil {
 				return nil
 			}
-			other.cc.cancelDial() // skips the backoff of an earlier attempt
+			if !other.ready() && f.dials.admit() {
+				other.cc.cancelDial() // skips a backoff, or lets a load balancer choose again
+			} else if !other.hasSocket() {
+				continue
+			}
+
 			check, stop := context.WithTimeout(ctx, patience)
 			responds := other.responds(check) && other.cc.awaitReady(check)
 			if check.Err() != nil {
@@ -183,10 +195,26 @@ func (f *failover) findReplacement(ctx context.Context, m *member, timeout time.
 			if responds && isSilent() {
 				return other
 			}
-			other.cc.cancelDial()
+			if !other.hasSocket() {
+				other.cc.cancelDial()
+			}
 		}
 	}
 	return nil
+}
+
+// candidates returns the members other than m. Those with an unanswered handshake come last, so that
+// the dialBudget goes to the endpoints that have not been tried.
+func (f *failover) candidates(m *member) []*member {
+	var untried, tried []*member
+	for _, other := range f.membersExcept(m) {
+		if other.handshaking() {
+			tried = append(tried, other)
+		} else {
+			untried = append(untried, other)
+		}
+	}
+	return append(untried, tried...)
 }
 
 // responds sends a health check, and reports whether any data arrived before it ended.

@@ -97,6 +97,7 @@ func (f *failover) noteFailure(ctx context.Context, m *member, method string, er
 
 // noteAnswer ends the backoff. It is called when a member has answered a request that needs a leader.
 func (f *failover) noteAnswer() {
+	f.dials.refill()
 	if f.leaderless.Load() {
 		f.leaderless.Store(false)
 	}

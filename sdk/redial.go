@@ -16,9 +16,9 @@ import (
 // connection replaces the first only if it reaches a different member that has a leader.
 //
 // The second spare connection follows after shortRedialGap, because the balancer may not have
-// noticed the failure yet. With longRedialGap, a pause of 15 s costs at most three handshakes. Each
-// gap is lengthened by up to a quarter, and is also the time that the spare connection has to
-// answer.
+// noticed the failure yet. Later ones follow after longRedialGap, and all are subject to the
+// dialBudget. Each gap is lengthened by up to a quarter, and is also the time that the spare
+// connection has to answer.
 const (
 	shortRedialGap = 2 * time.Second
 	longRedialGap  = 14 * time.Second
@@ -121,8 +121,14 @@ func (f *failover) redialSilent(m *member, isSilent func() bool) {
 		if m.ready() && f.pingTimeout() > longRedialGap {
 			quick = 3
 		}
-		f.redialer.count(quick)
-		f.trySpare(ctx, m, errFrozen, func(context.Context) bool { return isSilent() })
+		if f.redialer.attempts == 0 && m.ready() && slices.ContainsFunc(f.membersExcept(m), (*member).handshaking) {
+			// That handshake stands for the first attempt. The budget must last until a balancer
+			// has noticed the failure.
+			f.redialer.count(quick)
+		} else if f.dials.admit() {
+			f.redialer.count(quick)
+			f.trySpare(ctx, m, errFrozen, func(context.Context) bool { return isSilent() })
+		}
 	})
 }
 
@@ -141,6 +147,9 @@ func (f *failover) redialLeaderless(m *member) {
 		}
 		if !retry.Sleep(ctx, pause) || !needed() || !retry.Sleep(ctx, f.reserveTurn()) || !needed() {
 			return
+		}
+		if !f.dials.admit() {
+			return // the next report of "no leader" tries again
 		}
 
 		f.redialer.count(3)

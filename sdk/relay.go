@@ -54,6 +54,7 @@ func (r relay) Invoke(ctx context.Context, method string, args, reply any, opts 
 		if err == nil {
 			if needsLeader(method, args) {
 				r.f.leaderless.Store(false)
+				r.f.dials.refill()
 			}
 			return final, nil
 		}

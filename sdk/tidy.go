@@ -58,9 +58,15 @@ func (f *failover) cancelOtherDials(m *member) {
 	f.mu.Lock()
 	usable := m.ready() && !time.Now().Before(m.avoid)
 	f.mu.Unlock()
-	if usable {
-		f.mayBeDialing.Store(false)
-		for _, other := range f.membersExcept(m) {
+	if !usable {
+		return
+	}
+
+	f.mayBeDialing.Store(false)
+	for _, other := range f.membersExcept(m) {
+		if other.handshaking() && m.liveness.silence() > healthTimeout {
+			f.mayBeDialing.Store(true) // m may be frozen, and the handshake would have to be repeated
+		} else {
 			other.cc.cancelDial()
 		}
 	}

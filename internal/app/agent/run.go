@@ -92,7 +92,7 @@ func (a *agent) awaitLoaded(ctx context.Context) {
 }
 
 // runStandalone runs a command that enables only one feature of the agent, such as `muster dns`.
-// Only its logging flags have environment variables. verbose overrides the log level.
+// It sets the logging flags from their environment variables. verbose overrides the log level.
 func runStandalone(cmd *cobra.Command, c *settings, verbose bool) error {
 	if err := config.BindLog(cmd.Flags()); err != nil {
 		return err

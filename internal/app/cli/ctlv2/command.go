@@ -27,7 +27,7 @@ func Command(use, path string) *cobra.Command {
 		Long: `Manage a running cluster with the v2 commands of etcdctl. API versions 2 and 3 share the same keys.
 
 Every global flag can also be set by an environment variable, such as ETCDCTL_ENDPOINTS for
---endpoints. Flags take precedence.`,
+--endpoints. Flags take precedence. MUSTER_ENDPOINTS replaces only the default endpoints.`,
 		Example: `  muster ctl --api 2 set /app/color blue --ttl 60
   muster ctl --api 2 ls --recursive -p /app
   muster ctl --api 2 exec-watch --recursive /app -- \

@@ -71,7 +71,8 @@ func (g *globals) resolve() error {
 
 // resolveEndpoints returns the endpoints as URLs.
 func (g *globals) resolveEndpoints(ctx context.Context, warnings io.Writer) ([]string, error) {
-	all := strings.Split(cmp.Or(g.endpoints, g.endpoint, g.peers, defaultEndpoints), ",")
+	shared := strings.TrimSpace(config.Getenv(clientenv.MusterEndpoints))
+	all := strings.Split(cmp.Or(g.endpoints, g.endpoint, g.peers, shared, defaultEndpoints), ",")
 	if g.discoveryDomain != "" {
 		var err error
 		if all, err = ctl.Discover(ctx, g.discoveryDomain, g.discoveryName, g.insecureDiscovery, warnings); err != nil {

@@ -27,7 +27,7 @@ func TestSmallestHintLowersOnlyTheDefaultTTL(t *testing.T) {
 		{name: "i0002.web.default.svc", qtype: dns.TypeA, want: 2},
 		{name: "web.svc", qtype: dns.TypeA, server: 5 * time.Second, want: 5},
 		{name: "web.svc", qtype: dns.TypeA, policy: 5, want: 5},
-		{name: "web.svc", qtype: dns.TypeAAAA, want: 5}, // a negative answer
+		{name: "web.svc", qtype: dns.TypeAAAA, want: 2}, // a negative answer
 		{name: "db.svc", qtype: dns.TypeA, want: 5},
 		{name: "slow.svc", qtype: dns.TypeA, want: 5},
 	} {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
 // A destination is an IP address or a host name at which a service is offered.
@@ -49,8 +50,10 @@ func addEndpoint[A comparable](all []destination[A], first int, d destination[A]
 
 // addAddresses adds the addresses of the serving instances. If none of the first priority has an IP
 // address, it adds a CNAME instead. The target is one of their host names or the service's external
-// name.
-func (b *builder) addAddresses(name string, v *catalog.ServiceView, instances []*catalog.InstanceView, external string) {
+// name. A name of RFC 2782 gets no CNAME, which would hide its SRV records (RFC 2181 section 10.1).
+func (b *builder) addAddresses(
+	name string, p dnsname.Name, v *catalog.ServiceView, instances []*catalog.InstanceView, external string,
+) {
 	ips := make([]destination[netip.Addr], 0, len(instances))
 	var hosts []destination[string]
 	for _, i := range instances {
@@ -74,7 +77,9 @@ func (b *builder) addAddresses(name string, v *catalog.ServiceView, instances []
 	}
 	ips, hosts = rank(ips, netip.Addr.Compare), rank(hosts, cmp.Compare)
 	if len(hosts) > 0 && (len(ips) == 0 || hosts[0].priority < ips[0].priority) {
-		b.followCNAME(name, b.chooseHost(hosts), ttl)
+		if !p.RFC2782 {
+			b.followCNAME(name, b.chooseHost(hosts), ttl)
+		}
 		return
 	}
 	if len(ips) == 0 {

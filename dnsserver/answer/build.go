@@ -83,7 +83,9 @@ func (z *Zone) Build(snap *catalog.Snapshot, q Question) *Answer {
 	b := z.newBuilder(snap, q, &Answer{Basis: Basis{pinned: -1}})
 	b.build(q.Name)
 	if len(b.a.Records) == 0 && !b.leftZone {
-		b.a.Authority = []dns.RR{b.authority(b.last)}
+		soa := b.authority(b.last)
+		soa.Hdr.Ttl, soa.Minttl = b.negativeTTL, b.negativeTTL
+		b.a.Authority = []dns.RR{soa}
 	}
 	return b.finish()
 }
@@ -97,10 +99,12 @@ type builder struct {
 	// leftZone is set when a CNAME points outside the zone, where the server is not authoritative.
 	leftZone bool
 	last     string // the most recent name looked up: the question or a CNAME target
+	// negativeTTL is the TTL of a negative answer about last.
+	negativeTTL uint32
 }
 
 func (b *builder) build(name string) {
-	b.last, b.z = name, b.z.closest(name)
+	b.last, b.z, b.negativeTTL = name, b.z.closest(name), b.z.cfg.NegativeTTL
 	if !b.z.Contains(name) && IsStored(b.table(), name) {
 		b.answerStored(name)
 		return
@@ -183,6 +187,9 @@ func (b *builder) answerService(name string, p dnsname.Name) {
 		v = b.lookupService(p.NS, p.StoredService())
 	}
 	if v == nil {
+		if p.Alias == "" { // any name may be an alias, but an alias outlasts its service's instances
+			b.limitNegativeTTL(nil, 0)
+		}
 		if b.mayBeHidden(p) {
 			b.a.Rcode = dns.RcodeServerFailure
 			return
@@ -206,6 +213,7 @@ func (b *builder) answerService(name string, p dnsname.Name) {
 	if p.Consul {
 		all = b.consulInstances(v)
 	}
+	b.limitNegativeTTL(v, len(all))
 	chosen, found := selectInstances(all, p)
 	chosen = b.withoutWarnings(chosen, p)
 	serving := slices.ContainsFunc(chosen, func(i *catalog.InstanceView) bool { return i.Serving })
@@ -262,7 +270,7 @@ func (b *builder) addInstances(name string, p dnsname.Name, v *catalog.ServiceVi
 		if p.Kind == dnsname.Instance {
 			chosen = []*catalog.InstanceView{asTarget(chosen[0])}
 		}
-		b.addAddresses(name, v, chosen, external)
+		b.addAddresses(name, p, v, chosen, external)
 	case dns.TypeSRV:
 		if p.Kind == dnsname.Service {
 			b.addSRV(name, v, chosen, func(*discovery.Endpoint) bool { return true })

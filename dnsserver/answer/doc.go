@@ -45,7 +45,8 @@
 // An endpoint's address may be a host name. An A or AAAA question then gets a CNAME, which is
 // followed inside the zone (at most 8 steps, without loops), and an SRV record points at the host
 // itself. A service's external name is treated the same way. A CNAME cannot share its name with
-// addresses, so a service that has both returns only the addresses.
+// addresses, so a service that has both returns only the addresses. For the same reason, _S._T has
+// no CNAME: a resolver that asks for its address first would never see the SRV records.
 //
 // Question.Stored provides names that are not services. They are used inside Z when the registry
 // has no answer, and outside Z when [IsStored] returns true.

@@ -23,6 +23,24 @@ func (b *builder) ttl(v *catalog.ServiceView) uint32 {
 	return ttl
 }
 
+// absentTTL stands for the TTL of a service whose instances, and so their hints, are gone. Its only
+// sidecar may be restarting.
+const absentTTL = 1
+
+// limitNegativeTTL keeps a negative answer about a service from outlasting its records. Otherwise a
+// resolver would deny an instance that a fresh SRV record names. v is nil for an unknown service.
+func (b *builder) limitNegativeTTL(v *catalog.ServiceView, instances int) {
+	switch {
+	case b.z.fixedNegativeTTL:
+	case v != nil && (instances > 0 || v.Policy.DNSTTL != 0):
+		b.negativeTTL = min(b.negativeTTL, b.ttl(v))
+	case b.z.fixedTTL:
+		b.negativeTTL = min(b.negativeTTL, b.z.cfg.TTL)
+	default:
+		b.negativeTTL = absentTTL
+	}
+}
+
 // asTarget returns the view of an instance from which its own name gets addresses. An instance that
 // drains itself counts as serving there, because clients may still hold SRV records that name it.
 // One that an operator has taken out does not.

@@ -35,7 +35,8 @@ type Config struct {
 	TTL uint32
 	// NegativeTTL is the TTL and the MINIMUM field of the SOA record, in seconds. Resolvers may
 	// cache a negative answer for this long, which can delay their discovery of a new service. Zero
-	// means 5.
+	// means 5, but at most the TTL of the records of the service that the answer is about. A service
+	// that is unknown or has no instances counts as having a TTL of 1, unless TTL or its policy sets one.
 	NegativeTTL uint32
 	// MaxAnswers and MaxSRV limit the address and SRV records in one answer, unless the service's
 	// policy sets a limit. Larger sets are sampled by weight. Zero means 16 addresses, and 64 SRV
@@ -60,6 +61,8 @@ type Zone struct {
 	wholeSRV int
 	// fixedTTL reports whether Config.TTL was set, which overrides the hints of instances.
 	fixedTTL bool
+	// fixedNegativeTTL reports whether Config.NegativeTTL was set, which no service then lowers.
+	fixedNegativeTTL bool
 	// twin is the other one of Config.Zone and Config.AltZone, or nil.
 	twin *Zone
 }
@@ -85,7 +88,7 @@ func newZone(cfg Config) (*Zone, error) {
 	if err := checkOrigin(origin); err != nil {
 		return nil, fmt.Errorf("answer: zone %q: %w", cfg.Zone, err)
 	}
-	fixedTTL := cfg.TTL != 0
+	fixedTTL, fixedNegativeTTL := cfg.TTL != 0, cfg.NegativeTTL != 0
 	cfg.TTL = cmp.Or(cfg.TTL, DefaultTTL)
 	cfg.NegativeTTL = cmp.Or(cfg.NegativeTTL, DefaultTTL)
 	cfg.MaxAnswers = cmp.Or(cfg.MaxAnswers, DefaultMaxAnswers)
@@ -98,7 +101,7 @@ func newZone(cfg Config) (*Zone, error) {
 	return &Zone{
 		origin: origin, suffix: "." + origin,
 		nsName: "ns.dns." + origin, hostmaster: "hostmaster." + origin,
-		cfg: cfg, wholeSRV: whole, fixedTTL: fixedTTL,
+		cfg: cfg, wholeSRV: whole, fixedTTL: fixedTTL, fixedNegativeTTL: fixedNegativeTTL,
 	}, nil
 }
 

@@ -37,7 +37,7 @@ type dnsPart struct {
 	standalone                   bool
 	server                       dnsserver.Config
 	advertise, forward, networks []string
-	ttlFlag                      *pflag.Flag
+	ttlFlag, negativeTTLFlag     *pflag.Flag
 }
 
 func (p *dnsPart) flag(name string) string {
@@ -61,7 +61,9 @@ func (p *dnsPart) addFlags(f *pflag.FlagSet) {
 	f.DurationVar(&p.server.TTL, p.flag("ttl"), 5*time.Second,
 		"TTL of answers for services that do not set one; if given, sidecars cannot lower it")
 	p.ttlFlag = f.Lookup(p.flag("ttl"))
-	f.DurationVar(&p.server.NegativeTTL, p.flag("negative-ttl"), 5*time.Second, "TTL of negative answers")
+	f.DurationVar(&p.server.NegativeTTL, p.flag("negative-ttl"), 5*time.Second,
+		"TTL of negative answers; unless given, those about a service last no longer than its records")
+	p.negativeTTLFlag = f.Lookup(p.flag("negative-ttl"))
 	f.StringSliceVar(&p.forward, p.flag("forward"), nil, "resolvers to which queries outside the zone are forwarded, as IP or IP:port (default: none)")
 	f.StringSliceVar(&p.networks, p.flag("networks"), nil, "trusted networks, such as 10.0.0.0/8, which may use forwarding and have no rate limit (default: loopback and private networks)")
 	f.IntVar(&p.server.RateLimit, p.flag("rate-limit"), 200, "maximum UDP replies per second to each untrusted IPv4 /24 or IPv6 /56 network (0: no limit)")
@@ -117,6 +119,9 @@ func (p *dnsPart) start(ctx context.Context, a *agent) error {
 	}
 	if !p.ttlFlag.Changed {
 		cfg.TTL = 0 // the same default, but the hints of instances may lower it
+	}
+	if !p.negativeTTLFlag.Changed {
+		cfg.NegativeTTL = 0 // the same default, but a service's TTL may lower it
 	}
 	if cfg.RateLimit == 0 {
 		cfg.RateLimit = -1

@@ -105,6 +105,14 @@ func TestDNSSettingsReachTheServer(t *testing.T) {
 	}
 }
 
+func TestOnlyAGivenNegativeTTLOutlastsAMissingService(t *testing.T) {
+	f := newFixture(t)
+	f.start("dns: {listen: '127.0.0.1:0', zone: test.}\n")
+	f.awaitAnswer("none.svc.test.", "\t1\tIN\tSOA")
+	f.start("dns: {listen: '127.0.0.1:0', zone: test., negative-ttl: 5s}\n")
+	f.awaitAnswer("none.svc.test.", "\t5\tIN\tSOA")
+}
+
 func TestATakenPortStopsTheStart(t *testing.T) {
 	running := newFixture(t)
 	running.start(withReaders)

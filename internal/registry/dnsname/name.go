@@ -49,6 +49,8 @@ type Name struct {
 	Single bool
 	// Consul is set for a service's name in one of Consul's forms, and UDP for the form _web._udp.
 	Consul, UDP bool
+	// RFC2782 is set for a service's name of the form _web._tcp or _web._TAG, which exists for SRV.
+	RFC2782 bool
 }
 
 // A Filter selects instances by tag or locality zone.
@@ -205,7 +207,7 @@ func parseRFC2782(p Name) Name {
 	case p.Kind != Port:
 		return Name{}
 	}
-	q := Name{Kind: Service, NS: discovery.DefaultNamespace, Svc: p.Port}
+	q := Name{Kind: Service, NS: discovery.DefaultNamespace, Svc: p.Port, RFC2782: true}
 	if p.Proto != "tcp" && p.Proto != "udp" {
 		q.Filters = []Filter{{"tag", p.Proto}}
 	}
@@ -236,7 +238,7 @@ func ParseConsul(labels []string) Name {
 	case last == 0 && labels[0][0] == '_':
 		return Name{Kind: Branch}
 	case last == 1 && labels[0][0] == '_' && labels[1][0] == '_':
-		p.Svc = labels[0][1:]
+		p.Svc, p.RFC2782 = labels[0][1:], true
 		if labels[1] != "_tcp" {
 			p.Filters = []Filter{{"tag", labels[1][1:]}}
 		}

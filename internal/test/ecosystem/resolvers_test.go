@@ -240,7 +240,7 @@ func TestCoreDNSForwardsToMember(t *testing.T) {
 	checkLookups(t, coreDNS.run(t, port, nil))
 }
 
-// A sidecar's drain relies on a TTL of one second.
+// A sidecar's drain and its return rely on a TTL of one second.
 func TestTheGuidesResolversKeepAShortTTL(t *testing.T) {
 	port := freePort(t)
 	members := mustertest.Start(t, 1, "--dns-listen", "127.0.0.1:"+port)
@@ -258,11 +258,37 @@ func TestTheGuidesResolversKeepAShortTTL(t *testing.T) {
 			if r.name == coreDNS.name {
 				requireAll(t)
 			}
-			m := lookup(t, r.run(t, port, nil), "web.svc.muster.internal.", dns.TypeA)
+			at := r.run(t, port, nil)
+			m := lookup(t, at, "web.svc.muster.internal.", dns.TypeA)
 			if len(m.Answer) == 0 || m.Answer[0].Header().Ttl > 1 {
 				t.Errorf("got %v, want a TTL of at most 1", m.Answer)
 			}
+			m = lookup(t, at, "b.web.default.svc.muster.internal.", dns.TypeA)
+			if m.Rcode != dns.RcodeNameError || len(m.Ns) == 0 || m.Ns[0].Header().Ttl > 1 {
+				t.Errorf("got %v, want NXDOMAIN with a TTL of at most 1", m)
+			}
 		})
+	}
+}
+
+// Unbound first asks for a name's address, and would follow a CNAME instead of asking for SRV.
+func TestUnboundReturnsSRVRecordsOfHostNames(t *testing.T) {
+	register, port := startRegistry(t)
+	register("orders", "a", "web-1.web.default.svc.muster.internal")
+	register("orders", "b", "web-2.web.default.svc.muster.internal")
+	waitUntil(t, startTimeout, "the member lists both instances", func() bool {
+		return len(lookup(t, "127.0.0.1:"+port, "orders.svc.muster.internal.", dns.TypeSRV).Answer) == 2
+	})
+
+	at := unbound.run(t, port, nil)
+	for _, name := range []string{"_orders._tcp.svc", "_orders._tcp.service", "_orders._tcp"} {
+		m := lookup(t, at, name+".muster.internal.", dns.TypeSRV)
+		if len(m.Answer) != 2 || m.Answer[0].Header().Rrtype != dns.TypeSRV {
+			t.Errorf("%s: got %v, want two SRV records", name, m)
+		}
+	}
+	if m := lookup(t, at, "orders.svc.muster.internal.", dns.TypeA); len(addresses(m)) != 1 {
+		t.Errorf("the service's own name: got %v, want a CNAME and an address", m)
 	}
 }
 
@@ -313,7 +339,7 @@ func TestReverseLookupThroughResolver(t *testing.T) {
 }
 
 // Resolvers cache negative answers. Even so, a service that was queried before it was registered
-// must resolve six seconds after that query. The TTL is five seconds, and Unbound still serves an
+// must resolve two seconds after that query. The TTL is one second, and Unbound still serves an
 // answer during the second in which its TTL is zero.
 func TestNegativeCachingHidesNewServicesOnlyBriefly(t *testing.T) {
 	requireAll(t)
@@ -326,7 +352,7 @@ func TestNegativeCachingHidesNewServicesOnlyBriefly(t *testing.T) {
 			if m := lookup(t, at, name, dns.TypeA); m.Rcode != dns.RcodeNameError {
 				t.Fatalf("lookup before registration: %v", m)
 			}
-			expired := time.After(6 * time.Second)
+			expired := time.After(2 * time.Second)
 			register(svc, "a", "10.0.0.3")
 
 			<-expired

@@ -50,7 +50,7 @@ if (process.argv[2] === 'cluster' && cluster.isPrimary) {
     if (request.url !== '/slow') return response.end('ok');
     http.get('http://` + gateAddr + `', {agent: false}, gate => gate.pipe(response));
   }).listen(8080);
-  if (!cluster.isWorker) process.on('SIGTERM', () => server.close());
+  if (!cluster.isWorker) process.once('SIGTERM', () => server.close());
 }`
 
 func TestServersStopAndReloadUnderTheGuidesFlags(t *testing.T) {
@@ -60,8 +60,10 @@ func TestServersStopAndReloadUnderTheGuidesFlags(t *testing.T) {
 		"nginx": {"nginx", `nginx -e stderr -p "$HOME" -c nginx.conf -g 'daemon off;'`, true},
 		// See startShops for the log level.
 		"gunicorn": {"gunicorn", "gunicorn --log-level error --bind 0.0.0.0:8080 --workers 2 gated:app", true},
-		"cluster":  {"Node cluster", "node app.js cluster", false},
-		"npm":      {"Node server, `npm start`", "env npm_config_update_notifier=false npm start", false},
+		"cluster":  {"Node", "node app.js cluster", false},
+		"npm":      {"Node", "npm --no-update-notifier start", false},
+		// Unlike Debian's sh, bash executes the server in its own place, so npm's signal reaches it.
+		"npm-bash": {"Node", "npm --no-update-notifier --script-shell bash start", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cluster.WithProduction(t, func(p *cluster.Production) { server.check(t, p) })

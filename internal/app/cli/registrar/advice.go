@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 
@@ -49,19 +48,19 @@ func (s *service) warnIfUnchecked() {
 		return
 	}
 
-	var names []string
-	for name, port := range s.cfg.Services[0].Ports {
+	var tcpPorts int
+	for _, port := range s.cfg.Services[0].Ports {
 		if port.Proto == "tcp" {
-			names = append(names, name)
+			tcpPorts++
 		}
 	}
-	if len(names) == 0 {
+	if tcpPorts == 0 {
 		return
 	}
 
 	check := "tcp"
-	if len(names) > 1 {
-		check += ":" + slices.Max(names) // one port may have no name
+	if tcpPorts > 1 {
+		check = "tcp:NAME with the name of its main port"
 	}
 	s.logger.Warn("the service has no health check, so it gets traffic before the command listens; add --check " +
 		check + ", or --check tcp:127.0.0.1:PORT if the command listens on another port than the registered one")
@@ -71,7 +70,7 @@ func (s *service) warnIfUnchecked() {
 // the background.
 func (s *service) warnIfDaemonized(cmd *child) {
 	if len(s.cfg.Services[0].Ports) > 0 && cmd.exitError() == nil && time.Since(cmd.started) < daemonizeTime {
-		s.logger.Warn("the command exited with 0 soon after its start; if it daemonizes, its service runs " +
-			"unregistered: keep it in the foreground, as with nginx -g 'daemon off;'")
+		s.logger.Warn("the command exited with 0 soon after its start, which ends the registration; " +
+			"if it daemonizes, keep it in the foreground, as with nginx -g 'daemon off;'")
 	}
 }

@@ -14,7 +14,7 @@ func TestOnlyACommandWithAnUncheckedTCPPortGetsAWarning(t *testing.T) {
 	}{
 		{runFlags{ports: []string{"http=80"}}, []string{"web"}, "add --check tcp,"},
 		{runFlags{ports: []string{"http=80", "dns=53/udp"}}, []string{"web"}, "add --check tcp,"},
-		{runFlags{ports: []string{"80", "admin=81"}}, []string{"web"}, "add --check tcp:admin,"},
+		{runFlags{ports: []string{"http=80", "admin=81"}}, []string{"web"}, "add --check tcp:NAME"},
 		{runFlags{ports: []string{"80"}, checks: []string{"ttl:5s"}}, []string{"web"}, ""},
 		{runFlags{ports: []string{"53/udp"}}, []string{"dns"}, ""},
 		{runFlags{worker: true}, []string{"job"}, ""},

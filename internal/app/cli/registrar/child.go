@@ -26,8 +26,9 @@ type child struct {
 	mu struct { // its lock prevents sending a signal to a process that was already reaped
 		sync.Mutex
 		ended  bool
-		hungUp bool // the last forwarded signal was SIGHUP
 		status unix.WaitStatus
+		// catchUp, if set, sends the last forwarded signal to the processes that were spared it.
+		catchUp func()
 	}
 }
 
@@ -89,15 +90,15 @@ func reapOrphans() {
 	}
 }
 
-// recordExit stores the command's status. If its last signal was SIGHUP, its process group gets
-// that signal now, so that a wrapper script does not leave its program behind.
+// recordExit stores the command's status. Processes that were spared its last signal get that signal
+// now, so that a wrapper script does not leave its program behind.
 func (c *child) recordExit(ws unix.WaitStatus) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	c.mu.ended, c.mu.status = true, ws
-	if c.mu.hungUp {
-		group(c.pid).signal(syscall.SIGHUP)
+	if c.mu.catchUp != nil {
+		c.mu.catchUp()
 	}
 }
 
@@ -106,11 +107,14 @@ func (c *child) recordExit(ws unix.WaitStatus) {
 func (c *child) signal(s syscall.Signal) {
 	c.whileRunning(func() {
 		switch s {
-		case syscall.SIGHUP, syscall.SIGABRT:
-			c.mu.hungUp = s == syscall.SIGHUP
+		case syscall.SIGHUP:
+			c.mu.catchUp = func() { group(c.pid).signal(s) }
+			_ = unix.Kill(c.pid, s)
+		case syscall.SIGABRT:
 			_ = unix.Kill(c.pid, s)
 		case syscall.SIGUSR1, syscall.SIGUSR2:
-			group(c.pid).signalHandlers(s)
+			spared := group(c.pid).signalHandlers(s)
+			c.mu.catchUp = func() { signalRunning(spared, s) }
 		default:
 			group(c.pid).signal(s)
 		}
@@ -123,20 +127,19 @@ func (c *child) whileRunning(send func()) {
 	defer c.mu.Unlock()
 
 	if !c.mu.ended {
-		c.mu.hungUp = false // workers may outlive the command while they finish their requests
+		c.mu.catchUp = nil // workers may outlive the command while they finish their requests
 		send()
 	}
 }
 
-// stop stops the command, and kills its group if the command has not exited by the deadline. The
-// returned function reports whether other processes of the group are still stopping.
-func (c *child) stop(p stopPolicy, received syscall.Signal, deadline time.Time, log *slog.Logger) func() bool {
-	s, stopping := cmp.Or(p.signal, received), func() bool { return false }
+// stop stops the command, and kills its group if the command has not exited by the deadline.
+func (c *child) stop(p stopPolicy, received syscall.Signal, deadline time.Time, log *slog.Logger) remainder {
+	s, rest := cmp.Or(p.signal, received), remainder(nobody)
 	c.whileRunning(func() {
 		if p.mixed {
 			_ = unix.Kill(c.pid, s)
 		} else {
-			stopping = group(c.pid).stop(s)
+			rest = group(c.pid).stop(s)
 		}
 	})
 
@@ -147,13 +150,13 @@ func (c *child) stop(p stopPolicy, received syscall.Signal, deadline time.Time, 
 		log.Warn("command didn't stop in time; killing it", "timeout", timeout.Round(time.Millisecond))
 		c.signal(syscall.SIGKILL)
 		<-c.done
-		return func() bool { return false }
+		return nobody
 	}
 
 	if p.mixed {
 		return group(c.pid).stop(s)
 	}
-	return stopping
+	return rest
 }
 
 // exitError returns an error with the command's exit code, or nil if the code is 0. Call it only

@@ -56,7 +56,7 @@ func (f *storeFlags) add(cmd *cobra.Command) {
 	fs.StringVar(&f.agent.MetricsListen, "metrics-listen", "", "address on which to serve /metrics, /livez and /readyz (default: none)")
 	fs.BoolVar(&f.agent.EarlyDetection, "early-detection", true,
 		"take a crashed application or registrar out of traffic within seconds; "+
-			"if false, only checks at their intervals and the lease's expiry do")
+			"if false, that waits for the regular checks or the lease's expiry")
 	f.log = config.DefaultLog()
 	f.log.AddFlags(fs)
 	help.Group(cmd, "Cluster", "enroll-file data-dir endpoints cacert cert key user password-file")

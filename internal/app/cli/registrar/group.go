@@ -1,6 +1,7 @@
 package registrar
 
 import (
+	"fmt"
 	"os"
 	"slices"
 	"syscall"
@@ -23,28 +24,44 @@ func (g group) signal(s syscall.Signal) {
 	_ = unix.Kill(-int(g), s) // the group may be empty
 }
 
-// signalHandlers sends s to the members that handle it, and so kills none. If s would kill the command
-// itself, all members get it, so that a wrapper does not leave its program behind.
-func (g group) signalHandlers(s syscall.Signal) {
+// signalHandlers sends s to the members that handle it, and returns the others. If s would kill the
+// command itself, all members get it, so that a wrapper does not leave its program behind.
+func (g group) signalHandlers(s syscall.Signal) (spared []procinfo.Process) {
 	members, _ := g.members()
 	commandSurvives := slices.ContainsFunc(members, func(p procinfo.Process) bool {
 		return p.ID == int(g) && (p.Handles(s) || p.Ignores(s))
 	})
 	if !commandSurvives {
 		g.signal(s)
-		return
+		return nil
 	}
 
 	for _, p := range members {
 		if p.ID == int(g) || p.Handles(s) {
 			_ = unix.Kill(p.ID, s) // it may have exited
+		} else {
+			spared = append(spared, p)
+		}
+	}
+	return spared
+}
+
+// signalRunning sends s to those of the processes that have not exited.
+func signalRunning(processes []procinfo.Process, s syscall.Signal) {
+	for _, p := range processes {
+		if p.Running() {
+			_ = unix.Kill(p.ID, s) // it may have exited since
 		}
 	}
 }
 
-// stop sends s to the group. The returned function reports whether any member that can be expected to
-// exit is still running.
-func (g group) stop(s syscall.Signal) (running func() bool) {
+// A remainder names the processes of a stopping group that are still expected to exit.
+type remainder func() []string
+
+func nobody() []string { return nil }
+
+// stop sends s to the group.
+func (g group) stop(s syscall.Signal) remainder {
 	// List the members first, because a stopping program may ignore further signals or start a job.
 	members, known := g.members()
 	members = slices.DeleteFunc(members, func(p procinfo.Process) bool {
@@ -53,9 +70,16 @@ func (g group) stop(s syscall.Signal) (running func() bool) {
 	})
 	g.signal(s)
 
-	if !known && os.Getpid() == 1 {
+	return func() (names []string) {
 		// The exit of PID 1 kills all processes, and it leaves no zombie that could prolong the wait.
-		return func() bool { return unix.Kill(-int(g), 0) == nil }
+		if !known && os.Getpid() == 1 && unix.Kill(-int(g), 0) == nil {
+			return []string{fmt.Sprint("group ", g)}
+		}
+
+		members = slices.DeleteFunc(members, func(p procinfo.Process) bool { return !p.Running() })
+		for _, p := range members {
+			names = append(names, fmt.Sprintf("%s[%d]", p.Name, p.ID))
+		}
+		return names
 	}
-	return func() bool { return slices.ContainsFunc(members, procinfo.Process.Running) }
 }

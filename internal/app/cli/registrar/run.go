@@ -54,9 +54,9 @@ If the command fails and was the service's last instance, 'muster ctl doctor' re
 
 SIGTERM and SIGINT drain the instance. After --drain-delay they go to the command's process group, and the registrar
 waits for that group. A second signal is forwarded immediately, and a third kills the command. A delay under 6s lowers
-the service's DNS TTL, so that cached answers expire before the command stops. nginx needs --stop-signal QUIT, and a
-Node cluster --kill-mode mixed. SIGHUP goes to the command alone. If the command handles SIGUSR1 or SIGUSR2, that
-signal spares the children that do not.
+the service's DNS TTL, so that cached answers expire before the command stops. nginx needs --stop-signal QUIT, and
+npm or a Node cluster --kill-mode mixed. SIGHUP goes to the command alone. If the command handles SIGUSR1 or SIGUSR2,
+that signal spares the children that do not.
 
 The registrar can run as PID 1 of a container. A systemd unit needs KillMode=mixed and SuccessExitStatus=143.
 The command reports readiness, feeds the watchdog and gets the unit's sockets. With Type=notify or WatchdogSec,
@@ -128,11 +128,12 @@ listed as STARTING and gets no traffic until all of them have passed. Without on
 	fs.DurationVar(&f.checkTimeout, "check-timeout", 0, "timeout of one health check (default 5s, at most the interval)")
 	fs.IntVar(&f.rise, "rise", 0, "consecutive successful checks needed to mark the service healthy (default 2; the first result applies immediately)")
 	fs.IntVar(&f.fall, "fall", 0, "consecutive failed checks needed to mark the service unhealthy (default 3; unless this flag is set above 1, refused connections take the service out of traffic within seconds)")
-	fs.DurationVar(&f.ttl, "ttl", 0, "how long the service stays registered if this process crashes (default 30s)")
+	fs.DurationVar(&f.ttl, "ttl", 0,
+		"how long the service stays registered if this process crashes; it becomes suspect sooner (default 30s)")
 	fs.DurationVar(&f.delay, "drain-delay", runDrainDelay, "time between draining the service and stopping the command")
 	fs.DurationVar(&f.timeout, "stop-timeout", 0,
-		"time to wait for the command and its process group to stop; only a command that still runs is then killed, "+
-			"with its group (default 30s)")
+		"time to wait for the command and its process group to stop; the group is then killed "+
+			"if the command still runs or this process is PID 1 (default 30s)")
 	fs.StringVar(&f.stopSignal, "stop-signal", "",
 		"signal that stops the command gracefully, and that also starts the drain: "+stopSignalNames+
 			" (default the signal received)")

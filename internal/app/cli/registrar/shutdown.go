@@ -128,23 +128,22 @@ func (l *shutdown) finish(ctx context.Context, timeout time.Duration) error {
 // process group, because a wrapper may exit while its program is still finishing requests.
 func (l *shutdown) stopCommand(sig syscall.Signal) (awaitGroup func()) {
 	deadline := time.Now().Add(l.timeout)
-	stopping := l.cmd.stop(l.policy, sig, deadline, l.logger)
+	rest := l.cmd.stop(l.policy, sig, deadline, l.logger)
 	return func() {
 		reapOrphans()
-		if !stopping() {
-			return
+		if names := rest(); len(names) > 0 {
+			l.logger.Info("waiting for the command's other processes to stop", "processes", names)
 		}
 
-		l.logger.Info("waiting for the command's other processes to stop")
-		for timeout := time.After(time.Until(deadline)); stopping(); reapOrphans() {
+		for timeout := time.After(time.Until(deadline)); len(rest()) > 0; reapOrphans() {
 			select {
 			case s := <-l.signals:
 				if l.policy.isRequest(s) {
 					return
 				}
 			case <-timeout:
-				l.logger.Warn("the command's other processes didn't stop in time; raise --stop-timeout to wait longer",
-					"timeout", l.timeout)
+				l.logger.Warn("the command's other processes didn't stop in time; make them exit on the stop signal, "+
+					"or raise --stop-timeout if they were finishing requests", "processes", rest(), "timeout", l.timeout)
 				return
 			case <-time.After(groupPoll):
 			}

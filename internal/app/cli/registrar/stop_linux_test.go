@@ -95,7 +95,9 @@ func TestTheWaitForTheGroupEndsWithoutKilling(t *testing.T) {
 		p.await(t, " runs")
 
 		p.signal(t, syscall.SIGTERM)
-		p.await(t, "waiting for the command's other processes")
+		if line := p.await(t, "waiting for the command's other processes"); !strings.Contains(line, "sh[") {
+			t.Errorf("the process is not named: %s", line)
+		}
 		if again {
 			p.signal(t, syscall.SIGTERM)
 		}
@@ -190,5 +192,19 @@ time.sleep(60)`
 		p.await(t, "got it")
 		p.signal(t, syscall.SIGWINCH)
 		p.await(t, "plain lives")
+	}
+}
+
+func TestAWrapperThatExitsOnAUserSignalLeavesNoProgramBehind(t *testing.T) {
+	t.Parallel()
+	// The outer job catches the signal, and reports how the program, which does not, has ended.
+	const job = `(trap : USR1; sh -c 'echo program runs; exec sleep 600'; echo "program ended with $?") & `
+	sidecar := online(t)
+	for _, trap := range []string{"trap 'exit 1' USR1; ", "trap 'trap - USR1; kill -USR1 $$' USR1; "} {
+		p := launch(t, "registrar", sidecar(trap+job+"wait")...)
+		p.await(t, "program runs")
+
+		p.signal(t, syscall.SIGUSR1)
+		p.await(t, fmt.Sprint("program ended with ", 128+int(syscall.SIGUSR1)))
 	}
 }

@@ -34,10 +34,12 @@
 //   - rr, wrr: round robin and weighted round robin.
 //   - random: weighted random choice.
 //   - least: the fewest outstanding requests.
-//   - ring, maglev: consistent hashing of the key set by [WithKey].
+//   - ring, maglev: consistent hashing of the key set by [WithKey]. The hash covers the port, so a
+//     key can select different instances for two ports of a service.
 //
 // An instance that fails five times in a row is ejected for 10 s, and for longer each time, unless
-// half of the instances are already ejected. A new instance ramps up to its full share over 10 s.
+// half of the instances are already ejected. One that refuses connections is tried again every
+// second. A new instance ramps up to its full share over 10 s.
 //
 // Failures are connection errors, time-outs, the HTTP statuses 502 to 504, and gRPC's Unavailable.
 // A request that the caller cancels is neither a failure nor a success, and neither is one whose
@@ -47,10 +49,14 @@
 // # Restarts
 //
 // An instance that restarts at its address counts as new: it loses its ejection and latency, and
-// gRPC connects to it at once. The balancer recognizes a restart by the record's start time, which
-// [discovery.Announce] and a sidecar set. An agent's record outlasts the process, so there the sign
-// is that critical checks pass again. A record without a start time needs a new lease. Neither the
-// health that a process reports nor a restart of its agent ends an ejection.
+// gRPC connects to it at once. If its predecessor was ejected and never succeeded, one failure before
+// its first success ejects it too.
+//
+// The balancer recognizes a restart by the record's start time, which [discovery.Announce] sets, as
+// does a sidecar that restarts with its command. An agent's record outlasts the process, so there the
+// sign is that critical checks pass again. A record without a start time needs a new lease. Neither
+// the health that a process reports nor a restart of its agent ends an ejection. A ttl check with
+// its own ID is an exception, because the record does not distinguish it from a probe.
 //
 // # gRPC connections
 //

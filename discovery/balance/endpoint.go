@@ -18,6 +18,9 @@ const (
 	maxFailures = 5
 	minEjection = 10 * time.Second
 	maxEjection = 5 * time.Minute
+	// refusalEjection replaces those times after a refused connection. The process is gone then, and
+	// trying its address again loses no request.
+	refusalEjection = time.Second
 	// failureCost is the minimum latency recorded for a failed request. Without it, an endpoint
 	// that fails quickly would look fast and attract traffic.
 	failureCost = time.Second
@@ -41,6 +44,9 @@ type endpoint struct {
 	failures     int // number of consecutive failures
 	ejections    int
 	ejectedUntil time.Time // end of the ejection
+	answered     bool      // a request has succeeded
+	onTrial      bool      // see successor
+	refusing     bool      // the last request's connection was refused
 	credit       float64   // credit in weighted round robin
 }
 
@@ -104,10 +110,53 @@ func (e *endpoint) isPenalized() bool {
 	return e.failures > 0 || time.Now().Before(e.ejectedUntil) || e.stall != stall{}
 }
 
+// isEjectedForAnswers reports whether the endpoint is ejected for another cause than refused
+// connections.
+func (e *endpoint) isEjectedForAnswers() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return time.Now().Before(e.ejectedUntil) && !e.refusing
+}
+
+func (e *endpoint) isRefusing() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.refusing
+}
+
+// successor returns the endpoint of the next process at e's address. If e was ejected without ever
+// having succeeded, the service is in a crash loop. The successor then gets its full traffic, but its
+// first request decides, so that each restart costs a caller one request instead of maxFailures.
+func (e *endpoint) successor() *endpoint {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	next := &endpoint{addr: e.addr}
+	if next.onTrial = !e.answered && (e.ejections > 0 || e.onTrial); next.onTrial {
+		next.failures = maxFailures - 1
+	}
+	return next
+}
+
+// endRefused is like end, for a request whose connection was refused.
+func (e *endpoint) endRefused(now time.Time) (ejectable bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.refusing = true
+	return e.endLocked(now, 0, true)
+}
+
 // end records a request's outcome and reports whether the endpoint should be ejected.
 func (e *endpoint) end(now time.Time, took time.Duration, failed bool) (ejectable bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	if e.refusing && !failed {
+		e.latency = 0 // that of a former process
+	}
+	e.refusing = false
+	return e.endLocked(now, took, failed)
+}
+
+func (e *endpoint) endLocked(now time.Time, took time.Duration, failed bool) (ejectable bool) {
 	e.outstanding--
 	if failed {
 		took = max(took, failureCost)
@@ -121,7 +170,7 @@ func (e *endpoint) end(now time.Time, took time.Duration, failed bool) (ejectabl
 	old = min(old, 0.9)
 	e.latency, e.measured = time.Duration(old*float64(e.latency)+(1-old)*float64(took)), now
 	if !failed {
-		e.failures = 0
+		e.failures, e.answered = 0, true
 		if now.Sub(e.ejectedUntil) > maxEjection {
 			e.ejections = 0
 		}
@@ -135,7 +184,12 @@ func (e *endpoint) end(now time.Time, took time.Duration, failed bool) (ejectabl
 func (e *endpoint) eject(now time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	e.failures = maxFailures - 1 // one more failure ejects it again
+	if e.refusing {
+		e.ejectedUntil = now.Add(refusalEjection)
+		return
+	}
+
 	e.ejectedUntil = now.Add(retry.Backoff{First: minEjection, Max: maxEjection}.Delay(e.ejections))
 	e.ejections++
-	e.failures = maxFailures - 1 // one more failure ejects it again
 }

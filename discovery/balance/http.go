@@ -7,10 +7,12 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 )
 
-// maxAttempts is the maximum number of instances to which a request is sent.
+// maxAttempts is the maximum number of instances to which a request is sent. Those that have refused
+// their last connection do not count, because their short ejections often end together.
 const maxAttempts = 3
 
 // failureStatuses lists the response statuses that count as failures of an instance.
@@ -65,7 +67,7 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	var tried []*endpoint
-	for {
+	for attempts := 0; ; {
 		e, err := target.next(r.Context(), func(e *endpoint) bool { return !slices.Contains(tried, e) })
 		if errors.Is(err, errOnlyInDNS) {
 			return t.base.RoundTrip(r)
@@ -75,13 +77,16 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 		tried = append(tried, e)
+		if !e.isRefusing() {
+			attempts++
+		}
 
 		attempt, lent := lendBody(r)
 		resp, err := t.send(target, e, attempt)
 		if err == nil && resp.Header.Get("Location") != "" {
 			resp.Request = r // the base of Response.Location
 		}
-		if err == nil || !target.hasOther(tried) || !canRetry(r, err) || !lent.reclaim() {
+		if err == nil || attempts == maxAttempts || !target.hasOther(tried) || !canRetry(r, err) || !lent.reclaim() {
 			lent.release()
 			return resp, err
 		}
@@ -100,7 +105,7 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 func (t *target) hasOther(tried []*endpoint) bool {
 	g, _ := t.state()
 	isNew := func(e *endpoint) bool { return !slices.Contains(tried, e) }
-	return len(tried) < maxAttempts && slices.ContainsFunc(g.endpoints, isNew)
+	return slices.ContainsFunc(g.endpoints, isNew)
 }
 
 func closeBody(r *http.Request) {
@@ -131,6 +136,8 @@ func (t *transport) send(target *target, e *endpoint, r *http.Request) (*http.Re
 		target.recordTimeout(e, began)
 	case r.Context().Err() != nil:
 		e.abandon()
+	case isDialError(err) && errors.Is(err, syscall.ECONNREFUSED):
+		target.recordRefusal(e)
 	default:
 		target.recordResult(e, began, true)
 	}
@@ -153,8 +160,7 @@ func canRetry(r *http.Request, err error) bool {
 	if r.Context().Err() != nil {
 		return false
 	}
-	var op *net.OpError
-	if errors.As(err, &op) && op.Op == "dial" {
+	if isDialError(err) {
 		return true // the request was never sent
 	}
 	switch r.Method {
@@ -162,4 +168,9 @@ func canRetry(r *http.Request, err error) bool {
 		return true
 	}
 	return r.Header["Idempotency-Key"] != nil
+}
+
+func isDialError(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "dial"
 }

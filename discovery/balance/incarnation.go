@@ -14,8 +14,9 @@ type incarnation struct {
 	start int64 // 0 if the record has no start time, as after a registration over HTTP
 	lease int64 // set only if start is 0
 	// down is set while a registrar's checks fail. An agent's record outlasts the process, so their
-	// recovery is its only sign of a restart. A status that the process reports has no checks.
-	down bool
+	// recovery is its only sign of a restart. probed is set if one of them is no ttl check, whose
+	// status the process reports itself.
+	down, probed bool
 }
 
 func incarnationOf(i *catalog.InstanceView) incarnation {
@@ -23,7 +24,17 @@ func incarnationOf(i *catalog.InstanceView) incarnation {
 	if c.start == 0 {
 		c.lease = i.Lease
 	}
-	c.down = i.Health != nil && i.Health.Status == discovery.StatusCritical && len(i.Health.Checks) > 0
+	if i.Health == nil {
+		return c
+	}
+
+	for id, status := range i.Health.Checks {
+		if status == discovery.StatusCritical {
+			// The record does not give a check's kind, but that is its default ID.
+			_, reported := i.Health.Reports[id]
+			c.down, c.probed = true, c.probed || (!reported && id != discovery.CheckTTL.String())
+		}
+	}
 	return c
 }
 
@@ -47,7 +58,8 @@ func (o occupant) isReplacedBy(c incarnation) bool {
 	if known < 0 {
 		return c.start != 0 || o.isPenalized()
 	}
-	return o.records[known].down && !c.down && o.isPenalized()
+	old := o.records[known]
+	return old.down && !c.down && o.isPenalized() && (old.probed || !o.isEjectedForAnswers())
 }
 
 // A roster maps addresses to their occupants. It includes instances that are not serving, so that
@@ -68,8 +80,10 @@ func (r roster) enter(found listeners, old roster) {
 		if o.endpoint == nil {
 			o.endpoint = previous.endpoint
 		}
-		if o.endpoint == nil || (o.endpoint == previous.endpoint && previous.isReplacedBy(c)) {
+		if o.endpoint == nil {
 			o.endpoint = &endpoint{addr: address(at)}
+		} else if o.endpoint == previous.endpoint && previous.isReplacedBy(c) {
+			o.endpoint = previous.successor()
 		}
 		o.records, o.serving = append(o.records, c), o.serving || i.Serving
 		r[addr] = o

@@ -35,6 +35,10 @@ func TestOnlyARestartEndsAnEjection(t *testing.T) {
 		"update over HTTP": {[]string{byHTTP, record + `lease=1 tags=v2 {"priority": 1}`}, "b"},
 		"health report":    {[]string{started, "health web/a WARNING", "health web/a PASSING"}, "b"},
 		"critical report":  {[]string{started, "health web/a CRITICAL", "health web/a PASSING"}, "b"},
+		"report to a ttl check": {[]string{
+			started, checks + `{"status": "CRITICAL", "checks": {"ttl": "CRITICAL", "tcp": "PASSING"}}`,
+			checks + `{"status": "PASSING", "checks": {"ttl": "PASSING", "tcp": "PASSING"}}`,
+		}, "b"},
 		"warning check": {[]string{
 			started, checks + `{"status": "WARNING", "checks": {"tcp": "WARNING"}}`,
 			checks + `{"status": "PASSING", "checks": {"tcp": "PASSING"}}`,
@@ -163,4 +167,60 @@ func TestCrashLoopGetsLessThanItsShare(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestEachRestartOfABrokenPrimaryCostsOneCall(t *testing.T) {
+	for _, protocol := range protocols {
+		inWorld(t, protocol, "", func(w *world) {
+			w.register(1, 2)
+			w.ejectA()
+			for range 5 {
+				w.a.restart()
+				w.a.restart() // a process that gets no call does not end the trial
+				w.a.failing.Store(true)
+				if got := w.calls(6, ms); got != lost+"bbbbb" {
+					w.Errorf("%s: after a restart, got %s, want one lost call", protocol, got)
+				}
+			}
+
+			w.a.restart()
+			w.expectOnly("after the repair", w.calls(3, ms), "a")
+			w.ejectA() // takes five failures again
+			w.a.restart()
+			w.ejectA()
+		})
+	}
+}
+
+// An agent's checks can miss a short restart, which then leaves no trace in the registry.
+func TestAnUnnoticedRestartGetsCallsWithinSeconds(t *testing.T) {
+	for _, protocol := range protocols {
+		inWorld(t, protocol, "", func(w *world) {
+			w.register(1, 2)
+			for range 4 {
+				w.expectOnly(protocol+", while a runs", w.calls(5, ms), "a")
+				w.a.crash()
+				w.expectOnly(protocol+", while a is down", w.calls(8, 20*ms), "b")
+				w.a.start()
+				<-time.After(1500 * ms)
+			}
+		})
+	}
+}
+
+func TestInstancesThatKeepRefusingUseUpNoAttempts(t *testing.T) {
+	inWorld(t, "http", "", func(w *world) {
+		for _, h := range w.hosts() {
+			h.crash()
+		}
+		w.register(1, 1, 1)
+		w.expectOnly("at first", w.calls(1, ms), lost)
+
+		standby := &host{world: w, name: "d", addr: "10.0.0.4:80", priority: 2, dialTime: ms}
+		w.more = append(w.more, standby)
+		standby.start()
+		defer standby.crash()
+		standby.register()
+		w.expectOnly("with a standby", w.calls(20, 500*ms), "d")
+	})
 }

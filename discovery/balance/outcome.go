@@ -20,6 +20,13 @@ func (t *target) recordResult(e *endpoint, began time.Time, failed bool) {
 	}
 }
 
+// recordRefusal records a request whose connection was refused.
+func (t *target) recordRefusal(e *endpoint) {
+	if now := time.Now(); e.endRefused(now) {
+		t.eject(e, now)
+	}
+}
+
 // recordTimeout records a request that reached its deadline without a response. That is a failure,
 // but the deadline may be to blame. The request is therefore ignored if no endpoint has ever
 // responded so soon, and it ejects the endpoint only if another one might do better.

@@ -48,6 +48,7 @@ type world struct {
 	client   *sdk.Client
 	balancer *balance.Balancer
 	a, b, c  *host
+	more     []*host // the test starts and stops these itself
 
 	protocol string
 	key      string
@@ -93,7 +94,7 @@ func (w *world) check(err error) {
 	}
 }
 
-func (w *world) hosts() []*host { return []*host{w.a, w.b, w.c} }
+func (w *world) hosts() []*host { return append([]*host{w.a, w.b, w.c}, w.more...) }
 
 func (w *world) write(format string, args ...any) {
 	w.Helper()

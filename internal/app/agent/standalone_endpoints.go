@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"net"
 	"slices"
 	"strings"
 
@@ -9,12 +8,13 @@ import (
 
 	"github.com/musterhq/muster/internal/identity/clientenv"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
 
 // useEndpointVariables replaces a standalone command's default endpoint with those of the
-// environment. It ignores a list that names one of a proxy's listening addresses, because that list
-// is meant for the proxy's clients.
+// environment. A list that has the port of a proxy's listener is taken to be meant for the proxy's
+// clients, whatever its host names. It is ignored, unless the proxy occupies the default endpoint.
 func (c *settings) useEndpointVariables(flags *pflag.FlagSet, listen ...string) {
 	list := clientenv.Endpoints(config.Getenv)
 	if flags.Changed("endpoints") || strings.TrimSpace(list) == "" {
@@ -22,29 +22,18 @@ func (c *settings) useEndpointVariables(flags *pflag.FlagSet, listen ...string) 
 	}
 
 	endpoints, _ := sdk.ParseEndpoints(list) // validate reports an error
-	for _, address := range expandWildcards(listen) {
-		if slices.ContainsFunc(endpoints, func(e string) bool { return sameSocket(address, e) }) {
-			return
-		}
+	var forClients, occupiesDefault bool
+	for _, address := range listen {
+		samePort := func(endpoint string) bool { return portOrPath(endpoint) == portOrPath(address) }
+		forClients = forClients || slices.ContainsFunc(endpoints, samePort)
+		occupiesDefault = occupiesDefault || sameSocket(address, registrar.DefaultEndpoint)
 	}
-	c.access.Endpoints = []string{list}
+	if !forClients || occupiesDefault {
+		c.access.Endpoints = []string{list}
+	}
 }
 
-// expandWildcards returns the listening addresses, and this host's addresses for each wildcard.
-func expandWildcards(listen []string) []string {
-	all := slices.Clone(listen)
-	for _, address := range listen {
-		_, address = splitAddress(strings.TrimPrefix(address, "https://"))
-		host, port, err := net.SplitHostPort(address)
-		if err != nil || (host != "" && !net.ParseIP(host).IsUnspecified()) {
-			continue
-		}
-
-		interfaces, _ := net.InterfaceAddrs() // on error, only loopback counts as this host
-		for _, a := range interfaces {
-			ip, _, _ := strings.Cut(a.String(), "/")
-			all = append(all, net.JoinHostPort(ip, port))
-		}
-	}
-	return all
+// portOrPath returns the port of an address or URL, or the path of a Unix socket.
+func portOrPath(address string) string {
+	return strings.Trim(address[strings.LastIndexByte(address, ':')+1:], "/")
 }

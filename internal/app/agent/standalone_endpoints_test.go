@@ -48,6 +48,9 @@ func TestAProxyIgnoresEndpointsThatAreMeantForItsClients(t *testing.T) {
 		{"127.0.0.1:23790", "http://localhost:23790", false},
 		{"0.0.0.0:23790", "192.0.2.1:2379,https://127.0.0.1:23790", false},
 		{"https://192.0.2.1:23790", "192.0.2.1:23790", false},
+		{"0.0.0.0:23790", "proxies.example:23790", false},
+		{"192.0.2.1:2379", "proxy.example:2379", false},
+		{"unix:///run/proxy.sock", "unix:///run/proxy.sock", false},
 		{"127.0.0.1:23790", "127.0.0.1:2379", true},
 		{"0.0.0.0:2379", "192.0.2.1:2379", true},
 	} {

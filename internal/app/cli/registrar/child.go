@@ -17,6 +17,9 @@ import (
 	"github.com/musterhq/muster/internal/protocol/removal"
 )
 
+// reactionTime is how long after SIGUSR1 or SIGUSR2 the command's exit is attributed to that signal.
+const reactionTime = time.Second
+
 // A child is the wrapped command, running in its own process group.
 type child struct {
 	pid     int
@@ -28,7 +31,7 @@ type child struct {
 		ended  bool
 		status unix.WaitStatus
 		// catchUp, if set, sends the last forwarded signal to the processes that were spared it.
-		catchUp func()
+		catchUp func(exit unix.WaitStatus)
 	}
 }
 
@@ -98,7 +101,7 @@ func (c *child) recordExit(ws unix.WaitStatus) {
 
 	c.mu.ended, c.mu.status = true, ws
 	if c.mu.catchUp != nil {
-		c.mu.catchUp()
+		c.mu.catchUp(ws)
 	}
 }
 
@@ -108,13 +111,17 @@ func (c *child) signal(s syscall.Signal) {
 	c.whileRunning(func() {
 		switch s {
 		case syscall.SIGHUP:
-			c.mu.catchUp = func() { group(c.pid).signal(s) }
+			c.mu.catchUp = func(unix.WaitStatus) { group(c.pid).signal(s) }
 			_ = unix.Kill(c.pid, s)
 		case syscall.SIGABRT:
 			_ = unix.Kill(c.pid, s)
 		case syscall.SIGUSR1, syscall.SIGUSR2:
-			spared := group(c.pid).signalHandlers(s)
-			c.mu.catchUp = func() { signalRunning(spared, s) }
+			spared, sent := group(c.pid).signalHandlers(s), time.Now()
+			c.mu.catchUp = func(exit unix.WaitStatus) {
+				if exit.Signal() == s || time.Since(sent) < reactionTime {
+					signalRunning(spared, s)
+				}
+			}
 		default:
 			group(c.pid).signal(s)
 		}
@@ -147,7 +154,11 @@ func (c *child) stop(p stopPolicy, received syscall.Signal, deadline time.Time, 
 	select {
 	case <-c.done:
 	case <-time.After(timeout):
-		log.Warn("command didn't stop in time; killing it", "timeout", timeout.Round(time.Millisecond))
+		message := "command didn't stop in time; killing it"
+		if p.mixed {
+			message += "; with --kill-mode mixed, it must stop its children itself"
+		}
+		log.Warn(message, "timeout", timeout.Round(time.Millisecond))
 		c.signal(syscall.SIGKILL)
 		<-c.done
 		return nobody

@@ -8,7 +8,7 @@
 //
 // The command runs in its own process group, to which signals are forwarded. SIGHUP goes to the
 // command alone, and SIGUSR1 and SIGUSR2 spare the members that they would kill. Those get the signal
-// only if the command exits before the next one.
+// only if it ends the command.
 //
 // The first stop signal is forwarded only after the instances have been drained, a second one is
 // forwarded immediately, and a third kills the command. When the command has exited, the registrar

@@ -200,11 +200,21 @@ func TestAWrapperThatExitsOnAUserSignalLeavesNoProgramBehind(t *testing.T) {
 	// The outer job catches the signal, and reports how the program, which does not, has ended.
 	const job = `(trap : USR1; sh -c 'echo program runs; exec sleep 600'; echo "program ended with $?") & `
 	sidecar := online(t)
-	for _, trap := range []string{"trap 'exit 1' USR1; ", "trap 'trap - USR1; kill -USR1 $$' USR1; "} {
+	for _, trap := range []string{"trap 'exit 1' USR1; ", "trap 'sleep 1; trap - USR1; kill -USR1 $$' USR1; "} {
 		p := launch(t, "registrar", sidecar(trap+job+"wait")...)
 		p.await(t, "program runs")
 
 		p.signal(t, syscall.SIGUSR1)
 		p.await(t, fmt.Sprint("program ended with ", 128+int(syscall.SIGUSR1)))
 	}
+}
+
+func TestAnExitLongAfterAUserSignalSignalsNobody(t *testing.T) {
+	t.Parallel()
+	const job = `(echo job runs; while kill -0 $PPID; do sleep 0.05; done; echo job survived) & `
+	p := launch(t, "registrar", online(t)("trap 'sleep 1.5; exit' USR1; "+job+"wait")...)
+	p.await(t, "job runs")
+
+	p.signal(t, syscall.SIGUSR1)
+	p.await(t, "job survived")
 }

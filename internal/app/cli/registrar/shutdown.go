@@ -143,7 +143,8 @@ func (l *shutdown) stopCommand(sig syscall.Signal) (awaitGroup func()) {
 				}
 			case <-timeout:
 				l.logger.Warn("the command's other processes didn't stop in time; make them exit on the stop signal, "+
-					"or raise --stop-timeout if they were finishing requests", "processes", rest(), "timeout", l.timeout)
+					"or raise --stop-timeout if they were finishing requests",
+					"processes", rest(), "timeout", l.timeout)
 				return
 			case <-time.After(groupPoll):
 			}

@@ -47,7 +47,7 @@ type term struct {
 // continue. Once the leadership has ended, AnnounceLeader, Report and Drain return the error of
 // l.Verify.
 func AnnounceLeader(ctx context.Context, l leadership, in Instance) (*Announcement, error) {
-	s := hold.Session(l.Context())
+	s := hold.Session(l.Context()) //nolint:contextcheck // only that context has the session
 	if s == nil {
 		return nil, fmt.Errorf("announce %s: %w: the leadership has no session; pass one from package election",
 			in.Svc, sdk.ErrInvalid)

@@ -96,6 +96,7 @@ func waitingSince(conns map[*endpoint]*conn, addr string) time.Time {
 // connectLocked adds a connection to e, whose address is a.
 func (p *pool) connectLocked(e *endpoint, a resolver.Address, since time.Time) {
 	c := &conn{state: connectivity.Connecting, since: since}
+	//nolint:staticcheck // only calls with several addresses are deprecated
 	sub, err := p.cc.NewSubConn([]resolver.Address{a}, balancer.NewSubConnOptions{
 		HealthCheckEnabled: true, // has no effect unless the service config asks for it
 		StateListener:      func(s balancer.SubConnState) { p.onState(e, c, s) },

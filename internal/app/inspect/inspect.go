@@ -61,6 +61,7 @@ type API struct {
 	unconfirmed atomic.Bool
 	samples     sampler
 	recipes     recipeIndex
+	pager       pager
 	hosts       hosts.Index
 	unwell      problem.Index
 	surveys     surveyor

@@ -43,26 +43,18 @@ type participant struct {
 	By    *explain.Writer `json:"by,omitempty"`
 }
 
-// pageOfNames returns one page of lock or queue names. It includes and counts only names for which
-// the caller may read all keys.
-func (r *reader) pageOfNames(q *query, names []string, limit int) (page []string, count int, next []byte) {
-	below := q.Get("prefix")
-	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, below) || !r.readable(prefix(name+"/")) })
-	slices.Sort(names)
-	first, _ := slices.BinarySearch(names, q.Get("from"))
-	if page = names[first:]; len(page) > limit {
-		page, next = page[:limit], []byte(page[limit])
-	}
-	return page, len(names), next
+// lockOf returns the lock's name if key belongs to a holder or waiter. It skips the keys of the
+// registry and of work queues, some of which look like lock keys.
+func lockOf(key string, lease int64) (name string, ok bool) {
+	name, _, ok = explain.ParseWaiterKey(key, lease)
+	return name, ok && !strings.HasPrefix(key, discovery.Prefix) && !partOfQueue(name)
 }
 
-// lockNames returns the names of the locks found among the leased keys. It skips the keys of the
-// registry and of work queues, some of which look like lock keys.
+// lockNames returns the names of the locks found among the leased keys.
 func (r *reader) lockNames() []string {
 	names := map[string]bool{}
 	for lease, key := range r.view.Leases.Attached {
-		name, _, ok := explain.ParseWaiterKey(key, lease)
-		if ok && !strings.HasPrefix(key, discovery.Prefix) && !partOfQueue(name) {
+		if name, ok := lockOf(key, lease); ok {
 			names[name] = true
 		}
 	}
@@ -87,21 +79,47 @@ func (r *reader) waitQueueOf(name string) string {
 	return plain
 }
 
+// hasLock reports whether lockNames would return the name.
+func (r *reader) hasLock(name string) bool {
+	for rec := range r.at.Live(explain.WaitQueueKeys(name)) {
+		own, ok := lockOf(string(rec.Key()), rec.Lease())
+		if ok && (own == name || own == name+"/") && r.waitQueueOf(own) == name {
+			return true
+		}
+	}
+	return false
+}
+
+// lockSource finds the locks that the parameter "elections" selects.
+func (r *reader) lockSource(elections string) nameSource {
+	excluded := func(name string) bool {
+		if elections == "too" || r.ctxErr() != nil {
+			return false
+		}
+		// A lock whose waiters are too many to read counts as a plain lock, not as an election.
+		line, _ := explain.ReadWaitQueue(r.at, name, r.readable)
+		return (line.Kind() == "election") != (elections == "only")
+	}
+	return nameSource{
+		kind: "locks " + elections,
+		all:  func() []string { return slices.DeleteFunc(r.lockNames(), excluded) },
+		has:  func(name string) bool { return r.hasLock(name) && !excluded(name) },
+		affectedBy: func(rec mvcc.Record) []string {
+			if name, ok := lockOf(string(rec.Key()), rec.Lease()); ok {
+				return []string{name, name + "/", strings.TrimSuffix(name, "/")}
+			}
+			return nil
+		},
+	}
+}
+
 func (a *API) locks(ctx context.Context, q *query) (any, error) {
 	limit, elections := q.limit(100), q.choice("elections", "too", "only", "none")
 	r, err := a.read(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	names := slices.DeleteFunc(r.lockNames(), func(name string) bool {
-		if elections == "too" || ctx.Err() != nil {
-			return false
-		}
-		// A lock whose waiters are too many to read counts as a plain lock, not as an election.
-		line, _ := explain.ReadWaitQueue(r.at, name, r.readable)
-		return (line.Kind() == "election") != (elections == "only")
-	})
-	names, count, next := r.pageOfNames(q, names, limit)
+	names, count, next := a.pager.page(r, q, r.lockSource(elections), limit)
 	list := lockList{Head: r.Head, Count: count, Next: next, Locks: []lockEntry{}}
 	var shown []*participant
 	for _, name := range names {

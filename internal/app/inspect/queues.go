@@ -41,8 +41,7 @@ func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	all, _ := a.recipes.names(r)
-	names, count, next := r.pageOfNames(q, all, limit)
+	names, count, next := a.pager.page(r, q, a.recipes.queueSource(r), limit)
 	list := queueList{Head: r.Head, Count: count, Next: next, Queues: []queueEntry{}}
 	joined := map[*participant]int64{}
 	for _, name := range names {

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/core/mvcc"
 )
 
 // A recipeIndex finds queues and topics, which can be anywhere in the key space. Each request scans
@@ -37,7 +39,7 @@ func (x *recipeIndex) update(r *reader, maxAge time.Duration) (queues, topics []
 			if name, ok := queueOf(key); ok {
 				x.queues.add(name)
 			}
-			if name, ok := bytes.CutSuffix(key, []byte(tailSuffix)); ok {
+			if name, ok := topicOf(key); ok {
 				x.topics.add(name)
 			}
 		}
@@ -49,15 +51,47 @@ func (x *recipeIndex) update(r *reader, maxAge time.Duration) (queues, topics []
 	// An older state would lack names that the index has already seen.
 	if store.Rev() == x.rev && time.Since(x.pruned) >= maxAge {
 		x.pruned = time.Now()
-		x.queues.retain(func(name string) bool {
-			return r.exists(prefix(name+"/items/")) || r.exists(prefix(name+"/marks/work/"))
-		})
-		x.topics.retain(func(name string) bool {
-			_, ok := lastMessage(r.at, name)
-			return ok
-		})
+		x.queues.retain(r.hasQueue)
+		x.topics.retain(r.hasTopic)
 	}
 	return slices.Clone(x.queues.sorted), slices.Clone(x.topics.sorted)
+}
+
+func (r *reader) hasQueue(name string) bool {
+	return r.exists(prefix(name+"/items/")) || r.exists(prefix(name+"/marks/work/"))
+}
+
+func (r *reader) hasTopic(name string) bool {
+	_, ok := lastMessage(r.at, name)
+	return ok
+}
+
+// topicOf returns the topic's name if key can be a tail.
+func topicOf(key []byte) (name []byte, ok bool) { return bytes.CutSuffix(key, []byte(tailSuffix)) }
+
+func (x *recipeIndex) queueSource(r *reader) nameSource {
+	all := func() []string {
+		queues, _ := x.names(r)
+		return queues
+	}
+	return nameSource{kind: "queues", all: all, has: r.hasQueue, affectedBy: namedByKey(queueOf)}
+}
+
+func (x *recipeIndex) topicSource(r *reader) nameSource {
+	all := func() []string {
+		_, topics := x.names(r)
+		return topics
+	}
+	return nameSource{kind: "topics", all: all, has: r.hasTopic, affectedBy: namedByKey(topicOf)}
+}
+
+func namedByKey(nameOf func(key []byte) ([]byte, bool)) func(mvcc.Record) []string {
+	return func(rec mvcc.Record) []string {
+		if name, ok := nameOf(rec.Key()); ok {
+			return []string{string(name)}
+		}
+		return nil
+	}
 }
 
 // A nameSet keeps names in order, because the store finds adjacent keys much faster than random

@@ -43,8 +43,7 @@ func (a *API) listTopics(ctx context.Context, q *query) (any, error) {
 		return nil, err
 	}
 
-	_, all := a.recipes.names(r)
-	names, count, next := r.pageOfNames(q, all, limit)
+	names, count, next := a.pager.page(r, q, a.recipes.topicSource(r), limit)
 	list := topicList{Head: r.Head, Count: count, Next: next, Topics: []topicEntry{}, Missing: []phrase.Phrase{}}
 	for _, name := range names {
 		if err := ctx.Err(); err != nil {

@@ -16,7 +16,7 @@ import (
 
 var (
 	// ErrNotHeld reports that a hold on the barrier, or a participant's key, has been lost.
-	ErrNotHeld = errors.New("barrier: no longer held")
+	ErrNotHeld = waitqueue.NewLostError("barrier: no longer held")
 	// ErrReleased is the cause with which a context ends after [Hold.Release] or [Inside.Leave].
 	ErrReleased = errors.New("barrier: released")
 )

@@ -11,7 +11,7 @@ import (
 
 var (
 	// ErrNotLeader reports that the leadership has been lost or given up.
-	ErrNotLeader = errors.New("election: no longer the leader")
+	ErrNotLeader = waitqueue.NewLostError("election: no longer the leader")
 	// ErrResigned is the cause that [Leadership.Context] reports after Resign.
 	ErrResigned = errors.New("election: resigned")
 )

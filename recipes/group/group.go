@@ -15,7 +15,7 @@ import (
 
 var (
 	// ErrNotMember reports that the membership has ended.
-	ErrNotMember = errors.New("group: no longer a member")
+	ErrNotMember = waitqueue.NewLostError("group: no longer a member")
 	// ErrLeft is the cause that [Membership.Context] reports after Leave.
 	ErrLeft = errors.New("group: left")
 )

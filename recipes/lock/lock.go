@@ -13,7 +13,7 @@ var (
 	// ErrLocked is returned by TryLock if the lock has a holder or a waiter.
 	ErrLocked = errors.New("lock: held by another client")
 	// ErrNotHeld reports that the lock has been lost or released.
-	ErrNotHeld = errors.New("lock: no longer held")
+	ErrNotHeld = waitqueue.NewLostError("lock: no longer held")
 	// ErrUnlocked is the cause that [Lock.Context] reports after Unlock.
 	ErrUnlocked = errors.New("lock: unlocked")
 )

@@ -13,7 +13,7 @@ var (
 	// ErrLocked is returned by TryLock and TryRLock if they would have to wait.
 	ErrLocked = errors.New("rwlock: held by another client")
 	// ErrNotHeld reports that the lock has been lost or released.
-	ErrNotHeld = errors.New("rwlock: no longer held")
+	ErrNotHeld = waitqueue.NewLostError("rwlock: no longer held")
 	// ErrUnlocked is the cause that [Lock.Context] reports after Unlock.
 	ErrUnlocked = errors.New("rwlock: unlocked")
 )

@@ -19,7 +19,7 @@ var (
 	// that the limit does not allow the requested number of permits.
 	ErrLimit = errors.New("semaphore: wrong limit")
 	// ErrNotHeld reports that the permits have been lost or released.
-	ErrNotHeld = errors.New("semaphore: permits are no longer held")
+	ErrNotHeld = waitqueue.NewLostError("semaphore: permits are no longer held")
 	// ErrReleased is the cause that [Permit.Context] reports after Release.
 	ErrReleased = errors.New("semaphore: permits released")
 )

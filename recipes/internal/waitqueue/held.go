@@ -15,7 +15,7 @@ import (
 // An ErrorSet holds the errors that a recipe reports for its waiters.
 type ErrorSet struct {
 	Recipe string // the prefix of error messages
-	Lost   error  // reported when the key is no longer held
+	Lost   error  // reported when the key is no longer held; see NewLostError
 	Left   error  // the cause that Held.Context reports after Leave
 	// UsesName is set if the recipe keeps state in the key NAME, in addition to the keys under
 	// NAME/.
@@ -44,6 +44,7 @@ type Held struct {
 	waiter *Waiter
 	token  sdk.Token
 	ctx    context.Context
+	public heldContext // ctx, as Context returns it
 	cancel context.CancelCauseFunc
 	turn   chan struct{} // serializes Update
 	leave  outcome.Finalizer
@@ -56,6 +57,7 @@ func (w ErrorSet) Hold(p *Waiter, err error, name string, epoch int64) (*Held, e
 	}
 	h := &Held{errs: w, name: name, waiter: p, token: sdk.Token{Epoch: epoch, Revision: p.Rev}, turn: make(chan struct{}, 1)}
 	h.ctx, h.cancel = p.cfg.Session.Derive()
+	h.public = heldContext{h.ctx, h}
 	h.scheduleWatch()
 	return h, nil
 }
@@ -76,7 +78,7 @@ func (h *Held) lose(ctx context.Context, err error) {
 }
 
 // Context returns a context that ends with the session, with Leave, or when the key is deleted.
-func (h *Held) Context() context.Context { return h.ctx }
+func (h *Held) Context() context.Context { return &h.public }
 
 // Token returns the fencing token, which is based on the key's create revision.
 func (h *Held) Token() sdk.Token { return h.token }

@@ -71,10 +71,8 @@ func (t Task) attempt(ctx context.Context, s *sdk.Session) (started bool, lost, 
 	if err := h.Err(); err != nil {
 		return false, nil, err
 	}
-	inner, cancel := context.WithCancelCause(ctx)
+	work, cancel := h.Bind(ctx)
 	defer cancel(nil)
-	work := workContext{inner, cancel, h}
-	defer context.AfterFunc(h.ctx, work.check)()
 	err = t.Work(work, h)
 	if errors.Is(context.Cause(h.ctx), t.ErrorSet.Left) { // Work released the key itself
 		if h.waiter.missing.Load() {
@@ -108,6 +106,17 @@ func (h *Held) release(ctx context.Context) error {
 	return nil
 }
 
+// Bind returns a child of ctx that also ends when the key is lost.
+func (h *Held) Bind(ctx context.Context) (context.Context, context.CancelCauseFunc) {
+	inner, cancel := context.WithCancelCause(ctx)
+	work := workContext{inner, cancel, h}
+	stop := context.AfterFunc(h.ctx, work.check)
+	return work, func(cause error) {
+		stop()
+		cancel(cause)
+	}
+}
+
 // A workContext is a context that ends when the key is lost. Its Err method checks the clock, as
 // that of a session's context does. A process that was suspended therefore sees the loss before any
 // timer fires.
@@ -127,3 +136,5 @@ func (w workContext) Err() error {
 	w.check()
 	return w.Context.Err()
 }
+
+func (w workContext) Value(key any) any { return w.held.value(w.Context, key) }

@@ -25,8 +25,8 @@ type Config struct {
 	Prefix  string // ends in a slash
 	Value   []byte
 	// Lane is the sub-prefix under which the waiter's key is created. WaitsFor is the sub-prefix
-	// whose older keys block the waiter. Each of the two ends in a slash, or is empty to mean the
-	// whole queue.
+	// whose older keys block the waiter. Each of the two may be empty to mean the whole queue.
+	// Members list the queue as a lock only if Lane is empty or ends in a slash.
 	Lane, WaitsFor string
 	// Wait, if set, replaces the default way of waiting, which is to block until the key is first
 	// in the queue.

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/recipes/topic"
+	"github.com/musterhq/muster/sdk"
 )
 
 // resume subscribes as a browser does when it reconnects: with the original URL and Last-Event-ID.
@@ -89,6 +90,31 @@ func TestASubscriberOfAnEmptyTopicResumesWithoutLoss(t *testing.T) {
 	}
 }
 
+func TestASubscriptionCreatesItsCursor(t *testing.T) {
+	r := newRig(t)
+	r.subscribe("topics/t?cursor=early")
+	r.want(200, "POST topics/t a")
+	r.want(200, "POST topics/t?max_count=1 b")
+	r.subscribe("topics/t?cursor=late")
+	equal(t, "compacting", r.client.Compact(r.ctx, must(r.client.Put(r.ctx, "x", nil)).Header.Revision), nil)
+	equal(t, "missed by the early cursor", r.subscribe("topics/t?cursor=early").next("gap").Missed, 1)
+	equal(t, "first for the late cursor", r.subscribe("topics/t?cursor=late").next("message").Value, "b")
+}
+
+func TestHeadAndForeignPagesCreateNoCursor(t *testing.T) {
+	r := newRig(t)
+	r.want(200, "POST topics/t a")
+	must(http.Head(r.url + "/v1/topics/t?cursor=head")).Body.Close()
+
+	q := must(http.NewRequestWithContext(r.ctx, http.MethodGet, r.url+"/v1/topics/t?cursor=page", nil))
+	q.Header.Set("Sec-Fetch-Site", "cross-site")
+	body := must(http.DefaultClient.Do(q)).Body
+	s := stream{r.T, body, bufio.NewScanner(body)}
+	s.next("subscribed")
+	equal(t, "the first message", s.next("message").Value, "a")
+	equal(t, "cursors", must(r.client.Get(r.ctx, "t/cursors/", sdk.WithPrefix())).Count, 0)
+}
+
 func TestInvalidCursorsAreRefused(t *testing.T) {
 	r := newRig(t)
 	for _, request := range []string{
@@ -130,6 +156,7 @@ func TestASubscriberNeedsToWriteOnlyItsCursor(t *testing.T) {
 	id := alice.subscribe("topics/t?cursor=own").next("message").eventID
 	alice.want(204, "PUT topics/t/cursors/own?id="+id)
 	r.want(401, "PUT topics/t/cursors/own?id="+id)
+	equal(t, "without write access", alice.subscribe("topics/t?cursor=visible").next("message").Value, "a")
 	alice.want(403, "PUT topics/t/cursors/visible?id="+id)
 	alice.want(403, "GET topics/t?cursor=other")
 	alice.want(403, "POST topics/t b")

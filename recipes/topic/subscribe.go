@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/topiccursor"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -37,8 +38,12 @@ func FromRevision(rev int64) Start { return Start{rev: rev} }
 // Seq, Revision and History.
 func FromMessage(m Message) Start { return Start{rev: m.Revision, seq: m.Seq, history: m.History} }
 
-// FromCursor starts after the message last passed to [Topic.Save] with this name, or with the
-// oldest message if the cursor does not exist.
+// FromCursor starts after the message last passed to [Topic.Save] with this name.
+//
+// If the cursor does not exist, the subscription creates it before the oldest retained message. The
+// cursor has a lag from then on, and a later subscription is told of the messages that it missed.
+// If a permission, a quota or a full store refuses the write, the subscription starts with the
+// oldest message all the same.
 func FromCursor(name string) Start { return Start{cursor: name} }
 
 // subscription is the state of one Subscribe loop.
@@ -47,11 +52,11 @@ func FromCursor(name string) Start { return Start{cursor: name} }
 // yielded or reported in a gap.
 type subscription struct {
 	*Topic
-	yield   func(Message, error) bool
-	seq     int64  // last sequence number yielded; -1 until one is known
-	rev     int64  // revision of the message whose sequence number is s.seq
-	next    int64  // revision to watch from; 0 means the current revision
-	history string // history ID that the fields above belong to; "" if unknown
+	emit    func(Message) error // yields a message or a gap, unless the subscription has ended
+	seq     int64               // last sequence number yielded; -1 until one is known
+	rev     int64               // revision of the message whose sequence number is s.seq
+	next    int64               // revision to watch from; 0 means the current revision
+	history string              // history ID that the fields above belong to; "" if unknown
 	// unproven is true if the start position had no history ID, so the cluster may have been
 	// restored from a backup since then. It is cleared when the subscription first yields a message
 	// or a notice of missed messages.
@@ -64,14 +69,27 @@ var errStopped = errors.New("left")
 // Subscribe yields the messages after the given start position, and blocks while it waits for new
 // ones. It waits through outages, and ends by yielding an error when ctx ends or a failure is
 // permanent, such as [ErrAhead]. While the loop body runs, the member holds back further messages.
+// Once ctx has ended, Subscribe yields no further message, even if it has already received some.
 func (t *Topic) Subscribe(ctx context.Context, from Start) iter.Seq2[Message, error] {
 	return func(yield func(Message, error) bool) {
-		s := &subscription{Topic: t, yield: yield, seq: -1, history: from.history}
+		s := &subscription{Topic: t, seq: -1, history: from.history}
+		s.emit = func(m Message) error {
+			if err := stopReason(ctx); err != nil {
+				return err
+			}
+			if !yield(m, nil) {
+				return errStopped
+			}
+			return nil
+		}
 		err := s.start(ctx, from)
 		for !errors.Is(err, errStopped) {
 			switch {
 			case err == nil:
 				err = s.watch(ctx)
+			case ctx.Err() != nil: // the cause may be any error, also one of those below
+				yield(Message{}, t.describe(wrap(err, ctx.Err())))
+				return
 			case errors.Is(err, errNewHistory):
 				err = s.rejoin(ctx)
 			case errors.Is(err, sdk.ErrCompacted):
@@ -86,28 +104,7 @@ func (t *Topic) Subscribe(ctx context.Context, from Start) iter.Seq2[Message, er
 
 func (s *subscription) start(ctx context.Context, from Start) error {
 	if from.cursor != "" {
-		r, err := outcome.Get(ctx, s.client, s.cursor(from.cursor))
-		if err != nil {
-			return err
-		}
-		s.history = s.client.History()
-		kv, ok := r.First()
-		if !ok {
-			return s.read(ctx, true)
-		}
-		if _, err := fmt.Sscanf(string(kv.Value), "%d %d", &s.seq, &s.rev); err != nil {
-			return fmt.Errorf("cursor %s: key %q has the invalid value %q: %w; use another name for the cursor",
-				from.cursor, kv.Key, kv.Value, waitqueue.ErrUnrelated)
-		}
-		s.next = s.rev // the same revision may have more messages
-		if simbug.On(simbug.CursorCutsBatch) {
-			s.next++
-		}
-		if s.rev > r.Header.Revision {
-			return fmt.Errorf("%w: %s is at revision %d but the store is at %d, so the store was restored to an earlier state; delete key %q to begin with the oldest message",
-				ErrAhead, from.cursor, s.rev, r.Header.Revision, kv.Key)
-		}
-		return nil
+		return s.startAtCursor(ctx, from.cursor)
 	}
 	if from.oldest {
 		return s.read(ctx, true)
@@ -117,6 +114,43 @@ func (s *subscription) start(ctx context.Context, from Start) error {
 		s.unproven = from.history == ""
 	} else if from.rev > 0 {
 		s.next = from.rev + 1
+	}
+	return nil
+}
+
+func (s *subscription) startAtCursor(ctx context.Context, name string) error {
+	created := false
+	r, err := outcome.Get(ctx, s.client, s.cursor(name))
+	if err == nil && len(r.KVs) == 0 {
+		created = topiccursor.Create(ctx, s.client, s.prefix, name)
+		r, err = outcome.Get(ctx, s.client, s.cursor(name))
+	}
+	if err != nil {
+		return err
+	}
+
+	s.history = s.client.History()
+	kv, ok := r.First()
+	if !ok {
+		return s.read(ctx, true)
+	}
+	p, err := topiccursor.Parse(kv.Value)
+	if err != nil {
+		return fmt.Errorf("cursor %s: key %q has the invalid value %q: %w; use another name for the cursor",
+			name, kv.Key, kv.Value, waitqueue.ErrUnrelated)
+	}
+	if p.Revision > r.Header.Revision {
+		return fmt.Errorf("%w: %s is at revision %d but the store is at %d, "+
+			"so the store was restored to an earlier state; delete key %q to begin with the oldest message",
+			ErrAhead, name, p.Revision, r.Header.Revision, kv.Key)
+	}
+
+	s.seq, s.rev, s.next = p.Seq, p.Revision, p.Revision // the same revision may have more messages
+	if simbug.On(simbug.CursorCutsBatch) {
+		s.next++
+	}
+	if created {
+		return s.read(ctx, false) // a watch would search the history since the oldest message
 	}
 	return nil
 }
@@ -168,10 +202,7 @@ func (s *subscription) deliver(kv sdk.KV) error {
 	}
 	s.seq, s.rev, s.next = m.Seq, m.Revision, m.Revision
 	m.History, s.unproven = s.history, false
-	if !s.yield(m, nil) {
-		return errStopped
-	}
-	return nil
+	return s.emit(m)
 }
 
 // wasRecreated reports whether the topic was deleted and created again. The argument is the
@@ -188,10 +219,7 @@ func (s *subscription) gap(seq, missed, rev int64) error {
 	if simbug.On(simbug.GapUntold) {
 		return nil
 	}
-	if !s.yield(Message{Seq: seq, Revision: rev, Missed: missed, History: s.history}, nil) {
-		return errStopped
-	}
-	return nil
+	return s.emit(Message{Seq: seq, Revision: rev, Missed: missed, History: s.history})
 }
 
 // pageSize is the number of messages per read.

@@ -1,14 +1,12 @@
 package topic
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/musterhq/muster/recipes/internal/expiry"
-	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -39,6 +37,7 @@ func WithMaxAge(d time.Duration) Option { return Option{func(t *Topic) { t.maxAg
 //	NAME/log/SEQ-NONCE   a message
 //	NAME/tail            the last sequence number and the state of trimming
 //	NAME/cursors/CURSOR  a subscriber's position: SEQ REVISION
+//	NAME/turns/CURSOR/   the wait queue of the cursor's callers of Consume
 //	NAME/inbox/ID        messages of a competing publisher that have no numbers yet
 //	NAME/receipts/ID     briefly, the number that they were given
 type Topic struct {
@@ -99,26 +98,6 @@ type Message struct {
 	// program that stores Seq and Revision for [FromMessage] should store History too.
 	History string
 }
-
-// Save stores m as the position of the named cursor, for [FromCursor]. If the store has been
-// restored since m was received, Save does nothing. The restore also reset the cursor, so it
-// already matches the restored messages.
-func (t *Topic) Save(ctx context.Context, cursor string, m Message) error {
-	if t.isForeign(m.History) {
-		return nil
-	}
-	_, _, err := outcome.Do(ctx, func() (sdk.PutResult, error) {
-		return t.client.Put(ctx, t.cursor(cursor), fmt.Appendf(nil, "%d %d", m.Seq, m.Revision))
-	})
-	if err == nil && t.isForeign(m.History) {
-		// The response to the write revealed that the store was restored. Delete the cursor, so
-		// that the next subscription starts with the oldest message and misses nothing.
-		_, _, err = outcome.Do(ctx, func() (sdk.DeleteResult, error) { return t.client.Delete(ctx, t.cursor(cursor)) })
-	}
-	return t.describe(err)
-}
-
-func (t *Topic) cursor(name string) string { return t.prefix + "cursors/" + name }
 
 // log returns the key of the message with sequence number seq, without the nonce at its end.
 func (t *Topic) log(seq int64) string { return fmt.Sprintf("%slog/%016x", t.prefix, seq) }

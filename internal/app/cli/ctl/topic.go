@@ -10,9 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/recipes/topic"
-	"github.com/musterhq/muster/sdk"
 )
 
 func topicCommand(g *globals) *cobra.Command {
@@ -122,7 +120,8 @@ func topicSubscribeCommand(g *globals) *cobra.Command {
 trimmed before they could be handled are reported on stderr.
 
 --from selects the starting point: "now", "oldest", or a store revision to start after. --cursor
-resumes from the position saved under that name, or from the oldest message on first use.
+resumes from the position saved under that name. Its first use creates the cursor before the oldest
+message.
 
 COMMAND gets the message on standard input, and its number in MUSTER_MESSAGE_SEQ. The position is
 saved only after COMMAND has succeeded. If COMMAND fails, the subscriber exits with its exit code.
@@ -181,7 +180,7 @@ therefore loses its unread messages when it stops.`,
 					fmt.Fprintf(v.err, "Warning: %d messages, up to sequence number %d, were trimmed before they could be printed\n", m.Missed, m.Seq)
 				}
 				if err == nil && cursor != "" {
-					err = saveCursor(ctx, t, cursor, m)
+					err = t.Save(ctx, cursor, m)
 				}
 				if err != nil || n == count && count > 0 {
 					return err
@@ -196,19 +195,6 @@ therefore loses its unread messages when it stops.`,
 	stopping.register(cmd.Flags(), "message")
 	complete(cmd, "from", "now", "oldest")
 	return cmd
-}
-
-// saveCursor saves the subscriber's position. During an outage it retries until ctx is done. It
-// makes at least one attempt, even if ctx is already done.
-func saveCursor(ctx context.Context, t *topic.Topic, cursor string, m topic.Message) error {
-	for {
-		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
-		err := t.Save(saving, cursor, m)
-		cancel()
-		if !sdk.IsTransient(err) || !retry.Sleep(ctx, time.Second/4) {
-			return err
-		}
-	}
 }
 
 func parseStart(from, cursor string, given bool) (topic.Start, error) {

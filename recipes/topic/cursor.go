@@ -1,0 +1,114 @@
+package topic
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/topiccursor"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
+	"github.com/musterhq/muster/sdk"
+)
+
+// lastSaveTime limits the attempt to save a cursor when its subscriber stops.
+const lastSaveTime = 3 * time.Second
+
+// Save stores m as the position of the named cursor, for [FromCursor]. It does not coordinate
+// several subscribers of one cursor; [Topic.Consume] does.
+//
+// Save waits through an outage until ctx ends. If ctx can never end, as with [context.Background],
+// Save fails when no member has accepted the write within the client's timeout.
+//
+// If ctx is canceled before or during the call, Save makes one more attempt of at most 3 s, so that
+// a subscriber that stops does not repeat its last message. It makes none if ctx's deadline has
+// passed, or if ctx comes from a lock, a leadership or a session that has ended, because a
+// successor may have moved the cursor.
+//
+// If the store has been restored since m was received, Save does nothing. The restore also reset
+// the cursor, so it already matches the restored messages.
+func (t *Topic) Save(ctx context.Context, cursor string, m Message) error {
+	s := &saving{Topic: t, key: t.cursor(cursor), message: m}
+	attempt := func() (struct{}, error) { return struct{}{}, s.attempt(ctx) }
+	if ctx.Done() == nil {
+		_, _, err := outcome.Do(ctx, attempt)
+		return t.describe(err)
+	}
+
+	_, err := outcome.Retry(ctx, attempt)
+	if err == nil || ctx.Err() == nil {
+		return t.describe(err)
+	}
+	if loss := waitqueue.Loss(ctx); loss != nil {
+		return t.describe(wrap(err, loss))
+	}
+
+	limit := lastSaveTime
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline))
+	}
+	if limit <= 0 || errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
+		return t.describe(wrap(err, stopReason(ctx)))
+	}
+
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
+	defer cancel()
+	lastErr := s.attempt(last)
+	if lastErr == nil {
+		return nil
+	}
+	if errors.Is(err, sdk.ErrUnknownOutcome) {
+		lastErr = wrap(lastErr, sdk.ErrUnknownOutcome)
+	}
+	return t.describe(wrap(lastErr, stopReason(ctx)))
+}
+
+// saving is the state of one call of Save.
+type saving struct {
+	*Topic
+	key     string
+	message Message
+	written bool // an attempt has written the cursor, or may have
+}
+
+func (s *saving) attempt(ctx context.Context) error {
+	if !s.isForeign(s.message.History) {
+		_, err := s.client.Put(ctx, s.key, s.message.position().Encode())
+		s.written = s.written || err == nil || errors.Is(err, sdk.ErrUnknownOutcome)
+		if err != nil {
+			return err
+		}
+	}
+	if !s.written || !s.isForeign(s.message.History) {
+		return nil
+	}
+
+	// The write may have reached a restored store. Delete the cursor, so that the next subscription
+	// starts with the oldest message and misses nothing.
+	_, err := s.client.Delete(ctx, s.key)
+	return err
+}
+
+func (t *Topic) cursor(name string) string { return topiccursor.Key(t.prefix, name) }
+
+func (m Message) position() topiccursor.Position {
+	return topiccursor.Position{Seq: m.Seq, Revision: m.Revision}
+}
+
+// stopReason returns nil until ctx has ended, and then an error that matches both its error and its
+// cause.
+func stopReason(ctx context.Context) error {
+	if err := ctx.Err(); err != nil {
+		return wrap(context.Cause(ctx), err)
+	}
+	return nil
+}
+
+// wrap returns an error that matches both err and reason.
+func wrap(err, reason error) error {
+	if errors.Is(err, reason) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", reason, err)
+}

@@ -21,7 +21,7 @@ import (
 // order is that of the page.
 var programOutput = []string{
 	"config/limit = 100", "deployed at revision", "holding the lock", "leading with token",
-	"sending to: ann", "the rate is 10", "registered as", "serving as",
+	"sending to: ann", "billing order 1041", "the rate is 10", "registered as", "serving as",
 }
 
 // programsEnv passes the directory of the built programs to the process that has the fixture.

@@ -3,13 +3,25 @@
 //	t := topic.New(client, "prices", topic.WithMaxCount(10_000))
 //	_, err := t.Publish(ctx, []byte("42"))
 //
+//	err = t.Consume(ctx, "billing", func(ctx context.Context, m topic.Message) error {
+//		if m.Missed != 0 {
+//			return reload(ctx) // messages up to m.Seq were trimmed before delivery
+//		}
+//		return handle(ctx, m.Value)
+//	})
+//
+// [Topic.Consume] is the call that most subscribers need. It keeps its position in a named cursor,
+// retries a message that fails, and lets one replica of a program work at a time.
+//
+// [Topic.Subscribe] yields the messages from any position, and leaves the rest to its caller:
+//
 //	for m, err := range t.Subscribe(ctx, topic.FromCursor("billing")) {
 //		if err != nil {
 //			return err
 //		}
 //		if m.Missed != 0 {
 //			// Messages up to m.Seq were trimmed before delivery. Reload the state.
-//		} else if err := handle(m.Value); err != nil {
+//		} else if err := handle(ctx, m.Value); err != nil {
 //			return err
 //		}
 //		if err := t.Save(ctx, "billing", m); err != nil { // the next run resumes here
@@ -21,15 +33,17 @@
 //
 // All subscribers see the same messages in the same order, numbered consecutively. A subscription
 // delivers each message at most once. One that starts at a cursor repeats the messages that were
-// handled after the last Save. If a message can no longer be delivered, the subscription yields a
-// gap in its place.
+// handled after the cursor was last saved. If a message can no longer be delivered, the
+// subscription yields a gap in its place. A cursor exists from its first subscription, and has
+// missed nothing that was trimmed before then.
 //
 // # Retention
 //
 // Each message is a key, so compaction loses no messages. Publishers enforce [WithMaxCount] and
 // [WithMaxBytes] in the transaction that publishes. The server enforces [WithMaxAge] through leases
 // that are never renewed. Without a limit, all messages stay in the store's memory until
-// [Topic.Trim] deletes them.
+// [Topic.Trim] deletes them. A subscriber that is behind can still get a trimmed message until the
+// store's next compaction.
 //
 // Publishers may have different limits. Those on count and size apply to the whole topic, but never
 // trim the publication that carries them. An age applies only to that publication's messages.
@@ -51,7 +65,7 @@
 //   - If the response to a Publish is lost, Publish determines the outcome, so a message is neither
 //     lost nor duplicated.
 //   - If a member or the connection is lost, a subscription continues on another member without
-//     gaps or duplicates.
+//     gaps or duplicates. Subscribe, Save and Consume wait through an outage.
 //   - If the topic is deleted, its numbers start again at 1. If `muster ctl undo` brings it back,
 //     they continue after the highest one, and subscribers receive the restored messages again.
 //   - If the store is restored or replaced, a running subscription yields a gap of unknown size and

@@ -1,0 +1,245 @@
+package topic
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/url"
+	"runtime/debug"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/client/await"
+	"github.com/musterhq/muster/internal/client/hold"
+	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/topiccursor"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
+	"github.com/musterhq/muster/sdk"
+)
+
+// A ConsumeOption configures [Topic.Consume].
+type ConsumeOption struct{ apply func(*consumer) }
+
+// WithRetryDelay sets the function that returns how long to wait after the given attempt to handle
+// a message has failed. The default is 1 s after the first attempt, and doubles up to 5 minutes.
+func WithRetryDelay(delay func(attempt int) time.Duration) ConsumeOption {
+	return ConsumeOption{func(c *consumer) { c.retryDelay = delay }}
+}
+
+// WithGracePeriod sets how long a running handler may continue after the context of [Topic.Consume]
+// has ended, before its own context ends. The default is 20 s.
+func WithGracePeriod(d time.Duration) ConsumeOption {
+	return ConsumeOption{func(c *consumer) { c.grace = d }}
+}
+
+// WithSessionTTL sets how long a caller keeps its turn after its process has died or lost contact
+// with the cluster. The default is that of [sdk.NewSession], 10 s.
+func WithSessionTTL(d time.Duration) ConsumeOption {
+	return ConsumeOption{func(c *consumer) { c.ttl = d }}
+}
+
+// WithErrorHandler sets the function that receives the errors that [Topic.Consume] recovers from:
+// failed handlers, panics, failed saves and lost turns. It may be called concurrently. By default
+// these errors are logged with [slog.Default].
+func WithErrorHandler(report func(error)) ConsumeOption {
+	return ConsumeOption{func(c *consumer) { c.report = report }}
+}
+
+// Consume calls the handler for each message after the named cursor, one at a time and in order,
+// until ctx ends. A new cursor begins with the oldest message. A gap is passed to the handler like
+// a message, with Missed set and no value.
+//
+// Among all callers of Consume, one at a time has the turn for a cursor. The next takes over at
+// once when that one stops, or after the time set by [WithSessionTTL] when it dies. Other
+// subscribers of the cursor, such as [Topic.Subscribe], take no turns.
+//
+// Consume saves the cursor in the background, never ahead of the handler, never backward, and never
+// after it has lost its turn. A crash or a lost turn repeats the messages that were not saved yet:
+// normally the current one and those handled during the last write or two, and at most 100. The
+// handler must therefore be idempotent. A clean stop repeats none.
+//
+// If the handler returns an error or panics, it gets the same message again after the delay set by
+// [WithRetryDelay], and later messages wait. To skip a message, return nil, or move the cursor past
+// it from another program; Consume reads the cursor before each retry.
+//
+// The handler's context has the values of ctx, and ends when the turn is lost. A handler that
+// ignores it can overlap with the next caller's.
+//
+// Consume waits through outages and a full store. When ctx ends, it waits for the running handler,
+// tries for up to 3 s to save the cursor, and returns nil. The handler's context ends after the
+// time set by [WithGracePeriod]. After a permanent error, such as [ErrAhead] or a missing
+// permission for the prefix NAME/, Consume shuts down in the same way and returns that error.
+func (t *Topic) Consume(
+	ctx context.Context, cursor string, handle func(context.Context, Message) error, opts ...ConsumeOption,
+) error {
+	c := &consumer{Topic: t, name: cursor, handle: handle, grace: 20 * time.Second}
+	for _, o := range opts {
+		o.apply(c)
+	}
+	if cursor == "" || handle == nil {
+		return t.describe(fmt.Errorf("%w: Consume requires a cursor's name and a handler", sdk.ErrInvalid))
+	}
+	if c.retryDelay == nil {
+		c.retryDelay = func(attempt int) time.Duration { return max(time.Second, hold.RetryDelay(attempt)) }
+	}
+	if c.report == nil {
+		c.report = func(err error) { slog.WarnContext(ctx, "topic: recovered from an error", "err", err) }
+	}
+
+	task := waitqueue.Task{
+		Client: t.client, ErrorSet: turnErrors, Name: c.String(), TTL: c.ttl, Acquire: c.awaitTurn,
+		Work: func(_ context.Context, turn *waitqueue.Held) error { return c.runTurn(ctx, turn) },
+	}
+	waiting := await.WithForeignReport(ctx, func(string) {}) // the keys only look foreign; see awaitTurn
+	for {
+		lost, err := task.Run(waiting)
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case lost != nil:
+			err = lost
+		case !needsNewTurn(err):
+			return err
+		}
+		c.report(err)
+		if !retry.Sleep(ctx, time.Second) {
+			return nil
+		}
+	}
+}
+
+var turnErrors = waitqueue.ErrorSet{
+	Recipe: "topic",
+	Lost:   waitqueue.NewLostError("topic: lost the turn"),
+	Left:   errors.New("topic: released the turn"),
+}
+
+// needsNewTurn reports whether a consumer that failed with err can continue in another turn.
+func needsNewTurn(err error) bool {
+	return hold.IsOutage(err) || errors.Is(err, turnErrors.Lost) || errors.Is(err, sdk.ErrLeaseNotFound) ||
+		errors.Is(err, sdk.ErrNoSpace) || errors.Is(err, errNewHistory)
+}
+
+// consumer is the state of one call of Consume.
+type consumer struct {
+	*Topic
+	name       string // of the cursor
+	handle     func(context.Context, Message) error
+	retryDelay func(int) time.Duration
+	grace, ttl time.Duration
+	report     func(error)
+}
+
+func (c *consumer) String() string { return strings.TrimSuffix(c.prefix, "/") + ", cursor " + c.name }
+
+// awaitTurn waits in the cursor's wait queue. The name is escaped so that the queue of "a" does not
+// contain that of "a/b". The lane keeps members from taking the keys for a lock's, which they would
+// list, and report as stuck while a standby waits.
+func (c *consumer) awaitTurn(ctx context.Context, s *sdk.Session) (*waitqueue.Held, error) {
+	w, err := waitqueue.Enter(ctx, waitqueue.Config{
+		Session: s, Prefix: c.prefix + "turns/" + url.PathEscape(c.name) + "/", Lane: "consumer-", Strict: true,
+	})
+	return turnErrors.Hold(w, err, c.String(), 0)
+}
+
+// runTurn handles messages until ctx ends, the turn is lost or an error is permanent.
+func (c *consumer) runTurn(ctx context.Context, turn *waitqueue.Held) error {
+	receiving, stop := turn.Bind(ctx)
+	defer stop(nil)
+	s, err := newSaver(receiving, c, turn)
+	if err != nil {
+		return c.describe(err)
+	}
+
+	// The handler and the saver outlive ctx, but not the turn.
+	handling, stopHandling := turn.Bind(context.WithoutCancel(ctx))
+	defer stopHandling(nil)
+	saving, stopSaving := turn.Bind(context.WithoutCancel(ctx))
+	defer stopSaving(nil)
+
+	var saveErr error
+	var background sync.WaitGroup
+	background.Go(func() {
+		saveErr = s.run(saving)
+		stop(saveErr)
+	})
+	background.Go(func() {
+		<-receiving.Done()
+		retry.Sleep(handling, c.grace)
+		stopHandling(context.Cause(receiving))
+	})
+
+	stop(c.receive(receiving, handling, s))
+	stopHandling(nil)
+	s.close()
+	defer time.AfterFunc(lastSaveTime, func() { stopSaving(context.DeadlineExceeded) }).Stop()
+	background.Wait()
+
+	if saveErr != nil && ctx.Err() != nil && turn.Err() == nil {
+		c.report(fmt.Errorf("%w; the next subscriber may repeat the last messages", saveErr))
+	}
+	return context.Cause(receiving)
+}
+
+// receive passes messages to the handler until ctx ends or the subscription fails.
+func (c *consumer) receive(ctx, handling context.Context, s *saver) error {
+	var skipTo topiccursor.Position
+	for m, err := range c.Subscribe(ctx, FromCursor(c.name)) {
+		if err != nil {
+			return err
+		}
+		if m.Missed < 0 {
+			skipTo = topiccursor.Position{} // the numbers may have started again
+		} else if skipTo.Covers(m.position()) {
+			continue
+		}
+
+		if !s.reserve(ctx) {
+			break
+		}
+		if skipTo, err = c.process(ctx, handling, m); err != nil {
+			return err
+		}
+		s.record(m)
+	}
+	return context.Cause(ctx)
+}
+
+// process calls the handler until it succeeds, or until another program has moved the cursor past
+// m. In that case it returns the cursor's position.
+func (c *consumer) process(ctx, handling context.Context, m Message) (skipTo topiccursor.Position, err error) {
+	for attempt := 1; handling.Err() == nil && ctx.Err() == nil; attempt++ {
+		err := c.call(handling, m)
+		if err == nil {
+			return skipTo, nil
+		}
+		c.report(fmt.Errorf("topic %s: message %d, attempt %d: %w", c, m.Seq, attempt, err))
+		if !retry.Sleep(ctx, c.retryDelay(attempt)) {
+			break
+		}
+
+		r, err := outcome.Get(ctx, c.client, c.cursor(c.name))
+		if err != nil {
+			return skipTo, c.describe(err)
+		}
+		kv, _ := r.First()
+		if p, err := topiccursor.Parse(kv.Value); err == nil && m.Missed >= 0 && p.Covers(m.position()) {
+			return p, nil
+		}
+	}
+	return skipTo, cmp.Or(context.Cause(ctx), context.Cause(handling))
+}
+
+// call runs the handler and converts a panic into an error.
+func (c *consumer) call(ctx context.Context, m Message) (err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			err = fmt.Errorf("panic: %v\n%s", v, debug.Stack())
+		}
+	}()
+	return c.handle(ctx, m)
+}

@@ -1,0 +1,138 @@
+package topic
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/musterhq/muster/internal/base/chanutil"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/topiccursor"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
+	"github.com/musterhq/muster/sdk"
+)
+
+// maxUnsaved is the number of messages that a crash of a consumer can repeat.
+const maxUnsaved = 100
+
+// A saver writes a consumer's cursor during one turn. It has one write in flight, and the next
+// covers all messages that were handled meanwhile.
+//
+// Each write requires that the turn is held and that the cursor is unchanged, so a delayed request
+// has no effect.
+type saver struct {
+	*consumer
+	turn    *waitqueue.Held
+	slots   chan struct{} // has an element for each message that is being handled or is unsaved
+	handled chan Message  // without their values
+
+	mod    int64                // the cursor's mod revision as last seen; 0 if it does not exist
+	others topiccursor.Position // its position, if another program has written it during this turn
+}
+
+func newSaver(ctx context.Context, c *consumer, turn *waitqueue.Held) (*saver, error) {
+	r, err := outcome.Get(ctx, c.client, c.cursor(c.name))
+	kv, _ := r.First()
+	return &saver{
+		consumer: c, turn: turn, mod: kv.ModRevision,
+		slots: make(chan struct{}, maxUnsaved), handled: make(chan Message, maxUnsaved),
+	}, err
+}
+
+// reserve waits until another message may be handled. It returns false if ctx ends first.
+func (s *saver) reserve(ctx context.Context) bool { return chanutil.Acquire(ctx, s.slots) }
+
+// record schedules the saving of a message for which reserve was called. It does not block.
+func (s *saver) record(m Message) {
+	m.Value = nil
+	s.handled <- m
+}
+
+// close makes run return when it has saved the recorded messages.
+func (s *saver) close() { close(s.handled) }
+
+func (s *saver) run(ctx context.Context) error {
+	for m := range s.handled {
+		more := len(s.handled)
+		for range more {
+			m = <-s.handled
+		}
+		if err := s.save(ctx, m); err != nil {
+			return err
+		}
+		for range 1 + more {
+			<-s.slots
+		}
+	}
+	return nil
+}
+
+// save moves the cursor to m. It waits through an outage and a full store.
+func (s *saver) save(ctx context.Context, m Message) error {
+	backoff := retry.Jittered(time.Second, 10*time.Second)
+	for {
+		err := s.write(ctx, m)
+		if err == nil {
+			return nil
+		}
+		err = fmt.Errorf("topic %s: save message %d: %w", s.consumer, m.Seq, err)
+		if !errors.Is(err, sdk.ErrNoSpace) {
+			return err
+		}
+		s.report(err)
+		if !backoff.Wait(ctx) {
+			return err
+		}
+	}
+}
+
+func (s *saver) write(ctx context.Context, m Message) error {
+	key := s.cursor(s.name)
+	for !s.others.Covers(m.position()) {
+		if s.isForeign(m.History) {
+			return errNewHistory
+		}
+		r, _, err := outcome.WaitTxn(ctx, s.client, sdk.Txn{
+			If:   append(s.turn.Guard(), sdk.CmpMod(key, "=", s.mod)),
+			Then: []sdk.Op{sdk.OpPut(key, m.position().Encode())},
+			Else: []sdk.Op{sdk.OpGet(key)},
+		})
+		if err != nil {
+			return err
+		}
+		if r.Succeeded {
+			s.mod, s.others = r.Header.Revision, topiccursor.Position{}
+			return s.revertIfRestored(ctx, m)
+		}
+
+		kv, _ := r.Results[0].Get.First()
+		if kv.ModRevision == s.mod {
+			return cmp.Or(s.turn.Verify(ctx), turnErrors.Lost) // Verify ends the handler's context
+		}
+		s.mod = kv.ModRevision
+		if s.others, err = topiccursor.Parse(kv.Value); err != nil {
+			s.others = topiccursor.Position{}
+		}
+	}
+	return nil
+}
+
+// revertIfRestored deletes the cursor if the response to its write has revealed a restore, as Save
+// does. The write can succeed because a backup also holds the key of the turn.
+func (s *saver) revertIfRestored(ctx context.Context, m Message) error {
+	if !s.isForeign(m.History) {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastSaveTime)
+	defer cancel()
+	key := s.cursor(s.name)
+	_, _, err := outcome.WaitTxn(ctx, s.client, sdk.Txn{
+		If:   []sdk.Cmp{sdk.CmpMod(key, "=", s.mod)},
+		Then: []sdk.Op{sdk.OpDelete(key)},
+	})
+	return errors.Join(errNewHistory, err)
+}

@@ -45,7 +45,7 @@ type endpoint struct {
 	ejections    int
 	ejectedUntil time.Time // end of the ejection
 	answered     bool      // a request has succeeded
-	onTrial      bool      // see successor
+	pardoned     bool      // a restart has lifted an ejection since the last process that succeeded
 	refusing     bool      // the last request's connection was refused
 	credit       float64   // credit in weighted round robin
 }
@@ -124,15 +124,21 @@ func (e *endpoint) isRefusing() bool {
 	return e.refusing
 }
 
-// successor returns the endpoint of the next process at e's address. If e was ejected without ever
-// having succeeded, the service is in a crash loop. The successor then gets its full traffic, but its
-// first request decides, so that each restart costs a caller one request instead of maxFailures.
+// successor returns the endpoint of the next process at e's address. It starts without penalties,
+// unless e has never succeeded. The service is then in a crash loop, which must not cost a caller
+// maxFailures requests at each restart. So the count of failures goes on, and if an ejection has been
+// lifted in vain already, a further one of minEjection stays.
 func (e *endpoint) successor() *endpoint {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	next := &endpoint{addr: e.addr}
-	if next.onTrial = !e.answered && (e.ejections > 0 || e.onTrial); next.onTrial {
-		next.failures = maxFailures - 1
+	if e.answered {
+		return next
+	}
+
+	next.failures, next.pardoned = min(e.failures, maxFailures-1), e.pardoned || e.ejections > 0
+	if e.pardoned && e.ejections <= 1 && !e.refusing {
+		next.ejectedUntil = e.ejectedUntil
 	}
 	return next
 }

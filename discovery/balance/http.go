@@ -11,9 +11,13 @@ import (
 	"time"
 )
 
-// maxAttempts is the maximum number of instances to which a request is sent. Those that have refused
-// their last connection do not count, because their short ejections often end together.
-const maxAttempts = 3
+const (
+	// maxAttempts is the maximum number of instances to which a request is sent. Those that have refused
+	// their last connection do not count, because their short ejections often end together.
+	maxAttempts = 3
+	// maxDials includes those instances.
+	maxDials = 16
+)
 
 // failureStatuses lists the response statuses that count as failures of an instance.
 var failureStatuses = []int{http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout}
@@ -105,7 +109,7 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 func (t *target) hasOther(tried []*endpoint) bool {
 	g, _ := t.state()
 	isNew := func(e *endpoint) bool { return !slices.Contains(tried, e) }
-	return slices.ContainsFunc(g.endpoints, isNew)
+	return len(tried) < maxDials && slices.ContainsFunc(g.endpoints, isNew)
 }
 
 func closeBody(r *http.Request) {

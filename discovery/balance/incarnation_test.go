@@ -1,6 +1,7 @@
 package balance_test
 
 import (
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
@@ -169,27 +170,50 @@ func TestCrashLoopGetsLessThanItsShare(t *testing.T) {
 	}
 }
 
-func TestEachRestartOfABrokenPrimaryCostsOneCall(t *testing.T) {
+func TestABrokenPrimaryInACrashLoopCostsFewCalls(t *testing.T) {
 	for _, protocol := range protocols {
-		inWorld(t, protocol, "", func(w *world) {
-			w.register(1, 2)
-			w.ejectA()
-			for range 5 {
-				w.a.restart()
-				w.a.restart() // a process that gets no call does not end the trial
-				w.a.failing.Store(true)
-				if got := w.calls(6, ms); got != lost+"bbbbb" {
-					w.Errorf("%s: after a restart, got %s, want one lost call", protocol, got)
+		for _, pause := range []time.Duration{50 * ms, time.Second} {
+			inWorld(t, protocol, "", func(w *world) {
+				w.register(1, 2)
+				var got string
+				for range 20 {
+					w.a.restart()
+					w.a.failing.Store(true)
+					got += w.calls(int(2*time.Second/pause), pause)
 				}
-			}
+				// Five calls eject it, one more after the pardon, and one in every 10 s.
+				if n := strings.Count(got, lost); n > 10 {
+					w.Errorf("%s, a call every %v: lost %d of %d calls", protocol, pause, n, len(got))
+				}
 
-			w.a.restart()
-			w.expectOnly("after the repair", w.calls(3, ms), "a")
-			w.ejectA() // takes five failures again
-			w.a.restart()
-			w.ejectA()
-		})
+				w.a.restart()
+				<-time.After(10 * time.Second)
+				w.expectOnly("after the repair", w.calls(3, ms), "a")
+				w.ejectA() // takes five failures again
+				w.a.restart()
+				w.ejectA()
+			})
+		}
 	}
+}
+
+func TestARequestDialsALimitedNumberOfRefusingInstances(t *testing.T) {
+	inWorld(t, "http", "", func(w *world) {
+		for i := range 40 {
+			h := &host{world: w, name: fmt.Sprint("h", i), addr: fmt.Sprintf("10.0.1.%d:80", i), dialTime: ms}
+			w.more = append(w.more, h)
+			h.start()
+			h.crash()
+			h.register()
+		}
+
+		w.calls(50, ms)
+		began := time.Now()
+		w.call(0)
+		if time.Since(began) > 16*ms {
+			w.Errorf("a request dialed for %v, at 1 ms for each instance", time.Since(began))
+		}
+	})
 }
 
 // An agent's checks can miss a short restart, which then leaves no trace in the registry.

@@ -236,7 +236,7 @@ docs/guides/dns.md lists all names and shows how to set up Unbound, BIND, dnsmas
   dig -p 8600 @127.0.0.1 web.svc.muster.internal SRV`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c.useEndpointVariables(cmd.Flags())
+			c.useEndpointVariables(cmd.Context(), cmd.Flags())
 			return runStandalone(cmd, c, verbose)
 		},
 	}

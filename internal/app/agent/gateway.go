@@ -114,7 +114,7 @@ they accept a list of members.`,
     --endpoints a:2379,b:2379,c:2379`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c.useEndpointVariables(cmd.Flags(), p.listen)
+			c.useEndpointVariables(cmd.Context(), cmd.Flags(), p.listen)
 			if p.domain != "" { // --endpoints is unused and may be empty
 				c.access.Endpoints = []string{registrar.DefaultEndpoint}
 			}

@@ -54,7 +54,7 @@ and that user's keep-alives share a stream. This is the --etcd-listen feature of
     --endpoints a:2379,b:2379,c:2379`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			g.cfg.useEndpointVariables(cmd.Flags(), g.part.listen...)
+			g.cfg.useEndpointVariables(cmd.Context(), cmd.Flags(), g.part.listen...)
 			if err := g.complete(cmd); err != nil {
 				return err
 			}

@@ -49,14 +49,17 @@ func TestAProxyIgnoresEndpointsThatAreMeantForItsClients(t *testing.T) {
 		{"0.0.0.0:23790", "192.0.2.1:2379,https://127.0.0.1:23790", false},
 		{"https://192.0.2.1:23790", "192.0.2.1:23790", false},
 		{"0.0.0.0:23790", "proxies.example:23790", false},
-		{"192.0.2.1:2379", "proxy.example:2379", false},
+		{"192.0.2.1:2379", "http://192.0.2.1:2379/", false},
+		{"0.0.0.0:2379", "localhost:2379", false},
+		{":2379", "127.0.1.1:2379", false},
+		{"192.0.2.1:2379", "192.0.2.2:2379", true},
 		{"unix:///run/proxy.sock", "unix:///run/proxy.sock", false},
 		{"127.0.0.1:23790", "127.0.0.1:2379", true},
 		{"0.0.0.0:2379", "192.0.2.1:2379", true},
 	} {
 		t.Setenv("MUSTER_ENDPOINTS", c.list)
 		s := newConfig()
-		s.useEndpointVariables(new(pflag.FlagSet), c.listen)
+		s.useEndpointVariables(t.Context(), new(pflag.FlagSet), c.listen)
 		if used := slices.Contains(s.access.Endpoints, c.list); used != c.used {
 			t.Errorf("%+v: got the endpoints %v", c, s.access.Endpoints)
 		}

@@ -98,7 +98,7 @@ This page lists the settings of the [server](#server), the [agent](#agent), the 
 A flag overrides an environment variable, which overrides the configuration file, which overrides the default. An empty variable counts
 as unset. A duration may be written as "90s", "2d" or a number of seconds, and a size as "2MiB". Most lists are separated by commas.
 Every daemon but the server uses MUSTER_ENDPOINTS or ETCDCTL_ENDPOINTS in place of the default endpoint 127.0.0.1:2379.
-The gateway and grpc-proxy ignore a list that has their own port, unless they listen on that default.`))
+The gateway and grpc-proxy ignore a list that has their own port, unless that is 2379 on other hosts.`))
 	for _, d := range documentedDaemons {
 		fmt.Fprintf(&b, "## %s\n\nThese are the settings of [`muster %s`](commands.md#muster-%s).\n%s", d.title, d.command, strings.ReplaceAll(d.command, " ", "-"), prose(d.intro))
 		for _, s := range help.Sections(findCommand(t, d.command)) {

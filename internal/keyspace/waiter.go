@@ -14,6 +14,11 @@ const MaxParked = 64 << 10
 // TimerNonce ends the key of a waiter that only keeps a lock taken until its lease expires.
 const TimerNonce = "-0000000000000000"
 
+// OverrunNonce is appended to the key of a lock's holder, to name a marker on the same lease. The
+// marker says that the holder is a job of "ctl lock --min-hold" that has outlasted that time. To
+// clients and earlier releases, it is a waiter that leaves with the holder's lease.
+const OverrunNonce = "-ffffffffffffffff"
+
 // WaiterLease returns the lease ID contained in the name of a waiter's key, which has the form
 // NAME/LEASE or NAME/LEASE-NONCE. It returns zero for other keys. A key that is attached to a
 // different lease may be moved back to this lease even while the store is full.

@@ -154,7 +154,7 @@ func (r *reader) lock(name string) lockEntry {
 	holders := slices.DeleteFunc(slices.Clone(line.Places[:n]), line.IsNested)
 	l := lockEntry{
 		Name: []byte(name), Kind: line.Kind(),
-		HolderCount: len(holders), WaiterCount: int(r.count(explain.WaitQueueKeys(name))) - n,
+		HolderCount: len(holders), WaiterCount: int(line.Waiters(r.count(explain.WaitQueueKeys(name)))),
 		Holders: show(holders), Waiters: show(line.Places[n:]),
 	}
 	if l.Kind == "semaphore" {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -126,11 +127,33 @@ func (h *holder) useForAtLeast(ctx context.Context, l *lock.Lock, d time.Duratio
 		}
 	}
 	if err == nil {
+		marking, stop := context.WithCancel(context.WithoutCancel(ctx)) // the job may ignore a signal
+		var marker sync.WaitGroup
+		marker.Go(func() { h.markOverrun(marking, l, d) })
 		err = h.use(ctx, l)
+		stop()
+		marker.Wait()
 	}
 	if !h.used || errors.Is(err, errNotStarted) {
 		// Let a later host run the job. If this fails, the lease expires.
 		_ = h.client.Revoke(context.WithoutCancel(ctx), timer.Lease())
 	}
 	return err
+}
+
+// markOverrun waits for d, and then marks the holder of l for the members' metrics. The runs that a
+// hung job keeps out do not wait, so without the marker it would look like a daemon. The job must
+// not depend on the marker, so markOverrun retries silently until ctx ends.
+func (h *holder) markOverrun(ctx context.Context, l *lock.Lock, d time.Duration) {
+	if !retry.Sleep(ctx, d) {
+		return
+	}
+
+	put := sdk.OpPut(l.Key()+keyspace.OverrunNonce, nil, sdk.WithLease(keyspace.WaiterLease(l.Key())))
+	for backoff := retry.Jittered(time.Second, time.Minute); ; {
+		_, err := h.client.Txn(ctx, sdk.Txn{If: l.Guard(), Then: []sdk.Op{put}})
+		if err == nil || !backoff.Wait(ctx) {
+			return
+		}
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -56,6 +57,32 @@ func TestRoutineOperations(t *testing.T) {
 				job.interrupt()
 				job.wait()
 			}
+		},
+		"only a job that outlasts --min-hold is marked": func(r jobRig) {
+			var jobs []*running
+			for _, args := range []string{"daemon --no-wait", "early --min-hold 1h", "late --min-hold 1s"} {
+				job := r.start("lock overrun/"+args, "echo ready; exec sleep 600")
+				job.awaitOutput("ready")
+				jobs = append(jobs, job)
+			}
+			var keys string
+			cluster.Eventually(r.T, testTimeout, 50*time.Millisecond, "a job is marked", func() bool {
+				c := r.start("get overrun/ --prefix --keys-only", "")
+				c.wait()
+				keys = c.out.String()
+				return strings.Contains(keys, keyspace.OverrunNonce)
+			})
+			if strings.Index(keys, keyspace.OverrunNonce) < strings.Index(keys, "overrun/late/") {
+				r.Errorf("the keys are %q; want a marker only for the late job", keys)
+			}
+
+			waiter := r.start("lock overrun/late", "echo ran")
+			for _, job := range jobs {
+				job.interrupt()
+				job.wait()
+			}
+			waiter.awaitOutput("ran")
+			waiter.wait()
 		},
 		"a huge TTL is rejected": func(r jobRig) {
 			for _, command := range []string{"lock huge", "elect huge value"} {

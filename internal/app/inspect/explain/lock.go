@@ -5,10 +5,12 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // A lockBuilder builds a timeline by replaying the changes of a wait queue.
@@ -72,6 +74,7 @@ func (s *lockBuilder) replay(changes []change) {
 		case c.deleted() && held[c.key()]:
 			e := s.releaseEvent(c)
 			s.Events, s.loss = append(s.Events, e), &e
+		case strings.HasSuffix(c.key(), keyspace.OverrunNonce): // not a waiter
 		case c.deleted():
 			s.Events = append(s.Events, s.departure(c))
 		case c.old == nil:

@@ -59,6 +59,10 @@ type WaitQueue struct {
 	Name   string
 	Places []mvcc.Record // in the order of arrival
 	Limit  int           // a semaphore's limit, read from the key that equals Name
+	// Overrun is set if the holder is a job of "ctl lock --min-hold" that has outlasted that time.
+	Overrun bool
+
+	markers int64 // keys that are left out of Places; see keyspace.OverrunNonce
 }
 
 // WaitQueueKeys returns the key range of the named wait queue.
@@ -75,8 +79,27 @@ func ReadWaitQueue(at *mvcc.Moment, name string, readable func(interval.Range) b
 	if readable(interval.Point([]byte(name))) {
 		l.Limit = intValue(at.Get([]byte(name)))
 	}
+	l.dropOverrunMarker()
 	return l, nil
 }
+
+// dropOverrunMarker removes the holder's marker from Places, because it is not another client. A
+// marker whose holder is gone stays, because it blocks the lock.
+func (l *WaitQueue) dropOverrunMarker() {
+	if len(l.Places) < 2 {
+		return
+	}
+
+	marker := string(l.Places[0].Key()) + keyspace.OverrunNonce
+	if i := slices.IndexFunc(l.Places, func(p mvcc.Record) bool { return string(p.Key()) == marker }); i > 0 {
+		l.Places, l.markers = slices.Delete(l.Places, i, i+1), 1
+		l.Overrun = l.Mode(l.Places[0]) == "" && !l.IsNested(l.Places[0])
+	}
+}
+
+// Waiters returns the number of waiters, given the number of keys in [WaitQueueKeys]. It also works
+// after [ErrLongLine].
+func (l *WaitQueue) Waiters(keys int64) int64 { return keys - l.markers - int64(l.Holders()) }
 
 // intValue returns a record's value as a positive integer, or 0.
 func intValue(r mvcc.Record) int {

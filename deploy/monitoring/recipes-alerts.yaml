@@ -34,6 +34,34 @@ groups:
           summary: "An item of {{ $labels.queue }} has been {{ $labels.state }} for {{ $value | humanizeDuration }}"
           description: "If the item is ready, the workers do not keep up. If it is claimed, its worker may hang."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#alerts-for-queues-topics-and-locks
+      - alert: MusterItemKeepsFailing
+        # Each retry resets the age that MusterQueueSlow reads.
+        expr: |
+          max by (job, queue) (
+            muster_queue_retrying_seconds > 3600 and on (job, instance) etcd_server_has_leader == 1
+          )
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "An item of {{ $labels.queue }} has been retried for {{ $value | humanizeDuration }}"
+          description: "The workers' logs say why it fails. Repair them, or limit the attempts."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musteritemkeepsfailing
+      - alert: MusterCursorStalled
+        # A busy subscriber may always have a lag, but its cursor moves. The lag must be as old as
+        # the position, or the first message after a quiet time would look overdue.
+        expr: |
+          max by (job, topic, cursor) (
+            muster_topic_cursor_lag > 0
+              and muster_topic_cursor_lag offset 1h > 0
+              and muster_topic_cursor_position == muster_topic_cursor_position offset 1h
+              and on (job, instance) etcd_server_has_leader == 1
+          )
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cursor {{ $labels.cursor }} of {{ $labels.topic }} has stopped, with a lag of {{ $value }}"
+          description: "Start or repair the subscriber. Delete the cursor if it is no longer used."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#mustercursorstalled
       - alert: MusterCursorOvertaken
         expr: |
           max by (job, topic, cursor) (
@@ -61,6 +89,18 @@ groups:
           summary: "The lock {{ $labels.lock }} has waiters, and a holder from {{ $value | humanizeDuration }} ago"
           description: "Run muster ctl explain lock {{ $labels.lock }} to see the holder."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#alerts-for-queues-topics-and-locks
+      - alert: MusterCronJobStuck
+        # Later runs exit instead of waiting, so MusterLockStuck does not see them.
+        expr: |
+          max by (job, lock) (
+            muster_lock_job_seconds > 21600 and on (job, instance) etcd_server_has_leader == 1
+          )
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A job has held {{ $labels.lock }} for {{ $value | humanizeDuration }}, so later runs are skipped"
+          description: "Run muster ctl explain lock {{ $labels.lock }} to see the holder, and stop the job."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#mustercronjobstuck
       # A vacant election has no keys and hence no series, so a rule must name it. The series
       # appears a minute after the first candidate.
       # - alert: SchedulerHasNoLeader

@@ -63,3 +63,82 @@ tests:
       - expr: count by (lock) (ALERTS{alertname="MusterLockStuck",alertstate="firing"})
         eval_time: 20m
         exp_samples: [{labels: '{lock="deploy"}', value: 1}]
+
+  - name: a cron job hangs
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="muster",instance="m1"}', values: 1x120}
+      - {series: 'muster_lock_held_seconds{job="muster",instance="m1",lock="hung",kind="lock"}', values: 18000+60x120}
+      - {series: 'muster_lock_waiters{job="muster",instance="m1",lock="hung"}', values: 0x120}
+      - {series: 'muster_lock_job_seconds{job="muster",instance="m1",lock="hung"}', values: 18000+60x120}
+      # A job that takes five hours, and a daemon.
+      - {series: 'muster_lock_held_seconds{job="muster",instance="m1",lock="long",kind="lock"}', values: 14400+60x60 stale}
+      - {series: 'muster_lock_waiters{job="muster",instance="m1",lock="long"}', values: 0x60 stale}
+      - {series: 'muster_lock_job_seconds{job="muster",instance="m1",lock="long"}', values: 14400+60x60 stale}
+      - {series: 'muster_lock_held_seconds{job="muster",instance="m1",lock="daemon",kind="lock"}', values: 900000+60x120}
+      - {series: 'muster_lock_waiters{job="muster",instance="m1",lock="daemon"}', values: 0x120}
+      # m2 is cut off.
+      - {series: 'etcd_server_has_leader{job="muster",instance="m2"}', values: 0x120}
+      - {series: 'muster_lock_job_seconds{job="muster",instance="m2",lock="long"}', values: 30000+60x120}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 70m, exp_samples: []}
+      # Nothing else has fired at any time.
+      - expr: count by (alertname, lock) (last_over_time(ALERTS{alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{alertname="MusterCronJobStuck",lock="hung"}', value: 1}]
+      - expr: count(ALERTS{alertname="MusterCronJobStuck",alertstate="firing"})
+        eval_time: 2h
+        exp_samples: [{labels: '{}', value: 1}]
+
+  - name: a cursor stops
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="muster",instance="m1"}', values: 1x120}
+      # This subscriber died before its first message, and nothing more is published.
+      - {series: 'muster_topic_cursor_lag{job="muster",instance="m1",topic="t",cursor="dead"}', values: 1x120}
+      - {series: 'muster_topic_cursor_position{job="muster",instance="m1",topic="t",cursor="dead"}', values: 0x120}
+      # This one keeps a constant distance.
+      - {series: 'muster_topic_cursor_lag{job="muster",instance="m1",topic="t",cursor="busy"}', values: 500x120}
+      - {series: 'muster_topic_cursor_position{job="muster",instance="m1",topic="t",cursor="busy"}', values: 0+100x120}
+      - {series: 'muster_topic_cursor_lag{job="muster",instance="m1",topic="t",cursor="idle"}', values: 0x120}
+      - {series: 'muster_topic_cursor_position{job="muster",instance="m1",topic="t",cursor="idle"}', values: 7x120}
+      # After a quiet time, this one takes half an hour for a message.
+      - {series: 'muster_topic_cursor_lag{job="muster",instance="m1",topic="t",cursor="woken"}', values: 0x80 1x30 0x8}
+      - {series: 'muster_topic_cursor_position{job="muster",instance="m1",topic="t",cursor="woken"}', values: 7x111 8x8}
+      # This one runs every hour.
+      - {series: 'muster_topic_cursor_lag{job="muster",instance="m1",topic="t",cursor="hourly"}', values: 1+1x59 1+1x59 1}
+      - {series: 'muster_topic_cursor_position{job="muster",instance="m1",topic="t",cursor="hourly"}', values: 0x59 60x59 120}
+      # m2 is cut off.
+      - {series: 'etcd_server_has_leader{job="muster",instance="m2"}', values: 0x120}
+      - {series: 'muster_topic_cursor_lag{job="muster",instance="m2",topic="t",cursor="busy"}', values: 500x120}
+      - {series: 'muster_topic_cursor_position{job="muster",instance="m2",topic="t",cursor="busy"}', values: 0x120}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 70m, exp_samples: []}
+      # Nothing else has fired at any time.
+      - expr: count by (alertname, topic, cursor) (last_over_time(ALERTS{alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{alertname="MusterCursorStalled",topic="t",cursor="dead"}', value: 1}]
+      - expr: count(ALERTS{alertname="MusterCursorStalled",alertstate="firing"})
+        eval_time: 2h
+        exp_samples: [{labels: '{}', value: 1}]
+
+  - name: an item is retried for ever
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="muster",instance="m1"}', values: 1x120}
+      - {series: 'muster_queue_retrying_seconds{job="muster",instance="m1",queue="broken"}', values: 0+60x120}
+      # Some item is always being retried, but each one ends.
+      - {series: 'muster_queue_retrying_seconds{job="muster",instance="m1",queue="flaky"}', values: 0+60x40 0+60x40 0+60x38}
+      - {series: 'muster_queue_items{job="muster",instance="m1",queue="later",state="delayed"}', values: 1x120}
+      # m2 is cut off.
+      - {series: 'etcd_server_has_leader{job="muster",instance="m2"}', values: 0x120}
+      - {series: 'muster_queue_retrying_seconds{job="muster",instance="m2",queue="flaky"}', values: 0+60x120}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 70m, exp_samples: []}
+      # Nothing else has fired at any time.
+      - expr: count by (alertname, queue) (last_over_time(ALERTS{alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{alertname="MusterItemKeepsFailing",queue="broken"}', value: 1}]
+      - expr: count(ALERTS{alertname="MusterItemKeepsFailing",alertstate="firing"})
+        eval_time: 2h
+        exp_samples: [{labels: '{}', value: 1}]

@@ -62,6 +62,7 @@ type API struct {
 	samples     sampler
 	recipes     recipeIndex
 	pager       pager
+	retries     retryTracker
 	hosts       hosts.Index
 	unwell      problem.Index
 	surveys     surveyor

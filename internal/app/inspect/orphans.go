@@ -1,7 +1,6 @@
 package inspect
 
 import (
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -99,7 +98,5 @@ func isLastAttempt(key string, claim mvcc.Record) bool {
 	if err != nil || limit <= 0 || strings.HasPrefix(item, offerPrefix) {
 		return false
 	}
-	var attempts int
-	_, err = fmt.Sscanf(string(claim.Value()), "1 %d", &attempts)
-	return err == nil && attempts >= limit
+	return attemptsOf(claim) >= limit
 }

@@ -11,16 +11,19 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	dto "github.com/prometheus/client_model/go"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/recipes/queue"
+	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -37,7 +40,8 @@ func TestPromtoolPassesTheRecipeAlerts(t *testing.T) {
 // startPrometheus scrapes m, and evaluates the optional rules with durations of a few seconds. It
 // returns a function that lists the alerts that have fired so far.
 func startPrometheus(t *testing.T, m *member) (fired func() []string) {
-	shorten := strings.NewReplacer("for: 15m", "for: 3s", "> 60\n", "> 1\n", "> 86400\n", "> 1\n")
+	shorten := strings.NewReplacer("for: 15m", "for: 3s", "> 60\n", "> 1\n", "> 86400\n", "> 1\n",
+		"> 21600", "> 1", "retrying_seconds > 3600", "retrying_seconds > 1", "offset 1h", "offset 1s")
 	dir, addr := t.TempDir(), cluster.FreeAddr(t)
 	for name, text := range map[string]string{
 		"rules.yaml": shorten.Replace(string(must(os.ReadFile(monitoring + "recipes-alerts.yaml")))),
@@ -69,7 +73,7 @@ scrape_configs: [{job_name: muster, static_configs: [{targets: [%q]}]}]`, string
 		}
 		_ = json.NewDecoder(r.Body).Decode(&answer) // not JSON while Prometheus starts
 		for _, s := range answer.Data.Result {
-			alerts = append(alerts, s.Metric["alertname"]+":"+s.Metric["queue"]+s.Metric["lock"])
+			alerts = append(alerts, s.Metric["alertname"]+":"+s.Metric["queue"]+s.Metric["lock"]+s.Metric["cursor"])
 		}
 		slices.Sort(alerts)
 		return alerts
@@ -87,8 +91,9 @@ func TestPrometheusFiresOnlyForStalledWork(t *testing.T) {
 	defer c.Close()
 	a.member.ExportNamed(func(context.Context) []*dto.MetricFamily {
 		s := recipeScrape{API: a, r: a.readEverything()}
-		queues, _ := a.recipes.names(s.r)
-		return append(s.queueSeries(queues), s.lockSeries(0)...) // so that no lock must wait for minLockAge
+		queues, topics := a.recipes.names(s.r)
+		locks := s.lockSeries(0) // so that no lock must wait for minLockAge
+		return slices.Concat(s.queueSeries(queues), s.topicSeries(topics), locks)
 	})
 
 	// The healthy cases begin first, so that they would fire no later than the stalled ones.
@@ -98,14 +103,36 @@ func TestPrometheusFiresOnlyForStalledWork(t *testing.T) {
 	defer worker.Close()
 	must(worker.Claim(ctx))
 	must(queue.New(c, "later").Put(ctx, queue.Message{Delay: time.Hour}))
+	m.putAll("news/tail", `{"seq":1,"bytes":1,"cut":1}`, "news/log/1", "m", "news/cursors/current", "1 1")
+	consuming, stop := context.WithCancel(ctx)
+	var replicas sync.WaitGroup
+	defer replicas.Wait()
+	defer stop()
+	for range 2 {
+		replicas.Go(func() {
+			topic.New(c, "orders").Consume(consuming, "tax", func(context.Context, topic.Message) error { return nil })
+		})
+	}
+	cluster.Eventually(t, time.Minute, 10*time.Millisecond, "a replica waits for its turn", func() bool {
+		return a.readEverything().count(prefix("orders/turns/")) == 2
+	})
+	holder := must(m.Grant(ctx, 600)).ID
+	m.put(fmt.Sprintf("daemon/%x", holder), "", clientv3.WithLease(holder))
 	for range 2 {
 		lease := must(m.Grant(ctx, 600)).ID
 		m.put(fmt.Sprintf("boss/%x", lease), "me", clientv3.WithLease(lease))
 		m.put(fmt.Sprintf("stuck/%x", lease), "", clientv3.WithLease(lease))
 	}
 	must(queue.New(c, "forgotten").Put(ctx, queue.Message{}))
+	m.putAll("news/cursors/stopped", "0 1")
+	m.putAll("failing/items/"+itemID(7, 1), "", "failing/held/time/1/"+itemID(7, 1), `1 3 0 "" `,
+		"failing/marks/time/1", "")
+	for _, nonce := range []string{"", keyspace.OverrunNonce} {
+		m.put(fmt.Sprintf("cron/%x%s", holder, nonce), "", clientv3.WithLease(holder))
+	}
 
 	fired := startPrometheus(t, m)
-	cluster.Eventually(t, time.Minute, 100*time.Millisecond, "alerts fire", func() bool { return len(fired()) >= 2 })
-	expect(t, "[MusterLockStuck:stuck MusterQueueUnattended:forgotten]", fired())
+	cluster.Eventually(t, time.Minute, 100*time.Millisecond, "alerts fire", func() bool { return len(fired()) >= 5 })
+	expect(t, "[MusterCronJobStuck:cron MusterCursorStalled:stopped MusterItemKeepsFailing:failing "+
+		"MusterLockStuck:stuck MusterQueueUnattended:forgotten]", fired())
 }

@@ -88,8 +88,12 @@ func (s recipeScrape) queueSeries(names []string) []*dto.MetricFamily {
 	oldest := ops.NewGauges("muster_queue_oldest_seconds",
 		"Longest time for which an item has been ready or claimed, without any delay. Absent if no item is.",
 		"queue", "state")
+	var unfinished []string
 	for _, q := range keepLargest(queues, s.omitted, "queue") {
 		e := q.value
+		if e.Ready+e.Claimed+e.Delayed > 0 {
+			unfinished = append(unfinished, q.name)
+		}
 		items.Add(int(e.Ready), q.name, "ready")
 		items.Add(int(e.Claimed), q.name, "claimed")
 		items.Add(int(e.Delayed), q.name, "delayed")
@@ -102,7 +106,13 @@ func (s recipeScrape) queueSeries(names []string) []*dto.MetricFamily {
 			oldest.Add(int(s.age(s.r.claimedSince(q.name)).Seconds()), q.name, "claimed")
 		}
 	}
-	return []*dto.MetricFamily{items.Family, consumers.Family, oldest.Family}
+
+	retrying := ops.NewGauges("muster_queue_retrying_seconds",
+		"Time for which one item has been seen at its third or a later attempt. Absent if no item is.", "queue")
+	for name, d := range s.retries.measure(s.r, unfinished, s.age) {
+		retrying.Add(int(d.Seconds()), name)
+	}
+	return []*dto.MetricFamily{items.Family, consumers.Family, oldest.Family, retrying.Family}
 }
 
 func (s recipeScrape) topicSeries(names []string) []*dto.MetricFamily {
@@ -121,40 +131,52 @@ func (s recipeScrape) topicSeries(names []string) []*dto.MetricFamily {
 	}
 
 	messages := ops.NewGauges("muster_topic_messages", "Messages that a topic retains.", "topic")
-	type cursor struct{ topic, name string }
+	type cursor struct {
+		topic, name string
+		seq         int64
+	}
 	var cursors []candidate[cursor]
 	for _, t := range keepLargest(topics, s.omitted, "topic") {
 		messages.Add(int(t.value.Messages), t.name)
 		for _, c := range t.value.Cursors {
 			name := t.name + "/" + string(c.Name)
-			cursors = append(cursors, candidate[cursor]{name, c.Lag, cursor{t.name, name[len(t.name)+1:]}})
+			cursors = append(cursors, candidate[cursor]{name, c.Lag, cursor{t.name, name[len(t.name)+1:], c.Seq}})
 		}
 	}
 
 	lag := ops.NewGauges("muster_topic_cursor_lag",
 		"Messages published after a cursor's position, including those that were trimmed.", "cursor", "topic")
+	position := ops.NewGauges("muster_topic_cursor_position",
+		"Sequence number of the last message that a cursor has passed.", "cursor", "topic")
 	for _, c := range keepLargest(cursors, s.omitted, "cursor") {
 		lag.Add(int(c.size), c.value.name, c.value.topic)
+		position.Add(int(c.value.seq), c.value.name, c.value.topic)
 	}
-	return []*dto.MetricFamily{messages.Family, lag.Family}
+	return []*dto.MetricFamily{messages.Family, lag.Family, position.Family}
 }
 
 // lockSeries returns the series of the locks whose oldest key has at least the age minAge.
 func (s recipeScrape) lockSeries(minAge time.Duration) []*dto.MetricFamily {
 	type lock struct {
-		kind string
-		age  time.Duration // 0 if the waiters are too many to read
+		kind    string
+		age     time.Duration // 0 if the waiters are too many to read
+		waiters int64
+		overrun bool
 	}
 	var locks []candidate[lock]
 	for _, name := range s.keepReadable(s.r.lockNames()) {
 		line, err := explain.ReadWaitQueue(s.r.at, name, s.r.readable)
-		l := lock{kind: line.Kind()}
+		l := lock{kind: line.Kind(), overrun: line.Overrun}
 		if len(line.Places) > 0 {
 			l.age = s.age(line.Places[0].CreateRevision())
 		}
 		if err != nil || l.age >= minAge {
-			waiters := s.r.at.Count(explain.WaitQueueKeys(name)) - int64(line.Holders())
-			locks = append(locks, candidate[lock]{name, waiters, l})
+			l.waiters = line.Waiters(s.r.at.Count(explain.WaitQueueKeys(name)))
+			size := l.waiters
+			if l.overrun {
+				size++ // the runs that are skipped do not wait, but matter as much
+			}
+			locks = append(locks, candidate[lock]{name, size, l})
 		}
 	}
 
@@ -162,11 +184,16 @@ func (s recipeScrape) lockSeries(minAge time.Duration) []*dto.MetricFamily {
 		"Time since a lock's oldest holder began to wait, by kind: lock, rwlock, semaphore or election.",
 		"kind", "lock")
 	waiters := ops.NewGauges("muster_lock_waiters", "Clients that wait for a lock or an election.", "lock")
+	job := ops.NewGauges("muster_lock_job_seconds",
+		`Time since "ctl lock --min-hold" acquired a lock. Absent unless it has outlasted that minimum.`, "lock")
 	for _, l := range keepLargest(locks, s.omitted, "lock") {
-		waiters.Add(int(l.size), l.name)
+		waiters.Add(int(l.value.waiters), l.name)
+		if l.value.overrun {
+			job.Add(int(l.value.age.Seconds()), l.name)
+		}
 		if l.value.age > 0 {
 			held.Add(int(l.value.age.Seconds()), l.value.kind, l.name)
 		}
 	}
-	return []*dto.MetricFamily{held.Family, waiters.Family}
+	return []*dto.MetricFamily{held.Family, waiters.Family, job.Family}
 }

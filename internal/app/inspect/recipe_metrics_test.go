@@ -13,6 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/app/inspect/explain"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
@@ -91,6 +93,8 @@ queue_items{queue="a/q",state="delayed"} 1
 queue_items{queue="a/q",state="ready"} 2
 topic_cursor_lag{cursor="ahead",topic="a/t"} 0
 topic_cursor_lag{cursor="slow",topic="a/t"} 4
+topic_cursor_position{cursor="ahead",topic="a/t"} 9
+topic_cursor_position{cursor="slow",topic="a/t"} 0
 topic_messages{topic="a/t"} 3`, strings.Join(ann.scrape("queue_c", "queue_i", "topic_", "names_"), "\n"))
 	expect(t, "1 2 0", len(ann.scrape("queue_o")), len(root.scrape("queue_o")), len(m.scrape("queue_", "topic_")))
 
@@ -122,7 +126,7 @@ func TestAScrapeShowsOnlyTheLargest(t *testing.T) {
 
 	expect(t, `[names_omitted{kind="cursor"} 1 names_omitted{kind="queue"} 3 names_omitted{kind="topic"} 3]`,
 		m.scrape("names_"))
-	expect(t, "3000", len(m.scrape("queue_consumers", "topic_")))
+	expect(t, "4000", len(m.scrape("queue_consumers", "topic_")))
 	expect(t, "2", len(m.scrape(`queue_consumers{queue="z"}`, `topic_cursor_lag{cursor="z"`)))
 	e := get[topicList](m, "topics?prefix=z").Topics[0]
 	expect(t, "1001 50 z", e.CursorCount, len(e.Cursors), string(e.Cursors[0].Name))
@@ -198,6 +202,44 @@ func TestOnlyOldLocksHaveSeries(t *testing.T) {
 	}
 	slices.Sort(got)
 	expect(t, "[a/boss:election a/lock:lock] 2", got, families[1].GetMetric()[0].GetGauge().GetValue())
+}
+
+func TestAnOverrunMarkerIsNoWaiter(t *testing.T) {
+	t.Parallel()
+	m, a := startWithAPI(t)
+	hold := func(name string, nonces ...string) clientv3.LeaseID {
+		lease := must(m.Grant(t.Context(), 600)).ID
+		for _, nonce := range nonces {
+			m.put(fmt.Sprintf("%s/%x%s", name, lease, nonce), "", clientv3.WithLease(lease))
+		}
+		return lease
+	}
+	hung := hold("a/hung", "", keyspace.OverrunNonce)
+	hold("a/slash/", "", keyspace.OverrunNonce)
+	hold("a/outer/inner", "", keyspace.OverrunNonce)
+	hold("a/outer", "")
+	hold("a/daemon", "")
+	hold("a/finished", keyspace.TimerNonce)
+	hold("b/hung", "", keyspace.OverrunNonce)
+
+	v := a.node.View()
+	families := recipeScrape{API: a, r: currentReader(v, v.PermitReads("a/"), false)}.lockSeries(0)
+	var waitedFor, jobs []string
+	for _, s := range families[1].GetMetric() {
+		if s.GetGauge().GetValue() != 0 {
+			waitedFor = append(waitedFor, s.GetLabel()[0].GetValue())
+		}
+	}
+	for _, s := range families[2].GetMetric() {
+		jobs = append(jobs, s.GetLabel()[0].GetValue())
+	}
+	slices.Sort(jobs)
+	expect(t, "[a/outer] [a/hung a/outer/inner a/slash]", waitedFor, jobs)
+
+	l := get[lockList](m, "locks?prefix=a/hung").Locks[0]
+	expect(t, "lock 1 0 0", l.Kind, l.HolderCount, l.WaiterCount, len(l.Waiters))
+	must(m.Revoke(t.Context(), hung))
+	expect(t, "2", len(get[explain.Timeline](m, "explain/lock?name=a/hung").Events))
 }
 
 // BenchmarkScrape times a scrape of 1,000 queues with 100,000 items, and 1,000 topics with a cursor

@@ -1,0 +1,105 @@
+package inspect
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/recipes/queue"
+	"github.com/musterhq/muster/sdk"
+)
+
+func TestOnlyAnItemThatKeepsFailingHasASeries(t *testing.T) {
+	t.Parallel()
+	m, ctx := startMember(t), t.Context()
+	c := must(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
+	defer c.Close()
+	session := must(sdk.NewSession(ctx, c))
+	fail := func(name string, delays ...time.Duration) {
+		q := queue.New(c, name)
+		must(q.Put(ctx, queue.Message{}, queue.Message{Delay: time.Hour}))
+		worker := must(q.Join(ctx, session))
+		defer worker.Close()
+		for _, delay := range delays {
+			if err := must(worker.Claim(ctx)).Nack(ctx, delay, "failed"); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	fail("a/postponed", time.Hour)
+	fail("a/dead", make([]time.Duration, queue.DefaultMaxAttempts)...)
+	fail("a/delayed", 0, 0, time.Hour)
+	fail("a/ready", 0, 0, 0)
+	fail("b/ready", 0, 0, 0)
+
+	root, ann := m.enableUsers("a/")
+	expect(t, "3 2", len(root.scrape("queue_retrying")), len(ann.scrape("queue_retrying")))
+	for _, name := range []string{"a/delayed", "a/ready"} {
+		expect(t, "1", len(ann.scrape(fmt.Sprintf("queue_retrying_seconds{queue=%q}", name))))
+	}
+}
+
+func TestARetriedItemIsFollowedUntilItEnds(t *testing.T) {
+	t.Parallel()
+	m, a := startWithAPI(t)
+	put := func(place string, n, attempts int) {
+		m.putAll("q/items/"+itemID(7, n), "", "q/"+place+itemID(7, n), fmt.Sprintf(`1 %d 0 "" `, attempts))
+	}
+	remove := func(place string, n int) { must(m.Delete(t.Context(), "q/"+place+itemID(7, n))) }
+	// An item that this scrape finds has the given age. One that is followed keeps its earlier age.
+	hours := func(found time.Duration) int {
+		age := func(int64) time.Duration { return found * time.Hour }
+		return int(a.retries.measure(a.readEverything(), []string{"q"}, age)["q"].Hours())
+	}
+
+	put("held/time/1/", 1, 3)
+	expect(t, "1", hours(1))
+	remove("held/time/1/", 1)
+	put("held/work/1/=s+", 1, 4)
+	put("held/work/1/=s+", 2, 9)
+	expect(t, "1", hours(2))
+
+	remove("held/work/1/=s+", 1)
+	remove("items/", 1)
+	expect(t, "3", hours(3))
+	expect(t, "3", hours(4))
+
+	// The item dies and is replayed between two scrapes.
+	remove("held/work/1/=s+", 2)
+	put("dead/", 2, 10)
+	remove("dead/", 2)
+	put("ready/", 2, 0)
+	expect(t, "0", hours(5))
+
+	put("ready/", 2, 3)
+	expect(t, "6", hours(6))
+	remove("ready/", 2)
+	put("dead/", 2, 10)
+	expect(t, "0", hours(7))
+
+	must(m.Delete(t.Context(), "q/", clientv3.WithPrefix()))
+	a.retries.measure(a.readEverything(), nil, a.age)
+	expect(t, "0", len(a.retries.queues))
+}
+
+func TestTheSearchForRetriesContinuesInTheNextScrape(t *testing.T) {
+	t.Parallel()
+	m, a := startWithAPI(t)
+	names := make([]string, maxExported)
+	for i := range names {
+		names[i] = fmt.Sprint("q", i)
+	}
+	pairs := []string{"q0/items/" + itemID(7, 0), "", "q0/held/time/2/" + itemID(7, 0), `1 3 0 "" `}
+	for n := range 2 * maxHeldPerScrape / len(names) {
+		pairs = append(pairs, "q0/held/time/1/"+itemID(8, n), emptyItem)
+	}
+	m.putAll(pairs...)
+
+	var found []int
+	for range 4 {
+		found = append(found, len(a.retries.measure(a.readEverything(), names, a.age)))
+	}
+	expect(t, "[0 0 1 1]", found)
+}

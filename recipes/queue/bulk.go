@@ -39,22 +39,33 @@ type move struct {
 	to    string // ready, dead or nowhere
 	state state
 	owner string // if set, a key that must not exist
+
+	spread bool  // the item should become ready after a random delay
+	delay  int64 // if set, the lease until whose end the item is held
 }
+
+// A sendFunc runs a transaction of moves.
+type sendFunc func(sdk.Txn) error
 
 // nowhere is the destination of an item that is deleted.
 const nowhere = ""
 
 func (q *Queue) moveOp(m move) sdk.Op {
 	id := base(m.from.Key)
-	arrive := sdk.OpDelete(q.key(items, id))
-	if m.to != nowhere {
-		arrive = sdk.OpPut(q.key(m.to, id), m.state.encode())
-	}
-
 	t := sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpMod(m.from.Key, "=", m.from.ModRevision)},
-		Then: []sdk.Op{sdk.OpDelete(m.from.Key), arrive},
+		Then: []sdk.Op{sdk.OpDelete(m.from.Key)},
 	}
+	switch {
+	case m.to == nowhere:
+		t.Then = append(t.Then, sdk.OpDelete(q.key(items, id)))
+	case m.delay != 0:
+		marker, op := q.delayMarker(m.delay)
+		t.Then = append(t.Then, op, sdk.OpPut(q.key(held, marker, "/", id), m.state.encode()))
+	default:
+		t.Then = append(t.Then, sdk.OpPut(q.key(m.to, id), m.state.encode()))
+	}
+
 	if m.owner != "" {
 		t.If = append(t.If, sdk.CmpCreate(m.owner, "=", 0))
 	}
@@ -63,7 +74,7 @@ func (q *Queue) moveOp(m move) sdk.Op {
 
 // moveAll passes the moves to send, in transactions with one nested transaction for each. It splits
 // a transaction that the member refuses as too large.
-func (q *Queue) moveAll(moves []move, send func(sdk.Txn) error) error {
+func (q *Queue) moveAll(moves []move, send sendFunc) error {
 	for limit := bulkLen; len(moves) > 0; {
 		t := q.packMoves(moves[:min(limit, len(moves))])
 		switch err := send(t); {
@@ -84,14 +95,15 @@ func (q *Queue) moveAll(moves []move, send func(sdk.Txn) error) error {
 
 // packMoves returns a transaction for as many of the first moves as fit, and at least one.
 func (q *Queue) packMoves(moves []move) (t sdk.Txn) {
-	packed, size := map[string]bool{}, 0 // a transaction may write each key only once
+	// A transaction may write each key only once, including the marker of a delay.
+	packed, delays, size := map[string]bool{}, map[int64]bool{}, 0
 	for i, m := range moves {
 		id := base(m.from.Key)
 		size += len(m.from.Value)
-		if packed[id] || (i > 0 && size > batchBytes) {
+		if packed[id] || delays[m.delay] || (i > 0 && size > batchBytes) {
 			break
 		}
-		packed[id] = true
+		packed[id], delays[m.delay] = true, m.delay != 0
 		t.Then = append(t.Then, q.moveOp(m))
 	}
 	return t

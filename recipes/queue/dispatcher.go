@@ -58,7 +58,7 @@ func (d *dispatcher) handleEvents(ctx context.Context, events []sdk.Event, own s
 		}
 	}
 
-	if _, err := d.requeueSpans(ctx, orphans, anyMarker); err != nil {
+	if _, err := d.requeueSpans(ctx, orphans, anyMove); err != nil {
 		return err
 	}
 	return d.dispatchKnown(ctx)

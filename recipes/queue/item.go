@@ -307,13 +307,7 @@ func (i *Item) requeue(ctx context.Context, s state, limit int, delay time.Durat
 		t := sdk.Txn{If: i.Guard(), Then: []sdk.Op{sdk.OpDelete(i.key)}}
 		switch place := nextPlace(s, limit); {
 		case delay > 0 && place == ready:
-			lease, err := q.leases.Lease(ctx, delay, delayGrain)
-			if errors.Is(err, sdk.ErrNoSpace) {
-				lease, err = q.leases.Lease(ctx, delay, delayGrain, sdk.WithLeaseID(keyspace.ReserveLeaseID(rand.Uint32())))
-			}
-			if errors.Is(err, sdk.ErrLeaseExists) {
-				continue
-			}
+			lease, err := q.delayLease(ctx, delay)
 			if err != nil {
 				return err
 			}
@@ -334,6 +328,20 @@ func (i *Item) requeue(ctx context.Context, s state, limit int, delay time.Durat
 			i.forget()
 		}
 		return err
+	}
+}
+
+// delayLease returns a lease that delays a failed item. In a full store, it uses the reserve.
+func (q *Queue) delayLease(ctx context.Context, delay time.Duration) (int64, error) {
+	for {
+		lease, err := q.leases.Lease(ctx, delay, delayGrain)
+		if errors.Is(err, sdk.ErrNoSpace) {
+			reserved := sdk.WithLeaseID(keyspace.ReserveLeaseID(rand.Uint32()))
+			lease, err = q.leases.Lease(ctx, delay, delayGrain, reserved)
+		}
+		if !errors.Is(err, sdk.ErrLeaseExists) {
+			return lease, err
+		}
 	}
 }
 

@@ -84,9 +84,15 @@ func (q *Queue) knowsLimit(marker string) bool {
 	return q.hasMaxAttempts || !strings.HasPrefix(marker, working) || strings.Contains(marker, limitTag)
 }
 
-// anyMarker is a filter that accepts every lease marker. Only consumers may use it: if a marker's
-// name contains no attempt limit, they can apply their own.
-func anyMarker(string) bool { return true }
+// needsNoConsumer is a filter that accepts the moves that any client may make. Only a consumer
+// spreads items, because others, such as ctl, may not know that the order is strict.
+func (q *Queue) needsNoConsumer(m move) bool {
+	return !m.spread && q.knowsLimit(q.markerOf(m.from.Key))
+}
+
+// anyMove is a filter that accepts every move. Only consumers may use it: if a marker's name
+// contains no attempt limit, they can apply their own.
+func anyMove(move) bool { return true }
 
 // base returns the item ID at the end of key.
 func base(key string) string { return key[strings.LastIndexAny(key, "/"+handed)+1:] }

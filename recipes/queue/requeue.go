@@ -13,7 +13,7 @@ import (
 // items, it can miss a due one, which a later call finds.
 func (c *Consumer) requeueOrphans(ctx context.Context, n census) error {
 	if n.claimed > 0 {
-		if _, err := c.q.requeueAbandoned(ctx, anyMarker); err != nil {
+		if _, err := c.q.requeueAbandoned(ctx, anyMove); err != nil {
 			return err
 		}
 	}
@@ -38,9 +38,9 @@ func (c *Consumer) sweep(ctx context.Context) (n census, rev int64, err error) {
 	return n, r.Header.Revision, c.requeueOrphans(ctx, n)
 }
 
-// requeueAbandoned requeues the orphans among the claims and offers of the selected markers, and
-// reports whether there were any.
-func (q *Queue) requeueAbandoned(ctx context.Context, selected func(marker string) bool) (bool, error) {
+// requeueAbandoned requeues the selected orphans among the claims and offers, and reports whether
+// there were any.
+func (q *Queue) requeueAbandoned(ctx context.Context, selected func(move) bool) (bool, error) {
 	spans, err := q.findAbandoned(ctx, 0)
 	if err != nil {
 		return false, err
@@ -52,18 +52,18 @@ func (q *Queue) requeueAbandoned(ctx context.Context, selected func(marker strin
 func (q *Queue) requeueDue(ctx context.Context, n census) error {
 	spans, err := q.findDue(ctx, 0, n)
 	if err == nil {
-		_, err = q.requeueSpans(ctx, spans, anyMarker)
+		_, err = q.requeueSpans(ctx, spans, anyMove)
 	}
 	return err
 }
 
-// requeueSpans requeues the orphans of the selected markers, and reports whether there were any.
-func (q *Queue) requeueSpans(ctx context.Context, spans []orphanSpan, selected func(string) bool) (bool, error) {
+// requeueSpans requeues the selected orphans, and reports whether there were any.
+func (q *Queue) requeueSpans(ctx context.Context, spans []orphanSpan, selected func(move) bool) (bool, error) {
 	found := false
 	err := q.readOrphans(ctx, 0, spans, func(moves []move) error {
-		moves = slices.DeleteFunc(moves, func(m move) bool { return !selected(q.markerOf(m.from.Key)) })
+		moves = slices.DeleteFunc(moves, func(m move) bool { return !selected(m) })
 		found = found || len(moves) > 0
-		return q.moveAll(moves, func(t sdk.Txn) error {
+		return q.moveApart(ctx, moves, func(t sdk.Txn) error {
 			_, err := q.client.Txn(ctx, t) // if the response is lost, the next search finds what is left
 			return err
 		})
@@ -145,11 +145,12 @@ func (q *Queue) readPage(ctx context.Context, rev int64, spans []orphanSpan) ([]
 			if kv.ModRevision > s.asOf {
 				continue
 			}
-			place, state, err := q.orphaned(kv)
+			m, err := q.orphaned(kv)
 			if err != nil {
 				return nil, nil, err
 			}
-			moves = append(moves, move{from: kv, to: place, state: state, owner: q.key(s.missing, q.markerOf(kv.Key))})
+			m.owner = q.key(s.missing, q.markerOf(kv.Key))
+			moves = append(moves, m)
 		}
 		if r.More {
 			s.start = r.KVs[len(r.KVs)-1].Key + "\x00"
@@ -167,22 +168,24 @@ func (q *Queue) readSpans(ctx context.Context, rev int64, spans []orphanSpan, op
 	return q.readAll(ctx, reads)
 }
 
-// orphaned decides what happens to a held item whose owner is gone. It returns the key prefix to
-// move the item to, and the item's new state.
-func (q *Queue) orphaned(kv sdk.KV) (place string, s state, err error) {
-	s, err = decode(kv)
+// orphaned decides what happens to a held item whose owner is gone.
+func (q *Queue) orphaned(kv sdk.KV) (m move, err error) {
+	m = move{from: kv, to: ready}
+	m.state, err = decode(kv)
 	marker := q.markerOf(kv.Key)
 	switch {
 	case err != nil || !strings.HasPrefix(marker, working):
-		return ready, s, err
+		return m, err
 	// The item was only offered and never delivered, so do not count the attempt.
 	case isOffer(kv.Key):
-		s.attempts--
-		return ready, s, nil
+		m.state.attempts--
+		return m, nil
 	}
-	s.reason = "its consumer's session ended"
-	if simbug.On(simbug.NeverDead) {
-		return ready, s, nil
+
+	if !simbug.On(simbug.NeverDead) {
+		m.to = nextPlace(m.state, q.limitOf(marker))
 	}
-	return nextPlace(s, q.limitOf(marker)), s, nil
+	m.spread = m.to == ready && !q.strict && m.state.mayHaveLostSession()
+	m.state.reason = sessionEnded
+	return m, nil
 }

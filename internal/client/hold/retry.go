@@ -1,6 +1,7 @@
 package hold
 
 import (
+	"math/rand/v2"
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
@@ -13,4 +14,14 @@ func RetryDelay(attempt int) time.Duration {
 		return 0
 	}
 	return retry.Backoff{First: time.Second, Max: 5 * time.Minute}.Delay(attempt - 1)
+}
+
+// SpreadDelays returns, in random order, the extra delays that separate the items of a worker that
+// has died. They are whole seconds, because leases are.
+func SpreadDelays() []time.Duration {
+	delays := make([]time.Duration, 6)
+	for i, seconds := range rand.Perm(len(delays)) {
+		delays[i] = time.Duration(seconds) * time.Second
+	}
+	return delays
 }

@@ -161,10 +161,17 @@ export declare class Client {
     }): Promise<T>;
     /**
      * Adds one item to a queue, even if it must repeat the request, and returns its ID.
+     *
+     * The item can be claimed after delay seconds. Higher priorities, from -128 to 127, are delivered first. If an
+     * item with the same dedupId was added in the last five minutes, put adds nothing and returns that item's ID.
      * @param {string} queue @param {string | Uint8Array} value
      * @returns {Promise<string>}
      */
-    put(queue: string, value: string | Uint8Array): Promise<string>;
+    put(queue: string, value: string | Uint8Array, { delay: seconds, priority, dedupId }?: {
+        dedupId?: string | undefined;
+        delay?: number | undefined;
+        priority?: number | undefined;
+    }): Promise<string>;
     /**
      * Calls handle for each item until stop is called. After an exception, the item is retried later.
      * @param {string} queue @param {(item: Item) => unknown} handle

@@ -307,11 +307,15 @@ export class Client {
 
   /**
    * Adds one item to a queue, even if it must repeat the request, and returns its ID.
+   *
+   * The item can be claimed after delay seconds. Higher priorities, from -128 to 127, are delivered first. If an
+   * item with the same dedupId was added in the last five minutes, put adds nothing and returns that item's ID.
    * @param {string} queue @param {string | Uint8Array} value
    * @returns {Promise<string>}
    */
-  async put(queue, value) {
-    const path = `/v1/queues/${quote(queue)}/items?dedup_id=${randomUUID()}`
+  async put(queue, value, { delay: seconds = 0, priority = 0, dedupId = '' } = {}) {
+    const query = `delay=${seconds.toFixed(6)}s&priority=${priority}&dedup_id=${quote(dedupId || randomUUID())}`
+    const path = `/v1/queues/${quote(queue)}/items?${query}`
     return (await this.#retry(() => this.request('POST', path, { body: Buffer.from(value) }), WAIT)).id
   }
 

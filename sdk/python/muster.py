@@ -332,9 +332,14 @@ class Client:
         if ended.done() and (error := ended.result()):
             raise error
 
-    def put(self, queue: str, value: bytes | str) -> str:
-        """Adds one item to a queue, even if it must repeat the request, and returns its ID."""
-        path = f"/v1/queues/{_quote(queue)}/items?dedup_id={uuid.uuid4()}"
+    def put(self, queue: str, value: bytes | str, *, delay: float = 0, priority: int = 0, dedup_id: str = "") -> str:
+        """Adds one item to a queue, even if it must repeat the request, and returns its ID.
+
+        The item can be claimed after delay seconds. Higher priorities, from -128 to 127, are delivered first. If an
+        item with the same dedup_id was added in the last five minutes, put adds nothing and returns that item's ID.
+        """
+        query = f"delay={delay:f}s&priority={priority}&dedup_id={_quote(dedup_id or str(uuid.uuid4()))}"
+        path = f"/v1/queues/{_quote(queue)}/items?{query}"
         body = _to_bytes(value)
         return str(self._retry(lambda: self.request("POST", path, body), WAIT)["id"])
 

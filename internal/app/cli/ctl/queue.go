@@ -57,7 +57,9 @@ item is never early, and at most about two seconds late. Repeating the command w
 --dedup-id within five minutes puts nothing, and prints the IDs of the earlier items.`,
 		Example: `  muster ctl queue put mail "to: alice"
   muster ctl queue put images --priority 5 < photo.jpg
-  muster ctl queue put reports weekly --delay 1h --dedup-id "report-$(date +%V)"`,
+  muster ctl queue put reminders "order 1042" --delay 1h
+  # Safe to retry for five minutes, for example after a timeout:
+  muster ctl queue put invoices "order 1042" --dedup-id order-1042`,
 		RunE: g.runPrinting(queuedResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) == 0 {
 				return badArgs("queue put needs a queue name, followed by values or with one value on standard input")

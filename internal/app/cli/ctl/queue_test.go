@@ -9,6 +9,14 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
+// An ID that is derived from a date suggests that it is remembered for that period.
+func TestTheExampleOfADeduplicationIDStatesHowLongItLasts(t *testing.T) {
+	example := queuePutCommand(&globals{}).Example
+	if strings.Contains(example, "date") || !strings.Contains(example, "five minutes") {
+		t.Errorf("the example is:\n%s", example)
+	}
+}
+
 func TestQueueAndTopicFromTheShell(t *testing.T) {
 	endpoint := mustertest.Start(t, 1).Endpoints()[0]
 	empty := strings.NewReader("")
@@ -51,6 +59,19 @@ func TestQueueAndTopicFromTheShell(t *testing.T) {
 		}
 		if out, _ := run("", "queue", "take", "q"); out != "hello\n" {
 			t.Errorf("replayed item: %q", out)
+		}
+	})
+
+	t.Run("only the second death of a worker delays its item", func(t *testing.T) {
+		const id, lost = "7f-0000000000001-000000000000", `"its consumer's session ended"`
+		for name, state := range map[string]string{"once": `1 1 0 "" a`, "twice": "1 2 0 " + lost + " a"} {
+			run("", "put", name+"/items/"+id, "")
+			run("", "put", name+"/held/work/1-2-max10/"+id, state)
+			out, _ := run("", "queue", "take", name, "--no-wait")
+			delayed, _ := run("", "get", name+"/held/time/", "--prefix", "--keys-only")
+			if prompt := name == "once"; (out == "a\n") != prompt || strings.Contains(delayed, id) == prompt {
+				t.Errorf("%s: got %q, and the delayed items are %q", name, out, delayed)
+			}
 		}
 	})
 

@@ -1,0 +1,64 @@
+package e2e
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/recipes/queue"
+	"github.com/musterhq/muster/sdk"
+)
+
+func TestScriptsPutWithADelayAPriorityAndADeduplicationID(t *testing.T) {
+	t.Parallel()
+	prereq.Programs(t, "python3", "node")
+	h := newScriptHost(t)
+	const python = `import muster
+client = muster.Client()
+client.put("python3", "low", priority=-128)
+assert client.put("python3", "plain") != client.put("python3", "plain")
+assert client.put("python3", "once", dedup_id="a&b +\u00e9") == client.put("python3", "twice", dedup_id="a&b +\u00e9")
+client.put("python3", "high", priority=127, dedup_id="a&c")
+client.put("python3", "later", delay=3600.5)
+client.put("soon", "x", delay=1e-7)
+try:
+    client.put("python3", "refused", priority=128)
+except muster.Error as error:
+    assert error.status == 400`
+	const node = `import assert from 'node:assert'
+import { Client } from '../../../sdk/node/muster.mjs'
+const client = new Client()
+await client.put('node', 'low', { priority: -128 })
+assert.notEqual(await client.put('node', 'plain'), await client.put('node', 'plain'))
+const dedupId = 'a&b +\u00e9'
+assert.equal(await client.put('node', 'once', { dedupId }), await client.put('node', 'twice', { dedupId }))
+await client.put('node', 'high', { priority: 127, dedupId: 'a&c' })
+await client.put('node', 'later', { delay: 3600.5 })
+await client.put('soon', 'x', { delay: 1e-7 })
+await assert.rejects(client.put('node', 'refused', { priority: 128 }), { status: 400 })`
+
+	c := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{h.memberURL}}))
+	defer c.Close()
+	for _, command := range [][]string{{"python3", "-c", python}, {"node", "--input-type=module", "--eval", node}} {
+		name := command[0]
+		if state := h.start(h.memberURL, command...).Wait(t, time.Minute); !state.Success() {
+			t.Fatalf("%s ended with %v", name, state)
+		}
+
+		var ready []string
+		for entry, err := range queue.New(c, name).Peek(t.Context()) {
+			ready = append(ready, string(must[queue.Entry](t)(entry, err).Value))
+		}
+		if want := strings.Fields("high plain plain once low"); !slices.Equal(ready, want) {
+			t.Errorf("%s: the ready items are %q, want %q", name, ready, want)
+		}
+
+		marker, _ := must[sdk.GetResult](t)(c.Get(t.Context(), name+"/marks/time/", sdk.WithPrefix())).First()
+		lease, err := c.TimeToLive(t.Context(), marker.Lease, false)
+		if err != nil || lease.Granted.Round(time.Minute) != time.Hour {
+			t.Errorf("%s: the delay is %v, %v; want an hour", name, lease.Granted, err)
+		}
+	}
+}

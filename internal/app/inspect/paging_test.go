@@ -97,7 +97,7 @@ func TestAListingExaminesEachNameOnce(t *testing.T) {
 				l.create(m, fmt.Sprint("a", pages)) // the store is never idle
 			}
 			if limit := len(want) + 2*pages; !slices.Equal(got, want) || examined > limit {
-				t.Errorf("listed %d of %d names, and examined %d, want at most %d", len(got), len(want), examined, limit)
+				t.Errorf("listed %d of %d names; examined %d, want at most %d", len(got), len(want), examined, limit)
 			}
 		})
 	}

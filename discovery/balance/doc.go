@@ -50,8 +50,8 @@
 //
 // An instance that restarts at its address counts as new: it loses its ejection and latency, and
 // gRPC connects to it at once. If its predecessor never succeeded, the count of failures in a row
-// goes on. In such a crash loop, a restart lifts only the first ejection, so a repaired instance may wait
-// for up to 10 s.
+// goes on. In a crash loop, whose processes are ejected before they have served for 10 s, restarts
+// lift only the first two ejections, so a repaired instance may wait for up to 10 s.
 //
 // The balancer recognizes a restart by the record's start time, which [discovery.Announce] sets, as
 // does a sidecar that restarts with its command. An agent's record outlasts the process, so there the

@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"cmp"
 	"math"
 	"sync"
 	"time"
@@ -21,6 +22,8 @@ const (
 	// refusalEjection replaces those times after a refused connection. The process is gone then, and
 	// trying its address again loses no request.
 	refusalEjection = time.Second
+	// maxPardons is the number of ejections that the restarts of a crash loop lift.
+	maxPardons = 2
 	// failureCost is the minimum latency recorded for a failed request. Without it, an endpoint
 	// that fails quickly would look fast and attract traffic.
 	failureCost = time.Second
@@ -44,10 +47,11 @@ type endpoint struct {
 	failures     int // number of consecutive failures
 	ejections    int
 	ejectedUntil time.Time // end of the ejection
-	answered     bool      // a request has succeeded
-	pardoned     bool      // a restart has lifted an ejection since the last process that succeeded
+	pardons      int       // the ejections of predecessors in a crash loop
 	refusing     bool      // the last request's connection was refused
 	credit       float64   // credit in weighted round robin
+
+	firstSuccess, lastSuccess time.Time // zero until a request has succeeded
 }
 
 // leastWeight replaces a weight of 0, so that the endpoint is almost never chosen while others
@@ -125,19 +129,21 @@ func (e *endpoint) isRefusing() bool {
 }
 
 // successor returns the endpoint of the next process at e's address. It starts without penalties,
-// unless e has never succeeded. The service is then in a crash loop, which must not cost a caller
-// maxFailures requests at each restart. So the count of failures goes on, and if an ejection has been
-// lifted in vain already, a further one of minEjection stays.
+// unless the service is in a crash loop, which must not cost a caller maxFailures requests at each
+// restart. So the count of failures goes on if e has never succeeded. And once maxPardons ejections
+// have been lifted for processes that soon failed again, an ejection of minEjection stays.
 func (e *endpoint) successor() *endpoint {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	next := &endpoint{addr: e.addr}
-	if e.answered {
+	if e.firstSuccess.IsZero() {
+		next.failures = min(e.failures, maxFailures-1)
+	} else if e.ejections == 0 || e.lastSuccess.Sub(e.firstSuccess) >= minEjection {
 		return next
 	}
 
-	next.failures, next.pardoned = min(e.failures, maxFailures-1), e.pardoned || e.ejections > 0
-	if e.pardoned && e.ejections <= 1 && !e.refusing {
+	next.pardons = e.pardons + min(e.ejections, 1)
+	if e.pardons >= maxPardons && e.ejections <= 1 && !e.refusing {
 		next.ejectedUntil = e.ejectedUntil
 	}
 	return next
@@ -176,7 +182,7 @@ func (e *endpoint) endLocked(now time.Time, took time.Duration, failed bool) (ej
 	old = min(old, 0.9)
 	e.latency, e.measured = time.Duration(old*float64(e.latency)+(1-old)*float64(took)), now
 	if !failed {
-		e.failures, e.answered = 0, true
+		e.failures, e.firstSuccess, e.lastSuccess = 0, cmp.Or(e.firstSuccess, now), now
 		if now.Sub(e.ejectedUntil) > maxEjection {
 			e.ejections = 0
 		}

@@ -181,19 +181,42 @@ func TestABrokenPrimaryInACrashLoopCostsFewCalls(t *testing.T) {
 					w.a.failing.Store(true)
 					got += w.calls(int(2*time.Second/pause), pause)
 				}
-				// Five calls eject it, one more after the pardon, and one in every 10 s.
-				if n := strings.Count(got, lost); n > 10 {
+				// Five calls eject it, one more after each pardon, and one in every 10 s.
+				if n := strings.Count(got, lost); n > 11 {
 					w.Errorf("%s, a call every %v: lost %d of %d calls", protocol, pause, n, len(got))
 				}
 
 				w.a.restart()
 				<-time.After(10 * time.Second)
-				w.expectOnly("after the repair", w.calls(3, ms), "a")
+				w.expectOnly("after the repair", w.calls(12, time.Second), "a")
 				w.ejectA() // takes five failures again
 				w.a.restart()
 				w.ejectA()
 			})
 		}
+	}
+}
+
+func TestOnlyShortLivesUseUpThePardons(t *testing.T) {
+	for life, want := range map[time.Duration]string{time.Second: "aabaaab", 11 * time.Second: "aaaaaaa"} {
+		inWorld(t, "http", "", func(w *world) {
+			w.register(1, 2)
+			w.calls(2, life)
+			var got string // who answers first after each restart
+			for range len(want) {
+				w.ejectA()
+				w.a.restart()
+				got += w.calls(1, life)
+				if strings.HasSuffix(got, "b") {
+					<-time.After(10 * time.Second)
+					w.calls(2, 10*time.Second) // a long life ends the loop
+				}
+				w.expectOnly("before it fails again", w.calls(1, ms), "a")
+			}
+			if got != want {
+				w.Errorf("with lives of %v: got %s, want %s", life, got, want)
+			}
+		})
 	}
 }
 

@@ -26,6 +26,13 @@ func TestMain(m *testing.M) {
 	if spec := os.Getenv(recipeWorkerEnv); spec != "" {
 		os.Exit(recipeWorker(spec)) // a client process of the recipe tests
 	}
+	if os.Getenv(consumerEnv) != "" {
+		if err := runConsumer(); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
 	if spec := os.Getenv(floodEnv); spec != "" {
 		os.Exit(floodWorker(spec)) // the load generator of the overload tests
 	}

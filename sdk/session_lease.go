@@ -28,6 +28,9 @@ func (s *Session) open(ctx context.Context, cfg sessionConfig) (sent time.Durati
 	sent = s.now()
 	if l, err = s.leases.KeepAliveOnce(ctx, id); err != nil && cfg.lease == 0 {
 		s.revokeLater(revocation{id: id})
+		if errors.Is(err, ErrLeaseNotFound) { // another attempt may succeed
+			err = fmt.Errorf("%w: the lease expired before its grant was answered: %w", ErrSessionLost, err)
+		}
 	}
 	return sent, l, err
 }

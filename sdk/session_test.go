@@ -359,6 +359,25 @@ func TestGrantOfUnknownOutcomeIsRepeatedUnderTheSameID(t *testing.T) {
 	})
 }
 
+func TestALeaseThatExpiresDuringItsGrantIsALostSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var frozen time.Duration
+		now := func() time.Duration {
+			frozen += time.Minute
+			return frozen
+		}
+		k := &fakeLeases{answer: func(context.Context) error { return ErrLeaseNotFound }}
+		if _, err := newSession(t.Context(), nil, k, nil, now, nil); !errors.Is(err, ErrSessionLost) {
+			t.Errorf("got %v, want ErrSessionLost", err)
+		}
+
+		_, err := newSession(t.Context(), nil, k, nil, now, []SessionOption{WithSessionLease(7)})
+		if !errors.Is(err, ErrLeaseNotFound) || errors.Is(err, ErrSessionLost) {
+			t.Errorf("adopting a missing lease: got %v, want only ErrLeaseNotFound", err)
+		}
+	})
+}
+
 func TestCloseRevokesUntilTheOutcomeIsKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := &fakeLeases{revoked: []error{ErrUnknownOutcome, ErrUnknownOutcome, ErrLeaseNotFound, errors.New("called once more")}}

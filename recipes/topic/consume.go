@@ -64,7 +64,8 @@ func WithErrorHandler(report func(error)) ConsumeOption {
 //
 // If the handler returns an error or panics, it gets the same message again after the delay set by
 // [WithRetryDelay], and later messages wait. To skip a message, return nil, or move the cursor past
-// it from another program; Consume reads the cursor before each retry.
+// it from another program; Consume reads the cursor before each retry. That skips only failing
+// messages, so the handler still gets each later message or gap once.
 //
 // The handler's context has the values of ctx, and ends when the turn is lost. A handler that
 // ignores it can overlap with the next caller's.
@@ -72,7 +73,9 @@ func WithErrorHandler(report func(error)) ConsumeOption {
 // Consume waits through outages and a full store. When ctx ends, it waits for the running handler,
 // tries for up to 3 s to save the cursor, and returns nil. The handler's context ends after the
 // time set by [WithGracePeriod]. After a permanent error, such as [ErrAhead] or a missing
-// permission for the prefix NAME/, Consume shuts down in the same way and returns that error.
+// permission, Consume shuts down in the same way and returns that error. Besides a subscriber's
+// permissions, it needs to read and write NAME/turns/CURSOR/. Its key there may exceed a quota, as a
+// queue consumer's may.
 func (t *Topic) Consume(
 	ctx context.Context, cursor string, handle func(context.Context, Message) error, opts ...ConsumeOption,
 ) error {
@@ -138,10 +141,12 @@ func (c *consumer) String() string { return strings.TrimSuffix(c.prefix, "/") + 
 
 // awaitTurn waits in the cursor's wait queue. The name is escaped so that the queue of "a" does not
 // contain that of "a/b". The lane keeps members from taking the keys for a lock's, which they would
-// list, and report as stuck while a standby waits.
+// list, and report as stuck while a standby waits. Its "waiting/" lets them exceed a quota; see
+// keyspace.ClassOfQueue.
 func (c *consumer) awaitTurn(ctx context.Context, s *sdk.Session) (*waitqueue.Held, error) {
 	w, err := waitqueue.Enter(ctx, waitqueue.Config{
-		Session: s, Prefix: c.prefix + "turns/" + url.PathEscape(c.name) + "/", Lane: "consumer-", Strict: true,
+		Session: s, Prefix: c.prefix + "turns/" + url.PathEscape(c.name) + "/",
+		Lane: "waiting/consumer-", Strict: true,
 	})
 	return turnErrors.Hold(w, err, c.String(), 0)
 }
@@ -187,21 +192,14 @@ func (c *consumer) runTurn(ctx context.Context, turn *waitqueue.Held) error {
 
 // receive passes messages to the handler until ctx ends or the subscription fails.
 func (c *consumer) receive(ctx, handling context.Context, s *saver) error {
-	var skipTo topiccursor.Position
 	for m, err := range c.Subscribe(ctx, FromCursor(c.name)) {
 		if err != nil {
 			return err
 		}
-		if m.Missed < 0 {
-			skipTo = topiccursor.Position{} // the numbers may have started again
-		} else if skipTo.Covers(m.position()) {
-			continue
-		}
-
 		if !s.reserve(ctx) {
 			break
 		}
-		if skipTo, err = c.process(ctx, handling, m); err != nil {
+		if err := c.process(ctx, handling, m); err != nil {
 			return err
 		}
 		s.record(m)
@@ -210,12 +208,12 @@ func (c *consumer) receive(ctx, handling context.Context, s *saver) error {
 }
 
 // process calls the handler until it succeeds, or until another program has moved the cursor past
-// m. In that case it returns the cursor's position.
-func (c *consumer) process(ctx, handling context.Context, m Message) (skipTo topiccursor.Position, err error) {
+// m.
+func (c *consumer) process(ctx, handling context.Context, m Message) error {
 	for attempt := 1; handling.Err() == nil && ctx.Err() == nil; attempt++ {
 		err := c.call(handling, m)
 		if err == nil {
-			return skipTo, nil
+			return nil
 		}
 		c.report(fmt.Errorf("topic %s: message %d, attempt %d: %w", c, m.Seq, attempt, err))
 		if !retry.Sleep(ctx, c.retryDelay(attempt)) {
@@ -224,14 +222,14 @@ func (c *consumer) process(ctx, handling context.Context, m Message) (skipTo top
 
 		r, err := outcome.Get(ctx, c.client, c.cursor(c.name))
 		if err != nil {
-			return skipTo, c.describe(err)
+			return c.describe(err)
 		}
 		kv, _ := r.First()
 		if p, err := topiccursor.Parse(kv.Value); err == nil && m.Missed >= 0 && p.Covers(m.position()) {
-			return p, nil
+			return nil
 		}
 	}
-	return skipTo, cmp.Or(context.Cause(ctx), context.Cause(handling))
+	return cmp.Or(context.Cause(ctx), context.Cause(handling))
 }
 
 // call runs the handler and converts a panic into an error.

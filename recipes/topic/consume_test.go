@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
+	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/internal/app/inspect/explain"
 	"github.com/musterhq/muster/internal/testutil/membertest"
@@ -221,14 +223,14 @@ func TestConsumeHandlesFailures(t *testing.T) {
 		r.is(p.errors(), errHandler)
 		r.equal(strings.Contains(p.errors().Error(), "message 1, attempt 2: panic: a bug"), true)
 	})
-	run(t, "skips what another program has read", func(r *rig) {
+	run(t, "skips only the failing message that another program has read", func(r *rig) {
 		last := r.publish("abc")
 		p := consume(r.T, r.mine, "c", func(_ context.Context, m topic.Message) error {
 			return map[int64]error{1: errHandler}[m.Seq]
 		}, topic.WithRetryDelay(func(int) time.Duration { return time.Minute }))
 		r.is(r.other.Save(r.Context(), "c", topic.Message{Seq: 2, Revision: last.Revision}), nil)
 		pass(time.Minute)
-		r.equal(p.seen(), "1:a 3:c")
+		r.equal(p.seen(), "1:a 2:b 3:c")
 		r.equal(r.saved(), 3)
 	})
 	run(t, "passes a gap to the handler", func(r *rig) {
@@ -305,6 +307,27 @@ func TestConsumeNeedsOnlyTheTopicsPrefix(t *testing.T) {
 		}
 		if got := []string{first.seen(), second.seen()}; !slices.Equal(got, []string{"1:a", "2:a"}) {
 			t.Errorf("got %q, want one message each", got)
+		}
+	})
+}
+
+func TestConsumeStartsOnATopicAtItsQuota(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := membertest.Open(t).Client(t)
+		orders := topic.New(c, "t")
+		if err := consume(t, orders, "c", nil).stop(); err != nil {
+			t.Fatal(err)
+		}
+		publish(t, orders, "a")
+
+		limit := machine.PrefixQuota{Prefix: "t/", Limit: machine.Amount{Bytes: machine.Unlimited, Keys: 1}}
+		quota := new(emptypb.Empty)
+		quota.ProtoReflect().SetUnknown(limit.Encode())
+		if err := c.Conn().Invoke(t.Context(), "/musterpb.Quota/QuotaSet", quota, new(emptypb.Empty)); err != nil {
+			t.Fatal(err)
+		}
+		if p := consume(t, orders, "c", nil); p.seen() != "1:a" || p.errors() != nil {
+			t.Errorf("handled %q, with the errors %v", p.seen(), p.errors())
 		}
 	})
 }

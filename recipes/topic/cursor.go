@@ -41,7 +41,7 @@ func (t *Topic) Save(ctx context.Context, cursor string, m Message) error {
 		return t.describe(err)
 	}
 	if loss := waitqueue.Loss(ctx); loss != nil {
-		return t.describe(wrap(err, loss))
+		return t.describe(fmt.Errorf("%w: %w", loss, err)) // err may match loss without naming it
 	}
 
 	limit := lastSaveTime

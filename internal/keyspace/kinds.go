@@ -142,7 +142,7 @@ var Kinds = [...]Kind{
 	},
 	{
 		Prefix: Drains, Path: "NS/SERVICE", Writer: "the leader",
-		Contents: "A current drain that began while the service had its minimum of healthy instances.",
+		Contents: "The drained instances of a service that has a minimum or a failover list.",
 		Host:     HostNever,
 	},
 	{

@@ -24,7 +24,7 @@ import (
 func (a *API) problemState(r *reader, s *survey) (*problem.State, []phrase.Phrase) {
 	h := dater{a, r.at, a.sample()}
 	state, notes := &problem.State{Now: time.Now(), Readable: r.readable}, []phrase.Phrase{}
-	state.History = problem.StoredHistory{KV: r.view.KV, At: r.at, When: h.when}
+	state.History = problem.StoredHistory{At: r.at, When: h.when}
 	if a.lacksQuorum(s) {
 		state.Now = h.lastCurrent(time.Unix(0, r.view.MaxTime))
 	}

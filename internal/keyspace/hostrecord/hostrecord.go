@@ -4,7 +4,7 @@
 //	/muster/v1/node/<node>        Address    the host's own address, and its [Details]
 //	/muster/hosts/<node>          Host       the host's release, services and problems
 //	/muster/vanished/<ns>/<svc>   Vanished   a service that lost its last healthy instance
-//	/muster/v1/drain/<ns>/<svc>   Drain      a drain that began while a service met its minimum
+//	/muster/v1/drain/<ns>/<svc>   Drain      the drained instances of a service
 //
 // None of the keys has a lease. An agent writes its Address and Host when they change, never as a
 // heartbeat. The leader marks a Host as lost or left, writes Vanished, and deletes records after
@@ -103,8 +103,8 @@ type Host struct {
 	// It is zero if the lease was revoked, or was not renewed after an election.
 	Lost        time.Time `json:"lost,omitzero"`
 	LastContact time.Time `json:"last_contact,omitzero"`
-	// Recovered lists the Services that have been healthy since the host was lost. The leader sets
-	// it. Release 0.7.0 ignores it.
+	// Recovered lists the Services for which an instance that started after the host's last contact
+	// has been healthy. The leader sets it. Release 0.8.0 accepts any instance, and 0.7.0 ignores it.
 	Recovered []string `json:"recovered,omitempty"`
 }
 
@@ -157,13 +157,16 @@ type Vanished struct {
 	// Cause says what removed the instance. It is empty if the instance's lease ended.
 	Cause string `json:"cause,omitempty"`
 	// Outage is set once the service has been down for 30 s. It may still have instances, and only
-	// its recovery ends the record. Instance is empty if only the service's policy expects one.
+	// its recovery ends the record. Instance is empty if the outage began without an instance.
 	// Release 0.6.0 ignores the field.
 	Outage bool `json:"outage,omitempty"`
 	// Starting is set if no instance of the outage has ever been healthy or has left by accident.
 	// Their removal then ends the record, unless the service has a minimum. Release 0.7.0 ignores
 	// the field.
 	Starting bool `json:"starting,omitempty"`
+	// LostHost is set while only the loss of that host makes the outage critical. Draining or
+	// forgetting the host then ends the record. Release 0.8.0 ignores the field.
+	LostHost string `json:"lost_host,omitempty"`
 	// Revoked is set if a client revoked the instance's lease.
 	Revoked bool `json:"revoked,omitempty"`
 	// OriginalName, Addr and Tags are those of the last instance, so that a search still finds the
@@ -181,13 +184,15 @@ const (
 	CauseOutage       = "outage"        // the instance is still registered, or left during the outage
 )
 
-// A Drain records a drain or maintenance that began while a service had its minimum of healthy
-// instances. The store's history shows the same until it is compacted. Release 0.7.0 ignores it.
+// A Drain records a service's drained instances, so that they still count towards its minimum after
+// they have left and the history is compacted. Release 0.7.0 ignores it.
 type Drain struct {
-	Key     string    `json:"key"`            // the override's key
-	Created int64     `json:"created,string"` // the revision that created that key
-	Since   time.Time `json:"since,omitzero"`
-	Healthy int       `json:"healthy"` // the number of healthy instances just before
+	Key     string `json:"key"`            // the key of the latest override
+	Created int64  `json:"created,string"` // the revision that created Key, which 0.8.0 compares
+	Healthy int    `json:"healthy"`        // the number of instances that count towards the minimum
+	// Instances maps the ID of each drained instance to its host. It is nil if there are too many,
+	// or if release 0.8.0 wrote the record. Healthy then holds for as long as Key does.
+	Instances map[string]string `json:"instances,omitempty"`
 }
 
 // A Record is one of the stored types.

@@ -15,22 +15,21 @@
 // # Services
 //
 // The severity of a service is one function of a few facts, in severity.go. The other rules only
-// choose the kind of the problem that covers the service, and describe it. A new exception belongs
-// in that function and in the manual's table, which a test compares.
+// choose the kind of the problem that covers the service, and describe it. A test compares that
+// function with the manual's table, and a test in package sweep checks the manual's three
+// invariants against generated histories. A change must keep them.
 //
 // Three facts outlast the keys that show them, so the leader records them (see package sweep): an
-// outage, a drain that began while the minimum was met, and that a lost host's service has been
-// healthy since. Without a record, as under a leader of an earlier release, the rules use what the
-// store's history still holds, and otherwise report the higher severity.
+// outage, the instances that have left during their drains, and that a lost host was replaced.
+// Without a record, as under a leader of an earlier release, the rules use what the store's history
+// still holds, and otherwise report the higher severity.
 //
 // Silent instances count as down once their leases have expired. A service without local instances
-// is down if no data centre in its failover list has a healthy one. An external name does not
-// answer lookups while a silent or protected instance gets traffic, or a kept one may: the member's
-// probe must have failed.
+// is down if no data centre in its failover list has a healthy one.
 //
 // # Grouping
 //
-// A lost host's problem covers each of its services until that service has been healthy elsewhere.
+// A lost host's problem covers each of its services until the host has been replaced for it.
 // The cluster's problem for leases that expired together covers their services too, and is critical
 // if one has only silent instances. Agents with the same problem share one. An outage is not
 // resolved while another problem covers it.

@@ -42,6 +42,11 @@ func (e *evaluation) checkHosts() {
 		case h.Record == nil:
 		case h.State == hostrecord.Lost && e.plannedAbsence(h.Name) == nil:
 			lost = append(lost, host{h.Name, h.Record, h.Revoked})
+			for _, name := range h.Record.Services {
+				if !slices.Contains(h.Record.Recovered, name) {
+					e.lostHosts[name] = append(e.lostHosts[name], h.Name)
+				}
+			}
 		case h.State == hostrecord.Up && h.Revoked.IsZero():
 			stuck = append(stuck, host{h.Name, h.Record, h.Revoked})
 		}
@@ -51,6 +56,21 @@ func (e *evaluation) checkHosts() {
 	for _, h := range stuck {
 		e.checkRefused(h)
 	}
+}
+
+// lostHost returns a lost host that counts for a service, or "". The host of its last instance is
+// judged with that instance instead.
+func (e *evaluation) lostHost(n catalog.ServiceName) string {
+	last := e.ownRecord(n)
+	for _, node := range e.lostHosts[hostrecord.ServiceName(n.NS, n.Name)] {
+		if last == nil || last.Node != node {
+			return node
+		}
+	}
+	if record := e.vanishedRecord(n); record != nil {
+		return record.LostHost // it may have returned without the service
+	}
+	return ""
 }
 
 // lostAt returns when a host was lost. The leader sets Lost a moment after the loss.
@@ -173,10 +193,11 @@ func splitService(name string) catalog.ServiceName {
 }
 
 // accountsFor reports whether the loss of the hosts explains why a service has no instance. It does
-// not if the service has been healthy since, or outlived them and vanished later.
+// not if they were replaced, or if the service outlived them and vanished later.
 func (e *evaluation) accountsFor(group []host, n catalog.ServiceName) bool {
 	record, last, name := e.vanishedRecord(n), group[len(group)-1], hostrecord.ServiceName(n.NS, n.Name)
-	if record != nil && slices.ContainsFunc(group, func(h host) bool { return h.name == record.Node }) {
+	isNamed := func(h host) bool { return h.name == record.Node || h.name == record.LostHost }
+	if record != nil && slices.ContainsFunc(group, isNamed) {
 		return true
 	}
 	counts := func(h host) bool { return slices.Contains(h.Services, name) && !slices.Contains(h.Recovered, name) }
@@ -253,7 +274,9 @@ func (e *evaluation) checkRefused(h host) {
 			continue
 		}
 		e.explained[n] = true
-		e.addDown(ServiceDown, name, e.factsOfAbsent(n), func() Problem {
+		f := e.factsOfAbsent(n)
+		f.drained = false // no drain explains a refusal
+		e.addDown(ServiceDown, name, f, func() Problem {
 			refusal := h.Problems[i]
 			return Problem{
 				Service: name, Node: h.name, Start: e.recorded(refusal.Since),

@@ -14,37 +14,54 @@ import (
 // delay of alerts and notices, so that stopping a program just before its drain leaves no record.
 const OutageAfter = 30 * time.Second
 
-// Outages returns the services that a critical problem covers, each with the time at which it lost
-// its last healthy instance, if that is known. The registry must be loaded.
-func Outages(s *State) map[catalog.ServiceName]Start {
+// An Outage describes a service that a critical problem covers.
+type Outage struct {
+	Start           // when it lost its last healthy instance
+	LostHost string // see [hostrecord.Vanished]
+}
+
+// Outages returns the services that a critical problem covers. The registry must be loaded.
+func Outages(s *State) map[catalog.ServiceName]Outage {
 	e := evaluate(s)
-	outages := map[catalog.ServiceName]Start{}
+	outages := map[catalog.ServiceName]Outage{}
 	for name, down := range e.down {
 		if !down {
 			continue
 		}
 		n := splitService(name)
 		c := e.census(n)
-		outages[n] = e.lastLoss(c)
+		o := Outage{Start: e.lastLoss(c)}
 		if c.count.Verdict() == verdict.Silent {
-			outages[n] = outages[n].later(e.silentSince(e.latest(c, silent)))
+			o.Start = o.later(e.silentSince(e.latest(c, silent)))
 		}
+		if node := e.lostHost(n); node != "" && e.ownFacts(c).severity() != Critical {
+			o.LostHost = node
+		}
+		outages[n] = o
 	}
 	return outages
 }
 
-// Healthy reports whether a service has a healthy instance.
-func Healthy(registry *catalog.Snapshot, n catalog.ServiceName) bool {
-	e := evaluation{State: &State{Registry: registry}, wholeRegistry: true}
-	return e.census(n).healthy() > 0
-}
-
-// Recovered reports whether a service has a healthy instance, has failed over, or is answered with
-// its external name. Each of these ends an outage.
+// Recovered reports whether a service has a healthy instance or has failed over, which ends an
+// outage.
 func Recovered(registry *catalog.Snapshot, n catalog.ServiceName) bool {
 	e := evaluation{State: &State{Registry: registry}, wholeRegistry: true}
 	c := e.census(n)
-	return c.healthy() > 0 || e.failoverTarget(c.ServiceView) != "" || e.usesExternalName(c)
+	return c.healthy() > 0 || e.failoverTarget(c.ServiceView) != ""
+}
+
+// ownRecord is like vanishedRecord, but omits an outage that only a lost host has caused.
+func (e *evaluation) ownRecord(n catalog.ServiceName) *hostrecord.Vanished {
+	record := e.vanishedRecord(n)
+	switch {
+	case record == nil, record.LostHost == "":
+		return record
+	case record.Instance == "", record.Cause == hostrecord.CauseOutage:
+		return nil
+	}
+	own := *record
+	own.Outage = false
+	return &own
 }
 
 // inOutage reports whether the leader has recorded an outage of the service, which nothing excuses.

@@ -70,7 +70,7 @@ func TestMinimumDoesNotHideALostTag(t *testing.T) {
 	}
 }
 
-func TestExternalNameEndsAnOutageIfLookupsGetIt(t *testing.T) {
+func TestExternalNameExcusesNoOutage(t *testing.T) {
 	external := func(stage func(*world)) func(*world) {
 		return func(w *world) {
 			w.policy = &discovery.Service{NS: "default", Name: "web", ExternalName: "web.example.org"}
@@ -79,8 +79,8 @@ func TestExternalNameEndsAnOutageIfLookupsGetIt(t *testing.T) {
 	}
 	run(t, map[string]scenario{
 		"alias":   {stage: external(func(*world) {})},
-		"failing": {stage: external(func(w *world) { w.add("web/a", crit, 1) }), ids: "service_down/web"},
-		"host lost": {ids: "host_lost/h1 service_vanished/web", stage: external(func(w *world) {
+		"failing": {stage: external(func(w *world) { w.add("web/a", crit, 1) }), ids: "!service_down/web"},
+		"host lost": {ids: "!host_lost/h1", stage: external(func(w *world) {
 			w.host("h1", hostrecord.Host{Lost: ago(5), Services: []string{"web"}})
 			w.vanish("default/web", "h1", 5)
 		})},
@@ -116,7 +116,7 @@ func TestRecordedOutageHasNoExcuse(t *testing.T) {
 	})
 }
 
-func TestDrainOfAPrimaryIsAWarningUnderAMinimum(t *testing.T) {
+func TestDrainOfAPrimaryPagesUnlessItsReplicasAreDrained(t *testing.T) {
 	stage := func(drained, other discovery.Status, minutes int) func(*world) {
 		return func(w *world) {
 			w.policy = &discovery.Service{NS: "default", Name: "web", MinHealthy: 1}
@@ -126,11 +126,15 @@ func TestDrainOfAPrimaryIsAWarningUnderAMinimum(t *testing.T) {
 	}
 	const down = "service_down/web"
 	run(t, map[string]scenario{
-		"failing replica":           {stage: stage(pass, crit, 5), ids: down},
-		"replica that never passed": {stage: stage(pass, starting, 9), ids: down},
-		"stopped after the drain":   {stage: stage(crit, crit, 9), ids: down},
+		"failing replica":           {stage: stage(pass, crit, 5), ids: "!" + down},
+		"replica that never passed": {stage: stage(pass, starting, 9), ids: "!" + down},
+		"stopped after the drain":   {stage: stage(crit, crit, 9), ids: "!" + down},
 		"the successor fails":       {stage: stage(pass, crit, 4), ids: "!" + down},
-		"stopped, replica failing":  {stage: stage(crit, crit, 5), ids: down},
+		"stopped, replica failing":  {stage: stage(crit, crit, 5), ids: "!" + down},
+		"both are drained": {ids: down, stage: func(w *world) {
+			stage(pass, crit, 5)(w)
+			w.drain(&w.records[1], 6)
+		}},
 		"the replica was drained": {ids: "!" + down, stage: func(w *world) {
 			stage(crit, crit, 5)(w)
 			w.records[0].Health.SinceUnixMS = ago(9).UnixMilli()

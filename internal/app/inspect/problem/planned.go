@@ -1,12 +1,18 @@
 package problem
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry/verdict"
 )
+
+// maxRecordedInstances limits the instances that the record of a drain names.
+const maxRecordedInstances = 16
 
 // withdrawal returns the drain or maintenance in an override key, or nil if the caller sees none.
 func (e *evaluation) withdrawal(key string) *discovery.Override {
@@ -24,37 +30,110 @@ func (e *evaluation) plannedAbsence(node string) *discovery.Override {
 	return e.withdrawal(discovery.NodeOverrideKey(node))
 }
 
-// drainKey returns the override key that withdraws an instance, which may be gone, or "".
-func (e *evaluation) drainKey(n catalog.ServiceName, id, node string) string {
-	for _, key := range []string{
-		discovery.Ref{NS: n.NS, Svc: n.Name, ID: id}.OverrideKey(),
-		discovery.NodeOverrideKey(node),
-	} {
+// A tally holds what the current drains of a service cover.
+type tally struct {
+	hostrecord.Drain
+	written int64 // the last write to Key
+	// undrainedLeft is set if an undrained instance has left since then. It was meant to take over.
+	undrainedLeft bool
+}
+
+// drainsOf returns the revisions of each override key that withdraws an instance, which may be gone.
+func (e *evaluation) drainsOf(n catalog.ServiceName, id, node string) (drains []Withdrawal) {
+	ref := discovery.Ref{NS: n.NS, Svc: n.Name, ID: id}
+	for _, key := range []string{ref.OverrideKey(), discovery.NodeOverrideKey(node)} {
 		if e.withdrawal(key) != nil {
-			return key
+			drains = append(drains, e.History.Withdrawal(key))
 		}
 	}
-	return ""
+	return drains
 }
 
-// lostSinceDrain reports whether an instance that was meant to take over from a drained one is gone.
-func (e *evaluation) lostSinceDrain(n catalog.ServiceName, drainKey string) bool {
-	return slices.ContainsFunc(e.History.RemovedSince(n, drainKey), func(in discovery.Instance) bool {
-		return e.drainKey(n, in.ID, in.Node) == ""
-	})
+func (t *tally) noteLatest(drains ...Withdrawal) {
+	for _, d := range drains {
+		if d.Written >= t.written {
+			t.Key, t.Created, t.written = d.Key, d.Created, d.Written
+		}
+	}
 }
 
-// onlyDrained reports whether drains alone have left a service without a healthy instance, or its
-// last instance vanished during one.
-func (e *evaluation) onlyDrained(c *census) bool {
+// tallyDrains counts the registered instances that do not fail, and those that have left during
+// their drains. Key is empty if nothing is drained. The record may be nil.
+func (e *evaluation) tallyDrains(c *census, record *hostrecord.Vanished) (t tally) {
 	n := c.name()
-	switch record := e.vanishedRecord(n); {
-	case c.total() == 0 && record != nil:
-		key := e.drainKey(n, record.Instance, record.Node)
-		return key != "" && !record.Outage && !e.lostSinceDrain(n, key)
-	case c.count[withdrawn] == 0, c.count.Verdict() == verdict.Down, e.stuck(c):
+	t.Instances = map[string]string{}
+	for _, i := range c.in(withdrawn) {
+		t.Instances[i.Instance.ID] = i.Instance.Node
+		t.noteLatest(e.drainsOf(n, i.Instance.ID, i.Instance.Node)...)
+	}
+	if record != nil {
+		t.noteLatest(e.drainsOf(n, record.Instance, record.Node)...)
+	}
+
+	var left int64 // the last removal of an undrained instance
+	if c.healthy() == 0 {
+		for _, r := range e.History.Removed(n) {
+			drains := e.drainsOf(n, r.ID, r.Node)
+			if len(drains) == 0 {
+				left = max(left, r.Rev)
+			}
+			for _, d := range drains {
+				if d.Began < r.Rev {
+					t.Instances[r.ID] = r.Node
+					t.noteLatest(d)
+				}
+			}
+		}
+	}
+
+	// Only some services have this record, so it must not overrule what the others are judged by.
+	known := t.written
+	stored, _ := hostrecord.Decode[hostrecord.Drain](e.History.Value(hostrecord.DrainPrefix + n.String()))
+	for _, id := range slices.Sorted(maps.Keys(stored.Instances)) {
+		if drains := e.drainsOf(n, id, stored.Instances[id]); len(drains) > 0 && t.Instances[id] == "" {
+			t.Instances[id] = stored.Instances[id]
+			t.noteLatest(drains...)
+		}
+	}
+
+	t.Healthy = len(t.Instances) + c.total() - c.count[failing]
+	for _, i := range c.WithWorkers() {
+		if _, ok := t.Instances[i.Instance.ID]; ok {
+			t.Healthy--
+		}
+	}
+	if stored.Instances == nil && stored.Healthy > t.Healthy && e.withdrawal(stored.Key) != nil {
+		t.Instances, t.Healthy = nil, stored.Healthy
+		t.noteLatest(e.History.Withdrawal(stored.Key))
+	}
+	t.undrainedLeft = left > cmp.Or(known, t.written)
+	return t
+}
+
+// onlyDrained reports whether drains alone have left a service without a healthy instance, apart
+// from any lost host. The record may be nil.
+func (e *evaluation) onlyDrained(c *census, record *hostrecord.Vanished) bool {
+	if c.count.Verdict() == verdict.Down || e.stuck(c) {
 		return false
 	}
-	last := &e.latest(c, withdrawn).Instance
-	return !e.lostSinceDrain(n, e.drainKey(n, last.ID, last.Node))
+	if record != nil && (record.Outage || record.Cause == hostrecord.CauseCrashed ||
+		len(e.drainsOf(c.name(), record.Instance, record.Node)) == 0) {
+		return false
+	}
+	t := e.tallyDrains(c, record)
+	return (t.Key != "" || c.count[withdrawn] > 0) && !t.undrainedLeft && t.Healthy >= e.minHealthy(c.name())
+}
+
+// Drain returns the drain that the leader should record for a service, or nil. The registry must be
+// loaded.
+func Drain(s *State, n catalog.ServiceName) *hostrecord.Drain {
+	e := evaluation{State: s, wholeRegistry: true}
+	t := e.tallyDrains(e.census(n), e.ownRecord(n))
+	if t.Key == "" || t.undrainedLeft {
+		return nil
+	}
+	if len(t.Instances) > maxRecordedInstances {
+		t.Instances = nil
+	}
+	return &t.Drain
 }

@@ -182,11 +182,24 @@ type History interface {
 	Starting(ref discovery.Ref) Start
 	// Value returns the current value of a key, or nil.
 	Value(key string) []byte
-	// RemovedSince returns the instances of a service that were removed after the last write to key,
-	// if key is not empty, and after its last outage ended or was forgotten.
-	RemovedSince(n catalog.ServiceName, key string) []discovery.Instance
-	// DrainStart describes a service as it was when the drain in an existing override key began.
-	DrainStart(n catalog.ServiceName, key string) DrainStart
+	// Removed returns the instances of a service that were removed after its last outage ended or
+	// was forgotten.
+	Removed(n catalog.ServiceName) []Removal
+	// Withdrawal returns the revisions of the drain or maintenance in an existing override key.
+	Withdrawal(key string) Withdrawal
+}
+
+// A Removal names an instance and the revision that removed it.
+type Removal struct {
+	ID, Node string
+	Rev      int64
+}
+
+// A Withdrawal holds the revisions of a drain or maintenance. Extending a drain, or changing it into
+// maintenance, does not begin another.
+type Withdrawal struct {
+	Key                     string
+	Created, Began, Written int64
 }
 
 // A Trouble is a problem of the cluster, with its start if that is known.
@@ -200,7 +213,7 @@ func Find(s *State) []Finding { return evaluate(s).found }
 
 func evaluate(s *State) *evaluation {
 	e := &evaluation{State: s, wholeRegistry: s.mayReadPrefix(linkstate.Reserved), explained: map[catalog.ServiceName]bool{}, remote: map[string][]string{}}
-	e.down = map[string]bool{}
+	e.down, e.lostHosts = map[string]bool{}, map[string][]string{}
 	// A rule may take over the consequences of its problems from the rules that follow it.
 	e.checkCluster()
 	e.checkHosts()
@@ -233,6 +246,8 @@ type evaluation struct {
 	// suspects is the trouble of those leases, and silenced holds the services that it covers.
 	suspects *Trouble
 	silenced []*census
+	// lostHosts lists, by service, the lost hosts that are neither drained nor replaced.
+	lostHosts map[string][]string
 	// down holds the services that a critical problem covers.
 	down map[string]bool
 }

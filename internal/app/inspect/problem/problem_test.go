@@ -51,17 +51,14 @@ func (w *world) Starting(ref discovery.Ref) Start { return w.Written(ref.Instanc
 
 func (w *world) Value(key string) []byte { return w.overrides[key] }
 
-func (w *world) RemovedSince(catalog.ServiceName, string) []discovery.Instance { return w.removed }
-
-// DrainStart takes a failing instance to have been healthy before its failure.
-func (w *world) DrainStart(_ catalog.ServiceName, key string) DrainStart {
-	d := DrainStart{Start: w.Written(key), Healthy: map[Placement]bool{}}
-	for _, r := range w.records {
-		healthy := r.Health != nil && (r.Health.Status.Serving() || r.Health.SinceUnixMS > d.Since.UnixMilli())
-		d.Healthy[Placement{r.Instance.ID, r.Instance.Node}] = healthy
+func (w *world) Removed(catalog.ServiceName) (removed []Removal) {
+	for _, in := range w.removed {
+		removed = append(removed, Removal{in.ID, in.Node, 2})
 	}
-	return d
+	return removed
 }
+
+func (w *world) Withdrawal(key string) Withdrawal { return Withdrawal{key, 1, 1, 1} }
 
 // drainHost drains a host that has no instances.
 func (w *world) drainHost(node string) {

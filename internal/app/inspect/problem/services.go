@@ -33,11 +33,11 @@ func (e *evaluation) checkService(n catalog.ServiceName, c *census) {
 	if dc != "" {
 		e.remote[dc] = append(e.remote[dc], name)
 	}
-	f, record := e.gatherFacts(c), e.vanishedRecord(n)
+	f, record, empty := e.gatherFacts(c), e.vanishedRecord(n), c.total() == 0
 	switch severity := f.severity(); {
 	case severity == none, e.explained[n]:
 	case f.failedOver:
-		if f.empty {
+		if empty {
 			e.explained[n] = true
 			if link, _ := e.Registry.Link(dc); link.Stale && !f.minimum && record == nil &&
 				e.mayReadKey(linkstate.CursorKey(dc)) {
@@ -47,10 +47,10 @@ func (e *evaluation) checkService(n catalog.ServiceName, c *census) {
 		e.add(ServiceFailedOver, severity, name, func() Problem { return e.describeFailover(n, c, dc) })
 	case c.count.Verdict() == verdict.Silent:
 		e.addSilent(name, c, severity)
-	case f.empty && record != nil && (record.Instance != "" || !f.minimum): // see checkVanished
-	case f.empty && f.minimum:
+	case empty && record != nil && (record.Instance != "" || !f.minimum): // see checkVanished
+	case empty && f.minimum:
 		e.addDown(ServiceDown, name, f, func() Problem { return e.describeShortage(n, c) })
-	case f.empty:
+	case empty:
 		e.addDown(ServiceDown, name, f, func() Problem { return e.describeExhausted(name, c.ServiceView) })
 	case !f.healthy:
 		e.addDown(ServiceDown, name, f, func() Problem { return e.describeDown(name, c) })
@@ -327,7 +327,7 @@ func (e *evaluation) checkVanished() {
 		if entry.Err != nil || !isService(n) || e.explained[n] || !e.lacksInstances(n) {
 			continue
 		}
-		if entry.Record.Outage && entry.Record.Instance == "" {
+		if r := &entry.Record; r.Outage && r.Instance == "" && (r.LostHost == "" || e.minHealthy(n) > 0) {
 			continue // only the policy expects an instance
 		}
 		e.addDown(ServiceVanished, name, e.factsOfAbsent(n), func() Problem {
@@ -362,6 +362,8 @@ func (e *evaluation) vanishedCause(r *hostrecord.Vanished) phrase.Phrase {
 	}
 	kind := "cause.instance_expired"
 	switch {
+	case r.Instance == "":
+		return phrase.New("cause.service_absent")
 	case r.Cause == hostrecord.CauseDeleted:
 		kind = "cause.instance_deleted"
 	case r.Cause == hostrecord.CauseChecksFailed:

@@ -19,15 +19,11 @@ type facts struct {
 	enough     bool // there is a minimum, and that many instances pass
 	tagLost    bool // a failing instance has a tag that no healthy one has
 
-	minimum  bool // the policy has a minimum
-	routine  bool // the service looks retired, or is being deployed
-	empty    bool // no instance is registered
-	external bool // lookups are answered with the external name
-	outage   bool // the leader has recorded an outage
-	silent   bool // the instances are silent, but not all of their leases have expired
-
-	drained          bool // see onlyDrained
-	drainedAtMinimum bool // see drainAtMinimum
+	minimum bool // the policy has a minimum
+	routine bool // the service looks retired, or is being deployed
+	outage  bool // the leader has recorded an outage
+	silent  bool // the instances are silent, but not all of their leases have expired
+	drained bool // see onlyDrained
 }
 
 // severity returns the severity of the problem that covers a service, whichever kind it has.
@@ -43,16 +39,10 @@ func (f facts) severity() Severity {
 		return none
 	case f.routine && !f.minimum:
 		return none
-	case f.external:
-		return Warning
 	case f.outage:
 		return Critical
 	case f.silent:
 		return Warning
-	case f.drainedAtMinimum:
-		return Warning
-	case f.empty && f.minimum:
-		return Critical
 	case f.drained:
 		return Warning
 	}
@@ -61,17 +51,25 @@ func (f facts) severity() Severity {
 
 // gatherFacts returns what the caller can tell about a service.
 func (e *evaluation) gatherFacts(c *census) facts {
+	f := e.ownFacts(c)
+	if !f.healthy && e.lostHost(c.name()) != "" {
+		f.routine, f.drained, f.outage = false, false, e.inOutage(c.name())
+		f.failedOver = e.failoverTarget(c.ServiceView) != ""
+	}
+	return f
+}
+
+// ownFacts is like gatherFacts, but ignores the lost hosts.
+func (e *evaluation) ownFacts(c *census) facts {
 	n := c.name()
-	minimum, record, remote := e.minHealthy(n), e.vanishedRecord(n), e.failoverTarget(c.ServiceView) != ""
+	minimum, record, remote := e.minHealthy(n), e.ownRecord(n), e.failoverTarget(c.ServiceView) != ""
 	f := facts{
 		healthy:  c.healthy() > 0,
 		impaired: c.healthy() < minimum || c.count.Sum(failing, warning, silent) > 0 || len(e.stuckStarting(c)) > 0,
 		enough:   minimum > 0 && c.count[passing] >= minimum,
 		tagLost:  c.count[failing] > 0 && verdict.LostTag(c.tags) != "",
 		minimum:  minimum > 0,
-		empty:    c.total() == 0,
-		external: e.usesExternalName(c),
-		outage:   e.inOutage(n),
+		outage:   record != nil && record.Outage,
 		silent:   c.count.Verdict() == verdict.Silent && !e.leasesExpired(c),
 	}
 
@@ -81,10 +79,8 @@ func (e *evaluation) gatherFacts(c *census) facts {
 	deploying := record == nil && c.count[changing] > 0 && c.count.Verdict() != verdict.Silent &&
 		c.count.Sum(failing, withdrawn, concealed) == 0 && !e.stuck(c)
 	f.failedOver = remote && (!deploying || f.minimum)
-	f.routine = deploying || f.empty && record == nil && !e.failoverExhausted(c.ServiceView)
-	if !f.healthy && c.count.Verdict() != verdict.Silent {
-		f.drained, f.drainedAtMinimum = e.onlyDrained(c), e.drainAtMinimum(c) != nil
-	}
+	f.routine = deploying || (c.total() == 0 && record == nil && !e.failoverExhausted(c.ServiceView))
+	f.drained = !f.healthy && c.count.Verdict() != verdict.Silent && e.onlyDrained(c, record)
 	return f
 }
 
@@ -94,20 +90,6 @@ func (e *evaluation) factsOfAbsent(n catalog.ServiceName) facts {
 	f := e.gatherFacts(e.census(n))
 	f.routine = false
 	return f
-}
-
-// usesExternalName reports whether a service has an external name, and no instance that lookups
-// would prefer. Silent and protected instances are preferred too, and so is a kept one until this
-// member's probe has failed.
-func (e *evaluation) usesExternalName(c *census) bool {
-	if c.Policy.ExternalName == "" || c.Serving > 0 {
-		return false
-	}
-
-	e.Registry.Lookup(c.NS, c.Name) // the catalog probes only the services that are looked up
-	return !slices.ContainsFunc(e.Registry.Suspects(c.name()), func(s catalog.Suspect) bool {
-		return s.Kept && s.Reason != "unreachable" && s.Reason != "displaced"
-	})
 }
 
 // leasesExpired reports whether the leases of all silent instances have expired. Until then, their
@@ -123,6 +105,6 @@ func (e *evaluation) leasesExpired(c *census) bool {
 func (e *evaluation) addDown(kind Kind, service string, f facts, describe func() Problem) {
 	found := newFinding(kind, f.severity(), service, describe)
 	e.down[service] = found.Severity == Critical
-	found.Planned = !e.down[service] && (f.drained || f.drainedAtMinimum)
+	found.Planned = !e.down[service] && f.drained
 	e.found = append(e.found, found)
 }

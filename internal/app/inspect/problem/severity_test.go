@@ -13,9 +13,8 @@ import (
 func (f *facts) byName() map[string]*bool {
 	return map[string]*bool{
 		"failed over": &f.failedOver, "healthy": &f.healthy, "impaired": &f.impaired, "enough": &f.enough,
-		"tag lost": &f.tagLost, "minimum": &f.minimum, "routine": &f.routine, "empty": &f.empty,
-		"external": &f.external, "outage": &f.outage, "silent": &f.silent, "drained": &f.drained,
-		"drained at minimum": &f.drainedAtMinimum,
+		"tag lost": &f.tagLost, "minimum": &f.minimum, "routine": &f.routine, "outage": &f.outage,
+		"silent": &f.silent, "drained": &f.drained,
 	}
 }
 
@@ -76,8 +75,8 @@ func TestSeverityIsTheManualsTable(t *testing.T) {
 		used[i] = true
 
 		without := f
-		without.minimum, without.enough, without.drainedAtMinimum = false, false, false
-		if without.severity() == Critical && f.severity() != Critical && !f.drainedAtMinimum {
+		without.minimum, without.enough = false, false
+		if without.severity() == Critical && f.severity() != Critical {
 			t.Fatalf("the minimum lowers a critical problem for %+v", f)
 		}
 	}

@@ -67,9 +67,13 @@ func TestDrainExcusesOnlyItsOwnInstances(t *testing.T) {
 			w.host("h7", hostrecord.Host{Lease: 7, Services: []string{"web"}, Lost: ago(1)})
 			w.removed = []discovery.Instance{{ID: "b", Node: "h7"}}
 		}},
-		"the other was lost long before": {ids: "service_down/web host_lost/h7", stage: func(w *world) {
+		"the other was lost long before": {ids: "!service_down/web host_lost/h7", stage: func(w *world) {
 			w.drain(w.add("web/a", pass, 9), 1)
 			w.host("h7", hostrecord.Host{Lease: 7, Services: []string{"web"}, Lost: ago(900)})
+		}},
+		"the other was replaced": {ids: "service_down/web host_lost/h7", stage: func(w *world) {
+			w.drain(w.add("web/a", pass, 9), 1)
+			w.host("h7", hostrecord.Host{Services: []string{"web"}, Recovered: []string{"web"}, Lost: ago(900)})
 		}},
 	})
 }

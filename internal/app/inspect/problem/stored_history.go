@@ -10,8 +10,7 @@ import (
 
 // StoredHistory is the [History] of a store.
 type StoredHistory struct {
-	KV *mvcc.View
-	At *mvcc.Moment // a state of KV
+	At *mvcc.Moment
 	// When returns the time of a revision, which may be 0.
 	When func(rev int64) Start
 }
@@ -70,16 +69,9 @@ func (h StoredHistory) Starting(ref discovery.Ref) Start {
 	return h.When(first)
 }
 
-// RemovedSince implements [History].
-func (h StoredHistory) RemovedSince(n catalog.ServiceName, key string) (removed []discovery.Instance) {
-	var since, settled int64
-	if key != "" {
-		written := h.At.Get([]byte(key))
-		if written == nil {
-			return nil
-		}
-		since = written.ModRevision()
-	}
+// Removed implements [History].
+func (h StoredHistory) Removed(n catalog.ServiceName) (removed []Removal) {
+	var settled int64
 	for tombstone := range h.At.Deleted(interval.Point([]byte(hostrecord.VanishedKey(n.NS, n.Name)))) {
 		settled = tombstone.ModRevision()
 	}
@@ -87,12 +79,12 @@ func (h StoredHistory) RemovedSince(n catalog.ServiceName, key string) (removed 
 	instances := interval.Prefix([]byte(discovery.Ref{NS: n.NS, Svc: n.Name}.InstanceKey()))
 	for tombstone := range h.At.Deleted(instances) {
 		_, ref, err := discovery.ParseKey(string(tombstone.Key()))
-		if err != nil || tombstone.ModRevision() < max(since, settled) {
+		if err != nil || tombstone.ModRevision() < settled {
 			continue
 		}
 		for version := range h.At.Versions(tombstone.Key()) {
 			if in, err := discovery.DecodeInstance(ref, version.Value()); err == nil {
-				removed = append(removed, in)
+				removed = append(removed, Removal{in.ID, in.Node, tombstone.ModRevision()})
 				break
 			}
 		}
@@ -100,69 +92,17 @@ func (h StoredHistory) RemovedSince(n catalog.ServiceName, key string) (removed 
 	return removed
 }
 
-// DrainStart implements [History]. Extending a drain, or changing it into maintenance, does not
-// begin another.
-func (h StoredHistory) DrainStart(n catalog.ServiceName, key string) (d DrainStart) {
-	var began int64
+// Withdrawal implements [History].
+func (h StoredHistory) Withdrawal(key string) Withdrawal {
+	current := h.At.Get([]byte(key))
+	w := Withdrawal{Key: key, Created: current.CreateRevision(), Written: current.ModRevision()}
 	for rec := range h.At.Versions([]byte(key)) {
 		if o, err := discovery.DecodeOverride(discovery.Ref{}, rec.Value()); err != nil || o.Admin == "" {
 			break
 		}
-		began, d.Created = rec.ModRevision(), rec.CreateRevision()
+		w.Began = rec.ModRevision()
 	}
-	d.Start = h.When(began)
-	if began > 1 {
-		d.Healthy = h.healthAt(n, began-1)
-	}
-	return d
-}
-
-// healthAt reports which of a service's instances were healthy at a revision. It returns nil if
-// that revision is compacted.
-func (h StoredHistory) healthAt(n catalog.ServiceName, rev int64) map[Placement]bool {
-	get := func(key string) (value []byte) { // nil only if the key did not exist
-		// The read of the instances has shown that the revision exists.
-		_ = h.KV.RangeEach(mvcc.RangeOptions{Key: []byte(key), Rev: rev}, func(r mvcc.Record) bool {
-			value = append([]byte{}, r.Value()...)
-			return false
-		})
-		return value
-	}
-	isHealthy := func(in *discovery.Instance, lease int64) bool {
-		for _, key := range []string{in.Ref().OverrideKey(), discovery.NodeOverrideKey(in.Node)} {
-			if value := get(key); value != nil {
-				if o, _ := discovery.DecodeOverride(in.Ref(), value); o.Admin != "" {
-					return false
-				}
-			}
-		}
-		var health *discovery.Health
-		if value := get(in.Ref().HealthKey()); value != nil {
-			decoded, err := discovery.DecodeHealth(in.Ref(), value)
-			if err != nil {
-				return false
-			}
-			health = &decoded
-		}
-		status := discovery.Effective(in, health, nil, get(suspectMark(lease)) != nil)
-		return status == discovery.StatusPassing || status == discovery.StatusWarning
-	}
-
-	prefix := discovery.Ref{NS: n.NS, Svc: n.Name}.InstanceKey()
-	end, _ := interval.Prefix([]byte(prefix)).End()
-	healthy := map[Placement]bool{}
-	err := h.KV.RangeEach(mvcc.RangeOptions{Key: []byte(prefix), End: []byte(end), Rev: rev}, func(r mvcc.Record) bool {
-		if _, ref, err := discovery.ParseKey(string(r.Key())); err == nil {
-			if in, err := discovery.DecodeInstance(ref, r.Value()); err == nil {
-				healthy[Placement{in.ID, in.Node}] = isHealthy(&in, r.Lease())
-			}
-		}
-		return true
-	})
-	if err != nil {
-		return nil
-	}
-	return healthy
+	return w
 }
 
 // Value implements [History].

@@ -12,8 +12,8 @@
 //   - A service that loses its last instance is recorded as vanished (services.go), and one without
 //     a healthy instance as having an outage (outages.go). The record says whether its instances
 //     were all still starting (starting.go).
-//   - A drain that began while a service met its minimum is recorded while it lasts (drains.go).
-//   - A lost host's record notes the services that have recovered or were forgotten
+//   - The drained instances of a service that has a minimum are recorded (drains.go).
+//   - A lost host's record notes the services for which it was replaced, or that were forgotten
 //     (recoveries.go).
 //   - Those records are deleted when they are too old or too many (state.go).
 //   - The instances of a revoked or replaced host are removed (revoked.go).

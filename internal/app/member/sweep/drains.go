@@ -10,12 +10,12 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
 
-// planDrains records, for each service, the drain that began while its minimum was met. Neither a
-// compaction nor the instance's removal can then turn planned work into an outage.
+// planDrains records the drained instances of each service whose absence would page. Neither a
+// compaction nor an instance's removal can then turn planned work into an outage.
 func planDrains(p *plan, v *machine.View, state *problem.State, unwell []*catalog.ServiceView) {
 	stored := map[string][]byte{}
 	for _, service := range unwell {
-		if expectsInstances(service) {
+		if expectsInstances(service) || len(service.Policy.Failover) > 0 {
 			stored[service.NS+"/"+service.Name] = nil
 		}
 	}
@@ -29,7 +29,7 @@ func planDrains(p *plan, v *machine.View, state *problem.State, unwell []*catalo
 
 	for name, old := range stored {
 		c := changeOf(v, hostrecord.DrainPrefix+name)
-		if d := problem.DrainAtMinimum(state, serviceNamed(name)); d != nil {
+		if d := problem.Drain(state, serviceNamed(name)); d != nil {
 			if c.value = hostrecord.Encode(*d); !bytes.Equal(c.value, old) {
 				p.add(drainPuts, c)
 			}

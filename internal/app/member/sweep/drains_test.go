@@ -26,7 +26,7 @@ func (f *fixture) forgetPast() {
 	f.elect()
 }
 
-func TestOnlyADrainThatBeganAtTheMinimumIsExcused(t *testing.T) {
+func TestDrainExcusesOnlyStoppingWhatItCovers(t *testing.T) {
 	type step = func(*fixture)
 	const up, passing, critical = discovery.StateUp, discovery.StatusPassing, discovery.StatusCritical
 	start := func(node string) step { return func(f *fixture) { f.startWeb(node, up, passing) } }
@@ -47,9 +47,9 @@ func TestOnlyADrainThatBeganAtTheMinimumIsExcused(t *testing.T) {
 		steps   []step
 		pages   bool
 	}{
-		"primary":             {1, []step{fail("b"), drain("a")}, false},
-		"primary stops":       {1, []step{fail("b"), drain("a"), fail("a"), stop("a")}, false},
-		"primary reboots":     {1, []step{fail("b"), drain("a"), stop("a"), boot("a"), overdue}, false},
+		"primary":             {1, []step{fail("b"), drain("a")}, true},
+		"primary stops":       {1, []step{fail("b"), drain("a"), fail("a"), stop("a")}, true},
+		"primary reboots":     {1, []step{fail("b"), drain("a"), stop("a"), boot("a"), overdue}, true},
 		"drain is extended":   {1, []step{stop("b"), drain("a"), stop("a"), drain("a")}, false},
 		"both in turn":        {2, []step{drain("a"), drain("b"), stop("a"), stop("b")}, false},
 		"replacement starts":  {1, []step{stop("b"), drain("a"), stop("a"), boot("c")}, false},
@@ -63,7 +63,11 @@ func TestOnlyADrainThatBeganAtTheMinimumIsExcused(t *testing.T) {
 		"the other one fails": {1, []step{drain("a"), stop("a"), fail("b")}, true},
 		"the other leaves":    {1, []step{drain("a"), stop("a"), stop("b")}, true},
 		"two of three":        {2, []step{start("c"), fail("c"), drain("b"), drain("a")}, true},
-		"a replica too":       {1, []step{start("c"), fail("c"), fail("b"), drain("a"), drain("b")}, false},
+		"a replica too":       {1, []step{start("c"), fail("c"), fail("b"), drain("a"), drain("b")}, true},
+		"all replicas too":    {1, []step{fail("b"), drain("b"), drain("a"), fail("a"), stop("a")}, false},
+		"last one reboots":    {1, []step{stop("b"), drain("a"), stop("a"), boot("a"), overdue}, false},
+		"one drain has ended": {2, []step{drain("a"), drain("b"), stop("a"), stop("b"), resume}, true},
+		"one is back first":   {2, []step{drain("b"), drain("a"), stop("a"), stop("b"), boot("a"), resume}, false},
 		"successor leaves":    {1, []step{stop("b"), drain("a"), stop("a"), start("c"), stop("c")}, true},
 	} {
 		for _, compacts := range []bool{false, true} {

@@ -37,9 +37,9 @@ type hostRecords struct {
 	// forgotten holds the services that lost hosts may still list although they were forgotten, each
 	// with the revision of that deletion.
 	forgotten map[string]int64
-	// awaited holds the services for which a lost host still counts, each with the last revision at
-	// which it was seen to be healthy, or 0.
-	awaited map[string]int64
+	// awaited holds the services for which a lost host still counts, each with the latest start of
+	// an instance that was seen to be healthy.
+	awaited map[string]time.Time
 }
 
 type sweptHost struct {
@@ -164,7 +164,7 @@ func (h *sweptHost) isOutdated(v *machine.View, registry *catalog.Snapshot, node
 // outdatedGrace to pass.
 func (s *hostRecords) plan(p *plan, v *machine.View, registry *catalog.Snapshot, now time.Time) (waiting bool) {
 	s.planInferred(p, v, registry, now)
-	s.planServices(p, v, registry)
+	s.planServices(p, v)
 	var lost, left []agedRecord
 	for node, h := range s.records {
 		l, leased := v.Leases.Lookup(h.Lease)

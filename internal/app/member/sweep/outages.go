@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/app/inspect/hosts"
 	"github.com/musterhq/muster/internal/app/inspect/problem"
@@ -39,7 +40,9 @@ type outageRecords struct {
 
 type downtime struct {
 	since, seen time.Time
-	starting    bool // see hostrecord.Vanished
+	// See hostrecord.Vanished.
+	starting bool
+	lostHost string
 }
 
 func serviceNamed(name string) catalog.ServiceName {
@@ -54,9 +57,7 @@ func (s *state) planOutages(
 	if now.Before(s.outages.restUntil) {
 		return
 	}
-	maps.DeleteFunc(s.services.accidents, func(name string, at time.Time) bool {
-		return now.Sub(at) > replayTime || problem.Healthy(registry, serviceNamed(name))
-	})
+	maps.DeleteFunc(s.services.removed, func(_ string, r removedInstances) bool { return now.Sub(r.last) > replayTime })
 	records := s.services.records
 	for name, r := range records {
 		if !r.Outage {
@@ -67,7 +68,10 @@ func (s *state) planOutages(
 		starting := r.Starting && s.progressOf(v, name, service) != started
 		end := keyChange{key: hostrecord.VanishedPrefix + name, rev: r.rev}
 		switch {
-		case problem.Recovered(registry, n), r.Instance == "" && !expectsInstances(service):
+		case problem.Recovered(registry, n), r.LostHost != "" && s.isExcused(v, registry, r.LostHost):
+			p.add(deletes, end)
+		case r.LostHost != "": // the search finds out whether the host is still the only cause
+		case r.Instance == "" && !expectsInstances(service):
 			p.add(deletes, end)
 		case starting && !expectsInstances(service) && !hasInstances(v, name):
 			end.withoutInstances = name
@@ -78,6 +82,7 @@ func (s *state) planOutages(
 	}
 
 	state := s.outages.ruleState(v, registry, j, now)
+	state.Hosts.Records = s.hosts.unreplaced()
 	unwell := s.outages.unwell.Unwell(registry)
 	s.outages.restUntil = now.Add(time.Duration(len(unwell)+len(records)) * restPerService)
 	planDrains(p, v, state, unwell)
@@ -85,7 +90,7 @@ func (s *state) planOutages(
 	room := s.services.limit - len(records)
 	for n, d := range s.outages.down {
 		name := n.String()
-		if d.seen.Sub(d.since) < outageAfter {
+		if !d.seen.Equal(now) || now.Sub(d.since) < outageAfter {
 			continue
 		}
 		if records[name] == nil {
@@ -95,6 +100,12 @@ func (s *state) planOutages(
 			s.planRecord(p, name, registry.Service(n.NS, n.Name), d)
 		}
 	}
+}
+
+// isExcused reports whether a lost host was drained or forgotten before it returned.
+func (s *state) isExcused(v *machine.View, registry *catalog.Snapshot, node string) bool {
+	return !hasInstance(v, registry, node, nil) &&
+		(s.hosts.records[node] == nil || isDrain(v, discovery.NodeOverrideKey(node)))
 }
 
 func expectsInstances(service *catalog.ServiceView) bool {
@@ -118,13 +129,14 @@ func (s *state) planRecord(p *plan, name string, service *catalog.ServiceView, d
 	case len(remaining) > 0 && !slices.ContainsFunc(remaining, isNamed):
 		record = describeLastInstance(&remaining[0].Instance)
 		record.Cause = hostrecord.CauseOutage
-	case old.Starting && !d.starting:
-	case old.Outage, old.returned, old.Instance == "" && !expectsInstances(service):
+	case old.Starting && !d.starting, old.Outage && old.LostHost != d.lostHost:
+	case old.Outage, old.returned, old.Instance == "" && d.lostHost == "" && !expectsInstances(service):
 		return
 	case old.rev != 0:
 		since = old.since
 	}
 	record.Outage, record.Since, record.Starting = true, hostrecord.Time(since), d.starting
+	record.LostHost = d.lostHost
 	p.add(vanishedPuts,
 		keyChange{key: hostrecord.VanishedPrefix + name, rev: old.rev, value: hostrecord.Encode(record)})
 }
@@ -135,7 +147,7 @@ func (o *outageRecords) ruleState(
 ) *problem.State {
 	return &problem.State{
 		Now: now, Registry: registry, History: o.history(v, j, now), Vanished: o.vanished.Vanished(v),
-		Hosts:    hosts.Source{Lease: hosts.LeasesIn(v)},
+		Hosts:    hosts.Source{Registry: registry, Lease: hosts.LeasesIn(v)},
 		Readable: func(interval.Range) bool { return true },
 	}
 }
@@ -145,7 +157,7 @@ func (s *state) searchOutages(v *machine.View, state *problem.State, unwell []*c
 	o, records, now := &s.outages, s.services.records, state.Now
 	isSettled := func(n catalog.ServiceName) bool {
 		r := records[n.String()]
-		return (r != nil && r.Outage) || problem.Recovered(state.Registry, n)
+		return (r != nil && r.Outage && r.LostHost == "") || problem.Recovered(state.Registry, n)
 	}
 	for _, service := range unwell {
 		if !isSettled(catalog.ServiceName{NS: service.NS, Name: service.Name}) {
@@ -157,21 +169,21 @@ func (s *state) searchOutages(v *machine.View, state *problem.State, unwell []*c
 	if elected {
 		o.down = map[catalog.ServiceName]downtime{}
 	}
-	for n, start := range problem.Outages(state) {
+	for n, outage := range problem.Outages(state) {
 		d, known := o.down[n]
 		service := state.Registry.Service(n.NS, n.Name)
 		if !known {
 			d = downtime{since: now, starting: records[n.String()] == nil && hasInstances(v, n.String())}
 		}
-		if elected && !start.Since.IsZero() { // the outage began under the previous leader
-			d.since = now.Add(-min(now.Sub(start.Since), replayTime))
+		if elected && !outage.Since.IsZero() { // the outage began under the previous leader
+			d.since = now.Add(-min(now.Sub(outage.Since), replayTime))
 		}
 		if d.starting {
 			// What a compaction hides matters only if it was not seen before.
 			found := s.progressOf(v, n.String(), service)
 			d.starting = found == stillStarting || known && found == progressUnknown
 		}
-		d.seen = now
+		d.seen, d.lostHost = now, outage.LostHost
 		o.down[n] = d
 	}
 	maps.DeleteFunc(o.down, func(n catalog.ServiceName, d downtime) bool {
@@ -184,7 +196,7 @@ func (o *outageRecords) history(v *machine.View, j *journal.Journal, now time.Ti
 	at, _ := v.KV.At(0) // the current revision always exists
 	known := o.dates
 	o.dates = map[int64]time.Time{}
-	return problem.StoredHistory{KV: v.KV, At: at, When: func(rev int64) problem.Start {
+	return problem.StoredHistory{At: at, When: func(rev int64) problem.Start {
 		if rev == 0 {
 			return problem.Start{}
 		}

@@ -225,20 +225,9 @@ func TestLastingOutagePagesUntilItIsRepaired(t *testing.T) {
 			}
 			p.run(outageAfter + time.Second - early)
 
-			removable, ended := failure == "never starts" && p.minimum == 0, false
 			for _, name := range []string{first, names[rng.IntN(len(names))], names[rng.IntN(len(names))]} {
 				p.Log(name)
 				all[name](p)
-				if removable && (name == "stop" || name == "shutdown" || name == "reboot") {
-					p.run(time.Second)
-					p.wantKeys(hostrecord.VanishedPrefix, "")
-					p.skew = 0 // or the instance that starts after a reboot would be overdue
-					p.elect()  // a sweep rests if its clock is set back
-					p.wantPage(false)
-					ended = true
-					break
-				}
-				removable = removable && name != "power off" && name != "restart"
 				p.wantPage(true)
 				p.run(time.Second)
 				p.wantPage(true)
@@ -247,9 +236,7 @@ func TestLastingOutagePagesUntilItIsRepaired(t *testing.T) {
 			if rng.IntN(2) == 0 {
 				p.Log("retirement")
 				p.stop()
-				if !ended {
-					p.done(forget.Service(p.Context(), p.client, "default", "web"))
-				}
+				p.done(forget.Service(p.Context(), p.client, "default", "web"))
 				p.expect(0)
 				p.run(time.Second)
 				p.wantPage(false)
@@ -280,9 +267,8 @@ func TestStoppingAProgramAroundItsDrainPagesNobody(t *testing.T) {
 					}
 				}
 				p.run(outageAfter + time.Second)
-				// A minimum excuses the instance's absence only if it was healthy when the drain
-				// began.
-				p.wantPage(p.minimum > 0 && stoppedFirst == 1 && p.held == 0)
+				// Only an instance that leaves during its drain counts towards a minimum.
+				p.wantPage((p.minimum > 0 && stoppedFirst == 1 && p.held == 0) || (event == "crash" && p.seesExit))
 				p.repair()
 			}
 		}

@@ -13,20 +13,25 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// problems applies the rules as a member does for root, and reports whether a problem is critical.
-func (f *fixture) problems() (ids []string, pages bool) {
+// ruleState returns the input of the rules as a member has it for root.
+func (f *fixture) ruleState() *problem.State {
 	v := f.member.View()
 	registry, err := f.sweeper.registry(f.Context(), v.KV.Rev())
 	f.ok(err)
 
 	var index hosts.Index
 	now := time.Now().Add(f.skew)
-	for _, found := range problem.Find(&problem.State{
+	return &problem.State{
 		Now: now, Registry: registry, Unwell: new(problem.Index).Unwell(registry),
 		Hosts: index.Source(v, registry, nil), Vanished: index.Vanished(v),
 		History:  new(outageRecords).history(v, f.member.Journal, now),
 		Readable: func(interval.Range) bool { return true },
-	}) {
+	}
+}
+
+// problems applies the rules, and reports whether a problem is critical.
+func (f *fixture) problems() (ids []string, pages bool) {
+	for _, found := range problem.Find(f.ruleState()) {
 		ids, pages = append(ids, found.Describe().ID), pages || found.Severity == problem.Critical
 	}
 	return ids, pages
@@ -68,13 +73,9 @@ func TestOutageEnds(t *testing.T) {
 	for name, end := range map[string]func(f *fixture){
 		"healthy instance": func(f *fixture) { f.register("web", "h2", f.keptLease()) },
 		"failover":         func(f *fixture) { f.offerFailover("web", "eu") },
-		"external name": func(f *fixture) {
-			policy := discovery.Service{NS: "default", Name: "web", ExternalName: "web.example.org"}
-			f.done(f.client.Put(f.Context(), discovery.ServiceKey("default", "web"), policy.Encode()))
-		},
-		"service forget": func(f *fixture) { f.done(forget.Service(f.Context(), f.client, "default", "web")) },
-		"node forget":    func(f *fixture) { f.forget("h1") },
-		"retention":      func(f *fixture) { f.skew = hostrecord.Retention },
+		"service forget":   func(f *fixture) { f.done(forget.Service(f.Context(), f.client, "default", "web")) },
+		"node forget":      func(f *fixture) { f.forget("h1") },
+		"retention":        func(f *fixture) { f.skew = hostrecord.Retention },
 		"short job": func(f *fixture) {
 			f.override(discovery.NodeOverrideKey("h1"), discovery.AdminDrain)
 			f.remove(f.register("web", "h2", f.keptLease()))
@@ -156,14 +157,14 @@ func TestRemovalEndsOnlyAnOutageOfStartingInstances(t *testing.T) {
 	}
 }
 
-func TestLostHostStopsCountingOnceItsServiceWasHealthy(t *testing.T) {
+func TestLostHostStopsCountingOnceItIsReplaced(t *testing.T) {
 	const absent = discovery.StateDraining + 1
 	for name, c := range map[string]struct {
 		beside, after discovery.State // the state of another instance before and after the loss, if any
 		lasts         time.Duration
 		pages         bool
 	}{
-		"survivor":       {beside: discovery.StateUp, after: absent},
+		"survivor":       {beside: discovery.StateUp, after: absent, pages: true},
 		"replacement":    {beside: absent, after: discovery.StateUp, lasts: time.Second},
 		"short job":      {beside: absent, after: discovery.StateUp},
 		"never started":  {beside: discovery.StateStarting, after: absent, pages: true},

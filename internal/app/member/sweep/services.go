@@ -18,13 +18,13 @@ type serviceRecords struct {
 	// losses holds the services whose latest change was the end of an instance's lease, or one of
 	// the accidents. Changes of instances that were already draining do not count.
 	losses map[string]serviceLoss
-	// accidents holds when a loss was last read, for the services that have not been healthy since.
-	// A loss is dropped if another instance remains, but its accident is not.
-	accidents map[string]time.Time
+	// removed holds the greatest progress among the instances that were removed within replayTime.
+	// The name "" stands for the removals that a compaction has hidden.
+	removed map[string]removedInstances
 }
 
 func (s *serviceRecords) noteLoss(name string, loss serviceLoss, now time.Time) {
-	s.losses[name], s.accidents[name] = loss, now
+	s.losses[name], s.removed[name] = loss, removedInstances{started, now}
 }
 
 type sweptService struct {
@@ -174,7 +174,7 @@ func (s *serviceRecords) plan(p *plan, v *machine.View, now time.Time) {
 			delete(s.losses, name)
 		} else if !hasInstances(v, name) && p.hasRoom(vanishedPuts) {
 			if r := s.records[name]; r != nil && r.Outage && !r.returned {
-				loss.Outage, loss.Since = true, r.Since
+				loss.Outage, loss.Since, loss.LostHost = true, r.Since, r.LostHost
 			}
 			c := changeOf(v, hostrecord.VanishedPrefix+name)
 			c.value, c.withoutInstances = hostrecord.Encode(loss.Vanished), name

@@ -316,7 +316,7 @@ func TestHostsAreNotOverdueWhileAMemberIsSlow(t *testing.T) {
 	}
 }
 
-func TestExternalNameEndsNoOutageWhileAnInstanceIsKept(t *testing.T) {
+func TestExternalNameEndsNoOutage(t *testing.T) {
 	testSilence(t, "web", func(f *fixture) {
 		f.startAgent("h1", "web", f.lease())
 		f.expire()
@@ -328,6 +328,6 @@ func TestExternalNameEndsNoOutageWhileAnInstanceIsKept(t *testing.T) {
 
 		f.run(testSuspectTime)
 		f.wantKeys(keyspace.Kept, "")
-		f.wantPage(false)
+		f.wantPage(true)
 	})
 }

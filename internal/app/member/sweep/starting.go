@@ -1,6 +1,8 @@
 package sweep
 
 import (
+	"time"
+
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/discovery"
@@ -20,14 +22,30 @@ const (
 // maxVersions limits the versions of one key that are read to find an instance's progress.
 const maxVersions = 100
 
-// progressOf returns the progress of a service's instances. One that has left by accident counts as
-// started. The service may be nil.
+type removedInstances struct {
+	progress progress
+	last     time.Time
+}
+
+// noteRemoval judges an instance that the revision rev has removed, or has replaced with a starting
+// one. It does so at once, because a compaction would hide the instance.
+func (s *serviceRecords) noteRemoval(v *machine.View, ref discovery.Ref, rev int64, when time.Time) {
+	name, found := ref.NS+"/"+ref.Svc, progressUnknown
+	if at, err := v.KV.At(rev - 1); err == nil {
+		found = instanceProgress(at, ref)
+	}
+	if found != stillStarting {
+		s.removed[name] = removedInstances{max(found, s.removed[name].progress), when}
+	}
+}
+
+// progressOf returns the progress of a service's instances, including the recently removed ones.
+// One that has left by accident counts as started. The service may be nil.
 func (s *state) progressOf(v *machine.View, name string, service *catalog.ServiceView) progress {
-	_, isLost := s.services.losses[name]
-	if _, hadAccident := s.services.accidents[name]; hadAccident || isLost {
+	found := max(s.services.removed[name].progress, s.services.removed[""].progress)
+	if _, isLost := s.services.losses[name]; isLost || found == started {
 		return started
 	}
-	found := stillStarting
 	if service != nil {
 		at, _ := v.KV.At(0) // the current revision always exists
 		for _, i := range service.WithWorkers() {

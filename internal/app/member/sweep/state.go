@@ -57,11 +57,11 @@ const restPerHost = 200 * time.Microsecond
 // newState returns a state that knows the records in v, and will read the events after the
 // revision from.
 func newState(v *machine.View, from int64, limits limits, suspectTime time.Duration, now time.Time) *state {
-	s := &state{rev: max(from, v.KV.CompactRev()-1, 1), leases: v.Leases, departed: departures{}}
+	s := &state{rev: max(from, 1), leases: v.Leases, departed: departures{}}
 	s.hosts = hostRecords{limits: limits, suspectTime: suspectTime, elected: now, losses: map[string]*hostrecord.Host{}}
 	s.hosts.forgotten = map[string]int64{}
 	s.services = serviceRecords{limit: limits.vanished, losses: map[string]serviceLoss{}}
-	s.services.accidents = map[string]time.Time{}
+	s.services.removed = map[string]removedInstances{}
 	s.excuses.marked = map[int64]time.Time{}
 	s.withdrawn, s.overridden = map[discovery.Ref]int64{}, map[discovery.Ref]string{}
 	s.load(v, now)
@@ -122,6 +122,7 @@ func (s *state) follow(v *machine.View, writeAt writeLookup, now time.Time) {
 	}
 	if err := v.KV.Events(s.rev+1, v.KV.Rev(), visit); errors.Is(err, mvcc.ErrCompacted) {
 		s.load(v, now)
+		s.services.removed[""] = removedInstances{progressUnknown, now}
 		_ = v.KV.Events(v.KV.CompactRev(), v.KV.Rev(), visit) // these revisions are not compacted
 	}
 	s.rev = v.KV.Rev()
@@ -144,7 +145,7 @@ func (s *state) followRecord(v *machine.View, e mvcc.Event, bySweep bool, forgot
 		}
 		if forgets {
 			delete(s.outages.down, serviceNamed(name))
-			delete(s.services.accidents, name)
+			delete(s.services.removed, name)
 			s.hosts.noteForgotten(serviceNamed(name), e.Rev)
 		}
 		return
@@ -185,10 +186,13 @@ func (s *state) followInstance(v *machine.View, e mvcc.Event, writeAt writeLooku
 	} else if r := s.services.records[name]; r != nil && r.rev < e.Rev && hasStarted(record) {
 		r.returned = r.returned || !r.Outage || wasHealthy(v, ref, record)
 	}
+	if e.Delete || (e.Prev != nil && !hasStarted(record) && hasStarted(e.Prev)) {
+		s.services.noteRemoval(v, ref, e.Rev, cmp.Or(write.Time, now))
+	}
 	switch {
 	case !e.Delete:
 		s.noteOverridden(v, ref, record.Value())
-		s.noteIfHealthy(v, ref, record)
+		s.hosts.noteIfHealthy(v, ref, record, writeAt)
 	case write.How != journal.Expire:
 		s.withdrawn[ref] = e.Rev
 	}

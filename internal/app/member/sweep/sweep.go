@@ -122,7 +122,7 @@ func (s *Sweeper) Round(ctx context.Context, now time.Time) {
 	if err != nil {
 		return
 	}
-	if s.state.hosts.findRecoveries(registry, v.KV.Rev()) {
+	if s.state.hosts.findReplacements(v, registry, s.journal.Lookup) {
 		s.state.changed = true
 	}
 	if s.state.isDue(now) {

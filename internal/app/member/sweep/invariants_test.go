@@ -32,6 +32,8 @@ type modelHost struct {
 
 func (h *modelHost) isHealthy() bool { return h.state == "passing" && !h.drained }
 
+func (h *modelHost) hasFailed() bool { return !h.drained && (h.state == "failing" || h.lost > 0) }
+
 // A site plays a history, and judges the pages by its own state, never by the rules' facts.
 type site struct {
 	*fixture
@@ -46,7 +48,8 @@ type site struct {
 
 func testSite(t *testing.T, hosts int, deployed bool, test func(*site)) {
 	testSweep(t, func(f *fixture) {
-		s := &site{fixture: f, planned: deployed, steps: []string{fmt.Sprintf("%d hosts, deployed: %t", hosts, deployed)}}
+		s := &site{fixture: f, planned: deployed}
+		s.steps = []string{fmt.Sprintf("%d hosts, deployed: %t", hosts, deployed)}
 		for minimum, name := range twins {
 			policy := discovery.Service{NS: "default", Name: name, MinHealthy: uint32(minimum)}
 			f.done(f.client.Put(f.Context(), discovery.ServiceKey("default", name), policy.Encode()))
@@ -122,6 +125,10 @@ var (
 	actions = append([]string{"crash", "resume", "drain", "wait", "long-wait", "compaction", "election"}, touches...)
 )
 
+func isPlanned(action string, h *modelHost) bool {
+	return action != "crash" && action != "resume" && (h.drained || !slices.Contains(touches, action))
+}
+
 func (s *site) apply(action string, h *modelHost) {
 	switch action {
 	case "start":
@@ -171,9 +178,7 @@ func (s *site) apply(action string, h *modelHost) {
 // step applies an action, checks the invariants, and returns the minimums that page.
 func (s *site) step(action string, h *modelHost) (paging string) {
 	s.steps = append(s.steps, action+" "+h.name)
-	if action == "crash" || action == "resume" || (slices.Contains(touches, action) && !h.drained) {
-		s.planned = false
-	}
+	s.planned = s.planned && isPlanned(action, h)
 	began := time.Now()
 	s.apply(action, h)
 	s.run(3 * roundEvery)
@@ -187,7 +192,7 @@ func (s *site) step(action string, h *modelHost) (paging string) {
 	}
 
 	serves := s.has((*modelHost).isHealthy)
-	failed := s.lastCrashed || s.has(func(h *modelHost) bool { return !h.drained && (h.state == "failing" || h.lost > 0) })
+	failed := s.lastCrashed || s.has((*modelHost).hasFailed)
 	_, down := problem.FindWithOutages(s.ruleState())
 	for minimum, name := range twins {
 		pages, since := slices.Contains(down, name), s.pagedSince[minimum]
@@ -236,7 +241,7 @@ func TestPagesObeyTheInvariants(t *testing.T) {
 			testSite(t, 1+rng.IntN(3), deployed, func(s *site) {
 				for range 10 {
 					action, h := actions[rng.IntN(len(actions))], s.hosts[rng.IntN(len(s.hosts))]
-					if careful && (action == "crash" || action == "resume" || (slices.Contains(touches, action) && !h.drained)) {
+					if careful && !isPlanned(action, h) {
 						action = "drain"
 					}
 					s.step(action, h)

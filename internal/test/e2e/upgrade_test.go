@@ -85,6 +85,7 @@ func TestClustersAreUpgradedUnderLoad(t *testing.T) {
 		}
 		t.Run("locks", func(t *testing.T) { checkLockPairs(t, last, filepath.Join(dir, last, "muster")) })
 		t.Run("roles", func(t *testing.T) { startRoleMatrix(t, filepath.Join(dir, last, "muster")).check(t) })
+		t.Run("drains", func(t *testing.T) { checkMixedDrains(t, filepath.Join(dir, last, "muster")) })
 		if exec.Command("unshare", "-rn", "ip", "link", "set", "lo", "up").Run() == nil {
 			runInNamespace(t, releasesEnv+"="+dir)
 			return

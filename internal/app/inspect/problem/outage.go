@@ -34,6 +34,9 @@ func Outages(s *State) map[catalog.ServiceName]Outage {
 		if c.count.Verdict() == verdict.Silent {
 			o.Start = o.later(e.silentSince(e.latest(c, silent)))
 		}
+		if o.Since.IsZero() && c.total() == 0 && e.minHealthy(n) > 0 {
+			o.Start = e.History.Written(discovery.ServiceKey(n.NS, n.Name))
+		}
 		if node := e.lostHost(n); node != "" && e.ownFacts(c).severity() != Critical {
 			o.LostHost = node
 		}

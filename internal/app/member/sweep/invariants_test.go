@@ -122,7 +122,9 @@ func (s *site) isEmpty() bool { return !s.has(func(h *modelHost) bool { return h
 
 var (
 	touches = []string{"start", "hang", "fail", "stop", "power-loss"}
-	actions = append([]string{"crash", "resume", "drain", "wait", "long-wait", "compaction", "election"}, touches...)
+	// Only a wait lets a page reach the age of an outage, so waits are more frequent.
+	actions = slices.Concat(touches, []string{"crash", "resume", "drain", "compaction", "election"},
+		[]string{"wait", "wait", "long-wait", "long-wait"})
 )
 
 func isPlanned(action string, h *modelHost) bool {
@@ -180,14 +182,14 @@ func (s *site) step(action string, h *modelHost) (paging string) {
 	s.steps = append(s.steps, action+" "+h.name)
 	s.planned = s.planned && isPlanned(action, h)
 	began := time.Now()
+	if s.has(func(h *modelHost) bool { return h.state == "passing" || h.state == "failing" }) {
+		s.ran = began
+	}
 	s.apply(action, h)
 	s.run(3 * roundEvery)
 	for _, other := range s.hosts {
 		if s.has(func(h *modelHost) bool { return h.isHealthy() && h.started > other.lost }) {
 			other.lost = 0
-		}
-		if other.state == "passing" || other.state == "failing" {
-			s.ran = time.Now()
 		}
 	}
 
@@ -265,6 +267,7 @@ func TestLookAlikesPageDifferently(t *testing.T) {
 		{1, "stop a, compaction, election, hang a, long-wait, wait, stop a", "012"},
 		{1, "stop a, " + strings.Repeat("long-wait, ", 8) + "hang a, long-wait, wait, stop a", "12"},
 		{0, "hang a, long-wait, wait, stop a", "12"},
+		{0, "drain a, power-loss a, election, power-loss a, power-loss a, hang a", "12"},
 		{0, "hang a, stop a, hang a, long-wait, wait, stop a", "12"},
 
 		{1, "drain a, crash a", "012"},

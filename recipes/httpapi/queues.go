@@ -162,8 +162,7 @@ func abandonClaim(ctx context.Context, s *sdk.Session, item *queue.Item) {
 	}
 
 	if after := holding.RetryDelay(item.Attempt); after > 0 {
-		// A process that dies closes the connections of all its items, which must not return together.
-		_ = item.Nack(ctx, after+holding.SpreadDelays()[0], "the worker closed its connection")
+		_ = item.Nack(ctx, after, holding.ConnectionClosed)
 	}
 }
 

@@ -34,8 +34,9 @@
 //   - If a consumer dies or is suspended, its items can be claimed again when its lease expires.
 //   - An item that kills its process costs the other items there an attempt too. To separate them,
 //     an item that loses a second session, or one after two other failures, returns at random 2 to
-//     7 s after a consumer finds it. It returns at once with [WithStrictOrder], or if that consumer
-//     runs release 0.8.0 or earlier. Work that takes longer than those delays can still overlap.
+//     7 s after a consumer finds it. That range doubles with each further loss in a row, up to
+//     5 minutes. The item returns at once with [WithStrictOrder], or if that consumer runs release
+//     0.8.0 or earlier. Work that takes several minutes can still overlap.
 //   - A waiting consumer or the dispatcher (see below) may die, be suspended or lose its
 //     permission. It then delays items for at most 5 s, whatever its TTL, and uses up no attempt.
 //     The exception is a consumer that dies within about two seconds of its last item: items that

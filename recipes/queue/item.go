@@ -253,6 +253,11 @@ func (i *Item) Nack(ctx context.Context, delay time.Duration, reason string) err
 	i.end(ErrSettled)
 	s, limit := i.state, i.c.limit
 	s.reason = reason
+	if reason == hold.ConnectionClosed {
+		// A process that dies closes the connections of all its items, which must not return together.
+		s.loseWorker(reason)
+		delay += hold.SpreadDelay(rand.IntN(hold.SpreadSlots), s.losses)
+	}
 	if hold.IsBlameless(ctx) {
 		limit = 0
 	}

@@ -122,6 +122,7 @@ type state struct {
 	attempts int
 	put      time.Time
 	reason   string
+	losses   int // the latest attempts that all lost their worker; see [state.storedReason]
 	value    []byte
 	external bool // the value is under items/
 }
@@ -142,7 +143,7 @@ func (s state) encode() []byte {
 	b := append(make([]byte, 0, 32+len(s.reason)+len(s.value)), "1 "...)
 	b = append(strconv.AppendInt(b, int64(s.attempts), 10), ' ')
 	b = append(strconv.AppendInt(b, s.put.UnixMilli(), 10), ' ')
-	b = strconv.AppendQuote(b, s.reason)
+	b = strconv.AppendQuote(b, s.storedReason())
 	if s.external {
 		return b
 	}
@@ -173,6 +174,7 @@ func decode(kv sdk.KV) (s state, err error) {
 		return s, fmt.Errorf("%w: %q: %w", waitqueue.ErrUnrelated, kv.Key, err)
 	}
 	s.put = time.UnixMilli(ms)
+	s.reason, s.losses = parseReason(s.reason)
 	if s.external = len(quoted) == len(f[3]); !s.external {
 		s.value = kv.Value[len(kv.Value)-len(f[3])+len(quoted)+1:]
 	}

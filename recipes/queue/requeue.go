@@ -186,6 +186,6 @@ func (q *Queue) orphaned(kv sdk.KV) (m move, err error) {
 		m.to = nextPlace(m.state, q.limitOf(marker))
 	}
 	m.spread = m.to == ready && !q.strict && m.state.mayHaveLostSession()
-	m.state.reason = sessionEnded
+	m.state.loseWorker(sessionEnded)
 	return m, nil
 }

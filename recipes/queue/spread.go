@@ -4,6 +4,9 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
+	"strconv"
+	"strings"
+	"time"
 
 	"github.com/musterhq/muster/internal/client/hold"
 )
@@ -14,10 +17,44 @@ import (
 // sessionEnded is the reason of an attempt whose session was lost.
 const sessionEnded = "its consumer's session ended"
 
+// lossesSuffix ends a stored reason that includes the number of losses. The number is part of the
+// reason so that earlier releases can read the state.
+const lossesSuffix = " in a row)"
+
+// isLoss reports whether an attempt that failed for the given reason lost its worker.
+func isLoss(reason string) bool { return reason == sessionEnded || reason == hold.ConnectionClosed }
+
+// storedReason returns the reason as it is encoded.
+func (s state) storedReason() string {
+	if s.losses < 2 || !isLoss(s.reason) {
+		return s.reason
+	}
+	return s.reason + " (" + strconv.Itoa(s.losses) + lossesSuffix
+}
+
+// parseReason is the inverse of [state.storedReason].
+func parseReason(stored string) (reason string, losses int) {
+	if isLoss(stored) {
+		return stored, 1
+	}
+	if rest, ok := strings.CutSuffix(stored, lossesSuffix); ok {
+		reason, number, _ := strings.Cut(rest, " (")
+		if n, err := strconv.Atoi(number); err == nil && isLoss(reason) {
+			return reason, n
+		}
+	}
+	return stored, 0
+}
+
+// loseWorker records that the current attempt lost its worker. Losses before a replay do not count.
+func (s *state) loseWorker(reason string) {
+	s.reason, s.losses = reason, min(s.losses+1, s.attempts)
+}
+
 // mayHaveLostSession reports whether an earlier attempt of a claimed item may have ended with its
 // session. The state records only the last failure, so that is assumed for any that it replaced.
 func (s state) mayHaveLostSession() bool {
-	return (s.attempts > 1 && s.reason == sessionEnded) || (s.attempts > 2 && s.reason != "")
+	return (s.attempts > 1 && s.losses > 0) || (s.attempts > 2 && s.reason != "")
 }
 
 // moveApart passes the moves to send, and delays those that ask for it by different random times.
@@ -45,13 +82,16 @@ func (q *Queue) moveApart(ctx context.Context, moves []move, send sendFunc) erro
 // delayAtRandom deals the delays out in turn, so that as few items as possible share one.
 func (q *Queue) delayAtRandom(ctx context.Context, moves []move, send sendFunc) (err error) {
 	rand.Shuffle(len(moves), func(i, j int) { moves[i], moves[j] = moves[j], moves[i] })
-	delays := hold.SpreadDelays()
+	slots := rand.Perm(hold.SpreadSlots)
+	leases := map[time.Duration]int64{}
 	for i := range moves {
-		if i >= len(delays) {
-			moves[i].delay = moves[i-len(delays)].delay
-		} else if moves[i].delay, err = q.delayLease(ctx, delayGrain+delays[i]); err != nil {
-			return err
+		delay := delayGrain + hold.SpreadDelay(slots[i%len(slots)], moves[i].state.losses)
+		if leases[delay] == 0 {
+			if leases[delay], err = q.delayLease(ctx, delay); err != nil {
+				return err
+			}
 		}
+		moves[i].delay = leases[delay]
 	}
 	return q.moveAll(moves, send)
 }

@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/queue"
 )
@@ -26,7 +27,7 @@ func (r *rig) crash(items string) {
 func (r *rig) returns() string {
 	var counts []int
 	before := len(r.keys("q/ready/"))
-	for range 8 {
+	for range 13 {
 		pass(time.Second)
 		if now := len(r.keys("q/ready/")); now > before {
 			counts, before = append(counts, now-before), now
@@ -36,22 +37,73 @@ func (r *rig) returns() string {
 }
 
 func TestAnItemThatKillsItsPoolTakesNoOthersWithIt(t *testing.T) {
-	run(t, "five healthy items", func(r *rig) {
-		r.put("abxcde")
-		r.work(8, func(ctx context.Context, item *queue.Item) error {
-			<-time.After(100 * time.Millisecond)
-			if item.Value[0] == 'x' {
-				r.is(r.store.Revoke(r.Context(), r.keys("q/marks/work/")[0].Lease), nil)
-			}
-			<-time.After(100 * time.Millisecond)
-			if len(r.keys("q/marks/work/")) == 0 {
-				<-ctx.Done() // a dead process neither acks nor nacks
-			}
-			return ctx.Err()
+	for _, work := range []time.Duration{200 * time.Millisecond, 10 * time.Second} {
+		run(t, fmt.Sprint("five healthy items of ", work), func(r *rig) {
+			r.put("abxcde")
+			r.work(8, func(ctx context.Context, item *queue.Item) error {
+				<-time.After(work / 2)
+				if item.Value[0] == 'x' && ctx.Err() == nil {
+					r.is(r.store.Revoke(r.Context(), r.keys("q/marks/work/")[0].Lease), nil)
+				}
+				<-time.After(work / 2)
+				if len(r.keys("q/marks/work/")) == 0 {
+					<-ctx.Done() // a dead process neither acks nor nacks
+				}
+				return ctx.Err()
+			})
+			pass(20 * time.Minute)
+			r.lists(r.other.Dead(r.Context()), "x10"+orphaned)
+			r.equal(len(r.keys("q/items/")), 1)
 		})
-		pass(3 * time.Minute)
-		r.lists(r.other.Dead(r.Context()), "x10"+orphaned)
-		r.equal(len(r.keys("q/items/")), 1)
+	}
+}
+
+// spread waits until six items are ready, and returns the time from the first to the last.
+func (r *rig) spread() (d time.Duration) {
+	for n := 0; n < 6; n = len(r.keys("q/ready/")) {
+		pass(time.Second)
+		if n > 0 {
+			d += time.Second
+		}
+	}
+	return d
+}
+
+func TestTheSpreadWidensWithEachLostSession(t *testing.T) {
+	six := func(attempt int) string { return strings.Repeat(fmt.Sprint("a", attempt), 6) }
+	run(t, "up to five minutes", func(r *rig) {
+		r.join(r.mine)
+		r.put("aaaaaa")
+		var spreads []time.Duration
+		for attempt := 1; attempt < 10; attempt++ {
+			r.crash(six(attempt))
+			spreads = append(spreads, r.spread())
+		}
+		r.equal(fmt.Sprint(spreads), "[0s 5s 10s 20s 40s 1m20s 2m40s 5m0s 5m0s]")
+	})
+	run(t, "but not with other failures", func(r *rig) {
+		w := r.join(r.mine)
+		r.put("aaaaaa")
+		for attempt := 1; attempt < 8; attempt++ {
+			for _, item := range r.takes(w, 6, six(attempt)) {
+				r.is(item.Nack(r.Context(), 0, "failed"), nil)
+			}
+		}
+		for _, attempt := range []int{8, 9} {
+			r.crash(six(attempt))
+			r.equal(r.spread(), 5*time.Second)
+		}
+	})
+	run(t, "and with each closed connection", func(r *rig) {
+		w := r.join(r.mine)
+		r.put("aaaaaa")
+		r.crash(six(1))
+		for _, item := range r.takes(w, 6, six(2)) {
+			r.is(item.Nack(r.Context(), 0, hold.ConnectionClosed), nil)
+		}
+		pass(8 * time.Second)
+		r.crash(six(3))
+		r.equal(r.spread(), 10*time.Second)
 	})
 }
 
@@ -77,7 +129,7 @@ func TestItemsOfLostSessionsAreSpread(t *testing.T) {
 			_, err := w.TryClaim(r.Context(), 30)
 			r.is(err, nil)
 			r.revoke(w)
-			pass(8 * time.Second)
+			pass(6 * time.Minute)
 			var order strings.Builder
 			kvs := r.keys("q/ready/")
 			for i := 1; i < len(kvs); i++ {

@@ -58,7 +58,8 @@ Docker kills a container 10 s after SIGTERM, so the default leaves COMMAND 2 s t
 With --forever, items are taken until Ctrl-C or SIGTERM, even if COMMAND fails. Any number of
 workers can run at once. An item that fails --max-attempts times becomes a dead letter; see 'queue
 dead'. An item whose worker dies a second time returns a few seconds later, at random, so that it is
-separated from an item that crashes the host or container.`,
+separated from an item that crashes the host or container. That range doubles with each further
+death in a row, up to 5 minutes.`,
 		Example: `  muster ctl queue take mail
   muster ctl queue take mail --forever -- ./send-mail
   muster ctl queue take images --retry-after 1m \

@@ -2,7 +2,9 @@ package inspect
 
 import (
 	"bytes"
+	"cmp"
 	"maps"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -19,24 +21,40 @@ const (
 	// maxReadyPerQueue limits the ready items that a scrape searches. A retried item keeps its place
 	// in the order, so it returns to the front.
 	maxReadyPerQueue = 10
+	// maxFollowed limits the items that are followed in a queue. One would not do, because it may be
+	// waiting while another keeps failing.
+	maxFollowed = 8
+	// maxPause is the longest time between two attempts that counts as retrying. An item that waits
+	// for longer has been postponed, and its measurement begins anew.
+	maxPause = time.Hour
 )
 
 // A retryTracker measures for how long the items of each queue have been retried.
 //
 // An item records when it was put, but not when it began to fail, and a delay or a backlog may lie
-// in between. So the tracker picks one retried item of a queue, and follows it from scrape to scrape
-// until it is completed or dead. Only then does it search for another. It ignores permissions.
+// in between. So the tracker follows a few retried items of a queue from scrape to scrape, and
+// measures from the first attempt that it saw to the latest. It ignores permissions.
 type retryTracker struct {
 	mu     sync.Mutex
 	queues map[string]retrySearch
 }
 
-// A retrySearch has either found an item or stopped at a key. The zero value has not begun.
+// A retrySearch is the state of one queue. The zero value has not begun.
 type retrySearch struct {
-	id    string
-	rev   int64     // the revision of the attempt that was found
-	since time.Time // the time of rev
-	next  string    // the key under held/ at which to continue
+	followed []retriedItem
+	next     string // the key under held/ at which to continue
+}
+
+type retriedItem struct {
+	id       string
+	attempts int
+	rev      int64         // the revision at which the latest attempt was seen
+	latest   time.Time     // the time of rev
+	retried  time.Duration // the time up to latest for which attempts kept coming
+}
+
+func compareRetried(a, b retriedItem) int {
+	return cmp.Or(cmp.Compare(a.retried, b.retried), cmp.Compare(a.attempts, b.attempts))
 }
 
 // measure returns for how long an item has been retried, for each of the named queues that has such
@@ -47,72 +65,101 @@ func (t *retryTracker) measure(r *reader, names []string, age func(rev int64) ti
 	if t.queues == nil {
 		t.queues = map[string]retrySearch{}
 	}
-	maps.DeleteFunc(t.queues, func(name string, s retrySearch) bool { return s.isObsolete(r, name) })
+	for name, s := range t.queues {
+		s.followed = slices.DeleteFunc(s.followed, func(item retriedItem) bool { return item.hasEnded(r, name) })
+		if s.next != "" && !r.exists(page(name+"/held/", s.next)) {
+			s.next = ""
+		}
+		t.queues[name] = s
+	}
+	maps.DeleteFunc(t.queues, func(_ string, s retrySearch) bool { return len(s.followed) == 0 && s.next == "" })
 
 	times := map[string]time.Duration{}
 	for _, name := range names {
 		s := t.queues[name]
-		if s.id == "" {
-			s = r.searchRetried(name, s.next, maxHeldPerScrape/len(names))
-			if s.id != "" {
-				s.since = time.Now().Add(-age(s.rev))
-			}
-			t.queues[name] = s
-		}
-		if s.id != "" {
-			times[name] = time.Since(s.since)
+		s.next = r.searchItems(name, s.next, maxHeldPerScrape/len(names), func(key mvcc.Record) { s.see(key, age) })
+		t.queues[name] = s
+		if len(s.followed) > 0 {
+			times[name] = slices.MaxFunc(s.followed, compareRetried).retried
 		}
 	}
 	return times
 }
 
-// isObsolete reports whether the next search of the queue must begin anew.
-func (s retrySearch) isObsolete(r *reader, queue string) bool {
-	if s.id == "" {
-		return s.next == "" || !r.exists(page(queue+"/held/", s.next))
+// see updates the item that has the given key, or begins to follow it. If there is no room, it
+// replaces the item that has been retried for the shortest time, provided that it has more attempts.
+func (s *retrySearch) see(key mvcc.Record, age func(rev int64) time.Duration) {
+	attempts, rev := attemptsOf(key), key.ModRevision()
+	id := key.Key()[bytes.LastIndexAny(key.Key(), "/+")+1:]
+	if attempts < minAttempts || !isItemID(id) {
+		return
+	}
+	if i := slices.IndexFunc(s.followed, func(item retriedItem) bool { return item.id == string(id) }); i >= 0 {
+		s.followed[i].update(attempts, rev, age)
+		return
 	}
 
+	if len(s.followed) == maxFollowed {
+		least := slices.MinFunc(s.followed, compareRetried)
+		if attempts <= least.attempts {
+			return
+		}
+		s.followed = slices.DeleteFunc(s.followed, func(item retriedItem) bool { return item.id == least.id })
+	}
+	latest := time.Now().Add(-age(rev))
+	s.followed = append(s.followed, retriedItem{id: string(id), attempts: attempts, rev: rev, latest: latest})
+}
+
+// update records the number of attempts that the item had at revision rev.
+func (item *retriedItem) update(attempts int, rev int64, age func(rev int64) time.Duration) {
+	if attempts <= item.attempts {
+		if time.Since(item.latest) > maxPause {
+			item.retried = 0
+		}
+		return
+	}
+
+	latest := time.Now().Add(-age(rev))
+	if passed := latest.Sub(item.latest); passed/time.Duration(attempts-item.attempts) > maxPause {
+		item.retried = 0
+	} else {
+		item.retried += max(passed, 0)
+	}
+	item.attempts, item.rev, item.latest = attempts, rev, latest
+}
+
+// hasEnded reports whether the item was completed or became a dead letter.
+func (item *retriedItem) hasEnded(r *reader, queue string) bool {
 	// A dead letter that has been replayed starts again with its first attempt.
-	dead := point(queue + "/dead/" + s.id)
+	dead := point(queue + "/dead/" + item.id)
 	for tombstone := range r.at.Deleted(dead) {
-		if tombstone.ModRevision() > s.rev {
+		if tombstone.ModRevision() > item.rev {
 			return true
 		}
 	}
-	return r.exists(dead) || !r.exists(point(queue+"/items/"+s.id))
+	return r.exists(dead) || !r.exists(point(queue+"/items/"+item.id))
 }
 
-// searchRetried looks for the item with the most attempts, among the first ready ones and up to
-// limit keys under held/, beginning at the key from.
-func (r *reader) searchRetried(queue, from string, limit int) (s retrySearch) {
-	most := minAttempts - 1
-	examine := func(item mvcc.Record) {
-		n := attemptsOf(item)
-		if n <= most {
-			return
-		}
-		if id := item.Key()[bytes.LastIndexAny(item.Key(), "/+")+1:]; isItemID(id) {
-			most, s.id, s.rev = n, string(id), item.ModRevision()
-		}
-	}
-
+// searchItems visits the first ready items and up to limit keys under held/, beginning at the key
+// from. It returns the key at which to continue, if any.
+func (r *reader) searchItems(queue, from string, limit int, visit func(mvcc.Record)) (next string) {
 	for item := range r.at.Live(page(queue+"/held/", from)) {
 		if limit == 0 {
-			s.next = string(item.Key())
+			next = string(item.Key())
 			break
 		}
-		examine(item)
+		visit(item)
 		limit--
 	}
 
 	limit = maxReadyPerQueue
 	for item := range r.at.Live(prefix(queue + "/ready/")) {
-		examine(item)
+		visit(item)
 		if limit--; limit == 0 {
 			break
 		}
 	}
-	return s
+	return next
 }
 
 // attemptsOf returns the number of attempts that an item's state records, or 0 for another value.

@@ -48,36 +48,54 @@ func TestARetriedItemIsFollowedUntilItEnds(t *testing.T) {
 		m.putAll("q/items/"+itemID(7, n), "", "q/"+place+itemID(7, n), fmt.Sprintf(`1 %d 0 "" `, attempts))
 	}
 	remove := func(place string, n int) { must(m.Delete(t.Context(), "q/"+place+itemID(7, n))) }
-	// An item that this scrape finds has the given age. One that is followed keeps its earlier age.
-	hours := func(found time.Duration) int {
-		age := func(int64) time.Duration { return found * time.Hour }
-		return int(a.retries.measure(a.readEverything(), []string{"q"}, age)["q"].Hours())
+	// minutes scrapes, and gives the attempts that are new to it an age in minutes.
+	minutes := func(ago time.Duration) int {
+		age := func(int64) time.Duration { return ago * time.Minute }
+		return int(a.retries.measure(a.readEverything(), []string{"q"}, age)["q"].Minutes())
 	}
 
-	put("held/time/1/", 1, 3)
-	expect(t, "1", hours(1))
+	// Items that wait do not count, and do not hide one that keeps failing.
+	for n := range 2 * maxFollowed {
+		put("held/time/0/", 10+n, 3)
+	}
+	expect(t, "0 0", minutes(3000), minutes(0))
+	put("held/time/1/", 1, 4)
+	expect(t, "0", minutes(50))
 	remove("held/time/1/", 1)
-	put("held/work/1/=s+", 1, 4)
-	put("held/work/1/=s+", 2, 9)
-	expect(t, "1", hours(2))
+	put("held/work/1/=s+", 1, 5)
+	put("held/work/1/=s+", 2, 8)
+	expect(t, "20 20", minutes(30), minutes(0))
 
+	// Nor does a long delay count once it is over.
 	remove("held/work/1/=s+", 1)
 	remove("items/", 1)
-	expect(t, "3", hours(3))
-	expect(t, "3", hours(4))
+	for n := range 2 * maxFollowed {
+		put("held/time/0/", 10+n, 4)
+	}
+	expect(t, "0", minutes(25))
+	put("held/work/1/=s+", 2, 9)
+	expect(t, "10", minutes(20))
 
 	// The item dies and is replayed between two scrapes.
 	remove("held/work/1/=s+", 2)
 	put("dead/", 2, 10)
 	remove("dead/", 2)
 	put("ready/", 2, 0)
-	expect(t, "0", hours(5))
+	expect(t, "0", minutes(15))
 
-	put("ready/", 2, 3)
-	expect(t, "6", hours(6))
+	put("ready/", 2, 5)
+	expect(t, "0", minutes(10))
+	put("ready/", 2, 6)
+	expect(t, "5", minutes(5))
 	remove("ready/", 2)
 	put("dead/", 2, 10)
-	expect(t, "0", hours(7))
+	expect(t, "0", minutes(0))
+
+	// An item is postponed after it has been retried.
+	put("ready/", 3, 7)
+	expect(t, "0", minutes(100))
+	put("ready/", 3, 8)
+	expect(t, "30 0", minutes(70), minutes(0))
 
 	must(m.Delete(t.Context(), "q/", clientv3.WithPrefix()))
 	a.retries.measure(a.readEverything(), nil, a.age)

@@ -125,14 +125,22 @@ func TestPrometheusFiresOnlyForStalledWork(t *testing.T) {
 	}
 	must(queue.New(c, "forgotten").Put(ctx, queue.Message{}))
 	m.putAll("news/cursors/stopped", "0 1")
-	m.putAll("failing/items/"+itemID(7, 1), "", "failing/held/time/1/"+itemID(7, 1), `1 3 0 "" `,
-		"failing/marks/time/1", "")
+	retry := func(name string, attempts int) {
+		m.putAll(name+"/items/"+itemID(7, 1), "", name+"/marks/time/1", "",
+			name+"/held/time/1/"+itemID(7, 1), fmt.Sprintf(`1 %d 0 "" `, attempts))
+	}
+	attempts := minAttempts
+	retry("postponed", attempts)
 	for _, nonce := range []string{"", keyspace.OverrunNonce} {
 		m.put(fmt.Sprintf("cron/%x%s", holder, nonce), "", clientv3.WithLease(holder))
 	}
 
 	fired := startPrometheus(t, m)
-	cluster.Eventually(t, time.Minute, 100*time.Millisecond, "alerts fire", func() bool { return len(fired()) >= 5 })
+	cluster.Eventually(t, time.Minute, 100*time.Millisecond, "alerts fire", func() bool {
+		attempts++
+		retry("failing", attempts)
+		return len(fired()) >= 5
+	})
 	expect(t, "[MusterCronJobStuck:cron MusterCursorStalled:stopped MusterItemKeepsFailing:failing "+
 		"MusterLockStuck:stuck MusterQueueUnattended:forgotten]", fired())
 }

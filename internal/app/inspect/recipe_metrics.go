@@ -108,7 +108,8 @@ func (s recipeScrape) queueSeries(names []string) []*dto.MetricFamily {
 	}
 
 	retrying := ops.NewGauges("muster_queue_retrying_seconds",
-		"Time for which one item has been seen at its third or a later attempt. Absent if no item is.", "queue")
+		"Time from an item's third attempt to its latest, with no pause over an hour. Absent if no item has had three.",
+		"queue")
 	for name, d := range s.retries.measure(s.r, unfinished, s.age) {
 		retrying.Add(int(d.Seconds()), name)
 	}

@@ -165,12 +165,15 @@ export declare class Client {
      * The item can be claimed after delay seconds. Higher priorities, from -128 to 127, are delivered first. If an
      * item with the same dedupId was added in the last five minutes, put adds nothing and returns that item's ID.
      * @param {string} queue @param {string | Uint8Array} value
+     * @param {{
+     *   delay?: number | string | null, priority?: number | null, dedupId?: string | number | bigint | null
+     * }} [options]
      * @returns {Promise<string>}
      */
-    put(queue: string, value: string | Uint8Array, { delay: seconds, priority, dedupId }?: {
-        dedupId?: string | undefined;
-        delay?: number | undefined;
-        priority?: number | undefined;
+    put(queue: string, value: string | Uint8Array, options?: {
+        delay?: number | string | null;
+        priority?: number | null;
+        dedupId?: string | number | bigint | null;
     }): Promise<string>;
     /**
      * Calls handle for each item until stop is called. After an exception, the item is retried later.

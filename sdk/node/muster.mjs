@@ -311,10 +311,22 @@ export class Client {
    * The item can be claimed after delay seconds. Higher priorities, from -128 to 127, are delivered first. If an
    * item with the same dedupId was added in the last five minutes, put adds nothing and returns that item's ID.
    * @param {string} queue @param {string | Uint8Array} value
+   * @param {{
+   *   delay?: number | string | null, priority?: number | null, dedupId?: string | number | bigint | null
+   * }} [options]
    * @returns {Promise<string>}
    */
-  async put(queue, value, { delay: seconds = 0, priority = 0, dedupId = '' } = {}) {
-    const query = `delay=${seconds.toFixed(6)}s&priority=${priority}&dedup_id=${quote(dedupId || randomUUID())}`
+  async put(queue, value, options = {}) {
+    const seconds = options.delay ?? 0
+    if (!['number', 'string', 'bigint'].includes(typeof seconds) || !Number.isFinite(Number(seconds))) {
+      throw new TypeError('delay must be a number of seconds, such as 60')
+    }
+    const id = options.dedupId ?? ''
+    if (typeof id !== 'string' && typeof id !== 'bigint' && !Number.isSafeInteger(id)) {
+      throw new TypeError('dedupId must be a string, a safe integer or a bigint')
+    }
+    const dedupId = quote(String(id) || randomUUID())
+    const query = `delay=${Number(seconds).toFixed(6)}s&priority=${quote(options.priority ?? 0)}&dedup_id=${dedupId}`
     const path = `/v1/queues/${quote(queue)}/items?${query}`
     return (await this.#retry(() => this.request('POST', path, { body: Buffer.from(value) }), WAIT)).id
   }

@@ -9,6 +9,7 @@ import atexit
 import base64
 import contextlib
 import dataclasses
+import datetime
 import functools
 import http.client
 import inspect
@@ -332,13 +333,27 @@ class Client:
         if ended.done() and (error := ended.result()):
             raise error
 
-    def put(self, queue: str, value: bytes | str, *, delay: float = 0, priority: int = 0, dedup_id: str = "") -> str:
+    def put(
+        self,
+        queue: str,
+        value: bytes | str,
+        *,
+        delay: float | datetime.timedelta | None = 0,
+        priority: int | None = 0,
+        dedup_id: str | bytes | int | uuid.UUID | None = "",
+    ) -> str:
         """Adds one item to a queue, even if it must repeat the request, and returns its ID.
 
         The item can be claimed after delay seconds. Higher priorities, from -128 to 127, are delivered first. If an
         item with the same dedup_id was added in the last five minutes, put adds nothing and returns that item's ID.
         """
-        query = f"delay={delay:f}s&priority={priority}&dedup_id={_quote(dedup_id or str(uuid.uuid4()))}"
+        if dedup_id is None or dedup_id in ("", b""):
+            dedup_id = uuid.uuid4()
+        if isinstance(dedup_id, bool) or not isinstance(dedup_id, (str, bytes, int, uuid.UUID)):
+            raise TypeError(f"dedup_id must be a string, bytes, an integer or a UUID, not {dedup_id!r}")
+        dedup = dedup_id if isinstance(dedup_id, bytes) else str(dedup_id)
+        options = {"delay": f"{_to_seconds(delay):f}s", "priority": priority or 0, "dedup_id": dedup}
+        query = urllib.parse.urlencode(options)
         path = f"/v1/queues/{_quote(queue)}/items?{query}"
         body = _to_bytes(value)
         return str(self._retry(lambda: self.request("POST", path, body), WAIT)["id"])
@@ -1207,6 +1222,15 @@ def _pause() -> float:
 
 def _quote(name: str) -> str:
     return urllib.parse.quote(name, safe="")
+
+
+def _to_seconds(delay: float | datetime.timedelta | None) -> float:
+    if isinstance(delay, datetime.timedelta):
+        return delay.total_seconds()
+    try:
+        return float(delay or 0)
+    except (TypeError, ValueError):
+        raise TypeError(f"delay must be a number of seconds or a timedelta, not {delay!r}") from None
 
 
 def _to_bytes(value: bytes | str) -> bytes:

@@ -15,7 +15,7 @@ func TestScriptsPutWithADelayAPriorityAndADeduplicationID(t *testing.T) {
 	t.Parallel()
 	prereq.Programs(t, "python3", "node")
 	h := newScriptHost(t)
-	const python = `import muster
+	const python = `import datetime, muster, uuid
 client = muster.Client()
 client.put("python3", "low", priority=-128)
 assert client.put("python3", "plain") != client.put("python3", "plain")
@@ -23,6 +23,15 @@ assert client.put("python3", "once", dedup_id="a&b +\u00e9") == client.put("pyth
 client.put("python3", "high", priority=127, dedup_id="a&c")
 client.put("python3", "later", delay=3600.5)
 client.put("soon", "x", delay=1e-7)
+for id in 0, 1042, uuid.uuid4():
+    first = client.put("ids", "x", dedup_id=id, delay=None, priority=None)
+    assert first == client.put("ids", "x", dedup_id=str(id), delay=datetime.timedelta(minutes=1))
+assert client.put("ids", "x", dedup_id=None) != client.put("ids", "x", dedup_id=None)
+for name, value in ("delay", "soon"), ("dedup_id", object()), ("dedup_id", False):
+    try:
+        raise AssertionError(client.put("python3", "refused", **{name: value}))
+    except TypeError as error:
+        assert name + " must be" in str(error)
 try:
     client.put("python3", "refused", priority=128)
 except muster.Error as error:
@@ -37,6 +46,12 @@ assert.equal(await client.put('node', 'once', { dedupId }), await client.put('no
 await client.put('node', 'high', { priority: 127, dedupId: 'a&c' })
 await client.put('node', 'later', { delay: 3600.5 })
 await client.put('soon', 'x', { delay: 1e-7 })
+for (const id of [0, 1042, 7n]) {
+  const first = await client.put('node-ids', 'x', { dedupId: id, delay: null, priority: null })
+  assert.equal(first, await client.put('node-ids', 'x', { dedupId: String(id), delay: '60' }))
+}
+await assert.rejects(client.put('node', 'refused', { delay: 'soon' }), /delay must be/)
+await assert.rejects(client.put('node', 'refused', { dedupId: {} }), /dedupId must be/)
 await assert.rejects(client.put('node', 'refused', { priority: 128 }), { status: 400 })`
 
 	c := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{h.memberURL}}))

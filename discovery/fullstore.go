@@ -128,6 +128,9 @@ func removeDrained(ctx context.Context, store Store, ref Ref, refused error) (in
 		return 0, errors.Join(refused, err)
 	}
 	if !ok {
+		if old, err := store.Get(ctx, ref.OverrideKey()); err != nil || len(old.KVs) > 0 {
+			return 0, errors.Join(refused, err) // the drain of a stopped instance was not extended
+		}
 		return 0, fmt.Errorf("%w: %s", ErrNotRegistered, ref)
 	}
 	return r.removeInstead(ctx, []Record{rec}, refused)

@@ -245,3 +245,33 @@ func TestAnEvictionIsReportedOnceAndOtherLossesEveryTime(t *testing.T) {
 		s.expect("a:PASSING")
 	})
 }
+
+func TestDrainOfAStoppedInstanceCanBeExtended(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openFullStore(t)
+		drain := func(id string, d time.Duration) error {
+			_, err := discovery.SetOverride(t.Context(), s.Client, webRef(id),
+				discovery.Override{Admin: discovery.AdminDrain}, d)
+			return err
+		}
+		s.must(drain("a", time.Minute))
+		s.must(s.registry.Deregister(t.Context(), s.lease, webRef("a"), webRef("b")))
+		s.must(drain("a", time.Hour))
+
+		_, weight := discovery.SetOverride(t.Context(), s.Client, webRef("a"), discovery.Override{Weight: 5}, time.Hour)
+		for name, err := range map[string]error{
+			"a weight": weight, "never drained": drain("b", time.Hour), "mistyped": drain("c", time.Hour),
+		} {
+			if !errors.Is(err, discovery.ErrNotRegistered) {
+				t.Errorf("%s: got %v, want ErrNotRegistered", name, err)
+			}
+		}
+
+		s.fill(false)
+		s.must(drain("a", 2*time.Hour))
+		s.fill(true)
+		if err := drain("a", 3*time.Hour); !errors.Is(err, sdk.ErrNoSpace) || errors.Is(err, discovery.ErrRemoved) {
+			t.Errorf("with an exhausted reserve: got %v, want ErrNoSpace", err)
+		}
+	})
+}

@@ -167,9 +167,17 @@ type Decision struct {
 }
 
 // SetOverride sets an override on an instance for the duration d, replacing any earlier override.
-// See ErrRemoved for what happens if the store is full.
+// An instance that is not registered can be drained while it has an override, so that its drain can
+// be extended after it has stopped. See ErrRemoved for what happens if the store is full.
 func SetOverride(ctx context.Context, op Operator, ref Ref, o Override, d time.Duration) (Decision, error) {
 	s, err := putOverride(ctx, op, ref.OverrideKey(), o, d, sdk.CmpVersion(ref.InstanceKey(), ">", 0))
+	if errors.Is(err, errConditionFailed) && o.Admin != "" {
+		if old, readErr := op.Get(ctx, ref.OverrideKey()); readErr != nil {
+			err = readErr
+		} else if len(old.KVs) > 0 {
+			s, err = putOverride(ctx, op, ref.OverrideKey(), o, d, sdk.CmpVersion(ref.OverrideKey(), ">", 0))
+		}
+	}
 	if errors.Is(err, errConditionFailed) && o.Admin != "" && isKept(ctx, op, ref) {
 		s, err = putOverride(ctx, op, ref.OverrideKey(), o, d)
 	}

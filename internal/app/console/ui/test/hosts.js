@@ -88,6 +88,26 @@ test('hosts and services', async (t) => {
     await cluster.ctl('service', 'resume', 'db/db-2')
   })
 
+  await t.test('the drain of a stopped instance can be extended and ended', async () => {
+    await cluster.register('mail', 'mail-1', { node: 'h3' })
+    await cluster.ctl('service', 'drain', 'mail/mail-1', '--for=5m', '--reason=new disk')
+    await cluster.ctl('service', 'deregister', 'mail/mail-1')
+    const end = async () => JSON.parse(await cluster.ctl('get', '/muster/v1/ovr/default/mail/mail-1', '--print-value-only')).until_unix
+    const before = await end()
+    await tab.visit('services', { service: 'mail' })
+    await tab.sees('new disk')
+    await tab.press('Extend drain')
+    await tab.sees('Reason')
+    await tab.settled()
+    await tab.press('Drain')
+    await until(async () => (await end()) > before + 3000)
+    await tab.page.getByRole('dialog').waitFor({ state: 'hidden' })
+    await tab.press('Resume')
+    await tab.sees('Resuming ends the current setting:')
+    await tab.press('Resume')
+    await tab.page.getByRole('table', { name: 'Stopped during a drain' }).waitFor({ state: 'hidden' })
+  })
+
   await t.test('an instance of a drained host offers to resume the host', async () => {
     const buttons = tab.front.getByRole('button', { name: /^Resume/ })
     // The table and the instance's card have the same buttons.

@@ -2,7 +2,7 @@ import { read } from '../../api/kv'
 import type { Target } from '../../api/registry'
 import { time } from '../../lib/format'
 import { t } from '../../lib/i18n'
-import { decode, visible } from '../../lib/text'
+import { type Bytes, decode, visible } from '../../lib/text'
 import type { Load } from '../../lib/useLoad'
 import { Notice } from '../../parts/Notice'
 
@@ -17,9 +17,12 @@ const asNumber = (field: unknown) => (typeof field === 'number' ? field : undefi
  */
 export async function readOverride({ overrideKey }: Target, signal: AbortSignal): Promise<Override | null> {
   const entry = await read(overrideKey, 0, signal)
-  if (!entry) return null
+  return entry && parseOverride(entry.value)
+}
+
+export function parseOverride(value: Bytes): Override {
   try {
-    const { admin, weight, until_unix, by, reason } = JSON.parse(decode(entry.value) ?? '') as Record<string, unknown>
+    const { admin, weight, until_unix, by, reason } = JSON.parse(decode(value) ?? '') as Record<string, unknown>
     return { admin: asText(admin), weight: asNumber(weight), until: asNumber(until_unix), by: asText(by), reason: asText(reason) }
   } catch {
     return {}

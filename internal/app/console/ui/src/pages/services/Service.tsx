@@ -14,6 +14,7 @@ import { Datacenters } from './Datacenters'
 import { DnsAnswers } from './DnsAnswers'
 import { InstanceCard } from './InstanceCard'
 import { InstanceTable } from './InstanceTable'
+import { StoppedInstances } from './StoppedInstances'
 import { VanishedNotice } from './VanishedNotice'
 
 export function Service({ name, dc }: { name: string; dc?: string }) {
@@ -55,6 +56,7 @@ export function Service({ name, dc }: { name: string; dc?: string }) {
           </Card>
         )}
       </Loaded>
+      {!dc && instances.data && <StoppedInstances service={name} registered={all} />}
       {chosen && <InstanceCard service={name} instance={chosen} local={!dc} />}
       {!dc && <DnsAnswers service={name} serving={counts.serving} />}
     </Page>

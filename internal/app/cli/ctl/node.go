@@ -3,6 +3,7 @@ package ctl
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -45,7 +46,7 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 		}
 		// List the instances as they were just before the change. They may be gone by now, because
 		// draining deregisters instances if the store is full.
-		registry := discovery.NewRegistry(discovery.RegistryConfig{Store: client})
+		registry := discovery.NewRegistry(discovery.RegistryConfig{Store: client, Workers: true})
 		records, _, err := registry.ListAt(changeCtx, "", "", max(0, c.rev-1))
 		if errors.Is(err, sdk.ErrCompacted) {
 			records, _, err = registry.List(changeCtx, "", "")
@@ -53,6 +54,10 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 		if err != nil {
 			return err
 		}
+		if name == "drain" {
+			v.warnOfDrainedNode(records, node)
+		}
+		records = slices.DeleteFunc(records, func(rec discovery.Record) bool { return rec.Instance.Worker })
 		seen := map[string]bool{}
 		var services []string
 		for _, rec := range records {
@@ -85,7 +90,8 @@ func nodeDrainCommand(g *globals) *cobra.Command {
 		Use:   "drain",
 		Short: "Stop sending traffic to all service instances on a host",
 		Long: `Stop sending traffic to all instances on a host, including those that register later, until --for
-elapses or 'node resume' is run. Overrides on individual instances are not affected.
+elapses or 'node resume' is run. Overrides on individual instances are not affected. The command
+warns on standard error of each service that it leaves without a healthy instance.
 
 A host can be drained before it registers. With --wait, the command then stores the drain but fails,
 because the name may be mistyped.`,

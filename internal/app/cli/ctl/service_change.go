@@ -90,6 +90,7 @@ func changeCommand(g *globals, cmd *cobra.Command, do func(context.Context, *sdk
 			return err
 		}
 		var r changesResult
+		var changed []discovery.Ref
 		var services []string
 		var rev int64
 		var failures []error
@@ -110,6 +111,10 @@ func changeCommand(g *globals, cmd *cobra.Command, do func(context.Context, *sdk
 			}
 			r.Changes = append(r.Changes, changeLine{args[i], c.summary})
 			services, rev = append(services, ref.Svc+"."+ref.NS), max(rev, c.rev)
+			changed = append(changed, ref)
+		}
+		if name == "drain" {
+			v.warnOfDrainedInstances(changeCtx, client, changed)
 		}
 		failures = append(failures, wait.await(ctx, v, client, services, rev))
 		return errors.Join(append(failures, v.print(r))...)
@@ -135,7 +140,11 @@ func serviceDrainCommand(g *globals) *cobra.Command {
 		Short: "Stop sending traffic to service instances",
 		Long: `Stop sending traffic to instances. They keep running, but DNS, HTTP lookups and watchers no longer
 return them. The drain survives restarts of the instance and its registrar, and lasts until --for
-elapses or 'service resume' is run. It replaces any earlier override.`,
+elapses or 'service resume' is run. It replaces any earlier override, so repeating the command
+extends a drain, even after the instance has stopped.
+
+The command warns on standard error of each service that it leaves without a healthy instance, if
+you may read that service.`,
 		Example: `  muster ctl service drain web/web-1 --for 30m --reason "new disk"
   muster ctl service drain web.shop/web-1 web.shop/web-2
   muster ctl service drain web/web-1 --wait && systemctl stop web`,

@@ -1,0 +1,181 @@
+package ctl
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/sdk"
+	"github.com/musterhq/muster/sdk/mustertest"
+)
+
+// A registryFixture is a member whose instances are written directly.
+type registryFixture struct {
+	t        *testing.T
+	client   *sdk.Client
+	endpoint string
+}
+
+func newRegistryFixture(t *testing.T) registryFixture {
+	cluster := mustertest.Start(t, 1, "--bcrypt-cost=4", "--unsafe-no-fsync")
+	return registryFixture{t, cluster.Client(), cluster.Endpoints()[0]}
+}
+
+// add stores an instance that is named after its host. It is a worker if that name begins with "w".
+func (f registryFixture) add(service, node string, status discovery.Status) {
+	f.t.Helper()
+	ns, svc, _ := discovery.ParseService(service)
+	in := discovery.Instance{NS: ns, Svc: svc, ID: node, Node: node, Worker: strings.HasPrefix(node, "w")}
+	if !in.Worker {
+		in.Endpoints = []discovery.Endpoint{{Addr: "127.0.0.1", Port: 80}}
+	}
+	health := discovery.Health{Status: status}
+	if _, err := f.client.Txn(f.t.Context(), sdk.Txn{Then: []sdk.Op{
+		sdk.OpPut(in.Ref().InstanceKey(), in.Encode()), sdk.OpPut(in.Ref().HealthKey(), health.Encode()),
+	}}); err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+func (f registryFixture) run(args string, wantCode int) (stdout, stderr string) {
+	f.t.Helper()
+	var out, errOut strings.Builder
+	code := execute(f.t.Context(), strings.Fields("--endpoints "+f.endpoint+" "+args), nil, &out, &errOut)
+	if code != wantCode {
+		f.t.Errorf("%s: exit code %d, want %d: %s%s", args, code, wantCode, &out, &errOut)
+	}
+	return out.String(), errOut.String()
+}
+
+// enableUsers adds the users root and ann. Each grant is a permission and a prefix for ann.
+func (f registryFixture) enableUsers(grants ...string) {
+	f.t.Helper()
+	for _, args := range []string{
+		"user add root:root", "user grant-role root root", "user add ann:ann", "role add ann",
+		"user grant-role ann ann",
+	} {
+		f.run(args, 0)
+	}
+	for _, grant := range grants {
+		f.run("role grant-permission ann --prefix "+grant, 0)
+	}
+	f.run("auth enable", 0)
+}
+
+func (f registryFixture) expectWarnings(args string, services ...string) {
+	f.t.Helper()
+	var want strings.Builder
+	for _, service := range services {
+		want.WriteString("Warning: the drain leaves " + service + " without a healthy instance\n")
+	}
+	if stdout, stderr := f.run(args, 0); stderr != want.String() || stdout == "" || strings.Contains(stdout, "Warn") {
+		f.t.Errorf("%s: got %q and %q on standard error, want %q there", args, stdout, stderr, &want)
+	}
+}
+
+func TestDrainsWarnOfServicesLeftWithoutAHealthyInstance(t *testing.T) {
+	t.Parallel()
+	const passing, warning, critical = discovery.StatusPassing, discovery.StatusWarning, discovery.StatusCritical
+	f := newRegistryFixture(t)
+	for service, instances := range map[string]map[string]discovery.Status{
+		"db.shop": {"h1": passing},
+		"jobs":    {"w1": passing, "w2": passing},
+		"mail":    {"h1": passing, "h2": critical},
+		"mixed":   {"h1": passing, "w2": passing},
+		"other":   {"h3": critical},
+		"web":     {"h1": passing, "h2": warning},
+	} {
+		for node, status := range instances {
+			f.add(service, node, status)
+		}
+	}
+
+	f.expectWarnings("node drain h1", "mail", "mixed", "db.shop")
+	f.expectWarnings("service drain web/h2", "web") // the other instance's host is drained
+	f.expectWarnings("node resume h1")
+	f.expectWarnings("node drain h1 --maintenance -w json", "mail", "mixed", "web", "db.shop")
+	f.expectWarnings("node resume h1")
+	f.expectWarnings("service resume web/h2")
+	f.expectWarnings("node drain h9")
+
+	f.expectWarnings("service weight db.shop/h1 --to 5")
+	f.expectWarnings("service drain web/h1 mail/h2 mixed/w2")
+	f.expectWarnings("service drain web/h1 web/h2 db.shop/h1", "web", "db.shop")
+	f.expectWarnings("service drain jobs/w1")
+	f.expectWarnings("node drain w2", "jobs")
+	if _, stderr := f.run("service drain other/h9 mail/h1", exitError); strings.Count(stderr, "Warning") != 1 {
+		t.Errorf("want a warning only for the drain that was stored: %s", stderr)
+	}
+}
+
+func TestDrainWarnsOnlyOfServicesThatTheUserMayRead(t *testing.T) {
+	t.Parallel()
+	f := newRegistryFixture(t)
+	f.add("web", "h1", discovery.StatusPassing)
+	f.add("db", "h1", discovery.StatusPassing)
+	web, db := discovery.Ref{NS: "default", Svc: "web"}, discovery.Ref{NS: "default", Svc: "db", ID: "h1"}
+	f.enableUsers("read "+web.InstanceKey(), "read "+web.HealthKey(), "readwrite "+web.OverrideKey(),
+		"read "+db.InstanceKey(), "readwrite "+db.OverrideKey())
+	f.expectWarnings("--user ann:ann service drain db/h1 web/h1", "web")
+}
+
+// A keyCounter counts the keys that are read through it.
+type keyCounter struct {
+	discovery.Store
+	keys int
+}
+
+func (c *keyCounter) Get(ctx context.Context, key string, opts ...sdk.Option) (sdk.GetResult, error) {
+	res, err := c.Store.Get(ctx, key, opts...)
+	c.keys += len(res.KVs)
+	return res, err
+}
+
+func TestDrainWarningReadsOnlyItsService(t *testing.T) {
+	t.Parallel()
+	f := newRegistryFixture(t)
+	for _, service := range []string{"web", "web2", "web.shop", "db"} {
+		f.add(service, "h1", discovery.StatusPassing)
+	}
+	store, ref := &keyCounter{Store: f.client}, discovery.Ref{NS: "default", Svc: "web", ID: "h1"}
+	(&invocation{err: io.Discard}).warnOfDrainedInstances(t.Context(), store, []discovery.Ref{ref, ref})
+	if store.keys != 2 {
+		t.Errorf("read %d keys, want the instance and its health", store.keys)
+	}
+}
+
+func TestStoppedInstanceIsDrainedAgainByCommandAndOverHTTP(t *testing.T) {
+	t.Parallel()
+	f := newRegistryFixture(t)
+	f.add("db", "h1", discovery.StatusPassing)
+	f.run("service drain db/h1 --for 1m", 0)
+	f.run("service deregister db/h1", 0)
+	f.run("service drain db/h1 --for 1h --reason longer", 0)
+	f.run("service drain db/h2", exitError)
+	key := discovery.Ref{NS: "default", Svc: "db", ID: "h1"}.OverrideKey()
+	if stdout, _ := f.run("get "+key, 0); !strings.Contains(stdout, "longer") {
+		t.Errorf("the drain was not replaced: %s", stdout)
+	}
+
+	for id, want := range map[string]int{"h1": http.StatusOK, "h2": http.StatusNotFound} {
+		url := withScheme(f.endpoint, false) + "/v1/services/db/instances/" + id + "/drain"
+		q, err := http.NewRequestWithContext(t.Context(), http.MethodPut, url, http.NoBody)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, err := http.DefaultClient.Do(q)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.Body.Close()
+		if r.StatusCode != want {
+			t.Errorf("PUT %s: %s, want %d", url, r.Status, want)
+		}
+	}
+
+	f.run("service resume db/h1", 0)
+	f.run("service drain db/h1", exitError)
+}

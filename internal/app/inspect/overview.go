@@ -30,6 +30,7 @@ type overview struct {
 	Troubles     []doctor.Trouble  `json:"troubles"`
 	ProblemCount int               `json:"problem_count"`
 	Problems     []problem.Problem `json:"problems"`
+	Hidden       int               `json:"hidden_critical"`
 	Stale        bool              `json:"stale,omitempty"`
 	ClusterID    string            `json:"cluster_id"`
 	Member       string            `json:"member"`
@@ -159,12 +160,13 @@ func (a *API) overview(ctx context.Context, _ *query) (any, error) {
 	if err != nil {
 		return nil, newError(http.StatusUnauthorized, "login")
 	}
-	list := a.listProblems(a.diagnose(v, permit, isRoot(ctx, v), s), "", overviewProblems)
+	list := a.listProblems(a.diagnoseFor(v, permit, isRoot(ctx, v), s), "", overviewProblems)
 	o := overview{
 		Summary: list.Summary, Troubles: s.troubles, ProblemCount: list.Count, Problems: list.Problems, Stale: list.Stale, Missing: list.Missing,
 		ClusterID: membership.FormatID(st.ClusterID), Member: explain.MemberName(s.members, st.ID), Leader: explain.MemberName(s.members, st.Leader),
 		Term: st.Term, Rev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Keys: v.KV.Keys(), Leases: v.Leases.Len(),
 		Used: st.InUse, Quota: st.Quota, Alarms: alarms(v), Members: []memberEntry{},
+		Hidden: *list.HiddenCritical,
 	}
 	var furthest uint64
 	for _, r := range s.replies {

@@ -31,6 +31,9 @@ type Problems struct {
 	// omit problems of services, hosts or links.
 	Restricted bool            `json:"restricted,omitempty"`
 	Missing    []phrase.Phrase `json:"missing"`
+	// HiddenCritical is the number of critical problems, of any kind, that the caller may not see.
+	// It is nil in the responses of releases up to 0.8.0.
+	HiddenCritical *int `json:"hidden_critical,omitempty"`
 	// Advice says what the caller should do although nothing is broken. Count does not include it.
 	Advice []doctor.Trouble `json:"advice,omitempty"`
 }
@@ -57,7 +60,7 @@ func (a *API) problems(ctx context.Context, q *query) (any, error) {
 	if err != nil {
 		return nil, newError(http.StatusUnauthorized, "login")
 	}
-	d := a.diagnose(v, permit, isRoot(ctx, v), s)
+	d := a.diagnoseFor(v, permit, isRoot(ctx, v), s)
 	d.Advice = problem.Advice(d.state)
 	if kind != "all" {
 		d.found = slices.DeleteFunc(d.found, func(f problem.Finding) bool { return string(f.Kind) != kind })

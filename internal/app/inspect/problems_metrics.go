@@ -36,7 +36,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		problem.Severity
 	}
 	v, counts := c.node.View(), map[series]float64{}
-	for _, f := range c.diagnose(v, v.PermitReads(""), true, s).found {
+	for _, f := range c.diagnoseAll(v, s).found {
 		counts[series{f.Kind, f.Severity}]++
 	}
 	for _, kind := range problem.Kinds {

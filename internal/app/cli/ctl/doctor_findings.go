@@ -36,6 +36,9 @@ type diagnosis struct {
 	Problems []problem.Problem `json:"problems,omitzero"`
 	// ProblemsStale is set if the list comes from a member without a quorum.
 	ProblemsStale bool `json:"problems_stale,omitempty"`
+	// HiddenCritical is the number of critical problems that the user may not see. It never affects
+	// the exit code.
+	HiddenCritical int `json:"hidden_critical,omitempty"`
 	// Certificates lists the validity of the certificates that the members present.
 	Certificates []doctor.Certificate `json:"certificates,omitempty"`
 	// Advice says what to do although nothing is broken. It never affects the exit code.
@@ -91,15 +94,20 @@ func (d diagnosis) simple(t *text) {
 		switch n := d.otherProblems(); {
 		case len(d.gaps) > 0 && n > 0:
 			t.printf("The check was incomplete. Problems that need attention: %d.\n", n)
+		case len(d.gaps) > 0 && d.HiddenCritical > 0:
+			t.printf("The check was incomplete.\n")
 		case len(d.gaps) > 0:
 			t.printf("%s\n", phrase.New("cluster.unchecked").Text)
 		case slices.ContainsFunc(d.Problems, concernsCluster):
 			t.printf("Problems that need attention: %d.\n", n)
 		case n > 0:
 			t.printf("The cluster itself is working. Problems that need attention: %d.\n", n)
-		default:
+		case d.HiddenCritical == 0:
 			t.printf("%s\n", d.summary)
 		}
+	}
+	if d.HiddenCritical > 0 {
+		t.printf("%s\n", phrase.New("cluster.hidden", "count", d.HiddenCritical).Text)
 	}
 	printProblems(t, d.unprinted())
 	printEach(t, "%s\n", slices.Concat(d.gaps, d.notes))
@@ -139,6 +147,9 @@ func (d diagnosis) fields(t *text) {
 	for _, p := range d.unprinted() {
 		t.printf("\"Warning\" : %q\n\"Kind\" : %q\n\"Severity\" : %q\n\"Since\" : %q\n\"Cause\" : %q\n\"Remedy\" : %q\n\n",
 			p.Problem.Text, p.Kind, p.Severity, p.Since.Format(time.RFC3339), p.Cause.Text, p.Remedy.Text)
+	}
+	if d.HiddenCritical > 0 {
+		t.printf("\"HiddenCritical\" : %d\n\n", d.HiddenCritical)
 	}
 	for _, f := range d.Advice {
 		t.printf("\"Advice\" : %q\n\"Remedy\" : %q\n\n", f.Problem, f.Remedy)

@@ -22,7 +22,12 @@ func (v *invocation) inspectorFor(e *doctor.Exam) *inspector {
 }
 
 func (v *invocation) fetchProblems(ctx context.Context, e *doctor.Exam) (inspect.Problems, error) {
-	return v.inspectorFor(e).problems(ctx)
+	in := v.inspectorFor(e)
+	list, err := in.problems(ctx)
+	if err == nil && list.HiddenCritical == nil {
+		list.HiddenCritical = v.countHidden(ctx, in, e, list)
+	}
+	return list, err
 }
 
 // problems returns all pages of a member's list of problems.
@@ -90,6 +95,12 @@ func (d *diagnosis) addProblems(list inspect.Problems, err error) {
 	}
 	if list.Stale {
 		d.gaps = append(d.gaps, "Services, hosts and queues were checked against the last known state of a member without a quorum.")
+	}
+	if list.HiddenCritical != nil {
+		d.HiddenCritical = *list.HiddenCritical
+	} else if list.Restricted {
+		d.gaps = append(d.gaps,
+			"The critical problems that you may not see were not counted, because no member's metrics could be read.")
 	}
 	if list.Restricted {
 		d.notes = append(d.notes,

@@ -101,3 +101,16 @@ test('the front page', async (t) => {
     await tab.sees('Problems of this kind: 0.')
   })
 })
+
+async function hideAnOutage(started) {
+  await started.addUser('ann', 'team', 'team/')
+  await started.register('pay', 'pay-1', { node: 'h1' })
+  await setHealth(started, 'pay', 'pay-1', 'critical', 'disk full')
+  await started.turnUsersOn()
+}
+
+test('the front page counts the critical problems that the user may not see', async (t) => {
+  const { tab } = await setUp(t, { user: 'ann', prepare: hideAnOutage })
+  await tab.sees(/Critical problems that your roles do not let you see: 1\./)
+  assert.doesNotMatch(await tab.front.innerText(), /All is well|\bpay\b/)
+})

@@ -167,7 +167,13 @@ export type Subject = 'service' | 'node' | 'key' | 'lock'
 
 type Answers = Record<`explain/${Subject}`, Explanation> & {
   overview: Cluster
-  problems: Paged & { summary: Phrase; problems: Problem[]; restricted?: boolean; advice?: { problem: Phrase; remedy: Phrase }[] }
+  problems: Paged & {
+    summary: Phrase
+    problems: Problem[]
+    restricted?: boolean
+    hidden_critical?: number
+    advice?: { problem: Phrase; remedy: Phrase }[]
+  }
   hosts: Paged & { counts: Record<HostState, number>; hosts: Host[] }
   host: Head & { host: Host; instances: HostInstance[] }
   events: { events: HistoryEvent[]; next?: string; restricted?: boolean; stale?: boolean; missing: Phrase[] }

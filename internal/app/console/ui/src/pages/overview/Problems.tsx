@@ -34,6 +34,9 @@ const kindNames = (): Record<ProblemKind, string> => ({
 
 type Verdict = { state: 'loading' | 'unknown' | 'problems' | 'well'; tone: 'plain' | 'good' | 'warn' | 'bad'; headline: string }
 
+const hiddenText = (n: number) =>
+  t('Critical problems that your roles do not let you see: {n}. Ask an administrator to look at them.', { n })
+
 /** Decides the headline. It says that all is well only for a current, complete and unfiltered answer. */
 function judge({ load: { data, error }, outdated, stale }: ReturnType<typeof useProblems>): Verdict {
   const unknown = { state: 'unknown', tone: 'plain' } as const
@@ -43,9 +46,10 @@ function judge({ load: { data, error }, outdated, stale }: ReturnType<typeof use
     return { ...unknown, headline: t('The present state is unknown. The last answer is from {time}.', { time: time(data.received) }) }
   }
   if (data.count > 0) {
-    const tone = data.problems.some(({ severity }) => severity === 'critical') ? 'bad' : 'warn'
+    const tone = data.hidden_critical || data.problems.some(({ severity }) => severity === 'critical') ? 'bad' : 'warn'
     return { state: 'problems', tone, headline: data.kind ? t('Problems of this kind: {n}.', { n: data.count }) : say(data.summary) }
   }
+  if (data.hidden_critical) return { state: 'problems', tone: 'bad', headline: hiddenText(data.hidden_critical) }
   if (stale || data.missing?.length) return { ...unknown, headline: t('No problem was found, but the check was incomplete.') }
   if (data.restricted) return { ...unknown, headline: t('No problem was found in what your roles allow you to read.') }
   if (data.kind) return { ...unknown, headline: t('Problems of this kind: {n}.', { n: 0 }) }
@@ -90,6 +94,13 @@ export function Problems() {
               ))}
             </ol>
           )}
+          {data.hidden_critical ? (
+            <div class="failure">
+              <Notice tone="warn">
+                {data.count > 0 ? hiddenText(data.hidden_critical) : t('No problem was found in what your roles allow you to read.')}
+              </Notice>
+            </div>
+          ) : null}
           <Gaps of={data} />
           {data.advice?.map(({ problem, remedy }) => (
             <div key={problem.kind} class="failure" data-advice={problem.kind}>

@@ -51,7 +51,9 @@ func WithErrorHandler(report func(error)) ConsumeOption {
 
 // Consume calls the handler for each message after the named cursor, one at a time and in order,
 // until ctx ends. A new cursor begins with the oldest message. A gap is passed to the handler like
-// a message, with Missed set and no value.
+// a message, with Missed set and no value. If the store is restored while Consume runs, the handler
+// gets a gap of unknown size, after which sequence numbers repeat. So only History and Seq together
+// identify a message.
 //
 // Among all callers of Consume, one at a time has the turn for a cursor. The next takes over at
 // once when that one stops, or after the time set by [WithSessionTTL] when it dies. Other
@@ -135,6 +137,8 @@ type consumer struct {
 	retryDelay func(int) time.Duration
 	grace, ttl time.Duration
 	report     func(error)
+
+	history string // the history ID to which the handler's state belongs; "" until one is known
 }
 
 func (c *consumer) String() string { return strings.TrimSuffix(c.prefix, "/") + ", cursor " + c.name }
@@ -144,6 +148,7 @@ func (c *consumer) String() string { return strings.TrimSuffix(c.prefix, "/") + 
 // list, and report as stuck while a standby waits. Its "waiting/" lets them exceed a quota; see
 // keyspace.ClassOfQueue.
 func (c *consumer) awaitTurn(ctx context.Context, s *sdk.Session) (*waitqueue.Held, error) {
+	c.history = cmp.Or(c.history, c.client.History())
 	w, err := waitqueue.Enter(ctx, waitqueue.Config{
 		Session: s, Prefix: c.prefix + "turns/" + url.PathEscape(c.name) + "/",
 		Lane: "waiting/consumer-", Strict: true,
@@ -192,6 +197,15 @@ func (c *consumer) runTurn(ctx context.Context, turn *waitqueue.Held) error {
 
 // receive passes messages to the handler until ctx ends or the subscription fails.
 func (c *consumer) receive(ctx, handling context.Context, s *saver) error {
+	// A restore ends the turn, so no subscription lives to report it.
+	if c.isForeign(c.history) {
+		gap := Message{Seq: s.start.Seq, Revision: s.start.Revision, Missed: -1, History: c.client.History()}
+		if err := c.process(ctx, handling, gap); err != nil {
+			return err
+		}
+		c.history = gap.History
+	}
+
 	for m, err := range c.Subscribe(ctx, FromCursor(c.name)) {
 		if err != nil {
 			return err
@@ -203,6 +217,9 @@ func (c *consumer) receive(ctx, handling context.Context, s *saver) error {
 			return err
 		}
 		s.record(m)
+		if m.Missed < 0 || c.history == "" {
+			c.history = m.History
+		}
 	}
 	return context.Cause(ctx)
 }

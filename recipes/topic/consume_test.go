@@ -311,23 +311,29 @@ func TestConsumeNeedsOnlyTheTopicsPrefix(t *testing.T) {
 	})
 }
 
-func TestConsumeStartsOnATopicAtItsQuota(t *testing.T) {
+func TestConsumeEmptiesATopicAtItsQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := membertest.Open(t).Client(t)
 		orders := topic.New(c, "t")
 		if err := consume(t, orders, "c", nil).stop(); err != nil {
 			t.Fatal(err)
 		}
-		publish(t, orders, "a")
+		for range 120 { // the cursor grows by several digits
+			publish(t, orders, "a")
+		}
 
-		limit := machine.PrefixQuota{Prefix: "t/", Limit: machine.Amount{Bytes: machine.Unlimited, Keys: 1}}
+		limit := machine.PrefixQuota{Prefix: "t/", Limit: machine.Amount{Bytes: 1, Keys: 1}}
 		quota := new(emptypb.Empty)
 		quota.ProtoReflect().SetUnknown(limit.Encode())
 		if err := c.Conn().Invoke(t.Context(), "/musterpb.Quota/QuotaSet", quota, new(emptypb.Empty)); err != nil {
 			t.Fatal(err)
 		}
-		if p := consume(t, orders, "c", nil); p.seen() != "1:a" || p.errors() != nil {
-			t.Errorf("handled %q, with the errors %v", p.seen(), p.errors())
+		replicas := []*replica{consume(t, orders, "c", nil), consume(t, orders, "c", nil)}
+		pass(time.Minute)
+
+		r, err := c.Get(t.Context(), "t/cursors/c")
+		if kv, _ := r.First(); err != nil || !strings.HasPrefix(string(kv.Value), "120 ") {
+			t.Errorf("the cursor is at %q, %v; the errors are %v", kv.Value, err, replicas[0].errors())
 		}
 	})
 }
@@ -345,8 +351,8 @@ func TestConsumeMissesNothingAfterARestore(t *testing.T) {
 			m.Replace(t, backup, opts)
 			publish(t, topic.New(m.Client(t), "t"), "x")
 			pass(time.Minute)
-			if err := p.stop(); err != nil || !strings.HasSuffix(p.seen(), " 2:x") {
-				t.Errorf("%+v: got %q and %v, want 2:x last", opts, p.seen(), err)
+			if err := p.stop(); err != nil || p.seen() != "1:a 2:b 3:c 1:--1 2:x" {
+				t.Errorf("%+v: got %q and %v, want one gap before 2:x", opts, p.seen(), err)
 			}
 		})
 	}

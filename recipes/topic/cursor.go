@@ -27,7 +27,8 @@ const lastSaveTime = 3 * time.Second
 // successor may have moved the cursor.
 //
 // If the store has been restored since m was received, Save does nothing. The restore also reset
-// the cursor, so it already matches the restored messages.
+// the cursor, so it already matches the restored messages. If only the write's own response reveals
+// the restore, Save deletes the cursor, and the next subscription begins with the oldest message.
 func (t *Topic) Save(ctx context.Context, cursor string, m Message) error {
 	s := &saving{Topic: t, key: t.cursor(cursor), message: m}
 	attempt := func() (struct{}, error) { return struct{}{}, s.attempt(ctx) }
@@ -69,12 +70,22 @@ type saving struct {
 	*Topic
 	key     string
 	message Message
+	tried   bool
 	written bool // an attempt has written the cursor, or may have
 }
 
 func (s *saving) attempt(ctx context.Context) error {
+	if s.tried {
+		// The outage may have ended with a restore, which any response reveals.
+		if _, err := s.client.Get(ctx, s.key, sdk.WithCountOnly()); sdk.IsTransient(err) {
+			return err
+		}
+	}
+	s.tried = true
+
+	value := s.message.position().Encode()
 	if !s.isForeign(s.message.History) {
-		_, err := s.client.Put(ctx, s.key, s.message.position().Encode())
+		_, err := s.client.Put(ctx, s.key, value)
 		s.written = s.written || err == nil || errors.Is(err, sdk.ErrUnknownOutcome)
 		if err != nil {
 			return err
@@ -84,9 +95,12 @@ func (s *saving) attempt(ctx context.Context) error {
 		return nil
 	}
 
-	// The write may have reached a restored store. Delete the cursor, so that the next subscription
+	// If the write has reached the restored store, delete the cursor, so that the next subscription
 	// starts with the oldest message and misses nothing.
-	_, err := s.client.Delete(ctx, s.key)
+	_, err := s.client.Txn(ctx, sdk.Txn{
+		If:   []sdk.Cmp{sdk.CmpValue(s.key, "=", value)},
+		Then: []sdk.Op{sdk.OpDelete(s.key)},
+	})
 	return err
 }
 

@@ -29,6 +29,7 @@ type saver struct {
 	slots   chan struct{} // has an element for each message that is being handled or is unsaved
 	handled chan Message  // without their values
 
+	start  topiccursor.Position // the cursor at the beginning of the turn
 	mod    int64                // the cursor's mod revision as last seen; 0 if it does not exist
 	others topiccursor.Position // its position, if another program has written it during this turn
 }
@@ -36,8 +37,9 @@ type saver struct {
 func newSaver(ctx context.Context, c *consumer, turn *waitqueue.Held) (*saver, error) {
 	r, err := outcome.Get(ctx, c.client, c.cursor(c.name))
 	kv, _ := r.First()
+	start, _ := topiccursor.Parse(kv.Value) // the subscription reports an invalid value
 	return &saver{
-		consumer: c, turn: turn, mod: kv.ModRevision,
+		consumer: c, turn: turn, start: start, mod: kv.ModRevision,
 		slots: make(chan struct{}, maxUnsaved), handled: make(chan Message, maxUnsaved),
 	}, err
 }
@@ -95,11 +97,18 @@ func (s *saver) write(ctx context.Context, m Message) error {
 		if s.isForeign(m.History) {
 			return errNewHistory
 		}
-		r, _, err := outcome.WaitTxn(ctx, s.client, sdk.Txn{
+		t := sdk.Txn{
 			If:   append(s.turn.Guard(), sdk.CmpMod(key, "=", s.mod)),
 			Then: []sdk.Op{sdk.OpPut(key, m.position().Encode())},
 			Else: []sdk.Op{sdk.OpGet(key)},
-		})
+		}
+		r, _, err := outcome.WaitTxn(ctx, s.client, t)
+		if errors.Is(err, sdk.ErrQuotaExceeded) {
+			// The cursor needs another digit, and the keys of the turns may have taken that space.
+			// Trade this turn for it; the next may exceed the quota again.
+			t.Then = append(t.Then, sdk.OpDelete(s.turn.Key()))
+			r, _, err = outcome.WaitTxn(ctx, s.client, t)
+		}
 		if err != nil {
 			return err
 		}

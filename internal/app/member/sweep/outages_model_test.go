@@ -241,6 +241,11 @@ func TestLastingOutagePagesUntilItIsRepaired(t *testing.T) {
 				p.run(time.Second)
 				p.wantPage(false)
 			}
+			if p.skew > 0 {
+				// Writes bear the true time, so a growing skew would make each removal look long past.
+				p.skew = 0
+				p.elect() // a sweep rests if its clock is set back
+			}
 			p.repair()
 		}
 	})

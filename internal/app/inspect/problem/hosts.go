@@ -59,11 +59,11 @@ func (e *evaluation) checkHosts() {
 }
 
 // lostHost returns a lost host that counts for a service, or "". The host of its last instance is
-// judged with that instance instead.
+// judged with that instance instead, and one whose instances were drained with their drains.
 func (e *evaluation) lostHost(n catalog.ServiceName) string {
 	last := e.ownRecord(n)
 	for _, node := range e.lostHosts[hostrecord.ServiceName(n.NS, n.Name)] {
-		if last == nil || last.Node != node {
+		if (last == nil || last.Node != node) && !e.leftDrained(n, node) {
 			return node
 		}
 	}

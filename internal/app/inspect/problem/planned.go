@@ -34,6 +34,8 @@ func (e *evaluation) plannedAbsence(node string) *discovery.Override {
 type tally struct {
 	hostrecord.Drain
 	written int64 // the last write to Key
+	// began is when the last instance was taken out. Extending or doubling its drain does not change it.
+	began int64
 	// undrainedLeft is set if an undrained instance has left since then. It was meant to take over.
 	undrainedLeft bool
 }
@@ -49,12 +51,37 @@ func (e *evaluation) drainsOf(n catalog.ServiceName, id, node string) (drains []
 	return drains
 }
 
+// noteLatest adds the drains of one instance.
 func (t *tally) noteLatest(drains ...Withdrawal) {
+	if len(drains) > 0 {
+		first := slices.MinFunc(drains, func(a, b Withdrawal) int { return cmp.Compare(a.Began, b.Began) })
+		t.began = max(t.began, first.Began)
+	}
 	for _, d := range drains {
 		if d.Written >= t.written {
 			t.Key, t.Created, t.written = d.Key, d.Created, d.Written
 		}
 	}
+}
+
+// begunBefore returns those of an instance's drains under which it left.
+func begunBefore(r Removal, drains []Withdrawal) []Withdrawal {
+	return slices.DeleteFunc(drains, func(d Withdrawal) bool { return d.Began >= r.Rev })
+}
+
+// leftDrained reports whether a host's instances of a service are known to have left under drains
+// that still last.
+func (e *evaluation) leftDrained(n catalog.ServiceName, node string) (known bool) {
+	for _, r := range e.History.Removed(n) {
+		if r.Node != node {
+			continue
+		}
+		if len(begunBefore(r, e.drainsOf(n, r.ID, r.Node))) == 0 {
+			return false
+		}
+		known = true
+	}
+	return known
 }
 
 // tallyDrains counts the registered instances that do not fail, and those that have left during
@@ -77,17 +104,15 @@ func (e *evaluation) tallyDrains(c *census, record *hostrecord.Vanished) (t tall
 			if len(drains) == 0 {
 				left = max(left, r.Rev)
 			}
-			for _, d := range drains {
-				if d.Began < r.Rev {
-					t.Instances[r.ID] = r.Node
-					t.noteLatest(d)
-				}
+			if drains = begunBefore(r, drains); len(drains) > 0 {
+				t.Instances[r.ID] = r.Node
+				t.noteLatest(drains...)
 			}
 		}
 	}
 
 	// Only some services have this record, so it must not overrule what the others are judged by.
-	known := t.written
+	known := t.began
 	stored, _ := hostrecord.Decode[hostrecord.Drain](e.History.Value(hostrecord.DrainPrefix + n.String()))
 	for _, id := range slices.Sorted(maps.Keys(stored.Instances)) {
 		if drains := e.drainsOf(n, id, stored.Instances[id]); len(drains) > 0 && t.Instances[id] == "" {
@@ -106,7 +131,7 @@ func (e *evaluation) tallyDrains(c *census, record *hostrecord.Vanished) (t tall
 		t.Instances, t.Healthy = nil, stored.Healthy
 		t.noteLatest(e.History.Withdrawal(stored.Key))
 	}
-	t.undrainedLeft = left > cmp.Or(known, t.written)
+	t.undrainedLeft = left > cmp.Or(known, t.began)
 	return t
 }
 

@@ -161,6 +161,11 @@ func (s *site) apply(action string, h *modelHost) {
 	case "drain":
 		h.drained = true
 		s.override(discovery.NodeOverrideKey(h.name), discovery.AdminDrain)
+	case "service-drain":
+		h.drained = true
+		for _, name := range twins {
+			s.override(discovery.Ref{NS: "default", Svc: name, ID: h.name}.OverrideKey(), discovery.AdminDrain)
+		}
 	case "resume":
 		h.drained = false
 		s.remove(discovery.NodeOverrideKey(h.name))
@@ -287,6 +292,15 @@ func TestLookAlikesPageDifferently(t *testing.T) {
 		{2, "power-loss a, drain b, wait, fail b, resume b, drain b, drain a", "012"},
 		{3, "power-loss a, power-loss b, stop c, wait, drain a", "012"},
 		{3, "stop c, power-loss a, start c, stop b, stop c, wait", "12"},
+
+		{2, "service-drain a, service-drain b, power-loss a, power-loss b, wait", ""},
+		{2, "service-drain a, power-loss a, service-drain b, wait", ""},
+		{2, "power-loss a, service-drain b, wait", "012"},
+
+		{2, "drain a, crash b, drain a, wait", "012"},
+		{2, "service-drain a, crash b, drain a, wait", "012"},
+		{2, "service-drain a, stop a, stop b, service-drain a, wait", "12"},
+		{3, "drain a, stop b, drain c, wait", ""},
 
 		{2, "stop b, drain a", "2"},
 		{2, "drain a, drain b, stop a, stop b, compaction, election, wait", ""},

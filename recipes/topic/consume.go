@@ -52,8 +52,9 @@ func WithErrorHandler(report func(error)) ConsumeOption {
 // Consume calls the handler for each message after the named cursor, one at a time and in order,
 // until ctx ends. A new cursor begins with the oldest message. A gap is passed to the handler like
 // a message, with Missed set and no value. If the store is restored while Consume runs, the handler
-// gets a gap of unknown size, after which sequence numbers repeat. So only History and Seq together
-// identify a message.
+// gets a gap of unknown size at its next turn, with the cursor's position as Seq. A program that was
+// stopped gets none. Sequence numbers repeat after a restore, so only History and Seq together identify
+// a message.
 //
 // Among all callers of Consume, one at a time has the turn for a cursor. The next takes over at
 // once when that one stops, or after the time set by [WithSessionTTL] when it dies. Other
@@ -105,7 +106,7 @@ func (t *Topic) Consume(
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case lost != nil:
+		case lost != nil && !errors.Is(err, sdk.ErrQuotaExceeded): // see saver.trade
 			err = lost
 		case !needsNewTurn(err):
 			return err
@@ -174,7 +175,7 @@ func (c *consumer) runTurn(ctx context.Context, turn *waitqueue.Held) error {
 	var saveErr error
 	var background sync.WaitGroup
 	background.Go(func() {
-		saveErr = s.run(saving)
+		saveErr = s.run(saving, stop)
 		stop(saveErr)
 	})
 	background.Go(func() {
@@ -232,7 +233,11 @@ func (c *consumer) process(ctx, handling context.Context, m Message) error {
 		if err == nil {
 			return nil
 		}
-		c.report(fmt.Errorf("topic %s: message %d, attempt %d: %w", c, m.Seq, attempt, err))
+		kind := "message"
+		if m.Missed != 0 {
+			kind = "gap up to message"
+		}
+		c.report(fmt.Errorf("topic %s: %s %d, attempt %d: %w", c, kind, m.Seq, attempt, err))
 		if !retry.Sleep(ctx, c.retryDelay(attempt)) {
 			break
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -328,7 +329,15 @@ func TestConsumeEmptiesATopicAtItsQuota(t *testing.T) {
 		if err := c.Conn().Invoke(t.Context(), "/musterpb.Quota/QuotaSet", quota, new(emptypb.Empty)); err != nil {
 			t.Fatal(err)
 		}
-		replicas := []*replica{consume(t, orders, "c", nil), consume(t, orders, "c", nil)}
+		var last atomic.Int64
+		handle := func(_ context.Context, m topic.Message) error {
+			<-time.After(100 * time.Millisecond)
+			if previous := last.Swap(m.Seq); previous != m.Seq-1 {
+				t.Errorf("message %d finished after %d", m.Seq, previous)
+			}
+			return nil
+		}
+		replicas := []*replica{consume(t, orders, "c", handle), consume(t, orders, "c", handle)}
 		pass(time.Minute)
 
 		r, err := c.Get(t.Context(), "t/cursors/c")

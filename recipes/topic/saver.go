@@ -56,13 +56,19 @@ func (s *saver) record(m Message) {
 // close makes run return when it has saved the recorded messages.
 func (s *saver) close() { close(s.handled) }
 
-func (s *saver) run(ctx context.Context) error {
+// run saves the recorded messages. It calls stop if the consumer must handle no further ones.
+func (s *saver) run(ctx context.Context, stop func(error)) error {
 	for m := range s.handled {
 		more := len(s.handled)
 		for range more {
 			m = <-s.handled
 		}
-		if err := s.save(ctx, m); err != nil {
+		err := s.save(ctx, m)
+		if s.needsTrade(err) {
+			stop(err)
+			return s.trade(ctx, m)
+		}
+		if err != nil {
 			return err
 		}
 		for range 1 + more {
@@ -70,6 +76,19 @@ func (s *saver) run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// needsTrade reports whether a quota has refused the cursor another digit. The keys of the turns may
+// have taken that space.
+func (s *saver) needsTrade(err error) bool { return s.mod != 0 && errors.Is(err, sdk.ErrQuotaExceeded) }
+
+// trade waits for the running handler, and then saves the last message in exchange for the turn's key.
+// The key of the next turn may exceed the quota again.
+func (s *saver) trade(ctx context.Context, last Message) error {
+	for m := range s.handled {
+		last = m
+	}
+	return s.write(ctx, last, sdk.OpDelete(s.turn.Key()))
 }
 
 // save moves the cursor to m. It waits through an outage and a full store.
@@ -81,7 +100,7 @@ func (s *saver) save(ctx context.Context, m Message) error {
 			return nil
 		}
 		err = fmt.Errorf("topic %s: save message %d: %w", s.consumer, m.Seq, err)
-		if !errors.Is(err, sdk.ErrNoSpace) {
+		if !errors.Is(err, sdk.ErrNoSpace) || s.needsTrade(err) {
 			return err
 		}
 		s.report(err)
@@ -91,24 +110,17 @@ func (s *saver) save(ctx context.Context, m Message) error {
 	}
 }
 
-func (s *saver) write(ctx context.Context, m Message) error {
+func (s *saver) write(ctx context.Context, m Message, also ...sdk.Op) error {
 	key := s.cursor(s.name)
 	for !s.others.Covers(m.position()) {
 		if s.isForeign(m.History) {
 			return errNewHistory
 		}
-		t := sdk.Txn{
+		r, _, err := outcome.WaitTxn(ctx, s.client, sdk.Txn{
 			If:   append(s.turn.Guard(), sdk.CmpMod(key, "=", s.mod)),
-			Then: []sdk.Op{sdk.OpPut(key, m.position().Encode())},
+			Then: append([]sdk.Op{sdk.OpPut(key, m.position().Encode())}, also...),
 			Else: []sdk.Op{sdk.OpGet(key)},
-		}
-		r, _, err := outcome.WaitTxn(ctx, s.client, t)
-		if errors.Is(err, sdk.ErrQuotaExceeded) {
-			// The cursor needs another digit, and the keys of the turns may have taken that space.
-			// Trade this turn for it; the next may exceed the quota again.
-			t.Then = append(t.Then, sdk.OpDelete(s.turn.Key()))
-			r, _, err = outcome.WaitTxn(ctx, s.client, t)
-		}
+		})
 		if err != nil {
 			return err
 		}

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// minAttempts is the attempt from which an item counts as retried. An item that has failed once
-	// may just have been told to wait.
-	minAttempts = 3
+	// minAttempts is the attempt from which an item counts as retried. After its first, it may just
+	// have been told to wait.
+	minAttempts = 2
 	// maxHeldPerScrape limits the claimed and delayed items that a scrape searches, in all queues.
 	maxHeldPerScrape = 50_000
 	// maxReadyPerQueue limits the ready items that a scrape searches. A retried item keeps its place

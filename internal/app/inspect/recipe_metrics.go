@@ -108,7 +108,7 @@ func (s recipeScrape) queueSeries(names []string) []*dto.MetricFamily {
 	}
 
 	retrying := ops.NewGauges("muster_queue_retrying_seconds",
-		"Time from an item's third attempt to its latest, with no pause over an hour. Absent if no item has had three.",
+		"Time from an item's second attempt to its latest, with no pause over an hour. Absent if no item has had two.",
 		"queue")
 	for name, d := range s.retries.measure(s.r, unfinished, s.age) {
 		retrying.Add(int(d.Seconds()), name)

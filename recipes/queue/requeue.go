@@ -182,8 +182,9 @@ func (q *Queue) orphaned(kv sdk.KV) (m move, err error) {
 		return m, nil
 	}
 
-	if !simbug.On(simbug.NeverDead) {
-		m.to = nextPlace(m.state, q.limitOf(marker))
+	m.to = nextPlace(m.state, q.limitOf(marker))
+	if simbug.On(simbug.NeverDead) {
+		m.to = ready
 	}
 	m.spread = m.to == ready && !q.strict && m.state.mayHaveLostSession()
 	m.state.loseWorker(sessionEnded)

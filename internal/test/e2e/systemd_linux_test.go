@@ -189,7 +189,9 @@ func TestCommandUnderRegistrarNotifiesSystemd(t *testing.T) {
 		"\nMUSTER_LISTEN_CLIENT_URLS=http://"+client+"\nMUSTER_LISTEN_PEER_URLS=http://"+freePort(t),
 		"/usr/bin/muster", muster, "/var/lib/muster", t.TempDir())
 	member.awaitNotify(t, "READY=1")
-	s := startUnit(t, registrarGuideUnit(t), "MUSTER_ENDPOINTS="+client, "/usr/bin/muster", muster, "/usr/bin/web --listen :8080", muster+" dns --endpoints "+client+" --listen "+dns, " -- ", " --drain-delay 0s -- ")
+	s := startUnit(t, registrarGuideUnit(t), "MUSTER_ENDPOINTS="+client, "/usr/bin/muster", muster,
+		"/usr/bin/web --listen :8080", muster+" dns --endpoints "+client+" --listen "+dns,
+		"--check http:/", "--check tcp:"+dns, " -- ", " --drain-delay 0s -- ")
 	s.awaitNotify(t, "READY=1")
 	awaitAnswer(t, dns, "web.svc.muster.internal.", 1)
 	s.stop(t)

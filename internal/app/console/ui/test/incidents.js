@@ -32,8 +32,10 @@ function recordEntries() {
 const raises = ({ kind, subject }, problem) =>
   problem.kind === kind && Object.entries(subject).every(([name, value]) => problem[name] === value)
 
-/** Until a dead host's lease expires, it is not lost, and its services are listed as silent. */
-const isSilent = ({ kind, text }) => kind === 'service_degraded' && text.includes('does not hear from these hosts: rack7')
+/** Until the lease of a dead host or registrar expires, it is not lost, and its services are listed as silent. */
+const isSilent = ({ kind, text }) =>
+  (kind === 'service_degraded' && text.includes('does not hear from these hosts: rack7')) ||
+  text.includes('The state of the service report is unknown')
 
 test('incidents with real processes', async (t) => {
   // A busy machine's disk is slow, which the members would rightly list as a further problem.

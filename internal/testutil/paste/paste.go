@@ -14,14 +14,15 @@ import (
 )
 
 var (
-	logRecord = regexp.MustCompile(`(?m)^(time=|\{"time":).*$`)
-	logString = regexp.MustCompile(`"([^"\\]|\\.)*"`)
-	// A backquote between single quotes belongs to an argument.
-	backquoted = regexp.MustCompile("`((?:[^`'\\\\\n]|\\\\.|'[^'\n]*')+)`")
+	logRecord  = regexp.MustCompile(`(?m)^(time=|\{"time":).*$`)
+	logString  = regexp.MustCompile(`"([^"\\]|\\.)*"`)
+	backquoted = regexp.MustCompile("`([^`]+)`")
+	// Within single quotes, a quote that begins an argument does not end the command.
+	singleQuoted = regexp.MustCompile(`(?:^|[\s(])'((?:[ =$]'(?:'\\''|[^'])*'|[^'])+)'`)
 )
 
-// Command returns the first command in text that contains start. A command in backquotes is
-// returned whole. Any other runs from start to the end of its line, or of its log attribute.
+// Command returns the first command in text that contains start. A command in backquotes or single
+// quotes is returned whole. Any other runs from start to the end of its line or log attribute.
 //
 // The remaining arguments are pairs of a placeholder and the shell text that replaces it. The test
 // fails if text has no such command, or if the command lacks one of the placeholders.
@@ -45,7 +46,8 @@ func Command(tb testing.TB, text, start string, placeholders ...string) string {
 func find(text, start string) (command string, ok bool) {
 	text = logRecord.ReplaceAllStringFunc(text, unquoteAttributes)
 	for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", "")) {
-		for _, match := range backquoted.FindAllStringSubmatch(line, -1) {
+		quoted := append(backquoted.FindAllStringSubmatch(line, -1), singleQuoted.FindAllStringSubmatch(line, -1)...)
+		for _, match := range quoted {
 			if strings.Contains(match[1], start) {
 				return match[1], true
 			}

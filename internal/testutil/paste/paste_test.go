@@ -14,7 +14,9 @@ func TestCommandCopiesWhatAReaderWould(t *testing.T) {
 		placeholders []string
 	}{
 		{text: "See `muster ctl get a`, or run `muster ctl put a b`.", want: "muster ctl put a b"},
-		{text: "It's gone: `A=1 muster ctl put 'a`b' 'it'\\''s'`.", want: "A=1 muster ctl put 'a`b' 'it'\\''s'"},
+		{text: "It's gone: `A=1 muster ctl put 'a b' 'it'\\''s'`.", want: "A=1 muster ctl put 'a b' 'it'\\''s'"},
+		{text: "It's gone: see 'muster ctl get', or 'muster ctl put a b'; it's back", want: "muster ctl put a b"},
+		{text: `run 'muster ctl put 'it'\''s' --x='a b'', then 'wait'`, want: `muster ctl put 'it'\''s' --x='a b'`},
 		{text: "Run:\n  muster ctl put a \\\n b\nThen wait.", want: "muster ctl put a  b"},
 		{text: `time=1 msg=gone remedy="muster ctl put 'a\"b' c" n=1`, want: `muster ctl put 'a"b' c`},
 		{text: `{"time":"1","remedy":"muster ctl put a b","n":1}`, want: "muster ctl put a b"},

@@ -27,9 +27,25 @@ bench-incidents: build ## Count the requests lost in incidents, beside Consul; n
 	  -incidents='$(ONLY)' -consul=$(CONSUL) $(SYSTEMS:%=-systems=%) $(RUNS:%=-runs=%) $(CHAOS_SEED) $(ARGS)
 
 bench-recipes: PARTS = queue,shared,agent,topic,lock,replay,worker
-bench-recipes: build ## Measure queues, topics and locks; takes three minutes (PARTS=queue,agent)
+bench-recipes: build ## Measure queues, topics and locks, then run bench-jetstream; takes nine minutes (PARTS=queue,agent runs only those)
 	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./internal/app/bench/etcdrecipes
 	$(BIN)/muster bench recipes --parts $(PARTS) --etcd-recipes $(BIN)/bench-etcd-recipes $(ARGS)
+	$(if $(filter file,$(origin PARTS)),$(MAKE) bench-jetstream ARGS=)
+
+JETSTREAM := internal/app/bench/jetstream
+bench-jetstream: $(BIN)/bench-nats ## Compare topics and queues with NATS JetStream (ARGS='--loads shared --members 3', ARGS=--help, RELEASE=1 for the last release)
+ifdef RELEASE
+	$(MAKE) $(PREVIOUS)
+	GO=$(GO) .ci/build-version jetstream $$(cat .ci/last-release) $(BIN)/bench-jetstream-release
+	@$(BIN)/bench-jetstream-release --muster $(PREVIOUS) $(ARGS)
+else
+	$(MAKE) build
+	$(GO) build -C $(JETSTREAM) -o "$(abspath $(BIN))"/bench-jetstream .
+	@$(BIN)/bench-jetstream --muster $(BIN)/muster $(ARGS)
+endif
+
+$(BIN)/bench-nats: $(JETSTREAM)/go.mod
+	$(GO) build -C $(JETSTREAM) -o "$(abspath $@)" github.com/nats-io/nats-server/v2
 
 bench-proxy: $(ETCD) ## Compare the agent's CPU time per put with etcd grpc-proxy; measure 1,000 watchers
 	$(GO) test ./internal/test/e2e -count=1 -v -run TestEtcdEndpointCosts -grpc-proxy "$(abspath $(ETCD))"

@@ -1,0 +1,114 @@
+package brokerload
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"reflect"
+	"strings"
+
+	"github.com/musterhq/muster/recipes/queue"
+	"github.com/musterhq/muster/recipes/topic"
+	"github.com/musterhq/muster/sdk"
+)
+
+// muster is the [System] under test. Its members have default settings.
+type muster struct{ binary string }
+
+func (muster) Name() string { return "Muster" }
+
+func (m muster) Servers(dirs []string, freeAddr func() string) ([]Server, error) {
+	var peers, initial []string
+	for i := range dirs {
+		peers = append(peers, "http://"+freeAddr())
+		initial = append(initial, fmt.Sprintf("m%d=%s", i, peers[i]))
+	}
+
+	var servers []Server
+	for i, dir := range dirs {
+		addr := freeAddr()
+		servers = append(servers, Server{Addr: addr, Profile: addr, Command: []string{
+			m.binary, "server", "--name", fmt.Sprint("m", i), "--data-dir", filepath.Join(dir, "data"),
+			"--listen-client-urls", "http://" + addr, "--advertise-client-urls", "http://" + addr,
+			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
+			"--initial-cluster", strings.Join(initial, ","), "--dns-listen", freeAddr(), "--enable-pprof",
+		}})
+	}
+	return servers, nil
+}
+
+func (muster) Connect(ctx context.Context, addrs []string) (Client, error) {
+	c, err := sdk.Open(ctx, sdk.Config{Endpoints: addrs})
+	if err != nil {
+		return nil, err
+	}
+	return musterClient{c}, nil
+}
+
+const cursor = "bench"
+
+type musterClient struct{ *sdk.Client }
+
+// Create only finds the leader, because the first message creates a topic or a queue.
+func (c musterClient) Create(ctx context.Context, _ Channel, servers []Server) (int, error) {
+	for i, s := range servers {
+		status, err := c.Status(ctx, s.Addr)
+		if err != nil || status.Leader == status.Header.MemberID {
+			return i, err
+		}
+	}
+	return 0, errors.New("the cluster has no leader")
+}
+
+func (c musterClient) Sender(ch Channel) func(context.Context, []byte) error {
+	if ch.Kind == Queue {
+		q := queue.New(c.Client, ch.Name)
+		return func(ctx context.Context, value []byte) error {
+			_, err := q.Put(ctx, queue.Message{Value: value})
+			return err
+		}
+	}
+
+	t := topic.New(c.Client, ch.Name, topic.WithMaxCount(Retained))
+	return func(ctx context.Context, value []byte) error {
+		_, err := t.Publish(ctx, value)
+		return err
+	}
+}
+
+func (c musterClient) Receive(ctx context.Context, ch Channel, handle func([]byte)) error {
+	if ch.Kind == Queue {
+		return queue.Work(ctx, queue.New(c.Client, ch.Name), 1, func(_ context.Context, it *queue.Item) error {
+			handle(it.Value)
+			return nil
+		})
+	}
+
+	t, from := topic.New(c.Client, ch.Name), topic.FromOldest()
+	if ch.Kind == Cursor {
+		// Release 0.8.0 has no Consume, so its subscriber saves the cursor after each message.
+		if consume := reflect.ValueOf(t).MethodByName("Consume"); consume.IsValid() {
+			handler := func(_ context.Context, m topic.Message) error {
+				handle(m.Value)
+				return nil
+			}
+			args := []reflect.Value{reflect.ValueOf(ctx), reflect.ValueOf(cursor), reflect.ValueOf(handler)}
+			err, _ := consume.Call(args)[0].Interface().(error)
+			return err
+		}
+		from = topic.FromCursor(cursor)
+	}
+	for m, err := range t.Subscribe(ctx, from) {
+		if err != nil {
+			return err
+		}
+		handle(m.Value)
+		if ch.Kind == Cursor {
+			if err := t.Save(ctx, cursor, m); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -3,6 +3,7 @@ package sdk
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
@@ -70,6 +72,15 @@ func classify(err error, sent, read bool) verdict {
 		return tryNext
 	}
 	return final
+}
+
+// isOversized reports whether err is gRPC's rejection of the request for its size. Only the numbers
+// in the text distinguish that from the rejection of a response, which follows the execution.
+func (f *failover) isOversized(request any, err error) bool {
+	var size, limit int
+	_, err = fmt.Sscanf(status.Convert(err).Message(), "grpc: received message larger than max (%d vs. %d)", &size, &limit)
+	m, ok := request.(proto.Message)
+	return err == nil && ok && size == proto.Size(m) && limit != f.cfg.MaxMsgSize
 }
 
 func isLearner(err error) bool {

@@ -54,8 +54,11 @@
 // behind a compaction. A publication has up to 100 messages and takes one transaction. When
 // publishers compete, one of them appends the publications of all, so each publication still takes
 // little more than one transaction. A publication of more than 30 messages or 16 KiB is not
-// combined with others, and is retried until it succeeds. Publish calls on one Topic are
-// serialized.
+// combined with those of other publishers, and is retried until it succeeds.
+//
+// The Publish calls that arrive while a Topic is writing share its next transaction. Each still
+// succeeds or fails by itself. Calls are not combined if their contexts can select different users,
+// through gRPC metadata or a token source.
 //
 // Trimming other publishers' messages takes one more request. If those publishers have
 // other limits, it may also read the messages, up to the size limit.

@@ -65,7 +65,7 @@ type entry struct {
 	MaxCount int64    `json:"max_count,omitempty"`
 	MaxBytes int64    `json:"max_bytes,omitempty"`
 
-	direct bool // a member rejected the entry as too large for the inbox
+	direct bool // the entry begins with a call that is too large for the inbox
 }
 
 // parseEntry decodes an inbox entry, and reports whether this release can publish it.
@@ -132,19 +132,27 @@ func (t *Topic) submit(ctx context.Context, e entry) (int64, error) {
 	case !errors.Is(err, sdk.ErrUnknownOutcome):
 		return 0, err
 	}
-	seq, unclear := t.withdraw(ctx, id, since)
-	switch {
-	case unclear != nil:
-		return 0, fmt.Errorf("%w: %w", sdk.ErrUnknownOutcome, errors.Join(context.Cause(ctx), unclear))
-	case seq > 0:
-		return seq, nil
-	case ctx.Err() != nil:
-		return 0, context.Cause(ctx)
+	if seq, err := t.resolveEntry(ctx, id, lease, since); seq > 0 || err != nil {
+		return seq, err
 	}
 	if err == nil || sdk.IsTransient(err) || errors.Is(err, context.DeadlineExceeded) {
 		return 0, nil
 	}
 	return 0, err
+}
+
+// resolveEntry withdraws an entry that has no receipt yet. Its results are those of submit.
+func (t *Topic) resolveEntry(ctx context.Context, id string, lease, since int64) (int64, error) {
+	seq, err := t.withdraw(ctx, id, lease, since)
+	if err != nil {
+		err = fmt.Errorf("%w: %w", sdk.ErrUnknownOutcome, errors.Join(context.Cause(ctx), err))
+		resolve := func(ctx context.Context) (int64, error) { return t.resolveEntry(ctx, id, lease, since) }
+		return 0, &unresolved{err, resolve}
+	}
+	if seq > 0 {
+		return seq, nil
+	}
+	return 0, context.Cause(ctx)
 }
 
 // awaitReceipt waits for the receipt of the inbox entry with the given ID. It returns the sequence
@@ -200,13 +208,12 @@ func (t *Topic) awaitReceipt(ctx context.Context, id string, entries int64) (seq
 // withdraw ensures that the entry with the given ID is not published from now on. If the entry was
 // already published after the revision given as since, withdraw returns the sequence number of the
 // entry's last message.
-func (t *Topic) withdraw(ctx context.Context, id string, since int64) (int64, error) {
+func (t *Topic) withdraw(ctx context.Context, id string, lease, since int64) (int64, error) {
 	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
 	ctx, cancel = context.WithTimeout(ctx, withdrawTime)
 	defer cancel()
 	// Revoking the lease deletes the entry, and makes any request that is still in flight fail.
-	lease := t.lease
 	t.lease = 0
 	_, err := outcome.Retry(ctx, func() (struct{}, error) { return struct{}{}, t.client.Revoke(ctx, lease) })
 	if err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) {

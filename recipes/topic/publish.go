@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/internal/base/chanutil"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
@@ -21,51 +21,67 @@ const maxBatch = 100
 // Publish appends messages atomically and returns the sequence number of the last one. It blocks
 // until they are committed. It returns [ErrTooMany] for more than 100 messages. After
 // sdk.ErrUnknownOutcome the messages may have been published.
+//
+// Concurrent calls on one Topic share transactions, so goroutines should share the Topic.
 func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 	if len(values) > maxBatch {
 		return 0, t.describe(fmt.Errorf("%w: %d; publish %d at most", ErrTooMany, len(values), maxBatch))
 	}
-	if !chanutil.Acquire(ctx, t.turn) {
-		return 0, t.describe(context.Cause(ctx))
-	}
-	defer func() { <-t.turn }()
-	e := entry{Version: entryVersion, Values: values, MaxCount: t.maxCount, MaxBytes: t.maxBytes}
-	if e.MaxBytes > 0 {
-		e.Version = sizedEntryVersion
-	}
-	t.survey = survey{}
-	for conflicts := 0; len(values) > 0; {
-		var seq int64
-		var err error
-		if t.maxAge > 0 {
-			if e.Lease, err = t.leases.Lease(ctx, t.maxAge, max(t.maxAge/10, time.Second)); err != nil {
-				return 0, t.describe(err)
-			}
-		}
-		if e.fitsInbox() && time.Since(t.contended) < contentionTime {
-			seq, err = t.submit(ctx, e)
-			conflicts = 0
-			if outcome.TooLarge(err) && !errors.Is(err, sdk.ErrUnknownOutcome) {
-				e.direct, err = true, nil
-			}
-		} else if seq, err = t.append(ctx, e); seq == 0 && err == nil {
-			// One conflict does not indicate contention. It only shows that another client has
-			// published since this client's last call.
-			if conflicts++; conflicts > 1 {
-				t.contended = time.Now()
-			}
-		}
-		if seq > 0 {
-			return seq, nil
-		}
-		// Return any error, unless the write certainly failed because the lease has expired. In
-		// that case the loop retries with a new lease.
-		if err != nil && (!errors.Is(err, sdk.ErrLeaseNotFound) || errors.Is(err, sdk.ErrUnknownOutcome)) {
-			return 0, t.describe(err)
-		}
-	}
-	return t.tail.Seq, nil
+	caller, known := clientinfo.Caller(ctx, t.client.Conn())
+	seq, err := t.do(&call{
+		ctx: ctx, values: values, size: entry{Values: values}.size(), done: make(chan struct{}),
+		caller: caller, alone: !known || len(values) == 0,
+	})
+	return seq, t.describe(err)
 }
+
+// An unresolved is the error of an attempt whose outcome is unknown. It matches
+// sdk.ErrUnknownOutcome.
+type unresolved struct {
+	error
+	// resolve continues to find out the outcome. Its results are those of the attempt.
+	resolve func(context.Context) (int64, error)
+}
+
+func (u *unresolved) Unwrap() error { return u.error }
+
+// attempt tries once to publish e, which begins with the messages of the call first. It returns the
+// sequence number of e's last message, or 0 and no error if e should be tried again.
+func (t *Topic) attempt(ctx context.Context, first *call, e entry) (seq int64, err error) {
+	if len(e.Values) == 0 {
+		return t.tail.Seq, nil
+	}
+	if !first.begun {
+		first.begun, t.survey = true, survey{}
+	}
+	if t.maxAge > 0 {
+		if e.Lease, err = t.leases.Lease(ctx, t.maxAge, max(t.maxAge/10, time.Second)); err != nil {
+			return 0, err
+		}
+	}
+
+	if e.fitsInbox() && t.isContended() {
+		seq, err = t.submit(ctx, e)
+		first.conflicts = 0
+		if outcome.TooLarge(err) && !errors.Is(err, sdk.ErrUnknownOutcome) {
+			first.direct, err = true, nil
+		}
+	} else if seq, err = t.append(ctx, e); seq == 0 && err == nil {
+		// One conflict does not indicate contention. It only shows that another client has
+		// published since this client's last call.
+		if first.conflicts++; first.conflicts > 1 {
+			t.contended = time.Now()
+		}
+	}
+
+	// If the write certainly failed because the lease has expired, the next attempt gets a new one.
+	if errors.Is(err, sdk.ErrLeaseNotFound) && !errors.Is(err, sdk.ErrUnknownOutcome) {
+		return 0, nil
+	}
+	return seq, err
+}
+
+func (t *Topic) isContended() bool { return time.Since(t.contended) < contentionTime }
 
 func (t *Topic) tailUnchanged() []sdk.Cmp {
 	same := []sdk.Cmp{sdk.CmpMod(t.prefix+"tail", "=", t.mod)}
@@ -130,20 +146,42 @@ func (t *Topic) append(ctx context.Context, e entry) (int64, error) {
 		},
 	}
 	// Fail if the inbox has entries, so that they are published first and do not starve.
-	if e.fitsInbox() {
+	if !e.direct {
 		txn.If = append(txn.If, sdk.CmpCreate(t.inbox(), "=", 0).WithPrefix())
 	}
 	for i, v := range e.Values {
 		txn.Then = append(txn.Then, sdk.OpPut(t.key(before+1+int64(i), nonce), v, sdk.WithLease(e.Lease)))
 	}
-	r, doubt, err := outcome.Txn(ctx, t.client, txn)
-	if err != nil {
+	return t.commit(ctx, appending{txn, next, record, before, nonce}, false)
+}
+
+// An appending is a transaction that appends one entry to the log.
+type appending struct {
+	txn    sdk.Txn
+	tail   tail
+	record []byte // the stored form of tail
+	before int64  // the sequence number before the entry's first message
+	nonce  uint32
+}
+
+// commit sends a's transaction until its outcome is known. Its results are those of append. The
+// argument wasSent reports whether an earlier try may have been executed.
+func (t *Topic) commit(ctx context.Context, a appending, wasSent bool) (int64, error) {
+	r, doubt, err := outcome.Txn(ctx, t.client, a.txn)
+	doubt = doubt || wasSent
+	switch {
+	case err != nil && doubt:
+		if !errors.Is(err, sdk.ErrUnknownOutcome) {
+			err = fmt.Errorf("%w: then %w", sdk.ErrUnknownOutcome, err)
+		}
+		return 0, &unresolved{err, func(ctx context.Context) (int64, error) { return t.commit(ctx, a, true) }}
+	case err != nil:
 		return 0, err
+	case r.Succeeded:
+		t.tail, t.mod, t.raw, t.seen = a.tail, r.Header.Revision, a.record, r.Header.Revision
+		return a.tail.Seq, nil
 	}
-	if r.Succeeded {
-		t.tail, t.mod, t.raw, t.seen = next, r.Header.Revision, record, r.Header.Revision
-		return next.Seq, nil
-	}
+
 	kv, _ := r.Results[0].Get.First()
 	if err := t.recordTail(kv, r.Header.Revision); err != nil {
 		return 0, err
@@ -151,9 +189,9 @@ func (t *Topic) append(ctx context.Context, e entry) (int64, error) {
 	first, there := r.Results[1].Get.First()
 	switch {
 	case !doubt:
-	case there && first.Key == t.key(before+1, nonce): // an earlier try succeeded
-		return next.Seq, nil
-	case !there && t.tail.Seq > before:
+	case there && first.Key == t.key(a.before+1, a.nonce): // an earlier try succeeded
+		return a.tail.Seq, nil
+	case !there && t.tail.Seq > a.before:
 		return 0, fmt.Errorf("%w: cannot check whether the earlier attempt to publish succeeded, because the topic has since been trimmed", sdk.ErrUnknownOutcome)
 	}
 	if r.Results[2].Get.Count > 0 {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/musterhq/muster/recipes/internal/expiry"
@@ -48,27 +49,34 @@ type Topic struct {
 	maxCount, maxBytes int64
 	maxAge             time.Duration
 
-	turn chan struct{} // a lock that Publish holds; guards the fields below
-	tail tail          // the end of the log, as last seen
-	mod  int64         // mod revision of the key that stores the field tail
-	raw  []byte        // the field tail as it is stored, or nil if it is not in the store
-	seen int64         // the store's revision in the last response
+	mu struct {
+		sync.Mutex
+		queue     []*call // the calls of Publish that wait for an attempt
+		hasWriter bool
+	}
+
+	// Only the writer uses the fields below; see combine.go.
+	tail tail   // the end of the log, as last seen
+	mod  int64  // mod revision of the key that stores the field tail
+	raw  []byte // the field tail as it is stored, or nil if it is not in the store
+	seen int64  // the store's revision in the last response
 
 	created     int64  // create revision of the tail's key, as last read
 	tailHistory string // history ID of that read
 	foreign     int64  // the last message that may be another publisher's
 	survey      survey
 
-	halvings  int       // how many times the transaction size was halved after a rejection
-	contended time.Time // when a conflict with another writer was last seen
-	lease     int64     // lease for inbox entries; 0 if there is none
-	granted   time.Time
+	halvings      int       // how many times the transaction size was halved after a rejection
+	groupHalvings int       // the same for the size of a group of calls
+	contended     time.Time // when a conflict with another writer was last seen
+	lease         int64     // lease for inbox entries; 0 if there is none
+	granted       time.Time
 }
 
 // New returns the topic with the given name. It sends no request. A trailing slash in name is
 // ignored.
 func New(c *sdk.Client, name string, opts ...Option) *Topic {
-	t := &Topic{client: c, prefix: strings.TrimSuffix(name, "/") + "/", leases: expiry.New(c), turn: make(chan struct{}, 1)}
+	t := &Topic{client: c, prefix: strings.TrimSuffix(name, "/") + "/", leases: expiry.New(c)}
 	for _, o := range opts {
 		o.apply(t)
 	}

@@ -39,5 +39,21 @@ func Allowed(ctx context.Context, conn grpc.ClientConnInterface) bool {
 	return len(md) == 0
 }
 
+type callerKey struct{}
+
+// WithCaller returns a context for the calls that a server makes on behalf of a client. The caller
+// is a comparable value. Calls with equal callers may share a request, which then carries the
+// credentials of any one of them, so they must have the same permissions.
+func WithCaller(ctx context.Context, caller any) context.Context {
+	return context.WithValue(ctx, callerKey{}, caller)
+}
+
+// Caller returns a value that is equal for calls that may share a request. It reports false if a
+// call made with ctx may share none.
+func Caller(ctx context.Context, conn grpc.ClientConnInterface) (caller any, ok bool) {
+	caller = ctx.Value(callerKey{})
+	return caller, caller != nil || Allowed(ctx, conn)
+}
+
 // Timeout returns the time limit of a call whose context has no deadline.
 func Timeout(conn grpc.ClientConnInterface) time.Duration { return conn.(Conn).CallTimeout() }

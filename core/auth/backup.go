@@ -26,7 +26,10 @@ func enrollAgain(kind enroll.Kind, name string, id *enroll.Identity) string {
 	if kind == enroll.Client && isRunner {
 		kind = "backup"
 	}
-	return createNamedToken(kind, name)
+	if id == nil {
+		return enroll.AskForRights(kind, name)
+	}
+	return enroll.AdviseToken(kind, name)
 }
 
 // CheckBackup returns an error unless the user may take backups. Besides root, a user may do so who

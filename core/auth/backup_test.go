@@ -14,7 +14,7 @@ import (
 func TestUnknownRunnerIsToldToUseABackupToken(t *testing.T) {
 	for _, c := range []struct{ user, want string }{
 		{"client:backup.b1", "--for backup --name backup.b1'"},
-		{"client:app", "--for client --name app'"},
+		{"client:app", "--for client --name app --role ROLE' and the client's roles"},
 	} {
 		if got := auth.New().Refuse(c.user, "key"); !strings.HasSuffix(got.Message, c.want) {
 			t.Errorf("%s: got %q, want the remedy %s", c.user, got.Message, c.want)

@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -29,25 +28,6 @@ const (
 
 func refuse(code enroll.Code, format string, args ...any) *enroll.Refusal {
 	return &enroll.Refusal{Code: code, Message: fmt.Sprintf(format, args...)}
-}
-
-// createToken and createNamedToken return the remedy for most refusals.
-func createToken(kind enroll.Kind) string {
-	return fmt.Sprintf("create a token with 'muster ctl token create --for %s'", kind)
-}
-
-func createNamedToken(kind enroll.Kind, name string, flags ...string) string {
-	return fmt.Sprintf("create a token with 'muster ctl token create --for %s --name %s'", kind, strings.Join(append([]string{name}, flags...), " "))
-}
-
-// listArgument returns the value of a list flag, in double quotes if a shell needs them.
-func listArgument(values []string) string {
-	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-,:@"
-	list := strings.Join(values, ",")
-	if strings.Trim(list, plain) == "" {
-		return list
-	}
-	return strings.NewReplacer("$", `\$`, "`", "\\`").Replace(strconv.Quote(list))
 }
 
 func formatTime(t int64) string { return time.Unix(0, t).UTC().Format(time.RFC3339) }

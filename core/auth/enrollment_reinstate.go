@@ -32,12 +32,12 @@ func (s *State) reinstate(r *enroll.Reinstatement, now int64) (*State, error) {
 		return nil, refuse(enroll.TokenUnknown, "no token has this ID: run 'muster ctl token list --all'")
 	case old.Revoked != 0:
 		return nil, refuse(enroll.TokenRevoked, "the token %s was revoked, which is final: %s",
-			old.ID, createToken(old.Kind))
+			old.ID, s.repeatToken(old))
 	case !hasUses(old):
-		return nil, refuse(enroll.TokenSpent, "the token %s is spent: %s", old.ID, createToken(old.Kind))
+		return nil, refuse(enroll.TokenSpent, "the token %s is spent: %s", old.ID, s.repeatToken(old))
 	case !old.IsShared():
 		return nil, refuse(enroll.Malformed, "only a token for several hosts can be reinstated: %s",
-			createToken(old.Kind))
+			s.repeatToken(old))
 	case r.TTL < 0 || r.TTL > maxTokenTTL:
 		return nil, refuse(enroll.Malformed, "a token cannot last %v: set --ttl to at most a year", r.TTL)
 	case old.Group != "" && s.Group(old.Group) == nil:

@@ -196,7 +196,8 @@ func TestUnusableTokensAreRefusedWithTheReason(t *testing.T) {
 	c := newCluster(t)
 	g, revoked := c.token(enroll.Grant{Kind: enroll.Agent, Name: "a"}), c.token(enroll.Grant{Kind: enroll.Link})
 	c.must(auth.Change{RevokeToken: revoked.ID})
-	c.refuses(redemption(revoked, "a", "1"), enroll.TokenRevoked, "was revoked at 2026-01-01T00:00:00Z: create a token with 'muster ctl token create --for link'")
+	c.refuses(redemption(revoked, "a", "1"), enroll.TokenRevoked,
+		"was revoked at 2026-01-01T00:00:00Z: create a token with 'muster ctl token create --for link --dc DC'")
 	c.refuses(redemption(g, "b", "1"), enroll.TokenMismatch, "is for the name a, not for b")
 
 	wrongSecret, wrongID := redemption(revoked, "a", "1"), redemption(revoked, "a", "1")
@@ -299,7 +300,7 @@ func TestTheRemedyOmitsTheRightsOfARevokedToken(t *testing.T) {
 	c := newCluster(t)
 	wide := c.token(enroll.Grant{Kind: enroll.Client, Name: "a", Rights: enroll.Rights{Roles: []string{auth.Root}}})
 	c.must(auth.Change{RevokeToken: wide.ID})
-	c.refuses(redemption(wide, "a", "1"), enroll.TokenRevoked, "--name a'")
+	c.refuses(redemption(wide, "a", "1"), enroll.TokenRevoked, "--name a --role ROLE'")
 }
 
 func TestTheRemedyRepeatsTheRightsOfANamedToken(t *testing.T) {
@@ -307,7 +308,7 @@ func TestTheRemedyRepeatsTheRightsOfANamedToken(t *testing.T) {
 		`--name a --services default/web --no-roles'`: {Kind: enroll.Agent, Rights: enroll.Rights{Services: []string{"default/web"}}},
 		`--name a --services "a/*,b/c" --role r'`:     {Kind: enroll.Agent, Rights: enroll.Rights{Services: []string{"a/*", "b/c"}, Roles: []string{"r"}}},
 		`--for client --name a --role r,root'`:        {Kind: enroll.Client, Rights: enroll.Rights{Roles: []string{"r", auth.Root}}},
-		`--for link --name a'`:                        {Kind: enroll.Link, Rights: enroll.Rights{Roles: []string{"r"}}},
+		`--for link --name a --role r'`:               {Kind: enroll.Link, Rights: enroll.Rights{Roles: []string{"r"}}},
 		`--for member --name a'`:                      {Kind: enroll.Member},
 	} {
 		c := newCluster(t)

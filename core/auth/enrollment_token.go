@@ -122,13 +122,17 @@ func (s *State) grantFor(r *Redemption) (*enroll.Grant, error) {
 	}
 	switch g := s.Grant(r.Token); {
 	case g == nil || subtle.ConstantTimeCompare([]byte(g.Secret), []byte(r.Secret)) != 1:
-		return nil, refuse(enroll.TokenUnknown, "the cluster does not know this enrollment token, which may have expired long ago or predate a restore: %s", createToken(r.Kind))
+		return nil, refuse(enroll.TokenUnknown, "the cluster does not know this enrollment token, "+
+			"which may have expired long ago or predate a restore: %s", enroll.AskForRights(r.Kind, ""))
 	case g.Revoked != 0:
 		return nil, refuse(enroll.TokenRevoked, "the enrollment token %s was revoked at %s: %s", g.ID, formatTime(g.Revoked), s.replaceToken(g, s.Identity(enroll.User(r.Kind, r.Name))))
 	case g.Kind != r.Kind:
-		return nil, refuse(enroll.TokenMismatch, "the enrollment token %s is for %ss, not for %ss: %s", g.ID, g.Kind, r.Kind, createToken(r.Kind))
+		return nil, refuse(enroll.TokenMismatch, "the enrollment token %s is for %ss, not for %ss: %s",
+			g.ID, g.Kind, r.Kind, enroll.AskForRights(r.Kind, ""))
 	case g.Name != "" && g.Name != r.Name:
-		return nil, refuse(enroll.TokenMismatch, "the enrollment token %s is for the name %s, not for %s: use that name, or %s", g.ID, g.Name, r.Name, createNamedToken(r.Kind, r.Name))
+		return nil, refuse(enroll.TokenMismatch,
+			"the enrollment token %s is for the name %s, not for %s: use that name, or %s",
+			g.ID, g.Name, r.Name, s.adviseToken(r.Kind, r.Name))
 	default:
 		return g, nil
 	}
@@ -143,7 +147,7 @@ func (s *State) checkTakeover(old *enroll.Identity, g *enroll.Grant) error {
 	if old == nil {
 		return nil
 	}
-	remedy := createNamedToken(old.Kind, old.Name)
+	remedy := enroll.AdviseToken(old.Kind, old.Name)
 	if g.Name != "" {
 		remedy = s.repeatToken(g)
 	}
@@ -179,40 +183,36 @@ func needsNamedToken(id *enroll.Identity) bool {
 // has the requested name, or nil.
 func (s *State) replaceToken(g *enroll.Grant, old *enroll.Identity) string {
 	if g.Name == "" && old != nil && (old.Revoked == 0 || needsNamedToken(old)) && old.Kind == g.Kind {
-		return createToken(g.Kind) + " for another name, or, to replace " + old.User() + ", " + createNamedToken(old.Kind, old.Name)
+		return s.repeatToken(g) + " for another name, or, to replace " + old.User() + ", " +
+			enroll.AdviseToken(old.Kind, old.Name)
 	}
-	if g.Name != "" {
-		return s.repeatToken(g)
-	}
-	return createToken(g.Kind)
+	return s.repeatToken(g)
 }
 
-// repeatToken returns the remedy for a refused token that has a name. It repeats the token's rights,
-// because the new token would otherwise inherit those of the identity, which may be wider. It omits
-// them if the token was revoked, if a newer token has set the identity's rights, and for a link,
-// whose role comes from --dc.
+// repeatToken returns the advice to create a token like g. It repeats g's rights, because the new
+// token would otherwise get the default ones or inherit those of the identity, which may be wider.
+// It does not if g was revoked, if a newer token has set the identity's rights, or if the identity
+// is a link, whose role is shared.
 func (s *State) repeatToken(g *enroll.Grant) string {
-	if g.Revoked != 0 || g.Kind == enroll.Member || g.Kind == enroll.Link {
-		return createNamedToken(g.Kind, g.Name)
+	id := s.Identity(enroll.User(g.Kind, g.Name))
+	superseded := false
+	if id != nil {
+		last := s.Grant(id.Token)
+		superseded = g.Kind == enroll.Link || (last != nil && last.Serial > g.Serial)
 	}
-	if id := s.Identity(enroll.User(g.Kind, g.Name)); id != nil {
-		if last := s.Grant(id.Token); last != nil && last.Serial > g.Serial {
-			return createNamedToken(g.Kind, g.Name)
-		}
+	if g.Revoked != 0 || superseded {
+		return s.adviseToken(g.Kind, g.Name)
 	}
-	var flags []string
-	if g.Group != "" {
-		return createNamedToken(g.Kind, g.Name, "--group", g.Group)
+	return enroll.AdviseToken(g.Kind, g.Name, g.Flags(g.Kind, g.Name != "")...)
+}
+
+// adviseToken returns the advice to create a token for a name, which may be empty. The token
+// inherits the rights of the identity with that name. If there is none, the advice asks for them.
+func (s *State) adviseToken(kind enroll.Kind, name string) string {
+	if s.Identity(enroll.User(kind, name)) == nil {
+		return enroll.AskForRights(kind, name)
 	}
-	if len(g.Services) > 0 {
-		flags = append(flags, "--services", listArgument(g.Services))
-	}
-	if len(g.Roles) > 0 {
-		flags = append(flags, "--role", listArgument(g.Roles))
-	} else {
-		flags = append(flags, "--no-roles")
-	}
-	return createNamedToken(g.Kind, g.Name, flags...)
+	return enroll.AdviseToken(kind, name)
 }
 
 // hasUses reports whether g can enroll another identity before it expires.

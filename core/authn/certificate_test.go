@@ -84,7 +84,7 @@ func TestALaggingMemberCatchesUpOnceForAnUnknownKey(t *testing.T) {
 	m.presents(fresh, "")
 	forgotten := access.Credentials{CommonName: "agent:gone", Key: fresh.Key}
 	for range 100 {
-		m.presents(forgotten, "'muster ctl token create --for agent --name gone'")
+		m.presents(forgotten, "'muster ctl token create --for agent --name gone --group GROUP'")
 	}
 	if barriers != 2 {
 		t.Errorf("%d read barriers for two certificates", barriers)

@@ -92,7 +92,7 @@ func Run(ctx context.Context, cfg Config) error {
 		case errors.Is(err, ErrForgotten), !started && errors.As(err, new(permanentError)):
 			return err
 		case !started && isDenied(err) && c.cfg.Internal.Local != "":
-			return fmt.Errorf("the local cluster refuses the link: %w%s", err, c.localTokenRemedy(err))
+			return fmt.Errorf("the local cluster refuses the link: %w", c.withLocalTokenRemedy(err))
 		case !started && isDenied(err):
 			return fmt.Errorf("the local cluster refuses the link: %w; 'muster ctl dc admit %s --writer' creates a user for the link", err, cfg.DC)
 		}

@@ -92,7 +92,7 @@ func (c *replicator) skipReason(key string, ch change, cause error) string {
 	case errors.Is(cause, sdk.ErrPermissionDenied):
 		reason = "the link's user may not write it: run " + c.admitCommand()
 		if c.cfg.Internal.Local != "" {
-			reason = "the link's identity may not write it" + c.localTokenRemedy(sdk.ErrPermissionDenied)
+			reason = c.withLocalTokenRemedy(errors.New("the link's identity may not write it")).Error()
 		}
 	case errors.Is(cause, sdk.ErrNoSpace):
 		reason = fmt.Sprintf("this cluster has no space for its %d bytes: %s", len(ch.value), noSpaceRemedy)

@@ -12,7 +12,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -80,23 +82,24 @@ func (s *source) explain(err error) error {
 	case containsError(err, rpctypes.ErrGRPCAuthFailed):
 		return fmt.Errorf("%s refuses the link: %w; correct --from-user or its password file", s.dc, err)
 	case s.identity != "":
-		return fmt.Errorf("%s refuses the link: %w%s", s.dc, err, s.tokenRemedy(err, s.identity, "--dc "+s.localDC, s.from))
+		return fmt.Errorf("%s refuses the link: %w", s.dc, s.withTokenRemedy(err, s.identity, "--dc "+s.localDC, s.from))
 	case s.registry:
 		return fmt.Errorf("%s refuses the link: %w; run 'muster ctl dc admit %s' there", s.dc, err, s.localDC)
 	}
 	return fmt.Errorf("%s refuses the link: %w; run 'muster ctl dc admit %s --keys %s' there", s.dc, err, s.localDC, s.from)
 }
 
-// tokenRemedy returns the text to append to a cluster's denial of an enrolled link. It is empty if
-// the cluster refuses the identity itself, because err then has the remedy.
-func (l layout) tokenRemedy(err error, identity, flags, prefix string) string {
-	if errors.Is(err, sdk.ErrUnauthenticated) {
-		return ""
-	}
+// withTokenRemedy adds the remedy to a cluster's denial of an enrolled link. If the cluster refuses
+// the identity itself, err has the remedy already, but may lack the flags.
+func (l layout) withTokenRemedy(err error, identity, flags, prefix string) error {
 	if !l.registry {
-		flags += " --keys " + prefix
+		flags += " --keys " + termescape.ShellWord(prefix)
 	}
-	return fmt.Sprintf("; restart the link with a token from 'muster ctl token create --for link --name %s %s' in that cluster", identity, flags)
+	if errors.Is(err, sdk.ErrUnauthenticated) {
+		return enroll.FillRights(err, enroll.Link, identity, flags)
+	}
+	return fmt.Errorf("%w; restart the link with a token from 'muster ctl token create --for link --name %s %s' "+
+		"in that cluster", err, identity, flags)
 }
 
 // compare identifies the source and reports whether it was restored or replaced since the cursor

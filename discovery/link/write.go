@@ -114,15 +114,15 @@ func (c *replicator) explainLocal(doing string, err error) error {
 	case errors.Is(err, sdk.ErrNoSpace):
 		return fmt.Errorf("this cluster is full: %s: %w", noSpaceRemedy, err)
 	case isDenied(err) && c.cfg.Internal.Local != "":
-		return fmt.Errorf("%s the replica: %w%s", doing, err, c.localTokenRemedy(err))
+		return fmt.Errorf("%s the replica: %w", doing, c.withLocalTokenRemedy(err))
 	case isDenied(err):
 		return fmt.Errorf("%s the replica: %w; run %s", doing, err, c.admitCommand())
 	}
 	return fmt.Errorf("%s the replica: %w", doing, err)
 }
 
-func (c *replicator) localTokenRemedy(err error) string {
-	return c.tokenRemedy(err, c.cfg.Internal.Local, "--dc "+c.cfg.DC+" --writer", c.to)
+func (c *replicator) withLocalTokenRemedy(err error) error {
+	return c.withTokenRemedy(err, c.cfg.Internal.Local, "--dc "+c.cfg.DC+" --writer", c.to)
 }
 
 // admitCommand returns the quoted command that grants the link permission to write its replica.

@@ -210,7 +210,7 @@ func (id *Identity) check(ctx context.Context, client *sdk.Client) (answered boo
 	})
 	switch {
 	case errors.Is(err, sdk.ErrUnauthenticated):
-		refusal := &RevokedError{errors.New(status.Convert(err).Message())}
+		refusal := &RevokedError{id.FillRights(errors.New(status.Convert(err).Message()))}
 		if id.refusal.CompareAndSwap(nil, refusal) {
 			id.log.Error("the cluster refuses this identity", "user", id.User(), "error", refusal)
 		}

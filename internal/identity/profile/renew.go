@@ -86,11 +86,12 @@ func (p *Profile) fail(ctx context.Context, err error) error {
 	var unanswered *exchange.UnansweredError
 	switch {
 	case errors.As(err, &unanswered) && unanswered.Strangers:
-		err = fmt.Errorf("%w; if the cluster was replaced or its CAs were reset, move %s aside and enroll again", err, p.dir)
+		err = fmt.Errorf("%w; if the cluster was replaced or its CAs were reset, move %s aside and enroll again: %s",
+			err, p.dir, enroll.AskForRights(p.Kind(), p.Name()))
 	case unanswered != nil:
 		err = fmt.Errorf("%w; check that a member is running and reachable", err)
 	}
-	err = fmt.Errorf("cannot renew the certificate of %s: %w", p.User(), err)
+	err = fmt.Errorf("cannot renew the certificate of %s: %w", p.User(), p.FillRights(err))
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return err
 	}
@@ -101,6 +102,12 @@ func (p *Profile) fail(ctx context.Context, err error) error {
 		p.failed = err
 	}
 	return err
+}
+
+// FillRights completes the advice in err with the identity's last known rights, if the cluster has
+// forgotten them.
+func (p *Profile) FillRights(err error) error {
+	return enroll.FillRights(err, p.Kind(), p.Name(), p.Rights().Flags(p.Kind(), true)...)
 }
 
 func isFinal(err error) bool {

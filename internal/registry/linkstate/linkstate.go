@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/sdk"
@@ -31,8 +32,8 @@ const (
 
 // The name of a link's role is one of these prefixes, followed by the other data centre's name.
 const (
-	ReaderRole = "link-" // in the source cluster
-	WriterRole = "copy-" // in the cluster that keeps the replica
+	ReaderRole = enroll.LinkReaderRole // in the source cluster
+	WriterRole = enroll.LinkWriterRole // in the cluster that keeps the replica
 )
 
 // Root returns the key prefix under which a data centre's registry replica and that replica's

@@ -113,7 +113,8 @@ token keeps that identity's services unless --services is given, and its roles u
 	f.StringSliceVar(&t.services, "services", nil, "services that an agent may register: "+serviceForms+" (default: all, or those of the identity that --name replaces)")
 	f.StringVar(&t.group, "group", "", "host group whose rights the agents get, in place of --services and --role")
 	f.BoolVar(&t.ephemeral, "ephemeral", false, "free an agent's name when its host leaves or is lost, so that a new host can take it")
-	f.DurationVar(&t.freeAfter, "free-after", time.Minute, "with --ephemeral: how long a host must have been lost, not counting outages of the cluster")
+	f.DurationVar(&t.freeAfter, "free-after", enroll.DefaultFreeAfter,
+		"with --ephemeral: how long a host must have been lost, not counting outages of the cluster")
 	f.IntVar(&t.uses, "uses", 1, "number of machines that may enroll")
 	f.DurationVar(&t.ttl, "ttl", time.Hour, "time until the token expires, up to 365d")
 	t.link.addFlags(f)

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"cmp"
+	"errors"
 	"net"
 	"net/http"
 	"strings"
@@ -9,6 +10,8 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/client/httpstatus"
+	"github.com/musterhq/muster/sdk"
 )
 
 // drain takes an instance out of traffic temporarily. The optional body sets the duration, author
@@ -65,12 +68,22 @@ func (a *API) storeOverride(w http.ResponseWriter, q *http.Request, o Override, 
 	stored, err := set(discovery.Override{Admin: o.State, Weight: o.Weight, By: o.By, Reason: o.Reason},
 		cmp.Or(time.Duration(o.For)*time.Second, discovery.DefaultOverride))
 	if err != nil {
-		return err
+		return explainOperatorDenial(err)
 	}
 	answer := toOverride(&stored.Override)
 	answer.Rev = stored.Rev
 	httpx.WriteJSON(w, http.StatusOK, answer)
 	return nil
+}
+
+// explainOperatorDenial replaces a permission error with one that names the role for overrides. The
+// usual remedy would let the caller change the whole registry.
+func explainOperatorDenial(err error) error {
+	if !errors.Is(err, sdk.ErrPermissionDenied) || httpstatus.ReasonedDenial(err) != "" {
+		return err
+	}
+	return httpx.Errorf(http.StatusForbidden,
+		"permission denied: grant it with muster ctl role add ROLE --for operator")
 }
 
 // author returns the name in the argument by, or the client's IP address if that name is empty.
@@ -88,7 +101,7 @@ func (a *API) resume(w http.ResponseWriter, q *http.Request) error {
 	}
 	by, reason := q.URL.Query().Get("by"), q.URL.Query().Get("reason")
 	if _, err := discovery.EndOverride(q.Context(), a.cfg.Client, ref, author(q, by), reason); err != nil {
-		return err
+		return explainOperatorDenial(err)
 	}
 	w.WriteHeader(http.StatusNoContent)
 	return nil
@@ -97,7 +110,7 @@ func (a *API) resume(w http.ResponseWriter, q *http.Request) error {
 func (a *API) resumeNode(w http.ResponseWriter, q *http.Request) error {
 	by, reason := q.URL.Query().Get("by"), q.URL.Query().Get("reason")
 	if _, err := discovery.EndNodeOverride(q.Context(), a.cfg.Client, pathNode(q), author(q, by), reason); err != nil {
-		return err
+		return explainOperatorDenial(err)
 	}
 	w.WriteHeader(http.StatusNoContent)
 	return nil

@@ -95,6 +95,8 @@ func Run(ctx context.Context, cfg Config) error {
 			return fmt.Errorf("the local cluster refuses the link: %w", c.withLocalTokenRemedy(err))
 		case !started && isDenied(err):
 			return fmt.Errorf("the local cluster refuses the link: %w; 'muster ctl dc admit %s --writer' creates a user for the link", err, cfg.DC)
+		case isDenied(err) && c.cfg.Internal.Local != "":
+			err = c.withLocalTokenRemedy(err)
 		}
 		c.log.Warn("a request to the local cluster failed; retrying", "error", err)
 		backoff.Wait(ctx)

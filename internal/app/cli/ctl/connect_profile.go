@@ -149,7 +149,11 @@ func (g *globals) enrollAdvice(ctx context.Context, endpoints ...string) string 
 }
 
 const adviceEnroll = "have an administrator run 'muster ctl token create --for client --name NAME --role ROLE', and pass the token to " +
-	"'muster ctl enroll --enroll-file FILE'; on the first member, the admin profile belongs to the user who ran --init, so try sudo"
+	"'muster ctl enroll --enroll-file FILE'; on the first member, the admin profile belongs to the user who ran --init, so try sudo; " +
+	adviceNewAdmin
+
+const adviceNewAdmin = "if no administrator has a working profile, " +
+	"restart a member once with --new-admin-profile added to its flags"
 
 const (
 	adviceSudo   = "if this machine runs a member that was started with --init, run the command with sudo"
@@ -188,6 +192,15 @@ func (g *globals) disowned() error {
 	return nil
 }
 
+// completeMessage is like message, but adds the profile's last known rights to the advice to enroll
+// again.
+func (g *globals) completeMessage(err error) string {
+	if g.profile == nil {
+		return message(err)
+	}
+	return g.profile.FillRights(errors.New(message(err))).Error()
+}
+
 // profileAdvice returns a remedy for err that involves a profile, or "" if there is none.
 func (g *globals) profileAdvice(err error) string {
 	p := g.profile
@@ -207,7 +220,12 @@ func (g *globals) profileAdvice(err error) string {
 	anonymous := g.user != "" || g.token != ""
 	switch problem := p.Problem(); {
 	case errors.Is(err, sdk.ErrUnauthenticated) && !anonymous:
-		return fmt.Sprintf("the command used the identity %s from the profile in %s; with a new token, 'muster ctl enroll' replaces a revoked identity", p.User(), p.Dir())
+		advice := fmt.Sprintf("the command used the identity %s from the profile in %s; "+
+			"with a new token, 'muster ctl enroll' replaces a revoked identity", p.User(), p.Dir())
+		if slices.Contains(p.Rights().Roles, rootRole) {
+			advice += "; " + adviceNewAdmin
+		}
+		return advice
 	case errors.Is(err, sdk.ErrPermissionDenied) && !anonymous:
 		return fmt.Sprintf("the identity %s lacks this permission; grant it to one of the roles that 'profile show' lists, or use another --profile", p.User())
 	case errors.Is(err, sdk.ErrOtherCluster):

@@ -95,9 +95,14 @@ func (v *invocation) readClientToken(file, dir string) (t enroll.Token, err erro
 	case !found && file != "":
 		return t, &failure{code: exitInput, text: "--enroll-file " + file + " is empty", hint: create}
 	case !found:
-		return t, &failure{code: exitArgs, text: "no token was given: specify --enroll-file or set " + exchange.TokenVariable, hint: create}
+		return t, &failure{
+			code: exitArgs, text: "no token was given: specify --enroll-file or set " + exchange.TokenVariable,
+			hint: create + "; " + adviceNewAdmin,
+		}
 	case t.Kind != enroll.Client:
-		command := map[enroll.Kind]string{enroll.Member: "server", enroll.Agent: "agent", enroll.Link: "link DC"}[t.Kind]
+		command := map[enroll.Kind]string{
+			enroll.Member: "server --data-dir DIR", enroll.Agent: "agent", enroll.Link: "link DC",
+		}[t.Kind]
 		return t, &failure{
 			code: exitInput, text: fmt.Sprintf("the token is for the kind %s, not client", t.Kind),
 			hint: fmt.Sprintf("use it with 'muster %s --enroll-file FILE', or %s", command, create),

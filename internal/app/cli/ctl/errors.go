@@ -124,7 +124,7 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 		hint = seeHelp(cmd)
 	}
 	w := cmd.ErrOrStderr()
-	termescape.Fprintf(w, "Error: %s\n", message(err))
+	termescape.Fprintf(w, "Error: %s\n", g.completeMessage(err))
 	if hint != "" {
 		termescape.Fprintf(w, "  %s: %s\n", cmd.CommandPath(), redact.AgeKeys(enroll.HideTokens(hint)))
 	}

@@ -127,7 +127,7 @@ token keeps that identity's services unless --services is given, and its roles u
 
 // enrollCommands holds the command that uses a token of each kind, other than a link's.
 var enrollCommands = map[enroll.Kind]string{
-	enroll.Member: "muster server --enroll-file FILE",
+	enroll.Member: "muster server --enroll-file FILE --data-dir DIR",
 	enroll.Agent:  "muster agent --enroll-file FILE",
 	enroll.Client: "muster ctl enroll --enroll-file FILE",
 }

@@ -34,13 +34,14 @@ func memberAddCommand(g *globals) *cobra.Command {
 		Short: "Add a member",
 		Long: `Add a member and print the settings to start it with. Until it starts, it counts as a failed member,
 so add one member at a time, and add it as a learner if the cluster is small. A learner replicates
-the data but does not vote until "member promote". If the cluster had only one member, that member
-needs new start flags too; a note on stderr shows them.
+the data but does not vote until "member promote". If the cluster has only one member, adding a
+voter stops all writes until that has started. The first member then needs new start flags too; a
+note on stderr shows them.
 
 A member that enrolls with a token ('token create --for member') adds itself and does not need this
 command.`,
 		Example: `  muster ctl member add m4 --peer-urls=http://10.0.0.4:2380
-  muster server --name m4 --initial-cluster-state existing \
+  muster server --name m4 --data-dir m4 --initial-cluster-state existing \
     --initial-cluster m1=…,m4=http://10.0.0.4:2380 …
 
   # replicate the data first, then promote
@@ -71,11 +72,7 @@ command.`,
 				return nil, addPeerURLHint(err, peerURLs)
 			}
 			added := memberAdded{resp, args[0], peerURLs}
-			if enrolled {
-				v.noteMemberEnrollment(added)
-			} else {
-				fmt.Fprint(v.err, added.advice())
-			}
+			v.noteMemberAdded(added, enrolled)
 			return added, nil
 		}),
 	}

@@ -1,9 +1,39 @@
 package ctl
 
+import (
+	"fmt"
+
+	"github.com/musterhq/muster/internal/base/termescape"
+)
+
 const adviceRemovedMember = `Warning: the machine of a removed member still has the CA keys, with which it can impersonate the cluster.
 Unless its disk was destroyed, replace the CAs:
   muster ctl pki rotate
 `
+
+const adviceUndoAddition = `stop a running member, run this command on its host, and start it again:
+  muster ctl cluster recover --data-dir DIR
+`
+
+// noteMemberAdded says what to do after "member add". enrolled is set if the cluster issues its own
+// certificates.
+func (v *invocation) noteMemberAdded(added memberAdded, enrolled bool) {
+	switch stops := added.stopsWrites(); {
+	case enrolled && stops:
+		v.notef("Warning: writes have stopped, because the cluster now needs the vote of %s, "+
+			"which cannot enroll without a quorum.\nTo undo the addition, %s"+
+			"Then start the new member with a token from 'muster ctl token create --for member'; it adds itself.\n",
+			added.name, adviceUndoAddition)
+	case enrolled:
+		v.noteMemberEnrollment(added)
+	case stops:
+		v.notef("Warning: writes stop until %s has started, because the cluster now needs its vote; "+
+			"--learner avoids that.\nIf it cannot be started, %s", added.name, adviceUndoAddition)
+		fallthrough
+	default:
+		fmt.Fprint(v.err, added.advice())
+	}
+}
 
 // noteMemberEnrollment says how to start a member that was added to a cluster that issues its own
 // certificates.
@@ -11,6 +41,6 @@ func (v *invocation) noteMemberEnrollment(added memberAdded) {
 	v.notef(`Note: this cluster issues its own certificates, so the new member needs a token instead of the ETCD_ settings. Run
   muster ctl token create --for member --name %[1]s
 Save the token as FILE on the new member's machine, and start the member with an empty data directory:
-  muster server --enroll-file FILE --name %[1]s --initial-advertise-peer-urls %[2]s
-`, added.name, added.peerURLs)
+  muster server --enroll-file FILE --data-dir DIR --name %[1]s --initial-advertise-peer-urls %[2]s
+`, termescape.ShellWord(added.name), termescape.ShellWord(added.peerURLs))
 }

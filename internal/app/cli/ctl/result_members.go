@@ -49,6 +49,21 @@ func (r memberAdded) initialCluster() string {
 	return strings.Join(cluster, ",")
 }
 
+// stopsWrites reports whether the voters that have ever started are too few for a quorum.
+func (r memberAdded) stopsWrites() bool {
+	voters, started := 0, 0
+	for _, m := range r.GetMembers() {
+		if m.GetIsLearner() {
+			continue
+		}
+		voters++
+		if m.GetName() != "" {
+			started++
+		}
+	}
+	return !r.GetMember().GetIsLearner() && started <= voters/2
+}
+
 // advice returns a warning if the cluster had only one member before the addition, and otherwise
 // "". The warning says that the original member needs new flags: if it lost its data, its current
 // flags would make it bootstrap a new cluster.

@@ -102,7 +102,7 @@ func (s *Server) writeAdminProfile() error {
 
 // moveProfileAside frees dir for a new profile.
 func (s *Server) moveProfileAside(dir string) error {
-	aside := dir + ".old-" + time.Now().UTC().Format("20060102T150405.000Z")
+	aside := profile.AsideDir(dir, time.Now())
 	if err := os.Rename(dir, aside); err != nil {
 		return fmt.Errorf("cannot move the previous profile aside: %w: "+
 			"set --admin-profile to another name or directory", err)

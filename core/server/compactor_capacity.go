@@ -24,15 +24,23 @@ const (
 )
 
 // storeCapacity returns how large a store fits in this member's memory and on its volume, or 0 if
-// both are unknown. It reads the volume's size each time, because that can change. Free space does
-// not count, or another program that fills the volume would erase the cluster's history.
+// both are unknown.
 func (s *Server) storeCapacity() int64 {
+	return smallest([]int64{budget.StoreCapacity(s.cfg.memory.process), s.volumeCapacity()})
+}
+
+// VolumeCapacity returns how large a store fits on the member's volume, or 0 if that is unknown.
+func (in *Insight) VolumeCapacity() int64 { return in.server.volumeCapacity() }
+
+// volumeCapacity reads the volume's size each time, because that can change. Free space does not
+// count, or another program that fills the volume would erase the cluster's history.
+func (s *Server) volumeCapacity() int64 {
 	volume := s.cfg.volumeSize()
 	interval := node.LogInterval(s.cfg.memory.process)
 	if ops.VolumeSize(filepath.Join(s.cfg.DataDir, datadir.Log)) != volume {
 		interval = 0 // the log has a volume of its own
 	}
-	return smallest([]int64{budget.StoreCapacity(s.cfg.memory.process), budget.VolumeCapacity(volume, interval)})
+	return budget.VolumeCapacity(volume, interval)
 }
 
 // volumeSize returns the size of the data directory's volume, or 0 if that is unknown.

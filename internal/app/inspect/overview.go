@@ -115,6 +115,7 @@ func (a *API) localHealth() *health {
 	h.Vitals.Compacted = v.KV.CompactRev() > 0
 	h.Vitals.MemoryUsed, h.Vitals.MemoryLimit, h.Vitals.Capacity = a.member.Memory()
 	h.Vitals.DiskFree, h.Vitals.DiskSize = a.member.Disk()
+	h.Vitals.VolumeCapacity = a.member.VolumeCapacity()
 	if err := a.member.History.Err(); err != nil {
 		h.Vitals.HistoryError = err.Error()
 	}

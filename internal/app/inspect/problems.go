@@ -62,6 +62,9 @@ func (a *API) problems(ctx context.Context, q *query) (any, error) {
 	}
 	d := a.diagnoseFor(v, permit, isRoot(ctx, v), s)
 	d.Advice = problem.Advice(d.state)
+	if s != nil {
+		d.Advice = append(d.Advice, s.advice...)
+	}
 	if kind != "all" {
 		d.found = slices.DeleteFunc(d.found, func(f problem.Finding) bool { return string(f.Kind) != kind })
 	}

@@ -36,6 +36,7 @@ type survey struct {
 	missing     []phrase.Phrase
 	summary     phrase.Phrase
 	troubles    []doctor.Trouble
+	advice      []doctor.Trouble
 	rotation    enroll.Status        // zero unless the CAs are being rotated
 	absentSince map[string]time.Time // by name, for the members that the leader does not hear from
 	behind      bool                 // this member does not serve
@@ -79,6 +80,7 @@ func (a *API) surveyOnce(ctx context.Context) *survey {
 		}
 	}
 	s.summary, s.troubles = exam.Diagnose()
+	s.advice = exam.VolumeAdvice()
 	if gaps := exam.Gaps(); len(gaps) > 0 && len(s.troubles) == 0 {
 		s.summary, s.missing = phrase.New("cluster.unchecked"), append(s.missing, gaps...)
 	}

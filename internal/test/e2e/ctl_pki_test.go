@@ -17,6 +17,8 @@ import (
 	"filippo.io/age"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/paste"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk"
 )
@@ -93,14 +95,10 @@ func TestReplacingAMemberAdvisesEnrollmentAndRotation(t *testing.T) {
 	m := c.NewMember(t)
 	replacing := start(t, program.NewOutput(), "", c.Environ(), muster, "ctl", "member", "replace", "m1", "--name=m2", "--peer-urls="+m.URL(m.Peer))
 	replacing.Await(t, 2*waitTimeout, "It is promoted once")
-	// Follow the printed instructions.
-	printed := func(command string) []string {
-		_, rest, _ := strings.Cut(replacing.Log(), "\n  "+command)
-		line, _, _ := strings.Cut(rest, "\n")
-		return strings.Fields(line)
-	}
-	token := c.TokenFile(t, printed("muster ctl token create")...)
-	c.Launch(t, m, slices.Concat(printed("muster server --enroll-file FILE"), listenFlags(m)[1:], []string{"--enroll-file=" + token})...)
+	sh := c.adminShell(t)
+	sh.Run(t, paste.Command(t, replacing.Log(), "muster ctl token create")+" > token")
+	server := paste.Command(t, replacing.Log(), "muster server", "FILE", "token", "DIR", m.Dir)
+	sh.Start(t, server+" --dns-listen= "+strings.Join(slices.Concat(listenFlags(m)[1:], cluster.FastElections), " "))
 	if code := replacing.Wait(t, 2*waitTimeout).ExitCode(); code != 0 || !strings.Contains(replacing.Log(), "muster ctl pki rotate") {
 		t.Fatalf("exit code %d:\n%s", code, replacing.Log())
 	}

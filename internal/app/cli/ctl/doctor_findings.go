@@ -58,7 +58,8 @@ func diagnose(e *doctor.Exam) diagnosis {
 		f := finding{Problem: t.Problem.Text, Remedy: t.Remedy.Text, Severity: problem.SeverityOf(t)}
 		d.Findings = append(d.Findings, f)
 	}
-	if slices.ContainsFunc(troubles, func(t doctor.Trouble) bool { return t.Remedy.Kind == "remedy.two_clusters" }) {
+	isSplit := func(t doctor.Trouble) bool { return strings.HasPrefix(t.Problem.Kind, "trouble.two_clusters") }
+	if slices.ContainsFunc(troubles, isSplit) {
 		d.gaps = append(d.gaps, "Each of the other checks covered only one of the two clusters.")
 	}
 	if len(troubles) == 0 {

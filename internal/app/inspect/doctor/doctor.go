@@ -14,6 +14,8 @@
 //   - The store is reported when live data uses 80 % of the quota. Unless the retention is "auto",
 //     history counts too. If history is never compacted and takes most of the used space, the
 //     threshold is 50 %.
+//   - With the retention "auto", a larger volume is advised when live data takes three quarters of
+//     the store that a member's volume allows, unless the quota is the lower limit.
 //   - --follow=used is advised when the number of agents that cache the whole registry, multiplied
 //     by the number of instances, exceeds one million.
 //   - Finishing an upgrade is advised while --max-feature-level holds it.
@@ -48,6 +50,7 @@ import (
 type Exam struct {
 	Members []*Member
 	Strays  []Stray
+	Former  *Former   // nil if none was found
 	Now     time.Time // by the clock that certificates use
 	// Inside is set if a member collected the facts from its peers. In that case the client URLs
 	// were not tested.
@@ -114,6 +117,9 @@ type Vitals struct {
 	MemoryUsed  int64 `json:"memory_used,omitempty"`
 	MemoryLimit int64 `json:"memory_limit,omitempty"`
 	Capacity    int64 `json:"capacity,omitempty"`
+	// VolumeCapacity is the size of the largest store that fits the member's volume, or 0 if that is
+	// unknown, as it is to "muster ctl doctor" and in releases up to 0.8.0.
+	VolumeCapacity int64 `json:"volume_capacity,omitempty"`
 	// Release is the member's release of Muster. Releases up to 0.3.0 and etcd do not report it.
 	Release string `json:"release,omitempty"`
 	// CAs holds the validity of the CAs with which the member verifies clients and peers.
@@ -149,14 +155,17 @@ func (e *Exam) Diagnose() (phrase.Phrase, []Trouble) {
 
 	// Advice to start, replace or reconnect a member would favour one of two clusters.
 	e.checkTwoClusters(withRemedy("two_clusters"))
-	own, addMembership := e.withoutOtherCluster(), add
+	e.checkFormer(add)
+	own := e.withoutOtherCluster()
+	addMembership, addUnstarted := add, withRemedy(own.unstartedRemedy())
 	if len(troubles) > 0 {
 		addMembership = withRemedy("two_clusters_first")
+		addUnstarted = addMembership
 	}
 	if len(own.Members) == len(e.Members) {
 		own.checkQuorum(addMembership)
 	}
-	own.checkAbsent(addMembership)
+	own.checkAbsent(addMembership, addUnstarted)
 	own.checkURLs(addMembership)
 	own.checkServing(addMembership)
 

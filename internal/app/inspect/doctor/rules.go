@@ -117,7 +117,7 @@ func (e *Exam) joinNames(names []string) string {
 	return strings.Join(names, " and ")
 }
 
-func (e *Exam) checkAbsent(add report) {
+func (e *Exam) checkAbsent(add, addUnstarted report) {
 	for _, m := range e.Members {
 		urls := m.ClientURLs
 		if e.Inside || m.AnswersPeers != nil && e.isFrozen(m) {
@@ -132,7 +132,11 @@ func (e *Exam) checkAbsent(add report) {
 		case e.isFrozen(m):
 			add("frozen", "member", m.name(), "urls", strings.Join(urls, ","))
 		case m.Name == "":
-			add("never_started", "member", m.name(), "urls", strings.Join(m.PeerURLs, ","))
+			args := []any{"member", m.name(), "urls", strings.Join(m.PeerURLs, ",")}
+			if e.unstartedRemedy() == "never_started_start" {
+				args = append(args, "flags", e.joinFlags(m))
+			}
+			addUnstarted("never_started", args...)
 		default:
 			add("down", "member", m.name(), "urls", strings.Join(urls, ","), "error", m.Error)
 		}

@@ -3,11 +3,14 @@ package doctor
 import (
 	"math"
 	"slices"
+	"sort"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 // Warning thresholds, as fractions of the quota.
@@ -87,4 +90,41 @@ func (e *Exam) checkSpace(add report) {
 	default:
 		e.checkUncompacted(add)
 	}
+}
+
+// VolumeAdvice advises a larger volume for the members whose volume leaves "auto" little room for
+// history. Nothing is broken then, but a deletion can be undone only briefly.
+func (e *Exam) VolumeAdvice() []Trouble {
+	if !slices.Equal(e.Retentions(), []string{"auto"}) {
+		return nil
+	}
+
+	var names []string
+	var live, needed int64
+	room := int64(math.MaxInt64)
+	for _, m := range e.measured() {
+		_, size, _ := e.storeSizes(m)
+		capacity, quota := m.Vitals.VolumeCapacity, m.Status.GetDbSizeQuota()
+		if fills(size, capacity) && (quota < 0 || quota > capacity) {
+			names, live, room = append(names, m.name()), max(live, size), min(room, capacity)
+			needed = max(needed, volumeFor(size, m.Vitals.MemoryLimit))
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+
+	args := []any{
+		"members", e.joinNames(names), "live", phrase.BinaryBytes(live), "room", phrase.BinaryBytes(room),
+		"needed", phrase.BinaryBytes(needed),
+	}
+	return []Trouble{{phrase.New("advice.small_volume", args...), phrase.New("remedy.small_volume", args...)}}
+}
+
+// volumeFor returns a round size of volume that has room for as much history as live data.
+func volumeFor(live, memory int64) int64 {
+	const step, maxSteps = 1 << 30, 1 << 20
+	return step * int64(sort.Search(maxSteps, func(i int) bool {
+		return budget.VolumeCapacity(int64(i)*step, node.LogInterval(memory)) >= 2*live
+	}))
 }

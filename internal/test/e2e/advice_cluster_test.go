@@ -1,0 +1,156 @@
+package e2e
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/paste"
+)
+
+// adminShell returns a terminal of the cluster's administrator.
+func (c *managedCluster) adminShell(t *testing.T) *paste.Shell {
+	t.Helper()
+	sh := paste.NewShell(t, muster)
+	sh.Env = c.Environ()
+	return sh
+}
+
+// awaitPrinted repeats a command line until its output contains want, and returns that output.
+func awaitPrinted(t *testing.T, sh *paste.Shell, line, want string) (out string) {
+	t.Helper()
+	eventually(t, line+" prints "+want, func() bool {
+		out, _ = sh.Try(t, line)
+		return strings.Contains(out, want)
+	})
+	return out
+}
+
+// addUnstartedVoter adds a second voter to a cluster of one, and returns doctor's report.
+func addUnstartedVoter(t *testing.T, sh *paste.Shell, peerURL string) (report string) {
+	t.Helper()
+	sh.Run(t, "muster ctl put greeting hello")
+	wantText(t, sh.Run(t, "muster ctl member add second --peer-urls "+peerURL), "Warning: writes", "cluster recover")
+	report = awaitPrinted(t, sh, "muster ctl doctor", "has never been started")
+	if strings.Contains(report, "member remove") {
+		t.Errorf("doctor advises a removal without a quorum:\n%s", report)
+	}
+	return report
+}
+
+func requireGreetingAndWrites(t *testing.T, sh *paste.Shell) {
+	t.Helper()
+	awaitPrinted(t, sh, "muster ctl put other value", "OK")
+	wantText(t, sh.Run(t, "muster ctl get greeting"), "hello")
+}
+
+func TestDoctorsAdviceForAnUnstartedVoterRestoresTheQuorum(t *testing.T) {
+	t.Parallel()
+	stage := func(t *testing.T) (*Member, *paste.Shell, string) {
+		t.Helper()
+		t.Parallel()
+		m, sh := startCluster(t, 1).Members[0], paste.NewShell(t, muster)
+		sh.Env = []string{"MUSTERCTL_ENDPOINTS=" + m.Client}
+		out := sh.Run(t, "muster ctl member add learner --learner --peer-urls http://"+freePort(t))
+		if strings.Contains(out, "Warning") {
+			t.Errorf("a learner stops no writes:\n%s", out)
+		}
+		sh.Run(t, paste.Command(t, sh.Run(t, "muster ctl doctor || true"), "muster ctl member remove"))
+		return m, sh, addUnstartedVoter(t, sh, "http://"+freePort(t))
+	}
+
+	t.Run("start", func(t *testing.T) {
+		_, sh, report := stage(t)
+		own := append([]string{"--dns-listen=", "--listen-client-urls=http://" + freePort(t)}, cluster.FastElections...)
+		command := paste.Command(t, report, "muster server", "NAME", "second", "NEW-DIR", "data")
+		sh.Start(t, command+" "+strings.Join(own, " "))
+		requireGreetingAndWrites(t, sh)
+	})
+
+	t.Run("recover", func(t *testing.T) {
+		m, sh, report := stage(t)
+		m.Stop(t)
+		sh.Run(t, paste.Command(t, report, "cluster recover --data-dir", "DIR", m.Dir))
+		m.Start(t)
+		requireGreetingAndWrites(t, sh)
+	})
+
+	t.Run("secure", func(t *testing.T) {
+		t.Parallel()
+		c := startManaged(t, 1)
+		first, second, sh := c.Members[0], c.NewMember(t), c.adminShell(t)
+		report := addUnstartedVoter(t, sh, second.URL(second.Peer))
+
+		first.Stop(t)
+		sh.Run(t, paste.Command(t, report, "cluster recover --data-dir", "DIR", first.Dir))
+		c.Launch(t, first, append(listenFlags(first), "--init="+first.Client)...)
+		requireGreetingAndWrites(t, sh)
+
+		sh.Run(t, paste.Command(t, report, "muster ctl token create")+" > token")
+		c.Launch(t, second, append(listenFlags(second), "--enroll-file="+sh.Dir+"/token")...)
+		second.AwaitReady(t)
+	})
+}
+
+func TestDoctorFindsTheClusterThatAnInitOnAnUnmountedDiskReplaced(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 3)
+	first, sh := c.Members[0], c.adminShell(t)
+	usual := append(listenFlags(first), "--init="+first.Client)
+	sh.Run(t, "muster ctl put greeting hello")
+	eventually(t, "all members vote", func() bool { return strings.Count(c.Ctl(t, "member", "list"), "false") == 3 })
+	sh.Run(t, "muster ctl profile renew")
+
+	for _, m := range c.Members {
+		m.Kill()
+	}
+	sh.Run(t, "mv "+first.Dir+" unmounted")
+	c.Launch(t, first, usual...)
+	awaitPrinted(t, sh, "muster ctl put stray value", "OK")
+
+	// One previous address refuses connections, and the other belongs to an unrelated cluster.
+	other, stranger := newManaged(t), c.Members[1]
+	m := other.NewMember(t)
+	m.Client = stranger.Client
+	other.Launch(t, m, append(listenFlags(m), "--init="+m.Client)...)
+	m.AwaitReady(t)
+	sh.Run(t, "muster ctl doctor")
+	m.Stop(t)
+
+	for _, m := range c.Members[1:] {
+		c.Launch(t, m)
+	}
+	report := awaitPrinted(t, sh, "muster ctl doctor || echo failed", "There are two clusters")
+	wantText(t, report, "failed")
+	awaitPrinted(t, sh, paste.Command(t, report, "muster ctl --profile"), c.Members[2].Peer)
+
+	first.Stop(t)
+	sh.Run(t, paste.Command(t, report, "mv "))
+	sh.Run(t, "rm -r "+first.Dir+" && mv unmounted "+first.Dir)
+	c.Launch(t, first, usual...)
+	requireGreetingAndWrites(t, sh)
+	awaitPrinted(t, sh, "muster ctl doctor", "All is well: 3 members")
+}
+
+func TestCtlTellsTheOnlyAdministratorHowToReplaceALostProfile(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 1)
+	m, sh := c.Members[0], c.adminShell(t)
+	sh.Run(t, "muster ctl put greeting hello")
+	if err := os.RemoveAll(c.Profile("default")); err != nil {
+		t.Fatal(err)
+	}
+
+	const flag = "--new-admin-profile"
+	for _, command := range []string{"get greeting", "enroll"} {
+		out, _ := sh.Try(t, "muster ctl --command-timeout 1s --endpoints "+m.URL(m.Client)+" "+command)
+		wantText(t, out, "restart a member once with "+flag)
+	}
+
+	m.Stop(t)
+	c.Launch(t, m, slices.Concat(listenFlags(m), []string{"--init=" + m.Client, flag})...)
+	awaitPrinted(t, sh, "muster ctl --profile default get greeting", "hello")
+	sh.Run(t, "muster ctl token create --for agent")
+}

@@ -1,0 +1,131 @@
+package e2e
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/paste"
+	"github.com/musterhq/muster/internal/testutil/prereq"
+)
+
+// backUp saves a cluster of one member, and returns a function that restores it to that state.
+func (c *managedCluster) backUp(t *testing.T) (restore func()) {
+	t.Helper()
+	m, sh := c.Members[0], c.adminShell(t)
+	sh.Run(t, "muster ctl snapshot save copy.db")
+	return func() {
+		t.Helper()
+		m.Stop(t)
+		sh.Run(t, "mv "+m.Dir+" lost && muster ctl snapshot restore copy.db --data-dir "+m.Dir+
+			" --name "+m.Name+" --initial-advertise-peer-urls "+m.URL(m.Peer)+" && cp -a lost/pki "+m.Dir)
+		c.Launch(t, m, append(listenFlags(m), "--init="+m.Client)...)
+		awaitPrinted(t, sh, "muster ctl put restored yes", "OK")
+	}
+}
+
+func TestEnrollingAgainAsToldAfterARestoreKeepsTheRights(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 1)
+	sh := c.adminShell(t)
+	c.run(t, "role add conf --for viewer --prefix conf/", "host-group add shop --services web", "put conf/colour blue")
+	restore := c.backUp(t)
+
+	hosts := map[string]enrolledHost{}
+	for node, rights := range map[string]string{"h1": "--group=shop", "h2": "--services=web,*.test --role=conf"} {
+		hosts[node] = newEnrolledHost(t, hostWithWeb+"node-name: "+node+"\n")
+		hosts[node].run(t, nil, "--enroll-file", c.TokenFile(t, strings.Fields("--for=agent "+rights)...))
+	}
+	const enrollAnn = " | muster ctl enroll --enroll-file - --profile ann"
+	sh.Run(t, "muster ctl token create --for client --name ann --role conf"+enrollAnn)
+	rights := func() (list []string) {
+		for line := range strings.Lines(c.Ctl(t, "identity", "list")) {
+			user, _, _ := strings.Cut(line, ",")
+			for field := range strings.SplitSeq(strings.TrimSpace(line), ", ") {
+				if name, _, _ := strings.Cut(field, "="); name == "group" || name == "services" || name == "roles" {
+					list = append(list, user+" "+field)
+				}
+			}
+		}
+		return list
+	}
+	before := strings.Join(rights(), "\n")
+	wantText(t, before, "agent:h1 group=shop", "agent:h2 roles=conf services=web,*.test", "client:ann roles=conf")
+
+	restore()
+	for node, h := range hosts {
+		h.Terminate(t, waitTimeout)
+		h.run(t, nil)
+		h.awaitStatus(t, "last known rights")
+		sh.Run(t, paste.Command(t, h.control(t, "status"), "muster ctl token create")+" > "+node)
+		h.Terminate(t, waitTimeout)
+		h.launch(t, nil, "--enroll-file", filepath.Join(sh.Dir, node))
+		h.Await(t, waitTimeout, "enrolled with the new token")
+	}
+	refusal, _ := sh.Try(t, "muster ctl --profile ann get conf/colour")
+	sh.Run(t, paste.Command(t, refusal, "muster ctl token create")+enrollAnn)
+
+	if after := strings.Join(rights(), "\n"); after != before {
+		t.Errorf("got the rights\n%s\nwant\n%s", after, before)
+	}
+	wantText(t, sh.Run(t, "muster ctl --profile ann get conf/colour"), "blue")
+}
+
+func TestALinkEnrollsAgainAsToldAfterARestore(t *testing.T) {
+	t.Parallel()
+	for _, side := range []string{"source", "local"} {
+		t.Run(side, func(t *testing.T) {
+			t.Parallel()
+			us, eu := startManaged(t, 1), startManaged(t, 1)
+			us.run(t, "dc name us")
+			restored := map[string]*managedCluster{"source": eu, "local": us}[side]
+			restore := restored.backUp(t)
+
+			sh := restored.adminShell(t)
+			for file, token := range map[string]string{
+				"source": eu.Token(t, "--for=link", "--dc=us", "--keys=/config/"),
+				"local":  us.Token(t, "--for=link", "--dc=eu", "--writer", "--keys=/eu/"),
+			} {
+				if err := os.WriteFile(filepath.Join(sh.Dir, file), []byte(token), 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+			const command = "muster link eu --keys /config/=/eu/ --enroll-file local --from-enroll-file source"
+			replicates := func(value string) {
+				t.Helper()
+				eu.Ctl(t, "put", "/config/limit", value)
+				awaitPrinted(t, us.adminShell(t), "muster ctl get /eu/limit", value)
+			}
+			link := sh.Start(t, command)
+			replicates("before")
+
+			restore()
+			advice := regexp.MustCompile(`.* --keys /\w+/', and add --keys for any other prefix.*`)
+			eventually(t, "the link names a remedy", func() bool { return advice.MatchString(link.Log()) })
+			create := paste.Command(t, advice.FindString(link.Log()), "muster ctl token create")
+			link.Kill()
+			sh.Run(t, create+" > "+side)
+			sh.Start(t, command)
+			replicates("after")
+		})
+	}
+}
+
+func TestARefusedDrainNamesARoleThatMayDrain(t *testing.T) {
+	t.Parallel()
+	prereq.Programs(t, "curl")
+	c := startManaged(t, 1)
+	sh := c.adminShell(t)
+	newEnrolledHost(t, hostWithWeb+"node-name: h1\n").run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent"))
+	sh.Run(t, "muster ctl role add on-call --for metrics && muster ctl token create --for client --role on-call"+
+		" | muster ctl enroll --enroll-file - --profile ./ann")
+
+	m := c.Members[0]
+	drain := "curl -sS --noproxy '*' --cacert ann/ca.crt --cert ann/client.crt --key ann/client.key -X PUT " +
+		m.URL(m.Client) + "/v1/services/web/instances/h1-web/drain"
+	refusal := awaitPrinted(t, sh, drain, "permission denied")
+	sh.Run(t, paste.Command(t, strings.TrimSuffix(refusal, "\"}\n"), "muster ctl role add", "ROLE", "on-call"))
+	awaitPrinted(t, sh, drain, `"state":"drain"`)
+}

@@ -149,8 +149,8 @@ func (g *globals) enrollAdvice(ctx context.Context, endpoints ...string) string 
 }
 
 const adviceEnroll = "have an administrator run 'muster ctl token create --for client --name NAME --role ROLE', and pass the token to " +
-	"'muster ctl enroll --enroll-file FILE'; on the first member, the admin profile belongs to the user who ran --init, so try sudo; " +
-	adviceNewAdmin
+	"'muster ctl enroll --enroll-file FILE'; " +
+	"on the first member, the admin profile belongs to the user who ran --init, so try sudo; " + adviceNewAdmin
 
 const adviceNewAdmin = "if no administrator has a working profile, " +
 	"restart a member once with --new-admin-profile added to its flags"

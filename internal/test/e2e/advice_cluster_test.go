@@ -32,8 +32,9 @@ func awaitPrinted(t *testing.T, sh *paste.Shell, line, want string) (out string)
 func addUnstartedVoter(t *testing.T, sh *paste.Shell, peerURL string) (report string) {
 	t.Helper()
 	sh.Run(t, "muster ctl put greeting hello")
-	wantText(t, sh.Run(t, "muster ctl member add second --peer-urls "+peerURL), "Warning: writes", "cluster recover")
+	warning := sh.Run(t, "muster ctl member add second --peer-urls "+peerURL)
 	report = awaitPrinted(t, sh, "muster ctl doctor", "has never been started")
+	wantText(t, warning, "Warning: writes", "\n  "+paste.Command(t, report, "cluster recover --data-dir")+"\n")
 	if strings.Contains(report, "member remove") {
 		t.Errorf("doctor advises a removal without a quorum:\n%s", report)
 	}
@@ -92,6 +93,19 @@ func TestDoctorsAdviceForAnUnstartedVoterRestoresTheQuorum(t *testing.T) {
 		c.Launch(t, second, append(listenFlags(second), "--enroll-file="+sh.Dir+"/token")...)
 		second.AwaitReady(t)
 	})
+}
+
+func TestDoctorTellsAnUnstartedLearnerOfASecureClusterToEnroll(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 1)
+	m, sh := c.NewMember(t), c.adminShell(t)
+	sh.Run(t, "muster ctl member add second --learner --peer-urls "+m.URL(m.Peer))
+	report := awaitPrinted(t, sh, "muster ctl doctor", "has never been started")
+
+	sh.Run(t, paste.Command(t, report, "muster ctl token create", "NAME", "second")+" > token")
+	server := paste.Command(t, report, "muster server", "FILE", "token", "NEW-DIR", "data", "NAME", "second")
+	sh.Start(t, server+" --dns-listen= "+strings.Join(slices.Concat(listenFlags(m)[1:], cluster.FastElections), " "))
+	awaitPrinted(t, sh, "muster ctl doctor", "All is well: 2 members")
 }
 
 func TestDoctorFindsTheClusterThatAnInitOnAnUnmountedDiskReplaced(t *testing.T) {

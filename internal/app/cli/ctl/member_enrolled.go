@@ -21,14 +21,14 @@ func (v *invocation) noteMemberAdded(added memberAdded, enrolled bool) {
 	switch stops := added.stopsWrites(); {
 	case enrolled && stops:
 		v.notef("Warning: writes have stopped, because the cluster now needs the vote of %s, "+
-			"which cannot enroll without a quorum.\nTo undo the addition, %s"+
+			"which cannot enroll without a quorum.\nTo undo the addition, "+adviceUndoAddition+
 			"Then start the new member with a token from 'muster ctl token create --for member'; it adds itself.\n",
-			added.name, adviceUndoAddition)
+			added.name)
 	case enrolled:
 		v.noteMemberEnrollment(added)
 	case stops:
 		v.notef("Warning: writes stop until %s has started, because the cluster now needs its vote; "+
-			"--learner avoids that.\nIf it cannot be started, %s", added.name, adviceUndoAddition)
+			"--learner avoids that.\nIf it cannot be started, "+adviceUndoAddition, added.name)
 		fallthrough
 	default:
 		fmt.Fprint(v.err, added.advice())

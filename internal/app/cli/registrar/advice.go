@@ -29,7 +29,7 @@ func withSafeRemedy(err error, node string) error {
 
 	separate := "choose another name with --node or node.name"
 	if refusal.Code != enroll.NameTaken {
-		separate += ", and use a new token from 'muster ctl token create --for agent'"
+		separate += ", and " + enroll.AskForRights(enroll.Agent, "")
 	}
 	return fmt.Errorf("cannot enroll as %s: %s: "+
 		"if this host runs 'muster agent', add the service to that agent instead (--service or --services-dir); "+

@@ -12,6 +12,7 @@ func TestTheRemedyForAnUnstartedMemberNeedsNoLostQuorum(t *testing.T) {
 
 	for name, c := range (rules{
 		"with a quorum":           {unstarted("c"), "never_started"},
+		"a secure cluster":        {all(unstarted("c"), managed), "never_started_enroll"},
 		"the second voter":        {second, "never_started_start"},
 		"it would have to enroll": {all(second, managed), "never_started_recover"},
 		"another may be cut off":  {all(unstarted("c"), down("b"), leaderless("a")), "never_started_others"},

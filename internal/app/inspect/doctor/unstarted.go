@@ -19,16 +19,18 @@ func (e *Exam) unstartedRemedy() string {
 	hasQuorum := true
 	e.checkQuorum(func(kind string, _ ...any) { hasQuorum = kind != "no_quorum" })
 	isSilent := func(m *Member) bool { return !m.IsLearner && m.Status == nil && !e.isUnstarted(m) }
-	isManaged := func(m *Member) bool {
+	enrolls := slices.ContainsFunc(e.Members, func(m *Member) bool {
 		return slices.ContainsFunc(m.Certificates, func(c Certificate) bool { return c.Managed })
-	}
+	})
 
 	switch {
+	case hasQuorum && enrolls:
+		return "never_started_enroll"
 	case hasQuorum:
 		return "never_started"
 	case slices.ContainsFunc(e.Members, isSilent):
 		return "never_started_others"
-	case slices.ContainsFunc(e.Members, isManaged): // enrolling needs a quorum too
+	case enrolls: // enrolling needs a quorum too
 		return "never_started_recover"
 	}
 	return "never_started_start"

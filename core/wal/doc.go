@@ -35,7 +35,8 @@
 // batch has a watermark above X, the batch at X was durable, and Open returns ErrCorrupt with the
 // file, offset and remedy (checkTail in open.go). Otherwise nothing from X on was acknowledged, and
 // Open discards it as a torn tail. This includes valid batches after X, because unsynced pages may
-// reach the disk in any order.
+// reach the disk in any order. If the file itself ends at X or within that batch, it was cut short
+// by something other than a crash: Open continues, and sets Recovered.Truncated.
 //
 // Data above the newest watermark may exist only in the page cache, because a failed fdatasync
 // marks pages clean. Open therefore never appends to an old file. It copies that data into a new

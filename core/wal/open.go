@@ -22,7 +22,8 @@ type Recovered struct {
 	Entries   []*raftpb.Entry   // the entries, with consecutive indexes
 	Covered   int64             // size of the entries up to Config.Checkpoint in the files
 	Skipped   int64             // size of the entries from Config.Checkpoint to Start; see Config.MaxLoad
-	Repaired  string            // describes the incomplete write that was discarded, if any
+	Repaired  string            // describes the incomplete end that was discarded, if any
+	Truncated bool              // the last segment was cut short, so synced entries may be lost
 }
 
 // Open reads the log in cfg.Dir, repairs the effects of a crash and prepares the log for appending.
@@ -113,7 +114,8 @@ func read(cfg Config) (*recovery, error) {
 func (r *recovery) contents() *Recovered {
 	return &Recovered{
 		Metadata: r.segs[0].md, HardState: r.state.hard.proto(),
-		Start: r.start, Entries: r.entries, Covered: r.covered, Skipped: r.skipped, Repaired: r.repaired,
+		Start: r.start, Entries: r.entries, Covered: r.covered, Skipped: r.skipped,
+		Repaired: r.repaired, Truncated: r.truncated,
 	}
 }
 
@@ -134,7 +136,10 @@ type recovery struct {
 	skipped  int64 // see Recovered.Skipped
 	terms    index // holds only the terms, including those of the entries before start
 	slab     []entrySlab
-	repaired string
+
+	closed    bool // the last batch read is the marker of Close
+	repaired  string
+	truncated bool
 
 	lastBatches []batch // valid batches of the last segment that resume may copy
 	end         int64   // file offset just after the last valid batch
@@ -268,7 +273,7 @@ func (r *recovery) replay(i int) error {
 		if err := decodeRecords(b.payload, r); err != nil {
 			return r.corrupt(seg.name, off, "a batch has a valid checksum but contains invalid records: %v", err)
 		}
-		b.max = r.maxIndex
+		b.max, r.closed = r.maxIndex, last && h.kind == kindClosed
 		seg.marks = seg.marks.add(mark{off, b.before.last.Index})
 		seg.max = max(seg.max, b.max)
 		watermark = max(watermark, h.watermark)
@@ -302,7 +307,7 @@ func (r *recovery) keepBatch(b batch, watermark int64) {
 func (r *recovery) isSmall(end int64) bool { return end-headerSize <= r.cfg.SegmentSize/8 }
 
 // checkTail determines what follows the last segment's valid batches: nothing, a write that a crash
-// interrupted (a torn tail), or corruption.
+// interrupted (a torn tail), the end of a file that was cut short, or corruption.
 func (r *recovery) checkTail(seg *segment, end, watermark int64, seed uint32) error {
 	tail := r.used - end
 	for off := end; off < r.used; off += batchAlign {
@@ -310,7 +315,10 @@ func (r *recovery) checkTail(seg *segment, end, watermark int64, seed uint32) er
 			return r.corrupt(seg.name, end, "no valid batch found, although all data before offset %d had been synced to disk", h.watermark)
 		}
 	}
-	if tail > 0 {
+	switch r.truncated = r.isTruncated(end, seed); {
+	case r.truncated:
+		r.repaired = fmt.Sprintf("%s was truncated to %d bytes; acknowledged writes may be lost", seg.name, len(r.buf))
+	case tail > 0:
 		r.repaired = fmt.Sprintf("discarded an incomplete write of %d bytes at offset %d of %s; that write was never acknowledged", tail, end, seg.name)
 	}
 	r.end, r.numDurable = end, len(r.lastBatches)
@@ -321,6 +329,22 @@ func (r *recovery) checkTail(seg *segment, end, watermark int64, seed uint32) er
 		}
 	}
 	return nil
+}
+
+// isTruncated reports whether the last segment's file ends within the batch at end, or where that
+// batch would begin. A crash cannot cause this, because the file is preallocated. A file that has lost
+// only unused space still shows the zeros after its last batch.
+func (r *recovery) isTruncated(end int64, seed uint32) bool {
+	size := int64(len(r.buf))
+	if r.closed || size >= r.cfg.SegmentSize {
+		return false
+	}
+
+	next := end + batchHeaderSize
+	if h, err := parseBatchHeader(r.buf, end, seed); err == nil {
+		next += int64(h.length)
+	}
+	return next > size
 }
 
 // trimZeros returns b without its trailing zeros, skipping a block at a time where possible.
@@ -400,8 +424,9 @@ func (r *recovery) resume() (*Log, error) {
 	for _, s := range l.segs {
 		l.index.begin(s, 0) // the next segment sets the end
 	}
-	// If the disk is full, release the unused preallocated space of the old segment.
-	l.makeRoom = func() { r.trim(&old, r.end) }
+	// If the disk is full, release the unused preallocated space of the old segment. The rest must
+	// not look truncated if this start fails.
+	l.makeRoom = func() { r.trim(&old, min(old.size, r.end+batchHeaderSize)) }
 	if err := l.beginSegment(h, payloads, 0); err != nil {
 		return nil, err
 	}

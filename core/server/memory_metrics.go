@@ -14,7 +14,7 @@ var (
 	memoryUsedDesc = prometheus.NewDesc("muster_server_memory_used_bytes",
 		"Memory that the member uses, without garbage, as of the last garbage collection.", nil, nil)
 	memoryLimitDesc = prometheus.NewDesc("muster_server_memory_limit_bytes",
-		"The smallest of the host's memory, the control group's limit and GOMEMLIMIT. Absent if unknown.", nil, nil)
+		"The smallest of the host's memory, the control group's limits and GOMEMLIMIT. Absent if unknown.", nil, nil)
 	storeCapacityDesc = prometheus.NewDesc("muster_server_store_capacity_bytes",
 		"Size of the largest store that fits the memory of the host or control group. Absent if unknown.", nil, nil)
 )

@@ -48,6 +48,7 @@ func TestANewClustersQuotaFollowsTheSystemsMemory(t *testing.T) {
 	for memory, want := range map[memoryLimits]int64{
 		{system: 512 << 20, process: 512 << 20}: 128 << 20,
 		{system: 8 << 30, process: 512 << 20}:   2 << 30,
+		{system: 8 << 30, high: 512 << 20}:      128 << 20,
 		{process: 512 << 20}:                    2 << 30,
 	} {
 		cfg, _ := testConfig(t)

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"net"
@@ -96,7 +97,7 @@ func nodeConfig(c *Config, peers []net.Listener, in *ops.Instruments) (node.Conf
 	}
 	nc.Memory, nc.MemoryWithSwap = c.memory.process, c.memory.withSwap
 	nc.VolumeSize = c.volumeSize
-	nc.InitialQuota = min(budget.StoreCapacity(c.memory.system), machine.DefaultSettings().Quota)
+	nc.InitialQuota = min(budget.StoreCapacity(cmp.Or(c.memory.high, c.memory.system)), machine.DefaultSettings().Quota)
 	nc.Watch = watch.Config{Logger: c.Logger}
 	nc.Suspects = c.Suspects
 	nc.MaxLevel = machine.Level(c.MaxFeatureLevel)

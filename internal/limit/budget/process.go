@@ -19,9 +19,13 @@ var initialLimit = debug.SetMemoryLimit(-1)
 
 // ProcessMemory returns how many bytes this process may use: the smallest of the host's memory, the
 // limits of the process's control groups, and GOMEMLIMIT.
-func ProcessMemory() int64 { return min(SystemMemory(), initialLimit) }
+func ProcessMemory() int64 { return min(UnthrottledMemory(), initialLimit) }
 
-// SystemMemory is like ProcessMemory, but ignores GOMEMLIMIT, which a process can exceed and survive.
+// UnthrottledMemory is like ProcessMemory, but ignores GOMEMLIMIT.
+func UnthrottledMemory() int64 { return unthrottledMemory(os.DirFS("/")) }
+
+// SystemMemory is like ProcessMemory, but ignores GOMEMLIMIT and memory.high, which a process can
+// exceed and survive.
 func SystemMemory() int64 { return systemMemory(os.DirFS("/")) }
 
 // MemoryWithSwap returns SystemMemory plus the swap space that this process may use, or 0 if the
@@ -31,6 +35,11 @@ func MemoryWithSwap() int64 { return memoryWithSwap(os.DirFS("/")) }
 func systemMemory(root fs.FS) int64 {
 	host := cmp.Or(hostBytes(root, "MemTotal"), assumedMemory)
 	return min(host, groupLimit(root, "memory.max", "memory.limit_in_bytes"))
+}
+
+// unthrottledMemory also counts memory.high, above which the kernel slows a process almost to a halt.
+func unthrottledMemory(root fs.FS) int64 {
+	return min(systemMemory(root), groupLimit(root, "memory.high", ""))
 }
 
 func memoryWithSwap(root fs.FS) int64 {

@@ -70,3 +70,25 @@ func TestProcessMemoryIgnoresALimitThatTheProcessSets(t *testing.T) {
 		t.Errorf("got %d; want %d", got, want)
 	}
 }
+
+func TestMemoryHighThrottlesButDoesNotKill(t *testing.T) {
+	for _, c := range []struct {
+		parent, own string
+		want        int64
+	}{{"max", "max", 4096}, {"max", "1000", 1000}, {"500", "1000", 500}, {"max", "5000", 4096}} {
+		root := fstest.MapFS{
+			"proc/meminfo":                  {Data: []byte("MemTotal: 8 kB\n")},
+			"proc/self/cgroup":              {Data: []byte("0::/a/b\n")},
+			"sys/fs/cgroup/a/memory.high":   {Data: []byte(c.parent)},
+			"sys/fs/cgroup/a/b/memory.high": {Data: []byte(c.own)},
+			"sys/fs/cgroup/a/b/memory.max":  {Data: []byte("4096")},
+		}
+		if got := unthrottledMemory(root); got != c.want {
+			t.Errorf("%+v: got %d", c, got)
+		}
+		// A join is refused by this limit.
+		if got := memoryWithSwap(root); got != 4096 {
+			t.Errorf("%+v: the process is killed at %d, want 4096", c, got)
+		}
+	}
+}

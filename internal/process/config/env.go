@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -50,6 +51,21 @@ func (e Env) Unknown(fs *pflag.FlagSet, prefixes ...string) []string {
 		fs.VisitAll(func(f *pflag.Flag) { delete(unknown, Variable(prefix, f.Name)) })
 	}
 	return slices.Sorted(maps.Keys(unknown))
+}
+
+// trailingComment also matches what systemd makes of a comment after a quoted or empty value.
+var trailingComment = regexp.MustCompile(`[ \t]#|#[ \t]`)
+
+// Commented returns the sorted names of the variables that have one of the prefixes, and whose value
+// seems to end in a comment. The environment files of systemd and Docker have no such comments.
+func (e Env) Commented(prefixes ...string) (names []string) {
+	for _, name := range slices.Sorted(maps.Keys(e)) {
+		hasPrefix := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
+		if slices.ContainsFunc(prefixes, hasPrefix) && trailingComment.MatchString(e[name]) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // Variable returns the name of a flag's environment variable, such as MUSTER_DATA_DIR for data-dir.

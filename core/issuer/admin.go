@@ -23,7 +23,7 @@ import (
 
 // ErrNotSetUp means that the cluster has no CAs.
 var ErrNotSetUp = errors.New("enrollment is not set up on this cluster: run 'muster ctl pki adopt' with the CAs that issued its certificates, " +
-	"or start a new cluster with 'muster server --init'")
+	"or start a new cluster with 'muster server --init ADDRESS --data-dir DIR'")
 
 // needs is a set of preconditions of a method. The caller needs the root role, except with forAuditors
 // or forAnyUser.

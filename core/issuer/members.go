@@ -94,7 +94,8 @@ func (i *Issuer) listSelf(ctx context.Context) error {
 		return nil //nolint:nilerr // keepCertificates retries, and Problem reports the failure
 	}
 	if err := enroll.CheckName(enroll.Member, i.cfg.Name); err != nil {
-		return fmt.Errorf("this member cannot have an identity: %w: restart it with another --name", err)
+		return fmt.Errorf("this member cannot have an identity: %w: "+
+			"restart it with another --name, and set --data-dir to its present directory", err)
 	}
 	if err := i.node.WaitReady(ctx); err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/join"
 	"github.com/musterhq/muster/core/wal"
+	"github.com/musterhq/muster/internal/base/termescape"
 )
 
 // Runbook is the page for all damage to a member's data.
@@ -33,7 +34,7 @@ func (c *Config) withRunbook(err error) error {
 	return fmt.Errorf("%w; if the other members have a quorum, replace this one: %s; "+
 		"otherwise find the newest readable data: stop all members, and run "+
 		"'muster ctl cluster recover --data-dir %s --rescue --name %s --dry-run' or its equivalent on each; see %s",
-		err, c.replacement(), c.Dir, c.Name, Runbook)
+		err, c.replacement(), termescape.ShellWord(c.Dir), termescape.ShellWord(c.Name), Runbook)
 }
 
 // replacement returns the steps that give this member the data of the others.
@@ -44,7 +45,8 @@ func (c *Config) replacement() string {
 		return steps + "and start it again"
 	case c.NeedsToken:
 		return steps + "and start it without --init, and with MUSTER_ENROLL_TOKEN set to a token from " +
-			"'muster ctl token create --for member --name " + c.Name + "'"
+			"'muster ctl token create --for member --name " + termescape.ShellWord(c.Name) + "'"
 	}
-	return steps + "run 'muster ctl member replace " + c.Name + "', and start it with the settings that this prints"
+	return steps + "run 'muster ctl member replace " + termescape.ShellWord(c.Name) + "', " +
+		"and start it with the settings that this prints"
 }

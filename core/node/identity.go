@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node/join"
 	"github.com/musterhq/muster/core/transport"
+	"github.com/musterhq/muster/internal/base/termescape"
 )
 
 // As in etcd, a member's data directory takes precedence over the bootstrap and join flags. Those
@@ -29,8 +30,8 @@ import (
 
 // Errors for a data directory that must not be used by this member.
 var (
-	ErrDuplicateMember = errors.New("this member is already running elsewhere: the data directory is a copy of the running member's directory, and two processes must not vote under one ID; " +
-		"to add a member, move the directory aside and run `muster ctl member add`, or start with --join")
+	ErrDuplicateMember = errors.New("this member is already running elsewhere: " +
+		"the data directory is a copy of the running member's directory, and two processes must not vote under one ID")
 	ErrOldData = errors.New("the log lacks entries that this member has acknowledged: " +
 		"the directory is an older copy, or its disk has lost writes")
 	ErrOtherCluster = errors.New("the data directory holds a single-member cluster, but the flags refer to another cluster: to join that cluster, move the data directory aside; to keep this data, remove the flags that name the other cluster's members")
@@ -77,9 +78,11 @@ func (r *recovered) checkIdentity(cfg *Config) error {
 		}
 	}
 	return fmt.Errorf("%w: %s contains the data of member %s (%s) of cluster %s, but the flags describe member %s (%s=%s) of cluster %s: "+
-		"set --name, --initial-cluster and --initial-advertise-peer-urls as they were when this directory was created, or use another --data-dir",
+		"set --name, --initial-cluster and --initial-advertise-peer-urls as they were when this directory was created, "+
+		"with --data-dir %s, or use this member's own directory",
 		ErrForeignDir, cfg.Dir, membership.FormatID(r.id), stored, membership.FormatID(r.clusterID),
-		membership.FormatID(self), cfg.Name, strings.Join(cfg.InitialCluster[cfg.Name], ","), membership.FormatID(clusterID))
+		membership.FormatID(self), cfg.Name, strings.Join(cfg.InitialCluster[cfg.Name], ","),
+		membership.FormatID(clusterID), termescape.ShellWord(cfg.Dir))
 }
 
 // defaultName is the default of --name.
@@ -172,9 +175,13 @@ func (m *Member) probeMismatchedURLs(ctx context.Context, cfg *Config) error {
 		case info.Start == start: // the old URL still reaches this process
 			m.movedTo = nil
 		case len(info.Members) == 0:
-		case info.ClusterID == m.ClusterID && info.Self == m.ID && !m.alone:
-			// A second running copy of this member is an error only if the cluster has other
-			// members. Two copies of a single-member cluster do not vote in the same quorum.
+		case info.ClusterID == m.ClusterID && info.Self == m.ID && m.alone:
+			// Two copies of a single-member cluster do not vote in the same quorum, so both may run.
+			cfg.Logger.Warn("the data directory is a copy of a running member's; "+
+				"the two are now separate clusters, and neither sees the other's writes", "original", info.At,
+				"remedy", "to add a member instead, stop this one, move "+cfg.Dir+" aside, "+
+					"and see docs/operate/members.md")
+		case info.ClusterID == m.ClusterID && info.Self == m.ID:
 			return fmt.Errorf("%w (member %s is running at %s; the copied directory is %s)", ErrDuplicateMember, formatID(m.ID), info.At, cfg.Dir)
 		case !slices.Contains(unknown, info.At):
 		case info.ClusterID == m.ClusterID: // a member has moved; see probeUnknownURLs

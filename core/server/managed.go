@@ -15,7 +15,6 @@ import (
 
 	"github.com/musterhq/muster/core/issuer"
 	"github.com/musterhq/muster/core/issuer/keyring"
-	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
@@ -88,6 +87,8 @@ func (c *Config) Prepare() error {
 		saved = nil
 	}
 	switch {
+	case errors.Is(err, errDamagedSettings):
+		return fmt.Errorf("%w: delete it, and %s", err, c.describeAgain())
 	case err != nil:
 		return err
 	case len(c.ClusterAddresses) > 0 && c.Init == "" && !hasKeyring && !hasToken:
@@ -95,10 +96,7 @@ func (c *Config) Prepare() error {
 	case c.Init != "" && hasToken:
 		return errors.New("--init creates a cluster, and an enrollment token joins one: remove --init, or remove --enroll-file and " + exchange.TokenVariable)
 	case !hasKeyring && hasData && (c.Init != "" || hasToken || saved != nil):
-		return fmt.Errorf("%s holds a member without CA keys: if it was restored from a snapshot, run 'muster pki import FILE --data-dir %[1]s', or, without an export, see 'muster pki reset'; "+
-			"to keep a cluster that was set up by hand, "+
-			"start it without --init or a token, and see 'muster pki adopt'; "+
-			"to start afresh, use another --data-dir; if its keys were lost, see %[2]s", c.dataDir(), node.Runbook)
+		return c.errNoKeyring(saved != nil)
 	case !hasKeyring && c.Init == "" && !hasToken:
 		if c.NewAdminProfile {
 			return fmt.Errorf("--new-admin-profile: %s holds no CA keys: set --data-dir to the directory of a member that was started with --init or a token", c.dataDir())

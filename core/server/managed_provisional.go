@@ -64,8 +64,8 @@ func (c *Config) completeSettings(saved *savedSettings) (*savedSettings, error) 
 		if c.Init != "" {
 			return s, nil
 		}
-		return nil, fmt.Errorf("%s holds a member with CA keys, but no record of its https URLs: start it once with --name and --init ADDRESS, which keep its data, "+
-			"or set --listen-client-urls and --listen-peer-urls", c.DataDir)
+		return nil, fmt.Errorf("%s holds a member with CA keys, but no record of its https URLs: %s; "+
+			"--listen-client-urls and --listen-peer-urls can replace --init", c.DataDir, c.describeAgain())
 	}
 	u, err := url.Parse(known[i])
 	if err != nil {

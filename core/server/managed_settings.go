@@ -49,6 +49,8 @@ type savedSettings struct {
 	AdminProfile string `json:"admin_profile,omitempty"`
 }
 
+var errDamagedSettings = errors.New("is damaged")
+
 // loadSettings returns the settings in dir, or nil if there are none.
 func loadSettings(dir string) (*savedSettings, error) {
 	path := filepath.Join(dir, settingsFile)
@@ -65,7 +67,7 @@ func loadSettings(dir string) (*savedSettings, error) {
 	case s.Version > settingsVersion:
 		return nil, fmt.Errorf("%s has format version %d, from a newer release: upgrade Muster", path, s.Version)
 	case err != nil || s.Version < 1 || !s.Provisional && (s.Name == "" || len(s.Client.Listen) == 0 || len(s.Peer.Listen) == 0):
-		return nil, fmt.Errorf("%s is damaged: delete it, and start the member once with --name and --init ADDRESS, which keep its data", path)
+		return nil, fmt.Errorf("%s %w", path, errDamagedSettings)
 	}
 	return s, nil
 }

@@ -61,11 +61,15 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	for _, w := range slices.Concat(cfg.managed.warnings, cfg.plaintextWarnings()) {
 		cfg.Logger.Warn(w)
 	}
+	cfg.warnOfNewDirectory()
+	cfg.warnOfLostProfile()
+	cfg.warnOfRoot()
 	s := &Server{cfg: cfg, log: cfg.Logger, machine: newMachineName(), clientsServed: make(chan struct{}), ready: make(chan struct{}), failed: make(chan struct{})}
 	s.ctx, s.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	defer func() {
 		if err != nil {
 			s.abortOpen(ctx)
+			err = cfg.withRemedy(err)
 		}
 	}()
 

@@ -256,7 +256,8 @@ func TestAShortenedSegmentIsReportedIfEntriesMayBeLost(t *testing.T) {
 
 			lost, intact := len(r.Entries) < 6, size >= used+32 || (closed && size >= used+8)
 			if (lost && !r.Truncated) || (intact && r.Repaired != "") || strings.Contains(r.Repaired, "never") {
-				t.Fatalf("closed %v, cut to %d of %d bytes: %d entries, %q", closed, size, used, len(r.Entries), r.Repaired)
+				t.Fatalf("closed %v, cut to %d of %d bytes: %d entries, %q",
+					closed, size, used, len(r.Entries), r.Repaired)
 			}
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 
 	"github.com/musterhq/muster/core/wal"
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/files/atomicfile"
 	"github.com/musterhq/muster/internal/files/vfs"
 )
@@ -40,7 +41,7 @@ var ErrUnfinished = errors.New("the data directory is not ready for use")
 func CheckFinished(fs vfs.FS, dir string) error {
 	if Recovering(fs, dir) {
 		return fmt.Errorf("%[1]s: %[2]w, because its recovery is unfinished: keep the directory, which holds all of the member's data, "+
-			"and run 'muster ctl cluster recover --data-dir %[1]s' again", dir, ErrUnfinished)
+			"and run 'muster ctl cluster recover --data-dir %[3]s' again", dir, ErrUnfinished, termescape.ShellWord(dir))
 	}
 	if _, err := fs.Stat(filepath.Join(dir, Restoring)); err == nil {
 		return fmt.Errorf("%s: %w, because it holds an interrupted restore or import: run that command again", dir, ErrUnfinished)

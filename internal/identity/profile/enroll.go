@@ -41,7 +41,8 @@ func Enroll(ctx context.Context, dir string, t enroll.Token, name string, log *s
 	case t.ID == "" || err != nil && !errors.Is(err, fs.ErrNotExist):
 		return old, err
 	case t.Kind == enroll.Member:
-		return nil, errors.New("the token is for a member: use it with 'muster server --enroll-file'")
+		return nil, errors.New("the token is for a member: " +
+			"use it with 'muster server --enroll-file FILE --data-dir DIR'")
 	case old == nil:
 		return redeem(ctx, dir, nil, t, name, log)
 	case old.Kind() != t.Kind:

@@ -179,7 +179,7 @@ func (o *options) issueMember(out io.Writer, args []string) error {
 		return err
 	}
 	fmt.Fprintf(out, `%[1]s contains the certificates of %[2]s. Copy this directory to the member's host, and run this command in its parent directory:
-muster server --name %[2]s \
+muster server --name %[2]s --data-dir %[2]s.muster \
   --listen-client-urls https://0.0.0.0:2379 --advertise-client-urls https://%[3]s:2379 \
   --listen-peer-urls https://0.0.0.0:2380 --initial-advertise-peer-urls https://%[3]s:2380 \
   --cert-file %[2]s/server.crt --key-file %[2]s/server.key --trusted-ca-file %[2]s/ca.crt --client-cert-auth \

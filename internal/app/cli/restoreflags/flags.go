@@ -72,7 +72,10 @@ func (t *Target) Restore(stdout, stderr io.Writer, write func(restore.Config, re
 	opts.Advise = func(text string) {
 		fmt.Fprint(stderr, text)
 		if !keyring.Exists(keyring.Dir(dir)) {
-			termescape.Fprintf(stderr, "A snapshot holds no CA keys. Before you start the member, import the file from 'pki export':\n  muster pki import FILE --data-dir %s\nWithout that file, see 'muster pki reset'.\n", dir)
+			termescape.Fprintf(stderr, "A snapshot holds no CA keys. "+
+				"Before you start the member, import the file from 'pki export':\n"+
+				"  muster pki import FILE --data-dir %s\nWithout that file, see 'muster pki reset'.\n",
+				termescape.ShellWord(dir))
 		}
 	}
 	rev, err := write(t.Config, opts)

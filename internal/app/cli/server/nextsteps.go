@@ -4,12 +4,13 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/process/terminal"
 )
 
 // printNextSteps tells the operator what to do after --init has created a cluster.
-func printNextSteps(w io.Writer, adminProfile string) {
+func printNextSteps(w io.Writer, adminProfile, dataDir string) {
 	ctl := "muster ctl"
 	if terminal.Is(w) {
 		ctl = terminal.Self() + " ctl"
@@ -18,7 +19,7 @@ func printNextSteps(w io.Writer, adminProfile string) {
 		ctl = "sudo " + ctl // the profile belongs to the service's user
 	}
 	if adminProfile != profile.Default {
-		ctl += " --profile " + terminal.Quote(adminProfile)
+		ctl += " --profile " + termescape.ShellWord(adminProfile)
 	}
 	// The member keeps running even if no one reads its output.
 	_, _ = fmt.Fprintf(w, `
@@ -26,7 +27,7 @@ Created a secure cluster. On this machine, '%[1]s' acts as its administrator.
 
 Add two members:
   %[1]s token create --for member --uses 2 > token
-  muster server --enroll-file token    # on each of them
+  muster server --enroll-file token --data-dir %[2]s    # on each of them
 Add a host:
   %[1]s token create --for agent > token
   muster agent --enroll-file token     # on the host
@@ -35,5 +36,5 @@ Open the console:
 Back up the CA keys, which snapshots do not contain:
   %[1]s pki export --help
 
-`, ctl)
+`, ctl, termescape.ShellWord(dataDir))
 }

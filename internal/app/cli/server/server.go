@@ -102,7 +102,7 @@ on loopback without TLS then logs only warnings, unless a --log flag is given.`,
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		warnings, err := resolve(&cfg, &parts, flags, os.Environ())
 		if err != nil {
-			return config.Usage(err)
+			return config.Usage(withOwner(err, &cfg))
 		}
 		if err := parts.CheckDNS(); err != nil {
 			return config.Invalid(err)
@@ -141,7 +141,7 @@ on loopback without TLS then logs only warnings, unless a --log flag is given.`,
 		if err := parts.Mount(&cfg); err != nil {
 			return config.Usage(err)
 		}
-		return run(cmd.Context(), cfg, &parts, unit, hello)
+		return withOwner(run(cmd.Context(), cfg, &parts, unit, hello), &cfg)
 	}
 	cmd.AddCommand(validateCommand())
 	return cmd
@@ -180,6 +180,16 @@ func resolve(cfg *server.Config, parts *member.Parts, flags *server.Flags, envir
 		return nil, err
 	}
 	return warnings, errors.Join(cfg.Validate(), parts.Validate())
+}
+
+// withOwner adds the cause and the remedy to an error that comes from another user's files.
+func withOwner(err error, cfg *server.Config) error {
+	if errors.Is(err, os.ErrPermission) {
+		if problem := cfg.OwnerProblem(); problem != "" {
+			return fmt.Errorf("%w: %s", err, problem)
+		}
+	}
+	return err
 }
 
 // addFlags defines all flags of a member on fs.
@@ -288,7 +298,7 @@ func serve(
 			p.Announce(cfg.Logger, r.s.HTTPURLs())
 			hello.print(os.Stdout, &cfg, r.s, p)
 			if founded, adminProfile := r.s.Founded(); founded && !cfg.OwnAdminProfile {
-				printNextSteps(os.Stdout, adminProfile)
+				printNextSteps(os.Stdout, adminProfile, r.s.DataDir())
 			}
 			ready = nil
 			load.Start()

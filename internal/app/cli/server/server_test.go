@@ -37,7 +37,7 @@ func TestCloseWithinReturnsTheCloseError(t *testing.T) {
 func TestNextStepsUseSudoOnlyForThePackagedProfile(t *testing.T) {
 	for dir, want := range map[string]int{profile.Default: 0, "/home/anne/admin": 0, profile.SystemDir: 5} {
 		var out strings.Builder
-		printNextSteps(&out, dir)
+		printNextSteps(&out, dir, "data")
 		if strings.Count(out.String(), "sudo muster ctl") != want {
 			t.Errorf("with the profile %s: %s", dir, &out)
 		}

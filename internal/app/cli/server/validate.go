@@ -66,6 +66,9 @@ that the member may not use. For a YAML file, use --config-file.`,
 		}
 		warnings, err := resolve(&cfg, &parts, flags, environ)
 		errs := []error{err}
+		if problem := cfg.OwnerProblem(); problem != "" {
+			warnings = append(warnings, problem)
+		}
 		if err == nil {
 			dns := "" // a member starts without its default address
 			if flags.Given("dns-listen") {

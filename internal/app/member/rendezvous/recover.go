@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/core/wal"
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/files/vfs"
 )
 
@@ -200,7 +201,8 @@ func (m *meeting) complete(fresh string) error {
 	}
 	own, err := keyring.Open(keyring.Dir(m.cfg.DataDir))
 	if err != nil || keyring.Compare(new(own.Trust()), trust) == keyring.Unrelated {
-		return fmt.Errorf("this member lacks the CA keys for %s: run 'muster ctl pki import FILE --data-dir %[1]s'", fresh)
+		return fmt.Errorf("this member lacks the CA keys for %s: run 'muster ctl pki import FILE --data-dir %s'",
+			fresh, termescape.ShellWord(fresh))
 	}
 	_, err = keyring.Install(keyring.Dir(fresh), own.Export())
 	return err

@@ -77,6 +77,8 @@ func normalizerFor(f *pflag.Flag) func(string) (string, error) {
 		return normalizer(parse.Number, func(n float64) string { return strconv.FormatFloat(n, 'g', -1, 64) })
 	case "stringSlice":
 		return normalizer(parse.List, JoinList)
+	case "stringToString":
+		return normalizePairs
 	case "int", "int8", "int32", "int64", "uint", "uint16", "uint32", "uint64":
 		switch {
 		case strings.HasSuffix(f.Name, "bytes"):
@@ -99,6 +101,25 @@ func normalizer[T any](read func(string) (T, error), write func(T) string) func(
 		}
 		return write(v), nil
 	}
+}
+
+// normalizePairs protects the quotation marks in the values of KEY=VALUE,… from pflag, which trims
+// them from a single pair and rejects them in several. A pair that is wholly quoted loses its marks.
+func normalizePairs(s string) (string, error) {
+	switch n := strings.Count(s, "="); {
+	case n == 0 || !strings.Contains(s, `"`), n == 1 && s[0] == '"':
+		return s, nil
+	case n == 1:
+		return JoinList([]string{s, s}), nil // pflag reads CSV only if there are several pairs
+	}
+
+	pairs, err := csv.NewReader(strings.NewReader(s)).Read()
+	if errors.Is(err, csv.ErrBareQuote) {
+		r := csv.NewReader(strings.NewReader(s))
+		r.LazyQuotes = true
+		pairs, err = r.Read()
+	}
+	return JoinList(pairs), err
 }
 
 func formatInt(n int64) string { return strconv.FormatInt(n, 10) }

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"maps"
 	"strings"
 	"testing"
 	"time"
@@ -55,6 +56,28 @@ func TestFlagsAcceptLenientSyntax(t *testing.T) {
 		Set(g)
 		if err := g.Parse([]string{"--endpoints", arg}); err != nil || strings.Join(members, "|") != want {
 			t.Errorf("--endpoints %q is %q, %v; want %s", arg, members, err, want)
+		}
+	}
+}
+
+func TestPairsKeepTheQuotationMarksOfTheirValues(t *testing.T) {
+	for typed, want := range map[string]map[string]string{
+		`k="v"`:         {"k": `"v"`},
+		`k=5"`:          {"k": `5"`},
+		`k=["a","b"]`:   {"k": `["a","b"]`},
+		`k="a=b"`:       {"k": `"a=b"`},
+		`a="x",b="y"`:   {"a": `"x"`, "b": `"y"`},
+		`"k=v"`:         {"k": "v"},
+		`"k=a,b"`:       {"k": "a,b"},
+		`"a=x,y",b=z`:   {"a": "x,y", "b": "z"},
+		`"a=""x""",b=z`: {"a": `"x"`, "b": "z"},
+		`k=a,b`:         {"k": "a,b"},
+	} {
+		fs := pflag.NewFlagSet("", pflag.ContinueOnError)
+		got := fs.StringToString("meta", nil, "")
+		Set(fs)
+		if err := fs.Set("meta", typed); err != nil || !maps.Equal(*got, want) {
+			t.Errorf("%s: got %q, %v; want %q", typed, *got, err, want)
 		}
 	}
 }

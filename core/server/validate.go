@@ -232,6 +232,9 @@ func CheckPeerURL(s string) error { return checkURL(s, false) }
 // checkURL returns an error if the URL s cannot be dialled. If listen is true, it checks instead
 // that a server can listen on s.
 func checkURL(s string, listen bool) error {
+	if advice := parse.FullWidth(s); advice != "" && strings.HasPrefix(s, "http") {
+		return fmt.Errorf("%q is not a URL: %s", s, advice)
+	}
 	if _, rest, _ := strings.Cut(s, "://"); strings.HasPrefix(s, "http") && strings.Count(rest, ":") > 1 && !strings.Contains(rest, "[") {
 		return fmt.Errorf("%q: an IPv6 address must be in brackets: use the form http://[::1]:2379", s)
 	}

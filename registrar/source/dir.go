@@ -306,6 +306,12 @@ func (d *Dir) readFile(path string) (serviceFile, error) {
 	if err != nil {
 		return serviceFile{}, err
 	}
+	file, err := d.vetFile(path, read)
+	return file, explainFormat(path, read.Data, err)
+}
+
+// vetFile parses and validates the contents of a service file.
+func (d *Dir) vetFile(path string, read trustedexec.File) (serviceFile, error) {
 	file := serviceFile{Data: read.Data, Trusted: read.Untrusted == nil}
 	if err := file.parse(path); err != nil {
 		return file, err

@@ -60,7 +60,8 @@ func (d *Dir) logSettingsLocked(files *dirContents) {
 	for _, path := range slices.Sorted(maps.Keys(files.good)) {
 		if unknown := files.good[path].unknown; len(unknown) > 0 && !slices.Equal(unknown, d.mu.good[path].unknown) {
 			d.log.Warn("skipping unknown keys in a service file", "file", path, "keys", strings.Join(unknown, ","),
-				"remedy", "if they define services or checks, correct them to service, services, check or checks")
+				"remedy", "if they define services or checks, correct them to service, services, check or checks; "+
+					"if the file is in Muster's format, rename it to end in .yaml")
 		}
 		settings := files.good[path].settings
 		if len(settings) == 0 || slices.Equal(settings, d.mu.good[path].settings) {

@@ -47,6 +47,21 @@ func (f *serviceFile) parse(path string) (err error) {
 	return err
 }
 
+// explainFormat returns err, the reason for refusing a file. If the file was read in Consul's format
+// but is written in Muster's, the result says so.
+func explainFormat(path string, data []byte, err error) error {
+	if err == nil || !strings.EqualFold(filepath.Ext(path), ".json") ||
+		errors.Is(err, registrar.ErrDuplicate) || errors.Is(err, registrar.ErrForbidden) {
+		return err
+	}
+	services, notOurs := parseYAML(data)
+	if notOurs != nil || len(services) == 0 || services[0].Name == "" || errors.Is(err, consuljson.ErrNoDefinition) {
+		return err
+	}
+	return fmt.Errorf("rename the file to end in .yaml if it is in Muster's format; "+
+		"a .json file is read in Consul's format, in which it is invalid: %w", err)
+}
+
 func (f *serviceFile) trust() registrar.Trust {
 	if f.Trusted {
 		return registrar.TrustRoot

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 
@@ -81,12 +82,31 @@ func adviseOnMistake(root *cobra.Command, args []string) (*cobra.Command, error)
 			help.SetAdvice(cmd, cmp.Or(advice, help.SeeHelp(cmd)))
 			return cmd, cmd.FlagErrorFunc()(cmd, fmt.Errorf("unknown command %q for %q", l.words[0], cmd.CommandPath()))
 		}
-	case len(l.words) > 0 && cmd.ValidateArgs(l.words) != nil && guessCommand(cmd, l.words) != "":
+	case len(l.words) > 0 && !acceptsArgs(cmd, l.words) && guessCommand(cmd, l.words) != "":
 		help.SetAdvice(cmd, guessCommand(cmd, l.words))
 	case badFlag != nil:
-		help.SetAdvice(cmd, joinAdvice(guessFlag(cmd, badFlag), adviseV2(l, args)))
+		help.SetAdvice(cmd, cmp.Or(joinAdvice(guessFlag(cmd, badFlag), adviseV2(l, args)), adviseDash(cmd)))
+	case errors.As(l.err, new(*pflag.InvalidSyntaxError)):
+		help.SetAdvice(cmd, adviseDash(cmd))
 	}
 	return root, nil
+}
+
+// acceptsArgs reports whether cmd accepts the arguments. It discards the error that some commands
+// print when they check them.
+func acceptsArgs(cmd *cobra.Command, args []string) bool {
+	cmd.SetErr(io.Discard)
+	defer cmd.SetErr(nil)
+	return cmd.ValidateArgs(args) == nil
+}
+
+// adviseDash returns the advice for an unknown flag that may be meant as an argument, or "" if cmd
+// takes no arguments.
+func adviseDash(cmd *cobra.Command) string {
+	if cmd.HasSubCommands() || !strings.Contains(cmd.Use, " ") {
+		return ""
+	}
+	return "if this is not a flag, put -- before it, and all flags before that; " + help.SeeHelp(cmd)
 }
 
 func joinAdvice(parts ...string) string {
@@ -112,7 +132,7 @@ func adviseV2(l commandLine, args []string) string {
 	}
 
 	v2 := resolve(ctlv2.Command("", ""), ctlv2.SingleDash(args))
-	isValid := v2.err == nil && !v2.cmd.HasSubCommands() && v2.cmd.ValidateArgs(v2.words) == nil
+	isValid := v2.err == nil && !v2.cmd.HasSubCommands() && acceptsArgs(v2.cmd, v2.words)
 	if apiOf(l.cmd) != "3" || !isValid || v2.flags["api"] != "" {
 		return ""
 	}

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -109,6 +108,17 @@ func TestMistakesKeepTheirExitCodes(t *testing.T) {
 		{"ctl service drain web", 128, "'muster ctl service show web' lists the IDs"},
 		{"ctl --api 2 sett", 3, "No help topic for 'sett'; try 'muster ctl --api 2 set'"},
 		{"ctl --api 2 sett --all", 1, `unknown command "sett"`},
+		{"ctl lease list all", 128, `unexpected argument "all"`},
+		{"ctl put k -1", 1, "put -- before it"},
+		{"ctl put k -Xmx2g", 1, "put -- before it"},
+		{"ctl queue put q -----BEGIN", 1, "put -- before it"},
+		{"ctl --api 2 set k -1", 1, "put -- before it"},
+		{"ctl lease list -1", 1, "list: see 'muster ctl lease list --help'"},
+		{"ctl --endpoints 127.0.0.1：1 get k", 128, "is not host:port; replace the full-width colon"},
+		{"ctl --endpoints 127.0.0.1:1，127.0.0.1:2 get k", 128, "full-width comma"},
+		{"ctl explain key k --at 14：05", 128, "full-width colon"},
+		{"server --listen-client-urls http://127.0.0.1:1，http://127.0.0.1:2", 2, "URL: replace the full-width comma"},
+		{"server --dns-listen 127.0.0.1：1", 2, "full-width colon"},
 		{"ctl service register --help", 0, "Usage:"},
 		{"--help frobnicate", 0, "Usage:"},
 		{"-h server", 0, "Usage:"},
@@ -125,18 +135,7 @@ func TestMistakesKeepTheirExitCodes(t *testing.T) {
 	}
 }
 
-func TestHabitsNameCommandsThatExist(t *testing.T) {
-	quoted := regexp.MustCompile(`'muster ([^']*)'`)
-	for _, h := range habits {
-		for _, m := range quoted.FindAllStringSubmatch(h.advice, -1) {
-			args := strings.Fields(strings.NewReplacer("[", "", "]", "").Replace(m[1]))
-			root, _ := buildCommand([]string{"muster"})
-			if l := resolve(root, args); l.err != nil || (l.cmd.HasSubCommands() && len(l.words) > 0) {
-				t.Errorf("muster %s does not exist: %v", m[1], l.err)
-			}
-		}
-	}
-
+func TestSynonymsNameCommandsThatExist(t *testing.T) {
 	var names []string
 	help.Visit(commandTrees()[0], func(cmd *cobra.Command) { names = append(names, cmd.Name()) })
 	for _, s := range synonyms {

@@ -27,6 +27,7 @@ import (
 	"github.com/musterhq/muster/internal/app/cli/pki"
 	"github.com/musterhq/muster/internal/app/cli/server"
 	"github.com/musterhq/muster/internal/app/demo"
+	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
@@ -57,6 +58,9 @@ func Run(argv []string) int {
 	}
 	if advice := help.Advice(cmd); advice != "" {
 		err = fmt.Errorf("%w: %s", err, advice)
+	}
+	if advice := parse.FullWidth(err.Error()); advice != "" {
+		err = fmt.Errorf("%w; %s", err, advice)
 	}
 	message := redact.AgeKeys(enroll.HideTokens(oneLine(err.Error())))
 	var reported interface{ Reported() bool }

@@ -13,8 +13,8 @@ import (
 // inside a value, so it only explains why a file was refused, and never refuses one.
 
 // Explain returns err, a reader's reason for refusing the parsed data. If the data has a misplaced
-// non-breaking space, a code fence or a conflict marker, the result reports that first. Such a file
-// may be valid YAML, but does not mean what it seems to.
+// non-breaking space, a full-width colon or comma, a code fence or a conflict marker, the result
+// reports that first. Such a file may be valid YAML, but does not mean what it seems to.
 func Explain(data []byte, err error) error {
 	if err == nil {
 		return nil
@@ -50,7 +50,7 @@ func findLeftover(text string) error {
 			Remedy: "remove it or type an ordinary space, here and on any later lines",
 		}
 	}
-	return nil
+	return findFullWidth(text)
 }
 
 // An indented line may belong to a block of text, so these match only in the first column, or for a

@@ -33,8 +33,13 @@ func TestLeftoversAreNamedWithTheirLine(t *testing.T) {
 		{"~~~yaml\nversion: a\n~~~\n", 1, fence},
 		{"rise: 1\n<<<<<<< HEAD\nversion: a\n=======\nversion: b\n>>>>>>> main\n", 2, conflict},
 		{"version: a\r\n=======\r\n", 2, conflict},
+		{"version：a\nrise: 1\n", 1, "full-width colon"},
+		{"version: a，b # c，d\nrise： 1\n", 2, "full-width colon"},
+		{"version: |\n  a：b\nrise：1\n", 3, "full-width colon"},
+		{"{version: a，rise: 1}", 1, "full-width comma"},
 
 		// These are valid YAML.
+		{"meta:\n  a：b\n", 2, "full-width colon"},
 		{"version:_a\n", 1, space},
 		{"version: 'a_b'\nmeta:\n__a: b\n", 3, space},
 		{"version: a:_b\n_rise: 1\n", 2, space},

@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/files/textfile"
@@ -116,7 +117,12 @@ func Unmarshal(data []byte, into any) error {
 	}
 	err := json.Unmarshal(data, into)
 	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return fmt.Errorf("line %d: %w", 1+bytes.Count(data[:e.Offset], []byte("\n")), e)
+		line := 1 + bytes.Count(data[:e.Offset], []byte("\n"))
+		r, _ := utf8.DecodeRune(data[max(e.Offset-1, 0):])
+		if advice := parse.FullWidth(string(r)); advice != "" {
+			return fmt.Errorf("line %d: invalid character %q: %s", line, r, advice)
+		}
+		return fmt.Errorf("line %d: %w", line, e)
 	}
 	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		want, known := map[reflect.Kind]string{

@@ -8,11 +8,13 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/checkpoint"
+	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
@@ -123,12 +125,26 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 	if hint == "" && code == exitArgs {
 		hint = seeHelp(cmd)
 	}
+	if advice := fullWidthAdvice(cmd, message(err)+"\n"+hint); advice != "" {
+		hint = strings.TrimSuffix(advice+"; "+hint, "; ")
+	}
 	w := cmd.ErrOrStderr()
 	termescape.Fprintf(w, "Error: %s\n", g.completeMessage(err))
 	if hint != "" {
 		termescape.Fprintf(w, "  %s: %s\n", cmd.CommandPath(), redact.AgeKeys(enroll.HideTokens(hint)))
 	}
 	return reported{err, code}
+}
+
+// fullWidthAdvice returns the advice for a full-width colon or comma in an error's text or in a
+// list of values, or "".
+func fullWidthAdvice(cmd *cobra.Command, text string) string {
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if f.Value.Type() == "stringSlice" {
+			text += "\n" + f.Value.String()
+		}
+	})
+	return parse.FullWidth(text)
 }
 
 // message formats err on one line, as etcd's client does. If the error came from a server, only the

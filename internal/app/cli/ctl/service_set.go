@@ -3,6 +3,7 @@ package ctl
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 
@@ -10,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/app/settings"
+	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/process/help"
 )
 
@@ -69,6 +71,11 @@ show -w json' shows the policy.` + skipHelp + ` A new --reason counts as one.`,
 		}
 		for i, dc := range s.Failover {
 			s.Failover[i] = strings.ToLower(dc)
+		}
+		for _, key := range slices.Sorted(maps.Keys(s.Meta)) {
+			if value := s.Meta[key]; strings.Contains(value, "，") && strings.Contains(value, "=") {
+				v.notef("Warning: %s is set to %q. To set several keys, %s.\n", key, value, parse.FullWidth("，"))
+			}
 		}
 		s.Fields = slices.DeleteFunc(settings.PolicyFields(), func(flag string) bool { return !fs.Changed(flag) })
 		if len(s.Fields) == 0 {

@@ -1,0 +1,22 @@
+package parse
+
+import (
+	"regexp"
+	"strings"
+)
+
+// In Chinese or Japanese prose, these characters follow a word that is not ASCII.
+var fullWidth = regexp.MustCompile(`(^|[!-~])([：，])( ?[!-~]|$)`)
+
+// FullWidth returns advice if s has a full-width colon or comma where the ASCII character was
+// probably meant, and otherwise "". Input methods for Chinese and Japanese type these by default.
+// They are valid in keys and values, so the advice may explain an error, but must not cause one.
+func FullWidth(s string) string {
+	switch m := fullWidth.FindStringSubmatch(s); {
+	case m == nil || strings.Contains(s, "full-width"): // s may be a message that has the advice
+		return ""
+	case m[2] == "：":
+		return "replace the full-width colon (：) with an ASCII colon (:)"
+	}
+	return "replace the full-width comma (，) with an ASCII comma (,)"
+}

@@ -86,7 +86,8 @@ func (s *source) explain(err error) error {
 	case s.registry:
 		return fmt.Errorf("%s refuses the link: %w; run 'muster ctl dc admit %s' there", s.dc, err, s.localDC)
 	}
-	return fmt.Errorf("%s refuses the link: %w; run 'muster ctl dc admit %s --keys %s' there", s.dc, err, s.localDC, s.from)
+	return fmt.Errorf("%s refuses the link: %w; run %s there", s.dc, err,
+		termescape.Command("muster ctl dc admit %s --keys %s", s.localDC, termescape.ShellWord(s.from)))
 }
 
 // withTokenRemedy adds the remedy to a cluster's denial of an enrolled link. If the cluster refuses
@@ -98,8 +99,8 @@ func (l layout) withTokenRemedy(err error, identity, flags, prefix string) error
 	if errors.Is(err, sdk.ErrUnauthenticated) {
 		return enroll.FillRights(err, enroll.Link, identity, flags)
 	}
-	return fmt.Errorf("%w; restart the link with a token from 'muster ctl token create --for link --name %s %s' "+
-		"in that cluster", err, identity, flags)
+	return fmt.Errorf("%w; restart the link with a token from %s in that cluster", err,
+		termescape.Command("muster ctl token create --for link --name %s %s", identity, flags))
 }
 
 // compare identifies the source and reports whether it was restored or replaced since the cursor

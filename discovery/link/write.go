@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -130,7 +131,7 @@ func (c *replicator) admitCommand() string {
 	if c.registry {
 		return fmt.Sprintf("'muster ctl dc admit %s --writer'", c.cfg.DC)
 	}
-	return fmt.Sprintf("'muster ctl dc admit %s --writer --keys %s'", c.cfg.DC, c.to)
+	return termescape.Command("muster ctl dc admit %s --writer --keys %s", c.cfg.DC, termescape.ShellWord(c.to))
 }
 
 func containsError(err, target error) bool {

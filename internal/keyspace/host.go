@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
@@ -165,11 +166,14 @@ func (h *Host) checkService(ref []byte) error {
 	if len(names) > 0 {
 		allowed = "only " + strings.Join(names, ", ")
 	}
+	name := serviceName(string(service))
 	if h.Group != "" {
-		return refuse("node %s may register %s: to add %s, run 'muster ctl host-group grant %s --services %[3]s'", h.Node, allowed, serviceName(string(service)), h.Group)
+		return refuse("node %s may register %s: to add %s, run %s", h.Node, allowed, name,
+			termescape.Command("muster ctl host-group grant %s --services %s", h.Group, termescape.ShellWord(name)))
 	}
-	return refuse("node %s may register %s: to add %s, restart the agent with a token from 'muster ctl token create --for agent --name %s --services %s'",
-		h.Node, allowed, serviceName(string(service)), h.Node, strings.Join(append(names, serviceName(string(service))), ","))
+	list := termescape.ShellWord(strings.Join(append(names, name), ","))
+	return refuse("node %s may register %s: to add %s, restart the agent with a token from %s", h.Node, allowed, name,
+		termescape.Command("muster ctl token create --for agent --name %s --services %s", h.Node, list))
 }
 
 // CheckDelete is CheckKey for a delete. A host may remove its own instances of any service, so that

@@ -60,7 +60,8 @@ func TestRefusalOfAServiceNamesTheAllowedOnes(t *testing.T) {
 	}
 	for path, service := range map[string]string{"default/web-1/x": "web-1", "shops/web/x": "web.shops"} {
 		err := h.CheckKey([]byte("/muster/v1/health/" + path))
-		if err == nil || !strings.Contains(err.Error(), "only web, *.shop:") || !strings.Contains(err.Error(), "--name a --services web,*.shop,"+service+"'") {
+		if err == nil || !strings.Contains(err.Error(), "only web, *.shop:") ||
+			!strings.Contains(err.Error(), "--name a --services 'web,*.shop,"+service+"'`") {
 			t.Errorf("%s: %v", path, err)
 		}
 	}

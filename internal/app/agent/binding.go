@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/sdk"
 )
@@ -54,8 +55,10 @@ func bindingStatus(b binding.Status) partStatus {
 	}
 	for _, endpoint := range slices.Sorted(maps.Keys(b.Strangers)) {
 		m := b.Strangers[endpoint]
-		s.addProblem(false, "endpoint %s leads to another cluster, %s, and is not used (%s): correct --endpoints, or run 'muster agent accept-cluster %[1]s' to move to that cluster",
-			endpoint, strings.TrimPrefix(m.Seen.String(), "cluster "), m.Reason)
+		s.addProblem(false, "endpoint %s leads to another cluster, %s, and is not used (%s): "+
+			"correct --endpoints, or run %s to move to that cluster",
+			endpoint, strings.TrimPrefix(m.Seen.String(), "cluster "), m.Reason,
+			termescape.Command("muster agent accept-cluster %s", termescape.ShellArgs(endpoint)))
 	}
 	for _, err := range b.FileErrors {
 		s.addProblem(false, "%v", err)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/registry/dnsname"
 )
@@ -81,7 +82,7 @@ func (a *agent) equivalentOf(s consuldef.Setting) (remedy string, done bool) {
 	case "dns_config.a_record_limit", "dns_config.udp_answer_limit":
 		return "use 'muster ctl service set NAME --max-answers N'", false
 	case "datacenter":
-		return "run 'muster ctl dc name " + s.Value + "'", a.mayBeIn(s.Value)
+		return "run " + termescape.Command("muster ctl dc name %s", termescape.ShellArgs(s.Value)), a.mayBeIn(s.Value)
 	case "node_name":
 		return "set --node-name " + s.Value, sameName(a.cfg.givenNode, s.Value)
 	case "node_meta":

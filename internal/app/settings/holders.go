@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/files/yamlfile"
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
@@ -69,7 +70,7 @@ func (p *rightsPlanner) skipUnearned(o object, added []string) (skipped []string
 	p.plan.Skipped = append(p.plan.Skipped, o.change(Compare(true, nil, skipped)))
 	commands := make([]string, len(skipped))
 	for i, role := range skipped {
-		commands[i] = fmt.Sprintf("'muster ctl user grant-role %s %s'", o.name, role)
+		commands[i] = termescape.Command("muster ctl user grant-role %s", termescape.ShellArgs(o.name, role))
 	}
 	p.warnf("line %d: %s does not get %s, because %s; if it is the holder that you mean, run %s",
 		p.want.lines[o], o.name, strings.Join(skipped, ", "), reason, strings.Join(commands, " and "))

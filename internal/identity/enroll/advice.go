@@ -2,9 +2,10 @@ package enroll
 
 import (
 	"slices"
-	"strconv"
 	"strings"
 	"time"
+
+	"github.com/musterhq/muster/internal/base/termescape"
 )
 
 // The name of a link's role is one of these prefixes, followed by the other data centre's name.
@@ -22,7 +23,7 @@ func AdviseToken(kind Kind, name string, flags ...string) string {
 	if name != "" {
 		words = append(words, "--name", name)
 	}
-	return "create a token with '" + strings.Join(append(words, flags...), " ") + "'"
+	return "create a token with " + termescape.Command("%s", strings.Join(append(words, flags...), " "))
 }
 
 // AskForRights is like [AdviseToken] if the token's rights are not known. The command has a
@@ -111,13 +112,5 @@ func linkFlags(roles []string) (flags, others []string) {
 	return nil, roles
 }
 
-// listArgument returns the value of a list flag, in double quotes if a shell needs them. The
-// command around it is in single quotes.
-func listArgument(values []string) string {
-	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-,:@"
-	list := strings.Join(values, ",")
-	if strings.Trim(list, plain) == "" {
-		return list
-	}
-	return strings.NewReplacer("$", `\$`, "`", "\\`").Replace(strconv.Quote(list))
-}
+// listArgument returns the value of a list flag as one word of a command.
+func listArgument(values []string) string { return termescape.ShellWord(strings.Join(values, ",")) }

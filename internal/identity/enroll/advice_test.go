@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/base/termescape"
 )
 
 func TestAMachineSuppliesTheRightsThatItsClusterHasForgotten(t *testing.T) {
@@ -17,7 +19,7 @@ func TestAMachineSuppliesTheRightsThatItsClusterHasForgotten(t *testing.T) {
 		{Agent, Rights{Group: "pods", Ephemeral: time.Minute}, "--group pods --ephemeral"},
 		{Agent, Rights{Group: "pods", Ephemeral: time.Hour}, "--group pods --ephemeral --free-after 1h0m0s"},
 		{Agent, Rights{Services: []string{"default/web"}}, "--services default/web --no-roles"},
-		{Agent, Rights{Services: []string{"a/*"}, Roles: []string{"$x y"}}, `--services "a/*" --role "\$x y"`},
+		{Agent, Rights{Services: []string{"a/*"}, Roles: []string{"$x y"}}, `--services 'a/*' --role '$x y'`},
 		{Client, Rights{Roles: []string{"a", "link-eu"}}, "--role a,link-eu"},
 		{Client, Rights{}, "--no-roles"},
 		{Link, Rights{Roles: []string{"link-eu"}}, "--dc eu"},
@@ -26,7 +28,8 @@ func TestAMachineSuppliesTheRightsThatItsClusterHasForgotten(t *testing.T) {
 	} {
 		refusal := &Refusal{Code: IdentityUnknown, Message: "unknown: " + AskForRights(c.kind, "n")}
 		err := FillRights(refusal, c.kind, "n", c.rights.Flags(c.kind, true)...)
-		want := "unknown: create a token with 'muster ctl token create --for " + string(c.kind) + " --name n " + c.want + "'"
+		want := "unknown: create a token with " +
+			termescape.Command("muster ctl token create --for %s --name n %s", c.kind, c.want)
 		if !strings.HasPrefix(err.Error(), want) || !errors.Is(err, refusal) {
 			t.Errorf("got  %v\nwant %s", err, want)
 		}

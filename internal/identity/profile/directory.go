@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/files/atomicfile"
 	"github.com/musterhq/muster/internal/files/vfs"
 )
@@ -120,7 +121,7 @@ func (d *directory) checkModes() error {
 			continue
 		}
 
-		remedy := fmt.Sprintf("run 'chmod -R go= %s'", d.root.Name())
+		remedy := "run " + termescape.Command("chmod -R go= %s", termescape.ShellArgs(d.root.Name()))
 		if d.isReadOnly(f.name) {
 			if info.Mode()&f.forbiddenReadOnly == 0 {
 				continue

@@ -2,8 +2,10 @@ package terminal
 
 import (
 	"os"
-	"strconv"
+	"runtime"
 	"strings"
+
+	"github.com/musterhq/muster/internal/base/termescape"
 )
 
 // Self returns what the user can type to run this program again.
@@ -14,10 +16,13 @@ func Self() string {
 	return Quote(os.Args[0])
 }
 
-// Quote returns a path as one word of a suggested command.
+// Quote returns a path as one word of a suggested command, for this system's shell.
 func Quote(path string) string {
-	if strings.ContainsAny(path, " \t'\"") {
-		return strconv.Quote(path)
+	switch {
+	case runtime.GOOS != "windows":
+		return termescape.ShellWord(path)
+	case strings.ContainsAny(path, " '&()"):
+		return `"` + path + `"`
 	}
 	return path
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/sdk"
 )
@@ -127,13 +128,7 @@ func (r *rolloutRun) commandLine(name string, flags []typedFlag, args ...string)
 	for _, f := range slices.Concat(flags, r.global) {
 		words = append(words, f.words)
 	}
-	if slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") && arg != "-" }) {
-		words = append(words, "--")
-	}
-	for _, arg := range args {
-		words = append(words, shellWord(arg))
-	}
-	return strings.Join(words, " ")
+	return strings.Join(append(words, termescape.ShellArgs(args...)), " ")
 }
 
 // Silent readers are named after silenceNotice, and then every silenceReminder.

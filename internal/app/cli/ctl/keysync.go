@@ -82,22 +82,14 @@ func typedFlags(flags *pflag.FlagSet) (typed []typedFlag) {
 			words := "--" + f.Name
 			switch {
 			case f.NoOptDefVal == "":
-				words += " " + shellWord(value)
+				words += " " + termescape.ShellWord(value)
 			case value != f.NoOptDefVal:
-				words += "=" + shellWord(value)
+				words += "=" + termescape.ShellWord(value)
 			}
 			typed = append(typed, typedFlag{f.Name, words})
 		}
 	})
 	return typed
-}
-
-// shellWord is like termescape.ShellWord, but leaves addresses and lists unquoted.
-func shellWord(s string) string {
-	if plain := strings.NewReplacer(":", ".", ",", ".").Replace(s); termescape.ShellWord(plain) == plain {
-		return s
-	}
-	return termescape.ShellWord(s)
 }
 
 // commandLine returns a command that connects as the running one does.
@@ -109,12 +101,8 @@ func (o *syncFlags) commandLine(v *invocation, name, argument string, flags []ty
 	if yes {
 		words = append(words, "--yes")
 	}
-	if strings.HasPrefix(argument, "-") && argument != "-" {
-		words = append(words, "--", shellWord(argument))
-	} else {
-		words = slices.Insert(words, 0, shellWord(argument))
-	}
-	return strings.Join(append([]string{v.cmd.Parent().CommandPath(), name}, words...), " ")
+	args := termescape.WithFlags(termescape.ShellArgs(argument), words...)
+	return v.cmd.Parent().CommandPath() + " " + name + " " + args
 }
 
 func revisionFlag(name string, rev int64) typedFlag {

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/base/termescape"
 )
 
 // memberID parses the single argument of a member command.
@@ -190,5 +191,6 @@ func advisePeerURLs(v *invocation, args []string) string {
 	if len(args) != 2 || !strings.Contains(args[1], "://") {
 		return ""
 	}
-	return fmt.Sprintf("try '%s %s --peer-urls=%s'", v.cmd.CommandPath(), shellWord(args[0]), shellWord(args[1]))
+	return "try " + termescape.Command("%s %s --peer-urls=%s",
+		v.cmd.CommandPath(), termescape.ShellWord(args[0]), termescape.ShellWord(args[1]))
 }

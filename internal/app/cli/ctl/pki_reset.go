@@ -98,10 +98,10 @@ func (v *invocation) resetKeys(dir string, old *enroll.Trust, file string, to ag
 		v.notef("The old keys are in %s. Delete that file once the cluster runs.\n", kept)
 	}
 	v.notef(`Next steps:
-  1. For each other member, while it is stopped: muster pki import %s --data-dir DIR --reset
+  1. For each other member, while it is stopped: muster pki import %s
   2. Start the members, one of them with --new-admin-profile.
   3. Remove the identity directory of each agent and link, and each client's profile. Enroll them with new tokens.
-`, file)
+`, termescape.WithFlags(termescape.ShellArgs(file), "--data-dir DIR --reset"))
 	_, err = termescape.Fprintf(v.out, "New CAs stored in %s, and saved, encrypted, in %s\n", dir, file)
 	return err
 }

@@ -202,6 +202,8 @@ type serviceResult struct {
 	Notes map[string]discovery.Note `json:"notes,omitempty"`
 	// Protected has the same meaning as in serviceLine.
 	Protected bool `json:"protected,omitempty"`
+
+	hiddenWorkers int
 }
 
 func (r serviceResult) simple(t *text) { t.list(r) }

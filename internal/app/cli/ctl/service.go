@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/app/inspect/phrase"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry/verdict"
@@ -214,7 +215,10 @@ func serviceShowCommand(g *globals) *cobra.Command {
 		Long: `Show a service's instances: ID, effective status, node, endpoints, and the reason for any status
 other than passing. Instances get no traffic while they are draining, have a critical check, or are
 still starting (their checks have never passed). An operator's override is shown with its expiry
-time. -w json also shows who deregistered or resumed instances, and why.`,
+time. -w json also shows who deregistered or resumed instances, and why.
+
+Instances without a port are shown with --workers, or if the service has no other instances and no
+policy.`,
 		Example: `  muster ctl service show web
   muster ctl service show web.shop -w table
   muster ctl service show web -w json`,
@@ -236,6 +240,9 @@ time. -w json also shows who deregistered or resumed instances, and why.`,
 			}
 			if err != nil {
 				return nil, err
+			}
+			if r.hiddenWorkers > 0 {
+				v.notef("Note: add --workers to see %s without a port\n", phrase.Count(r.hiddenWorkers, "instance"))
 			}
 			if r.Protected {
 				fmt.Fprintln(v.err, "Note: too few instances are healthy, so the service's protection threshold keeps the critical instances in traffic")
@@ -266,12 +273,12 @@ func lastDeregistration(notes map[string]discovery.Note) string {
 }
 
 func showService(ctx context.Context, client *sdk.Client, namespace, name string, workers bool) (serviceResult, error) {
-	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: client, Workers: workers})
-	records, rev, err := registry.List(ctx, namespace, name)
+	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: client, Workers: true})
+	all, rev, err := registry.List(ctx, namespace, name)
 	if err != nil {
 		return serviceResult{}, err
 	}
-	r := serviceResult{Revision: rev, Namespace: namespace, Name: name, Instances: newInstanceLines(records)}
+	r := serviceResult{Revision: rev, Namespace: namespace, Name: name}
 	if r.Notes, err = registry.Notes(ctx, namespace, name); err != nil {
 		return serviceResult{}, err
 	}
@@ -279,6 +286,11 @@ func showService(ctx context.Context, client *sdk.Client, namespace, name string
 	if err != nil {
 		return serviceResult{}, err
 	}
+	records := slices.DeleteFunc(slices.Clone(all), func(r discovery.Record) bool { return r.Instance.Worker })
+	if workers || (!ok && len(records) == 0) { // without its workers, such a service would seem not to exist
+		records = all
+	}
+	r.Instances, r.hiddenWorkers = newInstanceLines(records), len(all)-len(records)
 	if ok {
 		r.Policy, r.Protected = &policy, isProtected(policy, records)
 	}

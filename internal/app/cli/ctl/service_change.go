@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -59,10 +60,10 @@ func adviseInstance(v *invocation, args []string) string {
 	case strings.Contains(args[0], "/"):
 		return ""
 	case len(args) == 2 && !strings.Contains(args[1], "/"):
-		return fmt.Sprintf("try '%s %s'", v.cmd.CommandPath(), shellWord(all))
+		return "try " + termescape.Command("%s %s", v.cmd.CommandPath(), termescape.ShellArgs(all))
 	}
-	return fmt.Sprintf("name an instance as %s/ID; '%s show %[1]s' lists the IDs",
-		shellWord(args[0]), v.cmd.Parent().CommandPath())
+	return fmt.Sprintf("name an instance as %s/ID; %s lists the IDs", termescape.ShellWord(args[0]),
+		termescape.Command("%s show %s", v.cmd.Parent().CommandPath(), termescape.ShellArgs(args[0])))
 }
 
 // changeCommand completes cmd as a command that changes instances. The command calls the given

@@ -3,7 +3,6 @@ package ctl
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/core/archive/source"
 	"github.com/musterhq/muster/internal/app/settings"
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/process/help"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
@@ -94,8 +94,10 @@ token keeps that identity's services unless --services is given, and its roles u
 				_, _ = callEnrollment(ctx, v, enrolladmin.TokenRevoke, resp.Grant.ID) // nobody has its secret anyway
 				return &failure{code: exitError, text: "this member does not support --group and --ephemeral", hint: "upgrade all members"}
 			}
-			if list := strings.Join(resp.Withheld, " "); list != "" {
-				v.notef("Warning: the token lacks the stable address, which was set before a restore or recovery. If that leads to this cluster, run 'muster ctl pki address %s', and create the token again.\n", list)
+			if list := termescape.ShellArgs(resp.Withheld...); list != "" {
+				v.notef("Warning: the token lacks the stable address, which was set before a restore or recovery. "+
+					"If that leads to this cluster, run %s, and create the token again.\n",
+					termescape.Command("muster ctl pki address %s", list))
 			}
 			r := tokenCreated{Token: t.link.label(resp.Token), tokenRow: newTokenRow(&resp.Grant, time.Now()), Command: command}
 			if err := v.print(r); err != nil {

@@ -114,20 +114,21 @@ func (a dcAccount) describeRole(perms []*authpb.Permission) string {
 		if p.PermType == authpb.Permission_READ {
 			verb = "read"
 		}
-		keys, args, isPrefix := termescape.Text(key), termescape.ShellWord(key), end == sdk.PrefixEnd(key)
+		keys, isPrefix := termescape.Text(key), end == sdk.PrefixEnd(key)
+		args := termescape.ShellArgs(a.name, key)
 		switch {
 		case isPrefix:
-			args += " --prefix"
+			args = termescape.WithFlags(args, "--prefix")
 		case end == "":
 			keys = "the key " + keys
 		case end == "\x00":
-			keys, args = "all keys from "+keys, args+" --from-key"
+			keys, args = "all keys from "+keys, termescape.WithFlags(args, "--from-key")
 		default:
-			keys, args = "the keys from "+keys+" to "+termescape.Text(end), args+" "+termescape.ShellWord(end)
+			keys, args = "the keys from "+keys+" to "+termescape.Text(end), termescape.ShellArgs(a.name, key, end)
 		}
 		fmt.Fprintf(&b, "Role %s may %s %s", a.name, verb, keys)
 		if !isPrefix || !slices.Contains(a.read, key) && !slices.Contains(a.write, key) {
-			fmt.Fprintf(&b, ", from an earlier grant. To remove it for all links with this role, run\n  muster ctl role revoke-permission %s %s", a.name, args)
+			fmt.Fprintf(&b, ", from an earlier grant. To remove it for all links with this role, run\n  muster ctl role revoke-permission %s", args)
 		}
 		b.WriteByte('\n')
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/app/cli/ctlv2/client"
+	"github.com/musterhq/muster/internal/base/termescape"
 )
 
 const wantRole = "Please provide a role name"
@@ -100,7 +101,7 @@ func checkGrant(target string, kinds ...bool) error {
 		clean += "/"
 	}
 	if clean != target {
-		return plainError("Not canonical path; please use `--path=%s`", clean)
+		return plainError("Not canonical path; please use `--path=%s`", termescape.ShellWord(clean))
 	}
 	given := 0
 	for _, k := range kinds {

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/files/vfs"
 	"github.com/musterhq/muster/internal/identity/certclock"
+	"github.com/musterhq/muster/internal/process/terminal"
 )
 
 // The states of a certificate.
@@ -181,13 +182,10 @@ func (o *options) noteEarlier(name string) {
 
 // dirFlag returns the --dir flag for a suggested command, or "" if the default applies.
 func (o *options) dirFlag() string {
-	switch {
-	case o.dir == defaultDir:
+	if o.dir == defaultDir {
 		return ""
-	case strings.ContainsAny(o.dir, " \t'"):
-		return ` --dir "` + o.dir + `"`
 	}
-	return " --dir " + o.dir
+	return " --dir " + terminal.Quote(o.dir)
 }
 
 func (o *options) noCA() error {

@@ -92,7 +92,8 @@ func (o *options) find(inv *inventory, arg string, unrecorded bool) ([]entry, er
 		}
 		hint = "; for the serial number of a certificate that an earlier release replaced, add --unrecorded"
 	}
-	return nil, fmt.Errorf("%q is not a file, nor the name or serial number of a certificate: see 'muster pki list%s'%s", arg, o.dirFlag(), hint)
+	return nil, fmt.Errorf("%q is not a file, nor the name or serial number of a certificate: see %s%s",
+		arg, termescape.Command("muster pki list%s", o.dirFlag()), hint)
 }
 
 func (o *options) describeFile(inv *inventory, file string) (entry, error) {

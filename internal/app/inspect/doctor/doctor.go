@@ -44,6 +44,7 @@ import (
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/internal/app/inspect/phrase"
+	"github.com/musterhq/muster/internal/base/termescape"
 )
 
 // An Exam holds the facts collected about a cluster.
@@ -140,6 +141,15 @@ type Trouble struct {
 	Remedy  phrase.Phrase `json:"remedy"`
 }
 
+// newRemedy returns a remedy with the arguments of its problem.
+func newRemedy(kind string, args []any) phrase.Phrase {
+	p := phrase.New("remedy."+kind, args...)
+	if kind == "diverged" || kind == "never_started" || kind == "down" { // they name the member in commands
+		return phrase.New(p.Kind, append(slices.Clip(args), "member", termescape.ShellArgs(p.Args["member"]))...)
+	}
+	return p
+}
+
 // Diagnose returns a summary and the problems found, most severe first. A summary that all is well
 // holds only if there are no [Exam.Gaps].
 func (e *Exam) Diagnose() (phrase.Phrase, []Trouble) {
@@ -147,7 +157,7 @@ func (e *Exam) Diagnose() (phrase.Phrase, []Trouble) {
 	withRemedy := func(remedy string) report {
 		return func(kind string, args ...any) {
 			troubles = append(troubles, Trouble{
-				phrase.New("trouble."+kind, args...), phrase.New("remedy."+cmp.Or(remedy, kind), args...),
+				phrase.New("trouble."+kind, args...), newRemedy(cmp.Or(remedy, kind), args),
 			})
 		}
 	}

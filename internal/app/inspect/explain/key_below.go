@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/keyspace"
 )
 
@@ -140,7 +141,8 @@ func (s *builder) addDeletedBelow(b *deletedBelow) {
 	slices.SortStableFunc(s.Events, func(a, b Event) int { return cmp.Compare(a.Rev, b.Rev) })
 	s.addFinding(cause, "key.below_deleted", "prefix", b.prefix, "count", b.count)
 	if undo.count > 0 {
-		s.addFinding(nil, "key.below_undo", "prefix", shellWord(b.prefix), "rev", undo.to, "until", undo.until, "count", undo.count)
+		s.addFinding(nil, "key.below_undo", "prefix", termescape.ShellArgs(b.prefix),
+			"rev", undo.to, "until", undo.until, "count", undo.count)
 	}
 	if b.omitted != 0 {
 		s.addBound("bound.limit", "rev", b.omitted)
@@ -163,12 +165,4 @@ func (s *builder) deletionEvent(d *deletion) Event {
 		kind = "key.below_client"
 	}
 	return s.event(d.rev, warn, kind, "keys", names)
-}
-
-// shellWord quotes s for a POSIX shell, if it needs quoting.
-func shellWord(s string) string {
-	if strings.Trim(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._:@-") == "" {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }

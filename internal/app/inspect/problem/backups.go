@@ -89,9 +89,6 @@ func (b *Backup) from() string {
 	if b.Endpoint != "" {
 		from += " --s3-endpoint " + termescape.ShellWord(b.Endpoint)
 	}
-	if strings.Contains(from, "`") { // it would end the command in the text, and could start another
-		return "URL"
-	}
 	return from
 }
 

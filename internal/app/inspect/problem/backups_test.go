@@ -60,7 +60,7 @@ func TestLateAndUnverifiedBackups(t *testing.T) {
 		"repaired": {stage: stage(0, func(r *record) { r.VerifyFailed = ago(45) })},
 		"lost history": {
 			stage: stage(0, func(r *record) { r.Lost, r.Loss, r.Endpoint = ago(45), "a base is missing", "https://s3" }),
-			ids:   unverified, has: []string{since(45), "a base is missing", "--s3-endpoint 'https://s3'", "forget a1"},
+			ids:   unverified, has: []string{since(45), "a base is missing", "--s3-endpoint https://s3", "forget a1"},
 		},
 		"lost long ago":   {stage: stage(0, func(r *record) { r.Lost, r.Loss = ago(25*60), "a base is missing" })},
 		"new keys":        {stage: stage(0, func(r *record) { r.Rekeyed = ago(5) }), ids: unverified, has: []string{since(5), "new key"}},
@@ -80,7 +80,7 @@ func TestLateAndUnverifiedBackups(t *testing.T) {
 		},
 		"backquotes in the destination": {
 			stage: stage(0, func(r *record) { r.Destination, r.Verified = "a` or `b", time.Time{} }),
-			ids:   unverified, has: []string{"verify --from URL`"},
+			ids:   unverified, has: []string{"verify --from $'a\\\\x60 or \\\\x60b'`"},
 		},
 	})
 }

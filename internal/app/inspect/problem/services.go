@@ -284,6 +284,9 @@ func addInstanceCause(p *Problem, c *census, cond condition, i *catalog.Instance
 	if output != "" && remedy == "remedy.service_checks" {
 		kind, args = kind+"_output", append(args, "output", output)
 	}
+	if i.Instance.Worker && remedy == "remedy.service_checks" {
+		remedy = "remedy.worker_checks"
+	}
 	p.Cause, p.Remedy = phrase.New(kind, args...), phrase.New(remedy, "service", p.Service, "instance", i.Instance.ID, "node", i.Instance.Node)
 }
 

@@ -65,7 +65,7 @@ func describeStuck(s rollout.Status, r rollout.Reader, start Start) Problem {
 		Key: []byte(s.Key), Start: start,
 		Problem: phrase.New("problem.config_stuck", "key", quote(s.Key), "reader", quote(r.String())),
 		Cause:   phrase.New("cause.config_behind"),
-		Remedy:  phrase.New("remedy.config_stuck", "key", termescape.ShellWord(s.Key)),
+		Remedy:  phrase.New("remedy.config_stuck", "key", termescape.ShellArgs(s.Key)),
 	}
 	if r.Step != 0 || s.Unreturned(r) {
 		p.Cause = phrase.New("cause.config_unreturned")
@@ -74,7 +74,7 @@ func describeStuck(s rollout.Status, r rollout.Reader, start Start) Problem {
 }
 
 func (e *evaluation) describeAbandoned(s rollout.Status) Problem {
-	key := termescape.ShellWord(s.Key)
+	key := termescape.ShellArgs(s.Key)
 	p := Problem{
 		Key: []byte(s.Key), Start: e.History.Written(configrecord.OfferKey(s.Key)),
 		Problem: phrase.New("problem.config_abandoned",
@@ -99,6 +99,6 @@ func (e *evaluation) describeRejected(s rollout.Status, rejecting []rollout.Read
 		Problem: phrase.New("problem.config_rejected",
 			"key", quote(s.Key), "rejecting", len(rejecting), "count", len(s.Readers)),
 		Cause:  phrase.New("cause.config_rejected", "reader", quote(first.String()), "reason", quote(first.Error)),
-		Remedy: phrase.New("remedy.config_rejected", "key", termescape.ShellWord(s.Key)),
+		Remedy: phrase.New("remedy.config_rejected", "key", termescape.ShellArgs(s.Key)),
 	}
 }

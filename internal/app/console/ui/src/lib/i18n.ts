@@ -44,7 +44,8 @@ export function say({ kind, args = {}, text }: Phrase) {
   const template = language.value === 'zh-CN' && (phrases as Record<string, string>)[kind]
   let sentence = template ? fill(template, { ...args, status: statusWord(args.status) }) : visible(text)
   for (const stamp of [args.time, args.until, args.reach]) {
-    if (Date.parse(stamp)) sentence = sentence.replace(stamp, time(stamp))
+    // An `until` may be a revision, which Date.parse would take for a year or a month.
+    if (/^\d{4}-\d\d-/.test(stamp)) sentence = sentence.replace(stamp, time(stamp))
   }
   return sentence
 }

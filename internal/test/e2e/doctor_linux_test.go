@@ -105,8 +105,10 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 				put(t, cl, fmt.Sprint("large/", i), strings.Repeat("x", 100_000))
 			}
 			return func(t *testing.T) {
+				sh := shellFor(t, m1)
+				compact := awaitAdvice(t, sh, "muster ctl compaction", "REVISION", "$revision")
 				r := must[*clientv3.DeleteResponse](t)(cl.Delete(within(t, waitTimeout), "large/", clientv3.WithPrefix()))
-				runProgram(t, nil, "", muster, "ctl", "--endpoints="+m1.Client, "compaction", fmt.Sprint(r.Header.Revision))
+				sh.Run(t, fmt.Sprintf("revision=%d; %s", r.Header.Revision, compact))
 			}
 		}, []string{"% of the quota of 2.0 MB", "Compact the history"}},
 		{"a wrong client URL", func(t *testing.T) func(*testing.T) {
@@ -134,6 +136,9 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 		awaitDoctorOutput(t, args, c.wants...)
 		heal(t)
 		awaitDoctorOutput(t, args, "All is well: 3 members are serving")
+		if kvs := get(t, cl, disputedKey).Kvs; len(kvs) != 1 || string(kvs[0].Value) != trueValue {
+			t.Errorf("the key is now %v", kvs)
+		}
 		if t.Failed() {
 			t.Fatalf("that was %s", c.name)
 		}

@@ -174,7 +174,7 @@ func TestARevokedAgentServesItsCopyUntilItGetsANewToken(t *testing.T) {
 	other := newEnrolledHost(t, "node-name: db-1\nnode-addr: 10.0.0.2\nservices: [{name: db, ports: {sql: 5432}}]\n")
 	other.run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent"))
 	h := newEnrolledHost(t, hostWithWeb+"node-name: web-1\nenroll-file: token\n")
-	h.write(t, "token", c.Token(t, "--for=agent", "--uses=5"))
+	h.write(t, "token", c.Token(t, "--for=agent", "--uses=5", "--services=web"))
 	h.run(t, nil)
 	awaitAddresses(t, h.dns, webName, "10.0.0.7")
 	awaitAddresses(t, h.dns, "db.svc.muster.internal", "10.0.0.2")
@@ -199,10 +199,11 @@ func TestARevokedAgentServesItsCopyUntilItGetsANewToken(t *testing.T) {
 			t.Errorf("the revoked agent wrote %s", listed)
 		}
 
-		h.write(t, "token", c.Token(t, "--for=agent", "--name=web-1"))
+		h.write(t, "token", string(read(t, c.AdvisedToken(t, h.control(t, "status")))))
 		resume()
 		awaitAddresses(t, h.dns, webName, address)
 		eventually(t, "the problem has ended", func() bool { return !strings.Contains(h.control(t, "status"), "was revoked") })
+		wantText(t, c.Ctl(t, "identity", "list", "--kind=agent"), "services=web")
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/paste"
 )
 
 // A managedCluster is a cluster that was set up with --init and enrollment tokens.
@@ -101,6 +102,23 @@ func (c *managedCluster) Ctl(t *testing.T, args ...string) string {
 		t.Fatalf("ctl %s: exit code %d\n%s%s", strings.Join(args, " "), r.code, r.stdout, r.stderr)
 	}
 	return r.stdout
+}
+
+// Shell returns a terminal of the administrator, with an empty working directory.
+func (c *managedCluster) Shell(t *testing.T) *paste.Shell {
+	t.Helper()
+	sh := paste.NewShell(t, muster)
+	sh.Home, sh.Env = c.Home, append(c.Environ(), "MUSTERCTL_PROFILE=default")
+	return sh
+}
+
+// AdvisedToken runs the `ctl token create` that advice prints, and returns the path of a file that
+// holds the token.
+func (c *managedCluster) AdvisedToken(t *testing.T, advice string, placeholders ...string) string {
+	t.Helper()
+	sh := c.Shell(t)
+	sh.Run(t, paste.Command(t, advice, "muster ctl token create", placeholders...)+" > token")
+	return filepath.Join(sh.Dir, "token")
 }
 
 // Token runs `ctl token create` with args, and returns the token.

@@ -20,16 +20,19 @@ import (
 	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/paste"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // failedStart runs a member that must refuse to start, and requires its error to contain want.
-func (c *managedCluster) failedStart(t *testing.T, env []string, m *Member, want string, args ...string) {
+// It returns the error.
+func (c *managedCluster) failedStart(t *testing.T, env []string, m *Member, want string, args ...string) string {
 	t.Helper()
 	r := runProgram(t, env, "", muster, c.serverArgs(m, slices.Concat(listenFlags(m), args)...)...)
 	if r.code == 0 || !strings.Contains(r.stderr, want) {
 		t.Fatalf("%s %v: exit code %d, want an error with %q:\n%s", m.Name, args, r.code, want, r.stderr)
 	}
+	return r.stderr
 }
 
 func requireMissing(t *testing.T, path string) {
@@ -143,11 +146,11 @@ func TestFounderThatLostItsDiskReturnsWithAToken(t *testing.T) {
 	eventually(t, "the admin profile to list all members", func() bool {
 		return len(must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints()) == 3
 	})
-	unnamed, named := c.TokenFile(t, "--for=member"), c.TokenFile(t, "--for=member", "--name=m0")
+	unnamed := c.TokenFile(t, "--for=member")
 	m.Kill()
 	os.RemoveAll(m.Dir)
 
-	c.failedStart(t, c.Environ(), m, "which answers", "--init="+m.Client)
+	named := c.AdvisedToken(t, c.failedStart(t, c.Environ(), m, "which answers", "--init="+m.Client))
 	c.failedStart(t, homeEnv(t.TempDir()), m, "connects to the peer port", "--init="+m.Client)
 	c.failedStart(t, nil, m, "--name m0", "--enroll-file="+unnamed)
 	taken := must[net.Listener](t)(net.Listen("tcp", m.Client))
@@ -218,7 +221,8 @@ func TestRestoredMembersStartWithTheirUsualCommands(t *testing.T) {
 	snapshot, token := filepath.Join(dir, "snapshot"), c.TokenFile(t, "--for=member")
 	c.Ctl(t, "put", "k", "v")
 	c.Ctl(t, "--endpoints", c.Members[0].URL(c.Members[0].Client), "snapshot", "save", snapshot)
-	ring := must[*keyring.Keyring](t)(keyring.Open(keyring.Dir(c.Members[0].Dir)))
+	sh := c.Shell(t)
+	sh.Run(t, "echo open sesame > passphrase; muster ctl pki export ca.age --passphrase-file passphrase")
 	var initial []string
 	for _, m := range c.Members {
 		m.Kill()
@@ -227,8 +231,9 @@ func TestRestoredMembersStartWithTheirUsualCommands(t *testing.T) {
 	}
 	usual := [][]string{{"--init=" + c.Members[0].Client}, {"--enroll-file=" + token}, nil}
 	for i, m := range c.Members {
-		c.Ctl(t, "snapshot", "restore", snapshot, "--data-dir", m.Dir, "--name", m.Name, "--initial-advertise-peer-urls", m.URL(m.Peer), "--initial-cluster", strings.Join(initial, ","))
-		must[*keyring.Keyring](t)(keyring.Install(keyring.Dir(m.Dir), ring.Export()))
+		restored := c.TryCtl(t, "snapshot", "restore", snapshot, "--data-dir", m.Dir, "--name", m.Name,
+			"--initial-advertise-peer-urls", m.URL(m.Peer), "--initial-cluster", strings.Join(initial, ","))
+		sh.Run(t, paste.Command(t, restored.stderr, "muster pki import", "FILE", "ca.age --passphrase-file passphrase"))
 		// The ports of a test are not adjacent.
 		c.Launch(t, m, append(usual[i], "--listen-client-urls="+m.URL(m.Client))...)
 	}
@@ -238,6 +243,7 @@ func TestRestoredMembersStartWithTheirUsualCommands(t *testing.T) {
 			t.Errorf("%s is not listed as before:\n%s", m.Name, out)
 		}
 	}
+	wantText(t, sh.Run(t, "muster ctl get k && muster ctl user list"), "k\nv\n", "root")
 	for _, m := range c.Members {
 		m.Kill()
 	}

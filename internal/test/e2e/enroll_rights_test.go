@@ -43,6 +43,10 @@ func TestANamedTokenChangesTheRightsOfAHost(t *testing.T) {
 	h.control(t, "drain", "--wait")
 	h.control(t, "drain", "--cancel")
 
+	reload(string(read(t, c.AdvisedToken(t, h.control(t, "status")))))
+	awaitRights("roles=app services=db,web")
+	awaitAddresses(t, h.dns, db, "10.0.0.7")
+
 	h.stop(t)
 	h.write(t, "token", token("--services=web,db", "--no-roles"))
 	h.run(t, nil)

@@ -11,7 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// The new member starts with exactly the settings that the command prints.
+// Doctor prints the command, and the new member starts with exactly the settings that this prints.
 func TestAMemberWithoutItsDiskIsReplacedByOneCommand(t *testing.T) {
 	t.Parallel()
 	// Disable the strict check, which would make the command wait until the members had been
@@ -24,8 +24,8 @@ func TestAMemberWithoutItsDiskIsReplacedByOneCommand(t *testing.T) {
 	if err := os.RemoveAll(lost.Dir); err != nil {
 		t.Fatal(err)
 	}
-	out := lost.Output
-	command := start(t, out, "", nil, muster, "ctl", "--endpoints="+c.Members[0].Client, "member", "replace", lost.Name)
+	sh := shellFor(t, c.Members[0])
+	command := sh.Start(t, awaitAdvice(t, sh, "muster ctl member replace"))
 	command.Await(t, waitTimeout, "Start the new member with these settings")
 	cluster := regexp.MustCompile(`ETCD_INITIAL_CLUSTER="(.*)"`).FindStringSubmatch(command.Log())
 	if cluster == nil || !strings.Contains(cluster[1], lost.Name+"=http://"+lost.Peer) {
@@ -39,4 +39,5 @@ func TestAMemberWithoutItsDiskIsReplacedByOneCommand(t *testing.T) {
 	if r := must[*clientv3.MemberListResponse](t)(cl.MemberList(within(t, waitTimeout))); len(r.Members) != 3 || slices.ContainsFunc(r.Members, func(m *pb.Member) bool { return m.IsLearner }) {
 		t.Errorf("the members are %v", r.Members)
 	}
+	wantText(t, shellFor(t, lost).Run(t, "muster ctl get k"), "k\nv\n")
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/core/watch"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 )
 
 // InProcess lets a component that runs inside a member reach that member without a network. It
@@ -46,7 +47,10 @@ func (p InProcess) Stand(ctx context.Context) context.Context { return p.rpc.Str
 
 // Lasting returns a context for a long-running request. Calls made with that context keep the
 // caller's identity after users or roles change. See [v3rpc.Server.LongLivedContext].
-func (p InProcess) Lasting(ctx context.Context) context.Context { return p.rpc.LongLivedContext(ctx) }
+// Recipes may combine the writes of such requests if they have the same caller.
+func (p InProcess) Lasting(ctx context.Context) context.Context {
+	return clientinfo.WithCaller(p.rpc.LongLivedContext(ctx), access.From(ctx))
+}
 
 // Streams returns what a mounted gRPC stream needs to serve its caller from memory.
 func (p InProcess) Streams() v3rpc.Streams { return p.rpc.Streams() }

@@ -44,8 +44,9 @@ type Config struct {
 type API struct {
 	cfg Config
 	// topics caches Topic values. Requests that publish to the same topic then share one value and
-	// take turns, instead of competing in the store.
-	topics *lru.Cache[topicKey, *topic.Topic]
+	// do not compete in the store. It combines only those of one caller; see clientinfo.WithCaller.
+	topics    *lru.Cache[topicKey, *topic.Topic]
+	producers *producers
 	// dueSearches lets the claims of a queue, by its name, share their searches for due items.
 	dueSearches *lru.Cache[string, *holding.DueSearch]
 	joins       *fairshare.Gate // limits how many consumers join a queue at once; see call.join
@@ -64,6 +65,7 @@ func New(ctx context.Context, cfg Config) *API {
 	a := &API{cfg: cfg, server: ctx, joins: fairshare.NewGate(joinsAtOnce), waiters: fairshare.NewUserGate(waitersAtOnce)}
 	a.topics, _ = lru.New[topicKey, *topic.Topic](256) // fails only for a size below 1
 	a.dueSearches, _ = lru.New[string, *holding.DueSearch](256)
+	a.producers = newProducers(cfg.Client)
 	a.life, a.stop = context.WithCancel(ctx)
 	return a
 }
@@ -76,6 +78,7 @@ func (a *API) Close() {
 	a.stop()
 	a.entering.Unlock()
 	chanutil.WaitAtMost(closeTimeout, a.requests.Wait)
+	a.producers.clear()
 }
 
 // Mount passes the API's paths to handle, as patterns of [http.ServeMux].

@@ -12,6 +12,7 @@
 //
 //   - All state is in the store, so any server can renew or end a hold that another one granted.
 //   - Every call to the store carries the request's context, and with it the caller's permissions.
+//     Concurrent publications or puts share a call only if they have the same caller.
 //   - A request that fails or is abandoned revokes its lease. When a server stops, granted holds
 //     remain until their leases expire.
 //   - A grant, a renewal or a holder's heartbeat is sent only if the lease outlasts the time that

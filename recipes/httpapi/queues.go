@@ -35,7 +35,7 @@ type queueStats struct {
 }
 
 func (c *call) queue() *queue.Queue {
-	opts := []queue.Option{queue.WithMaxDepth(int(c.numbers[maxDepth]))}
+	var opts []queue.Option
 	// If the request has no max_attempts parameter, a nack uses the limit that was set when the
 	// item was claimed.
 	if c.query.Has(maxAttempts.name) {
@@ -76,7 +76,7 @@ func (c *call) waitingSeconds(ctx context.Context, s queue.Stats) *float64 {
 }
 
 func (c *call) put(ctx context.Context) error {
-	ids, err := c.queue().Put(ctx, queue.Message{
+	ids, err := c.producers.get(ctx, c.name, int(c.numbers[maxDepth])).Put(ctx, queue.Message{
 		Value: c.body, Priority: int8(c.numbers[priority]), Delay: c.duration(delay), DedupID: c.query.Get(dedupID.name),
 	})
 	if err != nil {

@@ -36,6 +36,7 @@ type merger struct {
 }
 
 type merged struct {
+	caller any // see clientinfo.Caller
 	txns   []sdk.Txn
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -47,10 +48,11 @@ type merged struct {
 
 // txn runs t as Client.Txn does.
 func (m *merger) txn(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
-	if ctx.Err() != nil || !clientinfo.Allowed(ctx, m.client.Conn()) {
+	caller, known := clientinfo.Caller(ctx, m.client.Conn())
+	if ctx.Err() != nil || !known {
 		return m.client.Txn(ctx, t)
 	}
-	b, i := m.add(ctx, t)
+	b, i := m.add(ctx, caller, t)
 	if i == 0 {
 		runtime.Gosched() // let other runnable goroutines add their transactions
 		if m.seal(b) == 1 {
@@ -88,11 +90,11 @@ func (q *Queue) settleMerged(ctx context.Context, t sdk.Txn) (r sdk.TxnResult, d
 }
 
 // add appends t to the open request, and returns that request and t's position in it.
-func (m *merger) add(ctx context.Context, t sdk.Txn) (*merged, int) {
+func (m *merger) add(ctx context.Context, caller any, t sdk.Txn) (*merged, int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.open == nil || len(m.open.txns) == mergeLen {
-		m.open = &merged{}
+	if m.open == nil || len(m.open.txns) == mergeLen || m.open.caller != caller {
+		m.open = &merged{caller: caller}
 	}
 	b := m.open
 	if len(b.txns) == 1 {

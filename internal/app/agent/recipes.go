@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 
+	"github.com/musterhq/muster/internal/app/agent/authcache"
 	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/recipes/httpapi"
 )
@@ -25,7 +26,7 @@ func (*recipesPart) start(ctx context.Context, a *agent) error {
 		}
 		return members.WaitingTime(ctx, token, queue)
 	})
-	api := httpapi.New(timed, httpapi.Config{Client: a.callers.Client})
+	api := httpapi.New(timed, httpapi.Config{Client: a.callers.Client, Lasting: authcache.Combinable})
 	// Register the shutdown step only after all parts have started, so that it follows the HTTP
 	// server's step. Shutdown steps run in reverse order, so the API stops before the connections
 	// close.

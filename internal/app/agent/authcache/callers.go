@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/client/connect"
 	"github.com/musterhq/muster/internal/identity/signin"
 	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -91,6 +92,20 @@ type callerKey struct{}
 func CallerOf(ctx context.Context) *Caller {
 	cl, _ := ctx.Value(callerKey{}).(*Caller)
 	return cl
+}
+
+// Combinable returns a request's context with which recipes may combine its writes with those of
+// other requests that have the same credentials.
+func Combinable(ctx context.Context) context.Context {
+	cl := CallerOf(ctx)
+	if cl == nil {
+		return ctx
+	}
+	type credentials struct {
+		name, token string
+		password    digest
+	}
+	return clientinfo.WithCaller(ctx, credentials{cl.Name, cl.Token, cl.key})
 }
 
 // A DefaultUser is the user for HTTP requests without credentials. The zero value means none.

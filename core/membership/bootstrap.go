@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/musterhq/muster/internal/base/termescape"
 )
 
 // InitialMembers derives the initial members, their IDs and the cluster ID from --initial-cluster
@@ -50,13 +52,13 @@ func ReplacementHint(members []Member, id uint64, name string) string {
 			others = append(others, m.ClientURLs...)
 		}
 	}
-	ctl, flags := "muster ctl", " --peer-urls="+strings.Join(self.PeerURLs, ",")
+	ctl, flags := "muster ctl", "--peer-urls="+termescape.ShellWord(strings.Join(self.PeerURLs, ","))
 	if len(others) > 0 {
-		ctl += " --endpoints=" + strings.Join(others, ",")
+		ctl += " --endpoints=" + termescape.ShellWord(strings.Join(others, ","))
 	}
 	if self.IsLearner {
 		flags += " --learner"
 	}
-	return fmt.Sprintf("to replace the member, run `%s member remove %s`, then `%s member add %s%s`, and start it with an empty --data-dir and --initial-cluster-state=existing",
-		ctl, FormatID(id), ctl, name, flags)
+	return fmt.Sprintf("to replace the member, run `%s member remove %s`, then `%s member add %s`, and start it with an empty --data-dir and --initial-cluster-state=existing",
+		ctl, FormatID(id), ctl, termescape.WithFlags(termescape.ShellArgs(name), flags))
 }

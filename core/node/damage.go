@@ -32,9 +32,9 @@ func (c *Config) withRunbook(err error) error {
 		return err
 	}
 	return fmt.Errorf("%w; if the other members have a quorum, replace this one: %s; "+
-		"otherwise find the newest readable data: stop all members, and run "+
-		"'muster ctl cluster recover --data-dir %s --rescue --name %s --dry-run' or its equivalent on each; see %s",
-		err, c.replacement(), termescape.ShellWord(c.Dir), termescape.ShellWord(c.Name), Runbook)
+		"otherwise find the newest readable data: stop all members, and run %s or its equivalent on each; see %s",
+		err, c.replacement(), termescape.Command("muster ctl cluster recover --data-dir %s --rescue --name %s --dry-run",
+			termescape.ShellWord(c.Dir), termescape.ShellWord(c.Name)), Runbook)
 }
 
 // replacement returns the steps that give this member the data of the others.
@@ -45,8 +45,8 @@ func (c *Config) replacement() string {
 		return steps + "and start it again"
 	case c.NeedsToken:
 		return steps + "and start it without --init, and with MUSTER_ENROLL_TOKEN set to a token from " +
-			"'muster ctl token create --for member --name " + termescape.ShellWord(c.Name) + "'"
+			termescape.Command("muster ctl token create --for member --name %s", termescape.ShellWord(c.Name))
 	}
-	return steps + "run 'muster ctl member replace " + termescape.ShellWord(c.Name) + "', " +
-		"and start it with the settings that this prints"
+	return steps + "run " + termescape.Command("muster ctl member replace %s", termescape.ShellArgs(c.Name)) +
+		", and start it with the settings that this prints"
 }

@@ -216,7 +216,8 @@ func (m *Member) logFlagMismatches(cfg *Config, stored, unknown []string) {
 	own := cfg.InitialCluster[cfg.Name]
 	if len(m.movedTo) > 0 && !m.alone {
 		cfg.Logger.Warn("this member's peer URLs differ from those registered in the cluster", "from", stored, "to", own,
-			"remedy", fmt.Sprintf("muster ctl member update %s --peer-urls=%s", formatID(m.ID), strings.Join(own, ",")))
+			"remedy", fmt.Sprintf("muster ctl member update %s --peer-urls=%s",
+				formatID(m.ID), termescape.ShellWord(strings.Join(own, ","))))
 	}
 	// All members share one --join list, which may name members that have not joined yet.
 	unknown = slices.DeleteFunc(slices.Clone(unknown), func(u string) bool { return slices.Contains(cfg.JoinPeers, u) })

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
@@ -84,8 +85,10 @@ func (s *Server) checkNoSurvivors(ctx context.Context) error {
 		return ctx.Err()
 	}
 	return fmt.Errorf("--init: this address belongs or belonged to a member of a running cluster (%s), but %s holds no data: if that is the wrong directory, set --data-dir; "+
-		"if the data is lost, run 'muster ctl token create --for member --name %s' and start with --enroll-file instead of --init; "+
-		"to create a new cluster, first stop the old members, or remove this member from them and set --admin-profile to another name", evidence, s.cfg.DataDir, s.cfg.Name)
+		"if the data is lost, run %s and start with --enroll-file instead of --init; "+
+		"to create a new cluster, first stop the old members, or remove this member from them and set --admin-profile to another name",
+		evidence, s.cfg.DataDir,
+		termescape.Command("muster ctl token create --for member --name %s", termescape.ShellWord(s.cfg.Name)))
 }
 
 // awaitPeer describes the first machine that begins a TLS handshake on a peer listener within

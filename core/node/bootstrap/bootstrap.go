@@ -36,6 +36,7 @@ import (
 	"github.com/musterhq/muster/core/node/snapshot"
 	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/base/termescape"
 )
 
 // GracePeriod is how long a member waits before its first election, after it has bootstrapped a
@@ -173,9 +174,11 @@ func checkNoSuccessor(cfg *join.Config, infos []join.Info) error {
 	isSelf := func(m membership.Member) bool { return slices.Contains(m.PeerURLs, own[0]) }
 	for _, info := range infos {
 		if info.Restored && !slices.ContainsFunc(info.Members, isSelf) {
+			urls := "--peer-urls=" + termescape.ShellWord(strings.Join(own, ","))
+			add := termescape.Command("muster ctl member add %s", termescape.WithFlags(termescape.ShellArgs(cfg.Name), urls))
 			return fmt.Errorf("the peer at %s belongs to a restored or recovered cluster: to join it, run "+
-				"'muster ctl member add %s --peer-urls=%s', and start this member with the settings that this prints; "+
-				"to create an empty cluster instead, stop that peer first", info.At, cfg.Name, strings.Join(own, ","))
+				"%s, and start this member with the settings that this prints; "+
+				"to create an empty cluster instead, stop that peer first", info.At, add)
 		}
 	}
 	return nil

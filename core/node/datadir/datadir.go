@@ -41,7 +41,8 @@ var ErrUnfinished = errors.New("the data directory is not ready for use")
 func CheckFinished(fs vfs.FS, dir string) error {
 	if Recovering(fs, dir) {
 		return fmt.Errorf("%[1]s: %[2]w, because its recovery is unfinished: keep the directory, which holds all of the member's data, "+
-			"and run 'muster ctl cluster recover --data-dir %[3]s' again", dir, ErrUnfinished, termescape.ShellWord(dir))
+			"and run %[3]s again", dir, ErrUnfinished,
+			termescape.Command("muster ctl cluster recover --data-dir %s", termescape.ShellWord(dir)))
 	}
 	if _, err := fs.Stat(filepath.Join(dir, Restoring)); err == nil {
 		return fmt.Errorf("%s: %w, because it holds an interrupted restore or import: run that command again", dir, ErrUnfinished)

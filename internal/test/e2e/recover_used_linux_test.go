@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/paste"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
@@ -60,19 +61,30 @@ func TestUsedClusterIsRecovered(t *testing.T) {
 	})
 }
 
-// Release 0.4.0 saved the state and marked the directory, and then failed on the saved logins.
 func TestRecoveryThatAnEarlierReleaseLeftUnfinishedIsFinished(t *testing.T) {
 	t.Parallel()
+	finishRecovery(t, func(m1 *cluster.Host, _ string) { m1.Configure("MUSTER_FORCE_NEW_CLUSTER=true") })
+}
+
+func TestAnUnfinishedRecoveryIsFinishedAsAdvised(t *testing.T) {
+	t.Parallel()
+	finishRecovery(t, func(m1 *cluster.Host, advised string) { m1.Run(advised) })
+}
+
+// finishRecovery lets finish repair what release 0.4.0 left: it saved the state and marked the
+// directory, and then failed on the saved logins.
+func finishRecovery(t *testing.T, finish func(m1 *cluster.Host, advised string)) {
 	const marker = `{"ID":1,"Name":"m1","PeerURLs":["https://10.0.0.1:2380"],"Term":2,"Index":9,"Revision":5,` +
 		`"LastHeard":"2026-12-01T00:00:00Z","Others":[{"ID":2,"Name":"m2"},{"ID":3,"Name":"m3"}]}`
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		p.Host("laptop").Run("muster ctl snapshot save /mnt/state.db")
 		m1 := loseQuorum(t, p)
 		m1.Run("cd " + cluster.DataDir + "; test -e logins; cp /mnt/state.db before-recovery.db; echo '" + marker + "' > restoring")
-		if _, err := m1.Try("muster server --data-dir " + cluster.DataDir); err == nil || !strings.Contains(err.Error(), recoverCommand) {
-			t.Errorf("the member does not say how to finish the recovery: %v", err)
+		_, err := m1.Try("muster server --data-dir " + cluster.DataDir)
+		if err == nil {
+			t.Fatal("the member starts")
 		}
-		m1.Configure("MUSTER_FORCE_NEW_CLUSTER=true")
+		finish(m1, paste.Command(t, err.Error(), recoverCommand))
 		m1.Start()
 		p.Host("laptop").Await(`[ "$(muster ctl get greeting --print-value-only)" = hello ]`)
 		p.AwaitService()

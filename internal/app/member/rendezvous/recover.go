@@ -201,8 +201,8 @@ func (m *meeting) complete(fresh string) error {
 	}
 	own, err := keyring.Open(keyring.Dir(m.cfg.DataDir))
 	if err != nil || keyring.Compare(new(own.Trust()), trust) == keyring.Unrelated {
-		return fmt.Errorf("this member lacks the CA keys for %s: run 'muster ctl pki import FILE --data-dir %s'",
-			fresh, termescape.ShellWord(fresh))
+		return fmt.Errorf("this member lacks the CA keys for %s: run %s",
+			fresh, termescape.Command("muster ctl pki import FILE --data-dir %s", termescape.ShellWord(fresh)))
 	}
 	_, err = keyring.Install(keyring.Dir(fresh), own.Export())
 	return err

@@ -306,10 +306,12 @@ func TestTheRemedyOmitsTheRightsOfARevokedToken(t *testing.T) {
 func TestTheRemedyRepeatsTheRightsOfANamedToken(t *testing.T) {
 	for want, g := range map[string]enroll.Grant{
 		`--name a --services default/web --no-roles'`: {Kind: enroll.Agent, Rights: enroll.Rights{Services: []string{"default/web"}}},
-		"--name a --services 'a/*,b/c' --role r`":     {Kind: enroll.Agent, Rights: enroll.Rights{Services: []string{"a/*", "b/c"}, Roles: []string{"r"}}},
-		`--for client --name a --role r,root'`:        {Kind: enroll.Client, Rights: enroll.Rights{Roles: []string{"r", auth.Root}}},
-		`--for link --name a --role r'`:               {Kind: enroll.Link, Rights: enroll.Rights{Roles: []string{"r"}}},
-		`--for member --name a'`:                      {Kind: enroll.Member},
+		"--name a --services 'a/*,b/c' --role r`": {
+			Kind: enroll.Agent, Rights: enroll.Rights{Services: []string{"a/*", "b/c"}, Roles: []string{"r"}},
+		},
+		`--for client --name a --role r,root'`: {Kind: enroll.Client, Rights: enroll.Rights{Roles: []string{"r", auth.Root}}},
+		`--for link --name a --role r'`:        {Kind: enroll.Link, Rights: enroll.Rights{Roles: []string{"r"}}},
+		`--for member --name a'`:               {Kind: enroll.Member},
 	} {
 		c := newCluster(t)
 		g.Name = "a"

@@ -59,6 +59,7 @@ func ReplacementHint(members []Member, id uint64, name string) string {
 	if self.IsLearner {
 		flags += " --learner"
 	}
-	return fmt.Sprintf("to replace the member, run `%s member remove %s`, then `%s member add %s`, and start it with an empty --data-dir and --initial-cluster-state=existing",
+	return fmt.Sprintf("to replace the member, run `%s member remove %s`, then `%s member add %s`, "+
+		"and start it with an empty --data-dir and --initial-cluster-state=existing",
 		ctl, FormatID(id), ctl, termescape.WithFlags(termescape.ShellArgs(name), flags))
 }

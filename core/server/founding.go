@@ -86,7 +86,8 @@ func (s *Server) checkNoSurvivors(ctx context.Context) error {
 	}
 	return fmt.Errorf("--init: this address belongs or belonged to a member of a running cluster (%s), but %s holds no data: if that is the wrong directory, set --data-dir; "+
 		"if the data is lost, run %s and start with --enroll-file instead of --init; "+
-		"to create a new cluster, first stop the old members, or remove this member from them and set --admin-profile to another name",
+		"to create a new cluster, first stop the old members, "+
+		"or remove this member from them and set --admin-profile to another name",
 		evidence, s.cfg.DataDir,
 		termescape.Command("muster ctl token create --for member --name %s", termescape.ShellWord(s.cfg.Name)))
 }

@@ -175,7 +175,8 @@ func checkNoSuccessor(cfg *join.Config, infos []join.Info) error {
 	for _, info := range infos {
 		if info.Restored && !slices.ContainsFunc(info.Members, isSelf) {
 			urls := "--peer-urls=" + termescape.ShellWord(strings.Join(own, ","))
-			add := termescape.Command("muster ctl member add %s", termescape.WithFlags(termescape.ShellArgs(cfg.Name), urls))
+			args := termescape.WithFlags(termescape.ShellArgs(cfg.Name), urls)
+			add := termescape.Command("muster ctl member add %s", args)
 			return fmt.Errorf("the peer at %s belongs to a restored or recovered cluster: to join it, run "+
 				"%s, and start this member with the settings that this prints; "+
 				"to create an empty cluster instead, stop that peer first", info.At, add)

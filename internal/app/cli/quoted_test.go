@@ -76,7 +76,8 @@ func findCommands(root *cobra.Command, text string) (commands []string) {
 	for _, match := range quotedCommand.FindAllStringSubmatch(text, -1) {
 		command := strings.Join(strings.Fields(match[1]+match[2]), " ")
 		first, _, _ := strings.Cut(command, " ")
-		if group := child(child(root, "ctl"), first); group != nil && group.HasSubCommands() && child(root, first) == nil {
+		group := child(child(root, "ctl"), first)
+		if group != nil && group.HasSubCommands() && child(root, first) == nil {
 			command = "muster ctl " + command
 		}
 		if strings.HasPrefix(command, "muster ") {

@@ -11,7 +11,8 @@ import (
 func TestAShellReadsBackEveryName(t *testing.T) {
 	bash := prereq.Program(t, "bash")
 	for _, name := range []string{
-		"", "a b", "it's", `"$HOME"`, "a`id`", "shop/*", "~", "{a,b}", "a\n'\\", "\xff", "[::1]:2379", "#", "a;b", "队列",
+		"", "a b", "it's", `"$HOME"`, "a`id`", "shop/*", "~", "{a,b}", "a\n'\\", "\xff",
+		"[::1]:2379", "#", "a;b", "队列",
 	} {
 		word := ShellWord(name)
 		got, err := exec.Command(bash, "-c", "printf '<%s>' "+word).Output()

@@ -65,8 +65,10 @@ func (s *state) renewed(a exchange.Result, moves []string) (*state, error) {
 	if !own && !moved && !s.leadsTo(0, a.Endpoints) {
 		// A copy's certificate is as good as the original's, but nothing else may be taken from it.
 		if a.Generation != s.Generation || !slices.EqualFunc(a.CAs, s.CAs, slices.Equal) {
-			return nil, fmt.Errorf("%s belongs to a restored copy with other CAs: if that has replaced the cluster, run %s",
-				a.Address, termescape.Command("muster ctl --endpoints %s profile renew", termescape.ShellWord(a.Address)))
+			return nil, fmt.Errorf("%s belongs to a restored copy with other CAs: "+
+				"if that has replaced the cluster, run %s",
+				a.Address,
+				termescape.Command("muster ctl --endpoints %s profile renew", termescape.ShellWord(a.Address)))
 		}
 		a.Cluster, a.Endpoints, a.Rights = s.Cluster, nil, s.Rights
 		return s.with(&a, s.key)

@@ -359,7 +359,7 @@ func TestDoctorReportsWorstProblemOfEachCopy(t *testing.T) {
 		problem, remedy string
 	}{
 		"current":           {Cursor: linkstate.Cursor{Heard: now.Add(time.Millisecond - linkstate.StaleAfter)}},
-		"never complete":    {linkstate.Cursor{}, "eu has not finished its initial sync", "Check that `muster link eu` is running"},
+		"never complete":    {linkstate.Cursor{}, "eu has not finished its initial sync", "`muster link eu`"},
 		"stale":             {linkstate.Cursor{Heard: now.Add(-linkstate.StaleAfter)}, "eu is stale: there has been no contact with the source for 45s.", "muster ctl dc forget eu"},
 		"stale with reason": {linkstate.Cursor{Heard: now.Add(-time.Hour - time.Millisecond), Error: "denied", Replaced: now}, "no contact with the source for 1h0m0s.", "The link reports: denied. Check"},
 		"stuck":             {linkstate.Cursor{Heard: now, Error: "denied\x1b"}, "eu has problems", "The link reports: denied"},

@@ -128,7 +128,8 @@ func (a dcAccount) describeRole(perms []*authpb.Permission) string {
 		}
 		fmt.Fprintf(&b, "Role %s may %s %s", a.name, verb, keys)
 		if !isPrefix || !slices.Contains(a.read, key) && !slices.Contains(a.write, key) {
-			fmt.Fprintf(&b, ", from an earlier grant. To remove it for all links with this role, run\n  muster ctl role revoke-permission %s", args)
+			fmt.Fprintf(&b, ", from an earlier grant. To remove it for all links with this role, run\n"+
+				"  muster ctl role revoke-permission %s", args)
 		}
 		b.WriteByte('\n')
 	}

@@ -22,7 +22,8 @@ func (e *evaluation) checkQueues() {
 			oldest, reason := q.Sample()
 			p := Problem{
 				Queue: []byte(q.Name), Start: oldest, Problem: phrase.New("problem.dead_letters", "queue", quote(q.Name), "count", q.Dead),
-				Cause: phrase.New("cause.dead_letters"), Remedy: phrase.New("remedy.dead_letters", "queue", termescape.ShellArgs(q.Name)),
+				Cause:  phrase.New("cause.dead_letters"),
+				Remedy: phrase.New("remedy.dead_letters", "queue", termescape.ShellArgs(q.Name)),
 			}
 			if reason != "" {
 				p.Cause = phrase.New("cause.dead_letters_reason", "reason", quote(reason))

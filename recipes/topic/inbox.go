@@ -112,16 +112,17 @@ func (t *Topic) submit(ctx context.Context, e entry) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	id, since := fmt.Sprintf("%013x-%016x", t.seen, rand.Uint64()), t.seen
+	s := submission{id: fmt.Sprintf("%013x-%016x", t.seen, rand.Uint64()), lease: lease, since: t.seen, hasTurn: true}
 	r, err := t.client.Txn(ctx, sdk.Txn{Then: []sdk.Op{
-		sdk.OpPut(t.inbox()+id, value, sdk.WithLease(lease)),
+		sdk.OpPut(t.inbox()+s.id, value, sdk.WithLease(lease)),
 		sdk.OpGet(t.inbox(), sdk.WithPrefix(), sdk.WithCountOnly()),
 	}})
 	switch {
 	case err == nil:
 		var seq int64
-		since, t.seen = r.Header.Revision, r.Header.Revision
-		if seq, err = t.awaitReceipt(ctx, id, r.Results[1].Get.Count); seq > 0 {
+		entries := r.Results[1].Get.Count
+		s.since, s.hasTurn, t.seen = r.Header.Revision, entries == 1, r.Header.Revision
+		if seq, err = t.awaitReceipt(ctx, s.id, entries); seq > 0 {
 			return seq, nil
 		}
 	case errors.Is(err, sdk.ErrLeaseNotFound):
@@ -132,7 +133,7 @@ func (t *Topic) submit(ctx context.Context, e entry) (int64, error) {
 	case !errors.Is(err, sdk.ErrUnknownOutcome):
 		return 0, err
 	}
-	if seq, err := t.resolveEntry(ctx, id, lease, since); seq > 0 || err != nil {
+	if seq, err := t.resolve(ctx, s); seq > 0 || err != nil {
 		return seq, err
 	}
 	if err == nil || sdk.IsTransient(err) || errors.Is(err, context.DeadlineExceeded) {
@@ -141,13 +142,21 @@ func (t *Topic) submit(ctx context.Context, e entry) (int64, error) {
 	return 0, err
 }
 
-// resolveEntry withdraws an entry that has no receipt yet. Its results are those of submit.
-func (t *Topic) resolveEntry(ctx context.Context, id string, lease, since int64) (int64, error) {
-	seq, err := t.withdraw(ctx, id, lease, since)
+// A submission is an entry that another publisher or a member may append to the log.
+type submission struct {
+	id    string
+	lease int64 // the lease of the entry and its receipt
+	since int64 // a revision before that of the receipt
+	// hasTurn is set if other publishers may be waiting for this one to move their entries.
+	hasTurn bool
+}
+
+// resolve withdraws a submission that has no receipt yet. Its results are those of submit.
+func (t *Topic) resolve(ctx context.Context, s submission) (int64, error) {
+	seq, err := t.withdraw(ctx, s)
 	if err != nil {
 		err = fmt.Errorf("%w: %w", sdk.ErrUnknownOutcome, errors.Join(context.Cause(ctx), err))
-		resolve := func(ctx context.Context) (int64, error) { return t.resolveEntry(ctx, id, lease, since) }
-		return 0, &unresolved{err, resolve}
+		return 0, &unresolved{err, func(ctx context.Context) (int64, error) { return t.resolve(ctx, s) }}
 	}
 	if seq > 0 {
 		return seq, nil
@@ -205,41 +214,53 @@ func (t *Topic) awaitReceipt(ctx context.Context, id string, entries int64) (seq
 	}
 }
 
-// withdraw ensures that the entry with the given ID is not published from now on. If the entry was
-// already published after the revision given as since, withdraw returns the sequence number of the
-// entry's last message.
-func (t *Topic) withdraw(ctx context.Context, id string, lease, since int64) (int64, error) {
+// withdraw ensures that s is not published from now on. If it was already published, withdraw returns
+// the sequence number of its last message.
+func (t *Topic) withdraw(ctx context.Context, s submission) (int64, error) {
 	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
 	ctx, cancel = context.WithTimeout(ctx, withdrawTime)
 	defer cancel()
 	// Revoking the lease deletes the entry, and makes any request that is still in flight fail.
 	t.lease = 0
-	_, err := outcome.Retry(ctx, func() (struct{}, error) { return struct{}{}, t.client.Revoke(ctx, lease) })
+	_, err := outcome.Retry(ctx, func() (struct{}, error) { return struct{}{}, t.client.Revoke(ctx, s.lease) })
 	if err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) {
 		return 0, err
 	}
+
 	// Write a final value to the entry's receipt key. The watch below reads the changes of that
 	// key, and stops when it reaches this value.
-	if lease, err = t.entryLease(ctx); err != nil {
+	lease, err := t.entryLease(ctx)
+	if err != nil {
 		return 0, err
 	}
 	defer func() {
 		t.lease = 0
 		_ = t.client.Revoke(ctx, lease) // on failure, the lease expires
 	}()
-	end := sdk.OpPut(t.receipt(id), []byte(withdrawn), sdk.WithLease(lease))
-	if _, _, err := outcome.WaitTxn(ctx, t.client, sdk.Txn{Then: []sdk.Op{end}}); err != nil {
+	r, _, err := outcome.WaitTxn(ctx, t.client, sdk.Txn{Then: []sdk.Op{
+		sdk.OpPut(t.receipt(s.id), []byte(withdrawn), sdk.WithLease(lease)),
+		sdk.OpGet(t.inbox(), sdk.WithPrefix(), sdk.WithLimit(1)),
+	}})
+	if err != nil {
 		return 0, err
 	}
-	for b, err := range t.client.Watch(ctx, t.receipt(id), sdk.WithRev(since+1), sdk.WithFilterDelete()) {
+
+	successor := r.Results[1].Get.KVs
+	for b, err := range t.client.Watch(ctx, t.receipt(s.id), sdk.WithRev(s.since+1), sdk.WithFilterDelete()) {
 		if err != nil {
 			return 0, err
 		}
 		for _, e := range b.Events {
-			if seq, err := strconv.ParseInt(string(e.KV.Value), 10, 64); err == nil || string(e.KV.Value) == withdrawn {
-				return seq, nil
+			seq, err := strconv.ParseInt(string(e.KV.Value), 10, 64)
+			if err != nil && string(e.KV.Value) != withdrawn {
+				s.hasTurn = true
+				continue
 			}
+			if s.hasTurn && len(successor) > 0 {
+				t.finish(ctx, nil, successor)
+			}
+			return seq, nil
 		}
 	}
 	return 0, context.Cause(ctx)

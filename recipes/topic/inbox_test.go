@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -104,6 +105,24 @@ func TestAPublicationInTheInbox(t *testing.T) {
 		_, err := r.mine.Publish(r.Context(), []byte("a"))
 		r.is(err, sdk.ErrPermissionDenied)
 		r.equal(r.count("t/"), int64(1))
+	})
+}
+
+func TestCanceledPublisherPassesItsTurnOn(t *testing.T) {
+	run(t, "at once", func(r *rig) {
+		r.abandon("unreadable")
+		r.At("Txn", recipetest.After(recipetest.Pass, func() { r.remove("t/inbox/") }))
+		r.At(sequencing, delayed(recipetest.LoseRequest))
+		first := begin(r.Context(), r.mine, "a")
+		synctest.Wait()
+		second, began := begin(r.Context(), r.other, "b"), time.Now()
+		synctest.Wait()
+		r.equal(r.count("t/inbox/"), int64(2))
+
+		first.cancel()
+		r.equal(results(first, second), "canceled 1")
+		r.equal(time.Since(began), time.Duration(0))
+		pass(time.Second)
 	})
 }
 

@@ -115,7 +115,7 @@ func (f *failover) openStream(
 		}
 	case musterpb.Registry_Follow_FullMethodName, musterpb.Presence_Hold_FullMethodName:
 		d.silence = pulse.Overdue // the member sends heartbeats on or beside these streams
-	case musterpb.Queue_Dispatch_FullMethodName:
+	case musterpb.Queue_Dispatch_FullMethodName, musterpb.Publisher_Publish_FullMethodName:
 		d.mayIdle = true
 	default:
 		return m.cc.NewStream(ctx, desc, method, opts...)

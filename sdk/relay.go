@@ -43,7 +43,7 @@ func (r relay) Invoke(ctx context.Context, method string, args, reply any, opts 
 		defer cancel()
 	}
 	last := tryNext // the outcome of the last attempt that was sent
-	err := r.eachMember(connecting, func(m *member) (verdict, error) {
+	err := r.eachMember(connecting, opts, func(m *member) (verdict, error) {
 		call, err := r.prepare(ctx, connecting, m)
 		if err != nil {
 			return tryNext, err
@@ -74,7 +74,7 @@ func (r relay) Invoke(ctx context.Context, method string, args, reply any, opts 
 }
 
 func (r relay) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (opened grpc.ClientStream, err error) {
-	err = r.eachMember(ctx, func(m *member) (verdict, error) {
+	err = r.eachMember(ctx, opts, func(m *member) (verdict, error) {
 		call, err := r.prepare(ctx, ctx, m)
 		if err != nil {
 			return tryNext, err
@@ -147,9 +147,13 @@ func unavailable(ctx context.Context, m *member, err error) error {
 }
 
 // eachMember calls try until a member accepts the call or all members have been tried.
-func (r relay) eachMember(ctx context.Context, try func(*member) (verdict, error)) error {
+func (r relay) eachMember(ctx context.Context, opts []grpc.CallOption, try func(*member) (verdict, error)) error {
 	for attempt := 1; ; attempt++ {
-		m, err := r.f.pick(ctx)
+		var err error
+		m := r.f.pickByAffinity(ctx, opts)
+		if m == nil {
+			m, err = r.f.pick(ctx)
+		}
 		if errors.Is(err, ErrClosed) {
 			return status.Error(codes.Unavailable, err.Error())
 		}

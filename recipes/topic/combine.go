@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/client/dispatch"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
@@ -31,10 +32,11 @@ const (
 
 // A call is one call of Publish.
 type call struct {
-	ctx    context.Context
-	values [][]byte
-	size   int64
-	caller any // calls may be combined only if their callers are equal
+	ctx     context.Context
+	values  [][]byte
+	size    int64
+	caller  any               // calls may be combined only if their callers are equal
+	receipt *dispatch.Receipt // set if a member makes the call for a client
 
 	state callState     // guarded by Topic.mu
 	done  chan struct{} // closed when seq and err are set
@@ -122,6 +124,7 @@ func (t *Topic) takeGroup() []*call {
 // empty, it returns nil, and the caller is no longer the writer.
 func (t *Topic) takeGroupLocked() (group []*call) {
 	var count, size int64 // the room that is left
+	ops := maxOps >> t.groupHalvings
 	t.mu.queue = slices.DeleteFunc(t.mu.queue, func(c *call) bool {
 		switch {
 		case c.ctx.Err() != nil:
@@ -129,10 +132,10 @@ func (t *Topic) takeGroupLocked() (group []*call) {
 			return true
 		case group == nil:
 			count, size = t.groupLimits(c)
-		case !c.mayJoin(group[0]) || int64(len(c.values)) > count || c.size > size:
+		case !c.mayJoin(group[0]) || int64(len(c.values)) > count || c.size > size || c.ops() > ops:
 			return false
 		}
-		count, size = count-int64(len(c.values)), size-c.size
+		count, size, ops = count-int64(len(c.values)), size-c.size, ops-c.ops()
 		c.state, group = writing, append(group, c)
 		return true
 	})
@@ -144,6 +147,14 @@ func (c *call) mayJoin(first *call) bool {
 	return !c.alone && !first.alone && c.caller == first.caller && c.interruptions == first.interruptions
 }
 
+// ops returns the number of operations that c adds to a transaction.
+func (c *call) ops() int {
+	if c.receipt != nil {
+		return len(c.values) + 1
+	}
+	return len(c.values)
+}
+
 func (c *call) fitsInbox() bool {
 	return !c.direct && len(c.values) <= maxEntryValues && c.size <= maxEntryBytes
 }
@@ -151,7 +162,7 @@ func (c *call) fitsInbox() bool {
 // groupLimits returns the number and total size of the messages in a group that begins with first.
 func (t *Topic) groupLimits(first *call) (count, size int64) {
 	count, size = maxBatch>>t.groupHalvings, maxGroupBytes>>t.groupHalvings
-	if first.fitsInbox() && t.isContended() {
+	if first.receipt == nil && first.fitsInbox() && t.isContended() {
 		count, size = min(count, maxEntryValues), min(size, maxEntryBytes)
 	}
 
@@ -184,7 +195,7 @@ func (t *Topic) write(group []*call) {
 		cancel()
 	}
 
-	if err != nil && !errors.Is(err, sdk.ErrUnknownOutcome) {
+	if err != nil && !errors.Is(err, sdk.ErrUnknownOutcome) && !errors.Is(err, dispatch.ErrDeclined) {
 		// Nothing was written. Any of the calls may be the cause, so each gets its own error.
 		for _, c := range group {
 			if isInterrupted {
@@ -213,6 +224,9 @@ func (t *Topic) newEntry(group []*call) entry {
 				v = bytes.Clone(v) // the write can outlast the call
 			}
 			e.Values = append(e.Values, v)
+		}
+		if c.receipt != nil {
+			e.receipts = append(e.receipts, clientReceipt{c.receipt, len(e.Values)})
 		}
 	}
 	return e
@@ -287,6 +301,9 @@ func (t *Topic) settle(group []*call, seq int64, err error) {
 		case err != nil:
 			c.finishLocked(0, err)
 		case seq > 0, len(c.values) == 0:
+			if c.receipt != nil {
+				c.receipt.Rev = t.seen
+			}
 			c.finishLocked(seq, nil)
 		default:
 			c.state, again = queued, append(again, c)

@@ -52,9 +52,10 @@
 //
 // A subscriber needs one watch. It reads keys only if it starts with the oldest message or falls
 // behind a compaction. A publication has up to 100 messages and takes one transaction. When
-// publishers compete, one of them appends the publications of all, so each publication still takes
-// little more than one transaction. A publication of more than 30 messages or 16 KiB is not
-// combined with those of other publishers, and is retried until it succeeds.
+// publishers compete, a member appends the publications of many in one transaction, provided that
+// they have the same user and limits. Otherwise one of the publishers does that, which is slower. A
+// publication of more than 30 messages or 16 KiB is not combined with those of other publishers,
+// and is retried until it succeeds.
 //
 // The Publish calls that arrive while a Topic is writing share its next transaction. Each still
 // succeeds or fails by itself. Calls are not combined if their contexts can select different users,

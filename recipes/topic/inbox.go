@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/client/dispatch"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
@@ -24,8 +25,8 @@ import (
 
 const (
 	// Publications that exceed these limits do not go through the inbox.
-	maxEntryValues = 30
-	maxEntryBytes  = 16 << 10
+	maxEntryValues = dispatch.MaxMessages
+	maxEntryBytes  = dispatch.MaxMessageBytes
 
 	// contentionTime is how long a publisher keeps using the inbox after it last saw another
 	// publisher.
@@ -65,7 +66,8 @@ type entry struct {
 	MaxCount int64    `json:"max_count,omitempty"`
 	MaxBytes int64    `json:"max_bytes,omitempty"`
 
-	direct bool // the entry begins with a call that is too large for the inbox
+	direct   bool            // the entry begins with a call that is too large for the inbox
+	receipts []clientReceipt // set if a member publishes the entry for its clients
 }
 
 // parseEntry decodes an inbox entry, and reports whether this release can publish it.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/internal/client/dispatch"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
@@ -30,7 +31,7 @@ func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 	caller, known := clientinfo.Caller(ctx, t.client.Conn())
 	seq, err := t.do(&call{
 		ctx: ctx, values: values, size: entry{Values: values}.size(), done: make(chan struct{}),
-		caller: caller, alone: !known || len(values) == 0,
+		caller: caller, alone: !known || len(values) == 0, receipt: dispatch.ReceiptFrom(ctx),
 	})
 	return seq, t.describe(err)
 }
@@ -54,13 +55,23 @@ func (t *Topic) attempt(ctx context.Context, first *call, e entry) (seq int64, e
 	if !first.begun {
 		first.begun, t.survey = true, survey{}
 	}
+	t.forgetOldHistory()
+	competes := e.receipts == nil && e.fitsInbox() && t.isContended()
+	if competes && clientinfo.Allowed(ctx, t.client.Conn()) {
+		if seq, err = t.delegate(ctx, e); !errors.Is(err, dispatch.ErrDeclined) {
+			return seq, err
+		}
+	}
+
 	if t.maxAge > 0 {
 		if e.Lease, err = t.leases.Lease(ctx, t.maxAge, max(t.maxAge/10, time.Second)); err != nil {
 			return 0, err
 		}
 	}
-
-	if e.fitsInbox() && t.isContended() {
+	if e.receipts != nil {
+		return t.appendForClients(ctx, first, e)
+	}
+	if competes {
 		seq, err = t.submit(ctx, e)
 		first.conflicts = 0
 		if outcome.TooLarge(err) && !errors.Is(err, sdk.ErrUnknownOutcome) {
@@ -146,22 +157,26 @@ func (t *Topic) append(ctx context.Context, e entry) (int64, error) {
 		},
 	}
 	// Fail if the inbox has entries, so that they are published first and do not starve.
-	if !e.direct {
+	if !e.direct && e.receipts == nil {
 		txn.If = append(txn.If, sdk.CmpCreate(t.inbox(), "=", 0).WithPrefix())
 	}
 	for i, v := range e.Values {
 		txn.Then = append(txn.Then, sdk.OpPut(t.key(before+1+int64(i), nonce), v, sdk.WithLease(e.Lease)))
 	}
-	return t.commit(ctx, appending{txn, next, record, before, nonce}, false)
+	if e.receipts != nil {
+		txn.Then = append(txn.Then, t.receiptOps(e, before)...)
+	}
+	return t.commit(ctx, appending{txn, next, record, before, nonce, e.receipts != nil}, false)
 }
 
 // An appending is a transaction that appends one entry to the log.
 type appending struct {
-	txn    sdk.Txn
-	tail   tail
-	record []byte // the stored form of tail
-	before int64  // the sequence number before the entry's first message
-	nonce  uint32
+	txn        sdk.Txn
+	tail       tail
+	record     []byte // the stored form of tail
+	before     int64  // the sequence number before the entry's first message
+	nonce      uint32
+	readsInbox bool // the last operation reads the front of the inbox
 }
 
 // commit sends a's transaction until its outcome is known. Its results are those of append. The
@@ -179,6 +194,9 @@ func (t *Topic) commit(ctx context.Context, a appending, wasSent bool) (int64, e
 		return 0, err
 	case r.Succeeded:
 		t.tail, t.mod, t.raw, t.seen = a.tail, r.Header.Revision, a.record, r.Header.Revision
+		if a.readsInbox {
+			t.asMember.waiting = r.Results[len(r.Results)-1].Get.KVs
+		}
 		return a.tail.Seq, nil
 	}
 

@@ -76,8 +76,7 @@ func (t *Topic) sequence(ctx context.Context, id string) (seq int64, gone bool, 
 		if err != nil || !r.Succeeded {
 			continue
 		}
-		t.tail, t.mod, t.raw, t.seen = next.tail, r.Header.Revision, next.record, r.Header.Revision
-		t.foreign = next.tail.Seq
+		t.recordRound(next, r)
 		var successor []sdk.KV
 		if next.own > 0 {
 			successor = r.Results[len(r.Results)-1].Get.KVs
@@ -89,6 +88,12 @@ func (t *Topic) sequence(ctx context.Context, id string) (seq int64, gone bool, 
 		r, err = t.client.Txn(ctx, sdk.Txn{Then: look})
 	}
 	return 0, false, err
+}
+
+// recordRound remembers the tail that a successful round has written.
+func (t *Topic) recordRound(done round, r sdk.TxnResult) {
+	t.tail, t.mod, t.raw, t.seen = done.tail, r.Header.Revision, done.record, r.Header.Revision
+	t.foreign = done.tail.Seq
 }
 
 // plan builds a transaction that moves as many of the waiting entries as fit. It skips any entry

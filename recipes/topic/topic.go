@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/client/dispatch"
 	"github.com/musterhq/muster/recipes/internal/expiry"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
@@ -40,11 +41,12 @@ func WithMaxAge(d time.Duration) Option { return Option{func(t *Topic) { t.maxAg
 //	NAME/cursors/CURSOR  a subscriber's position: SEQ REVISION
 //	NAME/turns/CURSOR/   the wait queue of the cursor's callers of Consume
 //	NAME/inbox/ID        messages of a competing publisher that have no numbers yet
-//	NAME/receipts/ID     briefly, the number that they were given
+//	NAME/receipts/ID     briefly, the number that a competing publisher's messages were given
 type Topic struct {
 	client *sdk.Client
 	prefix string // the topic's name, followed by a slash
 	leases *expiry.Leases
+	member *dispatch.Client
 
 	maxCount, maxBytes int64
 	maxAge             time.Duration
@@ -71,6 +73,10 @@ type Topic struct {
 	contended     time.Time // when a conflict with another writer was last seen
 	lease         int64     // lease for inbox entries; 0 if there is none
 	granted       time.Time
+
+	history   string // history ID at the last attempt
+	delegated int64  // the last message that a member published for this Topic
+	asMember  memberState
 }
 
 // New returns the topic with the given name. It sends no request. A trailing slash in name is
@@ -80,6 +86,9 @@ func New(c *sdk.Client, name string, opts ...Option) *Topic {
 	for _, o := range opts {
 		o.apply(t)
 	}
+	t.member = dispatch.NewTopicClient(c, dispatch.TopicSpec{
+		Prefix: t.prefix, MaxCount: t.maxCount, MaxBytes: t.maxBytes, MaxAge: t.maxAge,
+	})
 	return t
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/recipes/rpc"
 	electiongw "github.com/musterhq/muster/recipes/rpc/v3electionpb/gw"
 	lockgw "github.com/musterhq/muster/recipes/rpc/v3lockpb/gw"
+	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -60,7 +61,9 @@ func mountRecipes(cfg *server.Config) {
 	})
 	cfg.Services = append(cfg.Services, func(r grpc.ServiceRegistrar) {
 		rpc.Register(waiters.registrar(r), await)
-		dispatch.Register(r, dispatch.Config{Client: await, Caller: func(ctx context.Context) any { return access.From(ctx) }})
+		dispatch.Register(r, dispatch.Config{
+			Client: await, Caller: func(ctx context.Context) any { return access.From(ctx) }, Topic: newPublisher,
+		})
 	})
 	cfg.Gateway = append(cfg.Gateway, lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler)
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) (err error) {
@@ -87,6 +90,11 @@ func mountRecipes(cfg *server.Config) {
 		}
 		return client.Close()
 	})
+}
+
+func newPublisher(c *sdk.Client, s dispatch.TopicSpec) dispatch.Publisher {
+	return topic.New(c, s.Prefix,
+		topic.WithMaxCount(s.MaxCount), topic.WithMaxBytes(s.MaxBytes), topic.WithMaxAge(s.MaxAge))
 }
 
 // serveRecipes serves the recipes over HTTP until ctx ends.

@@ -55,5 +55,12 @@ func Caller(ctx context.Context, conn grpc.ClientConnInterface) (caller any, ok 
 	return caller, caller != nil || Allowed(ctx, conn)
 }
 
+// Affinity is an option for a stream. Clients with the same endpoints open the streams with equal
+// keys on the same member, if they can reach it.
+type Affinity struct {
+	grpc.EmptyCallOption
+	Key string
+}
+
 // Timeout returns the time limit of a call whose context has no deadline.
 func Timeout(conn grpc.ClientConnInterface) time.Duration { return conn.(Conn).CallTimeout() }

@@ -61,6 +61,7 @@ func refusedMethods() map[string]proto.Message {
 		"Campaign": &v3electionpb.CampaignRequest{Name: key}, "Proclaim": &v3electionpb.ProclaimRequest{Leader: leader},
 		"Leader": &v3electionpb.LeaderRequest{Name: key}, "Observe": &v3electionpb.LeaderRequest{Name: key},
 		"Resign": &v3electionpb.ResignRequest{Leader: leader}, "Dispatch": wrapperspb.Bytes([]byte(secretKey + "/")),
+		"Publish": publisherGreeting(secretKey + "/"),
 	}
 }
 

@@ -1,0 +1,149 @@
+package topic_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/core/node/restore"
+	"github.com/musterhq/muster/internal/testutil/modeltest"
+	"github.com/musterhq/muster/recipes/internal/recipetest"
+	"github.com/musterhq/muster/recipes/topic"
+	"github.com/musterhq/muster/sdk"
+)
+
+// publishers is the model of a topic's publishers: every call that they have made.
+type publishers struct {
+	*site
+	programs []*topic.Topic
+	calls    []*publication
+}
+
+// begin starts a call, whose messages have the values "CALL/INDEX".
+func (p *publishers) begin(h *modeltest.History, program, messages int) {
+	ctx := p.Context()
+	if program == 0 { // it uses only the inbox, like release 0.8.0
+		ctx = metadata.AppendToOutgoingContext(ctx, "k", "v")
+	}
+	var values []string
+	for i := range messages {
+		values = append(values, fmt.Sprint(len(p.calls), "/", i))
+	}
+	h.Logf("program %d begins call %d with %d messages", program, len(p.calls), messages)
+	p.calls = append(p.calls, begin(ctx, p.programs[program], values...))
+}
+
+// reach makes all programs connect anew, or fail to.
+func (p *publishers) reach(up bool) {
+	for i := range p.programs {
+		if addr := fmt.Sprintf("p%d:1", i); up {
+			p.network.Set(addr, p.member)
+		} else {
+			p.network.Set(addr, nil)
+		}
+	}
+}
+
+func (p *publishers) step(h *modeltest.History, s modeltest.Step) {
+	switch op := s[0] % 32; {
+	case op < 16:
+		for i := range 1 + int(s[1]%8) {
+			p.begin(h, (int(s[2])+i)%len(p.programs), 1+int(s[3]%3)+int(s[3]/250)*30)
+		}
+	case op < 20 && len(p.calls) > 0:
+		i := max(len(p.calls)-1-int(s[1]%8), 0)
+		h.Logf("call %d is canceled", i)
+		p.calls[i].cancel()
+	case op < 27:
+		faults := []recipetest.Fault{
+			recipetest.Pass, recipetest.LoseRequest, recipetest.LoseResponse, recipetest.Busy, recipetest.Deny,
+		}
+		i, delay := int(s[1])%len(faults), time.Duration(s[2])*2*time.Millisecond
+		h.Logf("a transaction of the member gets fault %d and takes %v", i, 2*delay)
+		p.At("Txn", func(send func() error) error {
+			<-time.After(delay)
+			defer func() { <-time.After(delay) }()
+			return faults[i](send)
+		})
+	case op < 30:
+		i := int(s[1]) % len(p.programs)
+		h.Logf("the connection of program %d breaks", i)
+		p.network.Set(fmt.Sprintf("p%d:1", i), p.member)
+	case op == 30 && s[1] < 100:
+		h.Logf("the member restarts")
+		p.reach(false)
+		p.member.Restart(p.T)
+		p.reach(true)
+	case op == 31 && s[1] < 100:
+		h.Logf("the cluster is restored from a backup that has every acknowledged message")
+		p.reach(false)
+		p.member.Replace(p.T, p.member.View(), restore.Options{AdvanceRevision: s[2]%2 == 0})
+		p.reach(true)
+	}
+}
+
+// check compares the results of the calls with the log.
+func (p *publishers) check() error {
+	r, err := p.store.Get(p.Context(), "t/log/", sdk.WithPrefix())
+	if err != nil {
+		return err
+	}
+	found := map[string][]int64{} // the numbers of each value
+	for i, kv := range r.KVs {
+		number, _, _ := strings.Cut(strings.TrimPrefix(kv.Key, "t/log/"), "-")
+		if seq, _ := strconv.ParseInt(number, 16, 64); seq != int64(i+1) {
+			return fmt.Errorf("message %d has the key %s", i+1, kv.Key)
+		}
+		found[string(kv.Value)] = append(found[string(kv.Value)], int64(i+1))
+	}
+
+	for i, c := range p.calls {
+		var got, want []int64
+		for _, v := range c.values {
+			got = append(got, found[string(v)]...)
+		}
+		last := c.seq
+		if errors.Is(c.err, sdk.ErrUnknownOutcome) && len(got) > 0 {
+			last = got[len(got)-1]
+		}
+		for seq := last - int64(len(c.values)) + 1; last > 0 && seq <= last; seq++ {
+			want = append(want, seq)
+		}
+		if !slices.Equal(got, want) {
+			return fmt.Errorf("call %d returned %d and %v, but its messages have the numbers %v", i, c.seq, c.err, got)
+		}
+		if c.err != nil && !errors.Is(c.err, context.Canceled) && !sdk.IsTransient(c.err) {
+			return fmt.Errorf("call %d failed: %w", i, c.err)
+		}
+	}
+	return nil
+}
+
+func playPublishers(t *testing.T, h *modeltest.History) (err error) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		p := &publishers{site: openSite(t)}
+		p.programs = p.compete(4)
+		for s, ok := h.Next(); ok; s, ok = h.Next() {
+			p.step(h, s)
+			pass(time.Duration(s[3]%64) * time.Millisecond)
+		}
+		results(p.calls...)
+		p.ClearFaults()
+		pass(20 * time.Second)
+		err = p.check()
+	})
+	return err
+}
+
+func TestPublishersMatchTheModel(t *testing.T) {
+	modeltest.Check(t, modeltest.Size{Steps: 60, Runs: 15}, playPublishers)
+}

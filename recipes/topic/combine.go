@@ -68,7 +68,7 @@ func (t *Topic) do(c *call) (int64, error) {
 	t.mu.queue = append(t.mu.queue, c)
 	var first []*call
 	if !t.mu.hasWriter {
-		t.mu.hasWriter, first = true, t.takeGroupLocked()
+		first = t.takeGroupLocked()
 	}
 	t.mu.Unlock()
 
@@ -120,8 +120,8 @@ func (t *Topic) takeGroup() []*call {
 	return t.takeGroupLocked()
 }
 
-// takeGroupLocked dequeues the first call and those that can be combined with it. If the queue is
-// empty, it returns nil, and the caller is no longer the writer.
+// takeGroupLocked dequeues the first call and those that can be combined with it. The caller is
+// then the writer, unless there is no call and the result is nil.
 func (t *Topic) takeGroupLocked() (group []*call) {
 	var count, size int64 // the room that is left
 	ops := maxOps >> t.groupHalvings

@@ -159,6 +159,14 @@ func TestFailuresOfCombinedCalls(t *testing.T) {
 
 func TestCanceledCallAmongOthers(t *testing.T) {
 	const duringSecondWrite = 1500 * time.Millisecond
+	run(t, "does not block an idle Topic", func(r *rig) {
+		ctx, cancel := context.WithCancel(r.Context())
+		cancel()
+		r.equal(results(begin(ctx, r.mine, "a")), "canceled")
+		ctx, cancel = context.WithTimeout(r.Context(), time.Second)
+		defer cancel()
+		r.equal(results(begin(ctx, r.mine, "b")), "1")
+	})
 	run(t, "leaves the queue at once", func(r *rig) {
 		calls, began := r.queue("a b c"), time.Now()
 		calls[1].cancel()

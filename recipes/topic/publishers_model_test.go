@@ -38,6 +38,11 @@ func (p *publishers) begin(h *modeltest.History, program, messages int) {
 		values = append(values, fmt.Sprint(len(p.calls), "/", i))
 	}
 	h.Logf("program %d begins call %d with %d messages", program, len(p.calls), messages)
+	if len(p.calls)%16 == 15 { // its context has already ended
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithCancel(ctx)
+		cancel()
+	}
 	p.calls = append(p.calls, begin(ctx, p.programs[program], values...))
 }
 

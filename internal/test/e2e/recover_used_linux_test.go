@@ -27,17 +27,30 @@ func loseQuorum(t *testing.T, p *cluster.Production) *cluster.Host {
 	return p.Host("m1")
 }
 
+// askForRecovery runs doctor beside the survivor, and returns the command to which its advice leads.
+func askForRecovery(t *testing.T, p *cluster.Production, survivor *cluster.Host) string {
+	t.Helper()
+	laptop := p.Host("laptop")
+	survivor.Launch()
+	report := laptop.Await("(muster ctl doctor || true) | grep 'cluster recover'")
+	survivor.Stop()
+
+	help := laptop.Run(paste.Command(t, report, "muster ctl cluster recover"))
+	return paste.Command(t, help, "muster ctl cluster recover", "DIR", cluster.DataDir, "[flags]", "")
+}
+
 func TestUsedClusterIsRecovered(t *testing.T) {
 	t.Parallel()
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		m1 := loseQuorum(t, p)
+		advised := askForRecovery(t, p, m1)
 		const list = "find " + cluster.DataDir + " -type f -printf '%p %i %s %T@\\n' | sort"
 		before := m1.Run(list)
-		m1.Run(recoverCommand + " --dry-run")
+		m1.Run(advised + " --dry-run")
 		if after := m1.Run(list); after != before {
 			t.Errorf("a dry run changed the directory from\n%sto\n%s", before, after)
 		}
-		m1.Run(recoverCommand)
+		m1.Run(advised)
 		m1.Start()
 		// A machine boots with its old disk. No command may take it for the recovered cluster.
 		laptop, m2 := p.Host("laptop"), p.Host("m2")

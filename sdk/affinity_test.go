@@ -46,7 +46,8 @@ func TestStreamsWithOneKeyMeetAtOneMember(t *testing.T) {
 					conn, err := n.Dial(ctx, addr)
 					return namedConn{conn, addr}, err
 				}
-				c, err := sdk.Open(t.Context(), sdk.Config{Endpoints: slices.Concat(endpoints[i%3:], endpoints[:i%3]), Dial: dial})
+				rotated := slices.Concat(endpoints[i%3:], endpoints[:i%3])
+				c, err := sdk.Open(t.Context(), sdk.Config{Endpoints: rotated, Dial: dial})
 				if err != nil {
 					t.Fatal(err)
 				}

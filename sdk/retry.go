@@ -77,8 +77,9 @@ func classify(err error, sent, read bool) verdict {
 // isOversized reports whether err is gRPC's rejection of the request for its size. Only the numbers
 // in the text distinguish that from the rejection of a response, which follows the execution.
 func (f *failover) isOversized(request any, err error) bool {
+	const format = "grpc: received message larger than max (%d vs. %d)"
 	var size, limit int
-	_, err = fmt.Sscanf(status.Convert(err).Message(), "grpc: received message larger than max (%d vs. %d)", &size, &limit)
+	_, err = fmt.Sscanf(status.Convert(err).Message(), format, &size, &limit)
 	m, ok := request.(proto.Message)
 	return err == nil && ok && size == proto.Size(m) && limit != f.cfg.MaxMsgSize
 }

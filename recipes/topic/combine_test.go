@@ -265,7 +265,8 @@ func TestCallsOfDifferentUsersAreNotCombined(t *testing.T) {
 					r.is(err, nil)
 					return tc.with(t.Context(), login.GetToken())
 				}
-				c, err := sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"member:1"}, Dial: m.Dial, Tokens: tc.tokens})
+				cfg := sdk.Config{Endpoints: []string{"member:1"}, Dial: m.Dial, Tokens: tc.tokens}
+				c, err := sdk.Open(t.Context(), cfg)
 				r.is(err, nil)
 				defer c.Close()
 

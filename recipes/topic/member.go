@@ -21,8 +21,8 @@ const (
 	// maxMemberConflicts is how many conflicts in a row make a member decline. Its clients then use
 	// the inbox, which the winning writer serves.
 	maxMemberConflicts = 4
-	// After restAfter writes in close succession, a member waits for restLength times the duration of a
-	// write. Publications that are too large for the inbox would otherwise lose every conflict.
+	// After restAfter writes in close succession, a member waits for restLength times the duration
+	// of a write. A publication that is too large for the inbox would otherwise lose every conflict.
 	restAfter  = 100
 	restLength = 3
 )

@@ -85,19 +85,20 @@ func awaitPublications(t *testing.T, loads []*publishLoad) {
 	}
 }
 
-// A restorePeriod lasts from a backup until the cluster runs from it. Its writes may be lost.
+// A restorePeriod lasts from a backup until the cluster runs from it. The restore undoes its
+// writes, so it also brings back the inbox entries that were published or withdrawn meanwhile.
 type restorePeriod struct{ from, to int64 }
 
 // checkPublications stops the loads, and compares the results of their calls with the topic. It
 // returns the number of calls with each result.
-func checkPublications(t *testing.T, client *sdk.Client, loads []*publishLoad, restores []restorePeriod) map[string]int {
+func checkPublications(t *testing.T, c *sdk.Client, loads []*publishLoad, restores []restorePeriod) map[string]int {
 	t.Helper()
 	for _, l := range loads {
 		l.stop()
 	}
 
 	found, prefix := map[string][]int64{}, pubload.Topic+"/log/"
-	log := must[sdk.GetResult](t)(client.Get(within(t, settleTime), prefix, sdk.WithPrefix()))
+	log := must[sdk.GetResult](t)(c.Get(within(t, settleTime), prefix, sdk.WithPrefix()))
 	for i, kv := range log.KVs {
 		if !strings.HasPrefix(kv.Key, fmt.Sprintf("%s%016x-", prefix, i+1)) {
 			t.Fatalf("message %d has the key %s", i+1, kv.Key)
@@ -110,18 +111,18 @@ func checkPublications(t *testing.T, client *sdk.Client, loads []*publishLoad, r
 		for line := range strings.Lines(l.out.String()) {
 			var result, call string
 			var messages, last, began, ended int64
-			if _, err := fmt.Sscanf(line, pubload.Format, &result, &call, &messages, &last, &began, &ended); err != nil {
+			_, err := fmt.Sscanf(line, pubload.Format, &result, &call, &messages, &last, &began, &ended)
+			if err != nil {
 				continue // a line of the SDK's log
+			}
+			if slices.ContainsFunc(restores, func(r restorePeriod) bool { return began < r.to && ended > r.from }) {
+				continue
 			}
 			counts[result]++
 
 			var got, want []int64
 			for i := range messages {
 				got = append(got, found[pubload.Value(call, i)]...)
-			}
-			overlaps := func(r restorePeriod) bool { return began < r.to && ended > r.from }
-			if len(got) == 0 && slices.ContainsFunc(restores, overlaps) {
-				continue
 			}
 			if result == pubload.Unknown && len(got) > 0 {
 				last = got[len(got)-1]

@@ -44,16 +44,31 @@ func (r *record) isOwn(a *exchange.Result) bool {
 // rank orders the answers to a renewal. The profile's own cluster comes first. A member of it without
 // a quorum may be left over from a recovery, but also in a brief outage beside a drill, so it gives
 // way only to a cluster at one of the addresses in moves, which the user has named.
+//
+// A copy of a single member's data directory has the original's cluster ID and its own quorum, and
+// so looks like a member that has moved. It is believed only if no saved endpoint answers.
 func (r *record) rank(a *exchange.Result, moves []string) int {
 	switch own := r.isOwn(a); {
 	case own && (a.Confirmed || a.Refusal != nil || len(moves) == 0):
+		if !r.lists(a.Address) && r.losesMember(a) {
+			return 1
+		}
 		return 0
 	case a.Confirmed && slices.Contains(moves, a.Address):
-		return 1
-	case own:
 		return 2
+	case own:
+		return 3
 	}
-	return 3
+	return 4
+}
+
+// losesMember reports whether an answer omits the URL of a member that r knows.
+func (r *record) losesMember(a *exchange.Result) bool {
+	known, next := r.Members, record{Endpoints: a.Endpoints}
+	if len(known) == 0 { // saved by an earlier release
+		known = r.Endpoints
+	}
+	return len(a.Endpoints) > 0 && slices.ContainsFunc(known, func(u string) bool { return !next.lists(u) })
 }
 
 // renewed returns the state that results from a renewal. moves holds the addresses at which another

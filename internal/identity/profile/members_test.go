@@ -94,3 +94,19 @@ func TestAProfileKeepsItsOnlyWorkingEndpoint(t *testing.T) {
 	answerAs(m, 1, hidden)
 	requireRenewal(t, p, 1, balancer, hidden)
 }
+
+func TestAProfileLeavesAnEndpointOnlyIfItsClusterIsSilentThere(t *testing.T) {
+	ca := enrolltest.NewCA(nil)
+	original, twin := enrolltest.Start(t, ca), enrolltest.Start(t, ca)
+	here, there := "https://"+original.Address, "https://"+twin.Address
+	answerAs(original, 1, here)
+	answerAs(twin, 1, there)
+	p := enrollAt(t, original, newDir(t))
+
+	p.Via(there)
+	for range 20 { // the addresses are tried in random order
+		requireRenewal(t, p, 1, here)
+	}
+	goSilent(original) // as if the member had moved
+	requireRenewal(t, p, 1, there)
+}

@@ -78,6 +78,7 @@ func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 			}
 		}
 	}
+	e.Strays = append(e.Strays, x.findTwins(ctx, e, urls, detours)...)
 	x.testReads(ctx, e, urls)
 	x.askPeers(ctx, e)
 	return e, nil

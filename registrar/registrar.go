@@ -211,6 +211,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		return nil, err
 	}
 	r.warnAboutCommaTags(cfg)
+	r.warnAboutNames(cfg.Services...)
 	r.reports.save(true)
 	if opts.OnBatch != nil {
 		done := r.Batch()
@@ -452,6 +453,7 @@ func (r *Registrar) configure(cfg Config) error {
 	}
 	r.mu.cfg = cfg
 	r.warnAboutCommaTags(cfg)
+	r.warnAboutNames(cfg.Services...)
 	return nil
 }
 

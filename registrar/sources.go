@@ -6,12 +6,14 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/chanutil"
+	"github.com/musterhq/muster/internal/base/parse"
 )
 
 // sourceGrace is how long a restarted registrar waits for each source's first call of Set.
@@ -75,9 +77,23 @@ func (r *Registrar) SetAfterFailedStart(
 	for _, s := range failed {
 		r.noteFailedStart(source, s)
 	}
+	for ref, s := range next {
+		if _, known := r.defining.sources[source][ref]; !known {
+			r.warnAboutNames(s)
+		}
+	}
 	r.defining.sources[source] = next
 	defer r.wakeAgent()
 	return r.rebuildDefinitions()
+}
+
+// warnAboutNames logs the names that are probably mistyped.
+func (r *Registrar) warnAboutNames(services ...ServiceConfig) {
+	for _, s := range services {
+		if warning := parse.FullWidthName(strings.TrimSuffix(s.Name+"."+s.NS, ".")); warning != "" {
+			r.logger.Warn(warning)
+		}
+	}
 }
 
 // Batch postpones the removal of instances until the returned function is called. An instance that

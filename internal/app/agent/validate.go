@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/process/config"
@@ -105,6 +106,9 @@ func (c *settings) checkDefinitions(ctx context.Context, host *config.HostCheck,
 		switch p := p.(type) {
 		case *registrarPart:
 			services = p.cfg
+			warnOfNames(warnings, p.cfg.Services)
+		case *flagsPart:
+			warnOfNames(warnings, p.services)
 		case *dirPart:
 			if p.path != "" {
 				errs = append(errs, checkServiceFiles(ctx, p.path, services, warnings))
@@ -119,6 +123,15 @@ func (c *settings) checkDefinitions(ctx context.Context, host *config.HostCheck,
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// warnOfNames prints what the registrar would log about the names of services.
+func warnOfNames(w io.Writer, services []registrar.ServiceConfig) {
+	for _, s := range services {
+		if warning := parse.FullWidthName(strings.TrimSuffix(s.Name+"."+s.NS, ".")); warning != "" {
+			termescape.Fprintf(w, "Warning: %s\n", warning)
+		}
+	}
 }
 
 // checkServiceFiles loads a directory into a registrar that reaches no cluster and runs no check.

@@ -1,6 +1,7 @@
 package parse
 
 import (
+	"fmt"
 	"regexp"
 	"strings"
 )
@@ -19,4 +20,17 @@ func FullWidth(s string) string {
 		return "replace the full-width colon (：) with an ASCII colon (:)"
 	}
 	return "replace the full-width comma (，) with an ASCII comma (,)"
+}
+
+var toASCII = strings.NewReplacer("： ", ":", "：", ":", "， ", ",", "，", ",")
+
+// FullWidthName returns a warning with the corrected value if s, which names services, has a
+// full-width colon or comma, and otherwise "". Unlike keys and values, names are not prose.
+func FullWidthName(s string) string {
+	corrected := toASCII.Replace(s)
+	if corrected == s {
+		return ""
+	}
+	return fmt.Sprintf("the full-width punctuation in %q is taken as part of a service's name; did you mean %q?",
+		s, corrected)
 }

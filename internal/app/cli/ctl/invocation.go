@@ -54,6 +54,7 @@ func (g *globals) run(fn func(context.Context, *invocation, []string) error) fun
 			if v.results.terminal && !g.flags.Changed("write-out") {
 				v.results.headings = v.err // scripts under ssh -t read the rows
 			}
+			v.warnOfServiceNames()
 			ctx := cmd.Context()
 			if g.token != "" {
 				ctx = metadata.AppendToOutgoingContext(ctx, "token", g.token)

@@ -3,6 +3,7 @@ package ctl
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/archive/source"
 	"github.com/musterhq/muster/internal/app/settings"
+	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/process/help"
@@ -297,4 +299,12 @@ func parseServicePatterns(values []string) ([]string, error) {
 func parseServices(values []string) ([]string, error) {
 	patterns, err := settings.ParseServices(values)
 	return patterns, wrapFailure(exitArgs, "", err)
+}
+
+// warnOfServiceNames warns if the command has a list in --services that is probably mistyped.
+func (v *invocation) warnOfServiceNames() {
+	names, _ := v.cmd.Flags().GetStringSlice("services") // none if the command has no such list
+	if warning := parse.FullWidthName(strings.Join(names, ",")); warning != "" {
+		v.notef("Warning: --services: %s\n", warning)
+	}
 }

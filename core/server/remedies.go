@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -31,6 +32,13 @@ func pathWord(path string) string {
 // a member that misses its data creates a new cluster.
 func (c *Config) startCommand(flags string) string {
 	return "`muster server --data-dir " + c.dirWord() + " " + flags + "`"
+}
+
+// StartNote returns the note with which a command that has prepared dir says how to serve its data.
+// The default directory depends on --name and on the working directory, so it is easily missed.
+func StartNote(dir string) string {
+	return "Note: to serve this data, start the member with `muster server --data-dir " + pathWord(dir) +
+		"` and its other flags."
 }
 
 // describeAgain returns the remedy for a member with data and CA keys whose saved settings are unusable.
@@ -102,17 +110,27 @@ func (c *Config) joinSteps() string {
 		"and start with the settings that it prints"
 }
 
-// warnOfNewDirectory warns if the member starts empty beside the data of a start without flags. Adding
-// --name to such a command is enough to cause that.
+// warnOfNewDirectory warns if the member bootstraps a cluster beside a default data directory that
+// holds data and is not in use. Adding or omitting --name is enough to cause that.
 func (c *Config) warnOfNewDirectory() {
-	plain := Default()
-	used := filepath.Join(filepath.Dir(c.dataDir()), plain.dataDir())
-	if c.hasData() || !datadir.HasMember(vfs.OS(), used) {
+	if !c.FoundsNow() {
 		return
 	}
-	c.Logger.Warn("starting with a new, empty data directory, although "+used+" holds a member's data",
-		"data-dir", c.dataDir(),
-		"remedy", "to use that data instead, stop this member, and start it with --data-dir "+pathWord(used))
+
+	initial, _ := parseCluster(c.InitialCluster) // Validate has checked it
+	parent := filepath.Dir(c.dataDir())
+	entries, _ := os.ReadDir(parent) // none on failure
+	for _, e := range entries {
+		name, isDefault := strings.CutSuffix(e.Name(), ".muster")
+		isPeer := name != c.Name && len(initial) > 1 && initial[name] != nil
+		used := filepath.Join(parent, e.Name())
+		if !isDefault || isPeer || !datadir.HasMember(vfs.OS(), used) || datadir.InUse(vfs.OS(), used) {
+			continue
+		}
+		c.Logger.Warn("starting with a new, empty data directory, although "+used+" holds a member's data",
+			"data-dir", c.dataDir(),
+			"remedy", "to use that data instead, stop this member, and start it with --data-dir "+pathWord(used))
+	}
 }
 
 // warnOfLostProfile warns if the admin profile that this member wrote is gone.

@@ -68,6 +68,19 @@ func Acquire(fs vfs.FS, dir string) (io.Closer, error) {
 	return lock, nil
 }
 
+// InUse reports whether a process has locked dir. It creates no file.
+func InUse(fs vfs.FS, dir string) bool {
+	name := filepath.Join(dir, Lock)
+	if _, err := fs.Stat(name); err != nil {
+		return false
+	}
+	lock, err := fs.Lock(name)
+	if err == nil {
+		_ = lock.Close() // nothing was written
+	}
+	return errors.Is(err, vfs.ErrLocked)
+}
+
 // ErrBadCounter means that the file Starts is damaged.
 var ErrBadCounter = errors.New("the file is damaged")
 

@@ -1,10 +1,12 @@
 package vfs
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"slices"
+	"time"
 )
 
 // OS returns the operating system's file system.
@@ -54,12 +56,20 @@ func (osFS) Lock(name string) (io.Closer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := lockFile(f); err != nil {
+	err = lockFile(f)
+	if errors.Is(err, ErrLocked) { // the holder may only be testing whether the file is locked
+		time.Sleep(lockRetryDelay)
+		err = lockFile(f)
+	}
+	if err != nil {
 		_ = f.Close() // the lock error is the one to report
 		return nil, fmt.Errorf("lock %s: %w", name, err)
 	}
 	return f, nil // closing the descriptor releases the lock
 }
+
+// lockRetryDelay is the time between Lock's two attempts.
+const lockRetryDelay = 20 * time.Millisecond
 
 // osFile adapts *os.File to File.
 type osFile struct{ *os.File }

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/recovery"
 	"github.com/musterhq/muster/core/node/restore"
+	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/files/vfs"
 )
@@ -83,6 +84,7 @@ member. Copy the directory first, because the damaged files are deleted.`,
 Start it as usual. Move the data directories of %[4]s aside before they start again: with their old data
 they would continue as the old cluster. With empty data directories they can join the new cluster.
 `, s.Name, revision, filepath.Join(dir, datadir.BeforeRecovery), others)
+			v.notef("%s\n", server.StartNote(dir))
 			switch {
 			case len(s.Others) == 0:
 			case !keyring.Exists(keyring.Dir(dir)):

@@ -1,10 +1,14 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/internal/app/inspect/doctor"
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/identity/profile"
 )
@@ -54,4 +58,37 @@ func (x examiner) isFormerMember(ctx context.Context, old *profile.Profile, addr
 	// A restored cluster has the CAs of the original.
 	st, err := x.localStatus(ctx, x.statuses, "https://"+address)
 	return err == nil && st.GetHeader().GetClusterId() != x.cluster
+}
+
+// predecessorAdvice returns how to use a profile that was moved aside, if that verifies the member at
+// one of the command's endpoints and the command's own profile does not. Otherwise it returns "".
+func (g *globals) predecessorAdvice(ctx context.Context) string {
+	if g.profile == nil {
+		return ""
+	}
+	previous := g.profile.Predecessors()
+	if len(previous) == 0 {
+		return ""
+	}
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	addresses := exchange.Addresses(g.endpoints)
+	advice := make([]string, len(addresses))
+	inParallel(addresses, func(i int, address string) {
+		chain, err := exchange.Probe(ctx, address)
+		if err != nil || g.profile.Verifies(chain) {
+			return
+		}
+		n := slices.IndexFunc(previous, func(old *profile.Profile) bool { return old.Verifies(chain) })
+		if n < 0 {
+			return
+		}
+		old, word := previous[n].Dir(), termescape.ShellWord
+		advice[i] = fmt.Sprintf("the member at %s belongs to the cluster of a profile that was moved aside: "+
+			"use that with %s, or put it back with %s", address,
+			termescape.Command("muster ctl --profile %s member list", word(profile.Name(old))),
+			termescape.Command("mv %[1]s %[2]s && mv %[3]s %[1]s", word(g.profile.Dir()), word(old+".replaced"), word(old)))
+	})
+	return cmp.Or(advice...)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/datadir"
+	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/files/agefile"
 	"github.com/musterhq/muster/internal/files/vfs"
@@ -164,5 +165,6 @@ func (v *invocation) installKeys(dir string, ring enroll.Keyring) (err error) {
 		return err
 	}
 	_, err = termescape.Fprintf(v.out, "Imported the CA keys into %s: start the member as usual\n", dir)
+	v.notef("%s\n", server.StartNote(dir))
 	return err
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/node/datadir"
+	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/files/agefile"
 	"github.com/musterhq/muster/internal/files/vfs"
@@ -103,5 +104,6 @@ func (v *invocation) resetKeys(dir string, old *enroll.Trust, file string, to ag
   3. Remove the identity directory of each agent and link, and each client's profile. Enroll them with new tokens.
 `, termescape.WithFlags(termescape.ShellArgs(file), "--data-dir DIR --reset"))
 	_, err = termescape.Fprintf(v.out, "New CAs stored in %s, and saved, encrypted, in %s\n", dir, file)
+	v.notef("%s\n", server.StartNote(dir))
 	return err
 }

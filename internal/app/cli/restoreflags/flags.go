@@ -87,5 +87,6 @@ func (t *Target) Restore(stdout, stderr io.Writer, write func(restore.Config, re
 		bound = " or higher"
 	}
 	_, err = fmt.Fprintf(stdout, "Restored into %s: the cluster begins at revision %d%s\n", dir, rev, bound)
+	fmt.Fprintln(stderr, server.StartNote(dir))
 	return err
 }

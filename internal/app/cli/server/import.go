@@ -44,6 +44,7 @@ others join the new cluster with empty directories (muster server --join). To re
 			}
 			err = printImport(cmd.OutOrStdout(), nc.Dir, report)
 			warnOfOmissions(cmd.ErrOrStderr(), report)
+			fmt.Fprintln(cmd.ErrOrStderr(), server.StartNote(nc.Dir))
 			return err
 		},
 	}

@@ -1,0 +1,111 @@
+package e2e
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/paste"
+)
+
+func TestAdviceLeadsBackToARestoredDirectoryAndItsProfile(t *testing.T) {
+	t.Parallel()
+	cluster.WithNetwork(t, "", func(p *cluster.Production) {
+		m := p.AddHost("m1", "10.0.0.1")
+		serveWith(m, "muster server --init 10.0.0.1")
+		m.Run(`muster ctl put greeting hello; muster ctl snapshot save copy.db
+			echo open sesame > passphrase; muster ctl pki export ca.age --passphrase-file passphrase`)
+		m.Stop()
+		restored := m.Run(`mv default.muster lost
+			muster ctl snapshot restore copy.db --name m1 --initial-advertise-peer-urls https://10.0.0.1:2380 2>&1`)
+		imported := m.Run("muster pki import ca.age --data-dir m1.muster --passphrase-file passphrase 2>&1")
+		start := paste.Command(t, imported, "muster server")
+		if other := paste.Command(t, restored, "muster server"); other != start {
+			t.Errorf("the restore advises %q, and the import %q", other, start)
+		}
+
+		serveWith(m, "muster server --init 10.0.0.1")
+		awaitNextSteps(t, m)
+		if !strings.Contains(m.Log(), "start it with --data-dir "+m.Path("home/m1.muster")) {
+			t.Errorf("the restored directory is not pointed out:\n%s", m.Log())
+		}
+
+		serveWith(m, start+" --init 10.0.0.1")
+		advice := m.Await("muster ctl get greeting --command-timeout 1s 2>&1 | grep 'put it back'")
+		m.Await(paste.Command(t, advice, "muster ctl --profile"))
+		m.Run(paste.Command(t, advice, "mv "))
+		requireGreeting(t, m, "")
+	})
+}
+
+func TestOnlyANewClusterIsWarnedOfAnIdleDirectory(t *testing.T) {
+	t.Parallel()
+	sh := paste.NewShell(t, muster)
+	client, peer := cluster.FreeAddr(t), "http://"+cluster.FreeAddr(t)
+	server := func(client, peer, flags string) string {
+		return "muster server --dns-listen= --listen-client-urls http://" + client +
+			" --listen-peer-urls " + peer + " " + flags
+	}
+	warns := func(peer, flags string) bool {
+		d := sh.Start(t, server(cluster.FreeAddr(t), peer, flags))
+		d.Await(t, waitTimeout, "starting a member")
+		return strings.Contains(d.Log(), "default.muster holds")
+	}
+	first := sh.Start(t, server(client, peer, ""))
+	first.Await(t, waitTimeout, cluster.ReadyLine)
+	if warns("http://"+cluster.FreeAddr(t), "--name second") {
+		t.Error("a new cluster is warned of a running member's directory")
+	}
+
+	first.Terminate(t, waitTimeout)
+	if warns("http://"+cluster.FreeAddr(t), "--name joiner --join "+peer) {
+		t.Error("a member that joins is warned")
+	}
+	if !warns("http://"+cluster.FreeAddr(t), "--name third") {
+		t.Error("a new cluster is not warned of an idle directory")
+	}
+}
+
+func TestDoctorTellsACopyOfAMemberFromItsSecondAddress(t *testing.T) {
+	t.Parallel()
+	original, twin := startCluster(t, 1).Members[0], cluster.NewServer(t, muster, "127.0.0.1", "m0")
+	original.Stop(t)
+	if err := os.CopyFS(twin.Dir, os.DirFS(original.Dir)); err != nil {
+		t.Fatal(err)
+	}
+	original.Start(t)
+	twin.Start(t)
+	put(t, connect(t, original.Client), "k", "v")
+	put(t, connect(t, twin.Client), "k", "v")
+
+	sh := paste.NewShell(t, muster)
+	doctor := "muster ctl doctor 2>&1 --endpoints " + original.Client + ","
+	out, err := sh.Try(t, doctor+twin.Client)
+	if err == nil || !strings.Contains(out, "two processes answer") || !strings.Contains(out, "two clusters") {
+		t.Errorf("the copy is not reported: %v\n%s", err, out)
+	}
+	alias := strings.Replace(original.Client, "127.0.0.1", "localhost", 1)
+	if out, _ := sh.Try(t, doctor+alias); strings.Contains(out, "two ") {
+		t.Errorf("a second address is taken for a copy:\n%s", out)
+	}
+}
+
+func TestFullWidthPunctuationInServiceNamesIsPointedOut(t *testing.T) {
+	t.Parallel()
+	sh, endpoint := paste.NewShell(t, muster), " --endpoints "+startCluster(t, 1).Members[0].Client
+	for command, want := range map[string]string{
+		"muster ctl role add r --for app --services web，db" + endpoint: `did you mean "web,db"`,
+		"muster ctl role add s --for app --services web,db" + endpoint: "",
+		"muster agent validate --service web：8080":                     `did you mean "web:8080"`,
+		"muster agent validate --service web:8080":                     "",
+	} {
+		out := sh.Run(t, command+" 2>&1")
+		if !strings.Contains(out, want) || strings.Contains(out, "full-width") != (want != "") {
+			t.Errorf("%s: want %q:\n%s", command, want, out)
+		}
+	}
+
+	agent := sh.Start(t, "muster agent --service web：8080 --dns-listen= --data-dir agent"+endpoint)
+	agent.Await(t, waitTimeout, "did you mean")
+}

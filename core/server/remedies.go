@@ -37,8 +37,7 @@ func (c *Config) startCommand(flags string) string {
 // StartNote returns the note with which a command that has prepared dir says how to serve its data.
 // The default directory depends on --name and on the working directory, so it is easily missed.
 func StartNote(dir string) string {
-	return "Note: to serve this data, start the member with `muster server --data-dir " + pathWord(dir) +
-		"` and its other flags."
+	return "Note: name this directory in the member's settings, as in `muster server --data-dir " + pathWord(dir) + "`."
 }
 
 // describeAgain returns the remedy for a member with data and CA keys whose saved settings are unusable.

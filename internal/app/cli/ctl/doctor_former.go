@@ -88,7 +88,8 @@ func (g *globals) predecessorAdvice(ctx context.Context) string {
 		advice[i] = fmt.Sprintf("the member at %s belongs to the cluster of a profile that was moved aside: "+
 			"use that with %s, or put it back with %s", address,
 			termescape.Command("muster ctl --profile %s member list", word(profile.Name(old))),
-			termescape.Command("mv %[1]s %[2]s && mv %[3]s %[1]s", word(g.profile.Dir()), word(old+".replaced"), word(old)))
+			termescape.Command("mv %[1]s %[2]s && mv %[3]s %[1]s",
+				word(g.profile.Dir()), word(old+".replaced"), word(old)))
 	})
 	return cmp.Or(advice...)
 }

@@ -309,9 +309,11 @@ func TestTheRemedyRepeatsTheRightsOfANamedToken(t *testing.T) {
 		"--name a --services 'a/*,b/c' --role r`": {
 			Kind: enroll.Agent, Rights: enroll.Rights{Services: []string{"a/*", "b/c"}, Roles: []string{"r"}},
 		},
-		`--for client --name a --role r,root'`: {Kind: enroll.Client, Rights: enroll.Rights{Roles: []string{"r", auth.Root}}},
-		`--for link --name a --role r'`:        {Kind: enroll.Link, Rights: enroll.Rights{Roles: []string{"r"}}},
-		`--for member --name a'`:               {Kind: enroll.Member},
+		`--for client --name a --role r,root'`: {
+			Kind: enroll.Client, Rights: enroll.Rights{Roles: []string{"r", auth.Root}},
+		},
+		`--for link --name a --role r'`: {Kind: enroll.Link, Rights: enroll.Rights{Roles: []string{"r"}}},
+		`--for member --name a'`:        {Kind: enroll.Member},
 	} {
 		c := newCluster(t)
 		g.Name = "a"

@@ -33,7 +33,8 @@ func (c *Config) withRunbook(err error) error {
 	}
 	return fmt.Errorf("%w; if the other members have a quorum, replace this one: %s; "+
 		"otherwise find the newest readable data: stop all members, and run %s or its equivalent on each; see %s",
-		err, c.replacement(), termescape.Command("muster ctl cluster recover --data-dir %s --rescue --name %s --dry-run",
+		err, c.replacement(),
+		termescape.Command("muster ctl cluster recover --data-dir %s --rescue --name %s --dry-run",
 			termescape.ShellWord(c.Dir), termescape.ShellWord(c.Name)), Runbook)
 }
 

@@ -78,8 +78,8 @@ func (r *recovered) checkIdentity(cfg *Config) error {
 		}
 	}
 	return fmt.Errorf("%w: %s contains the data of member %s (%s) of cluster %s, but the flags describe member %s (%s=%s) of cluster %s: "+
-		"set --name, --initial-cluster and --initial-advertise-peer-urls as they were when this directory was created, "+
-		"with --data-dir %s, or use this member's own directory",
+		"set --name, --initial-cluster and --initial-advertise-peer-urls as they were "+
+		"when this directory was created, with --data-dir %s, or use this member's own directory",
 		ErrForeignDir, cfg.Dir, membership.FormatID(r.id), stored, membership.FormatID(r.clusterID),
 		membership.FormatID(self), cfg.Name, strings.Join(cfg.InitialCluster[cfg.Name], ","),
 		membership.FormatID(clusterID), termescape.ShellWord(cfg.Dir))

@@ -82,7 +82,8 @@ func (s *source) explain(err error) error {
 	case containsError(err, rpctypes.ErrGRPCAuthFailed):
 		return fmt.Errorf("%s refuses the link: %w; correct --from-user or its password file", s.dc, err)
 	case s.identity != "":
-		return fmt.Errorf("%s refuses the link: %w", s.dc, s.withTokenRemedy(err, s.identity, "--dc "+s.localDC, s.from))
+		return fmt.Errorf("%s refuses the link: %w",
+			s.dc, s.withTokenRemedy(err, s.identity, "--dc "+s.localDC, s.from))
 	case s.registry:
 		return fmt.Errorf("%s refuses the link: %w; run 'muster ctl dc admit %s' there", s.dc, err, s.localDC)
 	}

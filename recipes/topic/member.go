@@ -97,7 +97,8 @@ func (t *Topic) appendForClients(ctx context.Context, first *call, e entry) (int
 // their publishers move them.
 func (t *Topic) serveInbox(ctx context.Context) {
 	waiting := t.asMember.waiting
-	if t.asMember.waiting = nil; len(waiting) == 0 {
+	t.asMember.waiting = nil
+	if len(waiting) == 0 {
 		return
 	}
 	next, err := t.plan(ctx, waiting, "")

@@ -49,7 +49,8 @@ func (p *publishers) begin(h *modeltest.History, program, messages int) {
 // reach makes all programs connect anew, or fail to.
 func (p *publishers) reach(up bool) {
 	for i := range p.programs {
-		if addr := fmt.Sprintf("p%d:1", i); up {
+		addr := fmt.Sprintf("p%d:1", i)
+		if up {
 			p.network.Set(addr, p.member)
 		} else {
 			p.network.Set(addr, nil)

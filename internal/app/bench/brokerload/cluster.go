@@ -51,7 +51,8 @@ func startCluster(ctx context.Context, system System, n int) (_ *cluster, err er
 	var portErr error
 	c.servers, err = system.Servers(dirs, func() string {
 		addr, release, err := freeport.Reserve("127.0.0.1")
-		if portErr = errors.Join(portErr, err); err == nil {
+		portErr = errors.Join(portErr, err)
+		if err == nil {
 			c.releases = append(c.releases, release)
 		}
 		return addr
@@ -99,7 +100,7 @@ func (c *cluster) create(ctx context.Context, ch Channel) (addrs []string, err e
 	var leader int
 	for _, s := range c.servers {
 		for leader, err = c.createAt(ctx, ch, s); err != nil; leader, err = c.createAt(ctx, ch, s) {
-			if retry.Sleep(ctx, 50*time.Millisecond); ctx.Err() != nil {
+			if !retry.Sleep(ctx, 50*time.Millisecond) {
 				log, _ := os.ReadFile(c.logFile())
 				log = log[max(0, len(log)-1000):]
 				return nil, fmt.Errorf("the cluster is not ready: %w; its log ends with:\n%s", err, log)

@@ -31,7 +31,8 @@ func TestPrintedServerCommandsNameTheDataDirectory(t *testing.T) {
 		for _, kind, literal := s.Scan(); kind != token.EOF; _, kind, literal = s.Scan() {
 			text, _ := strconv.Unquote(literal) // empty for other tokens
 			for _, printed := range command.FindAllString(strings.ReplaceAll(text, "\\\n", ""), -1) {
-				if found++; !strings.Contains(printed, "--data-dir") {
+				found++
+				if !strings.Contains(printed, "--data-dir") {
 					t.Errorf("%s prints a command without --data-dir: %s", path, printed)
 				}
 			}

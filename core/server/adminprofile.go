@@ -108,7 +108,13 @@ func (s *Server) moveProfileAside(dir string) error {
 			"set --admin-profile to another name or directory", err)
 	}
 
-	s.log.Warn("moved the previous profile aside", "from", dir, "to", aside)
+	attrs := []any{"from", dir, "to", aside}
+	if s.cfg.managed.founding && !s.cfg.OwnAdminProfile {
+		attrs = append(attrs, "remedy", "this is a new, empty cluster; if you meant to start the previous one, "+
+			"stop this member, and start it with --data-dir set to the previous data directory, "+
+			"which by default is NAME.muster in the working directory of its first start")
+	}
+	s.log.Warn("moved the previous profile aside", attrs...)
 	return nil
 }
 
@@ -237,7 +243,11 @@ func (s *Server) refreshAdminProfile(dir string, endpoints []string) error {
 		return err
 	}
 	// None of the profile's endpoints may be in use any longer.
-	p.Via(slices.Concat(endpoints, reachableURLs(s.cfg.ListenClientURLs))...)
+	endpoints = slices.Concat(endpoints, reachableURLs(s.cfg.ListenClientURLs))
+	p.Via(endpoints...)
+	if s.cfg.wroteProfile(dir) { // the profile may have followed a copy while this member was down
+		p.MayMoveTo(endpoints...)
+	}
 	ctx, cancel := context.WithTimeout(s.ctx, profileTimeout)
 	defer cancel()
 	return p.Renew(ctx)

@@ -46,11 +46,12 @@ func (r *record) isOwn(a *exchange.Result) bool {
 // way only to a cluster at one of the addresses in moves, which the user has named.
 //
 // A copy of a single member's data directory has the original's cluster ID and its own quorum, and
-// so looks like a member that has moved. It is believed only if no saved endpoint answers.
+// so looks like a member that has moved. It is believed only if the user has named it, or if no saved
+// endpoint answers.
 func (r *record) rank(a *exchange.Result, moves []string) int {
 	switch own := r.isOwn(a); {
 	case own && (a.Confirmed || a.Refusal != nil || len(moves) == 0):
-		if !r.lists(a.Address) && r.losesMember(a) {
+		if r.mayBeCopy(a, moves) {
 			return 1
 		}
 		return 0
@@ -60,6 +61,16 @@ func (r *record) rank(a *exchange.Result, moves []string) int {
 		return 3
 	}
 	return 4
+}
+
+// mayBeCopy reports whether an answer from r's cluster disagrees with the addresses that the user has
+// named, or else with the saved ones.
+func (r *record) mayBeCopy(a *exchange.Result, moves []string) bool {
+	if len(moves) == 0 {
+		return !r.lists(a.Address) && r.losesMember(a)
+	}
+	answer := record{Endpoints: a.Endpoints}
+	return !slices.Contains(moves, a.Address) && !slices.ContainsFunc(moves, answer.lists)
 }
 
 // losesMember reports whether an answer omits the URL of a member that r knows.

@@ -110,3 +110,15 @@ func TestAProfileLeavesAnEndpointOnlyIfItsClusterIsSilentThere(t *testing.T) {
 	goSilent(original) // as if the member had moved
 	requireRenewal(t, p, 1, there)
 }
+
+func TestAProfileReturnsFromACopyToTheMemberThatTheUserNames(t *testing.T) {
+	ca := enrolltest.NewCA(nil)
+	original, twin := enrolltest.Start(t, ca), enrolltest.Start(t, ca)
+	here := "https://" + original.Address
+	answerAs(original, 1, here)
+	answerAs(twin, 1, "https://"+twin.Address)
+	p := enrollAt(t, twin, newDir(t))
+
+	p.MayMoveTo(here)
+	requireRenewal(t, p, 1, here)
+}

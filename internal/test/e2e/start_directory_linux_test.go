@@ -30,12 +30,32 @@ func TestAdviceLeadsBackToARestoredDirectoryAndItsProfile(t *testing.T) {
 		if !strings.Contains(m.Log(), "start it with --data-dir "+m.Path("home/m1.muster")) {
 			t.Errorf("the restored directory is not pointed out:\n%s", m.Log())
 		}
+		wantText(t, m.Log(), "this is a new, empty cluster")
 
 		serveWith(m, start+" --init 10.0.0.1")
 		advice := m.Await("muster ctl get greeting --command-timeout 1s 2>&1 | grep 'put it back'")
 		m.Await(paste.Command(t, advice, "muster ctl --profile"))
 		m.Run(paste.Command(t, advice, "mv "))
 		requireGreeting(t, m, "")
+	})
+}
+
+func TestAMemberTakesItsProfileBackFromACopy(t *testing.T) {
+	t.Parallel()
+	cluster.WithNetwork(t, "", func(p *cluster.Production) {
+		m, other := p.AddHost("m1", "10.0.0.1"), p.AddHost("m2", "10.0.0.2")
+		serveWith(m, "muster server --init 10.0.0.1")
+		m.Run("muster ctl put greeting hello")
+		m.Stop()
+		m.Run("cp -a default.muster /mnt/copy")
+		serveWith(other, "muster server --init 10.0.0.2 --data-dir /mnt/copy --admin-profile /mnt/unused")
+		const endpoints = "muster ctl profile show | grep Endpoints"
+		m.Await("muster ctl --endpoints 10.0.0.2:2379 get greeting && " + endpoints + " | grep 10.0.0.2")
+
+		serveWith(m, "muster server --init 10.0.0.1")
+		m.Await(endpoints + " | grep 10.0.0.1")
+		m.Run("muster ctl put greeting again")
+		wantText(t, m.Run("muster ctl --endpoints 10.0.0.1:2379 get greeting"), "again")
 	})
 }
 
@@ -107,5 +127,5 @@ func TestFullWidthPunctuationInServiceNamesIsPointedOut(t *testing.T) {
 	}
 
 	agent := sh.Start(t, "muster agent --service web：8080 --dns-listen= --data-dir agent"+endpoint)
-	agent.Await(t, waitTimeout, "did you mean")
+	agent.Await(t, waitTimeout, `did you mean \"web:8080\"`)
 }

@@ -90,7 +90,8 @@ func (r *Registrar) SetAfterFailedStart(
 // warnAboutNames logs the names that are probably mistyped.
 func (r *Registrar) warnAboutNames(services ...ServiceConfig) {
 	for _, s := range services {
-		if warning := parse.FullWidthName(strings.TrimSuffix(s.Name+"."+s.NS, ".")); warning != "" {
+		name := strings.TrimSuffix(s.Name+"."+s.NS, "."+discovery.DefaultNamespace)
+		if warning := parse.FullWidthName(strings.TrimSuffix(name, ".")); warning != "" {
 			r.logger.Warn(warning)
 		}
 	}

@@ -2,11 +2,18 @@ package rollout
 
 import (
 	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 )
 
 // CheckDelay outlasts the 35 s that a health check with default settings may need to fail.
 const CheckDelay = 40 * time.Second
+
+// pollsPerPause limits the calls of [Options.Failures], each of which reads whole services.
+const pollsPerPause = 40
 
 // A Verdict is the result of [Options.Health]. The zero Verdict lets the rollout continue.
 type Verdict struct {
@@ -22,6 +29,10 @@ type health struct {
 	passed int64 // the step that the last verdict allowed to end
 
 	undecidedSince, recheck time.Time
+
+	// failingSince holds when each result of [Options.Failures] first appeared.
+	failingSince map[string]time.Time
+	nextPoll     time.Time
 }
 
 // noteHealth records the verdict that a checkHealth action obtained for the given step.
@@ -35,4 +46,42 @@ func (p *planner) noteHealth(v Verdict, step int64, now time.Time) {
 	default:
 		p.failure = cmp.Or(p.failure, v.Veto)
 	}
+}
+
+// pollFailures passes the result of [Options.Failures] to the planner, if a poll is due. It leaves
+// errors to the verdict at the stage's end.
+func (p *planner) pollFailures(ctx context.Context, s Status) {
+	if p.Failures == nil || time.Now().Before(p.health.nextPoll) {
+		return
+	}
+
+	var failures map[string]string
+	if p.mayVetoEarly(s) {
+		failures, _ = p.Failures(ctx, s.Offer.ID)
+	}
+	p.noteFailures(failures, time.Now())
+}
+
+// mayVetoEarly reports whether a lasting failure ends the current stage. It does not while a template
+// has the offer, because the template's command may restart the program.
+func (p *planner) mayVetoEarly(s Status) bool {
+	if p.contact == 0 || p.failure != "" || s.Offer == nil || s.Offer.Admitted == 0 {
+		return false
+	}
+	return !slices.ContainsFunc(s.Readers, func(r Reader) bool {
+		// A template reports its file's path as its program, and other readers a name.
+		return r.Rank <= s.Offer.Admit && strings.ContainsAny(r.Program, `/\`)
+	})
+}
+
+// noteFailures fails the rollout if one check has been in every poll for a quarter of a pause.
+func (p *planner) noteFailures(failures map[string]string, now time.Time) {
+	since := make(map[string]time.Time, len(failures))
+	for _, check := range slices.Sorted(maps.Keys(failures)) {
+		since[check] = cmp.Or(p.health.failingSince[check], now)
+		if now.Sub(since[check]) > p.Pause/4 {
+			p.failure = cmp.Or(p.failure, failures[check])
+		}
+	}
+	p.health.failingSince, p.health.nextPoll = since, now.Add(p.Pause/pollsPerPause)
 }

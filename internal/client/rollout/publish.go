@@ -51,6 +51,9 @@ type Options struct {
 	// the revision at which the offer was made. Readers that join after the offer then take part too,
 	// if their program had a reader at the offer.
 	Health func(ctx context.Context, offered int64) (Verdict, error)
+	// Failures, if set, is polled while the rollout waits. It maps each check that is known to fail to
+	// the reason for a veto, which applies once the failure has lasted a quarter of a pause.
+	Failures func(ctx context.Context, offered int64) (map[string]string, error)
 	// Progress, if set, is called with each status that is read, several times a second.
 	Progress func(Status)
 	// Retrying, if set, is called with each transient error.
@@ -121,6 +124,7 @@ func drive(ctx context.Context, c *sdk.Client, key string, p *planner) (Result, 
 		case finish:
 			return p.result, p.qualify(a.err, unknownStep)
 		case wait:
+			p.pollFailures(ctx, s)
 			poll.Wait(ctx)
 		case checkHealth:
 			p.askHealth(ctx, s.Offer)

@@ -61,8 +61,14 @@ func newServiceHealth(names []string) (*serviceHealth, error) {
 	return &h, nil
 }
 
-// open refuses a service that is unknown or unreadable. offer is the rollout in progress, or nil.
-func (h *serviceHealth) open(ctx context.Context, v *invocation, offer *configrecord.Offer, pause time.Duration) error {
+// open lets the services veto a rollout with the given options, and sets their default pause. It
+// refuses a service that is unknown or unreadable. offer is the rollout in progress, or nil.
+func (h *serviceHealth) open(ctx context.Context, v *invocation, offer *configrecord.Offer, o *rollout.Options) error {
+	if !v.cmd.Flags().Changed("pause") {
+		o.Pause = rollout.CheckDelay
+	}
+	pause := o.Pause
+	o.Health = h.judge
 	h.client, h.timeout = v.client, v.g.commandTimeout
 	h.registry = discovery.NewRegistry(discovery.RegistryConfig{Store: v.client, Workers: true})
 	for _, service := range h.services {

@@ -33,8 +33,8 @@ func configPublishCommand(g *globals) *cobra.Command {
 key is written only after all have applied the value and are still there. If one refuses it, leaves
 or stays silent, all return to the stored value. If FILE is -, read standard input.
 
-With --service, they also return if an instance that was healthy is failing at the end of a stage,
-is gone without a drain, or has failed twice. New readers of the same programs then take part too.
+With --service, they also return if a check of a healthy instance begins to warn or fail, or if the
+instance is gone without a drain or has failed twice. Readers that start later then take part too.
 Without it, health is not checked.
 
 With --allow-exits, a Python reader may exit without an uncaught exception, and a Node reader with
@@ -55,7 +55,7 @@ the same value; 3 the file is unreadable or too large; 75 another value is being
 	f := cmd.Flags()
 	f.DurationVar(&p.options.Pause, "pause", 10*time.Second,
 		"how long each stage must use the value before the next; with --service, the default is "+
-			rollout.CheckDelay.String())
+			rollout.CheckDelay.String()+", or longer for slow checks")
 	f.StringArrayVar(&p.services, "service", nil,
 		"let the health checks of this `service` veto each stage; may be repeated")
 	f.BoolVar(&p.options.AllowExits, "allow-exits", false,
@@ -95,13 +95,10 @@ func (p *publication) publish(ctx context.Context, args []string) error {
 		return rollout.ErrNoKey
 	}
 	if len(p.services) > 0 {
-		if !p.v.cmd.Flags().Changed("pause") {
-			p.options.Pause = rollout.CheckDelay
-		}
-		if err := health.open(ctx, p.v, s.Offer, p.options.Pause); err != nil {
+		if err := health.open(ctx, p.v, s.Offer, &p.options); err != nil {
 			return err
 		}
-		p.options.Health, p.result.Services = health.judge, p.services
+		p.result.Services = p.services
 	}
 
 	p.showDiff(s, value)

@@ -864,16 +864,18 @@ class ConfigReader {
     let step = 0
     const offer = parseOffer(record)
     const rank = Number(own?.create_revision ?? Infinity)
-    if (key && offer && offer.cluster === header.cluster_id && offer.base === stored.revision && rank <= offer.ask) {
+    const successor = Array.isArray(offer?.successors) && offer.successors.includes(rank)
+    const valid = key && offer && offer.cluster === header.cluster_id && offer.base === stored.revision
+    if (valid && (rank <= offer.ask || successor)) {
       const value = new Value(offer.value, record?.create_revision, true)
-      if (rank <= offer.admit && (!offer.failure || value.id === this.inUse.id)) offered = value
+      if (offer.failure ? rank <= offer.admit && value.id === this.inUse.id : rank <= offer.admit || successor) offered = value
       step = Number(record?.mod_revision)
     }
 
     this.mayExit = step > 0 && Boolean(offer?.exits)
     await this.select(offered, stored)
     const errors = { refusal: this.rejected.get(offered.id), error: this.rejected.get(stored.id) }
-    this.report = { ...this.identity, using: this.inUse.revision, step, ...errors }
+    this.report = { ...this.identity, using: this.inUse.revision, step, successor: true, ...errors }
     const report = encode(JSON.stringify(this.report))
     if (own?.value !== report || own.lease !== this.lease) await this.write(report, own?.mod_revision)
     return BigInt(header.revision)
@@ -974,7 +976,7 @@ function sendAtExit(url, auth, ca, body) {
 /**
  * Returns undefined if the record is missing, malformed or a copy, or has another version.
  * @param {Record<string, string>} record
- * @returns {{ value: string, cluster: string, base: number, admit: number, ask: number, failure?: string, exits?: object } | undefined}
+ * @returns {{ value: string, cluster: string, base: number, admit: number, ask: number, successors?: number[], failure?: string, exits?: object } | undefined}
  */
 function parseOffer(record = {}) {
   try {

@@ -789,6 +789,26 @@ class _Value:
     offered: bool = False
 
 
+class _ExitSpy:
+    """Wraps sys.exit, because an exit handler cannot see the program's status."""
+
+    installed = failed = False
+
+    @classmethod
+    def install(cls) -> None:
+        if cls.installed:
+            return
+        cls.installed, original = True, sys.exit
+
+        @functools.wraps(original)
+        def record(status: Any = None, /) -> Any:
+            if threading.current_thread() is threading.main_thread():  # elsewhere, it ends only the thread
+                cls.failed = status not in (None, 0)
+            original(status)
+
+        setattr(sys, "exit", record)
+
+
 class _ConfigReader:
     """Takes part in a key's rollouts, as docs/reference/config-protocol.md describes."""
 
@@ -847,15 +867,18 @@ class _ConfigReader:
             value = _Value(base64.b64decode(offer["value"], validate=True), int(record["create_revision"]), True)
             expected = 1, found["header"]["cluster_id"], int(key["mod_revision"]), value.revision
             actual = offer["v"], offer["cluster"], offer["base"], offer.get("created", value.revision)
-            if actual == expected and rank <= offer["ask"]:
-                if rank <= offer["admit"] and (not offer.get("failure") or value == self.in_use):
+            successor, failure = rank in offer.get("successors", ()), offer.get("failure")
+            if actual == expected and (rank <= offer["ask"] or successor):
+                if (rank <= offer["admit"] and (not failure or value == self.in_use)) or (successor and not failure):
                     offered = value
                 step, may_exit = int(record["mod_revision"]), "exits" in offer
 
         self.may_exit = may_exit
+        if may_exit:
+            _ExitSpy.install()
         self.select(offered, stored)
         errors = {name: self.rejected[v] for name, v in (("refusal", offered), ("error", stored)) if v in self.rejected}
-        self.report = {**self.identity, "using": self.in_use.revision, "step": step, **errors}
+        self.report = {**self.identity, "using": self.in_use.revision, "step": step, "successor": True, **errors}
         report = _encode(json.dumps(self.report))
         if (own.get("value"), own.get("lease")) != (report, self.lease):
             self.write(report)
@@ -918,7 +941,7 @@ class _ConfigReader:
     def exit(self) -> None:
         """Leaves a final report if the rollout tolerates this exit. An uncaught exception sets sys.last_value."""
         self.left = True
-        crashed = hasattr(sys, "last_value") or hasattr(sys, "last_exc")
+        crashed = _ExitSpy.failed or hasattr(sys, "last_value") or hasattr(sys, "last_exc")
         if self.may_exit and self.lease and not crashed and os.getpid() == self.owner:
             with contextlib.suppress(Error):
                 if self.writing.acquire(timeout=_EXIT_WAIT):

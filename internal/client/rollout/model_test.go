@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -39,12 +38,11 @@ type world struct {
 	verdict    func() Verdict // if set, supplies the result of the checks
 
 	// The checks rely on these records, and not on the reports.
-	doomed   map[int64]string   // why an offer must not be committed
-	exits    map[int64][]exit   // of admitted readers, by offer
-	stayed   map[[2]string]bool // by program and value
-	staged   map[int64]int64    // by offer, when a reader that joined before it was last admitted
-	programs map[int64][]string // by offer, those that ran when a publisher with checks first wrote it
-	outcomes map[string]int
+	doomed    map[int64]string   // why an offer must not be committed
+	exits     map[int64][]exit   // of admitted readers, by offer
+	stayed    map[[2]string]bool // by program and value
+	lastPause map[int64]int64    // by offer, the revision at which joiners were first admitted together
+	outcomes  map[string]int
 }
 
 type exit struct {
@@ -55,8 +53,9 @@ type exit struct {
 type modelReader struct {
 	record, program string
 	picky, dead     bool
-	// old is true of a reader of release 0.7.0, which leaves no final report.
-	old, mayExit, exited bool
+	// old is true of a reader of release 0.7.0, which leaves no final report. Neither that nor one of
+	// 0.8.0, which is inTurn, knows successors.
+	old, inTurn, mayExit, exited bool
 
 	selector configrecord.Selector
 	report   configrecord.Report
@@ -94,7 +93,7 @@ func newWorld(h *modeltest.History, outcomes map[string]int) *world {
 	w := &world{
 		History: h, now: time.Unix(1, 0), keys: make(map[string]sdk.KV),
 		doomed: make(map[int64]string), exits: make(map[int64][]exit), outcomes: outcomes,
-		stayed: make(map[[2]string]bool), staged: make(map[int64]int64), programs: make(map[int64][]string),
+		stayed: make(map[[2]string]bool), lastPause: make(map[int64]int64),
 	}
 	w.put(modelKey, []byte("first"))
 	return w
@@ -218,7 +217,7 @@ func (w *world) join(picky bool) *modelReader {
 	n := len(w.readers)
 	r := &modelReader{
 		record: fmt.Sprint(configrecord.ReportPrefix(modelKey), n), picky: picky,
-		program: []string{"shop", "shop", "cart", "cart"}[n%4], old: n%5 == 3,
+		program: []string{"shop", "shop", "cart", "cart"}[n%4], old: n%5 == 3, inTurn: n%7 == 6,
 	}
 	w.Logf("%s starts", r.record)
 	w.readers = append(w.readers, r)
@@ -243,10 +242,10 @@ func (w *world) toggleJob(picky bool) {
 	}
 }
 
-// bystander reports whether r has joined after o, which may be nil, as a reader of a new program.
+// bystander reports whether r is free to leave o, which may be nil.
 func (w *world) bystander(o *configrecord.Offer, r *modelReader) bool {
-	return o != nil && w.programs[o.ID] != nil && w.keys[r.record].CreateRevision > o.ID &&
-		!slices.Contains(w.programs[o.ID], r.program)
+	rank := w.keys[r.record].CreateRevision
+	return o != nil && w.lastPause[o.ID] != 0 && rank > o.ID && !slices.Contains(o.Successors, rank)
 }
 
 // exit ends a reader normally.
@@ -262,7 +261,7 @@ func (w *world) exit(r *modelReader) {
 		return
 	}
 
-	if o := w.view().Offer; o != nil && kv.CreateRevision <= o.Admit && !w.bystander(o, r) {
+	if o := w.view().Offer; o != nil && o.Admits(kv.CreateRevision) && !w.bystander(o, r) {
 		w.exits[o.ID] = append(w.exits[o.ID], exit{r.program, !w.tried(o, r.program)})
 	}
 	r.exited, r.report.Exited = true, true
@@ -291,7 +290,7 @@ func (w *world) expire(r *modelReader) {
 	}
 
 	w.Logf("%s expires", r.record)
-	if o := w.view().Offer; o != nil && kv.CreateRevision <= o.Admit && !r.exited && !w.bystander(o, r) {
+	if o := w.view().Offer; o != nil && o.Admits(kv.CreateRevision) && !r.exited && !w.bystander(o, r) {
 		w.doomed[o.ID] = r.record + " left"
 	}
 	w.revision++
@@ -326,7 +325,12 @@ func (w *world) runReader(r *modelReader) {
 
 	view, previous := w.view(), w.keys[r.record]
 	view.Rank, r.lastRead = previous.CreateRevision, w.now
+	knowsSuccessors := !r.old && !r.inTurn
+	if view.Offer != nil && !knowsSuccessors {
+		view.Offer.Successors = nil
+	}
 	r.report = r.selector.Select(view, func(v configrecord.Value) error { return w.apply(r, v) })
+	r.report.Successor = knowsSuccessors
 	r.report.Program, r.mayExit = r.program, r.report.Step != 0 && view.Offer.Exits != nil
 	if r.lastRead.Sub(r.since) >= modelPause {
 		w.stayed[[2]string{r.program, r.data}] = true
@@ -437,16 +441,12 @@ func (w *world) execute(p *modelPublisher, s Status, a action) {
 		}
 	}
 
-	if a.verb == commit || (a.verb == writeOffer && s.Offer != nil && a.offer.Admit > s.Offer.Admit) {
-		w.checkStage(p, s.Offer, a.offer.Admit)
-		if a.verb == writeOffer && len(s.upTo(s.Offer.ID)) > len(s.upTo(s.Offer.Admit)) {
-			w.staged[s.Offer.ID] = w.revision
-		}
+	if a.verb == commit || (a.verb == writeOffer && s.Offer != nil && a.offer.Failure == "") {
+		w.checkStep(p, s.Offer, a)
 	}
 	if a.verb == writeOffer {
 		w.Logf("offer %s", a.offer.Encode())
 		w.put(modelOffer, a.offer.Encode())
-		w.notePrograms(p, s, a.offer)
 		return
 	}
 	if a.verb == commit {
@@ -458,39 +458,33 @@ func (w *world) execute(p *modelPublisher, s Status, a action) {
 	delete(w.keys, modelOffer)
 }
 
-// notePrograms records the programs that take part in o, which p has just written from s.
-func (w *world) notePrograms(p *modelPublisher, s Status, o configrecord.Offer) {
-	id := w.keys[modelOffer].CreateRevision
-	if p.Health == nil || o.Failure != "" || w.programs[id] != nil {
-		return
-	}
-	w.programs[id] = []string{}
-	for _, r := range s.Readers {
-		w.programs[id] = append(w.programs[id], r.Program)
-	}
-	if s.Offer != nil {
-		for _, r := range s.exited {
-			w.programs[id] = append(w.programs[id], r.Program)
-		}
-		if e := s.Offer.Exits; e != nil {
-			w.programs[id] = slices.AppendSeq(w.programs[id], maps.Keys(e.Untried))
-		}
-	}
-}
-
-// checkStage checks the end of a stage, after which the ranks up to admit get the offer.
-func (w *world) checkStage(p *modelPublisher, o *configrecord.Offer, admit int64) {
-	ends := admit == 0 || p.coverage.horizon == 0 || admit <= p.coverage.horizon // the open stage only grows
+// checkStep checks a, which commits o or writes its next step, and records whom it admits.
+func (w *world) checkStep(p *modelPublisher, o *configrecord.Offer, a action) {
+	ends := a.verb == commit || (a.offer.Admit > o.Admit && w.lastPause[o.ID] == 0) // the last pause only grows
 	if r := w.sick(o); r != nil && ends && p.Health != nil && w.keys[r.record].CreateRevision != 0 {
 		w.failf("a stage ended although %s is sick", r.record)
 	}
+	if a.offer.Scope != nil && w.lastPause[o.ID] == 0 {
+		w.lastPause[o.ID] = w.revision
+		w.outcomes["last pauses"]++
+	}
+	if len(a.offer.Successors) > len(o.Successors) {
+		w.outcomes["successors"]++
+	}
 
-	copies := make(map[string]int)
+	copies, added := make(map[string]int), make(map[string]bool)
 	for _, r := range w.readers {
-		if rank := w.keys[r.record].CreateRevision; rank > o.Admit && rank <= admit && !r.exited && !w.bystander(o, r) {
-			if copies[r.program]++; copies[r.program] > 1 && !w.tried(o, r.program) {
-				w.failf("two copies of the untried %s were admitted", r.program)
-			}
+		rank := w.keys[r.record].CreateRevision
+		if rank == 0 || !a.offer.Admits(rank) || r.exited || w.bystander(o, r) {
+			continue
+		}
+		if slices.Contains(a.offer.Successors, rank) && (r.old || r.inTurn || rank < o.ID) {
+			w.failf("%s cannot be a successor", r.record)
+		}
+		copies[r.program]++
+		added[r.program] = added[r.program] || !o.Admits(rank)
+		if copies[r.program] > 1 && added[r.program] && !w.tried(o, r.program) {
+			w.failf("two copies of the untried %s were admitted", r.program)
 		}
 	}
 }
@@ -513,18 +507,15 @@ func (w *world) checkCommit(p *modelPublisher, o *configrecord.Offer) {
 		w.failf("%s was committed although %s", o.Value, why)
 	}
 
-	// The checks must also have seen those that joined during the stages.
-	joined := o.ID
-	if p.Health != nil {
-		joined = max(joined, w.staged[o.ID])
-	}
 	for _, r := range w.readers {
 		kv, ok := w.keys[r.record]
 		untested := r.data != string(o.Value) || r.lastRead.Sub(r.since) < modelPause
-		if ok && kv.CreateRevision <= o.Admit && r.report.Refusal != "" {
+		if ok && o.Admits(kv.CreateRevision) && r.report.Refusal != "" {
 			w.failf("%s was committed although %s refused it", o.Value, r.record)
 		}
-		if ok && !r.exited && kv.CreateRevision <= joined && untested && !w.bystander(o, r) {
+		// The checks must also have seen those that joined before the last pause.
+		joined := kv.CreateRevision <= o.ID || (kv.CreateRevision <= min(o.Admit, w.lastPause[o.ID]) && p.Health != nil)
+		if ok && !r.exited && joined && untested {
 			w.failf("%s was committed before %s had used it for a pause", o.Value, r.record)
 		}
 	}

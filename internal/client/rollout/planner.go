@@ -58,8 +58,6 @@ type planner struct {
 	trials trials
 	health health
 
-	coverage coverage
-
 	// cluster and base are set once the planner has proposed or adopted an offer, and last is the
 	// latest Status that had that offer.
 	cluster uint64
@@ -71,8 +69,8 @@ type planner struct {
 	contact                           int64
 	stageBegan, stepBegan, pauseBegan time.Time
 
-	// stageAfter is the rank after which the current stage begins, or 0 if that was not seen.
-	stageAfter int64
+	// vacancyBegan is when the planner began to wait for a new copy of an untried program.
+	vacancyBegan time.Time
 	// earlierExits is the number of exits that the offer recorded when it was adopted.
 	earlierExits int
 
@@ -117,7 +115,7 @@ func (p *planner) next(s Status, now time.Time) action {
 	if p.failure != "" {
 		return p.withdraw(s, now)
 	}
-	return p.advance(s.inScope(s.Offer), now)
+	return p.advance(s, now)
 }
 
 // propose begins a rollout. The first step admits nobody.
@@ -135,10 +133,10 @@ func (p *planner) propose(s Status, now time.Time) action {
 	}
 
 	p.cluster, p.base = s.Cluster, s.Stored.Revision
-	return p.write(configrecord.Offer{
+	return p.write(p.account(s, &configrecord.Offer{
 		Version: configrecord.Version, Value: p.value, Cluster: p.cluster, Base: p.base,
-		Ask: s.Readers[0].Rank, Confirm: true, Exits: p.account(s), Scope: p.scope(s),
-	}, now)
+		Ask: s.Readers[0].Rank, Confirm: true,
+	}), now)
 }
 
 // track adopts the offer of s, and notes when its step and its stage began.
@@ -147,11 +145,15 @@ func (p *planner) track(s Status, now time.Time) {
 	if o.Step != last.Step {
 		p.stepBegan = now
 	}
-	if o.Admit != last.Admit || o.Ask != last.Ask || o.Confirm != last.Confirm {
-		p.stageBegan, p.pauseBegan = now, time.Time{}
+	moved := o.Admit != last.Admit || o.Ask != last.Ask
+	if inLastPause(o) && inLastPause(last) && o.Failure == "" {
+		moved = false
 	}
-	if o.Admit != last.Admit {
-		p.stageAfter = last.Admit
+	if slices.ContainsFunc(o.Successors, func(rank int64) bool { return !slices.Contains(last.Successors, rank) }) {
+		moved, p.vacancyBegan = true, time.Time{}
+	}
+	if moved || o.Confirm != last.Confirm || o.Failure != last.Failure {
+		p.stageBegan, p.pauseBegan = now, time.Time{}
 	}
 	if o.Exits != nil {
 		p.result.Exited = o.Exits.Count
@@ -162,10 +164,10 @@ func (p *planner) track(s Status, now time.Time) {
 
 	p.result.Resumed = p.result.Resumed || p.base == 0
 	p.trials.observe(p.last, s)
-	p.result.Offered = max(p.result.Offered, o.Admitted)
+	p.result.Offered = max(p.result.Offered, o.Admitted+len(o.Successors))
 	p.result.Used = max(p.result.Used, len(s.Using(o.ID)))
 	if p.failure == "" || p.last.Offer == nil {
-		p.result.Readers = len(s.participants())
+		p.result.Readers = len(s.participants(o))
 	}
 	p.cluster, p.base, p.last = s.Cluster, o.Base, s
 }
@@ -173,9 +175,7 @@ func (p *planner) track(s Status, now time.Time) {
 // findFailure returns the reason to withdraw the offer of s, if there is one.
 func (p *planner) findFailure(s Status) string {
 	o := s.Offer
-	admitted := s.upTo(o.Admit)
-	exited := filter(s.exited, func(r Reader) bool { return r.Rank <= o.Admit })
-	for _, r := range slices.Concat(admitted, exited) {
+	for _, r := range filter(slices.Concat(s.Readers, s.exited), func(r Reader) bool { return o.Admits(r.Rank) }) {
 		switch {
 		case r.Step >= o.ID && r.Refusal != "":
 			reason := r.String() + refusedIt + r.Refusal
@@ -188,25 +188,9 @@ func (p *planner) findFailure(s Status) string {
 		}
 	}
 
-	var exits configrecord.Exits
-	if e := p.account(s); e != nil {
-		exits = *e
+	if reason := p.findLoss(s); reason != "" {
+		return reason
 	}
-	if program, ok := withExits(&exits, maxExits); ok {
-		return fmt.Sprintf("%d readers of %s exited before any had used the value for a pause; %s",
-			maxExits, program, recycledRemedy)
-	}
-
-	// A new report has a higher rank than all earlier ones, so it cannot hide a loss.
-	if len(s.inScope(o).upTo(o.Admit))+exits.Count < admittedInScope(o) {
-		who := "a reader"
-		unaccounted := func(r Reader) bool { return !slices.Contains(exits.Seen, r.Rank) }
-		if lost := filter(missing(p.last.inScope(o).upTo(o.Admit), s), unaccounted); len(lost) > 0 {
-			who = lost[0].String()
-		}
-		return who + " stopped or lost contact after it was offered the value"
-	}
-
 	if p.abort {
 		return "the rollout was aborted"
 	}
@@ -221,12 +205,12 @@ func HideError(reason string) string {
 	return reason
 }
 
-// advance moves a healthy rollout forward. The bystanders of s have been set aside.
+// advance moves a healthy rollout forward.
 func (p *planner) advance(s Status, now time.Time) action {
-	o := *s.Offer
-	o.Exits, o.Scope = p.account(s), p.scope(s)
-	// An exit is recorded at once, because its report soon expires.
-	if o.Step <= p.contact || (o.Exits != nil && o.Exits.Count > p.result.Exited) {
+	o := p.account(s, s.Offer)
+	// An exit is recorded at once, because its report soon expires, and so is a program's end.
+	ended := len(withExits(&o, 0)) < len(withExits(s.Offer, 0))
+	if o.Step <= p.contact || (o.Exits != nil && (ended || o.Exits.Count > p.result.Exited)) {
 		return p.write(o, now)
 	}
 
@@ -243,15 +227,21 @@ func (p *planner) advance(s Status, now time.Time) action {
 		}
 	}
 
-	p.coverage.observe(s, now)
-	if p.coverage.opened != 0 {
-		return p.advanceOpen(s, o, now)
+	if o.Confirm && o.Exits != nil {
+		for _, r := range s.admitted() {
+			delete(o.Exits.Untried, r.Program)
+		}
+	}
+	if a, ok := p.takeOver(s, o, now); ok {
+		return a
 	}
 
-	// A stage whose readers have all exited has nothing left to show.
-	if !o.Confirm && len(s.upTo(o.Admit)) > len(s.upTo(p.stageAfter)) {
+	if !o.Confirm {
 		p.pauseBegan = cmp.Or(p.pauseBegan, now)
 		if now.Sub(p.pauseBegan) < p.Pause {
+			if inLastPause(&o) && len(s.admitted()) < len(s.Readers) {
+				return p.write(admitJoiners(s, o), now)
+			}
 			return action{verb: wait}
 		}
 	}
@@ -261,16 +251,9 @@ func (p *planner) advance(s Status, now time.Time) action {
 // endStage follows a pause. It asks the admitted readers to confirm the value, and then admits the
 // next stage or commits. o is the offer of s with an up-to-date account of exits.
 func (p *planner) endStage(s Status, o configrecord.Offer, now time.Time) action {
-	if o.Confirm && o.Exits != nil {
-		for _, r := range s.upTo(o.Admit) {
-			delete(o.Exits.Untried, r.Program)
-		}
-	}
-
 	// Exits may have shrunk the stage since it was asked.
-	stage := nextStage(s, o, p.coverage.horizon)
+	stage := nextStage(s, o)
 	asked := filter(stage, func(r Reader) bool { return r.Rank <= o.Ask })
-	untried, anyUntried := withExits(o.Exits, 1)
 	switch {
 	case len(stage) > 0 && (!o.Confirm || len(asked) == 0):
 		o.Ask, o.Confirm = stage[len(stage)-1].Rank, true
@@ -278,15 +261,8 @@ func (p *planner) endStage(s Status, o configrecord.Offer, now time.Time) action
 	case !o.Confirm:
 		o.Confirm = true
 		return p.write(o, now)
-	case len(stage) > 0:
-	case o.Admitted == 0:
+	case len(stage) == 0 && o.Admitted+len(o.Successors) == 0:
 		p.failure = "all readers left before any was offered the value"
-		return p.withdraw(s, now)
-	case anyUntried && now.Sub(p.stageBegan) < successorTimeout:
-		return action{verb: wait}
-	case anyUntried:
-		p.failure = fmt.Sprintf("all readers of %s exited before any had used the value for a pause; %s",
-			untried, recycledRemedy)
 		return p.withdraw(s, now)
 	}
 
@@ -296,35 +272,23 @@ func (p *planner) endStage(s Status, o configrecord.Offer, now time.Time) action
 	case p.Health != nil && p.health.passed != o.Step:
 		return action{verb: checkHealth}
 	case len(asked) > 0:
-		return p.admit(s, o, asked, now)
-	case p.Health != nil && !p.covered():
-		p.coverage.widen(s)
-		return action{verb: wait}
+		return p.write(admit(o, asked), now)
+	case p.Health != nil && !inLastPause(&o) && len(s.admitted()) < len(s.Readers):
+		return p.write(admitJoiners(s, o), now)
 	}
 	return action{verb: commit}
-}
-
-// admit offers the value to readers that have answered the current step, and to the bystanders
-// before them.
-func (p *planner) admit(s Status, o configrecord.Offer, asked []Reader, now time.Time) action {
-	o.Ask = asked[len(asked)-1].Rank
-	along := len(filter(s.bystanders, func(r Reader) bool { return r.Rank > o.Admit && r.Rank <= o.Ask }))
-	if along > 0 {
-		o.Scope = &configrecord.Scope{Programs: o.Scope.Programs, Bystanders: o.Scope.Bystanders + along}
-	}
-	o.Admit, o.Admitted, o.Confirm = o.Ask, o.Admitted+len(asked)+along, false
-	return p.write(o, now)
 }
 
 // withdraw returns the admitted readers to the stored value, the latest stage first.
 func (p *planner) withdraw(s Status, now time.Time) action {
 	o := *s.Offer
-	returning := filter(s.Silent(), func(r Reader) bool { return r.Rank > o.Admit })
+	returning := filter(s.Silent(), func(r Reader) bool { return !o.Admits(r.Rank) })
 	switch {
 	case p.cannotWrite:
 		return action{verb: deleteOffer}
 	case o.Failure == "":
-		o.Failure, o.Ask, o.Exits = p.failure, o.Admit, p.account(s)
+		o = p.account(s, s.Offer)
+		o.Failure, o.Ask = p.failure, o.Admit
 	case len(returning) > 0 && now.Sub(p.stageBegan) < returnTimeout:
 		return action{verb: wait}
 	case o.Admit == 0:
@@ -333,7 +297,7 @@ func (p *planner) withdraw(s Status, now time.Time) action {
 
 	admitted := s.upTo(o.Admit)
 	o.Admit = 0
-	if keep := len(admitted) - stageSize(s.participants()); keep > 0 {
+	if keep := len(admitted) - stageSize(s.participants(s.Offer)); keep > 0 {
 		o.Admit = admitted[keep].Rank - 1
 	}
 	return p.write(o, now)
@@ -353,10 +317,9 @@ func (p *planner) finishChanged(s Status) action {
 
 	p.result.Revision = s.Stored.Revision
 	if o := p.last.Offer; o != nil {
-		last := p.last.inScope(o)
-		p.result.Unconfirmed = missing(last.upTo(o.Admit), s)
-		p.result.Unasked = len(s.Readers) - len(s.inScope(o).upTo(max(o.ID, o.Admit)))
-		p.result.Readers, p.result.Used = len(last.participants()), len(last.Using(o.ID)) // some may have exited
+		p.result.Unconfirmed = filter(missing(p.last.admitted(), s), func(r Reader) bool { return !isBystander(o, r) })
+		p.result.Unasked = len(s.Readers) - len(s.participants(o))
+		p.result.Readers, p.result.Used = len(p.last.participants(o)), len(p.last.Using(o.ID)) // some may have exited
 	}
 	return action{verb: finish}
 }
@@ -371,7 +334,7 @@ func (p *planner) finishWithdrawn(s Status, now time.Time) action {
 	}
 
 	// A reader whose last answer is to an earlier step may still be applying the offer.
-	p.result.Unconfirmed = filter(s.upTo(o.Ask), func(r Reader) bool {
+	p.result.Unconfirmed = filter(s.asked(o), func(r Reader) bool {
 		return r.Malformed || r.Using == o.ID || (r.Step >= o.ID && r.Step < o.Step)
 	})
 	p.trials.summarize(&p.result, s, p.earlierExits)
@@ -384,7 +347,7 @@ func (p *planner) finishWithdrawn(s Status, now time.Time) action {
 // noteOutage records that a request failed with a transient error.
 func (p *planner) noteOutage() {
 	p.contact, p.health = 0, health{}
-	p.coverage.opened, p.coverage.since = 0, time.Time{} // readers may join unseen
+	p.vacancyBegan = time.Time{}
 }
 
 // noteRejection records that the cluster rejected a, for example because of a quota. It reports

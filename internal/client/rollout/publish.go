@@ -48,8 +48,8 @@ type Options struct {
 	// HideErrors keeps readers' errors, which may quote the value, out of the reason for a withdrawal.
 	HideErrors bool
 	// Health, if set, is called before each stage and before the commit. It compares the present with
-	// the revision at which the offer was made. Readers that join after the offer then take part too,
-	// if their program had a reader at the offer.
+	// the revision at which the offer was made. Readers that join after the offer then get the value
+	// together, in one last pause.
 	Health func(ctx context.Context, offered int64) (Verdict, error)
 	// Failures, if set, is polled while the rollout waits. It maps each check that is known to fail to
 	// the reason for a veto, which applies once the failure has lasted a quarter of a pause.
@@ -198,7 +198,7 @@ func guardOf(s Status, a action) guard {
 
 	if a.verb == commit {
 		g.reportsUpTo = s.Revision
-		admitted := s.upTo(s.Offer.Admit)
+		admitted := s.admitted()
 		for _, r := range admitted[:min(len(admitted), maxGuarded)] {
 			g.modified[r.Record] = r.modified
 		}

@@ -15,7 +15,7 @@ func worldOf(programs string) *world {
 	w := newWorld(new(modeltest.History), make(map[string]int))
 	for program := range strings.FieldsSeq(programs) {
 		r := w.join(false)
-		r.program, r.old = program, program == "old"
+		r.program, r.old, r.inTurn = program, program == "old", program == "0.8.0"
 	}
 	w.runReaders()
 	return w
@@ -51,17 +51,14 @@ func TestStagesFollowProgramsAndExits(t *testing.T) {
 		exiting         []int // these readers exit once they have the value
 		stages, failure string
 	}{
-		"a late program": {programs: "a a a a a a a a a a b b", stages: "[1 3 3 3 1 1]"},
-		"no flag":        {programs: "a a", exiting: []int{0}, stages: "[1]", failure: "stopped"},
-		"a 0.7.0 reader": {programs: "old old", allow: true, exiting: []int{0}, stages: "[1]", failure: "stopped"},
-		"two exits":      {programs: "a a a a", allow: true, exiting: []int{0, 1}, stages: "[1 1 1 1]"},
-		"three exits": {
-			programs: "a a a a", allow: true, exiting: []int{0, 1, 2}, stages: "[1 1 1]", failure: "3 readers of a",
-		},
+		"a late program":     {programs: "a a a a a a a a a a b b", stages: "[1 3 3 3 1 1]"},
+		"no flag":            {programs: "a a", exiting: []int{0}, stages: "[1]", failure: "stopped"},
+		"a 0.7.0 reader":     {programs: "old old", allow: true, exiting: []int{0}, stages: "[1]", failure: "stopped"},
+		"two exits":          {programs: "a a", allow: true, replaced: true, exiting: []int{0, 2}, stages: "[1 1 1 1]"},
 		"exits after a stay": {programs: "a a a a b", allow: true, exiting: []int{1, 2, 3}, stages: "[1 2 1 1]"},
 		"no reader stays": {
 			programs: "a b", allow: true, exiting: []int{1}, stages: "[1 1]",
-			failure: "all readers of b exited before any had used the value for a pause; " + recycledRemedy,
+			failure: "a reader of b exited before it had used the value for a pause",
 		},
 		"a successor stays": {programs: "a", allow: true, replaced: true, exiting: []int{0}, stages: "[1 1]"},
 		"successors exit": {
@@ -76,7 +73,8 @@ func TestStagesFollowProgramsAndExits(t *testing.T) {
 			if slices.Contains(c.exiting, slices.Index(w.readers, r)) {
 				w.exit(r)
 				if c.replaced {
-					w.join(false).program = r.program
+					next := w.join(false)
+					next.program, next.old = r.program, false
 				}
 			}
 		})
@@ -147,17 +145,17 @@ func TestAnExitAfterThePauseIsNotEarly(t *testing.T) {
 	}
 }
 
-func TestAStageEndsWhenItsReadersHaveExited(t *testing.T) {
-	w := worldOf("a a")
+func TestNoPauseIsSkipped(t *testing.T) {
+	w := worldOf("a a a")
 	p := w.startPublisher(0, "new")
-	p.AllowExits, p.Pause = true, time.Hour
+	p.AllowExits, p.Pause = true, time.Minute
 	w.publish(func(r *modelReader) {
-		if r == w.readers[0] {
+		if r == w.readers[1] {
 			w.exit(r)
 		}
 	})
-	if got, stored := w.readers[1].data, w.keys[modelKey].Value; got != "new" || string(stored) != "first" {
-		t.Errorf("the second reader uses %s, and the key is %s; want new and first", got, stored)
+	if got := w.readers[2].since.Sub(w.readers[1].since); got < p.Pause || p.err != nil {
+		t.Errorf("the stage after an exit began after %v, and the error is %v; want a pause and none", got, p.err)
 	}
 }
 

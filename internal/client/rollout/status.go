@@ -30,8 +30,6 @@ type Status struct {
 
 	// exited holds the final reports of former readers, until their leases expire.
 	exited []Reader
-	// bystanders holds the readers that inScope has taken out of Readers.
-	bystanders []Reader
 }
 
 // A Reader is a process that follows a key.
@@ -67,9 +65,7 @@ func (s Status) Silent() []Reader {
 	if s.Offer == nil {
 		return nil
 	}
-	return filter(slices.Concat(s.Readers, s.bystanders), func(r Reader) bool {
-		return r.Rank <= s.Offer.Ask && r.Step != s.Offer.Step
-	})
+	return filter(s.Readers, func(r Reader) bool { return s.Offer.Asks(r.Rank) && r.Step != s.Offer.Step })
 }
 
 // Unreturned reports whether r's report still refers to a withdrawn offer. That is briefly true of a
@@ -88,8 +84,20 @@ func (s Status) upTo(rank int64) []Reader {
 	return filter(s.Readers, func(r Reader) bool { return r.Rank <= rank })
 }
 
+// admitted returns the readers that may use the offer.
+func (s Status) admitted() []Reader {
+	return filter(s.Readers, func(r Reader) bool { return s.Offer.Admits(r.Rank) })
+}
+
+// asked returns the readers that must answer o. In a withdrawal, those have been admitted.
+func (s Status) asked(o *configrecord.Offer) []Reader {
+	return filter(s.Readers, func(r Reader) bool { return o.Asks(r.Rank) })
+}
+
 // participants returns the readers that joined before the offer, or have been admitted since.
-func (s Status) participants() []Reader { return s.upTo(max(s.Offer.ID, s.Offer.Admit)) }
+func (s Status) participants(o *configrecord.Offer) []Reader {
+	return filter(s.Readers, func(r Reader) bool { return r.Rank <= o.ID || o.Admits(r.Rank) })
+}
 
 func filter(readers []Reader, keep func(Reader) bool) []Reader {
 	return slices.DeleteFunc(slices.Clone(readers), func(r Reader) bool { return !keep(r) })

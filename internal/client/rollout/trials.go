@@ -19,12 +19,11 @@ func (ts *trials) observe(last, s Status) {
 	if *ts == nil {
 		*ts = trials{}
 	}
-	o, admitted := s.Offer, s.Offer.Admit
-	if o.Failure != "" {
-		admitted = o.Ask
-	}
-
-	for _, r := range slices.Concat(last.upTo(admitted), s.upTo(admitted)) {
+	o := s.Offer
+	for _, r := range slices.Concat(last.asked(o), s.asked(o)) {
+		if o.Failure == "" && !o.Admits(r.Rank) {
+			continue
+		}
 		t := (*ts)[r.Rank]
 		t.reader, t.used = r, t.used || r.Using == o.ID
 		refused, returned := r.Step >= o.ID && r.Refusal != "", r.Step == o.Step

@@ -6,6 +6,7 @@ package configrecord
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode"
 )
@@ -73,6 +74,10 @@ type Offer struct {
 	// Admit is the highest rank that uses the value, and Ask the highest that must answer.
 	Admit int64 `json:"admit"`
 	Ask   int64 `json:"ask"`
+	// Successors lists the ranks of readers that try the value out of turn, in place of older copies
+	// of their programs. One counts in Admitted only once it has exited normally and left the list, so
+	// that a publisher that does not know the list can resume.
+	Successors []int64 `json:"successors,omitempty"`
 	// Failure, if set, is the reason why the offer is being withdrawn.
 	Failure string `json:"failure,omitempty"`
 
@@ -87,13 +92,22 @@ type Offer struct {
 
 	// Exits is set if normal exits are tolerated, which tells readers to report them.
 	Exits *Exits `json:"exits,omitempty"`
-	// Scope is set if readers that join after the offer take part.
+	// Scope is set if some admitted readers are free to leave.
 	Scope *Scope `json:"scope,omitempty"`
 }
 
-// A Scope says which of the readers that join after an offer take part. The others are bystanders.
+// Asks reports whether the reader with the given rank must answer.
+func (o *Offer) Asks(rank int64) bool { return rank <= o.Ask || slices.Contains(o.Successors, rank) }
+
+// Admits reports whether the reader with the given rank may use the value. In a withdrawal,
+// successors return first.
+func (o *Offer) Admits(rank int64) bool {
+	return rank <= o.Admit || (o.Failure == "" && slices.Contains(o.Successors, rank))
+}
+
+// A Scope makes bystanders of the readers that joined after an offer. They may refuse it or leave.
 type Scope struct {
-	// Programs lists the programs that had a reader at the offer.
+	// Programs lists the programs whose readers are not bystanders. Only release 0.8.0 lists any.
 	Programs []string `json:"programs"`
 	// Bystanders is how many of [Offer.Admitted] were bystanders. A publisher that does not know the
 	// scope sees their leaving as a loss.
@@ -151,6 +165,8 @@ type Report struct {
 	Error   string `json:"error,omitempty"`
 	// Wait is how many seconds the reader may deliberately delay a stored value.
 	Wait int32 `json:"wait,omitempty"`
+	// Successor is true if the reader follows [Offer.Successors].
+	Successor bool `json:"successor,omitempty"`
 	// Exited marks the final report of a reader that has exited normally.
 	Exited bool `json:"exited,omitempty"`
 }

@@ -35,12 +35,12 @@ type View struct {
 // During a withdrawal, only a reader that already uses the offer is admitted.
 func (v View) Admitted(inUse Value) (offered Value, step int64) {
 	o := v.Offer
-	if !o.ValidFor(v.Cluster, v.Stored.Revision) || v.Rank == 0 || v.Rank > o.Ask {
+	if !o.ValidFor(v.Cluster, v.Stored.Revision) || v.Rank == 0 || !o.Asks(v.Rank) {
 		return Value{}, 0
 	}
 
 	offered = Value{Data: o.Value, Revision: o.ID, Offered: true}
-	if v.Rank > o.Admit || (o.Failure != "" && !inUse.Equal(offered)) {
+	if !o.Admits(v.Rank) || (o.Failure != "" && !inUse.Equal(offered)) {
 		return Value{}, o.Step
 	}
 	return offered, o.Step

@@ -51,6 +51,7 @@ func TestScriptsReportOnlyNormalExitsAndOnlyOnRequest(t *testing.T) {
 			{secure, "exit", new(configrecord.Exits), true},
 			{r.memberURL, "stop", new(configrecord.Exits), true},
 			{r.memberURL, "throw", new(configrecord.Exits), false},
+			{r.memberURL, "fail", new(configrecord.Exits), false},
 			{r.memberURL, "stop", nil, false},
 		} {
 			d := r.start(c.server, r.program, r.file, "rate")
@@ -68,6 +69,24 @@ func TestScriptsReportOnlyNormalExitsAndOnlyOnRequest(t *testing.T) {
 			}
 			must[sdk.DeleteResult](r.T)(r.client.Delete(r.Context(), configrecord.Root, sdk.WithPrefix()))
 		}
+	})
+}
+
+func TestScriptsTryAnOfferAsSuccessorsUntilItFails(t *testing.T) {
+	t.Parallel()
+	forEachReaderScript(t, func(r readerScript) {
+		stored := r.put("rate", "1")
+		r.launch()
+		r.awaitReport(stored, 0)
+		own := r.reports()[0]
+		if report, _ := configrecord.ParseReport(own.Value); !report.Successor {
+			r.Errorf("the report %s does not declare support for successors", own.Value)
+		}
+
+		outOfTurn := func(o *configrecord.Offer) { o.Admit, o.Ask, o.Successors = 0, 0, []int64{own.CreateRevision} }
+		offered := r.offer("2", outOfTurn)
+		r.awaitReport(offered, offered)
+		r.awaitReport(stored, r.offer("2", func(o *configrecord.Offer) { outOfTurn(o); o.Failure = "no" }))
 	})
 }
 
@@ -89,9 +108,9 @@ func TestGunicornReplacesWorkersDuringRollouts(t *testing.T) {
 	r.put("rate", "1")
 	addr := cluster.FreeAddrOn(t, "127.0.0.1")
 	_, port, _ := strings.Cut(addr, ":")
-	server := r.start(r.memberURL, "gunicorn", "--bind", addr, "--workers=4", "--max-requests=200",
+	server := r.start(r.memberURL, "gunicorn", "--bind", addr, "--workers=12", "--max-requests=200",
 		"--max-requests-jitter=200", "--pythonpath=testdata/apps", "recycled:app")
-	r.awaitReaders(4)
+	r.awaitReaders(12)
 
 	config := filepath.Join(t.TempDir(), "agent.yaml")
 	service := "services: [{name: web, addr: 127.0.0.1, ports: {http: " + port +

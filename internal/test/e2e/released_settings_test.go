@@ -118,7 +118,9 @@ func (s *secureSite) openRollout(release string) {
 		s.Errorf("the report: got %+v, want one that uses revision %d", report, offer.ID)
 	}
 	if hasAuditors(release) {
-		if !offer.HideErrors || offer.Exits == nil || offer.Scope == nil || len(offer.Scope.Programs) != 1 {
+		// Only 0.8.0 wrote a scope before the last pause.
+		scoped := offer.Scope != nil && len(offer.Scope.Programs) == 1
+		if !offer.HideErrors || offer.Exits == nil || scoped != (release == "25d697b") {
 			s.Errorf("the offer's options: got %+v", offer)
 		}
 		s.openDrainedSidecar(cl, rev)

@@ -1,4 +1,4 @@
-"""Usage: exits.py KEY. Ends as the value that it applies says: exit, stop or throw."""
+"""Usage: exits.py KEY. Ends as the value that it applies says: exit, fail, stop or throw."""
 import queue
 import sys
 import time
@@ -8,10 +8,12 @@ import muster
 values: queue.SimpleQueue[bytes] = queue.SimpleQueue()
 client = muster.Client()
 client.config(sys.argv[1], values.put)
-while (value := values.get()) not in (b"exit", b"stop", b"throw"):
+while (value := values.get()) not in (b"exit", b"fail", b"stop", b"throw"):
     pass
 if value == b"exit":
     sys.exit()
+if value == b"fail":
+    sys.exit("fatal")
 client.stop()
 time.sleep(0.3)  # the reader stops before the outcome is known
 if value == b"throw":

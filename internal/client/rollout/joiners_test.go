@@ -9,7 +9,7 @@ import (
 
 // One worker runs at the offer. Two copies of a job start during its pause, and possibly a second
 // worker after them.
-func TestBystandersTakeNoPart(t *testing.T) {
+func TestJoinersShareOneLastPause(t *testing.T) {
 	const pause = 20 * time.Second
 	exit := func(w *world, jobs []*modelReader) { w.exit(jobs[0]); w.exit(jobs[1]) }
 	lose := func(w *world, r *modelReader) { r.dead = true; w.expire(r) }
@@ -26,16 +26,16 @@ func TestBystandersTakeNoPart(t *testing.T) {
 		pauses           int
 		summary, failure string
 	}{
-		"they are last":     {pauses: 1, summary: "1 of 1, 2 untried, 0 exited"},
-		"they are admitted": {worker: true, pauses: 2, summary: "2 of 2, 2 untried, 0 exited"},
-		"they exit":         {worker: true, then: exit, pauses: 2, summary: "2 of 2, 0 untried, 0 exited"},
+		"two join":   {pauses: 2, summary: "3 of 3, 0 untried, 0 exited"},
+		"three join": {worker: true, pauses: 2, summary: "4 of 4, 0 untried, 0 exited"},
+		"they exit":  {worker: true, then: exit, pauses: 2, summary: "2 of 2, 0 untried, 0 exited"},
 		"one is lost": {
 			worker: true, then: func(w *world, jobs []*modelReader) { lose(w, jobs[0]) },
-			pauses: 2, summary: "2 of 2, 1 untried, 0 exited",
+			pauses: 2, summary: "3 of 3, 0 untried, 0 exited",
 		},
 		"one is lost before a resume": {
 			worker: true, then: func(w *world, jobs []*modelReader) { lose(w, jobs[0]); resume(w, false) },
-			pauses: 2, summary: "2 of 2, 1 untried, 0 exited",
+			pauses: 2, summary: "3 of 3, 0 untried, 0 exited",
 		},
 		"they refuse": {worker: true, picky: true, failure: "job refused it"},
 		"a worker is lost as they exit": {

@@ -29,7 +29,7 @@ import urllib.parse
 import uuid
 from collections.abc import AsyncIterator, Callable, Generator, Iterator
 from concurrent.futures import Future
-from typing import Any
+from typing import Any, NoReturn
 
 log = logging.getLogger("muster")
 
@@ -801,12 +801,12 @@ class _ExitSpy:
         cls.installed, original = True, sys.exit
 
         @functools.wraps(original)
-        def record(status: Any = None, /) -> Any:
+        def record(status: Any = None, /) -> NoReturn:
             if threading.current_thread() is threading.main_thread():  # elsewhere, it ends only the thread
                 cls.failed = status not in (None, 0)
             original(status)
 
-        setattr(sys, "exit", record)
+        sys.exit = record
 
 
 class _ConfigReader:

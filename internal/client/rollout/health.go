@@ -65,12 +65,12 @@ func (p *planner) pollFailures(ctx context.Context, s Status) {
 // mayVetoEarly reports whether a lasting failure ends the current stage. It does not while a template
 // has the offer, because the template's command may restart the program.
 func (p *planner) mayVetoEarly(s Status) bool {
-	if p.contact == 0 || p.failure != "" || s.Offer == nil || s.Offer.Admitted == 0 {
+	if p.contact == 0 || p.failure != "" || s.Offer == nil || s.Offer.Admitted+len(s.Offer.Successors) == 0 {
 		return false
 	}
 	return !slices.ContainsFunc(s.Readers, func(r Reader) bool {
 		// A template reports its file's path as its program, and other readers a name.
-		return r.Rank <= s.Offer.Admit && strings.ContainsAny(r.Program, `/\`)
+		return s.Offer.Admits(r.Rank) && strings.ContainsAny(r.Program, `/\`)
 	})
 }
 

@@ -34,11 +34,12 @@ key is written only after all have applied the value and are still there. If one
 or stays silent, all return to the stored value. If FILE is -, read standard input.
 
 With --service, they also return if a check of a healthy instance begins to warn or fail, or if the
-instance is gone without a drain or has failed twice. Readers that start later then take part too.
-Without it, health is not checked.
+instance is gone without a drain or has failed twice. Readers that start later then get the value
+together, in one last pause. Without it, health is not checked.
 
-With --allow-exits, a Python reader may exit without an uncaught exception, and a Node reader with
-status 0. One reader of each program must still stay through a pause, before the program's third exit.
+With --allow-exits, a Python or Node reader may exit with status 0. One reader of each program must
+still stay for a pause: if it exits, the newest copy started since the offer takes over. The value is
+withdrawn if none starts within a pause (at least 10s), or at the third such exit.
 
 The command does not ask for confirmation. If it is interrupted, repeat it to resume, or run
 'config abort'. A plain 'put' ends the rollout, and takes effect at once.

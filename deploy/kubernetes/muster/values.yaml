@@ -103,6 +103,9 @@ agents:
   # If this is empty, each agent requests 50m of CPU and 64Mi of memory.
   resources: {}
   priorityClassName: system-node-critical
+  # Creates a ResourceQuota for that class, without which GKE admits no agent. It limits nothing.
+  # Helm then needs the right to manage ResourceQuotas, which a namespace's administrator lacks.
+  priorityQuota: false
   # On a node without an agent, a pod with the readiness gate never becomes ready.
   nodeSelector: {}
   tolerations: [{operator: Exists}]
@@ -114,12 +117,19 @@ agents:
 clusterDomain: cluster.local
 
 # The Service for clients, and the one for DNS. Both also accept clusterIP, loadBalancerClass,
-# loadBalancerSourceRanges and externalTrafficPolicy.
+# loadBalancerSourceRanges and externalTrafficPolicy. Both have TCP and UDP ports, which the
+# built-in load balancers of AWS and Google Cloud refuse; use externalService there.
 service:
   type: ClusterIP
   annotations: {}
 dnsService:
   type: ClusterIP
+  annotations: {}
+
+# The Service RELEASE-external, for clients outside Kubernetes. It exists only if you set its type,
+# has only the TCP port 2379, and accepts the same fields as the others.
+externalService:
+  # type: LoadBalancer
   annotations: {}
 
 # These cannot change after the installation.

@@ -82,6 +82,7 @@ func TestValuesFromBeforeTheAgentsRenderTheSame(t *testing.T) {
 	}
 	delete(chart.Values, "agents")
 	delete(chart.Values, "members")
+	delete(chart.Values, "externalService")
 
 	for _, values := range []string{"", withAgents, withAgents + "secure: true"} {
 		want, _ := render(values)

@@ -67,14 +67,30 @@ kubectl config set-cluster c --server https://127.0.0.1:6443 --certificate-autho
 kubectl config set-credentials u --token secret
 kubectl config set-context c --cluster c --user u && kubectl config use-context c
 key=pki/api/server.key
+# As on GKE, a critical priority class needs a quota.
+cat > admission.yaml << END
+apiVersion: apiserver.config.k8s.io/v1
+kind: AdmissionConfiguration
+plugins:
+  - name: ResourceQuota
+    configuration:
+      apiVersion: apiserver.config.k8s.io/v1
+      kind: ResourceQuotaConfiguration
+      limitedResources:
+        - resource: pods
+          matchScopes:
+            - {scopeName: PriorityClass, operator: In, values: [system-node-critical, system-cluster-critical]}
+END
 muster server --data-dir store --dns-listen= &> store.log &
 kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address 10.9.0.254 --tls-cert-file pki/api/server.crt --tls-private-key-file $key \
   --service-account-issuer https://kubernetes.default.svc --service-account-key-file pki/api/server.crt --service-account-signing-key-file $key \
+  --admission-control-config-file admission.yaml \
   --service-cluster-ip-range 10.0.0.0/24 --token-auth-file tokens --authorization-mode RBAC --disable-admission-plugins TaintNodesByCondition &> api.log &
 until kubectl get --raw /readyz &> /dev/null; do kill -0 $! || { tail api.log; exit 1; }; sleep 1; done
 common=(--kubeconfig "$KUBECONFIG" --secure-port 0 --leader-elect=false)
 kube-scheduler "${common[@]}" &> scheduler.log &
 kube-controller-manager "${common[@]}" --service-account-private-key-file $key --pvclaimbinder-sync-period 1s --controllers \
+  daemonset,resourcequota --controllers \
   statefulset,deployment,replicaset,endpointslice,garbagecollector,serviceaccount,serviceaccount-token,persistentvolume-binder,pvc-protection &> controllers.log &
 for node in a1 a2 b1 b2 c1 c2; do
   echo "---
@@ -172,20 +188,26 @@ func (c *cluster) refused(script, text string) {
 var codeBlock = regexp.MustCompile("(?s)```\\w+\n(.*?)```")
 
 // readme returns the one code block in the chart's README that contains the given text.
-func (c *cluster) readme(text string) (block string) {
+func (c *cluster) readme(text string) string {
 	c.Helper()
-	page, err := os.ReadFile("../muster/README.md")
+	return c.block("../muster/README.md", text)
+}
+
+// block returns the one code block in a Markdown file that contains the given text.
+func (c *cluster) block(file, text string) (block string) {
+	c.Helper()
+	page, err := os.ReadFile(file)
 	c.check(err)
 	for _, match := range codeBlock.FindAllStringSubmatch(string(page), -1) {
 		if strings.Contains(match[1], text) {
 			if block != "" {
-				c.Fatalf("several blocks in the README contain %q", text)
+				c.Fatalf("several blocks in %s contain %q", file, text)
 			}
 			block = match[1]
 		}
 	}
 	if block == "" {
-		c.Fatalf("no block in the README contains %q", text)
+		c.Fatalf("no block in %s contains %q", file, text)
 	}
 	return block
 }

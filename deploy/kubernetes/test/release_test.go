@@ -75,6 +75,14 @@ func addressOf(pod string) string {
 	return "$(kubectl get pod " + pod + " -o jsonpath='{.status.podIP}')"
 }
 
+// lastChart unpacks the last release's chart, and returns its directory.
+func (c *cluster) lastChart() string {
+	c.Helper()
+	c.run(`mkdir last && git -c safe.directory='*' -C repository archive "$(cat repository/.ci/last-release)" \
+	  deploy/kubernetes/muster | tar -x -C last`)
+	return "last/deploy/kubernetes/muster"
+}
+
 // A release without TLS comes from the last release's chart, and goes through all changes.
 func TestReleaseOfTheLastChart(t *testing.T) {
 	if !isolate(t) {
@@ -82,8 +90,8 @@ func TestReleaseOfTheLastChart(t *testing.T) {
 	}
 	c := startCluster(t)
 	c.step("install the last release")
-	c.run(`mkdir last && git -c safe.directory='*' -C repository archive "$(cat repository/.ci/last-release)" deploy/kubernetes/muster | tar -x -C last
-	  helm install muster last/deploy/kubernetes/muster --set image.tag=` + previousTag + " && kubectl rollout status statefulset/muster")
+	c.run("helm install muster " + c.lastChart() + " --set image.tag=" + previousTag)
+	c.run("kubectl rollout status statefulset/muster")
 	c.run(ctl + "put greeting hello")
 	c.serves(3, "hello")
 

@@ -36,6 +36,7 @@
 {{- $selector := dict "app.kubernetes.io/name" (printf "%s-agent" (include "muster.app" .)) "app.kubernetes.io/instance" .Release.Name }}
 {{- $labels := merge (dict) $selector (include "muster.labels" . | fromYaml) }}
 {{- $role := printf "%s:%s" .Release.Namespace $name }}
+{{- $priority := dig "priorityClassName" "system-node-critical" $agents }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -60,6 +61,21 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ quote $role }}}
 subjects:
   - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ quote .Release.Namespace }}}
+{{- if and $agents.priorityQuota $priority }}
+---
+# GKE admits a pod of a critical class only in a namespace that has a quota for that class. This one
+# ignores the pods of other classes, and its limit is out of reach.
+apiVersion: v1
+kind: ResourceQuota
+metadata:
+  name: {{ $name }}
+  labels: {{- toYaml $labels | nindent 4 }}
+spec:
+  hard: {pods: 1G}
+  scopeSelector:
+    matchExpressions:
+      - {scopeName: PriorityClass, operator: In, values: [{{ quote $priority }}]}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -84,7 +100,7 @@ spec:
       enableServiceLinks: false
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
-      priorityClassName: {{ dig "priorityClassName" "system-node-critical" $agents | quote }}
+      priorityClassName: {{ quote $priority }}
       nodeSelector: {{- merge (dict) ($agents.nodeSelector | default dict) (dict "kubernetes.io/os" "linux") | toYaml | nindent 8 }}
       tolerations: {{- dig "tolerations" (list (dict "operator" "Exists")) $agents | toYaml | nindent 8 }}
       {{- with .Values.imagePullSecrets }}

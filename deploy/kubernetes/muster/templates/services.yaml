@@ -22,6 +22,19 @@ metadata:
     - {name: client, port: 2379, targetPort: client}
     - {name: dns, port: 53, targetPort: dns, protocol: UDP}
     - {name: dns-tcp, port: 53, targetPort: dns-tcp}
+{{- if (.Values.externalService | default dict).type }}
+---
+# For clients outside Kubernetes. It omits DNS, because many load balancers cannot mix TCP and UDP.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "muster.name" . }}-external
+  labels: {{- include "muster.labels" . | nindent 4 }}
+  {{- include "muster.service" .Values.externalService }}
+  selector: {{- include "muster.selector" . | nindent 4 }}
+  ports:
+    - {name: client, port: 2379, targetPort: client}
+{{- end }}
 ---
 # For DNS. A member without a quorum is not ready, but still answers from its own data.
 apiVersion: v1

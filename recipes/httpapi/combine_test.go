@@ -39,7 +39,7 @@ func TestConcurrentPublicationsShareWritesAndKeepTheirNumbers(t *testing.T) {
 func TestALimitedNumberOfDedupIDsShareALease(t *testing.T) {
 	r := newRig(t)
 	first := r.want(200, "POST queues/q/items?dedup_id=0 a")
-	for i := range 300 {
+	for i := range 600 {
 		r.want(200, fmt.Sprintf("POST queues/q/items?dedup_id=%d a", i))
 	}
 	equal(t, "a duplicate's ID", r.want(200, "POST queues/q/items?dedup_id=0 a").ID, first.ID)

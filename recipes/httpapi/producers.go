@@ -16,9 +16,6 @@ const (
 	maxProducers = 256
 	// producerIdleTime is longer than the time for which puts can share a lease.
 	producerIdleTime = time.Minute
-	// maxPuts is the number of puts after which a Queue is replaced. It limits the keys of a lease,
-	// because each put checks its user's permission for all of them.
-	maxPuts = 256
 )
 
 // producers caches a Queue for each caller's puts, so that they share transactions, and the leases
@@ -38,7 +35,6 @@ type producerKey struct {
 
 type producer struct {
 	queue *queue.Queue
-	puts  int
 	idle  *time.Timer // removes the producer
 }
 
@@ -63,9 +59,6 @@ func (ps *producers) get(ctx context.Context, name string, maxDepth int) *queue.
 	} else {
 		p = &producer{queue: ps.newQueue(key), idle: time.AfterFunc(producerIdleTime, func() { ps.remove(key) })}
 		ps.queues.Add(key, p)
-	}
-	if p.puts++; p.puts == maxPuts {
-		ps.queues.Remove(key)
 	}
 	return p.queue
 }

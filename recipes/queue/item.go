@@ -339,10 +339,10 @@ func (i *Item) requeue(ctx context.Context, s state, limit int, delay time.Durat
 // delayLease returns a lease that delays a failed item. In a full store, it uses the reserve.
 func (q *Queue) delayLease(ctx context.Context, delay time.Duration) (int64, error) {
 	for {
-		lease, err := q.leases.Lease(ctx, delay, delayGrain)
+		lease, err := q.leases.Lease(ctx, 0, delay, delayGrain)
 		if errors.Is(err, sdk.ErrNoSpace) {
 			reserved := sdk.WithLeaseID(keyspace.ReserveLeaseID(rand.Uint32()))
-			lease, err = q.leases.Lease(ctx, delay, delayGrain, reserved)
+			lease, err = q.leases.Lease(ctx, 0, delay, delayGrain, reserved)
 		}
 		if !errors.Is(err, sdk.ErrLeaseExists) {
 			return lease, err

@@ -176,7 +176,7 @@ func (q *Queue) prepare(ctx context.Context, ms []Message, known []string) (*bat
 		b.state = s.encode()
 		place := sdk.OpPut(q.key(ready, id), b.state)
 		if m.Delay > 0 {
-			lease, err := q.leases.Lease(ctx, m.Delay, delayGrain)
+			lease, err := q.leases.Lease(ctx, 0, m.Delay, delayGrain)
 			if err != nil {
 				return nil, err
 			}
@@ -193,7 +193,7 @@ func (q *Queue) prepare(ctx context.Context, ms []Message, known []string) (*bat
 			if simbug.On(simbug.DedupShort) {
 				remembered = dedupGrain
 			}
-			lease, err := q.leases.Lease(ctx, remembered, dedupGrain)
+			lease, err := q.leases.Lease(ctx, 1, remembered, dedupGrain)
 			if err != nil {
 				return nil, err
 			}
@@ -273,7 +273,7 @@ const tombstoneTime = time.Hour
 // works even if the item has since been acked. That write is the tombstone if it has a lease, and
 // the item otherwise.
 func (q *Queue) resolvePut(ctx context.Context, b *batch) (bool, error) {
-	lease, err := q.leases.Lease(ctx, tombstoneTime, tombstoneTime/10)
+	lease, err := q.leases.Lease(ctx, 1, tombstoneTime, tombstoneTime/10)
 	if err != nil {
 		return false, err
 	}

@@ -53,9 +53,12 @@
 // A subscriber needs one watch. It reads keys only if it starts with the oldest message or falls
 // behind a compaction. A publication has up to 100 messages and takes one transaction. When
 // publishers compete, a member appends the publications of many in one transaction, provided that
-// they have the same user and limits. Otherwise one of the publishers does that, which is slower. A
-// publication of more than 30 messages or 16 KiB is not combined with those of other publishers,
-// and is retried until it succeeds.
+// at least four fifths of them have the same user and limits. For the others, one of the publishers
+// does that, which is slower. A member combines publications of up to 256 KiB, and a publisher those
+// of up to 30 messages and 16 KiB. A larger one is retried until it succeeds.
+//
+// A member leaves up to two small keys for each competing publisher, for ten seconds. They count
+// against a prefix quota, and a publisher that reaches the quota deletes them.
 //
 // The Publish calls that arrive while a Topic is writing share its next transaction. Each still
 // succeeds or fails by itself. Calls are not combined if their contexts can select different users,
@@ -68,6 +71,9 @@
 //
 //   - If the response to a Publish is lost, Publish determines the outcome, so a message is neither
 //     lost nor duplicated.
+//   - If the member that combines publications stops responding, competing publishers stall for
+//     about 0.4 s, or for the time of a dozen writes if that is longer, and then continue without
+//     it. Those whose own connection goes to that member also wait for their client to fail over.
 //   - If a member or the connection is lost, a subscription continues on another member without
 //     gaps or duplicates. Subscribe, Save and Consume wait through an outage.
 //   - If the topic is deleted, its numbers start again at 1. If `muster ctl undo` brings it back,

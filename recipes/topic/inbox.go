@@ -12,7 +12,6 @@ import (
 
 	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/client/dispatch"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
@@ -25,8 +24,8 @@ import (
 
 const (
 	// Publications that exceed these limits do not go through the inbox.
-	maxEntryValues = dispatch.MaxMessages
-	maxEntryBytes  = dispatch.MaxMessageBytes
+	maxEntryValues = 30
+	maxEntryBytes  = 16 << 10
 
 	// contentionTime is how long a publisher keeps using the inbox after it last saw another
 	// publisher.
@@ -98,7 +97,7 @@ func (t *Topic) entryLease(ctx context.Context) (int64, error) {
 		if err != nil {
 			return 0, err
 		}
-		t.lease, t.granted = l.ID, began
+		t.lease, t.granted, t.writeTime = l.ID, began, time.Since(began)
 	}
 	return t.lease, nil
 }
@@ -240,10 +239,14 @@ func (t *Topic) withdraw(ctx context.Context, s submission) (int64, error) {
 		t.lease = 0
 		_ = t.client.Revoke(ctx, lease) // on failure, the lease expires
 	}()
-	r, _, err := outcome.WaitTxn(ctx, t.client, sdk.Txn{Then: []sdk.Op{
-		sdk.OpPut(t.receipt(s.id), []byte(withdrawn), sdk.WithLease(lease)),
-		sdk.OpGet(t.inbox(), sdk.WithPrefix(), sdk.WithLimit(1)),
-	}})
+	var r sdk.TxnResult
+	err = t.withRoom(ctx, func() (err error) {
+		r, _, err = outcome.WaitTxn(ctx, t.client, sdk.Txn{Then: []sdk.Op{
+			sdk.OpPut(t.receipt(s.id), []byte(withdrawn), sdk.WithLease(lease)),
+			sdk.OpGet(t.inbox(), sdk.WithPrefix(), sdk.WithLimit(1)),
+		}})
+		return err
+	})
 	if err != nil {
 		return 0, err
 	}

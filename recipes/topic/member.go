@@ -22,9 +22,20 @@ const (
 	// the inbox, which the winning writer serves.
 	maxMemberConflicts = 4
 	// After restAfter writes in close succession, a member waits for restLength times the duration
-	// of a write. A publication that is too large for the inbox would otherwise lose every conflict.
+	// of a write. A publication that is too large for the inbox, from a client that the member does
+	// not serve, would otherwise lose every conflict.
 	restAfter  = 100
 	restLength = 3
+
+	// A client expects a member's reply within the time of replyWrites writes, or minReplyTime if
+	// that is longer. It does not ask the member if that time exceeds maxReplyTime, after which the
+	// stream would count as broken.
+	replyWrites  = 4
+	minReplyTime = 150 * time.Millisecond
+	maxReplyTime = 5 * time.Second
+
+	// maxSweeps is how often a write that exceeds a quota is repeated after deleting the receipts.
+	maxSweeps = 3
 )
 
 // delegate publishes e through a member. Its results are those of submit, except that the error is
@@ -35,10 +46,22 @@ func (t *Topic) delegate(ctx context.Context, e entry) (int64, error) {
 		return 0, err
 	}
 
+	replyTime := max(replyWrites*t.writeTime, minReplyTime)
+	if replyTime > maxReplyTime {
+		return 0, dispatch.ErrDeclined
+	}
+
 	// All requests with one lease overwrite one receipt, so that receipts need not be deleted.
 	// Invariant: t.seen is not before that receipt's last write.
 	s := submission{id: strconv.FormatInt(lease, 16), lease: lease, since: t.seen}
-	seq, rev, err := t.member.Publish(ctx, s.id, lease, e.Values)
+	waiting, giveUp := context.WithCancel(ctx)
+	overdue := time.AfterFunc(replyTime, func() {
+		t.outrun(waiting)
+		giveUp()
+	})
+	seq, rev, err := t.member.Publish(waiting, s.id, lease, e.Values)
+	overdue.Stop()
+	giveUp()
 	if errors.Is(err, sdk.ErrUnknownOutcome) {
 		return t.resolve(ctx, s)
 	}
@@ -51,6 +74,30 @@ func (t *Topic) delegate(ctx context.Context, e entry) (int64, error) {
 	}
 	t.delegated, t.seen = seq, rev
 	return seq, nil
+}
+
+// outrun makes replyWrites writes on the client's ordinary connection, unless ctx ends first. If they
+// finish before an overdue reply arrives, it is the member that is slow, and not the whole cluster.
+func (t *Topic) outrun(ctx context.Context) {
+	for i := 0; i < replyWrites && ctx.Err() == nil; i++ {
+		_, _ = t.client.Grant(ctx, time.Second) // needs no permission and no cleanup
+	}
+}
+
+// withRoom calls write. If that exceeds a quota, withRoom deletes the receipts, which members leave
+// to expire, and calls it again. Publishers read their receipts from the history, so they lose none.
+func (t *Topic) withRoom(ctx context.Context, write func() error) error {
+	for sweeps := 0; ; sweeps++ {
+		err := write()
+		if !errors.Is(err, sdk.ErrQuotaExceeded) || errors.Is(err, sdk.ErrUnknownOutcome) || sweeps == maxSweeps {
+			return err
+		}
+		// If the first sweep finds nothing, another publisher may just have made room.
+		r, failed := t.client.Delete(ctx, t.receipt(""), sdk.WithPrefix())
+		if failed != nil || (r.Deleted == 0 && sweeps > 0) {
+			return err
+		}
+	}
 }
 
 // forgetOldHistory drops what a restore has made meaningless. The next attempt then reads the tail.

@@ -71,6 +71,21 @@ func (s *site) compete(n int) (publishers []*topic.Topic) {
 	for i := range n {
 		publishers = append(publishers, s.connect(fmt.Sprintf("p%d:1", i)))
 	}
+	s.contend(publishers)
+	return publishers
+}
+
+// competeThroughWire is like compete, for one publisher whose own requests pass a proxy.
+func (s *site) competeThroughWire() (*topic.Topic, *recipetest.Wire) {
+	c, wire := recipetest.Wired(s.T, s.member.Dial)
+	p := topic.New(c, "t", s.opts...)
+	s.contend([]*topic.Topic{p})
+	wire.Count("")
+	return p, wire
+}
+
+// contend makes the publishers open their streams, and leaves the topic empty.
+func (s *site) contend(publishers []*topic.Topic) {
 	for _, p := range publishers {
 		for range 3 {
 			s.abandon("unreadable")
@@ -84,7 +99,6 @@ func (s *site) compete(n int) (publishers []*topic.Topic) {
 	}
 	s.remove("t/")
 	s.Count("")
-	return publishers
 }
 
 func TestMemberPublishesForCompetitors(t *testing.T) {
@@ -92,7 +106,7 @@ func TestMemberPublishesForCompetitors(t *testing.T) {
 		p := s.compete(3)
 		s.equal(publish(s.T, p[0], "a"), int64(1))
 		s.Count("")
-		s.At(forClients, delayed(recipetest.Pass))
+		s.At(forClients, lasting(100*time.Millisecond))
 		var calls []*publication
 		for i, word := range []string{"b", "cd", "e"} {
 			calls = append(calls, begin(s.Context(), p[i], strings.Split(word, "")...))
@@ -134,12 +148,11 @@ func TestMemberPublishesForCompetitors(t *testing.T) {
 		s.expect(topic.FromOldest(), "1:a 2:x 3:b")
 	})
 	runSite(t, "and leaves room for a large publication from a distant client", func(s *site) {
-		slow := func(d time.Duration) recipetest.Fault { return recipetest.Before(func() { <-time.After(d) }) }
 		c, wire := recipetest.Wired(s.T, s.member.Dial)
 		publishers := s.compete(2)
 		for range 1000 {
-			s.At("Txn", slow(2*time.Millisecond))
-			wire.At("Txn", slow(2500*time.Microsecond))
+			s.At("Txn", lasting(2*time.Millisecond))
+			wire.At("Txn", lasting(2500*time.Microsecond))
 		}
 		ctx, cancel := context.WithCancel(s.Context())
 		var busy sync.WaitGroup
@@ -152,7 +165,7 @@ func TestMemberPublishesForCompetitors(t *testing.T) {
 		}
 
 		began := time.Now()
-		publish(s.T, topic.New(c, "t"), make([]string, 31)...)
+		publish(s.T, topic.New(c, "t", topic.WithMaxCount(1000)), make([]string, 31)...) // of another group
 		s.equal(time.Since(began) < 300*time.Millisecond, true)
 		cancel()
 		busy.Wait()
@@ -185,13 +198,13 @@ func TestFailuresOfAMemberThatPublishes(t *testing.T) {
 	runSite(t, "a canceled call is withdrawn, and those that share its transaction succeed", func(s *site) {
 		p := s.compete(3)
 		publish(s.T, p[0], "a")
-		s.At(forClients, delayed(recipetest.Pass), delayed(recipetest.Pass))
+		s.At(forClients, lasting(10*time.Millisecond), lasting(330*time.Millisecond))
 		var calls []*publication
 		for i, v := range []string{"b", "c", "d"} {
 			calls = append(calls, begin(s.Context(), p[i], v))
 			synctest.Wait()
 		}
-		pass(1100 * time.Millisecond)
+		pass(20 * time.Millisecond)
 		calls[1].cancel()
 		s.equal(results(calls...), "2 canceled 3")
 		s.expect(topic.FromOldest(), "1:a 2:b 3:d")

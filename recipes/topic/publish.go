@@ -56,22 +56,32 @@ func (t *Topic) attempt(ctx context.Context, first *call, e entry) (seq int64, e
 		first.begun, t.survey = true, survey{}
 	}
 	t.forgetOldHistory()
-	competes := e.receipts == nil && e.fitsInbox() && t.isContended()
-	if competes && clientinfo.Allowed(ctx, t.client.Conn()) {
+	err = t.withRoom(ctx, func() (err error) {
+		seq, err = t.route(ctx, first, e)
+		return err
+	})
+	return seq, err
+}
+
+// route sends e to a member, to the inbox or straight to the log. Its results are those of attempt.
+func (t *Topic) route(ctx context.Context, first *call, e entry) (seq int64, err error) {
+	competes := e.receipts == nil && t.isContended()
+	if competes && e.size() <= dispatch.MaxMessageBytes && clientinfo.Allowed(ctx, t.client.Conn()) {
 		if seq, err = t.delegate(ctx, e); !errors.Is(err, dispatch.ErrDeclined) {
 			return seq, err
 		}
 	}
 
 	if t.maxAge > 0 {
-		if e.Lease, err = t.leases.Lease(ctx, t.maxAge, max(t.maxAge/10, time.Second)); err != nil {
+		grain := max(t.maxAge/10, time.Second)
+		if e.Lease, err = t.leases.Lease(ctx, len(e.Values), t.maxAge, grain); err != nil {
 			return 0, err
 		}
 	}
 	if e.receipts != nil {
 		return t.appendForClients(ctx, first, e)
 	}
-	if competes {
+	if competes && e.fitsInbox() {
 		seq, err = t.submit(ctx, e)
 		first.conflicts = 0
 		if outcome.TooLarge(err) && !errors.Is(err, sdk.ErrUnknownOutcome) {

@@ -73,6 +73,7 @@ type Topic struct {
 	contended     time.Time // when a conflict with another writer was last seen
 	lease         int64     // lease for inbox entries; 0 if there is none
 	granted       time.Time
+	writeTime     time.Duration // how long it took to grant that lease
 
 	history   string // history ID at the last attempt
 	delegated int64  // the last message that a member published for this Topic

@@ -37,6 +37,9 @@ const (
 	// absencePause is the wait if the server lacks the service or denies access to it.
 	failurePause = 5 * time.Second
 	absencePause = time.Minute
+	// standByTime is how long a topic's client waits after a declined request. It is well below
+	// quietTime, so that the stream stays open.
+	standByTime = 2 * time.Second
 	// provenAfter is how many requests a stream must carry for earlier refusals to be forgotten.
 	provenAfter = 32
 )
@@ -82,6 +85,7 @@ type stream struct {
 	wake    chan struct{}
 	close   context.CancelCauseFunc
 
+	resume     time.Time // see standBy
 	unsent     []byte
 	last, sent uint64 // sequence numbers of the last queued and last sent requests
 	waiting    map[uint64]waiter
@@ -120,7 +124,7 @@ func (c *Client) Do(ctx context.Context, r Request) (Result, error) {
 		select {
 		case got = <-replies:
 		case <-time.After(cancelGrace):
-			c.pause(c.service.failurePause)
+			c.pause(c.countRefusal())
 			return Result{}, fmt.Errorf("%w: %w", errNoReply, context.Cause(ctx))
 		}
 	}
@@ -128,6 +132,7 @@ func (c *Client) Do(ctx context.Context, r Request) (Result, error) {
 	case executed:
 		return got.Result, nil
 	case declined:
+		c.standBy()
 		return Result{}, ErrDeclined
 	case refused:
 		c.pause(c.countRefusal())
@@ -137,12 +142,22 @@ func (c *Client) Do(ctx context.Context, r Request) (Result, error) {
 	return Result{}, errNoReply
 }
 
-// countRefusal returns the pause that follows a refused request.
+// countRefusal returns the pause that follows a refused or unanswered request.
 func (c *Client) countRefusal() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.refusals++
 	return c.service.failurePause << min(c.refusals-1, c.service.maxDoublings)
+}
+
+// standBy makes a topic's client decline requests for standByTime. The stream stays open, because
+// the member decides by the open streams whom it serves.
+func (c *Client) standBy() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.current != nil && c.service.oneMember {
+		c.current.resume = time.Now().Add(standByTime)
+	}
 }
 
 // pause declines all requests for at least d.
@@ -168,7 +183,7 @@ func (c *Client) enqueue(ctx context.Context, r *Request) <-chan reply {
 		c.openIfBusy(ctx)
 		return nil
 	}
-	if len(s.waiting) >= maxUnanswered || s.history != c.store.History() {
+	if len(s.waiting) >= maxUnanswered || s.history != c.store.History() || time.Now().Before(s.resume) {
 		return nil
 	}
 	replies := make(chan reply, 1)

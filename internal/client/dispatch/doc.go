@@ -9,7 +9,8 @@
 // reply to the Wait. Neither ready/ID nor the waiter key is written then.
 //
 // A topic's client sends Publish requests while it competes with other publishers. The member passes
-// those from the same user with the same limits to one [Publisher], which combines them.
+// those from the same user with the same limits to one [Publisher], which combines them. It does
+// that only if nearly all of the topic's streams belong to that group, and declines other requests.
 //
 // The service is only a shortcut and keeps nothing that matters after a restart. Each request
 // stands for a transaction that the client can send itself, and has one of three outcomes:

@@ -61,12 +61,13 @@ type server struct {
 	Config
 	streams, pending atomic.Int64
 
-	mu     sync.Mutex // guards groups and their numbers of streams
-	groups map[groupKey]*sharedExecutor
+	mu        sync.Mutex // guards the fields below, and the groups' numbers of streams
+	groups    map[groupKey]*sharedExecutor
+	perPrefix map[string]int // the number of streams in all groups with a prefix
 }
 
 func newServer(cfg Config) *server {
-	return &server{Config: cfg, groups: map[groupKey]*sharedExecutor{}}
+	return &server{Config: cfg, groups: map[groupKey]*sharedExecutor{}, perPrefix: map[string]int{}}
 }
 
 // A groupKey identifies the streams that share transactions.
@@ -83,6 +84,7 @@ type executor interface {
 
 type sharedExecutor struct {
 	executor
+	prefix  string
 	streams int
 }
 
@@ -187,7 +189,7 @@ func (s *server) receive(p *peer, conn serverStream, parse func([]byte) (target,
 	if s.streams.Add(1) > maxStreams {
 		return errTooManyStreams
 	}
-	g := s.join(key, func() executor { return to.start(store) })
+	g := s.join(key, to.prefix, func() executor { return to.start(store) })
 	defer s.leave(key, g)
 	// Wake the sender. It sends an empty message, which tells the client that the stream was
 	// accepted.
@@ -204,7 +206,7 @@ func (s *server) receive(p *peer, conn serverStream, parse func([]byte) (target,
 			if err := p.admit(c.seq); err != nil {
 				return err
 			}
-			if s.pending.Add(1) > maxPending {
+			if s.pending.Add(1) > maxPending || (to.isTopic && !s.dominates(g)) {
 				c.answer(declined, Result{})
 			} else {
 				g.add(c)
@@ -214,15 +216,16 @@ func (s *server) receive(p *peer, conn serverStream, parse func([]byte) (target,
 }
 
 // join adds a stream to the group for key and returns the group. It starts the group if necessary.
-func (s *server) join(key groupKey, start func() executor) *sharedExecutor {
+func (s *server) join(key groupKey, prefix string, start func() executor) *sharedExecutor {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := s.groups[key]
 	if g == nil {
-		g = &sharedExecutor{executor: start()}
+		g = &sharedExecutor{executor: start(), prefix: prefix}
 		s.groups[key] = g
 	}
 	g.streams++
+	s.perPrefix[prefix]++
 	return g
 }
 
@@ -230,6 +233,9 @@ func (s *server) join(key groupKey, start func() executor) *sharedExecutor {
 func (s *server) leave(key groupKey, g *sharedExecutor) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.perPrefix[g.prefix]--; s.perPrefix[g.prefix] == 0 {
+		delete(s.perPrefix, g.prefix)
+	}
 	if g.streams--; g.streams == 0 {
 		delete(s.groups, key)
 		g.close()

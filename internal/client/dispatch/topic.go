@@ -13,8 +13,8 @@ import (
 
 // Limits of the messages in one Publish request.
 const (
-	MaxMessages     = 30
-	MaxMessageBytes = 16 << 10 // their total size
+	MaxMessages     = 100
+	MaxMessageBytes = 256 << 10 // their total size
 )
 
 // TopicSpec identifies a topic and the limits that its publisher applies.
@@ -44,7 +44,7 @@ func NewTopicClient(store *sdk.Client, spec TopicSpec) *Client {
 		method: musterpb.Publisher_Publish_FullMethodName, greeting: spec.encode(),
 		// A publisher makes calls only while it competes, and is slow without the stream.
 		busyCalls: 2, failurePause: 500 * time.Millisecond,
-		// The member cannot combine the requests of different users, so the inbox serves them better.
+		// A member that keeps refusing or stalling is tried less and less often.
 		maxDoublings: 6,
 		// Members would compete for the topic as its publishers do.
 		oneMember: true,
@@ -117,6 +117,15 @@ func (s topicService) Publish(conn musterpb.Publisher_PublishServer) error {
 			start: func(store *sdk.Client) executor { return &topicGroup{s.Topic(store, spec)} },
 		}, ok
 	})
+}
+
+// dominates reports whether g has at least four fifths of the streams for its topic. Only such a
+// group is served. Groups cannot share transactions, so they would compete as their clients do, and
+// the inbox is then faster.
+func (s *server) dominates(g *sharedExecutor) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return 5*g.streams >= 4*s.perPrefix[g.prefix]
 }
 
 // topicGroup executes the requests of one caller for one TopicSpec. Its Publisher combines them.

@@ -41,7 +41,7 @@ type PublisherClient interface {
 	//
 	// The member executes a stream's requests one at a time. There is one KIND:
 	//
-	//	4  Publish  Appends messages. VALUE holds them as 1 to 30 strings, with at most 16,384 bytes
+	//	4  Publish  Appends messages. VALUE holds them as 1 to 100 strings, with at most 256 KiB
 	//	            of content in all. The same transaction stores the last message's sequence number,
 	//	            in decimal, in receipts/ID on the lease LEASE. That number is the reply's VALUE.
 	//	            The reply's REV is the transaction's revision, or a later one.
@@ -92,7 +92,7 @@ type PublisherServer interface {
 	//
 	// The member executes a stream's requests one at a time. There is one KIND:
 	//
-	//	4  Publish  Appends messages. VALUE holds them as 1 to 30 strings, with at most 16,384 bytes
+	//	4  Publish  Appends messages. VALUE holds them as 1 to 100 strings, with at most 256 KiB
 	//	            of content in all. The same transaction stores the last message's sequence number,
 	//	            in decimal, in receipts/ID on the lease LEASE. That number is the reply's VALUE.
 	//	            The reply's REV is the transaction's revision, or a later one.

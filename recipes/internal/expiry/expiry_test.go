@@ -17,7 +17,7 @@ func TestALeaseIsSharedWhileItCoversTheTime(t *testing.T) {
 		l := New(c)
 		lease := func(d, grain, granted time.Duration) int64 {
 			t.Helper()
-			id, err := l.Lease(t.Context(), d*time.Second, grain*time.Second)
+			id, err := l.Lease(t.Context(), 1, d*time.Second, grain*time.Second)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -50,7 +50,7 @@ func TestALeaseIsSharedWhileItCoversTheTime(t *testing.T) {
 		}
 		for _, d := range []time.Duration{10 * time.Second, time.Hour} {
 			wire.At("Lease", recipetest.Deny)
-			if _, err := l.Lease(t.Context(), d, 10*time.Second); !errors.Is(err, sdk.ErrPermissionDenied) {
+			if _, err := l.Lease(t.Context(), 1, d, 10*time.Second); !errors.Is(err, sdk.ErrPermissionDenied) {
 				t.Errorf("for %v: %v", d, err)
 			}
 		}

@@ -23,6 +23,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -201,7 +202,9 @@ func (w *Wire) serve(_ any, client grpc.ServerStream) error {
 		return err
 	}
 	fault := w.fault(path.Base(method) + keys(request))
-	if method == pb.Watch_Watch_FullMethodName || method == pb.Lease_LeaseKeepAlive_FullMethodName {
+	switch method {
+	case pb.Watch_Watch_FullMethodName, pb.Lease_LeaseKeepAlive_FullMethodName,
+		musterpb.Publisher_Publish_FullMethodName:
 		return fault(func() error { return w.stream(client, method, request) })
 	}
 	answer := new(emptypb.Empty)

@@ -241,6 +241,14 @@ func (h *Health) Encode() []byte {
 	e.text("reason", h.Reason)
 	e.textMap("reports", h.Reports)
 	e.texts("provisional", h.Provisional)
+	if len(h.FailSeconds) > 0 {
+		e.key("fail_seconds")
+		e.open()
+		for _, id := range sortedKeys(h.FailSeconds) {
+			e.uint(id, uint64(h.FailSeconds[id]))
+		}
+		e.close("")
+	}
 	e.close(h.unknown)
 	return e.b
 }

@@ -430,6 +430,12 @@ func (h *Health) decodeMember(key, val string) (err error) {
 		h.Reports, err = parseStringMap(val)
 	case "provisional":
 		h.Provisional, err = parseStrings(val)
+	case "fail_seconds":
+		h.FailSeconds = map[string]uint32{}
+		err = eachMember(val, func(id, v string) (err error) {
+			h.FailSeconds[id], err = u32(v)
+			return err
+		})
 	default:
 		appendUnknown(&h.unknown, key, val)
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -42,9 +43,12 @@ func (w desiredRecord) same(other desiredRecord) bool {
 	return bytes.Equal(w.instance.Encode(), other.instance.Encode()) && sameVerdict(w.health, other.health)
 }
 
-// sameVerdict reports whether a and b have the same statuses and the same provisional failures.
+// sameVerdict reports whether a and b have the same statuses, provisional failures and timing.
 func sameVerdict(a, b *discovery.Health) bool {
-	return a.SameStatus(b) && (a == nil || slices.Equal(a.Provisional, b.Provisional))
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.SameStatus(b) && slices.Equal(a.Provisional, b.Provisional) && maps.Equal(a.FailSeconds, b.FailSeconds)
 }
 
 // A healthTracker records how an instance's health has changed over time. The check states do not
@@ -161,6 +165,7 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 		if d.checks[id].Kind == discovery.CheckTTL {
 			v.addReport(id, d.checks[id], st)
 		} else {
+			v.addTiming(id, d.checks[id])
 			v.probing, v.unprobed = v.probing || !st.Decided, v.unprobed || st.At.IsZero()
 		}
 		v.stuck = v.stuck || st.Stuck
@@ -168,6 +173,21 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 	}
 	v.decided = all || failed
 	return v
+}
+
+// addTiming records how long a probing check may need to fail, if that is longer than by default.
+func (v *checkSummary) addTiming(id string, c discovery.Check) {
+	const usual = discovery.DefaultCheckInterval*discovery.DefaultFall + discovery.DefaultCheckTimeout
+
+	c.Normalize()
+	seconds := math.Ceil(c.Interval.Seconds()*float64(c.Fall) + c.Timeout.Seconds())
+	if seconds <= usual.Seconds() {
+		return
+	}
+	if v.health.FailSeconds == nil {
+		v.health.FailSeconds = map[string]uint32{}
+	}
+	v.health.FailSeconds[id] = uint32(min(seconds, math.MaxUint32))
 }
 
 // apply sets the state and health of the record w from the check summary v. An instance adopted

@@ -25,9 +25,13 @@ type serviceHealth struct {
 	client   *sdk.Client
 	registry *discovery.Registry
 	timeout  time.Duration // of each request
+	// allowExits lets fewer than half of a service's instances leave without a drain.
+	allowExits bool
 
-	// watched holds the last sighting of each instance that has been healthy since the revision offered.
+	// healthy holds the instances that were healthy at the revision offered.
 	offered int64
+	healthy map[discovery.Ref]sighting
+	// watched holds the last sighting of each instance that has been healthy since then.
 	watched map[discovery.Ref]sighting
 	outages map[discovery.Ref]outages
 }
@@ -38,7 +42,51 @@ type sighting struct {
 	// created and transitions change if the instance registers again, or its checks change status.
 	created     int64
 	transitions uint32
-	checked     bool
+	health      *discovery.Health // nil if the instance has none
+}
+
+func (s sighting) checked() bool { return s.health != nil && len(s.health.Checks) > 0 }
+
+// checks returns the statuses by check ID. An instance without checks has one with an empty ID, which
+// holds the status that it reports itself.
+func (s sighting) checks() map[string]discovery.Status {
+	switch {
+	case s.health == nil:
+		return map[string]discovery.Status{"": discovery.StatusPassing}
+	case !s.checked():
+		return map[string]discovery.Status{"": s.health.Status}
+	}
+	return s.health.Checks
+}
+
+// worsened returns the checks that make s worse than it was at the offer, in order. A check that
+// already warned then counts only if it fails.
+func (s sighting) worsened(atOffer sighting) (ids []string) {
+	if atOffer == (sighting{}) || (s.status != discovery.StatusWarning && s.status != discovery.StatusCritical) {
+		return nil // also if a drain or an override hides the checks
+	}
+
+	before := atOffer.checks()
+	for id, status := range s.checks() {
+		if !status.Serving() || (status == discovery.StatusWarning && before[id] == discovery.StatusPassing) {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// veto returns the reason to withdraw a value because the instance ref is in the state s. check is
+// the check that has begun to warn, if any.
+func (s sighting) veto(ref discovery.Ref, check string) string {
+	if s.status == discovery.StatusWarning && check != "" {
+		return fmt.Sprintf("the check %s of %s passed, and now warns", check, instanceName(ref))
+	}
+	return instanceName(ref) + " was healthy, and is now " + strings.ToLower(s.status.String())
+}
+
+func instanceName(ref discovery.Ref) string {
+	return fmt.Sprintf("the instance %s.%s/%s", ref.Svc, ref.NS, ref.ID)
 }
 
 func (s sighting) healthy() bool {
@@ -64,13 +112,11 @@ func newServiceHealth(names []string) (*serviceHealth, error) {
 // open lets the services veto a rollout with the given options, and sets their default pause. It
 // refuses a service that is unknown or unreadable. offer is the rollout in progress, or nil.
 func (h *serviceHealth) open(ctx context.Context, v *invocation, offer *configrecord.Offer, o *rollout.Options) error {
-	if !v.cmd.Flags().Changed("pause") {
-		o.Pause = rollout.CheckDelay
-	}
-	pause := o.Pause
-	o.Health = h.judge
-	h.client, h.timeout = v.client, v.g.commandTimeout
+	o.Health, o.Failures = h.judge, h.failures
+	h.client, h.timeout, h.allowExits = v.client, v.g.commandTimeout, o.AllowExits
 	h.registry = discovery.NewRegistry(discovery.RegistryConfig{Store: v.client, Workers: true})
+
+	var timings []serviceTiming
 	for _, service := range h.services {
 		name := service.Svc + "." + service.NS
 		instances, err := h.list(ctx, 0, service)
@@ -93,29 +139,41 @@ func (h *serviceHealth) open(ctx context.Context, v *invocation, offer *configre
 				"nothing was offered; find its name with 'service list'")
 		case !slices.ContainsFunc(slices.Collect(maps.Values(instances)), sighting.healthy):
 			v.notef("Warning: %s has no healthy instance, so its checks cannot veto the value.\n", name)
-		case !slices.ContainsFunc(slices.Collect(maps.Values(instances)), func(s sighting) bool { return s.checked }):
+		case !slices.ContainsFunc(slices.Collect(maps.Values(instances)), sighting.checked):
 			v.notef("Warning: %s has no checks, so only an instance that leaves or reports a failure can veto.\n", name)
-		case pause < rollout.CheckDelay:
-			v.notef("Warning: with default settings, the checks of %s need --pause %v to veto the value.\n",
-				name, rollout.CheckDelay)
 		default:
-			// The registry does not record the timing of checks.
-			v.notef("The checks of %s must fail within %v. A slower one needs a --pause above "+
-				"interval * fall + timeout, such as 100s for an interval of 30s.\n", name, pause)
+			timings = append(timings, timingOf(name, instances))
 		}
 	}
+
+	if !v.cmd.Flags().Changed("pause") {
+		o.Pause = defaultPause(timings)
+	}
+	for _, t := range timings {
+		t.explain(v, o.Pause)
+	}
 	return nil
+}
+
+// failures implements [rollout.Options.Failures]. It leaves out what an ordinary restart causes:
+// provisional failures, and instances that are gone or starting.
+func (h *serviceHealth) failures(ctx context.Context, offered int64) (map[string]string, error) {
+	current, err := h.observe(ctx, offered)
+	failures := make(map[string]string)
+	for ref, s := range current {
+		for _, id := range s.worsened(h.healthy[ref]) {
+			if !slices.Contains(s.health.Provisional, id) {
+				failures[ref.String()+" "+id] = s.veto(ref, id)
+			}
+		}
+	}
+	return failures, err
 }
 
 // judge implements [rollout.Options.Health]. A veto quotes no check's output, which the key's readers
 // may not be allowed to see.
 func (h *serviceHealth) judge(ctx context.Context, offered int64) (rollout.Verdict, error) {
-	if offered != h.offered {
-		if err := h.begin(ctx, offered); err != nil {
-			return rollout.Verdict{}, err
-		}
-	}
-	current, err := h.list(ctx, 0, h.services...)
+	current, err := h.observe(ctx, offered)
 	if err != nil {
 		return rollout.Verdict{}, err
 	}
@@ -132,46 +190,63 @@ func (h *serviceHealth) judge(ctx context.Context, offered int64) (rollout.Verdi
 	}
 
 	var verdict rollout.Verdict
+	var left []departure
 	byName := func(a, b discovery.Ref) int { return cmp.Compare(a.String(), b.String()) }
 	for _, ref := range slices.SortedFunc(maps.Keys(h.watched), byName) {
-		name := fmt.Sprintf("the instance %s.%s/%s", ref.Svc, ref.NS, ref.ID)
-		s, ok := current[ref]
-		if !ok {
-			if s, err = h.lastSighting(ctx, ref); err != nil || !s.drained() {
-				return rollout.Verdict{Veto: name + " is gone without a drain"}, err
+		s, present := current[ref]
+		if !present {
+			if s, err = h.lastSighting(ctx, ref); err != nil {
+				return rollout.Verdict{}, err
 			}
-			delete(h.watched, ref)
-		}
-		if h.outages[ref].count >= maxOutages {
-			return rollout.Verdict{Veto: name + " was healthy, and has failed repeatedly"}, nil
-		}
-		if s.healthy() || s.drained() {
-			continue
 		}
 
-		verdict = rollout.Verdict{
-			Veto:      name + " was healthy, and is now " + strings.ToLower(s.status.String()),
-			Undecided: s.status == discovery.StatusSuspect || s.status == discovery.StatusStarting,
+		o, worsened := h.outages[ref], s.worsened(h.healthy[ref])
+		gone, repeated := instanceName(ref)+" is gone without a drain", instanceName(ref)+failedRepeatedly
+		switch {
+		case !present && !s.drained() && (!h.allowExits || !s.healthy() || len(worsened) > 0):
+			return rollout.Verdict{Veto: gone}, nil
+		case o.failures >= maxOutages || (o.repeated() && !h.allowExits):
+			return rollout.Verdict{Veto: repeated}, nil
+		case !present && !s.drained():
+			left = append(left, departure{ref, gone})
+		case o.repeated():
+			left = append(left, departure{ref, repeated})
+		case !present:
+			delete(h.watched, ref)
 		}
-		if !verdict.Undecided {
-			break
+
+		switch {
+		case len(worsened) > 0:
+			return rollout.Verdict{Veto: s.veto(ref, worsened[0])}, nil
+		case s.status == discovery.StatusSuspect || s.status == discovery.StatusStarting:
+			verdict = rollout.Verdict{Veto: s.veto(ref, ""), Undecided: true}
+		case !s.healthy() && !s.drained():
+			return rollout.Verdict{Veto: s.veto(ref, "")}, nil
 		}
+	}
+
+	if veto := h.judgeDepartures(left); veto != "" {
+		return rollout.Verdict{Veto: veto}, nil
 	}
 	return verdict, nil
 }
 
-// begin watches the instances that were healthy at the offer. If that has been compacted, any
-// present instance may have been.
-func (h *serviceHealth) begin(ctx context.Context, offered int64) error {
-	instances, err := h.list(ctx, offered, h.services...)
-	maps.DeleteFunc(instances, func(_ discovery.Ref, s sighting) bool { return !s.healthy() })
-	if errors.Is(err, sdk.ErrCompacted) {
-		instances, err = h.list(ctx, 0, h.services...)
+// observe returns the current instances. For a new offer, it first watches those that were healthy at
+// the offer. If that has been compacted, any present instance may have been.
+func (h *serviceHealth) observe(ctx context.Context, offered int64) (map[discovery.Ref]sighting, error) {
+	if offered != h.offered {
+		instances, err := h.list(ctx, offered, h.services...)
+		maps.DeleteFunc(instances, func(_ discovery.Ref, s sighting) bool { return !s.healthy() })
+		if errors.Is(err, sdk.ErrCompacted) {
+			instances, err = h.list(ctx, 0, h.services...)
+		}
+		if err != nil {
+			return nil, err
+		}
+		h.offered, h.healthy, h.watched = offered, instances, maps.Clone(instances)
+		h.outages = make(map[discovery.Ref]outages)
 	}
-	if err == nil {
-		h.offered, h.watched, h.outages = offered, instances, make(map[discovery.Ref]outages)
-	}
-	return err
+	return h.list(ctx, 0, h.services...)
 }
 
 // lastSighting returns the state of a watched instance just before its removal, or the last one
@@ -219,10 +294,10 @@ func (h *serviceHealth) list(
 		for _, r := range records {
 			s := sighting{
 				status:   discovery.Effective(&r.Instance, r.Health, r.Override, r.Suspect),
-				revision: at, created: r.CreateRev,
+				revision: at, created: r.CreateRev, health: r.Health,
 			}
 			if r.Health != nil {
-				s.transitions, s.checked = r.Health.Transitions, len(r.Health.Checks) > 0
+				s.transitions = r.Health.Transitions
 			}
 			instances[r.Ref] = s
 		}

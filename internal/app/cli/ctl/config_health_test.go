@@ -55,8 +55,11 @@ func TestAServiceVetoesOnlyForInstancesThatWereHealthy(t *testing.T) {
 		}, "vanishes is gone without a drain"},
 		{"recovers", func(a *discovery.Announcement) {
 			r.check(a.Report(ctx, discovery.StatusCritical, "no"))
-			r.check(a.Report(ctx, discovery.StatusWarning, "slow"))
+			r.check(a.Report(ctx, discovery.StatusPassing, ""))
 		}, ""},
+		{"warns", func(a *discovery.Announcement) {
+			r.check(a.Report(ctx, discovery.StatusWarning, "slow"))
+		}, "warns was healthy, and is now warning"},
 		{"flaps", func(a *discovery.Announcement) {
 			for range 2 {
 				r.check(a.Report(ctx, discovery.StatusCritical, "no"))

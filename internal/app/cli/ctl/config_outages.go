@@ -3,6 +3,7 @@ package ctl
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/musterhq/muster/discovery"
@@ -13,19 +14,59 @@ import (
 // recovered. A single one may be an ordinary restart.
 const maxOutages = 2
 
-// outages counts how often a healthy instance has turned critical, or has left without a drain.
+// failedRepeatedly follows the name of an instance with too many outages.
+const failedRepeatedly = " was healthy, and has failed repeatedly"
+
+// outages counts how often a healthy instance has failed, or has left without a drain.
 type outages struct {
-	count int
-	down  bool // it has failed or drained, and has not been healthy since
+	failures int
+	exits    int  // the times that it was healthy until it left
+	healthy  bool // in its last state
+	down     bool // it has failed or drained, and has not been healthy since
 }
+
+func (o outages) repeated() bool { return o.failures+o.exits >= maxOutages }
 
 // note records the instance's next state. s is zero if the instance is gone.
 func (o *outages) note(s sighting) {
-	failed := s == sighting{} || s.status == discovery.StatusCritical
-	if failed && !o.down {
-		o.count++
+	gone := s == sighting{}
+	failed := gone || s.status == discovery.StatusCritical
+	if gone && o.healthy {
+		o.exits++
+	} else if failed && !o.down {
+		o.failures++
 	}
-	o.down = !s.healthy() && (o.down || failed || s.drained())
+	o.healthy = s.healthy()
+	o.down = !o.healthy && (o.down || failed || s.drained())
+}
+
+// A departure is a healthy instance that is gone without a drain, or has left repeatedly.
+type departure struct {
+	ref  discovery.Ref
+	veto string
+}
+
+// judgeDepartures returns a veto if at least half of a service's instances have left. Replacements
+// count only if they have left too, since they would otherwise hide a value that ends every copy.
+func (h *serviceHealth) judgeDepartures(departures []departure) string {
+	serviceOf := func(ref discovery.Ref) discovery.Ref { return discovery.Ref{NS: ref.NS, Svc: ref.Svc} }
+	total, left := make(map[discovery.Ref]int), make(map[discovery.Ref]int)
+	for ref := range h.healthy {
+		total[serviceOf(ref)]++
+	}
+	for _, d := range departures {
+		left[serviceOf(d.ref)]++
+		if _, ok := h.healthy[d.ref]; !ok {
+			total[serviceOf(d.ref)]++
+		}
+	}
+
+	for _, d := range departures {
+		if service := serviceOf(d.ref); 2*left[service] >= total[service] {
+			return fmt.Sprintf("%s; %d of %d instances have left", d.veto, left[service], total[service])
+		}
+	}
+	return ""
 }
 
 // countOutages replays an instance's history between two sightings, unless that has been compacted.
@@ -36,7 +77,7 @@ func (h *serviceHealth) countOutages(ctx context.Context, ref discovery.Ref, fro
 
 	o, known := h.outages[ref]
 	if !known {
-		o.down = !from.healthy()
+		o.healthy, o.down = from.healthy(), !from.healthy()
 	}
 	registered, err := h.changes(ctx, ref.InstanceKey(), from.revision, to.revision)
 	checked, checkedErr := h.changes(ctx, ref.HealthKey(), from.revision, to.revision)
@@ -45,7 +86,7 @@ func (h *serviceHealth) countOutages(ctx context.Context, ref discovery.Ref, fro
 	revisions := slices.Concat(registered, checked)
 	slices.Sort(revisions)
 	for _, revision := range slices.Compact(revisions) {
-		if err != nil || o.count >= maxOutages {
+		if err != nil || o.failures >= maxOutages || (o.repeated() && !h.allowExits) {
 			break
 		}
 		// An override drains an instance without a change to its own keys.

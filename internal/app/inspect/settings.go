@@ -147,7 +147,7 @@ func (a *API) unsettledSettings(r *reader) (list []rollout.Status) {
 			continue
 		}
 
-		if stored := r.at.Get([]byte(key)); stored != nil && !isSettled(rec.Value(), stored.ModRevision()) {
+		if stored := r.at.Get([]byte(key)); stored == nil || !isSettled(rec.Value(), stored.ModRevision()) {
 			seen[key] = true
 			if s, ok := a.readSetting(r, key); ok {
 				list = append(list, s)

@@ -57,3 +57,25 @@ func TestAReadersErrorIsAsPrivateAsItsKey(t *testing.T) {
 	expect(t, "0 true", page.Count, page.Restricted)
 	expect(t, "refused.permission", get[ErrorBody](ann, "config?key=a/records").Kind)
 }
+
+func TestADeletedSettingIsAProblemWhileAReaderUsesIt(t *testing.T) {
+	m := startMember(t)
+	lease := clientv3.WithLease(must(m.Grant(t.Context(), 600)).ID)
+	for key, r := range map[string]configrecord.Report{
+		"used":    {Host: "h1", Program: "shop", Using: m.put("used", "v")},
+		"kept":    {Using: m.put("kept", "v")},
+		"exited":  {Using: m.put("exited", "v"), Exited: true},
+		"awaited": {}, // by a template whose key never existed
+	} {
+		m.put(configrecord.ReportPrefix(key)+"1", string(r.Encode()), lease)
+	}
+	must(m.Delete(t.Context(), "used"))
+	must(m.Delete(t.Context(), "exited"))
+
+	list := get[Problems](m, "problems?kind=config_deleted")
+	expect(t, "1 used", list.Count, string(list.Problems[0].Key))
+	expect(t, "h1 shop keeps its last value.", list.Problems[0].Cause.Text)
+
+	m.put("used", "again")
+	expect(t, "0", get[Problems](m, "problems?kind=config_deleted").Count)
+}

@@ -36,6 +36,7 @@ const (
 	ConfigStuck       Kind = "config_stuck"
 	ConfigRejected    Kind = "config_rejected"
 	ConfigAbandoned   Kind = "config_abandoned"
+	ConfigDeleted     Kind = "config_deleted"
 	Certificate       Kind = "certificate"
 	BackupLate        Kind = "backup_late"
 	BackupUnverified  Kind = "backup_unverified"
@@ -44,7 +45,7 @@ const (
 // Kinds lists all kinds, in the order in which problems of equal severity are listed.
 var Kinds = []Kind{
 	Cluster, ServiceDown, HostLost, ServiceVanished, ServiceFailedOver, LinkStale, Quota, ServiceDegraded, AgentStuck, DeadLetters, Certificate,
-	BackupLate, BackupUnverified, ConfigRejected, ConfigAbandoned, ConfigStuck,
+	BackupLate, BackupUnverified, ConfigRejected, ConfigAbandoned, ConfigStuck, ConfigDeleted,
 }
 
 // A Severity says how urgent a problem is.

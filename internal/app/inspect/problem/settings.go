@@ -21,6 +21,7 @@ func (e *evaluation) checkSettings() {
 		}
 
 		e.checkStuckReaders(s)
+		e.checkDeleted(s)
 
 		rejecting := slices.DeleteFunc(slices.Clone(s.Readers), func(r rollout.Reader) bool { return !rejects(s, r) })
 		if len(rejecting) > 0 && s.Stored.Revision != 0 {
@@ -29,6 +30,23 @@ func (e *evaluation) checkSettings() {
 			})
 		}
 	}
+}
+
+// checkDeleted reports a key that is gone although running readers still have one of its values.
+func (e *evaluation) checkDeleted(s rollout.Status) {
+	first := slices.IndexFunc(s.Readers, func(r rollout.Reader) bool { return r.Using != 0 })
+	if s.Stored.Revision != 0 || first < 0 {
+		return
+	}
+
+	e.add(ConfigDeleted, Warning, url.PathEscape(s.Key), func() Problem {
+		return Problem{
+			Key: []byte(s.Key), Start: e.History.Deleted(s.Key),
+			Problem: phrase.New("problem.config_deleted", "key", quote(s.Key)),
+			Cause:   phrase.New("cause.config_deleted", "reader", quote(s.Readers[first].String())),
+			Remedy:  phrase.New("remedy.config_deleted", "key", termescape.ShellArgs(s.Key)),
+		}
+	})
 }
 
 // rejects reports whether r has an error that a withdrawn offer does not explain.

@@ -37,6 +37,7 @@ export type ProblemKind =
   | 'link_stale'
   | 'dead_letters'
   | 'config_stuck'
+  | 'config_deleted'
   | 'config_rejected'
   | 'config_abandoned'
   | 'quota'

@@ -23,6 +23,7 @@ const kindNames = (): Record<ProblemKind, string> => ({
   link_stale: t('Stale links'),
   dead_letters: t('Dead letters'),
   config_stuck: t('Stuck readers'),
+  config_deleted: t('Deleted settings'),
   config_rejected: t('Rejected settings'),
   config_abandoned: t('Abandoned rollouts'),
   quota: t('Quota'),

@@ -40,7 +40,8 @@ func nextStage(s Status, o configrecord.Offer) []Reader {
 	if eligible > 0 {
 		return waiting[:min(size, eligible)]
 	}
-	return successors(s, o, slices.DeleteFunc(withExits(&o, 0), func(program string) bool { return staying[program] }))
+	next := successors(s, o, slices.DeleteFunc(withExits(&o, 0), func(program string) bool { return staying[program] }))
+	return next[:min(1, len(next))]
 }
 
 // admit returns the step after o that offers the value to the readers, which are sorted by rank.

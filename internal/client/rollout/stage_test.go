@@ -145,6 +145,20 @@ func TestAnExitAfterThePauseIsNotEarly(t *testing.T) {
 	}
 }
 
+func TestTheFirstStageHasOneSuccessor(t *testing.T) {
+	w := worldOf("a b")
+	w.startPublisher(0, "new").AllowExits = true
+	w.runPublisher(0)
+	w.runPublisher(0)
+	w.recycle(0)
+	w.recycle(0)
+	w.readers[3].old = false
+	w.runReaders()
+	if stages := w.publish(func(*modelReader) {}); fmt.Sprint(stages) != "[1 1]" || w.err != nil {
+		t.Errorf("got the stages %v and the error %v, want [1 1] and none", stages, w.err)
+	}
+}
+
 func TestNoPauseIsSkipped(t *testing.T) {
 	w := worldOf("a a a")
 	p := w.startPublisher(0, "new")

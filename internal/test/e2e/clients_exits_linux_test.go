@@ -138,7 +138,7 @@ func TestGunicornReplacesWorkersDuringRollouts(t *testing.T) {
 			case out := <-done:
 				t.Logf("%s", out)
 				return string(out)
-			case <-time.After(40 * time.Millisecond):
+			case <-time.After(12 * time.Millisecond):
 				if body := web.send(http.MethodGet, "/"); !strings.HasPrefix(body, "rate") {
 					t.Errorf("the service answered %q", body)
 				}

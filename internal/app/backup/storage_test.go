@@ -210,6 +210,7 @@ func TestDamagedBaseOfAnIdleClusterIsReplaced(t *testing.T) {
 func TestBaseThatKeepsFailingIsReported(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		f.start()
+		time.Sleep(time.Second) // the failed verification must be later than the first base
 		f.store.fail("put .*/base/", errOutage)
 		v, err := f.open()
 		f.must(nil, err)

@@ -108,6 +108,28 @@ func TestReceiptsDoNotExhaustAQuota(t *testing.T) {
 	}, topic.WithMaxCount(2))
 }
 
+func TestMakingRoomSparesOtherKeysAmongTheReceipts(t *testing.T) {
+	runSite(t, "with and without a lease", func(s *site) {
+		publishers := s.compete(4)
+		lease, err := s.store.Grant(s.Context(), time.Hour)
+		s.is(err, nil)
+		others := map[string]int64{"t/receipts/2027/invoice": 0, "t/receipts/0": 0, "t/receipts/abc": lease.ID}
+		for key, lease := range others {
+			_, err = s.store.Put(s.Context(), key, nil, sdk.WithLease(lease))
+			s.is(err, nil)
+		}
+		limit := machine.PrefixQuota{Prefix: "t/", Limit: machine.Amount{Bytes: 1 << 20, Keys: 5}}
+		_, err = s.member.Propose(s.Context(), machine.SetQuota, limit.Encode(), auth.Root, 0)
+		s.is(err, nil)
+
+		_, err = publishers[0].Publish(s.Context(), make([][]byte, 10)...)
+		s.is(err, sdk.ErrQuotaExceeded)
+		for key := range others {
+			s.equal(s.count(key), int64(1))
+		}
+	}, topic.WithMaxCount(2))
+}
+
 func TestMessagesWithAnAgeShareBoundedLeasesAndExpireInOrder(t *testing.T) {
 	const age = 15 * time.Second
 	run(t, "at 1,000 a second", func(r *rig) {

@@ -3,6 +3,7 @@ package topic
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"time"
 
@@ -36,6 +37,8 @@ const (
 
 	// maxSweeps is how often a write that exceeds a quota is repeated after deleting the receipts.
 	maxSweeps = 3
+	// maxSweptKeys limits the keys that one sweep examines.
+	maxSweptKeys = 2000
 )
 
 // delegate publishes e through a member. Its results are those of submit, except that the error is
@@ -53,7 +56,7 @@ func (t *Topic) delegate(ctx context.Context, e entry) (int64, error) {
 
 	// All requests with one lease overwrite one receipt, so that receipts need not be deleted.
 	// Invariant: t.seen is not before that receipt's last write.
-	s := submission{id: strconv.FormatInt(lease, 16), lease: lease, since: t.seen}
+	s := submission{id: receiptID(lease), lease: lease, since: t.seen}
 	waiting, giveUp := context.WithCancel(ctx)
 	overdue := time.AfterFunc(replyTime, func() {
 		t.outrun(waiting)
@@ -93,12 +96,37 @@ func (t *Topic) withRoom(ctx context.Context, write func() error) error {
 			return err
 		}
 		// If the first sweep finds nothing, another publisher may just have made room.
-		r, failed := t.client.Delete(ctx, t.receipt(""), sdk.WithPrefix())
-		if failed != nil || (r.Deleted == 0 && sweeps > 0) {
+		deleted, failed := t.sweepReceipts(ctx)
+		if failed != nil || (deleted == 0 && sweeps > 0) {
 			return err
 		}
 	}
 }
+
+// sweepReceipts deletes the receipts that members have written, and returns their number. Each is
+// named after its own lease, which distinguishes it from a user's key with the same prefix.
+func (t *Topic) sweepReceipts(ctx context.Context) (int, error) {
+	r, err := t.client.Get(ctx, t.receipt(""), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithLimit(maxSweptKeys))
+	if err != nil {
+		return 0, err
+	}
+
+	var deletions []sdk.Op
+	for _, kv := range r.KVs {
+		if kv.Lease != 0 && kv.Key == t.receipt(receiptID(kv.Lease)) {
+			deletions = append(deletions, sdk.OpDelete(kv.Key))
+		}
+	}
+	for ops := range slices.Chunk(deletions, maxBatch) {
+		if _, err := t.client.Txn(ctx, sdk.Txn{Then: ops}); err != nil {
+			return 0, err
+		}
+	}
+	return len(deletions), nil
+}
+
+// receiptID returns the ID of the requests that a client sends to a member with the given lease.
+func receiptID(lease int64) string { return strconv.FormatInt(lease, 16) }
 
 // forgetOldHistory drops what a restore has made meaningless. The next attempt then reads the tail.
 func (t *Topic) forgetOldHistory() {

@@ -24,6 +24,16 @@ func TestValidateKnowsTheEnvironmentOfThePackagedUnit(t *testing.T) {
 }
 
 func TestValidatePointsOutATrailingComment(t *testing.T) {
+	// The command also checks its own environment, which holds the test suite's variables.
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "MUSTER_") {
+			t.Setenv(name, "") // restores it afterwards
+			if err := os.Unsetenv(name); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+
 	dir := t.TempDir()
 	for _, c := range []struct {
 		line           string

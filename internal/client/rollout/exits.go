@@ -60,7 +60,7 @@ func (p *planner) account(s Status, last *configrecord.Offer) configrecord.Offer
 		}
 	}
 
-	// A program that ends before its turn needs no trial.
+	// A program that ends before its turn needs no trial, unless it returns; see followAbsences.
 	maps.DeleteFunc(e.Untried, func(program string, exits int) bool { return exits == 0 && !runs(s.Readers, program) })
 	return o
 }

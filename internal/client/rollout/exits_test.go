@@ -54,6 +54,27 @@ func (s *scene) cron(program string) {
 	}
 }
 
+// pause stops all copies of the program in one second, and starts a copy in another.
+func (s *scene) pause(program string, stop, start int) {
+	switch s.second {
+	case stop:
+		for _, r := range s.living(program) {
+			s.exit(r)
+		}
+	case start:
+		s.start(program)
+	}
+}
+
+// crashOnValue crashes each copy of the program that has used the value for a second.
+func (s *scene) crashOnValue(program string) {
+	s.after(1, func(r *modelReader) {
+		if r.program == program {
+			s.crash(r)
+		}
+	})
+}
+
 func TestExitsAndJoinersFollowTheRule(t *testing.T) {
 	const noCopy, third = "exited before it had used the value for a pause", "3 readers of "
 	for name, c := range map[string]struct {
@@ -102,13 +123,19 @@ func TestExitsAndJoinersFollowTheRule(t *testing.T) {
 				if s.second < 12 {
 					s.every(5, "b")
 				}
-				s.after(1, func(r *modelReader) {
-					if r.program == "b" {
-						s.crash(r)
-					}
-				})
+				s.crashOnValue("b")
 			},
 		},
+		"a program restarts before its turn": {programs: "a b b", play: func(s *scene) { s.pause("b", 5, 7) }},
+		"the value crashes such a program": {
+			programs: "a b b", failure: "b stopped", spared: 2,
+			play: func(s *scene) { s.pause("b", 5, 7); s.crashOnValue("b") },
+		},
+		"such a program returns after the last stage": {
+			programs: "a b", service: true, failure: "b stopped", spared: 1,
+			play: func(s *scene) { s.pause("b", 18, 26); s.crashOnValue("b") },
+		},
+		"a program ends for good": {programs: "a b", play: func(s *scene) { s.pause("b", 5, -1) }},
 		"a crash after the pause": {
 			programs: "a a a", play: func(s *scene) { s.after(30, s.crash) }, failure: "a stopped", spared: 1,
 		},

@@ -15,6 +15,9 @@ const CheckDelay = 40 * time.Second
 // pollsPerPause limits the calls of [Options.Failures], each of which reads whole services.
 const pollsPerPause = 40
 
+// lastingRemedy ends the reason for a withdrawal that did not wait for the end of the pause.
+const lastingRemedy = "; if the program needs this long to apply a good value, use a pause of over four times that"
+
 // A Verdict is the result of [Options.Health]. The zero Verdict lets the rollout continue.
 type Verdict struct {
 	// Veto, if set, is the reason to withdraw the offer.
@@ -80,7 +83,7 @@ func (p *planner) noteFailures(failures map[string]string, now time.Time) {
 	for _, check := range slices.Sorted(maps.Keys(failures)) {
 		since[check] = cmp.Or(p.health.failingSince[check], now)
 		if now.Sub(since[check]) > p.Pause/4 {
-			p.failure = cmp.Or(p.failure, failures[check])
+			p.failure = cmp.Or(p.failure, failures[check]+lastingRemedy)
 		}
 	}
 	p.health.failingSince, p.health.nextPoll = since, now.Add(p.Pause/pollsPerPause)

@@ -11,7 +11,7 @@ import (
 func TestAFailureVetoesEarlyOnlyIfItLasts(t *testing.T) {
 	// Each letter is the check that fails in one second. A dot is none, and "!" an outage of the cluster.
 	for polls, want := range map[string]string{
-		"..aaaaaaaaaaaa":     "a",
+		"..aaaaaaaaaaaa":     "a" + lastingRemedy,
 		"..aaa.............": "",
 		"aaaaaaaa.aaaaaaaa":  "",
 		"aaaaaaaabbbbbbbb":   "",

@@ -71,6 +71,8 @@ type planner struct {
 
 	// vacancyBegan is when the planner began to wait for a new copy of an untried program.
 	vacancyBegan time.Time
+	// absent holds the programs that have ended before their turn.
+	absent map[string]absence
 	// earlierExits is the number of exits that the offer recorded when it was adopted.
 	earlierExits int
 
@@ -210,7 +212,8 @@ func (p *planner) advance(s Status, now time.Time) action {
 	o := p.account(s, s.Offer)
 	// An exit is recorded at once, because its report soon expires, and so is a program's end.
 	ended := len(withExits(&o, 0)) < len(withExits(s.Offer, 0))
-	if o.Step <= p.contact || (o.Exits != nil && (ended || o.Exits.Count > p.result.Exited)) {
+	returned := p.followAbsences(s, &o, now)
+	if o.Step <= p.contact || returned || (o.Exits != nil && (ended || o.Exits.Count > p.result.Exited)) {
 		return p.write(o, now)
 	}
 
@@ -255,6 +258,8 @@ func (p *planner) endStage(s Status, o configrecord.Offer, now time.Time) action
 	stage := nextStage(s, o)
 	asked := filter(stage, func(r Reader) bool { return r.Rank <= o.Ask })
 	switch {
+	case len(stage) == 0 && p.awaitsAbsent(now):
+		return action{verb: wait}
 	case len(stage) > 0 && (!o.Confirm || len(asked) == 0):
 		o.Ask, o.Confirm = stage[len(stage)-1].Rank, true
 		return p.write(o, now)

@@ -790,9 +790,18 @@ class _Value:
 
 
 class _ExitSpy:
-    """Wraps sys.exit, because an exit handler cannot see the program's status."""
+    """Wraps sys.exit, because an exit handler cannot see the program's status.
 
-    installed = failed = False
+    An instance travels with each SystemExit, and notices if the program catches and discards it.
+    """
+
+    installed = False
+    failure = 0  # the ID of the instance for the latest sys.exit, if its status is not 0
+
+    def __del__(self) -> None:
+        # The interpreter discards an uncaught exception when no Python code is running any more.
+        if type(self).failure == id(self) and sys._getframe().f_back:
+            type(self).failure = 0
 
     @classmethod
     def install(cls) -> None:
@@ -802,9 +811,13 @@ class _ExitSpy:
 
         @functools.wraps(original)
         def record(status: Any = None, /) -> NoReturn:
-            if threading.current_thread() is threading.main_thread():  # elsewhere, it ends only the thread
-                cls.failed = status not in (None, 0)
-            original(status)
+            try:
+                original(status)
+            except SystemExit as e:
+                if threading.current_thread() is threading.main_thread():  # elsewhere, it ends only the thread
+                    vars(e)["_muster"] = cls()
+                    cls.failure = 0 if status in (None, 0) else id(vars(e)["_muster"])
+                raise
 
         sys.exit = record
 
@@ -941,7 +954,7 @@ class _ConfigReader:
     def exit(self) -> None:
         """Leaves a final report if the rollout tolerates this exit. An uncaught exception sets sys.last_value."""
         self.left = True
-        crashed = _ExitSpy.failed or hasattr(sys, "last_value") or hasattr(sys, "last_exc")
+        crashed = _ExitSpy.failure or hasattr(sys, "last_value") or hasattr(sys, "last_exc")
         if self.may_exit and self.lease and not crashed and os.getpid() == self.owner:
             with contextlib.suppress(Error):
                 if self.writing.acquire(timeout=_EXIT_WAIT):

@@ -50,6 +50,7 @@ func TestScriptsReportOnlyNormalExitsAndOnlyOnRequest(t *testing.T) {
 		}{
 			{secure, "exit", new(configrecord.Exits), true},
 			{r.memberURL, "stop", new(configrecord.Exits), true},
+			{r.memberURL, "catch", new(configrecord.Exits), true},
 			{r.memberURL, "throw", new(configrecord.Exits), false},
 			{r.memberURL, "fail", new(configrecord.Exits), false},
 			{r.memberURL, "stop", nil, false},

@@ -1,4 +1,5 @@
-"""Usage: exits.py KEY. Ends as the value that it applies says: exit, fail, stop or throw."""
+"""Usage: exits.py KEY. Ends as the value that it applies says: catch, exit, fail, stop or throw."""
+import contextlib
 import queue
 import sys
 import time
@@ -8,8 +9,11 @@ import muster
 values: queue.SimpleQueue[bytes] = queue.SimpleQueue()
 client = muster.Client()
 client.config(sys.argv[1], values.put)
-while (value := values.get()) not in (b"exit", b"fail", b"stop", b"throw"):
+while (value := values.get()) not in (b"catch", b"exit", b"fail", b"stop", b"throw"):
     pass
+if value == b"catch":
+    with contextlib.suppress(SystemExit):
+        sys.exit(2)
 if value == b"exit":
     sys.exit()
 if value == b"fail":

@@ -40,7 +40,8 @@ func (r settingRig) offer() {
 // resume ends the rollout that offer began. It expects the veto, or success if that is empty.
 func (r settingRig) resume(flags, veto string) {
 	r.t.Helper()
-	if command := "config publish app/k - --service web " + flags; veto == "" {
+	command := "config publish app/k - --service web " + flags
+	if veto == "" {
 		r.run("new", command, 0, "Published")
 	} else {
 		r.run("new", command, exitError, veto, "offered to 1 reader")

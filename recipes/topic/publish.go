@@ -114,10 +114,12 @@ func (t *Topic) tailUnchanged() []sdk.Cmp {
 }
 
 // advance returns the operations that store the new tail and delete the messages before next.Cut.
+// The deletion begins at the previous cut, because it would otherwise visit every message that has
+// been deleted since the last compaction.
 func (t *Topic) advance(next tail, record []byte) []sdk.Op {
 	ops := []sdk.Op{sdk.OpPut(t.prefix+"tail", record)}
 	if next.Cut > max(t.tail.Cut, 1) {
-		ops = append(ops, sdk.OpDelete(t.logPrefix(), sdk.WithRange(t.log(next.Cut))))
+		ops = append(ops, sdk.OpDelete(t.log(t.tail.Cut), sdk.WithRange(t.log(next.Cut))))
 	}
 	return ops
 }

@@ -1,54 +1,52 @@
 package rollout
 
 import (
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 )
 
-// An absence describes an untried program that has had no readers before its turn. It is either a job,
-// which needs no trial, or a daemon that restarts. A daemon returns and stays; a job ends again.
+// An absence describes a program that has had no readers before its turn. It is either a job, which
+// needs no trial, or a daemon that restarts. A daemon returns and stays; a job ends again.
 type absence struct {
-	since time.Time // when the program ended or returned
-	back  bool
+	since      time.Time // when the program last ended or returned
+	back       bool
+	endedAgain bool
 }
 
 // followAbsences updates p.absent. o is the offer of s with an up-to-date account of exits. If a
 // program has returned and stayed, it becomes untried again in o, and the result is true.
 func (p *planner) followAbsences(s Status, o *configrecord.Offer, now time.Time) (changed bool) {
+	last := p.absent
+	p.absent = make(map[string]absence)
 	if o.Exits == nil || inLastPause(o) {
-		p.absent = nil
 		return false
 	}
 
-	tried := filter(s.exited, func(r Reader) bool { return s.Offer.Admits(r.Rank) })
-	for _, program := range withExits(s.Offer, 0) {
-		if !isUntried(o, program) && !runs(s.Readers, program) && !runs(tried, program) {
-			if p.absent == nil {
-				p.absent = make(map[string]absence)
-			}
-			p.absent[program] = absence{since: now}
+	o.Exits.Ended = slices.DeleteFunc(o.Exits.Ended, func(program string) bool {
+		a, known := last[program]
+		if running := runs(s.Readers, program); !known || running != a.back {
+			a = absence{since: now, back: running, endedAgain: a.endedAgain || a.back}
 		}
-	}
+		p.absent[program] = a
 
-	for program, a := range p.absent {
-		switch running := runs(s.Readers, program); {
-		case isUntried(o, program), a.back && !running:
-			delete(p.absent, program)
-		case !a.back && running:
-			p.absent[program] = absence{since: now, back: true}
-		case a.back && now.Sub(a.since) >= max(p.Pause, successorTimeout):
+		stays := a.back && now.Sub(a.since) >= max(p.Pause, successorTimeout)
+		if stays {
 			o.Exits.Untried[program], changed = 0, true
 		}
-	}
+		return stays
+	})
 	return changed
 }
 
-// awaitsAbsent reports whether a program that has ended may yet turn out to need a trial.
+// awaitsAbsent reports whether a program that has ended may yet turn out to need a trial. Only its
+// first return is awaited, so that a frequent job cannot keep the rollout from ending.
 func (p *planner) awaitsAbsent(now time.Time) bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(p.absent)), func(a absence) bool {
-		return a.back || now.Sub(a.since) < successorTimeout
-	})
+	for _, a := range p.absent {
+		if a.back || (!a.endedAgain && now.Sub(a.since) < successorTimeout) {
+			return true
+		}
+	}
+	return false
 }

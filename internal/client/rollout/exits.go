@@ -32,7 +32,7 @@ func (p *planner) account(s Status, last *configrecord.Offer) configrecord.Offer
 	e := &configrecord.Exits{Untried: make(map[string]int)}
 	o.Exits = e
 	if last.Exits != nil {
-		e.Count = last.Exits.Count
+		e.Count, e.Ended = last.Exits.Count, slices.Clone(last.Exits.Ended)
 		maps.Copy(e.Untried, last.Exits.Untried)
 	} else {
 		for _, r := range s.Readers {
@@ -61,7 +61,12 @@ func (p *planner) account(s Status, last *configrecord.Offer) configrecord.Offer
 	}
 
 	// A program that ends before its turn needs no trial, unless it returns; see followAbsences.
-	maps.DeleteFunc(e.Untried, func(program string, exits int) bool { return exits == 0 && !runs(s.Readers, program) })
+	for _, program := range withExits(&o, 0) {
+		if e.Untried[program] == 0 && !runs(s.Readers, program) {
+			delete(e.Untried, program)
+			e.Ended = append(e.Ended, program)
+		}
+	}
 	return o
 }
 

@@ -135,6 +135,20 @@ func TestExitsAndJoinersFollowTheRule(t *testing.T) {
 			programs: "a b", service: true, failure: "b stopped", spared: 1,
 			play: func(s *scene) { s.pause("b", 18, 26); s.crashOnValue("b") },
 		},
+		"such a program restarts twice": {
+			programs: "a b", failure: "b stopped", spared: 1,
+			play: func(s *scene) { s.pause("b", 5, 7); s.pause("b", 10, 12); s.crashOnValue("b") },
+		},
+		"the publisher forgets such a program": {
+			programs: "a b", failure: "b stopped", spared: 1,
+			play: func(s *scene) {
+				if s.second == 10 {
+					s.publishers[0].absent = nil // as after a restart
+				}
+				s.pause("b", 5, 7)
+				s.crashOnValue("b")
+			},
+		},
 		"a program ends for good": {programs: "a b", play: func(s *scene) { s.pause("b", 5, -1) }},
 		"a crash after the pause": {
 			programs: "a a a", play: func(s *scene) { s.after(30, s.crash) }, failure: "a stopped", spared: 1,

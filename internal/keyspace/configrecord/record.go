@@ -123,6 +123,8 @@ type Exits struct {
 	Seen []int64 `json:"seen,omitempty"`
 	// Untried maps each program of which no reader has stayed through a pause to its number of exits.
 	Untried map[string]int `json:"untried,omitempty"`
+	// Ended lists the programs that were removed from Untried because they had no readers.
+	Ended []string `json:"ended,omitempty"`
 }
 
 // ParseOffer decodes a record with the given revisions. A malformed offer is never valid.

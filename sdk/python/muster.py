@@ -799,8 +799,8 @@ class _ExitSpy:
     failure = 0  # the ID of the instance for the latest sys.exit, if its status is not 0
 
     def __del__(self) -> None:
-        # The interpreter discards an uncaught exception when no Python code is running any more.
-        if type(self).failure == id(self) and sys._getframe().f_back:
+        # An uncaught exception is discarded outside any Python code, or after the main thread has ended.
+        if type(self).failure == id(self) and sys._getframe().f_back and threading.main_thread().is_alive():
             type(self).failure = 0
 
     @classmethod

@@ -1,5 +1,7 @@
 """Usage: exits.py KEY. Ends as the value that it applies says: catch, exit, fail, stop or throw."""
+import atexit
 import contextlib
+import gc
 import queue
 import sys
 import time
@@ -17,7 +19,12 @@ if value == b"catch":
 if value == b"exit":
     sys.exit()
 if value == b"fail":
-    sys.exit("fatal")
+    atexit.register(gc.collect)
+    try:
+        sys.exit("fatal")
+    except SystemExit as error:
+        error.args += (error,)  # as under asyncio, only the collector frees it
+        raise
 client.stop()
 time.sleep(0.3)  # the reader stops before the outcome is known
 if value == b"throw":

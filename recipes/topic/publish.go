@@ -29,7 +29,7 @@ func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 		return 0, t.describe(fmt.Errorf("%w: %d; publish %d at most", ErrTooMany, len(values), maxBatch))
 	}
 	caller, known := clientinfo.Caller(ctx, t.client.Conn())
-	seq, err := t.do(&call{
+	seq, err := t.do(&call{ //nolint:contextcheck // the call holds ctx, because another goroutine may write it
 		ctx: ctx, values: values, size: entry{Values: values}.size(), done: make(chan struct{}),
 		caller: caller, alone: !known || len(values) == 0, receipt: dispatch.ReceiptFrom(ctx),
 	})

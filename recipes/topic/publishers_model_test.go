@@ -124,7 +124,7 @@ func (p *publishers) check() error {
 			want = append(want, seq)
 		}
 		if !slices.Equal(got, want) {
-			return fmt.Errorf("call %d returned %d and %v, but its messages have the numbers %v", i, c.seq, c.err, got)
+			return fmt.Errorf("call %d returned %d and %w, but its messages have the numbers %v", i, c.seq, c.err, got)
 		}
 		if c.err != nil && !errors.Is(c.err, context.Canceled) && !sdk.IsTransient(c.err) {
 			return fmt.Errorf("call %d failed: %w", i, c.err)

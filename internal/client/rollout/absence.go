@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -40,11 +41,14 @@ func (p *planner) followAbsences(s Status, o *configrecord.Offer, now time.Time)
 	return changed
 }
 
-// awaitsAbsent reports whether a program that has ended may yet turn out to need a trial. Only its
-// first return is awaited, so that a frequent job cannot keep the rollout from ending.
+// awaitsAbsent reports whether a program that has ended may yet turn out to need a trial. It awaits
+// only a program's first return, and the run that was in progress when the waiting began, so that
+// frequent jobs cannot keep the rollout from ending.
 func (p *planner) awaitsAbsent(now time.Time) bool {
+	p.awaitBegan = cmp.Or(p.awaitBegan, now)
 	for _, a := range p.absent {
-		if a.back || (!a.endedAgain && now.Sub(a.since) < successorTimeout) {
+		isFirst := !a.endedAgain && (a.back || now.Sub(a.since) < successorTimeout)
+		if isFirst || (a.back && !a.since.After(p.awaitBegan)) {
 			return true
 		}
 	}

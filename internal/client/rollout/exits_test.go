@@ -149,6 +149,10 @@ func TestExitsAndJoinersFollowTheRule(t *testing.T) {
 				s.crashOnValue("b")
 			},
 		},
+		"one of two jobs is always running": {programs: "a x y", play: func(s *scene) {
+			s.pause("x", s.second/10*10+1, s.second/10*10+4)
+			s.pause("y", s.second/10*10+6, s.second/10*10+9)
+		}},
 		"a program ends for good": {programs: "a b", play: func(s *scene) { s.pause("b", 5, -1) }},
 		"a crash after the pause": {
 			programs: "a a a", play: func(s *scene) { s.after(30, s.crash) }, failure: "a stopped", spared: 1,

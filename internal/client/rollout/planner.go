@@ -71,8 +71,10 @@ type planner struct {
 
 	// vacancyBegan is when the planner began to wait for a new copy of an untried program.
 	vacancyBegan time.Time
-	// absent holds the programs that have ended before their turn.
-	absent map[string]absence
+	// absent holds the programs that have ended before their turn. awaitBegan is when only they first
+	// kept the rollout from ending.
+	absent     map[string]absence
+	awaitBegan time.Time
 	// earlierExits is the number of exits that the offer recorded when it was adopted.
 	earlierExits int
 

@@ -236,7 +236,15 @@ func TestAMemberPublishesOnlyWhatItsCallerMay(t *testing.T) {
 	c.run(t, "user add ann:secret", "user grant-role ann shop", "role grant-permission shop readwrite shop/ --prefix",
 		"user add bob:secret", "user grant-role bob conf")
 	ann := openWatchClient(t, h.etcd, "ann", "secret")
-	writer, reader := openPublisher(t, ann), openPublisher(t, openWatchClient(t, h.etcd, "bob", "secret"))
+	reader := openPublisher(t, openWatchClient(t, h.etcd, "bob", "secret"))
+	if reader("forbidden") {
+		t.Error("the member published for a reader that had the topic's only stream")
+	}
+
+	var writer func(string) bool
+	for range 4 { // the member serves only a user with four fifths of the streams
+		writer = openPublisher(t, ann)
+	}
 
 	var both sync.WaitGroup
 	for value, publish := range map[string]func(string) bool{"written": writer, "forbidden": reader} {

@@ -77,7 +77,10 @@ type text struct {
 	w        io.Writer
 	hex      bool
 	terminal bool // w is a terminal, which interprets control characters
-	err      error
+	// interactive is set if a person reads w and has chosen no format. Otherwise a script may be
+	// reading, so both output streams must stay as they were in earlier releases.
+	interactive bool
+	err         error
 	// headings, if not nil, gets the names of a list's columns.
 	headings io.Writer
 }

@@ -54,7 +54,8 @@ func getCommand(g *globals) *cobra.Command {
 		Short: "Read a key or a range of keys",
 		Long: `Read a key, or the keys from KEY up to but not including RANGE_END.
 
-Keys and values are written as raw bytes. On a terminal, control characters are escaped, as in \x1b.`,
+Keys and values are written as raw bytes. On a terminal, control characters are escaped, as in \x1b.
+In an interactive shell, a missing key is reported on standard error, except with --print-value-only.`,
 		Example: `  muster ctl get greeting
   muster ctl get worker/ --prefix --keys-only
   muster ctl get a c                                # a, ab, b, ..., not c
@@ -109,8 +110,20 @@ Keys and values are written as raw bytes. On a terminal, control characters are 
 				return err
 			}
 			found := len(resp.GetKvs()) > 0 || o.countOnly && resp.GetCount() > 0
-			if err := v.print(getResult{resp, o.valueOnly}); err != nil || found || !failMissing {
+			if err := v.print(getResult{resp, o.valueOnly}); err != nil || found {
 				return err
+			}
+
+			if v.results.interactive && !o.valueOnly {
+				if !failMissing { // otherwise the error says so
+					v.notef("%s\n", o.describeMissing(req, args[0]))
+				}
+				if len(args) == 1 && len(req.RangeEnd) == 0 {
+					v.suggestPrefix(ctx, kv, req)
+				}
+			}
+			if !failMissing {
+				return nil
 			}
 			return &failure{code: exitError, text: fmt.Sprintf("no key found for %q", strings.Join(args, " ")), hint: "a missing key is an error because --fail-missing is set"}
 		}),

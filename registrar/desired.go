@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry/checkreason"
 )
 
 // A desiredRecord is the state that should be stored for one instance.
@@ -249,7 +250,7 @@ func (w desiredRecord) overAdopted(h storedRecord, rebooted bool) desiredRecord 
 
 // startingPrefix begins the reason of a starting instance. It does not count against
 // [discovery.MaxReason], because it would leave too little room for the cause.
-const startingPrefix = "waiting for the health check to pass for the first time: "
+const startingPrefix = checkreason.StartingPrefix
 
 // startingReason returns the text that explains why a starting instance does not receive traffic
 // yet.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry/checkreason"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -219,7 +220,8 @@ func (a *agent) register(
 		}
 		switch {
 		case w.instance.State == discovery.StateStarting:
-			a.logger.Info("registered an instance; it does not receive traffic yet", "instance", ref.String(), "at", endpoints(&w.instance), "reason", w.health.Reason)
+			a.logger.Info("registered an instance; it does not receive traffic yet",
+				"instance", ref.String(), "at", endpoints(&w.instance), "reason", checkreason.Shorten(w.health.Reason))
 		case !again || old.state == discovery.StateStarting:
 			a.logger.Info("registered", "instance", ref.String(), "at", endpoints(&w.instance))
 		}
@@ -282,7 +284,8 @@ func (a *agent) setHealth(ctx context.Context, desired map[discovery.Ref]desired
 		a.stored[ref] = h
 		delete(a.rejected, ref)
 		if h.state == discovery.StateStarting {
-			a.logger.Warn("instance does not receive traffic yet", "instance", ref.String(), "reason", h.health.Reason)
+			a.logger.Warn("instance does not receive traffic yet",
+				"instance", ref.String(), "reason", checkreason.Shorten(h.health.Reason))
 		}
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/registry/checkreason"
 )
 
 // DefaultParallel is the default number of concurrent probes.
@@ -352,7 +353,8 @@ func (r *Runner) observe(run *activeCheck, res Result, track, refused bool) {
 	state := *s
 	r.mu.Unlock()
 	if changed {
-		r.cfg.Logger.Info("check changed", "check", run.key.String(), "status", state.Status.String(), "output", Clip(state.Output, discovery.MaxReason))
+		output := Clip(checkreason.Shorten(state.Output), discovery.MaxReason)
+		r.cfg.Logger.Info("check changed", "check", run.key.String(), "status", state.Status.String(), "output", output)
 	}
 	startChanged := !state.Served && (outputChanged || state.Stuck != wasStuck)
 	if r.cfg.OnChange != nil && (changed || confirmed || decided || startChanged || state.TimedOut != hadTimedOut) {

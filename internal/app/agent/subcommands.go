@@ -13,6 +13,8 @@ import (
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/process/terminal"
+	"github.com/musterhq/muster/internal/registry/checkreason"
 )
 
 const controlTimeout = 30 * time.Second
@@ -81,8 +83,12 @@ func checksCommand() *cobra.Command {
 			if err := r.call(cmd.Context(), "checks", nil, &checks); err != nil {
 				return err
 			}
+			interactive := !cmd.Flags().Changed("write-out") && terminal.Interactive(cmd.OutOrStdout())
 			return out.Print(cmd.OutOrStdout(), checks, func(w io.Writer) {
 				for _, c := range checks {
+					if interactive {
+						c.Output = checkreason.Shorten(c.Output)
+					}
 					line := probe.Clip(strings.Join(strings.Fields(c.Output), " "), maxOutputLine)
 					termescape.Fprintf(w, "%s\t%s\tfor %v\t%s\n", c.Check, c.Status, time.Since(c.Since).Round(time.Second), line)
 				}

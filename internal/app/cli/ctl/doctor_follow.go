@@ -265,7 +265,15 @@ type problemChange struct {
 	problem.Problem
 }
 
-func (n notice) simple(t *text) { printEach(t, "%s\n", strings.Split(n.Text, "\n")) }
+func (n notice) simple(t *text) {
+	lines := n.Text
+	for _, c := range n.Changes {
+		if short := t.sentence(c.Cause); short != c.Cause.Text {
+			lines = strings.Replace(lines, c.Cause.Text, short, 1)
+		}
+	}
+	printEach(t, "%s\n", strings.Split(lines, "\n"))
+}
 
 func (n notice) fields(t *text) {
 	for _, c := range n.Changes {

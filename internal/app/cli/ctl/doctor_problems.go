@@ -157,7 +157,8 @@ func printProblems(t *text, problems []problem.Problem) {
 		if p.AtLeast {
 			since = "at least since"
 		}
-		t.printf("%s\n  %s, %s %s. %s\n  %s\n", p.Problem.Text, severity, since, p.Since.Format(time.RFC3339), p.Cause.Text, p.Remedy.Text)
+		t.printf("%s\n  %s, %s %s. %s\n  %s\n",
+			p.Problem.Text, severity, since, p.Since.Format(time.RFC3339), t.sentence(p.Cause), p.Remedy.Text)
 	}
 	if more := len(problems) - maxProblemsPrinted; more > 0 {
 		t.printf("Problems that are not shown: %d. Use -w json to list all.\n", more)

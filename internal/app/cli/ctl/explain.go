@@ -145,7 +145,7 @@ func printEvent(t *text, e *explain.Event) {
 	if e.Rev != 0 {
 		origin = " [rev " + strconv.FormatInt(e.Rev, 10) + strings.TrimSuffix(", by "+e.By.Client(), ", by ") + "]"
 	}
-	t.printf("  %-19s  %s%s\n", when, e.Text, origin)
+	t.printf("  %-19s  %s%s\n", when, t.sentence(e.Phrase), origin)
 	for _, n := range e.Notes {
 		t.printf("  %-19s  %s\n", "", n.Text)
 	}

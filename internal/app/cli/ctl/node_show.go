@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/app/inspect/hosts"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry/checkreason"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/sdk"
 )
@@ -156,6 +158,13 @@ func (r nodeResult) rows() (rows [][]string) {
 }
 
 func (r nodeResult) simple(t *text) {
+	if t.interactive {
+		r.Instances = slices.Clone(r.Instances)
+		for i, in := range r.Instances {
+			r.Instances[i].Output = checkreason.Shorten(in.Output)
+		}
+	}
+
 	for _, row := range r.rows() {
 		t.printf("%-15s%s\n", row[0]+":", row[1])
 	}

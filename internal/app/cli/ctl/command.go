@@ -47,6 +47,10 @@ the command fails unless --endpoints or MUSTERCTL_ENDPOINTS is set.
 
 Without these flags, commands connect with this user's profile, if there is one; see 'profile --help'.
 
+Lists are aligned columns if you type the command at a shell and choose no format. In a pipe, under
+'ssh -t' or sudo, and with -w simple, they are plain lines with nothing shortened. NO_COLOR turns
+colours off, and COLUMNS overrides the terminal's width.
+
 Exit codes: 0 success, 1 failure, 2 no connection, 3 invalid input, 4 unsupported flag value, 5
 interrupted by the server, 10 difference found by --check, 75 lock taken, 128 invalid arguments, 130
 and 143 terminated by a signal.`,

@@ -47,6 +47,9 @@ func (g *globals) onDC(shape result, optional bool, fn func(context.Context, *sd
 			return nil, err
 		}
 		r, err := fn(ctx, client, dc)
+		if links, ok := r.(linksResult); ok {
+			r = v.listed(links, "No linked data centres. Link one with 'muster link DC'.")
+		}
 		return r, err
 	})
 }

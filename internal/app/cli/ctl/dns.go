@@ -124,7 +124,8 @@ func dnsListCommand(g *globals) *cobra.Command {
 					list = append(list, recordRows(r)...)
 				}
 			}
-			return list, nil
+			const remedy = ". Add one with 'muster ctl dns set NAME TYPE VALUE'."
+			return v.listed(list, "No static records"+prefixed(" in ", domain)+remedy), nil
 		}),
 	}
 }

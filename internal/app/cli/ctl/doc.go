@@ -7,6 +7,9 @@
 // printed in one format: simple, fields, json, protobuf or table. An invocation holds the streams,
 // flags and client of one run.
 //
+// In interactive use, Muster's own lists are aligned columns instead of the simple format; see
+// invocation.listed. Scripts may parse the simple format even on a terminal, so it never changes.
+//
 // # Deliberate differences from etcdctl
 //
 //   - A flag overrides its environment variable, where etcdctl reports a conflict.

@@ -54,7 +54,8 @@ kind, number of holders and waiters, and the first holder with its lease.`
 			}
 		}
 		all, err := v.readList(ctx, "locks", "")
-		return locksResult{all.Locks}, err
+		const ifEmpty = "No locks that you may read are held. Take one with 'muster ctl lock NAME'."
+		return v.listed(locksResult{all.Locks}, ifEmpty), err
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {

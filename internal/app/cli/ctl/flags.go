@@ -54,7 +54,8 @@ func (g *globals) register(root *cobra.Command) {
 	f := root.PersistentFlags()
 	g.flags = f
 	f.StringSliceVar(&g.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "comma-separated member addresses: host:port, http://, https:// or unix://")
-	f.StringVarP(&g.format, "write-out", "w", "simple", "output format: fields, json, protobuf, simple or table")
+	f.StringVarP(&g.format, "write-out", "w", "simple",
+		"output format: fields, json, protobuf, simple or table; without it, lists typed at a shell are columns")
 	f.BoolVar(&g.hex, "hex", false, "print keys, values and ids in hexadecimal")
 	f.BoolVar(&g.debug, "debug", false, "log client activity to stderr")
 	f.DurationVar(&g.commandTimeout, "command-timeout", 5*time.Second, "timeout for each request, including connecting")

@@ -73,7 +73,7 @@ func groupListCommand(g *globals) *cobra.Command {
 				return nil, err
 			}
 			view, err := group.New(client, args[0]).Members(ctx)
-			return newGroupResult(view), err
+			return v.listed(newGroupResult(view), "No members. Add one with 'muster ctl group join NAME'."), err
 		}),
 	}
 }

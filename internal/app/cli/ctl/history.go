@@ -105,9 +105,13 @@ func (v *invocation) fetchEvents(ctx context.Context, query url.Values, limit in
 }
 
 func (v *invocation) printEvents(all inspect.Events) error {
-	for _, e := range slices.Backward(all.Events) {
-		if err := v.print(eventLine(e)); err != nil {
-			return err
+	if v.results.interactive {
+		v.results.columns(eventColumns(all.Events))
+	} else {
+		for _, e := range slices.Backward(all.Events) {
+			if err := v.print(eventLine(e)); err != nil {
+				return err
+			}
 		}
 	}
 
@@ -128,13 +132,19 @@ func (v *invocation) printEvents(all inspect.Events) error {
 	for _, note := range notes {
 		termescape.Fprintf(v.err, "%s\n", note)
 	}
-	return nil
+	return v.results.err
 }
 
 type eventLine history.Event
 
 func (e eventLine) simple(t *text) {
 	t.heading(1, "time", "kind", "author or severity", "event")
+	t.printf("%s  %-8s  %-14s  %s\n", e.Time.Format(time.RFC3339), e.Kind, oneLine(cmp.Or(e.author(), e.Severity, "-")),
+		oneLine(e.description()))
+}
+
+// description says what happened.
+func (e eventLine) description() string {
 	what := strings.TrimSpace(e.Action + " " + e.Detail)
 	var notes []string
 	if e.Count > 1 {
@@ -153,8 +163,7 @@ func (e eventLine) simple(t *text) {
 	if len(notes) > 0 {
 		what += " (" + strings.Join(notes, ", ") + ")"
 	}
-	t.printf("%s  %-8s  %-14s  %s\n", e.Time.Format(time.RFC3339), e.Kind, oneLine(cmp.Or(e.author(), e.Severity, "-")),
-		oneLine(what))
+	return what
 }
 
 func (e eventLine) author() string {

@@ -66,7 +66,7 @@ func hostGroupEditCommand(g *globals, cmd *cobra.Command) *cobra.Command {
 		if err == nil && len(c.Grant.LocalRoles) > 0 {
 			v.notef(warningLocalRoles)
 		}
-		return newHostGroupsResult(group), err
+		return v.listed(newHostGroupsResult(group), ""), err
 	})
 	given.register(cmd)
 	return cmd
@@ -181,7 +181,7 @@ func hostGroupJoinCommand(g *globals) *cobra.Command {
 					v.notef("Warning: hosts have lost %s. If they need that, add it to the group with 'muster ctl host-group grant'.\n", lost)
 				}
 			}
-			return newHostGroupsResult(group), nil
+			return v.listed(newHostGroupsResult(group), ""), nil
 		}),
 	}
 	cmd.Flags().StringVar(&token, "token", "", "ID of a token that joins, together with its hosts")
@@ -197,7 +197,8 @@ func hostGroupListCommand(g *globals) *cobra.Command {
 		Args:    noArgs(g),
 		RunE: g.runForResult(hostGroupsResult{}, func(ctx context.Context, v *invocation, _ []string) (result, error) {
 			groups, err := callEnrollment(ctx, v, enrolladmin.GroupList, enroll.Empty{})
-			return newHostGroupsResult(groups...), err
+			const ifEmpty = "No host groups. Add one with 'muster ctl host-group add GROUP'."
+			return v.listed(newHostGroupsResult(groups...), ifEmpty), err
 		}),
 	}
 }

@@ -60,7 +60,11 @@ An identity has access until it is revoked, because it can renew even an expired
 					r.Identities = append(r.Identities, newIdentityRow(id))
 				}
 			}
-			return r, nil
+			ifEmpty := "No identities. A machine enrolls with a token from 'muster ctl token create'."
+			if len(ids) > 0 || prefix != "" {
+				ifEmpty = "No identities match. 'muster ctl identity list --all' lists all."
+			}
+			return v.listed(r, ifEmpty), nil
 		}),
 	}
 	cmd.Flags().StringVar(&kind, "kind", "", "list only this kind: member, agent, link or client")

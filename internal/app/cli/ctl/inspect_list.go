@@ -3,6 +3,7 @@ package ctl
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/url"
 	"strconv"
 	"time"
@@ -52,7 +53,8 @@ func (v *invocation) readList(ctx context.Context, route, prefix string) (listPa
 }
 
 // runList returns the function that runs "NOUN list [PREFIX]". pick selects the command's result.
-func (g *globals) runList(noun string, pick func(listPage) result) func(*cobra.Command, []string) error {
+// remedy says how to fill an empty list.
+func (g *globals) runList(noun, remedy string, pick func(listPage) listForm) func(*cobra.Command, []string) error {
 	return g.runForResult(pick(listPage{}), func(ctx context.Context, v *invocation, args []string) (result, error) {
 		if len(args) > 1 {
 			return nil, badArgs("%s list takes at most one argument, a prefix of the names", noun)
@@ -62,7 +64,8 @@ func (g *globals) runList(noun string, pick func(listPage) result) func(*cobra.C
 			prefix = args[0]
 		}
 		all, err := v.readList(ctx, noun+"s", prefix)
-		return pick(all), err
+		ifEmpty := fmt.Sprintf("No %ss that you may read%s. %s", noun, prefixed(" begin with ", prefix), remedy)
+		return v.listed(pick(all), ifEmpty), err
 	})
 }
 

@@ -23,7 +23,7 @@ serves the request runs release 0.3.0 or earlier. 'node list' shows the agents' 
 			}
 			var r releasesResult
 			err = in.get(ctx, "overview", nil, &r)
-			return r, err
+			return v.listed(r, ""), err
 		}),
 	}
 }

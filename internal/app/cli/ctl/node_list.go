@@ -32,21 +32,28 @@ a port are not counted.`,
 			if err != nil {
 				return err
 			}
+			ifEmpty := "No hosts. Add one by running 'muster agent' on it."
+			if !all {
+				ifEmpty = "No hosts. Add one by running 'muster agent' on it; --all lists any that left."
+			}
 			r, err := readHosts(limited, client, "")
 			if in := v.withoutQuorum(ctx, err); in != nil {
 				known, err := v.lastKnownNodes(ctx, in, all)
 				if err != nil {
 					return err
 				}
-				return v.print(known)
+				return v.print(v.listed(known, ifEmpty))
 			}
 			if err := cmp.Or(err, r.instancesErr); err != nil {
 				return err
 			}
+			if r.recordsErr != nil {
+				ifEmpty = "No hosts have instances, and your roles may not read the others."
+			}
 			if slices.ContainsFunc(r.List(), func(h hosts.Host) bool { return h.State == hostrecord.Lost }) {
 				r.Identity = v.agentIdentities(ctx)
 			}
-			return v.print(newNodesResult(r, all))
+			return v.print(v.listed(newNodesResult(r, all), ifEmpty))
 		}),
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "include the hosts that have left")

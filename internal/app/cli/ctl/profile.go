@@ -63,7 +63,7 @@ func profileListCommand(g *globals) *cobra.Command {
 			if len(dirs) == 0 {
 				v.notef("There are no profiles; 'muster ctl enroll' creates one.\n")
 			}
-			return list, nil
+			return v.listed(list, ""), nil
 		}),
 	}
 }

@@ -27,10 +27,12 @@ worker dies, the item is delivered to another. An item that fails too often beco
 	cmd.AddCommand(queuePutCommand(g), queueTakeCommand(g), queueStatsCommand(g), queueReplayCommand(g),
 		queueListCommand(g),
 		queueItemsCommand(g, "peek", "Show the next items without removing them from the queue",
-			`Show the ready items in delivery order: ID, attempts so far, reason for the last failure, and value.`, (*queue.Queue).Peek),
+			`Show the ready items in delivery order: ID, attempts so far, reason for the last failure, and value.`,
+			"No ready items. Add one with 'muster ctl queue put NAME VALUE'.", (*queue.Queue).Peek),
 		queueItemsCommand(g, "dead", "Show the dead letters (items that ran out of attempts)",
 			`Show the items that ran out of attempts: ID, attempts, reason for the last failure, and value.
-'queue replay' requeues or deletes them.`, (*queue.Queue).Dead))
+'queue replay' requeues or deletes them.`,
+			"No dead letters. They are items that fail too often in 'muster ctl queue take'.", (*queue.Queue).Dead))
 	return cmd
 }
 
@@ -120,12 +122,14 @@ workers is not listed. -w fields and -w json also show up to 50 claimed items of
 their workers' leases.`,
 		Example: `  muster ctl queue list -w table
   muster ctl queue list mail -w fields`,
-		RunE: g.runList("queue", func(all listPage) result { return queuesResult{all.Queues} }),
+		RunE: g.runList("queue", "Add an item with 'muster ctl queue put NAME VALUE'.",
+			func(all listPage) listForm { return queuesResult{all.Queues} }),
 	}
 }
 
 func queueItemsCommand(
-	g *globals, name, short, long string, list func(*queue.Queue, context.Context) iter.Seq2[queue.Entry, error],
+	g *globals, name, short, long, ifEmpty string,
+	list func(*queue.Queue, context.Context) iter.Seq2[queue.Entry, error],
 ) *cobra.Command {
 	var limit int
 	cmd := &cobra.Command{
@@ -147,7 +151,7 @@ func queueItemsCommand(
 						break
 					}
 				}
-				return v.print(r)
+				return v.print(v.listed(r, ifEmpty))
 			})
 		}),
 	}

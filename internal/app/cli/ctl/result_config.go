@@ -101,6 +101,11 @@ func (s configStatus) simple(t *text) {
 		t.printf("%s\n", s.Rollout.Summary.Text)
 	}
 
+	if t.interactive && len(s.Readers) > 0 {
+		t.printf("\n")
+		t.columns(s.aligned())
+		return
+	}
 	for _, r := range s.Readers {
 		t.printf("  %s %s: %s", r.Host, r.Program, r.Summary.Text)
 		for _, note := range r.Notes {

@@ -68,6 +68,22 @@ func (s serviceLine) healthNote() string {
 type servicesResult struct {
 	Revision int64         `json:"revision"`
 	Services []serviceLine `json:"services"`
+
+	hasHiddenWorkers bool
+}
+
+// emptyNote explains an empty list of the data centre and namespace, each of which may be "".
+func (r servicesResult) emptyNote(dc, namespace string) string {
+	where := prefixed(" in namespace ", namespace) + prefixed(" in data centre ", dc)
+	switch {
+	case r.hasHiddenWorkers:
+		return "No services with a port" + where + ". Add --workers to list the others."
+	case namespace != "":
+		return "No services" + where + ". Omit --namespace to list all."
+	case dc != "":
+		return "No services" + where + ". 'muster ctl dc list' shows the state of its link."
+	}
+	return "No services. Register one with 'muster agent --service NAME:PORT'."
 }
 
 func (r servicesResult) sort() {
@@ -204,6 +220,13 @@ type serviceResult struct {
 	Protected bool `json:"protected,omitempty"`
 
 	hiddenWorkers int
+}
+
+func (r serviceResult) emptyNote() string {
+	if r.hiddenWorkers > 0 {
+		return "" // another note names --workers
+	}
+	return "The service has no instances. Register one with 'muster agent --service NAME:PORT'."
 }
 
 func (r serviceResult) simple(t *text) { t.list(r) }

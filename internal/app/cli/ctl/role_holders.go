@@ -25,7 +25,8 @@ names the group from which a host or token has it. Local roles are those of a ho
 				return nil, badArgs("role holders takes at most one argument, the role's name")
 			}
 			holders, err := callEnrollment(ctx, v, enrolladmin.RoleHolders, cmp.Or(args...))
-			return holdersResult{holders}, err
+			const ifEmpty = "No holders. Add one with 'muster ctl user grant-role USER ROLE'."
+			return v.listed(holdersResult{holders}, ifEmpty), err
 		}),
 	}
 }

@@ -59,7 +59,7 @@ may read /muster/vanished/. 'service forget' removes such an entry.`,
 			if v.withoutQuorum(ctx, err) != nil {
 				return nil, noQuorum(err, "explain service NAME")
 			}
-			return r, err
+			return v.listed(r, r.emptyNote(dc, namespace)), err
 		}),
 	}
 	cmd.Flags().StringVar(&namespace, "namespace", "", "list only the services in this namespace")
@@ -107,8 +107,9 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string, wor
 		n := catalog.ServiceName{NS: r.Ref.NS, Name: r.Ref.Svc}
 		withWorkers[n] = append(withWorkers[n], r)
 	}
+	total := len(records)
 	records = slices.DeleteFunc(records, func(r discovery.Record) bool { return r.Instance.Worker && !workers })
-	r := servicesResult{Revision: rev, Services: []serviceLine{}}
+	r := servicesResult{Revision: rev, Services: []serviceLine{}, hasHiddenWorkers: len(records) < total}
 	counts := make(map[[2]string]*serviceLine)
 	count := func(ns, name string) *serviceLine {
 		k := [2]string{ns, name}
@@ -247,7 +248,7 @@ policy.`,
 			if r.Protected {
 				fmt.Fprintln(v.err, "Note: too few instances are healthy, so the service's protection threshold keeps the critical instances in traffic")
 			}
-			return r, nil
+			return v.listed(r, r.emptyNote()), nil
 		}),
 	}
 	cmd.Flags().StringVar(&namespace, "namespace", "", "namespace to use if the service name does not include one (default \"default\")")

@@ -66,6 +66,8 @@ func (v *invocation) listServicesIn(ctx context.Context, dc, namespace string, w
 		}
 		if line.Instances > 0 || s.HasPolicy {
 			r.Services = append(r.Services, line)
+		} else if len(s.WithWorkers()) > 0 {
+			r.hasHiddenWorkers = true
 		}
 	}
 	return r, nil

@@ -53,7 +53,11 @@ The cluster does not keep the tokens themselves, so they cannot be shown again.`
 					r.Tokens = append(r.Tokens, row)
 				}
 			}
-			return r, nil
+			ifEmpty := "No tokens. Create one with 'muster ctl token create'."
+			if len(grants) > 0 {
+				ifEmpty = "No usable tokens. Create one with 'muster ctl token create', or add --all."
+			}
+			return v.listed(r, ifEmpty), nil
 		}),
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "include spent, expired and revoked tokens")
@@ -121,7 +125,7 @@ lifetime again.`,
 				v.notef("Warning: the cluster was restored or recovered, so later revocations are unknown. "+
 					"If this token was revoked after the data was saved, run\n  muster ctl token revoke %s\n", r.Token)
 			}
-			return tokensResult{Tokens: []tokenRow{newTokenRow(&grant, time.Now())}}, err
+			return v.listed(tokensResult{Tokens: []tokenRow{newTokenRow(&grant, time.Now())}}, ""), err
 		}),
 	}
 	cmd.Flags().DurationVar(&r.TTL, "ttl", 0, "time until the token expires, up to 365d")

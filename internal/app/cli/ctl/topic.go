@@ -33,7 +33,8 @@ number, and the slowest cursor with its lag. A lag above the number of messages 
 messages were trimmed. -w fields and -w json show the 50 slowest cursors.`,
 		Example: `  muster ctl topic list -w table
   muster ctl topic list shop/ -w json`,
-		RunE: g.runList("topic", func(all listPage) result { return topicsResult{all.Topics} }),
+		RunE: g.runList("topic", "Start one with 'muster ctl topic publish NAME VALUE'.",
+			func(all listPage) listForm { return topicsResult{all.Topics} }),
 	}
 }
 

@@ -33,6 +33,21 @@ type step struct {
 
 func (s step) String() string { return s.host + "$ " + s.command }
 
+// code returns the shell code that runs the step's command. A list runs as a job on a terminal of
+// 120 columns, as in the reader's shell, because ctl prints columns only there.
+func (s step) code() string {
+	if !listCommand.MatchString(s.command) {
+		return s.command
+	}
+	job := "stty cols 120 rows 40 -onlcr -echo; set -m; " + s.command + "; exit"
+	return "env -u SUDO_USER -u SUDO_COMMAND NO_COLOR=1 SHELL=$BASH script -qec " + quote(job) + " /dev/null < /dev/null"
+}
+
+// listCommand matches a command that prints a list, unless its output goes to another command.
+var listCommand = regexp.MustCompile(
+	`^muster ctl ([a-z-]+ list|service show|role holders|queue dead|explain lock$|` +
+		`history|host-group |config status|member releases)[^|>]*$`)
+
 var (
 	prompt     = regexp.MustCompile(`^([a-z][a-z0-9-]*)?\$ (.*)`)
 	systemPath = regexp.MustCompile(`([\s='"<>])(/etc/|/var/)`)
@@ -63,7 +78,7 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 		t.Run(filepath.Base(page), func(t *testing.T) {
 			t.Parallel()
 			prereq.Namespaces(t)
-			prereq.Programs(t, "curl", "dig", "jq")
+			prereq.Programs(t, "curl", "dig", "jq", "script")
 			if page == "guides/config.md" {
 				prereq.Programs(t, "python3", "node")
 			}
@@ -193,11 +208,11 @@ func buildScript(dir, setup string, steps []step) string {
 	b.WriteString(". \"$docs/testdata/lib.sh\"\n")
 	hook(setup)
 	for i, s := range steps {
-		command := s.command
+		command := s.code()
 		if s.host != "" || strings.HasPrefix(command, "sudo ") {
 			command = systemPath.ReplaceAllString(command, "${1}"+filepath.Join(dir, "hosts", s.host)+"${2}")
 		}
-		pattern := quote(outputPattern(s.want))
+		pattern := quote(s.outputPattern())
 		switch {
 		case s.hooks["background"] != "":
 			command = fmt.Sprintf("output=$work/step%d.log\n%s > \"$output\" 2>&1 &", i, command)
@@ -259,23 +274,27 @@ func checkOutput(t *testing.T, steps []step, output string) {
 		if !finished && i == len(steps)-1 {
 			t.Errorf("the script ended during %q", s)
 		}
-		if !regexp.MustCompile(outputPattern(s.want)).MatchString(got) {
+		if !regexp.MustCompile(s.outputPattern()).MatchString(got) {
 			t.Errorf("%s\nprinted\n%s\nbut the page says\n%s", s, got, strings.Join(s.want, "\n"))
 		}
 	}
 }
 
 // outputPattern returns a regular expression, valid in Go and in bash, that matches exactly the
-// given lines. An ellipsis matches any part of a line, and the line "[…]" matches one or more
+// step's output. An ellipsis matches any part of a line, and the line "[…]" matches one or more
 // lines.
-func outputPattern(lines []string) string {
+func (s step) outputPattern() string {
 	pattern := "^"
-	for _, line := range lines {
+	for _, line := range s.want {
 		if line == "[…]" {
 			pattern += "([^\n]*\n)+"
 			continue
 		}
 		pattern += strings.ReplaceAll(regexp.QuoteMeta(line), "…", "[^\n]*") + "\n"
+	}
+	// The width of a column depends on the text for which an ellipsis stands.
+	if listCommand.MatchString(s.command) && strings.Contains(strings.Join(s.want, ""), "…") {
+		pattern = regexp.MustCompile(`  +`).ReplaceAllString(pattern, "  +")
 	}
 	return pattern + "$"
 }

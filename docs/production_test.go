@@ -28,7 +28,7 @@ func onSeparateHosts(t *testing.T, steps []step) {
 	var printed []string
 	for i := range steps {
 		s := &steps[i]
-		code := tokenName.ReplaceAllStringFunc(quote(s.command), func(name string) string {
+		code := tokenName.ReplaceAllStringFunc(quote(s.code()), func(name string) string {
 			if !slices.Contains(printed, name) {
 				t.Fatalf("%s: no earlier command prints %s", s, name)
 			}

@@ -187,7 +187,7 @@ func (r *reader) follow(s step) {
 	if s.host != "" {
 		h = r.Host(s.host)
 	}
-	code := s.command
+	code := s.code()
 	for word, value := range r.pasted {
 		code = strings.ReplaceAll(code, word, value)
 	}
@@ -221,7 +221,7 @@ func (r *reader) follow(s step) {
 	var got string
 	err := cluster.Poll(r.t.Context(), patience, 200*time.Millisecond, func() (err error) {
 		got, err = h.Try(r.standIns() + "exec 2>&1\n" + code)
-		if err == nil && !regexp.MustCompile(outputPattern(s.want)).MatchString(got) {
+		if err == nil && !regexp.MustCompile(s.outputPattern()).MatchString(got) {
 			err = fmt.Errorf("%s\nprinted\n%s\nbut the page says\n%s", s, got, strings.Join(s.want, "\n"))
 		}
 		return err

@@ -182,12 +182,16 @@ func TestARevokedAgentServesItsCopyUntilItGetsANewToken(t *testing.T) {
 	for i, resume := range []func(){func() { h.control(t, "reload") }, func() { h.stop(t); h.run(t, nil) }} {
 		c.Ctl(t, "node", "revoke", "web-1")
 		revoked := time.Now()
-		eventually(t, "the agent's watch has ended", func() bool {
-			return !strings.Contains(mustRequest(t, "", "GET", h.http+"/metrics", ""), "\nmuster_agent_copy_age_seconds 0\n")
+		eventually(t, "the member has closed the agent's connection", func() bool {
+			return strings.Count(c.Members[0].Log(), `"first-user":"agent:web-1"`) > i
 		})
 		if took := time.Since(revoked); took > 2*time.Second {
 			t.Errorf("the agent kept its access for %v", took)
 		}
+		// The agent learns the reason with its next TLS handshake, which may have to wait its turn.
+		eventually(t, "the agent's watch has ended", func() bool {
+			return !strings.Contains(mustRequest(t, "", "GET", h.http+"/metrics", ""), "\nmuster_agent_copy_age_seconds 0\n")
+		})
 		h.awaitStatus(t, "not updated: the identity was revoked")
 		address := fmt.Sprintf("10.0.1.%d", i)
 		h.write(t, "agent.yaml", strings.Replace(hostWithWeb, "10.0.0.7", address, 1)+"node-name: web-1\nenroll-file: token\n")

@@ -34,6 +34,7 @@ const (
 	Number              // aligned right
 	Status              // coloured according to its first word
 	Prose               // shortened to fit
+	Excerpt             // like Prose, but a few words suffice
 	Wrapped             // shown whole, but continued on further lines after a space or a comma
 )
 
@@ -71,7 +72,8 @@ func (t Table) Write(w io.Writer, style Style) error {
 	}
 	for _, row := range t.Rows {
 		for i, cell := range row {
-			if row[i] = termescape.Text(cell); cell == absent {
+			row[i] = termescape.Text(cell)
+			if cell == absent {
 				row[i] = ""
 			}
 		}
@@ -105,7 +107,7 @@ func (p *printer) row(cells []string) {
 	}
 	for _, c := range p.below {
 		label := "  " + c.heading + ": "
-		room := max(p.style.Width-len(label), minWrapped)
+		room := max(p.style.Width-len(label), minFlexible)
 		for rest := cells[c.index]; rest != ""; label = strings.Repeat(" ", len(label)) {
 			var text string
 			text, rest = c.fit(rest, room)

@@ -13,8 +13,8 @@ const (
 	// minProse is the least width to which a column of prose is shortened. It is generous, because
 	// an error's cause comes last.
 	minProse = 48
-	// minWrapped is the least width at which text is wrapped.
-	minWrapped = 16
+	// minFlexible is the least width to which other text is shortened or wrapped.
+	minFlexible = 16
 	// ellipsis is ASCII, because terminals disagree about the width of "…".
 	ellipsis = "..."
 )
@@ -27,7 +27,7 @@ type column struct {
 	least, most, width int
 }
 
-func (c column) flexible() bool { return c.kind == Prose || c.kind == Wrapped }
+func (c column) flexible() bool { return c.kind == Prose || c.kind == Excerpt || c.kind == Wrapped }
 
 // measure returns the columns that have any content.
 func (t Table) measure(terminalWidth int) (columns []column) {
@@ -52,8 +52,8 @@ func (t Table) measure(terminalWidth int) (columns []column) {
 		switch c.kind {
 		case Prose:
 			c.least = min(c.most, minProse)
-		case Wrapped:
-			c.least = max(c.least, len(heading), min(c.most, minWrapped))
+		case Excerpt, Wrapped:
+			c.least = max(c.least, len(heading), min(c.most, minFlexible))
 		default:
 			c.least = c.most
 		}
@@ -97,7 +97,7 @@ func (c column) fit(cell string, room int) (text, rest string) {
 	switch {
 	case !c.flexible() || width(cell) <= room:
 		return cell, ""
-	case c.kind == Prose:
+	case c.kind != Wrapped:
 		return shorten(cell, room), ""
 	}
 

@@ -63,7 +63,7 @@ func TestListsAreColumnsOnlyInInteractiveUse(t *testing.T) {
 		"explain lock":                  "No locks that you may read are held.",
 		"group list workers":            "No members.",
 		"dns list":                      "No static records.",
-		"dc list":                       "No linked data centres.",
+		"dc list":                       "No links that you may read.",
 		"quota list":                    "No quotas that you may read.",
 	} {
 		line = "muster ctl " + line

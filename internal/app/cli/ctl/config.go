@@ -30,7 +30,7 @@ func configStatusCommand(g *globals) *cobra.Command {
 		Short: "Show which value each reader of a setting uses",
 		Long: `Show a setting's rollout, if there is one, and the value that each reader uses. Programs that read
 the key with a plain get or watch are not listed.`,
-		Example: `  muster ctl config status app/limits -w table`,
+		Example: `  muster ctl config status app/limits`,
 	}
 	cmd.RunE = g.runForResult(configStatus{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 		if len(args) != 1 {

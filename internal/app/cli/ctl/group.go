@@ -63,7 +63,7 @@ func groupListCommand(g *globals) *cobra.Command {
 		Use:     "list NAME",
 		Short:   "List the members of a group",
 		Long:    `List the members of a group in the order in which they joined: value, key and join revision.`,
-		Example: "  muster ctl group list workers -w table",
+		Example: "  muster ctl group list workers",
 		RunE: g.runForResult(groupResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			if len(args) != 1 {
 				return nil, badArgs("group list needs one argument, the group's name")

@@ -193,7 +193,7 @@ func hostGroupListCommand(g *globals) *cobra.Command {
 		Use:     "list",
 		Short:   "List the host groups",
 		Long:    `List the host groups: name, number of hosts and rights. 'identity list' shows each host's group.`,
-		Example: `  muster ctl host-group list -w table`,
+		Example: `  muster ctl host-group list`,
 		Args:    noArgs(g),
 		RunE: g.runForResult(hostGroupsResult{}, func(ctx context.Context, v *invocation, _ []string) (result, error) {
 			groups, err := callEnrollment(ctx, v, enrolladmin.GroupList, enroll.Empty{})

@@ -19,7 +19,7 @@ func identityCommand(g *globals) *cobra.Command {
 		Short: "List and revoke enrolled members, agents, links and clients",
 		Long: `List and revoke enrolled members, agents, links and clients. An identity is written as KIND:NAME,
 which is also its user name. These commands require the root role, but an auditor may list.`,
-		Example: `  muster ctl identity list -w table
+		Example: `  muster ctl identity list
   muster ctl identity revoke client:anne`,
 	}
 	cmd.AddCommand(identityListCommand(g), identityRevokeCommand(g))
@@ -35,7 +35,7 @@ func identityListCommand(g *globals) *cobra.Command {
 		Long: `List the identities: name, state, time of enrollment, expiry of the certificate, rights and token.
 An identity has access until it is revoked, because it can renew even an expired certificate.
 "freed" means that an ephemeral host has gone; it may return until another takes its name.`,
-		Example: `  muster ctl identity list -w table
+		Example: `  muster ctl identity list
   muster ctl identity list --kind agent --token 3f9a1c07be52`,
 		Args: noArgs(g),
 		RunE: g.runForResult(identitiesResult{}, func(ctx context.Context, v *invocation, _ []string) (_ result, err error) {

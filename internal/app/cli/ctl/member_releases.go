@@ -14,7 +14,7 @@ func memberReleasesCommand(g *globals) *cobra.Command {
 		Long: `Show each member's ID, name and release of Muster. The version in 'endpoint status' is that of the
 etcd API instead. The release is unknown if the member does not respond, or if it or the member that
 serves the request runs release 0.3.0 or earlier. 'node list' shows the agents' releases.`,
-		Example: `  muster ctl member releases -w table`,
+		Example: `  muster ctl member releases`,
 		Args:    noArgs(g),
 		RunE: g.runForResult(releasesResult{}, func(ctx context.Context, v *invocation, _ []string) (result, error) {
 			in, err := v.inspector(ctx)

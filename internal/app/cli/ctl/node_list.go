@@ -21,10 +21,10 @@ func nodeListCommand(g *globals) *cobra.Command {
 		Short: "List the hosts, including lost ones and those without services",
 		Long: `List the hosts: name, number of serving instances, total number of instances, state, address and
 release. The state is up, suspect, lost or left, or unknown if the host's record is malformed. Root
-sees the state revoked for a host that is lost because its identity was revoked. The simple format
-omits the last three columns for a host that has instances; -w table shows them. Instances without
-a port are not counted.`,
-		Example: `  muster ctl node list -w table
+sees the state revoked for a host that is lost because its identity was revoked. The plain lines
+that scripts get omit state, address and release for a host that has instances; -w table shows them.
+Instances without a port are not counted.`,
+		Example: `  muster ctl node list
   muster ctl node list --all`,
 		Args: noArgs(g),
 		RunE: g.runPrinting(nodesResult{}, func(ctx context.Context, v *invocation, _ []string) error {

@@ -39,7 +39,7 @@ func profileListCommand(g *globals) *cobra.Command {
 		Use:     "list",
 		Short:   "List the profiles",
 		Long:    `List this user's profiles. The command does not contact any cluster.`,
-		Example: `  muster ctl profile list -w table`,
+		Example: `  muster ctl profile list`,
 		Args:    noArgs(g),
 		RunE: g.runForResult(profilesResult{}, func(_ context.Context, v *invocation, _ []string) (result, error) {
 			dirs, active := profile.Dirs(), ""

@@ -120,7 +120,7 @@ func queueListCommand(g *globals) *cobra.Command {
 workers, and how long the oldest ready item has waited since it was due. A queue without items or
 workers is not listed. -w fields and -w json also show up to 50 claimed items of each queue, with
 their workers' leases.`,
-		Example: `  muster ctl queue list -w table
+		Example: `  muster ctl queue list
   muster ctl queue list mail -w fields`,
 		RunE: g.runList("queue", "Add an item with 'muster ctl queue put NAME VALUE'.",
 			func(all listPage) listForm { return queuesResult{all.Queues} }),

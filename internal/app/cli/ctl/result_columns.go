@@ -105,7 +105,7 @@ func (r queuesResult) aligned() columns.Table {
 }
 
 func (r entriesResult) aligned() columns.Table {
-	return tabulate(r, kinds{"attempts": columns.Number, "reason": columns.Prose, "value": columns.Prose})
+	return tabulate(r, kinds{"attempts": columns.Number, "reason": columns.Prose, "value": columns.Excerpt})
 }
 
 func (r topicsResult) aligned() columns.Table {

@@ -19,7 +19,7 @@ func roleHoldersCommand(g *globals) *cobra.Command {
 		Long: `List the users, identities, host groups and tokens that have the role, or any role. The last column
 names the group from which a host or token has it. Local roles are those of a host's programs.`,
 		Example: `  muster ctl role holders root
-  muster ctl role holders -w table`,
+  muster ctl role holders`,
 		RunE: g.runForResult(holdersResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			if len(args) > 1 {
 				return nil, badArgs("role holders takes at most one argument, the role's name")

@@ -41,14 +41,14 @@ func serviceListCommand(g *globals) *cobra.Command {
 		Long: `List the services: namespace, name, number of serving instances and total number of instances. If an
 instance has never served, the reason is shown too. So are the number of instances with a warning, and
 the number of critical instances that the service's protection threshold keeps in traffic. Critical
-instances never count as serving.
+instances never count as serving. The columns on a terminal also show each service's status.
 
 The number of suspect instances, whose hosts have gone silent, is shown as well. They count as serving
 only while so few others remain that they get traffic.
 A service that has lost its last instance by accident is listed as vanished, with no instances, if you
 may read /muster/vanished/. 'service forget' removes such an entry.`,
 		Example: `  muster ctl service list
-  muster ctl service list --namespace shop -w table`,
+  muster ctl service list --namespace shop`,
 		Args: noArgs(g),
 		RunE: g.runForResult(servicesResult{}, func(ctx context.Context, v *invocation, _ []string) (result, error) {
 			limited, _, err := v.openLimited(ctx)
@@ -221,7 +221,7 @@ time. -w json also shows who deregistered or resumed instances, and why.
 Instances without a port are shown with --workers, or if the service has no other instances and no
 policy.`,
 		Example: `  muster ctl service show web
-  muster ctl service show web.shop -w table
+  muster ctl service show web.shop
   muster ctl service show web -w json`,
 		RunE: g.runForResult(serviceResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			if len(args) != 1 {

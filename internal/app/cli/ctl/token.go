@@ -37,7 +37,7 @@ func tokenListCommand(g *globals) *cobra.Command {
 		Long: `List the tokens that can still be used: ID, kind, name, state, uses, expiry, rights and creator.
 The list includes those that a restore has suspended.
 The cluster does not keep the tokens themselves, so they cannot be shown again.`,
-		Example: `  muster ctl token list -w table
+		Example: `  muster ctl token list
   muster ctl token list --all -w json`,
 		Args: noArgs(g),
 		RunE: g.runForResult(tokensResult{}, func(ctx context.Context, v *invocation, _ []string) (result, error) {

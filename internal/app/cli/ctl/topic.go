@@ -31,7 +31,7 @@ func topicListCommand(g *globals) *cobra.Command {
 		Long: `List the topics that you may read: name, number and size of the retained messages, last sequence
 number, and the slowest cursor with its lag. A lag above the number of messages means that unread
 messages were trimmed. -w fields and -w json show the 50 slowest cursors.`,
-		Example: `  muster ctl topic list -w table
+		Example: `  muster ctl topic list
   muster ctl topic list shop/ -w json`,
 		RunE: g.runList("topic", "Start one with 'muster ctl topic publish NAME VALUE'.",
 			func(all listPage) listForm { return topicsResult{all.Topics} }),

@@ -110,6 +110,8 @@ func Serve(ctx context.Context, local server.InProcess, cfg Config) error {
 		"locks":           {a.locks, "prefix elections" + page},
 		"queues":          {a.listQueues, "prefix" + page},
 		"queue":           {a.showQueue, "name"},
+		"items":           {a.listItems, "queue state" + page},
+		"messages":        {a.listMessages, "topic" + page},
 		"topics":          {a.listTopics, "prefix" + page},
 		"service":         {a.service, "name" + page},
 		"hosts":           {a.listHosts, "search state" + page},

@@ -89,6 +89,8 @@ func routes() map[string]route {
 		"GET /v1/inspect/service":         {"-xoo", "/v1/inspect/service?name=web", ""},
 		"GET /v1/inspect/dns":             {"-xoo", "/v1/inspect/dns?service=web", ""},
 		"GET /v1/inspect/queue":           {"-xoo", "/v1/inspect/queue?name=/app/q", ""},
+		"GET /v1/inspect/items":           {"-xoo", "/v1/inspect/items?queue=/app/q", ""},
+		"GET /v1/inspect/messages":        {"-xoo", "/v1/inspect/messages?topic=/app/t", ""},
 		"GET /v1/inspect/explain/key":     {"-xoo", "/v1/inspect/explain/key?name=/app/k", ""},
 		"GET /v1/inspect/explain/lock":    {"-xoo", "/v1/inspect/explain/lock?name=/app/led", ""},
 		"GET /v1/inspect/explain/service": {"-xoo", "/v1/inspect/explain/service?name=web", ""},

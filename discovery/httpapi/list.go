@@ -10,6 +10,9 @@ import (
 	"github.com/musterhq/muster/internal/registry/verdict"
 )
 
+// maxListedTags limits the tags of one service in the list, because each instance may have its own.
+const maxListedTags = 20
+
 func (a *API) listServices(w http.ResponseWriter, q *http.Request) error {
 	s, _, err := a.readService(q, catalog.ServiceName{})
 	if err != nil {
@@ -17,6 +20,10 @@ func (a *API) listServices(w http.ResponseWriter, q *http.Request) error {
 	}
 	out := Services{Rev: s.Rev(), Services: []Summary{}}
 	workers, err := boolParam(q, "workers")
+	if err != nil {
+		return err
+	}
+	withTags, err := boolParam(q, "tags")
 	if err != nil {
 		return err
 	}
@@ -37,12 +44,26 @@ func (a *API) listServices(w http.ResponseWriter, q *http.Request) error {
 			}
 		}
 		out.Services = append(out.Services, summarize(v))
+		if withTags {
+			out.addTags(v)
+		}
 	}
 	if err := a.setAge(w, dcOf(q.Context()), retained(all...)); err != nil {
 		return err
 	}
 	httpx.WriteJSON(w, http.StatusOK, out)
 	return nil
+}
+
+func (s *Services) addTags(v *catalog.ServiceView) {
+	tags := v.Summary().Tags
+	if len(tags) == 0 {
+		return
+	}
+	if s.Tags == nil {
+		s.Tags = map[string][]string{}
+	}
+	s.Tags[v.Name+"."+v.NS] = tags[:min(len(tags), maxListedTags)]
 }
 
 func summarize(v *catalog.ServiceView) Summary {

@@ -64,6 +64,8 @@ func routes() []route {
 	minRev := param{name: "min_rev", doc: "The minimum revision of the response. To read your own write, pass the revision that the write returned.", kind: revisionParam}
 	tag := param{name: "tag", doc: "Select only instances with this tag. If repeated, instances must have all of the tags.", many: true}
 	workers := param{name: "workers", doc: "If true, include instances without endpoints."}
+	spaces := param{name: "namespace", doc: "List only the services in this namespace. May be repeated.", many: true}
+	tags := param{name: "tags", doc: "If true, include the tags of each service's instances and workers."}
 	search := param{name: "search", doc: "List only the services that have this text in their name or original name, or in an instance's host, address or tags. Case is ignored."}
 	dc := param{name: "dc", doc: "Read only from this data centre, which may be the local one or a linked one, without failover."}
 	filters := []param{
@@ -78,7 +80,7 @@ func routes() []route {
 	return []route{
 		{
 			method: http.MethodGet, path: services, id: "listServices", summary: "List all services",
-			query: []param{{name: "namespace", doc: "List only the services in this namespace. May be repeated.", many: true}, search, workers, minRev, dc}, response: Services{}, serve: (*API).listServices,
+			query: []param{spaces, search, workers, tags, minRev, dc}, response: Services{}, serve: (*API).listServices,
 		},
 		{
 			method: http.MethodGet, path: services + "/{service}", id: "findService", summary: "Look up a service, or watch it with Accept: text/event-stream",

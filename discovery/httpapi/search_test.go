@@ -106,3 +106,30 @@ func BenchmarkLists(b *testing.B) {
 		})
 	}
 }
+
+func TestServicesAreListedWithTagsOnRequest(t *testing.T) {
+	endpoints := []discovery.Endpoint{{Addr: "10.0.0.7", Port: 80}}
+	instances := []discovery.Instance{
+		{ID: "a", NS: "default", Svc: "web", Tags: []string{"v2", "blue"}, Endpoints: endpoints},
+		{ID: "w", NS: "default", Svc: "web", Tags: []string{"v2", "cron"}, Worker: true},
+		{ID: "a", NS: "shop", Svc: "web", Endpoints: endpoints},
+	}
+	for i := range 2 * maxListedTags {
+		id := fmt.Sprint("shard-", i)
+		shard := discovery.Instance{ID: id, NS: "shop", Svc: "db", Tags: []string{id}, Worker: true}
+		instances = append(instances, shard)
+	}
+	cfg := Config{Source: fixed{catalog.NewSnapshot(7, instances...)}}
+
+	if body := serveGet(t, cfg, "/v1/services?workers=true").Body.String(); strings.Contains(body, "tags") {
+		t.Errorf("got tags without asking for them: %s", body)
+	}
+	var list Services
+	if err := json.Unmarshal(serveGet(t, cfg, "/v1/services?workers=true&tags=true").Body.Bytes(), &list); err != nil {
+		t.Fatal(err)
+	}
+	got := fmt.Sprint(len(list.Tags), list.Tags["web.default"], len(list.Tags["db.shop"]))
+	if want := "2 [blue cron v2] 20"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

@@ -168,6 +168,9 @@ type Summary struct {
 type Services struct {
 	Rev      int64     `json:"rev"`
 	Services []Summary `json:"services"`
+
+	// Tags is set on request. Its keys have the form SERVICE.NAMESPACE.
+	Tags map[string][]string `json:"tags,omitempty" doc:"The first 20 tags of each SERVICE.NAMESPACE, sorted."`
 }
 
 // instance converts the registration to the stored record.

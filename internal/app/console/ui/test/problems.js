@@ -32,7 +32,7 @@ test('the front page', async (t) => {
     await item.and(tab.page.getByRole('listitem', { name: problem.problem.text })).waitFor()
     assert.equal(await item.getAttribute('data-problem'), problem.id)
     assert.equal(await item.locator('[data-field=since] time').count(), 1)
-    assert.match(await item.locator('[data-field=cause]').innerText(), /503 from http:\S+$/)
+    assert.match(await item.locator('[data-field=cause]').innerText(), /503 from http:\S+: database is locked <b>retry<\/b> later$/)
     const remedy = problem.remedy.text.replaceAll('`', '').replaceAll('muster ctl', `muster ctl --endpoints=${cluster.url}`)
     assert.equal(await item.locator('[data-field=remedy]').innerText(), remedy)
     assert.deepEqual(await tab.violations(), [])

@@ -33,6 +33,8 @@ test('markup, quotes and control characters show as text on every page', async (
     ['services', { service: 'web' }],
     ['explain', { kind: 'lock', name: `${odd}lock` }],
     ['live', { from: 1 }],
+    ['queues', { queue: `${odd}queue` }],
+    ['topics', { topic: `${odd}topic` }],
     ...['overview', 'members', 'access', 'leases', 'locks', 'elections', 'queues', 'topics', 'top'].map((page) => [page]),
   ]
   for (const [page, params] of views) {

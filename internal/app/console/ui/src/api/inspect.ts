@@ -186,13 +186,28 @@ type Answers = Record<`explain/${Subject}`, Explanation> & {
   leases: Paged & { leases: Lease[] }
   locks: Paged & { locks: Lock[] }
   queues: Paged & { queues: Queue[] }
+  items: Head & { ready: number; delayed: number; items: QueueItem[]; next?: string }
   topics: Paged & { topics: Topic[] }
+  messages: Head & { count: number; messages: TopicMessage[]; next?: number; missing: Phrase[] }
   service: Head & { instances: Registration[] }
   config: Head & { count: number; readers: SettingReader[]; rollout?: { state: string; summary: Phrase } }
   dns: { server: string; answers: Answer[]; filtered?: boolean }
   holders: { holders: RoleHolder[]; more: boolean }
   may: { allowed: boolean; why: Phrase }
   top: { seconds: number; total: Usage; users: Usage[]; clients: Usage[]; prefixes: Usage[]; missing: Phrase[] }
+}
+
+/** The beginning of a value, in base64. If the value is longer, the key holds all of it. */
+export type Payload = { value?: string; size: number; key?: string }
+export type TopicMessage = Payload & { seq: number; rev: number; time?: string }
+export type QueueItem = Payload & {
+  id: string
+  priority: number
+  attempts: number
+  reason?: string
+  put?: string
+  remaining?: number
+  malformed?: boolean
 }
 
 export type HistoryEvent = {

@@ -18,6 +18,7 @@ export type Summary = Counts & {
   critical?: number
   protected?: boolean
   original_name?: string
+  tags?: string[]
 }
 export type Datacenter = { name: string; state: 'current' | 'stale' | 'expired' | 'new'; age?: number; error?: string }
 export type Instance = {
@@ -48,8 +49,10 @@ async function read<T>(path: string, query: Query, signal: AbortSignal) {
   return get<T>(path, { ...query, min_rev: !query.dc && quorum.value && floor.rev }, signal)
 }
 
-export async function listServices(dc: string | undefined, signal: AbortSignal, search = '') {
-  return (await read<{ services: Summary[] }>('/v1/services', { dc, workers: true, search }, signal)).services
+export async function listServices(dc: string | undefined, signal: AbortSignal, search = '', withTags = false) {
+  type List = { services: Summary[]; tags?: Record<string, string[]> }
+  const { services, tags } = await read<List>('/v1/services', { dc, workers: true, search, tags: withTags }, signal)
+  return services.map((s): Summary => ({ ...s, tags: tags?.[`${s.service}.${s.namespace}`] }))
 }
 
 export async function listNodes(dc: string | undefined, signal: AbortSignal) {

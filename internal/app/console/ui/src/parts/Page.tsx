@@ -15,11 +15,16 @@ export function Page({ title, about, command, actions, children }: Props) {
           <p class="muted">{about}</p>
         </div>
         <div class="row">
-          <CopyCommand command={command} />
           {actions}
+          <CopyCommand command={command} />
         </div>
       </div>
       {children}
+      {command && (
+        <div class="page-foot">
+          <CopyCommand command={command} />
+        </div>
+      )}
     </>
   )
 }

@@ -38,8 +38,10 @@ export function Table<T>({ label, rows, id, columns, empty, perPage = pageSize }
           <tbody>
             {rows.slice(start, end).map((row) => (
               <tr key={id(row)}>
-                {shown.map(({ cell, kind }) => (
-                  <td class={kind}>{cell(row)}</td>
+                {shown.map(({ title, cell, kind }) => (
+                  <td class={kind} data-title={title}>
+                    {cell(row)}
+                  </td>
                 ))}
               </tr>
             ))}

@@ -4,7 +4,8 @@ import { number, size, time } from '../../lib/format'
 import { t } from '../../lib/i18n'
 import { openDialog } from '../../lib/overlays'
 import { link } from '../../lib/route'
-import { decode, type Key, keyBytes, toKey, visible } from '../../lib/text'
+import { shorten, shortValue } from '../../lib/shorten'
+import { type Key, keyBytes } from '../../lib/text'
 import { useCursor } from '../../lib/useCursor'
 import { useLoad } from '../../lib/useLoad'
 import { Action } from '../../parts/Action'
@@ -18,17 +19,11 @@ import { DeadLetterDetails } from './DeadLetterDetails'
 import { RetryAll, RetryOne } from './Retry'
 
 const perPage = 20
-const longestCell = 100
-
-function shorten(text: string) {
-  const characters = Array.from(text)
-  return visible(characters.slice(0, longestCell).join('')) + (characters.length > longestCell ? '…' : '')
-}
 
 function columnsFor(queue: Key): Column<DeadLetter>[] {
   return [
     { title: t('Reason'), cell: ({ reason }) => shorten(reason) || '–' },
-    { title: t('Value'), kind: 'mono', cell: ({ value }) => shorten(decode(value) ?? toKey(value.subarray(0, longestCell))) },
+    { title: t('Value'), kind: 'mono', cell: ({ value }) => shortValue(value) },
     { title: t('Size'), kind: 'number', cell: (letter) => size(letter.size) },
     { title: t('Attempts'), kind: 'number', cell: ({ attempts }) => number(attempts) },
     { title: t('Added'), kind: 'number', cell: ({ put }) => time(put) },
@@ -76,7 +71,7 @@ export function DeadLetters({ queue }: { queue: Key }) {
       <Card title={<code>{queue}</code>} actions={retryAll}>
         <Loaded from={page}>
           {({ letters, next, count }) => (
-            <div class="dead-letters">
+            <div class="payloads">
               <Table
                 label={t('Dead letters')}
                 rows={letters}

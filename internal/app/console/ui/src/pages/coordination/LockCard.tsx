@@ -39,8 +39,8 @@ export function LockCard({ lock }: { lock: Lock }) {
       }
       actions={
         <>
-          <CopyCommand command={ctl('explain lock', [fromBase64(lock.name)])} />
           <ExplainLink kind="lock" name={name} />
+          <CopyCommand command={ctl('explain lock', [fromBase64(lock.name)])} />
         </>
       }
     >

@@ -13,7 +13,9 @@ export function QueueCard({ queue }: { queue: Queue }) {
   const name = keyFromBase64(queue.name)
   const actions = (
     <>
-      <CopyCommand command={ctl('queue stats', [fromBase64(queue.name)])} />
+      <a class="button" href={link('queues', { queue: name, view: queue.ready === 0 && queue.delayed > 0 ? 'delayed' : 'ready' })}>
+        {t('View items')}
+      </a>
       {queue.dead > 0 && (
         <a class="button" href={link('queues', { queue: name, view: 'dead' })}>
           {t('View dead letters')}
@@ -22,6 +24,7 @@ export function QueueCard({ queue }: { queue: Queue }) {
       <a class="button" href={link('keys', { prefix: `${name}/`, view: 'flat' })}>
         {t('Keys')}
       </a>
+      <CopyCommand command={ctl('queue stats', [fromBase64(queue.name)])} />
     </>
   )
   return (

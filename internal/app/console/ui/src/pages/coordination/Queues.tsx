@@ -12,11 +12,13 @@ import { Page } from '../../parts/Page'
 import { Pager } from '../../parts/Pager'
 import { Search } from '../../parts/Search'
 import { DeadLetters } from './DeadLetters'
+import { Items } from './Items'
 import { QueueCard } from './QueueCard'
 
 export function Queues() {
   const { queue, view } = route.value.params
-  return queue && view === 'dead' ? <DeadLetters key={queue} queue={typedKey(queue)} /> : <QueueList />
+  if (queue && view === 'dead') return <DeadLetters key={queue} queue={typedKey(queue)} />
+  return queue ? <Items key={queue} queue={typedKey(queue)} state={view === 'delayed' ? view : 'ready'} /> : <QueueList />
 }
 
 function QueueList() {

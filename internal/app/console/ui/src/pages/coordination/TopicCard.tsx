@@ -25,13 +25,18 @@ function columnsFor({ messages }: Topic): Column<TopicCursor>[] {
 
 export function TopicCard({ topic }: { topic: Topic }) {
   const name = keyFromBase64(topic.name)
-  const keys = (
-    <a class="button" href={link('keys', { prefix: `${name}/`, view: 'flat' })}>
-      {t('Keys')}
-    </a>
+  const actions = (
+    <>
+      <a class="button" href={link('topics', { topic: name })}>
+        {t('View messages')}
+      </a>
+      <a class="button" href={link('keys', { prefix: `${name}/`, view: 'flat' })}>
+        {t('Keys')}
+      </a>
+    </>
   )
   return (
-    <Card title={<code>{name}</code>} actions={keys}>
+    <Card title={<code>{name}</code>} actions={actions}>
       <div class="totals">
         <Facts
           of={[

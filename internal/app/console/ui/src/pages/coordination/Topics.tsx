@@ -2,7 +2,7 @@ import { inspect } from '../../api/inspect'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
 import { route } from '../../lib/route'
-import { fromBase64, keyBytes } from '../../lib/text'
+import { fromBase64, keyBytes, typedKey } from '../../lib/text'
 import { useCursor } from '../../lib/useCursor'
 import { useLoad } from '../../lib/useLoad'
 import { Empty } from '../../parts/Empty'
@@ -11,9 +11,15 @@ import { Loaded } from '../../parts/Loaded'
 import { Page } from '../../parts/Page'
 import { Pager } from '../../parts/Pager'
 import { Search } from '../../parts/Search'
+import { Messages } from './Messages'
 import { TopicCard } from './TopicCard'
 
 export function Topics() {
+  const { topic } = route.value.params
+  return topic ? <Messages key={topic} topic={typedKey(topic)} /> : <TopicList />
+}
+
+function TopicList() {
   const { prefix = '' } = route.value.params
   const cursor = useCursor<string>([prefix])
   const query = { prefix: keyBytes(prefix), from: fromBase64(cursor.at), limit: 20 }

@@ -1,5 +1,5 @@
 import { inspect, type Subject } from '../../api/inspect'
-import { withoutBody } from '../../lib/checkSummary'
+import { withShortReason } from '../../lib/checkSummary'
 import { say, t } from '../../lib/i18n'
 import { adjust, here, route } from '../../lib/route'
 import { keyBytes } from '../../lib/text'
@@ -47,7 +47,7 @@ export function Explanation({ kind, name, at, rev }: { kind: Subject; name: stri
               {summary.map(({ cause, ...phrase }) => (
                 <li>
                   <strong>{phrase.kind === 'key.below_undo' && !name.includes('`') ? withCommands(say(phrase)) : say(phrase)}</strong>
-                  {cause && <p class={`cause ${cause.level}`}>{[withoutBody(cause), ...cause.notes].map(say).join('\n')}</p>}
+                  {cause && <p class={`cause ${cause.level}`}>{[withShortReason(cause), ...cause.notes].map(say).join('\n')}</p>}
                 </li>
               ))}
             </ul>

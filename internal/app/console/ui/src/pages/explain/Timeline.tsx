@@ -1,4 +1,5 @@
 import type { Event } from '../../api/inspect'
+import { withShortReason } from '../../lib/checkSummary'
 import { time } from '../../lib/format'
 import { say, t } from '../../lib/i18n'
 import { writer } from '../../lib/writer'
@@ -9,7 +10,8 @@ import { EventDiff } from './EventDiff'
 const icons = { info: 'info', good: 'check', warn: 'alert', bad: 'close' } as const
 
 /** Describes an event, without the values that its diff shows. */
-const sentence = (event: Event) => (event.kind === 'key.overwritten' && event.diff?.length ? t('The key was overwritten.') : say(event))
+const sentence = (event: Event) =>
+  event.kind === 'key.overwritten' && event.diff?.length ? t('The key was overwritten.') : say(withShortReason(event))
 
 export function Timeline({ events }: { events: Event[] }) {
   if (events.length === 0) return <Empty>{t('No events.')}</Empty>

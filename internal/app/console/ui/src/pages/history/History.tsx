@@ -1,4 +1,5 @@
 import { type HistoryEvent, inspect } from '../../api/inspect'
+import { shortIncident } from '../../lib/checkSummary'
 import { ctl } from '../../lib/ctl'
 import { duration, time } from '../../lib/format'
 import { t } from '../../lib/i18n'
@@ -34,7 +35,7 @@ function Description({ event: { action, detail, count = 1, state, seconds = 0 } 
   return (
     <>
       {!state && <strong>{visible(action)} </strong>}
-      {visible(detail)}
+      {visible(state ? shortIncident(detail) : detail)}
       {notes.length > 0 && <small class="aside">{notes.join(', ')}</small>}
     </>
   )

@@ -1,6 +1,6 @@
 import { useId } from 'preact/hooks'
 import type { Problem } from '../../api/inspect'
-import { withoutBody } from '../../lib/checkSummary'
+import { withShortReason } from '../../lib/checkSummary'
 import { say, t } from '../../lib/i18n'
 import { link } from '../../lib/route'
 import { keyFromBase64, visible } from '../../lib/text'
@@ -60,7 +60,7 @@ export function ProblemItem({ problem }: { problem: Problem }) {
         {cause?.text && (
           <>
             <dt>{t('Cause')}</dt>
-            <dd data-field="cause">{say(withoutBody(cause))}</dd>
+            <dd data-field="cause">{say(withShortReason(cause))}</dd>
           </>
         )}
         {remedy?.text && (

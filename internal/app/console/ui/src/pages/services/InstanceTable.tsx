@@ -1,5 +1,5 @@
 import { type Instance, instanceTarget, registryPrefix, servicePath } from '../../api/registry'
-import { statusLine } from '../../lib/checkSummary'
+import { shortReason } from '../../lib/checkSummary'
 import { t } from '../../lib/i18n'
 import { mayWrite } from '../../lib/permissions'
 import { here } from '../../lib/route'
@@ -49,7 +49,7 @@ export function InstanceTable({ service, instances, chosen, local }: Props) {
           cell: ({ status, reason = '' }) => (
             <div class="row">
               <Status of={status} />
-              <span class="muted excerpt">{visible(statusLine(reason).replace(/\s+/g, ' '))}</span>
+              <span class="muted excerpt">{visible(shortReason(reason).replace(/\s+/g, ' '))}</span>
             </div>
           ),
         },

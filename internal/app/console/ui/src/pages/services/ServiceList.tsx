@@ -10,9 +10,9 @@ import { useLoad } from '../../lib/useLoad'
 import { Empty } from '../../parts/Empty'
 import { Facts } from '../../parts/Facts'
 import { Loaded } from '../../parts/Loaded'
-import { Meter } from '../../parts/Meter'
 import { Notice } from '../../parts/Notice'
 import { Table } from '../../parts/Table'
+import { ServiceTags, ServiceTraffic } from './serviceCells'
 import { bySeverity, Count, ServiceBadge, serviceTone } from './serviceHealth'
 
 /** The length of a DNS label without the hash suffix. */
@@ -52,7 +52,7 @@ function resemblesOriginalName(service: string, text: string) {
 }
 
 export function ServiceList({ dc, filter, onlyTroubled }: { dc?: string; filter: string; onlyTroubled: boolean }) {
-  const services = useLoad((signal) => listServices(dc, signal, filter), [dc, filter], { every: dc ? 3000 : undefined, keep: true })
+  const services = useLoad((signal) => listServices(dc, signal, filter, true), [dc, filter], { every: dc ? 3000 : undefined, keep: true })
   const vanished = useLoad(async (signal) => (dc ? [] : listVanished(signal)), [dc], { every: 3000 })
   const detailed = Boolean(vanished.data?.length && (filter || services.data?.some(looksPlanned)))
   const records = useLoad(async (signal) => (detailed ? readAllVanished(signal) : undefined), [detailed], { every: 3000 })
@@ -79,6 +79,8 @@ export function ServiceList({ dc, filter, onlyTroubled }: { dc?: string; filter:
       </Notice>
     )
   }
+  const workers = all.reduce((sum, s) => sum + (s.workers ?? 0), 0)
+  const tagged = all.some((s) => s.tags)
   return (
     <Loaded from={services}>
       {() => (
@@ -88,12 +90,13 @@ export function ServiceList({ dc, filter, onlyTroubled }: { dc?: string; filter:
               of={[
                 [t('Services'), number(all.length)],
                 [t('Instances'), number(all.reduce((sum, s) => sum + s.instances, 0))],
+                [t('Workers'), workers > 0 && number(workers)],
                 [t('Degraded'), <Count n={all.filter((s) => serviceTone(s) === 'warn').length} tone="warn" />],
                 [t('Down'), <Count n={all.filter((s) => serviceTone(s) === 'bad').length} tone="bad" />],
               ]}
             />
           </div>
-          <div class="card" aria-busy={vanished.busy || records.busy}>
+          <div class="card services" aria-busy={vanished.busy || records.busy}>
             <Table
               key={filter}
               label={t('Services')}
@@ -110,17 +113,11 @@ export function ServiceList({ dc, filter, onlyTroubled }: { dc?: string; filter:
                   ),
                 },
                 { title: t('Status'), cell: (s) => <ServiceBadge row={s} /> },
-                {
-                  title: t('Instances with traffic'),
-                  cell: (s) => (
-                    <Meter part={s.serving} of={s.instances} tone={serviceTone(s)}>
-                      {t('{part} of {whole}', { part: s.serving, whole: s.instances })}
-                    </Meter>
-                  ),
-                },
-                { title: t('Passing'), kind: 'number', cell: (s) => <Count n={s.passing} tone="good" /> },
-                { title: t('Warning'), kind: 'number', cell: (s) => <Count n={s.warning} tone="warn" /> },
-                { title: t('Critical'), kind: 'number', cell: (s) => <Count n={s.critical} tone="bad" /> },
+                { title: t('Instances with traffic'), cell: (s) => <ServiceTraffic row={s} /> },
+                { title: t('Passing'), kind: 'number', cell: (s) => s.instances > 0 && <Count n={s.passing} tone="good" /> },
+                { title: t('Warning'), kind: 'number', cell: (s) => s.instances > 0 && <Count n={s.warning} tone="warn" /> },
+                { title: t('Critical'), kind: 'number', cell: (s) => s.instances > 0 && <Count n={s.critical} tone="bad" /> },
+                tagged && { title: t('Tags'), cell: (s) => s.tags && <ServiceTags tags={s.tags} /> },
               ]}
               empty={
                 all.length || filter ? (

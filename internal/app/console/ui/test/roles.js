@@ -23,7 +23,7 @@ test('ready-made roles', async (t) => {
     for (const action of ['Drain', 'Resume']) {
       await tab.front.getByRole('button', { name: action, exact: true }).waitFor()
       await tab.press(action)
-      await tab.page.getByRole('dialog').getByRole('button', { name: action, exact: true }).press('Enter')
+      await tab.press(action, tab.page.getByRole('dialog'))
       await until(async () => Boolean(await cluster.get('/muster/v1/ovr-node/h2')) === (action === 'Drain'))
     }
     await tab.visit('access')

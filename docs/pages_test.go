@@ -40,7 +40,8 @@ func (s step) code() string {
 		return s.command
 	}
 	job := "stty cols 120 rows 40 -onlcr -echo; set -m; " + s.command + "; exit"
-	return "env -u SUDO_USER -u SUDO_COMMAND NO_COLOR=1 SHELL=$BASH script -qec " + quote(job) + " /dev/null < /dev/null"
+	const env = "env -u SUDO_USER -u SUDO_COMMAND NO_COLOR=1 SHELL=$BASH"
+	return env + " script -qec " + quote(job) + " /dev/null < /dev/null"
 }
 
 // listCommand matches a command that prints a list, unless its output goes to another command.

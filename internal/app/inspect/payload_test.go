@@ -17,7 +17,8 @@ import (
 // allItems follows the pages of a list of items.
 func allItems(m *member, route string) (all []itemEntry) {
 	for list := get[itemList](m, route); ; list = get[itemList](m, route+"&from="+list.Next) {
-		if all = append(all, list.Items...); list.Next == "" {
+		all = append(all, list.Items...)
+		if list.Next == "" {
 			return all
 		}
 	}
@@ -112,7 +113,8 @@ func TestMessagesAreListedNewestFirst(t *testing.T) {
 			page = append(page, fmt.Sprintf("%d:%s", e.Seq, e.Value))
 		}
 		expect(t, fmt.Sprint(first.Rev), list.Rev) // nothing was written
-		if pages = append(pages, page); list.Next == 0 {
+		pages = append(pages, page)
+		if list.Next == 0 {
 			break
 		}
 	}

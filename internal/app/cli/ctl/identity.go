@@ -60,7 +60,7 @@ An identity has access until it is revoked, because it can renew even an expired
 					r.Identities = append(r.Identities, newIdentityRow(id))
 				}
 			}
-			ifEmpty := "No identities. A machine enrolls with a token from 'muster ctl token create'."
+			ifEmpty := "No identities. A machine enrolls with a token from 'muster ctl token create --for agent'."
 			if len(ids) > 0 || prefix != "" {
 				ifEmpty = "No identities match. 'muster ctl identity list --all' lists all."
 			}

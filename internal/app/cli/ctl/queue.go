@@ -28,7 +28,8 @@ worker dies, the item is delivered to another. An item that fails too often beco
 		queueListCommand(g),
 		queueItemsCommand(g, "peek", "Show the next items without removing them from the queue",
 			`Show the ready items in delivery order: ID, attempts so far, reason for the last failure, and value.`,
-			"No ready items. Add one with 'muster ctl queue put NAME VALUE'.", (*queue.Queue).Peek),
+			"No ready items. Add one with 'muster ctl queue put NAME VALUE'; 'queue stats' counts delayed ones.",
+			(*queue.Queue).Peek),
 		queueItemsCommand(g, "dead", "Show the dead letters (items that ran out of attempts)",
 			`Show the items that ran out of attempts: ID, attempts, reason for the last failure, and value.
 'queue replay' requeues or deletes them.`,

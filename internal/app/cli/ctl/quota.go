@@ -110,7 +110,7 @@ func quotaListCommand(g *globals) *cobra.Command {
 		Args:    noArgs(g),
 		RunE: g.runForResult(quotasResult{}, func(ctx context.Context, v *invocation, _ []string) (result, error) {
 			quotas, err := v.listQuotas(ctx)
-			const ifEmpty = "No quotas that you may read. Set one with 'muster ctl quota set PREFIX'."
+			const ifEmpty = "No quotas that you may read. Set one with 'muster ctl quota set PREFIX --bytes SIZE'."
 			return v.listed(newQuotasResult(quotas), ifEmpty), err
 		}),
 	}

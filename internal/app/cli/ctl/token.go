@@ -53,9 +53,9 @@ The cluster does not keep the tokens themselves, so they cannot be shown again.`
 					r.Tokens = append(r.Tokens, row)
 				}
 			}
-			ifEmpty := "No tokens. Create one with 'muster ctl token create'."
+			ifEmpty := "No tokens. Create one with 'muster ctl token create --for agent'."
 			if len(grants) > 0 {
-				ifEmpty = "No usable tokens. Create one with 'muster ctl token create', or add --all."
+				ifEmpty = "No usable tokens. Create one with 'muster ctl token create --for agent', or add --all."
 			}
 			return v.listed(r, ifEmpty), nil
 		}),

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/base/interval"
 )
 
 // suggestionTimeout bounds the request behind a suggestion, which the user has not asked for.
@@ -44,6 +46,9 @@ func (v *invocation) suggestPrefix(ctx context.Context, kv pb.KVClient, req *pb.
 
 	ctx, cancel := context.WithTimeout(ctx, suggestionTimeout)
 	defer cancel()
+	if v.mayNotRead(ctx, interval.Prefix(req.Key)) { // the history would record a refusal
+		return
+	}
 	resp, err := call(ctx, v, kv.Range, &pb.RangeRequest{
 		Key: req.Key, RangeEnd: prefixEnd(req.Key), Revision: req.Revision, Serializable: req.Serializable,
 		CountOnly: true,
@@ -56,4 +61,28 @@ func (v *invocation) suggestPrefix(ctx context.Context, kv pb.KVClient, req *pb.
 	case count > 1:
 		v.notef("%d keys begin with %q; add --prefix to read them.\n", count, string(req.Key))
 	}
+}
+
+// mayNotRead reports whether a member says that the connected user may not read all of r. It returns
+// false if the server does not say, like etcd.
+func (v *invocation) mayNotRead(ctx context.Context, r interval.Range) bool {
+	security, err := v.g.tlsConfig()
+	if err != nil {
+		return false
+	}
+	var me struct{ Readable []struct{ Key, End []byte } }
+	in := inspector{g: v.g, cfg: v.cfg, tls: security}
+	if err := in.get(ctx, "whoami", nil, &me); err != nil || me.Readable == nil {
+		return false
+	}
+
+	var readable []interval.Range
+	for _, part := range me.Readable {
+		if len(part.End) == 0 {
+			readable = append(readable, interval.From(part.Key))
+		} else {
+			readable = append(readable, interval.Span(part.Key, part.End))
+		}
+	}
+	return !interval.Union(readable...).Covers(r)
 }

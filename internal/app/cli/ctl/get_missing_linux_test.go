@@ -142,4 +142,9 @@ func TestGetReportsAMissingKeyOnlyInInteractiveUse(t *testing.T) {
 		"role grant-permission one read app", "user grant-role anne one", "auth enable")
 	check("get app --user anne:long-secret", missing)
 	check("get app --user root:long-secret", missing+two)
+	if got := sh.piped("history --kind refusal --user root:long-secret"); got.code != 0 || got.stdout != "" {
+		t.Errorf("the history has %+v, want no refusal", got)
+	}
+	prepare("role grant-permission one read app --prefix --user root:long-secret")
+	check("get app --user anne:long-secret", missing+two)
 }

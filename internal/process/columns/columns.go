@@ -33,8 +33,8 @@ const (
 	Name    Kind = iota // always shown whole
 	Number              // aligned right
 	Status              // coloured according to its first word
-	Prose               // shortened to fit
-	Excerpt             // like Prose, but a few words suffice
+	Prose               // shortened in the middle to fit
+	Excerpt             // shortened at the end, down to a few words
 	Wrapped             // shown whole, but continued on further lines after a space or a comma
 )
 

@@ -34,13 +34,13 @@ web   up       7  blue,green,canary red
 NAME  STATE    N  TAGS              NOTE
 web   up       7  blue,green,
                   canary red
-订单  down   120  -                 数据库连接失败，正在重试；请检查主库的地址和...
+订单  down   120  -                 数据库连接失败，正在重...库的地址和端口是否正确
 `,
 		40: `
 NAME  STATE    N  TAGS
 web   up       7  blue,green,canary red
 订单  down   120  -
-  note: 数据库连接失败，正在重试；请...
+  note: 数据库连接失败...和端口是否正确
 `,
 		1: `
 NAME  STATE    N
@@ -48,7 +48,7 @@ web   up       7
   tags: blue,green,
         canary red
 订单  down   120
-  note: 数据库连接失...
+  note: 数据库...否正确
 `,
 	} {
 		got := render(t, Style{Width: width},

@@ -10,8 +10,7 @@ import (
 
 const (
 	gap = 2 // between columns
-	// minProse is the least width to which a column of prose is shortened. It is generous, because
-	// an error's cause comes last.
+	// minProse is the least width to which a column of prose is shortened.
 	minProse = 48
 	// minFlexible is the least width to which other text is shortened or wrapped.
 	minFlexible = 16
@@ -97,8 +96,11 @@ func (c column) fit(cell string, room int) (text, rest string) {
 	switch {
 	case !c.flexible() || width(cell) <= room:
 		return cell, ""
-	case c.kind != Wrapped:
-		return shorten(cell, room), ""
+	case c.kind == Excerpt:
+		return head(cell, room-len(ellipsis)) + ellipsis, ""
+	case c.kind == Prose: // an error's cause comes last
+		start := head(cell, (room-len(ellipsis))/2)
+		return start + ellipsis + tail(cell, room-len(ellipsis)-width(start)), ""
 	}
 
 	word, rest := cutWord(cell)
@@ -122,9 +124,8 @@ func cutWord(s string) (word, rest string) {
 	return s[:len(s)-len(rest)], rest
 }
 
-// shorten returns the start of s and an ellipsis, within the given room.
-func shorten(s string, room int) string {
-	room -= len(ellipsis)
+// head returns as much of the start of s as fits in the given room.
+func head(s string, room int) string {
 	rest := s
 	for state := -1; rest != ""; {
 		_, after, n, next := uniseg.FirstGraphemeClusterInString(rest, state)
@@ -133,7 +134,17 @@ func shorten(s string, room int) string {
 		}
 		rest, state = after, next
 	}
-	return strings.TrimRight(s[:len(s)-len(rest)], " ") + ellipsis
+	return strings.TrimRight(s[:len(s)-len(rest)], " ")
+}
+
+// tail returns as much of the end of s as fits in the given room.
+func tail(s string, room int) string {
+	for excess, state := width(s)-room, -1; excess > 0 && s != ""; {
+		var n int
+		_, s, n, state = uniseg.FirstGraphemeClusterInString(s, state)
+		excess -= n
+	}
+	return strings.TrimLeft(s, " ")
 }
 
 // width returns the number of terminal cells that s takes. s has no control characters.

@@ -22,6 +22,31 @@ type hostList struct {
 	Hosts   []hosts.Summary          `json:"hosts"`
 	Next    string                   `json:"next,omitempty"`
 	Missing []phrase.Phrase          `json:"missing"`
+	// Workers says, by host name, how many of the counted instances are workers. It is set on request.
+	Workers map[string]workerCount `json:"workers,omitempty"`
+}
+
+type workerCount struct {
+	Count   int `json:"count"`
+	Serving int `json:"serving"`
+}
+
+func countWorkers(list []hosts.Host) map[string]workerCount {
+	counts := map[string]workerCount{}
+	for _, h := range list {
+		for _, v := range h.Instances {
+			if !v.Instance.Worker {
+				continue
+			}
+			n := counts[h.Name]
+			n.Count++
+			if v.Serving {
+				n.Serving++
+			}
+			counts[h.Name] = n
+		}
+	}
+	return counts
 }
 
 type hostDetails struct {
@@ -34,6 +59,7 @@ type hostDetails struct {
 func (a *API) listHosts(ctx context.Context, q *query) (any, error) {
 	limit, from, search := q.limit(100), q.Get("from"), strings.ToLower(strings.TrimSpace(q.Get("search")))
 	states := []string{string(hostrecord.Up), string(hostrecord.Suspect), string(hostrecord.Lost), string(hostrecord.Left), string(hosts.Unknown)}
+	withWorkers := q.flag("workers")
 	var wanted hostrecord.State
 	if q.Get("state") != "" {
 		wanted = hostrecord.State(q.choice("state", states...))
@@ -65,6 +91,9 @@ func (a *API) listHosts(ctx context.Context, q *query) (any, error) {
 		}
 	}
 	list.Hosts = a.summarizeHosts(ctx, r, shown...)
+	if withWorkers {
+		list.Workers = countWorkers(shown)
+	}
 	return list, nil
 }
 

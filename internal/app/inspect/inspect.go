@@ -114,7 +114,7 @@ func Serve(ctx context.Context, local server.InProcess, cfg Config) error {
 		"messages":        {a.listMessages, "topic" + page},
 		"topics":          {a.listTopics, "prefix" + page},
 		"service":         {a.service, "name" + page},
-		"hosts":           {a.listHosts, "search state" + page},
+		"hosts":           {a.listHosts, "search state workers" + page},
 		"host":            {a.showHost, "name"},
 		"dns":             {a.resolve, "service"},
 		"explain/key":     {a.explainKey, "name limit" + moment},

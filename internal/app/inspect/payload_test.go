@@ -52,15 +52,16 @@ func TestReadyItemsAgreeWithPeek(t *testing.T) {
 	var priorities []int
 	for e, err := range q.Peek(ctx) {
 		e = must(e, err)
-		want = append(want, fmt.Sprintf("%s %q %d %d", e.ID, e.Value, e.Attempts, e.Put.UnixMilli()))
+		want = append(want, fmt.Sprintf("%s %q %d %d %q", e.ID, e.Value, e.Attempts, e.Put.UnixMilli(), e.Reason))
 	}
 	items := allItems(m, "items?queue=q/&limit=2")
 	for _, e := range items {
-		got = append(got, fmt.Sprintf("%s %q %d %d", e.ID, e.Value, e.Attempts, e.Put.UnixMilli()))
+		got = append(got, fmt.Sprintf("%s %q %d %d %q", e.ID, e.Value, e.Attempts, e.Put.UnixMilli(), e.Reason))
 		priorities = append(priorities, e.Priority)
 	}
 	expect(t, strings.Join(want, "\n"), strings.Join(got, "\n"))
-	expect(t, `8 1 [5 0 0 0 0 0 0 -3] no "db"`, before.Ready, before.Delayed, priorities, items[1].Reason)
+	expect(t, "8 1 [5 0 0 0 0 0 0 -3]", before.Ready, before.Delayed, priorities)
+	expect(t, `its consumer's session ended no "db"`, items[1].Reason, items[2].Reason)
 
 	delayed := get[itemList](m, "items?queue=q&state=delayed")
 	e := delayed.Items[0]

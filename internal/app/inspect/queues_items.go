@@ -145,6 +145,8 @@ func (r *reader) describeItem(queue string, item waitingItem) itemEntry {
 	e.Reason = string(beginningOf([]byte(reason)))
 	if key := item.state.Key(); bytes.HasPrefix(key[bytes.LastIndexByte(key, '/')+1:], []byte(offerPrefix)) {
 		e.Attempts-- // an offer that was never accepted is not an attempt
+	} else if bytes.HasPrefix(key, []byte(queue+"/held/work/")) {
+		e.Reason = "its consumer's session ended" // as the queue will record when it requeues the item
 	}
 
 	if value, isInline := strings.CutPrefix(fields[3][len(quoted):], " "); isInline {

@@ -30,6 +30,13 @@ test('a login URL of a member that was started with --init', async (t) => {
     assert.deepEqual(await tab.violations(), [])
   })
 
+  await t.test('copies commands that work with the profile', async () => {
+    await tab.visit('members')
+    await tab.press('Copy as muster ctl')
+    const command = await until(() => tab.page.evaluate(() => navigator.clipboard.readText()))
+    assert.match((await ctl(...command.split(' ').slice(2))).stdout, /m1/)
+  })
+
   await t.test('leaves its code nowhere', async () => {
     const { entries } = await (await tab.page.context().newCDPSession(tab.page)).send('Page.getNavigationHistory')
     const stored = await tab.page.evaluate(() => JSON.stringify([sessionStorage, localStorage]))

@@ -66,8 +66,11 @@ test('a user who may only read', async (t) => {
     assert.deepEqual(await values(), ['urgent', ...range(19).map((n) => `letter ${n}`)])
     await tab.press('Next')
     await tab.sees('letter 21')
+    const copy = tab.front.getByRole('button', { name: 'Copy as muster ctl' })
+    assert.match(await copy.getAttribute('title'), /queue peek/)
     await tab.press('Delayed 1')
     await tab.sees('bounced')
+    assert.equal(await copy.count(), 0)
     assert.match(await tab.page.getByRole('row').last().innerText(), /^bounced\s+mailbox full\s+(59|60) min\s+1\s/)
   })
 

@@ -9,7 +9,8 @@ const viewport = { width: 360, height: 800 }
 async function prepare(cluster) {
   await cluster.register('web', 'web-1', { node: 'h1', tags: ['v2', 'canary'] })
   await cluster.register('web', 'web-2', { node: 'h2', tags: ['v2'] })
-  for (const id of ['a', 'b']) cluster.spawn('registrar', 'run', `--endpoints=${cluster.url}`, '--name=mailer', `--id=${id}`, '--worker')
+  for (const id of ['a', 'b'])
+    cluster.spawn('registrar', 'run', `--endpoints=${cluster.url}`, '--name=mailer', `--id=${id}`, '--node=h1', '--worker')
   await until(async () => (await cluster.call('/v1/services?workers=true&search=mailer')).services[0]?.workers === 2)
   await cluster.ctl('queue', 'put', 'mail', 'a rather long letter '.repeat(10))
   await cluster.ctl('topic', 'publish', 'orders', 'x'.repeat(200))
@@ -50,6 +51,15 @@ test('at the width of a phone', async (t) => {
     assert.match(await row('mailer'), /Workers only\s+2 workers$/)
   })
 
+  await t.test('workers are not counted as instances with traffic', async () => {
+    await tab.visit('hosts')
+    assert.match(await tab.page.getByRole('row').filter({ hasText: 'h1' }).innerText(), /1 of 1\s+2 workers/)
+    await tab.visit('hosts', { host: 'h1' })
+    await tab.sees('Instances with traffic: 1 of 1 · 2 workers')
+    await tab.visit('services', { service: 'mailer' })
+    await tab.sees(/^2 workers$/)
+  })
+
   await t.test('nothing is cut off, and no page begins with the button that copies a command', async () => {
     const chinese = await Tab.open(cluster, { viewport, locale: 'zh-CN' })
     t.after(() => chinese.close())
@@ -71,5 +81,21 @@ test('at the width of a phone', async (t) => {
     await tab.press('Copy as muster ctl')
     await until(async () => (await tab.page.evaluate(() => navigator.clipboard.readText())).includes('ctl service list'))
     assert.deepEqual(await tab.violations(), [])
+  })
+})
+
+test("on a phone, a message's whole value opens in view", async (t) => {
+  const { cluster, tab } = await setUp(t, { viewport })
+  // The topic's name ends with a slash, and the tree of keys is higher than the screen.
+  await cluster.ctl('topic', 'publish', 'files//', ...Array(30).fill('x'.repeat(5000)))
+  await tab.visit('topics')
+  await tab.press('View messages')
+  await tab.press('Details')
+  await tab.press('Open the whole value')
+  await tab.sees('Created at revision')
+  await tab.settled()
+  await until(async () => {
+    const { y } = await tab.page.locator('#selection').boundingBox()
+    return y >= 0 && y < viewport.height / 2
   })
 })

@@ -61,3 +61,6 @@ export async function releaseHolder({ key, token }: Place) {
   })
   return Boolean(succeeded)
 }
+
+/** Returns the name that addresses a listed queue or topic. Routes and commands remove one trailing slash from a name. */
+export const addressOf = (listed: Key) => (listed === '' || listed.endsWith('/') ? `${listed}/` : listed)

@@ -97,6 +97,7 @@ export type Host = {
   override?: { admin?: string; by?: string; reason?: string; until?: string }
 }
 
+export type WorkerCount = { count: number; serving: number }
 export type HostInstance = { service: string; id: string; status: string; serving: boolean; worker?: boolean; output?: string }
 
 export type Cluster = {
@@ -175,7 +176,7 @@ type Answers = Record<`explain/${Subject}`, Explanation> & {
     hidden_critical?: number
     advice?: { problem: Phrase; remedy: Phrase }[]
   }
-  hosts: Paged & { counts: Record<HostState, number>; hosts: Host[] }
+  hosts: Paged & { counts: Record<HostState, number>; hosts: Host[]; workers?: Record<string, WorkerCount> }
   host: Head & { host: Host; instances: HostInstance[] }
   events: { events: HistoryEvent[]; next?: string; restricted?: boolean; stale?: boolean; missing: Phrase[] }
   samples: Samples

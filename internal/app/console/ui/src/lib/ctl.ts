@@ -28,7 +28,9 @@ export function runnable(command: string) {
 export function ctl(command: string, args: Word[] = [], flags: Flags = {}) {
   const bytes = args.map((arg) => (typeof arg === 'string' ? encode(arg) : arg))
   if (bytes.some((arg) => arg.includes(0))) return undefined
-  const options = Object.entries<Flags[string]>({ ...flags, endpoints, user: session.value?.user })
+  // An enrolled identity, such as client:admin, logs in with its profile. In --user, a colon would begin a password.
+  const user = session.value?.user.includes(':') ? undefined : session.value?.user
+  const options = Object.entries<Flags[string]>({ ...flags, endpoints, user })
     .filter(([, value]) => value)
     .map(([name, value]) => (value === true ? `--${name}` : `--${name}=${quote(String(value))}`))
   const words = bytes.map(quote)

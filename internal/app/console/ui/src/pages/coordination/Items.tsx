@@ -93,7 +93,7 @@ export function Items({ queue, state }: { queue: Key; state: State }) {
     <Page
       title={t('Waiting items')}
       about={t('Highest priority first, then oldest first. Reading an item here does not claim it.')}
-      command={ctl('queue peek', [keyBytes(queue)])}
+      command={state === 'ready' ? ctl('queue peek', [keyBytes(queue)]) : undefined}
       actions={
         <a class="button" href={link('queues')}>
           {t('All queues')}

@@ -2,13 +2,14 @@ import type { Lock, Place } from '../../api/inspect'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
 import { mayWrite } from '../../lib/permissions'
-import { fromBase64, keyFromBase64, preview } from '../../lib/text'
+import { fromBase64, keyFromBase64 } from '../../lib/text'
 import { Action } from '../../parts/Action'
 import { Badge } from '../../parts/Badge'
 import { Card } from '../../parts/Card'
 import { CopyCommand } from '../../parts/CopyCommand'
 import { ExplainLink } from '../../parts/ExplainLink'
 import type { Column } from '../../parts/Table'
+import { candidateValue } from './candidateValue'
 import { Places } from './Places'
 import { Release } from './Release'
 
@@ -16,7 +17,7 @@ export function LockCard({ lock }: { lock: Lock }) {
   const name = keyFromBase64(lock.name)
   const kinds: Record<Lock['kind'], [string, Column<Place>?]> = {
     lock: [t('Lock')],
-    election: [t('Election'), { title: t('Value'), kind: 'mono', cell: ({ value }) => preview(value) }],
+    election: [t('Election'), { title: t('Value'), kind: 'mono', cell: candidateValue }],
     rwlock: [t('Read-write lock'), { title: t('Access'), cell: ({ mode }) => (mode === 'read' ? t('Read') : t('Write')) }],
     semaphore: [t('Semaphore, permits: {n}', { n: lock.limit ?? 0 })],
   }

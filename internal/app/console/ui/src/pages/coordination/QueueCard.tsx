@@ -1,9 +1,10 @@
+import { addressOf } from '../../api/coordination'
 import type { Queue } from '../../api/inspect'
 import { ctl } from '../../lib/ctl'
 import { duration, number } from '../../lib/format'
 import { t } from '../../lib/i18n'
 import { link } from '../../lib/route'
-import { fromBase64, keyFromBase64, visible } from '../../lib/text'
+import { keyBytes, keyFromBase64, visible } from '../../lib/text'
 import { Card } from '../../parts/Card'
 import { CopyCommand } from '../../parts/CopyCommand'
 import { Facts } from '../../parts/Facts'
@@ -11,20 +12,21 @@ import { Places } from './Places'
 
 export function QueueCard({ queue }: { queue: Queue }) {
   const name = keyFromBase64(queue.name)
+  const address = addressOf(name)
   const actions = (
     <>
-      <a class="button" href={link('queues', { queue: name, view: queue.ready === 0 && queue.delayed > 0 ? 'delayed' : 'ready' })}>
+      <a class="button" href={link('queues', { queue: address, view: queue.ready === 0 && queue.delayed > 0 ? 'delayed' : 'ready' })}>
         {t('View items')}
       </a>
       {queue.dead > 0 && (
-        <a class="button" href={link('queues', { queue: name, view: 'dead' })}>
+        <a class="button" href={link('queues', { queue: address, view: 'dead' })}>
           {t('View dead letters')}
         </a>
       )}
       <a class="button" href={link('keys', { prefix: `${name}/`, view: 'flat' })}>
         {t('Keys')}
       </a>
-      <CopyCommand command={ctl('queue stats', [fromBase64(queue.name)])} />
+      <CopyCommand command={ctl('queue stats', [keyBytes(address)])} />
     </>
   )
   return (

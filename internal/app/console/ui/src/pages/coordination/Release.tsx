@@ -3,12 +3,13 @@ import type { Place } from '../../api/inspect'
 import { session } from '../../api/session'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
-import { type Key, keyFromBase64, preview } from '../../lib/text'
+import { type Key, keyFromBase64 } from '../../lib/text'
 import { writer } from '../../lib/writer'
 import { Confirm } from '../../parts/Confirm'
 import { Facts } from '../../parts/Facts'
 import { Notice } from '../../parts/Notice'
 import { ReservedWarning } from '../../parts/ReservedWarning'
+import { candidateValue } from './candidateValue'
 
 /** Returns a command that deletes the key only if it was created at the token's revision. */
 function guardedDelete(key: Key, token: number) {
@@ -37,7 +38,7 @@ export function Release({ name, holder, election }: { name: Key; holder: Place; 
     >
       <Facts
         of={[
-          [t('Value'), election && preview(holder.value)],
+          [t('Value'), election && candidateValue(holder)],
           [t('Client'), writer(holder.by)],
           [t('Lease'), <code key="lease">{holder.lease}</code>],
           [t('Fencing token'), holder.token],

@@ -1,3 +1,4 @@
+import { addressOf } from '../../api/coordination'
 import type { Topic, TopicCursor } from '../../api/inspect'
 import { number, size } from '../../lib/format'
 import { t } from '../../lib/i18n'
@@ -27,7 +28,7 @@ export function TopicCard({ topic }: { topic: Topic }) {
   const name = keyFromBase64(topic.name)
   const actions = (
     <>
-      <a class="button" href={link('topics', { topic: name })}>
+      <a class="button" href={link('topics', { topic: addressOf(name) })}>
         {t('View messages')}
       </a>
       <a class="button" href={link('keys', { prefix: `${name}/`, view: 'flat' })}>

@@ -1,4 +1,5 @@
 import type { Host, HostInstance } from '../../api/inspect'
+import { shortReason } from '../../lib/checkSummary'
 import { t } from '../../lib/i18n'
 import { link } from '../../lib/route'
 import { visible } from '../../lib/text'
@@ -7,6 +8,7 @@ import { CheckOutput } from '../../parts/CheckOutput'
 import { Empty } from '../../parts/Empty'
 import { ServiceLink } from '../../parts/SubjectLinks'
 import { Table } from '../../parts/Table'
+import { trafficTitle } from '../services/serviceCells'
 import { Status } from '../services/Status'
 
 const maxOutputs = 20
@@ -21,7 +23,7 @@ export function CheckOutputs({ instances }: { instances: HostInstance[] }) {
         {failing.slice(0, maxOutputs).map(({ service, id, output = '' }) => (
           <li key={`${service}/${id}`}>
             <h3 class="caption">{visible(`${service}/${id}`)}</h3>
-            <CheckOutput text={output} />
+            <CheckOutput text={shortReason(output)} />
           </li>
         ))}
         {failing.length > maxOutputs && <li class="muted">{t('{n} more are not shown.', { n: failing.length - maxOutputs })}</li>}
@@ -31,7 +33,7 @@ export function CheckOutputs({ instances }: { instances: HostInstance[] }) {
 }
 
 /** Lists a host's instances, failing ones first. If they have expired, it lists the services in the host's record instead. */
-export function HostInstances({ host: { services = [], more_services, serving }, instances }: { host: Host; instances: HostInstance[] }) {
+export function HostInstances({ host: { services = [], more_services }, instances }: { host: Host; instances: HostInstance[] }) {
   if (instances.length === 0 && services.length > 0) {
     return (
       <Card title={t('Services that this host last ran')}>
@@ -47,7 +49,7 @@ export function HostInstances({ host: { services = [], more_services, serving },
     )
   }
   return (
-    <Card title={t('Instances with traffic: {serving} of {all}', { serving, all: instances.length })}>
+    <Card title={trafficTitle(instances)}>
       <Table
         label={t('Instances')}
         rows={instances.toSorted((a, b) => Number(a.status === 'PASSING') - Number(b.status === 'PASSING'))}

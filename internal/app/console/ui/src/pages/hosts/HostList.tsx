@@ -22,7 +22,7 @@ const states: HostState[] = ['up', 'suspect', 'lost', 'left', 'unknown']
 export function HostList({ search }: { search: string }) {
   const state = states.find((known) => known === route.value.params.state) ?? ''
   const cursor = useCursor<string>([search, state])
-  const query = { search, state, from: cursor.at, limit: pageSize }
+  const query = { search, state, from: cursor.at, limit: pageSize, workers: true }
   const hosts = useLoad((signal) => inspect('hosts', query, signal), [query], { every: 2000, keep: true })
   const counts = hosts.data?.counts
   const offered = states.filter((of) => of !== 'unknown' || of === state || counts?.unknown)
@@ -62,7 +62,7 @@ export function HostList({ search }: { search: string }) {
                   { title: t('Since'), cell: ({ since }) => time(since) },
                   { title: t('Address'), kind: 'mono', cell: ({ address }) => visible(address) || '–' },
                   { title: t('Release'), cell: ({ release }) => visible(release) || '–' },
-                  { title: t('Instances with traffic'), cell: (host) => <Traffic of={host} /> },
+                  { title: t('Instances with traffic'), cell: (host) => <Traffic of={host} workers={page.workers?.[host.name]} /> },
                   mayWrite({ within: '/muster/' }) && { title: t('Actions'), kind: 'actions', cell: (host) => <HostActions host={host} /> },
                 ]}
               />

@@ -1,8 +1,9 @@
-import type { Host, HostState } from '../../api/inspect'
+import type { Host, HostState, WorkerCount } from '../../api/inspect'
 import type { Counts } from '../../api/registry'
 import { t } from '../../lib/i18n'
 import { Badge, type Tone } from '../../parts/Badge'
 import { Meter } from '../../parts/Meter'
+import { workerCount } from '../services/serviceCells'
 
 const tones: Record<HostState, Tone> = { up: 'good', suspect: 'warn', lost: 'bad', left: 'plain', unknown: 'warn' }
 
@@ -28,12 +29,18 @@ export function HostStatus({ host: { state, override, problems = [], stopped, re
   )
 }
 
-/** Shows how many of a host's instances get traffic. */
-export function Traffic({ of: { serving, instances } }: { of: Counts }) {
-  if (instances === 0) return <span class="muted">{t('No instances')}</span>
+/** Shows how many of a host's instances get traffic, apart from the workers that its counts include. */
+export function Traffic({ of, workers }: { of: Counts; workers?: WorkerCount }) {
+  const instances = of.instances - (workers?.count ?? 0)
+  const serving = of.serving - (workers?.serving ?? 0)
+  const aside = workers?.count && workerCount(workers.count)
+  if (instances === 0) return aside ? <>{aside}</> : <span class="muted">{t('No instances')}</span>
   return (
-    <Meter part={serving} of={instances} tone={serving === 0 ? 'bad' : serving < instances ? 'warn' : 'good'}>
-      {t('{part} of {whole}', { part: serving, whole: instances })}
-    </Meter>
+    <>
+      <Meter part={serving} of={instances} tone={serving === 0 ? 'bad' : serving < instances ? 'warn' : 'good'}>
+        {t('{part} of {whole}', { part: serving, whole: instances })}
+      </Meter>
+      {aside && <small class="aside">{aside}</small>}
+    </>
   )
 }

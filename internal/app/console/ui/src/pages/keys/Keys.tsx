@@ -18,6 +18,7 @@ import { KeyList } from './KeyList'
 import { moveInTree } from './moveInTree'
 import { Readers } from './Readers'
 import { RevisionSlider } from './RevisionSlider'
+import { useRevealSelection } from './useRevealSelection'
 
 export function Keys() {
   const { params } = route.value
@@ -27,6 +28,7 @@ export function Keys() {
   // A folder without keys is not in the tree, but it can be typed as the prefix.
   const shownFolder = folder || (prefix.endsWith('/') && typedKey(prefix))
   useRefreshOnChange((key ?? prefix).startsWith(prefix) ? prefix : '')
+  useRevealSelection(key)
   const command = key
     ? ctl('get', [keyBytes(key)], { rev })
     : ctl('get', [keyBytes(folder ?? prefix)], { prefix: true, 'keys-only': true, rev })

@@ -14,6 +14,7 @@ import { Datacenters } from './Datacenters'
 import { DnsAnswers } from './DnsAnswers'
 import { InstanceCard } from './InstanceCard'
 import { InstanceTable } from './InstanceTable'
+import { trafficTitle } from './serviceCells'
 import { StoppedInstances } from './StoppedInstances'
 import { VanishedNotice } from './VanishedNotice'
 
@@ -31,7 +32,7 @@ export function Service({ name, dc }: { name: string; dc?: string }) {
     shown.find(({ status }) => status === 'CRITICAL') ??
     shown.find(({ status }) => status !== 'PASSING') ??
     shown[0]
-  const counts = { serving: all.filter(({ serving }) => serving).length, all: all.length }
+  const serving = all.filter(({ serving }) => serving).length
   return (
     <Page
       title={visible(name)}
@@ -49,7 +50,7 @@ export function Service({ name, dc }: { name: string; dc?: string }) {
       <Loaded from={instances}>
         {() => (
           <Card
-            title={t('Instances with traffic: {serving} of {all}', counts)}
+            title={trafficTitle(all.map(({ serving, endpoints }) => ({ serving, worker: !endpoints?.length })))}
             actions={<Search param="q" label={t('Filter by ID, host, address or tag')} />}
           >
             <InstanceTable service={name} instances={shown} chosen={chosen?.id} local={!dc} />
@@ -58,7 +59,7 @@ export function Service({ name, dc }: { name: string; dc?: string }) {
       </Loaded>
       {!dc && instances.data && <StoppedInstances service={name} registered={all} />}
       {chosen && <InstanceCard service={name} instance={chosen} local={!dc} />}
-      {!dc && <DnsAnswers service={name} serving={counts.serving} />}
+      {!dc && <DnsAnswers service={name} serving={serving} />}
     </Page>
   )
 }

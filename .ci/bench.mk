@@ -17,7 +17,7 @@ bench-discovery: build ## Compare the registry with Consul, which conda-forge pa
 	$(BIN)/muster bench compare-discovery --consul $(CONSUL) $(ARGS)
 
 bench-fleet: build $(LEVEL_3) ## Measure up to 10,000 simulated hosts (ARGS='--parts fleet --sizes 1000', or ARGS=--help)
-	$(GO) build -o $(BIN)/bench-fleet ./internal/test/fleet
+	$(GO) test -c -o $(BIN)/bench-fleet ./internal/test/fleet
 	@$(BIN)/bench-fleet --muster $(BIN)/muster --previous $(LEVEL_3) --consul $(CONSUL) $(ARGS)
 
 bench-incidents: build ## Count the requests lost in incidents, beside Consul; needs root and takes hours (ONLY=app-crash SYSTEMS=muster RUNS=5 MUSTER=path SEED=n)

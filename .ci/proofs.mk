@@ -126,7 +126,7 @@ overload: light-user ## Run light-user, then offer ten times the sustainable wri
 	$(GO) test ./internal/test/e2e -run TestOverload -v -count=1 -timeout 0 -args -overload=$(call time-or,30s)
 
 recovery-under-load: build ## Check that members with little spare CPU time recover; needs root (ARGS='--phases freeze')
-	$(GO) build -o $(BIN)/bench-fleet ./internal/test/fleet
+	$(GO) test -c -o $(BIN)/bench-fleet ./internal/test/fleet
 	@$(BIN)/bench-fleet --muster $(BIN)/muster --parts recovery $(ARGS)
 
 crowd: ## Check that a member with 256 MiB survives reconnecting TLS clients; needs root (CLIENTS=3200)

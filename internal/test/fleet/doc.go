@@ -1,5 +1,6 @@
-// Command fleet measures a cluster with thousands of simulated hosts. Run it with
+// Package fleet measures a cluster with thousands of simulated hosts. Run it with
 // `make bench-fleet`; --help lists the flags. It needs Linux, and is not part of the muster binary.
+// The program is the package's test binary, so that `go install ./cmd/...` does not install it.
 //
 // # Hosts
 //
@@ -49,4 +50,4 @@
 // A phase is disturbed if the machine was saturated, if writes began late, or if the generators
 // collected garbage while latencies were measured. A disturbance makes times longer, so a missed
 // goal for a time or for lost leases is then reported as inconclusive.
-package main
+package fleet

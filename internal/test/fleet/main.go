@@ -1,4 +1,4 @@
-package main
+package fleet
 
 import (
 	"context"
@@ -130,13 +130,6 @@ func (o *options) validate() error {
 }
 
 func (o *options) wants(phase string) bool { return slices.Contains(o.phases, phase) }
-
-func main() {
-	if err := runRole(); err != nil {
-		fmt.Fprintln(os.Stderr, "fleet:", err)
-		os.Exit(1)
-	}
-}
 
 func runRole() error {
 	role := os.Getenv(roleVariable)

@@ -17,7 +17,6 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/restore"
-	"github.com/musterhq/muster/internal/app/inspect/explain"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/topic"
@@ -134,15 +133,11 @@ func TestConsumersTakeTurns(t *testing.T) {
 		r.equal(first.seen(), "1:a 1:a")
 		r.equal(r.saved(), 1)
 	})
-	run(t, "their keys are no lock, and do not outlive them", func(r *rig) {
+	run(t, "their keys do not outlive them", func(r *rig) {
 		all := []*replica{consume(r.T, r.mine, "c", nil), consume(r.T, r.mine, "c", nil)}
 		keys, err := r.store.Get(r.Context(), "t/turns/", sdk.WithPrefix())
 		r.is(err, nil)
 		r.equal(len(keys.KVs), 2)
-		for _, kv := range keys.KVs {
-			_, _, isLock := explain.ParseWaiterKey(kv.Key, kv.Lease)
-			r.equal(isLock, false)
-		}
 		r.is(errors.Join(all[1].stop(), all[0].stop()), nil)
 		keys, err = r.store.Get(r.Context(), "t/", sdk.WithPrefix())
 		r.is(err, nil)

@@ -116,6 +116,9 @@ func TestPrometheusFiresOnlyForStalledWork(t *testing.T) {
 	cluster.Eventually(t, time.Minute, 10*time.Millisecond, "a replica waits for its turn", func() bool {
 		return a.readEverything().count(prefix("orders/turns/")) == 2
 	})
+	if locks := get[lockList](m, "locks?prefix=orders/").Locks; len(locks) > 0 {
+		t.Errorf("the replicas' turns are listed as the locks %+v", locks)
+	}
 	holder := must(m.Grant(ctx, 600)).ID
 	m.put(fmt.Sprintf("daemon/%x", holder), "", clientv3.WithLease(holder))
 	for range 2 {

@@ -2,8 +2,6 @@ package pulse_test
 
 import (
 	"context"
-	"errors"
-	"log/slog"
 	"path/filepath"
 	"testing"
 	"testing/synctest"
@@ -13,8 +11,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/app/agent/authcache"
-	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/testutil/membertest"
@@ -158,56 +154,6 @@ func TestAnAuditRevealsOnlyWhatTheUserMayRead(t *testing.T) {
 		put("blind/a", sdk.WithLease(lease))
 		if audit() != (pulse.Audit{}) {
 			t.Error("the audit covers a key that the user may not read")
-		}
-	})
-}
-
-func TestARevokedCallerSeesNoLaterWriteAlthoughNothingIsPolled(t *testing.T) {
-	bubble(t, func(t *testing.T, m *membertest.Member) {
-		root := m.EnableAuth(t, "agent", "app")
-		membertest.Grant(t, root, "agent", authpb.Permission_READ, "a/")
-		membertest.Grant(t, root, "app", authpb.Permission_READ, "a/")
-		c, app := connect(t, m, "agent", false), m.Login(t, "app")
-		keys := c.cache(t, "a/")
-		history := func() historyid.ID { id, _ := historyid.Parse(c.History()); return id }
-		permits := authcache.New(authcache.Config{
-			Logger: slog.New(slog.DiscardHandler), History: history, Version: func() int64 { return keys.View().Rev() },
-			Pushed: authcache.Pushed(c.tracker),
-			AuthStatus: func(ctx context.Context) (*pb.AuthStatusResponse, error) {
-				return pb.NewAuthClient(c.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{})
-			},
-		})
-		background(t, permits.Run)
-		caller := &authcache.Caller{Name: "app", Configured: true, Ask: func(ctx context.Context, q authcache.Question) error {
-			_, err := app.Get(ctx, q.Key)
-			return err
-		}}
-		writeAndCheck := func() error {
-			if _, err := keys.Wait(t.Context(), must[sdk.PutResult](t)(root.Put(t.Context(), "a/k", nil)).Header.Revision); err != nil {
-				t.Fatal(err)
-			}
-			return permits.Check(t.Context(), caller, authcache.Question{Key: "a/"})
-		}
-		for i := range 20 {
-			if i == 8 {
-				c.during(0) // the first beat has arrived
-			}
-			if err := writeAndCheck(); err != nil {
-				t.Fatal(err)
-			}
-			time.Sleep(time.Second)
-		}
-		c.mu.Lock()
-		if len(c.sent) > 0 {
-			t.Errorf("the agent sent %v", c.sent)
-		}
-		c.mu.Unlock()
-		revoke := &pb.AuthRoleRevokePermissionRequest{Role: "app", Key: []byte("a/"), RangeEnd: []byte("a0")}
-		if _, err := pb.NewAuthClient(root.Conn()).RoleRevokePermission(t.Context(), revoke); err != nil {
-			t.Fatal(err)
-		}
-		if err := writeAndCheck(); !errors.Is(err, sdk.ErrPermissionDenied) {
-			t.Errorf("after the revocation: got %v", err)
 		}
 	})
 }

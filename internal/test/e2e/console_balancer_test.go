@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/app/console"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
@@ -30,7 +29,7 @@ func TestConsoleLoginWorksOnceAndLastsAtAnyMember(t *testing.T) {
 	}
 
 	code := newCode()
-	login, since := askConsole(t, browser, other+console.LoginPath, "", code), time.Now()
+	login, since := askConsole(t, browser, other+loginPath, "", code), time.Now()
 	whoami := func(member string) {
 		t.Helper()
 		me := askConsole(t, browser, member+"/v1/inspect/whoami", login.Token, "")
@@ -39,7 +38,7 @@ func TestConsoleLoginWorksOnceAndLastsAtAnyMember(t *testing.T) {
 		}
 	}
 	for _, member := range []string{creator, other} {
-		if again := askConsole(t, browser, member+console.LoginPath, "", code); again.status != http.StatusGone {
+		if again := askConsole(t, browser, member+loginPath, "", code); again.status != http.StatusGone {
 			t.Errorf("second use at %s: got %+v", member, again)
 		}
 	}
@@ -51,7 +50,7 @@ func TestConsoleLoginWorksOnceAndLastsAtAnyMember(t *testing.T) {
 
 	code = newCode()
 	c.Members[0].Kill()
-	if a := askConsole(t, browser, other+console.LoginPath, "", code); a.status != http.StatusServiceUnavailable {
+	if a := askConsole(t, browser, other+loginPath, "", code); a.status != http.StatusServiceUnavailable {
 		t.Errorf("without the creator: got %+v", a)
 	}
 }

@@ -10,9 +10,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/internal/app/console"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/profile"
+)
+
+// These routes create a login URL's code, and trade it for a token.
+const (
+	codesPath = "/v1/console/codes"
+	loginPath = "/v1/console/login"
 )
 
 // A consoleAnswer has the fields of the responses of the login routes and of whoami.
@@ -48,8 +53,8 @@ func askConsole(t *testing.T, security *tls.Config, url, token, body string) (a 
 // whoami with the resulting token.
 func openLoginURL(t *testing.T, security *tls.Config, output string) (whoami func() consoleAnswer) {
 	t.Helper()
-	base, code, _ := strings.Cut(strings.TrimSpace(output), console.Path+"#login=")
-	login := askConsole(t, security, base+console.LoginPath, "", fmt.Sprintf(`{"code": %q}`, code))
+	base, code, _ := strings.Cut(strings.TrimSpace(output), "/console/#login=")
+	login := askConsole(t, security, base+loginPath, "", fmt.Sprintf(`{"code": %q}`, code))
 	if login.Token == "" {
 		t.Fatalf("%s: got %+v", output, login)
 	}
@@ -66,7 +71,8 @@ func TestConsoleLoginIsOnlyForClientsAndNeedsNoQuorum(t *testing.T) {
 		token := must[enroll.Token](t)(enroll.ParseToken(c.Token(t, "--for="+kind, "--role=none")))
 		dir := filepath.Join(t.TempDir(), kind)
 		must[*profile.Profile](t)(profile.Enroll(within(t, waitTimeout), dir, token, "a", nil))
-		if a := askConsole(t, profileTLS(t, dir), first+console.CodesPath, "", "{}"); a.status != http.StatusForbidden || !strings.Contains(a.Error, kind+":a") {
+		a := askConsole(t, profileTLS(t, dir), first+codesPath, "", "{}")
+		if a.status != http.StatusForbidden || !strings.Contains(a.Error, kind+":a") {
 			t.Errorf("%s: got %+v", kind, a)
 		}
 	}

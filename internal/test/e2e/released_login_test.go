@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/musterhq/muster/internal/app/console"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
@@ -52,8 +51,8 @@ func (s *secureSite) recordBoundLogin() {
 	}
 
 	// The browser has another certificate than the one that obtains the login.
-	code := s.askManual("carl", console.CodesPath, "", "{}").Code
-	login := s.askManual("root", console.LoginPath, "", fmt.Sprintf(`{"code": %q}`, code))
+	code := s.askManual("carl", codesPath, "", "{}").Code
+	login := s.askManual("root", loginPath, "", fmt.Sprintf(`{"code": %q}`, code))
 	if login.Token == "" {
 		s.Fatalf("the login: got %+v", login)
 	}

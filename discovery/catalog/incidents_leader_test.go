@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/app/member/sweep"
+	"github.com/musterhq/muster/internal/registry/sweep"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 )
 

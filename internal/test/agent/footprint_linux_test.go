@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/app/bench/process"
+	"github.com/musterhq/muster/internal/load/process"
 )
 
 var footprint = flag.Duration("footprint", 0, "measure the agent's memory and processor time for this long")

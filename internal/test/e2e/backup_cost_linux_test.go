@@ -12,8 +12,8 @@ import (
 
 	"filippo.io/age"
 
-	resources "github.com/musterhq/muster/internal/app/bench/process"
 	"github.com/musterhq/muster/internal/limit/budget"
+	resources "github.com/musterhq/muster/internal/load/process"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/internal/app/bench/dnsload"
+	"github.com/musterhq/muster/internal/load/dnsload"
 )
 
 // grpcRequestCount returns the number of gRPC requests that a member has received, including

@@ -14,7 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
-	usage "github.com/musterhq/muster/internal/app/bench/process"
+	usage "github.com/musterhq/muster/internal/load/process"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 

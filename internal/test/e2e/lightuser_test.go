@@ -21,7 +21,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/app/bench/h2load"
+	"github.com/musterhq/muster/internal/load/h2load"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/internal/testutil/speed"

@@ -23,8 +23,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/app/bench/h2load"
-	resources "github.com/musterhq/muster/internal/app/bench/process"
+	"github.com/musterhq/muster/internal/load/h2load"
+	resources "github.com/musterhq/muster/internal/load/process"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk"
 )

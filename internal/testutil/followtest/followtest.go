@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/app/member/hub"
+	"github.com/musterhq/muster/internal/registry/hub"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"

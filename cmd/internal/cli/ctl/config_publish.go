@@ -1,0 +1,162 @@
+package ctl
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/cmd/internal/inspect/valuediff"
+	"github.com/musterhq/muster/cmd/internal/keysync"
+	"github.com/musterhq/muster/internal/client/rollout"
+	"github.com/musterhq/muster/internal/keyspace/configrecord"
+)
+
+// A publication is one run of "config publish".
+type publication struct {
+	rolloutRun
+	dryRun   bool
+	services []string
+}
+
+func configPublishCommand(g *globals) *cobra.Command {
+	var p publication
+	cmd := &cobra.Command{
+		Use:   "publish KEY FILE",
+		Short: "Offer a value to a key's readers in stages, and store it if all accept",
+		Long: `Show how FILE differs from the key, and offer it to one reader and then to a quarter at a time. The
+key is written only after all have applied the value and are still there. If one refuses it, leaves
+or stays silent, all return to the stored value. If FILE is -, read standard input.
+
+With --service, they also return if a check of a healthy instance begins to warn or fail, or if the
+instance is gone without a drain or has failed twice. Readers that start later then get the value
+together, in one last pause. Without it, health is not checked.
+
+With --allow-exits, a Python or Node reader may exit with status 0. One reader of each program must
+still stay for a pause: if it exits, the newest copy started since the offer takes over. The value is
+withdrawn if none starts within a pause (at least 10s), or at the third such exit.
+
+The command does not ask for confirmation. If it is interrupted, repeat it to resume, or run
+'config abort'. A plain 'put' ends the rollout, and takes effect at once.
+
+Progress goes to standard error. With -w json, the field "outcome" is published, unchanged, previewed,
+withdrawn, superseded, not-started or unknown.
+
+Exit codes: 0 published, unchanged or previewed; 1 the rollout failed, or a put ended it, even with
+the same value; 3 the file is unreadable or too large; 75 another value is being published;
+130 and 143 interrupted.`,
+		Example: `  muster ctl config publish app/limits limits.json --service shop
+  render-limits | muster ctl config publish app/limits - --pause 1m -w json`,
+	}
+	f := cmd.Flags()
+	f.DurationVar(&p.options.Pause, "pause", 10*time.Second,
+		"how long each stage must use the value before the next; with --service, the default is "+
+			rollout.CheckDelay.String()+", or longer for slow checks")
+	f.StringArrayVar(&p.services, "service", nil,
+		"let the health checks of this `service` veto each stage; may be repeated")
+	f.BoolVar(&p.options.AllowExits, "allow-exits", false,
+		"tolerate readers that exit normally, such as recycled workers")
+	f.BoolVar(&p.options.ReplaceAbandoned, "replace-abandoned", false,
+		"first withdraw another value whose rollout is abandoned")
+	f.DurationVar(&p.options.Timeout, "timeout", 5*time.Minute,
+		"withdraw the value if a reader is silent for this long; 0 waits forever")
+	f.BoolVar(&p.dryRun, "dry-run", false, "show the difference, and offer nothing")
+	f.BoolVar(&p.options.HideErrors, "no-diff", false,
+		"omit the difference and readers' errors, to keep secrets out of logs")
+	p.install(g, cmd, p.publish)
+	return cmd
+}
+
+func (p *publication) publish(ctx context.Context, args []string) error {
+	switch {
+	case len(args) != 2 || args[1] == "":
+		return badArgs("config publish needs two arguments: the key, and the file or - for standard input")
+	case p.options.Pause < 0 || p.options.Timeout < 0:
+		return badArgs("--pause and --timeout must not be negative")
+	}
+	health, err := newServiceHealth(p.services)
+	if err != nil {
+		return err
+	}
+
+	value, err := readOfferedValue(p.v.in, args[1])
+	if err != nil {
+		return withHint(exitInput, err, "nothing was offered")
+	}
+	s, err := p.v.readSetting(ctx, args[0])
+	if err != nil {
+		return err
+	}
+	if s.Stored.Revision == 0 {
+		return rollout.ErrNoKey
+	}
+	if len(p.services) > 0 {
+		if err := health.open(ctx, p.v, s.Offer, &p.options); err != nil {
+			return err
+		}
+		p.result.Services = p.services
+	}
+
+	p.showDiff(s, value)
+	if p.dryRun {
+		p.result.Outcome, p.result.Readers = outcomePreviewed, len(s.Readers)
+		return nil
+	}
+	if s.Offer != nil && s.Offer.Failure == "" && bytes.Equal(s.Offer.Value, value) {
+		p.v.notef("Resuming the rollout of this value.\n")
+	}
+	return p.drive(ctx, func(ctx context.Context) (rollout.Result, error) {
+		done, err := rollout.Publish(ctx, p.v.client, s.Key, value, p.options)
+		p.result.Outcome = outcomePublished // drive replaces it after an error
+		if done.Unchanged {
+			p.result.Outcome = outcomeUnchanged
+		} else if err == nil && len(p.services) == 0 {
+			p.v.notef("Health was not checked. With --service NAME, a service's checks can veto each stage.\n")
+		}
+		return done, err
+	})
+}
+
+// showDiff adds the difference to the result. Plain output shows it at once.
+func (p *publication) showDiff(s rollout.Status, value []byte) {
+	d := valuediff.Of(s.Stored.Data, value)
+	if p.options.HideErrors || len(d.Lines) == 0 {
+		return
+	}
+
+	p.result.Diff, p.result.Truncated = d.Lines, d.Truncated
+	if p.v.g.format == "simple" {
+		printChange(p.v.results, keysync.ChangeEntry{
+			Action: keysync.Update, Key: s.Key, Diff: d.Lines, Truncated: d.Truncated,
+		})
+	}
+}
+
+// readOfferedValue reads the named file, or in if the name is "-". It refuses empty standard input,
+// which usually means that the previous command of a pipeline has failed.
+func readOfferedValue(in io.Reader, name string) ([]byte, error) {
+	if name != "-" {
+		f, err := os.Open(name)
+		if err != nil {
+			return nil, err
+		}
+		defer f.Close()
+		in = f
+	}
+
+	value, err := io.ReadAll(io.LimitReader(in, configrecord.MaxValue+1))
+	switch {
+	case err != nil:
+		return nil, err
+	case len(value) > configrecord.MaxValue:
+		return nil, fmt.Errorf("the value is too large: the limit is %d KiB", configrecord.MaxValue>>10)
+	case len(value) == 0 && name == "-":
+		return nil, errors.New("standard input is empty: to publish an empty value, name an empty file")
+	}
+	return value, nil
+}

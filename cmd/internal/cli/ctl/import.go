@@ -1,0 +1,89 @@
+package ctl
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/cmd/internal/keysync"
+)
+
+type importFlags struct {
+	syncFlags
+	prefix, sourcePrefix string
+	prune                bool
+}
+
+func importCommand(g *globals) *cobra.Command {
+	var o importFlags
+	cmd := &cobra.Command{
+		Use:   "import FILE",
+		Short: "Write the keys of an export, or of 'consul kv export'",
+		Long: `Write the keys of a file from 'export' or 'consul kv export'. If FILE is -, read standard input.
+
+The command shows what would change; --yes applies it. The whole file is checked before anything is
+written. Other keys are kept unless --prune is given, and leased keys are never touched. As with
+'undo', a large import is not atomic, stops at a concurrent change, and is safe to repeat. Queues,
+topics and the other records of running programs only get what they lack, even with --prune.`,
+		Example: `  muster ctl import shop.keys
+  muster ctl import shop.keys --prefix /staging/shop/ --prune --yes
+  consul kv export | muster ctl import - --yes`,
+	}
+	o.register(cmd)
+	o.registerCheck(cmd)
+	cmd.Flags().StringVar(&o.prefix, "prefix", "", "write the keys under this prefix instead of the file's own")
+	cmd.Flags().StringVar(&o.sourcePrefix, "source-prefix", "", "the `prefix` that was exported, which Consul's files do not record")
+	cmd.Flags().BoolVar(&o.prune, "prune", false, "also delete the keys under the prefix that the file lacks")
+	cmd.RunE = g.runSync(func(ctx context.Context, v *invocation, args []string) error {
+		if len(args) != 1 || args[0] == "" {
+			return badArgs("import needs one argument: the file, or - for standard input")
+		}
+		if err := o.check(); err != nil {
+			return err
+		}
+		r := syncResult{Source: args[0], Command: o.commandLine(v, "import", args[0], o.local, true)}
+		if args[0] == "-" {
+			r.Source = "standard input"
+		}
+		file, err := parseInput(v, args[0], keysync.Parse)
+		if err != nil {
+			return &failure{code: exitInput, text: fmt.Sprintf("%s: %v", r.Source, err), hint: "nothing was changed", cause: err}
+		}
+		if err := o.place(v, file); err != nil {
+			return err
+		}
+		c, err := v.keysync(ctx)
+		if err != nil {
+			return err
+		}
+		return o.sync(ctx, v, c, r, func(options keysync.Options) (*keysync.Plan, error) {
+			return c.PlanImport(ctx, file, o.prune, options)
+		})
+	})
+	return cmd
+}
+
+// place applies --source-prefix and --prefix to the file.
+func (o *importFlags) place(v *invocation, file *keysync.File) error {
+	given := v.cmd.Flags().Changed
+	switch {
+	case given("source-prefix") && !file.Consul && !strings.HasPrefix(o.sourcePrefix, file.Prefix):
+		return badArgs("--source-prefix must be inside %s, which is the prefix of the file", keysync.Display(file.Prefix))
+	case given("source-prefix"):
+		if err := file.Restrict(o.sourcePrefix); err != nil {
+			return &failure{code: exitInput, text: err.Error(), hint: "nothing was changed", cause: err}
+		}
+	case file.Consul && o.prune && o.prefix == "":
+		// An export of one folder would otherwise delete all other folders.
+		return badArgs("Consul's file does not say which prefix was exported, so --prune needs --source-prefix PREFIX, or --source-prefix '' for all keys")
+	}
+	if !given("prefix") {
+		return nil
+	}
+	if isFolder := func(p string) bool { return p == "" || strings.HasSuffix(p, "/") }; isFolder(file.Prefix) && !isFolder(o.prefix) {
+		v.notef("Warning: --prefix does not end in a slash, so a key named %s becomes %s.\n", file.Prefix+"x", o.prefix+"x")
+	}
+	return wrapFailure(exitInput, "", file.Move(o.prefix))
+}

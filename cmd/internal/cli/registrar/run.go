@@ -1,0 +1,244 @@
+package registrar
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/cmd/internal/support/help"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/base/parse"
+	"github.com/musterhq/muster/internal/process/config"
+	lib "github.com/musterhq/muster/registrar"
+)
+
+// runDrainDelay is short because container runtimes allow only ten seconds for the whole shutdown.
+const runDrainDelay = 2 * time.Second
+
+// dnsTTLHint returns the TTL, in seconds, with which cached answers expire before a drain of the given
+// length ends. It allows a second for the drain to reach the DNS servers. It returns 0 if the default
+// TTL of 5 s is short enough.
+func dnsTTLHint(drain time.Duration) uint32 {
+	if drain >= 6*time.Second {
+		return 0
+	}
+	return uint32(max(drain/time.Second-1, 1))
+}
+
+// runFlags describe one service.
+type runFlags struct {
+	name, ns, id, addr, node, version string
+	ports, tags, meta, checks         []string
+	weight, priority                  uint32
+	zero                              discovery.Zeros
+	ttl, delay, timeout               time.Duration
+	interval, checkTimeout            time.Duration
+	worker                            bool
+	rise, fall                        int
+	leaseFile, apiUnix, apiHTTP       string
+	stopSignal, killMode              string
+}
+
+func runCommand() *cobra.Command {
+	var store storeFlags
+	var f runFlags
+	cmd := &cobra.Command{
+		Use:   "run --name NAME --port [NAME=]PORT [flags] [-- COMMAND [ARG…]]",
+		Short: "Register one service for as long as a command runs",
+		Long: `Start a command, register one service for it, forward signals, and deregister the service when the command exits.
+The exit code is that of the command. Without a command, the service stays registered until SIGTERM.
+If the command fails and was the service's last instance, 'muster ctl doctor' reports the service as vanished.
+
+SIGTERM and SIGINT drain the instance. After --drain-delay they go to the command's process group, and the registrar
+waits for that group. A second signal is forwarded immediately, and a third kills the command. A delay under 6s lowers
+the service's DNS TTL, so that cached answers expire before the command stops. nginx needs --stop-signal QUIT, and
+npm or a Node cluster --kill-mode mixed. SIGHUP goes to the command alone. If the command handles SIGUSR1 or SIGUSR2,
+that signal spares the children that do not.
+
+The registrar can run as PID 1 of a container. A systemd unit needs KillMode=mixed and SuccessExitStatus=143.
+The command reports readiness, feeds the watchdog and gets the unit's sockets. With Type=notify or WatchdogSec,
+the unit therefore also needs NotifyAccess=all.
+
+Checks: http:/path requests the path on the port named http (or the only port), and http://host:port/path requests that
+URL. tcp connects to the only port, tcp:NAME to a named port, and tcp:host:port to that address. With ttl:10s, the command
+must send PUT $MUSTER_REGISTRAR_URL/v1/pass/ttl (or warn, or fail) at least every 10 seconds. A service with checks is
+listed as STARTING and gets no traffic until all of them have passed. Without one, it gets traffic at once.`,
+		Example: `  muster registrar run --name web --port http=8080 \
+    --check http:/healthz -- ./web --listen :8080
+  muster registrar run --name db --port 5432 --check tcp --tag primary \
+    --meta team=x -- postgres
+  muster registrar run --name www --port 80 --check http:/ \
+    --stop-signal QUIT -- nginx -g 'daemon off;'
+  muster registrar run --name job --port metrics=9100 --check ttl:30s -- ./job
+  muster registrar run --name printer --addr 10.0.0.9 --port 9100`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if at := cmd.ArgsLenAtDash(); at > 0 || at < 0 && len(args) > 0 {
+				return config.Usage(fmt.Errorf("unexpected argument %q: put -- before the command to run", args[0]))
+			}
+			logger, err := store.logger(cmd)
+			if err != nil {
+				return err
+			}
+			given := func(name string, value uint32) bool { return value == 0 && cmd.Flags().Changed(name) }
+			f.zero = discovery.Zeros{Weight: given("weight", f.weight), Priority: given("priority", f.priority)}
+			cfg, err := f.config()
+			if err != nil {
+				return config.Usage(err)
+			}
+			stop, err := parseStopPolicy(f.stopSignal, f.killMode)
+			if err != nil {
+				return config.Usage(err)
+			}
+			if len(args) > 0 { // without a command, the registrar does not decide when the service stops
+				cfg.Services[0].DNSTTLHint = dnsTTLHint(f.delay)
+			}
+			if err := store.apply(&cfg); err != nil {
+				return err
+			}
+			if err := cfg.Normalize(); err != nil {
+				return config.Usage(err)
+			}
+			if err := cfg.Validate(); err != nil {
+				return config.Usage(err)
+			}
+			store.agent.Config = cfg
+			return serve(cmd.Context(), service{cfg: store.agent, command: args, stop: stop, logger: logger})
+		},
+	}
+	fs := cmd.Flags()
+	fs.StringVar(&f.name, "name", "", "service name (required)")
+	fs.StringArrayVar(&f.ports, "port", nil, "port, such as http=8080 or dns=53/udp; may be repeated (required without --worker)")
+	fs.BoolVar(&f.worker, "worker", false, "register a service without a port")
+	fs.StringVar(&f.ns, "ns", "", "namespace; also spelled --namespace (default \"default\")")
+	config.Alias(fs, "namespace", "ns")
+	fs.StringVar(&f.id, "id", "", "instance id; each copy on a host needs its own (default NODE-NAME)")
+	fs.StringVar(&f.node, "node", "", "node name (default the host name)")
+	fs.StringVar(&f.addr, "addr", "", "address to register: IP, host name, iface:NAME or cidr:PREFIX (default the local address used to reach the cluster)")
+	fs.StringVar(&f.version, "version", "", "the service's version")
+	fs.StringArrayVar(&f.tags, "tag", nil, "service tag; may be repeated, and is not split at commas")
+	fs.StringArrayVar(&f.meta, "meta", nil, "metadata as key=value; may be repeated")
+	fs.Uint32Var(&f.weight, "weight", 0, "load-balancing weight (default 100)")
+	fs.Uint32Var(&f.priority, "priority", 0,
+		"priority; a higher value makes a standby, which 'ctl service set --best-priority-only' hides (default 10)")
+	fs.StringArrayVar(&f.checks, "check", nil, "health check: http:/path, tcp or ttl:10s; may be repeated")
+	fs.DurationVar(&f.interval, "check-interval", 0, "time between health checks (default 10s)")
+	fs.DurationVar(&f.checkTimeout, "check-timeout", 0, "timeout of one health check (default 5s, at most the interval)")
+	fs.IntVar(&f.rise, "rise", 0, "consecutive successful checks needed to mark the service healthy (default 2; the first result applies immediately)")
+	fs.IntVar(&f.fall, "fall", 0, "consecutive failed checks needed to mark the service unhealthy (default 3; unless this flag is set above 1, refused connections take the service out of traffic within seconds)")
+	fs.DurationVar(&f.ttl, "ttl", 0,
+		"how long the service stays registered if this process crashes; it becomes suspect sooner (default 30s)")
+	fs.DurationVar(&f.delay, "drain-delay", runDrainDelay, "time between draining the service and stopping the command")
+	fs.DurationVar(&f.timeout, "stop-timeout", 0,
+		"time to wait for the command and its process group to stop; the group is then killed "+
+			"if the command still runs or this process is PID 1 (default 30s)")
+	fs.StringVar(&f.stopSignal, "stop-signal", "",
+		"signal that stops the command gracefully, and that also starts the drain: "+stopSignalNames+
+			" (default the signal received)")
+	fs.StringVar(&f.killMode, "kill-mode", "group",
+		"who gets the stop signal: the command's process group (group), or the command and, once it has exited, "+
+			"its group (mixed)")
+	fs.StringVar(&f.leaseFile, "lease-file", "", "file in which to save the lease ID, so that the lease can be reused after a crash")
+	fs.StringVar(&f.apiUnix, "api-unix", "", "Unix socket on which to accept the command's status updates for ttl checks")
+	fs.StringVar(&f.apiHTTP, "api-http", "", "loopback host:port on which to accept the command's status updates for ttl checks (default a free port, if there is a ttl check)")
+	help.Group(cmd, "Service", "name port worker addr ns id node tag meta version weight priority")
+	help.Group(cmd, "Health checks", "check check-* fall rise early-detection api-*")
+	help.Group(cmd, "Stopping", "drain-delay stop-signal kill-mode stop-timeout ttl lease-file")
+	store.add(cmd)
+	return cmd
+}
+
+// config returns the unvalidated configuration that the flags describe.
+func (f *runFlags) config() (lib.Config, error) {
+	s := lib.ServiceConfig{
+		Name: f.name, NS: f.ns, ID: f.id, Version: f.version, Addr: f.addr, Tags: f.tags, Weight: f.weight, Priority: f.priority, Zero: f.zero,
+		Ports: map[string]lib.Port{}, Meta: map[string]string{},
+	}
+	if f.name == "" || len(f.ports) == 0 && !f.worker {
+		return lib.Config{}, fmt.Errorf("no service to register: specify --name and --port, such as --name web --port http=8080")
+	}
+	if f.worker && len(f.ports) > 0 {
+		return lib.Config{}, fmt.Errorf("--worker and --port cannot be used together: a worker is a service without ports")
+	}
+	for _, p := range f.ports {
+		name, num, ok := strings.Cut(p, "=")
+		if !ok {
+			name, num = "", p
+		}
+		port, err := lib.ParsePort(num)
+		if err != nil {
+			return lib.Config{}, fmt.Errorf("--port %s: %w", p, err)
+		}
+		if _, ok := s.Ports[name]; ok {
+			return lib.Config{}, fmt.Errorf("--port %s: the port name %q is used twice: each port needs a unique name", p, name)
+		}
+		s.Ports[name] = port
+	}
+	for _, m := range f.meta {
+		k, v, ok := strings.Cut(m, "=")
+		if !ok {
+			return lib.Config{}, fmt.Errorf("invalid --meta %s: use the form key=value", m)
+		}
+		s.Meta[k] = v
+	}
+	ttlCheck := false
+	for _, c := range f.checks {
+		ch, err := f.parseCheck(c)
+		if err != nil {
+			return lib.Config{}, err
+		}
+		ttlCheck = ttlCheck || ch.TTL != 0
+		s.Checks = append(s.Checks, ch)
+	}
+	cfg := lib.Config{
+		Node: lib.NodeConfig{Name: f.node}, Lease: lib.LeaseConfig{TTL: f.ttl, File: f.leaseFile},
+		Drain: lib.DrainConfig{Delay: &f.delay, Timeout: f.timeout}, API: lib.APIConfig{Unix: f.apiUnix, HTTP: f.apiHTTP},
+		Services: []lib.ServiceConfig{s},
+	}
+	if ttlCheck && f.apiUnix == "" && f.apiHTTP == "" {
+		cfg.API.HTTP = "127.0.0.1:0"
+	}
+	return cfg, nil
+}
+
+func (f *runFlags) parseCheck(s string) (lib.CheckConfig, error) {
+	kind, arg, _ := strings.Cut(s, ":")
+	c := lib.CheckConfig{Interval: f.interval, Timeout: f.checkTimeout, Rise: f.rise, Fall: f.fall}
+	switch kind = strings.ToLower(kind); kind {
+	case "http", "https":
+		c.HTTP = arg
+		if strings.HasPrefix(arg, "//") {
+			c.HTTP = s
+		} else if !strings.HasPrefix(arg, "/") || kind == "https" {
+			return c, fmt.Errorf("invalid --check %s: use the form http:/path, or a full URL", s)
+		}
+	case "tcp":
+		c.TCP = arg
+		if arg == "" {
+			c.TCP = "tcp"
+		}
+	case "ttl":
+		ttl, err := parse.Duration(arg)
+		if err != nil {
+			return c, fmt.Errorf("invalid --check %s: use the form ttl:10s", s)
+		}
+		c = lib.CheckConfig{TTL: ttl, Rise: f.rise, Fall: f.fall}
+	default:
+		return c, fmt.Errorf("invalid --check %s: use the form http:/path, tcp or ttl:10s; other types of check require a configuration file", s)
+	}
+	return c, nil
+}
+
+// childEnv returns the environment of the wrapped command.
+func childEnv(url, socket string) []string {
+	env := os.Environ()
+	if url != "" {
+		env = append(env, "MUSTER_REGISTRAR_URL="+url)
+	}
+	if socket != "" {
+		env = append(env, "MUSTER_REGISTRAR_SOCKET="+socket)
+	}
+	return env
+}

@@ -1,0 +1,120 @@
+package registrar
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"github.com/musterhq/muster/cmd/internal/agent"
+	"github.com/musterhq/muster/internal/process/systemd"
+	"github.com/musterhq/muster/internal/protocol/removal"
+	lib "github.com/musterhq/muster/registrar"
+)
+
+// service holds the parameters of the function serve.
+type service struct {
+	cfg     agent.RegistrarConfig
+	reload  func() (lib.Config, error) // nil if SIGHUP does not reload
+	command []string                   // empty if there is no wrapped command
+	stop    stopPolicy
+	logger  *slog.Logger
+}
+
+// serve keeps the services registered until a signal arrives or the command exits.
+func serve(ctx context.Context, s service) error {
+	signals := make(chan os.Signal, 16)
+	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGCONT)
+	defer signal.Stop(signals)
+	if len(s.command) > 0 && systemd.IsWatched() {
+		signal.Notify(signals, syscall.SIGABRT) // systemd sends it here when the command has hung
+	}
+
+	if s.cfg.Services == nil {
+		s.logger.Warn("no services to register; list them under the 'services' key in the configuration file")
+	}
+	s.warnIfUnchecked()
+	var cmd *child
+	enrolling, stop := signal.NotifyContext(ctx, s.stop.requests()...)
+	defer stop()
+	ready := func() {} // a wrapped command reports its own readiness
+	if len(s.command) == 0 {
+		ready = systemd.Waiting(enrolling, s.logger, "waiting for the cluster, to enroll this host")
+	}
+	reg, closeAgent, err := agent.OpenRegistrar(enrolling, s.cfg, s.logger, func(url string) (err error) {
+		// start the command first, so that nothing is registered if it fails
+		if len(s.command) > 0 {
+			cmd, err = startChild(s.command, childEnv(url, s.cfg.API.Unix))
+		}
+		return err
+	})
+	l := shutdown{reg: reg, cmd: cmd, policy: s.stop, signals: signals, logger: s.logger, timeout: s.cfg.Drain.Timeout}
+	if err != nil {
+		if cmd != nil {
+			l.stopCommand(syscall.SIGTERM)()
+		} else if enrolling.Err() != nil {
+			s.logger.Info("stopped before the start was complete", "reason", err)
+			return nil
+		}
+		return withSafeRemedy(err, s.cfg.Node.Name)
+	}
+	// ignore the error: only the wrapped command determines the exit code
+	defer func() { _ = closeAgent() }()
+	ready()
+
+	for {
+		select {
+		case sig := <-signals:
+			switch {
+			case s.stop.isRequest(sig):
+				return l.run(ctx, sig.(syscall.Signal)) //nolint:forcetypeassert // always true on Unix
+			case sig == syscall.SIGHUP && s.reload != nil:
+				reload(reg, s)
+				l.timeout = reg.Config().Drain.Timeout
+			case cmd != nil:
+				cmd.signal(sig.(syscall.Signal)) //nolint:forcetypeassert // as above
+			case sig == syscall.SIGHUP || sig == syscall.SIGQUIT:
+				// there is no command to forward the signal to, so shut down
+				return l.run(ctx, syscall.SIGTERM)
+			}
+		case <-ctx.Done():
+			return l.run(context.WithoutCancel(ctx), syscall.SIGTERM)
+		case <-exited(cmd):
+			s.logger.Info("command ended; deregistering")
+			s.warnIfDaemonized(cmd)
+			if cmd.failed() && !l.isRequested(ctx) {
+				ctx = removal.WithCause(ctx, removal.Crashed)
+			}
+			return l.finish(context.WithoutCancel(ctx), l.timeout)
+		}
+	}
+}
+
+// exited returns a channel that is closed when c exits. If c is nil, the channel blocks forever.
+func exited(c *child) <-chan struct{} {
+	if c == nil {
+		return nil
+	}
+	return c.done
+}
+
+func reload(reg *lib.Registrar, s service) {
+	cfg, err := s.reload()
+	// Reject a file without a services key, because it may be only partly written.
+	if err == nil && cfg.Services == nil && len(reg.Config().Services) > 0 {
+		err = errors.New("the configuration file has no 'services' list; to deregister all services, set 'services: []'")
+	}
+	if s.cfg.Identity != nil {
+		cfg.Store = reg.Config().Store // the identity has replaced it
+	}
+	if err == nil {
+		err = reg.Reload(cfg)
+	}
+	if err != nil {
+		s.logger.Error("configuration not reloaded; keeping the previous configuration", "error", err)
+		return
+	}
+	s.logger.Info("configuration reloaded", "services", len(cfg.Services))
+}

@@ -1,0 +1,78 @@
+package cli
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/cmd/internal/cli/ctl"
+	"github.com/musterhq/muster/cmd/internal/cli/ctlv2"
+	"github.com/musterhq/muster/internal/test/compat"
+	"github.com/musterhq/muster/registrar"
+)
+
+// offered records cmd, its subcommands and their flags. Inherited flags are added to the argument
+// implied, and everything else to the argument now.
+func offered(cmd *cobra.Command, path string, now, implied compat.Offer) {
+	cmd.InitDefaultHelpFlag()
+	now[path] = "command"
+	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) { offeredFlag(f, path, now) })
+	cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) { offeredFlag(f, path, implied) })
+	for _, sub := range cmd.Commands() {
+		for _, name := range append(sub.Aliases, sub.Name()) {
+			offered(sub, path+" "+name, now, implied)
+		}
+	}
+}
+
+func offeredFlag(f *pflag.Flag, path string, to compat.Offer) {
+	meaning := f.Value.Type() + " " + f.DefValue
+	if f.NoOptDefVal != "" {
+		meaning += ", alone " + f.NoOptDefVal
+	}
+	to[path+" --"+f.Name] = meaning
+	if f.Shorthand != "" {
+		to[path+" -"+f.Shorthand] = "--" + f.Name
+	}
+}
+
+func TestReleasedCommandsAndFlagsStay(t *testing.T) {
+	root, _ := buildCommand([]string{"muster"})
+	now, implied := compat.Offer{}, compat.Offer{}
+	offered(root, "muster", now, implied)
+	offered(ctlv2.Command("", ""), "muster ctl --api 2", now, implied)
+	offered(ctl.Etcdutl(), "etcdutl", now, implied)
+	compat.Hold(t, compat.Commands, now, implied)
+}
+
+func TestReleasedFieldsOfTheRegistrarsFileStay(t *testing.T) {
+	now := compat.Offer{}
+	var fields func(path string, of reflect.Type)
+	fields = func(path string, of reflect.Type) {
+		switch {
+		case of.Kind() == reflect.Pointer:
+			fields(path, of.Elem())
+		case of.Kind() == reflect.Slice:
+			fields(path+"[]", of.Elem())
+		case of.Kind() == reflect.Map:
+			fields(path+"{}", of.Elem())
+		case of.Kind() != reflect.Struct || of == reflect.TypeFor[registrar.Port]():
+			now[path] = of.String()
+		default:
+			for f := range of.Fields() {
+				name, _, _ := strings.Cut(f.Tag.Get("yaml"), ",")
+				// A field tagged "-" is not part of the configuration file. Zero and Trust are kept
+				// here because the records of earlier releases list them under the name "-".
+				if name == "-" && f.Name != "Zero" && f.Name != "Trust" {
+					continue
+				}
+				fields(path+" "+name+":", f.Type)
+			}
+		}
+	}
+	fields("registrar.yaml", reflect.TypeFor[registrar.Config]())
+	compat.Hold(t, compat.Config, now, nil)
+}

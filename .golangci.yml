@@ -48,7 +48,7 @@ linters:
   exclusions:
     rules:
       # Only the deterministic packages must not read the clock.
-      - path-except: ^internal/base/interval/|^core/(mvcc|lease|membership|machine|spec|replica|simtest)/|^dnsserver/answer/|^internal/app/member/sweep/(addresses|departures|evidence|hosts|kept|overdue|peers|services|state|takeovers)\.go$|_test\.go$
+      - path-except: ^internal/base/interval/|^core/(mvcc|lease|membership|machine|spec|replica|simtest)/|^dnsserver/answer/|^internal/registry/sweep/(addresses|departures|evidence|hosts|kept|overdue|peers|services|state|takeovers)\.go$|_test\.go$
         linters: [forbidigo]
         text: pass the time as an argument
       - path: _test\.go$
@@ -68,19 +68,19 @@ linters:
         text: Function `(Close|stop|[^`]*Close->close)` should pass the context parameter
       # The router derives from the request's context. Health checks run until the registrar stops,
       # not until the request that defined them ends.
-      - path: ^(core/access/router|internal/app/agent/consul|registrar/consul/(api|registrations))\.go$
+      - path: ^(core/access/router|cmd/internal/agent/consul|registrar/consul/(api|registrations))\.go$
         linters: [contextcheck]
       # Each history epoch has its own context, and prepare derives the context of a relayed call.
       - path: ^sdk/(relay|watch)\.go$
         linters: [contextcheck]
       # The agent's parts implement these interface methods.
-      - path: ^internal/app/agent/
+      - path: ^cmd/internal/agent/
         linters: [unparam]
         text: \)\.(prepare|reload) - result
       # Opening a profile and verifying a TLS handshake take no context, and have their own timeouts.
       - linters: [contextcheck]
         text: (TLSConfig->TLSConfig\$1|(OpenClient|Load)->Open)` should pass the context parameter
-      - path: ^(core/server/adminprofile|internal/app/cli/ctl/enroll|internal/identity/profile/enroll)\.go$
+      - path: ^(core/server/adminprofile|cmd/internal/cli/ctl/enroll|internal/identity/profile/enroll)\.go$
         linters: [contextcheck]
         text: Open` should pass the context parameter
       # The findings of contextcheck across packages vary between runs.
@@ -93,9 +93,9 @@ linters:
       - path: ^examples/|example_test\.go$
         linters: [forbidigo]
       # These tests use testing/synctest, where sleeping advances the fake clock.
-      - path: ^(core/api/v2http|core/transport|sdk|sdk/cache|internal/app/backup|internal/app/cli/archiveflags|internal/identity/binding|internal/app/member/hub|internal/app/keysync|internal/protocol/pulse|discovery|discovery/catalog|discovery/probe|registrar)/[a-z_]*_test\.go$
+      - path: ^(core/api/v2http|core/transport|sdk|sdk/cache|cmd/internal/backup|cmd/internal/cli/archiveflags|internal/identity/binding|internal/registry/hub|cmd/internal/keysync|internal/protocol/pulse|discovery|discovery/catalog|discovery/probe|registrar)/[a-z_]*_test\.go$
         linters: [forbidigo]
-      - path: ^internal/app/cli/ctl/snapshot_progress_test\.go$
+      - path: ^cmd/internal/cli/ctl/snapshot_progress_test\.go$
         linters: [forbidigo]
       # System tests have to poll other processes.
       - path: ^internal/test/(chaos|platform|incidents|e2e|ecosystem)/.*_test\.go$

@@ -61,7 +61,7 @@ lint-scripts: ## Run ShellCheck on the scripts in .ci and the packages; needs ma
 	shellcheck $$(git grep -lE '^#!.*sh$$' .ci deploy/dist/scripts)
 
 # The packages that run on macOS and Windows: ctl, the SDK and a member for development.
-PORTABLE = ./cmd/muster ./internal/app/cli/ctl ./sdk/... ./recipes/... ./discovery/...
+PORTABLE = ./cmd/muster ./cmd/internal/cli/ctl ./sdk/... ./recipes/... ./discovery/...
 
 # One run for macOS checks both sets, so that their dependencies are loaded once. It leaves scannererr,
 # which objects to tests that read only until an expected line, to the run for Windows.
@@ -84,7 +84,7 @@ proto: ## Generate Go code from the .proto files
 	GO=$(GO) .ci/proto $(BIN)
 
 docs: ## Generate the references for commands, configuration, metrics and keys
-	$(GO) test -vet=off ./internal/app/cli ./internal/keyspace -run Reference -update
+	$(GO) test -vet=off ./cmd/internal/cli ./internal/keyspace -run Reference -update
 
 clean: ## Remove bin/ and dist/
 	rm -rf $(BIN) dist

@@ -40,27 +40,37 @@ var trees = []rule{
 		"helpers for clients are built on the SDK alone",
 	},
 	{"recipes", "sdk client identity keyspace limit protocol testutil/prereq", "recipes are clients of the core"},
+	{"diagnosis", libraries, "the rules of diagnosis read the state of the core and the registry"},
+	{"registry/hub registry/sweep", libraries + " diagnosis", "these run in a member"},
 	{"registry", "sdk discovery identity keyspace", "helpers for the registry's readers are built on its records and catalog"},
 	{"discovery", "sdk recipes/lock client consuldef identity keyspace limit process protocol registry", "the registry is a client of the core"},
 	{"dnsserver", "sdk discovery consuldef registry", "the DNS server only reads the registry"},
 	{"registrar", "sdk discovery client consuldef identity keyspace limit process protocol registry", "the registrar is a client of the core"},
 	{"examples", "sdk recipes discovery", "examples use only what users can"},
-	{"app", libraries, "programs may use every library, and no library imports them"},
-	{"cmd", "app/cli identity/certclock", "main only runs the root command"},
-	{"testutil", libraries + " app/member/hub", "test helpers know no command"},
-	{"test/fleet", libraries + " app testutil", "the fleet benchmark is a program that is not shipped"},
+	{"load", "dnsserver/mmsg", "load generators measure from outside"},
+	{"cmd/internal/fleet", libraries + " cmd load testutil", "the fleet benchmark is not shipped"},
+	{"cmd", libraries + " diagnosis load", "programs may use every library"},
+	{"testutil", libraries, "test helpers may use every library"},
 	{"test", "", "system tests have no shipped code"},
-	{".", "", "the root package only documents the others"},
+	{". internal", "", "these packages only document the others"},
 }
 
 const libraries = "core sdk recipes discovery dnsserver registrar client consuldef identity keyspace limit process protocol registry"
 
 // support lists the directories whose importers are decided by trees alone.
 const support = everywhere + ` internal/client/... internal/consuldef internal/identity/... internal/keyspace/... internal/limit/...
-	internal/process/... internal/protocol/... internal/registry/...`
+	internal/process/... internal/protocol/... internal/registry/... cmd/internal/support/...`
+
+// inMember lists the exceptions to support. They link the core, so no client library may import them.
+const inMember = "internal/registry/hub internal/registry/sweep"
+
+func isSupport(pkg string) bool { return matches(support, pkg) && !matches(inMember, pkg) }
 
 // clientLibraries are the packages that users import.
 const clientLibraries = " sdk sdk/cache recipes/... discovery/... dnsserver/... registrar/... "
+
+// inspection is the packages behind explain and doctor.
+const inspection = " cmd/internal/inspect/... internal/diagnosis/... "
 
 // layers narrows the rules of trees for the packages outside support, from the lowest layer up. The
 // first rule that matches a package applies. Tests may import anything.
@@ -126,7 +136,6 @@ var layers = []rule{
 	{"recipes/rpc/... recipes/httpapi", "sdk recipes/...", "a remote caller can do no more than an SDK client"},
 	{"recipes/...", "sdk recipes/internal/...", "recipes need only the SDK"},
 	{"discovery", "sdk", "the registry needs only the SDK"},
-	{"internal/app/member/hub", "core/api/v3rpc core/machine discovery discovery/catalog", "the hub serves a catalog and knows no listener"},
 	{"discovery/httpapi", "sdk discovery discovery/catalog", "a remote caller can do no more than an SDK client"},
 	{"discovery/balance", "sdk sdk/cache discovery discovery/catalog", "a balancer chooses from the catalog"},
 	{"discovery/link", "sdk discovery recipes/lock", "a link is a client of two clusters"},
@@ -136,63 +145,104 @@ var layers = []rule{
 	{"registrar/...", "sdk sdk/cache discovery/... registrar/...", "the registrar is a client of the core"},
 	{"examples/...", "sdk sdk/cache recipes/... discovery/...", "examples use only what users can"},
 
-	// Programs.
-	{"internal/app/console", "", "the console is static files that call the HTTP APIs"},
+	// What programs share with the libraries' and the system's tests.
 	{
-		"internal/app/keysync", `sdk discovery dnsserver/records core/machine core/mvcc
-		internal/app/inspect/phrase internal/app/inspect/valuediff`,
+		"internal/registry/hub", "core/api/v3rpc core/machine discovery discovery/catalog",
+		"the hub serves a catalog and knows no listener",
+	},
+	{
+		"internal/diagnosis/...", "core/... discovery discovery/catalog internal/diagnosis/...",
+		"the rules judge the facts that they are given",
+	},
+	{
+		"internal/registry/sweep", "core/... sdk discovery discovery/catalog internal/diagnosis/...",
+		"the leader's rules know none of a member's other parts",
+	},
+	{"internal/load/...", "dnsserver/mmsg internal/load/...", "load generators measure from outside"},
+
+	// Programs.
+	{"cmd/internal/console", "", "the console is static files that call the HTTP APIs"},
+	{
+		"cmd/internal/keysync", `sdk discovery dnsserver/records core/machine core/mvcc
+		internal/diagnosis/phrase cmd/internal/inspect/valuediff`,
 		"commands and the console share how keys are undone, exported and imported",
 	},
 	{
-		"internal/app/settings", "sdk discovery dnsserver/records core/auth core/machine core/api/v3rpc",
+		"cmd/internal/settings", "sdk discovery dnsserver/records core/auth core/machine core/api/v3rpc",
 		"a settings file is applied by a client, which first checks it with the members' rules",
 	},
-	{"internal/app/inspect/...", "core/... internal/app/inspect/..." + clientLibraries, "inspection reads a member's state and knows no command"},
 	{
-		"internal/app/member/folderapi", "core/access core/mvcc core/server sdk internal/app/inspect/... internal/app/keysync",
+		"cmd/internal/inspect/...", "core/..." + inspection + clientLibraries,
+		"inspection reads a member's state and knows no command",
+	},
+	{
+		"cmd/internal/member/folderapi", "core/access core/mvcc core/server sdk cmd/internal/keysync" + inspection,
 		"the console's routes only run keysync as their caller",
 	},
-	{"internal/app/member/rendezvous", "core/...", "the rendezvous only decides how a member starts"},
+	{"cmd/internal/member/rendezvous", "core/...", "the rendezvous only decides how a member starts"},
 	{
-		"internal/app/member/sweep", "core/... sdk discovery discovery/catalog internal/app/inspect/...",
-		"the leader's rules know none of a member's other parts",
-	},
-	{
-		"internal/app/member",
-		"core/... internal/app/member/... internal/app/console internal/app/inspect/..." + clientLibraries,
+		"cmd/internal/member",
+		"core/... cmd/internal/member/... cmd/internal/console " + inMember + inspection + clientLibraries,
 		"a member mounts extensions on the core and knows neither the agent nor commands",
 	},
-	{"internal/app/agent/tcpproxy", "", "the TCP proxy only moves bytes"},
-	{"internal/app/agent/...", `core/access core/api/v3json core/api/v3rpc core/auth core/pki core/server internal/app/agent/...` +
-		" internal/app/inspect/phrase" + clientLibraries, "the agent reaches members only as a client"},
-	{"internal/app/demo", "internal/app/console" + clientLibraries, "the demo runs members and agents as processes"},
-	{"internal/app/bench/...", "core/pki internal/app/bench/..." + clientLibraries, "benchmarks measure from outside"},
-	{"internal/app/cli/server", `core/server core/node core/node/etcddata internal/app/member
-		internal/app/inspect/phrase`, "the command only configures and runs a member"},
-	{"internal/app/cli/ctl internal/app/cli/ctlv2/...", `core/... internal/app/cli/ctl internal/app/cli/ctlv2/client internal/app/console
-		internal/app/cli/archiveflags internal/app/keysync internal/app/settings internal/app/cli/restoreflags
-		internal/app/inspect/...` + clientLibraries, "ctl is a client, except for offline work on data directories"},
-	{"internal/app/cli/restoreflags", "core/issuer/keyring core/machine core/node/restore core/server", "it turns flags into a restore's configuration"},
-	{"internal/app/cli/archiveflags", "core/archive/... internal/app/inspect/phrase", "it turns flags into an open archive"},
-	{"internal/app/backup", "core/archive/... core/machine sdk recipes/lock", "the runner reaches members only as a client"},
-	{"internal/app/cli/backup", `core/... sdk internal/app/agent internal/app/backup internal/app/cli/archiveflags
-		internal/app/cli/restoreflags internal/app/inspect/phrase`, "the commands only configure the runner and read archives"},
-	{"internal/app/cli/pki", "core/pki core/issuer/... sdk", "the command manages certificates and CAs"},
-	{"internal/app/cli/link", "sdk discovery discovery/link internal/app/agent", "the command only configures and runs links"},
-	{"internal/app/cli/registrar", "discovery registrar internal/app/agent", "the command runs a part of the agent"},
+	{"cmd/internal/agent/tcpproxy", "", "the TCP proxy only moves bytes"},
 	{
-		"internal/app/cli", "core/server internal/app/agent internal/app/bench internal/app/demo internal/app/cli/...",
-		"the root command assembles the others",
+		"cmd/internal/agent/...", `core/access core/api/v3json core/api/v3rpc core/auth core/pki core/server
+		cmd/internal/agent/... internal/diagnosis/phrase` + clientLibraries,
+		"the agent reaches members only as a client",
 	},
-	{"cmd/muster", "internal/app/cli", "main only runs the root command"},
-
-	// Test support. No rule above lets the binary import it.
-	{"internal/testutil/...", "core/... internal/app/member/hub internal/testutil/..." + clientLibraries, "test helpers know no command"},
+	{"cmd/internal/demo", "cmd/internal/console" + clientLibraries, "the demo runs members and agents as processes"},
 	{
-		"internal/test/fleet", "internal/app/agent internal/app/bench/... internal/testutil/..." + clientLibraries,
+		"cmd/internal/bench/...", "core/pki cmd/internal/bench/... internal/load/..." + clientLibraries,
+		"benchmarks measure from outside",
+	},
+	{
+		"cmd/internal/fleet", "cmd/internal/agent internal/load/... internal/testutil/..." + clientLibraries,
 		"this separate program runs the agent's own code",
 	},
-	{"internal/test/... .", "", "these hold tests"},
+	{"cmd/internal/cli/server", `core/server core/node core/node/etcddata cmd/internal/member
+		internal/diagnosis/phrase`, "the command only configures and runs a member"},
+	{
+		"cmd/internal/cli/ctl cmd/internal/cli/ctlv2/...", `core/... cmd/internal/cli/ctl cmd/internal/cli/ctlv2/client
+		cmd/internal/console cmd/internal/cli/archiveflags cmd/internal/keysync cmd/internal/settings
+		cmd/internal/cli/restoreflags` + inspection + clientLibraries,
+		"ctl is a client, except for offline work on data directories",
+	},
+	{
+		"cmd/internal/cli/restoreflags", "core/issuer/keyring core/machine core/node/restore core/server",
+		"it turns flags into a restore's configuration",
+	},
+	{
+		"cmd/internal/cli/archiveflags", "core/archive/... internal/diagnosis/phrase",
+		"it turns flags into an open archive",
+	},
+	{
+		"cmd/internal/backup", "core/archive/... core/machine sdk recipes/lock",
+		"the runner reaches members only as a client",
+	},
+	{
+		"cmd/internal/cli/backup", `core/... sdk cmd/internal/agent cmd/internal/backup cmd/internal/cli/archiveflags
+		cmd/internal/cli/restoreflags internal/diagnosis/phrase`,
+		"the commands only configure the runner and read archives",
+	},
+	{"cmd/internal/cli/pki", "core/pki core/issuer/... sdk", "the command manages certificates and CAs"},
+	{
+		"cmd/internal/cli/link", "sdk discovery discovery/link cmd/internal/agent",
+		"the command only configures and runs links",
+	},
+	{"cmd/internal/cli/registrar", "discovery registrar cmd/internal/agent", "the command runs a part of the agent"},
+	{
+		"cmd/internal/cli", "core/server cmd/internal/agent cmd/internal/bench cmd/internal/demo cmd/internal/cli/...",
+		"the root command assembles the others",
+	},
+	{"cmd/muster", "cmd/internal/cli", "main only runs the root command"},
+
+	// Test support. No rule above lets the binary import it.
+	{
+		"internal/testutil/...", "core/... internal/registry/hub internal/testutil/..." + clientLibraries,
+		"test helpers know no command",
+	},
+	{"internal/test/... . cmd core internal", "", "these hold tests or documentation"},
 }
 
 // matches reports whether one of the patterns covers pkg.
@@ -241,7 +291,7 @@ func checkImports(t *testing.T, path string) {
 	pkg := filepath.ToSlash(filepath.Dir(path))
 	tree := slices.IndexFunc(trees, func(r rule) bool { return within(r.packages, pkg) })
 	layer := slices.IndexFunc(layers, func(r rule) bool { return matches(r.packages, pkg) })
-	if tree < 0 || layer < 0 && !matches(support, pkg) {
+	if tree < 0 || layer < 0 && !isSupport(pkg) {
 		t.Errorf("%s is in no layer: add a rule for %s to layers_test.go", path, pkg)
 		return
 	}
@@ -264,9 +314,12 @@ func checkImports(t *testing.T, path string) {
 		if r := trees[tree]; !matches(everywhere, ours) && !within(r.packages+" "+r.imports, ours) {
 			t.Errorf("%s may not import %s: %s", path, ours, r.reason)
 		}
+		if layer < 0 && matches(inMember, ours) {
+			t.Errorf("%s may not import %s, which links the core", path, ours)
+		}
 		// The specification may not even import support packages, because it must share no code with
 		// the implementation.
-		if layer < 0 || matches(support, ours) && pkg != "core/spec" {
+		if layer < 0 || (isSupport(ours) && pkg != "core/spec") {
 			continue
 		}
 		if r := layers[layer]; !matches(r.imports, ours) {

@@ -17,7 +17,7 @@ bench-discovery: build ## Compare the registry with Consul, which conda-forge pa
 	$(BIN)/muster bench compare-discovery --consul $(CONSUL) $(ARGS)
 
 bench-fleet: build $(LEVEL_3) ## Measure up to 10,000 simulated hosts (ARGS='--parts fleet --sizes 1000', or ARGS=--help)
-	$(GO) test -c -o $(BIN)/bench-fleet ./internal/test/fleet
+	$(GO) test -c -o $(BIN)/bench-fleet ./cmd/internal/fleet
 	@$(BIN)/bench-fleet --muster $(BIN)/muster --previous $(LEVEL_3) --consul $(CONSUL) $(ARGS)
 
 bench-incidents: build ## Count the requests lost in incidents, beside Consul; needs root and takes hours (ONLY=app-crash SYSTEMS=muster RUNS=5 MUSTER=path SEED=n)
@@ -28,11 +28,11 @@ bench-incidents: build ## Count the requests lost in incidents, beside Consul; n
 
 bench-recipes: PARTS = queue,shared,agent,topic,lock,replay,worker
 bench-recipes: build ## Measure queues, topics and locks, then run bench-jetstream; takes nine minutes (PARTS=queue,agent runs only those)
-	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./internal/app/bench/etcdrecipes
+	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./cmd/internal/bench/etcdrecipes
 	$(BIN)/muster bench recipes --parts $(PARTS) --etcd-recipes $(BIN)/bench-etcd-recipes $(ARGS)
 	$(if $(filter file,$(origin PARTS)),$(MAKE) bench-jetstream ARGS=)
 
-JETSTREAM := internal/app/bench/jetstream
+JETSTREAM := cmd/internal/bench/jetstream
 bench-jetstream: $(BIN)/bench-nats ## Compare topics and queues with NATS JetStream (ARGS='--loads shared --members 3', ARGS=--help, RELEASE=1 for the last release)
 ifdef RELEASE
 	$(MAKE) $(PREVIOUS)
@@ -59,7 +59,7 @@ bench-config: ## Measure the time and the writes of a setting's rollout (READERS
 bench-backup: ## Measure backup, restore and undo
 	$(GO) test ./internal/test/e2e -count=1 -v -timeout 0 -run TestBackupCost -backup-round 5s
 	$(GO) test ./internal/test/e2e -count=1 -v -run TestUndoRestoresManyKeys -undo-keys 100000
-	$(GO) test ./internal/app/cli/backup -run '^$$' -bench Restore -benchtime 1x -restore-keys 1000000
+	$(GO) test ./cmd/internal/cli/backup -run '^$$' -bench Restore -benchtime 1x -restore-keys 1000000
 
 agent-footprint: ## Measure an agent's memory and CPU time
 	$(GO) test ./internal/test/agent -count 1 -v -run Footprint -footprint 40s
@@ -68,4 +68,4 @@ idle-agent: ## Count the requests that an idle agent sends
 	$(GO) test ./internal/test/e2e -count 1 -v -timeout 15m -run TestAnIdleAgent -idle 2m
 
 link-costs: ## Measure a link over TLS at 80 ms latency; needs user namespaces
-	$(GO) test ./internal/app/cli/link -run TestWhatALinkCosts -v -count=1 -args -costs
+	$(GO) test ./cmd/internal/cli/link -run TestWhatALinkCosts -v -count=1 -args -costs

@@ -2,10 +2,10 @@
 
 ##@ Console
 
-CONSOLE := npm --prefix internal/app/console/ui --silent
-CONSOLE_TOOLS := internal/app/console/ui/node_modules/.package-lock.json
-$(CONSOLE_TOOLS): internal/app/console/ui/package-lock.json
-	npm --prefix internal/app/console/ui ci --ignore-scripts --no-audit --no-fund
+CONSOLE := npm --prefix cmd/internal/console/ui --silent
+CONSOLE_TOOLS := cmd/internal/console/ui/node_modules/.package-lock.json
+$(CONSOLE_TOOLS): cmd/internal/console/ui/package-lock.json
+	npm --prefix cmd/internal/console/ui ci --ignore-scripts --no-audit --no-fund
 
 console-test: build $(CONSOLE_TOOLS) ## Type-check the console and test it in a browser; needs Node.js and Chromium
 	$(CONSOLE) run check
@@ -15,7 +15,7 @@ CLIENT_APPS  = internal/test/e2e/testdata/apps
 PYTHON_FILES = sdk/python/muster.py examples/http-recipes/worker.py $(wildcard $(CLIENT_APPS)/*.py) \
                internal/test/compat/testdata/describe.py
 NODE_FILES   = sdk/node/muster.mjs $(wildcard $(CLIENT_APPS)/*.mjs)
-NODE_BIN     = internal/app/console/ui/node_modules/.bin
+NODE_BIN     = cmd/internal/console/ui/node_modules/.bin
 lint-clients: $(CONSOLE_TOOLS) ## Lint and type-check the Python and Node clients; needs make deps FOR=ecosystem
 	flake8 --max-line-length 120 $(PYTHON_FILES) sdk/python/setup.py
 	mypy --strict --python-version 3.10 --cache-dir $(BIN)/mypy $(PYTHON_FILES)
@@ -24,7 +24,7 @@ lint-clients: $(CONSOLE_TOOLS) ## Lint and type-check the Python and Node client
 	@diff -u sdk/node/muster.d.mts $(BIN)/types/muster.d.mts || { echo "run 'make client-types'" >&2; exit 1; }
 	$(NODE_BIN)/tsc --project .ci
 	$(NODE_BIN)/oxlint --deny correctness --deny suspicious $(NODE_FILES)
-	$(NODE_BIN)/prettier --config internal/app/console/ui/package.json --check $(NODE_FILES)
+	$(NODE_BIN)/prettier --config cmd/internal/console/ui/package.json --check $(NODE_FILES)
 
 client-types: $(CONSOLE_TOOLS) ## Generate the Node client's TypeScript declarations from its JSDoc
 	$(NODE_BIN)/tsc --project .ci/tsconfig.types.json

@@ -23,7 +23,7 @@ MODELS = $(shell grep -rl --include='*_test.go' muster/internal/testutil/modelte
 
 models: ## Check random histories against the sequential models (TIME=5m HISTORIES=200)
 	$(GO) test $(MODELS) -run TheModel -count=1 -timeout 0 -args -models=$(TIME)
-	$(GO) test ./internal/app/agent/etcdproxy -run RandomHistories -count=1 -timeout 0 -args -histories $(or $(HISTORIES),200)
+	$(GO) test ./cmd/internal/agent/etcdproxy -run RandomHistories -count=1 -timeout 0 -args -histories $(or $(HISTORIES),200)
 
 mutants: ## Check that the models and the simulator find the known bugs that show quickly
 	$(GO) test -vet=off -count=1 -timeout 40m -tags simbugs -short -run 'TestMutants|TheModel' $(sort ./core/simtest $(MODELS))
@@ -72,7 +72,7 @@ recipes-chaos: ## Run all recipes, Consul's locks, shell jobs and four languages
 	$(GO) test ./internal/test/e2e -run 'TestRecipesUnderFaults|TestConsumersUnderFaults|TestPublishersUnderFaults|TestReleasedSubscribers|TestSessionLocksUnderFaults|TestShellJobsUnderFaults|TestClientsGive' -v -count=1 -timeout 0 -args -recipes=$(TIME) $(ARGS)
 
 link-chaos: ## Partition, freeze, restore and recreate three linked clusters
-	$(GO) test ./internal/app/cli/link -run TestThreeLinked -v -count=1 -timeout 30m -args -chaos
+	$(GO) test ./cmd/internal/cli/link -run TestThreeLinked -v -count=1 -timeout 30m -args -chaos
 
 # The last release's binary, for upgrade tests.
 PREVIOUS := $(BIN)/muster-$(shell cut -c1-7 .ci/last-release)
@@ -126,7 +126,7 @@ overload: light-user ## Run light-user, then offer ten times the sustainable wri
 	$(GO) test ./internal/test/e2e -run TestOverload -v -count=1 -timeout 0 -args -overload=$(call time-or,30s)
 
 recovery-under-load: build ## Check that members with little spare CPU time recover; needs root (ARGS='--phases freeze')
-	$(GO) test -c -o $(BIN)/bench-fleet ./internal/test/fleet
+	$(GO) test -c -o $(BIN)/bench-fleet ./cmd/internal/fleet
 	@$(BIN)/bench-fleet --muster $(BIN)/muster --parts recovery $(ARGS)
 
 crowd: ## Check that a member with 256 MiB survives reconnecting TLS clients; needs root (CLIENTS=3200)
@@ -147,7 +147,7 @@ alerts: ## Trigger every alert under a real Prometheus; takes 3 minutes
 	$(GO) test ./internal/test/e2e -run TestEveryAlert -v -count=1 -timeout 0 -parallel 6 -args -alerts
 
 notices: build ## Check which incidents reach Alertmanager's receiver; needs root and takes 9 minutes
-	$(GO) test ./internal/app/member/sweep -run 'TestLastingOutage|TestStoppingAProgram' -count=1 -args -all-outages
+	$(GO) test ./internal/registry/sweep -run 'TestLastingOutage|TestStoppingAProgram' -count=1 -args -all-outages
 	GO=$(GO) .ci/install incidents
 	PATH=$$PATH:/usr/sbin $(GO) test ./internal/test/incidents -run TestNotices -v -count=1 -timeout 0 -parallel 6 -args -notices
 
@@ -186,12 +186,12 @@ consul-differential: ## Compare with Consul on random requests (TIME=5m SEED=7 A
 	.ci/install ecosystem
 	$(GO) test ./internal/test/consuldiff -v -count=1 -timeout 0 -args -seed=$(SEED) -time=$(TIME) $(ARGS)
 
-$(ETCD): internal/app/bench/etcdserver/go.mod internal/app/bench/etcdserver/main.go
+$(ETCD): cmd/internal/bench/etcdserver/go.mod cmd/internal/bench/etcdserver/main.go
 	cd $(<D) && $(GO) build -o "$(CURDIR)"/$@ .
 
 COREDNS := $(BIN)/bench-coredns
 
-$(COREDNS): internal/app/bench/corednsserver/go.mod internal/app/bench/corednsserver/main.go
+$(COREDNS): cmd/internal/bench/corednsserver/go.mod cmd/internal/bench/corednsserver/main.go
 	cd $(<D) && $(GO) build -o "$(CURDIR)"/$@ .
 
 differential: build $(ETCD) ## Compare with etcd 3.7 on random requests and snapshots (TIME=5m SEED=7 ARGS=-tree=123)
@@ -202,11 +202,11 @@ differential-record: $(ETCD) ## Record etcd's responses for the tests
 	$(GO) test ./internal/test/differential -run TestRecordWhatEtcdAnswers -v -count=1 -args \
 	  -etcd="$(CURDIR)"/$(ETCD) -record="$(CURDIR)"/internal/test/differential/testdata/etcd-3.7.3.txt
 	$(GO) test ./internal/test/differential -run TestTheGatewayAnswersAsEtcdDid -v -count=1 -args -etcd="$(CURDIR)"/$(ETCD) -rewrite
-	cd internal/app/bench/etcdserver && $(GO) run "$(CURDIR)"/internal/app/member/testdata/etcdmetrics.go > "$(CURDIR)"/internal/app/member/testdata/etcd-3.7.3-metrics.txt
+	cd cmd/internal/bench/etcdserver && $(GO) run "$(CURDIR)"/cmd/internal/member/testdata/etcdmetrics.go > "$(CURDIR)"/cmd/internal/member/testdata/etcd-3.7.3-metrics.txt
 
 # The latest patch release of each earlier minor version. The same main.go builds against all.
 EARLIER = 3.5.36 3.6.17
-$(BIN)/etcd-%: internal/app/bench/etcdserver/main.go
+$(BIN)/etcd-%: cmd/internal/bench/etcdserver/main.go
 	GO=$(GO) .ci/build-version etcd $* $@
 
 differential-snapshots: build $(ETCD) $(EARLIER:%=$(BIN)/etcd-%) ## Exchange snapshots with each etcd since 3.5, and record etcd's for the tests

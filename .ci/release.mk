@@ -51,5 +51,5 @@ release-check: ## Run a bounded version of each long proof, or resume; needs roo
 
 record-release: NAME = $(shell git rev-parse HEAD | cut -c1-7)
 record-release: ## Record this commit's interfaces and data as the last release, for the compatibility tests
-	$(GO) test -count=1 -run Released ./internal/test/compat ./internal/app/cli ./internal/app/cli/backup ./internal/test/e2e -args -record=$(NAME)
+	$(GO) test -count=1 -run Released ./internal/test/compat ./cmd/internal/cli ./cmd/internal/cli/backup ./internal/test/e2e -args -record=$(NAME)
 	git rev-parse HEAD > .ci/last-release

@@ -1,6 +1,9 @@
 // Package discovery defines the records of the service registry, their validation and their layout
 // under /muster/v1/. It also reads and writes them.
 //
+// The packages in this directory copy the registry, check health, balance calls, serve the registry
+// over HTTP and replicate it. They are clients of the core.
+//
 // # Types
 //
 //   - [Instance] is one running copy of a service, and [Service] is the policy of a service.

@@ -1,6 +1,8 @@
 // Package dnsserver answers DNS queries about services over UDP and TCP from a watched catalog.
 // Queries never reach the store, except to subscribe to a name that a partial catalog lacks.
 //
+// Code belongs in this directory if it only reads the registry to answer or forward DNS queries.
+//
 // [Open] starts a [Server] that reads the catalog in Config.Source. Package answer decides the
 // content of each answer. This package handles the transports, caches packed answers and rejects
 // unsupported messages.

@@ -2,6 +2,9 @@
 // lease, and updates the store to match the configuration, the sources of services and the check
 // results. It keeps doing so through any number of cluster outages.
 //
+// The packages in this directory find a host's services, serve Consul's API to them, and render
+// templates. The program around them is the agent, in cmd/internal/agent.
+//
 // # Types
 //
 //   - [Config] lists the services. [Parse] reads it from YAML, and [Config.Validate] checks it.

@@ -1,6 +1,8 @@
 // Package sdk is Muster's client library. It provides keys, transactions, watches, leases and
 // sessions over the etcd v3 gRPC API, and works with both Muster and etcd.
 //
+// Code belongs in this directory if every kind of client needs it. It must not link the server.
+//
 // # Main types
 //
 // A [Client] has one connection per endpoint, dialed on demand, and fails over between members.

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
-// questionPrefix starts each question. The questions of internal/app/inspect are JSON objects, so
+// questionPrefix starts each question. The questions of cmd/internal/inspect are JSON objects, so
 // neither package accepts the other's.
 const questionPrefix = "issuer/1 "
 

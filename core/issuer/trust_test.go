@@ -229,7 +229,7 @@ func TestKeysGoOnlyToAuthenticatedPeers(t *testing.T) {
 		t.Errorf("got %d bytes, mine = %v", len(reply), mine)
 	}
 	if _, mine := m.Answer([]byte(`{"keys":true,"health":true}`)); mine {
-		t.Error("the issuer claims a question of internal/app/inspect")
+		t.Error("the issuer claims a question of cmd/internal/inspect")
 	}
 }
 

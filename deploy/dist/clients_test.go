@@ -75,7 +75,7 @@ import { Client } from 'muster-client'
 // @ts-expect-error
 new Client().lookup(1)
 END
-tools=$repo/internal/app/console/ui/node_modules
+tools=$repo/cmd/internal/console/ui/node_modules
 "$tools/.bin/tsc" --strict --module nodenext --target es2022 --lib es2022 \
   --typeRoots "$tools/@types" --types node *.mts
 run node app1.mjs

@@ -111,7 +111,7 @@ func (r *release) licences() ([]byte, error) {
 	for _, text := range order {
 		fmt.Fprintf(&all, "\n%s\n%s\n\n%s", strings.Repeat("-", 78), strings.Join(users[text], "\n"), text)
 	}
-	console, err := os.ReadFile("../../internal/app/console/dist/licenses.txt")
+	console, err := os.ReadFile("../../cmd/internal/console/dist/licenses.txt")
 	fmt.Fprintf(&all, "\n%s\nThe web console's libraries\n\n%s", strings.Repeat("-", 78), console)
 	return all.Bytes(), err
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// The rig has no leader that frees keys. Package internal/app/member tests that part.
+// The rig has no leader that frees keys. Package cmd/internal/member tests that part.
 
 func (r *rig) recordHost(node string, a hostrecord.Address) {
 	a.Addr = "10.0.0.1"

@@ -110,7 +110,7 @@ Parts with ordinary grpc-go clients:
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&etcd, "etcd", "", "path of the etcd binary, built from internal/app/bench/etcdserver")
+	f.StringVar(&etcd, "etcd", "", "path of the etcd binary, built from cmd/internal/bench/etcdserver")
 	c.addTo(f)
 	f.StringSliceVar(&c.parts, "parts", []string{partPlain, partSecured, partMillion, partLists}, "groups of benchmarks to run, from the parts listed above")
 	f.DurationVar(&turn, "turn", 0, "duration of each load with grpc-go clients (default 5s)")

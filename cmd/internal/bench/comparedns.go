@@ -68,7 +68,7 @@ Each server runs alone on the first core. The load generator runs on the second.
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&coredns, "coredns", "", "path of the CoreDNS binary, built from internal/app/bench/corednsserver")
+	f.StringVar(&coredns, "coredns", "", "path of the CoreDNS binary, built from cmd/internal/bench/corednsserver")
 	c.addTo(f)
 	f.IntVar(&c.total, "total", 500000, "number of queries of each type per round")
 	f.StringVarP(&c.output, "write-out", "w", "simple", "output format: simple or markdown")

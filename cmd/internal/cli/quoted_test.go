@@ -123,6 +123,7 @@ func visitTexts(t *testing.T, visit func(place, text string)) {
 	t.Helper()
 	const root = "../../.."
 	skipped := []string{"bin", "dist", "node_modules", "test", "testdata", "testutil", "third_party", "kubelet-test"}
+	skipped = append(skipped, "fleet") // it is not shipped
 	textFile := regexp.MustCompile(`(/phrase|/locales)/.*\.json$|\.tsx?$|/deploy/.*\.(yaml|txt|tpl|env|service)$`)
 	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		switch {

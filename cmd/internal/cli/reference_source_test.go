@@ -37,7 +37,8 @@ func findMetrics(t *testing.T) map[string]metric {
 		if err != nil || path == root {
 			return err
 		}
-		if d.IsDir() && (d.Name()[0] == '.' || slices.Contains([]string{"bin", "deploy", "node_modules", "test", "testdata"}, d.Name())) {
+		skipped := []string{"bin", "deploy", "fleet", "node_modules", "test", "testdata"}
+		if d.IsDir() && (d.Name()[0] == '.' || slices.Contains(skipped, d.Name())) {
 			return filepath.SkipDir
 		}
 		if !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {

@@ -36,7 +36,8 @@ func TestBundleIsUpToDateAndWithinSizeBudget(t *testing.T) {
 		t.Fatalf("nothing was built: %v", err)
 	}
 	if embedded, err := dist.ReadDir("dist"); err != nil || len(embedded) != len(built) {
-		t.Fatalf("dist has %d files, want %d: run go generate ./internal/app/console (%v)", len(embedded), len(built), err)
+		t.Fatalf("dist has %d files, want %d: run go generate ./cmd/internal/console (%v)",
+			len(embedded), len(built), err)
 	}
 	total := 0
 	for _, f := range built {
@@ -46,7 +47,7 @@ func TestBundleIsUpToDateAndWithinSizeBudget(t *testing.T) {
 		}
 		q := httptest.NewRequest(http.MethodGet, Path+strings.TrimSuffix(f.Name(), "index.html"), nil)
 		if !bytes.Equal(serve(Auto, q).Body.Bytes(), want) {
-			t.Fatalf("dist/%s is out of date: run go generate ./internal/app/console", f.Name())
+			t.Fatalf("dist/%s is out of date: run go generate ./cmd/internal/console", f.Name())
 		}
 		q.Header.Set("Accept-Encoding", "br, gzip")
 		body := serve(Auto, q).Body

@@ -126,7 +126,7 @@ func TestTheConsoleTranslatesEverySentenceOfAMember(t *testing.T) {
 		"folder.en.json": "folder.zh-CN.json",
 	} {
 		chinese := read("../console/ui/src/locales/" + translations)
-		for kind, english := range read("../inspect/phrase/" + file) {
+		for kind, english := range read("../../../internal/diagnosis/phrase/" + file) {
 			if chinese[kind] == "" || !slices.Equal(arguments(english), arguments(chinese[kind])) {
 				t.Errorf("%s needs %q with the arguments of %q", translations, kind, english)
 			}

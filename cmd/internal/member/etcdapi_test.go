@@ -144,7 +144,7 @@ A lock or election whose name ends in a slash also
 		t.Fatal(err)
 	}
 	if string(has) != page.String() {
-		t.Errorf("docs/reference/etcd-api.md is out of date: run `go test ./internal/app/member -run APIIsTrue -write`")
+		t.Errorf("docs/reference/etcd-api.md is out of date: run `go test ./cmd/internal/member -run APIIsTrue -write`")
 	}
 }
 
@@ -153,7 +153,7 @@ A lock or election whose name ends in a slash also
 // of them from the doc.go file of those tests.
 func differences(t *testing.T) (differ map[string]string, general, uncompared []string) {
 	t.Helper()
-	doc, err := os.ReadFile("../../test/differential/doc.go")
+	doc, err := os.ReadFile("../../../internal/test/differential/doc.go")
 	if err != nil {
 		t.Fatal(err)
 	}

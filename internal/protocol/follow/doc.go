@@ -1,5 +1,5 @@
 // Package follow holds the types and the client of the gRPC method musterpb.Registry/Follow, over
-// which a catalog follows parts of the registry. Package internal/app/member/hub serves it.
+// which a catalog follows parts of the registry. Package internal/registry/hub serves it.
 //
 // The client subscribes to topics. A [Topic] is a set of records, each of which has a [Key]. The
 // member answers each subscription with one [Update] whose Mode is [Complete], [Unchanged] or

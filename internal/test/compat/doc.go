@@ -11,7 +11,7 @@
 //   - secure.tar.gz, since 0.4.0, contains the remaining files: those of a cluster made with --init,
 //     its hosts, runner, profile and exports, and those of a restored cluster and a joining member.
 //     Its keys protect nothing. The list secureSamples in internal/test/e2e names the files.
-//   - Each release's backup archive is in internal/app/cli/backup/testdata/archives.
+//   - Each release's backup archive is in cmd/internal/cli/backup/testdata/archives.
 //   - breaks.txt lists deliberate changes with their reasons. docs/operate/upgrade.md describes
 //     them for users.
 //

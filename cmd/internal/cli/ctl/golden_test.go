@@ -21,7 +21,7 @@ import (
 // A "ctl" block was recorded from etcdctl, and an "ours" block holds a deliberate difference. To
 // record again:
 //
-//	MUSTER_CTL_RECORD=/path/to/etcdctl go test ./internal/app/cli/ctl -run TestOutputMatchesEtcdctl -rewrite
+//	MUSTER_CTL_RECORD=/path/to/etcdctl go test ./cmd/internal/cli/ctl -run TestOutputMatchesEtcdctl -rewrite
 //
 // The first line of a block is the command, and the rest is its input. The option until=N stops the
 // command after N lines of output. Each "lease grant" defines $1, $2 and so on for later commands.

@@ -50,7 +50,8 @@ var differences = map[string]string{
 // The initial member list request, which nearly all commands send, is omitted. To record again,
 // with a fresh etcd:
 //
-//	MUSTER_CTLV2_RECORD="/usr/bin/etcdctl http://127.0.0.1:2379" go test ./internal/app/cli/ctlv2 -run TestRequestsAndOutputMatchEtcdctl
+//	MUSTER_CTLV2_RECORD="/usr/bin/etcdctl http://127.0.0.1:2379" \
+//		go test ./cmd/internal/cli/ctlv2 -run TestRequestsAndOutputMatchEtcdctl
 func TestRequestsAndOutputMatchEtcdctl(t *testing.T) {
 	golden, err := os.ReadFile(goldenFile)
 	if err != nil {

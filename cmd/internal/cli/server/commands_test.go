@@ -40,7 +40,8 @@ func TestPrintedServerCommandsNameTheDataDirectory(t *testing.T) {
 		return nil
 	}
 
-	for _, tree := range []string{"core", "internal/app", "internal/identity", "internal/client"} {
+	const trees = "core cmd/internal internal/identity internal/client internal/diagnosis internal/registry"
+	for tree := range strings.FieldsSeq(trees) {
 		if err := filepath.WalkDir(filepath.Join("../../../..", tree), check); err != nil {
 			t.Fatal(err)
 		}

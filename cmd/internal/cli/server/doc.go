@@ -1,5 +1,5 @@
 // Package server implements `muster server` and `muster import`. It configures core/server and the
-// optional components in internal/app/member. It also handles signals, exit codes, systemd
+// optional components in cmd/internal/member. It also handles signals, exit codes, systemd
 // notifications and runtime tuning.
 //
 // An invalid configuration ends the command with exit code 2 before it touches the data directory

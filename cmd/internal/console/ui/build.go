@@ -11,6 +11,8 @@ import (
 	"github.com/evanw/esbuild/pkg/api"
 )
 
+const banner = "// Code generated from cmd/internal/console/ui. DO NOT EDIT. Includes libraries: see licenses.txt."
+
 func main() {
 	if len(os.Args) != 2 {
 		fmt.Fprintln(os.Stderr, "usage: go run . DIR")
@@ -53,7 +55,7 @@ func bundle(out string, libraries []library) error {
 		},
 		Loader:            map[string]api.Loader{".html": api.LoaderCopy, ".svg": api.LoaderCopy},
 		Alias:             aliases(libraries),
-		Banner:            map[string]string{"js": "// Code generated from internal/app/console/ui. DO NOT EDIT. Includes libraries: see licenses.txt."},
+		Banner:            map[string]string{"js": banner},
 		Splitting:         true,
 		ChunkNames:        "chunk-[name]-[hash]",
 		Bundle:            true,

@@ -6,7 +6,7 @@ import { until } from './support/cluster.js'
 import { startApp } from './support/incident.js'
 import { setUp } from './support/tab.js'
 
-const cases = JSON.parse(readFileSync(new URL('../../../../registry/checkreason/testdata/cases.json', import.meta.url), 'utf8'))
+const cases = JSON.parse(readFileSync(new URL('../../../../../internal/registry/checkreason/testdata/cases.json', import.meta.url), 'utf8'))
 
 test("an HTTP check's body", async (t) => {
   const { cluster, tab } = await setUp(t)

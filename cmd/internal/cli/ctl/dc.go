@@ -48,7 +48,7 @@ func (g *globals) onDC(shape result, optional bool, fn func(context.Context, *sd
 		}
 		r, err := fn(ctx, client, dc)
 		if links, ok := r.(linksResult); ok {
-			r = v.listed(links, "No links that you may read. Start one with 'muster link DC --from ENDPOINTS'.")
+			r = v.listed(links, "No links that you may read. To start one, see 'muster link --help'.")
 		}
 		return r, err
 	})

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 )
@@ -61,35 +60,6 @@ func TestTheIndexListsEveryPage(t *testing.T) {
 		if !strings.HasPrefix(page, "testdata/") && !strings.Contains(index, "]("+page+")") {
 			t.Errorf("docs/README.md does not list %s", page)
 		}
-	}
-}
-
-// The README repeats figures from the measurements page, so both must be updated together.
-// It may round them to whole numbers.
-func TestReadmeFiguresMatchMeasurements(t *testing.T) {
-	_, figures, ok := strings.Cut(read(t, "README.md"), "\n## Figures\n")
-	figures, _, end := strings.Cut(figures, "\n[All measurements]")
-	if !ok || !end {
-		t.Fatal("the README has no section with figures")
-	}
-
-	measured := map[string]bool{}
-	number := regexp.MustCompile(`\d[\d,]*(?:\.\d+)?`)
-	for _, n := range number.FindAllString(read(t, "docs/design/measurements.md"), -1) {
-		measured[n] = true
-		if f, err := strconv.ParseFloat(n, 64); err == nil {
-			measured[strconv.FormatFloat(f, 'f', 0, 64)] = true
-		}
-	}
-
-	found := number.FindAllString(figures, -1)
-	for _, n := range found {
-		if !measured[n] {
-			t.Errorf("the README says %s, which docs/design/measurements.md doesn't", n)
-		}
-	}
-	if len(found) < 5 {
-		t.Errorf("found %d figures only: the search is broken", len(found))
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/config"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/sdk"
@@ -42,7 +43,7 @@ func TestPublishRepairsARejectedStoredValue(t *testing.T) {
 		r.wantWithdrawn(rate2, "too high")
 		r.wantApplied("[1 2 1] [1]")
 
-		must(r.publish(rate3))
+		must.Get(r.publish(rate3))
 		<-time.After(time.Second)
 		r.wantErr(r.readers[0].Err(), nil)
 		r.want("report", r.status().Readers[0].Error, "")
@@ -52,7 +53,7 @@ func TestPublishRepairsARejectedStoredValue(t *testing.T) {
 func TestDeletingTheKeyEndsItsOffer(t *testing.T) {
 	withRig(t, 1, func(r *rig) {
 		r.interrupt(1)
-		must(r.client.Delete(r.Context(), key))
+		must.Get(r.client.Delete(r.Context(), key))
 		<-time.After(time.Second)
 		r.wantErr(r.readers[0].Err(), config.ErrNoValue)
 		r.wantApplied("[1 2 1]")
@@ -72,7 +73,7 @@ func TestAReaderFollowsTheKeyUntilItIsGrantedAccess(t *testing.T) {
 		membertest.Grant(r.T, r.client, "app", authpb.Permission_READ, configrecord.Offers+"app/")
 		membertest.Grant(r.T, r.client, "app", authpb.Permission_READWRITE, configrecord.Reports+"app/")
 		<-time.After(11 * time.Second)
-		must(r.publish(rate3))
+		must.Get(r.publish(rate3))
 		r.wantApplied("[1 2 3]")
 	})
 }
@@ -90,7 +91,7 @@ func TestAnIdleReaderOnlyRenewsItsLease(t *testing.T) {
 
 func TestAReaderReplacesItsDeletedReport(t *testing.T) {
 	withRig(t, 1, func(r *rig) {
-		must(r.client.Delete(r.Context(), configrecord.Root, sdk.WithPrefix()))
+		must.Get(r.client.Delete(r.Context(), configrecord.Root, sdk.WithPrefix()))
 		<-time.After(time.Second)
 		r.want("readers", len(r.status().Readers), "1")
 	})
@@ -99,12 +100,12 @@ func TestAReaderReplacesItsDeletedReport(t *testing.T) {
 func TestAReaderStartsWithoutAQuorum(t *testing.T) {
 	cluster := mustertest.Start(t, 2)
 	c := cluster.Open(sdk.Config{Endpoints: cluster.Endpoints()[:1]})
-	must(c.Put(t.Context(), key, []byte(rate1)))
+	must.Get(c.Put(t.Context(), key, []byte(rate1)))
 	cluster.Kill(1)
 
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	v := must(config.Open(ctx, config.Config[limits]{Client: c, Key: key}))
+	v := must.Get(config.Open(ctx, config.Config[limits]{Client: c, Key: key}))
 	defer v.Close()
 	if got := v.Get().Rate; got != 1 {
 		t.Errorf("got rate %d, want 1", got)

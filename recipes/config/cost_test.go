@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/speed"
 	"github.com/musterhq/muster/recipes/config"
 	"github.com/musterhq/muster/sdk/mustertest"
@@ -29,20 +30,20 @@ func TestRolloutCost(t *testing.T) {
 	pad := func(value string) []byte { return fmt.Appendf(nil, "%*s", *costBytes, value) }
 	awaitAll := func(revision int64) (s rollout.Status) {
 		cluster.Eventually(t, time.Minute, 50*time.Millisecond, "all readers to report", func() bool {
-			s = must(rollout.Read(t.Context(), c, key))
+			s = must.Get(rollout.Read(t.Context(), c, key))
 			return len(s.Using(revision)) == n
 		})
 		return s
 	}
 
-	first := must(c.Put(t.Context(), key, pad(rate1))).Header.Revision
+	first := must.Get(c.Put(t.Context(), key, pad(rate1))).Header.Revision
 	for range n {
-		t.Cleanup(must(config.Open(t.Context(), config.Config[limits]{Client: members.Client(), Key: key})).Close)
+		t.Cleanup(must.Get(config.Open(t.Context(), config.Config[limits]{Client: members.Client(), Key: key})).Close)
 	}
 	before := awaitAll(first)
 
 	began := time.Now()
-	result := must(rollout.Publish(t.Context(), c, key, pad(rate2), rollout.Options{}))
+	result := must.Get(rollout.Publish(t.Context(), c, key, pad(rate2), rollout.Options{}))
 	took := time.Since(began)
 	after := awaitAll(result.Revision)
 

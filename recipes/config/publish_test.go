@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/sdk"
 )
@@ -21,14 +22,14 @@ import (
 func TestAGoodValueIsAppliedOnceAndInStages(t *testing.T) {
 	withRig(t, 8, func(r *rig) {
 		stages := r.stages()
-		result := must(r.publish(rate2))
+		result := must.Get(r.publish(rate2))
 		r.want("stages", *stages, "[0 1 3 5 7 8]")
 		r.wantApplied("[1 2]" + strings.Repeat(" [1 2]", 7))
 
 		<-time.After(time.Second)
 		s := r.status()
 		r.want("readers of the stored value", len(s.Using(result.Revision)), "8")
-		r.want("unchanged", must(r.publish(rate2)).Unchanged, "true")
+		r.want("unchanged", must.Get(r.publish(rate2)).Unchanged, "true")
 		r.want("writes for the same value", r.status().Revision-s.Revision, "0")
 	})
 }
@@ -63,7 +64,7 @@ func TestAValueAboveTheLimitReachesNoReader(t *testing.T) {
 		_, err := r.publish(largest + " ")
 		r.wantErr(err, rollout.ErrTooLarge)
 		r.want("writes", r.status().Revision-before, "0")
-		must(r.publish(largest))
+		must.Get(r.publish(largest))
 	})
 }
 
@@ -88,7 +89,7 @@ func TestAnInterruptedRolloutResumesOnlyWithItsValue(t *testing.T) {
 			r.wantErr(err, rollout.ErrBusy)
 		}
 
-		r.want("resumed", must(r.publish(rate2)).Resumed, "true")
+		r.want("resumed", must.Get(r.publish(rate2)).Resumed, "true")
 		r.wantApplied("[1 2] [1 2] [1 2]")
 	})
 }
@@ -103,7 +104,7 @@ func TestAnInterruptedWithdrawalEndsBeforeTheNextRollout(t *testing.T) {
 		r.wantErr(err, context.Canceled)
 		r.wantApplied("[1 2] [1 2] [1 2 1]")
 
-		must(r.publish(rate3))
+		must.Get(r.publish(rate3))
 		r.wantApplied("[1 2 1 3] [1 2 1 3] [1 2 1 3]")
 	})
 }
@@ -122,7 +123,7 @@ func TestARolloutWaitsForAReaderThatIsStillApplying(t *testing.T) {
 	withRig(t, 0, func(r *rig) {
 		r.open(r.client, slowRate2(3*time.Minute))
 		r.options.Progress = func(s rollout.Status) { r.want("abandoned", s.Abandoned(time.Now()), "false") }
-		must(r.publish(rate2))
+		must.Get(r.publish(rate2))
 		r.wantApplied("[1 2]")
 	})
 }
@@ -166,7 +167,7 @@ func TestADeadReaderThatWasNotAdmittedIsSkipped(t *testing.T) {
 		third := r.openRemote()
 		first(nil)
 		r.when(1, func() { third(nil) })
-		must(r.publish(rate2))
+		must.Get(r.publish(rate2))
 		r.wantApplied("[1] [1 2] [1]")
 	})
 }
@@ -180,7 +181,7 @@ func TestARolloutEndsAlthoughReadersKeepJoining(t *testing.T) {
 				r.open(r.client, nil)
 			}
 		}
-		r.want("readers that took part", must(r.publish(rate2)).Readers, "2")
+		r.want("readers that took part", must.Get(r.publish(rate2)).Readers, "2")
 		<-time.After(time.Second)
 		r.wantApplied("[1 2]" + strings.Repeat(" [1 2]", len(r.readers)-1))
 	})
@@ -208,15 +209,15 @@ func TestALossThatTheCommitCannotCompareIsReported(t *testing.T) {
 	withRig(t, 101, func(r *rig) {
 		r.options.Pause = 0
 		r.atCommit(recipetest.Before(r.readers[100].Close))
-		r.want("unconfirmed", len(must(r.publish(rate2)).Unconfirmed), "1")
+		r.want("unconfirmed", len(must.Get(r.publish(rate2)).Unconfirmed), "1")
 	})
 }
 
 func TestACommitWithoutAResponseIsLookedUp(t *testing.T) {
 	withRig(t, 1, func(r *rig) {
 		r.atCommit(recipetest.LoseRequest, recipetest.LoseResponse)
-		must(r.publish(rate2))
-		r.want("version", must(r.client.Get(r.Context(), key)).KVs[0].Version, "2")
+		must.Get(r.publish(rate2))
+		r.want("version", must.Get(r.client.Get(r.Context(), key)).KVs[0].Version, "2")
 	})
 }
 
@@ -245,14 +246,14 @@ func TestAFullStoreEndsTheRollout(t *testing.T) {
 func TestARolloutSurvivesARestartOfTheCluster(t *testing.T) {
 	withRig(t, 2, func(r *rig) {
 		r.when(1, func() { r.member.Restart(r.T) })
-		must(r.publish(rate2))
+		must.Get(r.publish(rate2))
 		r.wantApplied("[1 2] [1 2]")
 	})
 }
 
 // This test needs the real binary, because the responses of an in-memory member have no cluster ID.
 func TestARestoreThatKeepsRevisionsRevivesNoOffer(t *testing.T) {
-	m := cluster.NewServer(t, must(cluster.Build(t.TempDir())), cluster.Loopback, "m")
+	m := cluster.NewServer(t, must.Get(cluster.Build(t.TempDir())), cluster.Loopback, "m")
 	m.Start(t)
 	ctl := func(args ...string) {
 		cmd := exec.CommandContext(t.Context(), m.Program, append([]string{"ctl"}, args...)...)
@@ -265,7 +266,7 @@ func TestARestoreThatKeepsRevisionsRevivesNoOffer(t *testing.T) {
 		cluster.Eventually(t, time.Minute, 20*time.Millisecond, what, cond)
 	}
 
-	c := must(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{m.Client}}))
+	c := must.Get(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{m.Client}}))
 	t.Cleanup(func() { c.Close() })
 	r := &rig{T: t, client: c, publisher: c, applied: make(map[int][]int)}
 	r.put(rate1)
@@ -285,19 +286,19 @@ func TestARestoreThatKeepsRevisionsRevivesNoOffer(t *testing.T) {
 	await("the reader to return", func() bool { return r.readers[0].Get().Rate == 1 })
 	s := r.status()
 	r.want("same revision, and ignored", s.Stored.Equal(before.Stored) && s.Ignored != nil, "true")
-	r.want("resumed", must(r.publish(rate2)).Resumed, "false")
+	r.want("resumed", must.Get(r.publish(rate2)).Resumed, "false")
 }
 
 func TestACopyOfAWithdrawnOfferReachesNoReader(t *testing.T) {
 	withRig(t, 2, func(r *rig) {
 		r.interrupt(1)
-		record := must(r.client.Get(r.Context(), configrecord.OfferKey(key))).KVs[0]
-		must(rollout.Abort(r.Context(), r.client, key, r.options))
+		record := must.Get(r.client.Get(r.Context(), configrecord.OfferKey(key))).KVs[0]
+		must.Get(rollout.Abort(r.Context(), r.client, key, r.options))
 
-		must(r.client.Put(r.Context(), record.Key, record.Value))
+		must.Get(r.client.Put(r.Context(), record.Key, record.Value))
 		<-time.After(time.Second)
 		r.wantApplied("[1 2 1] [1]")
-		must(r.publish(rate3))
+		must.Get(r.publish(rate3))
 		r.wantApplied("[1 2 1 3] [1 3]")
 	})
 }
@@ -305,24 +306,24 @@ func TestACopyOfAWithdrawnOfferReachesNoReader(t *testing.T) {
 func TestAMalformedReportIsSilentUnlessItHasNoLease(t *testing.T) {
 	withRig(t, 1, func(r *rig) {
 		record := configrecord.ReportPrefix(key) + "x"
-		lease := must(r.client.Grant(r.Context(), time.Hour))
-		must(r.client.Put(r.Context(), record, []byte("{"), sdk.WithLease(lease.ID)))
+		lease := must.Get(r.client.Grant(r.Context(), time.Hour))
+		must.Get(r.client.Put(r.Context(), record, []byte("{"), sdk.WithLease(lease.ID)))
 		r.options.Timeout = 20 * time.Second
 		r.wantWithdrawn(rate2, "the malformed report")
 
-		must(r.client.Put(r.Context(), record, []byte("{")))
-		must(r.publish(rate2))
+		must.Get(r.client.Put(r.Context(), record, []byte("{")))
+		must.Get(r.publish(rate2))
 	})
 }
 
 func TestAMalformedOfferIsReplacedButANewerFormatIsNot(t *testing.T) {
 	withRig(t, 1, func(r *rig) {
-		must(r.client.Put(r.Context(), configrecord.OfferKey(key), []byte(`{"v":2,"value":1}`)))
+		must.Get(r.client.Put(r.Context(), configrecord.OfferKey(key), []byte(`{"v":2,"value":1}`)))
 		_, err := r.publish(rate2)
 		r.wantErr(err, rollout.ErrBusy)
 
-		must(r.client.Put(r.Context(), configrecord.OfferKey(key), []byte("{")))
-		must(r.publish(rate2))
+		must.Get(r.client.Put(r.Context(), configrecord.OfferKey(key), []byte("{")))
+		must.Get(r.publish(rate2))
 	})
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/config"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/sdk"
@@ -31,13 +32,6 @@ const (
 )
 
 type limits struct{ Rate int }
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
 
 // A rig is a member on a fake clock, whose key starts as rate1.
 type rig struct {
@@ -67,14 +61,14 @@ func withRig(t *testing.T, readers int, test func(*rig)) {
 }
 
 func (r *rig) put(value string) {
-	must(r.client.Put(r.Context(), key, []byte(value)))
+	must.Get(r.client.Put(r.Context(), key, []byte(value)))
 	<-time.After(time.Second)
 }
 
 // open adds a reader, named r0, r1 and so on.
 func (r *rig) open(c *sdk.Client, validate func(limits) error) {
 	i := len(r.readers)
-	v := must(config.Open(r.Context(), config.Config[limits]{
+	v := must.Get(config.Open(r.Context(), config.Config[limits]{
 		Client: c, Key: key, Program: fmt.Sprint("r", i), Validate: validate, Logger: slog.New(slog.DiscardHandler),
 		Apply: func(l limits) error {
 			r.mu.Lock()
@@ -93,13 +87,13 @@ func (r *rig) openRemote() (connect func(*membertest.Member)) {
 	const addr = "127.0.0.1:1" // only a name in the in-memory network
 	network := new(membertest.Network)
 	network.Set(addr, r.member)
-	c := must(sdk.Open(r.Context(), sdk.Config{Endpoints: []string{addr}, Dial: network.Dial}))
+	c := must.Get(sdk.Open(r.Context(), sdk.Config{Endpoints: []string{addr}, Dial: network.Dial}))
 	r.Cleanup(func() { c.Close() })
 	r.open(c, nil)
 	return func(m *membertest.Member) { network.Set(addr, m) }
 }
 
-func (r *rig) status() rollout.Status { return must(rollout.Read(r.Context(), r.client, key)) }
+func (r *rig) status() rollout.Status { return must.Get(rollout.Read(r.Context(), r.client, key)) }
 
 func (r *rig) publish(value string) (rollout.Result, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), 10*time.Minute)

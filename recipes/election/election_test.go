@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.uber.org/goleak"
 
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/sdk"
@@ -181,14 +182,8 @@ func observe(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 		}
 		return w.l
 	}
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	for ev, err := range election.NewObserver(c, "observe").Observe(t.Context()) {
-		must(err)
+		must.Do(t, err)
 		v := "none"
 		if ev.Leader != nil {
 			v = string(ev.Leader.Value)
@@ -198,9 +193,9 @@ func observe(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 		case 1:
 			a = lead("a")
 		case 2:
-			must(a.Proclaim(t.Context(), []byte("a2")))
+			must.Do(t, a.Proclaim(t.Context(), []byte("a2")))
 		case 3:
-			must(a.Resign(t.Context()))
+			must.Do(t, a.Resign(t.Context()))
 		case 4:
 			b = lead("b")
 		}
@@ -211,7 +206,7 @@ func observe(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	if want := []string{"none", "a", "a2", "none", "b"}; !slices.Equal(got, want) {
 		t.Errorf("observed %v; want %v", got, want)
 	}
-	must(b.Resign(t.Context()))
+	must.Do(t, b.Resign(t.Context()))
 }
 
 func observeCompacted(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -24,7 +25,7 @@ func TestConcurrentPublicationsShareWritesAndKeepTheirNumbers(t *testing.T) {
 	}
 	wg.Wait()
 
-	log := must(r.client.Get(r.ctx, "t/log/", sdk.WithPrefix())).KVs
+	log := must.Get(r.client.Get(r.ctx, "t/log/", sdk.WithPrefix())).KVs
 	equal(t, "messages", len(log), callers*each)
 	revisions := map[int64]bool{}
 	for i, kv := range log {
@@ -45,7 +46,7 @@ func TestALimitedNumberOfDedupIDsShareALease(t *testing.T) {
 	equal(t, "a duplicate's ID", r.want(200, "POST queues/q/items?dedup_id=0 a").ID, first.ID)
 
 	leases := map[int64]bool{}
-	for _, kv := range must(r.client.Get(r.ctx, "q/dedup/", sdk.WithPrefix())).KVs {
+	for _, kv := range must.Get(r.client.Get(r.ctx, "q/dedup/", sdk.WithPrefix())).KVs {
 		leases[kv.Lease] = true
 	}
 	equal(t, "leases", len(leases), 2)

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 type deadPage struct {
@@ -28,7 +30,7 @@ func (r rig) kill(value string) (id string) {
 
 func (r rig) deadPage(query string) (p deadPage) {
 	r.Helper()
-	response := must(r.send("GET queues/q/dead?"+query, "*/*"))
+	response := must.Get(r.send("GET queues/q/dead?"+query, "*/*"))
 	defer response.Body.Close()
 	if err := json.NewDecoder(response.Body).Decode(&p); err != nil || response.StatusCode != 200 {
 		r.Fatalf("%s: %s, %v", query, response.Status, err)

@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/httpapi"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/sdk"
@@ -33,7 +34,7 @@ type simulation struct {
 
 func simulate(t *testing.T, client *sdk.Client) simulation {
 	s := simulation{t, httpapi.New(t.Context(), httpapi.Config{Client: client}), http.NewServeMux()}
-	must(0, s.api.Mount(func(pattern string, h http.Handler) error { s.mux.Handle(pattern, h); return nil }))
+	must.Get(0, s.api.Mount(func(pattern string, h http.Handler) error { s.mux.Handle(pattern, h); return nil }))
 	return s
 }
 
@@ -59,7 +60,7 @@ func (r response) Write(p []byte) (int, error) {
 	c := chunk{code: r.Code}
 	c.kind, _, _ = strings.Cut(string(p), "\n")
 	if _, data, ok := strings.Cut(string(p), "{"); ok {
-		must(0, json.Unmarshal([]byte("{"+data), &c))
+		must.Get(0, json.Unmarshal([]byte("{"+data), &c))
 	}
 	r.chunks <- c
 	return len(p), nil
@@ -173,7 +174,7 @@ func TestHeartbeatsContinueThroughOutages(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var network membertest.Network
 			m := membertest.Open(t)
-			client := must(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"m:1"}, Dial: network.Dial}))
+			client := must.Get(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"m:1"}, Dial: network.Dial}))
 			t.Cleanup(func() { client.Close() })
 			direct, s := simulate(t, m.Client(t)), simulate(t, client)
 			direct.post("queues/q/items", "").outcome()
@@ -219,7 +220,7 @@ func TestASlowRenewalShortensTheSafeTime(t *testing.T) {
 		client, wire := recipetest.Wired(t, membertest.Open(t).Dial)
 		s := simulate(t, client)
 		var item answer
-		must(0, json.Unmarshal([]byte(s.post("queues/q/items", "").outcome().kind), &item))
+		must.Get(0, json.Unmarshal([]byte(s.post("queues/q/items", "").outcome().kind), &item))
 		slow := recipetest.Before(func() { <-time.After(2 * time.Second) })
 		for acquire, renew := range map[string]string{"locks/l": "locks/l", "queues/q/claim": "queues/q/items/" + item.ID} {
 			wire.At("LeaseKeepAlive", slow, slow)
@@ -242,7 +243,9 @@ func TestAHeartbeatNeverPromisesMoreThanTheLease(t *testing.T) {
 		}
 		defer wire.ClearFaults()
 		for c := held; c.kind != "event: ended"; c = <-r.chunks {
-			left := must(direct.TimeToLive(t.Context(), must(strconv.ParseInt(held.Lease, 16, 64)), false)).Remaining
+			left := must.Get(direct.TimeToLive(
+				t.Context(), must.Get(strconv.ParseInt(held.Lease, 16, 64)), false,
+			)).Remaining
 			if left <= max(held.safeFor(), 15*time.Second) { // earlier clients count half of the TTL
 				t.Errorf("got %q when the lease had %v left", c.kind, left)
 			}

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/recipes/topic"
@@ -21,7 +22,7 @@ import (
 
 func TestHTTPAndGoClientsExcludeEachOtherWithRisingTokens(t *testing.T) {
 	r := newRig(t)
-	session := must(sdk.NewSession(r.ctx, r.client))
+	session := must.Get(sdk.NewSession(r.ctx, r.client))
 	defer session.Close(r.ctx)
 	ways := []func() (token int64, release func()){
 		func() (int64, func()) {
@@ -33,7 +34,7 @@ func TestHTTPAndGoClientsExcludeEachOtherWithRisingTokens(t *testing.T) {
 			return s.next("acquired").Revision, func() { s.Close() }
 		},
 		func() (int64, func()) {
-			l := must(lock.NewMutex(session, "a/b").Lock(r.ctx))
+			l := must.Get(lock.NewMutex(session, "a/b").Lock(r.ctx))
 			return l.Token().Revision, func() { l.Unlock(r.ctx) }
 		},
 	}
@@ -78,14 +79,14 @@ func TestAnExpiredHolderCannotTouchItsSuccessor(t *testing.T) {
 func TestStreamReportsLostHoldAndShutdownKeepsLease(t *testing.T) {
 	r := newRig(t)
 	deleted, kept := r.stream("POST locks/deleted?ttl=4"), r.stream("POST locks/kept")
-	must(r.client.Delete(r.ctx, deleted.next("acquired").Key))
+	must.Get(r.client.Delete(r.ctx, deleted.next("acquired").Key))
 	deleted.next("ended")
 	key, waiter := kept.next("acquired").Key, r.later(503, "POST locks/kept")
 	r.awaitKeys("kept/", 2)
 	r.api.Close()
 	kept.next("ended")
 	<-waiter
-	left := must(r.client.Get(r.ctx, "kept/", sdk.WithPrefix()))
+	left := must.Get(r.client.Get(r.ctx, "kept/", sdk.WithPrefix()))
 	equal(t, "only the holder is left", left.Count == 1 && left.KVs[0].Key == key, true)
 }
 
@@ -154,7 +155,7 @@ func TestCompetingWorkersAckEachItemOnce(t *testing.T) {
 		workers.Go(func() {
 			for left.Load() > 0 && !t.Failed() {
 				// Use short waits, so that some of them time out while an item is being assigned.
-				got := must(r.send(fmt.Sprintf("POST queues/q/claim?max_attempts=0&wait=%dms", 1+i*i*10), ""))
+				got := must.Get(r.send(fmt.Sprintf("POST queues/q/claim?max_attempts=0&wait=%dms", 1+i*i*10), ""))
 				var a answer
 				json.NewDecoder(got.Body).Decode(&a)
 				if got.StatusCode != 200 {
@@ -186,7 +187,7 @@ func TestASubscriptionResumesInsideABatchAndReportsGaps(t *testing.T) {
 	r.want(200, "POST topics/t old")
 	s := r.stream("GET topics/t")
 	began := s.next("subscribed").eventID
-	must(topic.New(r.client, "t").Publish(r.ctx, []byte("a\nb"), []byte("c")))
+	must.Get(topic.New(r.client, "t").Publish(r.ctx, []byte("a\nb"), []byte("c")))
 	first := s.next("message")
 	resume := func(from string) stream {
 		s := r.stream("GET topics/t?from=" + from)
@@ -197,8 +198,8 @@ func TestASubscriptionResumesInsideABatchAndReportsGaps(t *testing.T) {
 		equal(t, "the message after "+from, resume(from).next("message").Value, want)
 	}
 	equal(t, "the number", r.want(200, "POST topics/t?max_count=1 last").Seq, 4)
-	now := must(r.client.Put(r.ctx, "other", nil)).Header.Revision
-	must(pb.NewKVClient(r.client.Conn()).Compact(r.ctx, &pb.CompactionRequest{Revision: now, Physical: true}))
+	now := must.Get(r.client.Put(r.ctx, "other", nil)).Header.Revision
+	must.Get(pb.NewKVClient(r.client.Conn()).Compact(r.ctx, &pb.CompactionRequest{Revision: now, Physical: true}))
 	s = resume(first.eventID)
 	equal(t, "missed", s.next("gap").Missed, 1)
 	equal(t, "after the gap", s.next("message").Value, "last")
@@ -207,14 +208,14 @@ func TestASubscriptionResumesInsideABatchAndReportsGaps(t *testing.T) {
 func TestLongRequestsFollowTheCallersPermissions(t *testing.T) {
 	r := newRig(t)
 	users := pb.NewAuthClient(r.client.Conn())
-	must(users.RoleAdd(r.ctx, &pb.AuthRoleAddRequest{Name: "app"}))
+	must.Get(users.RoleAdd(r.ctx, &pb.AuthRoleAddRequest{Name: "app"}))
 	perm := &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte("app"), RangeEnd: []byte("apq")}
-	must(users.RoleGrantPermission(r.ctx, &pb.AuthRoleGrantPermissionRequest{Name: "app", Perm: perm}))
+	must.Get(users.RoleGrantPermission(r.ctx, &pb.AuthRoleGrantPermissionRequest{Name: "app", Perm: perm}))
 	for name, role := range map[string]string{"root": "root", "alice": "app", "bob": "app"} {
-		must(users.UserAdd(r.ctx, &pb.AuthUserAddRequest{Name: name, Password: "secret"}))
-		must(users.UserGrantRole(r.ctx, &pb.AuthUserGrantRoleRequest{User: name, Role: role}))
+		must.Get(users.UserAdd(r.ctx, &pb.AuthUserAddRequest{Name: name, Password: "secret"}))
+		must.Get(users.UserGrantRole(r.ctx, &pb.AuthUserGrantRoleRequest{User: name, Role: role}))
 	}
-	must(users.AuthEnable(r.ctx, &pb.AuthEnableRequest{}))
+	must.Get(users.AuthEnable(r.ctx, &pb.AuthEnableRequest{}))
 	alice, bob := r, r
 	alice.user, bob.user = "alice", "bob"
 	held, waiter := alice.want(200, "POST locks/app"), alice.later(200, "POST locks/app")
@@ -224,7 +225,7 @@ func TestLongRequestsFollowTheCallersPermissions(t *testing.T) {
 	subscription.next("subscribed")
 	r.awaitKeys("app/", 2)
 
-	must(users.UserRevokeRole(r.ctx, &pb.AuthUserRevokeRoleRequest{Name: "bob", Role: "app"}))
+	must.Get(users.UserRevokeRole(r.ctx, &pb.AuthUserRevokeRoleRequest{Name: "bob", Role: "app"}))
 	alice.want(200, "POST topics/appt secret")
 	subscription.next("ended")
 	for _, request := range []string{
@@ -240,7 +241,7 @@ func TestLongRequestsFollowTheCallersPermissions(t *testing.T) {
 
 	connected := alice.stream("POST locks/app2?ttl=4")
 	connected.next("acquired")
-	must(users.UserChangePassword(r.ctx, &pb.AuthUserChangePasswordRequest{Name: "alice", Password: "new"}))
+	must.Get(users.UserChangePassword(r.ctx, &pb.AuthUserChangePasswordRequest{Name: "alice", Password: "new"}))
 	equal(t, "after a new password", strings.HasPrefix(connected.next("ended").Error, "not authenticated"), true)
 }
 
@@ -261,6 +262,6 @@ func TestBadRequestsAreRefusedAndLeaveNothing(t *testing.T) {
 			r.want(code, request)
 		}
 	}
-	equal(t, "keys", must(r.client.Get(r.ctx, "", sdk.WithPrefix())).Count, 0)
-	equal(t, "leases", len(must(r.client.Leases(r.ctx))), 0)
+	equal(t, "keys", must.Get(r.client.Get(r.ctx, "", sdk.WithPrefix())).Count, 0)
+	equal(t, "leases", len(must.Get(r.client.Leases(r.ctx))), 0)
 }

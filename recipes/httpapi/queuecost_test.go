@@ -5,12 +5,14 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestAReadyItemCostsFiveLogEntries(t *testing.T) {
 	r := newRig(t)
 	index := func() uint64 {
-		return must(pb.NewMaintenanceClient(r.client.Conn()).Status(r.ctx, &pb.StatusRequest{})).GetRaftIndex()
+		return must.Get(pb.NewMaintenanceClient(r.client.Conn()).Status(r.ctx, &pb.StatusRequest{})).GetRaftIndex()
 	}
 	// The member writes a few entries of its own, which the division discards.
 	const items = 20

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -35,7 +36,7 @@ func TestItemsWhoseWorkerDiesAgainReturnApart(t *testing.T) {
 	const items = 16
 	for name, claim := range map[string]func(rig) (die func()){
 		"lost lease": func(r rig) func() {
-			lease := must(strconv.ParseInt(r.want(200, "POST queues/q/claim?wait=0").Lease, 16, 64))
+			lease := must.Get(strconv.ParseInt(r.want(200, "POST queues/q/claim?wait=0").Lease, 16, 64))
 			return func() { equal(r.T, "the revocation's error", r.client.Revoke(r.ctx, lease), nil) }
 		},
 		"closed stream": func(r rig) func() {
@@ -64,7 +65,7 @@ func TestItemsWhoseWorkerDiesAgainReturnApart(t *testing.T) {
 			}
 
 			delays := map[time.Duration]bool{}
-			for _, marker := range must(r.client.Get(r.ctx, "q/marks/time/", sdk.WithPrefix())).KVs {
+			for _, marker := range must.Get(r.client.Get(r.ctx, "q/marks/time/", sdk.WithPrefix())).KVs {
 				if lease, err := r.client.TimeToLive(r.ctx, marker.Lease, false); err == nil {
 					delays[lease.Granted] = true
 				}

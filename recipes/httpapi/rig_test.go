@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/httpapi"
 	"github.com/musterhq/muster/sdk"
 )
@@ -26,13 +27,6 @@ type rig struct {
 	api       *httpapi.API
 }
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 func newRig(t *testing.T) rig {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -41,18 +35,20 @@ func newRig(t *testing.T) rig {
 	cfg.DataDir, cfg.UnsafeNoFsync, cfg.BcryptCost, cfg.Logger = t.TempDir(), true, 4, slog.New(slog.DiscardHandler)
 	cfg.ListenClientURLs, cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}, []string{"http://127.0.0.1:0"}
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
-		client := must(sdk.Open(ctx, sdk.Config{Endpoints: []string{"in-process:0"}, Dial: local.Dial(access.Part{Name: "recipes"})}))
+		client := must.Get(sdk.Open(ctx, sdk.Config{
+			Endpoints: []string{"in-process:0"}, Dial: local.Dial(access.Part{Name: "recipes"}),
+		}))
 		defer client.Close()
 		api := httpapi.New(ctx, httpapi.Config{Client: client, Lasting: local.Lasting})
 		defer api.Close()
-		mounted <- must(api, api.Mount(local.Handle))
+		mounted <- must.Get(api, api.Mount(local.Handle))
 		local.Serving()
 		<-ctx.Done()
 		return nil
 	})
-	s := must(server.Open(ctx, cfg))
+	s := must.Get(server.Open(ctx, cfg))
 	<-s.Ready()
-	client := must(sdk.Open(ctx, sdk.Config{Endpoints: s.ClientURLs(), Username: "root", Password: "secret"}))
+	client := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: s.ClientURLs(), Username: "root", Password: "secret"}))
 	t.Cleanup(func() { client.Close(); s.Close(context.WithoutCancel(ctx)) })
 	return rig{T: t, ctx: ctx, url: s.ClientURLs()[0], client: client, api: <-mounted}
 }
@@ -70,7 +66,7 @@ type answer struct {
 // send sends a request given as "METHOD PATH BODY", where PATH is relative to /v1/.
 func (r rig) send(request, accept string) (*http.Response, error) {
 	part := append(strings.SplitN(request, " ", 3), "")
-	q := must(http.NewRequestWithContext(r.ctx, part[0], r.url+"/v1/"+part[1], strings.NewReader(part[2])))
+	q := must.Get(http.NewRequestWithContext(r.ctx, part[0], r.url+"/v1/"+part[1], strings.NewReader(part[2])))
 	q.Header.Set("Accept", accept)
 	if r.user != "" {
 		q.SetBasicAuth(r.user, "secret")
@@ -80,8 +76,8 @@ func (r rig) send(request, accept string) (*http.Response, error) {
 
 func (r rig) want(code int, request string) (a answer) {
 	r.Helper()
-	got := must(r.send(request, "*/*"))
-	body := must(io.ReadAll(got.Body))
+	got := must.Get(r.send(request, "*/*"))
+	body := must.Get(io.ReadAll(got.Body))
 	if err := json.Unmarshal(body, &a); got.StatusCode != code || code != http.StatusNoContent && err != nil {
 		r.Errorf("%.100s: got %s %.300s, want %d", request, got.Status, body, code)
 	}
@@ -96,7 +92,7 @@ func (r rig) later(code int, request string) <-chan answer {
 }
 
 func (r rig) awaitKeys(prefix string, n int64) {
-	for must(r.client.Get(r.ctx, prefix, sdk.WithPrefix())).Count != n {
+	for must.Get(r.client.Get(r.ctx, prefix, sdk.WithPrefix())).Count != n {
 		<-time.After(5 * time.Millisecond)
 	}
 }
@@ -108,7 +104,7 @@ type stream struct {
 }
 
 func (r rig) stream(request string) stream {
-	body := must(r.send(request, "text/event-stream")).Body
+	body := must.Get(r.send(request, "text/event-stream")).Body
 	return stream{r.T, body, bufio.NewScanner(body)}
 }
 

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
 )
@@ -16,9 +17,9 @@ import (
 // resume subscribes as a browser does when it reconnects: with the original URL and Last-Event-ID.
 func (r rig) resume(path, lastEventID string) stream {
 	r.Helper()
-	q := must(http.NewRequestWithContext(r.ctx, http.MethodGet, r.url+"/v1/"+path, nil))
+	q := must.Get(http.NewRequestWithContext(r.ctx, http.MethodGet, r.url+"/v1/"+path, nil))
 	q.Header.Set("Last-Event-ID", lastEventID)
-	body := must(http.DefaultClient.Do(q)).Body
+	body := must.Get(http.DefaultClient.Do(q)).Body
 	s := stream{r.T, body, bufio.NewScanner(body)}
 	s.next("subscribed")
 	return s
@@ -33,7 +34,7 @@ func TestLastEventIDOverridesFromAndNamesItsHistory(t *testing.T) {
 	id := s.next("message").eventID
 	equal(t, "after the ID", r.resume("topics/t?from=oldest", id).next("message").Value, "b")
 
-	must(r.client.Get(r.ctx, "any")) // the client learns the history ID from a response
+	must.Get(r.client.Get(r.ctx, "any")) // the client learns the history ID from a response
 	position, history, _ := strings.Cut(id, ".")
 	equal(t, "the ID's history", history, r.client.History())
 	equal(t, "after an ID of an earlier release", r.resume("topics/t", position).next("message").Value, "b")
@@ -59,14 +60,14 @@ func (r rig) subscribe(path string) stream {
 func TestACursorIsSharedWithGo(t *testing.T) {
 	r := newRig(t)
 	news := topic.New(r.client, "t")
-	must(news.Publish(r.ctx, []byte("a"), []byte("b"), []byte("c")))
+	must.Get(news.Publish(r.ctx, []byte("a"), []byte("b"), []byte("c")))
 
 	const path = "topics/t?cursor=team%2Fa"
 	first := r.subscribe(path).next("message")
 	equal(t, "before the save", r.subscribe(path).next("message").Value, "a")
 	r.want(204, "PUT topics/t/cursors/team%2Fa?id="+first.eventID)
 	for m, err := range news.Subscribe(r.ctx, topic.FromCursor("team/a")) {
-		equal(t, "in Go", string(must(m, err).Value), "b")
+		equal(t, "in Go", string(must.Get(m, err).Value), "b")
 		equal(t, "saving in Go", news.Save(r.ctx, "team/a", m), nil)
 		break
 	}
@@ -96,7 +97,7 @@ func TestASubscriptionCreatesItsCursor(t *testing.T) {
 	r.want(200, "POST topics/t a")
 	r.want(200, "POST topics/t?max_count=1 b")
 	r.subscribe("topics/t?cursor=late")
-	equal(t, "compacting", r.client.Compact(r.ctx, must(r.client.Put(r.ctx, "x", nil)).Header.Revision), nil)
+	equal(t, "compacting", r.client.Compact(r.ctx, must.Get(r.client.Put(r.ctx, "x", nil)).Header.Revision), nil)
 	equal(t, "missed by the early cursor", r.subscribe("topics/t?cursor=early").next("gap").Missed, 1)
 	equal(t, "first for the late cursor", r.subscribe("topics/t?cursor=late").next("message").Value, "b")
 }
@@ -104,15 +105,15 @@ func TestASubscriptionCreatesItsCursor(t *testing.T) {
 func TestHeadAndForeignPagesCreateNoCursor(t *testing.T) {
 	r := newRig(t)
 	r.want(200, "POST topics/t a")
-	must(http.Head(r.url + "/v1/topics/t?cursor=head")).Body.Close()
+	must.Get(http.Head(r.url + "/v1/topics/t?cursor=head")).Body.Close()
 
-	q := must(http.NewRequestWithContext(r.ctx, http.MethodGet, r.url+"/v1/topics/t?cursor=page", nil))
+	q := must.Get(http.NewRequestWithContext(r.ctx, http.MethodGet, r.url+"/v1/topics/t?cursor=page", nil))
 	q.Header.Set("Sec-Fetch-Site", "cross-site")
-	body := must(http.DefaultClient.Do(q)).Body
+	body := must.Get(http.DefaultClient.Do(q)).Body
 	s := stream{r.T, body, bufio.NewScanner(body)}
 	s.next("subscribed")
 	equal(t, "the first message", s.next("message").Value, "a")
-	equal(t, "cursors", must(r.client.Get(r.ctx, "t/cursors/", sdk.WithPrefix())).Count, 0)
+	equal(t, "cursors", must.Get(r.client.Get(r.ctx, "t/cursors/", sdk.WithPrefix())).Count, 0)
 }
 
 func TestInvalidCursorsAreRefused(t *testing.T) {
@@ -127,7 +128,7 @@ func TestInvalidCursorsAreRefused(t *testing.T) {
 	r.want(409, "PUT topics/t/cursors/c?id=999-1")
 
 	for _, value := range []string{"1 999", "nonsense"} {
-		must(r.client.Put(r.ctx, "t/cursors/c", []byte(value)))
+		must.Get(r.client.Put(r.ctx, "t/cursors/c", []byte(value)))
 		equal(t, "the status for "+value, r.subscribe("topics/t?cursor=c").next("ended").Status, 409)
 	}
 }
@@ -136,20 +137,20 @@ func TestASubscriberNeedsToWriteOnlyItsCursor(t *testing.T) {
 	r := newRig(t)
 	r.want(200, "POST topics/t a")
 	users := pb.NewAuthClient(r.client.Conn())
-	must(users.RoleAdd(r.ctx, &pb.AuthRoleAddRequest{Name: "reader"}))
+	must.Get(users.RoleAdd(r.ctx, &pb.AuthRoleAddRequest{Name: "reader"}))
 	for _, perm := range []*authpb.Permission{
 		{PermType: authpb.Permission_READ, Key: []byte("t/log/"), RangeEnd: []byte("t/log0")},
 		{PermType: authpb.Permission_READ, Key: []byte("t/tail")},
 		{PermType: authpb.Permission_READ, Key: []byte("t/cursors/visible")},
 		{PermType: authpb.Permission_READWRITE, Key: []byte("t/cursors/own")},
 	} {
-		must(users.RoleGrantPermission(r.ctx, &pb.AuthRoleGrantPermissionRequest{Name: "reader", Perm: perm}))
+		must.Get(users.RoleGrantPermission(r.ctx, &pb.AuthRoleGrantPermissionRequest{Name: "reader", Perm: perm}))
 	}
 	for name, role := range map[string]string{"root": "root", "alice": "reader"} {
-		must(users.UserAdd(r.ctx, &pb.AuthUserAddRequest{Name: name, Password: "secret"}))
-		must(users.UserGrantRole(r.ctx, &pb.AuthUserGrantRoleRequest{User: name, Role: role}))
+		must.Get(users.UserAdd(r.ctx, &pb.AuthUserAddRequest{Name: name, Password: "secret"}))
+		must.Get(users.UserGrantRole(r.ctx, &pb.AuthUserGrantRoleRequest{User: name, Role: role}))
 	}
-	must(users.AuthEnable(r.ctx, &pb.AuthEnableRequest{}))
+	must.Get(users.AuthEnable(r.ctx, &pb.AuthEnableRequest{}))
 
 	alice := r
 	alice.user = "alice"

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -17,17 +18,21 @@ func TestAWaiterUsesAShortLeaseAndReleasesLeaveNoLease(t *testing.T) {
 		request := "POST " + c.path + "?ttl=1h" + c.options
 		first, waiter := r.want(200, request), r.later(200, request)
 		lastTTL := func() time.Duration {
-			last := must(r.client.Get(r.ctx, "a/", sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Descending))).KVs[0]
-			return must(r.client.TimeToLive(r.ctx, last.Lease, false)).Granted
+			last := must.Get(r.client.Get(
+				r.ctx, "a/", sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Descending),
+			)).KVs[0]
+			return must.Get(r.client.TimeToLive(r.ctx, last.Lease, false)).Granted
 		}
 		for lastTTL() != waitqueue.ParkTTL {
 			<-time.After(5 * time.Millisecond)
 		}
 		r.want(204, "DELETE "+c.path+"?lease="+first.Lease)
 		second := <-waiter
-		equal(t, "the holder's lease", strconv.FormatInt(must(r.client.Get(r.ctx, second.Key)).KVs[0].Lease, 16), second.Lease)
+		equal(t, "the holder's lease", strconv.FormatInt(
+			must.Get(r.client.Get(r.ctx, second.Key)).KVs[0].Lease, 16,
+		), second.Lease)
 		r.want(204, "DELETE "+c.path+"?lease="+second.Lease)
-		for len(must(r.client.Leases(r.ctx))) > 0 {
+		for len(must.Get(r.client.Leases(r.ctx))) > 0 {
 			<-time.After(5 * time.Millisecond)
 		}
 	}
@@ -35,8 +40,8 @@ func TestAWaiterUsesAShortLeaseAndReleasesLeaveNoLease(t *testing.T) {
 
 func TestAnUnrelatedKeyIsNamed(t *testing.T) {
 	r := newRig(t)
-	must(r.client.Put(r.ctx, "plain/last-run", nil))
-	must(r.client.Put(r.ctx, "leased/last-run", nil, sdk.WithLease(must(r.client.Grant(r.ctx, time.Hour)).ID)))
+	must.Get(r.client.Put(r.ctx, "plain/last-run", nil))
+	must.Get(r.client.Put(r.ctx, "leased/last-run", nil, sdk.WithLease(must.Get(r.client.Grant(r.ctx, time.Hour)).ID)))
 	for _, request := range []string{"plain", "plain?wait=0", "leased?wait=0", "leased?wait=50ms"} {
 		if got := r.want(409, "POST locks/"+request).Error; !strings.Contains(got, "/last-run") {
 			t.Errorf("%s: %q does not name the key", request, got)
@@ -52,7 +57,7 @@ func TestExcessWaitersQueueInMemory(t *testing.T) {
 	for range crowd {
 		waiters.Go(func() { r.want(204, "DELETE locks/a?lease="+r.want(200, "POST locks/a?ttl=1h").Lease) })
 	}
-	keys := func() int64 { return must(r.client.Get(r.ctx, "a/", sdk.WithPrefix(), sdk.WithCountOnly())).Count }
+	keys := func() int64 { return must.Get(r.client.Get(r.ctx, "a/", sdk.WithPrefix(), sdk.WithCountOnly())).Count }
 	for keys() <= inStore {
 		<-time.After(5 * time.Millisecond)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 )
 
@@ -28,13 +29,15 @@ func TestLostGrantDoesNotAffectOtherQueues(t *testing.T) {
 			waiter := func(prefix string) waitqueue.Config {
 				return waitqueue.Config{Session: longSession(t, app), Prefix: prefix, Park: !marked, Shared: marked, Borrowed: marked}
 			}
-			holder := must(waitqueue.Enter(ctx, waitqueue.Config{Session: longSession(t, root), Prefix: "job/"}))(t)
-			must(waitqueue.Enter(ctx, waitqueue.Config{Session: longSession(t, root), Prefix: "lost/"}))(t)
+			holder := must.Have(waitqueue.Enter(ctx, waitqueue.Config{
+				Session: longSession(t, root), Prefix: "job/",
+			}))(t)
+			must.Have(waitqueue.Enter(ctx, waitqueue.Config{Session: longSession(t, root), Prefix: "lost/"}))(t)
 			denied, early := enterLater(ctx, waiter("lost/")), enterLater(ctx, waiter("job/"))
 			// time the next steps to fall between two renewals of the short lease.
 			<-time.After(time.Second / 4)
 			revoke := &pb.AuthRoleRevokePermissionRequest{Role: "app", Key: []byte("lost/"), RangeEnd: []byte("lost0")}
-			must(pb.NewAuthClient(root.Conn()).RoleRevokePermission(ctx, revoke))(t)
+			must.Have(pb.NewAuthClient(root.Conn()).RoleRevokePermission(ctx, revoke))(t)
 			waiting, leave := context.WithCancel(ctx)
 			late := enterLater(waiting, waiter("job/"))
 			<-time.After(expiry)

@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/barrier"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/group"
@@ -68,7 +69,7 @@ func forEachRecipe(t *testing.T, test func(*testing.T, *membertest.Member, recip
 
 func countKeys(t *testing.T, c *sdk.Client, prefix string) int64 {
 	t.Helper()
-	return must(c.Get(t.Context(), prefix, sdk.WithPrefix()))(t).Count
+	return must.Have(c.Get(t.Context(), prefix, sdk.WithPrefix()))(t).Count
 }
 
 func TestKeyDeletionEndsHolderContext(t *testing.T) {
@@ -76,9 +77,9 @@ func TestKeyDeletionEndsHolderContext(t *testing.T) {
 		c := m.Client(t)
 		s := recipetest.Session(t, c)
 		for _, after := range []time.Duration{0, time.Second} { // before and after the watch starts
-			h := must(r.acquire(t.Context(), s))(t)
+			h := must.Have(r.acquire(t.Context(), s))(t)
 			<-time.After(after)
-			must(c.Delete(t.Context(), h.Key()))(t)
+			must.Have(c.Delete(t.Context(), h.Key()))(t)
 			<-time.After(time.Second)
 			if cause := context.Cause(h.Context()); !errors.Is(cause, r.lost) {
 				t.Errorf("the context's cause is %v; want %v", cause, r.lost)
@@ -90,7 +91,7 @@ func TestKeyDeletionEndsHolderContext(t *testing.T) {
 func TestAWaiterNamesAnUnrelatedKey(t *testing.T) {
 	forEachRecipe(t, func(t *testing.T, m *membertest.Member, r recipe) {
 		c := m.Client(t)
-		must(c.Put(t.Context(), "job/last-run", []byte("1")))(t)
+		must.Have(c.Put(t.Context(), "job/last-run", []byte("1")))(t)
 		_, err := r.acquire(t.Context(), recipetest.Session(t, c))
 		if named := err != nil && strings.Contains(err.Error(), "job/last-run"); named != r.waits {
 			t.Errorf("got %v; want the key to be named: %v", err, r.waits)
@@ -108,11 +109,13 @@ func TestAGrantOnTheRecipesOwnKeysIsEnough(t *testing.T) {
 		membertest.Grant(t, root, "app", authpb.Permission_READWRITE, "job/")
 		if r.usesName {
 			perm := &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte("job")}
-			must(pb.NewAuthClient(root.Conn()).RoleGrantPermission(t.Context(), &pb.AuthRoleGrantPermissionRequest{Name: "app", Perm: perm}))(t)
+			must.Have(pb.NewAuthClient(root.Conn()).RoleGrantPermission(
+				t.Context(), &pb.AuthRoleGrantPermissionRequest{Name: "app", Perm: perm},
+			))(t)
 		}
-		first := must(r.acquire(t.Context(), s))(t)
+		first := must.Have(r.acquire(t.Context(), s))(t)
 		time.AfterFunc(time.Second, func() { _, _ = root.Delete(t.Context(), first.Key()) })
-		must(r.acquire(t.Context(), s))(t)
+		must.Have(r.acquire(t.Context(), s))(t)
 	})
 }
 
@@ -120,7 +123,7 @@ func TestBlockingCallsWaitThroughAnOutage(t *testing.T) {
 	forEachRecipe(t, func(t *testing.T, m *membertest.Member, r recipe) {
 		var network membertest.Network
 		network.Set("m:1", m)
-		c := must(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"m:1"}, Dial: network.Dial}))(t)
+		c := must.Have(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"m:1"}, Dial: network.Dial}))(t)
 		t.Cleanup(func() { c.Close() })
 		s := recipetest.Session(t, c, sdk.WithTTL(time.Minute))
 		network.Set("m:1", nil)
@@ -175,7 +178,7 @@ func TestAnAbandonedCallDoesNotDeleteTheKeyOfItsRetry(t *testing.T) {
 		defer cancel()
 		go func() { _, _ = waitqueue.Enter(ctx, cfg) }()
 		<-time.After(2 * time.Second)
-		retry := must(waitqueue.Enter(t.Context(), cfg))(t)
+		retry := must.Have(waitqueue.Enter(t.Context(), cfg))(t)
 		<-time.After(5 * time.Second)
 		if err := retry.Verify(t.Context()); err != nil {
 			t.Error(err)
@@ -188,11 +191,11 @@ func TestAParkedWaiterDiesWithItsServerOrGetsItsLeaseBack(t *testing.T) {
 		m := membertest.Open(t)
 		c, dying := m.Client(t), m.Client(t)
 		config := func(c *sdk.Client) waitqueue.Config {
-			s := must(sdk.NewSession(t.Context(), c, sdk.WithTTL(time.Hour)))(t)
+			s := must.Have(sdk.NewSession(t.Context(), c, sdk.WithTTL(time.Hour)))(t)
 			t.Cleanup(s.Orphan)
 			return waitqueue.Config{Session: s, Prefix: "job/"}
 		}
-		first, dead, living := must(waitqueue.Enter(t.Context(), config(c)))(t), config(dying), config(c)
+		first, dead, living := must.Have(waitqueue.Enter(t.Context(), config(c)))(t), config(dying), config(c)
 		served := make(chan error, 2)
 		for _, cfg := range []waitqueue.Config{dead, living} {
 			go func() { _, err := waitqueue.Enter(waitqueue.WithParking(t.Context()), cfg); served <- err }()
@@ -205,10 +208,11 @@ func TestAParkedWaiterDiesWithItsServerOrGetsItsLeaseBack(t *testing.T) {
 			t.Fatalf("got %v after %v", err, time.Since(begun))
 		}
 		<-time.After(time.Second)
-		if kv, _ := must(c.Get(t.Context(), "job/", sdk.WithPrefix()))(t).First(); kv.Lease != living.Session.Lease() {
+		kv, _ := must.Have(c.Get(t.Context(), "job/", sdk.WithPrefix()))(t).First()
+		if kv.Lease != living.Session.Lease() {
 			t.Errorf("the holder's key is %+v; want it on the session's lease", kv)
 		}
-		if leases := must(c.Leases(t.Context()))(t); len(leases) != 3 {
+		if leases := must.Have(c.Leases(t.Context()))(t); len(leases) != 3 {
 			t.Errorf("got the leases %x; want only the three session leases", leases)
 		}
 	})
@@ -219,7 +223,7 @@ func TestAnUncontendedLockTakesTwoCalls(t *testing.T) {
 		c, wire := recipetest.Wired(t, membertest.Open(t).Dial)
 		m := lock.NewMutex(recipetest.Session(t, c, sdk.WithTTL(time.Hour)), "job")
 		wire.Count("")
-		if err := must(m.Lock(t.Context()))(t).Unlock(t.Context()); err != nil {
+		if err := must.Have(m.Lock(t.Context()))(t).Unlock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		<-time.After(time.Second)
@@ -234,23 +238,23 @@ func TestNestedSemaphoreFailsOnlyUnsatisfiableRequests(t *testing.T) {
 		defer synctest.Wait() // wait until the short lease is revoked
 		c := membertest.Open(t).Client(t)
 		db := semaphore.New(recipetest.Session(t, c), "db", 3)
-		held := must(db.Acquire(t.Context(), 2))(t)
-		must(c.Put(t.Context(), "db/eu", []byte("2")))(t)
+		held := must.Have(db.Acquire(t.Context(), 2))(t)
+		must.Have(c.Put(t.Context(), "db/eu", []byte("2")))(t)
 		if _, err := db.Acquire(t.Context(), 2); !errors.Is(err, waitqueue.ErrUnrelated) {
 			t.Errorf("got %v; want ErrUnrelated", err)
 		}
 		time.AfterFunc(time.Second, func() { _ = held.Release(t.Context()) })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		must(db.Acquire(ctx, 1))(t)
+		must.Have(db.Acquire(ctx, 1))(t)
 	})
 }
 
 func TestUnrelatedKeyDoesNotBlockBarrierLeave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := membertest.Open(t).Client(t)
-		inside := must(barrier.NewDouble(recipetest.Session(t, c), "job", 1).Enter(t.Context()))(t)
-		must(c.Put(t.Context(), "job/last-run", []byte("1")))(t)
+		inside := must.Have(barrier.NewDouble(recipetest.Session(t, c), "job", 1).Enter(t.Context()))(t)
+		must.Have(c.Put(t.Context(), "job/last-run", []byte("1")))(t)
 		if err := inside.Leave(t.Context()); err != nil {
 			t.Error(err)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
@@ -19,7 +20,7 @@ import (
 
 func fillStore(t *testing.T, m *membertest.Member) {
 	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: m.View().Members[0].ID, Alarm: pb.AlarmType_NOSPACE}
-	must(pb.NewMaintenanceClient(m.Client(t).Conn()).Alarm(t.Context(), alarm))(t)
+	must.Have(pb.NewMaintenanceClient(m.Client(t).Conn()).Alarm(t.Context(), alarm))(t)
 }
 
 func TestAWaiterGetsItsTurnInAFullStore(t *testing.T) {
@@ -30,7 +31,9 @@ func TestAWaiterGetsItsTurnInAFullStore(t *testing.T) {
 				direct := m.Client(t)
 				c, wire := recipetest.Wired(t, m.Dial)
 				wire.NoHistory.Store(event == "earlier release")
-				holder := must(waitqueue.Enter(t.Context(), waitqueue.Config{Session: longSession(t, direct), Prefix: "job/"}))(t)
+				holder := must.Have(waitqueue.Enter(t.Context(), waitqueue.Config{
+					Session: longSession(t, direct), Prefix: "job/",
+				}))(t)
 				ctx, cfg := t.Context(), waitqueue.Config{Session: longSession(t, c), Prefix: "job/", Park: true}
 				switch event {
 				case "remote":
@@ -42,7 +45,7 @@ func TestAWaiterGetsItsTurnInAFullStore(t *testing.T) {
 				}
 				call := enterLater(ctx, cfg)
 				<-time.After(time.Minute)
-				if leases := must(direct.Leases(ctx))(t); event == "earlier release" && len(leases) != 2 {
+				if leases := must.Have(direct.Leases(ctx))(t); event == "earlier release" && len(leases) != 2 {
 					t.Errorf("got leases %x; want no short lease", leases)
 				}
 				fillStore(t, m)
@@ -53,7 +56,8 @@ func TestAWaiterGetsItsTurnInAFullStore(t *testing.T) {
 					t.Fatal(err)
 				}
 				<-time.After(expiry)
-				if kv, _ := must(direct.Get(ctx, "job/", sdk.WithPrefix()))(t).First(); kv.Lease != cfg.Session.Lease() {
+				kv, _ := must.Have(direct.Get(ctx, "job/", sdk.WithPrefix()))(t).First()
+				if kv.Lease != cfg.Session.Lease() {
 					t.Errorf("key %q is on lease %x; want its session's", kv.Key, kv.Lease)
 				}
 			})
@@ -66,12 +70,14 @@ func TestTheKeyOfAPrivateSessionIsParkedAndNotReused(t *testing.T) {
 		m := membertest.Open(t)
 		c := m.Client(t)
 		remote, connect := cuttable(t, m)
-		holder := must(waitqueue.Enter(t.Context(), waitqueue.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
+		holder := must.Have(waitqueue.Enter(t.Context(), waitqueue.Config{
+			Session: longSession(t, c), Prefix: "job/",
+		}))(t)
 		s := longSession(t, remote)
 		call := enterLater(await.WithPrivateSession(t.Context()), waitqueue.Config{Session: s, Prefix: "job/", Shared: true, Park: true})
 		<-time.After(time.Minute)
 		key := fmt.Sprintf("job/%x", s.Lease())
-		if kv, _ := must(c.Get(t.Context(), key))(t).First(); waitqueue.SessionLease(kv) != s.Lease() {
+		if kv, _ := must.Have(c.Get(t.Context(), key))(t).First(); waitqueue.SessionLease(kv) != s.Lease() {
 			t.Errorf("got %+v; want the session's key", kv)
 		}
 		connect(false)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/recipes/lock"
@@ -35,12 +36,12 @@ func TestMarksTakeThePermissionOfTheirKey(t *testing.T) {
 		server, other := m.Login(t, "app"), m.Login(t, "other")
 		go waitqueue.SweepFor(ctx, server, asApp)
 		synctest.Wait()
-		must(waitqueue.Enter(ctx, waitqueue.Config{Session: longSession(t, root), Prefix: "job/"}))(t)
+		must.Have(waitqueue.Enter(ctx, waitqueue.Config{Session: longSession(t, root), Prefix: "job/"}))(t)
 		waiter, leave := context.WithCancel(ctx)
 		call := enterLater(waiter, borrowed(t, server, longSession(t, root).Lease()))
 		defer func() { leave(); <-call; synctest.Wait() }()
 		<-time.After(time.Minute)
-		mark, ok := must(root.Get(ctx, keyspace.WaiterMarks, sdk.WithPrefix()))(t).First()
+		mark, ok := must.Have(root.Get(ctx, keyspace.WaiterMarks, sdk.WithPrefix()))(t).First()
 		if !ok {
 			t.Fatal("the waiter has no mark")
 		}
@@ -55,7 +56,7 @@ func TestMarksTakeThePermissionOfTheirKey(t *testing.T) {
 			}
 		}
 		wantKeys(t, root, "job/", 2)
-		must(root.Delete(ctx, mark.Key))(t)
+		must.Have(root.Delete(ctx, mark.Key))(t)
 		<-time.After(time.Second)
 		wantKeys(t, root, "job/", 1)
 	})
@@ -66,14 +67,14 @@ func TestAMarkFromAnotherHistoryIsIgnored(t *testing.T) {
 		c, ctx := membertest.Open(t).Client(t), t.Context()
 		go waitqueue.SweepFor(ctx, c, asApp)
 		synctest.Wait()
-		must(c.Put(ctx, "job/a", nil))(t)
-		if rev := must(c.Put(ctx, "job/b", nil))(t).Header.Revision; rev != 3 {
+		must.Have(c.Put(ctx, "job/a", nil))(t)
+		if rev := must.Have(c.Put(ctx, "job/b", nil))(t).Header.Revision; rev != 3 {
 			t.Fatalf("got revision %d", rev)
 		}
 		for i, history := range []string{"", "other", c.History()} {
 			mark := keyspace.WaiterMarks + "3/job/b/0." + hex.EncodeToString([]byte(history+" app"))
-			must(c.Put(ctx, mark, nil))(t)
-			must(c.Delete(ctx, mark))(t)
+			must.Have(c.Put(ctx, mark, nil))(t)
+			must.Have(c.Delete(ctx, mark))(t)
 			<-time.After(time.Second)
 			wantKeys(t, c, "job/", []int64{2, 2, 1}[i])
 		}
@@ -90,17 +91,17 @@ func TestAnAbandonedKeyIsSweptOnlyIfItWaitsInItsOwnQueue(t *testing.T) {
 			c, ctx := membertest.Open(t).Client(t), t.Context()
 			go waitqueue.Sweep(ctx, c)
 			synctest.Wait()
-			must(lock.NewMutex(longSession(t, c), "job").Lock(ctx))(t)
-			must(c.Put(ctx, "job//1", nil, sdk.WithLease(longSession(t, c).Lease())))(t)
+			must.Have(lock.NewMutex(longSession(t, c), "job").Lock(ctx))(t)
+			must.Have(c.Put(ctx, "job//1", nil, sdk.WithLease(longSession(t, c).Lease())))(t)
 			cfg := borrowed(t, c, longSession(t, c).Lease())
 			cfg.Prefix, cfg.Lane = tc.prefix, tc.lane
 			waiting, leave := context.WithCancel(ctx)
 			call := enterLater(waiting, cfg)
 			defer func() { leave(); <-call; synctest.Wait() }()
 			<-time.After(time.Second)
-			must(c.Delete(ctx, "job//1"))(t)
+			must.Have(c.Delete(ctx, "job//1"))(t)
 			<-time.After(time.Second)
-			must(c.Delete(ctx, keyspace.WaiterMarks, sdk.WithPrefix()))(t)
+			must.Have(c.Delete(ctx, keyspace.WaiterMarks, sdk.WithPrefix()))(t)
 			<-time.After(time.Second)
 			wantKeys(t, c, "job//", tc.want)
 		})
@@ -114,14 +115,14 @@ func TestHolderWithoutGrantNoticesKeyDeletion(t *testing.T) {
 			root := m.EnableAuth(t, "app")
 			membertest.Grant(t, root, "app", authpb.Permission_READWRITE, "job/")
 			s := recipetest.Session(t, m.Login(t, "app"), sdk.WithTTL(time.Minute))
-			l := must(lock.NewMutex(s, "job").Lock(ctx))(t)
+			l := must.Have(lock.NewMutex(s, "job").Lock(ctx))(t)
 			<-time.After(time.Second)
 			revoke := &pb.AuthRoleRevokePermissionRequest{Role: "app", Key: []byte("job/"), RangeEnd: []byte("job0")}
-			must(pb.NewAuthClient(root.Conn()).RoleRevokePermission(ctx, revoke))(t)
+			must.Have(pb.NewAuthClient(root.Conn()).RoleRevokePermission(ctx, revoke))(t)
 			limit, keys := time.Minute, int64(1)
 			if deleted {
 				limit, keys = time.Second, 0
-				must(root.Delete(ctx, l.Key()))(t)
+				must.Have(root.Delete(ctx, l.Key()))(t)
 			}
 			select {
 			case <-l.Context().Done():
@@ -138,15 +139,15 @@ func TestARetryKeepsThePlaceIfTheFirstCallGivesUpAtOnce(t *testing.T) {
 		c, ctx := membertest.Open(t).Client(t), t.Context()
 		go waitqueue.Sweep(ctx, c)
 		synctest.Wait()
-		holder := must(waitqueue.Enter(ctx, waitqueue.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
+		holder := must.Have(waitqueue.Enter(ctx, waitqueue.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
 		lease := longSession(t, c).Lease()
 		waiting, leave := context.WithCancel(ctx)
 		first := enterLater(waiting, borrowed(t, c, lease))
-		before := must(c.Get(ctx, "job/"))(t).Header.Revision
+		before := must.Have(c.Get(ctx, "job/"))(t).Header.Revision
 		time.AfterFunc(10*time.Millisecond, leave)
 		retry := enterLater(ctx, borrowed(t, c, lease))
 		<-first
-		if r := must(c.Get(ctx, "job/", sdk.WithPrefix(), sdk.WithMaxCreateRev(before)))(t); len(r.KVs) != 2 {
+		if r := must.Have(c.Get(ctx, "job/", sdk.WithPrefix(), sdk.WithMaxCreateRev(before)))(t); len(r.KVs) != 2 {
 			t.Errorf("got %+v; want the waiter in its place", r.KVs)
 		}
 		if err := errors.Join(holder.Leave(ctx), <-retry); err != nil {

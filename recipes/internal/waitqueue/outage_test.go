@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
@@ -17,7 +18,7 @@ import (
 // extendLastLease keeps the lease of the newest waiter alive, as an outage of the cluster does.
 func extendLastLease(t *testing.T, c *sdk.Client) {
 	newest := sdk.WithSort(sdk.SortByCreate, sdk.Descending)
-	kv, _ := must(c.Get(t.Context(), "job/", sdk.WithPrefix(), newest))(t).First()
+	kv, _ := must.Have(c.Get(t.Context(), "job/", sdk.WithPrefix(), newest))(t).First()
 	recipetest.Session(t, c, sdk.WithSessionLease(kv.Lease))
 }
 
@@ -41,7 +42,7 @@ func TestParkedKeyIsDeletedAfterItsSessionIsLost(t *testing.T) {
 				}
 				c := m.Client(t)
 				remote, connect := cuttable(t, m)
-				must(r.acquire(t.Context(), longSession(t, c)))(t)
+				must.Have(r.acquire(t.Context(), longSession(t, c)))(t)
 				s := recipetest.Session(t, remote)
 				ctx, cancel := context.WithTimeout(t.Context(), tc.timeout)
 				defer cancel()
@@ -72,7 +73,7 @@ func TestReusableKeyIsNotDeletedAfterALongOutage(t *testing.T) {
 		m := membertest.Open(t)
 		c := m.Client(t)
 		remote, connect := cuttable(t, m)
-		must(waitqueue.Enter(t.Context(), waitqueue.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
+		must.Have(waitqueue.Enter(t.Context(), waitqueue.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		call := enterLater(ctx, waitqueue.Config{Session: longSession(t, remote), Prefix: "job/", Shared: true})
 

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -26,7 +27,7 @@ func TestAWaiterGetsItsTurnWhenItsQuotaHasNoRoomForAMark(t *testing.T) {
 		if err := c.Conn().Invoke(ctx, "/musterpb.Quota/QuotaSet", quota, new(emptypb.Empty)); err != nil {
 			t.Fatal(err)
 		}
-		holder := must(waitqueue.Enter(ctx, waitqueue.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
+		holder := must.Have(waitqueue.Enter(ctx, waitqueue.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
 		call := enterLater(ctx, borrowed(t, c, longSession(t, c).Lease()))
 		wantKeys(t, c, keyspace.WaiterMarks, 1) // the mark fits in the quota's extra margin
 
@@ -59,8 +60,8 @@ func TestAWaiterGetsItsTurnWhenItsQuotaHasNoRoomForAMark(t *testing.T) {
 		wantKeys(t, c, keyspace.WaiterMarks+"1/", int64(marks))
 		wantKeys(t, c, keyspace.WaiterMarks, int64(marks))
 		wantKeys(t, c, "job/", 2)
-		head := must(c.Get(ctx, "job/", sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending)))(t).KVs[0]
-		must(c.Delete(ctx, head.Key))(t)
+		head := must.Have(c.Get(ctx, "job/", sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending)))(t).KVs[0]
+		must.Have(c.Delete(ctx, head.Key))(t)
 		if err := <-last; err != nil {
 			t.Fatal(err)
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/barrier"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/group"
@@ -29,34 +30,34 @@ func TestReleaseSucceedsWithEndedContext(t *testing.T) {
 		if _, err := q.Put(t.Context(), queue.Message{Value: []byte("x")}); err != nil {
 			t.Fatal(err)
 		}
-		c := must(q.Join(t.Context(), session))(t)
+		c := must.Have(q.Join(t.Context(), session))(t)
 		t.Cleanup(c.Close)
-		return must(c.Claim(t.Context()))(t)
+		return must.Have(c.Claim(t.Context()))(t)
 	}
 	for name, hold := range map[string]func(t *testing.T, ctx context.Context) (release func(context.Context) error, under string){
 		"lock": func(t *testing.T, ctx context.Context) (func(context.Context) error, string) {
-			return must(lock.NewMutex(session, t.Name()).Lock(ctx))(t).Unlock, t.Name()
+			return must.Have(lock.NewMutex(session, t.Name()).Lock(ctx))(t).Unlock, t.Name()
 		},
 		"writer": func(t *testing.T, ctx context.Context) (func(context.Context) error, string) {
-			return must(rwlock.New(session, t.Name()).Lock(ctx))(t).Unlock, t.Name()
+			return must.Have(rwlock.New(session, t.Name()).Lock(ctx))(t).Unlock, t.Name()
 		},
 		"reader": func(t *testing.T, ctx context.Context) (func(context.Context) error, string) {
-			return must(rwlock.New(session, t.Name()).RLock(ctx))(t).Unlock, t.Name()
+			return must.Have(rwlock.New(session, t.Name()).RLock(ctx))(t).Unlock, t.Name()
 		},
 		"leadership": func(t *testing.T, ctx context.Context) (func(context.Context) error, string) {
-			return must(election.New(session, t.Name()).Campaign(ctx, nil))(t).Resign, t.Name()
+			return must.Have(election.New(session, t.Name()).Campaign(ctx, nil))(t).Resign, t.Name()
 		},
 		"permit": func(t *testing.T, ctx context.Context) (func(context.Context) error, string) {
-			return must(semaphore.New(session, t.Name(), 1).Acquire(ctx, 1))(t).Release, t.Name()
+			return must.Have(semaphore.New(session, t.Name(), 1).Acquire(ctx, 1))(t).Release, t.Name()
 		},
 		"barrier": func(t *testing.T, ctx context.Context) (func(context.Context) error, string) {
-			return must(barrier.New(client, t.Name()).Hold(ctx, session))(t).Release, t.Name()
+			return must.Have(barrier.New(client, t.Name()).Hold(ctx, session))(t).Release, t.Name()
 		},
 		"participation": func(t *testing.T, ctx context.Context) (func(context.Context) error, string) {
-			return must(barrier.NewDouble(session, t.Name(), 1).Enter(ctx))(t).Leave, t.Name()
+			return must.Have(barrier.NewDouble(session, t.Name(), 1).Enter(ctx))(t).Leave, t.Name()
 		},
 		"membership": func(t *testing.T, ctx context.Context) (func(context.Context) error, string) {
-			return must(group.New(client, t.Name()).Join(ctx, session, nil))(t).Leave, t.Name()
+			return must.Have(group.New(client, t.Name()).Join(ctx, session, nil))(t).Leave, t.Name()
 		},
 		"finished item": func(t *testing.T, _ context.Context) (func(context.Context) error, string) {
 			return work(t).Ack, t.Name() + "/held"
@@ -66,19 +67,21 @@ func TestReleaseSucceedsWithEndedContext(t *testing.T) {
 			return func(ctx context.Context) error { return item.Nack(ctx, 0, "late") }, t.Name() + "/held"
 		},
 		"session": func(t *testing.T, ctx context.Context) (func(context.Context) error, string) {
-			s := must(sdk.NewSession(ctx, client, sdk.WithTTL(time.Hour)))(t)
-			must(client.Put(ctx, t.Name()+"/k", nil, sdk.WithLease(s.Lease())))(t)
+			s := must.Have(sdk.NewSession(ctx, client, sdk.WithTTL(time.Hour)))(t)
+			must.Have(client.Put(ctx, t.Name()+"/k", nil, sdk.WithLease(s.Lease())))(t)
 			return s.Close, t.Name()
 		},
 		"announcement": func(t *testing.T, ctx context.Context) (func(context.Context) error, string) {
-			a := must(discovery.Announce(ctx, client, discovery.Instance{Svc: "web", Endpoints: []discovery.Endpoint{{Addr: "10.0.0.7", Port: 80}}}, sdk.WithTTL(time.Hour)))(t)
+			a := must.Have(discovery.Announce(ctx, client, discovery.Instance{
+				Svc: "web", Endpoints: []discovery.Endpoint{{Addr: "10.0.0.7", Port: 80}},
+			}, sdk.WithTTL(time.Hour)))(t)
 			return a.Close, a.Ref().InstanceKey()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			release, under := hold(t, ctx)
-			if r := must(client.Get(t.Context(), under, sdk.WithPrefix()))(t); r.Count == 0 {
+			if r := must.Have(client.Get(t.Context(), under, sdk.WithPrefix()))(t); r.Count == 0 {
 				t.Fatalf("no keys exist under %s", under)
 			}
 			cancel()
@@ -86,7 +89,7 @@ func TestReleaseSucceedsWithEndedContext(t *testing.T) {
 				t.Errorf("got %v; want nil, since a member was reachable", err)
 			}
 			if name == "announcement" {
-				if r := must(client.Get(t.Context(), under))(t); r.Count != 0 {
+				if r := must.Have(client.Get(t.Context(), under))(t); r.Count != 0 {
 					t.Error("the instance is still registered")
 				}
 				return
@@ -115,7 +118,7 @@ func TestReleaseContinuesInBackground(t *testing.T) {
 	cluster := mustertest.Start(t, 1)
 	client := cluster.Client()
 	session := recipetest.Session(t, client, sdk.WithTTL(time.Minute))
-	l := must(lock.NewMutex(session, "busy").Lock(t.Context()))(t)
+	l := must.Have(lock.NewMutex(session, "busy").Lock(t.Context()))(t)
 	cluster.Pause(0)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -126,15 +129,5 @@ func TestReleaseContinuesInBackground(t *testing.T) {
 	recipetest.AwaitKeys(t, cluster.Client(), "busy", 0)
 	if err := l.Unlock(t.Context()); err != nil {
 		t.Errorf("again: %v", err)
-	}
-}
-
-func must[T any](v T, err error) func(*testing.T) T {
-	return func(t *testing.T) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
@@ -19,7 +20,7 @@ import (
 func openWithOutages(t *testing.T, m *membertest.Member) (*sdk.Client, func()) {
 	network := new(membertest.Network)
 	network.Set("m:1", m)
-	c := must(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"m:1"}, Dial: network.Dial}))(t)
+	c := must.Have(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"m:1"}, Dial: network.Dial}))(t)
 	t.Cleanup(func() { c.Close() })
 	return c, func() {
 		network.Set("m:1", nil)
@@ -30,7 +31,7 @@ func openWithOutages(t *testing.T, m *membertest.Member) (*sdk.Client, func()) {
 
 func requireNothingLeft(t *testing.T, c *sdk.Client) {
 	t.Helper()
-	if keys, leases := countKeys(t, c, "job"), must(c.Leases(t.Context()))(t); keys != 0 || len(leases) != 0 {
+	if keys, leases := countKeys(t, c, "job"), must.Have(c.Leases(t.Context()))(t); keys != 0 || len(leases) != 0 {
 		t.Errorf("%d keys and %d leases are left", keys, len(leases))
 	}
 }
@@ -82,7 +83,7 @@ func TestRunCampaignsAgainAfterEachLoss(t *testing.T) {
 				return ctx.Err()
 			})
 		}()
-		must(c.Delete(ctx, <-elected))(t)
+		must.Have(c.Delete(ctx, <-elected))(t)
 		<-elected
 		outage()
 		<-elected
@@ -138,7 +139,7 @@ func TestDoAndRunNoticeALossInAShortHold(t *testing.T) {
 		terms := 0
 		err = election.Run(t.Context(), c, "job", nil, func(ctx context.Context, l *election.Leadership) error {
 			if terms++; terms == 1 {
-				must(c.Delete(ctx, l.Key()))(t)
+				must.Have(c.Delete(ctx, l.Key()))(t)
 			}
 			return nil
 		})
@@ -155,7 +156,7 @@ func TestDoNoticesALossBeforeItsFunctionUnlocks(t *testing.T) {
 		for _, want := range []error{nil, lock.ErrNotHeld} {
 			err := lock.Do(t.Context(), c, "job", func(ctx context.Context, l *lock.Lock) error {
 				if want != nil {
-					must(c.Delete(ctx, l.Key()))(t)
+					must.Have(c.Delete(ctx, l.Key()))(t)
 				}
 				return errors.Join(l.Unlock(t.Context()), l.Unlock(t.Context()))
 			})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
@@ -50,14 +51,16 @@ func TestACallGetsASharedKeyAfterAnotherGaveUp(t *testing.T) {
 	for quitter := range 2 {
 		synctest.Test(t, func(t *testing.T) {
 			c := membertest.Open(t).Client(t)
-			holder := must(waitqueue.Enter(t.Context(), waitqueue.Config{Session: recipetest.Session(t, c), Prefix: "job/"}))(t)
+			holder := must.Have(waitqueue.Enter(t.Context(), waitqueue.Config{
+				Session: recipetest.Session(t, c), Prefix: "job/",
+			}))(t)
 			s := recipetest.Session(t, c, sdk.WithTTL(time.Hour))
 			cfg := waitqueue.Config{Session: s, Prefix: "job/", Shared: true, Borrowed: true}
 			contexts := []context.Context{t.Context(), t.Context()}
 			ctx, cancel := context.WithCancel(t.Context())
 			contexts[quitter] = ctx
 			calls := []<-chan error{enterLater(waitqueue.WithParking(contexts[0]), cfg), enterLater(waitqueue.WithParking(contexts[1]), cfg)}
-			for _, kv := range must(c.Get(t.Context(), "job/", sdk.WithPrefix()))(t).KVs {
+			for _, kv := range must.Have(c.Get(t.Context(), "job/", sdk.WithPrefix()))(t).KVs {
 				if kv.Key != holder.Key && kv.Lease != s.Lease() {
 					t.Errorf("the waiting key has lease %x; want the caller's", kv.Lease)
 				}
@@ -78,9 +81,11 @@ func TestALateWithdrawalSparesAnAdoptedKey(t *testing.T) {
 			m := membertest.Open(t)
 			c := m.Client(t)
 			isolated, outage := openWithOutages(t, m)
-			holder := must(waitqueue.Enter(t.Context(), waitqueue.Config{Session: recipetest.Session(t, c), Prefix: "job/"}))(t)
+			holder := must.Have(waitqueue.Enter(t.Context(), waitqueue.Config{
+				Session: recipetest.Session(t, c), Prefix: "job/",
+			}))(t)
 			s := recipetest.Session(t, c, sdk.WithTTL(time.Hour))
-			remote := must(sdk.NewSession(t.Context(), isolated, sdk.WithSessionLease(s.Lease())))(t)
+			remote := must.Have(sdk.NewSession(t.Context(), isolated, sdk.WithSessionLease(s.Lease())))(t)
 			defer remote.Orphan()
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 			defer cancel()
@@ -106,8 +111,10 @@ func TestObserversReportTheSessionLeaseOfAParkedKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := membertest.Open(t)
 		c, dying := m.Client(t), m.Client(t)
-		holder := must(waitqueue.Enter(t.Context(), waitqueue.Config{Session: recipetest.Session(t, c), Prefix: "job/"}))(t)
-		s := must(sdk.NewSession(t.Context(), dying, sdk.WithTTL(time.Hour)))(t)
+		holder := must.Have(waitqueue.Enter(t.Context(), waitqueue.Config{
+			Session: recipetest.Session(t, c), Prefix: "job/",
+		}))(t)
+		s := must.Have(sdk.NewSession(t.Context(), dying, sdk.WithTTL(time.Hour)))(t)
 		defer s.Orphan()
 		waiter := enterLater(waitqueue.WithParking(t.Context()), waitqueue.Config{Session: s, Prefix: "job/"})
 		dying.Close() // the waiter's key stays in the queue after its client is gone
@@ -126,7 +133,9 @@ func TestADelayedCleanupSparesAKeyAdoptedAtTheFront(t *testing.T) {
 		for _, borrowed := range []bool{true, false} {
 			synctest.Test(t, func(t *testing.T) {
 				c, wire := recipetest.Wired(t, membertest.Open(t).Dial)
-				holder := must(waitqueue.Enter(t.Context(), waitqueue.Config{Session: recipetest.Session(t, c), Prefix: "job/"}))(t)
+				holder := must.Have(waitqueue.Enter(t.Context(), waitqueue.Config{
+					Session: recipetest.Session(t, c), Prefix: "job/",
+				}))(t)
 				cfg := waitqueue.Config{Session: recipetest.Session(t, c), Prefix: "job/", Value: []byte(value), Shared: true, Borrowed: borrowed}
 				ctx, cancel := context.WithCancel(t.Context())
 				first := enterLater(ctx, cfg)
@@ -137,7 +146,7 @@ func TestADelayedCleanupSparesAKeyAdoptedAtTheFront(t *testing.T) {
 				if err := holder.Leave(t.Context()); err != nil {
 					t.Fatal(err)
 				}
-				retry := must(waitqueue.Enter(t.Context(), cfg))(t)
+				retry := must.Have(waitqueue.Enter(t.Context(), cfg))(t)
 				close(thaw)
 				<-first
 				if err := retry.Verify(t.Context()); err != nil {

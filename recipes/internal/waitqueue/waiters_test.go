@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/barrier"
 	"github.com/musterhq/muster/recipes/counter"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
@@ -34,7 +35,7 @@ func longSession(t *testing.T, c *sdk.Client) *sdk.Session {
 func cuttable(t *testing.T, m *membertest.Member) (*sdk.Client, func(connected bool)) {
 	network := new(membertest.Network)
 	network.Set("m:1", m)
-	c := must(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"m:1"}, Dial: network.Dial}))(t)
+	c := must.Have(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"m:1"}, Dial: network.Dial}))(t)
 	t.Cleanup(func() { c.Close() })
 	return c, func(connected bool) {
 		if connected {
@@ -47,7 +48,7 @@ func cuttable(t *testing.T, m *membertest.Member) (*sdk.Client, func(connected b
 
 func wantKeys(t *testing.T, c *sdk.Client, prefix string, want int64) {
 	t.Helper()
-	if r := must(c.Get(t.Context(), prefix, sdk.WithPrefix()))(t); r.Count != want {
+	if r := must.Have(c.Get(t.Context(), prefix, sdk.WithPrefix()))(t); r.Count != want {
 		t.Fatalf("got %+v under %q; want %d keys", r.KVs, prefix, want)
 	}
 }
@@ -59,7 +60,7 @@ func TestDisconnectedWaiterExpiresAndRejoins(t *testing.T) {
 		}
 		c := m.Client(t)
 		remote, connect := cuttable(t, m)
-		first, s := must(r.acquire(t.Context(), longSession(t, c)))(t), longSession(t, remote)
+		first, s := must.Have(r.acquire(t.Context(), longSession(t, c)))(t), longSession(t, remote)
 		done := make(chan error, 1)
 		go func() { _, err := r.acquire(t.Context(), s); done <- err }()
 		<-time.After(time.Minute)
@@ -70,13 +71,13 @@ func TestDisconnectedWaiterExpiresAndRejoins(t *testing.T) {
 		connect(true)
 		<-time.After(20 * time.Second)
 		wantKeys(t, c, "job/", 2)
-		must(c.Delete(t.Context(), first.Key()))(t)
+		must.Have(c.Delete(t.Context(), first.Key()))(t)
 		if err := <-done; err != nil {
 			t.Fatal(err)
 		}
 		<-time.After(time.Minute)
-		kv, _ := must(c.Get(t.Context(), "job/", sdk.WithPrefix()))(t).First()
-		if leases := must(c.Leases(t.Context()))(t); kv.Lease != s.Lease() || len(leases) != 2 {
+		kv, _ := must.Have(c.Get(t.Context(), "job/", sdk.WithPrefix()))(t).First()
+		if leases := must.Have(c.Leases(t.Context()))(t); kv.Lease != s.Lease() || len(leases) != 2 {
 			t.Errorf("got key %+v and leases %x; want the key on its session's lease, and no short lease", kv, leases)
 		}
 	})
@@ -92,21 +93,24 @@ func TestWaitersShareALeaseButNotALostPermission(t *testing.T) {
 		var calls []<-chan error
 		for i := range 3 {
 			prefix := fmt.Sprintf("job%d/", i)
-			holders = append(holders, must(waitqueue.Enter(t.Context(), waitqueue.Config{Session: holder, Prefix: prefix}))(t))
+			holders = append(holders, must.Have(waitqueue.Enter(
+				t.Context(), waitqueue.Config{Session: holder, Prefix: prefix},
+			))(t))
 			calls = append(calls, enterLater(t.Context(), waitqueue.Config{Session: s, Prefix: prefix, Park: true}))
 		}
-		if leases := must(root.Leases(t.Context()))(t); len(leases) != 3 {
+		if leases := must.Have(root.Leases(t.Context()))(t); len(leases) != 3 {
 			t.Errorf("got the leases %x; want two sessions and one short lease", leases)
 		}
-		before := must(root.Get(t.Context(), "job", sdk.WithPrefix()))(t).Header.Revision
+		before := must.Have(root.Get(t.Context(), "job", sdk.WithPrefix()))(t).Header.Revision
 		revoke := &pb.AuthRoleRevokePermissionRequest{Role: "app", Key: []byte("job0/"), RangeEnd: []byte("job00")}
-		must(pb.NewAuthClient(root.Conn()).RoleRevokePermission(t.Context(), revoke))(t)
+		must.Have(pb.NewAuthClient(root.Conn()).RoleRevokePermission(t.Context(), revoke))(t)
 		if err := errors.Join(holders[0].Leave(t.Context()), <-calls[0]); !errors.Is(err, sdk.ErrPermissionDenied) {
 			t.Errorf("got %v; want ErrPermissionDenied", err)
 		}
 		<-time.After(expiry)
 		wantKeys(t, root, "job0/", 0)
-		if r := must(root.Get(t.Context(), "job", sdk.WithPrefix(), sdk.WithMaxCreateRev(before)))(t); len(r.KVs) != 4 {
+		r := must.Have(root.Get(t.Context(), "job", sdk.WithPrefix(), sdk.WithMaxCreateRev(before)))(t)
+		if len(r.KVs) != 4 {
 			t.Errorf("got %+v; want the other waiters in their places", r.KVs)
 		}
 		if err := errors.Join(holders[1].Leave(t.Context()), <-calls[1], holders[2].Leave(t.Context()), <-calls[2]); err != nil {
@@ -119,10 +123,12 @@ func TestADelayedParkingCannotMoveAHeldKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := membertest.Open(t)
 		c, wire := recipetest.Wired(t, m.Dial)
-		holder := must(waitqueue.Enter(t.Context(), waitqueue.Config{Session: longSession(t, m.Client(t)), Prefix: "job/"}))(t)
+		holder := must.Have(waitqueue.Enter(t.Context(), waitqueue.Config{
+			Session: longSession(t, m.Client(t)), Prefix: "job/",
+		}))(t)
 		s, late := longSession(t, c), make(chan func() error, 1)
 		wire.At("put job/", recipetest.Pass, recipetest.After(recipetest.Hold(late), func() { _ = holder.Leave(t.Context()) }))
-		p := must(waitqueue.Enter(t.Context(), waitqueue.Config{Session: s, Prefix: "job/", Park: true}))(t)
+		p := must.Have(waitqueue.Enter(t.Context(), waitqueue.Config{Session: s, Prefix: "job/", Park: true}))(t)
 		_ = (<-late)()
 		<-time.After(expiry)
 		if err := p.Verify(t.Context()); err != nil {
@@ -155,17 +161,17 @@ func TestALateCreationIsFencedOrDeleted(t *testing.T) {
 			root := m.EnableAuth(t, "app")
 			membertest.Grant(t, root, "app", authpb.Permission_READWRITE, grant)
 			s := longSession(t, m.Login(t, "app"))
-			p := must(waitqueue.Enter(t.Context(), waitqueue.Config{Session: s, Prefix: "job/"}))(t)
+			p := must.Have(waitqueue.Enter(t.Context(), waitqueue.Config{Session: s, Prefix: "job/"}))(t)
 			create := p.DelayCreation()
 			if err := p.Leave(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			if created := must(create(t.Context()))(t); created != (grant == "job/") {
+			if created := must.Have(create(t.Context()))(t); created != (grant == "job/") {
 				t.Errorf("grant on %q: the delayed request created the key: %v", grant, created)
 			}
 			<-time.After(15 * time.Second)
 			wantKeys(t, root, "job", 0)
-			must(create(t.Context()))(t)
+			must.Have(create(t.Context()))(t)
 			<-time.After(time.Second)
 			wantKeys(t, root, "job", 0)
 		})
@@ -176,7 +182,8 @@ func TestALostResponseLeavesNoFence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, wire := recipetest.Wired(t, membertest.Open(t).Dial)
 		wire.At("put job/", recipetest.LoseResponse)
-		if err := must(lock.NewMutex(longSession(t, c), "job").Lock(t.Context()))(t).Unlock(t.Context()); err != nil {
+		err := must.Have(lock.NewMutex(longSession(t, c), "job").Lock(t.Context()))(t).Unlock(t.Context())
+		if err != nil {
 			t.Fatal(err)
 		}
 		wantKeys(t, c, "job", 0)
@@ -202,7 +209,7 @@ func TestADenialNamesTheGrantOnTheName(t *testing.T) {
 // borrowed returns a waiter configuration like that of a server that waits on behalf of a remote
 // client. It uses the client c, and a lease that belongs to the remote client.
 func borrowed(t *testing.T, c *sdk.Client, lease int64) waitqueue.Config {
-	s := must(sdk.NewSession(t.Context(), c, sdk.WithSessionLease(lease)))(t)
+	s := must.Have(sdk.NewSession(t.Context(), c, sdk.WithSessionLease(lease)))(t)
 	t.Cleanup(s.Orphan)
 	return waitqueue.Config{Session: s, Prefix: "job/", Shared: true, Borrowed: true}
 }
@@ -211,7 +218,7 @@ func TestTwoCallsOnALeaseKeepThePlaceUntilBothGiveUp(t *testing.T) {
 	for quitter := range 2 {
 		synctest.Test(t, func(t *testing.T) {
 			c := membertest.Open(t).Client(t)
-			must(waitqueue.Enter(t.Context(), waitqueue.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
+			must.Have(waitqueue.Enter(t.Context(), waitqueue.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
 			lease := longSession(t, c).Lease()
 			var quit []func()
 			for range 2 {
@@ -237,7 +244,9 @@ func TestTheKeyOfADeadServerIsSweptOnlyWhileItWaits(t *testing.T) {
 				go waitqueue.Sweep(t.Context(), c)
 				go waitqueue.Sweep(t.Context(), dying)
 				synctest.Wait()
-				holder := must(waitqueue.Enter(t.Context(), waitqueue.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
+				holder := must.Have(waitqueue.Enter(t.Context(), waitqueue.Config{
+					Session: longSession(t, c), Prefix: "job/",
+				}))(t)
 				lease := longSession(t, c).Lease()
 				call := enterLater(t.Context(), borrowed(t, dying, lease))
 				<-time.After(time.Minute)
@@ -251,7 +260,7 @@ func TestTheKeyOfADeadServerIsSweptOnlyWhileItWaits(t *testing.T) {
 				// Once the holder's key is deleted, a client of etcd's mutex may hold the lock
 				// through a key that it did not write itself.
 				case "release":
-					must(c.Delete(t.Context(), holder.Key))(t)
+					must.Have(c.Delete(t.Context(), holder.Key))(t)
 				}
 				<-time.After(expiry)
 				wantKeys(t, c, "job/", want)
@@ -273,7 +282,9 @@ func TestADelayedWithdrawalSparesAKeyThatBecameFirst(t *testing.T) {
 		m := membertest.Open(t)
 		c := m.Client(t)
 		frozen, wire := recipetest.Wired(t, m.Dial)
-		holder := must(waitqueue.Enter(t.Context(), waitqueue.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
+		holder := must.Have(waitqueue.Enter(t.Context(), waitqueue.Config{
+			Session: longSession(t, c), Prefix: "job/",
+		}))(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		call := enterLater(ctx, borrowed(t, frozen, longSession(t, c).Lease()))
 		wire.At("Txn", recipetest.Pass, recipetest.Before(func() {
